@@ -135,8 +135,8 @@ linters:
         api:
           list-mode: lax
           files: ["**/api/**"]
-          deny: [{pkg: millrace, desc: api is generated code alone}]
-          allow: [millrace/api$]
+          deny: [{pkg: millrace, desc: api is messages and their translation}]
+          allow: [millrace/api$, millrace/api/wire$, millrace/internal/attr$]
         blockio:
           list-mode: lax
           files: ["**/blockio/**"]
@@ -166,17 +166,17 @@ linters:
           list-mode: lax
           files: ["**/cacheworker/**", "!$test"]
           deny: [{pkg: millrace, desc: master and worker meet in api and block}]
-          allow: [millrace/cacheworker, millrace/tier, millrace/ufs$, millrace/loadjob, millrace/blockio, millrace/api$, millrace/rule$, millrace/block$, millrace/internal/]
+          allow: [millrace/cacheworker, millrace/durable$, millrace/tier, millrace/ufs$, millrace/loadjob, millrace/blockio, millrace/api, millrace/rule$, millrace/block$, millrace/internal/]
         cacheworker-tests:
           list-mode: lax
           files: ["**/cacheworker/**/*_test.go", "**/cacheworker/*_test.go"]
           deny: [{pkg: millrace, desc: tests of whole clusters are in test}]
-          allow: [millrace/cacheworker, millrace/tier, millrace/ufs, millrace/loadjob, millrace/blockio, millrace/api$, millrace/rule$, millrace/block$, millrace/internal/]
+          allow: [millrace/cacheworker, millrace/durable$, millrace/tier, millrace/ufs, millrace/loadjob, millrace/blockio, millrace/api, millrace/rule$, millrace/block$, millrace/internal/]
         cachemaster:
           list-mode: lax
           files: ["**/cachemaster/**", "!$test"]
           deny: [{pkg: millrace, desc: master and worker meet in api and block}]
-          allow: [millrace/cachemaster, millrace/loadjob, millrace/ufs$, millrace/api$, millrace/rule$, millrace/block$, millrace/internal/]
+          allow: [millrace/cachemaster, millrace/loadjob, millrace/ufs$, millrace/api, millrace/rule$, millrace/block$, millrace/internal/]
         names-without-raft-and-grpc:
           list-mode: lax
           files: ["**/cachemaster/namespace/**"]
@@ -191,12 +191,12 @@ linters:
           list-mode: lax
           files: ["**/cachemaster/**/*_test.go", "**/cachemaster/*_test.go"]
           deny: [{pkg: millrace, desc: tests of whole clusters are in test}]
-          allow: [millrace/cachemaster, millrace/loadjob, millrace/ufs, millrace/api$, millrace/rule$, millrace/block$, millrace/internal/, millrace/test/disk$]
+          allow: [millrace/cachemaster, millrace/loadjob, millrace/ufs, millrace/api, millrace/rule$, millrace/block$, millrace/internal/, millrace/test/disk$]
         client:
           list-mode: lax
           files: ["**/client/**"]
           deny: [{pkg: millrace, desc: "the SDK depends on no Raft, AWS SDK or HDFS"}]
-          allow: [millrace/client, millrace/api$, millrace/blockio, millrace/block$, millrace/internal/]
+          allow: [millrace/client, millrace/api, millrace/blockio, millrace/block$, millrace/internal/]
         gateway:
           list-mode: lax
           files: ["**/gateway/**"]

@@ -55,6 +55,9 @@ var (
 	// ErrReadOnly says that nothing can be written there. It is fs.ErrPermission as
 	// well.
 	ErrReadOnly error = errs.ReadOnly
+	// ErrCrossStore says that this cannot be renamed in one step: it is a directory of
+	// S3, or the new name is in another under-store. Copy and remove it instead.
+	ErrCrossStore error = errs.CrossStore
 
 	// ErrUnavailable says that no master, no worker or not the under-store could
 	// be reached, or could serve, within the time that the Config gives. The same

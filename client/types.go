@@ -17,6 +17,12 @@ type Entry struct {
 	Dir   bool      `json:"dir"`
 	Size  int64     `json:"size"`  // bytes; 0 for directories
 	MTime time.Time `json:"mtime"` // zero if unknown
+	// Writable says that the under-store has write=through, and that the caller may write here.
+	Writable bool `json:"-"`
+	// Attr is nil unless the under-store has write=through and keeps attributes. Without
+	// it, changes of mode, owner and times have no effect, or with StrictAttr are refused.
+	Attr       *Attr `json:"-"`
+	StrictAttr bool  `json:"-"`
 
 	// The rest is of files only.
 	Tag       string        `json:"version,omitempty"`

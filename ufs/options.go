@@ -44,7 +44,7 @@ const (
 func GenericOptions() []string {
 	return []string{
 		OptionFreshness, OptionTTL, OptionSyncInterval, OptionPlacement, OptionBlockSize, OptionVerify,
-		OptionMaxBandwidth, OptionMaxRequests,
+		OptionMaxBandwidth, OptionMaxRequests, OptionWrite,
 	}
 }
 

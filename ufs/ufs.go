@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"millrace/block"
+	"millrace/internal/attr"
 )
 
 // Type tells files from directories.
@@ -34,6 +35,9 @@ type Info struct {
 	// Open says that somebody writes the file now, as far as the store knows. It
 	// is Unsettled for as long as that takes.
 	Open bool
+	// Attr is nil unless the store has write=through and keeps attributes. Of a symbolic
+	// link, the other fields describe what it leads to, or an empty file if that is nothing.
+	Attr *attr.Attr
 }
 
 // Object names one version of a file.

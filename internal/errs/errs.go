@@ -34,6 +34,7 @@ const (
 	NotCached   Kind = 18 // not in the cache, and the request said not to fetch
 	Busy        Kind = 19 // in use; end the use first
 	Internal    Kind = 20 // an invariant of Millrace is broken: a defect
+	CrossStore  Kind = 21 // the under-store cannot rename this; copy and remove it instead
 )
 
 var kindText = [...]string{ //nolint:gochecknoglobals // a constant table
@@ -43,7 +44,7 @@ var kindText = [...]string{ //nolint:gochecknoglobals // a constant table
 	NoSpace: "no space left", NotLeader: "not the leader", Corrupt: "data is corrupt",
 	Unavailable: "unavailable", Throttled: "throttled", Timeout: "timed out",
 	Canceled: "canceled", Unsupported: "not supported", ReadOnly: "read-only",
-	NotCached: "not cached", Busy: "busy", Internal: "internal error",
+	NotCached: "not cached", Busy: "busy", Internal: "internal error", CrossStore: "cannot be renamed",
 }
 
 // String returns the kind's name as it stands in messages.

@@ -43,6 +43,8 @@ const (
 	Access = "access"
 	// Generations keeps a group that was restored or recovered apart from the one before.
 	Generations = "generations"
+	// Writes changes under-stores.
+	Writes = "writes"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -75,6 +77,7 @@ func All() []Feature {
 		{Name: Rules, Does: "says by path what stays in the cache", Workers: true},
 		{Name: Access, Does: "keeps grants and tokens"},
 		{Name: Generations, Does: "keeps masters that were restored or recovered apart from the old ones"},
+		{Name: Writes, Does: "writes to under-stores", Workers: true, Options: []string{"write", "attributes", "abort_uploads_after"}},
 	}
 }
 

@@ -1,0 +1,81 @@
+// Package wire translates between messages of package api and the plain values that
+// masters, workers and clients share, so that each is translated in one way.
+package wire
+
+import (
+	"time"
+
+	"millrace/api"
+	"millrace/internal/attr"
+)
+
+// FromAttr returns the message of a; nil for nil.
+func FromAttr(a *attr.Attr) *api.Attr {
+	if a == nil {
+		return nil
+	}
+	return &api.Attr{Mode: a.Mode, Uid: a.UID, Gid: a.GID, AtimeNs: FromTime(a.ATime), CtimeNs: FromTime(a.CTime), Link: []byte(a.Link)}
+}
+
+// ToAttr is the reverse of FromAttr.
+func ToAttr(m *api.Attr) *attr.Attr {
+	if m == nil {
+		return nil
+	}
+	return &attr.Attr{
+		Mode: m.GetMode(), UID: m.GetUid(), GID: m.GetGid(),
+		ATime: ToTime(m.GetAtimeNs()), CTime: ToTime(m.GetCtimeNs()), Link: string(m.GetLink()),
+	}
+}
+
+// FromTime returns Unix nanoseconds; 0 for the zero time.
+func FromTime(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixNano()
+}
+
+// ToTime is the reverse of FromTime.
+func ToTime(ns int64) time.Time {
+	if ns == 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, ns)
+}
+
+// FromChange returns the message of c.
+func FromChange(c attr.Change) *api.AttrChange {
+	m := &api.AttrChange{Mode: c.Mode, Uid: c.UID, Gid: c.GID}
+	if c.ATime != nil {
+		m.AtimeNs = new(c.ATime.UnixNano())
+	}
+	if c.MTime != nil {
+		m.MtimeNs = new(c.MTime.UnixNano())
+	}
+	for name, value := range c.Xattrs {
+		m.Xattrs = append(m.Xattrs, &api.Xattr{Name: []byte(name), Value: value})
+	}
+	return m
+}
+
+// ToChange is the reverse of FromChange.
+func ToChange(m *api.AttrChange) attr.Change {
+	if m == nil {
+		return attr.Change{}
+	}
+	c := attr.Change{Mode: m.Mode, UID: m.Uid, GID: m.Gid}
+	if m.AtimeNs != nil {
+		c.ATime = new(time.Unix(0, m.GetAtimeNs()))
+	}
+	if m.MtimeNs != nil {
+		c.MTime = new(time.Unix(0, m.GetMtimeNs()))
+	}
+	if len(m.GetXattrs()) > 0 {
+		c.Xattrs = make(map[string][]byte)
+	}
+	for _, x := range m.GetXattrs() {
+		c.Xattrs[string(x.GetName())] = x.GetValue()
+	}
+	return c
+}
