@@ -306,7 +306,7 @@ func (d *dir) refreshLimits() {
 	}
 	st := d.ledger.state()
 	keep := int64(float64(room.Total) * d.cfg.FreeShare)
-	limit := min(int64(d.cfg.Capacity), st.used-st.reserved+room.Free-keep)
+	limit := min(d.capacity(), st.used-st.reserved+room.Free-keep)
 	inodes := int64(1 << 62)
 	if room.TotalInodes > 0 {
 		inodes = st.inodes + room.FreeInodes - int64(float64(room.TotalInodes)*d.cfg.FreeShare)

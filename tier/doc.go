@@ -54,6 +54,9 @@
 // whether it is still there. The scrubber (scrub.go) goes over all pages
 // round and round, and writes those that are damaged again in their place.
 //
+// A finished local file that lies in a cache directory is cached by a rename instead
+// of a copy (adopt.go). Whoever writes such files sets room aside for them (aside.go).
+//
 // A file of which every page is there can be handed out (HandOut): somebody
 // else reads it by a descriptor of his own, which the store does not have to
 // remember, since it asks the kernel before it takes anything away. What is then

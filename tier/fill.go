@@ -313,10 +313,17 @@ func (r *Reservation) commit(f *openFile, page int64, crc uint32, cost, doubts i
 	defer p.mu.Unlock()
 	f.refs--
 	p.flags |= partLogged
+	return r.show(f, page, crc, cost, doubts), nil
+}
+
+// show makes a recorded page present, and reports whether it is in the cache by this
+// call. p.mu is held.
+func (r *Reservation) show(f *openFile, page int64, crc uint32, cost, doubts int64) bool {
+	d, p := r.d, r.p
 	u := p.unitOf(page)
 	if u.hasPage(page) {
 		r.refund(cost)
-		return false, nil
+		return false
 	}
 	g := p.geometry()
 	used := d.fillCost(u, page)
@@ -326,16 +333,16 @@ func (r *Reservation) commit(f *openFile, page int64, crc uint32, cost, doubts i
 	u.setPage(page, crc, d.wrote(f, partPage{p, page}, doubts))
 	if p.has(partDead) { // dropped meanwhile: for the handles alone
 		d.ledger.hold(used)
-		return false, nil
+		return false
 	}
 	if !u.isKept() {
 		d.orderOf(p).add(u)
 	}
 	if p.has(partCopy) {
-		return false, nil
+		return false
 	}
 	r.spend(g.Page(page).Length, func() { r.s.gained(u, g.Page(page).Length) })
-	return true, nil
+	return true
 }
 
 // gained counts a page that u has now. With its first one a part enters the path

@@ -74,7 +74,7 @@ func (d *dir) recover() (*recovery, error) {
 	}
 	d.refreshLimits()
 	st := d.ledger.state()
-	if st.limit < int64(d.cfg.Capacity) {
+	if st.limit < d.capacity() {
 		d.log.Warn("file system is too full: the cache directory keeps less than its capacity",
 			slog.Int64("capacity_bytes", int64(d.cfg.Capacity)), slog.Int64("limit_bytes", st.limit), slog.Int64("used_bytes", st.used))
 	}

@@ -39,6 +39,7 @@ type Store struct {
 	byNumber [maxNumbers]*dir // each set before a part has its number
 	cluster  atomic.Pointer[string]
 	missed   missedDrops
+	aside    sync.Map // bytes that are set aside, by the root of their directory
 
 	moves   moveQueue
 	recalls recalls

@@ -1,0 +1,25 @@
+package tier
+
+import "path/filepath"
+
+// SetAside counts bytes of a cache directory's capacity as taken by somebody else. It
+// replaces what an earlier call said, so 0 gives the room back. Run evicts what no
+// longer fits. The amount holds until Close, also for a directory that fails and comes
+// back. The cache keeps the smallest capacity that can be configured.
+func (s *Store) SetAside(dir string, bytes int64) {
+	dir = filepath.Clean(dir)
+	s.aside.Store(dir, max(bytes, 0))
+	for _, d := range s.current() {
+		if d.root == dir && d.failure() == nil {
+			d.refreshLimits()
+			s.hurry()
+		}
+	}
+}
+
+// capacity returns what is configured, less what is set aside.
+func (d *dir) capacity() int64 {
+	value, _ := d.store.aside.Load(d.root)
+	aside, _ := value.(int64)
+	return max(int64(d.cfg.Capacity)-aside, minCapacity)
+}
