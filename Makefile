@@ -190,6 +190,11 @@ bench-peers: $(TOOLS)/versitygw ## the same work on JuiceFS, geesefs and rclone,
 	$(GO) build -o bin/bench-peers ./bench/peers
 	exec bin/bench-peers $(BENCH_FLAGS)
 
+.PHONY: bench-writes
+bench-writes: build $(TOOLS)/versitygw ## writing through a mount beside its targets, and beside the peers that are on PATH (BENCH_FLAGS='-only small -runs 1')
+	$(GO) build -o bin/bench-writes ./bench/writes
+	exec bin/bench-writes $(BENCH_FLAGS)
+
 .PHONY: bench-python
 bench-python: build $(TOOLS)/versitygw $(PYTHON_ENV) ## the Python package and boto3 beside local files and the origin, as root (BENCH_FLAGS)
 	$(if $(HAVE_PYTHON),$(install-python),$(no-python))

@@ -2,10 +2,10 @@ package rig
 
 import (
 	"bufio"
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 )
 
 // Requests are counts of requests that an S3 server answered.
@@ -20,31 +20,42 @@ func (r Requests) Sub(o Requests) Requests {
 	return Requests{Gets: r.Gets - o.Gets, Heads: r.Heads - o.Heads, Others: r.Others - o.Others}
 }
 
-// CountRequests reads versitygw's access log to its present end: a line a
-// request, in the layout of Amazon's server access logs, with operations
-// named "s3_GetObject".
+// CountRequests sums up versitygw's access log to its present end.
 func CountRequests(path string) (Requests, error) {
+	all, err := countOperations(path)
+	r := Requests{Gets: all["GetObject"], Heads: all["HeadObject"]}
+	for _, n := range all {
+		r.Others += n
+	}
+	r.Others -= r.Gets + r.Heads
+	return r, err
+}
+
+// countOperations reads the access log: a line a request, in the layout of Amazon's
+// server access logs, with operations named "s3_GetObject" and the key behind them.
+func countOperations(path string) (map[string]int64, error) {
+	all := map[string]int64{}
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return Requests{}, nil // nothing was asked yet
+		return all, nil // nothing was asked yet
 	} else if err != nil {
-		return Requests{}, err
+		return nil, err
 	}
 	defer f.Close()
-	var r Requests
 	lines := bufio.NewScanner(f)
 	for lines.Scan() {
-		switch line := lines.Bytes(); {
-		case bytes.Contains(line, []byte(" s3_GetObject ")):
-			r.Gets++
-		case bytes.Contains(line, []byte(" s3_HeadObject ")):
-			r.Heads++
-		case bytes.Contains(line, []byte(" s3_")):
-			r.Others++
+		_, rest, found := strings.Cut(lines.Text(), " s3_")
+		if !found {
+			continue
 		}
+		operation, rest, _ := strings.Cut(rest, " ")
+		if key, _, _ := strings.Cut(rest, " "); operation == "PutObject" && strings.HasSuffix(key, "/") {
+			operation = "PutDirectory"
+		}
+		all[operation]++
 	}
 	if err := lines.Err(); err != nil {
-		return Requests{}, fmt.Errorf("access log: %w", err)
+		return nil, fmt.Errorf("access log: %w", err)
 	}
-	return r, nil
+	return all, nil
 }

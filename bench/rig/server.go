@@ -52,6 +52,10 @@ func (s *Server) PID() int { return s.proc.PID() }
 // Requests returns how many requests the server has answered.
 func (s *Server) Requests() (Requests, error) { return CountRequests(accessLog(s.dir)) }
 
+// Operations returns the same by S3's names of operations, such as "UploadPart". The PUT
+// of a directory's marker counts as "PutDirectory".
+func (s *Server) Operations() (map[string]int64, error) { return countOperations(accessLog(s.dir)) }
+
 // Stop ends the server.
 func (s *Server) Stop() error { return s.proc.Stop() }
 

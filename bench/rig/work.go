@@ -202,26 +202,33 @@ func CopySet(ctx context.Context, root string, d Dataset) error {
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
 		}
-		if err := writeContent(path, o, buf); err != nil {
+		if err := writeContent(ctx, path, NewContent(o.Key, o.Size), buf, false); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func writeContent(path string, o Object, buf []byte) (err error) {
-	f, err := os.Create(path)
+func writeContent(ctx context.Context, path string, content *Content, buf []byte, fsync bool) (err error) {
+	// os.Create would ask a FUSE mount whether the file can be polled.
+	fd, err := unix.Open(path, unix.O_WRONLY|unix.O_CREAT|unix.O_TRUNC|unix.O_CLOEXEC, 0o644)
 	if err != nil {
-		return err
+		return &os.PathError{Op: "create", Path: path, Err: err}
 	}
+	f := os.NewFile(uintptr(fd), path)
 	defer func() { err = errors.Join(err, f.Close()) }()
-	content := NewContent(o.Key, o.Size)
-	for off := int64(0); off < o.Size; off += int64(len(buf)) {
-		p := buf[:min(int64(len(buf)), o.Size-off)]
+	for off := int64(0); off < content.size; off += int64(len(buf)) {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		p := buf[:min(int64(len(buf)), content.size-off)]
 		content.ReadAt(p, off)
 		if _, err := f.Write(p); err != nil {
 			return err
 		}
+	}
+	if fsync {
+		return f.Sync()
 	}
 	return nil
 }

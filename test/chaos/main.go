@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/bench/rig"
+	"millrace/internal/testenv"
 	"millrace/test/hosts"
 	"millrace/test/trial"
 )
@@ -22,6 +23,10 @@ import (
 const settle = 2 * time.Minute
 
 func main() {
+	if !hosts.Inside() {
+		// This fetches Hadoop's jars while there is a network. startHDFS tells of a failure.
+		_ = testenv.HadoopFS.Missing()
+	}
 	os.Exit(hosts.Main(func() int { return rig.Main("chaos", run) }, settle))
 }
 

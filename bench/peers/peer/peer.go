@@ -34,6 +34,7 @@ type Place struct {
 	Bucket   string
 	Dir      string // of its own, for caches and metadata
 	Point    string // where it is mounted
+	Writable bool   // it is going to be written
 }
 
 // Peer is a file system over S3. The functions return the arguments of its
@@ -93,7 +94,7 @@ func Known() []Peer {
 			Mount: func(p Place) []string {
 				return []string{
 					"mount", ":s3:" + p.Bucket, p.Point, "--s3-provider", "Other", "--s3-endpoint", p.Endpoint.URL, "--s3-env-auth",
-					"--read-only", "--vfs-cache-mode", "full", "--cache-dir", cacheDir(p), "--config", os.DevNull,
+					fmt.Sprint("--read-only=", !p.Writable), "--vfs-cache-mode", "full", "--cache-dir", cacheDir(p), "--config", os.DevNull,
 				}
 			},
 		},
@@ -154,7 +155,7 @@ func (e Peer) Setup(ctx context.Context, p Place, sets ...rig.Dataset) error {
 			return err
 		}
 	}
-	if !e.Copies {
+	if !e.Copies || len(sets) == 0 {
 		return nil
 	}
 	m, err := e.Start(ctx, p)
