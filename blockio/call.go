@@ -45,6 +45,8 @@ type call struct {
 	corrupt error    // what is wrong with the bytes
 	err     error    // the connection's end
 
+	endFlags uint32 // of the END's header; written like the fields above
+
 	mu        sync.Mutex
 	ranges    []Range // the caller's; nil once it is abandoned
 	at, in    int     // the next byte belongs to ranges[at].Buf[in]

@@ -7,6 +7,7 @@ import (
 
 	"millrace/internal/security"
 	"millrace/internal/size"
+	"millrace/internal/tracing"
 )
 
 // ServerConfig bounds what a Server spends on its peers.
@@ -48,6 +49,8 @@ type ServerConfig struct {
 
 	// Security is how connections are taken.
 	Security security.Transport `toml:"-"`
+	// Tracer exports the spans of requests that clients trace. It may be nil.
+	Tracer *tracing.Tracer `toml:"-"`
 }
 
 // DefaultServerConfig returns the values that suit a worker.

@@ -138,10 +138,10 @@ func (c *Conn) Close() error {
 	return nil
 }
 
-// do sends a request and waits for its END. If it returns nil, k holds the
+// exchange sends a request and waits for its END. If it returns nil, k holds the
 // outcome and is the caller's to recycle; otherwise k is no longer the
 // caller's.
-func (c *Conn) do(ctx context.Context, op string, k *call, head *header, payload []byte) error {
+func (c *Conn) exchange(ctx context.Context, op string, k *call, head *header, payload []byte) error {
 	if err := c.takeSlot(ctx, op, head.Priority); err != nil {
 		c.recycle(k)
 		return err

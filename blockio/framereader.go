@@ -300,7 +300,7 @@ func (c *Conn) endCall(k *call, h *header, e *endPayload) error {
 	if h.PlacementEpoch > c.epoch.Load() {
 		c.epoch.Store(h.PlacementEpoch)
 	}
-	k.end, k.crcs, k.handle = *e, e.CRCs, h.Handle
+	k.end, k.crcs, k.handle, k.endFlags = *e, e.CRCs, h.Handle, h.Flags
 	c.slots.give(k.priority)
 	if k.finish() {
 		return nil

@@ -33,7 +33,6 @@ func FuzzHeader(f *testing.F) {
 			return
 		}
 		b = bytes.Clone(b[:headerSize])
-		clear(b[56:60]) // reserved
 		fixCRC(b)
 		h, err := parseHeader(b)
 		if err != nil {

@@ -13,6 +13,7 @@ import (
 // that contexts derived from it stay right for as long as they live.
 type requestContext struct {
 	parent context.Context //nolint:containedctx // this is a context; parent answers Value
+	single bool            // it has values of its request, and is not used again
 
 	mu       sync.Mutex
 	deadline time.Time
@@ -91,5 +92,5 @@ func (c *requestContext) finish() (reusable bool) {
 	c.cancel(context.Canceled)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.done == nil
+	return c.done == nil && !c.single
 }

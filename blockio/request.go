@@ -7,6 +7,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/tracing"
 )
 
 // smallSize is up to how many bytes a request gathers before it sends them:
@@ -26,6 +27,7 @@ type request struct {
 	ranges []block.Extent
 	read   ReadRequest // the range that is being read, and what holds for all
 	ctx    *requestContext
+	span   *tracing.Span // nil unless the client asked for it
 
 	unjudged bool // the verdict about the handle is over
 
@@ -80,6 +82,7 @@ func (r *request) run() {
 	if r.passed != nil {
 		var passed bool
 		if passed, err = r.pass(err); passed {
+			r.endTrace(nil)
 			return
 		}
 	}
@@ -160,7 +163,7 @@ func (r *request) pass(err error) (passed bool, _ error) {
 func (r *request) endHeader() header {
 	return header{
 		RequestID: r.head.RequestID, Handle: r.head.Handle, Block: r.head.Block,
-		PlacementEpoch: r.conn.srv.epoch.Load(), TraceID: r.head.TraceID,
+		PlacementEpoch: r.conn.srv.epoch.Load(), TraceID: r.head.TraceID, Flags: r.endFlags(),
 	}
 }
 
@@ -172,6 +175,7 @@ func (r *request) answer(err error) answer {
 		a.head.Handle = r.opened
 	}
 	r.conn.srv.metrics.ended(&r.head, a.end.Failed, r.written)
+	r.endTrace(err)
 	return a
 }
 

@@ -282,6 +282,7 @@ func (c *serverConn) prepare(ctx context.Context, r *request) error {
 	if h.TimeoutMS != 0 {
 		timeout = min(timeout, time.Duration(h.TimeoutMS)*time.Millisecond)
 	}
+	ctx = r.beginTrace(ctx)
 	r.ctx.start(ctx, r.started.Add(timeout))
 	if h.Op == opClose {
 		r.handle = c.takeFile(h.Handle)

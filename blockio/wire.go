@@ -89,6 +89,7 @@ type header struct {
 	Generation     uint64
 	PlacementEpoch uint64
 	TraceID        uint64
+	SpanID         uint32
 }
 
 // appendHeader appends the encoding of h to b.
@@ -106,7 +107,7 @@ func appendHeader(b []byte, h *header) []byte {
 	b = le.AppendUint64(b, h.Generation)
 	b = le.AppendUint64(b, h.PlacementEpoch)
 	b = le.AppendUint64(b, h.TraceID)
-	b = le.AppendUint32(b, 0) // reserved
+	b = le.AppendUint32(b, h.SpanID)
 	return le.AppendUint32(b, block.Checksum(b[start:start+headerSize-4]))
 }
 
@@ -131,6 +132,7 @@ func parseHeader(b []byte) (header, error) {
 		Generation:     le.Uint64(b[32:]),
 		PlacementEpoch: le.Uint64(b[40:]),
 		TraceID:        le.Uint64(b[48:]),
+		SpanID:         le.Uint32(b[56:]),
 	}
 	least, most, known := h.Op.bounds()
 	switch {

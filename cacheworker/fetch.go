@@ -12,9 +12,9 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/tracing"
 	"millrace/internal/wait"
 	"millrace/tier"
-	"millrace/ufs"
 )
 
 // fetcher brings missing pages from the under-stores into the tier: at most
@@ -29,6 +29,7 @@ type fetcher struct {
 	lanes     *lanes // what loads may have of them
 	fetchSize int64  // bytes of one request, a multiple of the page size
 	counters  *counters
+	times     fetchTimes
 	log       *slog.Logger
 
 	crew *crew // flies
@@ -43,7 +44,7 @@ type fetcher struct {
 func newFetcher(cfg Config, store *tier.Store, mounts *mountTable, placed *ownership, c *counters, log *slog.Logger) *fetcher {
 	return &fetcher{
 		tier: store, mounts: mounts, placed: placed, inflight: newGate(int64(cfg.MaxInflightBytes)), fetchSize: int64(cfg.FetchSize),
-		counters: c, log: log, crew: newCrew(cfg.FetchConcurrency),
+		counters: c, times: newFetchTimes(), log: log, crew: newCrew(cfg.FetchConcurrency),
 		flights: make(map[block.FileID][]*flight), loose: make(map[block.FileID][]*looseBytes),
 		rooms: make(map[block.FileID][]*loadRoom), lanes: newLanes(cfg.FetchConcurrency, int64(cfg.MaxInflightBytes)),
 	}
@@ -131,6 +132,7 @@ func (f *fetcher) join(ctx context.Context, t *block.Ticket, h *tier.Handle, pag
 		switch {
 		case fl.first <= page && page < fl.end:
 			fl.hurry(u)
+			fl.explain(ctx, u)
 			return fl, nil
 		case fl.first > page:
 			end = min(end, fl.first)
@@ -148,6 +150,7 @@ func (f *fetcher) join(ctx context.Context, t *block.Ticket, h *tier.Handle, pag
 	fctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	fl := newFlight(page, end, u, cancel)
 	fl.replica, fl.room = h.Replica(), room
+	fl.explain(ctx, u)
 	f.flights[t.FileID] = append(f.flights[t.FileID], fl)
 	f.crew.do(func() { f.fly(fctx, t, fl) })
 	return fl, nil
@@ -161,7 +164,13 @@ func (f *fetcher) fly(ctx context.Context, t *block.Ticket, fl *flight) {
 	defer fl.cancel()
 	defer f.dropRoom(fl.room)
 	early := urgency(fl.urgent.Load()) == urgentAhead
+	name := "fetch"
+	if early {
+		name = "fetch ahead"
+	}
+	ctx, span := tracing.StartShared(ctx, name, &fl.origin)
 	err := f.fetch(ctx, t, fl)
+	span.End(err)
 	if err == nil && early {
 		f.welcome(t, fl)
 	}
@@ -273,7 +282,7 @@ const (
 // did not fill; cut says that an answer began to arrive and ended early.
 func (f *fetcher) receivePages(ctx context.Context, t *block.Ticket, m *mount, page int64, fl *flight, turn *laneTurn, h *tier.Handle, room *tier.Reservation) (reached int64, cut bool, err error) {
 	geo := t.Geometry()
-	body, err := m.store.Read(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length}, geo.PagesExtent(page, fl.end))
+	body, err := f.readStore(ctx, m, t, geo.PagesExtent(page, fl.end), &fl.origin)
 	if err != nil {
 		return page, false, err
 	}
@@ -326,8 +335,12 @@ func readFull(body io.Reader, p []byte, last bool) error {
 // enter waits until n more bytes and one more request to the mount may be in
 // flight.
 func (f *fetcher) enter(ctx context.Context, m *mount, n int64, urgent *atomic.Int32) (leave func(), err error) {
+	began, forReader := time.Now(), urgency(urgent.Load()) == urgentRead
 	if err := f.inflight.enter(ctx, m.share, n, urgent); err != nil {
 		return nil, err
+	}
+	if forReader {
+		f.times.queued.Observe(time.Since(began).Seconds())
 	}
 	return func() { f.inflight.leave(m.share, n) }, nil
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+
+	"millrace/internal/tracing"
 )
 
 // flight is one fetch of a run of adjacent pages of one file, shared by all
@@ -15,6 +17,7 @@ type flight struct {
 	urgent     atomic.Int32  // of the most urgent who waits; an urgency
 	hurried    chan struct{} // closed when a reader joins that of a load; nil for others
 	cancel     context.CancelFunc
+	origin     tracing.Origin
 
 	mu      sync.Mutex
 	next    int64 // pages before it are in the tier

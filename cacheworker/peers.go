@@ -16,6 +16,7 @@ import (
 	"millrace/blockio"
 	"millrace/internal/doubt"
 	"millrace/internal/errs"
+	"millrace/internal/tracing"
 	"millrace/tier"
 )
 
@@ -135,6 +136,7 @@ func (p *peers) have(ctx context.Context, from *api.Holder, t *block.Ticket, fir
 
 	read := reading{p: p, from: from, t: t, urgent: &fl.urgent, through: through}
 	next, err = p.receive(ctx, &read, first, end, func(page int64, data []byte) error {
+		fl.origin.Add(tracing.Peer)
 		if !h.Has(page) {
 			if _, err := room.Fill(page, data); err != nil {
 				return &unkeptError{err}

@@ -13,6 +13,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/internal/errs"
+	"millrace/internal/tracing"
 	"millrace/tier"
 )
 
@@ -347,6 +348,9 @@ func (r *reader) direct(ctx context.Context, e block.Extent) error {
 	}
 	if r.replica {
 		n, err := r.w.fetcher.peers.pass(ctx, r.t, e, r.urgent, r.to.Write)
+		if n > 0 {
+			tracing.From(ctx).Note(tracing.Peer)
+		}
 		if e = (block.Extent{Offset: e.Offset + n, Length: e.Length - n}); err != nil || e.IsEmpty() {
 			return err
 		}

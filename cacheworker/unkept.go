@@ -8,7 +8,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
-	"millrace/ufs"
+	"millrace/internal/tracing"
 )
 
 // looseBytes are a piece of a file on its way from the under-store, or from a
@@ -22,6 +22,7 @@ type looseBytes struct {
 	done   chan struct{} // closed when buf or err is there
 	buf    *[chunkSize]byte
 	err    error
+	origin tracing.Origin
 
 	refs int // readers, and the fetch; guarded by the fetcher's lock
 }
@@ -49,6 +50,7 @@ func (f *fetcher) unkeptPiece(ctx context.Context, t *block.Ticket, e block.Exte
 		return err
 	}
 	defer f.dropLoose(l)
+	tracing.From(ctx).Join(&l.origin)
 	select {
 	case <-l.done:
 	case <-ctx.Done():
@@ -126,6 +128,7 @@ func (f *fetcher) dropLoose(l *looseBytes) {
 func (f *fetcher) receive(ctx context.Context, t *block.Ticket, l *looseBytes) error {
 	if f.peers != nil && !t.Unsettled {
 		if l.buf = f.peers.borrow(ctx, t, l.e, &l.urgent); l.buf != nil {
+			l.origin.Add(tracing.Peer)
 			return nil
 		}
 	}
@@ -139,7 +142,7 @@ func (f *fetcher) receive(ctx context.Context, t *block.Ticket, l *looseBytes) e
 		return err
 	}
 	defer leave()
-	body, err := m.store.Read(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length}, l.e)
+	body, err := f.readStore(ctx, m, t, l.e, &l.origin)
 	if err != nil {
 		return err
 	}

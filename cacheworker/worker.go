@@ -23,6 +23,7 @@ import (
 	"millrace/internal/feature"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
+	"millrace/internal/tracing"
 	"millrace/tier"
 	"millrace/ufs"
 )
@@ -48,6 +49,8 @@ type Deps struct {
 	Security security.Transport
 	// Data plane bounds; the zero value is blockio's default.
 	DataPlane blockio.ServerConfig
+	// Tracer exports the spans of reads that clients trace. It may be nil.
+	Tracer *tracing.Tracer
 }
 
 // Worker serves cached blocks. Make it with New; all its methods are safe for
@@ -106,7 +109,7 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 		deps.DataPlane.CongestionControl = cfg.CongestionControl
 		deps.DataPlane.DescriptorUIDs = cfg.DescriptorUIDs
 	}
-	deps.DataPlane.Security = deps.Security
+	deps.DataPlane.Security, deps.DataPlane.Tracer = deps.Security, deps.Tracer
 	w := &Worker{
 		cfg: cfg, log: log, tier: deps.Store, deps: deps, identity: id,
 		counters: &counters{}, stopping: make(chan struct{}), placed: &ownership{self: id.current().WorkerID}, heat: newHeat(),
@@ -132,6 +135,9 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 		return nil, err
 	}
 	w.fetcher = newFetcher(cfg, deps.Store, w.mounts, w.placed, w.counters, log)
+	if err := w.fetcher.register(reg); err != nil {
+		return nil, err
+	}
 	w.claims = newLoadClaims(deps.Store)
 	w.loader = newLoader(w, cfg.LoadConcurrency, w.capacity().most)
 	w.data = blockio.NewServer(deps.DataPlane, blockio.Identity{WorkerID: id.current().WorkerID, BootID: deps.BootID}, w, log, reg)

@@ -182,6 +182,9 @@ func (c *Client) register(reg prometheus.Registerer) (undo func(), err error) {
 		counter("opens_total", opens, "mode", "passthrough", &c.opensPassthrough),
 		counter("hedges_total", hedges, "event", "begun", &c.hedgesBegun),
 		counter("hedges_total", hedges, "event", "won", &c.hedgesWon),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "millrace_client_local_read_bytes_total", Help: "Bytes read from cached files of this host without a request to a worker.",
+		}, func() float64 { return float64(c.descriptors.bytes.Load()) }),
 	} {
 		if err := reg.Register(m); err != nil {
 			undo()

@@ -13,6 +13,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/tracing"
 )
 
 const (
@@ -165,6 +166,7 @@ func (f *File) read(ctx context.Context, p []byte, off int64, lend lending) (n i
 		p, atEnd = p[:left], io.EOF
 	}
 	if l, ok := f.readLocal(p, off, lend); ok {
+		tracing.From(ctx).Note(tracing.LocalFile)
 		return len(p), l, atEnd
 	}
 	n, l, err = f.readPieces(ctx, time.Now().Add(f.c.cfg.ReadRetryFor.Std()), p, off, lend)

@@ -63,6 +63,7 @@ func (f *fsys) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenO
 	f.metrics.open(passed, why)
 	switch out.OpenFlags = gofuse.FOPEN_NOFLUSH; {
 	case passed:
+		f.metrics.passedBytes.Add(float64(o.size))
 		out.OpenFlags |= gofuse.FOPEN_PASSTHROUGH
 		out.BackingID = o.opening.backing
 	case o.opening.direct:

@@ -8,6 +8,8 @@ type metrics struct {
 	passed    prometheus.Counter
 	copied    map[reason]prometheus.Counter // constant
 	all       []prometheus.Collector
+
+	passedBytes prometheus.Counter
 }
 
 func newMetrics() *metrics {
@@ -26,7 +28,11 @@ func newMetrics() *metrics {
 	for _, r := range reasons() {
 		m.copied[r] = opens.WithLabelValues("copy", string(r))
 	}
-	m.all = []prometheus.Collector{m.readBytes, opens}
+	m.passedBytes = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "millrace_fuse_passthrough_opened_bytes_total",
+		Help: "Sizes of the files opened for passthrough. The kernel does not tell how much of them it reads.",
+	})
+	m.all = []prometheus.Collector{m.readBytes, m.passedBytes, opens}
 	return m
 }
 

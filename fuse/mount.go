@@ -19,6 +19,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/errs"
+	"millrace/internal/tracing"
 )
 
 // maxRequest bounds one read of the kernel, in bytes. Linux has twice as much
@@ -36,6 +37,7 @@ type Mount struct {
 	client Client
 	log    *slog.Logger
 	reg    prometheus.Registerer
+	tracer *tracing.Tracer
 
 	device    string // of the kernel's FUSE
 	spliced   span
@@ -109,6 +111,8 @@ func (m *Mount) run(ctx context.Context) error {
 	fs := newFsys(&m.cfg, m.look, root, m.client, req, counts, m.log)
 	fs.spliced, fs.backer = m.spliced, m.backer
 	counts.watch(fs)
+	observed := newObserver(fs, fs, m.tracer)
+	defer observed.followers.serve(serving, m.log)()
 	unregister, err := counts.register(m.reg)
 	if err != nil {
 		return err
@@ -116,7 +120,7 @@ func (m *Mount) run(ctx context.Context) error {
 	defer unregister()
 
 	defer makeReadersRoom()()
-	server, err := m.mount(ctx, fs, point)
+	server, err := m.mount(ctx, observed, point)
 	if err != nil {
 		return err
 	}
@@ -192,7 +196,7 @@ func (m *Mount) prepare(ctx context.Context) (string, error) {
 	return point, nil
 }
 
-func (m *Mount) mount(ctx context.Context, fs *fsys, point string) (*gofuse.Server, error) {
+func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string) (*gofuse.Server, error) {
 	if err := checkDevice(m.device); err != nil {
 		return nil, err
 	}

@@ -10,7 +10,10 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"millrace/internal/tracing"
 )
 
 // requests gives each request of the kernel that may take time its context.
@@ -29,6 +32,7 @@ type requests struct {
 	workers sync.WaitGroup
 	pool    sync.Pool
 	wake    chan struct{}
+	spans   requestSpans
 
 	mu       sync.Mutex
 	first    *request // of those under way
@@ -58,6 +62,9 @@ func (r *requests) context(interrupt <-chan struct{}, pid uint32) *request {
 		q.forgetFirst = func() bool { return q.unhook(0) }
 	}
 	q.interrupt, q.pid = interrupt, pid
+	if span := r.spans.of(interrupt); span != q.span.Load() {
+		q.span.Store(span)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if q.next = r.first; q.next != nil {
@@ -142,7 +149,8 @@ func (r *requests) look() bool {
 // request is the context of one request of the kernel. It is used again for
 // another, unless it was canceled.
 type request struct {
-	of *requests
+	of   *requests
+	span atomic.Pointer[tracing.Span]
 
 	// Guarded by of.mu.
 	interrupt  <-chan struct{} // closed by the kernel's INTERRUPT
@@ -162,7 +170,12 @@ type request struct {
 func (*request) Deadline() (time.Time, bool) { return time.Time{}, false }
 
 // Value implements context.Context.
-func (*request) Value(any) any { return nil }
+func (q *request) Value(key any) any {
+	if _, ok := key.(tracing.Key); ok {
+		return q.span.Load()
+	}
+	return nil
+}
 
 // Done implements context.Context.
 func (q *request) Done() <-chan struct{} { return q.done }

@@ -1,0 +1,101 @@
+package cacheworker
+
+import (
+	"context"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"millrace/block"
+	"millrace/internal/errs"
+	"millrace/internal/tracing"
+	"millrace/ufs"
+)
+
+// fetchTimes tell an operator whether the under-store or the worker's own limits make
+// misses slow.
+type fetchTimes struct {
+	queued, firstByte prometheus.Histogram
+}
+
+func newFetchTimes() fetchTimes {
+	histogram := func(name, help string) prometheus.Histogram {
+		return prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "millrace_worker_" + name, Help: help,
+			Buckets: []float64{.001, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10, 30},
+		})
+	}
+	return fetchTimes{
+		queued:    histogram("fetch_queue_seconds", "Time that fetches for waiting readers were held back by fetch_concurrency or max_inflight_bytes."),
+		firstByte: histogram("ufs_first_byte_seconds", "Time until an under-store delivered the first byte of a read, retries included."),
+	}
+}
+
+// register adds the fetcher's metrics to reg.
+func (f *fetcher) register(reg prometheus.Registerer) error {
+	g := f.inflight
+	gauge := func(name, help string, value func() int64) error {
+		return reg.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "millrace_worker_" + name, Help: help}, func() float64 {
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			return float64(value())
+		}))
+	}
+	return errs.Wrap(errors.Join(
+		reg.Register(f.times.queued), reg.Register(f.times.firstByte),
+		gauge("fetches_queued", "Fetches that fetch_concurrency or max_inflight_bytes holds back.", func() int64 { return int64(len(g.waiters)) }),
+		gauge("inflight_bytes", "Bytes of the fetches that are under way.", func() int64 { return g.size - g.free }),
+		gauge("inflight_limit_bytes", "The setting max_inflight_bytes. One under-store gets three quarters of it.", func() int64 { return g.size }),
+	), "register worker metrics", "")
+}
+
+// readStore reads e from the under-store, measures that, and notes it in origin.
+func (f *fetcher) readStore(ctx context.Context, m *mount, t *block.Ticket, e block.Extent, origin *tracing.Origin) (io.ReadCloser, error) {
+	origin.Add(tracing.UnderStore)
+	span := tracing.From(ctx).Child("under-store read", tracing.Client)
+	span.SetRange(t.Path, e.Offset, e.Length)
+	asked := time.Now()
+	body, err := m.store.Read(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length}, e)
+	if err != nil {
+		span.End(err)
+		return nil, err
+	}
+	return &timedBody{body: body, asked: asked, firstByte: f.times.firstByte, span: span}, nil
+}
+
+// timedBody is an under-store's answer whose first byte and end are measured.
+type timedBody struct {
+	body      io.ReadCloser
+	asked     time.Time
+	firstByte prometheus.Observer // nil once that has come
+	span      *tracing.Span
+	err       error
+}
+
+func (b *timedBody) Read(p []byte) (int, error) {
+	n, err := b.body.Read(p)
+	if n > 0 && b.firstByte != nil {
+		took := time.Since(b.asked)
+		b.firstByte.Observe(took.Seconds())
+		b.firstByte = nil
+		b.span.SetInt("millrace.first_byte_us", took.Microseconds())
+	}
+	if err != nil && !errors.Is(err, io.EOF) {
+		b.err = err
+	}
+	return n, err
+}
+
+func (b *timedBody) Close() error {
+	b.span.End(b.err)
+	return b.body.Close()
+}
+
+// explain makes the flight a source of the read that ctx traces, unless that only reads ahead.
+func (fl *flight) explain(ctx context.Context, u urgency) {
+	if u != urgentAhead {
+		tracing.From(ctx).Join(&fl.origin)
+	}
+}
