@@ -1,0 +1,120 @@
+# Alert rules for Millrace. Add this file to rule_files in prometheus.yml.
+#
+# They expect that the names of the scrape jobs contain "millrace", and that the masters of
+# one cluster share a job. docs/monitoring.md explains the metrics.
+groups:
+  - name: millrace-health
+    rules:
+      - alert: MillraceProcessDown
+        expr: up{job=~".*millrace.*"} == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} does not answer Prometheus.'
+          description: 'Start the process, or look in its log for why it ended.'
+      - alert: MillraceNotReady
+        expr: millrace_ready == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The {{ $labels.role }} at {{ $labels.instance }} runs, but cannot serve.'
+          description: 'Its page /readyz gives the reason.'
+      - alert: MillraceNoLeader
+        expr: sum by (job, namespace) (millrace_master_leader) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: 'No master leads. Changes are refused; known files can still be read.'
+          description: 'More than half of the masters must run and reach each other. Run "millrace doctor".'
+      - alert: MillraceNoLiveWorker
+        expr: max by (job, namespace) (millrace_master_workers{state="live"}) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'No worker is live, so reads fail.'
+          description: 'Start a worker. "millrace workers ls" lists the known ones.'
+      - alert: MillraceWorkerLost
+        expr: max by (job, namespace) (millrace_master_workers{state="lost"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A worker is lost, and its files are fetched again.'
+          description: '"millrace workers ls" names it. Start it, or remove it with "millrace workers forget".'
+      - alert: MillraceCacheDirectoryFailed
+        expr: millrace_tier_directory_up == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The cache directory {{ $labels.dir }} of {{ $labels.instance }} is out of service.'
+          description: 'Reads go on without it. Look in the log of the worker, and replace the disk.'
+      - alert: MillraceUnderStoreFails
+        expr: millrace_master_ufs_up == 0 or millrace_worker_ufs_up == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The under-store at {{ $labels.mount }} does not serve {{ $labels.instance }}.'
+          description: '"millrace status" gives the reason.'
+      - alert: MillraceDamagedPages
+        expr: increase(millrace_tier_checksum_errors_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} found damaged pages in its cache.'
+          description: 'They are fetched again. Check the disk.'
+      - alert: MillraceMountErrors
+        expr: increase(millrace_fuse_errors_total{errno=~"EIO|ENOSPC"}[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Programs get {{ $labels.errno }} from the mount at {{ $labels.instance }}.'
+          description: 'The log of the mount names the files and the causes.'
+      - alert: MillraceCertificateExpires
+        expr: millrace_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The certificate of {{ $labels.instance }} expires within 30 days.'
+          description: 'Renew it with "millrace certs issue". No restart is needed.'
+  - name: millrace-limits
+    rules:
+      - alert: MillraceCacheTooSmall
+        expr: |-
+          rate(millrace_tier_evicted_bytes_total[15m]) > 1024 * 1024
+          and rate(millrace_tier_evicted_bytes_total[15m]) > 0.5 * rate(millrace_worker_bytes_served_total[15m])
+        for: 1h
+        labels:
+          severity: info
+        annotations:
+          summary: '{{ $labels.instance }} evicts more than half as much as it serves.'
+          description: 'If the same data is read again and again, add cache or workers, or pin what matters.'
+      - alert: MillracePinLimitNear
+        expr: millrace_tier_pinned_bytes / (millrace_tier_pin_limit_bytes > 0) > 0.95
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Pins in {{ $labels.dir }} of {{ $labels.instance }} are near their limit.'
+          description: 'Further files will not be pinned. Unpin something, or raise pin_share.'
+      - alert: MillraceUnderStoreSlow
+        expr: histogram_quantile(0.9, rate(millrace_worker_ufs_first_byte_seconds_bucket[5m])) > 2.5
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'One in ten reads that {{ $labels.instance }} sends to under-stores takes over 2.5 s to begin.'
+          description: 'Check the under-store and the network to it. "millrace load" fetches data before it is needed.'
+      - alert: MillraceFetchesQueue
+        expr: histogram_quantile(0.9, rate(millrace_worker_fetch_queue_seconds_bucket[5m])) > 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Readers wait for the fetch limits of {{ $labels.instance }}.'
+          description: 'If the network has room, raise worker.fetch_concurrency and worker.max_inflight_bytes. Otherwise add workers.'
