@@ -89,6 +89,9 @@ type Entry struct {
 	// The nanoseconds that the time has beyond mtime_ms, plus 1. 0: there are none, or
 	// the master does not say; then an mtime_ms of 0 is unknown.
 	MtimeRest     uint32 `protobuf:"varint,50,opt,name=mtime_rest,json=mtimeRest,proto3" json:"mtime_rest,omitempty"`
+	Writable      bool   `protobuf:"varint,90,opt,name=writable,proto3" json:"writable,omitempty"` // of directories too, as the next two
+	Attr          *Attr  `protobuf:"bytes,91,opt,name=attr,proto3" json:"attr,omitempty"`
+	StrictAttr    bool   `protobuf:"varint,92,opt,name=strict_attr,json=strictAttr,proto3" json:"strict_attr,omitempty"` // changes of attributes that are not kept are refused
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -205,6 +208,27 @@ func (x *Entry) GetMtimeRest() uint32 {
 		return x.MtimeRest
 	}
 	return 0
+}
+
+func (x *Entry) GetWritable() bool {
+	if x != nil {
+		return x.Writable
+	}
+	return false
+}
+
+func (x *Entry) GetAttr() *Attr {
+	if x != nil {
+		return x.Attr
+	}
+	return nil
+}
+
+func (x *Entry) GetStrictAttr() bool {
+	if x != nil {
+		return x.StrictAttr
+	}
+	return false
 }
 
 // UFSMount binds a path of the namespace to an under-store.
@@ -1063,11 +1087,234 @@ func (x *ErrorDetail) GetOutside() bool {
 	return false
 }
 
+// Attr is what a file system keeps beside the bytes; see internal/attr.
+type Attr struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mode          uint32                 `protobuf:"varint,1,opt,name=mode,proto3" json:"mode,omitempty"`
+	Uid           uint32                 `protobuf:"varint,2,opt,name=uid,proto3" json:"uid,omitempty"`
+	Gid           uint32                 `protobuf:"varint,3,opt,name=gid,proto3" json:"gid,omitempty"`
+	AtimeNs       int64                  `protobuf:"varint,4,opt,name=atime_ns,json=atimeNs,proto3" json:"atime_ns,omitempty"` // 0: unknown
+	CtimeNs       int64                  `protobuf:"varint,5,opt,name=ctime_ns,json=ctimeNs,proto3" json:"ctime_ns,omitempty"` // 0: unknown
+	Link          []byte                 `protobuf:"bytes,6,opt,name=link,proto3" json:"link,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Attr) Reset() {
+	*x = Attr{}
+	mi := &file_common_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Attr) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Attr) ProtoMessage() {}
+
+func (x *Attr) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Attr.ProtoReflect.Descriptor instead.
+func (*Attr) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *Attr) GetMode() uint32 {
+	if x != nil {
+		return x.Mode
+	}
+	return 0
+}
+
+func (x *Attr) GetUid() uint32 {
+	if x != nil {
+		return x.Uid
+	}
+	return 0
+}
+
+func (x *Attr) GetGid() uint32 {
+	if x != nil {
+		return x.Gid
+	}
+	return 0
+}
+
+func (x *Attr) GetAtimeNs() int64 {
+	if x != nil {
+		return x.AtimeNs
+	}
+	return 0
+}
+
+func (x *Attr) GetCtimeNs() int64 {
+	if x != nil {
+		return x.CtimeNs
+	}
+	return 0
+}
+
+func (x *Attr) GetLink() []byte {
+	if x != nil {
+		return x.Link
+	}
+	return nil
+}
+
+// AttrChange says which attributes are to be set.
+type AttrChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mode          *uint32                `protobuf:"varint,1,opt,name=mode,proto3,oneof" json:"mode,omitempty"`
+	Uid           *uint32                `protobuf:"varint,2,opt,name=uid,proto3,oneof" json:"uid,omitempty"`
+	Gid           *uint32                `protobuf:"varint,3,opt,name=gid,proto3,oneof" json:"gid,omitempty"`
+	AtimeNs       *int64                 `protobuf:"varint,4,opt,name=atime_ns,json=atimeNs,proto3,oneof" json:"atime_ns,omitempty"`
+	MtimeNs       *int64                 `protobuf:"varint,5,opt,name=mtime_ns,json=mtimeNs,proto3,oneof" json:"mtime_ns,omitempty"`
+	Xattrs        []*Xattr               `protobuf:"bytes,6,rep,name=xattrs,proto3" json:"xattrs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttrChange) Reset() {
+	*x = AttrChange{}
+	mi := &file_common_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttrChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttrChange) ProtoMessage() {}
+
+func (x *AttrChange) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttrChange.ProtoReflect.Descriptor instead.
+func (*AttrChange) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *AttrChange) GetMode() uint32 {
+	if x != nil && x.Mode != nil {
+		return *x.Mode
+	}
+	return 0
+}
+
+func (x *AttrChange) GetUid() uint32 {
+	if x != nil && x.Uid != nil {
+		return *x.Uid
+	}
+	return 0
+}
+
+func (x *AttrChange) GetGid() uint32 {
+	if x != nil && x.Gid != nil {
+		return *x.Gid
+	}
+	return 0
+}
+
+func (x *AttrChange) GetAtimeNs() int64 {
+	if x != nil && x.AtimeNs != nil {
+		return *x.AtimeNs
+	}
+	return 0
+}
+
+func (x *AttrChange) GetMtimeNs() int64 {
+	if x != nil && x.MtimeNs != nil {
+		return *x.MtimeNs
+	}
+	return 0
+}
+
+func (x *AttrChange) GetXattrs() []*Xattr {
+	if x != nil {
+		return x.Xattrs
+	}
+	return nil
+}
+
+// Xattr is an extended attribute.
+type Xattr struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3,oneof" json:"value,omitempty"` // without one it is removed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Xattr) Reset() {
+	*x = Xattr{}
+	mi := &file_common_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Xattr) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Xattr) ProtoMessage() {}
+
+func (x *Xattr) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Xattr.ProtoReflect.Descriptor instead.
+func (*Xattr) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Xattr) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Xattr) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
 var File_common_proto protoreflect.FileDescriptor
 
 const file_common_proto_rawDesc = "" +
 	"\n" +
-	"\fcommon.proto\x12\vmillrace.v1\"\xcc\x02\n" +
+	"\fcommon.proto\x12\vmillrace.v1\"\xb0\x03\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12)\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x15.millrace.v1.FileTypeR\x04type\x12\x12\n" +
@@ -1083,7 +1330,11 @@ const file_common_proto_rawDesc = "" +
 	" \x01(\x03R\vcachedBytes\x12\x16\n" +
 	"\x06spread\x18\v \x01(\bR\x06spread\x12\x1d\n" +
 	"\n" +
-	"mtime_rest\x182 \x01(\rR\tmtimeRest\"\x8e\x02\n" +
+	"mtime_rest\x182 \x01(\rR\tmtimeRest\x12\x1a\n" +
+	"\bwritable\x18Z \x01(\bR\bwritable\x12%\n" +
+	"\x04attr\x18[ \x01(\v2\x11.millrace.v1.AttrR\x04attr\x12\x1f\n" +
+	"\vstrict_attr\x18\\ \x01(\bR\n" +
+	"strictAttr\"\x8e\x02\n" +
 	"\bUFSMount\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x10\n" +
@@ -1166,7 +1417,31 @@ const file_common_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\x12\x18\n" +
-	"\aoutside\x18\x1e \x01(\bR\aoutside*L\n" +
+	"\aoutside\x18\x1e \x01(\bR\aoutside\"\x88\x01\n" +
+	"\x04Attr\x12\x12\n" +
+	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
+	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
+	"\x03gid\x18\x03 \x01(\rR\x03gid\x12\x19\n" +
+	"\batime_ns\x18\x04 \x01(\x03R\aatimeNs\x12\x19\n" +
+	"\bctime_ns\x18\x05 \x01(\x03R\actimeNs\x12\x12\n" +
+	"\x04link\x18\x06 \x01(\fR\x04link\"\xf2\x01\n" +
+	"\n" +
+	"AttrChange\x12\x17\n" +
+	"\x04mode\x18\x01 \x01(\rH\x00R\x04mode\x88\x01\x01\x12\x15\n" +
+	"\x03uid\x18\x02 \x01(\rH\x01R\x03uid\x88\x01\x01\x12\x15\n" +
+	"\x03gid\x18\x03 \x01(\rH\x02R\x03gid\x88\x01\x01\x12\x1e\n" +
+	"\batime_ns\x18\x04 \x01(\x03H\x03R\aatimeNs\x88\x01\x01\x12\x1e\n" +
+	"\bmtime_ns\x18\x05 \x01(\x03H\x04R\amtimeNs\x88\x01\x01\x12*\n" +
+	"\x06xattrs\x18\x06 \x03(\v2\x12.millrace.v1.XattrR\x06xattrsB\a\n" +
+	"\x05_modeB\x06\n" +
+	"\x04_uidB\x06\n" +
+	"\x04_gidB\v\n" +
+	"\t_atime_nsB\v\n" +
+	"\t_mtime_ns\"@\n" +
+	"\x05Xattr\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x19\n" +
+	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +
+	"\x06_value*L\n" +
 	"\bFileType\x12\x19\n" +
 	"\x15FILE_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFILE_TYPE_FILE\x10\x01\x12\x11\n" +
@@ -1185,7 +1460,7 @@ func file_common_proto_rawDescGZIP() []byte {
 }
 
 var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_common_proto_goTypes = []any{
 	(FileType)(0),           // 0: millrace.v1.FileType
 	(*Entry)(nil),           // 1: millrace.v1.Entry
@@ -1200,22 +1475,27 @@ var file_common_proto_goTypes = []any{
 	(*WorkerInfo)(nil),      // 10: millrace.v1.WorkerInfo
 	(*Counters)(nil),        // 11: millrace.v1.Counters
 	(*ErrorDetail)(nil),     // 12: millrace.v1.ErrorDetail
-	nil,                     // 13: millrace.v1.UFSMount.OptionsEntry
-	nil,                     // 14: millrace.v1.Counters.UfsRequestsEntry
+	(*Attr)(nil),            // 13: millrace.v1.Attr
+	(*AttrChange)(nil),      // 14: millrace.v1.AttrChange
+	(*Xattr)(nil),           // 15: millrace.v1.Xattr
+	nil,                     // 16: millrace.v1.UFSMount.OptionsEntry
+	nil,                     // 17: millrace.v1.Counters.UfsRequestsEntry
 }
 var file_common_proto_depIdxs = []int32{
 	0,  // 0: millrace.v1.Entry.type:type_name -> millrace.v1.FileType
-	13, // 1: millrace.v1.UFSMount.options:type_name -> millrace.v1.UFSMount.OptionsEntry
-	2,  // 2: millrace.v1.Mounts.mounts:type_name -> millrace.v1.UFSMount
-	4,  // 3: millrace.v1.Placement.workers:type_name -> millrace.v1.PlacedWorker
-	8,  // 4: millrace.v1.WorkerInfo.addresses:type_name -> millrace.v1.WorkerAddresses
-	6,  // 5: millrace.v1.WorkerInfo.tiers:type_name -> millrace.v1.Tier
-	14, // 6: millrace.v1.Counters.ufs_requests:type_name -> millrace.v1.Counters.UfsRequestsEntry
-	7,  // [7:7] is the sub-list for method output_type
-	7,  // [7:7] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	13, // 1: millrace.v1.Entry.attr:type_name -> millrace.v1.Attr
+	16, // 2: millrace.v1.UFSMount.options:type_name -> millrace.v1.UFSMount.OptionsEntry
+	2,  // 3: millrace.v1.Mounts.mounts:type_name -> millrace.v1.UFSMount
+	4,  // 4: millrace.v1.Placement.workers:type_name -> millrace.v1.PlacedWorker
+	8,  // 5: millrace.v1.WorkerInfo.addresses:type_name -> millrace.v1.WorkerAddresses
+	6,  // 6: millrace.v1.WorkerInfo.tiers:type_name -> millrace.v1.Tier
+	17, // 7: millrace.v1.Counters.ufs_requests:type_name -> millrace.v1.Counters.UfsRequestsEntry
+	15, // 8: millrace.v1.AttrChange.xattrs:type_name -> millrace.v1.Xattr
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_common_proto_init() }
@@ -1223,13 +1503,15 @@ func file_common_proto_init() {
 	if File_common_proto != nil {
 		return
 	}
+	file_common_proto_msgTypes[13].OneofWrappers = []any{}
+	file_common_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

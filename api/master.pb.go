@@ -943,6 +943,7 @@ func (x *AddUFSRequest) GetIdempotencyKey() string {
 type AddUFSReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Mount         *UFSMount              `protobuf:"bytes,1,opt,name=mount,proto3" json:"mount,omitempty"`
+	Warnings      []string               `protobuf:"bytes,90,rep,name=warnings,proto3" json:"warnings,omitempty"` // from the trial of write=through
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -980,6 +981,13 @@ func (*AddUFSReply) Descriptor() ([]byte, []int) {
 func (x *AddUFSReply) GetMount() *UFSMount {
 	if x != nil {
 		return x.Mount
+	}
+	return nil
+}
+
+func (x *AddUFSReply) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -1241,7 +1249,8 @@ func (x *SetUFSRequest) GetIdempotencyKey() string {
 type SetUFSReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Mount         *UFSMount              `protobuf:"bytes,1,opt,name=mount,proto3" json:"mount,omitempty"`
-	Behind        []string               `protobuf:"bytes,2,rep,name=behind,proto3" json:"behind,omitempty"` // live workers that do not have the new options yet
+	Behind        []string               `protobuf:"bytes,2,rep,name=behind,proto3" json:"behind,omitempty"`      // live workers that do not have the new options yet
+	Warnings      []string               `protobuf:"bytes,90,rep,name=warnings,proto3" json:"warnings,omitempty"` // from the trial of write=through
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1286,6 +1295,13 @@ func (x *SetUFSReply) GetMount() *UFSMount {
 func (x *SetUFSReply) GetBehind() []string {
 	if x != nil {
 		return x.Behind
+	}
+	return nil
+}
+
+func (x *SetUFSReply) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -2925,9 +2941,10 @@ const file_master_proto_rawDesc = "" +
 	"\x0fidempotency_key\x18\x04 \x01(\tR\x0eidempotencyKey\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\":\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"V\n" +
 	"\vAddUFSReply\x12+\n" +
-	"\x05mount\x18\x01 \x01(\v2\x15.millrace.v1.UFSMountR\x05mount\"\x10\n" +
+	"\x05mount\x18\x01 \x01(\v2\x15.millrace.v1.UFSMountR\x05mount\x12\x1a\n" +
+	"\bwarnings\x18Z \x03(\tR\bwarnings\"\x10\n" +
 	"\x0eListUFSRequest\";\n" +
 	"\fListUFSReply\x12+\n" +
 	"\x06mounts\x18\x01 \x01(\v2\x13.millrace.v1.MountsR\x06mounts\"c\n" +
@@ -2946,10 +2963,11 @@ const file_master_proto_rawDesc = "" +
 	"\x0fidempotency_key\x18\x03 \x01(\tR\x0eidempotencyKey\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"R\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"n\n" +
 	"\vSetUFSReply\x12+\n" +
 	"\x05mount\x18\x01 \x01(\v2\x15.millrace.v1.UFSMountR\x05mount\x12\x16\n" +
-	"\x06behind\x18\x02 \x03(\tR\x06behind\"A\n" +
+	"\x06behind\x18\x02 \x03(\tR\x06behind\x12\x1a\n" +
+	"\bwarnings\x18Z \x03(\tR\bwarnings\"A\n" +
 	"\x0fCheckUFSRequest\x12\x14\n" +
 	"\x05mount\x18\x01 \x01(\fR\x05mount\x12\x18\n" +
 	"\aworkers\x18\x02 \x01(\bR\aworkers\"D\n" +

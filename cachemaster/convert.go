@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"millrace/api"
+	"millrace/api/wire"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
@@ -74,6 +75,9 @@ func mtime(t time.Time) (ms int64, rest uint32) {
 func (m *Master) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
 	e := &api.Entry{Type: api.FileType_FILE_TYPE_DIR, MountId: f.Mount.ID}
 	e.MtimeMs, e.MtimeRest = mtime(f.Info.MTime)
+	if ufs.Writable(f.Mount.Options) {
+		e.Writable, e.Attr, e.StrictAttr = true, wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
+	}
 	if f.Info.Type == ufs.Dir {
 		e.Path = []byte(f.Path)
 		return e, nil

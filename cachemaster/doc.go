@@ -1,6 +1,7 @@
 // Package cachemaster owns what the masters decide: the Raft group and its
 // state machine (fsm), the under-store mount table, the names below it with the
-// cache of under-store metadata (namespace), the map of cached blocks (blockmap), the
+// cache of under-store metadata (namespace), the changes of names (edit),
+// the map of cached blocks (blockmap), the
 // membership of workers and their placement, the scheduler of load jobs, and
 // the gRPC services that offer all this.
 //

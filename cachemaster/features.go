@@ -10,6 +10,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
+	"millrace/ufs"
 )
 
 // useFeatures returns nil when features may be used from now on: every member that
@@ -177,6 +178,9 @@ func (m *Master) featuresOf(options map[string]string) []string {
 		if name := m.ofOption(key); name != "" && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
+	}
+	if ufs.Writable(options) {
+		names = append(names, feature.Notices)
 	}
 	slices.Sort(names)
 	return names

@@ -94,7 +94,7 @@ func masterMethods() map[string]protoreflect.MethodDescriptor {
 	protoregistry.GlobalFiles.RangeFilesByPackage("millrace.v1", func(f protoreflect.FileDescriptor) bool {
 		for i := range f.Services().Len() {
 			s := f.Services().Get(i)
-			for j := 0; j < s.Methods().Len() && s.Name() != "WorkerService"; j++ {
+			for j := 0; j < s.Methods().Len() && s.Name() != "WorkerService" && s.Name() != "DraftService"; j++ {
 				all[fmt.Sprintf("/%s/%s", s.FullName(), s.Methods().Get(j).Name())] = s.Methods().Get(j)
 			}
 		}
@@ -135,15 +135,16 @@ func TestEveryMethodAndRole(t *testing.T) {
 	)
 	allowed := map[string][]string{}
 	for who, names := range map[string]string{
-		"master":                   "Found Announce WriteJobFile ReadJobFile AwaitFollowers PostEvents",
-		"worker":                   "Register Heartbeat ReportBlocks FindBlocks",
-		"gateway":                  "SigningKey",
-		admins + " worker gateway": "RightsOf",
-		admins + " admin:/a":       "ChangeRule",
+		"master":                      "Found Announce WriteJobFile ReadJobFile AwaitFollowers PostEvents",
+		"worker":                      "Register Heartbeat ReportBlocks FindBlocks Committed",
+		"gateway":                     "SigningKey",
+		admins + " worker gateway":    "RightsOf",
+		admins + " admin:/a":          "ChangeRule",
+		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit",
 		admins: "AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup " +
 			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
 		loaders: "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",
-		readers: "Stat List Locate Usage RulesAt GetJob WatchJob JobFailures",
+		readers: "Stat List Locate Usage Xattrs RulesAt GetJob WatchJob JobFailures",
 
 		readers + " worker admin:/b client": "Status Watch ReportClient Leader ListMasters ListUFS ListJobs ListSchedules ListRules Follow GetPass",
 	} {

@@ -18,6 +18,7 @@ import (
 // view takes from an answer the names that the caller may not see, or refuses it. Only the
 // answer's own fields are changed: what they held may be shared with other answers.
 func (c *caller) view(request, reply any) error {
+	c.viewWritable(reply)
 	if c.rights.May(access.Read, "/") {
 		return nil
 	}
@@ -126,6 +127,9 @@ func targetOf(request any) string {
 		return validTokenID.FindString(r.GetId())
 	case *api.ChangeRuleRequest:
 		return fmt.Sprintf("%s %v", r.GetPath(), r.GetSettings())
+	case *api.EditRequest:
+		op := strings.ToLower(strings.TrimPrefix(r.GetOp().String(), "EDIT_OP_"))
+		return strings.TrimSuffix(fmt.Sprintf("%s %s %s", op, r.GetPath(), r.GetTo()), " ")
 	case *api.RightsOfRequest:
 		return r.GetName()
 	case aboutPath:

@@ -20,6 +20,7 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/blockmap"
+	"millrace/cachemaster/edit"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
@@ -69,6 +70,7 @@ type Master struct {
 	watch     *ufs.Watch // of the mounts' under-stores
 	stores    *namespace.Stores
 	ns        *namespace.Namespace
+	editor    *edit.Editor
 	members   *membership
 	blocks    *blockmap.Map
 	workers   *workerConns
@@ -78,6 +80,8 @@ type Master struct {
 	followers *followers
 	posted    *broadcast // of notices
 	rebound   *broadcast // of changes of the mount table
+	deposed   *broadcast // of each end of this master's leadership
+	unposted  *unposted
 	syncing   *semaphore.Weighted
 	backingUp *semaphore.Weighted
 
@@ -119,7 +123,7 @@ func newMaster(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registere
 		stopping: make(chan struct{}), admitting: make(chan struct{}, 1), ofOption: feature.OfOption,
 		entropy:   ulid.Monotonic(rand.Reader, 0),
 		followers: newFollowers(), posted: newBroadcast(), rebound: newBroadcast(), syncing: semaphore.NewWeighted(maxSyncs),
-		backingUp: semaphore.NewWeighted(maxBackups),
+		backingUp: semaphore.NewWeighted(maxBackups), deposed: newBroadcast(), unposted: newUnposted(),
 	}
 	if m.grpc == "" {
 		m.grpc = deps.GRPC.Addr().String()
@@ -133,6 +137,7 @@ func newMaster(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registere
 	m.watch = ufs.NewWatch(m.openMount, false, log)
 	m.stores = namespace.NewStores(deps.UFS, m.ufs, m.watch, log)
 	m.ns = namespace.New(cfg.Config, m.now, state, m.stores)
+	m.editor = edit.New(m.ns, m.stores, m.now, m.unposted.add)
 	m.members = newMembership(cfg, m.now, state, m.blocks)
 	m.jobs = newScheduler(cfg, m)
 	var err error
@@ -288,14 +293,18 @@ func (m *Master) startLeading(ctx context.Context) (stop func()) {
 			return
 		}
 		m.log.Info("leading", "master", m.raft.id, "cluster", m.store.State().ClusterID)
+		m.editor.TakeOver(writablePaths(m.store.State()))
 		m.leading.Store(true)
 		m.members.change.notify()
 		wg.Go(func() { m.ns.Refresh(ctx, m.clock.After) })
 		wg.Go(func() { m.syncAtIntervals(ctx) })
+		wg.Go(func() { m.postWrites(ctx) })
+		wg.Go(func() { m.sweepUploads(ctx) })
 		m.jobs.run(ctx)
 	})
 	return func() {
 		m.leading.Store(false)
+		m.deposed.notify()
 		cancel()
 		wg.Wait()
 		m.members.change.notify()

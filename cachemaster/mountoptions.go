@@ -55,12 +55,8 @@ func parseMount(cfg Config, op, p, uri string, options map[string]string) (*fsm.
 			if _, err := parseSyncInterval(value); err != nil {
 				return nil, bad(key, err)
 			}
-		case ufs.OptionVerify: // for the workers
-			if err := oneOf(value, ufs.VerifyOnce, ufs.VerifyAlways); err != nil {
-				return nil, bad(key, err)
-			}
-		case ufs.OptionPlacement: // for the clients
-			if err := oneOf(value, ufs.PlacementLocal, ufs.PlacementSpread); err != nil {
+		default:
+			if err := checkChoice(key, value); err != nil {
 				return nil, bad(key, err)
 			}
 		}
@@ -69,6 +65,19 @@ func parseMount(cfg Config, op, p, uri string, options map[string]string) (*fsm.
 		return nil, bad(ufs.OptionTTL, fmt.Errorf("it is of freshness %s alone, not of %s", fsm.FreshTTL, c.Freshness))
 	}
 	return c, nil
+}
+
+// checkChoice checks the options that are passed on as they are and have few values.
+func checkChoice(key, value string) error {
+	switch key {
+	case ufs.OptionVerify:
+		return oneOf(value, ufs.VerifyOnce, ufs.VerifyAlways)
+	case ufs.OptionPlacement:
+		return oneOf(value, ufs.PlacementLocal, ufs.PlacementSpread)
+	case ufs.OptionWrite:
+		return oneOf(value, ufs.WriteNever, ufs.WriteThrough)
+	}
+	return nil
 }
 
 func oneOf(value string, known ...string) error {

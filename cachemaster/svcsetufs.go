@@ -42,40 +42,46 @@ func (s *ufsService) SetUFS(ctx context.Context, r *api.SetUFSRequest) (*api.Set
 		return nil, err
 	}
 	mount := done.Mount
+	var warnings []string
 	if !answered {
-		if mount, err = m.setUFS(ctx, p, r.GetOptions(), r.GetIdempotencyKey()); err != nil {
+		if mount, warnings, err = m.setUFS(ctx, p, r.GetOptions(), r.GetIdempotencyKey()); err != nil {
 			return nil, err
 		}
 	}
 	behind := m.members.awaitTable(ctx, m.store.State().MountsVersion, tablePatience)
-	return &api.SetUFSReply{Mount: mountProto(mount), Behind: behind}, nil
+	return &api.SetUFSReply{Mount: mountProto(mount), Behind: behind, Warnings: warnings}, nil
 }
 
 // setUFS changes options of the mount at p, over again if somebody else changes
 // it at the same time.
-func (m *Master) setUFS(ctx context.Context, p string, changes map[string]string, key string) (*fsm.Mount, error) {
+func (m *Master) setUFS(ctx context.Context, p string, changes map[string]string, key string) (_ *fsm.Mount, warnings []string, _ error) {
 	for {
 		st := m.store.State()
 		i := slices.IndexFunc(st.Mounts, func(m fsm.Mount) bool { return string(m.Path) == p })
 		if i < 0 {
-			return nil, errs.E(errs.NotFound, opSetUFS, p, errors.New("no under-store is bound here")).
+			return nil, nil, errs.E(errs.NotFound, opSetUFS, p, errors.New("no under-store is bound here")).
 				WithHint("ufs ls lists those that are")
 		}
 		old := st.Mounts[i]
 		next, err := changedOptions(m.cfg, old, changes)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if maps.Equal(next.Options, old.Options) {
-			return &old, nil
+			return &old, nil, nil
 		}
 		features := append(m.featuresOf(next.Options), feature.SetUFS)
 		if err := m.mayUse(ctx, features...); err != nil {
-			return nil, errs.Wrap(err, opSetUFS, p)
+			return nil, nil, errs.Wrap(err, opSetUFS, p)
 		}
 		store, err := m.tryOptions(ctx, old, next)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
+		}
+		if !ufs.Writable(old.Options) || !maps.Equal(ofItsKind(old.Options), ofItsKind(next.Options)) {
+			if warnings, err = m.takesWrites(ctx, store, next); err != nil {
+				return nil, nil, errors.Join(err, store.Close())
+			}
 		}
 		var result fsm.Result
 		if err = m.useFeatures(ctx, features...); err == nil {
@@ -85,11 +91,14 @@ func (m *Master) setUFS(ctx context.Context, p string, changes map[string]string
 		}
 		if err == nil {
 			m.stores.Adopt(m.store.State, *result.Mount, store)
-			return result.Mount, nil
+			if ufs.Writable(old.Options) != ufs.Writable(next.Options) || namespace.StrictAttr(old) != namespace.StrictAttr(*result.Mount) {
+				m.postIfUsed(ctx, p) // the entries that mounts keep say both
+			}
+			return result.Mount, warnings, nil
 		}
 		err = errors.Join(err, store.Close())
 		if !errors.Is(err, errs.Stale) || ctx.Err() != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 }

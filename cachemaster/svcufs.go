@@ -58,6 +58,10 @@ func (s *ufsService) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.Add
 	if err != nil {
 		return nil, err
 	}
+	warnings, err := s.m.takesWrites(ctx, store, c)
+	if err != nil {
+		return nil, errors.Join(err, store.Close())
+	}
 	c.ID = s.m.earlierMount(ctx, c)
 	var result fsm.Result
 	if err = s.m.useFeatures(ctx, features...); err == nil {
@@ -67,7 +71,7 @@ func (s *ufsService) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.Add
 		return nil, errors.Join(err, store.Close())
 	}
 	s.m.stores.Adopt(s.m.store.State, *result.Mount, store)
-	return &api.AddUFSReply{Mount: mountProto(result.Mount)}, nil
+	return &api.AddUFSReply{Mount: mountProto(result.Mount), Warnings: warnings}, nil
 }
 
 // probe opens an under-store that is to be added, and looks at it. The caller

@@ -2,9 +2,13 @@ package client
 
 import (
 	"context"
+	"time"
 
+	"google.golang.org/grpc"
+
+	"millrace/api"
+	"millrace/api/wire"
 	"millrace/internal/attr"
-	"millrace/internal/errs"
 )
 
 type (
@@ -41,34 +45,52 @@ type MkdirOptions struct {
 
 // Remove removes a file or an empty directory from the under-store.
 func (c *Client) Remove(ctx context.Context, path string, o RemoveOptions) error {
-	return errs.Unsupported
+	_, err := c.edit(ctx, "remove", path, &api.EditRequest{Op: api.EditOp_EDIT_OP_REMOVE, Dir: o.Dir, IfVersion: []byte(o.IfVersion), Prune: o.Prune})
+	return err
 }
 
 // Rename gives a file or directory another name, and returns its entry there, with a
-// ticket. Between under-stores, and for a directory of S3, it is ErrCrossStore.
+// ticket. Between under-stores, and for a directory of S3, it is ErrCrossStore. The
+// directory of the new name must exist.
 func (c *Client) Rename(ctx context.Context, from, to string, o RenameOptions) (*Entry, error) {
-	return nil, errs.Unsupported
+	to, err := clean("rename to", to)
+	if err != nil {
+		return nil, err
+	}
+	return c.edit(ctx, "rename", from, &api.EditRequest{Op: api.EditOp_EDIT_OP_RENAME, To: []byte(to), NoReplace: o.NoReplace, IfVersion: []byte(o.IfVersion)})
 }
 
 // Mkdir makes a directory.
 func (c *Client) Mkdir(ctx context.Context, path string, o MkdirOptions) (*Entry, error) {
-	return nil, errs.Unsupported
+	return c.edit(ctx, "mkdir", path, &api.EditRequest{Op: api.EditOp_EDIT_OP_MKDIR, Parents: o.Parents, Attr: wire.FromChange(o.Attr)})
 }
 
 // SetAttr changes attributes, and returns the entry with a ticket: the version may be
 // another one then. If ifVersion is not empty, the file must have it: else ErrStale.
 func (c *Client) SetAttr(ctx context.Context, path, ifVersion string, change AttrChange) (*Entry, error) {
-	return nil, errs.Unsupported
+	return c.edit(ctx, "set attributes of", path, &api.EditRequest{Op: api.EditOp_EDIT_OP_SET_ATTR, IfVersion: []byte(ifVersion), Attr: wire.FromChange(change)})
 }
 
-// Xattrs returns the extended attributes that the under-store keeps.
+// Xattrs returns the extended attributes that the under-store keeps. It is ErrUnsupported
+// where Entry.Attr is nil.
 func (c *Client) Xattrs(ctx context.Context, path string) (map[string][]byte, error) {
-	return nil, errs.Unsupported
+	all := make(map[string][]byte)
+	err := c.askWrites(ctx, "read attributes of", path, func(ctx context.Context, leader api.WriteServiceClient, p []byte) error {
+		reply, err := leader.Xattrs(ctx, &api.XattrsRequest{Path: p})
+		for _, x := range reply.GetXattrs() {
+			all[string(x.GetName())] = append([]byte{}, x.GetValue()...) // not nil, which in a change removes it
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return all, nil
 }
 
 // Symlink makes a symbolic link at path.
 func (c *Client) Symlink(ctx context.Context, path, target string, a AttrChange) (*Entry, error) {
-	return nil, errs.Unsupported
+	return c.edit(ctx, "make link", path, &api.EditRequest{Op: api.EditOp_EDIT_OP_SYMLINK, To: []byte(target), Attr: wire.FromChange(a)})
 }
 
 // openWrite has the leader judge whether a file may be written at path, and returns the
@@ -76,11 +98,36 @@ func (c *Client) Symlink(ctx context.Context, path, target string, a AttrChange)
 // asked. A holder that is not empty wants the name to be free and reserves it for a
 // minute, or renews that; a commit at the path ends the reservation.
 func (c *Client) openWrite(ctx context.Context, path, holder string, fresh bool) (*Entry, error) {
-	return nil, errs.Unsupported
+	var e *Entry
+	err := c.askWrites(ctx, "write", path, func(ctx context.Context, leader api.WriteServiceClient, p []byte) error {
+		asked := time.Now()
+		reply, err := leader.OpenWrite(ctx, &api.OpenWriteRequest{Path: p, Holder: holder, Fresh: fresh, SeenIndex: c.masters.seen.Load()})
+		if reply.GetEntry() != nil {
+			e, err = entryOf(reply.GetEntry(), reply.GetValidMs(), asked)
+		}
+		return err
+	})
+	return e, err
 }
 
 // unreserve gives up a reservation.
-func (c *Client) unreserve(ctx context.Context, path, holder string) error { return errs.Unsupported }
+func (c *Client) unreserve(ctx context.Context, path, holder string) error {
+	return c.askWrites(ctx, "give up the name", path, func(ctx context.Context, leader api.WriteServiceClient, p []byte) error {
+		_, err := leader.Unreserve(ctx, &api.UnreserveRequest{Path: p, Holder: holder})
+		return err
+	})
+}
+
+// askWrites makes a call about a path that may be repeated without harm.
+func (c *Client) askWrites(ctx context.Context, op, path string, ask func(context.Context, api.WriteServiceClient, []byte) error) error {
+	path, err := clean(op, path)
+	if err != nil {
+		return err
+	}
+	return c.masters.callFor(ctx, c.lookTimeout(), op, path, func(ctx context.Context, cc *grpc.ClientConn) error {
+		return explainUnknown(ctx, cc, ask(ctx, api.NewWriteServiceClient(cc), []byte(path)))
+	})
+}
 
 // changed has this client believe nothing that it was told about path until now.
 func (c *Client) changed(path string) { c.notices.record.Add([]string{path}, nil) }

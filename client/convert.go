@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"millrace/api"
+	"millrace/api/wire"
 	"millrace/block"
 	"millrace/internal/errs"
 )
@@ -25,6 +26,7 @@ func entryOf(e *api.Entry, validMS int64, asked time.Time) (*Entry, error) {
 	out := &Entry{
 		Path: p, Dir: e.GetType() == api.FileType_FILE_TYPE_DIR, Size: e.GetSize(), CachedBytes: e.GetCachedBytes(),
 		ValidUntil: validUntil(asked, validMS), Asked: asked,
+		Writable: e.GetWritable(), Attr: wire.ToAttr(e.GetAttr()), StrictAttr: e.GetStrictAttr(),
 	}
 	if ms, rest := e.GetMtimeMs(), e.GetMtimeRest(); ms != 0 || rest != 0 {
 		out.MTime = time.UnixMilli(ms).Add(time.Duration(max(rest, 1) - 1))

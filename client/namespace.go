@@ -387,6 +387,7 @@ func (c *Client) AddUFS(ctx context.Context, p, uri string, options map[string]s
 		reply, err := api.NewUFSServiceClient(cc).AddUFS(ctx, req)
 		if err == nil {
 			out = mountOf(reply.GetMount())
+			out.Warnings = reply.GetWarnings()
 		}
 		return err
 	})

@@ -17,7 +17,7 @@ import (
 
 // countedWire tells which requests were made.
 type countedWire struct {
-	wire
+	plane
 
 	did      []string
 	openRead error

@@ -212,6 +212,9 @@ type UFSMount struct {
 	BlockSize int64             `json:"block_size"`
 	Freshness string            `json:"freshness"` // "ttl", "never", "always"
 	TTLMillis int64             `json:"ttl_ms"`
+	// Warnings are what AddUFS or SetUFS found when they tried write=through, such as a
+	// server that ignores conditions.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Job states as the command line prints them.

@@ -39,6 +39,7 @@ func (c *Client) SetUFS(ctx context.Context, p string, options map[string]string
 		reply, err := api.NewUFSServiceClient(cc).SetUFS(ctx, req)
 		if err == nil {
 			out.UFSMount = mountOf(reply.GetMount())
+			out.Warnings = reply.GetWarnings()
 			out.Behind = append(out.Behind, reply.GetBehind()...)
 		}
 		return explainUnknown(ctx, cc, err)

@@ -397,8 +397,8 @@ func (s *slot) close() {
 	}
 }
 
-// wire is what is used of a *blockio.Conn.
-type wire interface {
+// plane is what is used of a *blockio.Conn.
+type plane interface {
 	Open(ctx context.Context, t *block.Ticket) (uint32, error)
 	OpenRead(ctx context.Context, t *block.Ticket, p []byte, off int64, o blockio.ReadOptions) (handle uint32, err error)
 	CloseHandle(handle uint32)
@@ -422,7 +422,7 @@ type passing interface {
 // registered by its first read, and stays so for the reads to come until
 // too many others are idle.
 type dataConn struct {
-	wire
+	plane
 	shown   shownPass
 	maxIdle int
 	passes  bool // descriptors
@@ -452,8 +452,8 @@ type handle struct {
 	elem     *list.Element // in idle
 }
 
-func newDataConn(w wire, maxIdle int) *dataConn {
-	return &dataConn{wire: w, maxIdle: maxIdle, handles: make(map[block.FileID]*handle), idle: list.New()}
+func newDataConn(w plane, maxIdle int) *dataConn {
+	return &dataConn{plane: w, maxIdle: maxIdle, handles: make(map[block.FileID]*handle), idle: list.New()}
 }
 
 func (c *dataConn) readAt(ctx context.Context, t *block.Ticket, p []byte, off int64, o blockio.ReadOptions) error {

@@ -28,8 +28,9 @@ const (
 
 // Background is a process that outlives the one that started it.
 type Background struct {
-	PID     int
-	LogFile string
+	Warnings []string // that the user should see without reading the log
+	PID      int
+	LogFile  string
 }
 
 // FailedError is the failure of a process in the background, which ended before it
@@ -83,8 +84,8 @@ func StartBackground(ctx context.Context, environ Environ, dir string, args []st
 	stop := context.AfterFunc(ctx, func() { _ = child.Process.Signal(syscall.SIGTERM) })
 	defer stop()
 	line, _ := bufio.NewReader(r).ReadString('\n') // the end of the pipe is the end of the process
-	if strings.TrimSpace(line) == readyWord {
-		b.PID = child.Process.Pid
+	if said := strings.Split(strings.TrimSpace(line), "\t"); said[0] == readyWord {
+		b.PID, b.Warnings = child.Process.Pid, said[1:]
 		return b, child.Process.Release()
 	}
 	_ = child.Wait() // it failed, and says why in its log
@@ -106,13 +107,17 @@ func readFrom(name string, offset int64) ([]byte, error) {
 }
 
 // tellStarter tells the process that put this one into the background that it is
-// ready.
+// ready: one line, in which warnings follow after tabs.
 func (n *node) tellStarter() error {
 	fd, err := strconv.Atoi(n.deps.Environ.Get(readyFDEnv))
 	if err != nil {
 		return nil //nolint:nilerr // there is nobody to tell
 	}
 	f := os.NewFile(uintptr(fd), "ready")
-	_, err = f.WriteString(readyWord + "\n")
+	said := []string{readyWord}
+	for _, w := range n.warnings {
+		said = append(said, strings.Join(strings.Fields(w), " "))
+	}
+	_, err = f.WriteString(strings.Join(said, "\t") + "\n")
 	return errors.Join(err, f.Close())
 }

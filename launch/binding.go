@@ -155,10 +155,10 @@ func (n *node) bind(ctx context.Context, p *plan, masters []string, news func(co
 	if err != nil {
 		return err
 	}
-	return errors.Join(bindRoot(ctx, c, p, news), c.Close())
+	return errors.Join(n.bindRoot(ctx, c, p, news), c.Close())
 }
 
-func bindRoot(ctx context.Context, c *client.Client, p *plan, news func(context.Context) error) error {
+func (n *node) bindRoot(ctx context.Context, c *client.Client, p *plan, news func(context.Context) error) error {
 	mounts, err := c.ListUFS(ctx)
 	if err != nil {
 		return err
@@ -171,6 +171,10 @@ func bindRoot(ctx context.Context, c *client.Client, p *plan, news func(context.
 		}
 	} else if bound, err = c.AddUFS(ctx, "/", p.URI, p.effectiveOptions(nil)); err != nil {
 		return err
+	}
+	n.warnings = bound.Warnings
+	for _, w := range bound.Warnings {
+		n.log.WarnContext(ctx, "the under-store can be written, with a limitation", "limitation", w)
 	}
 	p.kept.URI, p.kept.Options = bound.URI, bound.Options
 	if err := p.kept.write(p.DataDir); err != nil {

@@ -37,6 +37,7 @@ const (
 // then the roles are made; then they are started one after the other.
 type node struct {
 	log       *slog.Logger
+	warnings  []string // for the process that has put this one into the background
 	deps      Deps
 	settings  *Settings
 	addresses daemon.Addresses

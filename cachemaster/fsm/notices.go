@@ -31,6 +31,9 @@ const tableNotices = "notices" // log index, 16 hexadecimal digits -> Notice
 type PostNotice struct {
 	Paths []Path `json:"paths,omitempty"` // single names
 	Trees []Path `json:"trees,omitempty"` // names with all that is below them
+	// Written says that the cluster itself made the changes, so that the leader knew of
+	// them before the notice. It needs feature.Writes.
+	Written bool `json:"written,omitempty"`
 }
 
 // Notice is one entry of the log of changes.
@@ -57,12 +60,20 @@ func (n Notices) Last() uint64 {
 
 // Since returns what changed after an index, up to Last. That is the tree "/" if
 // the log does not reach back so far.
-func (n Notices) Since(index uint64) (paths, trees []string) {
+func (n Notices) Since(index uint64) (paths, trees []string) { return n.since(index, true) }
+
+// ForeignSince is Since without the notices that are Written.
+func (n Notices) ForeignSince(index uint64) (paths, trees []string) { return n.since(index, false) }
+
+func (n Notices) since(index uint64, written bool) (paths, trees []string) {
 	later := n.Log[sort.Search(len(n.Log), func(i int) bool { return n.Log[i].Index > index }):]
 	if len(later) > 0 && later[0].Previous > index {
 		return nil, []string{"/"}
 	}
 	for _, notice := range later {
+		if notice.Written && !written {
+			continue
+		}
 		for _, p := range notice.Paths {
 			paths = append(paths, string(p))
 		}

@@ -13,14 +13,15 @@
 // listing of a directory whose names are looked at one by one (siblings.go), what a
 // walk over a tree leaves in the cache (gather.go), and the renewal of what is in use
 // before its time ends (refresh.go) or after missing_ttl (relist.go). notices.go holds
-// answers against the log of changes. A sync compares a tree (compare.go) with what was
+// answers against the log of changes, and written.go against what this cluster wrote.
+// A sync compares a tree (compare.go) with what was
 // known (earlier.go), which is at best what the last one found (baseline.go).
 //
 // Invariants:
 //   - No answer is given that is older than the freshness of its mount allows. A time
 //     counts from before the under-store was asked.
 //   - What was asked for before a change of an under-store mount is never given after
-//     that change, nor what was asked for before a notice that covers it.
+//     that change, nor what was asked for before a notice or a write that covers it.
 //   - Of a directory that is known in part, the cache tells what is there and never
 //     what is not.
 //   - That something is missing is never believed for longer than missing_ttl,

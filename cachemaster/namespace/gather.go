@@ -90,7 +90,7 @@ func (g *gatherer) add(info ufs.Info) {
 func (g *gatherer) top() *gathered { return &g.open[len(g.open)-1] }
 
 func (g *gatherer) child(info ufs.Info) {
-	g.left -= int64(metaListingCost + len(info.Path) + len(info.Tag))
+	g.left -= int64(metaListingCost + len(info.Path) + len(info.Tag) + attrCost(&info))
 	g.top().children = append(g.top().children, info)
 }
 

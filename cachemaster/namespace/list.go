@@ -27,7 +27,7 @@ func (n *Namespace) Children(ctx context.Context, p string, leftOut func(ufs.Lef
 		st := n.state()
 		virtual := childMounts(st, p)
 		for _, name := range slices.Sorted(maps.Keys(virtual)) {
-			if !yield(n.virtual(st, Absolute(p, name)), nil) {
+			if !yield(n.virtual(ctx, st, Absolute(p, name)), nil) {
 				return
 			}
 		}

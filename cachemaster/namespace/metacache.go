@@ -17,8 +17,16 @@ import (
 // structs, the map and list nodes, rounded up.
 const (
 	metaEntryCost   = 256
-	metaListingCost = 104 // for each child of a listing
+	metaListingCost = 112 // for each child of a listing
+	metaAttrCost    = 80
 )
+
+func attrCost(i *ufs.Info) int {
+	if i.Attr == nil {
+		return 0
+	}
+	return metaAttrCost + len(i.Attr.Link)
+}
 
 // mountVersion names an under-store mount as it was since its last change, so
 // that an answer which was asked for before cannot be taken for one of after it.
@@ -124,7 +132,7 @@ func (c *metaCache) all() ([]metaKey, []*metaEntry) {
 // what it says of p, and p in it if it is there. The lock is held.
 func (c *metaCache) above(mount mountVersion, p string) (e *metaEntry, child *ufs.Info, ok bool) {
 	dir, _ := splitPath(p)
-	if e, ok = c.fresh(metaKey{mount: mount, path: dir, list: true}); !ok {
+	if e, ok = c.fresh(metaKey{mount: mount, path: dir, list: true}); !ok || p == "" {
 		return nil, nil, false
 	}
 	var is ufs.Type
@@ -186,7 +194,7 @@ func notThere(p string) error { return errs.E(errs.NotFound, "stat", p, nil) }
 func (c *metaCache) putStat(mount mountVersion, o origin, p string, info ufs.Info, found bool, expires time.Time) {
 	c.put(metaKey{mount: mount, path: p}, &metaEntry{
 		origin: o, expires: expires, found: found, info: info,
-		bytes: int64(metaEntryCost + len(p) + len(info.Path) + len(info.Tag)),
+		bytes: int64(metaEntryCost + len(p) + len(info.Path) + len(info.Tag) + attrCost(&info)),
 	})
 }
 
@@ -239,7 +247,7 @@ func newListingEntry(dir string, children []ufs.Info, expires time.Time) *metaEn
 	}
 	for i := range children {
 		e.byKey[i] = int32(i)
-		e.bytes += int64(metaListingCost + len(children[i].Path) + len(children[i].Tag))
+		e.bytes += int64(metaListingCost + len(children[i].Path) + len(children[i].Tag) + attrCost(&children[i]))
 	}
 	slices.SortFunc(e.byKey, func(a, b int32) int {
 		return cmp.Or(ufs.CompareKeys(&children[a], &children[b]), cmp.Compare(a, b))

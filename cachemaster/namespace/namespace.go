@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -56,11 +55,11 @@ type statKey struct {
 	path           string
 }
 
-// lookKey names a look that callers may share: none that began before a notice.
+// lookKey names a look that callers may share: none that began before a notice or a write.
 type lookKey struct {
 	statKey
 
-	noticed uint64
+	noticed, wrote uint64
 }
 
 // listKey names a listing that callers may share.
@@ -195,14 +194,14 @@ func (n *Namespace) valid(expires time.Time) time.Duration {
 }
 
 // virtual describes a directory that the mount table alone makes.
-func (n *Namespace) virtual(st *fsm.State, p string) File {
+func (n *Namespace) virtual(ctx context.Context, st *fsm.State, p string) File {
 	f := File{Path: p, Info: ufs.Info{Type: ufs.Dir}, Valid: n.cfg.FreshnessTTL.Std()}
 	if m, rel, ok := resolve(st, p); ok {
 		f.Mount, f.Info.Path = m, rel
 		expires, _ := n.freshness(m)
 		f.Valid = min(f.Valid, n.valid(expires))
 	}
-	return f
+	return n.withAttr(ctx, st.Index, f)
 }
 
 // MissingError is an under-store's answer that nothing is at a path. It is
@@ -246,7 +245,7 @@ func (n *Namespace) Stat(ctx context.Context, p string, look bool) (File, error)
 	}
 	st := n.state()
 	if p == "/" || holdsMounts(st, p) {
-		return n.virtual(st, p), nil
+		return n.virtual(ctx, st, p), nil
 	}
 	m, rel, ok := resolve(st, p)
 	if !ok {
@@ -286,8 +285,7 @@ func (n *Namespace) Stat(ctx context.Context, p string, look bool) (File, error)
 // when it was changed: that is asked for where there is such a time.
 func (n *Namespace) known(m fsm.Mount, rel string) (answer statAnswer, ok bool) {
 	answer, ok = n.cache.stat(versionOf(m), rel)
-	incomplete := answer.info.Type == ufs.Dir && answer.info.MTime.IsZero() &&
-		(strings.HasPrefix(m.URI, "file://") || strings.HasPrefix(m.URI, "hdfs://"))
+	incomplete := answer.info.Type == ufs.Dir && answer.info.MTime.IsZero() && isFileSystem(m)
 	return answer, ok && !incomplete
 }
 
@@ -305,14 +303,17 @@ func (n *Namespace) ask(ctx context.Context, index uint64, m fsm.Mount, rel stri
 		n.distrustListing(m, rel)
 		return answer, nil
 	}
-	noticed := min(n.cache.noticed.record.LastWithin(Absolute(string(m.Path), rel)), index)
-	key := lookKey{statKey{mount: m.ID, changed: m.Changed, path: rel}, noticed}
-	return n.stats.do(ctx, key, n.cfg.UFSTimeout.Std(), func(ctx context.Context) statAnswer {
+	return n.stats.do(ctx, n.lookKey(index, m, rel), n.cfg.UFSTimeout.Std(), func(ctx context.Context) statAnswer {
 		if answer, ok := n.fromSiblings(ctx, index, m, rel); ok {
 			return answer
 		}
 		return n.lookup(ctx, index, m, rel)
 	})
+}
+
+func (n *Namespace) lookKey(index uint64, m fsm.Mount, rel string) lookKey {
+	p, d := Absolute(string(m.Path), rel), &n.cache.noticed
+	return lookKey{statKey{mount: m.ID, changed: m.Changed, path: rel}, min(d.record.LastWithin(p), index), d.written.LastWithin(p)}
 }
 
 // distrustListing has the listing that is under way of a path's directory not kept: it

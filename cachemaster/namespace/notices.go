@@ -16,19 +16,23 @@ import (
 type origin struct {
 	root  string // the path of the under-store mount
 	index uint64 // applied before the under-store was asked
+	wrote uint64 // the stamp of the last write before that
 	at    time.Time
 }
 
 // origin returns that of a question that is asked now.
 func (n *Namespace) origin(m fsm.Mount, index uint64) origin {
-	return origin{root: string(m.Path), index: index, at: n.now()}
+	return origin{root: string(m.Path), index: index, wrote: n.cache.noticed.written.Last(), at: n.now()}
 }
 
-// noticed is what the log of notices said, stamped with the applied index. It is
-// safe for concurrent use.
+// noticed is what the log of notices said, stamped with the applied index, and what
+// was written, stamped with a count. It is safe for concurrent use.
 type noticed struct {
 	reading sync.Mutex
 	record  changes.Record
+
+	writing sync.Mutex
+	written changes.Record
 }
 
 // catchUp takes in the notices of a state, and returns it. Every state passes through
@@ -41,24 +45,26 @@ func (d *noticed) catchUp(st *fsm.State) *fsm.State {
 	d.reading.Lock()
 	defer d.reading.Unlock()
 	if from := d.record.Last(); from < last {
-		paths, trees := st.Notices.Since(from)
+		paths, trees := st.Notices.ForeignSince(from)
 		d.record.Add(last, paths, trees)
 	}
 	return st
 }
 
-// within reports whether a notice about rel, or anything below it, followed o.
+// within reports whether a notice or a write of rel, or anything below it, followed o.
 func (d *noticed) within(o origin, rel string) bool {
-	return o.index < d.record.Last() && d.record.Within(Absolute(o.root, rel), o.index)
+	return o.index < d.record.Last() && d.record.Within(Absolute(o.root, rel), o.index) ||
+		o.wrote < d.written.Last() && d.written.Within(Absolute(o.root, rel), o.wrote)
 }
 
-// outdates reports whether a notice overtook the answer that rel is of a type, which
+// outdates reports whether a change overtook the answer that rel is of a type, which
 // is 0 for nothing. A directory stays one while its files come and go.
 func (d *noticed) outdates(o origin, rel string, is ufs.Type) bool {
 	if is != ufs.Dir {
 		return d.within(o, rel)
 	}
-	return o.index < d.record.Last() && d.record.At(Absolute(o.root, rel), o.index)
+	return o.index < d.record.Last() && d.record.At(Absolute(o.root, rel), o.index) ||
+		o.wrote < d.written.Last() && d.written.At(Absolute(o.root, rel), o.wrote)
 }
 
 // emptiedPatience bounds the looks of one call of Emptied.

@@ -67,7 +67,8 @@ func (n *Namespace) Ordered(ctx context.Context, p string, part Part, leftOut fu
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		opts := ufs.ListOptions{Ordered: true, Prefix: part.Prefix, After: after, Want: part.Want}
-		g := merger{n: n, st: st, dir: p, yield: yield, cancel: cancel}
+		g := merger{dir: p, yield: yield, cancel: cancel}
+		g.describe = func(name string) File { return n.virtual(ctx, st, Absolute(p, name)) }
 		for name := range virtual {
 			if key := name + "/"; opts.Has("", key) {
 				g.mounts = append(g.mounts, key)
@@ -88,13 +89,12 @@ func (n *Namespace) Ordered(ctx context.Context, p string, part Part, leftOut fu
 
 // merger puts mount points at their places among what an under-store has in a directory.
 type merger struct {
-	n      *Namespace
-	st     *fsm.State
-	dir    string
-	mounts []string // the keys of those that come yet, in order
-	yield  func(File, error) bool
-	cancel context.CancelFunc
-	ended  bool
+	dir      string
+	describe func(mount string) File
+	mounts   []string // the keys of those that come yet, in order
+	yield    func(File, error) bool
+	cancel   context.CancelFunc
+	ended    bool
 }
 
 // upTo yields the mounts before a key of the directory; false if the caller has enough.
@@ -115,7 +115,7 @@ func (g *merger) rest() {
 func (g *merger) mount() {
 	name := strings.TrimSuffix(g.mounts[0], "/")
 	g.mounts = g.mounts[1:]
-	g.give(g.n.virtual(g.st, Absolute(g.dir, name)), nil)
+	g.give(g.describe(name), nil)
 }
 
 func (g *merger) give(f File, err error) bool {

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
 	"millrace/cachemaster/fsm"
+	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
@@ -18,6 +19,10 @@ import (
 // for its names meanwhile and until the answer is no longer fresh. The listing
 // is bounded, so that a prefix of millions of keys costs a few requests more
 // and no others until then.
+//
+// In a directory that is being written, every new file is preceded by a look at its name.
+// There one listing of up to max_listing_entries is worth its price, and it is not
+// repeated for the sake of the files that were written since.
 
 const (
 	// maxLookedAt bounds the directories whose looks are counted: 200 bytes
@@ -28,6 +33,8 @@ const (
 	listPatience = 500 * time.Millisecond
 	// maxPasses bounds the listings for the looks' sake that are under way.
 	maxPasses = 64
+	// manyLooks is how many looks come before a listing beyond list_ahead_entries.
+	manyLooks = 32
 )
 
 // siblings counts the looks at directories, and knows those that are listed
@@ -45,6 +52,11 @@ type lookedAt struct {
 	// futile says that the directory was too long to list, or could not be.
 	futile bool
 	pass   *pass // the listing under way, if there is one
+
+	absent bool   // futile, since there was no such directory
+	cut    bool   // futile, since it has more than list_ahead_entries
+	wrote  uint64 // the stamp of the last write below it, as of the last look
+	busy   bool   // it was written between two looks
 }
 
 func newSiblings() *siblings {
@@ -78,6 +90,10 @@ func (s *siblings) ended(key statKey, p *pass, err error, then time.Time) {
 		return
 	}
 	d.pass, d.looks, d.futile = nil, 0, err != nil
+	d.absent, d.cut = errors.Is(err, errs.NotFound), errors.Is(err, errEnough) && !p.long
+	if p.long && errors.Is(err, errEnough) {
+		d.until = then.Add(restFor * time.Minute)
+	}
 	if err != nil && !errors.Is(err, errEnough) && then.Before(d.until) {
 		d.until = then
 	}
@@ -102,12 +118,13 @@ func (n *Namespace) fromSiblings(ctx context.Context, index uint64, m fsm.Mount,
 			n.siblings.mu.Unlock()
 			return answer, true
 		}
-		if d.futile || d.looks < n.cfg.ListAheadLooks || n.siblings.passes >= maxPasses {
+		worth, long := n.worthListing(d, m, dir)
+		if !worth || n.siblings.passes >= maxPasses {
 			d.looks++
 			n.siblings.mu.Unlock()
 			return statAnswer{}, false
 		}
-		p = n.listAhead(ctx, index, m, key)
+		p = n.listAhead(ctx, index, m, key, long)
 		if p == nil {
 			d.futile = true
 			n.siblings.mu.Unlock()
@@ -120,17 +137,44 @@ func (n *Namespace) fromSiblings(ctx context.Context, index uint64, m fsm.Mount,
 	if n.valid(p.expires) == 0 || n.cache.noticed.within(p.origin, rel) { // it began too early
 		return statAnswer{}, false
 	}
+	if p.long && n.now().Sub(p.origin.at) > listPatience {
+		return statAnswer{}, false
+	}
 	return p.wait(ctx, name)
+}
+
+// worthListing reports whether a directory is to be listed now for the looks' sake, and
+// whether beyond list_ahead_entries. The lock of the siblings is held.
+func (n *Namespace) worthListing(d *lookedAt, m fsm.Mount, dir string) (worth, long bool) {
+	if ufs.Writable(m.Options) {
+		listed := n.cache.tellsOfOthers(versionOf(m), dir)
+		if wrote := n.cache.noticed.written.LastWithin(Absolute(string(m.Path), dir)); wrote != d.wrote {
+			d.wrote, d.busy = wrote, d.busy || d.looks > 0
+			d.futile = d.futile && !d.absent
+			if listed { // it is listed again when the writing has ended
+				d.looks = 0
+			}
+		}
+		if listed && !d.futile || d.cut && d.busy {
+			return d.looks >= manyLooks, true
+		}
+	}
+	return !d.futile && d.looks >= n.cfg.ListAheadLooks, false
 }
 
 // listAhead starts the listing of a directory for the sake of who looks at its
 // files; nil if that cannot be.
-func (n *Namespace) listAhead(ctx context.Context, index uint64, m fsm.Mount, key statKey) *pass {
-	r, err := n.joinListing(ctx, index, m, key.path, false, n.listAheadEntries())
+func (n *Namespace) listAhead(ctx context.Context, index uint64, m fsm.Mount, key statKey, long bool) *pass {
+	most := n.listAheadEntries()
+	if long {
+		most = n.cfg.MaxListingEntries
+	}
+	r, err := n.joinListing(ctx, index, m, key.path, false, most)
 	if err != nil {
 		return nil
 	}
 	p := newPass(r.l)
+	p.long = long
 	_, err = n.detached.start(ctx, n.cfg.UFSTimeout.Std(), func(ctx context.Context) {
 		defer r.leave()
 		err := p.follow(ctx, r)
@@ -158,6 +202,7 @@ type pass struct {
 	origin  origin
 	expires time.Time
 	absence time.Time // as of listing
+	long    bool      // it may go beyond list_ahead_entries
 
 	all []ufs.Info // what came so far; of the follower alone until the end
 

@@ -89,6 +89,7 @@ func (a *app) startInBackground(ctx context.Context, what, dir string) error {
 		_, _ = a.stderr.Write(failed.Said)
 		return errTold
 	}
+	a.warnAll(b.Warnings)
 	if b.PID > 0 {
 		_, _ = fmt.Fprintf(a.stderr, "%s process %d, which logs to %s\n", what, b.PID, b.LogFile)
 	}

@@ -41,7 +41,9 @@ func (a *app) ufsAddCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if _, err = s.AddUFS(cmd.Context(), args[0], uri, opts); err == nil {
+			bound, err := s.AddUFS(cmd.Context(), args[0], uri, opts)
+			if err == nil {
+				a.warnAll(bound.Warnings)
 				a.warnUnserved(cmd.Context(), s, args[0])
 			}
 			return errors.Join(err, s.Close())
@@ -207,4 +209,11 @@ func noNil[T any](list []T) []T {
 		return []T{}
 	}
 	return list
+}
+
+// warnAll prints the warnings that another process has sent.
+func (a *app) warnAll(warnings []string) {
+	for _, w := range warnings {
+		a.warn(errors.New(w))
+	}
 }

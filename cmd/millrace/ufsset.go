@@ -30,6 +30,7 @@ func (a *app) ufsSetCommand() *cobra.Command {
 			if err = errors.Join(err, s.Close()); err != nil {
 				return err
 			}
+			a.warnAll(changed.Warnings)
 			if len(changed.Behind) > 0 {
 				fmt.Fprintf(a.stderr, "changed; these workers go on with the old options until they hear from a master: %s\n", strings.Join(changed.Behind, ", "))
 			}

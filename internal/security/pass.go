@@ -23,10 +23,10 @@ const (
 	passContext = "Millrace pass 1\x00" //nolint:gosec // no secret
 )
 
-// Pass is a master's word to workers about what its holder may read. It is a secret, and
-// is sent only where a connection is Private.
+// Pass is a master's word to workers about what its holder may read and write. It is a
+// secret, and is sent only where a connection is Private.
 type Pass struct {
-	Rights access.Rights // at the level Read
+	Rights access.Rights // at the levels Read and Write
 	Expiry time.Time
 }
 
@@ -39,6 +39,9 @@ type (
 		Name   []byte
 		Paths  [][]byte
 		Expiry int64 // Unix ms
+		// Writes are the indexes of the paths that may be written, too. Older workers pass
+		// over what follows the fields that they know.
+		Writes []int `asn1:"optional"`
 	}
 )
 
@@ -61,8 +64,11 @@ func (t Transport) SignPass(p Pass) ([]byte, error) {
 		return nil, errors.New("there is no certificate to sign a pass with")
 	}
 	c := passContent{Name: []byte(p.Rights.Name), Expiry: p.Expiry.UnixMilli()}
-	for _, g := range p.Rights.Grants {
+	for i, g := range p.Rights.Grants {
 		c.Paths = append(c.Paths, []byte(g.Path))
+		if g.Level >= access.Write {
+			c.Writes = append(c.Writes, i)
+		}
 	}
 	content, err := asn1.Marshal(c)
 	if err != nil {
@@ -92,8 +98,12 @@ func (t Transport) VerifyPass(b []byte) (Pass, error) {
 		return Pass{}, refusal(fmt.Errorf("the pass of %s expired at %s", c.Name, p.Expiry.Format(time.RFC3339))).
 			WithHint("no master has renewed it, or the clocks differ")
 	}
-	for _, path := range c.Paths {
-		p.Rights.Grants = append(p.Rights.Grants, access.Grant{Level: access.Read, Path: string(path)})
+	for i, path := range c.Paths {
+		level := access.Read
+		if slices.Contains(c.Writes, i) {
+			level = access.Write
+		}
+		p.Rights.Grants = append(p.Rights.Grants, access.Grant{Level: level, Path: string(path)})
 	}
 	return p, nil
 }

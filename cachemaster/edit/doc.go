@@ -1,0 +1,19 @@
+// Package edit owns the changes of names in writable under-stores: remove, rename, mkdir,
+// links and attributes, and the reservation of names for exclusive writers. It runs on the
+// leader, and knows neither Raft nor gRPC. The bytes of files are the workers' business.
+//
+// A change is first planned from a look at the under-store (plans.go, rename.go), then
+// announced to its caller, and then made, on the condition that the look still holds.
+//
+// Invariants:
+//   - Changes of one path are made one after the other, in the order of their arrival. A
+//     removal or a rename excludes changes below its paths too (locks.go).
+//   - Nothing is changed before the caller knows what was found. A request that comes again
+//     is answered from memory, or by comparing the under-store with what was found. It
+//     never removes or moves a later version of a file.
+//   - The namespace and the Listener learn of each change before its caller does, also of
+//     one that failed and may have been made all the same.
+//   - A reserved name counts as taken for all who want a free one. Reservations are lost
+//     with the leader; then the condition of the commit alone decides.
+//   - A path at or below which an under-store is bound is neither removed nor renamed.
+package edit

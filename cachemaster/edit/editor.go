@@ -1,0 +1,236 @@
+package edit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"millrace/cachemaster/namespace"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+const (
+	// maxOutcomes bounds the answers that are kept for requests that come again.
+	maxOutcomes = 32 << 10
+	// maxPlans bounds how often a change is planned because writers get in its way.
+	maxPlans = 64
+	// callerPatience is how long a silent caller may keep others from its paths.
+	callerPatience = 5 * time.Second
+)
+
+// Listener is told of single paths and whole trees that have changed. It must not wait.
+type Listener func(paths, trees []string)
+
+// Editor changes names. It is safe for concurrent use.
+type Editor struct {
+	ns     *namespace.Namespace
+	stores *namespace.Stores
+	tell   Listener
+
+	locks    locks
+	reserved reservations
+	outcomes *lru.Cache[outcomeKey, outcome]
+}
+
+// outcomeKey has the paths beside the ID, since it is these that a caller's rights cover.
+type outcomeKey struct{ id, path, to string }
+
+type outcome struct {
+	info ufs.Info
+	err  error
+}
+
+// New makes an editor, and starts nothing.
+func New(ns *namespace.Namespace, stores *namespace.Stores, now func() time.Time, tell Listener) *Editor {
+	outcomes, _ := lru.New[outcomeKey, outcome](maxOutcomes) // fails for a size below one only
+	return &Editor{
+		ns: ns, stores: stores, tell: tell, outcomes: outcomes,
+		reserved: reservations{now: now, names: make(map[string]reservation)},
+	}
+}
+
+// TakeOver is for a new leader. The one before may have changed anything in the writable
+// under-stores, whose paths are given, without having told anybody.
+func (e *Editor) TakeOver(writable []string) {
+	e.reserved.endAll()
+	e.changed(nil, writable)
+}
+
+func (e *Editor) changed(paths, trees []string) {
+	if len(paths)+len(trees) > 0 {
+		e.ns.Wrote(paths, trees)
+		e.tell(paths, trees)
+	}
+}
+
+// Do makes a change, and returns what is there afterwards; nil after a removal. Before it
+// touches the under-store it calls announce, which returns nil once the caller has Found.
+func (e *Editor) Do(ctx context.Context, r Request, announce func(Found) error) (*namespace.File, error) {
+	if err := r.check(); err != nil {
+		return nil, err
+	}
+	at, err := e.writable(r.Path)
+	if errors.Is(err, errs.ReadOnly) && r.Op == Mkdir {
+		return e.mkdirReadOnly(ctx, &r, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	store, release, err := e.stores.Use(ctx, at.Mount)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	c := &change{Request: r, e: e, at: at}
+	c.attrs, _ = ufs.As[ufs.Attributes](store)
+	if c.store, _ = ufs.As[ufs.Writer](store); c.store == nil {
+		return nil, refuse(errs.ReadOnly, "%s cannot be written", at.Mount.URI)
+	}
+	unlock, err := e.locks.lock(ctx, r.Op == Remove || r.Op == Rename, r.paths()...)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+
+	key := outcomeKey{r.ID, r.Path, r.To}
+	o, repeated := e.outcomes.Get(key)
+	if !repeated {
+		o.info, o.err = c.run(ctx, func(f Found) error {
+			silence := time.AfterFunc(callerPatience, unlock)
+			if err := announce(f); !silence.Stop() || err != nil {
+				return refuse(errs.Unavailable, "the client did not confirm the change")
+			}
+			return nil
+		})
+		if !namespace.Passing(o.err) {
+			e.outcomes.Add(key, o)
+		}
+	}
+	if o.err != nil || !exists(o.info) {
+		return nil, o.err
+	}
+	f := e.ns.Describe(at.Mount, o.info)
+	if repeated || !c.acted {
+		f.Valid = 0 // it may be old
+	}
+	return &f, nil
+}
+
+// change is a request that holds the locks of its paths.
+type change struct {
+	Request
+
+	e     *Editor
+	at    namespace.Place
+	store ufs.Writer
+	attrs ufs.Attributes // nil if the under-store keeps none
+	acted bool
+}
+
+// plan is what a look at the under-store has shown to be necessary.
+type plan struct {
+	found ufs.Info
+	// act makes the change. If it is nil there is nothing to do, and found is the result.
+	act func() (ufs.Info, error)
+}
+
+func (c *change) run(ctx context.Context, announce func(Found) error) (ufs.Info, error) {
+	if c.Found != nil { // an earlier leader may have gone on after this one took over
+		defer c.e.changed(nil, c.paths())
+	}
+	for range maxPlans {
+		p, err := c.plan(ctx)
+		if err != nil || p.act == nil {
+			return p.found, err
+		}
+		if err := announce(found(p.found)); err != nil {
+			return ufs.Info{}, err
+		}
+		c.acted = true
+		info, err := p.act()
+		if c.attrs != nil && c.Op != SetAttr { // the times of the directories have changed
+			for _, name := range c.paths() {
+				c.e.ns.Wrote([]string{path.Dir(name)}, nil)
+			}
+		}
+		if errs.KindOf(err) != errs.Stale {
+			return info, fromStore(err)
+		}
+	}
+	return ufs.Info{}, refuse(errs.Busy, "others keep replacing it").WithHint("try again")
+}
+
+// touched tells that the request's paths may have changed. what was or is there.
+func (c *change) touched(what ...ufs.Info) {
+	for _, i := range what {
+		if i.Type == ufs.Dir {
+			c.e.changed(nil, c.paths())
+			return
+		}
+	}
+	c.e.changed(c.paths(), nil)
+}
+
+// fromStore marks an error as the under-store's, which no other master could avoid.
+func fromStore(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &namespace.UFSError{Err: err}
+}
+
+// writable returns the place of p if its under-store may be changed.
+func (e *Editor) writable(p string) (namespace.Place, error) {
+	if err := namespace.CheckPath(p); err != nil {
+		return namespace.Place{}, err
+	}
+	at, bound := e.ns.PlaceOf(p)
+	switch {
+	case !bound:
+		return at, refuse(errs.ReadOnly, "no under-store is bound at %s or above it", p).WithHint("`millrace ufs ls` lists those that are bound")
+	case !ufs.Writable(at.Mount.Options):
+		return at, refuse(errs.ReadOnly, "the under-store at %s is read-only", at.Mount.Path).
+			WithHint("to allow writing: millrace ufs set " + string(at.Mount.Path) + " write=through")
+	}
+	return at, nil
+}
+
+// mkdirReadOnly answers a mkdir where nothing can be made. As in POSIX, it counts for
+// more that the name is taken, on which programs rely that make a path name by name.
+func (e *Editor) mkdirReadOnly(ctx context.Context, r *Request, refusal error) (*namespace.File, error) {
+	f, err := e.stat(ctx, r.Path, false)
+	switch {
+	case !exists(f.Info):
+		return nil, cmp.Or(err, refusal)
+	case r.Parents && f.Info.Type == ufs.Dir:
+		return &f, nil
+	}
+	return nil, errs.Exists
+}
+
+// Xattrs returns the extended attributes of p.
+func (e *Editor) Xattrs(ctx context.Context, p string) (map[string][]byte, error) {
+	at, err := e.writable(p)
+	if errors.Is(err, errs.ReadOnly) {
+		return nil, refuse(errs.Unsupported, "only under-stores with write=through show extended attributes")
+	}
+	if err != nil {
+		return nil, err
+	}
+	store, release, err := e.stores.Use(ctx, at.Mount)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	keeper, ok := ufs.As[ufs.Attributes](store)
+	if !ok {
+		return nil, refuse(errs.Unsupported, "this under-store keeps no extended attributes")
+	}
+	all, err := keeper.Xattrs(ctx, at.Path)
+	return all, fromStore(err)
+}

@@ -1,0 +1,153 @@
+package edit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"millrace/cachemaster/namespace"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+func (c *change) plan(ctx context.Context) (plan, error) {
+	if c.Op == SetAttr && c.attrs == nil {
+		return c.ignoreAttr(ctx)
+	}
+	f, err := c.e.stat(ctx, c.Path, true)
+	if err == nil && !exists(f.Info) {
+		needsDir := c.Op == Symlink || c.Op == Mkdir && !c.Parents
+		err = c.e.checkAbove(ctx, c.Path, !needsDir)
+	}
+	if err != nil {
+		return plan{}, err
+	}
+	switch c.Op {
+	case Remove:
+		return c.remove(ctx, f.Info)
+	case Rename:
+		return c.rename(ctx, f.Info)
+	case Mkdir:
+		return c.mkdir(ctx, f.Info)
+	case SetAttr:
+		return c.setAttr(ctx, f.Info)
+	case Symlink:
+		return c.symlink(ctx, f.Info)
+	default:
+		return plan{}, refuse(errs.Unsupported, "this master does not know the change number %d", c.Op)
+	}
+}
+
+// checkUnbound refuses paths at or below which an under-store is bound.
+func (c *change) checkUnbound() error {
+	for _, p := range c.paths() {
+		if c.e.ns.HoldsMounts(p) {
+			return refuse(errs.Busy, "an under-store is bound at or below %s", p).WithHint("`millrace ufs rm` unbinds it")
+		}
+	}
+	return nil
+}
+
+func (c *change) remove(ctx context.Context, what ufs.Info) (plan, error) {
+	if c.Found != nil && !c.Found.is(what) {
+		c.pruned(ctx)
+		return plan{}, nil
+	}
+	err := c.appliesTo(what)
+	switch {
+	case err != nil:
+	case isDir(what) && !c.Dir:
+		err = errs.IsDir
+	case c.Dir && !isDir(what):
+		err = errs.NotDir
+	case c.Dir:
+		err = cmp.Or(c.checkUnbound(), c.e.reserved.checkEmpty(c.Path))
+	}
+	return plan{what, func() (ufs.Info, error) {
+		err := c.store.Remove(ctx, what, c.Prune)
+		if !errors.Is(err, errs.NotEmpty) {
+			c.touched(what)
+			c.pruned(ctx)
+		}
+		return ufs.Info{}, err
+	}}, err
+}
+
+// pruned tells of the directories that went with what was removed.
+func (c *change) pruned(ctx context.Context) {
+	if c.Prune {
+		c.e.changed(c.e.ns.Emptied(ctx, c.paths()), nil)
+	}
+}
+
+func (c *change) mkdir(ctx context.Context, there ufs.Info) (plan, error) {
+	switch {
+	case there.Type == ufs.Dir && (c.Parents || c.Found != nil):
+		return plan{found: there}, nil
+	case exists(there):
+		return plan{}, errs.Exists
+	case c.e.reserved.has(c.Path):
+		return plan{}, beingCreated()
+	}
+	return plan{act: func() (ufs.Info, error) {
+		info, err := c.e.ns.MakeDir(c.at, func() (ufs.Info, error) { return c.store.Mkdir(ctx, c.at.Path, c.Attr) })
+		c.e.tell(c.paths(), nil)
+		if c.Parents && errors.Is(err, errs.Exists) {
+			if f, _ := c.e.stat(ctx, c.Path, true); f.Info.Type == ufs.Dir { // it came with a file in it
+				return f.Info, nil
+			}
+		}
+		return info, err
+	}}, nil
+}
+
+func (c *change) symlink(ctx context.Context, there ufs.Info) (plan, error) {
+	switch {
+	case c.Found != nil && linkOf(there) == c.To:
+		return plan{found: there}, nil
+	case exists(there):
+		return plan{}, errs.Exists
+	case c.e.reserved.has(c.Path):
+		return plan{}, beingCreated()
+	case c.attrs == nil:
+		return plan{}, refuse(errs.Unsupported, "this under-store has no symbolic links")
+	}
+	return plan{act: func() (ufs.Info, error) {
+		info, err := c.attrs.Symlink(ctx, c.at.Path, c.To, c.Attr)
+		c.touched(info)
+		return info, err
+	}}, nil
+}
+
+func (c *change) setAttr(ctx context.Context, what ufs.Info) (plan, error) {
+	if c.Found != nil {
+		after := *c.Found
+		if t := c.Attr.MTime; t != nil {
+			after.MTime = t.UnixNano()
+		}
+		if c.Found.resembles(what) || after.resembles(what) {
+			c.IfVersion = "" // the earlier attempt may have changed the tag
+		}
+	}
+	return plan{what, func() (ufs.Info, error) {
+		defer c.touched()
+		return c.attrs.SetAttr(ctx, c.at.Path, c.Attr)
+	}}, c.appliesTo(what)
+}
+
+// ignoreAttr answers for an under-store that keeps no attributes. Programs such as tar
+// set modes and times of all that they write, and would fail if that did.
+func (c *change) ignoreAttr(ctx context.Context) (plan, error) {
+	f, err := c.e.stat(ctx, c.Path, false)
+	if err == nil && c.appliesTo(f.Info) != nil {
+		f, err = c.e.stat(ctx, c.Path, true)
+	}
+	switch err = cmp.Or(err, c.appliesTo(f.Info)); {
+	case err != nil:
+	case len(c.Attr.Xattrs) > 0:
+		err = refuse(errs.Unsupported, "this under-store keeps no extended attributes")
+	case !c.Attr.IsZero() && namespace.StrictAttr(c.at.Mount):
+		err = refuse(errs.Unsupported, "this under-store keeps no modes, owners or times, and has attributes=strict")
+	}
+	return plan{found: f.Info}, err
+}

@@ -1,0 +1,99 @@
+package edit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"millrace/cachemaster/fsm"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+func (c *change) rename(ctx context.Context, from ufs.Info) (plan, error) {
+	if err := c.checkUnbound(); err != nil {
+		return plan{}, err
+	}
+	dest, _ := c.e.ns.PlaceOf(c.To)
+	if dest.Mount.ID != c.at.Mount.ID {
+		return plan{}, cmp.Or[error](c.appliesTo(from),
+			refuse(errs.CrossStore, "%s is not in the same under-store", c.To).WithHint("`millrace mv` copies and removes"))
+	}
+	there, err := c.e.stat(ctx, c.To, true)
+	if err != nil {
+		return plan{}, err
+	}
+	to := there.Info
+	if c.Found != nil {
+		if done, err := c.resumeRename(ctx, from, to); done || err != nil {
+			return plan{found: to}, err
+		}
+	}
+	if err := cmp.Or(c.appliesTo(from), c.checkDestination(ctx, from, to)); err != nil || c.Path == c.To {
+		return plan{found: from}, err
+	}
+	over := to.Tag
+	if to.Type == ufs.Dir {
+		over = cmp.Or(over, "directory") // anything but ufs.Absent
+	}
+	return plan{from, func() (ufs.Info, error) {
+		info, err := c.store.Rename(ctx, from, ufs.Draft{Path: dest.Path, ID: c.ID}, over)
+		if !errors.Is(err, errs.CrossStore) {
+			c.touched(from, to)
+		}
+		if err == nil {
+			c.e.reserved.end(c.To)
+			if isDir(from) {
+				c.e.reserved.move(c.Path, c.To)
+			}
+		}
+		return info, err
+	}}, nil
+}
+
+// checkDestination refuses what rename(2) refuses of the new name.
+func (c *change) checkDestination(ctx context.Context, from, to ufs.Info) error {
+	switch {
+	case c.NoReplace && (exists(to) || c.e.reserved.has(c.To)):
+		return refuse(errs.Exists, "%s already exists", c.To)
+	case c.Path == c.To:
+		return nil
+	case isDir(from) && fsm.Below(c.To, c.Path):
+		return refuse(errs.Invalid, "a directory cannot be moved into itself")
+	case fsm.Below(c.Path, c.To):
+		return refuse(errs.NotEmpty, "%s is not empty", c.To)
+	case isDir(from) && isDir(to):
+		return c.e.reserved.checkEmpty(c.To)
+	case isDir(from) && (exists(to) || c.e.reserved.has(c.To)):
+		return refuse(errs.NotDir, "%s is not a directory", c.To)
+	case isDir(to):
+		return refuse(errs.IsDir, "%s is a directory", c.To)
+	case exists(to):
+		return nil
+	}
+	return c.e.checkAbove(ctx, c.To, false)
+}
+
+// resumeRename finds out how far an earlier attempt got, and finishes one that has made
+// the new name. If done is false and there is no error, it had no effect.
+func (c *change) resumeRename(ctx context.Context, from, to ufs.Info) (done bool, err error) {
+	var madeBy string
+	if to.Type == ufs.File && c.attrs == nil { // an object store, which copies and deletes
+		if _, madeBy, err = c.store.Current(ctx, to.Path); err != nil {
+			return false, fromStore(err)
+		}
+	}
+	switch stays := c.Found.is(from); {
+	case stays && madeBy == c.ID:
+		if err := c.store.Remove(ctx, from, false); !errors.Is(err, errs.Stale) && !errors.Is(err, errs.NotFound) {
+			return true, fromStore(err)
+		}
+		return true, nil
+	case stays: // or, of a directory, another one has taken its name
+		return c.Found.resembles(to) && !c.Found.resembles(from), nil
+	case madeBy == c.ID, c.Found.resembles(to), c.Found.Dir && isDir(to):
+		return true, nil
+	}
+	return false, refuse(errs.Unknown, "the rename was interrupted and others have changed the names since, so it may or may not have been made").
+		WithHint("look at both names")
+}

@@ -1,0 +1,123 @@
+package namespace
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"millrace/cachemaster/fsm"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+// What is written through this cluster outdates answers as a notice does, but at once and
+// in the leader's memory alone. The listing of a directory goes on to answer for all
+// names that were not written, so that a new file costs no look at the under-store.
+
+// rootPatience bounds the wait for the attributes of a directory that the mount table
+// makes, which is shown even while its under-store is away.
+const rootPatience = 2 * time.Second
+
+// StrictAttr reports whether m refuses changes of attributes that it does not keep.
+func StrictAttr(m fsm.Mount) bool { return m.Options["attributes"] == "strict" }
+
+// isFileSystem reports whether the directories of m have times and attributes.
+func isFileSystem(m fsm.Mount) bool {
+	return strings.HasPrefix(m.URI, "file://") || strings.HasPrefix(m.URI, "hdfs://")
+}
+
+// PlaceOf returns where p is; false if that is in no under-store.
+func (n *Namespace) PlaceOf(p string) (Place, bool) {
+	m, rel, ok := resolve(n.state(), p)
+	return Place{m, rel}, ok
+}
+
+// HoldsMounts reports whether an under-store is bound at or below p.
+func (n *Namespace) HoldsMounts(p string) bool { return holdsMounts(n.state(), p) }
+
+// Describe returns what the under-store of m has just said as a File.
+func (n *Namespace) Describe(m fsm.Mount, info ufs.Info) File {
+	expires, _ := n.freshness(m)
+	return File{Path: Absolute(string(m.Path), info.Path), Mount: m, Info: info, Valid: n.valid(expires)}
+}
+
+// Current asks the under-store about a path that is about to be changed. Unlike a look by
+// Stat it leaves the listings that are under way alone, since Wrote is going to follow.
+func (n *Namespace) Current(ctx context.Context, p string) (File, error) {
+	st := n.state()
+	m, rel, ok := resolve(st, p)
+	if !ok || holdsMounts(st, p) {
+		return n.Stat(ctx, p, false)
+	}
+	if err := n.stores.ready(ctx, m); err != nil {
+		return File{}, &UFSError{Err: err}
+	}
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.UFSTimeout.Std())
+	defer cancel()
+	answer := n.lookup(ctx, st.Index, m, rel)
+	if answer.err != nil {
+		return File{}, errs.Wrap(&UFSError{Err: answer.err}, "stat", p)
+	}
+	return n.Describe(m, answer.info), nil
+}
+
+// Wrote outdates all that was asked until now about single paths and whole trees.
+func (n *Namespace) Wrote(paths, trees []string) {
+	d := &n.cache.noticed
+	d.writing.Lock()
+	defer d.writing.Unlock()
+	d.written.Add(d.written.Last()+1, paths, trees)
+}
+
+// MakeDir runs mkdir, which makes a new directory, and is Wrote for it. It keeps that the
+// directory is empty, unless something was written there meanwhile.
+func (n *Namespace) MakeDir(at Place, mkdir func() (ufs.Info, error)) (ufs.Info, error) {
+	m, d := at.Mount, &n.cache.noticed
+	expires, keep := n.freshness(m)
+	absence, from := n.absence(expires), n.origin(m, n.state().Index)
+	info, err := mkdir()
+
+	d.writing.Lock()
+	keep = keep && err == nil && !d.within(from, at.Path)
+	from.wrote = d.written.Last() + 1
+	d.written.Add(from.wrote, []string{Absolute(from.root, at.Path)}, nil)
+	d.writing.Unlock()
+	if keep {
+		n.cache.putStat(versionOf(m), from, at.Path, info, true, expires)
+		n.cache.putListing(versionOf(m), from, at.Path, nil, nil, expires, absence)
+	}
+	return info, err
+}
+
+// withAttr adds to a directory of the mount table the attributes that it has in a
+// writable file system.
+func (n *Namespace) withAttr(ctx context.Context, index uint64, f File) File {
+	m, rel := f.Mount, f.Info.Path
+	if !ufs.Writable(m.Options) || !isFileSystem(m) {
+		return f
+	}
+	answer, ok := n.known(m, rel)
+	if !ok {
+		ctx, cancel := context.WithTimeout(ctx, rootPatience)
+		defer cancel()
+		answer, _ = n.stats.do(ctx, n.lookKey(index, m, rel), n.cfg.UFSTimeout.Std(), func(ctx context.Context) statAnswer {
+			return n.lookup(ctx, index, m, rel)
+		})
+	}
+	if a := answer.info.Attr; answer.info.Type == ufs.Dir && a != nil && a.Link == "" {
+		f.Info = answer.info
+	}
+	if !answer.expires.IsZero() {
+		f.Valid = min(f.Valid, n.valid(answer.expires))
+	}
+	return f
+}
+
+// tellsOfOthers reports whether a listing of dir is kept that answers for every name in
+// it but those that were changed one by one.
+func (c *metaCache) tellsOfOthers(mount mountVersion, dir string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e, _, ok := c.above(mount, ufs.Join(dir, "\x00")) // a name that nobody can have changed
+	return ok && !e.part && c.now().Before(e.absence)
+}

@@ -1,0 +1,157 @@
+package cachemaster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"google.golang.org/grpc"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/cachemaster/edit"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/errs"
+)
+
+// maxCommitted bounds the paths of one call of Committed.
+const maxCommitted = 1000
+
+// writeService offers package edit. None of its calls waits for Raft's log: it is enough
+// that this master still leads after a change, since a later leader begins without a
+// cache and has everybody look again (writenotices.go).
+type writeService struct {
+	api.UnimplementedWriteServiceServer
+
+	m *Master
+}
+
+type editStream = grpc.BidiStreamingServer[api.EditRequest, api.EditReply]
+
+// Committed implements api.WriteServiceServer.
+func (s *writeService) Committed(ctx context.Context, r *api.CommittedRequest) (*api.CommittedReply, error) {
+	paths := convertAll[string](r.GetPaths())
+	if len(paths) > maxCommitted {
+		return nil, errs.E(errs.Invalid, "tell of written files", "", fmt.Errorf("%d paths, at most %d are allowed", len(paths), maxCommitted))
+	}
+	for _, p := range paths {
+		if err := namespace.CheckPath(p); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.m.lead(ctx); err != nil {
+		return nil, err
+	}
+	s.m.editor.Committed(paths)
+	return &api.CommittedReply{}, nil
+}
+
+// OpenWrite implements api.WriteServiceServer.
+func (s *writeService) OpenWrite(ctx context.Context, r *api.OpenWriteRequest) (*api.OpenWriteReply, error) {
+	if len(r.GetHolder()) > maxIDLength {
+		return nil, errs.E(errs.Invalid, "", "", fmt.Errorf("the holder of a reservation may have %d bytes", maxIDLength))
+	}
+	if _, err := s.m.begin(ctx, r.GetSeenIndex()); err != nil {
+		return nil, err
+	}
+	f, err := s.m.editor.Open(ctx, string(r.GetPath()), r.GetHolder(), r.GetFresh())
+	if f == nil {
+		return &api.OpenWriteReply{}, err
+	}
+	e, err := s.m.entry(f, true)
+	return &api.OpenWriteReply{Entry: e, ValidMs: f.Valid.Milliseconds()}, err
+}
+
+// Unreserve implements api.WriteServiceServer.
+func (s *writeService) Unreserve(ctx context.Context, r *api.UnreserveRequest) (*api.UnreserveReply, error) {
+	if err := s.m.lead(ctx); err != nil {
+		return nil, err
+	}
+	s.m.editor.Unreserve(string(r.GetPath()), r.GetHolder())
+	return &api.UnreserveReply{}, nil
+}
+
+// Xattrs implements api.WriteServiceServer.
+func (s *writeService) Xattrs(ctx context.Context, r *api.XattrsRequest) (*api.XattrsReply, error) {
+	if err := s.m.lead(ctx); err != nil {
+		return nil, err
+	}
+	all, err := s.m.editor.Xattrs(ctx, string(r.GetPath()))
+	reply := &api.XattrsReply{}
+	for name, value := range all {
+		reply.Xattrs = append(reply.Xattrs, &api.Xattr{Name: []byte(name), Value: value})
+	}
+	return reply, err
+}
+
+// Edit implements api.WriteServiceServer.
+func (s *writeService) Edit(stream editStream) error {
+	r, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	ctx, deposed := stream.Context(), s.m.deposed.next()
+	if _, err := s.m.begin(ctx, r.GetSeenIndex()); err != nil {
+		return err
+	}
+	f, failed := s.edit(stream, editOf(r), deposed)
+	if err := s.m.lead(ctx); err != nil {
+		return err // the client's repetition tells the new leader of the change
+	}
+	if failed != nil {
+		return failed
+	}
+	reply := &api.EditReply{}
+	if f != nil {
+		reply.ValidMs = f.Valid.Milliseconds()
+		if reply.Entry, err = s.m.entry(f, true); err != nil {
+			return err
+		}
+	}
+	return stream.Send(reply)
+}
+
+// edit makes a change. Once begun it goes on without its caller, who may come back for
+// the answer, but no longer than this master leads.
+func (s *writeService) edit(stream editStream, r edit.Request, deposed <-chan struct{}) (*namespace.File, error) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(context.WithoutCancel(stream.Context()))
+	defer cancel()
+	detach := context.AfterFunc(stream.Context(), cancel)
+	defer detach()
+	wg.Go(func() {
+		defer cancel()
+		select {
+		case <-deposed:
+		case <-s.m.stopping:
+		case <-ctx.Done():
+		}
+	})
+	f, err := s.m.editor.Do(ctx, r, func(f edit.Found) error {
+		detach()
+		found := &api.EditFound{Dir: f.Dir, Tag: []byte(f.Tag), Size: f.Size, MtimeNs: f.MTime}
+		if err := stream.Send(&api.EditReply{Found: found}); err != nil {
+			return err
+		}
+		_, err := stream.Recv()
+		return errors.Join(err, ctx.Err())
+	})
+	if err != nil && ctx.Err() != nil {
+		return nil, errs.E(errs.Unavailable, "", "", errors.New("this master stopped leading during the change"))
+	}
+	return f, err
+}
+
+func editOf(r *api.EditRequest) edit.Request {
+	out := edit.Request{
+		ID: r.GetId(), Op: edit.Op(r.GetOp()), Path: string(r.GetPath()), To: string(r.GetTo()),
+		IfVersion: string(r.GetIfVersion()), Attr: wire.ToChange(r.GetAttr()),
+		Dir: r.GetDir(), Prune: r.GetPrune(), NoReplace: r.GetNoReplace(), Parents: r.GetParents(),
+	}
+	if f := r.GetFound(); f != nil {
+		out.Found = &edit.Found{Dir: f.GetDir(), Tag: string(f.GetTag()), Size: f.GetSize(), MTime: f.GetMtimeNs()}
+	}
+	return out
+}

@@ -1,0 +1,94 @@
+package cachemaster
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"millrace/cachemaster/fsm"
+	"millrace/internal/errs"
+	"millrace/internal/rpcerr"
+	"millrace/ufs"
+)
+
+const (
+	// The first sweep comes early, since a leader need not last for an hour.
+	firstSweep = time.Minute
+	sweepEvery = time.Hour
+	// sweepPatience keeps one under-store from holding up the sweeps of the others.
+	sweepPatience = 10 * time.Minute
+)
+
+// writablePaths returns where under-stores with write=through are bound.
+func writablePaths(st *fsm.State) (paths []string) {
+	for _, mount := range st.Mounts {
+		if ufs.Writable(mount.Options) {
+			paths = append(paths, string(mount.Path))
+		}
+	}
+	return paths
+}
+
+// takesWrites tries out an under-store that is to have write=through, and returns what
+// its users should know.
+func (m *Master) takesWrites(ctx context.Context, store ufs.Store, c *fsm.AddUFS) (warnings []string, err error) {
+	const op = "write to under-store"
+	if !ufs.Writable(c.Options) {
+		return nil, nil
+	}
+	w, ok := ufs.As[ufs.Writer](store)
+	if !ok {
+		return nil, errs.E(errs.Unsupported, op, c.URI, errors.New("this kind of under-store can only be read"))
+	}
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.UFSTimeout.Std())
+	defer cancel()
+	if warnings, err = w.Probe(ctx); err != nil {
+		return nil, &rpcerr.Outside{Err: errs.E(errs.KindOf(err), op, c.URI, err).
+			WithHint("write=through needs the right to create and delete files, on masters and workers")}
+	}
+	for i, text := range warnings {
+		warnings[i] = shortened(text)
+	}
+	return warnings, nil
+}
+
+// sweepUploads aborts the uploads that crashes left behind, until ctx ends. This master leads.
+func (m *Master) sweepUploads(ctx context.Context) {
+	for pause := firstSweep; ; pause = sweepEvery {
+		for rebound := m.rebound.next(); len(writablePaths(m.store.State())) == 0; rebound = m.rebound.next() {
+			select {
+			case <-rebound:
+			case <-ctx.Done():
+				return
+			}
+		}
+		if sleep(ctx, m.clock, pause) != nil {
+			return
+		}
+		for _, mount := range m.store.State().Mounts {
+			switch n, err := m.sweep(ctx, mount); {
+			case err != nil && ctx.Err() == nil:
+				m.log.WarnContext(ctx, "abandoned uploads were not aborted; it is tried again in an hour", "path", string(mount.Path), "error", err)
+			case n > 0:
+				m.log.InfoContext(ctx, "aborted abandoned uploads", "path", string(mount.Path), "uploads", n)
+			}
+		}
+	}
+}
+
+func (m *Master) sweep(ctx context.Context, mount fsm.Mount) (int, error) {
+	if !ufs.Writable(mount.Options) {
+		return 0, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, sweepPatience)
+	defer cancel()
+	store, release, err := m.stores.Use(ctx, mount)
+	if err != nil {
+		return 0, err
+	}
+	defer release()
+	if u, ok := ufs.As[ufs.Uploader](store); ok {
+		return u.Sweep(ctx)
+	}
+	return 0, nil
+}

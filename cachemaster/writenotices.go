@@ -1,0 +1,111 @@
+package cachemaster
+
+import (
+	"context"
+	"path"
+	"sync"
+	"time"
+
+	"millrace/cachemaster/fsm"
+	"millrace/internal/feature"
+)
+
+// writeNoticePause is the least time between two notices of writes, so that they cost
+// Raft five entries a second however many files are written.
+const writeNoticePause = 200 * time.Millisecond
+
+// unposted gathers what was written since the last notice. It always fits into one: when
+// it grows beyond that, directories take the place of their files. What is lost with a
+// leader is covered by edit.Editor.TakeOver of the next.
+type unposted struct {
+	wake chan struct{}
+
+	mu    sync.Mutex
+	names map[string]bool // true for a whole tree
+	bytes int
+}
+
+func newUnposted() *unposted {
+	return &unposted{wake: make(chan struct{}, 1), names: make(map[string]bool)}
+}
+
+func (u *unposted) add(paths, trees []string) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, p := range paths {
+		u.put(p, false)
+	}
+	for _, p := range trees {
+		u.put(p, true)
+	}
+	for len(u.names) > fsm.MaxNoticePaths || u.bytes > fsm.MaxNoticeBytes {
+		all, singles := u.reset(), false
+		for _, tree := range all {
+			singles = singles || !tree
+		}
+		for p, tree := range all {
+			if !tree || !singles { // trees grow only when there are no single paths left
+				p = path.Dir(p)
+			}
+			u.put(p, true)
+		}
+	}
+	select {
+	case u.wake <- struct{}{}:
+	default: // it was told already
+	}
+}
+
+// put enters one name. The lock is held.
+func (u *unposted) put(p string, tree bool) {
+	was, known := u.names[p]
+	if !known {
+		u.bytes += len(p)
+	}
+	u.names[p] = was || tree
+}
+
+// reset returns the names and begins anew. The lock is held.
+func (u *unposted) reset() map[string]bool {
+	all := u.names
+	u.names, u.bytes = make(map[string]bool), 0
+	return all
+}
+
+func (u *unposted) take() (paths, trees []string) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for p, tree := range u.reset() {
+		if tree {
+			trees = append(trees, p)
+		} else {
+			paths = append(paths, p)
+		}
+	}
+	return paths, trees
+}
+
+// postWrites posts what is written until ctx ends. This master leads. It starts no loads
+// that wait for changes: what a worker wrote is in its cache.
+func (m *Master) postWrites(ctx context.Context) {
+	for failing := false; sleep(ctx, systemClock{}, writeNoticePause) == nil; {
+		select {
+		case <-m.unposted.wake:
+		case <-ctx.Done():
+			return
+		}
+		paths, trees := m.unposted.take()
+		if st := m.store.State(); len(paths)+len(trees) == 0 || !st.Uses(feature.Writes) || !st.Uses(feature.Notices) {
+			continue // without the features nothing can have been written
+		}
+		notice := &fsm.PostNotice{Paths: statePaths(paths), Trees: statePaths(trees), Written: true}
+		_, err := m.raft.apply(ctx, fsm.Command{PostNotice: notice})
+		if err != nil {
+			m.unposted.add(paths, trees)
+			if !failing && ctx.Err() == nil {
+				m.log.WarnContext(ctx, "mounts were not told of written files; it is tried again", "error", err)
+			}
+		}
+		failing = err != nil
+	}
+}
