@@ -232,6 +232,7 @@ type OpenWriteReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Entry         *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"` // with its ticket; none if the name is free
 	ValidMs       int64                  `protobuf:"varint,2,opt,name=valid_ms,json=validMs,proto3" json:"valid_ms,omitempty"`
+	MountId       uint64                 `protobuf:"varint,3,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"` // of the under-store that the path is in
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -276,6 +277,13 @@ func (x *OpenWriteReply) GetEntry() *Entry {
 func (x *OpenWriteReply) GetValidMs() int64 {
 	if x != nil {
 		return x.ValidMs
+	}
+	return 0
+}
+
+func (x *OpenWriteReply) GetMountId() uint64 {
+	if x != nil {
+		return x.MountId
 	}
 	return 0
 }
@@ -731,10 +739,11 @@ const file_write_proto_rawDesc = "" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\x12\x14\n" +
 	"\x05fresh\x18\x03 \x01(\bR\x05fresh\x12\x1d\n" +
 	"\n" +
-	"seen_index\x18\x04 \x01(\x04R\tseenIndex\"U\n" +
+	"seen_index\x18\x04 \x01(\x04R\tseenIndex\"p\n" +
 	"\x0eOpenWriteReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
-	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\">\n" +
+	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12\x19\n" +
+	"\bmount_id\x18\x03 \x01(\x04R\amountId\">\n" +
 	"\x10UnreserveRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\"\x10\n" +

@@ -56,11 +56,12 @@ func (s *writeService) OpenWrite(ctx context.Context, r *api.OpenWriteRequest) (
 		return nil, err
 	}
 	f, err := s.m.editor.Open(ctx, string(r.GetPath()), r.GetHolder(), r.GetFresh())
+	at, _ := s.m.ns.PlaceOf(string(r.GetPath()))
 	if f == nil {
-		return &api.OpenWriteReply{}, err
+		return &api.OpenWriteReply{MountId: at.Mount.ID}, err
 	}
 	e, err := s.m.entry(f, true)
-	return &api.OpenWriteReply{Entry: e, ValidMs: f.Valid.Milliseconds()}, err
+	return &api.OpenWriteReply{Entry: e, ValidMs: f.Valid.Milliseconds(), MountId: f.Mount.ID}, err
 }
 
 // Unreserve implements api.WriteServiceServer.

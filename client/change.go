@@ -97,17 +97,17 @@ func (c *Client) Symlink(ctx context.Context, path, target string, a AttrChange)
 // one that is there, with its ticket; nil if there is none. With fresh the under-store is
 // asked. A holder that is not empty wants the name to be free and reserves it for a
 // minute, or renews that; a commit at the path ends the reservation.
-func (c *Client) openWrite(ctx context.Context, path, holder string, fresh bool) (*Entry, error) {
-	var e *Entry
-	err := c.askWrites(ctx, "write", path, func(ctx context.Context, leader api.WriteServiceClient, p []byte) error {
+func (c *Client) openWrite(ctx context.Context, path, holder string, fresh bool) (e *Entry, mountID uint64, err error) {
+	err = c.askWrites(ctx, "write", path, func(ctx context.Context, leader api.WriteServiceClient, p []byte) error {
 		asked := time.Now()
 		reply, err := leader.OpenWrite(ctx, &api.OpenWriteRequest{Path: p, Holder: holder, Fresh: fresh, SeenIndex: c.masters.seen.Load()})
+		mountID = reply.GetMountId()
 		if reply.GetEntry() != nil {
 			e, err = entryOf(reply.GetEntry(), reply.GetValidMs(), asked)
 		}
 		return err
 	})
-	return e, err
+	return e, mountID, err
 }
 
 // unreserve gives up a reservation.

@@ -25,7 +25,7 @@ func entryOf(e *api.Entry, validMS int64, asked time.Time) (*Entry, error) {
 	}
 	out := &Entry{
 		Path: p, Dir: e.GetType() == api.FileType_FILE_TYPE_DIR, Size: e.GetSize(), CachedBytes: e.GetCachedBytes(),
-		ValidUntil: validUntil(asked, validMS), Asked: asked,
+		ValidUntil: validUntil(asked, validMS), Asked: asked, MountID: e.GetMountId(),
 		Writable: e.GetWritable(), Attr: wire.ToAttr(e.GetAttr()), StrictAttr: e.GetStrictAttr(),
 	}
 	if ms, rest := e.GetMtimeMs(), e.GetMtimeRest(); ms != 0 || rest != 0 {
@@ -39,7 +39,7 @@ func entryOf(e *api.Entry, validMS int64, asked time.Time) (*Entry, error) {
 		return nil, errs.E(errs.Internal, "", p, fmt.Errorf("a master's answer is not well formed: type %v, %d bytes of file ID, size %d",
 			e.GetType(), len(e.GetFileId()), out.Size))
 	}
-	out.Tag, out.BlockSize, out.MountID = string(e.GetTag()), e.GetBlockSize(), e.GetMountId()
+	out.Tag, out.BlockSize = string(e.GetTag()), e.GetBlockSize()
 	out.Spread = e.GetSpread()
 	copy(out.FileID[:], e.GetFileId())
 	if len(e.GetTicket()) == 0 {

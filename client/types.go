@@ -17,6 +17,8 @@ type Entry struct {
 	Dir   bool      `json:"dir"`
 	Size  int64     `json:"size"`  // bytes; 0 for directories
 	MTime time.Time `json:"mtime"` // zero if unknown
+	// MountID is that of the under-store mount; 0 for a directory that is in none.
+	MountID uint64 `json:"-"`
 	// Writable says that the under-store has write=through, and that the caller may write here.
 	Writable bool `json:"-"`
 	// Attr is nil unless the under-store has write=through and keeps attributes. Without
@@ -28,7 +30,6 @@ type Entry struct {
 	Tag       string        `json:"version,omitempty"`
 	FileID    block.FileID  `json:"-"`
 	BlockSize int64         `json:"block_size,omitempty"` // bytes
-	MountID   uint64        `json:"-"`                    // under-store mount
 	Ticket    *block.Ticket `json:"-"`                    // nil unless it was asked for
 	// Spread says that no replica is to be kept on the hosts that read it.
 	Spread bool `json:"-"`
