@@ -147,6 +147,11 @@ linters:
           files: ["**/ufs/**"]
           deny: [{pkg: millrace, desc: under-stores know block alone}]
           allow: [millrace/ufs, millrace/block$, millrace/internal/]
+        durable:
+          list-mode: lax
+          files: ["**/durable/**"]
+          deny: [{pkg: millrace, desc: durable knows block alone}]
+          allow: [millrace/durable, millrace/block$, millrace/internal/, millrace/test/disk$]
         tier:
           list-mode: lax
           files: ["**/tier/**", "!$test"]

@@ -126,3 +126,6 @@ func ceilDiv(a, b int64) int64 {
 	}
 	return (a-1)/b + 1
 }
+
+// MaxWritten bounds a file that is written through Millrace, in bytes.
+const MaxWritten = 4 << 40

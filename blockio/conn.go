@@ -105,6 +105,9 @@ func newConn(nc net.Conn, addr string, cfg ClientConfig, hello Hello) *Conn {
 		pending: map[uint64]*call{},
 		lengths: map[uint32]int64{},
 	}
+	if u, ok := nc.(*net.UnixConn); ok {
+		_ = u.SetWriteBuffer(unixSendBuffer) // less than that is slower, no more
+	}
 	c.out.init(nc, c.slots.busy)
 	c.wg.Go(c.readFrames)
 	c.wg.Go(c.writeFrames)
@@ -142,6 +145,15 @@ func (c *Conn) Close() error {
 // outcome and is the caller's to recycle; otherwise k is no longer the
 // caller's.
 func (c *Conn) exchange(ctx context.Context, op string, k *call, head *header, payload []byte) error {
+	if err := c.begin(ctx, op, k, head); err != nil {
+		return err
+	}
+	c.out.send(head, payload)
+	return c.await(ctx, op, k)
+}
+
+// begin is the first half of exchange: it makes k one of the requests in flight.
+func (c *Conn) begin(ctx context.Context, op string, k *call, head *header) error {
 	if err := c.takeSlot(ctx, op, head.Priority); err != nil {
 		c.recycle(k)
 		return err
@@ -167,7 +179,11 @@ func (c *Conn) exchange(ctx context.Context, op string, k *call, head *header, p
 	k.id, head.RequestID, k.priority = c.lastID, c.lastID, head.Priority
 	c.pending[k.id] = k
 	c.mu.Unlock()
-	c.out.send(head, payload)
+	return nil
+}
+
+// await is the second half of exchange.
+func (c *Conn) await(ctx context.Context, op string, k *call) error {
 	select {
 	case <-k.done:
 	case <-ctx.Done():

@@ -19,13 +19,13 @@ const (
 	FeatureOpenRead uint64 = 1 << 1 // Conn.OpenRead
 	FeatureFD       uint64 = 1 << 2 // Conn.Descriptor; on Unix sockets alone
 	FeatureTouch    uint64 = 1 << 3 // Conn.Touch
-	FeatureWrite    uint64 = 1 << 4 // reserved
+	FeatureWrite    uint64 = 1 << 4 // Conn.Write
 	FeatureRecalls  uint64 = 1 << 5 // Conn.Recalls; on Unix sockets alone
 	FeatureInPlace  uint64 = 1 << 6 // Conn.PartialDescriptor and Conn.ReadInPlace; where FeatureFD is
 	FeatureOpenFD   uint64 = 1 << 7 // Conn.OpenDescriptors; where FeatureFD is
 	FeaturePass     uint64 = 1 << 8 // Conn.ShowPass; by TLS and on Unix sockets alone
 
-	ourFeatures = FeatureReadV | FeatureOpenRead | FeatureFD | FeatureTouch | FeatureRecalls | FeatureInPlace | FeatureOpenFD | FeaturePass
+	ourFeatures = FeatureReadV | FeatureOpenRead | FeatureFD | FeatureTouch | FeatureWrite | FeatureRecalls | FeatureInPlace | FeatureOpenFD | FeaturePass
 )
 
 const (

@@ -48,7 +48,7 @@ func (m *serverMetrics) ended(h *header, failed bool, bytes int64) {
 	if c := m.requests[failed][h.Op]; c != nil {
 		c.Inc()
 	}
-	if bytes > 0 {
+	if bytes > 0 && h.Op != opWrite {
 		m.readBytes.Add(float64(bytes))
 	}
 }

@@ -36,6 +36,8 @@ type request struct {
 	since   uint64 // of a RECALLS
 	opened  uint32 // the handle that an OPEN or OPEN_READ has given out
 
+	received *[maxWritePayload]byte // of a WRITE
+
 	tickets []*block.Ticket // of an OPEN_FD
 	fds     []*os.File      // that an FD or OPEN_FD passes
 	passed  []byte          // what goes with them; nil until there is something
@@ -57,6 +59,9 @@ func newRequest() *request {
 
 // reset makes r as newRequest made it.
 func (r *request) reset() {
+	if r.received != nil {
+		r.conn.srv.writes.give(r.received)
+	}
 	ctx := r.ctx
 	if !ctx.finish() {
 		ctx = &requestContext{}
@@ -209,6 +214,8 @@ func (r *request) do() error {
 			return err
 		}
 		return r.conn.srv.toucher.Touch(r.ctx, r.touches)
+	case opWrite:
+		return r.write()
 	case opRecalls:
 		return r.recalls()
 	default:

@@ -34,6 +34,7 @@ type sendQueue struct {
 	spare   []byte // room for the next buf
 	sending bool   // by a caller or by the goroutine
 	closed  bool
+	idle    sync.Cond // nobody sends any more, or it is closed
 
 	// Of whoever is sending.
 	rest []byte
@@ -43,6 +44,7 @@ type sendQueue struct {
 func (q *sendQueue) init(nc net.Conn, busy func() bool) {
 	q.raw = rawConn(nc)
 	q.busy = busy
+	q.idle.L = &q.mu
 	q.kick = make(chan struct{}, 1)
 	q.try = func(fd uintptr) bool {
 		for len(q.rest) > 0 {
@@ -93,6 +95,29 @@ func (q *sendQueue) send(h *header, payload []byte) {
 		q.give(out)
 	}
 	q.sending = false
+	q.idle.Signal()
+}
+
+// sendNow sends a large frame from where it is. It waits for its turn and for the peer;
+// an error must end the connection.
+func (q *sendQueue) sendNow(nc net.Conn, frame net.Buffers, timeout time.Duration) error {
+	q.mu.Lock()
+	for q.sending && !q.closed {
+		q.idle.Wait()
+	}
+	closed := q.closed
+	q.sending = true
+	q.mu.Unlock()
+	if closed {
+		return net.ErrClosed
+	}
+	if err := nc.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
+		return err
+	}
+	if _, err := frame.WriteTo(nc); err != nil {
+		return err
+	}
+	return q.drain(nc, timeout)
 }
 
 // take returns the frames that nobody sends yet. Called with the lock.
@@ -124,6 +149,7 @@ func (q *sendQueue) drain(nc net.Conn, timeout time.Duration) error {
 		q.mu.Lock()
 		if len(q.buf) == 0 {
 			q.sending = false
+			q.idle.Signal()
 			err := nc.SetWriteDeadline(time.Time{}) // callers try without one
 			q.mu.Unlock()
 			return err
@@ -138,6 +164,7 @@ func (q *sendQueue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true
+	q.idle.Broadcast()
 	q.buf = nil
 }
 

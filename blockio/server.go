@@ -28,6 +28,8 @@ type Server struct {
 	toucher  Toucher  // the handler, if it is one
 	recaller Recaller // the same
 	guard    Guard    // the same
+	drafts   Drafts   // the same
+	writes   *writeBuffers
 	log      *slog.Logger
 	metrics  *serverMetrics
 
@@ -42,8 +44,10 @@ func NewServer(cfg ServerConfig, id Identity, h Handler, log *slog.Logger, reg p
 	toucher, _ := h.(Toucher) // nil if it is none
 	recaller, _ := h.(Recaller)
 	guard, _ := h.(Guard)
+	drafts, _ := h.(Drafts)
 	return &Server{
 		cfg: cfg, id: id, handler: h, toucher: toucher, recaller: recaller, guard: guard, log: log, metrics: newServerMetrics(reg),
+		drafts: drafts, writes: newWriteBuffers(),
 		conns:    make(chan struct{}, cfg.MaxConnections),
 		requests: sync.Pool{New: func() any { return newRequest() }},
 		buffers:  sync.Pool{New: func() any { return new([copySize]byte) }},

@@ -151,6 +151,9 @@ func (c *serverConn) offer() uint64 {
 	if c.srv.toucher != nil {
 		features |= FeatureTouch
 	}
+	if c.srv.drafts != nil {
+		features |= FeatureWrite
+	}
 	if c.srv.guard != nil && security.Private(c.nc) {
 		features |= FeaturePass
 	}
@@ -291,7 +294,7 @@ func (c *serverConn) prepare(ctx context.Context, r *request) error {
 	if !c.register(r) {
 		return fmt.Errorf("%w: request ID %d is in flight", errProtocol, h.RequestID)
 	}
-	if err := c.payload(r); err != nil {
+	if err := c.payload(ctx, r); err != nil {
 		c.forget(h.RequestID)
 		return err
 	}
@@ -300,11 +303,14 @@ func (c *serverConn) prepare(ctx context.Context, r *request) error {
 
 // payload reads the payload and sets what r is to do. Only a failure of the
 // connection is an error; what is wrong with the request becomes its answer.
-func (c *serverConn) payload(r *request) error {
+func (c *serverConn) payload(ctx context.Context, r *request) error {
 	h := &r.head
 	if r.refuse = c.unsupported(h); r.refuse != nil {
 		_, err := c.in.Discard(int(h.Length))
 		return noEOF(err)
+	}
+	if h.Op == opWrite {
+		return c.receiveWrite(ctx, r)
 	}
 	b, err := c.readPayload(int(h.Length))
 	if err != nil {

@@ -21,7 +21,7 @@ const (
 	opFD       op = 6    // asks for a descriptor of the file, by SCM_RIGHTS
 	opTouch    op = 7    // payload: up to maxTouches of Touch
 	opCancel   op = 8    // ends the request of that ID early; no answer
-	opWrite    op = 9    // reserved
+	opWrite    op = 9    // payload: a head for the Handler, and data
 	opRecalls  op = 10   // payload: the position to ask from
 	opOpenFD   op = 11   // payload: up to MaxDescriptors tickets; OPEN, FD and CLOSE of each in one
 	opPass     op = 12   // payload: a pass, in place of the one before
@@ -162,7 +162,7 @@ func (o op) bounds() (least, most uint32, known bool) {
 	case opTouch:
 		return touchSize, maxTouches * touchSize, true
 	case opWrite:
-		return 0, MaxDataFrame, true
+		return 0, maxWritePayload, true
 	case opRecalls:
 		return recallsSize, recallsSize, true
 	case opOpenFD:
@@ -219,6 +219,8 @@ func (o op) name() string {
 		return "fd"
 	case opTouch:
 		return "touch"
+	case opWrite:
+		return "write"
 	case opRecalls:
 		return "recalls"
 	case opOpenFD:

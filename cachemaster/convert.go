@@ -62,19 +62,10 @@ func ofMillis(ms int64) time.Time {
 	return time.UnixMilli(ms).UTC()
 }
 
-// mtime returns a time as api.Entry has it: all of it, for files of 1970 too.
-func mtime(t time.Time) (ms int64, rest uint32) {
-	ms, rest = millis(t), uint32(t.Nanosecond()%int(time.Millisecond))
-	if rest > 0 || ms == 0 && !t.IsZero() {
-		rest++
-	}
-	return ms, rest
-}
-
 // entry describes f to clients. The bytes of all its fields are in one array.
 func (m *Master) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
 	e := &api.Entry{Type: api.FileType_FILE_TYPE_DIR, MountId: f.Mount.ID}
-	e.MtimeMs, e.MtimeRest = mtime(f.Info.MTime)
+	e.MtimeMs, e.MtimeRest = wire.MTime(f.Info.MTime)
 	if ufs.Writable(f.Mount.Options) {
 		e.Writable, e.Attr, e.StrictAttr = true, wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
 	}

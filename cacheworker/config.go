@@ -69,6 +69,17 @@ type Config struct {
 	// All others read through the worker. A descriptor cannot be taken back,
 	// so name only users who may read everything that the cluster holds.
 	DescriptorUIDs []int `toml:"descriptor_uids"`
+	// DraftsDir is where files lie while they are written; each worker needs its
+	// own. Empty is the folder drafts in the largest SSD cache directory, else
+	// in the largest HDD one, else in the data directory.
+	DraftsDir string `toml:"drafts_dir"`
+	// DraftsCapacity is how much may be written and not yet closed or synced,
+	// over all files. 0 is a tenth of that cache directory's capacity, or
+	// elsewhere of the disk's free room.
+	DraftsCapacity size.Bytes `toml:"drafts_capacity"`
+	// UploadStall is how long an upload may make no progress before the close
+	// or fsync that waits for it fails.
+	UploadStall size.Duration `toml:"upload_stall"`
 }
 
 // DefaultConfig returns the values that suit a host with a fast network: a
@@ -92,6 +103,7 @@ func DefaultConfig() Config {
 		DrainTimeout:      size.Duration(5 * time.Second),
 		CongestionControl: "auto",
 		DescriptorUIDs:    []int{},
+		UploadStall:       size.Duration(time.Minute),
 	}
 }
 
@@ -112,6 +124,8 @@ func (c Config) Validate() error {
 		inRange("keep_unbound", c.KeepUnbound, 0, size.Duration(30*24*time.Hour)),
 		inRange("hot_files", c.HotFiles, 0, 1024*size.GiB),
 		inRange("drain_timeout", c.DrainTimeout, 0, size.Duration(time.Hour)),
+		inRange("drafts_capacity", c.DraftsCapacity, 0, 1024*1024*size.GiB),
+		inRange("upload_stall", c.UploadStall, size.Duration(time.Second), size.Duration(time.Hour)),
 		blockio.ValidCongestionControl(c.CongestionControl),
 		c.validateUIDs(),
 	)

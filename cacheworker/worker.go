@@ -18,6 +18,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/writes"
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
@@ -75,6 +76,9 @@ type Worker struct {
 	counters  *counters
 	data      *blockio.Server
 	masters   *masterSet
+	writes    *writes.Service
+	written   *writeHost
+	drafts    draftsPlace
 	// localRights are those of the names of users of this host.
 	localRights *access.Cache[string, access.Rights]
 
@@ -147,6 +151,9 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	w.localRights = access.NewCache(w.masters.rightsOf)
 	w.fetcher.settled = newSettledVersions(deps.Security, deps.Store, w.mounts)
 	w.fetcher.peers = newPeers(cfg, w)
+	if err := w.openWrites(reg); err != nil {
+		return nil, err
+	}
 	return w, nil
 }
 
@@ -249,11 +256,17 @@ func (w *Worker) Run(ctx context.Context) error {
 	g.Go(func() error { w.rules.run(gctx, w.log); return nil })
 	g.Go(func() error { everySecond(gctx, w.freeExpired); return nil })
 	g.Go(func() error { everySecond(gctx, w.refreshExpired); return nil })
+	var writing sync.WaitGroup
+	writing.Go(func() { w.writes.Run(gctx) })
+	writing.Go(func() { w.written.run(gctx) })
 	w.isServing.Store(true)
 	w.log.Info("worker serves", "id", string(w.ID()), "epoch", w.identity.current().StartEpoch,
 		"grpc", w.addresses.GetGrpc(), "data", w.addresses.GetData(), "unix", w.addresses.GetUnixSocket())
 
 	err := g.Wait()
+	if !waitFor(&writing, stopPatience) {
+		w.log.Warn("uploads do not end and are left behind", "after", stopPatience)
+	}
 	if !w.fetcher.stop(stopPatience) {
 		w.log.Warn("requests to under-stores do not end and are left behind", "after", stopPatience)
 	}
@@ -420,6 +433,7 @@ func (w *Worker) adopt(clusterID string, mounts *api.Mounts, p *api.Placement) e
 	if mounts == nil {
 		return nil
 	}
+	defer w.setDraftsAside()
 	return w.mounts.apply(mounts)
 }
 

@@ -39,6 +39,7 @@ type Client struct {
 	// is to look at the under-store before it answers for them again.
 	doubted *lru.Cache[string, struct{}]
 	notices notices
+	writers writers
 
 	descriptors      *descriptors
 	attempts         attempts
@@ -103,6 +104,7 @@ func Dial(ctx context.Context, cfg Config, log *slog.Logger, reg prometheus.Regi
 	c.start(cfg.Security.Run)
 	c.start(func(ctx context.Context) { c.workers.passes.run(ctx, c.masters.askPass) })
 	c.start(c.followNotices)
+	c.start(c.writers.run)
 	c.start(func(ctx context.Context) { c.descriptors.run(ctx, c.workers) })
 	return c, nil
 }
@@ -121,7 +123,7 @@ func (c *Config) hostID() string {
 }
 
 // Close tells the masters the last counters and ends all that the client
-// started. Reads under way fail.
+// started. Reads under way fail, and open writers are aborted.
 func (c *Client) Close() error {
 	c.closing.Lock()
 	again := c.closed.Swap(true)
@@ -129,6 +131,7 @@ func (c *Client) Close() error {
 	if again {
 		return nil
 	}
+	c.writers.each((*Writer).Abort)
 	c.stop()
 	c.running.Wait()
 	c.descriptors.close()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -53,6 +54,9 @@ type worker struct {
 
 	slots []*slot
 	next  atomic.Uint32
+	// writing are the connections for writes, behind which no read is to wait.
+	writing []*slot
+	ahead   atomic.Int64 // by how many ms its clock is ahead of ours, at least
 
 	doubt   doubt.Doubt
 	history history
@@ -78,6 +82,7 @@ func (w *workers) get(m *member) (*worker, error) {
 	}
 	for i := range fresh.slots {
 		fresh.slots[i] = &slot{turn: make(chan struct{}, 1)}
+		fresh.writing = append(fresh.writing, &slot{turn: make(chan struct{}, 1)})
 	}
 	w.byID[m.id] = fresh
 	w.mu.Unlock()
@@ -176,7 +181,7 @@ func (w *workers) probe(ctx context.Context, x *worker) {
 }
 
 func (w *worker) close() {
-	for _, s := range w.slots {
+	for _, s := range slices.Concat(w.slots, w.writing) {
 		s.close()
 	}
 }
@@ -324,6 +329,7 @@ func (w *workers) dial(ctx context.Context, m *member) (*dataConn, error) {
 		return nil, errs.E(errs.Unavailable, "connect to", m.data, fmt.Errorf("worker %s answers, not %s", id, m.id))
 	}
 	d := newDataConn(c, w.cfg.IdleHandles)
+	d.write = c.Write
 	d.passes = c.Hello().Features&blockio.FeatureFD != 0
 	d.passesMany = c.Hello().Features&blockio.FeatureOpenFD != 0
 	d.places = c.Hello().Features&blockio.FeatureInPlace != 0
@@ -423,6 +429,7 @@ type passing interface {
 // too many others are idle.
 type dataConn struct {
 	plane
+	write   func(ctx context.Context, head, data, room []byte) ([]byte, error)
 	shown   shownPass
 	maxIdle int
 	passes  bool // descriptors

@@ -1,98 +1,269 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"sync"
+	"sync/atomic"
+	"syscall"
 
+	"millrace/api"
 	"millrace/block"
+	"millrace/blockio"
 	"millrace/internal/errs"
+	"millrace/internal/size"
 )
-
-// WriteOptions say how a file is opened for writing. With the zero value the file begins
-// empty, and replaces whatever the path has when it is closed.
-type WriteOptions struct {
-	// Keep begins with the bytes that the file has, if there is one. Sync and Close are
-	// ErrStale if somebody else has replaced them meanwhile. Write appends.
-	Keep bool
-	// Exclusive wants the name to be free, now and at the first commit: else ErrExists.
-	// Until then the name is reserved against other exclusive writers.
-	Exclusive bool
-	// IfVersion is the Entry.Tag that the file must have at the first commit: else ErrStale.
-	IfVersion string
-	// Missing says that the caller has just found no such name in a directory that is
-	// Writable. Unless Keep or Exclusive is set too, that saves the question to a master.
-	Missing bool
-	// Pieces says that the writer is going to be ended by CloseAs, so that nothing is
-	// uploaded before.
-	Pieces bool
-	// Attr is set on the file, where the under-store keeps attributes.
-	Attr AttrChange
-	// Headers are kept by object stores: "content-type", "x-amz-meta-NAME" and their like,
-	// in lower case.
-	Headers map[string]string
-}
 
 // Writer is a file that is being written. Others see nothing of it before Sync or Close,
 // and then all. After a failed write or commit every call fails, and nothing is
 // committed any more. It is safe for concurrent use, and must be ended by Close, CloseAs
 // or Abort.
-type Writer struct{}
+type Writer struct {
+	c       *Client
+	mount   uint64
+	life    context.Context //nolint:containedctx // io.Writer has no other place for it
+	cancel  context.CancelFunc
+	unwatch func() bool
 
-// Create begins a file that replaces whatever path has when it is closed.
-func (c *Client) Create(ctx context.Context, path string) (*Writer, error) {
-	return nil, errs.Unsupported
+	size     atomic.Int64
+	entry    atomic.Pointer[Entry]
+	draft    atomic.Pointer[draft] // nil until something is sent
+	reserved atomic.Pointer[reservation]
+
+	mu         sync.Mutex
+	err        error // why it has ended
+	path       string
+	o          WriteOptions
+	attr       AttrChange // for the next commit
+	baseLength int64      // of the entry if the draft begins with its bytes, else 0
+	depends    bool       // the next commit may replace no other version than the entry's
+	changed    bool       // since the last commit
+	nameless   bool
+	number     uint64     // of the last change that was sent
+	filling    *chunk     // what is not sent yet; may be nil
+	sending    chan error // yields how the chunk before it fared; nil if there is none
 }
 
-// OpenWriter opens a file for writing. ctx covers the writer's whole life: when it ends,
-// what is not committed is discarded.
-func (c *Client) OpenWriter(ctx context.Context, path string, o WriteOptions) (*Writer, error) {
-	return nil, errs.Unsupported
+// chunk is adjacent bytes that travel together.
+type chunk struct {
+	off  int64
+	data []byte
 }
 
-// Write appends p to the file, in one piece.
-func (w *Writer) Write(p []byte) (int, error) { return 0, errs.Unsupported }
-
-// WriteAt writes p at off. Gaps read as zeros.
-func (w *Writer) WriteAt(p []byte, off int64) (int, error) { return 0, errs.Unsupported }
-
-// ReadAt reads the file as it is now, with all that was written.
-func (w *Writer) ReadAt(p []byte, off int64) (int, error) { return 0, errs.Unsupported }
-
-// Truncate sets the file's size.
-func (w *Writer) Truncate(size int64) error { return errs.Unsupported }
+func (k *chunk) end() int64 { return k.off + int64(len(k.data)) }
 
 // Size returns the file's size. It never waits.
-func (w *Writer) Size() int64 { return 0 }
-
-// SetAttr changes attributes: with the next commit if one is due, and else at once. A
-// later write takes back a time of modification.
-func (w *Writer) SetAttr(c AttrChange) error { return errs.Unsupported }
+func (w *Writer) Size() int64 { return w.size.Load() }
 
 // Entry returns the version that was committed last, or that was there at the open; nil
 // if there is none. It never waits.
-func (w *Writer) Entry() *Entry { return nil }
+func (w *Writer) Entry() *Entry { return w.entry.Load() }
 
-// Sync commits the file if it has changed: it returns when the under-store has it.
-func (w *Writer) Sync() error { return errs.Unsupported }
+// Write appends p to the file, in one piece.
+func (w *Writer) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.writeAt(p, w.Size())
+}
 
-// Close commits as Sync does, and ends the writer.
-func (w *Writer) Close() error { return errs.Unsupported }
+// WriteAt writes p at off. Gaps read as zeros.
+func (w *Writer) WriteAt(p []byte, off int64) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.writeAt(p, off)
+}
 
-// CloseAs commits a file that consists of up to 10,000 pieces of what was written, in
-// their order, and ends the writer. The conditions Exclusive and IfVersion of o count
-// in place of those of the open.
-func (w *Writer) CloseAs(pieces []block.Extent, o WriteOptions) error { return errs.Unsupported }
+func (w *Writer) writeAt(p []byte, off int64) (int, error) {
+	if err := cmp.Or(w.err, w.checkBounds(off, len(p))); err != nil {
+		return 0, err
+	}
+	for rest := p; len(rest) > 0; {
+		if k := w.filling; k != nil && (off < k.off || off > k.end() || off == k.off+blockio.MaxWriteData) {
+			if err := w.send(); err != nil {
+				return 0, w.end(err)
+			}
+		}
+		if w.filling == nil {
+			w.filling = w.c.writers.newChunk(off)
+		}
+		k, at := w.filling, int(off-w.filling.off)
+		n := copy(k.data[at:cap(k.data)], rest)
+		k.data = k.data[:max(len(k.data), at+n)]
+		rest, off = rest[n:], off+int64(n)
+		w.resize(max(w.Size(), off))
+	}
+	return len(p), nil
+}
+
+func (s *writers) newChunk(off int64) *chunk {
+	k, ok := s.chunks.Get().(*chunk)
+	if !ok {
+		k = &chunk{data: make([]byte, blockio.MaxWriteData)}
+	}
+	k.off, k.data = off, k.data[:0]
+	return k
+}
+
+func (w *Writer) dropChunk() {
+	if w.filling != nil {
+		w.c.writers.chunks.Put(w.filling)
+		w.filling = nil
+	}
+}
+
+func (w *Writer) checkBounds(off int64, n int) error {
+	switch {
+	case off < 0:
+		return errs.E(errs.Invalid, "write", w.path, fmt.Errorf("the offset %d is negative", off))
+	case off > block.MaxWritten-int64(n):
+		return errs.E(errs.Invalid, "write", w.path, fmt.Errorf("%w: at most %v can be written", syscall.EFBIG, size.Bytes(block.MaxWritten)))
+	}
+	return nil
+}
+
+// resize notes a change of the bytes.
+func (w *Writer) resize(n int64) {
+	w.size.Store(n)
+	w.changed, w.attr.MTime = true, nil
+}
+
+// send starts the chunk that was filled on its way, when the one before it has arrived.
+func (w *Writer) send() error {
+	if err := w.await(); err != nil || w.filling == nil {
+		return err
+	}
+	w.number++
+	d, r := w.request(api.DraftOp_DRAFT_OP_WRITE)
+	k, sent := w.filling, make(chan error, 1)
+	r.Offset, w.filling, w.sending = k.off, nil, sent
+	go func() { // await waits for it
+		_, err := d.ask(w.life, r, k.data)
+		w.c.writers.chunks.Put(k)
+		sent <- err
+	}()
+	return nil
+}
+
+func (w *Writer) await() error {
+	sent := w.sending
+	if w.sending = nil; sent == nil {
+		return nil
+	}
+	return <-sent
+}
+
+// flush returns when the worker has all that was written.
+func (w *Writer) flush() error {
+	if err := cmp.Or(w.send(), w.await()); err != nil {
+		return w.end(err)
+	}
+	return nil
+}
+
+// ReadAt reads the file as it is now, with all that was written.
+func (w *Writer) ReadAt(p []byte, off int64) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if err := cmp.Or(w.err, w.checkBounds(min(off, 0), 0)); err != nil {
+		return 0, err
+	}
+	n := int(min(int64(len(p)), max(w.Size()-off, 0)))
+	for done := 0; done < n; {
+		data, err := w.read(off+int64(done), int64(min(n-done, blockio.MaxWriteData)))
+		if err != nil {
+			return done, err
+		}
+		done += copy(p[done:], data)
+	}
+	if n < len(p) {
+		return n, io.EOF
+	}
+	return n, nil
+}
+
+// read returns n bytes of the file, which are no more than a chunk.
+func (w *Writer) read(off, n int64) ([]byte, error) {
+	if k := w.filling; k != nil && off >= k.off && off+n <= k.end() {
+		return k.data[off-k.off:][:n], nil
+	}
+	if err := w.flush(); err != nil {
+		return nil, err
+	}
+	d, r := w.request(api.DraftOp_DRAFT_OP_READ)
+	r.Offset, r.Length = off, n
+	reply, err := d.ask(w.life, r, nil)
+	switch got := int64(len(reply.GetData())); {
+	case errors.Is(err, errs.NotFound):
+		return nil, errs.E(errs.Stale, "read", w.path, errors.New("the file was removed"))
+	case err == nil && got != n:
+		return nil, errs.E(errs.Corrupt, "read", w.path, fmt.Errorf("%d bytes came, %d were asked for", got, n))
+	}
+	return reply.GetData(), errs.Wrap(err, "read", w.path)
+}
+
+// Truncate sets the file's size.
+func (w *Writer) Truncate(size int64) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if err := cmp.Or(w.err, w.checkBounds(size, 0)); err != nil || size == w.Size() {
+		return err
+	}
+	if size == 0 { // nothing of the old bytes is left, so the last close wins
+		w.depends = false
+		w.dropChunk()
+	}
+	if size == 0 && w.number == 0 {
+		w.baseLength = 0
+	} else if err := w.changeNow(api.DraftOp_DRAFT_OP_TRUNCATE, size, nil); err != nil {
+		return w.end(err)
+	}
+	w.resize(size)
+	return nil
+}
+
+// changeNow returns when the worker has a change and all before it.
+func (w *Writer) changeNow(op api.DraftOp, off int64, data []byte) error {
+	if err := w.flush(); err != nil {
+		return err
+	}
+	d, r := w.request(op)
+	r.Number, r.Offset = w.number+1, off
+	_, err := d.ask(w.life, r, data)
+	if err == nil {
+		w.number++
+	}
+	return err
+}
 
 // Abort discards what is not committed, and ends the writer. After Close it does nothing.
-func (w *Writer) Abort() {}
+func (w *Writer) Abort() {
+	why := cmp.Or(w.life.Err(), errWriterClosed)
+	w.cancel()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	_ = w.end(why) // it is for later calls
+}
 
-// Rename commits the file and renames it. Later commits go to the new name.
-func (w *Writer) Rename(to string, o RenameOptions) error { return errs.Unsupported }
+var errWriterClosed error = errs.E(errs.Invalid, "", "", fs.ErrClosed)
 
-// Moved tells the writer its path after a directory above it was renamed. The caller
-// sees to it that no commit is under way from before that rename until now.
-func (w *Writer) Moved(to string) {}
-
-// Unlink has remove take the file's name away, by Client.Remove or by a rename over it.
-// If that succeeds, the writer goes on without a name, and commits nothing. Up to 1 GiB
-// of what the file had before stay readable.
-func (w *Writer) Unlink(remove func() error) error { return errs.Unsupported }
+// end gives back all that the writer has, and returns what its calls say from now on.
+func (w *Writer) end(why error) error {
+	if w.err != nil {
+		return w.err
+	}
+	w.err = errs.WrapOnce(why, "write", w.path)
+	w.unwatch()
+	w.cancel()
+	_ = w.await() // the first error counts
+	w.dropChunk()
+	if d := w.draft.Swap(nil); d != nil {
+		d.tell(context.WithoutCancel(w.life), api.DraftOp_DRAFT_OP_DISCARD)
+	}
+	w.unreserve()
+	w.c.writers.leave(w)
+	return w.err
+}

@@ -1,4 +1,4 @@
-package cachemaster
+package wire
 
 import (
 	"testing"
@@ -19,7 +19,7 @@ func TestTimes(t *testing.T) {
 		{time.Unix(0, 0), 0, 1},
 		{time.Unix(0, -1), -1, 1_000_000},
 	} {
-		if ms, rest := mtime(tc.at); ms != tc.ms || rest != tc.rest {
+		if ms, rest := MTime(tc.at); ms != tc.ms || rest != tc.rest {
 			t.Errorf("%v: %d ms and %d, want %d and %d", tc.at, ms, rest, tc.ms, tc.rest)
 		}
 	}

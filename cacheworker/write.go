@@ -1,0 +1,152 @@
+package cacheworker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/proto"
+
+	"millrace/api"
+	"millrace/blockio"
+	"millrace/cacheworker/writes"
+	"millrace/durable"
+	"millrace/internal/access"
+	"millrace/internal/errs"
+	"millrace/internal/vfs"
+	"millrace/tier"
+	"millrace/ufs"
+)
+
+// How a write gets to package writes. What that needs of the worker is in writehost.go.
+
+const (
+	draftsFolder = "drafts"
+	draftsShare  = 10 // of the room, by default: one in so many
+)
+
+// draftsPlace says where drafts are kept.
+type draftsPlace struct {
+	dir      string
+	capacity int64
+	cacheDir string // whose capacity they share; empty: none
+	setAside int64  // of that capacity
+}
+
+// placeDrafts applies the defaults: the largest SSD directory, else the largest HDD
+// directory, else the data directory.
+func (w *Worker) placeDrafts() draftsPlace {
+	given := int64(w.cfg.DraftsCapacity)
+	for _, medium := range []tier.Medium{tier.SSD, tier.HDD} {
+		dirs := slices.DeleteFunc(w.tier.Status(), func(d tier.DirStatus) bool { return d.Medium != medium || d.State != tier.StateOK })
+		if len(dirs) > 0 && w.cfg.DraftsDir == "" {
+			d := slices.MaxFunc(dirs, func(a, b tier.DirStatus) int { return cmp.Compare(a.Capacity, b.Capacity) })
+			capacity := cmp.Or(given, d.Capacity/draftsShare)
+			return draftsPlace{filepath.Join(d.Dir, draftsFolder), capacity, d.Dir, min(capacity, d.Capacity/2)}
+		}
+	}
+	p := draftsPlace{dir: cmp.Or(w.cfg.DraftsDir, filepath.Join(w.deps.DataDir, draftsFolder))}
+	for dir := p.dir; ; dir = filepath.Dir(dir) {
+		if room, err := vfs.OS().Statfs(dir); err == nil || dir == filepath.Dir(dir) {
+			p.capacity = cmp.Or(given, room.Free/draftsShare)
+			return p
+		}
+	}
+}
+
+func (w *Worker) openWrites(reg prometheus.Registerer) error {
+	boot, err := BootID() // not Deps.BootID, for which an operator may have set a name
+	if err != nil {
+		boot = fmt.Sprint("run ", w.identity.current().StartEpoch)
+	}
+	w.drafts, w.written = w.placeDrafts(), newWriteHost(w)
+	w.setDraftsAside()
+	disk := durable.Config{FS: vfs.OS(), Dir: w.drafts.dir, Capacity: w.drafts.capacity, BootID: boot}
+	if w.drafts.cacheDir != "" {
+		disk.Needs = filepath.Join(w.drafts.cacheDir, "format") // see tier/FORMAT.md
+	}
+	w.writes, err = writes.New(disk, w.cfg.UploadStall.Std(), w.written, w.log, reg)
+	return err
+}
+
+// setDraftsAside has the cache leave room for drafts while an under-store can be written.
+func (w *Worker) setDraftsAside() {
+	var room int64
+	if slices.ContainsFunc(w.mounts.current().GetMounts(), func(m *api.UFSMount) bool { return ufs.Writable(m.GetOptions()) }) {
+		room = w.drafts.setAside
+	}
+	if w.drafts.cacheDir != "" {
+		w.tier.SetAside(w.drafts.cacheDir, room)
+	}
+}
+
+// Write implements blockio.Drafts.
+func (w *Worker) Write(ctx context.Context, from blockio.Guest, head, data []byte) ([]byte, error) {
+	in := &api.DraftRequest{}
+	if err := proto.Unmarshal(head, in); err != nil {
+		return nil, errs.E(errs.Invalid, "", "", err)
+	}
+	g, p := from.(*guest), string(in.GetPath()) //nolint:forcetypeassert // Greet makes nothing else
+	if err := g.judgeWrite(ctx, p); err != nil {
+		return nil, err
+	}
+	to, err := w.target(in.GetMountId(), p)
+	if err != nil { // the masters may know better than the last heartbeat
+		asked := w.refresh(ctx, func() bool {
+			to, err = w.target(in.GetMountId(), p)
+			return err == nil
+		})
+		if asked != nil {
+			return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("%s, as far as the worker knows: %w", err.Error(), asked))
+		}
+	}
+	if err != nil {
+		return proto.Marshal(writes.Failure(err))
+	}
+	reply, err := w.writes.Do(ctx, to, in, data)
+	if err != nil {
+		return nil, err
+	}
+	return proto.Marshal(reply)
+}
+
+func (g *guest) judgeWrite(ctx context.Context, p string) error {
+	if rest, ok := strings.CutPrefix(p, "/"); !ok || rest == "" || !ufs.ValidPath(rest) {
+		return errs.E(errs.Invalid, "", "", fmt.Errorf("%.200q is no clean path of a file", p))
+	}
+	if !g.w.deps.Security.On() {
+		return nil
+	}
+	rights, _, err := g.rights(ctx)
+	if err == nil && rights != nil {
+		err = rights.Check(access.Write, p)
+	}
+	return g.record("write", p, err)
+}
+
+// target returns where the file at p is written, if that is in the mount that its writer
+// believes in.
+func (w *Worker) target(mountID uint64, p string) (writes.Target, error) {
+	var to writes.Target
+	for _, m := range w.mounts.current().GetMounts() {
+		at := strings.TrimSuffix(string(m.GetPath()), "/")
+		if atOrBelow(at, p) {
+			return to, errs.IsDir
+		}
+		if rest, ok := strings.CutPrefix(p, at+"/"); ok && len(m.GetPath()) > len(to.Mount.GetPath()) {
+			to = writes.Target{Mount: m, Path: rest}
+		}
+	}
+	switch {
+	case to.Mount == nil || to.Mount.GetId() != mountID:
+		return to, errs.E(errs.Stale, "", "", errors.New("the under-store is not bound there any more"))
+	case !ufs.Writable(to.Mount.GetOptions()):
+		return to, errs.E(errs.ReadOnly, "", "", errors.New("the under-store is read-only")).WithHint("its option write=through allows writing")
+	}
+	return to, nil
+}

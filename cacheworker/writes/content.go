@@ -1,0 +1,106 @@
+package writes
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"sort"
+	"time"
+
+	"millrace/block"
+	"millrace/durable"
+	"millrace/internal/errs"
+)
+
+// ReaderFunc is an io.ReaderAt that fills all of p, or fails.
+type ReaderFunc func(p []byte, off int64) error
+
+// ReadAt implements io.ReaderAt.
+func (f ReaderFunc) ReadAt(p []byte, off int64) (int, error) {
+	if err := f(p, off); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// content is the bytes of the new version: those in memory, a draft, or pieces of a draft.
+type content struct {
+	size   int64
+	memory []byte
+	file   *durable.Draft
+	pieces []piece
+}
+
+// piece is an extent of a draft, and where it begins in the file.
+type piece struct {
+	block.Extent
+
+	at int64
+}
+
+// contentOf returns the content of a draft; pieces has offsets and lengths in turn.
+func contentOf(file *durable.Draft, pieces []int64) (*content, error) {
+	c, size := &content{file: file}, file.State().Size
+	if len(pieces) == 0 {
+		c.size = size
+	}
+	if len(pieces)%2 != 0 {
+		return nil, errs.E(errs.Invalid, "", "", errors.New("a piece has no length"))
+	}
+	for i := 0; i+1 < len(pieces); i += 2 {
+		e := block.Extent{Offset: pieces[i], Length: pieces[i+1]}
+		if e.Offset < 0 || e.Length < 0 || e.Length > size-e.Offset || c.size+e.Length > block.MaxWritten {
+			return nil, errs.E(errs.Invalid, "", "", fmt.Errorf("the piece %v is not in the %d bytes that were written", e, size))
+		}
+		c.pieces = append(c.pieces, piece{e, c.size})
+		c.size += e.Length
+	}
+	return c, nil
+}
+
+// plain reports whether the content is a draft as it is.
+func (c *content) plain() bool { return c.file != nil && c.pieces == nil }
+
+// read fills p, which lies within the content.
+func (c *content) read(p []byte, off int64, base io.ReaderAt) error {
+	switch {
+	case c.file == nil:
+		copy(p, c.memory[off:])
+		return nil
+	case c.plain():
+		return c.file.Read(p, off, base)
+	}
+	for i := sort.Search(len(c.pieces), func(i int) bool { return c.pieces[i].at > off }) - 1; len(p) > 0; i++ {
+		x := c.pieces[i]
+		n := min(int64(len(p)), x.at+x.Length-off)
+		if err := c.file.Read(p[:n], x.Offset+off-x.at, base); err != nil {
+			return err
+		}
+		p, off = p[n:], off+n
+	}
+	return nil
+}
+
+// finishRate is how many bytes a second an under-store is expected to put together or to
+// sync at the least. It shows no progress while it does so.
+const finishRate = 20 << 20
+
+// finishing gives the under-store the time to finish n bytes that it has.
+func (d *draft) finishing(n int64) { d.stalls.in(d.s.stall + time.Duration(n/finishRate)*time.Second) }
+
+// body returns e of the content for the under-store, whose reads count as progress.
+func (d *draft) body(r request, c *content, e block.Extent) io.ReaderAt {
+	base := ReaderFunc(func(p []byte, off int64) error {
+		_, err := d.s.host.Reader(d.life, r.base(), false).ReadAt(p, off)
+		return err
+	})
+	return io.NewSectionReader(ReaderFunc(func(p []byte, off int64) error {
+		if err := c.read(p, off, base); err != nil {
+			return err
+		}
+		if d.stalls.in(d.s.stall); off+int64(len(p)) == e.End() {
+			d.finishing(e.Length)
+		}
+		return d.goOn()
+	}), e.Offset, e.Length)
+}

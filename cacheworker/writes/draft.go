@@ -1,0 +1,233 @@
+package writes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/durable"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+// tidyFor bounds the removal of what a draft has left in the under-store.
+const tidyFor = 20 * time.Second
+
+// deadline is a time that is moved while others look at it. The zero value has passed.
+type deadline struct{ at atomic.Pointer[time.Time] }
+
+// in moves the deadline to d from now, unless it is later.
+func (l *deadline) in(d time.Duration) {
+	t := time.Now().Add(d)
+	for old := l.at.Load(); old == nil || old.Before(t); old = l.at.Load() {
+		l.at.CompareAndSwap(old, &t)
+	}
+}
+
+func (l *deadline) passed() bool {
+	t := l.at.Load()
+	return t == nil || time.Now().After(*t)
+}
+
+// draft is a file that is being written, until its commit or its discard has ended.
+type draft struct {
+	s      *Service
+	id     string
+	life   context.Context //nolint:containedctx // of its uploads, which outlive requests
+	cancel context.CancelCauseFunc
+	parts  parts
+
+	expires    deadline     // when its writer counts as gone
+	wanted     deadline     // until when its writer waits for the commit
+	stalls     deadline     // when the commit counts as stuck
+	queued     atomic.Int32 // uploads that wait for their turn, which is no stall
+	committing atomic.Bool
+	ending     atomic.Bool // set by the one who commits or discards it
+
+	tidied   sync.Once
+	leftover []byte // the note of the last run
+
+	mu   sync.Mutex     // held by a request; whoever ends the draft waits for it once
+	file *durable.Draft // nil before the first change
+
+	done chan struct{} // closed when the outcome is known
+	outcome
+}
+
+// newDraft enters a draft. mu is held.
+func (s *Service) newDraft(id string) *draft {
+	d := &draft{s: s, id: id, done: make(chan struct{})}
+	d.life, d.cancel = context.WithCancelCause(context.Background())
+	d.parts.d = d
+	s.drafts[id] = d
+	return d
+}
+
+// open returns why the draft takes no more requests.
+func (d *draft) open() error {
+	if d.life.Err() == nil && d.ending.Load() {
+		return errs.E(errs.Invalid, "", "", errors.New("the draft is being committed"))
+	}
+	return context.Cause(d.life)
+}
+
+// has returns nil if number is that of the draft's last change.
+func (d *draft) has(number uint64) error {
+	if d.file == nil || d.file.State().Number != number {
+		return durable.ErrLost
+	}
+	return d.file.State().Err
+}
+
+// change does a write or a truncation.
+func (d *draft) change(r request, data []byte) (err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := d.open(); err != nil {
+		return err
+	}
+	if d.file != nil && r.GetNumber() == 1 && d.file.State().Err != nil {
+		d.remove() // it was cut off while it was made
+	}
+	if d.file == nil {
+		if d.file, err = d.s.disk.Create(d.id, r.GetBaseLength(), noteOf(r.to, "")); err != nil {
+			return err
+		}
+	}
+	if r.GetOp() == api.DraftOp_DRAFT_OP_TRUNCATE {
+		defer d.parts.cut(r.GetOffset())
+		return d.file.Truncate(r.GetNumber(), r.GetOffset())
+	}
+	if err := d.file.Write(r.GetNumber(), data, r.GetOffset()); err != nil {
+		return err
+	}
+	d.s.metrics.written.Add(float64(len(data)))
+	d.parts.wrote(r, block.Extent{Offset: r.GetOffset(), Length: int64(len(data))})
+	return nil
+}
+
+// watch ends a draft that nobody wants any more, and a commit that is stuck.
+func (d *draft) watch() {
+	switch {
+	case d.expires.passed():
+		d.discard()
+	case !d.committing.Load() || d.goOn() != nil:
+	case d.queued.Load() == 0 && d.stalls.passed():
+		d.cancel(errs.E(errs.Unavailable, "", "", fmt.Errorf("the upload has made no progress for %v", d.s.stall)))
+	}
+}
+
+// goOn returns why nothing more is to be sent to the under-store.
+func (d *draft) goOn() error {
+	if d.committing.Load() && d.wanted.passed() {
+		d.cancel(errs.E(errs.Unavailable, "", "", errors.New("the commit was given up, since the worker did not hear of the writer")))
+	}
+	return context.Cause(d.life)
+}
+
+// discard ends the draft, and its commit if that is under way.
+func (d *draft) discard() {
+	d.cancel(durable.ErrLost)
+	d.end(func() outcome { return outcome{err: durable.ErrLost} })
+}
+
+// end has last decide the outcome, and then clears the draft away. Only its first call
+// counts, and returns true.
+func (d *draft) end(last func() outcome) bool {
+	if d.ending.Swap(true) {
+		return false
+	}
+	d.s.freeing.Add(1)
+	return d.s.start(func() {
+		d.mu.Lock()
+		onDisk := d.file != nil
+		d.mu.Unlock()
+		if onDisk {
+			defer d.s.freeing.Add(-1)
+		} else {
+			d.s.freeing.Add(-1)
+		}
+		d.outcome = last()
+		close(d.done)
+		if errors.Is(d.err, errStopping) {
+			return // the writer asks the next run
+		}
+		d.cancel(durable.ErrLost)
+		d.tidy(context.WithoutCancel(d.life))
+		d.parts.abort()
+		d.mu.Lock()
+		d.remove()
+		d.mu.Unlock()
+
+		d.s.mu.Lock()
+		defer d.s.mu.Unlock()
+		d.s.outcomes.Add(d.id, d.outcome)
+		delete(d.s.drafts, d.id)
+	})
+}
+
+// remove removes what is on the disk. mu is held.
+func (d *draft) remove() {
+	if d.file == nil {
+		return
+	}
+	if err := d.file.Remove(); err != nil {
+		d.s.log.Warn("removing a draft", "draft", d.id, "err", err)
+	}
+	d.file = nil
+}
+
+// close leaves the draft to the next run.
+func (d *draft) close() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.file == nil {
+		return
+	}
+	if err := d.file.Close(); err != nil {
+		d.s.log.Warn("closing a draft", "draft", d.id, "err", err)
+	}
+}
+
+// note is kept with a draft, to find what it has left in the under-store.
+type note struct {
+	Mount  uint64 `json:"mount"`
+	Path   []byte `json:"path"`
+	Upload string `json:"upload,omitempty"`
+}
+
+func noteOf(to Target, upload string) []byte {
+	b, _ := json.Marshal(note{to.Mount.GetId(), []byte(to.Path), upload}) // cannot fail
+	return b
+}
+
+// tidy removes what the last run has left of the draft in the under-store.
+func (d *draft) tidy(ctx context.Context) {
+	d.tidied.Do(func() {
+		var n note
+		if d.leftover != nil && json.Unmarshal(d.leftover, &n) == nil {
+			d.abandon(ctx, n)
+		}
+	})
+}
+
+func (d *draft) abandon(ctx context.Context, n note) {
+	ctx, cancel := context.WithTimeout(ctx, tidyFor)
+	defer cancel()
+	left := ufs.Upload{Draft: ufs.Draft{Path: string(n.Path), ID: d.id}, ID: n.Upload}
+	err := d.s.withStore(ctx, n.Mount, func(s store) error {
+		if s.parts != nil && left.ID != "" {
+			return s.parts.Abort(ctx, left)
+		}
+		return s.Abandon(ctx, left.Draft)
+	})
+	if err != nil {
+		d.s.log.WarnContext(ctx, "an unfinished upload stays in the under-store for now", "path", left.Draft.Path, "err", err)
+	}
+}

@@ -1,0 +1,293 @@
+package writes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/blockio"
+	"millrace/durable"
+	"millrace/internal/errs"
+	"millrace/internal/wait"
+	"millrace/ufs"
+)
+
+const (
+	maxDrafts   = 4096
+	maxInMemory = 256     // small files whose commits are under way
+	maxOutcomes = 1 << 14 // that are remembered for a writer who asks again
+	maxFailure  = 2048    // bytes of its text
+	// answerWithin is how long a request waits for a commit before it is answered as pending.
+	answerWithin = time.Second
+	// roomPause is the same for a request that waits for room.
+	roomPause = 50 * time.Millisecond
+	// A draft is discarded when its writer was silent for idleLife, or for recoveredLife
+	// after the worker's start.
+	idleLife      = 10 * time.Minute
+	recoveredLife = 2 * time.Minute
+)
+
+var (
+	errPending  = errors.New("not done yet")
+	errStopping = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
+)
+
+// Host is what writes need of their worker.
+type Host interface {
+	// Store opens the under-store of a mount, until release is called.
+	Store(ctx context.Context, mount uint64) (s ufs.Store, release func(), err error)
+	// Reader reads a version through the cache, or from the cache alone.
+	Reader(ctx context.Context, t *block.Ticket, cachedOnly bool) io.ReaderAt
+	// Committed tells the leader that files were written.
+	Committed(ctx context.Context, paths []string) error
+	// Adopt makes a local file, whose pages have crcs, the cached bytes of a version.
+	Adopt(ctx context.Context, t *block.Ticket, name string, crcs []uint32) error
+	// Fill caches the pages of a version that can be read from content.
+	Fill(ctx context.Context, t *block.Ticket, content io.ReaderAt) error
+	// LoadLater has a version cached when it has settled.
+	LoadLater(t *block.Ticket)
+}
+
+// Target is where a file is written.
+type Target struct {
+	Mount *api.UFSMount
+	Path  string // below the mount
+}
+
+func (t Target) ticket(tag string, length int64) *block.Ticket {
+	k := &block.Ticket{
+		MountID: t.Mount.GetId(), Path: t.Path, Tag: tag, Length: length, BlockSize: t.Mount.GetBlockSize(),
+		Unsettled: !ufs.SettledByTag(t.Mount.GetUri(), tag),
+	}
+	k.FileID = k.Derive()
+	return k
+}
+
+// request is what a writer asks. Each one says all that is known of the file, so that a
+// draft on the disk needs to keep nothing but its bytes.
+type request struct {
+	*api.DraftRequest
+
+	to Target
+}
+
+func (r request) base() *block.Ticket { return r.to.ticket(string(r.GetTag()), r.GetBaseLength()) }
+
+func (r request) validate(data []byte) error {
+	inFile := func(n int64) bool { return n >= 0 && n <= block.MaxWritten }
+	switch {
+	case !durable.ValidID(r.GetId()):
+		return fmt.Errorf("%.80q is no ID of a draft", r.GetId())
+	case !inFile(r.GetOffset()) || !inFile(r.GetOffset()+int64(len(data))) || !inFile(r.GetBaseLength()):
+		return fmt.Errorf("%d bytes at %d, on a base of %d, are not within a file's bounds", len(data), r.GetOffset(), r.GetBaseLength())
+	case r.GetLength() < 0 || r.GetLength() > blockio.MaxWriteData:
+		return fmt.Errorf("a read of %d bytes", r.GetLength())
+	}
+	return r.base().Validate()
+}
+
+// outcome is how a draft has ended.
+type outcome struct {
+	entry *api.Entry
+	err   error
+}
+
+// Service takes the writes of one worker. It is safe for concurrent use.
+type Service struct {
+	host    Host
+	disk    *durable.Store
+	stall   time.Duration
+	log     *slog.Logger
+	metrics *metrics
+	teller  *teller
+
+	buffers  sync.Pool    // *[blockio.MaxWriteData]byte
+	inMemory atomic.Int32 // those that are in use
+	freeing  atomic.Int32 // drafts that are about to give their room back
+	running  sync.WaitGroup
+
+	mu       sync.Mutex
+	stopped  bool
+	drafts   map[string]*draft
+	outcomes *lru.Cache[string, outcome]
+	turns    map[uint64]chan struct{} // of uploads, by under-store mount
+}
+
+// New makes a service with the drafts that the last run left. A commit fails when it has
+// made no progress for stall.
+func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, reg prometheus.Registerer) (*Service, error) {
+	s := &Service{
+		host: host, stall: stall, log: log, teller: newTeller(host.Committed),
+		buffers: sync.Pool{New: func() any { return new([blockio.MaxWriteData]byte) }},
+		drafts:  make(map[string]*draft), turns: make(map[uint64]chan struct{}),
+	}
+	s.outcomes, _ = lru.New[string, outcome](maxOutcomes) // fails for a size below one only
+	var left []*durable.Draft
+	s.disk, left = durable.Open(disk)
+	for _, f := range left {
+		state := f.State()
+		d := s.newDraft(state.ID)
+		d.file, d.leftover = f, state.Note
+		if state.Err == nil {
+			d.expires.in(recoveredLife)
+		}
+	}
+	var err error
+	s.metrics, err = newMetrics(s, disk.Capacity, reg)
+	return s, err
+}
+
+// Run looks after the drafts until ctx ends, and then leaves them to the next run.
+func (s *Service) Run(ctx context.Context) {
+	s.running.Go(func() { s.teller.run(ctx) })
+	s.running.Go(func() {
+		for _, d := range s.all() {
+			d.tidy(ctx)
+		}
+	})
+	for wait.For(ctx, time.Second) == nil {
+		for _, d := range s.all() {
+			d.watch()
+		}
+	}
+	s.mu.Lock()
+	s.stopped = true
+	s.mu.Unlock()
+	for _, d := range s.all() {
+		d.cancel(errStopping)
+	}
+	s.running.Wait()
+	for _, d := range s.all() {
+		d.close()
+	}
+}
+
+func (s *Service) all() []*draft {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.drafts))
+}
+
+// start runs f in a goroutine that Run waits for, unless that is over.
+func (s *Service) start(f func()) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.stopped {
+		s.running.Go(f)
+	}
+	return !s.stopped
+}
+
+// Do answers a request whose sender may write to the target. A failure that is final is
+// in the reply; after an error the request may be repeated.
+func (s *Service) Do(ctx context.Context, to Target, in *api.DraftRequest, data []byte) (*api.DraftReply, error) {
+	r, reply := request{in, to}, &api.DraftReply{}
+	if err := r.validate(data); err != nil {
+		return nil, errs.E(errs.Invalid, "", "", err)
+	}
+	switch err := s.do(ctx, r, data, reply); {
+	case err == nil:
+	case errors.Is(err, errPending):
+		reply.Pending = true
+	case errors.Is(err, errStopping), ctx.Err() != nil:
+		return nil, err
+	default:
+		return Failure(err), nil
+	}
+	reply.NowMs = time.Now().UnixMilli()
+	return reply, nil
+}
+
+// Failure returns the reply to a request that has failed for good.
+func Failure(err error) *api.DraftReply {
+	text := []byte(err.Error())
+	return &api.DraftReply{NowMs: time.Now().UnixMilli(), Failure: text[:min(len(text), maxFailure)], Kind: uint32(errs.KindOf(err))}
+}
+
+func (s *Service) do(ctx context.Context, r request, data []byte, reply *api.DraftReply) (err error) {
+	switch r.GetOp() {
+	case api.DraftOp_DRAFT_OP_WRITE, api.DraftOp_DRAFT_OP_TRUNCATE:
+		return s.change(ctx, r, data)
+	case api.DraftOp_DRAFT_OP_READ:
+		reply.Data = make([]byte, r.GetLength())
+		return s.read(ctx, r, reply.GetData())
+	case api.DraftOp_DRAFT_OP_COMMIT:
+		reply.Entry, err = s.commit(ctx, r, data)
+		return err
+	case api.DraftOp_DRAFT_OP_KEEP:
+		_, err = s.find(r.GetId(), false)
+		return err
+	case api.DraftOp_DRAFT_OP_DISCARD:
+		d, err := s.find(r.GetId(), true) // so that a request which it overtook finds it ended
+		if err == nil {
+			d.discard()
+		}
+		return err
+	default:
+		return errs.E(errs.Unsupported, "", "", fmt.Errorf("%v is not known to this worker", r.GetOp()))
+	}
+}
+
+// find returns a draft that has not ended, and notes that its writer is there.
+func (s *Service) find(id string, create bool) (*draft, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	d := s.drafts[id]
+	switch {
+	case s.stopped:
+		return nil, errStopping
+	case d != nil:
+	case !create || s.outcomes.Contains(id):
+		return nil, durable.ErrLost
+	case len(s.drafts) >= maxDrafts:
+		return nil, errs.E(errs.NoSpace, "", "", fmt.Errorf("the worker has %d files open for writing", maxDrafts)).WithHint("close some")
+	default:
+		d = s.newDraft(id)
+	}
+	d.expires.in(idleLife)
+	return d, nil
+}
+
+func (s *Service) change(ctx context.Context, r request, data []byte) error {
+	d, err := s.find(r.GetId(), r.GetNumber() == 1)
+	if err != nil {
+		return err
+	}
+	freeing := s.freeing.Load() > 0
+	err = d.change(r, data)
+	if errors.Is(err, errs.NoSpace) && (freeing || s.freeing.Load() > 0) {
+		_ = wait.For(ctx, roomPause) // the writer decides for how long he asks
+		return errPending
+	}
+	return err
+}
+
+func (s *Service) read(ctx context.Context, r request, p []byte) error {
+	base := s.host.Reader(ctx, r.base(), false)
+	if r.GetNumber() == 0 {
+		_, err := base.ReadAt(p, r.GetOffset())
+		return err
+	}
+	d, err := s.find(r.GetId(), false)
+	if err != nil {
+		return err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := errors.Join(d.open(), d.has(r.GetNumber())); err != nil {
+		return err
+	}
+	return d.file.Read(p, r.GetOffset(), base)
+}

@@ -1,0 +1,217 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/block"
+	"millrace/blockio"
+	"millrace/internal/errs"
+)
+
+// What a Writer does to the under-store: commits, and changes of its file's name.
+
+const (
+	maxPieces = 10_000
+	// maxUnlinked is how much of its base a file keeps when it loses its name.
+	maxUnlinked = 1 << 30
+)
+
+// Sync commits the file if it has changed: it returns when the under-store has it.
+func (w *Writer) Sync() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.commit(nil)
+}
+
+// Close commits as Sync does, and ends the writer.
+func (w *Writer) Close() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.close(nil)
+}
+
+// CloseAs commits a file that consists of up to 10,000 pieces of what was written, in
+// their order, and ends the writer. The conditions Exclusive and IfVersion of o count
+// in place of those of the open.
+func (w *Writer) CloseAs(pieces []block.Extent, o WriteOptions) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.err != nil || len(pieces) > maxPieces {
+		return w.end(errs.E(errs.Invalid, "", "", fmt.Errorf("%d pieces are more than %d", len(pieces), maxPieces)))
+	}
+	w.o.Exclusive, w.o.IfVersion, w.changed = o.Exclusive, o.IfVersion, true
+	flat := []int64{0, 0}
+	for _, e := range pieces {
+		if n := len(flat); flat[n-2]+flat[n-1] == e.Offset && e.Length >= 0 {
+			flat[n-1] += e.Length
+		} else {
+			flat = append(flat, e.Offset, e.Length)
+		}
+	}
+	if len(flat) == 2 && flat[1] == w.Size() {
+		flat = nil
+	}
+	return w.close(flat)
+}
+
+func (w *Writer) close(pieces []int64) error {
+	err := w.commit(pieces)
+	_ = w.end(errWriterClosed) // it is for later calls
+	return err
+}
+
+func (w *Writer) commit(pieces []int64) error {
+	if w.err != nil || !w.changed || w.nameless {
+		return w.err
+	}
+	whole, err := w.lastBytes(pieces == nil)
+	if err != nil {
+		return w.end(err)
+	}
+	d, r := w.request(api.DraftOp_DRAFT_OP_COMMIT)
+	r.Commit = &api.DraftCommit{Strict: w.depends, Attr: wire.FromChange(w.attr), Pieces: pieces}
+	if w.o.Exclusive || w.o.IfVersion != "" {
+		r.Tag, r.Commit.Strict = []byte(w.o.IfVersion), true
+	}
+	reply, err := d.ask(w.life, r, whole)
+	w.c.changed(w.path)
+	if w.o.Exclusive && errors.Is(err, errs.Stale) {
+		err = errs.E(errs.Exists, "", "", errors.New("somebody else has made the file meanwhile, so this one was not stored"))
+	}
+	if err != nil {
+		return w.end(err)
+	}
+	e, err := entryOf(reply.GetEntry(), 0, time.Now())
+	if err != nil {
+		return w.end(err)
+	}
+	w.dropChunk()
+	w.draft.Store(nil)
+	w.reserved.Store(nil)
+	w.entry.Store(e)
+	w.o.Exclusive, w.o.IfVersion, w.attr = false, "", AttrChange{}
+	w.number, w.baseLength, w.depends, w.changed = 0, e.Size, true, false
+	return nil
+}
+
+// lastBytes returns the whole file if it may travel with its commit, and else sees to it
+// that the worker has a draft with all of it.
+func (w *Writer) lastBytes(may bool) ([]byte, error) {
+	if k := cmp.Or(w.filling, &chunk{}); may && w.number == 0 && k.off == 0 && k.end() == w.Size() {
+		return k.data, nil
+	}
+	if err := w.flush(); err != nil || w.number > 0 {
+		return nil, err
+	}
+	return nil, w.changeNow(api.DraftOp_DRAFT_OP_TRUNCATE, w.Size(), nil)
+}
+
+// SetAttr changes attributes: with the next commit if one is due, and else at once. A
+// later write takes back a time of modification.
+func (w *Writer) SetAttr(c AttrChange) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.err != nil || w.changed || w.nameless {
+		w.attr = w.attr.Then(c)
+		return w.err
+	}
+	return w.follow(w.c.SetAttr(w.life, w.path, w.Entry().Tag, c))
+}
+
+// Rename commits the file and renames it. Later commits go to the new name.
+func (w *Writer) Rename(to string, o RenameOptions) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if err := w.commit(nil); err != nil {
+		return err
+	}
+	if w.nameless {
+		return errs.E(errs.NotFound, "rename", w.path, nil)
+	}
+	o.IfVersion = cmp.Or(o.IfVersion, w.Entry().Tag)
+	return w.follow(w.c.Rename(w.life, w.path, to, o))
+}
+
+// follow goes on with a version that has the same bytes as the last one.
+func (w *Writer) follow(e *Entry, err error) error {
+	if err == nil {
+		w.path, w.o.IfVersion = e.Path, ""
+		w.entry.Store(e)
+	}
+	return err
+}
+
+// Moved tells the writer its path after a directory above it was renamed. The caller
+// sees to it that no commit is under way from before that rename until now.
+func (w *Writer) Moved(to string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.path = to
+	w.unreserve()
+}
+
+// Unlink has remove take the file's name away, by Client.Remove or by a rename over it.
+// If that succeeds, the writer goes on without a name, and commits nothing. Up to 1 GiB
+// of what the file had before stay readable, as far as the worker has room.
+func (w *Writer) Unlink(remove func() error) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	was := w.nameless
+	w.nameless = true // so that the base is not uploaded
+	w.copyBase()
+	if err := remove(); err != nil {
+		w.nameless = was
+		return err
+	}
+	w.unreserve()
+	return nil
+}
+
+// copyBase writes the bytes of the base into the draft.
+func (w *Writer) copyBase() {
+	end := min(w.baseLength, w.Size(), maxUnlinked)
+	for off := int64(0); off < end && w.err == nil && w.flush() == nil; off += blockio.MaxWriteData {
+		data, err := w.read(off, min(end-off, blockio.MaxWriteData))
+		if err != nil {
+			return
+		}
+		if err := w.changeNow(api.DraftOp_DRAFT_OP_WRITE, off, data); errors.Is(err, errs.NoSpace) {
+			return
+		} else if err != nil {
+			_ = w.end(err) // the next call says it
+		}
+	}
+}
+
+func (w *Writer) unreserve() {
+	if r := w.reserved.Swap(nil); r != nil {
+		w.giveUp(r)
+	}
+}
+
+func (w *Writer) giveUp(r *reservation) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.life), tellFor)
+	defer cancel()
+	_ = w.c.unreserve(ctx, r.path, r.holder) // it ends by itself within a minute
+}
+
+// keep tells the worker and the leader that the writer is still there.
+func (w *Writer) keep(ctx context.Context) {
+	if d := w.draft.Load(); d != nil {
+		d.tell(ctx, api.DraftOp_DRAFT_OP_KEEP)
+	}
+	if r := w.reserved.Load(); r != nil {
+		ctx, cancel := context.WithTimeout(ctx, tellFor)
+		defer cancel()
+		_, _, err := w.c.openWrite(ctx, r.path, r.holder, false) // without it, the commit's condition decides
+		if err == nil && w.reserved.Load() == nil {
+			w.giveUp(r)
+		}
+	}
+}

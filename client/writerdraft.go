@@ -1,0 +1,148 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/internal/errs"
+)
+
+const (
+	// tellFor bounds a request whose failure harms nobody.
+	tellFor = 3 * time.Second
+	// replyFixed bounds a DraftReply, beside its data and paths.
+	replyFixed = 8 << 10
+	// leastPatience is for how long a writer waits for its worker, whatever RetryFor says.
+	leastPatience = 2 * time.Second
+)
+
+// draft is what a Writer has on a worker between two commits.
+type draft struct {
+	c     *Client
+	id    string
+	mount uint64
+	path  string // at its beginning
+	// worker is chosen for good when a request may have reached it.
+	worker atomic.Pointer[block.WorkerID]
+}
+
+// request returns the writer's draft, and a request about it.
+func (w *Writer) request(op api.DraftOp) (*draft, *api.DraftRequest) {
+	d := w.draft.Load()
+	if d == nil {
+		d = &draft{c: w.c, id: rand.Text(), mount: w.mount, path: w.path}
+		w.draft.Store(d)
+	}
+	r := &api.DraftRequest{
+		Op: op, Id: d.id, MountId: w.mount, Path: []byte(w.path), Number: w.number, BaseLength: w.baseLength,
+		Hold: w.o.Pieces || w.nameless, Headers: make(map[string][]byte),
+	}
+	if e := w.Entry(); e != nil {
+		r.Tag = []byte(e.Tag)
+	}
+	for name, value := range w.o.Headers {
+		r.Headers[name] = []byte(value)
+	}
+	return d, r
+}
+
+// ask repeats a request until it is done, has failed for good, or the worker has not
+// answered for Config.RetryFor.
+func (d *draft) ask(ctx context.Context, r *api.DraftRequest, data []byte) (*api.DraftReply, error) {
+	patience := max(d.c.cfg.RetryFor.Std(), leastPatience)
+	var p pause
+	for until := time.Now().Add(patience); ; {
+		// The worker gives a commit up before this client does.
+		reply, err := d.try(ctx, r, data, until, until.Add(-patience/4))
+		if r.GetCommit() != nil && (err != nil || reply.GetPending()) {
+			r.Commit.Repeated = true
+		}
+		switch {
+		case err == nil && reply.GetPending():
+			until = time.Now().Add(patience)
+		case err == nil && len(reply.GetFailure()) > 0:
+			return nil, errs.E(errs.Kind(min(reply.GetKind(), math.MaxUint16)), "", "", errors.New(string(reply.GetFailure())))
+		case err == nil, !failover(err):
+			return reply, err
+		case !p.wait(ctx, nil):
+			return nil, ctx.Err()
+		case time.Now().After(until):
+			return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("the worker that takes the file has not answered for %v: %w", patience, err))
+		}
+	}
+}
+
+// tell sends a request once, if a worker may have the draft.
+func (d *draft) tell(ctx context.Context, op api.DraftOp) {
+	if d.worker.Load() != nil {
+		r := &api.DraftRequest{Op: op, Id: d.id, MountId: d.mount, Path: []byte(d.path)}
+		_, _ = d.try(ctx, r, nil, time.Now().Add(tellFor), time.Time{}) // a draft outlasts many KEEPs, and expires without a DISCARD
+	}
+}
+
+// try sends a request once, and waits for its answer until a time. A commit is wanted
+// until another.
+func (d *draft) try(ctx context.Context, r *api.DraftRequest, data []byte, until, wanted time.Time) (*api.DraftReply, error) {
+	ctx, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
+	x, err := d.route(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if r.GetCommit() != nil {
+		r.Commit.UntilMs = wanted.UnixMilli() + x.ahead.Load()
+	}
+	head, err := proto.Marshal(r)
+	if err != nil {
+		return nil, errs.E(errs.Invalid, "", "", err)
+	}
+	reply := &api.DraftReply{}
+	err = d.c.workers.passes.twice(ctx, func() error {
+		conn, err := x.writing[int(d.id[0])%len(x.writing)].get(ctx, d.c.workers, &x.member)
+		if err != nil || ctx.Err() != nil {
+			return cmp.Or(err, ctx.Err())
+		}
+		if r.GetOp() != api.DraftOp_DRAFT_OP_READ {
+			d.worker.Store(&x.id)
+		}
+		answer, err := conn.write(ctx, head, data, make([]byte, replyFixed+2*len(r.GetPath())+int(r.GetLength())))
+		if err != nil {
+			return err
+		}
+		return proto.Unmarshal(answer, reply)
+	})
+	if x.judge(ctx, err); err == nil {
+		x.ahead.Store(reply.GetNowMs() - time.Now().UnixMilli())
+	}
+	return reply, err
+}
+
+// route returns the draft's worker. For a new one it is that of this host, or else one
+// by the path, so that the next draft of the file finds its base cached.
+func (d *draft) route(ctx context.Context) (*worker, error) {
+	m, _, err := d.c.members.wait(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if id := d.worker.Load(); id != nil {
+		if w, ok := m.members[*id]; ok {
+			return d.c.workers.get(&w)
+		}
+		return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("worker %s has left the cluster", *id))
+	}
+	owners := m.owners(block.Key{File: block.DeriveFileID(d.mount, d.path, "", 0, 0)}, 0, d.c.cfg.Owners, d.c.workers.doubtful, true)
+	if len(owners) == 0 {
+		return nil, errs.E(errs.Unavailable, "", "", errors.New("the cluster has no worker"))
+	}
+	return d.c.workers.get(&owners[0])
+}

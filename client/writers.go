@@ -1,0 +1,157 @@
+package client
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"millrace/internal/errs"
+	"millrace/internal/wait"
+)
+
+const (
+	// maxWriters bounds the open writers of a client, each of which has up to two chunks.
+	maxWriters = 4096
+	// keepEvery is how often workers and the leader hear that a writer is still there.
+	keepEvery = 15 * time.Second
+)
+
+// WriteOptions say how a file is opened for writing. With the zero value the file begins
+// empty, and replaces whatever the path has when it is closed.
+type WriteOptions struct {
+	// Keep begins with the bytes that the file has, if there is one. Sync and Close are
+	// ErrStale if somebody else has replaced them meanwhile. Write appends.
+	Keep bool
+	// Exclusive wants the name to be free, now and at the first commit: else ErrExists.
+	// Until then the name is reserved against other exclusive writers.
+	Exclusive bool
+	// IfVersion is the Entry.Tag that the file must have at the first commit: else ErrStale.
+	IfVersion string
+	// MissingIn is the directory in which the caller has just found no such name. Unless
+	// Keep or Exclusive is set too, that saves the question to a master.
+	MissingIn *Entry
+	// Pieces says that the writer is going to be ended by CloseAs, so that nothing is
+	// uploaded before.
+	Pieces bool
+	// Attr is set on the file, where the under-store keeps attributes.
+	Attr AttrChange
+	// Headers are kept by object stores: "content-type", "x-amz-meta-NAME" and their like,
+	// in lower case.
+	Headers map[string]string
+}
+
+// writers are the open writers of a client.
+type writers struct {
+	chunks sync.Pool // *chunk
+
+	mu   sync.Mutex
+	open map[*Writer]struct{}
+}
+
+// Create begins a file that replaces whatever path has when it is closed. ctx is as in
+// OpenWriter.
+func (c *Client) Create(ctx context.Context, path string) (*Writer, error) {
+	return c.OpenWriter(ctx, path, WriteOptions{})
+}
+
+// OpenWriter opens a file for writing. ctx covers the writer's whole life: when it ends,
+// what is not committed is discarded.
+func (c *Client) OpenWriter(ctx context.Context, path string, o WriteOptions) (*Writer, error) {
+	path, err := clean("write", path)
+	if err != nil {
+		return nil, err
+	}
+	w := &Writer{c: c, path: path, o: o, attr: o.Attr, depends: o.Keep, changed: true}
+	if err := w.look(ctx); err != nil {
+		return nil, errs.WrapOnce(err, "write", path)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.life, w.cancel = context.WithCancel(ctx)
+	w.unwatch = context.AfterFunc(ctx, w.Abort)
+	if err := c.enterWriter(w); err != nil {
+		return nil, w.end(err)
+	}
+	return w, nil
+}
+
+// look finds out what the path has, and reserves the name of an exclusive writer.
+func (w *Writer) look(ctx context.Context) error {
+	fresh := w.o.Keep || w.o.IfVersion != ""
+	if dir := w.o.MissingIn; dir != nil && dir.Writable && dir.MountID != 0 && !fresh && !w.o.Exclusive {
+		w.mount = dir.MountID
+		return nil
+	}
+	var holder string
+	if w.o.Exclusive {
+		if w.o.IfVersion != "" {
+			return errs.E(errs.Invalid, "", "", errors.New("a file cannot both be missing and have a version"))
+		}
+		holder, fresh = rand.Text(), false
+		w.reserved.Store(&reservation{w.path, holder})
+	}
+	e, mount, err := w.c.openWrite(ctx, w.path, holder, fresh)
+	switch {
+	case err != nil:
+		return err
+	case w.o.IfVersion != "" && (e == nil || e.Tag != w.o.IfVersion):
+		return errs.Stale
+	case w.o.Keep && e != nil:
+		w.baseLength, w.changed = e.Size, false
+		w.size.Store(e.Size)
+	}
+	w.mount = mount
+	w.entry.Store(e)
+	return nil
+}
+
+// reservation is a name that the leader keeps for an exclusive writer.
+type reservation struct{ path, holder string }
+
+func (c *Client) enterWriter(w *Writer) error {
+	c.writers.mu.Lock()
+	defer c.writers.mu.Unlock()
+	switch {
+	case c.closed.Load():
+		return errs.E(errs.Invalid, "", "", errors.New("the client is closed"))
+	case len(c.writers.open) == maxWriters:
+		return errs.E(errs.Busy, "", "", fmt.Errorf("%d files are open for writing", maxWriters)).WithHint("close some")
+	case c.writers.open == nil:
+		c.writers.open = make(map[*Writer]struct{})
+	}
+	c.writers.open[w] = struct{}{}
+	return nil
+}
+
+func (s *writers) leave(w *Writer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.open, w)
+}
+
+// each calls f for all, many at a time.
+func (s *writers) each(f func(*Writer)) {
+	s.mu.Lock()
+	all := slices.Collect(maps.Keys(s.open))
+	s.mu.Unlock()
+	var g errgroup.Group
+	g.SetLimit(maxWriters / 16)
+	for _, w := range all {
+		g.Go(func() error { f(w); return nil })
+	}
+	_ = g.Wait() // none fails
+}
+
+// run keeps the drafts and reservations of the writers alive until ctx ends.
+func (s *writers) run(ctx context.Context) {
+	for wait.For(ctx, keepEvery) == nil {
+		s.each(func(w *Writer) { w.keep(ctx) })
+	}
+}
