@@ -52,6 +52,18 @@ func (a *absences) take(p string) bool {
 	return there
 }
 
+// move follows the rename of a directory, whose missing names the kernel takes along.
+func (a *absences) move(from, to string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for p, until := range a.until {
+		if isBelow(p, from) {
+			delete(a.until, p)
+			a.until[to+p[len(from):]] = until
+		}
+	}
+}
+
 // takeAll takes out the names that match, and returns them.
 func (a *absences) takeAll(match func(string) bool) (paths []string) {
 	a.mu.Lock()

@@ -26,7 +26,7 @@ func (f *fsys) openBeside(ctx context.Context, n *node) *openFile {
 		return nil
 	}
 	o := &openFile{node: n, size: e.Size, opening: with}
-	if with.backing == 0 && o.size > 0 {
+	if with.backing == 0 && o.size > 0 && with.source.Load() == nil {
 		file, err := f.client.OpenEntry(ctx, e)
 		if err != nil {
 			return nil
@@ -50,8 +50,7 @@ const closePatience = 200 * time.Millisecond
 // awaitClose waits so long for those who have a node open to close it, and reports
 // whether they did. It does not wait again where that was in vain.
 func (p *passthrough) awaitClose(ctx context.Context, n *node, most time.Duration) bool {
-	s := p.table.shardOf(n)
-	s.mu.Lock()
+	s := p.table.lock(n)
 	o := n.opening
 	if n.idle() || o.waited {
 		defer s.mu.Unlock()
@@ -78,10 +77,9 @@ func (p *passthrough) awaitClose(ctx context.Context, n *node, most time.Duratio
 
 // current returns how a node is open, and at which version; nil if it is not.
 func (p *passthrough) current(n *node) (*opening, *client.Entry) {
-	s := p.table.shardOf(n)
-	s.mu.Lock()
+	s := p.table.lock(n)
 	defer s.mu.Unlock()
-	if n.idle() {
+	if n.idle() || n.draft() != nil {
 		return nil, nil
 	}
 	return n.opening, n.opening.entry
@@ -90,8 +88,7 @@ func (p *passthrough) current(n *node) (*opening, *client.Entry) {
 // share counts an open of a node beside those that o has, and reports false if
 // they are over.
 func (p *passthrough) share(n *node, o *opening) bool {
-	s := p.table.shardOf(n)
-	s.mu.Lock()
+	s := p.table.lock(n)
 	defer s.mu.Unlock()
 	if n.opening != o || o.count == 0 {
 		return false
@@ -104,11 +101,10 @@ func (p *passthrough) share(n *node, o *opening) bool {
 // the version before. The kernel has one size and one set of pages for a node, so
 // they read no more from then on.
 func (p *passthrough) oust(n *node, e *client.Entry, asked time.Time) {
-	s := p.table.shardOf(n)
-	s.mu.Lock()
+	s := p.table.lock(n)
 	defer s.mu.Unlock()
 	o, checked := n.opening, p.table.epoch.moment(asked)
-	if n.is(e) || n.idle() || n.checked > checked || o.backing != 0 {
+	if n.is(e) || n.idle() || n.checked > checked || o.backing != 0 || o.source.Load() != nil {
 		return // it has changed meanwhile
 	}
 	o.gone.Store(true)

@@ -32,6 +32,21 @@ type Client interface {
 	CountOpen(passthrough bool)
 }
 
+// Changer is a Client that can write. With another one, a mount is read-only. The
+// methods are those of client.Client.
+type Changer interface {
+	ListUFS(ctx context.Context) ([]client.UFSMount, error)
+	OpenWriter(ctx context.Context, path string, o client.WriteOptions) (*client.Writer, error)
+	Remove(ctx context.Context, path string, o client.RemoveOptions) error
+	Rename(ctx context.Context, from, to string, o client.RenameOptions) (*client.Entry, error)
+	Mkdir(ctx context.Context, path string, o client.MkdirOptions) (*client.Entry, error)
+	Symlink(ctx context.Context, path, target string, a client.AttrChange) (*client.Entry, error)
+	SetAttr(ctx context.Context, path, ifVersion string, change client.AttrChange) (*client.Entry, error)
+	Xattrs(ctx context.Context, path string) (map[string][]byte, error)
+}
+
+var _ Changer = sdk{}
+
 // File is one version of an open file.
 type File interface {
 	// ReadAtContext fills p from off; it is short only with an error, which

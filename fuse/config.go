@@ -14,6 +14,11 @@ import (
 
 // Config is the section [fuse]: what a mount looks like.
 type Config struct {
+	// Write is auto, on (-o rw) or off (-o ro). With auto, the mount can be
+	// written if it shows an under-store with write=through when it is made.
+	// With on, also under-stores that get write=through later can be written.
+	// With off, or with NoOpen, the mount is read-only.
+	Write string `toml:"write"`
 	// AllowOther lets users other than the one who mounts enter the mount.
 	// Without root it needs user_allow_other in /etc/fuse.conf.
 	AllowOther bool `toml:"allow_other"`
@@ -22,8 +27,9 @@ type Config struct {
 	// GID is the group of all files and directories. -1: that of the process
 	// that mounts.
 	GID int64 `toml:"gid"`
-	// Umask is cleared from the modes 0444 of files and 0555 of directories;
-	// octal. It does not apply where FileMode or DirMode is set.
+	// Umask is cleared from the modes 0444 of files and 0555 of directories,
+	// or 0666 and 0777 where they can be written; octal. It does not apply where
+	// FileMode or DirMode is set, or where the under-store keeps modes.
 	Umask string `toml:"umask"`
 	// FileMode is the mode of all files, octal. With 0555 programs in the
 	// mount can be started, with 0644 copies of files can be changed. Empty:
@@ -84,9 +90,17 @@ const (
 	PassthroughOff  = "off"
 )
 
+// What Config.Write may be. Empty is WriteAuto.
+const (
+	WriteAuto = "auto"
+	WriteOn   = "on"
+	WriteOff  = "off"
+)
+
 // DefaultConfig returns the defaults.
 func DefaultConfig() Config {
 	return Config{
+		Write:          WriteAuto,
 		UID:            -1,
 		GID:            -1,
 		Umask:          "0022",
@@ -101,7 +115,7 @@ func DefaultConfig() Config {
 
 // Validate checks the ranges of all fields.
 func (c *Config) Validate() error {
-	var list []error
+	list := []error{c.validateWrite()}
 	bad := func(field string, v any, want string) {
 		list = append(list, fmt.Errorf("fuse.%s: %v: want %s", field, v, want))
 	}
@@ -137,6 +151,15 @@ func (c *Config) Validate() error {
 	return errors.Join(list...)
 }
 
+func (c *Config) validateWrite() error {
+	switch c.Write {
+	case "", WriteAuto, WriteOn, WriteOff:
+		return nil
+	default:
+		return fmt.Errorf("fuse.write: %s: want auto, on or off", c.Write)
+	}
+}
+
 const maxID = 1<<32 - 2 // 2^32-1 means "no such user" to the kernel
 
 const wantMode = "an octal number up to 0777"
@@ -163,31 +186,38 @@ func ParseOptions(c Config, options string) (Config, error) {
 			list = append(list, err)
 		}
 	}
+	if c.NoOpen && c.Write == WriteOn {
+		list = append(list, errors.New("mount option rw: a mount with no_open is read-only; leave one of them out"))
+	}
 	return c, errors.Join(list...)
 }
 
 func (c *Config) apply(option string) error {
 	name, value, hasValue := strings.Cut(option, "=")
 	switch name {
-	case "allow_other", "exec", "noexec", "nonempty", "no_open", "list_xattrs", "ro", "default_permissions":
+	case "allow_other", "exec", "noexec", "nonempty", "no_open", "list_xattrs", "ro", "rw", "default_permissions":
 		if hasValue {
 			return fmt.Errorf("mount option %s takes no value", name)
 		}
+		c.setFlag(name)
+		return nil
 	case "uid", "gid", "umask", "file_mode", "dir_mode", "passthrough", "read_ahead":
 		if value == "" {
 			return fmt.Errorf("mount option %s needs a value", name)
 		}
-	case "rw":
-		return errors.New("mount option rw: the mount is read-only")
 	default:
 		return fmt.Errorf("mount option %s is not supported", name)
 	}
 	return c.set(name, value)
 }
 
-// set applies an option that has a value if it needs one.
-func (c *Config) set(name, value string) error {
+// setFlag applies an option that has no value.
+func (c *Config) setFlag(name string) {
 	switch name {
+	case "ro":
+		c.Write = WriteOff
+	case "rw":
+		c.Write = WriteOn
 	case "allow_other":
 		c.AllowOther = true
 	case "exec", "noexec":
@@ -198,6 +228,12 @@ func (c *Config) set(name, value string) error {
 		c.NonEmpty = true
 	case "no_open":
 		c.NoOpen = true
+	}
+}
+
+// set applies an option that has a value.
+func (c *Config) set(name, value string) error {
+	switch name {
 	case "uid", "gid":
 		id, err := strconv.ParseInt(value, 10, 64)
 		if err != nil || id < 0 || id > maxID {
@@ -242,6 +278,10 @@ func (c *Config) setMode(name, value string) error {
 type look struct {
 	uid, gid          uint32
 	fileMode, dirMode uint32 // with the type bits
+	writeBits         uint32 // added to modes that are not set, where writing is possible
+	// Which of them the configuration sets. They hide what an under-store keeps.
+	uidSet, gidSet, fileModeSet, dirModeSet bool
+	writes                                  bool // the mount is not read-only
 }
 
 func (c *Config) look() (look, error) {
@@ -262,7 +302,8 @@ func (c *Config) look() (look, error) {
 	}
 	l := look{
 		uid: uint32(os.Geteuid()), gid: uint32(os.Getegid()),
-		fileMode: typeFile | files, dirMode: typeDir | dirs,
+		fileMode: typeFile | files, dirMode: typeDir | dirs, writeBits: 0o222 &^ umask,
+		uidSet: c.UID >= 0, gidSet: c.GID >= 0, fileModeSet: c.FileMode != "", dirModeSet: c.DirMode != "",
 	}
 	if c.UID >= 0 {
 		l.uid = uint32(c.UID)

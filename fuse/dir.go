@@ -54,6 +54,7 @@ type dirStream struct {
 type listed struct {
 	entry *client.Entry
 	asked time.Time
+	draft *draft // if the file is being written; then the entry has only its path
 }
 
 // chunk is a piece of a listing; the last one has an error or is the end.
@@ -76,10 +77,13 @@ func (f *fsys) OpenDir(_ <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut
 		ch := make(chan chunk, dirAhead)
 		f.req.workers.Go(func() {
 			to := feeder{ctx: ctx, ch: ch}
-			if !anew && f.listKnown(n.path, &to) {
+			if !to.addDrafts(f.drafts.below(n.path()), n.path()) {
 				return
 			}
-			f.list(n.path, &to)
+			if !anew && f.listKnown(n.path(), &to) {
+				return
+			}
+			f.list(n.path(), &to)
 		})
 		return ch, stop
 	}})
@@ -88,15 +92,35 @@ func (f *fsys) OpenDir(_ <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut
 
 // feeder cuts a listing into chunks.
 type feeder struct {
-	ctx  context.Context //nolint:containedctx // lives as long as the one listing
-	ch   chan<- chunk
-	part []listed
-	fed  int // entries
+	ctx     context.Context //nolint:containedctx // lives as long as the one listing
+	ch      chan<- chunk
+	part    []listed
+	fed     int             // entries
+	written map[string]bool // the paths that were fed as drafts
+}
+
+// addDrafts feeds the files of dir that are being written, which the under-store may not
+// have yet; false ends the listing.
+func (t *feeder) addDrafts(drafts []*draft, dir string) bool {
+	if len(drafts) == 0 {
+		return true
+	}
+	t.written = make(map[string]bool)
+	for _, d := range drafts {
+		if p := d.node.path(); path.Dir(p) == dir {
+			t.written[p] = true
+			t.part = append(t.part, listed{entry: &client.Entry{Path: p}, draft: d})
+		}
+	}
+	return t.send(chunk{})
 }
 
 // add feeds an entry; false ends the listing.
 func (t *feeder) add(l listed) bool {
 	t.fed++
+	if t.written[l.entry.Path] {
+		return true
+	}
 	t.part = append(t.part, l)
 	return len(t.part) < dirChunk || t.send(chunk{})
 }
@@ -126,7 +150,7 @@ func (f *fsys) listKnown(dir string, to *feeder) bool {
 		case !ok || l.spoilt.Load():
 			return false
 		case a.entry == nil: // it went since
-		case !to.add(listed{a.entry, a.asked}):
+		case !to.add(listed{entry: a.entry, asked: a.asked}):
 			return true
 		}
 	}
@@ -197,7 +221,7 @@ func (f *fsys) listInto(ctx context.Context, dir string, add func(listed) bool) 
 			continue
 		}
 		f.entries.put(e, asked, whole)
-		if !add(listed{e, asked}) {
+		if !add(listed{entry: e, asked: asked}) {
 			return false, nil
 		}
 	}
@@ -229,7 +253,7 @@ func (d *dirStream) at(ctx context.Context, pos uint64) (l listed, ok bool, err 
 				return listed{}, false, c.err
 			}
 		case <-ctx.Done():
-			return listed{}, false, errs.Wrap(ctx.Err(), "list", d.node.path)
+			return listed{}, false, errs.Wrap(ctx.Err(), "list", d.node.path())
 		}
 	}
 	return d.window[pos-d.base], true, nil
@@ -273,7 +297,7 @@ func (d *dirStream) read(ctx context.Context, pos uint64, add func(l listed, nex
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.closed {
-		return errs.E(errs.Canceled, "list", d.node.path, nil)
+		return errs.E(errs.Canceled, "list", d.node.path(), nil)
 	}
 	if pos == 0 && (d.chunks != nil || d.ended) {
 		d.rewind() // rewinddir(3) sees the directory as it is now
@@ -307,7 +331,7 @@ func (f *fsys) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofus
 			return false
 		}
 		if l.entry != nil { // "." and ".." refer to no node
-			if f.table.len() >= f.listedNodes {
+			if f.table.len() >= f.listedNodes || l.draft != nil || f.look.writes && f.entries.outdated(l.entry.Path, l.entry.Dir, l.asked) {
 				return true // with no node either: it is looked up when it is used
 			}
 			n, v, _ := f.table.refer(l.entry, l.asked)
@@ -328,19 +352,19 @@ func (f *fsys) readDir(cancel <-chan struct{}, in *gofuse.ReadIn, add func(gofus
 	err := d.read(ctx, in.Offset, func(l listed, next uint64) bool {
 		de := gofuse.DirEntry{Mode: typeDir, Off: next}
 		switch {
+		case l.draft != nil:
+			de.Name, de.Ino, de.Mode = path.Base(l.entry.Path), l.draft.ino, typeFile
 		case l.entry != nil:
-			de.Name, de.Ino = path.Base(l.entry.Path), inode(l.entry)
-			if !l.entry.Dir {
-				de.Mode = typeFile
-			}
+			de.Name, de.Ino, de.Mode = path.Base(l.entry.Path), f.numbers.of(inode(l.entry)), typeOf(l.entry)
 		case next == 1:
-			de.Name, de.Ino = ".", d.node.ino
+			v, _ := f.table.state(d.node)
+			de.Name, de.Ino = ".", f.numbers.of(v.ino)
 		default:
 			de.Name = ".."
 		}
 		return add(de, l)
 	})
-	return f.faults.status("readdir", d.node.path, err)
+	return f.faults.status("readdir", d.node.path(), err)
 }
 
 func (f *fsys) ReleaseDir(in *gofuse.ReleaseIn) {

@@ -23,8 +23,15 @@
 // master each, so the directory of several such names is listed beside them
 // (siblings.go).
 //
+// A mount that can be written has writable (writable.go) in front of all that. A file
+// that is open for writing has a writing node with a draft (draft.go): one client.Writer
+// for all its descriptors (writeopen.go), which close and fsync commit (commit.go,
+// lastclose.go). Requests claim the paths that they use (claims.go), nodes follow renames
+// (rename.go), and readers go on when their file loses its name (source.go).
+//
 // Invariants:
-//   - A node ID is bound for life to (path, kind), and to one version of the file
+//   - A node ID is bound for life to a kind, and to a path until this mount renames or
+//     removes it. Unless it is a writing node, it is bound to one version of the file
 //     for as long as anybody has it open there. A node that nobody has open shows
 //     the version that there is now: who holds it without a name (an overlay, a
 //     file that is bind-mounted by itself) sees that, too. While it is open at an
@@ -32,6 +39,7 @@
 //     before the next one is opened.
 //   - An inode number is that of a version, the same on every host and in every run:
 //     a new version is another file to who looks at the name again, as after a rename.
+//     What this mount changes itself keeps its number (numbers.go).
 //   - An open file is of one version, or ESTALE. An OPEN answers ESTALE only for the
 //     kernel to look the whole path up again, unseen by the program, and not twice to
 //     the same one (beside.go, overlay.go).
@@ -56,6 +64,13 @@
 //   - A directory of which every name is in the entry cache, as the masters
 //     listed it and still fresh, is read again without a master; a rewound one
 //     is listed anew. What a listing lacks is believed missing for a minute.
-//   - Nothing can be written: every such request is EROFS.
+//   - A path has at most one writing node, which all lookups find until the last
+//     writer's RELEASE. A node whose bytes somebody reads never becomes one: the writer
+//     is sent to a new node, and the reader stays with the old version.
+//   - A close by a process that wrote, and an fsync, succeed only if the under-store has
+//     the file. A draft that failed, or whose mount ended, is never committed.
+//   - The mount sees its own changes at once, without waiting for their notices.
+//   - Who has a claim never waits for the kernel's lock of a directory.
+//   - In a read-only mount or under-store, every change is EROFS.
 //   - Run leaves no dead mount point behind.
 package fuse

@@ -18,7 +18,7 @@ const (
 	cacheShards = 32 // a power of two
 	// answerOverhead is what an answer costs beside its texts, in bytes, its
 	// place in the map included.
-	answerOverhead = 208
+	answerOverhead = 224
 	// hotShare is how much of the cache the answers may fill that were used
 	// more than once, so that a listing of a million names, and a look at each
 	// of them, does not drive out what programs work with.
@@ -208,7 +208,7 @@ func (c *entryCache) enter(p string, a answer, by *listing) {
 		return
 	}
 	if next.kind != packedAbsent && by == nil && (x == nil || x.kind == packedAbsent) {
-		c.whole.met(path.Dir(p), p)
+		c.whole.met(path.Dir(p), p, c.noticed)
 	}
 	if x == nil {
 		x = &cached{}
@@ -407,15 +407,19 @@ func (x *listing) hasMet() bool {
 const maxMet = 64
 
 // met says that a name is there which no listing has brought. One that is whole
-// was from before the name; one that is under way may still come to it.
-func (l *listings) met(dir, p string) {
+// was from before the name; one that is under way may still come to it. One that
+// a notice about the name has overtaken still tells which other names are missing, which
+// saves a question for each new file of a directory.
+func (l *listings) met(dir, p string, noticed *changes.Timeline) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if x := l.byDir[dir]; x != nil && !x.whole && len(x.met) < maxMet {
+	switch x := l.byDir[dir]; {
+	case x == nil || noticed.Within(p, x.asked):
+	case !x.whole && len(x.met) < maxMet:
 		x.met = append(x.met, p)
-		return
+	default:
+		l.spoil(dir)
 	}
-	l.spoil(dir)
 }
 
 // forget spoils the listing of a directory, also one that is under way.

@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"errors"
 	"log/slog"
 	"path"
 	"sync"
@@ -14,7 +15,7 @@ import (
 	"millrace/internal/errs"
 )
 
-// Errno returns what a program that reads through the mount sees of an error
+// Errno returns what a program that uses the mount sees of an error
 // of that kind. This is the one place where kinds become errno.
 func Errno(kind errs.Kind) syscall.Errno {
 	switch kind {
@@ -42,6 +43,8 @@ func Errno(kind errs.Kind) syscall.Errno {
 		return syscall.EOPNOTSUPP
 	case errs.ReadOnly:
 		return syscall.EROFS
+	case errs.CrossStore:
+		return syscall.EXDEV
 	case errs.Busy:
 		return syscall.EBUSY
 	// The cluster could not answer in the time that the client gave it. EAGAIN
@@ -88,6 +91,9 @@ func (l *faultLog) status(op, name string, err error) gofuse.Status {
 		return gofuse.OK
 	}
 	errno := Errno(errs.KindOf(err))
+	if errors.Is(err, syscall.EFBIG) {
+		errno = syscall.EFBIG
+	}
 	if isTrouble(errno) && l.begins(fault{errno, path.Dir(name)}, time.Now()) {
 		l.log.Warn("programs get errors",
 			slog.String("errno", unix.ErrnoName(errno)), slog.String("op", op), slog.String("path", name), slog.Any("error", err))
@@ -99,7 +105,8 @@ func (l *faultLog) status(op, name string, err error) gofuse.Status {
 // gets it. Others are answers: that nothing is there, or that it is a directory.
 func isTrouble(errno syscall.Errno) bool {
 	switch errno {
-	case syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.EINTR, syscall.EROFS, syscall.EINVAL, syscall.EOPNOTSUPP:
+	case syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.EINTR, syscall.EROFS, syscall.EINVAL, syscall.EOPNOTSUPP,
+		syscall.EEXIST, syscall.ENOTEMPTY, syscall.EXDEV:
 		return false
 	default:
 		return true

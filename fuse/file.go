@@ -25,6 +25,10 @@ type openFile struct {
 	head    head
 	// dropPages says that the kernel may have other pages than the version's.
 	dropPages bool
+	// draft is what the descriptor holds, if it may write or has made the file.
+	draft *draft
+	// emptiedBy is the thread whose open made or emptied the file; else 0.
+	emptiedBy uint32
 }
 
 // close lets go of what was opened.
@@ -58,6 +62,12 @@ func (f *fsys) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenO
 	if status != gofuse.OK {
 		return status
 	}
+	f.handOver(o, why, out)
+	return gofuse.OK
+}
+
+// handOver answers an OPEN with a file that was opened for reading.
+func (f *fsys) handOver(o *openFile, why reason, out *gofuse.OpenOut) {
 	passed := o.opening.backing != 0
 	f.client.CountOpen(passed)
 	f.metrics.open(passed, why)
@@ -72,7 +82,6 @@ func (f *fsys) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenO
 		out.OpenFlags |= gofuse.FOPEN_KEEP_CACHE
 	}
 	out.Fh = f.files.add(o)
-	return gofuse.OK
 }
 
 // again is the answer to an OPEN on which the kernel looks the whole path up
@@ -91,13 +100,13 @@ const openTries = 32
 func (f *fsys) openNode(ctx context.Context, n *node, pid uint32, noatime bool) (*openFile, reason, gofuse.Status) {
 	back := false
 	for range openTries {
-		e, asked, status := f.present(ctx, n.path)
+		e, asked, status := f.present(ctx, n.path())
 		if status != gofuse.OK {
 			return nil, "", status
 		}
-		there := e != nil && !e.Dir
+		there := e != nil && !e.Dir && !isLink(e)
 		if !there || !f.table.turn(n, e, asked) {
-			back = back || noatime && f.opensForOverlay(pid) || f.callers.cameBack(pid, n.path)
+			back = back || noatime && f.opensForOverlay(pid) || f.callers.cameBack(pid, n.path())
 			switch {
 			case !back:
 				return nil, "", again
@@ -120,9 +129,9 @@ func (f *fsys) openNode(ctx context.Context, n *node, pid uint32, noatime bool) 
 		o, why, err := f.openVersion(ctx, n, e)
 		switch {
 		case errs.KindOf(err) == errs.Stale:
-			f.entries.drop(n.path) // the masters know better by now
+			f.entries.drop(n.path()) // the masters know better by now
 		case err != nil:
-			return nil, "", f.faults.status("open", n.path, err)
+			return nil, "", f.faults.status("open", n.path(), err)
 		case o != nil:
 			return o, why, gofuse.OK
 		}
@@ -195,11 +204,11 @@ func (f *fsys) release(o *openFile) {
 
 func (f *fsys) closeFile(o *openFile) {
 	if err := o.close(); err != nil {
-		f.log.Debug("close", slog.String("path", o.node.path), slog.Any("error", err))
+		f.log.Debug("close", slog.String("path", o.node.path()), slog.Any("error", err))
 	}
 }
 
-// Flush and fsync have nothing to do: nothing is ever dirty. Where opens are
+// Flush and fsync have nothing to do in a read-only mount. Where opens are
 // not asked for, they cannot say that a close is not to flush: the kernel
 // learns it here, for the life of the mount.
 func (f *fsys) Flush(<-chan struct{}, *gofuse.FlushIn) gofuse.Status {

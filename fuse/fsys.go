@@ -18,6 +18,7 @@ import (
 const (
 	typeFile uint32 = syscall.S_IFREG
 	typeDir  uint32 = syscall.S_IFDIR
+	typeLink uint32 = syscall.S_IFLNK
 
 	// maxName is the longest name that the kernel takes in a directory, in
 	// bytes. Longer ones cannot be reached through the mount.
@@ -56,6 +57,8 @@ type fsys struct {
 	table    *table
 	entries  *entryCache
 	absences absences
+	drafts   draftSet
+	numbers  inodeNumbers
 	// siblings lists directories whose names are asked for one by one.
 	siblings *siblings.Counter
 	// listedNodes is how many nodes there may be for listings to make more.
@@ -144,7 +147,7 @@ func (f *fsys) Lookup(cancel <-chan struct{}, header *gofuse.InHeader, name stri
 	case !validName(name):
 		return gofuse.ENOENT
 	}
-	path, now := join(parent.path, name), time.Now()
+	path, now := join(parent.path(), name), time.Now()
 	if e, asked, until, absent, ok := f.entries.glance(path, now); ok {
 		if absent {
 			return f.nothing(out, path, header.Pid, asked, until.Sub(now))
@@ -158,7 +161,7 @@ func (f *fsys) Lookup(cancel <-chan struct{}, header *gofuse.InHeader, name stri
 			return f.nothing(out, path, header.Pid, now, until.Sub(now))
 		}
 	}
-	f.listSiblings(parent.path, now)
+	f.listSiblings(parent.path(), now)
 	ctx := f.req.context(cancel, header.Pid)
 	defer ctx.end()
 	e, err := f.confirm(ctx, path, now, a.entry)
@@ -286,7 +289,7 @@ func (f *fsys) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse
 			return status
 		}
 		v, _ := f.table.state(n)
-		if v.mtime == noStamp || n.id == rootID { // else it changes, and is asked for as that of a file
+		if f.constant(n, v) {
 			f.fillAttr(&out.Attr, n, v)
 			out.SetTimeout(dirTimeout)
 			return gofuse.OK
@@ -300,8 +303,19 @@ func (f *fsys) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse
 	}
 	v, _ := f.table.state(n)
 	f.fillAttr(&out.Attr, n, v)
-	out.SetTimeout(valid)
+	if v.draft == nil {
+		out.SetTimeout(valid)
+	}
 	return gofuse.OK
+}
+
+// constant reports whether the attributes of a directory never change. Others are asked
+// for as those of a file.
+func (f *fsys) constant(n *node, v shown) bool {
+	if n.id == rootID {
+		return !f.look.writes
+	}
+	return v.mtime == noStamp
 }
 
 // follow has a node that nobody has open show what its path has now, and returns
@@ -319,14 +333,14 @@ func (f *fsys) follow(ctx context.Context, n *node) (valid time.Duration, status
 	case !idle:
 		return attrGrace, gofuse.OK
 	}
-	f.listAfterNotice(n.path) //nolint:contextcheck // the listing outlives the request
-	e, asked, status := f.present(ctx, n.path)
+	f.listAfterNotice(n.path()) //nolint:contextcheck // the listing outlives the request
+	e, asked, status := f.present(ctx, n.path())
 	switch {
 	case status != gofuse.OK && n.dir:
 		return outageTimeout, gofuse.OK // with the time that it had
 	case status != gofuse.OK:
 		return 0, status
-	case e != nil && e.Dir != n.dir && f.entries.outdated(n.path, n.dir, f.table.checkedAt(n)):
+	case e != nil && e.Dir != n.dir && f.entries.outdated(n.path(), n.dir, f.table.checkedAt(n)):
 		return 0, again // the kernel still has the name
 	case e == nil || e.Dir != n.dir:
 		return 0, gofuse.ENOENT
@@ -341,6 +355,9 @@ func (f *fsys) fillEntry(out *gofuse.EntryOut, n *node, v shown, valid time.Dura
 	out.NodeId = n.id
 	out.Generation = 1
 	f.fillAttr(&out.Attr, n, v)
+	if v.draft != nil {
+		return // the kernel asks each time, and no master is needed for the answer
+	}
 	valid = max(valid, 0)
 	out.SetEntryTimeout(valid)
 	switch {
@@ -349,20 +366,6 @@ func (f *fsys) fillEntry(out *gofuse.EntryOut, n *node, v shown, valid time.Dura
 	case !v.shared:
 		out.SetAttrTimeout(valid + attrGrace)
 	}
-}
-
-func (f *fsys) fillAttr(a *gofuse.Attr, n *node, v shown) {
-	*a = gofuse.Attr{
-		Ino: v.ino, Size: uint64(v.size), Blocks: uint64(v.size+statBlock-1) / statBlock,
-		Mode: f.look.fileMode, Nlink: 1, Blksize: ioSize,
-		Owner: gofuse.Owner{Uid: f.look.uid, Gid: f.look.gid},
-	}
-	if n.dir {
-		// One link says that the number of subdirectories is unknown.
-		a.Mode, a.Size, a.Blocks, a.Blksize = f.look.dirMode, 0, 0, 4096
-	}
-	mtime := v.mtime.shown()
-	a.SetTimes(&mtime, &mtime, &mtime)
 }
 
 // Access is answered by the kernel itself (default_permissions); this is for

@@ -4,10 +4,11 @@ import "github.com/prometheus/client_golang/prometheus"
 
 // metrics are what a mount counts.
 type metrics struct {
-	readBytes prometheus.Counter
-	passed    prometheus.Counter
-	copied    map[reason]prometheus.Counter // constant
-	all       []prometheus.Collector
+	readBytes    prometheus.Counter
+	writtenBytes prometheus.Counter
+	passed       prometheus.Counter
+	copied       map[reason]prometheus.Counter // constant
+	all          []prometheus.Collector
 
 	passedBytes prometheus.Counter
 }
@@ -22,6 +23,10 @@ func newMetrics() *metrics {
 			Name: "millrace_fuse_read_bytes_total",
 			Help: "File bytes given to the kernel; it does not tell what it reads by passthrough.",
 		}),
+		writtenBytes: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "millrace_fuse_written_bytes_total",
+			Help: "File bytes that programs wrote, committed or not.",
+		}),
 		passed: opens.WithLabelValues("passthrough", string(passedOn)),
 		copied: make(map[reason]prometheus.Counter),
 	}
@@ -32,7 +37,7 @@ func newMetrics() *metrics {
 		Name: "millrace_fuse_passthrough_opened_bytes_total",
 		Help: "Sizes of the files opened for passthrough. The kernel does not tell how much of them it reads.",
 	})
-	m.all = []prometheus.Collector{m.readBytes, m.passedBytes, opens}
+	m.all = []prometheus.Collector{m.readBytes, m.writtenBytes, m.passedBytes, opens}
 	return m
 }
 
@@ -55,6 +60,7 @@ func (m *metrics) watch(fs *fsys) {
 	gauge("millrace_fuse_known_entries", "Answers of the masters that are kept.", fs.entries.len)
 	gauge("millrace_fuse_known_entry_bytes", "Memory that they take, about.", fs.entries.bytes)
 	gauge("millrace_fuse_open_files", "Open file descriptors.", fs.files.len)
+	gauge("millrace_fuse_writing_files", "Files that are open for writing.", fs.drafts.len)
 	gauge("millrace_fuse_open_dirs", "Open directories.", fs.dirs.len)
 }
 

@@ -28,6 +28,9 @@ import (
 // the client cost the same either way.
 const maxRequest = 512 << 10
 
+// maxWrite bounds one write of the kernel, in bytes.
+const maxWrite = 1 << 20
+
 // Mount is one mount of a path of the namespace on a directory of this host.
 type Mount struct {
 	cfg    Config
@@ -102,6 +105,10 @@ func (m *Mount) run(ctx context.Context) error {
 	case !root.Dir:
 		return errs.E(errs.NotDir, "stat", m.root, nil)
 	}
+	changer, err := m.changer(ctx, root)
+	if err != nil {
+		return err
+	}
 
 	// Requests live as long as the mount, which is a little longer than ctx.
 	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -110,8 +117,12 @@ func (m *Mount) run(ctx context.Context) error {
 	counts := newMetrics()
 	fs := newFsys(&m.cfg, m.look, root, m.client, req, counts, m.log)
 	fs.spliced, fs.backer = m.spliced, m.backer
+	var answers fileSystem = fs
+	if changer != nil {
+		answers = newWritable(fs, changer, root)
+	}
 	counts.watch(fs)
-	observed := newObserver(fs, fs, m.tracer)
+	observed := newObserver(answers, fs, m.tracer)
 	defer observed.followers.serve(serving, m.log)()
 	unregister, err := counts.register(m.reg)
 	if err != nil {
@@ -120,7 +131,7 @@ func (m *Mount) run(ctx context.Context) error {
 	defer unregister()
 
 	defer makeReadersRoom()()
-	server, err := m.mount(ctx, observed, point)
+	server, err := m.mount(ctx, observed, point, changer != nil)
 	if err != nil {
 		return err
 	}
@@ -141,7 +152,8 @@ func (m *Mount) run(ctx context.Context) error {
 	entry := m.mounted(point)
 	m.tune(ctx, entry)
 	m.readyOnce.Do(func() { close(m.ready) })
-	m.log.LogAttrs(ctx, slog.LevelInfo, "mounted", slog.String("path", m.root), slog.String("mount_point", point))
+	m.log.LogAttrs(ctx, slog.LevelInfo, "mounted", slog.String("path", m.root), slog.String("mount_point", point),
+		slog.Bool("writable", changer != nil))
 
 	select {
 	case <-served:
@@ -152,10 +164,34 @@ func (m *Mount) run(ctx context.Context) error {
 	}
 	stop()
 	<-served
-	fs.end()
+	answers.end()
 	req.workers.Wait()
 	m.log.LogAttrs(ctx, slog.LevelInfo, "unmounted", slog.String("mount_point", point))
 	return nil
+}
+
+// fileSystem answers the kernel: fsys in a read-only mount, else writable.
+type fileSystem interface {
+	gofuse.RawFileSystem
+	end()
+}
+
+// changer returns what the mount writes with; nil if it is to be read-only.
+func (m *Mount) changer(ctx context.Context, root *client.Entry) (Changer, error) {
+	c, ok := m.client.(Changer)
+	switch {
+	case !ok || m.cfg.Write == WriteOff || m.cfg.NoOpen:
+		return nil, nil
+	case m.cfg.Write == WriteOn || root.Writable:
+		return c, nil
+	}
+	stores, err := c.ListUFS(ctx)
+	for _, s := range stores {
+		if s.Options["write"] == "through" && (s.Path == m.root || isBelow(s.Path, m.root) || isBelow(m.root, s.Path)) {
+			return c, nil
+		}
+	}
+	return nil, err
 }
 
 // prepare makes sure that the mount point can be mounted on, and returns its
@@ -196,7 +232,7 @@ func (m *Mount) prepare(ctx context.Context) (string, error) {
 	return point, nil
 }
 
-func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string) (*gofuse.Server, error) {
+func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string, writes bool) (*gofuse.Server, error) {
 	if err := checkDevice(m.device); err != nil {
 		return nil, err
 	}
@@ -214,14 +250,23 @@ func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string
 		// the first name: what it keeps of a file is a node ID.
 		ExtraCapabilities: gofuse.CAP_DIRECT_IO_ALLOW_MMAP | gofuse.CAP_NO_EXPORT_SUPPORT,
 		DirectMountStrict: root,
-		DirectMountFlags:  unix.MS_NOSUID | unix.MS_NODEV | unix.MS_RDONLY,
+		DirectMountFlags:  unix.MS_NOSUID | unix.MS_NODEV,
 		Logger:            slog.NewLogLogger(m.log.Handler(), slog.LevelWarn),
+	}
+	switch {
+	case writes:
+		options.MaxWrite = maxWrite
+		options.Options = append(options.Options, "max_read="+strconv.Itoa(maxRequest))
+		options.ExtraCapabilities |= gofuse.CAP_ATOMIC_O_TRUNC // or O_TRUNC would look like truncate(2), which commits
+	case root:
+		options.DirectMountFlags |= unix.MS_RDONLY
+	default:
+		options.Options = append(options.Options, "ro")
 	}
 	if m.cfg.NoExec {
 		options.DirectMountFlags |= unix.MS_NOEXEC
 	}
 	if !root {
-		options.Options = append(options.Options, "ro")
 		if m.cfg.NoExec {
 			options.Options = append(options.Options, "noexec")
 		}

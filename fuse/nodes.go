@@ -18,9 +18,13 @@ import (
 // knows, so it is kept small; the master's answer about the path is in the entry
 // cache.
 type node struct {
-	id   uint64
-	path string
-	dir  bool
+	id        uint64
+	firstPath string
+	renamed   atomic.Pointer[location] // nil while it has its first path
+	dir       bool
+	link      bool // a symbolic link
+	// removed is set when this mount has taken the node's name away.
+	removed atomic.Bool
 	// superseded is set while the path is known to have another version than
 	// the node.
 	superseded atomic.Bool
@@ -43,12 +47,27 @@ type node struct {
 	older   *node // that the kernel has of the same path
 }
 
+// location is the path of a node, and the shard of that path.
+type location struct {
+	path  string
+	shard *tableShard
+}
+
+// path returns the node's path in the namespace; of a removed node, its last one.
+func (n *node) path() string {
+	if at := n.renamed.Load(); at != nil {
+		return at.path
+	}
+	return n.firstPath
+}
+
 // version is what a node shows of a file.
 type version struct {
 	fileID block.FileID // zero for directories
 	size   int64        // bytes
 	mtime  stamp
-	ino    uint64 // inode number
+	ino    uint64 // inode number, unless inodeNumbers has another
+	traits
 }
 
 // shown is what the kernel is told of a node.
@@ -57,14 +76,18 @@ type shown struct {
 	// shared says that the node is open at a version before, too. Then the kernel
 	// is to ask at each read, so that those who have that one learn of it.
 	shared bool
+	// draft knows better than the version; nil unless the file is being written.
+	draft *draft
 }
 
 func versionOf(e *client.Entry) version {
-	return version{fileID: e.FileID, size: e.Size, mtime: stampOf(e.MTime), ino: inode(e)}
+	return version{fileID: e.FileID, size: e.Size, mtime: stampOf(e.MTime), ino: inode(e), traits: traitsOf(e)}
 }
 
 // is reports whether the node shows what e describes. The shard's lock is held.
-func (n *node) is(e *client.Entry) bool { return n.dir == e.Dir && n.fileID == e.FileID }
+func (n *node) is(e *client.Entry) bool {
+	return n.dir == e.Dir && n.link == isLink(e) && n.fileID == e.FileID
+}
 
 // idle reports whether nobody has the node open at its version. The shard's
 // lock is held.
@@ -72,7 +95,15 @@ func (n *node) idle() bool { return n.opening == nil || n.opening.count == 0 }
 
 // shows returns what the kernel is told. The shard's lock is held.
 func (n *node) shows() shown {
-	return shown{version: n.version, shared: n.opening != nil && n.opening.lost > 0}
+	return shown{version: n.version, shared: n.opening != nil && n.opening.lost > 0, draft: n.draft()}
+}
+
+// draft returns that of a writing node, and else nil. The shard's lock is held.
+func (n *node) draft() *draft {
+	if n.opening == nil {
+		return nil
+	}
+	return n.opening.draft
 }
 
 // become has the node show another version of its file. The shard's lock is
@@ -97,7 +128,7 @@ func (n *node) mayHaveOtherPages(t *block.Ticket) bool {
 }
 
 func newNode(id uint64, e *client.Entry, checked moment) *node {
-	n := &node{id: id, path: e.Path, dir: e.Dir, version: versionOf(e), checked: checked}
+	n := &node{id: id, firstPath: e.Path, dir: e.Dir, link: isLink(e), version: versionOf(e), checked: checked}
 	if id == rootID {
 		n.ino = rootID
 	}
@@ -111,7 +142,7 @@ const (
 
 // table binds node IDs to nodes for as long as the kernel refers to them. It
 // is bounded by the kernel's own cache of entries, which forgets under memory
-// pressure. The low bits of an ID are the shard of its path.
+// pressure. The low bits of an ID are the shard of its first path.
 type table struct {
 	epoch  epoch
 	root   *node
@@ -122,10 +153,13 @@ type table struct {
 
 type tableShard struct {
 	mu     sync.Mutex
-	last   uint64 // given out last, without the low bits; IDs are never used again
-	byID   map[uint64]*node
+	last   uint64           // given out last, without the low bits; IDs are never used again
 	byPath map[string]*node // the newest of each path, with the older ones behind it
-	_      [32]byte
+
+	// A renamed node stays here, while the shard of its new path guards it.
+	idMu sync.Mutex // taken after any mu
+	byID map[uint64]*node
+	_    [24]byte
 }
 
 const rootID = gofuse.FUSE_ROOT_ID
@@ -146,8 +180,25 @@ func (t *table) shard(path string) (index uint64, s *tableShard) {
 	return index, &t.shards[index]
 }
 
-// shardOf returns the shard of a node.
-func (t *table) shardOf(n *node) *tableShard { return &t.shards[n.id%tableShards] }
+// shardOf returns the shard that guards a node.
+func (t *table) shardOf(n *node) *tableShard {
+	if at := n.renamed.Load(); at != nil {
+		return at.shard
+	}
+	return &t.shards[n.id%tableShards]
+}
+
+// lock locks the shard that guards a node, and returns it.
+func (t *table) lock(n *node) *tableShard {
+	for {
+		s := t.shardOf(n)
+		s.mu.Lock()
+		if s == t.shardOf(n) {
+			return s
+		}
+		s.mu.Unlock()
+	}
+}
 
 // inode returns the inode number of a version of a file, or of a directory. It is made
 // of the path, and for a file of what the under-store says of the version, so that it is
@@ -172,8 +223,8 @@ func (t *table) get(id uint64) *node {
 		return t.root
 	}
 	s := &t.shards[id%tableShards]
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.idMu.Lock()
+	defer s.idMu.Unlock()
 	return s.byID[id]
 }
 
@@ -188,16 +239,25 @@ func (t *table) refer(e *client.Entry, asked time.Time) (n *node, v shown, other
 	checked := t.epoch.moment(asked)
 	n = s.find(e, checked, t.fixed)
 	if n == nil {
-		s.last++
-		n = newNode(s.last<<tableShardBits|index, e, checked)
-		n.older = s.byPath[e.Path]
-		s.byID[n.id], s.byPath[e.Path] = n, n
-		t.count.Add(1)
+		n = t.add(index, e, checked)
 	}
 	if n.id != rootID {
 		n.lookups++
 	}
 	return n, n.shows(), s.byPath[e.Path] != n || n.older != nil
+}
+
+// add makes a node in the shard of e's path, whose lock the caller holds.
+func (t *table) add(index uint64, e *client.Entry, checked moment) *node {
+	s := &t.shards[index]
+	s.last++
+	n := newNode(s.last<<tableShardBits|index, e, checked)
+	s.link(n)
+	t.count.Add(1)
+	s.idMu.Lock()
+	defer s.idMu.Unlock()
+	s.byID[n.id] = n
+	return n
 }
 
 // find returns the node that lookups are to find for e; nil if there is none.
@@ -211,6 +271,8 @@ func (s *tableShard) find(e *client.Entry, checked moment, fixed bool) *node {
 	var newer, same *node
 	for n := first; n != nil; n = n.older {
 		switch {
+		case n.draft() != nil:
+			return n
 		case n.retired:
 		case n.checked > checked && (newer == nil || n.checked > newer.checked):
 			newer = n
@@ -229,7 +291,7 @@ func (s *tableShard) find(e *client.Entry, checked moment, fixed bool) *node {
 		n.superseded.Store(!n.is(e))
 	}
 	if same != nil {
-		same.checked, same.mtime = checked, stampOf(e.MTime)
+		same.checked, same.mtime, same.traits = checked, stampOf(e.MTime), traitsOf(e)
 	}
 	return same
 }
@@ -237,13 +299,12 @@ func (s *tableShard) find(e *client.Entry, checked moment, fixed bool) *node {
 // mayBecome reports whether the node can show what e describes. The shard's
 // lock is held.
 func (n *node) mayBecome(e *client.Entry, fixed bool) bool {
-	return !n.dir && !e.Dir && n.idle() && (!fixed || !n.tried.Load())
+	return !n.dir && !e.Dir && n.link == isLink(e) && n.idle() && (!fixed || !n.tried.Load())
 }
 
 // state returns what a node shows, and whether nobody has it open.
 func (t *table) state(n *node) (v shown, idle bool) {
-	s := t.shardOf(n)
-	s.mu.Lock()
+	s := t.lock(n)
 	defer s.mu.Unlock()
 	return n.shows(), n.idle()
 }
@@ -252,8 +313,7 @@ func (t *table) state(n *node) (v shown, idle bool) {
 // somebody has it open, for the last to close it tells the kernel; or for good, since it was
 // read and nobody knows who has it open.
 func (t *table) stays(n *node) bool {
-	s := t.shardOf(n)
-	s.mu.Lock()
+	s := t.lock(n)
 	defer s.mu.Unlock()
 	switch {
 	case t.fixed:
@@ -268,8 +328,7 @@ func (t *table) stays(n *node) bool {
 // turn has a node show what e describes, and reports whether it does. It does
 // not if somebody has it open at another version, or if there is a newer answer.
 func (t *table) turn(n *node, e *client.Entry, asked time.Time) bool {
-	s := t.shardOf(n)
-	s.mu.Lock()
+	s := t.lock(n)
 	defer s.mu.Unlock()
 	return t.turnLocked(n, e, asked)
 }
@@ -278,8 +337,7 @@ func (t *table) turn(n *node, e *client.Entry, asked time.Time) bool {
 // size that it knows, and would show zeros behind the end of a shorter version. So the
 // node does not turn to one, which shorter tells: the kernel is to ask for the size first.
 func (t *table) turnInRead(n *node, e *client.Entry, asked time.Time) (ok, shorter bool) {
-	s := t.shardOf(n)
-	s.mu.Lock()
+	s := t.lock(n)
 	defer s.mu.Unlock()
 	if !n.is(e) && e.Size < n.size && n.mayBecome(e, t.fixed) {
 		return false, true
@@ -291,8 +349,8 @@ func (t *table) turnInRead(n *node, e *client.Entry, asked time.Time) (ok, short
 func (t *table) turnLocked(n *node, e *client.Entry, asked time.Time) bool {
 	switch {
 	case n.is(e):
-		if n.dir {
-			n.mtime = stampOf(e.MTime) // it has no versions
+		if n.checked <= t.epoch.moment(asked) {
+			n.mtime, n.traits = stampOf(e.MTime), traitsOf(e) // they may change within a version
 		}
 		return true
 	case n.checked > t.epoch.moment(asked):
@@ -308,8 +366,7 @@ func (t *table) turnLocked(n *node, e *client.Entry, asked time.Time) bool {
 
 // stillIs reports whether a node shows what the master said.
 func (t *table) stillIs(n *node, e *client.Entry) bool {
-	s := t.shardOf(n)
-	s.mu.Lock()
+	s := t.lock(n)
 	defer s.mu.Unlock()
 	if !n.is(e) {
 		n.superseded.Store(true)
@@ -320,8 +377,7 @@ func (t *table) stillIs(n *node, e *client.Entry) bool {
 // retire has lookups find another node of the path than n, as long as n is open.
 // It reports false if they do already.
 func (t *table) retire(n *node) bool {
-	s := t.shardOf(n)
-	s.mu.Lock()
+	s := t.lock(n)
 	defer s.mu.Unlock()
 	if n.retired || n.idle() {
 		return false
@@ -333,7 +389,7 @@ func (t *table) retire(n *node) bool {
 // parentOf returns the directory of a node, if the kernel refers to it, and
 // the node's name there.
 func (t *table) parentOf(n *node) (id uint64, name string, ok bool) {
-	dir := path.Dir(n.path)
+	dir := path.Dir(n.path())
 	_, s := t.shard(dir)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -341,33 +397,40 @@ func (t *table) parentOf(n *node) (id uint64, name string, ok bool) {
 	if parent == nil {
 		return 0, "", false
 	}
-	return parent.id, path.Base(n.path), true
+	return parent.id, path.Base(n.path()), true
 }
 
 // forget takes back references that the kernel gave up.
 func (t *table) forget(id, count uint64) {
-	if id == rootID {
+	n := t.get(id)
+	if n == nil || id == rootID {
 		return
 	}
-	s := &t.shards[id%tableShards]
-	s.mu.Lock()
+	s := t.lock(n)
 	defer s.mu.Unlock()
-	n := s.byID[id]
-	if n == nil {
+	if n.lookups == 0 { // forgotten meanwhile
 		return
 	}
 	n.lookups -= min(count, n.lookups)
 	if n.lookups > 0 {
 		return
 	}
-	delete(s.byID, id)
 	t.count.Add(-1)
 	s.unlink(n)
+	home := &t.shards[id%tableShards]
+	home.idMu.Lock()
+	defer home.idMu.Unlock()
+	delete(home.byID, id)
+}
+
+// link makes a node the newest of its path. The caller holds the lock.
+func (s *tableShard) link(n *node) {
+	n.older, s.byPath[n.path()] = s.byPath[n.path()], n
 }
 
 // unlink takes a node out of those of its path. The caller holds the lock.
 func (s *tableShard) unlink(n *node) {
-	first := s.byPath[n.path]
+	first := s.byPath[n.path()]
 	switch {
 	case first != n:
 		for ; first != nil; first = first.older {
@@ -376,9 +439,9 @@ func (s *tableShard) unlink(n *node) {
 			}
 		}
 	case n.older != nil:
-		s.byPath[n.path] = n.older
+		s.byPath[n.path()] = n.older
 	default:
-		delete(s.byPath, n.path)
+		delete(s.byPath, n.path())
 	}
 }
 

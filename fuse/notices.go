@@ -62,9 +62,12 @@ func (f *fsys) hear(ctx context.Context, notice client.Notice) {
 	for _, p := range f.absences.takeAll(covered) {
 		f.dropName(p)
 	}
+	if root := f.table.root; f.look.writes && covered(root.path()) {
+		f.doubt(ctx, root, false)
+	}
 	for i := range f.table.shards {
 		for _, n := range f.table.shards[i].nodes() {
-			if ctx.Err() == nil && covered(n.path) {
+			if ctx.Err() == nil && covered(n.path()) {
 				f.doubt(ctx, n, false)
 			}
 		}
@@ -76,13 +79,13 @@ func (f *fsys) hear(ctx context.Context, notice client.Notice) {
 func (f *fsys) doubt(ctx context.Context, n *node, named bool) {
 	// This fails for a node that is on its way to the kernel, for which dropName waits.
 	told := f.pass.kernel.InodeNotify(n.id, -1, 0) == gofuse.OK
-	switch _, idle := f.table.state(n); {
-	case n.dir:
+	switch v, idle := f.table.state(n); {
+	case n.dir || v.draft != nil || n.removed.Load():
 	case f.table.fixed || !told || idle && named:
-		f.dropName(n.path)
+		f.dropName(n.path())
 	case !idle: // it stays at its version, so another one needs another node
-		if e, _, _ := f.present(ctx, n.path); e == nil || !f.table.stillIs(n, e) {
-			f.dropName(n.path)
+		if e, _, _ := f.present(ctx, n.path()); e == nil || !f.table.stillIs(n, e) {
+			f.dropName(n.path())
 		}
 	}
 }
@@ -98,9 +101,9 @@ func (f *fsys) dropName(p string) {
 // referred to: valid, unless a notice has overtaken the answer.
 func (f *fsys) believed(n *node, asked time.Time, valid time.Duration) time.Duration {
 	if n.dir {
-		f.absences.take(n.path) // or a notice would drop its name
+		f.absences.take(n.path()) // or a notice would drop its name
 	}
-	if f.entries.outdated(n.path, n.dir, asked) {
+	if f.entries.outdated(n.path(), n.dir, asked) {
 		return 0
 	}
 	return valid
@@ -109,22 +112,22 @@ func (f *fsys) believed(n *node, asked time.Time, valid time.Duration) time.Dura
 // listAfterNotice counts a question about a name that a notice has outdated, as a lookup
 // would: after one about a tree, a listing answers for the other files of the directory.
 func (f *fsys) listAfterNotice(p string) {
-	if a, known := f.entries.peek(p); known && p != f.table.root.path && f.entries.overtaken(p, &a) {
+	if a, known := f.entries.peek(p); known && p != f.table.root.path() && f.entries.overtaken(p, &a) {
 		f.listSiblings(path.Dir(p), time.Now())
 	}
 }
 
 // checkDir says whether a directory is still there, as far as the mount has heard.
 func (f *fsys) checkDir(cancel <-chan struct{}, pid uint32, n *node) gofuse.Status {
-	if n.id == rootID || !f.entries.outdated(n.path, true, f.table.checkedAt(n)) {
-		if a, known := f.entries.get(n.path); known && a.entry == nil && !f.entries.overtaken(n.path, &a) {
+	if n.id == rootID || !f.entries.outdated(n.path(), true, f.table.checkedAt(n)) {
+		if a, known := f.entries.get(n.path()); known && a.entry == nil && !f.entries.overtaken(n.path(), &a) {
 			return gofuse.ENOENT
 		}
 		return gofuse.OK
 	}
 	ctx := f.req.context(cancel, pid)
 	defer ctx.end()
-	switch e, _, status := f.present(ctx, n.path); {
+	switch e, _, status := f.present(ctx, n.path()); {
 	case status != gofuse.OK:
 		return gofuse.OK // what is cached below it stays within reach
 	case e == nil:
@@ -152,8 +155,7 @@ func (c *entryCache) overtaken(p string, a *answer) bool {
 
 // checkedAt returns when the answer was asked for by which the kernel last got a node.
 func (t *table) checkedAt(n *node) time.Time {
-	s := t.shardOf(n)
-	s.mu.Lock()
+	s := t.lock(n)
 	defer s.mu.Unlock()
 	return t.epoch.time(n.checked)
 }
@@ -171,8 +173,8 @@ func (t *table) nodesAt(p string) (all []*node) {
 
 // nodes returns those of the shard.
 func (s *tableShard) nodes() []*node {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.idMu.Lock()
+	defer s.idMu.Unlock()
 	all := make([]*node, 0, len(s.byID))
 	for _, n := range s.byID {
 		all = append(all, n)

@@ -61,7 +61,7 @@ func newObserver(next gofuse.RawFileSystem, fs *fsys, tracer *tracing.Tracer) *o
 // pathOfNode returns the path of a node in the namespace, or "?" if it is not known.
 func (f *fsys) pathOfNode(id uint64) string {
 	if n := f.table.get(id); n != nil {
-		return n.path
+		return n.path()
 	}
 	return "?"
 }

@@ -153,8 +153,7 @@ func (t *table) hold(path string, not uint64) *node {
 
 // holds notes that an overlay has opened a node.
 func (t *table) holds(n *node) {
-	s := t.shardOf(n)
-	s.mu.Lock()
+	s := t.lock(n)
 	defer s.mu.Unlock()
 	n.held = true
 }

@@ -12,21 +12,23 @@ import (
 // packed is an answer in the form in which many of them are kept: without
 // what can be told from the rest, and without a text twice.
 type packed struct {
-	path         string
-	tag          string
-	fileID       block.FileID
-	asked, until moment
-	size         int64
-	mtime        stamp
-	blockSize    int64
-	mountID      uint64
-	expiry       int64         // of a ticket that the rest tells, Unix ms; 0: never
-	ticket       *block.Ticket // that the rest does not tell
-	ticketAt     uint32        // where in path the ticket's begins
-	kind         packedKind
-	plainTicket  bool // there is a ticket, and the rest tells it
-	unsettled    bool // of that ticket
-	spread       bool
+	path             string
+	tag              string
+	fileID           block.FileID
+	asked, until     moment
+	size             int64
+	mtime            stamp
+	blockSize        int64
+	mountID          uint64
+	expiry           int64         // of a ticket that the rest tells, Unix ms; 0: never
+	ticket           *block.Ticket // that the rest does not tell
+	attr             *client.Attr
+	ticketAt         uint32 // where in path the ticket's begins
+	kind             packedKind
+	plainTicket      bool // there is a ticket, and the rest tells it
+	unsettled        bool // of that ticket
+	spread           bool
+	writable, strict bool
 }
 
 type packedKind uint8
@@ -73,7 +75,7 @@ func (o epoch) pack(p string, a *answer) packed {
 		x.kind = packedFile
 	}
 	x.path, x.tag, x.fileID, x.size, x.blockSize, x.mountID = e.Path, e.Tag, e.FileID, e.Size, e.BlockSize, e.MountID
-	x.spread = e.Spread
+	x.spread, x.attr, x.writable, x.strict = e.Spread, e.Attr, e.Writable, e.StrictAttr
 	x.mtime = stampOf(e.MTime)
 	if t := e.Ticket; t != nil {
 		x.packTicket(t)
@@ -138,6 +140,7 @@ func (o epoch) entry(x *packed) client.Entry {
 	return client.Entry{
 		Path: x.path, Dir: x.kind == packedDir, Size: x.size, MTime: x.mtime.time(), Tag: x.tag, FileID: x.fileID,
 		BlockSize: x.blockSize, MountID: x.mountID, Ticket: x.ticket, Spread: x.spread, ValidUntil: o.time(x.until),
+		Attr: x.attr, Writable: x.writable, StrictAttr: x.strict,
 	}
 }
 
@@ -147,8 +150,14 @@ func (x *packed) texts() int {
 	if t := x.ticket; t != nil {
 		n += ticketOverhead + len(t.Path) + len(t.Tag) + len(t.Identity) + len(t.Signature)
 	}
+	if x.attr != nil {
+		n += attrOverhead + len(x.attr.Link)
+	}
 	return n
 }
+
+// attrOverhead is what attributes take beside their text, in bytes.
+const attrOverhead = 80
 
 // ticketOverhead is what a ticket takes beside its texts, in bytes.
 const ticketOverhead = 160

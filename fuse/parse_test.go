@@ -26,6 +26,7 @@ func TestErrno(t *testing.T) {
 		errs.Unavailable: syscall.EIO, errs.Throttled: syscall.EIO, errs.Timeout: syscall.EIO,
 		errs.Canceled: syscall.EINTR, errs.Unsupported: syscall.EOPNOTSUPP, errs.ReadOnly: syscall.EROFS,
 		errs.NotCached: syscall.EIO, errs.Busy: syscall.EBUSY, errs.Internal: syscall.EIO, 4711: syscall.EIO,
+		errs.CrossStore: syscall.EXDEV,
 	}
 	for kind, errno := range want {
 		if got := Errno(kind); got != errno {
@@ -79,6 +80,7 @@ func TestFaultLog(t *testing.T) {
 func TestParseOptions(t *testing.T) {
 	got, err := ParseOptions(DefaultConfig(), "allow_other,uid=7, gid=8 ,umask=077,file_mode=0555,dir_mode=0o755,list_xattrs,ro,exec,noexec,nonempty,no_open,passthrough=off,read_ahead=4MiB,,")
 	want := DefaultConfig()
+	want.Write = WriteOff
 	want.FileMode, want.DirMode, want.ListXattrs = "0555", "0o755", true
 	want.AllowOther, want.NoExec, want.NonEmpty, want.NoOpen, want.UID, want.GID, want.Umask, want.Passthrough, want.ReadAhead = true, true, true, true, 7, 8, "077", PassthroughOff, 4<<20
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
@@ -88,7 +90,7 @@ func TestParseOptions(t *testing.T) {
 		"noatime2,allow_other": {"noatime2"},
 		"no_open=yes":          {"no_open"},
 		"passthrough=on":       {"passthrough=on", "auto or off"},
-		"rw":                   {"rw", "read-only"},
+		"rw,no_open":           {"rw", "read-only"},
 		"uid=":                 {"uid"},
 		"uid=root":             {"uid=root"},
 		"uid=4294967295":       {"uid=4294967295"},

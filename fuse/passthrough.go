@@ -117,6 +117,10 @@ type opening struct {
 	waited bool // in vain
 	// lasting is set when the kernel has attributes that are valid while the node is open.
 	lasting bool
+	// draft is set while the node is a writing node. It counts as one open.
+	draft *draft
+	// source, if set, answers the READs in place of the files that were opened.
+	source atomic.Pointer[source]
 
 	// When the node had to go on to another version (oust), those who have it open
 	// at the one before read no more, and those who open it now share no pages with
@@ -155,8 +159,7 @@ func (p *passthrough) enter(ctx context.Context, n *node, e *client.Entry, file 
 // with begin also one of a node that is not, in the copy mode. It returns nil
 // if there is none, and same is false if the node shows another version.
 func (p *passthrough) join(n *node, e *client.Entry, begin bool) (o *opening, same bool) {
-	s := p.table.shardOf(n)
-	s.mu.Lock()
+	s := p.table.lock(n)
 	defer s.mu.Unlock()
 	if !n.is(e) {
 		return nil, false
@@ -201,7 +204,7 @@ func (p *passthrough) ask(ctx context.Context, n *node, file File, fill bool) (D
 		p.silentUntil.Store(int64(p.table.epoch.moment(time.Now().Add(descriptorPause))))
 	}
 	if err == nil && d.IsFresh() {
-		p.fresh(n.path)
+		p.fresh(n.path())
 	}
 	return d, err
 }
@@ -218,8 +221,7 @@ func alone(d Descriptor, size int64) bool {
 // the copy mode; it is kept if it backs the node from now on. The result is nil
 // if the node shows another version than e's.
 func (p *passthrough) decide(n *node, e *client.Entry, d Descriptor, why *reason) (o *opening, kept bool) {
-	s := p.table.shardOf(n)
-	s.mu.Lock()
+	s := p.table.lock(n)
 	defer s.mu.Unlock()
 	if !n.is(e) {
 		return nil, false
@@ -287,8 +289,7 @@ func (p *passthrough) disable(cause string, more ...any) {
 
 // leave takes an open back.
 func (p *passthrough) leave(n *node, o *opening) {
-	s := p.table.shardOf(n)
-	s.mu.Lock()
+	s := p.table.lock(n)
 	o.count--
 	if o.count == 0 && o.closed != nil {
 		close(o.closed)
@@ -308,13 +309,14 @@ func (p *passthrough) leave(n *node, o *opening) {
 		// Keeping the ID registered would save two ioctls, but then files that are
 		// recalled would have to be taken from the kernel's nodes, too.
 		if errno := p.kernel.UnregisterBackingFd(o.backing); errno != 0 {
-			p.log.Debug("unregister a backing file", slog.String("path", n.path), slog.Any("error", errno))
+			p.log.Debug("unregister a backing file", slog.String("path", n.path()), slog.Any("error", errno))
 		}
 	}
 	s.mu.Unlock()
 	if lasting {
 		p.dropAttr(n)
 	}
+	o.readFrom(nil)
 	if o.held != nil {
 		_ = o.held.Close() // nothing was written
 	}
@@ -343,8 +345,7 @@ func (p *passthrough) renew(ctx context.Context, n *node, e *client.Entry, file 
 // is open in the copy mode.
 func (p *passthrough) mayAsk(n *node) bool {
 	now := time.Now()
-	s := p.table.shardOf(n)
-	s.mu.Lock()
+	s := p.table.lock(n)
 	defer s.mu.Unlock()
 	if o := n.opening; o == nil || o.backing != 0 || n.retired || now.Sub(o.asked) < localAgain {
 		return false
@@ -395,6 +396,6 @@ func (p *passthrough) replace(n *node) {
 		return // the kernel has forgotten the directory, and the name with it
 	}
 	if status := p.kernel.EntryNotify(parent, name); status != gofuse.OK && !errors.Is(syscall.Errno(status), unix.ENOENT) {
-		p.log.Debug("have a name looked up again", slog.String("path", n.path), slog.Any("error", status))
+		p.log.Debug("have a name looked up again", slog.String("path", n.path()), slog.Any("error", status))
 	}
 }

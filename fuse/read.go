@@ -42,7 +42,7 @@ func (f *fsys) read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte, o *op
 	want := min(int64(in.Size), int64(len(buf)), o.size-off)
 	switch {
 	case o.opening != nil && o.opening.gone.Load():
-		return nil, f.faults.status("read", o.node.path, errs.E(errs.Stale, "", "", errors.New("the object was replaced, and others opened the new one")))
+		return nil, f.faults.status("read", o.node.path(), errs.E(errs.Stale, "", "", errors.New("the object was replaced, and others opened the new one")))
 	case want <= 0:
 		return gofuse.ReadResultData(nil), gofuse.OK
 	case o.head.read(buf[:want], off):
@@ -103,9 +103,9 @@ func (f *fsys) outcome(o *openFile, p []byte, n int, err error) ([]byte, gofuse.
 		return p, gofuse.OK
 	case err == nil || errors.Is(err, io.EOF):
 		// A short answer would be the file's end to the kernel.
-		err = errs.E(errs.Internal, "read", o.node.path, io.ErrUnexpectedEOF)
+		err = errs.E(errs.Internal, "read", o.node.path(), io.ErrUnexpectedEOF)
 	case errs.KindOf(err) == errs.Stale:
-		f.entries.drop(o.node.path)
+		f.entries.drop(o.node.path())
 		switch {
 		case o.opening != nil: // else others may read on what they have of it
 			o.node.tried.Store(false)
@@ -113,7 +113,7 @@ func (f *fsys) outcome(o *openFile, p []byte, n int, err error) ([]byte, gofuse.
 			return nil, gofuse.Status(syscall.ESTALE)
 		}
 	}
-	return nil, f.faults.status("read", o.node.path, err)
+	return nil, f.faults.status("read", o.node.path(), err)
 }
 
 // local is about the local file of an open one: from when all of it is on this

@@ -2,8 +2,8 @@ package fuse
 
 import gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
-// What would change something is EROFS. The mount is read-only to the kernel
-// too, which answers most of it by itself.
+// In a read-only mount, what would change something is EROFS. It is read-only to the
+// kernel too, which answers most of it by itself.
 
 func (f *fsys) SetAttr(<-chan struct{}, *gofuse.SetAttrIn, *gofuse.AttrOut) gofuse.Status {
 	return gofuse.EROFS
@@ -67,9 +67,4 @@ func (f *fsys) CopyFileRange(<-chan struct{}, *gofuse.CopyFileRangeIn) (uint32, 
 
 func (f *fsys) Fallocate(<-chan struct{}, *gofuse.FallocateIn) gofuse.Status {
 	return gofuse.EROFS
-}
-
-// Readlink is asked of symbolic links alone, and there are none.
-func (f *fsys) Readlink(<-chan struct{}, *gofuse.InHeader) ([]byte, gofuse.Status) {
-	return nil, gofuse.EINVAL
 }

@@ -226,7 +226,7 @@ func (f *fsys) fileOf(cancel <-chan struct{}, in *gofuse.ReadIn) (o *nodeFile, f
 
 // replaced is the answer to who reads a node that has to stay at its version.
 func (f *fsys) replaced(n *node) gofuse.Status {
-	return f.faults.status("read", n.path, errs.E(errs.Stale, "", "", errors.New("the object was replaced since it was opened")))
+	return f.faults.status("read", n.path(), errs.E(errs.Stale, "", "", errors.New("the object was replaced since it was opened")))
 }
 
 // firstPatience is how long a READ that needs another version than others are reading
@@ -237,7 +237,7 @@ const firstPatience = 10 * time.Second
 // nobody has read the node at another, nor does so now. It counts an open of the node.
 func (f *fsys) openUntold(ctx context.Context, n *node) (*nodeFile, *opening, gofuse.Status) {
 	for range openTries {
-		e, asked, status := f.present(ctx, n.path)
+		e, asked, status := f.present(ctx, n.path())
 		switch {
 		case status != gofuse.OK:
 			return nil, nil, status
@@ -263,9 +263,9 @@ func (f *fsys) openUntold(ctx context.Context, n *node) (*nodeFile, *opening, go
 		if err != nil {
 			f.pass.leave(n, first)
 			if errs.KindOf(err) == errs.Stale {
-				f.entries.drop(n.path)
+				f.entries.drop(n.path())
 			}
-			return nil, nil, f.faults.status("open", n.path, err)
+			return nil, nil, f.faults.status("open", n.path(), err)
 		}
 		o := &nodeFile{openFile: openFile{node: n, size: e.Size, file: file}, entry: e, unsettled: n.mayHaveOtherPages(e.Ticket)}
 		return o, first, gofuse.OK

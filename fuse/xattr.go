@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,12 +25,19 @@ const (
 	XattrWorkers     = "user.millrace.workers"      // IDs of those that have cached bytes, by commas
 )
 
+// How the names of extended attributes begin. Those of users alone are kept: the others
+// are asked for by the kernel and by ls all the time, and would grant rights.
+const (
+	userXattrs = "user."
+	ownXattrs  = "user.millrace."
+)
+
 func (f *fsys) GetXAttr(cancel <-chan struct{}, header *gofuse.InHeader, name string, dest []byte) (uint32, gofuse.Status) {
 	n := f.table.get(header.NodeId)
 	if n == nil {
 		return 0, gofuse.Status(syscall.ESTALE)
 	}
-	if !strings.HasPrefix(name, "user.millrace.") {
+	if !strings.HasPrefix(name, userXattrs) {
 		return 0, gofuse.ENODATA
 	}
 	ctx := f.req.context(cancel, header.Pid)
@@ -37,7 +45,7 @@ func (f *fsys) GetXAttr(cancel <-chan struct{}, header *gofuse.InHeader, name st
 	value, ok, err := f.xattr(ctx, n, name)
 	switch {
 	case err != nil:
-		return 0, f.faults.status("getxattr", n.path, err)
+		return 0, f.faults.status("getxattr", n.path(), err)
 	case !ok:
 		return 0, gofuse.ENODATA
 	}
@@ -46,10 +54,15 @@ func (f *fsys) GetXAttr(cancel <-chan struct{}, header *gofuse.InHeader, name st
 
 // xattr returns the value of an attribute; ok is false if there is none.
 func (f *fsys) xattr(ctx context.Context, n *node, name string) (value string, ok bool, err error) {
-	if name == XattrPath {
-		return n.path, true, nil
+	if !strings.HasPrefix(name, ownXattrs) {
+		all, err := f.keptXattrs(ctx, n)
+		kept, ok := all[name]
+		return string(kept), ok, err
 	}
-	if n.dir {
+	if name == XattrPath {
+		return n.path(), true, nil
+	}
+	if !f.hasVersion(n) {
 		return "", false, nil
 	}
 	switch name {
@@ -57,7 +70,7 @@ func (f *fsys) xattr(ctx context.Context, n *node, name string) (value string, o
 		v, _ := f.table.state(n)
 		return v.fileID.String(), true, nil
 	case XattrVersion:
-		if a, ok := f.entries.get(n.path); ok && a.entry != nil && f.table.stillIs(n, a.entry) {
+		if a, ok := f.entries.get(n.path()); ok && a.entry != nil && f.table.stillIs(n, a.entry) {
 			return a.entry.Tag, true, nil
 		}
 		e, err := f.restat(ctx, n, client.StatOptions{WithTicket: true})
@@ -72,13 +85,13 @@ func (f *fsys) xattr(ctx context.Context, n *node, name string) (value string, o
 		}
 		return strconv.FormatInt(e.CachedBytes, 10), true, nil
 	case XattrWorkers:
-		e, blocks, err := f.client.Locate(ctx, n.path)
+		e, blocks, err := f.client.Locate(ctx, n.path())
 		if err != nil {
 			return "", false, err
 		}
 		if !f.table.stillIs(n, e) {
-			f.entries.drop(n.path)
-			return "", false, errs.E(errs.Stale, "locate", n.path, nil)
+			f.entries.drop(n.path())
+			return "", false, errs.E(errs.Stale, "locate", n.path(), nil)
 		}
 		return workersOf(blocks), true, nil
 	default:
@@ -89,12 +102,12 @@ func (f *fsys) xattr(ctx context.Context, n *node, name string) (value string, o
 // restat asks the masters about a node; another version is errs.Stale.
 func (f *fsys) restat(ctx context.Context, n *node, o client.StatOptions) (*client.Entry, error) {
 	asked := time.Now()
-	e, err := f.stat(ctx, n.path, asked, o)
+	e, err := f.stat(ctx, n.path(), asked, o)
 	if err != nil {
 		return nil, err
 	}
 	if !f.table.stillIs(n, e) {
-		return nil, errs.E(errs.Stale, "stat", n.path, nil)
+		return nil, errs.E(errs.Stale, "stat", n.path(), nil)
 	}
 	return e, nil
 }
@@ -108,19 +121,71 @@ func workersOf(blocks []client.BlockLocation) string {
 	return strings.Join(slices.Compact(ids), ",")
 }
 
-func (f *fsys) ListXAttr(_ <-chan struct{}, header *gofuse.InHeader, dest []byte) (uint32, gofuse.Status) {
+func (f *fsys) ListXAttr(cancel <-chan struct{}, header *gofuse.InHeader, dest []byte) (uint32, gofuse.Status) {
 	n := f.table.get(header.NodeId)
 	if n == nil {
 		return 0, gofuse.Status(syscall.ESTALE)
 	}
-	if !f.listXattrs {
-		return 0, gofuse.OK // who copies all attributes of a file is not to take these along
+	ctx := f.req.context(cancel, header.Pid)
+	defer ctx.end()
+	kept, err := f.keptXattrs(ctx, n)
+	if err != nil {
+		return 0, f.faults.status("listxattr", n.path(), err)
 	}
-	names := []string{XattrPath}
-	if !n.dir {
-		names = append(names, XattrFileID, XattrVersion, XattrCachedBytes, XattrWorkers)
+	names := slices.Sorted(maps.Keys(kept))
+	if f.listXattrs { // else who copies all attributes of a file is not to take these along
+		names = append(names, XattrPath)
+		if f.hasVersion(n) {
+			names = append(names, XattrFileID, XattrVersion, XattrCachedBytes, XattrWorkers)
+		}
+	}
+	if len(names) == 0 {
+		return 0, gofuse.OK
 	}
 	return copyOut(dest, strings.Join(names, "\x00")+"\x00")
+}
+
+// hasVersion reports whether a node is a file that is not being written.
+func (f *fsys) hasVersion(n *node) bool {
+	if v, _ := f.table.state(n); v.draft != nil {
+		v.draft.awaitRelease()
+	}
+	v, _ := f.table.state(n)
+	return !n.dir && !n.link && v.draft == nil
+}
+
+// isKept reports whether an extended attribute is one for the under-store.
+func isKept(name string) bool {
+	return strings.HasPrefix(name, userXattrs) && !strings.HasPrefix(name, ownXattrs)
+}
+
+// keptXattrs returns the extended attributes that the under-store has of a node, or gets
+// with the next commit.
+func (f *fsys) keptXattrs(ctx context.Context, n *node) (map[string][]byte, error) {
+	v, _ := f.table.state(n)
+	c, ok := f.client.(Changer)
+	if !ok || v.attr == nil || n.link {
+		return nil, nil
+	}
+	var pending map[string][]byte
+	if v.draft != nil {
+		pending = v.draft.pendingAttr().Xattrs
+	}
+	all := make(map[string][]byte)
+	if !n.removed.Load() && (v.draft == nil || v.draft.writer.Entry() != nil) {
+		stored, err := c.Xattrs(ctx, n.path())
+		if err != nil && errs.KindOf(err) != errs.Unsupported {
+			return nil, err
+		}
+		maps.Copy(all, stored)
+	}
+	for name, value := range pending {
+		if all[name] = value; value == nil {
+			delete(all, name)
+		}
+	}
+	maps.DeleteFunc(all, func(name string, _ []byte) bool { return !isKept(name) })
+	return all, nil
 }
 
 // copyOut follows the protocol of getxattr(2): a buffer that is too small

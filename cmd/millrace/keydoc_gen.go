@@ -42,8 +42,9 @@ func keyDocs() map[string]string {
 		"fuse.passthrough":                 "passthrough is auto or off. With auto, the kernel itself reads files that are wholly cached on this host. That needs Linux 6.9, CAP_SYS_ADMIN, and a cache directory that is not on a stacked file system such as overlayfs. Otherwise reads are copied.",
 		"fuse.read_ahead":                  "read_ahead is how far the kernel reads ahead of a sequential reader, and around a page that a program touches in a mapped file. More makes sequential reads faster and mapped files costlier. Without root the kernel's own bound of 128 KiB holds.",
 		"fuse.uid":                         "uid is the owner of all files and directories. -1: the user who mounts.",
-		"fuse.umask":                       "umask is cleared from the modes 0444 of files and 0555 of directories; octal. It does not apply where file_mode or dir_mode is set.",
+		"fuse.umask":                       "umask is cleared from the modes 0444 of files and 0555 of directories, or 0666 and 0777 where they can be written; octal. It does not apply where file_mode or dir_mode is set, or where the under-store keeps modes.",
 		"fuse.unmount_timeout":             "unmount_timeout is how long the end of a mount waits for programs that have files open. Then they are cut off.",
+		"fuse.write":                       "write is auto, on (-o rw) or off (-o ro). With auto, the mount can be written if it shows an under-store with write=through when it is made. With on, also under-stores that get write=through later can be written. With off, or with no_open, the mount is read-only.",
 		"gateway":                          "A gateway: Python and other programs of this host read through it, by a local socket and by S3.",
 		"gateway.connections":              "connections is how many programs and threads may be connected at a time: 1 to 65536. One more is refused.",
 		"gateway.data_dir":                 "data_dir holds the lock and the addresses of a gateway.",
@@ -125,6 +126,8 @@ func keyDocs() map[string]string {
 		"worker.data_dir":                  "data_dir holds the worker's identity and what it knows of the cluster.",
 		"worker.data_listen":               "data_listen is the address of the data plane, from which mounts, programs with the SDK and other workers read.",
 		"worker.descriptor_uids":           "descriptor_uids are the numeric IDs of users whose programs on this host may read cached files directly, beside root and the worker's own user. All others read through the worker. A descriptor cannot be taken back, so name only users who may read everything that the cluster holds.",
+		"worker.drafts_capacity":           "drafts_capacity is how much may be written and not yet closed or synced, over all files. 0 is a tenth of that cache directory's capacity, or elsewhere of the disk's free room.",
+		"worker.drafts_dir":                "drafts_dir is where files lie while they are written; each worker needs its own. Empty is the folder drafts in the largest SSD cache directory, else in the largest HDD one, else in the data directory.",
 		"worker.drain_timeout":             "drain_timeout is how long requests under way may go on after the worker was told to stop.",
 		"worker.fetch_concurrency":         "fetch_concurrency is how many requests to one under-store may be under way.",
 		"worker.fetch_size":                "fetch_size is the most that one request to an under-store asks for. A longer read becomes several requests at a time.",
@@ -160,5 +163,6 @@ func keyDocs() map[string]string {
 		"worker.tier.scrub_interval":       "scrub_interval is the time in which all cached pages are compared with their checksums once. 0 switches that off; otherwise it is at least 1 minute. A small cache is done sooner, because a page is due each minute.",
 		"worker.tier.scrub_rate":           "scrub_rate is how many bytes are compared in a second at most, so that readers have the disk: at least 4 KiB. If that is too little for the interval, a pass takes longer.",
 		"worker.unix_socket":               "unix_socket is the path of the socket through which programs on this host read. Empty: worker.sock in the data directory.",
+		"worker.upload_stall":              "upload_stall is how long an upload may make no progress before the close or fsync that waits for it fails.",
 	}
 }

@@ -54,7 +54,7 @@ func (a *app) mountCommand() *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringVar(&root, "path", "/", "`PATH` of the namespace that is mounted")
-	f.StringVarP(&options, "options", "o", "", "mount `OPTIONS`, separated by commas: ro, allow_other, uid=, gid=, umask=, file_mode=, dir_mode=, noexec, list_xattrs, passthrough=auto|off, no_open, read_ahead=, nonempty")
+	f.StringVarP(&options, "options", "o", "", "mount `OPTIONS`, separated by commas: ro, rw, allow_other, uid=, gid=, umask=, file_mode=, dir_mode=, noexec, list_xattrs, passthrough=auto|off, no_open, read_ahead=, nonempty")
 	f.BoolVar(&background, "background", false, "return when it is mounted; umount ends it")
 	f.BoolVar(&unlessMounted, "unless-mounted", false, "with --background: be content when the same path of the same cluster is mounted there already")
 	f.String("data-dir", "", "`DIR` of locks, addresses and logs")

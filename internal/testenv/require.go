@@ -50,10 +50,20 @@ const (
 func Require(tb testing.TB, needs ...Need) {
 	tb.Helper()
 	for _, n := range needs {
-		err := n.Missing()
-		if err == nil {
-			continue
-		}
+		n.require(tb, n.Missing())
+	}
+}
+
+// RequireCommand is Require for a program, which is there if it succeeds with these
+// arguments. Its name is the need's.
+func RequireCommand(tb testing.TB, program string, args ...string) {
+	tb.Helper()
+	Need(program).require(tb, exec.CommandContext(tb.Context(), program, args...).Run())
+}
+
+func (n Need) require(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
 		if required(os.Getenv(RequireEnv), n) {
 			tb.Fatalf("REQUIRED BUT MISSING: %s: %v", n, err)
 		}

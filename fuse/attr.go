@@ -1,0 +1,120 @@
+package fuse
+
+import (
+	"cmp"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+)
+
+// traits are what an under-store with write=through says of a name.
+type traits struct {
+	attr     *client.Attr // nil if it keeps none; never changed in place
+	writable bool
+	strict   bool // attributes that it cannot keep are refused
+}
+
+func traitsOf(e *client.Entry) traits {
+	return traits{attr: e.Attr, writable: e.Writable, strict: e.StrictAttr}
+}
+
+// permissionBits are those of a mode that chmod(2) sets.
+const permissionBits = 0o7777
+
+func isLink(e *client.Entry) bool { return e.Attr != nil && e.Attr.Link != "" }
+
+// typeOf returns the type bits of an entry's mode.
+func typeOf(e *client.Entry) uint32 {
+	switch {
+	case e.Dir:
+		return typeDir
+	case isLink(e):
+		return typeLink
+	default:
+		return typeFile
+	}
+}
+
+// with returns the version as it looks after a change of attributes at that time.
+func (v version) with(c client.AttrChange, at time.Time) version {
+	if c.MTime != nil {
+		v.mtime = stampOf(*c.MTime)
+	}
+	if a := v.attr; a != nil {
+		v.attr = &client.Attr{
+			Mode: *cmp.Or(c.Mode, &a.Mode), UID: *cmp.Or(c.UID, &a.UID), GID: *cmp.Or(c.GID, &a.GID),
+			ATime: *cmp.Or(c.ATime, &a.ATime), CTime: at, Link: a.Link,
+		}
+	}
+	return v
+}
+
+func (f *fsys) fillAttr(a *gofuse.Attr, n *node, v shown) {
+	if v.draft != nil {
+		v.version = v.draft.shows()
+	} else {
+		v.ino = f.numbers.of(v.ino)
+	}
+	// Of a directory, one link says that the number of subdirectories is unknown.
+	*a = gofuse.Attr{
+		Ino: v.ino, Size: uint64(v.size), Blocks: uint64(v.size+statBlock-1) / statBlock,
+		Mode: f.look.mode(n.dir, v.traits), Nlink: 1, Blksize: ioSize, Owner: f.look.owner(v.attr),
+	}
+	switch {
+	case n.dir:
+		a.Size, a.Blocks, a.Blksize = 0, 0, 4096
+	case n.link:
+		a.Mode, a.Size = typeLink|0o777, uint64(len(v.attr.Link))
+	}
+	if n.removed.Load() {
+		a.Nlink = 0
+	}
+	mtime := v.mtime.shown()
+	atime, ctime := mtime, mtime
+	if v.attr != nil {
+		atime, ctime = cmp.Or(v.attr.ATime, mtime), cmp.Or(v.attr.CTime, mtime)
+	}
+	a.SetTimes(&atime, &mtime, &ctime)
+}
+
+// mode returns that of a file or directory, with the type bits.
+func (l *look) mode(dir bool, t traits) uint32 {
+	mode, set := l.fileMode, l.fileModeSet
+	if dir {
+		mode, set = l.dirMode, l.dirModeSet
+	}
+	switch {
+	case set:
+	case t.attr != nil:
+		mode = mode&^permissionBits | t.attr.Mode&permissionBits
+	case t.writable && l.writes:
+		mode |= l.writeBits
+	}
+	return mode
+}
+
+// owner returns who a name belongs to. a may be nil.
+func (l *look) owner(a *client.Attr) gofuse.Owner {
+	o := gofuse.Owner{Uid: l.uid, Gid: l.gid}
+	if a != nil && !l.uidSet {
+		o.Uid = a.UID
+	}
+	if a != nil && !l.gidSet {
+		o.Gid = a.GID
+	}
+	return o
+}
+
+func (f *fsys) Readlink(_ <-chan struct{}, in *gofuse.InHeader) ([]byte, gofuse.Status) {
+	n := f.table.get(in.NodeId)
+	switch {
+	case n == nil:
+		return nil, again
+	case !n.link:
+		return nil, gofuse.EINVAL
+	}
+	v, _ := f.table.state(n)
+	return []byte(v.attr.Link), gofuse.OK
+}

@@ -1,0 +1,108 @@
+package fuse
+
+import (
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+)
+
+// Flush comes with the close of each copy of a descriptor: also when a shell has
+// redirected its output, or a child starts another program. So it commits only for a
+// process that has written, or that leaves the file empty.
+func (w *writable) Flush(_ <-chan struct{}, in *gofuse.FlushIn) gofuse.Status {
+	o, ok := w.files.get(in.Fh)
+	if !ok || o.draft == nil {
+		return gofuse.OK
+	}
+	d, status := o.draft, gofuse.OK
+	if written, onlyEmptied := d.owes(in.LockOwner); written || onlyEmptied && w.isLastClose(o, in.Pid) {
+		status = w.sync(d)
+	}
+	d.closing.Store(d.holds.Load() == 1)
+	return status
+}
+
+// Fsync commits what anybody has written, also by a descriptor that only reads.
+func (w *writable) Fsync(_ <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
+	o, ok := w.files.get(in.Fh)
+	if !ok {
+		return gofuse.EBADF
+	}
+	v, _ := w.table.state(o.node)
+	if v.draft == nil && !o.node.removed.Load() {
+		v.draft = w.table.draftAt(o.node.path(), false)
+	}
+	if v.draft == nil {
+		return gofuse.OK
+	}
+	return w.sync(v.draft)
+}
+
+func (w *writable) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
+	o, ok := w.files.remove(in.Fh)
+	if !ok {
+		return
+	}
+	w.release(o)
+	if o.draft != nil {
+		defer w.claims.take(toChange, target{node: o.node}).release()
+		w.letGo(o.draft)
+	}
+}
+
+// sync is commit for who has no claim.
+func (w *writable) sync(d *draft) gofuse.Status {
+	defer w.claims.take(toChange, target{node: d.node}).release()
+	return w.commit(d)
+}
+
+// commit returns when the under-store has what was written. A draft that fails loses its
+// name, so that new opens find what the under-store has. The caller has a claim on the path.
+func (w *writable) commit(d *draft) gofuse.Status {
+	changes, dirty := d.progress()
+	if !dirty {
+		return gofuse.OK
+	}
+	err := d.writer.Sync()
+	if err == nil {
+		w.stored(d, changes)
+		return gofuse.OK
+	}
+	p := d.node.path()
+	d.failed.Store(true)
+	if !d.node.removed.Load() {
+		w.table.remove(p)
+		w.req.workers.Go(func() { w.dropName(p) }) // it needs the directory's lock, whose holder may wait for the claim
+	}
+	return w.refused("commit", p, err)
+}
+
+// stored enters the writer's latest version, which has so many of the draft's changes.
+func (w *writable) stored(d *draft, changes uint64) {
+	e := d.writer.Entry()
+	if e == nil || d.node.removed.Load() {
+		return
+	}
+	d.stored(e, changes)
+	if !d.apart {
+		w.numbers.set(inode(e), d.ino)
+	}
+	w.learn(e)
+}
+
+// letGo gives up a hold on a draft. The last one commits and ends it; those who still
+// read its node stay with that version. The caller has a claim on the path.
+func (w *writable) letGo(d *draft) {
+	if d.holds.Add(-1) > 0 {
+		return
+	}
+	n := d.node
+	if !n.removed.Load() {
+		w.commit(d) // no program waits for the answer: a failure is logged
+	}
+	if read := w.table.detach(d); read && !n.removed.Load() {
+		w.readVersion(d.opening, d.writer.Entry())
+	}
+	w.drafts.remove(d)
+	w.pass.leave(n, d.opening) // the writer ends with its source
+	w.table.forget(n.id, 1)
+	close(d.ended)
+}

@@ -1,0 +1,80 @@
+package fuse
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// A file that is left empty, such as a marker or a lock, must be in the under-store when
+// close returns, like any other. But `echo hi > f` closes an empty file, too, before it
+// writes by a copy of the descriptor. The requests are the same, and /proc tells the two
+// apart. Where it does not, RELEASE commits a moment later.
+
+const (
+	// procPatience bounds the look at /proc, which may wait for a process that is in
+	// execve(2) and waits for this very FLUSH.
+	procPatience = time.Second
+	// procBudget bounds the descriptors and threads that are looked at.
+	procBudget = 4096
+)
+
+// isLastClose reports whether the thread that closes o is known to belong to the process
+// that emptied the file, and neither that nor its descendants have the file open any more.
+func (w *writable) isLastClose(o *openFile, pid uint32) bool {
+	if pid == 0 || o.emptiedBy == 0 {
+		return false
+	}
+	last := make(chan bool, 1)
+	w.req.workers.Go(func() {
+		_, err := os.Stat(fmt.Sprintf("/proc/%d/task/%d", pid, o.emptiedBy))
+		s := descriptorSearch{name: path.Base(o.node.path()), budget: procBudget}
+		last <- err == nil && !s.mayFind(strconv.FormatUint(uint64(pid), 10))
+	})
+	patience := time.NewTimer(procPatience)
+	defer patience.Stop()
+	select {
+	case is := <-last:
+		return is
+	case <-patience.C:
+		return false
+	}
+}
+
+// descriptorSearch looks for a descriptor of a file by its name alone, since a process
+// may see the mount at another place.
+type descriptorSearch struct {
+	name   string
+	budget int
+}
+
+// mayFind reports false if neither a process nor its descendants have the file open.
+func (s *descriptorSearch) mayFind(pid string) bool {
+	dir := "/proc/" + pid
+	return s.some(dir+"/fd", func(fd string) bool {
+		file, err := os.Readlink(fd)
+		return errors.Is(err, os.ErrPermission) || strings.Contains(file, "/"+s.name+" (deleted)") || path.Base(file) == s.name
+	}) || s.some(dir+"/task", func(thread string) bool {
+		children, err := os.ReadFile(thread + "/children")
+		if err != nil { // the thread has ended, or this kernel does not tell
+			_, err = os.Stat(thread)
+			return err == nil
+		}
+		return slices.ContainsFunc(strings.Fields(string(children)), s.mayFind)
+	})
+}
+
+// some reports whether an entry of a directory matches, or not all can be looked at.
+func (s *descriptorSearch) some(dir string, match func(string) bool) bool {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return !errors.Is(err, os.ErrNotExist)
+	}
+	s.budget -= len(entries)
+	return s.budget < 0 || slices.ContainsFunc(entries, func(e os.DirEntry) bool { return match(dir + "/" + e.Name()) })
+}

@@ -1,0 +1,183 @@
+package fuse
+
+import (
+	"cmp"
+	"syscall"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+	"millrace/internal/errs"
+)
+
+// maxNewName is the longest name that can be made, in bytes, as statfs(2) says.
+const maxNewName = 255
+
+// oldName returns a name in a directory that can be changed.
+func (w *writable) oldName(dir uint64, name string) (target, gofuse.Status) {
+	n := w.table.get(dir)
+	if n == nil || n.removed.Load() {
+		return target{}, again
+	}
+	if v, _ := w.table.state(n); !v.writable {
+		return target{}, gofuse.EROFS
+	}
+	return target{n, name}, gofuse.OK
+}
+
+// newName is oldName for one that is to be made.
+func (w *writable) newName(dir uint64, name string) (target, gofuse.Status) {
+	if len(name) > maxNewName {
+		return target{}, gofuse.Status(syscall.ENAMETOOLONG)
+	}
+	return w.oldName(dir, name)
+}
+
+// firstAttr returns the attributes of what a user makes in a directory; none if the
+// under-store keeps none. mode has the type bits.
+func (w *writable) firstAttr(dir *node, user gofuse.Owner, mode uint32) client.AttrChange {
+	v, _ := w.table.state(dir)
+	if v.attr == nil {
+		return client.AttrChange{}
+	}
+	kind, bits := mode&syscall.S_IFMT, mode&permissionBits
+	if v.attr.Mode&syscall.S_ISGID != 0 {
+		user.Gid = v.attr.GID
+		if kind == typeDir {
+			bits |= syscall.S_ISGID
+		}
+	}
+	c := client.AttrChange{UID: &user.Uid, GID: &user.Gid}
+	if kind != typeLink {
+		c.Mode = &bits
+	}
+	return c
+}
+
+// vacate ends what a name stood for until now. Its directory shows the time of that
+// without a question to a master.
+func (w *writable) vacate(at target) {
+	p, now := at.path(), time.Now()
+	w.table.remove(p)
+	w.absences.take(p)
+	w.table.amend(at.node, client.AttrChange{MTime: &now})
+}
+
+// gone notes that a name was removed.
+func (w *writable) gone(at target) {
+	w.vacate(at)
+	w.outdate(at.path())
+	w.entries.putAbsent(at.path(), time.Now(), time.Time{})
+}
+
+// made answers with the node of a new directory or symbolic link.
+func (w *writable) made(at target, e *client.Entry, out *gofuse.EntryOut) {
+	w.vacate(at)
+	w.learn(e)
+	n, v, _ := w.table.refer(e, time.Now())
+	w.fillEntry(out, n, v, 0)
+}
+
+func (w *writable) Mkdir(_ <-chan struct{}, in *gofuse.MkdirIn, name string, out *gofuse.EntryOut) gofuse.Status {
+	at, status := w.newName(in.NodeId, name)
+	if status != gofuse.OK {
+		return status
+	}
+	c := w.claims.take(toChange, at)
+	defer c.release()
+	// As long as the directory would have been believed missing, so are the names in it.
+	until, listing := w.missingUntil(c.path), w.entries.whole.begin(c.path)
+	e, err := w.changer.Mkdir(w.req.life, c.path, client.MkdirOptions{Attr: w.firstAttr(at.node, in.Owner, typeDir|in.Mode)})
+	if err != nil {
+		w.entries.whole.forget(c.path)
+		return w.refused("mkdir", c.path, err)
+	}
+	w.made(at, e, out)
+	w.entries.whole.end(listing, until, listing.asked.Add(absentFor))
+	return gofuse.OK
+}
+
+// missingUntil returns how long a path is believed missing; the zero time if it is not.
+func (w *writable) missingUntil(p string) time.Time {
+	if a, known := w.entries.peek(p); known && a.entry == nil {
+		return a.until
+	}
+	if until, ok := w.entries.absent(p, time.Now()); ok {
+		return until
+	}
+	return time.Time{}
+}
+
+func (w *writable) Symlink(_ <-chan struct{}, in *gofuse.InHeader, to, name string, out *gofuse.EntryOut) gofuse.Status {
+	at, status := w.newName(in.NodeId, name)
+	if status != gofuse.OK {
+		return status
+	}
+	c := w.claims.take(toChange, at)
+	defer c.release()
+	e, err := w.changer.Symlink(w.req.life, c.path, to, w.firstAttr(at.node, in.Owner, typeLink))
+	if err != nil {
+		return w.refused("symlink", c.path, err)
+	}
+	w.made(at, e, out)
+	return gofuse.OK
+}
+
+// Link answers as all file systems without hard links do. Programs then rename or copy.
+func (w *writable) Link(_ <-chan struct{}, in *gofuse.LinkIn, name string, _ *gofuse.EntryOut) gofuse.Status {
+	_, status := w.newName(in.NodeId, name)
+	return cmp.Or(status, gofuse.EPERM)
+}
+
+// awaitRelease lets the draft of a file that was just closed end, so that nothing is
+// kept for its sake.
+func (w *writable) awaitRelease(at target) {
+	if d := w.table.draftAt(at.path(), false); d != nil {
+		d.awaitRelease()
+	}
+}
+
+func (w *writable) Unlink(_ <-chan struct{}, in *gofuse.InHeader, name string) gofuse.Status {
+	at, status := w.oldName(in.NodeId, name)
+	if status != gofuse.OK {
+		return status
+	}
+	w.awaitRelease(at)
+	c := w.claims.take(toMove, at)
+	defer c.release()
+	d := w.table.draftAt(c.path, false)
+	onlyHere := d != nil && d.writer.Entry() == nil
+	err := w.outliving(c.path, func() error {
+		if onlyHere {
+			return nil
+		}
+		err := w.changer.Remove(w.req.life, c.path, client.RemoveOptions{})
+		if d != nil && errs.KindOf(err) == errs.NotFound {
+			return nil
+		}
+		return err
+	})
+	if err != nil {
+		return w.refused("unlink", c.path, err)
+	}
+	w.gone(at)
+	return gofuse.OK
+}
+
+func (w *writable) Rmdir(_ <-chan struct{}, in *gofuse.InHeader, name string) gofuse.Status {
+	at, status := w.oldName(in.NodeId, name)
+	if status != gofuse.OK {
+		return status
+	}
+	c := w.claims.take(toMove, at)
+	defer c.release()
+	if len(w.drafts.below(c.path)) > 0 {
+		return gofuse.Status(syscall.ENOTEMPTY)
+	}
+	if err := w.changer.Remove(w.req.life, c.path, client.RemoveOptions{Dir: true}); err != nil {
+		return w.refused("rmdir", c.path, err)
+	}
+	w.gone(at)
+	return gofuse.OK
+}

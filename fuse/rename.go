@@ -1,0 +1,106 @@
+package fuse
+
+import (
+	"cmp"
+	"syscall"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"millrace/client"
+)
+
+func (w *writable) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newName string) gofuse.Status {
+	from, fromStatus := w.oldName(in.NodeId, oldName)
+	to, toStatus := w.newName(in.Newdir, newName)
+	if status := cmp.Or(fromStatus, toStatus); status != gofuse.OK {
+		return status
+	}
+	if in.Flags&^unix.RENAME_NOREPLACE != 0 {
+		return gofuse.EINVAL
+	}
+	w.awaitRelease(to)
+	c := w.claims.takeBoth(toMove, from, to)
+	defer c.release()
+	if len(w.drafts.below(c.second)) > 0 {
+		return gofuse.Status(syscall.ENOTEMPTY)
+	}
+	o := client.RenameOptions{NoReplace: in.Flags != 0}
+	if err := w.outliving(c.second, func() error { return w.rename(from, to, o) }); err != nil {
+		w.outdate(c.second)
+		return w.refused("rename", c.path, err)
+	}
+	return gofuse.OK
+}
+
+// rename renames in the under-store, and has the nodes follow.
+func (w *writable) rename(from, to target, o client.RenameOptions) error {
+	if d := w.table.draftAt(from.path(), false); d != nil {
+		return w.renameDraft(d, from, to, o)
+	}
+	return w.keepingBytes(from.path(), func(ifVersion string) (*client.Entry, error) {
+		o.IfVersion = ifVersion
+		e, err := w.changer.Rename(w.req.life, from.path(), to.path(), o)
+		if err != nil {
+			return nil, err
+		}
+		w.renamed(from, to)
+		if e.Dir {
+			w.renamedTree(from.path(), to.path())
+		}
+		return e, nil
+	})
+}
+
+func (w *writable) renameDraft(d *draft, from, to target, o client.RenameOptions) error {
+	changes, dirty := d.progress()
+	before := d.writer.Entry()
+	all, done := w.readings(from.path())
+	defer done()
+	if err := d.writer.Rename(to.path(), o); err != nil {
+		return err
+	}
+	w.renamed(from, to)
+	w.stored(d, changes)
+	if after, _ := d.progress(); !dirty && after == changes {
+		w.carryOver(all, before.Tag, d.writer.Entry())
+	}
+	return nil
+}
+
+func (w *writable) renamed(from, to target) {
+	w.vacate(to)
+	w.moveNodes(from.path(), to.path())
+	w.gone(from)
+}
+
+// moveNodes gives nodes another path. They take their inode numbers along, so what comes
+// to the old path needs others.
+func (w *writable) moveNodes(from, to string) {
+	for before, after := range w.table.rename(from, to) {
+		w.numbers.set(after, w.numbers.of(before))
+		w.numbers.set(before, newNumber())
+	}
+}
+
+// renamedTree has all that is below a directory follow it.
+func (w *writable) renamedTree(from, to string) {
+	w.entries.noticed.Add(nil, []string{from, to})
+	w.absences.move(from, to)
+	for _, old := range w.table.pathsBelow(from) {
+		p := to + old[len(from):]
+		w.table.remove(p)
+		w.absences.take(p)
+		w.moveNodes(old, p)
+		if d := w.table.draftAt(p, false); d != nil {
+			d.writer.Moved(p)
+		}
+		all, done := w.readings(p)
+		if len(all) > 0 {
+			if e, _, _ := w.present(w.req.life, p); e != nil {
+				w.carryOver(all, e.Tag, e)
+			}
+		}
+		done()
+	}
+}

@@ -1,0 +1,149 @@
+package fuse
+
+import (
+	"cmp"
+	"syscall"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"millrace/client"
+)
+
+func (w *writable) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
+	n := w.table.get(in.NodeId)
+	if n == nil {
+		return again
+	}
+	defer w.claimAttr(n).release()
+	change := changeOf(in)
+	if in.Valid&gofuse.FATTR_SIZE != 0 {
+		if status := w.truncate(n, in); status != gofuse.OK {
+			return status
+		}
+		change.MTime = nil // the truncation has set it
+	}
+	if status := w.setAttr(n, change); status != gofuse.OK {
+		return status
+	}
+	v, _ := w.table.state(n)
+	w.fillAttr(&out.Attr, n, v)
+	return gofuse.OK
+}
+
+// claimAttr claims a node for a change of attributes. That of a file may end its
+// version, which is to its readers as a rename is.
+func (w *writable) claimAttr(n *node) *claim {
+	if n.dir {
+		return w.claims.take(toChange, target{node: n})
+	}
+	return w.claims.take(toMove, target{node: n})
+}
+
+func changeOf(in *gofuse.SetAttrIn) (c client.AttrChange) {
+	if mode, ok := in.GetMode(); ok {
+		c.Mode = &mode
+	}
+	if uid, ok := in.GetUID(); ok {
+		c.UID = &uid
+	}
+	if gid, ok := in.GetGID(); ok {
+		c.GID = &gid
+	}
+	if atime, ok := in.GetATime(); ok {
+		c.ATime = &atime
+	}
+	if mtime, ok := in.GetMTime(); ok {
+		c.MTime = &mtime
+	}
+	return c
+}
+
+// truncate sets the size. ftruncate(2) is a write; truncate(2) commits, since no close follows it.
+func (w *writable) truncate(n *node, in *gofuse.SetAttrIn) gofuse.Status {
+	resize := func(d *draft) gofuse.Status {
+		defer d.wrote(in.LockOwner)
+		return w.faults.status("truncate", n.path(), d.writer.Truncate(int64(in.Size)))
+	}
+	if o, ok := w.files.get(in.Fh); ok && o.draft != nil {
+		return resize(o.draft)
+	}
+	d, status := w.hold(n, in.Pid, in.Size == 0)
+	if status != gofuse.OK {
+		return status
+	}
+	defer w.letGo(d)
+	if status := resize(d); status != gofuse.OK {
+		return status
+	}
+	return w.commit(d)
+}
+
+// setAttr changes the attributes of a node, on whose path the caller has a claim.
+func (w *writable) setAttr(n *node, c client.AttrChange) gofuse.Status {
+	v, _ := w.table.state(n)
+	switch {
+	case !v.writable:
+		return gofuse.EROFS
+	case c.IsZero():
+		return gofuse.OK
+	case v.attr == nil && (v.strict || len(c.Xattrs) > 0):
+		return gofuse.ENOTSUP
+	case v.attr == nil:
+		return gofuse.OK
+	case v.draft == nil && n.removed.Load():
+		w.table.amend(n, c)
+		return gofuse.OK
+	}
+	p := n.path()
+	var err error
+	if d := cmp.Or(v.draft, w.table.draftAt(p, false)); d != nil {
+		err = d.setAttr(c)
+		if changes, dirty := d.progress(); err == nil && !dirty {
+			w.stored(d, changes)
+		}
+	} else {
+		err = w.keepingBytes(p, func(ifVersion string) (*client.Entry, error) {
+			return w.changer.SetAttr(w.req.life, p, ifVersion, c)
+		})
+	}
+	if err != nil {
+		return w.refused("setattr", p, err)
+	}
+	return gofuse.OK
+}
+
+func (w *writable) SetXAttr(_ <-chan struct{}, in *gofuse.SetXAttrIn, name string, value []byte) gofuse.Status {
+	return w.setXattr(in.NodeId, name, append([]byte{}, value...), in.Flags)
+}
+
+func (w *writable) RemoveXAttr(_ <-chan struct{}, in *gofuse.InHeader, name string) gofuse.Status {
+	return w.setXattr(in.NodeId, name, nil, unix.XATTR_REPLACE)
+}
+
+// setXattr sets an extended attribute, or with a nil value removes it.
+func (w *writable) setXattr(id uint64, name string, value []byte, flags uint32) gofuse.Status {
+	n := w.table.get(id)
+	if n == nil {
+		return again
+	}
+	switch v, _ := w.table.state(n); {
+	case !v.writable:
+		return gofuse.EROFS
+	case v.attr == nil || !isKept(name):
+		return gofuse.ENOTSUP
+	}
+	defer w.claimAttr(n).release()
+	if flags != 0 {
+		all, err := w.keptXattrs(w.req.life, n)
+		switch _, there := all[name]; {
+		case err != nil:
+			return w.refused("setxattr", n.path(), err)
+		case there && flags&unix.XATTR_CREATE != 0:
+			return gofuse.Status(syscall.EEXIST)
+		case !there && flags&unix.XATTR_REPLACE != 0:
+			return gofuse.ENODATA
+		}
+	}
+	return w.setAttr(n, client.AttrChange{Xattrs: map[string][]byte{name: value}})
+}

@@ -1,0 +1,198 @@
+package fuse
+
+import (
+	"context"
+	"io"
+	"sync"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+	"millrace/internal/errs"
+)
+
+// source is where the bytes of an open node are, when they are not in the version that
+// was opened: since this mount writes the file, or has renamed or removed it.
+type source struct {
+	read  func(ctx context.Context, p []byte, off int64) (int, error)
+	close func()
+}
+
+func writerSource(w *client.Writer) *source {
+	return &source{read: func(_ context.Context, p []byte, off int64) (int, error) { return w.ReadAt(p, off) }, close: w.Abort}
+}
+
+func fileSource(f File) *source {
+	return &source{read: f.ReadAtContext, close: func() { _ = f.Close() }} // it was only read
+}
+
+// readFrom sets the source, and closes the one before. The caller counts as an open, or
+// was the last.
+func (o *opening) readFrom(s *source) {
+	if before := o.source.Swap(s); before != nil {
+		before.close()
+	}
+}
+
+// readVersion makes e the source. If it cannot be opened, the readers keep what they have.
+func (w *writable) readVersion(o *opening, e *client.Entry) {
+	if file, err := w.client.OpenEntry(w.req.life, e); err == nil {
+		o.readFrom(fileSource(file))
+	}
+}
+
+func (w *writable) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (res gofuse.ReadResult, status gofuse.Status) {
+	o, ok := w.files.get(in.Fh)
+	if !ok {
+		return nil, gofuse.EBADF
+	}
+	for {
+		s := o.opening.source.Load()
+		if s == nil {
+			res, status = w.read(cancel, in, buf, o)
+		} else {
+			res, status = w.readSource(cancel, in, buf, o.node, s)
+		}
+		if status == gofuse.OK {
+			return res, status
+		}
+		w.claims.awaitMove(o.node.path())
+		if o.opening.source.Load() == s {
+			return nil, status
+		}
+	}
+}
+
+func (w *writable) readSource(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte, n *node, s *source) (gofuse.ReadResult, gofuse.Status) {
+	ctx := w.req.context(cancel, in.Pid)
+	defer ctx.end()
+	got, err := s.read(ctx, buf[:min(int(in.Size), len(buf))], int64(in.Offset))
+	if err != nil && err != io.EOF { //nolint:errorlint // a wrapped one is a lost connection, not the file's end
+		return nil, w.faults.status("read", n.path(), err)
+	}
+	w.metrics.readBytes.Add(float64(got))
+	return w.replies.of(buf[:got]), gofuse.OK
+}
+
+// reading is a node that is open for reading alone.
+type reading struct {
+	node    *node
+	opening *opening
+	entry   *client.Entry
+}
+
+// readings returns those of a path, the newest first. They stay open until done.
+func (w *writable) readings(p string) (all []reading, done func()) {
+	for _, n := range w.table.nodesAt(p) {
+		if o, e := w.pass.current(n); o != nil && w.pass.share(n, o) {
+			all = append(all, reading{n, o, e})
+		}
+	}
+	return all, func() {
+		for _, r := range all {
+			w.pass.leave(r.node, r.opening)
+		}
+	}
+}
+
+// carryOver has those who read the version with that tag go on with e, which has the same bytes.
+func (w *writable) carryOver(all []reading, tag string, e *client.Entry) {
+	for _, r := range all {
+		if r.entry.Tag != tag || r.entry.Size != e.Size || typeOf(e) != typeFile {
+			continue
+		}
+		w.table.relabel(r.node, e)
+		if r.opening.backing == 0 && r.entry.FileID != e.FileID {
+			w.readVersion(r.opening, e)
+		}
+	}
+}
+
+// keepingBytes makes a change that may give the bytes at p another version: a rename, or
+// one of attributes. The file keeps its inode number, and its readers go on. They must
+// not go on with other bytes, so the change is first tried for their version alone.
+func (w *writable) keepingBytes(p string, change func(ifVersion string) (*client.Entry, error)) error {
+	var number uint64
+	if nodes := w.table.nodesAt(p); len(nodes) > 0 {
+		v, _ := w.table.state(nodes[0])
+		number = w.numbers.of(v.ino)
+	}
+	all, done := w.readings(p)
+	defer done()
+	var tag string
+	if len(all) > 0 {
+		tag = all[0].entry.Tag
+	}
+	e, err := change(tag)
+	if tag != "" && errs.KindOf(err) == errs.Stale {
+		all = nil
+		e, err = change("")
+	}
+	if err != nil {
+		return err
+	}
+	if number > rootID {
+		w.numbers.set(inode(e), number)
+	}
+	w.learn(e)
+	w.carryOver(all, tag, e)
+	for _, n := range w.table.nodesAt(e.Path) {
+		w.table.turn(n, e, time.Now())
+	}
+	return nil
+}
+
+// outliving calls remove, which takes the name p away, so that those who have the file
+// open can go on.
+func (w *writable) outliving(p string, remove func() error) error {
+	if d := w.table.draftAt(p, false); d != nil {
+		inner := remove
+		remove = func() error { return d.writer.Unlink(inner) }
+	}
+	for _, n := range w.table.nodesAt(p) {
+		if o, _ := w.pass.current(n); o != nil && o.backing == 0 {
+			w.pass.awaitClose(w.req.life, n, releasePatience)
+		}
+	}
+	all, done := w.readings(p)
+	defer done()
+	for _, r := range all {
+		if r.opening.backing == 0 && r.entry.Size > 0 && !w.readLocal(r) {
+			inner := remove
+			remove = func() error { return w.preserve(r, inner) }
+		}
+	}
+	return remove()
+}
+
+// readLocal makes the cached file of this host the source, and reports whether there is one.
+func (w *writable) readLocal(r reading) bool {
+	file, err := w.client.OpenEntry(w.req.life, r.entry)
+	if err != nil {
+		return false
+	}
+	o := &openFile{node: r.node, size: r.entry.Size, file: file}
+	if !o.local.seek(w.req.life, w.pass, o) {
+		w.closeFile(o)
+		return false
+	}
+	r.opening.readFrom(fileSource(file))
+	return true
+}
+
+// preserve has a worker keep the bytes of a file through remove, as a draft without a
+// name. Where it cannot, the file is removed all the same, and its readers may get ESTALE.
+func (w *writable) preserve(r reading, remove func() error) error {
+	writer, err := w.changer.OpenWriter(w.req.life, r.node.path(), client.WriteOptions{Keep: true})
+	if err != nil {
+		return remove()
+	}
+	remove = sync.OnceValue(remove)
+	if e := writer.Entry(); e == nil || e.FileID != r.entry.FileID || writer.Unlink(remove) != nil {
+		writer.Abort()
+		return remove()
+	}
+	r.opening.readFrom(writerSource(writer))
+	return nil
+}

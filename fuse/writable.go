@@ -1,0 +1,101 @@
+package fuse
+
+import (
+	"log/slog"
+	"syscall"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+)
+
+// writable answers the kernel's requests in a mount that is not read-only. What concerns
+// files that nobody writes it leaves to fsys.
+//
+// Changes are made with the context of the mount, not of the request: the table of nodes
+// must learn their outcome, even if the program is killed.
+type writable struct {
+	*fsys
+
+	changer Changer
+	claims  claims
+}
+
+func newWritable(f *fsys, c Changer, root *client.Entry) *writable {
+	f.look.writes = true
+	f.entries.put(root, time.Now(), nil)
+	return &writable{fsys: f, changer: c}
+}
+
+func (w *writable) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name string, out *gofuse.EntryOut) gofuse.Status {
+	parent := w.table.get(in.NodeId)
+	if parent == nil {
+		return again
+	}
+	if len(name) > maxNewName {
+		if v, _ := w.table.state(parent); v.attr != nil { // only object stores have such names
+			return gofuse.Status(syscall.ENAMETOOLONG)
+		}
+	}
+	c := w.claims.take(toLook, target{parent, name})
+	defer c.release()
+	if d := w.table.draftAt(c.path, true); d != nil {
+		w.fillEntry(out, d.node, shown{draft: d}, 0)
+		return gofuse.OK
+	}
+	return w.fsys.Lookup(cancel, in, name, out)
+}
+
+func (w *writable) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrOut) gofuse.Status {
+	n := w.table.get(in.NodeId)
+	if n == nil {
+		return again
+	}
+	defer w.claims.take(toLook, target{node: n}).release()
+	if v, _ := w.table.state(n); v.draft != nil || n.removed.Load() {
+		w.fillAttr(&out.Attr, n, v)
+		return gofuse.OK
+	}
+	return w.fsys.GetAttr(cancel, in, out)
+}
+
+// Access is answered by the kernel itself (default_permissions).
+func (w *writable) Access(<-chan struct{}, *gofuse.AccessIn) gofuse.Status { return gofuse.OK }
+
+// StatFs tells of more room than any program asks for: what the under-stores have left
+// nobody knows.
+func (w *writable) StatFs(cancel <-chan struct{}, in *gofuse.InHeader, out *gofuse.StatfsOut) gofuse.Status {
+	const room, names = 1 << 50, 1 << 31
+	status := w.fsys.StatFs(cancel, in, out)
+	blocks := room / uint64(out.Frsize)
+	out.Blocks, out.Bfree, out.Bavail, out.Files, out.Ffree = blocks, blocks, blocks, names, names
+	return status
+}
+
+// outdate has the mount believe nothing that it was told about these paths. It does not
+// wait for the masters' notice of its own changes.
+func (w *writable) outdate(paths ...string) { w.entries.noticed.Add(paths, nil) }
+
+// learn enters what a change has left at its path.
+func (w *writable) learn(e *client.Entry) {
+	w.outdate(e.Path)
+	w.entries.put(e, time.Now(), nil)
+}
+
+// refused answers a change that failed. The path may be other than the mount believed.
+func (w *writable) refused(op, p string, err error) gofuse.Status {
+	w.outdate(p)
+	return w.faults.status(op, p, err)
+}
+
+// end discards what programs that were cut off had not committed: it may be half a file.
+func (w *writable) end() {
+	for _, d := range w.drafts.list() {
+		if _, dirty := d.progress(); dirty && !d.node.removed.Load() {
+			w.log.Warn("the mount ended while a file was written; what was not closed or synced is discarded", slog.String("path", d.node.path()))
+		}
+		d.writer.Abort()
+	}
+	w.fsys.end()
+}

@@ -1,0 +1,101 @@
+package fuse
+
+import (
+	"syscall"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"millrace/client"
+	"millrace/internal/errs"
+)
+
+// Writev has go-fuse call Write: the kernel's bytes come in one piece.
+func (w *writable) Writev(<-chan struct{}, *gofuse.WriteIn, [][]byte) (uint32, gofuse.Status) {
+	return 0, gofuse.ENOSYS
+}
+
+// CopyFileRange has the kernel read and write.
+func (w *writable) CopyFileRange(<-chan struct{}, *gofuse.CopyFileRangeIn) (uint32, gofuse.Status) {
+	return 0, gofuse.ENOSYS
+}
+
+func (w *writable) Write(_ <-chan struct{}, in *gofuse.WriteIn, data []byte) (uint32, gofuse.Status) {
+	o, ok := w.files.get(in.Fh)
+	if !ok || o.draft == nil {
+		return 0, gofuse.EBADF
+	}
+	d, flags, author := o.draft, in.Flags, anybody
+	if in.WriteFlags&gofuse.WRITE_CACHE != 0 { // pages of a mapping, by any descriptor
+		flags = 0
+	}
+	if in.WriteFlags&gofuse.WRITE_LOCKOWNER != 0 {
+		author = in.LockOwner
+	}
+	var err error
+	if flags&syscall.O_APPEND != 0 { // the kernel may not know where the end is
+		_, err = d.writer.Write(data)
+	} else {
+		_, err = d.writer.WriteAt(data, int64(in.Offset))
+	}
+	d.wrote(author)
+	if err != nil && errs.KindOf(err) != errs.Invalid && !d.failed.Swap(true) {
+		// The writer has ended. Its commit fails too, and frees the name for others.
+		w.req.workers.Go(func() { w.sync(d) })
+	}
+	if err == nil && in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0 {
+		err = d.dropPrivileges()
+	}
+	if err != nil {
+		return 0, w.faults.status("write", d.node.path(), err)
+	}
+	w.metrics.writtenBytes.Add(float64(len(data)))
+	if flags&syscall.O_DSYNC != 0 {
+		return uint32(len(data)), w.sync(d)
+	}
+	return uint32(len(data)), gofuse.OK
+}
+
+// dropPrivileges clears the bits by which a program runs as its owner or group.
+func (d *draft) dropPrivileges() error {
+	a := d.shows().attr
+	if a == nil {
+		return nil
+	}
+	mode := a.Mode &^ syscall.S_ISUID
+	if mode&syscall.S_IXGRP != 0 {
+		mode &^= syscall.S_ISGID
+	}
+	if mode == a.Mode {
+		return nil
+	}
+	return d.setAttr(client.AttrChange{Mode: &mode})
+}
+
+// Fallocate changes size and bytes as it is asked to, but reserves no room. The kernel
+// lets no write run beside it.
+func (w *writable) Fallocate(_ <-chan struct{}, in *gofuse.FallocateIn) gofuse.Status {
+	const zeroing = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_ZERO_RANGE
+	o, ok := w.files.get(in.Fh)
+	switch {
+	case !ok || o.draft == nil:
+		return gofuse.EBADF
+	case in.Mode&^(zeroing|unix.FALLOC_FL_KEEP_SIZE) != 0:
+		return gofuse.ENOTSUP
+	}
+	d := o.draft
+	off, end, size := int64(in.Offset), int64(in.Offset+in.Length), d.writer.Size()
+	var err error
+	if stop := min(end, size); in.Mode&zeroing != 0 && off < stop {
+		zeros := make([]byte, min(stop-off, maxWrite))
+		for ; off < stop && err == nil; off += maxWrite {
+			_, err = d.writer.WriteAt(zeros[:min(stop-off, maxWrite)], off)
+		}
+		d.wrote(anybody)
+	}
+	if err == nil && in.Mode&unix.FALLOC_FL_KEEP_SIZE == 0 && end > size {
+		err = d.writer.Truncate(end)
+		d.wrote(anybody)
+	}
+	return w.faults.status("fallocate", d.node.path(), err)
+}

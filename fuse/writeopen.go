@@ -1,0 +1,262 @@
+package fuse
+
+import (
+	"context"
+	"slices"
+	"syscall"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+	"millrace/internal/errs"
+)
+
+// releasePatience is how long a change waits for the RELEASE of a reader, who may have
+// closed the file already, before it provides for that reader.
+const releasePatience = 10 * time.Millisecond
+
+func (w *writable) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
+	n := w.table.get(in.NodeId)
+	if n == nil {
+		return again
+	}
+	emptied := in.Flags&syscall.O_TRUNC != 0
+	if in.Flags&syscall.O_ACCMODE == syscall.O_RDONLY && !emptied {
+		return w.openToRead(cancel, n, in, out)
+	}
+	defer w.claims.take(toChange, target{node: n}).release()
+	d, status := w.hold(n, in.Pid, emptied)
+	if status != gofuse.OK {
+		return status
+	}
+	var emptiedBy uint32
+	if emptied {
+		emptiedBy = in.Pid
+	}
+	w.handOverDraft(d, emptiedBy, out)
+	return gofuse.OK
+}
+
+// handOverDraft answers with a descriptor, to which the caller's hold on d passes. Past
+// the page cache, each write arrives whole and says who made it.
+func (w *writable) handOverDraft(d *draft, emptiedBy uint32, out *gofuse.OpenOut) {
+	w.table.openDraft(d)
+	out.Fh = w.files.add(&openFile{node: d.node, opening: d.opening, draft: d, emptiedBy: emptiedBy})
+	out.OpenFlags = gofuse.FOPEN_DIRECT_IO
+}
+
+func (w *writable) openToRead(cancel <-chan struct{}, n *node, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
+	if v, _ := w.table.state(n); v.draft != nil {
+		v.draft.awaitRelease()
+	}
+	defer w.claims.take(toLook, target{node: n}).release()
+	if n.removed.Load() && !w.callers.cameBack(in.Pid, n.path()) {
+		return again
+	}
+	if w.watchDraft(n, out) {
+		return gofuse.OK
+	}
+	if n.removed.Load() { // it is opened by a descriptor in /proc
+		if o := w.openBeside(w.req.life, n); o != nil {
+			w.handOver(o, openBefore, out)
+			return gofuse.OK
+		}
+	}
+	status := w.fsys.Open(cancel, in, out)
+	if status == again && w.watchDraft(n, out) { // a writer came meanwhile
+		return gofuse.OK
+	}
+	return status
+}
+
+// watchDraft opens a writing node for a reader, who sees each write as on a local disk.
+// It reports false if n is none.
+func (w *writable) watchDraft(n *node, out *gofuse.OpenOut) bool {
+	v, _ := w.table.state(n)
+	if v.draft == nil || !w.table.openDraft(v.draft) {
+		return false
+	}
+	out.Fh = w.files.add(&openFile{node: n, opening: v.draft.opening})
+	out.OpenFlags = gofuse.FOPEN_DIRECT_IO | gofuse.FOPEN_NOFLUSH
+	return true
+}
+
+// hold returns the draft of a node, which lasts until letGo. If the path's writing node
+// is another one, the thread is sent to look it up. The caller has a claim on the path.
+func (w *writable) hold(n *node, pid uint32, emptied bool) (*draft, gofuse.Status) {
+	v, _ := w.table.state(n)
+	d := v.draft
+	switch {
+	case d != nil && !d.failed.Load():
+	case n.removed.Load():
+		return nil, again
+	case !v.writable:
+		return nil, gofuse.EROFS
+	default:
+		if d = w.table.draftAt(n.path(), false); d == nil {
+			var err error
+			if d, err = w.beginDraft(n, emptied); errs.KindOf(err) == errs.NotFound {
+				w.outdate(n.path())
+				return nil, again
+			} else if err != nil {
+				return nil, w.refused("open", n.path(), err)
+			}
+		}
+	}
+	if d.node != n {
+		w.expect(d, pid)
+		return nil, again
+	}
+	if !d.arrived(func(x *expectation) bool { return x.pid == pid }) {
+		d.holds.Add(1)
+	}
+	d.closing.Store(false)
+	if emptied {
+		err := d.writer.Truncate(0)
+		d.wrote(nobody)
+		if err != nil {
+			w.letGo(d)
+			return nil, w.refused("open", n.path(), err)
+		}
+	}
+	return d, gofuse.OK
+}
+
+// beginDraft gives the path of an existing file a writing node: n itself, unless
+// somebody reads it.
+func (w *writable) beginDraft(n *node, emptied bool) (*draft, error) {
+	v, _ := w.table.state(n)
+	alone := v.size == 0 || w.pass.awaitClose(w.req.life, n, releasePatience)
+	// A thread that is sent to another node may never arrive, and then has emptied nothing.
+	writer, err := w.changer.OpenWriter(w.req.life, n.path(), client.WriteOptions{Keep: !emptied || !alone})
+	if err != nil {
+		return nil, err
+	}
+	e := writer.Entry()
+	if e == nil || typeOf(e) != typeFile {
+		writer.Abort()
+		return nil, errs.NotFound
+	}
+	d := newDraft(writer, versionOf(e), w.numbers.of(v.ino))
+	if w.table.attach(n, d) {
+		w.pass.dropAttr(n)
+	} else {
+		d.apart = true
+		w.table.attachNew(e, d)
+	}
+	w.drafts.add(d)
+	return d, nil
+}
+
+// expectation holds a draft for a thread that was sent to its node. The kernel looks a
+// path up again only once, so no reader may take that node meanwhile.
+type expectation struct {
+	pid    uint32
+	cancel context.CancelFunc
+}
+
+// expect holds d until the thread arrives, or is given up.
+func (w *writable) expect(d *draft, pid uint32) {
+	ctx, cancel := context.WithTimeout(w.req.life, callerPatience)
+	x := &expectation{pid: pid, cancel: cancel}
+	d.holds.Add(1)
+	d.expected = append(d.expected, x)
+	w.req.workers.Go(func() {
+		defer cancel()
+		<-ctx.Done()
+		defer w.claims.take(toChange, target{node: d.node}).release()
+		if d.arrived(func(other *expectation) bool { return other == x }) {
+			w.letGo(d)
+		}
+	})
+}
+
+// arrived ends an expectation that matches, whose hold passes to the caller. It reports
+// whether there was one.
+func (d *draft) arrived(match func(*expectation) bool) bool {
+	i := slices.IndexFunc(d.expected, match)
+	if i < 0 {
+		return false
+	}
+	d.expected[i].cancel()
+	d.expected = slices.Delete(d.expected, i, i+1)
+	return true
+}
+
+func (w *writable) Create(_ <-chan struct{}, in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {
+	at, status := w.newName(in.NodeId, name)
+	if status != gofuse.OK {
+		return status
+	}
+	defer w.claims.take(toChange, at).release()
+	d, status := w.create(at, in.Flags, w.firstAttr(at.node, in.Owner, typeFile|in.Mode))
+	if status != gofuse.OK {
+		return status
+	}
+	w.table.draftAt(d.node.path(), true)
+	w.fillEntry(&out.EntryOut, d.node, shown{draft: d}, 0)
+	w.handOverDraft(d, in.Pid, &out.OpenOut)
+	return gofuse.OK
+}
+
+// create begins a file that the kernel found missing, and holds its draft. The kernel has
+// locked the directory, so a master is asked only where the flags need it.
+func (w *writable) create(at target, flags uint32, attr client.AttrChange) (*draft, gofuse.Status) {
+	p := at.path()
+	if w.table.draftAt(p, false) != nil {
+		return nil, again
+	}
+	parent, _ := w.entries.get(at.node.path())
+	o := client.WriteOptions{
+		MissingIn: parent.entry, Exclusive: flags&syscall.O_EXCL != 0, Keep: flags&(syscall.O_EXCL|syscall.O_TRUNC) == 0, Attr: attr,
+	}
+	writer, err := w.changer.OpenWriter(w.req.life, p, o)
+	if err != nil {
+		return nil, w.refused("create", p, err)
+	}
+	if o.Keep && writer.Entry() != nil { // it is there after all, and the kernel has to check its mode
+		writer.Abort()
+		w.outdate(p)
+		return nil, again
+	}
+	dir, _ := w.table.state(at.node)
+	e := &client.Entry{Path: p, Writable: true, StrictAttr: dir.strict}
+	if !attr.IsZero() {
+		e.Attr = &client.Attr{Mode: *attr.Mode, UID: *attr.UID, GID: *attr.GID, ATime: time.Now()}
+	}
+	d := newDraft(writer, versionOf(e), newNumber())
+	d.holds.Store(1)
+	d.wrote(nobody)
+	w.vacate(at)
+	w.table.attachNew(e, d)
+	w.drafts.add(d)
+	return d, gofuse.OK
+}
+
+// Mknod makes empty files. Under-stores have no devices, pipes or sockets.
+func (w *writable) Mknod(_ <-chan struct{}, in *gofuse.MknodIn, name string, out *gofuse.EntryOut) gofuse.Status {
+	at, status := w.newName(in.NodeId, name)
+	switch {
+	case status != gofuse.OK:
+		return status
+	case in.Mode&syscall.S_IFMT != typeFile:
+		return gofuse.EPERM
+	}
+	defer w.claims.take(toChange, at).release()
+	d, status := w.create(at, syscall.O_EXCL, w.firstAttr(at.node, in.Owner, in.Mode))
+	if status != gofuse.OK {
+		return status
+	}
+	defer w.letGo(d)
+	if status = w.commit(d); status == gofuse.OK {
+		w.table.draftAt(d.node.path(), true)
+		w.fillEntry(out, d.node, shown{draft: d}, 0)
+	}
+	return status
+}
+
+// Tmpfile is EOPNOTSUPP to programs, which then make a name and remove it.
+func (w *writable) Tmpfile(<-chan struct{}, *gofuse.CreateIn, *gofuse.CreateOut) gofuse.Status {
+	return gofuse.ENOSYS
+}
