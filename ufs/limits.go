@@ -22,8 +22,8 @@ const (
 // Limits bound what one process asks of an under-store mount. The zero Limits
 // bound nothing.
 type Limits struct {
-	// Bandwidth is how many bytes of files may come in a second, all readers
-	// together; 0 is no bound. Option max_bandwidth.
+	// Bandwidth is how many bytes of files may pass in a second, all readers and
+	// writers together; 0 is no bound. Option max_bandwidth.
 	Bandwidth size.Bytes
 	// Requests is how many requests may be sent in a second, retries
 	// included; 0 is no bound. Option max_requests.

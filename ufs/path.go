@@ -31,3 +31,11 @@ func Join(dir, name string) string {
 	}
 	return dir + "/" + name
 }
+
+// Split returns the directory of a path, and its last component.
+func Split(path string) (dir, name string) {
+	if i := strings.LastIndexByte(path, '/'); i >= 0 {
+		return path[:i], path[i+1:]
+	}
+	return "", path
+}

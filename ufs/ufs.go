@@ -106,7 +106,8 @@ type Store interface {
 // Observer is told what a store asks of its server: each attempt, retries
 // included. Its methods must be fast and safe for concurrent use.
 type Observer interface {
-	// Request counts one attempt; op is "get", "head" or "list".
+	// Request counts one attempt; op is "get", "head", "list", or one of a
+	// Writer, such as OpPut.
 	Request(op string)
 	// FileBytes counts bytes of files received.
 	FileBytes(n int64)

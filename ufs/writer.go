@@ -21,9 +21,13 @@ const (
 func Writable(options map[string]string) bool { return options[OptionWrite] == WriteThrough }
 
 // As returns what a store, or one that it wraps, offers beside Store, such as Writer.
+// A wrapper that wants a say in it has a method As; see Intercept.
 func As[T any](s Store) (T, bool) {
 	for {
 		found, ok := s.(T)
+		if own, has := s.(interface{ As(target any) bool }); has && !ok {
+			ok = own.As(&found)
+		}
 		wrapper, wraps := s.(interface{ Unwrap() Store })
 		if ok || !wraps {
 			return found, ok

@@ -1,9 +1,12 @@
 package testenv
 
 import (
+	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"time"
 )
 
@@ -27,6 +30,20 @@ type Fault struct {
 	SetHeaders map[string]string
 	// Modify changes the server's answer in any other way.
 	Modify func(resp *http.Response)
+	// LoseAnswer lets the server do what is asked, and then closes the client's
+	// connection without an answer.
+	LoseAnswer bool
+	// Late takes the whole request and closes the client's connection without an
+	// answer. It is given a function that delivers the request to the server, whenever
+	// the test wants, and returns the status of the answer.
+	Late func(deliver func() int)
+	// UploadRate is how many bytes of the request's body pass in a second; 0 is no bound.
+	UploadRate int64
+	// DropHeaders are taken out of the request, as if the server ignored them. They
+	// must not be signed.
+	DropHeaders []string
+	// Body replaces the request's body by one of the same length.
+	Body func(io.ReadCloser) io.ReadCloser
 }
 
 // CutAll as Fault.Cut sends the head of the answer and nothing of its body.
@@ -54,8 +71,13 @@ func (f Fault) before(w http.ResponseWriter, r *http.Request, x *exchange) bool 
 	if f.Disconnect {
 		panic(http.ErrAbortHandler) // net/http's way to close the connection
 	}
+	f.alter(r)
 	if f.Status == 0 {
 		return true
+	}
+	// A client that is cut off while it sends may not see the answer.
+	if r.Header.Get("Expect") == "" {
+		_, _ = io.Copy(io.Discard, r.Body)
 	}
 	x.answered(f.Status)
 	code := f.Code
@@ -69,6 +91,51 @@ func (f Fault) before(w http.ResponseWriter, r *http.Request, x *exchange) bool 
 		_, _ = fmt.Fprintf(w, `<?xml version="1.0" encoding="UTF-8"?><Error><Code>%s</Code><Message>injected</Message></Error>`, code)
 	}
 	return false
+}
+
+// alter changes the request on its way.
+func (f Fault) alter(r *http.Request) {
+	for _, name := range f.DropHeaders {
+		r.Header.Del(name)
+	}
+	if f.Body != nil {
+		r.Body = f.Body(r.Body)
+	}
+	if f.UploadRate > 0 {
+		r.Body = &slowBody{ReadCloser: r.Body, rate: f.UploadRate}
+	}
+}
+
+// withhold passes a request to next, now or later, and gives the client no answer.
+func (f Fault) withhold(next http.Handler, r *http.Request) {
+	if body, err := io.ReadAll(r.Body); err == nil {
+		kept := r.Clone(context.WithoutCancel(r.Context()))
+		kept.Header.Del("Expect")
+		kept.Body = io.NopCloser(bytes.NewReader(body))
+		deliver := func() int {
+			answer := httptest.NewRecorder()
+			next.ServeHTTP(answer, kept)
+			return answer.Code
+		}
+		if f.Late != nil {
+			f.Late(deliver)
+		} else {
+			deliver()
+		}
+	}
+	panic(http.ErrAbortHandler)
+}
+
+// slowBody yields so many bytes in a second.
+type slowBody struct {
+	io.ReadCloser
+	rate int64
+}
+
+func (b *slowBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p[:min(int64(len(p)), b.rate/10+1)])
+	<-time.After(time.Duration(int64(n) * int64(time.Second) / b.rate))
+	return n, err
 }
 
 // after does what happens to the server's answer.

@@ -186,10 +186,15 @@ type exchangeKey struct{}
 func (p *CountingProxy) handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		x := p.begin(r)
+		r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x))
 		if !x.fault.before(w, r, x) {
 			return
 		}
-		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x)))
+		if x.fault.LoseAnswer || x.fault.Late != nil {
+			x.fault.withhold(next, r)
+			return
+		}
+		next.ServeHTTP(w, r)
 	})
 }
 

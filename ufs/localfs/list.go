@@ -121,6 +121,9 @@ func (l *listing) entry(f *os.File, dir string, n name) error {
 	if err := l.ctx.Err(); err != nil {
 		return errs.Wrap(err, "list", l.store.uri(path))
 	}
+	if n.link && l.store.writable && (!l.opts.Recursive || n.err == nil && !isDir) {
+		return l.link(path, isDir)
+	}
 	if n.err != nil {
 		return l.unusable(f, path, n)
 	}
@@ -142,6 +145,18 @@ func (l *listing) entry(f *os.File, dir string, n name) error {
 		return nil // replaced since its name was read
 	}
 	if !l.yield(info, nil) {
+		return errStop
+	}
+	return nil
+}
+
+// link yields a symbolic link as Stat shows it.
+func (l *listing) link(path string, isDir bool) error {
+	info, err := l.store.describe(l.tree, path, 0)
+	if err != nil {
+		return l.goOn(path, l.store.fail("list", path, err))
+	}
+	if (info.Type == ufs.Dir) == isDir && !l.yield(info, nil) {
 		return errStop
 	}
 	return nil

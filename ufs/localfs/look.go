@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"millrace/internal/attr"
 )
 
 // fresh makes a look ask the server of a network file system, which else may
@@ -14,7 +16,8 @@ import (
 const fresh = unix.AT_STATX_FORCE_SYNC
 
 // shown is what of a file is asked for.
-const shown = unix.STATX_TYPE | unix.STATX_INO | unix.STATX_SIZE | unix.STATX_MTIME | unix.STATX_CTIME
+const shown = unix.STATX_TYPE | unix.STATX_INO | unix.STATX_SIZE | unix.STATX_MTIME | unix.STATX_CTIME |
+	unix.STATX_MODE | unix.STATX_UID | unix.STATX_GID
 
 // attributes are what a look at a file shows.
 type attributes struct {
@@ -22,6 +25,8 @@ type attributes struct {
 	identity     identity
 	size         int64
 	mtime, ctime time.Time
+	atime        time.Time // not asked for, since NFS would ask its server for it
+	uid, gid     uint32
 }
 
 // identity tells files and directories apart.
@@ -33,6 +38,10 @@ func (a attributes) is(kind uint32) bool { return a.mode&unix.S_IFMT == kind }
 // tag returns the version tag.
 func (a attributes) tag() string {
 	return fmt.Sprintf("%x-%x-%x", a.identity.inode, a.ctime.UnixNano(), a.size)
+}
+
+func (a attributes) attr() *attr.Attr {
+	return &attr.Attr{Mode: a.mode &^ unix.S_IFMT, UID: a.uid, GID: a.gid, ATime: a.atime, CTime: a.ctime}
 }
 
 // look returns the attributes of name in the open directory dir, or of what is
@@ -54,6 +63,7 @@ func look(dir int, name string, flags int) (attributes, error) {
 		mode: uint32(st.Mode), size: int64(st.Size),
 		identity: identity{device: unix.Mkdev(st.Dev_major, st.Dev_minor), inode: st.Ino},
 		mtime:    time.Unix(st.Mtime.Sec, int64(st.Mtime.Nsec)), ctime: time.Unix(st.Ctime.Sec, int64(st.Ctime.Nsec)),
+		atime: time.Unix(st.Atime.Sec, int64(st.Atime.Nsec)), uid: st.Uid, gid: st.Gid,
 	}, nil
 }
 
@@ -77,6 +87,7 @@ func plainLook(dir int, name string, flags int) (attributes, error) {
 	return attributes{
 		mode: st.Mode, size: st.Size, identity: identity{device: st.Dev, inode: st.Ino},
 		mtime: time.Unix(st.Mtim.Unix()), ctime: time.Unix(st.Ctim.Unix()),
+		atime: time.Unix(st.Atim.Unix()), uid: st.Uid, gid: st.Gid,
 	}, nil
 }
 

@@ -79,7 +79,7 @@ func (l *listing) names(f *os.File, dir string, from bound) (names []name, more 
 			if dir == l.top && !strings.HasPrefix(e.Name(), l.opts.Prefix) || more && e.Name() > names[most-1].key {
 				continue
 			}
-			if n := l.name(dir, e); !from.skips(n.key) {
+			if n := l.name(dir, e); !from.skips(n.key) && !ufs.IsTemp(n.key) {
 				names = append(names, n)
 			}
 		}

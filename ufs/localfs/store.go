@@ -7,11 +7,13 @@ import (
 	"io/fs"
 	"path"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
 	"millrace/ufs/ufslimit"
@@ -36,6 +38,8 @@ type Store struct {
 	observer ufs.Observer
 	chunk    int // names of a directory in memory
 	now      func() time.Time
+	writable bool
+	buffers  sync.Pool // for the bodies of files
 }
 
 var _ ufs.Opener = Open
@@ -62,7 +66,7 @@ func open(cfg ufs.Config) (*Store, error) {
 	if err := ufs.CheckOptions(cfg); err != nil {
 		return nil, err
 	}
-	s := &Store{dir: path.Clean(dir), observer: cfg.Observer, chunk: 1 << 16, now: time.Now}
+	s := &Store{dir: path.Clean(dir), observer: cfg.Observer, chunk: 1 << 16, now: time.Now, writable: ufs.Writable(cfg.Options)}
 	if s.observer == nil {
 		s.observer = nobody{}
 	}
@@ -84,13 +88,29 @@ func (s *Store) Stat(ctx context.Context, name string) (ufs.Info, error) {
 		return ufs.Info{}, err
 	}
 	defer tree.close()
-	a, err := tree.stat(name, fresh)
-	if err != nil {
+	describe := s.follow
+	if s.writable {
+		describe = s.describe
+	}
+	info, err := describe(tree, name, fresh)
+	switch {
+	case errors.Is(err, errNeither):
+		return ufs.Info{}, errs.E(errs.NotFound, op, s.uri(name), err)
+	case err != nil:
 		return ufs.Info{}, s.fail(op, name, err)
+	}
+	return info, nil
+}
+
+// follow describes what name leads to.
+func (s *Store) follow(t *tree, name string, flags int) (ufs.Info, error) {
+	a, err := t.stat(name, flags)
+	if err != nil {
+		return ufs.Info{}, err
 	}
 	info, ok := s.info(name, a)
 	if !ok {
-		return ufs.Info{}, errs.E(errs.NotFound, op, s.uri(name), errNeither)
+		return ufs.Info{}, errNeither
 	}
 	return info, nil
 }
@@ -111,13 +131,17 @@ func (s *Store) tree(op, name string) (*tree, error) {
 
 // info describes a file or directory; false for anything else.
 func (s *Store) info(name string, a attributes) (ufs.Info, bool) {
+	var kept *attr.Attr
+	if s.writable {
+		kept = a.attr()
+	}
 	switch a.mode & unix.S_IFMT {
 	case unix.S_IFDIR:
-		return ufs.Info{Path: name, Type: ufs.Dir, MTime: a.mtime}, true
+		return ufs.Info{Path: name, Type: ufs.Dir, MTime: a.mtime, Attr: kept}, true
 	case unix.S_IFREG:
 		now := s.now()
 		return ufs.Info{
-			Path: name, Type: ufs.File, Size: a.size, MTime: a.mtime, Tag: a.tag(),
+			Path: name, Type: ufs.File, Size: a.size, MTime: a.mtime, Tag: a.tag(), Attr: kept,
 			Unsettled: near(now, a.ctime) || near(now, a.mtime),
 		}, true
 	default:

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"millrace/internal/errs"
 	"millrace/ufs"
@@ -28,6 +29,8 @@ const (
 	optRequesterPays   = "requester_pays"    // who asks pays for the request
 	optSSECKeyFile     = "sse_c_key_file"    // file with the customer's key: 32 bytes, or their base64
 	optSSECKeyEnv      = "sse_c_key_env"     // name of the environment variable with its base64
+
+	optAbortAfter = "abort_uploads_after" // the age at which unfinished uploads are aborted; 0: never
 )
 
 const (
@@ -35,6 +38,8 @@ const (
 	defaultConnections = 128
 	maxConnections     = 1 << 16
 	defaultRegion      = "us-east-1"
+	// With a sweep in each hour, no upload gets a day old, even if one sweep fails.
+	defaultAbortAfter = 22 * time.Hour
 )
 
 // settings are the parsed URI and options.
@@ -53,10 +58,11 @@ type settings struct {
 	requesterPays   bool
 	sseCKeyFile     string
 	sseCKeyEnv      string
+	abortAfter      time.Duration
 }
 
 func parse(cfg ufs.Config) (settings, error) {
-	s := settings{connections: defaultConnections}
+	s := settings{connections: defaultConnections, abortAfter: defaultAbortAfter}
 	bad := func(format string, args ...any) error {
 		return errs.E(errs.Invalid, "open under-store", cfg.URI, fmt.Errorf(format, args...))
 	}
@@ -74,11 +80,11 @@ func parse(cfg ufs.Config) (settings, error) {
 	}
 	err := ufs.CheckOptions(cfg, optEndpoint, optRegion, optPathStyle, optAnonymous, optProfile,
 		optCredentialsFile, optAccessKeyEnv, optSecretKeyEnv, optSessionTokenEnv, optConnections,
-		optRequesterPays, optSSECKeyFile, optSSECKeyEnv)
+		optRequesterPays, optSSECKeyFile, optSSECKeyEnv, optAbortAfter, ufs.OptionAttributes)
 	if err != nil {
 		return s, err
 	}
-	if err := s.setOptions(cfg.Options); err != nil {
+	if err := errors.Join(s.setOptions(cfg.Options), s.setWriteOptions(cfg.Options)); err != nil {
 		return s, bad("%w", err)
 	}
 	return s, nil
@@ -122,6 +128,20 @@ func (s *settings) setOptions(options map[string]string) error {
 		return errors.New("options requester_pays and anonymous exclude each other: there is nobody to pay")
 	}
 	return s.checkCredentialOptions()
+}
+
+func (s *settings) setWriteOptions(options map[string]string) error {
+	if v := options[ufs.OptionAttributes]; v != "" && v != ufs.AttributesIgnore && v != ufs.AttributesStrict {
+		return fmt.Errorf("option %s: want %s or %s, not %q", ufs.OptionAttributes, ufs.AttributesIgnore, ufs.AttributesStrict, v)
+	}
+	if v := options[optAbortAfter]; v != "" {
+		age, err := time.ParseDuration(v)
+		if err != nil || age < 0 {
+			return fmt.Errorf("option %s: want a duration such as 72h, or 0 for never, not %q", optAbortAfter, v)
+		}
+		s.abortAfter = age
+	}
+	return nil
 }
 
 // parseBool sets to where the option is given.

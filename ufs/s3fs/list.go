@@ -215,7 +215,7 @@ func (l *listing) object(ctx context.Context, pages *pages, p *page, o *object) 
 		return err
 	}
 	l.last = o.key
-	if l.opts.After != "" && path <= l.opts.After {
+	if l.opts.After != "" && path <= l.opts.After || ufs.IsTemp(path) {
 		return nil
 	}
 	dir, marksDir := strings.CutSuffix(rest, "/")

@@ -12,6 +12,7 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go/middleware"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"millrace/internal/errs"
 	"millrace/ufs"
@@ -97,7 +98,7 @@ func (s *Store) statRefused(ctx context.Context, path string, noObject, noDir er
 	in := s.listInput(key, "/", 1) // the object first, if there is one
 	if noDir != nil {
 		// The directory may stand in the list of the one above it.
-		above, _ := splitPath(path)
+		above, _ := ufs.Split(path)
 		in = s.listInput(s.dirKey(above), "/", s.pageSize)
 		if after := key[:len(key)-1]; after > *in.Prefix {
 			in.StartAfter = &after // past most of what sorts before it
@@ -125,16 +126,14 @@ func (s *Store) statRefused(ctx context.Context, path string, noObject, noDir er
 	}
 }
 
-// splitPath returns the directory of a path, and its last component.
-func splitPath(path string) (dir, name string) {
-	if i := strings.LastIndexByte(path, '/'); i >= 0 {
-		return path[:i], path[i+1:]
-	}
-	return "", path
-}
-
 // statObject describes the object whose key the path is.
 func (s *Store) statObject(ctx context.Context, path string) (ufs.Info, error) {
+	info, _, err := s.describe(ctx, path)
+	return info, err
+}
+
+// describe is statObject that returns the headers of the answer too.
+func (s *Store) describe(ctx context.Context, path string) (ufs.Info, http.Header, error) {
 	in := &s3.HeadObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(path)), RequestPayer: s.payer}
 	if k := s.customerKey.current(); k != nil {
 		in.SSECustomerAlgorithm, in.SSECustomerKey, in.SSECustomerKeyMD5 = aws.String(customerAlgorithm), &k.key, &k.md5
@@ -148,13 +147,17 @@ func (s *Store) statObject(ctx context.Context, path string) (ufs.Info, error) {
 				err = why
 			}
 		}
-		return ufs.Info{}, s.fail(ctx, "stat", path, err)
+		return ufs.Info{}, nil, s.fail(ctx, "stat", path, err)
 	}
 	v := version{etag: aws.ToString(out.ETag), modified: aws.ToTime(out.LastModified), length: *out.ContentLength}
 	if v.length == 0 && strings.HasSuffix(path, folderMark) {
-		return ufs.Info{}, errs.E(errs.NotFound, "stat", s.name(path), errors.New("this object marks a directory"))
+		return ufs.Info{}, nil, errs.E(errs.NotFound, "stat", s.name(path), errors.New("this object marks a directory"))
 	}
-	return s.fileInfo(path, v, s.serverTime(out.ResultMetadata)), nil
+	var headers http.Header
+	if raw, ok := awsmiddleware.GetRawResponse(out.ResultMetadata).(*smithyhttp.Response); ok {
+		headers = raw.Header
+	}
+	return s.fileInfo(path, v, s.serverTime(out.ResultMetadata)), headers, nil
 }
 
 // dirExists reports whether any key is below path. The root exists when its

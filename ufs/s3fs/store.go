@@ -45,6 +45,13 @@ type Store struct {
 	dirNotation learned       // and common prefixes
 	now         func() time.Time
 	pause       func(attempt int, err error) (time.Duration, error) // between attempts
+
+	writable   bool
+	sender     *sender
+	abortAfter time.Duration // the age of the uploads that Sweep aborts; 0: none
+	wholeLimit int64         // the most bytes of one PUT or copy
+	// What the server does with each kind of request.
+	puts, uploads, copies, deletes *finding
 }
 
 var _ ufs.Opener = Open
@@ -78,7 +85,13 @@ func open(ctx context.Context, cfg ufs.Config) (*Store, error) {
 		bodies:    bodies{most: maxPageBody},
 		now:       time.Now,
 		pause:     backoff,
+
+		writable:   ufs.Writable(cfg.Options),
+		abortAfter: set.abortAfter,
+		wholeLimit: maxPartSize,
 	}
+	s.puts, s.uploads = s.onTrial((*trial).puts), s.onTrial((*trial).uploads)
+	s.copies, s.deletes = s.onTrial((*trial).copies), s.onTrial((*trial).deletes)
 	if err := s.setAccess(set); err != nil {
 		return nil, errs.E(errs.Invalid, "open under-store", cfg.URI, err)
 	}
@@ -86,16 +99,17 @@ func open(ctx context.Context, cfg ufs.Config) (*Store, error) {
 		s.prefix = set.prefix + "/"
 	}
 	tuneTransport(s.transport, set.connections)
-	s.guard = &stallGuard{next: s.transport, limit: stallTimeout}
-	var rt http.RoundTripper = s.guard
-	if cfg.Observer != nil {
-		rt = &observed{next: rt, observer: cfg.Observer}
-	}
 	limits, err := ufs.ParseLimits(cfg.Options)
 	if err != nil {
 		return nil, errs.Wrap(err, "open under-store", cfg.URI)
 	}
 	s.limiter = ufslimit.New(limits)
+	s.sender = newSender(s.transport, s.limiter)
+	s.guard = &stallGuard{next: s.sender, limit: stallTimeout}
+	var rt http.RoundTripper = s.guard
+	if cfg.Observer != nil {
+		rt = &observed{next: rt, observer: cfg.Observer}
+	}
 	if !set.anonymous {
 		opened, isFirst := time.Now(), true
 		s.keys = newKeys(ctx, func(ctx context.Context) (origin, error) {
@@ -236,6 +250,7 @@ func (s *Store) Close() error {
 		s.keys.close()
 	}
 	s.transport.CloseIdleConnections()
+	s.sender.patient.CloseIdleConnections()
 	return nil
 }
 

@@ -21,6 +21,7 @@ const (
 	dialTimeout   = 5 * time.Second
 	tlsTimeout    = 10 * time.Second
 	headerTimeout = 30 * time.Second // from the request's end to the answer's head
+	copyTimeout   = 10 * time.Minute // the same for a copy, and for the completion of an upload
 	idleTimeout   = 90 * time.Second // how long an unused connection is kept
 )
 
@@ -144,15 +145,29 @@ const (
 	opList = "list"
 )
 
+// operationOf returns what observers are told of a request.
+func operationOf(req *http.Request) string {
+	switch query := req.URL.Query(); {
+	case req.Method == http.MethodHead:
+		return opHead
+	case req.Method == http.MethodGet && (query.Has("list-type") || query.Has("uploads")):
+		return opList
+	case req.Method == http.MethodGet:
+		return opGet
+	case req.Header.Get(copySourceHeader) != "":
+		return ufs.OpCopy
+	case req.Method == http.MethodPut:
+		return ufs.OpPut
+	case req.Method == http.MethodDelete && !query.Has("uploadId"):
+		return ufs.OpDelete
+	default:
+		return ufs.OpUpload
+	}
+}
+
 // RoundTrip does one attempt.
 func (o *observed) RoundTrip(req *http.Request) (*http.Response, error) {
-	op := opGet
-	switch {
-	case req.Method == http.MethodHead:
-		op = opHead
-	case req.URL.Query().Has("list-type"):
-		op = opList
-	}
+	op := operationOf(req)
 	o.observer.Request(op)
 	resp, err := o.next.RoundTrip(req)
 	if err != nil {

@@ -6,6 +6,7 @@
 package ufsfault
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"iter"
@@ -15,7 +16,8 @@ import (
 	"millrace/ufs"
 )
 
-// The operations that a hook is asked about.
+// The operations that a hook is asked about. Those of ufs.Writer, ufs.Uploader and
+// ufs.Attributes have the names of their methods, such as "Put".
 const (
 	OpStat = "stat"
 	OpList = "list"
@@ -39,6 +41,8 @@ type Fault struct {
 	// After lets so many bytes of a read, or entries of a list, pass before
 	// Err.
 	After int64
+	// Done lets a write have its effect before Err, as when its answer is lost.
+	Done bool
 }
 
 // Store is an under-store with faults. It is safe for concurrent use if its
@@ -57,6 +61,20 @@ func New(next ufs.Store, hook func(Call) Fault) *Store {
 
 // Unwrap returns the store without faults.
 func (s *Store) Unwrap() ufs.Store { return s.next }
+
+// As gives writes their faults; see ufs.As.
+func (s *Store) As(target any) bool {
+	return ufs.Intercept(s.next, target, func(ctx context.Context, c *ufs.Call, do func() error) error {
+		f := s.hook(Call{Op: c.Method, Path: c.Path})
+		if err := f.wait(ctx); err != nil {
+			return errs.Wrap(err, c.Method, c.Path)
+		}
+		if f.Err != nil && !f.Done {
+			return f.Err
+		}
+		return cmp.Or(do(), f.Err)
+	})
+}
 
 // Close closes the wrapped store.
 func (s *Store) Close() error { return s.next.Close() }

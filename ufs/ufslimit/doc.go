@@ -1,6 +1,6 @@
 // Package ufslimit holds an under-store to ufs.Limits: so many bytes of files
-// and so many requests a second, all readers of the mount in this process
-// together. Each process that opens the under-store has limits of its own.
+// and so many requests a second, all readers and writers of the mount in this
+// process together. Each process that opens the under-store has limits of its own.
 //
 // A Limiter is what does the waiting. A kind of under-store that makes several
 // requests per call, or repeats them, asks it before each; Wrap is for those of

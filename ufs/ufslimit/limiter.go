@@ -65,6 +65,26 @@ func (l *Limiter) Body(ctx context.Context, body io.ReadCloser, name string) io.
 	return &limitedBody{ReadCloser: body, ctx: ctx, limiter: l, name: name}
 }
 
+// Source returns the body of a file that is written, held to the bandwidth.
+func (l *Limiter) Source(ctx context.Context, body io.ReaderAt) io.ReaderAt {
+	if l == nil || l.bytes == nil {
+		return body
+	}
+	return readerAtFunc(func(p []byte, offset int64) (int, error) {
+		for left := len(p); left > 0; left -= l.piece {
+			if err := pay(ctx, l.bytes, min(left, l.piece), ufs.OptionMaxBandwidth); err != nil {
+				return 0, err
+			}
+		}
+		return body.ReadAt(p, offset)
+	})
+}
+
+type readerAtFunc func(p []byte, offset int64) (int, error)
+
+// ReadAt calls f.
+func (f readerAtFunc) ReadAt(p []byte, offset int64) (int, error) { return f(p, offset) }
+
 // pay takes n of what r gives out, when it is there.
 func pay(ctx context.Context, r *rate.Limiter, n int, option string) error {
 	if err := ctx.Err(); err != nil {

@@ -19,7 +19,7 @@ type Store struct {
 
 var _ ufs.Store = (*Store)(nil)
 
-// Wrap holds next to limits: each Stat, List and Read is a request. It returns
+// Wrap holds next to limits: each call is a request. It returns
 // next itself when limits bound nothing.
 func Wrap(next ufs.Store, limits ufs.Limits) ufs.Store {
 	limiter := New(limits)
@@ -31,6 +31,17 @@ func Wrap(next ufs.Store, limits ufs.Limits) ufs.Store {
 
 // Unwrap returns the store without limits.
 func (s *Store) Unwrap() ufs.Store { return s.next }
+
+// As holds writes to the limits too; see ufs.As.
+func (s *Store) As(target any) bool {
+	return ufs.Intercept(s.next, target, func(ctx context.Context, c *ufs.Call, do func() error) error {
+		if err := s.limiter.Request(ctx); err != nil {
+			return errs.Wrap(err, "change", c.Path)
+		}
+		c.Body = s.limiter.Source(ctx, c.Body)
+		return do()
+	})
+}
 
 // Close closes the wrapped store.
 func (s *Store) Close() error { return s.next.Close() }
