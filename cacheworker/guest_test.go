@@ -159,7 +159,8 @@ func opRules(ctx context.Context, c *blockio.Conn, tk *block.Ticket, h uint32, p
 		"Touch":             {needsAnyPath, 0, func() error { return c.Touch(ctx, []blockio.Touch{{FileID: tk.FileID, Count: 1}}) }},
 		"Recalls":           {needsNothing, blockio.FeatureRecalls, func() error { return second(c.Recalls(ctx, 0)) }},
 		"Pass":              {needsNothing, blockio.FeaturePass, func() error { return c.ShowPass(ctx, pass) }},
-		"Close":             {}, "Cancel": {}, "Write": {}, "Data": {}, "End": {},
+		"Write":             {}, // see TestWritesNeedTheirGrant
+		"Close":             {}, "Cancel": {}, "Data": {}, "End": {},
 	}
 }
 

@@ -1,0 +1,217 @@
+package writes
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/durable"
+	"millrace/internal/errs"
+	"millrace/internal/vfs"
+	"millrace/internal/wait"
+	"millrace/ufs"
+	"millrace/ufs/localfs"
+)
+
+// These tests are about time, on a local directory. Parts, S3 and real processes are in
+// test/cluster.
+
+// rig is a service, its host, and an under-store whose Put can be delayed.
+type rig struct {
+	Host
+	ufs.Writer
+
+	t        *testing.T
+	s        *Service
+	dir      string
+	store    ufs.Store
+	delay    time.Duration
+	noLeader atomic.Bool
+	told     atomic.Int32
+}
+
+func withRig(t *testing.T, test func(*testing.T, *rig)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		r := &rig{t: t, dir: t.TempDir()}
+		var err error
+		if r.store, err = localfs.Open(t.Context(), ufs.Config{URI: "file://" + r.dir, Options: map[string]string{ufs.OptionWrite: ufs.WriteThrough}}); err != nil {
+			t.Fatal(err)
+		}
+		defer r.store.Close()
+		r.Writer, _ = ufs.As[ufs.Writer](r.store)
+		disk := durable.Config{FS: vfs.NewMem(1<<30, 100), Dir: "/drafts", Capacity: 1 << 20}
+		if r.s, err = New(disk, time.Minute, r, slog.New(slog.DiscardHandler), prometheus.NewRegistry()); err != nil {
+			t.Fatal(err)
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		var g sync.WaitGroup
+		defer g.Wait()
+		defer stop()
+		g.Go(func() { r.s.Run(ctx) })
+		test(t, r)
+	})
+}
+
+func (r *rig) Store(context.Context, uint64) (ufs.Store, func(), error) {
+	return struct {
+		ufs.Store
+		ufs.Writer
+	}{r.store, r}, func() {}, nil
+}
+
+func (r *rig) Put(ctx context.Context, d ufs.Draft, over string, body io.ReaderAt, size int64) (ufs.Info, error) {
+	if err := wait.For(ctx, r.delay); err != nil {
+		return ufs.Info{}, err
+	}
+	return r.Writer.Put(ctx, d, over, body, size)
+}
+
+func (r *rig) Committed(_ context.Context, paths []string) error {
+	if r.noLeader.Load() {
+		return errs.NotLeader
+	}
+	r.told.Add(int32(len(paths)))
+	return nil
+}
+
+func (*rig) LoadLater(*block.Ticket) {}
+
+// once sends a request about the file of a name.
+func (r *rig) once(name string, in *api.DraftRequest, data string) error {
+	in.Id, in.Path = strings.Repeat(name, 16), []byte("/"+name)
+	reply, err := r.s.Do(r.t.Context(), Target{&api.UFSMount{Id: 1, BlockSize: block.DefaultBlockSize}, name}, in, []byte(data))
+	switch {
+	case reply.GetPending():
+		return errPending
+	case len(reply.GetFailure()) > 0:
+		return errors.New(string(reply.GetFailure()))
+	}
+	return err
+}
+
+func commitWithin(d time.Duration) *api.DraftRequest {
+	return &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_COMMIT, Number: 1, Commit: &api.DraftCommit{UntilMs: time.Now().Add(d).UnixMilli()}}
+}
+
+func (r *rig) write(name, data string) error {
+	return r.once(name, &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_WRITE, Number: 1}, data)
+}
+
+func (r *rig) commit(name string) error {
+	for {
+		if err := r.once(name, commitWithin(20*time.Second), ""); !errors.Is(err, errPending) {
+			return err
+		}
+	}
+}
+
+// says wants an error with a text, or none without.
+func (r *rig) says(err error, text string) {
+	r.t.Helper()
+	if (err == nil) != (text == "") || err != nil && !strings.Contains(err.Error(), text) {
+		r.t.Fatalf("got %v, want %q", err, text)
+	}
+}
+
+// endsWith wants the file a to have a content in the long run, and no draft to be left.
+func (r *rig) endsWith(want string) {
+	r.t.Helper()
+	time.Sleep(2 * idleLife)
+	if got, _ := os.ReadFile(filepath.Join(r.dir, "a")); string(got) != want || len(r.s.all()) > 0 || r.s.disk.Used() > 0 {
+		r.t.Errorf("the file has %.20q, want %.20q; %d drafts take %d bytes", got, want, len(r.s.all()), r.s.disk.Used())
+	}
+}
+
+func TestRepeatedCommitDoesNotWriteAgain(t *testing.T) {
+	withRig(t, func(_ *testing.T, r *rig) {
+		r.says(errors.Join(r.write("a", "ours"), r.commit("a"), os.WriteFile(filepath.Join(r.dir, "a"), []byte("theirs"), 0o600)), "")
+		synctest.Wait()
+		r.says(r.commit("a"), "")
+		r.says(r.write("a", "ours"), "lost")
+		r.endsWith("theirs")
+	})
+}
+
+func TestStuckCommitFailsForGood(t *testing.T) {
+	withRig(t, func(_ *testing.T, r *rig) {
+		r.delay = 70 * time.Second
+		r.says(errors.Join(r.write("a", "x"), r.commit("a")), "no progress for 1m0s")
+		r.delay = 0
+		r.says(r.commit("a"), "no progress")
+		r.endsWith("")
+	})
+}
+
+func TestCommitEndsWithItsWriter(t *testing.T) {
+	for _, wanted := range []time.Duration{-time.Second, 20 * time.Second} {
+		withRig(t, func(_ *testing.T, r *rig) {
+			r.delay = wanted + time.Second/2
+			r.says(errors.Join(r.write("a", "x"), r.once("a", commitWithin(wanted), "")), errPending.Error())
+			r.endsWith("")
+		})
+	}
+}
+
+func TestDraftLivesAsLongAsItsWriter(t *testing.T) {
+	withRig(t, func(_ *testing.T, r *rig) {
+		r.says(errors.Join(r.write("a", "kept"), r.write("b", "forgotten")), "")
+		for range 4 {
+			time.Sleep(idleLife / 2)
+			r.says(r.once("a", &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_KEEP}, ""), "")
+		}
+		r.says(r.commit("a"), "")
+		r.says(r.commit("b"), "lost")
+		r.endsWith("kept")
+	})
+}
+
+func TestWritesWaitForUploadsAlone(t *testing.T) {
+	withRig(t, func(_ *testing.T, r *rig) {
+		half := strings.Repeat("x", 600<<10)
+		r.delay = 10 * time.Second
+		r.says(r.write("a", half), "")
+		r.says(r.write("b", half), "worker.drafts_capacity")
+		r.says(r.once("a", commitWithin(time.Minute), ""), errPending.Error())
+		r.says(r.write("b", half), errPending.Error())
+		r.says(r.commit("a"), "")
+		synctest.Wait()
+		r.says(r.write("b", half), "")
+		r.endsWith(half)
+	})
+}
+
+func TestLeaderIsToldWhenThereIsOne(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		t.Helper()
+		r.noLeader.Store(true)
+		r.says(errors.Join(r.write("a", "x"), r.commit("a")), "the under-store has the file")
+		r.noLeader.Store(false)
+		if r.endsWith("x"); r.told.Load() != 1 {
+			t.Errorf("told of %d files", r.told.Load())
+		}
+	})
+}
+
+func TestPartsCoverTheLargestFile(t *testing.T) {
+	for off, want := int64(0), 1; off < block.MaxWritten; want++ {
+		number, e := partAt(off)
+		if last, _ := partAt(e.End() - 1); number != want || last != want || e.Offset != off || number > 10_000 || e.Length > 5<<30 {
+			t.Fatalf("at %d: part %d, %v", off, number, e)
+		}
+		off = e.End()
+	}
+}
