@@ -1,0 +1,39 @@
+package main
+
+import (
+	"github.com/spf13/cobra"
+
+	"millrace/client"
+)
+
+func (a *app) mkdirCommand() *cobra.Command {
+	var o client.MkdirOptions
+	c := &cobra.Command{
+		Use:   "mkdir PATH...",
+		Short: "Make directories in an under-store that has write=through",
+		Args:  cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			s, err := a.connect(cmd, pathArgs(args)...)
+			if err != nil {
+				return err
+			}
+			f := a.failures()
+			f.each(cmd.Context(), s, args, func(p string) error {
+				e, err := s.Mkdir(cmd.Context(), p, o)
+				if err != nil || a.output != "json" {
+					return err
+				}
+				return a.jsonLine(struct {
+					client.Info
+
+					Raw string `json:"path_base64,omitempty"`
+				}{e.Info(), rawPath(p)})
+			})
+			f.add(s.Close())
+			return f.end()
+		},
+	}
+	c.Flags().BoolVarP(&o.Parents, "parents", "p", false, "make the directories above too, and accept one that exists")
+	a.outputFlag(c.Flags())
+	return c
+}
