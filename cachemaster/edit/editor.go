@@ -41,8 +41,9 @@ type Editor struct {
 type outcomeKey struct{ id, path, to string }
 
 type outcome struct {
-	info ufs.Info
-	err  error
+	info     ufs.Info
+	err      error
+	notBegun bool // the under-store is untouched, whatever the caller was told
 }
 
 // New makes an editor, and starts nothing.
@@ -58,6 +59,7 @@ func New(ns *namespace.Namespace, stores *namespace.Stores, now func() time.Time
 // under-stores, whose paths are given, without having told anybody.
 func (e *Editor) TakeOver(writable []string) {
 	e.reserved.endAll()
+	e.outcomes.Purge() // what was not begun here may have been made there
 	e.changed(nil, writable)
 }
 
@@ -97,25 +99,18 @@ func (e *Editor) Do(ctx context.Context, r Request, announce func(Found) error) 
 	}
 	defer unlock()
 
-	key := outcomeKey{r.ID, r.Path, r.To}
-	o, repeated := e.outcomes.Get(key)
-	if !repeated {
-		o.info, o.err = c.run(ctx, func(f Found) error {
-			silence := time.AfterFunc(callerPatience, unlock)
-			if err := announce(f); !silence.Stop() || err != nil {
-				return refuse(errs.Unavailable, "the client did not confirm the change")
-			}
-			return nil
-		})
-		if !namespace.Passing(o.err) {
-			e.outcomes.Add(key, o)
+	o := c.once(ctx, func(f Found) error {
+		silence := time.AfterFunc(callerPatience, unlock)
+		if err := announce(f); !silence.Stop() || err != nil {
+			return refuse(errs.Unavailable, "the client did not confirm the change")
 		}
-	}
+		return nil
+	})
 	if o.err != nil || !exists(o.info) {
 		return nil, o.err
 	}
 	f := e.ns.Describe(at.Mount, o.info)
-	if repeated || !c.acted {
+	if !c.acted {
 		f.Valid = 0 // it may be old
 	}
 	return &f, nil
@@ -139,6 +134,25 @@ type plan struct {
 	act func() (ufs.Info, error)
 }
 
+// once runs the change, unless it has been answered before.
+func (c *change) once(ctx context.Context, announce func(Found) error) outcome {
+	switch o, known := c.e.outcomes.Get(c.key()); {
+	case o.notBegun:
+		c.Found = nil
+	case known:
+		return o
+	case c.Found == nil:
+		c.e.outcomes.Add(c.key(), outcome{notBegun: true})
+	}
+	var o outcome
+	if o.info, o.err = c.run(ctx, announce); !namespace.Passing(o.err) {
+		c.e.outcomes.Add(c.key(), o)
+	}
+	return o
+}
+
+func (c *change) key() outcomeKey { return outcomeKey{c.ID, c.Path, c.To} }
+
 func (c *change) run(ctx context.Context, announce func(Found) error) (ufs.Info, error) {
 	if c.Found != nil { // an earlier leader may have gone on after this one took over
 		defer c.e.changed(nil, c.paths())
@@ -152,6 +166,7 @@ func (c *change) run(ctx context.Context, announce func(Found) error) (ufs.Info,
 			return ufs.Info{}, err
 		}
 		c.acted = true
+		c.e.outcomes.Remove(c.key())
 		info, err := p.act()
 		if c.attrs != nil && c.Op != SetAttr { // the times of the directories have changed
 			for _, name := range c.paths() {

@@ -65,7 +65,9 @@ func (c *change) remove(ctx context.Context, what ufs.Info) (plan, error) {
 	}
 	return plan{what, func() (ufs.Info, error) {
 		err := c.store.Remove(ctx, what, c.Prune)
-		if !errors.Is(err, errs.NotEmpty) {
+		if errors.Is(err, errs.NotEmpty) {
+			c.e.ns.Wrote(c.paths(), nil) // its cached listing may lack what is in the way
+		} else {
 			c.touched(what)
 			c.pruned(ctx)
 		}

@@ -91,7 +91,7 @@ func (c *change) resumeRename(ctx context.Context, from, to ufs.Info) (done bool
 		return true, nil
 	case stays: // or, of a directory, another one has taken its name
 		return c.Found.resembles(to) && !c.Found.resembles(from), nil
-	case madeBy == c.ID, c.Found.resembles(to), c.Found.Dir && isDir(to):
+	case madeBy == c.ID, c.attrs != nil && c.Found.resembles(to), c.Found.Dir && isDir(to):
 		return true, nil
 	}
 	return false, refuse(errs.Unknown, "the rename was interrupted and others have changed the names since, so it may or may not have been made").

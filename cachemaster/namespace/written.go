@@ -19,7 +19,7 @@ import (
 const rootPatience = 2 * time.Second
 
 // StrictAttr reports whether m refuses changes of attributes that it does not keep.
-func StrictAttr(m fsm.Mount) bool { return m.Options["attributes"] == "strict" }
+func StrictAttr(m fsm.Mount) bool { return m.Options[ufs.OptionAttributes] == ufs.AttributesStrict }
 
 // isFileSystem reports whether the directories of m have times and attributes.
 func isFileSystem(m fsm.Mount) bool {

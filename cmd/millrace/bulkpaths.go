@@ -80,14 +80,11 @@ func (b *bulk) isDirectory(ctx context.Context, p string) (bool, error) {
 	return err == nil && e.Dir, err
 }
 
-// liesIn compares paths or URIs by whole names.
-func liesIn(p, dir string) bool { return strings.HasPrefix(p+"/", strings.TrimSuffix(dir, "/")+"/") }
-
 // uriOf returns where a path is in its under-store. Two paths may have the same URI.
 func uriOf(mounts []client.UFSMount, p string) string {
 	var at client.UFSMount
 	for _, m := range mounts {
-		if liesIn(p, m.Path) && len(m.Path) > len(at.Path) {
+		if atOrBelow(p, m.Path) && len(m.Path) > len(at.Path) {
 			at = m
 		}
 	}

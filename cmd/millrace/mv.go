@@ -81,7 +81,7 @@ func (m *mover) move(ctx context.Context, sources []string, dst string, slash bo
 // checkApart refuses to copy between two bindings of the same place, where removing the
 // source would remove the copy.
 func (m *mover) checkApart(from, to string) error {
-	if a, b := uriOf(m.mounts, from), uriOf(m.mounts, to); liesIn(a, b) || liesIn(b, a) {
+	if a, b := uriOf(m.mounts, from), uriOf(m.mounts, to); atOrBelow(a, b) || atOrBelow(b, a) {
 		return errs.E(errs.Invalid, "move", from, fmt.Errorf("it is %s, and %s is %s: these overlap", a, to, b))
 	}
 	return nil

@@ -104,7 +104,7 @@ func (p *putter) checkOutside(ctx context.Context, src, dst string) error {
 	if err != nil {
 		return err
 	}
-	if place, mounted := fuse.Lookup(src); mounted && liesIn(dst, place.Path) || liesIn(uriOf(mounts, dst), "file://"+local) {
+	if place, mounted := fuse.Lookup(src); mounted && atOrBelow(dst, place.Path) || atOrBelow(uriOf(mounts, dst), "file://"+local) {
 		return errs.E(errs.Invalid, "put", src, errors.New("a directory cannot be copied into itself"))
 	}
 	return nil

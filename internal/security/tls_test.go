@@ -2,6 +2,7 @@ package security_test
 
 import (
 	"bufio"
+	"encoding/asn1"
 	"fmt"
 	"io"
 	"log/slog"
@@ -173,11 +174,23 @@ func TestPass(t *testing.T) {
 		a := securitytest.New(t)
 		worker := a.Transport(security.Worker, "w")
 		want := security.Pass{Rights: access.Rights{Name: "ann", Grants: []access.Grant{{Level: access.Read, Path: "/\xff"}}}, Expiry: time.Now().Add(security.PassLife)}
+		want.Rights.Grants = append(want.Rights.Grants, access.Grant{Level: access.Write, Path: "/w"})
 		sign := func(by security.Transport) []byte { b, err := by.SignPass(want); must(t, err); return b }
 		refusal := func(b []byte) error { _, err := worker.VerifyPass(b); return err }
 		pass := sign(a.Transport(security.Master, "m"))
 		if got, err := worker.VerifyPass(pass); err != nil || !cmp.Equal(got, want) {
 			t.Errorf("%+v, %v", got, err)
+		}
+		var signed struct{ Content []byte }
+		var older struct { // as workers read it that know no writes
+			Name   []byte
+			Paths  [][]byte
+			Expiry int64
+		}
+		_, err := asn1.Unmarshal(pass, &signed)
+		must(t, err)
+		if _, err := asn1.Unmarshal(signed.Content, &older); err != nil || len(older.Paths) != 2 || older.Expiry != want.Expiry.UnixMilli() {
+			t.Errorf("an older worker reads %+v, %v", older, err)
 		}
 		for i := range pass {
 			altered := slices.Clone(pass)

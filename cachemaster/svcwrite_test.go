@@ -1,0 +1,168 @@
+package cachemaster
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"slices"
+	"sync/atomic"
+	"testing"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/internal/access"
+	"millrace/internal/errs"
+	"millrace/internal/feature"
+	"millrace/internal/security"
+	"millrace/ufs"
+	"millrace/ufs/localfs"
+)
+
+func writeThrough() map[string]string { return map[string]string{ufs.OptionWrite: ufs.WriteThrough} }
+
+func (c *cluster) edit(t *testing.T, r *api.EditRequest) error {
+	t.Helper()
+	stream, err := api.NewWriteServiceClient(c.conn).Edit(t.Context())
+	for r.Id = rand.Text(); err == nil; r = new(api.EditRequest) {
+		_ = stream.Send(r) // the answer says what went wrong
+		var reply *api.EditReply
+		if reply, err = stream.Recv(); reply.GetFound() == nil {
+			break
+		}
+	}
+	return err
+}
+
+// triedStore is a local directory that counts looks and sweeps, and whose probe warns.
+type triedStore struct {
+	ufs.Store
+	ufs.Uploader
+
+	looks, sweeps atomic.Int64
+}
+
+type warningWriter struct {
+	*triedStore
+	ufs.Writer
+}
+
+func (s *triedStore) Sweep(context.Context) (int, error) { return int(s.sweeps.Add(1)), nil }
+
+func (s *triedStore) Stat(ctx context.Context, p string) (ufs.Info, error) {
+	s.looks.Add(1)
+	return s.Store.Stat(ctx, p)
+}
+
+func (warningWriter) Probe(context.Context) ([]string, error) { return []string{"no conditions"}, nil }
+
+func TestWritableUnderStore(t *testing.T) {
+	t.Parallel()
+	s, ctx := &triedStore{}, t.Context()
+	open := func(ctx context.Context, cfg ufs.Config) (_ ufs.Store, err error) {
+		s.Store, err = localfs.Open(ctx, cfg)
+		w, _ := ufs.As[ufs.Writer](s.Store)
+		return warningWriter{s, w}, err
+	}
+	c := startWith(t, Deps{UFS: ufs.Registry{"file": open}, GRPC: listen(t), Raft: listen(t), DataDir: t.TempDir()}, testConfig())
+	eventually(t, "the master leads", func() bool { return c.m.Ready() == nil })
+	added, err := c.ufs.AddUFS(ctx, &api.AddUFSRequest{Path: []byte("/w"), Uri: "file://" + t.TempDir(), Options: writeThrough()})
+	if err != nil || !slices.Equal(added.GetWarnings(), []string{"no conditions"}) {
+		t.Fatalf("%v, %v", added, err)
+	}
+	follower, _ := c.followNotices(t, "mount", 0)
+	if err := c.edit(t, &api.EditRequest{Op: api.EditOp_EDIT_OP_MKDIR, Path: []byte("/w/d")}); err != nil {
+		t.Fatal(err)
+	}
+	follower.want(t, "[/w/d] []")
+
+	// The notice has not cost the leader what it knows of the new directory.
+	looks, writes := s.looks.Load(), api.NewWriteServiceClient(c.conn)
+	const files = 300
+	for i := range files {
+		p := fmt.Append(nil, "/w/d/", i)
+		if r, err := writes.OpenWrite(ctx, &api.OpenWriteRequest{Path: p}); err != nil || r.GetMountId() != added.GetMount().GetId() {
+			t.Fatalf("%v, %v", r, err)
+		}
+		if _, err := writes.Committed(ctx, &api.CommittedRequest{Paths: [][]byte{p}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	eventually(t, "all files are in notices", func() bool {
+		paths, _ := c.m.store.State().Notices.Since(0)
+		return len(paths) == files+1
+	})
+	if more, notices := s.looks.Load()-looks, len(c.m.store.State().Notices.Log); more > 0 || notices > files/2 {
+		t.Errorf("%d looks and %d notices for %d files", more, notices, files)
+	}
+	eventually(t, "uploads are swept again and again", func() bool {
+		c.clock.advance(sweepEvery)
+		return s.sweeps.Load() >= 2
+	})
+}
+
+func TestNewLeaderCoversLostNotices(t *testing.T) {
+	t.Parallel()
+	g := newGroup(t, 1, 1)
+	g.deps[0].UFS["file"] = localfs.Open
+	g.start(0)
+	_, c := g.leader()
+	_, err := c.ufs.AddUFS(t.Context(), &api.AddUFSRequest{Path: []byte("/r"), Uri: "mem://a", Options: writeThrough()})
+	wantKind(t, "a store that cannot write", err, errs.Unsupported)
+	if c.m.store.State().Uses(feature.Writes) {
+		t.Error("a refusal has closed the way back")
+	}
+	c.mount(t, "/r", "mem://a", nil)
+	c.mount(t, "/w", "file://"+t.TempDir(), writeThrough())
+	g.stop(0)
+	c = g.start(0)
+	eventually(t, "the writable tree is posted", func() bool {
+		_, trees := c.m.store.State().Notices.Since(0)
+		return slices.Equal(trees, []string{"/w"})
+	})
+}
+
+func TestUnpostedFitsOneNotice(t *testing.T) {
+	t.Parallel()
+	u := newUnposted()
+	u.add(nil, []string{"/w/tree"})
+	for i := range 3 * fsm.MaxNoticePaths {
+		u.add([]string{fmt.Sprint("/w/d/", i)}, nil)
+	}
+	paths, trees := u.take()
+	if len(paths) > fsm.MaxNoticePaths || !slices.Equal(distinctPaths(trees), []string{"/w/d", "/w/tree"}) {
+		t.Errorf("%d paths and the trees %v", len(paths), trees)
+	}
+}
+
+func TestWriteGrants(t *testing.T) {
+	t.Parallel()
+	g, dir := startGuarded(t, security.Required), t.TempDir()
+	g.m.deps.UFS["file"] = localfs.Open
+	g.ok(nil, os.Chmod(dir, 0o750))
+	g.mount(t, "/w", "file://"+dir, writeThrough())
+	ann := g.user("ann", access.Write, "/w/a")
+	g.grant("ann", access.Read, "/")
+	do := func(op api.EditOp, p, to string) error {
+		return ann.edit(t, &api.EditRequest{Op: op, Path: []byte(p), To: []byte(to)})
+	}
+	wantKind(t, "a link in place of her directory", do(api.EditOp_EDIT_OP_SYMLINK, "/w/a", "b"), errs.Permission)
+	g.ok(nil, do(api.EditOp_EDIT_OP_MKDIR, "/w/a", ""))
+	g.ok(nil, do(api.EditOp_EDIT_OP_SYMLINK, "/w/a/l", "sub/f"))
+	wantKind(t, "a link upward", do(api.EditOp_EDIT_OP_SYMLINK, "/w/a/m", "../b"), errs.Permission)
+	wantKind(t, "a rename out of her grant", do(api.EditOp_EDIT_OP_RENAME, "/w/a/l", "/w/l"), errs.Permission)
+
+	entry := func(c *cluster, p string) *api.Entry {
+		r, err := c.ns.Stat(t.Context(), &api.StatRequest{Path: []byte(p)})
+		g.ok(nil, err)
+		return r.GetEntry()
+	}
+	if root := entry(g.cluster, "/w"); !root.GetWritable() || root.GetAttr().GetMode() != 0o750 {
+		t.Errorf("the root is %v", root)
+	}
+	for p, want := range map[string]bool{"/": false, "/w": false, "/w/a": true, "/w/a/l": true} {
+		if e := entry(ann, p); e.GetWritable() != want {
+			t.Errorf("she is told %v", e)
+		}
+	}
+}

@@ -1,0 +1,65 @@
+package client
+
+import (
+	"errors"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"millrace/api"
+	"millrace/internal/errs"
+	"millrace/internal/rpcconn"
+	"millrace/internal/security"
+)
+
+// interruptedEditor is a leader that fails after it has begun a change, and answers the
+// repetition that tells it so.
+type interruptedEditor struct {
+	api.UnimplementedWriteServiceServer
+}
+
+func (interruptedEditor) Edit(s grpc.BidiStreamingServer[api.EditRequest, api.EditReply]) error {
+	r, err := s.Recv()
+	if err != nil {
+		return err
+	}
+	if string(r.GetFound().GetTag()) == r.GetId() {
+		return s.Send(&api.EditReply{})
+	}
+	if err := s.Send(&api.EditReply{Found: &api.EditFound{Tag: []byte(r.GetId())}}); err != nil {
+		return err
+	}
+	_, err = s.Recv()
+	return errors.Join(err, errs.Unavailable)
+}
+
+func TestEditIsRepeatedWithWhatWasFound(t *testing.T) {
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := grpc.NewServer(rpcconn.ServerOptions(security.Transport{})...)
+	api.RegisterWriteServiceServer(s, interruptedEditor{})
+	var wg sync.WaitGroup
+	wg.Go(func() { _ = s.Serve(l) })
+	defer wg.Wait()
+	defer s.Stop()
+	c := dial(t, []string{l.Addr().String()})
+	known := &Entry{Path: "/f", Asked: time.Now(), ValidUntil: time.Now().Add(time.Hour)}
+	if err := c.Remove(t.Context(), "/f", RemoveOptions{}); err != nil || c.current(known, time.Now()) {
+		t.Errorf("it failed, or the client still believes in the file: %v", err)
+	}
+}
+
+func TestEditAtOlderMaster(t *testing.T) {
+	m := newFakeMaster()
+	m.serve(t, "127.0.0.1:0")
+	_, err := dial(t, []string{m.addr}).Mkdir(t.Context(), "/d", MkdirOptions{})
+	if !errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), "upgrade all masters") {
+		t.Error(err)
+	}
+}
