@@ -40,7 +40,7 @@ type abilities struct {
 	absent   support // If-None-Match
 	match    support // If-Match
 	source   support // If-Match on the source of a copy
-	checksum bool    // it takes a CRC32C behind the body
+	checksum checksum
 }
 
 func (a abilities) guards() bool       { return a.absent == honored && a.match == honored }

@@ -1,6 +1,7 @@
 package s3fs
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/binary"
@@ -15,8 +16,7 @@ import (
 	"millrace/ufs/ufslimit"
 )
 
-// A body is read and sent in chunks. With a checksum they are framed as "aws-chunked",
-// which puts the checksum behind them, so that the body is read only once.
+// A body is read and sent in chunks. With a trailing checksum they are framed as "aws-chunked".
 const (
 	chunkSize = 256 << 10
 	frameSize = chunkSize + 128 // with room for the chunk's head and the trailer
@@ -24,6 +24,24 @@ const (
 	checksumHeader = "x-amz-checksum-crc32c"
 	lineEnd        = "\r\n"
 )
+
+// checksum says where the CRC32C of a body is sent. It does more than find damage: some
+// servers store what has arrived of a body that was cut off, unless they have its checksum.
+type checksum uint8
+
+const (
+	leading   checksum = iota // in a header, for which the body is read twice
+	trailing                  // behind the body
+	unchecked                 // nowhere
+)
+
+// lesser returns what to try when a server does not understand c.
+func (c checksum) lesser() checksum {
+	if c == trailing {
+		return leading
+	}
+	return unchecked
+}
 
 // frames lends buffers for one chunk.
 type frames struct{ pool sync.Pool }
@@ -40,7 +58,8 @@ func (f *frames) get() *[frameSize]byte {
 type payload struct {
 	body     io.ReaderAt
 	size     int64
-	checksum bool
+	checksum checksum
+	frames   *frames
 
 	// mu guards what follows, and the readers: the transport may still be reading when
 	// the answer has come.
@@ -53,29 +72,37 @@ type payloadKey struct{}
 
 func chunkHead(n int64) string { return strconv.FormatInt(n, 16) + lineEnd }
 
+func sumText(sum uint32) string {
+	return base64.StdEncoding.EncodeToString(binary.BigEndian.AppendUint32(nil, sum))
+}
+
 func trailer(sum uint32) string {
-	text := base64.StdEncoding.EncodeToString(binary.BigEndian.AppendUint32(nil, sum))
-	return chunkHead(0) + checksumHeader + ":" + text + lineEnd + lineEnd
+	return chunkHead(0) + checksumHeader + ":" + sumText(sum) + lineEnd + lineEnd
 }
 
 // describe sets the headers that announce the payload. It returns its length on the wire,
 // and what is signed in place of its hash.
-func (p *payload) describe(h http.Header) (length int64, hash string) {
-	if !p.checksum {
-		return p.size, "UNSIGNED-PAYLOAD"
+func (p *payload) describe(ctx context.Context, h http.Header) (length int64, hash string, err error) {
+	if p.checksum == leading {
+		r, buf := &payloadReader{payload: p}, p.frames.get()
+		defer p.frames.pool.Put(buf)
+		for err == nil && r.offset < p.size {
+			_, err = r.Read(buf[:])
+			err = cmp.Or(err, ctx.Err())
+		}
+		h.Set(checksumHeader, sumText(r.sum))
 	}
-	encoding := "aws-chunked"
-	if own := h.Get("Content-Encoding"); own != "" {
-		encoding += "," + own
+	if p.checksum != trailing {
+		return p.size, "UNSIGNED-PAYLOAD", err
 	}
-	h.Set("Content-Encoding", encoding)
+	// Content-Encoding does not say "aws-chunked", which some servers would keep with the object.
 	h.Set("X-Amz-Trailer", checksumHeader)
 	h.Set("X-Amz-Decoded-Content-Length", strconv.FormatInt(p.size, 10))
 	length = p.size + p.size/chunkSize*int64(len(chunkHead(chunkSize)+lineEnd)) + int64(len(trailer(0)))
 	if rest := p.size % chunkSize; rest > 0 {
 		length += int64(len(chunkHead(rest) + lineEnd))
 	}
-	return length, "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
+	return length, "STREAMING-UNSIGNED-PAYLOAD-TRAILER", nil
 }
 
 // end stops all reading of the body, and returns what the request failed with: the
@@ -93,7 +120,6 @@ func (p *payload) end(err error) error {
 // payloadReader yields a payload once.
 type payloadReader struct {
 	*payload
-	frames *frames
 	buf    *[frameSize]byte // nil unless the transport reads less than a frame at a time
 	rest   []byte           // of buf
 	offset int64
@@ -128,7 +154,7 @@ func (r *payloadReader) Read(p []byte) (int, error) {
 // frame puts the next chunk into buf and returns it, or sets r.err.
 func (r *payloadReader) frame(buf []byte) []byte {
 	n, head := min(chunkSize, r.size-r.offset), 0
-	if r.checksum {
+	if r.checksum == trailing {
 		head = copy(buf, chunkHead(n))
 	}
 	buf = buf[:head+int(n)]
@@ -137,10 +163,10 @@ func (r *payloadReader) frame(buf []byte) []byte {
 		return nil
 	}
 	r.offset += n
-	if !r.checksum {
+	r.sum = crc32.Update(r.sum, crc32.MakeTable(crc32.Castagnoli), buf[head:])
+	if r.checksum != trailing {
 		return buf
 	}
-	r.sum = crc32.Update(r.sum, crc32.MakeTable(crc32.Castagnoli), buf[head:])
 	buf = append(buf, lineEnd...)
 	if r.offset == r.size {
 		buf = append(buf, trailer(r.sum)...)
@@ -191,7 +217,7 @@ func (s *sender) RoundTrip(req *http.Request) (*http.Response, error) {
 	ctx := req.Context()
 	if p, ok := ctx.Value(payloadKey{}).(*payload); ok && p.size > 0 {
 		req = req.WithContext(ctx)
-		req.Body = s.limiter.Body(ctx, &payloadReader{payload: p, frames: &s.frames}, "")
+		req.Body = s.limiter.Body(ctx, &payloadReader{payload: p}, "")
 	}
 	return s.next.RoundTrip(req)
 }

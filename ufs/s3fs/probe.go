@@ -19,7 +19,7 @@ const (
 	wrongTag  = "00000000000000000000000000000000"
 )
 
-func probeContent(checksum bool) content {
+func probeContent(checksum checksum) content {
 	return content{strings.NewReader(probeText), probeSize, checksum}
 }
 
@@ -34,7 +34,7 @@ func (s *Store) probe(ctx context.Context) (warnings []string, err error) {
 		return nil, err
 	}
 	t := s.newTrial()
-	if err := t.put(ctx, true); err != nil {
+	if err := t.put(ctx, trailing); err != nil {
 		return nil, err
 	}
 	if err := t.remove(ctx); err != nil {
@@ -61,8 +61,8 @@ func (s *Store) probe(ctx context.Context) (warnings []string, err error) {
 		warnings = append(warnings, "the server does not honor conditions on "+strings.Join(lax, ", ")+
 			": Millrace compares the version just before, but a change that somebody else makes in that moment can be lost")
 	}
-	if !puts.checksum || !uploads.checksum {
-		warnings = append(warnings, "the server takes no trailing CRC32C checksums: only TCP and TLS protect the bytes on their way to it")
+	if puts.checksum == unchecked || uploads.checksum == unchecked {
+		warnings = append(warnings, "the server takes no CRC32C checksums: only TCP and TLS protect the bytes on their way to it")
 	}
 	if s.abortAfter > 0 {
 		if _, err := s.client.ListMultipartUploads(ctx, s.uploadsInput()); err != nil {
@@ -78,7 +78,7 @@ type trial struct {
 	store    *Store
 	path     string
 	tag      string
-	checksum bool // it was sent with one
+	checksum checksum // that it was sent with
 }
 
 func (s *Store) newTrial() *trial { return &trial{store: s, path: ufs.TempPrefix + rand.Text()} }
@@ -87,7 +87,7 @@ func (s *Store) newTrial() *trial { return &trial{store: s, path: ufs.TempPrefix
 func (s *Store) onTrial(probe func(*trial, context.Context) (abilities, error)) *finding {
 	return newFinding(func(ctx context.Context) (abilities, error) {
 		t := s.newTrial()
-		if err := t.put(ctx, true); err != nil {
+		if err := t.put(ctx, trailing); err != nil {
 			return abilities{}, err
 		}
 		defer func() { _ = t.remove(ctx) }() // Sweep finds what is left
@@ -95,8 +95,8 @@ func (s *Store) onTrial(probe func(*trial, context.Context) (abilities, error)) 
 	})
 }
 
-// put makes the object, with a checksum if that is wanted and the server understands it.
-func (t *trial) put(ctx context.Context, checksum bool) error {
+// put makes the object, with this checksum or the next best one that the server understands.
+func (t *trial) put(ctx context.Context, checksum checksum) error {
 	send := func(conditions http.Header) error {
 		return t.store.repeat(ctx, func() error {
 			_, err := t.store.putObject(ctx, t.path, probeContent(checksum), nil, conditions)
@@ -110,8 +110,8 @@ func (t *trial) put(ctx context.Context, checksum bool) error {
 	if err == nil {
 		err = t.verify(ctx)
 	}
-	if checksum && isRefusal(err) {
-		return t.put(ctx, false)
+	if checksum != unchecked && isRefusal(err) {
+		return t.put(ctx, checksum.lesser())
 	}
 	t.checksum = checksum
 	return err
@@ -119,12 +119,12 @@ func (t *trial) put(ctx context.Context, checksum bool) error {
 
 // verify learns the tag. It fails if the server took the frames of a checksum for content.
 func (t *trial) verify(ctx context.Context) error {
-	info, headers, err := t.store.describe(ctx, t.path)
+	info, err := t.store.statObject(ctx, t.path)
 	if err != nil {
 		return err
 	}
 	t.tag = info.Tag
-	if info.Size != probeSize || strings.Contains(headers.Get("Content-Encoding"), "aws-chunked") {
+	if info.Size != probeSize {
 		return errs.E(errs.Unsupported, "", "", errors.New("the server does not store an object as it was sent"))
 	}
 	return nil
@@ -222,15 +222,18 @@ func (t *trial) copies(ctx context.Context) (abilities, error) {
 
 func (t *trial) uploads(ctx context.Context) (abilities, error) {
 	s := t.store
-	if t.checksum { // some servers take one on a part only if the whole upload has one
+	// Some servers take a checksum of a part only if the whole upload has one.
+	for ; t.checksum != unchecked; t.checksum = t.checksum.lesser() {
 		err := t.upload(ctx, nil)
 		if err == nil {
 			err = t.verify(ctx)
 		}
-		if err != nil && !isRefusal(err) && !errors.Is(err, ufs.ErrUploadLost) {
+		if err == nil {
+			break
+		}
+		if !isRefusal(err) && !errors.Is(err, ufs.ErrUploadLost) {
 			return abilities{}, err
 		}
-		t.checksum = err == nil
 	}
 	can, err := t.conditions(func(conditions http.Header) error { return t.upload(ctx, conditions) })
 	if err != nil {

@@ -90,8 +90,11 @@ func single(p *payload, headers ...http.Header) func(*s3.Options) {
 				maps.Copy(req.Header, h)
 			}
 			if p != nil {
-				var hash string
-				req.ContentLength, hash = p.describe(req.Header)
+				length, hash, err := p.describe(ctx, req.Header)
+				if err != nil {
+					return middleware.BuildOutput{}, middleware.Metadata{}, err
+				}
+				req.ContentLength = length
 				ctx = v4.SetPayloadHash(context.WithValue(ctx, payloadKey{}, p), hash)
 			}
 			return next.HandleBuild(ctx, in)
@@ -102,23 +105,23 @@ func single(p *payload, headers ...http.Header) func(*s3.Options) {
 	}
 }
 
-// content is bytes to send, and whether a checksum goes along.
+// content is bytes to send, and where their checksum goes.
 type content struct {
 	body     io.ReaderAt
 	size     int64
-	checksum bool
+	checksum checksum
 }
 
-func (c content) payload() *payload {
-	return &payload{body: c.body, size: c.size, checksum: c.checksum && c.size > 0}
+func (s *Store) payload(c content) *payload {
+	if c.size == 0 && c.checksum == trailing {
+		c.checksum = leading
+	}
+	return &payload{body: c.body, size: c.size, checksum: c.checksum, frames: &s.sender.frames}
 }
 
 func (s *Store) putObject(ctx context.Context, path string, c content, headers, conditions http.Header) (written, error) {
-	p := c.payload()
+	p := s.payload(c)
 	in := &s3.PutObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(path)), RequestPayer: s.payer, ContentLength: &c.size}
-	if c.checksum && c.size == 0 {
-		in.ChecksumCRC32C = aws.String("AAAAAA==") // of no bytes; buckets with Object Lock insist on one
-	}
 	out, err := s.client.PutObject(ctx, in, single(p, headers, conditions, s.encryption("X-Amz")))
 	if err := p.end(err); err != nil {
 		return written{}, err
@@ -148,7 +151,7 @@ func (s *Store) copyObject(ctx context.Context, from, to string, headers ...http
 }
 
 func (s *Store) uploadPart(ctx context.Context, u ufs.Upload, number int, c content) (string, error) {
-	p := c.payload()
+	p := s.payload(c)
 	out, err := s.client.UploadPart(ctx, &s3.UploadPartInput{
 		Bucket: &s.bucket, Key: aws.String(s.key(u.Draft.Path)), RequestPayer: s.payer,
 		UploadId: &u.ID, PartNumber: aws.Int32(int32(number)), ContentLength: &c.size,

@@ -25,8 +25,9 @@ const (
 
 // How the store itself divides what is too large for one request.
 const (
-	ownPartSize = 512 << 20
-	partsAtOnce = 4
+	ownPartSize    = 512 << 20
+	partsAtOnce    = 4
+	uploadAttempts = 3
 )
 
 // cleanupTimeout bounds the removal of what a call leaves behind, also when it is canceled.
@@ -181,10 +182,19 @@ func (s *Store) discard(ctx context.Context, u ufs.Upload) {
 }
 
 // inParts makes the object of d by an upload whose parts come from part.
-func (s *Store) inParts(
-	ctx context.Context, d ufs.Draft, over string, headers http.Header, size int64,
-	part func(ctx context.Context, u ufs.Upload, number int, e block.Extent) (string, error),
-) (info ufs.Info, err error) {
+func (s *Store) inParts(ctx context.Context, d ufs.Draft, over string, headers http.Header, size int64, part partFunc) (ufs.Info, error) {
+	for n := 1; ; n++ {
+		info, err := s.oneUpload(ctx, d, over, headers, size, part)
+		if !errors.Is(err, ufs.ErrUploadLost) || n == uploadAttempts {
+			return info, err
+		}
+	}
+}
+
+// partFunc makes the bytes e of a file a part of an upload, and returns the receipt.
+type partFunc func(ctx context.Context, u ufs.Upload, number int, e block.Extent) (string, error)
+
+func (s *Store) oneUpload(ctx context.Context, d ufs.Draft, over string, headers http.Header, size int64, part partFunc) (info ufs.Info, err error) {
 	u, err := s.begin(ctx, d, headers)
 	if err != nil {
 		return ufs.Info{}, err
