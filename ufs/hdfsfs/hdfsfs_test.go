@@ -55,7 +55,7 @@ func newCluster(t *testing.T) *cluster {
 	testenv.Require(t, testenv.HadoopFS)
 	shared.once.Do(func() {
 		shared.hdfs, shared.err = testenv.LaunchHDFS(t.Context(), 3,
-			"dfs.ls.limit=100", "dfs.namenode.replication.min=1", "dfs.blockreport.intervalMsec=1000000",
+			"dfs.ls.limit=100", "dfs.blocksize=1m", "dfs.namenode.replication.min=1", "dfs.blockreport.intervalMsec=1000000",
 			// What a test breaks must stay broken: nobody repairs it.
 			"dfs.datanode.scan.period.hours=-1", "dfs.datanode.directoryscan.interval=-1")
 	})

@@ -146,7 +146,7 @@ func (l *listing) entries(dir string) iter.Seq2[entry, error] {
 				if name == "" {
 					continue // dir is a file by now
 				}
-				if dir == l.top && !strings.HasPrefix(name, l.opts.Prefix) {
+				if dir == l.top && !strings.HasPrefix(name, l.opts.Prefix) || ufs.IsTemp(name) {
 					continue
 				}
 				e, err := l.entry(ufs.Join(dir, name), st)

@@ -69,6 +69,9 @@ func (n *nameNode) close() {
 type extras struct {
 	located bool   // the locations of a file's blocks
 	after   string // a listing starts behind this name
+	// Requests of this method get these fields too, which overrule the library's.
+	method string
+	fields []byte
 }
 
 // call does one call of the library, and repeats it while NameNodes fail or
@@ -183,7 +186,7 @@ func passes(err error) bool {
 	if _, ok := errors.AsType[*errs.Error](err); ok {
 		return false
 	}
-	return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrInvalid)
+	return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrInvalid) && !errors.Is(err, fs.ErrExist)
 }
 
 // client is one of the library's clients, with the connections it talks

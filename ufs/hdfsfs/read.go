@@ -206,7 +206,7 @@ func (r *reader) enterBlock() error {
 		return err
 	}
 	if r.store.nameNode.settings.protectedData && !b.privileged {
-		return errs.E(errs.Unsupported, "", "", errors.New("DataNodes want SASL (dfs.data.transfer.protection or dfs.encrypt.data.transfer), which is not supported"))
+		return errSASL()
 	}
 	r.block, r.untried = b, r.store.replicas.order(b.replicas)
 	return nil
@@ -289,4 +289,8 @@ func (r *reader) endRun() {
 		r.run.close()
 		r.run = nil
 	}
+}
+
+func errSASL() error {
+	return errs.E(errs.Unsupported, "", "", errors.New("DataNodes want SASL (dfs.data.transfer.protection or dfs.encrypt.data.transfer), which is not supported"))
 }

@@ -58,7 +58,8 @@ const (
 // it has a start of its own, as all its pieces but the first have: the library
 // repeats a request by itself at the NameNode that takes over. Where more.located
 // says so, getFileInfo becomes getLocatedFileInfo, of which request and answer
-// are the same but for the locations. Any other request is returned as it is.
+// are the same but for the locations. A request of more.method gets more.fields. Any
+// other request is returned as it is.
 //
 // A packet is its length and three messages, each behind its own: a header of
 // the call, a header that names the method in field 1, and the request, whose
@@ -98,6 +99,8 @@ func withExtras(packet []byte, more extras) []byte {
 		if more.after != "" && !continues(request) {
 			added = protowire.AppendString(protowire.AppendTag(added, fieldStartAfter, protowire.BytesType), more.after)
 		}
+	case method == more.method && len(more.fields) > 0:
+		added = more.fields
 	default:
 		return packet
 	}

@@ -42,6 +42,11 @@ type Store struct {
 	windows   sync.Pool // of *[maxWindow]byte
 	chunk     int       // entries of a directory in memory
 	now       func() time.Time
+
+	writable      bool
+	users, groups *owners
+	dead          deadNodes
+	lockLife      time.Duration
 }
 
 var _ ufs.Opener = Open
@@ -68,6 +73,7 @@ func open(cfg ufs.Config) (*Store, error) {
 		limiter: ufslimit.New(limits), observer: cfg.Observer,
 		dial:  (&net.Dialer{Timeout: set.dataNodeTimeout}).DialContext,
 		chunk: 1 << 16, now: time.Now,
+		writable: ufs.Writable(cfg.Options), users: newUsers(set.user), groups: newGroups(), lockLife: lockLife,
 	}
 	s.windows.New = func() any { return new([maxWindow]byte) }
 	if s.observer == nil {
@@ -110,11 +116,8 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Info, error) {
 // status asks the NameNode for what is at path.
 func (s *Store) status(ctx context.Context, path string, more extras) (*hdfs.FileStatus, error) {
 	var st *hdfs.FileStatus
-	err := s.nameNode.call(ctx, opHead, more, func(c *hdfs.Client) error {
-		fi, err := c.Stat(s.path(path))
-		if err == nil {
-			st, _ = fi.Sys().(*hdfs.FileStatus)
-		}
+	err := s.nameNode.call(ctx, opHead, more, func(c *hdfs.Client) (err error) {
+		st, err = statusOf(c, s.path(path))
 		return err
 	})
 	return st, err
@@ -125,7 +128,7 @@ func (s *Store) info(path string, st *hdfs.FileStatus) (ufs.Info, error) {
 	v := versionOf(st)
 	switch st.GetFileType() {
 	case isDir:
-		info := ufs.Info{Path: path, Type: ufs.Dir}
+		info := ufs.Info{Path: path, Type: ufs.Dir, Attr: s.attrOf(st)}
 		if v.mtime != 0 { // else nothing was ever made in it
 			info.MTime = v.modified()
 		}
@@ -136,7 +139,7 @@ func (s *Store) info(path string, st *hdfs.FileStatus) (ufs.Info, error) {
 		}
 		open := st.GetLocations().GetUnderConstruction()
 		return ufs.Info{
-			Path: path, Type: ufs.File, Size: v.length, MTime: v.modified(), Tag: v.tag(),
+			Path: path, Type: ufs.File, Size: v.length, MTime: v.modified(), Tag: v.tag(), Attr: s.attrOf(st),
 			Unsettled: open || s.now().Sub(v.modified()).Abs() <= settleTime, Open: open,
 		}, nil
 	default:
