@@ -1444,6 +1444,7 @@ type MasterInfo struct {
 	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // gRPC
 	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`     // "leader", "follower", "candidate"
 	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"` // of its program; empty: it does not say, as older ones
+	Http          string                 `protobuf:"bytes,40,opt,name=http,proto3" json:"http,omitempty"`      // empty: an older master answered
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1506,6 +1507,13 @@ func (x *MasterInfo) GetVersion() string {
 	return ""
 }
 
+func (x *MasterInfo) GetHttp() string {
+	if x != nil {
+		return x.Http
+	}
+	return ""
+}
+
 type StatusReply struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -1520,14 +1528,15 @@ type StatusReply struct {
 	Builds  []*BuildCount `protobuf:"bytes,10,rep,name=builds,proto3" json:"builds,omitempty"`
 	// features are those that were used, the first one first: a build that lacks
 	// one of them cannot come back.
-	Features      []*UsedFeature    `protobuf:"bytes,11,rep,name=features,proto3" json:"features,omitempty"`
-	LeftOut       []*MountLeftOut   `protobuf:"bytes,20,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`             // as far as this master listed
-	UfsTroubles   []*UFSTrouble     `protobuf:"bytes,30,rep,name=ufs_troubles,json=ufsTroubles,proto3" json:"ufs_troubles,omitempty"` // of this master and of live workers
-	Gateways      []*Gateway        `protobuf:"bytes,31,rep,name=gateways,proto3" json:"gateways,omitempty"`                          // that were heard of lately
-	Rules         []*RuleStatus     `protobuf:"bytes,80,rep,name=rules,proto3" json:"rules,omitempty"`
-	Security      []*MemberSecurity `protobuf:"bytes,90,rep,name=security,proto3" json:"security,omitempty"` // none where it is off for all members
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Features       []*UsedFeature       `protobuf:"bytes,11,rep,name=features,proto3" json:"features,omitempty"`
+	LeftOut        []*MountLeftOut      `protobuf:"bytes,20,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`             // as far as this master listed
+	UfsTroubles    []*UFSTrouble        `protobuf:"bytes,30,rep,name=ufs_troubles,json=ufsTroubles,proto3" json:"ufs_troubles,omitempty"` // of this master and of live workers
+	Gateways       []*Gateway           `protobuf:"bytes,31,rep,name=gateways,proto3" json:"gateways,omitempty"`                          // that were heard of lately
+	Rules          []*RuleStatus        `protobuf:"bytes,80,rep,name=rules,proto3" json:"rules,omitempty"`
+	Security       []*MemberSecurity    `protobuf:"bytes,90,rep,name=security,proto3" json:"security,omitempty"`                                                                                                             // none where it is off for all members
+	WorkerCounters map[string]*Counters `protobuf:"bytes,45,rep,name=worker_counters,json=workerCounters,proto3" json:"worker_counters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // each worker's part of counters, by its ID
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
@@ -1654,6 +1663,13 @@ func (x *StatusReply) GetRules() []*RuleStatus {
 func (x *StatusReply) GetSecurity() []*MemberSecurity {
 	if x != nil {
 		return x.Security
+	}
+	return nil
+}
+
+func (x *StatusReply) GetWorkerCounters() map[string]*Counters {
+	if x != nil {
+		return x.WorkerCounters
 	}
 	return nil
 }
@@ -2973,13 +2989,14 @@ const file_master_proto_rawDesc = "" +
 	"\aworkers\x18\x02 \x01(\bR\aworkers\"D\n" +
 	"\rCheckUFSReply\x123\n" +
 	"\btroubles\x18\x01 \x03(\v2\x17.millrace.v1.UFSTroubleR\btroubles\"\x0f\n" +
-	"\rStatusRequest\"f\n" +
+	"\rStatusRequest\"z\n" +
 	"\n" +
 	"MasterInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\tR\aversion\"\x97\x05\n" +
+	"\aversion\x18\x04 \x01(\tR\aversion\x12\x12\n" +
+	"\x04http\x18( \x01(\tR\x04http\"\xc8\x06\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
@@ -2996,7 +3013,11 @@ const file_master_proto_rawDesc = "" +
 	"\fufs_troubles\x18\x1e \x03(\v2\x17.millrace.v1.UFSTroubleR\vufsTroubles\x120\n" +
 	"\bgateways\x18\x1f \x03(\v2\x14.millrace.v1.GatewayR\bgateways\x12-\n" +
 	"\x05rules\x18P \x03(\v2\x17.millrace.v1.RuleStatusR\x05rules\x127\n" +
-	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"t\n" +
+	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x12U\n" +
+	"\x0fworker_counters\x18- \x03(\v2,.millrace.v1.StatusReply.WorkerCountersEntryR\x0eworkerCounters\x1aX\n" +
+	"\x13WorkerCountersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.millrace.v1.CountersR\x05value:\x028\x01\"t\n" +
 	"\n" +
 	"BuildCount\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x18\n" +
@@ -3133,7 +3154,7 @@ func file_master_proto_rawDescGZIP() []byte {
 	return file_master_proto_rawDescData
 }
 
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
 var file_master_proto_goTypes = []any{
 	(*StatRequest)(nil),         // 0: millrace.v1.StatRequest
 	(*StatReply)(nil),           // 1: millrace.v1.StatReply
@@ -3180,105 +3201,108 @@ var file_master_proto_goTypes = []any{
 	(*ReportBlocksReply)(nil),   // 42: millrace.v1.ReportBlocksReply
 	nil,                         // 43: millrace.v1.AddUFSRequest.OptionsEntry
 	nil,                         // 44: millrace.v1.SetUFSRequest.OptionsEntry
-	(*Entry)(nil),               // 45: millrace.v1.Entry
-	(*UFSMount)(nil),            // 46: millrace.v1.UFSMount
-	(*Mounts)(nil),              // 47: millrace.v1.Mounts
-	(*UFSTrouble)(nil),          // 48: millrace.v1.UFSTrouble
-	(*WorkerInfo)(nil),          // 49: millrace.v1.WorkerInfo
-	(*Counters)(nil),            // 50: millrace.v1.Counters
-	(*RuleStatus)(nil),          // 51: millrace.v1.RuleStatus
-	(*MemberSecurity)(nil),      // 52: millrace.v1.MemberSecurity
-	(*Placement)(nil),           // 53: millrace.v1.Placement
-	(*Build)(nil),               // 54: millrace.v1.Build
-	(*WorkerAddresses)(nil),     // 55: millrace.v1.WorkerAddresses
-	(*Rules)(nil),               // 56: millrace.v1.Rules
-	(*Tier)(nil),                // 57: millrace.v1.Tier
+	nil,                         // 45: millrace.v1.StatusReply.WorkerCountersEntry
+	(*Entry)(nil),               // 46: millrace.v1.Entry
+	(*UFSMount)(nil),            // 47: millrace.v1.UFSMount
+	(*Mounts)(nil),              // 48: millrace.v1.Mounts
+	(*UFSTrouble)(nil),          // 49: millrace.v1.UFSTrouble
+	(*WorkerInfo)(nil),          // 50: millrace.v1.WorkerInfo
+	(*Counters)(nil),            // 51: millrace.v1.Counters
+	(*RuleStatus)(nil),          // 52: millrace.v1.RuleStatus
+	(*MemberSecurity)(nil),      // 53: millrace.v1.MemberSecurity
+	(*Placement)(nil),           // 54: millrace.v1.Placement
+	(*Build)(nil),               // 55: millrace.v1.Build
+	(*WorkerAddresses)(nil),     // 56: millrace.v1.WorkerAddresses
+	(*Rules)(nil),               // 57: millrace.v1.Rules
+	(*Tier)(nil),                // 58: millrace.v1.Tier
 }
 var file_master_proto_depIdxs = []int32{
-	45, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
+	46, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
 	3,  // 1: millrace.v1.ListRequest.part:type_name -> millrace.v1.ListPart
-	45, // 2: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
+	46, // 2: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
 	5,  // 3: millrace.v1.ListReply.left_out:type_name -> millrace.v1.LeftOut
-	45, // 4: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
+	46, // 4: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
 	7,  // 5: millrace.v1.LocateReply.blocks:type_name -> millrace.v1.BlockLocation
 	5,  // 6: millrace.v1.UsageReply.left_out:type_name -> millrace.v1.LeftOut
 	43, // 7: millrace.v1.AddUFSRequest.options:type_name -> millrace.v1.AddUFSRequest.OptionsEntry
-	46, // 8: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
-	47, // 9: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
+	47, // 8: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
+	48, // 9: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
 	44, // 10: millrace.v1.SetUFSRequest.options:type_name -> millrace.v1.SetUFSRequest.OptionsEntry
-	46, // 11: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
-	48, // 12: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
+	47, // 11: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
+	49, // 12: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
 	24, // 13: millrace.v1.StatusReply.masters:type_name -> millrace.v1.MasterInfo
-	49, // 14: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
-	47, // 15: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
-	50, // 16: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
+	50, // 14: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
+	48, // 15: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
+	51, // 16: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
 	26, // 17: millrace.v1.StatusReply.builds:type_name -> millrace.v1.BuildCount
 	27, // 18: millrace.v1.StatusReply.features:type_name -> millrace.v1.UsedFeature
 	28, // 19: millrace.v1.StatusReply.left_out:type_name -> millrace.v1.MountLeftOut
-	48, // 20: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	49, // 20: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
 	33, // 21: millrace.v1.StatusReply.gateways:type_name -> millrace.v1.Gateway
-	51, // 22: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
-	52, // 23: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
-	5,  // 24: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
-	53, // 25: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
-	49, // 26: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
-	31, // 27: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
-	50, // 28: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
-	54, // 29: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
-	33, // 30: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
-	55, // 31: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	54, // 32: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
-	53, // 33: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
-	47, // 34: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
-	56, // 35: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
-	55, // 36: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	57, // 37: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
-	50, // 38: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
-	38, // 39: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
-	54, // 40: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
-	48, // 41: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	52, // 42: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
-	47, // 43: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
-	53, // 44: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
-	40, // 45: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
-	56, // 46: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
-	0,  // 47: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
-	2,  // 48: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
-	6,  // 49: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
-	9,  // 50: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
-	11, // 51: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
-	13, // 52: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
-	15, // 53: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
-	17, // 54: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
-	19, // 55: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
-	23, // 56: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
-	29, // 57: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
-	21, // 58: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
-	32, // 59: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
-	35, // 60: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
-	37, // 61: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
-	41, // 62: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
-	1,  // 63: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
-	4,  // 64: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
-	8,  // 65: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
-	10, // 66: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
-	12, // 67: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
-	14, // 68: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
-	16, // 69: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
-	18, // 70: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
-	20, // 71: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
-	25, // 72: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
-	30, // 73: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
-	22, // 74: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
-	34, // 75: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
-	36, // 76: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
-	39, // 77: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
-	42, // 78: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
-	63, // [63:79] is the sub-list for method output_type
-	47, // [47:63] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	52, // 22: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
+	53, // 23: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
+	45, // 24: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
+	5,  // 25: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
+	54, // 26: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
+	50, // 27: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
+	31, // 28: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
+	51, // 29: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
+	55, // 30: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
+	33, // 31: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
+	56, // 32: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	55, // 33: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
+	54, // 34: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
+	48, // 35: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
+	57, // 36: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
+	56, // 37: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	58, // 38: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
+	51, // 39: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
+	38, // 40: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
+	55, // 41: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
+	49, // 42: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	53, // 43: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
+	48, // 44: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
+	54, // 45: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
+	40, // 46: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
+	57, // 47: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
+	51, // 48: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
+	0,  // 49: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
+	2,  // 50: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
+	6,  // 51: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
+	9,  // 52: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
+	11, // 53: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
+	13, // 54: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
+	15, // 55: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
+	17, // 56: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
+	19, // 57: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
+	23, // 58: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
+	29, // 59: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
+	21, // 60: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
+	32, // 61: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
+	35, // 62: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
+	37, // 63: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
+	41, // 64: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
+	1,  // 65: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
+	4,  // 66: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
+	8,  // 67: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
+	10, // 68: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
+	12, // 69: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
+	14, // 70: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
+	16, // 71: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
+	18, // 72: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
+	20, // 73: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
+	25, // 74: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
+	30, // 75: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
+	22, // 76: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
+	34, // 77: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
+	36, // 78: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
+	39, // 79: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
+	42, // 80: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
+	65, // [65:81] is the sub-list for method output_type
+	49, // [49:65] is the sub-list for method input_type
+	49, // [49:49] is the sub-list for extension type_name
+	49, // [49:49] is the sub-list for extension extendee
+	0,  // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -3295,7 +3319,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   45,
+			NumMessages:   46,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -37,3 +37,16 @@ func (m *membership) setFigures(id string, f *api.FiguresReply) {
 		w.tiers, w.counters, w.troubles = f.GetTiers(), f.GetCounters(), fewTroubles(f.GetUfsTroubles())
 	}
 }
+
+// workerCounters returns what each worker has counted, by its ID.
+func (m *membership) workerCounters() map[string]*api.Counters {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	all := make(map[string]*api.Counters, len(m.members))
+	for id, w := range m.members {
+		if w.counters != nil {
+			all[id] = w.counters
+		}
+	}
+	return all
+}

@@ -52,6 +52,8 @@ func (s *clusterService) Status(ctx context.Context, _ *api.StatusRequest) (*api
 		Gateways:    m.members.gateways(),
 		Security:    m.securityStatus(),
 		Rules:       m.ruleStatuses(ctx, st, figuresPatience),
+
+		WorkerCounters: m.members.workerCounters(),
 	}, nil
 }
 
@@ -65,8 +67,9 @@ func (m *Master) masters(st *fsm.State, leader string) []*api.MasterInfo {
 	}
 	for _, v := range f.Configuration().Servers {
 		info := &api.MasterInfo{Id: string(v.ID), Address: st.Masters[string(v.ID)].GRPC, State: "follower", Version: versions[string(v.ID)]}
+		info.Http = st.Masters[string(v.ID)].HTTP
 		if string(v.ID) == m.raft.id {
-			info.Address = m.grpc
+			info.Address, info.Http = m.grpc, m.deps.HTTPAddr
 			if m.raft.raft.State() == raft.Candidate {
 				info.State = "candidate"
 			}

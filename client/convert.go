@@ -143,7 +143,13 @@ func statusOf(r *api.StatusReply) *Status {
 		out.Gateways = append(out.Gateways, GatewayStatus{Host: g.GetHost(), S3: g.GetS3(), Socket: g.GetSocket(), Version: g.GetVersion()})
 	}
 	for _, m := range r.GetMasters() {
-		out.Masters = append(out.Masters, MasterStatus{ID: m.GetId(), Address: m.GetAddress(), State: m.GetState(), Version: m.GetVersion()})
+		out.Masters = append(out.Masters, MasterStatus{ID: m.GetId(), Address: m.GetAddress(), State: m.GetState(), Version: m.GetVersion(), HTTPAddress: m.GetHttp()})
+	}
+	for id, c := range r.GetWorkerCounters() {
+		if out.WorkerCounters == nil {
+			out.WorkerCounters = map[string]Counters{}
+		}
+		out.WorkerCounters[id] = countersOf(c)
 	}
 	for _, w := range r.GetWorkers() {
 		a := w.GetAddresses()

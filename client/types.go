@@ -254,6 +254,9 @@ type Status struct {
 	Rules []Rule `json:"rules,omitempty"`
 	// Security is empty where that is off for all members.
 	Security []MemberSecurity `json:"security,omitempty"`
+	// WorkerCounters has each worker's part of Counters, by its ID. It is nil if an older
+	// master answered.
+	WorkerCounters map[string]Counters `json:"-"`
 }
 
 // GatewayStatus is where programs of a host read that know nothing of Millrace.
@@ -301,6 +304,8 @@ type MasterStatus struct {
 	Address string `json:"address"` // gRPC
 	State   string `json:"state"`   // "leader", "follower", "candidate"
 	Version string `json:"version"` // empty: unknown, or an older one
+	// HTTPAddress is where it serves metrics. It is empty if an older master answered.
+	HTTPAddress string `json:"http_address,omitempty"`
 }
 
 // WorkerStatus is one worker of a Status.

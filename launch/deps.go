@@ -6,11 +6,15 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+
+	"millrace/internal/logging"
 )
 
 // Deps is what roles need besides their settings.
 type Deps struct {
 	Log *slog.Logger
+	// LogControl is the log behind Log, whose level and latest lines the roles serve. It may be nil.
+	LogControl *logging.Log
 	// Version is the program's, which the members of a cluster tell each other.
 	Version string
 	// Environ is the environment of this process, which its instances get, too.

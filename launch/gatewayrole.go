@@ -188,7 +188,7 @@ func (n *node) startGateway(ctx context.Context, l gatewayListeners, masters []s
 		servers.Start(ctx, "S3", srv.Run)
 	}
 	if l.http != nil {
-		servers.Start(ctx, "gateway HTTP", daemon.NewOpsServer(l.http, through, reg, func() error { return nil }, n.log).Run)
+		servers.Start(ctx, "gateway HTTP", n.opsServer("gateway", l.http, through, reg, func() error { return nil }).Run)
 	}
 	n.group.Start(ctx, "gateway", servers.Wait)
 	return loc, nil

@@ -59,14 +59,19 @@ func (n *node) startMount(ctx context.Context, spec mountSpec) error {
 	if err != nil {
 		return errors.Join(err, c.Close())
 	}
-	ops := daemon.NewOpsServer(spec.http, through, reg, func() error {
+	tracer, err := n.tracer(ctx, "mount")
+	if err != nil {
+		return errors.Join(err, c.Close())
+	}
+	m.TraceTo(tracer)
+	ops := n.opsServer("mount", spec.http, through, reg, func() error {
 		select {
 		case <-m.Ready():
 			return nil
 		default:
 			return errors.New("not mounted yet")
 		}
-	}, n.log)
+	})
 	n.group.Start(ctx, "FUSE", func(ctx context.Context) error {
 		if err := n.runMount(ctx, m, c, ops); err != nil || ctx.Err() != nil {
 			return err

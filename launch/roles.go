@@ -257,7 +257,7 @@ func (n *node) startMaster(ctx context.Context, l masterListeners) (*cachemaster
 	if err != nil {
 		return nil, err
 	}
-	ops := daemon.NewOpsServer(l.http, through, reg, m.Ready, n.log)
+	ops := n.opsServer(roleMaster, l.http, through, reg, m.Ready)
 	ops.Handle("POST /events", daemon.Encrypted, m.Events(secret, &http.Transport{Proxy: http.ProxyFromEnvironment}))
 	n.group.Start(ctx, "master HTTP", ops.Run)
 	n.group.Start(ctx, "master", m.Run)
@@ -338,10 +338,14 @@ func (n *node) startWorker(ctx context.Context, l workerListeners, masters []str
 		return nil, explainCache(err)
 	}
 	n.closers = append(n.closers, store.Close)
+	tracer, err := n.tracer(ctx, roleWorker)
+	if err != nil {
+		return nil, err
+	}
 	reached := c.tellWorker(ctx, l, masters)
 	w, err := cacheworker.New(c.Config, cacheworker.Deps{
 		Store: store, UFS: confinedStores(through), Masters: masters, GRPC: l.grpc, Data: l.data, Unix: l.unix,
-		HTTPAddr: told(l.http.Addr().String(), reached), DataDir: c.DataDir, BootID: host, AdvertiseHost: reached,
+		HTTPAddr: told(l.http.Addr().String(), reached), DataDir: c.DataDir, BootID: host, AdvertiseHost: reached, Tracer: tracer,
 		Version: n.deps.Version, Security: through,
 	}, log, reg)
 	if err != nil {
@@ -349,7 +353,7 @@ func (n *node) startWorker(ctx context.Context, l workerListeners, masters []str
 	}
 	worker.Store(w)
 	n.group.Start(ctx, "cache directories", store.Run)
-	n.group.Start(ctx, "worker HTTP", daemon.NewOpsServer(l.http, through, reg, w.Ready, n.log).Run)
+	n.group.Start(ctx, "worker HTTP", n.opsServer(roleWorker, l.http, through, reg, w.Ready).Run)
 	n.group.Start(ctx, "worker", w.Run)
 	return w, nil
 }

@@ -16,8 +16,10 @@ import (
 	"millrace/gateway/local"
 	"millrace/gateway/s3"
 	"millrace/internal/config"
+	"millrace/internal/logging"
 	"millrace/internal/security"
 	"millrace/internal/size"
+	"millrace/internal/tracing/otlp"
 	"millrace/tier"
 )
 
@@ -27,6 +29,8 @@ type Settings struct {
 	Cluster Cluster `toml:"cluster"`
 	// TLS, and who may do what; docs/security.md leads through it.
 	Security security.Config `toml:"security"`
+	// OpenTelemetry traces of reads; docs/monitoring.md explains them.
+	Tracing otlp.Config `toml:"tracing"`
 	// A master. It keeps the table of under-stores, the load jobs and the list
 	// of workers.
 	Master Master `toml:"master"`
@@ -58,7 +62,10 @@ type Cluster struct {
 	// Containers of one machine need one each, unless they share directories.
 	HostID string `toml:"host_id"`
 	// LogLevel is the lowest level that is logged: debug, info, warn or error.
+	// `millrace log-level` changes it while a process runs.
 	LogLevel string `toml:"log_level"`
+	// LogFormat is text, or json for one object a line.
+	LogFormat string `toml:"log_format"`
 }
 
 // Master is the section [master].
@@ -184,7 +191,8 @@ const envPrefix = "MILLRACE"
 // DefaultSettings returns the settings that hold where nobody says anything.
 func DefaultSettings() *Settings {
 	return &Settings{
-		Cluster: Cluster{Masters: []string{onLoopback(PortMaster)}, LogLevel: "info"},
+		Cluster: Cluster{Masters: []string{onLoopback(PortMaster)}, LogLevel: "info", LogFormat: logging.Text},
+		Tracing: otlp.DefaultConfig(),
 		Master: Master{
 			DataDir:    "~/.millrace/master",
 			Listen:     onLoopback(PortMaster),
@@ -263,6 +271,9 @@ func (s *Settings) Validate() error {
 	if err := level.UnmarshalText([]byte(s.Cluster.LogLevel)); err != nil {
 		list = append(list, fmt.Errorf("cluster.log_level: %q: want debug, info, warn or error", s.Cluster.LogLevel))
 	}
+	if f := s.Cluster.LogFormat; f != "" && f != logging.Text && f != logging.JSON {
+		list = append(list, fmt.Errorf("cluster.log_format: %q: want text or json", f))
+	}
 	list = append(list, s.checkListens()...)
 	for _, d := range []struct{ key, dir string }{
 		{"master.data_dir", s.Master.DataDir},
@@ -277,6 +288,7 @@ func (s *Settings) Validate() error {
 	c := s.ClientConfig(s.Cluster.Masters, "", security.Transport{})
 	list = append(list,
 		atPath("security", s.Security.Validate()),
+		atPath("tracing", s.Tracing.Validate()),
 		atPath("master", s.Master.Config.Validate()),
 		atPath("worker", s.Worker.Config.Validate()),
 		atPath("worker", s.Worker.MoveConfig.Validate()),

@@ -171,9 +171,12 @@ func (p *prefixed) Write(b []byte) (int, error) {
 		default:
 			return len(b), nil
 		}
-		line := p.part[:end]
+		line, format := p.part[:end], "%s %s\n"
+		if bytes.HasPrefix(line, []byte(`{"time":`)) { // a log in JSON gets the name as a field
+			line, format = line[1:], "{\"instance\":%q,%s\n"
+		}
 		p.to.Lock()
-		_, err := fmt.Fprintf(p.w, "%s %s\n", p.prefix, line)
+		_, err := fmt.Fprintf(p.w, format, p.prefix, line)
 		p.to.Unlock()
 		p.part = p.part[min(end+1, len(p.part)):]
 		if err != nil {

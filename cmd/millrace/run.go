@@ -18,6 +18,7 @@ import (
 	"millrace/fuse"
 	"millrace/internal/config"
 	"millrace/internal/errs"
+	"millrace/internal/logging"
 	"millrace/internal/size"
 	"millrace/launch"
 )
@@ -37,6 +38,9 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	root.SetArgs(args)
 	root.SetIn(stdin)
 	cmd, err := root.ExecuteContextC(ctx)
+	if a.log != nil {
+		a.log.Close() //nolint:contextcheck // counts are printed also after a signal
+	}
 	var usage usageError
 	var wrong *launch.SettingsError
 	switch {
@@ -82,6 +86,8 @@ type app struct {
 
 	output  string // of --output
 	guessed bool   // the masters are where they are by default
+
+	log *logging.Log // nil until something logs
 }
 
 func (a *app) root() *cobra.Command {
@@ -98,6 +104,7 @@ func (a *app) root() *cobra.Command {
 	f.String("config", "", "configuration `FILE` (MILLRACE_CONFIG)")
 	f.String("masters", "", "gRPC addresses of the masters, `HOST:PORT[,...]` (MILLRACE_MASTERS; default 127.0.0.1:7760)")
 	f.String("log-level", "", "`LEVEL` of the log: debug, info, warn or error")
+	f.String("log-format", "", "`FORMAT` of the log: text or json")
 	root.AddCommand(
 		a.upCommand(), a.masterCommand(), a.workerCommand(), a.mountCommand(), a.umountCommand(), a.gatewayCommand(),
 		a.ufsCommand(), a.loadCommand(), a.jobsCommand(),
@@ -107,6 +114,7 @@ func (a *app) root() *cobra.Command {
 		a.certsCommand(), a.accessCommand(), a.tokensCommand(),
 	)
 	root.AddCommand(a.ruleCommands()...)
+	root.AddCommand(a.topCommand(), a.traceCommand(), a.debugCommand(), a.logLevelCommand())
 	root.InitDefaultCompletionCmd()
 	root.SetHelpCommand(helpCommand(root))
 	strict(root)
@@ -203,24 +211,29 @@ func (a *app) settings(cmd *cobra.Command, bind bindings) (*launch.Settings, *co
 	}
 	enter("masters", "cluster.masters")
 	enter("log-level", "cluster.log_level")
+	enter("log-format", "cluster.log_format")
 	for flag, path := range bind {
 		enter(flag, path)
 	}
 	return launch.Load(src)
 }
 
-// logger writes to stderr at the level of the settings.
+// logger writes to stderr at the level and in the format of the settings.
 func (a *app) logger(s *launch.Settings) *slog.Logger {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(s.Cluster.LogLevel)); err != nil {
 		level = slog.LevelInfo // Validate has refused it
 	}
-	return slog.New(slog.NewTextHandler(a.stderr, &slog.HandlerOptions{Level: level}))
+	if a.log == nil {
+		a.log = logging.New(a.stderr, s.Cluster.LogFormat, level)
+	}
+	return a.log.Logger()
 }
 
 // deps is what the roles of this process get from the command.
 func (a *app) deps(s *launch.Settings) launch.Deps {
-	return launch.Deps{Log: a.logger(s), Version: build().Version, Environ: a.environ, Output: a.stderr}
+	log := a.logger(s)
+	return launch.Deps{Log: log, LogControl: a.log, Version: build().Version, Environ: a.environ, Output: a.stderr}
 }
 
 // outputFlag adds --output. short is "o", or "" on mount.

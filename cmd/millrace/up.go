@@ -14,6 +14,9 @@ import (
 	"millrace/launch"
 )
 
+// defaultUpDir is the data directory of `up` unless the user names another.
+const defaultUpDir = "~/.millrace"
+
 // upFlags is the command line of `up`.
 type upFlags struct {
 	dataDir      string
@@ -88,7 +91,7 @@ func (a *app) upCommand() *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&u.dataDir, "data-dir", "~/.millrace", "`DIR` of all state")
+	f.StringVar(&u.dataDir, "data-dir", defaultUpDir, "`DIR` of all state")
 	f.StringArrayVar(&u.caches, "cache", nil, "cache directory, `DIR:SIZE[:memory|ssd|hdd]`; may be repeated (default DATA_DIR/cache with 80 % of what is free)")
 	addMemoryFlag(f, "`SIZE` of the memory tier, in /dev/shm; 0 for none (default a quarter of the memory)")
 	addUFSOptFlag(c, &u.ufsOptions)

@@ -181,7 +181,8 @@ func TestLinks(t *testing.T) {
 		goFuse = "github.com/hanwen/go-fuse"
 	)
 	ours := []string{module + "/" + testenv, module + "/" + ufstest}
-	helpers := append([]string{"testing"}, ours...)
+	// Only launch links the exporter of traces.
+	helpers := append([]string{"testing", "go.opentelemetry.io"}, ours...)
 	for _, tc := range []struct {
 		pkg       string
 		forbidden []string

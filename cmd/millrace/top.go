@@ -1,0 +1,153 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"millrace/client"
+	"millrace/internal/size"
+	"millrace/internal/wait"
+)
+
+func (a *app) topCommand() *cobra.Command {
+	interval, count := size.Duration(2*time.Second), 0
+	c := &cobra.Command{
+		Use:   "top [MOUNT]",
+		Short: "Show live what the cluster serves, hits and fetches",
+		Long: `Show live what the cluster serves, hits and fetches, in total and by worker.
+
+MOUNT names the cluster by one of its mounts. In a terminal the screen is redrawn
+until q or Ctrl-C. Otherwise, or with --count, one report follows the other.`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if interval.Std() < 100*time.Millisecond || count < 0 {
+				return usagef("want an --interval of at least 100ms, and a --count of 0 or more")
+			}
+			s, err := a.connect(cmd, pathArgs(args)...)
+			if err != nil {
+				return err
+			}
+			defer s.Close()
+			ctx, quit := context.WithCancel(cmd.Context())
+			defer quit()
+			t := &topWatch{client: s.Client}
+			first := t.next(ctx)
+			if first.err != nil {
+				return first.err
+			}
+			show := a.printTop
+			if a.output != "json" && count == 0 && isTerminal(a.stdout) && a.environ.Get("TERM") != "dumb" {
+				screen := openScreen(ctx, cmd.InOrStdin(), a.stdout, quit)
+				defer screen.close()
+				show = func(f *topFrame) error { return screen.draw(f.text()) }
+				if err := show(first); err != nil {
+					return err
+				}
+			}
+			return t.run(ctx, interval.Std(), count, show)
+		},
+	}
+	c.Flags().Var(&interval, "interval", "time between two reports")
+	c.Flags().IntVarP(&count, "count", "n", 0, "end after `N` reports")
+	a.outputFlag(c.Flags())
+	return c
+}
+
+func (a *app) printTop(f *topFrame) error {
+	if a.output == "json" {
+		return a.jsonLine(f)
+	}
+	_, err := fmt.Fprintln(a.stdout, f.text())
+	return err
+}
+
+// topWatch makes reports from the differences between a cluster's statuses.
+type topWatch struct {
+	client *client.Client
+	last   *client.Status
+	lastAt time.Time
+}
+
+// run shows reports until ctx ends or count is reached, also while no master answers.
+func (t *topWatch) run(ctx context.Context, interval time.Duration, count int, show func(*topFrame) error) error {
+	for n := 1; wait.For(ctx, interval) == nil; n++ {
+		f := t.next(ctx)
+		if ctx.Err() != nil {
+			break
+		}
+		if err := show(f); err != nil || n == count {
+			return errors.Join(err, f.err)
+		}
+	}
+	return nil
+}
+
+func (t *topWatch) next(ctx context.Context) *topFrame {
+	// Asking for the jobs first leads the client to the leader, and only its status has the
+	// counters of mounts and programs.
+	jobs, jobsErr := t.client.Jobs(ctx)
+	st, err := t.client.Status(ctx)
+	now := time.Now()
+	if err != nil {
+		return &topFrame{Time: now, Problems: []string{errorText(err)}, err: err}
+	}
+	f := newTopFrame(cmp.Or(t.last, st), st, now.Sub(t.lastAt))
+	f.Time, t.last, t.lastAt = now, st, now
+	f.Jobs = slices.DeleteFunc(jobs, func(j client.Job) bool { return j.Final() })
+	if jobsErr != nil && st.Leader != "" {
+		f.Problems = append(f.Problems, errorText(jobsErr))
+	}
+	return f
+}
+
+// text returns the report for people.
+func (f *topFrame) text() string {
+	var b bytes.Buffer
+	state := "serves reads"
+	if !f.Serving {
+		state = "DOES NOT SERVE READS"
+	}
+	if f.err != nil {
+		state = "NO ANSWER"
+	} else if f.Leader != "" {
+		state += ", leader " + printable(f.Leader)
+	}
+	fmt.Fprintf(&b, "millrace %s  %s\n", f.Time.Format(time.TimeOnly), state)
+	for _, p := range f.Problems {
+		fmt.Fprintln(&b, "! "+printable(p))
+	}
+	if f.err == nil {
+		_ = f.tables(&app{stdout: &b}) // a buffer takes everything
+	}
+	return b.String()
+}
+
+func (f *topFrame) tables(a *app) error {
+	rate := func(v float64) string { return sizeText(int64(v)) + "/s" }
+	often := func(v float64) string { return fmt.Sprintf("%.1f/s", v) }
+	t := a.section()
+	t.row("served", rate(f.Served), "hit ratio", f.hitText())
+	t.row("fetched", rate(f.Fetched), "under-store requests", often(f.Requests))
+	t.row("saved", rate(max(f.Served-f.Fetched, 0)), "opens by passthrough", often(f.Passthrough))
+	t.row("evicted", rate(f.Evicted), "opens copied", often(f.Copied))
+	err := t.flush()
+	if len(f.Jobs) > 0 {
+		t = a.section("JOB", "STATE", "CACHED", "LISTED", "FAILED FILES")
+		for _, j := range f.Jobs {
+			t.row(j.ID, j.State, sizeText(j.Bytes.Loaded+j.Bytes.AlreadyCached), sizeText(j.Bytes.Listed), countText(j.Files.Failed))
+		}
+		err = errors.Join(err, t.flush())
+	}
+	t = a.section("WORKER", "STATE", "SERVED", "HITS", "FETCHED", "USED", "CAPACITY")
+	for _, w := range f.Workers {
+		t.row(w.Address, w.State, rate(w.Served), w.hitText(), rate(w.Fetched), sizeText(w.Used), sizeText(w.Capacity))
+	}
+	return errors.Join(err, t.flush())
+}
