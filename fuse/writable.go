@@ -60,6 +60,31 @@ func (w *writable) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *go
 	return w.fsys.GetAttr(cancel, in, out)
 }
 
+// steady keeps a node from being renamed until the claim is released.
+func (w *writable) steady(id uint64) *claim {
+	return w.claims.take(toLook, target{node: w.table.get(id)})
+}
+
+func (w *writable) ReadDir(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntryList) gofuse.Status {
+	defer w.steady(in.NodeId).release()
+	return w.fsys.ReadDir(cancel, in, out)
+}
+
+func (w *writable) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntryList) gofuse.Status {
+	defer w.steady(in.NodeId).release()
+	return w.fsys.ReadDirPlus(cancel, in, out)
+}
+
+func (w *writable) GetXAttr(cancel <-chan struct{}, in *gofuse.InHeader, name string, dest []byte) (uint32, gofuse.Status) {
+	defer w.steady(in.NodeId).release()
+	return w.fsys.GetXAttr(cancel, in, name, dest)
+}
+
+func (w *writable) ListXAttr(cancel <-chan struct{}, in *gofuse.InHeader, dest []byte) (uint32, gofuse.Status) {
+	defer w.steady(in.NodeId).release()
+	return w.fsys.ListXAttr(cancel, in, dest)
+}
+
 // Access is answered by the kernel itself (default_permissions).
 func (w *writable) Access(<-chan struct{}, *gofuse.AccessIn) gofuse.Status { return gofuse.OK }
 

@@ -1,0 +1,85 @@
+package e2e_test
+
+import (
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"millrace/internal/testenv"
+)
+
+func TestWhichMountsWrite(t *testing.T) {
+	t.Parallel()
+	s := &site{t: t, local: t.TempDir()}
+	s.plant("f", "old")
+	s.up = newUpOf(t, "file://"+s.local, nil, true)
+	s.up.args = []string{s.up.cacheOption("1GiB")}
+	s.up.start()
+	refuses := func(m *site) {
+		t.Helper()
+		for _, err := range []error{
+			os.WriteFile(m.path("f"), nil, 0o644), os.WriteFile(m.path("other"), nil, 0o644), os.Mkdir(m.path("d"), 0o755),
+			os.Remove(m.path("f")), os.Rename(m.path("f"), m.path("g")), os.Chmod(m.path("f"), 0o600), os.Truncate(m.path("f"), 0),
+		} {
+			s.fails(err, unix.EROFS)
+		}
+		m.has("f", "old")
+	}
+	early := s.mountAgain("rw")
+	refuses(early)
+	s.up.run("ufs", "set", "/", "write=through")
+	eventually(t, "a mount with rw follows", func() error { return os.WriteFile(early.path("early"), []byte("new"), 0o644) })
+	s.ok(s.stores("early", "new"))
+	refuses(s)
+	refuses(s.mountAgain("ro"))
+	refuses(s.mountAgain("no_open"))
+}
+
+// TestMountEndsUnderWriters: what was synced stays, and no half of a file replaces it.
+func TestMountEndsUnderWriters(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "local")
+	f := s.create("killed", "synced")
+	s.ok(f.Sync())
+	s.write(f, longText())
+	s.up.kill()
+	s.fails(f.Close(), unix.ENOTCONN)
+	s.up.env = append(s.up.env, "MILLRACE_FUSE_UNMOUNT_TIMEOUT=3s")
+	s.up.start()
+	s.has("killed", "synced")
+	s.seed("old", "stopped")
+	f = s.create("stopped", longText())
+	s.up.stop()
+	s.fails(f.Close(), unix.ENOTCONN)
+	s.ok(s.stores("stopped", "old"))
+	if !strings.Contains(s.up.stderr.String(), "path=/stopped") {
+		t.Error("the log does not name the file")
+	}
+}
+
+// TestRequestsOfNewFiles: a small file costs one PUT, also by a shell's redirection, and
+// no question about its name. An empty one is not stored behind the program's back.
+func TestRequestsOfNewFiles(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "s3", "--ufs-opt", "attributes=strict")
+	s.sh(`mkdir d; echo first > d/0`)
+	s.s3.proxy.Reset()
+	s.sh(`for i in {1..50}; do echo $i > d/$i; done`)
+	if c := s.s3.proxy.Snapshot(); c.Put != 50 || c.List > 10 || c.Get > 0 {
+		t.Errorf("50 files took %+v", c)
+	}
+	s.fails(os.Chmod(s.path("d/0"), 0o600), unix.EOPNOTSUPP)
+	s.s3.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
+		if r.Method == http.MethodPut {
+			return testenv.Fault{Status: http.StatusForbidden, Code: "AccessDenied"}
+		}
+		return testenv.Fault{}
+	})
+	s.sh(`if touch marker 2> "$T/said"; then exit 1; fi; grep 'failed to close.*Permission denied' "$T/said"`)
+	s.fails(s.create("d/0", "second").Close(), unix.EACCES)
+	s.lacks("marker")
+	s.has("d/0", "first\n")
+}
