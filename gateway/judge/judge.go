@@ -119,6 +119,16 @@ func (j Judge) User(ctx context.Context, uid int) (Caller, error) {
 	}
 }
 
+// HasOwnGrants reports whether grants say what a user of this host may do. If not, he is let in
+// with the gateway's rights whoever he is, which is not enough for writing.
+func (j Judge) HasOwnGrants(uid int) bool {
+	if !j.On() {
+		return false
+	}
+	_, listed := j.LocalName(uid)
+	return listed || j.Required()
+}
+
 func (j Judge) named(ctx context.Context, from, name string) (Caller, error) {
 	r, err := j.rights.Get(ctx, name)
 	if err != nil {

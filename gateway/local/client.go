@@ -54,6 +54,16 @@ type Jobs interface {
 	CancelJob(ctx context.Context, id string) (client.Job, error)
 }
 
+// Changer is what a Client has besides if the gateway is to write. That of ClientOf has it.
+type Changer interface {
+	OpenWriter(ctx context.Context, path string, o client.WriteOptions) (*client.Writer, error)
+	Remove(ctx context.Context, path string, o client.RemoveOptions) error
+	Rename(ctx context.Context, from, to string, o client.RenameOptions) (*client.Entry, error)
+	Mkdir(ctx context.Context, path string, o client.MkdirOptions) (*client.Entry, error)
+}
+
+var _ Changer = sdk{}
+
 // File is one version of an open file.
 type File interface {
 	// ReadAtContext fills p from off; it is short only with an error, which is io.EOF

@@ -44,6 +44,8 @@ type conn struct {
 	text     []byte
 	name     string // that it gave
 	a        answer
+	unread   int64  // of the request's body
+	draft    *draft // nil: no file is being written
 }
 
 // answer is what goes back for one request.
@@ -76,6 +78,7 @@ func newConn(s *Server, nc net.Conn, passes bool) *conn {
 
 // serve does one request after the other, until the client leaves.
 func (c *conn) serve(ctx context.Context) {
+	defer c.dropDraft()
 	for {
 		text, err := c.read()
 		if err != nil {
@@ -85,6 +88,9 @@ func (c *conn) serve(ctx context.Context) {
 			return
 		}
 		q, err := parseRequest(text)
+		if err == nil && c.unread > 0 && q.op != "write" {
+			err = errs.E(errs.Invalid, "read a request", "", errors.New("only write has a body"))
+		}
 		if err != nil {
 			c.fail(ctx, err)
 			return
@@ -102,9 +108,10 @@ func (c *conn) read() ([]byte, error) {
 		return nil, err
 	}
 	n, m := binary.LittleEndian.Uint32(head), binary.LittleEndian.Uint32(head[4:])
-	if n > maxRequest || m != 0 {
-		return nil, errs.E(errs.Invalid, "read a request", "", fmt.Errorf("a frame of %d bytes of JSON and %d of body: at most %d and 0 are allowed", n, m, maxRequest))
+	if n > maxRequest || m > maxBody {
+		return nil, errs.E(errs.Invalid, "read a request", "", fmt.Errorf("a frame of %d bytes of JSON and %d of body: at most %d and %d are allowed", n, m, maxRequest, maxBody))
 	}
+	c.unread = int64(m)
 	_, _ = c.in.Discard(frameHeader) // was peeked at
 	if cap(c.text) < int(n) {
 		c.text = make([]byte, n)
@@ -130,7 +137,7 @@ func (c *conn) do(ctx context.Context, q *request) bool {
 		c.begin()
 		err := t.run()
 		t.end()
-		if errors.Is(err, errLeft) {
+		if errors.Is(err, errLeft) || !c.skipBody() {
 			c.discard()
 			return false
 		}

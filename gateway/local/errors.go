@@ -37,6 +37,8 @@ func kindOf(err error) string {
 		return "no_space"
 	case errs.Corrupt:
 		return "corrupt"
+	case errs.CrossStore:
+		return "cross_store"
 	default:
 		return "internal"
 	}

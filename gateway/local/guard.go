@@ -45,6 +45,8 @@ func (r *request) target() string {
 	switch r.op {
 	case "job", "cancel":
 		return r.id
+	case "rename":
+		return string(r.path + " " + r.to)
 	case "load":
 		var words []string
 		for _, p := range r.paths[:min(len(r.paths), auditedPaths)] {

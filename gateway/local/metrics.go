@@ -9,6 +9,7 @@ type metrics struct {
 	requests    *prometheus.CounterVec
 	items       prometheus.Counter
 	bytes       prometheus.Counter
+	written     prometheus.Counter
 	descriptors prometheus.Counter
 	unregister  func()
 }
@@ -24,6 +25,7 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 		}, []string{"op"}),
 		items:       counter("items_total", "Files and parts of files that were answered at the local socket."),
 		bytes:       counter("bytes_total", "Bytes of files that were answered at the local socket, without those that programs read by descriptors."),
+		written:     counter("written_bytes_total", "Bytes of files that programs wrote at the local socket."),
 		descriptors: counter("descriptors_total", "Descriptors of cached files that were passed at the local socket."),
 		unregister:  func() {},
 	}
@@ -43,7 +45,7 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 			reg.Unregister(c)
 		}
 	}
-	for _, c := range []prometheus.Collector{m.requests, m.items, m.bytes, m.descriptors, connections} {
+	for _, c := range []prometheus.Collector{m.requests, m.items, m.bytes, m.written, m.descriptors, connections} {
 		if err := reg.Register(c); err != nil {
 			m.unregister()
 			return nil, err

@@ -28,6 +28,7 @@ func (t *task) hello() error {
 	b = appendInt(b, "items", maxItems)
 	b = appendInt(b, "descriptors", maxDescriptors)
 	b = appendInt(b, "answer", maxBody)
+	b = appendInt(b, "write", maxBody)
 	b = appendInt(b, "connections", int64(t.c.s.cfg.Connections))
 	b = append(b, "}}"...)
 	t.c.a.json = b
@@ -40,12 +41,16 @@ func (t *task) stat() error {
 	if !ok {
 		t.ask(&f, t.q.path)
 	}
-	if f.err != nil {
-		return f.err
+	return t.describe(f.e, f.err)
+}
+
+// describe answers with an entry, or with the error.
+func (t *task) describe(e *client.Entry, err error) error {
+	if err != nil {
+		return err
 	}
 	t.c.a.json = append(t.c.a.json, `{"entry":`...)
-	var err error
-	t.c.a.json, err = appendEntry(t.c.a.json, f.e, carried{ticket: true})
+	t.c.a.json, err = appendEntry(t.c.a.json, e, carried{ticket: true})
 	t.c.a.json = append(t.c.a.json, '}')
 	return err
 }

@@ -15,7 +15,7 @@ const (
 	maxRequest     = 1 << 20  // bytes of JSON
 	maxItems       = 1024     // in the lists of a request
 	maxDescriptors = 128      // in one answer
-	maxBody        = 16 << 20 // bytes of one answer
+	maxBody        = 16 << 20 // bytes of one answer or write
 	maxEntries     = 10_000   // of a list in one answer
 )
 
@@ -39,6 +39,7 @@ type item struct {
 // request has the fields of all ops. Each reads its own.
 type request struct {
 	file
+	change
 
 	op        string
 	noFDs     bool // "descriptors": false
@@ -118,7 +119,7 @@ func (r *request) field(s *scanner, key []byte) (err error) {
 			return err
 		})
 	default:
-		err = r.file.field(s, key)
+		err = r.changeField(s, key)
 	}
 	return err
 }

@@ -50,6 +50,8 @@ type Server struct {
 	count  *metrics
 	memory budget
 
+	changer Changer // nil: the client cannot write
+
 	watchers watchers
 	prefetch *prefetcher
 	ahead    *lookahead.Lister
@@ -73,6 +75,7 @@ func New(cfg Config, d Deps, log *slog.Logger, reg prometheus.Registerer) (*Serv
 		tickets: newTickets(), ops: operations(), bound: newMountCache(d.Client),
 		conns: make(map[*conn]struct{}), idle: time.Now(),
 	}
+	s.changer, _ = d.Client.(Changer)
 	s.started, _ = lru.New[string, []string](maxStarted) // fails for a size below one only
 	s.memory.left.Store(int64(cfg.Memory))
 	var err error

@@ -37,6 +37,8 @@ type operation struct {
 	// open says that it is answered without the caller's rights, and so without masters.
 	open    bool
 	audited bool // also when it is allowed
+	// drafts says that its failure discards the connection's file, which would lack something.
+	drafts bool
 }
 
 // operations returns all ops. A test holds them against a table of who may use them.
@@ -53,6 +55,15 @@ func operations() map[string]operation {
 		"cancel":   {do: (*task).cancel, audited: true},
 		"mounts":   {do: (*task).mounts},
 		"watch":    {do: (*task).watch, open: true},
+		"create":   {do: (*task).create, drafts: true},
+		"write":    {do: onDraft((*task).write), drafts: true},
+		"truncate": {do: onDraft((*task).truncate), drafts: true},
+		"sync":     {do: onDraft((*task).sync), drafts: true},
+		"commit":   {do: onDraft((*task).commit), drafts: true},
+		"discard":  {do: (*task).discard, open: true},
+		"remove":   {do: (*task).remove},
+		"rename":   {do: (*task).rename},
+		"mkdir":    {do: (*task).mkdir},
 	}
 }
 
@@ -67,7 +78,11 @@ func (t *task) run() error {
 	if op.open {
 		return op.do(t)
 	}
-	return t.judged(op)
+	err := t.judged(op)
+	if err != nil && op.drafts {
+		t.c.dropDraft()
+	}
+	return err
 }
 
 // wait returns the context of the request, which ends when the client leaves. Who

@@ -34,6 +34,8 @@ type binding struct {
 	nested []uint64
 	// others are the paths below path at which anything else is bound.
 	others []string
+	// writable says that an under-store at, above or below path has write=through.
+	writable bool
 }
 
 // bucket is what is known of one bucket.
@@ -143,7 +145,7 @@ func newTable(mounts []client.UFSMount, configured []string) *table {
 	}
 	for _, text := range configured {
 		if name, p, err := parseBucket(text); err == nil { // as Validate has seen
-			t.buckets[name] = &bucket{bindings: []binding{{path: p}}}
+			t.buckets[name] = &bucket{bindings: []binding{{path: p, writable: anyWritable(mounts, p)}}}
 		}
 	}
 	return t
@@ -151,7 +153,7 @@ func newTable(mounts []client.UFSMount, configured []string) *table {
 
 // newBinding returns the binding of an S3 mount.
 func newBinding(mounts []client.UFSMount, m client.UFSMount, prefix string) binding {
-	b := binding{prefix: prefix, path: m.Path, mount: m.ID}
+	b := binding{prefix: prefix, path: m.Path, mount: m.ID, writable: anyWritable(mounts, m.Path)}
 	for _, o := range mounts {
 		if o.Path == m.Path || !isBelow(o.Path, m.Path) {
 			continue
@@ -164,6 +166,12 @@ func newBinding(mounts []client.UFSMount, m client.UFSMount, prefix string) bind
 		}
 	}
 	return b
+}
+
+func anyWritable(mounts []client.UFSMount, p string) bool {
+	return slices.ContainsFunc(mounts, func(m client.UFSMount) bool {
+		return m.Options["write"] == "through" && (isBelow(p, m.Path) || isBelow(m.Path, p))
+	})
 }
 
 // holds reports whether a file is of the bucket, and not of what was bound in its place.

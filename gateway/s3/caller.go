@@ -42,7 +42,7 @@ func (s *Server) identify(ctx context.Context, c *call) (err error) {
 		}
 	}
 	if s.wantsSignatures() {
-		if err := s.keys.check(c.r, c.query, time.Now()); err != nil {
+		if c.sig, err = s.keys.check(c.r, c.query, time.Now()); err != nil {
 			return err
 		}
 	}
@@ -77,6 +77,7 @@ func (s *Server) byClusterKey(ctx context.Context, c *call) (named bool, err err
 	if err := sig.verify(key.Signing, c.r, c.query); err != nil {
 		return true, err
 	}
+	c.sig = &sig
 	c.who, err = s.judge.Holder(ctx, c.r.RemoteAddr, key.Holder)
 	return true, err
 }

@@ -28,6 +28,15 @@ type Client interface {
 	PrepareCached(entries []*client.Entry)
 }
 
+// Changer is what a Client has besides if the gateway is to write. That of ClientOf has it.
+type Changer interface {
+	OpenWriter(ctx context.Context, path string, o client.WriteOptions) (*client.Writer, error)
+	Remove(ctx context.Context, path string, o client.RemoveOptions) error
+	Mkdir(ctx context.Context, path string, o client.MkdirOptions) (*client.Entry, error)
+}
+
+var _ Changer = sdk{}
+
 // File is one version of an open file.
 type File interface {
 	// Entry describes it.

@@ -1,11 +1,13 @@
 package s3
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
 	"path"
 	"strings"
+	"time"
 
 	"millrace/gateway/judge"
 	"millrace/internal/size"
@@ -18,10 +20,11 @@ type Config struct {
 	// for HDFS and directories, and for buckets of one name from two servers.
 	Buckets []string `toml:"buckets"`
 	// CredentialsFile has the keys with which requests must be signed, in the format of
-	// ~/.aws/credentials; all its profiles may read. Its mode should be 0600. Changes are
-	// seen within 10 s. Empty: signatures are not looked at, and the gateway listens on
-	// loopback only. Where security is required, these keys have the grants of "everyone",
-	// and the gateway may listen anywhere without them.
+	// ~/.aws/credentials; all its profiles may read, and write to under-stores with
+	// write=through. Its mode should be 0600. Changes are seen within 10 s. Empty:
+	// signatures are not looked at, nobody writes, and the gateway listens on loopback only.
+	// Where security is required, these keys have the grants of "everyone", and the gateway
+	// may listen anywhere without them.
 	CredentialsFile string `toml:"credentials_file"`
 	// HostNames are further names under which programs reach the gateway. Without
 	// keys, only IP addresses and names below localhost are answered, so that no
@@ -30,9 +33,15 @@ type Config struct {
 	// MaxRequests is how many requests are answered at once; others wait, and are
 	// told to slow down after 10 s: 1 to 65536. Each takes up to 1 MiB of memory.
 	MaxRequests int `toml:"max_requests"`
-	// StallTimeout is how long a client may take nothing of an answer before its
-	// connection is closed: 1s or more. An answer as a whole may take any time.
+	// StallTimeout is how long a client may take nothing of an answer, or send nothing of a
+	// body, before its connection is closed: 1s or more. Either may take any time as a whole.
 	StallTimeout size.Duration `toml:"stall_timeout"`
+	// MaxUploads is how many multipart uploads may be open at a time: up to 65536.
+	// 0 stands for the default.
+	MaxUploads int `toml:"max_uploads"`
+	// UploadTimeout is how long a multipart upload may get no part before it is aborted:
+	// 1s to 24h. 0 stands for the default.
+	UploadTimeout size.Duration `toml:"upload_timeout"`
 
 	// Judge says who may do what. Its zero value is a gateway without security.
 	Judge judge.Judge `toml:"-"`
@@ -40,7 +49,10 @@ type Config struct {
 
 // DefaultConfig returns the configuration that is used where none is given.
 func DefaultConfig() Config {
-	return Config{Buckets: []string{}, HostNames: []string{}, MaxRequests: 512, StallTimeout: size.Duration(defaultStall)}
+	return Config{
+		Buckets: []string{}, HostNames: []string{}, MaxRequests: 512, StallTimeout: size.Duration(defaultStall),
+		MaxUploads: defaultUploads, UploadTimeout: size.Duration(defaultUploadTimeout),
+	}
 }
 
 // Validate checks all fields.
@@ -70,6 +82,12 @@ func (c *Config) Validate() error {
 	}
 	if c.StallTimeout < size.Duration(leastStall) {
 		bad("stall_timeout", c.StallTimeout, "1s or more")
+	}
+	if c.MaxUploads < 0 || c.MaxUploads > 1<<16 {
+		bad("max_uploads", c.MaxUploads, "1 to 65536")
+	}
+	if d := cmp.Or(c.UploadTimeout.Std(), defaultUploadTimeout); d < time.Second || d > 24*time.Hour {
+		bad("upload_timeout", c.UploadTimeout, "1s to 24h")
 	}
 	return errors.Join(list...)
 }

@@ -1,5 +1,5 @@
-// Package s3 answers the S3 protocol, for reading, on top of the SDK: a program
-// whose environment has AWS_ENDPOINT_URL_S3 reads s3://BUCKET/KEY through the
+// Package s3 answers the S3 protocol on top of the SDK: a program
+// whose environment has AWS_ENDPOINT_URL_S3 reads and writes s3://BUCKET/KEY through the
 // cache, and is not changed.
 //
 // A bucket is that of an under-store's URI (buckets.go): where s3://B/P is bound
@@ -15,6 +15,10 @@
 // there (conn.go). What is likely to be read next is got ready beside that (ahead.go).
 // Lists (list.go) are made of one page of the SDK's.
 //
+// Writes (write.go) need a verified signature. Their bytes (payload.go, chunked.go) stream into a
+// writer of the SDK. A multipart upload is one such writer, which this process holds (uploads.go)
+// and commits as the ranges of the parts that were named (complete.go).
+//
 // While security is on, the port speaks TLS as well, the key of a request says who asks
 // (caller.go), and he is shown what his grants cover (view.go).
 //
@@ -23,6 +27,9 @@
 //   - Every byte of an answer is of the version that its ETag names. A failure
 //     behind the head cuts the connection, so that no client takes a part for
 //     the whole.
+//   - Nothing is committed, and no part counts, before its length, its signatures and every
+//     digest that came with it are verified.
+//   - A write that asks for what would not be done, such as encryption, is refused.
 //   - A key that may exist outside of what is bound is refused, and never said
 //     to be missing.
 //   - A list that lacks keys of the bucket is an error, and never said to be complete.

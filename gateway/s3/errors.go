@@ -34,12 +34,22 @@ const (
 	codeUnavailable    = "ServiceUnavailable"
 )
 
+const askDirectly = "Ask the under-store directly, without AWS_ENDPOINT_URL_S3."
+
 func denied(message string) *apiError {
 	return &apiError{status: http.StatusForbidden, code: codeAccessDenied, message: message}
 }
 
-func invalid(code, message string) *apiError {
-	return &apiError{status: http.StatusBadRequest, code: code, message: message}
+func invalid(code, message string, details ...detail) *apiError {
+	return &apiError{status: http.StatusBadRequest, code: code, message: message, details: details}
+}
+
+func conflict(code, message string) *apiError {
+	return &apiError{status: http.StatusConflict, code: code, message: message}
+}
+
+func noVersions() *apiError {
+	return notImplemented("Millrace caches the current version of an object alone. " + askDirectly)
 }
 
 func notImplemented(message string) *apiError {
@@ -53,7 +63,7 @@ func noSuchKey(key string) *apiError {
 	}
 }
 
-// apiErrorOf translates what the SDK returns. This is the only place that does.
+// apiErrorOf translates what the SDK returns. For writes, writeError comes first.
 func apiErrorOf(err error) *apiError {
 	if own, ok := errors.AsType[*apiError](err); ok {
 		return own
@@ -66,7 +76,7 @@ func apiErrorOf(err error) *apiError {
 		e.status, e.code = http.StatusForbidden, codeAccessDenied
 	case errs.Invalid:
 		e.status, e.code = http.StatusBadRequest, codeInvalidArg
-	case errs.Unsupported:
+	case errs.Unsupported, errs.CrossStore:
 		e.status, e.code = http.StatusNotImplemented, codeNotImplemented
 	case errs.Exists, errs.NotEmpty:
 		e.status, e.code = http.StatusConflict, "OperationAborted"

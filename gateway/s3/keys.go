@@ -19,7 +19,7 @@ import (
 // keysEvery is how often the file of the keys is looked at, while requests come.
 const keysEvery = 10 * time.Second
 
-// keys are the access keys that may read, and their secrets.
+// keys are the access keys that are let in, and their secrets.
 type keys struct {
 	file string
 	log  *slog.Logger

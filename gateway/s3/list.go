@@ -24,7 +24,9 @@ func (s *Server) list(ctx context.Context, c *call) error {
 			return err
 		}
 		l := lister{client: s.client, who: &c.who, b: b, q: &q}
-		err = l.page(ctx)
+		if err = l.page(ctx); err == nil {
+			err = l.markers(ctx)
+		}
 		if err == nil {
 			return c.document(l.document(c.bucket))
 		}

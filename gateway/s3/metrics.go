@@ -11,10 +11,11 @@ type metrics struct {
 	requests *prometheus.CounterVec
 	lent     prometheus.Counter
 	copied   prometheus.Counter
+	received prometheus.Counter
 	inFlight prometheus.Gauge
 }
 
-func newMetrics(reg prometheus.Registerer, plain func() []string) (*metrics, error) {
+func newMetrics(reg prometheus.Registerer, plain func() []string, uploads *uploads) (*metrics, error) {
 	sent := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "millrace_gateway_s3_sent_bytes_total",
 		Help: "Bytes of objects that were sent, by whether they left a local file without being copied (lent or copied).",
@@ -26,6 +27,10 @@ func newMetrics(reg prometheus.Registerer, plain func() []string) (*metrics, err
 		}, []string{"operation", "status"}),
 		lent:   sent.WithLabelValues("lent"),
 		copied: sent.WithLabelValues("copied"),
+		received: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "millrace_gateway_s3_received_bytes_total",
+			Help: "Bytes in the bodies of requests that write.",
+		}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "millrace_gateway_s3_requests_in_flight",
 			Help: "Requests that are being answered.",
@@ -34,7 +39,10 @@ func newMetrics(reg prometheus.Registerer, plain func() []string) (*metrics, err
 	if reg == nil {
 		return m, nil
 	}
-	for _, c := range []prometheus.Collector{m.requests, sent, m.inFlight, plainHosts(plain)} {
+	open := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "millrace_gateway_s3_uploads", Help: "Multipart uploads that are open.",
+	}, func() float64 { return float64(len(uploads.all())) })
+	for _, c := range []prometheus.Collector{m.requests, sent, m.received, open, m.inFlight, plainHosts(plain)} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
 		}
@@ -55,6 +63,7 @@ func plainHosts(hosts func() []string) prometheus.Collector {
 // count counts an answered request.
 func (m *metrics) count(c *call) {
 	m.requests.WithLabelValues(string(c.op), strconv.Itoa(c.status)).Inc()
+	m.received.Add(float64(c.received))
 	m.lent.Add(float64(c.lent))
 	m.copied.Add(float64(c.copied))
 }

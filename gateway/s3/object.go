@@ -31,7 +31,7 @@ const (
 // object answers GetObject and HeadObject.
 func (s *Server) object(ctx context.Context, c *call) error {
 	if c.query.Has("versionId") {
-		return notImplemented("Millrace caches the current version of an object alone. Read others without AWS_ENDPOINT_URL_S3.")
+		return noVersions()
 	}
 	var err error
 	for range openTries {
@@ -54,6 +54,9 @@ func (s *Server) open(ctx context.Context, c *call) (File, error) {
 		if err != nil {
 			return nil, err
 		}
+		if name, isMarker := strings.CutSuffix(c.key, "/"); isMarker && b.writable && isPath(name) {
+			return s.openMarker(ctx, c, b)
+		}
 		p, err := b.fileFor(&c.who, c.key)
 		if err != nil {
 			return nil, err
@@ -62,12 +65,7 @@ func (s *Server) open(ctx context.Context, c *call) (File, error) {
 		f, err := s.client.Open(ctx, p)
 		if err == nil {
 			if b.holds(f.Entry()) {
-				if !known {
-					s.ahead.Asked(p)
-				}
-				if c.op == opGetObject {
-					s.ahead.reads(p)
-				}
+				s.lookAhead(c.op, p, known)
 				return f, nil
 			}
 			err = errors.Join(moved(p), f.Close())
@@ -86,6 +84,16 @@ func (s *Server) open(ctx context.Context, c *call) (File, error) {
 		case same || tries == 2:
 			return nil, err
 		}
+	}
+}
+
+// lookAhead tells of a file that was opened; known says that no master was asked for it.
+func (s *Server) lookAhead(op operation, p string, known bool) {
+	if !known {
+		s.ahead.Asked(p)
+	}
+	if op == opGetObject {
+		s.ahead.reads(p)
 	}
 }
 
@@ -114,6 +122,9 @@ type version struct {
 // versionOf takes the origin's ETag. Where the under-store has none, the file ID takes its
 // place, in the form that clients do not take for an MD5 sum.
 func versionOf(e *client.Entry) version {
+	if e.Dir { // as its marker, of which clients expect a time
+		return version{etag: emptyETag, modified: time.Unix(max(e.MTime.Unix(), 0), 0)}
+	}
 	v := version{etag: `"` + e.Tag + `"`, modified: e.MTime, size: e.Size}
 	if !isETag(e.Tag) {
 		v.etag = `"` + e.FileID.String() + `-1"`
@@ -183,13 +194,17 @@ func (c *call) override() {
 	}
 }
 
+// buffer returns room for a chunk, which goes back to s.chunks.
+func (s *Server) buffer() *[]byte {
+	if buf, ok := s.chunks.Get().(*[]byte); ok {
+		return buf
+	}
+	return new(make([]byte, chunk))
+}
+
 // send sends a part of a file. The first bytes are there before the head is sent.
 func (s *Server) send(ctx context.Context, c *call, f File, part part, status int) error {
-	buf, _ := s.chunks.Get().(*[]byte)
-	if buf == nil {
-		b := make([]byte, chunk)
-		buf = &b
-	}
+	buf := s.buffer()
 	defer s.chunks.Put(buf)
 	mayLend := part.length >= lendWorth && sendfile.Keeps(f.Entry().BlockSize)
 	if mayLend {

@@ -1,9 +1,11 @@
 package s3
 
 import (
+	"cmp"
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 )
 
@@ -18,9 +20,27 @@ const (
 	opListV2      operation = "ListObjectsV2"
 	opGetObject   operation = "GetObject"
 	opHeadObject  operation = "HeadObject"
-	opWrite       operation = "Write" // whatever would change something
 	opOther       operation = "Other" // what is read, but not here
+
+	opPutObject     operation = "PutObject"
+	opCopyObject    operation = "CopyObject"
+	opDeleteObject  operation = "DeleteObject"
+	opDeleteObjects operation = "DeleteObjects"
+	opCreateUpload  operation = "CreateMultipartUpload"
+	opUploadPart    operation = "UploadPart"
+	opCopyPart      operation = "UploadPartCopy"
+	opComplete      operation = "CompleteMultipartUpload"
+	opAbortUpload   operation = "AbortMultipartUpload"
+	opListParts     operation = "ListParts"
+	opListUploads   operation = "ListMultipartUploads"
+	opCreateBucket  operation = "CreateBucket"
+	opWrite         operation = "Write" // whatever else would change something
 )
+
+// movesBytes reports whether an operation takes as long as its object is large.
+func (op operation) movesBytes() bool {
+	return op == opGetObject || op == opPutObject || op == opCopyObject || op == opUploadPart || op == opCopyPart || op == opComplete
+}
 
 // subresources are the parameters that make a GET or HEAD ask for something else than
 // an object or a list.
@@ -46,7 +66,8 @@ type target struct {
 
 // parseTarget finds out what a request asks for. bucketHost is the bucket that the host's
 // name has in front, or empty.
-func parseTarget(method string, u *url.URL, bucketHost string) (target, error) {
+func parseTarget(r *http.Request, bucketHost string) (target, error) {
+	method, u := r.Method, r.URL
 	var t target
 	// The path is taken byte by byte: "//", "." and ".." are parts of keys.
 	rest := strings.TrimPrefix(u.Path, "/")
@@ -62,14 +83,20 @@ func parseTarget(method string, u *url.URL, bucketHost string) (target, error) {
 		}
 	}
 	switch method {
-	case http.MethodGet, http.MethodHead:
+	case http.MethodHead:
+	case http.MethodGet:
+		if t.key != "" && t.query.Has("uploadId") {
+			t.op = opListParts
+		} else if t.key == "" && t.query.Has("uploads") {
+			t.op = opListUploads
+		}
 	case http.MethodPost:
 		if !t.query.Has("select") {
-			t.op = opWrite
+			t.op = writeOperation(r, &t)
 		}
 		return t, nil
 	case http.MethodPut, http.MethodDelete, http.MethodPatch:
-		t.op = opWrite
+		t.op = writeOperation(r, &t)
 		return t, nil
 	default:
 		return t, &apiError{status: http.StatusMethodNotAllowed, code: "MethodNotAllowed", message: "The method " + headerText(method) + " is not allowed against this resource."}
@@ -81,6 +108,40 @@ func parseTarget(method string, u *url.URL, bucketHost string) (target, error) {
 	}
 	t.op = readOperation(method, &t)
 	return t, nil
+}
+
+// writeOperation knows a write by its whole form: a PUT with an unknown parameter, such as that
+// of a newer subresource, must not be taken for one that replaces the object.
+func writeOperation(r *http.Request, t *target) operation {
+	_, copies := r.Header[headerSource]
+	var names []string
+	for name := range t.query {
+		copies = copies || strings.EqualFold(name, headerSource)
+		if !strings.HasPrefix(strings.ToLower(name), "x-") {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	form := r.Method
+	if copies && form == http.MethodPut {
+		form = "COPY"
+	}
+	if t.key == "" {
+		form += " bucket"
+	}
+	return cmp.Or(map[string]operation{
+		"PUT?":                     opPutObject,
+		"COPY?":                    opCopyObject,
+		"DELETE?":                  opDeleteObject,
+		"DELETE?versionId":         opDeleteObject,
+		"POST bucket?delete":       opDeleteObjects,
+		"POST?uploads":             opCreateUpload,
+		"PUT?partNumber&uploadId":  opUploadPart,
+		"COPY?partNumber&uploadId": opCopyPart,
+		"POST?uploadId":            opComplete,
+		"DELETE?uploadId":          opAbortUpload,
+		"PUT bucket?":              opCreateBucket,
+	}[form+"?"+strings.Join(names, "&")], opWrite)
 }
 
 func readOperation(method string, t *target) operation {

@@ -19,8 +19,8 @@ func choosePart(c *call, v version) (part, error) {
 	if number := c.query.Get("partNumber"); number != "" {
 		n, err := strconv.Atoi(number)
 		switch {
-		case err != nil || n < 1 || n > 10000:
-			return part{}, invalid(codeInvalidArg, "Part number must be an integer between 1 and 10000, inclusive")
+		case err != nil || n < 1 || n > maxParts:
+			return part{}, badPartNumber()
 		case header != "":
 			return part{}, invalid(codeInvalidRequest, "Cannot specify both Range header and partNumber query parameter")
 		case n > 1:

@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -37,6 +38,9 @@ const (
 // Server is the gateway. It is made by New and runs in Run.
 type Server struct {
 	client  Client
+	changer Changer // nil: the client cannot write
+	uploads *uploads
+	stall   time.Duration
 	l       net.Listener
 	log     *slog.Logger
 	metrics *metrics
@@ -66,17 +70,20 @@ func New(cfg Config, c Client, l net.Listener, log *slog.Logger, reg prometheus.
 		client: c, l: listener{l, cfg.StallTimeout.Std(), cfg.Judge.Transport}, log: log, judge: cfg.Judge,
 		buckets: buckets{client: c, configured: cfg.Buckets},
 		ahead:   newAhead(c),
+		uploads: newUploads(cmp.Or(cfg.MaxUploads, defaultUploads), cmp.Or(cfg.UploadTimeout.Std(), defaultUploadTimeout)),
+		stall:   cfg.StallTimeout.Std(),
 		hosts:   newHosts(cfg.HostNames),
 		slots:   make(chan struct{}, cfg.MaxRequests),
 		bodies:  make(chan struct{}, max(cfg.MaxRequests-max(cfg.MaxRequests/answersShare, 1), 1)),
 	}
+	s.changer, _ = c.(Changer)
 	var err error
 	if cfg.CredentialsFile != "" {
 		if s.keys, err = openKeys(cfg.CredentialsFile, log); err != nil {
 			return nil, err
 		}
 	}
-	if s.metrics, err = newMetrics(reg, s.judge.Plain); err != nil {
+	if s.metrics, err = newMetrics(reg, s.judge.Plain, s.uploads); err != nil {
 		return nil, fmt.Errorf("S3 gateway: %w", err)
 	}
 	var seed [8]byte
@@ -111,6 +118,7 @@ func (s *Server) Run(ctx context.Context) error {
 	var beside sync.WaitGroup
 	beside.Go(func() { s.buckets.renew(requests) })
 	beside.Go(func() { s.ahead.Run(requests) })
+	beside.Go(func() { s.uploads.expire(requests) })
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve(s.l) }()
 	var err error
@@ -128,6 +136,7 @@ func (s *Server) Run(ctx context.Context) error {
 	_ = srv.Close() // connections of a server that failed
 	connections.Wait()
 	beside.Wait()
+	s.uploads.close()
 	if !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve S3 on %s: %w", s.l.Addr(), err)
 	}
@@ -137,13 +146,15 @@ func (s *Server) Run(ctx context.Context) error {
 // call is one request and what became of it.
 type call struct {
 	target
-	w      http.ResponseWriter
-	r      *http.Request
-	id     string
-	status int // 0: nothing was sent yet
-	lent   int64
-	copied int64
+	w        http.ResponseWriter
+	r        *http.Request
+	id       string
+	status   int // 0: nothing was sent yet
+	lent     int64
+	copied   int64
+	received int64
 
+	sig       *signature // nil unless it was verified
 	who       judge.Caller
 	admitted  bool // he has said who he is, or need not
 	encrypted bool // he speaks TLS
@@ -175,7 +186,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if s.log.Enabled(r.Context(), slog.LevelDebug) {
 		attrs := []slog.Attr{
 			slog.String("id", c.id), slog.String("operation", string(c.op)), slog.String("bucket", c.bucket), slog.String("key", c.key),
-			slog.Int("status", c.status), slog.Int64("bytes", c.lent+c.copied), slog.Duration("took", time.Since(began)),
+			slog.Int("status", c.status), slog.Int64("bytes", c.lent+c.copied+c.received), slog.Duration("took", time.Since(began)),
 		}
 		if err != nil {
 			attrs = append(attrs, slog.Any("error", err))
@@ -193,14 +204,14 @@ func (s *Server) answer(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	if c.target, err = parseTarget(c.r.Method, c.r.URL, bucket); err != nil {
+	if c.target, err = parseTarget(c.r, bucket); err != nil {
 		return err
 	}
 	if err := s.identify(ctx, c); err != nil {
 		return err
 	}
 	c.admitted = true
-	if c.op == opGetObject {
+	if c.op.movesBytes() {
 		if err := enter(ctx, s.bodies); err != nil {
 			return err
 		}
@@ -219,12 +230,11 @@ func (s *Server) answer(ctx context.Context, c *call) error {
 		return s.describeBucket(ctx, c)
 	case opList, opListV2:
 		return s.list(ctx, c)
-	case opWrite:
-		return denied("Millrace's S3 gateway is read-only. Write to the under-store directly: without AWS_ENDPOINT_URL_S3, " +
-			"or with --endpoint-url or the endpoint_url of a client. The cache sees what was written.")
 	case opOther:
+		return notImplemented("Millrace's S3 gateway reads, lists and writes objects, and does not answer this. " + askDirectly)
+	default:
+		return s.write(ctx, c)
 	}
-	return notImplemented("Millrace's S3 gateway reads and lists objects, and does not answer this. Ask the under-store directly, without AWS_ENDPOINT_URL_S3.")
 }
 
 // enter waits until fewer requests than allowed are answered.

@@ -36,23 +36,27 @@ type signature struct {
 	time      string
 	expires   time.Duration // of a presigned URL; 0: the signature is in a header
 	payload   string
+	key       []byte // that made it, once it is verified
 }
 
-// check refuses a request that is not signed with one of the keys. Bodies are not looked
-// at: no request that is answered has one.
-func (k *keys) check(r *http.Request, query url.Values, now time.Time) error {
+// check returns the signature of a request, and refuses one that is not signed with one of the
+// keys. Its body is compared with the signature when it is read (payload.go).
+func (k *keys) check(r *http.Request, query url.Values, now time.Time) (*signature, error) {
 	s, err := findSignature(r, query)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := s.checkTime(now); err != nil {
-		return err
+		return nil, err
 	}
 	secret, known := k.secret(s.accessKey)
 	if !known {
-		return unknownKey()
+		return nil, unknownKey()
 	}
-	return s.verify(security.S3SigningKey(secret, s.day(), s.region()), r, query)
+	if err := s.verify(security.S3SigningKey(secret, s.day(), s.region()), r, query); err != nil {
+		return nil, err
+	}
+	return &s, nil
 }
 
 func unknownKey() error {
@@ -93,12 +97,17 @@ func (s *signature) checkTime(now time.Time) error {
 func (s *signature) verify(key []byte, r *http.Request, query url.Values) error {
 	want := s.compute(key, canonical(r, query, s))
 	if !hmac.Equal([]byte(want), []byte(s.value)) {
-		return &apiError{
-			status: http.StatusForbidden, code: "SignatureDoesNotMatch",
-			message: "The request signature we calculated does not match the signature you provided. Check your key and signing method.",
-		}
+		return wrongSignature()
 	}
+	s.key = key
 	return nil
+}
+
+func wrongSignature() error {
+	return &apiError{
+		status: http.StatusForbidden, code: "SignatureDoesNotMatch",
+		message: "The request signature we calculated does not match the signature you provided. Check your key and signing method.",
+	}
 }
 
 // findSignature reads the signature in the header Authorization, or that of a presigned URL.
@@ -209,6 +218,8 @@ func headerValue(r *http.Request, name string) string {
 	switch name {
 	case "host":
 		return r.Host
+	case "transfer-encoding":
+		return strings.Join(r.TransferEncoding, ",")
 	case "content-length":
 		return strconv.FormatInt(max(r.ContentLength, 0), 10)
 	}

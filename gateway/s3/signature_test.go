@@ -99,7 +99,7 @@ func TestSignature(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			r := exampleRequest(t, tc.target, tc.headers...)
-			err := exampleKeys(t).check(r, r.URL.Query(), exampleTime().Add(tc.later))
+			_, err := exampleKeys(t).check(r, r.URL.Query(), exampleTime().Add(tc.later))
 			got := ""
 			if err != nil {
 				got = apiErrorOf(err).code

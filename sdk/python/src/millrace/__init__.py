@@ -1,4 +1,4 @@
-"""Read files in S3 and HDFS through the Millrace cache of this host.
+"""Read and write files in S3 and HDFS through the Millrace cache of this host.
 
 >>> import millrace
 >>> client = millrace.connect()
@@ -10,5 +10,6 @@ from ._entry import Entry
 from ._errors import StaleFileError
 from ._file import File
 from ._private import PrivateCache, local
+from ._writer import Writer
 
-__all__ = ["Client", "Entry", "File", "PrivateCache", "StaleFileError", "connect", "local"]
+__all__ = ["Client", "Entry", "File", "PrivateCache", "StaleFileError", "Writer", "connect", "local"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Literal, TypeAlias, overload
@@ -16,6 +17,7 @@ from ._file import File, Version
 from ._pool import Pool
 from ._read import Item, read_item, read_items
 from ._recalls import Recalls
+from ._writer import Writer
 
 Path: TypeAlias = "_names.Path | Entry"
 """A path of the namespace, or an entry with a ticket for exactly that version."""
@@ -23,12 +25,13 @@ Path: TypeAlias = "_names.Path | Entry"
 Job: TypeAlias = "dict[str, Any]"
 """A load job, as ``millrace jobs show -o json`` has it."""
 
+COPY_STEP = 4 << 20
 _JOB_WAIT = 10_000  # ms
 _PREFETCH = 128  # files in a request, whose length is limited
 
 
 class Client:
-    """Reads the files that the gateway of this host knows.
+    """Reads and writes the files that the gateway of this host knows.
 
     It may be used by any number of threads, after a fork, and pickled. While the gateway is
     being started anew, requests wait for it, up to ``patience`` seconds.
@@ -163,6 +166,52 @@ class Client:
         items = [{**_item(p), "offset": o, **_length(n)} for p, o, n in parts]
         return read_items(self.pool, items, errors != "return")
 
+    # Writing, where the under-store has write=through. An entry in place of a path is a
+    # condition: StaleFileError if the file is no longer of that version.
+
+    def create(self, path: Path, mode: str = "wb", *, autocommit: bool = True) -> Writer:
+        """Open a file to replace it (wb), to append to it (ab), or if the name is free (xb).
+
+        Missing directories are made. Without autocommit, close leaves the file to Writer.commit.
+        """
+        return Writer(self.pool, _name(path), mode, _version(path), autocommit)
+
+    def write(self, path: Path, data: bytes | bytearray | memoryview, mode: str = "wb") -> Entry:
+        """Write a file in a mode of create, and return when the under-store has it."""
+        with self.create(path, mode) as file:
+            file.write(data)
+            return file.commit()
+
+    def copy(self, path: Path, to: Path) -> Entry:
+        """Copy the bytes of a file, also to another under-store."""
+        with self.open(path) as source, self.create(to) as file:
+            shutil.copyfileobj(source, file, COPY_STEP)
+            return file.commit()
+
+    def rename(self, path: Path, to: _names.Path, *, replace: bool = True) -> Entry:
+        """Rename a file or directory.
+
+        OSError with EXDEV: between under-stores, and for a directory of S3.
+        """
+        answer = self._change("rename", path, to=_name(to), exclusive=not replace)
+        return entry_of(answer["entry"])
+
+    def remove(self, path: Path) -> None:
+        """Remove a file."""
+        self._change("remove", path)
+
+    def mkdir(self, path: Path, *, parents: bool = False) -> None:
+        """Make a directory. With parents, also those above it, and it may exist."""
+        self._change("mkdir", path, parents=parents)
+
+    def rmdir(self, path: Path) -> None:
+        """Remove an empty directory."""
+        self._change("remove", path, dir=True)
+
+    def _change(self, op: str, path: Path, **fields: Any) -> dict[str, Any]:
+        name = _name(path)
+        return self.pool.change(request(op, path=name, if_version=_version(path), **fields), name)
+
     # The cache.
 
     def prefetch(self, paths: Iterable[Path]) -> None:
@@ -205,6 +254,10 @@ class Client:
 
 def _name(path: Path) -> str:
     return path.path if isinstance(path, Entry) else _names.text(path)
+
+
+def _version(path: Path) -> str | None:
+    return path.version if isinstance(path, Entry) else None
 
 
 def _length(length: int | None) -> Item:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import array
 import json
 import os
+import select
 import socket
 import struct
 from collections.abc import Iterable
@@ -84,6 +85,12 @@ class Connection:
         """Close the connection."""
         self._socket.close()
 
+    def is_open(self) -> bool:
+        """Tell whether the gateway is still at the other end, while no answer is due."""
+        events = select.poll()
+        events.register(self._socket, select.POLLIN)
+        return not events.poll(0)
+
     def wait_for_ever(self) -> None:
         """Let answers take any time."""
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", 0, 0))
@@ -98,6 +105,21 @@ class Connection:
         """Send a request and return its answer, and the descriptors that came with it."""
         self._socket.sendall(frame)
         return self.receive(room)
+
+    def change(self, frame: bytes, about: str, body: memoryview | None = None) -> dict[str, Any]:
+        """Send a request that writes, and return its answer or raise its error.
+
+        It may take as long as the upload of a file; the gateway fails one that makes no progress.
+        """
+        self.wait_for_ever()
+        if body is not None:
+            self.send(_HEADER.pack(len(frame) - _HEADER.size, len(body)) + frame[_HEADER.size :])
+        self._socket.sendall(frame if body is None else body)
+        answer, _ = self.receive()
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _SILENCE)
+        if "error" in answer:
+            raise error_of(answer["error"], about)
+        return answer
 
     def receive(self, room: memoryview | None = None) -> tuple[dict[str, Any], list[int]]:
         """Return an answer, and the descriptors that came with it, which are the caller's.

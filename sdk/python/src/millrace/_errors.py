@@ -26,6 +26,7 @@ _ERRNO = {
     "throttled": errno.EBUSY,
     "timeout": errno.ETIMEDOUT,
     "busy": errno.EBUSY,
+    "cross_store": errno.EXDEV,
     "no_space": errno.ENOSPC,
 }
 

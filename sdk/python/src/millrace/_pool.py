@@ -21,7 +21,7 @@ _LONGEST_PAUSE = 0.5
 class Pool:
     """Gives each request a connection of its own, and a new one when the gateway was restarted.
 
-    No request refers to an earlier one, so each may be sent again on another connection.
+    A request that reads refers to no earlier one, so it may be sent again on another connection.
     Nothing here needs a lock: lists are taken from and added to in one step.
     """
 
@@ -56,18 +56,49 @@ class Pool:
 
         While there is no gateway, go on asking for as long as the pool has patience.
         """
-        until, pause = 0.0, _FIRST_PAUSE
+        pauses = None
         while True:
             try:
                 return _checked(self._received(self._asked(frame), frame, room), about)
             except _LostError as e:
                 reason = e.reason
-            now = time.monotonic()
-            until = until or now + self.patience
-            if now >= until:
-                raise reason
-            time.sleep(min(pause * random.uniform(0.5, 1), until - now))
-            pause = min(2 * pause, _LONGEST_PAUSE)
+            pauses = pauses or _Pauses(self.patience)
+            pauses.wait(reason)
+
+    def take(self) -> Connection:
+        """Return a connection whose gateway is there, for requests that must not be repeated."""
+        pauses = _Pauses(self.patience)
+        while True:
+            try:
+                try:
+                    connection = self._idle.pop()
+                except IndexError:
+                    return self.dial()
+                if connection.is_open():
+                    return connection
+                connection.close()
+            except OSError as e:
+                if not isinstance(e, ConnectionError) and e.errno != errno.EBUSY:
+                    raise
+                pauses.wait(e)
+
+    def give(self, connection: Connection) -> None:
+        """Take back a connection on which no answer is due and no file is being written."""
+        if len(self._idle) < _MOST_IDLE:
+            self._idle.append(connection)
+        else:
+            connection.close()
+
+    def change(self, frame: bytes, about: str) -> dict[str, Any]:
+        """Return the answer to a request that is sent only once."""
+        connection = self.take()
+        try:
+            answer = connection.change(frame, about)
+        except BaseException:
+            connection.close()
+            raise
+        self.give(connection)
+        return answer
 
     def ask(self, frame: bytes) -> Connection | None:
         """Send a request, so that the gateway works while the caller does something else."""
@@ -112,10 +143,7 @@ class Pool:
             if isinstance(e, OSError):
                 self._raise_if_lost(e)
             raise
-        if len(self._idle) < _MOST_IDLE:
-            self._idle.append(connection)
-        else:
-            connection.close()
+        self.give(connection)
         return answer
 
     def _raise_if_lost(self, e: OSError) -> None:
@@ -125,6 +153,21 @@ class Pool:
         elif e.errno != errno.EBUSY:  # more connections than the gateway takes
             return
         raise _LostError(e) from e
+
+
+class _Pauses:
+    """The growing pauses between attempts to reach a gateway."""
+
+    def __init__(self, patience: float) -> None:
+        self._until, self._pause = time.monotonic() + patience, _FIRST_PAUSE
+
+    def wait(self, reason: OSError) -> None:
+        """Pause, or raise the reason if the time is up."""
+        left = self._until - time.monotonic()
+        if left <= 0:
+            raise reason
+        time.sleep(min(self._pause * random.uniform(0.5, 1), left))
+        self._pause = min(2 * self._pause, _LONGEST_PAUSE)
 
 
 class _LostError(Exception):

@@ -1,4 +1,4 @@
-"""The file system of fsspec, by which pandas, pyarrow and many others read.
+"""The file system of fsspec, by which pandas, pyarrow and many others read and write.
 
 ``millrace:///images/7.jpg`` is the URL of /images/7.jpg. An ``s3://`` URL whose bucket is bound
 somewhere in the namespace means the file there.
@@ -8,14 +8,25 @@ from __future__ import annotations
 
 import datetime
 import errno
+import glob
+import io
+import os
+import posixpath
+import shutil
 from collections.abc import Sequence
-from typing import Any, NoReturn, TypeAlias
+from typing import Any, TypeAlias
 
+from fsspec.callbacks import NoOpCallback
+from fsspec.compression import compr
+from fsspec.core import get_compression
 from fsspec.spec import AbstractFileSystem
 
-from ._client import connect
+from . import _trees
+from ._client import COPY_STEP, connect
 from ._entry import Entry
 from ._file import File
+from ._layers import Compressed, Text
+from ._writer import Writer
 
 Info: TypeAlias = "dict[str, Any]"
 
@@ -23,7 +34,7 @@ _URI = ("s3://", "s3a://")
 
 
 class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
-    """Reads through the gateway of this host. Nothing can be written.
+    """Reads and writes through the gateway of this host.
 
     ``socket`` and ``patience`` are those of ``millrace.connect``.
     """
@@ -113,10 +124,30 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
 
     # Bytes.
 
-    def _open(self, path: str, mode: str = "rb", **_: Any) -> File:
-        if mode != "rb":
-            _read_only(path)
-        return self.client.open(self._path_of(path))
+    def open(
+        self,
+        path: str,
+        mode: str = "rb",
+        block_size: int | None = None,
+        cache_options: Any = None,
+        compression: str | None = None,
+        **options: Any,
+    ) -> Any:
+        if "r" in mode:
+            return super().open(path, mode, block_size, cache_options, compression, **options)
+        text = {k: options.pop(k) for k in ("encoding", "errors", "newline") if k in options}
+        compression = get_compression(str(path), compression)
+        file = super().open(path, mode.replace("t", "").replace("b", "") + "b", **options)
+        if compression:
+            file = Compressed(compr[compression](file, mode=mode[0]), file)
+        return file if "b" in mode else Text(file, **text)
+
+    def _open(self, path: str, mode: str = "rb", autocommit: bool = True, **_: Any) -> File | Writer:
+        if mode == "rb":
+            return self.client.open(self._path_of(path))
+        if "+" in mode:
+            raise io.UnsupportedOperation(f"mode {mode}: a file is open for reading or for writing")
+        return self.client.create(self._path_of(path), mode, autocommit=autocommit)
 
     def cat_file(
         self, path: str, start: int | None = None, end: int | None = None, **_: Any
@@ -165,13 +196,97 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
             return out[paths[0]]
         return out
 
-    # What would write.
+    # Writing. Files go through open, so that they are part of a transaction.
 
-    def _refuse(self, path: Any = None, *_: Any, **__: Any) -> NoReturn:
-        _read_only(path)
+    def pipe_file(self, path: str, value: bytes, mode: str = "overwrite", **_: Any) -> None:
+        with self.open(path, "xb" if mode == "create" else "wb") as file:
+            file.write(value)
 
-    mkdir = makedirs = rmdir = rm = rm_file = mv = touch = pipe_file = cp_file = _refuse
-    put_file = _refuse
+    def put_file(
+        self, lpath: str, rpath: str, callback: Any = None, mode: str = "overwrite", **_: Any
+    ) -> None:
+        if os.path.isdir(lpath):
+            self.makedirs(rpath, exist_ok=True)
+            return
+        callback = callback or NoOpCallback()
+        with open(lpath, "rb") as source, self.open(rpath, "xb" if mode == "create" else "wb") as f:
+            callback.set_size(os.fstat(source.fileno()).st_size)
+            while data := source.read(COPY_STEP):
+                callback.relative_update(f.write(data))
+
+    def cp_file(self, path1: str, path2: str, **_: Any) -> None:
+        entry = self.client.stat(self._path_of(path1))
+        if entry.is_dir():
+            self.makedirs(path2, exist_ok=True)
+            return
+        with self.client.open(entry) as source, self.open(path2, "wb") as file:
+            shutil.copyfileobj(source, file, COPY_STEP)
+
+    def mkdir(self, path: str, create_parents: bool = True, **_: Any) -> None:
+        path = self._path_of(path)
+        if create_parents and self.client.exists(path):
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), path)
+        self.client.mkdir(path, parents=create_parents)
+
+    def makedirs(self, path: str, exist_ok: bool = False) -> None:
+        if not exist_ok:
+            self.mkdir(path)
+        elif not self.isdir(path):
+            self.client.mkdir(self._path_of(path), parents=True)
+
+    def rmdir(self, path: str) -> None:
+        self.client.rmdir(self._path_of(path))
+
+    def rm_file(self, path: str) -> None:
+        self.client.remove(self._path_of(path))
+
+    def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
+        for name in reversed(self._matches(path)):
+            if not recursive or (entry := self.client.stat(name)).is_file():
+                self.rm_file(name)
+                continue
+            _trees.check_unbound(self.client, entry.path)
+            if maxdepth is None:
+                _trees.remove(self.client, entry)
+            else:
+                for file in self.find(name, maxdepth):
+                    self.rm_file(file)
+
+    def mv(
+        self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any
+    ) -> None:
+        """Move as the command mv does: a directory goes whole, and a directory as the target
+        takes what is moved."""
+        if maxdepth is not None:
+            raise ValueError("a directory is moved whole, so maxdepth must be None")
+        if isinstance(path2, list):
+            for one, other in list(zip(path1, path2, strict=True)):
+                self.mv(one, other)
+            return
+        names, target = self._matches(path1), self._path_of(path2)
+        if names == [target]:
+            return
+        into = names != [self._path_of(path1)] or str(path2).endswith("/") or self.isdir(target)
+        moves = {posixpath.join(target, posixpath.basename(n)) if into else target: n for n in names}
+        if len(moves) < len(names):
+            raise ValueError(f"several of {path1} would get the same name in {target}")
+        for to, name in reversed(moves.items()):
+            entry = self.client.stat(name)
+            if posixpath.normpath(to).startswith(entry.path + "/"):
+                raise ValueError(f"{name} cannot be moved into itself")
+            if entry.is_dir():
+                _trees.check_unbound(self.client, entry.path)
+            if posixpath.normpath(to) != entry.path:
+                self.makedirs(posixpath.dirname(to), exist_ok=True)
+                _trees.move(self.client, entry, to)
+
+    def _matches(self, paths: Any) -> list[str]:
+        """Return what paths or patterns name, in order. A name that exists is no pattern."""
+        found: set[str] = set()
+        for path in map(self._path_of, paths if isinstance(paths, (list, tuple, set)) else [paths]):
+            is_pattern = glob.has_magic(path) and not self.client.exists(path)
+            found.update(self.expand_path(path) if is_pattern else [path])
+        return sorted(found)
 
 
 def _info(entry: Entry) -> Info:
@@ -183,7 +298,3 @@ def _info(entry: Entry) -> Info:
     if entry.version is not None:
         info["version"] = entry.version
     return info
-
-
-def _read_only(path: str) -> NoReturn:
-    raise OSError(errno.EROFS, "Millrace only reads; write to the under-store", path)

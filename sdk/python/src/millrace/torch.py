@@ -284,6 +284,12 @@ def load(path: Path, client: Client | None = None, **options: Any) -> Any:
         return torch.load(local_path(file), **options)
 
 
+def save(obj: Any, path: Path, client: Client | None = None, **options: Any) -> None:
+    """Do what torch.save does. The file is replaced whole, or not at all if saving fails."""
+    with (client or connect()).create(path) as file:
+        torch.save(obj, file, **options)
+
+
 def local_path(file: Any) -> str:
     """Return a path by which libraries map an open file into memory: safetensors, torch.load.
 

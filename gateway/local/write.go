@@ -1,0 +1,159 @@
+package local
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"slices"
+	"time"
+
+	"millrace/client"
+	"millrace/internal/access"
+	"millrace/internal/errs"
+)
+
+// writeStep is how much of a body is passed on at once.
+const writeStep = 1 << 20
+
+// draft is the file that a connection is writing.
+type draft struct {
+	*client.Writer
+	path string
+}
+
+// writable returns a path in its clean form, if the caller may change what is there.
+func (t *task) writable(n name) (string, error) {
+	p, err := n.clean()
+	if err != nil {
+		return "", err
+	}
+	s, uid := t.c.s, t.c.uid
+	if !s.deps.Judge.HasOwnGrants(uid) && uid != 0 && uid != os.Geteuid() && !slices.Contains(s.cfg.WriteUIDs, uid) {
+		return "", errs.E(errs.Permission, "write", p, fmt.Errorf("the user with uid %d may only read through this gateway", uid)).
+			WithHint("add the uid to gateway.write_uids")
+	}
+	if err := t.who.Check(access.Write, p); err != nil {
+		return "", err
+	}
+	if s.changer == nil {
+		return "", errs.E(errs.ReadOnly, "write", p, nil)
+	}
+	return p, nil
+}
+
+// create begins the connection's file.
+func (t *task) create() error {
+	p, err := t.writable(t.q.path)
+	if err != nil {
+		return err
+	}
+	if t.c.draft != nil {
+		return errs.E(errs.Invalid, "create", p, errors.New("this connection was writing another file"))
+	}
+	w, err := t.c.s.changer.OpenWriter(t.parent, p, client.WriteOptions{Keep: t.q.keep, Exclusive: t.q.exclusive, IfVersion: t.q.ifVersion})
+	if err != nil {
+		return err
+	}
+	t.c.draft = &draft{w, p}
+	t.c.a.json = fmt.Appendf(t.c.a.json, `{"size":%d}`, w.Size())
+	return nil
+}
+
+// onDraft makes an op of what is done to the connection's file. The caller is judged each time.
+func onDraft(do func(*task, *draft) error) func(*task) error {
+	return func(t *task) error {
+		d := t.c.draft
+		if d == nil {
+			return errs.E(errs.Invalid, t.q.op, "", errors.New("this connection is writing no file"))
+		}
+		t.q.path = name(d.path) // for the audit log, too
+		if _, err := t.writable(t.q.path); err != nil {
+			return err
+		}
+		return do(t, d)
+	}
+}
+
+// write passes the body of the request on, in bounded memory.
+func (t *task) write(d *draft) error {
+	c, off := t.c, d.Size()
+	if t.q.offset != nil {
+		off = *t.q.offset
+	}
+	if off < 0 || off > math.MaxInt64-c.unread {
+		return errs.E(errs.Invalid, "write", d.path, fmt.Errorf("offset %d is out of range", off))
+	}
+	room := c.s.memory.take(min(c.unread, writeStep))
+	defer c.s.memory.give(room)
+	for c.unread > 0 {
+		b, err := c.readBody(room.b)
+		if err != nil {
+			return err
+		}
+		if _, err := d.WriteAt(b, off); err != nil {
+			return err
+		}
+		off += int64(len(b))
+		c.s.count.written.Add(float64(len(b)))
+	}
+	return t.done(nil)
+}
+
+func (t *task) truncate(d *draft) error {
+	if t.q.size == nil || *t.q.size < 0 {
+		return errs.E(errs.Invalid, "truncate", d.path, errors.New("want a size of 0 or more"))
+	}
+	return t.done(d.Truncate(*t.q.size))
+}
+
+func (t *task) sync(d *draft) error {
+	err := d.Sync()
+	return t.describe(d.Entry(), err)
+}
+
+func (t *task) commit(d *draft) error {
+	defer t.c.dropDraft()
+	err := d.Close()
+	return t.describe(d.Entry(), err)
+}
+
+func (t *task) discard() error {
+	t.c.dropDraft()
+	return t.done(nil)
+}
+
+// dropDraft discards what is not committed of the connection's file, if it has one.
+func (c *conn) dropDraft() {
+	if c.draft != nil {
+		c.draft.Abort()
+		c.draft = nil
+	}
+}
+
+// readBody returns the next bytes of the request's body, in room.
+func (c *conn) readBody(room []byte) ([]byte, error) {
+	b := room[:min(int64(len(room)), c.unread)]
+	_ = c.nc.SetReadDeadline(time.Now().Add(frameTimeout)) // an error is that of the read, too
+	if _, err := io.ReadFull(c.in, b); err != nil || c.nc.SetReadDeadline(time.Time{}) != nil {
+		return nil, errLeft
+	}
+	c.unread -= int64(len(b))
+	return b, nil
+}
+
+// skipBody reads what a failed request has left of its body, and reports whether all came.
+func (c *conn) skipBody() bool {
+	if c.unread == 0 {
+		return true
+	}
+	room := c.s.memory.take(ownRoom)
+	defer c.s.memory.give(room)
+	for c.unread > 0 {
+		if _, err := c.readBody(room.b); err != nil {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,197 @@
+package s3
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/xml"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"millrace/block"
+	"millrace/client"
+)
+
+// completion is the commit of an upload.
+type completion struct {
+	parts   [sha256.Size]byte // see fingerprint
+	sum     sumValue
+	sumType string
+
+	done chan struct{} // closed when the rest is set
+	etag string
+	err  error
+}
+
+func (c *completion) hasFailed() bool {
+	select {
+	case <-c.done:
+		return c.err != nil
+	default:
+		return false
+	}
+}
+
+// namedPart is a part as CompleteMultipartUpload names it.
+type namedPart struct {
+	Number int    `xml:"PartNumber"`
+	ETag   string `xml:"ETag"`
+	Others []struct {
+		XMLName xml.Name
+		Text    string `xml:",chardata"`
+	} `xml:",any"`
+}
+
+// fingerprint tells a repeated completion from one with other parts.
+func fingerprint(parts []namedPart) [sha256.Size]byte {
+	var b []byte
+	for _, p := range parts {
+		b = fmt.Appendf(b, "%d%q", p.Number, strings.Trim(p.ETag, `"`))
+	}
+	return sha256.Sum256(b)
+}
+
+// completeUpload answers CompleteMultipartUpload. A repetition gets the answer of the first.
+func (s *Server) completeUpload(ctx context.Context, c *call) error {
+	u, err := s.uploadOf(ctx, c)
+	if err != nil {
+		return err
+	}
+	var asked struct {
+		Parts []namedPart `xml:"Part"`
+	}
+	if err := s.readDocument(c, &asked); err != nil {
+		return err
+	}
+	if stored, _ := s.uploads.state(u); stored != nil {
+		err = s.beginCompletion(ctx, c, u, asked.Parts, stored)
+	}
+	// A twin of this request may have begun it meanwhile, and so made the conditions fail.
+	_, commit := s.uploads.state(u)
+	if commit == nil || commit.parts != fingerprint(asked.Parts) {
+		return cmp.Or(err, noSuchUpload(u.id))
+	}
+	location := "http://"
+	if c.encrypted {
+		location = "https://"
+	}
+	location += c.r.Host + encode(c.r.URL.Path, true)
+	return c.answerSlowly(s.heartbeat(), func() ([]byte, error) {
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-commit.done:
+		}
+		return result("CompleteMultipartUploadResult", detail{"Location", location}, detail{"Bucket", u.bucket}, detail{"Key", u.key},
+			detail{"ETag", commit.etag}, commit.sum.detail(), detail{"ChecksumType", commit.sumType}), commit.err
+	})
+}
+
+// beginCompletion checks all that the request says, and begins the commit. After an error the
+// upload is as it was.
+func (s *Server) beginCompletion(ctx context.Context, c *call, u *upload, named []namedPart, stored map[int]storedPart) error {
+	parts, err := chooseParts(named, stored)
+	if err != nil {
+		return err
+	}
+	var pieces []block.Extent
+	var size int64
+	for _, p := range parts {
+		if size += p.Length; p.Length > 0 {
+			pieces = append(pieces, p.Extent)
+		}
+	}
+	if said := c.r.Header.Get("X-Amz-Mp-Object-Size"); said != "" && said != strconv.FormatInt(size, 10) {
+		return invalid(codeInvalidRequest, fmt.Sprintf("The provided 'x-amz-mp-object-size' header value %s does not match what was computed: %d", said, size))
+	}
+	commit := &completion{parts: fingerprint(named), done: make(chan struct{})}
+	if commit.sum, commit.sumType, err = u.checkSum(c.r.Header, parts); err != nil {
+		return err
+	}
+	o, err := s.writeConditions(ctx, c, u.at)
+	if err != nil {
+		return err
+	}
+	s.uploads.complete(u, commit, func(w *client.Writer) {
+		defer w.Abort()
+		if commit.err = conditionError(w.CloseAs(pieces, o), o); commit.err == nil {
+			commit.etag = versionOf(w.Entry()).etag
+		}
+	})
+	return nil
+}
+
+// chooseParts returns the stored parts that are named, if they can make an object.
+func chooseParts(named []namedPart, stored map[int]storedPart) (parts []storedPart, err error) {
+	if len(named) == 0 {
+		return nil, malformedXML()
+	}
+	for i, n := range named {
+		p, ok := stored[n.Number]
+		switch {
+		case n.Number == 0 || n.ETag == "":
+			return nil, malformedXML()
+		case i > 0 && n.Number <= named[i-1].Number:
+			return nil, invalid("InvalidPartOrder", "The list of parts was not in ascending order. Parts must be ordered by part number.")
+		case !ok || !n.describes(p):
+			return nil, invalid("InvalidPart", "One or more of the specified parts could not be found.  The part may not have been uploaded, "+
+				"or the specified entity tag may not match the part's entity tag.", numbered("PartNumber", int64(n.Number)))
+		}
+		parts = append(parts, p)
+	}
+	for _, p := range parts[:len(parts)-1] {
+		if p.Length < leastPart {
+			return nil, invalid("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size",
+				numbered("ProposedSize", p.Length), numbered("MinSizeAllowed", leastPart))
+		}
+	}
+	return parts, nil
+}
+
+func (n namedPart) describes(p storedPart) bool {
+	for _, o := range n.Others {
+		if said := (detail{o.XMLName.Local, o.Text}); strings.HasPrefix(said.name, "Checksum") && said.value != "" && said != p.sum.detail() {
+			return false
+		}
+	}
+	return strings.Trim(n.ETag, `"`) == strings.Trim(p.etag, `"`)
+}
+
+// checkSum returns the checksum of the whole object and its type, if the upload has one, and
+// compares it with the one in the headers.
+func (u *upload) checkSum(h http.Header, parts []storedPart) (whole sumValue, sumType string, err error) {
+	said, err := sumIn(h)
+	a := cmp.Or(said.algorithm, u.algorithm)
+	if err != nil || a == "" {
+		return whole, "", err
+	}
+	if sumType, err = sumTypeOf(a, cmp.Or(h.Get(headerSumType), u.sumType)); err != nil {
+		return whole, "", err
+	}
+	if u.sumType != "" && sumType != u.sumType {
+		return whole, "", invalid(codeInvalidRequest, "The upload was created using the "+u.sumType+" checksum mode. The complete request must use the same checksum mode.")
+	}
+	var raw []byte
+	ofSums, suffix := a.hash(), ""
+	for _, p := range parts {
+		if p.sum.algorithm != a {
+			return whole, "", otherAlgorithm(p.sum.algorithm, a)
+		}
+		if own, _ := base64.StdEncoding.DecodeString(p.sum.text); sumType == fullObject { // it was encoded here
+			raw = a.joinCRC(raw, own, p.Length)
+		} else {
+			ofSums.Write(own)
+		}
+	}
+	if sumType == composite {
+		raw, suffix = ofSums.Sum(nil), "-"+strconv.Itoa(len(parts))
+	}
+	text := base64.StdEncoding.EncodeToString(raw)
+	if said.algorithm != "" && strings.TrimSuffix(said.text, suffix) != text {
+		return whole, "", a.mismatch()
+	}
+	return sumValue{a, text + suffix}, sumType, nil
+}

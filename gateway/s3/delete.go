@@ -1,0 +1,117 @@
+package s3
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"millrace/client"
+	"millrace/internal/errs"
+)
+
+// parallelDeletes is how many objects of one request are deleted at a time.
+const parallelDeletes = 16
+
+// deletion names an object that is to be deleted, and the conditions for that.
+type deletion struct {
+	Key      string `xml:"Key"`
+	Version  string `xml:"VersionId"`
+	ETag     string `xml:"ETag"`
+	Size     string `xml:"Size"`
+	Modified string `xml:"LastModifiedTime"`
+
+	err error
+}
+
+// deleteObject answers DeleteObject.
+func (s *Server) deleteObject(ctx context.Context, c *call) error {
+	if err := s.remove(ctx, c, &deletion{Key: c.key, Version: c.query.Get("versionId"), ETag: c.r.Header.Get("If-Match")}); err != nil {
+		return err
+	}
+	c.begin(http.StatusNoContent)
+	return nil
+}
+
+// remove deletes an object. It is no error if there is none, or if a marker's directory stays
+// because it is not empty.
+func (s *Server) remove(ctx context.Context, c *call, d *deletion) error {
+	at, err := s.placeOf(ctx, c, d.Key)
+	switch {
+	case err != nil || at.root:
+		return err
+	case d.Version != "" && d.Version != "null":
+		return noVersions()
+	case d.Size != "" || d.Modified != "":
+		return notImplemented("The only condition of a deletion that Millrace checks is the ETag.")
+	}
+	o := client.RemoveOptions{Dir: at.dir, Prune: true}
+	if d.ETag != "" {
+		if o.IfVersion, err = s.matchingTag(ctx, at, d.Key, d.ETag); err != nil {
+			return err
+		}
+	}
+	if err = s.changer.Remove(ctx, at.path, o); d.ETag == "" && isMissing(err) || errors.Is(err, errs.NotEmpty) {
+		return nil
+	}
+	return conditionError(err, client.WriteOptions{IfVersion: o.IfVersion})
+}
+
+// deleteObjects answers DeleteObjects.
+func (s *Server) deleteObjects(ctx context.Context, c *call) error {
+	if _, err := s.buckets.bucket(ctx, &c.who, c.bucket); err != nil {
+		return err
+	}
+	var asked struct {
+		Quiet   bool        `xml:"Quiet"`
+		Objects []*deletion `xml:"Object"`
+	}
+	if err := s.readDocument(c, &asked); err != nil {
+		return err
+	}
+	if len(asked.Objects) == 0 || len(asked.Objects) > maxKeys {
+		return malformedXML()
+	}
+	return c.answerSlowly(s.heartbeat(), func() ([]byte, error) {
+		s.removeAll(ctx, c, asked.Objects)
+		var b bytes.Buffer
+		for _, d := range asked.Objects {
+			if d.err != nil {
+				e := apiErrorOf(writeError(d.err))
+				group(&b, "Error", detail{"Key", d.Key}, detail{"Code", e.code}, detail{"Message", e.message})
+				if e.status == http.StatusForbidden {
+					c.who.Refused(string(c.op), "s3://"+c.bucket+"/"+d.Key, d.err)
+				}
+			} else if !asked.Quiet {
+				group(&b, "Deleted", detail{"Key", d.Key})
+			}
+		}
+		return resultWith("DeleteResult", b.Bytes()), nil
+	})
+}
+
+// removeAll deletes the files, and then the directories from the bottom up.
+func (s *Server) removeAll(ctx context.Context, c *call, all []*deletion) {
+	var dirs []*deletion
+	var files errgroup.Group
+	files.SetLimit(parallelDeletes)
+	for _, d := range all {
+		if strings.HasSuffix(d.Key, "/") {
+			dirs = append(dirs, d)
+			continue
+		}
+		files.Go(func() error {
+			d.err = s.remove(ctx, c, d)
+			return nil
+		})
+	}
+	_ = files.Wait() // each has its own error
+	slices.SortFunc(dirs, func(a, b *deletion) int { return strings.Compare(b.Key, a.Key) })
+	for _, d := range dirs {
+		d.err = s.remove(ctx, c, d)
+	}
+}

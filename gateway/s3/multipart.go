@@ -1,0 +1,156 @@
+package s3
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"millrace/client"
+)
+
+// createUpload answers CreateMultipartUpload.
+func (s *Server) createUpload(ctx context.Context, c *call) error {
+	at, err := s.placeOf(ctx, c, c.key)
+	if err != nil {
+		return err
+	}
+	if at.dir {
+		return markerWithBytes()
+	}
+	u := &upload{bucket: strings.Clone(c.bucket), key: strings.Clone(c.key), at: at, began: time.Now()}
+	u.id = fmt.Sprintf("%016x%s", u.began.UnixNano(), rand.Text()) // lists have them by age
+	if u.algorithm, err = parseChecksum(c.r.Header.Get(headerAlgorithm)); err != nil {
+		return err
+	}
+	if u.sumType, err = sumTypeOf(u.algorithm, c.r.Header.Get(headerSumType)); err != nil {
+		return err
+	}
+	headers, err := keptHeaders(c.r.Header)
+	if err != nil {
+		return err
+	}
+	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	detach := context.AfterFunc(ctx, cancel)
+	u.w, err = s.changer.OpenWriter(life, at.path, client.WriteOptions{Pieces: true, Headers: headers})
+	detach()
+	if u.cancel = cancel; err == nil {
+		if err = s.uploads.add(u); err != nil {
+			u.w.Abort()
+		}
+	}
+	if err != nil {
+		cancel()
+		return err
+	}
+	if u.algorithm != "" {
+		c.w.Header().Set(headerAlgorithm, string(u.algorithm))
+		c.w.Header().Set(headerSumType, u.sumType)
+	}
+	return c.document(result("InitiateMultipartUploadResult", detail{"Bucket", u.bucket}, detail{"Key", u.key}, detail{"UploadId", u.id}))
+}
+
+// sumTypeOf returns the type of an upload's checksum: the one asked for, or else the default.
+func sumTypeOf(a checksum, asked string) (string, error) {
+	switch asked = strings.ToUpper(asked); {
+	case asked != "" && asked != fullObject && asked != composite:
+		return "", invalid(codeInvalidRequest, "Value for x-amz-checksum-type header is invalid.")
+	case a == "" && asked != "":
+		return "", invalid(codeInvalidRequest, "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.")
+	case a == "":
+		return "", nil
+	case asked == fullObject && a.polynomial() == 0, asked == composite && a == sumCRC64:
+		return "", invalid(codeInvalidRequest, "The "+asked+" checksum type cannot be used with the "+strings.ToLower(string(a))+" checksum algorithm.")
+	case a == sumCRC64:
+		return fullObject, nil
+	default:
+		return cmp.Or(asked, composite), nil
+	}
+}
+
+// uploadOf returns the upload that a request names, if the caller may write its key.
+func (s *Server) uploadOf(ctx context.Context, c *call) (*upload, error) {
+	at, err := s.placeOf(ctx, c, c.key)
+	if err != nil {
+		return nil, err
+	}
+	id := c.query.Get("uploadId")
+	u := s.uploads.find(id)
+	if u == nil || u.at != at {
+		return nil, noSuchUpload(id)
+	}
+	return u, nil
+}
+
+// partOf is uploadOf for a request that names a part, too.
+func (s *Server) partOf(ctx context.Context, c *call) (u *upload, number int, err error) {
+	if number, err = strconv.Atoi(c.query.Get("partNumber")); err != nil || number < 1 || number > maxParts {
+		return nil, 0, badPartNumber()
+	}
+	u, err = s.uploadOf(ctx, c)
+	return u, number, err
+}
+
+func badPartNumber() error {
+	return invalid(codeInvalidArg, "Part number must be an integer between 1 and 10000, inclusive")
+}
+
+// uploadPart answers UploadPart.
+func (s *Server) uploadPart(ctx context.Context, c *call) error {
+	u, number, err := s.partOf(ctx, c)
+	if err != nil {
+		return err
+	}
+	p, err := s.payloadOf(c)
+	if err != nil {
+		return err
+	}
+	stored, err := s.storePart(u, number, p)
+	if err != nil {
+		return err
+	}
+	c.confirm(stored.etag, stored.sum)
+	return nil
+}
+
+// storePart makes a payload a part of an upload. If that fails, an earlier part of its number stays.
+func (s *Server) storePart(u *upload, number int, p *payload) (storedPart, error) {
+	if p.sum.algorithm = cmp.Or(p.sum.algorithm, u.algorithm); u.algorithm != "" && p.sum.algorithm != u.algorithm {
+		return storedPart{}, otherAlgorithm(u.algorithm, p.sum.algorithm)
+	}
+	w, extent, err := s.uploads.reserve(u, p.size)
+	if err != nil {
+		return storedPart{}, err
+	}
+	p.calculate(sumMD5)
+	err = s.transfer(io.NewOffsetWriter(w, extent.Offset), p)
+	stored := storedPart{Extent: extent, etag: `"` + hex.EncodeToString(p.hashes[sumMD5].Sum(nil)) + `"`, sum: p.sum, at: time.Now()}
+	return stored, s.uploads.arrived(u, number, stored, err)
+}
+
+func otherAlgorithm(expected, actual checksum) error {
+	return invalid(codeInvalidRequest, "Checksum Type mismatch occurred, expected checksum Type: "+
+		strings.ToLower(string(cmp.Or(expected, "null")))+", actual checksum Type: "+strings.ToLower(string(actual)))
+}
+
+// abortUpload answers AbortMultipartUpload.
+func (s *Server) abortUpload(ctx context.Context, c *call) error {
+	u, err := s.uploadOf(ctx, c)
+	if err != nil {
+		return err
+	}
+	if !s.uploads.abort(u, false) {
+		// Clients abort after a completion has failed, and another error would hide its cause.
+		if _, done := s.uploads.state(u); done == nil || !done.hasFailed() {
+			return noSuchUpload(u.id)
+		}
+	}
+	c.begin(http.StatusNoContent)
+	return nil
+}

@@ -1,0 +1,52 @@
+"""Removing and moving whole directories, one name after the other. Neither is atomic."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+from concurrent.futures import ThreadPoolExecutor
+
+from ._client import Client
+from ._entry import Entry
+
+_PARALLEL = 8
+
+
+def remove(client: Client, entry: Entry) -> None:
+    """Remove a file, or a directory with all in it. What is gone meanwhile is no error."""
+    with contextlib.suppress(FileNotFoundError):
+        if entry.is_file():
+            client.remove(entry.path)
+            return
+        children = client.ls(entry)
+        with ThreadPoolExecutor(_PARALLEL) as threads:
+            list(threads.map(lambda file: remove(client, file), filter(Entry.is_file, children)))
+        for child in filter(Entry.is_dir, children):
+            remove(client, child)
+        client.rmdir(entry)
+
+
+def move(client: Client, entry: Entry, to: str) -> None:
+    """Rename a file or directory; where the under-store cannot, copy and remove it."""
+    try:
+        client.rename(entry.path, to)
+        return
+    except OSError as e:
+        if e.errno != errno.EXDEV:
+            raise
+    if entry.is_file():
+        client.copy(entry, to)
+        client.remove(entry)  # only the version that was copied
+        return
+    client.mkdir(to, parents=True)
+    for child in client.ls(entry):
+        move(client, child, f"{to}/{child.name}")
+    with contextlib.suppress(FileNotFoundError):
+        client.rmdir(entry)
+
+
+def check_unbound(client: Client, path: str) -> None:
+    """Refuse to take away a directory in which an under-store is bound, before anything is lost."""
+    for mount in client.mounts():
+        if f"{mount}/".startswith(path.rstrip("/") + "/"):
+            raise OSError(errno.EBUSY, f"an under-store is bound at {mount}", path)
