@@ -102,6 +102,11 @@ test-go: build $(TOOLS)/versitygw $(PYTHON_ENV)
 		MILLRACE_PYTHON=$(if $(HAVE_PYTHON),$(TOOLS)/python/bin/python) \
 		$(GO) run ./internal/testsum $(if $(HAVE_CC),-race) -shuffle=on -timeout $(TEST_TIMEOUT) $(TEST_FLAGS) $(PKG)
 
+.PHONY: test-s3-suite
+test-s3-suite: build $(TOOLS)/versitygw ## versitygw's tests of the S3 protocol against the gateway
+	MILLRACE_BINARY=$(CURDIR)/bin/millrace MILLRACE_VERSITYGW=$(TOOLS)/versitygw \
+		$(GO) test -count=1 -timeout 30m ./test/s3clients -run TestFullFlow -full-flow
+
 .PHONY: test-python
 test-python: build $(TOOLS)/versitygw $(PYTHON_ENV) ## run the tests of the Python package (PYTEST_FLAGS='-k X' to narrow)
 ifdef HAVE_PYTHON

@@ -172,7 +172,7 @@ func (n *node) startGateway(ctx context.Context, l gatewayListeners, masters []s
 	callers := judge.New(through, cl)
 	loc, err := local.New(c.Config, local.Deps{
 		Client: local.ClientOf(cl), Listener: l.unix, DescriptorUIDs: n.settings.Worker.DescriptorUIDs, Version: n.deps.Version,
-		Judge: callers,
+		Judge: callers, WriteUIDs: c.WriteUIDs,
 	}, log, reg)
 	if err != nil {
 		return fail(err)

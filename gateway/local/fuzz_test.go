@@ -23,6 +23,9 @@ func seeds() []string {
 		`{"op":"cancel","id":"j1"} `,
 		`{"op":"mounts","x":[1,-2.5e+3,"\n",{"y":[]},false]}`,
 		`{"op":"watch"}`,
+		`{"op":"create","path":"/d/a","keep":true,"exclusive":false,"if_version":"1"}`,
+		`{"op":"write","offset":3}`,
+		`{"op":"rename","path":"/d/a","to":{"b64":"L/8="}}`,
 	}
 }
 

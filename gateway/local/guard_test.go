@@ -162,6 +162,9 @@ func TestEveryOpByEveryCaller(t *testing.T) {
 		"job":    {{`,"id":"@"`, access.Load, false}, {`,"id":"@","wait":10000`, access.Load, false}},
 		"cancel": {{`,"id":"@"`, access.Load, false}},
 	}
+	for op := range writeOps { // see TestWhoMayWrite
+		table[op] = nil
+	}
 	if ops := slices.Sorted(maps.Keys(operations())); !slices.Equal(ops, slices.Sorted(maps.Keys(table))) {
 		t.Fatalf("the table must have an entry for each of %v", ops)
 	}

@@ -36,6 +36,8 @@ type Deps struct {
 	// DescriptorUIDs are the users beside root and this process's own who get
 	// descriptors of cached files.
 	DescriptorUIDs []int
+	// WriteUIDs are the users beside these two who may write where no grants decide.
+	WriteUIDs []int
 	// Version is what hello tells.
 	Version string
 	// Judge says who may do what. Its zero value is a gateway without security.

@@ -56,7 +56,7 @@ func operations() map[string]operation {
 		"mounts":   {do: (*task).mounts},
 		"watch":    {do: (*task).watch, open: true},
 		"create":   {do: (*task).create, drafts: true},
-		"write":    {do: onDraft((*task).write), drafts: true},
+		"write":    {do: onDraft((*task).writeBody), drafts: true},
 		"truncate": {do: onDraft((*task).truncate), drafts: true},
 		"sync":     {do: onDraft((*task).sync), drafts: true},
 		"commit":   {do: onDraft((*task).commit), drafts: true},

@@ -30,7 +30,7 @@ func (t *task) writable(n name) (string, error) {
 		return "", err
 	}
 	s, uid := t.c.s, t.c.uid
-	if !s.deps.Judge.HasOwnGrants(uid) && uid != 0 && uid != os.Geteuid() && !slices.Contains(s.cfg.WriteUIDs, uid) {
+	if !s.deps.Judge.HasOwnGrants(uid) && uid != 0 && uid != os.Geteuid() && !slices.Contains(s.deps.WriteUIDs, uid) {
 		return "", errs.E(errs.Permission, "write", p, fmt.Errorf("the user with uid %d may only read through this gateway", uid)).
 			WithHint("add the uid to gateway.write_uids")
 	}
@@ -76,8 +76,8 @@ func onDraft(do func(*task, *draft) error) func(*task) error {
 	}
 }
 
-// write passes the body of the request on, in bounded memory.
-func (t *task) write(d *draft) error {
+// writeBody passes the body of the request on, in bounded memory.
+func (t *task) writeBody(d *draft) error {
 	c, off := t.c, d.Size()
 	if t.q.offset != nil {
 		off = *t.q.offset

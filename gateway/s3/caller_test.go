@@ -107,14 +107,15 @@ func (p program) sign(r *http.Request) {
 	r.Header.Set("Authorization", strings.Replace(r.Header.Get("Authorization"), "HERE", value, 1))
 }
 
-// as returns a function that sends "METHOD /TARGET".
+// as returns a function that sends "METHOD /TARGET", or "METHOD /TARGET BODY".
 func (g *secured) as(t *testing.T, p program) func(string) answer {
 	t.Helper()
 	tr := &http.Transport{TLSClientConfig: g.tls.Clone()}
 	t.Cleanup(tr.CloseIdleConnections)
 	return func(request string) answer {
 		method, target, _ := strings.Cut(request, " ")
-		r, err := http.NewRequestWithContext(t.Context(), method, "https://"+g.address+target, http.NoBody)
+		target, sent, _ := strings.Cut(target, " ")
+		r, err := http.NewRequestWithContext(t.Context(), method, "https://"+g.address+target, strings.NewReader(sent))
 		check(t, err)
 		if p.plain {
 			r.URL.Scheme = "http"
@@ -134,8 +135,9 @@ func (g *secured) as(t *testing.T, p program) func(string) answer {
 func TestEveryOperationByEveryCaller(t *testing.T) {
 	requests := map[operation]string{ // @ stands for the bucket
 		opListBuckets: "GET /", opHeadBucket: "HEAD /@", opLocation: "GET /@?location", opList: "GET /@", opListV2: "GET /@?list-type=2",
-		opGetObject: "GET /@/f", opHeadObject: "HEAD /@/f", opWrite: "PUT /@/f", opOther: "GET /@/f?acl",
+		opGetObject: "GET /@/f", opHeadObject: "HEAD /@/f", opOther: "GET /@/f?acl",
 	}
+	maps.Copy(requests, writeRequests) // nobody has a grant for these; see TestWhoMayWrite
 	sources, err := filepath.Glob("*.go")
 	check(t, err)
 	var declared []operation
@@ -182,7 +184,7 @@ func TestEveryOperationByEveryCaller(t *testing.T) {
 				for _, b := range buckets {
 					may, want := strings.Contains(reads[i], b), http.StatusForbidden
 					switch {
-					case reads[i] == out || op == opWrite:
+					case reads[i] == out || writeRequests[op] != "":
 					case op == opOther:
 						want = http.StatusNotImplemented
 					case may || op == opListBuckets:

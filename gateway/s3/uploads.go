@@ -21,7 +21,7 @@ const (
 	maxParts  = 10_000
 	leastPart = 5 << 20
 	// maxUploadBytes bounds the parts of an upload together, repeated ones included.
-	maxUploadBytes = 8 << 40
+	maxUploadBytes = block.MaxWritten
 	// maxHeldParts bounds the parts of all uploads, each of which takes some 200 bytes of memory.
 	maxHeldParts = 1 << 20
 	// maxEnded is how many completions are remembered for clients that repeat them.

@@ -29,7 +29,7 @@ func exceptions() map[string]exception {
 	add("501 NotImplemented", "old versions are not cached", "GET bucket/data/ten?versionId=x")
 	add("501 NotImplemented", "the cache does not know it", "GET bucket?versioning", "GET bucket?acl", "GET bucket/data/ten?tagging")
 	add("403", "what is not bound may exist all the same", "GET nobucket/key", "GET nobucket", "HEAD nobucket")
-	add("403 AccessDenied", "the gateway is read-only", "PUT bucket/new", "DELETE bucket/data/never", "POST bucket/new?uploads")
+	add("403 AccessDenied", "the gateway has no keys, and so is read-only", "PUT bucket/new", "DELETE bucket/data/never", "POST bucket/new?uploads")
 	add("304 ETag", "RFC 9110 wants ETag in a 304, and Amazon sends it",
 		"GET bucket/data/ten If-None-Match: TAG", "HEAD bucket/data/ten If-None-Match: TAG",
 		"GET bucket/data/ten If-None-Match: TAG If-Modified-Since: BEFORE", "HEAD bucket/data/ten If-None-Match: TAG If-Modified-Since: BEFORE")

@@ -42,21 +42,21 @@ func s3aJars(t *testing.T) string {
 	return dir
 }
 
-// TestS3A reads with Hadoop's client, which Spark, Hive and Trino have as well.
-func TestS3A(t *testing.T) {
-	jars := s3aJars(t)
-	w := newWorld(t, func(b *testenv.Bucket) { fillCompared(b, t) })
+// s3aShell returns a function that runs `hadoop fs` on a world's gateway.
+func s3aShell(t *testing.T, jars string, w *world) func(args ...string) (string, error) {
+	t.Helper()
 	home := t.TempDir()
 	conf := &strings.Builder{}
 	for name, value := range map[string]string{
 		"fs.s3a.endpoint": w.gateway, "fs.s3a.endpoint.region": "us-east-1", "fs.s3a.path.style.access": "true",
 		"fs.s3a.connection.ssl.enabled": "false", "fs.s3a.access.key": "AKIAEXAMPLE", "fs.s3a.secret.key": "their-own",
+		"hadoop.tmp.dir": home, "fs.s3a.multipart.size": "5M", "fs.s3a.multipart.threshold": "5M",
 		"fs.s3a.aws.credentials.provider": "org.apache.hadoop.fs.s3a.SimpleAWSCredentialsProvider",
 	} {
 		fmt.Fprintf(conf, "<property><name>%s</name><value>%s</value></property>", name, value)
 	}
 	must(t, os.WriteFile(filepath.Join(home, "core-site.xml"), []byte("<configuration>"+conf.String()+"</configuration>"), 0o600))
-	shell := func(args ...string) (string, error) {
+	return func(args ...string) (string, error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 		defer cancel()
 		cmd := exec.CommandContext(ctx, "java", append([]string{
@@ -66,6 +66,13 @@ func TestS3A(t *testing.T) {
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}
+}
+
+// TestS3A reads with Hadoop's client, which Spark, Hive and Trino have as well.
+func TestS3A(t *testing.T) {
+	jars := s3aJars(t)
+	w := newWorld(t, func(b *testenv.Bucket) { fillCompared(b, t) })
+	shell, home := s3aShell(t, jars, w), t.TempDir()
 	if out, err := shell("-ls", "-R", "s3a://bucket/tree"); err != nil || !strings.Contains(out, "s3a://bucket/tree/b/c/3") {
 		t.Errorf("ls: %v\n%s", err, out)
 	}
@@ -76,5 +83,18 @@ func TestS3A(t *testing.T) {
 	}
 	if out, err := shell("-touchz", "s3a://bucket/new"); err == nil || !strings.Contains(out, "read-only") {
 		t.Errorf("touchz: %v\n%s", err, out)
+	}
+}
+
+// TestS3AWrites has a client that signs its chunks, and that copies a new file into its place.
+func TestS3AWrites(t *testing.T) {
+	jars := s3aJars(t)
+	w, directory := newWritableWorld(t)
+	tree, data := t.TempDir(), strings.Repeat("0123456", 1<<20)
+	must(t, os.WriteFile(filepath.Join(tree, "f"), []byte(data), 0o600))
+	out, err := s3aShell(t, jars, w)("-put", tree, "s3a://directory/tree")
+	names, _ := os.ReadDir(filepath.Join(directory, "tree"))
+	if got, _ := os.ReadFile(filepath.Join(directory, "tree/f")); err != nil || string(got) != data || len(names) != 1 {
+		t.Errorf("put: %v, %d bytes, %v\n%s", names, len(got), err, out)
 	}
 }

@@ -126,7 +126,7 @@ def test_listings(client: millrace.Client, cluster: Cluster) -> None:
         "/s3": "s3://bucket",
         "/fresh": f"file://{cluster.fresh}",
     }
-    assert client.mounts() == mounts
+    assert client.mounts() == {**mounts, "/out": f"file://{cluster.out}", "/out-s3": "s3://out"}
 
 
 def test_errors_are_those_of_python(client: millrace.Client, files: dict[str, bytes]) -> None:

@@ -85,6 +85,12 @@ def check(space: dict[str, Any], block: str) -> None:
         "import datasets": lambda v: sorted(v["texts"]["text"]) == ["a"] * 5 + ["b"] * 5,
         "import webdataset": lambda v: v["keys"] == ["sample0", "sample1"],
         "import safe_open": lambda v: v["weight"][99, 99] == 9999,
+        "client.create": lambda v: v["client"].read("/out/run/log.1") == b"begun\nepoch 1\n",
+        "to_parquet": lambda v: (
+            pd.read_parquet("millrace:///out/t.parquet").equals(v["frame"])
+            and v["fs"].cat("/out/set/count.txt") == b"1000\n"
+            and v["ones"][:].sum() == 100
+        ),
         "s3://bucket": lambda v: v["frame"]["x"].sum() == 499_500,
     }
     (wanted,) = [what for name, what in made.items() if name in block]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import pickle
 import random
 from typing import Any
@@ -115,5 +116,6 @@ def test_urls_of_bound_buckets(fs: Any, cluster: Cluster) -> None:
 
 def test_writing_is_refused(fs: Any) -> None:
     for write in (fs.mkdir, fs.rm, fs.touch, lambda p: fs.open(p, "wb"), lambda p: fs.pipe(p, b"")):
-        with pytest.raises(OSError, match="only reads"):
+        with pytest.raises(OSError, match="write=through") as raised:
             write("/fs/new")
+        assert raised.value.errno == errno.EROFS

@@ -20,6 +20,7 @@ from ._pool import Pool
 
 _GATHER = 1 << 20  # smaller writes are sent together
 _MOST = 8 << 20  # in one request
+_DISCARDED = "it was discarded"
 
 
 class Writer(io.BufferedIOBase):
@@ -59,6 +60,11 @@ class Writer(io.BufferedIOBase):
     @property
     def closed(self) -> bool:
         return self._closed
+
+    @property
+    def discarded(self) -> bool:
+        """Whether the program gave the file up, as opposed to its having failed."""
+        return self._failure == _DISCARDED
 
     def writable(self) -> bool:
         return True
@@ -153,7 +159,7 @@ class Writer(io.BufferedIOBase):
             with contextlib.suppress(OSError, ValueError), self._working():
                 self._ask("discard")
                 self._release()
-                self._failure = "it was discarded"
+                self._failure = _DISCARDED
 
     def __exit__(self, kind: object, *_: object) -> None:
         if kind is None:

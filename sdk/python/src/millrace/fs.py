@@ -26,6 +26,7 @@ from ._client import COPY_STEP, connect
 from ._entry import Entry
 from ._file import File
 from ._layers import Compressed, Text
+from ._transaction import Transaction
 from ._writer import Writer
 
 Info: TypeAlias = "dict[str, Any]"
@@ -41,6 +42,7 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
 
     protocol = "millrace"
     root_marker = "/"
+    transaction_type = Transaction
 
     def __init__(self, socket: str | None = None, patience: float = 30.0, **options: Any) -> None:
         super().__init__(**options)

@@ -1,0 +1,93 @@
+package local
+
+import (
+	"context"
+	"crypto/rand"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+
+	"millrace/client"
+	"millrace/gateway/judge"
+	"millrace/gateway/judge/judgetest"
+	"millrace/internal/access"
+	"millrace/internal/errs"
+	"millrace/internal/security"
+	"millrace/internal/security/securitytest"
+	"millrace/internal/testenv"
+)
+
+// Writing on a real cluster is tested in sdk/python/tests/test_writing.py.
+
+// writeOps has the fields of requests for each op that writes; @ is a directory. Those without
+// any work on a file that create has allowed.
+var writeOps = map[string][]string{
+	"create": {`"path":"@/f"`, `"path":"/a/..@/f"`}, "remove": {`"path":"@/f"`}, "mkdir": {`"path":"@/d"`},
+	"rename": {`"path":"@/f","to":"/a/g"`, `"path":"/a/f","to":"@/g"`},
+	"write":  nil, "truncate": nil, "sync": nil, "commit": nil, "discard": nil,
+}
+
+// fullClient has no room for any change, which shows that one was attempted.
+type fullClient struct{ *fakeClient }
+
+func (fullClient) OpenWriter(context.Context, string, client.WriteOptions) (*client.Writer, error) {
+	return nil, errs.NoSpace
+}
+
+func (fullClient) Remove(context.Context, string, client.RemoveOptions) error { return errs.NoSpace }
+
+func (fullClient) Rename(context.Context, string, string, client.RenameOptions) (*client.Entry, error) {
+	return nil, errs.NoSpace
+}
+
+func (fullClient) Mkdir(context.Context, string, client.MkdirOptions) (*client.Entry, error) {
+	return nil, errs.NoSpace
+}
+
+func TestWhoMayWrite(t *testing.T) {
+	testenv.Require(t, testenv.Root)
+	me := os.Geteuid()
+	other, configured, ann := me+1234, me+1235, me+1236
+	masters := &judgetest.Masters{Grants: map[string][]access.Grant{
+		judgetest.Gateway: append(judgetest.At(access.Write, "/a", "/b"), judgetest.At(access.Load, "/x")...),
+		"ann":             append(judgetest.At(access.Write, "/a", "/x"), judgetest.At(access.Load, "/b")...),
+		access.Everyone:   judgetest.At(access.Load, "/"),
+	}}
+	for mode, users := range map[string]map[int]string{
+		"off":               {me: "abx", other: "", configured: "abx", ann: ""},
+		security.Permissive: {me: "ab", other: "", configured: "ab", ann: "a"},
+		security.Required:   {me: "ab", other: "", configured: "", ann: "a"},
+	} {
+		l, err := new(net.ListenConfig).Listen(t.Context(), "unix", "@millrace-test-"+rand.Text())
+		if err != nil {
+			t.Fatal(err)
+		}
+		serve(t, fullClient{newFakeClient()}, func(_ *Config, d *Deps) {
+			d.Listener.Close()
+			d.Listener, d.WriteUIDs = l, []int{configured}
+			if mode != "off" {
+				cfg := securitytest.New(t).Config(security.Gateway, judgetest.Gateway)
+				cfg.Mode, cfg.LocalUsers = mode, []string{strconv.Itoa(ann) + "=ann"}
+				d.Judge = judge.New(securitytest.Open(t, cfg, security.Gateway), masters)
+			}
+		})
+		for uid, writes := range users {
+			c := dialAs(t, uid, l.Addr().String())
+			for op, uses := range writeOps {
+				for _, fields := range uses {
+					for _, d := range []string{"a", "b", "x"} {
+						q, want := `{"op":"`+op+`",`+strings.ReplaceAll(fields, "@", "/"+d)+"}", `"permission"`
+						if strings.Contains(writes, d) {
+							want = `"no_space"`
+						}
+						if text, _ := say(t, c, q); !strings.Contains(text, want) {
+							t.Errorf("%s, uid %d, %s: %s, want %s", mode, uid, q, text, want)
+						}
+					}
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,20 @@
+"""Files that wait to be committed until a block ends."""
+
+from __future__ import annotations
+
+from fsspec import transaction
+
+
+class Transaction(transaction.Transaction):  # type: ignore[misc]
+    """Commits its files in the order of their opening, and discards all after one that fails."""
+
+    def complete(self, commit: bool = True) -> None:
+        files = [file for file in self.files if not file.discarded]
+        self.files.clear()
+        self.fs._intrans = False
+        try:
+            for file in files if commit else ():
+                file.commit()
+        finally:
+            for file in files:
+                file.discard()

@@ -1,0 +1,309 @@
+"""Writing to a bucket and to a directory. What arrives there is read without Millrace."""
+
+from __future__ import annotations
+
+import errno
+import gc
+import gzip
+import io
+import os
+import random
+import socket
+import struct
+import uuid
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import fsspec
+import numpy as np
+import pandas as pd
+import pytest
+from fsspec.tests import abstract
+
+import millrace
+from conftest import Cluster, Gateway, python
+from millrace._connection import request as frame
+
+LARGE = random.randbytes(3 << 20)
+
+
+@dataclass
+class Folder:
+    """A directory of one test."""
+
+    path: str
+    stored: Callable[[], dict[str, bytes]]
+    """returns the files that the under-store has there"""
+
+    def __truediv__(self, name: str) -> str:
+        return f"{self.path}/{name}"
+
+
+@pytest.fixture(params=["/out", "/out-s3"])
+def out(request: pytest.FixtureRequest, cluster: Cluster) -> Folder:
+    name = uuid.uuid4().hex
+
+    def in_directory() -> dict[str, bytes]:
+        root = cluster.out / name
+        return {str(p.relative_to(root)): p.read_bytes() for p in root.rglob("*") if p.is_file()}
+
+    def in_bucket() -> dict[str, bytes]:
+        s3 = cluster.s3.client()
+        keys = [o["Key"] for o in s3.list_objects_v2(Bucket="out", Prefix=name).get("Contents", [])]
+        return {
+            key.partition("/")[2]: s3.get_object(Bucket="out", Key=key)["Body"].read()
+            for key in keys
+            if not key.endswith("/")
+        }
+
+    return Folder(f"{request.param}/{name}", in_directory if request.param == "/out" else in_bucket)
+
+
+@pytest.fixture
+def fs() -> Any:
+    return fsspec.filesystem("millrace")
+
+
+class TestOfFsspec(
+    abstract.AbstractFixtures,
+    abstract.AbstractCopyTests,
+    abstract.AbstractPutTests,
+    abstract.AbstractPipeTests,
+    abstract.AbstractOpenTests,
+):
+    @pytest.fixture
+    def fs(self) -> Any:
+        return fsspec.filesystem("millrace")
+
+    @pytest.fixture
+    def fs_path(self) -> str:
+        return f"/out/{uuid.uuid4().hex}"
+
+
+def test_a_file_is_what_a_local_one_would_be(client: Any, out: Folder, tmp_path: Path) -> None:
+    r = random.Random(1)
+    with client.create(out / "f") as ours, open(tmp_path / "f", "wb") as local:
+        steps: list[Any] = [("write", LARGE * 3), ("write", np.ones((3, 4)))]
+        for _ in range(15):
+            steps += [("write", LARGE[: r.choice([0, 7, 700_000, 1 << 20])]) for _ in range(2)]
+            steps.append(r.choice([("seek", r.randrange(12 << 20)), ("seek", -5, os.SEEK_END)]))
+        steps.insert(20, ("truncate", 8_500_000))
+        for step, *arguments in steps:
+            assert getattr(ours, step)(*arguments) == getattr(local, step)(*arguments)
+        assert not client.exists(out / "f")
+    assert out.stored()["f"] == (tmp_path / "f").read_bytes() == client.read(ours.entry)
+
+
+def test_modes_and_conditions(client: millrace.Client, out: Folder) -> None:
+    name = "a b%41\n[ü]"
+    first = client.write(out / name, b"1", "xb")
+    with pytest.raises(FileExistsError):
+        client.write(out / name, b"2", "xb")
+    with client.create(first, "ab") as file:
+        file.write(b"2")
+        file.sync()
+        assert out.stored() == {name: b"12"}
+        file.write(b"3")
+    assert client.read(out / name) == b"123"
+    for change in (client.create, client.remove, lambda e: client.rename(e, out / "other")):
+        with pytest.raises(millrace.StaleFileError):
+            change(first)
+    with pytest.raises(millrace.StaleFileError), client.create(out / name, "ab") as file:
+        file.write(b"4")
+        client.write(out / name, b"of somebody else")
+    client.create(out / "empty", "xb").discard()
+    client.write(out / "empty", b"", "xb")
+    with pytest.raises(FileExistsError):
+        client.rename(out / "empty", out / name, replace=False)
+    assert out.stored() == {name: b"of somebody else", "empty": b""}
+
+
+def test_names_that_are_no_utf8(client: millrace.Client, cluster: Cluster) -> None:
+    client.rename(client.write(b"/out/\xff", b"x"), b"/out/\xfe")
+    assert (cluster.out / os.fsdecode(b"\xfe")).read_bytes() == b"x"
+
+
+@pytest.mark.parametrize("compression", [None, "gzip"])
+@pytest.mark.parametrize("mode", ["w", "wb"])
+def test_an_exception_discards(fs: Any, out: Folder, mode: str, compression: str | None) -> None:
+    for opener, good in ((fs.open, "one"), (fsspec.open, "two")):
+        with opener(f"millrace://{out / 'f'}", mode, compression=compression) as file:
+            file.write(good if mode == "w" else good.encode())
+        with pytest.raises(KeyError), opener(f"millrace://{out / 'f'}", mode, compression=compression) as file:
+            file.write("half" if mode == "w" else LARGE)
+            raise KeyError
+        assert (gzip.decompress if compression else bytes)(out.stored()["f"]) == good.encode()
+
+
+def test_a_handler_of_an_exception_can_save(fs: Any, out: Folder) -> None:
+    log = fs.open(out / "log", "w")
+    try:
+        raise KeyboardInterrupt
+    except KeyboardInterrupt:
+        with fsspec.open(f"millrace://{out / 'checkpoint'}", "wb") as file:
+            file.write(b"saved")
+        log.write("interrupted")
+        log.close()
+    assert out.stored() == {"checkpoint": b"saved", "log": b"interrupted"}
+
+
+def test_a_file_that_is_never_closed(fs: Any, out: Folder) -> None:
+    for mode, data in (("w", "half"), ("wb", LARGE)):
+        with pytest.warns(RuntimeWarning, match="discarded"):
+            fs.open(out / "f", mode).write(data)
+            gc.collect()
+    assert out.stored() == {}
+
+
+def test_transactions(fs: Any, out: Folder) -> None:
+    with fs.transaction:
+        fs.pipe({out / "a": b"1", out / "b": LARGE})
+        with pytest.raises(KeyError), fs.open(out / "given up", "wb"):
+            raise KeyError
+        assert out.stored() == {}
+    with pytest.raises(KeyError), fs.transaction:
+        fs.pipe({out / "a": b"2", out / "c": LARGE})
+        raise KeyError
+    with pytest.raises(millrace.StaleFileError), fs.transaction:
+        with fs.open(out / "a", "ab") as file:
+            file.write(b"2")
+        fs.pipe(out / "c", b"after the one that fails")
+        fs.client.write(out / "a", b"other")
+    fs.pipe(out / "d", b"outside")
+    assert out.stored() == {"a": b"other", "b": LARGE, "d": b"outside"}
+
+
+def test_moving_and_removing(fs: Any, out: Folder) -> None:
+    fs.pipe({out / "d/[a]": b"1", out / "d/a": b"2", out / "d/sub/b": b"3"})
+    fs.mkdir(out / "d/empty")
+    with pytest.raises(ValueError, match="itself"):
+        fs.mv(out / "d", out / "d/sub")
+    fs.mv(out / "d", out / "new/e", recursive=True)
+    assert fs.isdir(out / "new/e/empty") and not fs.exists(out / "d")
+    fs.rm(out / "new/e/[a]")
+    fs.mv(out / "new/e/sub/*", out.path)
+    fs.cp(out / "b", "/out/passing")
+    fs.mv("/out/passing", out / "c")
+    assert out.stored() == {"new/e/a": b"2", "b": b"3", "c": b"3"} and not fs.exists("/out/passing")
+    for remove, path, number in [
+        (fs.rm, out / "new", errno.EISDIR),
+        (fs.rmdir, out / "new", errno.ENOTEMPTY),
+        (fs.rm, out / "none", errno.ENOENT),
+        (lambda p: fs.rm(p, recursive=True), out / "..", errno.EBUSY),
+    ]:
+        with pytest.raises(OSError) as raised:
+            remove(path)
+        assert raised.value.errno == number
+    fs.rm(out.path, recursive=True)
+    assert out.stored() == {} and not fs.exists(out.path)
+
+
+def test_removing_follows_no_link(fs: Any, cluster: Cluster) -> None:
+    fs.pipe("/out/linked/kept/f", b"1")
+    (cluster.out / "linked/gone").mkdir()
+    (cluster.out / "linked/gone/link").symlink_to("../kept")
+    cluster.command("sync", "/out/linked")
+    fs.rm("/out/linked/gone", recursive=True)
+    assert [p.name for p in (cluster.out / "linked").rglob("*")] == ["kept", "f"]
+
+
+def test_threads_and_forks(client: millrace.Client, out: Folder) -> None:
+    with client.create(out / "lines") as file, ThreadPoolExecutor(4) as threads:
+        lines = [b"%03d" % i * 10_000 + b"\n" for i in range(100)]
+        list(threads.map(file.write, lines))
+    python(
+        """if True:
+        import millrace, os, sys
+        client = millrace.connect()
+        file = client.create(sys.argv[1] + "/parent")
+        file.write(b"before")
+        if os.fork() == 0:
+            client.write(sys.argv[1] + "/child", b"own")
+            try:
+                file.close()
+            except OSError:
+                sys.exit(0)
+            sys.exit(1)
+        assert os.wait()[1] == 0 and not client.exists(file.path)
+        file.write(b" and after")
+        file.close()
+        """,
+        out.path,
+    )
+    stored = out.stored()
+    assert sorted(stored.pop("lines").splitlines(keepends=True)) == lines
+    assert stored == {"parent": b"before and after", "child": b"own"}
+
+
+def test_a_broken_connection_commits_nothing(client: millrace.Client, out: Folder) -> None:
+    with closing(client.pool.dial()) as c:
+        c.change(frame("create", path=out / "f", exclusive=True), "f")
+        c.change(frame("write"), "f", memoryview(LARGE))
+        c.send(struct.pack("<II", 14, 100) + b'{"op":"write"}half')
+        c._socket.shutdown(socket.SHUT_WR)
+        with pytest.raises(ConnectionError):
+            c.receive()
+    assert out.stored() == {}
+    client.write(out / "f", b"the name is free again", "xb")
+
+
+def test_no_commit_after_a_failed_write(client: millrace.Client, out: Folder) -> None:
+    with closing(client.pool.dial()) as c:
+        c.change(frame("create", path=out / "f"), "f")
+        with pytest.raises(ValueError, match="offset"):
+            c.change(frame("write", offset=-1), "f", memoryview(LARGE))
+        with pytest.raises(ValueError, match="no file"):
+            c.change(frame("commit"), "f")
+    assert out.stored() == {}
+
+
+def test_a_gateway_that_is_killed(own_gateway: Gateway, out: Folder) -> None:
+    client = millrace.connect(own_gateway.socket)
+    file = client.create(out / "f")
+    file.write(LARGE)
+    client.write(out / "f", b"old")
+    own_gateway.kill()
+    own_gateway.start()
+    with pytest.raises(ConnectionError):
+        file.write(LARGE)
+    with pytest.raises(OSError, match="cannot be written"):
+        file.close()
+    client.write(out / "g", b"new")
+    assert out.stored() == {"f": b"old", "g": b"new"}
+
+
+def test_pandas(out: Folder) -> None:
+    class Unprintable:
+        def __str__(self) -> str:
+            raise KeyError
+
+    table, url = pd.DataFrame({"x": range(1000), "p": [0, 1] * 500}), f"millrace://{out.path}"
+    table.to_parquet(f"{url}/t.parquet")
+    table.to_parquet(f"{url}/set", partition_cols=["p"])
+    table.to_csv(f"{url}/t.csv", index=False)
+    with pytest.raises(KeyError):
+        pd.DataFrame({"x": [1, Unprintable()]}).to_csv(f"{url}/t.csv")
+    stored = out.stored()
+    assert pd.read_parquet(io.BytesIO(stored["t.parquet"])).equals(table)
+    assert pd.read_csv(io.BytesIO(stored["t.csv"])).equals(table)
+    assert sorted(pd.read_parquet(f"{url}/set")["x"]) == list(range(1000))
+
+
+def test_zarr_and_numpy(fs: Any, out: Folder) -> None:
+    import zarr
+
+    url = f"millrace://{out / 'a.zarr'}"
+    for side in (30, 20):  # the second replaces the first
+        numbers = np.arange(side * side).reshape(side, side)
+        array = zarr.open(url, mode="w", shape=numbers.shape, chunks=(10, 10), dtype="i8")
+        array[:] = numbers
+        array[5:15, 3] = numbers[5:15, 3] = -1
+        assert (zarr.open(url, mode="r")[:] == numbers).all()
+    assert len(out.stored()) == 4 + 1
+    with fs.open(out / "a.npz", "wb") as file:
+        np.savez(file, numbers=numbers)
+    assert (np.load(io.BytesIO(out.stored()["a.npz"]))["numbers"] == numbers).all()
