@@ -28,7 +28,6 @@ func (t *task) hello() error {
 	b = appendInt(b, "items", maxItems)
 	b = appendInt(b, "descriptors", maxDescriptors)
 	b = appendInt(b, "answer", maxBody)
-	b = appendInt(b, "write", maxBody)
 	b = appendInt(b, "connections", int64(t.c.s.cfg.Connections))
 	b = append(b, "}}"...)
 	t.c.a.json = b
