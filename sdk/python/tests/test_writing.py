@@ -133,7 +133,10 @@ def test_an_exception_discards(fs: Any, out: Folder, mode: str, compression: str
     for opener, good in ((fs.open, "one"), (fsspec.open, "two")):
         with opener(f"millrace://{out / 'f'}", mode, compression=compression) as file:
             file.write(good if mode == "w" else good.encode())
-        with pytest.raises(KeyError), opener(f"millrace://{out / 'f'}", mode, compression=compression) as file:
+        with (
+            pytest.raises(KeyError),
+            opener(f"millrace://{out / 'f'}", mode, compression=compression) as file,
+        ):
             file.write("half" if mode == "w" else LARGE)
             raise KeyError
         assert (gzip.decompress if compression else bytes)(out.stored()["f"]) == good.encode()

@@ -14,7 +14,9 @@ from millrace.torch import load, save
 
 def test_save(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     cache = str(tmp_path_factory.mktemp("c"))
-    fs = millrace.local(f"file://{tmp_path}", directory=cache, size="1GiB", idle_exit="5s", write="through")
+    fs = millrace.local(
+        f"file://{tmp_path}", directory=cache, size="1GiB", idle_exit="5s", write="through"
+    )
     weight = torch.rand(3_000_000)
     with fs.open("/run/a.pt", "wb") as file:
         torch.save({"weight": weight}, file)

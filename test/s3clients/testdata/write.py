@@ -117,7 +117,9 @@ def test_refusals_change_nothing(at):
     assert code(s3.delete_object_tagging, **at) == "NotImplemented"
     assert code(s3.delete_object, **at, VersionId="7") == "NotImplemented"
     damaging = boto3.client("s3", config=CONFIG)
-    damaging.meta.events.register("before-send", lambda request, **_: setattr(request, "body", b"now"))
+    damaging.meta.events.register(
+        "before-send", lambda request, **_: setattr(request, "body", b"now")
+    )
     assert code(damaging.put_object, **at, Body=b"new") == "XAmzContentSHA256Mismatch"
     keyless = boto3.client("s3", endpoint_url=ENV["WITHOUT_KEYS"], config=CONFIG)
     assert code(keyless.put_object, **at) == code(keyless.delete_object, **at) == "AccessDenied"
@@ -137,7 +139,9 @@ def test_conditions(at):
     def race(tag, **condition):
         bodies = [tag * i for i in range(1, 7)]
         with ThreadPoolExecutor(6) as threads:
-            got = list(threads.map(lambda b: code(s3.put_object, **at, Body=b, **condition), bodies))
+            got = list(
+                threads.map(lambda b: code(s3.put_object, **at, Body=b, **condition), bodies)
+            )
         assert sorted(got) == ["OK"] + ["PreconditionFailed"] * 5
         assert stored(at) == bodies[got.index("OK")]
         return s3.head_object(**at)["ETag"]

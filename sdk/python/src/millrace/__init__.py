@@ -12,4 +12,13 @@ from ._file import File
 from ._private import PrivateCache, local
 from ._writer import Writer
 
-__all__ = ["Client", "Entry", "File", "PrivateCache", "StaleFileError", "Writer", "connect", "local"]
+__all__ = [
+    "Client",
+    "Entry",
+    "File",
+    "PrivateCache",
+    "StaleFileError",
+    "Writer",
+    "connect",
+    "local",
+]

@@ -49,7 +49,11 @@ class Writer(io.BufferedIOBase):
         self._connection = pool.take()
         with self._working():
             answer = self._ask(
-                "create", path=path, keep=mode == "ab", exclusive=mode == "xb", if_version=if_version
+                "create",
+                path=path,
+                keep=mode == "ab",
+                exclusive=mode == "xb",
+                if_version=if_version,
             )
         self._size: int = answer["size"]
         self._position = self._size

@@ -144,7 +144,9 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
             file = Compressed(compr[compression](file, mode=mode[0]), file)
         return file if "b" in mode else Text(file, **text)
 
-    def _open(self, path: str, mode: str = "rb", autocommit: bool = True, **_: Any) -> File | Writer:
+    def _open(
+        self, path: str, mode: str = "rb", autocommit: bool = True, **_: Any
+    ) -> File | Writer:
         if mode == "rb":
             return self.client.open(self._path_of(path))
         if "+" in mode:
@@ -269,7 +271,9 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
         if names == [target]:
             return
         into = names != [self._path_of(path1)] or str(path2).endswith("/") or self.isdir(target)
-        moves = {posixpath.join(target, posixpath.basename(n)) if into else target: n for n in names}
+        moves = {
+            posixpath.join(target, posixpath.basename(n)) if into else target: n for n in names
+        }
         if len(moves) < len(names):
             raise ValueError(f"several of {path1} would get the same name in {target}")
         for to, name in reversed(moves.items()):
