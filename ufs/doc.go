@@ -9,6 +9,9 @@
 // never NotFound or Stale, for on those the cached bytes of a file are given
 // up: a bucket that is missing makes its files Unavailable.
 //
+// A store that can be changed is a Writer, and may be an Uploader or Attributes too. As
+// finds these behind wrappers.
+//
 // Invariants:
 //   - The tags of one version from Stat, List and Read are equal.
 //   - Read yields bytes of the version asked for, exactly as many as asked

@@ -21,7 +21,11 @@
 // is open for write, or whose modification time is within 2 s of the look, is
 // Unsettled.
 //
+// A file is written through the library under a hidden name, synced by the DataNodes
+// (pipeline.go), and renamed. Its ID tells after a lost answer whether that happened.
+//
 // Invariants:
+//   - A version is compared and replaced under a lock that our processes share (lock.go).
 //   - Every byte that is passed on was compared with its checksum, and the file
 //     was looked at after it came: it has the version asked for. A reader has at
 //     most 2 MiB that wait for that look.

@@ -196,6 +196,7 @@ func TestWriteAfterKilledWriters(t *testing.T) {
 	if waited := time.Since(since); waited < s.lockLife {
 		t.Errorf("a lock was broken after %v", waited)
 	}
+	s.lockLife = lockLife
 	ufstest.Must(t, w.Remove(ctx, dir, false))
 }
 

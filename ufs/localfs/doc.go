@@ -20,7 +20,13 @@
 // minute. Stat and Read therefore have it ask its server (look.go); a list, which
 // would have to ask for each name, takes what it remembers.
 //
+// With write=through, Stat and lists of one level show every symbolic link, and
+// attributes (attr.go). A file is written under a hidden name, synced, and renamed
+// (write.go).
+//
 // Invariants:
+//   - A version is compared and replaced under an flock of its directory (place.go).
+//   - No file is given the setuid or setgid bit.
 //   - Every name is looked up below the root component by component, and the
 //     kernel follows no link (tree.go): one that is swapped in at any moment
 //     does not lead out.

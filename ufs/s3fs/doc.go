@@ -49,7 +49,7 @@
 // costs more than all else that a small object takes; what is no success is
 // handed to the SDK as the outcome of its own first attempt.
 //
-// Retries are those of the AWS SDK alone: 5 attempts, with 0.1 to 5 s in
+// Reads are retried by the AWS SDK alone: 5 attempts, with 0.1 to 5 s in
 // between, or as long as Retry-After says, up to 20 s. What cannot get better
 // is not tried again: a certificate that does not hold, and an endpoint that
 // takes a connection and does not answer within 30 s. Bodies are not retried:
@@ -59,7 +59,15 @@
 // A bucket that does not exist makes the root errs.NotFound and all below it
 // errs.Unavailable: its files are not known to be deleted.
 //
+// Writes have attempts of their own (attempts.go): after one that may have had its
+// effect, a HEAD looks for the draft's ID in the object's metadata. Before the first
+// request of each kind, a probe finds out what the server does with conditions and
+// checksums (probe.go). Bodies are not signed, but have a CRC32C (payload.go).
+//
 // Invariants:
+//   - Every change of a file carries a condition that the server was seen to honor, or
+//     follows a HEAD that found the version it is meant for.
+//   - A request has at most two chunks of its body in memory.
 //   - Opening asks nothing of the network; Close leaves no connection behind.
 //   - Every answer is checked against what was asked, also where a condition
 //     was sent with the request: servers that ignore Range or If-Match exist.

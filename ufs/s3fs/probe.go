@@ -62,7 +62,7 @@ func (s *Store) probe(ctx context.Context) (warnings []string, err error) {
 			": Millrace compares the version just before, but a change that somebody else makes in that moment can be lost")
 	}
 	if puts.checksum == unchecked || uploads.checksum == unchecked {
-		warnings = append(warnings, "the server takes no CRC32C checksums: only TCP and TLS protect the bytes on their way to it")
+		warnings = append(warnings, "the server takes no CRC32C checksums: it may not notice that a body was damaged or cut off")
 	}
 	if s.abortAfter > 0 {
 		if _, err := s.client.ListMultipartUploads(ctx, s.uploadsInput()); err != nil {
@@ -110,7 +110,9 @@ func (t *trial) put(ctx context.Context, checksum checksum) error {
 	if err == nil {
 		err = t.verify(ctx)
 	}
-	if checksum != unchecked && isRefusal(err) {
+	// A server that knows no trailers may mind the signature. To go without any checksum
+	// takes a plainer answer than that.
+	if verdict, _ := judge(err); checksum == trailing && isRefusal(err) || checksum == leading && verdict == refused {
 		return t.put(ctx, checksum.lesser())
 	}
 	t.checksum = checksum

@@ -58,6 +58,10 @@ type listedUpload struct{ key, id string }
 func (s *Store) oldUploads(ctx context.Context) (old []listedUpload, err error) {
 	for in := s.uploadsInput(); len(old) < maxSwept; {
 		out, err := s.client.ListMultipartUploads(ctx, in)
+		if _, code := statusOf(err); code == "InvalidArgument" && in.UploadIdMarker != nil {
+			in.UploadIdMarker = nil // versitygw refuses its own; the next Sweep finds the rest of that key
+			continue
+		}
 		if err != nil {
 			return old, s.failChange(ctx, err)
 		}
@@ -75,7 +79,7 @@ func (s *Store) oldUploads(ctx context.Context) (old []listedUpload, err error) 
 			}
 		}
 		key, id := keyOf(out.NextKeyMarker), aws.ToString(out.NextUploadIdMarker)
-		if !aws.ToBool(out.IsTruncated) || key == aws.ToString(in.KeyMarker) && id == aws.ToString(in.UploadIdMarker) {
+		if !aws.ToBool(out.IsTruncated) || key == aws.ToString(in.KeyMarker) && (in.UploadIdMarker == nil || id == *in.UploadIdMarker) {
 			break
 		}
 		in.KeyMarker, in.UploadIdMarker = &key, &id
