@@ -42,7 +42,9 @@ func (s *Store) probe(ctx context.Context) (warnings []string, err error) {
 	}
 	var can [4]abilities
 	for i, f := range []*finding{s.puts, s.uploads, s.copies, s.deletes} {
-		if can[i], err = f.get(ctx); err != nil {
+		if can[i], err = f.get(ctx); errors.Is(err, ufs.ErrUploadLost) {
+			return nil, errs.E(errs.Unsupported, "", "", fmt.Errorf("multipart uploads do not work on this server: %w", err))
+		} else if err != nil {
 			return nil, err
 		}
 	}
