@@ -18,6 +18,7 @@ func ufsOptions() (all, s3, hdfs []ufsOption) {
 		{"block_size", "SIZE", "of the blocks that files are divided into (64MiB)"},
 		{"placement", "local|spread", "replicas on the hosts that read, or none (local)"},
 		{"verify", "once|always", "how often a cached page is compared with its checksum (once)"},
+		{"write", "read-only|through", "whether files may be written, renamed and removed (read-only)"},
 		{"max_bandwidth", "SIZE[/s]", "bytes of files per second and process (no limit)"},
 		{"max_requests", "NUMBER[/s]", "requests per second and process (no limit)"},
 	}
@@ -35,6 +36,8 @@ func ufsOptions() (all, s3, hdfs []ufsOption) {
 		{"sse_c_key_file", "FILE", "key of objects that are encrypted with the customer's"},
 		{"sse_c_key_env", "NAME", "environment variable that holds that key, as base64"},
 		{"connections", "NUMBER", "idle connections that are kept (128)"},
+		{"attributes", "ignore|strict", "whether chmod, chown and utimes do nothing or are refused (ignore)"},
+		{"abort_uploads_after", "DURATION", "abort unfinished uploads of this age, of any program; 0: never (22h)"},
 	}
 	hdfs = []ufsOption{
 		{"namenodes", "HOST:PORT,...", "all NameNodes of a cluster that has several (by the URI and HADOOP_CONF_DIR)"},
