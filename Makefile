@@ -270,3 +270,9 @@ $(TOOLS)/python/installed: sdk/python/requirements-dev.txt
 $(TOOLS)/protoc-gen-go: etc/tools/protoc-gen/go.mod etc/tools/protoc-gen/go.sum
 	$(call tool,protoc-gen)
 	@touch $@
+
+# promtool and prometheus are Debian 12's. Without them, the tests of the dashboard and
+# the alerts are skipped, and say so.
+tools test-go: $(TOOLS)/promtool
+$(TOOLS)/promtool: etc/tools/prometheus/fetch.sh
+	$< $(TOOLS) || echo 'NO PROMTOOL: put promtool and prometheus 2.42 or later into .tools by hand' >&2

@@ -3,12 +3,15 @@ package launch
 import (
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/url"
 	"path/filepath"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/common/expfmt"
 
 	"millrace/internal/config"
 	"millrace/internal/daemon"
@@ -41,6 +44,7 @@ func (n *node) opsServer(role string, l net.Listener, through security.Transport
 		settings.WriteString("# " + err.Error() + "\n")
 	}
 	ops.Handle("GET /debug/config", daemon.Admins, n.cleanPage(settings.Bytes))
+	ops.Handle("GET /debug/metrics", daemon.Admins, n.cleanPage(func() []byte { return metricsText(reg) }))
 	if log := n.deps.LogControl; log != nil {
 		reg.MustRegister(log.Collector())
 		ops.Handle("GET /debug/log", daemon.Admins, n.cleanPage(log.Recent))
@@ -48,6 +52,20 @@ func (n *node) opsServer(role string, l net.Listener, through security.Transport
 		ops.Handle("PUT /debug/log-level", daemon.Admins, byAddressOnly(log.ServeLevel))
 	}
 	return ops
+}
+
+// metricsText returns the metrics in Prometheus' text format, as far as they can be gathered.
+func metricsText(from prometheus.Gatherer) []byte {
+	var text bytes.Buffer
+	families, err := from.Gather()
+	for _, family := range families {
+		_, failed := expfmt.MetricFamilyToText(&text, family)
+		err = errors.Join(err, failed)
+	}
+	if err != nil {
+		fmt.Fprintf(&text, "# %q\n", err)
+	}
+	return text.Bytes()
 }
 
 // cleanPage serves text without the secrets of this process, which a caller cannot know.

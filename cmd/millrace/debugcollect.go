@@ -102,10 +102,13 @@ func (r *bugReport) collectRole(ctx context.Context, o opsAddress) {
 	}
 	dir := url.PathEscape(o.role) + "/" + url.PathEscape(strings.NewReplacer(":", "_", "..", "_").Replace(cmp.Or(o.id, o.address))) + "/"
 	for name, page := range map[string]string{
-		"metrics.txt": "/metrics", "config.toml": "/debug/config", "log.txt": "/debug/log",
+		"metrics.txt": "/debug/metrics", "config.toml": "/debug/config", "log.txt": "/debug/log",
 		"goroutines.txt": "/debug/pprof/goroutine?debug=1", "heap.pprof": "/debug/pprof/heap",
 	} {
 		content, err := r.survey.ask(ctx, o, http.MethodGet, page, 0)
+		if name == "metrics.txt" && errors.Is(err, errNoPage) {
+			content, err = r.survey.ask(ctx, o, http.MethodGet, "/metrics", 0)
+		}
 		r.archive.add(dir+name, content, err)
 	}
 	if r.cpu == 0 {

@@ -33,6 +33,8 @@ const (
 	maxPage = 32 << 20
 )
 
+var errNoPage = errors.New("it runs an older version, which cannot do this")
+
 // survey finds the HTTP servers of a cluster's processes, and asks them. Masters and workers
 // are named by the cluster's status, processes of this host by their data directories.
 type survey struct {
@@ -205,7 +207,7 @@ func (v *survey) ask(ctx context.Context, o opsAddress, method, page string, bus
 	case http.StatusOK:
 		return body, err
 	case http.StatusNotFound:
-		return nil, errors.New("it runs an older version, which cannot do this")
+		return nil, errNoPage
 	default:
 		return nil, errors.New(printable(strings.TrimSpace(string(body))))
 	}

@@ -118,3 +118,20 @@ groups:
         annotations:
           summary: 'Readers wait for the fetch limits of {{ $labels.instance }}.'
           description: 'If the network has room, raise worker.fetch_concurrency and worker.max_inflight_bytes. Otherwise add workers.'
+  - name: millrace-writes
+    rules:
+      - alert: MillraceCommitsFail
+        expr: increase(millrace_worker_commits_total{result="failed"}[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} could not store written files in an under-store.'
+          description: 'The programs got an error from close or fsync. The log of the worker names the files and the causes.'
+      - alert: MillraceDraftsNearlyFull
+        expr: millrace_worker_draft_bytes / (millrace_worker_draft_capacity_bytes > 0) > 0.9
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} has little room left for files that are being written.'
+          description: 'Writes will wait, and then fail with ENOSPC. Raise worker.drafts_capacity.'

@@ -29,7 +29,7 @@ const (
 )
 
 var (
-	secretName = regexp.MustCompile(`(?i)secret|token|passw|credential|_key$|_key_id$|_headers$`)
+	secretName = regexp.MustCompile(`(?i)secret|token(?:_|$)|passw|credential|_key$|_key_id$|_headers$`)
 	placeName  = regexp.MustCompile(`(?i)_(file|dir|directory|path|uri|env)$`)
 
 	wholeSecret = regexp.MustCompile(`millrace_[0-9a-f]{64}|\b(?:AKIA|ASIA)[0-9A-Z]{16}\b|` +

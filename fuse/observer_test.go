@@ -1,0 +1,107 @@
+package fuse
+
+import (
+	"encoding/gob"
+	"log/slog"
+	"net"
+	"runtime"
+	"syscall"
+	"testing"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/internal/testenv"
+	"millrace/internal/tracing"
+)
+
+// idleFS answers at once, so that only the observer's own work remains.
+type idleFS struct{ gofuse.RawFileSystem }
+
+func (idleFS) Read(<-chan struct{}, *gofuse.ReadIn, []byte) (gofuse.ReadResult, gofuse.Status) {
+	return nil, gofuse.OK
+}
+
+func (idleFS) Open(_ <-chan struct{}, _ *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
+	out.OpenFlags = gofuse.FOPEN_PASSTHROUGH
+	return gofuse.OK
+}
+
+func TestObserverAllocatesNothing(t *testing.T) {
+	for _, tracer := range []*tracing.Tracer{nil, {Share: 0}} {
+		o, in := newObserver(idleFS{}, newTestFsys(t, newFake(time.Hour)), tracer), &gofuse.ReadIn{}
+		if n := testing.AllocsPerRun(500, func() { o.Read(nil, in, nil) }); n != 0 {
+			t.Errorf("%v allocations with the tracer %v", n, tracer)
+		}
+	}
+}
+
+func BenchmarkObserver(b *testing.B) {
+	o, in := newObserver(idleFS{}, &fsys{req: newRequests(b.Context()), metrics: newMetrics()}, nil), &gofuse.ReadIn{}
+	for b.Loop() {
+		o.Read(nil, in, nil)
+	}
+}
+
+func TestSlowFollowerLosesEventsAndIsTold(t *testing.T) {
+	o := newObserver(idleFS{}, newTestFsys(t, newFake(time.Hour)), nil)
+	defer o.followers.serve(t.Context(), slog.New(slog.DiscardHandler))() // with followers that are stuck
+	attach := func() (stream *gob.Decoder, refusal string) {
+		conn, err := net.Dial("unix", o.followers.socket)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { conn.Close() })
+		_ = conn.SetDeadline(time.Now().Add(time.Minute))
+		stream = gob.NewDecoder(conn)
+		if err := stream.Decode(&refusal); err != nil {
+			t.Fatal(err)
+		}
+		return stream, refusal
+	}
+	stream, _ := attach()
+	for n := 2; n <= maxFollowers+1; n++ {
+		if _, refusal := attach(); (refusal != "") != (n > maxFollowers) {
+			t.Fatalf("follower %d: %q", n, refusal)
+		}
+	}
+	const opens = 4 * followerQueue
+	for range opens {
+		o.Open(nil, &gofuse.OpenIn{InHeader: gofuse.InHeader{NodeId: rootID}}, &gofuse.OpenOut{})
+	}
+	var got, lost int64
+	for got+lost < opens {
+		var e Event
+		if err := stream.Decode(&e); err != nil || e.Source != "passthrough" {
+			t.Fatalf("after %d events and %d lost ones: %+v, %v", got, lost, e, err)
+		}
+		got, lost = got+1, lost+e.Lost
+	}
+	if lost == 0 || got+lost != opens {
+		t.Errorf("%d events and %d lost ones of %d", got, lost, opens)
+	}
+}
+
+func TestOtherUsersMayNotFollow(t *testing.T) {
+	testenv.Require(t, testenv.Root)
+	var f followers
+	defer f.serve(t.Context(), slog.New(slog.DiscardHandler))()
+	var refusal string
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread() // only this thread becomes another user's
+		defer runtime.UnlockOSThread()
+		const keep, nobody = ^uintptr(0), 65534
+		_, _, _ = syscall.RawSyscall(syscall.SYS_SETRESUID, keep, nobody, keep)
+		conn, err := net.Dial("unix", f.socket)
+		_, _, _ = syscall.RawSyscall(syscall.SYS_SETRESUID, keep, 0, keep)
+		if err == nil {
+			defer conn.Close()
+			err = gob.NewDecoder(conn).Decode(&refusal)
+		}
+		done <- err
+	}()
+	if err := <-done; err != nil || refusal == "" || f.present() {
+		t.Errorf("refusal %q, error %v", refusal, err)
+	}
+}
