@@ -14,6 +14,7 @@
 //   - The namespace and the Listener learn of each change before its caller does, also of
 //     one that failed and may have been made all the same.
 //   - A reserved name counts as taken for all who want a free one. Reservations are lost
-//     with the leader; then the condition of the commit alone decides.
+//     with the leader, and when their directory is renamed; then
+//     the condition of the commit alone decides.
 //   - A path at or below which an under-store is bound is neither removed nor renamed.
 package edit

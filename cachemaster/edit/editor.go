@@ -58,7 +58,7 @@ func New(ns *namespace.Namespace, stores *namespace.Stores, now func() time.Time
 // TakeOver is for a new leader. The one before may have changed anything in the writable
 // under-stores, whose paths are given, without having told anybody.
 func (e *Editor) TakeOver(writable []string) {
-	e.reserved.endAll()
+	e.reserved.endBelow("/")
 	e.outcomes.Purge() // what was not begun here may have been made there
 	e.changed(nil, writable)
 }

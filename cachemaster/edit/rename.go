@@ -44,7 +44,7 @@ func (c *change) rename(ctx context.Context, from ufs.Info) (plan, error) {
 		if err == nil {
 			c.e.reserved.end(c.To)
 			if isDir(from) {
-				c.e.reserved.move(c.Path, c.To)
+				c.e.reserved.endBelow(c.Path)
 			}
 		}
 		return info, err

@@ -67,10 +67,10 @@ func (r *reservations) end(paths ...string) {
 	}
 }
 
-func (r *reservations) endAll() {
+func (r *reservations) endBelow(dir string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	clear(r.names)
+	maps.DeleteFunc(r.names, func(p string, _ reservation) bool { return fsm.Below(p, dir) })
 }
 
 func (r *reservations) has(p string) bool {
@@ -89,16 +89,4 @@ func (r *reservations) checkEmpty(dir string) error {
 		}
 	}
 	return nil
-}
-
-// move has reservations follow their directory, as the writers do.
-func (r *reservations) move(from, to string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for p, v := range r.names {
-		if fsm.Below(p, from) {
-			delete(r.names, p)
-			r.names[to+p[len(from):]] = v
-		}
-	}
 }
