@@ -6,7 +6,6 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"millrace/client"
 	"millrace/internal/errs"
 )
 
@@ -43,9 +42,6 @@ func (w *writable) Write(_ <-chan struct{}, in *gofuse.WriteIn, data []byte) (ui
 		// The writer has ended. Its commit fails too, and frees the name for others.
 		w.req.workers.Go(func() { w.sync(d) })
 	}
-	if err == nil && in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0 {
-		err = d.dropPrivileges()
-	}
 	if err != nil {
 		return 0, w.faults.status("write", d.node.path(), err)
 	}
@@ -54,22 +50,6 @@ func (w *writable) Write(_ <-chan struct{}, in *gofuse.WriteIn, data []byte) (ui
 		return uint32(len(data)), w.sync(d)
 	}
 	return uint32(len(data)), gofuse.OK
-}
-
-// dropPrivileges clears the bits by which a program runs as its owner or group.
-func (d *draft) dropPrivileges() error {
-	a := d.shows().attr
-	if a == nil {
-		return nil
-	}
-	mode := a.Mode &^ syscall.S_ISUID
-	if mode&syscall.S_IXGRP != 0 {
-		mode &^= syscall.S_ISGID
-	}
-	if mode == a.Mode {
-		return nil
-	}
-	return d.setAttr(client.AttrChange{Mode: &mode})
 }
 
 // Fallocate changes size and bytes as it is asked to, but reserves no room. The kernel

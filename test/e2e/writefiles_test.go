@@ -105,6 +105,10 @@ func oldReadersSeeNoMix(s *site) {
 	old, next := strings.Repeat("o", 6<<20), strings.Repeat("n", 7<<20)
 	s.seed(old, "cold")
 	s.ok(s.create("cached", old).Close())
+	eventually(s.t, "the writer is gone, also from children that other tests are starting", func() error {
+		_, err := unix.Getxattr(s.path("cached"), "user.millrace.version", nil)
+		return err
+	})
 	for _, name := range []string{"cold", "cached"} {
 		r := s.open(name, os.O_RDONLY, "")
 		w := s.open(name, os.O_WRONLY, next)
@@ -200,7 +204,7 @@ func otherUsersWrite(s *site) {
 	if s.s3 != nil {
 		s.mountAgain("allow_other,gid=1234,umask=0002").sh(other + `other 'echo theirs > new'`)
 	} else {
-		s.sh(other + `chgrp 77 .; chmod 3777 .; chmod 4777 f
+		s.sh(other + `chgrp 77 .; chmod 3777 .; chmod 777 f
 			other 'umask 027 && echo theirs > new && mkdir d && ! rm -f f && echo more >> f'
 			test "$(stat -c %a:%u:%g new d f | xargs)" = '640:1234:77 2750:1234:77 777:0:0'`)
 	}
