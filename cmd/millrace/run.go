@@ -115,6 +115,7 @@ func (a *app) root() *cobra.Command {
 	)
 	root.AddCommand(a.ruleCommands()...)
 	root.AddCommand(a.topCommand(), a.traceCommand(), a.debugCommand(), a.logLevelCommand())
+	root.AddCommand(a.csiCommand())
 	root.InitDefaultCompletionCmd()
 	root.SetHelpCommand(helpCommand(root))
 	strict(root)

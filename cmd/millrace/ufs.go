@@ -17,7 +17,7 @@ import (
 
 func (a *app) ufsCommand() *cobra.Command {
 	c := &cobra.Command{Use: "ufs", Short: "Bind under-stores to paths of the namespace"}
-	c.AddCommand(a.ufsAddCommand(), a.ufsSetCommand(), a.ufsListCommand(), a.ufsRemoveCommand())
+	c.AddCommand(a.ufsAddCommand(), a.ufsApplyCommand(), a.ufsSetCommand(), a.ufsListCommand(), a.ufsRemoveCommand())
 	return c
 }
 

@@ -1,0 +1,77 @@
+package main
+
+import (
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"millrace/csi"
+	"millrace/launch"
+)
+
+func (a *app) csiCommand() *cobra.Command {
+	var p launch.CSIPlan
+	c := &cobra.Command{
+		Use:   "csi",
+		Short: "Run the CSI plugin, which gives volumes to the pods of Kubernetes",
+		Long:  "Runs the CSI plugin in the foreground: for a node, as the controller, or both. The Helm chart starts it.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			switch {
+			case !filepath.IsAbs(p.Socket):
+				return usagef("--socket: want an absolute path")
+			case p.NodeID == "" && !p.Controller:
+				return usagef("--node or --controller is needed")
+			case p.NodeID != "" && p.MounterSocket == "":
+				return usagef("--node needs --mounter-socket")
+			}
+			s, _, err := a.settings(cmd, nil)
+			if err != nil {
+				return err
+			}
+			return launch.RunCSI(cmd.Context(), s, a.deps(s), p)
+		},
+	}
+	f := c.Flags()
+	csiListenFlags(f, &p.Socket, &p.HTTPListen)
+	f.StringVar(&p.Name, "driver-name", csi.DefaultName, "`NAME` of the driver in volumes and storage classes")
+	f.BoolVar(&p.Controller, "controller", false, "make and delete dynamic volumes")
+	f.StringVar(&p.NodeID, "node", "", "serve the kubelet of the node with this `NAME`")
+	f.StringVar(&p.MounterSocket, "mounter-socket", "", "`PATH` of the socket of this node's mounter")
+	f.StringVar(&p.RegistrationSocket, "registration-socket", "", "`PATH` of a socket to make in the kubelet's directory plugins_registry")
+	f.StringArrayVar(&p.Inline.Paths, "inline-path", nil, "`PATH` of the namespace that inline volumes may show; may be repeated")
+	f.BoolVar(&p.Inline.Writable, "inline-writable", false, "let pods write to inline volumes")
+	c.AddCommand(a.csiMounterCommand())
+	return c
+}
+
+func (a *app) csiMounterCommand() *cobra.Command {
+	var p launch.MounterPlan
+	c := &cobra.Command{
+		Use:   "mounter",
+		Short: "Keep the volumes of a node mounted, also while the plugin is restarted",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if p.Socket == "" || p.DataDir == "" {
+				return usagef("--socket and --data-dir are needed")
+			}
+			s, _, err := a.settings(cmd, nil)
+			if err != nil {
+				return err
+			}
+			cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
+				if f.Changed {
+					p.Flags = append(p.Flags, "--"+f.Name+"="+f.Value.String())
+				}
+			})
+			return launch.RunMounter(cmd.Context(), s, a.deps(s), p)
+		},
+	}
+	csiListenFlags(c.Flags(), &p.Socket, &p.HTTPListen)
+	c.Flags().StringVar(&p.DataDir, "data-dir", "", "`DIR` that records the volumes; it must outlive this process")
+	return c
+}
+
+func csiListenFlags(f *pflag.FlagSet, socket, http *string) {
+	f.StringVar(socket, "socket", "", "`PATH` of the Unix socket to listen on")
+	f.StringVar(http, "http-listen", launch.Loopback+":0", "`HOST:PORT` of /metrics, /healthz, /readyz and /debug/pprof")
+}

@@ -1,0 +1,72 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"millrace/client"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+func (a *app) ufsApplyCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "apply PATH URI [KEY=VALUE...]",
+		Short: "Bind an under-store, or give the bound one exactly these options",
+		Long: "Binds an under-store to a path. If it is bound there already, it gets exactly these options and keeps\n" +
+			"its cache. So the command can be repeated, as Helm and other tools that install do.\n" + ufsOptionsHelp(),
+		Args: cobra.MinimumNArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			options, err := parsePairs("ufs apply", args[2:])
+			if err != nil {
+				return err
+			}
+			uri, err := checkURI(args[1])
+			if err != nil {
+				return err
+			}
+			s, err := a.connect(cmd, &args[0])
+			if err != nil {
+				return err
+			}
+			if err = s.applyUFS(cmd.Context(), args[0], uri, options); err == nil {
+				a.warnUnserved(cmd.Context(), s, args[0])
+			}
+			return errors.Join(err, s.Close())
+		},
+	}
+}
+
+func (s *session) applyUFS(ctx context.Context, p, uri string, options map[string]string) error {
+	all, err := s.ListUFS(ctx)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(all, func(m client.UFSMount) bool { return m.Path == p })
+	if i < 0 {
+		_, err = s.AddUFS(ctx, p, uri, options)
+		return err
+	}
+	bound := all[i]
+	if bound.URI != uri {
+		return errs.E(errs.Exists, "bind under-store at", p, fmt.Errorf("%s is bound there", bound.URI)).
+			WithHint("unbind it first with millrace ufs rm")
+	}
+	changes := maps.Clone(options)
+	for key, value := range bound.Options {
+		if wanted, ok := options[key]; wanted == value {
+			delete(changes, key)
+		} else if !ok && key != ufs.OptionBlockSize {
+			changes[key] = "" // which removes it
+		}
+	}
+	if len(changes) > 0 {
+		_, err = s.SetUFS(ctx, p, changes)
+	}
+	return err
+}

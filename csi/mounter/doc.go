@@ -1,0 +1,20 @@
+// Package mounter keeps the mounts of one Kubernetes node. It runs in a pod of its own,
+// so that the CSI plugin can be restarted and upgraded while pods read.
+//
+// Each volume of each pod has one process, `millrace mount`. That mounts in the mounter's
+// data directory, and the mounter binds the mount to the target that the kubelet named.
+//
+// When such a process dies, a new one is started, and its mount is bound over the dead
+// one, from where the kernel propagates it into the containers. Programs wait meanwhile
+// instead of failing; connection.go says how.
+//
+// Invariants:
+//   - A dead mount stays below its successor until the volume is unpublished, because
+//     mounts reach a container only through the mount that it was started with.
+//   - A volume is on record before its target is mounted, and until all else is removed.
+//     A mounter that starts brings back the volumes whose targets are still mounted.
+//   - The mounter never looks into a mount, so no mount can make it hang, and it removes
+//     no tree that may hold one.
+//   - A mounter stays at its version until the node is drained, so the protocol between it
+//     and the plugin (protocol.go) only ever grows.
+package mounter

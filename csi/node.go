@@ -1,0 +1,86 @@
+package csi
+
+import (
+	"context"
+	"path"
+	"slices"
+	"strings"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+
+	"millrace/csi/mounter"
+	"millrace/internal/errs"
+)
+
+// InlinePolicy says what volumes may show that a pod describes by itself.
+type InlinePolicy struct {
+	Paths    []string // directories of the namespace, with all below them
+	Writable bool     // otherwise all inline volumes are read-only
+}
+
+func (p InlinePolicy) allows(dir string) bool {
+	return slices.ContainsFunc(p.Paths, func(root string) bool {
+		return strings.HasPrefix(dir+"/", strings.TrimSuffix(path.Clean(root), "/")+"/")
+	})
+}
+
+// Node is the service that the kubelet calls.
+type Node struct {
+	spec.UnimplementedNodeServer
+	ID      string // the name of the node
+	Inline  InlinePolicy
+	Mounter *mounter.Client
+}
+
+// NodeGetInfo names no topology, because every node reaches every volume.
+func (n *Node) NodeGetInfo(context.Context, *spec.NodeGetInfoRequest) (*spec.NodeGetInfoResponse, error) {
+	return &spec.NodeGetInfoResponse{NodeId: n.ID}, nil
+}
+
+// NodeGetCapabilities names none: volumes are not staged, and have no size.
+func (*Node) NodeGetCapabilities(context.Context, *spec.NodeGetCapabilitiesRequest) (*spec.NodeGetCapabilitiesResponse, error) {
+	return &spec.NodeGetCapabilitiesResponse{}, nil
+}
+
+// NodePublishVolume mounts a volume for one pod.
+func (n *Node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeRequest) (*spec.NodePublishVolumeResponse, error) {
+	capability, attributes := r.GetVolumeCapability(), r.GetVolumeContext()
+	if err := checkTarget(r.GetVolumeId(), r.GetTargetPath()); err != nil {
+		return nil, err
+	}
+	if err := checkCapabilities(capability); err != nil {
+		return nil, err
+	}
+	dir, err := pathOf(attributes, keyOptions)
+	if err != nil {
+		return nil, err
+	}
+	options, readOnly, err := mountOptions(append([]string{attributes[keyOptions]}, capability.GetMount().GetMountFlags()...))
+	if err != nil {
+		return nil, err
+	}
+	if attributes[keyInline] == "true" {
+		if !n.Inline.allows(dir) {
+			return nil, failf(errs.Permission, "inline volumes may show %q, but not %q: use a PersistentVolume, or add it to csi.inline.paths of the chart", n.Inline.Paths, dir)
+		}
+		readOnly = readOnly || !n.Inline.Writable
+	}
+	return &spec.NodePublishVolumeResponse{}, n.Mounter.Publish(ctx, mounter.Volume{
+		Target: r.GetTargetPath(), Path: dir, Options: options, ReadOnly: readOnly || r.GetReadonly() || !writes(capability),
+	})
+}
+
+// NodeUnpublishVolume removes all that NodePublishVolume made.
+func (n *Node) NodeUnpublishVolume(ctx context.Context, r *spec.NodeUnpublishVolumeRequest) (*spec.NodeUnpublishVolumeResponse, error) {
+	if err := checkTarget(r.GetVolumeId(), r.GetTargetPath()); err != nil {
+		return nil, err
+	}
+	return &spec.NodeUnpublishVolumeResponse{}, n.Mounter.Unpublish(ctx, r.GetTargetPath())
+}
+
+func checkTarget(id, target string) error {
+	if id == "" || !path.IsAbs(target) {
+		return failf(errs.Invalid, "the request needs a volume ID and an absolute target path")
+	}
+	return nil
+}

@@ -1,0 +1,23 @@
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "millrace.metadata" (list $ "server") | nindent 2 }}
+  annotations: {{ toJson .Values.serviceAccount.annotations }}
+---
+# All pods of the release, for the StatefulSets and for Prometheus.
+apiVersion: v1
+kind: Service
+metadata: {{- include "millrace.metadata" (list $ "pods") | nindent 2 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: millrace, app.kubernetes.io/instance: {{ quote .Release.Name }}}
+  ports: [{name: http, port: 80, targetPort: http}]
+{{- if not .Values.priority.className }}
+---
+apiVersion: scheduling.k8s.io/v1
+kind: PriorityClass
+metadata: {name: {{ include "millrace.globalName" . }}}
+value: {{ int .Values.priority.value }}
+description: Millrace, on which the pods that read from it depend.
+{{- end }}

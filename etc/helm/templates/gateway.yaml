@@ -1,0 +1,51 @@
+{{- if .Values.gateway.enabled }}
+{{- $v := .Values.gateway }}
+{{- $s3 := or $v.credentialsSecret (eq (include "millrace.security" .) "required") }}
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {{- include "millrace.metadata" (list $ "gateway") | nindent 2 }}
+spec:
+  updateStrategy: {type: {{ $v.updateStrategy }}}
+  selector:
+    matchLabels: {{- include "millrace.labels" (list $ "gateway") | nindent 6 }}
+  template:
+    {{- include "millrace.pod" (list $ "gateway" $v) | nindent 4 }}
+      containers:
+        - name: gateway
+          args:
+            - gateway
+            - --http-listen=:7792
+            - --unix-socket=/run/millrace/gateway/gateway.sock
+            {{- if $s3 }}
+            - --s3-listen=:7790
+            {{- end }}
+          {{- include "millrace.container" (list $ $v) | nindent 10 }}
+            {{- if $v.credentialsSecret }}
+            - {name: MILLRACE_GATEWAY_S3_CREDENTIALS_FILE, value: /etc/millrace/s3/credentials}
+            {{- end }}
+          {{- include "millrace.probes" 7792 | nindent 10 }}
+          volumeMounts:
+            {{- include "millrace.mounts" . | nindent 12 }}
+            - {name: worker, mountPath: /run/millrace/worker}
+            - {name: gateway, mountPath: /run/millrace/gateway}
+            {{- if $v.credentialsSecret }}
+            - {name: s3, mountPath: /etc/millrace/s3, readOnly: true}
+            {{- end }}
+      volumes:
+        {{- include "millrace.volumes" (list $ "gateway") | nindent 8 }}
+        {{- include "millrace.hostDir" (list $ "worker" "/run/millrace" "worker") | nindent 8 }}
+        {{- include "millrace.hostDir" (list $ "gateway" "/run/millrace" "gateway") | nindent 8 }}
+        {{- with $v.credentialsSecret }}
+        - {name: s3, secret: {secretName: {{ quote . }}, defaultMode: 256}} # 0400
+        {{- end }}
+{{- if $s3 }}
+---
+apiVersion: v1
+kind: Service
+metadata: {{- include "millrace.metadata" (list $ "gateway") | nindent 2 }}
+spec:
+  internalTrafficPolicy: Local
+  selector: {{- include "millrace.labels" (list $ "gateway") | nindent 4 }}
+  ports: [{name: s3, port: 7790}]
+{{- end }}
+{{- end }}

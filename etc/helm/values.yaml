@@ -1,0 +1,140 @@
+# docs/kubernetes.md leads through these values.
+
+# The image that you built from the Dockerfile. Repository and tag are required.
+image:
+  repository: ""
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The under-stores, each by a name of your choice:
+#
+#   datasets:
+#     path: /datasets               # in the namespace; by default /NAME
+#     uri: s3://bucket/prefix
+#     options: {region: eu-west-1}  # those of docs/ufs.md
+#     secret: datasets-keys         # has AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+#     # For any other Secret, say which option gets which of its keys:
+#     secretKeys: {credentials_file: credentials, sse_c_key_env: encryption-key}
+#     # For file:///DIR, the volume that masters and workers mount at DIR:
+#     volume: {nfs: {server: filer, path: /export}}
+underStores: {}
+
+# Further keys of etc/millrace.toml for all roles, such as `cluster.log_level: debug`.
+config: {}
+
+clusterDomain: cluster.local
+
+# Masters and workers run as this account. Annotate it to give them a role of your cloud.
+serviceAccount:
+  annotations: {}
+
+# All pods get this priority, so that the pods which read cannot displace them.
+priority:
+  value: 1000000
+  className: "" # an existing class, in place of the chart's own
+
+# Of all containers but the mounter, which is privileged. The user is root, without any
+# capability, because the kubelet gives host paths and private files of Secrets to root.
+securityContext:
+  runAsUser: 0
+  runAsGroup: 0
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+  seccompProfile: {type: RuntimeDefault}
+
+# master, worker, gateway, node and controller also take nodeSelector, tolerations,
+# affinity, topologySpreadConstraints, podLabels, podAnnotations and env.
+
+master:
+  replicas: 3
+  # How many masters the first installation had. Set it before you change replicas.
+  founders: 0
+  storage: {size: 8Gi, className: ""}
+  # "required" puts no two masters on one node. With fewer nodes, use "preferred".
+  antiAffinity: required
+  minReadySeconds: 10
+  resources:
+    requests: {cpu: 250m, memory: 1Gi}
+    limits: {memory: 4Gi}
+
+worker:
+  kind: DaemonSet # or StatefulSet
+  # The cache directories of each worker. Each has a size, and a medium: ssd, hdd or memory.
+  # Disks are a hostPath in a DaemonSet, and a claim of className in a StatefulSet. Memory
+  # counts towards the pod's, so add it to resources. options are those of [[worker.tier]].
+  tiers:
+    - {medium: ssd, size: 100Gi, hostPath: /var/cache/millrace}
+  # For a StatefulSet. storage holds the worker's data directory.
+  replicas: 3
+  storage: {size: 20Gi, className: ""}
+  antiAffinity: preferred
+  minReadySeconds: 10
+  tolerations:
+    - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
+  # No limit, because the kernel's pages of cached files would count towards it.
+  resources:
+    requests: {cpu: 500m, memory: 1Gi}
+
+gateway:
+  enabled: true
+  # A Secret whose key `credentials` has the keys of S3 clients, as ~/.aws/credentials does.
+  # S3 is offered only with it, or where security is required.
+  credentialsSecret: ""
+  # A gateway that restarts cuts its connections, so by default no upgrade restarts it.
+  updateStrategy: OnDelete
+  tolerations:
+    - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
+  resources:
+    requests: {cpu: 50m, memory: 256Mi}
+
+csi:
+  enabled: true
+  driverName: millrace.csi # each release in a cluster needs its own
+  kubeletDir: /var/lib/kubelet
+  # What everybody who may create a pod can mount as an inline volume. No paths: nothing.
+  inline:
+    paths: [/]
+    writable: false
+  # The classes of dynamic volumes, by name:
+  #
+  #   checkpoints: {path: /results/volumes, reclaimPolicy: Delete, mountOptions: [uid=1000]}
+  #   images: {path: /datasets/images, shared: true}
+  storageClasses: {}
+
+# The CSI plugin and the mounter on each node.
+node:
+  tolerations:
+    - operator: Exists
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+    limits: {memory: 256Mi}
+  # For all mounts of a node together. At a limit, the kernel might kill them all.
+  mounterResources:
+    requests: {cpu: 250m, memory: 512Mi}
+
+# The CSI controller. It runs if there are storage classes.
+controller:
+  provisionerImage: registry.k8s.io/sig-storage/csi-provisioner:v5.1.0
+  resources:
+    requests: {cpu: 10m, memory: 64Mi}
+    limits: {memory: 512Mi}
+
+# Security is on with either secret or certManager.
+security:
+  mode: required # or permissive
+  # A Secret with the files of `millrace certs issue master,worker,gateway,client,admin millrace`.
+  secret: ""
+  certManager:
+    enabled: false
+    issuerRef: {} # an issuer that provides ca.crt; by default the chart makes an authority
+  # Grants for users, such as {name: ann, level: read, path: /datasets}.
+  grants: []
+
+monitoring:
+  serviceMonitor: false
+  alerts: false # a PrometheusRule
+  labels: {} # by which your Prometheus selects these two
+  dashboard: false # a ConfigMap for Grafana's sidecar
+  dashboardLabels: {grafana_dashboard: "1"}

@@ -1,0 +1,96 @@
+package launch
+
+import (
+	"context"
+	"net"
+	"os"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"millrace/client"
+	"millrace/csi"
+	"millrace/csi/mounter"
+	"millrace/csi/registration"
+	"millrace/internal/daemon"
+	"millrace/internal/security"
+)
+
+const csiRole = "csi-0"
+
+// CSIPlan is what RunCSI is to serve.
+type CSIPlan struct {
+	Name       string // of the driver
+	Socket     string // of the plugin
+	HTTPListen string
+	Controller bool // serve the controller
+
+	// The rest is for the service of a node, which an empty NodeID leaves out.
+	NodeID             string
+	MounterSocket      string
+	RegistrationSocket string // empty: something else tells the kubelet of the plugin
+	Inline             csi.InlinePolicy
+}
+
+// RunCSI runs the CSI plugin in this process until ctx ends.
+func RunCSI(ctx context.Context, s *Settings, d Deps, p CSIPlan) error {
+	n, err := newNode(s, d)
+	if err != nil {
+		return err
+	}
+	if err := n.startCSI(ctx, p); err != nil {
+		return n.fail(ctx, err)
+	}
+	return n.finish(ctx)
+}
+
+func (n *node) startCSI(ctx context.Context, p CSIPlan) error {
+	reg := daemon.NewRegistry(n.settings.Cluster.Instance)
+	through, err := n.secure(ctx, security.Client, os.TempDir(), reg)
+	if err != nil {
+		return err
+	}
+	plugin := &csi.Plugin{Name: p.Name, Version: n.deps.Version, Log: n.log.With("role", "csi")}
+	if p.NodeID != "" {
+		plugin.Node = &csi.Node{ID: p.NodeID, Inline: p.Inline, Mounter: mounter.NewClient(p.MounterSocket)}
+	}
+	if p.Controller {
+		conf := n.settings.ClientConfig(n.settings.Cluster.Masters, n.deps.Version, through)
+		conf.Name = onThisHost("csi controller")
+		c, err := client.Dial(ctx, conf, plugin.Log, reg)
+		if err != nil {
+			return err
+		}
+		n.closers = append(n.closers, c.Close)
+		plugin.Controller = &csi.Controller{Client: c}
+	}
+	if err := n.serveSocket(ctx, "the CSI plugin", p.Socket, "--socket", plugin.Serve); err != nil {
+		return err
+	}
+	if p.RegistrationSocket != "" {
+		announce := func(ctx context.Context, l net.Listener) error { return registration.Serve(ctx, l, p.Name, p.Socket) }
+		if err := n.serveSocket(ctx, "the registration", p.RegistrationSocket, "--registration-socket", announce); err != nil {
+			return err
+		}
+	}
+	return n.startCSIOps(ctx, p.HTTPListen, through, reg)
+}
+
+// serveSocket starts a part of the CSI driver on a Unix socket.
+func (n *node) serveSocket(ctx context.Context, what, path, flag string, serve func(context.Context, net.Listener) error) error {
+	l, err := n.listen(ctx, csiRole, what, daemon.Endpoint{What: what, Setting: flag, Network: "unix", Address: path})
+	if err != nil {
+		return err
+	}
+	n.group.Start(ctx, what, func(ctx context.Context) error { return serve(ctx, l) })
+	return nil
+}
+
+// startCSIOps comes last in a process of the CSI driver, which is ready from then on.
+func (n *node) startCSIOps(ctx context.Context, address string, through security.Transport, metrics prometheus.Gatherer) error {
+	l, err := n.listen(ctx, csiRole, "http", daemon.Endpoint{What: "the driver's HTTP", Setting: "--http-listen", Network: "tcp", Address: address})
+	if err != nil {
+		return err
+	}
+	n.group.Start(ctx, "CSI HTTP", daemon.NewOpsServer(l, through, metrics, func() error { return nil }, n.log).Run)
+	return nil
+}

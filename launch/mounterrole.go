@@ -1,0 +1,108 @@
+package launch
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"millrace/csi/mounter"
+	"millrace/internal/child"
+	"millrace/internal/daemon"
+	"millrace/internal/errs"
+	"millrace/internal/security"
+)
+
+// MounterPlan says where RunMounter works.
+type MounterPlan struct {
+	DataDir, Socket, HTTPListen string
+	// Flags are given to each `millrace mount`.
+	Flags []string
+}
+
+// RunMounter keeps the volumes of a Kubernetes node mounted until ctx ends.
+func RunMounter(ctx context.Context, s *Settings, d Deps, p MounterPlan) error {
+	n, err := newNode(s, d)
+	if err != nil {
+		return err
+	}
+	if err := n.startMounter(ctx, p); err != nil {
+		return n.fail(ctx, err)
+	}
+	return n.finish(ctx)
+}
+
+func (n *node) startMounter(ctx context.Context, p MounterPlan) error {
+	if err := n.lock(p.DataDir, "--data-dir"); err != nil {
+		return err
+	}
+	reg := daemon.NewRegistry(n.settings.Cluster.Instance)
+	through, err := n.secure(ctx, security.Client, p.DataDir, reg)
+	if err != nil {
+		return err
+	}
+	start := func(ctx context.Context, v mounter.Volume, point, dataDir string) (*child.Process, error) {
+		args := []string{"mount", point, "--path", v.Path, "--options", volumeOptions(v), "--data-dir", dataDir, "--http-listen", Loopback + ":0"}
+		return n.startChild(ctx, slices.Concat(args, p.Flags))
+	}
+	m, err := mounter.New(p.DataDir, start, n.log.With("role", "mounter"), reg)
+	if err != nil {
+		return err
+	}
+	if err := n.serveSocket(ctx, "the mounter", p.Socket, "--socket", m.Serve); err != nil {
+		return err
+	}
+	return n.startCSIOps(ctx, p.HTTPListen, through, reg)
+}
+
+// volumeOptions opens a volume to whichever user its pod runs as, unless the volume's
+// own options say otherwise.
+func volumeOptions(v mounter.Volume) string {
+	if v.ReadOnly {
+		return "allow_other," + v.Options + ",ro"
+	}
+	return "allow_other,umask=0," + v.Options
+}
+
+// startChild starts this program again, as a child that ends with this process and shares
+// its log, and waits until it is ready. If it fails, its last line is the error.
+func (n *node) startChild(ctx context.Context, args []string) (*child.Process, error) {
+	exe, err := os.Executable()
+	if err != nil {
+		return nil, errs.Wrap(err, "find the program", "")
+	}
+	r, w, err := os.Pipe()
+	if err != nil {
+		return nil, errs.Wrap(err, "make a pipe", "")
+	}
+	defer r.Close()
+	said := child.NewTail(4 << 10)
+	cmd := exec.Command(exe, args...) //nolint:noctx // it outlives the call that starts it
+	cmd.Stderr = io.MultiWriter(said, n.deps.Output)
+	cmd.ExtraFiles = []*os.File{w}
+	cmd.Env = append(n.deps.Environ.without(managerEnv), readyFDEnv+"=3")
+	p, err := child.Start(cmd)
+	_ = w.Close()
+	if err != nil {
+		return nil, errs.Wrap(err, "start", exe)
+	}
+	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	defer cancel()
+	context.AfterFunc(ctx, func() { _ = r.SetReadDeadline(time.Now()) })
+	if line, _ := bufio.NewReader(r).ReadString('\n'); strings.TrimSpace(line) == readyWord {
+		return p, nil
+	}
+	p.Kill()
+	if err := ctx.Err(); err != nil {
+		return nil, errs.Wrap(err, "wait for millrace", args[0])
+	}
+	if log := strings.TrimSpace(said.String()); log != "" {
+		return nil, errors.New(log[strings.LastIndexByte(log, '\n')+1:])
+	}
+	return nil, p.Ended()
+}
