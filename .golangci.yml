@@ -7,6 +7,7 @@ version: "2"
 run:
   timeout: 15m
   tests: true
+  build-tags: [k8s]
   modules-download-mode: readonly
   relative-path-mode: gomod
 
@@ -211,7 +212,12 @@ linters:
           list-mode: lax
           files: ["${config-path}/launch/**"] # a checkout may be called launch, too
           deny: [{pkg: millrace, desc: launch starts roles and knows no command line}]
-          allow: [millrace/launch, millrace/fuse$, millrace/gateway/, millrace/client$, millrace/cachemaster$, millrace/cacheworker$, millrace/tier$, millrace/ufs, millrace/api$, millrace/block$, millrace/internal/]
+          allow: [millrace/launch, millrace/csi, millrace/fuse$, millrace/gateway/, millrace/client$, millrace/cachemaster$, millrace/cacheworker$, millrace/tier$, millrace/ufs, millrace/api$, millrace/block$, millrace/internal/]
+        csi:
+          list-mode: lax
+          files: ["${config-path}/csi/**"]
+          deny: [{pkg: millrace, desc: the CSI driver is a user of the SDK and the mount}]
+          allow: [millrace/csi, millrace/fuse$, millrace/client$, millrace/internal/]
         fuse:
           list-mode: lax
           files: ["**/fuse/**"]

@@ -72,6 +72,7 @@ build: ## build bin/millrace
 .PHONY: proto
 proto: $(TOOLS)/buf $(TOOLS)/protoc-gen-go ## generate the Go code of api/*.proto
 	cd api && $(TOOLS)/buf format -w && PATH="$(TOOLS):$$PATH" $(TOOLS)/buf generate
+	cd csi/registration && PATH="$(TOOLS):$$PATH" $(TOOLS)/buf generate --template ../../api/buf.gen.yaml
 
 # Static programs need no more of a system than its kernel, so that the oldest tag will
 # do. The wheels' version is that of sdk/python/pyproject.toml.
@@ -133,6 +134,12 @@ soak: build $(TOOLS)/versitygw ## everything at once for DURATION (10m): readers
 chaos: build $(TOOLS)/versitygw ## a cluster of 3 masters and 4 workers to which everything happens for DURATION (10m), under checks (SEED; SECURE=false: without security)
 	$(GO) build -o bin/chaos ./test/chaos
 	exec bin/chaos -duration $(DURATION) $(if $(SECURE),-secure=$(SECURE)) $(if $(SEED),-seed $(SEED))
+
+.PHONY: test-k8s
+test-k8s: build $(TOOLS)/versitygw $(TOOLS)/helm/installed $(TOOLS)/kubernetes/installed ## docs/kubernetes.md in a real cluster of one node, with failures and upgrades under a reader; as root
+	$(GO) test -c -tags k8s -o bin/k8s.test ./test/k8s
+	cd test/k8s && MILLRACE_BINARY=$(CURDIR)/bin/millrace PATH="$(CURDIR)/bin:$(TOOLS)/helm/bin:$(TOOLS)/kubernetes/bin:$$PATH" \
+		exec ./cluster.sh $(CURDIR)/bin/k8s.test -test.run TestCluster -test.v -test.timeout 45m
 
 .PHONY: scale
 scale: build ## a plan of 100,000,000 objects, and loads of 1,000,000 whose leader loses its disk
@@ -242,7 +249,7 @@ distclean: clean ## remove the tools too
 .PHONY: help
 help: ## this list
 	@awk -F ':.*## ' '/^##@/ { printf "\n%s\n", substr($$0, 5) } \
-		/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+		/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # Pinned tools: one module each, so that their dependencies are not ours. A
 # tool is built again when its module changes.
@@ -259,6 +266,8 @@ $(TOOLS)/buf: etc/tools/buf/go.mod etc/tools/buf/go.sum
 $(TOOLS)/versitygw: etc/tools/versitygw/go.mod etc/tools/versitygw/go.sum
 	$(call tool,versitygw)
 	@touch $@
+
+include etc/tools/kubernetes.mk
 
 # What is there already stays, since worktrees may share the folder.
 $(TOOLS)/python/installed: sdk/python/requirements-dev.txt

@@ -1,0 +1,94 @@
+package csi_test
+
+import (
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/codes"
+)
+
+func TestPluginDies(t *testing.T) {
+	n := startNode(t)
+	n.must(n.publish())
+	before := n.mountProcesses()
+	n.plugin.Kill()
+	n.must(n.has("pods/v/a", "a"))
+	n.startPlugin()
+	n.must(n.publish())
+	if after := n.mountProcesses(); len(after) != 1 || !slices.Equal(before, after) {
+		t.Errorf("the mount's processes were %v, and are %v", before, after)
+	}
+	n.unpublish()
+}
+
+// The first read after each death must succeed: it waits for the next mount.
+func TestMountDies(t *testing.T) {
+	n := startNode(t)
+	n.must(n.publish(readOnly))
+	stop := n.startContainer()
+	n.must(n.has("container/a", "a"))
+	for _, name := range []string{"a", "b", "c"} {
+		began := time.Now()
+		n.killMount()
+		n.must(n.has("container/"+name, name))
+		t.Log("back after", time.Since(began))
+	}
+	stop()
+	n.killMount() // and is unpublished before it is back
+	n.unpublish()
+}
+
+func TestMountDiesUnderWriter(t *testing.T) {
+	n := startNode(t)
+	n.must(n.publish())
+	n.put("pods/v/before", "closed")
+	f, err := os.Create(n.path("pods/v/a"))
+	n.must(err)
+	_, err = f.WriteString("not closed")
+	n.must(err)
+	n.killMount()
+	if f.Close() == nil {
+		t.Error("close confirmed what the dead mount had taken")
+	}
+	n.put("pods/v/after", "again")
+	n.unpublish()
+	for name, want := range map[string]string{"before": "closed", "a": "a", "after": "again"} {
+		n.must(n.has("store/data/"+name, want))
+	}
+}
+
+func TestMounterRestarts(t *testing.T) {
+	n := startNode(t)
+	n.must(n.publish(readOnly))
+	stop := n.startContainer()
+	for name, end := range map[string]func(){
+		"a": func() { n.mounter.Kill() },
+		"b": func() { n.must(n.mounter.Terminate(patience)) },
+	} {
+		end()
+		n.wantCode("without a mounter", n.publish(readOnly), codes.Unavailable)
+		n.startMounter()
+		n.await("the mount", func() bool { return n.has("container/"+name, name) == nil })
+	}
+	stop()
+	n.unpublish()
+}
+
+func TestTargetIsUnmounted(t *testing.T) {
+	n := startNode(t)
+	for range 2 {
+		n.must(n.publish())
+		n.must(n.has("pods/v/a", "a"))
+		n.must(unix.Unmount(n.path("pods/v"), unix.MNT_DETACH))
+	}
+	n.mounter.Kill() // as by a reboot
+	n.startMounter()
+	n.await("the record to go", func() bool {
+		left, err := os.ReadDir(n.path("mounter/volumes"))
+		return err == nil && len(left) == 0
+	})
+	n.unpublish()
+}

@@ -1,0 +1,123 @@
+package csi_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/codes"
+
+	"millrace/csi/registration"
+	"millrace/internal/testenv"
+)
+
+func TestSanity(t *testing.T) {
+	sanity := testenv.Tool(t, "csi-sanity")
+	n := startNode(t)
+	n.put("class.yaml", "path: /volumes")
+	out, err := exec.CommandContext(t.Context(), sanity, "-ginkgo.no-color", "-csi.endpoint", "unix://"+n.path("csi.sock"),
+		"-csi.testvolumeparameters", n.path("class.yaml"), "-csi.mountdir", n.path("pods/m"), "-csi.stagingdir", n.path("pods/s")).CombinedOutput()
+	summary := regexp.MustCompile(`\d\d+ Passed.*`).Find(out)
+	if err != nil || summary == nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	t.Logf("%s", summary)
+	n.wantNothingLeft()
+	n.wantEmpty("store/volumes/.csi-volumes")
+}
+
+func TestReadOnly(t *testing.T) {
+	n := startNode(t)
+	for name, c := range map[string]change{
+		"request": readOnly,
+		"inline":  attribute("csi.storage.k8s.io/ephemeral", "true"),
+		"option":  func(r *spec.NodePublishVolumeRequest) { r.VolumeCapability.GetMount().MountFlags = []string{"ro"} },
+		"mode": func(r *spec.NodePublishVolumeRequest) {
+			r.VolumeCapability.AccessMode.Mode = spec.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY
+		},
+	} {
+		n.must(n.publish(c, attribute("mountOptions", "rw")))
+		n.must(n.has("pods/v/a", "a"))
+		if err := os.WriteFile(n.path("pods/v/new"), nil, 0o644); !errors.Is(err, unix.EROFS) {
+			t.Errorf("read-only by %s: a write got %v", name, err)
+		}
+		n.wantCode("the same target for writing", n.publish(), codes.AlreadyExists)
+		n.unpublish()
+	}
+}
+
+func TestOddPath(t *testing.T) {
+	n := startNode(t)
+	const dir = "/a b,100%\n"
+	n.put("store"+dir+"/f", "odd")
+	n.must(n.publish(attribute("path", dir)))
+	n.must(n.has("pods/v/f", "odd"))
+	n.unpublish()
+}
+
+func TestRefusals(t *testing.T) {
+	n := startNode(t)
+	for _, p := range []string{"/", "/database", "/data/../other"} {
+		n.wantCode("inline "+p, n.publish(attribute("csi.storage.k8s.io/ephemeral", "true"), attribute("path", p)), codes.PermissionDenied)
+	}
+	for key, value := range map[string]string{"path": "data", "bucket": "b", "mountOptions": "suid"} {
+		n.wantCode(key, n.publish(attribute(key, value)), codes.InvalidArgument)
+	}
+	if err := n.publish(attribute("path", "/missing")); err == nil || !strings.Contains(err.Error(), "/missing") {
+		t.Errorf("a path that does not exist: %v", err)
+	}
+	n.wantNothingLeft()
+	_, err := n.CreateSnapshot(t.Context(), &spec.CreateSnapshotRequest{Name: "s", SourceVolumeId: "v"})
+	n.wantCode("snapshot", err, codes.Unimplemented)
+	_, err = n.ControllerExpandVolume(t.Context(), &spec.ControllerExpandVolumeRequest{VolumeId: "v"})
+	n.wantCode("expansion", err, codes.Unimplemented)
+}
+
+func TestDeleteTakesOnlyItsOwn(t *testing.T) {
+	n := startNode(t)
+	create := func(name, parent, shared string) (*spec.Volume, error) {
+		r, err := n.CreateVolume(t.Context(), &spec.CreateVolumeRequest{
+			Name: name, Parameters: map[string]string{"path": parent, "shared": shared}, VolumeCapabilities: []*spec.VolumeCapability{forWriting()},
+		})
+		return r.GetVolume(), err
+	}
+	_, err := create("data", "/", "false")
+	n.wantCode("a directory that was there before", err, codes.AlreadyExists)
+	shared, err := create("pvc-1", "/data", "true")
+	if err != nil || shared.GetVolumeContext()["path"] != "/data" {
+		t.Fatalf("a shared volume: %v, %v", shared, err)
+	}
+	own, err := create("pvc-2", "/volumes", "false")
+	n.must(err)
+	for i := range 1001 { // more than one listing
+		n.put(fmt.Sprint("store/volumes/pvc-2/d/e/", i), "x")
+	}
+	n.must(os.Symlink("../../data", n.path("store/volumes/pvc-2/link")))
+	for _, id := range []string{own.GetVolumeId(), shared.GetVolumeId(), "/data", "own:/data", "own:/", "own:/volumes/."} {
+		_, err := n.DeleteVolume(t.Context(), &spec.DeleteVolumeRequest{VolumeId: id})
+		n.must(err)
+		n.must(n.has("store/data/a", "a"))
+	}
+	n.must(os.Remove(n.path("store/volumes/.csi-volumes")))
+	n.wantEmpty("store/volumes")
+}
+
+func TestRegistration(t *testing.T) {
+	n := startNode(t)
+	kubelet := registration.NewRegistrationClient(n.dial("r.sock"))
+	info, err := kubelet.GetInfo(t.Context(), &registration.InfoRequest{})
+	if err != nil || info.GetName() != "millrace.csi" || info.GetEndpoint() != n.path("csi.sock") {
+		t.Fatal(info, err)
+	}
+	_, err = kubelet.NotifyRegistrationStatus(t.Context(), &registration.Status{Error: "the name is taken"})
+	n.must(err)
+	if n.plugin.Err() == nil || !strings.Contains(n.log.String(), "the name is taken") {
+		t.Error("a plugin that is refused must fail with the reason")
+	}
+}

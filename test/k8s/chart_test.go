@@ -1,0 +1,123 @@
+package k8s_test
+
+import (
+	"errors"
+	"io"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+
+	"millrace/internal/testenv"
+	"millrace/launch"
+)
+
+// helm runs a command on the chart, with the first values of the page.
+func helm(t *testing.T, dir, command, flags string) (string, error) {
+	t.Helper()
+	args := strings.Fields(command + " etc/helm --kube-version 1.34.3 -n millrace -f values.yaml " + flags)
+	cmd := exec.CommandContext(t.Context(), testenv.Tool(t, "helm/bin/helm"), args...)
+	var stderr strings.Builder
+	cmd.Dir, cmd.Env, cmd.Stderr = dir, []string{"HOME=" + dir}, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", errors.Join(err, errors.New(string(out)+stderr.String()))
+	}
+	return string(out), nil
+}
+
+func TestChart(t *testing.T) {
+	dir, blocks := unpackPage(t)
+	var whole, all []string
+	for name, text := range blocks {
+		if strings.HasPrefix(name, "values-") {
+			whole = append(whole, "-f", name)
+		} else if strings.HasSuffix(name, ".yaml") && name != "values.yaml" {
+			all = append(all, text)
+		}
+	}
+	for _, flags := range []string{
+		"",
+		strings.Join(whole, " "),
+		"-f testdata/everything.yaml -f values-monitoring.yaml",
+		"--set master.replicas=1,csi.enabled=false,gateway.enabled=false,underStores=null",
+		"--set security.certManager.enabled=true,security.certManager.issuerRef.name=vault,security.mode=permissive",
+	} {
+		_, err := helm(t, dir, "lint --strict", flags)
+		must(t, err)
+		manifests, err := helm(t, dir, "template cache", flags)
+		must(t, err)
+		checkPods(t, manifests)
+		all = append(all, manifests)
+	}
+	validate := validator(t)
+	out, err := validate(strings.Join(all, "\n---\n"))
+	t.Log(out)
+	must(t, err)
+	if out, err := validate(strings.Replace(blocks["epoch.yaml"], "mountPropagation", "spreading", 1)); err == nil || !strings.Contains(out, "spreading") {
+		t.Errorf("the schemas let an unknown field pass: %s", out)
+	}
+}
+
+// checkPods checks what no schema knows: that the program takes each container's settings,
+// that its volumes exist, and that only the mounter is privileged.
+func checkPods(t *testing.T, manifests string) {
+	t.Helper()
+	files := map[any]string{} // Helm puts ConfigMaps first
+	for d := yaml.NewDecoder(strings.NewReader(manifests)); ; {
+		var o object
+		err := d.Decode(&o)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		must(t, err)
+		name, pod := at(o, "metadata.name"), at(o, "spec.template.spec")
+		if data, _ := o["data"].(object); data["millrace.toml"] != nil {
+			files[name] = data["millrace.toml"].(string)
+		}
+		for _, c := range slices.Concat(list(pod, "containers"), list(pod, "initContainers")) {
+			var env launch.Environ
+			for _, e := range list(c, "env") {
+				if value, ok := at(e, "value").(string); ok {
+					env = append(env, at(e, "name").(string)+"="+strings.ReplaceAll(value, "$(POD_NAME)", name.(string)+"-0"))
+				}
+			}
+			src := launch.Sources(env)
+			src.File, src.Data = "millrace.toml", []byte(files[name])
+			if _, _, err := launch.Load(src); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+			for _, m := range list(c, "volumeMounts") {
+				named := func(v any) bool { return at(v, "name") == at(m, "name") || at(v, "metadata.name") == at(m, "name") }
+				if !slices.ContainsFunc(slices.Concat(list(pod, "volumes"), list(o, "spec.volumeClaimTemplates")), named) {
+					t.Errorf("%s has no volume for %v", name, m)
+				}
+			}
+			if privileged, _ := at(c, "securityContext.privileged").(bool); privileged != (at(c, "name") == "mounter") {
+				t.Errorf("%s: privileged is %t", name, privileged)
+			}
+		}
+	}
+	if len(files) != 2 {
+		t.Errorf("%d configurations, want those of masters and workers", len(files))
+	}
+}
+
+func TestWrongValues(t *testing.T) {
+	dir, _ := unpackPage(t)
+	for values, want := range map[string]string{
+		"image.repository=":           "image.repository is required",
+		"master.replicas=2":           "replicas",
+		"worker.disks=1":              "disks",
+		"worker.kind=StatefulSet":     "worker.tiers[0]",
+		"underStores.x.uri=file:///x": "needs a volume",
+
+		"security.secret=s,security.certManager.enabled=true": "not both",
+	} {
+		if _, err := helm(t, dir, "template", "--set "+values); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want a refusal with %q", values, err, want)
+		}
+	}
+}

@@ -1,0 +1,159 @@
+//go:build k8s
+
+package k8s_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const (
+	kube      = "kubectl -n millrace "
+	millrace  = kube + "exec millrace-master-0 -- millrace "
+	component = " -l app.kubernetes.io/component="
+	// The processes of mounts. Those of the host are outside of this PID namespace.
+	mounts = "pgrep -f '^/usr/bin/millrace mount '"
+	// Every open of this volume asks a master, and every direct read a worker.
+	uncached = "csi: {driver: millrace.csi, volumeAttributes: {path: /uncached}}"
+)
+
+func TestCluster(t *testing.T) {
+	o := newOperator(t)
+	o.run("kubectl get nodes -o wide")
+	o.follow("Install")
+	o.follow("Read an epoch")
+	o.wantEpoch("epoch")
+	o.run(millrace + "free /datasets")
+	o.follow("Load, then train")
+	o.wantEpoch("train")
+	o.run("kubectl logs job/load")
+	o.wantNothingLeft()
+
+	o.step("A reader gets its files from the worker of its node")
+	o.startReader("reader", "persistentVolumeClaim: {claimName: images}", "")
+	o.wantPassthrough()
+
+	o.step("The plugin is deleted")
+	pid := o.ask(mounts)
+	o.run(kube+"delete pod"+component+"plugin", kube+"rollout status daemonset/millrace-plugin")
+	o.wantReading("reader")
+	o.run("test $(" + mounts + ") = " + pid)
+
+	o.step("The mount's process is killed")
+	for range 3 {
+		o.run("kill -9 " + o.ask(mounts))
+		o.wantReading("reader")
+	}
+	o.run(kube + "logs daemonset/millrace-mounter | grep -o 'after=.*'")
+
+	o.step("A second reader needs a master for each open, and a worker for each read")
+	o.run(millrace + "ufs apply /uncached s3://datasets/images freshness=always verify=always endpoint=http://$MILLRACE_K8S_NODE:9000" +
+		" access_key_env=UFS_DATASETS_ACCESS_KEY secret_key_env=UFS_DATASETS_SECRET_KEY")
+	o.startReader("direct", uncached, "iflag=direct")
+	o.follow("Upgrade")
+	o.wantUpgraded()
+	o.wantReading("reader", "direct")
+	o.writeCheckpoint()
+
+	o.step("One pod is killed, and the node is drained of the other")
+	o.run("kubectl delete pod direct --force --grace-period 0", "kubectl drain node-1 --force --pod-selector app=reader")
+	o.wantNothingLeft()
+	o.run("kubectl uncordon node-1")
+
+	o.step("The mounter is deleted under a pod")
+	o.apply(strings.Replace(strings.Replace(o.blocks["epoch.yaml"], "name: epoch", "name: idle", 1), "cd /data &&", "trap exit TERM; sleep inf & wait;", 1))
+	const look = "kubectl exec job/idle -- ls /data"
+	o.until(look)
+	o.run(kube + "delete pod" + component + "mounter")
+	o.until(look)
+	o.run(look, "kubectl delete job idle")
+	o.wantNothingLeft()
+
+	o.step("Uninstall, keeping the masters' claims")
+	o.run("helm -n millrace uninstall millrace --wait --cascade foreground")
+	o.follow("Make certificates")
+	o.step("Install with TLS and a StatefulSet of workers, and upgrade that")
+	const values = " millrace etc/helm -f values.yaml -f values-results.yaml -f values-stateful.yaml -f values-secure.yaml" +
+		" --set worker.resources.requests.cpu=250m --wait"
+	o.run("helm -n millrace install"+values, millrace+"access ls | grep training")
+	o.run("! millrace ls / --masters $(" + kube + "get service millrace-master -o jsonpath={.spec.clusterIP}):7760")
+	o.startReader("direct", uncached, "iflag=direct")
+	o.run("helm -n millrace upgrade" + values + " --set image.tag=2")
+	o.wantUpgraded()
+	o.wantReading("direct")
+	o.writeCheckpoint()
+	o.run("kubectl delete pod direct", millrace+"status")
+	o.wantNothingLeft()
+}
+
+func (o *operator) writeCheckpoint() {
+	o.step("A pod writes to a dynamic volume")
+	const dir = buckets + "/results/volumes/pvc-checkpoints"
+	remove := o.provision("checkpoints", "results")
+	o.run("kubectl apply -f dynamic.yaml", "kubectl wait job/save --for condition=Complete --timeout 2m",
+		"grep -x weights "+dir+"/model", "kubectl delete -f dynamic.yaml")
+	remove()
+	o.run("test ! -e " + dir)
+}
+
+// wantEpoch checks that a Job has printed the checksums of all files.
+func (o *operator) wantEpoch(job string) {
+	o.t.Helper()
+	o.ask("kubectl wait --for condition=Complete --timeout 5m job/" + job)
+	if got := slices.Sorted(strings.SplitSeq(o.ask("kubectl logs job/"+job), "\n")); !slices.Equal(got, o.sums) {
+		o.t.Fatalf("%s read %q, want %q", job, got, o.sums)
+	}
+	fmt.Printf("%s: all %d checksums are right\n", job, len(o.sums))
+}
+
+func (o *operator) startReader(name, volume, flags string) {
+	o.t.Helper()
+	o.apply(strings.NewReplacer("NAME", name, "VOLUME", volume, "FLAGS", flags).Replace(string(read(o.t, "testdata/reader.yaml"))))
+	o.run("kubectl wait --for condition=Ready --timeout 2m pod/" + name)
+	o.wantReading(name)
+}
+
+// wantReading checks that readers finish a whole further epoch, and never had an error.
+func (o *operator) wantReading(pods ...string) {
+	o.t.Helper()
+	for _, pod := range pods {
+		logs := "kubectl logs " + pod
+		o.until(fmt.Sprintf("%s | grep -vx epoch || (( $(%[1]s | wc -l) >= %s + 2 ))", logs, o.ask(logs+" | wc -l")))
+		log := o.ask(logs)
+		if rest := strings.TrimSpace(strings.ReplaceAll(log, "epoch", "")); rest != "" {
+			o.t.Fatalf("%s: %s", pod, rest)
+		}
+		fmt.Printf("%s: %d epochs compared byte by byte, no error\n", pod, strings.Count(log, "epoch"))
+	}
+}
+
+func (o *operator) wantPassthrough() {
+	o.t.Helper()
+	const counted = millrace + `status -o json | grep '"opens_passthrough": [1-9]'`
+	o.until(counted)
+	o.run(counted)
+}
+
+// wantUpgraded checks that all pods but mounter and gateway are new, and that none crashed.
+func (o *operator) wantUpgraded() {
+	o.t.Helper()
+	const pods = kube + "get pods --no-headers -l '!job-name' -o custom-columns=" +
+		":.metadata.name,:.status.startTime,:.spec.containers[0].image,:.status.containerStatuses[0].restartCount"
+	o.run(pods)
+	for line := range strings.Lines(o.ask(pods)) {
+		f := strings.Fields(line)
+		stays := strings.Contains(f[0], "mounter") || strings.Contains(f[0], "gateway")
+		if stays == strings.HasSuffix(f[2], ":2") || f[3] != "0" {
+			o.t.Fatal("wrong image, or restarts:", line)
+		}
+	}
+}
+
+func (o *operator) wantNothingLeft() {
+	o.t.Helper()
+	o.until("! { " + mounts + " || grep fuse.millrace /proc/mounts || compgen -G '/var/lib/millrace/*/mounter/volumes/*' ||" +
+		" compgen -G '/var/lib/kubelet/pods/*/volumes/*csi/*/mount'; }")
+	fmt.Println("no process, mount or directory of a volume is left")
+}
