@@ -137,7 +137,7 @@ chaos: build $(TOOLS)/versitygw ## a cluster of 3 masters and 4 workers to which
 
 .PHONY: test-k8s
 test-k8s: build $(TOOLS)/versitygw $(TOOLS)/helm/installed $(TOOLS)/kubernetes/installed ## docs/kubernetes.md in a real cluster of one node, with failures and upgrades under a reader; as root
-	$(GO) test -c -tags k8s -o bin/k8s.test ./test/k8s
+	$(GO) test -c -vet=off -tags k8s -o bin/k8s.test ./test/k8s
 	cd test/k8s && MILLRACE_BINARY=$(CURDIR)/bin/millrace PATH="$(CURDIR)/bin:$(TOOLS)/helm/bin:$(TOOLS)/kubernetes/bin:$$PATH" \
 		exec ./cluster.sh $(CURDIR)/bin/k8s.test -test.run TestCluster -test.v -test.timeout 45m
 

@@ -74,14 +74,19 @@ func (c *Controller) deleteDirectory(ctx context.Context, dir string) error {
 // removeTree removes a directory with all in it. It follows no symbolic link.
 func (c *Controller) removeTree(ctx context.Context, dir string) error {
 	for {
+		// Only "not empty" proves that it is a real directory, and has the leader list it anew.
+		refusal := c.Client.Remove(ctx, dir, client.RemoveOptions{Dir: true})
+		if !errors.Is(refusal, errs.NotEmpty) {
+			return unlessGone(refusal)
+		}
 		batch, err := c.children(ctx, dir)
-		if err != nil {
-			return err
+		if len(batch) == 0 {
+			return cmp.Or(err, refusal)
 		}
 		var files errgroup.Group
 		files.SetLimit(removeParallel)
 		for _, e := range batch {
-			if !e.Dir {
+			if !e.Dir || e.Attr != nil && e.Attr.Link != "" {
 				files.Go(func() error { return unlessGone(c.Client.Remove(ctx, e.Path, client.RemoveOptions{})) })
 			} else if err = c.removeTree(ctx, e.Path); err != nil {
 				break
@@ -89,9 +94,6 @@ func (c *Controller) removeTree(ctx context.Context, dir string) error {
 		}
 		if err := cmp.Or(err, files.Wait()); err != nil {
 			return err
-		}
-		if len(batch) < removeBatch {
-			return unlessGone(c.Client.Remove(ctx, dir, client.RemoveOptions{Dir: true}))
 		}
 	}
 }

@@ -54,13 +54,10 @@ func (n *node) startCSI(ctx context.Context, p CSIPlan) error {
 		plugin.Node = &csi.Node{ID: p.NodeID, Inline: p.Inline, Mounter: mounter.NewClient(p.MounterSocket)}
 	}
 	if p.Controller {
-		conf := n.settings.ClientConfig(n.settings.Cluster.Masters, n.deps.Version, through)
-		conf.Name = onThisHost("csi controller")
-		c, err := client.Dial(ctx, conf, plugin.Log, reg)
+		c, err := n.dialCSI(ctx, "csi controller", through)
 		if err != nil {
 			return err
 		}
-		n.closers = append(n.closers, c.Close)
 		plugin.Controller = &csi.Controller{Client: c}
 	}
 	if err := n.serveSocket(ctx, "the CSI plugin", p.Socket, "--socket", plugin.Serve); err != nil {
@@ -73,6 +70,17 @@ func (n *node) startCSI(ctx context.Context, p CSIPlan) error {
 		}
 	}
 	return n.startCSIOps(ctx, p.HTTPListen, through, reg)
+}
+
+// dialCSI returns a client that is closed with the node.
+func (n *node) dialCSI(ctx context.Context, name string, through security.Transport) (*client.Client, error) {
+	conf := n.settings.ClientConfig(n.settings.Cluster.Masters, n.deps.Version, through)
+	conf.Name = onThisHost(name)
+	c, err := client.Dial(ctx, conf, n.log, nil)
+	if err == nil {
+		n.closers = append(n.closers, c.Close)
+	}
+	return c, err
 }
 
 // serveSocket starts a part of the CSI driver on a Unix socket.

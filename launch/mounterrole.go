@@ -50,7 +50,11 @@ func (n *node) startMounter(ctx context.Context, p MounterPlan) error {
 		args := []string{"mount", point, "--path", v.Path, "--options", volumeOptions(v), "--data-dir", dataDir, "--http-listen", Loopback + ":0"}
 		return n.startChild(ctx, slices.Concat(args, p.Flags))
 	}
-	m, err := mounter.New(p.DataDir, start, n.log.With("role", "mounter"), reg)
+	names, err := n.dialCSI(ctx, "csi mounter", through)
+	if err != nil {
+		return err
+	}
+	m, err := mounter.New(p.DataDir, start, names, n.log.With("role", "mounter"), reg)
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,7 @@
 package mounter
 
 import (
-	"encoding/binary"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -12,35 +12,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const fuseDevice = "/dev/fuse"
-
-// Numbers of the FUSE protocol; see linux/fuse.h.
 const (
-	opForget      = 2
-	opFlush       = 25
-	opInterrupt   = 36
-	opBatchForget = 42
-	notifyResend  = 7
-	replySize     = 16
-	ioctlClone    = 0x8004e500
-	requestRoom   = 2 << 20 // the kernel wants room for the longest write
+	fuseDevice = "/dev/fuse"
+	ioctlClone = 0x8004e500 // FUSE_DEV_IOC_CLONE
 )
 
 // connection is a second descriptor of the connection between the kernel and a mount.
 //
 // The kernel fails a mount with ENOTCONN when the last such descriptor is closed. With
-// this one open, requests wait when the mount's process has died. Once a new mount covers
-// the dead one, they are answered with ESTALE. That makes the kernel walk the program's
-// path again, which now leads into the new mount, and the program sees no error.
+// this one open, requests wait when the mount's process has died, until a standIn answers.
 type connection struct {
 	fd       int
-	readOnly bool
-	file     *os.File // owns fd after redirect
+	file     *os.File // owns fd once there is a standIn
 	answerer sync.WaitGroup
 }
 
 // holdConnection copies the descriptor from the process of a mount. It needs Linux 5.6.
-func holdConnection(pid int, readOnly bool) (*connection, error) {
+func holdConnection(pid int) (*connection, error) {
 	process, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return nil, os.NewSyscallError("pidfd_open", err)
@@ -58,15 +46,23 @@ func holdConnection(pid int, readOnly bool) (*connection, error) {
 			if err != nil {
 				return nil, os.NewSyscallError("pidfd_getfd", err)
 			}
-			return &connection{fd: fd, readOnly: readOnly}, nil
+			return &connection{fd: fd}, nil
 		}
 	}
 	return nil, errors.New("the process does not have " + fuseDevice + " open")
 }
 
-// redirect answers in place of the dead process from now on. If it cannot, it ends the
-// connection, so that nobody waits for good. It may be called again.
-func (c *connection) redirect() {
+// stall makes new calls wait before they lock the dead mount's root: they must ask for
+// its attributes first.
+func (c *connection) stall() {
+	if c.file == nil {
+		_, _ = unix.Write(c.fd, forgetRootAttributes()) // a standIn copes without it
+	}
+}
+
+// handTo has a standIn answer from now on, unless one does. If that is not possible, it
+// ends the connection, so that nobody waits for good.
+func (c *connection) handTo(ctx context.Context, s *standIn) {
 	if c.file != nil {
 		return
 	}
@@ -75,10 +71,11 @@ func (c *connection) redirect() {
 		err = unix.SetNonblock(c.fd, true) // so that Close ends a Read
 	}
 	c.file = os.NewFile(uintptr(c.fd), fuseDevice)
+	s.device = c.file
 	c.answerer.Go(func() {
 		defer c.file.Close()
 		if err == nil {
-			c.answer()
+			s.run(ctx)
 		}
 	})
 }
@@ -87,7 +84,7 @@ func (c *connection) redirect() {
 // Linux before 6.9 cannot do that. It fails these requests when their descriptor is
 // closed, so the connection goes on with a clone.
 func (c *connection) reclaim() error {
-	if _, err := unix.Write(c.fd, reply(0, notifyResend)); err == nil {
+	if _, err := unix.Write(c.fd, message(0, notifyResend, nil)); err == nil {
 		return nil
 	}
 	clone, err := unix.Open(fuseDevice, unix.O_RDWR|unix.O_CLOEXEC, 0)
@@ -97,30 +94,6 @@ func (c *connection) reclaim() error {
 	err = errors.Join(unix.IoctlSetPointerInt(clone, ioctlClone, c.fd), unix.Close(c.fd))
 	c.fd = clone
 	return err
-}
-
-func (c *connection) answer() {
-	request := make([]byte, requestRoom)
-	for {
-		if _, err := c.file.Read(request); err != nil {
-			return // closed or unmounted
-		}
-		op, id := binary.NativeEndian.Uint32(request[4:]), binary.NativeEndian.Uint64(request[8:])
-		result := -int32(unix.ESTALE)
-		switch {
-		case op == opForget || op == opBatchForget || op == opInterrupt:
-			continue // these take no answer
-		case op == opFlush && c.readOnly:
-			result = 0 // elsewhere close must fail, because written bytes may be lost
-		}
-		_, _ = c.file.Write(reply(id, result)) // the program may be gone
-	}
-}
-
-func reply(id uint64, result int32) []byte {
-	b := binary.NativeEndian.AppendUint32(nil, replySize)
-	b = binary.NativeEndian.AppendUint32(b, uint32(result))
-	return binary.NativeEndian.AppendUint64(b, id)
 }
 
 func (c *connection) close() {

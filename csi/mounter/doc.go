@@ -6,7 +6,7 @@
 //
 // When such a process dies, a new one is started, and its mount is bound over the dead
 // one, from where the kernel propagates it into the containers. Programs wait meanwhile
-// instead of failing; connection.go says how.
+// instead of failing; connection.go and standin.go say how.
 //
 // Invariants:
 //   - A dead mount stays below its successor until the volume is unpublished, because

@@ -64,11 +64,11 @@ func (v *mount) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c, err := holdConnection(p.PID(), v.ReadOnly)
+	c, err := holdConnection(p.PID())
 	if err != nil {
 		v.owner.log.WarnContext(ctx, "if this mount's process dies, programs get errors until it is back", "target", v.Target, "err", err)
 	}
-	if err := unix.Mount(v.point(), v.Target, "", unix.MS_BIND, ""); err != nil {
+	if err := v.bind(ctx); err != nil {
 		if c != nil {
 			c.close()
 		}
@@ -76,14 +76,22 @@ func (v *mount) serve(ctx context.Context) error {
 		return errs.Wrap(err, "bind the mount to", v.Target)
 	}
 	v.process = p
-	for _, dead := range v.connections {
-		dead.redirect()
-	}
 	if c != nil {
 		v.connections = append(v.connections, c)
 	}
 	v.closeConnections(maxConnections)
 	return nil
+}
+
+// bind puts the new mount at the target, and sends there whoever waits for the dead one.
+func (v *mount) bind(ctx context.Context) error {
+	if n := len(v.connections); n > 0 {
+		s := &standIn{volume: v.Volume, names: v.owner.names}
+		v.connections[n-1].handTo(ctx, s)
+		defer s.release()
+		defer time.AfterFunc(bindPatience, s.release).Stop()
+	}
+	return unix.Mount(v.point(), v.Target, "", unix.MS_BIND, "")
 }
 
 // closeConnections closes all connections but the newest ones.
@@ -113,6 +121,9 @@ func (v *mount) watch(ctx context.Context) {
 			case <-ctx.Done():
 				return
 			case <-v.process.Done():
+				for _, c := range v.connections {
+					c.stall()
+				}
 				log.WarnContext(ctx, "the process of a mount has ended", "err", v.process.Ended())
 			}
 			if time.Since(started) > longestPause {

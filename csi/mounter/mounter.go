@@ -17,6 +17,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"millrace/client"
 	"millrace/internal/child"
 	"millrace/internal/errs"
 )
@@ -29,6 +30,7 @@ type Starter func(ctx context.Context, v Volume, point, dataDir string) (*child.
 type Mounter struct {
 	dir      string // has a directory for each volume
 	start    Starter
+	names    *client.Client
 	log      *slog.Logger
 	volumes  prometheus.Gauge
 	restarts prometheus.Counter
@@ -38,13 +40,13 @@ type Mounter struct {
 }
 
 // New returns a mounter that keeps its records in dataDir.
-func New(dataDir string, start Starter, log *slog.Logger, reg prometheus.Registerer) (*Mounter, error) {
+func New(dataDir string, start Starter, names *client.Client, log *slog.Logger, reg prometheus.Registerer) (*Mounter, error) {
 	dir, err := resolve(filepath.Join(dataDir, "volumes"))
 	if err != nil {
 		return nil, err
 	}
 	m := &Mounter{
-		dir: dir, start: start, log: log,
+		dir: dir, start: start, names: names, log: log,
 		volumes: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "millrace_csi_volumes", Help: "Volumes that are mounted for the pods of this node.",
 		}),

@@ -1,11 +1,16 @@
 package csi_test
 
 import (
+	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 )
@@ -39,6 +44,47 @@ func TestMountDies(t *testing.T) {
 	stop()
 	n.killMount() // and is unpublished before it is back
 	n.unpublish()
+}
+
+// These calls hold the lock of the root, which the next mount needs, when the process dies.
+func TestMountDiesUnderLookups(t *testing.T) {
+	n := startNode(t)
+	n.put("store/data/dir/f", "f")
+	n.must(n.publish(readOnly))
+	stop := n.startContainer()
+	n.must(n.has("container/a", "a"))
+	pid := n.mountProcesses()[0]
+	n.must(unix.Kill(pid, unix.SIGSTOP))
+	n.await("the mount to stop", func() bool {
+		return threads(pid, "status", "(stopped)") == threads(pid, "status", "")
+	})
+	var calls errgroup.Group
+	calls.Go(func() error { return n.has("container/b", "b") })
+	calls.Go(func() error { return n.has("container/dir/f", "f") })
+	calls.Go(func() error {
+		if err := n.has("container/missing", ""); !errors.Is(err, unix.ENOENT) {
+			return errors.Join(errors.New("a missing name is not ENOENT"), err)
+		}
+		return nil
+	})
+	n.await("three opens to wait", func() bool {
+		return threads(os.Getpid(), "syscall", fmt.Sprint(unix.SYS_OPENAT, " 0x")) >= 3
+	})
+	n.killMount()
+	n.must(calls.Wait())
+	stop()
+	n.unpublish()
+}
+
+// threads counts the threads of a process that have a text in one of their files in /proc.
+func threads(pid int, file, text string) (count int) {
+	names, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/%s", pid, file))
+	for _, name := range names {
+		if b, _ := os.ReadFile(name); strings.Contains(string(b), text) {
+			count++
+		}
+	}
+	return count
 }
 
 func TestMountDiesUnderWriter(t *testing.T) {

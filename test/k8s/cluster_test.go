@@ -131,7 +131,8 @@ func (o *operator) wantReading(pods ...string) {
 
 func (o *operator) wantPassthrough() {
 	o.t.Helper()
-	const counted = millrace + `status -o json | grep '"opens_passthrough": [1-9]'`
+	// Only the master that a mount reports to has its counters.
+	const counted = "for i in 0 1 2; do " + millrace + "status --masters millrace-master-$i:7760; done | grep 'passthrough *[1-9]'"
 	o.until(counted)
 	o.run(counted)
 }
