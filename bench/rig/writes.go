@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"golang.org/x/sync/errgroup"
@@ -75,11 +76,17 @@ func (b *Bare) Upload(ctx context.Context, p Prepared, writers int) error {
 			if o.Size > Part {
 				return b.uploadParts(ctx, o, body, writers)
 			}
-			_, err := b.s3.PutObject(ctx, &s3.PutObjectInput{Bucket: &b.bucket, Key: &o.Key, Body: io.NewSectionReader(body, 0, o.Size)})
+			_, err := b.s3.PutObject(ctx, &s3.PutObjectInput{Bucket: &b.bucket, Key: &o.Key, Body: io.NewSectionReader(body, 0, o.Size)}, unsignedBody)
 			return err
 		})
 	}
 	return g.Wait()
+}
+
+// unsignedBody spares client and server the SHA-256 of the body, which the SDK computes
+// only because the server has no TLS.
+func unsignedBody(o *s3.Options) {
+	o.APIOptions = append(o.APIOptions, v4.SwapComputePayloadSHA256ForUnsignedPayloadMiddleware)
 }
 
 func (b *Bare) uploadParts(ctx context.Context, o Object, body io.ReaderAt, writers int) error {
@@ -96,7 +103,7 @@ func (b *Bare) uploadParts(ctx context.Context, o Object, body io.ReaderAt, writ
 			out, err := b.s3.UploadPart(sending, &s3.UploadPartInput{
 				Bucket: &b.bucket, Key: &o.Key, UploadId: upload.UploadId, PartNumber: number,
 				Body: io.NewSectionReader(body, off, min(Part, o.Size-off)),
-			})
+			}, unsignedBody)
 			if err == nil {
 				parts[i] = types.CompletedPart{ETag: out.ETag, PartNumber: number}
 			}

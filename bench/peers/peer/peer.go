@@ -19,6 +19,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"golang.org/x/sys/unix"
 
 	"millrace/bench/rig"
@@ -44,7 +45,7 @@ type Peer struct {
 	Program string // a path, or a name on PATH; empty: Name
 	// Prepare runs first, once.
 	Prepare func(Place) []string
-	// Copies says that it has a layout of its own in the bucket: it gets the
+	// Copies says that it has a layout of its own, in the bucket BUCKET-NAME: it gets the
 	// files by its mount.
 	Copies bool
 	// Mount mounts it, and stays in the foreground.
@@ -149,6 +150,12 @@ func (e Peer) run(ctx context.Context, p Place, args []string) error {
 func (e Peer) Setup(ctx context.Context, p Place, sets ...rig.Dataset) error {
 	if err := os.MkdirAll(p.Dir, 0o755); err != nil {
 		return err
+	}
+	if e.Copies {
+		err := rig.NewBare(p.Endpoint, p.Bucket+"-"+e.Name, 1).CreateBucket(ctx)
+		if _, exists := errors.AsType[*types.BucketAlreadyOwnedByYou](err); err != nil && !exists {
+			return err
+		}
 	}
 	if e.Prepare != nil {
 		if err := e.run(ctx, p, e.Prepare(p)); err != nil {
