@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"strings"
+
+	"millrace/ufs"
 )
 
 // Requests are counts of requests that an S3 server answered.
@@ -49,7 +51,10 @@ func countOperations(path string) (map[string]int64, error) {
 			continue
 		}
 		operation, rest, _ := strings.Cut(rest, " ")
-		if key, _, _ := strings.Cut(rest, " "); operation == "PutObject" && strings.HasSuffix(key, "/") {
+		switch key, _, _ := strings.Cut(rest, " "); {
+		case strings.Contains(key, ufs.TempPrefix):
+			operation = "Probe"
+		case operation == "PutObject" && strings.HasSuffix(key, "/"):
 			operation = "PutDirectory"
 		}
 		all[operation]++

@@ -53,7 +53,8 @@ func (s *Server) PID() int { return s.proc.PID() }
 func (s *Server) Requests() (Requests, error) { return CountRequests(accessLog(s.dir)) }
 
 // Operations returns the same by S3's names of operations, such as "UploadPart". The PUT
-// of a directory's marker counts as "PutDirectory".
+// of a directory's marker counts as "PutDirectory", and the requests by which Millrace
+// tries out the server, once in each process, as "Probe".
 func (s *Server) Operations() (map[string]int64, error) { return countOperations(accessLog(s.dir)) }
 
 // Stop ends the server.

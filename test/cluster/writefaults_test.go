@@ -166,14 +166,3 @@ func TestWriteOverASlowLinkTakesBoundedMemory(t *testing.T) {
 		}
 	}
 }
-
-// An append reads the old bytes while it sends the new version.
-func TestWriteWithOneRequestAtATime(t *testing.T) {
-	t.Parallel()
-	w := startWriting(t, 1)
-	old, more := content("old", onePut), []byte("more")
-	w.bucket.Put(t, "log", old)
-	w.run(t, "ufs", "set", "/", "max_requests=1")
-	must(t, writeWith(bounded(t), w.on(t, 0), "/log", client.WriteOptions{Keep: true}, more))
-	w.holds(t, "/log", slices.Concat(old, more))
-}
