@@ -43,8 +43,11 @@ func (m *Master) takesWrites(ctx context.Context, store ufs.Store, c *fsm.AddUFS
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.UFSTimeout.Std())
 	defer cancel()
 	if warnings, err = w.Probe(ctx); err != nil {
-		return nil, &rpcerr.Outside{Err: errs.E(errs.KindOf(err), op, c.URI, err).
-			WithHint("write=through needs the right to create and delete files, on masters and workers")}
+		failure := errs.E(errs.KindOf(err), op, c.URI, err)
+		if failure.Kind == errs.Permission {
+			failure.Hint = "write=through needs the right to create and delete files, on masters and workers"
+		}
+		return nil, &rpcerr.Outside{Err: failure}
 	}
 	for i, text := range warnings {
 		warnings[i] = shortened(text)

@@ -12,7 +12,6 @@ type ufsOption struct{ key, value, text string }
 // HDFS.
 func ufsOptions() (all, s3, hdfs []ufsOption) {
 	all = []ufsOption{
-		{"write", "read-only|through", "whether files may be written, renamed and removed (read-only)"},
 		{"freshness", "ttl|never|always", "for how long what is known of names is believed (ttl)"},
 		{"ttl", "DURATION", "how long that is with freshness=ttl (60s)"},
 		{"sync_interval", "DURATION", "list everything again so often, and tell mounts what changed (never)"},
@@ -36,8 +35,6 @@ func ufsOptions() (all, s3, hdfs []ufsOption) {
 		{"requester_pays", "BOOL", "who asks pays"},
 		{"sse_c_key_file", "FILE", "key of objects that are encrypted with the customer's"},
 		{"sse_c_key_env", "NAME", "environment variable that holds that key, as base64"},
-		{"attributes", "ignore|strict", "chmod, chown and utimes have no effect, or are refused (ignore)"},
-		{"abort_uploads_after", "DURATION", "with write=through, abort anybody's unfinished uploads at this age; 0: never (22h)"},
 		{"connections", "NUMBER", "idle connections that are kept (128)"},
 		{"attributes", "ignore|strict", "whether chmod, chown and utimes do nothing or are refused (ignore)"},
 		{"abort_uploads_after", "DURATION", "abort unfinished uploads of this age, of any program; 0: never (22h)"},
