@@ -2052,8 +2052,11 @@ type ReportClientRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClientId      string                 `protobuf:"bytes,1,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"` // random, one a process
 	Counters      *Counters              `protobuf:"bytes,2,opt,name=counters,proto3" json:"counters,omitempty"`
-	Build         *Build                 `protobuf:"bytes,3,opt,name=build,proto3" json:"build,omitempty"`     // absent: an older one
-	Gateway       *Gateway               `protobuf:"bytes,4,opt,name=gateway,proto3" json:"gateway,omitempty"` // if it is one
+	Build         *Build                 `protobuf:"bytes,3,opt,name=build,proto3" json:"build,omitempty"`                                  // absent: an older one
+	Gateway       *Gateway               `protobuf:"bytes,4,opt,name=gateway,proto3" json:"gateway,omitempty"`                              // if it is one
+	Mount         *MountPlace            `protobuf:"bytes,20,opt,name=mount,proto3" json:"mount,omitempty"`                                 // if it is one
+	PassedBytes   int64                  `protobuf:"varint,21,opt,name=passed_bytes,json=passedBytes,proto3" json:"passed_bytes,omitempty"` // the lengths of the files that were opened by passthrough
+	AgeMs         int64                  `protobuf:"varint,22,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`                   // since its start; 0: an older one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2116,6 +2119,88 @@ func (x *ReportClientRequest) GetGateway() *Gateway {
 	return nil
 }
 
+func (x *ReportClientRequest) GetMount() *MountPlace {
+	if x != nil {
+		return x.Mount
+	}
+	return nil
+}
+
+func (x *ReportClientRequest) GetPassedBytes() int64 {
+	if x != nil {
+		return x.PassedBytes
+	}
+	return 0
+}
+
+func (x *ReportClientRequest) GetAgeMs() int64 {
+	if x != nil {
+		return x.AgeMs
+	}
+	return 0
+}
+
+// MountPlace says where a FUSE mount is, and which path of the namespace it shows.
+type MountPlace struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	Point         []byte                 `protobuf:"bytes,2,opt,name=point,proto3" json:"point,omitempty"`
+	Path          []byte                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MountPlace) Reset() {
+	*x = MountPlace{}
+	mi := &file_master_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MountPlace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MountPlace) ProtoMessage() {}
+
+func (x *MountPlace) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MountPlace.ProtoReflect.Descriptor instead.
+func (*MountPlace) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *MountPlace) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *MountPlace) GetPoint() []byte {
+	if x != nil {
+		return x.Point
+	}
+	return nil
+}
+
+func (x *MountPlace) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
 // Gateway is where programs of a host read that know nothing of Millrace.
 type Gateway struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2129,7 +2214,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2141,7 +2226,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2154,7 +2239,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{33}
+	return file_master_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Gateway) GetHost() string {
@@ -2193,7 +2278,7 @@ type ReportClientReply struct {
 
 func (x *ReportClientReply) Reset() {
 	*x = ReportClientReply{}
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2205,7 +2290,7 @@ func (x *ReportClientReply) String() string {
 func (*ReportClientReply) ProtoMessage() {}
 
 func (x *ReportClientReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2218,7 +2303,7 @@ func (x *ReportClientReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportClientReply.ProtoReflect.Descriptor instead.
 func (*ReportClientReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{34}
+	return file_master_proto_rawDescGZIP(), []int{35}
 }
 
 type RegisterRequest struct {
@@ -2235,7 +2320,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2247,7 +2332,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2260,7 +2345,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{35}
+	return file_master_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RegisterRequest) GetWorkerId() string {
@@ -2317,7 +2402,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2329,7 +2414,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2342,7 +2427,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{36}
+	return file_master_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RegisterReply) GetClusterId() string {
@@ -2394,7 +2479,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2406,7 +2491,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2419,7 +2504,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{37}
+	return file_master_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *HeartbeatRequest) GetWorkerId() string {
@@ -2525,7 +2610,7 @@ type BlockHeat struct {
 
 func (x *BlockHeat) Reset() {
 	*x = BlockHeat{}
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2537,7 +2622,7 @@ func (x *BlockHeat) String() string {
 func (*BlockHeat) ProtoMessage() {}
 
 func (x *BlockHeat) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2550,7 +2635,7 @@ func (x *BlockHeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockHeat.ProtoReflect.Descriptor instead.
 func (*BlockHeat) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{38}
+	return file_master_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *BlockHeat) GetFileId() []byte {
@@ -2590,7 +2675,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2602,7 +2687,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2615,7 +2700,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{39}
+	return file_master_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *HeartbeatReply) GetRegistered() bool {
@@ -2685,7 +2770,7 @@ type MasterAddress struct {
 
 func (x *MasterAddress) Reset() {
 	*x = MasterAddress{}
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2697,7 +2782,7 @@ func (x *MasterAddress) String() string {
 func (*MasterAddress) ProtoMessage() {}
 
 func (x *MasterAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2710,7 +2795,7 @@ func (x *MasterAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterAddress.ProtoReflect.Descriptor instead.
 func (*MasterAddress) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{40}
+	return file_master_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *MasterAddress) GetId() string {
@@ -2749,7 +2834,7 @@ type ReportBlocksRequest struct {
 
 func (x *ReportBlocksRequest) Reset() {
 	*x = ReportBlocksRequest{}
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2761,7 +2846,7 @@ func (x *ReportBlocksRequest) String() string {
 func (*ReportBlocksRequest) ProtoMessage() {}
 
 func (x *ReportBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2774,7 +2859,7 @@ func (x *ReportBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportBlocksRequest.ProtoReflect.Descriptor instead.
 func (*ReportBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{41}
+	return file_master_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReportBlocksRequest) GetWorkerId() string {
@@ -2842,7 +2927,7 @@ type ReportBlocksReply struct {
 
 func (x *ReportBlocksReply) Reset() {
 	*x = ReportBlocksReply{}
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2854,7 +2939,7 @@ func (x *ReportBlocksReply) String() string {
 func (*ReportBlocksReply) ProtoMessage() {}
 
 func (x *ReportBlocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2867,7 +2952,7 @@ func (x *ReportBlocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportBlocksReply.ProtoReflect.Descriptor instead.
 func (*ReportBlocksReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{42}
+	return file_master_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReportBlocksReply) GetNeedFull() bool {
@@ -3046,12 +3131,20 @@ const file_master_proto_rawDesc = "" +
 	"\bHotBlock\x12\x17\n" +
 	"\afile_id\x18\x01 \x01(\fR\x06fileId\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\rR\x05index\x12\x18\n" +
-	"\aservers\x18\x03 \x01(\rR\aservers\"\xbf\x01\n" +
+	"\aservers\x18\x03 \x01(\rR\aservers\"\xa8\x02\n" +
 	"\x13ReportClientRequest\x12\x1b\n" +
 	"\tclient_id\x18\x01 \x01(\tR\bclientId\x121\n" +
 	"\bcounters\x18\x02 \x01(\v2\x15.millrace.v1.CountersR\bcounters\x12(\n" +
 	"\x05build\x18\x03 \x01(\v2\x12.millrace.v1.BuildR\x05build\x12.\n" +
-	"\agateway\x18\x04 \x01(\v2\x14.millrace.v1.GatewayR\agateway\"_\n" +
+	"\agateway\x18\x04 \x01(\v2\x14.millrace.v1.GatewayR\agateway\x12-\n" +
+	"\x05mount\x18\x14 \x01(\v2\x17.millrace.v1.MountPlaceR\x05mount\x12!\n" +
+	"\fpassed_bytes\x18\x15 \x01(\x03R\vpassedBytes\x12\x15\n" +
+	"\x06age_ms\x18\x16 \x01(\x03R\x05ageMs\"J\n" +
+	"\n" +
+	"MountPlace\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
+	"\x05point\x18\x02 \x01(\fR\x05point\x12\x12\n" +
+	"\x04path\x18\x03 \x01(\fR\x04path\"_\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x0e\n" +
 	"\x02s3\x18\x02 \x01(\tR\x02s3\x12\x16\n" +
@@ -3154,7 +3247,7 @@ func file_master_proto_rawDescGZIP() []byte {
 	return file_master_proto_rawDescData
 }
 
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_master_proto_goTypes = []any{
 	(*StatRequest)(nil),         // 0: millrace.v1.StatRequest
 	(*StatReply)(nil),           // 1: millrace.v1.StatReply
@@ -3189,120 +3282,122 @@ var file_master_proto_goTypes = []any{
 	(*Membership)(nil),          // 30: millrace.v1.Membership
 	(*HotBlock)(nil),            // 31: millrace.v1.HotBlock
 	(*ReportClientRequest)(nil), // 32: millrace.v1.ReportClientRequest
-	(*Gateway)(nil),             // 33: millrace.v1.Gateway
-	(*ReportClientReply)(nil),   // 34: millrace.v1.ReportClientReply
-	(*RegisterRequest)(nil),     // 35: millrace.v1.RegisterRequest
-	(*RegisterReply)(nil),       // 36: millrace.v1.RegisterReply
-	(*HeartbeatRequest)(nil),    // 37: millrace.v1.HeartbeatRequest
-	(*BlockHeat)(nil),           // 38: millrace.v1.BlockHeat
-	(*HeartbeatReply)(nil),      // 39: millrace.v1.HeartbeatReply
-	(*MasterAddress)(nil),       // 40: millrace.v1.MasterAddress
-	(*ReportBlocksRequest)(nil), // 41: millrace.v1.ReportBlocksRequest
-	(*ReportBlocksReply)(nil),   // 42: millrace.v1.ReportBlocksReply
-	nil,                         // 43: millrace.v1.AddUFSRequest.OptionsEntry
-	nil,                         // 44: millrace.v1.SetUFSRequest.OptionsEntry
-	nil,                         // 45: millrace.v1.StatusReply.WorkerCountersEntry
-	(*Entry)(nil),               // 46: millrace.v1.Entry
-	(*UFSMount)(nil),            // 47: millrace.v1.UFSMount
-	(*Mounts)(nil),              // 48: millrace.v1.Mounts
-	(*UFSTrouble)(nil),          // 49: millrace.v1.UFSTrouble
-	(*WorkerInfo)(nil),          // 50: millrace.v1.WorkerInfo
-	(*Counters)(nil),            // 51: millrace.v1.Counters
-	(*RuleStatus)(nil),          // 52: millrace.v1.RuleStatus
-	(*MemberSecurity)(nil),      // 53: millrace.v1.MemberSecurity
-	(*Placement)(nil),           // 54: millrace.v1.Placement
-	(*Build)(nil),               // 55: millrace.v1.Build
-	(*WorkerAddresses)(nil),     // 56: millrace.v1.WorkerAddresses
-	(*Rules)(nil),               // 57: millrace.v1.Rules
-	(*Tier)(nil),                // 58: millrace.v1.Tier
+	(*MountPlace)(nil),          // 33: millrace.v1.MountPlace
+	(*Gateway)(nil),             // 34: millrace.v1.Gateway
+	(*ReportClientReply)(nil),   // 35: millrace.v1.ReportClientReply
+	(*RegisterRequest)(nil),     // 36: millrace.v1.RegisterRequest
+	(*RegisterReply)(nil),       // 37: millrace.v1.RegisterReply
+	(*HeartbeatRequest)(nil),    // 38: millrace.v1.HeartbeatRequest
+	(*BlockHeat)(nil),           // 39: millrace.v1.BlockHeat
+	(*HeartbeatReply)(nil),      // 40: millrace.v1.HeartbeatReply
+	(*MasterAddress)(nil),       // 41: millrace.v1.MasterAddress
+	(*ReportBlocksRequest)(nil), // 42: millrace.v1.ReportBlocksRequest
+	(*ReportBlocksReply)(nil),   // 43: millrace.v1.ReportBlocksReply
+	nil,                         // 44: millrace.v1.AddUFSRequest.OptionsEntry
+	nil,                         // 45: millrace.v1.SetUFSRequest.OptionsEntry
+	nil,                         // 46: millrace.v1.StatusReply.WorkerCountersEntry
+	(*Entry)(nil),               // 47: millrace.v1.Entry
+	(*UFSMount)(nil),            // 48: millrace.v1.UFSMount
+	(*Mounts)(nil),              // 49: millrace.v1.Mounts
+	(*UFSTrouble)(nil),          // 50: millrace.v1.UFSTrouble
+	(*WorkerInfo)(nil),          // 51: millrace.v1.WorkerInfo
+	(*Counters)(nil),            // 52: millrace.v1.Counters
+	(*RuleStatus)(nil),          // 53: millrace.v1.RuleStatus
+	(*MemberSecurity)(nil),      // 54: millrace.v1.MemberSecurity
+	(*Placement)(nil),           // 55: millrace.v1.Placement
+	(*Build)(nil),               // 56: millrace.v1.Build
+	(*WorkerAddresses)(nil),     // 57: millrace.v1.WorkerAddresses
+	(*Rules)(nil),               // 58: millrace.v1.Rules
+	(*Tier)(nil),                // 59: millrace.v1.Tier
 }
 var file_master_proto_depIdxs = []int32{
-	46, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
+	47, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
 	3,  // 1: millrace.v1.ListRequest.part:type_name -> millrace.v1.ListPart
-	46, // 2: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
+	47, // 2: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
 	5,  // 3: millrace.v1.ListReply.left_out:type_name -> millrace.v1.LeftOut
-	46, // 4: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
+	47, // 4: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
 	7,  // 5: millrace.v1.LocateReply.blocks:type_name -> millrace.v1.BlockLocation
 	5,  // 6: millrace.v1.UsageReply.left_out:type_name -> millrace.v1.LeftOut
-	43, // 7: millrace.v1.AddUFSRequest.options:type_name -> millrace.v1.AddUFSRequest.OptionsEntry
-	47, // 8: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
-	48, // 9: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
-	44, // 10: millrace.v1.SetUFSRequest.options:type_name -> millrace.v1.SetUFSRequest.OptionsEntry
-	47, // 11: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
-	49, // 12: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
+	44, // 7: millrace.v1.AddUFSRequest.options:type_name -> millrace.v1.AddUFSRequest.OptionsEntry
+	48, // 8: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
+	49, // 9: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
+	45, // 10: millrace.v1.SetUFSRequest.options:type_name -> millrace.v1.SetUFSRequest.OptionsEntry
+	48, // 11: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
+	50, // 12: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
 	24, // 13: millrace.v1.StatusReply.masters:type_name -> millrace.v1.MasterInfo
-	50, // 14: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
-	48, // 15: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
-	51, // 16: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
+	51, // 14: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
+	49, // 15: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
+	52, // 16: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
 	26, // 17: millrace.v1.StatusReply.builds:type_name -> millrace.v1.BuildCount
 	27, // 18: millrace.v1.StatusReply.features:type_name -> millrace.v1.UsedFeature
 	28, // 19: millrace.v1.StatusReply.left_out:type_name -> millrace.v1.MountLeftOut
-	49, // 20: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	33, // 21: millrace.v1.StatusReply.gateways:type_name -> millrace.v1.Gateway
-	52, // 22: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
-	53, // 23: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
-	45, // 24: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
+	50, // 20: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	34, // 21: millrace.v1.StatusReply.gateways:type_name -> millrace.v1.Gateway
+	53, // 22: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
+	54, // 23: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
+	46, // 24: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
 	5,  // 25: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
-	54, // 26: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
-	50, // 27: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
+	55, // 26: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
+	51, // 27: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
 	31, // 28: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
-	51, // 29: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
-	55, // 30: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
-	33, // 31: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
-	56, // 32: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	55, // 33: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
-	54, // 34: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
-	48, // 35: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
-	57, // 36: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
-	56, // 37: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	58, // 38: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
-	51, // 39: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
-	38, // 40: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
-	55, // 41: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
-	49, // 42: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	53, // 43: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
-	48, // 44: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
-	54, // 45: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
-	40, // 46: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
-	57, // 47: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
-	51, // 48: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
-	0,  // 49: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
-	2,  // 50: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
-	6,  // 51: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
-	9,  // 52: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
-	11, // 53: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
-	13, // 54: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
-	15, // 55: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
-	17, // 56: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
-	19, // 57: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
-	23, // 58: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
-	29, // 59: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
-	21, // 60: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
-	32, // 61: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
-	35, // 62: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
-	37, // 63: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
-	41, // 64: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
-	1,  // 65: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
-	4,  // 66: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
-	8,  // 67: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
-	10, // 68: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
-	12, // 69: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
-	14, // 70: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
-	16, // 71: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
-	18, // 72: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
-	20, // 73: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
-	25, // 74: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
-	30, // 75: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
-	22, // 76: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
-	34, // 77: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
-	36, // 78: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
-	39, // 79: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
-	42, // 80: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
-	65, // [65:81] is the sub-list for method output_type
-	49, // [49:65] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	52, // 29: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
+	56, // 30: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
+	34, // 31: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
+	33, // 32: millrace.v1.ReportClientRequest.mount:type_name -> millrace.v1.MountPlace
+	57, // 33: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	56, // 34: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
+	55, // 35: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
+	49, // 36: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
+	58, // 37: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
+	57, // 38: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	59, // 39: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
+	52, // 40: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
+	39, // 41: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
+	56, // 42: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
+	50, // 43: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	54, // 44: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
+	49, // 45: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
+	55, // 46: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
+	41, // 47: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
+	58, // 48: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
+	52, // 49: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
+	0,  // 50: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
+	2,  // 51: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
+	6,  // 52: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
+	9,  // 53: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
+	11, // 54: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
+	13, // 55: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
+	15, // 56: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
+	17, // 57: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
+	19, // 58: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
+	23, // 59: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
+	29, // 60: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
+	21, // 61: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
+	32, // 62: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
+	36, // 63: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
+	38, // 64: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
+	42, // 65: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
+	1,  // 66: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
+	4,  // 67: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
+	8,  // 68: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
+	10, // 69: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
+	12, // 70: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
+	14, // 71: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
+	16, // 72: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
+	18, // 73: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
+	20, // 74: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
+	25, // 75: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
+	30, // 76: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
+	22, // 77: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
+	35, // 78: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
+	37, // 79: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
+	40, // 80: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
+	43, // 81: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
+	66, // [66:82] is the sub-list for method output_type
+	50, // [50:66] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -3319,7 +3414,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   46,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

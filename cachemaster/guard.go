@@ -54,7 +54,7 @@ func forbidden(format string, a ...any) *errs.Error {
 // identify finds out who calls. Beside an error it returns what is known of him.
 func (g *guard) identify(ctx context.Context) (*caller, error) {
 	conn, token := security.CallerIn(ctx)
-	c := &caller{Caller: conn, state: g.m.store.State()}
+	c := &caller{Caller: g.m.deps.Security.Vouched(ctx, conn), state: g.m.store.State()}
 	if c.Refused != nil {
 		return c, c.Refused
 	}

@@ -87,6 +87,10 @@ func policies() map[string]policy {
 		api.ClusterService_ReportClient_FullMethodName: anyone,
 		api.ClusterService_CheckUFS_FullMethodName:     {needs: administers},
 
+		api.OverviewService_Activity_FullMethodName:    anyone,
+		api.OverviewService_ListReaders_FullMethodName: anyone,
+		api.OverviewService_CachedAt_FullMethodName:    reading,
+
 		api.WorkersService_DrainWorker_FullMethodName:         operating,
 		api.WorkersService_ForgetWorker_FullMethodName:        operating,
 		api.WorkerRegistryService_Register_FullMethodName:     {role: security.Worker, audited: true},

@@ -42,6 +42,8 @@ type membership struct {
 	mu      sync.Mutex
 	members map[string]*member
 	clients map[string]*clientReport
+
+	activity activity
 }
 
 // member is what was heard of one registered worker.
@@ -58,6 +60,8 @@ type member struct {
 	build          *api.Build        // nil: an older one, or none was heard of
 	security       *api.MemberSecurity
 	state          string // as watchers were told
+
+	counted traffic // what the activity has of its counters
 }
 
 type clientReport struct {
@@ -66,6 +70,10 @@ type clientReport struct {
 	counters *api.Counters
 	build    *api.Build   // nil: an older one
 	gateway  *api.Gateway // nil: it is none
+
+	id      string
+	mount   *api.MountPlace // nil: it is none
+	counted traffic         // what the activity has of its counters
 }
 
 func newMembership(cfg Config, now func() time.Time, state func() *fsm.State, blocks *blockmap.Map) *membership {
@@ -166,6 +174,7 @@ func (m *membership) hear(r *api.HeartbeatRequest) error {
 			WithHint("do two workers share a copy of one data directory?")
 	}
 	changed := !proto.Equal(w.addresses, r.GetAddresses()) || len(w.tiers) != len(r.GetTiers())
+	m.countWorker(w, r)
 	w.heard, w.epoch = m.now(), max(r.GetStartEpoch(), 1)
 	if r.GetLeaving() {
 		// As if it had been silent; one that comes back is live at once.
@@ -423,7 +432,10 @@ func (m *membership) reportClient(host string, r *api.ReportClientRequest) error
 		})
 		delete(m.clients, oldest)
 	}
-	m.clients[r.GetClientId()] = &clientReport{heard: m.now(), host: host, counters: r.GetCounters(), build: r.GetBuild(), gateway: r.GetGateway()}
+	m.clients[r.GetClientId()] = &clientReport{
+		heard: m.now(), host: host, counters: r.GetCounters(), build: r.GetBuild(), gateway: r.GetGateway(),
+		id: r.GetClientId(), mount: r.GetMount(), counted: m.countClient(r),
+	}
 	return nil
 }
 

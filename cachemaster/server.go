@@ -34,6 +34,7 @@ func (m *Master) newServer() *grpc.Server {
 	api.RegisterNoticeServiceServer(s, &noticeService{m: m})
 	api.RegisterAccessServiceServer(s, &accessService{m: m})
 	api.RegisterWriteServiceServer(s, &writeService{m: m})
+	api.RegisterOverviewServiceServer(s, &overviewService{m: m})
 	m.serveJobs(s)
 	m.serveRules(s)
 	return s

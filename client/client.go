@@ -48,6 +48,7 @@ type Client struct {
 	hedgesWon        atomic.Int64
 	opensCopy        atomic.Int64
 	opensPassthrough atomic.Int64
+	passedBytes      atomic.Int64
 
 	stop       context.CancelFunc
 	running    sync.WaitGroup
@@ -99,6 +100,10 @@ func Dial(ctx context.Context, cfg Config, log *slog.Logger, reg prometheus.Regi
 	life, stop := context.WithCancel(context.WithoutCancel(ctx))
 	c.stop = stop
 	c.start = func(f func(context.Context)) { c.running.Go(func() { f(life) }) }
+	if cfg.Passive {
+		c.workers.passes.on = func() bool { return false }
+		return c, nil
+	}
 	c.start(c.members.run)
 	c.start(c.report)
 	c.start(cfg.Security.Run)

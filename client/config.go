@@ -24,6 +24,11 @@ type Config struct {
 	// Gateway says where others read through this process, if it is a gateway; the
 	// masters show it.
 	Gateway *GatewayStatus `toml:"-"`
+	// Mount says where this process has mounted the namespace, if it has; the masters show it.
+	Mount *MountPlace `toml:"-"`
+	// Passive has the client ask the masters what it is told to, and nothing by itself.
+	// They do not count it as a member, and it cannot read files.
+	Passive bool `toml:"-"`
 	// Name makes syncs wait until this client has heard of them, and is what they call
 	// it if it has not. Mounts and gateways have one.
 	Name string `toml:"-"`

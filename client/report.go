@@ -47,6 +47,10 @@ func (c *Client) CountOpen(passthrough bool) {
 	}
 }
 
+// CountPassed counts the length of a file that the kernel is to read by itself, for
+// Activity: nobody sees those reads.
+func (c *Client) CountPassed(length int64) { c.passedBytes.Add(length) }
+
 func (c *Client) counters() *api.Counters {
 	return &api.Counters{
 		BytesServed: c.descriptors.bytes.Load(),
@@ -59,6 +63,7 @@ func (c *Client) counters() *api.Counters {
 func (c *Client) report(ctx context.Context) {
 	ticker := time.NewTicker(reportEvery)
 	defer ticker.Stop()
+	began := time.Now()
 	var sent [3]int64
 	var at time.Time // of the last report; zero: none
 	send := func(ctx context.Context, anyway bool) {
@@ -67,7 +72,7 @@ func (c *Client) report(ctx context.Context) {
 		if now == sent && !anyway {
 			return
 		}
-		if err := c.sendReport(ctx, counts); err != nil {
+		if err := c.sendReport(ctx, counts, time.Since(began)); err != nil {
 			c.log.LogAttrs(ctx, slog.LevelDebug, "report counters", slog.Any("error", err))
 			return
 		}
@@ -84,11 +89,15 @@ func (c *Client) report(ctx context.Context) {
 	}
 }
 
-func (c *Client) sendReport(ctx context.Context, counts *api.Counters) error {
+func (c *Client) sendReport(ctx context.Context, counts *api.Counters, age time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	req := &api.ReportClientRequest{
 		ClientId: c.id, Counters: counts, Build: &api.Build{Version: c.cfg.Version, Features: feature.Names()},
+		PassedBytes: c.passedBytes.Load(), AgeMs: max(age.Milliseconds(), 1),
+	}
+	if m := c.cfg.Mount; m != nil {
+		req.Mount = &api.MountPlace{Host: strings.ToValidUTF8(m.Host, "?"), Point: []byte(m.Point), Path: []byte(m.Path)}
 	}
 	if g := c.cfg.Gateway; g != nil {
 		req.Gateway = &api.Gateway{Host: g.Host, S3: g.S3, Socket: g.Socket}

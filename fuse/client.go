@@ -47,6 +47,9 @@ type Changer interface {
 
 var _ Changer = sdk{}
 
+// passedCounter is a Client that also counts the lengths of files that are passed through.
+type passedCounter interface{ CountPassed(length int64) }
+
 // File is one version of an open file.
 type File interface {
 	// ReadAtContext fills p from off; it is short only with an error, which

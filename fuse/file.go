@@ -76,6 +76,9 @@ func (f *fsys) handOver(o *openFile, why reason, out *gofuse.OpenOut) {
 		f.metrics.passedBytes.Add(float64(o.size))
 		out.OpenFlags |= gofuse.FOPEN_PASSTHROUGH
 		out.BackingID = o.opening.backing
+		if c, ok := f.client.(passedCounter); ok {
+			c.CountPassed(o.size)
+		}
 	case o.opening.direct:
 		out.OpenFlags |= gofuse.FOPEN_DIRECT_IO
 	case !o.dropPages:

@@ -46,6 +46,8 @@ func (n *node) startMount(ctx context.Context, spec mountSpec) error {
 	}
 	conf := n.settings.ClientConfig(spec.masters, n.deps.Version, through)
 	conf.Name = onThisHost("mount " + spec.point)
+	conf.Mount = &client.MountPlace{Point: spec.point, Path: spec.root}
+	conf.Mount.Host, _ = os.Hostname() // without one, the masters show its address
 	if conf.Descriptors == 0 {
 		conf.Descriptors = filesOfMount(limit, !spec.alone)
 	}

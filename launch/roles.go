@@ -259,6 +259,9 @@ func (n *node) startMaster(ctx context.Context, l masterListeners) (*cachemaster
 	}
 	ops := n.opsServer(roleMaster, l.http, through, reg, m.Ready)
 	ops.Handle("POST /events", daemon.Encrypted, m.Events(secret, &http.Transport{Proxy: http.ProxyFromEnvironment}))
+	if err := n.serveConsole(ctx, ops, l, through); err != nil {
+		return nil, err
+	}
 	n.group.Start(ctx, "master HTTP", ops.Run)
 	n.group.Start(ctx, "master", m.Run)
 	return m, nil

@@ -2,10 +2,10 @@ package launch
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"millrace/client"
+	"millrace/gateway/health"
 	"millrace/internal/errs"
 	"millrace/internal/wait"
 )
@@ -14,7 +14,7 @@ import (
 const pollInterval = 50 * time.Millisecond
 
 // ErrNotServing is why a cluster that answers does not serve reads.
-var ErrNotServing = errors.New("there is no leader, or no live worker that knows the under-stores")
+var ErrNotServing = health.ErrNotServing
 
 // WaitServing asks for the status until it says that reads work. When ctx ends
 // first, the error says what was missing.
@@ -36,4 +36,13 @@ func WaitServing(ctx context.Context, c *client.Client) (*client.Status, error) 
 			return nil, errs.E(errs.Timeout, "wait for the cluster to serve", "", why)
 		}
 	}
+}
+
+// Checks describes the cluster to the checks of its health, which reach it as cfg says.
+func (s *Settings) Checks(cfg client.Config) health.Cluster {
+	c := health.Cluster{Client: cfg, MasterHTTP: s.Master.HTTPListen}
+	for _, v := range s.Master.Voters {
+		c.Founders = append(c.Founders, health.Founder{ID: v.ID, Raft: v.Raft})
+	}
+	return c
 }

@@ -13,6 +13,7 @@ import (
 	"millrace/cacheworker"
 	"millrace/client"
 	"millrace/fuse"
+	"millrace/gateway/console"
 	"millrace/gateway/local"
 	"millrace/gateway/s3"
 	"millrace/internal/config"
@@ -79,8 +80,8 @@ type Master struct {
 	Listen string `toml:"listen"`
 	// RaftListen is the address at which masters talk to each other.
 	RaftListen string `toml:"raft_listen"`
-	// HTTPListen is the address of /metrics, /healthz, /readyz and
-	// /debug/pprof.
+	// HTTPListen is the address of the console, /api/v1, /metrics, /healthz,
+	// /readyz and /debug/pprof.
 	HTTPListen string `toml:"http_listen"`
 	// EventsSecretFile holds the secret with which S3 servers send event
 	// notifications to /events at http_listen: one word of at least 16 characters.
@@ -88,6 +89,9 @@ type Master struct {
 	EventsSecretFile string `toml:"events_secret_file"`
 
 	cachemaster.Config
+
+	// The web console and the HTTP API; docs/console.md describes them.
+	Console console.Config `toml:"console"`
 }
 
 // Worker is the section [worker].
@@ -212,6 +216,7 @@ func DefaultSettings() *Settings {
 			RaftListen: onLoopback(PortRaft),
 			HTTPListen: onLoopback(PortMasterHTTP),
 			Config:     cachemaster.DefaultConfig(),
+			Console:    console.DefaultConfig(),
 		},
 		Worker: Worker{
 			DataDir:    "~/.millrace/worker",
@@ -304,6 +309,7 @@ func (s *Settings) Validate() error {
 		atPath("security", s.Security.Validate()),
 		atPath("tracing", s.Tracing.Validate()),
 		atPath("master", s.Master.Config.Validate()),
+		atPath("master.console", s.Master.Console.Validate()),
 		atPath("worker", s.Worker.Config.Validate()),
 		atPath("worker", s.Worker.MoveConfig.Validate()),
 		atPath("client", c.Validate()),

@@ -242,7 +242,11 @@ func (n *node) finishStart(ctx context.Context, t *trail, in *waysIn, masterHTTP
 	}
 	t.keep()
 	n.made = nil
-	err := ready(Running{MasterHTTP: told(masterHTTP, hostAddress(ctx, nil).String())})
+	masterHTTP = told(masterHTTP, hostAddress(ctx, nil).String())
+	if n.settings.Master.Console.Enabled {
+		n.log.InfoContext(ctx, "open the console in a browser", "url", n.settings.ConsoleURL(masterHTTP))
+	}
+	err := ready(Running{MasterHTTP: masterHTTP})
 	n.tell(ctx, daemon.Ready)
 	return errors.Join(err, n.tellStarter())
 }

@@ -3,34 +3,17 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
+	"millrace/gateway/health"
 	"millrace/internal/errs"
 	"millrace/internal/security"
 	"millrace/launch"
 )
 
 // doctorPatience bounds each question that the doctor asks over the network.
-const doctorPatience = 3 * time.Second
-
-// The states of a finding.
-const (
-	findingOK      = "ok"
-	findingWarning = "warning" // works, and not as well as it could
-	findingProblem = "problem" // does not work
-)
-
-// finding is what one check found.
-type finding struct {
-	State  string `json:"state"`
-	Check  string `json:"check"`
-	Detail string `json:"detail"`
-	Advice string `json:"advice"` // what to do; empty when all is well
-}
+const doctorPatience = health.Patience
 
 // doctor collects what the checks find.
 type doctor struct {
@@ -40,7 +23,7 @@ type doctor struct {
 	dataDirs []string // whose addresses.json say where processes of this host answer
 	told     bool     // the user said where the masters are
 
-	findings []finding
+	findings health.Findings
 }
 
 func (a *app) doctorCommand() *cobra.Command {
@@ -55,7 +38,7 @@ func (a *app) doctorCommand() *cobra.Command {
 			if err := d.print(); err != nil {
 				return err
 			}
-			if d.worst() == findingProblem {
+			if d.worst() == health.Problem {
 				return errTold
 			}
 			return nil
@@ -117,12 +100,12 @@ func (d *doctor) print() error {
 
 // worst returns the worst state that was found.
 func (d *doctor) worst() string {
-	worst := findingOK
+	worst := health.OK
 	for _, f := range d.findings {
-		if f.State == findingProblem || worst == findingOK {
+		if f.State == health.Problem || worst == health.OK {
 			worst = f.State
 		}
-		if worst == findingProblem {
+		if worst == health.Problem {
 			break
 		}
 	}
@@ -130,20 +113,15 @@ func (d *doctor) worst() string {
 }
 
 func (d *doctor) ok(check, format string, args ...any) {
-	d.add(findingOK, check, fmt.Sprintf(format, args...), "")
+	d.findings.OK(check, format, args...)
 }
 
 func (d *doctor) warn(check, detail, advice string) {
-	d.add(findingWarning, check, detail, advice)
+	d.findings.Warn(check, detail, advice)
 }
 
 func (d *doctor) problem(check, detail, advice string) {
-	d.add(findingProblem, check, detail, advice)
-}
-
-func (d *doctor) add(state, check, detail, advice string) {
-	detail = strings.ReplaceAll(strings.TrimSpace(detail), "\n", "; ") // of several mistakes
-	d.findings = append(d.findings, finding{state, check, detail, advice})
+	d.findings.Problem(check, detail, advice)
 }
 
 // hintOf is the advice that an error brings, or else.

@@ -5,6 +5,7 @@ import (
 	"os"
 
 	"millrace/client"
+	"millrace/gateway/health"
 	"millrace/launch"
 )
 
@@ -27,7 +28,7 @@ func (d *doctor) checkGateways(ctx context.Context, all []client.GatewayStatus) 
 // checkGateway looks whether programs of this host reach a gateway.
 func (d *doctor) checkGateway(ctx context.Context, g client.GatewayStatus) {
 	check := "gateway " + g.Socket
-	if err := reach(ctx, "unix", g.Socket); err != nil {
+	if err := health.Reach(ctx, "unix", g.Socket); err != nil {
 		d.warn(check, "its local socket does not answer: "+err.Error(), "look into its log; if it has just ended, start it: millrace gateway")
 		return
 	}
@@ -36,7 +37,7 @@ func (d *doctor) checkGateway(ctx context.Context, g client.GatewayStatus) {
 			"free the port, or choose another with gateway.s3.listen or up --s3-port, and start it again")
 		return
 	}
-	if err := reach(ctx, "tcp", g.S3); err != nil {
+	if err := health.Reach(ctx, "tcp", g.S3); err != nil {
 		d.warn(check, "its S3 address does not answer: "+err.Error(), "look into its log")
 		return
 	}

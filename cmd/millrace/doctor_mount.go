@@ -175,8 +175,7 @@ func addressIn(dir, role, name string) (string, bool) {
 
 // answer is what an HTTP server of ours said.
 type answer struct {
-	header http.Header
-	body   string
+	body string
 }
 
 // get asks an HTTP server of ours.
@@ -197,5 +196,5 @@ func get(ctx context.Context, through security.Transport, url string) (answer, e
 	if resp.StatusCode == http.StatusForbidden {
 		err = errors.New(strings.TrimSpace(string(b)))
 	}
-	return answer{resp.Header, string(b)}, err
+	return answer{string(b)}, err
 }

@@ -5,14 +5,10 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
-	"time"
 
-	"millrace/client"
+	"millrace/gateway/health"
 	"millrace/internal/security"
 )
-
-const securityAdvice = "millrace certs show lists the certificates, millrace certs issue makes new ones"
 
 // checkSecurity opens the doctor's own security, and looks at the files of this host's roles.
 func (d *doctor) checkSecurity() {
@@ -32,28 +28,12 @@ func (d *doctor) checkSecurity() {
 func (d *doctor) tellSecurity(check string, t security.Transport, err error) {
 	warnings := t.Warnings()
 	for _, w := range warnings {
-		d.warn(check, w.Error(), securityAdvice)
+		d.warn(check, w.Error(), health.CertificateAdvice)
 	}
 	switch {
 	case err != nil:
-		d.problem(check, err.Error(), securityAdvice)
+		d.problem(check, err.Error(), health.CertificateAdvice)
 	case t.On() && len(warnings) == 0:
 		d.ok(check, "%s, as %s", t.Mode(), cmp.Or(t.Identity().String(), "a user without a certificate"))
-	}
-}
-
-// checkMembersSecurity warns of members that leave a cluster open, or soon will be refused.
-func (d *doctor) checkMembersSecurity(members []client.MemberSecurity) {
-	for _, m := range members {
-		check := "security of " + m.Member
-		switch {
-		case len(m.Plain) > 0:
-			d.warn(check, "it serves "+strings.Join(m.Plain, ", ")+" without TLS", `give them certificates or tokens, then set security.mode = "required"`)
-		case m.Mode != security.Required:
-			d.warn(check, "it is "+m.Mode+": whoever reaches it may read everything", `give it certificates, and set security.mode = "required"`)
-		}
-		if !m.Expires.IsZero() && time.Until(m.Expires) < security.WarnBefore {
-			d.warn(check, "its certificate is valid until "+timeText(m.Expires)+" only", securityAdvice)
-		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -18,10 +17,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
-	"millrace/cachemaster"
-	"millrace/client"
 	"millrace/fuse"
-	"millrace/internal/errs"
+	"millrace/gateway/health"
 	"millrace/internal/size"
 	"millrace/launch"
 	"millrace/tier"
@@ -30,9 +27,9 @@ import (
 func newDoctor() *doctor { return &doctor{app: &app{}, settings: launch.DefaultSettings()} }
 
 // the returns the finding of a check, which must be the only one of its name.
-func (d *doctor) the(t *testing.T, check string) finding {
+func (d *doctor) the(t *testing.T, check string) health.Finding {
 	t.Helper()
-	var found []finding
+	var found []health.Finding
 	for _, f := range d.findings {
 		if f.Check == check {
 			found = append(found, f)
@@ -49,11 +46,11 @@ func TestDoctorWorst(t *testing.T) {
 		states string
 		want   string
 	}{
-		{"", findingOK}, {"ok ok", findingOK}, {"ok warning ok", findingWarning}, {"warning problem ok", findingProblem},
+		{"", health.OK}, {"ok ok", health.OK}, {"ok warning ok", health.Warning}, {"warning problem ok", health.Problem},
 	} {
 		d := newDoctor()
 		for state := range strings.FieldsSeq(tc.states) {
-			d.add(state, "x", "", "")
+			d.findings.Add(state, "x", "", "")
 		}
 		if got := d.worst(); got != tc.want {
 			t.Errorf("%q: %s, want %s", tc.states, got, tc.want)
@@ -99,15 +96,15 @@ func TestDoctorCaches(t *testing.T) {
 		name, state string
 		c           tier.Config
 	}{
-		{"there", findingOK, cache(dir, 1<<20)},
-		{"not yet there", findingOK, cache(filepath.Join(dir, "a/b"), 1<<20)},
-		{"too large", findingWarning, cache(dir, 1<<60)},
-		{"a file", findingProblem, cache(file, 1<<20)},
+		{"there", health.OK, cache(dir, 1<<20)},
+		{"not yet there", health.OK, cache(filepath.Join(dir, "a/b"), 1<<20)},
+		{"too large", health.Warning, cache(dir, 1<<60)},
+		{"a file", health.Problem, cache(file, 1<<20)},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			d := newDoctor()
 			d.checkCache(tc.c)
-			if f := d.the(t, "cache "+tc.c.Dir); f.State != tc.state || (f.Advice == "") != (f.State == findingOK) {
+			if f := d.the(t, "cache "+tc.c.Dir); f.State != tc.state || (f.Advice == "") != (f.State == health.OK) {
 				t.Fatalf("%+v", f)
 			}
 		})
@@ -129,7 +126,7 @@ millrace_fuse_opens_total_of_another 7
 	if diff := cmp.Diff(want, opensOf(fmt.Sprintf(metrics, 3)), cmp.AllowUnexported(openWay{})); diff != "" {
 		t.Fatal(diff)
 	}
-	for refused, state := range map[int]string{0: findingOK, 3: findingWarning} {
+	for refused, state := range map[int]string{0: health.OK, 3: health.Warning} {
 		d := newDoctor()
 		d.tellOpens("mount /m", "/", opensOf(fmt.Sprintf(metrics, refused)))
 		f := d.the(t, "mount /m")
@@ -169,7 +166,7 @@ func TestDoctorMount(t *testing.T) {
 		d := newDoctor()
 		set(d)
 		d.checkMount(t.Context(), fuse.Place{MountPoint: point, Path: "/", Masters: []string{"127.0.0.1:1"}})
-		if f := d.the(t, "mount "+point); f.State != findingWarning || !strings.Contains(f.Detail, "5 copied since passthrough is switched off") {
+		if f := d.the(t, "mount "+point); f.State != health.Warning || !strings.Contains(f.Detail, "5 copied since passthrough is switched off") {
 			t.Errorf("%s: %+v", name, f)
 		}
 	}
@@ -179,74 +176,6 @@ func TestDoctorMount(t *testing.T) {
 	d.checkMount(t.Context(), fuse.Place{MountPoint: point, Path: "/", Masters: []string{"127.0.0.1:2"}})
 	if f := d.the(t, "mount "+point); !strings.Contains(f.Detail, "is not known") {
 		t.Errorf("%+v", f)
-	}
-}
-
-// TestDoctorLeftOut names a few, and says that there are others.
-func TestDoctorLeftOut(t *testing.T) {
-	odd := client.LeftOut{Path: "/m//x", Err: errs.E(errs.Unsupported, "", "", errors.New("the key is no path"))}
-	refused := client.LeftOut{Path: "/m/lost", Err: errs.E(errs.Permission, "", "", nil), Failed: true}
-	for _, tc := range []struct {
-		m              client.MountLeftOut
-		detail, advice string
-	}{
-		{client.MountLeftOut{Names: []client.LeftOut{odd}}, "/m//x (the key is no path)", "rename"},
-		{client.MountLeftOut{Names: []client.LeftOut{odd, refused, odd, odd, odd}}, "/m/lost (permission denied), /m//x (the key is no path), and 2 more", "read"},
-		{client.MountLeftOut{Names: []client.LeftOut{odd, odd, odd, odd}, More: true}, ", and more than 1 others", "rename"},
-	} {
-		d := newDoctor()
-		tc.m.Path = "/m"
-		d.tellLeftOut([]client.MountLeftOut{tc.m})
-		if f := d.the(t, "under-store /m"); f.State != findingWarning || !strings.HasSuffix(f.Detail, tc.detail) || !strings.Contains(f.Advice, tc.advice) {
-			t.Errorf("%+v, want %s", f, tc.detail)
-		}
-	}
-}
-
-// TestDoctorFounders: where nobody leads, each founder's port of Raft is tried.
-func TestDoctorFounders(t *testing.T) {
-	open := httptest.NewServer(http.NotFoundHandler())
-	defer open.Close()
-	closed := httptest.NewServer(http.NotFoundHandler())
-	closed.Close()
-	d := newDoctor()
-	d.settings.Master.Voters = []cachemaster.Voter{
-		{ID: "a", Raft: open.Listener.Addr().String()}, {ID: "b", Raft: closed.Listener.Addr().String()},
-	}
-	d.checkFounders(t.Context())
-	if f := d.the(t, "Raft of master a"); f.State != findingOK {
-		t.Errorf("%+v", f)
-	}
-	if f := d.the(t, "Raft of master b"); f.State != findingProblem || !strings.Contains(f.Advice, "that port") {
-		t.Errorf("%+v", f)
-	}
-}
-
-func TestClockSkew(t *testing.T) {
-	now := time.Date(2030, 1, 1, 0, 0, 10, 500, time.UTC)
-	for _, tc := range []struct{ there, want time.Duration }{
-		{0, 0}, {-500, 0}, {-time.Second, 0}, // it tells whole seconds
-		{time.Minute, time.Minute - 100}, {-time.Minute, -time.Minute + time.Second},
-	} {
-		if got := clockSkew(now.Add(tc.there), now, now.Add(100)); got != tc.want {
-			t.Errorf("%v: %v, want %v", tc.there, got, tc.want)
-		}
-	}
-}
-
-// TestDoctorClock: a host whose clock is wrong is a warning, and one with which
-// no ticket holds a problem.
-func TestDoctorClock(t *testing.T) {
-	for skew, want := range map[time.Duration]string{0: findingOK, time.Minute: findingWarning, -10 * time.Minute: findingProblem} {
-		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Date", time.Now().Add(skew).UTC().Format(http.TimeFormat))
-		}))
-		d := newDoctor()
-		d.checkClock(t.Context(), "clock", strings.TrimPrefix(server.URL, "http://"))
-		server.Close()
-		if f := d.the(t, "clock"); f.State != want {
-			t.Errorf("%v: %+v", skew, f)
-		}
 	}
 }
 
@@ -267,7 +196,7 @@ func TestDoctorOpenFiles(t *testing.T) {
 	}()
 	d := newDoctor()
 	d.checkOpenFiles()
-	if f := d.the(t, "open files"); f.State != findingWarning || f.Advice != launch.MoreFiles {
+	if f := d.the(t, "open files"); f.State != health.Warning || f.Advice != launch.MoreFiles {
 		t.Errorf("of %d files: %+v", limit.Cur, f)
 	}
 }
@@ -287,7 +216,7 @@ func TestDoctorWithoutCluster(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		code := run(ctx, args, strings.NewReader(""), &out, &stderr)
 		cancel()
-		var found []finding
+		var found []health.Finding
 		if err := json.Unmarshal(out.Bytes(), &found); err != nil || code != exitFailed {
 			t.Fatalf("%v: exit %d, %v\n%s%s", args, code, err, &out, &stderr)
 		}
@@ -296,7 +225,7 @@ func TestDoctorWithoutCluster(t *testing.T) {
 		if args[3] == "--config" {
 			wantBad = "configuration"
 		}
-		if f := d.the(t, wantBad); f.State != findingProblem || f.Advice == "" {
+		if f := d.the(t, wantBad); f.State != health.Problem || f.Advice == "" {
 			t.Errorf("%+v", f)
 		}
 		d.the(t, "passthrough")

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"millrace/client"
+	"millrace/gateway/document"
 )
 
 func (a *app) duCommand() *cobra.Command {
@@ -21,15 +22,15 @@ func (a *app) duCommand() *cobra.Command {
 				return err
 			}
 			f := a.failures()
-			var list []pathUsage
+			var list []document.Usage
 			f.each(cmd.Context(), s, args, func(p string) error {
 				u, err := f.usage(cmd.Context(), s, p)
 				var held client.RulesInForce
 				if err == nil && (cached || a.output == "json") {
-					held, err = heldAt(cmd.Context(), s, p)
+					held, err = document.RulesAt(cmd.Context(), s.Client, p)
 				}
 				if err == nil {
-					list = append(list, pathUsage{u, held, rawPath(p)})
+					list = append(list, document.UsageOf(u, held))
 				}
 				return err
 			})
@@ -41,14 +42,6 @@ func (a *app) duCommand() *cobra.Command {
 	c.Flags().BoolVar(&cached, "cached", false, "also how much of it is cached and pinned, and which rules hold")
 	a.outputFlag(c.Flags())
 	return c
-}
-
-// pathUsage is what du says of one path.
-type pathUsage struct {
-	client.Usage
-	client.RulesInForce
-
-	PathBase64 string `json:"path_base64,omitempty"`
 }
 
 // usage sums what is at and below a path, and names what the sum lacks.
@@ -68,7 +61,7 @@ func (f *failures) usage(ctx context.Context, s *session, p string) (client.Usag
 }
 
 // printUsage prints one sum as an object, several as one object a line.
-func (a *app) printUsage(list []pathUsage, cached bool) error {
+func (a *app) printUsage(list []document.Usage, cached bool) error {
 	if len(list) == 0 {
 		return nil
 	}
@@ -84,7 +77,7 @@ func (a *app) printUsage(list []pathUsage, cached bool) error {
 	if cached {
 		head = []string{"FILES", "BYTES", "SIZE", "CACHED", "", "PATH"}
 	}
-	ruled := slices.ContainsFunc(list, func(u pathUsage) bool { return len(u.Rules) > 0 || u.PinnedBytes > 0 })
+	ruled := slices.ContainsFunc(list, func(u document.Usage) bool { return len(u.Rules) > 0 || u.PinnedBytes > 0 })
 	if ruled {
 		head = slices.Insert(head, len(head)-1, "PINNED", "RULES")
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"millrace/client"
+	"millrace/gateway/document"
 )
 
 func TestExitStatus(t *testing.T) {
@@ -116,18 +117,18 @@ func TestJSONOfAnyName(t *testing.T) {
 	var out bytes.Buffer
 	j := &jsonArray{w: &out}
 	for _, p := range []string{"/a\"b\n", "/\xff\xfe"} {
-		if err := j.add(infoJSON{client.Info{Path: p, Type: client.TypeFile}, rawPath(p)}); err != nil {
+		if err := j.add(document.EntryOf(client.Info{Path: p, Type: client.TypeFile})); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := j.end(); err != nil {
 		t.Fatal(err)
 	}
-	var got []infoJSON
+	var got []document.Entry
 	if err := json.Unmarshal(out.Bytes(), &got); err != nil {
 		t.Fatalf("%v in %s", err, &out)
 	}
-	want := []infoJSON{
+	want := []document.Entry{
 		{Info: client.Info{Path: "/a\"b\n", Type: "file"}},
 		{Info: client.Info{Path: "/\ufffd\ufffd", Type: "file"}, PathBase64: "L//+"},
 	}

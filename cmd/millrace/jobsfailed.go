@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"millrace/client"
+	"millrace/gateway/document"
 )
 
 // failedNames are the names that a load job did not bring into the cache, as far
@@ -62,25 +63,18 @@ func failureText(f client.JobFailure) string {
 	return fmt.Sprintf("millrace: %s: %s", oneLine(f.Path), oneLine(f.Error))
 }
 
-// failureJSON is a name in a document.
-type failureJSON struct {
-	client.JobFailure
-
-	PathBase64 string `json:"path_base64,omitempty"`
-}
-
 // jobJSON is a job with the names of what failed.
 type jobJSON struct {
 	*client.Job
 
-	Failures []failureJSON `json:"failures"`
-	Unnamed  int64         `json:"unnamed_failures"`
+	Failures []document.Failure `json:"failures"`
+	Unnamed  int64              `json:"unnamed_failures"`
 }
 
 func jobDocument(j *client.Job, names []client.JobFailure, unnamed int64) jobJSON {
-	doc := jobJSON{Job: j, Failures: make([]failureJSON, 0, len(names)), Unnamed: unnamed}
+	doc := jobJSON{Job: j, Failures: make([]document.Failure, 0, len(names)), Unnamed: unnamed}
 	for _, f := range names {
-		doc.Failures = append(doc.Failures, failureJSON{f, rawPath(f.Path)})
+		doc.Failures = append(doc.Failures, document.FailureOf(f))
 	}
 	return doc
 }
@@ -176,7 +170,7 @@ func (a *app) listFailures(ctx context.Context, s *session, id string) error {
 
 func (a *app) printFailure(f client.JobFailure) error {
 	if a.output == "json" {
-		return a.jsonLine(failureJSON{f, rawPath(f.Path)})
+		return a.jsonLine(document.FailureOf(f))
 	}
 	if f.LeftOut {
 		f.Error = "left out: " + f.Error

@@ -8,15 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"millrace/client"
+	"millrace/gateway/document"
 	"millrace/internal/errs"
 )
-
-// infoJSON is a listed entry with what JSON cannot say in `path`.
-type infoJSON struct {
-	client.Info
-
-	PathBase64 string `json:"path_base64,omitempty"`
-}
 
 func (a *app) lsCommand() *cobra.Command {
 	l := &lister{app: a}
@@ -57,7 +51,7 @@ func (l *lister) list(ctx context.Context, s *session, paths []string) error {
 	if l.output == "json" {
 		out := &jsonArray{w: l.stdout}
 		err := l.entries(ctx, s, paths, true, func(e *client.Entry) error {
-			return out.add(infoJSON{e.Info(), rawPath(e.Path)})
+			return out.add(document.EntryOf(e.Info()))
 		})
 		return errors.Join(err, out.end())
 	}

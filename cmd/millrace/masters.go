@@ -6,6 +6,8 @@ import (
 	"strconv"
 
 	"github.com/spf13/cobra"
+
+	"millrace/gateway/health"
 )
 
 func (a *app) mastersCommand() *cobra.Command {
@@ -33,7 +35,7 @@ func (a *app) mastersListCommand() *cobra.Command {
 			}
 			t := a.table("ID", "ADDRESS", "RAFT", "STATE", "APPLIED", "VERSION")
 			for _, m := range list {
-				t.row(m.ID, m.Address, m.Raft, m.State, strconv.FormatUint(m.AppliedIndex, 10), versionText(m.Version, m.State != "silent"))
+				t.row(m.ID, m.Address, m.Raft, m.State, strconv.FormatUint(m.AppliedIndex, 10), health.VersionText(m.Version, m.State != "silent"))
 			}
 			return t.flush()
 		},

@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"millrace/client"
+	"millrace/gateway/document"
 )
 
 func (a *app) mkdirCommand() *cobra.Command {
@@ -27,7 +28,7 @@ func (a *app) mkdirCommand() *cobra.Command {
 					client.Info
 
 					Raw string `json:"path_base64,omitempty"`
-				}{e.Info(), rawPath(p)})
+				}{e.Info(), document.RawPath(p)})
 			})
 			f.add(s.Close())
 			return f.end()

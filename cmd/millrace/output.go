@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,11 +11,11 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/dustin/go-humanize"
 	"golang.org/x/term"
+
+	"millrace/internal/text"
 )
 
 // json prints one document.
@@ -102,42 +101,9 @@ func (t *table) flush() error {
 	return t.w.Flush()
 }
 
-// printable returns a name as it is when a table can show it, and quoted when
-// it would break the table or speak to the terminal.
-func printable(s string) string {
-	ok := utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
-	if ok {
-		return s
-	}
-	return strconv.Quote(s)
-}
-
-// rawPath is what JSON cannot say of a path that is not valid UTF-8: its
-// bytes. In `path` each invalid byte is then U+FFFD.
-func rawPath(p string) string {
-	if utf8.ValidString(p) {
-		return ""
-	}
-	return base64.StdEncoding.EncodeToString([]byte(p))
-}
-
 func cleanPath(p string) string { return path.Clean("/" + p) }
 
-func sizeText(n int64) string {
-	if n < 0 {
-		return strconv.FormatInt(n, 10)
-	}
-	return humanize.IBytes(uint64(n))
-}
-
 func countText(n int64) string { return humanize.Comma(n) }
-
-func timeText(t time.Time) string {
-	if t.IsZero() {
-		return "-"
-	}
-	return t.Local().Format(time.DateTime)
-}
 
 // isTerminal says whether w is a terminal that can redraw a line. One without
 // rows, as some pseudo-terminals are, cannot.
@@ -150,15 +116,15 @@ func isTerminal(w io.Writer) bool {
 	return err == nil && rows > 0
 }
 
-func plural(n int64, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return countText(n) + " " + many
-}
-
 // percent is never rounded to 0 % or 100 % of what is neither.
 func percent(part, whole int64) string {
 	p := min(max(100*float64(part)/float64(whole), 0.1), 99.9)
 	return strconv.FormatFloat(p, 'f', 1, 64) + "%"
 }
+
+// Short names for what nearly every table has.
+
+func printable(s string) string               { return text.Printable(s) }
+func sizeText(n int64) string                 { return text.Size(n) }
+func timeText(t time.Time) string             { return text.Time(t) }
+func plural(n int64, one, many string) string { return text.Plural(n, one, many) }

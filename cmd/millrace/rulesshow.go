@@ -2,12 +2,9 @@ package main
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"strings"
 
 	"millrace/client"
-	"millrace/internal/errs"
 	"millrace/rule"
 )
 
@@ -55,16 +52,6 @@ func (a *app) printRulesOfStatus(st *client.Status) error {
 		return nil
 	}
 	return t.flush()
-}
-
-// heldAt returns what holds at a path. Under a master that is too old for rules, that
-// is nothing.
-func heldAt(ctx context.Context, s *session, p string) (client.RulesInForce, error) {
-	held, err := s.RulesAt(ctx, p)
-	if errors.Is(err, errs.Unsupported) {
-		return client.RulesInForce{}, nil
-	}
-	return held, err
 }
 
 // heldText returns what holds as one cell of a table.

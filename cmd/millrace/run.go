@@ -16,6 +16,7 @@ import (
 
 	"millrace/client"
 	"millrace/fuse"
+	"millrace/gateway/health"
 	"millrace/internal/config"
 	"millrace/internal/errs"
 	"millrace/internal/logging"
@@ -61,7 +62,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 // where they are and this host has none.
 func (a *app) whereMasters(ctx context.Context, err error) string {
 	kind := errs.KindOf(err)
-	if !a.guessed || kind != errs.Unavailable && kind != errs.Timeout || reach(ctx, "tcp", launch.DefaultSettings().Cluster.Masters[0]) == nil {
+	if !a.guessed || kind != errs.Unavailable && kind != errs.Timeout || health.Reach(ctx, "tcp", launch.DefaultSettings().Cluster.Masters[0]) == nil {
 		return ""
 	}
 	return " (nobody said where the masters are: --masters, MILLRACE_MASTERS or --config does)"

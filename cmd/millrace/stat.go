@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"strconv"
 	"strings"
 	"time"
@@ -9,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"millrace/client"
+	"millrace/gateway/document"
 )
 
 func (a *app) statCommand() *cobra.Command {
@@ -28,27 +28,18 @@ func (a *app) statCommand() *cobra.Command {
 			}
 			shown := 0
 			f.each(cmd.Context(), s, args, func(p string) error {
-				i, err := a.stat(cmd.Context(), s, p)
-				if err != nil {
-					return err
-				}
-				held, err := heldAt(cmd.Context(), s, p)
+				doc, err := document.Describe(cmd.Context(), s.Client, p)
 				if err != nil {
 					return err
 				}
 				shown++
 				if a.output == "json" {
-					return show(struct {
-						client.FileInfo
-						client.RulesInForce
-
-						PathBase64 string `json:"path_base64,omitempty"`
-					}{i, held, rawPath(i.Path)})
+					return show(doc)
 				}
 				if shown > 1 {
-					return a.printStat(a.section(), i, held)
+					return a.printStat(a.section(), doc.FileInfo, doc.RulesInForce)
 				}
-				return a.printStat(a.table(), i, held)
+				return a.printStat(a.table(), doc.FileInfo, doc.RulesInForce)
 			})
 			f.add(s.Close())
 			return f.end()
@@ -56,27 +47,6 @@ func (a *app) statCommand() *cobra.Command {
 	}
 	a.outputFlag(c.Flags())
 	return c
-}
-
-// stat describes one path; what of it is cached is summed over its blocks.
-func (a *app) stat(ctx context.Context, s *session, path string) (client.FileInfo, error) {
-	e, err := s.Stat(ctx, path, client.StatOptions{WithCached: true})
-	if err != nil {
-		return client.FileInfo{}, err
-	}
-	if e.Dir {
-		return e.FileInfo(nil), nil
-	}
-	e, blocks, err := s.Locate(ctx, path)
-	if err != nil {
-		return client.FileInfo{}, err
-	}
-	i := e.FileInfo(blocks)
-	i.CachedBytes = 0
-	for _, b := range blocks {
-		i.CachedBytes += b.CachedBytes
-	}
-	return i, nil
 }
 
 func (a *app) printStat(t *table, i client.FileInfo, held client.RulesInForce) error {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"millrace/fuse"
+	"millrace/gateway/document"
 	"millrace/internal/errs"
 	"millrace/internal/size"
 )
@@ -87,7 +88,7 @@ func (a *app) trace(ctx context.Context, point string, filter *traceFilter) erro
 			return nil
 		case a.output == "json":
 			return a.jsonLine(traceLine{
-				e.Time, e.Op, e.Path, rawPath(e.Path), e.To, rawPath(e.To), e.Offset, e.Length, e.Took.Seconds(),
+				e.Time, e.Op, e.Path, document.RawPath(e.Path), e.To, document.RawPath(e.To), e.Offset, e.Length, e.Took.Seconds(),
 				cmp.Or(e.Errno, "ok"), e.Source, e.Worker, e.PID, e.UID, e.TraceID,
 			})
 		}

@@ -78,7 +78,11 @@ func (a *app) upCommand() *cobra.Command {
 				return err
 			}
 			if u.background {
-				return a.startInBackground(cmd.Context(), "it serves "+args[0]+" as", p.DataDir)
+				err := a.startInBackground(cmd.Context(), "it serves "+args[0]+" as", p.DataDir)
+				if address, ok := addressIn(p.DataDir, "master", "http"); ok && err == nil && s.Master.Console.Enabled {
+					fmt.Fprintln(a.stderr, "its console is at", s.ConsoleURL(address))
+				}
+				return err
 			}
 			return launch.Up(cmd.Context(), s, a.deps(s), *p, func(r launch.Running) error {
 				point := p.MountPoint

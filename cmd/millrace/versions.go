@@ -5,22 +5,8 @@ import (
 	"strings"
 
 	"millrace/client"
+	"millrace/gateway/health"
 )
-
-// earlier stands for the version of members that do not say theirs.
-const earlier = "earlier"
-
-// versionText is a member's version in a table; heard says that it is there.
-func versionText(version string, heard bool) string {
-	switch {
-	case version != "":
-		return version
-	case heard:
-		return earlier
-	default:
-		return "-"
-	}
-}
 
 // upgradeRows say which versions run, if they are several, and whether the one
 // before can come back. There are none for a cluster of one version that has used
@@ -29,7 +15,7 @@ func upgradeRows(st *client.Status) [][]string {
 	var rows [][]string
 	mixed := len(st.Builds) != 1
 	if mixed {
-		rows = append(rows, []string{"versions", buildsText(st.Builds)})
+		rows = append(rows, []string{"versions", health.BuildsText(st.Builds)})
 	}
 	switch {
 	case len(st.Features) > 0:
@@ -42,29 +28,4 @@ func upgradeRows(st *client.Status) [][]string {
 		rows = append(rows, []string{"way back", "open: nothing was used that the earlier version lacks"})
 	}
 	return rows
-}
-
-// buildsText says who runs what.
-func buildsText(builds []client.BuildCount) string {
-	if len(builds) == 0 {
-		return earlier + ", that of the master which answered"
-	}
-	list := make([]string, 0, len(builds))
-	for _, b := range builds {
-		var who []string
-		for _, g := range []struct {
-			n         int64
-			one, many string
-		}{{b.Masters, "master", "masters"}, {b.Workers, "worker", "workers"}, {b.Clients, "client", "clients"}} {
-			if g.n > 0 {
-				who = append(who, plural(g.n, g.one, g.many))
-			}
-		}
-		text := versionText(b.Version, true)
-		if len(who) > 0 {
-			text += " (" + strings.Join(who, ", ") + ")"
-		}
-		list = append(list, text)
-	}
-	return strings.Join(list, ", ")
 }

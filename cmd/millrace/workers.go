@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"millrace/client"
+	"millrace/gateway/health"
 )
 
 func (a *app) workersCommand() *cobra.Command {
@@ -44,7 +45,7 @@ func (a *app) workersListCommand() *cobra.Command {
 					capacity += d.CapacityBytes
 				}
 				t.row(w.ID, w.Address, w.DataAddress, w.State, countText(int64(len(w.Tiers))), sizeText(used), sizeText(capacity),
-					versionText(w.Version, w.State == "live" || w.State == "draining"))
+					health.VersionText(w.Version, w.State == "live" || w.State == "draining"))
 			}
 			return t.flush()
 		},

@@ -83,7 +83,7 @@ func NewOpsServer(l net.Listener, through security.Transport, gatherer prometheu
 // Handle adds an endpoint of the role's own, by a pattern of http.ServeMux.
 func (s *OpsServer) Handle(pattern string, to Audience, h http.Handler) {
 	s.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-		c := security.CallerOf(r.Context().Value(connKey{}).(net.Conn))
+		c := CallerOf(r)
 		if err := s.admit(c, to); err != nil {
 			writeText(w, http.StatusForbidden, s.through.Refuse(c, pattern, "", err).Error())
 			return
@@ -93,6 +93,11 @@ func (s *OpsServer) Handle(pattern string, to Audience, h http.Handler) {
 			_ = s.through.Refuse(c, pattern, "", errors.New("the secret is missing or wrong"))
 		}
 	})
+}
+
+// CallerOf returns who has sent a request to an OpsServer.
+func CallerOf(r *http.Request) security.Caller {
+	return security.CallerOf(r.Context().Value(connKey{}).(net.Conn))
 }
 
 func (s *OpsServer) admit(c security.Caller, to Audience) error {

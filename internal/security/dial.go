@@ -88,6 +88,9 @@ func (t Transport) offerTLS(ctx context.Context, m *material, raw net.Conn) (_ *
 			return err
 		},
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			if t.relay {
+				return &tls.Certificate{}, nil
+			}
 			return cmp.Or(m.certificate, &tls.Certificate{}), nil
 		},
 	})

@@ -14,6 +14,7 @@
 //
 // Invariants:
 //   - A token is sent over TLS alone, and only to a verified master.
+//   - What a master asks for a caller of its HTTP API never has the master's own rights: see Relay.
 //   - A peer whose certificate is wrong is never tried again plainly.
 //   - Files that are damaged or half replaced change nothing. Under "required", files that
 //     are removed change nothing either.

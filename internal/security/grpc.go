@@ -45,7 +45,11 @@ func (g grpcCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.Au
 func (g grpcCredentials) GetRequestMetadata(ctx context.Context, _ ...string) (headers map[string]string, _ error) {
 	request, _ := credentials.RequestInfoFromContext(ctx)
 	info, _ := request.AuthInfo.(authInfo)
-	if m := g.t.material(); m != nil && m.token != "" && info.TLS && cmp.Or(g.t.to, Master) == Master {
+	switch m := g.t.material(); {
+	case m == nil || !info.TLS || cmp.Or(g.t.to, Master) != Master:
+	case g.t.relay:
+		return m.relayHeaders(ctx)
+	case m.token != "":
 		headers = map[string]string{tokenHeader: tokenScheme + m.token}
 	}
 	return headers, nil

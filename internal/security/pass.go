@@ -59,10 +59,6 @@ func signing(c *x509.Certificate) (x509.SignatureAlgorithm, crypto.Hash) {
 
 // SignPass encodes a pass. Only that of a master holds.
 func (t Transport) SignPass(p Pass) ([]byte, error) {
-	m := t.material()
-	if m == nil || m.certificate == nil {
-		return nil, errors.New("there is no certificate to sign a pass with")
-	}
 	c := passContent{Name: []byte(p.Rights.Name), Expiry: p.Expiry.UnixMilli()}
 	for i, g := range p.Rights.Grants {
 		c.Paths = append(c.Paths, []byte(g.Path))
@@ -74,12 +70,7 @@ func (t Transport) SignPass(p Pass) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, hash := signing(m.chain[0])
-	signature, err := crypto.SignMessage(m.certificate.PrivateKey.(crypto.Signer), rand.Reader, append([]byte(passContext), content...), hash)
-	if err != nil {
-		return nil, err
-	}
-	b, err := asn1.Marshal(signedPass{content, signature, slices.Concat(m.certificate.Certificate...)})
+	b, err := t.material().sign(passContext, content)
 	if len(b) > MaxPass {
 		return nil, fmt.Errorf("the pass of %s has %d bytes with the master's certificates, at most %d are allowed: grant fewer paths", p.Rights.Name, len(b), MaxPass)
 	}
@@ -109,24 +100,45 @@ func (t Transport) VerifyPass(b []byte) (Pass, error) {
 }
 
 func (m *material) passContent(b []byte) (c passContent, _ error) {
+	content, err := m.signedContent(passContext, b)
+	if err == nil {
+		_, err = asn1.Unmarshal(content, &c)
+	}
+	return c, err
+}
+
+// sign encodes content with a signature that holds for one purpose.
+func (m *material) sign(purpose string, content []byte) ([]byte, error) {
+	if m == nil || m.certificate == nil {
+		return nil, errors.New("there is no certificate to sign with")
+	}
+	_, hash := signing(m.chain[0])
+	signature, err := crypto.SignMessage(m.certificate.PrivateKey.(crypto.Signer), rand.Reader, append([]byte(purpose), content...), hash)
+	if err != nil {
+		return nil, err
+	}
+	return asn1.Marshal(signedPass{content, signature, slices.Concat(m.certificate.Certificate...)})
+}
+
+// signedContent returns what a master of this cluster has signed for a purpose.
+func (m *material) signedContent(purpose string, b []byte) ([]byte, error) {
 	if m == nil {
-		return c, errors.New("security is off")
+		return nil, errors.New("security is off")
 	}
 	var s signedPass
 	if rest, err := asn1.Unmarshal(b, &s); err != nil || len(rest) > 0 || len(b) > MaxPass {
-		return c, errors.New("it is malformed")
+		return nil, errors.New("it is malformed")
 	}
 	chain, err := x509.ParseCertificates(s.Chain)
 	if err == nil {
 		_, err = m.verify(chain, Master)
 	}
 	if err != nil {
-		return c, err
+		return nil, err
 	}
 	algorithm, _ := signing(chain[0])
-	if chain[0].CheckSignature(algorithm, append([]byte(passContext), s.Content...), s.Signature) != nil {
-		return c, errors.New("its signature is wrong")
+	if chain[0].CheckSignature(algorithm, append([]byte(purpose), s.Content...), s.Signature) != nil {
+		return nil, errors.New("its signature is wrong")
 	}
-	_, err = asn1.Unmarshal(s.Content, &c)
-	return c, err
+	return s.Content, nil
 }

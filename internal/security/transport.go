@@ -24,6 +24,8 @@ const WarnBefore = 30 * 24 * time.Hour
 type Transport struct {
 	s  *state
 	to Role // whom it dials; "" is Master
+
+	relay bool // see Relay
 }
 
 type state struct {

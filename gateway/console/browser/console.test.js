@@ -1,0 +1,219 @@
+// The console in Chromium, on real clusters, and by keyboard.
+
+import assert from "node:assert/strict";
+import fs from "node:fs";
+import { after, before, describe, it } from "node:test";
+import { launch } from "./chromium.js";
+import { Cluster, MiB } from "./cluster.js";
+import { User } from "./user.js";
+
+/** Has a browser and a cluster for the tests of a suite. @param {(cluster: Cluster) => Promise<void>} start */
+function suite(start) {
+  const cluster = new Cluster();
+  /** @type {import("playwright-core").Browser} */
+  let browser;
+  before(async () => {
+    browser = await launch();
+    await start(cluster);
+  });
+  after(() => Promise.all([browser?.close(), cluster.stop()]));
+  /** @param {import("node:test").TestContext} t @param {string} page */
+  const visit = (t, page) => User.at(t, browser, `${cluster.url}/#${page}`);
+  return { cluster, visit };
+}
+
+describe("an open cluster", () => {
+  const oddNames = {
+    "<img src=x>": "<img src=x>",
+    "a b%41&+#?": "a b%41&+#?",
+    "two\nlines": "two\\nlines",
+    ["w".repeat(200)]: "w".repeat(200),
+    "\xff": "\ufffd",
+  };
+  const { cluster, visit } = suite(async (cluster) => {
+    for (const name of ["images/cat.jpg", "images/dog.jpg", "read"]) cluster.write(name, MiB);
+    for (const name of Object.keys(oddNames)) cluster.write(`odd/${name}`, 7);
+    for (let i = 100; i < 220; i++) cluster.write(`many/${i}`, MiB);
+    await cluster.up();
+  });
+
+  it("says how to begin, and then what the cache saves", async (t) => {
+    const user = await visit(t, "/");
+    assert.ok(cluster.log.includes(`url=${cluster.url}/`), "up names the console");
+    for (const text of ["The cluster is healthy", "Nothing was read", "No load jobs yet"]) await user.sees(text);
+    await user.inspects("empty");
+    await cluster.run("load", "/read");
+    await cluster.run("cat", "/read", "/read", "/read");
+    for (const text of [/Served3.0\sMiB/, /Saved2.0\sMiB/, /Hit ratio100%/]) await user.sees(text);
+    await user.find("img", /were served/).waitFor();
+    await user.presses("button", "Theme: auto");
+    await user.presses("button", "Theme: light");
+    await user.page.reload();
+    await user.sees("Theme: dark");
+    assert.equal(await user.page.evaluate(() => getComputedStyle(document.body).colorScheme), "dark");
+  });
+
+  it("loads, pins and frees a directory", async (t) => {
+    const user = await visit(t, "/files");
+    await user.presses("link", "images/");
+    await user.find("row", /cat.jpg 0%/).waitFor();
+    await user.presses("button", "Load");
+    await user.presses("button", "Start load");
+    await user.sees("succeeded");
+    await user.presses("link", "Files");
+    await user.find("row", /images\/ 2.0\sMiB/).waitFor();
+    await user.presses("link", "images/");
+    await user.sees(/2.0\sMiB on 1 worker/, "Cached");
+    await user.presses("button", "Measure");
+    await user.sees("in 2 files");
+    await user.presses("button", "Pin");
+    await user.presses("button", "Pin");
+    await user.find("row", /cat.jpg pinned 100%/).waitFor();
+    await user.sees("Unpin");
+    assert.equal(await user.page.locator(":focus").innerText(), "Unpin", "the focus outlasts dialog and refresh");
+    await user.inspects("files");
+    await user.presses("button", "Unpin");
+    await user.presses("button", "Unpin");
+    await user.sees("Unpinned /images");
+    assert.deepEqual(JSON.parse(await cluster.run("rules", "ls", "-o", "json")), []);
+    await user.presses("button", "Free");
+    await user.presses("button", "Free");
+    await user.sees(/Freed 2.0\sMiB of 2 files/);
+    await user.sees(/^0\sB/, "Cached");
+  });
+
+  it("turns pages and finds names", async (t) => {
+    const user = await visit(t, "/files/many");
+    await user.find("button", "Next").click();
+    await user.find("link", "150").waitFor();
+    await user.find("button", "Previous").click();
+    await user.find("link", "149").waitFor();
+    await user.find("textbox", "Names that begin with").fill("219");
+    await user.page.keyboard.press("Enter");
+    await user.find("link", "219").waitFor();
+    await user.page.keyboard.type("x\n");
+    await user.sees("No name begins with “219x”");
+  });
+
+  it("shows and loads odd names", async (t) => {
+    const user = await visit(t, "/files/odd");
+    await user.sees("<img src=x>");
+    await user.inspects("odd-names");
+    for (const name of Object.values(oddNames)) {
+      await user.page.goto(`${cluster.url}/#/files/odd`);
+      await user.find("link", name).click();
+      await user.find("heading", name).waitFor();
+      await user.sees("7 bytes");
+    }
+    await user.presses("button", "Load");
+    await user.presses("button", "Start load");
+    await user.sees("succeeded");
+    await user.page.goBack();
+    await user.sees(String(cluster.addresses("worker")[0]?.grpc), "Blocks");
+  });
+
+  it("follows a job and cancels it", async (t) => {
+    const id = await cluster.run("load", "/many", "--bandwidth=1MiB", "--concurrency=1", "--detach");
+    const user = await visit(t, `/jobs/${id.trim()}`);
+    const first = await user.find("progressbar", "Cached").getAttribute("aria-valuenow");
+    await user.page.locator(`[aria-valuenow]:not([aria-valuenow="${first}"])`).waitFor();
+    await user.presses("button", "Cancel job");
+    await user.presses("button", "Cancel job");
+    await user.sees("canceled", "Progress");
+  });
+
+  it("names what failed and tries it again", async (t) => {
+    const user = await visit(t, "/jobs");
+    await user.presses("button", "New load");
+    await user.page.keyboard.type("late");
+    await user.presses("button", "Start load");
+    await user.sees("begins with /");
+    await user.inspects("dialog");
+    await user.find("textbox", /^Paths/).fill("/images/*.jpg\n/late");
+    await user.presses("button", "Start load");
+    await user.sees("/late", "Not loaded");
+    await user.sees("Retry failed files");
+    await user.inspects("failed-job");
+    cluster.write("late", 5);
+    await user.presses("button", "Retry failed files");
+    await user.presses("button", "Retry");
+    await user.sees("succeeded");
+  });
+
+  it("shows under-stores and clients", async (t) => {
+    const user = await visit(t, "/mounts");
+    await user.sees(cluster.files, "Under-stores");
+    await user.sees("gateway.sock", "Clients");
+    await user.inspects("mounts");
+  });
+
+  it("says what to do about a worker that is gone, as doctor does", async (t) => {
+    const worker = cluster.startWorker();
+    const user = await visit(t, "/workers");
+    await user.sees("HDD");
+    await worker.stop();
+    await user.page.reload();
+    await user.sees(/^(suspect|lost)$/);
+    await user.inspects("workers");
+    await user.presses("link", "Overview");
+    await user.sees("The cluster needs attention");
+    const doctor = await cluster.run("doctor", "--data-dir=.millrace").catch((failure) => failure.stdout);
+    await user.sees(doctor.match(/start it; .* workers forget \w+/)[0], "Health");
+    await user.inspects("unhealthy");
+  });
+
+  it("shows that it waits, what is missing, and that the connection is lost", async (t) => {
+    const user = await visit(t, "/files/none");
+    await user.sees("Not found");
+    await user.page.route("**/api/v1/jobs?*", () => {}); // The request is held back.
+    await user.presses("link", "Jobs");
+    await user.find("status", "Loading").waitFor();
+    await user.page.context().setOffline(true);
+    await user.sees("What you see is out of date");
+    await user.inspects("offline");
+    await user.page.context().setOffline(false);
+    await user.page.getByText("What you see is out of date").waitFor({ state: "detached" });
+  });
+});
+
+describe("three masters that require security", () => {
+  const { cluster, visit } = suite(async (cluster) => {
+    cluster.write("hers/a", 5);
+    cluster.write("hidden/b", 5);
+    await cluster.run("certs", "init");
+    await cluster.run("certs", "issue", "master,worker,gateway,admin", "host");
+    cluster.env.MILLRACE_CONFIG = `${cluster.dir}/millrace.toml`;
+    fs.writeFileSync(
+      cluster.env.MILLRACE_CONFIG,
+      `[security]\nmode = "required"\nlocal_roots = ["${cluster.files}"]\n`,
+    );
+    await cluster.up("--num-masters=3");
+    await cluster.run("access", "grant", "ann", "load", "/hers");
+  });
+
+  it("lets a user in at a follower, with her rights, across a change of the leader", async (t) => {
+    /** @type {import("../web/api.js").Types["GroupMember"][]} */
+    const masters = JSON.parse(await cluster.run("masters", "ls", "-o", "json"));
+    const leader = masters.find(({ state }) => state === "leader");
+    cluster.url = `http://${cluster.addresses("master").find(({ grpc }) => grpc !== leader?.address)?.http}`;
+    const user = await visit(t, "/files");
+    await user.page.getByLabel("Token").fill(`millrace_${"0".repeat(64)}`);
+    await user.presses("button", "Sign in");
+    await user.sees("The token was refused");
+    await user.inspects("sign-in");
+    await user.page.getByLabel("Token").fill(await cluster.run("tokens", "create", "ann"));
+    await user.presses("button", "Sign in");
+    await user.sees("hers/");
+    assert.doesNotMatch(await user.page.innerText("main"), /hidden|Load|Free/);
+    await cluster.run("masters", "transfer");
+    await user.presses("link", "hers/");
+    await user.presses("button", "Load");
+    assert.equal(await user.find("button", "Pin").count(), 0);
+    await user.presses("button", "Start load");
+    await user.sees("succeeded");
+    await user.presses("link", "Mounts");
+    await user.sees("gateway.sock", "Clients");
+    await user.presses("button", "Sign out ann");
+    await user.find("heading", "Sign in").waitFor();
+  });
+});

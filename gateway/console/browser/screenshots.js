@@ -1,0 +1,71 @@
+// Photographs the console of a small cluster whose mount is read for a minute. It needs /dev/fuse.
+//
+//   node screenshots.js FILE DIR
+//
+// FILE gets the overview. DIR gets every page, on both screens and in both themes.
+
+import fs from "node:fs/promises";
+import { setTimeout } from "node:timers/promises";
+import { desktop, launch, phone } from "./chromium.js";
+import { Cluster, MiB } from "./cluster.js";
+
+const [file, dir] = process.argv.slice(2);
+const shards = Array.from({ length: 48 }, (_, i) => `images/train/shard-${String(i).padStart(4, "0")}.tar`);
+const browser = await launch();
+const cluster = new Cluster();
+const memory = await fs.mkdtemp("/dev/shm/millrace-");
+
+/** Reads as a training does: the first pass is cold, and later ones find the files cached. */
+async function train() {
+  for (let i = 0, end = Date.now() + 65_000; Date.now() < end; i++) {
+    await fs.readFile(`${cluster.dir}/mnt/${shards[i % shards.length]}`);
+    await setTimeout(i < shards.length ? 300 : 60);
+  }
+}
+
+try {
+  for (const shard of shards) cluster.write(shard, 8 * MiB);
+  for (let i = 0; i < 100; i++) cluster.write(`tables/events/part-${i}.parquet`, 3 * MiB);
+  for (const name of ["val/shard-0000.tar", "labels.csv", "index.json"]) cluster.write(`images/${name}`, 2 * MiB);
+  cluster.write("models/encoder.safetensors", 200 * MiB);
+  await cluster.up("mnt", "--num-masters=3", "--num-workers=3", `--cache=${memory}:384MiB:memory`);
+  await cluster.run("pin", "/models", "/images/labels.csv");
+  await cluster.run("load", "/models");
+  await cluster.run("load", "/images/labels.csv");
+  const job = (await cluster.run("load", "/tables/events", "--bandwidth=2MiB", "--concurrency=3", "--detach")).trim();
+  const page = await browser.newPage({ viewport: desktop, reducedMotion: "reduce" });
+  await train();
+
+  const pages = {
+    overview: "",
+    job: `jobs/${job}`,
+    jobs: "jobs",
+    files: "files/images",
+    file: "files/models/encoder.safetensors",
+    workers: "workers",
+    mounts: "mounts",
+  };
+  for (const [name, address] of Object.entries(pages)) {
+    await page.goto(`${cluster.url}/?${name}#/${address}`);
+    await page.getByRole("status", { name: "Loading" }).first().waitFor({ state: "detached" });
+    if (name === "overview") {
+      await page.getByRole("button", { name: "1 min" }).click();
+      await page.screenshot({ path: file });
+    }
+    for (const screen of [desktop, phone]) {
+      await page.setViewportSize(screen);
+      // As high as the page, so that a phone's sections stand at its end.
+      await page.setViewportSize({
+        ...screen,
+        height: await page.evaluate(() => document.documentElement.scrollHeight),
+      });
+      for (const colorScheme of /** @type {const} */ (["dark", "light"])) {
+        await page.emulateMedia({ colorScheme });
+        await page.screenshot({ path: `${dir}/${name}-${screen.width}-${colorScheme}.png` });
+      }
+    }
+  }
+} finally {
+  await Promise.all([browser.close(), cluster.stop()]);
+  await fs.rm(memory, { recursive: true });
+}

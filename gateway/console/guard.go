@@ -1,0 +1,108 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"millrace/internal/daemon"
+	"millrace/internal/errs"
+	"millrace/internal/security"
+)
+
+// handler answers a request, or returns an error before it has written anything.
+type handler func(http.ResponseWriter, *http.Request) error
+
+// guarded refuses what pages of other sites have a browser send, and writes h's error.
+func (s *Server) guarded(h handler) http.HandlerFunc {
+	origins := http.NewCrossOriginProtection()
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Security-Policy", contentPolicy)
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		w.Header().Set("Cache-Control", "no-store")
+		err := cmp.Or(s.checkHost(r), origins.Check(r), checkSite(r))
+		if err != nil {
+			err = s.security.Refuse(daemon.CallerOf(r), r.Pattern, "", errs.E(errs.Permission, "", "", err))
+		} else {
+			err = h(w, r)
+		}
+		if err != nil {
+			writeProblem(w, err)
+		}
+	}
+}
+
+// checkHost refuses a name that may be that of a web page which lets it point here. By TLS
+// the browser has compared the name with the certificate.
+func (s *Server) checkHost(r *http.Request) error {
+	name := strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), ".")
+	known := slices.ContainsFunc(s.hostNames, func(own string) bool { return strings.EqualFold(own, name) })
+	if known || net.ParseIP(name) != nil || daemon.CallerOf(r).TLS {
+		return nil
+	}
+	return fmt.Errorf("this master does not know %.100q as its name: use its IP address, or add the name to master.console.host_names", name)
+}
+
+// checkSite keeps other sites from sending even a GET to the API. They could not read the
+// answer, but some have whole buckets listed.
+func checkSite(r *http.Request) error {
+	site := r.Header.Get("Sec-Fetch-Site")
+	if strings.HasPrefix(r.URL.Path, apiRoot) && (site == "cross-site" || site == "same-site") {
+		return errors.New("a page of another site has sent this request")
+	}
+	return nil
+}
+
+// asCaller runs h with a context whose calls have the rights of who has sent the request.
+func (s *Server) asCaller(h handler) handler {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		caller := daemon.CallerOf(r)
+		s.security.NotePlain(caller)
+		token, err := s.admit(caller, r.Header.Get("Authorization"))
+		if err != nil {
+			return statusError{errs.E(errs.Permission, "", "", err), http.StatusUnauthorized}
+		}
+		select {
+		case s.underWay <- struct{}{}:
+			defer func() { <-s.underWay }()
+		default:
+			return errs.E(errs.Throttled, "", "", fmt.Errorf("%d requests are under way", maxRequests)).WithHint("try again in a moment")
+		}
+		ctx, cancel := context.WithTimeout(security.OnBehalfOf(r.Context(), caller, token), requestTime)
+		defer cancel()
+		err = h(w, r.WithContext(ctx))
+		if errs.KindOf(err) == errs.Permission {
+			// Whoever is known may list the masters. That tells a wrong token from a missing grant.
+			if _, unknown := s.client.Masters(ctx); errs.KindOf(unknown) == errs.Permission {
+				return statusError{err, http.StatusUnauthorized}
+			}
+		}
+		return err
+	}
+}
+
+// admit returns the caller's token, if he has sent one. Whether it holds is for the
+// masters to say. Other schemes than Bearer are for a proxy in front, and are ignored.
+func (s *Server) admit(c security.Caller, authorization string) (string, error) {
+	scheme, token, _ := strings.Cut(authorization, " ")
+	bearer := s.security.On() && strings.EqualFold(scheme, "Bearer")
+	switch {
+	case c.Refused != nil:
+		return "", c.Refused
+	case !bearer && s.security.Required() && c.Identity.Role == "":
+		return "", errors.New("this cluster needs a certificate, or a token in the header `Authorization: Bearer TOKEN`")
+	case !bearer:
+		return "", nil
+	case !c.TLS:
+		return "", errors.New("a token is taken by https alone")
+	case !security.IsToken(token):
+		return "", errors.New("this is no token of `millrace tokens create`")
+	}
+	return token, nil
+}

@@ -1,0 +1,36 @@
+package console
+
+import (
+	"bytes"
+	"flag"
+	"os"
+	"testing"
+)
+
+var update = flag.Bool("update", false, "write docs/openapi.json")
+
+func TestOpenAPIFileIsCurrent(t *testing.T) {
+	const file = "../../docs/openapi.json"
+	want, err := OpenAPI()
+	if err == nil && *update {
+		err = os.WriteFile(file, want, 0o644)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := os.ReadFile(file); err != nil || !bytes.Equal(got, want) {
+		t.Fatalf("%s is not current (%v): go test ./gateway/console -update", file, err)
+	}
+}
+
+func TestEveryRouteIsDocumented(t *testing.T) {
+	doc, err := os.ReadFile("../../docs/console.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range new(Server).routes() {
+		if name := "`" + r.method + " " + r.path + "`"; !bytes.Contains(doc, []byte(name)) {
+			t.Errorf("docs/console.md lacks %s", name)
+		}
+	}
+}

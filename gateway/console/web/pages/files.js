@@ -1,0 +1,226 @@
+// One path of the namespace: what is cached of it where, and loading, pinning and freeing it.
+
+/** @import { Types } from "../api.js" */
+
+import { get, Problem, post } from "../api.js";
+import { ask, askLoad, mediumField, toast } from "../dialogs.js";
+import { h } from "../dom.js";
+import { bytes, count, percent, plural, sum, time } from "../format.js";
+import { nameOf, pathFrom, textOf } from "../paths.js";
+import { bar, button, card, code, empty, heading, pathLink, share, shown, table } from "../widgets.js";
+import { directory } from "./directory.js";
+
+const blocksShown = 256;
+
+/** @type {import("../main.js").Page} */
+export function files(context) {
+  const { scope, status, session, may } = context;
+  const path = pathFrom(context.names);
+  const stat = scope.poll(5, (signal) => get("/stat", { path, signal }));
+  const where = scope.poll(5, (signal) => get("/cached", { path, signal }));
+  const size = measurement(scope, path);
+  /** @type {ReturnType<typeof directory> | undefined} */
+  let listing;
+
+  const refresh = () => Promise.all([stat.reload(), where.reload(), status.reload(), listing?.reload()]);
+  const addressOf = (/** @type {string} */ id) =>
+    status.data?.workers.find((worker) => worker.id === id)?.address ?? id;
+
+  /** @param {Types["Stat"]} entry */
+  function content(entry) {
+    if (entry.type === "dir") listing ??= directory(context, path);
+    const beside = h(
+      "div.stack",
+      {},
+      may("read", path) &&
+        card(
+          "Cached",
+          shown(where, (cached) => holders(cached, addressOf)),
+        ),
+      card(
+        "Details",
+        details(entry, listing ? may("read", path) && size() : `${bytes(entry.size)} (${plural(entry.size, "byte")})`),
+      ),
+    );
+    return h("div.split.top", {}, listing ? listing.view() : card("Blocks", blocks(entry, addressOf)), beside);
+  }
+
+  /** @param {Types["Stat"]} entry */
+  function actions(entry) {
+    const pinned = entry.rules?.some(({ key, value }) => key === "pin" && value !== "no");
+    return [
+      may("load", path) && button("Load", () => askLoad(path), { symbol: "load", kind: "primary" }),
+      may("admin", path) &&
+        button(pinned ? "Unpin" : "Pin", () => (pinned ? askUnpin : askPin)(path, refresh), { symbol: "pin" }),
+      may("load", path) && button("Free", () => askFree(path, refresh), { symbol: "free" }),
+    ];
+  }
+
+  return () => [
+    heading(nameOf(path) || "Files", crumbs(path), ...(stat.data ? actions(stat.data) : [])),
+    shown(session, () => shown(stat, content)),
+  ];
+}
+
+/** @param {string} path */
+function crumbs(path) {
+  if (path === "/") return "All under-stores in one tree, and what is cached of them.";
+  const names = path.split("/");
+  const links = names
+    .slice(0, -1)
+    .flatMap((name, i) => [
+      h("a", { href: `#/files${names.slice(0, i + 1).join("/")}` }, textOf(name) || "Files"),
+      " / ",
+    ]);
+  return h("nav", { "aria-label": "Path" }, links, nameOf(path));
+}
+
+/**
+ * Returns what draws the size of a directory. All of it is listed for that, so it is done on demand.
+ * @param {import("../scope.js").Scope} scope @param {string} path
+ */
+function measurement(scope, path) {
+  let text = "";
+  let busy = false;
+  async function measure() {
+    busy = true;
+    scope.redraw();
+    try {
+      const usage = await get("/du", { path, signal: scope.signal });
+      text = `${usage.failed ? "At least " : ""}${bytes(usage.bytes)} in ${plural(usage.files, "file")}`;
+    } catch (error) {
+      if (!scope.signal.aborted) toast(Problem.of(error).message);
+    }
+    busy = false;
+    scope.redraw();
+  }
+  return () =>
+    h(
+      "div.spread",
+      {},
+      h("span", { role: "status" }, text || "Not known yet"),
+      button("Measure", measure, { disabled: busy }),
+    );
+}
+
+/** @param {Types["Cached"]} cached @param {(id: string) => string} addressOf */
+function holders({ workers, partial }, addressOf) {
+  const total = sum(workers, (held) => held.bytes);
+  return [
+    h(
+      "p",
+      {},
+      h("span.value", {}, bytes(total)),
+      workers.length > 0 && h("span.note", {}, ` on ${plural(workers.length, "worker")}`),
+    ),
+    ...workers.map((held) =>
+      h(
+        "div.gauge",
+        {},
+        h(
+          "div.spread",
+          {},
+          code(addressOf(held.worker)),
+          h("span.note", {}, `${bytes(held.bytes)} · ${plural(held.files, "file")}`),
+        ),
+        bar(total, { active: held.bytes }),
+      ),
+    ),
+    partial && h("p.note", {}, "A worker did not answer, so there may be more."),
+  ];
+}
+
+/** @param {Types["Stat"]} entry @param {import("../dom.js").Child} size */
+function details(entry, size) {
+  const rule = (/** @type {Types["RuleSetting"]} */ { key, value, from }) =>
+    h(
+      "p",
+      {},
+      code(`${key}=${value}`),
+      " from ",
+      pathLink({ path: from }),
+      key === entry.refused_by && ", which keeps this file out of the cache",
+    );
+  const facts = {
+    Size: size,
+    "In the cache": entry.type === "file" && percent(entry.cached_bytes, entry.size),
+    Modified: entry.mtime && time(entry.mtime),
+    Version: entry.version && code(entry.version),
+    Pinned: !!entry.pinned_bytes && bytes(entry.pinned_bytes),
+    Rules: entry.rules?.map(rule) ?? "None",
+  };
+  return h(
+    "dl.stack",
+    {},
+    Object.entries(facts).map(([name, value]) => value && h("div", {}, h("dt", {}, name), h("dd", {}, value))),
+  );
+}
+
+/** @param {Types["Stat"]} file @param {(id: string) => string} addressOf */
+function blocks({ blocks: all = [], block_size: length = 1, size }, addressOf) {
+  if (all.length === 0)
+    return empty(
+      "file",
+      size ? "Nothing of this file is cached" : "This file is empty",
+      size > 0 && "It is cached when it is read or loaded.",
+    );
+  const lengthOf = (/** @type {number} */ index) => Math.min(length, size - index * length);
+  return [
+    table(all.slice(0, blocksShown), ({ index }) => String(index), {
+      Block: ({ index }) => `${count(index + 1)} of ${count(Math.ceil(size / length))}`,
+      Size: ({ index }) => bytes(lengthOf(index)),
+      Cached: (block) => share(block.cached_bytes, lengthOf(block.index)),
+      Workers: (block) => h("span.chips", {}, block.workers.map(addressOf).map(code)),
+    }),
+    all.length > blocksShown &&
+      h("p.note", {}, `These are the first ${blocksShown}. `, code("millrace stat"), " lists all."),
+  ];
+}
+
+/** @typedef {(path: string, refresh: () => unknown) => void} Question */
+
+/** @type {Question} */
+function askPin(path, refresh) {
+  const about = h(
+    "p",
+    {},
+    "What is cached of ",
+    code(textOf(path)),
+    ", now or later, is never evicted. A pin loads nothing.",
+  );
+  ask("Pin in the cache", [about, mediumField()], "Pin", async (value) => {
+    await post("/pin", { path, query: { medium: value("medium") } });
+    refresh();
+    return `Pinned ${textOf(path)}.`;
+  });
+}
+
+/** @type {Question} */
+function askUnpin(path, refresh) {
+  ask(
+    "Remove the pin?",
+    [h("p", {}, code(textOf(path)), " stays cached until its room is needed.")],
+    "Unpin",
+    async () => {
+      await post("/unpin", { path });
+      refresh();
+      return `Unpinned ${textOf(path)}.`;
+    },
+  );
+}
+
+/** @type {Question} */
+function askFree(path, refresh) {
+  const about = h(
+    "p",
+    {},
+    "All workers drop what they have cached of ",
+    code(textOf(path)),
+    ", even if it is pinned. The files stay in the under-store.",
+  );
+  ask("Free from the cache?", [about], "Free", async () => {
+    const freed = await post("/free", { path });
+    refresh();
+    return `Freed ${bytes(freed.bytes)} of ${plural(freed.files, "file")}.`;
+  });
+}

@@ -1,0 +1,47 @@
+// Package health owns the checks of a cluster that `millrace doctor` prints and the console
+// shows. They are made from the host that runs them, with the rights of who asks.
+//
+// Invariants:
+//   - A check changes nothing, and each question over the network has a deadline.
+//   - Every warning and every problem says what to do.
+package health
+
+import (
+	"fmt"
+	"strings"
+)
+
+// The states of a finding.
+const (
+	OK      = "ok"
+	Warning = "warning" // works, and not as well as it could
+	Problem = "problem" // does not work
+)
+
+// Finding is what one check found.
+type Finding struct {
+	State  string `json:"state"`
+	Check  string `json:"check"`
+	Detail string `json:"detail"`
+	Advice string `json:"advice"` // what to do; empty when all is well
+}
+
+// Findings are collected in the order of the checks.
+type Findings []Finding
+
+// OK adds that all is well.
+func (f *Findings) OK(check, format string, args ...any) {
+	f.Add(OK, check, fmt.Sprintf(format, args...), "")
+}
+
+// Warn adds a warning.
+func (f *Findings) Warn(check, detail, advice string) { f.Add(Warning, check, detail, advice) }
+
+// Problem adds a problem.
+func (f *Findings) Problem(check, detail, advice string) { f.Add(Problem, check, detail, advice) }
+
+// Add adds a finding, whose detail it makes one line.
+func (f *Findings) Add(state, check, detail, advice string) {
+	detail = strings.ReplaceAll(strings.TrimSpace(detail), "\n", "; ") // of several mistakes
+	*f = append(*f, Finding{state, check, detail, advice})
+}
