@@ -59,6 +59,17 @@ define no-torch
 	@case ",$$MILLRACE_REQUIRE," in *,all,* | *,torch,*) exit 1 ;; esac
 endef
 
+# The console is checked by tools that need Node.js 20, and tested in Chromium.
+export CHROMIUM ?= chromium
+CONSOLE := gateway/console
+HAVE_NODE := $(shell command -v npm >/dev/null && node -p 'parseInt(process.versions.node) >= 20 ? "yes" : ""')
+HAVE_BROWSER := $(and $(HAVE_NODE),$(shell command -v $(CHROMIUM)))
+NODE_TOOLS := $(if $(HAVE_NODE),$(CONSOLE)/node_modules/.package-lock.json)
+define no-console
+	@echo 'CONSOLE SKIPPED: $@ needs $(1)' >&2
+	@case ",$$MILLRACE_REQUIRE," in *,all,* | *,console,*) exit 1 ;; esac
+endef
+
 # Nothing here may look for a cloud's metadata service.
 export AWS_EC2_METADATA_DISABLED := true
 export MILLRACE_REQUIRE ?=
@@ -93,7 +104,7 @@ endif
 ##@ Check
 
 .PHONY: test
-test: test-go $(if $(filter ./...,$(PKG)),test-python) ## run all tests (PKG=./tier/... TEST_FLAGS='-run X' for some of Go's alone)
+test: test-go $(if $(filter ./...,$(PKG)),test-python test-console) ## run all tests (PKG=./tier/... TEST_FLAGS='-run X' for some of Go's alone)
 
 .PHONY: test-go
 test-go: build $(TOOLS)/versitygw $(PYTHON_ENV)
@@ -118,6 +129,14 @@ ifdef HAVE_PYTHON
 		$(TORCH_PYTHON) -m pytest -p no:cacheprovider -c /dev/null --rootdir sdk/python $(PYTEST_FLAGS) sdk/python/tests_torch,$(no-torch))
 else
 	$(no-python)
+endif
+
+.PHONY: test-console
+test-console: build $(NODE_TOOLS) ## use the console in headless Chromium (SHOTS=DIR keeps screenshots of its states)
+ifdef HAVE_BROWSER
+	MILLRACE_BINARY=$(CURDIR)/bin/millrace node --test --test-reporter=spec $(CONSOLE)/browser/console.test.js
+else
+	$(call no-console,Node.js 20 with npm and $(CHROMIUM))
 endif
 
 .PHONY: fuzz
@@ -147,7 +166,7 @@ scale: build ## a plan of 100,000,000 objects, and loads of 1,000,000 whose lead
 	MILLRACE_BINARY=$(CURDIR)/bin/millrace $(GO) test ./test/cluster -run TestScale -v -timeout 2h -objects 1000000
 
 .PHONY: lint
-lint: lint-go lint-mod lint-proto lint-python ## check style, modules and generated code
+lint: lint-go lint-mod lint-proto lint-python lint-console ## check style, modules and generated code
 
 .PHONY: lint-go
 lint-go: $(TOOLS)/golangci-lint
@@ -175,8 +194,17 @@ else
 	$(no-python)
 endif
 
+.PHONY: lint-console
+lint-console: $(NODE_TOOLS)
+ifdef HAVE_NODE
+	cd $(CONSOLE) && npm run --silent lint
+else
+	$(call no-console,Node.js 20 with npm)
+endif
+
 .PHONY: fmt
-fmt: $(TOOLS)/golangci-lint $(TOOLS)/buf $(PYTHON_ENV) ## format Go, proto and Python files
+fmt: $(TOOLS)/golangci-lint $(TOOLS)/buf $(PYTHON_ENV) $(NODE_TOOLS) ## format Go, proto, Python and JavaScript files
+	$(if $(HAVE_NODE),cd $(CONSOLE) && npm run --silent fmt)
 	$(TOOLS)/golangci-lint fmt
 	cd api && $(TOOLS)/buf format -w
 	$(if $(HAVE_PYTHON),cd sdk/python && $(TOOLS)/python/bin/python -m ruff check -q --fix . ../../bench/python; $(TOOLS)/python/bin/python -m ruff format . ../../bench/python)
@@ -190,6 +218,11 @@ fmt: $(TOOLS)/golangci-lint $(TOOLS)/buf $(PYTHON_ENV) ## format Go, proto and P
 demo: build $(TOOLS)/versitygw ## a real S3 bucket, mounted, warmed by a load job, read from the cache
 	$(GO) build -o bin/demo ./bench/demo
 	exec bin/demo
+
+.PHONY: pictures
+pictures: build $(NODE_TOOLS) ## the README's drawing and screenshot, and all pages of the console into bin/screenshots
+	node $(CONSOLE)/browser/drawing.js >docs/read.svg
+	MILLRACE_BINARY=$(CURDIR)/bin/millrace node $(CONSOLE)/browser/screenshots.js docs/console.png bin/screenshots
 
 .PHONY: bench
 bench: build $(TOOLS)/versitygw ## this machine's figures beside the targets, some 20 minutes (BENCH_FLAGS='-only as-it-comes': millrace up with its defaults alone)
@@ -236,7 +269,7 @@ bench-policy: ## hit ratios of eviction policies on replayed traces, into bench/
 ##@ Rest
 
 .PHONY: tools
-tools: $(TOOLS)/golangci-lint $(TOOLS)/buf $(TOOLS)/protoc-gen-go $(TOOLS)/versitygw $(PYTHON_ENV) ## build the pinned tools
+tools: $(TOOLS)/golangci-lint $(TOOLS)/buf $(TOOLS)/protoc-gen-go $(TOOLS)/versitygw $(PYTHON_ENV) $(NODE_TOOLS) ## build the pinned tools
 
 .PHONY: clean
 clean: ## remove what was built, but not the tools
@@ -244,7 +277,7 @@ clean: ## remove what was built, but not the tools
 
 .PHONY: distclean
 distclean: clean ## remove the tools too
-	rm -rf .tools
+	rm -rf .tools $(CONSOLE)/node_modules
 
 .PHONY: help
 help: ## this list
@@ -274,6 +307,9 @@ $(TOOLS)/python/installed: sdk/python/requirements-dev.txt
 	[ -e $@ ] || $(PYTHON) -m venv --clear "$$(realpath $(TOOLS))/python"
 	"$$(realpath $(@D))/bin/python" -m pip install -q --disable-pip-version-check --no-deps --no-compile -r $<
 	@touch $@
+
+$(CONSOLE)/node_modules/.package-lock.json: $(CONSOLE)/package-lock.json
+	cd $(CONSOLE) && npm ci --ignore-scripts --no-audit --no-fund
 
 # One build makes both generators.
 $(TOOLS)/protoc-gen-go: etc/tools/protoc-gen/go.mod etc/tools/protoc-gen/go.sum
