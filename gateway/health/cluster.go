@@ -33,8 +33,8 @@ type Cluster struct {
 	// Client says how the masters are reached.
 	Client   client.Config
 	Founders []Founder
-	// MasterHTTP is this host's master.http_listen. Masters do not tell where their HTTP
-	// is, so the same port is tried on their hosts.
+	// MasterHTTP is this host's master.http_listen. The same port is tried on the hosts
+	// of the masters, to compare their clocks.
 	MasterHTTP string
 	// LocalGRPC and LocalHTTP are the addresses of a master on this host, if one is known.
 	LocalGRPC, LocalHTTP string

@@ -133,6 +133,7 @@ describe("an open cluster", () => {
     await user.presses("button", "Start load");
     await user.sees("/late", "Not loaded");
     await user.sees("Retry failed files");
+    await user.sees("66%", "Progress");
     await user.inspects("failed-job");
     cluster.write("late", 5);
     await user.presses("button", "Retry failed files");

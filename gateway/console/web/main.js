@@ -45,7 +45,7 @@ const nowhere = () => () => [
 ];
 
 const always = new Scope(draw);
-const status = always.poll(3, (signal) => get("/status", { signal }));
+const status = always.poll(3, (signal) => get("/status", { signal }), 15);
 const session = always.poll(60, (signal) => get("/session", { signal }));
 
 /** Says which actions to offer; the masters decide. @param {"read" | "load" | "admin"} level @param {string} [path] Else anywhere. */

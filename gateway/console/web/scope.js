@@ -8,9 +8,6 @@ import { Problem } from "./api.js";
  * @typedef {{data?: T, error?: Problem, reload: () => Promise<void>}} Resource
  */
 
-/** After so many milliseconds, a master that is silent counts as away. */
-const patience = 60_000;
-
 /** Calls after a pause, but not while the tab is hidden. @param {number} milliseconds @param {() => unknown} call */
 export const later = (milliseconds, call) => setTimeout(() => requestAnimationFrame(call), milliseconds);
 
@@ -33,9 +30,10 @@ export class Scope {
    * @template T
    * @param {number} seconds The least pause. Slow questions get longer ones, to spare the cluster.
    * @param {(signal: AbortSignal) => Promise<T>} ask
+   * @param {number} patience After so many seconds, a master that is silent counts as away.
    * @returns {Resource<T>}
    */
-  poll(seconds, ask) {
+  poll(seconds, ask, patience = 120) {
     let latest = new AbortController();
     /** @type {Resource<T>} */
     const resource = {
@@ -44,7 +42,7 @@ export class Scope {
         latest = new AbortController();
         const signal = AbortSignal.any([this.signal, latest.signal]);
         const began = performance.now();
-        const outcome = await ask(AbortSignal.any([signal, AbortSignal.timeout(patience)])).then(
+        const outcome = await ask(AbortSignal.any([signal, AbortSignal.timeout(patience * 1000)])).then(
           (data) => ({ data, error: undefined }),
           (error) => ({ error: Problem.of(error) }),
         );

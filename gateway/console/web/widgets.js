@@ -145,7 +145,16 @@ export const notice = (tone, title, detail, action) =>
     `div.notice.${tone}`,
     { role: tone === "problem" ? "alert" : "status" },
     icon(tone),
-    h("div", {}, h("strong", {}, title), h("p", {}, detail)),
+    h(
+      "div",
+      {},
+      h("strong", {}, title),
+      h(
+        "p",
+        {},
+        detail.split(/`(millrace [^`]*)`/).map((text, i) => (i % 2 ? code(text) : text)),
+      ),
+    ),
     action,
   );
 

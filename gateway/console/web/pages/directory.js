@@ -82,7 +82,7 @@ export function directory({ scope, status, may }, path) {
 
   /** @param {Types["Listing"] & {cursors: string[]}} listing */
   const content = ({ entries, left_out: leftOut, next = "", cursors: at }) => [
-    h("div.listing", {}, rows(entries)),
+    rows(entries),
     leftOut.length > 0 &&
       h(
         "details",

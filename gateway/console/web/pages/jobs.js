@@ -23,7 +23,8 @@ export function titleOf({ paths: [first, ...others], list_paths: listed = 0 }) {
 
 /** How much of a job is cached, and how much has failed. @param {Types["Job"]} job */
 export function progress(job) {
-  const sums = job.bytes.listed > 0 ? job.bytes : job.files;
+  // What could not even be listed has no bytes, and would not show.
+  const sums = job.bytes.listed > 0 && job.files.failed === 0 ? job.bytes : job.files;
   const whole = sums.listed || 1;
   const done = sums.listed === 0 && job.state === "succeeded" ? whole : cached(sums);
   return h(

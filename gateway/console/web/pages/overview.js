@@ -99,7 +99,7 @@ function findings(all, action) {
           `The checks found ${counts}.`,
           action,
         )
-      : notice("ok", "The cluster is healthy", "Reads are served, and all members answer.", action),
+      : notice("ok", "The cluster is healthy", "All members answer.", action),
     counts && h("ul.findings", {}, problems, warnings),
     h("details", {}, h("summary", {}, `${plural(passed.length, "check")} passed`), h("ul.findings", {}, passed)),
   );
@@ -122,7 +122,7 @@ function traffic(activity, minutes, beside) {
         );
   return [
     figures(
-      ["Hit ratio", served ? percent(hit, served) : "–", "of the bytes were cached"],
+      ["Hit ratio", served ? percent(hit, served) : "–", "of the bytes served"],
       ["Saved", bytes(Math.max(served - fetched, 0)), "less from under-stores"],
       ["Served", bytes(served), `in the last ${minutes} min`],
       ["Fetched", bytes(fetched), "for readers and loads"],

@@ -20,7 +20,7 @@ export const noWorkers = () =>
 export function workers({ scope, status }) {
   const masters = scope.poll(3, (signal) => get("/masters", { signal }));
   return () => [
-    heading("Workers", "They keep the cached data, in tiers from memory to disk."),
+    heading("Workers", "They keep the cache, in memory and on disks."),
     shown(status, ({ workers: all }) =>
       all.length ? h("div.cards", {}, all.toSorted(troubledFirst).map(workerCard)) : h("div.card", {}, noWorkers()),
     ),
