@@ -21,7 +21,9 @@ func (c *call) settleHeaders() error {
 		// Else the holder of a presigned PUT could make it a copy of whatever its signer may read.
 		name = strings.ToLower(name)
 		if strings.HasPrefix(name, amzPrefix) && name != "x-amz-content-sha256" && name != "x-amz-date" && !slices.Contains(c.sig.headers, name) {
-			return denied("There were headers present in the request which were not signed: " + name)
+			e := denied("There were headers present in the request which were not signed")
+			e.details = []detail{{"HeadersNotSigned", name}}
+			return e
 		}
 	}
 	if digest := h.Get("X-Amz-Content-Sha256"); digest != "" && c.sig.payload == unsignedPayload {

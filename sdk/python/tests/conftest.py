@@ -28,7 +28,8 @@ class Cluster(Up):
     """of which nothing is remembered"""
     s3: S3
     out: Path
-    """bound at /out for writing, as the bucket "out" is at /out-s3"""
+    """bound at /out for writing, as the bucket "out" of out_s3 is at /out-s3"""
+    out_s3: S3
 
     def settle(self) -> None:
         """Let files get so old that they are cached. Names are asked for again behind that."""
@@ -64,17 +65,20 @@ def cluster(folder: Path, s3: S3) -> Iterator[Cluster]:
     root.mkdir()
     fresh.mkdir()
     options = ["--ufs-opt", "ttl=1s", "--cache", f"{data / 'cache'}:1GiB"]
-    with up(f"file://{root}", data, s3.env, *options) as running:
-        cluster = Cluster(data, s3.env, running.pid, root, fresh, s3, folder / "out")
+    with (
+        s3_server(folder / "out-s3", etags=True, env=s3.env) as out_s3,
+        up(f"file://{root}", data, s3.env, *options) as running,
+    ):
+        cluster = Cluster(data, s3.env, running.pid, root, fresh, s3, folder / "out", out_s3)
         cluster.command(
             "ufs", "add", "/s3", f"s3://{s3.bucket}", "--ufs-opt", f"endpoint={s3.endpoint}"
         )
         cluster.command("ufs", "add", "/fresh", f"file://{fresh}", "--ufs-opt", "freshness=always")
         cluster.out.mkdir()
-        s3.client().create_bucket(Bucket="out")
+        out_s3.client().create_bucket(Bucket="out")
         add = ["ufs", "add", "--ufs-opt", "write=through"]
         cluster.command(*add, "/out", f"file://{cluster.out}")
-        cluster.command(*add, "/out-s3", "s3://out", "--ufs-opt", f"endpoint={s3.endpoint}")
+        cluster.command(*add, "/out-s3", "s3://out", "--ufs-opt", f"endpoint={out_s3.endpoint}")
         yield cluster
 
 

@@ -113,13 +113,20 @@ class Up:
 
 
 @contextmanager
-def s3_server(folder: Path) -> Iterator[S3]:
-    """Run an S3 server whose buckets are directories in folder/buckets."""
-    (folder / "buckets").mkdir()
+def s3_server(
+    folder: Path, *, etags: bool = False, env: dict[str, str] | None = None
+) -> Iterator[S3]:
+    """Run an S3 server whose buckets are directories in folder/buckets.
+
+    Millrace writes only to one with etags, which it keeps in extended attributes.
+    env is that of a server whose keys it shares.
+    """
+    (folder / "buckets").mkdir(parents=True)
+    meta = [] if etags else ["--nometa"]
     with socket.socket() as s:
         s.bind(("127.0.0.1", 0))
         port = s.getsockname()[1]
-    env = os.environ | {
+    env = env or os.environ | {
         "AWS_ACCESS_KEY_ID": secrets.token_hex(8),
         "AWS_SECRET_ACCESS_KEY": secrets.token_hex(16),
         "AWS_REGION": "us-east-1",
@@ -127,7 +134,7 @@ def s3_server(folder: Path) -> Iterator[S3]:
     }
     server = Program(
         [tool("MILLRACE_VERSITYGW"), "--port", f"127.0.0.1:{port}", "--region", "us-east-1"]
-        + ["--quiet", "posix", "--nometa", str(folder / "buckets")],
+        + ["--quiet", "posix", *meta, str(folder / "buckets")],
         folder / "s3.log",
         env
         | {

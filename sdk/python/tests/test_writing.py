@@ -52,7 +52,7 @@ def out(request: pytest.FixtureRequest, cluster: Cluster) -> Folder:
         return {str(p.relative_to(root)): p.read_bytes() for p in root.rglob("*") if p.is_file()}
 
     def in_bucket() -> dict[str, bytes]:
-        s3 = cluster.s3.client()
+        s3 = cluster.out_s3.client()
         keys = [o["Key"] for o in s3.list_objects_v2(Bucket="out", Prefix=name).get("Contents", [])]
         return {
             key.partition("/")[2]: s3.get_object(Bucket="out", Key=key)["Body"].read()
