@@ -56,7 +56,7 @@ func isHonored(name, value string) bool {
 	}
 	return !slices.ContainsFunc([]string{
 		"server-side-encryption", "copy-source-server-side-encryption", "grant-", "object-lock-",
-		"website-redirect-location", "write-offset-bytes", "if-match-",
+		"website-redirect-location", "write-offset-bytes", "if-match-", "expected-bucket-owner", "source-expected-bucket-owner",
 	}, func(feature string) bool { return strings.HasPrefix(name, amzPrefix+feature) })
 }
 

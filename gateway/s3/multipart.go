@@ -98,7 +98,7 @@ func (s *Server) partOf(ctx context.Context, c *call) (u *upload, number int, er
 }
 
 func badPartNumber() error {
-	return invalid(codeInvalidArg, "Part number must be an integer between 1 and 10000, inclusive")
+	return invalid(codeInvalidArg, "Part number must be an integer between 1 and 10000, inclusive.")
 }
 
 // uploadPart answers UploadPart.
@@ -136,7 +136,7 @@ func (s *Server) storePart(u *upload, number int, p *payload) (storedPart, error
 
 func otherAlgorithm(expected, actual checksum) error {
 	return invalid(codeInvalidRequest, "Checksum Type mismatch occurred, expected checksum Type: "+
-		strings.ToLower(string(cmp.Or(expected, "null")))+", actual checksum Type: "+strings.ToLower(string(actual)))
+		string(cmp.Or(expected, "null"))+", actual checksum Type: "+string(actual))
 }
 
 // abortUpload answers AbortMultipartUpload.

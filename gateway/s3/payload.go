@@ -75,7 +75,7 @@ func (s *Server) payloadOf(c *call) (*payload, error) {
 func (p *payload) expect(h http.Header, op operation) (trailing *sumValue, err error) {
 	if values, ok := h["Content-Md5"]; ok {
 		if p.md5, ok = sumMD5.decode(strings.Join(values, ",")); !ok {
-			return nil, invalid("InvalidDigest", "The Content-MD5 you specified is not valid.")
+			return nil, invalid("InvalidDigest", "The Content-Md5 you specified is not valid.")
 		}
 		p.calculate(sumMD5)
 	}
@@ -120,7 +120,7 @@ func (s *Server) transfer(to io.Writer, p *payload) error {
 	for left := p.size; left > 0; left -= chunk {
 		b := (*buf)[:min(left, chunk)]
 		if _, err := io.ReadFull(p.from, b); isEnd(err) {
-			return incompleteBody()
+			return wrongLength()
 		} else if err != nil {
 			return err
 		}
@@ -132,7 +132,7 @@ func (s *Server) transfer(to io.Writer, p *payload) error {
 		}
 	}
 	if _, err := io.ReadFull(p.from, (*buf)[:1]); !isEnd(err) {
-		return cmp.Or(err, incompleteBody())
+		return cmp.Or(err, wrongLength())
 	}
 	return p.verify()
 }
@@ -206,6 +206,10 @@ func (b stallingBody) Read(p []byte) (int, error) {
 
 func incompleteBody() error {
 	return invalid("IncompleteBody", "The request body terminated unexpectedly")
+}
+
+func wrongLength() error {
+	return invalid("IncompleteBody", "You did not provide the number of bytes specified by the Content-Length HTTP header")
 }
 
 func malformedXML() error {

@@ -75,7 +75,7 @@ func newUploads(most int, timeout time.Duration) *uploads {
 func noSuchUpload(id string) error {
 	return &apiError{
 		status: http.StatusNotFound, code: "NoSuchUpload", details: []detail{{"UploadId", id}},
-		message: "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.",
+		message: "The specified multipart upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.",
 	}
 }
 

@@ -80,6 +80,13 @@ func fullFlowNames(t *testing.T) (names []string) {
 	if len(names) == 0 || !strings.Contains(out, "RAN: ") {
 		t.Fatalf("the suite did not end: %v\n%s", err, out[max(len(out)-3000, 0):])
 	}
+	// These print a name that is not that of their command.
+	names = append(names, "CompleteMultipartUpload_should_calculate_the_final_checksum_full_object", "CopyObject_copy_source_starting_with_slash",
+		"DeleteObjects_non_existing_objects", "GetBucketTagging_non_existing_bucket", "GetObjectTagging_success",
+		"PutObjectLockConfiguration_invalid_mode", "UnsignedStreamingPayloadTrailer_UploadPart_no_trailer_full_object")
+	help, err := suite(t, refusing.URL, "--help")
+	must(t, err)
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.Contains(help, " "+name+" ") })
 	slices.Sort(names)
 	return slices.Compact(names)
 }

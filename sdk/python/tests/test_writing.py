@@ -176,6 +176,8 @@ def test_transactions(fs: Any, out: Folder) -> None:
             file.write(b"2")
         fs.pipe(out / "c", b"after the one that fails")
         fs.client.write(out / "a", b"other")
+    with pytest.raises(ValueError, match="still open"), fs.transaction:
+        fs.open(out / "a", "w").write("held by the text layer")
     fs.pipe(out / "d", b"outside")
     assert out.stored() == {"a": b"other", "b": LARGE, "d": b"outside"}
 
@@ -203,6 +205,17 @@ def test_moving_and_removing(fs: Any, out: Folder) -> None:
         assert raised.value.errno == number
     fs.rm(out.path, recursive=True)
     assert out.stored() == {} and not fs.exists(out.path)
+
+
+def test_moving_to_another_path_of_the_same_object(fs: Any, cluster: Cluster) -> None:
+    fs.pipe("/out-s3/twice/f", b"1")
+    options = ["--ufs-opt", "write=through", "--ufs-opt", f"endpoint={cluster.out_s3.endpoint}"]
+    cluster.command("ufs", "add", "/twice", "s3://out/twice", *options)
+    try:
+        with pytest.raises(ValueError, match="itself"):
+            fs.mv("/out-s3/twice/f", "/twice/f")
+    finally:
+        cluster.command("ufs", "rm", "/twice")
 
 
 def test_removing_follows_no_link(fs: Any, cluster: Cluster) -> None:

@@ -51,11 +51,15 @@ class Text(io.TextIOWrapper):
 
     buffer: Any
 
+    def discard(self) -> None:
+        """Close the file, and drop what was written."""
+        self.buffer.discard()
+
     def __exit__(self, kind: object, *_: object) -> None:
         if kind is None:
             self.close()
         else:
-            self.buffer.discard()
+            self.discard()
 
     def __del__(self) -> None:
         """Commit nothing."""

@@ -13,6 +13,9 @@ class Transaction(transaction.Transaction):  # type: ignore[misc]
         self.files.clear()
         self.fs._intrans = False
         try:
+            # A text layer or a compressor above an open file may still hold some of its bytes.
+            if commit and (unclosed := [file.path for file in files if not file.closed]):
+                raise ValueError(f"nothing is committed, since files are still open: {unclosed}")
             for file in files if commit else ():
                 file.commit()
         finally:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import posixpath
 from concurrent.futures import ThreadPoolExecutor
 
 from ._client import Client
@@ -43,6 +44,19 @@ def move(client: Client, entry: Entry, to: str) -> None:
         move(client, child, f"{to}/{child.name}")
     with contextlib.suppress(FileNotFoundError):
         client.rmdir(entry)
+
+
+def check_apart(client: Client, path: str, to: str) -> None:
+    """Refuse to move something into itself, also by another path to the same under-store."""
+    mounts = {at.rstrip("/") + "/": uri.rstrip("/") + "/" for at, uri in client.mounts().items()}
+
+    def uri(name: str) -> str:
+        name = posixpath.normpath(name) + "/"
+        at = max(filter(name.startswith, mounts), key=len, default="")
+        return mounts.get(at, "") + name[len(at) :]
+
+    if uri(to).startswith(uri(path)):
+        raise ValueError(f"{path} cannot be moved into itself: {to} is {uri(to)[:-1]}")
 
 
 def check_unbound(client: Client, path: str) -> None:

@@ -278,13 +278,11 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
             raise ValueError(f"several of {path1} would get the same name in {target}")
         for to, name in reversed(moves.items()):
             entry = self.client.stat(name)
-            if posixpath.normpath(to).startswith(entry.path + "/"):
-                raise ValueError(f"{name} cannot be moved into itself")
+            _trees.check_apart(self.client, entry.path, to)
             if entry.is_dir():
                 _trees.check_unbound(self.client, entry.path)
-            if posixpath.normpath(to) != entry.path:
-                self.makedirs(posixpath.dirname(to), exist_ok=True)
-                _trees.move(self.client, entry, to)
+            self.makedirs(posixpath.dirname(to), exist_ok=True)
+            _trees.move(self.client, entry, to)
 
     def _matches(self, paths: Any) -> list[str]:
         """Return what paths or patterns name, in order. A name that exists is no pattern."""
