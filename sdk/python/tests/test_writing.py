@@ -75,6 +75,9 @@ class TestOfFsspec(
     abstract.AbstractPipeTests,
     abstract.AbstractOpenTests,
 ):
+    # These 64 try the patterns of fsspec itself, as those of get in test_fsspec.py do.
+    test_copy_glob_edge_cases = test_put_glob_edge_cases = None
+
     @pytest.fixture
     def fs(self) -> Any:
         return fsspec.filesystem("millrace")
@@ -203,6 +206,8 @@ def test_moving_and_removing(fs: Any, out: Folder) -> None:
         with pytest.raises(OSError) as raised:
             remove(path)
         assert raised.value.errno == number
+    fs.rm(out.path, recursive=True, maxdepth=2)
+    assert out.stored() == {"new/e/a": b"2"}
     fs.rm(out.path, recursive=True)
     assert out.stored() == {} and not fs.exists(out.path)
 
@@ -223,6 +228,8 @@ def test_removing_follows_no_link(fs: Any, cluster: Cluster) -> None:
     (cluster.out / "linked/gone").mkdir()
     (cluster.out / "linked/gone/link").symlink_to("../kept")
     cluster.command("sync", "/out/linked")
+    with pytest.raises(NotADirectoryError):
+        fs.mv("/out/linked/gone", "/out-s3/linked")
     fs.rm("/out/linked/gone", recursive=True)
     assert [p.name for p in (cluster.out / "linked").rglob("*")] == ["kept", "f"]
 

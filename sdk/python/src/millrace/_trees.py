@@ -13,18 +13,25 @@ from ._entry import Entry
 _PARALLEL = 8
 
 
-def remove(client: Client, entry: Entry) -> None:
-    """Remove a file, or a directory with all in it. What is gone meanwhile is no error."""
+def remove(client: Client, entry: Entry, depth: int | None = None) -> None:
+    """Remove a file, or a directory with all in it. What is gone meanwhile is no error.
+
+    With a depth, only the files down to that level go.
+    """
     with contextlib.suppress(FileNotFoundError):
-        if entry.is_file():
+        # A symbolic link to a directory is listed as one, and must go without being entered.
+        with contextlib.suppress(IsADirectoryError):
             client.remove(entry.path)
+            return
+        if depth is not None and depth < 1:
             return
         children = client.ls(entry)
         with ThreadPoolExecutor(_PARALLEL) as threads:
             list(threads.map(lambda file: remove(client, file), filter(Entry.is_file, children)))
         for child in filter(Entry.is_dir, children):
-            remove(client, child)
-        client.rmdir(entry)
+            remove(client, child, depth and depth - 1)
+        if depth is None:
+            client.rmdir(entry)
 
 
 def move(client: Client, entry: Entry, to: str) -> None:
@@ -40,6 +47,12 @@ def move(client: Client, entry: Entry, to: str) -> None:
         client.remove(entry)  # only the version that was copied
         return
     client.mkdir(to, parents=True)
+    try:
+        client.rmdir(entry)  # fails for a symbolic link, whose target must not be emptied
+        return
+    except OSError as e:
+        if e.errno != errno.ENOTEMPTY:
+            raise
     for child in client.ls(entry):
         move(client, child, f"{to}/{child.name}")
     with contextlib.suppress(FileNotFoundError):

@@ -56,7 +56,7 @@ class Writer(io.BufferedIOBase):
                 if_version=if_version,
             )
         self._size: int = answer["size"]
-        self._position = self._size
+        self._position: int = self._size
 
     def __repr__(self) -> str:
         return f"<millrace.Writer {self.path!r}>"

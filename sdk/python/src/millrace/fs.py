@@ -250,11 +250,7 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
                 self.rm_file(name)
                 continue
             _trees.check_unbound(self.client, entry.path)
-            if maxdepth is None:
-                _trees.remove(self.client, entry)
-            else:
-                for file in self.find(name, maxdepth):
-                    self.rm_file(file)
+            _trees.remove(self.client, entry, maxdepth)
 
     def mv(
         self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any
