@@ -139,6 +139,12 @@ else
 	$(call no-console,Node.js 20 with npm and $(CHROMIUM))
 endif
 
+.PHONY: test-posix
+test-posix: build $(TOOLS)/versitygw ## fsx and pjdfstest on a writable mount of each kind; needs cargo and libacl1-dev (TEST_FLAGS='-operations 10000')
+	cargo install -q --locked --root $(TOOLS)/posix fsx@0.3.2 pjdfstest@0.2.2
+	PATH="$(TOOLS)/posix/bin:$$PATH" MILLRACE_BINARY=$(CURDIR)/bin/millrace MILLRACE_VERSITYGW=$(TOOLS)/versitygw \
+		$(GO) test -tags posix -count 1 -v -timeout 2h ./test/posix $(TEST_FLAGS)
+
 .PHONY: fuzz
 fuzz: ## all fuzz targets, DURATION (10m) for them together (KEEP=1: keep in testdata/fuzz the few finds that the tests reach new statements by)
 	$(GO) build -o bin/fuzz ./test/fuzz

@@ -1,0 +1,150 @@
+//go:build posix
+
+package posix
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"millrace/internal/testenv"
+	"millrace/test/cluster"
+)
+
+var operations = flag.Int("operations", 1_000_000, "of each run of fsx")
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// onEachKind runs test in a mount of each kind of under-store.
+func onEachKind(t *testing.T, test func(t *testing.T, kind, dir string)) {
+	for _, kind := range []string{"local", "s3", "hdfs"} {
+		t.Run(kind, func(t *testing.T) {
+			add := []string{"ufs", "add", "--ufs-opt", "write=through", "/"}
+			switch kind {
+			case "local":
+				add = append(add, "file://"+t.TempDir())
+			case "hdfs":
+				add = append(add, testenv.StartHDFS(t, 1).URL+"/")
+			default:
+				server := testenv.StartS3(t)
+				add = append(add, server.Bucket(t, "data").URI(""))
+				for key, value := range server.Options(t) {
+					add = append(add, "--ufs-opt", key+"="+value)
+				}
+			}
+			test(t, kind, mount(t, add))
+		})
+	}
+}
+
+func mount(t *testing.T, add []string) string {
+	c, err := cluster.New(cluster.Config{
+		Binary: os.Getenv("MILLRACE_BINARY"), Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "2GiB", MountTOML: "allow_other = true",
+	})
+	must(t, err)
+	t.Cleanup(func() { must(t, c.Close()) })
+	must(t, c.Start(t.Context()))
+	_, err = c.Run(t.Context(), add...)
+	must(t, err)
+	m, err := c.AddMount()
+	must(t, err)
+	for dir, n := m.Dir, 0; n < 3; dir, n = filepath.Dir(dir), n+1 {
+		must(t, os.Chmod(dir, 0o755)) // for other users
+	}
+	must(t, m.Start())
+	must(t, m.Ready(t.Context()))
+	return m.Point()
+}
+
+func configFile(t *testing.T, text string) string {
+	name := filepath.Join(t.TempDir(), "config.toml")
+	must(t, os.WriteFile(name, []byte(text), 0o600))
+	return name
+}
+
+// Each sync and close is an upload, so they are one operation in some thousands.
+const fsxConfig = `nomsyncafterwrite = true
+[opsize]
+max = 16384
+[weights]
+read = 10
+write = 10
+truncate = 1
+mapread = %[1]d
+mapwrite = %[1]d
+close_open = 0.005
+fsync = 0.005
+`
+
+func TestFsx(t *testing.T) {
+	onEachKind(t, func(t *testing.T, _, dir string) {
+		for name, mapped := range map[string]int{"plain": 0, "mmap": 3} {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				out, err := exec.CommandContext(t.Context(), "fsx", "-N", fmt.Sprint(*operations), "-P", t.TempDir(),
+					"-f", configFile(t, fmt.Sprintf(fsxConfig, mapped)), filepath.Join(dir, name)).CombinedOutput()
+				if err != nil || !strings.Contains(string(out), "A-OK") {
+					t.Errorf("%v\n%s", err, out)
+				}
+			})
+		}
+	})
+}
+
+const pjdfstestConfig = `[features]
+posix_fallocate = {}
+utimensat = {}
+utime_now = {}
+[settings]
+naptime = 0.02
+allow_remount = false
+expected_failures = []
+[dummy_auth]
+entries = [["nobody", "nogroup"], ["daemon", "daemon"]]
+`
+
+// known returns the patterns of known.txt that are about a kind of under-store.
+func known(t *testing.T, kind string) (patterns []*regexp.Regexp) {
+	text, err := os.ReadFile("known.txt")
+	must(t, err)
+	for line := range strings.Lines(string(text)) {
+		if f := strings.Fields(line); len(f) == 2 && slices.Contains(strings.Split(f[0], ","), kind) {
+			patterns = append(patterns, regexp.MustCompile("^("+f[1]+")$"))
+		}
+	}
+	return patterns
+}
+
+func TestPjdfstest(t *testing.T) {
+	onEachKind(t, func(t *testing.T, kind, dir string) {
+		out, err := exec.CommandContext(t.Context(), "pjdfstest", "-c", configFile(t, pjdfstestConfig), "-p", dir).CombinedOutput()
+		summary := regexp.MustCompile(`Summary: .*`).Find(out)
+		if summary == nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+		t.Logf("%s", summary)
+		patterns, used := known(t, kind), map[int]bool{}
+		for _, failed := range regexp.MustCompile(`(?m)^(\S+) +FAILED\n(.*)`).FindAllSubmatch(out, -1) {
+			i := slices.IndexFunc(patterns, func(p *regexp.Regexp) bool { return p.Match(failed[1]) })
+			if used[i] = true; i < 0 {
+				t.Errorf("%s:%s", failed[1], failed[2])
+			}
+		}
+		for i, p := range patterns {
+			if !used[i] {
+				t.Errorf("nothing fails by %v any more", p)
+			}
+		}
+	})
+}
