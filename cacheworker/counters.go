@@ -8,6 +8,7 @@ import (
 
 	"millrace/api"
 	"millrace/internal/errs"
+	"millrace/ufs"
 )
 
 // ufsOps are the requests that under-stores count.
@@ -15,12 +16,18 @@ const (
 	opGet = iota
 	opHead
 	opList
+	opPut
+	opCopy
+	opDelete
+	opUpload
 	opOther
 	opCount
 )
 
 // opName names the requests in metrics and in the counters of the cluster.
-func opName(op int) string { return [opCount]string{"get", "head", "list", "other"}[op] }
+func opName(op int) string {
+	return [opCount]string{"get", "head", "list", ufs.OpPut, ufs.OpCopy, ufs.OpDelete, ufs.OpUpload, "other"}[op]
+}
 
 // counters are the sums since the worker started. They are the ufs.Observer
 // of its under-stores.
@@ -46,16 +53,11 @@ type counters struct {
 
 // Request implements ufs.Observer.
 func (c *counters) Request(op string) {
-	switch op {
-	case "get":
-		c.ufsRequests[opGet].Add(1)
-	case "head":
-		c.ufsRequests[opHead].Add(1)
-	case "list":
-		c.ufsRequests[opList].Add(1)
-	default:
-		c.ufsRequests[opOther].Add(1)
+	i := opGet
+	for i < opOther && opName(i) != op {
+		i++
 	}
+	c.ufsRequests[i].Add(1)
 }
 
 // FileBytes implements ufs.Observer.

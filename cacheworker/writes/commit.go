@@ -227,7 +227,7 @@ func entryOf(r request, info ufs.Info, t *block.Ticket) (_ *api.Entry, err error
 	e := &api.Entry{
 		Path: r.GetPath(), Type: api.FileType_FILE_TYPE_FILE, Size: t.Length, Tag: []byte(t.Tag), FileId: t.FileID[:],
 		BlockSize: t.BlockSize, MountId: t.MountID, Spread: options[ufs.OptionPlacement] == ufs.PlacementSpread,
-		Writable: true, Attr: wire.FromAttr(info.Attr), StrictAttr: options["attributes"] == "strict",
+		Writable: true, Attr: wire.FromAttr(info.Attr), StrictAttr: options[ufs.OptionAttributes] == ufs.AttributesStrict,
 	}
 	e.MtimeMs, e.MtimeRest = wire.MTime(info.MTime)
 	e.Ticket, err = t.AppendBinary(nil)
