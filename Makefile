@@ -76,9 +76,11 @@ export MILLRACE_REQUIRE ?=
 
 ##@ Build
 
+program = CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o $(1) ./cmd/millrace
+
 .PHONY: build
 build: ## build bin/millrace
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o bin/millrace ./cmd/millrace
+	$(call program,bin/millrace)
 
 .PHONY: proto
 proto: $(TOOLS)/buf $(TOOLS)/protoc-gen-go ## generate the Go code of api/*.proto
@@ -92,7 +94,7 @@ wheel: $(PYTHON_ENV) ## the Python package with the program, for x86_64 and aarc
 ifdef HAVE_PYTHON
 	for platform in amd64:x86_64 arm64:aarch64; do \
 		program=bin/wheels/$${platform#*:}/millrace; \
-		CGO_ENABLED=0 GOOS=linux GOARCH=$${platform%:*} $(GO) build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o $$program ./cmd/millrace; \
+		GOOS=linux GOARCH=$${platform%:*} $(call program,$$program); \
 		MILLRACE_WHEEL_PROGRAM=$(CURDIR)/$$program MILLRACE_WHEEL_PLATFORM=manylinux2014_$${platform#*:} \
 			$(TOOLS)/python/bin/python -m pip wheel -q --no-deps --no-build-isolation -w bin/wheels ./sdk/python; \
 	done
@@ -100,6 +102,21 @@ ifdef HAVE_PYTHON
 else
 	$(no-python)
 endif
+
+# Package managers need versions that grow, which the names of commits do not.
+PACKAGE_VERSION ?= 0.1.0~git$(shell TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=%cd.%h)
+CA_BUNDLE ?= $(firstword $(wildcard /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt))
+ARCHS ?= amd64 arm64
+
+.PHONY: package
+package: build $(TOOLS)/nfpm ## .deb, .rpm and static programs with checksums, for x86_64 and aarch64, into bin/packages
+	rm -rf bin/packages
+	for arch in $(ARCHS); do \
+		GOOS=linux GOARCH=$$arch $(call program,bin/packages/millrace-linux-$$arch); \
+		PATH="$(TOOLS):$$PATH" etc/package/build.sh bin/packages/millrace-linux-$$arch $$arch '$(PACKAGE_VERSION)' bin/packages; \
+	done
+	cd bin/packages && sha256sum millrace* | tee SHA256SUMS
+	$(if $(CA_BUNDLE),install -m 644 $(CA_BUNDLE) bin/ca-certificates.crt)
 
 ##@ Check
 
@@ -138,6 +155,10 @@ ifdef HAVE_BROWSER
 else
 	$(call no-console,Node.js 20 with npm and $(CHROMIUM))
 endif
+
+.PHONY: test-install
+test-install: package ## install, use, upgrade and remove the packages in a clean system, and try the image (docs/installing.md)
+	PATH="$(TOOLS):$$PATH" test/install/run.sh
 
 .PHONY: test-posix
 test-posix: build $(TOOLS)/versitygw ## fsx and pjdfstest on a writable mount of each kind; needs cargo and libacl1-dev (TEST_FLAGS='-operations 10000')
@@ -300,6 +321,10 @@ $(TOOLS)/golangci-lint: etc/tools/golangci-lint/go.mod etc/tools/golangci-lint/g
 
 $(TOOLS)/buf: etc/tools/buf/go.mod etc/tools/buf/go.sum
 	$(call tool,buf)
+	@touch $@
+
+$(TOOLS)/nfpm: etc/tools/nfpm/go.mod etc/tools/nfpm/go.sum
+	$(call tool,nfpm)
 	@touch $@
 
 $(TOOLS)/versitygw: etc/tools/versitygw/go.mod etc/tools/versitygw/go.sum

@@ -116,7 +116,7 @@ func (a *app) root() *cobra.Command {
 	)
 	root.AddCommand(a.ruleCommands()...)
 	root.AddCommand(a.topCommand(), a.traceCommand(), a.debugCommand(), a.logLevelCommand())
-	root.AddCommand(a.csiCommand())
+	root.AddCommand(a.csiCommand(), manualsCommand())
 	root.InitDefaultCompletionCmd()
 	root.SetHelpCommand(helpCommand(root))
 	strict(root)

@@ -1,0 +1,51 @@
+#!/bin/bash
+# Installs, uses, upgrades and removes the packages. run.sh starts it in a system of its own.
+set -euo pipefail
+test -d /test/old
+
+run() {
+	echo "\$ $1"
+	timeout 2m bash -euo pipefail -c "$1" || { journalctl --no-pager --lines 60; exit 1; }
+}
+
+mkdir -p /srv/data /srv/out /etc/systemd/system/millrace@.service.d
+head -c 20M /dev/urandom >/srv/data/shard
+printf '[Service]\nReadWritePaths=/srv/out\n' >/etc/systemd/system/millrace@.service.d/out.conf
+
+life() {
+	local kind=$1 install=$2 remove=$3
+	echo "=== $kind: the first release"
+	run "$install /test/old/*.$kind"
+	run 'systemctl enable --now millrace@master millrace@worker'
+	run 'millrace ufs add / file:///srv/data'
+	run 'millrace load /'
+
+	echo "=== $kind: the upgrade keeps the cache"
+	run "$install /test/new/*.$kind"
+	run "systemctl try-restart 'millrace@*'"
+	run 'systemctl enable --now millrace@gateway'
+	run 'millrace cat /shard | cmp - /srv/data/shard'
+	run 'millrace status'
+	run 'millrace status -o json | grep -Eo "\"ufs_bytes_read\": ?0,"'
+
+	echo "=== $kind: a mount, writing, manuals"
+	run 'chown millrace /srv/out && millrace ufs add /out file:///srv/out --ufs-opt write=through'
+	run 'cp /usr/share/millrace/mnt-data.mount /etc/systemd/system && systemctl enable --now mnt-data.mount'
+	run 'cp /mnt/data/shard /mnt/data/out/ && cmp /srv/data/shard /srv/out/shard'
+	run 'man millrace-load | sed -n 1,12p'
+	run '. /usr/share/bash-completion/completions/millrace && complete -p millrace'
+	run 'systemd-analyze security millrace@worker | tail -n 1'
+
+	echo "=== $kind: the removal"
+	run 'systemctl disable --now mnt-data.mount && ! mountpoint /mnt/data'
+	run "$remove millrace"
+	run "! systemctl is-active 'millrace@*'"
+	run "! find /usr /etc/systemd/system/*.wants -name '*millrace*' | grep ."
+	run 'ls /var/lib/millrace/master'
+	rm -rf /var/lib/millrace /var/cache/millrace /srv/out/shard
+	userdel millrace
+}
+
+life deb 'dpkg --install' 'dpkg --purge'
+life rpm 'rpm --upgrade --nodeps' 'rpm --erase'
+touch /test/passed
