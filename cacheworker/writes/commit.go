@@ -69,7 +69,7 @@ func (d *draft) beginCommit(r request, data []byte) bool {
 		defer release()
 		entry, err := d.commit(d.life, r, kept)
 		d.s.metrics.committed(err, time.Since(began))
-		if err != nil && !errors.Is(err, errs.Stale) {
+		if err != nil && !errors.Is(err, errs.Stale) && !errors.Is(err, errDiscarded) {
 			d.s.log.Warn("a file was not written", "path", string(r.GetPath()), "err", err)
 		}
 		return outcome{entry, err}

@@ -133,7 +133,7 @@ func (d *draft) goOn() error {
 
 // discard ends the draft, and its commit if that is under way.
 func (d *draft) discard() {
-	d.cancel(durable.ErrLost)
+	d.cancel(errDiscarded)
 	d.end(func() outcome { return outcome{err: durable.ErrLost} })
 }
 

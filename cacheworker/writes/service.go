@@ -40,8 +40,9 @@ const (
 )
 
 var (
-	errPending  = errors.New("not done yet")
-	errStopping = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
+	errPending   = errors.New("not done yet")
+	errDiscarded = errs.E(errs.Unavailable, "", "", errors.New("the draft was discarded"))
+	errStopping  = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
 )
 
 // Host is what writes need of their worker.
