@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
+	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/writes"
 	"millrace/durable"
@@ -116,7 +117,7 @@ func (w *Worker) Write(ctx context.Context, from blockio.Guest, head, data []byt
 }
 
 func (g *guest) judgeWrite(ctx context.Context, p string) error {
-	if rest, ok := strings.CutPrefix(p, "/"); !ok || rest == "" || !ufs.ValidPath(rest) {
+	if rest, ok := strings.CutPrefix(p, "/"); !ok || rest == "" || len(p) > block.MaxPathLength || !ufs.ValidPath(rest) {
 		return errs.E(errs.Invalid, "", "", fmt.Errorf("%.200q is no clean path of a file", p))
 	}
 	if !g.w.deps.Security.On() {

@@ -1,6 +1,7 @@
 package cacheworker
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -28,7 +29,10 @@ func TestWritesNeedTheirGrant(t *testing.T) {
 	r.expect("sign", true, err)
 	c := r.mustConnect("tcp", r.ca.Transport(security.Client, ""), pass)
 	for op, name := range api.DraftOp_name {
-		for p, want := range map[string]errs.Kind{"/a/f": 0, "/b/f": errs.Permission, "/ab": errs.Permission, "/a/../b/f": errs.Invalid, "a/f": errs.Invalid} {
+		for p, want := range map[string]errs.Kind{
+			"/a/f": 0, "/b/f": errs.Permission, "/ab": errs.Permission, "/a/../b/f": errs.Invalid, "a/f": errs.Invalid,
+			"/a/" + strings.Repeat("x", 64<<10-2): errs.Invalid, // the leader would never take its news
+		} {
 			head, _ := proto.Marshal(&api.DraftRequest{Op: api.DraftOp(op), Id: "AAAAAAAAAAAAAAAA", MountId: testMount, Path: []byte(p)})
 			if _, err := c.Write(t.Context(), head, nil, make([]byte, 8192)); errs.KindOf(err) != want || want == 0 && err != nil {
 				t.Errorf("%s %s: %v, want %v", name, p, err, want)

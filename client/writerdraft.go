@@ -34,6 +34,8 @@ type draft struct {
 	path  string // at its beginning
 	// worker is chosen for good when a request may have reached it.
 	worker atomic.Pointer[block.WorkerID]
+	// commitSent says that a commit may have reached it.
+	commitSent bool
 }
 
 // request returns the writer's draft, and a request about it.
@@ -64,8 +66,8 @@ func (d *draft) ask(ctx context.Context, r *api.DraftRequest, data []byte) (*api
 	for until := time.Now().Add(patience); ; {
 		// The worker gives a commit up before this client does.
 		reply, err := d.try(ctx, r, data, until, until.Add(-patience/4))
-		if r.GetCommit() != nil && (err != nil || reply.GetPending()) {
-			r.Commit.Repeated = true
+		if r.GetCommit() != nil && err != nil {
+			r.Commit.Repeated = d.commitSent
 		}
 		switch {
 		case err == nil && reply.GetPending():
@@ -114,6 +116,9 @@ func (d *draft) try(ctx context.Context, r *api.DraftRequest, data []byte, until
 		}
 		if r.GetOp() != api.DraftOp_DRAFT_OP_READ {
 			d.worker.Store(&x.id)
+		}
+		if r.GetCommit() != nil {
+			d.commitSent = true
 		}
 		answer, err := conn.write(ctx, head, data, make([]byte, replyFixed+2*len(r.GetPath())+int(r.GetLength())))
 		if err != nil {

@@ -189,6 +189,7 @@ func (d *Draft) check() error {
 	if d.err == nil {
 		if err := d.writeError(); err != nil {
 			d.err = d.s.fail(err)
+			_ = d.s.cfg.FS.Remove(d.s.name(d.id, dataSuffix)) // for the next run, as far as the disk allows
 		}
 	}
 	return d.err
@@ -210,9 +211,7 @@ func (d *Draft) Freeze() (name string, crcs []uint32, ok bool) {
 func (d *Draft) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.check() != nil {
-		return d.end(dataSuffix)
-	}
+	_ = d.check() // it leaves nothing that cannot be believed
 	return d.end()
 }
 

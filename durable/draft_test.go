@@ -170,6 +170,9 @@ func TestFailedDiskTakesNoDrafts(t *testing.T) {
 			t.Errorf("call %d: %v", i, err)
 		}
 	}
+	if _, d = reopen(t, cfg); !errors.Is(d.State().Err, ErrLost) {
+		t.Errorf("after a kill: %v", d.State().Err)
+	}
 }
 
 func TestRealDiskThatLosesWrites(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/attr"
+	"millrace/internal/errs"
 )
 
 // OptionWrite says whether an under-store may be changed: WriteNever, which is the
@@ -82,6 +83,11 @@ type Writer interface {
 	// and else returns what its users should know, such as that conditions are ignored.
 	Probe(ctx context.Context) (warnings []string, err error)
 }
+
+// ErrOvertaken takes the place of errs.Stale after an attempt whose answer was lost. To
+// repeat the change could make it twice, or undo what was built on it.
+var ErrOvertaken = errs.E(errs.Unavailable, "", "",
+	errors.New("an answer was lost, and somebody else has changed the file: it is not known whether this change was made before theirs"))
 
 // Upload is a file that is sent in parts.
 type Upload struct {

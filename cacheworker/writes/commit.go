@@ -109,6 +109,9 @@ func (d *draft) commit(ctx context.Context, r request, data []byte) (*api.Entry,
 			if info, by, err = current(ctx, s, r); err != nil || by == d.id {
 				return err
 			}
+			if info.Tag != string(r.GetTag()) {
+				return ufs.ErrOvertaken
+			}
 		}
 		if lost != nil {
 			return lost

@@ -92,8 +92,8 @@ func (d *draft) change(r request, data []byte) (err error) {
 	if err := d.open(); err != nil {
 		return err
 	}
-	if d.file != nil && r.GetNumber() == 1 && d.file.State().Err != nil {
-		d.remove() // it was cut off while it was made
+	if d.file != nil && r.GetNumber() == 1 && d.file.State().Number == 0 {
+		d.remove() // its first change was cut off or refused, and may have had another base
 	}
 	if d.file == nil {
 		if d.file, err = d.s.disk.Create(d.id, r.GetBaseLength(), noteOf(r.to, "")); err != nil {

@@ -141,9 +141,7 @@ func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, 
 		state := f.State()
 		d := s.newDraft(state.ID)
 		d.file, d.leftover = f, state.Note
-		if state.Err == nil {
-			d.expires.in(recoveredLife)
-		}
+		d.expires.in(recoveredLife) // also of a lost one, which may have been committed
 	}
 	var err error
 	s.metrics, err = newMetrics(s, disk.Capacity, reg)

@@ -90,6 +90,9 @@ func (m *mover) checkApart(from, to string) error {
 // file renames a file or a link, or else copies it and removes the version that it copied.
 func (m *mover) file(ctx context.Context, e *client.Entry, to string, o client.RenameOptions) error {
 	return m.count(e.Size, func(sent func(int64)) error {
+		if m.leadsTo(ctx, e, to) {
+			return errs.E(errs.Invalid, "move", e.Path, fmt.Errorf("it is a link to %s, which would be lost", to))
+		}
 		if _, err := m.s.Rename(ctx, e.Path, to, o); !errors.Is(err, errs.CrossStore) {
 			return err
 		}
@@ -108,6 +111,15 @@ func (m *mover) file(ctx context.Context, e *client.Entry, to string, o client.R
 		}
 		return m.s.Remove(ctx, e.Path, copied)
 	})
+}
+
+// leadsTo reports whether e is a symbolic link to the file at p.
+func (m *mover) leadsTo(ctx context.Context, e *client.Entry, p string) bool {
+	if !isLink(e) {
+		return false
+	}
+	there, err := m.s.Stat(ctx, p, client.StatOptions{})
+	return err == nil && !isLink(there) && (there.Tag == e.Tag || path.Join(path.Dir(e.Path), e.Attr.Link) == p)
 }
 
 func (m *mover) copyLink(ctx context.Context, e *client.Entry, to string) error {

@@ -78,6 +78,9 @@ func (s *Store) put(ctx context.Context, d ufs.Draft, over string, body io.Reade
 	if err == nil && (st.GetFileId() != u.fileID || versionOf(st).length != size) {
 		err = fs.ErrNotExist
 	}
+	if err == nil && over != ufs.Absent { // somebody may have begun to append during the upload
+		_, err = s.successor(ctx, d, over)
+	}
 	if err == nil {
 		info, err = s.move(ctx, tmp, st, d.Path, over)
 	}

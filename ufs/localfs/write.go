@@ -223,7 +223,21 @@ func (s *Store) Current(ctx context.Context, path string) (ufs.Info, string, err
 		return ufs.Info{}, "", err
 	}
 	defer t.close()
-	return info, t.draftOf(info), nil
+	id := t.draftOf(info)
+	if id != "" { // its maker may have been killed before the name was on the disk
+		err = t.flushParent(path)
+	}
+	return info, id, errs.Wrap(err, op, s.uri(path))
+}
+
+func (t *tree) flushParent(path string) error {
+	return t.at(path, 0, func(dir int, _ string) error {
+		fd, err := openat(dir, ".", unix.O_RDONLY|unix.O_DIRECTORY)
+		if err != nil {
+			return err
+		}
+		return errors.Join(flush(fd), unix.Close(fd))
+	})
 }
 
 // draftOf returns the ID of the draft that made a version, or "" if that is not known.

@@ -19,7 +19,7 @@ import (
 // effect, and its repetition then fails the condition. From the first such attempt on,
 // took is asked whether the effect is there, unless it is nil.
 func (s *Store) repeat(ctx context.Context, attempt func() error, took func() (bool, error)) error {
-	doubt := false
+	doubt, unanswered := false, false
 	for n := 1; ; n++ {
 		raw := attempt()
 		if raw == nil {
@@ -28,14 +28,17 @@ func (s *Store) repeat(ctx context.Context, attempt func() error, took func() (b
 		err := s.failChange(ctx, raw)
 		again := mayPass(raw, err)
 		doubt = doubt || again
+		unanswered = unanswered || again && !turnedDown(raw)
 		last := !again || n == maxAttempts
 		if took != nil && doubt && (last || !throttled(raw)) {
 			done, unknown := took()
-			if done {
+			switch {
+			case done:
 				return nil
-			}
-			if unknown != nil {
+			case unknown != nil:
 				return errs.E(errs.KindOf(unknown), "", "", fmt.Errorf("it is not known whether the server made the change: %w", unknown))
+			case unanswered && errors.Is(err, errs.Stale):
+				return ufs.ErrOvertaken
 			}
 		}
 		if last {
@@ -49,6 +52,12 @@ func (s *Store) repeat(ctx context.Context, attempt func() error, took func() (b
 			return err
 		}
 	}
+}
+
+// turnedDown reports whether the server has said that it did nothing.
+func turnedDown(raw error) bool {
+	status, _ := statusOf(raw)
+	return status/100 == 4 || throttled(raw)
 }
 
 // mayPass reports whether another attempt may go better than the one that failed with

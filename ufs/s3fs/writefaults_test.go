@@ -170,7 +170,7 @@ func TestWriteOfAnotherIsNotOurs(t *testing.T) {
 		old := p.plant(t, name, "old")
 		theirs := p.Write(t, ufstest.NewDraft(name), old.Tag, "new")
 		p.inject(t, 1, testenv.Fault{LoseAnswer: true})
-		if _, err := change(old); !errors.Is(err, errs.Stale) {
+		if _, err := change(old); !errors.Is(err, ufs.ErrOvertaken) {
 			t.Errorf("%s: %v", name, err)
 		}
 		p.Want(t, theirs, "new")
