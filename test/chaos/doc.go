@@ -4,6 +4,7 @@
 // the time that nobody notices.
 //
 // Meanwhile readers read at random and compare every byte with the source,
+// writers write, append, change, rename and remove files by the SDK and on mounts,
 // callers bind and unbind under-stores and start load jobs, and load jobs run to
 // their ends. At the first violation it exits 1 and prints the seed, with which
 // it makes the same decisions again; when they fall is up to the machine.
@@ -31,6 +32,10 @@
 //   - Every byte that a reader gets; that no read fails. A reader may see an error
 //     only if the file's under-store was in trouble during its read. That one
 //     DataNode is dead or frozen is none: two others have each block.
+//   - What was confirmed to a writer is in the bucket, as a plain client reads it: at
+//     once, and again at the end, when the cluster must serve it too. A write may fail,
+//     since a draft is on one worker; it then leaves the old or the new version, whole.
+//     Most writes must succeed, and all of those at the end.
 //   - Changes of the mount table and load jobs are linearizable, and what was
 //     acknowledged is there at the end.
 //   - Median of the times from a kill of the leader to the next change of the

@@ -36,6 +36,7 @@ type options struct {
 	seed     uint64
 	binary   string
 	readers  int
+	writers  int
 	kills    int
 	only     string
 	hdfs     bool
@@ -50,6 +51,7 @@ func run(ctx context.Context, args []string) error {
 	f.Uint64Var(&o.seed, "seed", rand.Uint64(), "of all decisions")
 	f.StringVar(&o.binary, "binary", "bin/millrace", "the program")
 	f.IntVar(&o.readers, "readers", 4, "concurrent readers")
+	f.IntVar(&o.writers, "writers", 4, "concurrent writers, half of them on mounts")
 	f.IntVar(&o.kills, "kills", 10, "kills of the leader at least; what chance leaves out is done at the end")
 	f.StringVar(&o.only, "only", "", "masters, workers, store or disks: let only these go wrong")
 	f.BoolVar(&o.hdfs, "hdfs", true, "with an HDFS beside S3, where there is Java")
@@ -85,6 +87,9 @@ func runHere(ctx context.Context, o options) (err error) {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+	if err := w.checkWriters(ctx); err != nil {
+		return fmt.Errorf("after the chaos: %w", err)
+	}
 	if err := w.rest(ctx); err != nil {
 		return fmt.Errorf("at rest after the chaos: %w", err)
 	}
@@ -110,6 +115,9 @@ func (w *world) chaos(ctx context.Context, o options) error {
 	}
 	for i := range callers {
 		start(func(ctx context.Context, rng *rand.Rand) error { return w.call(ctx, i, rng) })
+	}
+	for _, r := range w.writers {
+		start(func(ctx context.Context, rng *rand.Rand) error { return w.write(ctx, r, rng) })
 	}
 	start(w.loadJobs)
 	start(w.tell)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
 	"millrace/client"
 )
@@ -54,7 +55,7 @@ func (w *world) showLogs() {
 	if w.cluster == nil {
 		return
 	}
-	for _, p := range append(w.cluster.Masters(), w.cluster.Workers()...) {
+	for _, p := range slices.Concat(w.cluster.Masters(), w.cluster.Workers(), w.mounts) {
 		fmt.Fprintf(os.Stderr, "the log of %s ends with:\n%s\n", p.Name, p.LogTail())
 	}
 }
@@ -92,7 +93,7 @@ func (w *world) rest(ctx context.Context) error {
 	if err := errors.Join(w.tally.checkFailOvers(), w.tally.checkSwitches()); err != nil {
 		return err
 	}
-	for _, p := range append(w.cluster.Workers(), w.cluster.Masters()...) {
+	for _, p := range slices.Concat(w.mounts, w.cluster.Workers(), w.cluster.Masters()) {
 		if err := p.Terminate(settle); err != nil {
 			return err
 		}

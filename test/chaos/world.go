@@ -60,6 +60,8 @@ type world struct {
 	empty              [2]string // two empty under-stores
 	history            *cluster.History
 	callers            [callers]*cluster.Caller
+	writers            []*writer
+	mounts             []*cluster.Process // of writers
 	tally              tally
 
 	// calm is held, for reading, while something is wrong, and for writing by
@@ -101,7 +103,10 @@ func build(ctx context.Context, o options) (w *world, err error) {
 	if err := w.fill(ctx, o); err != nil {
 		return w, err
 	}
-	return w, w.startCluster(ctx, binary, o.secure)
+	if err := w.startCluster(ctx, binary, o.secure); err != nil {
+		return w, err
+	}
+	return w, w.startWriters(ctx, o.writers, o.secure)
 }
 
 // findOut says what cannot be done here, and makes the network.
@@ -195,12 +200,12 @@ func (w *world) startCluster(ctx context.Context, binary string, secure bool) er
 	ctx, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
 	cfg := cluster.Config{
-		Binary: binary, Dir: w.dir, Masters: masters, Workers: workers, Cache: strconv.Itoa(cacheSize),
-		TierTOML: `probe_interval = "1s"`, Secure: secure,
+		Binary: binary, Dir: w.dir, Masters: masters, Workers: workers, Cache: strconv.Itoa(cacheSize + draftsSize),
+		WorkerTOML: fmt.Sprintf(`drafts_capacity = "%d"`, draftsSize), TierTOML: `probe_interval = "1s"`, Secure: secure,
 		Env: append(w.s3.Env(), "AWS_ENDPOINT_URL=http://"+w.link.address()),
 	}
 	if w.net != nil {
-		cfg.Host = w.net.Place
+		cfg.Host = w.place
 	}
 	var err error
 	if w.cluster, err = cluster.New(cfg); err != nil {
@@ -235,6 +240,15 @@ func (w *world) startCluster(ctx context.Context, binary string, secure bool) er
 	return nil
 }
 
+// place says where a process lives. Mounts are on this program's host, where it can see
+// them, each with a loopback address for its metrics.
+func (w *world) place(name string) hosts.Place {
+	if strings.HasPrefix(name, "mount-") {
+		return hosts.Place{Address: fmt.Sprint("127.0.1.", 1+len(w.mounts))}
+	}
+	return w.net.Place(name)
+}
+
 // makeDisks makes a disk for one worker that is little larger than its cache,
 // and such whose power can be cut for another worker and for a master.
 func (w *world) makeDisks(ctx context.Context) (err error) {
@@ -246,7 +260,7 @@ func (w *world) makeDisks(ctx context.Context) (err error) {
 		return nil
 	}
 	all := w.cluster.Workers()
-	if w.small, err = disk.NewSmall(all[0].CacheDir(), cacheSize+cacheSize/4); err != nil {
+	if w.small, err = disk.NewSmall(all[0].CacheDir(), (cacheSize+draftsSize)*5/4); err != nil {
 		return err
 	}
 	return errors.Join(w.makeImage(ctx, all[1]), w.makeImage(ctx, w.cluster.Masters()[masters-1]))

@@ -287,6 +287,7 @@ func TestUpgrade(t *testing.T) {
 	u.run(u.now, "ufs", "rm", again[2])
 	u.run(u.now, again...)
 	u.refused(u.now, set, "ufs-set", "master "+leader.Name+" runs an earlier version", "master "+others[1].Name+" runs an earlier version", "upgrade")
+	u.refusesWrites("master " + leader.Name)
 	u.status("earlier (2 masters, 2 workers", "way back", "open: nothing was used that the earlier version lacks")
 	u.replaceMaster(leader, u.now)
 	u.replaceMaster(others[1], u.now)
@@ -319,8 +320,10 @@ func TestUpgrade(t *testing.T) {
 	}
 	u.status("closed to versions that lack ufs-set", "ttl=30s")
 	for _, w := range u.Workers() {
+		u.refusesWrites("worker ")
 		u.replaceWorker(w, u.now)
 	}
+	u.writes()
 
 	leader, err = u.Leader(bounded(t))
 	must(t, err)

@@ -1,0 +1,102 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"millrace/client"
+	"millrace/internal/testenv"
+)
+
+// way is how a writer reaches the cluster.
+type way interface {
+	// write writes data at off and closes the file. Without keep the file begins empty.
+	write(ctx context.Context, path string, data []byte, off int64, keep bool) error
+	rename(ctx context.Context, from, to string) error
+	remove(ctx context.Context, path string) error
+}
+
+// startWriters makes n writers. Every second one has a mount of its own, where that can be.
+func (w *world) startWriters(ctx context.Context, n int, secure bool) error {
+	ctx, cancel := context.WithTimeout(ctx, settle)
+	defer cancel()
+	if _, err := w.s3.PutObject(ctx, bucket, written[1:]+"/first", strings.NewReader("a prefix is there by its objects")); err != nil {
+		return err
+	}
+	steps := [][]string{{"ufs", "add", written, "s3://" + bucket + written, "--ufs-opt", "write=through"}}
+	if secure {
+		steps = append(steps, []string{"access", "grant", "mounts", "write", written})
+	}
+	for _, args := range steps {
+		if _, err := w.cluster.Run(ctx, args...); err != nil {
+			return err
+		}
+	}
+	noFUSE := testenv.Fuse.Missing()
+	if noFUSE != nil {
+		w.log.Say("NO WRITERS ON MOUNTS: %v", noFUSE)
+	}
+	for i := range n {
+		r := &writer{name: fmt.Sprint("sdk-", i), way: bySDK{w.admin}, files: map[string][]version{}}
+		if i%2 == 1 && noFUSE == nil {
+			m, err := w.cluster.AddMount()
+			if err != nil {
+				return err
+			}
+			w.mounts = append(w.mounts, m)
+			if err := w.begin(ctx, m); err != nil {
+				return err
+			}
+			r.name, r.way = m.Name, byMount{m.Point()}
+		}
+		w.writers = append(w.writers, r)
+	}
+	return nil
+}
+
+type bySDK struct{ client *client.Client }
+
+func (s bySDK) write(ctx context.Context, path string, data []byte, off int64, keep bool) error {
+	f, err := s.client.OpenWriter(ctx, path, client.WriteOptions{Keep: keep})
+	if err != nil {
+		return err
+	}
+	defer f.Abort()
+	if _, err := f.WriteAt(data, off); err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+func (s bySDK) rename(ctx context.Context, from, to string) error {
+	_, err := s.client.Rename(ctx, from, to, client.RenameOptions{})
+	return err
+}
+
+func (s bySDK) remove(ctx context.Context, path string) error {
+	return s.client.Remove(ctx, path, client.RemoveOptions{})
+}
+
+type byMount struct{ point string }
+
+func (m byMount) write(_ context.Context, path string, data []byte, off int64, keep bool) error {
+	flags := os.O_WRONLY
+	if !keep {
+		flags |= os.O_CREATE | os.O_TRUNC
+	}
+	f, err := os.OpenFile(m.point+path, flags, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(data, off)
+	return errors.Join(err, f.Close())
+}
+
+func (m byMount) rename(_ context.Context, from, to string) error {
+	return os.Rename(m.point+from, m.point+to)
+}
+
+func (m byMount) remove(_ context.Context, path string) error { return os.Remove(m.point + path) }
