@@ -34,7 +34,11 @@ try {
   await cluster.run("load", "/images/labels.csv");
   const job = (await cluster.run("load", "/tables/events", "--bandwidth=2MiB", "--concurrency=3", "--detach")).trim();
   const page = await browser.newPage({ viewport: desktop, reducedMotion: "reduce" });
+  page.setDefaultTimeout(120_000);
+  await page.goto(cluster.url);
+  await page.getByRole("button", { name: "1 min" }).click();
   await train();
+  await page.screenshot({ path: file });
 
   const pages = {
     overview: "",
@@ -46,12 +50,8 @@ try {
     mounts: "mounts",
   };
   for (const [name, address] of Object.entries(pages)) {
-    await page.goto(`${cluster.url}/?${name}#/${address}`);
+    if (address) await page.goto(`${cluster.url}/?${name}#/${address}`);
     await page.getByRole("status", { name: "Loading" }).first().waitFor({ state: "detached" });
-    if (name === "overview") {
-      await page.getByRole("button", { name: "1 min" }).click();
-      await page.screenshot({ path: file });
-    }
     for (const screen of [desktop, phone]) {
       await page.setViewportSize(screen);
       // As high as the page, so that a phone's sections stand at its end.
