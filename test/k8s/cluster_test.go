@@ -76,7 +76,7 @@ func TestCluster(t *testing.T) {
 	o.follow("Make certificates")
 	o.step("Install with TLS and a StatefulSet of workers, and upgrade that")
 	const values = " millrace etc/helm -f values.yaml -f values-results.yaml -f values-stateful.yaml -f values-secure.yaml" +
-		" --set worker.resources.requests.cpu=250m --wait"
+		" --set worker.resources.requests.cpu=250m --wait=legacy"
 	o.run("helm -n millrace install"+values, millrace+"access ls | grep training")
 	o.run("! millrace ls / --masters $(" + kube + "get service millrace-master -o jsonpath={.spec.clusterIP}):7760")
 	o.startReader("direct", uncached, "iflag=direct")
