@@ -66,7 +66,7 @@ func (c *serverConn) receiveWrite(ctx context.Context, r *request) error {
 
 // write answers WRITE.
 func (r *request) write() error {
-	head, data, err := parseWrite(r.received[:r.head.Length])
+	head, data, err := parseWrite(r.received[:r.head.Length], summed(r.conn.nc))
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,13 @@ func (r *request) write() error {
 	return r.Write(answer)
 }
 
-func parseWrite(b []byte) (head, data []byte, err error) {
+// summed reports whether WRITEs have a checksum: a Unix socket damages nothing.
+func summed(nc net.Conn) bool {
+	_, local := nc.(*net.UnixConn)
+	return !local
+}
+
+func parseWrite(b []byte, summed bool) (head, data []byte, err error) {
 	if len(b) < writePrefix {
 		return nil, nil, errs.E(errs.Invalid, "write", "", fmt.Errorf("a payload of %d bytes", len(b)))
 	}
@@ -86,7 +92,7 @@ func parseWrite(b []byte) (head, data []byte, err error) {
 	switch {
 	case n > min(len(b), MaxWriteHead) || len(b)-n > MaxWriteData:
 		return nil, nil, errs.E(errs.Invalid, "write", "", fmt.Errorf("a head of %d bytes in %d", n, len(b)))
-	case block.Checksum(b) != crc:
+	case summed && block.Checksum(b) != crc:
 		return nil, nil, errs.E(errs.Corrupt, "write", "", errors.New("the bytes were damaged on their way"))
 	}
 	return b[:n], b[n:], nil
@@ -104,8 +110,12 @@ func (c *Conn) Write(ctx context.Context, head, data, room []byte) ([]byte, erro
 	if err := errors.Join(inRange("the length of the head", len(head), 0, MaxWriteHead), inRange("the length of the data", len(data), 0, MaxWriteData)); err != nil {
 		return nil, errs.E(errs.Invalid, op, c.addr, err)
 	}
+	var crc uint32
+	if summed(c.nc) {
+		crc = block.UpdateChecksum(block.Checksum(head), data)
+	}
 	payload := binary.LittleEndian.AppendUint32(make([]byte, 0, writePrefix+len(head)), uint32(len(head)))
-	payload = binary.LittleEndian.AppendUint32(payload, block.UpdateChecksum(block.Checksum(head), data))
+	payload = binary.LittleEndian.AppendUint32(payload, crc)
 	payload = append(payload, head...)
 
 	k := c.newCall()

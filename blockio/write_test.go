@@ -57,7 +57,7 @@ func FuzzParseWrite(f *testing.F) {
 		f.Add(slices.Concat(prefix, []byte(rest)))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		head, data, err := parseWrite(b)
+		head, data, err := parseWrite(b, true)
 		if err == nil && block.Checksum(slices.Concat(head, data)) != binary.LittleEndian.Uint32(b[4:]) {
 			t.Errorf("%x was taken", b)
 		}

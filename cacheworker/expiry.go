@@ -122,7 +122,7 @@ func (f *fetcher) stat(ctx context.Context, file tier.File) (ufs.Info, error) {
 	defer cancel()
 	var info ufs.Info
 	done := make(chan error, 1)
-	f.crew.do(func() {
+	f.crew.Do(func() {
 		m, release, err := f.mounts.use(ctx, file.MountID)
 		if err != nil {
 			done <- errs.E(errs.Unavailable, "", "", errors.New(err.Error())) // its kind says nothing of the file

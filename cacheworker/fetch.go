@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"millrace/block"
+	"millrace/internal/crew"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
 	"millrace/internal/wait"
@@ -32,7 +33,7 @@ type fetcher struct {
 	times     fetchTimes
 	log       *slog.Logger
 
-	crew *crew // flies
+	crew *crew.Crew // flies
 
 	mu      sync.Mutex
 	stopped bool
@@ -44,7 +45,7 @@ type fetcher struct {
 func newFetcher(cfg Config, store *tier.Store, mounts *mountTable, placed *ownership, c *counters, log *slog.Logger) *fetcher {
 	return &fetcher{
 		tier: store, mounts: mounts, placed: placed, inflight: newGate(int64(cfg.MaxInflightBytes)), fetchSize: int64(cfg.FetchSize),
-		counters: c, times: newFetchTimes(), log: log, crew: newCrew(cfg.FetchConcurrency),
+		counters: c, times: newFetchTimes(), log: log, crew: crew.New(cfg.FetchConcurrency),
 		flights: make(map[block.FileID][]*flight), loose: make(map[block.FileID][]*looseBytes),
 		rooms: make(map[block.FileID][]*loadRoom), lanes: newLanes(cfg.FetchConcurrency, int64(cfg.MaxInflightBytes)),
 	}
@@ -152,7 +153,7 @@ func (f *fetcher) join(ctx context.Context, t *block.Ticket, h *tier.Handle, pag
 	fl.replica, fl.room = h.Replica(), room
 	fl.explain(ctx, u)
 	f.flights[t.FileID] = append(f.flights[t.FileID], fl)
-	f.crew.do(func() { f.fly(fctx, t, fl) })
+	f.crew.Do(func() { f.fly(fctx, t, fl) })
 	return fl, nil
 }
 
@@ -363,5 +364,6 @@ func (f *fetcher) stop(patience time.Duration) bool {
 		}
 	}
 	f.mu.Unlock()
-	return f.crew.stop(patience)
+	f.crew.Stop()
+	return waitFor(f.crew, patience)
 }

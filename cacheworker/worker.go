@@ -284,6 +284,24 @@ func (w *Worker) Run(ctx context.Context) error {
 // stopPatience bounds each of the last steps of a stop.
 const stopPatience = 2 * time.Second
 
+// waitFor reports whether the group came to its end within d. If it did not,
+// a goroutine goes on waiting for it.
+func waitFor(g interface{ Wait() }, d time.Duration) bool {
+	ended := make(chan struct{})
+	go func() {
+		g.Wait()
+		close(ended)
+	}()
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-ended:
+		return true
+	case <-t.C:
+		return false
+	}
+}
+
 // stopRPCs lets calls end by themselves for as long as requests may, and cuts
 // off the rest.
 func (w *Worker) stopRPCs(s *grpc.Server) {

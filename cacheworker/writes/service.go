@@ -19,6 +19,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/durable"
+	"millrace/internal/crew"
 	"millrace/internal/errs"
 	"millrace/internal/wait"
 	"millrace/ufs"
@@ -117,7 +118,7 @@ type Service struct {
 	buffers  sync.Pool    // *[blockio.MaxWriteData]byte
 	inMemory atomic.Int32 // those that are in use
 	freeing  atomic.Int32 // drafts that are about to give their room back
-	running  sync.WaitGroup
+	running  *crew.Crew
 
 	mu       sync.Mutex
 	stopped  bool
@@ -130,7 +131,7 @@ type Service struct {
 // made no progress for stall.
 func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, reg prometheus.Registerer) (*Service, error) {
 	s := &Service{
-		host: host, stall: stall, log: log, teller: newTeller(host.Committed),
+		host: host, stall: stall, log: log, teller: newTeller(host.Committed), running: crew.New(uploadsPerStore),
 		buffers: sync.Pool{New: func() any { return new([blockio.MaxWriteData]byte) }},
 		drafts:  make(map[string]*draft), turns: make(map[uint64]chan struct{}),
 	}
@@ -150,8 +151,8 @@ func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, 
 
 // Run looks after the drafts until ctx ends, and then leaves them to the next run.
 func (s *Service) Run(ctx context.Context) {
-	s.running.Go(func() { s.teller.run(ctx) })
-	s.running.Go(func() {
+	s.running.Do(func() { s.teller.run(ctx) })
+	s.running.Do(func() {
 		for _, d := range s.all() {
 			d.tidy(ctx)
 		}
@@ -167,6 +168,7 @@ func (s *Service) Run(ctx context.Context) {
 	for _, d := range s.all() {
 		d.cancel(errStopping)
 	}
+	s.running.Stop()
 	s.running.Wait()
 	for _, d := range s.all() {
 		d.close()
@@ -184,7 +186,7 @@ func (s *Service) start(f func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.stopped {
-		s.running.Go(f)
+		s.running.Do(f)
 	}
 	return !s.stopped
 }
