@@ -56,7 +56,7 @@ func TestWriterAgainstAModel(t *testing.T) {
 		}
 		must(t, f.Close())
 	}
-	w.awaitUploads(t, 0)
+	w.leavesNoUpload(t)
 }
 
 func TestAppendSendsTheLastPartAlone(t *testing.T) {
