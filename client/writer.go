@@ -261,7 +261,7 @@ func (w *Writer) end(why error) error {
 	_ = w.await() // the first error counts
 	w.dropChunk()
 	if d := w.draft.Swap(nil); d != nil {
-		d.tell(context.WithoutCancel(w.life), api.DraftOp_DRAFT_OP_DISCARD)
+		d.discard(w.life)
 	}
 	w.unreserve()
 	w.c.writers.leave(w)

@@ -191,12 +191,12 @@ func (w *Writer) copyBase() {
 
 func (w *Writer) unreserve() {
 	if r := w.reserved.Swap(nil); r != nil {
-		w.giveUp(r)
+		w.giveUp(w.life, r)
 	}
 }
 
-func (w *Writer) giveUp(r *reservation) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.life), tellFor)
+func (w *Writer) giveUp(ctx context.Context, r *reservation) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tellFor)
 	defer cancel()
 	_ = w.c.unreserve(ctx, r.path, r.holder) // it ends by itself within a minute
 }
@@ -211,7 +211,7 @@ func (w *Writer) keep(ctx context.Context) {
 		defer cancel()
 		_, _, err := w.c.openWrite(ctx, r.path, r.holder, false) // without it, the commit's condition decides
 		if err == nil && w.reserved.Load() == nil {
-			w.giveUp(r)
+			w.giveUp(ctx, r)
 		}
 	}
 }

@@ -92,6 +92,11 @@ func (d *draft) tell(ctx context.Context, op api.DraftOp) {
 	}
 }
 
+// discard has the worker drop the draft, also after the end of ctx.
+func (d *draft) discard(ctx context.Context) {
+	d.tell(context.WithoutCancel(ctx), api.DraftOp_DRAFT_OP_DISCARD)
+}
+
 // try sends a request once, and waits for its answer until a time. A commit is wanted
 // until another.
 func (d *draft) try(ctx context.Context, r *api.DraftRequest, data []byte, until, wanted time.Time) (*api.DraftReply, error) {

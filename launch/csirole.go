@@ -5,8 +5,6 @@ import (
 	"net"
 	"os"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"millrace/client"
 	"millrace/csi"
 	"millrace/csi/mounter"
@@ -94,11 +92,11 @@ func (n *node) serveSocket(ctx context.Context, what, path, flag string, serve f
 }
 
 // startCSIOps comes last in a process of the CSI driver, which is ready from then on.
-func (n *node) startCSIOps(ctx context.Context, address string, through security.Transport, metrics prometheus.Gatherer) error {
+func (n *node) startCSIOps(ctx context.Context, address string, through security.Transport, metrics *daemon.Registry) error {
 	l, err := n.listen(ctx, csiRole, "http", daemon.Endpoint{What: "the driver's HTTP", Setting: "--http-listen", Network: "tcp", Address: address})
 	if err != nil {
 		return err
 	}
-	n.group.Start(ctx, "CSI HTTP", daemon.NewOpsServer(l, through, metrics, func() error { return nil }, n.log).Run)
+	n.group.Start(ctx, "CSI HTTP", n.opsServer(csiRole, l, through, metrics, func() error { return nil }).Run)
 	return nil
 }

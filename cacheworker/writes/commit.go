@@ -179,7 +179,7 @@ func (d *draft) replace(ctx context.Context, s store, r request, c *content) (uf
 		case uploadLost && uploads == maxUploads:
 			return info, failed
 		case uploadLost:
-			d.parts.abort()
+			d.parts.abort(ctx)
 			uploads++
 		}
 		over = info.Tag

@@ -159,8 +159,8 @@ func (d *draft) end(last func() outcome) bool {
 			return // the writer asks the next run
 		}
 		d.cancel(durable.ErrLost)
-		d.tidy(context.WithoutCancel(d.life))
-		d.parts.abort()
+		d.tidy(d.life)
+		d.parts.abort(d.life)
 		d.mu.Lock()
 		d.remove()
 		d.mu.Unlock()
@@ -218,7 +218,7 @@ func (d *draft) tidy(ctx context.Context) {
 }
 
 func (d *draft) abandon(ctx context.Context, n note) {
-	ctx, cancel := context.WithTimeout(ctx, tidyFor)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyFor)
 	defer cancel()
 	left := ufs.Upload{Draft: ufs.Draft{Path: string(n.Path), ID: d.id}, ID: n.Upload}
 	err := d.s.withStore(ctx, n.Mount, func(s store) error {

@@ -165,7 +165,7 @@ func (p *parts) send(ctx context.Context, s store, r request, c *content, x *par
 func (p *parts) complete(ctx context.Context, s store, r request, c *content, over string) (ufs.Info, error) {
 	p.senders.Wait()
 	if p.upload.Draft.Path != r.to.Path || p.mount != r.to.Mount.GetId() || !c.plain() && !r.GetHold() {
-		p.abort() // what was sent early is not of this file
+		p.abort(ctx) // what was sent early is not of this file
 	}
 	var all []*part
 	g, together := errgroup.WithContext(ctx)
@@ -196,10 +196,10 @@ func (p *parts) complete(ctx context.Context, s store, r request, c *content, ov
 }
 
 // abort gives the upload up. Nothing is written any more.
-func (p *parts) abort() {
+func (p *parts) abort(ctx context.Context) {
 	p.senders.Wait()
 	if p.upload.ID != "" {
-		p.d.abandon(context.WithoutCancel(p.d.life), note{p.mount, []byte(p.upload.Draft.Path), p.upload.ID})
+		p.d.abandon(ctx, note{p.mount, []byte(p.upload.Draft.Path), p.upload.ID})
 	}
 	p.upload, p.known = ufs.Upload{}, nil
 }

@@ -154,7 +154,9 @@ func (s *Service) Run(ctx context.Context) {
 	s.running.Do(func() { s.teller.run(ctx) })
 	s.running.Do(func() {
 		for _, d := range s.all() {
-			d.tidy(ctx)
+			if ctx.Err() == nil {
+				d.tidy(ctx)
+			}
 		}
 	})
 	for wait.For(ctx, time.Second) == nil {

@@ -8,8 +8,8 @@ import (
 func (d *doctor) checkCluster(ctx context.Context) {
 	c := d.settings.Checks(d.settings.ClientConfig(d.settings.Cluster.Masters, build().Version, d.security))
 	c.Probe = true
-	c.LocalGRPC, _ = d.localAddress("master", "grpc")
-	c.LocalHTTP, _ = d.localAddress("master", "http")
+	c.LocalGRPC = d.localAddress("master", "grpc")
+	c.LocalHTTP = d.localAddress("master", "http")
 	if c.LocalGRPC != "" && !d.told {
 		c.Client.Masters = []string{c.LocalGRPC}
 	}

@@ -158,13 +158,13 @@ func (d *doctor) mountAddress(p fuse.Place) (string, bool) {
 
 // localAddress finds where a role of this host answers: of an `up`, or of a
 // process with a data directory of the configuration.
-func (d *doctor) localAddress(role, name string) (string, bool) {
+func (d *doctor) localAddress(role, name string) string {
 	for _, dir := range append(slices.Clone(d.dataDirs), d.settings.Master.DataDir) {
 		if address, ok := addressIn(dir, role, name); ok {
-			return address, true
+			return address
 		}
 	}
-	return "", false
+	return ""
 }
 
 // addressIn reads an address from a data directory's addresses.json.

@@ -86,7 +86,7 @@ func (t *topWatch) run(ctx context.Context, interval time.Duration, count int, s
 			return errors.Join(err, f.err)
 		}
 	}
-	return nil
+	return nil //nolint:nilerr // it was told to stop
 }
 
 func (t *topWatch) next(ctx context.Context) *topFrame {

@@ -1,45 +1,34 @@
 package local
 
-import "millrace/internal/errs"
+import (
+	"cmp"
+
+	"millrace/internal/errs"
+)
 
 // kindOf translates the kind of an error into the protocol's word.
 func kindOf(err error) string {
-	switch errs.KindOf(err) {
-	case errs.NotFound:
-		return "not_found"
-	case errs.Exists:
-		return "exists"
-	case errs.IsDir:
-		return "is_dir"
-	case errs.NotDir:
-		return "not_dir"
-	case errs.NotEmpty:
-		return "not_empty"
-	case errs.Stale:
-		return "stale"
-	case errs.Invalid:
-		return "invalid"
-	case errs.Unsupported:
-		return "unsupported"
-	case errs.Permission:
-		return "permission"
-	case errs.ReadOnly:
-		return "read_only"
-	case errs.Unavailable, errs.NotLeader, errs.NotCached, errs.Canceled: // canceled: the gateway ends
-		return "unavailable"
-	case errs.Throttled:
-		return "throttled"
-	case errs.Timeout:
-		return "timeout"
-	case errs.Busy:
-		return "busy"
-	case errs.NoSpace:
-		return "no_space"
-	case errs.Corrupt:
-		return "corrupt"
-	case errs.CrossStore:
-		return "cross_store"
-	default:
-		return "internal"
+	words := map[errs.Kind]string{
+		errs.NotFound:    "not_found",
+		errs.Exists:      "exists",
+		errs.IsDir:       "is_dir",
+		errs.NotDir:      "not_dir",
+		errs.NotEmpty:    "not_empty",
+		errs.Stale:       "stale",
+		errs.Invalid:     "invalid",
+		errs.Unsupported: "unsupported",
+		errs.Permission:  "permission",
+		errs.ReadOnly:    "read_only",
+		errs.Unavailable: "unavailable",
+		errs.NotLeader:   "unavailable",
+		errs.NotCached:   "unavailable",
+		errs.Canceled:    "unavailable", // the gateway ends
+		errs.Throttled:   "throttled",
+		errs.Timeout:     "timeout",
+		errs.Busy:        "busy",
+		errs.NoSpace:     "no_space",
+		errs.Corrupt:     "corrupt",
+		errs.CrossStore:  "cross_store",
 	}
+	return cmp.Or(words[errs.KindOf(err)], "internal")
 }

@@ -131,7 +131,7 @@ func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 	case r.Level >= slog.LevelWarn:
 		h.log.warnings.Add(1)
 	}
-	if !h.Enabled(ctx, slog.LevelDebug) && h.log.repeats.hold(h, r) { //nolint:contextcheck // counts are printed later
+	if !h.Enabled(ctx, slog.LevelDebug) && h.log.repeats.hold(h, r) {
 		return nil
 	}
 	return h.out.Handle(ctx, r)

@@ -110,7 +110,7 @@ func (w *world) write(ctx context.Context, r *writer, rng *rand.Rand) error {
 			return err
 		}
 	}
-	return nil
+	return nil //nolint:nilerr // it was told to stop
 }
 
 // stored reads an object by a plain client, past all faults.

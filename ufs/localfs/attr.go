@@ -173,7 +173,7 @@ func (n node) stamp(id string) { _ = unix.Setxattr(n.path(), ufs.DraftXattr, []b
 func (n node) flush() error {
 	fd, err := unix.Open(n.path(), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil //nolint:nilerr // a link, or a file that this user may not read
+		return nil // a link, or a file that this user may not read
 	}
 	defer node(fd).close()
 	return flush(fd)

@@ -1,6 +1,7 @@
 package localfs
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -206,7 +207,7 @@ func (s *Store) fill(ctx context.Context, t *temp, body io.ReaderAt, size int64)
 	return nil
 }
 
-func isZero(p []byte) bool { return p[0] == 0 && string(p[1:]) == string(p[:len(p)-1]) }
+func isZero(p []byte) bool { return p[0] == 0 && bytes.Equal(p[1:], p[:len(p)-1]) }
 
 // Current implements ufs.Writer.
 func (s *Store) Current(ctx context.Context, path string) (ufs.Info, string, error) {

@@ -182,8 +182,8 @@ func (s *Store) uploadPartCopy(ctx context.Context, u ufs.Upload, number int, fr
 
 func (s *Store) completeUpload(ctx context.Context, u ufs.Upload, receipts []string, size int64, conditions http.Header) (written, error) {
 	parts := make([]types.CompletedPart, len(receipts))
-	for i := range parts {
-		parts[i] = types.CompletedPart{PartNumber: aws.Int32(int32(i + 1)), ETag: &receipts[i]}
+	for i, receipt := range receipts {
+		parts[i] = types.CompletedPart{PartNumber: aws.Int32(int32(i + 1)), ETag: &receipt}
 	}
 	out, err := s.client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
 		Bucket: &s.bucket, Key: aws.String(s.key(u.Draft.Path)), RequestPayer: s.payer,
