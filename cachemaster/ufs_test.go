@@ -116,7 +116,10 @@ func TestStoreIsOpenedOnce(t *testing.T) {
 func TestGenericOptions(t *testing.T) {
 	t.Parallel()
 	c := start(t, t.TempDir(), map[string]*memufs.Store{"s": memufs.New(nil)}, testConfig())
-	values := map[string]string{ufs.OptionFreshness: "never", ufs.OptionTTL: "5s", ufs.OptionSyncInterval: "1h", ufs.OptionVerify: ufs.VerifyAlways, ufs.OptionPlacement: ufs.PlacementSpread}
+	values := map[string]string{
+		ufs.OptionFreshness: "never", ufs.OptionTTL: "5s", ufs.OptionSyncInterval: "1h", ufs.OptionVerify: ufs.VerifyAlways, ufs.OptionPlacement: ufs.PlacementSpread,
+		ufs.OptionWrite: ufs.WriteNever,
+	}
 	for _, key := range ufs.GenericOptions() {
 		value, ok := values[key]
 		if !ok {

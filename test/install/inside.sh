@@ -2,25 +2,30 @@
 # Installs, uses, upgrades and removes the packages. run.sh starts it in a system of its own.
 set -euo pipefail
 test -d /test/old
+export HOME=/root
 
 run() {
 	echo "\$ $1"
-	timeout 2m bash -euo pipefail -c "$1" || { journalctl --no-pager --lines 60; exit 1; }
+	timeout 2m bash -euo pipefail -c "$1" || { journalctl --no-pager --lines 20; exit 1; }
 }
 
-mkdir -p /srv/data /srv/out /etc/systemd/system/millrace@.service.d
+dropins=/etc/systemd/system/millrace@.service.d
+mkdir -p /srv/data /srv/out $dropins
 head -c 20M /dev/urandom >/srv/data/shard
-printf '[Service]\nReadWritePaths=/srv/out\n' >/etc/systemd/system/millrace@.service.d/out.conf
+printf '[Service]\nReadWritePaths=/srv/out\n' >$dropins/out.conf
 
 life() {
 	local kind=$1 install=$2 remove=$3
 	echo "=== $kind: the first release"
+	printf '[Service]\nType=exec\n' >$dropins/old.conf # it does not tell systemd that it is ready
 	run "$install /test/old/*.$kind"
 	run 'systemctl enable --now millrace@master millrace@worker'
+	run 'until millrace status | grep "serves reads *yes"; do sleep 1; done'
 	run 'millrace ufs add / file:///srv/data'
 	run 'millrace load /'
 
 	echo "=== $kind: the upgrade keeps the cache"
+	rm $dropins/old.conf
 	run "$install /test/new/*.$kind"
 	run "systemctl try-restart 'millrace@*'"
 	run 'systemctl enable --now millrace@gateway'

@@ -30,13 +30,13 @@ ExecStart=/test/inside.sh
 StandardOutput=file:/test/transcript
 UNIT
 timeout 15m systemd-nspawn --quiet --directory "$root" --boot --private-network --register=no --keep-unit \
-	--link-journal=no --bind /dev/fuse --console=passive systemd.unit=inside.service || true
+	--link-journal=no --bind /dev/fuse --console=passive systemd.unit=inside.service &>"$work/boot" || tail "$work/boot"
 cat "$root/test/transcript"
 test -e "$root/test/passed"
 
 echo '=== the image'
 buildah() { command buildah --root "$work/images" --runroot "$work/run" --storage-driver vfs "$@"; }
-buildah build --quiet --isolation chroot --tag millrace .
+buildah build --quiet --isolation chroot --build-arg TARGETARCH="$arch" --tag millrace .
 image=$(buildah mount "$(buildah from --pull=never millrace)")
 mkdir "$image"/{proc,data}
 echo 'read in the image' >"$image/data/f"

@@ -73,7 +73,8 @@ func configFile(t *testing.T, text string) string {
 	return name
 }
 
-// Each sync and close is an upload, so they are one operation in some thousands.
+// Each sync and close is an upload, so they are one operation in some thousands. A mapping
+// reads much of the file, so they are one in twenty.
 const fsxConfig = `nomsyncafterwrite = true
 [opsize]
 max = 16384
@@ -81,15 +82,15 @@ max = 16384
 read = 10
 write = 10
 truncate = 1
-mapread = %[1]d
-mapwrite = %[1]d
+mapread = %[1]g
+mapwrite = %[1]g
 close_open = 0.005
 fsync = 0.005
 `
 
 func TestFsx(t *testing.T) {
 	onEachKind(t, func(t *testing.T, _, dir string) {
-		for name, mapped := range map[string]int{"plain": 0, "mmap": 3} {
+		for name, mapped := range map[string]float64{"plain": 0, "mmap": 0.5} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				out, err := exec.CommandContext(t.Context(), "fsx", "-N", fmt.Sprint(*operations), "-P", t.TempDir(),
