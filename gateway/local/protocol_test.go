@@ -112,7 +112,7 @@ func TestErrors(t *testing.T) {
 		q    m
 		want string
 	}{
-		{m{"op": "write"}, "unsupported"},
+		{m{"op": "no_such_op"}, "unsupported"},
 		{m{}, "unsupported"},
 		{m{"op": "stat", "path": "/none"}, "not_found"},
 		{m{"op": "stat", "path": "none"}, "invalid"},
