@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"millrace/api"
+	"millrace/cachemaster/fsm"
 	"millrace/block"
 )
 
 // TestActivity: only what was read while the master looked on is counted, and that once.
 func TestActivity(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
-	m := newMembership(testConfig(), func() time.Time { return now }, nil, nil)
+	m := newMembership(testConfig(), func() time.Time { return now }, func() *fsm.State { return &fsm.State{} }, nil)
 	worker := func(epoch uint64, served int64) error {
 		return m.hear(&api.HeartbeatRequest{WorkerId: "w", StartEpoch: epoch, Counters: &api.Counters{BytesServed: served}})
 	}

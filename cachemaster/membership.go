@@ -42,6 +42,7 @@ type membership struct {
 	mu      sync.Mutex
 	members map[string]*member
 	clients map[string]*clientReport
+	hearing bool // a heartbeat has come since this master's start
 
 	activity activity
 }
@@ -50,6 +51,7 @@ type membership struct {
 type member struct {
 	heard          time.Time // the last heartbeat, or when this master first saw it in the registry
 	epoch          uint64    // 0: no heartbeat yet
+	due            time.Time // of its first heartbeat, if it was registered before this master heard any
 	addresses      *api.WorkerAddresses
 	tiers          []*api.Tier
 	counters       *api.Counters
@@ -105,6 +107,16 @@ func (m *membership) stateOf(w *member) string {
 	default:
 		return stateLive
 	}
+}
+
+// toldOf is stateOf for clients. The first heartbeats reach a master that has just started
+// one by one. If it called the later workers suspect meanwhile, clients would turn to the
+// earlier ones, and these would fetch again what the others have.
+func (m *membership) toldOf(w *member) string {
+	if w.epoch == 0 && m.now().Before(w.due) {
+		return stateLive
+	}
+	return m.stateOf(w)
 }
 
 // heartbeat takes a worker's heartbeat in and says what the worker lacks.
@@ -165,9 +177,23 @@ func (m *membership) isCurrent(st *fsm.State, known fsm.Worker, r *api.Heartbeat
 	return st.WholeFileLimit == fsm.WholeFileLimit(st.Workers, int64(m.cfg.WholeFileLimit))
 }
 
+// expectAll gives every registered worker its time for a first heartbeat. The lock is held.
+func (m *membership) expectAll() {
+	for id := range m.state().Workers {
+		w := m.of(id)
+		w.due = m.now().Add(m.cfg.SuspectAfter.Std())
+		w.state = m.toldOf(w)
+	}
+	m.change.notify()
+}
+
 func (m *membership) hear(r *api.HeartbeatRequest) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if !m.hearing {
+		m.hearing = true
+		m.expectAll()
+	}
 	w := m.of(r.GetWorkerId())
 	if r.GetStartEpoch() < w.epoch && m.stateOf(w) == stateLive {
 		return errs.E(errs.Busy, "heartbeat", r.GetWorkerId(), errors.New("a worker of this ID that was started later is alive")).
@@ -205,7 +231,7 @@ func (m *membership) tick() {
 	changed := false
 	for id := range st.Workers {
 		w := m.of(id)
-		state := m.stateOf(w)
+		state := m.toldOf(w)
 		if state == w.state {
 			continue
 		}
@@ -266,14 +292,19 @@ func (m *membership) run(ctx context.Context) {
 }
 
 // workers describes the registered workers, in the order of their IDs.
-func (m *membership) workers() []*api.WorkerInfo {
+func (m *membership) workers() []*api.WorkerInfo { return m.describe(m.stateOf) }
+
+// forClients is workers for those who choose a worker to read from.
+func (m *membership) forClients() []*api.WorkerInfo { return m.describe(m.toldOf) }
+
+func (m *membership) describe(stateOf func(*member) string) []*api.WorkerInfo {
 	st := m.state()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	infos := make([]*api.WorkerInfo, 0, len(st.Workers))
 	for id, reg := range st.Workers {
 		w := m.of(id)
-		info := &api.WorkerInfo{Id: id, State: m.stateOf(w), Tiers: w.tiers, Addresses: w.addresses, Version: w.build.GetVersion()}
+		info := &api.WorkerInfo{Id: id, State: stateOf(w), Tiers: w.tiers, Addresses: w.addresses, Version: w.build.GetVersion()}
 		if reg.Draining && info.GetState() == stateLive {
 			info.State = stateDraining
 		}

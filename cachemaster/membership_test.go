@@ -114,9 +114,14 @@ func TestMembership(t *testing.T) {
 	if !status().GetServing() {
 		t.Error("not serving with a live worker that has the mount table")
 	}
-	watched("w1 is live", func(m *api.Membership) bool {
-		return len(m.GetWorkers()) == 2 && m.GetWorkers()[0].GetState() == stateLive && m.GetMountsVersion() == 1
+	// Clients are not to turn to w1 only because its heartbeat came first.
+	watched("both are live", func(m *api.Membership) bool {
+		w := m.GetWorkers()
+		return len(w) == 2 && w[0].GetState() == stateLive && w[1].GetState() == stateLive && m.GetMountsVersion() == 1
 	})
+	if s := c.workerState(t, "w2"); s != stateSuspect {
+		t.Errorf("to the master itself, w2 is %s before its first heartbeat", s)
+	}
 
 	for _, id := range []string{"c1", "c2"} {
 		if _, err := c.status.ReportClient(ctx, &api.ReportClientRequest{ClientId: id, Counters: &api.Counters{PageHits: 10, OpensCopy: 1}}); err != nil {
@@ -129,7 +134,9 @@ func TestMembership(t *testing.T) {
 
 	c.blocks(t, "w1", 5)
 	c.clock.advance(3 * time.Second)
-	watched("w1 is suspect", func(m *api.Membership) bool { return m.GetWorkers()[0].GetState() == stateSuspect })
+	watched("both are suspect", func(m *api.Membership) bool {
+		return m.GetWorkers()[0].GetState() == stateSuspect && m.GetWorkers()[1].GetState() == stateSuspect
+	})
 	if status().GetServing() {
 		t.Error("serving without a live worker")
 	}

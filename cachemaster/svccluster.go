@@ -94,7 +94,7 @@ func (s *clusterService) Watch(_ *api.WatchRequest, stream grpc.ServerStreamingS
 		hot, valid := s.m.members.hot.proto()
 		err := stream.Send(&api.Membership{
 			ClusterId: st.ClusterID, Placement: placementProto(st),
-			Workers: s.m.members.workers(), MountsVersion: st.MountsVersion,
+			Workers: s.m.members.forClients(), MountsVersion: st.MountsVersion,
 			Hot: hot, HotValidMs: valid.Milliseconds(),
 		})
 		if err != nil {

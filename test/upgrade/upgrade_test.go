@@ -160,10 +160,29 @@ func (u *trip) replaceMaster(p *cluster.Process, binary string) {
 		}
 		return err
 	}))
+	if binary == u.released {
+		// Until a master of the release has heard all workers, it sends readers to those that it
+		// has heard, which fetch what they lack.
+		u.awaitHeartbeats(p)
+		u.readers.more()
+		before = u.fetched()
+	}
 	u.works(binary)
 	if after := u.fetched(); after != before {
 		u.t.Errorf("workers fetched %v bytes again while %s was replaced", after-before, p.Name)
 	}
+}
+
+// awaitHeartbeats waits until all workers are live to a master.
+func (u *trip) awaitHeartbeats(p *cluster.Process) {
+	u.t.Helper()
+	must(u.t, cluster.Until(bounded(u.t), func() error {
+		n, err := p.Metric(u.t.Context(), `millrace_master_workers{state="live"}`)
+		if err == nil && int(n) != len(u.Workers()) {
+			err = fmt.Errorf("%s has heard %v workers", p.Name, n)
+		}
+		return err
+	}))
 }
 
 // replaceWorker does so with a worker, which must still have all that it cached.
