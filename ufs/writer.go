@@ -49,6 +49,8 @@ type Draft struct {
 	// Headers are kept by object stores: "content-type", "x-amz-meta-NAME" and their
 	// like, in lower case.
 	Headers map[string]string
+	// Amends says that it is a change of the version that it replaces, whose headers it keeps.
+	Amends bool
 }
 
 // Absent stands in place of a tag for the condition that there is no such file.

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"millrace/internal/earlyanswer"
 )
 
 // The operations that a CountingProxy tells apart.
@@ -106,7 +108,7 @@ func LaunchProxy(ctx context.Context, upstream string) (*CountingProxy, error) {
 		ended:    make(chan struct{}),
 		transport: &http.Transport{
 			MaxIdleConns: proxyConns, MaxIdleConnsPerHost: proxyConns,
-			DisableCompression: true,
+			DisableCompression: true, DialContext: earlyanswer.Dial(new(net.Dialer).DialContext),
 		},
 	}
 	quiet := slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // clients that go away in mid-answer are no news

@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/block"
+	"millrace/internal/earlyanswer"
 	"millrace/internal/errs"
 	"millrace/internal/testenv"
 	"millrace/ufs"
@@ -326,7 +327,7 @@ func TestConnectionsAreProbed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	raw, err := conn.(*bulkConn).Conn.(*net.TCPConn).SyscallConn()
+	raw, err := conn.(*bulkConn).Conn.(earlyanswer.Conn).Conn.(*net.TCPConn).SyscallConn()
 	if err != nil {
 		t.Fatal(err)
 	}

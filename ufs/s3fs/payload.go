@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"sync"
 
+	"millrace/internal/earlyanswer"
 	"millrace/ufs"
 	"millrace/ufs/ufslimit"
 )
@@ -194,11 +195,11 @@ type sender struct {
 	frames  frames
 }
 
-// newSender also has the connections of next write whole frames.
+// newSender also has the connections of next write whole frames, and hear early refusals.
 func newSender(next *http.Transport, limiter *ufslimit.Limiter) *sender {
 	s := &sender{next: next, patient: next.Clone(), limiter: limiter}
 	s.patient.ResponseHeaderTimeout = copyTimeout
-	dial := next.DialContext
+	dial := earlyanswer.Dial(next.DialContext)
 	next.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := dial(ctx, network, address)
 		if err != nil {

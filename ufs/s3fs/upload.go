@@ -37,7 +37,7 @@ var _ ufs.Uploader = (*Store)(nil)
 
 // Begin implements ufs.Uploader.
 func (s *Store) Begin(ctx context.Context, d ufs.Draft) (ufs.Upload, error) {
-	headers, err := s.checkDraft(d, 1)
+	headers, err := s.headersOf(ctx, d, 1)
 	if err != nil {
 		return ufs.Upload{}, errs.Wrap(err, "begin the upload of", s.name(d.Path))
 	}

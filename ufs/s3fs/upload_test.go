@@ -105,6 +105,11 @@ func TestWriteKeepsHeaders(t *testing.T) {
 		if copies != 0 {
 			t.Errorf("%d bytes took %d copies too few", size, copies)
 		}
+		moved, _, err := p.store.Current(t.Context(), to.Path)
+		ufstest.Must(t, err)
+		appended := ufstest.NewDraft(to.Path)
+		appended.Amends = true
+		p.Write(t, appended, moved.Tag, data+"more")
 		_, headers, err := p.store.describe(t.Context(), to.Path)
 		for name, want := range d.Headers {
 			if got := headers.Get(name); got != want {

@@ -17,12 +17,25 @@ var _ ufs.Writer = (*Store)(nil)
 
 // Put implements ufs.Writer, with one request for up to 5 GiB.
 func (s *Store) Put(ctx context.Context, d ufs.Draft, over string, body io.ReaderAt, size int64) (ufs.Info, error) {
-	headers, err := s.checkDraft(d, size)
+	headers, err := s.headersOf(ctx, d, size)
 	if err != nil {
 		return ufs.Info{}, errs.Wrap(err, "write", s.name(d.Path))
 	}
 	info, err := s.put(ctx, d, over, headers, body, size)
 	return info, errs.Wrap(err, "write", s.name(d.Path))
+}
+
+// headersOf is checkDraft, with the headers of the object that d amends.
+func (s *Store) headersOf(ctx context.Context, d ufs.Draft, size int64) (http.Header, error) {
+	headers, err := s.checkDraft(d, size)
+	if err != nil || !d.Amends {
+		return headers, err
+	}
+	_, inherited, err := s.describe(ctx, d.Path)
+	if err != nil && !isNoFile(err) { // of which the condition tells
+		return nil, err
+	}
+	return objectHeaders(d, inherited)
 }
 
 // checkDraft returns the headers of d, or why it cannot be a file of this size.

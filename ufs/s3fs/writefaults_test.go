@@ -177,6 +177,22 @@ func TestWriteOfAnotherIsNotOurs(t *testing.T) {
 	}
 }
 
+// The server refuses by the headers alone, and closes the connection under the body. That
+// is an answer, not a lost one.
+func TestWriteRefusedEarly(t *testing.T) {
+	server, data := testenv.StartS3(t), ufstest.Text(1, 8<<20)
+	for _, options := range []map[string]string{nil, {optEndpoint: server.Endpoint}} {
+		p := newProxied(t, server, options)
+		old := p.Create(t, "f", "old")
+		p.plant(t, "f", "theirs")
+		for i := range 64 {
+			if err := p.Try(t.Context(), "f", old.Tag, data[:len(data)>>(i%4)]); !errors.Is(err, errs.Stale) {
+				t.Fatalf("with the options %v: %v", options, err)
+			}
+		}
+	}
+}
+
 func TestWriteToLesserServers(t *testing.T) {
 	server := testenv.StartS3(t)
 	refusing := func(headers ...string) func(*http.Request, string) testenv.Fault {
