@@ -101,6 +101,7 @@ type DraftRequest struct {
 	Headers       map[string][]byte `protobuf:"bytes,10,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Hold          bool              `protobuf:"varint,11,opt,name=hold,proto3" json:"hold,omitempty"` // nothing is to be uploaded before the commit
 	Commit        *DraftCommit      `protobuf:"bytes,12,opt,name=commit,proto3" json:"commit,omitempty"`
+	Spare         bool              `protobuf:"varint,13,opt,name=spare,proto3" json:"spare,omitempty"` // the writer can do without this write, so it leaves room for others
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -217,6 +218,13 @@ func (x *DraftRequest) GetCommit() *DraftCommit {
 		return x.Commit
 	}
 	return nil
+}
+
+func (x *DraftRequest) GetSpare() bool {
+	if x != nil {
+		return x.Spare
+	}
+	return false
 }
 
 // DraftCommit is how a draft is to be committed.
@@ -387,7 +395,7 @@ var File_draft_proto protoreflect.FileDescriptor
 
 const file_draft_proto_rawDesc = "" +
 	"\n" +
-	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xb2\x03\n" +
+	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xc8\x03\n" +
 	"\fDraftRequest\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.millrace.v1.DraftOpR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x19\n" +
@@ -402,7 +410,8 @@ const file_draft_proto_rawDesc = "" +
 	"\aheaders\x18\n" +
 	" \x03(\v2&.millrace.v1.DraftRequest.HeadersEntryR\aheaders\x12\x12\n" +
 	"\x04hold\x18\v \x01(\bR\x04hold\x120\n" +
-	"\x06commit\x18\f \x01(\v2\x18.millrace.v1.DraftCommitR\x06commit\x1a:\n" +
+	"\x06commit\x18\f \x01(\v2\x18.millrace.v1.DraftCommitR\x06commit\x12\x14\n" +
+	"\x05spare\x18\r \x01(\bR\x05spare\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xa1\x01\n" +

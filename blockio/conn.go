@@ -34,7 +34,8 @@ type Conn struct {
 	lastID  uint64
 	lengths map[uint32]int64 // of the open files, by handle
 
-	watch chan struct{} // a call was abandoned
+	watch   chan struct{} // a call was abandoned
+	writing chan struct{} // held by who sends the data of a WRITE
 }
 
 // Dial connects to a server and shakes hands. network is "tcp" or "unix". The
@@ -101,6 +102,7 @@ func newConn(nc net.Conn, addr string, cfg ClientConfig, hello Hello) *Conn {
 		slots:   newSlots(int(min(uint32(cfg.MaxRequests), hello.MaxRequests))),
 		done:    make(chan struct{}),
 		watch:   make(chan struct{}, 1),
+		writing: make(chan struct{}, 1),
 		calls:   sync.Pool{New: func() any { return newCall() }},
 		pending: map[uint64]*call{},
 		lengths: map[uint32]int64{},

@@ -122,17 +122,38 @@ func (c *Conn) Write(ctx context.Context, head, data, room []byte) ([]byte, erro
 	k.upTo, k.length = true, int64(len(room))
 	k.into(room, 0)
 	h := header{Op: opWrite, Block: noBlock, Length: uint32(len(payload) + len(data))}
-	if err := c.begin(ctx, op, k, &h); err != nil {
+	if err := c.sendWrite(ctx, op, k, &h, payload, data); err != nil {
 		return nil, err
 	}
-	stop := context.AfterFunc(ctx, func() { c.fail(errors.New("a write was given up while it was sent")) })
-	if err := c.out.sendNow(c.nc, net.Buffers{append(appendHeader(nil, &h), payload...), data}, c.cfg.WriteTimeout.Std()); err != nil {
-		c.fail(err)
-	}
-	stop()
 	if err := c.await(ctx, op, k); err != nil {
 		return nil, err
 	}
 	defer c.recycle(k)
 	return room[:k.got], k.end.err(op, c.addr)
+}
+
+// sendWrite begins k and sends its frame. The end of ctx costs others their connection
+// only while data is on its way, not while it waits for its turn.
+func (c *Conn) sendWrite(ctx context.Context, op string, k *call, h *header, payload, data []byte) error {
+	if len(data) > 0 {
+		select {
+		case c.writing <- struct{}{}:
+			defer func() { <-c.writing }()
+		case <-ctx.Done():
+			c.recycle(k)
+			return errs.E(errs.KindOf(ctx.Err()), op, c.addr, ctx.Err())
+		}
+	}
+	if err := c.begin(ctx, op, k, h); err != nil {
+		return err
+	}
+	if len(data) == 0 {
+		c.out.send(h, payload)
+		return nil
+	}
+	defer context.AfterFunc(ctx, func() { c.fail(errors.New("a write was given up while it was sent")) })()
+	if err := c.out.sendNow(c.nc, net.Buffers{append(appendHeader(nil, h), payload...), data}, c.cfg.WriteTimeout.Std()); err != nil {
+		c.fail(err)
+	}
+	return nil
 }

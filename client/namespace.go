@@ -59,7 +59,7 @@ func (c *Client) Stat(ctx context.Context, p string, o StatOptions) (*Entry, err
 		return nil, err
 	}
 	var e *Entry
-	look := c.doubted.Contains(p)
+	look := o.Fresh || c.doubted.Contains(p)
 	err = c.masters.callFor(ctx, c.lookTimeout(), "stat", p, func(ctx context.Context, cc *grpc.ClientConn) error {
 		asked := time.Now()
 		reply, err := api.NewNamespaceServiceClient(cc).Stat(ctx, &api.StatRequest{

@@ -97,6 +97,8 @@ func (e *Entry) FileInfo(blocks []BlockLocation) FileInfo {
 type StatOptions struct {
 	WithTicket bool
 	WithCached bool
+	// Fresh has the under-store asked, whatever the masters know.
+	Fresh bool
 }
 
 // ListOptions say what List yields.

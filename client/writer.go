@@ -63,6 +63,13 @@ func (w *Writer) Size() int64 { return w.size.Load() }
 // if there is none. It never waits.
 func (w *Writer) Entry() *Entry { return w.entry.Load() }
 
+// Err returns why the writer has ended; nil while it can be used.
+func (w *Writer) Err() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.err
+}
+
 // Write appends p to the file, in one piece.
 func (w *Writer) Write(p []byte) (int, error) {
 	w.mu.Lock()
@@ -209,12 +216,15 @@ func (w *Writer) read(off, n int64) ([]byte, error) {
 func (w *Writer) Truncate(size int64) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if err := cmp.Or(w.err, w.checkBounds(size, 0)); err != nil || size == w.Size() {
+	if err := cmp.Or(w.err, w.checkBounds(size, 0)); err != nil {
 		return err
 	}
 	if size == 0 { // nothing of the old bytes is left, so the last close wins
 		w.depends = false
 		w.dropChunk()
+	}
+	if size == w.Size() {
+		return nil
 	}
 	if size == 0 && w.number == 0 {
 		w.baseLength = 0
@@ -225,14 +235,15 @@ func (w *Writer) Truncate(size int64) error {
 	return nil
 }
 
-// changeNow returns when the worker has a change and all before it.
-func (w *Writer) changeNow(op api.DraftOp, off int64, data []byte) error {
+// changeNow returns when the worker has a change and all before it. spare is the bytes of
+// a write, which the worker takes only while it has ample room.
+func (w *Writer) changeNow(op api.DraftOp, off int64, spare []byte) error {
 	if err := w.flush(); err != nil {
 		return err
 	}
 	d, r := w.request(op)
-	r.Number, r.Offset = w.number+1, off
-	_, err := d.ask(w.life, r, data)
+	r.Number, r.Offset, r.Spare = w.number+1, off, spare != nil
+	_, err := d.ask(w.life, r, spare)
 	if err == nil {
 		w.number++
 	}

@@ -158,7 +158,8 @@ func (w *Writer) Moved(to string) {
 
 // Unlink has remove take the file's name away, by Client.Remove or by a rename over it.
 // If that succeeds, the writer goes on without a name, and commits nothing. Up to 1 GiB
-// of what the file had before stay readable, as far as the worker has room.
+// of what the file had before stay readable, as far as half of the worker's room for
+// drafts holds them.
 func (w *Writer) Unlink(remove func() error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -47,15 +47,18 @@ func (s *Service) commit(ctx context.Context, r request, data []byte) (*api.Entr
 	if !d.ending.Load() && !d.beginCommit(r, data) {
 		pause = roomPause
 	}
+	givenUp := context.Cause(d.life)
 	moment := time.NewTimer(pause)
 	defer moment.Stop()
 	select {
 	case <-d.done:
 		return d.entry, d.err
 	case <-moment.C:
+		// A system call on a disk or a file server that hangs does not end with its context.
+		return nil, cmp.Or(givenUp, errPending)
 	case <-ctx.Done():
+		return nil, errPending
 	}
-	return nil, errPending
 }
 
 // beginCommit reports whether it has begun the commit.
@@ -104,7 +107,8 @@ func (d *draft) commit(ctx context.Context, r request, data []byte) (*api.Entry,
 	var info ufs.Info
 	c, lost := d.content(r, data)
 	err := d.s.withStore(ctx, r.to.Mount.GetId(), func(s store) (err error) {
-		if r.GetCommit().GetRepeated() { // the last run may have stored it
+		// The last run may have stored it, unless the draft was begun in this one.
+		if r.GetCommit().GetRepeated() && (lost != nil || c.file == nil || d.leftover != nil) {
 			var by string
 			if info, by, err = current(ctx, s, r); err != nil || by == d.id {
 				return err

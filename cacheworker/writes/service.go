@@ -44,6 +44,8 @@ var (
 	errPending   = errors.New("not done yet")
 	errDiscarded = errs.E(errs.Unavailable, "", "", errors.New("the draft was discarded"))
 	errStopping  = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
+
+	errNoSpareRoom = errs.E(errs.NoSpace, "", "", errors.New("half of the room for drafts is taken"))
 )
 
 // Host is what writes need of their worker.
@@ -114,6 +116,8 @@ type Service struct {
 	log     *slog.Logger
 	metrics *metrics
 	teller  *teller
+	// spareRoom is up to where writes that their sender can do without may fill the disk.
+	spareRoom int64
 
 	buffers  sync.Pool    // *[blockio.MaxWriteData]byte
 	inMemory atomic.Int32 // those that are in use
@@ -133,7 +137,7 @@ func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, 
 	s := &Service{
 		host: host, stall: stall, log: log, teller: newTeller(host.Committed), running: crew.New(uploadsPerStore),
 		buffers: sync.Pool{New: func() any { return new([blockio.MaxWriteData]byte) }},
-		drafts:  make(map[string]*draft), turns: make(map[uint64]chan struct{}),
+		drafts:  make(map[string]*draft), turns: make(map[uint64]chan struct{}), spareRoom: disk.Capacity / 2,
 	}
 	s.outcomes, _ = lru.New[string, outcome](maxOutcomes) // fails for a size below one only
 	var left []*durable.Draft
@@ -267,6 +271,9 @@ func (s *Service) change(ctx context.Context, r request, data []byte) error {
 	d, err := s.find(r.GetId(), r.GetNumber() == 1)
 	if err != nil {
 		return err
+	}
+	if r.GetSpare() && s.disk.Used()+int64(len(data)) > s.spareRoom {
+		return errNoSpareRoom
 	}
 	freeing := s.freeing.Load() > 0
 	err = d.change(r, data)

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -39,6 +40,7 @@ type rig struct {
 	dir      string
 	store    ufs.Store
 	delay    time.Duration
+	hung     bool // the delay does not end with the context
 	noLeader atomic.Bool
 	told     atomic.Int32
 }
@@ -53,7 +55,7 @@ func withRig(t *testing.T, test func(*testing.T, *rig)) {
 		}
 		defer r.store.Close()
 		r.Writer, _ = ufs.As[ufs.Writer](r.store)
-		disk := durable.Config{FS: vfs.NewMem(1<<30, 100), Dir: "/drafts", Capacity: 1 << 20}
+		disk := durable.Config{FS: vfs.NewMem(1<<30, 1000), Dir: "/drafts", Capacity: 1 << 20}
 		if r.s, err = New(disk, time.Minute, r, slog.New(slog.DiscardHandler), prometheus.NewRegistry()); err != nil {
 			t.Fatal(err)
 		}
@@ -74,7 +76,11 @@ func (r *rig) Store(context.Context, uint64) (ufs.Store, func(), error) {
 }
 
 func (r *rig) Put(ctx context.Context, d ufs.Draft, over string, body io.ReaderAt, size int64) (ufs.Info, error) {
-	if err := wait.For(ctx, r.delay); err != nil {
+	waiting := ctx
+	if r.hung {
+		waiting = context.WithoutCancel(ctx)
+	}
+	if err := wait.For(waiting, r.delay); err != nil {
 		return ufs.Info{}, err
 	}
 	return r.Writer.Put(ctx, d, over, body, size)
@@ -153,6 +159,53 @@ func TestStuckCommitFailsForGood(t *testing.T) {
 		r.delay = 0
 		r.says(r.commit("a"), "no progress")
 		r.endsWith("")
+	})
+}
+
+func TestHungUnderStoreHoldsNoWriter(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		t.Helper()
+		r.delay, r.hung = idleLife, true
+		began := time.Now()
+		var g sync.WaitGroup
+		for i := range uploadsPerStore + 1 {
+			name := "a" + strings.TrimPrefix(strconv.Itoa(i), "0")
+			g.Go(func() {
+				if err := errors.Join(r.write(name, "x"), r.commit(name)); err == nil || !strings.Contains(err.Error(), "no progress") {
+					t.Errorf("%s: %v", name, err)
+				}
+			})
+		}
+		g.Wait()
+		if took := time.Since(began); took > 3*time.Minute {
+			t.Errorf("the last writer waited for %v", took)
+		}
+		r.endsWith("")
+	})
+}
+
+// A request that broke off does not make the commit of a whole file depend on what it replaces.
+func TestRepeatedCommitOfThisRunWins(t *testing.T) {
+	withRig(t, func(_ *testing.T, r *rig) {
+		r.says(errors.Join(r.write("a", "ours"), os.WriteFile(filepath.Join(r.dir, "a"), []byte("theirs"), 0o600)), "")
+		again := commitWithin(time.Minute)
+		again.Commit.Repeated = true
+		r.says(r.once("a", again, ""), "")
+		r.endsWith("ours")
+	})
+}
+
+func TestSpareWritesLeaveRoom(t *testing.T) {
+	withRig(t, func(_ *testing.T, r *rig) {
+		data := strings.Repeat("x", 400<<10)
+		spare := func(number uint64) error {
+			in := &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_WRITE, Number: number, Offset: int64(number) << 20, Spare: true}
+			return r.once("b", in, data)
+		}
+		r.says(spare(1), "")
+		r.says(spare(2), "half")
+		r.says(errors.Join(r.write("a", data), r.commit("a")), "")
+		r.endsWith(data)
 	})
 }
 

@@ -3,6 +3,7 @@ package writes
 import (
 	"context"
 	"errors"
+	"sync"
 
 	"millrace/api/wire"
 	"millrace/internal/errs"
@@ -45,7 +46,9 @@ func (d *draft) inTurn(ctx context.Context, s store, send func() error) error {
 	d.queued.Add(1)
 	select {
 	case s.turns <- struct{}{}:
-		defer func() { <-s.turns }()
+		leave := sync.OnceFunc(func() { <-s.turns })
+		defer leave()
+		defer context.AfterFunc(ctx, leave)() // send may hang for good
 	case <-ctx.Done():
 	}
 	d.stalls.in(d.s.stall)
@@ -58,7 +61,10 @@ func (d *draft) inTurn(ctx context.Context, s store, send func() error) error {
 
 // version returns what the under-store is told of the new version.
 func (r request) version() ufs.Draft {
-	v := ufs.Draft{Path: r.to.Path, ID: r.GetId(), Attr: wire.ToChange(r.GetCommit().GetAttr()), Headers: make(map[string]string)}
+	v := ufs.Draft{
+		Path: r.to.Path, ID: r.GetId(), Attr: wire.ToChange(r.GetCommit().GetAttr()),
+		Headers: make(map[string]string), Amends: r.GetBaseLength() > 0,
+	}
 	for name, value := range r.GetHeaders() {
 		v.Headers[name] = string(value)
 	}
