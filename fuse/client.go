@@ -93,6 +93,41 @@ func ClientOf(c *client.Client) Client { return sdk{c} }
 
 type sdk struct{ *client.Client }
 
+// unfollowed makes a link to a directory no directory. The SDK says of a link what it leads
+// to, but in a mount it is the kernel that follows links.
+func unfollowed(e *client.Entry, err error) (*client.Entry, error) {
+	if e != nil && isLink(e) {
+		e.Dir = false
+	}
+	return e, err
+}
+
+func (s sdk) Stat(ctx context.Context, path string, o client.StatOptions) (*client.Entry, error) {
+	return unfollowed(s.Client.Stat(ctx, path, o))
+}
+
+func (s sdk) List(ctx context.Context, path string, o client.ListOptions) iter.Seq2[*client.Entry, error] {
+	return func(yield func(*client.Entry, error) bool) {
+		for e, err := range s.Client.List(ctx, path, o) {
+			if !yield(unfollowed(e, err)) {
+				return
+			}
+		}
+	}
+}
+
+func (s sdk) Rename(ctx context.Context, from, to string, o client.RenameOptions) (*client.Entry, error) {
+	return unfollowed(s.Client.Rename(ctx, from, to, o))
+}
+
+func (s sdk) Symlink(ctx context.Context, path, target string, a client.AttrChange) (*client.Entry, error) {
+	return unfollowed(s.Client.Symlink(ctx, path, target, a))
+}
+
+func (s sdk) SetAttr(ctx context.Context, path, ifVersion string, change client.AttrChange) (*client.Entry, error) {
+	return unfollowed(s.Client.SetAttr(ctx, path, ifVersion, change))
+}
+
 func (s sdk) OpenEntry(ctx context.Context, e *client.Entry) (File, error) {
 	f, err := s.Client.OpenEntry(ctx, e)
 	if err != nil {

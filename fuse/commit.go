@@ -75,6 +75,22 @@ func (w *writable) commit(d *draft) gofuse.Status {
 	return w.refused("commit", p, err)
 }
 
+// checkWriter follows a call of the writer that failed. If that has ended the writer, the
+// commit fails too, and frees the name for others.
+func (w *writable) checkWriter(d *draft) {
+	if d.writer.Err() != nil && !d.failed.Swap(true) {
+		w.req.workers.Go(func() { w.sync(d) })
+	}
+}
+
+// draftStatus answers a change of a draft's bytes.
+func (w *writable) draftStatus(op string, d *draft, err error) gofuse.Status {
+	if err != nil {
+		w.checkWriter(d)
+	}
+	return w.faults.status(op, d.node.path(), err)
+}
+
 // stored enters the writer's latest version, which has so many of the draft's changes.
 func (w *writable) stored(d *draft, changes uint64) {
 	e := d.writer.Entry()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -33,7 +34,7 @@ func (w *writable) isLastClose(o *openFile, pid uint32) bool {
 	last := make(chan bool, 1)
 	w.req.workers.Go(func() {
 		_, err := os.Stat(fmt.Sprintf("/proc/%d/task/%d", pid, o.emptiedBy))
-		s := descriptorSearch{name: path.Base(o.node.path()), budget: procBudget}
+		s := descriptorSearch{name: path.Base(o.node.path()), ino: o.draft.ino, budget: procBudget}
 		last <- err == nil && !s.mayFind(strconv.FormatUint(uint64(pid), 10))
 	})
 	patience := time.NewTimer(procPatience)
@@ -46,10 +47,11 @@ func (w *writable) isLastClose(o *openFile, pid uint32) bool {
 	}
 }
 
-// descriptorSearch looks for a descriptor of a file by its name alone, since a process
-// may see the mount at another place.
+// descriptorSearch looks for a descriptor that writes a file. It goes by name and inode
+// number, since a process may see the mount at another place.
 type descriptorSearch struct {
 	name   string
+	ino    uint64
 	budget int
 }
 
@@ -58,7 +60,8 @@ func (s *descriptorSearch) mayFind(pid string) bool {
 	dir := "/proc/" + pid
 	return s.some(dir+"/fd", func(fd string) bool {
 		file, err := os.Readlink(fd)
-		return errors.Is(err, os.ErrPermission) || strings.Contains(file, "/"+s.name+" (deleted)") || path.Base(file) == s.name
+		named := strings.Contains(file, "/"+s.name+" (deleted)") || path.Base(file) == s.name
+		return errors.Is(err, os.ErrPermission) || named && s.mayWrite(dir+"/fdinfo/"+path.Base(fd))
 	}) || s.some(dir+"/task", func(thread string) bool {
 		children, err := os.ReadFile(thread + "/children")
 		if err != nil { // the thread has ended, or this kernel does not tell
@@ -67,6 +70,25 @@ func (s *descriptorSearch) mayFind(pid string) bool {
 		}
 		return slices.ContainsFunc(strings.Fields(string(children)), s.mayFind)
 	})
+}
+
+// mayWrite reports false if a descriptor only reads, or is of another file: the source of
+// a copy often has the same name. Kernels before 5.14 do not tell the inode number.
+func (s *descriptorSearch) mayWrite(fdinfo string) bool {
+	text, err := os.ReadFile(fdinfo)
+	if err != nil {
+		return !errors.Is(err, os.ErrNotExist)
+	}
+	for line := range strings.Lines(string(text)) {
+		var n uint64
+		if _, err := fmt.Sscanf(line, "flags: %o", &n); err == nil && n&syscall.O_ACCMODE == syscall.O_RDONLY {
+			return false
+		}
+		if _, err := fmt.Sscanf(line, "ino: %d", &n); err == nil && n != s.ino {
+			return false
+		}
+	}
+	return true
 }
 
 // some reports whether an entry of a directory matches, or not all can be looked at.

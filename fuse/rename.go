@@ -58,6 +58,7 @@ func (w *writable) renameDraft(d *draft, from, to target, o client.RenameOptions
 	all, done := w.readings(from.path())
 	defer done()
 	if err := d.writer.Rename(to.path(), o); err != nil {
+		w.checkWriter(d)
 		return err
 	}
 	w.renamed(from, to)

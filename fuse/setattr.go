@@ -62,8 +62,9 @@ func changeOf(in *gofuse.SetAttrIn) (c client.AttrChange) {
 // truncate sets the size. ftruncate(2) is a write; truncate(2) commits, since no close follows it.
 func (w *writable) truncate(n *node, in *gofuse.SetAttrIn) gofuse.Status {
 	resize := func(d *draft) gofuse.Status {
-		defer d.wrote(in.LockOwner)
-		return w.faults.status("truncate", n.path(), d.writer.Truncate(int64(in.Size)))
+		err := d.writer.Truncate(int64(in.Size))
+		d.wrote(in.LockOwner)
+		return w.draftStatus("truncate", d, err)
 	}
 	if o, ok := w.files.get(in.Fh); ok && o.draft != nil {
 		return resize(o.draft)

@@ -57,6 +57,9 @@ func (w *writable) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (
 		if status == gofuse.OK {
 			return res, status
 		}
+		if v, _ := w.table.state(o.node); v.draft != nil {
+			w.checkWriter(v.draft)
+		}
 		w.claims.awaitMove(o.node.path())
 		if o.opening.source.Load() == s {
 			return nil, status

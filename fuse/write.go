@@ -5,8 +5,6 @@ import (
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
-
-	"millrace/internal/errs"
 )
 
 // Writev has go-fuse call Write: the kernel's bytes come in one piece.
@@ -38,12 +36,8 @@ func (w *writable) Write(_ <-chan struct{}, in *gofuse.WriteIn, data []byte) (ui
 		_, err = d.writer.WriteAt(data, int64(in.Offset))
 	}
 	d.wrote(author)
-	if err != nil && errs.KindOf(err) != errs.Invalid && !d.failed.Swap(true) {
-		// The writer has ended. Its commit fails too, and frees the name for others.
-		w.req.workers.Go(func() { w.sync(d) })
-	}
 	if err != nil {
-		return 0, w.faults.status("write", d.node.path(), err)
+		return 0, w.draftStatus("write", d, err)
 	}
 	w.metrics.writtenBytes.Add(float64(len(data)))
 	if flags&syscall.O_DSYNC != 0 {
@@ -77,5 +71,5 @@ func (w *writable) Fallocate(_ <-chan struct{}, in *gofuse.FallocateIn) gofuse.S
 		err = d.writer.Truncate(end)
 		d.wrote(anybody)
 	}
-	return w.faults.status("fallocate", d.node.path(), err)
+	return w.draftStatus("fallocate", d, err)
 }

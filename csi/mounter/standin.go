@@ -79,10 +79,10 @@ func (s *standIn) lookUp(ctx context.Context, r request) {
 		s.reply(r.id, unix.ENOENT, nil)
 	case err != nil:
 		s.reply(r.id, unix.ESTALE, nil)
-	case e.Dir:
-		s.reply(r.id, 0, expiredEntry(node, unix.S_IFDIR))
 	case e.Attr != nil && e.Attr.Link != "":
 		s.reply(r.id, 0, expiredEntry(node, unix.S_IFLNK))
+	case e.Dir:
+		s.reply(r.id, 0, expiredEntry(node, unix.S_IFDIR))
 	default:
 		s.reply(r.id, 0, expiredEntry(node, unix.S_IFREG))
 	}

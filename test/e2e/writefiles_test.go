@@ -21,6 +21,7 @@ func TestFilesAreWritten(t *testing.T) {
 		"mounts": twoMountsWrite, "uncommitted": uncommittedFilesHaveNames, "rename": openFilesAreRenamed,
 		"unlink": openFilesAreRemoved, "tree": busyTreeIsRenamed, "replace": replacedUnderReaders,
 		"identity": filesStayThemselves, "attributes": attributesChange, "users": otherUsersWrite, "refusals": someCallsAreRefused,
+		"links": linksToDirectoriesStayLinks,
 	}, "--mount-opt", "allow_other")
 }
 
@@ -195,6 +196,17 @@ func attributesChange(s *site) {
 	s.fails(unix.Setxattr(s.path("f"), "user.color", nil, unix.XATTR_CREATE), unix.EEXIST)
 	s.ok(unix.Removexattr(s.path("f"), "user.color"))
 	s.fails(unix.Removexattr(s.path("f"), "user.color"), unix.ENODATA)
+}
+
+func linksToDirectoriesStayLinks(s *site) {
+	if s.s3 != nil {
+		s.fails(os.Symlink(".", s.path("link")), unix.EOPNOTSUPP)
+		return
+	}
+	s.sh(`mkdir run tree; echo kept > run/f; ln -s ../run tree/new; mv tree/new tree/latest; touch -h tree/latest
+		test "$(readlink tree/latest)" = ../run; cmp run/f tree/latest/f`)
+	s.mountAgain("").sh(`test "$(find tree -type l)" = tree/latest; test -L tree/latest; rm -r tree`)
+	s.has("run/f", "kept\n")
 }
 
 func otherUsersWrite(s *site) {

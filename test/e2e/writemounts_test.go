@@ -79,7 +79,26 @@ func TestRequestsOfNewFiles(t *testing.T) {
 		return testenv.Fault{}
 	})
 	s.sh(`if touch marker 2> "$T/said"; then exit 1; fi; grep 'failed to close.*Permission denied' "$T/said"`)
+	s.sh(`touch "$T/marker"; if cp "$T/marker" .; then exit 1; fi; if tee marker "$T/marker" < /dev/null; then exit 1; fi`)
 	s.fails(s.create("d/0", "second").Close(), unix.EACCES)
 	s.lacks("marker")
 	s.has("d/0", "first\n")
+	s.create("d/1", "open")
+	s.fails(os.Rename(s.path("d/1"), s.path("d/moved")), unix.EACCES)
+	eventually(t, "a file whose rename failed to store it is as before", func() error { return s.shows("d/1", "1\n") })
+}
+
+// TestCommandsChangeOneCluster: a path below a mount is never taken for that of another cluster.
+func TestCommandsChangeOneCluster(t *testing.T) {
+	t.Parallel()
+	here, there := newSite(t, "local"), newSite(t, "local")
+	here.seed("here", "f")
+	there.seed("there", "f")
+	if _, err := here.up.try("rm", there.path("f")); err == nil || !strings.Contains(err.Error(), "is in a mount of the masters") {
+		t.Errorf("rm below a mount of another cluster: %v", err)
+	}
+	here.has("f", "here")
+	here.up.run("rm", here.path("f"))
+	here.fails(here.stores("f", ""), os.ErrNotExist)
+	there.has("f", "there")
 }
