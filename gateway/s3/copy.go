@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"millrace/client"
 	"millrace/internal/errs"
 )
 
@@ -77,7 +78,7 @@ func (s *Server) copyFrom(ctx context.Context, c *call, root string, do func(Fil
 		return noVersions()
 	}
 	name, err := url.QueryUnescape(name)
-	source := &call{who: c.who}
+	source := &call{target: target{op: opCopyObject}, who: c.who}
 	if source.bucket, source.key, _ = strings.Cut(strings.TrimPrefix(name, "/"), "/"); err != nil || source.key == "" {
 		return invalid(codeInvalidArg, "x-amz-copy-source must be BUCKET/KEY, encoded as in a URL.")
 	}
@@ -105,6 +106,19 @@ func (s *Server) copyFrom(ctx context.Context, c *call, root string, do func(Fil
 			}
 		}
 	})
+}
+
+// openFile opens a file. fresh is for the source of a copy that may be half of a move: the
+// delete that follows takes whatever the under-store has, so no older version may be copied.
+func (s *Server) openFile(ctx context.Context, p string, fresh bool) (File, error) {
+	if fresh {
+		e, err := s.client.Stat(ctx, p, client.StatOptions{WithTicket: true, Fresh: true})
+		if err != nil {
+			return nil, err
+		}
+		s.client.Remember([]*client.Entry{e})
+	}
+	return s.client.Open(ctx, p)
 }
 
 // sourceRange reads "bytes=FIRST-LAST", which must lie within the source. Empty means all of it.

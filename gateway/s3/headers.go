@@ -30,7 +30,10 @@ func (c *call) settleHeaders() error {
 		c.sig.payload = digest // of a presigned request
 	}
 	for name, values := range c.query {
-		if strings.HasPrefix(strings.ToLower(name), amzPrefix) && h.Get(name) == "" {
+		name = strings.ToLower(name)
+		// The SDK for JavaScript signs a URL with the checksum of the body that it does not have.
+		ofNothing := name == sumCRC32.header() && values[0] == "AAAAAA=="
+		if strings.HasPrefix(name, amzPrefix) && h.Get(name) == "" && !ofNothing {
 			h.Set(name, values[0])
 		}
 	}

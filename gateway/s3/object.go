@@ -62,7 +62,7 @@ func (s *Server) open(ctx context.Context, c *call) (File, error) {
 			return nil, err
 		}
 		known := s.client.Known(p) != nil
-		f, err := s.client.Open(ctx, p)
+		f, err := s.openFile(ctx, p, c.op == opCopyObject && b.writable)
 		if err == nil {
 			if b.holds(f.Entry()) {
 				s.lookAhead(c.op, p, known)

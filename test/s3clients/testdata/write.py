@@ -12,9 +12,12 @@ import urllib.request
 import zlib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from urllib.parse import quote
 
 import boto3
 import pytest
+from botocore.auth import S3SigV4QueryAuth
+from botocore.awsrequest import AWSRequest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
@@ -135,6 +138,19 @@ def test_presigned(at):
     assert stored(at) == b"mine"
 
 
+def test_presigned_as_by_javascript(at):
+    def put(checksum):
+        url = s3.generate_presigned_url("put_object", dict(at)).partition("?")[0]
+        request = AWSRequest("PUT", f"{url}?x-amz-checksum-crc32={quote(checksum)}")
+        S3SigV4QueryAuth(boto3.Session().get_credentials(), "s3", s3.meta.region_name).add_auth(request)
+        urllib.request.urlopen(urllib.request.Request(request.url, b"mine", method="PUT"))
+
+    with pytest.raises(urllib.error.HTTPError, match="400"):
+        put("AAAAAQ==")
+    put("AAAAAA==")
+    assert stored(at) == b"mine"
+
+
 def test_conditions(at):
     def race(tag, **condition):
         bodies = [tag * i for i in range(1, 7)]
@@ -227,6 +243,15 @@ def test_copy(at):
     assert code(s3.copy_object, **at, CopySource="bucket/none") == "NoSuchKey"
     s3.copy_object(**at, CopySource=source, CopySourceIfMatch=etag)
     assert stored(at) == b"small"
+
+
+def test_copy_takes_the_newest_version(at):
+    source = {"Bucket": "bucket", "Key": at["Key"] + " source"}
+    s3.put_object(**source, Body=b"old")
+    assert s3.get_object(**source)["Body"].read() == b"old"
+    origin.put_object(**source, Body=b"newer")
+    s3.copy_object(**at, CopySource=source)
+    assert stored(at) == b"newer"
 
 
 def test_markers_and_deleting_many(at):
