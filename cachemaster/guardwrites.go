@@ -18,7 +18,11 @@ func edits(c *caller, request any) error {
 		return err
 	}
 	if r.GetOp() == api.EditOp_EDIT_OP_RENAME {
-		return c.rights.Check(access.Write, to)
+		// It may be a link, which in place of the root of a grant would lead to its neighbors.
+		if err := c.rights.Check(access.Write, to); err != nil {
+			return err
+		}
+		return c.rights.Check(access.Write, path.Dir(to))
 	}
 	// Under-stores follow links, and grants are about the path that is asked for. Only a
 	// link that leads downward stays within a grant wherever it is moved to later.

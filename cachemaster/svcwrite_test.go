@@ -151,6 +151,8 @@ func TestWriteGrants(t *testing.T) {
 	g.ok(nil, do(api.EditOp_EDIT_OP_SYMLINK, "/w/a/l", "sub/f"))
 	wantKind(t, "a link upward", do(api.EditOp_EDIT_OP_SYMLINK, "/w/a/m", "../b"), errs.Permission)
 	wantKind(t, "a rename out of her grant", do(api.EditOp_EDIT_OP_RENAME, "/w/a/l", "/w/l"), errs.Permission)
+	g.grant("ann", access.Write, "/w/c")
+	wantKind(t, "a link renamed into the place of a grant", do(api.EditOp_EDIT_OP_RENAME, "/w/a/l", "/w/c"), errs.Permission)
 
 	entry := func(c *cluster, p string) *api.Entry {
 		r, err := c.ns.Stat(t.Context(), &api.StatRequest{Path: []byte(p)})
