@@ -49,12 +49,12 @@ func (b *bulk) flags(c *cobra.Command) {
 	b.outputFlag(c.Flags())
 }
 
-// run connects as app.connect does, has the work done, and sums up.
+// run connects as app.connectToChange does, has the work done, and sums up.
 func (b *bulk) run(cmd *cobra.Command, paths []*string, work func(context.Context) error) (err error) {
 	if b.parallel < 1 || b.parallel > 256 {
 		return usagef("--parallel %d: want 1 to 256", b.parallel)
 	}
-	if b.s, err = b.connect(cmd, paths...); err != nil {
+	if b.s, err = b.connectToChange(cmd, paths...); err != nil {
 		return err
 	}
 	ctx, stop := context.WithCancelCause(cmd.Context())

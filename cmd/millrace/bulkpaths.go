@@ -6,7 +6,10 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
+
+	"github.com/spf13/cobra"
 
 	"millrace/client"
 	"millrace/fuse"
@@ -69,6 +72,31 @@ func checkNames(args []string) error {
 		}
 	}
 	return nil
+}
+
+// connectToChange is connect for commands that change files. It refuses a path below a mount
+// of another cluster than the one that it dials, where the same path is another file.
+func (a *app) connectToChange(cmd *cobra.Command, args ...*string) (*session, error) {
+	s, loaded, err := a.settings(cmd, nil)
+	if err != nil {
+		return nil, err
+	}
+	var masters []string
+	if loaded.Origin("cluster.masters") != "" {
+		masters = s.Cluster.Masters
+	}
+	for _, arg := range args {
+		place, _ := fuse.Lookup(*arg)
+		switch {
+		case len(place.Masters) == 0:
+		case len(masters) == 0:
+			masters = place.Masters
+		case !slices.ContainsFunc(place.Masters, func(m string) bool { return slices.Contains(masters, m) }):
+			return nil, usagef("%q is in a mount of the masters %s, but this command goes to %s; if that is the same cluster, give the path %q",
+				*arg, strings.Join(place.Masters, ","), strings.Join(masters, ","), place.Path)
+		}
+	}
+	return a.connect(cmd, args...)
 }
 
 // isDirectory reports whether a destination is one. It need not exist.

@@ -14,7 +14,7 @@ func (a *app) mkdirCommand() *cobra.Command {
 		Short: "Make directories in an under-store that has write=through",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := a.connect(cmd, pathArgs(args)...)
+			s, err := a.connectToChange(cmd, pathArgs(args)...)
 			if err != nil {
 				return err
 			}

@@ -136,6 +136,12 @@ func (m *mover) copyFile(ctx context.Context, e *client.Entry, to string, exclus
 		return err
 	}
 	defer func() { _ = f.Close() }()
+	// A rename replaces a link, where a write would replace what it leads to.
+	if there, err := m.s.Stat(ctx, to, client.StatOptions{}); err == nil && isLink(there) && !exclusive {
+		if err := m.s.Remove(ctx, to, client.RemoveOptions{}); err != nil {
+			return err
+		}
+	}
 	o := client.WriteOptions{Exclusive: exclusive}
 	if e.Attr != nil {
 		o.Attr.Mode = new(e.Attr.Mode & 0o777)

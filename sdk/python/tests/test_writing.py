@@ -234,6 +234,23 @@ def test_removing_follows_no_link(fs: Any, cluster: Cluster) -> None:
     assert [p.name for p in (cluster.out / "linked").rglob("*")] == ["kept", "f"]
 
 
+def test_removing_a_pattern_follows_no_link(fs: Any, cluster: Cluster) -> None:
+    fs.pipe("/out/pattern/kept/f", b"1")
+    (cluster.out / "pattern/gone").mkdir()
+    (cluster.out / "pattern/gone/link").symlink_to("../kept")
+    cluster.command("sync", "/out/pattern")
+    fs.rm("/out/pattern/gone/**", recursive=True)
+    assert not fs.exists("/out/pattern/gone/link")
+    assert (cluster.out / "pattern/kept/f").read_bytes() == b"1"
+
+
+def test_moving_merges_no_directories(fs: Any) -> None:
+    fs.pipe({"/out-s3/merge/run/f": b"new", "/out-s3/merge/archive/run/f": b"old"})
+    with pytest.raises(OSError, match="not empty"):
+        fs.mv("/out-s3/merge/run", "/out-s3/merge/archive")
+    assert fs.cat("/out-s3/merge/archive/run/f") == b"old"
+
+
 def test_threads_and_forks(client: millrace.Client, out: Folder) -> None:
     with client.create(out / "lines") as file, ThreadPoolExecutor(4) as threads:
         lines = [b"%03d" % i * 10_000 + b"\n" for i in range(100)]

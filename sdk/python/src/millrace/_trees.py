@@ -6,6 +6,7 @@ import contextlib
 import errno
 import posixpath
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import PurePosixPath
 
 from ._client import Client
 from ._entry import Entry
@@ -34,6 +35,12 @@ def remove(client: Client, entry: Entry, depth: int | None = None) -> None:
             client.rmdir(entry)
 
 
+def outermost(names: list[str]) -> list[str]:
+    """Leave out the names that are below another one, which may be a symbolic link."""
+    known = set(map(PurePosixPath, names))
+    return [name for name in names if known.isdisjoint(PurePosixPath(name).parents)]
+
+
 def move(client: Client, entry: Entry, to: str) -> None:
     """Rename a file or directory; where the under-store cannot, copy and remove it."""
     try:
@@ -46,6 +53,8 @@ def move(client: Client, entry: Entry, to: str) -> None:
         client.copy(entry, to)
         client.remove(entry)  # only the version that was copied
         return
+    with contextlib.suppress(FileNotFoundError):
+        client.rmdir(to)  # as a rename does, this refuses a directory that is not empty
     client.mkdir(to, parents=True)
     try:
         client.rmdir(entry)  # fails for a symbolic link, whose target must not be emptied

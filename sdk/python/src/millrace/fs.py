@@ -245,7 +245,10 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
         self.client.remove(self._path_of(path))
 
     def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
-        for name in reversed(self._matches(path)):
+        names = self._matches(path)
+        if recursive:
+            names = _trees.outermost(names)
+        for name in reversed(names):
             if not recursive or (entry := self.client.stat(name)).is_file():
                 self.rm_file(name)
                 continue
