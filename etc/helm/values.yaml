@@ -36,6 +36,8 @@ priority:
 
 # Of all containers but the mounter, which is privileged. The user is root, without any
 # capability, because the kubelet gives host paths and private files of Secrets to root.
+# With a file:// under-store, masters and workers also get CHOWN, DAC_OVERRIDE and FOWNER, by
+# which they read and write the files of other users.
 securityContext:
   runAsUser: 0
   runAsGroup: 0
@@ -64,6 +66,7 @@ worker:
   # The cache directories of each worker. Each has a size, and a medium: ssd, hdd or memory.
   # Disks are a hostPath in a DaemonSet, and a claim of className in a StatefulSet. Memory
   # counts towards the pod's, so add it to resources. options are those of [[worker.tier]].
+  # On a hostPath, free_share is 0.2 by default, which keeps the kubelet from evicting pods.
   tiers:
     - {medium: ssd, size: 100Gi, hostPath: /var/cache/millrace}
   # For a StatefulSet. storage holds the worker's data directory.

@@ -29,6 +29,7 @@ life() {
 	run "$install /test/new/*.$kind"
 	run "systemctl try-restart 'millrace@*'"
 	run 'systemctl enable --now millrace@gateway'
+	run 'setpriv --reuid 65534 --regid 65534 --clear-groups perl -MIO::Socket::UNIX -e "IO::Socket::UNIX->new(shift) or die" /run/millrace/gateway.sock'
 	run 'millrace cat /shard | cmp - /srv/data/shard'
 	run 'millrace status'
 	run 'millrace status -o json | grep -Eo "\"ufs_bytes_read\": ?0,"'

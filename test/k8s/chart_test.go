@@ -105,6 +105,27 @@ func checkPods(t *testing.T, manifests string) {
 	}
 }
 
+// TestDefaults is about what the chart adds by itself, because of other values.
+func TestDefaults(t *testing.T) {
+	dir, _ := unpackPage(t)
+	for _, c := range []struct {
+		flags, text string
+		want        int
+	}{
+		{"", "free_share = 0.2\n", 1},
+		{"-f values-stateful.yaml", "free_share", 0},
+		{`--set-json worker.tiers=[{"medium":"ssd","size":"1Gi","hostPath":"/c","options":{"free_share":0.05}}]`, "free_share = 0.05\n", 1},
+		{"", "DAC_OVERRIDE", 0},
+		{"--set underStores.x.uri=file:///x,underStores.x.volume.hostPath.path=/x", `"add":["CHOWN","DAC_OVERRIDE","FOWNER"],"drop":["ALL"]`, 2},
+	} {
+		manifests, err := helm(t, dir, "template", c.flags)
+		must(t, err)
+		if got := strings.Count(manifests, c.text); got != c.want {
+			t.Errorf("with %q, %q stands %d times, want %d", c.flags, c.text, got, c.want)
+		}
+	}
+}
+
 func TestWrongValues(t *testing.T) {
 	dir, _ := unpackPage(t)
 	for values, want := range map[string]string{

@@ -67,6 +67,18 @@ env:
   {{- end }}
 {{- end }}
 
+{{/* (list $ VALUES): millrace.container for masters and workers, which use the under-stores. */}}
+{{- define "millrace.serverContainer" -}}
+{{- $ := first . }}{{ $v := deepCopy (last .) -}}
+{{- range $.Values.underStores }}
+  {{- if and .volume (not $v.securityContext) }}
+    {{- $needed := dict "capabilities" (dict "add" (list "CHOWN" "DAC_OVERRIDE" "FOWNER")) }}
+    {{- $_ := set $v "securityContext" (mergeOverwrite $needed (deepCopy $.Values.securityContext)) }}
+  {{- end }}
+{{- end }}
+{{- include "millrace.container" (list $ $v) }}
+{{- end }}
+
 {{/* PORT. A start may take half an hour, since a worker first reads the index of its cache. */}}
 {{- define "millrace.probes" -}}
 ports: [{name: http, containerPort: {{ . }}}]

@@ -42,7 +42,7 @@ spec:
       containers:
         - name: master
           args: [master, --config=/etc/millrace/config/millrace.toml]
-          {{- include "millrace.container" (list $ $v) | nindent 10 }}
+          {{- include "millrace.serverContainer" (list $ $v) | nindent 10 }}
             - {name: MILLRACE_MASTER_ID, value: $(POD_NAME)}
             - {name: MILLRACE_MASTER_ADVERTISE_GRPC, value: "$(POD_NAME).{{ include "millrace.domain" . }}:7760"}
             - {name: MILLRACE_MASTER_ADVERTISE_RAFT, value: "$(POD_NAME).{{ include "millrace.domain" . }}:7761"}

@@ -13,7 +13,9 @@ http_listen = ":7772"
 dir = "/var/cache/millrace/{{ $i }}/cache"
 medium = "{{ .medium }}"
 capacity = "{{ .size }}B"
-{{- range $key, $value := .options }}
+{{- /* By default the kubelet evicts pods when less than 15 % of a node's disk are free. */}}
+{{- $defaults := ternary (dict "free_share" 0.2) dict (and (ne .medium "memory") (not (empty .hostPath))) }}
+{{- range $key, $value := mergeOverwrite $defaults (.options | default dict) }}
 {{ $key }} = {{ toJson $value }}
 {{- end }}
 {{- end }}
@@ -47,7 +49,7 @@ spec:
             - worker
             - --config=/etc/millrace/config/millrace.toml
             - --unix-socket=/run/millrace/worker/{{ ternary "$(POD_NAME)" "worker" $stateful }}.sock
-          {{- include "millrace.container" (list $ $v) | nindent 10 }}
+          {{- include "millrace.serverContainer" (list $ $v) | nindent 10 }}
             - {name: MILLRACE_WORKER_ADVERTISE_HOST, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             {{- with $stores.env }}{{ toYaml . | nindent 12 }}{{ end }}
           {{- include "millrace.probes" 7772 | nindent 10 }}
