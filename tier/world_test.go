@@ -472,10 +472,11 @@ func (w *world) restart(before map[pageKey]bool, mayLose int) {
 // the disk. What it gave up then may be on the disk, although it went on to
 // say that it could not.
 func (w *world) die(rt *rapid.T) {
-	w.setFaults(vfs.Rule{
-		Ops: []string{"any"}, From: rapid.IntRange(1, 12).Draw(rt, "from"), Err: "EIO",
-		Short: rapid.SampledFrom([]int{0, 20, 5000}).Draw(rt, "short"),
-	})
+	from := rapid.IntRange(1, 12).Draw(rt, "from")
+	w.setFaults( // only the call in which it dies can be cut short
+		vfs.Rule{Ops: []string{"any"}, Nth: from, Err: "EIO", Short: rapid.SampledFrom([]int{0, 20, 5000}).Draw(rt, "short")},
+		vfs.Rule{Ops: []string{"any"}, From: from, Err: "EIO"},
+	)
 	f, lose := w.file(rt), 1
 	switch rapid.SampledFrom([]string{"fill", "drop", "compact", "upkeep"}).Draw(rt, "last") {
 	case "fill":
