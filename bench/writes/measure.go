@@ -49,8 +49,12 @@ func (b *bench) run(ctx context.Context, runs int) error {
 		for _, set := range b.sets {
 			sides := len(b.mounts) + 1
 			for i := range sides { // another one begins each time
-				if err := b.take(ctx, set, (i+round)%sides); err != nil {
+				side := (i + round) % sides
+				err := b.take(ctx, set, side)
+				if err != nil && (side == 0 || b.mounts[side-1].Name == ours || ctx.Err() != nil) {
 					return err
+				} else if err != nil {
+					fmt.Printf("FAILED in run %d, and not counted: %v\n", round+1, err)
 				}
 			}
 		}

@@ -87,7 +87,8 @@ func Known() []Peer {
 		{
 			Name: "geesefs",
 			Mount: func(p Place) []string {
-				return []string{"-f", "--endpoint", p.Endpoint.URL, "--region", p.Endpoint.Region, p.Bucket, p.Point}
+				// To complete a large upload, the server may need more than the default of 30 s.
+				return []string{"-f", "--http-timeout", "10m", "--endpoint", p.Endpoint.URL, "--region", p.Endpoint.Region, p.Bucket, p.Point}
 			},
 		},
 		{
