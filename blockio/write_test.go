@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"millrace/block"
 	"millrace/internal/errs"
@@ -48,6 +49,25 @@ func TestWrites(t *testing.T) {
 			})
 		}
 		g.Wait()
+	}
+}
+
+// While data is on its way, others wait or pass, and leave the connection alone.
+func TestWriteBesideASlowOne(t *testing.T) {
+	c := startServer(t, "tcp", DefaultServerConfig(), mirror{oneFile(&testFile{})}).dial(t)
+	head, room := []byte("h"), make([]byte, 2)
+	c.writing <- struct{}{}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+	defer cancel()
+	if _, err := c.Write(ctx, head, head, room); !errors.Is(err, errs.Timeout) {
+		t.Errorf("one with data: %v", err)
+	}
+	if _, err := c.Write(t.Context(), head, nil, room); err != nil {
+		t.Errorf("one without data: %v", err)
+	}
+	<-c.writing
+	if _, err := c.Write(t.Context(), head, head, room); err != nil {
+		t.Errorf("one afterwards: %v", err)
 	}
 }
 

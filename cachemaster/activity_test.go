@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"millrace/api"
-	"millrace/cachemaster/fsm"
 	"millrace/block"
+	"millrace/cachemaster/fsm"
 )
 
 // TestActivity: only what was read while the master looked on is counted, and that once.

@@ -47,7 +47,7 @@ func (s *Service) commit(ctx context.Context, r request, data []byte) (*api.Entr
 	if !d.ending.Load() && !d.beginCommit(r, data) {
 		pause = roomPause
 	}
-	givenUp := context.Cause(d.life)
+	givenUp := d.givenUp()
 	moment := time.NewTimer(pause)
 	defer moment.Stop()
 	select {

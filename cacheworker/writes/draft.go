@@ -74,7 +74,7 @@ func (d *draft) open() error {
 	if d.life.Err() == nil && d.ending.Load() {
 		return errs.E(errs.Invalid, "", "", errors.New("the draft is being committed"))
 	}
-	return context.Cause(d.life)
+	return d.givenUp()
 }
 
 // has returns nil if number is that of the draft's last change.
@@ -123,12 +123,15 @@ func (d *draft) watch() {
 	}
 }
 
+// givenUp returns why the draft's uploads were canceled; nil if they were not.
+func (d *draft) givenUp() error { return context.Cause(d.life) }
+
 // goOn returns why nothing more is to be sent to the under-store.
 func (d *draft) goOn() error {
 	if d.committing.Load() && d.wanted.passed() {
 		d.cancel(errs.E(errs.Unavailable, "", "", errors.New("the commit was given up, since the worker did not hear of the writer")))
 	}
-	return context.Cause(d.life)
+	return d.givenUp()
 }
 
 // discard ends the draft, and its commit if that is under way.
