@@ -7,7 +7,7 @@ version: "2"
 run:
   timeout: 15m
   tests: true
-  build-tags: [k8s, posix]
+  build-tags: [fullflow, k8s, posix]
   modules-download-mode: readonly
   relative-path-mode: gomod
 

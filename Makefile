@@ -134,7 +134,7 @@ test-go: build $(TOOLS)/versitygw $(PYTHON_ENV)
 .PHONY: test-s3-suite
 test-s3-suite: build $(TOOLS)/versitygw ## versitygw's tests of the S3 protocol against the gateway
 	MILLRACE_BINARY=$(CURDIR)/bin/millrace MILLRACE_VERSITYGW=$(TOOLS)/versitygw \
-		$(GO) test -count=1 -timeout 30m ./test/s3clients -run TestFullFlow -full-flow
+		$(GO) test -tags fullflow -count=1 -timeout 30m ./test/s3clients -run TestFullFlow
 
 .PHONY: test-python
 test-python: build $(TOOLS)/versitygw $(PYTHON_ENV) ## run the tests of the Python package (PYTEST_FLAGS='-k X' to narrow)

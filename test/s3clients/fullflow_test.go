@@ -1,8 +1,9 @@
+//go:build fullflow
+
 package s3clients_test
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -21,17 +22,12 @@ import (
 	"millrace/internal/testenv"
 )
 
-var fullFlow = flag.Bool("full-flow", false, "run versitygw's suite against the gateway")
-
 // suiteBuckets is more than the number of buckets that one test makes, which it counts from 1.
 const suiteBuckets = 20
 
 // TestFullFlow runs the tests of `versitygw test full-flow`. Exactly those in testdata/full-flow.txt
 // fail. Each has a process of its own, since some panic at an answer that they do not expect.
 func TestFullFlow(t *testing.T) {
-	if !*fullFlow {
-		t.Skip("`make test-s3-suite` runs it")
-	}
 	w, _ := newWritableWorld(t)
 	list, err := os.ReadFile("testdata/full-flow.txt")
 	must(t, err)
