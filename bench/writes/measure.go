@@ -54,7 +54,7 @@ func (b *bench) run(ctx context.Context, runs int) error {
 				if err != nil && (side == 0 || b.mounts[side-1].Name == ours || ctx.Err() != nil) {
 					return err
 				} else if err != nil {
-					fmt.Printf("FAILED in run %d, and not counted: %v\n", round+1, err)
+					fmt.Printf("FAILED in run %d, of which only the finished phases count: %v\n", round+1, err)
 				}
 			}
 		}
