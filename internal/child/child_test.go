@@ -166,3 +166,20 @@ func TestTail(t *testing.T) {
 		t.Errorf("kept %q, want fghi", got)
 	}
 }
+
+func TestPause(t *testing.T) {
+	p, out := start(t, `echo ready; while :; do :; done`)
+	await(t, p, out, "ready\n")
+	for range 100 {
+		if err := child.Pause(p.PID()); err != nil {
+			t.Fatal(err)
+		}
+		status, err := os.ReadFile("/proc/" + strconv.Itoa(p.PID()) + "/status")
+		if err != nil || !strings.Contains(string(status), "T (stopped)") {
+			t.Fatalf("after Pause: %v\n%s", err, status)
+		}
+		if err := syscall.Kill(p.PID(), syscall.SIGCONT); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

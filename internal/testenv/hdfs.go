@@ -201,11 +201,14 @@ func (h *HDFS) Address() string { return strings.TrimPrefix(h.URL, "hdfs://") }
 func (h *HDFS) DataDir(daemon string) string { return filepath.Join(h.dir, daemon) }
 
 // Signal sends a signal to a daemon: "nn" is the NameNode, "dn1" the first
-// DataNode.
+// DataNode. After SIGSTOP it returns when the daemon has stopped.
 func (h *HDFS) Signal(daemon string, sig syscall.Signal) error {
 	pid, err := h.pid(daemon)
 	if err != nil {
 		return err
+	}
+	if sig == syscall.SIGSTOP {
+		return child.Pause(pid)
 	}
 	return syscall.Kill(pid, sig)
 }

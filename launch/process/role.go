@@ -83,7 +83,7 @@ func (p *Role) Terminate(patience time.Duration) error {
 }
 
 // Pause stops it as SIGSTOP does: its sockets stay open and nobody answers.
-func (p *Role) Pause() error { return syscall.Kill(p.PID(), syscall.SIGSTOP) }
+func (p *Role) Pause() error { return child.Pause(p.PID()) }
 
 // Resume lets it go on.
 func (p *Role) Resume() error { return syscall.Kill(p.PID(), syscall.SIGCONT) }

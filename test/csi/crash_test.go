@@ -13,6 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
+
+	"millrace/internal/child"
 )
 
 func TestPluginDies(t *testing.T) {
@@ -54,10 +56,7 @@ func TestMountDiesUnderLookups(t *testing.T) {
 	stop := n.startContainer()
 	n.must(n.has("container/a", "a"))
 	pid := n.mountProcesses()[0]
-	n.must(unix.Kill(pid, unix.SIGSTOP))
-	n.await("the mount to stop", func() bool {
-		return threads(pid, "status", "(stopped)") == threads(pid, "status", "")
-	})
+	n.must(child.Pause(pid))
 	var calls errgroup.Group
 	calls.Go(func() error { return n.has("container/b", "b") })
 	calls.Go(func() error { return n.has("container/dir/f", "f") })
