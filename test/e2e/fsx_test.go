@@ -70,9 +70,10 @@ func TestFsx(t *testing.T) {
 	for i, point := range f.points {
 		for j := range fsxReaders {
 			rng := rand.New(rand.NewPCG(seed, uint64(1+i*fsxReaders+j)))
+			m := startMapper(t)
 			readers.Go(func() error {
 				defer f.quit.Store(true)
-				return f.read(t.Context(), point, rng)
+				return f.read(t.Context(), point, m, rng)
 			})
 		}
 	}
@@ -238,11 +239,11 @@ func (f *fsx) settle() {
 }
 
 // read opens random objects until it is told to quit.
-func (f *fsx) read(ctx context.Context, point string, rng *rand.Rand) error {
+func (f *fsx) read(ctx context.Context, point string, m *mapper, rng *rand.Rand) error {
 	for !f.quit.Load() && ctx.Err() == nil {
 		o := f.objects[rng.IntN(len(f.objects))]
 		opened := time.Now()
-		err := f.readOne(point, o, opened, rng)
+		err := f.readOne(point, o, opened, m, rng)
 		if err == nil {
 			continue
 		}
@@ -256,7 +257,7 @@ func (f *fsx) read(ctx context.Context, point string, rng *rand.Rand) error {
 }
 
 // readOne does some reads of one open file.
-func (f *fsx) readOne(point string, o *fsxObject, opened time.Time, rng *rand.Rand) error {
+func (f *fsx) readOne(point string, o *fsxObject, opened time.Time, m *mapper, rng *rand.Rand) error {
 	file, err := os.Open(filepath.Join(point, o.key))
 	if err != nil {
 		return err
@@ -276,7 +277,7 @@ func (f *fsx) readOne(point string, o *fsxObject, opened time.Time, rng *rand.Ra
 				return err
 			}
 		}
-		got, off, how, err := f.readSome(file, o.size, rng)
+		got, off, how, err := f.readSome(file, o.size, m, rng)
 		if err != nil {
 			return err
 		}
@@ -293,7 +294,7 @@ func (f *fsx) readOne(point string, o *fsxObject, opened time.Time, rng *rand.Ra
 }
 
 // readSome reads a random piece in a random way.
-func (f *fsx) readSome(file *os.File, size int64, rng *rand.Rand) (got []byte, off int64, how string, err error) {
+func (f *fsx) readSome(file *os.File, size int64, m *mapper, rng *rand.Rand) (got []byte, off int64, how string, err error) {
 	off, end := fsxRange(size, rng)
 	switch n := rng.IntN(10); {
 	case n < 2:
@@ -305,7 +306,7 @@ func (f *fsx) readSome(file *os.File, size int64, rng *rand.Rand) (got []byte, o
 		return got, 0, "a read of the whole file", err
 	case n < 5 && size > 0:
 		f.maps.Add(1)
-		got, err = readMapped(file, size, off, end)
+		got, err = m.read(file, size, off, end)
 		return got, off, "a read of a mapping", err
 	default:
 		f.reads.Add(1)
@@ -342,30 +343,4 @@ func fsxRange(size int64, rng *rand.Rand) (off, end int64) {
 	}
 	off, end = pick(), pick()
 	return min(off, end), max(off, end)
-}
-
-// readMapped reads [off, end) through a mapping of the file. The kernel copies
-// from it, into a file in memory: a page that it cannot get is an error then,
-// and a thread that waits for one is in a system call, which stops no other.
-func readMapped(file *os.File, size, off, end int64) (got []byte, err error) {
-	m, err := unix.Mmap(int(file.Fd()), 0, int(size), unix.PROT_READ, unix.MAP_SHARED)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, unix.Munmap(m)) }()
-	fd, err := unix.MemfdCreate("fsx", unix.MFD_CLOEXEC)
-	if err != nil {
-		return nil, err
-	}
-	memory := os.NewFile(uintptr(fd), "fsx")
-	defer func() { err = errors.Join(err, memory.Close()) }()
-	if _, err := memory.WriteAt(m[off:end], 0); err != nil {
-		if errors.Is(err, unix.EFAULT) {
-			err = errors.Join(err, unix.ESTALE)
-		}
-		return nil, fmt.Errorf("a mapping, at [%d,%d): %w", off, end, err)
-	}
-	got = make([]byte, end-off)
-	_, err = memory.ReadAt(got, 0)
-	return got, err
 }

@@ -30,6 +30,13 @@ const patience = 60 * time.Second
 var binary string
 
 func TestMain(m *testing.M) {
+	if os.Getenv(mapperEnv) != "" {
+		if err := serveMappings(); err != nil {
+			fmt.Fprintln(os.Stderr, "mapper:", err)
+			os.Exit(1)
+		}
+		return
+	}
 	for name, value := range map[string]string{
 		// A memory tier would stay in /dev/shm; tests of it say --memory.
 		"MILLRACE_WORKER_MEMORY": "0",
