@@ -69,6 +69,7 @@ func (s *Store) lockedOnce(ctx context.Context, files []string, do func(held fun
 func (s *Store) lock(ctx context.Context, path string) (fileID uint64, since time.Time, err error) {
 	var theirs uint64
 	var seen time.Time
+	var broken bool // its removal was tried
 	for pauses := wait.Doubling(2*time.Millisecond, 100*time.Millisecond, 0.5); ; {
 		err := s.nameNode.call(ctx, ufs.OpPut, replicated(), func(c *hdfs.Client) error {
 			since = time.Now()
@@ -81,11 +82,12 @@ func (s *Store) lock(ctx context.Context, path string) (fileID uint64, since tim
 		case !errors.Is(err, fs.ErrExist):
 			return fileID, since, err
 		case fileID != theirs || fileID == 0:
-			theirs, seen = fileID, time.Now()
-		case time.Since(seen) > 2*s.lockLife:
+			theirs, seen, broken = fileID, time.Now(), false
+		case broken && time.Since(seen) > 2*s.lockLife:
 			return 0, since, errs.E(errs.Busy, "", "", errors.New("the lock "+s.path(path)+" cannot be removed"))
 		case time.Since(seen) > s.lockLife:
 			s.discard(ctx, path, theirs)
+			broken = true
 		}
 		if err := wait.For(ctx, pauses.NextBackOff()); err != nil {
 			return 0, since, err

@@ -46,11 +46,20 @@ type upload struct {
 }
 
 func (u *upload) run(ctx context.Context) error {
+	pauses := wait.Doubling(firstPause, maxPause, 0.5)
+	var firstRefusal time.Time
 	for n := 1; ; n++ {
 		if err := u.store.unlink(ctx, u.path); err != nil { // which also waits for a NameNode
 			return err
 		}
 		err := u.attempt(ctx)
+		// A NameNode that lags behind the DataNodes' reports refuses the next block. That is no
+		// DataNode's fault, and takes time to pass.
+		refused := errors.As(err, new(hdfs.Error))
+		if refused && firstRefusal.IsZero() {
+			firstRefusal = time.Now()
+		}
+		mayWait := refused && time.Since(firstRefusal) < u.store.nameNode.budget
 		switch {
 		case err == nil:
 			return nil
@@ -58,10 +67,13 @@ func (u *upload) run(ctx context.Context) error {
 			return ctx.Err()
 		case errors.Is(err, fs.ErrNotExist):
 			return errTempGone()
-		case !passes(err) || n == writeAttempts:
+		case !passes(err), n >= writeAttempts && !mayWait:
 			return err
+		case !refused:
+			u.blame(ctx, n)
+		case wait.For(ctx, pauses.NextBackOff()) != nil:
+			return ctx.Err()
 		}
-		u.blame(ctx, n)
 	}
 }
 

@@ -101,6 +101,34 @@ func TestWriteAroundBadDataNodes(t *testing.T) {
 	}
 }
 
+// lagging is a body that ends its first attempts with the error of a NameNode which has not
+// yet heard of a block. A real one cannot be made to lag on demand.
+type lagging struct{ attempts int }
+
+func (l *lagging) ReadAt(p []byte, _ int64) (int, error) {
+	if l.attempts--; l.attempts >= 0 {
+		return 0, notReplicatedYet{}
+	}
+	return copy(p, "data"), nil
+}
+
+type notReplicatedYet struct{}
+
+func (notReplicatedYet) Error() string   { return "not replicated yet" }
+func (notReplicatedYet) Method() string  { return "addBlock" }
+func (notReplicatedYet) Desc() string    { return "ERROR_APPLICATION" }
+func (notReplicatedYet) Message() string { return "" }
+func (notReplicatedYet) Exception() string {
+	return "org.apache.hadoop.hdfs.server.namenode.NotReplicatedYetException"
+}
+
+func TestWriteWaitsForALaggingNameNode(t *testing.T) {
+	w, _ := newCluster(t).writing(t, nil)
+	info, err := w.Put(t.Context(), ufstest.NewDraft("f"), ufs.Absent, &lagging{attempts: writeAttempts + 1}, 4)
+	ufstest.Must(t, err)
+	w.Want(t, info, "data")
+}
+
 // loseAnswers relays to a NameNode. It cuts the connection in place of the answer to
 // the next request that has all the words that it is given.
 func loseAnswers(t *testing.T, upstream string, words *atomic.Pointer[[2]string]) (address string) {
