@@ -29,6 +29,9 @@ const (
 var errReplaced = errs.E(errs.Stale, "", "", errors.New("somebody else has replaced or removed the file, so this change was not stored")).
 	WithHint("open the file again and repeat the change")
 
+var errMemoryHeld = errs.E(errs.Unavailable, "", "", fmt.Errorf("the worker holds %d small files for an under-store that hangs, and takes no more", maxInMemory)).
+	WithHint("check the disks and file servers that it writes to")
+
 // commit begins the commit of a draft, unless it has begun, and waits a moment for its end.
 func (s *Service) commit(ctx context.Context, r request, data []byte) (*api.Entry, error) {
 	wanted := time.Until(time.UnixMilli(r.GetCommit().GetUntilMs()))
@@ -52,12 +55,16 @@ func (s *Service) commit(ctx context.Context, r request, data []byte) (*api.Entr
 	defer moment.Stop()
 	select {
 	case <-d.done:
-		return d.entry, d.err
 	case <-moment.C:
-		// A system call on a disk or a file server that hangs does not end with its context.
-		return nil, cmp.Or(givenUp, errPending)
 	case <-ctx.Done():
 		return nil, errPending
+	}
+	select {
+	case <-d.done: // it counts first: a commit that has succeeded is given up afterwards, too
+		return d.entry, d.err
+	default:
+		// A system call on a disk or a file server that hangs does not end with its context.
+		return nil, cmp.Or(givenUp, errPending)
 	}
 }
 
@@ -65,11 +72,16 @@ func (s *Service) commit(ctx context.Context, r request, data []byte) (*api.Entr
 func (d *draft) beginCommit(r request, data []byte) bool {
 	kept, release, ok := d.s.keep(data)
 	if !ok {
+		if d.s.hung.Load() >= maxInMemory {
+			d.cancel(errMemoryHeld)
+		}
 		return false
 	}
 	began := time.Now()
 	ok = d.end(func() outcome {
 		defer release()
+		d.inMemory.Store(len(kept) > 0)
+		defer d.inMemory.Store(false)
 		entry, err := d.commit(d.life, r, kept)
 		d.s.metrics.committed(err, time.Since(began))
 		if err != nil && !errors.Is(err, errs.Stale) && !errors.Is(err, errDiscarded) {
@@ -196,6 +208,7 @@ func (d *draft) store(ctx context.Context, s store, r request, c *content, over 
 	if s.parts != nil && c.size >= smallPart {
 		return d.parts.complete(ctx, s, r, c, over)
 	}
+	d.parts.stop() // of a file that was longer; a part that is cut off could outlast the abort
 	err = d.inTurn(ctx, s, func() error {
 		info, err = s.Put(ctx, r.version(), over, d.body(r, c, block.Extent{Length: c.size}), c.size)
 		return err

@@ -48,6 +48,7 @@ type draft struct {
 	stalls     deadline     // when the commit counts as stuck
 	queued     atomic.Int32 // uploads that wait for their turn, which is no stall
 	committing atomic.Bool
+	inMemory   atomic.Bool // its commit holds one of the service's buffers
 	ending     atomic.Bool // set by the one who commits or discards it
 
 	tidied   sync.Once

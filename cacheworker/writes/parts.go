@@ -195,6 +195,14 @@ func (p *parts) complete(ctx context.Context, s store, r request, c *content, ov
 	return info, err
 }
 
+// stop sends no more parts, and waits for those under way. Nothing is written any more.
+func (p *parts) stop() {
+	p.mu.Lock()
+	p.off = true
+	p.mu.Unlock()
+	p.senders.Wait()
+}
+
 // abort gives the upload up. Nothing is written any more.
 func (p *parts) abort(ctx context.Context) {
 	p.senders.Wait()

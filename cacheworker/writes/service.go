@@ -121,6 +121,7 @@ type Service struct {
 
 	buffers  sync.Pool    // *[blockio.MaxWriteData]byte
 	inMemory atomic.Int32 // those that are in use
+	hung     atomic.Int32 // those whose commits were given up, and still do not end
 	freeing  atomic.Int32 // drafts that are about to give their room back
 	running  *crew.Crew
 
@@ -164,9 +165,14 @@ func (s *Service) Run(ctx context.Context) {
 		}
 	})
 	for wait.For(ctx, time.Second) == nil {
+		var hung int32
 		for _, d := range s.all() {
+			if d.inMemory.Load() && d.givenUp() != nil {
+				hung++
+			}
 			d.watch()
 		}
+		s.hung.Store(hung)
 	}
 	s.mu.Lock()
 	s.stopped = true

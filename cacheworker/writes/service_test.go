@@ -184,6 +184,31 @@ func TestHungUnderStoreHoldsNoWriter(t *testing.T) {
 	})
 }
 
+func TestHungSmallFilesHoldNoOtherWriter(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		t.Helper()
+		small := func(name string) error {
+			for {
+				in := commitWithin(20 * time.Second)
+				in.Number = 0
+				if err := r.once(name, in, "x"); !errors.Is(err, errPending) {
+					return err
+				}
+			}
+		}
+		r.delay, r.hung = idleLife, true
+		var g sync.WaitGroup
+		for i := range maxInMemory {
+			g.Go(func() { _ = small("b" + strconv.Itoa(i)) }) // they fail as in the test above
+		}
+		g.Wait()
+		r.says(small("a"), "an under-store that hangs")
+		r.endsWith("")
+		r.delay = 0
+		r.says(small("c"), "")
+	})
+}
+
 // A request that broke off does not make the commit of a whole file depend on what it replaces.
 func TestRepeatedCommitOfThisRunWins(t *testing.T) {
 	withRig(t, func(_ *testing.T, r *rig) {
