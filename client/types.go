@@ -47,6 +47,9 @@ type Entry struct {
 	Asked time.Time `json:"-"`
 }
 
+// IsLink reports whether the entry is a symbolic link. Dir and Size describe what it leads to.
+func (e *Entry) IsLink() bool { return e.Attr != nil && e.Attr.Link != "" }
+
 // The values of Info.Type.
 const (
 	TypeFile = "file"

@@ -86,7 +86,7 @@ func (c *Controller) removeTree(ctx context.Context, dir string) error {
 		var files errgroup.Group
 		files.SetLimit(removeParallel)
 		for _, e := range batch {
-			if !e.Dir || e.Attr != nil && e.Attr.Link != "" {
+			if !e.Dir || e.IsLink() {
 				files.Go(func() error { return unlessGone(c.Client.Remove(ctx, e.Path, client.RemoveOptions{})) })
 			} else if err = c.removeTree(ctx, e.Path); err != nil {
 				break

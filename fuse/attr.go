@@ -23,14 +23,12 @@ func traitsOf(e *client.Entry) traits {
 // permissionBits are those of a mode that chmod(2) sets.
 const permissionBits = 0o7777
 
-func isLink(e *client.Entry) bool { return e.Attr != nil && e.Attr.Link != "" }
-
 // typeOf returns the type bits of an entry's mode.
 func typeOf(e *client.Entry) uint32 {
 	switch {
 	case e.Dir:
 		return typeDir
-	case isLink(e):
+	case e.IsLink():
 		return typeLink
 	default:
 		return typeFile

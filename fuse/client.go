@@ -96,7 +96,7 @@ type sdk struct{ *client.Client }
 // unfollowed makes a link to a directory no directory. The SDK says of a link what it leads
 // to, but in a mount it is the kernel that follows links.
 func unfollowed(e *client.Entry, err error) (*client.Entry, error) {
-	if e != nil && isLink(e) {
+	if e != nil && e.IsLink() {
 		e.Dir = false
 	}
 	return e, err

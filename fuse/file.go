@@ -107,7 +107,7 @@ func (f *fsys) openNode(ctx context.Context, n *node, pid uint32, noatime bool) 
 		if status != gofuse.OK {
 			return nil, "", status
 		}
-		there := e != nil && !e.Dir && !isLink(e)
+		there := e != nil && !e.Dir && !e.IsLink()
 		if !there || !f.table.turn(n, e, asked) {
 			back = back || noatime && f.opensForOverlay(pid) || f.callers.cameBack(pid, n.path())
 			switch {

@@ -86,7 +86,7 @@ func versionOf(e *client.Entry) version {
 
 // is reports whether the node shows what e describes. The shard's lock is held.
 func (n *node) is(e *client.Entry) bool {
-	return n.dir == e.Dir && n.link == isLink(e) && n.fileID == e.FileID
+	return n.dir == e.Dir && n.link == e.IsLink() && n.fileID == e.FileID
 }
 
 // idle reports whether nobody has the node open at its version. The shard's
@@ -128,7 +128,7 @@ func (n *node) mayHaveOtherPages(t *block.Ticket) bool {
 }
 
 func newNode(id uint64, e *client.Entry, checked moment) *node {
-	n := &node{id: id, firstPath: e.Path, dir: e.Dir, link: isLink(e), version: versionOf(e), checked: checked}
+	n := &node{id: id, firstPath: e.Path, dir: e.Dir, link: e.IsLink(), version: versionOf(e), checked: checked}
 	if id == rootID {
 		n.ino = rootID
 	}
@@ -299,7 +299,7 @@ func (s *tableShard) find(e *client.Entry, checked moment, fixed bool) *node {
 // mayBecome reports whether the node can show what e describes. The shard's
 // lock is held.
 func (n *node) mayBecome(e *client.Entry, fixed bool) bool {
-	return !n.dir && !e.Dir && n.link == isLink(e) && n.idle() && (!fixed || !n.tried.Load())
+	return !n.dir && !e.Dir && n.link == e.IsLink() && n.idle() && (!fixed || !n.tried.Load())
 }
 
 // state returns what a node shows, and whether nobody has it open.

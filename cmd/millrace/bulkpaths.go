@@ -6,10 +6,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
-
-	"github.com/spf13/cobra"
 
 	"millrace/client"
 	"millrace/fuse"
@@ -21,9 +18,7 @@ import (
 const namesAtOnce = 10_000
 
 // isTree tells a directory from a link to one, which rm and mv never follow.
-func isTree(e *client.Entry) bool { return e.Dir && !isLink(e) }
-
-func isLink(e *client.Entry) bool { return e.Attr != nil && e.Attr.Link != "" }
+func isTree(e *client.Entry) bool { return e.Dir && !e.IsLink() }
 
 // eachChild calls do for all that is in a directory, as bulk.all does.
 func (b *bulk) eachChild(ctx context.Context, dir string, do func(*client.Entry) error) error {
@@ -72,31 +67,6 @@ func checkNames(args []string) error {
 		}
 	}
 	return nil
-}
-
-// connectToChange is connect for commands that change files. It refuses a path below a mount
-// of another cluster than the one that it dials, where the same path is another file.
-func (a *app) connectToChange(cmd *cobra.Command, args ...*string) (*session, error) {
-	s, loaded, err := a.settings(cmd, nil)
-	if err != nil {
-		return nil, err
-	}
-	var masters []string
-	if loaded.Origin("cluster.masters") != "" {
-		masters = s.Cluster.Masters
-	}
-	for _, arg := range args {
-		place, _ := fuse.Lookup(*arg)
-		switch {
-		case len(place.Masters) == 0:
-		case len(masters) == 0:
-			masters = place.Masters
-		case !slices.ContainsFunc(place.Masters, func(m string) bool { return slices.Contains(masters, m) }):
-			return nil, usagef("%q is in a mount of the masters %s, but this command goes to %s; if that is the same cluster, give the path %q",
-				*arg, strings.Join(place.Masters, ","), strings.Join(masters, ","), place.Path)
-		}
-	}
-	return a.connect(cmd, args...)
 }
 
 // isDirectory reports whether a destination is one. It need not exist.

@@ -101,7 +101,7 @@ func (m *mover) file(ctx context.Context, e *client.Entry, to string, o client.R
 			return err
 		}
 		var copied client.RemoveOptions
-		if isLink(now) {
+		if now.IsLink() {
 			err = m.copyLink(ctx, now, to)
 		} else {
 			copied.IfVersion, err = now.Tag, m.copyFile(ctx, now, to, o.NoReplace, sent)
@@ -115,15 +115,15 @@ func (m *mover) file(ctx context.Context, e *client.Entry, to string, o client.R
 
 // leadsTo reports whether e is a symbolic link to the file at p.
 func (m *mover) leadsTo(ctx context.Context, e *client.Entry, p string) bool {
-	if !isLink(e) {
+	if !e.IsLink() {
 		return false
 	}
 	there, err := m.s.Stat(ctx, p, client.StatOptions{})
-	return err == nil && !isLink(there) && (there.Tag == e.Tag || path.Join(path.Dir(e.Path), e.Attr.Link) == p)
+	return err == nil && !there.IsLink() && (there.Tag == e.Tag || path.Join(path.Dir(e.Path), e.Attr.Link) == p)
 }
 
 func (m *mover) copyLink(ctx context.Context, e *client.Entry, to string) error {
-	if there, err := m.s.Stat(ctx, to, client.StatOptions{}); err == nil && isLink(there) && there.Attr.Link == e.Attr.Link {
+	if there, err := m.s.Stat(ctx, to, client.StatOptions{}); err == nil && there.IsLink() && there.Attr.Link == e.Attr.Link {
 		return nil // an interrupted move has made it
 	}
 	_, err := m.s.Symlink(ctx, to, e.Attr.Link, client.AttrChange{})
@@ -137,7 +137,7 @@ func (m *mover) copyFile(ctx context.Context, e *client.Entry, to string, exclus
 	}
 	defer func() { _ = f.Close() }()
 	// A rename replaces a link, where a write would replace what it leads to.
-	if there, err := m.s.Stat(ctx, to, client.StatOptions{}); err == nil && isLink(there) && !exclusive {
+	if there, err := m.s.Stat(ctx, to, client.StatOptions{}); err == nil && there.IsLink() && !exclusive {
 		if err := m.s.Remove(ctx, to, client.RemoveOptions{}); err != nil {
 			return err
 		}

@@ -273,25 +273,38 @@ type session struct {
 // below a FUSE mount on this host are turned into paths of the namespace, and
 // say which cluster is meant when the user did not.
 func (a *app) connect(cmd *cobra.Command, args ...*string) (*session, error) {
+	return a.dial(cmd, false, args)
+}
+
+// connectToChange is connect for commands that change files. It refuses a path below a mount
+// of another cluster than the one that it dials, where the same path is another file.
+func (a *app) connectToChange(cmd *cobra.Command, args ...*string) (*session, error) {
+	return a.dial(cmd, true, args)
+}
+
+func (a *app) dial(cmd *cobra.Command, toChange bool, args []*string) (*session, error) {
 	s, loaded, err := a.settings(cmd, nil)
 	if err != nil {
 		return nil, err
 	}
 	told := loaded.Origin("cluster.masters") != ""
 	a.guessed = !told
+	dialed := func(master string) bool { return slices.Contains(s.Cluster.Masters, master) }
 	for _, arg := range args {
 		place, ok := fuse.Lookup(*arg)
 		switch {
-		case ok:
-			*arg = place.Path
-			if !told && len(place.Masters) > 0 {
-				s.Cluster.Masters, a.guessed = place.Masters, false
-			}
-		case !strings.HasPrefix(*arg, "/"):
+		case !ok && !strings.HasPrefix(*arg, "/"):
 			return nil, usagef("%q is neither a path of the namespace, which begins with a slash, nor below a FUSE mount", *arg)
-		default:
-			*arg = cleanPath(*arg)
+		case !ok:
+			place.Path = cleanPath(*arg)
+		case len(place.Masters) == 0:
+		case toChange && !a.guessed && !slices.ContainsFunc(place.Masters, dialed):
+			return nil, usagef("%q is in a mount of the masters %s, but this command goes to %s; if that is the same cluster, give the path %q",
+				*arg, strings.Join(place.Masters, ","), strings.Join(s.Cluster.Masters, ","), place.Path)
+		case !told:
+			s.Cluster.Masters, a.guessed = place.Masters, false
 		}
+		*arg = place.Path
 	}
 	// A tool says what is wrong once, in its own words.
 	log := slog.New(slog.DiscardHandler)

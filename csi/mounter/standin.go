@@ -79,7 +79,7 @@ func (s *standIn) lookUp(ctx context.Context, r request) {
 		s.reply(r.id, unix.ENOENT, nil)
 	case err != nil:
 		s.reply(r.id, unix.ESTALE, nil)
-	case e.Attr != nil && e.Attr.Link != "":
+	case e.IsLink():
 		s.reply(r.id, 0, expiredEntry(node, unix.S_IFLNK))
 	case e.Dir:
 		s.reply(r.id, 0, expiredEntry(node, unix.S_IFDIR))

@@ -41,7 +41,7 @@ def outermost(names: list[str]) -> list[str]:
     return [name for name in names if known.isdisjoint(PurePosixPath(name).parents)]
 
 
-def move(client: Client, entry: Entry, to: str) -> None:
+def move(client: Client, entry: Entry, to: str, *, top: bool = True) -> None:
     """Rename a file or directory; where the under-store cannot, copy and remove it."""
     try:
         client.rename(entry.path, to)
@@ -53,8 +53,9 @@ def move(client: Client, entry: Entry, to: str) -> None:
         client.copy(entry, to)
         client.remove(entry)  # only the version that was copied
         return
-    with contextlib.suppress(FileNotFoundError):
-        client.rmdir(to)  # as a rename does, this refuses a directory that is not empty
+    if top:
+        with contextlib.suppress(FileNotFoundError):
+            client.rmdir(to)  # as a rename does, this refuses a directory that is not empty
     client.mkdir(to, parents=True)
     try:
         client.rmdir(entry)  # fails for a symbolic link, whose target must not be emptied
@@ -63,7 +64,7 @@ def move(client: Client, entry: Entry, to: str) -> None:
         if e.errno != errno.ENOTEMPTY:
             raise
     for child in client.ls(entry):
-        move(client, child, f"{to}/{child.name}")
+        move(client, child, f"{to}/{child.name}", top=False)
     with contextlib.suppress(FileNotFoundError):
         client.rmdir(entry)
 
