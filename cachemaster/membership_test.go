@@ -9,6 +9,7 @@ import (
 	"millrace/block"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
+	"millrace/internal/size"
 )
 
 // copyDir copies a directory as it is on disk at this moment.
@@ -40,7 +41,9 @@ func (c *cluster) workerState(t *testing.T, id string) string {
 
 func TestMembership(t *testing.T) {
 	t.Parallel()
-	c := start(t, t.TempDir(), map[string]*memufs.Store{"a": memufs.New(nil)}, testConfig())
+	cfg := testConfig() // its clock also runs by itself, which must not be what makes a worker silent
+	cfg.SuspectAfter, cfg.LostAfter = size.Duration(time.Minute), size.Duration(3*time.Minute)
+	c := start(t, t.TempDir(), map[string]*memufs.Store{"a": memufs.New(nil)}, cfg)
 	ctx := t.Context()
 	watch, err := c.status.Watch(ctx, &api.WatchRequest{})
 	if err != nil {
@@ -133,7 +136,7 @@ func TestMembership(t *testing.T) {
 	}
 
 	c.blocks(t, "w1", 5)
-	c.clock.advance(3 * time.Second)
+	c.clock.advance(cfg.SuspectAfter.Std())
 	watched("both are suspect", func(m *api.Membership) bool {
 		return m.GetWorkers()[0].GetState() == stateSuspect && m.GetWorkers()[1].GetState() == stateSuspect
 	})
@@ -143,7 +146,7 @@ func TestMembership(t *testing.T) {
 	if c.m.blocks.Len() != 1 {
 		t.Errorf("%d locations of a suspect worker, want 1", c.m.blocks.Len())
 	}
-	c.clock.advance(27 * time.Second)
+	c.clock.advance((cfg.LostAfter - cfg.SuspectAfter).Std())
 	watched("w1 is lost", func(m *api.Membership) bool { return m.GetWorkers()[0].GetState() == stateLost })
 	eventually(t, "its locations are dropped", func() bool { return c.m.blocks.Len() == 0 })
 

@@ -159,7 +159,12 @@ func TestWriteGrants(t *testing.T) {
 		g.ok(nil, err)
 		return r.GetEntry()
 	}
-	if root := entry(g.cluster, "/w"); !root.GetWritable() || root.GetAttr().GetMode() != 0o750 {
+	var root *api.Entry // a store that is slow to answer leaves it without attributes
+	eventually(t, "the root has attributes", func() bool {
+		root = entry(g.cluster, "/w")
+		return root.GetAttr() != nil
+	})
+	if !root.GetWritable() || root.GetAttr().GetMode() != 0o750 {
 		t.Errorf("the root is %v", root)
 	}
 	for p, want := range map[string]bool{"/": false, "/w": false, "/w/a": true, "/w/a/l": true} {

@@ -175,6 +175,13 @@ func TestWriteWithoutRoom(t *testing.T) {
 
 	err = writeWhole(bounded(t), cl, "/model", content("too large", 17<<20))
 	wantFailure(t, err, client.ErrNoSpace, "/model")
+	must(t, Until(bounded(t), func() error {
+		n, err := w.Workers()[0].Metric(t.Context(), "millrace_worker_drafts")
+		if err == nil && n > 0 {
+			err = errors.New("the refused draft still has its room")
+		}
+		return err
+	}))
 	free, err := small.Fill()
 	must(t, err)
 	wantFailure(t, writeWhole(bounded(t), cl, "/model", data), client.ErrNoSpace, "/model")

@@ -23,6 +23,7 @@ import (
 	"millrace/gateway/console"
 	"millrace/internal/daemon"
 	"millrace/internal/security"
+	"millrace/internal/size"
 	"millrace/launch"
 	"millrace/launch/process"
 	"millrace/tier"
@@ -113,6 +114,8 @@ func start(t *testing.T, configure func(*launch.Settings)) cluster {
 		*address = "127.0.0.1:0"
 	}
 	s.Cluster.Masters, s.Gateway.Enabled, s.Security.Dir, s.Security.LocalRoots = nil, false, t.TempDir(), []string{c.files}
+	// A machine that stands still for seconds does not make the only worker suspect.
+	s.Master.SuspectAfter, s.Master.LostAfter = size.Duration(2*time.Minute), size.Duration(4*time.Minute)
 	configure(s)
 	cache := tier.DefaultConfig()
 	cache.Dir, cache.Capacity = t.TempDir(), 256<<20

@@ -135,13 +135,17 @@ func (w *world) onPuts(t *testing.T, fault func() testenv.Fault) {
 func TestWritesInTrouble(t *testing.T) {
 	w, _ := newWritableWorld(t)
 	t.Run("body", func(t *testing.T) {
-		c := w.writer(t, func(c *s3.Config) { c.StallTimeout = size.Duration(2 * time.Second) })
-		w.Put(t, *c.key, []byte("old"))
-		signed, err := awss3.NewPresignClient(c.Client).PresignPutObject(t.Context(), &awss3.PutObjectInput{Bucket: c.bucket, Key: c.key})
-		must(t, err)
-		u, err := url.Parse(signed.URL)
-		must(t, err)
 		for code, hangsUp := range map[string]bool{"IncompleteBody": true, "RequestTimeout": false} {
+			c := w.writer(t, func(c *s3.Config) {
+				if !hangsUp {
+					c.StallTimeout = size.Duration(2 * time.Second)
+				}
+			})
+			w.Put(t, *c.key, []byte("old"))
+			signed, err := awss3.NewPresignClient(c.Client).PresignPutObject(t.Context(), &awss3.PutObjectInput{Bucket: c.bucket, Key: c.key})
+			must(t, err)
+			u, err := url.Parse(signed.URL)
+			must(t, err)
 			conn, err := net.Dial("tcp", u.Host)
 			must(t, err)
 			t.Cleanup(func() { conn.Close() })

@@ -200,6 +200,8 @@ func testOneWinner(t *testing.T, f Fixture) {
 	for i := range stores {
 		stores[i] = f.Writing(t, nil)
 	}
+	// versitygw removes a directory with its last object, and fails a PUT into it at that moment.
+	stores[0].Create(t, "stays", "x")
 	over := map[string]string{}
 	for round := range 8 {
 		path := []string{"put", "renamed"}[round%2]
