@@ -3,6 +3,8 @@ package s3fs
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 
 	"millrace/internal/errs"
@@ -66,8 +68,13 @@ func (s *Store) removeDir(ctx context.Context, dir string) error {
 	switch {
 	case err != nil:
 		return err
+	case mark != nil && mark.size > 0:
+		return errs.E(errs.NotEmpty, "", "", fmt.Errorf("the object %q has %d bytes, which no file shows", mark.key, mark.size)).
+			WithHint("copy or delete it with an S3 client")
 	case entries > 0:
-		return errs.NotEmpty
+		if err := s.removeHiddenMarks(ctx, dir); err != nil {
+			return err
+		}
 	case mark == nil:
 		return errs.NotFound
 	}
@@ -80,7 +87,37 @@ func (s *Store) removeDir(ctx context.Context, dir string) error {
 			}
 		}
 	}
+	if mark == nil {
+		return nil
+	}
 	return s.removeMark(ctx, mark)
+}
+
+// removeHiddenMarks empties a directory that has nothing but Hadoop's marks of empty
+// directories. No list shows these, so nobody else could remove them. Otherwise it is
+// errs.NotEmpty.
+func (s *Store) removeHiddenMarks(ctx context.Context, dir string) error {
+	const keysAtOnce = 100
+	in := s.listInput(s.dirKey(dir), "/", keysAtOnce)
+	for {
+		p, err := s.listNames(ctx, in)
+		if err != nil {
+			return s.fail(ctx, "list", dir, err)
+		}
+		entries := slices.DeleteFunc(p.objects, func(o object) bool { return o.key == *in.Prefix })
+		if len(p.prefixes) > 0 || slices.ContainsFunc(entries, func(o object) bool { return o.size > 0 || !strings.HasSuffix(o.key, folderMark) }) {
+			return errs.NotEmpty
+		}
+		for i := range entries {
+			if err := s.removeMark(ctx, &entries[i]); err != nil {
+				return err
+			}
+		}
+		if !p.more || p.token == "" {
+			return nil
+		}
+		in.ContinuationToken = &p.token
+	}
 }
 
 // removeMark removes an object that a list has just shown.
