@@ -148,11 +148,15 @@ func (w *Writer) follow(e *Entry, err error) error {
 }
 
 // Moved tells the writer its path after a directory above it was renamed. The caller
-// sees to it that no commit is under way from before that rename until now.
-func (w *Writer) Moved(to string) {
+// sees to it that no commit is under way from before that rename until now. there is what
+// that path has, or nil; it becomes the writer's Entry if it is the same version.
+func (w *Writer) Moved(to string, there *Entry) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.path = to
+	if e := w.Entry(); e != nil && there != nil && there.Tag == e.Tag {
+		w.entry.Store(there)
+	}
 	w.unreserve()
 }
 

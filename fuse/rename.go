@@ -94,7 +94,7 @@ func (w *writable) renamedTree(from, to string) {
 		w.absences.take(p)
 		w.moveNodes(old, p)
 		if d := w.table.draftAt(p, false); d != nil {
-			d.writer.Moved(p)
+			w.movedDraft(d, p)
 		}
 		all, done := w.readings(p)
 		if len(all) > 0 {
@@ -103,5 +103,15 @@ func (w *writable) renamedTree(from, to string) {
 			}
 		}
 		done()
+	}
+}
+
+// movedDraft has a draft follow its directory. If no commit comes, those who read its node
+// are left with the writer's version, so that has to be one of the new path.
+func (w *writable) movedDraft(d *draft, p string) {
+	e, _, _ := w.present(w.req.life, p)
+	d.writer.Moved(p, e)
+	if changes, dirty := d.progress(); !dirty && e != nil && d.writer.Entry() == e {
+		w.stored(d, changes)
 	}
 }

@@ -143,7 +143,7 @@ func TestWriterKeepsToItsGrants(t *testing.T) {
 		_, in := ann.Rename(ctx, "/annex/file", "/ann/file", client.RenameOptions{})
 		_, mkdir := ann.Mkdir(ctx, "/annex/dir", client.MkdirOptions{})
 		moved := draft(t, ann, "/ann/moved", client.WriteOptions{}, data)
-		moved.Moved("/annex/new")
+		moved.Moved("/annex/new", nil)
 		for what, err := range map[string]error{
 			"rename out": out, "rename in": in, "mkdir": mkdir,
 			"write":  writeWhole(ctx, ann, "/annex/file", data),

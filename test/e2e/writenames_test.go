@@ -76,12 +76,16 @@ func busyTreeIsRenamed(s *site) {
 		return
 	}
 	long := longText()
-	s.seed(long, "a/d/read", "a/d/log")
+	s.seed(long, "a/d/read", "a/d/log", "a/idle")
+	idle, watcher := s.open("a/idle", os.O_RDWR, ""), s.open("a/idle", os.O_RDONLY, "")
 	read, log, made := s.open("a/d/read", os.O_RDONLY, ""), s.open("a/d/log", os.O_WRONLY|os.O_APPEND, "+"), s.create("a/d/made", long)
 	s.sh(`cd a/d; number=$(stat -c %i .); mv "$0/a" "$0/b"; mkdir -p "$0/a/d"; echo here > new
 		test "$(ls | xargs)" = 'log made new read'; test "$(/bin/pwd)" = "$0/b/d"
 		test "$(stat -c %i "$0/b/d")" = $number; test "$(stat -c %i "$0/a/d")" != $number`)
 	s.reads(read, long)
+	s.ok(idle.Close())
+	s.ok(s.open("b/idle", os.O_RDONLY, "").Close()) // which waits for the writer's end
+	s.reads(watcher, long)
 	s.ok(errors.Join(log.Close(), made.Close()))
 	s.has("b/d/log", long+"+")
 	s.has("b/d/made", long)
