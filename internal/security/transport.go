@@ -5,7 +5,10 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -149,7 +152,7 @@ func (t Transport) Expiry() time.Time {
 func (t Transport) Warnings() (list []error) {
 	m := t.material()
 	if m == nil {
-		return nil
+		return t.s.shutOut()
 	}
 	if err := CheckPrivate(m.secretFile); err != nil {
 		list = append(list, err)
@@ -158,6 +161,18 @@ func (t Transport) Warnings() (list []error) {
 		list = append(list, fmt.Errorf("the certificate of %v is valid until %s only: issue a new one", m.self, end.Format(time.RFC3339)))
 	}
 	return list
+}
+
+// shutOut warns a master or worker whose security is off, perhaps only because root has made
+// the files and kept them.
+func (s *state) shutOut() []error {
+	if s == nil || !s.role.isMember() {
+		return nil
+	}
+	if _, err := os.Stat(filepath.Join(s.cfg.Dir, AuthorityFile)); errors.Is(err, fs.ErrPermission) {
+		return []error{fmt.Errorf("security is off, since this user may not look into %s: if certificates are there, give it to the user", s.cfg.Dir)}
+	}
+	return nil
 }
 
 // Audit adds an event to the audit log while security is on.
