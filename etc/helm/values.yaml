@@ -29,7 +29,7 @@ clusterDomain: cluster.local
 serviceAccount:
   annotations: {}
 
-# All pods get this priority, so that the pods which read cannot displace them.
+# The priority of all pods but those of `node`, so that the pods which read cannot displace them.
 priority:
   value: 1000000
   className: "" # an existing class, in place of the chart's own
@@ -108,6 +108,8 @@ csi:
 
 # The CSI plugin and the mounter on each node.
 node:
+  # The kubelet evicts no critical pod, and ends them last when the node shuts down.
+  priorityClassName: system-node-critical
   tolerations:
     - operator: Exists
   resources:

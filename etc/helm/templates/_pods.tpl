@@ -15,7 +15,7 @@ spec:
   {{- /* Links would set variables that begin with MILLRACE_. */}}
   enableServiceLinks: false
   automountServiceAccountToken: {{ eq (index . 1) "controller" }}
-  priorityClassName: {{ $.Values.priority.className | default (include "millrace.globalName" $) }}
+  priorityClassName: {{ coalesce $v.priorityClassName $.Values.priority.className (include "millrace.globalName" $) }}
   imagePullSecrets: {{ toJson $.Values.image.pullSecrets }}
   {{- merge $placement (dict "nodeSelector" (dict "kubernetes.io/os" "linux")) | toYaml | nindent 2 }}
 {{- end }}

@@ -21,3 +21,14 @@ metadata: {name: {{ include "millrace.globalName" . }}}
 value: {{ int .Values.priority.value }}
 description: Millrace, on which the pods that read from it depend.
 {{- end }}
+{{- if and .Values.csi.enabled (eq .Values.node.priorityClassName "system-node-critical") }}
+---
+# Some clusters admit critical pods only to a namespace that has a quota for them.
+apiVersion: v1
+kind: ResourceQuota
+metadata: {{- include "millrace.metadata" (list $ "critical") | nindent 2 }}
+spec:
+  hard: {pods: "1000000"}
+  scopeSelector:
+    matchExpressions: [{scopeName: PriorityClass, operator: In, values: [system-node-critical]}]
+{{- end }}
