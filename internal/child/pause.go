@@ -2,11 +2,14 @@ package child
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"millrace/internal/wait"
 )
 
 // pausePatience bounds the wait for a thread that is in a system call which no signal ends.
@@ -19,8 +22,10 @@ func Pause(pid int) error {
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		return fmt.Errorf("pause process %d: %w", pid, err)
 	}
-	for end := time.Now().Add(pausePatience); !stopped(pid); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
+	ctx, cancel := context.WithTimeout(context.Background(), pausePatience)
+	defer cancel()
+	for !stopped(pid) {
+		if wait.For(ctx, time.Millisecond) != nil {
 			return fmt.Errorf("process %d still runs %v after SIGSTOP", pid, pausePatience)
 		}
 	}
@@ -31,7 +36,7 @@ func Pause(pid int) error {
 func stopped(pid int) bool {
 	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid)) // the pattern is well-formed
 	for _, name := range threads {
-		stat, err := os.ReadFile(name) //nolint:gosec // it is below /proc
+		stat, err := os.ReadFile(name)
 		if err != nil {
 			continue // it has ended
 		}

@@ -27,10 +27,10 @@ func TestDirectoryOfAnotherUserIsAWarning(t *testing.T) {
 	if err := os.Chmod(cfg.Dir, 0); err != nil {
 		t.Fatal(err)
 	}
-	defer os.Chmod(cfg.Dir, 0o700)
+	defer func() { _ = os.Chmod(cfg.Dir, 0o700) }()
 	runtime.LockOSThread() // root is somebody else to the file system, on this thread
 	defer runtime.UnlockOSThread()
-	defer unix.Setfsuid(os.Geteuid())
+	defer func() { _ = unix.Setfsuid(os.Geteuid()) }()
 	if err := unix.Setfsuid(65534); err != nil {
 		t.Fatal(err)
 	}

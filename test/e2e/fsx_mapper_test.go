@@ -26,7 +26,11 @@ type mapper struct{ conn *net.UnixConn }
 
 // mapRequest comes with two descriptors: the file, and one in memory for the bytes. The
 // answer is an errno, or 0.
-type mapRequest struct{ Size, Off, End int64 }
+type mapRequest struct {
+	Size int64 `json:"size"`
+	Off  int64 `json:"off"`
+	End  int64 `json:"end"`
+}
 
 func startMapper(t *testing.T) *mapper {
 	t.Helper()
