@@ -69,6 +69,23 @@ func checkNames(args []string) error {
 	return nil
 }
 
+// leavesALink reports whether ".." in a path of this host leads the kernel to another
+// directory than the text suggests. The working directory may have been entered by a link, too.
+func leavesALink(name string) bool {
+	last := strings.LastIndex("/"+name+"/", "/../")
+	if last < 0 {
+		return false
+	}
+	above := name[:last+len("..")]
+	byKernel, err := os.Stat(above)
+	if err != nil {
+		return false
+	}
+	text, _ := filepath.Abs(above) // a failure shows in the next step
+	byText, err := os.Stat(text)
+	return err != nil || !os.SameFile(byKernel, byText)
+}
+
 // isDirectory reports whether a destination is one. It need not exist.
 func (b *bulk) isDirectory(ctx context.Context, p string) (bool, error) {
 	e, err := b.s.Stat(ctx, p, client.StatOptions{})

@@ -297,6 +297,8 @@ func (a *app) dial(cmd *cobra.Command, toChange bool, args []*string) (*session,
 			return nil, usagef("%q is neither a path of the namespace, which begins with a slash, nor below a FUSE mount", *arg)
 		case !ok:
 			place.Path = cleanPath(*arg)
+		case toChange && leavesALink(*arg):
+			return nil, usagef("%q goes upward from a symbolic link: give the path without \"..\"", *arg)
 		case len(place.Masters) == 0:
 		case toChange && !a.guessed && !slices.ContainsFunc(place.Masters, dialed):
 			return nil, usagef("%q is in a mount of the masters %s, but this command goes to %s; if that is the same cluster, give the path %q",

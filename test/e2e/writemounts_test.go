@@ -102,3 +102,16 @@ func TestCommandsChangeOneCluster(t *testing.T) {
 	here.fails(here.stores("f", ""), os.ErrNotExist)
 	there.has("f", "there")
 }
+
+// TestCommandsGoUpwardAsTheKernelDoes: ".." behind a link is not the directory of the link.
+func TestCommandsGoUpwardAsTheKernelDoes(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "local")
+	s.sh(`mkdir -p runs/7; echo top > old; echo inner > runs/old; ln -s runs/7 latest`)
+	if _, err := s.up.try("rm", s.path("latest")+"/../old"); err == nil || !strings.Contains(err.Error(), "upward from a symbolic link") {
+		t.Errorf("rm upward from a link: %v", err)
+	}
+	s.has("old", "top\n")
+	s.up.run("rm", s.path("runs/7")+"/../old")
+	s.fails(s.stores("runs/old", ""), os.ErrNotExist)
+}
