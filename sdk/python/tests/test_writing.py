@@ -251,6 +251,38 @@ def test_moving_merges_no_directories(fs: Any) -> None:
     assert fs.cat("/out-s3/merge/archive/run/f") == b"old"
 
 
+def test_a_pattern_keeps_its_directories(fs: Any, out: Folder) -> None:
+    fs.pipe({out / "t/p=0/a.csv": b"0", out / "t/p=1/a.csv": b"1", out / "t/p=1/b.txt": b"2"})
+    fs.mv(out / "t/**/*.csv", out / "new")
+    fs.mv(out / "t/**", out / "rest")
+    assert out.stored() == {"new/p=0/a.csv": b"0", "new/p=1/a.csv": b"1", "rest/p=1/b.txt": b"2"}
+
+
+def test_an_interrupted_move_is_resumed(fs: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    top, names = "/out-s3/resumed", ["a", "sub/b", "sub/c"]
+    fs.pipe({f"{top}/staging/{name}": b"1" for name in names})
+    rename = millrace.Client.rename
+
+    def interrupted(client: millrace.Client, path: str, to: str) -> millrace.Entry:
+        if path.endswith("/c"):
+            raise KeyboardInterrupt
+        return rename(client, path, to)
+
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(millrace.Client, "rename", interrupted)
+        fs.mv(f"{top}/staging", f"{top}/final")
+    with pytest.raises(OSError, match="not finished"):
+        fs.mv(f"{top}/staging", f"{top}/elsewhere")
+    fs.mv(f"{top}/staging", f"{top}/final")
+    assert fs.find(top) == [f"{top}/final/{name}" for name in names]
+
+
+def test_a_compressed_file_is_closed_twice(fs: Any, out: Folder) -> None:
+    with fs.open(out / "f", "wb", compression="gzip") as file, io.TextIOWrapper(file) as text:
+        text.write("x")
+    assert gzip.decompress(out.stored()["f"]) == b"x"
+
+
 def test_threads_and_forks(client: millrace.Client, out: Folder) -> None:
     with client.create(out / "lines") as file, ThreadPoolExecutor(4) as threads:
         lines = [b"%03d" % i * 10_000 + b"\n" for i in range(100)]

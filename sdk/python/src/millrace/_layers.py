@@ -27,6 +27,8 @@ class Compressed(io.BufferedIOBase):
         return memoryview(data).nbytes
 
     def close(self) -> None:
+        if self.closed:
+            return
         with self._writer:
             self._compressor.close()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import os
 import posixpath
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import PurePosixPath
@@ -12,6 +13,9 @@ from ._client import Client
 from ._entry import Entry
 
 _PARALLEL = 8
+# While a directory is moved file by file, this file in it holds the new path, as with
+# `millrace mv`. Without it a second run would move the rest into the half-made destination.
+_MOVE_RECORD = ".millrace-move"
 
 
 def remove(client: Client, entry: Entry, depth: int | None = None) -> None:
@@ -41,7 +45,13 @@ def outermost(names: list[str]) -> list[str]:
     return [name for name in names if known.isdisjoint(PurePosixPath(name).parents)]
 
 
-def move(client: Client, entry: Entry, to: str, *, top: bool = True) -> None:
+def begun_move(client: Client, directory: Entry) -> str | None:
+    """Return where a directory was being moved to when that was interrupted."""
+    record = f"{directory.path}/{_MOVE_RECORD}"
+    return os.fsdecode(client.read(record)).removesuffix("\n") if client.exists(record) else None
+
+
+def move(client: Client, entry: Entry, to: str) -> None:
     """Rename a file or directory; where the under-store cannot, copy and remove it."""
     try:
         client.rename(entry.path, to)
@@ -53,20 +63,45 @@ def move(client: Client, entry: Entry, to: str, *, top: bool = True) -> None:
         client.copy(entry, to)
         client.remove(entry)  # only the version that was copied
         return
-    if top:
-        with contextlib.suppress(FileNotFoundError):
-            client.rmdir(to)  # as a rename does, this refuses a directory that is not empty
+    with contextlib.suppress(FileNotFoundError):
+        client.rmdir(to)  # as a rename does, this refuses a directory that is not empty
+    if _enter(client, entry, to):
+        client.write(f"{entry.path}/{_MOVE_RECORD}", os.fsencode(to) + b"\n", "xb")
+        resume_move(client, entry, to)
+
+
+def resume_move(client: Client, directory: Entry, to: str) -> None:
+    """Move what is left in a directory that has the record of its move."""
+    record = f"{directory.path}/{_MOVE_RECORD}"
+    _move_contents(client, directory, to, record)
+    client.remove(record)
+    with contextlib.suppress(FileNotFoundError):
+        client.rmdir(directory)
+
+
+def _enter(client: Client, directory: Entry, to: str) -> bool:
+    """Make the new directory, and return whether the old one has anything to move."""
     client.mkdir(to, parents=True)
     try:
-        client.rmdir(entry)  # fails for a symbolic link, whose target must not be emptied
-        return
+        client.rmdir(directory)  # fails for a symbolic link, whose target must not be emptied
     except OSError as e:
         if e.errno != errno.ENOTEMPTY:
             raise
-    for child in client.ls(entry):
-        move(client, child, f"{to}/{child.name}", top=False)
-    with contextlib.suppress(FileNotFoundError):
-        client.rmdir(entry)
+        return True
+    return False
+
+
+def _move_contents(client: Client, directory: Entry, to: str, record: str) -> None:
+    for child in client.ls(directory):
+        name = f"{to}/{child.name}"
+        if child.path == record:
+            continue
+        if child.is_file():
+            move(client, child, name)
+        elif _enter(client, child, name):
+            _move_contents(client, child, name, record)
+            with contextlib.suppress(FileNotFoundError):
+                client.rmdir(child)
 
 
 def check_apart(client: Client, path: str, to: str) -> None:

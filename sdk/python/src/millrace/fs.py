@@ -269,19 +269,35 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
         names, target = self._matches(path1), self._path_of(path2)
         if names == [target]:
             return
-        into = names != [self._path_of(path1)] or str(path2).endswith("/") or self.isdir(target)
-        moves = {
-            posixpath.join(target, posixpath.basename(n)) if into else target: n for n in names
-        }
-        if len(moves) < len(names):
+        moves = self._places(path1, names, target, str(path2).endswith("/"))
+        if len(set(moves.values())) < len(moves):
             raise ValueError(f"several of {path1} would get the same name in {target}")
-        for to, name in reversed(moves.items()):
+        for name, to in reversed(moves.items()):
             entry = self.client.stat(name)
-            _trees.check_apart(self.client, entry.path, to)
+            begun = _trees.begun_move(self.client, entry) if entry.is_dir() else None
+            if begun not in (None, to, target):
+                raise OSError(errno.EBUSY, f"its move to {begun} is not finished", entry.path)
+            _trees.check_apart(self.client, entry.path, begun or to)
             if entry.is_dir():
                 _trees.check_unbound(self.client, entry.path)
+            if begun:
+                _trees.resume_move(self.client, entry, begun)
+                continue
             self.makedirs(posixpath.dirname(to), exist_ok=True)
             _trees.move(self.client, entry, to)
+
+    def _places(self, source: Any, names: list[str], target: str, into: bool) -> dict[str, str]:
+        """Return where each of the names goes that source stands for."""
+        if not isinstance(source, (list, tuple, set)):
+            base = self._path_of(source)
+            if names != [base]:  # a pattern's matches keep the directories that it leaves open
+                while glob.has_magic(base) and not self.client.exists(base):
+                    base = posixpath.dirname(base)
+                names = _trees.outermost([n for n in names if n != base])
+                return {n: posixpath.join(target, posixpath.relpath(n, base)) for n in names}
+            if not into and not self.isdir(target):
+                return {base: target}
+        return {n: posixpath.join(target, posixpath.basename(n)) for n in names}
 
     def _matches(self, paths: Any) -> list[str]:
         """Return what paths or patterns name, in order. A name that exists is no pattern."""
