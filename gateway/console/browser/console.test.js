@@ -117,6 +117,11 @@ describe("an open cluster", () => {
     const user = await visit(t, `/jobs/${id.trim()}`);
     const first = await user.find("progressbar", "Cached").getAttribute("aria-valuenow");
     await user.page.locator(`[aria-valuenow]:not([aria-valuenow="${first}"])`).waitFor();
+    // A tab that is hidden gives its connection back.
+    const given = user.page.waitForEvent("requestfailed", (request) => request.url().includes("/events"));
+    await user.page.evaluate('Object.defineProperty(document, "hidden", { value: true, configurable: true })');
+    await given;
+    await user.page.evaluate("delete document.hidden");
     await user.presses("button", "Cancel job");
     await user.presses("button", "Cancel job");
     await user.sees("canceled", "Progress");

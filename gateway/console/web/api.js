@@ -76,13 +76,17 @@ export async function* watchJob(id, signal) {
   const { body } = await send("GET", "/jobs/{id}/events", { id, signal });
   const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
-  for (let chunk = await reader?.read(); chunk && !chunk.done; chunk = await reader?.read()) {
-    const events = (rest + chunk.value).split("\n\n");
-    rest = events.pop() ?? "";
-    for (const event of events) {
-      const data = JSON.parse(event.slice(event.indexOf("{")));
-      if (event.startsWith("event: problem")) throw new Problem(data.status, data.detail);
-      yield data;
+  try {
+    for (let chunk = await reader?.read(); chunk && !chunk.done; chunk = await reader?.read()) {
+      const events = (rest + chunk.value).split("\n\n");
+      rest = events.pop() ?? "";
+      for (const event of events) {
+        const data = JSON.parse(event.slice(event.indexOf("{")));
+        if (event.startsWith("event: problem")) throw new Problem(data.status, data.detail);
+        yield data;
+      }
     }
+  } finally {
+    reader?.cancel().catch(() => {}); // Frees the connection. It fails if that is gone already.
   }
 }

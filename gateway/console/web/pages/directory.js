@@ -10,12 +10,13 @@ import { isBelow, nameOf, pathOf } from "../paths.js";
 import { badge, button, card, code, empty, share, shown, table } from "../widgets.js";
 
 const pageSize = 50;
+const sumLife = 40_000; // For so many milliseconds, the cached bytes of a directory are not asked for again.
 
 /** @param {import("../main.js").Context} context @param {string} path */
 export function directory({ scope, status, may }, path) {
   let prefix = "";
   let cursors = [""]; // Where each page up to the present one begins.
-  /** @type {Map<string, number>} */
+  /** @type {Map<string, {bytes: number, asked: number}>} */
   const cachedBelow = new Map();
 
   const page = scope.poll(15, async (signal) => {
@@ -31,12 +32,11 @@ export function directory({ scope, status, may }, path) {
   /** Asks for one at a time, since each is work for every worker. @param {Types["Entry"][]} entries @param {AbortSignal} signal */
   async function sumDirectories(entries, signal) {
     for (const dir of entries.filter((entry) => entry.type === "dir").map(pathOf)) {
-      if (cachedBelow.has(dir) || !may("read", dir)) continue;
+      const asked = performance.now();
+      const known = cachedBelow.get(dir);
+      if ((known && asked - known.asked < sumLife) || !may("read", dir)) continue;
       const { workers } = await get("/cached", { path: dir, signal });
-      cachedBelow.set(
-        dir,
-        sum(workers, (held) => held.bytes),
-      );
+      cachedBelow.set(dir, { bytes: sum(workers, (held) => held.bytes), asked });
       scope.redraw();
     }
   }
@@ -65,7 +65,7 @@ export function directory({ scope, status, may }, path) {
   /** @param {Types["Entry"]} entry */
   function cachedCell(entry) {
     const below = cachedBelow.get(pathOf(entry));
-    return entry.type === "dir" ? below !== undefined && bytes(below) : share(entry.cached_bytes, entry.size);
+    return entry.type === "dir" ? below !== undefined && bytes(below.bytes) : share(entry.cached_bytes, entry.size);
   }
 
   /** @param {Types["Entry"][]} entries */
