@@ -16,6 +16,7 @@ import (
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
 	"millrace/internal/security"
+	"millrace/launch/process"
 )
 
 // MounterPlan says where RunMounter works.
@@ -46,9 +47,20 @@ func (n *node) startMounter(ctx context.Context, p MounterPlan) error {
 	if err != nil {
 		return err
 	}
+	counters := &mountCounters{http: daemon.OpsClient(through), log: n.log, sums: make(map[string]*counter)}
+	reg.MustRegister(counters)
 	start := func(ctx context.Context, v mounter.Volume, point, dataDir string) (*child.Process, error) {
 		args := []string{"mount", point, "--path", v.Path, "--options", volumeOptions(v), "--data-dir", dataDir, "--http-listen", Loopback + ":0"}
-		return n.startChild(ctx, slices.Concat(args, p.Flags))
+		mount, err := n.startChild(ctx, slices.Concat(args, p.Flags))
+		if err != nil {
+			return nil, err
+		}
+		if addresses, err := process.Addresses(process.MountDir(dataDir, point), mountRole); err == nil {
+			counters.add(mount, addresses["http"])
+		} else {
+			n.log.WarnContext(ctx, "a mount is left out of the metrics", "path", v.Path, "err", err)
+		}
+		return mount, nil
 	}
 	names, err := n.dialCSI(ctx, "csi mounter", through)
 	if err != nil {
@@ -61,7 +73,10 @@ func (n *node) startMounter(ctx context.Context, p MounterPlan) error {
 	if err := n.serveSocket(ctx, "the mounter", p.Socket, "--socket", m.Serve); err != nil {
 		return err
 	}
-	return n.startCSIOps(ctx, p.HTTPListen, through, reg)
+	if err := n.startCSIOps(ctx, p.HTTPListen, through, reg); err != nil {
+		return err
+	}
+	return n.addresses.Write(p.DataDir)
 }
 
 // volumeOptions opens a volume to whichever user its pod runs as, unless the volume's
