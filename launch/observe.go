@@ -46,7 +46,7 @@ func (n *node) opsServer(role string, l net.Listener, through security.Transport
 	ops.Handle("GET /debug/config", daemon.Admins, n.cleanPage(settings.Bytes))
 	ops.Handle("GET /debug/metrics", daemon.Admins, n.cleanPage(func() []byte { return metricsText(reg) }))
 	if log := n.deps.LogControl; log != nil {
-		reg.MustRegister(log.Collector())
+		n.countingLog.Do(func() { reg.MustRegister(log.Collector()) })
 		ops.Handle("GET /debug/log", daemon.Admins, n.cleanPage(log.Recent))
 		ops.Handle("GET /debug/log-level", daemon.Admins, byAddressOnly(log.ServeLevel))
 		ops.Handle("PUT /debug/log-level", daemon.Admins, byAddressOnly(log.ServeLevel))

@@ -48,6 +48,8 @@ type node struct {
 	made      []string       // directories that go again if the start fails
 	manager   daemon.Manager // of the service that this process is
 	logging   sync.Mutex     // held by the instance that logs
+
+	countingLog sync.Once // the roles share one log, so the first alone reports its counters
 }
 
 // LeastFiles is how many files a process of Millrace must be able to open: with

@@ -44,6 +44,7 @@ func (m *metrics) committed(err error, took time.Duration) {
 		m.ok.Inc()
 	case errors.Is(err, errs.Stale):
 		m.conflict.Inc()
+	case errors.Is(err, errDiscarded): // its writer has changed its mind
 	default:
 		m.failed.Inc()
 	}

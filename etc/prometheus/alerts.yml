@@ -85,14 +85,19 @@ groups:
   - name: millrace-limits
     rules:
       - alert: MillraceCacheTooSmall
+        # Reads on a worker's own host mostly pass the worker by, so mounts and gateways count them.
         expr: |-
-          rate(millrace_tier_evicted_bytes_total[15m]) > 1024 * 1024
-          and rate(millrace_tier_evicted_bytes_total[15m]) > 0.5 * rate(millrace_worker_bytes_served_total[15m])
+          sum by (job, namespace) (rate(millrace_tier_evicted_bytes_total[15m])) > 1024 * 1024
+          > 0.5 * sum by (job, namespace) (
+            label_replace(rate(millrace_worker_bytes_served_total[15m]), "way", "worker", "", "")
+            or label_replace(rate(millrace_client_local_read_bytes_total[15m]), "way", "local", "", "")
+            or label_replace(rate(millrace_fuse_passthrough_opened_bytes_total[15m]), "way", "kernel", "", "")
+          )
         for: 1h
         labels:
           severity: info
         annotations:
-          summary: '{{ $labels.instance }} evicts more than half as much as it serves.'
+          summary: 'The workers of {{ $labels.job }} evict more than half as much as programs read.'
           description: 'If the same data is read again and again, add cache or workers, or pin what matters.'
       - alert: MillracePinLimitNear
         expr: millrace_tier_pinned_bytes / (millrace_tier_pin_limit_bytes > 0) > 0.95

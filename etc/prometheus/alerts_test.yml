@@ -42,7 +42,8 @@ tests:
       - {series: 'millrace_certificate_expiry_timestamp_seconds{job="millrace-failing"}', values: 900000+0x90}
       # MillraceCacheTooSmall
       - {series: 'millrace_tier_evicted_bytes_total{job="millrace-healthy"}', values: 0+100000000x90}
-      - {series: 'millrace_worker_bytes_served_total{job="millrace-healthy"}', values: 0+1000000000x90}
+      - {series: 'millrace_worker_bytes_served_total{job="millrace-healthy"}', values: 0+100000000x90}
+      - {series: 'millrace_fuse_passthrough_opened_bytes_total{job="millrace-healthy"}', values: 0+900000000x90}
       - {series: 'millrace_tier_evicted_bytes_total{job="millrace-failing"}', values: 0+900000000x90}
       - {series: 'millrace_worker_bytes_served_total{job="millrace-failing"}', values: 0+1000000000x90}
       # MillracePinLimitNear
