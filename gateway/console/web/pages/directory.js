@@ -31,7 +31,10 @@ export function directory({ scope, status, may }, path) {
 
   /** Asks for one at a time, since each is work for every worker. @param {Types["Entry"][]} entries @param {AbortSignal} signal */
   async function sumDirectories(entries, signal) {
-    for (const dir of entries.filter((entry) => entry.type === "dir").map(pathOf)) {
+    const dirs = entries.filter((entry) => entry.type === "dir").map(pathOf);
+    // The oldest go first, since the next poll cuts this one short.
+    dirs.sort((a, b) => (cachedBelow.get(a)?.asked ?? -1) - (cachedBelow.get(b)?.asked ?? -1));
+    for (const dir of dirs) {
       const asked = performance.now();
       const known = cachedBelow.get(dir);
       if ((known && asked - known.asked < sumLife) || !may("read", dir)) continue;

@@ -15,7 +15,7 @@ from ._entry import Entry
 _PARALLEL = 8
 # While a directory is moved file by file, this file in it holds the new path, as with
 # `millrace mv`. Without it a second run would move the rest into the half-made destination.
-_MOVE_RECORD = ".millrace-move"
+MOVE_RECORD = ".millrace-move"
 
 
 def remove(client: Client, entry: Entry, depth: int | None = None) -> None:
@@ -47,7 +47,7 @@ def outermost(names: list[str]) -> list[str]:
 
 def begun_move(client: Client, directory: Entry) -> str | None:
     """Return where a directory was being moved to when that was interrupted."""
-    record = f"{directory.path}/{_MOVE_RECORD}"
+    record = f"{directory.path}/{MOVE_RECORD}"
     return os.fsdecode(client.read(record)).removesuffix("\n") if client.exists(record) else None
 
 
@@ -65,30 +65,40 @@ def move(client: Client, entry: Entry, to: str) -> None:
         return
     with contextlib.suppress(FileNotFoundError):
         client.rmdir(to)  # as a rename does, this refuses a directory that is not empty
-    if _enter(client, entry, to):
-        client.write(f"{entry.path}/{_MOVE_RECORD}", os.fsencode(to) + b"\n", "xb")
-        resume_move(client, entry, to)
+    if _remove_if_empty(client, entry):
+        client.mkdir(to, parents=True)
+        return
+    _write_record(client, entry, to)
+    resume_move(client, entry, to)
 
 
 def resume_move(client: Client, directory: Entry, to: str) -> None:
     """Move what is left in a directory that has the record of its move."""
-    record = f"{directory.path}/{_MOVE_RECORD}"
+    record = f"{directory.path}/{MOVE_RECORD}"
+    client.mkdir(to, parents=True)
     _move_contents(client, directory, to, record)
     client.remove(record)
-    with contextlib.suppress(FileNotFoundError):
-        client.rmdir(directory)
-
-
-def _enter(client: Client, directory: Entry, to: str) -> bool:
-    """Make the new directory, and return whether the old one has anything to move."""
-    client.mkdir(to, parents=True)
     try:
-        client.rmdir(directory)  # fails for a symbolic link, whose target must not be emptied
+        with contextlib.suppress(FileNotFoundError):
+            client.rmdir(directory)
+    except OSError:  # files have come meanwhile, for example
+        _write_record(client, directory, to)
+        raise
+
+
+def _write_record(client: Client, directory: Entry, to: str) -> None:
+    client.write(f"{directory.path}/{MOVE_RECORD}", os.fsencode(to) + b"\n", "xb")
+
+
+def _remove_if_empty(client: Client, directory: Entry) -> bool:
+    """This fails for a symbolic link, whose target must not be emptied."""
+    try:
+        client.rmdir(directory)
     except OSError as e:
         if e.errno != errno.ENOTEMPTY:
             raise
-        return True
-    return False
+        return False
+    return True
 
 
 def _move_contents(client: Client, directory: Entry, to: str, record: str) -> None:
@@ -98,7 +108,9 @@ def _move_contents(client: Client, directory: Entry, to: str, record: str) -> No
             continue
         if child.is_file():
             move(client, child, name)
-        elif _enter(client, child, name):
+            continue
+        client.mkdir(name, parents=True)
+        if not _remove_if_empty(client, child):
             _move_contents(client, child, name, record)
             with contextlib.suppress(FileNotFoundError):
                 client.rmdir(child)

@@ -276,7 +276,9 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
             entry = self.client.stat(name)
             begun = _trees.begun_move(self.client, entry) if entry.is_dir() else None
             if begun not in (None, to, target):
-                raise OSError(errno.EBUSY, f"its move to {begun} is not finished", entry.path)
+                advice = f"move it there, or remove its {_trees.MOVE_RECORD}"
+                why = f"its move to {begun} is not finished: {advice}"
+                raise OSError(errno.EBUSY, why, entry.path)
             _trees.check_apart(self.client, entry.path, begun or to)
             if entry.is_dir():
                 _trees.check_unbound(self.client, entry.path)
