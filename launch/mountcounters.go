@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +18,8 @@ import (
 
 	"millrace/internal/child"
 	"millrace/internal/daemon"
+	"millrace/internal/security"
+	"millrace/launch/process"
 )
 
 const (
@@ -31,8 +32,8 @@ const (
 // mounts, which Prometheus cannot reach. It asks them at each scrape. What a mount that
 // has ended was last seen to count stays in the sums, so that these never fall.
 type mountCounters struct {
-	http *http.Client
-	log  *slog.Logger
+	through security.Transport
+	log     *slog.Logger
 
 	mu     sync.Mutex // held for a whole scrape
 	mounts []*countedMount
@@ -100,25 +101,18 @@ func (c *mountCounters) Collect(out chan<- prometheus.Metric) {
 
 // ask returns the counters of one mount and of its client.
 func (c *mountCounters) ask(ctx context.Context, address string) (map[string]counter, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/metrics", http.NoBody)
+	mount := process.Role{Name: "the mount at " + address, HTTP: address, Security: c.through}
+	text, err := mount.Get(ctx, "/metrics")
 	if err != nil {
 		return nil, err
-	}
-	resp, err := c.http.Do(req)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answers %s", req.URL, resp.Status)
 	}
 	all := make(map[string]counter)
-	for families := expfmt.NewDecoder(resp.Body, expfmt.ResponseFormat(resp.Header)); ; {
+	for families := expfmt.NewDecoder(strings.NewReader(text), expfmt.NewFormat(expfmt.TypeTextPlain)); ; {
 		var f dto.MetricFamily
 		if err := families.Decode(&f); errors.Is(err, io.EOF) {
 			return all, nil
 		} else if err != nil {
-			return nil, fmt.Errorf("%s: %w", req.URL, err)
+			return nil, fmt.Errorf("%s: %w", mount.Name, err)
 		}
 		ours := strings.HasPrefix(f.GetName(), "millrace_fuse_") || strings.HasPrefix(f.GetName(), "millrace_client_")
 		if !ours || f.GetType() != dto.MetricType_COUNTER {

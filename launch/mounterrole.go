@@ -47,7 +47,7 @@ func (n *node) startMounter(ctx context.Context, p MounterPlan) error {
 	if err != nil {
 		return err
 	}
-	counters := &mountCounters{http: daemon.OpsClient(through), log: n.log, sums: make(map[string]*counter)}
+	counters := &mountCounters{through: through, log: n.log, sums: make(map[string]*counter)}
 	reg.MustRegister(counters)
 	start := func(ctx context.Context, v mounter.Volume, point, dataDir string) (*child.Process, error) {
 		args := []string{"mount", point, "--path", v.Path, "--options", volumeOptions(v), "--data-dir", dataDir, "--http-listen", Loopback + ":0"}
