@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"millrace/block"
+	"millrace/internal/child"
 )
 
 // holderEnv makes the test binary hold a backing file, as a reader does that
@@ -133,6 +134,14 @@ func (h *holder) unchanged() {
 func (h *holder) signal(sig syscall.Signal) {
 	h.t.Helper()
 	if err := h.cmd.Process.Signal(sig); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+// pause returns when the holder has stopped.
+func (h *holder) pause() {
+	h.t.Helper()
+	if err := child.Pause(h.cmd.Process.Pid); err != nil {
 		h.t.Fatal(err)
 	}
 }

@@ -108,7 +108,7 @@ func TestHeldElsewhere(t *testing.T) {
 					s, sh := open(t)
 					h := startHolder(t, tc.how, sh.e.Length, s.dirs[0].partName(sh.f.ID))
 					if tc.paused {
-						h.signal(syscall.SIGSTOP)
+						h.pause()
 					}
 					if evictFile(t, s, sh.f) {
 						t.Error("it was evicted while another process had it")
@@ -119,7 +119,7 @@ func TestHeldElsewhere(t *testing.T) {
 					}
 					h.unchanged()
 					if tc.paused {
-						h.signal(syscall.SIGSTOP)
+						h.pause()
 					}
 					if tc.killed {
 						h.kill()

@@ -17,6 +17,7 @@ import (
 
 	"millrace/bench/peers/peer"
 	"millrace/bench/rig"
+	"millrace/internal/child"
 	datadir "millrace/internal/daemon"
 	"millrace/internal/wait"
 	"millrace/launch/process"
@@ -362,7 +363,7 @@ func (r *report) checkWaiting(ctx context.Context) (err error) {
 	if err := r.walkAndWait(ctx); err != nil {
 		return err
 	}
-	if err := syscall.Kill(r.server.PID(), syscall.SIGSTOP); err != nil {
+	if err := child.Pause(r.server.PID()); err != nil { //nolint:contextcheck // it has a bound of its own
 		return err
 	}
 	resume := func() error { return syscall.Kill(r.server.PID(), syscall.SIGCONT) }
