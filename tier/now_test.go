@@ -47,7 +47,6 @@ func TestReadNow(t *testing.T) {
 		"counted for promotion": {f: f, off: 0, n: 100, spoil: func(_ *testing.T, s *Store, _ *part) {
 			s.dirs[0].slow = true
 		}},
-		"not in memory": {f: f, off: 5, n: 100, spoil: forgetBytes},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := openStore(t, t.TempDir(), 16*mib)
@@ -79,6 +78,28 @@ func TestReadNow(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestReadNowLeavesTheDiskToOthers: a read that misses makes the kernel ask the disk, and
+// succeeds if the answer is there when the kernel looks again. So one try shows nothing,
+// but a ReadNow that waited would succeed in all of them.
+func TestReadNowLeavesTheDiskToOthers(t *testing.T) {
+	const tries, off = 1000, 5
+	f := testFile("f", "1", 3*page+5)
+	s := openStore(t, t.TempDir(), 16*mib)
+	fill(t, s, f)
+	want := pageBytes(f, 0)[off:][:100]
+	for range tries {
+		forgetBytes(t, s, s.lookup(f.ID))
+		got := make([]byte, len(want))
+		if _, ok := s.ReadNow(f, got, off); !ok {
+			return
+		}
+		if !bytes.Equal(got, want) {
+			t.Fatal("wrong bytes")
+		}
+	}
+	t.Errorf("what was not in memory was read %d times of %d", tries, tries)
 }
 
 // forgetBytes takes a file out of the kernel's memory.
