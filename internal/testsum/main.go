@@ -1,7 +1,8 @@
 // Command testsum runs `go test -json` with its arguments and prints what a
 // reader of a CI log needs: go test's line for each package as it ends, the
 // whole output of what failed, each skip with its reason (go test hides them
-// unless it is verbose), and sums. It fails when go test fails.
+// unless it is verbose), the first lines of each failure again, and sums. It
+// fails when go test fails.
 package main
 
 import (

@@ -9,6 +9,10 @@ import (
 	"strings"
 )
 
+// openingLines is how many lines of a failed test are repeated at the end. The cause is
+// mostly among the first, and the logs of servers follow it.
+const openingLines = 6
+
 // test names a test, or a package's own output when name is empty.
 type test struct{ pkg, name string }
 
@@ -17,6 +21,7 @@ type summary struct {
 	w      io.Writer
 	output map[test][]string // of what has not ended
 	skips  []string
+	causes []string // for each failed test, how its output begins
 
 	passed, failed, skipped int
 }
@@ -55,10 +60,13 @@ func (s *summary) endTest(t test, action string) {
 		s.passed++
 	case "skip":
 		s.skipped++
-		s.skips = append(s.skips, fmt.Sprintf("%s %s: %s", t.pkg, t.name, reason(s.output[t])))
+		s.skips = append(s.skips, fmt.Sprintf("%s %s: %s", t.pkg, t.name, strings.Join(ownLines(s.output[t]), " ")))
 	case "fail":
 		s.failed++
 		s.flush(t)
+		if said := ownLines(s.output[t]); len(said) > 0 {
+			s.causes = append(s.causes, fmt.Sprintf("%s %s: %s", t.pkg, t.name, strings.Join(said[:min(len(said), openingLines)], "\n\t")))
+		}
 	}
 	delete(s.output, t)
 }
@@ -96,6 +104,9 @@ func (s *summary) print() {
 	for _, line := range s.skips {
 		fmt.Fprintln(s.w, "SKIP", line)
 	}
+	for _, cause := range s.causes {
+		fmt.Fprintln(s.w, "FAILED", cause)
+	}
 	fmt.Fprintf(s.w, "%d passed, %d failed, %d skipped\n", s.passed, s.failed, s.skipped)
 }
 
@@ -110,16 +121,14 @@ func isPackageLine(line string) bool {
 	return false
 }
 
-// reason returns why a test was skipped: what it wrote, without the lines of
-// the framework.
-func reason(output []string) string {
-	var words []string
+// ownLines returns what a test wrote, without the lines of the framework.
+func ownLines(output []string) (lines []string) {
 	for _, line := range output {
 		line = strings.TrimSpace(line)
 		if line == "" || strings.HasPrefix(line, "=== ") || strings.HasPrefix(line, "--- ") {
 			continue
 		}
-		words = append(words, line)
+		lines = append(lines, line)
 	}
-	return strings.Join(words, " ")
+	return lines
 }

@@ -43,7 +43,16 @@ func TestSummary(t *testing.T) {
 {"Action":"output","Package":"p","Output":"FAIL\n"}
 {"Action":"output","Package":"p","Output":"FAIL\tp\t0.1s\n"}
 {"Action":"fail","Package":"p"}`,
-			want:   "    a_test.go:1: wrong\n--- FAIL: A (0.00s)\nFAIL\tp\t0.1s\nFAIL\n0 passed, 1 failed, 0 skipped\n",
+			want:   "    a_test.go:1: wrong\n--- FAIL: A (0.00s)\nFAIL\tp\t0.1s\nFAIL\nFAILED p A: a_test.go:1: wrong\n0 passed, 1 failed, 0 skipped\n",
+			failed: 1,
+		},
+		{
+			name: "the end repeats how a long failure begins",
+			events: `{"Action":"output","Package":"p","Test":"A","Output":"wrong\n"}` +
+				strings.Repeat(`{"Action":"output","Package":"p","Test":"A","Output":"log\n"}`, 50) +
+				`{"Action":"fail","Package":"p","Test":"A"}`,
+			want: "wrong\n" + strings.Repeat("log\n", 50) +
+				"FAILED p A: wrong\n" + strings.Repeat("\tlog\n", openingLines-1) + "0 passed, 1 failed, 0 skipped\n",
 			failed: 1,
 		},
 		{
