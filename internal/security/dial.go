@@ -38,47 +38,48 @@ func (t Transport) secure(ctx context.Context, raw net.Conn) (net.Conn, error) {
 		t.s.conns.add(tcp, tracked{})
 		return raw, nil
 	}
-	conn, answered, err := t.offerTLS(ctx, m, raw)
-	if err == nil {
-		t.s.conns.add(tcp, tracked{by: m, chain: conn.ConnectionState().PeerCertificates})
-		return tlsConn{conn}, nil
-	}
-	_ = raw.Close() // the handshake's error says more
+	conn, answered, err := t.offerTLS(ctx, m, tcp)
 	switch {
 	case answered || ctx.Err() != nil:
-		return nil, err
+		return conn, err
 	case t.Required():
 		return nil, fmt.Errorf("the other side does not answer by TLS, which security.mode requires here; it may lack its certificates: %w", err)
 	}
-	if raw, err = dialAgain(ctx, raw); err != nil {
+	return t.fallBack(ctx, m, raw.RemoteAddr())
+}
+
+// fallBack connects plainly to a peer that has not answered by TLS, and then offers TLS once
+// more. The first attempt may have met a process that was ending, or not switched on yet,
+// and what is there now may refuse plain callers.
+func (t Transport) fallBack(ctx context.Context, m *material, peer net.Addr) (net.Conn, error) {
+	plain, err := dialAgain(ctx, peer)
+	if err != nil {
 		return nil, err
 	}
-	t.s.conns.add(raw.(*net.TCPConn), tracked{by: m, fellBack: true})
-	return raw, nil
-}
-
-func dialAgain(ctx context.Context, c net.Conn) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, "tcp", c.RemoteAddr().String())
-}
-
-// retryTLS closes the connections that fell back to plain though their peer speaks TLS: it
-// may have been switched on between the two attempts. Each is looked at once, since a peer
-// that is switched on later closes them itself.
-func (t Transport) retryTLS(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, handshakeTime)
-	defer cancel()
-	for plain, m := range t.s.conns.fallenBack() {
-		if probe, err := dialAgain(ctx, plain); err == nil {
-			if _, answered, _ := t.To(AnyRole).offerTLS(ctx, m, probe); answered {
-				_ = plain.Close() // its user connects again
-			}
-			_ = probe.Close()
+	var conn net.Conn
+	second, err := dialAgain(ctx, peer)
+	if err == nil {
+		var answered bool
+		if conn, answered, err = t.offerTLS(ctx, m, second); !answered && ctx.Err() == nil {
+			t.s.conns.add(plain, tracked{by: m})
+			return plain, nil
 		}
 	}
+	_ = plain.Close() // nothing was sent by it
+	return conn, err
 }
 
-// offerTLS shakes hands. answered says that the peer has shown a certificate, right or wrong.
-func (t Transport) offerTLS(ctx context.Context, m *material, raw net.Conn) (_ *tls.Conn, answered bool, _ error) {
+func dialAgain(ctx context.Context, peer net.Addr) (*net.TCPConn, error) {
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", peer.String())
+	if err != nil {
+		return nil, err
+	}
+	return c.(*net.TCPConn), nil
+}
+
+// offerTLS shakes hands, and closes raw if that fails. answered says that the peer has shown
+// a certificate, right or wrong.
+func (t Transport) offerTLS(ctx context.Context, m *material, raw *net.TCPConn) (_ net.Conn, answered bool, _ error) {
 	conn := tls.Client(&batchedConn{Conn: raw}, &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection looks at chain and role, in place of a host name
@@ -94,8 +95,12 @@ func (t Transport) offerTLS(ctx context.Context, m *material, raw net.Conn) (_ *
 			return cmp.Or(m.certificate, &tls.Certificate{}), nil
 		},
 	})
-	err := conn.HandshakeContext(ctx)
-	return conn, answered, err
+	if err := conn.HandshakeContext(ctx); err != nil {
+		_ = raw.Close() // the handshake's error says more
+		return nil, answered, err
+	}
+	t.s.conns.add(raw, tracked{by: m, chain: conn.ConnectionState().PeerCertificates})
+	return tlsConn{conn}, true, nil
 }
 
 // tlsConn closes without TLS's farewell, which would wait for a peer that receives nothing.

@@ -21,7 +21,6 @@ type tracked struct {
 	by        *material           // nil: security was off
 	chain     []*x509.Certificate // of the peer
 	plainFrom string              // the peer's address, if he has connected without TLS
-	fellBack  bool                // it was dialed plainly after TLS had failed, which was not tried again yet
 	refused   bool
 	since     time.Time
 }
@@ -89,19 +88,6 @@ func (r *registry) review(m *material) {
 	for _, c := range over {
 		_ = c.Close() // its user finds out, and connects again
 	}
-}
-
-// fallenBack returns each connection that has fallen back, once.
-func (r *registry) fallenBack() map[*net.TCPConn]*material {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	found := make(map[*net.TCPConn]*material)
-	for c, t := range r.conns {
-		if t.fellBack {
-			found[c], t.fellBack = t.by, false
-		}
-	}
-	return found
 }
 
 func hostOf(address string) string {

@@ -38,7 +38,8 @@ func says(t *testing.T, got any, want string) {
 }
 
 // serve answers each "?" of a master with a line, and hangs up on anything else.
-func serve(t *testing.T, through security.Transport) (address string) {
+// The first connections go through those before, one each, as if processes followed each other.
+func serve(t *testing.T, last security.Transport, before ...security.Transport) (address string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -46,6 +47,10 @@ func serve(t *testing.T, through security.Transport) (address string) {
 	t.Cleanup(func() { l.Close(); wg.Wait() })
 	wg.Go(func() {
 		for raw, err := l.Accept(); err == nil; raw, err = l.Accept() {
+			through := last
+			if len(before) > 0 {
+				through, before = before[0], before[1:]
+			}
 			wg.Go(func() {
 				defer raw.Close()
 				c, b := through.Only(security.Master, "test", raw), []byte{0}
@@ -119,6 +124,17 @@ func TestWhoGetsThrough(t *testing.T) {
 	if got := permissive.Plain(); !slices.Equal(got, []string{"127.0.0.1"}) || len(master.Plain()) > 0 {
 		t.Errorf("served plainly: %v and %v", got, master.Plain())
 	}
+}
+
+// TestPeerChangesBetweenAttempts: who has found no TLS does not come plainly to the process
+// that has taken the other's place meanwhile.
+func TestPeerChangesBetweenAttempts(t *testing.T) {
+	a := securitytest.New(t)
+	cfg := a.Config(security.Master, "p")
+	cfg.Mode = security.Permissive
+	permissive, off := securitytest.Open(t, cfg, security.Master), security.Transport{}
+	says(t, dial(t, permissive, serve(t, a.Transport(security.Master, "m"), off))(), "served private=true")
+	says(t, dial(t, permissive, serve(t, securitytest.New(t).Transport(security.Master, "x"), off))(), "unknown authority")
 }
 
 func TestFilesChange(t *testing.T) {

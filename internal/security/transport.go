@@ -79,7 +79,6 @@ func (t Transport) material() *material {
 func (t Transport) Run(ctx context.Context) {
 	for more := t.s != nil; more; more = wait.For(ctx, t.s.cfg.ReloadInterval.Std()) == nil {
 		t.Reload()
-		t.retryTLS(ctx)
 	}
 }
 
