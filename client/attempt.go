@@ -13,17 +13,18 @@ type attempts struct{ pool sync.Pool }
 // attempt is a context with a deadline that ends with its parent.
 type attempt struct {
 	of       *attempts
-	parent   context.Context //nolint:containedctx // an attempt is a context itself
 	deadline time.Time
 	timer    *time.Timer
 	parted   func() // what the parent's end calls, made once
 	hedge    hedge
 	used     bool // it must not be used again
 
-	mu   sync.Mutex
-	done chan struct{}
-	err  error
-	stop func() bool // of the hook at the parent; nil if it never ends
+	mu sync.Mutex
+	// parent is nil in the pool. Who is part of the attempt reads it without the lock.
+	parent context.Context //nolint:containedctx // an attempt is a context itself
+	done   chan struct{}
+	err    error
+	stop   func() bool // of the hook at the parent; nil if it never ends
 }
 
 // begin returns a context that ends with parent or at the deadline. Its end
@@ -34,7 +35,8 @@ func (a *attempts) begin(parent context.Context, deadline time.Time) *attempt {
 		t = &attempt{of: a, done: make(chan struct{})}
 		t.parted = func() { t.cancel(t.parent.Err()) }
 	}
-	t.parent, t.deadline = parent, deadline
+	t.setParent(parent)
+	t.deadline = deadline
 	left := time.Until(deadline)
 	if t.timer == nil {
 		t.timer = time.AfterFunc(left, func() { t.cancel(context.DeadlineExceeded) })
@@ -57,6 +59,12 @@ func onEnd(ctx context.Context, f func()) (stop func() bool) {
 	return context.AfterFunc(ctx, f)
 }
 
+func (t *attempt) setParent(parent context.Context) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.parent = parent
+}
+
 func (t *attempt) cancel(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -76,7 +84,7 @@ func (t *attempt) end() {
 	}
 	if quiet && !t.used && t.Err() == nil {
 		t.hedge.read, t.hedge.rivals = hedgedRead{}, nil
-		t.parent = nil
+		t.setParent(nil) //nolint:staticcheck // nil says that there is none
 		t.of.pool.Put(t)
 		return
 	}
@@ -96,5 +104,14 @@ func (t *attempt) Err() error {
 	return t.err
 }
 
-// Value implements context.Context.
-func (t *attempt) Value(key any) any { return t.parent.Value(key) }
+// Value implements context.Context. It may be called after end: the timer of a derived
+// context wakes who waits for it, and then asks for a value to find its parent.
+func (t *attempt) Value(key any) any {
+	t.mu.Lock()
+	parent := t.parent
+	t.mu.Unlock()
+	if parent == nil {
+		return nil
+	}
+	return parent.Value(key)
+}

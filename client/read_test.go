@@ -697,6 +697,30 @@ func TestAttempt(t *testing.T) {
 	})
 }
 
+// TestAttemptIsAskedLate: when a derived context times out, the timer's goroutine wakes
+// who waits and only then asks the parent for a value. The attempt may be over by then, or
+// be another read's.
+func TestAttemptIsAskedLate(t *testing.T) {
+	type key struct{}
+	var pool attempts
+	parent, until := context.WithValue(t.Context(), key{}, "the read's"), time.Now().Add(time.Hour)
+	a := pool.begin(parent, until)
+	if got := a.Value(key{}); got != "the read's" {
+		t.Errorf("an attempt under way has the value %v", got)
+	}
+	a.end()
+	if got := a.Value(key{}); got != nil {
+		t.Errorf("an attempt that is over has the value %v", got)
+	}
+	var wg sync.WaitGroup
+	for range 100 { // for the race detector
+		a := pool.begin(parent, until)
+		wg.Go(func() { a.Value(key{}) })
+		a.end()
+	}
+	wg.Wait()
+}
+
 // TestAttemptsAllocateNothing is about the context of each read. The race
 // detector makes pools forget some of what they are given.
 func TestAttemptsAllocateNothing(t *testing.T) {
