@@ -49,12 +49,13 @@ func (a *attempts) begin(parent context.Context, deadline time.Time) *attempt {
 	return t
 }
 
-// onEnd is context.AfterFunc, at no cost where the context offers it itself.
+// onEnd is context.AfterFunc, at no cost where the context offers it itself, as those of
+// a mount's requests do. stop must be called at most once.
 func onEnd(ctx context.Context, f func()) (stop func() bool) {
 	if own, ok := ctx.(interface {
-		AfterFunc(func()) func() bool
+		OnEnd(func()) func() bool
 	}); ok {
-		return own.AfterFunc(f)
+		return own.OnEnd(f)
 	}
 	return context.AfterFunc(ctx, f)
 }

@@ -189,8 +189,16 @@ func (q *request) Err() error {
 
 // AfterFunc calls f in a goroutine of its own when the request is canceled,
 // unless stop is called first, as context.AfterFunc does; package context
-// uses it for what is derived from this one.
+// uses it for what is derived from this one, and may call stop twice.
 func (q *request) AfterFunc(f func()) (stop func() bool) {
+	var stopped atomic.Bool
+	unhook := q.OnEnd(f)
+	return func() bool { return !stopped.Swap(true) && unhook() }
+}
+
+// OnEnd is AfterFunc without an allocation, for the client's reads. stop must be called at
+// most once, since the next hook takes the place of f.
+func (q *request) OnEnd(f func()) (stop func() bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.err != nil {
