@@ -54,7 +54,12 @@ func TestPromptReads(t *testing.T) {
 			prompt := f.(blockio.Prompt) //nolint:forcetypeassert // a test
 			hits, served := r.w.counters.pageHits.Load(), r.w.counters.bytesServed.Load()
 			p := make([]byte, small.Length)
-			crc, ok := prompt.ReadNow(t.Context(), blockio.ReadRequest{Extent: small}, p)
+			var crc uint32
+			var ok bool
+			eventually(t, "the small read", func() bool { // the fetch may still hold the file's lock
+				crc, ok = prompt.ReadNow(t.Context(), blockio.ReadRequest{Extent: small}, p)
+				return ok || !tc.want
+			})
 			if ok != tc.want {
 				t.Fatalf("a small read: %v", ok)
 			}

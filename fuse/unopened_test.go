@@ -458,6 +458,7 @@ func TestNoOpenReadsWhileTheKernelWaits(t *testing.T) {
 	c := newFake(20 * time.Millisecond)
 	c.put("/x", 1<<20, "v1")
 	k := &busyKernel{free: make(chan struct{})}
+	defer close(k.free)
 	m := startMount(t, c, "", func(m *Mount) {
 		m.backer = func(s *gofuse.Server) backer {
 			k.backer = s
@@ -481,8 +482,5 @@ func TestNoOpenReadsWhileTheKernelWaits(t *testing.T) {
 	case <-time.After(patience):
 		t.Error("the READ waits for the kernel")
 	}
-	if k.asked.Load() == 0 {
-		t.Error("the kernel was told nothing")
-	}
-	close(k.free)
+	await(t, "the notice to the kernel", func() bool { return k.asked.Load() > 0 })
 }

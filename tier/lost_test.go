@@ -190,6 +190,17 @@ func (r *reader) holds() bool {
 	return err == nil && bytes.Equal(got, r.want)
 }
 
+// ageDoubts spares a test the wait of holdersPatience, in which the kernel might take the
+// only copy of a page for its memory.
+func ageDoubts(s *Store) {
+	u := &s.dirs[0].unproven
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for k, since := range u.doubted {
+		u.doubted[k] = since.Add(-holdersPatience)
+	}
+}
+
 // TestLostWrites: the kernel loses what was filled, and tells of it once. Each
 // way to read gives the right bytes or none, and what the kernel still had in
 // memory is on the disk again in the end, in the same file.
@@ -207,7 +218,7 @@ func TestLostWrites(t *testing.T) {
 			await(t, "a sync that fails", func() bool { r.check(); return s.Stats().IOErrors > 0 })
 			r.check()
 			heal()
-			await(t, "no doubts", func() bool { r.check(); return !s.dirs[0].unproven.any() })
+			await(t, "no doubts", func() bool { r.check(); ageDoubts(s); return !s.dirs[0].unproven.any() })
 			forget(t, s, f)
 			if !r.holds() {
 				t.Error("whoever has the file open reads other bytes")

@@ -1,7 +1,9 @@
 package e2e_test
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -141,7 +143,7 @@ func TestRequestsAtTheServer(t *testing.T) {
 		{"empty", func() error { return read(3) }, 0},
 	}
 	for _, step := range steps {
-		dropCaches(t)
+		u.dropCaches(t)
 		s.proxy.Reset()
 		if err := step.read(); err != nil {
 			t.Fatalf("%s: %v", step.name, err)
@@ -172,9 +174,24 @@ func TestUpUsesItsOwnSockets(t *testing.T) {
 	}
 }
 
-func dropCaches(t *testing.T) {
+// dropCaches makes the kernel forget the pages of the cache's files, so that reads go to
+// the disk. Those of other files stay, since tests of other packages run meanwhile.
+func (u *up) dropCaches(t *testing.T) {
 	t.Helper()
-	if err := rig.DropCaches(); err != nil {
+	err := filepath.WalkDir(filepath.Join(u.dataDir, "cache"), func(name string, e fs.DirEntry, err error) error {
+		if err != nil || !e.Type().IsRegular() {
+			return err
+		}
+		f, err := os.Open(name)
+		if errors.Is(err, fs.ErrNotExist) { // the worker has replaced it
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		return errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close())
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 }

@@ -65,7 +65,7 @@ func TestKillAndStartAgain(t *testing.T) {
 	// All is cached now. After one more kill, nothing may be fetched.
 	u.kill()
 	u.start()
-	dropCaches(t)
+	u.dropCaches(t)
 	s.proxy.Reset()
 	u.readAll(s)
 	if got := s.proxy.Snapshot(); got.Get != 0 {
@@ -103,7 +103,7 @@ func TestKillKeepsWhatWasRecorded(t *testing.T) {
 	if kept < 1<<20 {
 		t.Fatalf("%d bytes are cached after the kill, and 1 MiB was before", kept)
 	}
-	dropCaches(t)
+	u.dropCaches(t)
 	s.proxy.Reset()
 	u.readAll(s)
 	if got, want := s.proxy.Snapshot().GetBytes, s.bytes()-kept; got != want {
