@@ -35,8 +35,9 @@ func (a *attempts) begin(parent context.Context, deadline time.Time) *attempt {
 		t = &attempt{of: a, done: make(chan struct{})}
 		t.parted = func() { t.cancel(t.parent.Err()) }
 	}
-	t.setParent(parent)
-	t.deadline = deadline
+	t.mu.Lock()
+	t.parent, t.deadline = parent, deadline
+	t.mu.Unlock()
 	left := time.Until(deadline)
 	if t.timer == nil {
 		t.timer = time.AfterFunc(left, func() { t.cancel(context.DeadlineExceeded) })
@@ -60,12 +61,6 @@ func onEnd(ctx context.Context, f func()) (stop func() bool) {
 	return context.AfterFunc(ctx, f)
 }
 
-func (t *attempt) setParent(parent context.Context) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.parent = parent
-}
-
 func (t *attempt) cancel(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -85,7 +80,9 @@ func (t *attempt) end() {
 	}
 	if quiet && !t.used && t.Err() == nil {
 		t.hedge.read, t.hedge.rivals = hedgedRead{}, nil
-		t.setParent(nil) //nolint:staticcheck // nil says that there is none
+		t.mu.Lock()
+		t.parent = nil
+		t.mu.Unlock()
 		t.of.pool.Put(t)
 		return
 	}
