@@ -51,6 +51,7 @@ type membership struct {
 type member struct {
 	heard          time.Time // the last heartbeat, or when this master first saw it in the registry
 	epoch          uint64    // 0: no heartbeat yet
+	left           bool      // the process of that epoch has said that it leaves
 	due            time.Time // of its first heartbeat, if it was registered before this master heard any
 	addresses      *api.WorkerAddresses
 	tiers          []*api.Tier
@@ -199,10 +200,13 @@ func (m *membership) hear(r *api.HeartbeatRequest) error {
 		return errs.E(errs.Busy, "heartbeat", r.GetWorkerId(), errors.New("a worker of this ID that was started later is alive")).
 			WithHint("do two workers share a copy of one data directory?")
 	}
+	if w.left && r.GetStartEpoch() == w.epoch {
+		return nil // it was under way when the worker stopped, and the last one has overtaken it
+	}
 	changed := !proto.Equal(w.addresses, r.GetAddresses()) || len(w.tiers) != len(r.GetTiers())
 	m.countWorker(w, r)
 	w.heard, w.epoch = m.now(), max(r.GetStartEpoch(), 1)
-	if r.GetLeaving() {
+	if w.left = r.GetLeaving(); w.left {
 		// As if it had been silent; one that comes back is live at once.
 		w.heard = w.heard.Add(-m.cfg.SuspectAfter.Std())
 	}

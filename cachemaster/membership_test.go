@@ -167,7 +167,14 @@ func TestMembership(t *testing.T) {
 	if s := c.workerState(t, "w1"); s != stateSuspect {
 		t.Errorf("a worker that leaves is %s", s)
 	}
-	hb.StartEpoch, hb.Leaving = 7, false
+	hb.Leaving = false
+	if _, err = c.registry.Heartbeat(ctx, hb); err != nil {
+		t.Fatal(err)
+	}
+	if s := c.workerState(t, "w1"); s != stateSuspect {
+		t.Errorf("after a heartbeat that its last one has overtaken, it is %s", s)
+	}
+	hb.StartEpoch = 7
 	if _, err = c.registry.Heartbeat(ctx, hb); err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 func (m *fakeMaster) leaves() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.lastBeat.GetLeaving()
+	return m.left
 }
 
 // TestFurtherMasters: a master that joined the group hears of the worker and of

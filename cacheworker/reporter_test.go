@@ -50,6 +50,7 @@ type fakeMaster struct {
 	holders    []*api.Holder // of every block; also those that have none of it
 	findFails  error
 	lastBeat   *api.HeartbeatRequest
+	left       bool // a heartbeat said so; one that was given up may still arrive after it
 	lastRegist *api.RegisterRequest
 }
 
@@ -67,7 +68,7 @@ func (m *fakeMaster) heartbeat(in *api.HeartbeatRequest) (*api.HeartbeatReply, e
 		return nil, m.refuses
 	}
 	m.beats++
-	m.lastBeat = in
+	m.lastBeat, m.left = in, m.left || in.GetLeaving()
 	if m.epoch != in.GetStartEpoch() {
 		m.epoch, m.sequence, m.wantFull, m.inFull = in.GetStartEpoch(), 0, true, false
 	}

@@ -426,11 +426,9 @@ func TestStopTellsTheMasters(t *testing.T) {
 	if !maps.Equal(want, m.blockMap()) {
 		t.Errorf("the master knows of %v, the worker has %v", m.blockMap(), want)
 	}
-	m.set(func() {
-		if !m.lastBeat.GetLeaving() {
-			t.Error("the last heartbeat does not say that the worker leaves")
-		}
-	})
+	if !m.leaves() {
+		t.Error("no heartbeat says that the worker leaves")
+	}
 }
 
 // TestNoSpaceSaysWhereAndWhatToDo loads more than there is room for.
