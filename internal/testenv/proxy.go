@@ -241,6 +241,14 @@ func (p *CountingProxy) rewrite(r *httputil.ProxyRequest) {
 	r.Out.URL.Scheme, r.Out.URL.Host = p.upstream.Scheme, p.upstream.Host
 	r.Out.URL.RawQuery = r.In.URL.RawQuery
 	r.Out.Host = r.In.Host
+	if body := r.Out.Body; r.Out.ContentLength > 0 {
+		// The transport reads once more behind the end. The server has closed the body if
+		// the answer has begun by then, and that error would cut the answer off.
+		r.Out.Body = struct {
+			io.Reader
+			io.Closer
+		}{io.LimitReader(body, r.Out.ContentLength), body}
+	}
 }
 
 func (p *CountingProxy) modify(resp *http.Response) error {

@@ -95,7 +95,13 @@ type stallGuard struct {
 // RoundTrip does one attempt.
 func (g *stallGuard) RoundTrip(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
-	resp, err := g.next.RoundTrip(req.WithContext(ctx))
+	req = req.WithContext(ctx)
+	if _, ok := req.Body.(io.WriterTo); ok && req.Body != http.NoBody {
+		// The SDK closes the body when the answer begins, and its WriteTo fails from then on.
+		// The transport may call it after the last byte, and would cut the answer off.
+		req.Body = struct{ io.ReadCloser }{req.Body}
+	}
+	resp, err := g.next.RoundTrip(req)
 	if err != nil {
 		cancel(nil)
 		return nil, err

@@ -3,6 +3,8 @@ package s3fs
 import (
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -232,5 +234,43 @@ func BenchmarkPut(b *testing.B) {
 			}
 			b.ReportMetric((cpu()-before)*(1<<30)/float64(b.N*size), "cpu-s/GiB")
 		})
+	}
+}
+
+// lateSender is a transport that looks for more of a request's body only after the
+// answer has begun, as net/http may on a busy machine, and cuts the answer off if that
+// fails. It answers the POSTs for the object "f" alone.
+type lateSender struct {
+	next   http.RoundTripper
+	answer string
+}
+
+func (l lateSender) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.Method != http.MethodPost || !strings.HasSuffix(req.URL.Path, "/f") {
+		return l.next.RoundTrip(req)
+	}
+	if _, err := io.CopyN(io.Discard, req.Body, req.ContentLength); err != nil {
+		return nil, err
+	}
+	body := io.MultiReader(restOf{req.Body}, strings.NewReader(l.answer))
+	return &http.Response{StatusCode: http.StatusBadRequest, Header: http.Header{}, Body: io.NopCloser(body)}, nil
+}
+
+// restOf has no bytes, and fails if the rest of a body cannot be read.
+type restOf struct{ body io.Reader }
+
+func (r restOf) Read([]byte) (int, error) {
+	if _, err := io.Copy(io.Discard, r.body); err != nil {
+		return 0, net.ErrClosed
+	}
+	return 0, io.EOF
+}
+
+func TestAnswerOvertakesTheSender(t *testing.T) {
+	p := newProxied(t, testenv.StartS3(t), nil)
+	u := p.begin(t, "f")
+	p.store.guard.next = lateSender{p.store.guard.next, "<Error><Code>InvalidPart</Code></Error>"}
+	if _, err := p.store.Complete(t.Context(), u, ufs.Absent, []string{"tag"}, 1); !errors.Is(err, ufs.ErrUploadLost) {
+		t.Error(err)
 	}
 }
