@@ -181,7 +181,7 @@ func (in *instance) keep(kept layout) error {
 }
 
 // claim opens every listener of every instance, so that what is in use is told
-// before anything starts, and closes them again for the instances. Ports that
+// before anything starts, and releases them for the instances. Ports that
 // the system chose are entered. It takes the lock of every directory, likewise.
 func (l layout) claim(ctx context.Context, dataDir string) (err error) {
 	var open []func() error
@@ -208,7 +208,7 @@ func (l layout) claim(ctx context.Context, dataDir string) (err error) {
 			if err != nil {
 				return err
 			}
-			open = append(open, listener.Close)
+			open = append(open, func() error { return daemon.Release(ctx, listener) })
 			in.Addresses[name] = listener.Addr().String()
 		}
 	}
