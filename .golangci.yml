@@ -119,8 +119,9 @@ linters:
             - {pkg: github.com/hanwen/go-fuse, desc: the kernel protocol is the business of fuse}
         test-helpers-stay-in-tests:
           list-mode: lax
-          files: ["**/*.go", "!$test", "!**/internal/testenv/**", "!**/ufs/ufstest/**", "!**/bench/**", "!**/test/**"]
+          files: ["**/*.go", "!$test", "!**/internal/testenv/**", "!**/internal/testsum/**", "!**/ufs/ufstest/**", "!**/bench/**", "!**/test/**"]
           deny:
+            - {pkg: millrace/internal/testmode, desc: for tests}
             - {pkg: millrace/internal/testenv, desc: for tests and the demo}
             - {pkg: millrace/ufs/ufstest, desc: for tests}
         block:
@@ -417,7 +418,7 @@ linters:
         text: '^(exported|package-comments):'
       # Suites and helpers that are called from tests; a suite's functions
       # are its tests.
-      - path: ^(ufs/ufstest|tier/tiertest|internal/testenv|test)/
+      - path: ^(ufs/ufstest|tier/tiertest|internal/test(env|mode|sum)|test)/
         linters: [containedctx, contextcheck, cyclop, forbidigo, funlen, gosec, makezero, noctx, thelper]
       # Programs: they start other programs, sleep and print.
       - path: ^bench/

@@ -12,29 +12,21 @@ GO ?= go
 TOOLS := $(CURDIR)/.tools
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 
-# Packages under test and the bound on each package's time.
+# The program, the tests, the linter and the tools are compiled in one way, so that they
+# share the build cache, also between clones.
+export CGO_ENABLED := 0
+export GOFLAGS := $(sort $(shell $(GO) env GOFLAGS) -trimpath)
+
+# Packages to test, lint or fuzz.
 PKG ?= ./...
-TEST_TIMEOUT ?= 20m
-TEST_FLAGS ?=
 
-# Packages with tests that count allocations, which the race detector upsets.
-NO_RACE := ./blockio
-
-# How long the soak, the chaos or the fuzzing runs, and the seed of the first
-# two's decisions; empty: another each time.
+# How long the soak, the chaos or the fuzzing runs, and the seed of random decisions;
+# empty: another each time, but for `make test`.
 DURATION ?= 10m
 SEED ?=
 
 # Flags of the benchmarks; bin/bench -help lists them.
 BENCH_FLAGS ?=
-
-# The race detector needs a C compiler. Without one the tests run all the
-# same, and say so; where everything is required they fail.
-HAVE_CC := $(shell command -v "$$($(GO) env CC)" 2>/dev/null)
-define no-race
-	@echo 'NOT TESTED FOR DATA RACES: there is no C compiler ($(shell $(GO) env CC))' >&2
-	@case ",$$MILLRACE_REQUIRE," in *,all,* | *,race,*) exit 1 ;; esac
-endef
 
 # The Python package is tested with the libraries of its requirements-dev.txt, which
 # go into a virtual environment of their own. PYTHON names another interpreter.
@@ -76,7 +68,7 @@ export MILLRACE_REQUIRE ?=
 
 ##@ Build
 
-program = CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w -X main.version=$(VERSION)' -o $(1) ./cmd/millrace
+program = $(GO) build -ldflags '-s -w -X main.version=$(VERSION)' -o $(1) ./cmd/millrace
 
 .PHONY: build
 build: ## build bin/millrace
@@ -120,41 +112,12 @@ package: build $(TOOLS)/nfpm ## .deb, .rpm and static programs with checksums, f
 
 ##@ Check
 
-.PHONY: test
-test: test-go $(if $(filter ./...,$(PKG)),test-python test-console) ## run all tests (PKG=./tier/... TEST_FLAGS='-run X' for some of Go's alone)
-
-.PHONY: test-go
-test-go: build $(TOOLS)/versitygw $(PYTHON_ENV)
-	$(if $(HAVE_CC),,$(no-race))
-	$(GO) test -run Allocate $(NO_RACE)
-	MILLRACE_BINARY=$(CURDIR)/bin/millrace MILLRACE_VERSITYGW=$(TOOLS)/versitygw \
-		MILLRACE_PYTHON=$(if $(HAVE_PYTHON),$(TOOLS)/python/bin/python) \
-		$(GO) run ./internal/testsum $(if $(HAVE_CC),-race) -shuffle=on -timeout $(TEST_TIMEOUT) $(TEST_FLAGS) $(PKG)
+include test/suites.mk
 
 .PHONY: test-s3-suite
 test-s3-suite: build $(TOOLS)/versitygw ## versitygw's tests of the S3 protocol against the gateway
 	MILLRACE_BINARY=$(CURDIR)/bin/millrace MILLRACE_VERSITYGW=$(TOOLS)/versitygw \
 		$(GO) test -tags fullflow -count=1 -timeout 30m ./test/s3clients -run TestFullFlow
-
-.PHONY: test-python
-test-python: build $(TOOLS)/versitygw $(PYTHON_ENV) ## run the tests of the Python package (PYTEST_FLAGS='-k X' to narrow)
-ifdef HAVE_PYTHON
-	$(install-python)
-	MILLRACE_BINARY=$(CURDIR)/bin/millrace MILLRACE_VERSITYGW=$(TOOLS)/versitygw PYTHONPATH=$(CURDIR)/bin/python \
-		$(TOOLS)/python/bin/python -m pytest -c sdk/python/pyproject.toml $(PYTEST_FLAGS) sdk/python/tests
-	$(if $(HAVE_TORCH),MILLRACE_BINARY=$(CURDIR)/bin/millrace PYTHONPATH=$(CURDIR)/bin/python \
-		$(TORCH_PYTHON) -m pytest -p no:cacheprovider -c /dev/null --rootdir sdk/python $(PYTEST_FLAGS) sdk/python/tests_torch,$(no-torch))
-else
-	$(no-python)
-endif
-
-.PHONY: test-console
-test-console: build $(NODE_TOOLS) ## use the console in headless Chromium (SHOTS=DIR keeps screenshots of its states)
-ifdef HAVE_BROWSER
-	MILLRACE_BINARY=$(CURDIR)/bin/millrace node --test --test-reporter=spec $(CONSOLE)/browser/console.test.js
-else
-	$(call no-console,Node.js 20 with npm and $(CHROMIUM))
-endif
 
 .PHONY: test-install
 test-install: package ## install, use, upgrade and remove the packages in a clean system, and try the image (docs/installing.md)
@@ -308,12 +271,13 @@ distclean: clean ## remove the tools too
 
 .PHONY: help
 help: ## this list
-	@awk -F ':.*## ' '/^##@/ { printf "\n%s\n", substr($$0, 5) } \
-		/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@sed '/^include test/r test/suites.mk' Makefile | awk -F ':.*## ' '/^##@/ { printf "\n%s\n", substr($$0, 5) } \
+		/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }'
 
 # Pinned tools: one module each, so that their dependencies are not ours. A
-# tool is built again when its module changes.
-tool = $(GO) build -C etc/tools/$(1) -mod=readonly -ldflags '-s -w' -o $(TOOLS)/ tool
+# tool is built again when its module changes. One at a time, or each would compile what
+# they have in common.
+tool = flock etc/tools $(GO) build -C etc/tools/$(1) -mod=readonly -ldflags '-s -w' -o $(TOOLS)/ tool
 
 $(TOOLS)/golangci-lint: etc/tools/golangci-lint/go.mod etc/tools/golangci-lint/go.sum
 	$(call tool,golangci-lint)

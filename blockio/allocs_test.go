@@ -1,7 +1,7 @@
 //go:build !race
 
 // The race detector makes sync.Pool forget at random, so that allocations can
-// be counted only without it: `make test` runs this file by itself.
+// be counted only without it: as in `make test`.
 
 package blockio
 

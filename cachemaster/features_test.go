@@ -91,11 +91,6 @@ func TestFeatureOfWorkers(t *testing.T) {
 	c := start(t, t.TempDir(), nil, testConfig())
 	f, _ := feature.Find(feature.SetUFS)
 	f.Workers, f.Clients = true, true
-	for id, b := range map[string]*api.Build{"older": nil, "newer": {Version: "v2", Features: feature.Names()}} {
-		if err := c.m.members.reportClient("10.0.0.1", &api.ReportClientRequest{ClientId: id, Build: b}); err != nil {
-			t.Fatal(err)
-		}
-	}
 	beat := func(id string, b *api.Build) error {
 		t.Helper()
 		r := registration(id, 1000, 800)
@@ -113,6 +108,11 @@ func TestFeatureOfWorkers(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.clock.advance(testConfig().SuspectAfter.Std())
+	for id, b := range map[string]*api.Build{"older": nil, "newer": {Version: "v2", Features: feature.Names()}} {
+		if err := c.m.members.reportClient("10.0.0.1", &api.ReportClientRequest{ClientId: id, Build: b}); err != nil {
+			t.Fatal(err)
+		}
+	}
 	if err := errors.Join(beat("new", knows), beat("old", nil)); err != nil {
 		t.Fatal(err)
 	}

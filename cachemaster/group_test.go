@@ -15,6 +15,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/memufs"
+	"millrace/internal/daemon"
 	"millrace/internal/errs"
 	"millrace/internal/rpcerr"
 	"millrace/internal/size"
@@ -35,10 +36,6 @@ type group struct {
 func newGroup(t *testing.T, founders, all int) *group {
 	t.Helper()
 	g := &group{t: t, stores: map[string]*memufs.Store{"a": memufs.New(map[string]string{"f": "1"})}, cfg: testConfig(), founders: founders, up: map[int]*cluster{}}
-	// A machine that is busy must not cost the leader its place.
-	g.cfg.RaftHeartbeatTimeout = size.Duration(500 * time.Millisecond)
-	g.cfg.RaftElectionTimeout = g.cfg.RaftHeartbeatTimeout
-	g.cfg.RaftLeaderLeaseTimeout = g.cfg.RaftHeartbeatTimeout
 	var masters []string
 	for i := range all {
 		d := Deps{UFS: memufs.Registry(g.stores), GRPC: listen(t), Raft: listen(t), DataDir: t.TempDir()}
@@ -79,6 +76,11 @@ func (g *group) again(l net.Listener) net.Listener {
 func (g *group) stop(i int) {
 	g.up[i].stop()
 	delete(g.up, i)
+	for _, l := range []net.Listener{g.deps[i].GRPC, g.deps[i].Raft} {
+		if again := g.again(l); again != l { // so that no other test gets the port meanwhile
+			_ = daemon.Release(g.t.Context(), again)
+		}
+	}
 }
 
 // wipe stops a master and takes its disk away.

@@ -154,7 +154,7 @@ func TestJobAfterALostWorker(t *testing.T) {
 	c.join(t, lost)
 	id := c.submit(t, "/d")
 	<-asked
-	c.clock.advance(31 * time.Second)
+	c.clock.advance(testConfig().LostAfter.Std() + time.Second)
 	well.losses = keeping()
 	c.join(t, well)
 	wantJob(t, c.await(t, id), api.JobState_JOB_STATE_SUCCEEDED,

@@ -590,7 +590,7 @@ func TestLostWorker(t *testing.T) {
 	c.join(t, hung)
 	id := c.submit(t, "/d")
 	eventually(t, "the worker has a task", func() bool { hung.mu.Lock(); defer hung.mu.Unlock(); return hung.held > 0 })
-	c.clock.advance(31 * time.Second)
+	c.clock.advance(testConfig().LostAfter.Std() + time.Second)
 	c.join(t, well)
 	wantJob(t, c.await(t, id), api.JobState_JOB_STATE_SUCCEEDED,
 		&api.JobSums{Listed: 4, Loaded: 4}, &api.JobSums{Listed: 100, Loaded: 100})

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
@@ -87,9 +88,11 @@ func TestListGoesOn(t *testing.T) {
 			t.Errorf("%s: %v (-want +got)\n%s", name, err, diff)
 		}
 	}
-	children := []string{"/m", "//x: not supported", "/lost: permission denied", "/a", "/z"}
+	children := []string{"/m", "/a", "/z", "//x: not supported", "/lost: permission denied"}
 	for range 2 {
 		got, err := c.told(t, &api.ListRequest{Path: []byte("/")})
+		// Among children, what is left out has no promised place: it is compared behind them.
+		slices.SortStableFunc(got, func(a, b string) int { return strings.Count(a, ": ") - strings.Count(b, ": ") })
 		if diff := cmp.Diff(children, got); diff != "" || err != nil {
 			t.Errorf("children: %v (-want +got)\n%s", err, diff)
 		}

@@ -21,6 +21,7 @@ import (
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
 	"millrace/internal/size"
+	"millrace/internal/testmode"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -88,10 +89,7 @@ func (c *testClock) skip() {
 }
 
 func testConfig() Config {
-	c := DefaultConfig()
-	c.RaftHeartbeatTimeout = size.Duration(100 * time.Millisecond)
-	c.RaftElectionTimeout = size.Duration(100 * time.Millisecond)
-	c.RaftLeaderLeaseTimeout = size.Duration(50 * time.Millisecond)
+	c := testmode.WithTimers("master", DefaultConfig())
 	c.RaftCommitTimeout = size.Duration(5 * time.Millisecond)
 	c.JobCommitInterval = size.Duration(20 * time.Millisecond)
 	c.BlockSize = size.Bytes(block.MinBlockSize)

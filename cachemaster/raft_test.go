@@ -56,10 +56,6 @@ func TestThreeMasters(t *testing.T) {
 	t.Parallel()
 	stores := map[string]*memufs.Store{"a": memufs.New(map[string]string{"f": "1"})}
 	cfg := testConfig()
-	// A machine that is busy must not cost the leader its place.
-	cfg.RaftHeartbeatTimeout = size.Duration(500 * time.Millisecond)
-	cfg.RaftElectionTimeout = cfg.RaftHeartbeatTimeout
-	cfg.RaftLeaderLeaseTimeout = cfg.RaftHeartbeatTimeout
 	var deps []Deps
 	for i := range 3 {
 		d := Deps{UFS: memufs.Registry(stores), GRPC: listen(t), Raft: listen(t), DataDir: t.TempDir()}

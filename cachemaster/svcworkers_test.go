@@ -2,7 +2,6 @@ package cachemaster
 
 import (
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -59,7 +58,7 @@ func TestDrainAndForget(t *testing.T) {
 	}
 	_, err = workers.ForgetWorker(ctx, &api.ForgetWorkerRequest{WorkerId: "w1"})
 	wantKind(t, "forget a live worker", err, errs.Busy)
-	c.clock.advance(3 * time.Second)
+	c.clock.advance(testConfig().SuspectAfter.Std())
 	if _, err = workers.ForgetWorker(ctx, &api.ForgetWorkerRequest{WorkerId: "w1"}); err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +90,7 @@ func TestFindBlocks(t *testing.T) {
 		}
 	}
 	report("silent", hash(1)|whole)
-	c.clock.advance(3 * time.Second)
+	c.clock.advance(testConfig().SuspectAfter.Std())
 	report("a", hash(1)|whole, hash(2))
 	report("b", hash(1)|whole, hash(2)|whole, hash(3)|whole)
 	if _, err := c.registry.Register(t.Context(), registration("unheard", 1, 1)); err != nil {

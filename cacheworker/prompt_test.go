@@ -6,6 +6,8 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // responder keeps what a read sends.
@@ -27,6 +29,8 @@ func (r *responder) PageCRC(int64, uint32) { r.crcs++ }
 // TestPromptReads: what is cached is answered at once, unless each read is to
 // be checked, or the file is not to be kept.
 func TestPromptReads(t *testing.T) {
+	testenv.Require(t, testenv.PageCache)
+	testmode.Alone(t)
 	small, large := block.Extent{Offset: 5, Length: 4096}, block.Extent{Offset: 5, Length: 3 * block.PageSize}
 	for name, tc := range map[string]struct {
 		options   map[string]string
@@ -78,8 +82,8 @@ func TestPromptReads(t *testing.T) {
 			if !bytes.Equal(p, r.store.part("f", small)) || crc != block.Checksum(r.store.part("f", tk.Geometry().Page(0))) {
 				t.Error("wrong bytes, or their checksum")
 			}
-			if !sent { // where the kernel does not tell what is in memory
-				t.Skip("SKIPPED, NOT TESTED: nothing is sent at once here")
+			if !sent {
+				t.Fatal("what is in memory is not sent at once")
 			}
 			if !bytes.Equal(to.bytes, r.store.part("f", large)) || to.crcs != 4 {
 				t.Errorf("wrong bytes, or %d checksums", to.crcs)

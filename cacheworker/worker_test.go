@@ -25,6 +25,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/security"
 	"millrace/internal/size"
+	"millrace/internal/testmode"
 	"millrace/internal/vfs"
 	"millrace/tier"
 	"millrace/ufs"
@@ -102,7 +103,7 @@ func newRig(t testing.TB, o rigOptions) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := DefaultConfig()
+	cfg := testmode.WithTimers("worker", DefaultConfig())
 	cfg.Heartbeat = size.Duration(20 * time.Millisecond)
 	cfg.ReportInterval = size.Duration(time.Millisecond)
 	if o.cfg != nil {

@@ -28,6 +28,7 @@ import (
 	"millrace/internal/rpcerr"
 	"millrace/internal/security"
 	"millrace/internal/size"
+	"millrace/internal/testmode"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -516,7 +517,7 @@ func (c *cluster) dial(t *testing.T, change ...func(*Config)) *Client {
 
 func dial(t *testing.T, masters []string, change ...func(*Config)) *Client {
 	t.Helper()
-	cfg := DefaultConfig()
+	cfg := testmode.WithTimers("client", DefaultConfig())
 	cfg.Masters = masters
 	cfg.RetryFor = size.Duration(time.Minute) // a loaded machine is no failure
 	for _, f := range change {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -17,7 +16,11 @@ import (
 	"millrace/internal/doubt"
 	"millrace/internal/errs"
 	"millrace/internal/size"
+	"millrace/internal/testmode"
 )
+
+// hedging switches hedges on, which the timers of tests leave off.
+func hedging(cfg *Config) { cfg.HedgeShare = DefaultConfig().HedgeShare }
 
 // stuck is a worker that takes reads and answers them only when it is told to.
 type stuck struct {
@@ -119,7 +122,7 @@ func stuckCluster(t *testing.T) (s *stuck, other *fakeWorker, cl *Client, ticket
 	owner.serve(t, "", "")
 	c.workers[c.owner(ticket, 0, 0)] = owner
 	c.announce()
-	cl = c.dial(t)
+	cl = c.dial(t, hedging)
 	other = c.workers[c.owner(ticket, 0, 1)]
 	neverSlow(t, cl, other, c.workers[c.owner(ticket, 0, 2)])
 	return s, other, cl, ticket
@@ -251,7 +254,7 @@ func TestSecondIsSlowToo(t *testing.T) {
 	}
 	third := c.workers[c.owner(ticket, 0, 2)]
 	c.announce()
-	cl := c.dial(t)
+	cl := c.dial(t, hedging)
 	neverSlow(t, cl, third, c.workers[c.owner(ticket, 0, 3)])
 	answerBehind(third, s, 2)
 	f := open(t, cl, "/x")
@@ -355,7 +358,7 @@ func TestOthersAreAskedAnew(t *testing.T) {
 		})
 	}
 	c.announce()
-	cl := c.dial(t, func(cfg *Config) { cfg.TCPConnections, cfg.ReadTimeout = 1, size.Duration(time.Hour) })
+	cl := c.dial(t, hedging, func(cfg *Config) { cfg.TCPConnections, cfg.ReadTimeout = 1, size.Duration(time.Hour) })
 	check(t, open(t, cl, "/x"), bytesOf(ticket), 0, 1<<20)
 }
 
@@ -424,13 +427,14 @@ func TestBudget(t *testing.T) {
 }
 
 func TestHistory(t *testing.T) {
+	random := testmode.Rand(t)
 	var h history
 	small, large := 1000, 1<<20
 	if d := h.slowAt(small); d != slowUnknown {
 		t.Errorf("slow at %v before anything is known", d)
 	}
 	for range historyLength {
-		h.note(small, time.Duration(rand.Int64N(int64(time.Second))))
+		h.note(small, time.Duration(random.Int64N(int64(time.Second))))
 	}
 	if d := h.slowAt(small); d < 900*time.Millisecond || d > 1250*time.Millisecond {
 		t.Errorf("slow at %v, where 5 %% take 0.95 s and more", d)
@@ -453,6 +457,7 @@ func TestHistory(t *testing.T) {
 }
 
 func TestHistoryRanges(t *testing.T) {
+	random := testmode.Rand(t)
 	var ends []time.Duration
 	for i := range historyRanges {
 		ends = append(ends, endOf(i))
@@ -461,7 +466,7 @@ func TestHistoryRanges(t *testing.T) {
 		t.Errorf("ranges are not in order: %v", ends)
 	}
 	for range 10_000 {
-		d := time.Duration(rand.Int64N(int64(30 * time.Second)))
+		d := time.Duration(random.Int64N(int64(30 * time.Second)))
 		i := rangeOf(d)
 		if d >= endOf(i) || i > 0 && d < endOf(i-1) {
 			t.Errorf("%v is in range %d, which ends at %v", d, i, endOf(i))

@@ -104,7 +104,7 @@ func TestHotBlocksExpire(t *testing.T) {
 func TestReadsOfAHotFile(t *testing.T) {
 	c := newCluster(t, 3)
 	ticket := c.master.addFile("/x", "1", 64<<10, 1<<20, time.Time{})
-	cl := c.dial(t, func(cfg *Config) { cfg.HedgeShare = 0 }) // whoever is slow
+	cl := c.dial(t)
 	readAll := func() (asked []bool) {
 		t.Helper()
 		var before []int64

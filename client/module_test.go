@@ -53,9 +53,6 @@ func main() {
 // in the module cache wherever this test was built. The checksums of that are in
 // this module's go.sum.
 func TestAnotherModule(t *testing.T) {
-	if testing.Short() {
-		t.Skip("SKIPPED, NOT TESTED: it builds a program")
-	}
 	root, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +73,7 @@ func TestAnotherModule(t *testing.T) {
 	}
 	build := exec.CommandContext(t.Context(), "go", "build", "-o", "reader", ".")
 	build.Dir = dir
-	build.Env = append(os.Environ(), "GOFLAGS=-mod=mod", "GOPROXY=off", "GOWORK=off", "GOTOOLCHAIN=local", "CGO_ENABLED=0")
+	build.Env = append(os.Environ(), "GOFLAGS=-mod=mod -trimpath", "GOPROXY=off", "GOWORK=off", "GOTOOLCHAIN=local", "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

@@ -8,11 +8,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"millrace/internal/child"
+	"millrace/internal/testmode"
 )
 
 // cluster is a real one of this test's own: a master and a worker in one process,
@@ -56,7 +58,7 @@ func launch(files map[string]string) (c *cluster, err error) {
 	}
 	data := filepath.Join(c.dir, "data")
 	cmd := exec.Command(binary, "up", "file://"+c.source, "--data-dir", data, "--memory", "0", "--random-ports", "--log-level", "warn")
-	cmd.Env = append(os.Environ(), "AWS_EC2_METADATA_DISABLED=true")
+	cmd.Env = slices.Concat(os.Environ(), testmode.Env(), []string{"AWS_EC2_METADATA_DISABLED=true"})
 	said := child.NewTail(4 << 10)
 	stdout, w, err := os.Pipe()
 	if err != nil {

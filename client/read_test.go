@@ -23,6 +23,7 @@ import (
 	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/internal/size"
+	"millrace/internal/testmode"
 )
 
 func open(t *testing.T, c *Client, p string) *File {
@@ -721,12 +722,11 @@ func TestAttemptIsAskedLate(t *testing.T) {
 	wg.Wait()
 }
 
-// TestAttemptsAllocateNothing is about the context of each read. The race
-// detector makes pools forget some of what they are given.
+// TestAttemptsAllocateNothing is about the context of each read.
 func TestAttemptsAllocateNothing(t *testing.T) {
 	var pool attempts
 	endless, until := context.WithoutCancel(t.Context()), time.Now().Add(time.Hour)
-	if n := testing.AllocsPerRun(1000, func() { pool.begin(endless, until).end() }); n >= 3 {
+	if n := testing.AllocsPerRun(1000, func() { pool.begin(endless, until).end() }); n != 0 && !testmode.Race {
 		t.Errorf("%v allocations for each attempt", n)
 	}
 }

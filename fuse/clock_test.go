@@ -19,8 +19,9 @@ func setBack(t time.Time, seconds uint64) time.Time {
 
 func TestSetBack(t *testing.T) {
 	now := time.Now()
-	if then := setBack(now, 3600); now.Unix()-then.Unix() != 3600 || !then.Equal(now.Round(0).Add(-time.Hour)) || now.Sub(then) != 0 {
-		t.Skip("NOT TESTED: a time is no longer made as setBack knows it")
+	then := setBack(now, 3600)
+	if wall, monotonic := now.Round(0).Sub(then.Round(0)), now.Sub(then); wall != time.Hour || monotonic != 0 {
+		t.Errorf("the wall clock went back by %v, the monotonic one by %v: setBack must learn how this Go makes a time", wall, monotonic)
 	}
 }
 

@@ -23,6 +23,7 @@ import (
 	"millrace/block"
 	"millrace/client"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // inodes returns the inode numbers of everything below a mount.
@@ -74,7 +75,8 @@ func TestInodeNumbersStayOverRemounts(t *testing.T) {
 	}
 }
 
-// dropKernelCaches makes the kernel forget the names that nobody uses.
+// dropKernelCaches makes the kernel forget the names that nobody uses, on the whole
+// machine: its test must run alone.
 func dropKernelCaches(t *testing.T) {
 	t.Helper()
 	if err := os.WriteFile("/proc/sys/vm/drop_caches", []byte("2"), 0o600); err != nil {
@@ -85,6 +87,7 @@ func dropKernelCaches(t *testing.T) {
 // TestForgottenNames has the kernel forget thousands of names: the nodes go
 // back to what is in use, and the names are found again without a master.
 func TestForgottenNames(t *testing.T) {
+	testmode.Alone(t)
 	const many = 3000
 	c := newFake(time.Hour)
 	sampleTree(c, many)
@@ -119,6 +122,7 @@ func TestForgottenNames(t *testing.T) {
 // TestNamesThatDoNotExist asks a master once within the freshness of its
 // answer, and not at all when a listing was enough.
 func TestNamesThatDoNotExist(t *testing.T) {
+	testmode.Alone(t)
 	c := newFake(time.Hour)
 	sampleTree(c, 10)
 	m := start(t, c, "")
@@ -446,6 +450,7 @@ func TestHugeDirectory(t *testing.T) {
 // the same tag: the kernel reads it anew at each open, and once more when it
 // is settled; from then on its pages stay.
 func TestUnsettledVersionIsNotKept(t *testing.T) {
+	testmode.Alone(t)
 	c := newFake(0)
 	c.put("/x", 1<<20, "v1")
 	m := start(t, c, "", copyPath)

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // helperEnv makes the test binary one of the programs below, since a process
@@ -201,7 +202,7 @@ func startMount(t testing.TB, c Client, dir string, prepare func(*Mount), change
 			t.Fatal(err)
 		}
 	}
-	cfg := DefaultConfig()
+	cfg := testmode.WithTimers("fuse", DefaultConfig())
 	for _, f := range change {
 		f(&cfg)
 	}

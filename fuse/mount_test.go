@@ -24,6 +24,7 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 func TestWalk(t *testing.T) {
@@ -124,8 +125,9 @@ func TestBigDirectory(t *testing.T) {
 	if names, err = f.Readdirnames(-1); err != nil || len(names) != many+1 {
 		t.Fatal(len(names), err)
 	}
+	random := testmode.Rand(t)
 	for range 20 {
-		name := fmt.Sprintf("f%06d", rand.IntN(many))
+		name := fmt.Sprintf("f%06d", random.IntN(many))
 		if info, err := os.Stat(filepath.Join(m.dir, "many", name)); err != nil || info.Size() != c.entries["/many/"+name].Size {
 			t.Error(name, info, err)
 		}

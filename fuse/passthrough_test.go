@@ -20,6 +20,8 @@ import (
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
+
+	"millrace/internal/testenv"
 )
 
 // localFake is a client whose files are all in local files.
@@ -59,14 +61,6 @@ func (m *mounted) opened(t *testing.T, mode string, why reason) int {
 	return 0
 }
 
-// passes skips the test where the kernel takes no backing file.
-func (m *mounted) passes(t *testing.T) {
-	t.Helper()
-	if n := m.opened(t, "copy", notOffered); n > 0 {
-		t.Skip("SKIPPED, NOT TESTED: no FUSE passthrough here")
-	}
-}
-
 func readAll(t *testing.T, f *os.File, length int) []byte {
 	t.Helper()
 	p := make([]byte, length)
@@ -89,6 +83,7 @@ func open(t *testing.T, name string) *os.File {
 
 // TestPassthrough reads in all ways what the kernel has a backing file of.
 func TestPassthrough(t *testing.T) {
+	testenv.Require(t, testenv.Passthrough)
 	const length = 5<<20 + 4321
 	c := localFake(t)
 	c.put("/d/x", length, "v1")
@@ -100,7 +95,6 @@ func TestPassthrough(t *testing.T) {
 			t.Fatalf("%s: %d bytes, %v", p, len(b), err)
 		}
 	}
-	m.passes(t)
 	want := c.bytesOf("/d/x")
 	f := open(t, m.dir+"/d/x")
 	again := open(t, m.dir+"/d/x")
@@ -132,6 +126,7 @@ func TestPassthrough(t *testing.T) {
 
 // TestCopyInstead has the reasons for the copy path.
 func TestCopyInstead(t *testing.T) {
+	testenv.Require(t, testenv.Passthrough)
 	for _, tc := range []struct {
 		why    reason
 		change func(c *fakeClient, cfg *Config)
@@ -149,7 +144,6 @@ func TestCopyInstead(t *testing.T) {
 		if err != nil || !bytes.Equal(b, c.bytesOf("/x")) {
 			t.Errorf("%s: %d bytes, %v", tc.why, len(b), err)
 		}
-		m.passes(t)
 		if n := m.opened(t, "copy", tc.why); n != 1 || c.passed.Load() != 0 {
 			t.Errorf("%s: %d opens for this reason, %d by passthrough", tc.why, n, c.passed.Load())
 		}
@@ -159,6 +153,7 @@ func TestCopyInstead(t *testing.T) {
 // TestOpensInBothModes has programs open, read and close while local files
 // come and go: no open fails, no byte is wrong.
 func TestOpensInBothModes(t *testing.T) {
+	testenv.Require(t, testenv.Passthrough)
 	const length, many = 70_000, 8
 	c := localFake(t)
 	var wants [many][]byte
@@ -199,7 +194,6 @@ func TestOpensInBothModes(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	m.passes(t)
 	passed, before, copied := m.opened(t, "passthrough", passedOn), m.opened(t, "copy", openBefore), m.opened(t, "copy", notCached)
 	t.Log(passed, "by passthrough,", before, "while open for copying,", copied, "not cached")
 	if passed == 0 || before+copied == 0 {
@@ -212,6 +206,7 @@ func TestOpensInBothModes(t *testing.T) {
 // cached, and keeps it open: it goes on, and those that open the file later
 // get passthrough.
 func TestBecomesCompleteWhileOpen(t *testing.T) {
+	testenv.Require(t, testenv.Passthrough)
 	const length = 3 << 20
 	c := localFake(t)
 	c.setLocal(false)
@@ -236,7 +231,6 @@ func TestBecomesCompleteWhileOpen(t *testing.T) {
 			if got := readAll(t, f, length); !bytes.Equal(got, want) {
 				t.Fatal("other bytes")
 			}
-			m.passes(t)
 			return m.opened(t, "passthrough", passedOn) > i
 		})
 		old := olds[p]
@@ -260,6 +254,7 @@ func TestBecomesCompleteWhileOpen(t *testing.T) {
 // TestReplacedWhilePassedThrough replaces an object that programs have open:
 // each reads the version that it opened.
 func TestReplacedWhilePassedThrough(t *testing.T) {
+	testenv.Require(t, testenv.Passthrough)
 	c := localFake(t)
 	c.valid = 20 * time.Millisecond
 	c.put("/x", 2<<20, "v1")
@@ -275,7 +270,6 @@ func TestReplacedWhilePassedThrough(t *testing.T) {
 		})
 		files, wants = append(files, open(t, m.dir+"/x")), append(wants, c.bytesOf("/x"))
 	}
-	m.passes(t)
 	for i, f := range files {
 		if got := readAll(t, f, len(wants[i])); !bytes.Equal(got, wants[i]) {
 			t.Errorf("other bytes of version %d", i)
@@ -289,6 +283,7 @@ func TestReplacedWhilePassedThrough(t *testing.T) {
 // TestBackingFileIsEvicted takes away the name of a backing file while it is
 // open and mapped.
 func TestBackingFileIsEvicted(t *testing.T) {
+	testenv.Require(t, testenv.Passthrough)
 	const length = 3 << 20
 	c := localFake(t)
 	c.put("/x", length, "v1")
@@ -318,7 +313,6 @@ func TestBackingFileIsEvicted(t *testing.T) {
 	if got := readAll(t, f, length); !bytes.Equal(got, want) {
 		t.Error("other bytes")
 	}
-	m.passes(t)
 	// Who opens it beside joins the backing file that is there.
 	if got := readAll(t, open(t, m.dir+"/x"), length); !bytes.Equal(got, want) || c.reads.Load() != 0 {
 		t.Errorf("other bytes, or %d reads that reached the mount", c.reads.Load())

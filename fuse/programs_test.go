@@ -14,6 +14,8 @@ import (
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
+
+	"millrace/internal/testmode"
 )
 
 // changedAt gives a path of the fake a time.
@@ -180,6 +182,7 @@ func TestDF(t *testing.T) {
 // TestFollowersSeeReplacements looks at a file as tail -F and rotation-aware readers do:
 // a name with another device and inode number than the open file is another file.
 func TestFollowersSeeReplacements(t *testing.T) {
+	testmode.Alone(t)
 	for _, change := range []func(*Config){func(*Config) {}, copyPath, func(c *Config) { c.NoOpen = true }} {
 		c := localFake(t)
 		c.valid = 20 * time.Millisecond

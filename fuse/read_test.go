@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/size"
+	"millrace/internal/testmode"
 )
 
 // TestReadsAllocateNothing is about what a READ costs in the mount itself.
@@ -215,6 +216,7 @@ func TestFileThatBecomesLocal(t *testing.T) {
 // TestReadAhead looks at what the kernel was told, and that it asks for as
 // much at once.
 func TestReadAhead(t *testing.T) {
+	testmode.Alone(t)
 	for _, ahead := range []size.Bytes{128 * size.KiB, size.MiB, 4 * size.MiB} {
 		t.Run(ahead.String(), func(t *testing.T) {
 			c := newFake(time.Hour)
@@ -297,7 +299,7 @@ func wantNoAllocations(t *testing.T, f *fsys, fh uint64) {
 		res.Done()
 	})
 	f.replies.close()
-	if limit := 1.0; n >= limit+2*raceDetector {
+	if n != 0 && !testmode.Race {
 		t.Errorf("%v allocations for each READ", n)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/block"
+	"millrace/internal/testmode"
 )
 
 func noOpen(c *Config) { c.NoOpen = true }
@@ -430,7 +431,7 @@ func TestUnopenedReadsAllocateNothing(t *testing.T) {
 		}
 		res.Done()
 	})
-	if limit := 1.0; n >= limit+2*raceDetector {
+	if n != 0 && !testmode.Race {
 		t.Errorf("%v allocations for each READ", n)
 	}
 	f.closeUnopened(f.unopened.idle(time.Now())...)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"sync"
@@ -15,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"millrace/internal/testmode"
 )
 
 // views are the ways to a file of a mount: by its name, through an overlay over
@@ -276,12 +277,13 @@ func TestViewsWhileReplaced(t *testing.T) {
 						})
 					}
 				}
+				random := testmode.Rand(t)
 				for i := range times {
 					mu.Lock()
-					c.put("/x", int64(1000+rand.IntN(300_000)), fmt.Sprint("v", i))
+					c.put("/x", int64(1000+random.IntN(300_000)), fmt.Sprint("v", i))
 					known[sha256.Sum256(c.bytesOf("/x"))] = true
 					mu.Unlock()
-					for range rand.IntN(8) {
+					for range random.IntN(8) {
 						<-read
 					}
 				}

@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"millrace/block"
+	"millrace/internal/testmode"
 )
 
 // fakeAdviser does as its functions say; without them it knows all that it
@@ -286,9 +287,7 @@ func TestNobodyWaitsForTheAdviser(t *testing.T) {
 func TestRefusedAdvice(t *testing.T) {
 	s := openTiers(t, t.TempDir(), []spec{{"mem", Memory, 6 * mib}}, withAdvice)
 	d := s.dirs[0]
-	if !d.canLease.Load() {
-		t.Skip("SKIPPED: this file system has no leases")
-	}
+	needLeases(t, d)
 	a, ok := d.queue.(*advised)
 	if !ok {
 		t.Fatalf("the policy of memory is %T", d.queue)
@@ -357,8 +356,8 @@ func TestRistretto(t *testing.T) {
 			}
 		}
 		// Of the others, it is two thirds and more. The race detector makes
-		// sync.Pool, and with it ristretto, forget nearly all hits.
-		if n > len(hot)/3 && !raceEnabled {
+		// sync.Pool, and with it ristretto, forget nearly all hits; the gate runs without it.
+		if n > len(hot)/3 && !testmode.Race {
 			t.Fatalf("%d of %d units that are read all the time are named", n, len(hot))
 		}
 		for range named { // the kernel refuses all of them; what was hit since is admitted again

@@ -131,9 +131,7 @@ func fillOne(h *Handle, f File, p int64) error {
 func TestProof(t *testing.T) {
 	s := openStore(t, t.TempDir(), 8*mib)
 	d := s.dirs[0]
-	if !d.canLease.Load() {
-		t.Skip("SKIPPED: this file system has no leases")
-	}
+	needLeases(t, d)
 	a, b := testFile("a", "1", 3*mib), testFile("b", "1", 3*mib)
 	fill(t, s, a)
 	fill(t, s, b)
@@ -222,9 +220,7 @@ func TestDropUnderHandle(t *testing.T) {
 func TestRefusedVictim(t *testing.T) {
 	s := openTiers(t, t.TempDir(), []spec{{"mem", Memory, 6 * mib}})
 	d := s.dirs[0]
-	if !d.canLease.Load() {
-		t.Skip("SKIPPED: this file system has no leases")
-	}
+	needLeases(t, d)
 	var files []File
 	for i := range 7 {
 		files = append(files, testFile(fmt.Sprint(i), "1", 3*page))
@@ -273,19 +269,15 @@ func TestSupersededGoFirst(t *testing.T) {
 }
 
 func TestFreeShare(t *testing.T) {
-	dir := t.TempDir()
-	s, err := tryOpen(dir, 64*mib, func(_ *Options, c *Config) { c.FreeShare = 0.9 })
+	fs := vfs.NewMem(64*mib, 1000)
+	other, err := fs.OpenFile("/other", os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer s.Close()
-	room, err := s.opts.FS.Statfs(dir)
-	if err != nil {
+	if err := errors.Join(other.Fallocate(0, 8*mib), other.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if room.Free > room.Total*9/10 {
-		t.Skip("SKIPPED: the file system is nearly empty")
-	}
+	s := openStore(t, "/cache", 64*mib, withFS(fs), func(_ *Options, c *Config) { c.FreeShare = 0.9 })
 	f := testFile("a", "1", mib)
 	if err := fillRange(s, f, f.Geometry().Whole()); !errors.Is(err, errs.NoSpace) {
 		t.Fatal(err)

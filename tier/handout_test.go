@@ -52,9 +52,7 @@ func sameBytes(t testing.TB, fd *os.File, f File) {
 func openStoreWithLeases(t *testing.T, capacity int64, opts ...opener) *Store {
 	t.Helper()
 	s := openStore(t, t.TempDir(), capacity, opts...)
-	if !s.dirs[0].canLease.Load() {
-		t.Skip("SKIPPED: this file system has no leases")
-	}
+	needLeases(t, s.dirs[0])
 	return s
 }
 
@@ -165,9 +163,7 @@ func TestHandOutChecks(t *testing.T) {
 	small, large := testFile("small", "1", 2*mib), testFile("large", "1", checkAtOnce+mib)
 	bad := testFile("bad", "1", 2*mib)
 	s := openStore(t, dir, 64*mib)
-	if !s.dirs[0].canLease.Load() {
-		t.Skip("SKIPPED: this file system has no leases")
-	}
+	needLeases(t, s.dirs[0])
 	for _, f := range []File{small, large, bad} {
 		fill(t, s, f)
 	}

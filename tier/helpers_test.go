@@ -16,6 +16,7 @@ import (
 	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/internal/size"
+	"millrace/internal/testenv"
 	"millrace/internal/vfs"
 )
 
@@ -360,6 +361,15 @@ func copyTree(t testing.TB, from, to string) {
 	})
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// needLeases is for tests that need a directory to use leases where the kernel has them.
+func needLeases(t *testing.T, d *dir) {
+	t.Helper()
+	testenv.Require(t, testenv.Leases)
+	if !d.canLease.Load() {
+		t.Fatal("the file system has leases, and the directory does not use them")
 	}
 }
 

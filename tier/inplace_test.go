@@ -217,9 +217,7 @@ func TestFillingMeetsAnother(t *testing.T) {
 func TestMarkOutlivesRestart(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "d")
 	s := openStore(t, dir, 64*mib)
-	if !s.dirs[0].canLease.Load() {
-		t.Skip("SKIPPED: this file system has no leases")
-	}
+	needLeases(t, s.dirs[0])
 	f := testFile("a", "1", 2*mib)
 	if err := fillRange(s, f, block.Extent{Length: mib}); err != nil {
 		t.Fatal(err)

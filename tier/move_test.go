@@ -409,9 +409,7 @@ func TestOpenElsewhereIsNotMoved(t *testing.T) {
 	f := testFile("f", "1", page)
 	fillIn(t, s, "ssd", f)
 	d := dirNamed(t, s, "ssd")
-	if !d.canLease.Load() {
-		t.Skip("SKIPPED: this file system has no leases")
-	}
+	needLeases(t, d)
 	reader, err := os.Open(d.partName(f.ID))
 	if err != nil {
 		t.Fatal(err)

@@ -8,12 +8,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/block"
+	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/internal/vfs"
 )
 
 // TestReadNow: what is at hand is read, and everything else left to those who
 // may wait.
 func TestReadNow(t *testing.T) {
+	testenv.Require(t, testenv.PageCache)
+	testmode.Alone(t)
 	f, large := testFile("f", "1", 3*page+5), largeFile("large")
 	for name, tc := range map[string]struct {
 		spoil func(t *testing.T, s *Store, p *part)
@@ -84,6 +88,8 @@ func TestReadNow(t *testing.T) {
 // succeeds if the answer is there when the kernel looks again. So one try shows nothing,
 // but a ReadNow that waited would succeed in all of them.
 func TestReadNowLeavesTheDiskToOthers(t *testing.T) {
+	testenv.Require(t, testenv.PageCache)
+	testmode.Alone(t)
 	const tries, off = 1000, 5
 	f := testFile("f", "1", 3*page+5)
 	s := openStore(t, t.TempDir(), 16*mib)
@@ -123,13 +129,15 @@ func forgetBytes(t *testing.T, s *Store, p *part) {
 		case err == nil && in.Cache == 0:
 			return
 		case err != nil, time.Now().After(end):
-			t.Skip("SKIPPED, NOT TESTED: the file system of temporary files keeps what it has in memory: ", err)
+			t.Fatalf("%d pages stay in memory: %v", in.Cache, err)
 		}
 	}
 }
 
 // TestSectionNow is TestReadNow for what is sent.
 func TestSectionNow(t *testing.T) {
+	testenv.Require(t, testenv.PageCache)
+	testmode.Alone(t)
 	f := testFile("f", "1", 3*page+5)
 	for name, tc := range map[string]struct {
 		spoil func(t *testing.T, s *Store, p *part)
@@ -156,9 +164,6 @@ func TestSectionNow(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := openStore(t, t.TempDir(), 16*mib)
 			fill(t, s, f)
-			if !vfs.Cached(s.lookup(f.ID).file.File, 0, 1) {
-				t.Skip("SKIPPED, NOT TESTED: the kernel does not tell what is in memory")
-			}
 			if tc.spoil != nil {
 				tc.spoil(t, s, s.lookup(f.ID))
 			}

@@ -80,9 +80,7 @@ func storesOf(shapes map[string]shape) map[string]func(t *testing.T) (*Store, sh
 func storeOf(t *testing.T, dir string, sh shape) *Store {
 	t.Helper()
 	s := openStore(t, dir, 16*mib)
-	if !s.dirs[0].canLease.Load() {
-		t.Skipf("SKIPPED, NOT TESTED: the file system of %s has no leases", dir)
-	}
+	needLeases(t, s.dirs[0])
 	if err := fillRange(s, sh.f, sh.e); err != nil {
 		t.Fatal(err)
 	}

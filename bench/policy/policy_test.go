@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"millrace/internal/testmode"
 )
 
 // requestsFor returns a request for each letter; capitals are of size 2.
@@ -128,6 +130,7 @@ func TestOptimum(t *testing.T) {
 
 // TestNothingBeatsTheOptimum on any trace, and ours has what it is made for.
 func TestNothingBeatsTheOptimum(t *testing.T) {
+	testmode.Long(t)
 	for _, tr := range traces(7, scale{2000, 8}) {
 		all, err := replayAll(t.Context(), tr)
 		if err != nil {

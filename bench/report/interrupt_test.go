@@ -15,6 +15,7 @@ import (
 
 	"millrace/internal/child"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // patience bounds waits for what must happen: it only decides how long a broken
@@ -24,9 +25,7 @@ const patience = 3 * time.Minute
 // Whoever has enough of it presses Ctrl-C: nothing is left, no process, no
 // mount, no file on the disk or in memory, no wire.
 func TestInterrupted(t *testing.T) {
-	if testing.Short() {
-		t.Skip("SKIPPED, NOT TESTED: it starts three clusters")
-	}
+	testmode.Long(t)
 	testenv.Require(t, testenv.Root, testenv.Fuse, testenv.S3Server, testenv.Tmpfs)
 	bin, disk := t.TempDir(), t.TempDir()
 	memory, err := os.MkdirTemp(testenv.TmpfsDir, "millrace-bench-test-") //nolint:usetesting // that is no tmpfs

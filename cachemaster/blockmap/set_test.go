@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+
+	"millrace/internal/testmode"
 )
 
 func location(h uint64, isWhole bool) uint64 {
@@ -17,8 +19,7 @@ func location(h uint64, isWhole bool) uint64 {
 // TestSetIsAMap holds a set against a map, through many merges.
 func TestSetIsAMap(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
-	random := rand.New(rand.NewPCG(seed, 0))
+	random := testmode.Rand(t)
 	var s set
 	model := map[uint64]bool{}
 	// Few hashes, so that most changes are of what is there, with the extreme
@@ -42,18 +43,18 @@ func TestSetIsAMap(t *testing.T) {
 			merges++
 		}
 		if s.len() != len(model) {
-			t.Fatalf("seed %d, step %d: %d locations, want %d", seed, i, s.len(), len(model))
+			t.Fatalf("step %d: %d locations, want %d", i, s.len(), len(model))
 		}
 		h = hashes[random.IntN(len(hashes))]
 		got, ok := s.lookup(h)
 		if want, there := model[h]; ok != there || got != want {
-			t.Fatalf("seed %d, step %d: lookup = %v, %v, want %v, %v", seed, i, got, ok, want, there)
+			t.Fatalf("step %d: lookup = %v, %v, want %v, %v", i, got, ok, want, there)
 		}
 	}
 	for _, h := range hashes {
 		got, ok := s.lookup(h)
 		if want, there := model[h]; ok != there || got != want {
-			t.Fatalf("seed %d, at the end: lookup = %v, %v, want %v, %v", seed, got, ok, want, there)
+			t.Fatalf("at the end: lookup = %v, %v, want %v, %v", got, ok, want, there)
 		}
 	}
 	if merges < 2 {
@@ -64,12 +65,13 @@ func TestSetIsAMap(t *testing.T) {
 // TestSetIsSmall states the bound on the memory of a location.
 func TestSetIsSmall(t *testing.T) {
 	const locations, bound = 300_000, 16
+	random := testmode.Rand(t)
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
 	var s set
 	for range locations {
-		s.put(rand.Uint64() | wholeBit)
+		s.put(random.Uint64() | wholeBit)
 	}
 	// As much as may gather before the next merge.
 	for i := 0; len(s.changes) < len(s.run)/mergeShare-1; i++ {

@@ -19,6 +19,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 func TestMain(m *testing.M) {
@@ -41,6 +42,7 @@ func scripts(t *testing.T, dir string) {
 		Dir:                 dir,
 		RequireExplicitExec: true,
 		Setup: func(e *testscript.Env) error {
+			e.Vars = append(e.Vars, testmode.Env()...)
 			e.Setenv("HOME", e.WorkDir)
 			e.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 			e.Values[scriptS3{}] = newScriptS3()

@@ -5,8 +5,10 @@
 HELM_PACKAGES := kubernetes-helm=4.2.0
 KUBERNETES_PACKAGES := kubernetes-server=1.34.3 kubernetes-node=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
 
-tools test-go: $(TOOLS)/csi-sanity $(TOOLS)/kubeconform $(TOOLS)/k8s-schemas/swagger.json
-tools test-go: $(if $(shell command -v micromamba),$(TOOLS)/helm/installed)
+tools test-go: $(TOOLS)/csi-sanity
+ifneq ($(SUITE),gate)
+test-go: $(TOOLS)/kubeconform $(TOOLS)/k8s-schemas/swagger.json $(if $(shell command -v micromamba),$(TOOLS)/helm/installed)
+endif
 
 $(TOOLS)/csi-sanity $(TOOLS)/kubeconform: $(TOOLS)/%: etc/tools/%/go.mod etc/tools/%/go.sum
 	$(call tool,$*)

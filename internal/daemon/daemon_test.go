@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -132,11 +133,17 @@ func TestSignals(t *testing.T) {
 	exits := make(chan int, 1)
 	ctx, stop := daemon.Signals(t.Context(), func(code int) { exits <- code })
 	defer stop()
+	// A signal that is still under way at the test's end would kill the process.
+	arrived := make(chan os.Signal, 1)
+	signal.Notify(arrived, syscall.SIGTERM)
+	defer signal.Stop(arrived)
 	kill := func() {
 		if err := syscall.Kill(os.Getpid(), syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
+		<-arrived
 	}
+	first := time.Now()
 	kill()
 	<-ctx.Done()
 	var se daemon.SignalError
@@ -144,7 +151,7 @@ func TestSignals(t *testing.T) {
 		t.Errorf("cause %v, want SIGTERM", err)
 	}
 	// What comes at the same moment is the same wish, what comes later is another.
-	first, again := time.Now(), time.NewTicker(10*time.Millisecond)
+	again := time.NewTicker(10 * time.Millisecond)
 	defer again.Stop()
 	for {
 		select {
@@ -152,7 +159,7 @@ func TestSignals(t *testing.T) {
 			kill()
 			continue
 		case code := <-exits:
-			if waited := time.Since(first); code != 143 || waited < 150*time.Millisecond {
+			if waited := time.Since(first); code != 143 || waited < 200*time.Millisecond {
 				t.Errorf("exit %d after %v, want 143 and a moment later", code, waited)
 			}
 		}

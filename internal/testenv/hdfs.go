@@ -183,9 +183,10 @@ func (h *HDFS) launch(ctx context.Context, host string, dataNodes int, options [
 }
 
 // hdfsEnv is the environment of the script: on a busy machine four Java
-// programs take minutes to start.
+// programs take minutes to start. They live too briefly for the optimizing
+// compiler to pay.
 func hdfsEnv() []string {
-	return append(os.Environ(), "HDFS_HEAP=128m", "HDFS_WAIT=300", "HADOOP_USER_NAME="+hdfsUser)
+	return append(os.Environ(), "JDK_JAVA_OPTIONS=-XX:TieredStopAtLevel=1", "HDFS_HEAP=128m", "HDFS_WAIT=300", "HADOOP_USER_NAME="+hdfsUser)
 }
 
 // Stop ends the daemons and removes their data.

@@ -6,20 +6,30 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
+
+	"millrace/internal/testmode"
 )
 
 // programEnv names the program millrace that tests run, which make has built.
 const programEnv = "MILLRACE_BINARY"
 
 // WithProgram runs tests with the program millrace, which it builds if make has not, and
-// returns their exit status. run gets its path.
+// returns their exit status. run gets its path. The program's processes inherit the long
+// timers of testmode from this one.
 func WithProgram(run func(binary string) int) int {
-	if binary := os.Getenv(programEnv); binary != "" {
-		return run(binary)
-	}
 	fail := func(what string, err error) int {
 		fmt.Fprintln(os.Stderr, what, err)
 		return 1
+	}
+	for _, variable := range testmode.Env() {
+		name, value, _ := strings.Cut(variable, "=")
+		if err := os.Setenv(name, value); err != nil {
+			return fail("set the timers:", err)
+		}
+	}
+	if binary := os.Getenv(programEnv); binary != "" {
+		return run(binary)
 	}
 	dir, err := os.MkdirTemp("", "millrace-program-")
 	if err != nil {

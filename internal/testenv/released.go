@@ -9,9 +9,15 @@ import (
 	"path/filepath"
 )
 
-// releasedCommit is what the first release was built from: clusters of it are
-// upgraded to this build, and back.
-const releasedCommit = "d5c03a6c2f954458c5d9268c5594478643d6bbdf"
+// Release is the commit that a release was built from. Clusters of each are upgraded
+// to this build, and back.
+type Release string
+
+// The releases.
+const (
+	FirstRelease  Release = "d5c03a6c2f954458c5d9268c5594478643d6bbdf"
+	LatestRelease Release = "50e7e1a8df017f5406b9122389f34641525dcb83"
+)
 
 // repository returns the folder of the working tree that this program runs in.
 func repository() (string, error) {
@@ -31,28 +37,28 @@ func repository() (string, error) {
 	}
 }
 
-// checkReleased looks whether the history has the release.
+// checkReleased looks whether the history has the first release, and so all.
 func checkReleased() error {
 	root, err := repository()
 	if err != nil {
 		return err
 	}
-	out, err := exec.CommandContext(context.Background(), "git", "-C", root, "cat-file", "-e", releasedCommit+"^{commit}").CombinedOutput()
+	out, err := exec.CommandContext(context.Background(), "git", "-C", root, "cat-file", "-e", string(FirstRelease)+"^{commit}").CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("the history lacks commit %.7s (a clone that is not shallow has it): %w: %s", releasedCommit, err, out)
+		return fmt.Errorf("the history lacks commit %.7s (a clone that is not shallow has it): %w: %s", FirstRelease, err, out)
 	}
 	return nil
 }
 
-// ReleasedBinary returns the millrace of the first release. It is built from the
+// Binary returns the millrace of the release. It is built from the
 // repository's own history, once, and kept in .tools; that may need the network,
 // as any build does.
-func ReleasedBinary(ctx context.Context) (string, error) {
+func (r Release) Binary(ctx context.Context) (string, error) {
 	root, err := repository()
 	if err != nil {
 		return "", err
 	}
-	binary := filepath.Join(root, ".tools", fmt.Sprintf("millrace-%.7s", releasedCommit))
+	binary := filepath.Join(root, ".tools", fmt.Sprintf("millrace-%.7s", r))
 	if _, err := os.Stat(binary); err == nil {
 		return binary, nil
 	}
@@ -70,9 +76,9 @@ func ReleasedBinary(ctx context.Context) (string, error) {
 	// The binary appears whole, whoever else builds it at the same time.
 	const build = `git -C "$0" archive "$1" | tar x -C "$2" && cd "$2" &&
 		CGO_ENABLED=0 go build -trimpath -ldflags '-s -w -X main.version=released' -o "$3.$$" ./cmd/millrace && mv "$3.$$" "$3"`
-	out, err := exec.CommandContext(ctx, "sh", "-c", build, root, releasedCommit, dir, binary).CombinedOutput()
+	out, err := exec.CommandContext(ctx, "sh", "-c", build, root, string(r), dir, binary).CombinedOutput()
 	if err != nil {
-		return "", fmt.Errorf("build the first release: %w: %s", err, out)
+		return "", fmt.Errorf("build release %.7s: %w: %s", r, err, out)
 	}
 	return binary, nil
 }

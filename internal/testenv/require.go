@@ -15,8 +15,7 @@ import (
 )
 
 // RequireEnv is the environment variable that lists the needs, separated by
-// commas, that must not be missing: "s3", "hdfs", "fuse", "root", "tmpfs",
-// "mounts", "namespaces", "strace", "released", or "all".
+// commas, that must not be missing: values of Need, or "all".
 const RequireEnv = "MILLRACE_REQUIRE"
 
 // ServerEnv is the environment variable that names the S3 server's binary.
@@ -43,6 +42,12 @@ const (
 	Namespaces Need = "namespaces" // root, the right to make network namespaces, and ip, nsenter and unshare
 	Strace     Need = "strace"     // strace, and the right to trace
 	Released   Need = "released"   // Git, and the first release in the history
+
+	// What the kernel can do with the files in the temporary directory.
+	Passthrough Need = "passthrough" // FUSE passthrough, and the right to use it
+	Leases      Need = "leases"      // F_SETLEASE
+	Fallocate   Need = "fallocate"   // fallocate(2)
+	PageCache   Need = "pagecache"   // tell which pages are in memory, and drop them
 )
 
 // Require skips the test when one of the needs is missing, and says which; it
@@ -99,6 +104,14 @@ func (n Need) Missing() error {
 		return runs("strace -f -e trace=pwrite64 -e inject=pwrite64:error=EIO true")
 	case Released:
 		return checkReleased()
+	case Passthrough:
+		return withTempFile(probePassthrough)
+	case Leases:
+		return withTempFile(probeLease)
+	case Fallocate:
+		return withTempFile(probeFallocate)
+	case PageCache:
+		return withTempFile(probePageCache)
 	default:
 		return fmt.Errorf("the need %q is unknown", string(n))
 	}

@@ -1,35 +1,105 @@
-// Command testsum runs `go test -json` with its arguments and prints what a
-// reader of a CI log needs: go test's line for each package as it ends, the
-// whole output of what failed, each skip with its reason (go test hides them
-// unless it is verbose), the first lines of each failure again, and sums. It
-// fails when go test fails.
+// Command testsum runs `go test` and prints what a reader of a CI log needs: go test's
+// line for each package as it ends, the whole output of what failed, where the time
+// went, each skip with its reason, the first lines of each failure again with the
+// command that repeats it, and sums.
+//
+//	testsum [-changed COMMIT] PACKAGE... [-- FLAGS OF GO TEST]
+//
+// Tests that call testmode.Alone run after all others, one at a time. The run fails
+// when a test does, and, under MILLRACE_REQUIRE=all, when one is skipped. MILLRACE_REPEAT
+// is the command that makes this run again, given PKG and TEST_FLAGS.
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+
+	"millrace/internal/testmode"
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "testsum:", err)
-		os.Exit(1) //nolint:forbidigo // this is main
+		os.Exit(1)
 	}
 }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	//nolint:gosec // the arguments are the developer's own
+	var goFlags []string
+	if i := slices.Index(args, "--"); i >= 0 {
+		args, goFlags = args[:i], args[i+1:]
+	}
+	flags := flag.NewFlagSet("testsum", flag.ContinueOnError)
+	flags.SetOutput(stderr)
+	base := flags.String("changed", "", "run the tests that were added or edited since this `commit`, in place of packages")
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	first := slices.Concat(flags.Args(), goFlags)
+	if *base != "" {
+		changed, err := changedTests(ctx, *base)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(stdout, "%d tests were added or edited since %s\n", len(changed), *base)
+		if len(changed) == 0 {
+			return nil
+		}
+		first = only(changed, goFlags)
+	}
+
+	s := newSummary(stdout, cmp.Or(os.Getenv("MILLRACE_REPEAT"), "make test"))
+	err := goTest(ctx, first, true, s, stderr)
+	if alone := s.alone; len(alone) > 0 && ctx.Err() == nil {
+		fmt.Fprintln(stdout, "tests that run alone:")
+		err = errors.Join(err, goTest(ctx, append(only(alone, goFlags), "-p=1", "-parallel=1"), false, s, stderr))
+	}
+	s.print()
+	required := strings.FieldsFunc(os.Getenv("MILLRACE_REQUIRE"), func(r rune) bool { return r == ',' || r == ' ' })
+	switch {
+	case s.failed > 0:
+		return errors.Join(errors.New("tests failed"), err)
+	case len(s.skips) > 0 && slices.Contains(required, "all"):
+		return errors.Join(errors.New("tests were skipped, which MILLRACE_REQUIRE=all forbids"), err)
+	}
+	return err
+}
+
+// only returns the arguments of go test that run these tests.
+func only(tests []test, goFlags []string) []string {
+	var packages, names []string
+	for _, t := range tests {
+		packages, names = append(packages, t.pkg), append(names, t.name)
+	}
+	slices.Sort(packages)
+	slices.Sort(names)
+	return slices.Concat(slices.Compact(packages), goFlags, []string{"-run=^(" + strings.Join(slices.Compact(names), "|") + ")$"})
+}
+
+// goTest runs go test once, and adds its events to s.
+func goTest(ctx context.Context, args []string, crowded bool, s *summary, stderr io.Writer) error {
 	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-json"}, args...)...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+	cmd.Env = append(cmd.Environ(), testmode.CrowdedEnv+"=")
+	if crowded {
+		cmd.Env = append(cmd.Env, testmode.CrowdedEnv+"=yes")
+	}
+	// The program takes SIGHUP differently in a terminal, so the tests get none.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
 	cmd.Stderr = stderr
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -38,25 +108,20 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	s := newSummary(stdout)
 	readErr := s.readAll(out)
 	if readErr != nil {
 		_, _ = io.Copy(io.Discard, out) // let go test end; the first error is the one to tell
 	}
-	err = cmd.Wait()
-	s.print()
-	if err == nil && s.failed > 0 {
-		err = errors.New("tests failed")
-	}
-	return errors.Join(readErr, err)
+	return errors.Join(readErr, cmd.Wait())
 }
 
 // event is a line of `go test -json`; see `go doc test2json`.
 type event struct {
-	Action  string `json:"Action"`
-	Package string `json:"Package"` // none in the events of builds
-	Test    string `json:"Test"`    // none in the events of whole packages
-	Output  string `json:"Output"`
+	Action  string  `json:"Action"`
+	Package string  `json:"Package"` // none in the events of builds
+	Test    string  `json:"Test"`    // none in the events of whole packages
+	Output  string  `json:"Output"`
+	Elapsed float64 `json:"Elapsed"` // seconds
 }
 
 // decode calls use for each event in r.

@@ -6,10 +6,15 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // TestReadCached: what is in memory is read, what is on the disk alone is not.
 func TestReadCached(t *testing.T) {
+	testenv.Require(t, testenv.PageCache)
+	testmode.Alone(t)
 	f := openFile(t, OS(), filepath.Join(t.TempDir(), "f"))
 	text := []byte("something that is longer than nothing")
 	if _, err := f.WriteAt(text, 5000); err != nil {
@@ -20,7 +25,7 @@ func TestReadCached(t *testing.T) {
 	}
 	b := make([]byte, len(text))
 	if !ReadCached(f, b, 5000) {
-		t.Skip("SKIPPED, NOT TESTED: the file system of temporary files does not tell what is in memory")
+		t.Fatal("what was just written is not read from memory")
 	}
 	if !bytes.Equal(b, text) {
 		t.Errorf("%q", b)
@@ -41,7 +46,7 @@ func TestReadCached(t *testing.T) {
 		t.Fatal(err)
 	}
 	if pages, err := cachedPages(int(file.Fd()), 0, whole); err != nil || pages != 0 {
-		t.Skip("SKIPPED, NOT TESTED: this kernel or file system keeps what it has in memory")
+		t.Fatalf("%d pages are in memory after they were dropped: %v", pages, err)
 	}
 	if Cached(f, 5000, 1) || Cached(f, 4096, whole-4096) {
 		t.Error("it is said to be in memory")

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+
+	"millrace/internal/testenv"
 )
 
 func openFile(t *testing.T, fsys FS, name string) File {
@@ -231,9 +233,8 @@ func conformAllocation(t *testing.T, fsys FS, dir string) {
 	if n := allocated(t, f); n != 0 {
 		t.Fatalf("a sparse file takes %d bytes", n)
 	}
-	if err := f.Fallocate(0, 256<<10); errors.Is(err, errors.ErrUnsupported) {
-		t.Skip("SKIPPED: this file system has no fallocate")
-	} else if err != nil {
+	testenv.Require(t, testenv.Fallocate)
+	if err := f.Fallocate(0, 256<<10); err != nil {
 		t.Fatal(err)
 	}
 	if n := allocated(t, f); n < 256<<10 {
@@ -280,9 +281,8 @@ func conformLease(t *testing.T, fsys FS, dir string) {
 	t.Helper()
 	name := filepath.Join(dir, "f")
 	f := openFile(t, fsys, name)
-	if err := f.Lease(); errors.Is(err, errors.ErrUnsupported) {
-		t.Skip("SKIPPED: this file system has no leases")
-	} else if err != nil {
+	testenv.Require(t, testenv.Leases)
+	if err := f.Lease(); err != nil {
 		t.Fatal(err)
 	}
 	if err := f.Unlease(); err != nil {
@@ -363,9 +363,8 @@ func TestLeaseSeesMappings(t *testing.T) {
 	if err := other.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.Lease(); errors.Is(err, errors.ErrUnsupported) {
-		t.Skip("SKIPPED: this file system has no leases")
-	} else if !errors.Is(err, ErrShared) {
+	testenv.Require(t, testenv.Leases)
+	if err := f.Lease(); !errors.Is(err, ErrShared) {
 		t.Fatal(err)
 	}
 	if err := syscall.Munmap(m); err != nil {

@@ -19,6 +19,7 @@ import (
 // TestOffToOnAndBack closes a cluster, replaces its authority and opens it again, one
 // process at a time, under a user's readers who compare every byte.
 func TestOffToOnAndBack(t *testing.T) {
+	t.Parallel()
 	c := prepare(t, 3, 4, func(cfg *Config) {
 		cfg.Hosts = true // so that reads go by TCP
 		cfg.Env = []string{"MILLRACE_SECURITY_RELOAD_INTERVAL=50ms", "MILLRACE_SECURITY_LOCAL_ROOTS=" + filepath.Dir(cfg.Dir)}

@@ -43,6 +43,7 @@ func checkWhole(f *client.File, name string, size int64) error {
 
 // TestCluster starts three masters and two workers, reads, and stops them all.
 func TestCluster(t *testing.T) {
+	t.Parallel()
 	c := start(t, 3, 2, nil)
 	files := c.source(t, 8, 300<<10)
 	cl, err := c.Client(t.Context(), nil)

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
+	"millrace/internal/config"
 	"millrace/internal/security"
 	"millrace/internal/wait"
 	"millrace/launch/process"
@@ -282,9 +283,13 @@ func (c *Cluster) Followers(leader *Process) []*Process {
 	return slices.DeleteFunc(c.Masters(), func(p *Process) bool { return p == leader })
 }
 
-// Client makes a client of the cluster in this process. change may be nil.
+// Client makes a client of the cluster in this process, with the settings that the
+// environment gives the other processes. change may be nil.
 func (c *Cluster) Client(ctx context.Context, change func(*client.Config)) (*client.Client, error) {
 	cfg := client.DefaultConfig()
+	if _, err := config.Load(&cfg, config.Sources{Prefix: "MILLRACE_CLIENT", Environ: append(os.Environ(), c.cfg.Env...)}); err != nil {
+		return nil, err
+	}
 	cfg.Masters, cfg.Security = c.Addresses(), c.admin
 	if change != nil {
 		change(&cfg)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/test/hosts"
 )
 
@@ -45,6 +46,9 @@ func must(t *testing.T, err error) {
 		t.Fatal(err)
 	}
 }
+
+// defaultTimers is for tests of how a cluster detects that a process has failed.
+func defaultTimers(cfg *Config) { cfg.Env = append(cfg.Env, testmode.DefaultTimers()...) }
 
 // start starts a cluster of that many masters and workers. change may be nil.
 func start(t *testing.T, masters, workers int, change func(*Config)) *Cluster {

@@ -8,12 +8,14 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/testmode"
 )
 
 // TestHotBlocks reads one file from many other hosts: further workers come to
 // serve it, which have it from its owner, and go when it is over. The
 // under-store gives the file once.
 func TestHotBlocks(t *testing.T) {
+	testmode.Long(t)
 	for name, placing := range map[string]string{
 		"a file of one owner":  "",
 		"a file by its blocks": "whole_file_limit = \"1KiB\"\n",
@@ -81,7 +83,7 @@ func TestHotBlocks(t *testing.T) {
 func onOtherHost(i int) func(*client.Config) {
 	return func(cfg *client.Config) {
 		cfg.HostID = fmt.Sprintf("reader-%d", i)
-		patiently(cfg)
+		throughWorkers(cfg)
 	}
 }
 

@@ -43,6 +43,7 @@ func cached(t *testing.T, cl *client.Client) int64 {
 // job says to be cached is, the rest is named, and a second job neither evicts
 // nor fetches anything.
 func TestLoadJobThatDoesNotFit(t *testing.T) {
+	t.Parallel()
 	c := start(t, 1, 2, func(cfg *Config) { cfg.Cache = "24MiB" })
 	const files, size = 20, 4 << 20
 	c.source(t, files, size)
@@ -74,6 +75,7 @@ func TestLoadJobThatDoesNotFit(t *testing.T) {
 // TestLoadJobAndRestart kills a worker in the middle of a job, and starts it
 // again: the job ends well, with all that it says in the cache.
 func TestLoadJobAndRestart(t *testing.T) {
+	t.Parallel()
 	c := start(t, 1, 2, nil)
 	const files, size = 60, 256 << 10
 	c.source(t, files, size, "max_bandwidth=2MiB")
@@ -108,6 +110,7 @@ func TestLoadJobAndRestart(t *testing.T) {
 
 // TestLoadReplicas: each file is on two of three workers, on the medium that was asked for.
 func TestLoadReplicas(t *testing.T) {
+	t.Parallel()
 	c := start(t, 1, 3, func(cfg *Config) { cfg.Memory = "32MiB" })
 	const files, size = 12, 256 << 10
 	c.source(t, files, size)

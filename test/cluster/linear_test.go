@@ -3,42 +3,28 @@ package cluster
 import (
 	"context"
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/anishathalye/porcupine"
-)
 
-// seed is that of MILLRACE_SEED, or another each time; the test's log has it.
-func seed(t *testing.T) uint64 {
-	t.Helper()
-	n := rand.Uint64()
-	if text := os.Getenv("MILLRACE_SEED"); text != "" {
-		var err error
-		n, err = strconv.ParseUint(text, 10, 64)
-		must(t, err)
-	}
-	t.Logf("MILLRACE_SEED=%d", n)
-	return n
-}
+	"millrace/internal/testmode"
+)
 
 // TestLinearizable has clients change and read the mount table and the jobs
 // while masters are killed and frozen at random, and looks for an order of all
 // calls that explains every answer.
 func TestLinearizable(t *testing.T) {
 	t.Parallel()
-	const trouble = 20 * time.Second
-	n := seed(t)
-	c := start(t, 3, 0, nil)
+	n := testmode.Seed(t)
+	c := start(t, 3, 0, defaultTimers)
 	uris, h := stores(t), NewHistory()
 	c.run(t, "ufs", "add", "/set", uris[0])
 	c.run(t, "ufs", "set", "/set", "ttl=1s") // the first time needs all masters
-	ctx, quit := context.WithTimeout(t.Context(), trouble)
-	defer quit()
+	ctx, quit := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
+	defer func() { quit(); wg.Wait() }()
 	for i := range 5 {
 		cl, err := c.Client(t.Context(), nil)
 		must(t, err)
@@ -53,7 +39,8 @@ func TestLinearizable(t *testing.T) {
 			}
 		})
 	}
-	did := c.trouble(ctx, t, rand.New(rand.NewPCG(n, 99)))
+	did := c.trouble(t, testmode.Size(3, 16), rand.New(rand.NewPCG(n, 99)))
+	quit()
 	wg.Wait()
 	t.Logf("%d calls; %v", h.Len(), did)
 	if err := h.Check(patience); err != nil {
@@ -62,17 +49,17 @@ func TestLinearizable(t *testing.T) {
 }
 
 // trouble kills and freezes one master after the other, mostly the leader,
-// until ctx ends, and returns how often it did what.
-func (c *Cluster) trouble(ctx context.Context, t *testing.T, rnd *rand.Rand) map[string]int {
+// so many times, and returns how often it did what.
+func (c *Cluster) trouble(t *testing.T, times int, rnd *rand.Rand) map[string]int {
 	t.Helper()
 	did := map[string]int{}
 	pause := func(most time.Duration) {
 		select {
 		case <-time.After(time.Duration(rnd.Int64N(int64(most)))):
-		case <-ctx.Done():
+		case <-t.Context().Done():
 		}
 	}
-	for ctx.Err() == nil {
+	for range times {
 		victim := c.Masters()[rnd.IntN(3)]
 		if rnd.IntN(3) > 0 {
 			victim = c.leader(t)

@@ -12,6 +12,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 var objects = flag.Int("objects", 3000, "size of the bucket of TestScale, a multiple of 200")
@@ -20,6 +21,7 @@ var objects = flag.Int("objects", 3000, "size of the bucket of TestScale, a mult
 // killed and loses its disk. The sums are exact, and each object that S3 refuses is named
 // once.
 func TestScale(t *testing.T) {
+	testmode.Long(t)
 	keys := testenv.NumberedKeys{Prefix: "d/", N: *objects, Size: 8}
 	var list, refused []string
 	for i := range keys.N {

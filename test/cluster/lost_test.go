@@ -18,6 +18,7 @@ import (
 // have it open below a mount. When the kernel has dropped it from its memory, they
 // read the right bytes all the same, and so does whoever opens it then.
 func TestMountOfLostWrites(t *testing.T) {
+	t.Parallel()
 	testenv.Require(t, testenv.Mounts)
 	const size = 200<<10 + 77 // one page
 	c := prepare(t, 1, 1, func(cfg *Config) { cfg.Cache = "64MiB" })
@@ -86,7 +87,7 @@ func TestMountOfLostWrites(t *testing.T) {
 	n, err := mount.Metric(t.Context(), `millrace_fuse_opens_total{mode="passthrough",reason="complete"}`)
 	must(t, err)
 	if n == 0 {
-		t.Log("NOT TESTED: this kernel has no FUSE passthrough")
+		t.Error("no file was opened by passthrough")
 	}
 	for _, f := range held {
 		must(t, f.Close())

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/internal/testmode"
 )
 
 // stores makes two directories that can be bound.
@@ -19,6 +20,7 @@ func stores(t *testing.T) [2]string {
 // TestReadsNeedNoMaster: with every master frozen, open files are read, and
 // known ones opened and read, before their freshness ends.
 func TestReadsNeedNoMaster(t *testing.T) {
+	t.Parallel()
 	c := start(t, 3, 2, nil)
 	files := c.source(t, 8, 300<<10)
 	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })
@@ -52,7 +54,7 @@ func TestReadsNeedNoMaster(t *testing.T) {
 // error, nothing that was acknowledged is lost, and changes go on soon.
 func TestLeaderIsKilled(t *testing.T) {
 	t.Parallel()
-	c := start(t, 3, 2, nil)
+	c := start(t, 3, 2, defaultTimers)
 	l := newLoad(t, c, c.source(t, 8, 300<<10), stores(t))
 	var took []time.Duration
 	for range 3 {
@@ -71,8 +73,9 @@ func TestLeaderIsKilled(t *testing.T) {
 
 // TestLeaderIsPaused freezes the leader for ten seconds under load.
 func TestLeaderIsPaused(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
-	c := start(t, 3, 2, nil)
+	c := start(t, 3, 2, defaultTimers)
 	l := newLoad(t, c, c.source(t, 8, 300<<10), stores(t))
 	l.more(20, 5)
 	leader := c.leader(t)
@@ -122,6 +125,7 @@ func (c *Cluster) awaitMember(t *testing.T, id, want string) {
 // TestMasterLosesItsDisk: a master whose disk was replaced takes no part until
 // it was removed and added again, and then counts.
 func TestMasterLosesItsDisk(t *testing.T) {
+	t.Parallel()
 	c := start(t, 3, 1, nil)
 	uris := stores(t)
 	c.run(t, "ufs", "add", "/a", uris[0])

@@ -11,7 +11,7 @@ import (
 // TestPartitions parts the network in every way under load, in which changes
 // and reads go on and see no error, and heals it again.
 func TestPartitions(t *testing.T) {
-	c, n := prepareOnHosts(t, 3, 4, nil)
+	c, n := prepareOnHosts(t, 3, 4, defaultTimers)
 	must(t, c.Start(bounded(t)))
 	l := newLoad(t, c, c.source(t, 8, 300<<10), stores(t))
 	l.more(20, 5)

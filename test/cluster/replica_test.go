@@ -6,13 +6,11 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/testmode"
 )
 
 // ofOwnHosts makes each worker one of a host of its own.
-func ofOwnHosts(cfg *Config) {
-	patientWorkers(cfg)
-	cfg.Hosts = true
-}
+func ofOwnHosts(cfg *Config) { cfg.Hosts = true }
 
 // settled waits until no file is so young that its version might change unseen,
 // since such ones are not kept.
@@ -36,7 +34,7 @@ func (c *Cluster) settled(t *testing.T, files map[string]int64) {
 func onHost(p *Process) func(*client.Config) {
 	return func(cfg *client.Config) {
 		cfg.HostID = p.Name
-		patiently(cfg)
+		throughWorkers(cfg)
 	}
 }
 
@@ -44,6 +42,7 @@ func onHost(p *Process) func(*client.Config) {
 // under-store gives each once; what a host has read it reads again without
 // anybody else, also when all the other workers are dead.
 func TestReplicas(t *testing.T) {
+	t.Parallel()
 	const count, size = 30, 300 << 10
 	c := start(t, 1, 3, ofOwnHosts)
 	files := c.source(t, count, size, "ttl=100ms")
@@ -132,7 +131,12 @@ func (c *Cluster) usage(t *testing.T) client.Usage {
 // filled from them and read, under readers that check every byte and see no
 // error.
 func TestReplicasWithoutOwners(t *testing.T) {
-	c := start(t, 1, 3, func(cfg *Config) { cfg.Hosts = true })
+	testmode.Long(t)
+	t.Parallel()
+	c := start(t, 1, 3, func(cfg *Config) {
+		ofOwnHosts(cfg)
+		defaultTimers(cfg)
+	})
 	files := c.source(t, 120, 300<<10, "ttl=100ms")
 	c.settled(t, files)
 	reader, owners := c.Workers()[0], c.Workers()[1:]
@@ -163,6 +167,7 @@ func TestReplicasWithoutOwners(t *testing.T) {
 // TestReplicasFollowTheirObjects frees files, replaces them and unbinds their
 // under-store: what was a replica goes as what is owned does.
 func TestReplicasFollowTheirObjects(t *testing.T) {
+	t.Parallel()
 	const count, size = 20, 300 << 10
 	c := start(t, 1, 2, ofOwnHosts)
 	files := c.source(t, count, size, "ttl=100ms")
@@ -199,6 +204,7 @@ func TestReplicasFollowTheirObjects(t *testing.T) {
 
 // TestSpread: with placement=spread a file is on its owner alone.
 func TestSpread(t *testing.T) {
+	t.Parallel()
 	const count, size = 30, 100 << 10
 	c := start(t, 1, 3, ofOwnHosts)
 	files := c.source(t, count, size, "placement=spread", "ttl=100ms")

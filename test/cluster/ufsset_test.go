@@ -14,12 +14,14 @@ import (
 
 	"millrace/client"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // TestOptionsChangeUnderReaders moves a bucket to another endpoint and other keys
 // while it is read: no reader fails, what was cached is not fetched again, and
 // nobody asks the old endpoint any more.
 func TestOptionsChangeUnderReaders(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	s3 := testenv.StartS3(t)
 	bucket := s3.Bucket(t, "data")

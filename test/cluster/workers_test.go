@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/internal/testmode"
 )
 
 // sum adds a metric of all workers that run.
@@ -69,19 +70,10 @@ func (c *Cluster) loaded(t *testing.T, files int, size int64) map[string]int64 {
 // of their files, which need no worker.
 func throughWorkers(cfg *client.Config) { cfg.ShortCircuit = false }
 
-// patiently makes a client that leaves a worker its time, for tests of who has what
-// from whom: another one that is asked beside a slow one has the same bytes once
-// more, and on a busy machine all are slow. One that is silent for 2 s is not waited
-// for alone all the same.
-func patiently(cfg *client.Config) {
-	throughWorkers(cfg)
-	cfg.HedgeShare = 0
-}
-
 // readAll reads every file with a client that knows the cluster as it is now.
 func (c *Cluster) readAll(t *testing.T, files map[string]int64) {
 	t.Helper()
-	cl, err := c.Client(t.Context(), patiently)
+	cl, err := c.Client(t.Context(), throughWorkers)
 	must(t, err)
 	defer cl.Close()
 	for name, size := range files {
@@ -89,14 +81,12 @@ func (c *Cluster) readAll(t *testing.T, files map[string]int64) {
 	}
 }
 
-// patientWorkers wait for each other, however busy the machine is.
-func patientWorkers(cfg *Config) { cfg.WorkerTOML = `peer_timeout = "30s"` }
-
 // TestJoin adds a worker to three: about a quarter of the blocks become its
 // own, and it has them from the others, not from the under-store.
 func TestJoin(t *testing.T) {
+	t.Parallel()
 	const count, size = 120, 300 << 10
-	c := start(t, 1, 3, patientWorkers)
+	c := start(t, 1, 3, nil)
 	files := c.loaded(t, count, size)
 	gets := c.sum(t, "millrace_worker_ufs_requests_total")
 	fresh, err := c.AddWorker()
@@ -123,7 +113,8 @@ func TestJoin(t *testing.T) {
 // TestDrain drains one worker of three, stops it and forgets it. What it had
 // comes from it while it is there.
 func TestDrain(t *testing.T) {
-	c := start(t, 1, 3, patientWorkers)
+	t.Parallel()
+	c := start(t, 1, 3, nil)
 	files := c.loaded(t, 60, 300<<10)
 	gets := c.sum(t, "millrace_worker_ufs_requests_total")
 	leaver := c.Workers()[0]
@@ -229,31 +220,30 @@ func (r *readers) stop(t *testing.T) {
 // that check every byte and see no error.
 func TestWorkersDie(t *testing.T) {
 	t.Parallel()
-	c := start(t, 1, 3, nil)
+	c := start(t, 1, 3, defaultTimers)
 	files := c.loaded(t, 40, 300<<10)
 	cl, err := c.Client(t.Context(), throughWorkers)
 	must(t, err)
 	defer cl.Close()
-	r := c.readers(t, cl, 4, files)
-	t.Logf("worst read with all workers: %v", r.progress(t, 200))
+	r, reads := c.readers(t, cl, 4, files), testmode.Size(len(files), 200)
+	t.Logf("worst read with all workers: %v", r.progress(t, reads))
 	for _, w := range c.Workers() {
 		w.Kill()
-		t.Logf("worst read after %s was killed: %v", w.Name, r.progress(t, 400))
+		t.Logf("worst read after %s was killed: %v", w.Name, r.progress(t, 2*reads))
 		must(t, w.Start())
 		must(t, w.Ready(bounded(t)))
-		t.Logf("worst read when it came back: %v", r.progress(t, 200))
+		t.Logf("worst read when it came back: %v", r.progress(t, reads))
 	}
 	for _, w := range c.Workers()[:2] {
 		must(t, w.Pause())
-		began := time.Now()
-		worst := r.progress(t, 400)
+		worst := r.progress(t, 2*reads)
 		if w == c.Workers()[0] {
-			time.Sleep(10*time.Second - time.Since(began)) // beyond being suspect
-			worst = max(worst, r.progress(t, 1))
+			c.inState(t, w, "suspect")
+			worst = max(worst, r.progress(t, reads))
 		}
 		must(t, w.Resume())
 		t.Logf("worst read while %s was paused: %v", w.Name, worst)
-		t.Logf("worst read when it went on: %v", r.progress(t, 200))
+		t.Logf("worst read when it went on: %v", r.progress(t, reads))
 	}
 	r.stop(t)
 }
@@ -262,8 +252,9 @@ func TestWorkersDie(t *testing.T) {
 // a worker joins and another one dies while it takes its share over, one is
 // drained and stopped, and one comes back with empty disks, as another worker.
 func TestWorkersComeAndGo(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
-	c := start(t, 1, 3, nil)
+	c := start(t, 1, 3, defaultTimers)
 	files := c.loaded(t, 60, 300<<10)
 	cl, err := c.Client(t.Context(), throughWorkers)
 	must(t, err)
@@ -290,6 +281,7 @@ func TestWorkersComeAndGo(t *testing.T) {
 // TestAddedMasterKnowsTheWorkers adds a master that no worker was configured
 // with, and lets it lead.
 func TestAddedMasterKnowsTheWorkers(t *testing.T) {
+	t.Parallel()
 	c := start(t, 1, 2, nil)
 	files := c.loaded(t, 10, 300<<10)
 	added := c.newMaster()

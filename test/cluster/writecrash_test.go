@@ -139,7 +139,7 @@ func TestWriteAcrossAPowerCut(t *testing.T) {
 	must(t, c.Start(bounded(t)))
 	c.run(t, "ufs", "add", "/", "file://"+dir, "--ufs-opt", "write=through")
 	c.run(t, "status", "--wait", patience.String())
-	cl, err := c.Client(t.Context(), patiently)
+	cl, err := c.Client(t.Context(), throughWorkers)
 	must(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 	old, want := content("old", onePut), content("new", inParts)

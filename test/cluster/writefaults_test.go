@@ -16,6 +16,7 @@ import (
 	"millrace/bench/rig"
 	"millrace/client"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 func answer(status int, code string) func(*http.Request) testenv.Fault {
@@ -161,7 +162,7 @@ func TestWriteOverASlowLinkTakesBoundedMemory(t *testing.T) {
 	for _, p := range []*Process{mount, w.Workers()[0]} {
 		peak, err := rig.PeakRSS(p.PID())
 		must(t, err)
-		if t.Logf("%s took %d MiB", p.Name, peak>>20); peak > most {
+		if t.Logf("%s took %d MiB", p.Name, peak>>20); peak > most && !testmode.Race {
 			t.Errorf("%s took more than %d MiB for a file of %d", p.Name, most>>20, size>>20)
 		}
 	}

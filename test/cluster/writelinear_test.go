@@ -21,6 +21,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // fileCall is a call on one name, with its outcome.
@@ -83,7 +84,7 @@ func callOnName(ctx context.Context, cl *client.Client, c *fileCall, source, pat
 func contend(t *testing.T, clients []*client.Client, path string, read func() ([]byte, error)) []porcupine.Operation {
 	t.Helper()
 	ops := []string{"read", "read", "read", "close", "exclusive", "exclusive", "append", "rename", "rename if free", "remove", "remove", "remove"}
-	n, began, histories := seed(t), time.Now(), make([][]porcupine.Operation, len(clients))
+	n, began, histories := testmode.Seed(t), time.Now(), make([][]porcupine.Operation, len(clients))
 	callers, ctx := errgroup.WithContext(t.Context())
 	for who, cl := range clients {
 		callers.Go(func() (err error) {

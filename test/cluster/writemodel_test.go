@@ -10,6 +10,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // TestWriterAgainstAModel changes a file around the ends of its chunks and parts, also
@@ -17,7 +18,7 @@ import (
 func TestWriterAgainstAModel(t *testing.T) {
 	t.Parallel()
 	w := startWriting(t, 1)
-	cl, rnd, source := w.on(t, 0), rand.New(rand.NewPCG(seed(t), 0)), rand.NewChaCha8([32]byte{})
+	cl, rnd, source := w.on(t, 0), testmode.Rand(t), rand.NewChaCha8([32]byte{})
 	noise := func(n int) []byte {
 		p := make([]byte, n)
 		_, _ = source.Read(p)

@@ -23,7 +23,7 @@ import (
 	"millrace/gateway/console"
 	"millrace/internal/daemon"
 	"millrace/internal/security"
-	"millrace/internal/size"
+	"millrace/internal/testmode"
 	"millrace/launch"
 	"millrace/launch/process"
 	"millrace/tier"
@@ -114,8 +114,7 @@ func start(t *testing.T, configure func(*launch.Settings)) cluster {
 		*address = "127.0.0.1:0"
 	}
 	s.Cluster.Masters, s.Gateway.Enabled, s.Security.Dir, s.Security.LocalRoots = nil, false, t.TempDir(), []string{c.files}
-	// A machine that stands still for seconds does not make the only worker suspect.
-	s.Master.SuspectAfter, s.Master.LostAfter = size.Duration(2*time.Minute), size.Duration(4*time.Minute)
+	s.Master, s.Worker, s.Client = testmode.WithTimers("master", s.Master), testmode.WithTimers("worker", s.Worker), testmode.WithTimers("client", s.Client)
 	configure(s)
 	cache := tier.DefaultConfig()
 	cache.Dir, cache.Capacity = t.TempDir(), 256<<20
@@ -148,7 +147,7 @@ func (c cluster) write(name string) {
 
 // sdk connects without the API.
 func (c cluster) sdk(through security.Transport) *client.Client {
-	cfg := client.DefaultConfig()
+	cfg := testmode.WithTimers("client", client.DefaultConfig())
 	cfg.Masters, cfg.Security = []string{must(process.Addresses(c.data, "master"))["grpc"]}, through
 	cfg.Mount = &client.MountPlace{Host: "trainer", Point: "/mnt", Path: "/a"}
 	sdk := must(client.Dial(c.t.Context(), cfg, slog.New(slog.DiscardHandler), nil))

@@ -23,6 +23,7 @@ import (
 	"millrace/internal/child"
 	"millrace/internal/daemon"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 const patience = time.Minute
@@ -119,7 +120,7 @@ func (n *node) start(args ...string) *child.Process {
 	n.t.Helper()
 	cmd := exec.Command(binary, args...)
 	// Other tests make mount namespaces, whose copies of a mount its process waits for.
-	cmd.Env = []string{"HOME=" + n.dir, "MILLRACE_FUSE_UNMOUNT_TIMEOUT=100ms"}
+	cmd.Env = append(testmode.Env(), "HOME="+n.dir, "MILLRACE_FUSE_UNMOUNT_TIMEOUT=100ms")
 	cmd.Stdout, cmd.Stderr = n.log, n.log
 	p, err := child.Start(cmd)
 	n.must(err)

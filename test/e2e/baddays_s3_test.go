@@ -21,6 +21,7 @@ import (
 
 	"millrace/bench/rig"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // says requires an error whose text has all the parts, upper and lower case
@@ -76,6 +77,7 @@ func TestEndpointDown(t *testing.T) {
 
 // The endpoint takes connections and never answers.
 func TestEndpointIsABlackHole(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	l := listen(t)
 	go func() {
@@ -122,6 +124,7 @@ func impatient() []string {
 // and when S3 is well again, so are the reads: nothing of the answers was
 // kept as data.
 func TestUnderStoreFailsUnderALiveMount(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	s := newStore(t)
 	const size = 300 << 10

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/bench/rig"
+	"millrace/internal/testmode"
 )
 
 const readers = 8
@@ -66,8 +67,9 @@ func randomReads(root string, objects map[string]int64, seed uint64, n int) erro
 func readConcurrently(t *testing.T, root string, objects map[string]int64, n int) {
 	t.Helper()
 	var g errgroup.Group
+	seeds := testmode.Rand(t)
 	for range readers {
-		seed := rand.Uint64()
+		seed := seeds.Uint64()
 		g.Go(func() error { return randomReads(root, objects, seed, n) })
 	}
 	if err := g.Wait(); err != nil {

@@ -46,7 +46,7 @@ func TestEightMountsSeeAReplacedObject(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := &coherent{up: newUp(t, s, true, "--ufs-opt", "freshness=never")}
-	c.env = append(c.env, "MILLRACE_MASTER_EVENTS_SECRET_FILE="+secret, "MILLRACE_MASTER_SYNC_PATIENCE=1m", "GORACE=atexit_sleep_ms=0")
+	c.env = append(c.env, "MILLRACE_MASTER_EVENTS_SECRET_FILE="+secret, "MILLRACE_MASTER_SYNC_PATIENCE=1m")
 	for i, size := range []int64{600_000, 600_000, 300_000, 700_000} {
 		c.versions = append(c.versions, content(fmt.Sprint("version ", i), size))
 	}

@@ -15,13 +15,14 @@ import (
 
 	"millrace/client"
 	"millrace/internal/errs"
+	"millrace/internal/testmode"
 )
 
 // dialSDK makes a client of the cluster in this process, which is another than
 // the worker's.
 func (c *cluster) dialSDK(shortCircuit bool) *client.Client {
 	c.t.Helper()
-	cfg := client.DefaultConfig()
+	cfg := testmode.WithTimers("client", client.DefaultConfig())
 	cfg.Masters, cfg.ShortCircuit = []string{c.masters}, shortCircuit
 	sdk, err := client.Dial(c.t.Context(), cfg, slog.New(slog.NewTextHandler(c.t.Output(), nil)), nil)
 	if err != nil {
@@ -137,6 +138,7 @@ func TestDescriptorsOutliveTheirCause(t *testing.T) {
 // A process that read many small files keeps their descriptors, as long
 // as nobody needs their room: when others do, it gives them back.
 func TestKeptDescriptorsGiveWay(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	const files = 1000
 	s := newStore(t)

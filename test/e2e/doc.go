@@ -7,7 +7,5 @@
 // side. Nothing of Millrace is linked in but test helpers; what is tested is
 // what people run.
 //
-// TestFsx reads at random for 20 seconds while everything changes;
-// MILLRACE_FSX_DURATION=10m makes it longer, and MILLRACE_FSX_SEED repeats the
-// decisions of a run that failed, which printed it.
+// TestFsx reads at random while everything changes; -fsx-steps 5000 makes it longer.
 package e2e

@@ -28,10 +28,10 @@ grep -q hello "$dir/images/f"
 grep -q hello "$dir/all/images/f"
 grep " $dir/all " /proc/self/mounts | grep -q noexec # as "user" wants it
 
-before=$(grep -c millrace /proc/self/mounts)
+before=$(grep -c " $dir/" /proc/self/mounts)
 mount -a -T "$dir/fstab"
 mount "$dir/images" -T "$dir/fstab"
-[ "$(grep -c millrace /proc/self/mounts)" = "$before" ]
+[ "$(grep -c " $dir/" /proc/self/mounts)" = "$before" ]
 if mount -t millrace "$masters:/" "$dir/images"; then
 	echo "another path was mounted over the first" >&2
 	exit 1

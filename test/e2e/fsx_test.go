@@ -1,8 +1,10 @@
 package e2e_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -19,6 +21,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
+
+	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 const (
@@ -29,7 +34,11 @@ const (
 	// fsxForget is longer than an open file waits for its first byte.
 	fsxForget  = 5 * time.Minute
 	fsxReaders = 3 // of each mount
+	// fsxOpens is how many files the readers open between two steps of trouble.
+	fsxOpens = 20
 )
+
+var fsxSteps = flag.Int("fsx-steps", 0, "how many changes and failures TestFsx makes; 0: as many as the suite has")
 
 // fsx is readers that do whatever a program may do with files, on a mount with
 // passthrough and on one without, while objects are replaced, the cache is too
@@ -43,28 +52,16 @@ type fsx struct {
 	evicted int64 // bytes, by all runs of the worker
 
 	quit                      atomic.Bool
+	opens                     atomic.Int64
 	reads, maps, wholes, gone atomic.Int64
 }
 
 // TestFsx compares what random readers see with the source: every read is of
 // one version, all reads of one open file are of the same one, and the only
-// error is that a replaced version is gone. MILLRACE_FSX_DURATION (20s) makes
-// it longer, MILLRACE_FSX_SEED makes the decisions of an earlier run again.
+// error is that a replaced version is gone.
 func TestFsx(t *testing.T) {
-	duration, seed := 20*time.Second, rand.Uint64()
-	if text := os.Getenv("MILLRACE_FSX_DURATION"); text != "" {
-		var err error
-		if duration, err = time.ParseDuration(text); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if text := os.Getenv("MILLRACE_FSX_SEED"); text != "" {
-		var err error
-		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("MILLRACE_FSX_SEED=%d", seed)
+	testenv.Require(t, testenv.Passthrough)
+	seed := testmode.Seed(t)
 	f := newFsx(t, rand.New(rand.NewPCG(seed, 0)))
 	var readers errgroup.Group
 	for i, point := range f.points {
@@ -78,7 +75,7 @@ func TestFsx(t *testing.T) {
 		}
 	}
 	t.Cleanup(func() { f.quit.Store(true) })
-	f.trouble(duration, rand.New(rand.NewPCG(seed, 100)))
+	f.trouble(cmp.Or(*fsxSteps, testmode.Size(25, 120)), rand.New(rand.NewPCG(seed, 100)))
 	f.quit.Store(true)
 	if err := readers.Wait(); err != nil {
 		t.Fatal(err)
@@ -87,10 +84,9 @@ func TestFsx(t *testing.T) {
 	f.evicted += f.c.status().Counters.EvictedBytes
 	t.Logf("%d reads, %d mapped, %d of whole files, %d of a version that was gone; %d MiB evicted",
 		f.reads.Load(), f.maps.Load(), f.wholes.Load(), f.gone.Load(), f.evicted>>20)
-	passed, refused := f.c.mount.opens("passthrough", "complete"), f.c.mount.opens("copy", "not_offered")
-	copied := f.copying.opens("copy", "switched_off")
-	t.Logf("%d opens by passthrough, %d refused by the kernel, %d on the mount without it", passed, refused, copied)
-	if passed+refused == 0 || copied == 0 || f.maps.Load() == 0 || f.wholes.Load() == 0 || f.evicted == 0 {
+	passed, copied := f.c.mount.opens("passthrough", "complete"), f.copying.opens("copy", "switched_off")
+	t.Logf("%d opens by passthrough, %d on the mount without it", passed, copied)
+	if passed == 0 || copied == 0 || f.maps.Load() == 0 || f.wholes.Load() == 0 || f.evicted == 0 {
 		t.Error("something of all this did not happen")
 	}
 }
@@ -183,12 +179,11 @@ func (f *fsx) put(t *testing.T, o *fsxObject) {
 	o.done(v)
 }
 
-// trouble replaces objects, restarts the worker, and loads and frees, until
-// the time is over or a reader has failed.
-func (f *fsx) trouble(duration time.Duration, rng *rand.Rand) {
+// trouble replaces objects, restarts the worker, and loads and frees, so many
+// times or until a reader has failed.
+func (f *fsx) trouble(steps int, rng *rand.Rand) {
 	t := f.c.t
-	end := time.Now().Add(duration)
-	for time.Now().Before(end) && !f.quit.Load() {
+	for ; steps > 0 && !f.quit.Load(); steps-- {
 		switch n := rng.IntN(20); {
 		case n < 12:
 			f.put(t, f.objects[rng.IntN(len(f.objects))])
@@ -209,11 +204,13 @@ func (f *fsx) trouble(duration time.Duration, rng *rand.Rand) {
 			f.c.worker.start()
 			f.c.worker.ready()
 		}
-		select {
-		case <-t.Context().Done():
-			return
-		case <-time.After(time.Duration(rng.Int64N(int64(200 * time.Millisecond)))):
-		}
+		next := f.opens.Load() + fsxOpens
+		eventually(t, "the readers go on", func() error {
+			if n := f.opens.Load(); n < next && !f.quit.Load() {
+				return fmt.Errorf("%d opens, want %d", n, next)
+			}
+			return nil
+		})
 	}
 }
 
@@ -244,6 +241,7 @@ func (f *fsx) read(ctx context.Context, point string, m *mapper, rng *rand.Rand)
 		o := f.objects[rng.IntN(len(f.objects))]
 		opened := time.Now()
 		err := f.readOne(point, o, opened, m, rng)
+		f.opens.Add(1)
 		if err == nil {
 			continue
 		}

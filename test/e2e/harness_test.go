@@ -2,7 +2,6 @@ package e2e_test
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -37,38 +36,15 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	for name, value := range map[string]string{
-		// A memory tier would stay in /dev/shm; tests of it say --memory.
-		"MILLRACE_WORKER_MEMORY": "0",
-		// A mount whose process hardly gets to run takes long to end.
-		"MILLRACE_FUSE_UNMOUNT_TIMEOUT": "30s",
-	} {
-		if err := os.Setenv(name, value); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-	}
-	os.Exit(buildAndRun(m))
-}
-
-func buildAndRun(m *testing.M) int {
-	if binary = os.Getenv("MILLRACE_BINARY"); binary != "" {
-		return m.Run()
-	}
-	dir, err := os.MkdirTemp("", "millrace-e2e-")
-	if err != nil {
+	// A memory tier would stay in /dev/shm; tests of it say --memory.
+	if err := os.Setenv("MILLRACE_WORKER_MEMORY", "0"); err != nil {
 		fmt.Fprintln(os.Stderr, err)
-		return 1
+		os.Exit(1)
 	}
-	defer os.RemoveAll(dir)
-	binary = filepath.Join(dir, "millrace")
-	build := exec.CommandContext(context.Background(), "go", "build", "-race", "-o", binary, "millrace/cmd/millrace")
-	build.Stdout, build.Stderr = os.Stderr, os.Stderr
-	if err := build.Run(); err != nil {
-		fmt.Fprintln(os.Stderr, "build millrace:", err)
-		return 1
-	}
-	return m.Run()
+	os.Exit(testenv.WithProgram(func(program string) int {
+		binary = program
+		return m.Run()
+	}))
 }
 
 // ownMounts begins a shell's command in a mount namespace of its own: it lets go
@@ -202,6 +178,7 @@ func (u *up) address(role, name string) string {
 	if err != nil {
 		u.t.Fatal(err)
 	}
+	u.ports = append(u.ports, addr)
 	return addr
 }
 

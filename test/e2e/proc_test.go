@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 
 	"millrace/internal/child"
+	"millrace/internal/daemon"
 )
 
 // stderrKept is how many bytes of a process's stderr the tests can see.
@@ -18,6 +20,7 @@ const stderrKept = 16 << 20
 type proc struct {
 	child  *child.Process // nil before the first launch
 	stderr *child.Tail
+	ports  []string // addresses that a later start may want again
 }
 
 // launch starts a command with an environment added to the test's own.
@@ -39,6 +42,7 @@ func (p *proc) running() bool { return p.child != nil && p.child.Running() }
 func (p *proc) kill() {
 	if p.running() {
 		p.child.Kill()
+		p.reservePorts()
 	}
 }
 
@@ -51,5 +55,16 @@ func (p *proc) terminate() error {
 	if err := p.child.Terminate(patience); err != nil {
 		return fmt.Errorf("%w; its stderr:\n%s", err, p.stderr)
 	}
+	p.reservePorts()
 	return nil
+}
+
+// reservePorts keeps the ports of a process that has ended from the tests that run beside it.
+func (p *proc) reservePorts() {
+	for _, address := range p.ports {
+		if l, err := net.Listen("tcp", address); err == nil { // else a child of it still has the port
+			_ = daemon.Release(context.Background(), l)
+		}
+	}
+	p.ports = nil
 }

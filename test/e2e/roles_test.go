@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"os"
@@ -20,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // cluster is a master, a worker and a mount, each a process of its own.
@@ -140,7 +140,7 @@ func (r *role) ready() {
 			}
 			chosen[flag] = addr
 		}
-		r.chosen = chosen
+		r.chosen, r.ports = chosen, slices.Collect(maps.Values(chosen))
 		return r.readyz(r.c.t.Context())
 	})
 }
@@ -194,8 +194,9 @@ type background struct {
 func readInBackground(t *testing.T, root string, objects map[string]int64, allowed func(error) bool) *background {
 	t.Helper()
 	b, own := &background{t: t}, maps.Clone(objects)
+	seeds := testmode.Rand(t)
 	for range 4 {
-		seed := rand.Uint64()
+		seed := seeds.Uint64()
 		b.group.Go(func() error {
 			for ; !b.quit.Load(); seed++ {
 				if err := randomReads(root, own, seed, 3); err != nil {

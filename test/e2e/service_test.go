@@ -119,7 +119,7 @@ func TestRolesAsServices(t *testing.T) {
 	t.Parallel()
 	if tty, err := os.Open("/dev/tty"); err == nil {
 		tty.Close()
-		t.Skip("NOT TESTED: in a terminal, SIGHUP ends the roles; run it by setsid")
+		t.Skip("NOT TESTED: in a terminal, SIGHUP ends the roles; make test runs it without one")
 	}
 	s := newStore(t)
 	s.fill(t, "f", 1000)

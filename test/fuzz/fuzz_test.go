@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"millrace/internal/testmode"
 )
 
 func TestJudge(t *testing.T) {
@@ -69,6 +71,7 @@ func TestFind(t *testing.T) {
 // What is kept of the fuzzer's finds are those by which the tests reach something
 // new: none that is too large, and none twice.
 func TestKeep(t *testing.T) {
+	testmode.Long(t)
 	cache, dir := t.TempDir(), t.TempDir()
 	x := target{pkg: "example.com/q", dir: dir, name: "FuzzX"}
 	write := func(dir, name, text string) {
@@ -98,7 +101,9 @@ func kind(s string) int {
 `)
 	write(dir, "q_test.go", `package q
 
-import "testing"
+import (
+	"testing"
+)
 
 func FuzzX(f *testing.F) {
 	f.Add("cccc")

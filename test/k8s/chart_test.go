@@ -11,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/launch"
 )
 
@@ -29,6 +30,7 @@ func helm(t *testing.T, dir, command, flags string) (string, error) {
 }
 
 func TestChart(t *testing.T) {
+	testmode.Long(t)
 	dir, blocks := unpackPage(t)
 	var whole, all []string
 	for name, text := range blocks {
@@ -107,6 +109,7 @@ func checkPods(t *testing.T, manifests string) {
 
 // TestDefaults is about what the chart adds by itself, because of other values.
 func TestDefaults(t *testing.T) {
+	testmode.Long(t)
 	dir, _ := unpackPage(t)
 	for _, c := range []struct {
 		flags, text string
@@ -127,6 +130,7 @@ func TestDefaults(t *testing.T) {
 }
 
 func TestWrongValues(t *testing.T) {
+	testmode.Long(t)
 	dir, _ := unpackPage(t)
 	for values, want := range map[string]string{
 		"image.repository=":           "image.repository is required",

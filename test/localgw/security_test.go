@@ -53,7 +53,7 @@ func newSecuredSite(ctx context.Context, t *testing.T) *securedSite {
 	must(t, err)
 	t.Cleanup(func() { must(t, s.Close()) })
 	must(t, s.Start(ctx))
-	s.run(t, "ufs", "add", "/", "file://"+s.source)
+	s.run(t, "ufs", "add", "/", "file://"+s.source, "--ufs-opt", "ttl=100ms") // new files are cached once they have settled
 	s.run(t, "status", "--wait", patience.String())
 	for _, grant := range []string{"gw load /a", "gw load /b", "ann read /a", "ann load /a/f", "bob read /b"} {
 		s.run(t, strings.Fields("access grant "+grant)...)

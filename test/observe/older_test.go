@@ -5,13 +5,15 @@ import (
 	"testing"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/test/cluster"
 )
 
 func TestWorkerOfTheFirstRelease(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	testenv.Require(t, testenv.Released)
-	released, err := testenv.ReleasedBinary(t.Context())
+	released, err := testenv.FirstRelease.Binary(t.Context())
 	must(t, err)
 	bucket := newBucket(t)
 	c, err := cluster.New(cluster.Config{

@@ -171,12 +171,6 @@ func newBucket(t *testing.T) *testenv.Bucket {
 	return b
 }
 
-// patientMasters is the environment in which a machine that stands still for seconds makes
-// no worker suspect.
-func patientMasters() []string {
-	return []string{"MILLRACE_MASTER_SUSPECT_AFTER=2m", "MILLRACE_MASTER_LOST_AFTER=4m"}
-}
-
 func up(t *testing.T, env []string, flags ...string) *host {
 	t.Helper()
 	dir := t.TempDir()
@@ -187,7 +181,7 @@ func up(t *testing.T, env []string, flags ...string) *host {
 		"up", h.bucket.URI(""), h.point, "--data-dir", h.data, "--random-ports", "--memory", "0",
 		"--ufs-opt", "endpoint=" + h.proxy.Endpoint,
 	}, flags...)...)
-	cmd.Env = slices.Concat(cmd.Env, h.bucket.S3.Env(), patientMasters(), env)
+	cmd.Env = slices.Concat(cmd.Env, h.bucket.S3.Env(), env)
 	h.running = start(t, cmd)
 	must(t, h.Until(bounded(t), func() error {
 		if !strings.HasPrefix(read(t, h.stdout), "ready") {

@@ -182,7 +182,7 @@ func TestSecureCluster(t *testing.T) {
 	spans, env := startCollector(t)
 	c, err := cluster.New(cluster.Config{
 		Binary: binary, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "256MiB", Hosts: true, Secure: true,
-		WorkerTOML: `peer_timeout = "60s"`, Env: slices.Concat(env, patientMasters(), bucket.S3.Env(), []string{"HOME=" + t.TempDir()}),
+		Env: slices.Concat(env, bucket.S3.Env(), []string{"HOME=" + t.TempDir()}),
 	})
 	must(t, err)
 	t.Cleanup(func() { must(t, c.Close()) })

@@ -66,7 +66,7 @@ func (w *world) objects(t *testing.T) string {
 // one variable more.
 func clientEnv(w *world, home, objects string) []string {
 	return []string{
-		"PATH=" + os.Getenv("PATH"), "HOME=" + home, "LANG=C.UTF-8", "PYTHONDONTWRITEBYTECODE=1",
+		"PATH=" + os.Getenv("PATH"), "HOME=" + home, "LANG=C.UTF-8",
 		"AWS_ACCESS_KEY_ID=AKIAEXAMPLE", "AWS_SECRET_ACCESS_KEY=their-own", "AWS_REGION=us-east-1", "AWS_DEFAULT_REGION=us-east-1",
 		"AWS_EC2_METADATA_DISABLED=true", "AWS_ENDPOINT_URL_S3=" + w.gateway, "OBJECTS=" + objects,
 		// What would go beyond this host, because a program does not read the variable, ends at

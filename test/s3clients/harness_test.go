@@ -16,6 +16,7 @@ import (
 	"millrace/gateway/s3"
 	"millrace/internal/child"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/launch/process"
 )
 
@@ -102,7 +103,7 @@ func startCluster(t testing.TB, uri string, env []string, args ...string) cluste
 	}
 	master, err := process.Addresses(data, "master")
 	must(t, err)
-	cfg := client.DefaultConfig()
+	cfg := testmode.WithTimers("client", client.DefaultConfig())
 	cfg.Masters = []string{master["grpc"]}
 	c, err := client.Dial(t.Context(), cfg, slog.New(slog.DiscardHandler), nil)
 	must(t, err)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"slices"
 	"strconv"
@@ -91,6 +92,7 @@ func (m *machine) sh(ctx context.Context, script string, args ...string) ([]byte
 	enter := []string{"--target", strconv.Itoa(m.first.PID()), "--mount", "--net", "--pid", "--wd=" + m.dir, "sh", "-euc", script, "sh"}
 	cmd := exec.CommandContext(ctx, "nsenter", append(enter, args...)...)
 	cmd.Env = []string{
+		"GORACE=" + os.Getenv("GORACE"),
 		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "AWS_EC2_METADATA_DISABLED=true",
 	}
 	var stdout, stderr bytes.Buffer

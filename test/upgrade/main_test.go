@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"testing"
@@ -20,16 +21,21 @@ const binaryEnv = "MILLRACE_BINARY"
 
 func TestMain(m *testing.M) { os.Exit(buildAndRun(m)) }
 
-// buildAndRun builds both programs before it enters namespaces of its own, where
+// buildAndRun builds all programs before it enters namespaces of its own, where
 // no modules can be fetched.
 func buildAndRun(m *testing.M) int {
 	if hosts.Inside() {
 		return m.Run()
 	}
+	if flag.Parse(); testing.Short() { // all tests here are long
+		return m.Run()
+	}
 	if testenv.Released.Missing() == nil {
-		if _, err := testenv.ReleasedBinary(context.Background()); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
+		for _, release := range []testenv.Release{testenv.FirstRelease, testenv.LatestRelease} {
+			if _, err := release.Binary(context.Background()); err != nil {
+				fmt.Fprintln(os.Stderr, err)
+				return 1
+			}
 		}
 	}
 	return testenv.WithProgram(func(binary string) int {

@@ -119,7 +119,7 @@ func content(name string, size int64) []byte {
 // bySDK reads by a client of this build, in this process.
 func bySDK(t *testing.T, c *cluster.Cluster) *reader {
 	t.Helper()
-	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit, cfg.HedgeShare = false, 0 })
+	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })
 	must(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 	return &reader{name: "SDK of this build", read: func(ctx context.Context, name string) ([]byte, error) {

@@ -7,16 +7,18 @@ import (
 	"testing"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/test/cluster"
 )
 
 // TestRecoverReleasedMaster recovers a directory of the released build. The two other masters
 // return with that build, elect a leader, and do not reach the survivor's log.
 func TestRecoverReleasedMaster(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	testenv.Require(t, testenv.Released)
 	ctx := bounded(t)
-	released, err := testenv.ReleasedBinary(ctx)
+	released, err := testenv.FirstRelease.Binary(ctx)
 	must(t, err)
 	c, err := cluster.New(cluster.Config{Binary: released, Dir: t.TempDir(), Masters: 3})
 	must(t, err)

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/test/cluster"
 )
 
@@ -40,9 +41,10 @@ func useOfWorkers(t *testing.T, master *cluster.Process) {
 // TestReleasedWorkerIsRefused: a worker of the release that lacks what the cluster
 // uses is not let in, says why, and goes on asking until it is upgraded.
 func TestReleasedWorkerIsRefused(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	testenv.Require(t, testenv.Released)
-	released, err := testenv.ReleasedBinary(t.Context())
+	released, err := testenv.FirstRelease.Binary(t.Context())
 	must(t, err)
 	c, err := cluster.New(cluster.Config{Binary: os.Getenv(binaryEnv), Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "64MiB"})
 	must(t, err)

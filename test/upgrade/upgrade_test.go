@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"testing"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/test/cluster"
 )
 
@@ -27,16 +29,14 @@ type trip struct {
 }
 
 // begin starts a cluster of the release, fills its cache, and has it read.
-func begin(t *testing.T) *trip {
+func begin(t *testing.T, release testenv.Release) *trip {
 	t.Helper()
 	testenv.Require(t, testenv.Released)
-	released, err := testenv.ReleasedBinary(t.Context())
+	released, err := release.Binary(t.Context())
 	must(t, err)
 	c, err := cluster.New(cluster.Config{
 		Binary: released, Dir: t.TempDir(), Masters: 3, Workers: 2, Cache: "256MiB",
-		// This machine may be busy. Then a second worker would be asked beside a slow
-		// one, and fetch what the first one has.
-		Env: []string{"MILLRACE_CLIENT_RETRY_FOR=" + patience.String(), "MILLRACE_CLIENT_HEDGE_SHARE=0"},
+		Env: []string{"MILLRACE_CLIENT_RETRY_FOR=" + patience.String()},
 	})
 	must(t, err)
 	u := &trip{Cluster: c, t: t, released: released, now: os.Getenv(binaryEnv), source: t.TempDir()}
@@ -211,14 +211,14 @@ func (u *trip) cached(p *cluster.Process) float64 {
 	return n
 }
 
-// fetched returns how much the workers have read from the under-stores since they
-// started.
+// fetched returns how many bytes of the files, which are whole KiB, the workers have read
+// since they started. It leaves out the single bytes by which they probe an under-store.
 func (u *trip) fetched() (sum float64) {
 	u.t.Helper()
 	for _, w := range u.Workers() {
 		n, err := w.Metric(bounded(u.t), "millrace_worker_ufs_read_bytes_total")
 		must(u.t, err)
-		sum += n
+		sum += n - math.Mod(n, 1<<10)
 	}
 	return sum
 }
@@ -287,10 +287,27 @@ func (u *trip) lead(p *cluster.Process) {
 	}))
 }
 
+// TestUpgradeFromLatest takes a cluster of the latest release to this build and back.
+func TestUpgradeFromLatest(t *testing.T) {
+	testmode.Long(t)
+	u := begin(t, testenv.LatestRelease)
+	for _, binary := range []string{u.now, u.released} {
+		for _, p := range u.Masters() {
+			u.replaceMaster(p, binary)
+		}
+		for _, w := range u.Workers() {
+			u.replaceWorker(w, binary)
+		}
+		u.replaceMount(binary)
+	}
+	must(t, u.readers.failure())
+}
+
 // TestUpgrade takes a cluster of the first release to this build, back, and here
 // again, one process at a time, under readers of both builds.
 func TestUpgrade(t *testing.T) {
-	u := begin(t)
+	testmode.Long(t)
+	u := begin(t, testenv.FirstRelease)
 	leader, err := u.Leader(bounded(t))
 	must(t, err)
 	others := u.Followers(leader)

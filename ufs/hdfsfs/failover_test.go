@@ -9,6 +9,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/ufs"
 )
 
@@ -16,6 +17,7 @@ import (
 // other, asked to and after kill -9, whoever looks and reads sees no error; who
 // the NameNodes are is in Hadoop's own configuration.
 func TestFailOver(t *testing.T) {
+	testmode.Long(t)
 	h := testenv.StartHDFSPair(t, 1)
 	want := random(1, 3*blockSize)
 	if err := testenv.PutHDFS(h.Client(t), "/d/f", want, blockSize, 1); err != nil {

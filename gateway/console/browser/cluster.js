@@ -6,9 +6,13 @@ import fs from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
-import { promisify } from "node:util";
+import { parseEnv, promisify } from "node:util";
 
 const program = process.env.MILLRACE_BINARY ?? path.join(import.meta.dirname, "../../../bin/millrace");
+
+const timers = parseEnv(
+  fs.readFileSync(path.join(import.meta.dirname, "../../../internal/testmode/timers.env"), "utf8"),
+);
 
 export const MiB = 2 ** 20;
 
@@ -16,7 +20,7 @@ export class Cluster {
   dir = fs.mkdtempSync(path.join(tmpdir(), "millrace-"));
   files = path.join(this.dir, "files");
   /** @type {NodeJS.ProcessEnv} */
-  env = { PATH: process.env.PATH, HOME: this.dir };
+  env = { ...timers, PATH: process.env.PATH, GORACE: process.env.GORACE, HOME: this.dir };
   url = "";
   log = "";
   /** @type {(() => Promise<unknown>)[]} */

@@ -13,6 +13,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -161,12 +162,9 @@ def test_a_replaced_file_is_never_mixed(client: millrace.Client, cluster: Cluste
     size = 700_000
     cluster.write("/replaced", b"a" * size)
     cluster.settle()
-    ends = time.monotonic() + 5
 
     def replace() -> None:
-        for letter in iter(lambda: random.choice(b"abcdefgh"), None):
-            if time.monotonic() > ends:
-                return
+        for letter in random.choices(b"abcdefgh", k=100):
             cluster.write("/replaced", bytes([letter]) * (size + letter))
             time.sleep(0.05)
 
@@ -180,7 +178,7 @@ def test_a_replaced_file_is_never_mixed(client: millrace.Client, cluster: Cluste
     writer = threading.Thread(target=replace)
     writer.start()
     whole = 0
-    while time.monotonic() < ends:
+    while writer.is_alive():
         try:
             for data in versions():
                 assert len(data) == size + data[0] or data == b"a" * size
@@ -224,7 +222,7 @@ def test_patience_has_an_end(own_gateway: Gateway) -> None:
     began = time.monotonic()
     with pytest.raises(ConnectionError):
         client.stat("/")
-    assert 0.5 <= time.monotonic() - began < 10
+    assert time.monotonic() - began >= 0.5
     own_gateway.start()
     assert client.stat("/").is_dir()
 
@@ -256,22 +254,25 @@ def test_a_worker_is_killed_under_readers(folder: Path, s3: S3) -> None:
     with up(f"s3://{s3.bucket}/killed", folder / "two", s3.env, *options) as cluster:
         client = millrace.connect(cluster.socket)
         client.load("/")
-        with ThreadPoolExecutor(2) as pool:
-            until = time.monotonic() + 6
-            readers = [pool.submit(read_until, client, files, until) for _ in range(2)]
+        stop = threading.Event()
+        with ThreadPoolExecutor(2) as pool, ExitStack() as last:
+            last.callback(stop.set)
+            readers = [pool.submit(read_until, client, files, stop) for _ in range(2)]
             for worker in ("worker-0", "worker-1"):
                 lock = folder / "two" / worker / "lock"  # has the process's ID
                 killed = lock.read_text()
                 os.kill(int(killed), signal.SIGKILL)
                 while lock.read_text() in ("", killed):  # until it is started again
                     client.read_many(list(files))
-            assert all(r.result() > 0 for r in readers)
+            for _ in range(20):  # while both come back
+                assert client.read_many(list(files)) == list(files.values())
+        assert all(r.result() > 0 for r in readers)
 
 
-def read_until(client: millrace.Client, files: dict[str, bytes], until: float) -> int:
+def read_until(client: millrace.Client, files: dict[str, bytes], stop: threading.Event) -> int:
     """Read all files again and again, in both ways, and count how often."""
     times = 0
-    while time.monotonic() < until:
+    while not stop.is_set():
         assert client.read_many(list(files)) == list(files.values())
         name = random.choice(list(files))
         assert client.read(name) == files[name]

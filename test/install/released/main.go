@@ -10,7 +10,7 @@ import (
 )
 
 func main() {
-	binary, err := testenv.ReleasedBinary(context.Background())
+	binary, err := testenv.FirstRelease.Binary(context.Background())
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)

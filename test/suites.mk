@@ -1,0 +1,98 @@
+# The three suites; docs/testing.md says what each is for. SUITE selects how the targets
+# test-go, test-python and test-console run.
+SUITE ?= gate
+
+# Further flags of go test, and the bound on each package's time.
+TEST_FLAGS ?=
+TEST_TIMEOUT ?= $(if $(filter gate,$(SUITE)),20m,2h)
+
+# Tests often wait, so one more than there are processors runs at a time.
+TEST_JOBS := $(shell echo $$(($$(nproc) + 1)))
+
+# Each package gets a mount namespace. Otherwise a test that makes one would keep the
+# mounts of other packages alive in it.
+TEST_EXEC = $(shell unshare --mount true 2>/dev/null && echo "-exec 'unshare --mount'")
+
+# What `make stress` compares the working tree with, and how often it repeats.
+BASE ?= $(shell git merge-base HEAD '@{upstream}' 2>/dev/null || echo HEAD)
+COUNT ?= 20
+
+FRESH_SEED := $(shell echo $$((RANDOM * 32768 + RANDOM + 1)))
+TEST_SEED := $(or $(SEED),$(if $(filter gate,$(SUITE)),1,$(FRESH_SEED)))
+
+# RACE=1 builds the tests and the program with the race detector, which needs a C compiler.
+RACE ?= $(if $(filter gate,$(SUITE)),,1)
+PROGRAM := $(if $(RACE),bin/race/millrace,bin/millrace)
+
+# The slowest packages start first, so that none of them runs on its own at the end.
+ALL_PACKAGES := $(filter ./...,$(PKG))
+PACKAGES := $(if $(ALL_PACKAGES),./test/e2e ./test/cluster ./ufs/... ./test/...) $(PKG)
+
+gate.target := test
+gate.go := $(PACKAGES) -- -short -count=1
+full.target := test-full
+full.go := $(PACKAGES) -- -count=1 -shuffle=$(TEST_SEED)
+stress.target := stress
+stress.go = $(if $(ALL_PACKAGES),-changed $(BASE),$(PKG)) -- -count=$(COUNT) -shuffle=$(TEST_SEED)
+
+# $(call in-suite,TARGET) is the environment of tests, which TARGET repeats. Under stress,
+# rapid draws a seed for each repetition by itself, and prints it.
+in-suite = MILLRACE_REPEAT='make $(1) SEED=$(TEST_SEED) RACE=$(RACE)' MILLRACE_SEED=$(TEST_SEED) \
+	RAPID_NOFAILFILE=true $(if $(filter stress,$(SUITE)),,RAPID_SEED=$(TEST_SEED)) \
+	MILLRACE_BINARY=$(CURDIR)/$(PROGRAM) MILLRACE_VERSITYGW=$(TOOLS)/versitygw $(if $(RACE),test/races.sh)
+
+.PHONY: test
+test: test-go $(if $(ALL_PACKAGES),test-python test-console) ## the gate: every way in, with fixed seeds (PKG=./tier/... TEST_FLAGS='-run X' for some of Go's alone)
+
+.PHONY: test-full
+test-full: ## all tests at their full size, shuffled, with a fresh seed and the race detector (SEED, PKG, TEST_FLAGS)
+	$(MAKE) --keep-going test SUITE=full
+
+# $(call changed,FILES) is those of the files that differ from BASE.
+changed = $(and $(ALL_PACKAGES),$(shell git diff --name-only --diff-filter=d $(BASE) -- $(1); git ls-files --others --exclude-standard -- $(1)))
+CHANGED_PYTHON = $(notdir $(call changed,'sdk/python/tests*/test_*.py'))
+
+.PHONY: stress
+stress: ## the tests that were added or edited since BASE, or those of PKG, 20 times with fresh seeds beside a busy process
+	while kill -0 $$$$ 2>/dev/null; do :; done & \
+	$(MAKE) test-go SUITE=stress; \
+	for _ in $$(seq $(COUNT)); do \
+		$(if $(CHANGED_PYTHON),$(MAKE) test-python SUITE=stress PYTEST_FLAGS="-k '$(subst .py ,.py or ,$(CHANGED_PYTHON))'",:); \
+		$(if $(call changed,$(CONSOLE)/browser/console.test.js),$(MAKE) test-console SUITE=stress,:); \
+	done
+
+.PHONY: bin/millrace bin/race/millrace
+bin/millrace: build
+bin/race/millrace:
+	CGO_ENABLED=1 $(GO) build -race -ldflags '-X main.version=$(VERSION)' -o $@ ./cmd/millrace
+
+# The linter runs vet.
+.PHONY: test-go
+test-go: $(PROGRAM) $(TOOLS)/versitygw $(PYTHON_ENV)
+	$(GO) build -o bin/testsum ./internal/testsum
+	$(if $(RACE),CGO_ENABLED=1) MILLRACE_PYTHON=$(if $(HAVE_PYTHON),$(TOOLS)/python/bin/python) $(call in-suite,$($(SUITE).target)) \
+		bin/testsum $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_EXEC) -p $(TEST_JOBS) -parallel $(TEST_JOBS) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
+
+# $(call pytest,INTERPRETER,ARGUMENTS). Status 5 says that PYTEST_FLAGS selects nothing there.
+pytest = PYTHONPATH=$(CURDIR)/bin/python:$(CURDIR)/sdk/python/tests $(call in-suite,test-python) \
+	$(1) -m pytest -p testmode --durations 5 $(PYTEST_FLAGS) $(2) $(if $(PYTEST_FLAGS),|| [ $$? = 5 ])
+
+.PHONY: test-python
+test-python: $(PROGRAM) $(TOOLS)/versitygw $(PYTHON_ENV) ## run the tests of the Python package (PYTEST_FLAGS='-k X' to narrow)
+ifdef HAVE_PYTHON
+	$(install-python)
+	$(call pytest,$(TOOLS)/python/bin/python,-c sdk/python/pyproject.toml sdk/python/tests)
+	$(if $(HAVE_TORCH),$(call pytest,$(TORCH_PYTHON),-p no:cacheprovider -c /dev/null --rootdir sdk/python sdk/python/tests_torch),$(no-torch))
+else
+	$(no-python)
+endif
+
+.PHONY: test-console
+test-console: $(PROGRAM) $(NODE_TOOLS) ## use the console in headless Chromium (SHOTS=DIR keeps screenshots of its states)
+ifdef HAVE_BROWSER
+	$(call in-suite,test-console) node --test --test-reporter=spec $(CONSOLE)/browser/console.test.js | tee bin/console.log \
+		|| { echo 'REPEAT make test-console RACE=$(RACE)'; exit 1; }
+	@grep -q ' skipped 0$$' bin/console.log || { echo 'no test of the console may be skipped' >&2; exit 1; }
+else
+	$(call no-console,Node.js 20 with npm and $(CHROMIUM))
+endif
