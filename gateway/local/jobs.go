@@ -50,20 +50,20 @@ func (t *task) job() error {
 	if err := t.admitJob(); err != nil {
 		return err
 	}
+	request := t.wait()
 	if t.q.wait == 0 {
-		j, err := t.c.s.deps.Client.Job(t.wait(), t.q.id)
-		if err != nil {
-			return err
-		}
-		return t.answerJob(&j)
+		return t.jobNow(request)
 	}
-	ctx, cancel := context.WithTimeout(t.wait(), time.Duration(t.q.wait)*time.Millisecond)
+	ctx, cancel := context.WithTimeout(request, time.Duration(t.q.wait)*time.Millisecond)
 	defer cancel()
 	var last *client.Job
 	for j, err := range t.c.s.deps.Client.WatchJob(ctx, t.q.id) {
 		if err != nil {
-			if last == nil || ctx.Err() == nil {
+			if ctx.Err() == nil {
 				return err
+			}
+			if last == nil { // the wait was over before a master answered
+				return t.jobNow(request)
 			}
 			break
 		}
@@ -77,6 +77,15 @@ func (t *task) job() error {
 		return errs.E(errs.NotFound, "look up load job", t.q.id, nil)
 	}
 	return t.answerJob(last)
+}
+
+// jobNow answers with the job as it is.
+func (t *task) jobNow(ctx context.Context) error {
+	j, err := t.c.s.deps.Client.Job(ctx, t.q.id)
+	if err != nil {
+		return err
+	}
+	return t.answerJob(&j)
 }
 
 // cancel ends a load job.
