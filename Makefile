@@ -295,7 +295,13 @@ $(TOOLS)/versitygw: etc/tools/versitygw/go.mod etc/tools/versitygw/go.sum
 	$(call tool,versitygw)
 	@touch $@
 
-include etc/tools/kubernetes.mk
+# Programs that take long to compile come from conda-forge, one at a time.
+define conda-install
+	flock etc/tools/servers.mk micromamba create -q -y -p $(@D) --override-channels -c conda-forge $(CONDA_PACKAGES)
+	@touch $@
+endef
+
+include etc/tools/kubernetes.mk etc/tools/servers.mk
 
 # What is there already stays, since worktrees may share the folder.
 $(TOOLS)/python/installed: sdk/python/requirements-dev.txt

@@ -17,8 +17,7 @@ $(TOOLS)/csi-sanity $(TOOLS)/kubeconform: $(TOOLS)/%: etc/tools/%/go.mod etc/too
 $(TOOLS)/helm/installed: CONDA_PACKAGES := $(HELM_PACKAGES)
 $(TOOLS)/kubernetes/installed: CONDA_PACKAGES := $(KUBERNETES_PACKAGES)
 $(TOOLS)/helm/installed $(TOOLS)/kubernetes/installed: etc/tools/kubernetes.mk
-	micromamba create -q -y -p $(@D) --override-channels -c conda-forge $(CONDA_PACKAGES)
-	@touch $@
+	$(conda-install)
 
 # $(call schemas,MODULE,FILES) copies files of a module that k8s-schemas pins.
 schemas = cd etc/tools/k8s-schemas && $(GO) mod download "$$($(GO) list -m -f '{{.Path}}@{{.Version}}' $(1))" && \

@@ -3,6 +3,7 @@ package testenv
 import (
 	"bytes"
 	"context"
+	"encoding/xml"
 	"fmt"
 	"io"
 	"net/http"
@@ -33,6 +34,9 @@ type Fault struct {
 	// LoseAnswer lets the server do what is asked, and then closes the client's
 	// connection without an answer.
 	LoseAnswer bool
+	// Blank answers 200 without an ETag and with a body of blanks, as S3 does when it is
+	// cut off before the result. The server is asked only if LoseAnswer is set too.
+	Blank bool
 	// Late takes the whole request and closes the client's connection without an
 	// answer. It is given a function that delivers the request to the server, whenever
 	// the test wants, and returns the status of the answer.
@@ -72,6 +76,12 @@ func (f Fault) before(w http.ResponseWriter, r *http.Request, x *exchange) bool 
 		panic(http.ErrAbortHandler) // net/http's way to close the connection
 	}
 	f.alter(r)
+	if f.Blank && !f.LoseAnswer {
+		_, _ = io.Copy(io.Discard, r.Body) // a client that is gone needs no answer
+		x.answered(http.StatusOK)
+		answerBlank(w)
+		return false
+	}
 	if f.Status == 0 {
 		return true
 	}
@@ -93,6 +103,11 @@ func (f Fault) before(w http.ResponseWriter, r *http.Request, x *exchange) bool 
 	return false
 }
 
+func answerBlank(w http.ResponseWriter) {
+	w.Header().Set("Content-Type", "application/xml")
+	_, _ = io.WriteString(w, xml.Header+"    ") // the client may be gone
+}
+
 // alter changes the request on its way.
 func (f Fault) alter(r *http.Request) {
 	for _, name := range f.DropHeaders {
@@ -106,8 +121,8 @@ func (f Fault) alter(r *http.Request) {
 	}
 }
 
-// withhold passes a request to next, now or later, and gives the client no answer.
-func (f Fault) withhold(next http.Handler, r *http.Request) {
+// withhold passes a request to next, now or later, and keeps its answer from the client.
+func (f Fault) withhold(next http.Handler, w http.ResponseWriter, r *http.Request) {
 	if body, err := io.ReadAll(r.Body); err == nil {
 		kept := r.Clone(context.WithoutCancel(r.Context()))
 		kept.Header.Del("Expect")
@@ -123,7 +138,10 @@ func (f Fault) withhold(next http.Handler, r *http.Request) {
 			deliver()
 		}
 	}
-	panic(http.ErrAbortHandler)
+	if !f.Blank {
+		panic(http.ErrAbortHandler)
+	}
+	answerBlank(w)
 }
 
 // slowBody yields so many bytes in a second.

@@ -193,7 +193,7 @@ func (p *CountingProxy) handler(next http.Handler) http.Handler {
 			return
 		}
 		if x.fault.LoseAnswer || x.fault.Late != nil {
-			x.fault.withhold(next, r)
+			x.fault.withhold(next, w, r)
 			return
 		}
 		next.ServeHTTP(w, r)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -37,6 +36,9 @@ const (
 	Fuse     Need = "fuse"  // /dev/fuse, and the right to mount
 	Root     Need = "root"  // effective user ID 0
 	Tmpfs    Need = "tmpfs" // TmpfsDir is one, with room for tests
+
+	MinIO     Need = "minio" // the program of that name
+	SeaweedFS Need = "weed"  // likewise
 
 	Mounts     Need = "mounts"     // root, the right to mount, loop devices and mkfs.ext4
 	Namespaces Need = "namespaces" // root, the right to make network namespaces, and ip, nsenter and unshare
@@ -87,6 +89,9 @@ func (n Need) Missing() error {
 	switch n {
 	case S3Server:
 		_, err := serverBinary()
+		return err
+	case MinIO, SeaweedFS:
+		_, err := condaBinary(string(n))
 		return err
 	case HadoopFS:
 		return checkHDFS()
@@ -175,20 +180,8 @@ func serverBinary() (string, error) {
 	if path := os.Getenv(ServerEnv); path != "" {
 		return exec.LookPath(path)
 	}
-	dir, err := os.Getwd()
-	if err != nil {
-		return "", err
-	}
-	for {
-		path := filepath.Join(dir, ".tools", "versitygw")
-		if st, err := os.Stat(path); err == nil && st.Mode().IsRegular() {
-			return path, nil
-		}
-		up := filepath.Dir(dir)
-		if up == dir {
-			break
-		}
-		dir = up
+	if path, ok := findTool("versitygw"); ok {
+		return path, nil
 	}
 	path, err := exec.LookPath("versitygw")
 	if err != nil {

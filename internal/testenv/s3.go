@@ -2,7 +2,6 @@ package testenv
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -74,7 +73,7 @@ func LaunchS3(ctx context.Context, dir string, options ...string) (*S3Process, e
 	if err := os.MkdirAll(data, 0o700); err != nil {
 		return nil, err
 	}
-	srv := &S3{AccessKey: "MR" + rand.Text(), SecretKey: rand.Text() + rand.Text(), Region: "us-east-1"}
+	srv := newS3()
 	args := []string{"--port", loopback(0), "--region", srv.Region, "--keep-alive", "--quiet"}
 	args = append(append(args, options...), "posix")
 	if !hasXattrs(data) {

@@ -136,6 +136,18 @@ func TestProxyFaults(t *testing.T) {
 			t.Errorf("got %v, %v", resp, err)
 		}
 	})
+	t.Run("blank", func(t *testing.T) {
+		for asked, f := range []Fault{{Blank: true}, {Blank: true, LoseAnswer: true}} {
+			upstream.Reset()
+			p.Inject(func(*http.Request, string) Fault { return f })
+			if resp, err := do(t); err != nil || resp.StatusCode != http.StatusOK || resp.ContentLength <= 0 {
+				t.Errorf("got %v, %v", resp, err)
+			}
+			if got := upstream.Snapshot().Requests(); got != int64(asked) {
+				t.Errorf("the server got %d requests, want %d", got, asked)
+			}
+		}
+	})
 	t.Run("status", func(t *testing.T) {
 		p.Inject(func(*http.Request, string) Fault {
 			return Fault{Status: http.StatusServiceUnavailable, Code: "SlowDown"}

@@ -5,9 +5,10 @@
 //
 // Meanwhile readers read at random and compare every byte with the source,
 // writers write, append, change, rename and remove files by the SDK and on mounts,
-// callers bind and unbind under-stores and start load jobs, and load jobs run to
-// their ends. At the first violation it exits 1 and prints the seed, with which
-// it makes the same decisions again; when they fall is up to the machine.
+// also over objects of other programs, callers bind and unbind under-stores and start
+// load jobs, and load jobs run to their ends. At the first violation it exits 1 and
+// prints the seed, with which it makes the same decisions again; when they fall is up
+// to the machine.
 //
 // # What goes wrong
 //
@@ -19,7 +20,10 @@
 //     clients lose a worker; links that lose packets.
 //   - The under-stores: S3 answers 500, 503, half bodies, slowly, or ends
 //     connections; the way to it is delayed, held up, cut, and swallowed by a TCP
-//     proxy; a DataNode and the NameNode of HDFS are killed.
+//     proxy; it is away for 5 to 20 s; a DataNode and the NameNode of HDFS are killed.
+//   - Answers to requests that change S3, beside all else: a 200 without its result or
+//     ETag, whether or not the server made the change; a connection that is closed after
+//     it did (answers.go).
 //   - Disks: a worker's is full; a bit of a cached file flips; a DataNode is
 //     frozen.
 //

@@ -18,16 +18,22 @@ type fault func(ctx context.Context, rng *rand.Rand) error
 // trouble lets one fault happen after the other until ctx ends. What is begun
 // is finished, also when the time is over.
 func (w *world) trouble(ctx context.Context, rng *rand.Rand, faults []fault) error {
-	for trial.Sleep(ctx, trial.Between(rng, 500*time.Millisecond, 4*time.Second)) {
-		f := faults[rng.IntN(len(faults))]
-		w.calm.RLock()
-		err := f(context.WithoutCancel(ctx), rng)
-		w.calm.RUnlock()
-		if err != nil {
+	for ctx.Err() == nil {
+		if err := w.troubleOnce(ctx, rng, faults[rng.IntN(len(faults))]); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// troubleOnce lets a fault happen after a pause, unless ctx ends first.
+func (w *world) troubleOnce(ctx context.Context, rng *rand.Rand, f fault) error {
+	if !trial.Sleep(ctx, trial.Between(rng, 500*time.Millisecond, 4*time.Second)) {
+		return nil
+	}
+	w.calm.RLock()
+	defer w.calm.RUnlock()
+	return f(context.WithoutCancel(ctx), rng)
 }
 
 // quietly is a fault that happens while nothing else is wrong. Its group is

@@ -79,6 +79,9 @@ func runHere(ctx context.Context, o options) (err error) {
 		if err != nil {
 			w.showLogs()
 		}
+		w.log.Sum()
+		w.cutter.print(os.Stdout)
+		w.tally.print()
 		err = errors.Join(err, w.demolish(err != nil && o.keep))
 	}()
 	if err := w.chaos(ctx, o); err != nil {
@@ -93,8 +96,6 @@ func runHere(ctx context.Context, o options) (err error) {
 	if err := w.rest(ctx); err != nil {
 		return fmt.Errorf("at rest after the chaos: %w", err)
 	}
-	w.log.Sum()
-	w.tally.print()
 	return nil
 }
 

@@ -39,6 +39,9 @@ func (w *world) demolish(keep bool) error {
 	if w.proxy != nil {
 		list = append(list, w.proxy.Close())
 	}
+	if w.answers != nil {
+		list = append(list, w.answers.Close())
+	}
 	if w.s3 != nil {
 		list = append(list, w.s3.Stop())
 	}

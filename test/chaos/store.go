@@ -3,9 +3,12 @@ package main
 import (
 	"context"
 	"math/rand/v2"
+	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 
+	"millrace/internal/testenv"
 	"millrace/test/trial"
 )
 
@@ -15,25 +18,22 @@ type store struct{ trouble atomic.Int64 }
 
 func (s *store) inTrouble() bool { return s.trouble.Load()%2 == 1 }
 
-// troubleStore lets the S3 server fail, or the way there.
+// troubleStore lets the S3 server fail, or the way there. It begins with an outage of each
+// kind, so that short runs have them too. From then on answers to changes are cut all the time.
 func (w *world) troubleStore(ctx context.Context, rng *rand.Rand) error {
 	ways := []struct {
 		what  string
 		mode  mode
 		delay time.Duration
 	}{{"slow", pass, 20 * time.Millisecond}, {"held up", hold, 0}, {"cut", cut, 0}, {"a black hole", blackHole, 0}}
-	failing := func(what string, begin, end func()) fault {
-		return func(ctx context.Context, rng *rand.Rand) error {
-			w.log.Happen(what)
-			w.s3Store.trouble.Add(1)
-			begin()
-			trial.Sleep(ctx, trial.Between(rng, time.Second, 5*time.Second))
-			end()
-			w.s3Store.trouble.Add(1)
-			return nil
-		}
+	outages := []fault{
+		w.outage("connections are reset", func() { w.link.set(cut, 0) }, func() { w.link.set(pass, 0) }),
+		w.outage("503 to every request", func() { w.proxy.Inject(unavailable) }, func() { w.proxy.Inject(nil) }),
 	}
-	var faults []fault
+	failing := func(what string, begin, end func()) fault {
+		return w.failS3(what, time.Second, 5*time.Second, begin, end)
+	}
+	faults := slices.Clone(outages)
 	for _, a := range trial.Answers() {
 		share := 1 + rng.IntN(3) // one in so many requests
 		faults = append(faults, failing("S3: "+a.What, func() { a.Inject(w.proxy, share) }, func() { w.proxy.Inject(nil) }))
@@ -45,5 +45,40 @@ func (w *world) troubleStore(ctx context.Context, rng *rand.Rand) error {
 	if w.hdfs != nil {
 		faults = append(faults, w.killDataNode, w.killNameNode)
 	}
+	for _, f := range outages {
+		if err := w.troubleOnce(ctx, rng, f); err != nil {
+			return err
+		}
+	}
+	w.answers.Inject(w.cutter.decide)
+	defer w.answers.Inject(nil)
 	return w.trouble(ctx, rng, faults)
+}
+
+func unavailable(*http.Request, string) testenv.Fault {
+	return testenv.Fault{Status: http.StatusServiceUnavailable, Code: "ServiceUnavailable"}
+}
+
+// failS3 is a fault of S3 that lasts between least and most.
+func (w *world) failS3(what string, least, most time.Duration, begin, end func()) fault {
+	return func(ctx context.Context, rng *rand.Rand) error {
+		w.log.Happen(what)
+		w.s3Store.trouble.Add(1)
+		begin()
+		trial.Sleep(ctx, trial.Between(rng, least, most))
+		end()
+		w.s3Store.trouble.Add(1)
+		return nil
+	}
+}
+
+// outage is a fault during which S3 serves nobody, for longer than one request is retried.
+func (w *world) outage(how string, begin, end func()) fault {
+	f := w.failS3("S3 is away: "+how, 5*time.Second, 20*time.Second, begin, end)
+	return func(ctx context.Context, rng *rand.Rand) error {
+		w.outages.Add(1)
+		defer w.outages.Add(1)
+		defer w.log.Say("S3 is back")
+		return f(ctx, rng)
+	}
 }

@@ -18,6 +18,7 @@ type tally struct {
 	worstRead             atomic.Int64 // ns
 	jobs, partial         atomic.Int64 // that ended; and did not load all
 	flips, found          atomic.Int64 // bits
+	inOutage, outlasted   atomic.Int64 // changes that met an outage of S3; and were confirmed
 
 	mu        sync.Mutex
 	failOvers []time.Duration
@@ -90,6 +91,7 @@ func (t *tally) checkSwitches() error {
 func (t *tally) print() {
 	fmt.Printf("checked: %d reads, %d MiB compared, the slowest took %v; %d failed while the under-store was in trouble;\n",
 		t.reads.Load(), t.bytes.Load()>>20, time.Duration(t.worstRead.Load()).Round(time.Millisecond), t.excused.Load())
+	fmt.Printf("  %d of %d changes that met an outage of S3 were confirmed;\n", t.outlasted.Load(), t.inOutage.Load())
 	fmt.Printf("  %d of %d flipped bits were found at once;\n", t.found.Load(), t.flips.Load())
 	fmt.Printf("  %d load jobs ended with sums that add up, %d of them without some of their files\n", t.jobs.Load(), t.partial.Load())
 }

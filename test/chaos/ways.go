@@ -40,7 +40,7 @@ func (w *world) startWriters(ctx context.Context, n int, secure bool) error {
 		w.log.Say("NO WRITERS ON MOUNTS: %v", noFUSE)
 	}
 	for i := range n {
-		r := &writer{name: fmt.Sprint("sdk-", i), way: bySDK{w.admin}, files: map[string][]version{}}
+		r := &writer{name: fmt.Sprint("sdk-", i), way: bySDK{w.admin}, s3: w.s3, files: map[string][]version{}}
 		if i%2 == 1 && noFUSE == nil {
 			m, err := w.cluster.AddMount()
 			if err != nil {

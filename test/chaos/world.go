@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"millrace/bench/rig"
@@ -45,6 +46,8 @@ type world struct {
 	frozen             time.Duration // how long a process is paused
 	s3                 *testenv.S3Process
 	proxy              *testenv.CountingProxy
+	answers            *testenv.CountingProxy // between proxy and the server, for cutter
+	cutter             *cutter
 	link               *link          // from the workers to the proxy
 	hdfs               *testenv.HDFS  // nil: there is none
 	net                *hosts.Network // nil: the cluster is on loopback
@@ -57,7 +60,8 @@ type world struct {
 	admin              *client.Client // of all others
 	objects            []*object
 	s3Store, hdfsStore store
-	empty              [2]string // two empty under-stores
+	outages            atomic.Int64 // of S3, as a store's trouble
+	empty              [2]string    // two empty under-stores
 	history            *cluster.History
 	callers            [callers]*cluster.Caller
 	writers            []*writer
@@ -87,7 +91,7 @@ func build(ctx context.Context, o options) (w *world, err error) {
 	if err != nil {
 		return nil, err
 	}
-	w = &world{dir: dir, log: trial.NewLog(os.Stdout), frozen: min(10*time.Second, o.duration/5), history: cluster.NewHistory()}
+	w = &world{dir: dir, log: trial.NewLog(os.Stdout), frozen: min(10*time.Second, o.duration/5), history: cluster.NewHistory(), cutter: newCutter()}
 	defer func() {
 		if err != nil {
 			w.showLogs()
@@ -150,7 +154,10 @@ func (w *world) startStore(ctx context.Context) (err error) {
 	if w.s3, err = testenv.LaunchS3(outlives, filepath.Join(w.dir, "s3")); err != nil {
 		return err
 	}
-	if w.proxy, err = testenv.LaunchProxy(ctx, w.s3.Endpoint); err != nil {
+	if w.answers, err = testenv.LaunchProxy(ctx, w.s3.Endpoint); err != nil {
+		return err
+	}
+	if w.proxy, err = testenv.LaunchProxy(ctx, w.answers.Endpoint); err != nil {
 		return err
 	}
 	if w.link, err = newLink(ctx, host+":0", strings.TrimPrefix(w.proxy.Endpoint, "http://")); err != nil {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -16,6 +17,7 @@ import (
 
 	"millrace/bench/rig"
 	"millrace/client"
+	"millrace/internal/testenv"
 	"millrace/test/trial"
 )
 
@@ -34,14 +36,21 @@ const (
 type writer struct {
 	name string
 	way  way
+	s3   *testenv.S3Process // for what other programs write
 	// files has the versions that each path may have: one, unless a change failed.
 	files map[string][]version
 	// renames are those that failed: the bytes must be under one of the two names.
-	renames   [][2]string
+	renames   []rename
+	spare     string // an earlier file, which a rename may replace; empty: none
 	path      string // that is being worked on; empty: the next change makes a new file
 	data      []byte // of that file
 	confirmed int
 	failed    int
+}
+
+type rename struct {
+	from, to string
+	of       version
 }
 
 // version is the hash of a file's bytes. The zero value stands for no file.
@@ -58,7 +67,8 @@ func (r *writer) change(ctx context.Context, rng *rand.Rand, large bool) (paths 
 	after := map[string]version{}
 	switch choice := rng.IntN(8); {
 	case r.path == "" || choice == 0:
-		r.path, r.files[fresh] = fresh, []version{{}}
+		r.spare = cmp.Or(r.path, r.spare)
+		r.path = r.prepare(ctx, rng, fresh)
 		fallthrough
 	case choice <= 2 || len(r.data)+len(piece) > 2*largeWrite:
 		r.data, err = piece, r.way.write(ctx, r.path, piece, 0, false)
@@ -67,11 +77,15 @@ func (r *writer) change(ctx context.Context, rng *rand.Rand, large bool) (paths 
 		r.data = slices.Concat(r.data[:off], piece, r.data[min(off+len(piece), len(r.data)):])
 		err = r.way.write(ctx, r.path, piece, int64(off), true)
 	case choice == 6:
-		if err = r.way.rename(ctx, r.path, fresh); err != nil {
-			r.renames = append(r.renames, [2]string{r.path, fresh})
+		to := r.spare
+		if to == "" || rng.IntN(2) == 0 {
+			to = r.prepare(ctx, rng, fresh)
+		}
+		if err = r.way.rename(ctx, r.path, to); err != nil {
+			r.renames = append(r.renames, rename{r.path, to, sha256.Sum256(r.data)})
 		}
 		after[r.path] = version{}
-		r.path, r.files[fresh] = fresh, []version{{}}
+		r.path, r.spare = to, ""
 	default:
 		after[r.path], err = version{}, r.way.remove(ctx, r.path)
 		r.path = ""
@@ -94,14 +108,33 @@ func (r *writer) change(ctx context.Context, rng *rand.Rand, large bool) (paths 
 	return paths, nil
 }
 
+// prepare returns a new path, at which half of the time another program has just stored an
+// object. That has no draft ID, by which the cluster could tell it from its own.
+func (r *writer) prepare(ctx context.Context, rng *rand.Rand, path string) string {
+	r.files[path] = []version{{}}
+	if rng.IntN(2) == 0 {
+		if _, err := r.s3.PutObject(ctx, bucket, path[1:], strings.NewReader(path)); err == nil {
+			r.files[path] = nil
+		}
+		r.files[path] = append(r.files[path], sha256.Sum256([]byte(path)))
+	}
+	return path
+}
+
 // write has a writer change its files until ctx ends. What was confirmed is looked up in
 // the bucket at once.
 func (w *world) write(ctx context.Context, r *writer, rng *rand.Rand) error {
 	for trial.Sleep(ctx, trial.Between(rng, 20*time.Millisecond, 400*time.Millisecond)) {
-		began := time.Now()
+		began, outages := time.Now(), w.outages.Load()
 		paths, err := r.change(ctx, rng, rng.IntN(25) == 0)
 		if ctx.Err() != nil {
 			break
+		}
+		if outages%2 == 1 || w.outages.Load() != outages {
+			w.tally.inOutage.Add(1)
+			if err == nil {
+				w.tally.outlasted.Add(1)
+			}
 		}
 		if err != nil {
 			w.log.Say("%s, after %v: %v", r.name, time.Since(began).Round(time.Millisecond), err)
@@ -185,11 +218,11 @@ func (w *world) checkWriter(ctx context.Context, r *writer) error {
 			}
 		}
 	}
-	for _, names := range r.renames {
-		from, fromErr := w.stored(ctx, names[0])
-		to, toErr := w.stored(ctx, names[1])
-		if from == (version{}) && to == (version{}) {
-			return errors.Join(fmt.Errorf("a failed rename left neither %s nor %s", names[0], names[1]), fromErr, toErr)
+	for _, failed := range r.renames {
+		from, fromErr := w.stored(ctx, failed.from)
+		to, toErr := w.stored(ctx, failed.to)
+		if from != failed.of && to != failed.of {
+			return errors.Join(fmt.Errorf("a failed rename left its bytes neither at %s nor at %s", failed.from, failed.to), fromErr, toErr)
 		}
 	}
 	w.log.Say("%s: the bucket has all %d confirmed changes; %d failed and left whole files", r.name, r.confirmed, r.failed)
