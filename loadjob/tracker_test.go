@@ -117,12 +117,12 @@ func TestTrackerFailures(t *testing.T) {
 			"1 of 2 files failed; the first: /: unavailable",
 		},
 		{
-			"left out",
+			"unsupported listing",
 			Result{Loaded: 10},
-			errs.Unsupported, Succeeded,
-			Sums{Listed: 1, Loaded: 1},
+			errs.Unsupported, Failed,
+			Sums{Listed: 2, Loaded: 1, Failed: 1},
 			Sums{Listed: 10, Loaded: 10},
-			"",
+			"1 of 2 files failed; the first: /: not supported",
 		},
 	}
 	for _, tt := range tests {

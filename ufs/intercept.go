@@ -8,7 +8,7 @@ import (
 	"millrace/internal/attr"
 )
 
-// Call is a call of a Writer, an Uploader or Attributes.
+// Call is a call of a Writer, an Uploader, a BatchRemover or Attributes.
 type Call struct {
 	Method string // its name in Go, such as "PutPart"
 	Path   string // of a rename, the new one
@@ -20,7 +20,7 @@ type Call struct {
 type Interceptor func(ctx context.Context, c *Call, do func() error) error
 
 // Intercept is for the As method of a store that wraps next. If target points to a Writer,
-// an Uploader or Attributes that next offers, it is set to one whose calls pass around.
+// an Uploader, a BatchRemover or Attributes that next offers, it is set to one whose calls pass around.
 func Intercept(next Store, target any, around Interceptor) bool {
 	switch target := target.(type) {
 	case *Writer:
@@ -31,6 +31,11 @@ func Intercept(next Store, target any, around Interceptor) bool {
 	case *Uploader:
 		if found, ok := As[Uploader](next); ok {
 			*target = interceptedUploader{found, around}
+			return true
+		}
+	case *BatchRemover:
+		if found, ok := As[BatchRemover](next); ok {
+			*target = interceptedBatchRemover{found, around}
 			return true
 		}
 	case *Attributes:
@@ -129,6 +134,21 @@ func (i interceptedUploader) Abort(ctx context.Context, u Upload) error {
 // Sweep implements Uploader.
 func (i interceptedUploader) Sweep(ctx context.Context) (int, error) {
 	return pass(ctx, i.around, &Call{Method: "Sweep"}, func() (int, error) { return i.next.Sweep(ctx) })
+}
+
+type interceptedBatchRemover struct {
+	next   BatchRemover
+	around Interceptor
+}
+
+// RemoveFiles implements BatchRemover.
+func (i interceptedBatchRemover) RemoveFiles(ctx context.Context, dir string, files []Object) ([]bool, error) {
+	return pass(ctx, i.around, &Call{Method: "RemoveFiles", Path: dir}, func() ([]bool, error) { return i.next.RemoveFiles(ctx, dir, files) })
+}
+
+// Unlink implements BatchRemover.
+func (i interceptedBatchRemover) Unlink(ctx context.Context, file Info, prune bool) error {
+	return i.around(ctx, &Call{Method: "Unlink", Path: file.Path}, func() error { return i.next.Unlink(ctx, file, prune) })
 }
 
 type interceptedAttributes struct {

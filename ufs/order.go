@@ -1,6 +1,20 @@
 package ufs
 
-import "strings"
+import (
+	"context"
+	"strings"
+)
+
+// CheckOrder is errs.Unsupported if a store is seen to list in no order: recursive and
+// resumed lists rely on it. One that cannot be asked passes.
+func CheckOrder(ctx context.Context, s Store) error {
+	if v, ok := As[interface {
+		CheckOrder(ctx context.Context) error
+	}](s); ok {
+		return v.CheckOrder(ctx)
+	}
+	return nil
+}
 
 // Key is what children of a directory are ordered by, byte by byte: the path, and a
 // slash behind that of a directory. So what is below them comes in the same order.

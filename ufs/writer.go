@@ -50,6 +50,7 @@ type Draft struct {
 	// like, in lower case.
 	Headers map[string]string
 	// Amends says that it is a change of the version that it replaces, whose headers it keeps.
+	// Otherwise it keeps only the content type and the encryption.
 	Amends bool
 }
 
@@ -60,7 +61,8 @@ const Absent = ""
 // errs.ReadOnly.
 //
 // Each change of a file names the version that it is meant for, by its tag or by Absent.
-// If the path has something else, nothing is changed and the error is errs.Stale. What
+// If the path has something else, nothing is changed and the error is errs.Stale; after
+// another error it may have been made only if that is ErrUnconfirmed or ErrOvertaken. What
 // has returned nil survives a crash, and nobody sees a part of a file.
 type Writer interface {
 	// Put makes size bytes of body the file, in place of the version over. Missing
@@ -74,7 +76,7 @@ type Writer interface {
 	Abandon(ctx context.Context, d Draft) error
 	// Rename gives from, as Stat described it, the path of to, in place of the version
 	// over. A directory replaces an empty one unless over is Absent. It is
-	// errs.CrossStore where directories cannot be renamed.
+	// errs.CrossStore for a directory of an object store that is not empty.
 	Rename(ctx context.Context, from Info, to Draft, over string) (Info, error)
 	// Remove removes a file or an empty directory, as Stat described it. The directory
 	// above it stays, as it does after Rename; with prune, that of an object store need not.
@@ -95,6 +97,8 @@ var ErrOvertaken = errs.E(errs.Unavailable, "", "",
 type Upload struct {
 	Draft Draft
 	ID    string // the under-store's
+	// EqualParts says that all parts but the last must have one size.
+	EqualParts bool
 }
 
 // ErrUploadLost says that an upload cannot go on, and that a new one with all parts may
@@ -116,7 +120,7 @@ type Uploader interface {
 	Complete(ctx context.Context, u Upload, over string, receipts []string, size int64) (Info, error)
 	// Abort ends an upload. One that is gone is no error.
 	Abort(ctx context.Context, u Upload) error
-	// Sweep aborts the uploads below the store's root that are so old that they were
+	// Sweep aborts Millrace's uploads below the store's root that are so old that they were
 	// left behind, and returns how many. It is to be called once an hour.
 	Sweep(ctx context.Context) (int, error)
 }

@@ -37,7 +37,12 @@ func ufsOptions() (all, s3, hdfs []ufsOption) {
 		{"sse_c_key_env", "NAME", "environment variable that holds that key, as base64"},
 		{"connections", "NUMBER", "idle connections that are kept (128)"},
 		{"attributes", "ignore|strict", "whether chmod, chown and utimes do nothing or are refused (ignore)"},
-		{"abort_uploads_after", "DURATION", "abort unfinished uploads of this age, of any program; 0: never (22h)"},
+		{"abort_uploads_after", "DURATION", "abort unfinished uploads of this age, of any program; 0: none (only Millrace's, after 7 days)"},
+		{"sse", "AES256|aws:kms|aws:kms:dsse", "server-side encryption of what is written (as the object before, else the bucket's)"},
+		{"sse_kms_key", "ID", "the KMS key for that"},
+		{"storage_class", "NAME", "of what is written (the server's)"},
+		{"acl", "NAME", "canned ACL of what is written"},
+		{"tags", "KEY=VALUE&...", "tags of what is written, encoded as in a URL"},
 	}
 	hdfs = []ufsOption{
 		{"namenodes", "HOST:PORT,...", "all NameNodes of a cluster that has several (by the URI and HADOOP_CONF_DIR)"},

@@ -45,6 +45,10 @@ const (
 	Generations = "generations"
 	// Writes changes under-stores.
 	Writes = "writes"
+	// ObjectOptions sets encryption, storage class, ACL and tags on what is written to S3.
+	ObjectOptions = "ufs-object-options"
+	// DirTimes keeps the modification times of directories in object stores.
+	DirTimes = "directory-times"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -78,6 +82,11 @@ func All() []Feature {
 		{Name: Access, Does: "keeps grants and tokens"},
 		{Name: Generations, Does: "keeps masters that were restored or recovered apart from the old ones"},
 		{Name: Writes, Does: "writes to under-stores", Workers: true, Options: []string{"write", "attributes", "abort_uploads_after"}},
+		{
+			Name: ObjectOptions, Does: "sets encryption, storage class, ACL and tags on objects", Workers: true,
+			Options: []string{"sse", "sse_kms_key", "storage_class", "acl", "tags"},
+		},
+		{Name: DirTimes, Does: "keeps the modification times of directories in object stores"},
 	}
 }
 

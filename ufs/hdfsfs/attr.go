@@ -57,6 +57,7 @@ type wanted struct {
 	attr.Change
 	isNew  bool             // the owner is set only as far as the NameNode allows it
 	before *hdfs.FileStatus // the version whose owner is taken over; nil: none
+	acl    []aclEntry       // of that version
 }
 
 // apply sets attributes, and describes the result.

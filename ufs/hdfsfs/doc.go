@@ -22,9 +22,13 @@
 // Unsettled.
 //
 // A file is written through the library under a hidden name, synced by the DataNodes
-// (pipeline.go), and renamed. Its ID tells after a lost answer whether that happened.
+// (pipeline.go), and renamed. Its ID tells after a lost answer whether that happened. A new
+// version keeps the ACL (acl.go), replication, block size and storage policy (layout.go) of
+// the old one. Calls that the library lacks are made by rewriting its requests (rpcconn.go).
 //
 // Invariants:
+//   - A mode is never carried over without its ACL: a file whose ACL cannot be read or set
+//     is not replaced.
 //   - A version is compared and replaced under a lock that our processes share (lock.go).
 //   - Every byte that is passed on was compared with its checksum, and the file
 //     was looked at after it came: it has the version asked for. A reader has at

@@ -35,7 +35,7 @@ func (s *Store) rename(ctx context.Context, from ufs.Info, to ufs.Draft, over st
 	case from.Path == to.Path:
 		return s.info(to.Path, st)
 	case over == ufs.Absent:
-		if err := s.makeParent(ctx, to.Path, to.Attr); err != nil {
+		if _, err := s.makeParent(ctx, to.Path, to.Attr); err != nil {
 			return info, err
 		}
 	}
@@ -50,7 +50,8 @@ func (s *Store) rename(ctx context.Context, from ufs.Info, to ufs.Draft, over st
 	return info, err
 }
 
-// move renames what st describes, in place of the version over.
+// move renames what st describes, in place of the version over. After a lost answer only
+// its ID under the new name proves success; without that, a file's error is ufs.ErrUnconfirmed.
 func (s *Store) move(ctx context.Context, from string, st *hdfs.FileStatus, to, over string) (ufs.Info, error) {
 	const fieldOverwrite = 3
 	info, err := s.info(to, st)
@@ -67,31 +68,54 @@ func (s *Store) move(ctx context.Context, from string, st *hdfs.FileStatus, to, 
 	if !ufs.IsTemp(from) {
 		files = append(files, from)
 	}
-	sent := false
+	lost := false // a request got no final answer
 	err = s.locked(ctx, files, func(held func() error) error {
 		return s.nameNode.call(ctx, ufs.OpCopy, more, func(c *hdfs.Client) error {
 			there, err := statusOf(c, s.path(to))
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}
-			if sent && there.GetFileId() == st.GetFileId() {
-				return nil // the answer was lost
+			if lost && there.GetFileId() == st.GetFileId() {
+				return nil
 			}
 			source, err := statusOf(c, s.path(from))
+			if lost && err == nil && source.GetFileId() != st.GetFileId() {
+				return ufs.ErrOvertaken
+			}
 			if err := cmp.Or(err, ufs.CheckVersion(tagOf(source), info.Tag), mayReplace(there, info.Type, over), held()); err != nil {
 				return err
 			}
-			sent = true
 			if err = c.Rename(s.path(from), s.path(to)); errors.Is(err, fs.ErrExist) && over == ufs.Absent {
 				return ufs.NameTaken()
 			}
+			lost = lost || err != nil && !isRefusal(err)
 			return err
 		})
 	})
-	if err != nil {
-		return ufs.Info{}, err
+	switch {
+	case err == nil:
+		return info, nil
+	case lost:
+		err = afterLoss(err, info.Type)
 	}
-	return info, nil
+	return ufs.Info{}, err
+}
+
+// afterLoss returns the error of a move that has failed after a lost answer.
+func afterLoss(err error, moved ufs.Type) error {
+	if errors.Is(err, fs.ErrNotExist) { // it has neither name
+		err = ufs.ErrOvertaken
+	}
+	if moved == ufs.Dir { // such as one above a file that is yet to be written
+		return err
+	}
+	return unconfirmed(err)
+}
+
+// isRefusal reports whether an error proves that a change was not made. An exception that we
+// do not know does not: it may be that of a Router which has lost the NameNode's answer.
+func isRefusal(err error) bool {
+	return !passes(err) && (kindOfChange(err) != errs.Unknown || !errors.As(err, new(hdfs.Error)))
 }
 
 // mayReplace checks the condition of a rename on what is there, which may be nil.
@@ -188,7 +212,7 @@ func (s *Store) Mkdir(ctx context.Context, path string, c attr.Change) (info ufs
 // mkdir renames a hidden directory, since HDFS's own call succeeds for all who make one
 // at the same time.
 func (s *Store) mkdir(ctx context.Context, path string, c attr.Change) (info ufs.Info, err error) {
-	if err := s.makeParent(ctx, path, c); err != nil {
+	if c.Mode, err = s.prepare(ctx, path, c, 0o777); err != nil {
 		return info, err
 	}
 	if _, err := s.status(ctx, path, extras{}); !errors.Is(err, fs.ErrNotExist) {
@@ -215,18 +239,27 @@ func (s *Store) mkdir(ctx context.Context, path string, c attr.Change) (info ufs
 	return info, err
 }
 
-// makeParent makes the directories between the root and path, with the owner that c names.
-func (s *Store) makeParent(ctx context.Context, path string, c attr.Change) error {
+// prepare makes the directories above something new, and returns its mode; see firstMode.
+func (s *Store) prepare(ctx context.Context, path string, c attr.Change, full uint32) (mode *uint32, err error) {
+	parent, err := s.makeParent(ctx, path, c)
+	if err != nil {
+		return nil, err
+	}
+	return s.firstMode(ctx, path, parent, c.Mode, full)
+}
+
+// makeParent makes the directories between the root and path, with the owner that c names,
+// and describes the last.
+func (s *Store) makeParent(ctx context.Context, path string, c attr.Change) (*hdfs.FileStatus, error) {
 	dir, _ := ufs.Split(path)
 	st, err := s.status(ctx, dir, extras{})
-	switch {
-	case err == nil && st.GetFileType() != isDir:
-		return errs.NotDir
-	case dir == "" || !errors.Is(err, fs.ErrNotExist):
-		return err
+	if dir != "" && errors.Is(err, fs.ErrNotExist) {
+		if _, err = s.mkdir(ctx, dir, attr.Change{UID: c.UID, GID: c.GID}); err == nil || errors.Is(err, errs.Exists) {
+			st, err = s.status(ctx, dir, extras{})
+		}
 	}
-	if _, err = s.mkdir(ctx, dir, attr.Change{UID: c.UID, GID: c.GID}); errors.Is(err, errs.Exists) {
-		return nil
+	if err == nil && st.GetFileType() != isDir {
+		err = errs.NotDir
 	}
-	return err
+	return st, err
 }

@@ -56,6 +56,7 @@ func newCluster(t *testing.T) *cluster {
 	shared.once.Do(func() {
 		shared.hdfs, shared.err = testenv.LaunchHDFS(t.Context(), 3,
 			"dfs.ls.limit=100", "dfs.blocksize=1m", "dfs.namenode.replication.min=1", "dfs.blockreport.intervalMsec=1000000",
+			"dfs.namenode.acls.enabled=true",
 			// A DataNode that is the only one left is not passed over as too busy.
 			"dfs.namenode.redundancy.considerLoad=false",
 			// What a test breaks must stay broken: nobody repairs it.

@@ -73,8 +73,8 @@ func (s *Store) lock(ctx context.Context, path string) (fileID uint64, since tim
 	for pauses := wait.Doubling(2*time.Millisecond, 100*time.Millisecond, 0.5); ; {
 		err := s.nameNode.call(ctx, ufs.OpPut, replicated(), func(c *hdfs.Client) error {
 			since = time.Now()
-			_, err := createFile(c, s.path(path), 0o644) // removing it closes it
-			st, _ := statusOf(c, s.path(path))           // it may be gone already
+			_, err := createFile(c, s.path(path), 0o644, nil) // removing it closes it
+			st, _ := statusOf(c, s.path(path))                // it may be gone already
 			fileID = st.GetFileId()
 			return err
 		})

@@ -72,6 +72,8 @@ type extras struct {
 	// Requests of this method get these fields too, which overrule the library's.
 	method string
 	fields []byte
+	as     string     // and call this method instead, which the library does not offer
+	last   *lastBlock // of the file that is written; nil: none is
 }
 
 // call does one call of the library, and repeats it while NameNodes fail or
@@ -167,6 +169,9 @@ func (n *nameNode) demote(address string) {
 	}
 }
 
+// notReplicatedYet refuses a new block until the DataNodes have reported the last but one.
+const notReplicatedYet = "org.apache.hadoop.hdfs.server.namenode.NotReplicatedYetException"
+
 // passes reports whether an error may be gone at the next attempt: what the
 // NameNode did not say itself, and what it says while it starts or hands over.
 func passes(err error) bool {
@@ -178,7 +183,7 @@ func passes(err error) bool {
 			"org.apache.hadoop.ipc.ObserverRetryOnActiveException",
 			"org.apache.hadoop.hdfs.server.namenode.SafeModeException",
 			"org.apache.hadoop.ipc.RpcNoSuchProtocolException", // while it starts
-			"org.apache.hadoop.hdfs.server.namenode.NotReplicatedYetException":
+			notReplicatedYet:
 			return true
 		}
 		return false

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/colinmarc/hdfs/v2"
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"millrace/internal/errs"
@@ -40,9 +39,10 @@ type upload struct {
 	mode  fs.FileMode
 	body  io.ReaderAt
 	size  int64
+	like  *hdfs.FileStatus // the version whose layout it keeps; nil: none
 
-	fileID  uint64 // of the last attempt
-	suspect []byte // a field of addBlock that leaves out a DataNode
+	created *hdfs.FileStatus // the empty file of the last attempt
+	suspect []byte           // a field of addBlock that leaves out a DataNode
 }
 
 func (u *upload) run(ctx context.Context) error {
@@ -53,8 +53,7 @@ func (u *upload) run(ctx context.Context) error {
 			return err
 		}
 		err := u.attempt(ctx)
-		// A NameNode that lags behind the DataNodes' reports refuses the next block. That is no
-		// DataNode's fault, and takes time to pass.
+		// A NameNode that refuses, as in safe mode, is no DataNode's fault, and takes time to pass.
 		refused := errors.As(err, new(hdfs.Error))
 		if refused && firstRefusal.IsZero() {
 			firstRefusal = time.Now()
@@ -104,36 +103,32 @@ func (u *upload) attempt(ctx context.Context) error {
 	}
 	defer c.close()
 	var w *hdfs.FileWriter
+	name := s.path(u.path)
 	err = c.use(ctx, replicated(), func() (err error) {
-		if w, err = createFile(c.hdfs, s.path(u.path), u.mode); err != nil {
+		if w, err = createFile(c.hdfs, name, u.mode, u.like); err != nil {
 			return err
 		}
-		st, err := statusOf(c.hdfs, s.path(u.path))
-		u.fileID = st.GetFileId()
+		u.created, err = statusOf(c.hdfs, name)
 		return err
 	})
+	if err == nil {
+		err = keepPolicy(ctx, c, name, u.created, u.like)
+	}
 	if err != nil {
 		return err
 	}
-	return c.use(ctx, extras{method: "addBlock", fields: append(s.dead.fields(), u.suspect...)}, func() error {
-		if err := u.copy(w); err != nil {
+	more := extras{method: methodAddBlock, fields: append(s.dead.fields(), u.suspect...), last: new(lastBlock)}
+	return c.use(ctx, more, func() error {
+		if err := u.copy(ctx, w); err != nil {
 			cancel()
 			_ = w.Close() // fails, and ends the library's goroutines
 			return err
 		}
-		return closeFile(ctx, w)
+		return u.awaitReports(ctx, w.Close)
 	})
 }
 
-func createFile(c *hdfs.Client, name string, mode fs.FileMode) (*hdfs.FileWriter, error) {
-	defaults, err := c.ServerDefaults()
-	if err != nil {
-		return nil, err
-	}
-	return c.CreateFile(name, defaults.Replication, defaults.BlockSize, mode)
-}
-
-func (u *upload) copy(w io.Writer) error {
+func (u *upload) copy(ctx context.Context, w io.Writer) error {
 	buf := u.store.windows.Get().(*[maxWindow]byte) //nolint:forcetypeassert // nothing else is in it
 	defer u.store.windows.Put(buf)
 	for offset := int64(0); offset < u.size; offset += copySize {
@@ -141,18 +136,27 @@ func (u *upload) copy(w io.Writer) error {
 		if err := ufs.ReadBody(u.body, piece, offset); err != nil {
 			return err
 		}
-		if _, err := w.Write(piece); err != nil {
+		err := u.awaitReports(ctx, func() error {
+			n, err := w.Write(piece)
+			piece = piece[n:]
+			return err
+		})
+		if err != nil {
 			return fmt.Errorf("send to DataNodes: %w", err)
 		}
 	}
 	return nil
 }
 
-// closeFile returns when the NameNode has heard of the last block from the DataNodes.
-func closeFile(ctx context.Context, w *hdfs.FileWriter) error {
-	pauses, end := wait.Doubling(2*time.Millisecond, maxPause, 0.5), time.Now().Add(callBudget)
+// awaitReports repeats a step while the NameNode refuses the next block, or the end of the
+// file, because the DataNodes have not yet reported the blocks before.
+func (u *upload) awaitReports(ctx context.Context, step func() error) error {
+	pauses, end := wait.Doubling(2*time.Millisecond, maxPause, 0.5), time.Now().Add(u.store.nameNode.budget)
 	for {
-		if err := w.Close(); !hdfs.IsErrReplicating(err) || time.Now().After(end) {
+		err := step()
+		var remote hdfs.Error
+		early := hdfs.IsErrReplicating(err) || errors.As(err, &remote) && remote.Exception() == notReplicatedYet
+		if !early || time.Now().After(end) {
 			return err
 		}
 		if err := wait.For(ctx, pauses.NextBackOff()); err != nil {
@@ -178,7 +182,7 @@ func (u *upload) blame(ctx context.Context, attempt int) {
 		if err != nil {
 			continue
 		}
-		field := protowire.AppendBytes(protowire.AppendTag(nil, fieldExcludeNodes, protowire.BytesType), message)
+		field := bytesField(fieldExcludeNodes, message)
 		if conn, err := s.dial(ctx, "tcp", address); err == nil {
 			alive[address] = field
 			_ = conn.Close() // unused
@@ -292,15 +296,4 @@ func withSync(packet []byte) []byte {
 	packet = slices.Concat(packet, varintField(fieldSync, 1))
 	binary.BigEndian.PutUint16(packet[4:], uint16(len(packet)-lengths))
 	return packet
-}
-
-func varintField(num protowire.Number, value uint64) []byte {
-	return protowire.AppendVarint(protowire.AppendTag(nil, num, protowire.VarintType), value)
-}
-
-// replicated has a new file made of whole replicas, also in a directory with erasure
-// coding, which the library cannot write.
-func replicated() extras {
-	const fieldFlags, create, shouldReplicate = 4, 0x01, 0x80
-	return extras{method: "create", fields: varintField(fieldFlags, create|shouldReplicate)}
 }

@@ -1,9 +1,12 @@
 package hdfsfs
 
 import (
+	"cmp"
 	"encoding/binary"
 	"net"
+	"slices"
 
+	"github.com/colinmarc/hdfs/v2"
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
@@ -51,15 +54,42 @@ const (
 	methodInfo        = "getFileInfo"
 	methodLocatedInfo = "getLocatedFileInfo"
 	methodListing     = "getListing"
+	methodAddBlock    = "addBlock"
+	methodComplete    = "complete"
+	methodCarrier     = "listXAttrs" // see carry
 )
+
+// carry sends a request of methodCarrier, which has just a path and accepts an empty
+// answer, so that extras can make another one of it.
+func carry(c *hdfs.Client, name string) error {
+	_, err := c.ListXAttrs(name)
+	return err
+}
+
+// lastBlock is the block that a writer has finished last. The library names it in one
+// request only, but a NameNode that has refused that request needs it in the next one too.
+type lastBlock struct{ field []byte }
+
+// missing returns the field that a request of addBlock or complete lacks.
+func (l *lastBlock) missing(method string, request []byte) []byte {
+	const fieldBlock = 3 // of both
+	if l == nil || method != methodAddBlock && method != methodComplete {
+		return nil
+	}
+	if block := valueOf(request, fieldBlock); len(block) > 0 {
+		l.field = bytesField(fieldBlock, block)
+		return nil
+	}
+	return l.field
+}
 
 // withExtras returns a request that asks for what packet asks for, and for more
 // besides. A listing tells where blocks are, and starts behind more.after unless
 // it has a start of its own, as all its pieces but the first have: the library
 // repeats a request by itself at the NameNode that takes over. Where more.located
 // says so, getFileInfo becomes getLocatedFileInfo, of which request and answer
-// are the same but for the locations. A request of more.method gets more.fields. Any
-// other request is returned as it is.
+// are the same but for the locations. A request of more.method gets more.fields and
+// becomes one of more.as. Any other request is returned as it is.
 //
 // A packet is its length and three messages, each behind its own: a header of
 // the call, a header that names the method in field 1, and the request, whose
@@ -89,19 +119,19 @@ func withExtras(packet []byte, more extras) []byte {
 	if m < 0 {
 		return packet
 	}
-	var added []byte
+	added := more.last.missing(method, request)
 	switch {
 	case method == methodInfo && more.located:
 		method = methodLocatedInfo
 		added = protowire.AppendVarint(protowire.AppendTag(nil, 2, protowire.VarintType), 1) // needBlockToken
 	case method == methodListing:
 		added = protowire.AppendVarint(protowire.AppendTag(nil, 3, protowire.VarintType), 1) // needLocation
-		if more.after != "" && !continues(request) {
+		if more.after != "" && len(valueOf(request, fieldStartAfter)) == 0 {
 			added = protowire.AppendString(protowire.AppendTag(added, fieldStartAfter, protowire.BytesType), more.after)
 		}
-	case method == more.method && len(more.fields) > 0:
-		added = more.fields
-	default:
+	case method == more.method:
+		method, added = cmp.Or(more.as, method), slices.Concat(added, more.fields)
+	case len(added) == 0:
 		return packet
 	}
 	newHeader := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), method)
@@ -119,12 +149,21 @@ func withExtras(packet []byte, more extras) []byte {
 // fieldStartAfter of a request for a listing is the name that it starts behind.
 const fieldStartAfter = 2
 
-// continues reports whether a request for a listing has a start.
-func continues(listing []byte) bool {
-	found := false
-	err := fields(listing, func(num int, _ uint64, value []byte) error {
-		found = found || num == fieldStartAfter && len(value) > 0
+// valueOf returns the bytes of a field of a request, or nil.
+func valueOf(request []byte, field int) (found []byte) {
+	_ = fields(request, func(num int, _ uint64, value []byte) error { // the library has encoded it
+		if num == field {
+			found = value
+		}
 		return nil
 	})
-	return err == nil && found
+	return found
+}
+
+func varintField(num protowire.Number, value uint64) []byte {
+	return protowire.AppendVarint(protowire.AppendTag(nil, num, protowire.VarintType), value)
+}
+
+func bytesField(num protowire.Number, value []byte) []byte {
+	return protowire.AppendBytes(protowire.AppendTag(nil, num, protowire.BytesType), value)
 }

@@ -149,6 +149,11 @@ func FuzzWithExtras(f *testing.F) {
 	})
 }
 
+func FuzzParseACL(f *testing.F) {
+	f.Add(text(4, string(slices.Concat(number(1, 0), number(2, 1), number(3, 6), text(4, "ann")))))
+	f.Fuzz(func(_ *testing.T, b []byte) { _, _ = parseACL(b) })
+}
+
 // answer is what a DataNode sends for data from offset on, in packets of so
 // many bytes.
 func answer(kind, chunk uint64, offset int64, data []byte, size int) []byte {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"strings"
@@ -53,7 +54,7 @@ func (s *Store) put(ctx context.Context, d ufs.Draft, over string, body io.Reade
 		return info, err
 	}
 	if over == ufs.Absent {
-		if err := s.makeParent(ctx, d.Path, d.Attr); err != nil {
+		if d.Attr.Mode, err = s.prepare(ctx, d.Path, d.Attr, 0o666); err != nil {
 			return info, err
 		}
 	}
@@ -61,21 +62,21 @@ func (s *Store) put(ctx context.Context, d ufs.Draft, over string, body io.Reade
 	if err != nil {
 		return info, err
 	}
-	u := &upload{store: s, path: tmp, mode: 0o644, body: s.limiter.Source(ctx, body), size: size}
+	u := &upload{store: s, path: tmp, mode: 0o644, body: s.limiter.Source(ctx, body), size: size, like: want.before}
 	if want.Mode != nil {
 		u.mode = 0o600 // until it has its owner
 	}
 	defer func() {
 		if err != nil {
-			s.discard(ctx, tmp, u.fileID)
+			s.discard(ctx, tmp, u.created.GetFileId())
 		}
 	}()
 	if err := u.run(ctx); err != nil {
 		return info, err
 	}
 	s.stamp(ctx, s.path(tmp), d.ID)
-	st, err := s.apply(ctx, tmp, want)
-	if err == nil && (st.GetFileId() != u.fileID || versionOf(st).length != size) {
+	st, err := s.finish(ctx, u, want)
+	if err == nil && (st.GetFileId() != u.created.GetFileId() || versionOf(st).length != size) {
 		err = fs.ErrNotExist
 	}
 	if err == nil && over != ufs.Absent { // somebody may have begun to append during the upload
@@ -88,6 +89,17 @@ func (s *Store) put(ctx context.Context, d ufs.Draft, over string, body io.Reade
 		err = errTempGone()
 	}
 	return info, err
+}
+
+// finish sets the attributes of an uploaded file, and describes it.
+func (s *Store) finish(ctx context.Context, u *upload, want wanted) (*hdfs.FileStatus, error) {
+	// The default ACL of the directory is for new files, not for new versions.
+	if want.before != nil && (len(want.acl) > 0 || hasACL(u.created)) {
+		if err := s.setACL(ctx, u.path, want.acl); err != nil {
+			return nil, err
+		}
+	}
+	return s.apply(ctx, u.path, want)
 }
 
 // successor returns the attributes of the version that d makes in place of over.
@@ -109,7 +121,10 @@ func (s *Store) successor(ctx context.Context, d ufs.Draft, over string) (wanted
 		return want, errs.E(errs.Busy, "", "", errors.New("another program has the file open for writing"))
 	}
 	want.Mode, want.before = cmp.Or(want.Mode, new(modeOf(old))), old
-	if want.Xattrs, err = s.xattrs(ctx, d.Path, ufs.IsUserXattr); errors.Is(err, fs.ErrNotExist) {
+	if want.acl, err = s.acl(ctx, d.Path, old); err == nil {
+		want.Xattrs, err = s.xattrs(ctx, d.Path, ufs.IsUserXattr)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
 		err = ufs.CheckVersion(ufs.Absent, over)
 	}
 	want.Change = want.Then(d.Attr)
@@ -207,9 +222,14 @@ func (s *Store) failChange(op, path string, err error) error {
 	failure := s.fail(op, path, err)
 	if e, ok := errors.AsType[*errs.Error](failure); ok {
 		e.Kind = cmp.Or(kindOfChange(err), e.Kind)
+		if errors.Is(err, ufs.ErrUnconfirmed) && !errors.Is(e, ufs.ErrUnconfirmed) { // fail keeps only the library's cause
+			e.Err = unconfirmed(e.Err)
+		}
 	}
 	return failure
 }
+
+func unconfirmed(cause error) error { return fmt.Errorf("%w: %w", ufs.ErrUnconfirmed, cause) }
 
 // kindOfChange returns what an error means to a writer, or errs.Unknown if that is the
 // same as to a reader.
@@ -241,7 +261,7 @@ func kindOfChange(err error) errs.Kind {
 	switch message := remote.Message(); { // of a plain IOException
 	case strings.HasPrefix(message, "rename destination directory is not empty"):
 		return errs.NotEmpty
-	case strings.Contains(message, "dfs.namenode.xattrs.enabled"):
+	case strings.Contains(message, "dfs.namenode.xattrs.enabled"), strings.Contains(message, "dfs.namenode.acls.enabled"):
 		return errs.Unsupported
 	case strings.Contains(message, "can't be moved"), strings.Contains(message, "no eligible destination in the same namespace"):
 		return errs.CrossStore // between encryption zones, or clusters behind a Router

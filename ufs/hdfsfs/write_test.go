@@ -5,17 +5,21 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"millrace/internal/attr"
 	"millrace/internal/errs"
+	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/ufs"
 	"millrace/ufs/ufstest"
 )
@@ -101,37 +105,82 @@ func TestWriteAroundBadDataNodes(t *testing.T) {
 	}
 }
 
-// lagging is a body that ends its first attempts with the error of a NameNode which has not
-// yet heard of a block. A real one cannot be made to lag on demand.
-type lagging struct{ attempts int }
+// call is a request on its way to a NameNode.
+type call struct {
+	method string
+	packet []byte
+	id     uint64
+	answer []byte // given in place of the NameNode, which is not asked
+	lose   bool   // the NameNode is asked, and the connection cut in place of its answer
+}
 
-func (l *lagging) ReadAt(p []byte, _ int64) (int, error) {
-	if l.attempts--; l.attempts >= 0 {
-		return 0, notReplicatedYet{}
+func parseCall(p []byte) *call {
+	head, n := protowire.ConsumeBytes(p[min(4, len(p)):])
+	if n < 0 {
+		return &call{}
 	}
-	return copy(p, "data"), nil
+	header, _ := protowire.ConsumeBytes(p[4+n:])
+	return &call{method: string(field(header, 1).message), packet: p, id: uint64(protowire.DecodeZigZag(field(head, 3).value))}
 }
 
-type notReplicatedYet struct{}
-
-func (notReplicatedYet) Error() string   { return "not replicated yet" }
-func (notReplicatedYet) Method() string  { return "addBlock" }
-func (notReplicatedYet) Desc() string    { return "ERROR_APPLICATION" }
-func (notReplicatedYet) Message() string { return "" }
-func (notReplicatedYet) Exception() string {
-	return "org.apache.hadoop.hdfs.server.namenode.NotReplicatedYetException"
+func (c *call) throw(exception, message string) {
+	c.answer = packet(slices.Concat(number(1, c.id), number(2, 1), text(4, exception), text(5, message)))
 }
 
-func TestWriteWaitsForALaggingNameNode(t *testing.T) {
-	w, _ := newCluster(t).writing(t, nil)
-	info, err := w.Put(t.Context(), ufstest.NewDraft("f"), ufs.Absent, &lagging{attempts: writeAttempts + 1}, 4)
+// intercepted opens the test's directory through a relay that shows each call to decide,
+// one at a time.
+func (c *cluster) intercepted(t *testing.T, decide func(*call)) ufstest.Writing {
+	t.Helper()
+	var mu sync.Mutex
+	w, _ := c.writing(t, map[string]string{optNameNodes: relayCalls(t, c.Address(), func(c *call) {
+		mu.Lock()
+		defer mu.Unlock()
+		decide(c)
+	})})
+	return w
+}
+
+// putOnce writes a file of several blocks, and fails if it is begun a second time.
+func putOnce(t *testing.T, w ufstest.Writing, name string, size int) {
+	t.Helper()
+	data, begun := ufstest.Text(1, size), false
+	body := ufstest.BodyFunc(func(p []byte, offset int64) (int, error) {
+		if offset == 0 && begun {
+			return 0, errs.E(errs.Invalid, "", "", errors.New("the file is written a second time"))
+		}
+		begun = true
+		return copy(p, data[offset:]), nil
+	})
+	info, err := w.Put(t.Context(), ufstest.NewDraft(name), ufs.Absent, body, int64(size))
 	ufstest.Must(t, err)
-	w.Want(t, info, "data")
+	w.Want(t, info, data)
 }
 
-// loseAnswers relays to a NameNode. It cuts the connection in place of the answer to
-// the next request that has all the words that it is given.
-func loseAnswers(t *testing.T, upstream string, words *atomic.Pointer[[2]string]) (address string) {
+func TestWriteWaitsForBlockReports(t *testing.T) {
+	calls := map[string]int{}
+	w := newCluster(t).intercepted(t, func(c *call) {
+		calls[c.method]++
+		switch n := calls[c.method]; {
+		case c.method == methodAddBlock && n%3 != 1: // twice for each block but the first
+			c.throw(notReplicatedYet, "not replicated yet")
+		case c.method == methodComplete && n <= 2:
+			c.answer = packet(slices.Concat(number(1, c.id), number(2, 0)), number(1, 0))
+		}
+	})
+	putOnce(t, w, "f", 2*blockSize+1)
+}
+
+func TestWriteWithLateReportsAndWithoutACLs(t *testing.T) {
+	testmode.Long(t)
+	h := testenv.StartHDFS(t, 1, "dfs.blocksize=1m", "dfs.blockreport.incremental.intervalMsec=1000", "dfs.namenode.acls.enabled=false")
+	w, _ := (&cluster{HDFS: h, client: h.Client(t), dir: "/"}).writing(t, nil)
+	putOnce(t, w, "two", blockSize+1)
+	putOnce(t, w, "four", 4*blockSize)
+	w.Want(t, w.Write(t, ufstest.NewDraft("f"), w.Create(t, "f", "one").Tag, "two"), "two")
+}
+
+// relayCalls relays to a NameNode.
+func relayCalls(t *testing.T, upstream string, decide func(*call)) (address string) {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	ufstest.Must(t, err)
@@ -145,7 +194,6 @@ func loseAnswers(t *testing.T, upstream string, words *atomic.Pointer[[2]string]
 			if err != nil || !pass(buf[:n]) {
 				return
 			}
-			_, _ = io.Copy(to, bytes.NewReader(buf[:n])) // the other direction sees the end
 		}
 	}
 	all.Go(func() {
@@ -160,12 +208,19 @@ func loseAnswers(t *testing.T, upstream string, words *atomic.Pointer[[2]string]
 				return
 			}
 			var lose atomic.Bool
-			all.Go(func() { relay(near, far, func([]byte) bool { return !lose.Load() }) })
+			send := func(to net.Conn, p []byte) bool {
+				_, err := to.Write(p)
+				return err == nil
+			}
+			all.Go(func() { relay(near, far, func(p []byte) bool { return !lose.Load() && send(near, p) }) })
 			all.Go(func() {
 				relay(far, near, func(p []byte) bool {
-					w := words.Load()
-					lose.Store(w != nil && bytes.Contains(p, []byte(w[0])) && bytes.Contains(p, []byte(w[1])) && words.CompareAndSwap(w, nil))
-					return true
+					c := parseCall(p)
+					if decide(c); c.answer != nil {
+						return send(near, c.answer)
+					}
+					lose.Store(c.lose)
+					return send(far, p)
 				})
 			})
 		}
@@ -176,7 +231,10 @@ func loseAnswers(t *testing.T, upstream string, words *atomic.Pointer[[2]string]
 func TestWriteWithLostAnswers(t *testing.T) {
 	c, ctx := newCluster(t), t.Context()
 	var words atomic.Pointer[[2]string]
-	w, _ := c.writing(t, map[string]string{optNameNodes: loseAnswers(t, c.Address(), &words)})
+	w := c.intercepted(t, func(c *call) {
+		next := words.Load()
+		c.lose = next != nil && c.method == next[0] && bytes.Contains(c.packet, []byte(next[1])) && words.CompareAndSwap(next, nil)
+	})
 	lose := func(method, name string) {
 		t.Helper()
 		if left := words.Swap(&[2]string{method, c.dir + "/" + name}); left != nil {
@@ -200,6 +258,61 @@ func TestWriteWithLostAnswers(t *testing.T) {
 	lose("nothing more", "")
 	if left, err := c.client.ReadDir(c.dir); err != nil || len(left) != 1 {
 		t.Errorf("HDFS has %v (%v), want the directory alone", left, err)
+	}
+}
+
+// Only a rename without a final answer leaves it open whether a file was written.
+func TestWriteUnconfirmed(t *testing.T) {
+	const unknown = "java.net.SocketTimeoutException"
+	for _, tc := range []struct {
+		name        string
+		rename      func(*call)
+		then        string // before the store looks what has become of its rename
+		unconfirmed bool
+		left        string
+	}{
+		{"overtaken", func(c *call) { c.lose = true }, "replace", true, "theirs"},
+		{"canceled", func(c *call) { c.lose = true }, "cancel", true, "new"},
+		{"look fails", func(c *call) { c.lose = true }, "throw", true, "new"},
+		{"router", func(c *call) { c.throw(unknown, "") }, "", true, "old"},
+		{"refused", func(c *call) { c.throw("org.apache.hadoop.security.AccessControlException", "") }, "", false, "old"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			c, then := newCluster(t), ""
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			c.put(t, "f", []byte("old"), 1)
+			w := c.intercepted(t, func(r *call) {
+				if r.method == "rename2" {
+					tc.rename(r)
+					then = tc.then
+				}
+				if r.method != methodInfo {
+					return
+				}
+				switch then {
+				case "replace":
+					if err := testenv.PutHDFS(c.client, c.dir+"/f", []byte("theirs"), blockSize, 1); err != nil {
+						t.Error(err)
+					}
+				case "cancel":
+					cancel()
+					r.lose = true
+				case "throw":
+					r.throw(unknown, "")
+				}
+				then = ""
+			})
+			old, err := w.Store.Stat(ctx, "f")
+			ufstest.Must(t, err)
+			err = w.Try(ctx, "f", old.Tag, "new")
+			if err == nil || errors.Is(err, errs.Stale) || errors.Is(err, ufs.ErrUnconfirmed) != tc.unconfirmed {
+				t.Errorf("got %v, want unconfirmed: %v", err, tc.unconfirmed)
+			}
+			now, err := w.Store.Stat(t.Context(), "f")
+			ufstest.Must(t, err)
+			w.Want(t, now, tc.left)
+		})
 	}
 }
 

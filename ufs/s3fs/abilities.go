@@ -41,10 +41,31 @@ type abilities struct {
 	match    support // If-Match
 	source   support // If-Match on the source of a copy
 	checksum checksum
+	vendor   vendor
+
+	revives    bool // If-Match holds for an object that does not exist
+	noPartCopy bool // there is no UploadPartCopy
+	marks      bool // an upload may have a part that its object does not; see sweep.go
+	encrypts   bool // an object is encrypted although its writer did not ask for it
+}
+
+// on returns what the server does with the condition that the object is the version tag.
+func (a abilities) on(tag string) support {
+	switch {
+	case tag == ufs.Absent:
+		return a.absent
+	case a.revives:
+		return ignored
+	default:
+		return a.match
+	}
 }
 
 func (a abilities) guards() bool       { return a.absent == honored && a.match == honored }
 func (a abilities) guardsCopies() bool { return a.guards() && a.source == honored }
+
+// guardsPartCopies needs no condition on the source, which is compared before the completion.
+func (a abilities) guardsPartCopies() bool { return a.guards() && !a.noPartCopy }
 
 // probePause is how long a probe that the server refused is not repeated.
 const probePause = time.Minute

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
@@ -19,7 +20,7 @@ import (
 // effect, and its repetition then fails the condition. From the first such attempt on,
 // took is asked whether the effect is there, unless it is nil.
 func (s *Store) repeat(ctx context.Context, attempt func() error, took func() (bool, error)) error {
-	doubt, unanswered := false, false
+	failed, unanswered := false, false
 	for n := 1; ; n++ {
 		raw := attempt()
 		if raw == nil {
@@ -27,18 +28,22 @@ func (s *Store) repeat(ctx context.Context, attempt func() error, took func() (b
 		}
 		err := s.failChange(ctx, raw)
 		again := mayPass(raw, err)
-		doubt = doubt || again
-		unanswered = unanswered || again && !turnedDown(raw)
+		if again {
+			failed, unanswered = true, unanswered || !turnedDown(raw)
+		}
 		last := !again || n == maxAttempts
-		if took != nil && doubt && (last || !throttled(raw)) {
+		if took != nil && failed && (last || !throttled(raw)) {
 			done, unknown := took()
 			switch {
 			case done:
 				return nil
+			case !unanswered:
 			case unknown != nil:
-				return errs.E(errs.KindOf(unknown), "", "", fmt.Errorf("it is not known whether the server made the change: %w", unknown))
-			case unanswered && errors.Is(err, errs.Stale):
+				return unconfirmed(unknown)
+			case isConflict(err):
 				return ufs.ErrOvertaken
+			case last:
+				return unconfirmed(err)
 			}
 		}
 		if last {
@@ -54,8 +59,19 @@ func (s *Store) repeat(ctx context.Context, attempt func() error, took func() (b
 	}
 }
 
-// turnedDown reports whether the server has said that it did nothing.
+// isConflict reports whether an object is not the version that a request was meant for.
+func isConflict(err error) bool { return errors.Is(err, errs.Stale) || errors.Is(err, errs.NotFound) }
+
+// unconfirmed says of a failure that the change may have been made.
+func unconfirmed(err error) error {
+	return errs.E(errs.KindOf(err), "", "", fmt.Errorf("%w: %w", ufs.ErrUnconfirmed, err))
+}
+
+// turnedDown reports whether the server has said that it did nothing, or was not reached.
 func turnedDown(raw error) bool {
+	if op, ok := errors.AsType[*net.OpError](raw); ok && op.Op == "dial" {
+		return true
+	}
 	status, _ := statusOf(raw)
 	return status/100 == 4 || throttled(raw)
 }
@@ -115,7 +131,7 @@ func uploadLost(cause error) error {
 func classifyChange(status int, code string) (errs.Kind, string) {
 	switch code {
 	case "AccessDenied":
-		return errs.Permission, "writing needs s3:PutObject, s3:DeleteObject and s3:AbortMultipartUpload: check the keys and the bucket's policy"
+		return errs.Permission, "writing needs s3:PutObject, s3:DeleteObject and s3:AbortMultipartUpload: check the keys, and whether the bucket's policy demands the option sse, sse_kms_key, storage_class, acl or tags"
 	case "QuotaExceeded", "XMinioAdminBucketQuotaExceeded":
 		return errs.NoSpace, "the bucket's quota is used up"
 	case "RequestTimeout", "IncompleteBody", "BadDigest", "XAmzContentChecksumMismatch":

@@ -3,6 +3,7 @@ package s3fs
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"os"
 	"slices"
@@ -30,7 +31,14 @@ const (
 	optSSECKeyFile     = "sse_c_key_file"    // file with the customer's key: 32 bytes, or their base64
 	optSSECKeyEnv      = "sse_c_key_env"     // name of the environment variable with its base64
 
-	optAbortAfter = "abort_uploads_after" // the age at which unfinished uploads are aborted; 0: never
+	optAbortAfter = "abort_uploads_after" // the age at which anybody's unfinished uploads are aborted; 0: never
+
+	// Headers of the objects that are written; see parsePolicy.
+	optSSE          = "sse"
+	optSSEKMSKey    = "sse_kms_key"
+	optStorageClass = "storage_class"
+	optACL          = "acl"
+	optTags         = "tags"
 )
 
 const (
@@ -38,8 +46,8 @@ const (
 	defaultConnections = 128
 	maxConnections     = 1 << 16
 	defaultRegion      = "us-east-1"
-	// With a sweep in each hour, no upload gets a day old, even if one sweep fails.
-	defaultAbortAfter = 22 * time.Hour
+	// Our own uploads may be idle for long: that of a log, or of a file that is kept for recovery.
+	defaultAbortAfter = 7 * 24 * time.Hour
 )
 
 // settings are the parsed URI and options.
@@ -59,6 +67,8 @@ type settings struct {
 	sseCKeyFile     string
 	sseCKeyEnv      string
 	abortAfter      time.Duration
+	abortAll        bool
+	policy          http.Header
 }
 
 func parse(cfg ufs.Config) (settings, error) {
@@ -80,7 +90,8 @@ func parse(cfg ufs.Config) (settings, error) {
 	}
 	err := ufs.CheckOptions(cfg, optEndpoint, optRegion, optPathStyle, optAnonymous, optProfile,
 		optCredentialsFile, optAccessKeyEnv, optSecretKeyEnv, optSessionTokenEnv, optConnections,
-		optRequesterPays, optSSECKeyFile, optSSECKeyEnv, optAbortAfter, ufs.OptionAttributes)
+		optRequesterPays, optSSECKeyFile, optSSECKeyEnv, optAbortAfter, ufs.OptionAttributes,
+		optSSE, optSSEKMSKey, optStorageClass, optACL, optTags)
 	if err != nil {
 		return s, err
 	}
@@ -130,7 +141,7 @@ func (s *settings) setOptions(options map[string]string) error {
 	return s.checkCredentialOptions()
 }
 
-func (s *settings) setWriteOptions(options map[string]string) error {
+func (s *settings) setWriteOptions(options map[string]string) (err error) {
 	if v := options[ufs.OptionAttributes]; v != "" && v != ufs.AttributesIgnore && v != ufs.AttributesStrict {
 		return fmt.Errorf("option %s: want %s or %s, not %q", ufs.OptionAttributes, ufs.AttributesIgnore, ufs.AttributesStrict, v)
 	}
@@ -139,9 +150,10 @@ func (s *settings) setWriteOptions(options map[string]string) error {
 		if err != nil || age < 0 {
 			return fmt.Errorf("option %s: want a duration such as 72h, or 0 for never, not %q", optAbortAfter, v)
 		}
-		s.abortAfter = age
+		s.abortAfter, s.abortAll = age, true
 	}
-	return nil
+	s.policy, err = parsePolicy(options)
+	return err
 }
 
 // parseBool sets to where the option is given.
@@ -229,4 +241,11 @@ func wantsPathStyle(endpoint string) bool {
 		// Clouds that refuse a bucket in the path: Alibaba's, Tencent's, Volcengine's and NetEase's.
 		".aliyuncs.com", ".myqcloud.com", ".tencentcos.cn", ".volces.com", ".ivolces.com", ".126.net",
 	}, func(cloud string) bool { return strings.HasSuffix(host, cloud) })
+}
+
+// wantsEqualParts reports whether an endpoint is Cloudflare's R2, which refuses an upload
+// whose parts differ in size. A probe would have to send 11 MiB to find that out.
+func wantsEqualParts(endpoint string) bool {
+	u, err := url.Parse(endpoint)
+	return err == nil && strings.HasSuffix(strings.ToLower(u.Hostname()), ".r2.cloudflarestorage.com")
 }

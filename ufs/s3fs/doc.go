@@ -31,6 +31,11 @@
 // is (stat.go), and a recursive list that is refused as a whole goes from
 // directory to directory and leaves out those that are refused (list.go).
 //
+// MinIO lists common prefixes whose objects are all deleted if the bucket has versions.
+// There they are checked (versioned.go). MinIO also loses keys of some resumed lists
+// (vendor.go), and SeaweedFS lists in another order (treeorder.go). Any other list that is
+// out of order fails wherever the order matters (order.go).
+//
 // Who asks: the SDK's own chain (AWS_* variables, files, metadata service), or
 // the options profile, credentials_file, access_key_env with secret_key_env (and
 // session_token_env), or anonymous. Files of keys are rotated under an open store:
@@ -62,11 +67,18 @@
 // Writes have attempts of their own (attempts.go): after one that may have had its
 // effect, a HEAD looks for the draft's ID in the object's metadata. Before the first
 // request of each kind, a probe finds out what the server does with conditions and
-// checksums (probe.go). Bodies are not signed, but have a CRC32C (payload.go).
+// checksums (probe.go, trial.go). Bodies are not signed, but have a CRC32C (payload.go).
+// A new version takes over properties of the one before it (properties.go).
 //
 // Invariants:
 //   - Every change of a file carries a condition that the server was seen to honor, or
-//     follows a HEAD that found the version it is meant for.
+//     follows a HEAD that found the version it is meant for. RemoveFiles and Unlink send
+//     their conditions without knowing that they are honored.
+//   - A directory outlasts the removal of its entries through one store, however many
+//     run at once: it gets a marker before the last one goes (keepdir.go).
+//   - A change has succeeded if its answer has a result, or a HEAD shows it; never by a
+//     status alone.
+//   - Uploads of other programs are aborted only if the option abort_uploads_after says so.
 //   - A request has at most two chunks of its body in memory.
 //   - Opening asks nothing of the network; Close leaves no connection behind.
 //   - Every answer is checked against what was asked, also where a condition

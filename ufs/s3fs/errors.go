@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -29,7 +31,7 @@ func (s *Store) fail(ctx context.Context, op, path string, err error) error {
 		return errs.Wrap(own, op, s.name(path))
 	}
 	response, ok := errors.AsType[*awshttp.ResponseError](err)
-	if !ok || response.HTTPStatusCode() == 0 || errors.Is(err, errStalled) {
+	if !ok || response.HTTPStatusCode() == 0 || errors.Is(err, errStalled) || isCutOff(response) {
 		return s.failWithout(op, path, err)
 	}
 	status := response.HTTPStatusCode()
@@ -56,6 +58,13 @@ func (s *Store) fail(ctx context.Context, op, path string, err error) error {
 		e = e.WithHint(hint)
 	}
 	return e
+}
+
+// isCutOff reports whether an answer whose status tells little broke off before its code. That of
+// a TLS server to plain HTTP is of HTTP/1.0, and may end with a reset.
+func isCutOff(response *awshttp.ResponseError) bool {
+	_, broken := errors.AsType[*net.OpError](response)
+	return response.HTTPStatusCode() == http.StatusBadRequest && response.Response.ProtoAtLeast(1, 1) && (broken || errors.Is(response, io.ErrUnexpectedEOF))
 }
 
 // classify returns the kind of an answer that is an error, and a hint.
@@ -104,6 +113,8 @@ func (s *Store) failWithout(op, path string, err error) error {
 	hint := tlsHint(err)
 	switch {
 	case hint != "":
+	case errors.Is(err, errNoResult):
+		hint = "is the server well, and does a proxy in front of it cut long answers off?"
 	case timedOut(err), errors.Is(err, errStalled):
 		hint = "the endpoint takes connections and does not answer: is it an S3 server, and is it well?"
 	default:

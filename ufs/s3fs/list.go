@@ -27,6 +27,10 @@ func (s *Store) List(ctx context.Context, dir string, opts ufs.ListOptions) iter
 // errStop says that the consumer of a listing has seen enough.
 var errStop = errors.New("stop")
 
+// errVendor says that the first page of a listing came from a server that has to be asked
+// in another way.
+var errVendor = errors.New("begin again")
+
 // errNoPath says why a key is in no list.
 var errNoPath = errors.New(`a key with an empty component, ".", ".." or a NUL is no path`)
 
@@ -40,9 +44,11 @@ type listing struct {
 	opts  ufs.ListOptions
 	yield func(ufs.Info, error) bool
 
-	seen  bool   // there was any key below dir
-	given int    // entries that were yielded
-	last  string // the last key, to see that the order holds
+	vendor   vendor
+	seen     bool   // there was any key below dir
+	withMark bool   // see skipsMark
+	given    int    // entries that were yielded
+	last     string // the last key, to see that the order holds
 	// files are the keys of files seen that the last key begins with, the
 	// shortest first: a directory that comes next may have the name of one.
 	files []string
@@ -52,8 +58,20 @@ func (l *listing) run(ctx context.Context) error {
 	if err := l.store.checkPath("list", l.dir); err != nil {
 		return err
 	}
-	if err := l.walk(ctx, l.dir); err != nil {
+	l.vendor = vendor(l.store.vendor.Load())
+	err := l.walk(ctx, l.dir)
+	if errors.Is(err, errVendor) {
+		err = l.walk(ctx, l.dir)
+	}
+	if err != nil {
 		return err
+	}
+	// The marker tells that an empty directory exists.
+	if !l.seen && l.skipsMark() {
+		l.withMark = true
+		if err := l.walk(ctx, l.dir); err != nil {
+			return err
+		}
 	}
 	return l.checkExists(ctx)
 }
@@ -66,8 +84,13 @@ func (l *listing) walk(ctx context.Context, dir string) error {
 		_, err := l.keys(ctx, dir, "/")
 		return err
 	}
-	begun, err := l.keys(ctx, dir, "")
-	if !begun && errors.Is(err, errs.Permission) {
+	var begun bool
+	var err error
+	flat := l.vendor != seaweedFS && l.resumesFlat(ctx, dir)
+	if flat {
+		begun, err = l.keys(ctx, dir, "")
+	}
+	if !flat || !begun && errors.Is(err, errs.Permission) {
 		begun, err = l.keys(ctx, dir, "/")
 	}
 	if !begun && errors.Is(err, errs.Permission) && dir != l.dir {
@@ -91,7 +114,13 @@ func (l *listing) keys(ctx context.Context, dir, delimiter string) (begun bool, 
 	if after := l.start(dir, delimiter); after != "" {
 		in.StartAfter = &after
 	}
-	pages := &pages{store: s, in: *in, more: true}
+	pages := &pages{store: s, more: true}
+	if l.vendor == seaweedFS {
+		if pages.tree, err = s.inTreeOrder(ctx, in, s.dirKey(dir), s.key(l.opts.After)); err != nil {
+			return false, s.fail(ctx, "list", dir, err)
+		}
+	}
+	pages.in = *in
 	defer pages.begin(ctx)()
 	for {
 		p, err := pages.next()
@@ -100,6 +129,9 @@ func (l *listing) keys(ctx context.Context, dir, delimiter string) (begun bool, 
 		}
 		if p == nil {
 			return true, nil
+		}
+		if !l.seen && l.learnVendor(p) {
+			return true, errVendor
 		}
 		begun = true
 		if err := l.page(ctx, pages, p); err != nil {
@@ -119,7 +151,7 @@ func (l *listing) start(dir, delimiter string) string {
 	rest, within := strings.CutPrefix(after, begin)
 	name, deeper, isDir := strings.Cut(rest, "/")
 	switch {
-	case l.opts.After == "" && l.opts.Prefix == "" && l.skipsMark():
+	case dir == l.dir && l.skipsMark():
 		return begin
 	case l.opts.After == "" || after < begin:
 		return ""
@@ -134,7 +166,10 @@ func (l *listing) start(dir, delimiter string) string {
 
 // skipsMark reports whether the list begins behind the mark of the directory itself,
 // which would take a place on a page that is to bring just as many entries.
-func (l *listing) skipsMark() bool { return l.opts.Want > 0 && (l.opts.Ordered || l.opts.Recursive) }
+func (l *listing) skipsMark() bool {
+	o := &l.opts
+	return o.Want > 0 && (o.Ordered || o.Recursive) && o.After == "" && o.Prefix == "" && !l.withMark && l.vendor != seaweedFS && l.store.dirKey(l.dir) != ""
+}
 
 // checkExists tells an empty directory from none and from a file.
 func (l *listing) checkExists(ctx context.Context) error {
@@ -142,7 +177,7 @@ func (l *listing) checkExists(ctx context.Context) error {
 	if l.seen || l.dir == "" {
 		return nil
 	}
-	if l.opts.After != "" || l.opts.Prefix != "" || l.skipsMark() { // there may be keys that were not asked for
+	if l.opts.After != "" || l.opts.Prefix != "" { // there may be keys that were not asked for
 		if ok, err := s.dirExists(ctx, "list", l.dir); ok || err != nil {
 			return err
 		}
@@ -163,6 +198,9 @@ func (l *listing) checkExists(ctx context.Context) error {
 
 // page passes over a page's objects and common prefixes, merged in byte order.
 func (l *listing) page(ctx context.Context, pages *pages, p *page) error {
+	if l.inOrder() && !p.sorted(strings.Compare) { // a consumer that takes a part of the page would not find out
+		return l.unordered()
+	}
 	for n := 0; len(p.objects) > 0 || len(p.prefixes) > 0; n++ {
 		// A consumer that came back for a second entry goes on, to as many as it wants.
 		if n == 1 && (l.opts.Want == 0 || l.given+len(p.objects)+len(p.prefixes) < l.opts.Want) {
@@ -193,15 +231,19 @@ func (l *listing) place(key string) (path, rest string, err error) {
 		return "", "", l.broken(errs.Unavailable, "the server lists the key %q, which is not below it", key)
 	}
 	l.seen = true
-	inOrder := l.opts.Recursive || l.opts.Ordered || l.opts.After != ""
-	if inOrder && key <= l.last && l.last != "" {
-		return "", "", l.broken(errs.Unsupported, "the server does not list keys in byte order")
+	if l.inOrder() && key <= l.last && l.last != "" {
+		return "", "", l.unordered()
 	}
 	if !l.opts.Recursive && strings.Contains(strings.TrimSuffix(rest, "/"), "/") {
 		return "", "", l.broken(errs.Unsupported, "the server ignores the delimiter of a listing")
 	}
 	return key[len(s.prefix):], rest, nil
 }
+
+// inOrder reports whether the consumer relies on the order.
+func (l *listing) inOrder() bool { return l.opts.Recursive || l.opts.Ordered || l.opts.After != "" }
+
+func (l *listing) unordered() error { return errs.Wrap(unordered(), "list", l.store.name(l.dir)) }
 
 func (l *listing) broken(kind errs.Kind, format string, args ...any) error {
 	return errs.E(kind, "list", l.store.name(l.dir), fmt.Errorf(format, args...))

@@ -1,6 +1,7 @@
 package s3fs
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -35,14 +36,37 @@ func (s *Store) mkdir(ctx context.Context, path string) error {
 }
 
 // putMark marks a directory. It is errs.Exists if somebody else was first.
-func (s *Store) putMark(ctx context.Context, dir string) error {
+func (s *Store) putMark(ctx context.Context, dir string) error { return s.sendMark(ctx, dir, true) }
+
+// ensureMark marks a directory that has entries. To SeaweedFS these alone make the name taken.
+func (s *Store) ensureMark(ctx context.Context, dir string) error {
+	if err := s.putMark(ctx, dir); !errors.Is(err, errs.Exists) {
+		return err
+	}
+	if mark, _, err := s.peek(ctx, dir); mark != nil || err != nil {
+		return err
+	}
+	return s.sendMark(ctx, dir, false)
+}
+
+func (s *Store) sendMark(ctx context.Context, dir string, exclusive bool) error {
 	can, err := s.puts.get(ctx)
+	if err := cmp.Or(err, can.vendor.takes(dir)); err != nil {
+		return err
+	}
+	if !exclusive {
+		can.absent = refused
+	}
+	id := rand.Text()
+	headers, err := s.properties(ufs.Draft{ID: id}, nil)
 	if err != nil {
 		return err
 	}
-	id := rand.Text()
 	err = s.repeat(ctx, func() error {
-		_, err := s.putObject(ctx, dir+"/", content{checksum: can.checksum}, map[string][]string{draftHeader: {id}}, can.absent.condition("", ufs.Absent))
+		w, err := s.putObject(ctx, dir+"/", content{checksum: can.checksum}, headers, can.absent.condition("", ufs.Absent))
+		if err == nil && w.etag == "" {
+			return errNoResult
+		}
 		return err
 	}, func() (bool, error) {
 		_, headers, err := s.describe(ctx, dir+"/")
@@ -57,26 +81,8 @@ func (s *Store) putMark(ctx context.Context, dir string) error {
 	return err
 }
 
-// keepDir marks a directory that would vanish with the given number of entries, 0 or 1,
-// and reports whether there is no need to look at it again.
-func (s *Store) keepDir(ctx context.Context, dir string, leaving int) (bool, error) {
-	mark, entries, err := s.peek(ctx, dir)
-	if err != nil || mark != nil {
-		return true, err
-	}
-	if entries != leaving {
-		return entries == 0, nil // one that is gone already is not brought back
-	}
-	// Neither a full bucket nor the lack of the right to PUT keeps a file from being removed.
-	err = s.putMark(ctx, dir)
-	if errors.Is(err, errs.Exists) || errors.Is(err, errs.NoSpace) || errors.Is(err, errs.Permission) {
-		return true, nil
-	}
-	return true, err
-}
-
-// peek returns the mark of a directory, nil without one, and how many entries are among
-// its first two keys.
+// peek returns the mark of a directory, nil without one, and how many entries are on
+// the first page that has any.
 func (s *Store) peek(ctx context.Context, dir string) (mark *object, entries int, err error) {
 	in := s.listInput(s.dirKey(dir), "/", 2)
 	for {
@@ -88,9 +94,9 @@ func (s *Store) peek(ctx context.Context, dir string) (mark *object, entries int
 			mark, p.objects = &p.objects[0], p.objects[1:]
 		}
 		// A page of a bucket with many delete markers may be empty and not the last.
-		if entries = len(p.objects) + len(p.prefixes); entries > 0 || !p.more || p.token == "" {
+		if entries = len(p.objects) + len(p.prefixes); entries > 0 || !p.continues(in) {
 			return mark, entries, nil
 		}
-		in.ContinuationToken = &p.token
+		in.MaxKeys = &s.pageSize
 	}
 }

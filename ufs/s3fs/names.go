@@ -18,7 +18,7 @@ import (
 // for.
 const maxVanished = 3
 
-// listNames asks for a page and makes names of its texts.
+// listNames asks for a page and makes names of its texts. Its common prefixes have objects.
 func (s *Store) listNames(ctx context.Context, in *s3.ListObjectsV2Input) (*page, error) {
 	p, err := s.listPage(ctx, in)
 	if err != nil {
@@ -39,7 +39,10 @@ func (s *Store) listNames(ctx context.Context, in *s3.ListObjectsV2Input) (*page
 		store: s, known: &s.dirNotation, texts: p.dirs, promised: promised,
 		fits: func(name string) bool { return strings.HasPrefix(name, *in.Prefix) && strings.HasSuffix(name, "/") }, look: s.lookForDir,
 	}
-	return p, dirs.read(ctx)
+	if err := dirs.read(ctx); err != nil || in.Delimiter == nil {
+		return p, err
+	}
+	return p, s.dropDeleted(ctx, *in.Prefix, p)
 }
 
 // nameReader makes names of the keys, or of the common prefixes, of a page.

@@ -24,6 +24,7 @@ type page struct {
 	more     bool
 	token    string    // of the next page
 	now      time.Time // when the server answered
+	vendor   vendor
 }
 
 // object is one object of a page.
@@ -73,7 +74,17 @@ func (s *Store) listPage(ctx context.Context, in *s3.ListObjectsV2Input) (*page,
 		p = pageOf(out)
 	}
 	p.now = s.serverTime(out.ResultMetadata)
+	p.vendor = vendorOfAnswer(out.ResultMetadata)
 	return p, nil
+}
+
+// continues reports whether a page follows p, and makes in, which asked for p, ask for that.
+func (p *page) continues(in *s3.ListObjectsV2Input) bool {
+	if !p.more || p.token == "" || p.token == aws.ToString(in.ContinuationToken) {
+		return false
+	}
+	in.ContinuationToken = &p.token
+	return true
 }
 
 // pageOf returns what the SDK read.

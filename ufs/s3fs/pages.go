@@ -15,6 +15,7 @@ import (
 type pages struct {
 	store   *Store
 	in      s3.ListObjectsV2Input
+	tree    *treeOrder             // nil: the server lists in byte order
 	more    bool                   // there is a page behind those that came
 	ahead   *page                  // came, and is the next; nil: none
 	fetch   func() <-chan pageDone // starts the request of in
@@ -73,6 +74,9 @@ func (p *pages) peek() (*page, error) {
 	p.pending = nil
 	if done.err != nil {
 		return nil, done.err
+	}
+	if p.tree != nil {
+		p.tree.sort(done.page)
 	}
 	if p.more = done.page.more; p.more {
 		token := done.page.token

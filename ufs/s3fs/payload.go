@@ -22,8 +22,10 @@ const (
 	chunkSize = 256 << 10
 	frameSize = chunkSize + 128 // with room for the chunk's head and the trailer
 
-	checksumHeader = "x-amz-checksum-crc32c"
-	lineEnd        = "\r\n"
+	checksumHeader  = "x-amz-checksum-crc32c"
+	encodingHeader  = "Content-Encoding"
+	chunkedEncoding = "aws-chunked"
+	lineEnd         = "\r\n"
 )
 
 // checksum says where the CRC32C of a body is sent. It does more than find damage: some
@@ -31,18 +33,26 @@ const (
 type checksum uint8
 
 const (
-	leading   checksum = iota // in a header, for which the body is read twice
-	trailing                  // behind the body
-	unchecked                 // nowhere
+	leading     checksum = iota // in a header, for which the body is read twice
+	trailing                    // behind the body
+	unannounced                 // the same, without Content-Encoding, which some servers would keep with the object
+	unchecked                   // nowhere
 )
 
 // lesser returns what to try when a server does not understand c.
 func (c checksum) lesser() checksum {
-	if c == trailing {
+	switch c {
+	case trailing:
+		return unannounced
+	case unannounced:
 		return leading
+	default:
+		return unchecked
 	}
-	return unchecked
 }
+
+// framed reports whether the body is sent as "aws-chunked".
+func (c checksum) framed() bool { return c == trailing || c == unannounced }
 
 // frames lends buffers for one chunk.
 type frames struct{ pool sync.Pool }
@@ -93,10 +103,12 @@ func (p *payload) describe(ctx context.Context, h http.Header) (length int64, ha
 		}
 		h.Set(checksumHeader, sumText(r.sum))
 	}
-	if p.checksum != trailing {
+	if !p.checksum.framed() {
 		return p.size, "UNSIGNED-PAYLOAD", err
 	}
-	// Content-Encoding does not say "aws-chunked", which some servers would keep with the object.
+	if p.checksum == trailing {
+		h.Set(encodingHeader, chunkedEncoding)
+	}
 	h.Set("X-Amz-Trailer", checksumHeader)
 	h.Set("X-Amz-Decoded-Content-Length", strconv.FormatInt(p.size, 10))
 	length = p.size + p.size/chunkSize*int64(len(chunkHead(chunkSize)+lineEnd)) + int64(len(trailer(0)))
@@ -155,7 +167,7 @@ func (r *payloadReader) Read(p []byte) (int, error) {
 // frame puts the next chunk into buf and returns it, or sets r.err.
 func (r *payloadReader) frame(buf []byte) []byte {
 	n, head := min(chunkSize, r.size-r.offset), 0
-	if r.checksum == trailing {
+	if r.checksum.framed() {
 		head = copy(buf, chunkHead(n))
 	}
 	buf = buf[:head+int(n)]
@@ -165,7 +177,7 @@ func (r *payloadReader) frame(buf []byte) []byte {
 	}
 	r.offset += n
 	r.sum = crc32.Update(r.sum, crc32.MakeTable(crc32.Castagnoli), buf[head:])
-	if r.checksum != trailing {
+	if !r.checksum.framed() {
 		return buf
 	}
 	buf = append(buf, lineEnd...)

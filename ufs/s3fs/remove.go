@@ -20,26 +20,30 @@ func (s *Store) Remove(ctx context.Context, what ufs.Info, prune bool) error {
 	return errs.Wrap(err, "remove", s.name(what.Path))
 }
 
-func (s *Store) remove(ctx context.Context, what ufs.Info, prune bool) (err error) {
+func (s *Store) remove(ctx context.Context, what ufs.Info, prune bool) error {
 	dir, _ := ufs.Split(what.Path)
-	stays := prune || dir == ""
-	if !stays {
-		if stays, err = s.keepDir(ctx, dir, 1); err != nil {
-			return err
+	return s.removing(ctx, dir, []string{what.Path}, prune, func() error {
+		if what.Type != ufs.Dir {
+			return s.removeFile(ctx, what, true)
 		}
-	}
-	if what.Type == ufs.Dir {
-		err = s.removeDir(ctx, what.Path)
-	} else {
-		err = s.removeFile(ctx, what)
-	}
-	if err == nil && !stays { // the other entries may have been removed at the same time
-		_, err = s.keepDir(ctx, dir, 0)
-	}
-	return err
+		defer s.kept.forget(what.Path)
+		return s.removeDir(ctx, what.Path)
+	})
 }
 
-func (s *Store) removeFile(ctx context.Context, what ufs.Info) error {
+// Unlink implements ufs.BatchRemover.
+func (s *Store) Unlink(ctx context.Context, file ufs.Info, prune bool) error {
+	dir, _ := ufs.Split(file.Path)
+	err := ufs.CheckChange(s.writable, file.Path)
+	if err == nil {
+		err = s.removing(ctx, dir, []string{file.Path}, prune, func() error { return s.removeFile(ctx, file, false) })
+	}
+	return errs.Wrap(err, "remove", s.name(file.Path))
+}
+
+// removeFile removes a version. Where the server ignores conditions, only exact has it compared
+// before the first attempt. A later attempt must not take a file that was made since.
+func (s *Store) removeFile(ctx context.Context, what ufs.Info, exact bool) error {
 	if what.Tag == ufs.Absent {
 		return errs.E(errs.Invalid, "", "", errors.New("the version of the file is not named"))
 	}
@@ -48,11 +52,13 @@ func (s *Store) removeFile(ctx context.Context, what ufs.Info) error {
 		return err
 	}
 	return s.repeat(ctx, func() error {
-		conditions, err := s.require(ctx, can.match, "", what.Path, what.Tag)
-		if err != nil {
-			return err
+		if exact {
+			if _, err := s.require(ctx, can.match, "", what.Path, what.Tag); err != nil {
+				return err
+			}
 		}
-		return s.deleteObject(ctx, what.Path, conditions)
+		exact = true
+		return s.deleteObject(ctx, what.Path, can.match.condition("", what.Tag))
 	}, func() (bool, error) {
 		_, _, err := s.Current(ctx, what.Path)
 		if isNoFile(err) {
@@ -113,10 +119,9 @@ func (s *Store) removeHiddenMarks(ctx context.Context, dir string) error {
 				return err
 			}
 		}
-		if !p.more || p.token == "" {
+		if !p.continues(in) {
 			return nil
 		}
-		in.ContinuationToken = &p.token
 	}
 }
 

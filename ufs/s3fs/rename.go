@@ -3,7 +3,6 @@ package s3fs
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -26,14 +25,14 @@ func (s *Store) rename(ctx context.Context, from ufs.Info, to ufs.Draft, over st
 		return ufs.Info{}, err
 	}
 	if from.Type == ufs.Dir {
-		return ufs.Info{}, errs.E(errs.CrossStore, "", "", errors.New("S3 cannot rename a directory")).WithHint("millrace mv moves its files one by one")
+		return s.renameDir(ctx, from, to.Path, over)
 	}
 	if from.Path == to.Path {
 		found, _, err := s.Current(ctx, from.Path)
 		return found, cmp.Or(err, ufs.CheckVersion(found.Tag, from.Tag), ufs.CheckVersion(found.Tag, over))
 	}
 	info, err := s.copyFile(ctx, from, to, over)
-	if errors.Is(err, errs.Stale) || errors.Is(err, errs.NotFound) {
+	if isConflict(err) {
 		if found, ours, _ := s.madeBy(ctx, to, from.Size); ours {
 			info, err = found, nil
 		}
@@ -44,7 +43,7 @@ func (s *Store) rename(ctx context.Context, from ufs.Info, to ufs.Draft, over st
 	dir, _ := ufs.Split(from.Path)
 	// What somebody has put at the old name since the copy is a new file, and stays.
 	err = s.remove(ctx, from, strings.HasPrefix(to.Path, dir+"/"))
-	if err != nil && !errors.Is(err, errs.Stale) && !errors.Is(err, errs.NotFound) {
+	if err != nil && !isConflict(err) {
 		return ufs.Info{}, fmt.Errorf("the file was copied, but may still have its old name too: %w", err)
 	}
 	return info, nil
@@ -56,17 +55,26 @@ func (s *Store) copyFile(ctx context.Context, from ufs.Info, to ufs.Draft, over 
 	if err := cmp.Or(err, ufs.CheckVersion(found.Tag, from.Tag)); err != nil {
 		return ufs.Info{}, err
 	}
-	headers, err := objectHeaders(to, inherited)
+	can, byParts, err := s.wayToCopy(ctx, found.Size)
 	if err != nil {
 		return ufs.Info{}, err
 	}
-	can, byParts, err := s.wayToCopy(ctx)
+	if inherited, err = s.inherit(ctx, from.Path, inherited, true, can); err != nil {
+		return ufs.Info{}, err
+	}
+	if inherited.Get(typeHeader) == typeByName(from.Path) && typeByName(to.Path) != "" {
+		inherited.Del(typeHeader) // it came from the name, and goes with it
+	}
+	headers, err := s.properties(to, inherited)
+	if headers.Get(tagsHeader) != "" && !byParts {
+		headers.Set(tagsHeader+"-Directive", "REPLACE")
+	}
 	switch {
 	case err != nil:
 		return ufs.Info{}, err
 	case byParts && found.Size == 0:
 		return s.put(ctx, to, over, headers, nil, 0)
-	case byParts || found.Size > s.wholeLimit:
+	case byParts:
 		source := ufs.Object{Path: found.Path, Tag: found.Tag, Length: found.Size}
 		return s.inParts(ctx, to, over, headers, found.Size, func(ctx context.Context, u ufs.Upload, number int, e block.Extent) (string, error) {
 			return s.copyPart(ctx, u, number, source, e)
@@ -81,12 +89,14 @@ func (s *Store) copyFile(ctx context.Context, from ufs.Info, to ufs.Draft, over 
 	})
 }
 
-// wayToCopy returns what the server does about copies, and whether an upload of copied
-// parts is safer: many servers honor conditions on its completion but not on a copy.
-func (s *Store) wayToCopy(ctx context.Context) (can abilities, byParts bool, err error) {
-	if can, err = s.copies.get(ctx); err != nil || can.guardsCopies() {
+// wayToCopy returns what the server does about copies, and whether an upload of copied parts
+// is needed or safer: many servers honor conditions on its completion but not on a copy.
+// Those that copy no parts copy objects of any size.
+func (s *Store) wayToCopy(ctx context.Context, size int64) (can abilities, byParts bool, err error) {
+	large := size > s.wholeLimit
+	if can, err = s.copies.get(ctx); err != nil || can.guardsCopies() && !large {
 		return can, false, err
 	}
 	uploads, err := s.uploads.get(ctx)
-	return can, uploads.guardsCopies(), err
+	return can, uploads.guardsPartCopies() || large && !uploads.noPartCopy, err
 }

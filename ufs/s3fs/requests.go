@@ -1,23 +1,22 @@
 package s3fs
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/aws/smithy-go/encoding/httpbinding"
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
-	"golang.org/x/net/http/httpguts"
 
 	"millrace/block"
 	"millrace/internal/errs"
@@ -27,45 +26,17 @@ import (
 // This file has single attempts of the requests that change a bucket. Their errors are
 // those of the SDK.
 
-const (
-	draftHeader      = "X-Amz-Meta-Millrace-Draft"
-	copySourceHeader = "X-Amz-Copy-Source"
-)
+const copySourceHeader = "X-Amz-Copy-Source"
 
-// written is what an answer says of the object or part that the request made.
+// errNoResult is an answer of success that does not say what was made. Servers begin
+// such an answer before they have done the work, and front ends make it up.
+var errNoResult = errors.New("the server's answer has no result")
+
+// written is what an answer says of the object that the request made. Without an etag it
+// is no proof that there is one.
 type written struct {
 	etag string
 	at   time.Time
-}
-
-// isKept reports whether a header, in its canonical form, is a property of an object.
-func isKept(name string) bool {
-	switch name {
-	case "Content-Type", "Content-Encoding", "Content-Language", "Content-Disposition", "Cache-Control", "Expires",
-		"X-Amz-Storage-Class", "X-Amz-Website-Redirect-Location", "X-Amz-Tagging",
-		"X-Amz-Server-Side-Encryption", "X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id":
-		return true
-	default:
-		return strings.HasPrefix(name, "X-Amz-Meta-")
-	}
-}
-
-// objectHeaders returns the headers of the object that d makes, on top of those that
-// it inherits.
-func objectHeaders(d ufs.Draft, inherited http.Header) (http.Header, error) {
-	h := make(http.Header)
-	maps.Copy(h, inherited)
-	for name, value := range d.Headers {
-		if !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
-			return nil, errs.E(errs.Invalid, "", "", fmt.Errorf("the header %q has characters that HTTP does not allow", name))
-		}
-		h.Set(name, value)
-	}
-	maps.DeleteFunc(h, func(name string, _ []string) bool { return !isKept(name) || name == draftHeader })
-	if d.ID != "" {
-		h.Set(draftHeader, d.ID)
-	}
-	return h, nil
 }
 
 // encryption returns the headers with the customer's key, each beginning with prefix.
@@ -113,13 +84,16 @@ type content struct {
 }
 
 func (s *Store) payload(c content) *payload {
-	if c.size == 0 && c.checksum == trailing {
+	if c.size == 0 && c.checksum.framed() {
 		c.checksum = leading
 	}
 	return &payload{body: c.body, size: c.size, checksum: c.checksum, frames: &s.sender.frames}
 }
 
 func (s *Store) putObject(ctx context.Context, path string, c content, headers, conditions http.Header) (written, error) {
+	if c.checksum == trailing && headers.Get(encodingHeader) != "" {
+		c.checksum = leading // servers differ in what they keep of two encodings
+	}
 	p := s.payload(c)
 	in := &s3.PutObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(path)), RequestPayer: s.payer, ContentLength: &c.size}
 	out, err := s.client.PutObject(ctx, in, single(p, headers, conditions, s.encryption("X-Amz")))
@@ -131,8 +105,18 @@ func (s *Store) putObject(ctx context.Context, path string, c content, headers, 
 
 func (s *Store) deleteObject(ctx context.Context, path string, conditions http.Header) error {
 	in := &s3.DeleteObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(path)), RequestPayer: s.payer}
-	_, err := s.client.DeleteObject(ctx, in, single(nil, conditions))
-	return err
+	out, err := s.client.DeleteObject(ctx, in, single(nil, conditions))
+	if err != nil {
+		return err
+	}
+	if raw, ok := awsmiddleware.GetRawResponse(out.ResultMetadata).(*smithyhttp.Response); ok && raw.StatusCode == http.StatusNoContent {
+		return nil
+	}
+	// Any other status of success may be a front end's.
+	if _, err = s.statObject(ctx, path); isNoFile(err) || errors.Is(err, errs.Permission) {
+		return nil
+	}
+	return cmp.Or(err, errNoResult)
 }
 
 func (s *Store) copySource(path string) *string {
@@ -159,7 +143,15 @@ func (s *Store) uploadPart(ctx context.Context, u ufs.Upload, number int, c cont
 	if err := p.end(err); err != nil {
 		return "", err
 	}
-	return aws.ToString(out.ETag), nil
+	return result(out.ETag)
+}
+
+// result returns what an answer must have.
+func result(text *string) (string, error) {
+	if aws.ToString(text) == "" {
+		return "", errNoResult
+	}
+	return *text, nil
 }
 
 func (s *Store) uploadPartCopy(ctx context.Context, u ufs.Upload, number int, from ufs.Object, e block.Extent, conditions http.Header) (string, error) {
@@ -174,10 +166,10 @@ func (s *Store) uploadPartCopy(ctx context.Context, u ufs.Upload, number int, fr
 	if err != nil {
 		return "", err
 	}
-	if out.CopyPartResult == nil || out.CopyPartResult.ETag == nil {
-		return "", errs.E(errs.Unsupported, "", "", errors.New("the server does not copy parts"))
+	if out.CopyPartResult == nil {
+		return "", errNoResult
 	}
-	return *out.CopyPartResult.ETag, nil
+	return result(out.CopyPartResult.ETag)
 }
 
 func (s *Store) completeUpload(ctx context.Context, u ufs.Upload, receipts []string, size int64, conditions http.Header) (written, error) {

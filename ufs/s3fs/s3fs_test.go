@@ -9,14 +9,28 @@ import (
 	"go.uber.org/goleak"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/ufs"
 	"millrace/ufs/ufstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestConformance(t *testing.T) {
-	server := testenv.StartS3(t)
+// onEachServer runs a test against each real server. SeaweedFS is left to the full suite.
+func onEachServer(t *testing.T, test func(t *testing.T, kind string, server *testenv.S3)) {
+	t.Helper()
+	t.Run("versitygw", func(t *testing.T) { test(t, "versitygw", testenv.StartS3(t)) })
+	t.Run("MinIO", func(t *testing.T) { test(t, "MinIO", testenv.StartMinIO(t)) })
+	t.Run("SeaweedFS", func(t *testing.T) {
+		testmode.Long(t)
+		test(t, "SeaweedFS", testenv.StartSeaweedFS(t))
+	})
+}
+
+func TestConformance(t *testing.T) { onEachServer(t, testConformance) }
+
+func testConformance(t *testing.T, kind string, server *testenv.S3) {
+	t.Helper()
 	options := server.Options(t)
 	for _, tc := range []struct {
 		name, prefix string
@@ -36,7 +50,7 @@ func TestConformance(t *testing.T) {
 					b.Put(t, tc.prefix+"-/x", []byte("beside"))
 					b.Put(t, "zzz", []byte("beside"))
 				}
-				return ufstest.Fixture{
+				return of(kind, ufstest.Fixture{
 					PageSize: int(tc.pageSize),
 					OpenWith: func(t testing.TB, more map[string]string) ufs.Store {
 						t.Helper()
@@ -67,7 +81,7 @@ func TestConformance(t *testing.T) {
 					},
 					Delete: func(t testing.TB, path string) { t.Helper(); b.Delete(t, key(path)) },
 					Mkdir:  func(t testing.TB, path string) { t.Helper(); b.Put(t, key(path)+"/", nil) },
-				}
+				})
 			})
 		})
 	}

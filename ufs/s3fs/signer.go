@@ -12,7 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
-// signer signs the host and S3's own headers, which is what the protocol asks
+// signer signs the host, the content's type and MD5, and S3's own headers, which is what the protocol asks
 // for, and no other: front ends and caches on the way rewrite Accept-Encoding,
 // Range or conditions, and a signature over them would not hold. What they make
 // of a request is seen in the answer, which is checked.
@@ -32,7 +32,7 @@ func (s signer) SignHTTP(
 	all := r.Header
 	r.Header = make(http.Header, len(all))
 	for name, values := range all {
-		if strings.HasPrefix(name, "X-Amz-") {
+		if strings.HasPrefix(name, "X-Amz-") || name == typeHeader || name == "Content-Md5" {
 			r.Header[name] = values
 		}
 	}

@@ -164,11 +164,33 @@ func (s *Store) describe(ctx context.Context, path string) (ufs.Info, http.Heade
 // bucket does.
 func (s *Store) dirExists(ctx context.Context, op, path string) (bool, error) {
 	// With a delimiter, since there are credentials that may list only so.
-	p, err := s.listPage(ctx, s.listInput(s.dirKey(path), "/", 1))
+	p, err := s.firstKey(ctx, s.dirKey(path), "/")
 	if err != nil {
 		return false, s.fail(ctx, op, path, err)
 	}
-	return path == "" || len(p.objects) > 0 || len(p.prefixes) > 0, nil
+	if path == "" || len(p.objects) > 0 {
+		return true, nil
+	}
+	exists := len(p.prefixes) > 0
+	uncertain, err := s.mayListDeleted(ctx, p)
+	if uncertain {
+		exists, err = s.hasObjects(ctx, s.dirKey(path))
+	}
+	if err != nil {
+		return false, s.fail(ctx, op, path, err)
+	}
+	return exists, nil
+}
+
+// firstKey returns a page with the first key or common prefix that begins with prefix, if
+// there is one. A page of a bucket with many delete markers may be empty and not the last.
+func (s *Store) firstKey(ctx context.Context, prefix, delimiter string) (*page, error) {
+	for in := s.listInput(prefix, delimiter, 1); ; {
+		p, err := s.listPage(ctx, in)
+		if err != nil || len(p.objects)+len(p.prefixes) > 0 || !p.continues(in) {
+			return p, err
+		}
+	}
 }
 
 // fileInfo describes a file. Its time is the same whatever told of it: listings of some

@@ -43,12 +43,17 @@ type Store struct {
 	bodies      bodies        // of listings
 	keyNotation learned       // how the server writes keys into lists
 	dirNotation learned       // and common prefixes
+	versioning  atomic.Pointer[versioning]
+	vendor      atomic.Int32 // as the last listing has shown
+	kept        keptDirs
 	now         func() time.Time
 	pause       func(attempt int, err error) (time.Duration, error) // between attempts
 
 	writable   bool
 	sender     *sender
 	abortAfter time.Duration // the age of the uploads that Sweep aborts; 0: none
+	abortAll   bool          // it aborts those of other programs too
+	policy     http.Header   // of every object that is written
 	wholeLimit int64         // the most bytes of one PUT or copy
 	// What the server does with each kind of request.
 	puts, uploads, copies, deletes *finding
@@ -88,6 +93,8 @@ func open(ctx context.Context, cfg ufs.Config) (*Store, error) {
 
 		writable:   ufs.Writable(cfg.Options),
 		abortAfter: set.abortAfter,
+		abortAll:   set.abortAll,
+		policy:     set.policy,
 		wholeLimit: maxPartSize,
 	}
 	s.puts, s.uploads = s.onTrial((*trial).puts), s.onTrial((*trial).uploads)

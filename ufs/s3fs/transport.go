@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -154,9 +155,9 @@ const (
 // operationOf returns what observers are told of a request.
 func operationOf(req *http.Request) string {
 	switch query := req.URL.Query(); {
-	case req.Method == http.MethodHead:
+	case req.Method == http.MethodHead, query.Has("tagging"):
 		return opHead
-	case req.Method == http.MethodGet && (query.Has("list-type") || query.Has("uploads")):
+	case req.Method == http.MethodGet && slices.ContainsFunc([]string{"list-type", "uploads", "uploadId", "versions", "versioning"}, query.Has):
 		return opList
 	case req.Method == http.MethodGet:
 		return opGet
@@ -164,7 +165,7 @@ func operationOf(req *http.Request) string {
 		return ufs.OpCopy
 	case req.Method == http.MethodPut:
 		return ufs.OpPut
-	case req.Method == http.MethodDelete && !query.Has("uploadId"):
+	case req.Method == http.MethodDelete && !query.Has("uploadId"), query.Has("delete"):
 		return ufs.OpDelete
 	default:
 		return ufs.OpUpload

@@ -37,22 +37,33 @@ var _ ufs.Uploader = (*Store)(nil)
 
 // Begin implements ufs.Uploader.
 func (s *Store) Begin(ctx context.Context, d ufs.Draft) (ufs.Upload, error) {
-	headers, err := s.headersOf(ctx, d, 1)
-	if err != nil {
-		return ufs.Upload{}, errs.Wrap(err, "begin the upload of", s.name(d.Path))
-	}
-	u, err := s.begin(ctx, d, headers)
+	u, err := s.beginDraft(ctx, d)
 	return u, errs.Wrap(err, "begin the upload of", s.name(d.Path))
 }
 
-// begin starts an upload. One whose answer was lost stays empty until it is swept.
+func (s *Store) beginDraft(ctx context.Context, d ufs.Draft) (ufs.Upload, error) {
+	if _, err := s.checkDraft(d, 1); err != nil {
+		return ufs.Upload{}, err
+	}
+	can, err := s.uploads.get(ctx)
+	if err != nil {
+		return ufs.Upload{}, err
+	}
+	headers, err := s.propertiesOver(ctx, d, can)
+	if err != nil {
+		return ufs.Upload{}, err
+	}
+	return s.beginMarked(ctx, d, headers)
+}
+
+// begin starts an upload. One whose answer was lost stays behind, without parts.
 func (s *Store) begin(ctx context.Context, d ufs.Draft, headers http.Header) (ufs.Upload, error) {
-	var u ufs.Upload
+	u := ufs.Upload{Draft: d, EqualParts: wantsEqualParts(s.endpoint)}
 	err := s.repeat(ctx, func() error {
 		in := &s3.CreateMultipartUploadInput{Bucket: &s.bucket, Key: aws.String(s.key(d.Path)), RequestPayer: s.payer}
 		out, err := s.client.CreateMultipartUpload(ctx, in, single(nil, headers, s.encryption("X-Amz")))
 		if err == nil {
-			u = ufs.Upload{Draft: d, ID: aws.ToString(out.UploadId)}
+			u.ID, err = result(out.UploadId)
 		}
 		return err
 	}, nil)
@@ -77,7 +88,7 @@ func (s *Store) PutPart(ctx context.Context, u ufs.Upload, number int, body io.R
 	return receipt, errs.Wrap(err, "upload a part of", s.name(u.Draft.Path))
 }
 
-func (s *Store) putPart(ctx context.Context, u ufs.Upload, number int, body io.ReaderAt, size int64) (receipt string, err error) {
+func (s *Store) putPart(ctx context.Context, u ufs.Upload, number int, body io.ReaderAt, size int64) (string, error) {
 	if err := s.checkPart(u, number, size); err != nil {
 		return "", err
 	}
@@ -85,8 +96,12 @@ func (s *Store) putPart(ctx context.Context, u ufs.Upload, number int, body io.R
 	if err != nil {
 		return "", err
 	}
+	return s.sendPart(ctx, u, number, content{body, size, can.checksum})
+}
+
+func (s *Store) sendPart(ctx context.Context, u ufs.Upload, number int, c content) (receipt string, err error) {
 	err = s.repeat(ctx, func() (err error) {
-		receipt, err = s.uploadPart(ctx, u, number, content{body, size, can.checksum})
+		receipt, err = s.uploadPart(ctx, u, number, c)
 		return err
 	}, nil)
 	return receipt, err
@@ -108,6 +123,9 @@ func (s *Store) copyPart(ctx context.Context, u ufs.Upload, number int, from ufs
 	can, err := s.uploads.get(ctx)
 	if err != nil {
 		return "", err
+	}
+	if can.noPartCopy {
+		return "", errs.E(errs.Unsupported, "", "", errors.New("the server does not copy parts"))
 	}
 	err = s.repeat(ctx, func() (err error) {
 		receipt, err = s.uploadPartCopy(ctx, u, number, from, e, can.source.condition(sourcePrefix, from.Tag))
@@ -185,7 +203,7 @@ func (s *Store) discard(ctx context.Context, u ufs.Upload) {
 func (s *Store) inParts(ctx context.Context, d ufs.Draft, over string, headers http.Header, size int64, part partFunc) (ufs.Info, error) {
 	for n := 1; ; n++ {
 		info, err := s.oneUpload(ctx, d, over, headers, size, part)
-		if !errors.Is(err, ufs.ErrUploadLost) || n == uploadAttempts {
+		if !errors.Is(err, ufs.ErrUploadLost) || errors.Is(err, ufs.ErrUnconfirmed) || n == uploadAttempts {
 			return info, err
 		}
 	}
@@ -195,7 +213,11 @@ func (s *Store) inParts(ctx context.Context, d ufs.Draft, over string, headers h
 type partFunc func(ctx context.Context, u ufs.Upload, number int, e block.Extent) (string, error)
 
 func (s *Store) oneUpload(ctx context.Context, d ufs.Draft, over string, headers http.Header, size int64, part partFunc) (info ufs.Info, err error) {
-	u, err := s.begin(ctx, d, headers)
+	begin := s.begin
+	if size >= markFrom {
+		begin = s.beginMarked
+	}
+	u, err := begin(ctx, d, headers)
 	if err != nil {
 		return ufs.Info{}, err
 	}

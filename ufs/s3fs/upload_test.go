@@ -129,7 +129,7 @@ func TestWriteRequests(t *testing.T) {
 	_, err := p.Probe(t.Context())
 	ufstest.Must(t, err)
 	p.wantLeft(t, 0, 0)
-	if got := p.store.uploads.can.checksum; got != trailing {
+	if got := p.store.uploads.can.checksum; !got.framed() {
 		t.Errorf("parts are read twice, or have no checksum: %d", got)
 	}
 	var mu sync.Mutex
@@ -173,29 +173,40 @@ func TestWriteRequests(t *testing.T) {
 	want("head pays key", "upload pays key", "copy source pays key key", "upload absent pays key", "delete match pays")
 }
 
-func TestWriteSweep(t *testing.T) {
-	server := testenv.StartS3(t)
-	for option, swept := range map[string]int{"": 3, "72h": 0, "0": 0} {
+// testSweep has three uploads of ours, one of another program, and one beside the prefix.
+func testSweep(t *testing.T, kind string, server *testenv.S3) {
+	t.Helper()
+	for option, tc := range map[string]struct {
+		after time.Duration
+		swept int
+	}{"": {7 * 24 * time.Hour, 3}, "72h": {72 * time.Hour, 4}, "0": {1000 * time.Hour, 0}} {
 		p := newProxied(t, server, map[string]string{optAbortAfter: option})
-		p.store.pageSize = 2
-		for _, path := range []string{"a+b", "dir/100%41", "z z"} {
-			p.begin(t, path)
+		if kind != "SeaweedFS" { // which has no second page of uploads
+			p.store.pageSize = 2
 		}
-		_, err := server.Client().CreateMultipartUpload(t.Context(), &s3.CreateMultipartUploadInput{Bucket: &p.bucket.Name, Key: new(writePrefix + "x")})
-		ufstest.Must(t, err)
+		for _, path := range []string{"a+b", "dir/100%41", "z z"} {
+			p.part(t, p.begin(t, path), 1, "ours")
+		}
+		for _, key := range []string{writePrefix + "/theirs", writePrefix + "x"} {
+			u, err := server.Client().CreateMultipartUpload(t.Context(), &s3.CreateMultipartUploadInput{Bucket: &p.bucket.Name, Key: &key})
+			ufstest.Must(t, err)
+			_, err = server.Client().UploadPart(t.Context(), &s3.UploadPartInput{
+				Bucket: &p.bucket.Name, Key: &key, UploadId: u.UploadId, PartNumber: new(int32(maxParts)), Body: strings.NewReader("rows"),
+			})
+			ufstest.Must(t, err)
+		}
 		p.plant(t, ufs.TempPrefix+"killed", "x")
-		p.WantNames(t, "")
 		p.proxy.Inject(func(*http.Request, string) testenv.Fault { // so that the store's own clock counts
 			return testenv.Fault{SetHeaders: map[string]string{"Date": "unknown"}}
 		})
-		for i, want := range []int{0, swept} {
-			now := time.Now().Add(time.Duration(21+2*i) * time.Hour)
+		for i, want := range []int{0, tc.swept} {
+			now := time.Now().Add(tc.after + time.Duration(2*i-1)*time.Hour)
 			p.store.now = func() time.Time { return now }
 			if n, err := p.store.Sweep(t.Context()); err != nil || n != want {
 				t.Errorf("%s=%s at %s: Sweep = %d, %v; want %d", optAbortAfter, option, now, n, err, want)
 			}
 		}
-		p.wantLeft(t, 1-min(swept, 1), 4-swept)
+		p.wantLeft(t, 1-min(tc.swept, 1), 5-tc.swept)
 	}
 }
 

@@ -17,25 +17,25 @@ var _ ufs.Writer = (*Store)(nil)
 
 // Put implements ufs.Writer, with one request for up to 5 GiB.
 func (s *Store) Put(ctx context.Context, d ufs.Draft, over string, body io.ReaderAt, size int64) (ufs.Info, error) {
-	headers, err := s.headersOf(ctx, d, size)
-	if err != nil {
-		return ufs.Info{}, errs.Wrap(err, "write", s.name(d.Path))
-	}
-	info, err := s.put(ctx, d, over, headers, body, size)
+	info, err := s.putDraft(ctx, d, over, body, size)
 	return info, errs.Wrap(err, "write", s.name(d.Path))
 }
 
-// headersOf is checkDraft, with the headers of the object that d amends.
-func (s *Store) headersOf(ctx context.Context, d ufs.Draft, size int64) (http.Header, error) {
+func (s *Store) putDraft(ctx context.Context, d ufs.Draft, over string, body io.ReaderAt, size int64) (ufs.Info, error) {
 	headers, err := s.checkDraft(d, size)
-	if err != nil || !d.Amends {
-		return headers, err
+	if err != nil {
+		return ufs.Info{}, err
 	}
-	_, inherited, err := s.describe(ctx, d.Path)
-	if err != nil && !isNoFile(err) { // of which the condition tells
-		return nil, err
+	if over != ufs.Absent {
+		can, err := s.puts.get(ctx)
+		if err != nil {
+			return ufs.Info{}, err
+		}
+		if headers, err = s.propertiesOver(ctx, d, can); err != nil {
+			return ufs.Info{}, err
+		}
 	}
-	return objectHeaders(d, inherited)
+	return s.put(ctx, d, over, headers, body, size)
 }
 
 // checkDraft returns the headers of d, or why it cannot be a file of this size.
@@ -49,7 +49,7 @@ func (s *Store) checkDraft(d ufs.Draft, size int64) (http.Header, error) {
 	case size == 0 && strings.HasSuffix(d.Path, folderMark):
 		return nil, errs.E(errs.Invalid, "", "", errors.New("an empty object of this name would mark a directory"))
 	}
-	return objectHeaders(d, nil)
+	return s.properties(d, nil)
 }
 
 func (s *Store) put(ctx context.Context, d ufs.Draft, over string, headers http.Header, body io.ReaderAt, size int64) (ufs.Info, error) {
@@ -71,9 +71,8 @@ func (s *Store) put(ctx context.Context, d ufs.Draft, over string, headers http.
 func (s *Store) commit(
 	ctx context.Context, d ufs.Draft, over string, size int64, can abilities, send func(conditions http.Header) (written, error),
 ) (ufs.Info, error) {
-	support := can.match
-	if over == ufs.Absent {
-		support = can.absent
+	if err := can.vendor.takes(d.Path); err != nil {
+		return ufs.Info{}, err
 	}
 	var info ufs.Info
 	took := func() (ours bool, err error) {
@@ -81,7 +80,7 @@ func (s *Store) commit(
 		return ours && info.Tag != over, err // the version before may be of the same draft
 	}
 	err := s.repeat(ctx, func() error {
-		conditions, err := s.require(ctx, support, "", d.Path, over)
+		conditions, err := s.require(ctx, can.on(over), "", d.Path, over)
 		if err != nil {
 			return err
 		}
@@ -93,16 +92,28 @@ func (s *Store) commit(
 			info = s.fileInfo(d.Path, version{etag: w.etag, modified: w.at, length: size}, w.at)
 			return nil
 		}
-		var id string
-		if info, id, err = s.Current(ctx, d.Path); err == nil && id != "" && id != d.ID {
-			return errs.E(errs.Stale, "", "", errors.New("somebody else has replaced the file right after it was written"))
-		}
+		info, err = s.confirm(ctx, d, size, w)
 		return err
 	}, took)
 	if err != nil {
 		return ufs.Info{}, goneIsStale(err)
 	}
 	return info, nil
+}
+
+// confirm describes the object of d after an answer without a strong ETag.
+func (s *Store) confirm(ctx context.Context, d ufs.Draft, size int64, w written) (ufs.Info, error) {
+	info, id, err := s.Current(ctx, d.Path)
+	switch {
+	case err == nil && info.Size == size && (id != "" && id == d.ID || id == "" && w.etag != ""):
+		return info, nil
+	case w.etag == "":
+		return info, errNoResult
+	case err == nil || isNoFile(err):
+		return info, ufs.ErrOvertaken
+	default:
+		return info, unconfirmed(err)
+	}
 }
 
 // goneIsStale mends the kind of the 404 that a condition on a missing object gets.

@@ -6,7 +6,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/ufs"
 	"millrace/ufs/ufstest"
 )
@@ -32,10 +36,41 @@ func writerFixture(t *testing.T, server *testenv.S3) (ufstest.Fixture, *testenv.
 }
 
 func TestWriter(t *testing.T) {
-	server := testenv.StartS3(t)
+	onEachServer(t, func(t *testing.T, kind string, server *testenv.S3) {
+		t.Helper()
+		ufstest.RunWriter(t, func(t *testing.T) ufstest.Fixture {
+			t.Helper()
+			f, _ := writerFixture(t, server)
+			return of(kind, f)
+		})
+		t.Run("Properties", func(t *testing.T) { testPropertiesStay(t, kind, server) })
+		if kind != "MinIO" { // which lists no uploads by a prefix, and ends old ones itself
+			t.Run("Sweep", func(t *testing.T) { testSweep(t, kind, server) })
+		}
+	})
+}
+
+// of adds to a fixture how its server differs.
+func of(kind string, f ufstest.Fixture) ufstest.Fixture {
+	if kind == "SeaweedFS" {
+		f.Takes, f.GoneIsStale = func(path string) bool { return !strings.Contains(path, `\`) }, true
+	}
+	if kind == "MinIO" {
+		f.Warning, f.Locks = "conditions on a PUT or an upload over a removed object, DELETE:", true
+	}
+	return f
+}
+
+func TestWriterWithVersioning(t *testing.T) {
+	testmode.Long(t)
+	server := testenv.StartMinIO(t)
 	ufstest.RunWriter(t, func(t *testing.T) ufstest.Fixture {
 		t.Helper()
-		f, _ := writerFixture(t, server)
-		return f
+		f, b := writerFixture(t, server)
+		_, err := server.Client().PutBucketVersioning(t.Context(), &s3.PutBucketVersioningInput{
+			Bucket: &b.Name, VersioningConfiguration: &types.VersioningConfiguration{Status: types.BucketVersioningStatusEnabled},
+		})
+		ufstest.Must(t, err)
+		return of("MinIO", f)
 	})
 }

@@ -131,6 +131,9 @@ func TestWriteGetsThrough(t *testing.T) {
 		"conflict":     {Status: 409, Code: "ConditionalRequestConflict"},
 		"lost request": {Disconnect: true},
 		"lost answer":  {LoseAnswer: true},
+		"no result":    {Blank: true},
+		"lost result":  {Blank: true, LoseAnswer: true},
+		"cut refusal":  {Cut: testenv.CutAll, DropHeaders: []string{"Authorization"}, Modify: func(r *http.Response) { r.StatusCode = http.StatusBadRequest }},
 		"wrong answer": {Modify: func(r *http.Response) { r.StatusCode = http.StatusServiceUnavailable }},
 	} {
 		t.Run(how, func(t *testing.T) {
@@ -214,7 +217,13 @@ func TestWriteToLesserServers(t *testing.T) {
 			return testenv.Fault{DropHeaders: []string{"If-Match", "If-None-Match"}}
 		}, lax},
 		"refuses conditions": {refusing("If-Match", "If-None-Match", sourcePrefix+"If-Match"), lax},
-		"refuses checksums":  {refusing("X-Amz-Trailer", checksumHeader), "CRC32C"},
+		"refuses right sources": {func(r *http.Request, _ string) testenv.Fault {
+			if r.Header.Get(sourcePrefix+"If-Match") != "" {
+				return testenv.Fault{Status: http.StatusPreconditionFailed, Code: "PreconditionFailed"}
+			}
+			return testenv.Fault{}
+		}, ""},
+		"refuses checksums": {refusing("X-Amz-Trailer", checksumHeader), "CRC32C"},
 		"refuses probes": {func(r *http.Request, _ string) testenv.Fault {
 			if ufs.IsTemp(r.URL.Path) {
 				return testenv.Fault{Status: http.StatusForbidden, Code: "AccessDenied"}
@@ -238,7 +247,7 @@ func TestWriteToLesserServers(t *testing.T) {
 			if err != nil {
 				said = append(said, err.Error())
 			}
-			if len(said) != 1 || !strings.Contains(said[0], tc.says) {
+			if len(said) != min(len(tc.says), 1) || !strings.Contains(strings.Join(said, ""), tc.says) {
 				t.Errorf("Probe says %q", said)
 			}
 		})
@@ -264,7 +273,7 @@ func TestWriteOverBadLinks(t *testing.T) {
 	p, data := newProxied(t, testenv.StartS3(t), nil), ufstest.Text(1, 1<<20)
 	can, err := p.store.puts.get(t.Context())
 	ufstest.Must(t, err)
-	for path, checksum := range map[string]checksum{"leading": leading, "trailing": trailing} {
+	for path, checksum := range map[string]checksum{"leading": leading, "trailing": unannounced} {
 		p.store.puts.can.checksum = checksum
 		p.inject(t, 1, testenv.Fault{Body: func(body io.ReadCloser) io.ReadCloser { return &flipping{ReadCloser: body} }})
 		p.Want(t, p.Create(t, path, data), data)
@@ -289,7 +298,7 @@ func TestWriteCutOff(t *testing.T) {
 	p := newProxied(t, testenv.StartS3(t), nil)
 	old := p.Create(t, "f", "old")
 	head := int64(len(chunkHead(chunkSize)))
-	for _, checksum := range []checksum{leading, trailing} {
+	for _, checksum := range []checksum{leading, unannounced} {
 		for _, at := range []int64{0, 2, head, 10000, head + chunkSize, head + chunkSize + 1, head + chunkSize + 2, head + chunkSize + 4} {
 			// The sending half of the connection is closed, so that the server's verdict is heard.
 			p.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {

@@ -16,8 +16,8 @@ import (
 	"millrace/ufs"
 )
 
-// The operations that a hook is asked about. Those of ufs.Writer, ufs.Uploader and
-// ufs.Attributes have the names of their methods, such as "Put".
+// The operations that a hook is asked about. Those of ufs.Writer and the other interfaces
+// of ufs.Intercept have the names of their methods, such as "Put".
 const (
 	OpStat = "stat"
 	OpList = "list"

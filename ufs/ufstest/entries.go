@@ -2,6 +2,7 @@ package ufstest
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -90,10 +91,66 @@ func testRemove(t *testing.T, f Fixture) {
 	dir := stat(t, w, "a/b")
 	Must(t, w.Remove(ctx, dir, false))
 	wantKind(t, "a directory that is gone", w.Remove(ctx, dir, false), errs.NotFound)
-	if err := w.Remove(ctx, file, false); err != nil && !errors.Is(err, errs.NotFound) {
+	if err := w.Remove(ctx, file, false); err != nil && !errors.Is(err, f.gone()) {
 		t.Errorf("a file that is gone: %v", err)
 	}
 	w.WantNames(t, "a")
+}
+
+func testRenameEmptyDir(t *testing.T, f Fixture) {
+	w, ctx := f.Writing(t, nil), t.Context()
+	file := w.Create(t, "full/f", "x")
+	for _, dir := range []string{"above/from", "empty"} {
+		_, err := w.Mkdir(ctx, dir, attr.Change{})
+		Must(t, err)
+	}
+	dir := stat(t, w, "above/from")
+	for _, tc := range []struct {
+		to, over string
+		want     errs.Kind
+	}{{"empty", ufs.Absent, errs.Stale}, {"full", "any", errs.NotEmpty}, {file.Path, file.Tag, errs.NotDir}} {
+		_, err := w.Rename(ctx, dir, NewDraft(tc.to), tc.over)
+		wantKind(t, "to "+tc.to, err, tc.want)
+	}
+	moved, err := w.Rename(ctx, dir, NewDraft("empty"), "any")
+	Must(t, err)
+	_, err = w.Rename(ctx, moved, NewDraft("to"), ufs.Absent)
+	Must(t, err)
+	_, err = w.Rename(ctx, dir, NewDraft("again"), ufs.Absent)
+	wantKind(t, "a directory that is gone", err, errs.NotFound)
+	w.WantNames(t, "", "above/", "full/", "to/")
+	w.WantNames(t, "above")
+	w.WantNames(t, "to")
+}
+
+// testRemoveTree removes a tree from the bottom up, in batches if the store has them.
+func testRemoveTree(t *testing.T, f Fixture) {
+	w, ctx := f.Writing(t, nil), t.Context()
+	w.Create(t, "stays", "x")
+	var files []ufs.Info
+	var objects []ufs.Object
+	for _, name := range []string{"f", "a b+%41", "a&b", "ü"} {
+		info := w.Create(t, "a/b/"+name, name)
+		files, objects = append(files, info), append(objects, ufs.Object{Path: info.Path, Tag: info.Tag})
+	}
+	if batches, ok := ufs.As[ufs.BatchRemover](w.Store); ok {
+		_, err := batches.RemoveFiles(ctx, "a", objects)
+		wantKind(t, "files of another directory", err, errs.Invalid)
+		if removed, err := batches.RemoveFiles(ctx, "a/b", objects); err != nil || len(removed) != len(objects) || slices.Contains(removed, false) {
+			t.Fatalf("RemoveFiles = %v, %v", removed, err)
+		}
+		files = nil
+	}
+	for _, file := range files {
+		Must(t, w.Remove(ctx, file, false))
+	}
+	for _, dir := range []string{"a/b", "a"} {
+		w.WantNames(t, dir)
+		Must(t, w.Remove(ctx, stat(t, w, dir), false))
+		_, err := w.Stat(ctx, dir)
+		wantKind(t, "the removed "+dir, err, errs.NotFound)
+	}
+	w.WantNames(t, "", "stays")
 }
 
 func testMkdir(t *testing.T, f Fixture) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"sync"
 	"testing"
 	"testing/iotest"
 
@@ -161,8 +162,15 @@ func testReadWhileReplaced(t *testing.T, f Fixture) {
 	if _, err := io.ReadFull(r, got); err != nil {
 		t.Fatal(err)
 	}
+	var rest []byte
+	var reading sync.WaitGroup
+	readRest := func() { rest, err = io.ReadAll(r) }
+	if f.Locks {
+		reading.Go(readRest)
+		readRest = reading.Wait
+	}
 	f.Put(t, "f", content(2, size))
-	rest, err := io.ReadAll(r)
+	readRest()
 	got = append(got, rest...)
 	if !bytes.Equal(got, content(1, size)[:len(got)]) {
 		t.Error("a mix of versions")
@@ -182,7 +190,7 @@ func testReadDeleted(t *testing.T, f Fixture) {
 	o := object(t, s, "d/f")
 	f.Delete(t, "d/f")
 	_, err := tryRead(t.Context(), s, o, whole(o))
-	wantKind(t, "Read", err, errs.NotFound)
+	wantKind(t, "Read", err, f.gone())
 	_, err = s.Stat(t.Context(), "d/f")
 	wantKind(t, "Stat", err, errs.NotFound)
 	checkRecursive(t, s, "", []string{"d/g"})

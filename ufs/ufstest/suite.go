@@ -30,6 +30,13 @@ type Fixture struct {
 	PageSize int
 	// Takes reports whether the store can hold a file of that path; nil: any.
 	Takes func(path string) bool
+	// GoneIsStale says that the server answers for a removed file as for a replaced one.
+	GoneIsStale bool
+	// Locks says that the server has a write wait for the reads and writes of its file that are
+	// under way, and a read for the writes.
+	Locks bool
+	// Warning is a part of the one warning of Probe; empty if there is none.
+	Warning string
 	// Mkdir makes an empty directory; nil when the store has none.
 	Mkdir func(t testing.TB, path string)
 	// PutNoPath makes something in the directory dir that has no place in a tree
@@ -95,6 +102,14 @@ func (f Fixture) open(t *testing.T) ufs.Store {
 		}
 	})
 	return s
+}
+
+// gone returns the kind of the error for a version of a file that was removed.
+func (f Fixture) gone() errs.Kind {
+	if f.GoneIsStale {
+		return errs.Stale
+	}
+	return errs.NotFound
 }
 
 func (f Fixture) pageSize() int {

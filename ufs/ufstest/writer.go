@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -38,7 +39,9 @@ func RunWriter(t *testing.T, empty func(t *testing.T) Fixture) {
 		{"Probe", testProbe},
 		{"Rename", testRename},
 		{"RenameDir", testRenameDir},
+		{"RenameEmptyDir", testRenameEmptyDir},
 		{"Remove", testRemove},
+		{"RemoveTree", testRemoveTree},
 		{"Mkdir", testMkdir},
 		{"Attributes", testAttributes},
 	} {
@@ -287,6 +290,14 @@ func testUnderWay(t *testing.T, f Fixture) {
 	w := f.Writing(t, nil)
 	old := w.Create(t, "f", "old")
 	finish := w.Halfway(t, NewDraft("f"), old.Tag)
+	if f.Locks { // one of the two is first
+		second := make(chan error, 1)
+		go func() { second <- w.Try(t.Context(), "f", old.Tag, "second") }()
+		if a, b := finish(), <-second; (a == nil) == (b == nil) || !errors.Is(errors.Join(a, b), errs.Stale) {
+			t.Errorf("want one winner and the other stale, got %v and %v", a, b)
+		}
+		return
+	}
 	w.Want(t, old, "old")
 	w.WantNames(t, "", "f")
 	if all := list(t.Context(), t, w, "", ufs.ListOptions{Recursive: true}); len(all) != 1 {
@@ -364,7 +375,7 @@ func testWriteBandwidth(t *testing.T, f Fixture) {
 
 func testProbe(t *testing.T, f Fixture) {
 	w := f.Writing(t, nil)
-	if warnings, err := w.Probe(t.Context()); err != nil || len(warnings) > 0 {
+	if warnings, err := w.Probe(t.Context()); err != nil || len(warnings) != min(len(f.Warning), 1) || !strings.Contains(strings.Join(warnings, ""), f.Warning) {
 		t.Errorf("Probe = %q, %v", warnings, err)
 	}
 	w.WantNames(t, "")

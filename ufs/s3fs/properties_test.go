@@ -1,0 +1,137 @@
+package s3fs
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"millrace/internal/attr"
+	"millrace/internal/errs"
+	"millrace/internal/testenv"
+	"millrace/ufs"
+	"millrace/ufs/ufstest"
+)
+
+// wantHeaders checks an object's headers and tags.
+func (p *proxied) wantHeaders(t *testing.T, path string, want map[string]string) {
+	t.Helper()
+	_, h, err := p.store.describe(t.Context(), path)
+	ufstest.Must(t, err)
+	out, err := p.bucket.S3.Client().GetObjectTagging(t.Context(), &s3.GetObjectTaggingInput{Bucket: &p.bucket.Name, Key: new(p.store.key(path))})
+	ufstest.Must(t, err)
+	tags := make(url.Values)
+	for _, tag := range out.TagSet {
+		tags.Set(*tag.Key, *tag.Value)
+	}
+	h.Set(tagsHeader, encodeTags(tags))
+	for name, value := range want {
+		if got := h.Get(name); got != value {
+			t.Errorf("%s: %s is %q, want %q", path, name, got, value)
+		}
+	}
+}
+
+// inParts writes a file by an upload.
+func (p *proxied) inParts(t *testing.T, d ufs.Draft, over, data string) ufs.Info {
+	t.Helper()
+	u, err := p.store.Begin(t.Context(), d)
+	ufstest.Must(t, err)
+	var receipts []string
+	for i := 0; i < len(data); i += minPart {
+		receipts = append(receipts, p.part(t, u, len(receipts)+1, data[i:min(i+minPart, len(data))]))
+	}
+	info, err := p.store.Complete(t.Context(), u, over, receipts, int64(len(data)))
+	ufstest.Must(t, err)
+	return info
+}
+
+func testPropertiesStay(t *testing.T, kind string, server *testenv.S3) {
+	t.Helper()
+	p := newProxied(t, server, nil)
+	always := map[string]string{typeHeader: "text/csv"}
+	if kind == "MinIO" { // the only one with a KMS
+		always[sseHeader], always[kmsKeyHeader] = sseKMS, "arn:aws:kms:"+testenv.KMSKey
+	}
+	all := map[string]string{tagsHeader: "a=b%20c&team=ml", encodingHeader: "br", "X-Amz-Meta-A": "b"}
+	maps.Copy(all, always)
+	for i, write := range []func(*testing.T, ufs.Draft, string, string) ufs.Info{p.Write, p.inParts} {
+		d, data := ufstest.NewDraft(fmt.Sprint("from", i)), ufstest.Text(i, 10+i*minPart)
+		d.Headers = all
+		info, err := p.Rename(t.Context(), write(t, d, ufs.Absent, data), ufstest.NewDraft(fmt.Sprint(i, ".html")), ufs.Absent)
+		ufstest.Must(t, err)
+		p.Want(t, info, data)
+		p.wantHeaders(t, info.Path, all)
+
+		d = ufstest.NewDraft(info.Path)
+		d.Amends = true
+		info = write(t, d, info.Tag, "appended")
+		p.wantHeaders(t, info.Path, all)
+
+		write(t, ufstest.NewDraft(info.Path), info.Tag, "rewritten")
+		p.wantHeaders(t, info.Path, always)
+		p.wantHeaders(t, info.Path, map[string]string{tagsHeader: "", encodingHeader: "", "X-Amz-Meta-A": ""})
+	}
+
+	p.wantHeaders(t, p.Create(t, "plot.png", "x").Path, map[string]string{typeHeader: "image/png"})
+	moved, err := p.Rename(t.Context(), p.Create(t, "draft.json", "x"), ufstest.NewDraft("index.html"), ufs.Absent)
+	ufstest.Must(t, err)
+	p.wantHeaders(t, moved.Path, map[string]string{typeHeader: "text/html"})
+
+	full := ufstest.NewDraft("full")
+	full.Headers = map[string]string{"x-amz-meta-a": strings.Repeat("x", 2030)}
+	appended := ufstest.NewDraft("full")
+	appended.Amends = true
+	p.Write(t, appended, p.Write(t, full, ufs.Absent, "x").Tag, "xy")
+	p.wantHeaders(t, "full", full.Headers)
+}
+
+func TestWriteUnderAPolicy(t *testing.T) {
+	p := newProxied(t, testenv.StartMinIO(t), map[string]string{
+		optSSEKMSKey: testenv.KMSKey, optStorageClass: "REDUCED_REDUNDANCY", optACL: "bucket-owner-full-control", optTags: "team=m l",
+	})
+	p.proxy.Inject(func(r *http.Request, op string) testenv.Fault {
+		makes := r.Method == http.MethodPost && r.URL.Query().Has("uploads") || r.Method == http.MethodPut && !r.URL.Query().Has("uploadId")
+		unsigned := r.Header.Get(typeHeader) != "" && !strings.Contains(r.Header.Get("Authorization"), "content-type") // as Ceph minds
+		for _, name := range []string{sseHeader, kmsKeyHeader, classHeader, "X-Amz-Acl", tagsHeader} {
+			if makes && r.Header.Get(name) == "" || unsigned {
+				t.Errorf("%s %s lacks %s, or a signature of its type", op, r.URL, name)
+				return testenv.Fault{Status: http.StatusForbidden, Code: "AccessDenied"}
+			}
+		}
+		return testenv.Fault{}
+	})
+	want := map[string]string{sseHeader: sseKMS, classHeader: "REDUCED_REDUNDANCY", tagsHeader: "team=m%20l"}
+	for name, change := range p.changes(t) {
+		info, err := change(p.plant(t, name, "old"))
+		if p.wantChanged(t, name, info, err); info.Path != "" {
+			p.wantHeaders(t, name, want)
+		}
+	}
+	d := ufstest.NewDraft("own.txt")
+	d.Headers = map[string]string{"x-amz-tagging": "a=b"}
+	p.wantHeaders(t, p.Write(t, d, ufs.Absent, "x").Path, map[string]string{tagsHeader: "a=b&team=m%20l"})
+	_, err := p.Mkdir(t.Context(), "dir", attr.Change{})
+	ufstest.Must(t, err)
+}
+
+func TestPolicyOptions(t *testing.T) {
+	for _, options := range []map[string]string{
+		{optSSE: "yes"},
+		{optSSE: sseS3, optSSEKMSKey: "k"},
+		{optSSE: sseS3, optSSECKeyEnv: "KEY"},
+		{optStorageClass: "GLACIER"},
+		{optTags: "team"},
+		{optTags: "a=100%"},
+		{optACL: "private\r\nX: y"},
+	} {
+		if _, err := parse(ufs.Config{URI: "s3://b", Options: options}); !errors.Is(err, errs.Invalid) {
+			t.Errorf("%q: %v", options, err)
+		}
+	}
+}
