@@ -913,6 +913,7 @@ type Counters struct {
 	EvictedBytes     int64                  `protobuf:"varint,8,opt,name=evicted_bytes,json=evictedBytes,proto3" json:"evicted_bytes,omitempty"`
 	OpensPassthrough int64                  `protobuf:"varint,9,opt,name=opens_passthrough,json=opensPassthrough,proto3" json:"opens_passthrough,omitempty"`
 	OpensCopy        int64                  `protobuf:"varint,10,opt,name=opens_copy,json=opensCopy,proto3" json:"opens_copy,omitempty"`
+	RecoveryFiles    int64                  `protobuf:"varint,11,opt,name=recovery_files,json=recoveryFiles,proto3" json:"recovery_files,omitempty"` // in recovery directories now
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1013,6 +1014,13 @@ func (x *Counters) GetOpensPassthrough() int64 {
 func (x *Counters) GetOpensCopy() int64 {
 	if x != nil {
 		return x.OpensCopy
+	}
+	return 0
+}
+
+func (x *Counters) GetRecoveryFiles() int64 {
+	if x != nil {
+		return x.RecoveryFiles
 	}
 	return 0
 }
@@ -1395,7 +1403,7 @@ const file_common_proto_rawDesc = "" +
 	"\taddresses\x18\x02 \x01(\v2\x1c.millrace.v1.WorkerAddressesR\taddresses\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12'\n" +
 	"\x05tiers\x18\x04 \x03(\v2\x11.millrace.v1.TierR\x05tiers\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\tR\aversion\"\xdc\x03\n" +
+	"\aversion\x18\x05 \x01(\tR\aversion\"\x83\x04\n" +
 	"\bCounters\x12!\n" +
 	"\fbytes_served\x18\x01 \x01(\x03R\vbytesServed\x12$\n" +
 	"\x0eufs_bytes_read\x18\x02 \x01(\x03R\fufsBytesRead\x12$\n" +
@@ -1409,7 +1417,8 @@ const file_common_proto_rawDesc = "" +
 	"\x11opens_passthrough\x18\t \x01(\x03R\x10opensPassthrough\x12\x1d\n" +
 	"\n" +
 	"opens_copy\x18\n" +
-	" \x01(\x03R\topensCopy\x1a>\n" +
+	" \x01(\x03R\topensCopy\x12%\n" +
+	"\x0erecovery_files\x18\v \x01(\x03R\rrecoveryFiles\x1a>\n" +
 	"\x10UfsRequestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"v\n" +

@@ -31,7 +31,10 @@ const (
 	DraftOp_DRAFT_OP_READ        DraftOp = 3 // length bytes at offset
 	DraftOp_DRAFT_OP_COMMIT      DraftOp = 4 // with number 0, the request's data is the whole file
 	DraftOp_DRAFT_OP_KEEP        DraftOp = 5 // the writer is still there
-	DraftOp_DRAFT_OP_DISCARD     DraftOp = 6
+	DraftOp_DRAFT_OP_DISCARD     DraftOp = 6 // with recover, the draft goes to the recovery directory; data is as in a commit
+	// The files of the recovery directory whose IDs sort after recovery_id, in up to length
+	// bytes. It needs no path.
+	DraftOp_DRAFT_OP_LIST DraftOp = 7
 )
 
 // Enum value maps for DraftOp.
@@ -44,6 +47,7 @@ var (
 		4: "DRAFT_OP_COMMIT",
 		5: "DRAFT_OP_KEEP",
 		6: "DRAFT_OP_DISCARD",
+		7: "DRAFT_OP_LIST",
 	}
 	DraftOp_value = map[string]int32{
 		"DRAFT_OP_UNSPECIFIED": 0,
@@ -53,6 +57,7 @@ var (
 		"DRAFT_OP_COMMIT":      4,
 		"DRAFT_OP_KEEP":        5,
 		"DRAFT_OP_DISCARD":     6,
+		"DRAFT_OP_LIST":        7,
 	}
 )
 
@@ -93,15 +98,21 @@ type DraftRequest struct {
 	Path    []byte                 `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"` // in the namespace
 	// Writes and truncations count from 1, which makes the draft. Other requests have the
 	// number of the last one.
-	Number        uint64            `protobuf:"varint,5,opt,name=number,proto3" json:"number,omitempty"`
-	Offset        int64             `protobuf:"varint,6,opt,name=offset,proto3" json:"offset,omitempty"`
-	Length        int64             `protobuf:"varint,7,opt,name=length,proto3" json:"length,omitempty"`
-	Tag           []byte            `protobuf:"bytes,8,opt,name=tag,proto3" json:"tag,omitempty"`                                  // of the version that is replaced; empty: there is none
-	BaseLength    int64             `protobuf:"varint,9,opt,name=base_length,json=baseLength,proto3" json:"base_length,omitempty"` // of that version if the draft begins with its bytes, else 0
-	Headers       map[string][]byte `protobuf:"bytes,10,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Hold          bool              `protobuf:"varint,11,opt,name=hold,proto3" json:"hold,omitempty"` // nothing is to be uploaded before the commit
-	Commit        *DraftCommit      `protobuf:"bytes,12,opt,name=commit,proto3" json:"commit,omitempty"`
-	Spare         bool              `protobuf:"varint,13,opt,name=spare,proto3" json:"spare,omitempty"` // the writer can do without this write, so it leaves room for others
+	Number     uint64            `protobuf:"varint,5,opt,name=number,proto3" json:"number,omitempty"`
+	Offset     int64             `protobuf:"varint,6,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length     int64             `protobuf:"varint,7,opt,name=length,proto3" json:"length,omitempty"`
+	Tag        []byte            `protobuf:"bytes,8,opt,name=tag,proto3" json:"tag,omitempty"`                                  // of the version that is replaced; empty: there is none
+	BaseLength int64             `protobuf:"varint,9,opt,name=base_length,json=baseLength,proto3" json:"base_length,omitempty"` // of that version if the draft begins with its bytes, else 0
+	Headers    map[string][]byte `protobuf:"bytes,10,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Hold       bool              `protobuf:"varint,11,opt,name=hold,proto3" json:"hold,omitempty"` // nothing is to be uploaded before the commit
+	Commit     *DraftCommit      `protobuf:"bytes,12,opt,name=commit,proto3" json:"commit,omitempty"`
+	Spare      bool              `protobuf:"varint,13,opt,name=spare,proto3" json:"spare,omitempty"`     // the writer can do without this write, so it leaves room for others
+	Recover    bool              `protobuf:"varint,14,opt,name=recover,proto3" json:"recover,omitempty"` // what cannot be stored is to be kept in the recovery directory
+	Append     bool              `protobuf:"varint,15,opt,name=append,proto3" json:"append,omitempty"`   // the draft only appends to its base, and may append to a later version instead
+	// A read, commit or discard is about this file of the recovery directory. id then names
+	// the attempt, and a commit that is not strict replaces a later version too.
+	RecoveryId    string      `protobuf:"bytes,16,opt,name=recovery_id,json=recoveryId,proto3" json:"recovery_id,omitempty"`
+	Attr          *AttrChange `protobuf:"bytes,17,opt,name=attr,proto3" json:"attr,omitempty"` // with recover: that of the commit which is to come
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -227,6 +238,34 @@ func (x *DraftRequest) GetSpare() bool {
 	return false
 }
 
+func (x *DraftRequest) GetRecover() bool {
+	if x != nil {
+		return x.Recover
+	}
+	return false
+}
+
+func (x *DraftRequest) GetAppend() bool {
+	if x != nil {
+		return x.Append
+	}
+	return false
+}
+
+func (x *DraftRequest) GetRecoveryId() string {
+	if x != nil {
+		return x.RecoveryId
+	}
+	return ""
+}
+
+func (x *DraftRequest) GetAttr() *AttrChange {
+	if x != nil {
+		return x.Attr
+	}
+	return nil
+}
+
 // DraftCommit is how a draft is to be committed.
 type DraftCommit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -315,6 +354,7 @@ type DraftReply struct {
 	Kind          uint32                 `protobuf:"varint,4,opt,name=kind,proto3" json:"kind,omitempty"`                // of the failure, see internal/errs
 	Data          []byte                 `protobuf:"bytes,5,opt,name=data,proto3" json:"data,omitempty"`                 // of a read
 	Entry         *Entry                 `protobuf:"bytes,6,opt,name=entry,proto3" json:"entry,omitempty"`               // of a commit, with its ticket
+	Recovery      []*RecoveryFile        `protobuf:"bytes,7,rep,name=recovery,proto3" json:"recovery,omitempty"`         // of a list
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -391,11 +431,119 @@ func (x *DraftReply) GetEntry() *Entry {
 	return nil
 }
 
+func (x *DraftReply) GetRecovery() []*RecoveryFile {
+	if x != nil {
+		return x.Recovery
+	}
+	return nil
+}
+
+// RecoveryFile is a draft that could not be stored.
+type RecoveryFile struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`  // in the namespace
+	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"` // of an append, the appended bytes
+	Append        bool                   `protobuf:"varint,4,opt,name=append,proto3" json:"append,omitempty"`
+	SinceMs       int64                  `protobuf:"varint,5,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	UntilMs       int64                  `protobuf:"varint,6,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"` // when it is removed
+	Reason        []byte                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	Dir           []byte                 `protobuf:"bytes,8,opt,name=dir,proto3" json:"dir,omitempty"` // on the worker's host
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoveryFile) Reset() {
+	*x = RecoveryFile{}
+	mi := &file_draft_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoveryFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoveryFile) ProtoMessage() {}
+
+func (x *RecoveryFile) ProtoReflect() protoreflect.Message {
+	mi := &file_draft_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoveryFile.ProtoReflect.Descriptor instead.
+func (*RecoveryFile) Descriptor() ([]byte, []int) {
+	return file_draft_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RecoveryFile) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *RecoveryFile) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *RecoveryFile) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *RecoveryFile) GetAppend() bool {
+	if x != nil {
+		return x.Append
+	}
+	return false
+}
+
+func (x *RecoveryFile) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *RecoveryFile) GetUntilMs() int64 {
+	if x != nil {
+		return x.UntilMs
+	}
+	return 0
+}
+
+func (x *RecoveryFile) GetReason() []byte {
+	if x != nil {
+		return x.Reason
+	}
+	return nil
+}
+
+func (x *RecoveryFile) GetDir() []byte {
+	if x != nil {
+		return x.Dir
+	}
+	return nil
+}
+
 var File_draft_proto protoreflect.FileDescriptor
 
 const file_draft_proto_rawDesc = "" +
 	"\n" +
-	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xc8\x03\n" +
+	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xc8\x04\n" +
 	"\fDraftRequest\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.millrace.v1.DraftOpR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x19\n" +
@@ -411,7 +559,12 @@ const file_draft_proto_rawDesc = "" +
 	" \x03(\v2&.millrace.v1.DraftRequest.HeadersEntryR\aheaders\x12\x12\n" +
 	"\x04hold\x18\v \x01(\bR\x04hold\x120\n" +
 	"\x06commit\x18\f \x01(\v2\x18.millrace.v1.DraftCommitR\x06commit\x12\x14\n" +
-	"\x05spare\x18\r \x01(\bR\x05spare\x1a:\n" +
+	"\x05spare\x18\r \x01(\bR\x05spare\x12\x18\n" +
+	"\arecover\x18\x0e \x01(\bR\arecover\x12\x16\n" +
+	"\x06append\x18\x0f \x01(\bR\x06append\x12\x1f\n" +
+	"\vrecovery_id\x18\x10 \x01(\tR\n" +
+	"recoveryId\x12+\n" +
+	"\x04attr\x18\x11 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xa1\x01\n" +
@@ -420,7 +573,7 @@ const file_draft_proto_rawDesc = "" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12+\n" +
 	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x16\n" +
 	"\x06pieces\x18\x04 \x03(\x03R\x06pieces\x12\x1a\n" +
-	"\brepeated\x18\x05 \x01(\bR\brepeated\"\xa9\x01\n" +
+	"\brepeated\x18\x05 \x01(\bR\brepeated\"\xe0\x01\n" +
 	"\n" +
 	"DraftReply\x12\x15\n" +
 	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x18\n" +
@@ -428,7 +581,17 @@ const file_draft_proto_rawDesc = "" +
 	"\afailure\x18\x03 \x01(\fR\afailure\x12\x12\n" +
 	"\x04kind\x18\x04 \x01(\rR\x04kind\x12\x12\n" +
 	"\x04data\x18\x05 \x01(\fR\x04data\x12(\n" +
-	"\x05entry\x18\x06 \x01(\v2\x12.millrace.v1.EntryR\x05entry*\x9f\x01\n" +
+	"\x05entry\x18\x06 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x125\n" +
+	"\brecovery\x18\a \x03(\v2\x19.millrace.v1.RecoveryFileR\brecovery\"\xbe\x01\n" +
+	"\fRecoveryFile\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x16\n" +
+	"\x06append\x18\x04 \x01(\bR\x06append\x12\x19\n" +
+	"\bsince_ms\x18\x05 \x01(\x03R\asinceMs\x12\x19\n" +
+	"\buntil_ms\x18\x06 \x01(\x03R\auntilMs\x12\x16\n" +
+	"\x06reason\x18\a \x01(\fR\x06reason\x12\x10\n" +
+	"\x03dir\x18\b \x01(\fR\x03dir*\xb2\x01\n" +
 	"\aDraftOp\x12\x18\n" +
 	"\x14DRAFT_OP_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eDRAFT_OP_WRITE\x10\x01\x12\x15\n" +
@@ -436,7 +599,8 @@ const file_draft_proto_rawDesc = "" +
 	"\rDRAFT_OP_READ\x10\x03\x12\x13\n" +
 	"\x0fDRAFT_OP_COMMIT\x10\x04\x12\x11\n" +
 	"\rDRAFT_OP_KEEP\x10\x05\x12\x14\n" +
-	"\x10DRAFT_OP_DISCARD\x10\x06B\x0eZ\fmillrace/apib\x06proto3"
+	"\x10DRAFT_OP_DISCARD\x10\x06\x12\x11\n" +
+	"\rDRAFT_OP_LIST\x10\aB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_draft_proto_rawDescOnce sync.Once
@@ -451,27 +615,30 @@ func file_draft_proto_rawDescGZIP() []byte {
 }
 
 var file_draft_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_draft_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_draft_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_draft_proto_goTypes = []any{
 	(DraftOp)(0),         // 0: millrace.v1.DraftOp
 	(*DraftRequest)(nil), // 1: millrace.v1.DraftRequest
 	(*DraftCommit)(nil),  // 2: millrace.v1.DraftCommit
 	(*DraftReply)(nil),   // 3: millrace.v1.DraftReply
-	nil,                  // 4: millrace.v1.DraftRequest.HeadersEntry
-	(*AttrChange)(nil),   // 5: millrace.v1.AttrChange
-	(*Entry)(nil),        // 6: millrace.v1.Entry
+	(*RecoveryFile)(nil), // 4: millrace.v1.RecoveryFile
+	nil,                  // 5: millrace.v1.DraftRequest.HeadersEntry
+	(*AttrChange)(nil),   // 6: millrace.v1.AttrChange
+	(*Entry)(nil),        // 7: millrace.v1.Entry
 }
 var file_draft_proto_depIdxs = []int32{
 	0, // 0: millrace.v1.DraftRequest.op:type_name -> millrace.v1.DraftOp
-	4, // 1: millrace.v1.DraftRequest.headers:type_name -> millrace.v1.DraftRequest.HeadersEntry
+	5, // 1: millrace.v1.DraftRequest.headers:type_name -> millrace.v1.DraftRequest.HeadersEntry
 	2, // 2: millrace.v1.DraftRequest.commit:type_name -> millrace.v1.DraftCommit
-	5, // 3: millrace.v1.DraftCommit.attr:type_name -> millrace.v1.AttrChange
-	6, // 4: millrace.v1.DraftReply.entry:type_name -> millrace.v1.Entry
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	6, // 3: millrace.v1.DraftRequest.attr:type_name -> millrace.v1.AttrChange
+	6, // 4: millrace.v1.DraftCommit.attr:type_name -> millrace.v1.AttrChange
+	7, // 5: millrace.v1.DraftReply.entry:type_name -> millrace.v1.Entry
+	4, // 6: millrace.v1.DraftReply.recovery:type_name -> millrace.v1.RecoveryFile
+	7, // [7:7] is the sub-list for method output_type
+	7, // [7:7] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_draft_proto_init() }
@@ -486,7 +653,7 @@ func file_draft_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_draft_proto_rawDesc), len(file_draft_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

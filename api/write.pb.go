@@ -391,6 +391,7 @@ type EditRequest struct {
 	Attr          *AttrChange            `protobuf:"bytes,10,opt,name=attr,proto3" json:"attr,omitempty"`
 	Found         *EditFound             `protobuf:"bytes,11,opt,name=found,proto3" json:"found,omitempty"` // in a repetition: the last one that the client was sent
 	SeenIndex     uint64                 `protobuf:"varint,12,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
+	Cached        bool                   `protobuf:"varint,13,opt,name=cached,proto3" json:"cached,omitempty"` // a removal may rely on the leader's cache, and take any version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -509,6 +510,13 @@ func (x *EditRequest) GetSeenIndex() uint64 {
 	return 0
 }
 
+func (x *EditRequest) GetCached() bool {
+	if x != nil {
+		return x.Cached
+	}
+	return false
+}
+
 // EditFound is what the path had before the change.
 type EditFound struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -516,6 +524,7 @@ type EditFound struct {
 	Tag           []byte                 `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`
 	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
 	MtimeNs       int64                  `protobuf:"varint,4,opt,name=mtime_ns,json=mtimeNs,proto3" json:"mtime_ns,omitempty"`
+	Cached        bool                   `protobuf:"varint,5,opt,name=cached,proto3" json:"cached,omitempty"` // from the leader's cache, so the path may have had another version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -578,6 +587,13 @@ func (x *EditFound) GetMtimeNs() int64 {
 	return 0
 }
 
+func (x *EditFound) GetCached() bool {
+	if x != nil {
+		return x.Cached
+	}
+	return false
+}
+
 type EditReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Found         *EditFound             `protobuf:"bytes,1,opt,name=found,proto3" json:"found,omitempty"` // in all replies but the last
@@ -638,6 +654,163 @@ func (x *EditReply) GetValidMs() int64 {
 	return 0
 }
 
+type RemoveFilesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`   // of the directory
+	Files         []*ListedFile          `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"` // at most 1,000
+	SeenIndex     uint64                 `protobuf:"varint,3,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveFilesRequest) Reset() {
+	*x = RemoveFilesRequest{}
+	mi := &file_write_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveFilesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveFilesRequest) ProtoMessage() {}
+
+func (x *RemoveFilesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_write_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveFilesRequest.ProtoReflect.Descriptor instead.
+func (*RemoveFilesRequest) Descriptor() ([]byte, []int) {
+	return file_write_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *RemoveFilesRequest) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *RemoveFilesRequest) GetFiles() []*ListedFile {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *RemoveFilesRequest) GetSeenIndex() uint64 {
+	if x != nil {
+		return x.SeenIndex
+	}
+	return 0
+}
+
+// ListedFile is a file of a directory, as a listing has shown it.
+type ListedFile struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Tag           []byte                 `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListedFile) Reset() {
+	*x = ListedFile{}
+	mi := &file_write_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListedFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListedFile) ProtoMessage() {}
+
+func (x *ListedFile) ProtoReflect() protoreflect.Message {
+	mi := &file_write_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListedFile.ProtoReflect.Descriptor instead.
+func (*ListedFile) Descriptor() ([]byte, []int) {
+	return file_write_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ListedFile) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *ListedFile) GetTag() []byte {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
+}
+
+type RemoveFilesReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Removed       []bool                 `protobuf:"varint,1,rep,packed,name=removed,proto3" json:"removed,omitempty"` // for each file of the request: it is known to be gone
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveFilesReply) Reset() {
+	*x = RemoveFilesReply{}
+	mi := &file_write_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveFilesReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveFilesReply) ProtoMessage() {}
+
+func (x *RemoveFilesReply) ProtoReflect() protoreflect.Message {
+	mi := &file_write_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveFilesReply.ProtoReflect.Descriptor instead.
+func (*RemoveFilesReply) Descriptor() ([]byte, []int) {
+	return file_write_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *RemoveFilesReply) GetRemoved() []bool {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
 type XattrsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -647,7 +820,7 @@ type XattrsRequest struct {
 
 func (x *XattrsRequest) Reset() {
 	*x = XattrsRequest{}
-	mi := &file_write_proto_msgTypes[9]
+	mi := &file_write_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -659,7 +832,7 @@ func (x *XattrsRequest) String() string {
 func (*XattrsRequest) ProtoMessage() {}
 
 func (x *XattrsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[9]
+	mi := &file_write_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -672,7 +845,7 @@ func (x *XattrsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use XattrsRequest.ProtoReflect.Descriptor instead.
 func (*XattrsRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{9}
+	return file_write_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *XattrsRequest) GetPath() []byte {
@@ -691,7 +864,7 @@ type XattrsReply struct {
 
 func (x *XattrsReply) Reset() {
 	*x = XattrsReply{}
-	mi := &file_write_proto_msgTypes[10]
+	mi := &file_write_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -703,7 +876,7 @@ func (x *XattrsReply) String() string {
 func (*XattrsReply) ProtoMessage() {}
 
 func (x *XattrsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[10]
+	mi := &file_write_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -716,7 +889,7 @@ func (x *XattrsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use XattrsReply.ProtoReflect.Descriptor instead.
 func (*XattrsReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{10}
+	return file_write_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *XattrsReply) GetXattrs() []*Xattr {
@@ -747,7 +920,7 @@ const file_write_proto_rawDesc = "" +
 	"\x10UnreserveRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\"\x10\n" +
-	"\x0eUnreserveReply\"\xe0\x02\n" +
+	"\x0eUnreserveReply\"\xf8\x02\n" +
 	"\vEditRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12#\n" +
 	"\x02op\x18\x02 \x01(\x0e2\x13.millrace.v1.EditOpR\x02op\x12\x12\n" +
@@ -764,16 +937,29 @@ const file_write_proto_rawDesc = "" +
 	" \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12,\n" +
 	"\x05found\x18\v \x01(\v2\x16.millrace.v1.EditFoundR\x05found\x12\x1d\n" +
 	"\n" +
-	"seen_index\x18\f \x01(\x04R\tseenIndex\"^\n" +
+	"seen_index\x18\f \x01(\x04R\tseenIndex\x12\x16\n" +
+	"\x06cached\x18\r \x01(\bR\x06cached\"v\n" +
 	"\tEditFound\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\bR\x03dir\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x19\n" +
-	"\bmtime_ns\x18\x04 \x01(\x03R\amtimeNs\"~\n" +
+	"\bmtime_ns\x18\x04 \x01(\x03R\amtimeNs\x12\x16\n" +
+	"\x06cached\x18\x05 \x01(\bR\x06cached\"~\n" +
 	"\tEditReply\x12,\n" +
 	"\x05found\x18\x01 \x01(\v2\x16.millrace.v1.EditFoundR\x05found\x12(\n" +
 	"\x05entry\x18\x02 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
-	"\bvalid_ms\x18\x03 \x01(\x03R\avalidMs\"#\n" +
+	"\bvalid_ms\x18\x03 \x01(\x03R\avalidMs\"v\n" +
+	"\x12RemoveFilesRequest\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12-\n" +
+	"\x05files\x18\x02 \x03(\v2\x17.millrace.v1.ListedFileR\x05files\x12\x1d\n" +
+	"\n" +
+	"seen_index\x18\x03 \x01(\x04R\tseenIndex\"2\n" +
+	"\n" +
+	"ListedFile\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x10\n" +
+	"\x03tag\x18\x02 \x01(\fR\x03tag\",\n" +
+	"\x10RemoveFilesReply\x12\x18\n" +
+	"\aremoved\x18\x01 \x03(\bR\aremoved\"#\n" +
 	"\rXattrsRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\"9\n" +
 	"\vXattrsReply\x12*\n" +
@@ -784,12 +970,13 @@ const file_write_proto_rawDesc = "" +
 	"\x0eEDIT_OP_RENAME\x10\x02\x12\x11\n" +
 	"\rEDIT_OP_MKDIR\x10\x03\x12\x14\n" +
 	"\x10EDIT_OP_SET_ATTR\x10\x04\x12\x13\n" +
-	"\x0fEDIT_OP_SYMLINK\x10\x052\xe7\x02\n" +
+	"\x0fEDIT_OP_SYMLINK\x10\x052\xb6\x03\n" +
 	"\fWriteService\x12G\n" +
 	"\tCommitted\x12\x1d.millrace.v1.CommittedRequest\x1a\x1b.millrace.v1.CommittedReply\x12G\n" +
 	"\tOpenWrite\x12\x1d.millrace.v1.OpenWriteRequest\x1a\x1b.millrace.v1.OpenWriteReply\x12G\n" +
 	"\tUnreserve\x12\x1d.millrace.v1.UnreserveRequest\x1a\x1b.millrace.v1.UnreserveReply\x12<\n" +
-	"\x04Edit\x12\x18.millrace.v1.EditRequest\x1a\x16.millrace.v1.EditReply(\x010\x01\x12>\n" +
+	"\x04Edit\x12\x18.millrace.v1.EditRequest\x1a\x16.millrace.v1.EditReply(\x010\x01\x12M\n" +
+	"\vRemoveFiles\x12\x1f.millrace.v1.RemoveFilesRequest\x1a\x1d.millrace.v1.RemoveFilesReply\x12>\n" +
 	"\x06Xattrs\x12\x1a.millrace.v1.XattrsRequest\x1a\x18.millrace.v1.XattrsReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
@@ -805,47 +992,53 @@ func file_write_proto_rawDescGZIP() []byte {
 }
 
 var file_write_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_write_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_write_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_write_proto_goTypes = []any{
-	(EditOp)(0),              // 0: millrace.v1.EditOp
-	(*CommittedRequest)(nil), // 1: millrace.v1.CommittedRequest
-	(*CommittedReply)(nil),   // 2: millrace.v1.CommittedReply
-	(*OpenWriteRequest)(nil), // 3: millrace.v1.OpenWriteRequest
-	(*OpenWriteReply)(nil),   // 4: millrace.v1.OpenWriteReply
-	(*UnreserveRequest)(nil), // 5: millrace.v1.UnreserveRequest
-	(*UnreserveReply)(nil),   // 6: millrace.v1.UnreserveReply
-	(*EditRequest)(nil),      // 7: millrace.v1.EditRequest
-	(*EditFound)(nil),        // 8: millrace.v1.EditFound
-	(*EditReply)(nil),        // 9: millrace.v1.EditReply
-	(*XattrsRequest)(nil),    // 10: millrace.v1.XattrsRequest
-	(*XattrsReply)(nil),      // 11: millrace.v1.XattrsReply
-	(*Entry)(nil),            // 12: millrace.v1.Entry
-	(*AttrChange)(nil),       // 13: millrace.v1.AttrChange
-	(*Xattr)(nil),            // 14: millrace.v1.Xattr
+	(EditOp)(0),                // 0: millrace.v1.EditOp
+	(*CommittedRequest)(nil),   // 1: millrace.v1.CommittedRequest
+	(*CommittedReply)(nil),     // 2: millrace.v1.CommittedReply
+	(*OpenWriteRequest)(nil),   // 3: millrace.v1.OpenWriteRequest
+	(*OpenWriteReply)(nil),     // 4: millrace.v1.OpenWriteReply
+	(*UnreserveRequest)(nil),   // 5: millrace.v1.UnreserveRequest
+	(*UnreserveReply)(nil),     // 6: millrace.v1.UnreserveReply
+	(*EditRequest)(nil),        // 7: millrace.v1.EditRequest
+	(*EditFound)(nil),          // 8: millrace.v1.EditFound
+	(*EditReply)(nil),          // 9: millrace.v1.EditReply
+	(*RemoveFilesRequest)(nil), // 10: millrace.v1.RemoveFilesRequest
+	(*ListedFile)(nil),         // 11: millrace.v1.ListedFile
+	(*RemoveFilesReply)(nil),   // 12: millrace.v1.RemoveFilesReply
+	(*XattrsRequest)(nil),      // 13: millrace.v1.XattrsRequest
+	(*XattrsReply)(nil),        // 14: millrace.v1.XattrsReply
+	(*Entry)(nil),              // 15: millrace.v1.Entry
+	(*AttrChange)(nil),         // 16: millrace.v1.AttrChange
+	(*Xattr)(nil),              // 17: millrace.v1.Xattr
 }
 var file_write_proto_depIdxs = []int32{
-	12, // 0: millrace.v1.OpenWriteReply.entry:type_name -> millrace.v1.Entry
+	15, // 0: millrace.v1.OpenWriteReply.entry:type_name -> millrace.v1.Entry
 	0,  // 1: millrace.v1.EditRequest.op:type_name -> millrace.v1.EditOp
-	13, // 2: millrace.v1.EditRequest.attr:type_name -> millrace.v1.AttrChange
+	16, // 2: millrace.v1.EditRequest.attr:type_name -> millrace.v1.AttrChange
 	8,  // 3: millrace.v1.EditRequest.found:type_name -> millrace.v1.EditFound
 	8,  // 4: millrace.v1.EditReply.found:type_name -> millrace.v1.EditFound
-	12, // 5: millrace.v1.EditReply.entry:type_name -> millrace.v1.Entry
-	14, // 6: millrace.v1.XattrsReply.xattrs:type_name -> millrace.v1.Xattr
-	1,  // 7: millrace.v1.WriteService.Committed:input_type -> millrace.v1.CommittedRequest
-	3,  // 8: millrace.v1.WriteService.OpenWrite:input_type -> millrace.v1.OpenWriteRequest
-	5,  // 9: millrace.v1.WriteService.Unreserve:input_type -> millrace.v1.UnreserveRequest
-	7,  // 10: millrace.v1.WriteService.Edit:input_type -> millrace.v1.EditRequest
-	10, // 11: millrace.v1.WriteService.Xattrs:input_type -> millrace.v1.XattrsRequest
-	2,  // 12: millrace.v1.WriteService.Committed:output_type -> millrace.v1.CommittedReply
-	4,  // 13: millrace.v1.WriteService.OpenWrite:output_type -> millrace.v1.OpenWriteReply
-	6,  // 14: millrace.v1.WriteService.Unreserve:output_type -> millrace.v1.UnreserveReply
-	9,  // 15: millrace.v1.WriteService.Edit:output_type -> millrace.v1.EditReply
-	11, // 16: millrace.v1.WriteService.Xattrs:output_type -> millrace.v1.XattrsReply
-	12, // [12:17] is the sub-list for method output_type
-	7,  // [7:12] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	15, // 5: millrace.v1.EditReply.entry:type_name -> millrace.v1.Entry
+	11, // 6: millrace.v1.RemoveFilesRequest.files:type_name -> millrace.v1.ListedFile
+	17, // 7: millrace.v1.XattrsReply.xattrs:type_name -> millrace.v1.Xattr
+	1,  // 8: millrace.v1.WriteService.Committed:input_type -> millrace.v1.CommittedRequest
+	3,  // 9: millrace.v1.WriteService.OpenWrite:input_type -> millrace.v1.OpenWriteRequest
+	5,  // 10: millrace.v1.WriteService.Unreserve:input_type -> millrace.v1.UnreserveRequest
+	7,  // 11: millrace.v1.WriteService.Edit:input_type -> millrace.v1.EditRequest
+	10, // 12: millrace.v1.WriteService.RemoveFiles:input_type -> millrace.v1.RemoveFilesRequest
+	13, // 13: millrace.v1.WriteService.Xattrs:input_type -> millrace.v1.XattrsRequest
+	2,  // 14: millrace.v1.WriteService.Committed:output_type -> millrace.v1.CommittedReply
+	4,  // 15: millrace.v1.WriteService.OpenWrite:output_type -> millrace.v1.OpenWriteReply
+	6,  // 16: millrace.v1.WriteService.Unreserve:output_type -> millrace.v1.UnreserveReply
+	9,  // 17: millrace.v1.WriteService.Edit:output_type -> millrace.v1.EditReply
+	12, // 18: millrace.v1.WriteService.RemoveFiles:output_type -> millrace.v1.RemoveFilesReply
+	14, // 19: millrace.v1.WriteService.Xattrs:output_type -> millrace.v1.XattrsReply
+	14, // [14:20] is the sub-list for method output_type
+	8,  // [8:14] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_write_proto_init() }
@@ -860,7 +1053,7 @@ func file_write_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_write_proto_rawDesc), len(file_write_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   11,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,11 +19,12 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	WriteService_Committed_FullMethodName = "/millrace.v1.WriteService/Committed"
-	WriteService_OpenWrite_FullMethodName = "/millrace.v1.WriteService/OpenWrite"
-	WriteService_Unreserve_FullMethodName = "/millrace.v1.WriteService/Unreserve"
-	WriteService_Edit_FullMethodName      = "/millrace.v1.WriteService/Edit"
-	WriteService_Xattrs_FullMethodName    = "/millrace.v1.WriteService/Xattrs"
+	WriteService_Committed_FullMethodName   = "/millrace.v1.WriteService/Committed"
+	WriteService_OpenWrite_FullMethodName   = "/millrace.v1.WriteService/OpenWrite"
+	WriteService_Unreserve_FullMethodName   = "/millrace.v1.WriteService/Unreserve"
+	WriteService_Edit_FullMethodName        = "/millrace.v1.WriteService/Edit"
+	WriteService_RemoveFiles_FullMethodName = "/millrace.v1.WriteService/RemoveFiles"
+	WriteService_Xattrs_FullMethodName      = "/millrace.v1.WriteService/Xattrs"
 )
 
 // WriteServiceClient is the client API for WriteService service.
@@ -43,6 +44,9 @@ type WriteServiceClient interface {
 	// found there, and waits for an empty request in return. So a client that loses the
 	// answer can always tell the next leader what may have been begun.
 	Edit(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[EditRequest, EditReply], error)
+	// RemoveFiles removes files of one directory with one request to the under-store, for a
+	// tree that goes as a whole. What it does not confirm, the client removes by Edit.
+	RemoveFiles(ctx context.Context, in *RemoveFilesRequest, opts ...grpc.CallOption) (*RemoveFilesReply, error)
 	// Xattrs returns extended attributes.
 	Xattrs(ctx context.Context, in *XattrsRequest, opts ...grpc.CallOption) (*XattrsReply, error)
 }
@@ -98,6 +102,16 @@ func (c *writeServiceClient) Edit(ctx context.Context, opts ...grpc.CallOption) 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type WriteService_EditClient = grpc.BidiStreamingClient[EditRequest, EditReply]
 
+func (c *writeServiceClient) RemoveFiles(ctx context.Context, in *RemoveFilesRequest, opts ...grpc.CallOption) (*RemoveFilesReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RemoveFilesReply)
+	err := c.cc.Invoke(ctx, WriteService_RemoveFiles_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *writeServiceClient) Xattrs(ctx context.Context, in *XattrsRequest, opts ...grpc.CallOption) (*XattrsReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(XattrsReply)
@@ -125,6 +139,9 @@ type WriteServiceServer interface {
 	// found there, and waits for an empty request in return. So a client that loses the
 	// answer can always tell the next leader what may have been begun.
 	Edit(grpc.BidiStreamingServer[EditRequest, EditReply]) error
+	// RemoveFiles removes files of one directory with one request to the under-store, for a
+	// tree that goes as a whole. What it does not confirm, the client removes by Edit.
+	RemoveFiles(context.Context, *RemoveFilesRequest) (*RemoveFilesReply, error)
 	// Xattrs returns extended attributes.
 	Xattrs(context.Context, *XattrsRequest) (*XattrsReply, error)
 	mustEmbedUnimplementedWriteServiceServer()
@@ -148,6 +165,9 @@ func (UnimplementedWriteServiceServer) Unreserve(context.Context, *UnreserveRequ
 }
 func (UnimplementedWriteServiceServer) Edit(grpc.BidiStreamingServer[EditRequest, EditReply]) error {
 	return status.Error(codes.Unimplemented, "method Edit not implemented")
+}
+func (UnimplementedWriteServiceServer) RemoveFiles(context.Context, *RemoveFilesRequest) (*RemoveFilesReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveFiles not implemented")
 }
 func (UnimplementedWriteServiceServer) Xattrs(context.Context, *XattrsRequest) (*XattrsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Xattrs not implemented")
@@ -234,6 +254,24 @@ func _WriteService_Edit_Handler(srv interface{}, stream grpc.ServerStream) error
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type WriteService_EditServer = grpc.BidiStreamingServer[EditRequest, EditReply]
 
+func _WriteService_RemoveFiles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveFilesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(WriteServiceServer).RemoveFiles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: WriteService_RemoveFiles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(WriteServiceServer).RemoveFiles(ctx, req.(*RemoveFilesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _WriteService_Xattrs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(XattrsRequest)
 	if err := dec(in); err != nil {
@@ -270,6 +308,10 @@ var WriteService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Unreserve",
 			Handler:    _WriteService_Unreserve_Handler,
+		},
+		{
+			MethodName: "RemoveFiles",
+			Handler:    _WriteService_RemoveFiles_Handler,
 		},
 		{
 			MethodName: "Xattrs",

@@ -65,7 +65,11 @@ func ofMillis(ms int64) time.Time {
 // entry describes f to clients. The bytes of all its fields are in one array.
 func (m *Master) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
 	e := &api.Entry{Type: api.FileType_FILE_TYPE_DIR, MountId: f.Mount.ID}
-	e.MtimeMs, e.MtimeRest = wire.MTime(f.Info.MTime)
+	mtime, err := m.modified(f)
+	if err != nil {
+		return nil, err
+	}
+	e.MtimeMs, e.MtimeRest = wire.MTime(mtime)
 	if ufs.Writable(f.Mount.Options) {
 		e.Writable, e.Attr, e.StrictAttr = true, wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
 	}

@@ -48,6 +48,21 @@ func (m *Master) useFeature(ctx context.Context, name string) error {
 	return err
 }
 
+// useIfKnown is useFeature for callers that can do without it: it does not wait for silent members.
+func (m *Master) useIfKnown(ctx context.Context, name string) error {
+	if m.store.State().Uses(name) {
+		return nil
+	}
+	f, _ := feature.Find(name)
+	switch without, err := m.without(f); {
+	case err != nil:
+		return err
+	case !without.none():
+		return without.error(f)
+	}
+	return m.useFeature(ctx, name)
+}
+
 // mayUse returns nil if features were used, or all who must know them do, and else
 // says who does not. It records nothing: what may yet fail is tried between it and
 // useFeatures, since a mistake must not keep an older build from coming back.

@@ -32,6 +32,7 @@ type guarded struct {
 	*cluster
 
 	t         *testing.T
+	auditLog  string
 	authority *securitytest.Authority
 	access    api.AccessServiceClient
 }
@@ -40,7 +41,7 @@ func startGuarded(t *testing.T, mode string) *guarded {
 	t.Helper()
 	g := &guarded{t: t, authority: securitytest.New(t)}
 	cfg := g.authority.Config(security.Master, "m")
-	cfg.Mode = mode
+	cfg.Mode, g.auditLog = mode, cfg.AuditLog
 	stores := map[string]*memufs.Store{"s": memufs.New(map[string]string{"0hidden": "1", "a/f": "2", "ahidden/f": "3"})}
 	g.cluster = startWith(t, Deps{
 		UFS: memufs.Registry(stores), GRPC: listen(t), Raft: listen(t), DataDir: t.TempDir(), Security: securitytest.Open(t, cfg, security.Master),
@@ -140,7 +141,7 @@ func TestEveryMethodAndRole(t *testing.T) {
 		"gateway":                     "SigningKey",
 		admins + " worker gateway":    "RightsOf",
 		admins + " admin:/a":          "ChangeRule",
-		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit",
+		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles",
 		admins: "AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup " +
 			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
 		loaders: "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",

@@ -45,11 +45,12 @@ func policies() map[string]policy {
 		api.NamespaceService_Usage_FullMethodName:  reading,
 		api.NamespaceService_Free_FullMethodName:   loading,
 
-		api.WriteService_Committed_FullMethodName: workers,
-		api.WriteService_OpenWrite_FullMethodName: {needs: atPath(access.Write)},
-		api.WriteService_Unreserve_FullMethodName: {needs: atPath(access.Write)},
-		api.WriteService_Edit_FullMethodName:      {needs: edits, audited: true},
-		api.WriteService_Xattrs_FullMethodName:    reading,
+		api.WriteService_Committed_FullMethodName:   workers,
+		api.WriteService_OpenWrite_FullMethodName:   {needs: atPath(access.Write)},
+		api.WriteService_Unreserve_FullMethodName:   {needs: atPath(access.Write)},
+		api.WriteService_Edit_FullMethodName:        {needs: edits, audited: true},
+		api.WriteService_RemoveFiles_FullMethodName: {needs: removesFiles, audited: true},
+		api.WriteService_Xattrs_FullMethodName:      reading,
 
 		// Who binds an under-store anywhere reads all that the workers' keys can.
 		api.UFSService_AddUFS_FullMethodName:    operating,

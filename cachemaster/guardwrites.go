@@ -38,6 +38,28 @@ func edits(c *caller, request any) error {
 	return nil
 }
 
+// removals returns the single removals that a batch stands for.
+func removals(r *api.RemoveFilesRequest) []*api.EditRequest {
+	all := make([]*api.EditRequest, len(r.GetFiles()))
+	for i, f := range r.GetFiles() {
+		all[i] = &api.EditRequest{Op: api.EditOp_EDIT_OP_REMOVE, Path: []byte(path.Join(string(r.GetPath()), string(f.GetName())))}
+	}
+	return all
+}
+
+// removesFiles wants a write grant at the directory, which a batch locks, and what the
+// removal of each file wants.
+func removesFiles(c *caller, request any) error {
+	r := request.(*api.RemoveFilesRequest)
+	err := c.rights.Check(access.Write, string(r.GetPath()))
+	for _, one := range removals(r) {
+		if err == nil {
+			err = edits(c, one)
+		}
+	}
+	return err
+}
+
 // viewWritable leaves Entry.Writable set only where the caller has a write grant. Entries
 // are made for each answer.
 func (c *caller) viewWritable(reply any) {

@@ -82,6 +82,7 @@ type Master struct {
 	rebound   *broadcast // of changes of the mount table
 	deposed   *broadcast // of each end of this master's leadership
 	unposted  *unposted
+	unsaved   *unsavedTimes
 	syncing   *semaphore.Weighted
 	backingUp *semaphore.Weighted
 
@@ -123,7 +124,7 @@ func newMaster(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registere
 		stopping: make(chan struct{}), admitting: make(chan struct{}, 1), ofOption: feature.OfOption,
 		entropy:   ulid.Monotonic(rand.Reader, 0),
 		followers: newFollowers(), posted: newBroadcast(), rebound: newBroadcast(), syncing: semaphore.NewWeighted(maxSyncs),
-		backingUp: semaphore.NewWeighted(maxBackups), deposed: newBroadcast(), unposted: newUnposted(),
+		backingUp: semaphore.NewWeighted(maxBackups), deposed: newBroadcast(), unposted: newUnposted(), unsaved: newUnsavedTimes(),
 	}
 	if m.grpc == "" {
 		m.grpc = deps.GRPC.Addr().String()
@@ -137,7 +138,7 @@ func newMaster(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registere
 	m.watch = ufs.NewWatch(m.openMount, false, log)
 	m.stores = namespace.NewStores(deps.UFS, m.ufs, m.watch, log)
 	m.ns = namespace.New(cfg.Config, m.now, state, m.stores)
-	m.editor = edit.New(m.ns, m.stores, m.now, m.unposted.add)
+	m.editor = edit.New(m.ns, m.stores, m.now, m.unposted.add, m.touchDirs)
 	m.members = newMembership(cfg, m.now, state, m.blocks)
 	m.jobs = newScheduler(cfg, m)
 	var err error
@@ -208,6 +209,7 @@ func (m *Master) Run(ctx context.Context) (err error) {
 
 	// The stop order: hand over leadership, stop RPC, scheduler, Raft, bbolt.
 	if m.running.Load() {
+		m.prepareHandOver(background)
 		m.raft.handOver()
 	}
 	close(m.stopping)
@@ -299,6 +301,7 @@ func (m *Master) startLeading(ctx context.Context) (stop func()) {
 		wg.Go(func() { m.ns.Refresh(ctx, m.clock.After) })
 		wg.Go(func() { m.syncAtIntervals(ctx) })
 		wg.Go(func() { m.postWrites(ctx) })
+		wg.Go(func() { m.keepDirTimes(ctx) })
 		wg.Go(func() { m.sweepUploads(ctx) })
 		m.jobs.run(ctx)
 	})

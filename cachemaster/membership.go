@@ -501,6 +501,7 @@ func addCounters(sum, c *api.Counters) {
 	sum.EvictedBytes += c.GetEvictedBytes()
 	sum.OpensPassthrough += c.GetOpensPassthrough()
 	sum.OpensCopy += c.GetOpensCopy()
+	sum.RecoveryFiles += c.GetRecoveryFiles()
 }
 
 // countByState returns how many workers are in each state.

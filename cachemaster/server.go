@@ -33,7 +33,7 @@ func (m *Master) newServer() *grpc.Server {
 	api.RegisterGroupServiceServer(s, &groupService{m: m})
 	api.RegisterNoticeServiceServer(s, &noticeService{m: m})
 	api.RegisterAccessServiceServer(s, &accessService{m: m})
-	api.RegisterWriteServiceServer(s, &writeService{m: m})
+	api.RegisterWriteServiceServer(s, &writeService{m: m, guard: g})
 	api.RegisterOverviewServiceServer(s, &overviewService{m: m})
 	m.serveJobs(s)
 	m.serveRules(s)

@@ -189,6 +189,7 @@ func (s *groupService) RemoveMaster(ctx context.Context, r *api.RemoveMasterRequ
 			return nil, err
 		}
 		if id == m.raft.id {
+			m.prepareHandOver(ctx)
 			m.raft.handOver()
 			return nil, m.raft.notLeader()
 		}
@@ -273,6 +274,7 @@ func (s *groupService) TransferLeadership(ctx context.Context, r *api.TransferLe
 	if err != nil {
 		return nil, err
 	}
+	m.prepareHandOver(ctx)
 	if err := m.raft.transfer(v); err != nil && !errors.As(err, new(*rpcerr.NotLeader)) {
 		return nil, err
 	}

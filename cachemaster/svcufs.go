@@ -84,6 +84,11 @@ func (m *Master) probe(ctx context.Context, c *fsm.AddUFS) (ufs.Store, error) {
 	if err := m.answers(ctx, store, c); err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.ProbeTimeout.Std())
+	defer cancel()
+	if err := ufs.CheckOrder(ctx, store); err != nil {
+		return nil, errors.Join(errs.Wrap(err, "look at under-store", c.URI), store.Close())
+	}
 	return store, nil
 }
 

@@ -1,6 +1,7 @@
 package cachemaster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,13 +19,15 @@ import (
 // maxCommitted bounds the paths of one call of Committed.
 const maxCommitted = 1000
 
-// writeService offers package edit. None of its calls waits for Raft's log: it is enough
+// writeService offers package edit. No call waits for its invalidation: it is enough
 // that this master still leads after a change, since a later leader begins without a
-// cache and has everybody look again (writenotices.go).
+// cache and has everybody look again (writenotices.go). Only the first change of a
+// directory in an hour waits for Raft's log (dirtimes.go).
 type writeService struct {
 	api.UnimplementedWriteServiceServer
 
-	m *Master
+	m     *Master
+	guard *guard
 }
 
 type editStream = grpc.BidiStreamingServer[api.EditRequest, api.EditReply]
@@ -44,7 +47,7 @@ func (s *writeService) Committed(ctx context.Context, r *api.CommittedRequest) (
 		return nil, err
 	}
 	s.m.editor.Committed(paths)
-	return &api.CommittedReply{}, nil
+	return &api.CommittedReply{}, s.m.secureDirTimes(ctx, paths...)
 }
 
 // OpenWrite implements api.WriteServiceServer.
@@ -103,6 +106,13 @@ func (s *writeService) Edit(stream editStream) error {
 	if failed != nil {
 		return failed
 	}
+	changed := []string{string(r.GetPath())}
+	if f != nil {
+		changed = append(changed, f.Path) // where a rename has put it
+	}
+	if err := s.m.secureDirTimes(ctx, changed...); err != nil {
+		return err
+	}
 	reply := &api.EditReply{}
 	if f != nil {
 		reply.ValidMs = f.Valid.Milliseconds()
@@ -116,23 +126,13 @@ func (s *writeService) Edit(stream editStream) error {
 // edit makes a change. Once begun it goes on without its caller, who may come back for
 // the answer, but no longer than this master leads.
 func (s *writeService) edit(stream editStream, r edit.Request, deposed <-chan struct{}) (*namespace.File, error) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, cancel := context.WithCancel(context.WithoutCancel(stream.Context()))
+	ctx, cancel := s.whileLeading(context.WithoutCancel(stream.Context()), deposed)
 	defer cancel()
 	detach := context.AfterFunc(stream.Context(), cancel)
 	defer detach()
-	wg.Go(func() {
-		defer cancel()
-		select {
-		case <-deposed:
-		case <-s.m.stopping:
-		case <-ctx.Done():
-		}
-	})
 	f, err := s.m.editor.Do(ctx, r, func(f edit.Found) error {
 		detach()
-		found := &api.EditFound{Dir: f.Dir, Tag: []byte(f.Tag), Size: f.Size, MtimeNs: f.MTime}
+		found := &api.EditFound{Dir: f.Dir, Tag: []byte(f.Tag), Size: f.Size, MtimeNs: f.MTime, Cached: f.Cached}
 		if err := stream.Send(&api.EditReply{Found: found}); err != nil {
 			return err
 		}
@@ -145,14 +145,56 @@ func (s *writeService) edit(stream editStream, r edit.Request, deposed <-chan st
 	return f, err
 }
 
+// whileLeading returns a context that ends when this master stops leading. cancel waits
+// for the goroutine that watches for that.
+func (s *writeService) whileLeading(ctx context.Context, deposed <-chan struct{}) (_ context.Context, cancel func()) {
+	ctx, end := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer end()
+		select {
+		case <-deposed:
+		case <-s.m.stopping:
+		case <-ctx.Done():
+		}
+	})
+	return ctx, func() { end(); wg.Wait() }
+}
+
+// RemoveFiles implements api.WriteServiceServer. The audit log gets each file that it has
+// removed, as if Edit had.
+func (s *writeService) RemoveFiles(ctx context.Context, r *api.RemoveFilesRequest) (*api.RemoveFilesReply, error) {
+	deposed := s.m.deposed.next()
+	if _, err := s.m.begin(ctx, r.GetSeenIndex()); err != nil {
+		return nil, err
+	}
+	files := make([]edit.Listed, len(r.GetFiles()))
+	for i, f := range r.GetFiles() {
+		files[i] = edit.Listed{Name: string(f.GetName()), Tag: string(f.GetTag())}
+	}
+	// Like an edit it outlives its caller, so that caches are invalidated after the change.
+	leading, cancel := s.whileLeading(context.WithoutCancel(ctx), deposed)
+	defer cancel()
+	removed, failed := s.m.editor.RemoveFiles(leading, string(r.GetPath()), files)
+	for i, one := range removals(r) {
+		if failed == nil && removed[i] {
+			s.guard.record(callerOf(ctx), api.WriteService_Edit_FullMethodName, one, nil)
+		}
+	}
+	if err := cmp.Or(s.m.lead(ctx), failed); err != nil {
+		return nil, err
+	}
+	return &api.RemoveFilesReply{Removed: removed}, s.m.secureDirTimes(ctx, string(r.GetPath()))
+}
+
 func editOf(r *api.EditRequest) edit.Request {
 	out := edit.Request{
 		ID: r.GetId(), Op: edit.Op(r.GetOp()), Path: string(r.GetPath()), To: string(r.GetTo()),
 		IfVersion: string(r.GetIfVersion()), Attr: wire.ToChange(r.GetAttr()),
-		Dir: r.GetDir(), Prune: r.GetPrune(), NoReplace: r.GetNoReplace(), Parents: r.GetParents(),
+		Dir: r.GetDir(), Prune: r.GetPrune(), NoReplace: r.GetNoReplace(), Parents: r.GetParents(), Cached: r.GetCached(),
 	}
 	if f := r.GetFound(); f != nil {
-		out.Found = &edit.Found{Dir: f.GetDir(), Tag: string(f.GetTag()), Size: f.GetSize(), MTime: f.GetMtimeNs()}
+		out.Found = &edit.Found{Dir: f.GetDir(), Tag: string(f.GetTag()), Size: f.GetSize(), MTime: f.GetMtimeNs(), Cached: f.GetCached()}
 	}
 	return out
 }

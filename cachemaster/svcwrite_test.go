@@ -5,7 +5,9 @@ import (
 	"crypto/rand"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -74,7 +76,7 @@ func TestWritableUnderStore(t *testing.T) {
 	if err := c.edit(t, &api.EditRequest{Op: api.EditOp_EDIT_OP_MKDIR, Path: []byte("/w/d")}); err != nil {
 		t.Fatal(err)
 	}
-	follower.want(t, "[/w/d] []")
+	follower.want(t, "[/w /w/d] []")
 
 	// The notice has not cost the leader what it knows of the new directory.
 	looks, writes := s.looks.Load(), api.NewWriteServiceClient(c.conn)
@@ -90,7 +92,7 @@ func TestWritableUnderStore(t *testing.T) {
 	}
 	eventually(t, "all files are in notices", func() bool {
 		paths, _ := c.m.store.State().Notices.Since(0)
-		return len(paths) == files+1
+		return len(distinctPaths(paths)) == files+2
 	})
 	if more, notices := s.looks.Load()-looks, len(c.m.store.State().Notices.Log); more > 0 || notices > files/2 {
 		t.Errorf("%d looks and %d notices for %d files", more, notices, files)
@@ -127,11 +129,32 @@ func TestUnpostedFitsOneNotice(t *testing.T) {
 	u := newUnposted()
 	u.add(nil, []string{"/w/tree"})
 	for i := range 3 * fsm.MaxNoticePaths {
-		u.add([]string{fmt.Sprint("/w/d/", i)}, nil)
+		u.add([]string{fmt.Sprint("/w/d/", i), "/w/d"}, nil)
 	}
 	paths, trees := u.take()
 	if len(paths) > fsm.MaxNoticePaths || !slices.Equal(distinctPaths(trees), []string{"/w/d", "/w/tree"}) {
 		t.Errorf("%d paths and the trees %v", len(paths), trees)
+	}
+}
+
+func TestChangedDirectoriesDoNotWidenANotice(t *testing.T) {
+	t.Parallel()
+	u := newUnposted()
+	u.add([]string{"/w", "/w/x"}, []string{"/w/x"})
+	u.add([]string{"/v", "/v/new", "/v/new/f"}, nil)
+	for i := range fsm.MaxNoticePaths {
+		u.add([]string{fmt.Sprint("/w/y/z/", i), "/w/y/z"}, nil)
+	}
+	paths, trees := u.take()
+	if !slices.Equal(distinctPaths(trees), []string{"/v/new", "/w/x", "/w/y/z"}) || !slices.Contains(paths, "/w") || !slices.Contains(paths, "/v") {
+		t.Errorf("the paths %v and the trees %v", paths, trees)
+	}
+
+	for i := range fsm.MaxNoticePaths {
+		u.add([]string{fmt.Sprint("/w/d/", i)}, []string{fmt.Sprint("/w/d/", i, "/x")})
+	}
+	if paths, trees = u.take(); len(paths)+len(trees) > fsm.MaxNoticePaths || slices.Contains(trees, "/w") {
+		t.Errorf("%d paths and %d trees", len(paths), len(trees))
 	}
 }
 
@@ -171,5 +194,63 @@ func TestWriteGrants(t *testing.T) {
 		if e := entry(ann, p); e.GetWritable() != want {
 			t.Errorf("she is told %v", e)
 		}
+	}
+}
+
+// batching is a store that removes all files of a batch but the last one.
+type batching struct{ ufs.Store }
+
+func (b batching) Unwrap() ufs.Store { return b.Store }
+
+func (batching) Unlink(context.Context, ufs.Info, bool) error { return errs.Unsupported }
+
+func (batching) RemoveFiles(_ context.Context, _ string, files []ufs.Object) ([]bool, error) {
+	return append(slices.Repeat([]bool{true}, len(files)-1), false), nil
+}
+
+func TestBatchIsAuthorizedAndAuditedByFile(t *testing.T) {
+	t.Parallel()
+	g := startGuarded(t, security.Required)
+	g.m.deps.UFS["file"] = func(ctx context.Context, cfg ufs.Config) (ufs.Store, error) {
+		s, err := localfs.Open(ctx, cfg)
+		return batching{s}, err
+	}
+	g.mount(t, "/w", "file://"+t.TempDir(), writeThrough())
+	ann := api.NewWriteServiceClient(g.user("ann", access.Write, "/w/a").conn)
+	remove := func(names ...string) error {
+		r := &api.RemoveFilesRequest{Path: []byte("/w/a")}
+		for _, name := range names {
+			r.Files = append(r.Files, &api.ListedFile{Name: []byte(name)})
+		}
+		_, err := ann.RemoveFiles(t.Context(), r)
+		return err
+	}
+	wantKind(t, "a name outside of her grant", remove("one", "../b"), errs.Permission)
+	g.ok(nil, remove("one", "two", "stays"))
+	var log []byte
+	eventually(t, "the batch is in the audit log", func() bool {
+		log, _ = os.ReadFile(g.auditLog) // it may not be there yet
+		return strings.Count(string(log), `"RemoveFiles"`) == 2
+	})
+	got := regexp.MustCompile(`remove /w/a/\w+`).FindAllString(string(log), -1)
+	if !slices.Equal(got, []string{"remove /w/a/one", "remove /w/a/two"}) {
+		t.Errorf("the audit log:\n%s", log)
+	}
+}
+
+func TestBatchSavesTheTimeOfItsDirectory(t *testing.T) {
+	t.Parallel()
+	g, dir := startGuarded(t, security.Required), t.TempDir()
+	g.m.deps.UFS["mem"] = func(ctx context.Context, cfg ufs.Config) (ufs.Store, error) {
+		cfg.URI = "file://" + dir
+		s, err := localfs.Open(ctx, cfg)
+		return batching{s}, err
+	}
+	g.mount(t, "/w", "mem://objects", writeThrough())
+	r := &api.RemoveFilesRequest{Path: []byte("/w/a"), Files: []*api.ListedFile{{Name: []byte("f")}}}
+	g.ok(api.NewWriteServiceClient(g.user("ann", access.Write, "/w").conn).RemoveFiles(t.Context(), r))
+	id, _ := g.m.dirID("/w/a")
+	if at, err := g.m.store.DirTime(id); at == 0 {
+		t.Errorf("the batch returned before the time was saved: %v", err)
 	}
 }

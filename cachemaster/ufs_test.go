@@ -289,3 +289,16 @@ func TestLooksWaitForKeys(t *testing.T) {
 		t.Errorf("that there are no keys is not counted: %+v", h)
 	}
 }
+
+// unordered is a store that is seen to list in no order.
+type unordered struct{ ufs.Store }
+
+func (unordered) CheckOrder(context.Context) error { return errs.Unsupported }
+
+func TestUnorderedStoreIsNotBound(t *testing.T) {
+	t.Parallel()
+	c := start(t, t.TempDir(), nil, testConfig())
+	c.m.deps.UFS["odd"] = func(context.Context, ufs.Config) (ufs.Store, error) { return unordered{memufs.New(nil)}, nil }
+	_, err := c.ufs.AddUFS(t.Context(), &api.AddUFSRequest{Path: []byte("/m"), Uri: "odd://a"})
+	wantKind(t, "add", err, errs.Unsupported)
+}

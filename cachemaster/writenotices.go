@@ -39,20 +39,30 @@ func (u *unposted) add(paths, trees []string) {
 		u.put(p, true)
 	}
 	for len(u.names) > fsm.MaxNoticePaths || u.bytes > fsm.MaxNoticeBytes {
-		all, singles := u.reset(), false
-		for _, tree := range all {
-			singles = singles || !tree
-		}
-		for p, tree := range all {
-			if !tree || !singles { // trees grow only when there are no single paths left
-				p = path.Dir(p)
-			}
-			u.put(p, true)
-		}
+		u.widen()
 	}
 	select {
 	case u.wake <- struct{}{}:
 	default: // it was told already
+	}
+}
+
+// widen replaces single paths by the trees of their directories, or trees if there are no
+// such paths. The directory of another name is there for its time, and stays as it is.
+// The lock is held.
+func (u *unposted) widen() {
+	all, parents, singles := u.reset(), make(map[string]bool), false
+	for p := range all {
+		parents[path.Dir(p)] = true
+	}
+	for p, tree := range all {
+		singles = singles || !tree && !parents[p]
+	}
+	for p, tree := range all {
+		if tree && !singles || !tree && !parents[p] {
+			p, tree = path.Dir(p), true
+		}
+		u.put(p, tree)
 	}
 }
 

@@ -3,16 +3,21 @@
 // leader, and knows neither Raft nor gRPC. The bytes of files are the workers' business.
 //
 // A change is first planned from a look at the under-store (plans.go, rename.go), then
-// announced to its caller, and then made, on the condition that the look still holds.
+// announced to its caller, and then made, on the condition that the look still holds. The
+// removal of an object takes the cached entry for its first look. Files of a tree that goes
+// as a whole are removed in batches, without a plan (batch.go).
 //
 // Invariants:
 //   - Changes of one path are made one after the other, in the order of their arrival. A
 //     removal or a rename excludes changes below its paths too (locks.go).
 //   - Nothing is changed before the caller knows what was found. A request that comes again
 //     is answered from memory, or by comparing the under-store with what was found. It
-//     never removes or moves a later version of a file.
+//     never removes or moves a later version of a file, and is errs.Unknown where it cannot
+//     tell whether it was made. A batch is not repeated.
 //   - The namespace and the Listener learn of each change before its caller does, also of
 //     one that failed and may have been made all the same.
+//   - The directories that a change has made or changed are touched before the Listener is
+//     told, and it is told of them too. In doubt a directory counts as changed (dirs.go).
 //   - A reserved name counts as taken for all who want a free one. Reservations are lost
 //     with the leader, and when their directory is renamed; then
 //     the condition of the commit alone decides.

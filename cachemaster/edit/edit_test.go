@@ -69,7 +69,7 @@ func (r *rig) newLeader() {
 	stores := namespace.NewStores(ufs.Registry{"file": localfs.Open, "s3": s3fs.Open}, nil, nil, slog.New(slog.DiscardHandler))
 	ns := namespace.New(namespace.DefaultConfig(), time.Now, func() *fsm.State { return r.state }, stores)
 	r.t.Cleanup(func() { ns.Close(); stores.Close() })
-	r.Editor = New(ns, stores, time.Now, func(_, _ []string) {})
+	r.Editor = New(ns, stores, time.Now, func(_, _ []string) {}, func([]string) {})
 }
 
 func (r *rig) want(err, want error) {
@@ -235,6 +235,128 @@ func TestObjectStore(t *testing.T) {
 	r.want(r.do(chmod), nil)
 	r.state.Mounts[0].Options[ufs.OptionAttributes] = ufs.AttributesStrict
 	r.want(r.do(chmod), errs.Unsupported)
+}
+
+func TestRemovalIsPlannedFromTheCache(t *testing.T) {
+	r := bucketRig(t)
+	r.put("/w/probed", "/w/f", "/w/replaced", "/w/named")
+	r.want(r.do(Request{Op: Remove, Cached: true, Path: "/w/probed"}), nil)
+	r.shows("/w/f", "/w/replaced", "/w/named", "!/w/new")
+	r.proxy.Reset()
+	r.want(r.do(Request{Op: Remove, Cached: true, Path: "/w/f"}), nil)
+	if c := r.proxy.Snapshot(); c.Requests() != 1 {
+		t.Errorf("a removal took %+v", c)
+	}
+
+	// Whatever the cache says, the file that is there goes.
+	leader := r.Editor
+	r.newLeader()
+	r.put("/w/replaced", "/w/named", "/w/new")
+	named, err := r.stat(t.Context(), "/w/named", true)
+	r.want(err, nil)
+	r.Editor = leader
+	for _, q := range []Request{{Path: "/w/replaced"}, {Path: "/w/new"}, {Path: "/w/named", IfVersion: named.Info.Tag}} {
+		q.Op = Remove
+		r.want(r.do(q), nil)
+		r.shows("!" + q.Path)
+	}
+}
+
+// outdatedRig has the file /w/f cached, which change has since removed or replaced.
+func outdatedRig(t *testing.T, change func(*rig)) *rig {
+	t.Helper()
+	r := bucketRig(t)
+	r.put("/w/probed", "/w/f")
+	r.want(r.do(Request{Op: Remove, Path: "/w/probed"}), nil)
+	r.shows("/w/f")
+	leader := r.Editor
+	r.newLeader()
+	change(r)
+	r.Editor = leader
+	if _, ok := r.ns.CachedFile("/w/f"); !ok {
+		t.Fatal("the file is not cached")
+	}
+	return r
+}
+
+func TestOutdatedCacheHidesNoDirectory(t *testing.T) {
+	r := outdatedRig(t, func(r *rig) {
+		r.want(r.do(Request{Op: Remove, Path: "/w/f"}), nil)
+		r.put("/w/f/part")
+	})
+	r.proxy.Inject(func(q *http.Request, _ string) (f testenv.Fault) {
+		if q.Method == http.MethodDelete { // as the servers answer that tell of a missing key
+			f.Status, f.Code = http.StatusNotFound, "NoSuchKey"
+		}
+		return f
+	})
+	r.want(r.do(Request{Op: Remove, Path: "/w/f", Cached: true}), errs.IsDir)
+}
+
+func TestRemovalAsksUnlessItMayRelyOnTheCache(t *testing.T) {
+	r := outdatedRig(t, func(r *rig) { r.want(r.do(Request{Op: Remove, Path: "/w/f"}), nil) })
+	r.want(r.do(Request{Op: Remove, Path: "/w/f"}), errs.NotFound)
+}
+
+func TestOutdatedCacheFakesNoRemoval(t *testing.T) {
+	r := outdatedRig(t, func(r *rig) { r.put("/w/f") })
+	// The caller hears of the cached version only.
+	q, answers := &Request{Op: Remove, Path: "/w/f", ID: "cut", Cached: true}, []error{nil, errs.Canceled}
+	_, err := r.Do(t.Context(), *q, func(f Found) (err error) {
+		if err, answers = answers[0], answers[1:]; err == nil {
+			q.Found = &f
+		}
+		return err
+	})
+	r.want(err, errs.Unavailable)
+	r.want(r.try(q, confirm), errs.Unknown)
+	r.shows("/w/f")
+}
+
+func TestRemoveFiles(t *testing.T) {
+	_, err := localRig(t).RemoveFiles(t.Context(), "/w", nil)
+	r := bucketRig(t)
+	r.want(err, errs.Unsupported)
+	r.put("/w/d/a", "/w/d/b", "/w/other")
+	var files []Listed
+	for _, name := range []string{"a", "b"} {
+		f, err := r.stat(t.Context(), "/w/d/"+name, false)
+		r.want(err, nil)
+		files = append(files, Listed{name, f.Info.Tag})
+	}
+	for name, want := range map[string]errs.Kind{"": errs.Invalid, "..": errs.Invalid, "d/a": errs.Invalid, "n": errs.Busy} {
+		_, err = r.RemoveFiles(t.Context(), "/w", []Listed{{Name: name}})
+		r.want(err, want)
+	}
+	_, err = r.RemoveFiles(t.Context(), "/w/n/ro", files)
+	r.want(err, errs.ReadOnly)
+	if removed, err := r.RemoveFiles(t.Context(), "/w/d", files); err != nil || !removed[0] || !removed[1] {
+		t.Fatalf("got %v, %v", removed, err)
+	}
+	r.shows("!/w/d/a", "!/w/d/b", "/w/d", "/w/other")
+}
+
+func TestEmptyDirectoryOfObjectStoreIsRenamed(t *testing.T) {
+	r := bucketRig(t)
+	r.want(r.do(Request{Op: Mkdir, Path: "/w/from"}), nil)
+	rename := &Request{Op: Rename, Path: "/w/from", To: "/w/to", NoReplace: true}
+	r.want(r.reserve("/w/from/f", "ann"), nil)
+	r.want(r.do(*rename), errs.CrossStore)
+	r.Unreserve("/w/from/f", "ann")
+
+	// The next leader finishes a rename that has made the new name only.
+	r.proxy.Inject(func(q *http.Request, _ string) (f testenv.Fault) {
+		if q.Method == http.MethodDelete && strings.HasSuffix(q.URL.Path, "/from/") {
+			f.Status, f.Code = http.StatusForbidden, "AccessDenied"
+		}
+		return f
+	})
+	r.want(r.try(rename, confirm), errs.Permission)
+	r.proxy.Inject(nil)
+	r.newLeader()
+	r.shows("/w/from", "/w/to")
+	r.want(r.try(rename, confirm), nil)
+	r.shows("!/w/from", "/w/to")
 }
 
 func TestReservations(t *testing.T) {

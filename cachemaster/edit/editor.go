@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"path"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -31,10 +30,12 @@ type Editor struct {
 	ns     *namespace.Namespace
 	stores *namespace.Stores
 	tell   Listener
+	touch  func(dirs []string)
 
 	locks    locks
 	reserved reservations
 	outcomes *lru.Cache[outcomeKey, outcome]
+	bases    *lru.Cache[string, string] // see dirs.go
 }
 
 // outcomeKey has the paths beside the ID, since it is these that a caller's rights cover.
@@ -46,11 +47,13 @@ type outcome struct {
 	notBegun bool // the under-store is untouched, whatever the caller was told
 }
 
-// New makes an editor, and starts nothing.
-func New(ns *namespace.Namespace, stores *namespace.Stores, now func() time.Time, tell Listener) *Editor {
+// New makes an editor, and starts nothing. touch is told of the directories that were
+// made or changed, and must not wait.
+func New(ns *namespace.Namespace, stores *namespace.Stores, now func() time.Time, tell Listener, touch func(dirs []string)) *Editor {
 	outcomes, _ := lru.New[outcomeKey, outcome](maxOutcomes) // fails for a size below one only
+	bases, _ := lru.New[string, string](maxBases)
 	return &Editor{
-		ns: ns, stores: stores, tell: tell, outcomes: outcomes,
+		ns: ns, stores: stores, tell: tell, touch: touch, outcomes: outcomes, bases: bases,
 		reserved: reservations{now: now, names: make(map[string]reservation)},
 	}
 }
@@ -60,13 +63,10 @@ func New(ns *namespace.Namespace, stores *namespace.Stores, now func() time.Time
 func (e *Editor) TakeOver(writable []string) {
 	e.reserved.endBelow("/")
 	e.outcomes.Purge() // what was not begun here may have been made there
-	e.changed(nil, writable)
-}
-
-func (e *Editor) changed(paths, trees []string) {
-	if len(paths)+len(trees) > 0 {
-		e.ns.Wrote(paths, trees)
-		e.tell(paths, trees)
+	e.bases.Purge()
+	if len(writable) > 0 {
+		e.ns.Wrote(nil, writable)
+		e.tell(nil, writable)
 	}
 }
 
@@ -90,6 +90,7 @@ func (e *Editor) Do(ctx context.Context, r Request, announce func(Found) error) 
 	defer release()
 	c := &change{Request: r, e: e, at: at}
 	c.attrs, _ = ufs.As[ufs.Attributes](store)
+	c.unlinker, _ = ufs.As[ufs.BatchRemover](store)
 	if c.store, _ = ufs.As[ufs.Writer](store); c.store == nil {
 		return nil, refuse(errs.ReadOnly, "%s cannot be written", at.Mount.URI)
 	}
@@ -120,16 +121,18 @@ func (e *Editor) Do(ctx context.Context, r Request, announce func(Found) error) 
 type change struct {
 	Request
 
-	e     *Editor
-	at    namespace.Place
-	store ufs.Writer
-	attrs ufs.Attributes // nil if the under-store keeps none
-	acted bool
+	e        *Editor
+	at       namespace.Place
+	store    ufs.Writer
+	attrs    ufs.Attributes   // nil if the under-store keeps none
+	unlinker ufs.BatchRemover // nil unless it is an object store
+	acted    bool
 }
 
 // plan is what a look at the under-store has shown to be necessary.
 type plan struct {
-	found ufs.Info
+	found  ufs.Info
+	cached bool // found is from the cache, without a look
 	// act makes the change. If it is nil there is nothing to do, and found is the result.
 	act func() (ufs.Info, error)
 }
@@ -155,25 +158,23 @@ func (c *change) key() outcomeKey { return outcomeKey{c.ID, c.Path, c.To} }
 
 func (c *change) run(ctx context.Context, announce func(Found) error) (ufs.Info, error) {
 	if c.Found != nil { // an earlier leader may have gone on after this one took over
-		defer c.e.changed(nil, c.paths())
+		if c.Op == Mkdir && c.Parents {
+			defer c.e.announce(c.paths(), nil, c.e.dirsAbove(c.Path, func(string) bool { return false }))
+		}
+		defer c.e.changed(nil, c.paths()) // runs first, as announce requires
 	}
 	for range maxPlans {
 		p, err := c.plan(ctx)
 		if err != nil || p.act == nil {
 			return p.found, err
 		}
-		if err := announce(found(p.found)); err != nil {
+		if err := announce(found(p.found, p.cached)); err != nil {
 			return ufs.Info{}, err
 		}
 		c.acted = true
 		c.e.outcomes.Remove(c.key())
 		info, err := p.act()
-		if c.attrs != nil && c.Op != SetAttr { // the times of the directories have changed
-			for _, name := range c.paths() {
-				c.e.ns.Wrote([]string{path.Dir(name)}, nil)
-			}
-		}
-		if errs.KindOf(err) != errs.Stale {
+		if outdated := errs.KindOf(err) == errs.Stale || p.cached && errors.Is(err, errs.NotFound); !outdated {
 			return info, fromStore(err)
 		}
 	}

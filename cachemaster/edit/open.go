@@ -54,6 +54,7 @@ func (e *Editor) open(ctx context.Context, p string, exclusive, fresh bool) (*na
 	case f.Info.Type == ufs.Dir:
 		return nil, errs.IsDir
 	}
+	e.noteBase(p, path.Dir(p))
 	return &f, nil
 }
 
@@ -62,7 +63,12 @@ func (e *Editor) Unreserve(p, holder string) { e.reserved.release(p, holder) }
 
 // Committed enters that a worker has written files.
 func (e *Editor) Committed(paths []string) {
-	e.changed(paths, nil)
+	var dirs []string
+	for _, p := range paths {
+		dirs = append(dirs, e.dirsChangedBy(p)...)
+	}
+	e.ns.Wrote(paths, nil)
+	e.announce(paths, nil, dirs)
 	e.reserved.end(paths...)
 }
 
@@ -83,6 +89,10 @@ func (e *Editor) stat(ctx context.Context, p string, fresh bool) (f namespace.Fi
 func (e *Editor) checkAbove(ctx context.Context, p string, mayLack bool) error {
 	var missing error
 	for dir := range changes.Upward(path.Dir(p)) {
+		if e.ns.IsDir(dir) { // Stat would ask a file system for its time after each new file
+			e.noteBase(p, dir)
+			return missing
+		}
 		f, err := e.stat(ctx, dir, false)
 		if f.Info.Type == ufs.File || err == nil && !exists(f.Info) && !mayLack {
 			f, err = e.stat(ctx, dir, true)
@@ -93,6 +103,7 @@ func (e *Editor) checkAbove(ctx context.Context, p string, mayLack bool) error {
 		case err != nil:
 			return err
 		case f.Info.Type == ufs.Dir:
+			e.noteBase(p, dir)
 			return missing
 		case f.Info.Type == ufs.File || e.reserved.has(dir):
 			return refuse(errs.NotDir, "%s is not a directory", dir)

@@ -14,6 +14,11 @@ func (c *change) plan(ctx context.Context) (plan, error) {
 	if c.Op == SetAttr && c.attrs == nil {
 		return c.ignoreAttr(ctx)
 	}
+	if what, ok := c.cachedFile(); ok {
+		p, err := c.remove(ctx, what)
+		p.cached = true
+		return p, err
+	}
 	f, err := c.e.stat(ctx, c.Path, true)
 	if err == nil && !exists(f.Info) {
 		needsDir := c.Op == Symlink || c.Op == Mkdir && !c.Parents
@@ -38,6 +43,22 @@ func (c *change) plan(ctx context.Context) (plan, error) {
 	}
 }
 
+// takesAnyVersion reports whether this is the first attempt to remove an object, by a caller
+// who wants that in as few requests as can be.
+func (c *change) takesAnyVersion() bool {
+	return c.Op == Remove && c.Cached && !c.Dir && c.IfVersion == "" && c.unlinker != nil && c.Found == nil
+}
+
+// cachedFile returns the file that such a removal is first planned from, which saves the look.
+// If the entry is outdated and the server says so, the next plan asks the under-store.
+func (c *change) cachedFile() (ufs.Info, bool) {
+	if !c.takesAnyVersion() || c.acted {
+		return ufs.Info{}, false
+	}
+	what, ok := c.e.ns.CachedFile(c.Path)
+	return what, ok && c.appliesTo(what) == nil
+}
+
 // checkUnbound refuses paths at or below which an under-store is bound.
 func (c *change) checkUnbound() error {
 	for _, p := range c.paths() {
@@ -50,6 +71,10 @@ func (c *change) checkUnbound() error {
 
 func (c *change) remove(ctx context.Context, what ufs.Info) (plan, error) {
 	if c.Found != nil && !c.Found.is(what) {
+		if c.Found.Cached && exists(what) { // which may be older than the request
+			return plan{}, refuse(errs.Unknown, "the removal was interrupted and the path has another version now, which may be from before or after it").
+				WithHint("look at it, and remove it again if it is to go")
+		}
 		c.pruned(ctx)
 		return plan{}, nil
 	}
@@ -63,8 +88,12 @@ func (c *change) remove(ctx context.Context, what ufs.Info) (plan, error) {
 	case c.Dir:
 		err = cmp.Or(c.checkUnbound(), c.e.reserved.checkEmpty(c.Path))
 	}
-	return plan{what, func() (ufs.Info, error) {
-		err := c.store.Remove(ctx, what, c.Prune)
+	return plan{found: what, act: func() (ufs.Info, error) {
+		remove := c.store.Remove
+		if c.takesAnyVersion() {
+			remove = c.unlinker.Unlink
+		}
+		err := remove(ctx, what, c.Prune)
 		if errors.Is(err, errs.NotEmpty) {
 			c.e.ns.Wrote(c.paths(), nil) // its cached listing may lack what is in the way
 		} else {
@@ -93,7 +122,7 @@ func (c *change) mkdir(ctx context.Context, there ufs.Info) (plan, error) {
 	}
 	return plan{act: func() (ufs.Info, error) {
 		info, err := c.e.ns.MakeDir(c.at, func() (ufs.Info, error) { return c.store.Mkdir(ctx, c.at.Path, c.Attr) })
-		c.e.tell(c.paths(), nil)
+		c.e.madeDir(c.Path)
 		if c.Parents && errors.Is(err, errs.Exists) {
 			if f, _ := c.e.stat(ctx, c.Path, true); f.Info.Type == ufs.Dir { // it came with a file in it
 				return f.Info, nil
@@ -131,7 +160,7 @@ func (c *change) setAttr(ctx context.Context, what ufs.Info) (plan, error) {
 			c.IfVersion = "" // the earlier attempt may have changed the tag
 		}
 	}
-	return plan{what, func() (ufs.Info, error) {
+	return plan{found: what, act: func() (ufs.Info, error) {
 		defer c.touched()
 		return c.attrs.SetAttr(ctx, c.at.Path, c.Attr)
 	}}, c.appliesTo(what)

@@ -32,11 +32,14 @@ func (c *change) rename(ctx context.Context, from ufs.Info) (plan, error) {
 	if err := cmp.Or(c.appliesTo(from), c.checkDestination(ctx, from, to)); err != nil || c.Path == c.To {
 		return plan{found: from}, err
 	}
+	if isDir(from) && c.attrs == nil && c.e.reserved.checkEmpty(c.Path) != nil {
+		return plan{}, refuse(errs.CrossStore, "files are being created in it, and only an empty directory of this under-store can be renamed")
+	}
 	over := to.Tag
 	if to.Type == ufs.Dir {
 		over = cmp.Or(over, "directory") // anything but ufs.Absent
 	}
-	return plan{from, func() (ufs.Info, error) {
+	return plan{found: from, act: func() (ufs.Info, error) {
 		info, err := c.store.Rename(ctx, from, ufs.Draft{Path: dest.Path, ID: c.ID}, over)
 		if !errors.Is(err, errs.CrossStore) {
 			c.touched(from, to)
@@ -89,6 +92,9 @@ func (c *change) resumeRename(ctx context.Context, from, to ufs.Info) (done bool
 			return true, fromStore(err)
 		}
 		return true, nil
+	case stays && c.attrs == nil && isDir(from) && isDir(to): // the new name may be marked, and the old one not yet removed
+		c.NoReplace = false
+		return false, nil
 	case stays: // or, of a directory, another one has taken its name
 		return c.Found.resembles(to) && !c.Found.resembles(from), nil
 	case madeBy == c.ID, c.attrs != nil && c.Found.resembles(to), c.Found.Dir && isDir(to):

@@ -33,7 +33,7 @@ type Request struct {
 	IfVersion string
 	Attr      attr.Change
 
-	Dir, Prune, NoReplace, Parents bool
+	Dir, Prune, NoReplace, Parents, Cached bool
 
 	// Found is what an earlier attempt announced; nil if none has got so far.
 	Found *Found
@@ -45,10 +45,12 @@ type Found struct {
 	Tag   string
 	Size  int64
 	MTime int64 // Unix nanoseconds
+	// Cached says that it is from the cache, so the path may have had another version.
+	Cached bool
 }
 
-func found(i ufs.Info) Found {
-	return Found{Dir: isDir(i), Tag: i.Tag, Size: i.Size, MTime: i.MTime.UnixNano()}
+func found(i ufs.Info, cached bool) Found {
+	return Found{Dir: isDir(i), Tag: i.Tag, Size: i.Size, MTime: i.MTime.UnixNano(), Cached: cached}
 }
 
 // is reports whether i is still what was found. Directories have no versions.

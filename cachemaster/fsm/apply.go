@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"go.etcd.io/bbolt"
+
 	"millrace/internal/errs"
 	"millrace/internal/feature"
 )
@@ -33,6 +35,8 @@ type Result struct {
 type writer interface {
 	put(table, key string, v any)
 	remove(table, key string)
+	// update is for tables that are in the file alone.
+	update(change func(*bbolt.Tx) error)
 }
 
 // apply applies one command to s, which is changed only if the answer has no
@@ -97,6 +101,8 @@ func applyFeature(s *State, w writer, index uint64, c *Command) Result {
 		return createToken(s, w, c.CreateToken)
 	case c.RevokeToken != nil:
 		return revokeToken(s, w, c.RevokeToken)
+	case c.SetDirTimes != nil:
+		return setDirTimes(s, w, c.SetDirTimes)
 	default:
 		return Result{Err: errs.E(errs.Internal, "apply", "", errors.New("empty command"))}
 	}

@@ -55,6 +55,8 @@ type Command struct {
 	SetGrant    *SetGrant    `json:"set_grant,omitempty"`
 	CreateToken *Token       `json:"create_token,omitempty"`
 	RevokeToken *RevokeToken `json:"revoke_token,omitempty"`
+
+	SetDirTimes *SetDirTimes `json:"set_dir_times,omitempty"`
 }
 
 // Bootstrap gives the cluster its ID. Only the first one counts.
@@ -164,7 +166,7 @@ func (c Command) validate() error {
 		c.RegisterWorker != nil, c.DrainWorker != nil, c.ForgetWorker != nil, c.SubmitJob != nil, c.ProgressJob != nil,
 		c.UseFeature != nil, c.SetUFS != nil, c.PostNotice != nil, c.ChangeRule != nil,
 		c.SetJob != nil, c.MarkSchedule != nil, c.RunSchedule != nil, c.RemoveSchedule != nil,
-		c.SetGrant != nil, c.CreateToken != nil, c.RevokeToken != nil,
+		c.SetGrant != nil, c.CreateToken != nil, c.RevokeToken != nil, c.SetDirTimes != nil,
 	} {
 		if set {
 			n++

@@ -19,7 +19,8 @@
 //     went on would differ from its peers.
 //   - The file is opened as it is on the disk, without what the kernel may have in
 //     its memory alone.
-//   - State values are immutable: a batch makes a new one.
+//   - State values are immutable: a batch makes a new one. The times of
+//     directories are not part of them, and are read from the file.
 //   - Until a feature was used (see package feature), the file, its snapshots and
 //     the log are those of the first release, byte for byte. From then on their
 //     format says so, and a build that lacks one of the features refuses them.

@@ -90,6 +90,10 @@ type State struct {
 	// Features were used, the first one first. An older build that lacks one of
 	// them refuses the state.
 	Features []UsedFeature `json:"features,omitempty"`
+
+	// TimedStores has the floor slots of the under-stores that have times of directories.
+	// It is derived from the file, and never changed in place.
+	TimedStores map[uint64]bool `json:"-"`
 }
 
 // clone returns a copy whose tables may be changed.

@@ -277,6 +277,12 @@ func (w *txWriter) remove(table, key string) {
 	}
 }
 
+func (w *txWriter) update(change func(*bbolt.Tx) error) {
+	if w.err == nil {
+		w.err = change(w.tx)
+	}
+}
+
 func (w *txWriter) answered(key string) (Result, bool, error) {
 	b := w.tx.Bucket([]byte(tableKeys)).Get([]byte(key))
 	if b == nil {
@@ -345,6 +351,7 @@ func (s *State) read(tx *bbolt.Tx) error {
 		loadAccess(tx, s),
 		loadNotices(tx, s),
 		loadRules(tx, s),
+		loadTimedStores(tx, s),
 	)
 }
 

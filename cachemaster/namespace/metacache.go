@@ -155,10 +155,10 @@ func (c *metaCache) stat(mount mountVersion, p string) (answer statAnswer, ok bo
 		if !e.found {
 			return statAnswer{expires: e.expires, err: notThere(p)}, true
 		}
-		return statAnswer{info: e.info, expires: e.expires}, true
+		return statAnswer{info: e.info, expires: e.expires, origin: e.origin}, true
 	}
 	if child != nil {
-		return statAnswer{info: *child, expires: above.expires}, true
+		return statAnswer{info: *child, expires: above.expires, origin: above.origin}, true
 	}
 	// Of a part nobody knows whether its directory is a file too.
 	if e, ok := c.fresh(metaKey{mount: mount, path: p, list: true}); ok && !e.part && !c.noticed.outdates(e.origin, p, ufs.Dir) {

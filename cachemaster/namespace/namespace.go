@@ -73,6 +73,7 @@ type listKey struct {
 type statAnswer struct {
 	info    ufs.Info
 	expires time.Time // the zero time never comes
+	origin  origin    // of one from the cache that found something
 	err     error
 }
 
@@ -282,10 +283,12 @@ func (n *Namespace) Stat(ctx context.Context, p string, look bool) (File, error)
 }
 
 // known answers from the cache. A listing of a directory says that it is there, but not
-// when it was changed: that is asked for where there is such a time.
+// when it was changed, and a change in it may have advanced its time: that is asked for
+// where there is such a time.
 func (n *Namespace) known(m fsm.Mount, rel string) (answer statAnswer, ok bool) {
 	answer, ok = n.cache.stat(versionOf(m), rel)
-	incomplete := answer.info.Type == ufs.Dir && answer.info.MTime.IsZero() && isFileSystem(m)
+	incomplete := answer.info.Type == ufs.Dir && IsFileSystem(m) &&
+		(answer.info.MTime.IsZero() || n.cache.noticed.retimed(answer.origin, rel))
 	return answer, ok && !incomplete
 }
 

@@ -33,6 +33,7 @@ type noticed struct {
 
 	writing sync.Mutex
 	written changes.Record
+	touched changes.Record // the directories that writes changed, with the stamps of written
 }
 
 // catchUp takes in the notices of a state, and returns it. Every state passes through
@@ -55,6 +56,11 @@ func (d *noticed) catchUp(st *fsm.State) *fsm.State {
 func (d *noticed) within(o origin, rel string) bool {
 	return o.index < d.record.Last() && d.record.Within(Absolute(o.root, rel), o.index) ||
 		o.wrote < d.written.Last() && d.written.Within(Absolute(o.root, rel), o.wrote)
+}
+
+// retimed reports whether a write that gave the directory rel a new time followed o.
+func (d *noticed) retimed(o origin, rel string) bool {
+	return o.wrote < d.touched.Last() && d.touched.At(Absolute(o.root, rel), o.wrote)
 }
 
 // outdates reports whether a change overtook the answer that rel is of a type, which

@@ -21,9 +21,28 @@ const rootPatience = 2 * time.Second
 // StrictAttr reports whether m refuses changes of attributes that it does not keep.
 func StrictAttr(m fsm.Mount) bool { return m.Options[ufs.OptionAttributes] == ufs.AttributesStrict }
 
-// isFileSystem reports whether the directories of m have times and attributes.
-func isFileSystem(m fsm.Mount) bool {
+// IsFileSystem reports whether the directories of m have times and attributes.
+func IsFileSystem(m fsm.Mount) bool {
 	return strings.HasPrefix(m.URI, "file://") || strings.HasPrefix(m.URI, "hdfs://")
+}
+
+// LacksTime reports whether f is a directory of an object store, which keeps no times of them.
+func (f *File) LacksTime() bool {
+	return f.Info.Type == ufs.Dir && f.Mount.ID != 0 && !IsFileSystem(f.Mount)
+}
+
+// IsDir reports whether the cache has a fresh answer that p is a directory.
+func (n *Namespace) IsDir(p string) bool {
+	m, rel, ok := resolve(n.state(), p)
+	answer, _ := n.cache.stat(versionOf(m), rel)
+	return ok && answer.info.Type == ufs.Dir
+}
+
+// WasDir reports whether the cache has an answer of any age that p is a directory, and
+// nothing has removed it since.
+func (n *Namespace) WasDir(p string) bool {
+	m, rel, ok := resolve(n.state(), p)
+	return ok && n.cache.wasDir(versionOf(m), rel)
 }
 
 // PlaceOf returns where p is; false if that is in no under-store.
@@ -69,6 +88,13 @@ func (n *Namespace) Wrote(paths, trees []string) {
 	d.written.Add(d.written.Last()+1, paths, trees)
 }
 
+// Touched outdates the times of directories that were changed by what Wrote or MakeDir
+// has been told.
+func (n *Namespace) Touched(dirs []string) {
+	d := &n.cache.noticed
+	d.touched.Add(d.written.Last(), dirs, nil)
+}
+
 // MakeDir runs mkdir, which makes a new directory, and is Wrote for it. It keeps that the
 // directory is empty, unless something was written there meanwhile.
 func (n *Namespace) MakeDir(at Place, mkdir func() (ufs.Info, error)) (ufs.Info, error) {
@@ -93,7 +119,7 @@ func (n *Namespace) MakeDir(at Place, mkdir func() (ufs.Info, error)) (ufs.Info,
 // writable file system.
 func (n *Namespace) withAttr(ctx context.Context, index uint64, f File) File {
 	m, rel := f.Mount, f.Info.Path
-	if !ufs.Writable(m.Options) || !isFileSystem(m) {
+	if !ufs.Writable(m.Options) || !IsFileSystem(m) {
 		return f
 	}
 	answer, ok := n.known(m, rel)
@@ -111,6 +137,19 @@ func (n *Namespace) withAttr(ctx context.Context, index uint64, f File) File {
 		f.Valid = min(f.Valid, n.valid(answer.expires))
 	}
 	return f
+}
+
+func (c *metaCache) wasDir(mount mountVersion, p string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	says := func(k metaKey, isDir func(*metaEntry) bool) bool {
+		e, ok := c.lru.Peek(k)
+		return ok && isDir(e) && !c.noticed.outdates(e.origin, p, ufs.Dir)
+	}
+	parent, _ := splitPath(p)
+	return says(metaKey{mount, p, false}, func(e *metaEntry) bool { return e.found && e.info.Type == ufs.Dir }) ||
+		says(metaKey{mount, p, true}, func(e *metaEntry) bool { return len(e.children) > 0 }) ||
+		says(metaKey{mount, parent, true}, func(e *metaEntry) bool { c := e.child(p); return c != nil && c.Type == ufs.Dir })
 }
 
 // tellsOfOthers reports whether a listing of dir is kept that answers for every name in

@@ -1,0 +1,171 @@
+package fsm
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+
+	"github.com/cespare/xxhash/v2"
+	"go.etcd.io/bbolt"
+
+	"millrace/internal/errs"
+	"millrace/internal/feature"
+)
+
+// The modification times of directories in object stores are too many to be copied with
+// each State, so they are in the file alone. The State knows which under-stores have any.
+
+const (
+	// MaxDirTimes bounds the directories that have a time of their own. The oldest is
+	// evicted into the floor of its under-store.
+	MaxDirTimes = 50_000
+	// MaxDirTimesAtOnce bounds one SetDirTimes.
+	MaxDirTimesAtOnce = 10_000
+	// floorSlots bounds the floors: under-stores whose hashes meet in a slot share one.
+	floorSlots = 1 << 16
+)
+
+// Numbers in these tables are big-endian.
+const (
+	tableDirTimes = "dir_times" // DirID -> time
+	tableDirOrder = "dir_order" // time, DirID -> nothing; without floors. Its sequence is its length
+)
+
+// DirID names a directory by hashes, so that all records have one size. A collision can
+// only make a directory look newer.
+type DirID struct {
+	Store uint64 `json:"store"` // of the URI, which outlasts an under-store mount
+	Dir   uint64 `json:"dir"`   // of the path below it; 0 for a floor
+}
+
+// DirIDOf returns the ID of the directory at rel in m.
+func DirIDOf(m *Mount, rel string) DirID {
+	return DirID{Store: xxhash.Sum64String(m.URI), Dir: xxhash.Sum64String(rel) | 1}
+}
+
+// Floor returns the ID of the time that all directories of the under-store have at least.
+func (id DirID) Floor() DirID { return DirID{Store: id.Store % floorSlots} }
+
+func (id DirID) key() []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, id.Store), id.Dir)
+}
+
+// DirTime is when a directory was changed, in Unix nanoseconds.
+type DirTime struct {
+	DirID
+
+	Time int64 `json:"time"`
+}
+
+func (t DirTime) orderKey() []byte { return append(timeBytes(t.Time), t.key()...) }
+
+func timeBytes(t int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(t)) }
+
+// SetDirTimes raises the times of directories. It never lowers one, so it may come twice or late.
+type SetDirTimes struct {
+	Times []DirTime `json:"times"`
+}
+
+// DirTime returns the time of a directory, or the floor if that is later; 0 if it has neither.
+func (s *Store) DirTime(id DirID) (t int64, err error) {
+	if !s.State().TimedStores[id.Floor().Store] {
+		return 0, nil
+	}
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	err = s.db.View(func(tx *bbolt.Tx) error {
+		if times := tx.Bucket([]byte(tableDirTimes)); times != nil {
+			t = max(storedTime(times, id), storedTime(times, id.Floor()))
+		}
+		return nil
+	})
+	return t, err
+}
+
+func storedTime(times *bbolt.Bucket, id DirID) int64 {
+	if b := times.Get(id.key()); len(b) == 8 {
+		return int64(binary.BigEndian.Uint64(b))
+	}
+	return 0
+}
+
+func setDirTimes(s *State, w writer, c *SetDirTimes) Result {
+	if !s.Uses(feature.DirTimes) {
+		return Result{Err: errs.E(errs.Internal, "set times of directories", "", fmt.Errorf("the feature %s was not announced", feature.DirTimes))}
+	}
+	w.update(func(tx *bbolt.Tx) error { return raiseDirTimes(tx, c.Times, MaxDirTimes) })
+	for _, t := range c.Times {
+		if t.Time > 0 {
+			s.noteTimed(t.DirID)
+		}
+	}
+	return Result{}
+}
+
+// noteTimed enters that the under-store of id has times. Earlier states keep their map.
+func (s *State) noteTimed(id DirID) {
+	if slot := id.Floor().Store; !s.TimedStores[slot] {
+		timed := map[uint64]bool{slot: true}
+		maps.Copy(timed, s.TimedStores)
+		s.TimedStores = timed
+	}
+}
+
+func loadTimedStores(tx *bbolt.Tx, s *State) error {
+	times := tx.Bucket([]byte(tableDirTimes))
+	if times == nil {
+		return nil
+	}
+	return times.ForEach(func(key, _ []byte) error {
+		if len(key) < 8 {
+			return fmt.Errorf("%s has the short key %x", tableDirTimes, key)
+		}
+		s.noteTimed(DirID{Store: binary.BigEndian.Uint64(key)})
+		return nil
+	})
+}
+
+// raiseDirTimes enters times, and then evicts the oldest beyond limit.
+func raiseDirTimes(tx *bbolt.Tx, all []DirTime, limit uint64) error {
+	times, timesErr := tx.CreateBucketIfNotExists([]byte(tableDirTimes))
+	order, orderErr := tx.CreateBucketIfNotExists([]byte(tableDirOrder))
+	if err := errors.Join(timesErr, orderErr); err != nil {
+		return err
+	}
+	count := order.Sequence()
+	raise := func(t DirTime) error {
+		was := DirTime{t.DirID, storedTime(times, t.DirID)}
+		if t.Time <= was.Time {
+			return nil
+		}
+		if err := times.Put(t.key(), timeBytes(t.Time)); err != nil || t.Dir == 0 {
+			return err
+		}
+		if was.Time == 0 {
+			count++
+		}
+		return errors.Join(order.Delete(was.orderKey()), order.Put(t.orderKey(), []byte{}))
+	}
+	for _, t := range all {
+		if err := raise(t); err != nil {
+			return err
+		}
+	}
+	for ; count > limit; count-- {
+		var oldest struct {
+			Time int64
+			ID   DirID
+		}
+		key, _ := order.Cursor().First()
+		if _, err := binary.Decode(key, binary.BigEndian, &oldest); err != nil {
+			return fmt.Errorf("%s %x: %w", tableDirOrder, key, err)
+		}
+		err := errors.Join(order.Delete(bytes.Clone(key)), times.Delete(oldest.ID.key()), raise(DirTime{oldest.ID.Floor(), oldest.Time}))
+		if err != nil {
+			return err
+		}
+	}
+	return order.SetSequence(count)
+}
