@@ -405,9 +405,11 @@ func (w *Worker) build() *api.Build {
 // heartbeatRequest implements self.
 func (w *Worker) heartbeatRequest() *api.HeartbeatRequest {
 	id, stats := w.identity.current(), w.tier.Stats()
+	counters := w.counters.proto(tierCounts{checksumErrors: stats.ChecksumErrors, evictedBytes: stats.EvictedBytes})
+	counters.RecoveryFiles = w.writes.RecoveryFiles()
 	in := &api.HeartbeatRequest{
 		WorkerId: string(id.WorkerID), StartEpoch: id.StartEpoch, Addresses: w.addresses,
-		Counters:      w.counters.proto(tierCounts{checksumErrors: stats.ChecksumErrors, evictedBytes: stats.EvictedBytes}),
+		Counters:      counters,
 		MountsVersion: w.mounts.version(), PlacementEpoch: w.placement.Load().GetEpoch(),
 		Hottest: w.heat.hottest(), Build: w.build(), UfsTroubles: w.troubles(), RulesVersion: w.rules.version(),
 		Security: ownSecurity(w.deps.Security),

@@ -93,10 +93,20 @@ func (w *Worker) Write(ctx context.Context, from blockio.Guest, head, data []byt
 		return nil, errs.E(errs.Invalid, "", "", err)
 	}
 	g, p := from.(*guest), string(in.GetPath()) //nolint:forcetypeassert // Greet makes nothing else
+	if in.GetOp() == api.DraftOp_DRAFT_OP_LIST {
+		return g.listRecovery(ctx, in)
+	}
 	if err := g.judgeWrite(ctx, p); err != nil {
 		return nil, err
 	}
+	recovers := in.GetRecoveryId() != ""
+	if recovers { // the under-store may have been bound anew since
+		in.MountId = w.mountAt(p).Mount.GetId()
+	}
 	to, err := w.target(in.GetMountId(), p)
+	if err != nil && (recovers && in.GetOp() != api.DraftOp_DRAFT_OP_COMMIT || in.GetRecover() && in.GetOp() == api.DraftOp_DRAFT_OP_DISCARD) {
+		to, err = writes.Target{}, nil // a file can be saved from an under-store that is gone
+	}
 	if err != nil { // the masters may know better than the last heartbeat
 		asked := w.refresh(ctx, func() bool {
 			to, err = w.target(in.GetMountId(), p)
@@ -116,6 +126,20 @@ func (w *Worker) Write(ctx context.Context, from blockio.Guest, head, data []byt
 	return proto.Marshal(reply)
 }
 
+// listRecovery shows the files of the recovery directory that the guest may write.
+func (g *guest) listRecovery(ctx context.Context, in *api.DraftRequest) ([]byte, error) {
+	mayWrite := func(string) bool { return true }
+	if g.w.deps.Security.On() {
+		rights, _, err := g.rights(ctx)
+		if err != nil {
+			return nil, err
+		}
+		mayWrite = func(p string) bool { return rights == nil || rights.Check(access.Write, p) == nil }
+	}
+	in.Length = min(in.GetLength(), blockio.MaxWriteData)
+	return proto.Marshal(g.w.writes.ListRecovery(in, mayWrite))
+}
+
 func (g *guest) judgeWrite(ctx context.Context, p string) error {
 	if rest, ok := strings.CutPrefix(p, "/"); !ok || rest == "" || len(p) > block.MaxPathLength || !ufs.ValidPath(rest) {
 		return errs.E(errs.Invalid, "", "", fmt.Errorf("%.200q is no clean path of a file", p))
@@ -130,20 +154,24 @@ func (g *guest) judgeWrite(ctx context.Context, p string) error {
 	return g.record("write", p, err)
 }
 
-// target returns where the file at p is written, if that is in the mount that its writer
-// believes in.
-func (w *Worker) target(mountID uint64, p string) (writes.Target, error) {
-	var to writes.Target
+// mountAt returns the under-store that p is in; its Mount is nil if there is none.
+func (w *Worker) mountAt(p string) (to writes.Target) {
 	for _, m := range w.mounts.current().GetMounts() {
-		at := strings.TrimSuffix(string(m.GetPath()), "/")
-		if atOrBelow(at, p) {
-			return to, errs.IsDir
-		}
-		if rest, ok := strings.CutPrefix(p, at+"/"); ok && len(m.GetPath()) > len(to.Mount.GetPath()) {
+		rest, ok := strings.CutPrefix(p, strings.TrimSuffix(string(m.GetPath()), "/")+"/")
+		if ok && len(m.GetPath()) > len(to.Mount.GetPath()) {
 			to = writes.Target{Mount: m, Path: rest}
 		}
 	}
+	return to
+}
+
+// target returns where the file at p is written, if that is in the mount that its writer
+// believes in.
+func (w *Worker) target(mountID uint64, p string) (writes.Target, error) {
+	to := w.mountAt(p)
 	switch {
+	case slices.ContainsFunc(w.mounts.current().GetMounts(), func(m *api.UFSMount) bool { return atOrBelow(strings.TrimSuffix(string(m.GetPath()), "/"), p) }):
+		return to, errs.IsDir
 	case to.Mount == nil || to.Mount.GetId() != mountID:
 		return to, errs.E(errs.Stale, "", "", errors.New("the under-store is not bound there any more"))
 	case !ufs.Writable(to.Mount.GetOptions()):

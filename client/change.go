@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"fmt"
+	gopath "path"
 	"time"
 
 	"google.golang.org/grpc"
@@ -9,6 +11,7 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/internal/attr"
+	"millrace/internal/errs"
 )
 
 type (
@@ -26,6 +29,11 @@ type RemoveOptions struct {
 	IfVersion string
 	// Prune lets the directories above go with their last file, as they do in S3.
 	Prune bool
+	// Cached removes an object with one request, as a mount does: the leader relies on its
+	// cached entry. The removal may then succeed though the object was deleted outside the
+	// cluster, also if a directory has its name now. If it is interrupted and then finds
+	// another version, the error says that the outcome is unknown.
+	Cached bool
 }
 
 // RenameOptions say what Rename may do.
@@ -45,13 +53,49 @@ type MkdirOptions struct {
 
 // Remove removes a file or an empty directory from the under-store.
 func (c *Client) Remove(ctx context.Context, path string, o RemoveOptions) error {
-	_, err := c.edit(ctx, "remove", path, &api.EditRequest{Op: api.EditOp_EDIT_OP_REMOVE, Dir: o.Dir, IfVersion: []byte(o.IfVersion), Prune: o.Prune})
+	_, err := c.edit(ctx, "remove", path, &api.EditRequest{
+		Op: api.EditOp_EDIT_OP_REMOVE, Dir: o.Dir, IfVersion: []byte(o.IfVersion), Prune: o.Prune, Cached: o.Cached,
+	})
 	return err
 }
 
+// MaxRemoveFiles is the most files of one call of RemoveFiles.
+const MaxRemoveFiles = 1000
+
+// RemoveFiles removes files of one directory, as List has shown them, with one request to
+// the under-store. It is for trees that go as a whole: a file that was replaced since it
+// was listed may be removed too. It reports for each file whether it is known to be gone,
+// also beside an error. Remove the others with Remove, which tells why one cannot go. It is
+// ErrUnsupported where the under-store or the leader removes files only one by one.
+func (c *Client) RemoveFiles(ctx context.Context, files []*Entry) (removed []bool, err error) {
+	const op = "remove files in"
+	removed = make([]bool, len(files))
+	if len(files) == 0 {
+		return removed, nil
+	}
+	dir := gopath.Dir(files[0].Path)
+	r, paths := &api.RemoveFilesRequest{Path: []byte(dir), SeenIndex: c.masters.seen.Load()}, make([]string, len(files))
+	for i, e := range files {
+		if gopath.Dir(e.Path) != dir || e.Dir {
+			return removed, errs.E(errs.Invalid, op, dir, fmt.Errorf("%s is no file of this directory", e.Path))
+		}
+		paths[i] = e.Path
+		r.Files = append(r.Files, &api.ListedFile{Name: []byte(gopath.Base(e.Path)), Tag: []byte(e.Tag)})
+	}
+	defer c.notices.record.Add(paths, nil)
+	err = c.masters.retry(ctx, ifRefused, func(ctx context.Context, cc *grpc.ClientConn) error {
+		ctx, cancel := context.WithTimeout(ctx, c.lookTimeout())
+		defer cancel()
+		reply, err := api.NewWriteServiceClient(cc).RemoveFiles(ctx, r)
+		copy(removed, reply.GetRemoved())
+		return explainUnknown(ctx, cc, err)
+	})
+	return removed, errs.WrapOnce(err, op, dir)
+}
+
 // Rename gives a file or directory another name, and returns its entry there, with a
-// ticket. Between under-stores, and for a directory of S3, it is ErrCrossStore. The
-// directory of the new name must exist.
+// ticket. Between under-stores, and for a directory of S3 that is not empty, it is
+// ErrCrossStore. The directory of the new name must exist.
 func (c *Client) Rename(ctx context.Context, from, to string, o RenameOptions) (*Entry, error) {
 	to, err := clean("rename to", to)
 	if err != nil {

@@ -136,7 +136,7 @@ func (c *Client) Close() error {
 	if again {
 		return nil
 	}
-	c.writers.each((*Writer).Abort)
+	c.writers.each((*Writer).Abandon)
 	c.stop()
 	c.running.Wait()
 	c.descriptors.close()

@@ -98,7 +98,7 @@ func countersOf(c *api.Counters) Counters {
 		BytesServed: c.GetBytesServed(), UFSBytesRead: c.GetUfsBytesRead(), UFSListBytes: c.GetUfsListBytes(),
 		UFSRequests: requests, PageHits: c.GetPageHits(), PageMisses: c.GetPageMisses(),
 		ChecksumErrors: c.GetChecksumErrors(), EvictedBytes: c.GetEvictedBytes(),
-		OpensPassthrough: c.GetOpensPassthrough(), OpensCopy: c.GetOpensCopy(),
+		OpensPassthrough: c.GetOpensPassthrough(), OpensCopy: c.GetOpensCopy(), RecoveryFiles: c.GetRecoveryFiles(),
 	}
 }
 

@@ -56,7 +56,8 @@ var (
 	// well.
 	ErrReadOnly error = errs.ReadOnly
 	// ErrCrossStore says that this cannot be renamed in one step: it is a directory of
-	// S3, or the new name is in another under-store. Copy and remove it instead.
+	// S3 that is not empty, or the new name is in another under-store. Copy and remove it
+	// instead.
 	ErrCrossStore error = errs.CrossStore
 
 	// ErrUnavailable says that no master, no worker or not the under-store could

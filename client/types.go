@@ -349,4 +349,5 @@ type Counters struct {
 	EvictedBytes     int64            `json:"evicted_bytes"`
 	OpensPassthrough int64            `json:"opens_passthrough"`
 	OpensCopy        int64            `json:"opens_copy"`
+	RecoveryFiles    int64            `json:"recovery_files,omitempty"` // that the workers keep now; see Client.RecoveryFiles
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -20,8 +19,8 @@ import (
 
 // Writer is a file that is being written. Others see nothing of it before Sync or Close,
 // and then all. After a failed write or commit every call fails, and nothing is
-// committed any more. It is safe for concurrent use, and must be ended by Close, CloseAs
-// or Abort.
+// committed any more. It is safe for concurrent use, and must be ended by Close, CloseAs,
+// Abort or Abandon.
 type Writer struct {
 	c       *Client
 	mount   uint64
@@ -33,6 +32,7 @@ type Writer struct {
 	entry    atomic.Pointer[Entry]
 	draft    atomic.Pointer[draft] // nil until something is sent
 	reserved atomic.Pointer[reservation]
+	aborted  atomic.Bool
 
 	mu         sync.Mutex
 	err        error // why it has ended
@@ -42,10 +42,13 @@ type Writer struct {
 	baseLength int64      // of the entry if the draft begins with its bytes, else 0
 	depends    bool       // the next commit may replace no other version than the entry's
 	changed    bool       // since the last commit
+	appended   bool       // by Append, since the last commit
+	edited     bool       // in any other way
 	nameless   bool
 	number     uint64     // of the last change that was sent
 	filling    *chunk     // what is not sent yet; may be nil
-	sending    chan error // yields how the chunk before it fared; nil if there is none
+	sent       *chunk     // the one before it, until the worker has it; may be nil
+	sending    chan error // yields how that fared; nil if it is not under way
 }
 
 // chunk is adjacent bytes that travel together.
@@ -74,6 +77,17 @@ func (w *Writer) Err() error {
 func (w *Writer) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.edited = true
+	return w.writeAt(p, w.Size())
+}
+
+// Append is Write as with O_APPEND. If all changes since the last commit were made by it, and
+// somebody else has replaced the file meanwhile, they are appended to that version instead of
+// failing with ErrStale. A file that was removed is not brought back.
+func (w *Writer) Append(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.appended = true
 	return w.writeAt(p, w.Size())
 }
 
@@ -81,6 +95,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 func (w *Writer) WriteAt(p []byte, off int64) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.edited = true
 	return w.writeAt(p, off)
 }
 
@@ -146,10 +161,9 @@ func (w *Writer) send() error {
 	w.number++
 	d, r := w.request(api.DraftOp_DRAFT_OP_WRITE)
 	k, sent := w.filling, make(chan error, 1)
-	r.Offset, w.filling, w.sending = k.off, nil, sent
+	r.Offset, w.filling, w.sent, w.sending = k.off, nil, k, sent
 	go func() { // await waits for it
 		_, err := d.ask(w.life, r, k.data)
-		w.c.writers.chunks.Put(k)
 		sent <- err
 	}()
 	return nil
@@ -160,7 +174,12 @@ func (w *Writer) await() error {
 	if w.sending = nil; sent == nil {
 		return nil
 	}
-	return <-sent
+	if err := <-sent; err != nil {
+		return err
+	}
+	w.c.writers.chunks.Put(w.sent)
+	w.sent = nil
+	return nil
 }
 
 // flush returns when the worker has all that was written.
@@ -226,6 +245,7 @@ func (w *Writer) Truncate(size int64) error {
 	if size == w.Size() {
 		return nil
 	}
+	w.edited = true
 	if size == 0 && w.number == 0 {
 		w.baseLength = 0
 	} else if err := w.changeNow(api.DraftOp_DRAFT_OP_TRUNCATE, size, nil); err != nil {
@@ -248,33 +268,4 @@ func (w *Writer) changeNow(op api.DraftOp, off int64, spare []byte) error {
 		w.number++
 	}
 	return err
-}
-
-// Abort discards what is not committed, and ends the writer. After Close it does nothing.
-func (w *Writer) Abort() {
-	why := cmp.Or(w.life.Err(), errWriterClosed)
-	w.cancel()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	_ = w.end(why) // it is for later calls
-}
-
-var errWriterClosed error = errs.E(errs.Invalid, "", "", fs.ErrClosed)
-
-// end gives back all that the writer has, and returns what its calls say from now on.
-func (w *Writer) end(why error) error {
-	if w.err != nil {
-		return w.err
-	}
-	w.err = errs.WrapOnce(why, "write", w.path)
-	w.unwatch()
-	w.cancel()
-	_ = w.await() // the first error counts
-	w.dropChunk()
-	if d := w.draft.Swap(nil); d != nil {
-		d.discard(w.life)
-	}
-	w.unreserve()
-	w.c.writers.leave(w)
-	return w.err
 }

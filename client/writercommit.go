@@ -97,6 +97,8 @@ func (w *Writer) commit(pieces []int64) error {
 	w.entry.Store(e)
 	w.o.Exclusive, w.o.IfVersion, w.attr = false, "", AttrChange{}
 	w.number, w.baseLength, w.depends, w.changed = 0, e.Size, true, false
+	w.appended, w.edited = false, false
+	w.size.Store(e.Size) // an append may have gone behind those of others
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
+	"millrace/api/wire"
 	"millrace/block"
 	"millrace/internal/errs"
 )
@@ -36,6 +37,8 @@ type draft struct {
 	worker atomic.Pointer[block.WorkerID]
 	// commitSent says that a commit may have reached it.
 	commitSent bool
+	// unreachable says that it was given up for not answering.
+	unreachable atomic.Bool
 }
 
 // request returns the writer's draft, and a request about it.
@@ -47,7 +50,11 @@ func (w *Writer) request(op api.DraftOp) (*draft, *api.DraftRequest) {
 	}
 	r := &api.DraftRequest{
 		Op: op, Id: d.id, MountId: w.mount, Path: []byte(w.path), Number: w.number, BaseLength: w.baseLength,
-		Hold: w.o.Pieces || w.nameless, Headers: make(map[string][]byte),
+		Hold: w.o.Pieces || w.nameless, Headers: make(map[string][]byte), Recover: w.o.Recover && !w.nameless,
+		Append: w.appended && !w.edited && w.depends && !w.o.Exclusive && w.o.IfVersion == "",
+	}
+	if r.GetRecover() {
+		r.Attr = wire.FromChange(w.attr)
 	}
 	if e := w.Entry(); e != nil {
 		r.Tag = []byte(e.Tag)
@@ -79,6 +86,7 @@ func (d *draft) ask(ctx context.Context, r *api.DraftRequest, data []byte) (*api
 		case !p.wait(ctx, nil):
 			return nil, ctx.Err()
 		case time.Now().After(until):
+			d.unreachable.Store(true)
 			return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("the worker that takes the file has not answered for %v: %w", patience, err))
 		}
 	}

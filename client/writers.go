@@ -45,6 +45,10 @@ type WriteOptions struct {
 	// Headers are kept by object stores: "content-type", "x-amz-meta-NAME" and their like,
 	// in lower case.
 	Headers map[string]string
+	// Recover has the worker keep for a day what was written and is not stored in the end,
+	// unless the writer is aborted; see RecoveryFiles. It is for writers whose errors may
+	// reach nobody, as those of a mount.
+	Recover bool
 }
 
 // writers are the open writers of a client.
@@ -62,7 +66,7 @@ func (c *Client) Create(ctx context.Context, path string) (*Writer, error) {
 }
 
 // OpenWriter opens a file for writing. ctx covers the writer's whole life: when it ends,
-// what is not committed is discarded.
+// what is not committed is discarded, or kept for recovery.
 func (c *Client) OpenWriter(ctx context.Context, path string, o WriteOptions) (*Writer, error) {
 	path, err := clean("write", path)
 	if err != nil {
@@ -75,7 +79,7 @@ func (c *Client) OpenWriter(ctx context.Context, path string, o WriteOptions) (*
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.life, w.cancel = context.WithCancel(ctx)
-	w.unwatch = context.AfterFunc(ctx, w.Abort)
+	w.unwatch = context.AfterFunc(ctx, w.Abandon)
 	if err := c.enterWriter(w); err != nil {
 		return nil, w.end(err)
 	}

@@ -87,7 +87,7 @@ func (c *Controller) removeTree(ctx context.Context, dir string) error {
 		files.SetLimit(removeParallel)
 		for _, e := range batch {
 			if !e.Dir || e.IsLink() {
-				files.Go(func() error { return unlessGone(c.Client.Remove(ctx, e.Path, client.RemoveOptions{})) })
+				files.Go(func() error { return unlessGone(c.Client.Remove(ctx, e.Path, client.RemoveOptions{Cached: true})) })
 			} else if err = c.removeTree(ctx, e.Path); err != nil {
 				break
 			}

@@ -6,7 +6,11 @@
 // All other bytes are those of the base version, which the caller reads, or zeros.
 //
 // Writes are not synced: nobody is promised them before the under-store has them. So a
-// draft outlives its process, but not a start of the kernel.
+// draft outlives its process, but not a start of the kernel. One that could not be stored
+// is synced and moved to the folder "recovery", where it outlives that too (keep.go).
+//
+// A range that the under-store has may be freed, so that a file can be larger than the
+// capacity (free.go). The journal then has its receipt.
 //
 // Invariants:
 //   - A read yields what was written, or an error. After each one the kernel is asked

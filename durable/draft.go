@@ -27,6 +27,7 @@ type Draft struct {
 	id            string
 	data, journal vfs.File
 	writeError    func() error
+	overdraft     int64 // by which it may exceed the capacity
 
 	mu      sync.Mutex
 	err     error  // why it is of no more use
@@ -34,6 +35,8 @@ type Draft struct {
 	size    int64
 	baseEnd int64 // up to here, what was not written is the base's
 	written ranges
+	freed   freedParts // among the written bytes
+	kept    bool       // it is in the recovery directory
 	sums    pageSums
 	note    []byte
 	logged  int64 // the length of the journal
@@ -41,17 +44,19 @@ type Draft struct {
 }
 
 func (d *Draft) open(flag int) (err error) {
-	if d.journal, err = d.s.cfg.FS.OpenFile(d.s.name(d.id, journalSuffix), os.O_RDWR|flag, 0o600); err != nil {
+	if d.journal, err = d.s.cfg.FS.OpenFile(d.name(journalSuffix), os.O_RDWR|flag, 0o600); err != nil {
 		return err
 	}
-	if d.data, err = d.s.cfg.FS.OpenFile(d.s.name(d.id, dataSuffix), os.O_RDWR|flag, 0o600); err != nil {
+	if d.data, err = d.s.cfg.FS.OpenFile(d.name(dataSuffix), os.O_RDWR|flag, 0o600); err != nil {
 		return err
 	}
 	d.writeError = writeErrors(d.data)
 	return nil
 }
 
-func (d *Draft) cost() int64 { return d.written.bytes + int64(len(d.written.all)+2)*diskBlock }
+func (d *Draft) cost() int64 {
+	return d.written.bytes - d.freed.bytes + int64(len(d.written.all)+2)*diskBlock
+}
 
 // State describes a draft.
 type State struct {
@@ -60,13 +65,15 @@ type State struct {
 	Size   int64
 	Note   []byte
 	Err    error // why its bytes cannot be had
+	Freed  []Freed
+	Kept   bool // it is in the recovery directory
 }
 
 // State returns how the draft is now.
 func (d *Draft) State() State {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return State{d.id, d.number, d.size, d.note, d.err}
+	return State{d.id, d.number, d.size, d.note, d.err, d.freed.parts, d.kept}
 }
 
 // due reports whether the change of a number is the next one. An earlier one is no error.
@@ -86,6 +93,9 @@ func (d *Draft) Write(number uint64, p []byte, off int64) error {
 		return err
 	}
 	e := block.Extent{Offset: off, Length: int64(len(p))}
+	if d.freed.count(e) > 0 {
+		return ErrFreed
+	}
 	more := e.Length - d.written.count(e)
 	if first, end := d.written.near(e); first == end {
 		if len(d.written.all) == maxRanges {
@@ -112,6 +122,9 @@ func (d *Draft) Truncate(number uint64, size int64) error {
 	if due, err := d.due(number); !due {
 		return err
 	}
+	if d.freed.splits(size) {
+		return ErrFreed
+	}
 	defer d.settle()
 	had := d.written.bytes
 	d.sums.truncate(size)
@@ -134,7 +147,7 @@ func (d *Draft) SetNote(note []byte) error {
 	if err := d.record(record{kind: recordNote, number: d.number, text: note}); err != nil {
 		return err
 	}
-	if err := errors.Join(d.journal.Sync(), d.s.cfg.FS.SyncDir(d.s.cfg.Dir)); err != nil {
+	if err := errors.Join(d.journal.Sync(), d.s.cfg.FS.SyncDir(d.dir())); err != nil {
 		d.err = d.s.fail(err)
 	}
 	return d.err
@@ -161,6 +174,9 @@ func (d *Draft) Read(p []byte, off int64, base io.ReaderAt) error {
 	d.mu.Lock()
 	own, old, err := d.written.within(e), e.Intersect(block.Extent{Length: d.baseEnd}), d.err
 	needsBase := d.written.count(old) < old.Length
+	if err == nil && d.freed.count(e) > 0 {
+		err = ErrFreed
+	}
 	d.mu.Unlock()
 	if err != nil {
 		return err
@@ -180,6 +196,9 @@ func (d *Draft) Read(p []byte, off int64, base io.ReaderAt) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.freed.count(e) > 0 { // perhaps while it was read
+		return ErrFreed
+	}
 	return d.check()
 }
 
@@ -189,7 +208,7 @@ func (d *Draft) check() error {
 	if d.err == nil {
 		if err := d.writeError(); err != nil {
 			d.err = d.s.fail(err)
-			_ = d.s.cfg.FS.Remove(d.s.name(d.id, dataSuffix)) // for the next run, as far as the disk allows
+			_ = d.s.cfg.FS.Remove(d.name(dataSuffix)) // for the next run, as far as the disk allows
 		}
 	}
 	return d.err
@@ -204,7 +223,7 @@ func (d *Draft) Freeze() (name string, crcs []uint32, ok bool) {
 	if d.sums.broken || d.sums.length != d.size || d.check() != nil {
 		return "", nil, false
 	}
-	return d.s.name(d.id, dataSuffix), d.sums.crcs, d.s.cfg.FS.Remove(d.s.name(d.id, journalSuffix)) == nil
+	return d.name(dataSuffix), d.sums.crcs, d.s.cfg.FS.Remove(d.name(journalSuffix)) == nil
 }
 
 // Close leaves the draft to the next run, unless it is of no more use.
@@ -232,7 +251,7 @@ func (d *Draft) end(suffixes ...string) (err error) {
 		}
 	}
 	for _, suffix := range suffixes {
-		if failed := d.s.cfg.FS.Remove(d.s.name(d.id, suffix)); !errors.Is(failed, fs.ErrNotExist) {
+		if failed := d.s.cfg.FS.Remove(d.name(suffix)); !errors.Is(failed, fs.ErrNotExist) {
 			err = errors.Join(err, failed)
 		}
 	}

@@ -15,15 +15,17 @@ import (
 // length of the text, u8 kind, u64 number of the last change, i64 a, i64 b, and the text.
 // It ends before the first record that is not whole.
 const (
-	recordBegin    = 1 // the size is a, of which b are the base's; the text is the boot ID
+	recordBegin    = 1 // the size is a, of which b are the base's; the text is the boot ID, or anyBoot
 	recordWrite    = 2 // b bytes at a
 	recordTruncate = 3 // to the size a
 	recordNote     = 4 // the text
+	recordFree     = 5 // b bytes at a are not on the disk any more; the text is their receipt
 
 	recordFixed = 33
 	// journalSlack is by how many bytes a journal may outgrow twice its shortest form.
 	journalSlack = 1 << 20
-	maxJournal   = 2*maxRanges*recordFixed + 2*journalSlack
+	maxFreeText  = 16 << 20 // bounds the records of 10,000 freed parts
+	maxJournal   = 2*maxRanges*recordFixed + 2*journalSlack + maxFreeText
 )
 
 type record struct {
@@ -69,16 +71,19 @@ func (d *Draft) apply(r record) {
 		d.size = max(d.size, r.a+r.b)
 	case recordTruncate:
 		d.written.cut(r.a)
+		d.freed.truncate(r.a)
 		d.size, d.baseEnd = r.a, min(d.baseEnd, r.a)
 	case recordNote:
 		d.note = r.text
+	case recordFree:
+		d.freed.enter(Freed{block.Extent{Offset: r.a, Length: r.b}, string(r.text)})
 	}
 }
 
 // record adds r to the journal, and applies it.
 func (d *Draft) record(r record) error {
 	var err error
-	if d.logged > int64(2*len(d.written.all)*recordFixed+journalSlack) {
+	if d.logged > int64(2*len(d.written.all)*recordFixed+journalSlack)+d.freed.text {
 		err = d.compact()
 	}
 	if err == nil {
@@ -102,16 +107,19 @@ func (d *Draft) log(records []byte) error {
 // snapshot returns the shortest journal of the draft. Only its last record has the number,
 // so that a part of it is not taken for the whole.
 func (d *Draft) snapshot() []byte {
-	out := record{kind: recordBegin, a: d.size, b: d.baseEnd, text: []byte(d.s.cfg.BootID)}.appendTo(nil)
+	out := record{kind: recordBegin, a: d.size, b: d.baseEnd, text: []byte(d.boot())}.appendTo(nil)
 	for _, e := range d.written.all {
 		out = record{kind: recordWrite, a: e.Offset, b: e.Length}.appendTo(out)
+	}
+	for _, p := range d.freed.parts {
+		out = record{kind: recordFree, a: p.Offset, b: p.Length, text: []byte(p.Receipt)}.appendTo(out)
 	}
 	return record{kind: recordNote, number: d.number, text: d.note}.appendTo(out)
 }
 
 func (d *Draft) compact() error {
-	cfg, name, short := d.s.cfg, d.s.name(d.id, journalSuffix), d.snapshot()
-	if err := vfs.WriteFileAtomic(cfg.FS, cfg.Dir, d.s.name(d.id, tempSuffix), name, short); err != nil {
+	cfg, name, short := d.s.cfg, d.name(journalSuffix), d.snapshot()
+	if err := vfs.WriteFileAtomic(cfg.FS, d.dir(), d.name(tempSuffix), name, short); err != nil {
 		return err
 	}
 	f, err := cfg.FS.OpenFile(name, os.O_RDWR, 0)
@@ -129,13 +137,13 @@ func (d *Draft) replay() error {
 		return err
 	}
 	for r, n := parseRecord(b); n > 0; r, n = parseRecord(b[d.logged:]) {
-		if r.kind > recordNote {
+		if r.kind > recordFree {
 			return fmt.Errorf("its journal has a record of the kind %d, from a later release", r.kind)
 		}
 		d.apply(r)
 		d.logged += int64(n)
 	}
-	if first, _ := parseRecord(b); first.kind != recordBegin || string(first.text) != d.s.cfg.BootID {
+	if first, _ := parseRecord(b); first.kind != recordBegin || string(first.text) != d.boot() {
 		return errors.New("its journal is not of this start of the host")
 	}
 	return d.journal.Truncate(d.logged)

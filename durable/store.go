@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -23,6 +23,11 @@ const (
 // ErrLost says that writes which were acknowledged are not there any more.
 var ErrLost = errs.E(errs.Corrupt, "", "", errors.New("what was written is lost")).
 	WithHint("the worker's host was restarted, or did not hear of the writer for minutes; write the file again")
+
+var errCapacity = errors.New("the files that are being written fill")
+
+// IsFull reports whether an error is for want of room, which other drafts may give back.
+func IsFull(err error) bool { return errors.Is(err, errCapacity) || full(err) }
 
 // Config says where drafts are kept.
 type Config struct {
@@ -44,24 +49,39 @@ type Store struct {
 	failed error
 }
 
-// Open returns the store and the drafts that an earlier run left in it. The caller ends
-// each draft by Close or Remove. A directory that cannot be read makes a store that has failed.
+// Open returns the store and the drafts that an earlier run left in it, also the kept ones. The
+// caller ends each draft by Close or Remove. A directory that cannot be read makes a store that
+// has failed.
 func Open(cfg Config) (*Store, []*Draft) {
 	s := &Store{cfg: cfg}
-	names, err := cfg.FS.ReadDir(cfg.Dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.failed = err
-	}
 	var drafts []*Draft
-	seen := make(map[string]bool)
-	for _, name := range names {
-		id, suffix, _ := strings.Cut(name.Name(), ".")
-		if ValidID(id) && !seen[id] && ("."+suffix == dataSuffix || "."+suffix == journalSuffix) {
-			seen[id] = true
-			drafts = append(drafts, s.recover(id))
+	whole := make(map[string]bool)
+	// What is left of a draft in the other directory is from a move that was cut off.
+	for _, kept := range []bool{true, false} {
+		for _, id := range s.ids((&Draft{s: s, kept: kept}).dir()) {
+			if d := s.recover(id, kept); whole[id] || kept && errors.Is(d.err, fs.ErrNotExist) {
+				_ = d.Remove() // or the next run does
+			} else {
+				whole[id], drafts = true, append(drafts, d)
+			}
 		}
 	}
 	return s, drafts
+}
+
+// ids returns the drafts of which a directory has a file.
+func (s *Store) ids(dir string) (ids []string) {
+	names, err := s.cfg.FS.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		s.failed = err
+	}
+	for _, name := range names {
+		if id, suffix, _ := strings.Cut(name.Name(), "."); ValidID(id) && ("."+suffix == dataSuffix || "."+suffix == journalSuffix) {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }
 
 // ValidID reports whether id can name a draft: it has 16 to 64 letters and digits.
@@ -71,8 +91,8 @@ func ValidID(id string) bool {
 	})
 }
 
-func (s *Store) recover(id string) *Draft {
-	d := &Draft{s: s, id: id, sums: pageSums{broken: true}}
+func (s *Store) recover(id string, kept bool) *Draft {
+	d := &Draft{s: s, id: id, kept: kept, sums: pageSums{broken: true}}
 	err := d.open(0)
 	if d.journal != nil {
 		err = errors.Join(err, d.replay())
@@ -87,16 +107,19 @@ func (s *Store) recover(id string) *Draft {
 // Create makes a draft that begins with the baseLength bytes of its base version. note is
 // kept for the caller.
 func (s *Store) Create(id string, baseLength int64, note []byte) (*Draft, error) {
+	return s.create(&Draft{s: s, id: id, size: baseLength, baseEnd: baseLength, note: note})
+}
+
+func (s *Store) create(d *Draft) (*Draft, error) {
 	s.mu.Lock()
 	failed := s.failed
 	s.mu.Unlock()
 	switch {
 	case failed != nil:
 		return nil, errs.E(errs.Unavailable, "make a draft in", s.cfg.Dir, failed).WithHint("check the disk, then restart the worker")
-	case !ValidID(id):
-		return nil, errs.E(errs.Invalid, "make a draft", "", fmt.Errorf("%.80q is no ID", id))
+	case !ValidID(d.id):
+		return nil, errs.E(errs.Invalid, "make a draft", "", fmt.Errorf("%.80q is no ID", d.id))
 	}
-	d := &Draft{s: s, id: id, size: baseLength, baseEnd: baseLength, note: note}
 	if err := d.reserve(d.cost()); err != nil {
 		return nil, err
 	}
@@ -129,8 +152,6 @@ func (s *Store) Used() int64 {
 	return s.used
 }
 
-func (s *Store) name(id, suffix string) string { return filepath.Join(s.cfg.Dir, id+suffix) }
-
 // fail notes that the disk did not take what was written.
 func (s *Store) fail(err error) error {
 	if !full(err) {
@@ -146,13 +167,20 @@ func (d *Draft) reserve(n int64) error {
 	s := d.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if n > 0 && s.used+n > s.cfg.Capacity {
-		return errs.E(errs.NoSpace, "", "", fmt.Errorf("the files that are being written fill the %v of %s", size.Bytes(s.cfg.Capacity), s.cfg.Dir)).
+	if n > 0 && s.used+n > s.cfg.Capacity+d.overdraft {
+		return errs.E(errs.NoSpace, "", "", fmt.Errorf("%w the %v of %s", errCapacity, size.Bytes(s.cfg.Capacity), s.cfg.Dir)).
 			WithHint("raise worker.drafts_capacity")
 	}
 	s.used += n
 	d.charged += n
 	return nil
+}
+
+// Room returns how many bytes of the capacity the draft takes. It never waits for the disk.
+func (d *Draft) Room() int64 {
+	d.s.mu.Lock()
+	defer d.s.mu.Unlock()
+	return d.charged
 }
 
 // settle charges the draft with what it takes now.

@@ -11,23 +11,14 @@ import (
 	"millrace/api/wire"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/durable"
 	"millrace/internal/errs"
-	"millrace/internal/wait"
 	"millrace/ufs"
 )
 
-const (
-	// maxRaces bounds how often a commit loses against other writers, and maxUploads how
-	// often it sends all parts.
-	maxRaces   = 64
-	maxUploads = 4
-	// cacheWholeUpTo is the size up to which a changed file is cached anew with what it has
-	// of its base. Of a longer one only what was written is, or each fsync would copy it.
-	cacheWholeUpTo = 64 << 20
-)
-
-var errReplaced = errs.E(errs.Stale, "", "", errors.New("somebody else has replaced or removed the file, so this change was not stored")).
-	WithHint("open the file again and repeat the change")
+// cacheWholeUpTo is the size up to which a changed file is cached anew with what it has of its
+// base. Of a longer one only what was written is, or each fsync would copy it.
+const cacheWholeUpTo = 64 << 20
 
 var errMemoryHeld = errs.E(errs.Unavailable, "", "", fmt.Errorf("the worker holds %d small files for an under-store that hangs, and takes no more", maxInMemory)).
 	WithHint("check the disks and file servers that it writes to")
@@ -82,12 +73,9 @@ func (d *draft) beginCommit(r request, data []byte) bool {
 		defer release()
 		d.inMemory.Store(len(kept) > 0)
 		defer d.inMemory.Store(false)
-		entry, err := d.commit(d.life, r, kept)
-		d.s.metrics.committed(err, time.Since(began))
-		if err != nil && !errors.Is(err, errs.Stale) && !errors.Is(err, errDiscarded) {
-			d.s.log.Warn("a file was not written", "path", string(r.GetPath()), "err", err)
-		}
-		return outcome{entry, err}
+		o := d.commit(d.life, r, kept)
+		d.s.metrics.committed(o.err, time.Since(began))
+		return o
 	})
 	if !ok {
 		release()
@@ -112,49 +100,60 @@ func (s *Service) keep(data []byte) (kept []byte, release func(), ok bool) {
 }
 
 // commit stores the file, tells the leader and has the file cached.
-func (d *draft) commit(ctx context.Context, r request, data []byte) (*api.Entry, error) {
-	d.tidy(ctx)
-	d.stalls.in(d.s.stall)
-	d.committing.Store(true)
-	var info ufs.Info
-	c, lost := d.content(r, data)
-	err := d.s.withStore(ctx, r.to.Mount.GetId(), func(s store) (err error) {
-		// The last run may have stored it, unless the draft was begun in this one.
-		if r.GetCommit().GetRepeated() && (lost != nil || c.file == nil || d.leftover != nil) {
-			var by string
-			if info, by, err = current(ctx, s, r); err != nil || by == d.id {
-				return err
-			}
-			if info.Tag != string(r.GetTag()) {
-				return ufs.ErrOvertaken
-			}
-		}
-		if lost != nil {
-			return lost
-		}
-		info, err = d.replace(ctx, s, r, c)
-		return err
-	})
-	d.committing.Store(false)
+func (d *draft) commit(ctx context.Context, r request, data []byte) (o outcome) {
+	if r.GetRecoveryId() == "" {
+		d.last.Store(&r)
+	} else if r, o.err = d.revive(r); o.err != nil {
+		return o
+	}
+	x, err := d.replace(ctx, r, data)
 	// Also after a failure: a request may have arrived, or have met a version that is news.
 	told := d.s.teller.tell(string(r.GetPath()))
 	if err != nil {
-		return nil, cmp.Or(context.Cause(ctx), err)
+		err = cmp.Or(context.Cause(ctx), err)
+		if errors.Is(err, errs.Stale) {
+			_ = told(ctx) // so that the writer, which opens the file again, finds what won
+		} else if !errors.Is(err, errDiscarded) && !r.GetRecover() {
+			d.s.log.WarnContext(ctx, "a file was not written", "path", string(r.GetPath()), "err", err)
+		}
+		d.uncertain = x.uncertain
+		return outcome{err: d.salvage(err, data)}
 	}
-	t := r.to.ticket(info.Tag, info.Size)
-	if lost == nil && c.size == t.Length {
-		if err := d.cache(ctx, r, c, t); err != nil {
+	t := r.to.ticket(x.info.Tag, x.info.Size)
+	// An append that an earlier run has stored may have gone behind another base.
+	if x.lost == nil && x.c.size == t.Length && !(r.GetAppend() && d.adopted) {
+		if err := d.cache(ctx, x.r, x.c, t); err != nil {
 			d.s.log.DebugContext(ctx, "a written file is not cached", "path", t.Path, "err", err)
 		}
 	}
 	if err := told(ctx); err != nil {
-		return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("the under-store has the file, but readers may not see it yet: %w", err))
+		d.s.log.WarnContext(ctx, "the leader was not told of a written file", "path", string(r.GetPath()), "err", err)
+		return outcome{err: errs.E(errs.Unavailable, "", "", fmt.Errorf("the under-store has the file, but readers may not see it yet: %w", err))}
 	}
-	return entryOf(r, info, t)
+	o.entry, o.err = entryOf(r, x.info, t)
+	return o
+}
+
+// replace puts the file into the under-store.
+func (d *draft) replace(ctx context.Context, r request, data []byte) (*replacement, error) {
+	d.tidy(ctx)
+	d.stalls.in(d.s.stall)
+	d.committing.Store(true)
+	defer d.committing.Store(false)
+	x := &replacement{d: d, r: r, over: string(r.GetTag())}
+	if x.c, x.lost = d.content(r, data); x.lost == nil {
+		x.c.creates = x.over == ufs.Absent
+	}
+	// The last run may have stored it, unless the draft was begun in this one.
+	x.uncertain = r.GetCommit().GetRepeated() && (x.lost != nil || x.c.file == nil || d.adopted)
+	return x, d.s.withStore(ctx, r.to.Mount.GetId(), func(s store) error {
+		x.s = s
+		return x.run(ctx)
+	})
 }
 
 func (d *draft) content(r request, data []byte) (*content, error) {
-	if r.GetNumber() == 0 {
+	if r.GetNumber() == 0 && d.revived == nil {
 		d.s.metrics.written.Add(float64(len(data)))
 		return &content{size: int64(len(data)), memory: data}, nil
 	}
@@ -164,61 +163,9 @@ func (d *draft) content(r request, data []byte) (*content, error) {
 	return contentOf(d.file, r.GetCommit().GetPieces())
 }
 
-// current is Writer.Current for which no file is no error, but has the tag ufs.Absent.
-func current(ctx context.Context, s store, r request) (info ufs.Info, by string, err error) {
-	if info, by, err = s.Current(ctx, r.to.Path); errors.Is(err, errs.NotFound) {
-		return ufs.Info{Tag: ufs.Absent}, "", nil
-	}
-	return info, by, err
-}
-
-// replace makes the content the file. Unless the commit is strict, it does so in place of
-// whatever is there.
-func (d *draft) replace(ctx context.Context, s store, r request, c *content) (ufs.Info, error) {
-	over, uploads := string(r.GetTag()), 1
-	pauses := wait.Doubling(time.Millisecond, time.Second/4, 1)
-	for range maxRaces {
-		info, failed := d.store(ctx, s, r, c, over)
-		uploadLost := errors.Is(failed, ufs.ErrUploadLost)
-		if !uploadLost && !errors.Is(failed, errs.Stale) && !errors.Is(failed, errs.NotFound) {
-			return info, failed
-		}
-		if err := wait.For(ctx, pauses.NextBackOff()); err != nil {
-			return info, err
-		}
-		info, by, err := current(ctx, s, r)
-		switch {
-		case err != nil, by == d.id:
-			return info, err
-		case r.GetCommit().GetStrict() && (info.Tag != over || !uploadLost):
-			return info, errReplaced
-		case uploadLost && uploads == maxUploads:
-			return info, failed
-		case uploadLost:
-			d.parts.abort(ctx)
-			uploads++
-		}
-		over = info.Tag
-	}
-	return ufs.Info{}, errs.E(errs.Unavailable, "", "", fmt.Errorf("the under-store has said %d times in a row that the file has just changed", maxRaces))
-}
-
-// store makes one attempt, on the condition that the file has the version over.
-func (d *draft) store(ctx context.Context, s store, r request, c *content, over string) (info ufs.Info, err error) {
-	if s.parts != nil && c.size >= smallPart {
-		return d.parts.complete(ctx, s, r, c, over)
-	}
-	d.parts.stop() // of a file that was longer; a part that is cut off could outlast the abort
-	err = d.inTurn(ctx, s, func() error {
-		info, err = s.Put(ctx, r.version(), over, d.body(r, c, block.Extent{Length: c.size}), c.size)
-		return err
-	})
-	return info, err
-}
-
 // cache has the version cached that was just stored.
 func (d *draft) cache(ctx context.Context, r request, c *content, t *block.Ticket) error {
-	wanted := func(e block.Extent) bool { return c.size <= cacheWholeUpTo || !c.plain() || c.file.Written(e) }
+	wanted := func(e block.Extent) bool { return c.size <= cacheWholeUpTo || c.written(e) }
 	if t.Unsettled {
 		if wanted(block.Extent{Length: c.size}) {
 			d.s.host.LoadLater(t)
@@ -237,7 +184,10 @@ func (d *draft) cache(ctx context.Context, r request, c *content, t *block.Ticke
 		if !wanted(block.Extent{Offset: off, Length: int64(len(p))}) {
 			return errs.NotCached
 		}
-		return c.read(p, off, base)
+		if err := c.read(p, off, base); !errors.Is(err, durable.ErrFreed) {
+			return err
+		}
+		return errs.NotCached
 	}))
 }
 

@@ -23,12 +23,17 @@ func (f ReaderFunc) ReadAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-// content is the bytes of the new version: those in memory, a draft, or pieces of a draft.
+// content is the bytes of the new version: those in memory, a draft, pieces of a draft, or
+// the end of one of these behind another base.
 type content struct {
 	size   int64
 	memory []byte
 	file   *durable.Draft
 	pieces []piece
+
+	tail       *content // its bytes from skip on follow the head bytes of the base
+	head, skip int64
+	creates    bool // its writer found no file
 }
 
 // piece is an extent of a draft, and where it begins in the file.
@@ -61,9 +66,43 @@ func contentOf(file *durable.Draft, pieces []int64) (*content, error) {
 // plain reports whether the content is a draft as it is.
 func (c *content) plain() bool { return c.file != nil && c.pieces == nil }
 
+// unchanged reports whether all of e is the base's.
+func (c *content) unchanged(e block.Extent) bool {
+	return e.End() <= c.head || c.plain() && c.file.Unchanged(e)
+}
+
+// written reports whether all of e comes from the writer.
+func (c *content) written(e block.Extent) bool {
+	return e.Offset >= c.head && (!c.plain() || c.file.Written(e))
+}
+
+// appends reports whether the content is a base of this length, and bytes behind it.
+func (c *content) appends(base int64) bool {
+	rest := block.Extent{Offset: base, Length: c.size - base}
+	return c.pieces == nil && c.unchanged(block.Extent{Length: base}) && (rest.Length == 0 || c.written(rest))
+}
+
+// appendedTo returns the content with a base of length head in place of its own, of length base.
+func (c *content) appendedTo(head, base int64) *content {
+	if c.tail != nil {
+		c, base = c.tail, c.skip
+	}
+	return &content{size: head + c.size - base, tail: c, head: head, skip: base, creates: c.creates}
+}
+
 // read fills p, which lies within the content.
 func (c *content) read(p []byte, off int64, base io.ReaderAt) error {
 	switch {
+	case len(p) == 0:
+		return nil
+	case c.tail != nil:
+		n := min(int64(len(p)), max(c.head-off, 0))
+		if n > 0 {
+			if _, err := base.ReadAt(p[:n], off); err != nil {
+				return err
+			}
+		}
+		return c.tail.read(p[n:], off+n-c.head+c.skip, base)
 	case c.file == nil:
 		copy(p, c.memory[off:])
 		return nil

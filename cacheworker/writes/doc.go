@@ -1,17 +1,22 @@
 // Package writes owns the way of a written file through a worker: it takes the requests
 // of a writer (service.go) into a draft of package durable (draft.go), uploads parts while
-// the file is written (parts.go), commits it to the under-store (commit.go), tells the
+// the file is written (parts.go), commits it to the under-store (commit.go, replace.go), tells the
 // leader (teller.go) and has it cached. A small file comes whole with its commit, and
 // touches no disk before that, since its writer still has it.
 //
 // A draft is committed once. A writer that goes on after fsync begins another draft, whose
 // base is the version that it has just made.
 //
+// An under-store that is away is waited for (retry.go). When room is short, uploaded parts
+// are freed (room.go). A draft that is not stored in the end goes to the recovery directory
+// if its writer wants that (salvage.go, recovery.go).
+//
 // Invariants:
 //   - A commit is confirmed when the under-store has the file and the leader knows it.
 //   - Every request may be repeated, also after a restart of the worker.
-//   - A commit goes on only while its writer waits for it. One that has failed is never
-//     taken up again.
+//   - A commit goes on only while its writer waits for it. One that has failed is taken up
+//     again only by a user's command.
+//   - An append is repeated on another version only if no attempt of it may have been made.
 //   - A part counts only if none of its bytes was written after it began to be read.
 //   - No request waits longer than a moment for room or for a commit: it is answered as
 //     pending, and comes again.

@@ -2,9 +2,7 @@ package writes
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,9 +13,6 @@ import (
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
-
-// tidyFor bounds the removal of what a draft has left in the under-store.
-const tidyFor = 20 * time.Second
 
 // deadline is a time that is moved while others look at it. The zero value has passed.
 type deadline struct{ at atomic.Pointer[time.Time] }
@@ -38,7 +33,8 @@ func (l *deadline) passed() bool {
 // draft is a file that is being written, until its commit or its discard has ended.
 type draft struct {
 	s      *Service
-	id     string
+	id     string          // by which requests find it
+	name   string          // of its file, and of the version that it makes: id, unless it is revived
 	life   context.Context //nolint:containedctx // of its uploads, which outlive requests
 	cancel context.CancelCauseFunc
 	parts  parts
@@ -51,8 +47,14 @@ type draft struct {
 	inMemory   atomic.Bool // its commit holds one of the service's buffers
 	ending     atomic.Bool // set by the one who commits or discards it
 
-	tidied   sync.Once
-	leftover []byte // the note of the last run
+	last    atomic.Pointer[request] // the latest change or commit
+	trouble atomic.Pointer[error]   // why the latest upload failed, unless one has succeeded since
+
+	adopted   bool // its file is from the last run, or from the recovery directory
+	leftover  note // of that file
+	tidied    sync.Once
+	revived   *kept // the file of the recovery directory that it has taken
+	uncertain bool  // it has failed, but the under-store may have had it
 
 	mu   sync.Mutex     // held by a request; whoever ends the draft waits for it once
 	file *durable.Draft // nil before the first change
@@ -63,7 +65,7 @@ type draft struct {
 
 // newDraft enters a draft. mu is held.
 func (s *Service) newDraft(id string) *draft {
-	d := &draft{s: s, id: id, done: make(chan struct{})}
+	d := &draft{s: s, id: id, name: id, done: make(chan struct{})}
 	d.life, d.cancel = context.WithCancelCause(context.Background())
 	d.parts.d = d
 	s.drafts[id] = d
@@ -97,9 +99,15 @@ func (d *draft) change(r request, data []byte) (err error) {
 		d.remove() // its first change was cut off or refused, and may have had another base
 	}
 	if d.file == nil {
-		if d.file, err = d.s.disk.Create(d.id, r.GetBaseLength(), noteOf(r.to, "")); err != nil {
+		if d.file, err = d.s.disk.Create(d.id, r.GetBaseLength(), noteOf(r, ufs.Upload{}).bytes()); err != nil {
 			return err
 		}
+	}
+	if d.last.Swap(&r) == nil && d.adopted {
+		d.parts.resume(r)
+	}
+	if state := d.file.State(); r.GetNumber() <= state.Number {
+		return state.Err // it is repeated, and changes no part
 	}
 	if r.GetOp() == api.DraftOp_DRAFT_OP_TRUNCATE {
 		defer d.parts.cut(r.GetOffset())
@@ -117,10 +125,10 @@ func (d *draft) change(r request, data []byte) (err error) {
 func (d *draft) watch() {
 	switch {
 	case d.expires.passed():
-		d.discard()
+		d.discard(errWriterGone, nil)
 	case !d.committing.Load() || d.goOn() != nil:
 	case d.queued.Load() == 0 && d.stalls.passed():
-		d.cancel(errs.E(errs.Unavailable, "", "", fmt.Errorf("the upload has made no progress for %v", d.s.stall)))
+		d.cancel(d.stalled())
 	}
 }
 
@@ -135,10 +143,17 @@ func (d *draft) goOn() error {
 	return d.givenUp()
 }
 
-// discard ends the draft, and its commit if that is under way.
-func (d *draft) discard() {
-	d.cancel(errDiscarded)
-	d.end(func() outcome { return outcome{err: durable.ErrLost} })
+// discard ends the draft, and its commit if that is under way. Unless the reason is
+// errDiscarded, what was written may be kept for recovery; data is the file if it is in memory alone.
+func (d *draft) discard(reason error, data []byte) {
+	d.cancel(reason)
+	d.end(func() outcome {
+		if d.file != nil && d.file.State().Number > 0 || len(data) > 0 {
+			d.uncertain = d.adopted          // the last run may have stored it
+			_ = d.salvage(d.givenUp(), data) // it is logged
+		}
+		return outcome{err: durable.ErrLost}
+	})
 }
 
 // end has last decide the outcome, and then clears the draft away. Only its first call
@@ -158,6 +173,9 @@ func (d *draft) end(last func() outcome) bool {
 			d.s.freeing.Add(-1)
 		}
 		d.outcome = last()
+		if d.revived != nil { // it is stored, or lost
+			d.s.recovery.forget(d.name)
+		}
 		close(d.done)
 		if errors.Is(d.err, errStopping) {
 			return // the writer asks the next run
@@ -199,39 +217,16 @@ func (d *draft) close() {
 	}
 }
 
-// note is kept with a draft, to find what it has left in the under-store.
-type note struct {
-	Mount  uint64 `json:"mount"`
-	Path   []byte `json:"path"`
-	Upload string `json:"upload,omitempty"`
-}
-
-func noteOf(to Target, upload string) []byte {
-	b, _ := json.Marshal(note{to.Mount.GetId(), []byte(to.Path), upload}) // cannot fail
-	return b
+// adopt gives the draft a file that was there before it, with the upload that has its freed parts.
+func (d *draft) adopt(file *durable.Draft, n note) {
+	d.file, d.leftover, d.adopted = file, n, true
+	if state := file.State(); state.Err == nil && len(state.Freed) > 0 {
+		d.parts.adopt(n.Mount, n.upload(d.name), state.Freed)
+		d.tidied.Do(func() {})
+	}
 }
 
 // tidy removes what the last run has left of the draft in the under-store.
 func (d *draft) tidy(ctx context.Context) {
-	d.tidied.Do(func() {
-		var n note
-		if d.leftover != nil && json.Unmarshal(d.leftover, &n) == nil {
-			d.abandon(ctx, n)
-		}
-	})
-}
-
-func (d *draft) abandon(ctx context.Context, n note) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyFor)
-	defer cancel()
-	left := ufs.Upload{Draft: ufs.Draft{Path: string(n.Path), ID: d.id}, ID: n.Upload}
-	err := d.s.withStore(ctx, n.Mount, func(s store) error {
-		if s.parts != nil && left.ID != "" {
-			return s.parts.Abort(ctx, left)
-		}
-		return s.Abandon(ctx, left.Draft)
-	})
-	if err != nil {
-		d.s.log.WarnContext(ctx, "an unfinished upload stays in the under-store for now", "path", left.Draft.Path, "err", err)
-	}
+	d.tidied.Do(func() { d.s.abandon(ctx, d.leftover.Mount, d.leftover.upload(d.name)) })
 }

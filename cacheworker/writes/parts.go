@@ -4,40 +4,19 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
 	"millrace/block"
+	"millrace/durable"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
-// The size of a file is not known while it is written, and an upload has at most 10,000
-// parts. So parts grow: the small ones reach to 62.5 GiB, the medium ones to 437.5 GiB, and
-// the large ones beyond block.MaxWritten.
-const (
-	smallPart, smallParts   = 16 << 20, 4000
-	mediumPart, mediumParts = 128 << 20, 3000
-	largePart               = 1280 << 20
+const partsAtOnce = 8 // of one draft
 
-	smallEnd  = smallPart * smallParts
-	mediumEnd = smallEnd + mediumPart*mediumParts
-
-	partsAtOnce = 8 // of one draft
-)
-
-// partAt returns the number and the extent of the part that has the byte at off.
-func partAt(off int64) (int, block.Extent) {
-	first, from, size := 1, int64(0), int64(smallPart)
-	switch {
-	case off >= mediumEnd:
-		first, from, size = 1+smallParts+mediumParts, mediumEnd, largePart
-	case off >= smallEnd:
-		first, from, size = 1+smallParts, smallEnd, mediumPart
-	}
-	i := (off - from) / size
-	return first + int(i), block.Extent{Offset: from + i*size, Length: size}
-}
+var errNoParts = errs.E(errs.Unsupported, "", "", errors.New("no parts are sent before the commit"))
 
 // part is one that was, or is being, sent.
 type part struct {
@@ -57,33 +36,85 @@ type parts struct {
 	upload    ufs.Upload // its ID is empty while there is none
 	mount     uint64
 
-	mu      sync.Mutex
-	known   map[int]*part
-	queue   []*part
-	sending int
-	off     bool // the rest is left to the commit, which reports what is wrong
+	stored atomic.Int64 // counts the parts that the under-store has taken
+
+	mu        sync.Mutex
+	layout    layout
+	known     map[int]*part
+	queue     []*part
+	sent      []*part // before the commit, and not freed
+	sending   int
+	off       bool  // the rest is left to the commit, which reports what is wrong
+	end       int64 // of the last write
+	rewritten bool  // a write began before the end of the one before it
 }
 
 // wrote is told of each write when it is done.
 func (p *parts) wrote(r request, e block.Extent) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.rewritten, p.end = p.rewritten || e.Offset < p.end, e.End()
 	for off := e.Offset; off < e.End(); {
-		number, whole := partAt(off)
+		number, whole := p.layout.partAt(off)
 		off = whole.End()
 		if x := p.known[number]; x != nil {
 			x.changed = true
-		} else if !p.off && !r.GetHold() && p.d.file.Written(whole) {
-			p.queue = append(p.queue, p.enter(number, whole))
+		} else {
+			p.offer(r, number, whole)
 		}
 	}
-	if len(p.queue) > 0 && !p.off && p.sending < partsAtOnce {
-		p.sending++
-		p.senders.Add(1)
-		c := &content{file: p.d.file}
-		if !p.d.s.start(func() { p.sendQueued(r, c) }) {
-			p.senders.Done()
+	p.startSender(r)
+}
+
+// offer queues a part if it is written whole. mu is held.
+func (p *parts) offer(r request, number int, e block.Extent) {
+	if !p.off && !r.GetHold() && number <= maxParts && p.d.file.Written(e) {
+		p.queue = append(p.queue, p.enter(number, e))
+	}
+}
+
+// startSender starts one more, if there is work for it. mu is held.
+func (p *parts) startSender(r request) {
+	if len(p.queue) == 0 || p.off || p.sending == partsAtOnce {
+		return
+	}
+	p.sending++
+	p.senders.Add(1)
+	c := &content{file: p.d.file}
+	if !p.d.s.start(func() { p.sendQueued(r, c) }) {
+		p.senders.Done()
+	}
+}
+
+// adopt goes on with an earlier upload, which has parts that the disk has not.
+func (p *parts) adopt(mount uint64, u ufs.Upload, freed []durable.Freed) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.use(mount, u)
+	for _, f := range freed {
+		number, _ := p.layout.partAt(f.Offset)
+		p.enter(number, f.Extent).receipt = f.Receipt
+	}
+}
+
+// resume sends the parts that the last run has left on the disk, so that they can be freed.
+func (p *parts) resume(r request) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for off, size := int64(0), p.d.file.State().Size; off < size; {
+		number, whole := p.layout.partAt(off)
+		if off = whole.End(); p.known[number] == nil {
+			p.offer(r, number, whole)
+			p.startSender(r)
 		}
+	}
+}
+
+// use makes u the upload. mu is held.
+func (p *parts) use(mount uint64, u ufs.Upload) {
+	p.upload, p.mount = u, mount
+	if u.EqualParts && p.layout == 0 {
+		p.layout = smallPart
 	}
 }
 
@@ -100,24 +131,49 @@ func (p *parts) enter(number int, e block.Extent) *part {
 func (p *parts) cut(size int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.end = min(p.end, size)
 	for _, x := range p.known {
 		x.changed = x.changed || x.e.End() > size
 	}
 }
 
+// sendQueued sends parts until there is none, or the under-store has been away for too long.
+// Then the next write tries again.
 func (p *parts) sendQueued(r request, c *content) {
 	defer p.senders.Done()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for len(p.queue) > 0 && !p.off {
+	for away := false; len(p.queue) > 0 && !p.off && !away; {
 		x := p.queue[0]
 		p.queue, x.changed = p.queue[1:], false
 		p.mu.Unlock()
-		err := p.d.s.withStore(p.d.life, r.to.Mount.GetId(), func(s store) error { return p.send(p.d.life, s, r, c, x) })
+		err := p.sendEarly(p.d.life, r, c, x)
 		p.mu.Lock()
-		p.off = p.off || err != nil && !x.changed
+		switch away = p.d.mayPass(r, err); {
+		case away:
+			p.queue = append(p.queue, x)
+		case err == nil:
+			p.sent = append(p.sent, x)
+		case !x.changed && !p.off:
+			p.off = true
+			if !errors.Is(err, errNoParts) {
+				p.d.trouble.Store(&err)
+			}
+		}
 	}
 	p.sending--
+}
+
+func (p *parts) sendEarly(ctx context.Context, r request, c *content, x *part) error {
+	return p.d.retry(ctx, r, func() error {
+		p.mu.Lock()
+		off := p.off
+		p.mu.Unlock()
+		if off {
+			return errNoParts
+		}
+		return p.d.s.withStore(ctx, r.to.Mount.GetId(), func(s store) error { return p.send(ctx, s, r, c, x) })
+	})
 }
 
 // begin returns the upload, which is begun if there is none.
@@ -126,7 +182,7 @@ func (p *parts) begin(ctx context.Context, s store, r request, c *content) (ufs.
 	defer p.beginning.Unlock()
 	switch {
 	case s.parts == nil:
-		return ufs.Upload{}, errs.Unsupported
+		return ufs.Upload{}, errNoParts
 	case p.upload.ID != "":
 		return p.upload, nil
 	}
@@ -135,8 +191,16 @@ func (p *parts) begin(ctx context.Context, s store, r request, c *content) (ufs.
 	if err != nil {
 		return u, err
 	}
-	p.upload, p.mount = u, r.to.Mount.GetId()
-	return u, c.file.SetNote(noteOf(r.to, u.ID))
+	p.mu.Lock()
+	p.use(r.to.Mount.GetId(), u)
+	p.mu.Unlock()
+	if c.tail != nil {
+		c = c.tail
+	}
+	if c.file == nil || p.d.revived != nil { // if the worker dies, the leader's sweep finds the upload
+		return u, nil
+	}
+	return u, c.file.SetNote(noteOf(r, u).bytes())
 }
 
 // send sends a part, or has it copied from the base version.
@@ -147,7 +211,7 @@ func (p *parts) send(ctx context.Context, s store, r request, c *content, x *par
 	}
 	return p.d.inTurn(ctx, s, func() error {
 		receipt, err := "", error(errs.Unsupported)
-		if c.plain() && c.file.Unchanged(x.e) {
+		if c.unchanged(x.e) {
 			p.d.finishing(x.e.Length)
 			receipt, err = s.parts.CopyPart(ctx, u, x.number, ufs.Object{Path: r.to.Path, Tag: string(r.GetTag()), Length: r.GetBaseLength()}, x.e)
 		}
@@ -156,6 +220,7 @@ func (p *parts) send(ctx context.Context, s store, r request, c *content, x *par
 		}
 		if err == nil {
 			x.receipt = receipt
+			p.stored.Add(1)
 		}
 		return err
 	})
@@ -163,15 +228,19 @@ func (p *parts) send(ctx context.Context, s store, r request, c *content, x *par
 
 // complete sends what is missing, and completes the upload. Nothing is written any more.
 func (p *parts) complete(ctx context.Context, s store, r request, c *content, over string) (ufs.Info, error) {
-	p.senders.Wait()
-	if p.upload.Draft.Path != r.to.Path || p.mount != r.to.Mount.GetId() || !c.plain() && !r.GetHold() {
+	p.stop()
+	if p.upload.Draft.Path != r.to.Path || p.mount != r.to.Mount.GetId() || c.pieces != nil && !r.GetHold() || !p.layout.holds(c.size) {
 		p.abort(ctx) // what was sent early is not of this file
 	}
+	if len(p.known) == 0 {
+		p.layout = evenLayout(c.size)
+	}
 	var all []*part
+	layout := p.layout
 	g, together := errgroup.WithContext(ctx)
 	g.SetLimit(partsAtOnce)
 	for off := int64(0); off < c.size && together.Err() == nil; {
-		number, e := partAt(off)
+		number, e := layout.partAt(off)
 		e.Length, off = min(e.Length, c.size-off), e.End()
 		x := p.known[number]
 		if x == nil || x.receipt == "" || x.changed || x.e != e {
@@ -205,9 +274,9 @@ func (p *parts) stop() {
 
 // abort gives the upload up. Nothing is written any more.
 func (p *parts) abort(ctx context.Context) {
-	p.senders.Wait()
+	p.stop()
 	if p.upload.ID != "" {
-		p.d.abandon(ctx, note{p.mount, []byte(p.upload.Draft.Path), p.upload.ID})
+		p.d.s.abandon(ctx, p.mount, p.upload)
 	}
 	p.upload, p.known = ufs.Upload{}, nil
 }

@@ -41,9 +41,11 @@ const (
 )
 
 var (
-	errPending   = errors.New("not done yet")
-	errDiscarded = errs.E(errs.Unavailable, "", "", errors.New("the draft was discarded"))
-	errStopping  = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
+	errPending    = errors.New("not done yet")
+	errDiscarded  = errs.E(errs.Unavailable, "", "", errors.New("the draft was discarded"))
+	errGivenUp    = errs.E(errs.Unavailable, "", "", errors.New("its writer has ended, or has failed to write, before the file was closed"))
+	errWriterGone = errs.E(errs.Unavailable, "", "", errors.New("its writer was not heard of any more before the file was closed"))
+	errStopping   = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
 
 	errNoSpareRoom = errs.E(errs.NoSpace, "", "", errors.New("half of the room for drafts is taken"))
 )
@@ -66,8 +68,8 @@ type Host interface {
 
 // Target is where a file is written.
 type Target struct {
-	Mount *api.UFSMount
-	Path  string // below the mount
+	Mount *api.UFSMount // may be nil for a read or a discard that concerns the recovery directory
+	Path  string        // below the mount
 }
 
 func (t Target) ticket(tag string, length int64) *block.Ticket {
@@ -98,6 +100,8 @@ func (r request) validate(data []byte) error {
 		return fmt.Errorf("%d bytes at %d, on a base of %d, are not within a file's bounds", len(data), r.GetOffset(), r.GetBaseLength())
 	case r.GetLength() < 0 || r.GetLength() > blockio.MaxWriteData:
 		return fmt.Errorf("a read of %d bytes", r.GetLength())
+	case r.to.Mount == nil:
+		return nil
 	}
 	return r.base().Validate()
 }
@@ -110,13 +114,16 @@ type outcome struct {
 
 // Service takes the writes of one worker. It is safe for concurrent use.
 type Service struct {
-	host    Host
-	disk    *durable.Store
-	stall   time.Duration
-	log     *slog.Logger
-	metrics *metrics
-	teller  *teller
-	// spareRoom is up to where writes that their sender can do without may fill the disk.
+	host     Host
+	disk     *durable.Store
+	stall    time.Duration
+	log      *slog.Logger
+	metrics  *metrics
+	teller   *teller
+	recovery recovery
+	left     []*draft // by the last run
+	// spareRoom is up to where the disk may be filled by writes that their sender can do
+	// without, and by files of the recovery directory that others need the room of.
 	spareRoom int64
 
 	buffers  sync.Pool    // *[blockio.MaxWriteData]byte
@@ -139,14 +146,20 @@ func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, 
 		host: host, stall: stall, log: log, teller: newTeller(host.Committed), running: crew.New(uploadsPerStore),
 		buffers: sync.Pool{New: func() any { return new([blockio.MaxWriteData]byte) }},
 		drafts:  make(map[string]*draft), turns: make(map[uint64]chan struct{}), spareRoom: disk.Capacity / 2,
+		recovery: recovery{log: log, files: make(map[string]*kept)},
 	}
 	s.outcomes, _ = lru.New[string, outcome](maxOutcomes) // fails for a size below one only
 	var left []*durable.Draft
 	s.disk, left = durable.Open(disk)
 	for _, f := range left {
 		state := f.State()
+		if state.Kept {
+			s.recover(f)
+			continue
+		}
 		d := s.newDraft(state.ID)
-		d.file, d.leftover = f, state.Note
+		d.adopt(f, parseNote(state.Note))
+		s.left = append(s.left, d)
 		d.expires.in(recoveredLife) // also of a lost one, which may have been committed
 	}
 	var err error
@@ -157,8 +170,9 @@ func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, 
 // Run looks after the drafts until ctx ends, and then leaves them to the next run.
 func (s *Service) Run(ctx context.Context) {
 	s.running.Do(func() { s.teller.run(ctx) })
+	s.running.Do(func() { s.tendRecovery(ctx) })
 	s.running.Do(func() {
-		for _, d := range s.all() {
+		for _, d := range s.left {
 			if ctx.Err() == nil {
 				d.tidy(ctx)
 			}
@@ -185,6 +199,7 @@ func (s *Service) Run(ctx context.Context) {
 	for _, d := range s.all() {
 		d.close()
 	}
+	s.recovery.close()
 }
 
 func (s *Service) all() []*draft {
@@ -230,6 +245,9 @@ func Failure(err error) *api.DraftReply {
 }
 
 func (s *Service) do(ctx context.Context, r request, data []byte, reply *api.DraftReply) (err error) {
+	if r.GetRecoveryId() != "" && r.GetOp() != api.DraftOp_DRAFT_OP_COMMIT {
+		return s.onKept(ctx, r, reply)
+	}
 	switch r.GetOp() {
 	case api.DraftOp_DRAFT_OP_WRITE, api.DraftOp_DRAFT_OP_TRUNCATE:
 		return s.change(ctx, r, data)
@@ -243,11 +261,7 @@ func (s *Service) do(ctx context.Context, r request, data []byte, reply *api.Dra
 		_, err = s.find(r.GetId(), false)
 		return err
 	case api.DraftOp_DRAFT_OP_DISCARD:
-		d, err := s.find(r.GetId(), true) // so that a request which it overtook finds it ended
-		if err == nil {
-			d.discard()
-		}
-		return err
+		return s.discard(ctx, r, data)
 	default:
 		return errs.E(errs.Unsupported, "", "", fmt.Errorf("%v is not known to this worker", r.GetOp()))
 	}
@@ -281,13 +295,33 @@ func (s *Service) change(ctx context.Context, r request, data []byte) error {
 	if r.GetSpare() && s.disk.Used()+int64(len(data)) > s.spareRoom {
 		return errNoSpareRoom
 	}
-	freeing := s.freeing.Load() > 0
-	err = d.change(r, data)
-	if errors.Is(err, errs.NoSpace) && (freeing || s.freeing.Load() > 0) {
-		_ = wait.For(ctx, roomPause) // the writer decides for how long he asks
-		return errPending
+	return s.changeInRoom(ctx, d, r, data)
+}
+
+// discard ends a draft. A writer that wants it kept is answered when it is, or after a moment.
+func (s *Service) discard(ctx context.Context, r request, data []byte) error {
+	d, err := s.find(r.GetId(), true) // so that a request which it overtook finds it ended
+	if err != nil {
+		return err
 	}
-	return err
+	if !r.GetRecover() {
+		d.discard(errDiscarded, nil)
+		return nil
+	}
+	if !d.ending.Load() {
+		if last := d.last.Load(); last != nil {
+			r.to = last.to
+		}
+		d.last.Store(&r) // it has the latest attributes
+		d.discard(errGivenUp, slices.Clone(data))
+	}
+	d.cancel(errGivenUp)
+	select {
+	case <-d.done:
+	case <-ctx.Done():
+	case <-time.After(answerWithin):
+	}
+	return nil
 }
 
 func (s *Service) read(ctx context.Context, r request, p []byte) error {

@@ -1,6 +1,7 @@
 package writes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
 	"millrace/block"
@@ -37,15 +39,24 @@ type rig struct {
 
 	t        *testing.T
 	s        *Service
+	disk     *vfs.FaultyFS
 	dir      string
 	store    ufs.Store
 	delay    time.Duration
-	hung     bool // the delay does not end with the context
+	hung     bool                   // the delay does not end with the context
+	fault    func(put func()) error // comes before each Put, which fails with its error
+	parts    ufs.Uploader
+	attempts int
 	noLeader atomic.Bool
 	told     atomic.Int32
 }
 
 func withRig(t *testing.T, test func(*testing.T, *rig)) {
+	t.Helper()
+	withCapacity(t, 1<<20, test)
+}
+
+func withCapacity(t *testing.T, capacity int64, test func(*testing.T, *rig)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{t: t, dir: t.TempDir()}
@@ -55,7 +66,8 @@ func withRig(t *testing.T, test func(*testing.T, *rig)) {
 		}
 		defer r.store.Close()
 		r.Writer, _ = ufs.As[ufs.Writer](r.store)
-		disk := durable.Config{FS: vfs.NewMem(1<<30, 1000), Dir: "/drafts", Capacity: 1 << 20}
+		r.disk = vfs.Faulty(vfs.NewMem(1<<30, 1000))
+		disk := durable.Config{FS: r.disk, Dir: "/drafts", Capacity: capacity}
 		if r.s, err = New(disk, time.Minute, r, slog.New(slog.DiscardHandler), prometheus.NewRegistry()); err != nil {
 			t.Fatal(err)
 		}
@@ -69,6 +81,13 @@ func withRig(t *testing.T, test func(*testing.T, *rig)) {
 }
 
 func (r *rig) Store(context.Context, uint64) (ufs.Store, func(), error) {
+	if r.parts != nil {
+		return struct {
+			ufs.Store
+			ufs.Writer
+			ufs.Uploader
+		}{r.store, r, r.parts}, func() {}, nil
+	}
 	return struct {
 		ufs.Store
 		ufs.Writer
@@ -83,7 +102,24 @@ func (r *rig) Put(ctx context.Context, d ufs.Draft, over string, body io.ReaderA
 	if err := wait.For(waiting, r.delay); err != nil {
 		return ufs.Info{}, err
 	}
+	if r.fault != nil {
+		if err := r.fault(func() { _, _ = r.Writer.Put(ctx, d, over, body, size) }); err != nil {
+			return ufs.Info{}, err
+		}
+	}
 	return r.Writer.Put(ctx, d, over, body, size)
+}
+
+func (r *rig) Reader(ctx context.Context, t *block.Ticket, _ bool) io.ReaderAt {
+	return ReaderFunc(func(p []byte, off int64) error {
+		body, err := r.store.Read(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length}, block.Extent{Offset: off, Length: int64(len(p))})
+		if err != nil {
+			return err
+		}
+		defer body.Close()
+		_, err = io.ReadFull(body, p)
+		return err
+	})
 }
 
 func (r *rig) Committed(_ context.Context, paths []string) error {
@@ -98,7 +134,8 @@ func (*rig) LoadLater(*block.Ticket) {}
 
 // once sends a request about the file of a name.
 func (r *rig) once(name string, in *api.DraftRequest, data string) error {
-	in.Id, in.Path = strings.Repeat(name, 16), []byte("/"+name)
+	in = proto.CloneOf(in) // the service keeps it
+	in.Id, in.Path = cmp.Or(in.GetId(), strings.Repeat(name, 16)), []byte("/"+name)
 	reply, err := r.s.Do(r.t.Context(), Target{&api.UFSMount{Id: 1, BlockSize: block.DefaultBlockSize}, name}, in, []byte(data))
 	switch {
 	case reply.GetPending():
@@ -285,11 +322,13 @@ func TestLeaderIsToldWhenThereIsOne(t *testing.T) {
 }
 
 func TestPartsCoverTheLargestFile(t *testing.T) {
-	for off, want := int64(0), 1; off < block.MaxWritten; want++ {
-		number, e := partAt(off)
-		if last, _ := partAt(e.End() - 1); number != want || last != want || e.Offset != off || number > 10_000 || e.Length > 5<<30 {
-			t.Fatalf("at %d: part %d, %v", off, number, e)
+	for _, l := range []layout{0, evenLayout(block.MaxWritten)} {
+		for off, want := int64(0), 1; off < block.MaxWritten; want++ {
+			number, e := l.partAt(off)
+			if last, _ := l.partAt(e.End() - 1); number != want || last != want || e.Offset != off || number >= 10_000 || e.Length > 5<<30 {
+				t.Fatalf("layout %d at %d: part %d, %v", l, off, number, e)
+			}
+			off = e.End()
 		}
-		off = e.End()
 	}
 }

@@ -63,7 +63,7 @@ func (d *draft) inTurn(ctx context.Context, s store, send func() error) error {
 func (r request) version() ufs.Draft {
 	v := ufs.Draft{
 		Path: r.to.Path, ID: r.GetId(), Attr: wire.ToChange(r.GetCommit().GetAttr()),
-		Headers: make(map[string]string), Amends: r.GetBaseLength() > 0,
+		Headers: make(map[string]string), Amends: r.GetBaseLength() > 0 || r.GetAppend() && len(r.GetTag()) > 0,
 	}
 	for name, value := range r.GetHeaders() {
 		v.Headers[name] = string(value)

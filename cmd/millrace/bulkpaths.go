@@ -22,10 +22,16 @@ func isTree(e *client.Entry) bool { return e.Dir && !e.IsLink() }
 
 // eachChild calls do for all that is in a directory, as bulk.all does.
 func (b *bulk) eachChild(ctx context.Context, dir string, do func(*client.Entry) error) error {
+	return b.eachPart(ctx, dir, func(part []*client.Entry) []*client.Entry { return part }, do)
+}
+
+// eachPart is eachChild that shows each part of the listing to first, and leaves to do only
+// the entries which that returns.
+func (b *bulk) eachPart(ctx context.Context, dir string, first func([]*client.Entry) []*client.Entry, do func(*client.Entry) error) error {
 	return b.all(ctx, func(yield func(task) bool) {
 		o := client.ListOptions{Limit: namesAtOnce, LeftOut: b.leave}
 		for {
-			var part []task
+			var part []*client.Entry
 			for e, err := range b.s.List(ctx, dir, o) {
 				if errors.Is(err, errs.NotFound) { // in S3 it may go with its last file
 					return
@@ -34,13 +40,13 @@ func (b *bulk) eachChild(ctx context.Context, dir string, do func(*client.Entry)
 					yield(failedTask(err))
 					return
 				}
-				part = append(part, task{isTree(e), func() error { return do(e) }})
+				part = append(part, e)
 				if o.After = e.Path; e.Dir {
 					o.After += "/"
 				}
 			}
-			for _, t := range part {
-				if !yield(t) {
+			for _, e := range first(part) {
+				if !yield(task{isTree(e), func() error { return do(e) }}) {
 					return
 				}
 			}

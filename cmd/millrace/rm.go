@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"errors"
+	"slices"
+	"sync/atomic"
 
 	"github.com/spf13/cobra"
 
@@ -45,12 +47,14 @@ type remover struct {
 	bulk
 
 	recursive, emptyDirs, force bool
+
+	oneByOne atomic.Bool // a batch has failed, and no other is tried
 }
 
-// named removes what the user has named. Stat only tells its size: what it is, and
-// whether it is there, the removal asks the under-store.
+// named removes what the user has named. It first has the under-store asked, since the
+// removal relies on the leader's cache.
 func (r *remover) named(ctx context.Context, p string) error {
-	e, err := r.s.Stat(ctx, p, client.StatOptions{})
+	e, err := r.s.Stat(ctx, p, client.StatOptions{Fresh: true})
 	if errors.Is(err, errs.NotFound) {
 		e = &client.Entry{Path: p}
 	} else if err != nil {
@@ -68,7 +72,7 @@ func (r *remover) named(ctx context.Context, p string) error {
 }
 
 func (r *remover) file(ctx context.Context, e *client.Entry) error {
-	return r.count(e.Size, func(func(int64)) error { return r.s.Remove(ctx, e.Path, client.RemoveOptions{}) })
+	return r.count(e.Size, func(func(int64)) error { return r.s.Remove(ctx, e.Path, client.RemoveOptions{Cached: true}) })
 }
 
 // tree first tries the directory itself. Only "not empty" proves that it is a real
@@ -77,7 +81,8 @@ func (r *remover) tree(ctx context.Context, dir string) error {
 	if err := r.removeDir(ctx, dir); !r.recursive || !errors.Is(err, errs.NotEmpty) {
 		return err
 	}
-	err := r.eachChild(ctx, dir, func(e *client.Entry) error {
+	inBatches := func(part []*client.Entry) []*client.Entry { return r.inBatches(ctx, part) }
+	err := r.eachPart(ctx, dir, inBatches, func(e *client.Entry) error {
 		if isTree(e) {
 			return r.tree(ctx, e.Path)
 		}
@@ -87,6 +92,38 @@ func (r *remover) tree(ctx context.Context, dir string) error {
 		return err
 	}
 	return r.removeDir(ctx, dir)
+}
+
+// inBatches removes the objects among some entries of a directory, many with one request,
+// and returns the entries that are left. A failure is not reported here: the files are
+// left, and their single removals name those that cannot go.
+func (r *remover) inBatches(ctx context.Context, part []*client.Entry) (left []*client.Entry) {
+	var files []*client.Entry
+	for _, e := range part {
+		if e.Dir || e.Attr != nil { // the latter is in a file system
+			left = append(left, e)
+		} else {
+			files = append(files, e)
+		}
+	}
+	for batch := range slices.Chunk(files, client.MaxRemoveFiles) {
+		if len(batch) == 1 || r.oneByOne.Load() {
+			left = append(left, batch...)
+			continue
+		}
+		removed, err := r.s.RemoveFiles(ctx, batch)
+		if err != nil {
+			r.oneByOne.Store(true)
+		}
+		for i, e := range batch {
+			if removed[i] {
+				_ = r.count(e.Size, func(func(int64)) error { return nil }) // which returns that nil
+			} else {
+				left = append(left, e)
+			}
+		}
+	}
+	return left
 }
 
 // removeDir removes an empty directory, and counts it.

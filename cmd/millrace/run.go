@@ -110,7 +110,7 @@ func (a *app) root() *cobra.Command {
 		a.upCommand(), a.masterCommand(), a.workerCommand(), a.mountCommand(), a.umountCommand(), a.gatewayCommand(),
 		a.ufsCommand(), a.loadCommand(), a.jobsCommand(),
 		a.lsCommand(), a.statCommand(), a.catCommand(), a.getCommand(), a.duCommand(), a.freeCommand(), a.syncCommand(),
-		a.putCommand(), a.rmCommand(), a.mkdirCommand(), a.mvCommand(),
+		a.putCommand(), a.rmCommand(), a.mkdirCommand(), a.mvCommand(), a.recoveryCommand(),
 		a.statusCommand(), a.mastersCommand(), a.workersCommand(), a.doctorCommand(), a.configCommand(), a.versionCommand(),
 		a.certsCommand(), a.accessCommand(), a.tokensCommand(),
 	)

@@ -10,24 +10,35 @@ import (
 	"millrace/internal/testenv"
 )
 
-// TestMoveInBucket runs a script against a real S3 server. Its command
-// "refusedeletes SUFFIX" has the server refuse to delete the keys that end so.
-func TestMoveInBucket(t *testing.T) {
+func TestMoveInBucket(t *testing.T) { scriptInBucket(t, "move", "data") }
+
+func TestRemoveInBucket(t *testing.T) { scriptInBucket(t, "remove", "trees") }
+
+// scriptInBucket runs a script against a real S3 server. Its command "refusedeletes SUFFIX
+// [batches]" has the server refuse a DELETE of the keys that end so, and all DeleteObjects.
+// "maketree KEY" replaces an object by one below its name, past the cluster.
+func scriptInBucket(t *testing.T, script, bucket string) {
+	t.Helper()
 	server := testenv.StartS3(t)
-	if err := server.CreateBucket(t.Context(), "data"); err != nil {
-		t.Fatal(err)
-	}
+	objects := server.Bucket(t, bucket)
 	proxy := testenv.Proxy(t, server.Endpoint)
 	refuse := func(_ *testscript.TestScript, _ bool, args []string) {
 		proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
 			if r.Method == http.MethodDelete && strings.HasSuffix(r.URL.Path, args[0]) {
 				return testenv.Fault{Status: http.StatusForbidden, Code: "AccessDenied"}
 			}
+			if r.URL.Query().Has("delete") && len(args) > 1 {
+				return testenv.Fault{Status: http.StatusNotImplemented, Code: "NotImplemented"}
+			}
 			return testenv.Fault{}
 		})
 	}
+	makeTree := func(_ *testscript.TestScript, _ bool, args []string) {
+		objects.Delete(t, args[0])
+		objects.Put(t, args[0]+"/part-0", []byte("1"))
+	}
 	testscript.Run(t, testscript.Params{
-		Files:               []string{"testdata/bucket/move.txtar"},
+		Files:               []string{"testdata/bucket/" + script + ".txtar"},
 		RequireExplicitExec: true,
 		Setup: func(e *testscript.Env) error {
 			e.Vars = append(e.Vars, server.Env()...)
@@ -37,7 +48,7 @@ func TestMoveInBucket(t *testing.T) {
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"addresses": addresses, "waitfor": waitFor, "jsonfield": jsonField, "refusedeletes": refuse,
+			"addresses": addresses, "waitfor": waitFor, "jsonfield": jsonField, "refusedeletes": refuse, "maketree": makeTree,
 		},
 	})
 }

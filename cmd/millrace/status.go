@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"millrace/client"
+	"millrace/gateway/health"
 	"millrace/internal/size"
 	"millrace/launch"
 )
@@ -27,13 +28,21 @@ func (a *app) statusCommand() *cobra.Command {
 				return err
 			}
 			st, err := a.statusOf(cmd.Context(), s, wait.Std())
+			var unstored []client.RecoveryFile
+			if err == nil {
+				unstored = health.RecoveryFiles(cmd.Context(), s.Client, st)
+			}
 			if err = errors.Join(err, s.Close()); err != nil {
 				return err
 			}
 			if a.output == "json" {
-				return a.json(st)
+				return a.json(struct {
+					*client.Status
+
+					Recovery []client.RecoveryFile `json:"recovery,omitempty"`
+				}{st, unstored})
 			}
-			return a.printStatus(st)
+			return cmp.Or(a.printStatus(st), a.printUnstored(st, unstored))
 		},
 	}
 	c.Flags().Var(&wait, "wait", "wait this long for the cluster to serve reads; fail if it does not")

@@ -132,6 +132,14 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} could not store written files in an under-store.'
           description: 'The programs got an error from close or fsync. The log of the worker names the files and the causes.'
+      - alert: MillraceFilesNotStored
+        expr: millrace_worker_recovery_files > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} keeps written files that are in no under-store.'
+          description: 'Their programs may not know. They are removed after a day: run millrace recovery ls, and store or discard them.'
       - alert: MillraceDraftsNearlyFull
         expr: millrace_worker_draft_bytes / (millrace_worker_draft_capacity_bytes > 0) > 0.9
         for: 2m
@@ -139,4 +147,4 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} has little room left for files that are being written.'
-          description: 'Writes will wait, and then fail with ENOSPC. Raise worker.drafts_capacity.'
+          description: 'Large files are not cached whole, and those that are not written in sequence will fail with ENOSPC. Raise worker.drafts_capacity.'

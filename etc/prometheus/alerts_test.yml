@@ -70,6 +70,9 @@ tests:
       - {series: 'millrace_worker_commits_total{job="millrace-healthy",result="conflict"}', values: 0+60x90}
       - {series: 'millrace_worker_commits_total{job="millrace-failing",result="failed"}', values: 0+60x90}
       - {series: 'millrace_worker_commits_total{job="millrace-failing",result="conflict"}', values: 0+60x90}
+      # MillraceFilesNotStored
+      - {series: 'millrace_worker_recovery_files{job="millrace-healthy"}', values: 0+0x90}
+      - {series: 'millrace_worker_recovery_files{job="millrace-failing"}', values: 1+0x90}
       # MillraceDraftsNearlyFull
       - {series: 'millrace_worker_draft_bytes{job="millrace-healthy"}', values: 50+0x90}
       - {series: 'millrace_worker_draft_capacity_bytes{job="millrace-healthy"}', values: 100+0x90}
@@ -94,4 +97,5 @@ tests:
           - {labels: '{alertname="MillraceUnderStoreSlow",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceFetchesQueue",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceCommitsFail",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceFilesNotStored",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceDraftsNearlyFull",job="millrace-failing"}', value: 1}

@@ -75,6 +75,7 @@ func (c Cluster) Check(ctx context.Context) (Findings, *client.Status) {
 		e.checkMaster(ctx, m)
 	}
 	e.checkWorkers(ctx, st.Workers)
+	e.checkRecovery(ctx, st)
 	leaders := e.leaders(ctx, st)
 	e.tellLeftOut(leaders.LeftOut)
 	if c.Probe {

@@ -1,0 +1,85 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"io/fs"
+	"time"
+
+	"millrace/api"
+	"millrace/internal/errs"
+)
+
+// salvageFor bounds the handing over of what is to be kept for recovery.
+const salvageFor = 10 * time.Second
+
+var errWriterClosed error = errs.E(errs.Invalid, "", "", fs.ErrClosed)
+
+// Abort discards what is not committed, and ends the writer. After Close it does nothing.
+func (w *Writer) Abort() {
+	if w.life.Err() == nil {
+		w.aborted.Store(true)
+	}
+	w.Abandon()
+}
+
+// Abandon ends the writer as the end of its context does: what is not committed goes to the
+// worker's recovery directory if WriteOptions.Recover is set, and is discarded otherwise.
+func (w *Writer) Abandon() {
+	why := cmp.Or(w.life.Err(), errWriterClosed)
+	w.cancel()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	_ = w.end(why) // it is for later calls
+}
+
+// end gives back all that the writer has, and returns what its calls say from now on.
+func (w *Writer) end(why error) error {
+	if w.err != nil {
+		return w.err
+	}
+	w.err = errs.WrapOnce(why, "write", w.path)
+	w.unwatch()
+	w.cancel()
+	_ = w.await() // the first error counts
+	if w.o.Recover && !w.nameless && !w.aborted.Load() {
+		w.salvage(w.life)
+	} else if d := w.draft.Load(); d != nil {
+		d.discard(w.life)
+	}
+	w.draft.Store(nil)
+	w.dropChunk()
+	w.sent = nil
+	w.unreserve()
+	w.c.writers.leave(w)
+	return w.err
+}
+
+// salvage sends the bytes that the worker may not have, and has it keep the draft. What fails
+// is left: the worker also keeps the draft of a writer that it does not hear of any more.
+func (w *Writer) salvage(ctx context.Context) {
+	if w.draft.Load() == nil && w.filling == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), salvageFor)
+	defer cancel()
+	d, r := w.request(api.DraftOp_DRAFT_OP_WRITE)
+	if d.unreachable.Load() {
+		return
+	}
+	for i, k := range []*chunk{w.sent, w.filling} {
+		if k == nil || d.commitSent {
+			continue
+		}
+		r.Number, r.Offset = w.number+uint64(i), k.off
+		if _, err := d.ask(ctx, r, k.data); err != nil {
+			break
+		}
+	}
+	var whole []byte
+	if d.commitSent && w.number == 0 && w.filling != nil { // the commit may have been refused before it began
+		whole = w.filling.data
+	}
+	r.Op = api.DraftOp_DRAFT_OP_DISCARD
+	_, _ = d.try(context.WithoutCancel(ctx), r, whole, time.Now().Add(tellFor), time.Time{})
+}

@@ -1,0 +1,119 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"millrace/client"
+	"millrace/internal/errs"
+)
+
+func (a *app) recoveryCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "recovery",
+		Short: "List, store or discard files that were written through a mount and could not be stored",
+		Long: "A worker keeps such a file in its recovery directory for a day: after a failed close, of which shells\n" +
+			"do not tell, and when a mount ended while the file was open.",
+	}
+	var force bool
+	store := eachRecoveryFile(a, "store", "Store files under their paths; an append goes to the end of what is there now",
+		func(ctx context.Context, s *session, f *client.RecoveryFile) error {
+			err := s.StoreRecoveryFile(ctx, f, force)
+			if errors.Is(err, errs.Stale) {
+				return errs.E(errs.Stale, "store", f.Path, errors.New("the file has been changed or removed since")).
+					WithHint("--force replaces it with a whole file; `millrace recovery cat " + f.ID + "` prints what was written")
+			} else if err == nil {
+				_, err = fmt.Fprintln(a.stdout, "stored", printable(f.Path))
+			}
+			return err
+		})
+	store.Flags().BoolVarP(&force, "force", "f", false, "replace a later version, and repeat what may have been stored before")
+	c.AddCommand(
+		a.withOutput(&cobra.Command{
+			Use: "ls", Short: "List the files whose paths you may write",
+			RunE: a.inSession(func(ctx context.Context, s *session, _ []string) error {
+				files, err := s.RecoveryFiles(ctx)
+				if a.output == "json" {
+					return errors.Join(a.json(files), err)
+				}
+				return errors.Join(printRecovery(a.table(recoveryColumns("ID")...), files), err)
+			}),
+		}),
+		store,
+		eachRecoveryFile(a, "discard", "Remove files from the recovery directory",
+			func(ctx context.Context, s *session, f *client.RecoveryFile) error {
+				return s.DiscardRecoveryFile(ctx, f)
+			}),
+		eachRecoveryFile(a, "cat", "Print the bytes of files; of an append, the appended ones",
+			func(ctx context.Context, s *session, f *client.RecoveryFile) error {
+				return s.CopyRecoveryFile(ctx, a.stdout, f)
+			}),
+	)
+	return c
+}
+
+// eachRecoveryFile returns a command that does something to the files that it is given, and
+// goes on behind one that fails.
+func eachRecoveryFile(a *app, name, short string, do func(context.Context, *session, *client.RecoveryFile) error) *cobra.Command {
+	var all bool
+	c := &cobra.Command{
+		Use: name + " ID...", Short: short,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if all {
+				return cobra.NoArgs(cmd, args)
+			}
+			return cobra.MinimumNArgs(1)(cmd, args)
+		},
+		RunE: a.inSession(func(ctx context.Context, s *session, ids []string) (failed error) {
+			files, unlisted := s.RecoveryFiles(ctx)
+			if all {
+				failed = unlisted
+				for i := range files {
+					failed = errors.Join(failed, do(ctx, s, &files[i]))
+				}
+			}
+			for _, id := range ids {
+				if i := slices.IndexFunc(files, func(f client.RecoveryFile) bool { return f.ID == id }); i >= 0 {
+					failed = errors.Join(failed, do(ctx, s, &files[i]))
+				} else {
+					missing := errs.E(errs.NotFound, name, id, errors.New("no recovery directory has it")).WithHint("`millrace recovery ls` shows the IDs")
+					failed = errors.Join(failed, unlisted, missing)
+				}
+			}
+			return failed
+		}),
+	}
+	c.Flags().BoolVar(&all, "all", false, "take all files, the oldest first")
+	return c
+}
+
+// printUnstored is the part of the status that names some files of the recovery directories.
+func (a *app) printUnstored(st *client.Status, named []client.RecoveryFile) error {
+	if st.Counters.RecoveryFiles == 0 {
+		return nil
+	}
+	if err := printRecovery(a.section(recoveryColumns("NOT STORED")...), named); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(a.stdout, "files that were written and not stored: %s; see `millrace recovery --help`\n", countText(st.Counters.RecoveryFiles))
+	return err
+}
+
+func recoveryColumns(first string) []string {
+	return []string{first, "PATH", "SIZE", "KEPT UNTIL", "BECAUSE"}
+}
+
+func printRecovery(t *table, files []client.RecoveryFile) error {
+	for _, f := range files {
+		size := sizeText(f.Size)
+		if f.Append {
+			size = "+" + size
+		}
+		t.row(f.ID, f.Path, size, timeText(f.Until), f.Reason)
+	}
+	return t.flush()
+}
