@@ -1,6 +1,12 @@
 package local
 
-import "millrace/client"
+import (
+	"errors"
+	"fmt"
+
+	"millrace/client"
+	"millrace/internal/errs"
+)
 
 // change has the fields of the ops that write.
 type change struct {
@@ -8,6 +14,25 @@ type change struct {
 	ifVersion                     string
 	offset, size                  *int64 // nil: absent
 	keep, exclusive, dir, parents bool
+	removals                      []removal
+}
+
+// removal is a file as a listing has shown it.
+type removal struct {
+	path    name
+	version []byte // of the request's text
+}
+
+func (r *removal) field(s *scanner, key []byte) (err error) {
+	switch string(key) {
+	case "path":
+		r.path, err = s.name()
+	case "version":
+		r.version, err = s.text()
+	default:
+		err = s.skip(0)
+	}
+	return err
 }
 
 // changeField takes the value of a field of change, or else of file.
@@ -33,6 +58,8 @@ func (r *request) changeField(s *scanner, key []byte) (err error) {
 		r.dir, err = s.boolean()
 	case "parents":
 		r.parents, err = s.boolean()
+	case "entries":
+		r.removals, err = listOf(s, func(e *removal) error { return s.object(func(key []byte) error { return e.field(s, key) }) })
 	default:
 		err = r.file.field(s, key)
 	}
@@ -45,6 +72,36 @@ func (t *task) remove() error {
 		return err
 	}
 	return t.done(t.c.s.changer.Remove(t.wait(), p, client.RemoveOptions{Dir: t.q.dir, IfVersion: t.q.ifVersion}))
+}
+
+// removeFiles authorizes every file as remove does, before it removes any.
+func (t *task) removeFiles() error {
+	const op = "remove files"
+	if n := len(t.q.removals); n < 1 || n > maxRemovals {
+		return errs.E(errs.Invalid, op, "", fmt.Errorf("%d entries: want 1 to %d", n, maxRemovals))
+	}
+	files := make([]*client.Entry, len(t.q.removals))
+	for i, r := range t.q.removals {
+		t.q.path = r.path // for the audit log
+		p, err := t.writable(r.path)
+		if err != nil {
+			return err
+		}
+		if len(r.version) == 0 {
+			return errs.E(errs.Invalid, "remove", p, errors.New("its entry has no version")).WithHint("name only files, as list has shown them")
+		}
+		files[i] = &client.Entry{Path: p, Tag: string(r.version)}
+	}
+	remover, ok := t.c.s.changer.(BatchRemover)
+	if !ok {
+		return errs.E(errs.Unsupported, op, "", errors.New("this gateway removes files one by one"))
+	}
+	removed, err := remover.RemoveFiles(t.wait(), files)
+	if err != nil {
+		return err
+	}
+	t.c.a.json, err = appendJSON(t.c.a.json, map[string][]bool{"removed": removed})
+	return err
 }
 
 func (t *task) rename() error {

@@ -62,7 +62,15 @@ type Changer interface {
 	Mkdir(ctx context.Context, path string, o client.MkdirOptions) (*client.Entry, error)
 }
 
-var _ Changer = sdk{}
+// BatchRemover is a Changer that removes many files with one request. That of ClientOf is one.
+type BatchRemover interface {
+	Changer
+	// RemoveFiles removes files of one directory, and reports for each whether it is known
+	// to be gone.
+	RemoveFiles(ctx context.Context, files []*client.Entry) (removed []bool, err error)
+}
+
+var _ BatchRemover = sdk{}
 
 // File is one version of an open file.
 type File interface {

@@ -25,6 +25,7 @@ func seeds() []string {
 		`{"op":"watch"}`,
 		`{"op":"create","path":"/d/a","keep":true,"exclusive":false,"if_version":"1"}`,
 		`{"op":"write","offset":3}`,
+		`{"op":"remove_files","entries":[{"path":"/d/a","version":"1","size":5},{"path":{"b64":"L/8="}}]}`,
 		`{"op":"rename","path":"/d/a","to":{"b64":"L/8="}}`,
 	}
 }

@@ -26,6 +26,7 @@ func (t *task) hello() error {
 	b = append(b, `,"limits":{"request":`...)
 	b, err := appendJSON(b, maxRequest)
 	b = appendInt(b, "items", maxItems)
+	b = appendInt(b, "removals", maxRemovals)
 	b = appendInt(b, "descriptors", maxDescriptors)
 	b = appendInt(b, "answer", maxBody)
 	b = appendInt(b, "connections", int64(t.c.s.cfg.Connections))

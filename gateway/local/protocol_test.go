@@ -48,7 +48,7 @@ func TestHello(t *testing.T) {
 		Limits      map[string]int `json:"limits"`
 	}
 	call(t, c, m{"op": "hello", "client": "test", "later": []any{m{"x": nil}, 1.5e3, true}}, &got)
-	want := map[string]int{"request": 1 << 20, "items": 1024, "descriptors": 128, "answer": 16 << 20, "connections": 1024}
+	want := map[string]int{"request": 1 << 20, "items": 1024, "removals": 1000, "descriptors": 128, "answer": 16 << 20, "connections": 1024}
 	if got.Protocol != 1 || got.Version != "test" || !got.Descriptors || !reflect.DeepEqual(got.Limits, want) {
 		t.Errorf("%+v", got)
 	}

@@ -7,16 +7,18 @@ import (
 	"path"
 	"unicode/utf8"
 
+	"millrace/client"
 	"millrace/internal/errs"
 )
 
 // The limits of the protocol, which hello tells.
 const (
-	maxRequest     = 1 << 20  // bytes of JSON
-	maxItems       = 1024     // in the lists of a request
-	maxDescriptors = 128      // in one answer
-	maxBody        = 16 << 20 // bytes of one answer or write
-	maxEntries     = 10_000   // of a list in one answer
+	maxRequest     = 1 << 20               // bytes of JSON
+	maxItems       = 1024                  // in the lists of a request
+	maxDescriptors = 128                   // in one answer
+	maxBody        = 16 << 20              // bytes of one answer or write
+	maxEntries     = 10_000                // of a list in one answer
+	maxRemovals    = client.MaxRemoveFiles // files of one remove_files
 )
 
 // name is a name of the namespace, which is bytes.

@@ -26,7 +26,11 @@ import (
 var writeOps = map[string][]string{
 	"create": {`"path":"@/f"`, `"path":"/a/..@/f"`}, "remove": {`"path":"@/f"`}, "mkdir": {`"path":"@/d"`},
 	"rename": {`"path":"@/f","to":"/a/g"`, `"path":"/a/f","to":"@/g"`},
-	"write":  nil, "truncate": nil, "sync": nil, "commit": nil, "discard": nil,
+	"remove_files": {
+		`"entries":[{"path":"@/f","version":"1"},{"path":"/a/g","version":"1"}]`,
+		`"path":"/a","entries":[{"path":"/a/g","version":"1"},{"path":"/a/..@/f","version":"1"}]`,
+	},
+	"write": nil, "truncate": nil, "sync": nil, "commit": nil, "discard": nil,
 }
 
 // fullClient has no room for any change, which shows that one was attempted.
@@ -37,6 +41,10 @@ func (fullClient) OpenWriter(context.Context, string, client.WriteOptions) (*cli
 }
 
 func (fullClient) Remove(context.Context, string, client.RemoveOptions) error { return errs.NoSpace }
+
+func (fullClient) RemoveFiles(context.Context, []*client.Entry) ([]bool, error) {
+	return nil, errs.NoSpace
+}
 
 func (fullClient) Rename(context.Context, string, string, client.RenameOptions) (*client.Entry, error) {
 	return nil, errs.NoSpace
@@ -89,5 +97,50 @@ func TestWhoMayWrite(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// batchClient confirms the removal of the files that it has in that version.
+type batchClient struct{ fullClient }
+
+func (c batchClient) RemoveFiles(ctx context.Context, files []*client.Entry) (removed []bool, _ error) {
+	for _, f := range files {
+		e, err := c.Stat(ctx, f.Path, client.StatOptions{})
+		removed = append(removed, err == nil && e.Tag == f.Tag)
+	}
+	return removed, nil
+}
+
+func TestRemoveFiles(t *testing.T) {
+	const one = `{"path":"/d//a","version":"1"}`
+	f := fullClient{newFakeClient()}
+	f.add(t, "/d/a", "1", nil, "")
+	type singleClient struct {
+		Client
+		Changer
+	}
+	for name, tc := range map[string]struct {
+		client        Client
+		entries, want string
+	}{
+		"some are confirmed": {batchClient{f}, one + `,{"path":"/d/a","version":"2"}`, `{"removed":[true,false]}`},
+		"the most":           {batchClient{f}, strings.Repeat(one+",", maxRemovals-1) + one, `true]}`},
+		"too many":           {batchClient{f}, strings.Repeat(one+",", maxRemovals) + one, `"invalid"`},
+		"none":               {batchClient{f}, "", `"invalid"`},
+		"no version":         {batchClient{f}, one + `,{"path":"/d/b"}`, `"invalid"`},
+		"without batches":    {singleClient{f, f}, one, `"unsupported"`},
+		"without writing":    {f.fakeClient, one, `"read_only"`},
+	} {
+		if text, _ := say(t, serve(t, tc.client).dial(t), `{"op":"remove_files","entries":[`+tc.entries+`]}`); !strings.Contains(text, tc.want) {
+			t.Errorf("%s: %s, want %s", name, text, tc.want)
+		}
+	}
+}
+
+func TestARefusedBatchIsAuditedByItsFile(t *testing.T) {
+	g, auditLog := serveSecured(t, fullClient{newFakeClient()}, security.Required, meAs("ann"))
+	say(t, g.dial(t), `{"op":"remove_files","path":"/other","entries":[{"path":"/a/f","version":"1"}]}`)
+	if lines := judgetest.Drain(t, auditLog); len(lines) != 1 || !lines[0].Refused || lines[0].Target != "/a/f" {
+		t.Errorf("audited %v", lines)
 	}
 }

@@ -66,7 +66,9 @@ def cluster(folder: Path, s3: S3) -> Iterator[Cluster]:
     fresh.mkdir()
     options = ["--ufs-opt", "ttl=1s", "--cache", f"{data / 'cache'}:1GiB"]
     with (
-        s3_server(folder / "out-s3", etags=True, env=s3.env) as out_s3,
+        s3_server(
+            folder / "out-s3", etags=True, env=s3.env, access_log=folder / "out.log"
+        ) as out_s3,
         up(f"file://{root}", data, s3.env, *options) as running,
     ):
         cluster = Cluster(data, s3.env, running.pid, root, fresh, s3, folder / "out", out_s3)

@@ -70,6 +70,7 @@ class S3:
     endpoint: str
     env: dict[str, str]
     bucket: str = "bucket"
+    access_log: Path | None = None
 
     def client(self, endpoint: str | None = None) -> Any:
         """Return a boto3 client of this server, or of another one with its keys."""
@@ -114,7 +115,11 @@ class Up:
 
 @contextmanager
 def s3_server(
-    folder: Path, *, etags: bool = False, env: dict[str, str] | None = None
+    folder: Path,
+    *,
+    etags: bool = False,
+    env: dict[str, str] | None = None,
+    access_log: Path | None = None,
 ) -> Iterator[S3]:
     """Run an S3 server whose buckets are directories in folder/buckets.
 
@@ -123,6 +128,7 @@ def s3_server(
     """
     (folder / "buckets").mkdir(parents=True)
     meta = [] if etags else ["--nometa"]
+    logging = ["--access-log", str(access_log)] if access_log else []
     with socket.socket() as s:
         s.bind(("127.0.0.1", 0))
         port = s.getsockname()[1]
@@ -134,7 +140,7 @@ def s3_server(
     }
     server = Program(
         [tool("MILLRACE_VERSITYGW"), "--port", f"127.0.0.1:{port}", "--region", "us-east-1"]
-        + ["--quiet", "posix", *meta, str(folder / "buckets")],
+        + [*logging, "--quiet", "posix", *meta, str(folder / "buckets")],
         folder / "s3.log",
         env
         | {
@@ -149,7 +155,7 @@ def s3_server(
 
     with server:
         server.wait(answers)
-        s3 = S3(f"http://127.0.0.1:{port}", env)
+        s3 = S3(f"http://127.0.0.1:{port}", env, access_log=access_log)
         s3.client().create_bucket(Bucket=s3.bucket)
         yield s3
 

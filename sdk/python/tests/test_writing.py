@@ -6,11 +6,14 @@ import errno
 import gc
 import gzip
 import io
+import json
 import os
 import random
+import re
 import socket
 import struct
 import uuid
+from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -26,6 +29,8 @@ from fsspec.tests import abstract
 
 import millrace
 from conftest import Cluster, Gateway, python
+from millrace import _trees
+from millrace._connection import Connection
 from millrace._connection import request as frame
 
 LARGE = random.randbytes(3 << 20)
@@ -210,6 +215,128 @@ def test_moving_and_removing(fs: Any, out: Folder) -> None:
     assert out.stored() == {"new/e/a": b"2"}
     fs.rm(out.path, recursive=True)
     assert out.stored() == {} and not fs.exists(out.path)
+
+
+in_s3 = pytest.mark.parametrize("out", ["/out-s3"], indirect=True)
+
+
+def s3_requests(cluster: Cluster) -> Counter[str]:
+    """Count the requests that the writable S3 server has answered, by operation."""
+    assert cluster.out_s3.access_log
+    return Counter(re.findall(r" s3_(\w+) ", cluster.out_s3.access_log.read_text()))
+
+
+@in_s3
+def test_rm_sends_one_batch_for_each_directory(fs: Any, out: Folder, cluster: Cluster) -> None:
+    fs.pipe({out / f"{d}/{i}": b"1" for d in ("t", "t/sub") for i in range(40)})
+    fs.pipe({out / "t/never confirmed ": b"1", out / "t2": b"kept"})
+    fs.client.remove(fs.client.write(out / "first", b""))  # the first removal probes the server
+    assert fs.cat(out / "t/0") == b"1"
+    before = s3_requests(cluster)
+    fs.rm(out / "t", recursive=True)
+    sent = s3_requests(cluster) - before
+    assert sent["DeleteObjects"] == 2 and sent.total() < 40, sent
+    assert out.stored() == {"t2": b"kept"} and not fs.exists(out / "t/0")
+
+
+@in_s3
+@pytest.mark.parametrize(
+    ("count", "name", "batches"), [(1002, "f", 2), (1000, '"' * 600, 2)], ids=["many", "long"]
+)
+def test_rm_keeps_to_the_limits_of_a_request(
+    fs: Any, out: Folder, monkeypatch: pytest.MonkeyPatch, count: int, name: str, batches: int
+) -> None:
+    file = fs.client.write(out / "f", b"1")
+    listed = [file._replace(path=out / f"{name}{i}") for i in range(count)]
+    change, sizes = Connection.change, []
+
+    def confirming(c: Connection, request: bytes, about: str) -> dict[str, Any]:
+        entries = json.loads(request[8:]).get("entries")
+        if not entries:
+            return change(c, request, about)
+        assert len(entries) <= limits["removals"] and len(request) <= limits["request"]
+        sizes.append(len(entries))
+        return {"removed": [True] * len(entries)}
+
+    limits = fs.client.pool.call(frame("hello"))[0]["limits"]
+    monkeypatch.setattr(millrace.Client, "ls", lambda *_: listed)
+    monkeypatch.setattr(Connection, "change", confirming)
+    fs.rm(out.path, recursive=True, maxdepth=1)
+    assert (sum(sizes), len(sizes)) == (count, batches)
+
+
+def test_rm_with_a_gateway_that_knows_no_batches(
+    fs: Any, out: Folder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fs.pipe({out / name: b"1" for name in ("a", "b", "sub/c", "sub/d")})
+    asked = []
+
+    def unknown(op: str, **fields: Any) -> bytes:
+        asked.append(op)
+        return frame("unknown", **fields)
+
+    monkeypatch.setattr(_trees, "request", unknown)
+    fs.rm(out.path, recursive=True)
+    assert out.stored() == {} and asked == ["remove_files"]
+
+
+def test_rm_repeats_no_batch_whose_gateway_ended(
+    fs: Any, out: Folder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fs.pipe({out / "a": b"1", out / "b": b"2"})
+    change = Connection.change
+
+    def cut(c: Connection, request: bytes, about: str) -> dict[str, Any]:
+        if b"remove_files" in request:
+            raise ConnectionResetError
+        return change(c, request, about)
+
+    monkeypatch.setattr(Connection, "change", cut)
+    with pytest.raises(ConnectionResetError):
+        fs.rm(out.path, recursive=True)
+    assert out.stored() == {"a": b"1", "b": b"2"}
+
+
+def test_rm_names_the_file_that_s3_refuses(fs: Any, cluster: Cluster) -> None:
+    s3 = cluster.out_s3.client()
+    s3.create_bucket(Bucket="held", ObjectLockEnabledForBucket=True)
+    for key in ("t/a", "t/b"):
+        s3.put_object(Bucket="held", Key=key, Body=b"1")
+    s3.put_object_legal_hold(Bucket="held", Key="t/b", LegalHold={"Status": "ON"})
+    options = ["--ufs-opt", "write=through", "--ufs-opt", f"endpoint={cluster.out_s3.endpoint}"]
+    cluster.command("ufs", "add", "/held", "s3://held", *options)
+    try:
+        with pytest.raises(PermissionError) as raised:
+            fs.rm("/held/t", recursive=True)
+    finally:
+        cluster.command("ufs", "rm", "/held")
+    assert raised.value.filename == "/held/t/b"
+    assert [o["Key"] for o in s3.list_objects_v2(Bucket="held")["Contents"]] == ["t/", "t/b"]
+
+
+@in_s3
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_rm_by_a_user_who_may_only_read(fs: Any, out: Folder, own_gateway: Gateway) -> None:
+    fs.pipe({out / "a": b"1", out / "b": b"2"})
+    own_gateway.folder.chmod(0o755)
+    python(
+        """if True:
+        import os, pytest, sys
+        from millrace._connection import request
+        from millrace.fs import MillraceFileSystem
+        os.environ["MILLRACE_GATEWAY"], path = sys.argv[1:]
+        os.setuid(65534)
+        fs = MillraceFileSystem()
+        entries = [{"path": e.path, "version": e.version} for e in fs.client.ls(path)]
+        with pytest.raises(PermissionError, match="write_uids"):
+            fs.client.pool.change(request("remove_files", entries=entries), path)
+        with pytest.raises(PermissionError, match="write_uids"):
+            fs.rm(path, recursive=True)
+        """,
+        own_gateway.socket,
+        out.path,
+    )
+    assert out.stored() == {"a": b"1", "b": b"2"}
 
 
 def test_moving_to_another_path_of_the_same_object(fs: Any, cluster: Cluster) -> None:

@@ -191,7 +191,7 @@ class Client:
     def rename(self, path: Path, to: _names.Path, *, replace: bool = True) -> Entry:
         """Rename a file or directory.
 
-        OSError with EXDEV: between under-stores, and for a directory of S3.
+        OSError with EXDEV: between under-stores, and for a directory of S3 that is not empty.
         """
         answer = self._change("rename", path, to=_name(to), exclusive=not replace)
         return entry_of(answer["entry"])
