@@ -55,6 +55,9 @@ func (f *fsys) fillAttr(a *gofuse.Attr, n *node, v shown) {
 	} else {
 		v.ino = f.numbers.of(v.ino)
 	}
+	if n.dir && v.writable {
+		v.version = f.touched.show(n.path(), v.version)
+	}
 	// Of a directory, one link says that the number of subdirectories is unknown.
 	*a = gofuse.Attr{
 		Ino: v.ino, Size: uint64(v.size), Blocks: uint64(v.size+statBlock-1) / statBlock,

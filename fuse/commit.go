@@ -6,14 +6,20 @@ import (
 
 // Flush comes with the close of each copy of a descriptor: also when a shell has
 // redirected its output, or a child starts another program. So it commits only for a
-// process that has written, or that leaves the file empty.
+// process that has written, or that leaves the file empty. It reports a failure to every
+// process: the writer may have been a child, whose exit drops the errors of its closes.
 func (w *writable) Flush(_ <-chan struct{}, in *gofuse.FlushIn) gofuse.Status {
 	o, ok := w.files.get(in.Fh)
-	if !ok || o.draft == nil {
+	if !ok {
+		return gofuse.OK
+	}
+	o.knownOpen.Store(false)
+	if o.draft == nil {
 		return gofuse.OK
 	}
 	d, status := o.draft, gofuse.OK
-	if written, onlyEmptied := d.owes(in.LockOwner); written || onlyEmptied && w.isLastClose(o, in.Pid) {
+	failed := d.writer.Err() != nil // waits for a commit that is under way
+	if written, onlyEmptied := d.owes(in.LockOwner); failed || written || onlyEmptied && w.isLastClose(o, in.Pid) {
 		status = w.sync(d)
 	}
 	d.closing.Store(d.holds.Load() == 1)
@@ -41,6 +47,9 @@ func (w *writable) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 	if !ok {
 		return
 	}
+	if in.ReleaseFlags&gofuse.FUSE_RELEASE_FLOCK_UNLOCK != 0 {
+		w.locks.leave(o) // need not wait for the commit: the next holder finds the draft
+	}
 	w.release(o)
 	if o.draft != nil {
 		defer w.claims.take(toChange, target{node: o.node}).release()
@@ -64,6 +73,7 @@ func (w *writable) commit(d *draft) gofuse.Status {
 	err := d.writer.Sync()
 	if err == nil {
 		w.stored(d, changes)
+		w.touchDirOf(d.node)
 		return gofuse.OK
 	}
 	p := d.node.path()

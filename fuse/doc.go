@@ -27,7 +27,8 @@
 // that is open for writing has a writing node with a draft (draft.go): one client.Writer
 // for all its descriptors (writeopen.go), which close and fsync commit (commit.go,
 // lastclose.go). Requests claim the paths that they use (claims.go), nodes follow renames
-// (rename.go), and readers go on when their file loses its name (source.go).
+// (rename.go), and readers go on when their file loses its name (source.go). It keeps the
+// locks of flock(2) itself (flock.go), and logs once what it cannot do (unsupported.go).
 //
 // Invariants:
 //   - A node ID is bound for life to a kind, and to a path until this mount renames or
@@ -68,8 +69,12 @@
 //     writer's RELEASE. A node whose bytes somebody reads never becomes one: the writer
 //     is sent to a new node, and the reader stays with the old version.
 //   - A close by a process that wrote, and an fsync, succeed only if the under-store has
-//     the file. A draft that failed, or whose mount ended, is never committed.
-//   - The mount sees its own changes at once, without waiting for their notices.
+//     the file. A draft that failed, or whose mount ended, is never committed. Once it
+//     has failed, so does every close and fsync of its writers' descriptors, in any process.
+//   - All nodes that are versions of one file have one flock(2) lock. It follows renames,
+//     and stays with a file that this mount removes or renames another over.
+//   - The mount sees its own changes at once, without waiting for their notices. So do
+//     the times of the directories that it changes (dirtimes.go).
 //   - Who has a claim never waits for the kernel's lock of a directory.
 //   - In a read-only mount or under-store, every change is EROFS.
 //   - Run leaves no dead mount point behind.

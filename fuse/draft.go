@@ -24,9 +24,10 @@ type draft struct {
 	ended  chan struct{}
 	failed atomic.Bool
 	// holds counts the descriptors that may write, and the expected ones. It changes
-	// under a claim on the path, which also guards expected.
-	holds    atomic.Int32
-	expected []*expectation
+	// under a claim on the path, which also guards expected and emptiedBy.
+	holds     atomic.Int32
+	expected  []*expectation
+	emptiedBy uint32 // the process whose open made or emptied the file last; else 0
 	// closing is set while the last thing that happened was a FLUSH of the only holder.
 	closing atomic.Bool
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"os"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -27,8 +28,15 @@ type openFile struct {
 	dropPages bool
 	// draft is what the descriptor holds, if it may write or has made the file.
 	draft *draft
-	// emptiedBy is the thread whose open made or emptied the file; else 0.
+	// emptiedBy is the process that made or emptied the file, by this open or one before it; else 0.
 	emptiedBy uint32
+
+	// lock is set by the first flock(2). The lock table guards it.
+	lock *fileLock
+	// flushes says that each close sends a FLUSH. Then knownOpen is set from an flock(2)
+	// until the next FLUSH.
+	flushes   bool
+	knownOpen atomic.Bool
 }
 
 // close lets go of what was opened.
@@ -83,6 +91,9 @@ func (f *fsys) handOver(o *openFile, why reason, out *gofuse.OpenOut) {
 		out.OpenFlags |= gofuse.FOPEN_DIRECT_IO
 	case !o.dropPages:
 		out.OpenFlags |= gofuse.FOPEN_KEEP_CACHE
+	}
+	if o.flushes = f.look.writes && o.size == 0; o.flushes { // it may well be a lock file
+		out.OpenFlags &^= gofuse.FOPEN_NOFLUSH
 	}
 	out.Fh = f.files.add(o)
 }

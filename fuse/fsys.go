@@ -24,8 +24,8 @@ const (
 	// bytes. Longer ones cannot be reached through the mount.
 	maxName = 1024
 
-	// dirTimeout is for attributes of directories that have no time: they never
-	// change.
+	// dirTimeout is for attributes of directories that have no time: they change
+	// only with a notice.
 	dirTimeout = time.Hour
 	// fileTimeout is for attributes of files that stay at their version until the kernel
 	// is told otherwise.
@@ -59,6 +59,7 @@ type fsys struct {
 	absences absences
 	drafts   draftSet
 	numbers  inodeNumbers
+	touched  touchedDirs
 	// siblings lists directories whose names are asked for one by one.
 	siblings *siblings.Counter
 	// listedNodes is how many nodes there may be for listings to make more.
@@ -100,6 +101,7 @@ func newFsys(cfg *Config, l look, root *client.Entry, c Client, req *requests, m
 		table:         t,
 		pass:          newPassthrough(t, mode, log),
 		entries:       newEntryCache(int64(cfg.EntryCache)),
+		touched:       newTouchedDirs(),
 		siblings:      siblings.New(),
 		listedNodes:   cfg.ListedNodes,
 		listXattrs:    cfg.ListXattrs,
@@ -108,6 +110,7 @@ func newFsys(cfg *Config, l look, root *client.Entry, c Client, req *requests, m
 		metrics:       m,
 		log:           log,
 	}
+	f.entries.put(root, time.Now(), nil)
 	f.ahead = newOpenAhead(c, f.entries)
 	f.pass.fresh = f.ahead.note
 	if cfg.NoOpen {
@@ -285,13 +288,14 @@ func (f *fsys) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse
 		}
 	}
 	if n.dir {
-		if status := f.checkDir(cancel, in.Pid, n); status != gofuse.OK {
+		valid, status := f.checkDir(cancel, in.Pid, n)
+		if status != gofuse.OK {
 			return status
 		}
 		v, _ := f.table.state(n)
 		if f.constant(n, v) {
 			f.fillAttr(&out.Attr, n, v)
-			out.SetTimeout(dirTimeout)
+			out.SetTimeout(valid)
 			return gofuse.OK
 		}
 	}
@@ -309,8 +313,8 @@ func (f *fsys) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse
 	return gofuse.OK
 }
 
-// constant reports whether the attributes of a directory never change. Others are asked
-// for as those of a file.
+// constant reports whether the attributes of a directory change only with a notice. Others
+// are asked for as those of a file.
 func (f *fsys) constant(n *node, v shown) bool {
 	if n.id == rootID {
 		return !f.look.writes

@@ -25,6 +25,16 @@ const (
 	procBudget = 4096
 )
 
+// processOf returns the process of a thread, which may end before its files are closed; 0 if
+// /proc does not tell.
+func processOf(thread uint32) uint32 {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", thread))
+	_, rest, _ := strings.Cut(string(status), "\nTgid:\t")
+	number, _, _ := strings.Cut(rest, "\n")
+	pid, _ := strconv.ParseUint(number, 10, 32)
+	return uint32(pid)
+}
+
 // isLastClose reports whether the thread that closes o is known to belong to the process
 // that emptied the file, and neither that nor its descendants have the file open any more.
 func (w *writable) isLastClose(o *openFile, pid uint32) bool {

@@ -119,7 +119,7 @@ func (m *Mount) run(ctx context.Context) error {
 	fs.spliced, fs.backer = m.spliced, m.backer
 	var answers fileSystem = fs
 	if changer != nil {
-		answers = newWritable(fs, changer, root)
+		answers = newWritable(fs, changer)
 	}
 	counts.watch(fs)
 	observed := newObserver(answers, fs, m.tracer)
@@ -258,6 +258,7 @@ func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string
 		options.MaxWrite = maxWrite
 		options.Options = append(options.Options, "max_read="+strconv.Itoa(maxRequest))
 		options.ExtraCapabilities |= gofuse.CAP_ATOMIC_O_TRUNC // or O_TRUNC would look like truncate(2), which commits
+		options.ExtraCapabilities |= gofuse.CAP_FLOCK_LOCKS
 	case root:
 		options.DirectMountFlags |= unix.MS_RDONLY
 	default:

@@ -1,7 +1,6 @@
 package fuse
 
 import (
-	"cmp"
 	"syscall"
 	"time"
 
@@ -58,10 +57,10 @@ func (w *writable) firstAttr(dir *node, user gofuse.Owner, mode uint32) client.A
 // vacate ends what a name stood for until now. Its directory shows the time of that
 // without a question to a master.
 func (w *writable) vacate(at target) {
-	p, now := at.path(), time.Now()
-	w.table.remove(p)
+	p := at.path()
+	w.removeNodes(p)
 	w.absences.take(p)
-	w.table.amend(at.node, client.AttrChange{MTime: &now})
+	w.touch(at.node)
 }
 
 // gone notes that a name was removed.
@@ -126,8 +125,11 @@ func (w *writable) Symlink(_ <-chan struct{}, in *gofuse.InHeader, to, name stri
 
 // Link answers as all file systems without hard links do. Programs then rename or copy.
 func (w *writable) Link(_ <-chan struct{}, in *gofuse.LinkIn, name string, _ *gofuse.EntryOut) gofuse.Status {
-	_, status := w.newName(in.NodeId, name)
-	return cmp.Or(status, gofuse.EPERM)
+	at, status := w.newName(in.NodeId, name)
+	if status != gofuse.OK {
+		return status
+	}
+	return w.unsupported("link", at.path(), "the mount has no hard links", gofuse.EPERM)
 }
 
 // awaitRelease lets the draft of a file that was just closed end, so that nothing is
@@ -152,7 +154,7 @@ func (w *writable) Unlink(_ <-chan struct{}, in *gofuse.InHeader, name string) g
 		if onlyHere {
 			return nil
 		}
-		err := w.changer.Remove(w.req.life, c.path, client.RemoveOptions{})
+		err := w.changer.Remove(w.req.life, c.path, client.RemoveOptions{Cached: true})
 		if d != nil && errs.KindOf(err) == errs.NotFound {
 			return nil
 		}

@@ -30,7 +30,7 @@ func (t *table) draftAt(p string, refer bool) *draft {
 
 // attach makes n the writing node of d. It reports false if somebody reads n, and is to
 // go on with that version. Readers of an empty file have nothing to lose, and stay: such
-// files serve as locks, which the kernel keeps by node.
+// files serve as locks, and the kernel keeps those of fcntl(2) by node.
 func (t *table) attach(n *node, d *draft) bool {
 	s := t.lock(n)
 	defer s.mu.Unlock()

@@ -36,6 +36,8 @@ type node struct {
 	moves, told atomic.Uint32
 	// tried is set when bytes of the version could be had.
 	tried atomic.Bool
+	// removal is part of the key of the file's lock. The lock table guards it.
+	removal uint32
 
 	// Guarded by the shard's lock.
 	version
@@ -351,6 +353,9 @@ func (t *table) turnLocked(n *node, e *client.Entry, asked time.Time) bool {
 	case n.is(e):
 		if n.checked <= t.epoch.moment(asked) {
 			n.mtime, n.traits = stampOf(e.MTime), traitsOf(e) // they may change within a version
+			if n.dir {
+				n.checked = t.epoch.moment(asked) // or an older listing would bring back its time
+			}
 		}
 		return true
 	case n.checked > t.epoch.moment(asked):

@@ -62,7 +62,7 @@ func (f *fsys) hear(ctx context.Context, notice client.Notice) {
 	for _, p := range f.absences.takeAll(covered) {
 		f.dropName(p)
 	}
-	if root := f.table.root; f.look.writes && covered(root.path()) {
+	if root := f.table.root; covered(root.path()) {
 		f.doubt(ctx, root, false)
 	}
 	for i := range f.table.shards {
@@ -117,26 +117,33 @@ func (f *fsys) listAfterNotice(p string) {
 	}
 }
 
-// checkDir says whether a directory is still there, as far as the mount has heard.
-func (f *fsys) checkDir(cancel <-chan struct{}, pid uint32, n *node) gofuse.Status {
-	if n.id == rootID || !f.entries.outdated(n.path(), true, f.table.checkedAt(n)) {
-		if a, known := f.entries.get(n.path()); known && a.entry == nil && !f.entries.overtaken(n.path(), &a) {
-			return gofuse.ENOENT
+// checkDir says whether a directory is still there, as far as the mount has heard. After a
+// notice it has the node show the masters' time. valid is for attributes that are constant.
+func (f *fsys) checkDir(cancel <-chan struct{}, pid uint32, n *node) (valid time.Duration, status gofuse.Status) {
+	if !f.entries.outdated(n.path(), true, f.table.checkedAt(n)) {
+		if a, known := f.entries.get(n.path()); known && a.entry == nil && n.id != rootID && !f.entries.overtaken(n.path(), &a) {
+			return 0, gofuse.ENOENT
 		}
-		return gofuse.OK
+		return dirTimeout, gofuse.OK
 	}
 	ctx := f.req.context(cancel, pid)
 	defer ctx.end()
-	switch e, _, status := f.present(ctx, n.path()); {
+	e, asked, status := f.present(ctx, n.path())
+	switch {
 	case status != gofuse.OK:
-		return gofuse.OK // what is cached below it stays within reach
+		return outageTimeout, gofuse.OK // what is cached below it stays within reach
+	case n.id == rootID && (e == nil || !e.Dir): // the mount outlives what its root was
+		return dirTimeout, gofuse.OK
 	case e == nil:
-		return gofuse.ENOENT
+		return 0, gofuse.ENOENT
 	case !e.Dir:
-		return again
-	default:
-		return gofuse.OK
+		return 0, again
 	}
+	f.table.turn(n, e, asked)
+	if f.entries.outdated(n.path(), true, asked) {
+		return outageTimeout, gofuse.OK
+	}
+	return dirTimeout, gofuse.OK
 }
 
 // outdated reports whether a notice came after the question about a path. dir says that

@@ -17,7 +17,7 @@ func (w *writable) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newNa
 		return status
 	}
 	if in.Flags&^unix.RENAME_NOREPLACE != 0 {
-		return gofuse.EINVAL
+		return w.unsupported("renameat2", from.path(), "under-stores have neither RENAME_EXCHANGE nor RENAME_WHITEOUT", gofuse.EINVAL)
 	}
 	w.awaitRelease(to)
 	c := w.claims.takeBoth(toMove, from, to)
@@ -28,6 +28,9 @@ func (w *writable) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newNa
 	o := client.RenameOptions{NoReplace: in.Flags != 0}
 	if err := w.outliving(c.second, func() error { return w.rename(from, to, o) }); err != nil {
 		w.outdate(c.second)
+		if nodes := w.table.nodesAt(c.path); len(nodes) > 0 && nodes[0].dir {
+			return w.refused("rename directory", c.path, err)
+		}
 		return w.refused("rename", c.path, err)
 	}
 	return gofuse.OK
@@ -78,6 +81,7 @@ func (w *writable) renamed(from, to target) {
 // moveNodes gives nodes another path. They take their inode numbers along, so what comes
 // to the old path needs others.
 func (w *writable) moveNodes(from, to string) {
+	w.locks.rename(from, to)
 	for before, after := range w.table.rename(from, to) {
 		w.numbers.set(after, w.numbers.of(before))
 		w.numbers.set(before, newNumber())
@@ -90,7 +94,7 @@ func (w *writable) renamedTree(from, to string) {
 	w.absences.move(from, to)
 	for _, old := range w.table.pathsBelow(from) {
 		p := to + old[len(from):]
-		w.table.remove(p)
+		w.removeNodes(p)
 		w.absences.take(p)
 		w.moveNodes(old, p)
 		if d := w.table.draftAt(p, false); d != nil {

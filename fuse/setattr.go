@@ -88,10 +88,8 @@ func (w *writable) setAttr(n *node, c client.AttrChange) gofuse.Status {
 		return gofuse.EROFS
 	case c.IsZero():
 		return gofuse.OK
-	case v.attr == nil && (v.strict || len(c.Xattrs) > 0):
-		return gofuse.ENOTSUP
 	case v.attr == nil:
-		return gofuse.OK
+		return w.unsupportedAttr(n.path(), c, v.strict)
 	case v.draft == nil && n.removed.Load():
 		w.table.amend(n, c)
 		return gofuse.OK
@@ -131,8 +129,11 @@ func (w *writable) setXattr(id uint64, name string, value []byte, flags uint32) 
 	switch v, _ := w.table.state(n); {
 	case !v.writable:
 		return gofuse.EROFS
-	case v.attr == nil || !isKept(name):
-		return gofuse.ENOTSUP
+	case !isKept(name):
+		cause := name + " cannot be changed: only user.* is kept, without user.millrace.*"
+		return w.unsupported("setxattr of ACLs and others", n.path(), cause, gofuse.ENOTSUP)
+	case v.attr == nil:
+		return w.unsupported("setxattr", n.path(), "this under-store keeps no extended attributes", gofuse.ENOTSUP)
 	}
 	defer w.claimAttr(n).release()
 	if flags != 0 {

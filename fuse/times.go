@@ -9,8 +9,8 @@ import (
 // any other.
 type stamp int64
 
-// noStamp is the stamp of what has no time: a directory of an object store is
-// there because objects are below it.
+// noStamp is the stamp of what has no time: a directory of an object store that
+// was never changed through the cluster.
 const noStamp stamp = math.MinInt64
 
 // timeless is shown for what has no time, so that it is the same on every host and

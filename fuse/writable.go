@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"log/slog"
+	"sync"
 	"syscall"
 	"time"
 
@@ -20,11 +21,13 @@ type writable struct {
 
 	changer Changer
 	claims  claims
+	locks   lockTable
+	// explained has the kinds of unsupported calls that were logged.
+	explained sync.Map
 }
 
-func newWritable(f *fsys, c Changer, root *client.Entry) *writable {
+func newWritable(f *fsys, c Changer) *writable {
 	f.look.writes = true
-	f.entries.put(root, time.Now(), nil)
 	return &writable{fsys: f, changer: c}
 }
 
@@ -105,22 +108,36 @@ func (w *writable) outdate(paths ...string) { w.entries.noticed.Add(paths, nil) 
 // learn enters what a change has left at its path.
 func (w *writable) learn(e *client.Entry) {
 	w.outdate(e.Path)
+	if e.Attr != nil { // a directory's time may have been set
+		w.touched.Remove(e.Path)
+	}
 	w.entries.put(e, time.Now(), nil)
 }
 
 // refused answers a change that failed. The path may be other than the mount believed.
 func (w *writable) refused(op, p string, err error) gofuse.Status {
 	w.outdate(p)
-	return w.faults.status(op, p, err)
+	switch status := w.faults.status(op, p, err); status {
+	case gofuse.ENOTSUP, gofuse.EXDEV:
+		return w.unsupported(op, p, err.Error(), status)
+	case gofuse.EINTR: // the mount is ending, and musl takes EINTR from close(2) for success
+		return gofuse.Status(syscall.ENOTCONN)
+	default:
+		return status
+	}
 }
 
-// end discards what programs that were cut off had not committed: it may be half a file.
+// end leaves to the workers' recovery directories what programs that were cut off had not
+// committed. It is not stored, since it may be half a file.
 func (w *writable) end() {
+	var all sync.WaitGroup
 	for _, d := range w.drafts.list() {
 		if _, dirty := d.progress(); dirty && !d.node.removed.Load() {
-			w.log.Warn("the mount ended while a file was written; what was not closed or synced is discarded", slog.String("path", d.node.path()))
+			w.log.Warn("the mount ended while a file was written; what was not closed or synced is not stored: see `millrace recovery ls`",
+				slog.String("path", d.node.path()))
 		}
-		d.writer.Abort()
+		all.Go(d.writer.Abandon)
 	}
+	all.Wait()
 	w.fsys.end()
 }

@@ -31,7 +31,7 @@ func (w *writable) Write(_ <-chan struct{}, in *gofuse.WriteIn, data []byte) (ui
 	}
 	var err error
 	if flags&syscall.O_APPEND != 0 { // the kernel may not know where the end is
-		_, err = d.writer.Write(data)
+		_, err = d.writer.Append(data)
 	} else {
 		_, err = d.writer.WriteAt(data, int64(in.Offset))
 	}

@@ -41,8 +41,11 @@ func (w *writable) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.O
 // handOverDraft answers with a descriptor, to which the caller's hold on d passes. Past
 // the page cache, each write arrives whole and says who made it.
 func (w *writable) handOverDraft(d *draft, emptiedBy uint32, out *gofuse.OpenOut) {
+	if emptiedBy != 0 {
+		d.emptiedBy = processOf(emptiedBy)
+	}
 	w.table.openDraft(d)
-	out.Fh = w.files.add(&openFile{node: d.node, opening: d.opening, draft: d, emptiedBy: emptiedBy})
+	out.Fh = w.files.add(&openFile{node: d.node, opening: d.opening, draft: d, emptiedBy: d.emptiedBy, flushes: true})
 	out.OpenFlags = gofuse.FOPEN_DIRECT_IO
 }
 
@@ -129,7 +132,7 @@ func (w *writable) beginDraft(n *node, emptied bool) (*draft, error) {
 	v, _ := w.table.state(n)
 	alone := v.size == 0 || w.pass.awaitClose(w.req.life, n, releasePatience)
 	// A thread that is sent to another node may never arrive, and then has emptied nothing.
-	writer, err := w.changer.OpenWriter(w.req.life, n.path(), client.WriteOptions{Keep: !emptied || !alone})
+	writer, err := w.changer.OpenWriter(w.req.life, n.path(), client.WriteOptions{Keep: !emptied || !alone, Recover: true})
 	if err != nil {
 		return nil, err
 	}
@@ -210,6 +213,7 @@ func (w *writable) create(at target, flags uint32, attr client.AttrChange) (*dra
 	parent, _ := w.entries.get(at.node.path())
 	o := client.WriteOptions{
 		MissingIn: parent.entry, Exclusive: flags&syscall.O_EXCL != 0, Keep: flags&(syscall.O_EXCL|syscall.O_TRUNC) == 0, Attr: attr,
+		Recover: true,
 	}
 	writer, err := w.changer.OpenWriter(w.req.life, p, o)
 	if err != nil {
@@ -241,7 +245,7 @@ func (w *writable) Mknod(_ <-chan struct{}, in *gofuse.MknodIn, name string, out
 	case status != gofuse.OK:
 		return status
 	case in.Mode&syscall.S_IFMT != typeFile:
-		return gofuse.EPERM
+		return w.unsupported("mknod", at.path(), "the mount has no devices, pipes or sockets", gofuse.EPERM)
 	}
 	defer w.claims.take(toChange, at).release()
 	d, status := w.create(at, syscall.O_EXCL, w.firstAttr(at.node, in.Owner, in.Mode))

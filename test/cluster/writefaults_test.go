@@ -80,7 +80,7 @@ func TestWritesThatS3Refuses(t *testing.T) {
 	}{
 		{onePut, 403, "AccessDenied", client.ErrPermission},
 		{inParts, 403, "AccessDenied", client.ErrPermission},
-		{onePut, 503, "SlowDown", client.ErrThrottled},
+		{onePut, 507, "InsufficientStorage", client.ErrNoSpace},
 	} {
 		t.Run(fmt.Sprint(c.status, " for ", c.size), func(t *testing.T) {
 			w.proxy.Inject(func(r *http.Request, _ string) (f testenv.Fault) {

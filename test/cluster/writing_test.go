@@ -122,11 +122,14 @@ func (w *writing) leavesNoUpload(t *testing.T) {
 // isProbe tells the requests by which each process finds out what the server can do.
 func isProbe(r *http.Request) bool { return strings.Contains(r.URL.Path, ufs.TempPrefix) }
 
-func isPart(r *http.Request) bool { return !isProbe(r) && r.URL.Query().Has("partNumber") }
+// isPart tells the parts of files. Number 10,000 marks an upload as ours.
+func isPart(r *http.Request) bool {
+	return !isProbe(r) && r.URL.Query().Has("partNumber") && r.URL.Query().Get("partNumber") != "10000"
+}
 
 // isCommit tells the requests that make an object: PUTs, copies and completions.
 func isCommit(r *http.Request) bool {
-	return !isProbe(r) && (r.Method == http.MethodPut && !isPart(r) || r.Method == http.MethodPost && r.URL.Query().Has("uploadId"))
+	return !isProbe(r) && (r.Method == http.MethodPut && !r.URL.Query().Has("partNumber") || r.Method == http.MethodPost && r.URL.Query().Has("uploadId"))
 }
 
 // once gives the first matching request a fault, and returns a wait for that request.

@@ -21,7 +21,8 @@ func TestFilesAreWritten(t *testing.T) {
 		"mounts": twoMountsWrite, "uncommitted": uncommittedFilesHaveNames, "rename": openFilesAreRenamed,
 		"unlink": openFilesAreRemoved, "tree": busyTreeIsRenamed, "replace": replacedUnderReaders,
 		"identity": filesStayThemselves, "attributes": attributesChange, "users": otherUsersWrite, "refusals": someCallsAreRefused,
-		"links": linksToDirectoriesStayLinks,
+		"links": linksToDirectoriesStayLinks, "lock-counter": lockedCounterLosesNothing, "lock-names": locksBelongToFiles,
+		"lock-failure": locksOutliveFailedCommits, "lock-waiters": lockWaitersEnd,
 	}, "--mount-opt", "allow_other")
 }
 
@@ -129,16 +130,18 @@ func oldReadersSeeNoMix(s *site) {
 }
 
 func outsideReplacement(s *site) {
-	s.seed("old", "appended", "whole")
+	s.seed("old", "appended", "changed", "whole")
 	appended, whole := s.open("appended", os.O_WRONLY|os.O_APPEND, "+"), s.create("whole", "ours")
-	exclusive := s.open("exclusive", os.O_WRONLY|os.O_CREATE|os.O_EXCL, "ours")
-	for _, name := range []string{"appended", "whole", "exclusive", "unknown"} {
+	changed, exclusive := s.open("changed", os.O_WRONLY, "+"), s.open("exclusive", os.O_WRONLY|os.O_CREATE|os.O_EXCL, "ours")
+	for _, name := range []string{"appended", "changed", "whole", "exclusive", "unknown"} {
 		s.plant(name, "theirs")
 	}
-	s.fails(appended.Sync(), unix.ESTALE)
-	s.has("appended", "theirs")
-	s.fails(appended.Close(), unix.ESTALE)
-	s.has("appended", "theirs")
+	s.fails(changed.Sync(), unix.ESTALE)
+	s.has("changed", "theirs")
+	s.fails(changed.Close(), unix.ESTALE)
+	s.has("changed", "theirs")
+	s.ok(appended.Close())
+	s.has("appended", "theirs+")
 	s.fails(exclusive.Close(), unix.EEXIST)
 	s.has("exclusive", "theirs")
 	s.ok(whole.Close())

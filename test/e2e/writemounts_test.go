@@ -52,7 +52,12 @@ func TestMountEndsUnderWriters(t *testing.T) {
 	s.has("killed", "synced")
 	s.seed("old", "stopped")
 	f = s.create("stopped", longText())
+	s.locked("killed")
+	waiter := s.lockWaiter("killed")
 	s.up.stop()
+	if waiter.Wait() == nil {
+		t.Error("flock got a lock that was never released")
+	}
 	s.fails(f.Close(), unix.ENOTCONN)
 	s.ok(s.stores("stopped", "old"))
 	if !strings.Contains(s.up.stderr.String(), "path=/stopped") {

@@ -73,6 +73,13 @@ func busyTreeIsRenamed(s *site) {
 	s.ok(os.MkdirAll(s.path("a/d"), 0o755))
 	if s.s3 != nil {
 		s.fails(os.Rename(s.path("a"), s.path("b")), unix.EXDEV)
+		// An empty one is renamed, and files that are not stored yet follow it.
+		s.ok(os.Mkdir(s.path("empty"), 0o755))
+		made := s.open("empty/made", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, longText())
+		s.ok(os.Rename(s.path("empty"), s.path("moved")))
+		s.ok(made.Close())
+		s.has("moved/made", longText())
+		s.sh(`test ! -e empty`)
 		return
 	}
 	long := longText()

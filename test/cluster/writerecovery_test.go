@@ -1,0 +1,222 @@
+package cluster
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"golang.org/x/sync/errgroup"
+
+	"millrace/client"
+	"millrace/internal/testenv"
+)
+
+// refuse answers the requests that would make an object with 403.
+func (w *writing) refuse() {
+	w.proxy.Inject(func(r *http.Request, _ string) (f testenv.Fault) {
+		if isCommit(r) {
+			f = answer(403, "AccessDenied")(r)
+		}
+		return f
+	})
+}
+
+// unstored returns the IDs in the recovery directories by their paths, when it has these.
+func (w *writing) unstored(t *testing.T, paths ...string) map[string]string {
+	t.Helper()
+	ids := make(map[string]string)
+	must(t, Until(bounded(t), func() error {
+		var files []client.RecoveryFile
+		out, err := w.Run(t.Context(), "recovery", "ls", "-o", "json")
+		if err := errors.Join(err, json.Unmarshal([]byte(out), &files)); err != nil {
+			return err
+		}
+		var got []string
+		for _, f := range files {
+			ids[f.Path], got = f.ID, append(got, f.Path)
+		}
+		if slices.Sort(got); !slices.Equal(got, paths) {
+			return fmt.Errorf("the recovery directories have %q, want %q", got, paths)
+		}
+		return nil
+	}))
+	return ids
+}
+
+func TestWhatAShellCouldNotStoreIsRecovered(t *testing.T) {
+	t.Parallel()
+	w := startWriting(t, 1)
+	w.bucket.Put(t, "results", []byte("1\n"))
+	mount, worker := w.mount(t), w.Workers()[0]
+	w.refuse()
+	shell := exec.CommandContext(t.Context(), "sh", "-ec", `cd "$0"; echo a day >job.log; echo 3 >>results; echo x >unwanted`, mount.Point())
+	must(t, shell.Run()) // it does not look at close
+	ids := w.unstored(t, "/job.log", "/results", "/unwanted")
+	worker.Kill()
+	launch(t, worker)
+	w.unstored(t, "/job.log", "/results", "/unwanted")
+
+	doctor, err := w.Run(t.Context(), "doctor")
+	log, _ := os.ReadFile(worker.LogFile())
+	for name, text := range map[string]string{"status": w.run(t, "status"), "doctor": fmt.Sprint(doctor, err), "the log": string(log)} {
+		if !strings.Contains(text, "/job.log") || !strings.Contains(text, ids["/job.log"]) || !strings.Contains(text, "AccessDenied") {
+			t.Errorf("%s does not name the file and the cause:\n%s", name, text)
+		}
+	}
+	if n, err := worker.Metric(t.Context(), "millrace_worker_recovery_files"); n != 3 {
+		t.Errorf("the metric says %v (%v)", n, err)
+	}
+	if got := w.run(t, "recovery", "cat", ids["/job.log"], ids["/results"]); got != "a day\n3\n" {
+		t.Errorf("cat prints %q", got)
+	}
+	if _, err := w.Run(t.Context(), "recovery", "store", ids["/job.log"]); err == nil {
+		t.Error("it was stored in a bucket that refuses it")
+	}
+
+	w.proxy.Inject(nil)
+	w.bucket.Put(t, "results", []byte("1\n2\n"))
+	w.run(t, "recovery", "discard", ids["/unwanted"])
+	w.run(t, "recovery", "store", "--all")
+	w.unstored(t)
+	w.holds(t, "/job.log", []byte("a day\n"))
+	w.holds(t, "/results", []byte("1\n2\n3\n"))
+	w.holds(t, "/unwanted", nil)
+}
+
+func TestOpenFilesOfAStoppedMountAreRecovered(t *testing.T) {
+	t.Parallel()
+	w := start(t, 1, 1, func(cfg *Config) {
+		roomForDrafts(cfg)
+		cfg.Env = append(cfg.Env, "MILLRACE_FUSE_UNMOUNT_TIMEOUT=100ms")
+	}).bindBucket(t)
+	mount := w.mount(t)
+	files := map[string][]byte{"/large": content("large", inParts), "/removed": []byte("x"), "/small": []byte("a day\n")}
+	for path, data := range files {
+		f, err := os.Create(filepath.Join(mount.Point(), path))
+		must(t, err)
+		t.Cleanup(func() { _ = f.Close() })
+		_, err = f.Write(data)
+		must(t, err)
+	}
+	must(t, os.Remove(filepath.Join(mount.Point(), "removed")))
+	must(t, mount.Terminate(patience))
+	w.unstored(t, "/large", "/small")
+	w.holds(t, "/small", nil)
+	w.run(t, "recovery", "store", "--all")
+	files["/removed"] = nil
+	for path, data := range files {
+		w.holds(t, path, data)
+	}
+	w.leavesNoUpload(t)
+}
+
+func TestRecoveryOutlastsTheBinding(t *testing.T) {
+	t.Parallel()
+	c, dir := start(t, 1, 1, roomForDrafts), t.TempDir()
+	bind := func(dir string) {
+		c.run(t, "ufs", "add", "/out", "file://"+dir, "--ufs-opt", "write=through")
+		c.run(t, "status", "--wait", patience.String())
+	}
+	bind(t.TempDir())
+	w := &writing{Cluster: c}
+	f := draft(t, w.on(t, 0), "/out/secret", client.WriteOptions{Recover: true, Attr: client.AttrChange{Mode: new(uint32(0o600))}}, []byte("key"))
+	c.run(t, "ufs", "rm", "/out")
+	bind(dir)
+	wantFailure(t, f.Close(), client.ErrStale, "/out/secret")
+	w.unstored(t, "/out/secret")
+	c.run(t, "recovery", "store", "--all")
+	if info, err := os.Stat(filepath.Join(dir, "secret")); err != nil || info.Mode() != 0o600 || info.Size() != 3 {
+		t.Errorf("the file is %v (%v)", info, err)
+	}
+}
+
+// The outage lasts for more requests than the store makes attempts by itself.
+func TestWritesWaitForS3(t *testing.T) {
+	t.Parallel()
+	w := startWriting(t, 1)
+	var all errgroup.Group
+	cl, files := w.on(t, 0), map[string][]byte{"/small": content("small", onePut), "/large": content("large", inParts)}
+	root, err := cl.Stat(t.Context(), "/", client.StatOptions{})
+	must(t, err)
+	var requests atomic.Int64
+	w.proxy.Inject(func(_ *http.Request, op string) testenv.Fault {
+		return testenv.Fault{Disconnect: op == testenv.OpPut && requests.Add(1) <= 12}
+	})
+	for path, data := range files {
+		all.Go(func() error { return writeWith(bounded(t), cl, path, client.WriteOptions{MissingIn: root}, data) })
+	}
+	must(t, all.Wait())
+	for path, data := range files {
+		w.holds(t, path, data)
+	}
+}
+
+func TestAppendsOfTwoMountsAllArrive(t *testing.T) {
+	t.Parallel()
+	w := startWriting(t, 2)
+	mounts := []*Process{w.mount(t), w.mount(t)}
+	for path, old := range map[string][]byte{"/new": nil, "/large": content("large", inParts)} {
+		if old != nil {
+			must(t, writeWhole(bounded(t), w.on(t, 0), path, old))
+		}
+		want := old
+		for round := range 2 {
+			var files []*os.File
+			for i, m := range mounts {
+				f, err := os.OpenFile(filepath.Join(m.Point(), path), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+				must(t, err)
+				line := fmt.Appendf(nil, "round %d of mount %d\n", round, i)
+				_, err = f.Write(line)
+				must(t, err)
+				files, want = append(files, f), append(want, line...)
+			}
+			must(t, errors.Join(files[0].Close(), files[1].Close()))
+			w.holds(t, path, want)
+			if got, err := os.ReadFile(files[1].Name()); !slices.Equal(got, want) {
+				t.Fatalf("the mount that lost the race shows %d of %d bytes (%v)", len(got), len(want), err)
+			}
+		}
+	}
+	w.leavesNoUpload(t)
+}
+
+func TestFileLargerThanTheDrafts(t *testing.T) {
+	t.Parallel()
+	w := start(t, 1, 1, func(cfg *Config) { cfg.Hosts, cfg.WorkerTOML = true, `drafts_capacity = "36MiB"` }).bindBucket(t)
+	cl, worker, data := w.on(t, 0), w.Workers()[0], content("model", 68<<20+1)
+	begin := func(path string, n int) *client.Writer {
+		return draft(t, cl, path, client.WriteOptions{Recover: true}, data[:n])
+	}
+
+	// The worker is restarted, the header is written last, and the first close is refused.
+	f := begin("/model", 52<<20)
+	worker.Kill()
+	launch(t, worker)
+	_, err := f.Write(data[52<<20:])
+	must(t, err)
+	_, err = f.WriteAt(data[:copy(data, "header")], 0)
+	must(t, err)
+	w.refuse()
+	wantFailure(t, f.Close(), client.ErrPermission, "/model")
+	w.proxy.Inject(nil)
+	w.run(t, "recovery", "store", "--all")
+	w.holds(t, "/model", data)
+
+	f = begin("/changed", 42<<20)
+	_, err = f.WriteAt([]byte("too late"), 20<<20)
+	err = errors.Join(err, f.Close())
+	if wantFailure(t, err, client.ErrNoSpace, "/changed"); !strings.Contains(err.Error(), "needed again") {
+		t.Error("the error does not tell why")
+	}
+	w.run(t, "recovery", "discard", "--all")
+	w.holds(t, "/changed", nil)
+	w.leavesNoUpload(t)
+}
