@@ -141,10 +141,8 @@ func TestDescriptorErrors(t *testing.T) {
 			if _, _, err := c.Descriptor(t.Context(), h+1, DescriptorOptions{}); !errors.Is(err, errs.Invalid) {
 				t.Errorf("Descriptor of a handle that is not open: %v", err)
 			}
-			noneLeft(t, disk)
-			if n := filesOpen(t, filepath.Dir(disk.Name())); n != 0 {
-				t.Errorf("%d descriptors of the directory were left open", n)
-			}
+			// What the client refuses was passed, and the server closes its own behind the answer.
+			await(t, func() bool { return filesOpen(t, disk.Name()) == 1 && filesOpen(t, filepath.Dir(disk.Name())) == 0 })
 		})
 	}
 }
