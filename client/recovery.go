@@ -92,7 +92,8 @@ func (c *Client) aboutRecovery(f *RecoveryFile, op api.DraftOp) (*draft, *api.Dr
 // StoreRecoveryFile stores a file that RecoveryFiles has returned, and removes it from its
 // recovery directory. An append goes to the end of what the path has now. Anything else is
 // ErrStale if the path has changed since it was written, unless it is a whole file and force
-// is set. force also repeats what may have been stored before. After an error the file is still kept.
+// is set. force also repeats what may have been stored before. After an error the file is
+// still kept, unless it was larger than the drafts and the server has dropped its upload.
 func (c *Client) StoreRecoveryFile(ctx context.Context, f *RecoveryFile, force bool) error {
 	d, r := c.aboutRecovery(f, api.DraftOp_DRAFT_OP_COMMIT)
 	r.Commit = &api.DraftCommit{Strict: !force}

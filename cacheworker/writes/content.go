@@ -1,6 +1,7 @@
 package writes
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -128,9 +129,9 @@ const finishRate = 20 << 20
 func (d *draft) finishing(n int64) { d.stalls.in(d.s.stall + time.Duration(n/finishRate)*time.Second) }
 
 // body returns e of the content for the under-store, whose reads count as progress.
-func (d *draft) body(r request, c *content, e block.Extent) io.ReaderAt {
+func (d *draft) body(ctx context.Context, r request, c *content, e block.Extent) io.ReaderAt {
 	base := ReaderFunc(func(p []byte, off int64) error {
-		_, err := d.s.host.Reader(d.life, r.base(), false).ReadAt(p, off)
+		_, err := d.s.host.Reader(ctx, r.base(), false).ReadAt(p, off)
 		return err
 	})
 	return io.NewSectionReader(ReaderFunc(func(p []byte, off int64) error {
@@ -140,6 +141,7 @@ func (d *draft) body(r request, c *content, e block.Extent) io.ReaderAt {
 		if d.stalls.in(d.s.stall); off+int64(len(p)) == e.End() {
 			d.finishing(e.Length)
 		}
-		return d.goOn()
+		_ = d.goOn() // it cancels a commit that nobody waits for
+		return context.Cause(ctx)
 	}), e.Offset, e.Length)
 }

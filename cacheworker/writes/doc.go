@@ -18,6 +18,7 @@
 //     again only by a user's command.
 //   - An append is repeated on another version only if no attempt of it may have been made.
 //   - A part counts only if none of its bytes was written after it began to be read.
+//   - An upload is aborted only after its requests have ended, or have had their time to.
 //   - No request waits longer than a moment for room or for a commit: it is answered as
 //     pending, and comes again.
 //   - Every goroutine is waited for by Run.

@@ -5,16 +5,22 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"millrace/block"
 	"millrace/durable"
 	"millrace/internal/errs"
+	"millrace/internal/wait"
 	"millrace/ufs"
 )
 
-const partsAtOnce = 8 // of one draft
+const (
+	partsAtOnce = 8 // of one draft
+	// partGrace is how long the requests of a canceled upload may take to end by themselves.
+	partGrace = 5 * time.Second
+)
 
 var errNoParts = errs.E(errs.Unsupported, "", "", errors.New("no parts are sent before the commit"))
 
@@ -205,7 +211,12 @@ func (p *parts) begin(ctx context.Context, s store, r request, c *content) (ufs.
 
 // send sends a part, or has it copied from the base version.
 func (p *parts) send(ctx context.Context, s store, r request, c *content, x *part) error {
-	u, err := p.begin(ctx, s, r, c)
+	if err := p.d.goOn(); err != nil {
+		return err
+	}
+	draining, cancel := p.draining(ctx)
+	defer cancel()
+	u, err := p.begin(draining, s, r, c)
 	if err != nil {
 		return err
 	}
@@ -213,10 +224,10 @@ func (p *parts) send(ctx context.Context, s store, r request, c *content, x *par
 		receipt, err := "", error(errs.Unsupported)
 		if c.unchanged(x.e) {
 			p.d.finishing(x.e.Length)
-			receipt, err = s.parts.CopyPart(ctx, u, x.number, ufs.Object{Path: r.to.Path, Tag: string(r.GetTag()), Length: r.GetBaseLength()}, x.e)
+			receipt, err = s.parts.CopyPart(draining, u, x.number, ufs.Object{Path: r.to.Path, Tag: string(r.GetTag()), Length: r.GetBaseLength()}, x.e)
 		}
 		if errors.Is(err, errs.Unsupported) {
-			receipt, err = s.parts.PutPart(ctx, u, x.number, p.d.body(r, c, x.e), x.e.Length)
+			receipt, err = s.parts.PutPart(draining, u, x.number, p.d.body(draining, r, c, x.e), x.e.Length)
 		}
 		if err == nil {
 			x.receipt = receipt
@@ -224,6 +235,23 @@ func (p *parts) send(ctx context.Context, s store, r request, c *content, x *par
 		}
 		return err
 	})
+}
+
+// draining returns a context that ends partGrace after ctx. The server may carry out a request
+// that was cut off after the abort of its upload, and then keeps the upload. Neither an upload
+// that is stuck nor a worker that stops is waited for.
+func (p *parts) draining(ctx context.Context) (context.Context, context.CancelFunc) {
+	draining, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		if stuck := p.d.committing.Load() && p.d.stalls.passed(); !stuck && !errors.Is(p.d.givenUp(), errStopping) {
+			_ = wait.For(draining, partGrace)
+		}
+		cancel()
+	})
+	return draining, func() {
+		stop()
+		cancel()
+	}
 }
 
 // complete sends what is missing, and completes the upload. Nothing is written any more.
@@ -237,15 +265,15 @@ func (p *parts) complete(ctx context.Context, s store, r request, c *content, ov
 	}
 	var all []*part
 	layout := p.layout
-	g, together := errgroup.WithContext(ctx)
+	g, failed := errgroup.WithContext(ctx) // which cuts off no part that is under way
 	g.SetLimit(partsAtOnce)
-	for off := int64(0); off < c.size && together.Err() == nil; {
+	for off := int64(0); off < c.size && failed.Err() == nil; {
 		number, e := layout.partAt(off)
 		e.Length, off = min(e.Length, c.size-off), e.End()
 		x := p.known[number]
 		if x == nil || x.receipt == "" || x.changed || x.e != e {
 			x = p.enter(number, e)
-			g.Go(func() error { return p.send(together, s, r, c, x) })
+			g.Go(func() error { return p.send(ctx, s, r, c, x) })
 		}
 		all = append(all, x)
 	}

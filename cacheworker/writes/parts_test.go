@@ -8,10 +8,14 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/internal/errs"
+	"millrace/internal/wait"
 	"millrace/ufs"
 )
 
@@ -77,6 +81,79 @@ func TestPartsOfOneSize(t *testing.T) {
 			if server.complete != tc.size || server.uploads > tc.uploads {
 				t.Errorf("%+v: %d bytes in %d uploads", tc, server.complete, server.uploads)
 			}
+		})
+	}
+}
+
+// slowServer takes a second for a request, and carries it out also if the sender has given up.
+// As in S3, a part that arrives after the abort stays. A copy is refused at once.
+type slowServer struct {
+	ufs.Uploader
+
+	begun, left atomic.Bool
+}
+
+func (s *slowServer) request(ctx context.Context) error {
+	time.AfterFunc(time.Second-time.Millisecond, func() {
+		s.begun.Store(true)
+		s.left.Store(true)
+	})
+	return wait.For(ctx, time.Second)
+}
+
+func (s *slowServer) Begin(ctx context.Context, d ufs.Draft) (ufs.Upload, error) {
+	u := ufs.Upload{Draft: d, ID: "id"}
+	if d.Amends {
+		return u, nil // synctest's clock would stand still while the second part waits for a mutex
+	}
+	if err := s.request(ctx); err != nil {
+		return ufs.Upload{}, err
+	}
+	return u, nil
+}
+
+func (s *slowServer) PutPart(ctx context.Context, _ ufs.Upload, _ int, _ io.ReaderAt, _ int64) (string, error) {
+	return "receipt", s.request(ctx)
+}
+
+func (*slowServer) CopyPart(ctx context.Context, _ ufs.Upload, _ int, _ ufs.Object, _ block.Extent) (string, error) {
+	return "", errors.Join(wait.For(ctx, time.Millisecond), errs.Permission)
+}
+
+func (s *slowServer) Abort(context.Context, ufs.Upload) error {
+	s.left.Store(false)
+	return nil
+}
+
+func TestNoRequestOutlastsTheAbort(t *testing.T) {
+	discardAfter := func(d time.Duration) func(*rig) {
+		return func(r *rig) {
+			r.says(r.write("a", strings.Repeat("x", smallPart)), "")
+			time.Sleep(d)
+			r.says(r.once("a", &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_DISCARD}, ""), "")
+		}
+	}
+	for name, end := range map[string]func(*rig){
+		"discarded while the upload is begun": discardAfter(500 * time.Millisecond),
+		"discarded while a part is sent":      discardAfter(1500 * time.Millisecond),
+		"another part fails": func(r *rig) {
+			in := &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_WRITE, Number: 1, Tag: []byte("old"), BaseLength: smallPart, Offset: smallPart}
+			r.says(r.once("a", in, "x"), "")
+			in.Op = api.DraftOp_DRAFT_OP_COMMIT
+			r.says(r.commitBy(in, false), "permission")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCapacity(t, 2*smallPart, func(t *testing.T, r *rig) {
+				t.Helper()
+				server := &slowServer{}
+				r.parts = server
+				end(r)
+				r.endsWith("")
+				if !server.begun.Load() || server.left.Load() {
+					t.Errorf("an upload was begun: %v; it is left: %v", server.begun.Load(), server.left.Load())
+				}
+			})
 		})
 	}
 }

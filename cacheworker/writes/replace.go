@@ -81,7 +81,7 @@ func (x *replacement) attempt(ctx context.Context) (err error) {
 	default:
 		d.parts.stop() // of a file that was longer; a part that is cut off could outlast the abort
 		err = d.inTurn(ctx, x.s, func() (err error) {
-			x.info, err = x.s.Put(ctx, x.r.version(), x.over, d.body(x.r, c, block.Extent{Length: c.size}), c.size)
+			x.info, err = x.s.Put(ctx, x.r.version(), x.over, d.body(ctx, x.r, c, block.Extent{Length: c.size}), c.size)
 			return err
 		})
 	}

@@ -1,6 +1,7 @@
 package s3fs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -223,16 +224,16 @@ func (s *Store) oneUpload(ctx context.Context, d ufs.Draft, over string, headers
 	}
 	step := max(min(ownPartSize, s.wholeLimit), (size+maxParts-1)/maxParts)
 	receipts := make([]string, (size+step-1)/step)
-	group, groupCtx := errgroup.WithContext(ctx)
+	group, failed := errgroup.WithContext(ctx) // no part is cut off for another: it could arrive after the abort
 	group.SetLimit(partsAtOnce)
-	for i := range receipts {
+	for i := 0; i < len(receipts) && failed.Err() == nil; i++ {
 		group.Go(func() (err error) {
 			offset := int64(i) * step
-			receipts[i], err = part(groupCtx, u, i+1, block.Extent{Offset: offset, Length: min(step, size-offset)})
+			receipts[i], err = part(ctx, u, i+1, block.Extent{Offset: offset, Length: min(step, size-offset)})
 			return err
 		})
 	}
-	if err = group.Wait(); err == nil {
+	if err = cmp.Or(group.Wait(), ctx.Err()); err == nil {
 		info, err = s.complete(ctx, u, over, receipts, size)
 	}
 	if err != nil {
