@@ -99,12 +99,11 @@ func (w *Worker) Write(ctx context.Context, from blockio.Guest, head, data []byt
 	if err := g.judgeWrite(ctx, p); err != nil {
 		return nil, err
 	}
-	recovers := in.GetRecoveryId() != ""
-	if recovers { // the under-store may have been bound anew since
+	if in.GetRecoveryId() != "" { // the under-store may have been bound anew since
 		in.MountId = w.mountAt(p).Mount.GetId()
 	}
 	to, err := w.target(in.GetMountId(), p)
-	if err != nil && (recovers && in.GetOp() != api.DraftOp_DRAFT_OP_COMMIT || in.GetRecover() && in.GetOp() == api.DraftOp_DRAFT_OP_DISCARD) {
+	if err != nil && !needsUnderStore(in) {
 		to, err = writes.Target{}, nil // a file can be saved from an under-store that is gone
 	}
 	if err != nil { // the masters may know better than the last heartbeat
@@ -124,6 +123,15 @@ func (w *Worker) Write(ctx context.Context, from blockio.Guest, head, data []byt
 		return nil, err
 	}
 	return proto.Marshal(reply)
+}
+
+// needsUnderStore is false for the requests that put a file into the recovery directory, or
+// read or discard it there.
+func needsUnderStore(in *api.DraftRequest) bool {
+	if in.GetRecoveryId() != "" {
+		return in.GetOp() == api.DraftOp_DRAFT_OP_COMMIT
+	}
+	return !in.GetRecover() || in.GetOp() != api.DraftOp_DRAFT_OP_DISCARD
 }
 
 // listRecovery shows the files of the recovery directory that the guest may write.
