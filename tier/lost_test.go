@@ -190,6 +190,23 @@ func (r *reader) holds() bool {
 	return err == nil && bytes.Equal(got, r.want)
 }
 
+// lockInMemory keeps the kernel from reclaiming the file's pages, which it takes for clean
+// once it has failed to write them. The store cannot write them again before unlock.
+func (r *reader) lockInMemory() (unlock func()) {
+	r.t.Helper()
+	mapped, err := unix.Mmap(int(r.open.Fd()), 0, int(r.f.Length), unix.PROT_READ, unix.MAP_SHARED|unix.MAP_LOCKED)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	unlock = sync.OnceFunc(func() {
+		if err := unix.Munmap(mapped); err != nil {
+			r.t.Error(err)
+		}
+	})
+	r.t.Cleanup(unlock)
+	return unlock
+}
+
 // ageDoubts spares a test the wait of holdersPatience, in which the kernel might take the
 // only copy of a page for its memory.
 func ageDoubts(s *Store) {
@@ -214,10 +231,12 @@ func TestLostWrites(t *testing.T) {
 			heal := loseWrites(t, m, s, f)
 			fill(t, s, f)
 			r := newReader(t, s, f, read)
+			unlock := r.lockInMemory()
 			run(t, s)
 			await(t, "a sync that fails", func() bool { r.check(); return s.Stats().IOErrors > 0 })
 			r.check()
 			heal()
+			unlock()
 			await(t, "no doubts", func() bool { r.check(); ageDoubts(s); return !s.dirs[0].unproven.any() })
 			forget(t, s, f)
 			if !r.holds() {

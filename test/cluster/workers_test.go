@@ -236,11 +236,10 @@ func TestWorkersDie(t *testing.T) {
 	}
 	for _, w := range c.Workers()[:2] {
 		must(t, w.Pause())
-		worst := r.progress(t, 2*reads)
 		if w == c.Workers()[0] {
-			c.inState(t, w, "suspect")
-			worst = max(worst, r.progress(t, reads))
+			c.inState(t, w, "suspect") // first: after the reads it may be lost already
 		}
+		worst := r.progress(t, 2*reads)
 		must(t, w.Resume())
 		t.Logf("worst read while %s was paused: %v", w.Name, worst)
 		t.Logf("worst read when it went on: %v", r.progress(t, reads))
