@@ -1614,6 +1614,7 @@ type Job struct {
 	Schedule      string                 `protobuf:"bytes,12,opt,name=schedule,proto3" json:"schedule,omitempty"`                     // that started it
 	RoomBytes     int64                  `protobuf:"varint,13,opt,name=room_bytes,json=roomBytes,proto3" json:"room_bytes,omitempty"` // what the cache has room for now, on the job's medium
 	Owner         string                 `protobuf:"bytes,14,opt,name=owner,proto3" json:"owner,omitempty"`                           // who submitted it, or its schedule; empty if that is not known
+	Waiting       string                 `protobuf:"bytes,15,opt,name=waiting,proto3" json:"waiting,omitempty"`                       // what it waits for, to follow "waiting for"; empty if it does not
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1746,6 +1747,13 @@ func (x *Job) GetOwner() string {
 	return ""
 }
 
+func (x *Job) GetWaiting() string {
+	if x != nil {
+		return x.Waiting
+	}
+	return ""
+}
+
 var File_job_proto protoreflect.FileDescriptor
 
 const file_job_proto_rawDesc = "" +
@@ -1851,7 +1859,7 @@ const file_job_proto_rawDesc = "" +
 	"\x0ealready_cached\x18\x03 \x01(\x03R\ralreadyCached\x12\x16\n" +
 	"\x06failed\x18\x04 \x01(\x03R\x06failed\x12\x12\n" +
 	"\x04gone\x18\x05 \x01(\x03R\x04gone\x12\x17\n" +
-	"\ano_room\x18\x06 \x01(\x03R\x06noRoom\"\xc5\x03\n" +
+	"\ano_room\x18\x06 \x01(\x03R\x06noRoom\"\xdf\x03\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.millrace.v1.JobStateR\x05state\x12\x14\n" +
@@ -1871,7 +1879,8 @@ const file_job_proto_rawDesc = "" +
 	"\bschedule\x18\f \x01(\tR\bschedule\x12\x1d\n" +
 	"\n" +
 	"room_bytes\x18\r \x01(\x03R\troomBytes\x12\x14\n" +
-	"\x05owner\x18\x0e \x01(\tR\x05owner*\x9b\x01\n" +
+	"\x05owner\x18\x0e \x01(\tR\x05owner\x12\x18\n" +
+	"\awaiting\x18\x0f \x01(\tR\awaiting*\x9b\x01\n" +
 	"\bJobState\x12\x19\n" +
 	"\x15JOB_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12JOB_STATE_PLANNING\x10\x01\x12\x15\n" +

@@ -95,7 +95,8 @@ type Config struct {
 	// before it names those that have not. Give all masters the same value.
 	SyncPatience size.Duration `toml:"sync_patience"`
 
-	// Jobs is how many load jobs run at a time. Others wait.
+	// Jobs is how many load jobs run at a time. Others wait, but each user
+	// may run one job, and one beside throttled ones, up to four times as many in all.
 	Jobs int `toml:"jobs"`
 	// TasksPerWorker is how many load tasks of one job a worker has at a time.
 	// With two, one is under way while the next one is sent.

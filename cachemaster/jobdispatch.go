@@ -68,6 +68,11 @@ func (r *jobRun) dispatch(ctx context.Context) (retry time.Duration) {
 	}
 	clear(r.waiting[len(kept):])
 	r.waiting = kept
+	if len(live) == 0 && len(kept) > 0 {
+		r.waitFor(waitLiveWorker)
+	} else {
+		r.waitFor("")
+	}
 	r.startTasks(ctx, live, placement.Epoch, st.Jobs[r.job.ID].Spec.Options)
 	return retry
 }

@@ -69,6 +69,7 @@ func (r *jobRun) audit(ctx context.Context) (sure, room bool, err error) {
 			return false, false, ctx.Err()
 		} else if try == 1 {
 			r.s.m.log.Info("a load job waits for workers to say what is cached", "job", r.job.ID, "error", err)
+			r.waitFor(waitAudit)
 		}
 		if err := sleep(ctx, r.s.m.clock, backoff(try)); err != nil {
 			return false, false, err

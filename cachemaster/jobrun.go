@@ -35,6 +35,7 @@ type jobRun struct {
 	last     loadjob.Progress // as committed
 	full     atomic.Bool      // something had no room, or did not keep it
 	underWay atomic.Int64     // items that workers have
+	waitsFor atomic.Value     // a string; see waitFor
 
 	mu      sync.Mutex
 	round   *loadjob.Tracker
@@ -49,6 +50,20 @@ type jobRun struct {
 
 // errLost is why a task on a lost worker is broken off.
 var errLost = errors.New("the worker is lost")
+
+// What a running job may wait for.
+const (
+	waitList       = "a master that has its list of paths"
+	waitLiveWorker = "a worker: none is live"
+	waitAudit      = "workers to confirm what is cached"
+)
+
+// waitFor tells watchers what the job waits for; "" that it does not.
+func (r *jobRun) waitFor(what string) {
+	if before, _ := r.waitsFor.Swap(what).(string); before != what {
+		r.s.change.notify()
+	}
+}
 
 // work is an item on its way.
 type work struct {
@@ -87,6 +102,7 @@ func (r *jobRun) prepare(ctx context.Context) error {
 	list, listErr := r.s.files.List(ctx, r.job.Spec.List)
 	for try := 1; errs.KindOf(listErr) == errs.Unavailable && sleep(ctx, r.s.m.clock, backoff(try)) == nil; try++ {
 		r.s.m.log.Warn("a load job waits for a master that has its list", "job", r.job.ID, "error", listErr)
+		r.waitFor(waitList)
 		list, listErr = r.s.files.List(ctx, r.job.Spec.List)
 	}
 	job, err := jobOf(r.job)

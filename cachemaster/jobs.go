@@ -3,6 +3,7 @@ package cachemaster
 import (
 	"context"
 	"errors"
+	"maps"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -32,8 +33,9 @@ type scheduler struct {
 	// watchEvery is the time between two messages of WatchJob.
 	watchEvery time.Duration
 
-	mu   sync.Mutex
-	runs map[string]*jobRun // by job ID
+	mu     sync.Mutex
+	runs   map[string]*jobRun // by job ID
+	queued map[string]string  // what each job without a slot waits for
 }
 
 func newScheduler(cfg Config, m *Master) *scheduler {
@@ -76,8 +78,8 @@ func (s *scheduler) changed(old, next *fsm.State) {
 	}
 }
 
-// run starts the jobs that are not final, the oldest first, a bounded number
-// at a time, until ctx ends; then it waits for them to stop where they are.
+// run starts the jobs that are not final, as jobSlots allows,
+// until ctx ends; then it waits for them to stop where they are.
 func (s *scheduler) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -102,20 +104,44 @@ func (s *scheduler) run(ctx context.Context) {
 	}
 }
 
-// startable returns the jobs that should run now and do not yet.
-func (s *scheduler) startable() []fsm.Job {
+// startable returns the jobs that should run now and do not yet, and notes what the
+// others wait for.
+func (s *scheduler) startable() (jobs []fsm.Job) {
 	st := s.m.store.State()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var jobs []fsm.Job
+	slots := newJobSlots(s.cfg.Jobs)
+	var queued []slotJob
 	for id, j := range st.Jobs {
-		if s.runs[id] == nil && !j.Final() {
-			jobs = append(jobs, j)
+		o := &j.Spec.Options
+		job := slotJob{id: id, owner: s.owners.of(id, &j.Spec), throttled: o.Bandwidth > 0 || o.Concurrency > 0}
+		if s.runs[id] != nil {
+			slots.take(job)
+		} else if !j.Final() {
+			queued = append(queued, job)
 		}
 	}
-	slices.SortFunc(jobs, newestFirst)
-	slices.Reverse(jobs)
-	return jobs[:min(len(jobs), max(s.cfg.Jobs-len(s.runs), 0))]
+	start, waiting := slots.assign(queued)
+	if !maps.Equal(s.queued, waiting) {
+		s.queued = waiting
+		s.change.notify()
+	}
+	for _, id := range start {
+		jobs = append(jobs, st.Jobs[id])
+	}
+	return jobs
+}
+
+// waiting returns what a job that has not ended waits for; "" if it does not. r is its
+// run, or nil.
+func (s *scheduler) waiting(id string, r *jobRun) string {
+	if r != nil {
+		what, _ := r.waitsFor.Load().(string)
+		return what
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.queued[id]
 }
 
 // begin enters a run, and returns it with the context that its cancel ends.

@@ -74,6 +74,9 @@ func (s *jobService) describe(j fsm.Job, r *jobRun) *api.Job {
 	if state.UnmarshalText([]byte(j.State)) == nil {
 		out.State = stateProto(state)
 	}
+	if !j.Final() {
+		out.Waiting = s.m.jobs.waiting(j.ID, r)
+	}
 	switch {
 	case j.Final():
 		out.Error = j.Error

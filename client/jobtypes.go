@@ -40,6 +40,8 @@ type Job struct {
 	// Owner submitted the job or its schedule: ROLE/NAME, such as "client/ann", or without
 	// security a user of the leader's host, such as "uid:1001". Empty: not known.
 	Owner string `json:"owner,omitempty"`
+	// Waiting says what the job waits for, such as "a worker: none is live". Empty: nothing.
+	Waiting string `json:"waiting,omitempty"`
 }
 
 // JobFailure is a name that a load job did not bring into the cache.
@@ -85,7 +87,7 @@ func jobOf(j *api.Job) Job {
 		Files: sumsOf(j.GetFiles()), Bytes: sumsOf(j.GetBytes()),
 		Started: time.UnixMilli(j.GetStartedMs()).UTC(), Error: j.GetError(), LeftOut: j.GetLeftOut(),
 		ListPaths: j.GetListPaths(), Options: loadOptionsOf(j.GetOptions()), Schedule: j.GetSchedule(), RoomBytes: j.GetRoomBytes(),
-		Owner: j.GetOwner(),
+		Owner: j.GetOwner(), Waiting: j.GetWaiting(),
 	}
 	for _, p := range j.GetPaths() {
 		out.Paths = append(out.Paths, string(p))

@@ -140,14 +140,21 @@ func submitJob(s *State, w writer, index uint64, c *SubmitJob) Result {
 }
 
 func enterJob(s *State, w writer, index uint64, c *SubmitJob) Result {
-	open := 0
+	open, own := 0, 0
 	for _, j := range s.Jobs {
 		if !j.Final() {
 			open++
+			if j.Spec.Owner == c.Spec.Owner {
+				own++
+			}
 		}
 	}
 	if open >= MaxOpenJobs {
 		return Result{Err: errs.E(errs.Busy, "submit load job", "", fmt.Errorf("%d jobs are under way, which is the bound", open))}
+	}
+	if c.Spec.Owner.overShare(own, open, MaxOpenJobs) {
+		return Result{Err: errs.E(errs.Busy, "submit load job", "", fmt.Errorf("%s has %d jobs under way, and the remaining places are kept for other users", c.Spec.Owner, own)).
+			WithHint("wait for them, or load several paths in one job")}
 	}
 	s.putJob(w, index, Job{ID: c.ID, Paths: c.Paths, Spec: c.Spec, State: JobPlanning, StartedMillis: c.StartedMillis})
 	return Result{JobID: c.ID}

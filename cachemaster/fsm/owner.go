@@ -15,3 +15,11 @@ func (o Owner) Grantee() (name string, ok bool) {
 	role, name, ok := strings.Cut(string(o), "/")
 	return name, ok && role != "admin" && role != "master"
 }
+
+// overShare reports whether an owner that has own of the total entries in a table must
+// leave the rest to others. The last tenth of the bound is for owners with less than a
+// hundredth of it, and for those that need no grant.
+func (o Owner) overShare(own, total, bound int) bool {
+	_, user := o.Grantee()
+	return user && total >= bound-bound/10 && own >= bound/100
+}

@@ -82,6 +82,16 @@ func submitSchedule(s *State, w writer, index uint64, c SubmitJob) Result {
 		return Result{Err: errs.E(errs.NoSpace, "schedule load", "", fmt.Errorf("there are %d schedules, which is the bound", MaxSchedules)).
 			WithHint("`millrace jobs schedules` lists them")}
 	}
+	own := 0
+	for _, sc := range s.Schedules {
+		if sc.Spec.Owner == c.Spec.Owner {
+			own++
+		}
+	}
+	if c.Spec.Owner.overShare(own, len(s.Schedules), MaxSchedules) {
+		return Result{Err: errs.E(errs.NoSpace, "schedule load", "", fmt.Errorf("%s has %d schedules, and the remaining places are kept for other users", c.Spec.Owner, own)).
+			WithHint("`millrace jobs schedules` lists them")}
+	}
 	c.Spec.Schedule = c.ID
 	r := enterJob(s, w, index, &c)
 	if r.Err == nil {

@@ -41,7 +41,7 @@ func (a *app) jobsListCommand() *cobra.Command {
 			}
 			t := a.table("ID", "STATE", "FILES", "BYTES", "FAILED", "STARTED", "OWNER", "PATHS")
 			for _, j := range list {
-				t.row(j.ID, j.State, countText(sumDone(j.Files))+"/"+countText(j.Files.Listed),
+				t.row(j.ID, jobStateText(&j), countText(sumDone(j.Files))+"/"+countText(j.Files.Listed),
 					sizeText(sumDone(j.Bytes))+"/"+sizeText(j.Bytes.Listed), countText(j.Files.Failed),
 					timeText(j.Started), cmp.Or(j.Owner, "-"), pathsText(j.Paths, j.ListPaths))
 			}
@@ -125,6 +125,14 @@ func (a *app) jobCommand(use, short string, do func(context.Context, *session, s
 	return c
 }
 
+// jobStateText is the state of a job, with what it waits for.
+func jobStateText(j *client.Job) string {
+	if j.Waiting == "" {
+		return j.State
+	}
+	return j.State + " (waiting for " + j.Waiting + ")"
+}
+
 // sumDone is what of the sums needs no more work.
 func sumDone(s client.JobSums) int64 {
 	return s.Loaded + s.AlreadyCached + s.Failed + s.Gone + s.NoRoom
@@ -136,7 +144,7 @@ func (a *app) printJob(j *client.Job) error {
 	}
 	t := a.table()
 	t.row("job", j.ID)
-	t.row("state", j.State)
+	t.row("state", jobStateText(j))
 	if j.Owner != "" {
 		t.row("owner", j.Owner)
 	}

@@ -31,6 +31,9 @@ func (a *app) follow(ctx context.Context, s *session, id string, stream bool, li
 		if tooLarge(&j) && (!tooLarge(&last) || last.State != j.State) {
 			p.note(tooLargeText(&j))
 		}
+		if j.Waiting != "" && j.Waiting != last.Waiting {
+			p.note("job " + id + " is waiting for " + j.Waiting)
+		}
 		last = j
 		p.update(progressState{
 			doneBytes: sumDone(j.Bytes), totalBytes: j.Bytes.Listed,
