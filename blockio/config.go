@@ -12,7 +12,8 @@ import (
 
 // ServerConfig bounds what a Server spends on its peers.
 type ServerConfig struct {
-	// MaxConnections bounds the connections of all listeners; more are refused.
+	// MaxConnections bounds the connections of all listeners. Beyond that, a
+	// reserve of a quarter as many is open to hosts and local users that have few.
 	MaxConnections int `toml:"max_connections"`
 	// MaxRequests bounds the requests in flight on one connection; a client
 	// that sends more waits. Those that wait for an under-store which does not

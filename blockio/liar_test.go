@@ -235,6 +235,26 @@ func TestTooManyConnections(t *testing.T) {
 	if err := c.over(); err != nil {
 		t.Errorf("the first connection: %v", err)
 	}
+	// Another host is not locked out by that.
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	serveOn(t, s.Server, "tcp", otherHost{l}).dial(t)
+}
+
+// otherHost makes the connections of a listener seem to come from another host.
+type otherHost struct{ net.Listener }
+
+type otherHostConn struct{ net.Conn }
+
+func (l otherHost) Accept() (net.Conn, error) {
+	nc, err := l.Listener.Accept()
+	return otherHostConn{nc}, err
+}
+
+func (otherHostConn) RemoteAddr() net.Addr {
+	return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 1}
 }
 
 // A server that lies loses its connection: every request of it fails, and

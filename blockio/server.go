@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"millrace/internal/errs"
+	"millrace/internal/share"
 	"millrace/internal/wait"
 )
 
@@ -34,9 +35,9 @@ type Server struct {
 	metrics  *serverMetrics
 
 	epoch    atomic.Uint64
-	conns    chan struct{} // one element per connection
-	requests sync.Pool     // *request
-	buffers  sync.Pool     // *[copySize]byte
+	conns    *share.Slots
+	requests sync.Pool // *request
+	buffers  sync.Pool // *[copySize]byte
 }
 
 // NewServer makes a server of h; cfg must be valid. It starts nothing.
@@ -48,7 +49,7 @@ func NewServer(cfg ServerConfig, id Identity, h Handler, log *slog.Logger, reg p
 	return &Server{
 		cfg: cfg, id: id, handler: h, toucher: toucher, recaller: recaller, guard: guard, log: log, metrics: newServerMetrics(reg),
 		drafts: drafts, writes: newWriteBuffers(),
-		conns:    make(chan struct{}, cfg.MaxConnections),
+		conns:    share.New(cfg.MaxConnections),
 		requests: sync.Pool{New: func() any { return newRequest() }},
 		buffers:  sync.Pool{New: func() any { return new([copySize]byte) }},
 	}
@@ -94,16 +95,16 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			continue
 		}
 		pauses.Reset()
-		select {
-		case s.conns <- struct{}{}:
-			wg.Go(func() {
-				defer func() { <-s.conns }()
-				setCongestionControl(nc, congestion)
-				s.serveConn(ctx, nc)
-			})
-		default:
+		peer := share.Peer(nc)
+		if !s.conns.TryAcquire(peer) {
 			s.turnAway(nc)
+			continue
 		}
+		wg.Go(func() {
+			defer s.conns.Release(peer)
+			setCongestionControl(nc, congestion)
+			s.serveConn(ctx, nc)
+		})
 	}
 }
 

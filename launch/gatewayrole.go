@@ -133,7 +133,11 @@ func runtimeDir() (string, error) {
 }
 
 // idler says since when nobody has used something; the zero time: it is in use.
-type idler interface{ IdleSince() time.Time }
+type idler interface {
+	IdleSince() time.Time
+	// KeepIdle makes an idle connection count as use for as long as its program keeps it.
+	KeepIdle()
+}
 
 // startGateway makes the servers of a gateway and starts them. files is how many it may
 // keep open where the settings do not say.
@@ -197,6 +201,7 @@ func (n *node) startGateway(ctx context.Context, l gatewayListeners, masters []s
 
 // endIdle ends this process when nobody has used the gateway for so long.
 func (n *node) endIdle(ctx context.Context, gateway idler, after time.Duration) {
+	gateway.KeepIdle()
 	n.group.Start(ctx, "idle end", func(ctx context.Context) error {
 		for {
 			left := after

@@ -14,6 +14,7 @@ import (
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
 	"millrace/internal/security"
+	"millrace/internal/share"
 )
 
 // handler answers a request, or returns an error before it has written anything.
@@ -68,12 +69,12 @@ func (s *Server) asCaller(h handler) handler {
 		if err != nil {
 			return statusError{errs.E(errs.Permission, "", "", err), http.StatusUnauthorized}
 		}
-		select {
-		case s.underWay <- struct{}{}:
-			defer func() { <-s.underWay }()
-		default:
+		// A token does not count here: it is not verified yet, and anybody can make up many.
+		user := cmp.Or(caller.Identity.Name, share.PeerIn(r.Context()))
+		if !s.underWay.TryAcquire(user) {
 			return errs.E(errs.Throttled, "", "", fmt.Errorf("%d requests are under way", maxRequests)).WithHint("try again in a moment")
 		}
+		defer s.underWay.Release(user)
 		ctx, cancel := context.WithTimeout(security.OnBehalfOf(r.Context(), caller, token), requestTime)
 		defer cancel()
 		err = h(w, r.WithContext(ctx))

@@ -19,12 +19,13 @@ import (
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
 	"millrace/internal/security"
+	"millrace/internal/share"
 	"millrace/internal/size"
 )
 
 const (
 	apiRoot = "/api/v1"
-	// maxRequests bounds the requests to the API that are under way.
+	// maxRequests is the limit of API requests under way, which the callers share.
 	maxRequests = 256
 	// requestTime bounds one request. It is less than the HTTP server allows, so that the
 	// caller learns why it ended.
@@ -45,7 +46,7 @@ type Server struct {
 	cluster   health.Cluster
 	security  security.Transport
 	client    *client.Client
-	underWay  chan struct{}
+	underWay  *share.Slots
 }
 
 // New makes the server of a master. The client's configuration in cluster has that
@@ -59,7 +60,7 @@ func New(ctx context.Context, cfg Config, cluster health.Cluster, log *slog.Logg
 	}
 	return &Server{
 		hostNames: append([]string{"localhost"}, cfg.HostNames...), cluster: cluster, security: relay, client: c,
-		underWay: make(chan struct{}, maxRequests),
+		underWay: share.New(maxRequests),
 	}, nil
 }
 

@@ -10,7 +10,7 @@ import (
 // Config bounds what the clients of the socket may use together.
 type Config struct {
 	// Connections is how many programs and threads may be connected at a time: 1 to
-	// 65536. One more is refused.
+	// 65536. Beyond that, a reserve of a quarter as many is open to users who have few.
 	Connections int `toml:"connections"`
 	// Memory is how much memory answers may take together that are being fetched or
 	// sent: 1MiB to 64GiB. When it is in use, answers get smaller, and clients ask more

@@ -16,6 +16,7 @@ import (
 	"millrace/client"
 	"millrace/internal/errs"
 	"millrace/internal/peercred"
+	"millrace/internal/share"
 )
 
 const (
@@ -36,8 +37,9 @@ type conn struct {
 	s      *Server
 	nc     net.Conn
 	in     *bufio.Reader
-	uid    int  // of the client
-	passes bool // this client may have descriptors
+	uid    int    // of the client
+	user   string // whose slot it holds
+	passes bool   // this client may have descriptors
 	// patience is how long the client may take nothing of an answer.
 	patience time.Duration
 	extended time.Time // when the client got that time last
@@ -46,6 +48,8 @@ type conn struct {
 	a        answer
 	unread   int64  // of the request's body
 	draft    *draft // nil: no file is being written
+	// announced says that the first byte of the next answer was sent already; see await.
+	announced bool
 }
 
 // answer is what goes back for one request.
@@ -73,7 +77,7 @@ func newConn(s *Server, nc net.Conn, passes bool) *conn {
 	if !ok {
 		uid = noUser
 	}
-	return &conn{s: s, uid: uid, nc: nc, in: bufio.NewReaderSize(nc, readBuffer), passes: passes, patience: takeTimeout}
+	return &conn{s: s, uid: uid, user: share.Peer(nc), nc: nc, in: bufio.NewReaderSize(nc, readBuffer), passes: passes, patience: takeTimeout}
 }
 
 // serve does one request after the other, until the client leaves.
@@ -103,6 +107,12 @@ func (c *conn) serve(ctx context.Context) {
 
 // read returns the JSON of the next request, good until the next call.
 func (c *conn) read() ([]byte, error) {
+	if err := c.await(); err != nil {
+		return nil, err
+	}
+	if err := c.nc.SetReadDeadline(time.Now().Add(frameTimeout)); err != nil {
+		return nil, err
+	}
 	head, err := c.in.Peek(frameHeader)
 	if err != nil {
 		return nil, err
@@ -117,13 +127,6 @@ func (c *conn) read() ([]byte, error) {
 		c.text = make([]byte, n)
 	}
 	c.text = c.text[:n]
-	if c.in.Buffered() >= int(n) {
-		_, err = io.ReadFull(c.in, c.text)
-		return c.text, err
-	}
-	if err := c.nc.SetReadDeadline(time.Now().Add(frameTimeout)); err != nil {
-		return nil, err
-	}
 	if _, err := io.ReadFull(c.in, c.text); err != nil {
 		return nil, err
 	}
@@ -132,7 +135,7 @@ func (c *conn) read() ([]byte, error) {
 
 // do answers one request, and reports whether the connection goes on.
 func (c *conn) do(ctx context.Context, q *request) bool {
-	t := &task{c: c, q: q, parent: ctx, passes: c.passes && !q.noFDs}
+	t := &task{c: c, q: q, parent: ctx, passes: c.passes && !q.noFDs && !c.announced}
 	for {
 		c.begin()
 		err := t.run()
@@ -198,9 +201,15 @@ func (c *conn) send(ctx context.Context) error {
 	for i := range c.a.body {
 		size += c.a.body[i].size
 	}
+	if c.announced {
+		c.padAnnounced()
+	}
 	binary.LittleEndian.PutUint32(c.a.json, uint32(len(c.a.json)-frameHeader))
 	binary.LittleEndian.PutUint32(c.a.json[4:], uint32(size))
 	rest := c.a.json
+	if c.announced {
+		rest, c.announced = rest[1:], false
+	}
 	if len(c.a.fds) > 0 {
 		n, err := c.pass(rest)
 		if err != nil {

@@ -3,9 +3,11 @@ package local
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -17,6 +19,7 @@ import (
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/peercred"
+	"millrace/internal/share"
 )
 
 const (
@@ -62,6 +65,9 @@ type Server struct {
 	bound    *access.Cache[struct{}, mountTable]
 	started  *lru.Cache[string, []string] // by job; see noteJob
 
+	slots     *share.Slots // one for each connection
+	keepsIdle atomic.Bool
+
 	mu    sync.Mutex
 	conns map[*conn]struct{}
 	idle  time.Time // since when there is no connection
@@ -75,7 +81,7 @@ func New(cfg Config, d Deps, log *slog.Logger, reg prometheus.Registerer) (*Serv
 	s := &Server{
 		cfg: cfg, deps: d, log: log, prefetch: newPrefetcher(d.Client), ahead: lookahead.New(d.Client, nil),
 		tickets: newTickets(), ops: operations(), bound: newMountCache(d.Client),
-		conns: make(map[*conn]struct{}), idle: time.Now(),
+		slots: share.New(cfg.Connections), conns: make(map[*conn]struct{}), idle: time.Now(),
 	}
 	s.changer, _ = d.Client.(Changer)
 	s.started, _ = lru.New[string, []string](maxStarted) // fails for a size below one only
@@ -134,7 +140,8 @@ func (s *Server) Run(ctx context.Context) error {
 		c := newConn(s, nc, peercred.MayHaveDescriptors(nc, s.deps.DescriptorUIDs))
 		if !s.enter(ctx, c) {
 			c.patience = refuseTimeout
-			c.fail(ctx, errs.E(errs.Busy, "connect", "", errors.New("too many programs are connected")))
+			c.fail(ctx, errs.E(errs.Busy, "connect", "", fmt.Errorf("too many programs are connected, %d of them by %s", s.slots.Held(c.user), c.user)).
+				WithHint("close some connections, or raise gateway.connections"))
 			nc.Close()
 			continue
 		}
@@ -145,13 +152,13 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
-// enter counts a connection, unless there are too many.
+// enter counts a connection, unless its user can have no more.
 func (s *Server) enter(ctx context.Context, c *conn) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.conns) >= s.cfg.Connections {
+	if !s.slots.TryAcquire(c.user) {
 		return false
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.conns[c] = struct{}{}
 	s.idle = time.Time{}
 	if ctx.Err() != nil { // closeAll may have been before
@@ -161,6 +168,7 @@ func (s *Server) enter(ctx context.Context, c *conn) bool {
 }
 
 func (s *Server) leave(c *conn) {
+	s.slots.Release(c.user)
 	c.nc.Close()
 	s.mu.Lock()
 	defer s.mu.Unlock()

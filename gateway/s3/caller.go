@@ -11,6 +11,7 @@ import (
 	"millrace/gateway/judge"
 	"millrace/internal/errs"
 	"millrace/internal/security"
+	"millrace/internal/share"
 )
 
 var (
@@ -91,10 +92,11 @@ func (s *Server) signingKey(ctx context.Context, sig *signature) (judge.Key, err
 	if !validRegion.MatchString(sig.region()) {
 		return judge.Key{}, invalid("AuthorizationHeaderMalformed", "The region of the signature must be at most 64 characters of ASCII.")
 	}
-	if err := enter(ctx, s.slots); err != nil {
+	peer := share.PeerIn(ctx)
+	if err := enter(ctx, s.slots, peer); err != nil {
 		return judge.Key{}, err
 	}
-	defer func() { <-s.slots }()
+	defer s.slots.Release(peer)
 	// The parts are copied, so that the cache does not hold on to whole headers.
 	return s.judge.Key(ctx, judge.Scope{AccessKey: strings.Clone(sig.accessKey), Day: strings.Clone(sig.day()), Region: strings.Clone(sig.region())})
 }

@@ -31,13 +31,15 @@ type Config struct {
 	// web page can read by a name that it lets point here. BUCKET.NAME works too.
 	HostNames []string `toml:"host_names"`
 	// MaxRequests is how many requests are answered at once; others wait, and are
-	// told to slow down after 10 s: 1 to 65536. Each takes up to 1 MiB of memory.
+	// told to slow down after 10 s: 1 to 65536. Beyond that, a reserve of a quarter as
+	// many is open to callers who have few. Each takes up to 1 MiB of memory, and one with
+	// a list of keys or parts a few times the size of that list, which is at most 4 MiB.
 	MaxRequests int `toml:"max_requests"`
 	// StallTimeout is how long a client may take nothing of an answer, or send nothing of a
 	// body, before its connection is closed: 1s or more. Either may take any time as a whole.
 	StallTimeout size.Duration `toml:"stall_timeout"`
-	// MaxUploads is how many multipart uploads may be open at a time: up to 65536.
-	// 0 stands for the default.
+	// MaxUploads is how many multipart uploads may be open at a time: up to 65536,
+	// with a reserve as for max_requests. 0 stands for the default.
 	MaxUploads int `toml:"max_uploads"`
 	// UploadTimeout is how long a multipart upload may get no part before it is aborted:
 	// 1s to 24h. 0 stands for the default.

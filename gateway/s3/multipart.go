@@ -24,7 +24,7 @@ func (s *Server) createUpload(ctx context.Context, c *call) error {
 	if at.dir {
 		return markerWithBytes()
 	}
-	u := &upload{bucket: strings.Clone(c.bucket), key: strings.Clone(c.key), at: at, began: time.Now()}
+	u := &upload{bucket: strings.Clone(c.bucket), key: strings.Clone(c.key), user: c.user(ctx), at: at, began: time.Now()}
 	u.id = fmt.Sprintf("%016x%s", u.began.UnixNano(), rand.Text()) // lists have them by age
 	if u.algorithm, err = parseChecksum(c.r.Header.Get(headerAlgorithm)); err != nil {
 		return err

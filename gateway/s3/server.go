@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"millrace/gateway/judge"
+	"millrace/internal/share"
 )
 
 // Bounds of connections and requests.
@@ -33,6 +34,8 @@ const (
 	// answersShare is which part of the requests at a time are kept for those that ask for no
 	// bytes of objects: clients may take as long as they like for these.
 	answersShare = 8
+	// idleConnections is how many connections the peers share beside those of Config.MaxRequests.
+	idleConnections = 8192
 )
 
 // Server is the gateway. It is made by New and runs in Run.
@@ -49,10 +52,12 @@ type Server struct {
 	hosts   hosts
 	keys    *keys // nil: there is no file of keys
 	judge   judge.Judge
-	slots   chan struct{} // taken by each request that is answered
-	bodies  chan struct{} // and before that by those for the bytes of objects
-	chunks  sync.Pool     // of *[]byte, each chunk long
+	slots   *share.Slots // taken by each request that is answered
+	bodies  *share.Slots // and before that by those for the bytes of objects
+	chunks  sync.Pool    // of *[]byte, each chunk long
 	ids     atomic.Uint64
+
+	maxConnections int
 }
 
 var _ http.Handler = (*Server)(nil)
@@ -73,8 +78,10 @@ func New(cfg Config, c Client, l net.Listener, log *slog.Logger, reg prometheus.
 		uploads: newUploads(cmp.Or(cfg.MaxUploads, defaultUploads), cmp.Or(cfg.UploadTimeout.Std(), defaultUploadTimeout)),
 		stall:   cfg.StallTimeout.Std(),
 		hosts:   newHosts(cfg.HostNames),
-		slots:   make(chan struct{}, cfg.MaxRequests),
-		bodies:  make(chan struct{}, max(cfg.MaxRequests-max(cfg.MaxRequests/answersShare, 1), 1)),
+		slots:   share.New(cfg.MaxRequests),
+		bodies:  share.New(max(cfg.MaxRequests-max(cfg.MaxRequests/answersShare, 1), 1)),
+
+		maxConnections: cfg.MaxRequests + idleConnections,
 	}
 	s.changer, _ = c.(Changer)
 	var err error
@@ -115,6 +122,7 @@ func (s *Server) Run(ctx context.Context) error {
 		MaxHeaderBytes:    maxHeader,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
+	share.LimitConnections(srv, s.maxConnections)
 	var beside sync.WaitGroup
 	beside.Go(func() { s.buckets.renew(requests) })
 	beside.Go(func() { s.ahead.Run(requests) })
@@ -158,6 +166,15 @@ type call struct {
 	who       judge.Caller
 	admitted  bool // he has said who he is, or need not
 	encrypted bool // he speaks TLS
+}
+
+// user names whose share of the gateway's limits the request takes: that of its key once the
+// signature is verified, and otherwise that of its peer.
+func (c *call) user(ctx context.Context) string {
+	if c.sig != nil {
+		return "key " + c.sig.accessKey
+	}
+	return share.PeerIn(ctx)
 }
 
 // begin sends the head of the answer.
@@ -211,16 +228,17 @@ func (s *Server) answer(ctx context.Context, c *call) error {
 		return err
 	}
 	c.admitted = true
+	user := c.user(ctx)
 	if c.op.movesBytes() {
-		if err := enter(ctx, s.bodies); err != nil {
+		if err := enter(ctx, s.bodies, user); err != nil {
 			return err
 		}
-		defer func() { <-s.bodies }()
+		defer s.bodies.Release(user)
 	}
-	if err := enter(ctx, s.slots); err != nil {
+	if err := enter(ctx, s.slots, user); err != nil {
 		return err
 	}
-	defer func() { <-s.slots }()
+	defer s.slots.Release(user)
 	switch c.op {
 	case opGetObject, opHeadObject:
 		return s.object(ctx, c)
@@ -237,21 +255,15 @@ func (s *Server) answer(ctx context.Context, c *call) error {
 	}
 }
 
-// enter waits until fewer requests than allowed are answered.
-func enter(ctx context.Context, slots chan<- struct{}) error {
-	select {
-	case slots <- struct{}{}:
+// enter waits until a user can have one of the slots.
+func enter(ctx context.Context, slots *share.Slots, user string) error {
+	if slots.TryAcquire(user) {
 		return nil
-	default:
 	}
-	late := time.NewTimer(slotTimeout)
-	defer late.Stop()
-	select {
-	case slots <- struct{}{}:
+	soon, cancel := context.WithTimeout(ctx, slotTimeout)
+	defer cancel()
+	if slots.Acquire(soon, user) == nil {
 		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-late.C:
-		return &apiError{status: http.StatusServiceUnavailable, code: "SlowDown", message: "Please reduce your request rate."}
 	}
+	return cmp.Or[error](ctx.Err(), &apiError{status: http.StatusServiceUnavailable, code: "SlowDown", message: "Please reduce your request rate."})
 }

@@ -12,6 +12,7 @@ import (
 
 	"millrace/block"
 	"millrace/client"
+	"millrace/internal/share"
 )
 
 const (
@@ -32,6 +33,7 @@ const (
 // other has, so that a part that fails or comes twice damages nothing.
 type upload struct {
 	id, bucket, key string
+	user            string // whose slot it holds
 	at              place
 	began           time.Time
 	algorithm       checksum // of all parts; empty if the client named none
@@ -57,7 +59,7 @@ type storedPart struct {
 
 // uploads are the multipart uploads of this process.
 type uploads struct {
-	most    int
+	slots   *share.Slots // one for each of open
 	timeout time.Duration
 	commits sync.WaitGroup
 
@@ -69,7 +71,7 @@ type uploads struct {
 
 func newUploads(most int, timeout time.Duration) *uploads {
 	ended, _ := lru.New[string, *upload](maxEnded) // fails for a size below one only
-	return &uploads{most: most, timeout: timeout, open: map[string]*upload{}, ended: ended}
+	return &uploads{slots: share.New(most), timeout: timeout, open: map[string]*upload{}, ended: ended}
 }
 
 func noSuchUpload(id string) error {
@@ -89,7 +91,7 @@ func tooMany(what string) error {
 func (t *uploads) add(u *upload) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.open) >= t.most {
+	if !t.slots.TryAcquire(u.user) {
 		return tooMany("multipart uploads as gateway.s3.max_uploads allows")
 	}
 	u.parts, u.used = map[int]storedPart{}, time.Now()
@@ -178,6 +180,7 @@ func (t *uploads) complete(u *upload, c *completion, commit func(*client.Writer)
 			t.mu.Lock()
 			defer t.mu.Unlock()
 			delete(t.open, u.id)
+			t.slots.Release(u.user)
 			t.ended.Add(u.id, u)
 		})
 	}
@@ -192,6 +195,7 @@ func (t *uploads) abort(u *upload, onlyExpired bool) bool {
 	}
 	w := t.seal(u)
 	delete(t.open, u.id)
+	t.slots.Release(u.user)
 	t.mu.Unlock()
 	u.cancel()
 	w.Abort()

@@ -16,7 +16,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"millrace/internal/security"
+	"millrace/internal/share"
 )
+
+// maxConnections is the limit that the peers of an OpsServer share.
+const maxConnections = 4096
 
 // OpsServer serves one role's /metrics, /healthz, /readyz and /debug/pprof.
 type OpsServer struct {
@@ -162,6 +166,7 @@ func (s *OpsServer) Run(ctx context.Context) error {
 		MaxHeaderBytes:    64 << 10,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
+	share.LimitConnections(srv, maxConnections)
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve(s.l) }()
 	select {

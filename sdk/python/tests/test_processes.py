@@ -218,6 +218,7 @@ def test_a_gateway_that_is_killed(own_gateway: Gateway, files: dict[str, bytes])
 
 def test_patience_has_an_end(own_gateway: Gateway) -> None:
     client = millrace.connect(own_gateway.socket, patience=0.5)
+    impatient = millrace.connect(own_gateway.socket, patience=0)
     own_gateway.kill()
     began = time.monotonic()
     with pytest.raises(ConnectionError):
@@ -225,6 +226,7 @@ def test_patience_has_an_end(own_gateway: Gateway) -> None:
     assert time.monotonic() - began >= 0.5
     own_gateway.start()
     assert client.stat("/").is_dir()
+    assert impatient.stat("/").is_dir()  # a connection that was closed is replaced at once
 
 
 def test_few_open_files(client: millrace.Client, files: dict[str, bytes]) -> None:

@@ -62,8 +62,10 @@ class Pool:
                 return _checked(self._received(self._asked(frame), frame, room), about)
             except _LostError as e:
                 reason = e.reason
-            pauses = pauses or _Pauses(self.patience)
-            pauses.wait(reason)
+            if pauses is None:  # the gateway may only have closed an idle connection
+                pauses = _Pauses(self.patience)
+            else:
+                pauses.wait(reason)
 
     def take(self) -> Connection:
         """Return a connection whose gateway is there, for requests that must not be repeated."""

@@ -1,0 +1,49 @@
+package console
+
+import (
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"testing"
+
+	"millrace/internal/daemon"
+	"millrace/internal/security"
+	"millrace/internal/security/securitytest"
+	"millrace/internal/share"
+)
+
+func TestOneCallerCannotTakeAllRequests(t *testing.T) {
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	authority := securitytest.New(t)
+	s := &Server{security: authority.Transport(security.Master, "m"), underWay: share.New(1)}
+	ops := daemon.NewOpsServer(l, s.security, daemon.NewRegistry(""), nil, slog.New(slog.DiscardHandler))
+	ops.Handle("GET /stream", daemon.Everybody, s.guarded(s.asCaller(func(w http.ResponseWriter, r *http.Request) error {
+		writeEvent(w, "message", 1)
+		<-r.Context().Done()
+		return nil
+	})))
+	var serving sync.WaitGroup
+	t.Cleanup(serving.Wait)
+	serving.Go(func() {
+		if err := ops.Run(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+	for i, c := range []struct {
+		name   string
+		served bool
+	}{{"ann", true}, {"ann", false}, {"bob", true}} {
+		resp, err := daemon.OpsClient(authority.Transport(security.Client, c.name)).Get("http://" + ops.Address() + "/stream")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { resp.Body.Close() })
+		if (resp.StatusCode == http.StatusOK) != c.served {
+			t.Errorf("request %d, of %s: %s", i+1, c.name, resp.Status)
+		}
+	}
+}

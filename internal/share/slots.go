@@ -1,0 +1,110 @@
+// Package share divides a limited number of connections or requests among the users of a
+// server, so that one user cannot lock the others out.
+//
+// Up to the limit, slots go to whoever asks. Beyond it lies a reserve of a quarter of the
+// limit, from which a user gets a slot only while holding fewer than remain in it.
+//
+// Invariants:
+//   - No user holds more than the limit, and all together no more than limit and reserve.
+//   - A slot is never taken away.
+//   - A free slot goes to the waiting user who holds the fewest, and there to the oldest request.
+//   - Nothing is stored for a user who neither holds a slot nor waits.
+package share
+
+import (
+	"context"
+	"slices"
+	"sync"
+)
+
+// Slots counts what each user holds. It is safe for concurrent use.
+type Slots struct {
+	limit, reserve int
+
+	mu      sync.Mutex
+	total   int
+	held    map[string]int
+	waiting map[string][]chan struct{} // a channel is closed when its request has a slot
+}
+
+// New returns Slots with a limit of at least 1.
+func New(limit int) *Slots {
+	return &Slots{limit: limit, reserve: (limit + 3) / 4, held: map[string]int{}, waiting: map[string][]chan struct{}{}}
+}
+
+// Held returns how many slots a user holds.
+func (s *Slots) Held(user string) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.held[user]
+}
+
+// TryAcquire takes a slot if the user can have one now.
+func (s *Slots) TryAcquire(user string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.grant(user)
+}
+
+// Acquire waits for a slot until ctx ends.
+func (s *Slots) Acquire(ctx context.Context, user string) error {
+	s.mu.Lock()
+	if s.grant(user) {
+		s.mu.Unlock()
+		return nil
+	}
+	granted := make(chan struct{})
+	s.waiting[user] = append(s.waiting[user], granted)
+	s.mu.Unlock()
+	select {
+	case <-granted:
+		return nil
+	case <-ctx.Done():
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.Index(s.waiting[user], granted)
+	if i < 0 {
+		return nil // it was granted meanwhile
+	}
+	s.dequeue(user, i)
+	return ctx.Err()
+}
+
+// Release returns a slot that the user holds.
+func (s *Slots) Release(user string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.total--
+	if s.held[user]--; s.held[user] == 0 {
+		delete(s.held, user)
+	}
+	for len(s.waiting) > 0 {
+		next, fewest := "", s.total+1
+		for u := range s.waiting {
+			if n := s.held[u]; n < fewest {
+				next, fewest = u, n
+			}
+		}
+		if !s.grant(next) {
+			return
+		}
+		close(s.waiting[next][0])
+		s.dequeue(next, 0)
+	}
+}
+
+func (s *Slots) grant(user string) bool {
+	if s.total >= s.limit && s.held[user] >= s.limit+s.reserve-s.total {
+		return false
+	}
+	s.total++
+	s.held[user]++
+	return true
+}
+
+func (s *Slots) dequeue(user string, i int) {
+	if s.waiting[user] = slices.Delete(s.waiting[user], i, i+1); len(s.waiting[user]) == 0 {
+		delete(s.waiting, user)
+	}
+}
