@@ -5,6 +5,7 @@
 //
 // Invariants:
 //   - No body is read before the sender has shown the secret.
+//   - Messages and records are decoded one at a time, and the first wrong one ends the request.
 //   - Neither the secret nor the token of a subscription is logged or answered.
 //   - Of an event, only which object it is about is believed, so that neither order
 //     nor repetition matters.

@@ -1,6 +1,7 @@
 package events
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,8 +18,8 @@ type delivery struct {
 
 // message is a notification of S3, or the envelope of SNS.
 type message struct {
-	Records []record `json:"Records"`
-	Event   string   `json:"Event"` // of the test that AWS sends first
+	Records *json.RawMessage `json:"Records"`
+	Event   string           `json:"Event"` // of the test that AWS sends first
 
 	Type         string `json:"Type"`
 	Message      string `json:"Message"`
@@ -43,32 +44,52 @@ type record struct {
 func parse(body io.Reader) (*delivery, error) {
 	d := &delivery{}
 	for in := json.NewDecoder(body); ; {
-		batch, err := nextBatch(in)
-		if errors.Is(err, io.EOF) {
+		var raw json.RawMessage
+		switch err := in.Decode(&raw); {
+		case errors.Is(err, io.EOF):
 			return d, nil
+		case err != nil:
+			return nil, malformed(err)
 		}
-		if err != nil {
-			return nil, fmt.Errorf("want event notifications of S3 in JSON: %w", err)
-		}
-		for i := range batch {
-			if err := d.open(&batch[i]); err != nil {
-				return nil, err
-			}
+		if err := d.read(raw); err != nil {
+			return nil, err
 		}
 	}
 }
 
-func nextBatch(in *json.Decoder) (batch []message, err error) {
-	var raw json.RawMessage
-	if err := in.Decode(&raw); err != nil {
-		return nil, err
-	}
+func malformed(err error) error {
+	return fmt.Errorf("want event notifications of S3 in JSON: %w", err)
+}
+
+// read takes one message, or an array of them.
+func (d *delivery) read(raw []byte) error {
 	if raw[0] == '[' {
-		err = json.Unmarshal(raw, &batch)
-		return batch, err
+		return each(raw, d.open)
 	}
-	batch = make([]message, 1)
-	return batch, json.Unmarshal(raw, &batch[0])
+	var m message
+	if err := json.Unmarshal(raw, &m); err != nil {
+		return malformed(err)
+	}
+	return d.open(&m)
+}
+
+// each decodes the elements of an array one at a time. Three bytes of JSON can stand for a whole
+// struct, so an array is never built.
+func each[T any](array []byte, take func(*T) error) error {
+	in := json.NewDecoder(bytes.NewReader(array))
+	if first, _ := in.Token(); first != json.Delim('[') {
+		return malformed(errors.New("the field Records is not an array"))
+	}
+	for in.More() {
+		var element T
+		if err := in.Decode(&element); err != nil {
+			return malformed(err)
+		}
+		if err := take(&element); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // open takes a message out of its envelope, if it has one.
@@ -91,25 +112,31 @@ func (d *delivery) open(m *message) (err error) {
 }
 
 func (d *delivery) add(m *message) error {
-	if m.Records == nil && m.Event != "s3:TestEvent" {
+	switch {
+	case m.Records != nil:
+		return each(*m.Records, d.addRecord)
+	case m.Event == "s3:TestEvent":
+		return nil
+	default:
 		return errors.New("want event notifications of S3: the message has no Records")
 	}
-	for i, r := range m.Records {
-		e := Event{Bucket: r.S3.Bucket.Name, Key: r.S3.Object.Key}
-		switch kind, _, _ := strings.Cut(strings.TrimPrefix(r.EventName, "s3:"), ":"); kind {
-		case "ObjectCreated", "":
-		case "ObjectRemoved", "LifecycleExpiration":
-			e.Removed = true
-		default:
-			continue // such as reads, of which the cache itself makes many
-		}
-		if e.Bucket == "" || e.Key == "" {
-			return fmt.Errorf("record %d lacks s3.bucket.name or s3.object.key", i+1)
-		}
-		if key, err := url.QueryUnescape(e.Key); err == nil { // else the sender does not encode
-			e.Key = key
-		}
-		d.events = append(d.events, e)
+}
+
+func (d *delivery) addRecord(r *record) error {
+	e := Event{Bucket: r.S3.Bucket.Name, Key: r.S3.Object.Key}
+	switch kind, _, _ := strings.Cut(strings.TrimPrefix(r.EventName, "s3:"), ":"); kind {
+	case "ObjectCreated", "":
+	case "ObjectRemoved", "LifecycleExpiration":
+		e.Removed = true
+	default:
+		return nil // such as reads, of which the cache itself makes many
 	}
+	if e.Bucket == "" || e.Key == "" {
+		return fmt.Errorf("event %d lacks s3.bucket.name or s3.object.key", len(d.events)+1)
+	}
+	if key, err := url.QueryUnescape(e.Key); err == nil { // else the sender does not encode
+		e.Key = key
+	}
+	d.events = append(d.events, e)
 	return nil
 }

@@ -2,8 +2,6 @@ package console
 
 import (
 	"context"
-	"encoding/json"
-	"io"
 	"maps"
 	"net/http"
 	"net/url"
@@ -12,9 +10,6 @@ import (
 	"strconv"
 	"unicode/utf8"
 )
-
-// maxBody bounds the body of a request, in bytes.
-const maxBody = 4 << 20
 
 // route is one operation of the API.
 type route struct {
@@ -112,21 +107,6 @@ func takes[Body, T any](status int, f func(*http.Request, Body) (T, error)) endp
 	})
 	e.body = reflect.TypeFor[Body]()
 	return e
-}
-
-func decode(from io.Reader, to any) error {
-	limited := &io.LimitedReader{R: from, N: maxBody + 1}
-	d := json.NewDecoder(limited)
-	d.DisallowUnknownFields()
-	switch err := d.Decode(to); {
-	case limited.N == 0:
-		return statusError{invalid("the body is longer than %d MiB", maxBody>>20), http.StatusRequestEntityTooLarge}
-	case err != nil:
-		return invalid("the body is not the JSON object that this route takes: %w", err)
-	case d.More():
-		return invalid("the body goes on after its JSON object")
-	}
-	return nil
 }
 
 // These make endpoints of the SDK's calls.

@@ -77,6 +77,12 @@ func (s *Server) asCaller(h handler) handler {
 		defer s.underWay.Release(user)
 		ctx, cancel := context.WithTimeout(security.OnBehalfOf(r.Context(), caller, token), requestTime)
 		defer cancel()
+		if r.ContentLength < 0 || r.ContentLength > smallBody {
+			if err := s.large.Acquire(ctx, user); err != nil {
+				return errs.Wrap(err, "wait for other large requests", "")
+			}
+			defer s.large.Release(user)
+		}
 		err = h(w, r.WithContext(ctx))
 		if errs.KindOf(err) == errs.Permission {
 			// Whoever is known may list the masters. That tells a wrong token from a missing grant.

@@ -47,6 +47,7 @@ type Server struct {
 	security  security.Transport
 	client    *client.Client
 	underWay  *share.Slots
+	large     *share.Slots // see maxLargeBodies
 }
 
 // New makes the server of a master. The client's configuration in cluster has that
@@ -60,7 +61,7 @@ func New(ctx context.Context, cfg Config, cluster health.Cluster, log *slog.Logg
 	}
 	return &Server{
 		hostNames: append([]string{"localhost"}, cfg.HostNames...), cluster: cluster, security: relay, client: c,
-		underWay: share.New(maxRequests),
+		underWay: share.New(maxRequests), large: share.New(maxLargeBodies),
 	}, nil
 }
 

@@ -1,9 +1,12 @@
 package console
 
 import (
+	"bytes"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
+	"strconv"
 	"sync"
 	"testing"
 
@@ -19,12 +22,17 @@ func TestOneCallerCannotTakeAllRequests(t *testing.T) {
 		t.Fatal(err)
 	}
 	authority := securitytest.New(t)
-	s := &Server{security: authority.Transport(security.Master, "m"), underWay: share.New(1)}
+	s := &Server{security: authority.Transport(security.Master, "m"), underWay: share.New(1), large: share.New(1)}
 	ops := daemon.NewOpsServer(l, s.security, daemon.NewRegistry(""), nil, slog.New(slog.DiscardHandler))
 	ops.Handle("GET /stream", daemon.Everybody, s.guarded(s.asCaller(func(w http.ResponseWriter, r *http.Request) error {
 		writeEvent(w, "message", 1)
 		<-r.Context().Done()
 		return nil
+	})))
+	ops.Handle("POST /large", daemon.Everybody, s.guarded(s.asCaller(func(w http.ResponseWriter, r *http.Request) error {
+		_, err := io.Copy(io.Discard, r.Body)
+		w.Header().Set("Held", strconv.Itoa(s.large.Held("ann")))
+		return err
 	})))
 	var serving sync.WaitGroup
 	t.Cleanup(serving.Wait)
@@ -33,6 +41,14 @@ func TestOneCallerCannotTakeAllRequests(t *testing.T) {
 			t.Error(err)
 		}
 	})
+	resp, err := daemon.OpsClient(authority.Transport(security.Client, "ann")).
+		Post("http://"+ops.Address()+"/large", jsonType, bytes.NewReader(make([]byte, smallBody+1)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if resp.Body.Close(); resp.Header.Get("Held") != "1" {
+		t.Errorf("a large body is read without a slot: %s", resp.Status)
+	}
 	for i, c := range []struct {
 		name   string
 		served bool

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -123,12 +124,14 @@ func (c *conn) read() ([]byte, error) {
 	}
 	c.unread = int64(m)
 	_, _ = c.in.Discard(frameHeader) // was peeked at
-	if cap(c.text) < int(n) {
-		c.text = make([]byte, n)
-	}
-	c.text = c.text[:n]
-	if _, err := io.ReadFull(c.in, c.text); err != nil {
-		return nil, err
+	// The buffer grows with what has arrived, not with what the header claims.
+	for c.text = c.text[:0]; len(c.text) < int(n); {
+		have := len(c.text)
+		more := min(int(n)-have, max(have, keepBuffer))
+		c.text = slices.Grow(c.text, more)[:have+more]
+		if _, err := io.ReadFull(c.in, c.text[have:]); err != nil {
+			return nil, err
+		}
 	}
 	return c.text, c.nc.SetReadDeadline(time.Time{})
 }

@@ -1,6 +1,8 @@
 package local
 
 import (
+	"fmt"
+
 	"golang.org/x/sync/errgroup"
 
 	"millrace/client"
@@ -13,7 +15,7 @@ const parallel = 32
 
 // hello tells who is there.
 func (t *task) hello() error {
-	t.c.name = t.q.client
+	t.c.name = fmt.Sprintf("%.100s", t.q.client)
 	b := t.c.a.json
 	b = append(b, `{"protocol":1,"version":`...)
 	b = appendString(b, t.c.s.deps.Version)

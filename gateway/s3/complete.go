@@ -45,6 +45,29 @@ type namedPart struct {
 	} `xml:",any"`
 }
 
+// maxPartFields bounds namedPart.Others. A part has one checksum, but clients may send empty
+// elements for the other algorithms.
+const maxPartFields = 16
+
+// namedParts is the document of CompleteMultipartUpload.
+type namedParts []namedPart
+
+// element is an elementFunc.
+func (all *namedParts) element(d *xml.Decoder, start *xml.StartElement) error {
+	if start.Name.Local != "Part" {
+		return d.Skip()
+	}
+	var p namedPart
+	if err := d.DecodeElement(&p, start); err != nil { //nolint:musttag // XMLName has its meaning without a tag
+		return err
+	}
+	if len(*all) == maxParts || len(p.Others) > maxPartFields {
+		return errTooMuch
+	}
+	*all = append(*all, p)
+	return nil
+}
+
 // fingerprint tells a repeated completion from one with other parts.
 func fingerprint(parts []namedPart) [sha256.Size]byte {
 	var b []byte
@@ -60,18 +83,16 @@ func (s *Server) completeUpload(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	var asked struct {
-		Parts []namedPart `xml:"Part"`
-	}
-	if err := s.readDocument(c, &asked); err != nil {
+	var asked namedParts
+	if err := s.readDocument(c, asked.element); err != nil {
 		return err
 	}
 	if stored, _ := s.uploads.state(u); stored != nil {
-		err = s.beginCompletion(ctx, c, u, asked.Parts, stored)
+		err = s.beginCompletion(ctx, c, u, asked, stored)
 	}
 	// A twin of this request may have begun it meanwhile, and so made the conditions fail.
 	_, commit := s.uploads.state(u)
-	if commit == nil || commit.parts != fingerprint(asked.Parts) {
+	if commit == nil || commit.parts != fingerprint(asked) {
 		return cmp.Or(err, noSuchUpload(u.id))
 	}
 	location := "http://"

@@ -3,6 +3,7 @@ package s3
 import (
 	"bytes"
 	"context"
+	"encoding/xml"
 	"errors"
 	"net/http"
 	"slices"
@@ -26,6 +27,29 @@ type deletion struct {
 	Modified string `xml:"LastModifiedTime"`
 
 	err error
+}
+
+// deletions is the document of DeleteObjects.
+type deletions struct {
+	Quiet   bool        `xml:"Quiet"`
+	Objects []*deletion `xml:"Object"`
+}
+
+// element is an elementFunc.
+func (all *deletions) element(d *xml.Decoder, start *xml.StartElement) error {
+	switch start.Name.Local {
+	case "Quiet":
+		return d.DecodeElement(&all.Quiet, start)
+	case "Object":
+		if len(all.Objects) == maxKeys {
+			return errTooMuch
+		}
+		one := new(deletion)
+		all.Objects = append(all.Objects, one)
+		return d.DecodeElement(one, start)
+	default:
+		return d.Skip()
+	}
 }
 
 // deleteObject answers DeleteObject.
@@ -66,14 +90,11 @@ func (s *Server) deleteObjects(ctx context.Context, c *call) error {
 	if _, err := s.buckets.bucket(ctx, &c.who, c.bucket); err != nil {
 		return err
 	}
-	var asked struct {
-		Quiet   bool        `xml:"Quiet"`
-		Objects []*deletion `xml:"Object"`
-	}
-	if err := s.readDocument(c, &asked); err != nil {
+	var asked deletions
+	if err := s.readDocument(c, asked.element); err != nil {
 		return err
 	}
-	if len(asked.Objects) == 0 || len(asked.Objects) > maxKeys {
+	if len(asked.Objects) == 0 {
 		return malformedXML()
 	}
 	return c.answerSlowly(s.heartbeat(), func() ([]byte, error) {

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
-	"encoding/xml"
 	"errors"
 	"hash"
 	"io"
@@ -17,12 +16,8 @@ import (
 	"time"
 )
 
-const (
-	// maxPayload is the most that one request may bring, as with S3.
-	maxPayload = 5 << 30
-	// maxDocument bounds XML in a request: 10,000 parts with their checksums fit.
-	maxDocument = 4 << 20
-)
+// maxPayload is the most that one request may bring, as with S3.
+const maxPayload = 5 << 30
 
 // payload is the bytes of an object, a part or a document, and the digests that they must have.
 type payload struct {
@@ -157,25 +152,6 @@ func (p *payload) verify() error {
 			return a.mismatch()
 		}
 		p.sum.text = got
-	}
-	return nil
-}
-
-// readDocument decodes the XML in the body of a request.
-func (s *Server) readDocument(c *call, into any) error {
-	p, err := s.payloadOf(c)
-	if err != nil {
-		return err
-	}
-	if p.size > maxDocument {
-		return invalid("MaxMessageLengthExceeded", "Your request was too big.")
-	}
-	var b bytes.Buffer
-	if err := s.transfer(&b, p); err != nil {
-		return err
-	}
-	if xml.Unmarshal(b.Bytes(), into) != nil {
-		return malformedXML()
 	}
 	return nil
 }

@@ -179,7 +179,10 @@ func (s *signature) complete(credential, headers string) bool {
 	s.accessKey = strings.Join(parts[:len(parts)-scopeParts], "/")
 	s.scope = parts[len(parts)-scopeParts:]
 	s.headers = strings.Split(headers, ";")
-	return s.scope[3] == "aws4_request" && slices.Contains(s.headers, "host")
+	// A name that is repeated would have its value copied each time, before anybody is authenticated.
+	names := strings.Split(strings.ToLower(headers), ";")
+	slices.Sort(names)
+	return s.scope[3] == "aws4_request" && len(slices.Compact(names)) == len(s.headers) && slices.Contains(s.headers, "host")
 }
 
 // canonical returns the request as it is signed.

@@ -6,6 +6,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/keepalive"
 
 	"millrace/internal/errs"
@@ -66,6 +68,7 @@ func ServerOptions(through security.Transport) []grpc.ServerOption {
 		grpc.Creds(through.GRPC()),
 		grpc.ChainUnaryInterceptor(rpcerr.UnaryServerInterceptor),
 		grpc.ChainStreamInterceptor(rpcerr.StreamServerInterceptor),
+		grpc.ForceServerCodecV2(countingCodec{encoding.GetCodecV2(proto.Name)}),
 		grpc.MaxRecvMsgSize(MaxMessage),
 		grpc.MaxSendMsgSize(MaxMessage),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: leastPing, PermitWithoutStream: true}),

@@ -5,5 +5,5 @@
 // An error comes back as the one that the other end returned (package rpcerr).
 // One that does not answer any more is noticed while a call waits for it, and
 // one that was away is found some seconds after its return, however long it was
-// away.
+// away. A server counts the content of a request before it decodes it (codec.go).
 package rpcconn
