@@ -6,6 +6,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/known/emptypb"
 
@@ -51,4 +53,39 @@ func TestRequestsAreCountedBeforeTheyAreDecoded(t *testing.T) {
 	if err := send(append(repeated(messages, nil, 1000), repeated(name, make([]byte, 2*many), 1)...)); err != nil {
 		t.Errorf("a large request with few values: %v", err)
 	}
+}
+
+// FuzzTally: a request that can be decoded is not refused, and has no more than was counted.
+func FuzzTally(f *testing.F) {
+	f.Add(append(repeated(4, repeated(2, nil, 3), 2), repeated(10, []byte{1, 2, 3}, 2)...))
+	f.Add(append(repeated(3, []byte("x"), 2), 0x50, 1, 0x20, 1))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		m := new(descriptorpb.FileDescriptorProto)
+		var counted, built tally
+		err := counted.add(b, m.ProtoReflect().Descriptor())
+		if len(b) > maxMessages || proto.Unmarshal(b, m) != nil {
+			return
+		}
+		var walk func(protoreflect.Message)
+		walk = func(m protoreflect.Message) {
+			for field, v := range m.Range {
+				switch {
+				case field.IsList() && field.Message() != nil:
+					for i := range v.List().Len() {
+						built.messages++
+						walk(v.List().Get(i).Message())
+					}
+				case field.IsList():
+					built.values += v.List().Len()
+				case field.Message() != nil:
+					built.messages++
+					walk(v.Message())
+				}
+			}
+		}
+		walk(m.ProtoReflect())
+		if err != nil || built.messages > counted.messages || built.values > counted.values {
+			t.Errorf("counted %+v, %v; built %+v", counted, err, built)
+		}
+	})
 }
