@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"millrace/internal/errs"
-	"millrace/internal/share"
+	"millrace/internal/fairshare"
 	"millrace/internal/wait"
 )
 
@@ -35,7 +35,7 @@ type Server struct {
 	metrics  *serverMetrics
 
 	epoch    atomic.Uint64
-	conns    *share.Slots
+	conns    *fairshare.Slots
 	requests sync.Pool // *request
 	buffers  sync.Pool // *[copySize]byte
 }
@@ -49,7 +49,7 @@ func NewServer(cfg ServerConfig, id Identity, h Handler, log *slog.Logger, reg p
 	return &Server{
 		cfg: cfg, id: id, handler: h, toucher: toucher, recaller: recaller, guard: guard, log: log, metrics: newServerMetrics(reg),
 		drafts: drafts, writes: newWriteBuffers(),
-		conns:    share.New(cfg.MaxConnections),
+		conns:    fairshare.Connections(cfg.MaxConnections),
 		requests: sync.Pool{New: func() any { return newRequest() }},
 		buffers:  sync.Pool{New: func() any { return new([copySize]byte) }},
 	}
@@ -95,7 +95,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			continue
 		}
 		pauses.Reset()
-		peer := share.Peer(nc)
+		peer := fairshare.Peer(nc)
 		if !s.conns.TryAcquire(peer) {
 			s.turnAway(nc)
 			continue

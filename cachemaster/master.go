@@ -24,6 +24,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/internal/feature"
 	"millrace/internal/security"
 	"millrace/ufs"
@@ -83,7 +84,7 @@ type Master struct {
 	deposed   *broadcast // of each end of this master's leadership
 	unposted  *unposted
 	unsaved   *unsavedTimes
-	syncing   *semaphore.Weighted
+	syncing   *fairshare.Slots
 	backingUp *semaphore.Weighted
 
 	// leading is true from when this master, as the leader, has applied all
@@ -123,7 +124,7 @@ func newMaster(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registere
 		cfg: cfg, deps: deps, log: log, clock: c, now: c.Now, grpc: cfg.AdvertiseGRPC,
 		stopping: make(chan struct{}), admitting: make(chan struct{}, 1), ofOption: feature.OfOption,
 		entropy:   ulid.Monotonic(rand.Reader, 0),
-		followers: newFollowers(), posted: newBroadcast(), rebound: newBroadcast(), syncing: semaphore.NewWeighted(maxSyncs),
+		followers: newFollowers(), posted: newBroadcast(), rebound: newBroadcast(), syncing: fairshare.New(maxSyncs),
 		backingUp: semaphore.NewWeighted(maxBackups), deposed: newBroadcast(), unposted: newUnposted(), unsaved: newUnsavedTimes(),
 	}
 	if m.grpc == "" {
@@ -186,7 +187,7 @@ func (m *Master) Run(ctx context.Context) (err error) {
 	ended := make(chan error, 3)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		if err := server.Serve(m.deps.GRPC); err != nil {
+		if err := server.Serve(fairshare.Listener(m.deps.GRPC, maxConnections)); err != nil {
 			ended <- fmt.Errorf("serve gRPC: %w", err)
 		}
 	})

@@ -14,6 +14,7 @@ import (
 	"millrace/cachemaster/events"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/memufs"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
 	"millrace/internal/size"
@@ -177,4 +178,29 @@ func TestNoticesAtEveryMaster(t *testing.T) {
 	leader, _ := g.leader()
 	g.stop(leader)
 	synced(2, fmt.Sprint("m", leader))
+}
+
+func TestOneUserCannotTakeAllSyncs(t *testing.T) {
+	t.Parallel()
+	slow := memufs.New(map[string]string{"f": "1"})
+	c := start(t, t.TempDir(), map[string]*memufs.Store{"slow": slow, "b": memufs.New(map[string]string{"f": "1"})}, testConfig())
+	c.mount(t, "/slow", "mem://slow", nil)
+	c.mount(t, "/b", "mem://b", nil)
+	syncAs := func(name, p string) {
+		ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), callerKey{}, &caller{rights: access.All(name)}), time.Minute)
+		defer cancel()
+		if _, _, err := c.m.syncNow(ctx, p); err != nil {
+			t.Errorf("sync of %s: %v", p, err)
+		}
+	}
+	hold := make(chan struct{})
+	slow.WaitFor(hold)
+	var held sync.WaitGroup
+	defer held.Wait()
+	defer close(hold)
+	for range maxSyncs + 1 {
+		held.Go(func() { syncAs("ann", "/slow") })
+	}
+	eventually(t, "ann has all syncs", func() bool { return c.m.syncing.Held("ann") == maxSyncs })
+	syncAs("bob", "/b")
 }

@@ -14,8 +14,12 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"millrace/internal/fairshare"
 	"millrace/internal/security"
 )
+
+// maxRaftConnections is the limit that the peers share.
+const maxRaftConnections = 1024
 
 // streamLayer is Raft's transport over a listener that is given. It knows its
 // connections, since the library leaves open those that others made to us.
@@ -34,7 +38,7 @@ type streamLayer struct {
 var _ raft.StreamLayer = (*streamLayer)(nil)
 
 func newStreamLayer(l net.Listener, advertise net.Addr, s security.Transport) *streamLayer {
-	return &streamLayer{Listener: l, advertise: advertise, security: s, conns: make(map[*streamConn]struct{})}
+	return &streamLayer{Listener: fairshare.Listener(l, maxRaftConnections), advertise: advertise, security: s, conns: make(map[*streamConn]struct{})}
 }
 
 // streamConn is one connection that a streamLayer knows.

@@ -13,9 +13,12 @@ import (
 	"millrace/internal/rpcerr"
 )
 
-// maxStreams bounds the calls under way on one connection. A client has one
-// connection to a master.
-const maxStreams = 4096
+const (
+	// maxConnections is the limit that the peers share. A client has one connection to a master.
+	maxConnections = 16384
+	// maxStreams bounds the calls under way on one connection.
+	maxStreams = 4096
+)
 
 func (m *Master) newServer() *grpc.Server {
 	g := &guard{m: m, table: policies()}

@@ -12,7 +12,7 @@ import (
 	"millrace/internal/feature"
 )
 
-// maxSyncs bounds the syncs under way that were asked for, and apart from them those of
+// maxSyncs is the limit of syncs under way that the users share, and apart from them of those of
 // sync_interval. Each may take sync_memory_bytes.
 const maxSyncs = 4
 
@@ -46,10 +46,11 @@ func (m *Master) syncNow(ctx context.Context, p string) (c *namespace.Comparison
 	if err := m.mayUse(ctx, feature.Notices); err != nil {
 		return nil, 0, err
 	}
-	if err := m.syncing.Acquire(ctx, 1); err != nil {
+	user := string(ownerOf(ctx))
+	if err := m.syncing.Acquire(ctx, user); err != nil {
 		return nil, 0, err
 	}
-	defer m.syncing.Release(1)
+	defer m.syncing.Release(user)
 	if c, err = m.ns.Compare(ctx, p); err != nil {
 		return nil, 0, err
 	}

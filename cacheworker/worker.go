@@ -21,6 +21,7 @@ import (
 	"millrace/cacheworker/writes"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/internal/feature"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
@@ -213,6 +214,9 @@ func (w *Worker) Ready() error {
 	return nil
 }
 
+// maxRPCConnections is the limit that the peers of the gRPC port share. Only masters need it.
+const maxRPCConnections = 1024
+
 // Run serves until ctx ends or a listener fails, and returns when everything
 // it started has ended. The order of the stop is: admit no more requests and
 // leave the masters, let requests in flight end, end tasks and flights, close
@@ -238,7 +242,7 @@ func (w *Worker) Run(ctx context.Context) error {
 		g.Go(func() error { return w.data.Serve(gctx, l) })
 	}
 	g.Go(func() error {
-		err := rpcs.Serve(w.deps.GRPC)
+		err := rpcs.Serve(fairshare.Listener(w.deps.GRPC, maxRPCConnections))
 		if gctx.Err() != nil {
 			return nil //nolint:nilerr // it was told to stop
 		}

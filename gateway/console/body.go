@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"time"
 )
 
 // The bounds of the body of a request.
@@ -12,9 +13,11 @@ const (
 	maxBody   = 4 << 20 // bytes
 	maxValues = 500_000 // in all its lists and objects
 	maxFields = 1000    // in all its objects
-	// A body of more than smallBody bytes waits for one of maxLargeBodies slots, which the callers share.
+	// A body of more than smallBody bytes waits for one of maxLargeBodies slots, which the
+	// callers share. The wait ends well before the HTTP server's read timeout.
 	smallBody      = 64 << 10
-	maxLargeBodies = 4
+	maxLargeBodies = 16
+	largeBodyWait  = 10 * time.Second
 )
 
 // decode reads a body that is one JSON object.

@@ -13,8 +13,8 @@ import (
 
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/internal/security"
-	"millrace/internal/share"
 )
 
 // handler answers a request, or returns an error before it has written anything.
@@ -70,7 +70,7 @@ func (s *Server) asCaller(h handler) handler {
 			return statusError{errs.E(errs.Permission, "", "", err), http.StatusUnauthorized}
 		}
 		// A token does not count here: it is not verified yet, and anybody can make up many.
-		user := cmp.Or(caller.Identity.Name, share.PeerIn(r.Context()))
+		user := cmp.Or(caller.Identity.Name, fairshare.PeerIn(r.Context()))
 		if !s.underWay.TryAcquire(user) {
 			return errs.E(errs.Throttled, "", "", fmt.Errorf("%d requests are under way", maxRequests)).WithHint("try again in a moment")
 		}
@@ -78,8 +78,8 @@ func (s *Server) asCaller(h handler) handler {
 		ctx, cancel := context.WithTimeout(security.OnBehalfOf(r.Context(), caller, token), requestTime)
 		defer cancel()
 		if r.ContentLength < 0 || r.ContentLength > smallBody {
-			if err := s.large.Acquire(ctx, user); err != nil {
-				return errs.Wrap(err, "wait for other large requests", "")
+			if !s.large.AcquireWithin(ctx, user, largeBodyWait) {
+				return errs.E(errs.Throttled, "", "", fmt.Errorf("%d large requests are under way", maxLargeBodies)).WithHint("try again in a moment")
 			}
 			defer s.large.Release(user)
 		}

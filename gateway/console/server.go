@@ -18,8 +18,8 @@ import (
 	"millrace/gateway/health"
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/internal/security"
-	"millrace/internal/share"
 	"millrace/internal/size"
 )
 
@@ -46,8 +46,8 @@ type Server struct {
 	cluster   health.Cluster
 	security  security.Transport
 	client    *client.Client
-	underWay  *share.Slots
-	large     *share.Slots // see maxLargeBodies
+	underWay  *fairshare.Slots
+	large     *fairshare.Slots // see maxLargeBodies
 }
 
 // New makes the server of a master. The client's configuration in cluster has that
@@ -61,7 +61,7 @@ func New(ctx context.Context, cfg Config, cluster health.Cluster, log *slog.Logg
 	}
 	return &Server{
 		hostNames: append([]string{"localhost"}, cfg.HostNames...), cluster: cluster, security: relay, client: c,
-		underWay: share.New(maxRequests), large: share.New(maxLargeBodies),
+		underWay: fairshare.New(maxRequests), large: fairshare.New(maxLargeBodies),
 	}, nil
 }
 

@@ -11,9 +11,9 @@ import (
 	"testing"
 
 	"millrace/internal/daemon"
+	"millrace/internal/fairshare"
 	"millrace/internal/security"
 	"millrace/internal/security/securitytest"
-	"millrace/internal/share"
 )
 
 func TestOneCallerCannotTakeAllRequests(t *testing.T) {
@@ -22,7 +22,7 @@ func TestOneCallerCannotTakeAllRequests(t *testing.T) {
 		t.Fatal(err)
 	}
 	authority := securitytest.New(t)
-	s := &Server{security: authority.Transport(security.Master, "m"), underWay: share.New(1), large: share.New(1)}
+	s := &Server{security: authority.Transport(security.Master, "m"), underWay: fairshare.New(1), large: fairshare.New(1)}
 	ops := daemon.NewOpsServer(l, s.security, daemon.NewRegistry(""), nil, slog.New(slog.DiscardHandler))
 	ops.Handle("GET /stream", daemon.Everybody, s.guarded(s.asCaller(func(w http.ResponseWriter, r *http.Request) error {
 		writeEvent(w, "message", 1)

@@ -16,8 +16,8 @@ import (
 	"millrace/block"
 	"millrace/client"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/internal/peercred"
-	"millrace/internal/share"
 )
 
 const (
@@ -78,7 +78,7 @@ func newConn(s *Server, nc net.Conn, passes bool) *conn {
 	if !ok {
 		uid = noUser
 	}
-	return &conn{s: s, uid: uid, user: share.Peer(nc), nc: nc, in: bufio.NewReaderSize(nc, readBuffer), passes: passes, patience: takeTimeout}
+	return &conn{s: s, uid: uid, user: fairshare.Peer(nc), nc: nc, in: bufio.NewReaderSize(nc, readBuffer), passes: passes, patience: takeTimeout}
 }
 
 // serve does one request after the other, until the client leaves.

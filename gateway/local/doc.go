@@ -17,7 +17,7 @@
 //     that the connection is writing.
 //   - That file is committed only when the client says so. It is discarded when the connection
 //     ends, or a request for it fails.
-//   - Connections are shared among users (package share). An idle one is closed only if the
+//   - Connections are shared among users (package fairshare). An idle one is closed only if the
 //     client loses nothing by it: no file is being written, and no answer is unread (idle.go).
 //   - Who is slow holds up nobody else: what a connection needs for small answers is its
 //     own, and what it takes beyond that from the common room is taken without waiting.

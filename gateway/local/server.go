@@ -18,8 +18,8 @@ import (
 	"millrace/gateway/lookahead"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/internal/peercred"
-	"millrace/internal/share"
 )
 
 const (
@@ -65,7 +65,7 @@ type Server struct {
 	bound    *access.Cache[struct{}, mountTable]
 	started  *lru.Cache[string, []string] // by job; see noteJob
 
-	slots     *share.Slots // one for each connection
+	slots     *fairshare.Slots // one for each connection
 	keepsIdle atomic.Bool
 
 	mu    sync.Mutex
@@ -81,7 +81,7 @@ func New(cfg Config, d Deps, log *slog.Logger, reg prometheus.Registerer) (*Serv
 	s := &Server{
 		cfg: cfg, deps: d, log: log, prefetch: newPrefetcher(d.Client), ahead: lookahead.New(d.Client, nil),
 		tickets: newTickets(), ops: operations(), bound: newMountCache(d.Client),
-		slots: share.New(cfg.Connections), conns: make(map[*conn]struct{}), idle: time.Now(),
+		slots: fairshare.Connections(cfg.Connections), conns: make(map[*conn]struct{}), idle: time.Now(),
 	}
 	s.changer, _ = d.Client.(Changer)
 	s.started, _ = lru.New[string, []string](maxStarted) // fails for a size below one only

@@ -10,8 +10,8 @@ import (
 
 	"millrace/gateway/judge"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/internal/security"
-	"millrace/internal/share"
 )
 
 var (
@@ -92,7 +92,7 @@ func (s *Server) signingKey(ctx context.Context, sig *signature) (judge.Key, err
 	if !validRegion.MatchString(sig.region()) {
 		return judge.Key{}, invalid("AuthorizationHeaderMalformed", "The region of the signature must be at most 64 characters of ASCII.")
 	}
-	peer := share.PeerIn(ctx)
+	peer := fairshare.PeerIn(ctx)
 	if err := enter(ctx, s.slots, peer); err != nil {
 		return judge.Key{}, err
 	}

@@ -36,7 +36,7 @@
 //   - Signatures, secrets and query strings are in no log and no error.
 //   - A request takes bounded memory, whatever the size of objects and buckets. XML is counted
 //     while it is parsed (document.go).
-//   - Connections, requests and uploads are shared among users (package share).
+//   - Connections, requests and uploads are shared among users (package fairshare).
 //   - The position of a shared descriptor is never moved.
 //   - When Run returns, all that it started has ended.
 package s3

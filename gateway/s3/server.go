@@ -19,7 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"millrace/gateway/judge"
-	"millrace/internal/share"
+	"millrace/internal/fairshare"
 )
 
 // Bounds of connections and requests.
@@ -52,12 +52,10 @@ type Server struct {
 	hosts   hosts
 	keys    *keys // nil: there is no file of keys
 	judge   judge.Judge
-	slots   *share.Slots // taken by each request that is answered
-	bodies  *share.Slots // and before that by those for the bytes of objects
-	chunks  sync.Pool    // of *[]byte, each chunk long
+	slots   *fairshare.Slots // taken by each request that is answered
+	bodies  *fairshare.Slots // and before that by those for the bytes of objects
+	chunks  sync.Pool        // of *[]byte, each chunk long
 	ids     atomic.Uint64
-
-	maxConnections int
 }
 
 var _ http.Handler = (*Server)(nil)
@@ -71,6 +69,7 @@ func New(cfg Config, c Client, l net.Listener, log *slog.Logger, reg prometheus.
 	if err := checkListener(l, cfg.CredentialsFile != "" || cfg.Judge.Required()); err != nil {
 		return nil, err
 	}
+	l = fairshare.Listener(l, cfg.MaxRequests+idleConnections)
 	s := &Server{
 		client: c, l: listener{l, cfg.StallTimeout.Std(), cfg.Judge.Transport}, log: log, judge: cfg.Judge,
 		buckets: buckets{client: c, configured: cfg.Buckets},
@@ -78,10 +77,8 @@ func New(cfg Config, c Client, l net.Listener, log *slog.Logger, reg prometheus.
 		uploads: newUploads(cmp.Or(cfg.MaxUploads, defaultUploads), cmp.Or(cfg.UploadTimeout.Std(), defaultUploadTimeout)),
 		stall:   cfg.StallTimeout.Std(),
 		hosts:   newHosts(cfg.HostNames),
-		slots:   share.New(cfg.MaxRequests),
-		bodies:  share.New(max(cfg.MaxRequests-max(cfg.MaxRequests/answersShare, 1), 1)),
-
-		maxConnections: cfg.MaxRequests + idleConnections,
+		slots:   fairshare.New(cfg.MaxRequests),
+		bodies:  fairshare.New(max(cfg.MaxRequests-max(cfg.MaxRequests/answersShare, 1), 1)),
 	}
 	s.changer, _ = c.(Changer)
 	var err error
@@ -107,7 +104,9 @@ func (s *Server) Run(ctx context.Context) error {
 	srv := &http.Server{
 		Handler:     s,
 		BaseContext: func(net.Listener) context.Context { return requests },
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			return context.WithValue(fairshare.WithPeer(ctx, c), connKey{}, c)
+		},
 		ConnState: func(_ net.Conn, state http.ConnState) {
 			switch state {
 			case http.StateNew: // before Serve can return
@@ -122,7 +121,6 @@ func (s *Server) Run(ctx context.Context) error {
 		MaxHeaderBytes:    maxHeader,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
-	share.LimitConnections(srv, s.maxConnections)
 	var beside sync.WaitGroup
 	beside.Go(func() { s.buckets.renew(requests) })
 	beside.Go(func() { s.ahead.Run(requests) })
@@ -174,7 +172,7 @@ func (c *call) user(ctx context.Context) string {
 	if c.sig != nil {
 		return "key " + c.sig.accessKey
 	}
-	return share.PeerIn(ctx)
+	return fairshare.PeerIn(ctx)
 }
 
 // begin sends the head of the answer.
@@ -256,13 +254,8 @@ func (s *Server) answer(ctx context.Context, c *call) error {
 }
 
 // enter waits until a user can have one of the slots.
-func enter(ctx context.Context, slots *share.Slots, user string) error {
-	if slots.TryAcquire(user) {
-		return nil
-	}
-	soon, cancel := context.WithTimeout(ctx, slotTimeout)
-	defer cancel()
-	if slots.Acquire(soon, user) == nil {
+func enter(ctx context.Context, slots *fairshare.Slots, user string) error {
+	if slots.AcquireWithin(ctx, user, slotTimeout) {
 		return nil
 	}
 	return cmp.Or[error](ctx.Err(), &apiError{status: http.StatusServiceUnavailable, code: "SlowDown", message: "Please reduce your request rate."})

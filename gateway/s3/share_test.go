@@ -1,12 +1,15 @@
 package s3
 
 import (
+	"io"
 	"net/http"
 	"sync"
 	"testing"
 	"time"
 
+	"millrace/client"
 	"millrace/gateway/judge/judgetest"
+	"millrace/internal/fairshare"
 )
 
 func TestOneKeyCannotTakeAllRequests(t *testing.T) {
@@ -45,4 +48,30 @@ func TestOneKeyCannotTakeAllUploads(t *testing.T) {
 		t.Error("a user has more than the limit")
 	}
 	check(t, table.add(&upload{id: "3", user: "b"}))
+}
+
+func TestOneKeyCannotTakeAllParts(t *testing.T) {
+	table := newUploads(2, time.Hour)
+	table.parts = fairshare.New(2)
+	a, b := &upload{id: "1", user: "a", w: new(client.Writer)}, &upload{id: "2", user: "b", w: new(client.Writer)}
+	put := func(u *upload, number int, failure error) error {
+		if _, _, err := table.reserve(u, 1); err != nil {
+			return err
+		}
+		_ = table.arrived(u, number, storedPart{}, failure) // it returns failure
+		return nil
+	}
+	check(t, table.add(a))
+	check(t, table.add(b))
+	check(t, put(a, 1, nil))
+	check(t, put(a, 1, nil))
+	check(t, put(a, 2, io.ErrUnexpectedEOF))
+	check(t, put(a, 2, nil))
+	if put(a, 3, nil) == nil {
+		t.Error("a user has more than the limit")
+	}
+	check(t, put(b, 1, nil))
+	if table.seal(a); table.parts.Held("a") != 0 {
+		t.Errorf("an upload that has ended holds %d parts", table.parts.Held("a"))
+	}
 }

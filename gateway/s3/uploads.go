@@ -12,7 +12,7 @@ import (
 
 	"millrace/block"
 	"millrace/client"
-	"millrace/internal/share"
+	"millrace/internal/fairshare"
 )
 
 const (
@@ -23,7 +23,7 @@ const (
 	leastPart = 5 << 20
 	// maxUploadBytes bounds the parts of an upload together, repeated ones included.
 	maxUploadBytes = block.MaxWritten
-	// maxHeldParts bounds the parts of all uploads, each of which takes some 200 bytes of memory.
+	// maxHeldParts is the limit of parts that all users share. Each takes some 200 bytes of memory.
 	maxHeldParts = 1 << 20
 	// maxEnded is how many completions are remembered for clients that repeat them.
 	maxEnded = 8192
@@ -59,19 +59,19 @@ type storedPart struct {
 
 // uploads are the multipart uploads of this process.
 type uploads struct {
-	slots   *share.Slots // one for each of open
+	slots   *fairshare.Slots // one for each of open
+	parts   *fairshare.Slots // one for each part that is stored or arriving
 	timeout time.Duration
 	commits sync.WaitGroup
 
 	mu    sync.Mutex
 	open  map[string]*upload // by ID, until their commits have ended
 	ended *lru.Cache[string, *upload]
-	parts int
 }
 
 func newUploads(most int, timeout time.Duration) *uploads {
 	ended, _ := lru.New[string, *upload](maxEnded) // fails for a size below one only
-	return &uploads{slots: share.New(most), timeout: timeout, open: map[string]*upload{}, ended: ended}
+	return &uploads{slots: fairshare.New(most), parts: fairshare.New(maxHeldParts), timeout: timeout, open: map[string]*upload{}, ended: ended}
 }
 
 func noSuchUpload(id string) error {
@@ -125,7 +125,7 @@ func (t *uploads) reserve(u *upload, size int64) (*client.Writer, block.Extent, 
 		return nil, e, noSuchUpload(u.id)
 	case e.End() > maxUploadBytes:
 		return nil, e, tooLarge(e.End(), maxUploadBytes)
-	case t.parts >= maxHeldParts:
+	case !t.parts.TryAcquire(u.user):
 		return nil, e, tooMany("parts as it can")
 	}
 	u.end = e.End()
@@ -139,13 +139,13 @@ func (t *uploads) arrived(u *upload, number int, p storedPart, failure error) er
 	defer t.mu.Unlock()
 	u.arriving--
 	u.used = time.Now()
+	if _, again := u.parts[number]; again || failure != nil || u.w == nil {
+		t.parts.Release(u.user)
+	}
 	if u.w == nil {
 		return noSuchUpload(u.id)
 	}
 	if failure == nil {
-		if _, again := u.parts[number]; !again {
-			t.parts++
-		}
 		u.parts[number] = p
 	}
 	return failure
@@ -161,7 +161,9 @@ func (t *uploads) state(u *upload) (map[int]storedPart, *completion) {
 // seal has an upload take no more parts, and hands over its writer. The caller holds t.mu.
 func (t *uploads) seal(u *upload) *client.Writer {
 	w := u.w
-	t.parts -= len(u.parts)
+	for range u.parts {
+		t.parts.Release(u.user)
+	}
 	u.w, u.parts = nil, nil
 	return w
 }

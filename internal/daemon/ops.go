@@ -15,8 +15,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"millrace/internal/fairshare"
 	"millrace/internal/security"
-	"millrace/internal/share"
 )
 
 // maxConnections is the limit that the peers of an OpsServer share.
@@ -73,7 +73,7 @@ func NewRegistry(instance string) *Registry {
 // why the role cannot serve yet, or nil; it is called for each /readyz, from
 // several goroutines.
 func NewOpsServer(l net.Listener, through security.Transport, gatherer prometheus.Gatherer, ready func() error, log *slog.Logger) *OpsServer {
-	s := &OpsServer{l: through.Listener(l), log: log, ready: ready, mux: http.NewServeMux(), through: through}
+	s := &OpsServer{l: through.Listener(fairshare.Listener(l, maxConnections)), log: log, ready: ready, mux: http.NewServeMux(), through: through}
 	s.Handle("GET /metrics", Identified, promhttp.HandlerFor(gatherer, promhttp.HandlerOpts{}))
 	s.Handle("GET /healthz", Everybody, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeText(w, http.StatusOK, "ok") }))
 	s.Handle("GET /readyz", Everybody, http.HandlerFunc(s.readyz))
@@ -107,7 +107,7 @@ func CallerOf(r *http.Request) security.Caller {
 
 // withCaller has the caller of a connection found out once, at its first request.
 func (s *OpsServer) withCaller(ctx context.Context, nc net.Conn) context.Context {
-	return context.WithValue(ctx, connKey{}, sync.OnceValue(func() security.Caller {
+	return context.WithValue(fairshare.WithPeer(ctx, nc), connKey{}, sync.OnceValue(func() security.Caller {
 		c := security.CallerOf(nc)
 		c.User = s.through.UserOf(nc)
 		return c
@@ -166,7 +166,6 @@ func (s *OpsServer) Run(ctx context.Context) error {
 		MaxHeaderBytes:    64 << 10,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
-	share.LimitConnections(srv, maxConnections)
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve(s.l) }()
 	select {

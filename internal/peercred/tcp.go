@@ -20,12 +20,10 @@ func Local(nc net.Conn) (uid int, local bool) {
 	if uid, ok := UID(nc); ok {
 		return uid, true
 	}
-	ours, isTCP := nc.LocalAddr().(*net.TCPAddr)
-	theirs, _ := nc.RemoteAddr().(*net.TCPAddr)
-	if !isTCP || theirs == nil {
+	from, to, isTCP := ends(nc)
+	if !isTCP {
 		return Unknown, true
 	}
-	from, to := plainAddress(theirs), plainAddress(ours)
 	// A peer chooses its own address, and may give loopback any of this host's.
 	surelyHere := to.Addr().IsLoopback() || from.Addr().IsLoopback() || from.Addr() == to.Addr()
 	uid, err := ownerByNetlink(from, to)
@@ -33,6 +31,27 @@ func Local(nc net.Conn) (uid int, local bool) {
 		uid = ownerByProc(from, to)
 	}
 	return uid, surelyHere || uid != Unknown
+}
+
+// Quick is Local for an accept loop. It never reads /proc, which takes time in proportion to
+// the host's sockets, so it knows no users of TCP where the kernel has no sock_diag.
+func Quick(nc net.Conn) (uid int, ok bool) {
+	from, to, isTCP := ends(nc)
+	if !isTCP {
+		return UID(nc)
+	}
+	uid, _ = ownerByNetlink(from, to) // Unknown after an error
+	return uid, uid != Unknown
+}
+
+// ends returns the peer's address and ours.
+func ends(nc net.Conn) (from, to netip.AddrPort, isTCP bool) {
+	ours, _ := nc.LocalAddr().(*net.TCPAddr)
+	theirs, _ := nc.RemoteAddr().(*net.TCPAddr)
+	if ours == nil || theirs == nil {
+		return from, to, false
+	}
+	return plainAddress(theirs), plainAddress(ours), true
 }
 
 // Listener returns the user who listens at an address of this host, or Unknown.

@@ -229,6 +229,20 @@ def test_patience_has_an_end(own_gateway: Gateway) -> None:
     assert impatient.stat("/").is_dir()  # a connection that was closed is replaced at once
 
 
+def test_closed_connection_sends_no_sigpipe(own_gateway: Gateway) -> None:
+    client = millrace.connect(own_gateway.socket, patience=0)
+    assert client.stat("/").is_dir()
+    own_gateway.kill()
+    signals = []
+    before = signal.signal(signal.SIGPIPE, lambda number, _: signals.append(number))
+    try:
+        with pytest.raises(ConnectionError):
+            client.stat("/")
+    finally:
+        signal.signal(signal.SIGPIPE, before)
+    assert not signals
+
+
 def test_few_open_files(client: millrace.Client, files: dict[str, bytes]) -> None:
     """Descriptors that do not fit into the process come as bytes."""
     import resource

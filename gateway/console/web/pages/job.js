@@ -118,6 +118,7 @@ function summary(now) {
   const figure = (label, key) => [label, count(now.files[key]), bytes(now.bytes[key])];
   return [
     now.error && notice("problem", "The job has failed", now.error),
+    now.waiting && notice("warning", "The job is waiting", now.waiting),
     card("Progress", h("div.stack.large", {}, progress(now), about), h("span", { role: "status" }, badge(now.state))),
     figures(
       figure("Files listed", "listed"),

@@ -95,15 +95,15 @@ class Connection:
         """Let answers take any time."""
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", 0, 0))
 
-    def send(self, frame: bytes) -> None:
+    def send(self, frame: bytes | memoryview) -> None:
         """Send a request, whose answer must be received next."""
-        self._socket.sendall(frame)
+        self._socket.sendall(frame, socket.MSG_NOSIGNAL)  # not every program ignores SIGPIPE
 
     def call(
         self, frame: bytes, room: memoryview | None = None
     ) -> tuple[dict[str, Any], list[int]]:
         """Send a request and return its answer, and the descriptors that came with it."""
-        self._socket.sendall(frame)
+        self.send(frame)
         return self.receive(room)
 
     def change(self, frame: bytes, about: str, body: memoryview | None = None) -> dict[str, Any]:
@@ -114,7 +114,7 @@ class Connection:
         self.wait_for_ever()
         if body is not None:
             self.send(_HEADER.pack(len(frame) - _HEADER.size, len(body)) + frame[_HEADER.size :])
-        self._socket.sendall(frame if body is None else body)
+        self.send(frame if body is None else body)
         answer, _ = self.receive()
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _SILENCE)
         if "error" in answer:

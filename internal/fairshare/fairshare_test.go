@@ -1,19 +1,15 @@
-package share
+package fairshare
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"io"
 	"net"
-	"net/http"
 	"os"
 	"slices"
 	"strconv"
-	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 )
 
 func TestGreedyUsers(t *testing.T) {
@@ -96,66 +92,68 @@ func TestPeerOnLoopbackIsItsUser(t *testing.T) {
 	}
 }
 
-// pipes is a listener of connections in memory.
-type pipes chan net.Conn
+// from is a listener whose next connection claims to come from ip.
+type from struct {
+	net.Listener
 
-func (l pipes) Accept() (net.Conn, error) {
-	if nc, ok := <-l; ok {
-		return nc, nil
-	}
-	return nil, net.ErrClosed
+	ip chan string
 }
 
-func (pipes) Close() error   { return nil }
-func (pipes) Addr() net.Addr { return &net.TCPAddr{} }
-
 type connFrom struct {
-	net.Conn
+	*net.TCPConn
 
 	ip string
 }
 
-func (c connFrom) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.ip)} }
+func (c connFrom) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.ip), Port: 1} }
 
-func TestLimitConnections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		srv := &http.Server{ReadHeaderTimeout: time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			w.Header().Set("Peer", PeerIn(r.Context()))
-		})}
-		LimitConnections(srv, 2)
-		l := make(pipes)
-		var serving sync.WaitGroup
-		defer serving.Wait()
-		defer close(l)
-		serving.Go(func() {
-			if err := srv.Serve(l); !errors.Is(err, net.ErrClosed) {
-				t.Error(err)
-			}
-		})
-		connect := func(ip, want string) net.Conn {
-			t.Helper()
-			ours, theirs := net.Pipe()
-			t.Cleanup(func() { ours.Close() })
-			l <- connFrom{theirs, ip}
-			_, _ = io.WriteString(ours, "GET / HTTP/1.1\r\nHost: x\r\n\r\n") // if it fails, so does the read
-			got := "refused"
-			if answer, err := http.ReadResponse(bufio.NewReader(ours), nil); err == nil {
-				got = answer.Header.Get("Peer")
-				answer.Body.Close()
-			}
-			if got != want {
-				t.Errorf("from %s: %s, want %s", ip, got, want)
-			}
-			synctest.Wait()
-			return ours
+func (l from) Accept() (net.Conn, error) {
+	nc, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return connFrom{nc.(*net.TCPConn), <-l.ip}, nil
+}
+
+func TestListener(t *testing.T) {
+	raw, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer raw.Close()
+	ips := make(chan string, 8)
+	l := Listener(from{raw, ips}, 2)
+	dial := func(ip string) net.Conn {
+		nc, err := new(net.Dialer).DialContext(t.Context(), "tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
 		}
-		first := connect("127.0.0.1", "this host")
-		connect("127.0.0.2", "this host")
-		connect("127.0.0.3", "refused")
-		connect("::1", "refused")
-		connect("192.0.2.1", "host 192.0.2.1").Close()
-		first.Close()
-		synctest.Wait()
-		connect("127.0.0.1", "this host")
-	})
+		t.Cleanup(func() { nc.Close() })
+		ips <- ip
+		return nc
+	}
+	accept := func(ip, peer string) net.Conn {
+		t.Helper()
+		dial(ip)
+		nc, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { nc.Close() })
+		if c := nc.(connFrom); c.ip != ip || Peer(c) != peer {
+			t.Fatalf("accepted %s as %s, want %s as %s", c.ip, Peer(c), ip, peer)
+		}
+		return nc
+	}
+	first := accept("127.0.0.1", "this host")
+	accept("127.0.0.2", "this host")
+	refused := []net.Conn{dial("127.0.0.3"), dial("::1")}
+	accept("192.0.2.1", "host 192.0.2.1").Close()
+	for _, nc := range refused {
+		if _, err := nc.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+			t.Errorf("a connection beyond the limit reads %v", err)
+		}
+	}
+	first.Close()
+	accept("127.0.0.1", "this host")
 }

@@ -1,4 +1,4 @@
-// Package share divides a limited number of connections or requests among the users of a
+// Package fairshare divides a limited number of connections or requests among the users of a
 // server, so that one user cannot lock the others out.
 //
 // Up to the limit, slots go to whoever asks. Beyond it lies a reserve of a quarter of the
@@ -9,12 +9,13 @@
 //   - A slot is never taken away.
 //   - A free slot goes to the waiting user who holds the fewest, and there to the oldest request.
 //   - Nothing is stored for a user who neither holds a slot nor waits.
-package share
+package fairshare
 
 import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 )
 
 // Slots counts what each user holds. It is safe for concurrent use.
@@ -69,6 +70,16 @@ func (s *Slots) Acquire(ctx context.Context, user string) error {
 	}
 	s.dequeue(user, i)
 	return ctx.Err()
+}
+
+// AcquireWithin is Acquire with a timeout. It reports whether the user has got a slot.
+func (s *Slots) AcquireWithin(ctx context.Context, user string, timeout time.Duration) bool {
+	if s.TryAcquire(user) {
+		return true // without the cost of a timer
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return s.Acquire(ctx, user) == nil
 }
 
 // Release returns a slot that the user holds.
