@@ -26,7 +26,8 @@ import (
 //
 // In the first round nothing that is cached at the job's paths gives way to the
 // job: it may come to it yet. What had no room then, and finds that files of
-// another time are left there, is tried in a second round.
+// another time are left there, is tried in a second round. So are replaced files
+// that loadjob.Recheck has missed.
 
 // maxRounds is how often a job goes over its files. Workers that are started
 // again and again meanwhile would never let it end.
@@ -155,8 +156,8 @@ func (r *jobRun) enter(ctx context.Context, l *losses) {
 }
 
 // own takes from the losses what is not the job's: workers tell jobs apart up to a number
-// of them, and then name files of others. It returns the paths of the rest by file ID, and
-// which of these paths had failed already.
+// of them, and then name files of others. Nor are versions that were replaced. It returns
+// the paths of the rest by file ID, and which of these paths had failed already.
 func (r *jobRun) own(ctx context.Context, l *losses) (paths map[string]string, failed map[string]bool) {
 	if len(l.files) == 0 {
 		return nil, nil
@@ -166,7 +167,7 @@ func (r *jobRun) own(ctx context.Context, l *losses) (paths map[string]string, f
 	for id, f := range l.files {
 		p := string(f.GetPath())
 		if m, ok := st.MountByID(f.GetMountId()); ok {
-			if p = namespace.Absolute(string(m.Path), p); !scope.Covers(p) {
+			if p = namespace.Absolute(string(m.Path), p); !scope.Covers(p) || r.recheck.Outdated(p, f.GetFileId()) {
 				delete(l.files, id)
 				continue
 			}

@@ -48,7 +48,11 @@ func TestJobThatDidNotStay(t *testing.T) {
 	mount := c.mount(t, "/m", "mem://s", nil)
 	w := newFakeWorker(t, "w1")
 	lost := func(name string, n int64) *api.LostFile {
-		return &api.LostFile{MountId: mount.GetId(), Path: []byte(name), Bytes: n, Length: n, FileId: []byte(fmt.Sprintf("%016s", name))}
+		id := []byte(fmt.Sprintf("%016s", name))
+		if f, err := c.m.ns.Stat(t.Context(), "/m/"+name, true); err == nil {
+			id = c.m.ns.Ticket(&f).FileID[:]
+		}
+		return &api.LostFile{MountId: mount.GetId(), Path: []byte(name), Bytes: n, Length: n, FileId: id}
 	}
 	w.losses, w.empty = keeping(lost("d/f001", 20), lost("d/f003", 40)), true
 	c.join(t, w)
@@ -189,5 +193,31 @@ func TestWorkersHearWhichJobsGoOn(t *testing.T) {
 			}
 		}
 		last = lists[1].index
+	}
+}
+
+// TestJobLoadsReplacedFiles: f000 is replaced after it was loaded, f001 before, and f002
+// each time. That the old version of f000 did not stay is no loss.
+func TestJobLoadsReplacedFiles(t *testing.T) {
+	t.Parallel()
+	s, w := memufs.New(tree(10, 20, 30)), newFakeWorker(t, "w1")
+	c := loading(t, t.TempDir(), s)
+	old, err := c.m.ns.Stat(t.Context(), "/d/f000", true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.losses = keeping(&api.LostFile{MountId: old.Mount.ID, Path: []byte("d/f000"), Bytes: 10, Length: 10, FileId: c.m.ns.Ticket(&old).FileID[:]})
+	w.fail["d/f001"], w.once, w.empty = errs.Stale, true, true
+	w.loading = func(p string) {
+		if n := w.loads[p+"/0"]; n == 1 || p == "d/f002" {
+			s.Set(p, strings.Repeat("y", n))
+		}
+	}
+	c.join(t, w)
+	id := c.submit(t, "/d")
+	wantJob(t, c.await(t, id), api.JobState_JOB_STATE_FAILED,
+		&api.JobSums{Listed: 3, Loaded: 2, Failed: 1}, &api.JobSums{Listed: 5, Loaded: 2, Failed: 3})
+	if names := c.failed(t, id); len(names) != 1 || !strings.HasPrefix(names[0], "/d/f002: it kept changing") {
+		t.Errorf("failed: %q", names)
 	}
 }

@@ -32,6 +32,7 @@ type jobRun struct {
 	wake     chan struct{}
 	wg       sync.WaitGroup
 	began    time.Time        // the round, or the job that another leader began it for
+	recheck  *loadjob.Recheck // of the round; used by the goroutine of run alone
 	last     loadjob.Progress // as committed
 	full     atomic.Bool      // something had no room, or did not keep it
 	underWay atomic.Int64     // items that workers have
@@ -123,6 +124,7 @@ func (r *jobRun) begin(job loadjob.Job, names *jobfiles.Collector) {
 	defer r.mu.Unlock()
 	r.names = names
 	r.round = loadjob.NewTracker(job, r.s.cfg.Job, func(f loadjob.Failure) { names.Add(failureRecord(f)) })
+	r.recheck = loadjob.NewRecheck(job, r.round)
 	for _, w := range r.workers {
 		w.served = false
 	}
@@ -174,11 +176,12 @@ func (r *jobRun) run(ctx context.Context) {
 		if err != nil {
 			return
 		}
-		if sure && (!room || round > 1) || round == maxRounds {
+		missed := r.recheck.Missed()
+		if sure && (!room && !missed || round > 1) || round == maxRounds {
 			r.finish(ctx, r.end(sure))
 			return
 		}
-		r.s.m.log.Info("a load job goes over its files once more", "job", r.job.ID, "workers_came_or_went", !sure, "found_room", room)
+		r.s.m.log.Info("a load job goes over its files once more", "job", r.job.ID, "workers_came_or_went", !sure, "found_room", room, "files_changed", missed)
 		if !r.commit(ctx) {
 			return
 		}
@@ -194,16 +197,27 @@ func (r *jobRun) run(ctx context.Context) {
 }
 
 // load does one round: everything from the job's cursor on is listed and loaded,
-// or fails. It is false if the run is over. The error is why nothing can be
-// planned.
+// or fails, and then what was replaced meanwhile. It is false if the run is over.
+// The error is why nothing can be planned.
 func (r *jobRun) load(ctx context.Context, job loadjob.Job, err error) bool {
+	emit := func(item *loadjob.Item) error { return r.add(ctx, item) }
+	ok := r.pass(ctx, func() error {
+		if err != nil {
+			return err
+		}
+		return loadjob.Plan(ctx, job, &jobSource{m: r.s.m}, emit, r.tracker().Fail)
+	})
+	for recheck := r.recheck; ok && recheck.Next(); {
+		ok = r.pass(ctx, func() error { return recheck.Plan(ctx, &jobSource{m: r.s.m}, emit) })
+	}
+	return ok
+}
+
+// pass runs the items that plan adds until all are done. It is false if the run is over.
+func (r *jobRun) pass(ctx context.Context, plan func() error) bool {
 	tracker := r.tracker()
 	r.wg.Go(func() {
-		if err == nil {
-			emit := func(item *loadjob.Item) error { return r.add(ctx, item) }
-			err = loadjob.Plan(ctx, job, &jobSource{m: r.s.m}, emit, tracker.Fail)
-		}
-		if ctx.Err() == nil {
+		if err := plan(); ctx.Err() == nil {
 			tracker.Planned(err)
 		}
 		poke(r.wake)

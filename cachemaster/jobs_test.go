@@ -37,11 +37,12 @@ type fakeWorker struct {
 	loads     map[string]int   // path/first block -> times
 	breaks    int              // tasks that break off after their first result
 	fail      map[string]errs.Kind
-	once      bool          // fail each only once
-	hold      chan struct{} // items wait for it, if set
-	held      int           // items that wait
-	given     int           // items of all tasks
-	bandwidth int64         // of the last task
+	once      bool              // fail each only once
+	hold      chan struct{}     // items wait for it, if set
+	held      int               // items that wait
+	given     int               // items of all tasks
+	bandwidth int64             // of the last task
+	loading   func(path string) // is called before each item, if set
 	dropped   []string
 	dropErr   error
 	// losses answers what is gone of a job, nil as one that cannot be reached; without
@@ -189,6 +190,9 @@ func (w *fakeWorker) load(item *api.LoadItem, t *block.Ticket, e block.Extent) *
 	key := fmt.Sprintf("%s/%d", t.Path, item.GetFirstBlock())
 	r := &api.LoadResult{Number: item.GetNumber()}
 	w.loads[key]++
+	if w.loading != nil {
+		w.loading(t.Path)
+	}
 	switch kind, ok := w.fail[t.Path]; {
 	case ok:
 		if w.once {
@@ -350,6 +354,11 @@ func TestJobFailures(t *testing.T) {
 	c.mount(t, "/", "mem://s", nil)
 	w := newFakeWorker(t, "w1")
 	w.fail["d/f001"], w.fail["d/f002"] = errs.NoSpace, errs.NotFound
+	w.loading = func(p string) {
+		if w.fail[p] == errs.NotFound {
+			s.Remove(p)
+		}
+	}
 	c.join(t, w)
 	j := c.await(t, c.submit(t, "/d"))
 	wantJob(t, j, api.JobState_JOB_STATE_FAILED,
@@ -366,6 +375,7 @@ func TestJobFailures(t *testing.T) {
 	}
 
 	// A listing that breaks off goes on behind its last file.
+	s.Set("d/f002", strings.Repeat("x", 30))
 	s.FailItem(2, errs.E(errs.Unavailable, "list", "d", errors.New("slow down")))
 	delete(w.fail, "d/f001")
 	delete(w.fail, "d/f002")

@@ -54,7 +54,7 @@ type Sums struct {
 	Loaded        int64 // fetched by the job; a file of which any byte was
 	AlreadyCached int64 // found in the cache
 	Failed        int64 // could not be listed, fetched or kept, or did not stay
-	Gone          int64 // vanished or changed after they were listed
+	Gone          int64 // removed after they were listed; until a Recheck, replaced ones too
 	NoRoom        int64 // did not fit or stay, in a job with Options.Fill
 }
 

@@ -99,6 +99,21 @@ func Plan(ctx context.Context, job Job, src Source, emit func(*Item) error, fail
 		return errs.E(errs.Corrupt, "plan", job.ID, fmt.Errorf("its cursor is at path %d of %d", c.PathIndex, n))
 	}
 	p := planner{job: job, scope: job.Scope(), src: src, emit: emit, fail: fail}
+	return p.plan(ctx)
+}
+
+type planner struct {
+	job    Job
+	scope  Scope
+	src    Source
+	emit   func(*Item) error
+	fail   func(Failure)
+	wanted func(*FileEntry) bool // nil: all files are
+	number uint64
+}
+
+func (p *planner) plan(ctx context.Context) error {
+	job := &p.job
 	for i := job.Cursor.PathIndex; i < len(job.Paths); i += preparedPaths {
 		if err := p.paths(ctx, i, min(i+preparedPaths, len(job.Paths))); err != nil {
 			return err
@@ -110,15 +125,6 @@ func Plan(ctx context.Context, job Job, src Source, emit func(*Item) error, fail
 		}
 	}
 	return nil
-}
-
-type planner struct {
-	job    Job
-	scope  Scope
-	src    Source
-	emit   func(*Item) error
-	fail   func(Failure)
-	number uint64
 }
 
 // start returns where the listing of a path or pattern begins.
@@ -202,6 +208,9 @@ func (p *planner) list(ctx context.Context, root string, c Cursor, entries iter.
 			return errs.E(errs.Internal, "list", root, fmt.Errorf("%q was listed without a ticket", e.Path))
 		}
 		c.After = e.Path
+		if p.wanted != nil && !p.wanted(&e) {
+			continue
+		}
 		if e.Ticket, err = p.settled(ctx, e); err != nil {
 			return err
 		}
@@ -251,7 +260,7 @@ func (p *planner) file(c Cursor, t *block.Ticket) error {
 		return errs.E(errs.Invalid, "plan", c.After, fmt.Errorf("%d blocks are too many", blocks))
 	}
 	items := max(blocks, 1)
-	f := &file{cursor: c, length: t.Length, left: items}
+	f := &file{cursor: c, id: t.FileID, length: t.Length, left: items}
 	for i := range items {
 		p.number++
 		item := &Item{Number: p.number, Ticket: t, FirstBlock: uint32(i), BlockCount: 1, file: f}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 
+	"millrace/block"
 	"millrace/internal/errs"
 )
 
@@ -20,6 +21,7 @@ type Result struct {
 // the Tracker.
 type file struct {
 	cursor Cursor
+	id     block.FileID
 	length int64
 	left   int64 // items that are not done
 	loaded int64 // bytes
@@ -73,6 +75,9 @@ type Tracker struct {
 	ended  bool             // the listing has
 	err    error            // of the listing
 	room   chan struct{}    // closed and replaced when room is made
+
+	recheck *Recheck  // nil: versions are not remembered
+	frozen  *Progress // the last Snapshot before the first pass of recheck
 }
 
 // NewTracker makes the tracker of a job that starts, or goes on from what was
@@ -134,6 +139,11 @@ func (t *Tracker) Add(item *Item) {
 func (t *Tracker) Fail(f Failure) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.unlistable(f)
+}
+
+// unlistable is Fail with mu held.
+func (t *Tracker) unlistable(f Failure) {
 	if !f.LeftOut() {
 		t.behind++
 		t.ahead[0] = t.ahead[0].Add(unlisted(1))
@@ -172,7 +182,7 @@ func (t *Tracker) Done(r Result) bool {
 	t.ahead[1].AlreadyCached += r.Cached
 	switch kind := errs.KindOf(r.Err); {
 	case r.Err == nil:
-	case kind == errs.NotFound, kind == errs.Stale:
+	case (kind == errs.NotFound || kind == errs.Stale) && !t.recheck.full():
 		f.gone = true
 	case kind == errs.NoSpace && t.fill:
 		f.noRoom = true
@@ -191,6 +201,7 @@ func (t *Tracker) Done(r Result) bool {
 // fileDone counts a file whose items are all done, and passes the cursor over
 // every file that has none before it left.
 func (t *Tracker) fileDone(f *file) {
+	t.recheck.remember(f)
 	files, bytes := f.sums()
 	files.Listed = 0 // listed and loaded bytes were counted as they came
 	t.ahead[0] = t.ahead[0].Add(files)
@@ -222,10 +233,13 @@ func (t *Tracker) Planned(err error) {
 }
 
 // Snapshot returns what may be committed: the cursor, and the sums of the
-// files that it has passed.
+// files that it has passed. The passes of a Recheck do not change it.
 func (t *Tracker) Snapshot() Progress {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.frozen != nil {
+		return *t.frozen
+	}
 	return t.progress(t.files, t.bytes)
 }
 
@@ -299,7 +313,7 @@ func (t *Tracker) Finished() (Progress, bool) {
 
 func (t *Tracker) progress(files, bytes Sums) Progress {
 	p := Progress{Cursor: t.cursor, Files: files, Bytes: bytes, State: Planning, Error: t.first, Passed: t.added - uint64(len(t.queue))}
-	if t.ended {
+	if t.ended || t.frozen != nil {
 		p.State = Running
 	}
 	return p

@@ -76,6 +76,7 @@ func (s *Store) Remove(p string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.files, p)
+	s.order = nil
 }
 
 // LeaveOut says what listings cannot show, in byte order.
