@@ -643,6 +643,7 @@ type UsageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	WithLeftOut   bool                   `protobuf:"varint,2,opt,name=with_left_out,json=withLeftOut,proto3" json:"with_left_out,omitempty"` // as in ListRequest
+	MaxFiles      int64                  `protobuf:"varint,3,opt,name=max_files,json=maxFiles,proto3" json:"max_files,omitempty"`            // the sums end after so many files; 0: no bound
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -691,15 +692,25 @@ func (x *UsageRequest) GetWithLeftOut() bool {
 	return false
 }
 
+func (x *UsageRequest) GetMaxFiles() int64 {
+	if x != nil {
+		return x.MaxFiles
+	}
+	return 0
+}
+
 type UsageReply struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Files       int64                  `protobuf:"varint,1,opt,name=files,proto3" json:"files,omitempty"`
 	Bytes       int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	CachedBytes int64                  `protobuf:"varint,3,opt,name=cached_bytes,json=cachedBytes,proto3" json:"cached_bytes,omitempty"`
+	CachedBytes int64                  `protobuf:"varint,3,opt,name=cached_bytes,json=cachedBytes,proto3" json:"cached_bytes,omitempty"` // of the current versions, each byte once
 	// What the sums lack, when asked for: the first names, and how many there are.
 	LeftOut            []*LeftOut `protobuf:"bytes,4,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	LeftOutUnsupported int64      `protobuf:"varint,5,opt,name=left_out_unsupported,json=leftOutUnsupported,proto3" json:"left_out_unsupported,omitempty"`
 	LeftOutFailed      int64      `protobuf:"varint,6,opt,name=left_out_failed,json=leftOutFailed,proto3" json:"left_out_failed,omitempty"`
+	CopyBytes          int64      `protobuf:"varint,7,opt,name=copy_bytes,json=copyBytes,proto3" json:"copy_bytes,omitempty"` // what further workers have of cached_bytes
+	Truncated          bool       `protobuf:"varint,8,opt,name=truncated,proto3" json:"truncated,omitempty"`                  // there are more than max_files
+	Partial            bool       `protobuf:"varint,9,opt,name=partial,proto3" json:"partial,omitempty"`                      // a worker did not answer, so more may be cached
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -774,6 +785,27 @@ func (x *UsageReply) GetLeftOutFailed() int64 {
 		return x.LeftOutFailed
 	}
 	return 0
+}
+
+func (x *UsageReply) GetCopyBytes() int64 {
+	if x != nil {
+		return x.CopyBytes
+	}
+	return 0
+}
+
+func (x *UsageReply) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+func (x *UsageReply) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 type FreeRequest struct {
@@ -3017,10 +3049,11 @@ const file_master_proto_rawDesc = "" +
 	"\aworkers\x18\x03 \x03(\tR\aworkers\"k\n" +
 	"\vLocateReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x122\n" +
-	"\x06blocks\x18\x02 \x03(\v2\x1a.millrace.v1.BlockLocationR\x06blocks\"F\n" +
+	"\x06blocks\x18\x02 \x03(\v2\x1a.millrace.v1.BlockLocationR\x06blocks\"c\n" +
 	"\fUsageRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\"\n" +
-	"\rwith_left_out\x18\x02 \x01(\bR\vwithLeftOut\"\xe6\x01\n" +
+	"\rwith_left_out\x18\x02 \x01(\bR\vwithLeftOut\x12\x1b\n" +
+	"\tmax_files\x18\x03 \x01(\x03R\bmaxFiles\"\xbd\x02\n" +
 	"\n" +
 	"UsageReply\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x03R\x05files\x12\x14\n" +
@@ -3028,7 +3061,11 @@ const file_master_proto_rawDesc = "" +
 	"\fcached_bytes\x18\x03 \x01(\x03R\vcachedBytes\x12/\n" +
 	"\bleft_out\x18\x04 \x03(\v2\x14.millrace.v1.LeftOutR\aleftOut\x120\n" +
 	"\x14left_out_unsupported\x18\x05 \x01(\x03R\x12leftOutUnsupported\x12&\n" +
-	"\x0fleft_out_failed\x18\x06 \x01(\x03R\rleftOutFailed\"!\n" +
+	"\x0fleft_out_failed\x18\x06 \x01(\x03R\rleftOutFailed\x12\x1d\n" +
+	"\n" +
+	"copy_bytes\x18\a \x01(\x03R\tcopyBytes\x12\x1c\n" +
+	"\ttruncated\x18\b \x01(\bR\ttruncated\x12\x18\n" +
+	"\apartial\x18\t \x01(\bR\apartial\"!\n" +
 	"\vFreeRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\"B\n" +
 	"\tFreeReply\x12\x1f\n" +

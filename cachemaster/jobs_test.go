@@ -49,6 +49,10 @@ type fakeWorker struct {
 	// it, the worker does not know the question.
 	losses func() *api.LoadLossesReply
 	empty  bool // it says that it has nothing cached
+
+	cachedErr   error // of each call of Cached
+	cachedCalls int
+
 	// expected are the places of the tasks, one after the other, those that
 	// follow on the same ones left out.
 	expected []string
@@ -236,6 +240,9 @@ func (w *fakeWorker) Cached(_ context.Context, r *api.CachedRequest) (*api.Cache
 	reply := &api.CachedReply{}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.cachedCalls++; w.cachedErr != nil {
+		return nil, w.cachedErr
+	}
 	for range r.GetFileIds() {
 		if w.empty {
 			reply.Files = append(reply.Files, &api.CachedFile{})
@@ -621,7 +628,7 @@ func TestWorkersAreAsked(t *testing.T) {
 		t.Errorf("locate = %v, %v", l, err)
 	}
 	u, err := c.ns.Usage(t.Context(), &api.UsageRequest{Path: []byte("/")})
-	if err != nil || u.GetFiles() != 4 || u.GetBytes() != 65 || u.GetCachedBytes() != 2*2*7 {
+	if err != nil || u.GetFiles() != 4 || u.GetBytes() != 65 || u.GetCachedBytes() != 4 || u.GetCopyBytes() != 4 {
 		t.Errorf("usage = %v, %v", u, err)
 	}
 	u, err = c.ns.Usage(t.Context(), &api.UsageRequest{Path: []byte("/d/f002")})

@@ -80,10 +80,7 @@ func (m *Master) fillCached(ctx context.Context, entries []*api.Entry) error {
 			ids, files = append(ids, e.GetFileId()), append(files, e)
 		}
 	}
-	cached, err := m.workers.cached(ctx, m.members.reachable(true), m.cfg.WorkerTimeout.Std(), ids)
-	if err != nil {
-		m.log.Debug("a worker did not say what it has", "error", err)
-	}
+	cached, _ := m.workers.cached(ctx, m.members.reachable(true), m.cfg.WorkerTimeout.Std(), ids)
 	for i, e := range files {
 		e.CachedBytes = min(cached[i].sum(), e.GetSize())
 	}
@@ -227,74 +224,10 @@ func (s *namespaceService) Locate(ctx context.Context, r *api.LocateRequest) (*a
 	if f.Info.Type == ufs.Dir {
 		return reply, nil
 	}
-	cached, err := s.m.workers.cached(ctx, s.m.members.reachable(true), s.m.cfg.WorkerTimeout.Std(), [][]byte{e.GetFileId()})
-	if err != nil {
-		s.m.log.Debug("a worker did not say what it has", "error", err)
-	}
+	cached, _ := s.m.workers.cached(ctx, s.m.members.reachable(true), s.m.cfg.WorkerTimeout.Std(), [][]byte{e.GetFileId()})
 	e.CachedBytes = min(cached[0].sum(), e.GetSize())
 	reply.Blocks = cached[0].sorted()
 	return reply, ctx.Err()
-}
-
-// Usage implements api.NamespaceServiceServer.
-func (s *namespaceService) Usage(ctx context.Context, r *api.UsageRequest) (*api.UsageReply, error) {
-	if _, err := s.m.begin(ctx, 0); err != nil {
-		return nil, err
-	}
-	p := string(r.GetPath())
-	reply := &api.UsageReply{}
-	var leftOut func(ufs.LeftOut)
-	if r.GetWithLeftOut() {
-		leftOut = (&usageLeftOut{reply: reply}).add
-	}
-	for f, err := range s.m.ns.FilesAt(ctx, p, "", false, leftOut) {
-		if err != nil {
-			return nil, err
-		}
-		reply.Files++
-		reply.Bytes += f.Info.Size
-	}
-	var sum cachedSum
-	err := s.m.eachPlace(ctx, p, s.m.members.reachable(true), func(ctx context.Context, c api.WorkerServiceClient, at namespace.Place) error {
-		u, err := twice(ctx, func() (*api.CachedUsageReply, error) {
-			return c.CachedUsage(ctx, &api.CachedUsageRequest{MountId: at.Mount.ID, Path: []byte(at.Path)})
-		})
-		sum.add(u.GetFiles(), u.GetBytes())
-		return err
-	})
-	if err != nil {
-		s.m.log.Debug("a worker did not say what it has", "error", err)
-	}
-	_, reply.CachedBytes = sum.get()
-	return reply, ctx.Err()
-}
-
-// usageLeftOut gathers what a sum lacks into its answer.
-type usageLeftOut struct {
-	reply              *api.UsageReply
-	unsupported, bytes int // of those that are named
-}
-
-// maxUnsupported bounds the names without a place in a tree of files that one
-// answer carries, so that there is room for what failed.
-const maxUnsupported = listBatch / 10
-
-func (u *usageLeftOut) add(o ufs.LeftOut) {
-	unsupported := errors.Is(o.Err, errs.Unsupported)
-	if unsupported {
-		u.reply.LeftOutUnsupported++
-	} else {
-		u.reply.LeftOutFailed++
-	}
-	if len(u.reply.LeftOut) >= listBatch || u.bytes >= batchTarget || unsupported && u.unsupported >= maxUnsupported {
-		return
-	}
-	if unsupported {
-		u.unsupported++
-	}
-	told := leftOutProto(o)
-	u.bytes += leftOutBytes(told)
-	u.reply.LeftOut = append(u.reply.LeftOut, told)
 }
 
 // Free implements api.NamespaceServiceServer. It fails if a worker that may

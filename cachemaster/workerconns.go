@@ -112,6 +112,7 @@ func twice[R any](ctx context.Context, ask func() (R, error)) (R, error) {
 // cachedBlocks says how much of a file's blocks is cached, and where.
 type cachedBlocks struct {
 	blocks map[uint32]*api.BlockLocation
+	held   int64 // by all workers together, with copies
 }
 
 // sum returns the bytes of the file that are cached somewhere, each once.
@@ -125,26 +126,31 @@ func (c *cachedBlocks) sum() int64 {
 
 // cached asks the workers how much of each file they have. A worker that
 // does not answer counts as one that has nothing, since the answer is of a
-// moment anyway; its error is returned beside it.
-func (p *workerConns) cached(ctx context.Context, workers []workerAddr, timeout time.Duration, ids [][]byte) ([]cachedBlocks, error) {
-	files := make([]cachedBlocks, len(ids))
+// moment anyway; silent has the IDs of such workers.
+func (p *workerConns) cached(ctx context.Context, workers []workerAddr, timeout time.Duration, ids [][]byte) (files []cachedBlocks, silent map[string]bool) {
+	files = make([]cachedBlocks, len(ids))
 	if len(ids) == 0 {
 		return files, nil
 	}
+	silent = make(map[string]bool)
+	for _, w := range workers {
+		silent[w.id] = true
+	}
 	var mu sync.Mutex
-	err := p.each(ctx, workers, timeout, func(ctx context.Context, w workerAddr, c api.WorkerServiceClient) error {
+	_ = p.each(ctx, workers, timeout, func(ctx context.Context, w workerAddr, c api.WorkerServiceClient) error {
 		reply, err := twice(ctx, func() (*api.CachedReply, error) { return c.Cached(ctx, &api.CachedRequest{FileIds: ids}) })
 		if err != nil {
 			return err
 		}
 		mu.Lock()
 		defer mu.Unlock()
+		delete(silent, w.id)
 		for i, f := range reply.GetFiles()[:min(len(reply.GetFiles()), len(files))] {
 			files[i].add(w.id, f)
 		}
 		return nil
 	})
-	return files, err
+	return files, silent
 }
 
 func (c *cachedBlocks) add(worker string, f *api.CachedFile) {
@@ -160,6 +166,7 @@ func (c *cachedBlocks) add(worker string, f *api.CachedFile) {
 			l = &api.BlockLocation{Index: b.GetIndex()}
 			c.blocks[b.GetIndex()] = l
 		}
+		c.held += b.GetBytes()
 		// Replicas hold the same pages, mostly: the sum would count them twice.
 		l.CachedBytes = max(l.CachedBytes, b.GetBytes())
 		l.Workers = append(l.Workers, worker)

@@ -55,8 +55,8 @@ func TestForgottenConnection(t *testing.T) {
 	}()
 	workers := []workerAddr{{id: w.id, address: w.address}}
 	for range 2 {
-		if _, err := p.cached(t.Context(), workers, 10*time.Second, [][]byte{make([]byte, 16)}); err != nil {
-			t.Fatal(err)
+		if _, silent := p.cached(t.Context(), workers, 10*time.Second, [][]byte{make([]byte, 16)}); len(silent) > 0 {
+			t.Fatal("the worker did not answer")
 		}
 		l.forget.Store(true)
 	}

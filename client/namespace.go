@@ -337,12 +337,13 @@ func (c *Client) UsageWith(ctx context.Context, p string, o UsageOptions) (Usage
 	ctx, cancel := context.WithTimeout(ctx, subtreeTimeout)
 	defer cancel()
 	err = c.masters.retry(ctx, always, func(ctx context.Context, cc *grpc.ClientConn) error {
-		reply, err := api.NewNamespaceServiceClient(cc).Usage(ctx, &api.UsageRequest{Path: []byte(p), WithLeftOut: o.LeftOut != nil})
+		reply, err := api.NewNamespaceServiceClient(cc).Usage(ctx, &api.UsageRequest{Path: []byte(p), WithLeftOut: o.LeftOut != nil, MaxFiles: o.MaxFiles})
 		if err != nil {
 			return err
 		}
 		u = Usage{
 			Path: p, Files: reply.GetFiles(), Bytes: reply.GetBytes(), CachedBytes: reply.GetCachedBytes(),
+			CopyBytes: reply.GetCopyBytes(), Partial: reply.GetPartial(), Truncated: reply.GetTruncated(),
 			LeftOut: reply.GetLeftOutUnsupported(), Failed: reply.GetLeftOutFailed(),
 		}
 		leftOut = reply.GetLeftOut()

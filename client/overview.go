@@ -116,7 +116,7 @@ type WorkerShare struct {
 }
 
 // CachedAt asks the workers what they have at and below a path. Unlike Usage, it lists
-// no under-store.
+// no under-store, and so includes copies and versions that are gone.
 func (c *Client) CachedAt(ctx context.Context, p string) (Cached, error) {
 	const op = "ask what is cached at"
 	p, err := clean(op, p)

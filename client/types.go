@@ -187,7 +187,12 @@ type Usage struct {
 	Path        string `json:"path"`
 	Files       int64  `json:"files"`
 	Bytes       int64  `json:"bytes"`
-	CachedBytes int64  `json:"cached_bytes"`
+	CachedBytes int64  `json:"cached_bytes"` // of the current versions, each byte once
+	CopyBytes   int64  `json:"copy_bytes"`   // what further workers have of those
+	// Partial says that a worker did not answer, so more may be cached.
+	Partial bool `json:"partial,omitempty"`
+	// Truncated says that the sums are those of the first UsageOptions.MaxFiles files.
+	Truncated bool `json:"truncated,omitempty"`
 	// What the sums lack, as far as UsageOptions.LeftOut asked: names that have
 	// no place in a tree of files, and failures.
 	LeftOut int64 `json:"left_out"`
@@ -200,6 +205,8 @@ type UsageOptions struct {
 	// returns, for the first thousand names or so; Usage counts all of them.
 	// Without it the first failure is UsageWith's error.
 	LeftOut func(LeftOut)
+	// MaxFiles bounds the files that are listed; 0 is no bound.
+	MaxFiles int64
 }
 
 // Freed sums what Free dropped from the workers' caches.

@@ -29,6 +29,9 @@ func (a *app) duCommand() *cobra.Command {
 				if err == nil && (cached || a.output == "json") {
 					held, err = document.RulesAt(cmd.Context(), s.Client, p)
 				}
+				if cached && u.Partial {
+					f.partlyCached(p)
+				}
 				if err == nil {
 					list = append(list, document.UsageOf(u, held))
 				}
@@ -60,6 +63,13 @@ func (f *failures) usage(ctx context.Context, s *session, p string) (client.Usag
 	return u, err
 }
 
+// partlyCached says that the cached bytes of a path lack those of a worker.
+func (f *failures) partlyCached(p string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.note("millrace: " + oneLine(p) + ": a worker did not answer, so more may be cached; see millrace status")
+}
+
 // printUsage prints one sum as an object, several as one object a line.
 func (a *app) printUsage(list []document.Usage, cached bool) error {
 	if len(list) == 0 {
@@ -77,6 +87,10 @@ func (a *app) printUsage(list []document.Usage, cached bool) error {
 	if cached {
 		head = []string{"FILES", "BYTES", "SIZE", "CACHED", "", "PATH"}
 	}
+	copied := cached && slices.ContainsFunc(list, func(u document.Usage) bool { return u.CopyBytes > 0 })
+	if copied {
+		head = slices.Insert(head, len(head)-1, "COPIES")
+	}
 	ruled := slices.ContainsFunc(list, func(u document.Usage) bool { return len(u.Rules) > 0 || u.PinnedBytes > 0 })
 	if ruled {
 		head = slices.Insert(head, len(head)-1, "PINNED", "RULES")
@@ -86,6 +100,9 @@ func (a *app) printUsage(list []document.Usage, cached bool) error {
 		row := []string{countText(u.Files), countText(u.Bytes), sizeText(u.Bytes)}
 		if cached {
 			row = append(row, sizeText(u.CachedBytes), cachedText(u.CachedBytes, u.Bytes))
+		}
+		if copied {
+			row = append(row, sizeText(u.CopyBytes))
 		}
 		if ruled {
 			row = append(row, sizeText(u.PinnedBytes), heldText(u.Rules))

@@ -54,8 +54,12 @@ func (s *Server) stat(ctx context.Context, path string) (document.Stat, error) {
 	return document.Describe(ctx, s.client, path)
 }
 
-func (s *Server) du(ctx context.Context, path string) (document.Usage, error) {
-	u, err := s.client.UsageWith(ctx, path, client.UsageOptions{LeftOut: func(client.LeftOut) {}}) // the sums count them
+func (s *Server) du(r *http.Request) (document.Usage, error) {
+	ctx, path := r.Context(), pathOf(r)
+	u, err := s.client.UsageWith(ctx, path, client.UsageOptions{
+		LeftOut:  func(client.LeftOut) {}, // the sums count them
+		MaxFiles: int64(number(r, "max_files", 0)),
+	})
 	if err != nil {
 		return document.Usage{}, err
 	}

@@ -25,6 +25,7 @@ func (s *Server) routes() []route {
 		recursive = param{name: "recursive", kind: "boolean", about: "All files below the path, and no directories."}
 		limit     = param{name: "limit", kind: "integer", least: 1, most: maxPage, about: "At most so many names; 1000 by default."}
 		offset    = param{name: "offset", kind: "integer", most: client.MaxLoadPaths, about: "So many names are skipped."}
+		maxFiles  = param{name: "max_files", kind: "integer", least: 1, most: client.MaxLoadPaths, about: "The sums end after so many files, and are then `truncated`. No bound by default."}
 		medium    = param{name: "medium", kind: "string", about: "memory, ssd or hdd; any by default."}
 		probe     = param{name: "probe", kind: "boolean", about: "Masters and workers try each under-store now, if an administrator asks."}
 
@@ -42,8 +43,8 @@ func (s *Server) routes() []route {
 
 		{get, "/ls", "list", "One page of a directory, in byte order", answers(s.ls), []param{path, prefix, after, recursive, limit}},
 		{get, "/stat", "stat", "A file or directory, its cached blocks and its rules", byPath(s.stat), []param{path}},
-		{get, "/du", "getUsage", "Sums of all below a path, for which the under-store is listed", byPath(s.du), []param{path}},
-		{get, "/cached", "getCached", "What each worker has cached at and below a path", byPath(c.CachedAt), []param{path}},
+		{get, "/du", "getUsage", "Sums of all below a path, for which the under-store is listed", answers(s.du), []param{path, maxFiles}},
+		{get, "/cached", "getCached", "What each worker holds at and below a path, with copies and outdated versions", byPath(c.CachedAt), []param{path}},
 		{post, "/free", "free", "Drop what is cached at and below a path", byPath(c.Free), []param{path}},
 
 		{get, "/rules", "listRules", "The rules for what stays in the cache", list(c.Rules), nil},

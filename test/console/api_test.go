@@ -48,6 +48,7 @@ func TestEveryRoute(t *testing.T) {
 	c.call("POST /jobs/"+slow+"/cancel", 200, `"state":"canceled"`)
 	c.await("GET /stat?path=/a/4%FF", `"index":0,"cached_bytes":5`)
 	c.call("GET /du?path=/a", 200, `"files":4,"bytes":20,"cached_bytes":15`)
+	c.call("GET /du?path=/a&max_files=1", 200, `"files":1,"bytes":5,"cached_bytes":5,"copy_bytes":0,"truncated":true`)
 	c.call("GET /cached?path=/a", 200, `"files":3,"bytes":15`)
 
 	c.call("POST /pin?path=/a", 200, `"pin":"yes"`)

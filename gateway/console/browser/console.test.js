@@ -63,8 +63,8 @@ describe("an open cluster", () => {
     await user.presses("link", "Files");
     await user.find("row", /images\/ 2.0\sMiB/).waitFor();
     await user.presses("link", "images/");
-    await user.sees(/2.0\sMiB on 1 worker/, "Cached");
-    await user.presses("button", "Measure");
+    await user.sees(/2.0\sMiB of 2.0\sMiB/, "Cached");
+    await user.sees("Held by 1 worker", "Cached");
     await user.sees("in 2 files");
     await user.presses("button", "Pin");
     await user.presses("button", "Pin");
@@ -79,7 +79,17 @@ describe("an open cluster", () => {
     await user.presses("button", "Free");
     await user.presses("button", "Free");
     await user.sees(/Freed 2.0\sMiB of 2 files/);
-    await user.sees(/^0\sB/, "Cached");
+    await user.sees(/^0\sB of/, "Cached");
+
+    // Here a directory is huge if it has more than two files.
+    await user.page.route(/max_files=/, (route) =>
+      route.continue({ url: route.request().url().replace("max_files=10000", "max_files=2") }),
+    );
+    await user.presses("link", "Files");
+    await user.find("row", /many\/ Not known/).waitFor();
+    await user.sees("The cached share is not known", "Cached");
+    await user.presses("button", "Measure");
+    await user.sees(/in 128 files/, "Details");
   });
 
   it("turns pages and finds names", async (t) => {

@@ -4,20 +4,57 @@
 
 import { get } from "../api.js";
 import { h, submits } from "../dom.js";
-import { bytes, plural, sum, time } from "../format.js";
+import { bytes, plural, time } from "../format.js";
 import { icon } from "../icons.js";
 import { isBelow, nameOf, pathOf } from "../paths.js";
 import { badge, button, card, code, empty, share, shown, table } from "../widgets.js";
 
 const pageSize = 50;
-const sumLife = 40_000; // For so many milliseconds, the cached bytes of a directory are not asked for again.
+
+/** Each sum lists the under-store, so it ends after so many files, or milliseconds. */
+const sumBounds = { files: 10_000, time: 10_000 };
+
+/** The sums of paths. The more files one has, the less often it is asked for again. */
+export class Sums {
+  /** @type {Map<string, {usage?: Types["Usage"], due: number}>} */
+  #known = new Map();
+
+  /** @param {number} seconds The least time for which a sum is kept. */
+  constructor(seconds) {
+    this.life = seconds * 1000;
+  }
+
+  /** Returns nothing before the first answer, and no `usage` if that is not known. @param {string} path */
+  of(path) {
+    return this.#known.get(path);
+  }
+
+  clear() {
+    this.#known.clear();
+  }
+
+  /** @param {string} path @param {AbortSignal} signal */
+  async update(path, signal) {
+    const known = this.of(path);
+    if (known && performance.now() < known.due) return known;
+    const timeout = AbortSignal.timeout(sumBounds.time);
+    const query = { max_files: String(sumBounds.files) };
+    const usage = await get("/du", { path, query, signal: AbortSignal.any([signal, timeout]) }).catch((error) => {
+      if (!timeout.aborted) throw error;
+      return undefined;
+    });
+    const files = timeout.aborted ? sumBounds.files : (usage?.files ?? 0);
+    const sum = { usage: usage?.truncated ? undefined : usage, due: performance.now() + this.life + 30 * files };
+    this.#known.set(path, sum);
+    return sum;
+  }
+}
 
 /** @param {import("../main.js").Context} context @param {string} path */
 export function directory({ scope, status, may }, path) {
   let prefix = "";
   let cursors = [""]; // Where each page up to the present one begins.
-  /** @type {Map<string, {bytes: number, asked: number}>} */
-  const cachedBelow = new Map();
+  const sums = new Sums(40);
 
   const page = scope.poll(15, async (signal) => {
     const listing = await get("/ls", {
@@ -33,13 +70,9 @@ export function directory({ scope, status, may }, path) {
   async function sumDirectories(entries, signal) {
     const dirs = entries.filter((entry) => entry.type === "dir").map(pathOf);
     // The oldest go first, since the next poll cuts this one short.
-    dirs.sort((a, b) => (cachedBelow.get(a)?.asked ?? -1) - (cachedBelow.get(b)?.asked ?? -1));
-    for (const dir of dirs) {
-      const asked = performance.now();
-      const known = cachedBelow.get(dir);
-      if ((known && asked - known.asked < sumLife) || !may("read", dir)) continue;
-      const { workers } = await get("/cached", { path: dir, signal });
-      cachedBelow.set(dir, { bytes: sum(workers, (held) => held.bytes), asked });
+    dirs.sort((a, b) => (sums.of(a)?.due ?? -1) - (sums.of(b)?.due ?? -1));
+    for (const dir of dirs.filter((dir) => may("read", dir))) {
+      await sums.update(dir, signal).catch(() => signal.throwIfAborted()); // Its cell stays as it is.
       scope.redraw();
     }
   }
@@ -47,7 +80,7 @@ export function directory({ scope, status, may }, path) {
   /** @param {string[]} to */
   function turn(to) {
     cursors = to;
-    cachedBelow.clear();
+    sums.clear();
     return page.reload();
   }
 
@@ -67,8 +100,9 @@ export function directory({ scope, status, may }, path) {
 
   /** @param {Types["Entry"]} entry */
   function cachedCell(entry) {
-    const below = cachedBelow.get(pathOf(entry));
-    return entry.type === "dir" ? below !== undefined && bytes(below.bytes) : share(entry.cached_bytes, entry.size);
+    if (entry.type !== "dir") return share(entry.cached_bytes, entry.size);
+    const below = sums.of(pathOf(entry));
+    return below && (below.usage ? bytes(below.usage.cached_bytes) : h("span.note", {}, "Not known"));
   }
 
   /** @param {Types["Entry"][]} entries */

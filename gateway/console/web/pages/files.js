@@ -8,7 +8,7 @@ import { h } from "../dom.js";
 import { bytes, count, percent, plural, sum, time } from "../format.js";
 import { nameOf, pathFrom, textOf } from "../paths.js";
 import { bar, button, card, code, empty, heading, pathLink, share, shown, table } from "../widgets.js";
-import { directory } from "./directory.js";
+import { directory, Sums } from "./directory.js";
 
 const blocksShown = 256;
 
@@ -18,11 +18,18 @@ export function files(context) {
   const path = pathFrom(context.names);
   const stat = scope.poll(5, (signal) => get("/stat", { path, signal }));
   const where = scope.poll(5, (signal) => get("/cached", { path, signal }));
-  const size = measurement(scope, path);
+  const sums = new Sums(9);
+  const summed = scope.poll(5, (signal) => sums.update(path, signal));
+  const measured = measurement(scope, path);
+  const usage = () => summed.data?.usage ?? measured.usage;
   /** @type {ReturnType<typeof directory> | undefined} */
   let listing;
 
-  const refresh = () => Promise.all([stat.reload(), where.reload(), status.reload(), listing?.reload()]);
+  function refresh() {
+    sums.clear();
+    measured.usage = undefined;
+    return Promise.all([stat, where, summed, status, listing].map((resource) => resource?.reload()));
+  }
   const addressOf = (/** @type {string} */ id) =>
     status.data?.workers.find((worker) => worker.id === id)?.address ?? id;
 
@@ -33,16 +40,27 @@ export function files(context) {
       "div.stack",
       {},
       may("read", path) &&
-        card(
-          "Cached",
+        card("Cached", [
+          shown(summed, () => cachedShare(usage())),
           shown(where, (cached) => holders(cached, addressOf)),
-        ),
+        ]),
       card(
         "Details",
         details(entry, listing ? may("read", path) && size() : `${bytes(entry.size)} (${plural(entry.size, "byte")})`),
       ),
     );
     return h("div.split.top", {}, listing ? listing.view() : card("Blocks", blocks(entry, addressOf)), beside);
+  }
+
+  function size() {
+    const all = usage();
+    const text = all && `${all.failed ? "At least " : ""}${bytes(all.bytes)} in ${plural(all.files, "file")}`;
+    return h(
+      "div.spread",
+      {},
+      h("span", { role: "status" }, text ?? "Not known yet"),
+      summed.data && !summed.data.usage && button("Measure", measured.measure, { disabled: measured.busy }),
+    );
   }
 
   /** @param {Types["Stat"]} entry */
@@ -76,43 +94,47 @@ function crumbs(path) {
 }
 
 /**
- * Returns what draws the size of a directory. All of it is listed for that, so it is done on demand.
+ * Sums a directory without a bound. All of it is listed for that, so it is done on demand.
  * @param {import("../scope.js").Scope} scope @param {string} path
  */
 function measurement(scope, path) {
-  let text = "";
-  let busy = false;
-  async function measure() {
-    busy = true;
-    scope.redraw();
-    try {
-      const usage = await get("/du", { path, signal: scope.signal });
-      text = `${usage.failed ? "At least " : ""}${bytes(usage.bytes)} in ${plural(usage.files, "file")}`;
-    } catch (error) {
-      if (!scope.signal.aborted) toast(Problem.of(error).message);
-    }
-    busy = false;
-    scope.redraw();
-  }
-  return () =>
-    h(
-      "div.spread",
-      {},
-      h("span", { role: "status" }, text || "Not known yet"),
-      button("Measure", measure, { disabled: busy }),
-    );
+  const state = {
+    usage: /** @type {Types["Usage"] | undefined} */ (undefined),
+    busy: false,
+    async measure() {
+      state.busy = true;
+      scope.redraw();
+      try {
+        state.usage = await get("/du", { path, signal: scope.signal });
+      } catch (error) {
+        if (!scope.signal.aborted) toast(Problem.of(error).message);
+      }
+      state.busy = false;
+      scope.redraw();
+    },
+  };
+  return state;
+}
+
+/** Each byte of the current files counts once. @param {Types["Usage"] | undefined} usage */
+function cachedShare(usage) {
+  if (!usage) return h("p.note", {}, "The cached share is not known until all files are listed. Measure does that.");
+  const { cached_bytes: cached, copy_bytes: copies, bytes: all, failed } = usage;
+  const whole = failed ? `at least ${bytes(all)}` : bytes(all);
+  return h(
+    "p",
+    {},
+    h("span.value", {}, bytes(cached)),
+    h("span.note", {}, ` of ${whole}`, copies > 0 && `, and ${bytes(copies)} in copies`),
+  );
 }
 
 /** @param {Types["Cached"]} cached @param {(id: string) => string} addressOf */
 function holders({ workers, partial }, addressOf) {
   const total = sum(workers, (held) => held.bytes);
   return [
-    h(
-      "p",
-      {},
-      h("span.value", {}, bytes(total)),
-      workers.length > 0 && h("span.note", {}, ` on ${plural(workers.length, "worker")}`),
-    ),
+    workers.length > 0 &&
+      h("p.note", {}, `Held by ${plural(workers.length, "worker")}, with any copies and outdated versions:`),
     ...workers.map((held) =>
       h(
         "div.gauge",
