@@ -1523,6 +1523,267 @@ func (x *PinnedUsageReply) GetBytes() int64 {
 	return 0
 }
 
+// ListVersionsRequest names single files, or else a tree. Paths are below the mount.
+type ListVersionsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
+	Files         [][]byte               `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"`
+	Tree          []byte                 `protobuf:"bytes,3,opt,name=tree,proto3" json:"tree,omitempty"`   // empty: all of the mount
+	After         []byte                 `protobuf:"bytes,4,opt,name=after,proto3" json:"after,omitempty"` // only files of the tree whose paths come after this one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListVersionsRequest) Reset() {
+	*x = ListVersionsRequest{}
+	mi := &file_worker_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListVersionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListVersionsRequest) ProtoMessage() {}
+
+func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_worker_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
+func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
+	return file_worker_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *ListVersionsRequest) GetMountId() uint64 {
+	if x != nil {
+		return x.MountId
+	}
+	return 0
+}
+
+func (x *ListVersionsRequest) GetFiles() [][]byte {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *ListVersionsRequest) GetTree() []byte {
+	if x != nil {
+		return x.Tree
+	}
+	return nil
+}
+
+func (x *ListVersionsRequest) GetAfter() []byte {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+type ListVersionsReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         []*FileVersions        `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // those of which something is cached
+	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`  // the tree has further ones, after the last of these
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListVersionsReply) Reset() {
+	*x = ListVersionsReply{}
+	mi := &file_worker_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListVersionsReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListVersionsReply) ProtoMessage() {}
+
+func (x *ListVersionsReply) ProtoReflect() protoreflect.Message {
+	mi := &file_worker_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListVersionsReply.ProtoReflect.Descriptor instead.
+func (*ListVersionsReply) Descriptor() ([]byte, []int) {
+	return file_worker_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *ListVersionsReply) GetFiles() []*FileVersions {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *ListVersionsReply) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
+type FileVersions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`                      // below the mount
+	FileIds       [][]byte               `protobuf:"bytes,2,rep,name=file_ids,json=fileIds,proto3" json:"file_ids,omitempty"` // without those that are marked as outdated
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FileVersions) Reset() {
+	*x = FileVersions{}
+	mi := &file_worker_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FileVersions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FileVersions) ProtoMessage() {}
+
+func (x *FileVersions) ProtoReflect() protoreflect.Message {
+	mi := &file_worker_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FileVersions.ProtoReflect.Descriptor instead.
+func (*FileVersions) Descriptor() ([]byte, []int) {
+	return file_worker_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *FileVersions) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *FileVersions) GetFileIds() [][]byte {
+	if x != nil {
+		return x.FileIds
+	}
+	return nil
+}
+
+type MarkVersionsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Current       [][]byte               `protobuf:"bytes,1,rep,name=current,proto3" json:"current,omitempty"` // file IDs; those that are not cached are ignored
+	Outdated      [][]byte               `protobuf:"bytes,2,rep,name=outdated,proto3" json:"outdated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MarkVersionsRequest) Reset() {
+	*x = MarkVersionsRequest{}
+	mi := &file_worker_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MarkVersionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MarkVersionsRequest) ProtoMessage() {}
+
+func (x *MarkVersionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_worker_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MarkVersionsRequest.ProtoReflect.Descriptor instead.
+func (*MarkVersionsRequest) Descriptor() ([]byte, []int) {
+	return file_worker_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *MarkVersionsRequest) GetCurrent() [][]byte {
+	if x != nil {
+		return x.Current
+	}
+	return nil
+}
+
+func (x *MarkVersionsRequest) GetOutdated() [][]byte {
+	if x != nil {
+		return x.Outdated
+	}
+	return nil
+}
+
+type MarkVersionsReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MarkVersionsReply) Reset() {
+	*x = MarkVersionsReply{}
+	mi := &file_worker_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MarkVersionsReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MarkVersionsReply) ProtoMessage() {}
+
+func (x *MarkVersionsReply) ProtoReflect() protoreflect.Message {
+	mi := &file_worker_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MarkVersionsReply.ProtoReflect.Descriptor instead.
+func (*MarkVersionsReply) Descriptor() ([]byte, []int) {
+	return file_worker_proto_rawDescGZIP(), []int{30}
+}
+
 var File_worker_proto protoreflect.FileDescriptor
 
 const file_worker_proto_rawDesc = "" +
@@ -1632,7 +1893,22 @@ const file_worker_proto_rawDesc = "" +
 	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\"(\n" +
 	"\x10PinnedUsageReply\x12\x14\n" +
-	"\x05bytes\x18\x01 \x01(\x03R\x05bytes2\xdb\x05\n" +
+	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\"p\n" +
+	"\x13ListVersionsRequest\x12\x19\n" +
+	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x14\n" +
+	"\x05files\x18\x02 \x03(\fR\x05files\x12\x12\n" +
+	"\x04tree\x18\x03 \x01(\fR\x04tree\x12\x14\n" +
+	"\x05after\x18\x04 \x01(\fR\x05after\"X\n" +
+	"\x11ListVersionsReply\x12/\n" +
+	"\x05files\x18\x01 \x03(\v2\x19.millrace.v1.FileVersionsR\x05files\x12\x12\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"=\n" +
+	"\fFileVersions\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12\x19\n" +
+	"\bfile_ids\x18\x02 \x03(\fR\afileIds\"K\n" +
+	"\x13MarkVersionsRequest\x12\x18\n" +
+	"\acurrent\x18\x01 \x03(\fR\acurrent\x12\x1a\n" +
+	"\boutdated\x18\x02 \x03(\fR\boutdated\"\x13\n" +
+	"\x11MarkVersionsReply2\xff\x06\n" +
 	"\rWorkerService\x12?\n" +
 	"\vRunLoadTask\x12\x15.millrace.v1.LoadTask\x1a\x17.millrace.v1.LoadResult0\x01\x12J\n" +
 	"\n" +
@@ -1645,7 +1921,9 @@ const file_worker_proto_rawDesc = "" +
 	"\n" +
 	"ApplyRules\x12\x1e.millrace.v1.ApplyRulesRequest\x1a\x1c.millrace.v1.ApplyRulesReply\x12G\n" +
 	"\tRuleUsage\x12\x1d.millrace.v1.RuleUsageRequest\x1a\x1b.millrace.v1.RuleUsageReply\x12M\n" +
-	"\vPinnedUsage\x12\x1f.millrace.v1.PinnedUsageRequest\x1a\x1d.millrace.v1.PinnedUsageReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\vPinnedUsage\x12\x1f.millrace.v1.PinnedUsageRequest\x1a\x1d.millrace.v1.PinnedUsageReply\x12P\n" +
+	"\fListVersions\x12 .millrace.v1.ListVersionsRequest\x1a\x1e.millrace.v1.ListVersionsReply\x12P\n" +
+	"\fMarkVersions\x12 .millrace.v1.MarkVersionsRequest\x1a\x1e.millrace.v1.MarkVersionsReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_worker_proto_rawDescOnce sync.Once
@@ -1659,39 +1937,44 @@ func file_worker_proto_rawDescGZIP() []byte {
 	return file_worker_proto_rawDescData
 }
 
-var file_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_worker_proto_goTypes = []any{
-	(*LoadItem)(nil),           // 0: millrace.v1.LoadItem
-	(*LoadTask)(nil),           // 1: millrace.v1.LoadTask
-	(*LoadPlace)(nil),          // 2: millrace.v1.LoadPlace
-	(*LoadResult)(nil),         // 3: millrace.v1.LoadResult
-	(*LoadLossesRequest)(nil),  // 4: millrace.v1.LoadLossesRequest
-	(*LoadLossesReply)(nil),    // 5: millrace.v1.LoadLossesReply
-	(*LostFile)(nil),           // 6: millrace.v1.LostFile
-	(*DropRequest)(nil),        // 7: millrace.v1.DropRequest
-	(*DropReply)(nil),          // 8: millrace.v1.DropReply
-	(*CachedRequest)(nil),      // 9: millrace.v1.CachedRequest
-	(*CachedFile)(nil),         // 10: millrace.v1.CachedFile
-	(*CachedBlock)(nil),        // 11: millrace.v1.CachedBlock
-	(*CachedReply)(nil),        // 12: millrace.v1.CachedReply
-	(*CachedUsageRequest)(nil), // 13: millrace.v1.CachedUsageRequest
-	(*CachedUsageReply)(nil),   // 14: millrace.v1.CachedUsageReply
-	(*CheckMountsRequest)(nil), // 15: millrace.v1.CheckMountsRequest
-	(*MountSample)(nil),        // 16: millrace.v1.MountSample
-	(*CheckMountsReply)(nil),   // 17: millrace.v1.CheckMountsReply
-	(*FiguresRequest)(nil),     // 18: millrace.v1.FiguresRequest
-	(*FiguresReply)(nil),       // 19: millrace.v1.FiguresReply
-	(*ApplyRulesRequest)(nil),  // 20: millrace.v1.ApplyRulesRequest
-	(*ApplyRulesReply)(nil),    // 21: millrace.v1.ApplyRulesReply
-	(*RuleUsageRequest)(nil),   // 22: millrace.v1.RuleUsageRequest
-	(*RuleUsageReply)(nil),     // 23: millrace.v1.RuleUsageReply
-	(*PinnedUsageRequest)(nil), // 24: millrace.v1.PinnedUsageRequest
-	(*PinnedUsageReply)(nil),   // 25: millrace.v1.PinnedUsageReply
-	(*UFSTrouble)(nil),         // 26: millrace.v1.UFSTrouble
-	(*Tier)(nil),               // 27: millrace.v1.Tier
-	(*Counters)(nil),           // 28: millrace.v1.Counters
-	(*Rules)(nil),              // 29: millrace.v1.Rules
-	(*RuleStatus)(nil),         // 30: millrace.v1.RuleStatus
+	(*LoadItem)(nil),            // 0: millrace.v1.LoadItem
+	(*LoadTask)(nil),            // 1: millrace.v1.LoadTask
+	(*LoadPlace)(nil),           // 2: millrace.v1.LoadPlace
+	(*LoadResult)(nil),          // 3: millrace.v1.LoadResult
+	(*LoadLossesRequest)(nil),   // 4: millrace.v1.LoadLossesRequest
+	(*LoadLossesReply)(nil),     // 5: millrace.v1.LoadLossesReply
+	(*LostFile)(nil),            // 6: millrace.v1.LostFile
+	(*DropRequest)(nil),         // 7: millrace.v1.DropRequest
+	(*DropReply)(nil),           // 8: millrace.v1.DropReply
+	(*CachedRequest)(nil),       // 9: millrace.v1.CachedRequest
+	(*CachedFile)(nil),          // 10: millrace.v1.CachedFile
+	(*CachedBlock)(nil),         // 11: millrace.v1.CachedBlock
+	(*CachedReply)(nil),         // 12: millrace.v1.CachedReply
+	(*CachedUsageRequest)(nil),  // 13: millrace.v1.CachedUsageRequest
+	(*CachedUsageReply)(nil),    // 14: millrace.v1.CachedUsageReply
+	(*CheckMountsRequest)(nil),  // 15: millrace.v1.CheckMountsRequest
+	(*MountSample)(nil),         // 16: millrace.v1.MountSample
+	(*CheckMountsReply)(nil),    // 17: millrace.v1.CheckMountsReply
+	(*FiguresRequest)(nil),      // 18: millrace.v1.FiguresRequest
+	(*FiguresReply)(nil),        // 19: millrace.v1.FiguresReply
+	(*ApplyRulesRequest)(nil),   // 20: millrace.v1.ApplyRulesRequest
+	(*ApplyRulesReply)(nil),     // 21: millrace.v1.ApplyRulesReply
+	(*RuleUsageRequest)(nil),    // 22: millrace.v1.RuleUsageRequest
+	(*RuleUsageReply)(nil),      // 23: millrace.v1.RuleUsageReply
+	(*PinnedUsageRequest)(nil),  // 24: millrace.v1.PinnedUsageRequest
+	(*PinnedUsageReply)(nil),    // 25: millrace.v1.PinnedUsageReply
+	(*ListVersionsRequest)(nil), // 26: millrace.v1.ListVersionsRequest
+	(*ListVersionsReply)(nil),   // 27: millrace.v1.ListVersionsReply
+	(*FileVersions)(nil),        // 28: millrace.v1.FileVersions
+	(*MarkVersionsRequest)(nil), // 29: millrace.v1.MarkVersionsRequest
+	(*MarkVersionsReply)(nil),   // 30: millrace.v1.MarkVersionsReply
+	(*UFSTrouble)(nil),          // 31: millrace.v1.UFSTrouble
+	(*Tier)(nil),                // 32: millrace.v1.Tier
+	(*Counters)(nil),            // 33: millrace.v1.Counters
+	(*Rules)(nil),               // 34: millrace.v1.Rules
+	(*RuleStatus)(nil),          // 35: millrace.v1.RuleStatus
 }
 var file_worker_proto_depIdxs = []int32{
 	0,  // 0: millrace.v1.LoadTask.items:type_name -> millrace.v1.LoadItem
@@ -1701,37 +1984,42 @@ var file_worker_proto_depIdxs = []int32{
 	11, // 4: millrace.v1.CachedFile.blocks:type_name -> millrace.v1.CachedBlock
 	10, // 5: millrace.v1.CachedReply.files:type_name -> millrace.v1.CachedFile
 	16, // 6: millrace.v1.CheckMountsRequest.mounts:type_name -> millrace.v1.MountSample
-	26, // 7: millrace.v1.CheckMountsReply.troubles:type_name -> millrace.v1.UFSTrouble
-	27, // 8: millrace.v1.FiguresReply.tiers:type_name -> millrace.v1.Tier
-	28, // 9: millrace.v1.FiguresReply.counters:type_name -> millrace.v1.Counters
-	26, // 10: millrace.v1.FiguresReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	29, // 11: millrace.v1.ApplyRulesRequest.rules:type_name -> millrace.v1.Rules
-	30, // 12: millrace.v1.RuleUsageReply.rules:type_name -> millrace.v1.RuleStatus
-	1,  // 13: millrace.v1.WorkerService.RunLoadTask:input_type -> millrace.v1.LoadTask
-	4,  // 14: millrace.v1.WorkerService.LoadLosses:input_type -> millrace.v1.LoadLossesRequest
-	7,  // 15: millrace.v1.WorkerService.Drop:input_type -> millrace.v1.DropRequest
-	9,  // 16: millrace.v1.WorkerService.Cached:input_type -> millrace.v1.CachedRequest
-	13, // 17: millrace.v1.WorkerService.CachedUsage:input_type -> millrace.v1.CachedUsageRequest
-	15, // 18: millrace.v1.WorkerService.CheckMounts:input_type -> millrace.v1.CheckMountsRequest
-	18, // 19: millrace.v1.WorkerService.Figures:input_type -> millrace.v1.FiguresRequest
-	20, // 20: millrace.v1.WorkerService.ApplyRules:input_type -> millrace.v1.ApplyRulesRequest
-	22, // 21: millrace.v1.WorkerService.RuleUsage:input_type -> millrace.v1.RuleUsageRequest
-	24, // 22: millrace.v1.WorkerService.PinnedUsage:input_type -> millrace.v1.PinnedUsageRequest
-	3,  // 23: millrace.v1.WorkerService.RunLoadTask:output_type -> millrace.v1.LoadResult
-	5,  // 24: millrace.v1.WorkerService.LoadLosses:output_type -> millrace.v1.LoadLossesReply
-	8,  // 25: millrace.v1.WorkerService.Drop:output_type -> millrace.v1.DropReply
-	12, // 26: millrace.v1.WorkerService.Cached:output_type -> millrace.v1.CachedReply
-	14, // 27: millrace.v1.WorkerService.CachedUsage:output_type -> millrace.v1.CachedUsageReply
-	17, // 28: millrace.v1.WorkerService.CheckMounts:output_type -> millrace.v1.CheckMountsReply
-	19, // 29: millrace.v1.WorkerService.Figures:output_type -> millrace.v1.FiguresReply
-	21, // 30: millrace.v1.WorkerService.ApplyRules:output_type -> millrace.v1.ApplyRulesReply
-	23, // 31: millrace.v1.WorkerService.RuleUsage:output_type -> millrace.v1.RuleUsageReply
-	25, // 32: millrace.v1.WorkerService.PinnedUsage:output_type -> millrace.v1.PinnedUsageReply
-	23, // [23:33] is the sub-list for method output_type
-	13, // [13:23] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	31, // 7: millrace.v1.CheckMountsReply.troubles:type_name -> millrace.v1.UFSTrouble
+	32, // 8: millrace.v1.FiguresReply.tiers:type_name -> millrace.v1.Tier
+	33, // 9: millrace.v1.FiguresReply.counters:type_name -> millrace.v1.Counters
+	31, // 10: millrace.v1.FiguresReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	34, // 11: millrace.v1.ApplyRulesRequest.rules:type_name -> millrace.v1.Rules
+	35, // 12: millrace.v1.RuleUsageReply.rules:type_name -> millrace.v1.RuleStatus
+	28, // 13: millrace.v1.ListVersionsReply.files:type_name -> millrace.v1.FileVersions
+	1,  // 14: millrace.v1.WorkerService.RunLoadTask:input_type -> millrace.v1.LoadTask
+	4,  // 15: millrace.v1.WorkerService.LoadLosses:input_type -> millrace.v1.LoadLossesRequest
+	7,  // 16: millrace.v1.WorkerService.Drop:input_type -> millrace.v1.DropRequest
+	9,  // 17: millrace.v1.WorkerService.Cached:input_type -> millrace.v1.CachedRequest
+	13, // 18: millrace.v1.WorkerService.CachedUsage:input_type -> millrace.v1.CachedUsageRequest
+	15, // 19: millrace.v1.WorkerService.CheckMounts:input_type -> millrace.v1.CheckMountsRequest
+	18, // 20: millrace.v1.WorkerService.Figures:input_type -> millrace.v1.FiguresRequest
+	20, // 21: millrace.v1.WorkerService.ApplyRules:input_type -> millrace.v1.ApplyRulesRequest
+	22, // 22: millrace.v1.WorkerService.RuleUsage:input_type -> millrace.v1.RuleUsageRequest
+	24, // 23: millrace.v1.WorkerService.PinnedUsage:input_type -> millrace.v1.PinnedUsageRequest
+	26, // 24: millrace.v1.WorkerService.ListVersions:input_type -> millrace.v1.ListVersionsRequest
+	29, // 25: millrace.v1.WorkerService.MarkVersions:input_type -> millrace.v1.MarkVersionsRequest
+	3,  // 26: millrace.v1.WorkerService.RunLoadTask:output_type -> millrace.v1.LoadResult
+	5,  // 27: millrace.v1.WorkerService.LoadLosses:output_type -> millrace.v1.LoadLossesReply
+	8,  // 28: millrace.v1.WorkerService.Drop:output_type -> millrace.v1.DropReply
+	12, // 29: millrace.v1.WorkerService.Cached:output_type -> millrace.v1.CachedReply
+	14, // 30: millrace.v1.WorkerService.CachedUsage:output_type -> millrace.v1.CachedUsageReply
+	17, // 31: millrace.v1.WorkerService.CheckMounts:output_type -> millrace.v1.CheckMountsReply
+	19, // 32: millrace.v1.WorkerService.Figures:output_type -> millrace.v1.FiguresReply
+	21, // 33: millrace.v1.WorkerService.ApplyRules:output_type -> millrace.v1.ApplyRulesReply
+	23, // 34: millrace.v1.WorkerService.RuleUsage:output_type -> millrace.v1.RuleUsageReply
+	25, // 35: millrace.v1.WorkerService.PinnedUsage:output_type -> millrace.v1.PinnedUsageReply
+	27, // 36: millrace.v1.WorkerService.ListVersions:output_type -> millrace.v1.ListVersionsReply
+	30, // 37: millrace.v1.WorkerService.MarkVersions:output_type -> millrace.v1.MarkVersionsReply
+	26, // [26:38] is the sub-list for method output_type
+	14, // [14:26] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_worker_proto_init() }
@@ -1747,7 +2035,7 @@ func file_worker_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_worker_proto_rawDesc), len(file_worker_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   26,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

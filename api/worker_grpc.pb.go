@@ -19,16 +19,18 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	WorkerService_RunLoadTask_FullMethodName = "/millrace.v1.WorkerService/RunLoadTask"
-	WorkerService_LoadLosses_FullMethodName  = "/millrace.v1.WorkerService/LoadLosses"
-	WorkerService_Drop_FullMethodName        = "/millrace.v1.WorkerService/Drop"
-	WorkerService_Cached_FullMethodName      = "/millrace.v1.WorkerService/Cached"
-	WorkerService_CachedUsage_FullMethodName = "/millrace.v1.WorkerService/CachedUsage"
-	WorkerService_CheckMounts_FullMethodName = "/millrace.v1.WorkerService/CheckMounts"
-	WorkerService_Figures_FullMethodName     = "/millrace.v1.WorkerService/Figures"
-	WorkerService_ApplyRules_FullMethodName  = "/millrace.v1.WorkerService/ApplyRules"
-	WorkerService_RuleUsage_FullMethodName   = "/millrace.v1.WorkerService/RuleUsage"
-	WorkerService_PinnedUsage_FullMethodName = "/millrace.v1.WorkerService/PinnedUsage"
+	WorkerService_RunLoadTask_FullMethodName  = "/millrace.v1.WorkerService/RunLoadTask"
+	WorkerService_LoadLosses_FullMethodName   = "/millrace.v1.WorkerService/LoadLosses"
+	WorkerService_Drop_FullMethodName         = "/millrace.v1.WorkerService/Drop"
+	WorkerService_Cached_FullMethodName       = "/millrace.v1.WorkerService/Cached"
+	WorkerService_CachedUsage_FullMethodName  = "/millrace.v1.WorkerService/CachedUsage"
+	WorkerService_CheckMounts_FullMethodName  = "/millrace.v1.WorkerService/CheckMounts"
+	WorkerService_Figures_FullMethodName      = "/millrace.v1.WorkerService/Figures"
+	WorkerService_ApplyRules_FullMethodName   = "/millrace.v1.WorkerService/ApplyRules"
+	WorkerService_RuleUsage_FullMethodName    = "/millrace.v1.WorkerService/RuleUsage"
+	WorkerService_PinnedUsage_FullMethodName  = "/millrace.v1.WorkerService/PinnedUsage"
+	WorkerService_ListVersions_FullMethodName = "/millrace.v1.WorkerService/ListVersions"
+	WorkerService_MarkVersions_FullMethodName = "/millrace.v1.WorkerService/MarkVersions"
 )
 
 // WorkerServiceClient is the client API for WorkerService service.
@@ -59,6 +61,11 @@ type WorkerServiceClient interface {
 	RuleUsage(ctx context.Context, in *RuleUsageRequest, opts ...grpc.CallOption) (*RuleUsageReply, error)
 	// PinnedUsage sums what is pinned of a mount at and below a path.
 	PinnedUsage(ctx context.Context, in *PinnedUsageRequest, opts ...grpc.CallOption) (*PinnedUsageReply, error)
+	// ListVersions says which versions of files are cached here.
+	ListVersions(ctx context.Context, in *ListVersionsRequest, opts ...grpc.CallOption) (*ListVersionsReply, error)
+	// MarkVersions says which versions are current and which are outdated. An outdated one
+	// stays readable, is evicted first, and is neither pinned nor counted towards a quota.
+	MarkVersions(ctx context.Context, in *MarkVersionsRequest, opts ...grpc.CallOption) (*MarkVersionsReply, error)
 }
 
 type workerServiceClient struct {
@@ -178,6 +185,26 @@ func (c *workerServiceClient) PinnedUsage(ctx context.Context, in *PinnedUsageRe
 	return out, nil
 }
 
+func (c *workerServiceClient) ListVersions(ctx context.Context, in *ListVersionsRequest, opts ...grpc.CallOption) (*ListVersionsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListVersionsReply)
+	err := c.cc.Invoke(ctx, WorkerService_ListVersions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *workerServiceClient) MarkVersions(ctx context.Context, in *MarkVersionsRequest, opts ...grpc.CallOption) (*MarkVersionsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MarkVersionsReply)
+	err := c.cc.Invoke(ctx, WorkerService_MarkVersions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // WorkerServiceServer is the server API for WorkerService service.
 // All implementations must embed UnimplementedWorkerServiceServer
 // for forward compatibility.
@@ -206,6 +233,11 @@ type WorkerServiceServer interface {
 	RuleUsage(context.Context, *RuleUsageRequest) (*RuleUsageReply, error)
 	// PinnedUsage sums what is pinned of a mount at and below a path.
 	PinnedUsage(context.Context, *PinnedUsageRequest) (*PinnedUsageReply, error)
+	// ListVersions says which versions of files are cached here.
+	ListVersions(context.Context, *ListVersionsRequest) (*ListVersionsReply, error)
+	// MarkVersions says which versions are current and which are outdated. An outdated one
+	// stays readable, is evicted first, and is neither pinned nor counted towards a quota.
+	MarkVersions(context.Context, *MarkVersionsRequest) (*MarkVersionsReply, error)
 	mustEmbedUnimplementedWorkerServiceServer()
 }
 
@@ -245,6 +277,12 @@ func (UnimplementedWorkerServiceServer) RuleUsage(context.Context, *RuleUsageReq
 }
 func (UnimplementedWorkerServiceServer) PinnedUsage(context.Context, *PinnedUsageRequest) (*PinnedUsageReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method PinnedUsage not implemented")
+}
+func (UnimplementedWorkerServiceServer) ListVersions(context.Context, *ListVersionsRequest) (*ListVersionsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListVersions not implemented")
+}
+func (UnimplementedWorkerServiceServer) MarkVersions(context.Context, *MarkVersionsRequest) (*MarkVersionsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method MarkVersions not implemented")
 }
 func (UnimplementedWorkerServiceServer) mustEmbedUnimplementedWorkerServiceServer() {}
 func (UnimplementedWorkerServiceServer) testEmbeddedByValue()                       {}
@@ -440,6 +478,42 @@ func _WorkerService_PinnedUsage_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _WorkerService_ListVersions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListVersionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(WorkerServiceServer).ListVersions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: WorkerService_ListVersions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(WorkerServiceServer).ListVersions(ctx, req.(*ListVersionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _WorkerService_MarkVersions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MarkVersionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(WorkerServiceServer).MarkVersions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: WorkerService_MarkVersions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(WorkerServiceServer).MarkVersions(ctx, req.(*MarkVersionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // WorkerService_ServiceDesc is the grpc.ServiceDesc for WorkerService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -482,6 +556,14 @@ var WorkerService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PinnedUsage",
 			Handler:    _WorkerService_PinnedUsage_Handler,
+		},
+		{
+			MethodName: "ListVersions",
+			Handler:    _WorkerService_ListVersions_Handler,
+		},
+		{
+			MethodName: "MarkVersions",
+			Handler:    _WorkerService_MarkVersions_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

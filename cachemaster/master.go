@@ -303,6 +303,9 @@ func (m *Master) startLeading(ctx context.Context) (stop func()) {
 		wg.Go(func() { m.syncAtIntervals(ctx) })
 		wg.Go(func() { m.postWrites(ctx) })
 		wg.Go(func() { m.keepDirTimes(ctx) })
+		wg.Go(func() {
+			versionChecks{state: m.store.State, posted: m.posted, ns: m.ns, conns: m.workers, timeout: m.cfg.WorkerTimeout.Std(), log: m.log}.run(ctx, m.members)
+		})
 		wg.Go(func() { m.sweepUploads(ctx) })
 		m.jobs.run(ctx)
 	})

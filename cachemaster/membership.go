@@ -351,6 +351,19 @@ func (m *membership) live(id string) *api.WorkerAddresses {
 	return nil
 }
 
+// liveEpochs returns the start epoch of each live worker, draining or not.
+func (m *membership) liveEpochs() map[workerAddr]uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	all := make(map[workerAddr]uint64)
+	for id, w := range m.members {
+		if m.stateOf(w) == stateLive {
+			all[workerAddr{id: id, address: w.addresses.GetGrpc()}] = w.epoch
+		}
+	}
+	return all
+}
+
 // others returns how many workers beside id are live.
 func (m *membership) others(id string) (n uint32) {
 	m.mu.Lock()

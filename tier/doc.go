@@ -43,7 +43,8 @@
 // victims (kept.go), files under a quota give way to each other (quota.go), and what
 // has reached its age is named to the worker (expiry.go). The index on disk has
 // nothing of them: they are applied to the paths at each start and change. Only fills
-// look at them, never hits.
+// look at them, never hits. A version that the leader has found removed or replaced is
+// outdated (outdated.go): a first victim that no rule pins or counts.
 //
 // The life of a page: a Handle pins the range that somebody reads, so that
 // nothing of it is evicted; Reserve charges the ledger for what is absent,
@@ -77,8 +78,10 @@
 //     its life; replicas are given up as a whole and not moved to other tiers.
 //   - What a rule pins is no victim, and takes no more of a directory than its
 //     pin_share. Older versions and replicas are not pinned.
-//   - Each part of the path index is in the accounts of exactly one rulebook.
-//     What is cached and reserved under a quota does not grow past it.
+//   - Each part of the path index is in the accounts of exactly one rulebook,
+//     unless it is a replica or outdated. What is cached and reserved under a quota
+//     does not grow past it; what an outdated version adds by becoming current again
+//     is evicted by the next review.
 //   - A page is in the index only after its bytes are in the kernel, and is
 //     shown only after its record is. kill -9 loses nothing that was shown.
 //     After a boot, pages recorded behind the last checkpoint are compared

@@ -30,20 +30,21 @@ const (
 )
 
 // Beside the bits, the state of a whole part counts its readings for
-// promotion: in bits 16 to 23 how many, in 24 to 29 the window of time in
+// promotion: in bits 16 to 23 how many, in 24 to 28 the window of time in
 // which. Changed under part.mu.
 const (
 	hitsShift   = 16
 	windowShift = 24
 	hitsMask    = 0xff << hitsShift
-	windowMask  = 0x3f << windowShift
+	windowMask  = 0x1f << windowShift
 	maxHits     = 0xff
 )
 
 // The bits of unit.state for rules; changed under part.mu.
 const (
-	unitKept uint32 = 1 << (30 + iota) // a rule pins it (kept.go)
-	unitBook                           // whole part: which of two rulebooks counts it (rulebook.go)
+	unitOutdated uint32 = 1 << (29 + iota) // whole part: its file is gone or has another version (outdated.go)
+	unitKept                               // a rule pins it (kept.go)
+	unitBook                               // whole part: which of two rulebooks counts it (rulebook.go)
 )
 
 // unit is what is evicted at once: a whole part, or one block of a large one.

@@ -62,7 +62,7 @@ func (r *Reservation) obey() error {
 	if z.pins(p) {
 		r.pinnedBy, r.mustKeep = z, r.claim != nil
 	}
-	if z.quota == nil || p.isReplica() {
+	if z.quota == nil || !p.countsForRules() {
 		return nil
 	}
 	var bytes int64
@@ -152,7 +152,7 @@ func (s *Store) takeQuota(q *quota, bytes int64, c *Claim) bool {
 
 // victimsIn returns the units of p that may go for the quota.
 func (q *quota) victimsIn(p *part, spared func(*unit) bool) (found []*unit) {
-	if z := q.book.zoneOf(p); z == nil || z.quota != q || p.isReplica() {
+	if z := q.book.zoneOf(p); z == nil || z.quota != q || !p.countsForRules() {
 		return nil
 	}
 	p.mu.Lock()

@@ -30,7 +30,7 @@ type Rules struct {
 }
 
 // RuleUsage is what a store has of the files whose nearest rule is that of Path, in
-// bytes and without replicas.
+// bytes and without replicas and outdated versions.
 type RuleUsage struct {
 	Path           string
 	Cached, Pinned int64
@@ -183,9 +183,12 @@ func (s *Store) enroll(p *part) (admitted bool) {
 	return admitted
 }
 
+// countsForRules reports whether p belongs in the accounts of its zone and its quota.
+func (p *part) countsForRules() bool { return p.state.Load()&(unitReplica|unitOutdated) == 0 }
+
 // accountOf returns the zone that counts p; nil if none does. p.mu is held.
 func (s *Store) accountOf(p *part) *zone {
-	if !p.has(partIndexed) || p.isReplica() {
+	if !p.has(partIndexed) || !p.countsForRules() {
 		return nil
 	}
 	return s.rules.books[p.book()].Load().zoneOf(p)

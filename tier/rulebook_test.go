@@ -66,7 +66,7 @@ func checkAccounts(t *testing.T, s *Store) {
 	cached, pinned, inQuota, charged := map[*zone]int64{}, map[*zone]int64{}, map[*quota]int64{}, map[*dir]int64{}
 	for p := range s.paths.from(nil) {
 		z, d := b.zoneOf(p), s.dirOf(p)
-		if z != nil && !p.isReplica() {
+		if z != nil && !p.isReplica() && !p.isOutdated() {
 			cached[z] += p.cachedBytes()
 			inQuota[z.quota] += p.cachedBytes()
 		}

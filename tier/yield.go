@@ -16,7 +16,7 @@ func (s *Store) GiveWay(mountID uint64) {
 // victims like all others.
 func (s *Store) TakeBack(mountID uint64) {
 	s.paths.versions(mountID, func(p *part, current bool) {
-		if current {
+		if current && !p.isOutdated() {
 			p.state.And(^unitSuperseded) // which takes it off the list
 		}
 	})

@@ -1,0 +1,330 @@
+package cachemaster
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"path"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/errs"
+	"millrace/rule"
+	"millrace/ufs"
+)
+
+// Removed and replaced files give back their pins and quotas. For each worker the leader
+// follows the log of invalidations, asks which versions the worker has of the changed
+// paths, looks these up, and tells it which are current.
+//
+// The worker is asked before the under-store, so a version that is cached meanwhile is
+// never marked as outdated. One goroutine speaks to each worker, so its marks arrive in
+// order, and a later change corrects an earlier mark. Workers forget marks when they
+// stop: each new process is checked from the start of the log.
+
+const (
+	// versionsBeat is how often the leader looks for new workers and rules.
+	versionsBeat = time.Second
+	// versionsBatch bounds the single files of one question to a worker.
+	versionsBatch = 250
+	// versionLookups bounds the lookups under way for all workers together.
+	versionLookups = 32
+	// maxDueTrees bounds the trees that wait for the check of one worker. The whole
+	// namespace takes the place of more.
+	maxDueTrees = 1000
+	// maxVersionsPause bounds the pause before what has failed is checked again.
+	maxVersionsPause = 30 * time.Second
+)
+
+// versionChecks is what the checks of all workers share.
+type versionChecks struct {
+	state   func() *fsm.State
+	posted  *broadcast
+	ns      *namespace.Namespace
+	conns   *workerConns
+	timeout time.Duration
+	log     *slog.Logger
+}
+
+// run checks each live worker until ctx ends. This master leads.
+func (v versionChecks) run(ctx context.Context, members *membership) {
+	type process struct {
+		epoch uint64
+		stop  func()
+	}
+	running, lookups := make(map[workerAddr]process), make(chan struct{}, versionLookups)
+	for ; ctx.Err() == nil; _ = sleep(ctx, systemClock{}, versionsBeat) {
+		live := members.liveEpochs()
+		for w, p := range running {
+			if live[w] != p.epoch {
+				p.stop()
+				delete(running, w)
+			}
+		}
+		for w, epoch := range live {
+			if _, ok := running[w]; !ok {
+				running[w] = process{epoch, (&versionCheck{versionChecks: v, worker: w, lookups: lookups}).start(ctx)}
+			}
+		}
+	}
+	for _, p := range running {
+		p.stop()
+	}
+}
+
+// versionCheck checks one process of a worker.
+type versionCheck struct {
+	versionChecks
+
+	worker  workerAddr
+	lookups chan struct{} // a semaphore
+
+	index uint64    // of the last invalidation that was taken in
+	rules fsm.Rules // that were taken in
+	set   *rule.Set // the same, parsed; nil before the first time
+	due   []string  // trees that wait for their check
+}
+
+// start begins the check, and returns what ends it.
+func (c *versionCheck) start(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { c.follow(ctx) })
+	return func() { cancel(); wg.Wait() }
+}
+
+func (c *versionCheck) follow(ctx context.Context) {
+	beat := time.NewTicker(versionsBeat)
+	defer beat.Stop()
+	var pause time.Duration
+	var retry time.Time
+	for {
+		posted := c.posted.next()
+		err := c.checkNews(ctx)
+		if err == nil && !time.Now().Before(retry) {
+			if err = c.checkTrees(ctx); err == nil {
+				pause = 0
+			}
+		}
+		if errors.Is(err, errs.Unsupported) || ctx.Err() != nil { // the former is an older worker
+			return
+		}
+		if err != nil {
+			if pause == 0 {
+				c.log.WarnContext(ctx, "removed and replaced files keep their pins and quotas for now; it is tried again", "worker", c.worker.id, "error", err)
+			}
+			pause = min(2*pause+versionsBeat, maxVersionsPause)
+			retry = time.Now().Add(pause)
+		}
+		select {
+		case <-posted:
+		case <-beat.C:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// takeRules takes in the rules of now. The paths of those that have changed are due.
+func (c *versionCheck) takeRules(now fsm.Rules) error {
+	if c.set != nil && now.Version == c.rules.Version {
+		return nil
+	}
+	set, err := ruleSet(now.List)
+	if err != nil {
+		return err
+	}
+	for _, r := range slices.Concat(now.List, c.rules.List) {
+		if c.set != nil && !maps.Equal(now.At(r.Path).Settings, c.rules.At(r.Path).Settings) {
+			c.addDue(string(r.Path))
+		}
+	}
+	c.rules, c.set = now, set
+	return nil
+}
+
+func (c *versionCheck) addDue(trees ...string) {
+	if c.due = distinctPaths(append(c.due, trees...)); len(c.due) > maxDueTrees {
+		c.due = []string{"/"}
+	}
+}
+
+// ruled reports whether a pin or a quota holds at p. Elsewhere an outdated version
+// takes nothing from others, and is not worth a lookup.
+func (c *versionCheck) ruled(p string) bool {
+	t := c.set.At(p)
+	return t != nil && (t.Pinned || t.Quota > 0)
+}
+
+// checkNews takes in what has changed since the last time, and checks the single files.
+// Trees, and files that cannot be checked now, are due.
+func (c *versionCheck) checkNews(ctx context.Context) (failed error) {
+	st := c.state()
+	if err := c.takeRules(st.Rules); err != nil {
+		return err
+	}
+	paths, trees := st.Notices.Since(c.index)
+	c.index = st.Notices.Last()
+	c.addDue(trees...)
+	byMount := make(map[uint64][]string)
+	for _, p := range distinctPaths(slices.DeleteFunc(paths, func(p string) bool { return !c.ruled(p) })) {
+		at, _ := c.ns.PlaceOf(p)
+		byMount[at.Mount.ID] = append(byMount[at.Mount.ID], p)
+	}
+	for _, m := range st.Mounts {
+		for batch := range slices.Chunk(byMount[m.ID], versionsBatch) {
+			r := &api.ListVersionsRequest{MountId: m.ID}
+			for _, p := range batch {
+				rel, _ := rule.Below(p, string(m.Path))
+				r.Files = append(r.Files, []byte(rel))
+			}
+			if _, err := c.check(ctx, m, r); err != nil {
+				c.addDue(byMount[m.ID]...)
+				failed = err
+				break
+			}
+		}
+	}
+	return failed
+}
+
+// checkTrees checks the trees that are due. Those that fail stay so. Single files do not
+// wait for the end of this.
+func (c *versionCheck) checkTrees(ctx context.Context) (failed error) {
+	for _, tree := range c.takeDue() {
+		for _, at := range namespace.Covering(c.state(), tree) {
+			r := &api.ListVersionsRequest{MountId: at.Mount.ID, Tree: []byte(at.Path)}
+			for more := true; more && ctx.Err() == nil; more = r.GetAfter() != nil {
+				var err error
+				if r.After, err = c.check(ctx, at.Mount, r); err != nil {
+					c.addDue(namespace.Absolute(string(at.Mount.Path), at.Path))
+				}
+				failed = cmp.Or(failed, err, c.checkNews(ctx))
+			}
+		}
+	}
+	return failed
+}
+
+// takeDue returns the trees that were due, narrowed to where a pin or a quota holds. None
+// is below another.
+func (c *versionCheck) takeDue() []string {
+	trees := c.due
+	c.due = nil
+	due := make(map[string]bool)
+	for _, tree := range trees {
+		if c.ruled(tree) {
+			due[tree] = true
+			continue
+		}
+		for _, t := range c.set.All() {
+			if fsm.Below(t.Path, tree) && c.ruled(t.Path) {
+				due[t.Path] = true
+			}
+		}
+	}
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(due)), func(p string) bool {
+		for p != "/" {
+			if p = path.Dir(p); due[p] {
+				return true
+			}
+		}
+		return false
+	})
+}
+
+// check marks the versions of one answer of the worker. after is where the next page
+// begins; nil if there is none.
+func (c *versionCheck) check(ctx context.Context, m fsm.Mount, r *api.ListVersionsRequest) (after []byte, err error) {
+	var cached *api.ListVersionsReply
+	err = c.ask(ctx, func(ctx context.Context, w api.WorkerServiceClient) (err error) {
+		cached, err = w.ListVersions(ctx, r)
+		return err
+	})
+	files := cached.GetFiles()
+	if err != nil || len(files) == 0 {
+		return nil, err
+	}
+	marks, err := c.compare(ctx, m, files, len(r.GetFiles()) == 0)
+	if err != nil {
+		return nil, err
+	}
+	if cached.GetMore() {
+		after = files[len(files)-1].GetPath()
+	}
+	return after, c.ask(ctx, func(ctx context.Context, w api.WorkerServiceClient) error {
+		_, err := w.MarkVersions(ctx, marks)
+		return err
+	})
+}
+
+func (c *versionCheck) ask(ctx context.Context, call func(context.Context, api.WorkerServiceClient) error) error {
+	return c.conns.each(ctx, []workerAddr{c.worker}, c.timeout, func(ctx context.Context, _ workerAddr, w api.WorkerServiceClient) error {
+		return call(ctx, w)
+	})
+}
+
+// compare looks files up. One that the under-store refuses to show stays as it is; while
+// the under-store is away, all do.
+func (c *versionCheck) compare(ctx context.Context, m fsm.Mount, files []*api.FileVersions, ofTree bool) (*api.MarkVersionsRequest, error) {
+	var mu sync.Mutex
+	marks := &api.MarkVersionsRequest{}
+	g, ctx := errgroup.WithContext(ctx)
+	for _, f := range files {
+		p := namespace.Absolute(string(m.Path), string(f.GetPath()))
+		if at, _ := c.ns.PlaceOf(p); at.Mount.ID != m.ID || !c.ruled(p) {
+			continue
+		}
+		select {
+		case c.lookups <- struct{}{}:
+		case <-ctx.Done():
+			return nil, errors.Join(g.Wait(), ctx.Err())
+		}
+		g.Go(func() error {
+			defer func() { <-c.lookups }()
+			current, outdated, err := c.lookUp(ctx, p, f.GetFileIds(), ofTree)
+			if namespace.Passing(err) {
+				return err
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if marks.Outdated = append(marks.Outdated, outdated...); current != nil {
+				marks.Current = append(marks.Current, current)
+			}
+			return nil
+		})
+	}
+	return marks, g.Wait()
+}
+
+// lookUp returns the ID of the file at p, nil if there is none, and those of ids that
+// differ from it. With useCache, cached metadata and listings may confirm a version; only
+// the under-store itself outdates one, which may be newer than the cache.
+func (c *versionCheck) lookUp(ctx context.Context, p string, ids [][]byte, useCache bool) (current []byte, outdated [][]byte, err error) {
+	var f namespace.File
+	if useCache {
+		f, err = c.ns.Stat(ctx, p, false)
+	} else {
+		f, err = c.ns.Current(ctx, p)
+	}
+	switch {
+	case err == nil && f.Info.Type == ufs.File:
+		id := c.ns.Ticket(&f).FileID
+		current = id[:]
+	case err != nil && !errors.Is(err, errs.NotFound) && !errors.Is(err, errs.NotDir):
+		return nil, nil, err
+	}
+	outdated = slices.DeleteFunc(slices.Clone(ids), func(id []byte) bool { return bytes.Equal(id, current) })
+	if useCache && len(outdated) > 0 {
+		return c.lookUp(ctx, p, ids, false)
+	}
+	return current, outdated, nil
+}
