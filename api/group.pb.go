@@ -248,7 +248,10 @@ type AnnounceReply struct {
 	Member bool                   `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"` // the group counts on it
 	// versions are those of the masters' programs, by ID, so that every master
 	// can tell them. Older builds do not say theirs.
-	Versions      map[string]string `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Versions map[string]string `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// builds are what the masters announced last, by ID, also those that are away.
+	// Empty: the leader is an older one.
+	Builds        map[string]*Build `protobuf:"bytes,3,rep,name=builds,proto3" json:"builds,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	UfsTroubles   []*UFSTrouble     `protobuf:"bytes,30,rep,name=ufs_troubles,json=ufsTroubles,proto3" json:"ufs_troubles,omitempty"` // of the leader, which asks the under-stores
 	Security      []*MemberSecurity `protobuf:"bytes,90,rep,name=security,proto3" json:"security,omitempty"`                          // of all masters
 	unknownFields protoimpl.UnknownFields
@@ -295,6 +298,13 @@ func (x *AnnounceReply) GetMember() bool {
 func (x *AnnounceReply) GetVersions() map[string]string {
 	if x != nil {
 		return x.Versions
+	}
+	return nil
+}
+
+func (x *AnnounceReply) GetBuilds() map[string]*Build {
+	if x != nil {
+		return x.Builds
 	}
 	return nil
 }
@@ -1013,15 +1023,19 @@ const file_group_proto_rawDesc = "" +
 	"\rapplied_index\x18\x05 \x01(\x04R\fappliedIndex\x12\x14\n" +
 	"\x05empty\x18\x06 \x01(\bR\x05empty\x12(\n" +
 	"\x05build\x18\a \x01(\v2\x12.millrace.v1.BuildR\x05build\x127\n" +
-	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"\x9f\x02\n" +
+	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"\xae\x03\n" +
 	"\rAnnounceReply\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\bR\x06member\x12D\n" +
-	"\bversions\x18\x02 \x03(\v2(.millrace.v1.AnnounceReply.VersionsEntryR\bversions\x12:\n" +
+	"\bversions\x18\x02 \x03(\v2(.millrace.v1.AnnounceReply.VersionsEntryR\bversions\x12>\n" +
+	"\x06builds\x18\x03 \x03(\v2&.millrace.v1.AnnounceReply.BuildsEntryR\x06builds\x12:\n" +
 	"\fufs_troubles\x18\x1e \x03(\v2\x17.millrace.v1.UFSTroubleR\vufsTroubles\x127\n" +
 	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x1a;\n" +
 	"\rVersionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x0f\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aM\n" +
+	"\vBuildsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12(\n" +
+	"\x05value\x18\x02 \x01(\v2\x12.millrace.v1.BuildR\x05value:\x028\x01\"\x0f\n" +
 	"\rLeaderRequest\"\x8c\x01\n" +
 	"\vLeaderReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -1083,7 +1097,7 @@ func file_group_proto_rawDescGZIP() []byte {
 	return file_group_proto_rawDescData
 }
 
-var file_group_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_group_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_group_proto_goTypes = []any{
 	(*FoundRequest)(nil),              // 0: millrace.v1.FoundRequest
 	(*FoundReply)(nil),                // 1: millrace.v1.FoundReply
@@ -1104,39 +1118,42 @@ var file_group_proto_goTypes = []any{
 	(*BackupReply)(nil),               // 16: millrace.v1.BackupReply
 	(*BackupEnd)(nil),                 // 17: millrace.v1.BackupEnd
 	nil,                               // 18: millrace.v1.AnnounceReply.VersionsEntry
-	(*Build)(nil),                     // 19: millrace.v1.Build
-	(*MemberSecurity)(nil),            // 20: millrace.v1.MemberSecurity
-	(*UFSTrouble)(nil),                // 21: millrace.v1.UFSTrouble
+	nil,                               // 19: millrace.v1.AnnounceReply.BuildsEntry
+	(*Build)(nil),                     // 20: millrace.v1.Build
+	(*MemberSecurity)(nil),            // 21: millrace.v1.MemberSecurity
+	(*UFSTrouble)(nil),                // 22: millrace.v1.UFSTrouble
 }
 var file_group_proto_depIdxs = []int32{
-	19, // 0: millrace.v1.AnnounceRequest.build:type_name -> millrace.v1.Build
-	20, // 1: millrace.v1.AnnounceRequest.security:type_name -> millrace.v1.MemberSecurity
+	20, // 0: millrace.v1.AnnounceRequest.build:type_name -> millrace.v1.Build
+	21, // 1: millrace.v1.AnnounceRequest.security:type_name -> millrace.v1.MemberSecurity
 	18, // 2: millrace.v1.AnnounceReply.versions:type_name -> millrace.v1.AnnounceReply.VersionsEntry
-	21, // 3: millrace.v1.AnnounceReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	20, // 4: millrace.v1.AnnounceReply.security:type_name -> millrace.v1.MemberSecurity
-	7,  // 5: millrace.v1.ListMastersReply.masters:type_name -> millrace.v1.GroupMember
-	17, // 6: millrace.v1.BackupReply.end:type_name -> millrace.v1.BackupEnd
-	0,  // 7: millrace.v1.GroupService.Found:input_type -> millrace.v1.FoundRequest
-	2,  // 8: millrace.v1.GroupService.Announce:input_type -> millrace.v1.AnnounceRequest
-	4,  // 9: millrace.v1.GroupService.Leader:input_type -> millrace.v1.LeaderRequest
-	6,  // 10: millrace.v1.GroupService.ListMasters:input_type -> millrace.v1.ListMastersRequest
-	9,  // 11: millrace.v1.GroupService.AddMaster:input_type -> millrace.v1.AddMasterRequest
-	11, // 12: millrace.v1.GroupService.RemoveMaster:input_type -> millrace.v1.RemoveMasterRequest
-	13, // 13: millrace.v1.GroupService.TransferLeadership:input_type -> millrace.v1.TransferLeadershipRequest
-	15, // 14: millrace.v1.GroupService.Backup:input_type -> millrace.v1.BackupRequest
-	1,  // 15: millrace.v1.GroupService.Found:output_type -> millrace.v1.FoundReply
-	3,  // 16: millrace.v1.GroupService.Announce:output_type -> millrace.v1.AnnounceReply
-	5,  // 17: millrace.v1.GroupService.Leader:output_type -> millrace.v1.LeaderReply
-	8,  // 18: millrace.v1.GroupService.ListMasters:output_type -> millrace.v1.ListMastersReply
-	10, // 19: millrace.v1.GroupService.AddMaster:output_type -> millrace.v1.AddMasterReply
-	12, // 20: millrace.v1.GroupService.RemoveMaster:output_type -> millrace.v1.RemoveMasterReply
-	14, // 21: millrace.v1.GroupService.TransferLeadership:output_type -> millrace.v1.TransferLeadershipReply
-	16, // 22: millrace.v1.GroupService.Backup:output_type -> millrace.v1.BackupReply
-	15, // [15:23] is the sub-list for method output_type
-	7,  // [7:15] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	19, // 3: millrace.v1.AnnounceReply.builds:type_name -> millrace.v1.AnnounceReply.BuildsEntry
+	22, // 4: millrace.v1.AnnounceReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	21, // 5: millrace.v1.AnnounceReply.security:type_name -> millrace.v1.MemberSecurity
+	7,  // 6: millrace.v1.ListMastersReply.masters:type_name -> millrace.v1.GroupMember
+	17, // 7: millrace.v1.BackupReply.end:type_name -> millrace.v1.BackupEnd
+	20, // 8: millrace.v1.AnnounceReply.BuildsEntry.value:type_name -> millrace.v1.Build
+	0,  // 9: millrace.v1.GroupService.Found:input_type -> millrace.v1.FoundRequest
+	2,  // 10: millrace.v1.GroupService.Announce:input_type -> millrace.v1.AnnounceRequest
+	4,  // 11: millrace.v1.GroupService.Leader:input_type -> millrace.v1.LeaderRequest
+	6,  // 12: millrace.v1.GroupService.ListMasters:input_type -> millrace.v1.ListMastersRequest
+	9,  // 13: millrace.v1.GroupService.AddMaster:input_type -> millrace.v1.AddMasterRequest
+	11, // 14: millrace.v1.GroupService.RemoveMaster:input_type -> millrace.v1.RemoveMasterRequest
+	13, // 15: millrace.v1.GroupService.TransferLeadership:input_type -> millrace.v1.TransferLeadershipRequest
+	15, // 16: millrace.v1.GroupService.Backup:input_type -> millrace.v1.BackupRequest
+	1,  // 17: millrace.v1.GroupService.Found:output_type -> millrace.v1.FoundReply
+	3,  // 18: millrace.v1.GroupService.Announce:output_type -> millrace.v1.AnnounceReply
+	5,  // 19: millrace.v1.GroupService.Leader:output_type -> millrace.v1.LeaderReply
+	8,  // 20: millrace.v1.GroupService.ListMasters:output_type -> millrace.v1.ListMastersReply
+	10, // 21: millrace.v1.GroupService.AddMaster:output_type -> millrace.v1.AddMasterReply
+	12, // 22: millrace.v1.GroupService.RemoveMaster:output_type -> millrace.v1.RemoveMasterReply
+	14, // 23: millrace.v1.GroupService.TransferLeadership:output_type -> millrace.v1.TransferLeadershipReply
+	16, // 24: millrace.v1.GroupService.Backup:output_type -> millrace.v1.BackupReply
+	17, // [17:25] is the sub-list for method output_type
+	9,  // [9:17] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_group_proto_init() }
@@ -1152,7 +1169,7 @@ func file_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_group_proto_rawDesc), len(file_group_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -32,6 +32,9 @@ func checkBuild(op, id string, b *api.Build) error {
 		return errs.E(errs.Invalid, op, id, fmt.Errorf("a version of %d bytes with %d features, at most %d and %d are allowed",
 			len(b.GetVersion()), len(b.GetFeatures()), maxIDLength, maxFeatures))
 	}
+	if slices.ContainsFunc(b.GetFeatures(), func(name string) bool { return len(name) > maxIDLength }) {
+		return errs.E(errs.Invalid, op, id, fmt.Errorf("the name of a feature has more than %d bytes", maxIDLength))
+	}
 	return nil
 }
 

@@ -21,7 +21,8 @@
 //   - The Raft log and its snapshots are bounded by raft_snapshot_entries,
 //     raft_trailing_entries and two snapshots.
 //   - A command or a field that an older build does not know is proposed only after
-//     its feature was used, which needs the word of every master (features.go).
+//     its feature was used, which every master must have announced (features.go). Of
+//     one that is away, the last announcement counts (lastbuilds.go).
 //   - What is replicated changes through a committed command alone; the
 //     membership's liveness, the block map, which blocks are hot and the metadata
 //     cache are soft and may be lost at any time. The lists and failures of load

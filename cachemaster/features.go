@@ -14,9 +14,9 @@ import (
 )
 
 // useFeatures returns nil when features may be used from now on: every member that
-// must know them has announced that it does, which is recorded, so that a build
-// that lacks one is refused. This master leads. Whatever the features bring is
-// proposed or sent after this call.
+// must know them has announced that it does, one that is away before it left. The use
+// is recorded, so that a build that lacks one is refused. This master leads. Whatever
+// the features bring is proposed or sent after this call.
 func (m *Master) useFeatures(ctx context.Context, names ...string) error {
 	for _, name := range names {
 		if err := m.useFeature(ctx, name); err != nil {
@@ -48,7 +48,9 @@ func (m *Master) useFeature(ctx context.Context, name string) error {
 	return err
 }
 
-// useIfKnown is useFeature for callers that can do without it: it does not wait for silent members.
+// useIfKnown is useFeature for callers that can do without it: it does not wait for
+// silent members. Nor does it rely on their last announcement: nobody has asked for the
+// feature, and a member may be away because it is being downgraded.
 func (m *Master) useIfKnown(ctx context.Context, name string) error {
 	if m.store.State().Uses(name) {
 		return nil
@@ -59,6 +61,8 @@ func (m *Master) useIfKnown(ctx context.Context, name string) error {
 		return err
 	case !without.none():
 		return without.error(f)
+	case len(without.away) > 0:
+		return errs.E(errs.Unsupported, "use feature", name, fmt.Errorf("nothing is heard of %s", strings.Join(without.away, ", ")))
 	}
 	return m.useFeature(ctx, name)
 }
@@ -76,7 +80,8 @@ func (m *Master) mayUse(ctx context.Context, names ...string) error {
 }
 
 // isKnown is mayUse for one feature. Members that are silent have a moment to say
-// something, as to a leader that was just elected.
+// something, as to a leader that was just elected: what they run now counts, not what
+// is remembered of them.
 func (m *Master) isKnown(ctx context.Context, name string) error {
 	f, ok := feature.Find(name)
 	if !ok {
@@ -90,10 +95,10 @@ func (m *Master) isKnown(ctx context.Context, name string) error {
 			return nil
 		}
 		without, err := m.without(f)
-		if err != nil || without.none() {
+		if err != nil {
 			return err
 		}
-		if len(without.silent) == 0 {
+		if len(without.silent) == 0 && (len(without.away) == 0 || m.announced.complete()) {
 			return without.error(f)
 		}
 		select {
@@ -102,6 +107,9 @@ func (m *Master) isKnown(ctx context.Context, name string) error {
 		case <-m.stopping:
 			return errs.E(errs.Unavailable, "use feature", name, errStopping)
 		case <-patience.Done():
+			if without.none() { // unless the caller gave up, those that are away have had their time
+				return errs.Wrap(ctx.Err(), "use feature", name)
+			}
 			return without.error(f)
 		}
 	}
@@ -112,6 +120,8 @@ func (m *Master) isKnown(ctx context.Context, name string) error {
 type without struct {
 	lack, silent []string
 	advice       []string
+	// away are silent too, but had the feature when they were last heard of.
+	away []string
 }
 
 func (w *without) none() bool { return len(w.lack)+len(w.silent) == 0 }
@@ -120,12 +130,24 @@ func (w *without) lacks(who string, b *api.Build) {
 	w.lack = append(w.lack, who+" runs "+runs(b))
 }
 
-func (w *without) isSilent(who, advice string) {
+// isSilent notes a member of whom nothing is heard. last is what it announced last, if known.
+func (w *without) isSilent(f feature.Feature, who string, last *api.Build, advice string) {
+	if slices.Contains(last.GetFeatures(), f.Name) {
+		w.away = append(w.away, who)
+		return
+	}
+	if last != nil {
+		who += " (which last ran " + runs(last) + ")"
+	}
 	w.silent = append(w.silent, who)
 	w.advice = append(w.advice, advice)
 }
 
+// error returns nil if nobody keeps the feature from being used.
 func (w *without) error(f feature.Feature) error {
+	if w.none() {
+		return nil
+	}
 	advice, says := w.advice, slices.Clone(w.lack)
 	if len(w.lack) > 0 {
 		advice = append([]string{"upgrade those that lack it"}, advice...)
@@ -137,9 +159,9 @@ func (w *without) error(f feature.Feature) error {
 		f.Name, f.Does, strings.Join(says, ", "))).WithHint(strings.Join(advice, "; "))
 }
 
-// without looks at all who must know a feature. This master leads. A master whose
-// place an older build takes within silentAfter of its last word is not seen: it
-// stops at the record of the use, and goes on when it is upgraded again.
+// without looks at all who must know a feature. This master leads. A master that comes
+// back with an older build than it announced last stops at the record of the use, and
+// goes on when it is upgraded again.
 func (m *Master) without(f feature.Feature) (without, error) {
 	var w without
 	servers, _, err := m.raft.servers()
@@ -152,13 +174,13 @@ func (m *Master) without(f feature.Feature) (without, error) {
 		switch {
 		case id == m.raft.id:
 		case !heard:
-			w.isSilent("master "+id, "start "+id+", or take it out of the group: millrace masters remove "+id)
+			w.isSilent(f, "master "+id, m.lastBuilds.master(id), "start "+id+", or take it out of the group: millrace masters remove "+id)
 		case !slices.Contains(a.GetBuild().GetFeatures(), f.Name):
 			w.lacks("master "+id, a.GetBuild())
 		}
 	}
 	if f.Workers {
-		m.members.without(f, &w)
+		m.members.without(f, m.lastBuilds, &w)
 	}
 	if f.Clients {
 		for _, c := range m.members.clientsLately() {
@@ -171,7 +193,7 @@ func (m *Master) without(f feature.Feature) (without, error) {
 }
 
 // without notes which registered workers lack a feature, or are silent.
-func (m *membership) without(f feature.Feature, w *without) {
+func (m *membership) without(f feature.Feature, last *lastBuilds, w *without) {
 	for _, i := range m.workers() {
 		id := i.GetId()
 		m.mu.Lock()
@@ -179,7 +201,7 @@ func (m *membership) without(f feature.Feature, w *without) {
 		m.mu.Unlock()
 		switch {
 		case i.GetState() != stateLive && i.GetState() != stateDraining:
-			w.isSilent("worker "+id, "start "+id+", or take it off the list: millrace workers forget "+id)
+			w.isSilent(f, "worker "+id, last.worker(id), "start "+id+", or take it off the list: millrace workers forget "+id)
 		case !slices.Contains(b.GetFeatures(), f.Name):
 			w.lacks("worker "+id, b)
 		}
@@ -201,12 +223,11 @@ func (m *Master) featuresOf(options map[string]string) []string {
 	return names
 }
 
-// mayJoin refuses a master of a build that could not read the group's state.
-func (m *Master) mayJoin(id string, b *api.Build) error {
-	for _, f := range m.store.State().Features {
+// lacksUsed returns why a master of a build could not read the group's state; nil if it can.
+func lacksUsed(st *fsm.State, b *api.Build) error {
+	for _, f := range st.Features {
 		if !slices.Contains(b.GetFeatures(), f.Name) {
-			return errs.E(errs.Unsupported, "add master", id, fmt.Errorf("it runs %s, which lacks the feature %s that this cluster uses", runs(b), f.Name)).
-				WithHint("upgrade it")
+			return fmt.Errorf("it runs %s, which lacks the feature %s that this cluster uses", runs(b), f.Name)
 		}
 	}
 	return nil

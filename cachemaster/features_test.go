@@ -57,7 +57,8 @@ func TestFeatureWaitsForMasters(t *testing.T) {
 	}
 	l.mount(t, "/m", "mem://a", nil)
 	l.clock.advance(silentAfter)
-	refused("a master is silent", "5s", errs.Unsupported, feature.SetUFS, "nothing is heard of master "+name, "start "+name, "masters remove "+name)
+	l.m.lastBuilds.setMasters(nil)
+	refused("a master is silent, and not remembered", "5s", errs.Unsupported, feature.SetUFS, "nothing is heard of master "+name, "start "+name, "masters remove "+name)
 	l.m.announced.put(&api.AnnounceRequest{Id: name, Grpc: "h:1", Raft: "h:2"})
 	refused("a master is older", "5s", errs.Unsupported, "master "+name+" runs an earlier version", "upgrade")
 	l.m.announced.put(&api.AnnounceRequest{Id: name, Grpc: "h:1", Raft: "h:2", Build: &api.Build{Version: "v0.9"}})
@@ -104,7 +105,7 @@ func TestFeatureOfWorkers(t *testing.T) {
 		return err
 	}
 	knows := &api.Build{Version: "v2", Features: feature.Names()}
-	if err := errors.Join(beat("new", knows), beat("old", nil), beat("gone", knows)); err != nil {
+	if err := errors.Join(beat("new", knows), beat("old", nil), beat("gone", nil), beat("away", knows)); err != nil {
 		t.Fatal(err)
 	}
 	c.clock.advance(testConfig().SuspectAfter.Std())
@@ -120,7 +121,7 @@ func TestFeatureOfWorkers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if d := cmp.Diff([][]string{{"worker old runs an earlier version", "a mount or SDK process at 10.0.0.1 runs an earlier version"}, {"worker gone"}}, [][]string{w.lack, w.silent}); d != "" {
+	if d := cmp.Diff([][]string{{"worker old runs an earlier version", "a mount or SDK process at 10.0.0.1 runs an earlier version"}, {"worker gone (which last ran an earlier version)"}, {"worker away"}}, [][]string{w.lack, w.silent, w.away}); d != "" {
 		t.Errorf("who keeps it from being used: (-want +got)\n%s", d)
 	}
 

@@ -34,6 +34,7 @@ type announced struct {
 	mu    sync.Mutex
 	heard map[string]announcement
 	news  *broadcast
+	since time.Time // when this master began to lead
 }
 
 type announcement struct {
@@ -67,6 +68,20 @@ func (a *announced) lately(id string) (*api.AnnounceRequest, bool) {
 		return nil, false
 	}
 	return h.AnnounceRequest, true
+}
+
+// beginTerm notes that this master begins to lead.
+func (a *announced) beginTerm() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.since = a.now()
+}
+
+// complete reports whether every member that is up has had the time to announce itself.
+func (a *announced) complete() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.now().Sub(a.since) >= silentAfter
 }
 
 // forget forgets a master: what it said before does not hold any more.
@@ -104,6 +119,7 @@ func (m *Master) announce(ctx context.Context) {
 		if err == nil {
 			m.setApart(!reply.GetMember())
 			m.hearVersions(reply)
+			m.lastBuilds.setMasters(reply.GetBuilds())
 			troubles := reply.GetUfsTroubles()
 			m.leaders.Store(&troubles)
 			m.toldSecurity.Store(new(reply.GetSecurity()))
@@ -162,11 +178,16 @@ func (s *groupService) Announce(ctx context.Context, r *api.AnnounceRequest) (*a
 		// It is of a group that was replaced, and its ID may be a member's by now.
 		return &api.AnnounceReply{}, nil
 	}
-	m.announced.put(r)
 	_, member, err := m.raft.member(r.GetId())
 	if err != nil {
 		return nil, err
 	}
+	if member && m.lastBuilds.putMaster(r.GetId(), r.GetBuild()) {
+		if err := lacksUsed(m.store.State(), r.GetBuild()); err != nil {
+			m.log.WarnContext(ctx, "a master came back with an older build, and stops until it is upgraded", "master", r.GetId(), "error", err)
+		}
+	}
+	m.announced.put(r)
 	switch {
 	case !member && r.GetEmpty():
 		// It relies on our word: its removal must be committed.
@@ -186,7 +207,10 @@ func (s *groupService) Announce(ctx context.Context, r *api.AnnounceRequest) (*a
 			return nil, err
 		}
 	}
-	return &api.AnnounceReply{Member: true, Versions: m.versions(), UfsTroubles: m.ownTroubles(), Security: m.mastersSecurity()}, nil
+	m.lastBuilds.putMaster(m.raft.id, m.build())
+	return &api.AnnounceReply{
+		Member: true, Versions: m.versions(), Builds: m.lastBuilds.masters(), UfsTroubles: m.ownTroubles(), Security: m.mastersSecurity(),
+	}, nil
 }
 
 func checkAnnouncement(r *api.AnnounceRequest) error {

@@ -78,6 +78,8 @@ type Master struct {
 	jobs      *scheduler
 	metrics   *metrics
 
+	lastBuilds *lastBuilds
+
 	followers *followers
 	posted    *broadcast // of notices
 	rebound   *broadcast // of changes of the mount table
@@ -135,6 +137,7 @@ func newMaster(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registere
 	m.workers = newWorkerConns(deps.Security.To(security.Worker))
 	m.group = newGroupConns(deps.Security)
 	m.announced = newAnnounced(m.now)
+	m.lastBuilds = openLastBuilds(deps.DataDir, log)
 	state := func() *fsm.State { return m.store.State() }
 	m.watch = ufs.NewWatch(m.openMount, false, log)
 	m.stores = namespace.NewStores(deps.UFS, m.ufs, m.watch, log)
@@ -166,6 +169,7 @@ func (m *Master) changed(old, next *fsm.State) {
 	if old.MountsVersion != next.MountsVersion || old.PlacementEpoch != next.PlacementEpoch || old.ClusterID != next.ClusterID {
 		m.members.change.notify()
 	}
+	m.lastBuilds.dropRemoved(old, next)
 	m.jobs.changed(old, next)
 }
 
@@ -237,6 +241,7 @@ func (m *Master) takePart(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { m.members.run(ctx) })
 	wg.Go(func() { m.announce(ctx) })
+	wg.Go(func() { m.lastBuilds.run(ctx) })
 	wg.Go(func() { m.raft.noticeSilence(ctx, m.clock) })
 	wg.Go(func() { m.raft.keepRoom(ctx, m.clock) })
 	wg.Go(func() { m.watch.Run(ctx) })
@@ -297,6 +302,7 @@ func (m *Master) startLeading(ctx context.Context) (stop func()) {
 		}
 		m.log.Info("leading", "master", m.raft.id, "cluster", m.store.State().ClusterID)
 		m.editor.TakeOver(writablePaths(m.store.State()))
+		m.announced.beginTerm()
 		m.leading.Store(true)
 		m.members.change.notify()
 		wg.Go(func() { m.ns.Refresh(ctx, m.clock.After) })

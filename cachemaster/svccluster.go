@@ -187,6 +187,9 @@ func checkWorker(r *api.RegisterRequest) error {
 
 // Heartbeat implements api.WorkerRegistryServiceServer.
 func (s *registryService) Heartbeat(_ context.Context, r *api.HeartbeatRequest) (*api.HeartbeatReply, error) {
+	if _, ok := s.m.store.State().Workers[r.GetWorkerId()]; ok && checkBuild("", "", r.GetBuild()) == nil {
+		s.m.lastBuilds.putWorker(r.GetWorkerId(), r.GetBuild()) // also of one that is refused
+	}
 	reply, err := s.m.members.heartbeat(r)
 	if err != nil {
 		return nil, err

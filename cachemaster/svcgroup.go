@@ -150,8 +150,8 @@ func (m *Master) admit(ctx context.Context, a *api.AnnounceRequest) error {
 	case <-ctx.Done():
 		return errs.Wrap(ctx.Err(), "add master", a.GetId())
 	}
-	if err := m.mayJoin(a.GetId(), a.GetBuild()); err != nil {
-		return err
+	if err := lacksUsed(m.store.State(), a.GetBuild()); err != nil {
+		return errs.E(errs.Unsupported, "add master", a.GetId(), err).WithHint("upgrade it")
 	}
 	return m.raft.admit(a.GetId(), a.GetRaft())
 }

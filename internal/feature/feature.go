@@ -5,9 +5,9 @@
 // an older worker does not understand what it is not told in its own words. So
 // every member announces the names of its features to the masters, outside of
 // Raft, in messages whose unknown fields an older build ignores. The leader uses
-// a feature when all who must know it have announced it, and records the first
-// use in the replicated state: from then on a build that lacks it is refused,
-// and until then it may come back.
+// a feature when all who must know it have announced it, those that are away before
+// they left, and records the first use in the replicated state: from then on a build
+// that lacks it is refused, and until then it may come back.
 //
 // A new feature is a constant and a line in All, and a call of the leader's
 // useFeatures before what it brings is proposed or sent for the first time. A new
