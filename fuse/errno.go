@@ -94,7 +94,7 @@ func (l *faultLog) status(op, name string, err error) gofuse.Status {
 	if errors.Is(err, syscall.EFBIG) {
 		errno = syscall.EFBIG
 	}
-	if isTrouble(errno) && l.begins(fault{errno, path.Dir(name)}, time.Now()) {
+	if isTrouble(op, errno) && l.begins(fault{errno, path.Dir(name)}, time.Now()) {
 		l.log.Warn("programs get errors",
 			slog.String("errno", unix.ErrnoName(errno)), slog.String("op", op), slog.String("path", name), slog.Any("error", err))
 	}
@@ -103,9 +103,11 @@ func (l *faultLog) status(op, name string, err error) gofuse.Status {
 
 // isTrouble reports whether somebody has to know of an error beside the program that
 // gets it. Others are answers: that nothing is there, or that it is a directory.
-func isTrouble(errno syscall.Errno) bool {
+func isTrouble(op string, errno syscall.Errno) bool {
 	switch errno {
-	case syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.EINTR, syscall.EROFS, syscall.EINVAL, syscall.EOPNOTSUPP,
+	case syscall.EOPNOTSUPP: // programs probe for extended attributes, but every file should be readable: this one is archived
+		return op == "open" || op == "read"
+	case syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.EINTR, syscall.EROFS, syscall.EINVAL,
 		syscall.EEXIST, syscall.ENOTEMPTY, syscall.EXDEV:
 		return false
 	default:

@@ -77,6 +77,21 @@ func TestFaultLog(t *testing.T) {
 	})
 }
 
+// TestFaultLogArchived: EOPNOTSUPP is logged where it keeps a program from reading a file.
+func TestFaultLogArchived(t *testing.T) {
+	err := errs.E(errs.Unsupported, "get", "s3://b/d/x", errors.New("InvalidObjectState"))
+	for op, want := range map[string]bool{"read": true, "open": true, "getxattr": false, "setattr": false} {
+		var out strings.Builder
+		if st := newFaultLog(slog.New(slog.NewTextHandler(&out, nil))).status(op, "/d/x", err); st != gofuse.ENOTSUP {
+			t.Errorf("%s: %v", op, st)
+		}
+		s := out.String()
+		if logged := strings.Contains(s, "op="+op+" path=/d/x") && strings.Contains(s, "InvalidObjectState"); logged != want {
+			t.Errorf("%s: the log is %q", op, s)
+		}
+	}
+}
+
 func TestParseOptions(t *testing.T) {
 	got, err := ParseOptions(DefaultConfig(), "allow_other,uid=7, gid=8 ,umask=077,file_mode=0555,dir_mode=0o755,list_xattrs,ro,exec,noexec,nonempty,no_open,passthrough=off,read_ahead=4MiB,,")
 	want := DefaultConfig()
