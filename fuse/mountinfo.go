@@ -25,6 +25,7 @@ type mountEntry struct {
 	point        string // where
 	fsType       string
 	source       string
+	uid          int // of a FUSE mount: who mounted it
 }
 
 func (m *mountEntry) ours() bool { return m.fsType == fsType }
@@ -68,11 +69,17 @@ func parseMountLine(line string) (m mountEntry, ok bool) {
 	if err1 != nil || err2 != nil {
 		return mountEntry{}, false
 	}
-	return mountEntry{
+	m = mountEntry{
 		major: uint32(major), minor: uint32(minor),
 		root: unescape(h[3]), point: unescape(h[4]),
 		fsType: unescape(t[0]), source: unescape(t[1]),
-	}, true
+	}
+	for option := range strings.SplitSeq(t[len(t)-1], ",") {
+		if text, ok := strings.CutPrefix(option, "user_id="); ok {
+			m.uid, _ = strconv.Atoi(text) // the kernel writes a number
+		}
+	}
+	return m, true
 }
 
 // unescape undoes the kernel's octal escapes: \040 is a space.
@@ -157,6 +164,7 @@ type Place struct {
 	MountPoint string
 	Path       string   // in the namespace
 	Masters    []string // gRPC addresses; empty if the mount does not tell
+	UID        int      // of the user who mounted it
 }
 
 // Lookup maps a path below a Millrace mount of this host to the namespace. It
@@ -199,7 +207,7 @@ func place(all []mountEntry, name string) (Place, bool) {
 		return Place{}, false
 	}
 	// m.root differs from "/" for a bind mount of a directory of the mount.
-	return Place{MountPoint: m.point, Path: path.Join(root, m.root, rest), Masters: masters}, true
+	return Place{MountPoint: m.point, Path: path.Join(root, m.root, rest), Masters: masters, UID: m.uid}, true
 }
 
 // Places returns the Millrace mounts of this host, also dead ones, in the

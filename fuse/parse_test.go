@@ -150,7 +150,7 @@ const sampleMounts = `22 1 254:0 / / rw,relatime - ext4 /dev/vda rw
 36 22 0:40 / /mnt/x ro,nosuid,nodev,relatime shared:7 - fuse.millrace millrace://127.0.0.1:7760/data%20set ro,user_id=0
 37 36 0:41 / /mnt/x/inner rw - tmpfs tmpfs rw
 38 22 0:40 /sub\040dir /srv/bound ro - fuse.millrace millrace://127.0.0.1:7760/data%20set ro
-39 22 0:42 / /mnt/two ro - fuse.millrace millrace:///alone ro
+39 22 0:42 / /mnt/two ro - fuse.millrace millrace:///alone ro,user_id=1000,group_id=7
 40 22 0:43 / /mnt/other rw - fuse.sshfs host:/x rw
 not a line
 41 22 0:x / /broken - y z
@@ -166,15 +166,15 @@ func TestMountinfo(t *testing.T) {
 	}
 	masters := []string{"127.0.0.1:7760"}
 	for name, want := range map[string]*Place{
-		"/mnt/x":                   {"/mnt/x", "/data set", masters},
-		"/mnt/x/a/b":               {"/mnt/x", "/data set/a/b", masters},
+		"/mnt/x":                   {"/mnt/x", "/data set", masters, 0},
+		"/mnt/x/a/b":               {"/mnt/x", "/data set/a/b", masters, 0},
 		"/mnt/x/inner/y":           nil,
 		"/mnt/xy":                  nil,
 		"/":                        nil,
-		"/srv/bound/q":             {"/srv/bound", "/data set/sub dir/q", masters},
-		"/mnt/two/z":               {"/mnt/two", "/alone/z", nil},
+		"/srv/bound/q":             {"/srv/bound", "/data set/sub dir/q", masters, 0},
+		"/mnt/two/z":               {"/mnt/two", "/alone/z", nil, 1000},
 		"/mnt/other/z":             nil,
-		"/mnt/x/innermost/or else": {"/mnt/x", "/data set/innermost/or else", masters},
+		"/mnt/x/innermost/or else": {"/mnt/x", "/data set/innermost/or else", masters, 0},
 	} {
 		got, ok := place(all, name)
 		if ok != (want != nil) {

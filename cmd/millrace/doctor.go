@@ -3,9 +3,12 @@ package main
 import (
 	"context"
 	"errors"
+	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 
+	"millrace/fuse"
 	"millrace/gateway/health"
 	"millrace/internal/errs"
 	"millrace/internal/security"
@@ -22,12 +25,13 @@ type doctor struct {
 	security security.Transport
 	dataDirs []string // whose addresses.json say where processes of this host answer
 	told     bool     // the user said where the masters are
+	uid      int      // of the user
 
 	findings health.Findings
 }
 
 func (a *app) doctorCommand() *cobra.Command {
-	d := &doctor{app: a}
+	d := &doctor{app: a, uid: os.Geteuid()}
 	c := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check this host and the cluster, and say what to do",
@@ -51,14 +55,23 @@ func (a *app) doctorCommand() *cobra.Command {
 
 // examine runs all checks but that of the configuration.
 func (d *doctor) examine(ctx context.Context) {
-	d.checkFuse()
-	d.checkPassthrough()
-	d.checkOpenFiles()
-	d.checkCaches()
-	d.checkSharedMemory()
+	// The cluster is asked first, since it knows which caches are in use, and shown after the host.
+	first := len(d.findings)
 	d.checkSecurity()
-	d.checkCluster(ctx)
-	d.checkMounts(ctx)
+	workers := d.checkCluster(ctx)
+	cluster := slices.Clone(d.findings[first:])
+	d.findings = d.findings[:first]
+
+	places, err := fuse.Places()
+	d.checkMounting(places)
+	d.checkOpenFiles(d.checkCaches(ctx, workers))
+	d.checkSharedMemory()
+	d.findings = append(d.findings, cluster...)
+	if err != nil {
+		d.problem("mounts", err.Error(), "")
+		return
+	}
+	d.checkMounts(ctx, places)
 }
 
 // checkConfiguration reads the settings; with a mistake in them, the other

@@ -1,14 +1,19 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
+	"millrace/client"
 	"millrace/fuse"
+	"millrace/internal/daemon"
 	"millrace/launch"
 	"millrace/tier"
 )
@@ -52,11 +57,37 @@ func cacheFSOf(magic int64) cacheFS {
 	}
 }
 
-// checkCaches looks at the cache directories of the configuration.
-func (d *doctor) checkCaches() {
+// checkCaches looks at the cache directories of the configuration, and returns them,
+// except for those that a worker of another user has in use.
+func (d *doctor) checkCaches(ctx context.Context, workers []client.WorkerStatus) (own []tier.Config) {
 	for _, c := range d.settings.Worker.Tiers {
+		if errors.Is(accessCache(c.Dir), fs.ErrPermission) && usedHere(ctx, c.Dir, workers) {
+			d.ok("cache "+c.Dir, "not checked: the worker that uses it runs as another user")
+			continue
+		}
 		d.checkCache(c)
+		own = append(own, c)
 	}
+	return own
+}
+
+// accessCache returns nil if this user can use a cache directory, or make it.
+func accessCache(dir string) error {
+	return unix.Access(launch.ExistingParent(dir), unix.R_OK|unix.W_OK|unix.X_OK)
+}
+
+// usedHere reports whether a running worker of this host has a cache in dir or, as those
+// of `up --num-workers` do, right below it.
+func usedHere(ctx context.Context, dir string, workers []client.WorkerStatus) bool {
+	dir = filepath.Clean(dir)
+	in := func(t client.TierStatus) bool { return filepath.Clean(t.Dir) == dir || filepath.Dir(t.Dir) == dir }
+	return slices.ContainsFunc(workers, func(w client.WorkerStatus) bool {
+		if w.State != "live" && w.State != "draining" || !slices.ContainsFunc(w.Tiers, in) {
+			return false
+		}
+		way, err := daemon.FindWay(ctx, w.Address)
+		return err == nil && way.Here()
+	})
 }
 
 func (d *doctor) checkCache(c tier.Config) {
@@ -66,7 +97,7 @@ func (d *doctor) checkCache(c tier.Config) {
 		return
 	}
 	there := launch.ExistingParent(c.Dir)
-	if err := unix.Access(there, unix.R_OK|unix.W_OK|unix.X_OK); err != nil {
+	if err := accessCache(c.Dir); err != nil {
 		d.problem(check, fmt.Sprintf("this user may not use %s: %v", there, err), "run the doctor as the worker's user, or change the directory's owner")
 		return
 	}

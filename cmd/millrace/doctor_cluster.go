@@ -2,10 +2,13 @@ package main
 
 import (
 	"context"
+
+	"millrace/client"
 )
 
 // checkCluster makes the checks that the console shows too, and those of this host's gateways.
-func (d *doctor) checkCluster(ctx context.Context) {
+// It returns the workers, if a master answered.
+func (d *doctor) checkCluster(ctx context.Context) []client.WorkerStatus {
 	c := d.settings.Checks(d.settings.ClientConfig(d.settings.Cluster.Masters, build().Version, d.security))
 	c.Probe = true
 	c.LocalGRPC = d.localAddress("master", "grpc")
@@ -15,7 +18,9 @@ func (d *doctor) checkCluster(ctx context.Context) {
 	}
 	found, st := c.Check(ctx)
 	d.findings = append(d.findings, found...)
-	if st != nil {
-		d.checkGateways(ctx, st.Gateways)
+	if st == nil {
+		return nil
 	}
+	d.checkGateways(ctx, st.Gateways)
+	return st.Workers
 }

@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"os"
 
 	"millrace/client"
@@ -28,7 +30,10 @@ func (d *doctor) checkGateways(ctx context.Context, all []client.GatewayStatus) 
 // checkGateway looks whether programs of this host reach a gateway.
 func (d *doctor) checkGateway(ctx context.Context, g client.GatewayStatus) {
 	check := "gateway " + g.Socket
-	if err := health.Reach(ctx, "unix", g.Socket); err != nil {
+	if err := health.Reach(ctx, "unix", g.Socket); errors.Is(err, fs.ErrPermission) {
+		d.ok(check, "not checked: its socket is in a directory of another user")
+		return
+	} else if err != nil {
 		d.warn(check, "its local socket does not answer: "+err.Error(), "look into its log; if it has just ended, start it: millrace gateway")
 		return
 	}

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -13,7 +14,24 @@ import (
 
 	"millrace/fuse"
 	"millrace/launch"
+	"millrace/tier"
 )
+
+// checkMounting looks how well this user could mount, unless the user reads through the
+// mounts of others and has none.
+func (d *doctor) checkMounting(places []fuse.Place) {
+	if len(places) > 0 && !slices.ContainsFunc(places, d.manages) {
+		for _, check := range []string{"/dev/fuse", "passthrough"} {
+			d.ok(check, "not checked: the mounts of this host are those of other users")
+		}
+		return
+	}
+	d.checkFuse()
+	d.checkPassthrough()
+}
+
+// manages reports whether a mount is this user's, or the user is root.
+func (d *doctor) manages(p fuse.Place) bool { return d.uid == 0 || d.uid == p.UID }
 
 // checkFuse looks whether this user can mount. A host that only runs masters
 // or workers need not.
@@ -32,7 +50,7 @@ func (d *doctor) checkFuse() {
 		d.warn(check, err.Error(), "")
 		return
 	}
-	if os.Geteuid() != 0 {
+	if d.uid != 0 {
 		if _, err := exec.LookPath("fusermount3"); err != nil {
 			d.warn(check, "it opens, but this user is not root and there is no fusermount3", "install fuse3, or mount as root")
 			return
@@ -105,14 +123,13 @@ func sysAdmin() (admin, initial bool, err error) {
 
 // checkOpenFiles looks at the limit that this user's processes have; a service
 // may have another. It counts with a mount in the worker's process, which takes more.
-func (d *doctor) checkOpenFiles() {
+func (d *doctor) checkOpenFiles(caches []tier.Config) {
 	const check = "open files"
 	limit, err := launch.OpenFilesLimit()
 	if err != nil {
 		d.problem(check, err.Error(), "")
 		return
 	}
-	caches := d.settings.Worker.Tiers
 	wanted := uint64(0)
 	for _, c := range caches {
 		wanted += uint64(c.OpenFiles)
@@ -122,6 +139,8 @@ func (d *doctor) checkOpenFiles() {
 	switch {
 	case limit < launch.LeastFiles:
 		d.problem(check, fmt.Sprintf("%s, at least %d are needed", detail, launch.LeastFiles), launch.MoreFiles)
+	case len(caches) == 0 && len(d.settings.Worker.Tiers) > 0: // the worker has the limit of another user
+		d.ok(check, "%s", detail)
 	case kept/max(uint64(len(caches)), 1) < launch.FewFiles:
 		d.warn(check, detail+": many hits of a worker must open their files first", launch.MoreFiles)
 	case kept < wanted:

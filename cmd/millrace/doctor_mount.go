@@ -20,12 +20,7 @@ import (
 )
 
 // checkMounts looks at the mounts of this host.
-func (d *doctor) checkMounts(ctx context.Context) {
-	places, err := fuse.Places()
-	if err != nil {
-		d.problem("mounts", err.Error(), "")
-		return
-	}
+func (d *doctor) checkMounts(ctx context.Context, places []fuse.Place) {
 	if len(places) == 0 {
 		d.ok("mounts", "there are none on this host")
 	}
@@ -45,11 +40,19 @@ func (d *doctor) checkMount(ctx context.Context, p fuse.Place) {
 		return
 	}
 	address, ok := d.mountAddress(p)
+	if !ok && !d.manages(p) {
+		d.ok(check, "%s of the namespace; its counters are not checked: uid %d mounted it", p.Path, p.UID)
+		return
+	}
 	if !ok {
 		d.warn(check, p.Path+" of the namespace; where its counters are is not known", "name its data directory with --data-dir, or as fuse.data_dir")
 		return
 	}
 	resp, err := get(ctx, d.security, "http://"+address+"/metrics")
+	if resp.refused {
+		d.ok(check, "%s of the namespace; its counters are not checked: %v", p.Path, err)
+		return
+	}
 	if err != nil {
 		d.warn(check, "its counters cannot be had: "+err.Error(), "ask on the host and as the user that mounted")
 		return
@@ -175,7 +178,8 @@ func addressIn(dir, role, name string) (string, bool) {
 
 // answer is what an HTTP server of ours said.
 type answer struct {
-	body string
+	body    string
+	refused bool // to this user
 }
 
 // get asks an HTTP server of ours.
@@ -193,8 +197,9 @@ func get(ctx context.Context, through security.Transport, url string) (answer, e
 	defer resp.Body.Close()
 	const most = 16 << 20
 	b, err := io.ReadAll(io.LimitReader(resp.Body, most))
-	if resp.StatusCode == http.StatusForbidden {
+	refused := resp.StatusCode == http.StatusForbidden
+	if refused {
 		err = errors.New(strings.TrimSpace(string(b)))
 	}
-	return answer{string(b)}, err
+	return answer{string(b), refused}, err
 }

@@ -2,6 +2,8 @@ package main
 
 import (
 	"cmp"
+	"errors"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -20,7 +22,11 @@ func (d *doctor) checkSecurity() {
 	for _, role := range security.Roles() {
 		if _, err := os.Stat(filepath.Join(cfg.Dir, string(role)+".crt")); err == nil && role != d.security.Identity().Role {
 			t, err := security.Open(cfg, role, quiet)
-			d.tellSecurity("certificate of the "+string(role), t, err)
+			if check := "certificate of the " + string(role); errors.Is(err, fs.ErrPermission) {
+				d.ok(check, "not checked: this user may not read its files")
+			} else {
+				d.tellSecurity(check, t, err)
+			}
 		}
 	}
 }
@@ -31,6 +37,8 @@ func (d *doctor) tellSecurity(check string, t security.Transport, err error) {
 		d.warn(check, w.Error(), health.CertificateAdvice)
 	}
 	switch {
+	case errors.Is(err, fs.ErrPermission):
+		d.problem(check, err.Error(), health.CredentialsAdvice)
 	case err != nil:
 		d.problem(check, err.Error(), health.CertificateAdvice)
 	case t.On() && len(warnings) == 0:

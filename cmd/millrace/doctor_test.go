@@ -195,7 +195,7 @@ func TestDoctorOpenFiles(t *testing.T) {
 		}
 	}()
 	d := newDoctor()
-	d.checkOpenFiles()
+	d.checkOpenFiles(nil)
 	if f := d.the(t, "open files"); f.State != health.Warning || f.Advice != launch.MoreFiles {
 		t.Errorf("of %d files: %+v", limit.Cur, f)
 	}

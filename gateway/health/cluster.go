@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/client"
+	"millrace/internal/errs"
 	"millrace/internal/size"
 	"millrace/internal/text"
 )
@@ -56,6 +57,9 @@ func (c Cluster) Check(ctx context.Context) (Findings, *client.Status) {
 	e := &exam{Cluster: c}
 	st, err := e.status(ctx, c.Client.Masters)
 	switch {
+	case errs.KindOf(err) == errs.Permission:
+		e.Problem(check, fmt.Sprintf("masters %v: %v", c.Client.Masters, err), CredentialsAdvice)
+		return e.Findings, nil
 	case err != nil:
 		e.Problem(check, fmt.Sprintf("masters %v: %v", c.Client.Masters, err),
 			"start a master, or say where they are with --masters; from another host they must listen on more than loopback")
@@ -79,9 +83,9 @@ func (c Cluster) Check(ctx context.Context) (Findings, *client.Status) {
 	leaders := e.leaders(ctx, st)
 	e.tellLeftOut(leaders.LeftOut)
 	if c.Probe {
-		e.checkUnderStores(ctx, st)
+		e.checkUnderStores(ctx, st, leaders.UFSTroubles)
 	} else {
-		e.tellUnderStores(st, leaders.UFSTroubles)
+		e.tellUnderStores(st, leaders.UFSTroubles, reported)
 	}
 	return e.Findings, st
 }

@@ -12,6 +12,9 @@ import (
 // CertificateAdvice says what to do about a certificate that is wrong or expires.
 const CertificateAdvice = "millrace certs show lists the certificates, millrace certs issue makes new ones"
 
+// CredentialsAdvice says what to do where a user has no usable certificate or token.
+const CredentialsAdvice = "set security.dir to a directory with the cluster's ca.crt and this user's own certificate or token"
+
 // checkMembersSecurity warns of members that leave a cluster open, or soon will be refused.
 func (e *exam) checkMembersSecurity(members []client.MemberSecurity) {
 	for _, m := range members {

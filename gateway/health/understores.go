@@ -12,11 +12,22 @@ import (
 	"millrace/internal/text"
 )
 
+// source is how the errors of under-stores were found.
+type source int
+
+const (
+	reported source = iota // by masters and workers in their own work
+	probed                 // by requests that were sent for this check
+	refused                // as reported, since the caller may not have them probed
+)
+
 // checkUnderStores has the masters and the live workers read from each under-store
-// with the keys that they have.
-func (e *exam) checkUnderStores(ctx context.Context, st *client.Status) {
+// with the keys that they have. Only administrators may ask for that: others are shown
+// the errors that are known.
+func (e *exam) checkUnderStores(ctx context.Context, st *client.Status, known []client.UFSTrouble) {
 	var troubles []client.UFSTrouble
 	asked := false // the workers, by one master
+	denied := false
 	for _, m := range st.Masters {
 		found, err := e.askUnderStores(ctx, m.Address, !asked)
 		switch {
@@ -24,13 +35,17 @@ func (e *exam) checkUnderStores(ctx context.Context, st *client.Status) {
 			asked = true
 			troubles = append(troubles, found...)
 		case errs.KindOf(err) == errs.Unsupported: // an older one
-		case errs.KindOf(err) == errs.Permission: // it is for administrators
+		case errs.KindOf(err) == errs.Permission:
+			denied = true
 		default:
 			e.Warn("under-stores", fmt.Sprintf("master %s did not look at them: %v", m.ID, err), "see what is said of that master")
 		}
 	}
-	if asked {
-		e.tellUnderStores(st, troubles)
+	switch {
+	case asked:
+		e.tellUnderStores(st, troubles, probed)
+	case denied:
+		e.tellUnderStores(st, known, refused)
 	}
 }
 
@@ -46,7 +61,7 @@ func (e *exam) askUnderStores(ctx context.Context, master string, workers bool) 
 
 // tellUnderStores says of each under-store whom it does not serve. Where it serves
 // another worker, that one's readers are served all the same.
-func (e *exam) tellUnderStores(st *client.Status, troubles []client.UFSTrouble) {
+func (e *exam) tellUnderStores(st *client.Status, troubles []client.UFSTrouble, from source) {
 	live := 0
 	for _, w := range st.Workers {
 		if w.State == "live" || w.State == "draining" {
@@ -71,7 +86,9 @@ func (e *exam) tellUnderStores(st *client.Status, troubles []client.UFSTrouble) 
 		}
 		switch {
 		case len(of) > 0:
-		case !e.Probe:
+		case from == refused:
+			e.OK(check, "%s is not tested: only administrators may do that", m.URI)
+		case from == reported:
 			e.OK(check, "no master or worker reports trouble with %s", m.URI)
 		default:
 			e.OK(check, "%s serves the masters and %s", m.URI, text.Plural(int64(live), "worker", "workers"))
