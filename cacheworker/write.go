@@ -26,10 +26,10 @@ import (
 
 // How a write gets to package writes. What that needs of the worker is in writehost.go.
 
-const (
-	draftsFolder = "drafts"
-	draftsShare  = 10 // of the room, by default: one in so many
-)
+// DraftsFolder is the name of the directory of drafts in a cache or data directory.
+const DraftsFolder = "drafts"
+
+const draftsShare = 10 // of the room, by default: one in so many
 
 // draftsPlace says where drafts are kept.
 type draftsPlace struct {
@@ -48,10 +48,10 @@ func (w *Worker) placeDrafts() draftsPlace {
 		if len(dirs) > 0 && w.cfg.DraftsDir == "" {
 			d := slices.MaxFunc(dirs, func(a, b tier.DirStatus) int { return cmp.Compare(a.Capacity, b.Capacity) })
 			capacity := cmp.Or(given, d.Capacity/draftsShare)
-			return draftsPlace{filepath.Join(d.Dir, draftsFolder), capacity, d.Dir, min(capacity, d.Capacity/2)}
+			return draftsPlace{filepath.Join(d.Dir, DraftsFolder), capacity, d.Dir, min(capacity, d.Capacity/2)}
 		}
 	}
-	p := draftsPlace{dir: cmp.Or(w.cfg.DraftsDir, filepath.Join(w.deps.DataDir, draftsFolder))}
+	p := draftsPlace{dir: cmp.Or(w.cfg.DraftsDir, filepath.Join(w.deps.DataDir, DraftsFolder))}
 	for dir := p.dir; ; dir = filepath.Dir(dir) {
 		if room, err := vfs.OS().Statfs(dir); err == nil || dir == filepath.Dir(dir) {
 			p.capacity = cmp.Or(given, room.Free/draftsShare)

@@ -36,16 +36,18 @@ type Background struct {
 // FailedError is the failure of a process in the background, which ended before it
 // was ready, and said why in its log.
 type FailedError struct {
-	LogFile string
-	Said    []byte // in its log
+	Said []byte // in its log
 }
 
-func (e *FailedError) Error() string { return "it ended before it was ready; its log is " + e.LogFile }
+func (e *FailedError) Error() string { return "it ended before it was ready" }
 
 // StartBackground starts this program again with args, which run a role in the
 // foreground, in a session of its own, and waits until that is ready or has ended. Its
-// log goes to a file in dir.
+// log goes to a file in dir. If it fails and leaves nothing else in a dir that was made
+// for it, dir is removed: the FailedError has what the log said.
 func StartBackground(ctx context.Context, environ Environ, dir string, args []string) (b Background, err error) {
+	var made newDirs
+	made.add(dir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return b, errs.Wrap(err, "make data directory", dir)
 	}
@@ -93,7 +95,10 @@ func StartBackground(ctx context.Context, environ Environ, dir string, args []st
 	if err != nil {
 		return b, errs.Wrap(err, "read log", b.LogFile)
 	}
-	return b, &FailedError{LogFile: b.LogFile, Said: said}
+	if names, _ := os.ReadDir(dir); len(made) > 0 && len(names) == 1 && len(said) < maxLogShown && os.Remove(b.LogFile) == nil {
+		made.remove()
+	}
+	return b, &FailedError{Said: said}
 }
 
 // readFrom returns what a log has from an offset on.

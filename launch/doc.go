@@ -16,7 +16,8 @@
 //     port in use is told while nothing has happened yet.
 //   - One process at a time uses a data directory, by its lock.
 //   - A data directory belongs to one under-store, and keeps the masters and the
-//     addresses of its first start. A first start that fails leaves nothing behind.
+//     addresses of its first start. A first start that fails leaves nothing behind,
+//     in the cache directories either, and removes nothing that was there before.
 //   - When a function that runs something returns, all that it started has ended,
 //     and a mount is gone.
 //   - An instance that is a process of its own ends with the one that started it,

@@ -243,17 +243,8 @@ func (l layout) configure(s *Settings, dataDir string, in instance) (file string
 			c.Master.Voters = append(c.Master.Voters, cachemaster.Voter{ID: m.Name, Raft: m.Addresses["raft"]})
 		}
 	case roleWorker:
-		c.Worker.DataDir, c.Worker.UnixSocket = dir, ""
-		c.Worker.Listen, c.Worker.DataListen, c.Worker.HTTPListen = in.Addresses["grpc"], in.Addresses["data"], in.Addresses["http"]
-		share := size.Bytes(len(l.of(roleWorker)))
-		c.Worker.Memory /= share
-		if c.Worker.MemoryDir != "" {
-			c.Worker.MemoryDir = filepath.Join(c.Worker.MemoryDir, in.Name)
-		}
-		c.Worker.Tiers = slices.Clone(s.Worker.Tiers)
-		for i := range c.Worker.Tiers {
-			t := &c.Worker.Tiers[i]
-			t.Dir, t.Capacity = filepath.Join(t.Dir, in.Name), t.Capacity/share
+		c.Worker = *l.worker(s.Worker, dataDir, in)
+		for _, t := range c.Worker.Tiers {
 			if err := os.MkdirAll(t.Dir, 0o700); err != nil {
 				return "", errs.Wrap(err, "make cache directory", t.Dir)
 			}
@@ -268,4 +259,21 @@ func (l layout) configure(s *Settings, dataDir string, in instance) (file string
 		return "", errs.Wrap(err, "configure", in.Name)
 	}
 	return file, daemon.WriteFile(file, b.Bytes(), 0o600)
+}
+
+// worker returns the settings of a worker instance: its share of what w gives to all.
+func (l layout) worker(w Worker, dataDir string, in instance) *Worker {
+	w.DataDir, w.UnixSocket = filepath.Join(dataDir, in.Name), ""
+	w.Listen, w.DataListen, w.HTTPListen = in.Addresses["grpc"], in.Addresses["data"], in.Addresses["http"]
+	share := size.Bytes(len(l.of(roleWorker)))
+	w.Memory /= share
+	if w.MemoryDir != "" {
+		w.MemoryDir = filepath.Join(w.MemoryDir, in.Name)
+	}
+	w.Tiers = slices.Clone(w.Tiers)
+	for i := range w.Tiers {
+		t := &w.Tiers[i]
+		t.Dir, t.Capacity = filepath.Join(t.Dir, in.Name), t.Capacity/share
+	}
+	return &w
 }

@@ -187,13 +187,9 @@ func (p *prefixed) Write(b []byte) (int, error) {
 
 // startMany runs the masters and workers as processes of their own, and the
 // mount and the gateway in this one.
-func (n *node) startMany(ctx context.Context, p *plan, t *trail, ready func(Running) error) error {
-	if err := n.lock(p.DataDir, "--data-dir"); err != nil {
-		t.keep() // whoever holds it made what is there
-		return err
-	}
+func (n *node) startMany(ctx context.Context, p *plan, r *rollback, ready func(Running) error) error {
 	if p.MountPoint != "" {
-		if err := n.readyMountPoint(ctx, p, t); err != nil {
+		if err := n.readyMountPoint(ctx, p, r); err != nil {
 			return err
 		}
 	}
@@ -224,7 +220,7 @@ func (n *node) startMany(ctx context.Context, p *plan, t *trail, ready func(Runn
 	if err := n.bind(ctx, p, in.masters, func(context.Context) error { return nil }); err != nil {
 		return err
 	}
-	return n.finishStart(ctx, t, &in, p.layout.Instances[0].Addresses["http"], ready)
+	return n.finishStart(ctx, r, &in, p.layout.Instances[0].Addresses["http"], ready)
 }
 
 // startInstances starts the instances of a role and waits until all are ready.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -128,30 +127,26 @@ func Up(ctx context.Context, s *Settings, d Deps, wanted Plan, ready func(Runnin
 	if empty {
 		n.log.WarnContext(ctx, "nothing lies below the under-store's URI: is it the right one?", "uri", p.URI)
 	}
-	// What this start makes is taken away again if it never gets to ready:
-	// an attempt that failed must not bind the directory to anything.
-	t := &trail{}
-	if err := t.begin(p.DataDir); err != nil {
-		return err
+	r := newRollback(p.DataDir)
+	if err := n.lock(p.DataDir, "--data-dir"); err != nil {
+		return errors.Join(n.fail(ctx, err), r.removeDirs())
 	}
+	r.record(p, &s.Worker)
+	n.closers = append(n.closers, r.removeState)
 	start := n.startUp
 	if len(p.layout.Instances) > 0 {
 		start = n.startMany
 	}
-	if err := start(ctx, p, t, ready); err != nil {
-		return errors.Join(n.fail(ctx, err), t.undo())
+	if err := start(ctx, p, r, ready); err != nil {
+		return errors.Join(n.fail(ctx, err), r.removeDirs())
 	}
-	return errors.Join(n.finish(ctx), t.end())
+	return errors.Join(n.finish(ctx), r.removeDirs())
 }
 
-func (n *node) startUp(ctx context.Context, p *plan, t *trail, ready func(Running) error) error {
-	if err := n.lock(p.DataDir, "--data-dir"); err != nil {
-		t.keep() // whoever holds it made what is there
-		return err
-	}
+func (n *node) startUp(ctx context.Context, p *plan, r *rollback, ready func(Running) error) error {
 	n.beside = p.MountPoint != "" || n.settings.Gateway.Enabled
 	if p.MountPoint != "" {
-		if err := n.readyMountPoint(ctx, p, t); err != nil {
+		if err := n.readyMountPoint(ctx, p, r); err != nil {
 			return err
 		}
 	}
@@ -191,7 +186,7 @@ func (n *node) startUp(ctx context.Context, p *plan, t *trail, ready func(Runnin
 	if err := n.bind(ctx, p, in.masters, w.Refresh); err != nil {
 		return err
 	}
-	return n.finishStart(ctx, t, &in, ml.http.Addr().String(), ready)
+	return n.finishStart(ctx, r, &in, ml.http.Addr().String(), ready)
 }
 
 // waysIn are by what programs read that know nothing of Millrace: a mount, if it has
@@ -221,7 +216,7 @@ func (n *node) listenWays(ctx context.Context, in *waysIn) (err error) {
 }
 
 // finishStart starts the ways in, and says that reads work.
-func (n *node) finishStart(ctx context.Context, t *trail, in *waysIn, masterHTTP string, ready func(Running) error) error {
+func (n *node) finishStart(ctx context.Context, r *rollback, in *waysIn, masterHTTP string, ready func(Running) error) error {
 	if n.settings.Gateway.Enabled {
 		limit, err := OpenFilesLimit()
 		if err != nil {
@@ -240,7 +235,7 @@ func (n *node) finishStart(ctx context.Context, t *trail, in *waysIn, masterHTTP
 			return err
 		}
 	}
-	t.keep()
+	r.commit()
 	n.made = nil
 	masterHTTP = told(masterHTTP, hostAddress(ctx, nil).String())
 	if n.settings.Master.Console.Enabled {
@@ -253,7 +248,7 @@ func (n *node) finishStart(ctx context.Context, t *trail, in *waysIn, masterHTTP
 
 // readyMountPoint makes the mount point if it is missing, and finds out now
 // what would fail only when everything else runs.
-func (n *node) readyMountPoint(ctx context.Context, p *plan, t *trail) error {
+func (n *node) readyMountPoint(ctx context.Context, p *plan, r *rollback) error {
 	if err := p.apart(); err != nil {
 		return err
 	}
@@ -261,7 +256,7 @@ func (n *node) readyMountPoint(ctx context.Context, p *plan, t *trail) error {
 	if err != nil {
 		return err
 	}
-	t.mountPoint = remove
+	r.mountPoint = remove
 	m, err := fuse.New(n.settings.FUSE.Config, p.MountPoint, "/", nil, n.log, nil)
 	if err != nil {
 		return err
@@ -291,59 +286,4 @@ func (p *plan) sizes(w *Worker, known *binding) (err error) {
 	}
 	p.memory, err = w.memory(p.MemoryGiven, w.DataDir)
 	return err
-}
-
-// trail knows what a first start has made, to take it away if it fails.
-type trail struct {
-	dataDir    string // made, or filled, by this start; empty: not ours to remove
-	madeDir    bool
-	mountPoint func() error
-}
-
-// begin makes the data directory, and notes whether this is its first use.
-func (t *trail) begin(dataDir string) error {
-	names, err := os.ReadDir(dataDir)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		t.dataDir, t.madeDir = dataDir, true
-	case err != nil:
-		return errs.Wrap(err, "read data directory", dataDir)
-	case !slices.ContainsFunc(names, notLog):
-		t.dataDir = dataDir
-	}
-	return errs.Wrap(os.MkdirAll(dataDir, 0o700), "make data directory", dataDir)
-}
-
-// notLog tells what a start makes from the log of one in the background, which says
-// why it failed.
-func notLog(d fs.DirEntry) bool { return d.Name() != logName }
-
-// keep says that what was made in the data directory stays.
-func (t *trail) keep() { t.dataDir = "" }
-
-// undo takes away what this start has made.
-func (t *trail) undo() error {
-	list := []error{t.end()}
-	switch {
-	case t.dataDir == "":
-	case t.madeDir:
-		list = append(list, os.RemoveAll(t.dataDir))
-	default:
-		names, err := os.ReadDir(t.dataDir)
-		list = append(list, err)
-		for _, d := range names {
-			if notLog(d) {
-				list = append(list, os.RemoveAll(filepath.Join(t.dataDir, d.Name())))
-			}
-		}
-	}
-	return errors.Join(list...)
-}
-
-// end takes away the mount point if this process made it.
-func (t *trail) end() error {
-	if t.mountPoint == nil {
-		return nil
-	}
-	return t.mountPoint()
 }
