@@ -914,6 +914,10 @@ type Counters struct {
 	OpensPassthrough int64                  `protobuf:"varint,9,opt,name=opens_passthrough,json=opensPassthrough,proto3" json:"opens_passthrough,omitempty"`
 	OpensCopy        int64                  `protobuf:"varint,10,opt,name=opens_copy,json=opensCopy,proto3" json:"opens_copy,omitempty"`
 	RecoveryFiles    int64                  `protobuf:"varint,11,opt,name=recovery_files,json=recoveryFiles,proto3" json:"recovery_files,omitempty"` // in recovery directories now
+	// What of ufs_bytes_read was fetched for readers, read-ahead included, and not for load
+	// jobs or repairs. Absent: an older process.
+	UfsBytesForReads *int64 `protobuf:"varint,12,opt,name=ufs_bytes_for_reads,json=ufsBytesForReads,proto3,oneof" json:"ufs_bytes_for_reads,omitempty"`
+	PassthroughBytes int64  `protobuf:"varint,13,opt,name=passthrough_bytes,json=passthroughBytes,proto3" json:"passthrough_bytes,omitempty"` // in a master's sum: the passed_bytes of its clients
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1021,6 +1025,20 @@ func (x *Counters) GetOpensCopy() int64 {
 func (x *Counters) GetRecoveryFiles() int64 {
 	if x != nil {
 		return x.RecoveryFiles
+	}
+	return 0
+}
+
+func (x *Counters) GetUfsBytesForReads() int64 {
+	if x != nil && x.UfsBytesForReads != nil {
+		return *x.UfsBytesForReads
+	}
+	return 0
+}
+
+func (x *Counters) GetPassthroughBytes() int64 {
+	if x != nil {
+		return x.PassthroughBytes
 	}
 	return 0
 }
@@ -1403,7 +1421,7 @@ const file_common_proto_rawDesc = "" +
 	"\taddresses\x18\x02 \x01(\v2\x1c.millrace.v1.WorkerAddressesR\taddresses\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12'\n" +
 	"\x05tiers\x18\x04 \x03(\v2\x11.millrace.v1.TierR\x05tiers\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\tR\aversion\"\x83\x04\n" +
+	"\aversion\x18\x05 \x01(\tR\aversion\"\xfc\x04\n" +
 	"\bCounters\x12!\n" +
 	"\fbytes_served\x18\x01 \x01(\x03R\vbytesServed\x12$\n" +
 	"\x0eufs_bytes_read\x18\x02 \x01(\x03R\fufsBytesRead\x12$\n" +
@@ -1418,10 +1436,13 @@ const file_common_proto_rawDesc = "" +
 	"\n" +
 	"opens_copy\x18\n" +
 	" \x01(\x03R\topensCopy\x12%\n" +
-	"\x0erecovery_files\x18\v \x01(\x03R\rrecoveryFiles\x1a>\n" +
+	"\x0erecovery_files\x18\v \x01(\x03R\rrecoveryFiles\x122\n" +
+	"\x13ufs_bytes_for_reads\x18\f \x01(\x03H\x00R\x10ufsBytesForReads\x88\x01\x01\x12+\n" +
+	"\x11passthrough_bytes\x18\r \x01(\x03R\x10passthroughBytes\x1a>\n" +
 	"\x10UfsRequestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"v\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01B\x16\n" +
+	"\x14_ufs_bytes_for_reads\"v\n" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12\x12\n" +
@@ -1512,6 +1533,7 @@ func file_common_proto_init() {
 	if File_common_proto != nil {
 		return
 	}
+	file_common_proto_msgTypes[10].OneofWrappers = []any{}
 	file_common_proto_msgTypes[13].OneofWrappers = []any{}
 	file_common_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}

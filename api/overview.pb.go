@@ -110,13 +110,14 @@ func (x *ActivityReply) GetSteps() []*ActivityStep {
 }
 
 type ActivityStep struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	StartMs       int64                  `protobuf:"varint,1,opt,name=start_ms,json=startMs,proto3" json:"start_ms,omitempty"`
-	BytesServed   int64                  `protobuf:"varint,2,opt,name=bytes_served,json=bytesServed,proto3" json:"bytes_served,omitempty"`
-	BytesHit      int64                  `protobuf:"varint,3,opt,name=bytes_hit,json=bytesHit,proto3" json:"bytes_hit,omitempty"`
-	UfsBytesRead  int64                  `protobuf:"varint,4,opt,name=ufs_bytes_read,json=ufsBytesRead,proto3" json:"ufs_bytes_read,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	StartMs          int64                  `protobuf:"varint,1,opt,name=start_ms,json=startMs,proto3" json:"start_ms,omitempty"`
+	BytesServed      int64                  `protobuf:"varint,2,opt,name=bytes_served,json=bytesServed,proto3" json:"bytes_served,omitempty"`
+	BytesHit         int64                  `protobuf:"varint,3,opt,name=bytes_hit,json=bytesHit,proto3" json:"bytes_hit,omitempty"`
+	UfsBytesRead     int64                  `protobuf:"varint,4,opt,name=ufs_bytes_read,json=ufsBytesRead,proto3" json:"ufs_bytes_read,omitempty"`
+	UfsBytesForReads *int64                 `protobuf:"varint,5,opt,name=ufs_bytes_for_reads,json=ufsBytesForReads,proto3,oneof" json:"ufs_bytes_for_reads,omitempty"` // absent: an older master
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ActivityStep) Reset() {
@@ -173,6 +174,13 @@ func (x *ActivityStep) GetBytesHit() int64 {
 func (x *ActivityStep) GetUfsBytesRead() int64 {
 	if x != nil {
 		return x.UfsBytesRead
+	}
+	return 0
+}
+
+func (x *ActivityStep) GetUfsBytesForReads() int64 {
+	if x != nil && x.UfsBytesForReads != nil {
+		return *x.UfsBytesForReads
 	}
 	return 0
 }
@@ -538,12 +546,14 @@ const file_overview_proto_rawDesc = "" +
 	"\x0fActivityRequest\"Y\n" +
 	"\rActivityReply\x12\x17\n" +
 	"\astep_ms\x18\x01 \x01(\x03R\x06stepMs\x12/\n" +
-	"\x05steps\x18\x02 \x03(\v2\x19.millrace.v1.ActivityStepR\x05steps\"\x8f\x01\n" +
+	"\x05steps\x18\x02 \x03(\v2\x19.millrace.v1.ActivityStepR\x05steps\"\xdb\x01\n" +
 	"\fActivityStep\x12\x19\n" +
 	"\bstart_ms\x18\x01 \x01(\x03R\astartMs\x12!\n" +
 	"\fbytes_served\x18\x02 \x01(\x03R\vbytesServed\x12\x1b\n" +
 	"\tbytes_hit\x18\x03 \x01(\x03R\bbytesHit\x12$\n" +
-	"\x0eufs_bytes_read\x18\x04 \x01(\x03R\fufsBytesRead\"\x14\n" +
+	"\x0eufs_bytes_read\x18\x04 \x01(\x03R\fufsBytesRead\x122\n" +
+	"\x13ufs_bytes_for_reads\x18\x05 \x01(\x03H\x00R\x10ufsBytesForReads\x88\x01\x01B\x16\n" +
+	"\x14_ufs_bytes_for_reads\"\x14\n" +
 	"\x12ListReadersRequest\"f\n" +
 	"\x10ListReadersReply\x12-\n" +
 	"\areaders\x18\x01 \x03(\v2\x13.millrace.v1.ReaderR\areaders\x12#\n" +
@@ -619,6 +629,7 @@ func file_overview_proto_init() {
 	if File_overview_proto != nil {
 		return
 	}
+	file_overview_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

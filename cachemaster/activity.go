@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"millrace/api"
-	"millrace/block"
 )
 
 // A master remembers what was read in so many steps of this length.
@@ -16,20 +15,11 @@ const (
 // traffic is what a process has counted since its start, or the cluster within one step.
 type traffic struct {
 	served, fetched int64 // bytes to readers, and from under-stores
-	hits, misses    int64 // pages
+	missed          int64 // of those fetched, the bytes for readers
 }
 
 func trafficOf(c *api.Counters) traffic {
-	return traffic{c.GetBytesServed(), c.GetUfsBytesRead(), c.GetPageHits(), c.GetPageMisses()}
-}
-
-// hitBytes estimates how many of the served bytes were cached when they were asked for.
-// It takes the better of two estimates that both err low. Workers count no hits for files
-// that readers have open themselves, and a missed page may be far longer than the read.
-func (t traffic) hitBytes() int64 {
-	byHits := float64(t.served) * float64(t.hits) / float64(max(t.hits+t.misses, 1))
-	byMisses := t.served - min(t.misses*block.PageSize, t.fetched)
-	return max(int64(byHits), byMisses)
+	return traffic{c.GetBytesServed(), c.GetUfsBytesRead(), c.FetchedForReads()}
 }
 
 // activity is the traffic of the last minutes. It adds up what each member has counted
@@ -58,8 +48,7 @@ func (a *activity) add(now time.Time, counted *traffic, total traffic) {
 	}
 	step.served += raise(&counted.served, total.served)
 	step.fetched += raise(&counted.fetched, total.fetched)
-	step.hits += raise(&counted.hits, total.hits)
-	step.misses += raise(&counted.misses, total.misses)
+	step.missed += raise(&counted.missed, total.missed)
 }
 
 // countWorker enters a heartbeat, before w is updated by it. The lock is held.
@@ -91,11 +80,14 @@ func (m *membership) recentActivity() *api.ActivityReply {
 	defer m.mu.Unlock()
 	reply, last := &api.ActivityReply{StepMs: activityStep.Milliseconds()}, stepAt(m.now())
 	for n := max(last-activitySteps+1, 0); n <= last; n++ {
-		out := &api.ActivityStep{StartMs: n * reply.GetStepMs()}
+		var t traffic
 		if s := m.activity[n%activitySteps]; s.number == n {
-			out.BytesServed, out.BytesHit, out.UfsBytesRead = s.served, s.hitBytes(), s.fetched
+			t = s.traffic
 		}
-		reply.Steps = append(reply.Steps, out)
+		reply.Steps = append(reply.Steps, &api.ActivityStep{
+			StartMs: n * reply.GetStepMs(), BytesServed: t.served, BytesHit: max(t.served-t.missed, 0),
+			UfsBytesRead: t.fetched, UfsBytesForReads: &t.missed,
+		})
 	}
 	return reply
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"millrace/api"
-	"millrace/block"
 	"millrace/cachemaster/fsm"
 )
 
@@ -39,18 +38,20 @@ func TestActivity(t *testing.T) {
 }
 
 func TestHitBytes(t *testing.T) {
-	const page = block.PageSize
 	for name, tc := range map[string]struct {
-		traffic
-		want int64
+		counters *api.Counters
+		want     int64
 	}{
-		"cold":                   {traffic{served: 4 * page, fetched: 8 * page, misses: 4}, 0},
-		"cold small files":       {traffic{served: 5000, fetched: 5000, misses: 5}, 0},
-		"warm beside a load":     {traffic{served: 5000, fetched: 100 * page}, 5000},
-		"passthrough and a miss": {traffic{served: 10 * page, fetched: page, misses: 1}, 9 * page},
-		"short reads and a miss": {traffic{served: 1000, fetched: page, hits: 9, misses: 1}, 900},
+		"cold, with read-ahead": {&api.Counters{BytesServed: 400, UfsBytesRead: 800, UfsBytesForReads: new(int64(800)), PageHits: 3, PageMisses: 1}, 0},
+		"warm beside a load":    {&api.Counters{BytesServed: 400, UfsBytesRead: 9000, UfsBytesForReads: new(int64)}, 400},
+		"an older worker":       {&api.Counters{BytesServed: 400, UfsBytesRead: 100, PageHits: 4}, 300},
 	} {
-		if got := tc.hitBytes(); got != tc.want {
+		m := newMembership(testConfig(), func() time.Time { return time.Unix(1_000_000, 0) }, func() *fsm.State { return &fsm.State{} }, nil)
+		if err := m.hear(&api.HeartbeatRequest{WorkerId: "w", StartEpoch: 1}); err != nil {
+			t.Fatal(err)
+		}
+		m.setFigures("w", &api.FiguresReply{Counters: tc.counters})
+		if got := m.recentActivity().GetSteps()[activitySteps-1].GetBytesHit(); got != tc.want {
 			t.Errorf("%s: %d, want %d", name, got, tc.want)
 		}
 	}

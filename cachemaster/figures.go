@@ -35,6 +35,7 @@ func (m *membership) setFigures(id string, f *api.FiguresReply) {
 	defer m.mu.Unlock()
 	if w := m.members[id]; w != nil {
 		w.tiers, w.counters, w.troubles = f.GetTiers(), f.GetCounters(), fewTroubles(f.GetUfsTroubles())
+		m.activity.add(m.now(), &w.counted, trafficOf(w.counters))
 	}
 }
 

@@ -76,6 +76,7 @@ type clientReport struct {
 
 	id      string
 	mount   *api.MountPlace // nil: it is none
+	passed  int64           // the lengths of the files that it opened by passthrough
 	counted traffic         // what the activity has of its counters
 }
 
@@ -482,7 +483,7 @@ func (m *membership) reportClient(host string, r *api.ReportClientRequest) error
 	}
 	m.clients[r.GetClientId()] = &clientReport{
 		heard: m.now(), host: host, counters: r.GetCounters(), build: r.GetBuild(), gateway: r.GetGateway(),
-		id: r.GetClientId(), mount: r.GetMount(), counted: m.countClient(r),
+		id: r.GetClientId(), mount: r.GetMount(), passed: r.GetPassedBytes(), counted: m.countClient(r),
 	}
 	return nil
 }
@@ -497,12 +498,14 @@ func (m *membership) counters() *api.Counters {
 	}
 	for _, c := range m.clients {
 		addCounters(sum, c.counters)
+		sum.PassthroughBytes += c.passed
 	}
 	return sum
 }
 
 func addCounters(sum, c *api.Counters) {
 	sum.BytesServed += c.GetBytesServed()
+	sum.UfsBytesForReads = new(sum.GetUfsBytesForReads() + c.FetchedForReads())
 	sum.UfsBytesRead += c.GetUfsBytesRead()
 	sum.UfsListBytes += c.GetUfsListBytes()
 	for op, n := range c.GetUfsRequests() {

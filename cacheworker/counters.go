@@ -44,6 +44,7 @@ type counters struct {
 	peerMissing  atomic.Int64
 	peerFailed   atomic.Int64
 	ufsBytes     atomic.Int64
+	ufsForReads  atomic.Int64 // of ufsBytes, those that readers wanted, or their read-ahead
 	ufsListBytes atomic.Int64
 	ufsRequests  [opCount]atomic.Int64
 
@@ -84,6 +85,8 @@ func (c *counters) proto(t tierCounts) *api.Counters {
 		PageMisses:     c.pageMisses.Load(),
 		ChecksumErrors: t.checksumErrors,
 		EvictedBytes:   t.evictedBytes,
+
+		UfsBytesForReads: new(c.ufsForReads.Load()),
 	}
 }
 
@@ -110,6 +113,7 @@ func (c *counters) register(reg prometheus.Registerer) error {
 		counterOf("expired_files_total", expiredHelp, prometheus.Labels{"result": "replaced"}, &c.expiredReplaced),
 		counterOf("expired_files_total", expiredHelp, prometheus.Labels{"result": "failed"}, &c.expiredFailed),
 		counterOf("ufs_read_bytes_total", "Bytes of files received from under-stores, retries included.", nil, &c.ufsBytes),
+		counterOf("miss_bytes_total", "Bytes fetched from under-stores for readers, read-ahead included, and not for load jobs.", nil, &c.ufsForReads),
 		counterOf("ufs_list_bytes_total", "Bytes of listings received from under-stores.", nil, &c.ufsListBytes),
 	}
 	for op := range opCount {

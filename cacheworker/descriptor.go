@@ -64,13 +64,17 @@ func (f *openFile) mayHandOut() error {
 	}
 }
 
+// forReaderKey marks the context of a fetch that is for a reader whatever its urgency:
+// clients open files ahead with the priority of a load.
+type forReaderKey struct{}
+
 // fill fetches the one page of a file that is absent.
 func (f *openFile) fill(ctx context.Context, h *tier.Handle, p blockio.Priority) error {
 	if h.Has(0) {
 		return nil
 	}
 	f.w.counters.pageMisses.Add(1)
-	ctx, cancel := context.WithTimeout(ctx, fillPatience)
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, forReaderKey{}, true), fillPatience)
 	defer cancel()
 	return f.w.fetcher.ensure(ctx, f.t, h, 0, 1, urgencyOf(p))
 }

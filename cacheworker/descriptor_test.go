@@ -306,6 +306,16 @@ func TestFilledDescriptor(t *testing.T) {
 			}
 			together.Wait()
 			r.fetched(1, tk.Length)
+
+			// A file that is opened ahead is fetched for a reader too, whatever its priority.
+			fd, err := r.descriptorWith(r.store.put("next", "v1", 7), fill)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer fd.Close()
+			if n := r.w.counters.ufsForReads.Load(); n != tk.Length+7 {
+				t.Errorf("%d bytes count as fetched for reads, want %d", n, tk.Length+7)
+			}
 		})
 	}
 }

@@ -299,12 +299,16 @@ func (f *fetcher) receivePages(ctx context.Context, t *block.Ticket, m *mount, p
 		if err := readFull(body, data, page == fl.end-1); err != nil {
 			return page, true, err
 		}
+		reading := urgency(fl.urgent.Load()) < urgentLoad
+		if reading || ctx.Value(forReaderKey{}) != nil {
+			f.counters.ufsForReads.Add(int64(len(data)))
+		}
 		if !h.Has(page) {
 			if _, err := room.Fill(page, data); err != nil {
 				return page, false, &unkeptError{err}
 			}
 		}
-		if urgency(fl.urgent.Load()) < urgentLoad {
+		if reading {
 			f.lanes.sawReader()
 		}
 		fl.publish(page + 1)

@@ -402,6 +402,16 @@ func TestReadAheadFetchesEachByteOnce(t *testing.T) {
 		}
 	}
 	t.Logf("%d requests, %d at a time", len(gets), most)
+
+	// All of that was fetched for the reader. So is what cannot be kept, unlike a load.
+	runTask(t, r.client(), loadItems(t, r.store.put("loaded", "v1", mib)))
+	r.mustRead(tk, tk.Geometry().Whole())
+	unsettled := r.store.put("unsettled", "v1", 7)
+	unsettled.Unsettled = true
+	r.mustRead(unsettled, unsettled.Geometry().Whole())
+	if c := r.w.heartbeatRequest().GetCounters(); c.FetchedForReads() != length+7 {
+		t.Errorf("want %d bytes fetched for reads: %v", length+7, c)
+	}
 }
 
 // TestStopTellsTheMasters looks at what masters know of a worker that stopped:

@@ -152,5 +152,9 @@ func (f *fetcher) receive(ctx context.Context, t *block.Ticket, l *looseBytes) e
 		return errs.E(errs.Internal, "", "", errors.New("a foreign buffer in the pool"))
 	}
 	l.buf = buf
-	return readFull(body, buf[:l.e.Length], true)
+	if err := readFull(body, buf[:l.e.Length], true); err != nil {
+		return err
+	}
+	f.counters.ufsForReads.Add(l.e.Length)
+	return nil
 }

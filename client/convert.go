@@ -99,6 +99,7 @@ func countersOf(c *api.Counters) Counters {
 		UFSRequests: requests, PageHits: c.GetPageHits(), PageMisses: c.GetPageMisses(),
 		ChecksumErrors: c.GetChecksumErrors(), EvictedBytes: c.GetEvictedBytes(),
 		OpensPassthrough: c.GetOpensPassthrough(), OpensCopy: c.GetOpensCopy(), RecoveryFiles: c.GetRecoveryFiles(),
+		UFSBytesForReads: c.FetchedForReads(), PassthroughBytes: c.GetPassthroughBytes(),
 	}
 }
 

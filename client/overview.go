@@ -24,10 +24,13 @@ type ActivityStep struct {
 	// BytesServed went to readers. A file that the kernel reads by itself counts with its
 	// whole length each time that it is opened.
 	BytesServed int64 `json:"bytes_served"`
-	// BytesHit estimates how many of those were cached when they were asked for.
+	// BytesHit is BytesServed less UFSBytesForReads, and at least 0. Read-ahead may fetch in
+	// one step what is served in the next: for several steps, subtract the sums.
 	BytesHit int64 `json:"bytes_hit"`
 	// UFSBytesRead came from under-stores, for readers and for load jobs.
 	UFSBytesRead int64 `json:"ufs_bytes_read"`
+	// UFSBytesForReads is the part of those for readers, read-ahead included.
+	UFSBytesForReads int64 `json:"ufs_bytes_for_reads"`
 }
 
 // Activity returns what was read lately.
@@ -39,9 +42,17 @@ func (c *Client) Activity(ctx context.Context) (Activity, error) {
 	})
 	out := Activity{StepMillis: reply.GetStepMs()}
 	for _, s := range reply.GetSteps() {
-		out.Steps = append(out.Steps, ActivityStep{timeOrZero(s.GetStartMs()), s.GetBytesServed(), s.GetBytesHit(), s.GetUfsBytesRead()})
+		out.Steps = append(out.Steps, stepOf(s))
 	}
 	return out, err
+}
+
+func stepOf(s *api.ActivityStep) ActivityStep {
+	missed := (&api.Counters{UfsBytesRead: s.GetUfsBytesRead(), UfsBytesForReads: s.UfsBytesForReads}).FetchedForReads()
+	return ActivityStep{
+		Start: timeOrZero(s.GetStartMs()), BytesServed: s.GetBytesServed(), BytesHit: max(s.GetBytesServed()-missed, 0),
+		UFSBytesRead: s.GetUfsBytesRead(), UFSBytesForReads: missed,
+	}
 }
 
 // MountPlace says where a FUSE mount is, and which path of the namespace it shows.

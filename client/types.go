@@ -357,4 +357,10 @@ type Counters struct {
 	OpensPassthrough int64            `json:"opens_passthrough"`
 	OpensCopy        int64            `json:"opens_copy"`
 	RecoveryFiles    int64            `json:"recovery_files,omitempty"` // that the workers keep now; see Client.RecoveryFiles
+	// UFSBytesForReads is the part of UFSBytesRead that was fetched for readers, read-ahead
+	// included, and not for load jobs.
+	UFSBytesForReads int64 `json:"ufs_bytes_for_reads"`
+	// PassthroughBytes sums the lengths of the files that were opened by passthrough. They
+	// are not in BytesServed.
+	PassthroughBytes int64 `json:"passthrough_bytes"`
 }

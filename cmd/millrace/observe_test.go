@@ -38,6 +38,19 @@ func TestTopRates(t *testing.T) {
 	}
 }
 
+func TestTopHitRatio(t *testing.T) {
+	for want, c := range map[string]client.Counters{
+		"-":      {UFSBytesRead: 900}, // only a load
+		"0.0%":   {BytesServed: 100, UFSBytesRead: 150, UFSBytesForReads: 150, PageHits: 4, PageMisses: 5},
+		"75.0%":  {BytesServed: 100, PassthroughBytes: 300, UFSBytesRead: 100, UFSBytesForReads: 100},
+		"100.0%": {BytesServed: 100, UFSBytesRead: 900},
+	} {
+		if got := newTopFrame(&client.Status{}, &client.Status{Counters: c}, time.Second).hitText(); got != want {
+			t.Errorf("%+v: %s, want %s", c, got, want)
+		}
+	}
+}
+
 func TestSurveyDoesNotTakeAnotherHostsLoopbackForItsOwn(t *testing.T) {
 	var v survey
 	v.add(opsAddress{role: "worker", address: "[::]:0"})

@@ -29,8 +29,12 @@ func (a *app) statusCommand() *cobra.Command {
 			}
 			st, err := a.statusOf(cmd.Context(), s, wait.Std())
 			var unstored []client.RecoveryFile
+			hitRatio := "-"
 			if err == nil {
 				unstored = health.RecoveryFiles(cmd.Context(), s.Client, st)
+				if a.output != "json" && st.Leader != "" {
+					hitRatio = recentHitRatio(cmd.Context(), s.Client)
+				}
 			}
 			if err = errors.Join(err, s.Close()); err != nil {
 				return err
@@ -42,7 +46,7 @@ func (a *app) statusCommand() *cobra.Command {
 					Recovery []client.RecoveryFile `json:"recovery,omitempty"`
 				}{st, unstored})
 			}
-			return cmp.Or(a.printStatus(st), a.printUnstored(st, unstored))
+			return cmp.Or(a.printStatus(st, hitRatio), a.printUnstored(st, unstored))
 		},
 	}
 	c.Flags().Var(&wait, "wait", "wait this long for the cluster to serve reads; fail if it does not")
@@ -60,7 +64,19 @@ func (a *app) statusOf(ctx context.Context, s *session, wait time.Duration) (*cl
 	return launch.WaitServing(ctx, s.Client)
 }
 
-func (a *app) printStatus(st *client.Status) error {
+// recentHitRatio asks the leader, since only that knows what clients read from local files.
+func recentHitRatio(ctx context.Context, c *client.Client) string {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	activity, _ := c.Activity(ctx) // the status is shown without it too
+	var served, missed int64
+	for _, step := range activity.Steps {
+		served, missed = served+step.BytesServed, missed+step.UFSBytesForReads
+	}
+	return hitRatioText(float64(served), float64(missed))
+}
+
+func (a *app) printStatus(st *client.Status, hitRatio string) error {
 	t := a.table()
 	t.row("cluster", st.ClusterID)
 	serving := "yes"
@@ -114,6 +130,7 @@ func (a *app) printStatus(st *client.Status) error {
 	}
 	t = a.section("COUNTER", "")
 	c := st.Counters
+	t.row("hit ratio, last 15 min", hitRatio)
 	t.row("bytes served", sizeText(c.BytesServed))
 	t.row("under-store bytes", sizeText(c.UFSBytesRead))
 	t.row("under-store listings", sizeText(c.UFSListBytes))

@@ -41,6 +41,8 @@ type topRates struct {
 	Requests float64 `json:"ufs_requests_per_second"`
 	Hits     float64 `json:"page_hits_per_second"`
 	Misses   float64 `json:"page_misses_per_second"`
+	ForReads float64 `json:"fetched_for_reads_bytes_per_second"`
+	Passed   float64 `json:"passthrough_bytes_per_second"`
 }
 
 // growth is the rate of a counter. One that fell belongs to a process that was restarted.
@@ -54,16 +56,21 @@ func (r *topRates) add(before, now *client.Counters, period time.Duration) {
 	r.Evicted += growth(before.EvictedBytes, now.EvictedBytes, period)
 	r.Hits += growth(before.PageHits, now.PageHits, period)
 	r.Misses += growth(before.PageMisses, now.PageMisses, period)
+	r.ForReads += growth(before.UFSBytesForReads, now.UFSBytesForReads, period)
+	r.Passed += growth(before.PassthroughBytes, now.PassthroughBytes, period)
 	for op, n := range now.UFSRequests {
 		r.Requests += growth(before.UFSRequests[op], n, period)
 	}
 }
 
-func (r *topRates) hitText() string {
-	if r.Hits+r.Misses == 0 {
+func (r *topRates) hitText() string { return hitRatioText(r.Served+r.Passed, r.ForReads) }
+
+// hitRatioText is the share of the served bytes that needed no fetch from an under-store.
+func hitRatioText(served, fetchedForReads float64) string {
+	if served+fetchedForReads == 0 {
 		return "-"
 	}
-	return fmt.Sprintf("%.1f%%", 100*r.Hits/(r.Hits+r.Misses))
+	return fmt.Sprintf("%.1f%%", 100*(1-fetchedForReads/max(served, fetchedForReads)))
 }
 
 // newTopFrame reports what happened between two statuses.

@@ -32,6 +32,7 @@ describe("an open cluster", () => {
   };
   const { cluster, visit } = suite(async (cluster) => {
     for (const name of ["images/cat.jpg", "images/dog.jpg", "read"]) cluster.write(name, MiB);
+    cluster.write("cold", 9 * MiB);
     for (const name of Object.keys(oddNames)) cluster.write(`odd/${name}`, 7);
     for (let i = 100; i < 220; i++) cluster.write(`many/${i}`, MiB);
     await cluster.up();
@@ -45,6 +46,9 @@ describe("an open cluster", () => {
     await cluster.run("load", "/read");
     await cluster.run("cat", "/read", "/read", "/read");
     for (const text of [/Served3.0\sMiB/, /Saved2.0\sMiB/, /Hit ratio100%/]) await user.sees(text);
+    await cluster.run("cat", "/cold");
+    await user.sees(/Hit ratio25%/);
+    assert.match(await cluster.run("status"), /hit ratio, last 15 min +25.0%/);
     await user.find("img", /were served/).waitFor();
     await user.presses("button", "Theme: auto");
     await user.presses("button", "Theme: light");

@@ -111,7 +111,7 @@ function traffic(activity, minutes, beside) {
   const steps = activity.steps.slice((-minutes * 60) / seconds - 1);
   const served = sum(steps, (step) => step.bytes_served);
   const fetched = sum(steps, (step) => step.ufs_bytes_read);
-  const hit = sum(steps, (step) => step.bytes_hit);
+  const hit = Math.max(served - sum(steps, (step) => step.ufs_bytes_for_reads), 0);
   const chart =
     served + fetched > 0
       ? trafficChart(steps.slice(0, -1), seconds) // The last step is not over, and would look like a drop.
@@ -122,7 +122,7 @@ function traffic(activity, minutes, beside) {
         );
   return [
     figures(
-      ["Hit ratio", served ? percent(hit, served) : "–", "of the bytes served"],
+      ["Hit ratio", served ? percent(hit, served) : "–", "of the bytes needed no fetch"],
       ["Saved", bytes(Math.max(served - fetched, 0)), "less from under-stores"],
       ["Served", bytes(served), `in the last ${minutes} min`],
       ["Fetched", bytes(fetched), "for readers and loads"],
