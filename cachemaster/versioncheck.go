@@ -1,7 +1,6 @@
 package cachemaster
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -12,14 +11,11 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/rule"
-	"millrace/ufs"
 )
 
 // Removed and replaced files give back their pins and quotas. For each worker the leader
@@ -253,15 +249,32 @@ func (c *versionCheck) check(ctx context.Context, m fsm.Mount, r *api.ListVersio
 	if err != nil || len(files) == 0 {
 		return nil, err
 	}
-	marks, err := c.compare(ctx, m, files, len(r.GetFiles()) == 0)
-	if err != nil {
-		return nil, err
-	}
 	if cached.GetMore() {
 		after = files[len(files)-1].GetPath()
 	}
+	v := comparison{ns: c.ns, mount: m, lookups: c.lookups}
+	files = slices.DeleteFunc(files, func(f *api.FileVersions) bool {
+		at, _ := c.ns.PlaceOf(v.pathOf(f))
+		return at.Mount.ID != m.ID || !c.ruled(v.pathOf(f))
+	})
+	ofTree := len(r.GetFiles()) == 0
+	if ofTree {
+		if files, err = v.list(ctx, string(r.GetTree()), string(r.GetAfter()), files); err != nil {
+			return nil, err
+		}
+	}
+	if err := v.lookUp(ctx, files); err != nil {
+		return nil, err
+	}
+	if v.refused != nil {
+		c.log.WarnContext(ctx, "files that cannot be looked up keep their pins and quotas until the next sync", "worker", c.worker.id, "error", v.refused)
+	}
+	if n := len(v.marks.GetOutdated()); ofTree && n > 0 {
+		c.log.InfoContext(ctx, "cached files are gone or replaced, and lose their pins and quotas", "worker", c.worker.id,
+			"path", namespace.Absolute(string(m.Path), string(r.GetTree())), "versions", n)
+	}
 	return after, c.ask(ctx, func(ctx context.Context, w api.WorkerServiceClient) error {
-		_, err := w.MarkVersions(ctx, marks)
+		_, err := w.MarkVersions(ctx, &v.marks)
 		return err
 	})
 }
@@ -270,61 +283,4 @@ func (c *versionCheck) ask(ctx context.Context, call func(context.Context, api.W
 	return c.conns.each(ctx, []workerAddr{c.worker}, c.timeout, func(ctx context.Context, _ workerAddr, w api.WorkerServiceClient) error {
 		return call(ctx, w)
 	})
-}
-
-// compare looks files up. One that the under-store refuses to show stays as it is; while
-// the under-store is away, all do.
-func (c *versionCheck) compare(ctx context.Context, m fsm.Mount, files []*api.FileVersions, ofTree bool) (*api.MarkVersionsRequest, error) {
-	var mu sync.Mutex
-	marks := &api.MarkVersionsRequest{}
-	g, ctx := errgroup.WithContext(ctx)
-	for _, f := range files {
-		p := namespace.Absolute(string(m.Path), string(f.GetPath()))
-		if at, _ := c.ns.PlaceOf(p); at.Mount.ID != m.ID || !c.ruled(p) {
-			continue
-		}
-		select {
-		case c.lookups <- struct{}{}:
-		case <-ctx.Done():
-			return nil, errors.Join(g.Wait(), ctx.Err())
-		}
-		g.Go(func() error {
-			defer func() { <-c.lookups }()
-			current, outdated, err := c.lookUp(ctx, p, f.GetFileIds(), ofTree)
-			if namespace.Passing(err) {
-				return err
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			if marks.Outdated = append(marks.Outdated, outdated...); current != nil {
-				marks.Current = append(marks.Current, current)
-			}
-			return nil
-		})
-	}
-	return marks, g.Wait()
-}
-
-// lookUp returns the ID of the file at p, nil if there is none, and those of ids that
-// differ from it. With useCache, cached metadata and listings may confirm a version; only
-// the under-store itself outdates one, which may be newer than the cache.
-func (c *versionCheck) lookUp(ctx context.Context, p string, ids [][]byte, useCache bool) (current []byte, outdated [][]byte, err error) {
-	var f namespace.File
-	if useCache {
-		f, err = c.ns.Stat(ctx, p, false)
-	} else {
-		f, err = c.ns.Current(ctx, p)
-	}
-	switch {
-	case err == nil && f.Info.Type == ufs.File:
-		id := c.ns.Ticket(&f).FileID
-		current = id[:]
-	case err != nil && !errors.Is(err, errs.NotFound) && !errors.Is(err, errs.NotDir):
-		return nil, nil, err
-	}
-	outdated = slices.DeleteFunc(slices.Clone(ids), func(id []byte) bool { return bytes.Equal(id, current) })
-	if useCache && len(outdated) > 0 {
-		return c.lookUp(ctx, p, ids, false)
-	}
-	return current, outdated, nil
 }

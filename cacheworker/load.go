@@ -113,6 +113,9 @@ func (l *loader) load(ctx context.Context, t *block.Ticket, e block.Extent) (loa
 	if loaded, cached, err = l.fill(ctx, t, e); err != nil {
 		return loaded, cached, err
 	}
+	if err = l.restore(ctx, t, e); err != nil {
+		return loaded, cached, err
+	}
 	// A reader may have chosen the file's directory at the same time.
 	if err = l.w.tier.MoveTo(ctx, t.FileID, l.medium, l.claim); err == nil && l.verifies {
 		err = l.verify(ctx, t, e)
@@ -148,6 +151,9 @@ func (l *loader) fill(ctx context.Context, t *block.Ticket, e block.Extent) (loa
 		return 0, e.Length, nil
 	}
 	reserved, err := h.ReserveOn(l.medium, l.claim, pages)
+	if errors.Is(err, errs.NoSpace) && l.outdateOthers(t) {
+		reserved, err = h.ReserveOn(l.medium, l.claim, pages)
+	}
 	if err != nil {
 		return 0, 0, err
 	}

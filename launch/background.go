@@ -36,10 +36,16 @@ type Background struct {
 // FailedError is the failure of a process in the background, which ended before it
 // was ready, and said why in its log.
 type FailedError struct {
-	Said []byte // in its log
+	LogFile string // empty if it was removed
+	Said    []byte // in its log
 }
 
-func (e *FailedError) Error() string { return "it ended before it was ready" }
+func (e *FailedError) Error() string {
+	if e.LogFile == "" {
+		return "it ended before it was ready"
+	}
+	return "it ended before it was ready; its log is " + e.LogFile
+}
 
 // StartBackground starts this program again with args, which run a role in the
 // foreground, in a session of its own, and waits until that is ready or has ended. Its
@@ -97,8 +103,9 @@ func StartBackground(ctx context.Context, environ Environ, dir string, args []st
 	}
 	if names, _ := os.ReadDir(dir); len(made) > 0 && len(names) == 1 && len(said) < maxLogShown && os.Remove(b.LogFile) == nil {
 		made.remove()
+		b.LogFile = ""
 	}
-	return b, &FailedError{Said: said}
+	return b, &FailedError{LogFile: b.LogFile, Said: said}
 }
 
 // readFrom returns what a log has from an offset on.

@@ -18,6 +18,12 @@ type Versions struct {
 
 func (p *part) isOutdated() bool { return p.state.Load()&unitOutdated != 0 }
 
+// IsOutdated reports whether a version is cached and marked so.
+func (s *Store) IsOutdated(id block.FileID) (outdated bool) {
+	s.withIndexed(id, func(p *part) { outdated = p.isOutdated() })
+	return outdated
+}
+
 // VersionsOf returns those of the file at exactly this place; false if nothing of it is
 // cached. Replicas are left out.
 func (s *Store) VersionsOf(at Place) (Versions, bool) {

@@ -55,6 +55,13 @@ func TestGoneFilesLeavePinsAndQuotas(t *testing.T) {
 	w.bucket.Put(t, "d/changed", content("other", size))
 	w.bucket.Put(t, "d/removed", content("removed", size)) // the same version again
 	w.run(t, "sync", "/")
+	must(t, Until(ctx, func() error {
+		u, err := cl.RulesAt(ctx, "/d/removed")
+		if err == nil && u.PinnedBytes != 2*size {
+			err = fmt.Errorf("the file that is back has %+v", u)
+		}
+		return err
+	}))
 	counted(3)
 	u, err := cl.Usage(ctx, "/d")
 	if want := (client.Usage{Path: "/d", Files: 5, Bytes: 4 * size, CachedBytes: 3 * size, CopyBytes: 3 * size}); err != nil || u != want {
