@@ -125,8 +125,10 @@ func TestLoadReplicas(t *testing.T) {
 		for _, w := range s.Workers {
 			memory += w.Tiers[0].UsedBytes
 		}
-		if all := cached(t, cl); all != 2*files*size || memory < all { // its index takes room, too
-			return fmt.Errorf("%d bytes are cached and %d used of the memory, want %d", all, memory, 2*files*size)
+		u, err := cl.Usage(t.Context(), "/")
+		must(t, err)
+		if u.CachedBytes != files*size || u.CopyBytes != files*size || memory < 2*files*size { // its index takes room, too
+			return fmt.Errorf("%d bytes are cached, %d are copies and %d used of the memory, want %d twice", u.CachedBytes, u.CopyBytes, memory, files*size)
 		}
 		return nil
 	}))

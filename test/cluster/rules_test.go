@@ -47,7 +47,6 @@ func TestPinsOutlastScansAndMasters(t *testing.T) {
 		t.Cleanup(func() { _ = f.Close() })
 		files = append(files, f)
 	}
-	must(t, os.RemoveAll(dir+"/hot")) // from now on only the cache has them
 	read := func(files []*client.File) {
 		t.Helper()
 		b := make([]byte, size)
@@ -59,15 +58,24 @@ func TestPinsOutlastScansAndMasters(t *testing.T) {
 			}
 		}
 	}
-	read(files[hot:])
-	read(files[:hot])
-
 	master, worker := c.Masters()[0], c.Workers()[0]
+	scanKeepsPinned := func() {
+		t.Helper()
+		const fetched = "millrace_worker_miss_bytes_total"
+		read(files[hot:])
+		before, err := worker.Metric(t.Context(), fetched)
+		must(t, err)
+		read(files[:hot])
+		if after, err := worker.Metric(t.Context(), fetched); err != nil || before == 0 || after != before {
+			t.Fatalf("%v bytes were fetched after the scan, and %v after the pinned files were read: %v", before, after, err)
+		}
+	}
+	scanKeepsPinned()
+
 	master.Kill()
 	worker.Kill()
 	must(t, worker.Start())
-	read(files[hot:])
-	read(files[:hot])
+	scanKeepsPinned()
 	if n, err := worker.Metric(t.Context(), "millrace_tier_evicted_bytes_total"); err != nil || n == 0 {
 		t.Fatalf("the scan evicted %v bytes: %v", n, err)
 	}

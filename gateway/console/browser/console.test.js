@@ -93,7 +93,7 @@ describe("an open cluster", () => {
     await user.find("row", /many\/ Not known/).waitFor();
     await user.sees("The cached share is not known", "Cached");
     await user.presses("button", "Measure");
-    await user.sees(/in 128 files/, "Details");
+    await user.sees(/in 129 files/, "Details");
   });
 
   it("turns pages and finds names", async (t) => {
