@@ -2,6 +2,7 @@ package e2e_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -34,6 +35,13 @@ func TestDoctorAsUser(t *testing.T) {
 	check(os.WriteFile(config, []byte(text), 0o600))
 	u.env = []string{"MILLRACE_CONFIG=" + config}
 	u.start()
+	eventually(t, "the gateway announces itself", func() error {
+		var s struct{ Gateways []any }
+		if u.query(&s, "status"); len(s.Gateways) == 0 {
+			return errors.New("status lists no gateway")
+		}
+		return nil
+	})
 	u.run("access", "grant", "ann", "read", "/f")
 	check(os.WriteFile(token, []byte(u.run("tokens", "create", "ann")), 0o600))
 	check(os.Chown(token, 4321, 4321))
