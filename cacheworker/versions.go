@@ -69,7 +69,7 @@ func (l *loader) restore(ctx context.Context, t *block.Ticket, e block.Extent) e
 	return err
 }
 
-// outdateOthers lets the other versions of a file give way to the one that a job loads, even
+// outdateOthers lets the other versions of a file be evicted for the one that a job loads, even
 // if they are pinned or claimed. It reports whether there are any.
 func (l *loader) outdateOthers(t *block.Ticket) (found bool) {
 	v, _ := l.w.tier.VersionsOf(tier.Place{MountID: t.MountID, Path: t.Path})

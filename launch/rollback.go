@@ -32,7 +32,7 @@ type rollback struct {
 func newRollback(dataDir string) *rollback {
 	r := &rollback{}
 	r.dirs.add(dataDir)
-	if lock := filepath.Join(dataDir, "lock"); missing(lock) {
+	if lock := filepath.Join(dataDir, daemon.LockFile); missing(lock) {
 		r.created = append(r.created, lock)
 	}
 	return r
@@ -56,7 +56,7 @@ func (r *rollback) record(p *plan, w *Worker) {
 			return
 		}
 	}
-	for _, name := range []string{"addresses.json", auditFile} {
+	for _, name := range []string{daemon.AddressesFile, auditFile} {
 		if path := filepath.Join(p.DataDir, name); missing(path) {
 			r.created = append(r.created, path)
 		}

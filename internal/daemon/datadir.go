@@ -19,6 +19,12 @@ import (
 	"millrace/internal/errs"
 )
 
+// The files that a running process keeps in its data directory.
+const (
+	LockFile      = "lock"
+	AddressesFile = "addresses.json"
+)
+
 // Lock is the hold on a data directory, so that two processes never use one.
 type Lock struct{ f *os.File }
 
@@ -26,7 +32,7 @@ type Lock struct{ f *os.File }
 // errs.Busy, naming the process and the setting to change. The kernel drops
 // the lock when the process ends, however it ends.
 func LockDir(dir, setting string) (*Lock, error) {
-	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(filepath.Join(dir, LockFile), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, errs.E(errs.KindOf(err), "lock data directory", dir, err).
 			WithHint("it must be there, and this user's: change its owner, or name another with --data-dir")
@@ -78,7 +84,7 @@ func (a Addresses) Write(dir string) error {
 	if err != nil {
 		return errs.Wrap(err, "encode addresses for", dir)
 	}
-	p := filepath.Join(dir, "addresses.json")
+	p := filepath.Join(dir, AddressesFile)
 	return WriteFile(p, append(b, '\n'), 0o644)
 }
 

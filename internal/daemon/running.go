@@ -14,7 +14,7 @@ import (
 // if that process has ended, or the directory cannot be read.
 func Running(dir string) Addresses {
 	// Trying the lock itself could make a process fail that starts at this moment.
-	holder, err := os.ReadFile(filepath.Join(dir, "lock"))
+	holder, err := os.ReadFile(filepath.Join(dir, LockFile))
 	if err != nil {
 		return nil
 	}
@@ -22,7 +22,7 @@ func Running(dir string) Addresses {
 		return nil
 	}
 	var all Addresses
-	if b, err := os.ReadFile(filepath.Join(dir, "addresses.json")); err != nil || json.Unmarshal(b, &all) != nil {
+	if b, err := os.ReadFile(filepath.Join(dir, AddressesFile)); err != nil || json.Unmarshal(b, &all) != nil {
 		return nil
 	}
 	return all

@@ -100,24 +100,22 @@ func MountDir(dataDir, point string) string {
 	return filepath.Join(dataDir, url.PathEscape(strings.TrimPrefix(point, "/")))
 }
 
-const addressesFile = "addresses.json"
-
 // Addresses returns where a role listens, by the names that addresses.json of
 // its data directory gives: "grpc", "http", "raft", "data". It is there soon
 // after the start.
 func Addresses(dataDir, role string) (map[string]string, error) {
-	b, err := os.ReadFile(filepath.Join(dataDir, addressesFile))
+	b, err := os.ReadFile(filepath.Join(dataDir, daemon.AddressesFile))
 	if err != nil {
 		return nil, err
 	}
 	var roles map[string]map[string]string
 	if err := json.Unmarshal(b, &roles); err != nil {
-		return nil, fmt.Errorf("%s: %w", addressesFile, err)
+		return nil, fmt.Errorf("%s: %w", daemon.AddressesFile, err)
 	}
 	for name, addresses := range roles {
 		if strings.HasPrefix(name, role) {
 			return addresses, nil
 		}
 	}
-	return nil, fmt.Errorf("%s names no %s: %s", addressesFile, role, b)
+	return nil, fmt.Errorf("%s names no %s: %s", daemon.AddressesFile, role, b)
 }

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"millrace/internal/daemon"
 )
 
 // Program is a build of millrace, and what its processes get.
@@ -56,7 +58,7 @@ const stopPatience = 30 * time.Second
 // addresses.json.
 func (p Program) Start(ctx context.Context, role, dataDir string, stderr io.Writer, args ...string) (*Role, error) {
 	// Those of an earlier start are of no use.
-	if err := os.Remove(filepath.Join(dataDir, addressesFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(filepath.Join(dataDir, daemon.AddressesFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	cmd := p.Command(context.WithoutCancel(ctx), append([]string{role}, args...)...)

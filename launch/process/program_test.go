@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"millrace/internal/daemon"
 )
 
 // script returns a program that does what a shell script says.
@@ -23,7 +25,7 @@ func TestStart(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
 	dir := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(dir, addressesFile), []byte(`{"worker-0": {"http": "127.0.0.1:1"}}`), 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, daemon.AddressesFile), []byte(`{"worker-0": {"http": "127.0.0.1:1"}}`), 0o600))
 	p := script(t, `test "$*" = "worker --data-dir $DIR" && echo "{\"worker-0\": {\"http\": \"$HTTP\"}}" > "$DIR/new" && mv "$DIR/new" "$DIR/addresses.json"
 exec sleep 1000`)
 	address := strings.TrimPrefix(server.URL, "http://")
