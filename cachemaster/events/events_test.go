@@ -63,6 +63,12 @@ func recordOf(name, key string) string {
 
 func messageOf(records ...string) string { return `{"Records":[` + strings.Join(records, ",") + `]}` }
 
+// bridged returns an event of EventBridge.
+func bridged(detailType, key string) string {
+	return fmt.Sprintf(`{"version":"0","id":"1","detail-type":%q,"source":"aws.s3","resources":["arn:aws:s3:::b"],`+
+		`"detail":{"version":"0","bucket":{"name":"b"},"object":{"key":%q,"size":1},"reason":"any"}}`, detailType, key)
+}
+
 func TestFormats(t *testing.T) {
 	t.Parallel()
 	put, del := recordOf("ObjectCreated:Put", "d/a+b%2B"), recordOf("s3:ObjectRemoved:Delete", "d%2Fc")
@@ -78,6 +84,13 @@ func TestFormats(t *testing.T) {
 		{fmt.Sprintf(`{"Type":"Notification","Message":%q}`, messageOf(put, del)), both},
 		{messageOf(recordOf("LifecycleExpiration:Delete", "100%")), []Event{{"b", "100%", true}}},
 		{messageOf(recordOf("s3:ObjectAccessed:Get", "k")), nil},
+		{messageOf(recordOf("ObjectRestore:Post", "k"), recordOf("ObjectRestore:Completed", "d/a+b%2B")), both[:1]},
+		{bridged("Object Created", "d/a b+"), both[:1]},
+		{bridged("Object Created", "t=10%3A00/f"), []Event{{"b", "t=10%3A00/f", false}}},
+		{"[" + bridged("Object Restore Completed", "d/a b+") + "," + bridged("Object Deleted", "d/c") + "]", both},
+		{fmt.Sprintf(`{"Type":"Notification","Message":%q}`, bridged("Object Deleted", "d/c")), both[1:]},
+		{bridged("Object Restore Initiated", "k") + bridged("Object Restore Expired", "k") + bridged("Object Tags Added", "k"), nil},
+		{`{"detail-type":"Scheduled Event","source":"aws.events","detail":{"bucket":7}}`, nil},
 		{`{"Service":"Amazon S3","Event":"s3:TestEvent"}`, nil},
 		{`{"Type":"UnsubscribeConfirmation"}`, nil},
 		{"", nil},
@@ -102,6 +115,8 @@ func TestRefusals(t *testing.T) {
 	for _, bad := range []string{"text", "{}", "7", good[:30], good + "{", messageOf("{}"), `{"Type":"Notification","Message":"hi"}`} {
 		w.post(t, bearer, bad, 400)
 	}
+	w.post(t, bearer, bridged("Object Created", ""), 400)
+	w.post(t, bearer, `{"detail-type":"Object Deleted"}`, 400)
 	w.post(t, bearer, `"`+strings.Repeat("x", maxBody), 413)
 	if len(w.events) > 0 {
 		t.Errorf("taken: %v", w.events)

@@ -13,6 +13,7 @@ import (
 func FuzzParse(f *testing.F) {
 	message := messageOf(recordOf("ObjectCreated:Put", "a+b%2B"), recordOf("s3:ObjectRemoved:Delete", "100%"))
 	f.Add(message)
+	f.Add(bridged("Object Deleted", "a b+"))
 	f.Add("[" + message + "]\n" + `{"Event":"s3:TestEvent"}`)
 	f.Add(fmt.Sprintf(`{"Type":"Notification","Message":%q}`, message))
 	f.Fuzz(func(t *testing.T, body string) {

@@ -1,5 +1,5 @@
-// Package events is the HTTP endpoint for event notifications of S3, as MinIO's webhook
-// and Amazon SNS deliver them. It checks the sender (handler.go), reads the formats
+// Package events is the HTTP endpoint for event notifications of S3, as MinIO's webhook,
+// Amazon SNS and EventBridge deliver them. It checks the sender (handler.go), reads the formats
 // (parse.go) and confirms subscriptions (sns.go). What an event means for the namespace is
 // the business of package cachemaster.
 //

@@ -16,10 +16,13 @@ type delivery struct {
 	subscription *subscription
 }
 
-// message is a notification of S3, or the envelope of SNS.
+// message is a notification of S3, an event of EventBridge, or the envelope of SNS.
 type message struct {
 	Records *json.RawMessage `json:"Records"`
 	Event   string           `json:"Event"` // of the test that AWS sends first
+
+	DetailType string          `json:"detail-type"`
+	Detail     json.RawMessage `json:"detail"` // its form depends on the type
 
 	Type         string `json:"Type"`
 	Message      string `json:"Message"`
@@ -28,15 +31,18 @@ type message struct {
 }
 
 type record struct {
-	EventName string `json:"eventName"`
-	S3        struct {
-		Bucket struct {
-			Name string `json:"name"`
-		} `json:"bucket"`
-		Object struct {
-			Key string `json:"key"`
-		} `json:"object"`
-	} `json:"s3"`
+	EventName string  `json:"eventName"`
+	S3        subject `json:"s3"`
+}
+
+// subject is the object that a record, or the detail of an EventBridge event, is about.
+type subject struct {
+	Bucket struct {
+		Name string `json:"name"`
+	} `json:"bucket"`
+	Object struct {
+		Key string `json:"key"`
+	} `json:"object"`
 }
 
 // parse reads messages, and arrays of them, one after the other. An empty body is how
@@ -115,18 +121,20 @@ func (d *delivery) add(m *message) error {
 	switch {
 	case m.Records != nil:
 		return each(*m.Records, d.addRecord)
+	case m.DetailType != "":
+		return d.addDetail(m)
 	case m.Event == "s3:TestEvent":
 		return nil
 	default:
-		return errors.New("want event notifications of S3: the message has no Records")
+		return errors.New("want event notifications of S3: the message has neither Records nor the detail-type of EventBridge")
 	}
 }
 
 func (d *delivery) addRecord(r *record) error {
 	e := Event{Bucket: r.S3.Bucket.Name, Key: r.S3.Object.Key}
-	switch kind, _, _ := strings.Cut(strings.TrimPrefix(r.EventName, "s3:"), ":"); kind {
-	case "ObjectCreated", "":
-	case "ObjectRemoved", "LifecycleExpiration":
+	switch kind, step, _ := strings.Cut(strings.TrimPrefix(r.EventName, "s3:"), ":"); {
+	case kind == "ObjectCreated", kind == "", kind == "ObjectRestore" && step == "Completed":
+	case kind == "ObjectRemoved", kind == "LifecycleExpiration":
 		e.Removed = true
 	default:
 		return nil // such as reads, of which the cache itself makes many
@@ -138,5 +146,19 @@ func (d *delivery) addRecord(r *record) error {
 		e.Key = key
 	}
 	d.events = append(d.events, e)
+	return nil
+}
+
+// addDetail takes an event of EventBridge. Unlike in a record, its key is not URL-encoded.
+func (d *delivery) addDetail(m *message) error {
+	removed := m.DetailType == "Object Deleted"
+	if !removed && m.DetailType != "Object Created" && m.DetailType != "Object Restore Completed" {
+		return nil
+	}
+	var s subject
+	if json.Unmarshal(m.Detail, &s) != nil || s.Bucket.Name == "" || s.Object.Key == "" {
+		return fmt.Errorf("the event %q lacks detail.bucket.name or detail.object.key: send the whole event, without an input transformer", m.DetailType)
+	}
+	d.events = append(d.events, Event{Bucket: s.Bucket.Name, Key: s.Object.Key, Removed: removed})
 	return nil
 }
