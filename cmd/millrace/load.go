@@ -13,11 +13,14 @@ import (
 	"millrace/loadjob"
 )
 
+// badLinesNamed is how many lines of a list are named for each reason why they cannot be used.
+const badLinesNamed = 10
+
 // loadFlags are those of the command load.
 type loadFlags struct {
 	client.Load
 
-	from   []string
+	lists  listFlags
 	detach bool
 }
 
@@ -31,17 +34,19 @@ func (a *app) loadCommand() *cobra.Command {
 			"Ends with 0 only if every file is cached at the end. Ctrl-C ends the following; the job goes on.",
 		Example: "  millrace load '/tables/*.parquet' --newer-than 7d\n" +
 			"  millrace load --from list.txt --bandwidth 200MiB\n" +
+			"  millrace load --from train.csv.gz --column image --base /images\n" +
 			"  millrace load /images --every '0 3 * * *' --on-change --detach",
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if l.Globs = slices.DeleteFunc(slices.Clone(args), func(p string) bool { return p == "-" }); len(l.Globs) < len(args) {
-				l.from = append(l.from, "-")
+				l.lists.from = append(l.lists.from, "-")
 			}
 			if err := l.check(cmd); err != nil {
 				return usageError{err}
 			}
-			list, err := readLists(l.from, cmd.InOrStdin())
-			if err != nil {
+			files := &listFiles{stdin: cmd.InOrStdin(), connect: func() (*session, error) { return a.connect(cmd) }}
+			list, err := readLists(cmd.Context(), l.lists, files)
+			if err := errors.Join(err, files.close()); err != nil {
 				return err
 			}
 			s, err := a.connect(cmd, append(list.mountPoint(), pathArgs(l.Globs)...)...)
@@ -52,7 +57,9 @@ func (a *app) loadCommand() *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringArrayVar(&l.from, "from", nil, "`FILE` with one path a line; - is standard input")
+	f.StringArrayVar(&l.lists.from, "from", nil, "`FILE` or URI of a list: one path a line, CSV, JSON Lines, an S3 Inventory or the output of aws s3 ls; - is standard input")
+	f.StringArrayVar(&l.lists.columns, "column", nil, "`NAME` or number of the column of a list that has the paths; may be repeated")
+	f.StringVar(&l.lists.base, "base", "", "`PATH` or URI of the directory that the relative paths and keys of a list are in")
 	f.StringVar(&l.Every, "every", "", "load now, and again at the times of a `CRON` expression, in UTC unless it begins with CRON_TZ=ZONE")
 	f.BoolVar(&l.OnChange, "on-change", false, "load now, and then what a sync or an event finds new or changed")
 	detachFlag(f, &l.detach)
@@ -63,8 +70,11 @@ func (a *app) loadCommand() *cobra.Command {
 
 // check refuses a wrong command line before anything is read or sent.
 func (l *loadFlags) check(cmd *cobra.Command) error {
-	if len(l.Globs)+len(l.from) == 0 {
+	if len(l.Globs)+len(l.lists.from) == 0 {
 		return errors.New("requires at least 1 path, or a list of them: --from FILE")
+	}
+	if len(l.lists.from) == 0 && (len(l.lists.columns) > 0 || l.lists.base != "") {
+		return errors.New("--column and --base are about a list: --from FILE")
 	}
 	if cmd.Flags().Changed("every") {
 		if _, err := loadjob.Next(l.Every, time.Now()); err != nil {
@@ -75,14 +85,14 @@ func (l *loadFlags) check(cmd *cobra.Command) error {
 }
 
 func (a *app) load(ctx context.Context, s *session, l *loadFlags, list *loadList) (err error) {
-	var bad int64
-	l.Paths, err = list.resolve(ctx, s, func(text string) {
-		bad++
-		_, _ = fmt.Fprintln(a.stderr, "millrace: "+oneLine(text))
-	})
-	if err != nil {
+	if l.Paths, err = list.resolve(ctx, s); err != nil {
 		return err
 	}
+	named := int64(badLinesNamed)
+	if len(l.Paths) == 0 { // the list as a whole is wrong
+		named = 1
+	}
+	bad := list.report(named, func(text string) { _, _ = fmt.Fprintln(a.stderr, "millrace: "+oneLine(text)) })
 	if len(l.Paths)+len(l.Globs) == 0 {
 		return errors.New("the list has no path to load")
 	}

@@ -18,10 +18,12 @@ import (
 )
 
 // loadList is the lines of the lists of one load. A line names a path of the namespace,
-// one below a FUSE mount of this host, or the URI of an object of a bound under-store.
+// also as a millrace:// URL, one below a FUSE mount of this host, or the URI of an object
+// of a bound under-store.
 type loadList struct {
 	lines  []listLine
 	bytes  int
+	base   string               // of relative paths; "": the working directory
 	byPath map[string]*listLine // made for the first failure
 
 	mounts []fuse.Place          // of this host
@@ -35,44 +37,67 @@ type listLine struct {
 	file string
 }
 
-func (l *listLine) where() string { return fmt.Sprintf("%s, line %d", l.file, l.Number) }
+func (l *listLine) where() string {
+	return fmt.Sprintf("%s, line %d", strings.TrimSuffix(l.file+", "+l.Part, ", "), l.Number)
+}
 
-// readLists reads the lists in files, of which "-" is stdin.
-func readLists(files []string, stdin io.Reader) (*loadList, error) {
-	l := &loadList{dirs: make(map[string]fuse.Place)}
+// listFlags say which lists a load has, and how to read them.
+type listFlags struct {
+	from, columns []string
+	base          string
+}
+
+// readLists reads the lists that the flags name.
+func readLists(ctx context.Context, f listFlags, files *listFiles) (*loadList, error) {
+	l := &loadList{dirs: make(map[string]fuse.Place), base: f.base}
 	l.mounts, _ = fuse.Places() // without a table of mounts, no path is on one
-	for _, name := range files {
-		if err := l.read(name, stdin); err != nil {
-			return nil, errs.Wrap(err, "read list", name)
+	for _, name := range f.from {
+		if err := l.read(ctx, name, f.columns, files); err != nil {
+			return nil, errs.Wrap(err, "read list", listName(name))
 		}
 	}
 	return l, nil
 }
 
-func (l *loadList) read(name string, r io.Reader) error {
+func listName(name string) string {
 	if name == "-" {
-		name = "standard input"
-	} else {
-		f, err := os.Open(name)
-		if err != nil {
-			return errors.Unwrap(err) // without the name, which is said once
-		}
-		defer f.Close()
-		r = f
+		return "standard input"
 	}
-	for line, err := range pathlist.Read(r) {
-		if err != nil {
-			return err
+	return withoutSecrets(name)
+}
+
+func (l *loadList) read(ctx context.Context, name string, columns []string, files *listFiles) error {
+	r, err := files.open(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	shown := listName(name)
+	return pathlist.Read(r, pathlist.Options{
+		Columns: columns, HasBase: l.base != "", Exists: onMount,
+		Open: func(bucket, key string) (io.ReadCloser, error) { return files.openPart(ctx, name, bucket, key) },
+	}, func(line pathlist.Line) error {
+		if line.Err == nil && l.base != "" && (line.Key || !pathlist.IsAbs(line.Path)) {
+			line.Path, line.Key = strings.TrimSuffix(l.base, "/")+"/"+line.Path, false
 		}
 		if l.bytes += len(line.Path); l.bytes > client.MaxLoadBytes || len(l.lines) == client.MaxLoadPaths {
 			return fmt.Errorf("more than %s paths, or %s of them: split it, or name directories", countText(client.MaxLoadPaths), sizeText(client.MaxLoadBytes))
 		}
-		if line.Err == nil && len(l.mounts) > 0 && !isURI(line.Path) {
+		if line.Err == nil && len(l.mounts) > 0 && !line.Key && !isURI(line.Path) {
 			line.Path, line.Err = l.fromHost(line.Path)
 		}
-		l.lines = append(l.lines, listLine{line, name})
+		l.lines = append(l.lines, listLine{line, shown})
+		return nil
+	})
+}
+
+// onMount reports whether p is below a FUSE mount, and exists.
+func onMount(p string) bool {
+	if _, ok := fuse.Lookup(p); !ok {
+		return false
 	}
-	return nil
+	_, err := os.Lstat(p)
+	return err == nil
 }
 
 func isURI(p string) bool {
@@ -111,9 +136,9 @@ func (l *loadList) mountPoint() []*string {
 	return []*string{new(l.first.MountPoint)}
 }
 
-// resolve returns the paths of the namespace that the lines name, and tells bad of each
-// line that names none.
-func (l *loadList) resolve(ctx context.Context, s *session, bad func(string)) (paths []string, err error) {
+// resolve returns the paths of the namespace that the lines name. It leaves the reason in
+// each line that names none.
+func (l *loadList) resolve(ctx context.Context, s *session) (paths []string, err error) {
 	if len(l.lines) == 0 {
 		return nil, nil
 	}
@@ -121,23 +146,87 @@ func (l *loadList) resolve(ctx context.Context, s *session, bad func(string)) (p
 	if err != nil {
 		return nil, err
 	}
+	bucket := onlyBucket(bound)
 	for i := range l.lines {
 		line := &l.lines[i]
+		if line.Err == nil && line.Key {
+			if bucket == "" {
+				return nil, fmt.Errorf("%s does not name its bucket, and this cluster has several or none: add --base s3://BUCKET", line.file)
+			}
+			line.Path = bucket + line.Path
+		}
 		if line.Err == nil {
 			line.Path, line.Err = inNamespace(line.Path, bound)
 		}
-		if line.Err != nil {
-			bad(fmt.Sprintf("%s: %.200s: %v", line.where(), withoutSecrets(line.Path), line.Err))
+		if line.Err == nil {
+			paths = append(paths, line.Path)
+		}
+	}
+	return paths, l.checkPlain(ctx, s)
+}
+
+// onlyBucket returns "s3://BUCKET/" if exactly one bucket is bound, in whole or in parts.
+func onlyBucket(bound []client.UFSMount) (uri string) {
+	for _, m := range bound {
+		if rest, ok := strings.CutPrefix(m.URI, "s3://"); ok {
+			name, _, _ := strings.Cut(rest, "/")
+			if uri != "" && uri != "s3://"+name+"/" {
+				return ""
+			}
+			uri = "s3://" + name + "/"
+		}
+	}
+	return uri
+}
+
+// checkPlain refuses a table without a header whose rows were taken for paths. Since names
+// may have commas, only the cluster can tell: each line has a separator, and the first is a
+// path only up to there.
+func (l *loadList) checkPlain(ctx context.Context, s *session) error {
+	const separators = ",;\t|"
+	first := &l.lines[0]
+	end := strings.IndexAny(first.Path, separators)
+	if slices.ContainsFunc(l.lines, func(line listLine) bool { return !strings.ContainsAny(line.Path, separators) }) {
+		return nil
+	}
+	if _, err := s.Stat(ctx, first.Path, client.StatOptions{}); errors.Is(err, errs.NotFound) {
+		if e, err := s.Stat(ctx, strings.TrimRight(first.Path[:end], `" `), client.StatOptions{}); err == nil && !e.Dir {
+			return fmt.Errorf("%s: %.200q does not exist, but %q does: for a table without a header, add --column 1", first.where(), first.Path, e.Path)
+		}
+	}
+	return nil
+}
+
+// report names the first lines that have no path, up to limit for each reason, counts the
+// others, and returns how many there are in all.
+func (l *loadList) report(limit int64, say func(string)) (bad int64) {
+	var reasons []string
+	counts := map[string]int64{}
+	for i := range l.lines {
+		line := &l.lines[i]
+		if line.Err == nil {
 			continue
 		}
-		paths = append(paths, line.Path)
+		bad++
+		reason := line.Err.Error()
+		if counts[reason]++; counts[reason] <= limit {
+			say(fmt.Sprintf("%s: %.200s: %s", line.where(), withoutSecrets(line.Path), reason))
+		} else if counts[reason] == limit+1 {
+			reasons = append(reasons, reason)
+		}
 	}
-	return paths, nil
+	for _, reason := range reasons {
+		short, _, _ := strings.Cut(reason, ":")
+		say(fmt.Sprintf("the same for %s: %s", plural(counts[reason]-limit, "more line", "more lines"), short))
+	}
+	return bad
 }
 
 // inNamespace returns the clean path that a line names, or the line and why it names none.
 func inNamespace(p string, bound []client.UFSMount) (string, error) {
-	if isURI(p) {
+	if rest, ok := strings.CutPrefix(p, "millrace://"); ok && rest != "" { // as the Python package reads it
+		p = "/" + rest
+	} else if isURI(p) {
 		at, ok := boundAt(p, bound)
 		if !ok {
 			return p, errors.New("it is in no under-store of this cluster; see `millrace ufs ls`")
@@ -146,7 +235,7 @@ func inNamespace(p string, bound []client.UFSMount) (string, error) {
 	}
 	switch {
 	case p[0] != '/':
-		return p, errors.New("it is relative, and not below a FUSE mount: a path of the namespace begins with a slash")
+		return p, errors.New("it is relative, and not below a FUSE mount: want one path a line, which begins with a slash, or --base with the directory that it is in")
 	case len(p) > block.MaxPathLength || strings.ContainsRune(p, 0):
 		return p, fmt.Errorf("a path has at most %d bytes, none of them zero", block.MaxPathLength)
 	}

@@ -14,6 +14,8 @@ func TestMoveInBucket(t *testing.T) { scriptInBucket(t, "move", "data") }
 
 func TestRemoveInBucket(t *testing.T) { scriptInBucket(t, "remove", "trees") }
 
+func TestLoadListsInBucket(t *testing.T) { scriptInBucket(t, "loadlists", "lists") }
+
 // scriptInBucket runs a script against a real S3 server. Its command "refusedeletes SUFFIX
 // [batches]" has the server refuse a DELETE of the keys that end so, and all DeleteObjects.
 // "maketree KEY" replaces an object by one below its name, past the cluster.

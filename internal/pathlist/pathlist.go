@@ -1,114 +1,90 @@
-// Package pathlist reads lists of paths as people and their programs write them.
+// Package pathlist reads lists of paths as people and their programs write them: one path a
+// line, a CSV or JSON Lines manifest, an S3 Inventory, or the output of `aws s3 ls`. Each may
+// be compressed with gzip. The format is recognized from the first lines, never from a name.
 //
-// A list has one path a line, ended as on Unix, Windows or old Macs, in UTF-8 or any
-// other bytes, or in UTF-16 with a byte-order mark. Empty lines and those that begin with
-// # say nothing. Blanks around a path are dropped, unless they are inside of quotes. A
-// list that has zero bytes between its paths, as of `find -print0`, is taken as it is.
+// Lines end as on Unix, Windows or old Macs. They are in UTF-8 or any other bytes, or in
+// UTF-16 with a byte-order mark. In a plain list, empty lines and those that begin with #
+// are ignored, and so are blanks around a path, unless they are inside of quotes. A list
+// that has zero bytes between its paths, as of `find -print0`, is taken as it is.
 //
-// Invariant: each line that says something is yielded once, with a path or with a reason.
+// Invariants:
+//   - Each row that names a file is emitted once for each of its path columns, with a path
+//     or with a reason. What is wrong with the list as a whole is one error.
+//   - Without Options.Columns, a list that begins with a path is a plain list, whatever
+//     commas its names have.
+//   - Memory is bounded by sampleLines rows of maxRow bytes, and time is linear in the size
+//     of the input, compressed or not. The caller bounds what it keeps.
 package pathlist
 
 import (
-	"bufio"
-	"bytes"
 	"errors"
-	"fmt"
 	"io"
-	"iter"
-	"strconv"
+	"regexp"
 	"strings"
-
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 )
 
-// maxLine bounds a line: the longest path fits with each of its bytes escaped.
-const maxLine = 32 << 10
-
-// Line is one line of a list.
+// Line is one entry of a list.
 type Line struct {
-	Number int    // from 1
+	Part   string // the data file of an S3 Inventory that has it; "": the list itself
+	Number int    // of its line, from 1
 	Path   string // or the line as it stands, if it has none
-	Err    error  // why it has none
+	Key    bool   // Path is the key of an object, and the list does not name the bucket
+	Err    error  // why it has no path
 }
 
-// Read yields the lines of a list. An error beside a line ends the list.
-func Read(r io.Reader) iter.Seq2[Line, error] {
-	return func(yield func(Line, error) bool) {
-		in := bufio.NewReaderSize(transform.NewReader(r, unicode.BOMOverride(transform.Nop)), maxLine)
-		head, err := in.Peek(maxLine)
-		if errors.Is(err, io.EOF) || err == nil {
-			err = checkHead(head)
-		}
-		if err != nil {
-			yield(Line{}, err)
-			return
-		}
-		end, number := terminator(head), 0
-		for err == nil {
-			var text []byte
-			text, err = in.ReadSlice(end)
-			number++
-			if errors.Is(err, bufio.ErrBufferFull) {
-				err = fmt.Errorf("line %d has more than %d bytes: want one path a line", number, maxLine)
-			}
-			if err != nil && !errors.Is(err, io.EOF) {
-				yield(Line{}, err)
-				return
-			}
-			l := Line{Number: number, Path: string(bytes.TrimSuffix(text, []byte{end}))}
-			if end != 0 {
-				l.Path, l.Err = parse(l.Path)
-			}
-			if l.Path != "" && !yield(l, nil) {
-				return
-			}
-		}
+// Options are what a list does not say about itself.
+type Options struct {
+	// Columns have the paths of a manifest, by name or by number from 1. Nested fields of
+	// JSON are joined by dots. Without any, the one column with paths is looked for.
+	Columns []string
+	// HasBase says that the caller knows what relative paths are relative to.
+	HasBase bool
+	// Exists reports whether a relative path names a file. It may be nil.
+	Exists func(path string) bool
+	// Open opens a data file that the manifest.json of an S3 Inventory names.
+	Open func(bucket, key string) (io.ReadCloser, error)
+}
+
+const wanted = "want text with one path a line, CSV, JSON Lines, an S3 Inventory in CSV or the output of `aws s3 ls --recursive`, plain or with gzip"
+
+var (
+	uriStart   = regexp.MustCompile(`^[a-zA-Z][a-zA-Z0-9+.-]*://`)
+	objectOpen = regexp.MustCompile(`^\{\s*("|$)`)
+	arrayOpen  = regexp.MustCompile(`^\[\s*([{"]|$)`)
+)
+
+// Read calls emit for the entries of a list, until the list ends or emit fails.
+func Read(r io.Reader, o Options, emit func(Line) error) error {
+	t, err := newText(r)
+	if err != nil {
+		return err
 	}
-}
-
-// checkHead refuses what is given for a list by mistake. Cut at its zero bytes, it could
-// have "/" among its paths.
-func checkHead(head []byte) error {
-	zeros := bytes.Count(head, []byte{0})
+	detached := func(l Line) error {
+		l.Path = strings.Clone(l.Path) // or it would keep its whole row in memory
+		return emit(l)
+	}
+	if t.end == 0 {
+		return readPlain(t, detached)
+	}
+	if !t.sample() {
+		return t.err
+	}
+	first := strings.TrimSpace(t.ahead[0].line)
+	p, err := parse(first)
 	switch {
-	case bytes.HasPrefix(head, []byte("\x1f\x8b")), bytes.HasPrefix(head, []byte("PK\x03\x04")):
-		return errors.New("it is compressed, or a spreadsheet: want plain text with one path a line")
-	case zeros > 1 && 5*zeros > 2*len(head), bytes.Contains(head, []byte{0, 0}):
-		return errors.New("it is no text, or UTF-16 without a byte-order mark: save it as UTF-8")
+	case len(o.Columns) == 0 && err == nil && (IsAbs(p) || o.Exists != nil && o.Exists(p)):
+		return readPlain(t, detached)
+	case arrayOpen.MatchString(first):
+		return errors.New("it is a JSON array: want JSON Lines, with one object a line, as `jq -c '.[]'` prints them")
+	case objectOpen.MatchString(first) && isManifest(t):
+		return readManifest(t, o, detached)
+	case objectOpen.MatchString(first):
+		return readJSONLines(t, o, detached)
+	case isListing(t):
+		return readListing(t, o, detached)
 	}
-	return nil
+	return readTable(t, o, detached)
 }
 
-// terminator returns what ends the lines of a list that begins so.
-func terminator(head []byte) byte {
-	for _, c := range []byte{0, '\n', '\r'} {
-		if bytes.IndexByte(head, c) >= 0 {
-			return c
-		}
-	}
-	return '\n'
-}
-
-// parse returns the path of a line; "" if it says nothing.
-func parse(line string) (string, error) {
-	line = strings.TrimSpace(strings.TrimPrefix(line, "\ufeff")) // lists that were joined have several marks
-	if line == "" || line[0] == '#' {
-		return "", nil
-	}
-	quote := line[:1]
-	if quote != `"` && quote != "'" {
-		return line, nil
-	}
-	inner, closed := strings.CutSuffix(line[1:], quote)
-	if !closed {
-		return line, errors.New("it begins with a quote and does not end with one")
-	}
-	if quote == "'" { // as a shell has it
-		return strings.ReplaceAll(inner, `'\''`, "'"), nil
-	}
-	if p, err := strconv.Unquote(line); err == nil && strings.Contains(inner, `\`) { // as millrace prints it
-		return p, nil
-	}
-	return strings.ReplaceAll(inner, `""`, `"`), nil // as a spreadsheet has it
-}
+// IsAbs reports whether p is an absolute path or a URI.
+func IsAbs(p string) bool { return strings.HasPrefix(p, "/") || uriStart.MatchString(p) }

@@ -1,0 +1,93 @@
+package pathlist
+
+import (
+	"slices"
+	"strings"
+)
+
+// readTable reads CSV with any usual separator. What has no columns is a plain list.
+func readTable(t *text, o Options, emit func(Line) error) error {
+	if first := t.ahead[0].line; strings.HasPrefix(first, "sep=") && len(first) == len("sep=;") { // for Excel
+		if t.next(); !t.sample() {
+			return t.err
+		}
+	}
+	sep, width, rows := dialect(t)
+	if len(rows) == 0 {
+		return readPlain(t, emit)
+	}
+	if isInventory(rows, o) {
+		return readRows(t, sep, row{}, inventoryLayout(rows), emit)
+	}
+	header, data := splitHeader(rows, width, o.Columns)
+	if len(o.Columns) == 0 && !mostly(rows, func(r row) bool { return len(r.cells) > 1 }) || len(header.cells) == 1 {
+		return readColumn(t, header, o, emit)
+	}
+	l, err := findLayout(header.cells, data, o.Columns)
+	if err != nil {
+		return err
+	}
+	return readRows(t, sep, header, l, emit)
+}
+
+// readColumn reads a plain list, after its header if it has one.
+func readColumn(t *text, header row, o Options, emit func(Line) error) error {
+	if len(header.cells) == 1 && (len(o.Columns) > 0 || namesPaths(header.cells[0])) {
+		if _, err := findLayout(header.cells, nil, o.Columns); err != nil {
+			return err
+		}
+		t.ahead = slices.DeleteFunc(t.ahead, func(l numbered) bool { return l.number <= header.number })
+	}
+	return readPlain(t, emit)
+}
+
+// splitHeader returns the header of a table, if it has one, and the rows below it. Titles may
+// stand above a header.
+func splitHeader(rows []row, width int, columns []string) (header row, data []row) {
+	asked := func(name string) bool {
+		return slices.ContainsFunc(columns, func(c string) bool { return position(c) < 0 && sameName(c, name) })
+	}
+	at := slices.IndexFunc(rows, func(r row) bool {
+		return slices.ContainsFunc(r.cells, isLocation) || slices.ContainsFunc(r.cells, asked) ||
+			len(r.cells) >= width && slices.ContainsFunc(r.cells[1:], func(c string) bool { return c != "" }) ||
+			slices.ContainsFunc(r.cells, namesPaths)
+	})
+	if at < 0 || slices.ContainsFunc(rows[at].cells, isLocation) {
+		return row{}, rows
+	}
+	header, data = rows[at], rows[at+1:]
+	if slices.ContainsFunc(header.cells, asked) || slices.ContainsFunc(header.cells, namesPaths) ||
+		slices.ContainsFunc(data, func(r row) bool { return slices.ContainsFunc(r.cells, isLocation) }) {
+		return header, data
+	}
+	if len(columns) > 0 && !slices.ContainsFunc(columns, func(c string) bool { return position(c) < 0 }) {
+		return row{}, rows // nothing tells the first row from the others, so it is not dropped
+	}
+	return header, data
+}
+
+// readRows emits the paths of all rows below the header, which may be repeated among them.
+func readRows(t *text, sep string, header row, l layout, emit func(Line) error) error {
+	for {
+		r, ok := t.nextRow(sep)
+		if !ok {
+			return t.err
+		}
+		if r.number > header.number && !slices.Equal(r.cells, header.cells) {
+			if err := l.emit(r, emit); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// mostly reports whether f is true of more than half of the rows.
+func mostly(rows []row, f func(row) bool) bool {
+	n := 0
+	for _, r := range rows {
+		if f(r) {
+			n++
+		}
+	}
+	return 2*n > len(rows)
+}
