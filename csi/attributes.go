@@ -17,6 +17,10 @@ const (
 	keyOptions = "mountOptions"
 	keyShared  = "shared"
 	keyInline  = "csi.storage.k8s.io/ephemeral" // set by the kubelet, whatever the pod says
+
+	// The kubelet passes on only the first access mode of a volume. This attribute says that
+	// another one writes. Plugins that do not know it ignore it, because of its slash.
+	keyWritable = "millrace.csi/writable"
 )
 
 // pathOf returns the path that attributes or parameters name. It refuses all other keys
@@ -50,6 +54,15 @@ func checkCapabilities(all ...*spec.VolumeCapability) error {
 func writes(c *spec.VolumeCapability) bool {
 	mode := c.GetAccessMode().GetMode()
 	return mode != spec.VolumeCapability_AccessMode_SINGLE_NODE_READER_ONLY && mode != spec.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY
+}
+
+// volumeAttributes returns the attributes of a dynamic volume that shows dir.
+func volumeAttributes(dir string, claimed []*spec.VolumeCapability) map[string]string {
+	attributes := map[string]string{keyPath: dir}
+	if slices.ContainsFunc(claimed, writes) {
+		attributes[keyWritable] = "true"
+	}
+	return attributes
 }
 
 // mountOptions checks lists of mount options and joins them. It leaves out ro and rw, so

@@ -18,13 +18,6 @@ import (
 	"millrace/internal/errs"
 )
 
-// The ID of a dynamic volume is one of these prefixes, the path of its storage class, a
-// slash and its name. A static volume may have any other ID.
-const (
-	ownPrefix    = "own:"    // the volume is a directory of that name
-	sharedPrefix = "shared:" // the volume is the path of the class itself
-)
-
 // Controller is the service that makes and deletes dynamic volumes. It offers neither
 // snapshots nor expansion: these calls answer UNIMPLEMENTED.
 type Controller struct {
@@ -58,10 +51,14 @@ func (c *Controller) CreateVolume(ctx context.Context, r *spec.CreateVolumeReque
 	}
 	dir := path.Join(parent, directoryName(r.GetName()))
 	if shared {
-		v := &spec.Volume{VolumeId: sharedPrefix + dir, VolumeContext: map[string]string{keyPath: parent}}
+		v := &spec.Volume{VolumeId: sharedID(dir), VolumeContext: volumeAttributes(parent, r.GetVolumeCapabilities())}
 		return &spec.CreateVolumeResponse{Volume: v}, c.offers(ctx, parent, r.GetVolumeCapabilities())
 	}
-	v := &spec.Volume{VolumeId: ownPrefix + dir, VolumeContext: map[string]string{keyPath: dir}}
+	id, err := ownID(dir)
+	if err != nil {
+		return nil, err
+	}
+	v := &spec.Volume{VolumeId: id, VolumeContext: volumeAttributes(dir, r.GetVolumeCapabilities())}
 	err = c.exclusively(dir, func() (err error) {
 		v.CapacityBytes, err = c.makeDirectory(ctx, dir, r.GetCapacityRange())
 		return err
@@ -99,9 +96,9 @@ func (c *Controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeReque
 	if r.GetVolumeId() == "" {
 		return nil, failf(errs.Invalid, "the request needs a volume ID")
 	}
-	dir, own := strings.CutPrefix(r.GetVolumeId(), ownPrefix)
-	if !own || !path.IsAbs(dir) || path.Clean(dir) != dir || dir == "/" {
-		return &spec.DeleteVolumeResponse{}, nil
+	dir, err := ownDirectory(ctx, c.Client, r.GetVolumeId())
+	if dir == "" {
+		return &spec.DeleteVolumeResponse{}, err
 	}
 	return &spec.DeleteVolumeResponse{}, c.exclusively(dir, func() error { return c.deleteDirectory(ctx, dir) })
 }
@@ -112,13 +109,11 @@ func (c *Controller) ValidateVolumeCapabilities(ctx context.Context, r *spec.Val
 	if id == "" || len(wanted) == 0 {
 		return nil, failf(errs.Invalid, "the request needs a volume ID and capabilities")
 	}
-	dir := r.GetVolumeContext()[keyPath]
-	if rest, ok := strings.CutPrefix(id, ownPrefix); ok {
-		dir = rest
-	} else if rest, ok := strings.CutPrefix(id, sharedPrefix); ok {
-		dir = path.Dir(rest)
+	dir, err := ownDirectory(ctx, c.Client, id)
+	if err != nil {
+		return nil, err
 	}
-	if dir == "" {
+	if dir = cmp.Or(dir, sharedDirectory(id), r.GetVolumeContext()[keyPath]); dir == "" {
 		return nil, failf(errs.NotFound, "the volume %q has no path", id)
 	}
 	switch err := cmp.Or(c.offers(ctx, dir, wanted), checkCapabilities(wanted...)); {

@@ -65,8 +65,9 @@ func (n *Node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeR
 		}
 		readOnly = readOnly || !n.Inline.Writable
 	}
+	writable := writes(capability) || attributes[keyWritable] == "true"
 	return &spec.NodePublishVolumeResponse{}, n.Mounter.Publish(ctx, mounter.Volume{
-		Target: r.GetTargetPath(), Path: dir, Options: options, ReadOnly: readOnly || r.GetReadonly() || !writes(capability),
+		Target: r.GetTargetPath(), Path: dir, Options: options, ReadOnly: readOnly || r.GetReadonly() || !writable,
 	})
 }
 

@@ -29,7 +29,10 @@ clusterDomain: cluster.local
 serviceAccount:
   annotations: {}
 
-# The priority of all pods but those of `node`, so that the pods which read cannot displace them.
+# master, worker, gateway and node have the priorityClassName system-node-critical. The kubelet
+# evicts no critical pod, and stops them last when the node shuts down, so that other pods can
+# still save their checkpoints. This is the priority of the remaining pods, and of those whose
+# priorityClassName is "".
 priority:
   value: 1000000
   className: "" # an existing class, in place of the chart's own
@@ -57,6 +60,7 @@ master:
   # "required" puts no two masters on one node. With fewer nodes, use "preferred".
   antiAffinity: required
   minReadySeconds: 10
+  priorityClassName: system-node-critical
   resources:
     requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 4Gi}
@@ -74,6 +78,7 @@ worker:
   storage: {size: 20Gi, className: ""}
   antiAffinity: preferred
   minReadySeconds: 10
+  priorityClassName: system-node-critical
   tolerations:
     - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
   # No limit, because the kernel's pages of cached files would count towards it.
@@ -87,6 +92,7 @@ gateway:
   credentialsSecret: ""
   # A gateway that restarts cuts its connections, so by default no upgrade restarts it.
   updateStrategy: OnDelete
+  priorityClassName: system-node-critical
   tolerations:
     - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
   resources:
@@ -108,7 +114,6 @@ csi:
 
 # The CSI plugin and the mounter on each node.
 node:
-  # The kubelet evicts no critical pod, and ends them last when the node shuts down.
   priorityClassName: system-node-critical
   tolerations:
     - operator: Exists

@@ -50,6 +50,33 @@ func TestReadOnly(t *testing.T) {
 		n.wantCode("the same target for writing", n.publish(), codes.AlreadyExists)
 		n.unpublish()
 	}
+
+	// The kubelet passes on the first of a claim's access modes alone.
+	reading := forWriting()
+	reading.AccessMode.Mode = spec.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY
+	for _, c := range []struct {
+		claim    []*spec.VolumeCapability
+		shared   string
+		readOnly bool
+		want     error
+	}{
+		{[]*spec.VolumeCapability{reading, forWriting()}, "true", false, nil},
+		{[]*spec.VolumeCapability{reading, forWriting()}, "false", false, nil},
+		{[]*spec.VolumeCapability{reading, forWriting()}, "false", true, unix.EROFS},
+		{[]*spec.VolumeCapability{reading}, "false", false, unix.EROFS},
+	} {
+		made, err := n.CreateVolume(t.Context(), &spec.CreateVolumeRequest{
+			Name: "pvc", Parameters: map[string]string{"path": "/data", "shared": c.shared}, VolumeCapabilities: c.claim,
+		})
+		n.must(err)
+		n.must(n.publish(func(r *spec.NodePublishVolumeRequest) {
+			r.VolumeCapability, r.VolumeContext, r.Readonly = c.claim[0], made.GetVolume().GetVolumeContext(), c.readOnly
+		}))
+		if err := os.WriteFile(n.path("pods/v/new"), nil, 0o644); !errors.Is(err, c.want) {
+			t.Errorf("%+v: a write got %v", c, err)
+		}
+		n.unpublish()
+	}
 }
 
 func TestOddPath(t *testing.T) {
@@ -106,6 +133,33 @@ func TestDeleteTakesOnlyItsOwn(t *testing.T) {
 	}
 	n.must(os.Remove(n.path("store/volumes/.csi-volumes")))
 	n.wantEmpty("store/volumes")
+
+	long := strings.Repeat("/a-long-name", 12)
+	for _, isShared := range []string{"false", "true"} {
+		v, err := create("pvc-"+isShared, long, isShared)
+		n.must(err)
+		if len(v.GetVolumeId()) > 128 {
+			t.Errorf("the ID %q has more than 128 bytes", v.GetVolumeId())
+		}
+		valid, err := n.ValidateVolumeCapabilities(t.Context(), &spec.ValidateVolumeCapabilitiesRequest{
+			VolumeId: v.GetVolumeId(), VolumeContext: v.GetVolumeContext(), VolumeCapabilities: []*spec.VolumeCapability{forWriting()},
+		})
+		if valid.GetConfirmed() == nil {
+			t.Errorf("%q is not confirmed: %v, %v", v.GetVolumeId(), valid, err)
+		}
+		for range 2 {
+			_, err = n.DeleteVolume(t.Context(), &spec.DeleteVolumeRequest{VolumeId: v.GetVolumeId()})
+			n.must(err)
+		}
+	}
+	_, err = create("pvc-3", long, "false")
+	n.must(err)
+	_, err = n.DeleteVolume(t.Context(), &spec.DeleteVolumeRequest{VolumeId: "own:" + long + "/pvc-3"}) // an ID of any length works
+	n.must(err)
+	n.must(os.Remove(n.path("store" + long + "/.csi-volumes")))
+	n.wantEmpty("store" + long)
+	_, err = create("pvc-4", strings.Repeat("/deep", 30), "false")
+	n.wantCode("a path for which no ID is short enough", err, codes.InvalidArgument)
 }
 
 func TestRegistration(t *testing.T) {

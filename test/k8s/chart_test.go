@@ -119,6 +119,13 @@ func TestDefaults(t *testing.T) {
 		{"-f values-stateful.yaml", "free_share", 0},
 		{`--set-json worker.tiers=[{"medium":"ssd","size":"1Gi","hostPath":"/c","options":{"free_share":0.05}}]`, "free_share = 0.05\n", 1},
 		{"", "DAC_OVERRIDE", 0},
+		// All that a checkpoint passes through is stopped last: master, worker, gateway, plugin and mounter.
+		{"", "priorityClassName: system-node-critical", 5},
+		{"-s templates/worker.yaml -f values-stateful.yaml", "priorityClassName: system-node-critical", 1},
+		{"-s templates/worker.yaml --set worker.priorityClassName=,priority.className=mine", "priorityClassName: mine", 1},
+		{"--set csi.enabled=false", "kind: ResourceQuota", 1},
+		{"--set master.priorityClassName=,worker.priorityClassName=,gateway.enabled=false,csi.enabled=false", "system-node-critical", 0},
+		{"-s templates/gateway.yaml --set gateway.credentialsSecret=s", "publishNotReadyAddresses: true", 1},
 		{"--set underStores.x.uri=file:///x,underStores.x.volume.hostPath.path=/x", `"add":["CHOWN","DAC_OVERRIDE","FOWNER"],"drop":["ALL"]`, 2},
 	} {
 		manifests, err := helm(t, dir, "template", c.flags)

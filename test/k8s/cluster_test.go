@@ -23,6 +23,8 @@ func TestCluster(t *testing.T) {
 	o := newOperator(t)
 	o.run("kubectl get nodes -o wide")
 	o.follow("Install")
+	// When the node shuts down, the kubelet stops pods of this priority after all others.
+	o.run("test $(" + kube + "get pods -l '!job-name' --no-headers -o custom-columns=:.spec.priority | sort -n | sed -n 1p) -ge 2000000000")
 	o.follow("Read an epoch")
 	o.wantEpoch("epoch")
 	o.run(millrace + "free /datasets")

@@ -158,18 +158,26 @@ func (o *operator) provision(claim, class string) (remove func()) {
 	must(t, err)
 	t.Cleanup(func() { conn.Close() })
 	controller := spec.NewControllerClient(conn)
-	r := &spec.CreateVolumeRequest{Name: "pvc-" + claim, VolumeCapabilities: []*spec.VolumeCapability{{
-		AccessType: &spec.VolumeCapability_Mount{Mount: &spec.VolumeCapability_MountVolume{}},
-		AccessMode: &spec.VolumeCapability_AccessMode{Mode: spec.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER},
-	}}}
+	r := &spec.CreateVolumeRequest{Name: "pvc-" + claim}
+	// The mode that only reads is the first, which alone the kubelet passes on.
+	for _, mode := range []spec.VolumeCapability_AccessMode_Mode{
+		spec.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY, spec.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER,
+	} {
+		r.VolumeCapabilities = append(r.VolumeCapabilities, &spec.VolumeCapability{
+			AccessType: &spec.VolumeCapability_Mount{Mount: &spec.VolumeCapability_MountVolume{}},
+			AccessMode: &spec.VolumeCapability_AccessMode{Mode: mode},
+		})
+	}
 	must(t, json.Unmarshal([]byte(o.ask("kubectl get storageclass -o jsonpath={.parameters} "+class)), &r.Parameters))
 	made, err := controller.CreateVolume(t.Context(), r)
 	must(t, err)
 	id := made.GetVolume().GetVolumeId()
 	fmt.Println("in place of csi-provisioner: CreateVolume made", id)
+	attributes, err := json.Marshal(made.GetVolume().GetVolumeContext())
+	must(t, err)
 	o.apply(fmt.Sprintf(`{apiVersion: v1, kind: PersistentVolume, metadata: {name: %s}, spec: {storageClassName: %s,
-		accessModes: [ReadWriteMany], capacity: {storage: 1Ti}, csi: {driver: millrace.csi, volumeHandle: %q, volumeAttributes: {path: %q}}}}`,
-		r.GetName(), class, id, made.GetVolume().GetVolumeContext()["path"]))
+		accessModes: [ReadOnlyMany, ReadWriteMany], capacity: {storage: 1Ti}, csi: {driver: millrace.csi, volumeHandle: %q, volumeAttributes: %s}}}`,
+		r.GetName(), class, id, attributes))
 	return func() {
 		o.ask("kubectl delete pv " + r.GetName())
 		_, err := controller.DeleteVolume(t.Context(), &spec.DeleteVolumeRequest{VolumeId: id})

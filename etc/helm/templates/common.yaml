@@ -21,7 +21,10 @@ metadata: {name: {{ include "millrace.globalName" . }}}
 value: {{ int .Values.priority.value }}
 description: Millrace, on which the pods that read from it depend.
 {{- end }}
-{{- if and .Values.csi.enabled (eq .Values.node.priorityClassName "system-node-critical") }}
+{{- $classes := list .Values.master.priorityClassName .Values.worker.priorityClassName }}
+{{- if .Values.gateway.enabled }}{{ $classes = append $classes .Values.gateway.priorityClassName }}{{ end }}
+{{- if .Values.csi.enabled }}{{ $classes = append $classes .Values.node.priorityClassName }}{{ end }}
+{{- if has "system-node-critical" $classes }}
 ---
 # Some clusters admit critical pods only to a namespace that has a quota for them.
 apiVersion: v1

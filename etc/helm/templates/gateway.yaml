@@ -45,6 +45,8 @@ kind: Service
 metadata: {{- include "millrace.metadata" (list $ "gateway") | nindent 2 }}
 spec:
   internalTrafficPolicy: Local
+  # No pod of a node that shuts down counts as ready, and there is no other gateway to turn to.
+  publishNotReadyAddresses: true
   selector: {{- include "millrace.labels" (list $ "gateway") | nindent 4 }}
   ports: [{name: s3, port: 7790}]
 {{- end }}
