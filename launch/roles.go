@@ -168,6 +168,23 @@ func (n *node) serve(ctx context.Context, ready func() error) error {
 	return n.finish(ctx)
 }
 
+// registrationWait is how long the manager of a worker's service waits for its masters.
+const registrationWait = 10 * time.Second
+
+// readyOrAlone returns a check for serve that also passes once registrationWait is over. A
+// worker serves its cache without masters, and must not hold up the boot of its host.
+func (n *node) readyOrAlone(ctx context.Context, ready func() error) func() error {
+	began := time.Now()
+	return func() error {
+		err := ready()
+		if err != nil && (errors.Is(err, errs.Invalid) || time.Since(began) >= registrationWait) {
+			n.log.WarnContext(ctx, "the service counts as started, though the worker is not ready", "role", roleWorker, "err", err)
+			return nil
+		}
+		return err
+	}
+}
+
 // waitReady waits for a role of this process until it is ready, for as long as a
 // start may take.
 func (n *node) waitReady(ctx context.Context, what string, ready func() error) error {

@@ -81,5 +81,5 @@ func (n *node) runWorker(ctx context.Context) error {
 		return n.fail(ctx, err)
 	}
 	n.made = nil
-	return n.serve(ctx, w.Ready)
+	return n.serve(ctx, n.readyOrAlone(ctx, w.Ready))
 }

@@ -12,7 +12,7 @@ run() {
 dropins=/etc/systemd/system/millrace@.service.d
 mkdir -p /srv/data /srv/out $dropins
 head -c 20M /dev/urandom >/srv/data/shard
-printf '[Service]\nReadWritePaths=/srv/out\n' >$dropins/out.conf
+printf '[Unit]\nRequiresMountsFor=/srv/data /srv/out\n[Service]\nReadWritePaths=/srv/out\n' >$dropins/out.conf
 
 life() {
 	local kind=$1 install=$2 remove=$3
@@ -33,6 +33,12 @@ life() {
 	run 'millrace cat /shard | cmp - /srv/data/shard'
 	run 'millrace status'
 	run 'millrace status -o json | grep -Eo "\"ufs_bytes_read\": ?0,"'
+
+	echo "=== $kind: without masters, nothing holds up the boot"
+	run 'systemctl show --value -p Wants multi-user.target | grep -o millrace@worker'
+	run '! systemctl show --value -p After multi-user.target | grep millrace@'
+	run 'systemctl stop millrace@master && systemctl restart millrace@worker && systemctl start millrace@master'
+	run 'millrace status --wait 60s >/dev/null'
 
 	echo "=== $kind: a mount, writing, manuals"
 	run 'chown millrace /srv/out && millrace ufs add /out file:///srv/out --ufs-opt write=through'
