@@ -918,8 +918,15 @@ type Counters struct {
 	// jobs or repairs. Absent: an older process.
 	UfsBytesForReads *int64 `protobuf:"varint,12,opt,name=ufs_bytes_for_reads,json=ufsBytesForReads,proto3,oneof" json:"ufs_bytes_for_reads,omitempty"`
 	PassthroughBytes int64  `protobuf:"varint,13,opt,name=passthrough_bytes,json=passthroughBytes,proto3" json:"passthrough_bytes,omitempty"` // in a master's sum: the passed_bytes of its clients
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The rest is of one worker, and not in sums.
+	BytesWritten  int64   `protobuf:"varint,14,opt,name=bytes_written,json=bytesWritten,proto3" json:"bytes_written,omitempty"` // received from writers
+	Commits       int64   `protobuf:"varint,15,opt,name=commits,proto3" json:"commits,omitempty"`                               // of written files, that were stored
+	CommitErrors  int64   `protobuf:"varint,16,opt,name=commit_errors,json=commitErrors,proto3" json:"commit_errors,omitempty"`
+	ReadErrors    int64   `protobuf:"varint,17,opt,name=read_errors,json=readErrors,proto3" json:"read_errors,omitempty"`
+	ReadLatency   []int64 `protobuf:"varint,18,rep,packed,name=read_latency,json=readLatency,proto3" json:"read_latency,omitempty"` // counts in the buckets of internal/latency
+	UfsLatency    []int64 `protobuf:"varint,19,rep,packed,name=ufs_latency,json=ufsLatency,proto3" json:"ufs_latency,omitempty"`    // the same, until an under-store's first byte
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Counters) Reset() {
@@ -1041,6 +1048,48 @@ func (x *Counters) GetPassthroughBytes() int64 {
 		return x.PassthroughBytes
 	}
 	return 0
+}
+
+func (x *Counters) GetBytesWritten() int64 {
+	if x != nil {
+		return x.BytesWritten
+	}
+	return 0
+}
+
+func (x *Counters) GetCommits() int64 {
+	if x != nil {
+		return x.Commits
+	}
+	return 0
+}
+
+func (x *Counters) GetCommitErrors() int64 {
+	if x != nil {
+		return x.CommitErrors
+	}
+	return 0
+}
+
+func (x *Counters) GetReadErrors() int64 {
+	if x != nil {
+		return x.ReadErrors
+	}
+	return 0
+}
+
+func (x *Counters) GetReadLatency() []int64 {
+	if x != nil {
+		return x.ReadLatency
+	}
+	return nil
+}
+
+func (x *Counters) GetUfsLatency() []int64 {
+	if x != nil {
+		return x.UfsLatency
+	}
+	return nil
 }
 
 // ErrorDetail rides on a gRPC status: the kind of internal/errs and, when a
@@ -1421,7 +1470,7 @@ const file_common_proto_rawDesc = "" +
 	"\taddresses\x18\x02 \x01(\v2\x1c.millrace.v1.WorkerAddressesR\taddresses\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12'\n" +
 	"\x05tiers\x18\x04 \x03(\v2\x11.millrace.v1.TierR\x05tiers\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\tR\aversion\"\xfc\x04\n" +
+	"\aversion\x18\x05 \x01(\tR\aversion\"\xc5\x06\n" +
 	"\bCounters\x12!\n" +
 	"\fbytes_served\x18\x01 \x01(\x03R\vbytesServed\x12$\n" +
 	"\x0eufs_bytes_read\x18\x02 \x01(\x03R\fufsBytesRead\x12$\n" +
@@ -1438,7 +1487,15 @@ const file_common_proto_rawDesc = "" +
 	" \x01(\x03R\topensCopy\x12%\n" +
 	"\x0erecovery_files\x18\v \x01(\x03R\rrecoveryFiles\x122\n" +
 	"\x13ufs_bytes_for_reads\x18\f \x01(\x03H\x00R\x10ufsBytesForReads\x88\x01\x01\x12+\n" +
-	"\x11passthrough_bytes\x18\r \x01(\x03R\x10passthroughBytes\x1a>\n" +
+	"\x11passthrough_bytes\x18\r \x01(\x03R\x10passthroughBytes\x12#\n" +
+	"\rbytes_written\x18\x0e \x01(\x03R\fbytesWritten\x12\x18\n" +
+	"\acommits\x18\x0f \x01(\x03R\acommits\x12#\n" +
+	"\rcommit_errors\x18\x10 \x01(\x03R\fcommitErrors\x12\x1f\n" +
+	"\vread_errors\x18\x11 \x01(\x03R\n" +
+	"readErrors\x12!\n" +
+	"\fread_latency\x18\x12 \x03(\x03R\vreadLatency\x12\x1f\n" +
+	"\vufs_latency\x18\x13 \x03(\x03R\n" +
+	"ufsLatency\x1a>\n" +
 	"\x10UfsRequestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01B\x16\n" +

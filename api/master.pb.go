@@ -2493,7 +2493,7 @@ func (x *RegisterReply) GetRules() *Rules {
 type HeartbeatRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	WorkerId       string                 `protobuf:"bytes,1,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"`
-	StartEpoch     uint64                 `protobuf:"varint,2,opt,name=start_epoch,json=startEpoch,proto3" json:"start_epoch,omitempty"` // greater at each start of the worker
+	StartEpoch     uint64                 `protobuf:"varint,2,opt,name=start_epoch,json=startEpoch,proto3" json:"start_epoch,omitempty"` // greater at each start of the worker: its time, unless the clock went back
 	Addresses      *WorkerAddresses       `protobuf:"bytes,3,opt,name=addresses,proto3" json:"addresses,omitempty"`
 	Tiers          []*Tier                `protobuf:"bytes,4,rep,name=tiers,proto3" json:"tiers,omitempty"`
 	Counters       *Counters              `protobuf:"bytes,5,opt,name=counters,proto3" json:"counters,omitempty"`

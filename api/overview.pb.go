@@ -23,6 +23,8 @@ const (
 
 type ActivityRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	PeriodMs      int64                  `protobuf:"varint,1,opt,name=period_ms,json=periodMs,proto3" json:"period_ms,omitempty"` // at most 24 hours; 0, and with an older master: 15 minutes
+	Workers       bool                   `protobuf:"varint,2,opt,name=workers,proto3" json:"workers,omitempty"`                   // the reply is to have them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -57,10 +59,30 @@ func (*ActivityRequest) Descriptor() ([]byte, []int) {
 	return file_overview_proto_rawDescGZIP(), []int{0}
 }
 
+func (x *ActivityRequest) GetPeriodMs() int64 {
+	if x != nil {
+		return x.PeriodMs
+	}
+	return 0
+}
+
+func (x *ActivityRequest) GetWorkers() bool {
+	if x != nil {
+		return x.Workers
+	}
+	return false
+}
+
 type ActivityReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	StepMs        int64                  `protobuf:"varint,1,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`
-	Steps         []*ActivityStep        `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"` // oldest first, without gaps; the last one is not over
+	Steps         []*ActivityStep        `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"`                                // oldest first, without gaps; the last one is not over
+	ReadLatency   *Percentiles           `protobuf:"bytes,3,opt,name=read_latency,json=readLatency,proto3" json:"read_latency,omitempty"` // of all steps together
+	UfsLatency    *Percentiles           `protobuf:"bytes,4,opt,name=ufs_latency,json=ufsLatency,proto3" json:"ufs_latency,omitempty"`
+	SinceMs       int64                  `protobuf:"varint,5,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`                     // when the master started; it knows nothing earlier
+	LeaderSinceMs int64                  `protobuf:"varint,6,opt,name=leader_since_ms,json=leaderSinceMs,proto3" json:"leader_since_ms,omitempty"` // earlier steps may lack what clients read from local files
+	Workers       []*WorkerActivity      `protobuf:"bytes,7,rep,name=workers,proto3" json:"workers,omitempty"`                                     // the live ones, by ID
+	UntilMs       int64                  `protobuf:"varint,8,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`                     // the master's time now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -109,6 +131,48 @@ func (x *ActivityReply) GetSteps() []*ActivityStep {
 	return nil
 }
 
+func (x *ActivityReply) GetReadLatency() *Percentiles {
+	if x != nil {
+		return x.ReadLatency
+	}
+	return nil
+}
+
+func (x *ActivityReply) GetUfsLatency() *Percentiles {
+	if x != nil {
+		return x.UfsLatency
+	}
+	return nil
+}
+
+func (x *ActivityReply) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *ActivityReply) GetLeaderSinceMs() int64 {
+	if x != nil {
+		return x.LeaderSinceMs
+	}
+	return 0
+}
+
+func (x *ActivityReply) GetWorkers() []*WorkerActivity {
+	if x != nil {
+		return x.Workers
+	}
+	return nil
+}
+
+func (x *ActivityReply) GetUntilMs() int64 {
+	if x != nil {
+		return x.UntilMs
+	}
+	return 0
+}
+
 type ActivityStep struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	StartMs          int64                  `protobuf:"varint,1,opt,name=start_ms,json=startMs,proto3" json:"start_ms,omitempty"`
@@ -116,6 +180,14 @@ type ActivityStep struct {
 	BytesHit         int64                  `protobuf:"varint,3,opt,name=bytes_hit,json=bytesHit,proto3" json:"bytes_hit,omitempty"`
 	UfsBytesRead     int64                  `protobuf:"varint,4,opt,name=ufs_bytes_read,json=ufsBytesRead,proto3" json:"ufs_bytes_read,omitempty"`
 	UfsBytesForReads *int64                 `protobuf:"varint,5,opt,name=ufs_bytes_for_reads,json=ufsBytesForReads,proto3,oneof" json:"ufs_bytes_for_reads,omitempty"` // absent: an older master
+	BytesWritten     int64                  `protobuf:"varint,6,opt,name=bytes_written,json=bytesWritten,proto3" json:"bytes_written,omitempty"`
+	EvictedBytes     int64                  `protobuf:"varint,7,opt,name=evicted_bytes,json=evictedBytes,proto3" json:"evicted_bytes,omitempty"`
+	Commits          int64                  `protobuf:"varint,8,opt,name=commits,proto3" json:"commits,omitempty"`
+	ReadErrors       int64                  `protobuf:"varint,9,opt,name=read_errors,json=readErrors,proto3" json:"read_errors,omitempty"`
+	CommitErrors     int64                  `protobuf:"varint,10,opt,name=commit_errors,json=commitErrors,proto3" json:"commit_errors,omitempty"`
+	ChecksumErrors   int64                  `protobuf:"varint,11,opt,name=checksum_errors,json=checksumErrors,proto3" json:"checksum_errors,omitempty"`
+	ReadLatency      *Percentiles           `protobuf:"bytes,12,opt,name=read_latency,json=readLatency,proto3" json:"read_latency,omitempty"`
+	UfsLatency       *Percentiles           `protobuf:"bytes,13,opt,name=ufs_latency,json=ufsLatency,proto3" json:"ufs_latency,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -185,6 +257,206 @@ func (x *ActivityStep) GetUfsBytesForReads() int64 {
 	return 0
 }
 
+func (x *ActivityStep) GetBytesWritten() int64 {
+	if x != nil {
+		return x.BytesWritten
+	}
+	return 0
+}
+
+func (x *ActivityStep) GetEvictedBytes() int64 {
+	if x != nil {
+		return x.EvictedBytes
+	}
+	return 0
+}
+
+func (x *ActivityStep) GetCommits() int64 {
+	if x != nil {
+		return x.Commits
+	}
+	return 0
+}
+
+func (x *ActivityStep) GetReadErrors() int64 {
+	if x != nil {
+		return x.ReadErrors
+	}
+	return 0
+}
+
+func (x *ActivityStep) GetCommitErrors() int64 {
+	if x != nil {
+		return x.CommitErrors
+	}
+	return 0
+}
+
+func (x *ActivityStep) GetChecksumErrors() int64 {
+	if x != nil {
+		return x.ChecksumErrors
+	}
+	return 0
+}
+
+func (x *ActivityStep) GetReadLatency() *Percentiles {
+	if x != nil {
+		return x.ReadLatency
+	}
+	return nil
+}
+
+func (x *ActivityStep) GetUfsLatency() *Percentiles {
+	if x != nil {
+		return x.UfsLatency
+	}
+	return nil
+}
+
+type Percentiles struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         int64                  `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	P50Us         int64                  `protobuf:"varint,2,opt,name=p50_us,json=p50Us,proto3" json:"p50_us,omitempty"`
+	P90Us         int64                  `protobuf:"varint,3,opt,name=p90_us,json=p90Us,proto3" json:"p90_us,omitempty"`
+	P99Us         int64                  `protobuf:"varint,4,opt,name=p99_us,json=p99Us,proto3" json:"p99_us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Percentiles) Reset() {
+	*x = Percentiles{}
+	mi := &file_overview_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Percentiles) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Percentiles) ProtoMessage() {}
+
+func (x *Percentiles) ProtoReflect() protoreflect.Message {
+	mi := &file_overview_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Percentiles.ProtoReflect.Descriptor instead.
+func (*Percentiles) Descriptor() ([]byte, []int) {
+	return file_overview_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Percentiles) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Percentiles) GetP50Us() int64 {
+	if x != nil {
+		return x.P50Us
+	}
+	return 0
+}
+
+func (x *Percentiles) GetP90Us() int64 {
+	if x != nil {
+		return x.P90Us
+	}
+	return 0
+}
+
+func (x *Percentiles) GetP99Us() int64 {
+	if x != nil {
+		return x.P99Us
+	}
+	return 0
+}
+
+type WorkerActivity struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	WorkerId      string                 `protobuf:"bytes,1,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"`
+	UptimeMs      int64                  `protobuf:"varint,2,opt,name=uptime_ms,json=uptimeMs,proto3" json:"uptime_ms,omitempty"`
+	Total         *ActivityStep          `protobuf:"bytes,3,opt,name=total,proto3" json:"total,omitempty"` // since its start
+	Recent        *ActivityStep          `protobuf:"bytes,4,opt,name=recent,proto3" json:"recent,omitempty"`
+	RecentMs      int64                  `protobuf:"varint,5,opt,name=recent_ms,json=recentMs,proto3" json:"recent_ms,omitempty"` // the length of recent
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkerActivity) Reset() {
+	*x = WorkerActivity{}
+	mi := &file_overview_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkerActivity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkerActivity) ProtoMessage() {}
+
+func (x *WorkerActivity) ProtoReflect() protoreflect.Message {
+	mi := &file_overview_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkerActivity.ProtoReflect.Descriptor instead.
+func (*WorkerActivity) Descriptor() ([]byte, []int) {
+	return file_overview_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *WorkerActivity) GetWorkerId() string {
+	if x != nil {
+		return x.WorkerId
+	}
+	return ""
+}
+
+func (x *WorkerActivity) GetUptimeMs() int64 {
+	if x != nil {
+		return x.UptimeMs
+	}
+	return 0
+}
+
+func (x *WorkerActivity) GetTotal() *ActivityStep {
+	if x != nil {
+		return x.Total
+	}
+	return nil
+}
+
+func (x *WorkerActivity) GetRecent() *ActivityStep {
+	if x != nil {
+		return x.Recent
+	}
+	return nil
+}
+
+func (x *WorkerActivity) GetRecentMs() int64 {
+	if x != nil {
+		return x.RecentMs
+	}
+	return 0
+}
+
 type ListReadersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -193,7 +465,7 @@ type ListReadersRequest struct {
 
 func (x *ListReadersRequest) Reset() {
 	*x = ListReadersRequest{}
-	mi := &file_overview_proto_msgTypes[3]
+	mi := &file_overview_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -205,7 +477,7 @@ func (x *ListReadersRequest) String() string {
 func (*ListReadersRequest) ProtoMessage() {}
 
 func (x *ListReadersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overview_proto_msgTypes[3]
+	mi := &file_overview_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -218,7 +490,7 @@ func (x *ListReadersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReadersRequest.ProtoReflect.Descriptor instead.
 func (*ListReadersRequest) Descriptor() ([]byte, []int) {
-	return file_overview_proto_rawDescGZIP(), []int{3}
+	return file_overview_proto_rawDescGZIP(), []int{5}
 }
 
 type ListReadersReply struct {
@@ -231,7 +503,7 @@ type ListReadersReply struct {
 
 func (x *ListReadersReply) Reset() {
 	*x = ListReadersReply{}
-	mi := &file_overview_proto_msgTypes[4]
+	mi := &file_overview_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -243,7 +515,7 @@ func (x *ListReadersReply) String() string {
 func (*ListReadersReply) ProtoMessage() {}
 
 func (x *ListReadersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_overview_proto_msgTypes[4]
+	mi := &file_overview_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -256,7 +528,7 @@ func (x *ListReadersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReadersReply.ProtoReflect.Descriptor instead.
 func (*ListReadersReply) Descriptor() ([]byte, []int) {
-	return file_overview_proto_rawDescGZIP(), []int{4}
+	return file_overview_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListReadersReply) GetReaders() []*Reader {
@@ -291,7 +563,7 @@ type Reader struct {
 
 func (x *Reader) Reset() {
 	*x = Reader{}
-	mi := &file_overview_proto_msgTypes[5]
+	mi := &file_overview_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -303,7 +575,7 @@ func (x *Reader) String() string {
 func (*Reader) ProtoMessage() {}
 
 func (x *Reader) ProtoReflect() protoreflect.Message {
-	mi := &file_overview_proto_msgTypes[5]
+	mi := &file_overview_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -316,7 +588,7 @@ func (x *Reader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reader.ProtoReflect.Descriptor instead.
 func (*Reader) Descriptor() ([]byte, []int) {
-	return file_overview_proto_rawDescGZIP(), []int{5}
+	return file_overview_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Reader) GetId() string {
@@ -391,7 +663,7 @@ type CachedAtRequest struct {
 
 func (x *CachedAtRequest) Reset() {
 	*x = CachedAtRequest{}
-	mi := &file_overview_proto_msgTypes[6]
+	mi := &file_overview_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -403,7 +675,7 @@ func (x *CachedAtRequest) String() string {
 func (*CachedAtRequest) ProtoMessage() {}
 
 func (x *CachedAtRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_overview_proto_msgTypes[6]
+	mi := &file_overview_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -416,7 +688,7 @@ func (x *CachedAtRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CachedAtRequest.ProtoReflect.Descriptor instead.
 func (*CachedAtRequest) Descriptor() ([]byte, []int) {
-	return file_overview_proto_rawDescGZIP(), []int{6}
+	return file_overview_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CachedAtRequest) GetPath() []byte {
@@ -436,7 +708,7 @@ type CachedAtReply struct {
 
 func (x *CachedAtReply) Reset() {
 	*x = CachedAtReply{}
-	mi := &file_overview_proto_msgTypes[7]
+	mi := &file_overview_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -448,7 +720,7 @@ func (x *CachedAtReply) String() string {
 func (*CachedAtReply) ProtoMessage() {}
 
 func (x *CachedAtReply) ProtoReflect() protoreflect.Message {
-	mi := &file_overview_proto_msgTypes[7]
+	mi := &file_overview_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -461,7 +733,7 @@ func (x *CachedAtReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CachedAtReply.ProtoReflect.Descriptor instead.
 func (*CachedAtReply) Descriptor() ([]byte, []int) {
-	return file_overview_proto_rawDescGZIP(), []int{7}
+	return file_overview_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CachedAtReply) GetWorkers() []*WorkerShare {
@@ -489,7 +761,7 @@ type WorkerShare struct {
 
 func (x *WorkerShare) Reset() {
 	*x = WorkerShare{}
-	mi := &file_overview_proto_msgTypes[8]
+	mi := &file_overview_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -501,7 +773,7 @@ func (x *WorkerShare) String() string {
 func (*WorkerShare) ProtoMessage() {}
 
 func (x *WorkerShare) ProtoReflect() protoreflect.Message {
-	mi := &file_overview_proto_msgTypes[8]
+	mi := &file_overview_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -514,7 +786,7 @@ func (x *WorkerShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerShare.ProtoReflect.Descriptor instead.
 func (*WorkerShare) Descriptor() ([]byte, []int) {
-	return file_overview_proto_rawDescGZIP(), []int{8}
+	return file_overview_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WorkerShare) GetWorkerId() string {
@@ -542,18 +814,49 @@ var File_overview_proto protoreflect.FileDescriptor
 
 const file_overview_proto_rawDesc = "" +
 	"\n" +
-	"\x0eoverview.proto\x12\vmillrace.v1\"\x11\n" +
-	"\x0fActivityRequest\"Y\n" +
+	"\x0eoverview.proto\x12\vmillrace.v1\"H\n" +
+	"\x0fActivityRequest\x12\x1b\n" +
+	"\tperiod_ms\x18\x01 \x01(\x03R\bperiodMs\x12\x18\n" +
+	"\aworkers\x18\x02 \x01(\bR\aworkers\"\xe6\x02\n" +
 	"\rActivityReply\x12\x17\n" +
 	"\astep_ms\x18\x01 \x01(\x03R\x06stepMs\x12/\n" +
-	"\x05steps\x18\x02 \x03(\v2\x19.millrace.v1.ActivityStepR\x05steps\"\xdb\x01\n" +
+	"\x05steps\x18\x02 \x03(\v2\x19.millrace.v1.ActivityStepR\x05steps\x12;\n" +
+	"\fread_latency\x18\x03 \x01(\v2\x18.millrace.v1.PercentilesR\vreadLatency\x129\n" +
+	"\vufs_latency\x18\x04 \x01(\v2\x18.millrace.v1.PercentilesR\n" +
+	"ufsLatency\x12\x19\n" +
+	"\bsince_ms\x18\x05 \x01(\x03R\asinceMs\x12&\n" +
+	"\x0fleader_since_ms\x18\x06 \x01(\x03R\rleaderSinceMs\x125\n" +
+	"\aworkers\x18\a \x03(\v2\x1b.millrace.v1.WorkerActivityR\aworkers\x12\x19\n" +
+	"\buntil_ms\x18\b \x01(\x03R\auntilMs\"\xa6\x04\n" +
 	"\fActivityStep\x12\x19\n" +
 	"\bstart_ms\x18\x01 \x01(\x03R\astartMs\x12!\n" +
 	"\fbytes_served\x18\x02 \x01(\x03R\vbytesServed\x12\x1b\n" +
 	"\tbytes_hit\x18\x03 \x01(\x03R\bbytesHit\x12$\n" +
 	"\x0eufs_bytes_read\x18\x04 \x01(\x03R\fufsBytesRead\x122\n" +
-	"\x13ufs_bytes_for_reads\x18\x05 \x01(\x03H\x00R\x10ufsBytesForReads\x88\x01\x01B\x16\n" +
-	"\x14_ufs_bytes_for_reads\"\x14\n" +
+	"\x13ufs_bytes_for_reads\x18\x05 \x01(\x03H\x00R\x10ufsBytesForReads\x88\x01\x01\x12#\n" +
+	"\rbytes_written\x18\x06 \x01(\x03R\fbytesWritten\x12#\n" +
+	"\revicted_bytes\x18\a \x01(\x03R\fevictedBytes\x12\x18\n" +
+	"\acommits\x18\b \x01(\x03R\acommits\x12\x1f\n" +
+	"\vread_errors\x18\t \x01(\x03R\n" +
+	"readErrors\x12#\n" +
+	"\rcommit_errors\x18\n" +
+	" \x01(\x03R\fcommitErrors\x12'\n" +
+	"\x0fchecksum_errors\x18\v \x01(\x03R\x0echecksumErrors\x12;\n" +
+	"\fread_latency\x18\f \x01(\v2\x18.millrace.v1.PercentilesR\vreadLatency\x129\n" +
+	"\vufs_latency\x18\r \x01(\v2\x18.millrace.v1.PercentilesR\n" +
+	"ufsLatencyB\x16\n" +
+	"\x14_ufs_bytes_for_reads\"h\n" +
+	"\vPercentiles\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x03R\x05count\x12\x15\n" +
+	"\x06p50_us\x18\x02 \x01(\x03R\x05p50Us\x12\x15\n" +
+	"\x06p90_us\x18\x03 \x01(\x03R\x05p90Us\x12\x15\n" +
+	"\x06p99_us\x18\x04 \x01(\x03R\x05p99Us\"\xcb\x01\n" +
+	"\x0eWorkerActivity\x12\x1b\n" +
+	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1b\n" +
+	"\tuptime_ms\x18\x02 \x01(\x03R\buptimeMs\x12/\n" +
+	"\x05total\x18\x03 \x01(\v2\x19.millrace.v1.ActivityStepR\x05total\x121\n" +
+	"\x06recent\x18\x04 \x01(\v2\x19.millrace.v1.ActivityStepR\x06recent\x12\x1b\n" +
+	"\trecent_ms\x18\x05 \x01(\x03R\brecentMs\"\x14\n" +
 	"\x12ListReadersRequest\"f\n" +
 	"\x10ListReadersReply\x12-\n" +
 	"\areaders\x18\x01 \x03(\v2\x13.millrace.v1.ReaderR\areaders\x12#\n" +
@@ -595,33 +898,42 @@ func file_overview_proto_rawDescGZIP() []byte {
 	return file_overview_proto_rawDescData
 }
 
-var file_overview_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_overview_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_overview_proto_goTypes = []any{
 	(*ActivityRequest)(nil),    // 0: millrace.v1.ActivityRequest
 	(*ActivityReply)(nil),      // 1: millrace.v1.ActivityReply
 	(*ActivityStep)(nil),       // 2: millrace.v1.ActivityStep
-	(*ListReadersRequest)(nil), // 3: millrace.v1.ListReadersRequest
-	(*ListReadersReply)(nil),   // 4: millrace.v1.ListReadersReply
-	(*Reader)(nil),             // 5: millrace.v1.Reader
-	(*CachedAtRequest)(nil),    // 6: millrace.v1.CachedAtRequest
-	(*CachedAtReply)(nil),      // 7: millrace.v1.CachedAtReply
-	(*WorkerShare)(nil),        // 8: millrace.v1.WorkerShare
+	(*Percentiles)(nil),        // 3: millrace.v1.Percentiles
+	(*WorkerActivity)(nil),     // 4: millrace.v1.WorkerActivity
+	(*ListReadersRequest)(nil), // 5: millrace.v1.ListReadersRequest
+	(*ListReadersReply)(nil),   // 6: millrace.v1.ListReadersReply
+	(*Reader)(nil),             // 7: millrace.v1.Reader
+	(*CachedAtRequest)(nil),    // 8: millrace.v1.CachedAtRequest
+	(*CachedAtReply)(nil),      // 9: millrace.v1.CachedAtReply
+	(*WorkerShare)(nil),        // 10: millrace.v1.WorkerShare
 }
 var file_overview_proto_depIdxs = []int32{
-	2, // 0: millrace.v1.ActivityReply.steps:type_name -> millrace.v1.ActivityStep
-	5, // 1: millrace.v1.ListReadersReply.readers:type_name -> millrace.v1.Reader
-	8, // 2: millrace.v1.CachedAtReply.workers:type_name -> millrace.v1.WorkerShare
-	0, // 3: millrace.v1.OverviewService.Activity:input_type -> millrace.v1.ActivityRequest
-	3, // 4: millrace.v1.OverviewService.ListReaders:input_type -> millrace.v1.ListReadersRequest
-	6, // 5: millrace.v1.OverviewService.CachedAt:input_type -> millrace.v1.CachedAtRequest
-	1, // 6: millrace.v1.OverviewService.Activity:output_type -> millrace.v1.ActivityReply
-	4, // 7: millrace.v1.OverviewService.ListReaders:output_type -> millrace.v1.ListReadersReply
-	7, // 8: millrace.v1.OverviewService.CachedAt:output_type -> millrace.v1.CachedAtReply
-	6, // [6:9] is the sub-list for method output_type
-	3, // [3:6] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	2,  // 0: millrace.v1.ActivityReply.steps:type_name -> millrace.v1.ActivityStep
+	3,  // 1: millrace.v1.ActivityReply.read_latency:type_name -> millrace.v1.Percentiles
+	3,  // 2: millrace.v1.ActivityReply.ufs_latency:type_name -> millrace.v1.Percentiles
+	4,  // 3: millrace.v1.ActivityReply.workers:type_name -> millrace.v1.WorkerActivity
+	3,  // 4: millrace.v1.ActivityStep.read_latency:type_name -> millrace.v1.Percentiles
+	3,  // 5: millrace.v1.ActivityStep.ufs_latency:type_name -> millrace.v1.Percentiles
+	2,  // 6: millrace.v1.WorkerActivity.total:type_name -> millrace.v1.ActivityStep
+	2,  // 7: millrace.v1.WorkerActivity.recent:type_name -> millrace.v1.ActivityStep
+	7,  // 8: millrace.v1.ListReadersReply.readers:type_name -> millrace.v1.Reader
+	10, // 9: millrace.v1.CachedAtReply.workers:type_name -> millrace.v1.WorkerShare
+	0,  // 10: millrace.v1.OverviewService.Activity:input_type -> millrace.v1.ActivityRequest
+	5,  // 11: millrace.v1.OverviewService.ListReaders:input_type -> millrace.v1.ListReadersRequest
+	8,  // 12: millrace.v1.OverviewService.CachedAt:input_type -> millrace.v1.CachedAtRequest
+	1,  // 13: millrace.v1.OverviewService.Activity:output_type -> millrace.v1.ActivityReply
+	6,  // 14: millrace.v1.OverviewService.ListReaders:output_type -> millrace.v1.ListReadersReply
+	9,  // 15: millrace.v1.OverviewService.CachedAt:output_type -> millrace.v1.CachedAtReply
+	13, // [13:16] is the sub-list for method output_type
+	10, // [10:13] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_overview_proto_init() }
@@ -636,7 +948,7 @@ func file_overview_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_overview_proto_rawDesc), len(file_overview_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -30,7 +30,7 @@ const (
 //
 // OverviewService tells operators what the cluster is doing. It asks no under-store.
 type OverviewServiceClient interface {
-	// Activity says what was read in the last minutes. Only the leader answers.
+	// Activity says what was read and written lately. Only the leader answers.
 	Activity(ctx context.Context, in *ActivityRequest, opts ...grpc.CallOption) (*ActivityReply, error)
 	// ListReaders names the clients that have lately reported to the master that is asked.
 	ListReaders(ctx context.Context, in *ListReadersRequest, opts ...grpc.CallOption) (*ListReadersReply, error)
@@ -82,7 +82,7 @@ func (c *overviewServiceClient) CachedAt(ctx context.Context, in *CachedAtReques
 //
 // OverviewService tells operators what the cluster is doing. It asks no under-store.
 type OverviewServiceServer interface {
-	// Activity says what was read in the last minutes. Only the leader answers.
+	// Activity says what was read and written lately. Only the leader answers.
 	Activity(context.Context, *ActivityRequest) (*ActivityReply, error)
 	// ListReaders names the clients that have lately reported to the master that is asked.
 	ListReaders(context.Context, *ListReadersRequest) (*ListReadersReply, error)

@@ -1,6 +1,14 @@
 package blockio
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"millrace/internal/errs"
+	"millrace/internal/latency"
+)
 
 type serverMetrics struct {
 	connections prometheus.Gauge
@@ -9,6 +17,9 @@ type serverMetrics struct {
 	sentBytes   prometheus.Counter
 	readBytes   prometheus.Counter
 	requests    map[bool]map[op]prometheus.Counter // by failed
+
+	readTimes  latency.Recorder
+	readErrors atomic.Int64
 }
 
 func newServerMetrics(reg prometheus.Registerer) *serverMetrics {
@@ -51,4 +62,24 @@ func (m *serverMetrics) ended(h *header, failed bool, bytes int64) {
 	if bytes > 0 && h.Op != opWrite {
 		m.readBytes.Add(float64(bytes))
 	}
+}
+
+// timeRead counts a request if it is a read for which a program waits. A file that has
+// changed or is gone is no error of the server, nor is a reader that went away.
+func (m *serverMetrics) timeRead(r *request, err error) {
+	isRead := r.head.Op == opRead || r.head.Op == opReadV || r.head.Op == opOpenRead
+	if !isRead || r.head.Priority != PriorityRead || r.read.CachedOnly || r.read.ReadThrough {
+		return
+	}
+	if err == nil {
+		m.readTimes.Observe(time.Since(r.started))
+	} else if k := errs.KindOf(err); k != errs.Canceled && k != errs.Stale && k != errs.NotFound {
+		m.readErrors.Add(1)
+	}
+}
+
+// ReadStats returns how long the reads of programs took from their arrival to their answer,
+// in the buckets of package latency, and how many failed.
+func (s *Server) ReadStats() (times []int64, failed int64) {
+	return s.metrics.readTimes.Counts(), s.metrics.readErrors.Load()
 }

@@ -180,6 +180,7 @@ func (r *request) answer(err error) answer {
 		a.head.Handle = r.opened
 	}
 	r.conn.srv.metrics.ended(&r.head, a.end.Failed, r.written)
+	r.conn.srv.metrics.timeRead(r, err)
 	r.endTrace(err)
 	return a
 }

@@ -303,6 +303,7 @@ func (m *Master) startLeading(ctx context.Context) (stop func()) {
 		m.log.Info("leading", "master", m.raft.id, "cluster", m.store.State().ClusterID)
 		m.editor.TakeOver(writablePaths(m.store.State()))
 		m.announced.beginTerm()
+		m.members.beganToLead()
 		m.leading.Store(true)
 		m.members.change.notify()
 		wg.Go(func() { m.ns.Refresh(ctx, m.clock.After) })

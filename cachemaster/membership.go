@@ -64,7 +64,8 @@ type member struct {
 	security       *api.MemberSecurity
 	state          string // as watchers were told
 
-	counted traffic // what the activity has of its counters
+	counted traffic        // what the activity has of its counters
+	marks   [2]trafficMark // two earlier values of that, for its rates; the older first
 }
 
 type clientReport struct {
@@ -77,13 +78,13 @@ type clientReport struct {
 	id      string
 	mount   *api.MountPlace // nil: it is none
 	passed  int64           // the lengths of the files that it opened by passthrough
-	counted traffic         // what the activity has of its counters
+	counted int64           // what the activity has of its served bytes
 }
 
 func newMembership(cfg Config, now func() time.Time, state func() *fsm.State, blocks *blockmap.Map) *membership {
 	return &membership{
 		cfg: cfg, now: now, state: state, blocks: blocks, change: newBroadcast(), took: newBroadcast(), hot: newHotBlocks(cfg, now),
-		members: make(map[string]*member), clients: make(map[string]*clientReport),
+		members: make(map[string]*member), clients: make(map[string]*clientReport), activity: newActivity(now()),
 	}
 }
 

@@ -18,11 +18,11 @@ type overviewService struct {
 }
 
 // Activity implements api.OverviewServiceServer. Clients that read report to the leader.
-func (s *overviewService) Activity(ctx context.Context, _ *api.ActivityRequest) (*api.ActivityReply, error) {
+func (s *overviewService) Activity(ctx context.Context, r *api.ActivityRequest) (*api.ActivityReply, error) {
 	if err := s.m.lead(ctx); err != nil {
 		return nil, err
 	}
-	return s.m.members.recentActivity(), nil
+	return s.m.members.recentActivity(r), nil
 }
 
 // ListReaders implements api.OverviewServiceServer. It leaves out mounts of paths that the

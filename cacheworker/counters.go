@@ -8,6 +8,7 @@ import (
 
 	"millrace/api"
 	"millrace/internal/errs"
+	"millrace/internal/latency"
 	"millrace/ufs"
 )
 
@@ -47,6 +48,7 @@ type counters struct {
 	ufsForReads  atomic.Int64 // of ufsBytes, those that readers wanted, or their read-ahead
 	ufsListBytes atomic.Int64
 	ufsRequests  [opCount]atomic.Int64
+	ufsFirstByte latency.Recorder
 
 	// Files that reached the age of a rule, by what became of them.
 	expiredFreed, expiredRenewed, expiredReplaced, expiredFailed atomic.Int64
@@ -87,6 +89,7 @@ func (c *counters) proto(t tierCounts) *api.Counters {
 		EvictedBytes:   t.evictedBytes,
 
 		UfsBytesForReads: new(c.ufsForReads.Load()),
+		UfsLatency:       c.ufsFirstByte.Counts(),
 	}
 }
 

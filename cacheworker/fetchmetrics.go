@@ -62,24 +62,25 @@ func (f *fetcher) readStore(ctx context.Context, m *mount, t *block.Ticket, e bl
 		span.End(err)
 		return nil, err
 	}
-	return &timedBody{body: body, asked: asked, firstByte: f.times.firstByte, span: span}, nil
+	return &timedBody{body: body, asked: asked, timer: f, span: span}, nil
 }
 
 // timedBody is an under-store's answer whose first byte and end are measured.
 type timedBody struct {
-	body      io.ReadCloser
-	asked     time.Time
-	firstByte prometheus.Observer // nil once that has come
-	span      *tracing.Span
-	err       error
+	body  io.ReadCloser
+	asked time.Time
+	timer *fetcher // nil once the first byte has come
+	span  *tracing.Span
+	err   error
 }
 
 func (b *timedBody) Read(p []byte) (int, error) {
 	n, err := b.body.Read(p)
-	if n > 0 && b.firstByte != nil {
+	if n > 0 && b.timer != nil {
 		took := time.Since(b.asked)
-		b.firstByte.Observe(took.Seconds())
-		b.firstByte = nil
+		b.timer.times.firstByte.Observe(took.Seconds())
+		b.timer.counters.ufsFirstByte.Observe(took)
+		b.timer = nil
 		b.span.SetInt("millrace.first_byte_us", took.Microseconds())
 	}
 	if err != nil && !errors.Is(err, io.EOF) {

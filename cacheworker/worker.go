@@ -411,6 +411,8 @@ func (w *Worker) heartbeatRequest() *api.HeartbeatRequest {
 	id, stats := w.identity.current(), w.tier.Stats()
 	counters := w.counters.proto(tierCounts{checksumErrors: stats.ChecksumErrors, evictedBytes: stats.EvictedBytes})
 	counters.RecoveryFiles = w.writes.RecoveryFiles()
+	counters.BytesWritten, counters.Commits, counters.CommitErrors = w.writes.Totals()
+	counters.ReadLatency, counters.ReadErrors = w.data.ReadStats()
 	in := &api.HeartbeatRequest{
 		WorkerId: string(id.WorkerID), StartEpoch: id.StartEpoch, Addresses: w.addresses,
 		Counters:      counters,

@@ -12,13 +12,40 @@ import (
 	"millrace/api"
 )
 
-// Activity is what the cluster has read in the last 15 minutes.
+// Activity is what the cluster has read and written lately.
 type Activity struct {
 	StepMillis int64          `json:"step_ms"`
 	Steps      []ActivityStep `json:"steps"` // oldest first, without gaps; the last one is not over
+	// ReadLatency and UFSLatency are those of all steps together.
+	ReadLatency Percentiles `json:"read_latency"`
+	UFSLatency  Percentiles `json:"ufs_latency"`
+	// Since is when the leader was started: it knows nothing earlier. Steps before LeaderSince
+	// may lack what clients read from local files. Until is its time now. An older leader tells
+	// none of the three.
+	Since       time.Time        `json:"since,omitzero"`
+	LeaderSince time.Time        `json:"leader_since,omitzero"`
+	Until       time.Time        `json:"until,omitzero"`
+	Workers     []WorkerActivity `json:"workers,omitempty"` // the live ones, by ID, if they were asked for
 }
 
-// ActivityStep is what was read in a few seconds.
+// Percentiles describe how long Count requests took, in microseconds.
+type Percentiles struct {
+	Count int64 `json:"count"`
+	P50   int64 `json:"p50_us"`
+	P90   int64 `json:"p90_us"`
+	P99   int64 `json:"p99_us"`
+}
+
+// WorkerActivity is the traffic of one worker.
+type WorkerActivity struct {
+	ID           string       `json:"id"`
+	UptimeMillis int64        `json:"uptime_ms"`
+	Total        ActivityStep `json:"total"`  // since its start
+	Recent       ActivityStep `json:"recent"` // in the last RecentMillis, which are about 15 to 30 s
+	RecentMillis int64        `json:"recent_ms"`
+}
+
+// ActivityStep is what was read and written in some time.
 type ActivityStep struct {
 	Start time.Time `json:"start"`
 	// BytesServed went to readers. A file that the kernel reads by itself counts with its
@@ -31,16 +58,44 @@ type ActivityStep struct {
 	UFSBytesRead int64 `json:"ufs_bytes_read"`
 	// UFSBytesForReads is the part of those for readers, read-ahead included.
 	UFSBytesForReads int64 `json:"ufs_bytes_for_reads"`
+
+	BytesWritten   int64 `json:"bytes_written"` // that workers received from writers
+	EvictedBytes   int64 `json:"evicted_bytes"`
+	Commits        int64 `json:"commits"`       // closes and fsyncs that stored a file
+	ReadErrors     int64 `json:"read_errors"`   // reads that a worker failed; another may have served them
+	CommitErrors   int64 `json:"commit_errors"` // closes and fsyncs that failed
+	ChecksumErrors int64 `json:"checksum_errors"`
+	// ReadLatency is the time that workers took for a read, and UFSLatency the time until
+	// the first byte of an under-store.
+	ReadLatency Percentiles `json:"read_latency"`
+	UFSLatency  Percentiles `json:"ufs_latency"`
 }
 
-// Activity returns what was read lately.
+// ActivityOptions say what ActivityWith returns.
+type ActivityOptions struct {
+	Period  time.Duration // at most 24 hours; 0, and with an older leader: 15 minutes
+	Workers bool
+}
+
+// Activity returns what was read and written in the last 15 minutes.
 func (c *Client) Activity(ctx context.Context) (Activity, error) {
+	return c.ActivityWith(ctx, ActivityOptions{})
+}
+
+// ActivityWith is Activity with options.
+func (c *Client) ActivityWith(ctx context.Context, o ActivityOptions) (Activity, error) {
 	var reply *api.ActivityReply
 	err := c.masters.call(ctx, "ask for the activity", "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
-		reply, err = api.NewOverviewServiceClient(cc).Activity(ctx, &api.ActivityRequest{})
+		reply, err = api.NewOverviewServiceClient(cc).Activity(ctx, &api.ActivityRequest{PeriodMs: o.Period.Milliseconds(), Workers: o.Workers})
 		return explainUnknown(ctx, cc, err)
 	})
-	out := Activity{StepMillis: reply.GetStepMs()}
+	out := Activity{
+		StepMillis: reply.GetStepMs(), ReadLatency: percentilesOf(reply.GetReadLatency()), UFSLatency: percentilesOf(reply.GetUfsLatency()),
+		Since: timeOrZero(reply.GetSinceMs()), LeaderSince: timeOrZero(reply.GetLeaderSinceMs()), Until: timeOrZero(reply.GetUntilMs()),
+	}
+	for _, w := range reply.GetWorkers() {
+		out.Workers = append(out.Workers, WorkerActivity{w.GetWorkerId(), w.GetUptimeMs(), stepOf(w.GetTotal()), stepOf(w.GetRecent()), w.GetRecentMs()})
+	}
 	for _, s := range reply.GetSteps() {
 		out.Steps = append(out.Steps, stepOf(s))
 	}
@@ -48,11 +103,21 @@ func (c *Client) Activity(ctx context.Context) (Activity, error) {
 }
 
 func stepOf(s *api.ActivityStep) ActivityStep {
-	missed := (&api.Counters{UfsBytesRead: s.GetUfsBytesRead(), UfsBytesForReads: s.UfsBytesForReads}).FetchedForReads()
+	missed := s.GetUfsBytesForReads()
+	if s != nil && s.UfsBytesForReads == nil { // an older leader
+		missed = s.GetUfsBytesRead()
+	}
 	return ActivityStep{
 		Start: timeOrZero(s.GetStartMs()), BytesServed: s.GetBytesServed(), BytesHit: max(s.GetBytesServed()-missed, 0),
 		UFSBytesRead: s.GetUfsBytesRead(), UFSBytesForReads: missed,
+		BytesWritten: s.GetBytesWritten(), EvictedBytes: s.GetEvictedBytes(), Commits: s.GetCommits(),
+		ReadErrors: s.GetReadErrors(), CommitErrors: s.GetCommitErrors(), ChecksumErrors: s.GetChecksumErrors(),
+		ReadLatency: percentilesOf(s.GetReadLatency()), UFSLatency: percentilesOf(s.GetUfsLatency()),
 	}
+}
+
+func percentilesOf(p *api.Percentiles) Percentiles {
+	return Percentiles{p.GetCount(), p.GetP50Us(), p.GetP90Us(), p.GetP99Us()}
 }
 
 // MountPlace says where a FUSE mount is, and which path of the namespace it shows.

@@ -154,7 +154,7 @@ func (d *draft) replace(ctx context.Context, r request, data []byte) (*replaceme
 
 func (d *draft) content(r request, data []byte) (*content, error) {
 	if r.GetNumber() == 0 && d.revived == nil {
-		d.s.metrics.written.Add(float64(len(data)))
+		d.s.metrics.written.Add(int64(len(data)))
 		return &content{size: int64(len(data)), memory: data}, nil
 	}
 	if err := d.has(r.GetNumber()); err != nil {

@@ -116,7 +116,7 @@ func (d *draft) change(r request, data []byte) (err error) {
 	if err := d.file.Write(r.GetNumber(), data, r.GetOffset()); err != nil {
 		return err
 	}
-	d.s.metrics.written.Add(float64(len(data)))
+	d.s.metrics.written.Add(int64(len(data)))
 	d.parts.wrote(r, block.Extent{Offset: r.GetOffset(), Length: int64(len(data))})
 	return nil
 }

@@ -2,6 +2,7 @@ package writes
 
 import (
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -10,27 +11,30 @@ import (
 )
 
 type metrics struct {
-	written              prometheus.Counter
-	ok, conflict, failed prometheus.Counter
-	seconds              prometheus.Histogram
+	written, ok, conflict, failed atomic.Int64
+
+	seconds prometheus.Histogram
 }
 
 func newMetrics(s *Service, capacity int64, reg prometheus.Registerer) (*metrics, error) {
-	commits := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "millrace_worker_commits_total", Help: "Closes and fsyncs of written files: stored, refused since the file had changed, or failed.",
-	}, []string{"result"})
 	m := &metrics{
-		ok: commits.WithLabelValues("ok"), conflict: commits.WithLabelValues("conflict"), failed: commits.WithLabelValues("failed"),
-		written: prometheus.NewCounter(prometheus.CounterOpts{Name: "millrace_worker_written_bytes_total", Help: "Bytes received from writers."}),
 		seconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "millrace_worker_commit_seconds", Help: "How long closes and fsyncs took.", Buckets: prometheus.ExponentialBuckets(0.002, 4, 9),
 		}),
+	}
+	counter := func(name, help string, labels prometheus.Labels, v *atomic.Int64) error {
+		return reg.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help, ConstLabels: labels}, func() float64 { return float64(v.Load()) }))
+	}
+	commits := func(result string, v *atomic.Int64) error {
+		const help = "Closes and fsyncs of written files: stored, refused since the file had changed, or failed."
+		return counter("millrace_worker_commits_total", help, prometheus.Labels{"result": result}, v)
 	}
 	gauge := func(name, help string, value func() int64) error {
 		return reg.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(value()) }))
 	}
 	return m, errors.Join(
-		reg.Register(commits), reg.Register(m.written), reg.Register(m.seconds),
+		commits("ok", &m.ok), commits("conflict", &m.conflict), commits("failed", &m.failed), reg.Register(m.seconds),
+		counter("millrace_worker_written_bytes_total", "Bytes received from writers.", nil, &m.written),
 		gauge("millrace_worker_drafts", "Files that are being written.", func() int64 { return int64(len(s.all())) }),
 		gauge("millrace_worker_draft_bytes", "Room that the files take which are being written.", s.disk.Used),
 		gauge("millrace_worker_recovery_files", "Files that could not be stored, and are kept in the recovery directory.", s.RecoveryFiles),
@@ -46,11 +50,17 @@ func (m *metrics) committed(err error, took time.Duration) {
 	m.seconds.Observe(took.Seconds())
 	switch {
 	case err == nil:
-		m.ok.Inc()
+		m.ok.Add(1)
 	case errors.Is(err, errs.Stale):
-		m.conflict.Inc()
+		m.conflict.Add(1)
 	case errors.Is(err, errDiscarded): // its writer has changed its mind
 	default:
-		m.failed.Inc()
+		m.failed.Add(1)
 	}
+}
+
+// Totals returns the bytes that were received from writers, and how many commits were
+// stored and how many failed.
+func (s *Service) Totals() (written, stored, failed int64) {
+	return s.metrics.written.Load(), s.metrics.ok.Load(), s.metrics.failed.Load()
 }

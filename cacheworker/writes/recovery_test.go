@@ -129,6 +129,18 @@ func TestAppendIsNotRepeated(t *testing.T) {
 	})
 }
 
+func TestTotals(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		t.Helper()
+		r.says(r.change("x", "log", false)(), "")
+		r.fault = failUntil(time.Now().Add(time.Hour), errs.Throttled)
+		r.says(r.change("y", "more", false)(), "throttled")
+		if written, stored, failed := r.s.Totals(); written != 7 || stored != 1 || failed != 1 {
+			t.Errorf("%d bytes written, %d commits stored and %d failed", written, stored, failed)
+		}
+	})
+}
+
 func TestWhatIsNotStoredIsKept(t *testing.T) {
 	withRig(t, func(_ *testing.T, r *rig) {
 		r.fault = failUntil(time.Now().Add(3*time.Minute), errs.Throttled)

@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"millrace/client"
 	"millrace/gateway/health"
@@ -27,6 +28,12 @@ func (s *Server) workers(ctx context.Context) ([]client.WorkerStatus, error) {
 		return nil, err
 	}
 	return st.Workers, nil
+}
+
+func (s *Server) activity(r *http.Request) (client.Activity, error) {
+	return s.client.ActivityWith(r.Context(), client.ActivityOptions{
+		Period: time.Duration(number(r, "minutes", 0)) * time.Minute, Workers: r.URL.Query().Get("workers") == "true",
+	})
 }
 
 func (s *Server) health(r *http.Request) (health.Findings, error) {

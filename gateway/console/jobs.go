@@ -16,6 +16,8 @@ type load struct {
 	PathsBase64 []string           `json:"paths_base64,omitempty" jsonschema:"More paths, for those that are not UTF-8."`
 	Globs       []string           `json:"globs,omitempty" jsonschema:"Patterns such as /tables/*.parquet."`
 	Options     client.LoadOptions `json:"options,omitzero"`
+	Every       string             `json:"every,omitempty" jsonschema:"A cron expression. The job is then the first of a schedule, which has its ID."`
+	OnChange    bool               `json:"on_change,omitempty" jsonschema:"Makes a schedule that loads what a sync or an event finds new or changed."`
 }
 
 // started names a new job.
@@ -34,7 +36,7 @@ func (s *Server) submit(r *http.Request, l load) (started, error) {
 	if len(l.Paths)+len(l.Globs) == 0 {
 		return started{}, invalid("there is nothing to load: give paths or globs")
 	}
-	id, err := s.client.StartLoad(r.Context(), client.Load{Paths: l.Paths, Globs: l.Globs, Options: l.Options})
+	id, err := s.client.StartLoad(r.Context(), client.Load{Paths: l.Paths, Globs: l.Globs, Options: l.Options, Every: l.Every, OnChange: l.OnChange})
 	return started{id}, err
 }
 

@@ -28,6 +28,8 @@ func (s *Server) routes() []route {
 		maxFiles  = param{name: "max_files", kind: "integer", least: 1, most: client.MaxLoadPaths, about: "The sums end after so many files, and are then `truncated`. No bound by default."}
 		medium    = param{name: "medium", kind: "string", about: "memory, ssd or hdd; any by default."}
 		probe     = param{name: "probe", kind: "boolean", about: "Masters and workers try each under-store now, if an administrator asks."}
+		minutes   = param{name: "minutes", kind: "integer", least: 1, most: 24 * 60, about: "The length of the period, which ends now; 15 by default."}
+		workers   = param{name: "workers", kind: "boolean", about: "With the traffic and uptime of each live worker."}
 
 		events = endpoint{handle: s.jobEvents, answer: reflect.TypeFor[client.Job](), status: http.StatusOK, contentType: eventsType}
 	)
@@ -35,7 +37,7 @@ func (s *Server) routes() []route {
 		{get, "/session", "getSession", "Who the caller is, and what he may do", plain(s.session), nil},
 		{get, "/status", "getStatus", "The state of the cluster", plain(c.Status), nil},
 		{get, "/health", "checkHealth", "The checks of doctor about the cluster, made from this master", answers(s.health), []param{probe}},
-		{get, "/activity", "getActivity", "Bytes served, hit and fetched in the last 15 minutes", plain(c.Activity), nil},
+		{get, "/activity", "getActivity", "Traffic, latency and errors over time", answers(s.activity), []param{minutes, workers}},
 		{get, "/masters", "listMasters", "The masters", list(c.Masters), nil},
 		{get, "/workers", "listWorkers", "The workers with their cache directories", list(s.workers), nil},
 		{get, "/mounts", "listMounts", "The mounts, gateways and programs that are connected", list(c.Readers), nil},
@@ -56,9 +58,12 @@ func (s *Server) routes() []route {
 		{get, "/jobs", "listJobs", "The load jobs, newest first", list(c.Jobs), nil},
 		{post, "/jobs", "submitJob", "Start a load job", takes(http.StatusCreated, s.submit), nil},
 		{get, "/jobs/{id}", "getJob", "The state of a load job", byID(c.Job), nil},
+		{http.MethodPatch, "/jobs/{id}", "setLimits", "Change the limits of a job that is under way, or of a schedule", takes(http.StatusOK, s.setLimits), nil},
 		{get, "/jobs/{id}/events", "watchJob", "Server-sent events with the state of a load job, until it ends", events, nil},
 		{get, "/jobs/{id}/failures", "listFailures", "One page of what a job could not load", answers(s.failures), []param{offset, limit}},
 		{post, "/jobs/{id}/cancel", "cancelJob", "End a job; what is loaded stays", byID(c.CancelJob), nil},
 		{post, "/jobs/{id}/retry", "retryJob", "Start a job of what has failed in this one", answersWith(http.StatusCreated, s.retry), nil},
+		{get, "/schedules", "listSchedules", "The loads that are repeated, oldest first", list(c.Schedules), nil},
+		{http.MethodDelete, "/schedules/{id}", "removeSchedule", "End a schedule; a job of it that is under way goes on", byID(s.removeSchedule), nil},
 	}
 }

@@ -45,7 +45,14 @@ func TestEveryRoute(t *testing.T) {
 	}
 	c.call("GET /jobs/"+field(c.call("POST "+job+"/retry", 201), "id")+"/events", 200, `"files":{"listed":2,`)
 	slow := field(c.call(`POST /jobs {"paths":["/hidden"],"options":{"bandwidth":65536}}`, 201), "id")
+	c.call("PATCH /jobs/"+slow+` {"concurrency":2}`, 200)
 	c.call("POST /jobs/"+slow+"/cancel", 200, `"state":"canceled"`)
+	yearly := field(c.call(`POST /jobs {"paths":["/a/1"],"every":"@every 9000h","on_change":true}`, 201), "id")
+	c.call("GET /jobs/"+yearly+"/events", 200, `"state":"succeeded"`)
+	c.call("PATCH /jobs/"+yearly+` {"bandwidth":70000}`, 200)
+	c.call("GET /schedules", 200, `"options":{"bandwidth":70000},"every":"@every 9000h","on_change":true`)
+	c.call("DELETE /schedules/"+yearly, 200, yearly)
+	c.call("GET /schedules", 200, "[]")
 	c.await("GET /stat?path=/a/4%FF", `"index":0,"cached_bytes":5`)
 	c.call("GET /du?path=/a", 200, `"files":4,"bytes":20,"cached_bytes":15`)
 	c.call("GET /du?path=/a&max_files=1", 200, `"files":1,"bytes":5,"cached_bytes":5,"copy_bytes":0,"truncated":true`)
@@ -63,6 +70,7 @@ func TestEveryRoute(t *testing.T) {
 	mount.CountPassed(7777)
 	c.await("GET /mounts", `"kind":"mount","host":"trainer","at":"/mnt","path":"/a"`)
 	c.await("GET /activity", `"bytes_served":7777,"bytes_hit":7777`)
+	c.call("GET /activity?minutes=1440&workers=true", 200, `"step_ms":480000`, `"bytes_served":7777`, `"uptime_ms":`, `"leader_since":`)
 
 	for _, route := range c.spec.routes() {
 		if !c.spec.succeeded[route] {
@@ -85,7 +93,8 @@ func TestMistakesAndOtherSites(t *testing.T) {
 		"GET /ls?path=/&limit=0", "GET /ls?path=/&limit=10001", "GET /ls?path=/&after=/a", "GET /ls?path=/&recursive=1", "GET /jobs/%FF",
 		"POST /pin?path=/a&medium=tape", "POST /pin?path=/a&medium=%FF", `PATCH /rules?path=/a {"settings":{"color":"red"}}`,
 		"POST /jobs", "POST /jobs {}", `POST /jobs {"path":"/a"}`, `POST /jobs {"paths":["/a"]}{}`, `POST /jobs {"paths_base64":["!"]}`,
-		`POST /jobs {"paths":["/a"],"options":{"replicas":-1}}`,
+		`POST /jobs {"paths":["/a"],"options":{"replicas":-1}}`, `POST /jobs {"paths":["/a"],"every":"often"}`,
+		"GET /activity?minutes=1441", "PATCH /jobs/x {}",
 	} {
 		c.call(request, 400, `"kind":"invalid"`)
 	}

@@ -81,12 +81,12 @@ func (s *spec) routes() (all []string) {
 	return all
 }
 
-var jobID = regexp.MustCompile(`^/jobs/[^/]+`)
+var jobID = regexp.MustCompile(`^/(jobs|schedules)/[^/]+`)
 
 // check returns how an answer differs from what the file promises.
 func (s *spec) check(resp *http.Response, body string) error {
 	method, contentType := resp.Request.Method, resp.Header.Get("Content-Type")
-	route := jobID.ReplaceAllString(strings.TrimPrefix(resp.Request.URL.Path, "/api/v1"), "/jobs/{id}")
+	route := jobID.ReplaceAllString(strings.TrimPrefix(resp.Request.URL.Path, "/api/v1"), "/$1/{id}")
 	content, described := s.Paths[route][strings.ToLower(method)].Responses[strconv.Itoa(resp.StatusCode)].Content[contentType]
 	switch {
 	case described:

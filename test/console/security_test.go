@@ -68,7 +68,8 @@ func testRights(t *testing.T, mode string) {
 	} else {
 		plain.call("GET /session", 200, `"name":"","role":""`)
 	}
-	complete := strings.NewReplacer("/jobs/{id}", job, "POST /jobs\n", `POST /jobs {"paths":["/a"]}`, "PATCH /rules", "PATCH /rules?path=/a {}", "\n", "")
+	complete := strings.NewReplacer("PATCH /jobs/{id}", "PATCH "+job+` {"bandwidth":0}`, "/jobs/{id}", job,
+		"POST /jobs\n", `POST /jobs {"paths":["/a"]}`, "PATCH /rules", "PATCH /rules?path=/a {}", "\n", "")
 	wantsPath := regexp.MustCompile(`(/(ls|stat|du|cached|free|pin|unpin)|DELETE /rules)$`)
 	for _, stranger := range strangers {
 		for _, route := range plain.spec.routes() {

@@ -49,7 +49,10 @@ describe("an open cluster", () => {
     await cluster.run("cat", "/cold");
     await user.sees(/Hit ratio25%/);
     assert.match(await cluster.run("status"), /hit ratio, last 15 min +25.0%/);
-    await user.find("img", /were served/).waitFor();
+    await user.find("img", /Served to readers: up to/).waitFor();
+    await user.presses("button", "24 h");
+    await user.sees("in the last 24 h");
+    await user.sees(/p99[\d.]+\s[µm]?s/, "Read latency");
     await user.presses("button", "Theme: auto");
     await user.presses("button", "Theme: light");
     await user.page.reload();
@@ -148,7 +151,10 @@ describe("an open cluster", () => {
     await user.presses("button", "Start load");
     await user.sees("begins with /");
     await user.inspects("dialog");
-    await user.find("textbox", /^Paths/).fill("/images/*.jpg\n/late");
+    await user.find("textbox", /^Paths/).fill("s3://key:secret@other/x?signature");
+    await user.presses("button", "Start load");
+    await user.sees("s3://other/x is in no under-store");
+    await user.find("textbox", /^Paths/).fill(`file://${cluster.files}/images/*.jpg\nmillrace:///late`);
     await user.presses("button", "Start load");
     await user.sees("/late", "Not loaded");
     await user.sees("Retry failed files");
@@ -158,6 +164,35 @@ describe("an open cluster", () => {
     await user.presses("button", "Retry failed files");
     await user.presses("button", "Retry");
     await user.sees("succeeded");
+  });
+
+  it("sorts and filters jobs, and edits schedules and rules", async (t) => {
+    const user = await visit(t, "/jobs");
+    const json = async (/** @type {string[]} */ ...args) => JSON.parse(await cluster.run(...args, "-o", "json"));
+    const rows = user.find("region", "All jobs").locator("tbody tr");
+    await user.find("button", "Size").click();
+    await rows.first().getByText("/many").waitFor();
+    await user.find("searchbox", "Filter jobs").fill("READ succ");
+    assert.deepEqual(await rows.getByRole("link").allInnerTexts(), ["/read"]);
+
+    await user.submits("New schedule", { Paths: "/read", Times: "@every 9000h" }, "Save");
+    await user.submits("Edit the schedule of /read", { "MiB/s": "2" }, "Save");
+    await user.sees(/bandwidth=2.0\sMiB/, "Schedules");
+    await user.submits("Edit the schedule of /read", { Times: "@every 8000h" }, "Save");
+    const [schedule, ...others] = await json("jobs", "schedules");
+    assert.deepEqual([schedule.every, schedule.options, others], ["@every 8000h", { bandwidth: 2 * MiB }, []]);
+    await user.sees("@every 8000h");
+    await user.page.getByText("@every 9000h").waitFor({ state: "detached" });
+    await user.inspects("schedules");
+    await user.submits("Remove the schedule of /read", {}, "Remove");
+    await user.sees("There are none", "Schedules");
+
+    await user.find("link", "Rules").click();
+    await user.submits("New rule", { Path: "/many", Quota: "1GiB", Skip: "*.tmp" }, "Save");
+    await user.submits("Edit the rule of /many", { Quota: "", Expire: "7d" }, "Save");
+    assert.deepEqual((await json("rules", "ls"))[0].settings, { expire: "7d", skip: "*.tmp" });
+    await user.submits("Remove the rule of /many", {}, "Remove");
+    await user.sees("There are no rules");
   });
 
   it("shows under-stores and clients", async (t) => {
@@ -171,6 +206,7 @@ describe("an open cluster", () => {
     const worker = cluster.startWorker();
     const user = await visit(t, "/workers");
     await user.sees("HDD");
+    await user.find("row", /live \d+ (s|min) .*B\/s [\d.]+\sMiB/).waitFor();
     await worker.stop();
     await user.page.reload();
     await user.sees(/^(suspect|lost)$/);
@@ -187,7 +223,7 @@ describe("an open cluster", () => {
     await user.sees("Not found");
     await user.page.route("**/api/v1/jobs?*", () => {}); // The request is held back.
     await user.presses("link", "Jobs");
-    await user.find("status", "Loading").waitFor();
+    await user.find("region", "All jobs").getByRole("status", { name: "Loading" }).waitFor();
     await user.page.context().setOffline(true);
     await user.sees("What you see is out of date");
     await user.inspects("offline");

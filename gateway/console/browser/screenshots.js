@@ -15,22 +15,33 @@ const browser = await launch();
 const cluster = new Cluster();
 const memory = await fs.mkdtemp("/dev/shm/millrace-");
 
-/** Reads as a training does: the first pass is cold, and later ones find the files cached. */
+/** Reads as a training does: the first pass is cold, and later ones find the files cached. It writes checkpoints. */
 async function train() {
   for (let i = 0, end = Date.now() + 65_000; Date.now() < end; i++) {
     await fs.readFile(`${cluster.dir}/mnt/${shards[i % shards.length]}`);
+    if (i % 20 === 0) await fs.readFile(`${cluster.dir}/mnt/tables/users/part-${(i / 20) % 100}.parquet`);
+    if (i % 100 === 30) await fs.writeFile(`${cluster.dir}/mnt/models/step-${i}.pt`, Buffer.alloc(24 * MiB));
     await setTimeout(i < shards.length ? 300 : 60);
   }
 }
 
 try {
   for (const shard of shards) cluster.write(shard, 8 * MiB);
-  for (let i = 0; i < 100; i++) cluster.write(`tables/events/part-${i}.parquet`, 3 * MiB);
+  for (let i = 0; i < 100; i++) {
+    for (const table of ["events", "users"]) cluster.write(`tables/${table}/part-${i}.parquet`, 3 * MiB);
+  }
   for (const name of ["val/shard-0000.tar", "labels.csv", "index.json"]) cluster.write(`images/${name}`, 2 * MiB);
   cluster.write("models/encoder.safetensors", 200 * MiB);
-  await cluster.up("mnt", "--num-masters=3", "--num-workers=3", `--cache=${memory}:384MiB:memory`);
+  await cluster.up(
+    "mnt",
+    "--num-masters=3",
+    "--num-workers=3",
+    "--ufs-opt=write=through",
+    `--cache=${memory}:384MiB:memory`,
+  );
   await cluster.run("pin", "/models", "/images/labels.csv");
-  await cluster.run("load", "/models");
+  await cluster.run("rules", "set", "/tables", "quota=1GiB", "expire=7d", "skip=*.tmp");
+  await cluster.run("load", "/models", "--every=0 3 * * *");
   await cluster.run("load", "/images/labels.csv");
   const job = (await cluster.run("load", "/tables/events", "--bandwidth=2MiB", "--concurrency=3", "--detach")).trim();
   const page = await browser.newPage({ viewport: desktop, reducedMotion: "reduce" });
@@ -38,6 +49,7 @@ try {
   await page.goto(cluster.url);
   await page.getByRole("button", { name: "1 min" }).click();
   await train();
+  await page.setViewportSize({ ...desktop, height: await page.evaluate(() => document.documentElement.scrollHeight) });
   await page.screenshot({ path: file });
 
   const pages = {
@@ -46,6 +58,7 @@ try {
     jobs: "jobs",
     files: "files/images",
     file: "files/models/encoder.safetensors",
+    rules: "rules",
     workers: "workers",
     mounts: "mounts",
   };

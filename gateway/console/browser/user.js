@@ -61,6 +61,18 @@ export class User {
   }
 
   /**
+   * Opens a dialog, fills it in, and waits until it has done its work.
+   * @param {string} opener @param {Record<string, string>} values By a part of their labels. @param {string} verb
+   */
+  async submits(opener, values, verb) {
+    await this.find("button", opener).click();
+    const dialog = this.page.getByRole("dialog");
+    for (const [label, value] of Object.entries(values)) await dialog.getByLabel(label).fill(value);
+    await dialog.getByRole("button", { name: verb }).click();
+    await dialog.waitFor({ state: "detached" });
+  }
+
+  /**
    * Holds the page against the rules of accessibility, and its width against the screen's:
    * dark on a phone, and light on a desktop. SHOTS names a directory for screenshots.
    * @param {string} name

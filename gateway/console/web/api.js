@@ -10,10 +10,10 @@
  */
 /**
  * @typedef {object} Options
- * @property {string} [id] Of a job.
+ * @property {string} [id] Of a job or a schedule.
  * @property {string} [path] Encoded, as paths.js has it.
  * @property {Record<string, string>} [query]
- * @property {Types["Load"]} [body]
+ * @property {Types["Load"] | Types["Limits"] | Types["RuleSettings"]} [body]
  * @property {AbortSignal} [signal]
  */
 
@@ -66,6 +66,12 @@ export const get = async (route, options = {}) => (await send("GET", route, opti
  * @returns {Promise<Answer<Routes[R]["post"]>>}
  */
 export const post = async (route, options) => (await send("POST", route, options)).json();
+
+/** @param {keyof Routes} route @param {Options} options */
+export const patch = async (route, options) => (await send("PATCH", route, options)).json();
+
+/** @param {keyof Routes} route @param {Options} options */
+export const remove = async (route, options) => (await send("DELETE", route, options)).json();
 
 /**
  * Yields the states of a job until its stream ends. EventSource cannot send a token.

@@ -8,7 +8,7 @@ const svgTags = new Set(["svg", "path", "rect", "g", "title"]);
 /**
  * Makes an element.
  * @param {string} selector A tag with its classes, such as "p.note".
- * @param {Attributes} attributes With the handlers onclick and onsubmit. `data-key` identifies a row of a list.
+ * @param {Attributes} attributes With the handlers onclick, oninput and onsubmit. `data-key` identifies a row of a list.
  * @param {...(Child | Child[])} children
  * @returns {Element}
  */
@@ -66,7 +66,7 @@ function patch(old, wanted) {
   for (const { name, value } of wanted.attributes) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   }
-  for (const handler of ["onclick", "onsubmit"]) Reflect.set(old, handler, Reflect.get(wanted, handler));
+  for (const handler of ["onclick", "oninput", "onsubmit"]) Reflect.set(old, handler, Reflect.get(wanted, handler));
   patchChildren(old, wanted);
 }
 

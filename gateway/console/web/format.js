@@ -29,8 +29,17 @@ export const time = (iso) => (iso ? dateAndTime.format(new Date(iso)) : "–");
 /** @param {number} seconds */
 export function duration(seconds) {
   if (seconds < 1) return "<1 s";
-  if (seconds < 90) return `${Math.round(seconds)} s`;
-  return seconds < 5400 ? `${Math.round(seconds / 60)} min` : `${(seconds / 3600).toFixed(1)} h`;
+  if (seconds < 59.5) return `${Math.round(seconds)} s`;
+  if (seconds < 3570) return `${Math.round(seconds / 60)} min`;
+  const hours = seconds / 3600;
+  return hours < 48 ? `${Number(hours.toFixed(1))} h` : `${Math.round(hours / 24)} days`;
+}
+
+/** With two digits, which is what the histograms know. @param {number} microseconds */
+export function latency(microseconds) {
+  const n = Number(microseconds.toPrecision(2));
+  if (n < 1000) return `${n}\u00a0µs`;
+  return n < 1e6 ? `${n / 1000}\u00a0ms` : `${n / 1e6}\u00a0s`;
 }
 
 /** @param {string} text */

@@ -19,6 +19,11 @@ const shapes = {
   problem: `${ring}M9 9l6 6M15 9l-6 6`,
   theme: `${ring}v18M15 6v12M18 9v6`,
   user: "M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21c1-7 15-7 16 0",
+  add: "M12 5v14M5 12h14",
+  search: "M10 4a6 6 0 1 0 0 12 6 6 0 0 0 0-12M15 15l5 5",
+  sort: "M8 9l4-4 4 4M8 15l4 4 4-4",
+  up: "M12 19V5M6 11l6-6 6 6",
+  down: "M12 5v14M6 13l6 6 6-6",
   code: "M8 7l-5 5 5 5M16 7l5 5-5 5",
 };
 

@@ -13,6 +13,7 @@ import { job } from "./pages/job.js";
 import { jobs } from "./pages/jobs.js";
 import { mounts } from "./pages/mounts.js";
 import { overview } from "./pages/overview.js";
+import { rules } from "./pages/rules.js";
 import { signIn } from "./pages/signin.js";
 import { workers } from "./pages/workers.js";
 import { isBelow, pathOf } from "./paths.js";
@@ -34,6 +35,7 @@ const sections = [
   { name: "", label: "Overview", symbol: "overview", page: overview },
   { name: "files", label: "Files", symbol: "dir", page: files },
   { name: "jobs", label: "Jobs", symbol: "load", page: (context) => (context.names[0] ? job : jobs)(context) },
+  { name: "rules", label: "Rules", symbol: "pin", page: rules },
   { name: "workers", label: "Workers", symbol: "workers", page: workers },
   { name: "mounts", label: "Mounts", symbol: "mounts", page: mounts },
 ];

@@ -30,3 +30,17 @@ export const nameOf = (path) => textOf(path.slice(path.lastIndexOf("/") + 1));
 
 /** Reports whether a path is a directory or lies below it. @param {string} path @param {string} dir */
 export const isBelow = (path, dir) => dir === "/" || path === dir || path.startsWith(`${dir}/`);
+
+/**
+ * Returns the path of an object's URL in the innermost under-store that has it, as `millrace load --from` does.
+ * @param {string} url @param {{path: string, uri: string}[]} stores
+ */
+export function boundAt(url, stores) {
+  if (url.startsWith("millrace://")) return url.replace(/^millrace:\/+/, "/");
+  const object = url.replace(/^s3a:/, "s3:");
+  const [store] = stores
+    .map(({ path, uri }) => ({ path: path.replace(/\/$/, ""), root: uri.replace(/\/$/, "") }))
+    .filter(({ root }) => isBelow(object, root))
+    .sort((a, b) => b.root.length - a.root.length);
+  return store && (store.path + object.slice(store.root.length) || "/");
+}

@@ -91,15 +91,12 @@ export const figures = (...list) =>
  * @template T
  * @param {T[]} rows @param {(row: T) => string} key
  * @param {Record<string, (row: T) => Child | Child[]>} columns By their headings.
+ * @param {(name: string) => Element} headCell
  */
-export function table(rows, key, columns) {
+export function table(rows, key, columns, headCell = (name) => h("th", { scope: "col" }, name)) {
   const cells = (/** @type {T} */ row) =>
     Object.entries(columns).map(([name, cell]) => h("td", { "data-label": name }, cell(row)));
-  const head = h(
-    "tr",
-    {},
-    Object.keys(columns).map((name) => h("th", { scope: "col" }, name)),
-  );
+  const head = h("tr", {}, Object.keys(columns).map(headCell));
   return h(
     "table",
     {},
@@ -111,6 +108,14 @@ export function table(rows, key, columns) {
     ),
   );
 }
+
+/** The buttons of a row, for the column Actions. @param {string} what The row, for screen readers. @param {Record<string, () => unknown>} all */
+export const rowActions = (what, all) =>
+  h(
+    "div.row-actions",
+    {},
+    Object.entries(all).map(([verb, onclick]) => h("button", { onclick, "aria-label": `${verb} ${what}` }, verb)),
+  );
 
 /** @param {string} text */
 export const code = (text) => h("code", {}, text);

@@ -8,8 +8,8 @@ import { h } from "../dom.js";
 import { bytes, count, duration, plural, time } from "../format.js";
 import { pathOf } from "../paths.js";
 import { later } from "../scope.js";
-import { badge, button, card, code, figures, heading, notice, pathLink, settings, shown, table } from "../widgets.js";
-import { cached, isActive, progress, titleOf } from "./jobs.js";
+import { badge, button, card, code, figures, heading, notice, pathLink, shown, table } from "../widgets.js";
+import { cached, isActive, optionChips, progress, titleOf } from "./jobtable.js";
 
 const failuresShown = 200;
 
@@ -91,7 +91,7 @@ function action(now) {
   return now.files.failed > 0 && button("Retry failed files", retry, { symbol: "again", kind: "primary" });
 }
 
-/** @param {Types["Job"]} now */
+/** @param {import("./jobtable.js").Job} now */
 function summary(now) {
   const seconds = Math.max(
     ((now.finished ? Date.parse(now.finished) : Date.now()) - Date.parse(now.started)) / 1000,
@@ -100,19 +100,18 @@ function summary(now) {
   const speed = now.bytes.loaded / seconds;
   const left = now.bytes.listed - cached(now.bytes) - now.bytes.failed;
   const facts = [
-    `Started ${time(now.started)}`,
+    `Started ${time(now.started)}${now.owner ? ` by ${now.owner}` : ""}`,
     now.finished && `took ${duration(seconds)}`,
     speed > 0 && `${bytes(speed)}/s`,
     speed > 0 && now.state === "running" && `about ${duration(left / speed)} left`,
     now.files.gone && `${plural(now.files.gone, "file")} gone`,
     now.files.no_room && `${plural(now.files.no_room, "file")} without room`,
   ];
-  const { bandwidth, ...options } = now.options ?? {};
   const about = h(
     "div.spread.note",
     {},
     h("span", {}, facts.filter(Boolean).join(" · ")),
-    settings(bandwidth ? { ...options, bandwidth: `${bytes(bandwidth)}/s` } : options),
+    optionChips(now.options ?? {}),
   );
   /** @param {string} label @param {"listed" | "loaded" | "already_cached" | "failed"} key @returns {[string, string, string]} */
   const figure = (label, key) => [label, count(now.files[key]), bytes(now.bytes[key])];

@@ -1,71 +1,74 @@
-// What is bound into the namespace, who reads it, and the rules for it.
+// What is bound into the namespace, and who reads it.
 
 /** @import { Types } from "../api.js" */
 
 import { get } from "../api.js";
 import { h } from "../dom.js";
-import { bytes, count, duration } from "../format.js";
-import { badge, card, code, empty, heading, pathLink, settings, share, shown, table } from "../widgets.js";
+import { count, duration } from "../format.js";
+import { sortable } from "../sortable.js";
+import { badge, card, code, empty, heading, pathLink, settings, share, shown } from "../widgets.js";
 
 /** @type {import("../main.js").Page} */
 export function mounts({ scope, status }) {
   const readers = scope.poll(3, (signal) => get("/mounts", { signal }));
+  const stores = storeTable(scope, (path) => !!status.data?.ufs_troubles.some((trouble) => trouble.path === path));
+  const clients = clientTable(scope);
+  const noStores = () =>
+    empty("dir", "No under-store is bound", "Bind one with ", code("millrace ufs add /data s3://bucket"), ".");
+  const noClients = () =>
+    empty("mounts", "No client is connected", "Mount the files with ", code("millrace mount /mnt/data"), ".");
   return () => [
     heading("Mounts", "Where the files come from, and who reads them."),
-    card("Under-stores", shown(status, underStores)),
-    card("Clients", shown(readers, clients), h("span.note", {}, "Heard of in the last 30 s")),
-    card("Rules", shown(status, rules)),
+    card(
+      "Under-stores",
+      shown(status, ({ ufs }) => (ufs.length ? stores.view(ufs) : noStores())),
+      stores.filter(),
+    ),
+    card(
+      "Clients",
+      shown(readers, (all) => (all.length ? clients.view(all) : noClients())),
+      h("div.actions", {}, h("span.note", {}, "Heard of in the last 30 s"), clients.filter()),
+    ),
   ];
 }
 
-/** @param {Types["Status"]} status */
-function underStores({ ufs, ufs_troubles: troubles }) {
-  if (ufs.length === 0)
-    return empty("dir", "No under-store is bound", "Bind one with ", code("millrace ufs add /data s3://bucket"), ".");
-  return table(ufs, (store) => store.path, {
-    Path: (store) =>
-      h(
-        "span.name",
-        {},
-        pathLink(store),
-        troubles.some(({ path }) => path === store.path) && badge("failing", "problem"),
-      ),
-    Source: (store) => code(store.uri),
-    "Looks for changes": (store) =>
-      store.freshness === "ttl" ? `after ${duration(store.ttl_ms / 1000)}` : store.freshness,
-    Options: (store) => (Object.keys(store.options).length ? settings(store.options) : "Defaults"),
-  });
-}
+/** @param {import("../scope.js").Scope} scope @param {(path: string) => boolean} fails */
+const storeTable = (scope, fails) =>
+  sortable(
+    scope,
+    "under-stores",
+    (/** @type {Types["UFSMount"]} */ store) => store.path,
+    {
+      Path: (store) => h("span.name", {}, pathLink(store), fails(store.path) && badge("failing", "problem")),
+      Source: (store) => code(store.uri),
+      "Looks for changes": (store) =>
+        store.freshness === "ttl" ? `after ${duration(store.ttl_ms / 1000)}` : store.freshness,
+      Options: (store) => (Object.keys(store.options).length ? settings(store.options) : "Defaults"),
+    },
+    { Path: (store) => store.path, Source: (store) => store.uri },
+  );
 
-/** @param {Types["ReaderStatus"][]} readers */
-function clients(readers) {
-  if (readers.length === 0)
-    return empty("mounts", "No client is connected", "Mount the files with ", code("millrace mount /mnt/data"), ".");
-  const opens = (/** @type {Types["ReaderStatus"]} */ reader) => reader.opens_copy + reader.opens_passthrough;
-  return table(readers, (reader) => reader.host + reader.at, {
-    Host: (reader) => h("strong.name", {}, reader.host, badge(reader.kind)),
-    Place: (reader) => reader.at && code(reader.at),
-    Shows: (reader) => reader.path && pathLink(reader),
-    Opens: (reader) => reader.kind === "mount" && count(opens(reader)),
-    "By passthrough": (reader) => opens(reader) > 0 && share(reader.opens_passthrough, opens(reader)),
-    Version: (reader) => reader.version,
-  });
-}
+/** @param {Types["ReaderStatus"]} reader */
+const opens = (reader) => reader.opens_copy + reader.opens_passthrough;
 
-/** @param {Types["Status"]} status */
-function rules({ rules: all }) {
-  if (!all)
-    return empty(
-      "pin",
-      "There are no rules",
-      "Pin a path under Files, or set quotas and ages with ",
-      code("millrace rules set"),
-      ".",
-    );
-  return table(all, (rule) => rule.path, {
-    Path: pathLink,
-    Settings: (rule) => settings(rule.settings),
-    Cached: (rule) => bytes(rule.cached_bytes),
-    Pinned: (rule) => bytes(rule.pinned_bytes),
-  });
-}
+/** @param {import("../scope.js").Scope} scope */
+const clientTable = (scope) =>
+  sortable(
+    scope,
+    "clients",
+    (/** @type {Types["ReaderStatus"]} */ reader) => reader.host + reader.at,
+    {
+      Host: (reader) => h("strong.name", {}, reader.host, badge(reader.kind)),
+      Place: (reader) => reader.at && code(reader.at),
+      Shows: (reader) => reader.path && pathLink(reader),
+      Opens: (reader) => reader.kind === "mount" && count(opens(reader)),
+      "By passthrough": (reader) => opens(reader) > 0 && share(reader.opens_passthrough, opens(reader)),
+      Version: (reader) => reader.version,
+    },
+    {
+      Host: (reader) => reader.host,
+      Opens: opens,
+      "By passthrough": (reader) => reader.opens_passthrough / (opens(reader) || 1),
+      Version: (reader) => reader.version,
+    },
+  );

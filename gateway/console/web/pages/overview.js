@@ -3,12 +3,12 @@
 /** @import { Types } from "../api.js" */
 
 import { get } from "../api.js";
-import { trafficChart } from "../chart.js";
 import { h } from "../dom.js";
-import { bytes, capital, percent, plural, sum } from "../format.js";
+import { bytes, capital, duration, plural, sum } from "../format.js";
 import { icon } from "../icons.js";
-import { button, card, empty, figures, gauge, heading, notice, shown } from "../widgets.js";
-import { jobTable } from "./jobs.js";
+import { button, card, gauge, heading, notice, shown } from "../widgets.js";
+import { activityView } from "./activity.js";
+import { jobTable } from "./jobtable.js";
 import { isUp, media, noWorkers } from "./workers.js";
 
 /** @type {import("../main.js").Page} */
@@ -16,7 +16,7 @@ export function overview({ scope, status }) {
   let minutes = 5;
   let probing = false; // Requests to under-stores cost money, so they are sent on demand.
   const health = scope.poll(10, (signal) => get("/health", { signal, query: { probe: String(probing) } }));
-  const activity = scope.poll(3, (signal) => get("/activity", { signal }));
+  const activity = scope.poll(3, (signal) => get("/activity", { signal, query: { minutes: String(minutes) } }));
   const jobs = scope.poll(3, (signal) => get("/jobs", { signal }));
 
   async function probe() {
@@ -31,16 +31,17 @@ export function overview({ scope, status }) {
   function period(n) {
     const onclick = () => {
       minutes = n;
+      activity.reload();
       scope.redraw();
     };
-    return h("button", { onclick, "aria-pressed": String(n === minutes) }, `${n} min`);
+    return h("button", { onclick, "aria-pressed": String(n === minutes) }, duration(60 * n));
   }
 
   return () => [
     heading(
       "Overview",
       status.data ? members(status.data) : "\u00a0",
-      h("div.segments", { role: "group", "aria-label": "Period" }, [1, 5, 15].map(period)),
+      h("div.segments", { role: "group", "aria-label": "Period" }, [1, 5, 15, 60, 24 * 60].map(period)),
     ),
     h(
       "section",
@@ -48,7 +49,7 @@ export function overview({ scope, status }) {
       shown(health, (found) => findings(found, button("Check now", probe, { symbol: "again", disabled: probing }))),
     ),
     shown(activity, (data) =>
-      traffic(data, minutes, card("Cache", shown(status, room), h("a", { href: "#/workers" }, "All workers"))),
+      activityView(data, card("Cache", shown(status, room), h("a", { href: "#/workers" }, "All workers"))),
     ),
     card(
       "Latest load jobs",
@@ -103,32 +104,6 @@ function findings(all, action) {
     counts && h("ul.findings", {}, problems, warnings),
     h("details", {}, h("summary", {}, `${plural(passed.length, "check")} passed`), h("ul.findings", {}, passed)),
   );
-}
-
-/** @param {Types["Activity"]} activity @param {number} minutes @param {Element} beside */
-function traffic(activity, minutes, beside) {
-  const seconds = activity.step_ms / 1000;
-  const steps = activity.steps.slice((-minutes * 60) / seconds - 1);
-  const served = sum(steps, (step) => step.bytes_served);
-  const fetched = sum(steps, (step) => step.ufs_bytes_read);
-  const hit = Math.max(served - sum(steps, (step) => step.ufs_bytes_for_reads), 0);
-  const chart =
-    served + fetched > 0
-      ? trafficChart(steps.slice(0, -1), seconds) // The last step is not over, and would look like a drop.
-      : empty(
-          "overview",
-          `Nothing was read in the last ${minutes} min`,
-          "Reads through mounts, gateways and the SDK show here.",
-        );
-  return [
-    figures(
-      ["Hit ratio", served ? percent(hit, served) : "–", "of the bytes needed no fetch"],
-      ["Saved", bytes(Math.max(served - fetched, 0)), "less from under-stores"],
-      ["Served", bytes(served), `in the last ${minutes} min`],
-      ["Fetched", bytes(fetched), "for readers and loads"],
-    ),
-    h("div.split", {}, card("Throughput", chart), beside),
-  ];
 }
 
 /** @param {Types["Status"]} status */
