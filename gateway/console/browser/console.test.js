@@ -68,7 +68,16 @@ describe("an open cluster", () => {
     await user.presses("button", "Start load");
     await user.sees("succeeded");
     await user.presses("link", "Files");
-    await user.find("row", /images\/ 2.0\sMiB/).waitFor();
+    await user.find("row", /images\/ 100% 2.0\sMiB/).waitFor();
+    for (const row of [/many\/ 0% 120\sMiB/, /odd\/ 0% 35\sB/]) await user.find("row", row).waitFor();
+    /** @param {string} direction */
+    async function bySize(direction) {
+      await user.presses("button", "Size");
+      await user.page.locator(`th[aria-sort=${direction}]`, { hasText: "Size" }).waitFor();
+      return user.page.locator("tbody a").allInnerTexts();
+    }
+    assert.deepEqual(await bySize("descending"), ["many/", "images/", "read", "odd/"]);
+    assert.deepEqual(await bySize("ascending"), ["odd/", "read", "images/", "many/"]);
     await user.presses("link", "images/");
     await user.sees(/2.0\sMiB of 2.0\sMiB/, "Cached");
     await user.sees("Held by 1 worker", "Cached");
@@ -94,6 +103,8 @@ describe("an open cluster", () => {
     );
     await user.presses("link", "Files");
     await user.find("row", /many\/ Not known/).waitFor();
+    await user.find("row", /odd\/ Not known/).waitFor();
+    assert.deepEqual(await bySize("descending"), ["images/", "read", "many/", "odd/"]);
     await user.sees("The cached share is not known", "Cached");
     await user.presses("button", "Measure");
     await user.sees(/in 129 files/, "Details");

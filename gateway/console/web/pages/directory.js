@@ -4,7 +4,7 @@
 
 import { get } from "../api.js";
 import { h, submits } from "../dom.js";
-import { bytes, plural, time } from "../format.js";
+import { bytes, count, plural, time } from "../format.js";
 import { icon } from "../icons.js";
 import { isBelow, nameOf, pathOf } from "../paths.js";
 import { badge, button, card, code, empty, share, shown, table } from "../widgets.js";
@@ -54,6 +54,7 @@ export class Sums {
 export function directory({ scope, status, may }, path) {
   let prefix = "";
   let cursors = [""]; // Where each page up to the present one begins.
+  let order = { by: "Name", sign: 1 };
   const sums = new Sums(40);
 
   const page = scope.poll(15, async (signal) => {
@@ -98,28 +99,79 @@ export function directory({ scope, status, may }, path) {
     );
   }
 
+  /** The bytes of a file or of all in a directory, if they are known. @param {Types["Entry"]} entry */
+  function figuresOf(entry) {
+    if (entry.type !== "dir") return { size: entry.size, cached: entry.cached_bytes };
+    const usage = sums.of(pathOf(entry))?.usage;
+    return usage && !usage.failed && !usage.partial ? { size: usage.bytes, cached: usage.cached_bytes } : undefined;
+  }
+
   /** @param {Types["Entry"]} entry */
   function cachedCell(entry) {
-    if (entry.type !== "dir") return share(entry.cached_bytes, entry.size);
-    const below = sums.of(pathOf(entry));
-    return below && (below.usage ? bytes(below.usage.cached_bytes) : h("span.note", {}, "Not known"));
+    const known = figuresOf(entry);
+    if (!known) return sums.of(pathOf(entry)) && h("span.note", {}, "Not known");
+    return entry.type === "dir" && known.size === 0 ? h("span.note", {}, "Empty") : share(known.cached, known.size);
+  }
+
+  /** What the columns are sorted by. @type {Record<string, (entry: Types["Entry"], index: number) => number | undefined>} */
+  const keys = {
+    Name: (_, index) => index, // A listing comes in that order.
+    Cached: (entry) => {
+      const known = figuresOf(entry);
+      return known && (known.size > 0 ? known.cached / known.size : entry.type === "dir" ? undefined : 1);
+    },
+    Size: (entry) => figuresOf(entry)?.size,
+    Modified: (entry) => (entry.mtime ? Date.parse(entry.mtime) : undefined),
+  };
+
+  /** What is not known comes last in both directions. @param {Types["Entry"][]} entries */
+  const sorted = (entries) =>
+    entries
+      .map((entry, index) => ({ entry, key: order.sign * (keys[order.by]?.(entry, index) ?? order.sign * Infinity) }))
+      .sort((a, b) => a.key - b.key || 0)
+      .map(({ entry }) => entry);
+
+  /** @param {string} by */
+  function sortingHead(by) {
+    const chosen = by === order.by;
+    const onclick = () => {
+      order = { by, sign: chosen ? -order.sign : by === "Name" ? 1 : -1 };
+      scope.redraw();
+    };
+    return h(
+      "th",
+      { scope: "col", "aria-sort": chosen && (order.sign > 0 ? "ascending" : "descending") },
+      h("button", { onclick }, by, chosen && h("span", { "aria-hidden": "true" }, order.sign > 0 ? "↑" : "↓")),
+    );
   }
 
   /** @param {Types["Entry"][]} entries */
   function rows(entries) {
     if (entries.length === 0)
       return empty("dir", prefix ? `No name begins with “${prefix}”` : "This directory is empty");
-    return table(entries, pathOf, {
+    const all = table(sorted(entries), pathOf, {
       Name: nameCell,
       Cached: cachedCell,
-      Size: (entry) => entry.type !== "dir" && bytes(entry.size),
+      Size: (entry) => {
+        const known = figuresOf(entry);
+        return known && bytes(known.size);
+      },
       Modified: (entry) => entry.mtime && time(entry.mtime),
     });
+    all.querySelector("thead tr")?.replaceChildren(...Object.keys(keys).map(sortingHead));
+    return h("div.sortable", {}, all);
   }
 
   /** @param {Types["Listing"] & {cursors: string[]}} listing */
   const content = ({ entries, left_out: leftOut, next = "", cursors: at }) => [
     rows(entries),
+    entries.some((entry) => sums.of(pathOf(entry)) && !figuresOf(entry)) &&
+      h(
+        "p.note",
+        {},
+        `A share is not known if the directory has over ${count(sumBounds.files)} files, or cannot be summed now. `,
+        "Open it to learn more.",
+      ),
     leftOut.length > 0 &&
       h(
         "details",
@@ -132,7 +184,12 @@ export function directory({ scope, status, may }, path) {
         "div.spread",
         {},
         button("Previous", () => turn(at.slice(0, -1)), { disabled: at.length === 1 }),
-        h("span.note", { role: "status" }, `Page ${at.length}`),
+        h(
+          "span.note",
+          { role: "status" },
+          `Page ${at.length}`,
+          (order.by !== "Name" || order.sign < 0) && " (only this page is sorted)",
+        ),
         button("Next", () => turn([...at, next]), { disabled: !next }),
       ),
   ];

@@ -40,13 +40,22 @@ export function files(context) {
       "div.stack",
       {},
       may("read", path) &&
-        card("Cached", [
-          shown(summed, () => cachedShare(usage())),
-          shown(where, (cached) => holders(cached, addressOf)),
-        ]),
+        card(
+          "Cached",
+          h(
+            "div.stack",
+            {},
+            shown(summed, () => cachedShare(usage())),
+            shown(where, (cached) => holders(cached, addressOf)),
+          ),
+        ),
       card(
         "Details",
-        details(entry, listing ? may("read", path) && size() : `${bytes(entry.size)} (${plural(entry.size, "byte")})`),
+        details(
+          entry,
+          listing ? may("read", path) && size() : `${bytes(entry.size)} (${plural(entry.size, "byte")})`,
+          usage(),
+        ),
       ),
     );
     return h("div.split.top", {}, listing ? listing.view() : card("Blocks", blocks(entry, addressOf)), beside);
@@ -118,7 +127,8 @@ function measurement(scope, path) {
 
 /** Each byte of the current files counts once. @param {Types["Usage"] | undefined} usage */
 function cachedShare(usage) {
-  if (!usage) return h("p.note", {}, "The cached share is not known until all files are listed. Measure does that.");
+  if (!usage)
+    return h("p.note", {}, "The cached share is not known, because listing all files takes long. Measure lists them.");
   const { cached_bytes: cached, copy_bytes: copies, bytes: all, failed } = usage;
   const whole = failed ? `at least ${bytes(all)}` : bytes(all);
   return h(
@@ -152,8 +162,8 @@ function holders({ workers, partial }, addressOf) {
   ];
 }
 
-/** @param {Types["Stat"]} entry @param {import("../dom.js").Child} size */
-function details(entry, size) {
+/** @param {Types["Stat"]} entry @param {import("../dom.js").Child} size @param {Types["Usage"]} [usage] */
+function details(entry, size, usage) {
   const rule = (/** @type {Types["RuleSetting"]} */ { key, value, from }) =>
     h(
       "p",
@@ -165,7 +175,10 @@ function details(entry, size) {
     );
   const facts = {
     Size: size,
-    "In the cache": entry.type === "file" && percent(entry.cached_bytes, entry.size),
+    "In the cache":
+      entry.type === "file"
+        ? percent(entry.cached_bytes, entry.size)
+        : !!usage?.bytes && !usage.failed && percent(usage.cached_bytes, usage.bytes),
     Modified: entry.mtime && time(entry.mtime),
     Version: entry.version && code(entry.version),
     Pinned: !!entry.pinned_bytes && bytes(entry.pinned_bytes),
