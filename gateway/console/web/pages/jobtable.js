@@ -7,7 +7,7 @@ import { h } from "../dom.js";
 import { bytes, count, percent, plural, time } from "../format.js";
 import { badge, bar, code, empty, settings, table } from "../widgets.js";
 
-/** @typedef {Types["Job"] & {owner?: string, waiting?: string}} Job */
+/** @typedef {Types["Job"]} Job */
 
 /** @param {Types["Job"]} job */
 export const isActive = (job) => job.state === "planning" || job.state === "running";

@@ -10,7 +10,7 @@ import { sortable } from "../sortable.js";
 import { badge, button, card, code, field, rowActions, shown } from "../widgets.js";
 import { optionChips, titleOf, withNote } from "./jobtable.js";
 
-/** @typedef {Types["Schedule"] & {owner?: string, stopped?: string}} Schedule */
+/** @typedef {Types["Schedule"]} Schedule */
 
 /** Returns what draws the card. @param {import("../main.js").Context} context */
 export function schedules({ scope, may }) {
