@@ -21,10 +21,11 @@ import (
 // also as a millrace:// URL, one below a FUSE mount of this host, or the URI of an object
 // of a bound under-store.
 type loadList struct {
-	lines  []listLine
-	bytes  int
-	base   string               // of relative paths; "": the working directory
-	byPath map[string]*listLine // made for the first failure
+	lines   []listLine
+	bytes   int
+	base    string               // of relative paths; "": the working directory
+	columns []string             // as --column gives them
+	byPath  map[string]*listLine // made for the first failure
 
 	mounts []fuse.Place          // of this host
 	dirs   map[string]fuse.Place // where directories of the host lie; the zero value: on no mount
@@ -49,10 +50,10 @@ type listFlags struct {
 
 // readLists reads the lists that the flags name.
 func readLists(ctx context.Context, f listFlags, files *listFiles) (*loadList, error) {
-	l := &loadList{dirs: make(map[string]fuse.Place), base: f.base}
+	l := &loadList{dirs: make(map[string]fuse.Place), base: f.base, columns: f.columns}
 	l.mounts, _ = fuse.Places() // without a table of mounts, no path is on one
 	for _, name := range f.from {
-		if err := l.read(ctx, name, f.columns, files); err != nil {
+		if err := l.read(ctx, name, files); err != nil {
 			return nil, errs.Wrap(err, "read list", listName(name))
 		}
 	}
@@ -66,7 +67,7 @@ func listName(name string) string {
 	return withoutSecrets(name)
 }
 
-func (l *loadList) read(ctx context.Context, name string, columns []string, files *listFiles) error {
+func (l *loadList) read(ctx context.Context, name string, files *listFiles) error {
 	r, err := files.open(ctx, name)
 	if err != nil {
 		return err
@@ -74,11 +75,11 @@ func (l *loadList) read(ctx context.Context, name string, columns []string, file
 	defer r.Close()
 	shown := listName(name)
 	return pathlist.Read(r, pathlist.Options{
-		Columns: columns, HasBase: l.base != "", Exists: onMount,
+		Columns: l.columns, HasBase: l.base != "", Exists: func(p string) bool { return onMount(l.belowBase(p)) },
 		Open: func(bucket, key string) (io.ReadCloser, error) { return files.openPart(ctx, name, bucket, key) },
 	}, func(line pathlist.Line) error {
 		if line.Err == nil && l.base != "" && (line.Key || !pathlist.IsAbs(line.Path)) {
-			line.Path, line.Key = strings.TrimSuffix(l.base, "/")+"/"+line.Path, false
+			line.Path, line.Key = l.belowBase(line.Path), false
 		}
 		if l.bytes += len(line.Path); l.bytes > client.MaxLoadBytes || len(l.lines) == client.MaxLoadPaths {
 			return fmt.Errorf("more than %s paths, or %s of them: split it, or name directories", countText(client.MaxLoadPaths), sizeText(client.MaxLoadBytes))
@@ -89,6 +90,13 @@ func (l *loadList) read(ctx context.Context, name string, columns []string, file
 		l.lines = append(l.lines, listLine{line, shown})
 		return nil
 	})
+}
+
+func (l *loadList) belowBase(p string) string {
+	if l.base == "" {
+		return p
+	}
+	return strings.TrimSuffix(l.base, "/") + "/" + p
 }
 
 // onMount reports whether p is below a FUSE mount, and exists.
@@ -158,10 +166,12 @@ func (l *loadList) resolve(ctx context.Context, s *session) (paths []string, err
 		if line.Err == nil {
 			line.Path, line.Err = inNamespace(line.Path, bound)
 		}
-		if line.Err == nil {
+		line.Heading = line.Heading && (line.Err != nil || isMissing(ctx, s, line.Path))
+		if line.Err == nil && !line.Heading {
 			paths = append(paths, line.Path)
 		}
 	}
+	l.lines = slices.DeleteFunc(l.lines, func(line listLine) bool { return line.Heading })
 	return paths, l.checkPlain(ctx, s)
 }
 
@@ -179,22 +189,41 @@ func onlyBucket(bound []client.UFSMount) (uri string) {
 	return uri
 }
 
+// plainProbes is how many lines checkPlain looks up, spread over the list.
+const plainProbes = 8
+
 // checkPlain refuses a table without a header whose rows were taken for paths. Since names
-// may have commas, only the cluster can tell: each line has a separator, and the first is a
-// path only up to there.
-func (l *loadList) checkPlain(ctx context.Context, s *session) error {
+// may have commas and blanks, only the cluster can tell: each line has a separator, none of
+// those tried exists, and one is a path up to its separator.
+func (l *loadList) checkPlain(ctx context.Context, s *session) (refusal error) {
 	const separators = ",;\t|"
-	first := &l.lines[0]
-	end := strings.IndexAny(first.Path, separators)
-	if slices.ContainsFunc(l.lines, func(line listLine) bool { return !strings.ContainsAny(line.Path, separators) }) {
+	if len(l.columns) > 0 || slices.ContainsFunc(l.lines, func(line listLine) bool { return !strings.ContainsAny(line.Path, separators+" ") }) {
 		return nil
 	}
-	if _, err := s.Stat(ctx, first.Path, client.StatOptions{}); errors.Is(err, errs.NotFound) {
-		if e, err := s.Stat(ctx, strings.TrimRight(first.Path[:end], `" `), client.StatOptions{}); err == nil && !e.Dir {
-			return fmt.Errorf("%s: %.200q does not exist, but %q does: for a table without a header, add --column 1", first.where(), first.Path, e.Path)
+	probes := min(plainProbes, len(l.lines))
+	for i := range probes {
+		line := &l.lines[i*len(l.lines)/probes]
+		if line.Err != nil {
+			continue
+		}
+		if !isMissing(ctx, s, line.Path) {
+			return nil
+		}
+		end := strings.IndexAny(line.Path, separators)
+		if end < 0 {
+			end = strings.IndexByte(line.Path, ' ')
+		}
+		e, err := s.Stat(ctx, strings.TrimRight(line.Path[:end], `" `), client.StatOptions{})
+		if refusal == nil && err == nil && (!e.Dir || !strings.Contains(line.Path[end:], "/")) {
+			refusal = fmt.Errorf("%s: %.200q does not exist, but %q does: for a table without a header, add --column 1", line.where(), line.Path, e.Path)
 		}
 	}
-	return nil
+	return refusal
+}
+
+func isMissing(ctx context.Context, s *session, p string) bool {
+	_, err := s.Stat(ctx, p, client.StatOptions{})
+	return errors.Is(err, errs.NotFound)
 }
 
 // report names the first lines that have no path, up to limit for each reason, counts the

@@ -20,7 +20,7 @@ func (r row) cell(i int) string {
 }
 
 // nextRow returns the next row that is neither empty nor a comment. Unlike encoding/csv, it
-// bounds a row, and takes stray quotes for text without letting one swallow later rows.
+// bounds a row, keeps only its first maxColumns cells, and takes stray quotes for text.
 func (t *text) nextRow(sep string) (row, bool) {
 	for t.next() {
 		if ignored(t.line) && !strings.Contains(t.line, sep) {
@@ -42,7 +42,9 @@ func (t *text) nextRow(sep string) (row, bool) {
 				}
 				return row{}, false
 			}
-			r.cells, filled = append(r.cells, cell), filled || cell != ""
+			if filled = filled || cell != ""; len(r.cells) < maxColumns {
+				r.cells = append(r.cells, cell)
+			}
 		}
 		if filled {
 			return r, true
@@ -52,7 +54,8 @@ func (t *text) nextRow(sep string) (row, bool) {
 }
 
 // quoted reads the cell at the start of s, if it is in quotes. It may go on in further lines,
-// whose bytes are taken from room.
+// whose bytes are taken from room. Not so between tabs or bars: such tables are often written
+// without quoting, and a caption that begins with a quote would swallow later rows.
 func (t *text) quoted(s, sep string, room *int) (cell, after string, ok bool) {
 	if s, ok = strings.CutPrefix(strings.TrimLeft(s, " "), `"`); !ok {
 		return "", "", false
@@ -63,7 +66,7 @@ func (t *text) quoted(s, sep string, room *int) (cell, after string, ok bool) {
 		b.WriteString(part)
 		switch {
 		case !found:
-			if !t.next() || *room < 0 {
+			if sep == "\t" || sep == "|" || !t.next() || *room < 0 {
 				return "", "", false
 			}
 			b.WriteByte('\n')
@@ -79,7 +82,8 @@ func (t *text) quoted(s, sep string, room *int) (cell, after string, ok bool) {
 }
 
 // dialect returns the separator that gives most of the first rows the same width, that width,
-// and the rows. The width is 1 if they have no columns.
+// and the rows. The width is 1 if they have no columns. Captions have separators too, so a tie
+// goes to the tab, and then to the one that comes first in a row.
 func dialect(t *text) (sep string, width int, rows []row) {
 	best := -1
 	for _, s := range []string{"\t", ";", ",", "|"} {
@@ -97,9 +101,19 @@ func dialect(t *text) (sep string, width int, rows []row) {
 				}
 			}
 		}
-		if n := widths[usual]; n > best || n == best && usual > width {
+		if n := widths[usual]; n > best || n == best && sep != "\t" && firstCut(split, usual) < firstCut(rows, width) {
 			sep, width, rows, best = s, usual, split, n
 		}
 	}
 	return sep, width, rows
+}
+
+// firstCut returns the length of the first cell of a table, unless that was cut within quotes.
+func firstCut(rows []row, width int) int {
+	for _, r := range rows {
+		if len(r.cells) == width && !strings.HasPrefix(r.cells[0], `"`) {
+			return len(r.cells[0])
+		}
+	}
+	return maxRow
 }

@@ -32,6 +32,14 @@ func samples() []sample {
 		{"here,path\nx,y\n", "", "1 here,path|2 x,y|"},
 		{"a.jpg\nb,c.jpg\nd.jpg\n", "", "1 a.jpg|2 b,c.jpg|3 d.jpg|"},
 		{"My files, March\n/a\n/b\n", "", "1 My files, March|2 /a|3 /b|"},
+		{"paths\n/d/y=1,m=1/a\n/d/y=1,m=2/b\n", "", "1 paths|2 /d/y=1,m=1/a|3 /d/y=1,m=2/b|"},
+		{"My files, March\n/d/a,v2/a\n/d/a,v2/b\n", "", "1 My files, March|2 /d/a,v2/a|3 /d/a,v2/b|"},
+		{"Files\n'/a,1'\n'/b,2'\n", "", "1 Files|2 /a,1|3 /b,2|"},
+		{"gone,file\nhere,path\n", "", "1 gone,file|2 here,path|"},
+		{"Makefile\nb\n", "", "1 Makefile|2 b|"},
+		{"a\nb\nfile\nc\n", "", "1 a|2 b|3 file|4 c|"},
+		{"file\nb\n", "", "1 heading file|2 b|"},
+		{"/a 1\n/b 2\n", "", "1 /a 1|2 /b 2|"},
 
 		// Tables.
 		{"path,label\n/a,cat\n\n,\n\"/b, \"\"c\"\"\",dog\n", "", `2 /a|5 /b, "c"|`},
@@ -39,7 +47,7 @@ func samples() []sample {
 		{"text\tFile Name\n\"Hi\" she said\ta\n5\" disk, old\tb\n", "", "2 a|3 b|"},
 		{"sep=;\nExport;;\n\nid;path;note\n1;a;\"two\nlines\"\n2;b;\nid;path;note\n3;;\n", "", "5 a|7 b|9 is bad|"},
 		{",path\n0,a\n", "", "2 a|"},
-		{"path\n/a,b\n/c,d\n", "", "2 /a,b|3 /c,d|"},
+		{"path\n/a,b\n/c,d\n", "", "1 heading path|2 /a,b|3 /c,d|"},
 		{"image\na\n", "image", "2 a|"},
 		{"cat,/a\ndog,/b\n", "", "1 /a|2 /b|"},
 		{"url,name,path\nhttps://h/a,a,/a\n", "", "2 /a|"},
@@ -49,6 +57,24 @@ func samples() []sample {
 		{"image,mask\n/a,/b\n", "Image mask", "2 /a|2 /b|"},
 		{"bucket,key,is_latest\nbkt,a+b,true\nbkt,c,false\n", "", "2 s3://bkt/a+b|"},
 		{"bucket,path\nsmall,a\n", "", "2 a|"},
+		{"image,label\n/a,cat\n", "", "2 /a|"},
+		{"/a|\"Hi there|x\n/b|plain|x\n/c|the end.\"|x\n/d|x|x\n", "1", "1 /a|2 /b|3 /c|4 /d|"},
+		{"path\ttext\n/a\t\"Hi\n/b\ta \"b\" c\n/c\tend\"\n", "", "2 /a|3 /b|4 /c|"},
+		{"/a,b\ta cat, sitting, here\n", "1", "1 /a,b|"},
+		{"/a,x;y;z\n", "1", "1 /a|"},
+		{"\"/a;b\",x\n", "1", "1 /a;b|"},
+		{"Makefile,1\nb,2\n", "1", "1 Makefile|2 b|"},
+		{"/a 1\n\n/b  2\n/c d 3\n/e 4\n", "1", "1 /a|3 /b|4 is bad|5 /e|"},
+		{"one /a\ntwo /b\n", "2", "1 /a|2 /b|"},
+		{"/my dir/a\n/my dir/b\n", "1", "1 /my dir/a|2 /my dir/b|"},
+		{"key,size\nd/,0\nd/a,1\nd/..,1\n", "", "3 d/a|4 is bad|"},
+		{"key\nd/\nd/a\n/e/\n", "", "1 heading key|3 d/a|4 /e/|"},
+		{"path,size\nd/,0\n", "", "2 d/|"},
+		{"path,is_latest\n/a,false\n", "", "2 /a|"},
+		{"# x,/x\nid,path\n# note\n#2,/b\n", "", "4 /b|"},
+		{"train,a+b\ntrain,there\n", "2", "1 a+b|2 there|"},
+		{"path" + strings.Repeat(",x", maxColumns) + "\n/a" + strings.Repeat(",1", maxColumns), "", "2 /a|"},
+		{strings.Repeat(",", maxColumns) + "/a", "1001", `ends: it has no column "1001"`},
 		{"image,mask\n/a,/b\n", "", unclear},
 		{"path,root\na,/d\n", "", unclear},
 		{"id,label\n1,cat\n", "", unclear},
@@ -59,6 +85,10 @@ func samples() []sample {
 		{`{"id":1,"image":"/a"}` + "\n\n{\n" + `{"image":null}` + "\n" + `{"image":"/\u00e4"}`, "", "1 /a|3 is bad|4 is bad|5 /ä|"},
 		{`{"audio":{"path":"a"},"text":"x"}`, "", "1 a|"},
 		{`{"a":{"b":"x"},"c":"/y"}`, "a.b", "1 x|"},
+		{`{"path":"/NaN \\\" NaN","a":NaN,"b":[-Infinity]}`, "", `1 /NaN \" NaN|`},
+		{`{"Key":"d/"}` + "\n" + `{"Key":"d/a"}`, "", "2 d/a|"},
+		{`{"id":"1","images":["/a"]}`, "images", `ends: it has no column "images": its columns are "id" (arrays are not read)`},
+		{`{"path":'/a'}`, "", "ends: line 1 is not a whole JSON object (invalid character"},
 		{`{"a":"/x","b":"/y"}`, "", unclear},
 		{"[\n{\"path\":\"/a\"}]", "", "ends: it is a JSON array"},
 		{"{\n\"Contents\": []}", "", "ends: line 1 is not a whole JSON object"},
@@ -67,6 +97,8 @@ func samples() []sample {
 		{`"bkt","d/","0"` + "\n" + `"bkt","d/a+b%2B%C3%A4","8"` + "\n" + `"bkt","%zz","8"` + "\n" + `"bkt","d/..","8"`, "", "2 s3://bkt/d/a b+ä|3 is bad|4 is bad|"},
 		{"bkt,file\nbkt,b\n", "", "1 s3://bkt/file|2 s3://bkt/b|"},
 		{"bkt,a\nbkt,b\nother,c\n", "", "1 s3://bkt/a|2 s3://bkt/b|3 s3://other/c|"},
+		{`"bkt","Makefile","0"`, "", "1 s3://bkt/Makefile|"},
+		{"bkt,there\n", "", "1 s3://bkt/there|"},
 		{versions, "", "3 s3://bkt/new|"},
 		{versions, "key", "3 s3://bkt/new|"},
 		{manifestOf("CSV", "Bucket, Key, VersionId, IsLatest, IsDeleteMarker", "1.csv.gz"), "", "1.csv.gz3 s3://bkt/new|"},
@@ -84,7 +116,7 @@ func samples() []sample {
 func options(columns string) Options {
 	return Options{
 		Columns: strings.Fields(columns),
-		Exists:  func(p string) bool { return p == "here,path" },
+		Exists:  func(p string) bool { return p == "here,path" || p == "there" },
 		Open: func(bucket, key string) (io.ReadCloser, error) {
 			if bucket != "reports" || key != "x/data/1.csv.gz" {
 				return nil, fs.ErrNotExist
@@ -139,6 +171,9 @@ func TestWithBase(t *testing.T) {
 		if got := read(strings.NewReader(list), Options{HasBase: true, Columns: []string{"2"}}); got != want {
 			t.Errorf("%q is %q, want %q", list, got, want)
 		}
+	}
+	if got := read(strings.NewReader("cat,cat/1\ncat,cat/2\n"), Options{HasBase: true}); !strings.HasPrefix(got, unclear) {
+		t.Errorf("labels and names are %q", got)
 	}
 }
 

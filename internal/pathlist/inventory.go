@@ -17,8 +17,8 @@ var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
 func isInventory(rows []row, o Options) bool {
 	first, columns := rows[0], o.Columns
 	switch {
-	case len(columns) > 0 && o.HasBase: // the first column is a label
-		return false
+	case o.HasBase, len(columns) == 1 && position(columns[0]) == 1 && slices.ContainsFunc(rows, func(r row) bool { return o.exists(r.cell(1)) }):
+		return false // the first column is a label
 	case len(columns) > 1, len(columns) == 1 && position(columns[0]) != 1 && !sameName(columns[0], "Key"):
 		return false
 	case len(rows) == 1 && slices.ContainsFunc(first.cells, namesPaths): // a header alone

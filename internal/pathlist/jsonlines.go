@@ -6,16 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 )
 
-const (
-	maxName    = 128 // bytes of the dotted name of a field, which also bounds its depth
-	maxColumns = 1000
-)
+const maxName = 128 // bytes of the dotted name of a field, which also bounds its depth
 
-var errNoObject = errors.New("it is no JSON object")
+var (
+	errNoObject = errors.New("it is no JSON object")
+
+	stringOrNaN = regexp.MustCompile(`"(?:[^"\\]|\\.)*"?|NaN|Infinity`)
+)
 
 // readJSONLines reads one object a line, as a table whose columns are the fields of the first ones.
 func readJSONLines(t *text, o Options, emit func(Line) error) error {
@@ -24,14 +26,14 @@ func readJSONLines(t *text, o Options, emit func(Line) error) error {
 	for i, l := range t.ahead {
 		fields, err := fieldsOf(l.line)
 		if err != nil && i == 0 {
-			return fmt.Errorf("line %d is not a whole JSON object: want JSON Lines, with one object a line, as `jq -c` prints them", l.number)
+			return fmt.Errorf("line %d is not a whole JSON object (%w): want JSON Lines, with one object a line, as `jq -c` prints them", l.number, err)
 		}
 		objects = append(objects, fields)
 		maps.Copy(all, fields)
 	}
 	names := slices.Sorted(maps.Keys(all))
 	if len(names) == 0 || len(names) > maxColumns {
-		return fmt.Errorf("its objects have %d fields with text: want 1 to %d, and the path in one of them", len(names), maxColumns)
+		return fmt.Errorf("its objects have %d fields with text: want 1 to %d, and the path in one of them (arrays are not read)", len(names), maxColumns)
 	}
 	rowOf := func(number int, fields map[string]string) row {
 		r := row{number, make([]string, len(names))}
@@ -45,6 +47,9 @@ func readJSONLines(t *text, o Options, emit func(Line) error) error {
 		rows = append(rows, rowOf(0, fields))
 	}
 	l, err := findLayout(names, rows, o.Columns)
+	if err != nil {
+		return fmt.Errorf("%w (arrays are not read)", err)
+	}
 	for err == nil && t.next() {
 		if ignored(t.line) {
 			continue
@@ -62,6 +67,14 @@ func readJSONLines(t *text, o Options, emit func(Line) error) error {
 func fieldsOf(line string) (map[string]string, error) {
 	var object map[string]any
 	err := json.Unmarshal([]byte(line), &object)
+	if err != nil { // Python writes numbers that JSON lacks
+		err = json.Unmarshal([]byte(stringOrNaN.ReplaceAllStringFunc(line, func(s string) string {
+			if s[0] == '"' {
+				return s
+			}
+			return "0"
+		})), &object)
+	}
 	fields := map[string]string{}
 	flatten("", object, fields)
 	return fields, err

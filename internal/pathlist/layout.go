@@ -14,6 +14,7 @@ import (
 // layout says which columns of a table mean what. -1: it has no such column.
 type layout struct {
 	paths                  []int
+	keys                   []int // those of paths that are named as keys of objects
 	bucket, latest, marker int
 	encoded                bool // keys are URL-encoded
 }
@@ -22,7 +23,8 @@ var (
 	errNoPath = errors.New("the column of paths is empty or missing")
 	errKey    = errors.New(`no path stands for a key with an empty name, "." or ".." in it`)
 
-	pathName = regexp.MustCompile(`(?i)^(([a-z0-9]+[ _.-]?)?(path|file|file[ _-]?(name|path)|uri|url)|(s3|object)?[ _-]?key|source-ref)$`)
+	pathName = regexp.MustCompile(`(?i)^(([a-z0-9]+[ _.-]?)?(path|file[ _-]?(name|path)|uri|url)|([a-z0-9]+[ _.-])?file|(s3|object)?[ _-]?key|source-ref)$`)
+	keyName  = regexp.MustCompile(`(^|[ _.-]|(?i:s3|object))(?i:key)$|[a-z]Key$`)
 )
 
 // namesPaths reports whether a column of that name usually has paths.
@@ -76,8 +78,13 @@ func findLayout(names []string, rows []row, columns []string) (layout, error) {
 			return l, fmt.Errorf("it is not clear which column has the paths: name it with --column; %s", have)
 		}
 	}
-	if !slices.ContainsFunc(l.paths, func(i int) bool { return i < len(names) && strings.HasSuffix(strings.ToLower(names[i]), "key") }) {
-		l.bucket = -1 // beside other columns it may be a class of sizes, or of ages
+	for _, i := range l.paths {
+		if i < len(names) && keyName.MatchString(strings.TrimSpace(names[i])) {
+			l.keys = append(l.keys, i)
+		}
+	}
+	if len(l.keys) == 0 || l.bucket < 0 { // in a table that is not of objects, these names mean something else
+		l.bucket, l.latest, l.marker = -1, -1, -1
 	}
 	return l, nil
 }
@@ -121,6 +128,13 @@ func (l layout) emit(r row, emit func(Line) error) error {
 				continue
 			}
 			line.Path, line.Err = "s3://"+r.cell(l.bucket)+"/"+line.Path, cmp.Or(line.Err, checkKey(line.Path))
+		case slices.Contains(l.keys, i):
+			if isMarker(line.Path) {
+				continue
+			}
+			if !IsAbs(line.Path) {
+				line.Err = checkKey(line.Path)
+			}
 		}
 		if err := emit(line); err != nil {
 			return err

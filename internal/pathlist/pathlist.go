@@ -11,9 +11,10 @@
 //   - Each row that names a file is emitted once for each of its path columns, with a path
 //     or with a reason. What is wrong with the list as a whole is one error.
 //   - Without Options.Columns, a list that begins with a path is a plain list, whatever
-//     commas its names have.
-//   - Memory is bounded by sampleLines rows of maxRow bytes, and time is linear in the size
-//     of the input, compressed or not. The caller bounds what it keeps.
+//     commas its names have. So is one that has paths below a line that is no header.
+//   - Memory is bounded by a few times sampleLines rows of maxRow bytes and maxColumns cells,
+//     and time is linear in the size of the input, compressed or not. The caller bounds what
+//     it keeps.
 package pathlist
 
 import (
@@ -30,6 +31,10 @@ type Line struct {
 	Path   string // or the line as it stands, if it has none
 	Key    bool   // Path is the key of an object, and the list does not name the bucket
 	Err    error  // why it has no path
+
+	// Heading says that the line looks like the header of a list of one column. It is an
+	// entry only if such a file exists.
+	Heading bool
 }
 
 // Options are what a list does not say about itself.
@@ -44,6 +49,8 @@ type Options struct {
 	// Open opens a data file that the manifest.json of an S3 Inventory names.
 	Open func(bucket, key string) (io.ReadCloser, error)
 }
+
+func (o Options) exists(p string) bool { return o.Exists != nil && p != "" && !IsAbs(p) && o.Exists(p) }
 
 const wanted = "want text with one path a line, CSV, JSON Lines, an S3 Inventory in CSV or the output of `aws s3 ls --recursive`, plain or with gzip"
 
@@ -72,7 +79,7 @@ func Read(r io.Reader, o Options, emit func(Line) error) error {
 	first := strings.TrimSpace(t.ahead[0].line)
 	p, err := parse(first)
 	switch {
-	case len(o.Columns) == 0 && err == nil && (IsAbs(p) || o.Exists != nil && o.Exists(p)):
+	case len(o.Columns) == 0 && err == nil && (IsAbs(p) || o.exists(p)):
 		return readPlain(t, detached)
 	case arrayOpen.MatchString(first):
 		return errors.New("it is a JSON array: want JSON Lines, with one object a line, as `jq -c '.[]'` prints them")

@@ -19,6 +19,8 @@ func render(read func(emit func(Line) error) error) string {
 		switch {
 		case l.Err != nil:
 			l.Path = "is bad"
+		case l.Heading:
+			l.Path = "heading " + l.Path
 		case l.Key:
 			l.Path = "key " + l.Path
 		}

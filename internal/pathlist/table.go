@@ -1,6 +1,7 @@
 package pathlist
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -13,15 +14,25 @@ func readTable(t *text, o Options, emit func(Line) error) error {
 		}
 	}
 	sep, width, rows := dialect(t)
-	if len(rows) == 0 {
+	hasPath := func(f func(string) bool) bool {
+		return len(o.Columns) == 0 && slices.ContainsFunc(t.ahead, func(l numbered) bool {
+			p, err := parse(l.line)
+			return err == nil && strings.Contains(p, sep) && f(p)
+		})
+	}
+	if len(rows) == 0 || hasPath(o.exists) {
 		return readPlain(t, emit)
 	}
 	if isInventory(rows, o) {
 		return readRows(t, sep, row{}, inventoryLayout(rows), emit)
 	}
 	header, data := splitHeader(rows, width, o.Columns)
-	if len(o.Columns) == 0 && !mostly(rows, func(r row) bool { return len(r.cells) > 1 }) || len(header.cells) == 1 {
-		return readColumn(t, header, o, emit)
+	narrow := !mostly(rows, func(r row) bool { return len(r.cells) > 1 })
+	if len(o.Columns) == 0 && narrow || len(header.cells) == 1 || hasPath(IsAbs) && !namesColumns(header, width) {
+		return readColumn(t, rows[0].number, header, o, emit)
+	}
+	if words, ok := blankSeparated(t, o.Columns); ok && narrow {
+		return words.read(t, emit)
 	}
 	l, err := findLayout(header.cells, data, o.Columns)
 	if err != nil {
@@ -30,15 +41,42 @@ func readTable(t *text, o Options, emit func(Line) error) error {
 	return readRows(t, sep, header, l, emit)
 }
 
-// readColumn reads a plain list, after its header if it has one.
-func readColumn(t *text, header row, o Options, emit func(Line) error) error {
-	if len(header.cells) == 1 && (len(o.Columns) > 0 || namesPaths(header.cells[0])) {
+var oneWord = regexp.MustCompile(`^[\pL\pN_.-]*$`)
+
+// namesColumns reports whether a row is a header rather than a title. Only then are the lines
+// below it cut that could be whole paths.
+func namesColumns(header row, width int) bool {
+	return slices.ContainsFunc(header.cells, namesPaths) || len(header.cells) == width && oneWord.MatchString(header.cells[0])
+}
+
+// readColumn reads a plain list whose first row has that number. Unless Options.Columns name
+// its header, no line is dropped, since a file may have any name.
+func readColumn(t *text, first int, header row, o Options, emit func(Line) error) error {
+	if len(header.cells) != 1 {
+		return readPlain(t, emit)
+	}
+	if len(o.Columns) > 0 {
 		if _, err := findLayout(header.cells, nil, o.Columns); err != nil {
 			return err
 		}
-		t.ahead = slices.DeleteFunc(t.ahead, func(l numbered) bool { return l.number <= header.number })
 	}
-	return readPlain(t, emit)
+	switch {
+	case slices.ContainsFunc(o.Columns, func(c string) bool { return position(c) < 0 }):
+		t.ahead = slices.DeleteFunc(t.ahead, func(l numbered) bool { return l.number <= header.number })
+	case header.number != first || !namesPaths(header.cells[0]):
+		return readPlain(t, emit)
+	}
+	keys := keyName.MatchString(header.cells[0])
+	return readPlain(t, func(l Line) error {
+		l.Heading = l.Number == header.number
+		if keys && l.Err == nil && !IsAbs(l.Path) {
+			if isMarker(l.Path) {
+				return nil
+			}
+			l.Err = checkKey(l.Path)
+		}
+		return emit(l)
+	})
 }
 
 // splitHeader returns the header of a table, if it has one, and the rows below it. Titles may

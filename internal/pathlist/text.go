@@ -16,6 +16,7 @@ import (
 const (
 	maxRow      = 1 << 20  // bytes of a line, of a row of several lines, and of a manifest.json
 	headSize    = 32 << 10 // bytes from which encoding and line ends are recognized
+	maxColumns  = 1000     // of a table
 	sampleLines = 32       // lines from which the format is recognized
 )
 
