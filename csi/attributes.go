@@ -56,10 +56,11 @@ func writes(c *spec.VolumeCapability) bool {
 	return mode != spec.VolumeCapability_AccessMode_SINGLE_NODE_READER_ONLY && mode != spec.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY
 }
 
-// volumeAttributes returns the attributes of a dynamic volume that shows dir.
+// volumeAttributes returns the attributes of a dynamic volume that shows dir. They cannot be
+// changed later, as access modes can, so keyWritable is set only where the first mode misleads.
 func volumeAttributes(dir string, claimed []*spec.VolumeCapability) map[string]string {
 	attributes := map[string]string{keyPath: dir}
-	if slices.ContainsFunc(claimed, writes) {
+	if slices.IndexFunc(claimed, writes) > 0 {
 		attributes[keyWritable] = "true"
 	}
 	return attributes

@@ -29,13 +29,13 @@ clusterDomain: cluster.local
 serviceAccount:
   annotations: {}
 
-# master, worker, gateway and node have the priorityClassName system-node-critical. The kubelet
-# evicts no critical pod, and stops them last when the node shuts down, so that other pods can
-# still save their checkpoints. This is the priority of the remaining pods, and of those whose
-# priorityClassName is "".
+# master, worker, gateway and node are system-node-critical by default. The kubelet evicts no
+# critical pod, and stops them last when the node shuts down, so that other pods can still save
+# their checkpoints. The remaining pods get a class of the chart's own, with this value. The
+# priorityClassName of a component wins over all of this.
 priority:
   value: 1000000
-  className: "" # an existing class, in place of the chart's own
+  className: "" # an existing class for all pods but those of node, in place of both
 
 # Of all containers but the mounter, which is privileged. The user is root, without any
 # capability, because the kubelet gives host paths and private files of Secrets to root.
@@ -60,7 +60,7 @@ master:
   # "required" puts no two masters on one node. With fewer nodes, use "preferred".
   antiAffinity: required
   minReadySeconds: 10
-  priorityClassName: system-node-critical
+  priorityClassName: "" # see priority
   resources:
     requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 4Gi}
@@ -78,7 +78,7 @@ worker:
   storage: {size: 20Gi, className: ""}
   antiAffinity: preferred
   minReadySeconds: 10
-  priorityClassName: system-node-critical
+  priorityClassName: "" # see priority
   tolerations:
     - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
   # No limit, because the kernel's pages of cached files would count towards it.
@@ -92,7 +92,7 @@ gateway:
   credentialsSecret: ""
   # A gateway that restarts cuts its connections, so by default no upgrade restarts it.
   updateStrategy: OnDelete
-  priorityClassName: system-node-critical
+  priorityClassName: "" # see priority
   tolerations:
     - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
   resources:

@@ -51,7 +51,8 @@ func TestReadOnly(t *testing.T) {
 		n.unpublish()
 	}
 
-	// The kubelet passes on the first of a claim's access modes alone.
+	// The kubelet passes on the first of a volume's access modes alone. Here that one only reads,
+	// also where the volume was made for writing, and an administrator has changed its modes since.
 	reading := forWriting()
 	reading.AccessMode.Mode = spec.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY
 	for _, c := range []struct {
@@ -64,13 +65,14 @@ func TestReadOnly(t *testing.T) {
 		{[]*spec.VolumeCapability{reading, forWriting()}, "false", false, nil},
 		{[]*spec.VolumeCapability{reading, forWriting()}, "false", true, unix.EROFS},
 		{[]*spec.VolumeCapability{reading}, "false", false, unix.EROFS},
+		{[]*spec.VolumeCapability{forWriting()}, "false", false, unix.EROFS},
 	} {
 		made, err := n.CreateVolume(t.Context(), &spec.CreateVolumeRequest{
 			Name: "pvc", Parameters: map[string]string{"path": "/data", "shared": c.shared}, VolumeCapabilities: c.claim,
 		})
 		n.must(err)
 		n.must(n.publish(func(r *spec.NodePublishVolumeRequest) {
-			r.VolumeCapability, r.VolumeContext, r.Readonly = c.claim[0], made.GetVolume().GetVolumeContext(), c.readOnly
+			r.VolumeCapability, r.VolumeContext, r.Readonly = reading, made.GetVolume().GetVolumeContext(), c.readOnly
 		}))
 		if err := os.WriteFile(n.path("pods/v/new"), nil, 0o644); !errors.Is(err, c.want) {
 			t.Errorf("%+v: a write got %v", c, err)

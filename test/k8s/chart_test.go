@@ -122,9 +122,13 @@ func TestDefaults(t *testing.T) {
 		// All that a checkpoint passes through is stopped last: master, worker, gateway, plugin and mounter.
 		{"", "priorityClassName: system-node-critical", 5},
 		{"-s templates/worker.yaml -f values-stateful.yaml", "priorityClassName: system-node-critical", 1},
-		{"-s templates/worker.yaml --set worker.priorityClassName=,priority.className=mine", "priorityClassName: mine", 1},
+		{"-s templates/worker.yaml --set priority.className=mine", "priorityClassName: mine", 1},
+		{"-s templates/worker.yaml --set priority.className=mine,worker.priorityClassName=other", "priorityClassName: other", 1},
+		{"--set priority.className=mine", "priorityClassName: system-node-critical", 2},
 		{"--set csi.enabled=false", "kind: ResourceQuota", 1},
-		{"--set master.priorityClassName=,worker.priorityClassName=,gateway.enabled=false,csi.enabled=false", "system-node-critical", 0},
+		{"--set priority.className=mine,csi.enabled=false", "system-node-critical", 0},
+		{"--set priority.className=mine,csi.enabled=false,worker.priorityClassName=system-node-critical", "kind: ResourceQuota", 1},
+		{"--set master.priorityClassName=a,worker.priorityClassName=a,gateway.enabled=false,csi.enabled=false", "system-node-critical", 0},
 		{"-s templates/gateway.yaml --set gateway.credentialsSecret=s", "publishNotReadyAddresses: true", 1},
 		{"--set underStores.x.uri=file:///x,underStores.x.volume.hostPath.path=/x", `"add":["CHOWN","DAC_OVERRIDE","FOWNER"],"drop":["ALL"]`, 2},
 	} {

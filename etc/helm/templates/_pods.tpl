@@ -15,7 +15,8 @@ spec:
   {{- /* Links would set variables that begin with MILLRACE_. */}}
   enableServiceLinks: false
   automountServiceAccountToken: {{ eq (index . 1) "controller" }}
-  priorityClassName: {{ coalesce $v.priorityClassName $.Values.priority.className (include "millrace.globalName" $) }}
+  {{- $class := ternary "system-node-critical" (include "millrace.globalName" $) (has (index . 1) (list "master" "worker" "gateway")) }}
+  priorityClassName: {{ coalesce $v.priorityClassName $.Values.priority.className $class }}
   imagePullSecrets: {{ toJson $.Values.image.pullSecrets }}
   {{- merge $placement (dict "nodeSelector" (dict "kubernetes.io/os" "linux")) | toYaml | nindent 2 }}
 {{- end }}

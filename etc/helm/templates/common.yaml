@@ -23,6 +23,7 @@ description: Millrace, on which the pods that read from it depend.
 {{- end }}
 {{- $classes := list .Values.master.priorityClassName .Values.worker.priorityClassName }}
 {{- if .Values.gateway.enabled }}{{ $classes = append $classes .Values.gateway.priorityClassName }}{{ end }}
+{{- if and (not .Values.priority.className) (ne (len (compact $classes)) (len $classes)) }}{{ $classes = append $classes "system-node-critical" }}{{ end }}
 {{- if .Values.csi.enabled }}{{ $classes = append $classes .Values.node.priorityClassName }}{{ end }}
 {{- if has "system-node-critical" $classes }}
 ---
