@@ -171,18 +171,32 @@ func (n *node) serve(ctx context.Context, ready func() error) error {
 // registrationWait is how long the manager of a worker's service waits for its masters.
 const registrationWait = 10 * time.Second
 
-// readyOrAlone returns a check for serve that also passes once registrationWait is over. A
-// worker serves its cache without masters, and must not hold up the boot of its host.
+// readyOrAlone returns a check for serve that also passes if, after registrationWait, no master
+// has refused the worker and none accepts a connection: a worker serves its cache without masters.
+// If one does accept it, only registration counts, since a worker does not learn of every refusal.
 func (n *node) readyOrAlone(ctx context.Context, ready func() error) func() error {
 	began := time.Now()
+	alone := sync.OnceValue(func() bool { return !anyListens(ctx, n.settings.Cluster.Masters) })
 	return func() error {
 		err := ready()
-		if err != nil && (errors.Is(err, errs.Invalid) || time.Since(began) >= registrationWait) {
-			n.log.WarnContext(ctx, "the service counts as started, though the worker is not ready", "role", roleWorker, "err", err)
+		if errors.Is(err, errs.Unavailable) && time.Since(began) >= registrationWait && alone() && ctx.Err() == nil {
+			n.log.WarnContext(ctx, "the service counts as started, though no master can be reached", "role", roleWorker, "err", err)
 			return nil
 		}
 		return err
 	}
+}
+
+// anyListens reports whether one of the addresses accepts a connection.
+func anyListens(ctx context.Context, addresses []string) bool {
+	d := net.Dialer{Timeout: 2 * time.Second}
+	return slices.ContainsFunc(addresses, func(address string) bool {
+		c, err := d.DialContext(ctx, "tcp", address)
+		if err == nil {
+			_ = c.Close()
+		}
+		return err == nil
+	})
 }
 
 // waitReady waits for a role of this process until it is ready, for as long as a

@@ -2,6 +2,7 @@ package launch
 
 import (
 	"log/slog"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,17 +11,31 @@ import (
 	"millrace/internal/errs"
 )
 
-// TestWorkerWithoutMasters: its service counts as started, but only after the masters had their time.
-func TestWorkerWithoutMasters(t *testing.T) {
+// TestWorkerCountsAsStarted: without masters it does, after they had their time. If they refuse it, never.
+func TestWorkerCountsAsStarted(t *testing.T) {
 	t.Parallel()
-	for kind, want := range map[errs.Kind]time.Duration{errs.Unavailable: registrationWait, errs.Invalid: 0} {
+	master, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer master.Close()
+	for _, c := range []struct {
+		says    errs.Kind
+		masters []string
+		started bool
+	}{
+		{errs.Unavailable, nil, true},
+		{errs.Unavailable, []string{master.Addr().String()}, false},
+		{errs.Invalid, nil, false},
+		{errs.Unsupported, nil, false},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			log := slog.New(slog.DiscardHandler)
-			n := &node{log: log, group: daemon.NewGroup(log)}
+			n := &node{log: log, group: daemon.NewGroup(log), settings: &Settings{Cluster: Cluster{Masters: c.masters}}}
 			began := time.Now()
-			err := n.waitReady(t.Context(), "worker", n.readyOrAlone(t.Context(), func() error { return kind }))
-			if took := time.Since(began); err != nil || took != want {
-				t.Errorf("a worker that says %q is started after %v with %v, want after %v", kind, took, err, want)
+			err := n.waitReady(t.Context(), "worker", n.readyOrAlone(t.Context(), func() error { return c.says }))
+			if took := time.Since(began); (err == nil) != c.started || c.started && took != registrationWait {
+				t.Errorf("%+v: %v after %v", c, err, took)
 			}
 		})
 	}

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // nobodysHome runs a command as systemd and mount(8) do, without HOME, and as a
@@ -142,6 +143,23 @@ func TestRolesAsServices(t *testing.T) {
 			t.Errorf("%s: %s", r.name, r.stderr)
 		}
 	}
+}
+
+// TestWorkerServiceWithoutMasters: it counts as started while its master is away.
+func TestWorkerServiceWithoutMasters(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	m := newManager(t)
+	c := newCluster(t, newStore(t), "64MiB", m.env())
+	for range c.roles() {
+		m.hears("READY=1")
+	}
+	for _, r := range slices.Backward(c.roles()) {
+		r.stop()
+		m.hears("STOPPING=1")
+	}
+	c.worker.start()
+	m.hears("READY=1")
 }
 
 // terminal makes one, and returns its user's end and that of its programs.
