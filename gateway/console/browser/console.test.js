@@ -76,8 +76,8 @@ describe("an open cluster", () => {
       await user.page.locator(`th[aria-sort=${direction}]`, { hasText: "Size" }).waitFor();
       return user.page.locator("tbody a").allInnerTexts();
     }
-    assert.deepEqual(await bySize("descending"), ["many/", "images/", "read", "odd/"]);
-    assert.deepEqual(await bySize("ascending"), ["odd/", "read", "images/", "many/"]);
+    assert.deepEqual(await bySize("descending"), ["many/", "cold", "images/", "read", "odd/"]);
+    assert.deepEqual(await bySize("ascending"), ["odd/", "read", "images/", "cold", "many/"]);
     await user.presses("link", "images/");
     await user.sees(/2.0\sMiB of 2.0\sMiB/, "Cached");
     await user.sees("Held by 1 worker", "Cached");
@@ -104,7 +104,7 @@ describe("an open cluster", () => {
     await user.presses("link", "Files");
     await user.find("row", /many\/ Not known/).waitFor();
     await user.find("row", /odd\/ Not known/).waitFor();
-    assert.deepEqual(await bySize("descending"), ["images/", "read", "many/", "odd/"]);
+    assert.deepEqual(await bySize("descending"), ["cold", "images/", "read", "many/", "odd/"]);
     await user.sees("The cached share is not known", "Cached");
     await user.presses("button", "Measure");
     await user.sees(/in 129 files/, "Details");
@@ -189,11 +189,23 @@ describe("an open cluster", () => {
     await user.submits("New schedule", { Paths: "/read", Times: "@every 9000h" }, "Save");
     await user.submits("Edit the schedule of /read", { "MiB/s": "2" }, "Save");
     await user.sees(/bandwidth=2.0\sMiB/, "Schedules");
-    await user.submits("Edit the schedule of /read", { Times: "@every 8000h" }, "Save");
+    await user.submits("Edit the schedule of /read", { Times: "@every 8500h" }, "Save");
+    await user.sees("@every 8500h");
+    await user.page.getByText("@every 9000h").waitFor({ state: "detached" });
+
+    // If the old schedule cannot be removed at first, saving again makes no third one.
+    await user.page.route("**/api/v1/schedules/*", (route) => route.fulfill({ status: 503, json: {} }), { times: 1 });
+    await user.find("button", "Edit the schedule of /read").click();
+    const dialog = user.page.getByRole("dialog");
+    await dialog.getByLabel("Times").fill("@every 8000h");
+    await user.find("button", "Save").click();
+    await user.sees("That did not work");
+    await user.find("button", "Save").click();
+    await dialog.waitFor({ state: "detached" });
     const [schedule, ...others] = await json("jobs", "schedules");
     assert.deepEqual([schedule.every, schedule.options, others], ["@every 8000h", { bandwidth: 2 * MiB }, []]);
     await user.sees("@every 8000h");
-    await user.page.getByText("@every 9000h").waitFor({ state: "detached" });
+    await user.page.getByText("@every 8500h").waitFor({ state: "detached" });
     await user.inspects("schedules");
     await user.submits("Remove the schedule of /read", {}, "Remove");
     await user.sees("There are none", "Schedules");

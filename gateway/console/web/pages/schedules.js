@@ -11,6 +11,7 @@ import { badge, button, card, code, field, rowActions, shown } from "../widgets.
 import { optionChips, titleOf, withNote } from "./jobtable.js";
 
 /** @typedef {Types["Schedule"]} Schedule */
+/** @typedef {{id: string, plan: string}} Saved */
 
 /** Returns what draws the card. @param {import("../main.js").Context} context */
 export function schedules({ scope, may }) {
@@ -81,6 +82,31 @@ function askSchedule(refresh, old) {
     h("div.fields", {}, limitFields(options)),
     h("p.note", {}, old ? note : "The first load starts at once."),
   ];
+
+  /** @type {Saved | undefined} */
+  let current = old && { id: old.id, plan: planOf(old.paths, old) };
+  /** It exists beside the current one until that is removed. @type {Saved | undefined} */
+  let successor;
+
+  /** Removes the current schedule. If that is refused, the one goes that was to replace it. */
+  async function retire() {
+    if (!current || !successor) return;
+    try {
+      await remove("/schedules/{id}", { id: current.id });
+    } catch (error) {
+      const { status, refused, message } = Problem.of(error);
+      if (refused) {
+        const { id } = successor;
+        successor = undefined;
+        await withdraw(id);
+        throw error;
+      }
+      if (status !== 404)
+        throw new Problem(status, `The new schedule exists, but so may the old one. Save again. ${message}`);
+    }
+    [current, successor] = [successor, undefined];
+  }
+
   ask(old ? "Edit the schedule" : "New schedule", content, "Save", async (value) => {
     const body = {
       globs: whole ? await globsOf(value) : [],
@@ -88,13 +114,14 @@ function askSchedule(refresh, old) {
       on_change: value("on_change") !== "",
       options: { ...options, ...placeOf(value), ...limitsOf(value) },
     };
-    if (old && (!whole || planOf(body.globs, body) === planOf(old.paths, old))) {
-      await patch("/jobs/{id}", { id: old.id, body: limitsOf(value) });
+    await retire(); // An earlier attempt may have left both.
+    if (current && (!whole || planOf(body.globs, body) === current.plan)) {
+      await patch("/jobs/{id}", { id: current.id, body: limitsOf(value) });
     } else if (!body.every && !body.on_change) {
       throw new Problem(400, "Say when to load: give times, or choose to load on changes.");
     } else {
-      const { id } = await post("/jobs", { body });
-      if (old) await retire(old.id, id);
+      successor = { id: (await post("/jobs", { body })).id, plan: planOf(body.globs, body) };
+      await retire();
     }
     refresh();
     return "Saved the schedule.";
@@ -105,16 +132,10 @@ function askSchedule(refresh, old) {
 const planOf = (paths, { every, on_change: onChange, options }) =>
   JSON.stringify([paths, every, onChange, options?.medium ?? "", options?.replicas ?? 0]);
 
-/** Removes a schedule. If that is refused, the one goes that was to replace it. @param {string} id @param {string} successor */
-async function retire(id, successor) {
-  try {
-    await remove("/schedules/{id}", { id });
-  } catch (error) {
-    const { status, refused } = Problem.of(error);
-    if (status === 404) return;
-    if (refused) await remove("/schedules/{id}", { id: successor });
-    throw error;
-  }
+/** Ends a new schedule and its first job, which has the same ID. @param {string} id */
+async function withdraw(id) {
+  await remove("/schedules/{id}", { id });
+  await post("/jobs/{id}/cancel", { id });
 }
 
 /** @param {() => unknown} refresh @param {Schedule} schedule */
