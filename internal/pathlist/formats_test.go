@@ -34,6 +34,7 @@ func samples() []sample {
 		{"My files, March\n/a\n/b\n", "", "1 My files, March|2 /a|3 /b|"},
 		{"paths\n/d/y=1,m=1/a\n/d/y=1,m=2/b\n", "", "1 paths|2 /d/y=1,m=1/a|3 /d/y=1,m=2/b|"},
 		{"My files, March\n/d/a,v2/a\n/d/a,v2/b\n", "", "1 My files, March|2 /d/a,v2/a|3 /d/a,v2/b|"},
+		{"Files,March\n/d/a,v2/a\n/d/a,v2/b\n", "", "1 Files,March|2 /d/a,v2/a|3 /d/a,v2/b|"},
 		{"Files\n'/a,1'\n'/b,2'\n", "", "1 Files|2 /a,1|3 /b,2|"},
 		{"gone,file\nhere,path\n", "", "1 gone,file|2 here,path|"},
 		{"Makefile\nb\n", "", "1 Makefile|2 b|"},

@@ -28,7 +28,7 @@ func readTable(t *text, o Options, emit func(Line) error) error {
 	}
 	header, data := splitHeader(rows, width, o.Columns)
 	narrow := !mostly(rows, func(r row) bool { return len(r.cells) > 1 })
-	if len(o.Columns) == 0 && narrow || len(header.cells) == 1 || hasPath(IsAbs) && !namesColumns(header, width) {
+	if len(o.Columns) == 0 && narrow || len(header.cells) == 1 || hasPath(IsAbs) && !namesColumns(header, data, width) {
 		return readColumn(t, rows[0].number, header, o, emit)
 	}
 	if words, ok := blankSeparated(t, o.Columns); ok && narrow {
@@ -44,9 +44,12 @@ func readTable(t *text, o Options, emit func(Line) error) error {
 var oneWord = regexp.MustCompile(`^[\pL\pN_.-]*$`)
 
 // namesColumns reports whether a row is a header rather than a title. Only then are the lines
-// below it cut that could be whole paths.
-func namesColumns(header row, width int) bool {
-	return slices.ContainsFunc(header.cells, namesPaths) || len(header.cells) == width && oneWord.MatchString(header.cells[0])
+// below it cut that could be whole paths. Where a cut would leave a directory, which is loaded
+// whole, the header must name a column of paths.
+func namesColumns(header row, data []row, width int) bool {
+	cutInDirectory := func(r row) bool { return IsAbs(r.cell(0)) && !IsAbs(r.cell(1)) && strings.Contains(r.cell(1), "/") }
+	return slices.ContainsFunc(header.cells, namesPaths) ||
+		len(header.cells) == width && oneWord.MatchString(header.cells[0]) && !mostly(data, cutInDirectory)
 }
 
 // readColumn reads a plain list whose first row has that number. Unless Options.Columns name
