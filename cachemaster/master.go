@@ -142,7 +142,8 @@ func newMaster(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registere
 	m.watch = ufs.NewWatch(m.openMount, false, log)
 	m.stores = namespace.NewStores(deps.UFS, m.ufs, m.watch, log)
 	m.ns = namespace.New(cfg.Config, m.now, state, m.stores)
-	m.editor = edit.New(m.ns, m.stores, m.now, m.unposted.add, m.touchDirs)
+	m.editor = edit.New(m.ns, m.stores, m.now, m.unposted.add)
+	m.editor.OnTouch(m.touchDirs)
 	m.members = newMembership(cfg, m.now, state, m.blocks)
 	m.jobs = newScheduler(cfg, m)
 	var err error
