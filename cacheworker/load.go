@@ -89,7 +89,7 @@ func (l *loader) noSpace(cause error) error {
 			text += fmt.Sprintf("; %v are pinned", size.Bytes(d.Pinned))
 		}
 		if d.Limit < d.Capacity && d.State == tier.StateOK {
-			text += fmt.Sprintf("; its file system has room for %v of them", size.Bytes(d.Limit))
+			text += fmt.Sprintf("; its file system has room for %v of them, beyond what free_share keeps free", size.Bytes(d.Limit))
 		}
 		dirs = append(dirs, text)
 	}

@@ -44,7 +44,7 @@ func (d *dir) reserveBy(bytes, inodes int64, choose func(refused int) *unit) err
 	d.roomMu.Lock()
 	defer d.roomMu.Unlock()
 	if st := d.ledger.state(); bytes > st.limit-st.reserved {
-		return fmt.Errorf("%w: %d bytes are asked for, %d may be taken in all", errs.NoSpace, bytes, st.limit)
+		return fmt.Errorf("%w: %d bytes are asked for, %d may be taken in all", errs.NoSpace, bytes, max(st.limit, 0))
 	}
 	d.sweepHeld()
 	for refused := 0; !d.ledger.reserve(bytes, inodes); {
