@@ -29,6 +29,7 @@ func TestHotBlocks(t *testing.T) {
 			files := c.source(t, 1, size, "ttl=100ms")
 			c.settled(t, files)
 			file := slices.Collect(maps.Keys(files))[0]
+			probed := c.sum(t, ufsBytes)
 			var all []*readers
 			for i := range 4 {
 				cl, err := c.Client(t.Context(), onOtherHost(i))
@@ -36,7 +37,7 @@ func TestHotBlocks(t *testing.T) {
 				t.Cleanup(func() { _ = cl.Close() }) // it is only read from
 				all = append(all, c.readers(t, cl, 1, files))
 			}
-			const hot, given = "millrace_master_hot_blocks", "millrace_worker_ufs_read_bytes_total"
+			const hot = "millrace_master_hot_blocks"
 			must(t, Until(bounded(t), func() error {
 				if n, err := c.Masters()[0].Metric(t.Context(), hot); err != nil || n != 1 {
 					return fmt.Errorf("%v blocks are hot: %w", n, err)
@@ -46,7 +47,7 @@ func TestHotBlocks(t *testing.T) {
 			for _, r := range all {
 				r.stop(t)
 			}
-			if n := c.sum(t, given); n != size {
+			if n := c.sum(t, ufsBytes) - probed; n != size {
 				t.Errorf("%v bytes came from the under-store, want %d", n, size)
 			}
 

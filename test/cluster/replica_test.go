@@ -12,6 +12,10 @@ import (
 // ofOwnHosts makes each worker one of a host of its own.
 func ofOwnHosts(cfg *Config) { cfg.Hosts = true }
 
+// ufsBytes counts what a worker has read from under-stores. It may be above 0 before
+// the first read: the health probes of `ufs add` and `status` read a byte of a settled file.
+const ufsBytes = "millrace_worker_ufs_read_bytes_total"
+
 // settled waits until no file is so young that its version might change unseen,
 // since such ones are not kept.
 func (c *Cluster) settled(t *testing.T, files map[string]int64) {
@@ -56,11 +60,11 @@ func TestReplicas(t *testing.T) {
 			must(t, readWhole(t.Context(), cl, name, size))
 		}
 	}
-	const given, gets = "millrace_worker_descriptors_total", "millrace_worker_ufs_read_bytes_total"
+	const given = "millrace_worker_descriptors_total"
 	const sent, served = "millrace_worker_peer_sent_bytes_total", "millrace_worker_bytes_served_total"
-	first := c.Workers()[0]
+	first, probed := c.Workers()[0], c.sum(t, ufsBytes)
 	readOn(first)
-	if n := c.sum(t, gets); n != count*size {
+	if n := c.sum(t, ufsBytes) - probed; n != count*size {
 		t.Errorf("%v bytes came from the under-store for one host, want %d", n, count*size)
 	}
 	through := c.sum(t, sent)
@@ -70,7 +74,7 @@ func TestReplicas(t *testing.T) {
 	for _, other := range c.Workers()[1:] {
 		readOn(other)
 	}
-	if n := c.sum(t, gets); n != count*size {
+	if n := c.sum(t, ufsBytes) - probed; n != count*size {
 		t.Errorf("%v bytes came from the under-store for three hosts, want %d", n, count*size)
 	}
 	through = c.sum(t, sent)
@@ -108,10 +112,10 @@ func TestReplicas(t *testing.T) {
 	for _, other := range c.Workers()[1:] {
 		other.Kill()
 	}
-	own, err := first.Metric(t.Context(), gets)
+	own, err := first.Metric(t.Context(), ufsBytes)
 	must(t, err)
 	readOn(first)
-	if n, err := first.Metric(t.Context(), gets); err != nil || n != own {
+	if n, err := first.Metric(t.Context(), ufsBytes); err != nil || n != own {
 		t.Errorf("with its owners dead, the under-store was asked for %v bytes: %v", n-own, err)
 	}
 }
