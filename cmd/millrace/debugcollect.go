@@ -24,6 +24,9 @@ import (
 const (
 	// commandPatience bounds each command whose output goes into a report.
 	commandPatience = 30 * time.Second
+	// pageTime is the extra time for a page of a process that has answered /healthz. It has to
+	// redact the page, and reports are often taken on overloaded hosts.
+	pageTime = 30 * time.Second
 	// logTail is how much of a log file's end goes into it, in bytes.
 	logTail = 4 << 20
 )
@@ -105,9 +108,9 @@ func (r *bugReport) collectRole(ctx context.Context, o opsAddress) {
 		"metrics.txt": "/debug/metrics", "config.toml": "/debug/config", "log.txt": "/debug/log",
 		"goroutines.txt": "/debug/pprof/goroutine?debug=1", "heap.pprof": "/debug/pprof/heap",
 	} {
-		content, err := r.survey.ask(ctx, o, http.MethodGet, page, 0)
+		content, err := r.survey.ask(ctx, o, http.MethodGet, page, pageTime)
 		if name == "metrics.txt" && errors.Is(err, errNoPage) {
-			content, err = r.survey.ask(ctx, o, http.MethodGet, "/metrics", 0)
+			content, err = r.survey.ask(ctx, o, http.MethodGet, "/metrics", pageTime)
 		}
 		r.archive.add(dir+name, content, err)
 	}
@@ -115,7 +118,7 @@ func (r *bugReport) collectRole(ctx context.Context, o opsAddress) {
 		return
 	}
 	page := fmt.Sprintf("/debug/pprof/profile?seconds=%.0f", r.cpu.Std().Seconds())
-	profile, err := r.survey.ask(ctx, o, http.MethodGet, page, r.cpu.Std())
+	profile, err := r.survey.ask(ctx, o, http.MethodGet, page, r.cpu.Std()+pageTime)
 	if err != nil && strings.Contains(err.Error(), "already in use") {
 		r.archive.add(dir+"cpu.txt", []byte("This process was being profiled already. The roles of one `up` share one cpu.pprof.\n"), nil)
 		return
