@@ -11,7 +11,7 @@
 // flight and orders it. A load task has room for all of an item before its first
 // byte is fetched (loadroom.go), and the worker keeps account of what each job has
 // in the cache (loadclaims.go). What cannot be kept goes its own way (unkept.go), and a
-// crew (internal/crew) of goroutines flies all of them. Pages that the tier's scrubber
+// pool (internal/gopool) of goroutines flies all of them. Pages that the tier's scrubber
 // found damaged are fetched for it (repair.go) behind all others. Programs on
 // this host may get a descriptor of what is cached whole, and tell what they
 // read by it (descriptor.go), or of what still fills, and be told which bytes

@@ -115,14 +115,14 @@ func successors(had []tier.BlockState, before, after int64) (blocks []int64) {
 	return slices.DeleteFunc(blocks, func(index int64) bool { return index >= after })
 }
 
-// stat asks the under-store for the current version of a file. The crew does it, so that
+// stat asks the under-store for the current version of a file. The pool does it, so that
 // a request that cannot be canceled does not hold the worker's stop.
 func (f *fetcher) stat(ctx context.Context, file tier.File) (ufs.Info, error) {
 	ctx, cancel := context.WithTimeout(ctx, refreshPatience)
 	defer cancel()
 	var info ufs.Info
 	done := make(chan error, 1)
-	f.crew.Do(func() {
+	f.pool.Do(func() {
 		m, release, err := f.mounts.use(ctx, file.MountID)
 		if err != nil {
 			done <- errs.E(errs.Unavailable, "", "", errors.New(err.Error())) // its kind says nothing of the file

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"millrace/block"
-	"millrace/internal/crew"
 	"millrace/internal/errs"
+	"millrace/internal/gopool"
 	"millrace/internal/tracing"
 	"millrace/internal/wait"
 	"millrace/tier"
@@ -33,7 +33,7 @@ type fetcher struct {
 	times     fetchTimes
 	log       *slog.Logger
 
-	crew *crew.Crew // flies
+	pool *gopool.Pool // flies
 
 	mu      sync.Mutex
 	stopped bool
@@ -45,7 +45,7 @@ type fetcher struct {
 func newFetcher(cfg Config, store *tier.Store, mounts *mountTable, placed *ownership, c *counters, log *slog.Logger) *fetcher {
 	return &fetcher{
 		tier: store, mounts: mounts, placed: placed, inflight: newGate(int64(cfg.MaxInflightBytes)), fetchSize: int64(cfg.FetchSize),
-		counters: c, times: newFetchTimes(), log: log, crew: crew.New(cfg.FetchConcurrency),
+		counters: c, times: newFetchTimes(), log: log, pool: gopool.New(cfg.FetchConcurrency),
 		flights: make(map[block.FileID][]*flight), loose: make(map[block.FileID][]*looseBytes),
 		rooms: make(map[block.FileID][]*loadRoom), lanes: newLanes(cfg.FetchConcurrency, int64(cfg.MaxInflightBytes)),
 	}
@@ -153,7 +153,7 @@ func (f *fetcher) join(ctx context.Context, t *block.Ticket, h *tier.Handle, pag
 	fl.replica, fl.room = h.Replica(), room
 	fl.explain(ctx, u)
 	f.flights[t.FileID] = append(f.flights[t.FileID], fl)
-	f.crew.Do(func() { f.fly(fctx, t, fl) })
+	f.pool.Do(func() { f.fly(fctx, t, fl) })
 	return fl, nil
 }
 
@@ -368,6 +368,6 @@ func (f *fetcher) stop(patience time.Duration) bool {
 		}
 	}
 	f.mu.Unlock()
-	f.crew.Stop()
-	return waitFor(f.crew, patience)
+	f.pool.Stop()
+	return waitFor(f.pool, patience)
 }

@@ -14,7 +14,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
-	"millrace/internal/doubt"
+	"millrace/internal/breaker"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
 	"millrace/tier"
@@ -57,7 +57,7 @@ type peers struct {
 type peer struct {
 	address string
 	turn    chan struct{} // held by who dials
-	doubt   doubt.Doubt
+	breaker breaker.Breaker
 
 	// Guarded by the lock of peers.
 	conn *blockio.Conn // nil: none yet
@@ -287,7 +287,7 @@ func (p *peers) peer(w *api.Holder) (*peer, error) {
 	case p.closed:
 		return nil, errStopping
 	case x != nil && x.address == w.GetAddresses().GetData():
-		if !x.doubt.Try() {
+		if !x.breaker.Allow() {
 			return nil, errAvoided
 		}
 		x.used = now
@@ -317,9 +317,9 @@ func (p *peers) judge(w *api.Holder, err error) {
 	switch kind := errs.KindOf(err); {
 	case x == nil, errors.Is(err, errAvoided):
 	case kind == errs.Unavailable, kind == errs.Timeout, kind == errs.Canceled:
-		x.doubt.Failed()
+		x.breaker.Failed()
 	default:
-		x.doubt.Answered()
+		x.breaker.Answered()
 	}
 }
 

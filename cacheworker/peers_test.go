@@ -16,7 +16,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
-	"millrace/internal/doubt"
+	"millrace/internal/breaker"
 	"millrace/internal/errs"
 	"millrace/internal/size"
 )
@@ -159,8 +159,8 @@ func (p *pair) otherIsDoubted() {
 	peers.mu.Lock()
 	defer peers.mu.Unlock()
 	x := peers.known[p.other.w.ID()]
-	x.doubt.Try() // perhaps the pause is over by now, and this is the one that may
-	if x.doubt.Try() {
+	x.breaker.Allow() // perhaps the pause is over by now, and this is the one that may
+	if x.breaker.Allow() {
 		p.t.Error("the worker is asked again at once")
 	}
 }
@@ -355,7 +355,7 @@ func TestPeersAreBounded(t *testing.T) {
 		}
 		p.judge(holder(5), errs.NotCached)
 		p.judge(holder(5), errs.E(errs.Unavailable, "", "", nil))
-		time.Sleep(doubt.Least)
+		time.Sleep(breaker.MinPause)
 		if _, err := p.peer(holder(5)); err != nil {
 			t.Errorf("an answer does not end the doubt: %v", err)
 		}

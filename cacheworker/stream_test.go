@@ -301,7 +301,7 @@ func TestFrozenStoreDoesNotHoldTheStop(t *testing.T) {
 		t.Error("a read succeeded without its bytes")
 	}
 	close(goOn)
-	r.w.fetcher.crew.Wait()
+	r.w.fetcher.pool.Wait()
 	r.w.mounts.retiring.Wait()
 }
 

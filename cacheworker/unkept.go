@@ -80,7 +80,7 @@ func (f *fetcher) joinLoose(ctx context.Context, t *block.Ticket, e block.Extent
 	fctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	l := &looseBytes{id: t.FileID, e: e, cancel: cancel, done: make(chan struct{}), refs: 2}
 	f.loose[t.FileID] = append(f.loose[t.FileID], l)
-	f.crew.Do(func() {
+	f.pool.Do(func() {
 		defer f.dropLoose(l)
 		l.err = f.receive(fctx, t, l)
 		f.mu.Lock()

@@ -330,6 +330,6 @@ func (t *attempt) settle(err error) error {
 
 // lost notes that a worker that was asked later answered sooner.
 func (r *hedgedRead) lost() {
-	r.from.doubt.Outrun()
+	r.from.breaker.LostHedge()
 	r.from.history.note(len(r.p), time.Since(r.began))
 }

@@ -13,7 +13,7 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
-	"millrace/internal/doubt"
+	"millrace/internal/breaker"
 	"millrace/internal/errs"
 	"millrace/internal/size"
 	"millrace/internal/testmode"
@@ -135,18 +135,18 @@ func TestSlowReadsAreHedged(t *testing.T) {
 	f := open(t, cl, "/x")
 	want := bytesOf(ticket)
 	answerBehind(other, s, 1)
-	for i := range doubt.LostInARow {
+	for i := range breaker.MaxLost {
 		check(t, f, want, int64(i), 1<<20-int64(i))
 		if n := other.reads.Load(); int(n) != i+1 {
 			t.Fatalf("%d reads of the other worker, want %d", n, i+1)
 		}
 	}
-	if b, w := cl.hedgesBegun.Load(), cl.hedgesWon.Load(); b != doubt.LostInARow || w != doubt.LostInARow {
-		t.Errorf("%d hedges begun, %d won, want %d", b, w, doubt.LostInARow)
+	if b, w := cl.hedgesBegun.Load(), cl.hedgesWon.Load(); b != breaker.MaxLost || w != breaker.MaxLost {
+		t.Errorf("%d hedges begun, %d won, want %d", b, w, breaker.MaxLost)
 	}
-	eventually(t, "word to the slow worker that nobody waits", func() bool { return s.ended.Load() == doubt.LostInARow })
-	if n := s.began.Load(); n != doubt.LostInARow {
-		t.Errorf("%d reads of the slow worker, want %d", n, doubt.LostInARow)
+	eventually(t, "word to the slow worker that nobody waits", func() bool { return s.ended.Load() == breaker.MaxLost })
+	if n := s.began.Load(); n != breaker.MaxLost {
+		t.Errorf("%d reads of the slow worker, want %d", n, breaker.MaxLost)
 	}
 	other.failWith(nil)
 	checkLeftAlone(t, cl, f, want)
@@ -173,7 +173,7 @@ func TestHedgesNeedABudget(t *testing.T) {
 		t.Errorf("%d hedges without a budget", n)
 	}
 	eventually(t, "the answer of the other worker", func() bool {
-		x.doubt.Failed() // and again, when the doubt is over
+		x.breaker.Failed() // and again, when the doubt is over
 		select {
 		case <-read:
 			return true
@@ -258,14 +258,14 @@ func TestSecondIsSlowToo(t *testing.T) {
 	neverSlow(t, cl, third, c.workers[c.owner(ticket, 0, 3)])
 	answerBehind(third, s, 2)
 	f := open(t, cl, "/x")
-	for range doubt.LostInARow {
+	for range breaker.MaxLost {
 		check(t, f, bytesOf(ticket), 0, 1<<20)
 	}
-	eventually(t, "word to the slow workers that nobody waits", func() bool { return s.ended.Load() == 2*doubt.LostInARow })
-	if n := s.began.Load(); n != 2*doubt.LostInARow {
-		t.Errorf("%d reads of the slow workers, want %d", n, 2*doubt.LostInARow)
+	eventually(t, "word to the slow workers that nobody waits", func() bool { return s.ended.Load() == 2*breaker.MaxLost })
+	if n := s.began.Load(); n != 2*breaker.MaxLost {
+		t.Errorf("%d reads of the slow workers, want %d", n, 2*breaker.MaxLost)
 	}
-	if b, w, n := cl.hedgesBegun.Load(), cl.hedgesWon.Load(), third.reads.Load(); b != 2*w || w != doubt.LostInARow || n != w {
+	if b, w, n := cl.hedgesBegun.Load(), cl.hedgesWon.Load(), third.reads.Load(); b != 2*w || w != breaker.MaxLost || n != w {
 		t.Errorf("%d hedges begun, %d won, %d reads of the third worker", b, w, n)
 	}
 	third.failWith(nil)

@@ -14,7 +14,7 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
-	"millrace/internal/doubt"
+	"millrace/internal/breaker"
 	"millrace/internal/errs"
 )
 
@@ -58,7 +58,7 @@ type worker struct {
 	writing []*slot
 	ahead   atomic.Int64 // by how many ms its clock is ahead of ours, at least
 
-	doubt   doubt.Doubt
+	breaker breaker.Breaker
 	history history
 	probed  atomic.Int64 // when it was probed last, by the client's clock
 	mute    atomic.Bool  // it did not say hello then, and has answered nothing since
@@ -148,7 +148,7 @@ func (w *workers) find(id block.WorkerID) *worker {
 // doubtful reports whether a request to the worker failed a moment ago.
 func (w *workers) doubtful(id block.WorkerID) bool {
 	x := w.find(id)
-	return x != nil && x.doubt.Now()
+	return x != nil && x.breaker.IsOpen()
 }
 
 // silent reports whether the worker did not even say hello when it was last
@@ -161,7 +161,7 @@ func (w *workers) silent(id block.WorkerID) bool {
 // worthTrying reports whether a read is to go to the worker first.
 func (w *workers) worthTrying(id block.WorkerID) bool {
 	x := w.find(id)
-	return x == nil || x.doubt.Try()
+	return x == nil || x.breaker.Allow()
 }
 
 // probe finds out whether a worker is there at all, by a connection of its own:
@@ -176,7 +176,7 @@ func (w *workers) probe(ctx context.Context, x *worker) {
 		x.mute.Store(false)
 	case ctx.Err() == nil:
 		x.mute.Store(true)
-		x.doubt.Failed()
+		x.breaker.Failed()
 	}
 }
 
@@ -214,12 +214,12 @@ func (w *workers) readAt(ctx context.Context, x *worker, t *block.Ticket, r *pie
 func (w *worker) judge(ctx context.Context, err error) {
 	switch {
 	case err == nil:
-		w.doubt.Answered()
+		w.breaker.Answered()
 		if w.mute.Load() {
 			w.mute.Store(false)
 		}
 	case failover(err) && ctx.Err() == nil || errs.KindOf(err) == errs.Timeout:
-		w.doubt.Failed()
+		w.breaker.Failed()
 	}
 }
 

@@ -19,8 +19,8 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/durable"
-	"millrace/internal/crew"
 	"millrace/internal/errs"
+	"millrace/internal/gopool"
 	"millrace/internal/wait"
 	"millrace/ufs"
 )
@@ -130,7 +130,7 @@ type Service struct {
 	inMemory atomic.Int32 // those that are in use
 	hung     atomic.Int32 // those whose commits were given up, and still do not end
 	freeing  atomic.Int32 // drafts that are about to give their room back
-	running  *crew.Crew
+	running  *gopool.Pool
 
 	mu       sync.Mutex
 	stopped  bool
@@ -143,7 +143,7 @@ type Service struct {
 // made no progress for stall.
 func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, reg prometheus.Registerer) (*Service, error) {
 	s := &Service{
-		host: host, stall: stall, log: log, teller: newTeller(host.Committed), running: crew.New(uploadsPerStore),
+		host: host, stall: stall, log: log, teller: newTeller(host.Committed), running: gopool.New(uploadsPerStore),
 		buffers: sync.Pool{New: func() any { return new([blockio.MaxWriteData]byte) }},
 		drafts:  make(map[string]*draft), turns: make(map[uint64]chan struct{}), spareRoom: disk.Capacity / 2,
 		recovery: recovery{log: log, files: make(map[string]*kept)},
