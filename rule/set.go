@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 )
 
 // Set is all rules of a cluster. nil has none.
@@ -51,9 +52,4 @@ func (s *Set) At(path string) *Terms {
 
 // Below returns what path has beyond dir, without a slash in front, if it is dir or
 // lies below it. Both are absolute and clean.
-func Below(path, dir string) (rest string, ok bool) {
-	if path == dir {
-		return "", true
-	}
-	return strings.CutPrefix(path, strings.TrimSuffix(dir, "/")+"/")
-}
+func Below(path, dir string) (rest string, ok bool) { return nspath.Rel(path, dir) }

@@ -14,6 +14,7 @@ import (
 	"millrace/client"
 	"millrace/gateway/judge"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 )
 
 const (
@@ -155,7 +156,7 @@ func newTable(mounts []client.UFSMount, configured []string) *table {
 func newBinding(mounts []client.UFSMount, m client.UFSMount, prefix string) binding {
 	b := binding{prefix: prefix, path: m.Path, mount: m.ID, writable: anyWritable(mounts, m.Path)}
 	for _, o := range mounts {
-		if o.Path == m.Path || !isBelow(o.Path, m.Path) {
+		if o.Path == m.Path || !nspath.Within(o.Path, m.Path) {
 			continue
 		}
 		here := strings.TrimSuffix(m.URI, "/") + "/" + strings.TrimPrefix(strings.TrimPrefix(o.Path, m.Path), "/")
@@ -170,18 +171,13 @@ func newBinding(mounts []client.UFSMount, m client.UFSMount, prefix string) bind
 
 func anyWritable(mounts []client.UFSMount, p string) bool {
 	return slices.ContainsFunc(mounts, func(m client.UFSMount) bool {
-		return m.Options["write"] == "through" && (isBelow(p, m.Path) || isBelow(m.Path, p))
+		return m.Options["write"] == "through" && (nspath.Within(p, m.Path) || nspath.Within(m.Path, p))
 	})
 }
 
 // holds reports whether a file is of the bucket, and not of what was bound in its place.
 func (b *binding) holds(e *client.Entry) bool {
 	return b.mount == 0 || e.MountID == b.mount || slices.Contains(b.nested, e.MountID)
-}
-
-// isBelow reports whether the path p is dir, or in it.
-func isBelow(p, dir string) bool {
-	return dir == "/" || p == dir || strings.HasPrefix(p, dir) && p[len(dir)] == '/'
 }
 
 // bucket returns what a caller may know of a bucket, from a newer table if it is in none.
@@ -261,7 +257,7 @@ func (b *binding) file(key string) (string, error) {
 	}
 	p := join(b.path, rel)
 	for _, o := range b.others {
-		if isBelow(p, o) {
+		if nspath.Within(p, o) {
 			return "", denied("Millrace has another under-store at " + o + ", where this key would be. " +
 				"Bind the bucket elsewhere as well, or read it without AWS_ENDPOINT_URL_S3.")
 		}

@@ -20,6 +20,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 )
 
 // fakeMount is the under-store mount that a fakeCluster has unless a test says otherwise.
@@ -107,7 +108,7 @@ func (c *fakeCluster) Stat(_ context.Context, p string, _ client.StatOptions) (*
 		return &f.entry, nil
 	}
 	for name := range c.files {
-		if isBelow(name, p) {
+		if nspath.Within(name, p) {
 			return &client.Entry{Path: p, Dir: true}, nil
 		}
 	}

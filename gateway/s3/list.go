@@ -10,6 +10,7 @@ import (
 	"millrace/client"
 	"millrace/gateway/judge"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 )
 
 // list answers ListObjects and ListObjectsV2.
@@ -302,7 +303,7 @@ func (l *lister) key(p string, dir bool) string {
 // isOther reports whether a path is of another under-store, below the bound one.
 func (l *lister) isOther(p string) bool {
 	for _, o := range l.b.others {
-		if isBelow(p, o) {
+		if nspath.Within(p, o) {
 			return true
 		}
 	}

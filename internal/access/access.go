@@ -13,9 +13,9 @@ import (
 	"path"
 	"regexp"
 	"slices"
-	"strings"
 
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 )
 
 // Everyone is the name whose grants hold for all who are known: by a certificate, a
@@ -75,15 +75,15 @@ type Rights struct {
 // All returns the rights of somebody who may do everything.
 func All(name string) Rights { return Rights{Name: name, Grants: []Grant{{Admin, "/"}}} }
 
-// below reports whether p is dir or lies below it.
-func below(p, dir string) bool {
-	rest, ok := strings.CutPrefix(p, dir)
-	return dir == "/" || ok && dir != "" && (rest == "" || rest[0] == '/') && path.Clean(p) == p
+// covers reports whether a grant at dir reaches p. A path that is not clean may lead anywhere,
+// so only the root covers it.
+func covers(dir, p string) bool {
+	return dir == "/" || dir != "" && nspath.Within(p, dir) && path.Clean(p) == p
 }
 
 // May reports whether a grant covers a level at a path.
 func (r Rights) May(l Level, p string) bool {
-	return slices.ContainsFunc(r.Grants, func(g Grant) bool { return g.Level >= l && below(p, g.Path) })
+	return slices.ContainsFunc(r.Grants, func(g Grant) bool { return g.Level >= l && covers(g.Path, p) })
 }
 
 // MaySomewhere reports whether there is a path at which May is true.
@@ -94,7 +94,7 @@ func (r Rights) MaySomewhere(l Level) bool {
 // Sees reports whether a name may be shown: it may be read, or is a directory on the way
 // to something that may.
 func (r Rights) Sees(p string, isDir bool) bool {
-	return r.May(Read, p) || isDir && slices.ContainsFunc(r.Grants, func(g Grant) bool { return below(g.Path, p) })
+	return r.May(Read, p) || isDir && slices.ContainsFunc(r.Grants, func(g Grant) bool { return covers(p, g.Path) })
 }
 
 // Check is May with an error, errs.Permission, that says what to do.
