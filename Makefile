@@ -287,6 +287,10 @@ $(TOOLS)/buf: etc/tools/buf/go.mod etc/tools/buf/go.sum
 	$(call tool,buf)
 	@touch $@
 
+$(TOOLS)/apidiff: etc/tools/apidiff/go.mod etc/tools/apidiff/go.sum
+	$(call tool,apidiff)
+	@touch $@
+
 $(TOOLS)/nfpm: etc/tools/nfpm/go.mod etc/tools/nfpm/go.sum
 	$(call tool,nfpm)
 	@touch $@

@@ -51,7 +51,11 @@ test-scripts:
 
 .PHONY: test-full
 test-full: ## all tests at their full size, shuffled, with a fresh seed and the race detector (SEED, PKG, TEST_FLAGS)
-	$(MAKE) --keep-going test SUITE=full
+	$(MAKE) --keep-going $(if $(ALL_PACKAGES),test-api) test SUITE=full
+
+.PHONY: test-api
+test-api: $(TOOLS)/apidiff ## no exported name of the latest release is gone or has changed
+	PATH="$(TOOLS):$$PATH" test/apidiff.sh
 
 # $(call changed,FILES) is those of the files that differ from BASE.
 changed = $(and $(ALL_PACKAGES),$(shell git diff --name-only --diff-filter=d $(BASE) -- $(1); git ls-files --others --exclude-standard -- $(1)))
