@@ -3,7 +3,6 @@ package cacheworker
 import (
 	"context"
 	"math/rand/v2"
-	"sync/atomic"
 
 	"millrace/block"
 	"millrace/internal/errs"
@@ -12,15 +11,13 @@ import (
 // pass reads e, of what cannot be kept here, through the file's owner and
 // passes it to write in order. It returns how many bytes it has passed; what
 // is left is to come from the under-store. The error is write's.
-func (p *peers) pass(ctx context.Context, t *block.Ticket, e block.Extent, u urgency, write func([]byte) error) (n int64, err error) {
+func (p *peers) pass(ctx context.Context, t *block.Ticket, e block.Extent, u Priority, write func([]byte) error) (n int64, err error) {
 	key := block.Key{File: t.FileID, Index: uint32(t.Geometry().BlockOf(e.Offset))}
 	_, owner := p.find(ctx, key, p.placed.owner(t, e.Offset))
 	if owner == nil {
 		return 0, nil
 	}
-	var urgent atomic.Int32
-	urgent.Store(int32(u))
-	n, _ = p.copyFrom(ctx, &reading{p: p, from: owner, t: t, urgent: &urgent, through: true}, e, func(b []byte) error {
+	n, _ = p.copyFrom(ctx, &reading{p: p, from: owner, t: t, priority: NewSharedPriority(u), through: true}, e, func(b []byte) error {
 		err = write(b)
 		return err
 	})
@@ -30,17 +27,21 @@ func (p *peers) pass(ctx context.Context, t *block.Ticket, e block.Extent, u urg
 // borrow returns a buffer of chunkBuffers that begins with e, of what cannot be
 // kept here, from a worker that caches it; nil if there is none. What is of
 // several blocks is left to the under-store.
-func (p *peers) borrow(ctx context.Context, t *block.Ticket, e block.Extent, urgent *atomic.Int32) *[chunkSize]byte {
+func (p *peers) borrow(ctx context.Context, t *block.Ticket, e block.Extent, priority *SharedPriority) *[chunkSize]byte {
 	g := t.Geometry()
 	index := g.BlockOf(e.Offset)
 	if e.Intersect(g.Block(index)) != e {
 		return nil
 	}
 	holders, _ := p.find(ctx, block.Key{File: t.FileID, Index: uint32(index)}, "")
-	if len(holders) == 0 || p.gate.enter(ctx, p.share, e.Length, urgent) != nil {
+	if len(holders) == 0 {
 		return nil
 	}
-	defer p.gate.leave(p.share, e.Length)
+	permit, err := p.sem.Acquire(ctx, &p.share, e.Length, priority)
+	if err != nil {
+		return nil
+	}
+	defer permit.Release()
 	b, ok := chunkBuffers.Get().(*[chunkSize]byte)
 	if !ok {
 		return nil
@@ -48,7 +49,7 @@ func (p *peers) borrow(ctx context.Context, t *block.Ticket, e block.Extent, urg
 	rand.Shuffle(len(holders), func(i, j int) { holders[i], holders[j] = holders[j], holders[i] })
 	for _, holder := range holders[:min(len(holders), peerTries)] {
 		rest := b[:]
-		_, err := p.copyFrom(ctx, &reading{p: p, from: holder, t: t, urgent: urgent}, e, func(part []byte) error {
+		_, err := p.copyFrom(ctx, &reading{p: p, from: holder, t: t, priority: priority}, e, func(part []byte) error {
 			rest = rest[copy(rest, part):]
 			return nil
 		})

@@ -7,7 +7,6 @@ import (
 	"io"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"millrace/block"
@@ -26,9 +25,8 @@ type fetcher struct {
 	mounts    *mountTable
 	placed    *ownership
 	settled   settledVersions
-	inflight  *gate  // bytes asked for and not yet received
-	lanes     *lanes // what loads may have of them
-	fetchSize int64  // bytes of one request, a multiple of the page size
+	sem       *Semaphore // bytes asked for and not yet received
+	fetchSize int64      // bytes of one request, a multiple of the page size
 	counters  *counters
 	times     fetchTimes
 	log       *slog.Logger
@@ -44,10 +42,10 @@ type fetcher struct {
 
 func newFetcher(cfg Config, store *tier.Store, mounts *mountTable, placed *ownership, c *counters, log *slog.Logger) *fetcher {
 	return &fetcher{
-		tier: store, mounts: mounts, placed: placed, inflight: newGate(int64(cfg.MaxInflightBytes)), fetchSize: int64(cfg.FetchSize),
+		tier: store, mounts: mounts, placed: placed, sem: NewSemaphore(int64(cfg.MaxInflightBytes), cfg.FetchConcurrency), fetchSize: int64(cfg.FetchSize),
 		counters: c, times: newFetchTimes(), log: log, pool: gopool.New(cfg.FetchConcurrency),
 		flights: make(map[block.FileID][]*flight), loose: make(map[block.FileID][]*looseBytes),
-		rooms: make(map[block.FileID][]*loadRoom), lanes: newLanes(cfg.FetchConcurrency, int64(cfg.MaxInflightBytes)),
+		rooms: make(map[block.FileID][]*loadRoom),
 	}
 }
 
@@ -84,7 +82,7 @@ const vanishTries = 4
 
 // ensure returns when the page is present under h, which pins it; it joins
 // the page's flight or starts one, for all missing pages in [page, end).
-func (f *fetcher) ensure(ctx context.Context, t *block.Ticket, h *tier.Handle, page, end int64, u urgency) error {
+func (f *fetcher) ensure(ctx context.Context, t *block.Ticket, h *tier.Handle, page, end int64, u Priority) error {
 	fl, err := f.join(ctx, t, h, page, end, u)
 	if fl == nil {
 		return err
@@ -100,7 +98,7 @@ func (f *fetcher) ensure(ctx context.Context, t *block.Ticket, h *tier.Handle, p
 
 // start begins flights for the pages of [first, end) that are neither present
 // nor under way, and makes those under way at least as urgent as u.
-func (f *fetcher) start(ctx context.Context, t *block.Ticket, h *tier.Handle, first, end int64, u urgency) error {
+func (f *fetcher) start(ctx context.Context, t *block.Ticket, h *tier.Handle, first, end int64, u Priority) error {
 	for page := first; page < end; {
 		if h.Has(page) {
 			page++
@@ -120,7 +118,7 @@ func (f *fetcher) start(ctx context.Context, t *block.Ticket, h *tier.Handle, fi
 // join returns the flight that brings the page: the one under way, or a new
 // one for the run of missing pages that begins with it, of one request's
 // size, and before end. It returns nil if the page is present.
-func (f *fetcher) join(ctx context.Context, t *block.Ticket, h *tier.Handle, page, end int64, u urgency) (*flight, error) {
+func (f *fetcher) join(ctx context.Context, t *block.Ticket, h *tier.Handle, page, end int64, u Priority) (*flight, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.stopped {
@@ -132,7 +130,7 @@ func (f *fetcher) join(ctx context.Context, t *block.Ticket, h *tier.Handle, pag
 	for _, fl := range f.flights[t.FileID] {
 		switch {
 		case fl.first <= page && page < fl.end:
-			fl.hurry(u)
+			fl.priority.Raise(u)
 			fl.explain(ctx, u)
 			return fl, nil
 		case fl.first > page:
@@ -164,7 +162,7 @@ func (f *fetcher) requestPages() int64 { return max(f.fetchSize/block.PageSize, 
 func (f *fetcher) fly(ctx context.Context, t *block.Ticket, fl *flight) {
 	defer fl.cancel()
 	defer f.dropRoom(fl.room)
-	early := urgency(fl.urgent.Load()) == urgentAhead
+	early := fl.priority.Current() == ReadAhead
 	name := "fetch"
 	if early {
 		name = "fetch ahead"
@@ -222,13 +220,11 @@ func (f *fetcher) fetch(ctx context.Context, t *block.Ticket, fl *flight) error 
 		return err
 	}
 	defer release()
-	turn := f.lanes.enter(ctx, m.share, e.Length, fl)
-	defer turn.leave()
-	leave, err := f.enter(ctx, m, e.Length, &fl.urgent)
+	permit, err := f.enter(ctx, m, e.Length, fl.priority)
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer permit.Release()
 	if err := f.settled.check(ctx, m.store, t, fl); err != nil {
 		return err
 	}
@@ -247,14 +243,14 @@ func (f *fetcher) fetch(ctx context.Context, t *block.Ticket, fl *flight) error 
 		return &unkeptError{err}
 	}
 	defer leaveRoom()
-	return f.receiveAll(ctx, t, m, first, fl, turn, h, room)
+	return f.receiveAll(ctx, t, m, first, fl, permit, h, room)
 }
 
 // receiveAll is receivePages that goes on where an answer was cut.
-func (f *fetcher) receiveAll(ctx context.Context, t *block.Ticket, m *mount, first int64, fl *flight, turn *laneTurn, h *tier.Handle, room *tier.Reservation) error {
+func (f *fetcher) receiveAll(ctx context.Context, t *block.Ticket, m *mount, first int64, fl *flight, permit *Permit, h *tier.Handle, room *tier.Reservation) error {
 	pauses := wait.Doubling(firstCutPause, mostCutPause, 0.5)
 	for page, cuts := first, 0; ; cuts++ {
-		reached, cut, err := f.receivePages(ctx, t, m, page, fl, turn, h, room)
+		reached, cut, err := f.receivePages(ctx, t, m, page, fl, permit, h, room)
 		if err == nil || !cut || errs.KindOf(err) != errs.Unavailable || cuts == maxCuts {
 			return err
 		}
@@ -281,7 +277,7 @@ const (
 // receivePages makes one request for the flight's pages from page on, and
 // fills and publishes them as they arrive. It returns the first page that it
 // did not fill; cut says that an answer began to arrive and ended early.
-func (f *fetcher) receivePages(ctx context.Context, t *block.Ticket, m *mount, page int64, fl *flight, turn *laneTurn, h *tier.Handle, room *tier.Reservation) (reached int64, cut bool, err error) {
+func (f *fetcher) receivePages(ctx context.Context, t *block.Ticket, m *mount, page int64, fl *flight, permit *Permit, h *tier.Handle, room *tier.Reservation) (reached int64, cut bool, err error) {
 	geo := t.Geometry()
 	body, err := f.readStore(ctx, m, t, geo.PagesExtent(page, fl.end), &fl.origin)
 	if err != nil {
@@ -294,12 +290,12 @@ func (f *fetcher) receivePages(ctx context.Context, t *block.Ticket, m *mount, p
 	}
 	defer pageBuffers.Put(buf)
 	for ; page < fl.end; page++ {
-		turn.giveWay(ctx)
+		permit.Yield(ctx)
 		data := buf[:geo.Page(page).Length]
 		if err := readFull(body, data, page == fl.end-1); err != nil {
 			return page, true, err
 		}
-		reading := urgency(fl.urgent.Load()) < urgentLoad
+		reading := fl.priority.Current() < Load
 		if reading || ctx.Value(forReaderKey{}) != nil {
 			f.counters.ufsForReads.Add(int64(len(data)))
 		}
@@ -309,7 +305,7 @@ func (f *fetcher) receivePages(ctx context.Context, t *block.Ticket, m *mount, p
 			}
 		}
 		if reading {
-			f.lanes.sawReader()
+			f.sem.NoteReader()
 		}
 		fl.publish(page + 1)
 	}
@@ -337,17 +333,14 @@ func readFull(body io.Reader, p []byte, last bool) error {
 	}
 }
 
-// enter waits until n more bytes and one more request to the mount may be in
-// flight.
-func (f *fetcher) enter(ctx context.Context, m *mount, n int64, urgent *atomic.Int32) (leave func(), err error) {
-	began, forReader := time.Now(), urgency(urgent.Load()) == urgentRead
-	if err := f.inflight.enter(ctx, m.share, n, urgent); err != nil {
-		return nil, err
-	}
-	if forReader {
+// enter waits until n more bytes and one more request to the mount may be in flight.
+func (f *fetcher) enter(ctx context.Context, m *mount, n int64, priority *SharedPriority) (*Permit, error) {
+	began, forReader := time.Now(), priority.Current() == Read
+	permit, err := f.sem.Acquire(ctx, &m.share, n, priority)
+	if err == nil && forReader {
 		f.times.queued.Observe(time.Since(began).Seconds())
 	}
-	return func() { f.inflight.leave(m.share, n) }, nil
+	return permit, err
 }
 
 // stop cancels all flights, and returns when they have ended, or patience is

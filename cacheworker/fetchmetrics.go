@@ -35,19 +35,17 @@ func newFetchTimes() fetchTimes {
 
 // register adds the fetcher's metrics to reg.
 func (f *fetcher) register(reg prometheus.Registerer) error {
-	g := f.inflight
+	g := f.sem
 	gauge := func(name, help string, value func() int64) error {
 		return reg.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "millrace_worker_" + name, Help: help}, func() float64 {
-			g.mu.Lock()
-			defer g.mu.Unlock()
 			return float64(value())
 		}))
 	}
 	return errs.Wrap(errors.Join(
 		reg.Register(f.times.queued), reg.Register(f.times.firstByte),
-		gauge("fetches_queued", "Fetches that fetch_concurrency or max_inflight_bytes holds back.", func() int64 { return int64(len(g.waiters)) }),
-		gauge("inflight_bytes", "Bytes of the fetches that are under way.", func() int64 { return g.size - g.free }),
-		gauge("inflight_limit_bytes", "The setting max_inflight_bytes. One under-store gets three quarters of it.", func() int64 { return g.size }),
+		gauge("fetches_queued", "Fetches that fetch_concurrency or max_inflight_bytes holds back.", func() int64 { return int64(g.Queued()) }),
+		gauge("inflight_bytes", "Bytes of the fetches that are under way.", g.InFlight),
+		gauge("inflight_limit_bytes", "The setting max_inflight_bytes. One under-store gets three quarters of it.", g.Size),
 	), "register worker metrics", "")
 }
 
@@ -95,8 +93,8 @@ func (b *timedBody) Close() error {
 }
 
 // explain makes the flight a source of the read that ctx traces, unless that only reads ahead.
-func (fl *flight) explain(ctx context.Context, u urgency) {
-	if u != urgentAhead {
+func (fl *flight) explain(ctx context.Context, u Priority) {
+	if u != ReadAhead {
 		tracing.From(ctx).Join(&fl.origin)
 	}
 }

@@ -3,7 +3,6 @@ package cacheworker
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 
 	"millrace/internal/tracing"
 )
@@ -11,11 +10,10 @@ import (
 // flight is one fetch of a run of adjacent pages of one file, shared by all
 // who wait for any of them. Pages arrive in ascending order.
 type flight struct {
-	first, end int64         // pages
-	replica    bool          // for pages that another worker owns
-	room       *loadRoom     // for its pages; nil: none was made yet
-	urgent     atomic.Int32  // of the most urgent who waits; an urgency
-	hurried    chan struct{} // closed when a reader joins that of a load; nil for others
+	first, end int64     // pages
+	replica    bool      // for pages that another worker owns
+	room       *loadRoom // for its pages; nil: none was made yet
+	priority   *SharedPriority
 	cancel     context.CancelFunc
 	origin     tracing.Origin
 
@@ -27,29 +25,8 @@ type flight struct {
 	wanted  int64         // the first page that somebody waits for
 }
 
-func newFlight(first, end int64, u urgency, cancel context.CancelFunc) *flight {
-	fl := &flight{first: first, end: end, next: first, cancel: cancel}
-	fl.urgent.Store(int32(u))
-	if u >= urgentLoad {
-		fl.hurried = make(chan struct{})
-	}
-	return fl
-}
-
-// hurry raises the flight's urgency to u.
-func (fl *flight) hurry(u urgency) {
-	for {
-		now := fl.urgent.Load()
-		if now <= int32(u) {
-			return
-		}
-		if fl.urgent.CompareAndSwap(now, int32(u)) {
-			if urgency(now) >= urgentLoad && u < urgentLoad {
-				close(fl.hurried)
-			}
-			return
-		}
-	}
+func newFlight(first, end int64, u Priority, cancel context.CancelFunc) *flight {
+	return &flight{first: first, end: end, next: first, priority: NewSharedPriority(u), cancel: cancel}
 }
 
 // publish says that all pages before next are in the tier.

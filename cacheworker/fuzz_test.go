@@ -32,7 +32,7 @@ func FuzzLoadMounts(f *testing.F) {
 			}
 		}
 		log := slog.New(slog.DiscardHandler)
-		m := &mountTable{log: log, concurrency: 1, removed: newRemovedMounts(nil, 0, log), recall: func() {}}
+		m := &mountTable{log: log, removed: newRemovedMounts(nil, 0, log), recall: func() {}}
 		if m.load(dir) != nil {
 			return
 		}
@@ -49,7 +49,7 @@ func FuzzLoadMounts(f *testing.F) {
 		if err := m.apply(next); err != nil {
 			t.Error(err)
 		}
-		again := &mountTable{log: log, concurrency: 1, removed: newRemovedMounts(nil, 0, log), recall: func() {}}
+		again := &mountTable{log: log, removed: newRemovedMounts(nil, 0, log), recall: func() {}}
 		if err := again.load(dir); err != nil || !proto.Equal(again.table, next) {
 			t.Errorf("what was kept is read back as %v, %v, want %v", again.table, err, next)
 		}

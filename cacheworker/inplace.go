@@ -31,7 +31,7 @@ func (f *openFile) PartialDescriptor(context.Context) (fd *os.File, base, length
 // Place implements blockio.InPlace. What cannot be kept, lies in another file
 // than the client has, or is a replica, is left to Read.
 func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint64) (bool, error) {
-	e, geo, u := req.Extent, f.t.Geometry(), urgencyOf(req.Priority)
+	e, geo, u := req.Extent, f.t.Geometry(), priorityOf(req.Priority)
 	if f.mayHandOut() != nil || e.Length > pieceSize || e.Intersect(geo.Whole()) != e || f.w.placed.asReplica(f.t, req) {
 		return false, nil
 	}
@@ -51,7 +51,7 @@ func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint
 		}
 	}
 	if ahead := f.next(req, e, block.Extent{}); !ahead.IsEmpty() {
-		f.w.begin(ctx, f.t, false, ahead, urgentAhead)
+		f.w.begin(ctx, f.t, false, ahead, ReadAhead)
 	}
 	// The last page first: a flight brings those before it, and wakes nobody
 	// for them.
@@ -90,7 +90,7 @@ func (f *openFile) PlaceNow(ctx context.Context, req blockio.ReadRequest, mark u
 	first, end := f.t.Geometry().PageRange(e)
 	f.placed(req, end-first, 0)
 	if ahead := f.next(req, e, block.Extent{}); !ahead.IsEmpty() {
-		f.w.begin(ctx, f.t, false, ahead, urgentAhead)
+		f.w.begin(ctx, f.t, false, ahead, ReadAhead)
 	}
 	return true
 }

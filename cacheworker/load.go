@@ -23,12 +23,11 @@ const loadPieces = 4
 // loader runs the items of load tasks. It implements loadjob.Loader.
 type loader struct {
 	w     *Worker
-	gate  *loadGate
+	loads *Loads
 	claim *tier.Claim // of the job; nil: nobody keeps account
 
 	// What the task says.
-	job      string
-	pace     *loadPace
+	job      *Job
 	medium   tier.Medium // empty: any
 	verifies bool
 	further  map[*block.Ticket]bool // the items that are further copies
@@ -39,16 +38,17 @@ type loader struct {
 const loadShare = 4
 
 func newLoader(w *Worker, items int, capacity int64) *loader {
-	return &loader{w: w, gate: newLoadGate(items, max(capacity/loadShare, 1)), pace: newLoadPace()}
+	loads := NewLoads(items, max(capacity/loadShare, 1))
+	return &loader{w: w, loads: loads, job: loads.Join("", 0)}
 }
 
 // of returns the loader for one task, and what must be called at its end.
 func (l *loader) of(task *api.LoadTask) (_ *loader, end func()) {
-	job := task.GetJobId()
+	job := l.loads.Join(task.GetJobId(), task.GetBandwidth())
 	return &loader{
-		w: l.w, gate: l.gate, claim: l.w.claims.of(task), job: job, pace: l.w.paces.enter(job, task.GetBandwidth()),
+		w: l.w, loads: l.loads, claim: l.w.claims.of(task), job: job,
 		medium: tier.Medium(task.GetMedium()), verifies: task.GetVerify(), further: map[*block.Ticket]bool{},
-	}, func() { l.w.paces.leave(job) }
+	}, job.Leave
 }
 
 // Load implements loadjob.Loader.
@@ -126,16 +126,11 @@ func (l *loader) load(ctx context.Context, t *block.Ticket, e block.Extent) (loa
 // fill makes the pages of e present, when it is the item's turn. There is room for all
 // of them before the first is fetched; who has no room costs the under-store nothing.
 func (l *loader) fill(ctx context.Context, t *block.Ticket, e block.Extent) (loaded, cached int64, err error) {
-	paid, err := l.pace.queue(ctx)
+	item, err := l.job.Begin(ctx, t.MountID, e.Length)
 	if err != nil {
 		return 0, 0, err
 	}
-	defer paid()
-	release, err := l.gate.acquire(ctx, t.MountID, l.job, e.Length)
-	if err != nil {
-		return 0, 0, err
-	}
-	defer release()
+	defer item.End()
 	if err := l.w.tier.MoveTo(ctx, t.FileID, l.medium, l.claim); err != nil {
 		return 0, 0, err
 	}
@@ -159,7 +154,7 @@ func (l *loader) fill(ctx context.Context, t *block.Ticket, e block.Extent) (loa
 	}
 	room := l.w.fetcher.keepRoom(t, pages, l.claim, reserved, l.further[t])
 	defer l.w.fetcher.leaveRoom(room)
-	return l.fetch(ctx, t, e, paid)
+	return l.fetch(ctx, t, e, item.Paid)
 }
 
 // fetch waits for the pages of e, some requests' sizes at a time. It calls paid
@@ -174,7 +169,7 @@ func (l *loader) fetch(ctx context.Context, t *block.Ticket, e block.Extent, pai
 	}()
 	for rest := e.Intersect(t.Geometry().Whole()); !rest.IsEmpty() || len(ahead) > 0; {
 		if !rest.IsEmpty() && len(ahead) < loadPieces {
-			length := min(rest.Length, request-rest.Offset%request, l.pace.step(request))
+			length := min(rest.Length, request-rest.Offset%request, l.job.Step(request))
 			p, err := l.begin(ctx, t, block.Extent{Offset: rest.Offset, Length: length})
 			if err != nil {
 				return loaded, cached, err
@@ -201,7 +196,7 @@ func (l *loader) finish(ctx context.Context, t *block.Ticket, p *loadPiece) erro
 	for try := 1; ; try++ {
 		var err error
 		for page := p.first; page < p.end && err == nil; page++ {
-			err = l.w.fetcher.ensure(ctx, t, p.h, page, p.end, urgentLoad)
+			err = l.w.fetcher.ensure(ctx, t, p.h, page, p.end, Load)
 		}
 		if !errors.Is(err, errVanished) || try == vanishTries {
 			return err
@@ -228,8 +223,8 @@ func (l *loader) begin(ctx context.Context, t *block.Ticket, e block.Extent) (lo
 		p.missing += m.Intersect(e).Length
 	}
 	if p.missing > 0 {
-		if err = l.pace.pay(ctx, p.missing); err == nil {
-			err = l.w.fetcher.start(ctx, t, h, p.first, p.end, urgentLoad)
+		if err = l.job.Pay(ctx, p.missing); err == nil {
+			err = l.w.fetcher.start(ctx, t, h, p.first, p.end, Load)
 		}
 		if err != nil {
 			h.Release()

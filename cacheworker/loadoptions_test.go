@@ -4,8 +4,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"millrace/api"
 	"millrace/block"
@@ -29,33 +27,6 @@ func wholeTask(t *testing.T, job string, open []string, tickets ...*block.Ticket
 		item.Number, item.BlockCount = uint64(i+1), uint32(tickets[i].Geometry().Blocks())
 	}
 	return task
-}
-
-func TestPace(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var paces loadPaces
-		p := paces.enter("J", mib)
-		takes := func(n int64, want time.Duration) {
-			t.Helper()
-			began := time.Now()
-			if err := p.pay(t.Context(), n); err != nil || time.Since(began).Round(time.Millisecond) != want {
-				t.Errorf("%d bytes took %v, want %v: %v", n, time.Since(began), want, err)
-			}
-		}
-		takes(3*mib, 3*time.Second)
-		time.Sleep(time.Hour) // of the bubble's clock
-		takes(mib, time.Second-paceStep)
-		time.AfterFunc(time.Second, func() { paces.enter("J", 9*mib) })
-		takes(10*mib, 2*time.Second)
-		time.AfterFunc(time.Second, func() { paces.enter("J", 0) })
-		takes(1000*mib, time.Second)
-		for range 3 {
-			paces.leave("J")
-		}
-		if len(paces.jobs) != 0 {
-			t.Error("a job without tasks is remembered")
-		}
-	})
 }
 
 // TestBandwidthHoldsNobodyElse has a job that would take days.

@@ -22,8 +22,8 @@ func (l *loader) verify(ctx context.Context, t *block.Ticket, e block.Extent) er
 	defer h.Release()
 	g := t.Geometry()
 	for page, end := g.PageRange(e); page < end; {
-		next := min(end, page+l.pace.step(l.w.fetcher.requestPages()*block.PageSize)/block.PageSize)
-		if err := l.pace.pay(ctx, g.PagesExtent(page, next).Length); err != nil {
+		next := min(end, page+l.job.Step(l.w.fetcher.requestPages()*block.PageSize)/block.PageSize)
+		if err := l.job.Pay(ctx, g.PagesExtent(page, next).Length); err != nil {
 			return err
 		}
 		err := l.w.fetcher.compare(ctx, t, h, page, next)
@@ -49,14 +49,12 @@ func (f *fetcher) compare(ctx context.Context, t *block.Ticket, h *tier.Handle, 
 	}
 	defer release()
 	g := t.Geometry()
-	e, fl := g.PagesExtent(first, end), newFlight(first, end, urgentLoad, nil) // which nobody joins
-	turn := f.lanes.enter(ctx, m.share, e.Length, fl)
-	defer turn.leave()
-	leave, err := f.enter(ctx, m, e.Length, &fl.urgent)
+	e, fl := g.PagesExtent(first, end), newFlight(first, end, Load, nil) // which nobody joins
+	permit, err := f.enter(ctx, m, e.Length, fl.priority)
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer permit.Release()
 	body, err := m.store.Read(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length}, e)
 	if err != nil {
 		return err
@@ -68,7 +66,7 @@ func (f *fetcher) compare(ctx context.Context, t *block.Ticket, h *tier.Handle, 
 	}
 	defer chunkBuffers.Put(buf)
 	for page := first; page < end; page++ {
-		turn.giveWay(ctx)
+		permit.Yield(ctx)
 		at := g.Page(page)
 		theirs, ours := buf[:at.Length], buf[at.Length:2*at.Length]
 		if err := readFull(body, theirs, page == end-1); err != nil {

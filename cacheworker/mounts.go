@@ -28,14 +28,13 @@ const mountsFile = "mounts.json"
 // Stores are opened at first use and closed when the last user of a mount
 // that was removed has left.
 type mountTable struct {
-	registry    ufs.Registry
-	observer    ufs.Observer
-	watch       *ufs.Watch     // learns of the mounts' errors
-	concurrency int64          // requests in flight per mount
-	removed     *removedMounts // whose pages are still there
-	recall      func()         // wants all descriptors back that were handed out
-	name        string         // of the file
-	log         *slog.Logger
+	registry ufs.Registry
+	observer ufs.Observer
+	watch    *ufs.Watch     // learns of the mounts' errors
+	removed  *removedMounts // whose pages are still there
+	recall   func()         // wants all descriptors back that were handed out
+	name     string         // of the file
+	log      *slog.Logger
 
 	retiring sync.WaitGroup
 
@@ -48,7 +47,7 @@ type mountTable struct {
 // mount is one version of one under-store mount.
 type mount struct {
 	spec  *api.UFSMount
-	share *share // of the fetcher's gate
+	share Share
 
 	opening chan struct{} // held by who opens or closes the store
 	store   ufs.Store
@@ -104,7 +103,7 @@ func LoadMounts(dataDir string) (*api.Mounts, error) {
 }
 
 func (t *mountTable) newMount(spec *api.UFSMount) *mount {
-	return &mount{spec: spec, share: &share{most: t.concurrency}, opening: make(chan struct{}, 1)}
+	return &mount{spec: spec, opening: make(chan struct{}, 1)}
 }
 
 func (t *mountTable) version() uint64 {

@@ -32,7 +32,7 @@ func newTestTable(t *testing.T, dir string, s *fakeStore, dropped chan uint64) *
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
 	table := &mountTable{
-		registry: s.registry(), observer: &counters{}, concurrency: 4,
+		registry: s.registry(), observer: &counters{},
 		removed: newRemovedMounts(&fakePages{dropped: dropped}, 0, log), recall: func() {}, log: log,
 	}
 	if err := table.load(dir); err != nil {

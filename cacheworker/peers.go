@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"millrace/api"
@@ -38,9 +37,8 @@ const (
 type peers struct {
 	locator  *locator
 	tier     *tier.Store
-	gate     *gate
-	lanes    *lanes
-	share    *share        // of the gate
+	sem      *Semaphore
+	share    Share
 	timeout  time.Duration // of one request for chunkSize bytes, connecting included
 	config   blockio.ClientConfig
 	epoch    func() uint64 // of the placement
@@ -70,7 +68,7 @@ func newPeers(cfg Config, w *Worker) *peers {
 	config.WorkerID, config.Security = string(self), w.deps.Security
 	return &peers{
 		locator: newLocator(w.masters.finders, self, cfg.PeerTimeout.Std()/locateShare, w.log),
-		tier:    w.tier, gate: w.fetcher.inflight, lanes: w.fetcher.lanes, share: &share{most: int64(cfg.FetchConcurrency)},
+		tier:    w.tier, sem: w.fetcher.sem,
 		timeout: cfg.PeerTimeout.Std(), config: config,
 		epoch:    func() uint64 { return w.placement.Load().GetEpoch() },
 		placed:   w.placed,
@@ -128,13 +126,13 @@ func (p *peers) have(ctx context.Context, from *api.Holder, t *block.Ticket, fir
 		return first, &unkeptError{err}
 	}
 	defer leaveRoom()
-	defer p.lanes.enter(ctx, p.share, e.Length, fl).leave()
-	if err := p.gate.enter(ctx, p.share, e.Length, &fl.urgent); err != nil {
+	permit, err := p.sem.Acquire(ctx, &p.share, e.Length, fl.priority)
+	if err != nil {
 		return first, err
 	}
-	defer p.gate.leave(p.share, e.Length)
+	defer permit.Release()
 
-	read := reading{p: p, from: from, t: t, urgent: &fl.urgent, through: through}
+	read := reading{p: p, from: from, t: t, priority: fl.priority, through: through}
 	next, err = p.receive(ctx, &read, first, end, func(page int64, data []byte) error {
 		fl.origin.Add(tracing.Peer)
 		if !h.Has(page) {
@@ -177,13 +175,13 @@ func (p *peers) receive(ctx context.Context, read *reading, first, end int64, ta
 
 // reading is a file that is read from another worker.
 type reading struct {
-	p       *peers
-	from    *api.Holder
-	t       *block.Ticket
-	urgent  *atomic.Int32 // an urgency
-	through bool          // it reads through what it does not have
-	conn    *blockio.Conn // nil before the first read
-	handle  uint32
+	p        *peers
+	from     *api.Holder
+	t        *block.Ticket
+	priority *SharedPriority
+	through  bool          // it reads through what it does not have
+	conn     *blockio.Conn // nil before the first read
+	handle   uint32
 }
 
 // at fills b with checked bytes, in the time for one request.
@@ -203,7 +201,7 @@ func (r *reading) at(ctx context.Context, b []byte, off int64) error {
 
 func (r *reading) readAt(ctx context.Context, b []byte, off int64) error {
 	o := blockio.ReadOptions{CachedOnly: !r.through, ReadThrough: r.through, Checked: true, PlacementEpoch: r.p.epoch()}
-	if urgency(r.urgent.Load()) >= urgentLoad {
+	if r.priority.Current() >= Load {
 		o.Priority = blockio.PriorityLoad
 	}
 	if r.conn != nil {

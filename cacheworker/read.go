@@ -81,7 +81,7 @@ func (f *openFile) Close() error {
 // Read implements blockio.File.
 func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio.Responder) error {
 	r := reader{
-		w: f.w, t: f.t, geo: f.t.Geometry(), to: to, urgent: urgencyOf(req.Priority), verify: f.verifies(),
+		w: f.w, t: f.t, geo: f.t.Geometry(), to: to, priority: priorityOf(req.Priority), verify: f.verifies(),
 		replica: f.w.placed.asReplica(f.t, req), forWorker: forWorker(req),
 		cachedOnly: req.CachedOnly || req.ReadThrough && f.w.placed.owner(f.t, req.Extent.Offset) != f.w.ID(),
 	}
@@ -94,12 +94,12 @@ func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio
 			return kept.send(req.Extent, to)
 		}
 	}
-	if r.urgent == urgentRead {
-		f.w.fetcher.lanes.sawReader()
+	if r.priority == Read {
+		f.w.fetcher.sem.NoteReader()
 	}
 	if !r.cachedOnly && !f.t.Unsettled {
 		for _, e := range req.Ahead { // what misses of many ranges comes at the same time
-			f.w.begin(ctx, f.t, r.replica, e, r.urgent)
+			f.w.begin(ctx, f.t, r.replica, e, r.priority)
 		}
 	}
 	for rest := req.Extent; !rest.IsEmpty(); {
@@ -113,15 +113,15 @@ func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio
 	return nil
 }
 
-// urgencyOf returns how urgent a request of another process is.
-func urgencyOf(p blockio.Priority) urgency {
+// priorityOf returns how urgent a request of another process is.
+func priorityOf(p blockio.Priority) Priority {
 	switch p {
 	case blockio.PriorityRead:
-		return urgentRead
+		return Read
 	case blockio.PriorityLoad:
-		return urgentLoad
+		return Load
 	default:
-		return urgentRepair
+		return Repair
 	}
 }
 
@@ -186,7 +186,7 @@ func (f *openFile) hit(ctx context.Context, req blockio.ReadRequest, pages int64
 	}
 	f.w.counters.pageHits.Add(pages)
 	if ahead := f.next(req, req.Extent, block.Extent{}); !ahead.IsEmpty() {
-		f.w.begin(ctx, f.t, f.w.placed.asReplica(f.t, req), ahead, urgentAhead)
+		f.w.begin(ctx, f.t, f.w.placed.asReplica(f.t, req), ahead, ReadAhead)
 	}
 }
 
@@ -210,7 +210,7 @@ type reader struct {
 	t          *block.Ticket
 	geo        block.Geometry
 	to         blockio.Responder
-	urgent     urgency
+	priority   Priority
 	cachedOnly bool
 	forWorker  bool
 	replica    bool // it is kept as one
@@ -258,12 +258,12 @@ func (r *reader) pinned(ctx context.Context, e, ahead block.Extent, count bool) 
 	}
 	if missing > 0 {
 		// All at once: a miss of several requests' size is fetched in parallel.
-		if err := r.w.fetcher.start(ctx, r.t, h, first, end, r.urgent); err != nil {
+		if err := r.w.fetcher.start(ctx, r.t, h, first, end, r.priority); err != nil {
 			return 0, err
 		}
 	}
 	if !ahead.IsEmpty() {
-		r.w.begin(ctx, r.t, r.replica, ahead, urgentAhead)
+		r.w.begin(ctx, r.t, r.replica, ahead, ReadAhead)
 	}
 	reached, err := r.walk(ctx, h, e)
 	return max(r.geo.PagesExtent(0, reached).Length-e.Offset, 0), err
@@ -314,7 +314,7 @@ func (r *reader) walk(ctx context.Context, h *tier.Handle, e block.Extent) (page
 		if r.cachedOnly {
 			return page, errs.NotCached
 		}
-		err := r.w.fetcher.ensure(ctx, r.t, h, page, end, r.urgent)
+		err := r.w.fetcher.ensure(ctx, r.t, h, page, end, r.priority)
 		if _, unkept := errors.AsType[*unkeptError](err); unkept {
 			// The room may be there for what comes behind this request's size.
 			for run = page + 1; run < min(end, page+r.w.fetcher.requestPages()) && !h.Has(run); {
@@ -347,7 +347,7 @@ func (r *reader) direct(ctx context.Context, e block.Extent) error {
 		return errs.NotCached
 	}
 	if r.replica {
-		n, err := r.w.fetcher.peers.pass(ctx, r.t, e, r.urgent, r.to.Write)
+		n, err := r.w.fetcher.peers.pass(ctx, r.t, e, r.priority, r.to.Write)
 		if n > 0 {
 			tracing.From(ctx).Note(tracing.Peer)
 		}
@@ -449,7 +449,7 @@ func (s *pageSums) tell(to blockio.Responder, first int64) {
 
 // begin starts to fetch what is missing of e. What cannot be started is left
 // to the reads that come for it.
-func (w *Worker) begin(ctx context.Context, t *block.Ticket, replica bool, e block.Extent, u urgency) {
+func (w *Worker) begin(ctx context.Context, t *block.Ticket, replica bool, e block.Extent, u Priority) {
 	if e.IsEmpty() {
 		return
 	}

@@ -2,7 +2,6 @@ package cacheworker
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
 	"millrace/block"
@@ -42,13 +41,11 @@ func (f *fetcher) refetch(ctx context.Context, file tier.File, page int64) ([]by
 	}
 	defer release()
 	e := file.Geometry().PagesExtent(page, page+1)
-	var urgent atomic.Int32
-	urgent.Store(int32(urgentRepair))
-	leave, err := f.enter(ctx, m, e.Length, &urgent)
+	permit, err := f.enter(ctx, m, e.Length, NewSharedPriority(Repair))
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer permit.Release()
 	body, err := m.store.Read(ctx, ufs.Object{Path: file.Path, Tag: file.Tag, Length: file.Length}, e)
 	if err != nil {
 		return nil, err

@@ -145,13 +145,10 @@ func TestRefetchComesLast(t *testing.T) {
 		return nil
 	})
 	third := r.store.put("third", "v1", 1000)
-	share := r.w.mounts.mounts[testMount].share
 	waiting := func(n int) {
 		t.Helper()
 		eventually(t, "as many wait as should", func() bool {
-			r.w.fetcher.inflight.mu.Lock()
-			defer r.w.fetcher.inflight.mu.Unlock()
-			return share.waiting == n
+			return r.w.fetcher.sem.Queued() == n
 		})
 	}
 	var g sync.WaitGroup

@@ -330,7 +330,7 @@ func TestLoadAndReadShareFlights(t *testing.T) {
 		r.w.fetcher.mu.Lock()
 		defer r.w.fetcher.mu.Unlock()
 		flights := r.w.fetcher.flights[tk.FileID]
-		return len(flights) == 1 && flights[0].urgent.Load() == int32(urgentRead)
+		return len(flights) == 1 && flights[0].priority.Current() == Read
 	})
 	close(goOn)
 	if err := <-read; err != nil {

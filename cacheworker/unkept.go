@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
 
 	"millrace/block"
 	"millrace/internal/errs"
@@ -15,14 +14,14 @@ import (
 // worker that caches it, to readers without being kept: there is no room for it, or it may change unseen. Who
 // comes while it is under way shares it; nobody finds it later.
 type looseBytes struct {
-	id     block.FileID
-	e      block.Extent
-	urgent atomic.Int32 // urgentRead
-	cancel context.CancelFunc
-	done   chan struct{} // closed when buf or err is there
-	buf    *[chunkSize]byte
-	err    error
-	origin tracing.Origin
+	id       block.FileID
+	e        block.Extent
+	priority *SharedPriority
+	cancel   context.CancelFunc
+	done     chan struct{} // closed when buf or err is there
+	buf      *[chunkSize]byte
+	err      error
+	origin   tracing.Origin
 
 	refs int // readers, and the fetch; guarded by the fetcher's lock
 }
@@ -78,7 +77,7 @@ func (f *fetcher) joinLoose(ctx context.Context, t *block.Ticket, e block.Extent
 		}
 	}
 	fctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	l := &looseBytes{id: t.FileID, e: e, cancel: cancel, done: make(chan struct{}), refs: 2}
+	l := &looseBytes{id: t.FileID, e: e, priority: NewSharedPriority(Read), cancel: cancel, done: make(chan struct{}), refs: 2}
 	f.loose[t.FileID] = append(f.loose[t.FileID], l)
 	f.pool.Do(func() {
 		defer f.dropLoose(l)
@@ -127,7 +126,7 @@ func (f *fetcher) dropLoose(l *looseBytes) {
 // receive has l's bytes from a worker that caches them, or else fetches them.
 func (f *fetcher) receive(ctx context.Context, t *block.Ticket, l *looseBytes) error {
 	if f.peers != nil && !t.Unsettled {
-		if l.buf = f.peers.borrow(ctx, t, l.e, &l.urgent); l.buf != nil {
+		if l.buf = f.peers.borrow(ctx, t, l.e, l.priority); l.buf != nil {
 			l.origin.Add(tracing.Peer)
 			return nil
 		}
@@ -137,11 +136,11 @@ func (f *fetcher) receive(ctx context.Context, t *block.Ticket, l *looseBytes) e
 		return err
 	}
 	defer release()
-	leave, err := f.enter(ctx, m, l.e.Length, &l.urgent)
+	permit, err := f.enter(ctx, m, l.e.Length, l.priority)
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer permit.Release()
 	body, err := f.readStore(ctx, m, t, l.e, &l.origin)
 	if err != nil {
 		return err

@@ -70,7 +70,6 @@ type Worker struct {
 	fetcher   *fetcher
 	loader    *loader
 	claims    *loadClaims
-	paces     loadPaces
 	aheads    *aheads
 	heat      *heat
 	hot       *hotFiles
@@ -130,7 +129,7 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	}
 	w.watch = ufs.NewWatch(w.openMount, true, log)
 	w.mounts = &mountTable{
-		registry: deps.UFS, observer: w.counters, watch: w.watch, concurrency: int64(cfg.FetchConcurrency),
+		registry: deps.UFS, observer: w.counters, watch: w.watch,
 		removed: newRemovedMounts(deps.Store, cfg.KeepUnbound.Std(), log), recall: w.tier.RecallAll, log: log,
 	}
 	if err := w.mounts.load(deps.DataDir); err != nil {

@@ -161,7 +161,7 @@ func (h *writeHost) load(ctx context.Context, t block.Ticket, due time.Time) err
 // page is compared with its checksum.
 func (h *writeHost) Reader(ctx context.Context, t *block.Ticket, cachedOnly bool) io.ReaderAt {
 	return writes.ReaderFunc(func(p []byte, off int64) error {
-		r := reader{w: h.w, t: t, geo: t.Geometry(), to: &intoMemory{p}, urgent: urgentRead, verify: true, cachedOnly: cachedOnly, forWorker: true}
+		r := reader{w: h.w, t: t, geo: t.Geometry(), to: &intoMemory{p}, priority: Read, verify: true, cachedOnly: cachedOnly, forWorker: true}
 		end := off + int64(len(p))
 		if end > t.Length {
 			return errs.E(errs.Invalid, "read", t.Path, io.ErrUnexpectedEOF)

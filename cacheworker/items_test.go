@@ -7,12 +7,13 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
-// gateUser asks a gate for items, and notes what began.
+// gateUser asks for items, and notes what began.
 type gateUser struct {
 	t *testing.T
-	g *loadGate
+	g *Loads
 
 	mu    sync.Mutex
 	began []string
@@ -22,14 +23,14 @@ type gateUser struct {
 // ask waits for an item in the background. Its first letter is its job.
 func (u *gateUser) ask(ctx context.Context, name string, mount uint64, bytes int64) {
 	go func() {
-		release, err := u.g.acquire(ctx, mount, name[:1], bytes)
+		item, err := u.g.Join(name[:1], 0).Begin(ctx, mount, bytes)
 		if err != nil {
 			return
 		}
 		u.mu.Lock()
 		defer u.mu.Unlock()
 		u.began = append(u.began, name)
-		u.ends[name] = release
+		u.ends[name] = item.End
 	}()
 	synctest.Wait()
 }
@@ -56,7 +57,7 @@ func gateTest(t *testing.T, items int, bytes int64, f func(ctx context.Context, 
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		g := newLoadGate(items, bytes)
+		g := NewLoads(items, bytes)
 		u := &gateUser{t: t, g: g, ends: map[string]func(){}}
 		f(ctx, u)
 		cancel()
@@ -64,8 +65,8 @@ func gateTest(t *testing.T, items int, bytes int64, f func(ctx context.Context, 
 		for _, end := range u.ends {
 			end()
 		}
-		if len(g.mounts) != 0 || g.held != (loadHeld{}) {
-			t.Errorf("at the end the gate holds %+v of %d mounts", g.held, len(g.mounts))
+		if len(g.mounts) != 0 || g.running != (usage{}) {
+			t.Errorf("at the end the gate holds %+v of %d mounts", g.running, len(g.mounts))
 		}
 	})
 }
@@ -120,7 +121,7 @@ func TestLoadGateWaitersLeave(t *testing.T) {
 
 		canceled, cancel := context.WithCancel(ctx)
 		cancel()
-		if _, err := u.g.acquire(canceled, 1, "a", 1); !errors.Is(err, context.Canceled) {
+		if _, err := u.g.Join("a", 0).Begin(canceled, 1, 1); !errors.Is(err, context.Canceled) {
 			t.Errorf("acquire with an ended context: %v", err)
 		}
 	})
@@ -137,5 +138,33 @@ func TestLoadGateSharesAmongJobs(t *testing.T) {
 		u.want("it passes those that came before", "b2")
 		u.over("a3")
 		u.want("until both have as many", "a5")
+	})
+}
+
+func TestPace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const mib = 1 << 20
+		loads := NewLoads(1, 1)
+		p := loads.Join("J", mib)
+		takes := func(n int64, want time.Duration) {
+			t.Helper()
+			began := time.Now()
+			if err := p.Pay(t.Context(), n); err != nil || time.Since(began).Round(time.Millisecond) != want {
+				t.Errorf("%d bytes took %v, want %v: %v", n, time.Since(began), want, err)
+			}
+		}
+		takes(3*mib, 3*time.Second)
+		time.Sleep(time.Hour) // of the bubble's clock
+		takes(mib, time.Second-paceStep)
+		time.AfterFunc(time.Second, func() { loads.Join("J", 9*mib) })
+		takes(10*mib, 2*time.Second)
+		time.AfterFunc(time.Second, func() { loads.Join("J", 0) })
+		takes(1000*mib, time.Second)
+		for range 3 {
+			p.Leave()
+		}
+		if len(loads.jobs) != 0 {
+			t.Error("a job without tasks is remembered")
+		}
 	})
 }
