@@ -226,7 +226,7 @@ linters:
           allow: [millrace/fuse, millrace/client, millrace/block$, millrace/internal/]
         internal:
           list-mode: lax
-          files: ["**/internal/**", "!**/internal/rpcerr/**", "!**/internal/testenv/**"]
+          files: ["${config-path}/internal/**", "!**/internal/rpcerr/**", "!**/internal/testenv/**"]
           deny: [{pkg: millrace, desc: internal knows nothing of the domain}]
           allow: [millrace/internal/]
         internal-rpcerr:

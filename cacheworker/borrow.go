@@ -5,19 +5,20 @@ import (
 	"math/rand/v2"
 
 	"millrace/block"
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 )
 
 // pass reads e, of what cannot be kept here, through the file's owner and
 // passes it to write in order. It returns how many bytes it has passed; what
 // is left is to come from the under-store. The error is write's.
-func (p *peers) pass(ctx context.Context, t *block.Ticket, e block.Extent, u Priority, write func([]byte) error) (n int64, err error) {
+func (p *peers) pass(ctx context.Context, t *block.Ticket, e block.Extent, u admit.Priority, write func([]byte) error) (n int64, err error) {
 	key := block.Key{File: t.FileID, Index: uint32(t.Geometry().BlockOf(e.Offset))}
 	_, owner := p.find(ctx, key, p.placed.owner(t, e.Offset))
 	if owner == nil {
 		return 0, nil
 	}
-	n, _ = p.copyFrom(ctx, &reading{p: p, from: owner, t: t, priority: NewSharedPriority(u), through: true}, e, func(b []byte) error {
+	n, _ = p.copyFrom(ctx, &reading{p: p, from: owner, t: t, priority: admit.NewSharedPriority(u), through: true}, e, func(b []byte) error {
 		err = write(b)
 		return err
 	})
@@ -27,7 +28,7 @@ func (p *peers) pass(ctx context.Context, t *block.Ticket, e block.Extent, u Pri
 // borrow returns a buffer of chunkBuffers that begins with e, of what cannot be
 // kept here, from a worker that caches it; nil if there is none. What is of
 // several blocks is left to the under-store.
-func (p *peers) borrow(ctx context.Context, t *block.Ticket, e block.Extent, priority *SharedPriority) *[chunkSize]byte {
+func (p *peers) borrow(ctx context.Context, t *block.Ticket, e block.Extent, priority *admit.SharedPriority) *[chunkSize]byte {
 	g := t.Geometry()
 	index := g.BlockOf(e.Offset)
 	if e.Intersect(g.Block(index)) != e {

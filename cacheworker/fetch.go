@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"millrace/block"
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 	"millrace/internal/gopool"
 	"millrace/internal/tracing"
@@ -25,8 +26,8 @@ type fetcher struct {
 	mounts    *mountTable
 	placed    *ownership
 	settled   settledVersions
-	sem       *Semaphore // bytes asked for and not yet received
-	fetchSize int64      // bytes of one request, a multiple of the page size
+	sem       *admit.Semaphore // bytes asked for and not yet received
+	fetchSize int64            // bytes of one request, a multiple of the page size
 	counters  *counters
 	times     fetchTimes
 	log       *slog.Logger
@@ -42,7 +43,7 @@ type fetcher struct {
 
 func newFetcher(cfg Config, store *tier.Store, mounts *mountTable, placed *ownership, c *counters, log *slog.Logger) *fetcher {
 	return &fetcher{
-		tier: store, mounts: mounts, placed: placed, sem: NewSemaphore(int64(cfg.MaxInflightBytes), cfg.FetchConcurrency), fetchSize: int64(cfg.FetchSize),
+		tier: store, mounts: mounts, placed: placed, sem: admit.NewSemaphore(int64(cfg.MaxInflightBytes), cfg.FetchConcurrency), fetchSize: int64(cfg.FetchSize),
 		counters: c, times: newFetchTimes(), log: log, pool: gopool.New(cfg.FetchConcurrency),
 		flights: make(map[block.FileID][]*flight), loose: make(map[block.FileID][]*looseBytes),
 		rooms: make(map[block.FileID][]*loadRoom),
@@ -82,7 +83,7 @@ const vanishTries = 4
 
 // ensure returns when the page is present under h, which pins it; it joins
 // the page's flight or starts one, for all missing pages in [page, end).
-func (f *fetcher) ensure(ctx context.Context, t *block.Ticket, h *tier.Handle, page, end int64, u Priority) error {
+func (f *fetcher) ensure(ctx context.Context, t *block.Ticket, h *tier.Handle, page, end int64, u admit.Priority) error {
 	fl, err := f.join(ctx, t, h, page, end, u)
 	if fl == nil {
 		return err
@@ -98,7 +99,7 @@ func (f *fetcher) ensure(ctx context.Context, t *block.Ticket, h *tier.Handle, p
 
 // start begins flights for the pages of [first, end) that are neither present
 // nor under way, and makes those under way at least as urgent as u.
-func (f *fetcher) start(ctx context.Context, t *block.Ticket, h *tier.Handle, first, end int64, u Priority) error {
+func (f *fetcher) start(ctx context.Context, t *block.Ticket, h *tier.Handle, first, end int64, u admit.Priority) error {
 	for page := first; page < end; {
 		if h.Has(page) {
 			page++
@@ -118,7 +119,7 @@ func (f *fetcher) start(ctx context.Context, t *block.Ticket, h *tier.Handle, fi
 // join returns the flight that brings the page: the one under way, or a new
 // one for the run of missing pages that begins with it, of one request's
 // size, and before end. It returns nil if the page is present.
-func (f *fetcher) join(ctx context.Context, t *block.Ticket, h *tier.Handle, page, end int64, u Priority) (*flight, error) {
+func (f *fetcher) join(ctx context.Context, t *block.Ticket, h *tier.Handle, page, end int64, u admit.Priority) (*flight, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.stopped {
@@ -162,7 +163,7 @@ func (f *fetcher) requestPages() int64 { return max(f.fetchSize/block.PageSize, 
 func (f *fetcher) fly(ctx context.Context, t *block.Ticket, fl *flight) {
 	defer fl.cancel()
 	defer f.dropRoom(fl.room)
-	early := fl.priority.Current() == ReadAhead
+	early := fl.priority.Current() == admit.ReadAhead
 	name := "fetch"
 	if early {
 		name = "fetch ahead"
@@ -247,7 +248,7 @@ func (f *fetcher) fetch(ctx context.Context, t *block.Ticket, fl *flight) error 
 }
 
 // receiveAll is receivePages that goes on where an answer was cut.
-func (f *fetcher) receiveAll(ctx context.Context, t *block.Ticket, m *mount, first int64, fl *flight, permit *Permit, h *tier.Handle, room *tier.Reservation) error {
+func (f *fetcher) receiveAll(ctx context.Context, t *block.Ticket, m *mount, first int64, fl *flight, permit *admit.Permit, h *tier.Handle, room *tier.Reservation) error {
 	pauses := wait.Doubling(firstCutPause, mostCutPause, 0.5)
 	for page, cuts := first, 0; ; cuts++ {
 		reached, cut, err := f.receivePages(ctx, t, m, page, fl, permit, h, room)
@@ -277,7 +278,7 @@ const (
 // receivePages makes one request for the flight's pages from page on, and
 // fills and publishes them as they arrive. It returns the first page that it
 // did not fill; cut says that an answer began to arrive and ended early.
-func (f *fetcher) receivePages(ctx context.Context, t *block.Ticket, m *mount, page int64, fl *flight, permit *Permit, h *tier.Handle, room *tier.Reservation) (reached int64, cut bool, err error) {
+func (f *fetcher) receivePages(ctx context.Context, t *block.Ticket, m *mount, page int64, fl *flight, permit *admit.Permit, h *tier.Handle, room *tier.Reservation) (reached int64, cut bool, err error) {
 	geo := t.Geometry()
 	body, err := f.readStore(ctx, m, t, geo.PagesExtent(page, fl.end), &fl.origin)
 	if err != nil {
@@ -295,7 +296,7 @@ func (f *fetcher) receivePages(ctx context.Context, t *block.Ticket, m *mount, p
 		if err := readFull(body, data, page == fl.end-1); err != nil {
 			return page, true, err
 		}
-		reading := fl.priority.Current() < Load
+		reading := fl.priority.Current() < admit.Load
 		if reading || ctx.Value(forReaderKey{}) != nil {
 			f.counters.ufsForReads.Add(int64(len(data)))
 		}
@@ -334,8 +335,8 @@ func readFull(body io.Reader, p []byte, last bool) error {
 }
 
 // enter waits until n more bytes and one more request to the mount may be in flight.
-func (f *fetcher) enter(ctx context.Context, m *mount, n int64, priority *SharedPriority) (*Permit, error) {
-	began, forReader := time.Now(), priority.Current() == Read
+func (f *fetcher) enter(ctx context.Context, m *mount, n int64, priority *admit.SharedPriority) (*admit.Permit, error) {
+	began, forReader := time.Now(), priority.Current() == admit.Read
 	permit, err := f.sem.Acquire(ctx, &m.share, n, priority)
 	if err == nil && forReader {
 		f.times.queued.Observe(time.Since(began).Seconds())

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"millrace/block"
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
 	"millrace/ufs"
@@ -93,8 +94,8 @@ func (b *timedBody) Close() error {
 }
 
 // explain makes the flight a source of the read that ctx traces, unless that only reads ahead.
-func (fl *flight) explain(ctx context.Context, u Priority) {
-	if u != ReadAhead {
+func (fl *flight) explain(ctx context.Context, u admit.Priority) {
+	if u != admit.ReadAhead {
 		tracing.From(ctx).Join(&fl.origin)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/tracing"
 )
 
@@ -13,7 +14,7 @@ type flight struct {
 	first, end int64     // pages
 	replica    bool      // for pages that another worker owns
 	room       *loadRoom // for its pages; nil: none was made yet
-	priority   *SharedPriority
+	priority   *admit.SharedPriority
 	cancel     context.CancelFunc
 	origin     tracing.Origin
 
@@ -25,8 +26,8 @@ type flight struct {
 	wanted  int64         // the first page that somebody waits for
 }
 
-func newFlight(first, end int64, u Priority, cancel context.CancelFunc) *flight {
-	return &flight{first: first, end: end, next: first, priority: NewSharedPriority(u), cancel: cancel}
+func newFlight(first, end int64, u admit.Priority, cancel context.CancelFunc) *flight {
+	return &flight{first: first, end: end, next: first, priority: admit.NewSharedPriority(u), cancel: cancel}
 }
 
 // publish says that all pages before next are in the tier.

@@ -7,6 +7,7 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 	"millrace/tier"
 )
@@ -51,7 +52,7 @@ func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint
 		}
 	}
 	if ahead := f.next(req, e, block.Extent{}); !ahead.IsEmpty() {
-		f.w.begin(ctx, f.t, false, ahead, ReadAhead)
+		f.w.begin(ctx, f.t, false, ahead, admit.ReadAhead)
 	}
 	// The last page first: a flight brings those before it, and wakes nobody
 	// for them.
@@ -90,7 +91,7 @@ func (f *openFile) PlaceNow(ctx context.Context, req blockio.ReadRequest, mark u
 	first, end := f.t.Geometry().PageRange(e)
 	f.placed(req, end-first, 0)
 	if ahead := f.next(req, e, block.Extent{}); !ahead.IsEmpty() {
-		f.w.begin(ctx, f.t, false, ahead, ReadAhead)
+		f.w.begin(ctx, f.t, false, ahead, admit.ReadAhead)
 	}
 	return true
 }

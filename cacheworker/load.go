@@ -11,6 +11,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 	"millrace/internal/size"
 	"millrace/loadjob"
@@ -23,11 +24,11 @@ const loadPieces = 4
 // loader runs the items of load tasks. It implements loadjob.Loader.
 type loader struct {
 	w     *Worker
-	loads *Loads
+	loads *admit.Loads
 	claim *tier.Claim // of the job; nil: nobody keeps account
 
 	// What the task says.
-	job      *Job
+	job      *admit.Job
 	medium   tier.Medium // empty: any
 	verifies bool
 	further  map[*block.Ticket]bool // the items that are further copies
@@ -38,7 +39,7 @@ type loader struct {
 const loadShare = 4
 
 func newLoader(w *Worker, items int, capacity int64) *loader {
-	loads := NewLoads(items, max(capacity/loadShare, 1))
+	loads := admit.NewLoads(items, max(capacity/loadShare, 1))
 	return &loader{w: w, loads: loads, job: loads.Join("", 0)}
 }
 
@@ -196,7 +197,7 @@ func (l *loader) finish(ctx context.Context, t *block.Ticket, p *loadPiece) erro
 	for try := 1; ; try++ {
 		var err error
 		for page := p.first; page < p.end && err == nil; page++ {
-			err = l.w.fetcher.ensure(ctx, t, p.h, page, p.end, Load)
+			err = l.w.fetcher.ensure(ctx, t, p.h, page, p.end, admit.Load)
 		}
 		if !errors.Is(err, errVanished) || try == vanishTries {
 			return err
@@ -224,7 +225,7 @@ func (l *loader) begin(ctx context.Context, t *block.Ticket, e block.Extent) (lo
 	}
 	if p.missing > 0 {
 		if err = l.job.Pay(ctx, p.missing); err == nil {
-			err = l.w.fetcher.start(ctx, t, h, p.first, p.end, Load)
+			err = l.w.fetcher.start(ctx, t, h, p.first, p.end, admit.Load)
 		}
 		if err != nil {
 			h.Release()

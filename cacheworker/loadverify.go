@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"millrace/block"
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 	"millrace/tier"
 	"millrace/ufs"
@@ -49,7 +50,7 @@ func (f *fetcher) compare(ctx context.Context, t *block.Ticket, h *tier.Handle, 
 	}
 	defer release()
 	g := t.Geometry()
-	e, fl := g.PagesExtent(first, end), newFlight(first, end, Load, nil) // which nobody joins
+	e, fl := g.PagesExtent(first, end), newFlight(first, end, admit.Load, nil) // which nobody joins
 	permit, err := f.enter(ctx, m, e.Length, fl.priority)
 	if err != nil {
 		return err

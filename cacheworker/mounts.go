@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"millrace/api"
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -47,7 +48,7 @@ type mountTable struct {
 // mount is one version of one under-store mount.
 type mount struct {
 	spec  *api.UFSMount
-	share Share
+	share admit.Share
 
 	opening chan struct{} // held by who opens or closes the store
 	store   ufs.Store

@@ -13,6 +13,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/breaker"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
@@ -37,8 +38,8 @@ const (
 type peers struct {
 	locator  *locator
 	tier     *tier.Store
-	sem      *Semaphore
-	share    Share
+	sem      *admit.Semaphore
+	share    admit.Share
 	timeout  time.Duration // of one request for chunkSize bytes, connecting included
 	config   blockio.ClientConfig
 	epoch    func() uint64 // of the placement
@@ -178,7 +179,7 @@ type reading struct {
 	p        *peers
 	from     *api.Holder
 	t        *block.Ticket
-	priority *SharedPriority
+	priority *admit.SharedPriority
 	through  bool          // it reads through what it does not have
 	conn     *blockio.Conn // nil before the first read
 	handle   uint32
@@ -201,7 +202,7 @@ func (r *reading) at(ctx context.Context, b []byte, off int64) error {
 
 func (r *reading) readAt(ctx context.Context, b []byte, off int64) error {
 	o := blockio.ReadOptions{CachedOnly: !r.through, ReadThrough: r.through, Checked: true, PlacementEpoch: r.p.epoch()}
-	if r.priority.Current() >= Load {
+	if r.priority.Current() >= admit.Load {
 		o.Priority = blockio.PriorityLoad
 	}
 	if r.conn != nil {

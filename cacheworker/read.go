@@ -12,6 +12,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
 	"millrace/tier"
@@ -94,7 +95,7 @@ func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio
 			return kept.send(req.Extent, to)
 		}
 	}
-	if r.priority == Read {
+	if r.priority == admit.Read {
 		f.w.fetcher.sem.NoteReader()
 	}
 	if !r.cachedOnly && !f.t.Unsettled {
@@ -114,14 +115,14 @@ func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio
 }
 
 // priorityOf returns how urgent a request of another process is.
-func priorityOf(p blockio.Priority) Priority {
+func priorityOf(p blockio.Priority) admit.Priority {
 	switch p {
 	case blockio.PriorityRead:
-		return Read
+		return admit.Read
 	case blockio.PriorityLoad:
-		return Load
+		return admit.Load
 	default:
-		return Repair
+		return admit.Repair
 	}
 }
 
@@ -186,7 +187,7 @@ func (f *openFile) hit(ctx context.Context, req blockio.ReadRequest, pages int64
 	}
 	f.w.counters.pageHits.Add(pages)
 	if ahead := f.next(req, req.Extent, block.Extent{}); !ahead.IsEmpty() {
-		f.w.begin(ctx, f.t, f.w.placed.asReplica(f.t, req), ahead, ReadAhead)
+		f.w.begin(ctx, f.t, f.w.placed.asReplica(f.t, req), ahead, admit.ReadAhead)
 	}
 }
 
@@ -210,7 +211,7 @@ type reader struct {
 	t          *block.Ticket
 	geo        block.Geometry
 	to         blockio.Responder
-	priority   Priority
+	priority   admit.Priority
 	cachedOnly bool
 	forWorker  bool
 	replica    bool // it is kept as one
@@ -263,7 +264,7 @@ func (r *reader) pinned(ctx context.Context, e, ahead block.Extent, count bool) 
 		}
 	}
 	if !ahead.IsEmpty() {
-		r.w.begin(ctx, r.t, r.replica, ahead, ReadAhead)
+		r.w.begin(ctx, r.t, r.replica, ahead, admit.ReadAhead)
 	}
 	reached, err := r.walk(ctx, h, e)
 	return max(r.geo.PagesExtent(0, reached).Length-e.Offset, 0), err
@@ -449,7 +450,7 @@ func (s *pageSums) tell(to blockio.Responder, first int64) {
 
 // begin starts to fetch what is missing of e. What cannot be started is left
 // to the reads that come for it.
-func (w *Worker) begin(ctx context.Context, t *block.Ticket, replica bool, e block.Extent, u Priority) {
+func (w *Worker) begin(ctx context.Context, t *block.Ticket, replica bool, e block.Extent, u admit.Priority) {
 	if e.IsEmpty() {
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"millrace/block"
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 	"millrace/tier"
 	"millrace/ufs"
@@ -41,7 +42,7 @@ func (f *fetcher) refetch(ctx context.Context, file tier.File, page int64) ([]by
 	}
 	defer release()
 	e := file.Geometry().PagesExtent(page, page+1)
-	permit, err := f.enter(ctx, m, e.Length, NewSharedPriority(Repair))
+	permit, err := f.enter(ctx, m, e.Length, admit.NewSharedPriority(admit.Repair))
 	if err != nil {
 		return nil, err
 	}

@@ -19,6 +19,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
@@ -330,7 +331,7 @@ func TestLoadAndReadShareFlights(t *testing.T) {
 		r.w.fetcher.mu.Lock()
 		defer r.w.fetcher.mu.Unlock()
 		flights := r.w.fetcher.flights[tk.FileID]
-		return len(flights) == 1 && flights[0].priority.Current() == Read
+		return len(flights) == 1 && flights[0].priority.Current() == admit.Read
 	})
 	close(goOn)
 	if err := <-read; err != nil {

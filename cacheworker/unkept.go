@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"millrace/block"
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
 )
@@ -16,7 +17,7 @@ import (
 type looseBytes struct {
 	id       block.FileID
 	e        block.Extent
-	priority *SharedPriority
+	priority *admit.SharedPriority
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when buf or err is there
 	buf      *[chunkSize]byte
@@ -77,7 +78,7 @@ func (f *fetcher) joinLoose(ctx context.Context, t *block.Ticket, e block.Extent
 		}
 	}
 	fctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	l := &looseBytes{id: t.FileID, e: e, priority: NewSharedPriority(Read), cancel: cancel, done: make(chan struct{}), refs: 2}
+	l := &looseBytes{id: t.FileID, e: e, priority: admit.NewSharedPriority(admit.Read), cancel: cancel, done: make(chan struct{}), refs: 2}
 	f.loose[t.FileID] = append(f.loose[t.FileID], l)
 	f.pool.Do(func() {
 		defer f.dropLoose(l)

@@ -9,6 +9,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/writes"
 	"millrace/internal/errs"
 	"millrace/internal/wait"
@@ -161,7 +162,7 @@ func (h *writeHost) load(ctx context.Context, t block.Ticket, due time.Time) err
 // page is compared with its checksum.
 func (h *writeHost) Reader(ctx context.Context, t *block.Ticket, cachedOnly bool) io.ReaderAt {
 	return writes.ReaderFunc(func(p []byte, off int64) error {
-		r := reader{w: h.w, t: t, geo: t.Geometry(), to: &intoMemory{p}, priority: Read, verify: true, cachedOnly: cachedOnly, forWorker: true}
+		r := reader{w: h.w, t: t, geo: t.Geometry(), to: &intoMemory{p}, priority: admit.Read, verify: true, cachedOnly: cachedOnly, forWorker: true}
 		end := off + int64(len(p))
 		if end > t.Length {
 			return errs.E(errs.Invalid, "read", t.Path, io.ErrUnexpectedEOF)

@@ -1,4 +1,4 @@
-package cacheworker
+package admit
 
 import (
 	"context"
