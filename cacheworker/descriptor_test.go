@@ -253,11 +253,11 @@ func TestRecalls(t *testing.T) {
 		t.Errorf("after a drop: %+v, %s", v, diff)
 	}
 
-	table := proto.CloneOf(r.w.mounts.table)
+	table := proto.CloneOf(r.w.mounts.Current())
 	apply := func() {
 		t.Helper()
 		table.Version++
-		if err := r.w.mounts.apply(proto.CloneOf(table)); err != nil {
+		if err := r.w.mounts.Apply(proto.CloneOf(table)); err != nil {
 			t.Fatal(err)
 		}
 	}

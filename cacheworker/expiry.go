@@ -123,13 +123,13 @@ func (f *fetcher) stat(ctx context.Context, file tier.File) (ufs.Info, error) {
 	var info ufs.Info
 	done := make(chan error, 1)
 	f.pool.Do(func() {
-		m, release, err := f.mounts.use(ctx, file.MountID)
+		m, release, err := f.mounts.Use(ctx, file.MountID)
 		if err != nil {
 			done <- errs.E(errs.Unavailable, "", "", errors.New(err.Error())) // its kind says nothing of the file
 			return
 		}
 		defer release()
-		info, err = m.store.Stat(ctx, file.Path)
+		info, err = m.Store.Stat(ctx, file.Path)
 		done <- err
 	})
 	select {

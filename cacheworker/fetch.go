@@ -11,6 +11,7 @@ import (
 
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/mounttable"
 	"millrace/internal/errs"
 	"millrace/internal/gopool"
 	"millrace/internal/tracing"
@@ -23,7 +24,7 @@ import (
 type fetcher struct {
 	tier      *tier.Store
 	peers     *peers // asked before the under-stores; may be nil
-	mounts    *mountTable
+	mounts    *mounttable.Table
 	placed    *ownership
 	settled   settledVersions
 	sem       *admit.Semaphore // bytes asked for and not yet received
@@ -41,7 +42,7 @@ type fetcher struct {
 	rooms   map[block.FileID][]*loadRoom
 }
 
-func newFetcher(cfg Config, store *tier.Store, mounts *mountTable, placed *ownership, c *counters, log *slog.Logger) *fetcher {
+func newFetcher(cfg Config, store *tier.Store, mounts *mounttable.Table, placed *ownership, c *counters, log *slog.Logger) *fetcher {
 	return &fetcher{
 		tier: store, mounts: mounts, placed: placed, sem: admit.NewSemaphore(int64(cfg.MaxInflightBytes), cfg.FetchConcurrency), fetchSize: int64(cfg.FetchSize),
 		counters: c, times: newFetchTimes(), log: log, pool: gopool.New(cfg.FetchConcurrency),
@@ -216,7 +217,7 @@ func (f *fetcher) fetch(ctx context.Context, t *block.Ticket, fl *flight) error 
 		return nil
 	}
 	e := t.Geometry().PagesExtent(first, fl.end)
-	m, release, err := f.mounts.use(ctx, t.MountID)
+	m, release, err := f.mounts.Use(ctx, t.MountID)
 	if err != nil {
 		return err
 	}
@@ -226,7 +227,7 @@ func (f *fetcher) fetch(ctx context.Context, t *block.Ticket, fl *flight) error 
 		return err
 	}
 	defer permit.Release()
-	if err := f.settled.check(ctx, m.store, t, fl); err != nil {
+	if err := f.settled.check(ctx, m.Store, t, fl); err != nil {
 		return err
 	}
 
@@ -248,7 +249,7 @@ func (f *fetcher) fetch(ctx context.Context, t *block.Ticket, fl *flight) error 
 }
 
 // receiveAll is receivePages that goes on where an answer was cut.
-func (f *fetcher) receiveAll(ctx context.Context, t *block.Ticket, m *mount, first int64, fl *flight, permit *admit.Permit, h *tier.Handle, room *tier.Reservation) error {
+func (f *fetcher) receiveAll(ctx context.Context, t *block.Ticket, m *mounttable.Mount, first int64, fl *flight, permit *admit.Permit, h *tier.Handle, room *tier.Reservation) error {
 	pauses := wait.Doubling(firstCutPause, mostCutPause, 0.5)
 	for page, cuts := first, 0; ; cuts++ {
 		reached, cut, err := f.receivePages(ctx, t, m, page, fl, permit, h, room)
@@ -278,7 +279,7 @@ const (
 // receivePages makes one request for the flight's pages from page on, and
 // fills and publishes them as they arrive. It returns the first page that it
 // did not fill; cut says that an answer began to arrive and ended early.
-func (f *fetcher) receivePages(ctx context.Context, t *block.Ticket, m *mount, page int64, fl *flight, permit *admit.Permit, h *tier.Handle, room *tier.Reservation) (reached int64, cut bool, err error) {
+func (f *fetcher) receivePages(ctx context.Context, t *block.Ticket, m *mounttable.Mount, page int64, fl *flight, permit *admit.Permit, h *tier.Handle, room *tier.Reservation) (reached int64, cut bool, err error) {
 	geo := t.Geometry()
 	body, err := f.readStore(ctx, m, t, geo.PagesExtent(page, fl.end), &fl.origin)
 	if err != nil {
@@ -335,9 +336,9 @@ func readFull(body io.Reader, p []byte, last bool) error {
 }
 
 // enter waits until n more bytes and one more request to the mount may be in flight.
-func (f *fetcher) enter(ctx context.Context, m *mount, n int64, priority *admit.SharedPriority) (*admit.Permit, error) {
+func (f *fetcher) enter(ctx context.Context, m *mounttable.Mount, n int64, priority *admit.SharedPriority) (*admit.Permit, error) {
 	began, forReader := time.Now(), priority.Current() == admit.Read
-	permit, err := f.sem.Acquire(ctx, &m.share, n, priority)
+	permit, err := f.sem.Acquire(ctx, &m.Share, n, priority)
 	if err == nil && forReader {
 		f.times.queued.Observe(time.Since(began).Seconds())
 	}

@@ -10,6 +10,7 @@ import (
 
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/mounttable"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
 	"millrace/ufs"
@@ -51,12 +52,12 @@ func (f *fetcher) register(reg prometheus.Registerer) error {
 }
 
 // readStore reads e from the under-store, measures that, and notes it in origin.
-func (f *fetcher) readStore(ctx context.Context, m *mount, t *block.Ticket, e block.Extent, origin *tracing.Origin) (io.ReadCloser, error) {
+func (f *fetcher) readStore(ctx context.Context, m *mounttable.Mount, t *block.Ticket, e block.Extent, origin *tracing.Origin) (io.ReadCloser, error) {
 	origin.Add(tracing.UnderStore)
 	span := tracing.From(ctx).Child("under-store read", tracing.Client)
 	span.SetRange(t.Path, e.Offset, e.Length)
 	asked := time.Now()
-	body, err := m.store.Read(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length}, e)
+	body, err := m.Store.Read(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length}, e)
 	if err != nil {
 		span.End(err)
 		return nil, err

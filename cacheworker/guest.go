@@ -148,7 +148,7 @@ func (w *Worker) pathOf(ctx context.Context, t *block.Ticket) (string, error) {
 // directory of its name: grants for p are about that one.
 func (w *Worker) checkShown(ctx context.Context, t *block.Ticket, p string) error {
 	shown := func() bool {
-		for _, m := range w.mounts.current().GetMounts() {
+		for _, m := range w.mounts.Current().GetMounts() {
 			if at := string(m.GetPath()); len(at) > len(p)-len(t.Path) && (atOrBelow(p, at) || atOrBelow(at, p)) {
 				return false
 			}

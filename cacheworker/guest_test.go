@@ -66,7 +66,7 @@ func newSecureRig(t *testing.T, mode string, localUsers ...string) *secureRig {
 	r.rig = newRig(t, rigOptions{
 		masters: []string{l.Addr().String()}, security: securitytest.Open(t, cfg, security.Worker), reader: ca.Transport(security.Admin, "root"),
 	})
-	r.expect("bind", true, r.w.mounts.apply(&api.Mounts{Version: 2, Mounts: []*api.UFSMount{
+	r.expect("bind", true, r.w.mounts.Apply(&api.Mounts{Version: 2, Mounts: []*api.UFSMount{
 		{Id: testMount, Path: []byte("/"), Uri: "fake://store", BlockSize: mib},
 		{Id: nestedMount, Path: []byte("/a/in/ner"), Uri: "fake://store", BlockSize: mib},
 	}}))

@@ -70,3 +70,32 @@ func TestConfig(t *testing.T) {
 		t.Error("the zero configuration is valid")
 	}
 }
+
+// FuzzIdentity: an identity that is taken names a worker, and is kept as it
+// is.
+func FuzzIdentity(f *testing.F) {
+	f.Add([]byte(`{"worker_id":"01ARZ3NDEKTSV4RRFFQ69G5FAV","cluster_id":"c","start_epoch":7}`))
+	f.Add([]byte(`{"worker_id":"x"}`))
+	f.Add([]byte(""))
+	f.Add([]byte(`null`))
+	dir := f.TempDir()
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if err := os.WriteFile(filepath.Join(dir, identityFile), b, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		id, err := LoadIdentity(dir)
+		if err != nil {
+			return
+		}
+		if id.WorkerID == "" {
+			t.Fatalf("%q names no worker", b)
+		}
+		kept := &identity{name: filepath.Join(dir, identityFile)}
+		if err := kept.save(id); err != nil {
+			t.Fatal(err)
+		}
+		if again, err := LoadIdentity(dir); err != nil || again != id {
+			t.Errorf("%+v is read back as %+v, %v", id, again, err)
+		}
+	})
+}

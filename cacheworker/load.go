@@ -283,7 +283,7 @@ func resultProto(r loadjob.Result) *api.LoadResult {
 func (s rpc) Drop(_ context.Context, in *api.DropRequest) (*api.DropReply, error) {
 	mounts, out := []uint64{in.GetMountId()}, &api.DropReply{}
 	if in.GetMountId() == 0 {
-		mounts = s.w.mounts.removed.list()
+		mounts = s.w.mounts.Removed()
 	}
 	for _, id := range mounts {
 		files, bytes, err := s.w.tier.Drop(id, string(in.GetPath()))

@@ -44,7 +44,7 @@ func (l *loader) verify(ctx context.Context, t *block.Ticket, e block.Extent) er
 
 // compare makes one request for the pages [first, end), which h has.
 func (f *fetcher) compare(ctx context.Context, t *block.Ticket, h *tier.Handle, first, end int64) error {
-	m, release, err := f.mounts.use(ctx, t.MountID)
+	m, release, err := f.mounts.Use(ctx, t.MountID)
 	if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func (f *fetcher) compare(ctx context.Context, t *block.Ticket, h *tier.Handle, 
 		return err
 	}
 	defer permit.Release()
-	body, err := m.store.Read(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length}, e)
+	body, err := m.Store.Read(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length}, e)
 	if err != nil {
 		return err
 	}

@@ -48,11 +48,11 @@ func (w *Worker) admit(ctx context.Context, t *block.Ticket) error {
 
 // findMount returns an under-store mount, which may be younger than the last heartbeat.
 func (w *Worker) findMount(ctx context.Context, id uint64) (*api.UFSMount, error) {
-	if m := w.mounts.spec(id); m != nil {
+	if m := w.mounts.Spec(id); m != nil {
 		return m, nil
 	}
-	asked := w.refresh(ctx, func() bool { return w.mounts.known(id) })
-	switch m := w.mounts.spec(id); {
+	asked := w.refresh(ctx, func() bool { return w.mounts.Known(id) })
+	switch m := w.mounts.Spec(id); {
 	case m != nil:
 		return m, nil
 	case asked != nil:
@@ -71,7 +71,7 @@ type openFile struct {
 
 // verifies reports whether every read is to be checked, as the under-store
 // mount has it now: a file stays open here for long.
-func (f *openFile) verifies() bool { return f.w.mounts.verifies(f.t.MountID) }
+func (f *openFile) verifies() bool { return f.w.mounts.Verifies(f.t.MountID) }
 
 // Close implements blockio.File. Flights that it started go on.
 func (f *openFile) Close() error {

@@ -36,7 +36,7 @@ func (w *Worker) Refetch(ctx context.Context, f tier.File, page int64) ([]byte, 
 
 // refetch makes one request for a page that no flight brings, as it is there.
 func (f *fetcher) refetch(ctx context.Context, file tier.File, page int64) ([]byte, error) {
-	m, release, err := f.mounts.use(ctx, file.MountID)
+	m, release, err := f.mounts.Use(ctx, file.MountID)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func (f *fetcher) refetch(ctx context.Context, file tier.File, page int64) ([]by
 		return nil, err
 	}
 	defer permit.Release()
-	body, err := m.store.Read(ctx, ufs.Object{Path: file.Path, Tag: file.Tag, Length: file.Length}, e)
+	body, err := m.Store.Read(ctx, ufs.Object{Path: file.Path, Tag: file.Tag, Length: file.Length}, e)
 	if err != nil {
 		return nil, err
 	}

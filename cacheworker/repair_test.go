@@ -78,7 +78,7 @@ func TestVerifyPolicyChanges(t *testing.T) {
 	_ = fd.Close()
 	mounts := testMounts(2)
 	mounts.Mounts[0].Options = map[string]string{ufs.OptionVerify: ufs.VerifyAlways}
-	if err := r.w.mounts.apply(mounts); err != nil {
+	if err := r.w.mounts.Apply(mounts); err != nil {
 		t.Fatal(err)
 	}
 	if fd, _, err := r.unix.Descriptor(t.Context(), h, blockio.DescriptorOptions{}); errs.KindOf(err) != errs.Unsupported {

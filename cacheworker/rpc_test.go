@@ -287,7 +287,7 @@ func TestLoadTask(t *testing.T) {
 	if drop, err = c.Drop(t.Context(), all); err != nil || drop.GetFiles() != 0 {
 		t.Errorf("drop what is not bound: %v, %v", drop, err)
 	}
-	if err := r.w.mounts.apply(&api.Mounts{Version: r.w.mounts.version() + 1}); err != nil {
+	if err := r.w.mounts.Apply(&api.Mounts{Version: r.w.mounts.Version() + 1}); err != nil {
 		t.Fatal(err)
 	}
 	if drop, err = c.Drop(t.Context(), all); err != nil || drop.GetFiles() != 40 || drop.GetBytes() != total-big.Length {

@@ -15,6 +15,7 @@ import (
 	"github.com/google/renameio/v2"
 
 	"millrace/api"
+	"millrace/cacheworker/internal/mounttable"
 	"millrace/internal/errs"
 	"millrace/rule"
 	"millrace/tier"
@@ -70,7 +71,7 @@ func LoadRules(dataDir string) tier.Rules {
 	if rulesErr != nil || mountsErr != nil {
 		return tier.Rules{}
 	}
-	return tier.Rules{Set: k.set, Mounts: mountPaths(mounts), Share: k.Share}
+	return tier.Rules{Set: k.set, Mounts: mounttable.Paths(mounts), Share: k.Share}
 }
 
 // ruleTable is what the worker knows of the cluster's rules. To apply them takes a walk
@@ -79,7 +80,7 @@ func LoadRules(dataDir string) tier.Rules {
 type ruleTable struct {
 	name   string // of the file
 	store  *tier.Store
-	mounts *mountTable
+	mounts *mounttable.Table
 	placed *ownership
 	news   chan struct{} // one element: something may have changed
 
@@ -93,7 +94,7 @@ type ruleTable struct {
 }
 
 // openRuleTable applies the rules that the last run left in dataDir.
-func openRuleTable(dataDir string, store *tier.Store, mounts *mountTable, placed *ownership) (*ruleTable, error) {
+func openRuleTable(dataDir string, store *tier.Store, mounts *mounttable.Table, placed *ownership) (*ruleTable, error) {
 	k, err := readRules(dataDir)
 	if err != nil {
 		return nil, err
@@ -171,8 +172,8 @@ func (t *ruleTable) save() error {
 func (t *ruleTable) apply() {
 	t.applyMu.Lock()
 	defer t.applyMu.Unlock()
-	if k, mounts := t.kept.Load(), t.mounts.current(); k != t.appliedRules || mounts != t.appliedMounts {
-		t.store.SetRules(tier.Rules{Set: k.set, Mounts: mountPaths(mounts), Share: k.Share})
+	if k, mounts := t.kept.Load(), t.mounts.Current(); k != t.appliedRules || mounts != t.appliedMounts {
+		t.store.SetRules(tier.Rules{Set: k.set, Mounts: mounttable.Paths(mounts), Share: k.Share})
 		t.appliedRules, t.appliedMounts = k, mounts
 	}
 }

@@ -7,6 +7,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"millrace/block"
+	"millrace/cacheworker/internal/mounttable"
 	"millrace/internal/errs"
 	"millrace/internal/security"
 	"millrace/tier"
@@ -22,11 +23,11 @@ const maxSettled = 4096
 type settledVersions struct {
 	security security.Transport
 	tier     *tier.Store
-	mounts   *mountTable
+	mounts   *mounttable.Table
 	known    *lru.Cache[block.FileID, struct{}]
 }
 
-func newSettledVersions(t security.Transport, store *tier.Store, mounts *mountTable) settledVersions {
+func newSettledVersions(t security.Transport, store *tier.Store, mounts *mounttable.Table) settledVersions {
 	known, _ := lru.New[block.FileID, struct{}](maxSettled) // fails for a size below one only
 	return settledVersions{security: t, tier: store, mounts: mounts, known: known}
 }
@@ -34,7 +35,7 @@ func newSettledVersions(t security.Transport, store *tier.Store, mounts *mountTa
 // harmless reports whether the read itself tells enough. It does not where another version
 // is cached: that one loses its pin as soon as room is reserved for this one.
 func (s settledVersions) harmless(t *block.Ticket) bool {
-	if !ufs.SettledByTag(s.mounts.spec(t.MountID).GetUri(), t.Tag) {
+	if !ufs.SettledByTag(s.mounts.Spec(t.MountID).GetUri(), t.Tag) {
 		return false
 	}
 	if others, _ := s.tier.Usage(t.MountID, t.Path); others == 0 {

@@ -247,7 +247,7 @@ func TestFrozenStoreDelaysNobodyElse(t *testing.T) {
 	second := testMounts(1).GetMounts()[0]
 	second.Id, second.Path = testMount+1, []byte("/other")
 	table.Mounts = append(table.Mounts, second)
-	if err := r.w.mounts.apply(table); err != nil {
+	if err := r.w.mounts.Apply(table); err != nil {
 		t.Fatal(err)
 	}
 	cached := r.store.put("frozen/cached", "v1", 2*mib)
@@ -296,7 +296,7 @@ func TestFrozenStoreDoesNotHoldTheStop(t *testing.T) {
 	}
 	close(goOn)
 	r.w.fetcher.pool.Wait()
-	r.w.mounts.retiring.Wait()
+	r.w.mounts.Wait()
 }
 
 func TestFullColdReadFetchesEachByteOnce(t *testing.T) {

@@ -30,11 +30,7 @@ const (
 
 // openMount is the ufs.MountOpener of the worker's watch.
 func (w *Worker) openMount(ctx context.Context, id uint64) (ufs.Store, func(), error) {
-	m, release, err := w.mounts.use(ctx, id)
-	if err != nil {
-		return nil, nil, err
-	}
-	return m.store, release, nil
+	return w.mounts.Store(ctx, id)
 }
 
 // troubles tells which under-stores do not serve this worker.
@@ -57,7 +53,7 @@ func troubleProto(mount uint64, err error, since time.Time) *api.UFSTrouble {
 func (s rpc) CheckMounts(ctx context.Context, in *api.CheckMountsRequest) (*api.CheckMountsReply, error) {
 	known := func() bool {
 		for _, m := range in.GetMounts() {
-			if !s.w.mounts.known(m.GetMountId()) {
+			if !s.w.mounts.Known(m.GetMountId()) {
 				return false
 			}
 		}
@@ -75,7 +71,7 @@ func (s rpc) CheckMounts(ctx context.Context, in *api.CheckMountsRequest) (*api.
 	for _, m := range in.GetMounts() {
 		looks.Go(func() error {
 			err := s.w.checkMount(ctx, m)
-			if err == nil || ctx.Err() != nil || !s.w.mounts.known(m.GetMountId()) {
+			if err == nil || ctx.Err() != nil || !s.w.mounts.Known(m.GetMountId()) {
 				return nil
 			}
 			mu.Lock()

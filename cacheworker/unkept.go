@@ -132,7 +132,7 @@ func (f *fetcher) receive(ctx context.Context, t *block.Ticket, l *looseBytes) e
 			return nil
 		}
 	}
-	m, release, err := f.mounts.use(ctx, t.MountID)
+	m, release, err := f.mounts.Use(ctx, t.MountID)
 	if err != nil {
 		return err
 	}

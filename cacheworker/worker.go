@@ -18,6 +18,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/mounttable"
 	"millrace/cacheworker/writes"
 	"millrace/internal/access"
 	"millrace/internal/errs"
@@ -64,7 +65,7 @@ type Worker struct {
 	deps      Deps
 	addresses *api.WorkerAddresses
 	identity  *identity
-	mounts    *mountTable
+	mounts    *mounttable.Table
 	rules     *ruleTable
 	watch     *ufs.Watch // of the under-stores
 	fetcher   *fetcher
@@ -128,11 +129,11 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 		return nil, err
 	}
 	w.watch = ufs.NewWatch(w.openMount, true, log)
-	w.mounts = &mountTable{
-		registry: deps.UFS, observer: w.counters, watch: w.watch,
-		removed: newRemovedMounts(deps.Store, cfg.KeepUnbound.Std(), log), recall: w.tier.RecallAll, log: log,
-	}
-	if err := w.mounts.load(deps.DataDir); err != nil {
+	w.mounts, err = mounttable.Open(mounttable.Config{
+		DataDir: deps.DataDir, Registry: deps.UFS, Observer: w.counters, Watch: w.watch,
+		Cache: deps.Store, KeepUnbound: cfg.KeepUnbound.Std(), Log: log,
+	})
+	if err != nil {
 		return nil, err
 	}
 	if w.rules, err = openRuleTable(deps.DataDir, deps.Store, w.mounts, w.placed); err != nil {
@@ -229,7 +230,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	if err := w.hot.open(); err != nil {
 		w.log.Warn("small files are served from the cache directories alone", "err", err)
 	}
-	w.mounts.resume()
+	w.mounts.Resume()
 	// The group's context ends with ctx or with the first that fails, which
 	// ends the others in the order above.
 	g, gctx := errgroup.WithContext(ctx)
@@ -275,7 +276,8 @@ func (w *Worker) Run(ctx context.Context) error {
 	}
 	w.fetcher.peers.close()
 	w.hot.close()
-	if !w.mounts.close(stopPatience) {
+	w.mounts.Close()
+	if !waitFor(w.mounts, stopPatience) {
 		w.log.Warn("under-stores are still in use and are left open", "after", stopPatience)
 	}
 	w.masters.last(context.WithoutCancel(ctx))
@@ -415,7 +417,7 @@ func (w *Worker) heartbeatRequest() *api.HeartbeatRequest {
 	in := &api.HeartbeatRequest{
 		WorkerId: string(id.WorkerID), StartEpoch: id.StartEpoch, Addresses: w.addresses,
 		Counters:      counters,
-		MountsVersion: w.mounts.version(), PlacementEpoch: w.placement.Load().GetEpoch(),
+		MountsVersion: w.mounts.Version(), PlacementEpoch: w.placement.Load().GetEpoch(),
 		Hottest: w.heat.hottest(), Build: w.build(), UfsTroubles: w.troubles(), RulesVersion: w.rules.version(),
 		Security: ownSecurity(w.deps.Security),
 	}
@@ -459,7 +461,7 @@ func (w *Worker) adopt(clusterID string, mounts *api.Mounts, p *api.Placement) e
 		return nil
 	}
 	defer w.setDraftsAside()
-	return w.mounts.apply(mounts)
+	return w.mounts.Apply(mounts)
 }
 
 // join binds the worker and its directories to the cluster of a master.
@@ -486,3 +488,7 @@ func (w *Worker) refused(why error) { w.refusal.Store(&why) }
 
 // blocks implements self.
 func (w *Worker) blocks() iter.Seq[tier.BlockState] { return w.tier.Blocks() }
+
+// LoadMounts returns the mount table that the last run of a worker left in its data
+// directory; an empty one if there was none.
+func LoadMounts(dataDir string) (*api.Mounts, error) { return mounttable.Load(dataDir) }

@@ -22,6 +22,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/mounttable"
 	"millrace/internal/errs"
 	"millrace/internal/security"
 	"millrace/internal/size"
@@ -77,7 +78,7 @@ func newRig(t testing.TB, o rigOptions) *rig {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(r.data, mountsFile), table, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(r.data, mounttable.FileName), table, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -78,7 +78,7 @@ func (w *Worker) openWrites(reg prometheus.Registerer) error {
 // setDraftsAside has the cache leave room for drafts while an under-store can be written.
 func (w *Worker) setDraftsAside() {
 	var room int64
-	if slices.ContainsFunc(w.mounts.current().GetMounts(), func(m *api.UFSMount) bool { return ufs.Writable(m.GetOptions()) }) {
+	if slices.ContainsFunc(w.mounts.Current().GetMounts(), func(m *api.UFSMount) bool { return ufs.Writable(m.GetOptions()) }) {
 		room = w.drafts.setAside
 	}
 	if w.drafts.cacheDir != "" {
@@ -168,7 +168,7 @@ func (g *guest) writeRights(ctx context.Context) (*access.Rights, error) {
 
 // mountAt returns the under-store that p is in; its Mount is nil if there is none.
 func (w *Worker) mountAt(p string) (to writes.Target) {
-	for _, m := range w.mounts.current().GetMounts() {
+	for _, m := range w.mounts.Current().GetMounts() {
 		rest, ok := strings.CutPrefix(p, strings.TrimSuffix(string(m.GetPath()), "/")+"/")
 		if ok && len(m.GetPath()) > len(to.Mount.GetPath()) {
 			to = writes.Target{Mount: m, Path: rest}
@@ -182,7 +182,7 @@ func (w *Worker) mountAt(p string) (to writes.Target) {
 func (w *Worker) target(mountID uint64, p string) (writes.Target, error) {
 	to := w.mountAt(p)
 	switch {
-	case slices.ContainsFunc(w.mounts.current().GetMounts(), func(m *api.UFSMount) bool { return atOrBelow(strings.TrimSuffix(string(m.GetPath()), "/"), p) }):
+	case slices.ContainsFunc(w.mounts.Current().GetMounts(), func(m *api.UFSMount) bool { return atOrBelow(strings.TrimSuffix(string(m.GetPath()), "/"), p) }):
 		return to, errs.IsDir
 	case to.Mount == nil || to.Mount.GetId() != mountID:
 		return to, errs.E(errs.Stale, "", "", errors.New("the under-store is not bound there any more"))

@@ -16,7 +16,7 @@ import (
 )
 
 func bindWritable(r *secureRig) {
-	r.expect("bind", true, r.w.mounts.apply(&api.Mounts{Version: 3, Mounts: []*api.UFSMount{
+	r.expect("bind", true, r.w.mounts.Apply(&api.Mounts{Version: 3, Mounts: []*api.UFSMount{
 		{Id: testMount, Path: []byte("/"), Uri: "fake://store", BlockSize: mib, Options: map[string]string{ufs.OptionWrite: ufs.WriteThrough}},
 		{Id: nestedMount, Path: []byte("/a/in/ner"), Uri: "fake://store", BlockSize: mib},
 	}}))

@@ -43,11 +43,7 @@ func newWriteHost(w *Worker) *writeHost {
 
 // Store implements writes.Host.
 func (h *writeHost) Store(ctx context.Context, mount uint64) (ufs.Store, func(), error) {
-	m, release, err := h.w.mounts.use(ctx, mount)
-	if err != nil {
-		return nil, nil, err
-	}
-	return m.store, release, nil
+	return h.w.mounts.Store(ctx, mount)
 }
 
 // Committed implements writes.Host.

@@ -1,4 +1,4 @@
-package cacheworker
+package mounttable
 
 import (
 	"encoding/json"
@@ -20,25 +20,27 @@ import (
 // JSON array.
 const removedFile = "removed-mounts.json"
 
-// maxRemoved bounds the removed mounts whose pages are kept. Of one more they are
+// maxRemoved bounds the removed mounts whose pages are kept. Beyond it, pages are
 // dropped at once.
 const maxRemoved = 1000
 
-// mountPages is what is cached, by under-store mount.
-type mountPages interface {
+// Cache is what the table needs of the tier.
+type Cache interface {
 	// GiveWay makes the pages of a mount the first to be evicted.
 	GiveWay(mountID uint64)
 	// TakeBack ends what GiveWay began.
 	TakeBack(mountID uint64)
 	// Drop gives up the pages of a mount at a path and below it.
 	Drop(mountID uint64, path string) (files int, bytes int64, err error)
+	// RecallAll asks clients to return all descriptors.
+	RecallAll()
 }
 
-// removedMounts are the under-store mounts that have left the table. Their pages
-// stay for some time, for others to evict first: the masters give the mount's ID to
-// the same under-store when it is bound again.
+// removedMounts are the mounts that have left the table. Their pages stay for a while, as
+// the first to be evicted, because an under-store that is bound again gets its old mount
+// ID.
 type removedMounts struct {
-	pages    mountPages
+	pages    Cache
 	keep     time.Duration // how long pages stay
 	log      *slog.Logger
 	stopping chan struct{}
@@ -46,13 +48,13 @@ type removedMounts struct {
 	name  string    // of the file
 	since time.Time // when the last of those that load found was removed
 
-	mu   sync.Mutex
-	ids  []uint64                 // as the file has them
-	back map[uint64]chan struct{} // closed when the mount is bound again
+	mu      sync.Mutex
+	ids     []uint64                 // as the file has them
+	rebound map[uint64]chan struct{} // closed when the mount is bound again
 }
 
-func newRemovedMounts(pages mountPages, keep time.Duration, log *slog.Logger) *removedMounts {
-	return &removedMounts{pages: pages, keep: keep, log: log, stopping: make(chan struct{}), back: make(map[uint64]chan struct{})}
+func newRemovedMounts(pages Cache, keep time.Duration, log *slog.Logger) *removedMounts {
+	return &removedMounts{pages: pages, keep: keep, log: log, stopping: make(chan struct{}), rebound: make(map[uint64]chan struct{})}
 }
 
 // load reads what the last run left in dataDir.
@@ -74,7 +76,7 @@ func (r *removedMounts) load(dataDir string) error {
 	}
 	r.since = info.ModTime()
 	for _, id := range r.ids {
-		r.back[id] = make(chan struct{})
+		r.rebound[id] = make(chan struct{})
 	}
 	return nil
 }
@@ -86,8 +88,8 @@ func (r *removedMounts) list() []uint64 {
 	return slices.Clone(r.ids)
 }
 
-// add notes mounts that are about to leave the table: a crash in between must not
-// leave pages that nobody asks for any more.
+// add records mounts before they leave the table, so that a crash in between cannot leave
+// orphaned pages.
 func (r *removedMounts) add(ids []uint64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -101,22 +103,22 @@ func (r *removedMounts) add(ids []uint64) error {
 		return err
 	}
 	for _, id := range ids {
-		if r.back[id] == nil {
-			r.back[id] = make(chan struct{})
+		if r.rebound[id] == nil {
+			r.rebound[id] = make(chan struct{})
 		}
 	}
 	return nil
 }
 
-// remove takes mounts off the list: those whose pages are dropped, and those that
-// are bound again, whose pages are not given up any more.
+// remove takes mounts off the list, because their pages were dropped or they are bound
+// again.
 func (r *removedMounts) remove(ids ...uint64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, id := range ids {
-		if back := r.back[id]; back != nil {
+		if back := r.rebound[id]; back != nil {
 			close(back)
-			delete(r.back, id)
+			delete(r.rebound, id)
 		}
 	}
 	return r.write(slices.DeleteFunc(slices.Clone(r.ids), func(id uint64) bool { return slices.Contains(ids, id) }))
@@ -138,12 +140,11 @@ func (r *removedMounts) write(ids []uint64) error {
 	return nil
 }
 
-// expire drops the pages of a mount that was removed at a time, when they have been
-// kept for long enough. It returns before that if the mount is bound again, or the
-// worker stops; what was not dropped then, or could not be, is the next run's.
+// expire drops the pages of a mount when its grace period is over. It returns early if the
+// mount is bound again or the worker stops; the next run drops what is left.
 func (r *removedMounts) expire(id uint64, removed time.Time) {
 	r.mu.Lock()
-	back, many := r.back[id], len(r.ids) > maxRemoved
+	back, many := r.rebound[id], len(r.ids) > maxRemoved
 	r.mu.Unlock()
 	if back == nil {
 		return

@@ -1,4 +1,4 @@
-package cacheworker
+package mounttable
 
 import (
 	"errors"
@@ -12,10 +12,10 @@ import (
 )
 
 // take gives the table further versions, one for each list of mounts.
-func take(t *testing.T, table *mountTable, versions ...[]*api.UFSMount) {
+func take(t *testing.T, table *Table, versions ...[]*api.UFSMount) {
 	t.Helper()
 	for _, mounts := range versions {
-		if err := table.apply(&api.Mounts{Version: table.version() + 1, Mounts: mounts}); err != nil {
+		if err := table.Apply(&api.Mounts{Version: table.Version() + 1, Mounts: mounts}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -29,18 +29,18 @@ func TestRemovedMountIsDroppedAfterACrash(t *testing.T) {
 	first := newTestTable(t, dir, s, nil)
 	first.removed.pages = &fakePages{err: errors.New("the crash")}
 	take(t, first, []*api.UFSMount{one, two}, []*api.UFSMount{two})
-	first.close(time.Minute)
+	closeAndWait(first)
 
 	dropped := make(chan uint64, 10)
 	second := newTestTable(t, dir, s, dropped)
-	second.resume()
+	second.Resume()
 	if id := <-dropped; id != 1 {
 		t.Errorf("mount %d was dropped", id)
 	}
-	second.close(time.Minute)
+	closeAndWait(second)
 	third := newTestTable(t, dir, s, dropped)
-	third.resume()
-	third.close(time.Minute)
+	third.Resume()
+	closeAndWait(third)
 	if len(dropped) != 0 || len(third.removed.list()) != 0 {
 		t.Errorf("dropped again; to be dropped: %v", third.removed.list())
 	}
@@ -50,8 +50,8 @@ func TestRemovedMountIsDroppedAfterACrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	fourth := newTestTable(t, dir, s, dropped)
-	fourth.resume()
-	fourth.close(time.Minute)
+	fourth.Resume()
+	closeAndWait(fourth)
 	if len(dropped) != 0 {
 		t.Error("a mount of the table was dropped")
 	}
@@ -64,10 +64,10 @@ func TestRemovedMountKeepsItsPages(t *testing.T) {
 	one, two := &api.UFSMount{Id: 1, Uri: "fake://a"}, &api.UFSMount{Id: 2, Uri: "fake://b"}
 	synctest.Test(t, func(t *testing.T) {
 		pages := &fakePages{dropped: make(chan uint64, 10), yielded: make(chan uint64, 10), back: make(chan uint64, 10)}
-		open := func() *mountTable {
+		open := func() *Table {
 			table := newTestTable(t, dir, s, nil)
 			table.removed.pages, table.removed.keep = pages, time.Hour
-			table.resume()
+			table.Resume()
 			return table
 		}
 		want := func(what string, yielded, back, dropped int) {
@@ -90,7 +90,7 @@ func TestRemovedMountKeepsItsPages(t *testing.T) {
 		}
 
 		take(t, table, []*api.UFSMount{two})
-		table.close(time.Minute)
+		closeAndWait(table)
 		want("stopped", 2, 1, 0)
 		// The file's time is the real one, and not that of this test.
 		now := time.Now()
@@ -102,6 +102,6 @@ func TestRemovedMountKeepsItsPages(t *testing.T) {
 		want("started again", 3, 1, 0)
 		time.Sleep(31 * time.Minute)
 		want("an hour after the removal", 3, 1, 1)
-		table.close(time.Minute)
+		closeAndWait(table)
 	})
 }
