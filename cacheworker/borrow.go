@@ -14,7 +14,7 @@ import (
 // is left is to come from the under-store. The error is write's.
 func (p *peers) pass(ctx context.Context, t *block.Ticket, e block.Extent, u admit.Priority, write func([]byte) error) (n int64, err error) {
 	key := block.Key{File: t.FileID, Index: uint32(t.Geometry().BlockOf(e.Offset))}
-	_, owner := p.find(ctx, key, p.placed.owner(t, e.Offset))
+	_, owner := p.find(ctx, key, p.placed.Owner(t, e.Offset))
 	if owner == nil {
 		return 0, nil
 	}

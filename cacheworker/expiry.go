@@ -144,7 +144,7 @@ func (f *fetcher) stat(ctx context.Context, file tier.File) (ufs.Info, error) {
 // the old one. If that fails it is loaded here, where the owner finds it.
 func (w *Worker) loadAtOwner(ctx context.Context, t *block.Ticket, index int64) error {
 	e := t.Geometry().Block(index)
-	if id := w.placed.owner(t, e.Offset); id != "" && id != w.ID() {
+	if id := w.owners.Owner(t, e.Offset); id != "" && id != w.ID() {
 		_, owner := w.fetcher.peers.find(ctx, block.Key{File: t.FileID, Index: uint32(index)}, id)
 		if address := owner.GetAddresses().GetGrpc(); address != "" {
 			err := w.loadAt(ctx, address, t, index)

@@ -12,6 +12,7 @@ import (
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/mounttable"
+	"millrace/cacheworker/internal/placement"
 	"millrace/internal/errs"
 	"millrace/internal/gopool"
 	"millrace/internal/tracing"
@@ -25,7 +26,7 @@ type fetcher struct {
 	tier      *tier.Store
 	peers     *peers // asked before the under-stores; may be nil
 	mounts    *mounttable.Table
-	placed    *ownership
+	placed    *placement.View
 	settled   settledVersions
 	sem       *admit.Semaphore // bytes asked for and not yet received
 	fetchSize int64            // bytes of one request, a multiple of the page size
@@ -42,7 +43,7 @@ type fetcher struct {
 	rooms   map[block.FileID][]*loadRoom
 }
 
-func newFetcher(cfg Config, store *tier.Store, mounts *mounttable.Table, placed *ownership, c *counters, log *slog.Logger) *fetcher {
+func newFetcher(cfg Config, store *tier.Store, mounts *mounttable.Table, placed *placement.View, c *counters, log *slog.Logger) *fetcher {
 	return &fetcher{
 		tier: store, mounts: mounts, placed: placed, sem: admit.NewSemaphore(int64(cfg.MaxInflightBytes), cfg.FetchConcurrency), fetchSize: int64(cfg.FetchSize),
 		counters: c, times: newFetchTimes(), log: log, pool: gopool.New(cfg.FetchConcurrency),
@@ -198,7 +199,7 @@ func (f *fetcher) fly(ctx context.Context, t *block.Ticket, fl *flight) {
 // welcome counts pages that were fetched ahead of their reader as used, so
 // that they are not evicted as the newest that nobody read.
 func (f *fetcher) welcome(t *block.Ticket, fl *flight) {
-	if h, err := f.tier.Acquire(f.placed.fileOf(t, fl.replica), t.Geometry().PagesExtent(fl.first, fl.end)); err == nil {
+	if h, err := f.tier.Acquire(f.placed.FileOf(t, fl.replica), t.Geometry().PagesExtent(fl.first, fl.end)); err == nil {
 		h.Release()
 	}
 }
@@ -231,7 +232,7 @@ func (f *fetcher) fetch(ctx context.Context, t *block.Ticket, fl *flight) error 
 		return err
 	}
 
-	h, err := f.tier.Acquire(f.placed.fileOf(t, fl.replica), e)
+	h, err := f.tier.Acquire(f.placed.FileOf(t, fl.replica), e)
 	if err != nil {
 		return &unkeptError{err}
 	}

@@ -33,7 +33,7 @@ func (f *openFile) PartialDescriptor(context.Context) (fd *os.File, base, length
 // than the client has, or is a replica, is left to Read.
 func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint64) (bool, error) {
 	e, geo, u := req.Extent, f.t.Geometry(), priorityOf(req.Priority)
-	if f.mayHandOut() != nil || e.Length > pieceSize || e.Intersect(geo.Whole()) != e || f.w.placed.asReplica(f.t, req) {
+	if f.mayHandOut() != nil || e.Length > pieceSize || e.Intersect(geo.Whole()) != e || f.w.owners.AsReplica(f.t, req) {
 		return false, nil
 	}
 	h, err := f.w.tier.Acquire(tier.FileOf(f.t), e)
@@ -76,7 +76,7 @@ func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint
 
 // PlaceNow implements blockio.InPlace.
 func (f *openFile) PlaceNow(ctx context.Context, req blockio.ReadRequest, mark uint64) bool {
-	if f.mayHandOut() != nil || f.w.placed.asReplica(f.t, req) {
+	if f.mayHandOut() != nil || f.w.owners.AsReplica(f.t, req) {
 		return false
 	}
 	e := req.Extent

@@ -14,6 +14,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/placement"
 	"millrace/internal/breaker"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
@@ -42,8 +43,7 @@ type peers struct {
 	share    admit.Share
 	timeout  time.Duration // of one request for chunkSize bytes, connecting included
 	config   blockio.ClientConfig
-	epoch    func() uint64 // of the placement
-	placed   *ownership
+	placed   *placement.View
 	counters *counters
 	log      *slog.Logger
 
@@ -71,8 +71,7 @@ func newPeers(cfg Config, w *Worker) *peers {
 		locator: newLocator(w.masters.finders, self, cfg.PeerTimeout.Std()/locateShare, w.log),
 		tier:    w.tier, sem: w.fetcher.sem,
 		timeout: cfg.PeerTimeout.Std(), config: config,
-		epoch:    func() uint64 { return w.placement.Load().GetEpoch() },
-		placed:   w.placed,
+		placed:   w.owners,
 		counters: w.counters, log: w.log, known: make(map[block.WorkerID]*peer),
 	}
 }
@@ -88,7 +87,7 @@ func (p *peers) fill(ctx context.Context, t *block.Ticket, fl *flight) (next int
 		key := block.Key{File: t.FileID, Index: uint32(index)}
 		var owner block.WorkerID
 		if fl.replica || fl.room != nil && fl.room.further {
-			owner = p.placed.owner(t, next*block.PageSize)
+			owner = p.placed.Owner(t, next*block.PageSize)
 		}
 		holders, owning := p.find(ctx, key, owner)
 		rand.Shuffle(len(holders), func(i, j int) { holders[i], holders[j] = holders[j], holders[i] })
@@ -117,7 +116,7 @@ func (p *peers) fill(ctx context.Context, t *block.Ticket, fl *flight) (next int
 // caches, or through it what it does not.
 func (p *peers) have(ctx context.Context, from *api.Holder, t *block.Ticket, first, end int64, fl *flight, through bool) (next int64, err error) {
 	e := t.Geometry().PagesExtent(first, end)
-	h, err := p.tier.Acquire(p.placed.fileOf(t, fl.replica), e)
+	h, err := p.tier.Acquire(p.placed.FileOf(t, fl.replica), e)
 	if err != nil {
 		return first, &unkeptError{err}
 	}
@@ -201,7 +200,7 @@ func (r *reading) at(ctx context.Context, b []byte, off int64) error {
 }
 
 func (r *reading) readAt(ctx context.Context, b []byte, off int64) error {
-	o := blockio.ReadOptions{CachedOnly: !r.through, ReadThrough: r.through, Checked: true, PlacementEpoch: r.p.epoch()}
+	o := blockio.ReadOptions{CachedOnly: !r.through, ReadThrough: r.through, Checked: true, PlacementEpoch: r.p.placed.Epoch()}
 	if r.priority.Current() >= admit.Load {
 		o.Priority = blockio.PriorityLoad
 	}
@@ -333,5 +332,48 @@ func (p *peers) close() {
 		if x.conn != nil {
 			_ = x.conn.Close() // it waits for its goroutines
 		}
+	}
+}
+
+// throughPatience is how many times longer than for what it has cached the
+// owner of a file is waited for, as it may have to ask the under-store. One that
+// is frozen costs as much.
+const throughPatience = 2
+
+// find returns live workers that should have all of a block, without owner;
+// and that one, if it is another worker than this one and has an address.
+func (p *peers) find(ctx context.Context, key block.Key, owner block.WorkerID) (holders []*api.Holder, owning *api.Holder) {
+	if owner == p.locator.self {
+		owner = ""
+	}
+	holders, owning = p.locator.find(ctx, key, p.placed.Epoch(), owner)
+	if owning == nil && owner != "" {
+		owning = p.remembered(owner)
+	}
+	return holders, owning
+}
+
+// remembered returns a worker at the address that it last had; nil if it is not
+// known. No master has to answer for that.
+func (p *peers) remembered(id block.WorkerID) *api.Holder {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if x := p.known[id]; x != nil {
+		return &api.Holder{Id: string(id), Addresses: &api.WorkerAddresses{Data: x.address}}
+	}
+	return nil
+}
+
+// count notes how a request to another worker ended that brought n bytes.
+func (p *peers) count(from *api.Holder, t *block.Ticket, n int64, err error) {
+	p.counters.peerBytes.Add(n)
+	switch {
+	case err == nil:
+		p.counters.peerServed.Add(1)
+	case errors.Is(err, errs.NotCached):
+		p.counters.peerMissing.Add(1)
+	default:
+		p.counters.peerFailed.Add(1)
+		p.log.Debug("having pages from another worker", "worker", from.GetId(), "path", t.Path, "err", err)
 	}
 }

@@ -83,8 +83,8 @@ func (f *openFile) Close() error {
 func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio.Responder) error {
 	r := reader{
 		w: f.w, t: f.t, geo: f.t.Geometry(), to: to, priority: priorityOf(req.Priority), verify: f.verifies(),
-		replica: f.w.placed.asReplica(f.t, req), forWorker: forWorker(req),
-		cachedOnly: req.CachedOnly || req.ReadThrough && f.w.placed.owner(f.t, req.Extent.Offset) != f.w.ID(),
+		replica: f.w.owners.AsReplica(f.t, req), forWorker: forWorker(req),
+		cachedOnly: req.CachedOnly || req.ReadThrough && f.w.owners.Owner(f.t, req.Extent.Offset) != f.w.ID(),
 	}
 	if req.Extent.Intersect(r.geo.Whole()) != req.Extent && !req.Extent.IsEmpty() {
 		return errs.E(errs.Invalid, "read", f.t.Path, fmt.Errorf("%v is not in the file of %d bytes", req.Extent, f.t.Length))
@@ -135,7 +135,7 @@ func (f *openFile) served(req blockio.ReadRequest, n int64) {
 	}
 	f.w.counters.bytesServed.Add(n)
 	if !req.Local && !f.t.Unsettled {
-		f.w.heat.note(f.w.placed.unit(f.t, req.Extent.Offset), n)
+		f.w.heat.note(f.w.owners.Unit(f.t, req.Extent.Offset), n)
 	}
 }
 
@@ -187,7 +187,7 @@ func (f *openFile) hit(ctx context.Context, req blockio.ReadRequest, pages int64
 	}
 	f.w.counters.pageHits.Add(pages)
 	if ahead := f.next(req, req.Extent, block.Extent{}); !ahead.IsEmpty() {
-		f.w.begin(ctx, f.t, f.w.placed.asReplica(f.t, req), ahead, admit.ReadAhead)
+		f.w.begin(ctx, f.t, f.w.owners.AsReplica(f.t, req), ahead, admit.ReadAhead)
 	}
 }
 
@@ -240,7 +240,7 @@ func (r *reader) piece(ctx context.Context, e, ahead block.Extent) error {
 // pinned serves e under one handle of the tier, and returns how many bytes it
 // served.
 func (r *reader) pinned(ctx context.Context, e, ahead block.Extent, count bool) (int64, error) {
-	h, err := r.w.tier.Acquire(r.w.placed.fileOf(r.t, r.replica), e)
+	h, err := r.w.tier.Acquire(r.w.owners.FileOf(r.t, r.replica), e)
 	if err != nil {
 		return 0, err
 	}
@@ -454,7 +454,7 @@ func (w *Worker) begin(ctx context.Context, t *block.Ticket, replica bool, e blo
 	if e.IsEmpty() {
 		return
 	}
-	h, err := w.tier.Acquire(w.placed.fileOf(t, replica), e)
+	h, err := w.tier.Acquire(w.owners.FileOf(t, replica), e)
 	if err != nil {
 		w.log.Debug("reading ahead", "path", t.Path, "err", err)
 		return
@@ -465,3 +465,7 @@ func (w *Worker) begin(ctx context.Context, t *block.Ticket, replica bool, e blo
 		w.log.Debug("reading ahead", "path", t.Path, "err", err)
 	}
 }
+
+// forWorker reports whether another worker asks: what it serves of it, it
+// counts itself, and what it wants next it knows.
+func forWorker(req blockio.ReadRequest) bool { return req.CachedOnly || req.ReadThrough }

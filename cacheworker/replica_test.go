@@ -21,7 +21,7 @@ func (p *pair) place(own *rig) { p.placeAbove(own, 1<<40) }
 func (p *pair) placeAbove(own *rig, limit int64) {
 	placement := &api.Placement{Epoch: 1, WholeFileLimit: limit, Workers: []*api.PlacedWorker{{Id: string(own.w.ID()), Weight: 1}}}
 	for _, r := range []*rig{p.rig, p.other} {
-		r.w.placed.Store(placementOf(placement))
+		r.w.owners.Set(placement)
 	}
 }
 

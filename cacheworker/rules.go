@@ -1,6 +1,7 @@
 package cacheworker
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,6 +17,7 @@ import (
 
 	"millrace/api"
 	"millrace/cacheworker/internal/mounttable"
+	"millrace/cacheworker/internal/placement"
 	"millrace/internal/errs"
 	"millrace/rule"
 	"millrace/tier"
@@ -81,7 +83,7 @@ type ruleTable struct {
 	name   string // of the file
 	store  *tier.Store
 	mounts *mounttable.Table
-	placed *ownership
+	placed *placement.View
 	news   chan struct{} // one element: something may have changed
 
 	takeMu sync.Mutex
@@ -94,7 +96,7 @@ type ruleTable struct {
 }
 
 // openRuleTable applies the rules that the last run left in dataDir.
-func openRuleTable(dataDir string, store *tier.Store, mounts *mounttable.Table, placed *ownership) (*ruleTable, error) {
+func openRuleTable(dataDir string, store *tier.Store, mounts *mounttable.Table, placed *placement.View) (*ruleTable, error) {
 	k, err := readRules(dataDir)
 	if err != nil {
 		return nil, err
@@ -112,7 +114,8 @@ func (t *ruleTable) take(in *api.Rules) error {
 	t.takeMu.Lock()
 	defer t.takeMu.Unlock()
 	k := *t.kept.Load()
-	share, newer := t.share(k.Share), in.GetVersion() > k.Version
+	// A worker that drains owns nothing, and keeps the share that it had.
+	share, newer := cmp.Or(t.placed.Share(), k.Share), in.GetVersion() > k.Version
 	if newer {
 		k = keptRules{Version: in.GetVersion()}
 		for _, r := range in.GetRules() {
@@ -131,23 +134,6 @@ func (t *ruleTable) take(in *api.Rules) error {
 	default:
 	}
 	return nil
-}
-
-// share returns the part of all blocks that the worker owns. One that owns none, as it
-// drains, stays with the share that it had.
-func (t *ruleTable) share(before float64) float64 {
-	var mine, all float64
-	if p := t.placed.Load(); p != nil {
-		for _, w := range p.Workers {
-			if all += float64(w.Weight); w.ID == t.placed.self {
-				mine = float64(w.Weight)
-			}
-		}
-	}
-	if mine == 0 {
-		return before
-	}
-	return mine / all
 }
 
 // save puts the rules on the disk, unless they are there.

@@ -58,10 +58,10 @@ func TestRulesRefuseLoadsAndServeReads(t *testing.T) {
 
 func TestShareOfQuotasIsKept(t *testing.T) {
 	r := newRig(t, rigOptions{})
-	other := block.PlacedWorker{ID: "other", Weight: 3}
-	r.w.placed.Store(&block.Placement{Workers: []block.PlacedWorker{other, {ID: r.w.ID(), Weight: 1}}})
+	other := &api.PlacedWorker{Id: "other", Weight: 3}
+	r.w.owners.Set(&api.Placement{Workers: []*api.PlacedWorker{other, {Id: string(r.w.ID()), Weight: 1}}})
 	r.rule(1, map[string]string{"quota": "1MiB"})
-	r.w.placed.Store(&block.Placement{Workers: []block.PlacedWorker{other}}) // it drains
+	r.w.owners.Set(&api.Placement{Workers: []*api.PlacedWorker{other}}) // it drains
 	r.rule(2, map[string]string{"quota": "2MiB"})
 	if got := LoadRules(r.data); got.Share != 0.25 || got.Set.At("/d/f").Quota != 2*mib || got.Mounts[testMount] != "/" {
 		t.Errorf("the next start has %+v", got)

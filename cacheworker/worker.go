@@ -19,6 +19,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/mounttable"
+	"millrace/cacheworker/internal/placement"
 	"millrace/cacheworker/writes"
 	"millrace/internal/access"
 	"millrace/internal/errs"
@@ -83,9 +84,8 @@ type Worker struct {
 	// localRights are those of the names of users of this host.
 	localRights *access.Cache[string, access.Rights]
 
-	placement atomic.Pointer[api.Placement]
-	placed    *ownership  // by the same
-	isKnown   atomic.Bool // to the cluster
+	owners  *placement.View
+	isKnown atomic.Bool // to the cluster
 	// refusal is why the worker cannot join the cluster of the master that it
 	// last heard of, or is not let in; nil if it can.
 	refusal    atomic.Pointer[error]
@@ -117,7 +117,7 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	deps.DataPlane.Security, deps.DataPlane.Tracer = deps.Security, deps.Tracer
 	w := &Worker{
 		cfg: cfg, log: log, tier: deps.Store, deps: deps, identity: id,
-		counters: &counters{}, stopping: make(chan struct{}), placed: &ownership{self: id.current().WorkerID}, heat: newHeat(),
+		counters: &counters{}, stopping: make(chan struct{}), owners: placement.NewView(id.current().WorkerID), heat: newHeat(),
 		hot: newHotFiles(deps.Store, int64(cfg.HotFiles)),
 	}
 	// What is fetched ahead must not be evicted before its reader comes.
@@ -136,10 +136,10 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	if err != nil {
 		return nil, err
 	}
-	if w.rules, err = openRuleTable(deps.DataDir, deps.Store, w.mounts, w.placed); err != nil {
+	if w.rules, err = openRuleTable(deps.DataDir, deps.Store, w.mounts, w.owners); err != nil {
 		return nil, err
 	}
-	w.fetcher = newFetcher(cfg, deps.Store, w.mounts, w.placed, w.counters, log)
+	w.fetcher = newFetcher(cfg, deps.Store, w.mounts, w.owners, w.counters, log)
 	if err := w.fetcher.register(reg); err != nil {
 		return nil, err
 	}
@@ -417,7 +417,7 @@ func (w *Worker) heartbeatRequest() *api.HeartbeatRequest {
 	in := &api.HeartbeatRequest{
 		WorkerId: string(id.WorkerID), StartEpoch: id.StartEpoch, Addresses: w.addresses,
 		Counters:      counters,
-		MountsVersion: w.mounts.Version(), PlacementEpoch: w.placement.Load().GetEpoch(),
+		MountsVersion: w.mounts.Version(), PlacementEpoch: w.owners.Epoch(),
 		Hottest: w.heat.hottest(), Build: w.build(), UfsTroubles: w.troubles(), RulesVersion: w.rules.version(),
 		Security: ownSecurity(w.deps.Security),
 	}
@@ -452,9 +452,8 @@ func (w *Worker) adopt(clusterID string, mounts *api.Mounts, p *api.Placement) e
 	if err != nil {
 		return err
 	}
-	if p.GetEpoch() > w.placement.Load().GetEpoch() {
-		w.placement.Store(p)
-		w.placed.Store(placementOf(p))
+	if p.GetEpoch() > w.owners.Epoch() {
+		w.owners.Set(p)
 		w.data.SetPlacementEpoch(p.GetEpoch())
 	}
 	if mounts == nil {

@@ -67,7 +67,7 @@ func (h *writeHost) Committed(ctx context.Context, paths []string) error {
 
 // file returns how a written version is kept: as a replica, unless this worker owns it.
 func (h *writeHost) file(t *block.Ticket) tier.File {
-	return h.w.placed.fileOf(t, h.w.placed.asReplica(t, blockio.ReadRequest{Replica: true}))
+	return h.w.owners.FileOf(t, h.w.owners.AsReplica(t, blockio.ReadRequest{Replica: true}))
 }
 
 // Adopt implements writes.Host.
