@@ -8,6 +8,7 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/report"
 	"millrace/internal/size"
 )
 
@@ -114,7 +115,7 @@ func (c Config) Validate() error {
 		inRange("heartbeat", c.Heartbeat, size.Duration(10*time.Millisecond), size.Duration(time.Minute)),
 		inRange("master_timeout", c.MasterTimeout, size.Duration(10*time.Millisecond), size.Duration(10*time.Minute)),
 		inRange("report_interval", c.ReportInterval, size.Duration(time.Millisecond), size.Duration(time.Minute)),
-		inRange("report_queue", c.ReportQueue, reportBatch, 10_000_000),
+		inRange("report_queue", c.ReportQueue, report.BatchSize, 10_000_000),
 		inRange("readahead_max", c.ReadaheadMax, 0, size.GiB),
 		inRange("fetch_size", c.FetchSize, page, size.GiB),
 		inRange("fetch_concurrency", c.FetchConcurrency, 1, 10_000),

@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"millrace/api"
 	"millrace/block"
 )
@@ -24,16 +22,11 @@ const (
 	locateBatch = 1024
 )
 
-// finder is what the worker asks of a master about others.
-type finder interface {
-	FindBlocks(ctx context.Context, in *api.FindBlocksRequest, opts ...grpc.CallOption) (*api.FindBlocksReply, error)
-}
-
 // locator asks the masters who else has blocks. There is one question at a
 // time: what is wanted meanwhile goes with the next one, so that many small
 // files cost few calls. An answer is a hint, and so is none.
 type locator struct {
-	masters func() []finder
+	masters func() []api.LocationServiceClient
 	self    block.WorkerID
 	timeout time.Duration // of one question
 	log     *slog.Logger
@@ -54,7 +47,7 @@ type question struct {
 	reply  *api.FindBlocksReply // nil if there is none; written before done
 }
 
-func newLocator(masters func() []finder, self block.WorkerID, timeout time.Duration, log *slog.Logger) *locator {
+func newLocator(masters func() []api.LocationServiceClient, self block.WorkerID, timeout time.Duration, log *slog.Logger) *locator {
 	return &locator{masters: masters, self: self, timeout: timeout, log: log, turn: make(chan struct{}, 1)}
 }
 

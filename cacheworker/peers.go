@@ -68,7 +68,7 @@ func newPeers(cfg Config, w *Worker) *peers {
 	config := blockio.DefaultClientConfig()
 	config.WorkerID, config.Security = string(self), w.deps.Security
 	return &peers{
-		locator: newLocator(w.masters.finders, self, cfg.PeerTimeout.Std()/locateShare, w.log),
+		locator: newLocator(w.masters.Locators, self, cfg.PeerTimeout.Std()/locateShare, w.log),
 		tier:    w.tier, sem: w.fetcher.sem,
 		timeout: cfg.PeerTimeout.Std(), config: config,
 		placed:   w.owners,

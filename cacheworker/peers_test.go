@@ -16,6 +16,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/report/reporttest"
 	"millrace/internal/breaker"
 	"millrace/internal/errs"
 	"millrace/internal/size"
@@ -26,7 +27,7 @@ import (
 type pair struct {
 	*rig
 	other  *rig
-	master *fakeMaster
+	master *reporttest.Master
 }
 
 func newPair(t *testing.T) *pair {
@@ -36,11 +37,11 @@ func newPair(t *testing.T) *pair {
 
 func newPairWith(t *testing.T, timeout time.Duration) *pair {
 	t.Helper()
-	m := newFakeMaster()
-	addr := startMaster(t, m)
+	m := reporttest.NewMaster()
+	addr := reporttest.Serve(t, m)
 	p := &pair{other: newRig(t, rigOptions{masters: []string{addr}}), master: m}
 	p.rig = newRig(t, rigOptions{masters: []string{addr}, cfg: func(c *Config) { c.PeerTimeout = size.Duration(timeout) }})
-	m.set(func() { m.holders = []*api.Holder{p.other.holder()} })
+	m.Set(func() { m.Holders = []*api.Holder{p.other.holder()} })
 	return p
 }
 
@@ -95,14 +96,14 @@ func TestPeerHasIt(t *testing.T) {
 // asks nobody in turn.
 func TestPeerHasNothing(t *testing.T) {
 	p := newPair(t)
-	p.master.set(func() { p.master.holders = []*api.Holder{p.holder(), p.other.holder()} })
+	p.master.Set(func() { p.master.Holders = []*api.Holder{p.holder(), p.other.holder()} })
 	tk := p.put("f", block.PageSize)
 	p.mustRead(tk, tk.Geometry().Whole())
 	p.fetched(1, tk.Length)
 	p.had(0, 1, 0)
 	p.other.fetched(0, 0)
-	p.master.set(func() {
-		for _, in := range p.master.finds {
+	p.master.Set(func() {
+		for _, in := range p.master.Finds {
 			if in.GetWorkerId() != string(p.w.ID()) {
 				t.Errorf("worker %s, which was asked for what it has, asked who has it", in.GetWorkerId())
 			}
@@ -192,7 +193,7 @@ func TestPeerIsFrozen(t *testing.T) {
 	}()
 	frozen := p.other.holder()
 	frozen.Addresses.Data = l.Addr().String()
-	p.master.set(func() { p.master.holders = []*api.Holder{frozen} })
+	p.master.Set(func() { p.master.Holders = []*api.Holder{frozen} })
 	for i := 0; accepted.Load() == 0; i++ { // the question may not be answered in time either
 		tk := p.put(fmt.Sprint("f", i), mib)
 		p.mustRead(tk, tk.Geometry().Whole())
@@ -204,11 +205,11 @@ func TestPeerIsFrozen(t *testing.T) {
 // TestPeerWithoutRoom: without room here the other worker serves what it has,
 // and the under-store the rest, unkept.
 func TestPeerWithoutRoom(t *testing.T) {
-	m := newFakeMaster()
-	addr := startMaster(t, m)
+	m := reporttest.NewMaster()
+	addr := reporttest.Serve(t, m)
 	patient := func(c *Config) { c.PeerTimeout = size.Duration(time.Minute) }
 	other, r := newRig(t, rigOptions{}), newRig(t, rigOptions{masters: []string{addr}, capacity: 4 * mib, cfg: patient})
-	m.set(func() { m.holders = []*api.Holder{other.holder()} })
+	m.Set(func() { m.Holders = []*api.Holder{other.holder()} })
 	other.store.put("big", "v1", 12*mib)
 	tk := r.store.put("big", "v1", 12*mib)
 	half := block.Extent{Length: 6 * mib}
@@ -230,7 +231,9 @@ func (f finderFunc) FindBlocks(_ context.Context, in *api.FindBlocksRequest, _ .
 	return f(in)
 }
 
-func only(masters ...finder) func() []finder { return func() []finder { return masters } }
+func only(masters ...api.LocationServiceClient) func() []api.LocationServiceClient {
+	return func() []api.LocationServiceClient { return masters }
+}
 
 func key(i int) block.Key { return block.Key{Index: uint32(i)} }
 

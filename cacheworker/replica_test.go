@@ -107,7 +107,7 @@ func TestReplicaWithoutOwner(t *testing.T) {
 // TestOwnFileIsNoReplica, whatever the client believes.
 func TestOwnFileIsNoReplica(t *testing.T) {
 	p := newPair(t)
-	p.master.set(func() { p.master.holders = nil })
+	p.master.Set(func() { p.master.Holders = nil })
 	p.place(p.rig)
 	tk := p.put("f", mib)
 	p.readReplica(tk)

@@ -14,12 +14,11 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/report/reporttest"
 	"millrace/internal/errs"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
@@ -27,50 +26,6 @@ import (
 	"millrace/tier"
 	"millrace/ufs"
 )
-
-// grpcMaster is a fakeMaster on a loopback port.
-type grpcMaster struct {
-	api.UnimplementedWorkerRegistryServiceServer
-	*fakeMaster
-}
-
-func (m grpcMaster) Heartbeat(_ context.Context, in *api.HeartbeatRequest) (*api.HeartbeatReply, error) {
-	return m.heartbeat(in)
-}
-
-func (m grpcMaster) Register(_ context.Context, in *api.RegisterRequest) (*api.RegisterReply, error) {
-	return m.register(in)
-}
-
-func (m grpcMaster) ReportBlocks(_ context.Context, in *api.ReportBlocksRequest) (*api.ReportBlocksReply, error) {
-	return m.report(in)
-}
-
-// locationMaster is the same for who asks where blocks are.
-type locationMaster struct {
-	api.UnimplementedLocationServiceServer
-	m *fakeMaster
-}
-
-func (m locationMaster) FindBlocks(_ context.Context, in *api.FindBlocksRequest) (*api.FindBlocksReply, error) {
-	return m.m.find(in)
-}
-
-func startMaster(t *testing.T, m *fakeMaster) (addr string) {
-	t.Helper()
-	l := listen(t, "tcp", "127.0.0.1:0")
-	s := grpc.NewServer(rpcconn.ServerOptions(security.Transport{})...)
-	api.RegisterWorkerRegistryServiceServer(s, grpcMaster{fakeMaster: m})
-	api.RegisterLocationServiceServer(s, locationMaster{m: m})
-	var g sync.WaitGroup
-	g.Go(func() {
-		if err := s.Serve(l); err != nil {
-			t.Error(err)
-		}
-	})
-	t.Cleanup(func() { s.Stop(); g.Wait() })
-	return l.Addr().String()
-}
 
 // patience bounds waits for what must happen: it only decides how long a broken
 // build takes to fail.
@@ -103,22 +58,22 @@ func (r *rig) client() api.WorkerServiceClient {
 }
 
 func TestWorkerAndMasters(t *testing.T) {
-	leader, follower := newFakeMaster(), newFakeMaster()
-	follower.follower = true
+	leader, follower := reporttest.NewMaster(), reporttest.NewMaster()
+	follower.Follower = true
 	gone := listen(t, "tcp", "127.0.0.1:0")
 	gone.Close()
-	leader.mounts = &api.Mounts{Version: 1}
-	leader.placement = &api.Placement{Epoch: 4}
+	leader.Mounts = &api.Mounts{Version: 1}
+	leader.Placement = &api.Placement{Epoch: 4}
 	r := newRig(t, rigOptions{
-		noMounts: true, masters: []string{gone.Addr().String(), startMaster(t, leader), startMaster(t, follower)},
+		noMounts: true, masters: []string{gone.Addr().String(), reporttest.Serve(t, leader), reporttest.Serve(t, follower)},
 		cfg: func(c *Config) { c.KeepUnbound = size.Duration(time.Millisecond) },
 	})
 	eventually(t, "ready", func() bool { return r.w.Ready() == nil })
 	if id, err := LoadIdentity(r.data); err != nil || id.ClusterID != "C1" || id.WorkerID != r.w.ID() {
 		t.Errorf("identity %+v, %v", id, err)
 	}
-	leader.set(func() {
-		if in := leader.lastRegist; in.GetWorkerId() != string(r.w.ID()) || in.GetCapacityBytes() != 64*mib || in.GetAddresses().GetBootId() != "boot" ||
+	leader.Set(func() {
+		if in := leader.LastRegister; in.GetWorkerId() != string(r.w.ID()) || in.GetCapacityBytes() != 64*mib || in.GetAddresses().GetBootId() != "boot" ||
 			in.GetAddresses().GetData() != r.w.deps.Data.Addr().String() || in.GetAddresses().GetUnixSocket() == "" {
 			t.Errorf("registered as %v", in)
 		}
@@ -129,30 +84,30 @@ func TestWorkerAndMasters(t *testing.T) {
 	if _, err := r.w.Open(t.Context(), tk); !errors.Is(err, errs.NotFound) {
 		t.Errorf("a mount that does not exist: %v", err)
 	}
-	leader.set(func() { leader.mounts = testMounts(2) })
+	leader.Set(func() { leader.Mounts = testMounts(2) })
 	r.mustRead(tk, tk.Geometry().Whole())
 
 	// Both masters learn of the blocks.
-	want := told(r.tier.Blocks())
-	for _, m := range []*fakeMaster{leader, follower} {
-		eventually(t, "block map", func() bool { return maps.Equal(want, m.blockMap()) })
+	want := reporttest.BlockMap(r.tier.Blocks())
+	for _, m := range []*reporttest.Master{leader, follower} {
+		eventually(t, "block map", func() bool { return maps.Equal(want, m.BlockMap()) })
 	}
 	eventually(t, "counters", func() bool {
 		var c *api.Counters
-		leader.set(func() { c = leader.lastBeat.GetCounters() })
+		leader.Set(func() { c = leader.LastBeat.GetCounters() })
 		return c.GetBytesServed() == 3*mib && c.GetUfsBytesRead() == 3*mib && c.GetUfsRequests()["get"] >= 1 && c.GetPageMisses() >= 1
 	})
 	eventually(t, "placement", func() bool {
 		var p uint64
-		leader.set(func() { p = leader.lastBeat.GetPlacementEpoch() })
+		leader.Set(func() { p = leader.LastBeat.GetPlacementEpoch() })
 		return p == 4
 	})
 
 	// A mount that is removed takes its pages along, when its time is over.
-	leader.set(func() { leader.mounts = &api.Mounts{Version: 3} })
+	leader.Set(func() { leader.Mounts = &api.Mounts{Version: 3} })
 	eventually(t, "drop", func() bool { _, n := r.tier.Cached(tk.FileID); return n == 0 })
-	for _, m := range []*fakeMaster{leader, follower} {
-		eventually(t, "empty block map", func() bool { return len(m.blockMap()) == 0 })
+	for _, m := range []*reporttest.Master{leader, follower} {
+		eventually(t, "empty block map", func() bool { return len(m.BlockMap()) == 0 })
 	}
 	if _, err := r.w.Open(t.Context(), tk); !errors.Is(err, errs.NotFound) {
 		t.Errorf("a removed mount: %v", err)
@@ -171,15 +126,15 @@ func TestServesWithoutAMaster(t *testing.T) {
 }
 
 func TestForeignMasterIsRefused(t *testing.T) {
-	m := newFakeMaster()
-	first := newRig(t, rigOptions{masters: []string{startMaster(t, m)}})
+	m := reporttest.NewMaster()
+	first := newRig(t, rigOptions{masters: []string{reporttest.Serve(t, m)}})
 	eventually(t, "ready", func() bool { return first.w.Ready() == nil })
 	first.stop()
-	other := newFakeMaster()
-	other.cluster = "C2"
-	r := newRig(t, rigOptions{old: first, masters: []string{startMaster(t, other)}})
-	eventually(t, "contact", func() bool { return other.count(&other.beats) > 2 })
-	if r.w.Ready() == nil || other.count(&other.registers) != 0 || other.count(&other.reports) != 0 {
+	other := reporttest.NewMaster()
+	other.Cluster = "C2"
+	r := newRig(t, rigOptions{old: first, masters: []string{reporttest.Serve(t, other)}})
+	eventually(t, "contact", func() bool { return other.Count(&other.Beats) > 2 })
+	if r.w.Ready() == nil || other.Count(&other.Registers) != 0 || other.Count(&other.Reports) != 0 {
 		t.Errorf("a master of another cluster was taken: ready %v", r.w.Ready())
 	}
 }
@@ -410,7 +365,7 @@ func TestReadAheadFetchesEachByteOnce(t *testing.T) {
 	unsettled := r.store.put("unsettled", "v1", 7)
 	unsettled.Unsettled = true
 	r.mustRead(unsettled, unsettled.Geometry().Whole())
-	if c := r.w.heartbeatRequest().GetCounters(); c.FetchedForReads() != length+7 {
+	if c := (member{r.w}).HeartbeatRequest().GetCounters(); c.FetchedForReads() != length+7 {
 		t.Errorf("want %d bytes fetched for reads: %v", length+7, c)
 	}
 }
@@ -418,26 +373,26 @@ func TestReadAheadFetchesEachByteOnce(t *testing.T) {
 // TestStopTellsTheMasters looks at what masters know of a worker that stopped:
 // that it left, and every block, also those of the last moment.
 func TestStopTellsTheMasters(t *testing.T) {
-	m := newFakeMaster()
-	m.mounts = testMounts(2)
-	down := newFakeMaster() // goes away before the worker does
-	r := newRig(t, rigOptions{masters: []string{startMaster(t, m), startMaster(t, down)}, cfg: func(c *Config) {
+	m := reporttest.NewMaster()
+	m.Mounts = testMounts(2)
+	down := reporttest.NewMaster() // goes away before the worker does
+	r := newRig(t, rigOptions{masters: []string{reporttest.Serve(t, m), reporttest.Serve(t, down)}, cfg: func(c *Config) {
 		c.ReportInterval = size.Duration(time.Minute) // nothing but a stop brings a delta
 		c.DrainTimeout = size.Duration(100 * time.Millisecond)
 	}})
-	eventually(t, "the first full reports", func() bool { return m.count(&m.fulls) == 1 && down.count(&down.fulls) == 1 })
-	down.set(func() { down.down = true })
+	eventually(t, "the first full reports", func() bool { return m.Count(&m.Fulls) == 1 && down.Count(&down.Fulls) == 1 })
+	down.Set(func() { down.Down = true })
 	tk := r.store.put("f", "v1", 3*mib)
 	r.mustRead(tk, tk.Geometry().Whole())
-	want := told(r.tier.Blocks())
-	if maps.Equal(want, m.blockMap()) {
+	want := reporttest.BlockMap(r.tier.Blocks())
+	if maps.Equal(want, m.BlockMap()) {
 		t.Fatal("it was told before the stop")
 	}
 	r.stop()
-	if !maps.Equal(want, m.blockMap()) {
-		t.Errorf("the master knows of %v, the worker has %v", m.blockMap(), want)
+	if !maps.Equal(want, m.BlockMap()) {
+		t.Errorf("the master knows of %v, the worker has %v", m.BlockMap(), want)
 	}
-	if !m.leaves() {
+	if !m.Leaves() {
 		t.Error("no heartbeat says that the worker leaves")
 	}
 }

@@ -181,13 +181,6 @@ func (t *ruleTable) run(ctx context.Context, log *slog.Logger) {
 	}
 }
 
-// adoptRules implements self.
-func (w *Worker) adoptRules(rules *api.Rules) {
-	if err := w.rules.take(rules); err != nil {
-		w.log.Warn("the rules of the cluster are not understood, and the earlier ones hold", "err", err)
-	}
-}
-
 // ApplyRules implements api.WorkerServiceServer.
 func (s rpc) ApplyRules(_ context.Context, in *api.ApplyRulesRequest) (*api.ApplyRulesReply, error) {
 	if ours := s.w.identity.current().ClusterID; in.GetClusterId() != ours {

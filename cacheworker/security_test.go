@@ -2,7 +2,6 @@ package cacheworker
 
 import (
 	"errors"
-	"log/slog"
 	"strings"
 	"testing"
 
@@ -49,7 +48,7 @@ func TestEveryMethodIsForMasters(t *testing.T) {
 			}
 			cc.Close()
 		}
-		told := r.w.heartbeatRequest().GetSecurity()
+		told := member{r.w}.HeartbeatRequest().GetSecurity()
 		if told.GetMode() != mode || told.GetExpiresMs() == 0 || (len(told.GetPlain()) > 0) != (mode == security.Permissive) {
 			t.Errorf("%s: the heartbeat tells %v", mode, told)
 		}
@@ -68,16 +67,5 @@ func TestHelloNamesTheCause(t *testing.T) {
 		if _, err := r.connect("tcp", as, nil); !errors.Is(err, errs.Permission) || !strings.Contains(err.Error(), cause) {
 			t.Errorf("want %q, got %v", cause, err)
 		}
-	}
-}
-
-func TestRefusalIsLoggedOnceAfterAnOutage(t *testing.T) {
-	var out strings.Builder
-	var said contactLog
-	for _, err := range []error{errs.Unavailable, forbidden("the cause"), forbidden("the cause")} {
-		said.note(slog.New(slog.NewTextHandler(&out, nil)), err)
-	}
-	if strings.Count(out.String(), "the cause") != 1 {
-		t.Errorf("the log is:\n%s", &out)
 	}
 }

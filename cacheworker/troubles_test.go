@@ -13,6 +13,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cacheworker/internal/report/reporttest"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -65,9 +66,9 @@ func (l *lines) with(part string) int {
 // heartbeat, and the log once, and serves what it has cached; it stays ready.
 func TestRefusedKeys(t *testing.T) {
 	t.Parallel()
-	log, master := &lines{}, newFakeMaster()
-	master.mounts = testMounts(2)
-	r := newRig(t, rigOptions{listed: true, log: slog.New(slog.NewTextHandler(log, nil)), masters: []string{startMaster(t, master)}})
+	log, master := &lines{}, reporttest.NewMaster()
+	master.Mounts = testMounts(2)
+	r := newRig(t, rigOptions{listed: true, log: slog.New(slog.NewTextHandler(log, nil)), masters: []string{reporttest.Serve(t, master)}})
 	known, other := r.store.put("f", "v1", 1000), r.store.put("g", "v1", 1000)
 	r.mustRead(known, known.Geometry().Whole())
 	r.store.setBefore(func(context.Context, ufs.Object, block.Extent) error {
@@ -81,7 +82,7 @@ func TestRefusedKeys(t *testing.T) {
 		}
 	}
 	troubles := func() (list []*api.UFSTrouble) {
-		master.set(func() { list = master.lastBeat.GetUfsTroubles() })
+		master.Set(func() { list = master.LastBeat.GetUfsTroubles() })
 		return list
 	}
 	eventually(t, "the master hears of it", func() bool {

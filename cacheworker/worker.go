@@ -3,7 +3,6 @@ package cacheworker
 import (
 	"context"
 	"errors"
-	"iter"
 	"log/slog"
 	"net"
 	"os"
@@ -20,11 +19,11 @@ import (
 	"millrace/blockio"
 	"millrace/cacheworker/internal/mounttable"
 	"millrace/cacheworker/internal/placement"
+	"millrace/cacheworker/internal/report"
 	"millrace/cacheworker/writes"
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/fairshare"
-	"millrace/internal/feature"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
 	"millrace/internal/tracing"
@@ -77,7 +76,7 @@ type Worker struct {
 	hot       *hotFiles
 	counters  *counters
 	data      *blockio.Server
-	masters   *masterSet
+	masters   *report.Masters
 	writes    *writes.Service
 	written   *writeHost
 	drafts    draftsPlace
@@ -146,10 +145,15 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	w.claims = newLoadClaims(deps.Store)
 	w.loader = newLoader(w, cfg.LoadConcurrency, w.capacity().most)
 	w.data = blockio.NewServer(deps.DataPlane, blockio.Identity{WorkerID: id.current().WorkerID, BootID: deps.BootID}, w, log, reg)
-	if w.masters, err = newMasterSet(cfg, deps, w, log); err != nil {
+	w.masters, err = report.New(report.Config{
+		Addresses: deps.Masters, DataDir: deps.DataDir, Security: deps.Security, Log: log,
+		Heartbeat: cfg.Heartbeat.Std(), Timeout: cfg.MasterTimeout.Std(),
+		ReportInterval: cfg.ReportInterval.Std(), ReportQueue: cfg.ReportQueue,
+	}, member{w})
+	if err != nil {
 		return nil, err
 	}
-	w.localRights = access.NewCache(w.masters.rightsOf)
+	w.localRights = access.NewCache(w.masters.RightsOf)
 	w.fetcher.settled = newSettledVersions(deps.Security, deps.Store, w.mounts)
 	w.fetcher.peers = newPeers(cfg, w)
 	if err := w.openWrites(reg); err != nil {
@@ -194,9 +198,7 @@ func (w *Worker) OnBlockChange(s tier.BlockState) {
 	if s.CachedBytes == 0 && s.Index == 0 {
 		w.hot.drop(s.File)
 	}
-	for _, l := range w.masters.links() {
-		l.reporter.changes.note(s)
-	}
+	w.masters.NoteBlock(s)
 }
 
 // Ready returns nil when the worker serves and the cluster knows it. It is
@@ -255,7 +257,7 @@ func (w *Worker) Run(ctx context.Context) error {
 		w.stopRPCs(rpcs)
 		return nil
 	})
-	g.Go(func() error { w.masters.run(gctx); return nil })
+	g.Go(func() error { w.masters.Run(gctx); return nil })
 	g.Go(func() error { w.watch.Run(gctx); return nil })
 	g.Go(func() error { w.rules.run(gctx, w.log); return nil })
 	g.Go(func() error { everySecond(gctx, w.freeExpired); return nil })
@@ -280,8 +282,8 @@ func (w *Worker) Run(ctx context.Context) error {
 	if !waitFor(w.mounts, stopPatience) {
 		w.log.Warn("under-stores are still in use and are left open", "after", stopPatience)
 	}
-	w.masters.last(context.WithoutCancel(ctx))
-	w.masters.close()
+	w.masters.Flush(context.WithoutCancel(ctx))
+	w.masters.Close()
 	w.log.Info("worker stopped")
 	return err
 }
@@ -338,43 +340,15 @@ func (w *Worker) Refresh(ctx context.Context) error {
 	return w.refresh(ctx, func() bool { return false })
 }
 
-// refresh asks all masters for what is new until found says that it has come.
-// It returns nil if found does, or a majority of the masters answered.
+// refresh is report.Masters.Refresh that ends when the worker stops.
 func (w *Worker) refresh(ctx context.Context, found func() bool) error {
-	ctx, cancel := context.WithTimeout(ctx, w.cfg.MasterTimeout.Std())
-	defer cancel()
-	masters := w.masters.links()
-	answers := make(chan error, len(masters))
-	asked, answered := 0, 0
-	for _, l := range masters {
-		select {
-		case l.reporter.kicks <- answers:
-			asked++
-		default: // enough wait for that master already
-		}
+	running, release := w.untilStop(ctx)
+	defer release()
+	err := w.masters.Refresh(running, found)
+	if err != nil && running.Err() != nil && ctx.Err() == nil {
+		return errStopping
 	}
-	last := errors.New("no master can be asked")
-	for range asked {
-		select {
-		case err := <-answers:
-			if err != nil {
-				last = err
-				continue
-			}
-			answered++
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-w.stopping:
-			return errStopping
-		}
-		if found() {
-			return nil
-		}
-	}
-	if answered > len(masters)/2 {
-		return nil
-	}
-	return last
+	return err
 }
 
 // capacities are sums over the cache directories, in bytes.
@@ -392,101 +366,11 @@ func (w *Worker) capacity() capacities {
 	return c
 }
 
-// registerRequest implements self.
-func (w *Worker) registerRequest() *api.RegisterRequest {
-	id, c := w.identity.current(), w.capacity()
-	return &api.RegisterRequest{
-		WorkerId: string(id.WorkerID), ClusterId: id.ClusterID, Addresses: w.addresses,
-		CapacityBytes: c.sum, SmallestDirBytes: c.least, Build: w.build(),
-	}
-}
-
-// build is what the worker says of its program, so that masters know what it
-// understands.
-func (w *Worker) build() *api.Build {
-	return &api.Build{Version: w.deps.Version, Features: feature.Names()}
-}
-
-// heartbeatRequest implements self.
-func (w *Worker) heartbeatRequest() *api.HeartbeatRequest {
-	id, stats := w.identity.current(), w.tier.Stats()
-	counters := w.counters.proto(tierCounts{checksumErrors: stats.ChecksumErrors, evictedBytes: stats.EvictedBytes})
-	counters.RecoveryFiles = w.writes.RecoveryFiles()
-	counters.BytesWritten, counters.Commits, counters.CommitErrors = w.writes.Totals()
-	counters.ReadLatency, counters.ReadErrors = w.data.ReadStats()
-	in := &api.HeartbeatRequest{
-		WorkerId: string(id.WorkerID), StartEpoch: id.StartEpoch, Addresses: w.addresses,
-		Counters:      counters,
-		MountsVersion: w.mounts.Version(), PlacementEpoch: w.owners.Epoch(),
-		Hottest: w.heat.hottest(), Build: w.build(), UfsTroubles: w.troubles(), RulesVersion: w.rules.version(),
-		Security: ownSecurity(w.deps.Security),
-	}
-	for _, d := range w.tier.Status() {
-		in.Tiers = append(in.Tiers, &api.Tier{
-			Medium: string(d.Medium), Dir: d.Dir, CapacityBytes: d.Capacity,
-			UsedBytes: d.Used, HeldBytes: d.Held, State: d.State, LimitBytes: d.Limit,
-			PinnedBytes: d.Pinned, PinLimitBytes: d.PinLimit,
-		})
-	}
-	return in
-}
-
 // Figures implements api.WorkerServiceServer.
 func (s rpc) Figures(context.Context, *api.FiguresRequest) (*api.FiguresReply, error) {
-	now := s.w.heartbeatRequest()
+	now := member{s.w}.HeartbeatRequest()
 	return &api.FiguresReply{Tiers: now.GetTiers(), Counters: now.GetCounters(), UfsTroubles: now.GetUfsTroubles()}, nil
 }
-
-// who implements self.
-func (w *Worker) who() (id string, epoch uint64) {
-	i := w.identity.current()
-	return string(i.WorkerID), i.StartEpoch
-}
-
-// adopt implements self.
-func (w *Worker) adopt(clusterID string, mounts *api.Mounts, p *api.Placement) error {
-	w.adoptMutex.Lock()
-	defer w.adoptMutex.Unlock()
-	err := w.join(clusterID)
-	w.refusal.Store(&err)
-	if err != nil {
-		return err
-	}
-	if p.GetEpoch() > w.owners.Epoch() {
-		w.owners.Set(p)
-		w.data.SetPlacementEpoch(p.GetEpoch())
-	}
-	if mounts == nil {
-		return nil
-	}
-	defer w.setDraftsAside()
-	return w.mounts.Apply(mounts)
-}
-
-// join binds the worker and its directories to the cluster of a master.
-func (w *Worker) join(clusterID string) error {
-	if w.identity.current().ClusterID == "" && clusterID != "" {
-		// Before the worker joins: a directory of another cluster must refuse
-		// every attempt, not the first alone.
-		if err := w.tier.BindCluster(clusterID); err != nil {
-			return err
-		}
-	}
-	return w.identity.join(clusterID)
-}
-
-// registered implements self.
-func (w *Worker) registered() {
-	if !w.isKnown.Swap(true) {
-		w.log.Info("worker is registered", "id", string(w.ID()), "cluster", w.identity.current().ClusterID)
-	}
-}
-
-// refused implements self.
-func (w *Worker) refused(why error) { w.refusal.Store(&why) }
-
-// blocks implements self.
-func (w *Worker) blocks() iter.Seq[tier.BlockState] { return w.tier.Blocks() }
 
 // LoadMounts returns the mount table that the last run of a worker left in its data
 // directory; an empty one if there was none.

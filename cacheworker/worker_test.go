@@ -412,7 +412,7 @@ func TestUnderStoreErrors(t *testing.T) {
 	r.mustRead(tk, tk.Geometry().Whole())
 	r.fetched(-1, 3*mib)
 	// A file that is gone or has changed is no error of the cluster.
-	c := r.w.heartbeatRequest().GetCounters()
+	c := member{r.w}.HeartbeatRequest().GetCounters()
 	if c.GetReadErrors() != 4 || len(c.GetReadLatency()) == 0 || len(c.GetUfsLatency()) == 0 {
 		t.Errorf("want 4 errors, and the times of what was read: %v", c)
 	}

@@ -6,7 +6,6 @@ import (
 	"io"
 	"time"
 
-	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
@@ -28,7 +27,6 @@ const (
 // writeHost implements writes.Host.
 type writeHost struct {
 	w        *Worker
-	leader   int // which of the masters answered last; Committed has one caller
 	settling chan settling
 }
 
@@ -48,21 +46,7 @@ func (h *writeHost) Store(ctx context.Context, mount uint64) (ufs.Store, func(),
 
 // Committed implements writes.Host.
 func (h *writeHost) Committed(ctx context.Context, paths []string) error {
-	in := &api.CommittedRequest{}
-	for _, p := range paths {
-		in.Paths = append(in.Paths, []byte(p))
-	}
-	links, err := h.w.masters.links(), errors.New("no master is known")
-	for range links {
-		within, cancel := context.WithTimeout(ctx, h.w.cfg.MasterTimeout.Std())
-		_, err = api.NewWriteServiceClient(links[h.leader%len(links)].conn).Committed(within, in)
-		cancel()
-		if err == nil {
-			break
-		}
-		h.leader++
-	}
-	return err
+	return h.w.masters.Committed(ctx, paths)
 }
 
 // file returns how a written version is kept: as a replica, unless this worker owns it.

@@ -1,4 +1,4 @@
-package cacheworker
+package report
 
 import (
 	"context"
@@ -26,36 +26,36 @@ type registry interface {
 	ReportBlocks(ctx context.Context, in *api.ReportBlocksRequest, opts ...grpc.CallOption) (*api.ReportBlocksReply, error)
 }
 
-// self is what a reporter tells of the worker, and whom it tells what masters
-// say.
-type self interface {
-	registerRequest() *api.RegisterRequest
-	heartbeatRequest() *api.HeartbeatRequest
-	// who returns the worker's ID and start epoch.
-	who() (id string, epoch uint64)
-	// adopt takes what a master said; an error means that it is not ours.
-	adopt(clusterID string, mounts *api.Mounts, p *api.Placement) error
-	// adoptRules takes the rules of a master that is ours; nil are none.
-	adoptRules(rules *api.Rules)
-	// registered tells that the cluster knows the worker, refused why it does not
-	// let it in.
-	registered()
-	refused(why error)
-	blocks() iter.Seq[tier.BlockState]
+// Worker is the worker that is reported on. It also receives what the masters answer.
+type Worker interface {
+	RegisterRequest() *api.RegisterRequest
+	HeartbeatRequest() *api.HeartbeatRequest
+	// Identity returns the worker's ID and start epoch.
+	Identity() (id string, epoch uint64)
+	// Blocks yields all cached blocks.
+	Blocks() iter.Seq[tier.BlockState]
+	// Adopt takes a master's answer. An error means that the master is of another cluster.
+	Adopt(clusterID string, mounts *api.Mounts, p *api.Placement) error
+	// AdoptRules takes the rules of a master that Adopt accepted; nil is no change.
+	AdoptRules(rules *api.Rules)
+	// Registered says that the cluster knows the worker.
+	Registered()
+	// Refused says why the cluster does not accept the worker.
+	Refused(why error)
 }
 
 // reporter keeps one master informed.
 type reporter struct {
 	addr     string
 	master   registry
-	self     self
-	beat     time.Duration
+	worker   Worker
+	interval time.Duration
 	gather   time.Duration // how long changes are gathered
 	timeout  time.Duration
 	changes  *changes
 	log      *slog.Logger
 	kicks    chan chan<- error // asks for a heartbeat now
-	sequence uint64            // of the last report; only the reports goroutine uses it
+	sequence uint64            // of the last report; only sendReports uses it
 
 	// met is told who the master is and which others there are, and says whether
 	// to go on; nil: nobody wants to know.
@@ -64,18 +64,18 @@ type reporter struct {
 	retired   chan struct{} // closed when it is to end, without a word to the master
 	retireOne sync.Once
 
-	contact chan bool // what beats tells reports: whether the master listens
-	heard   bool      // the same; only the reports goroutine uses it until it ends
+	contact chan bool // from sendHeartbeats to sendReports: whether the master listens
+	heard   bool      // the same; only sendReports uses it until it ends
 }
 
 // kickQueue bounds how many can wait for one heartbeat.
 const kickQueue = 64
 
-func newReporter(addr string, master registry, s self, cfg Config, log *slog.Logger) *reporter {
+func newReporter(addr string, master registry, s Worker, cfg Config) *reporter {
 	return &reporter{
-		addr: addr, master: master, self: s,
-		beat: cfg.Heartbeat.Std(), gather: cfg.ReportInterval.Std(), timeout: cfg.MasterTimeout.Std(),
-		changes: newChanges(cfg.ReportQueue), log: log.With("master", addr),
+		addr: addr, master: master, worker: s,
+		interval: cfg.Heartbeat, gather: cfg.ReportInterval, timeout: cfg.Timeout,
+		changes: newChanges(cfg.ReportQueue), log: cfg.Log.With("master", addr),
 		kicks: make(chan chan<- error, kickQueue), contact: make(chan bool, 1),
 		retired: make(chan struct{}),
 	}
@@ -95,8 +95,8 @@ func (r *reporter) run(ctx context.Context) {
 		}
 		return nil
 	})
-	g.Go(func() error { r.beats(ctx); return nil })
-	g.Go(func() error { r.reports(ctx); return nil })
+	g.Go(func() error { r.sendHeartbeats(ctx); return nil })
+	g.Go(func() error { r.sendReports(ctx); return nil })
 	_ = g.Wait() // neither fails
 	select {
 	case <-r.retired:
@@ -106,9 +106,9 @@ func (r *reporter) run(ctx context.Context) {
 	if !r.heard {
 		return
 	}
-	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), min(r.timeout, stopPatience))
+	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), min(r.timeout, leaveTimeout))
 	defer cancel()
-	in := r.self.heartbeatRequest()
+	in := r.worker.HeartbeatRequest()
 	in.Leaving = true
 	if _, err := r.master.Heartbeat(ctx, in); err != nil {
 		r.log.Debug("leaving a master", "err", err)
@@ -118,9 +118,9 @@ func (r *reporter) run(ctx context.Context) {
 // retire ends the reporter: another one reports to its master.
 func (r *reporter) retire() { r.retireOne.Do(func() { close(r.retired) }) }
 
-// last sends the changes that are left once run has returned, if the master
-// listened. What it is not told now a full report at the next start tells it.
-func (r *reporter) last(ctx context.Context) {
+// flush sends the changes that are left once run has returned, if the master was
+// listening. The full report at the next start covers whatever is lost.
+func (r *reporter) flush(ctx context.Context) {
 	for r.heard {
 		full, deltas := r.changes.due()
 		if !full && deltas == 0 {
@@ -137,11 +137,11 @@ func (r *reporter) last(ctx context.Context) {
 // tenth of it.
 func retries(most time.Duration) backoff.ExponentialBackOff { return wait.Doubling(most/10, most, 0.1) }
 
-// beats sends heartbeats, sooner while the worker is not registered.
-func (r *reporter) beats(ctx context.Context) {
+// sendHeartbeats sends heartbeats, sooner while the worker is not registered.
+func (r *reporter) sendHeartbeats(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	retry := retries(r.beat)
+	retry := retries(r.interval)
 	var said contactLog
 	for {
 		var kicked []chan<- error
@@ -162,29 +162,31 @@ func (r *reporter) beats(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		r.tell(heard)
+		r.setContact(heard)
 		said.note(r.log, err)
 		switch {
-		case news: // the master waits to hear that we have it
+		case news: // the master waits for the confirmation
 			timer.Reset(0)
 		case err == nil:
 			retry.Reset()
-			timer.Reset(r.beat)
+			timer.Reset(r.interval)
 		default:
 			timer.Reset(retry.NextBackOff())
 		}
 	}
 }
 
-// contactLog says when the contact to a master changes. A master that was away may come
-// back and refuse the worker, or have a wrong certificate: so a new cause is said too.
+// contactLog logs when the contact to a master is lost or restored. It also logs a new
+// cause, since a master that was down may come back and refuse the worker, or have a wrong
+// certificate.
 type contactLog struct {
 	cause   string // "": all is well
 	refused bool
 	at      time.Time
 }
 
-// causePause lies between two causes of the same sort, whose texts may differ each time.
+// causePause is the least time between two logged causes of the same sort, whose texts may
+// differ each time.
 const causePause = 30 * time.Second
 
 func (c *contactLog) note(log *slog.Logger, err error) {
@@ -207,8 +209,8 @@ func (c *contactLog) note(log *slog.Logger, err error) {
 	*c = now
 }
 
-// tell leaves the newest word for the reports goroutine.
-func (r *reporter) tell(heard bool) {
+// setContact tells sendReports whether the master listens, replacing any unread value.
+func (r *reporter) setContact(heard bool) {
 	select {
 	case <-r.contact:
 	default:
@@ -216,23 +218,23 @@ func (r *reporter) tell(heard bool) {
 	r.contact <- heard
 }
 
-// exchange is one heartbeat and, when the master asks for it, a registration.
-// heard says that the master is one of ours and took the heartbeat, news that
-// what it said made the heartbeat out of date.
+// exchange sends one heartbeat and, if the master does not know the worker, a
+// registration. heard says that the master is of this cluster and accepted the heartbeat;
+// news, that its answer has made the heartbeat out of date.
 func (r *reporter) exchange(ctx context.Context) (heard, news bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
-	told, fulls := r.self.heartbeatRequest(), r.changes.fulls()
+	told, fulls := r.worker.HeartbeatRequest(), r.changes.fulls()
 	reply, err := r.master.Heartbeat(ctx, told)
 	r.inContact.Store(err == nil)
 	if err != nil {
-		r.explain(err)
+		r.noteRefusal(err)
 		return false, false, err
 	}
-	if err := r.self.adopt(reply.GetClusterId(), reply.GetMounts(), reply.GetPlacement()); err != nil {
+	if err := r.worker.Adopt(reply.GetClusterId(), reply.GetMounts(), reply.GetPlacement()); err != nil {
 		return false, false, err
 	}
-	r.self.adoptRules(reply.GetRules())
+	r.worker.AdoptRules(reply.GetRules())
 	if r.met != nil && !r.met(r, reply.GetMasterId(), reply.GetMasters()) {
 		r.retire()
 		return false, false, nil
@@ -241,44 +243,43 @@ func (r *reporter) exchange(ctx context.Context) (heard, news bool, err error) {
 		r.changes.needFullSince(fulls)
 	}
 	if reply.GetRegistered() {
-		r.self.registered()
+		r.worker.Registered()
 		return true, r.advanced(told), nil
 	}
-	in, err := r.master.Register(ctx, r.self.registerRequest())
+	in, err := r.master.Register(ctx, r.worker.RegisterRequest())
 	if errors.Is(err, errs.NotLeader) {
 		return true, false, nil // the leader registers us, and this master will learn of it
 	}
 	if err != nil {
-		r.explain(err)
+		r.noteRefusal(err)
 		return true, false, err
 	}
-	if err := r.self.adopt(in.GetClusterId(), in.GetMounts(), in.GetPlacement()); err != nil {
+	if err := r.worker.Adopt(in.GetClusterId(), in.GetMounts(), in.GetPlacement()); err != nil {
 		return false, false, err
 	}
-	r.self.adoptRules(in.GetRules())
-	r.self.registered()
+	r.worker.AdoptRules(in.GetRules())
+	r.worker.Registered()
 	return true, r.advanced(told), nil
 }
 
-// explain tells the worker of an error that says that it lacks what its cluster
-// uses: others than the reader of its log should learn why it does not serve.
-func (r *reporter) explain(err error) {
+// noteRefusal tells the worker if it lacks a feature that its cluster uses, so that its
+// readiness check can say so.
+func (r *reporter) noteRefusal(err error) {
 	if errors.Is(err, errs.Unsupported) {
-		r.self.refused(err)
+		r.worker.Refused(err)
 	}
 }
 
-// advanced reports whether the worker has a newer mount table or placement
-// than it told. A master that sends what is older than ours changes nothing,
-// so that this cannot go on for ever.
+// advanced reports whether the worker has a newer mount table or placement than the
+// heartbeat said. Older ones from a master are ignored, so this cannot stay true for ever.
 func (r *reporter) advanced(told *api.HeartbeatRequest) bool {
-	now := r.self.heartbeatRequest()
+	now := r.worker.HeartbeatRequest()
 	return now.GetMountsVersion() != told.GetMountsVersion() || now.GetPlacementEpoch() != told.GetPlacementEpoch()
 }
 
-// reports streams the changes of cached blocks while the master listens.
-func (r *reporter) reports(ctx context.Context) {
-	retry := retries(max(r.beat, r.gather))
+// sendReports streams the changes of cached blocks while the master listens.
+func (r *reporter) sendReports(ctx context.Context) {
+	retry := retries(max(r.interval, r.gather))
 	for {
 		select {
 		case <-ctx.Done():
@@ -290,7 +291,7 @@ func (r *reporter) reports(ctx context.Context) {
 		if !r.heard || (!full && deltas == 0) {
 			continue // a wake that is lost here comes again with the next heartbeat
 		}
-		if !full && deltas < reportBatch && wait.For(ctx, r.gather) != nil {
+		if !full && deltas < BatchSize && wait.For(ctx, r.gather) != nil {
 			return
 		}
 		if err := r.report(ctx, full); err != nil {
@@ -315,11 +316,11 @@ func (r *reporter) reports(ctx context.Context) {
 // report sends a full report or one batch of changes.
 func (r *reporter) report(ctx context.Context, full bool) error {
 	if !full {
-		return r.send(ctx, r.changes.take(reportBatch))
+		return r.send(ctx, r.changes.take(BatchSize))
 	}
 	r.changes.takeFull()
 	defer r.changes.endFull()
-	left := locations(r.self.blocks())
+	left := locations(r.worker.Blocks())
 	for first := true; ; first = false {
 		n := min(len(left), fullPart)
 		part := &api.ReportBlocksRequest{FullFirst: first, FullPart: true, FullLast: n == len(left), Cached: left[:n]}
@@ -337,7 +338,7 @@ func (r *reporter) send(ctx context.Context, in *api.ReportBlocksRequest) error 
 	defer cancel()
 	r.sequence++
 	in.Sequence = r.sequence
-	in.WorkerId, in.StartEpoch = r.self.who()
+	in.WorkerId, in.StartEpoch = r.worker.Identity()
 	reply, err := r.master.ReportBlocks(ctx, in)
 	if err != nil {
 		return errs.Wrap(err, "report blocks", r.addr)

@@ -1,4 +1,4 @@
-package cacheworker
+package report
 
 import (
 	"iter"
@@ -10,14 +10,14 @@ import (
 	"millrace/tier"
 )
 
-// The sizes of block reports, in blocks, eight bytes each.
+// The sizes of block reports, in blocks of eight bytes each.
 const (
-	reportBatch = 1000   // of a delta
-	fullPart    = 50_000 // of a part of a full report
+	BatchSize = 1000   // of a delta
+	fullPart  = 50_000 // of a part of a full report
 )
 
-// location is what is reported of a block that is cached: its hash, and in the
-// lowest bit, which hashes have clear, that all of it is.
+// location is a cached block in a report: its location hash, with the lowest bit set if
+// the block is whole.
 type location uint64
 
 func locationOf(s tier.BlockState) location {
@@ -65,7 +65,7 @@ func newChanges(bound int) *changes {
 	return &changes{bound: bound, wake: make(chan struct{}, 1)}
 }
 
-func (c *changes) poke() {
+func (c *changes) signal() {
 	select {
 	case c.wake <- struct{}{}:
 	default:
@@ -84,7 +84,7 @@ func (c *changes) note(s tier.BlockState) {
 		c.pending = make(map[uint64]change)
 	}
 	c.pending[at.hash()] = change{at: at, cached: s.CachedBytes > 0}
-	c.poke()
+	c.signal()
 }
 
 // needFull makes a full report due.
@@ -92,7 +92,7 @@ func (c *changes) needFull() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.full = true
-	c.poke()
+	c.signal()
 }
 
 // fulls returns how many full reports have ended, for needFullSince.
@@ -102,9 +102,9 @@ func (c *changes) fulls() uint64 {
 	return c.ended
 }
 
-// needFullSince is needFull by a master that was asked when so many full
-// reports had ended. If one was under way then, or began since, the master may
-// have spoken before it came.
+// needFullSince is needFull for a master that was asked when so many full reports had
+// ended. It does nothing if one was under way then or has begun since, because the master
+// may have answered before that arrived.
 func (c *changes) needFullSince(ended uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -112,7 +112,7 @@ func (c *changes) needFullSince(ended uint64) {
 		return
 	}
 	c.full = true
-	c.poke()
+	c.signal()
 }
 
 // due reports whether a full report is due, and how many changes there are.
@@ -155,7 +155,7 @@ func (c *changes) take(n int) *api.ReportBlocksRequest {
 		}
 	}
 	if len(c.pending) > 0 {
-		c.poke()
+		c.signal()
 	}
 	return out
 }

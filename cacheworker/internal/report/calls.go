@@ -1,0 +1,113 @@
+package report
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"millrace/api"
+	"millrace/internal/access"
+	"millrace/internal/errs"
+)
+
+// The calls that the worker makes on behalf of readers and writers.
+
+// Refresh sends a heartbeat to every master at once, to learn what is new. It returns nil as soon
+// as found is true after an answer, or if a majority has answered.
+func (m *Masters) Refresh(ctx context.Context, found func() bool) error {
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
+	defer cancel()
+	links := m.links()
+	answers := make(chan error, len(links))
+	asked, answered := 0, 0
+	for _, l := range links {
+		select {
+		case l.reporter.kicks <- answers:
+			asked++
+		default: // enough callers wait for that master already
+		}
+	}
+	last := errors.New("no master can be asked")
+	for range asked {
+		select {
+		case err := <-answers:
+			if err != nil {
+				last = err
+				continue
+			}
+			answered++
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		if found() {
+			return nil
+		}
+	}
+	if answered > len(links)/2 {
+		return nil
+	}
+	return last
+}
+
+// Committed tells the leader of files that were written. Calls must not overlap.
+func (m *Masters) Committed(ctx context.Context, paths []string) error {
+	in := &api.CommittedRequest{}
+	for _, p := range paths {
+		in.Paths = append(in.Paths, []byte(p))
+	}
+	links, err := m.links(), errors.New("no master is known")
+	for range links {
+		within, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
+		_, err = api.NewWriteServiceClient(links[m.leader%len(links)].conn).Committed(within, in)
+		cancel()
+		if err == nil {
+			break
+		}
+		m.leader++
+	}
+	return err
+}
+
+// RightsOf returns the grants of a name. It asks all masters at once, since only the
+// leader answers.
+func (m *Masters) RightsOf(ctx context.Context, name string) (access.Rights, error) {
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
+	defer cancel()
+	links := m.links()
+	replies, failures := make([]*api.Rights, len(links)), make([]error, len(links))
+	var g sync.WaitGroup
+	for i, l := range links {
+		g.Go(func() {
+			if replies[i], failures[i] = api.NewAccessServiceClient(l.conn).RightsOf(ctx, &api.RightsOfRequest{Name: name}); failures[i] == nil {
+				cancel()
+			}
+		})
+	}
+	g.Wait()
+	for i, reply := range replies {
+		if failures[i] != nil {
+			continue
+		}
+		rights := access.Rights{Name: name}
+		for _, grant := range reply.GetGrants() {
+			rights.Grants = append(rights.Grants, access.Grant{Level: access.Level(grant.GetLevel()), Path: string(grant.GetPath())})
+		}
+		return rights, nil
+	}
+	return access.Rights{}, errs.E(errs.Unavailable, "ask the masters for the grants of", name, errors.Join(failures...))
+}
+
+// Locators returns the masters that answered their last heartbeat, or all if none did.
+func (m *Masters) Locators() []api.LocationServiceClient {
+	var all, answer []api.LocationServiceClient
+	for _, l := range m.links() {
+		all = append(all, api.NewLocationServiceClient(l.conn))
+		if l.reporter.inContact.Load() {
+			answer = append(answer, api.NewLocationServiceClient(l.conn))
+		}
+	}
+	if len(answer) > 0 {
+		return answer
+	}
+	return all
+}
