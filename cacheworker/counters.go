@@ -1,14 +1,16 @@
 package cacheworker
 
 import (
+	"errors"
 	"maps"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"millrace/api"
+	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/origin"
 	"millrace/internal/errs"
-	"millrace/internal/latency"
 	"millrace/ufs"
 )
 
@@ -39,16 +41,11 @@ type counters struct {
 	pageMisses   atomic.Int64
 	unkeptBytes  atomic.Int64
 	handedOut    atomic.Int64
-	peerBytes    atomic.Int64
 	peerSent     atomic.Int64
-	peerServed   atomic.Int64 // requests of a flight to another worker, by how they ended
-	peerMissing  atomic.Int64
-	peerFailed   atomic.Int64
 	ufsBytes     atomic.Int64
-	ufsForReads  atomic.Int64 // of ufsBytes, those that readers wanted, or their read-ahead
 	ufsListBytes atomic.Int64
 	ufsRequests  [opCount]atomic.Int64
-	ufsFirstByte latency.Recorder
+	origins      origin.Counters
 
 	// Files that reached the age of a rule, by what became of them.
 	expiredFreed, expiredRenewed, expiredReplaced, expiredFailed atomic.Int64
@@ -88,8 +85,8 @@ func (c *counters) proto(t tierCounts) *api.Counters {
 		ChecksumErrors: t.checksumErrors,
 		EvictedBytes:   t.evictedBytes,
 
-		UfsBytesForReads: new(c.ufsForReads.Load()),
-		UfsLatency:       c.ufsFirstByte.Counts(),
+		UfsBytesForReads: new(c.origins.UFSBytesForReads.Load()),
+		UfsLatency:       c.origins.UFSFirstByte.Counts(),
 	}
 }
 
@@ -106,17 +103,17 @@ func (c *counters) register(reg prometheus.Registerer) error {
 		counterOf("page_misses_total", "Pages that reads did not find in the cache.", nil, &c.pageMisses),
 		counterOf("unkept_bytes_total", "Bytes served that could not be kept.", nil, &c.unkeptBytes),
 		counterOf("descriptors_total", "Descriptors of cached files handed to programs on this host.", nil, &c.handedOut),
-		counterOf("peer_read_bytes_total", "Bytes of files had from other workers.", nil, &c.peerBytes),
+		counterOf("peer_read_bytes_total", "Bytes of files had from other workers.", nil, &c.origins.PeerBytes),
 		counterOf("peer_sent_bytes_total", "Bytes of files sent to other workers.", nil, &c.peerSent),
-		counterOf("peer_requests_total", peerRequestsHelp, prometheus.Labels{"result": "served"}, &c.peerServed),
-		counterOf("peer_requests_total", peerRequestsHelp, prometheus.Labels{"result": "missing"}, &c.peerMissing),
-		counterOf("peer_requests_total", peerRequestsHelp, prometheus.Labels{"result": "failed"}, &c.peerFailed),
+		counterOf("peer_requests_total", peerRequestsHelp, prometheus.Labels{"result": "served"}, &c.origins.PeerServed),
+		counterOf("peer_requests_total", peerRequestsHelp, prometheus.Labels{"result": "missing"}, &c.origins.PeerMissing),
+		counterOf("peer_requests_total", peerRequestsHelp, prometheus.Labels{"result": "failed"}, &c.origins.PeerFailed),
 		counterOf("expired_files_total", expiredHelp, prometheus.Labels{"result": "freed"}, &c.expiredFreed),
 		counterOf("expired_files_total", expiredHelp, prometheus.Labels{"result": "renewed"}, &c.expiredRenewed),
 		counterOf("expired_files_total", expiredHelp, prometheus.Labels{"result": "replaced"}, &c.expiredReplaced),
 		counterOf("expired_files_total", expiredHelp, prometheus.Labels{"result": "failed"}, &c.expiredFailed),
 		counterOf("ufs_read_bytes_total", "Bytes of files received from under-stores, retries included.", nil, &c.ufsBytes),
-		counterOf("miss_bytes_total", "Bytes fetched from under-stores for readers, read-ahead included, and not for load jobs.", nil, &c.ufsForReads),
+		counterOf("miss_bytes_total", "Bytes fetched from under-stores for readers, read-ahead included, and not for load jobs.", nil, &c.origins.UFSBytesForReads),
 		counterOf("ufs_list_bytes_total", "Bytes of listings received from under-stores.", nil, &c.ufsListBytes),
 	}
 	for op := range opCount {
@@ -134,4 +131,18 @@ func counterOf(name, help string, labels prometheus.Labels, v *atomic.Int64) pro
 	return prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Namespace: "millrace", Subsystem: "worker", Name: name, Help: help, ConstLabels: labels,
 	}, func() float64 { return float64(v.Load()) })
+}
+
+// registerSemaphore makes metrics of the requests in flight and of those that wait.
+func registerSemaphore(reg prometheus.Registerer, sem *admit.Semaphore) error {
+	gauge := func(name, help string, value func() int64) error {
+		return reg.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "millrace_worker_" + name, Help: help}, func() float64 {
+			return float64(value())
+		}))
+	}
+	return errs.Wrap(errors.Join(
+		gauge("fetches_queued", "Fetches that fetch_concurrency or max_inflight_bytes holds back.", func() int64 { return int64(sem.Queued()) }),
+		gauge("inflight_bytes", "Bytes of the fetches that are under way.", sem.InFlight),
+		gauge("inflight_limit_bytes", "The setting max_inflight_bytes. One under-store gets three quarters of it.", sem.Size),
+	), "register worker metrics", "")
 }

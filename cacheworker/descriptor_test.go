@@ -313,7 +313,7 @@ func TestFilledDescriptor(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer fd.Close()
-			if n := r.w.counters.ufsForReads.Load(); n != tk.Length+7 {
+			if n := r.w.counters.origins.UFSBytesForReads.Load(); n != tk.Length+7 {
 				t.Errorf("%d bytes count as fetched for reads, want %d", n, tk.Length+7)
 			}
 		})

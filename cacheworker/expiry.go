@@ -72,7 +72,7 @@ func (w *Worker) refreshExpired(ctx context.Context, now time.Time) {
 // refreshFile asks the under-store for a file. The same version stays, another one
 // takes its place, and a file that is gone is dropped.
 func (w *Worker) refreshFile(ctx context.Context, f tier.File, now time.Time) error {
-	info, err := w.fetcher.stat(ctx, f)
+	info, err := w.stat(ctx, f)
 	gone := errors.Is(err, errs.NotFound) || err == nil && info.Type != ufs.File
 	switch {
 	case err != nil && !gone:
@@ -115,15 +115,15 @@ func successors(had []tier.BlockState, before, after int64) (blocks []int64) {
 	return slices.DeleteFunc(blocks, func(index int64) bool { return index >= after })
 }
 
-// stat asks the under-store for the current version of a file. The pool does it, so that
+// stat asks the under-store for the current version of a file. Another goroutine does it, so that
 // a request that cannot be canceled does not hold the worker's stop.
-func (f *fetcher) stat(ctx context.Context, file tier.File) (ufs.Info, error) {
+func (w *Worker) stat(ctx context.Context, file tier.File) (ufs.Info, error) {
 	ctx, cancel := context.WithTimeout(ctx, refreshPatience)
 	defer cancel()
 	var info ufs.Info
 	done := make(chan error, 1)
-	f.pool.Do(func() {
-		m, release, err := f.mounts.Use(ctx, file.MountID)
+	go func() {
+		m, release, err := w.mounts.Use(ctx, file.MountID)
 		if err != nil {
 			done <- errs.E(errs.Unavailable, "", "", errors.New(err.Error())) // its kind says nothing of the file
 			return
@@ -131,7 +131,7 @@ func (f *fetcher) stat(ctx context.Context, file tier.File) (ufs.Info, error) {
 		defer release()
 		info, err = m.Store.Stat(ctx, file.Path)
 		done <- err
-	})
+	}()
 	select {
 	case err := <-done:
 		return info, err
@@ -145,7 +145,7 @@ func (f *fetcher) stat(ctx context.Context, file tier.File) (ufs.Info, error) {
 func (w *Worker) loadAtOwner(ctx context.Context, t *block.Ticket, index int64) error {
 	e := t.Geometry().Block(index)
 	if id := w.owners.Owner(t, e.Offset); id != "" && id != w.ID() {
-		_, owner := w.fetcher.peers.find(ctx, block.Key{File: t.FileID, Index: uint32(index)}, id)
+		owner := w.peers.Owner(ctx, t, e.Offset)
 		if address := owner.GetAddresses().GetGrpc(); address != "" {
 			err := w.loadAt(ctx, address, t, index)
 			if err == nil {

@@ -3,38 +3,32 @@ package cacheworker
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
-	"log/slog"
 	"sync"
 	"time"
 
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
-	"millrace/cacheworker/internal/mounttable"
+	"millrace/cacheworker/internal/origin"
 	"millrace/cacheworker/internal/placement"
 	"millrace/internal/errs"
 	"millrace/internal/gopool"
 	"millrace/internal/tracing"
-	"millrace/internal/wait"
 	"millrace/tier"
 )
 
-// fetcher brings missing pages from the under-stores into the tier: at most
-// one flight for any page of any file at a time.
-type fetcher struct {
-	tier      *tier.Store
-	peers     *peers // asked before the under-stores; may be nil
-	mounts    *mounttable.Table
-	placed    *placement.View
-	settled   settledVersions
-	sem       *admit.Semaphore // bytes asked for and not yet received
-	fetchSize int64            // bytes of one request, a multiple of the page size
-	counters  *counters
-	times     fetchTimes
-	log       *slog.Logger
+// fetchConfig is what a fetcher needs.
+type fetchConfig struct {
+	Tier        *tier.Store
+	Origin      origin.Origin // must not return a short read without an error
+	Placement   *placement.View
+	RequestSize int64 // the most that one fetch asks for, in bytes
+	Goroutines  int   // how many idle ones are kept
+}
 
-	pool *gopool.Pool // flies
+// fetcher runs the in-flight fetches of a worker. It is safe for concurrent use.
+type fetcher struct {
+	cfg  fetchConfig
+	pool *gopool.Pool
 
 	mu      sync.Mutex
 	stopped bool
@@ -43,27 +37,13 @@ type fetcher struct {
 	rooms   map[block.FileID][]*loadRoom
 }
 
-func newFetcher(cfg Config, store *tier.Store, mounts *mounttable.Table, placed *placement.View, c *counters, log *slog.Logger) *fetcher {
+// newFetcher returns a fetcher that is ready to use.
+func newFetcher(cfg fetchConfig) *fetcher {
 	return &fetcher{
-		tier: store, mounts: mounts, placed: placed, sem: admit.NewSemaphore(int64(cfg.MaxInflightBytes), cfg.FetchConcurrency), fetchSize: int64(cfg.FetchSize),
-		counters: c, times: newFetchTimes(), log: log, pool: gopool.New(cfg.FetchConcurrency),
-		flights: make(map[block.FileID][]*flight), loose: make(map[block.FileID][]*looseBytes),
-		rooms: make(map[block.FileID][]*loadRoom),
+		cfg: cfg, pool: gopool.New(cfg.Goroutines),
+		flights: make(map[block.FileID][]*flight), loose: make(map[block.FileID][]*looseBytes), rooms: make(map[block.FileID][]*loadRoom),
 	}
 }
-
-// pageBuffers holds buffers of one page, and chunkBuffers of what an unkept
-// read takes at a time.
-//
-//nolint:gochecknoglobals // pools of memory carry no state
-var (
-	pageBuffers  = sync.Pool{New: func() any { return new([block.PageSize]byte) }}
-	chunkBuffers = sync.Pool{New: func() any { return new([chunkSize]byte) }}
-)
-
-// chunkSize bounds the memory of one read of what cannot be kept; twice that
-// while it comes from another worker.
-const chunkSize = 4 * block.PageSize
 
 var errStopping = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
 
@@ -159,7 +139,7 @@ func (f *fetcher) join(ctx context.Context, t *block.Ticket, h *tier.Handle, pag
 }
 
 // requestPages returns how many pages one request asks for at most.
-func (f *fetcher) requestPages() int64 { return max(f.fetchSize/block.PageSize, 1) }
+func (f *fetcher) requestPages() int64 { return max(f.cfg.RequestSize/block.PageSize, 1) }
 
 // fly is the life of a flight.
 func (f *fetcher) fly(ctx context.Context, t *block.Ticket, fl *flight) {
@@ -199,151 +179,25 @@ func (f *fetcher) fly(ctx context.Context, t *block.Ticket, fl *flight) {
 // welcome counts pages that were fetched ahead of their reader as used, so
 // that they are not evicted as the newest that nobody read.
 func (f *fetcher) welcome(t *block.Ticket, fl *flight) {
-	if h, err := f.tier.Acquire(f.placed.FileOf(t, fl.replica), t.Geometry().PagesExtent(fl.first, fl.end)); err == nil {
+	if h, err := f.cfg.Tier.Acquire(f.cfg.Placement.FileOf(t, fl.replica), t.Geometry().PagesExtent(fl.first, fl.end)); err == nil {
 		h.Release()
 	}
 }
 
-// fetch asks other workers, and then the under-store, for the flight's pages
-// and fills them into the tier as they arrive.
+// fetch reads the flight's pages from the origins into the tier.
 func (f *fetcher) fetch(ctx context.Context, t *block.Ticket, fl *flight) error {
-	if err := f.tier.Admits(tier.FileOf(t), ""); err != nil {
+	if err := f.cfg.Tier.Admits(tier.FileOf(t), ""); err != nil {
 		return &unkeptError{err}
 	}
-	first := fl.first
-	if f.peers != nil {
-		first = f.peers.fill(ctx, t, fl)
-	}
-	if first == fl.end {
-		return nil
-	}
-	e := t.Geometry().PagesExtent(first, fl.end)
-	m, release, err := f.mounts.Use(ctx, t.MountID)
-	if err != nil {
-		return err
-	}
-	defer release()
-	permit, err := f.enter(ctx, m, e.Length, fl.priority)
-	if err != nil {
-		return err
-	}
-	defer permit.Release()
-	if err := f.settled.check(ctx, m.Store, t, fl); err != nil {
-		return err
-	}
-
-	h, err := f.tier.Acquire(f.placed.FileOf(t, fl.replica), e)
-	if err != nil {
+	_, err := f.cfg.Origin.Read(ctx, origin.Request{
+		Ticket: t, Extent: t.Geometry().PagesExtent(fl.first, fl.end), Priority: fl.priority, Trace: &fl.origin,
+		Replica: fl.replica, OwnerFirst: fl.room != nil && fl.room.further, Untrusted: fl.room == nil,
+		ForReader: ctx.Value(forReaderKey{}) != nil,
+	}, cacheSink{f.cfg.Tier, f.cfg.Placement.FileOf(t, fl.replica), fl})
+	if _, unsettled := errors.AsType[*origin.UnsettledError](err); unsettled {
 		return &unkeptError{err}
 	}
-	defer h.Release()
-	if len(h.Missing()) == 0 { // whoever asked held a handle from before a drop
-		fl.publish(fl.end)
-		return nil
-	}
-	room, leaveRoom, err := fl.reserve(h, e)
-	if err != nil {
-		return &unkeptError{err}
-	}
-	defer leaveRoom()
-	return f.receiveAll(ctx, t, m, first, fl, permit, h, room)
-}
-
-// receiveAll is receivePages that goes on where an answer was cut.
-func (f *fetcher) receiveAll(ctx context.Context, t *block.Ticket, m *mounttable.Mount, first int64, fl *flight, permit *admit.Permit, h *tier.Handle, room *tier.Reservation) error {
-	pauses := wait.Doubling(firstCutPause, mostCutPause, 0.5)
-	for page, cuts := first, 0; ; cuts++ {
-		reached, cut, err := f.receivePages(ctx, t, m, page, fl, permit, h, room)
-		if err == nil || !cut || errs.KindOf(err) != errs.Unavailable || cuts == maxCuts {
-			return err
-		}
-		if reached > page {
-			page, cuts = reached, 0
-			pauses.Reset()
-		}
-		if err := wait.For(ctx, pauses.NextBackOff()); err != nil {
-			return err
-		}
-	}
-}
-
-// maxCuts is how often in a row an answer may be cut before its first page is
-// there. Failed requests are not repeated here: stores do that themselves.
-const maxCuts = 3
-
-// The waits before a request that goes on where an answer was cut.
-const (
-	firstCutPause = 20 * time.Millisecond
-	mostCutPause  = firstCutPause << (maxCuts - 1)
-)
-
-// receivePages makes one request for the flight's pages from page on, and
-// fills and publishes them as they arrive. It returns the first page that it
-// did not fill; cut says that an answer began to arrive and ended early.
-func (f *fetcher) receivePages(ctx context.Context, t *block.Ticket, m *mounttable.Mount, page int64, fl *flight, permit *admit.Permit, h *tier.Handle, room *tier.Reservation) (reached int64, cut bool, err error) {
-	geo := t.Geometry()
-	body, err := f.readStore(ctx, m, t, geo.PagesExtent(page, fl.end), &fl.origin)
-	if err != nil {
-		return page, false, err
-	}
-	defer body.Close()
-	buf, ok := pageBuffers.Get().(*[block.PageSize]byte)
-	if !ok {
-		return page, false, errs.E(errs.Internal, "", "", errors.New("a foreign buffer in the pool"))
-	}
-	defer pageBuffers.Put(buf)
-	for ; page < fl.end; page++ {
-		permit.Yield(ctx)
-		data := buf[:geo.Page(page).Length]
-		if err := readFull(body, data, page == fl.end-1); err != nil {
-			return page, true, err
-		}
-		reading := fl.priority.Current() < admit.Load
-		if reading || ctx.Value(forReaderKey{}) != nil {
-			f.counters.ufsForReads.Add(int64(len(data)))
-		}
-		if !h.Has(page) {
-			if _, err := room.Fill(page, data); err != nil {
-				return page, false, &unkeptError{err}
-			}
-		}
-		if reading {
-			f.sem.NoteReader()
-		}
-		fl.publish(page + 1)
-	}
-	return page, false, nil
-}
-
-// readFull fills p from body. Behind the last byte that was asked for it
-// looks for the end, where a store says what it found wrong with the whole.
-func readFull(body io.Reader, p []byte, last bool) error {
-	n, err := io.ReadFull(body, p)
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return errs.E(errs.Unavailable, "", "", fmt.Errorf("the answer ended %d bytes early: %w", len(p)-n, io.ErrUnexpectedEOF))
-	}
-	if err != nil || !last {
-		return err
-	}
-	var more [1]byte
-	switch n, err := io.ReadFull(body, more[:]); {
-	case n > 0:
-		return errs.E(errs.Corrupt, "", "", errors.New("the under-store sent more than was asked for"))
-	case errors.Is(err, io.EOF):
-		return nil
-	default:
-		return err
-	}
-}
-
-// enter waits until n more bytes and one more request to the mount may be in flight.
-func (f *fetcher) enter(ctx context.Context, m *mounttable.Mount, n int64, priority *admit.SharedPriority) (*admit.Permit, error) {
-	began, forReader := time.Now(), priority.Current() == admit.Read
-	permit, err := f.sem.Acquire(ctx, &m.Share, n, priority)
-	if err == nil && forReader {
-		f.times.queued.Observe(time.Since(began).Seconds())
-	}
-	return permit, err
+	return err
 }
 
 // stop cancels all flights, and returns when they have ended, or patience is

@@ -82,3 +82,10 @@ func (fl *flight) wait(ctx context.Context, page int64) error {
 		}
 	}
 }
+
+// explain makes the flight a source of the read that ctx traces, unless that only reads ahead.
+func (fl *flight) explain(ctx context.Context, u admit.Priority) {
+	if u != admit.ReadAhead {
+		tracing.From(ctx).Join(&fl.origin)
+	}
+}

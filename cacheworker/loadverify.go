@@ -8,9 +8,10 @@ import (
 
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/bufpool"
+	"millrace/cacheworker/internal/origin"
 	"millrace/internal/errs"
 	"millrace/tier"
-	"millrace/ufs"
 )
 
 // verify reads e from the under-store once more and compares it with what the cache
@@ -27,7 +28,7 @@ func (l *loader) verify(ctx context.Context, t *block.Ticket, e block.Extent) er
 		if err := l.job.Pay(ctx, g.PagesExtent(page, next).Length); err != nil {
 			return err
 		}
-		err := l.w.fetcher.compare(ctx, t, h, page, next)
+		err := l.compare(ctx, t, h, g.PagesExtent(page, next))
 		switch {
 		case errors.Is(err, errs.Corrupt):
 			l.w.tier.DropFile(t.FileID)
@@ -42,43 +43,20 @@ func (l *loader) verify(ctx context.Context, t *block.Ticket, e block.Extent) er
 	return nil
 }
 
-// compare makes one request for the pages [first, end), which h has.
-func (f *fetcher) compare(ctx context.Context, t *block.Ticket, h *tier.Handle, first, end int64) error {
-	m, release, err := f.mounts.Use(ctx, t.MountID)
-	if err != nil {
-		return err
-	}
-	defer release()
-	g := t.Geometry()
-	e, fl := g.PagesExtent(first, end), newFlight(first, end, admit.Load, nil) // which nobody joins
-	permit, err := f.enter(ctx, m, e.Length, fl.priority)
-	if err != nil {
-		return err
-	}
-	defer permit.Release()
-	body, err := m.Store.Read(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length}, e)
-	if err != nil {
-		return err
-	}
-	defer body.Close()
-	buf, ok := chunkBuffers.Get().(*[chunkSize]byte)
-	if !ok {
-		return errs.E(errs.Internal, "", "", errors.New("a foreign buffer in the pool"))
-	}
-	defer chunkBuffers.Put(buf)
-	for page := first; page < end; page++ {
-		permit.Yield(ctx)
-		at := g.Page(page)
-		theirs, ours := buf[:at.Length], buf[at.Length:2*at.Length]
-		if err := readFull(body, theirs, page == end-1); err != nil {
-			return err
-		}
-		if _, err := h.ReadAt(ours, at.Offset); err != nil {
+// compare reads e, which h has, from the under-store in one request and compares it.
+func (l *loader) compare(ctx context.Context, t *block.Ticket, h *tier.Handle, e block.Extent) error {
+	buf := bufpool.Pages.Get()
+	defer bufpool.Pages.Put(buf)
+	req := origin.Request{Ticket: t, Extent: e, Priority: admit.NewSharedPriority(admit.Load)}
+	_, err := l.w.underStore.Read(ctx, req, origin.SinkFunc(func(off int64, theirs []byte) error {
+		ours := buf[:len(theirs)]
+		if _, err := h.ReadAt(ours, off); err != nil {
 			return err
 		}
 		if !bytes.Equal(theirs, ours) {
-			return errs.E(errs.Corrupt, "", "", fmt.Errorf("the cached page at byte %d differs from what the under-store has for the same version", at.Offset))
+			return errs.E(errs.Corrupt, "", "", fmt.Errorf("the cached page at byte %d differs from what the under-store has for the same version", off))
 		}
-	}
-	return nil
+		return nil
+	}))
+	return err
 }

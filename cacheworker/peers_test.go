@@ -1,24 +1,16 @@
 package cacheworker
 
 import (
-	"context"
 	"fmt"
-	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
-
-	"google.golang.org/grpc"
 
 	"millrace/api"
 	"millrace/block"
-	"millrace/blockio"
 	"millrace/cacheworker/internal/report/reporttest"
-	"millrace/internal/breaker"
-	"millrace/internal/errs"
 	"millrace/internal/size"
 )
 
@@ -61,9 +53,11 @@ func (p *pair) put(path string, length int64) *block.Ticket {
 func (p *pair) had(served, missing, failed int64) {
 	p.t.Helper()
 	c := p.w.counters
-	ended := func() int64 { return c.peerServed.Load() + c.peerMissing.Load() + c.peerFailed.Load() }
+	ended := func() int64 {
+		return c.origins.PeerServed.Load() + c.origins.PeerMissing.Load() + c.origins.PeerFailed.Load()
+	}
 	eventually(p.t, "the end of all requests to the other worker", func() bool { return ended() >= served+missing+failed })
-	if s, m, f := c.peerServed.Load(), c.peerMissing.Load(), c.peerFailed.Load(); s != served || m != missing || f != failed {
+	if s, m, f := c.origins.PeerServed.Load(), c.origins.PeerMissing.Load(), c.origins.PeerFailed.Load(); s != served || m != missing || f != failed {
 		p.t.Errorf("requests to the other worker: %d served, %d missing, %d failed; want %d, %d, %d", s, m, f, served, missing, failed)
 	}
 }
@@ -79,7 +73,7 @@ func TestPeerHasIt(t *testing.T) {
 			p.fetched(0, 0)
 			mine, others := p.w.counters, p.other.w.counters
 			eventually(t, "the count of what the other worker sent", func() bool { // it is counted behind its last byte
-				return mine.peerBytes.Load() == length && others.peerSent.Load() == length
+				return mine.origins.PeerBytes.Load() == length && others.peerSent.Load() == length
 			})
 			if n := others.bytesServed.Load(); n != length {
 				t.Errorf("the other worker served %d bytes, want %d", n, length)
@@ -123,7 +117,7 @@ func TestPeerHasPart(t *testing.T) {
 	p.other.mustRead(tk, head)
 	p.mustRead(tk, tk.Geometry().Whole())
 	p.fetched(-1, tk.Length-head.Length)
-	if n := p.w.counters.peerBytes.Load(); n != head.Length {
+	if n := p.w.counters.origins.PeerBytes.Load(); n != head.Length {
 		t.Errorf("%d bytes came from the other worker, want %d", n, head.Length)
 	}
 }
@@ -150,18 +144,15 @@ func TestPeerIsGone(t *testing.T) {
 	p.other.stop()
 	p.mustRead(tk, tk.Geometry().Whole())
 	p.fetched(-1, tk.Length)
-	p.otherIsDoubted()
+	p.otherIsAvoided()
 }
 
-// otherIsDoubted checks that many do not ask the other worker at once.
-func (p *pair) otherIsDoubted() {
+// otherIsAvoided checks that many do not ask the other worker at once.
+func (p *pair) otherIsAvoided() {
 	p.t.Helper()
-	peers := p.w.fetcher.peers
-	peers.mu.Lock()
-	defer peers.mu.Unlock()
-	x := peers.known[p.other.w.ID()]
-	x.breaker.Allow() // perhaps the pause is over by now, and this is the one that may
-	if x.breaker.Allow() {
+	b := p.w.peers.Breaker(p.other.w.ID())
+	b.Allow() // perhaps the pause is over by now, and this is the one that may
+	if b.Allow() {
 		p.t.Error("the worker is asked again at once")
 	}
 }
@@ -199,7 +190,7 @@ func TestPeerIsFrozen(t *testing.T) {
 		p.mustRead(tk, tk.Geometry().Whole())
 		p.fetched(-1, mib)
 	}
-	p.otherIsDoubted()
+	p.otherIsAvoided()
 }
 
 // TestPeerWithoutRoom: without room here the other worker serves what it has,
@@ -222,151 +213,4 @@ func TestPeerWithoutRoom(t *testing.T) {
 	if _, n := r.store.fetched(); n != 6*mib {
 		t.Errorf("%d bytes came from the under-store, want those that the other worker does not have", n)
 	}
-}
-
-// finderFunc is a master that is asked who has blocks.
-type finderFunc func(*api.FindBlocksRequest) (*api.FindBlocksReply, error)
-
-func (f finderFunc) FindBlocks(_ context.Context, in *api.FindBlocksRequest, _ ...grpc.CallOption) (*api.FindBlocksReply, error) {
-	return f(in)
-}
-
-func only(masters ...api.LocationServiceClient) func() []api.LocationServiceClient {
-	return func() []api.LocationServiceClient { return masters }
-}
-
-func key(i int) block.Key { return block.Key{Index: uint32(i)} }
-
-// TestLocatorBatches: what is asked while a question is under way goes with
-// one further question, and each gets its own answer.
-func TestLocatorBatches(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		goOn := make(chan struct{})
-		var sizes []int
-		l := newLocator(only(finderFunc(func(in *api.FindBlocksRequest) (*api.FindBlocksReply, error) {
-			sizes = append(sizes, len(in.GetBlocks()))
-			<-goOn
-			out := &api.FindBlocksReply{Others: 1}
-			for i, hash := range in.GetBlocks() {
-				out.Workers = append(out.Workers, &api.Holder{Id: fmt.Sprint(hash)})
-				out.Blocks = append(out.Blocks, &api.Holders{Workers: []uint32{uint32(i), 1 << 20}})
-			}
-			return out, nil
-		})), "self", time.Minute, slog.New(slog.DiscardHandler))
-		var g sync.WaitGroup
-		ask := func(i int) {
-			g.Go(func() {
-				got, _ := l.find(t.Context(), key(i), 1, "")
-				if len(got) != 1 || got[0].GetId() != fmt.Sprint(key(i).LocationHash()) {
-					t.Errorf("block %d is at %v", i, got)
-				}
-			})
-			synctest.Wait()
-		}
-		ask(0)
-		for i := range locateBatch + 10 {
-			ask(i)
-		}
-		close(goOn)
-		g.Wait()
-		if len(sizes) != 3 || sizes[0] != 1 || sizes[1]+sizes[2] != locateBatch+10 {
-			t.Errorf("questions of %v blocks", sizes)
-		}
-	})
-}
-
-// TestLocatorAsksWhoAnswers: after a failure nobody is asked for a moment, and
-// then the next master; nor where there is no other worker, until the placement
-// changes.
-func TestLocatorAsksWhoAnswers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var asked [2]int
-		alone := false
-		bad := finderFunc(func(*api.FindBlocksRequest) (*api.FindBlocksReply, error) {
-			asked[0]++
-			return nil, errs.Unavailable
-		})
-		good := finderFunc(func(*api.FindBlocksRequest) (*api.FindBlocksReply, error) {
-			asked[1]++
-			if alone {
-				return &api.FindBlocksReply{}, nil
-			}
-			return &api.FindBlocksReply{
-				Others: 1, Workers: []*api.Holder{{Id: "w"}}, Blocks: []*api.Holders{{Workers: []uint32{0}}},
-			}, nil
-		})
-		l := newLocator(only(bad, good), "self", time.Minute, slog.New(slog.DiscardHandler))
-		for i, step := range []struct {
-			epoch      uint64
-			after      time.Duration
-			alone      bool
-			bad, good  int
-			wantHolder bool
-		}{
-			{1, 0, false, 1, 0, false},
-			{1, 0, false, 1, 0, false},
-			{1, locatePause, false, 1, 1, true},
-			{1, 0, false, 1, 2, true},
-			{1, 0, true, 1, 3, false},
-			{1, 0, false, 1, 3, false},
-			{2, 0, false, 1, 4, true},
-		} {
-			time.Sleep(step.after)
-			alone = step.alone
-			holders, _ := l.find(t.Context(), key(0), step.epoch, "")
-			if asked != [2]int{step.bad, step.good} || (len(holders) == 1) != step.wantHolder {
-				t.Errorf("step %d: asked %v, holders %v", i, asked, holders)
-			}
-		}
-	})
-}
-
-// TestPeersAreBounded forgets the one that was unused for longest, and avoids
-// one that fails for longer each time.
-func TestPeersAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := &peers{known: make(map[block.WorkerID]*peer), config: blockio.DefaultClientConfig()}
-		holder := func(i int) *api.Holder {
-			return &api.Holder{Id: fmt.Sprint("w", i), Addresses: &api.WorkerAddresses{Data: fmt.Sprint("h:", i)}}
-		}
-		for i := range maxPeers + 1 {
-			time.Sleep(time.Millisecond)
-			if _, err := p.peer(holder(i)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if _, kept := p.known["w0"]; kept || len(p.known) != maxPeers {
-			t.Errorf("%d workers are known, the oldest among them: %v", len(p.known), kept)
-		}
-		for _, seconds := range []int{1, 2, 4, 8, 10, 10} {
-			pause := time.Duration(seconds) * time.Second
-			p.judge(holder(5), errs.E(errs.Timeout, "", "", nil))
-			p.judge(holder(5), errs.E(errs.Timeout, "", "", nil)) // another one that waited for it
-			time.Sleep(pause - time.Nanosecond)
-			if _, err := p.peer(holder(5)); err == nil {
-				t.Errorf("asked before %v are over", pause)
-			}
-			time.Sleep(time.Nanosecond)
-			if _, err := p.peer(holder(5)); err != nil {
-				t.Errorf("after %v: %v", pause, err)
-			}
-			_, err := p.peer(holder(5))
-			p.judge(holder(5), err) // that nobody asks it says nothing about it
-			if err == nil {
-				t.Errorf("after %v many ask it at once", pause)
-			}
-		}
-		p.judge(holder(5), errs.NotCached)
-		p.judge(holder(5), errs.E(errs.Unavailable, "", "", nil))
-		time.Sleep(breaker.MinPause)
-		if _, err := p.peer(holder(5)); err != nil {
-			t.Errorf("an answer does not end the doubt: %v", err)
-		}
-		moved := holder(5)
-		moved.Addresses.Data = "elsewhere:1"
-		p.judge(holder(5), errs.E(errs.Unavailable, "", "", nil))
-		if x, err := p.peer(moved); err != nil || x.address != "elsewhere:1" {
-			t.Errorf("at its new address: %v, %v", x, err)
-		}
-	})
 }

@@ -13,6 +13,8 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/bufpool"
+	"millrace/cacheworker/internal/origin"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
 	"millrace/tier"
@@ -96,7 +98,7 @@ func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio
 		}
 	}
 	if r.priority == admit.Read {
-		f.w.fetcher.sem.NoteReader()
+		f.w.sem.NoteReader()
 	}
 	if !r.cachedOnly && !f.t.Unsettled {
 		for _, e := range req.Ahead { // what misses of many ranges comes at the same time
@@ -222,7 +224,7 @@ type reader struct {
 // piece serves the bytes e, and starts to fetch what is missing of ahead.
 func (r *reader) piece(ctx context.Context, e, ahead block.Extent) error {
 	if r.t.Unsettled {
-		return r.direct(ctx, e)
+		return r.bypass(ctx, e)
 	}
 	for try := 1; ; try++ {
 		n, err := r.pinned(ctx, e, ahead, try == 1)
@@ -232,7 +234,7 @@ func (r *reader) piece(ctx context.Context, e, ahead block.Extent) error {
 		e = block.Extent{Offset: e.Offset + n, Length: e.Length - n}
 		ahead = block.Extent{}
 		if try == vanishTries {
-			return r.direct(ctx, e)
+			return r.bypass(ctx, e)
 		}
 	}
 }
@@ -297,7 +299,7 @@ func (r *reader) walk(ctx context.Context, h *tier.Handle, e block.Extent) (page
 			_, unreadable := errors.AsType[*unkeptError](err)
 			switch {
 			case unreadable, dropped(err) && r.corrupt >= corruptTries:
-				if err = r.direct(ctx, r.geo.PagesExtent(page, page+1).Intersect(e)); err != nil {
+				if err = r.bypass(ctx, r.geo.PagesExtent(page, page+1).Intersect(e)); err != nil {
 					return page, err
 				}
 				page++
@@ -321,7 +323,7 @@ func (r *reader) walk(ctx context.Context, h *tier.Handle, e block.Extent) (page
 			for run = page + 1; run < min(end, page+r.w.fetcher.requestPages()) && !h.Has(run); {
 				run++
 			}
-			err = r.direct(ctx, r.geo.PagesExtent(page, run).Intersect(e))
+			err = r.bypass(ctx, r.geo.PagesExtent(page, run).Intersect(e))
 			if err == nil {
 				page = run
 				r.corrupt = 0
@@ -341,22 +343,29 @@ func dropped(err error) bool {
 	return errors.Is(err, errs.Corrupt) || errors.Is(err, errs.NotCached)
 }
 
-// direct answers with the bytes e without keeping them: of a replica from the
-// owner, else, and where that does not answer, from the under-store.
-func (r *reader) direct(ctx context.Context, e block.Extent) error {
+// bypass answers with the bytes e without caching them. Those of a replica are relayed from the
+// owner, as far as that answers.
+func (r *reader) bypass(ctx context.Context, e block.Extent) error {
 	if r.cachedOnly {
 		return errs.NotCached
 	}
 	if r.replica {
-		n, err := r.w.fetcher.peers.pass(ctx, r.t, e, r.priority, r.to.Write)
+		req := origin.Request{Ticket: r.t, Extent: e, Priority: admit.NewSharedPriority(r.priority)}
+		n, err := r.w.peers.Relay(ctx, req, origin.SinkFunc(func(_ int64, data []byte) error { return r.to.Write(data) }))
 		if n > 0 {
 			tracing.From(ctx).Note(tracing.Peer)
 		}
-		if e = (block.Extent{Offset: e.Offset + n, Length: e.Length - n}); err != nil || e.IsEmpty() {
+		if e = req.Skip(n).Extent; err != nil || e.IsEmpty() {
 			return err
 		}
 	}
-	return r.w.fetcher.unkept(ctx, r.t, e, r.to.Write)
+	return r.w.fetcher.unkept(ctx, r.t, e, func(data []byte) error {
+		err := r.to.Write(data)
+		if err == nil {
+			r.w.counters.unkeptBytes.Add(int64(len(data)))
+		}
+		return err
+	})
 }
 
 // send answers with the bytes of e in the pages [first, end), which are
@@ -371,11 +380,8 @@ func (r *reader) send(h *tier.Handle, first, end int64, e block.Extent) (int64, 
 	}
 	// A part that cannot be sent from its file, or a page that is to be
 	// verified, which reading it does.
-	buf, ok := pageBuffers.Get().(*[block.PageSize]byte)
-	if !ok {
-		return 0, errs.E(errs.Internal, "", "", errors.New("a foreign buffer in the pool"))
-	}
-	defer pageBuffers.Put(buf)
+	buf := bufpool.Pages.Get()
+	defer bufpool.Pages.Put(buf)
 	part := r.geo.Page(first).Intersect(e)
 	var sums pageSums
 	sums.take(h, first, first+1)
@@ -412,11 +418,8 @@ func (r *reader) sendFile(h *tier.Handle, first, end int64, file *os.File, base,
 // probe reads pages that could not be sent, so that the tier drops those that
 // the disk does not give any more: the next read fetches them.
 func (r *reader) probe(h *tier.Handle, first, end int64) {
-	buf, ok := pageBuffers.Get().(*[block.PageSize]byte)
-	if !ok {
-		return
-	}
-	defer pageBuffers.Put(buf)
+	buf := bufpool.Pages.Get()
+	defer bufpool.Pages.Put(buf)
 	for page := first; page < end; page++ {
 		e := r.geo.Page(page)
 		_, _ = h.ReadAt(buf[:e.Length], e.Offset) // for what it does to the page

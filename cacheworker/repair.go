@@ -1,14 +1,15 @@
 package cacheworker
 
 import (
+	"bytes"
 	"context"
 	"time"
 
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/origin"
 	"millrace/internal/errs"
 	"millrace/tier"
-	"millrace/ufs"
 )
 
 // repairPatience bounds one fetch of a damaged page, the wait for its turn
@@ -23,7 +24,13 @@ func (w *Worker) Refetch(ctx context.Context, f tier.File, page int64) ([]byte, 
 	defer cancel()
 	ctx, release := w.untilStop(ctx)
 	defer release()
-	data, err := w.fetcher.refetch(ctx, f, page)
+	t := &block.Ticket{FileID: f.ID, MountID: f.MountID, Path: f.Path, Tag: f.Tag, Length: f.Length, BlockSize: f.BlockSize}
+	req := origin.Request{Ticket: t, Extent: t.Geometry().PagesExtent(page, page+1), Priority: admit.NewSharedPriority(admit.Repair)}
+	var data []byte
+	_, err := w.underStore.Read(ctx, req, origin.SinkFunc(func(_ int64, b []byte) error {
+		data = bytes.Clone(b)
+		return nil
+	}))
 	if err != nil {
 		select {
 		case <-w.stopping: // it knows no mounts any more, which says nothing of the page
@@ -32,29 +39,4 @@ func (w *Worker) Refetch(ctx context.Context, f tier.File, page int64) ([]byte, 
 		}
 	}
 	return data, errs.Wrap(err, "fetch", f.Path)
-}
-
-// refetch makes one request for a page that no flight brings, as it is there.
-func (f *fetcher) refetch(ctx context.Context, file tier.File, page int64) ([]byte, error) {
-	m, release, err := f.mounts.Use(ctx, file.MountID)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-	e := file.Geometry().PagesExtent(page, page+1)
-	permit, err := f.enter(ctx, m, e.Length, admit.NewSharedPriority(admit.Repair))
-	if err != nil {
-		return nil, err
-	}
-	defer permit.Release()
-	body, err := m.Store.Read(ctx, ufs.Object{Path: file.Path, Tag: file.Tag, Length: file.Length}, e)
-	if err != nil {
-		return nil, err
-	}
-	defer body.Close()
-	data := make([]byte, e.Length, block.PageSize)
-	if err := readFull(body, data, true); err != nil {
-		return nil, err
-	}
-	return data, nil
 }

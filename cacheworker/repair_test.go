@@ -148,7 +148,7 @@ func TestRefetchComesLast(t *testing.T) {
 	waiting := func(n int) {
 		t.Helper()
 		eventually(t, "as many wait as should", func() bool {
-			return r.w.fetcher.sem.Queued() == n
+			return r.w.sem.Queued() == n
 		})
 	}
 	var g sync.WaitGroup

@@ -170,7 +170,7 @@ func TestBytesInFlightAreBounded(t *testing.T) {
 		})
 	}
 	eventually(t, "readers wait", func() bool {
-		return r.w.fetcher.sem.Queued() > 30
+		return r.w.sem.Queued() > 30
 	})
 	if n := asked.Load(); n == 0 || n > bound {
 		t.Errorf("%d bytes are in flight, the bound is %d", n, bound)
@@ -227,7 +227,7 @@ func TestReadsGoBeforeLoadsBeforeRepairs(t *testing.T) {
 			}
 		})
 		eventually(t, name+" waits", func() bool {
-			return r.w.fetcher.sem.Queued() == i+1
+			return r.w.sem.Queued() == i+1
 		})
 	}
 	close(goOn)
@@ -261,7 +261,7 @@ func TestFrozenStoreDelaysNobodyElse(t *testing.T) {
 		g.Go(func() { _, _ = r.conn.ReadAt(ctx, h, make([]byte, tk.Length), 0, blockio.ReadOptions{}) })
 	}
 	eventually(t, "readers of the frozen mount wait", func() bool {
-		return r.w.fetcher.sem.Queued() > 30
+		return r.w.sem.Queued() > 30
 	})
 	r.mustRead(cached, cached.Geometry().Whole())
 	for i := range 3 {

@@ -2,12 +2,12 @@ package cacheworker
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
-	"millrace/internal/errs"
+	"millrace/cacheworker/internal/bufpool"
+	"millrace/cacheworker/internal/origin"
 	"millrace/internal/tracing"
 )
 
@@ -20,7 +20,7 @@ type looseBytes struct {
 	priority *admit.SharedPriority
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when buf or err is there
-	buf      *[chunkSize]byte
+	buf      *[bufpool.ChunkSize]byte
 	err      error
 	origin   tracing.Origin
 
@@ -34,11 +34,10 @@ type looseBytes struct {
 func (f *fetcher) unkept(ctx context.Context, t *block.Ticket, e block.Extent, write func([]byte) error) error {
 	for !e.IsEmpty() {
 		// Pieces of all readers end at the same places.
-		piece := block.Extent{Offset: e.Offset, Length: min(e.Length, chunkSize-e.Offset%chunkSize)}
+		piece := block.Extent{Offset: e.Offset, Length: min(e.Length, bufpool.ChunkSize-e.Offset%bufpool.ChunkSize)}
 		if err := f.unkeptPiece(ctx, t, piece, write); err != nil {
 			return err
 		}
-		f.counters.unkeptBytes.Add(piece.Length)
 		e = block.Extent{Offset: piece.End(), Length: e.Length - piece.Length}
 	}
 	return nil
@@ -119,42 +118,19 @@ func (f *fetcher) dropLoose(l *looseBytes) {
 	case 0:
 		l.cancel()
 		if l.buf != nil {
-			chunkBuffers.Put(l.buf)
+			bufpool.Chunks.Put(l.buf)
 		}
 	}
 }
 
-// receive has l's bytes from a worker that caches them, or else fetches them.
+// receive reads l's bytes from the origins.
 func (f *fetcher) receive(ctx context.Context, t *block.Ticket, l *looseBytes) error {
-	if f.peers != nil && !t.Unsettled {
-		if l.buf = f.peers.borrow(ctx, t, l.e, l.priority); l.buf != nil {
-			l.origin.Add(tracing.Peer)
-			return nil
+	_, err := f.cfg.Origin.Read(ctx, origin.Request{Ticket: t, Extent: l.e, Priority: l.priority, Trace: &l.origin}, origin.SinkFunc(func(off int64, data []byte) error {
+		if l.buf == nil {
+			l.buf = bufpool.Chunks.Get()
 		}
-	}
-	m, release, err := f.mounts.Use(ctx, t.MountID)
-	if err != nil {
-		return err
-	}
-	defer release()
-	permit, err := f.enter(ctx, m, l.e.Length, l.priority)
-	if err != nil {
-		return err
-	}
-	defer permit.Release()
-	body, err := f.readStore(ctx, m, t, l.e, &l.origin)
-	if err != nil {
-		return err
-	}
-	defer body.Close()
-	buf, ok := chunkBuffers.Get().(*[chunkSize]byte)
-	if !ok {
-		return errs.E(errs.Internal, "", "", errors.New("a foreign buffer in the pool"))
-	}
-	l.buf = buf
-	if err := readFull(body, buf[:l.e.Length], true); err != nil {
-		return err
-	}
-	f.counters.ufsForReads.Add(l.e.Length)
-	return nil
+		copy(l.buf[off-l.e.Offset:], data)
+		return nil
+	}))
+	return err
 }

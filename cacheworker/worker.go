@@ -17,7 +17,9 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/mounttable"
+	"millrace/cacheworker/internal/origin"
 	"millrace/cacheworker/internal/placement"
 	"millrace/cacheworker/internal/report"
 	"millrace/cacheworker/writes"
@@ -59,27 +61,30 @@ type Deps struct {
 // Worker serves cached blocks. Make it with New; all its methods are safe for
 // concurrent use.
 type Worker struct {
-	cfg       Config
-	log       *slog.Logger
-	tier      *tier.Store
-	deps      Deps
-	addresses *api.WorkerAddresses
-	identity  *identity
-	mounts    *mounttable.Table
-	rules     *ruleTable
-	watch     *ufs.Watch // of the under-stores
-	fetcher   *fetcher
-	loader    *loader
-	claims    *loadClaims
-	aheads    *aheads
-	heat      *heat
-	hot       *hotFiles
-	counters  *counters
-	data      *blockio.Server
-	masters   *report.Masters
-	writes    *writes.Service
-	written   *writeHost
-	drafts    draftsPlace
+	cfg        Config
+	log        *slog.Logger
+	tier       *tier.Store
+	deps       Deps
+	addresses  *api.WorkerAddresses
+	identity   *identity
+	mounts     *mounttable.Table
+	rules      *ruleTable
+	watch      *ufs.Watch // of the under-stores
+	sem        *admit.Semaphore
+	peers      *origin.Peers
+	underStore *origin.UnderStore
+	fetcher    *fetcher
+	loader     *loader
+	claims     *loadClaims
+	aheads     *aheads
+	heat       *heat
+	hot        *hotFiles
+	counters   *counters
+	data       *blockio.Server
+	masters    *report.Masters
+	writes     *writes.Service
+	written    *writeHost
+	drafts     draftsPlace
 	// localRights are those of the names of users of this host.
 	localRights *access.Cache[string, access.Rights]
 
@@ -138,10 +143,6 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	if w.rules, err = openRuleTable(deps.DataDir, deps.Store, w.mounts, w.owners); err != nil {
 		return nil, err
 	}
-	w.fetcher = newFetcher(cfg, deps.Store, w.mounts, w.owners, w.counters, log)
-	if err := w.fetcher.register(reg); err != nil {
-		return nil, err
-	}
 	w.claims = newLoadClaims(deps.Store)
 	w.loader = newLoader(w, cfg.LoadConcurrency, w.capacity().most)
 	w.data = blockio.NewServer(deps.DataPlane, blockio.Identity{WorkerID: id.current().WorkerID, BootID: deps.BootID}, w, log, reg)
@@ -154,12 +155,30 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 		return nil, err
 	}
 	w.localRights = access.NewCache(w.masters.RightsOf)
-	w.fetcher.settled = newSettledVersions(deps.Security, deps.Store, w.mounts)
-	w.fetcher.peers = newPeers(cfg, w)
+	if err := w.openMissPath(reg); err != nil {
+		return nil, err
+	}
 	if err := w.openWrites(reg); err != nil {
 		return nil, err
 	}
 	return w, nil
+}
+
+// openMissPath connects the fetcher to its origins.
+func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
+	w.sem = admit.NewSemaphore(int64(w.cfg.MaxInflightBytes), w.cfg.FetchConcurrency)
+	w.peers = origin.NewPeers(origin.PeersConfig{
+		Masters: w.masters.Locators, Placement: w.owners, Semaphore: w.sem, Security: w.deps.Security,
+		Timeout: w.cfg.PeerTimeout.Std(), Counters: &w.counters.origins, Log: w.log,
+	})
+	w.underStore, err = origin.NewUnderStore(origin.UnderStoreConfig{
+		Mounts: w.mounts, Semaphore: w.sem, Tier: w.tier, Security: w.deps.Security, Counters: &w.counters.origins,
+	}, reg)
+	w.fetcher = newFetcher(fetchConfig{
+		Tier: w.tier, Origin: origin.Chain{w.peers, w.underStore}, Placement: w.owners,
+		RequestSize: int64(w.cfg.FetchSize), Goroutines: w.cfg.FetchConcurrency,
+	})
+	return errors.Join(err, registerSemaphore(reg, w.sem))
 }
 
 // addressesOf says where others reach the listeners.
@@ -276,7 +295,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	if !w.fetcher.stop(stopPatience) {
 		w.log.Warn("requests to under-stores do not end and are left behind", "after", stopPatience)
 	}
-	w.fetcher.peers.close()
+	w.peers.Close()
 	w.hot.close()
 	w.mounts.Close()
 	if !waitFor(w.mounts, stopPatience) {

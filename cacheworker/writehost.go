@@ -9,6 +9,8 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/bufpool"
+	"millrace/cacheworker/internal/origin"
 	"millrace/cacheworker/writes"
 	"millrace/internal/errs"
 	"millrace/internal/wait"
@@ -61,8 +63,8 @@ func (h *writeHost) Adopt(ctx context.Context, t *block.Ticket, name string, crc
 
 // Fill implements writes.Host.
 func (h *writeHost) Fill(ctx context.Context, t *block.Ticket, content io.ReaderAt) error {
-	buf := pageBuffers.Get().(*[block.PageSize]byte) //nolint:forcetypeassert // the pool holds nothing else
-	defer pageBuffers.Put(buf)
+	buf := bufpool.Pages.Get()
+	defer bufpool.Pages.Put(buf)
 	f, geo := h.file(t), t.Geometry()
 	for page := range geo.Pages() {
 		e := geo.Page(page)
@@ -135,7 +137,7 @@ func (h *writeHost) load(ctx context.Context, t block.Ticket, due time.Time) err
 		return err
 	}
 	defer body.Close()
-	return h.Fill(ctx, &t, writes.ReaderFunc(func(p []byte, off int64) error { return readFull(body, p, off+int64(len(p)) == t.Length) }))
+	return h.Fill(ctx, &t, writes.ReaderFunc(func(p []byte, off int64) error { return origin.ReadFull(body, p, off+int64(len(p)) == t.Length) }))
 }
 
 // Reader implements writes.Host. What it reads goes into a new version, so each cached

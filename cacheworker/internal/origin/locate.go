@@ -1,4 +1,4 @@
-package cacheworker
+package origin
 
 import (
 	"context"
@@ -12,35 +12,34 @@ import (
 )
 
 const (
-	// locateShare is which part of the time for a request to another worker the
-	// question to a master may take.
+	// locateShare is the part of a peer's timeout that a query to a master may take.
 	locateShare = 4
-	// locatePause is for how long nobody is asked after a master did not
+	// locatePause is for how long no query is sent after a master did not
 	// answer, or said that there is no other worker.
 	locatePause = time.Second
-	// locateBatch bounds the blocks of one question.
+	// locateBatch bounds the blocks of one query.
 	locateBatch = 1024
 )
 
-// locator asks the masters who else has blocks. There is one question at a
-// time: what is wanted meanwhile goes with the next one, so that many small
-// files cost few calls. An answer is a hint, and so is none.
+// locator asks the masters which other workers hold blocks. One query is under way at a
+// time, and blocks that are wanted meanwhile go with the next, so that many small files
+// cost few calls. An answer is only a hint.
 type locator struct {
 	masters func() []api.LocationServiceClient
 	self    block.WorkerID
-	timeout time.Duration // of one question
+	timeout time.Duration // of one query
 	log     *slog.Logger
-	turn    chan struct{} // held by who asks
+	turn    chan struct{} // held during a query
 
 	mu    sync.Mutex
-	next  *question
-	first int       // of masters, who is asked
-	quiet time.Time // nobody is asked before
+	next  *query
+	first int       // which of the masters is asked
+	quiet time.Time // no query is sent before
 	epoch uint64    // of the placement when that was decided
 }
 
-// question is what is asked of a master at a time.
-type question struct {
+// query is one call to a master.
+type query struct {
 	hashes []uint64
 	named  []string // workers whose addresses are wanted
 	done   chan struct{}
@@ -51,9 +50,9 @@ func newLocator(masters func() []api.LocationServiceClient, self block.WorkerID,
 	return &locator{masters: masters, self: self, timeout: timeout, log: log, turn: make(chan struct{}, 1)}
 }
 
-// find returns live workers that should have all of a block, without owner; and
-// that one, unless it is "" or not alive. epoch is that of the placement: a new
-// one may be a new worker's.
+// find returns the live workers that should have the whole block, and apart from them
+// owner, if it is named and alive. A new placement epoch ends a pause, since a worker may
+// have joined.
 func (l *locator) find(ctx context.Context, k block.Key, epoch uint64, owner block.WorkerID) (found []*api.Holder, owning *api.Holder) {
 	q, at, mine := l.join(k.LocationHash(), epoch, owner)
 	switch {
@@ -84,15 +83,15 @@ func (l *locator) find(ctx context.Context, k block.Key, epoch uint64, owner blo
 	return found, owning
 }
 
-// join enters a block in the next question. mine is true for who is to ask it.
-func (l *locator) join(hash, epoch uint64, owner block.WorkerID) (q *question, at int, mine bool) {
+// join adds a block to the next query. mine is true for the caller that is to send it.
+func (l *locator) join(hash, epoch uint64, owner block.WorkerID) (q *query, at int, mine bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if epoch == l.epoch && time.Now().Before(l.quiet) {
 		return nil, 0, false
 	}
 	if l.next == nil || len(l.next.hashes) == locateBatch {
-		l.next, mine = &question{done: make(chan struct{})}, true
+		l.next, mine = &query{done: make(chan struct{})}, true
 	}
 	l.next.hashes = append(l.next.hashes, hash)
 	if owner != "" && !slices.Contains(l.next.named, string(owner)) {
@@ -102,7 +101,7 @@ func (l *locator) join(hash, epoch uint64, owner block.WorkerID) (q *question, a
 }
 
 // ask waits for its turn and asks q.
-func (l *locator) ask(ctx context.Context, q *question, epoch uint64) {
+func (l *locator) ask(ctx context.Context, q *query, epoch uint64) {
 	defer close(q.done)
 	select {
 	case l.turn <- struct{}{}:
@@ -129,7 +128,7 @@ func (l *locator) ask(ctx context.Context, q *question, epoch uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err != nil {
-		l.log.Debug("asking who has blocks", "err", err)
+		l.log.Debug("asking a master for the holders of blocks", "err", err)
 		l.first++
 	}
 	if err != nil || reply.GetOthers() == 0 {

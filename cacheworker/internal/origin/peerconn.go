@@ -1,0 +1,156 @@
+package origin
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/blockio"
+	"millrace/internal/breaker"
+	"millrace/internal/errs"
+)
+
+// maxPeers bounds the peers to which there is a connection.
+const maxPeers = 256
+
+var errClosed = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
+
+// connections holds one connection and one circuit breaker for each peer.
+type connections struct {
+	config blockio.ClientConfig
+
+	mu     sync.Mutex
+	closed bool
+	known  map[block.WorkerID]*peer
+}
+
+// peer is another worker at one address.
+type peer struct {
+	address string
+	turn    chan struct{} // held while dialing
+	breaker breaker.Breaker
+
+	// Guarded by the lock of connections.
+	conn *blockio.Conn // nil: none yet
+	used time.Time
+}
+
+// connect returns the shared connection to a peer.
+func (c *connections) connect(ctx context.Context, to *api.Holder) (*blockio.Conn, error) {
+	x, err := c.peer(to)
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case x.turn <- struct{}{}:
+		defer func() { <-x.turn }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	c.mu.Lock()
+	conn := x.conn
+	c.mu.Unlock()
+	if conn != nil {
+		select {
+		case <-conn.Done():
+			_ = conn.Close() // it is over
+		default:
+			return conn, nil
+		}
+	}
+	conn, err = blockio.Dial(ctx, "tcp", x.address, c.config)
+	if errs.KindOf(err) == errs.Permission { // it says nothing about the file, or its reader
+		return nil, errs.E(errs.Unavailable, "", "", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if id := conn.Hello().WorkerID; string(id) != to.GetId() {
+		_ = conn.Close() // the wrong ID is the error
+		return nil, errs.E(errs.Unavailable, "connect to", x.address, errors.New("another worker answers"))
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed || c.known[block.WorkerID(to.GetId())] != x {
+		_ = conn.Close() // it has no other user
+		return nil, errs.E(errs.Unavailable, "connect to", x.address, errClosed)
+	}
+	x.conn = conn
+	return conn, nil
+}
+
+// peer returns a peer, unless its circuit breaker is open. To make space for a new one it
+// forgets the least recently used.
+func (c *connections) peer(w *api.Holder) (*peer, error) {
+	id, now := block.WorkerID(w.GetId()), time.Now()
+	var left *blockio.Conn
+	defer func() {
+		if left != nil {
+			_ = left.Close() // it waits for its goroutines
+		}
+	}()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x := c.known[id]
+	switch {
+	case c.closed:
+		return nil, errClosed
+	case x != nil && x.address == w.GetAddresses().GetData():
+		if !x.breaker.Allow() {
+			return nil, errBreakerOpen
+		}
+		x.used = now
+		return x, nil
+	case x != nil:
+		left = x.conn
+	case len(c.known) >= maxPeers:
+		oldest := slices.MinFunc(slices.Collect(maps.Keys(c.known)), func(a, b block.WorkerID) int {
+			return c.known[a].used.Compare(c.known[b].used)
+		})
+		left = c.known[oldest].conn
+		delete(c.known, oldest)
+	}
+	x = &peer{address: w.GetAddresses().GetData(), turn: make(chan struct{}, 1), used: now}
+	c.known[id] = x
+	return x, nil
+}
+
+var errBreakerOpen = errs.E(errs.Unavailable, "", "", errors.New("the worker failed a moment ago"))
+
+// record tells a peer's circuit breaker how a request ended. Any answer counts as a success.
+func (c *connections) record(w *api.Holder, err error) {
+	x := c.lookup(block.WorkerID(w.GetId()))
+	switch kind := errs.KindOf(err); {
+	case x == nil, errors.Is(err, errBreakerOpen):
+	case kind == errs.Unavailable, kind == errs.Timeout, kind == errs.Canceled:
+		x.breaker.Failed()
+	default:
+		x.breaker.Answered()
+	}
+}
+
+// close closes all connections, which ends their reads.
+func (c *connections) close() {
+	c.mu.Lock()
+	c.closed = true
+	all := c.known
+	c.known = nil
+	c.mu.Unlock()
+	for _, x := range all {
+		if x.conn != nil {
+			_ = x.conn.Close() // it waits for its goroutines
+		}
+	}
+}
+
+// lookup returns a known peer, or nil.
+func (c *connections) lookup(id block.WorkerID) *peer {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.known[id]
+}

@@ -1,0 +1,250 @@
+package origin
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/blockio"
+	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/bufpool"
+	"millrace/cacheworker/internal/placement"
+	"millrace/internal/breaker"
+	"millrace/internal/errs"
+	"millrace/internal/security"
+	"millrace/internal/tracing"
+)
+
+const (
+	// peerTries bounds the holders that are asked for one block, beside its owner.
+	peerTries = 2
+	// throughTimeouts is how many times longer an owner that reads through may take, since it
+	// may have to ask the under-store. A frozen owner costs as much.
+	throughTimeouts = 2
+)
+
+// PeersConfig is what Peers needs.
+type PeersConfig struct {
+	Masters   func() []api.LocationServiceClient // know which workers hold a block
+	Placement *placement.View
+	Semaphore *admit.Semaphore
+	Security  security.Transport
+	Timeout   time.Duration // of one request for a chunk, connecting included
+	Counters  *Counters
+	Log       *slog.Logger
+}
+
+// Peers is the origin that reads from the caches of other workers. Through it, what was cached
+// before a worker joined or another was drained does not come from the under-store again.
+type Peers struct {
+	cfg     PeersConfig
+	locator *locator
+	conns   connections
+	share   admit.Share
+}
+
+// NewPeers returns the origin. It connects to a peer at first use.
+func NewPeers(cfg PeersConfig) *Peers {
+	self, client := cfg.Placement.Self(), blockio.DefaultClientConfig()
+	client.WorkerID, client.Security = string(self), cfg.Security
+	return &Peers{
+		cfg: cfg, locator: newLocator(cfg.Masters, self, cfg.Timeout/locateShare, cfg.Log),
+		conns: connections{config: client, known: make(map[block.WorkerID]*peer)},
+	}
+}
+
+// Close closes all connections.
+func (p *Peers) Close() { p.conns.close() }
+
+// Breaker returns the circuit breaker of a peer that was asked before, or nil.
+func (p *Peers) Breaker(id block.WorkerID) *breaker.Breaker {
+	if x := p.conns.lookup(id); x != nil {
+		return &x.breaker
+	}
+	return nil
+}
+
+// Read implements Origin. It returns no error: whatever goes wrong, the next origin is asked.
+func (p *Peers) Read(ctx context.Context, req Request, sink Sink) (n int64, _ error) {
+	geo := req.Ticket.Geometry()
+	for n < req.Extent.Length && !req.Ticket.Unsettled {
+		part := req.Skip(n)
+		part.Extent = part.Extent.Intersect(geo.Block(geo.BlockOf(part.Extent.Offset)))
+		got := p.readBlock(ctx, part, sink)
+		if n += got; got < part.Extent.Length {
+			break
+		}
+	}
+	return n, nil
+}
+
+// readBlock asks a few peers in turn for an extent within one block.
+func (p *Peers) readBlock(ctx context.Context, req Request, sink Sink) (n int64) {
+	holders, owner := p.find(ctx, req.Ticket, req.Extent.Offset, req.Replica || req.OwnerFirst)
+	rand.Shuffle(len(holders), func(i, j int) { holders[i], holders[j] = holders[j], holders[i] })
+	holders = holders[:min(len(holders), peerTries)]
+	if owner != nil { // it asks the under-store once for all its replicas
+		holders = slices.Insert(holders, 0, owner)
+	}
+	for _, holder := range holders {
+		got, tryNext := p.readFrom(ctx, holder, req.Replica && holder == owner, req.Skip(n), sink)
+		if n += got; !tryNext {
+			break
+		}
+	}
+	return n
+}
+
+// readFrom reads from one peer, and reports whether to ask another one for the rest.
+func (p *Peers) readFrom(ctx context.Context, from *api.Holder, through bool, req Request, sink Sink) (n int64, tryNext bool) {
+	w, err := sink.Open(req.Extent)
+	if errors.Is(err, ErrPresent) {
+		return req.Extent.Length, false
+	}
+	if err != nil {
+		return 0, false
+	}
+	defer w.Close()
+	permit, err := p.cfg.Semaphore.Acquire(ctx, &p.share, req.Extent.Length, req.Priority)
+	if err != nil {
+		return 0, false
+	}
+	defer permit.Release()
+	r := peerRead{peers: p, from: from, through: through, req: req}
+	n, err = r.copyTo(ctx, w)
+	return n, err != nil && r.writeErr == nil && ctx.Err() == nil && errs.KindOf(err) != errs.Timeout // one timeout is enough
+}
+
+// Relay reads through the owner of the file and passes the bytes to w, for a replica that
+// cannot be cached. It returns how many bytes it passed. The only error is w's.
+func (p *Peers) Relay(ctx context.Context, req Request, w Writer) (n int64, err error) {
+	owner := p.Owner(ctx, req.Ticket, req.Extent.Offset)
+	if owner == nil {
+		return 0, nil
+	}
+	r := peerRead{peers: p, from: owner, through: true, req: req}
+	n, _ = r.copyTo(ctx, w)
+	return n, r.writeErr
+}
+
+// Owner returns the worker that owns the byte at off; nil if that is this worker, or has no
+// known address.
+func (p *Peers) Owner(ctx context.Context, t *block.Ticket, off int64) *api.Holder {
+	_, owner := p.find(ctx, t, off, true)
+	return owner
+}
+
+// find returns the live workers that should have the whole block at off. With wantOwner it
+// returns the owner apart from them, as Owner does.
+func (p *Peers) find(ctx context.Context, t *block.Ticket, off int64, wantOwner bool) (holders []*api.Holder, owner *api.Holder) {
+	var id block.WorkerID
+	if wantOwner {
+		id = p.cfg.Placement.Owner(t, off)
+	}
+	if id == p.cfg.Placement.Self() {
+		id = ""
+	}
+	key := block.Key{File: t.FileID, Index: uint32(t.Geometry().BlockOf(off))}
+	holders, owner = p.locator.find(ctx, key, p.cfg.Placement.Epoch(), id)
+	if owner == nil && id != "" {
+		if x := p.conns.lookup(id); x != nil { // its last address, for which no master is needed
+			owner = &api.Holder{Id: string(id), Addresses: &api.WorkerAddresses{Data: x.address}}
+		}
+	}
+	return holders, owner
+}
+
+// peerRead is one extent that is read from one peer.
+type peerRead struct {
+	peers   *Peers
+	from    *api.Holder
+	through bool // the peer fetches what it lacks
+	req     Request
+
+	conn     *blockio.Conn // nil before the first chunk
+	handle   uint32
+	writeErr error // of the Writer
+}
+
+// copyTo writes the extent to w, and counts the outcome.
+func (r *peerRead) copyTo(ctx context.Context, w Writer) (n int64, err error) {
+	n, err = r.copyChunks(ctx, w)
+	if r.conn != nil {
+		r.conn.CloseHandle(r.handle)
+	}
+	c := r.peers.cfg.Counters
+	c.PeerBytes.Add(n)
+	switch {
+	case err == nil:
+		c.PeerServed.Add(1)
+	case errors.Is(err, errs.NotCached):
+		c.PeerMissing.Add(1)
+	default:
+		c.PeerFailed.Add(1)
+		r.peers.cfg.Log.Debug("reading from another worker", "worker", r.from.GetId(), "path", r.req.Ticket.Path, "err", err)
+	}
+	return n, err
+}
+
+// copyChunks requests whole pages, since only those have checksums.
+func (r *peerRead) copyChunks(ctx context.Context, w Writer) (n int64, err error) {
+	buf := bufpool.Chunks.Get()
+	defer bufpool.Chunks.Put(buf)
+	geo := r.req.Ticket.Geometry()
+	for page, end := geo.PageRange(r.req.Extent); page < end; {
+		chunkEnd := min(page+bufpool.ChunkSize/block.PageSize, end)
+		chunk := geo.PagesExtent(page, chunkEnd)
+		if err := r.readChunk(ctx, buf[:chunk.Length], chunk.Offset); err != nil {
+			return n, err
+		}
+		r.req.trace(tracing.Peer)
+		for ; page < chunkEnd; page++ {
+			part := geo.Page(page).Intersect(r.req.Extent)
+			if r.writeErr = w.Write(part.Offset, buf[part.Offset-chunk.Offset:][:part.Length]); r.writeErr != nil {
+				return n, r.writeErr
+			}
+			n += part.Length
+		}
+	}
+	return n, nil
+}
+
+// readChunk fills b within the timeout of one request, and tells the peer's circuit breaker.
+func (r *peerRead) readChunk(ctx context.Context, b []byte, off int64) error {
+	timeout := r.peers.cfg.Timeout
+	if r.through {
+		timeout *= throughTimeouts
+	}
+	within, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err := r.readAt(within, b, off)
+	if ctx.Err() == nil {
+		r.peers.conns.record(r.from, err)
+	}
+	return err
+}
+
+func (r *peerRead) readAt(ctx context.Context, b []byte, off int64) error {
+	o := blockio.ReadOptions{CachedOnly: !r.through, ReadThrough: r.through, Checked: true, PlacementEpoch: r.peers.cfg.Placement.Epoch()}
+	if r.req.Priority.Background() {
+		o.Priority = blockio.PriorityLoad
+	}
+	if r.conn != nil {
+		_, err := r.conn.ReadAt(ctx, r.handle, b, off, o)
+		return err
+	}
+	conn, err := r.peers.conns.connect(ctx, r.from)
+	if err != nil {
+		return err
+	}
+	handle, err := conn.OpenRead(ctx, r.req.Ticket, b, off, o)
+	if err == nil {
+		r.conn, r.handle = conn, handle
+	}
+	return err
+}

@@ -1,0 +1,59 @@
+package cacheworker
+
+import (
+	"millrace/block"
+	"millrace/cacheworker/internal/origin"
+	"millrace/tier"
+)
+
+// cacheSink fills the pages of a fetch into the tier, and publishes each to those that wait.
+type cacheSink struct {
+	tier *tier.Store
+	file tier.File
+	fl   *flight
+}
+
+// Open implements origin.Sink. It pins the pages of e and reserves space for them.
+func (s cacheSink) Open(e block.Extent) (origin.Writer, error) {
+	h, err := s.tier.Acquire(s.file, e)
+	if err != nil {
+		return nil, &unkeptError{err}
+	}
+	if len(h.Missing()) == 0 { // the caller's handle was from before a drop
+		_, end := s.file.Geometry().PageRange(e)
+		s.fl.publish(end)
+		h.Release()
+		return nil, origin.ErrPresent
+	}
+	space, release, err := s.fl.reserve(h, e)
+	if err != nil {
+		h.Release()
+		return nil, &unkeptError{err}
+	}
+	return &cacheWriter{s.fl, h, space, release}, nil
+}
+
+type cacheWriter struct {
+	fl      *flight
+	handle  *tier.Handle
+	space   *tier.Reservation
+	release func() // of space
+}
+
+// Write implements origin.Writer.
+func (w *cacheWriter) Write(off int64, data []byte) error {
+	page := off / block.PageSize
+	if !w.handle.Has(page) {
+		if _, err := w.space.Fill(page, data); err != nil {
+			return &unkeptError{err}
+		}
+	}
+	w.fl.publish(page + 1)
+	return nil
+}
+
+// Close implements origin.Writer.
+func (w *cacheWriter) Close() {
+	w.release()
+	w.handle.Release()
+}
