@@ -76,7 +76,7 @@ func (f *openFile) fill(ctx context.Context, h *tier.Handle, p blockio.Priority)
 	f.w.counters.pageMisses.Add(1)
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, forReaderKey{}, true), fillPatience)
 	defer cancel()
-	return f.w.fetcher.ensure(ctx, f.t, h, 0, 1, priorityOf(p))
+	return f.w.fetcher.ensure(ctx, pages{Ticket: f.t, Handle: h, First: 0, End: 1, Priority: priorityOf(p)})
 }
 
 // Touch implements blockio.Toucher. Files that the worker does not know are

@@ -3,8 +3,8 @@ package cacheworker
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
-	"time"
 
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
@@ -12,7 +12,6 @@ import (
 	"millrace/cacheworker/internal/placement"
 	"millrace/internal/errs"
 	"millrace/internal/gopool"
-	"millrace/internal/tracing"
 	"millrace/tier"
 )
 
@@ -33,7 +32,6 @@ type fetcher struct {
 	mu      sync.Mutex
 	stopped bool
 	flights map[block.FileID][]*flight
-	loose   map[block.FileID][]*looseBytes
 	rooms   map[block.FileID][]*loadRoom
 }
 
@@ -41,7 +39,7 @@ type fetcher struct {
 func newFetcher(cfg fetchConfig) *fetcher {
 	return &fetcher{
 		cfg: cfg, pool: gopool.New(cfg.Goroutines),
-		flights: make(map[block.FileID][]*flight), loose: make(map[block.FileID][]*looseBytes), rooms: make(map[block.FileID][]*loadRoom),
+		flights: make(map[block.FileID][]*flight), rooms: make(map[block.FileID][]*loadRoom),
 	}
 }
 
@@ -63,148 +61,150 @@ func (e *unkeptError) Unwrap() error { return e.err }
 // errVanished; then the read is served without being kept.
 const vanishTries = 4
 
-// ensure returns when the page is present under h, which pins it; it joins
-// the page's flight or starts one, for all missing pages in [page, end).
-func (f *fetcher) ensure(ctx context.Context, t *block.Ticket, h *tier.Handle, page, end int64, u admit.Priority) error {
-	fl, err := f.join(ctx, t, h, page, end, u)
+// pages are the pages [First, End) of a file, which a caller wants in the tier.
+type pages struct {
+	Ticket     *block.Ticket
+	Handle     *tier.Handle // pins them
+	First, End int64
+	Priority   admit.Priority
+}
+
+// ensure returns when the first of the pages is present. It joins that page's fetch, or starts
+// one that also brings the missing pages behind it.
+func (f *fetcher) ensure(ctx context.Context, want pages) error {
+	fl, err := f.join(ctx, want)
 	if fl == nil {
 		return err
 	}
-	if err := fl.wait(ctx, page); err != nil {
+	if err := fl.wait(ctx, want.First); err != nil {
 		return err
 	}
-	if !h.Has(page) {
+	if !want.Handle.Has(want.First) {
 		return errVanished
 	}
 	return nil
 }
 
-// start begins flights for the pages of [first, end) that are neither present
-// nor under way, and makes those under way at least as urgent as u.
-func (f *fetcher) start(ctx context.Context, t *block.Ticket, h *tier.Handle, first, end int64, u admit.Priority) error {
-	for page := first; page < end; {
-		if h.Has(page) {
-			page++
+// start begins fetches for the pages that are neither present nor in flight, and raises the
+// priority of those in flight. It does not wait.
+func (f *fetcher) start(ctx context.Context, want pages) error {
+	for want.First < want.End {
+		if want.Handle.Has(want.First) {
+			want.First++
 			continue
 		}
-		fl, err := f.join(ctx, t, h, page, end, u)
+		fl, err := f.join(ctx, want)
 		if err != nil {
 			return err
 		}
 		if fl != nil {
-			page = max(page+1, fl.end)
+			want.First = max(want.First+1, fl.end)
 		}
 	}
 	return nil
 }
 
-// join returns the flight that brings the page: the one under way, or a new
-// one for the run of missing pages that begins with it, of one request's
-// size, and before end. It returns nil if the page is present.
-func (f *fetcher) join(ctx context.Context, t *block.Ticket, h *tier.Handle, page, end int64, u admit.Priority) (*flight, error) {
+// join returns the fetch that brings the first of the pages, or nil if that is present. A new
+// fetch covers the run of missing pages that begins there, up to the size of one request.
+func (f *fetcher) join(ctx context.Context, want pages) (*flight, error) {
+	t, h, page := want.Ticket, want.Handle, want.First
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.stopped {
 		return nil, errStopping
 	}
-	// A flight leaves the list only after its pages are in the tier, and h
-	// pins them: a page in neither is missing, for as long as the lock is held.
-	end = min(end, page+f.requestPages())
+	// A fetch leaves the list only after its pages are in the tier, and h pins them. So while
+	// the lock is held, a page that is in neither is missing.
+	end := min(want.End, page+f.requestPages())
 	for _, fl := range f.flights[t.FileID] {
 		switch {
+		case fl.bypass != nil:
 		case fl.first <= page && page < fl.end:
-			fl.priority.Raise(u)
-			fl.explain(ctx, u)
+			fl.join(ctx, want.Priority)
 			return fl, nil
 		case fl.first > page:
 			end = min(end, fl.first)
 		}
 	}
 	if h.Has(page) {
-		return nil, nil //nolint:nilnil // no flight is needed, as the comment says
+		return nil, nil //nolint:nilnil // no fetch is needed
 	}
 	for p := page + 1; p < end; p++ {
 		if h.Has(p) {
 			end = p
 		}
 	}
-	room, end := f.roomAt(t.FileID, page, end)
-	fctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	fl := newFlight(page, end, u, cancel)
-	fl.replica, fl.room = h.Replica(), room
-	fl.explain(ctx, u)
-	f.flights[t.FileID] = append(f.flights[t.FileID], fl)
-	f.pool.Do(func() { f.fly(fctx, t, fl) })
+	space, end := f.roomAt(t.FileID, page, end)
+	fl := newFlight(t, t.Geometry().PagesExtent(page, end), want.Priority)
+	fl.room = space
+	fl.req.Replica, fl.req.ForReader = h.Replica(), ctx.Value(forReaderKey{}) != nil
+	fl.req.OwnerFirst = space != nil && space.further
+	fl.req.Untrusted = space == nil // a master has named the version of a load
+	fl.join(ctx, want.Priority)
+	f.launch(ctx, fl, f.fill)
 	return fl, nil
+}
+
+// launch lists a new fetch and runs read for it. The fetch outlives ctx. mu is held.
+func (f *fetcher) launch(ctx context.Context, fl *flight, read func(context.Context, *flight) error) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	fl.cancel = cancel
+	id := fl.req.Ticket.FileID
+	f.flights[id] = append(f.flights[id], fl)
+	f.pool.Do(func() {
+		defer f.release(fl)
+		err := read(ctx, fl)
+		if err != nil && ctx.Err() != nil {
+			err = errStopping // or nobody waits for it any more
+		}
+		f.mu.Lock()
+		remove(f.flights, id, fl)
+		f.mu.Unlock()
+		fl.land(err)
+	})
+}
+
+// release gives up what a fetch held while it ran.
+func (f *fetcher) release(fl *flight) {
+	fl.cancel()
+	f.dropRoom(fl.room)
+	if fl.bypass != nil {
+		f.leaveBypass(fl)
+	}
+}
+
+// remove takes v off the list of a file, if it is there.
+func remove[T comparable](lists map[block.FileID][]T, id block.FileID, v T) {
+	if lists[id] = slices.DeleteFunc(lists[id], func(o T) bool { return o == v }); len(lists[id]) == 0 {
+		delete(lists, id)
+	}
+}
+
+// fetchInfo describes an in-flight fetch.
+type fetchInfo struct {
+	Priority admit.Priority
+	Bypass   int // how many readers share it, if it bypasses the cache
+}
+
+// inFlight describes the in-flight fetches of a file.
+func (f *fetcher) inFlight(id block.FileID) (all []fetchInfo) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, fl := range f.flights[id] {
+		info := fetchInfo{Priority: fl.req.Priority.Current()}
+		if fl.bypass != nil {
+			info.Bypass = fl.bypass.refs - 1
+		}
+		all = append(all, info)
+	}
+	return all
 }
 
 // requestPages returns how many pages one request asks for at most.
 func (f *fetcher) requestPages() int64 { return max(f.cfg.RequestSize/block.PageSize, 1) }
 
-// fly is the life of a flight.
-func (f *fetcher) fly(ctx context.Context, t *block.Ticket, fl *flight) {
-	defer fl.cancel()
-	defer f.dropRoom(fl.room)
-	early := fl.priority.Current() == admit.ReadAhead
-	name := "fetch"
-	if early {
-		name = "fetch ahead"
-	}
-	ctx, span := tracing.StartShared(ctx, name, &fl.origin)
-	err := f.fetch(ctx, t, fl)
-	span.End(err)
-	if err == nil && early {
-		f.welcome(t, fl)
-	}
-	if err != nil && ctx.Err() != nil {
-		err = errStopping // only stop cancels a flight
-	}
-	f.mu.Lock()
-	left := f.flights[t.FileID]
-	for i := range left {
-		if left[i] == fl {
-			left[i] = left[len(left)-1]
-			left[len(left)-1] = nil
-			left = left[:len(left)-1]
-			break
-		}
-	}
-	if f.flights[t.FileID] = left; len(left) == 0 {
-		delete(f.flights, t.FileID)
-	}
-	f.mu.Unlock()
-	fl.land(err)
-}
-
-// welcome counts pages that were fetched ahead of their reader as used, so
-// that they are not evicted as the newest that nobody read.
-func (f *fetcher) welcome(t *block.Ticket, fl *flight) {
-	if h, err := f.cfg.Tier.Acquire(f.cfg.Placement.FileOf(t, fl.replica), t.Geometry().PagesExtent(fl.first, fl.end)); err == nil {
-		h.Release()
-	}
-}
-
-// fetch reads the flight's pages from the origins into the tier.
-func (f *fetcher) fetch(ctx context.Context, t *block.Ticket, fl *flight) error {
-	if err := f.cfg.Tier.Admits(tier.FileOf(t), ""); err != nil {
-		return &unkeptError{err}
-	}
-	_, err := f.cfg.Origin.Read(ctx, origin.Request{
-		Ticket: t, Extent: t.Geometry().PagesExtent(fl.first, fl.end), Priority: fl.priority, Trace: &fl.origin,
-		Replica: fl.replica, OwnerFirst: fl.room != nil && fl.room.further, Untrusted: fl.room == nil,
-		ForReader: ctx.Value(forReaderKey{}) != nil,
-	}, cacheSink{f.cfg.Tier, f.cfg.Placement.FileOf(t, fl.replica), fl})
-	if _, unsettled := errors.AsType[*origin.UnsettledError](err); unsettled {
-		return &unkeptError{err}
-	}
-	return err
-}
-
-// stop cancels all flights, and returns when they have ended, or patience is
-// over: a request to an under-store that is frozen may not be cancelable. It
-// reports whether they have. Their readers, and those that come later, get
-// errs.Unavailable.
-func (f *fetcher) stop(patience time.Duration) bool {
+// stop cancels all fetches. Their callers, and later ones, get errStopping.
+func (f *fetcher) stop() {
 	f.mu.Lock()
 	f.stopped = true
 	for _, flights := range f.flights {
@@ -212,12 +212,10 @@ func (f *fetcher) stop(patience time.Duration) bool {
 			fl.cancel()
 		}
 	}
-	for _, all := range f.loose {
-		for _, l := range all {
-			l.cancel()
-		}
-	}
 	f.mu.Unlock()
 	f.pool.Stop()
-	return waitFor(f.pool, patience)
 }
+
+// Wait returns when all fetches have ended, after Stop. That may take for ever: a request to a
+// frozen under-store cannot always be canceled.
+func (f *fetcher) Wait() { f.pool.Wait() }

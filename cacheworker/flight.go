@@ -4,30 +4,45 @@ import (
 	"context"
 	"sync"
 
+	"millrace/block"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/origin"
 	"millrace/internal/tracing"
 )
 
-// flight is one fetch of a run of adjacent pages of one file, shared by all
-// who wait for any of them. Pages arrive in ascending order.
+// flight is an in-flight fetch of one extent, shared by all who wait for any of it. Its pages
+// arrive in ascending order.
 type flight struct {
-	first, end int64     // pages
-	replica    bool      // for pages that another worker owns
-	room       *loadRoom // for its pages; nil: none was made yet
-	priority   *admit.SharedPriority
+	req        origin.Request
+	first, end int64 // the pages of req.Extent
+	trace      tracing.Origin
 	cancel     context.CancelFunc
-	origin     tracing.Origin
+	room       *loadRoom     // for its pages, if a load has reserved it
+	bypass     *bypassBuffer // takes the bytes in place of the tier; nil for most
 
 	mu      sync.Mutex
-	next    int64 // pages before it are in the tier
+	next    int64 // the pages before it are in the tier
 	ended   bool
-	err     error         // why it ended before its end
-	changed chan struct{} // closed when wanted arrives, or the flight ends; nil while nobody waits
-	wanted  int64         // the first page that somebody waits for
+	err     error         // why it ended early
+	changed chan struct{} // closed when wanted arrives or the fetch ends; nil while nobody waits
+	wanted  int64         // the first page that is waited for
 }
 
-func newFlight(first, end int64, u admit.Priority, cancel context.CancelFunc) *flight {
-	return &flight{first: first, end: end, next: first, priority: admit.NewSharedPriority(u), cancel: cancel}
+func newFlight(t *block.Ticket, e block.Extent, p admit.Priority) *flight {
+	fl := &flight{}
+	fl.req = origin.Request{Ticket: t, Extent: e, Priority: admit.NewSharedPriority(p), Trace: &fl.trace}
+	fl.first, fl.end = t.Geometry().PageRange(e)
+	fl.next = fl.first
+	return fl
+}
+
+// join notes one more caller: it raises the priority and, unless the caller only reads ahead,
+// makes the fetch a source of the read that ctx traces.
+func (fl *flight) join(ctx context.Context, p admit.Priority) {
+	fl.req.Priority.Raise(p)
+	if p != admit.ReadAhead {
+		tracing.From(ctx).Join(&fl.trace)
+	}
 }
 
 // publish says that all pages before next are in the tier.
@@ -40,7 +55,7 @@ func (fl *flight) publish(next int64) {
 	}
 }
 
-// land ends the flight.
+// land ends the fetch.
 func (fl *flight) land(err error) {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
@@ -48,7 +63,7 @@ func (fl *flight) land(err error) {
 	fl.wake()
 }
 
-// wake tells those who wait of a change. mu is held.
+// wake wakes all waiters. mu is held.
 func (fl *flight) wake() {
 	if fl.changed != nil {
 		close(fl.changed)
@@ -56,8 +71,8 @@ func (fl *flight) wake() {
 	}
 }
 
-// wait returns nil when the page has arrived, or why it will not, or ctx's
-// error.
+// wait returns when the page has arrived or the fetch has ended, with its error in that
+// case, or with ctx's.
 func (fl *flight) wait(ctx context.Context, page int64) error {
 	for {
 		fl.mu.Lock()
@@ -80,12 +95,5 @@ func (fl *flight) wait(ctx context.Context, page int64) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-	}
-}
-
-// explain makes the flight a source of the read that ctx traces, unless that only reads ahead.
-func (fl *flight) explain(ctx context.Context, u admit.Priority) {
-	if u != admit.ReadAhead {
-		tracing.From(ctx).Join(&fl.origin)
 	}
 }

@@ -47,7 +47,7 @@ func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint
 		if req.CachedOnly {
 			return false, errs.NotCached
 		}
-		if err := f.w.fetcher.start(ctx, f.t, h, first, end, u); err != nil {
+		if err := f.w.fetcher.start(ctx, pages{Ticket: f.t, Handle: h, First: first, End: end, Priority: u}); err != nil {
 			return false, err
 		}
 	}
@@ -60,7 +60,7 @@ func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint
 		if h.Has(page) {
 			continue
 		}
-		if err := f.w.fetcher.ensure(ctx, f.t, h, page, end, u); err != nil {
+		if err := f.w.fetcher.ensure(ctx, pages{Ticket: f.t, Handle: h, First: page, End: end, Priority: u}); err != nil {
 			if _, unkept := errors.AsType[*unkeptError](err); unkept || errors.Is(err, errVanished) {
 				return false, nil
 			}

@@ -197,7 +197,7 @@ func (l *loader) finish(ctx context.Context, t *block.Ticket, p *loadPiece) erro
 	for try := 1; ; try++ {
 		var err error
 		for page := p.first; page < p.end && err == nil; page++ {
-			err = l.w.fetcher.ensure(ctx, t, p.h, page, p.end, admit.Load)
+			err = l.w.fetcher.ensure(ctx, pages{Ticket: t, Handle: p.h, First: page, End: p.end, Priority: admit.Load})
 		}
 		if !errors.Is(err, errVanished) || try == vanishTries {
 			return err
@@ -225,7 +225,7 @@ func (l *loader) begin(ctx context.Context, t *block.Ticket, e block.Extent) (lo
 	}
 	if p.missing > 0 {
 		if err = l.job.Pay(ctx, p.missing); err == nil {
-			err = l.w.fetcher.start(ctx, t, h, p.first, p.end, admit.Load)
+			err = l.w.fetcher.start(ctx, pages{Ticket: t, Handle: h, First: p.first, End: p.end, Priority: admit.Load})
 		}
 		if err != nil {
 			h.Release()

@@ -1,8 +1,6 @@
 package cacheworker
 
 import (
-	"slices"
-
 	"millrace/block"
 	"millrace/tier"
 )
@@ -34,10 +32,7 @@ func (f *fetcher) keepRoom(t *block.Ticket, e block.Extent, c *tier.Claim, room 
 // has landed.
 func (f *fetcher) leaveRoom(r *loadRoom) {
 	f.mu.Lock()
-	left := slices.DeleteFunc(f.rooms[r.file], func(o *loadRoom) bool { return o == r })
-	if f.rooms[r.file] = left; len(left) == 0 {
-		delete(f.rooms, r.file)
-	}
+	remove(f.rooms, r.file, r)
 	f.mu.Unlock()
 	f.dropRoom(r)
 }

@@ -261,7 +261,7 @@ func (r *reader) pinned(ctx context.Context, e, ahead block.Extent, count bool) 
 	}
 	if missing > 0 {
 		// All at once: a miss of several requests' size is fetched in parallel.
-		if err := r.w.fetcher.start(ctx, r.t, h, first, end, r.priority); err != nil {
+		if err := r.w.fetcher.start(ctx, pages{Ticket: r.t, Handle: h, First: first, End: end, Priority: r.priority}); err != nil {
 			return 0, err
 		}
 	}
@@ -317,7 +317,7 @@ func (r *reader) walk(ctx context.Context, h *tier.Handle, e block.Extent) (page
 		if r.cachedOnly {
 			return page, errs.NotCached
 		}
-		err := r.w.fetcher.ensure(ctx, r.t, h, page, end, r.priority)
+		err := r.w.fetcher.ensure(ctx, pages{Ticket: r.t, Handle: h, First: page, End: end, Priority: r.priority})
 		if _, unkept := errors.AsType[*unkeptError](err); unkept {
 			// The room may be there for what comes behind this request's size.
 			for run = page + 1; run < min(end, page+r.w.fetcher.requestPages()) && !h.Has(run); {
@@ -464,7 +464,7 @@ func (w *Worker) begin(ctx context.Context, t *block.Ticket, replica bool, e blo
 	}
 	defer h.Release()
 	first, end := t.Geometry().PageRange(e)
-	if err := w.fetcher.start(ctx, t, h, first, end, u); err != nil {
+	if err := w.fetcher.start(ctx, pages{Ticket: t, Handle: h, First: first, End: end, Priority: u}); err != nil {
 		w.log.Debug("reading ahead", "path", t.Path, "err", err)
 	}
 }

@@ -283,10 +283,8 @@ func TestLoadAndReadShareFlights(t *testing.T) {
 	read, h := make(chan error, 1), r.open(r.conn, tk)
 	go func() { read <- r.read(r.conn, tk, h, tk.Geometry().Whole()) }()
 	eventually(t, "the reader hurries the load's flight", func() bool {
-		r.w.fetcher.mu.Lock()
-		defer r.w.fetcher.mu.Unlock()
-		flights := r.w.fetcher.flights[tk.FileID]
-		return len(flights) == 1 && flights[0].priority.Current() == admit.Read
+		flights := r.w.fetcher.inFlight(tk.FileID)
+		return len(flights) == 1 && flights[0].Priority == admit.Read
 	})
 	close(goOn)
 	if err := <-read; err != nil {

@@ -1,10 +1,45 @@
 package cacheworker
 
 import (
+	"context"
+	"errors"
+
 	"millrace/block"
+	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/origin"
+	"millrace/internal/tracing"
 	"millrace/tier"
 )
+
+// fill reads a fetch's pages from the origins into the tier.
+func (f *fetcher) fill(ctx context.Context, fl *flight) error {
+	name, ahead := "fetch", fl.req.Priority.Current() == admit.ReadAhead
+	if ahead {
+		name = "fetch ahead"
+	}
+	ctx, span := tracing.StartShared(ctx, name, &fl.trace)
+	sink := cacheSink{f.cfg.Tier, f.cfg.Placement.FileOf(fl.req.Ticket, fl.req.Replica), fl}
+	err := f.readInto(ctx, sink)
+	span.End(err)
+	if err == nil && ahead {
+		// Pages that were read ahead count as used, or they would be evicted before their reader comes.
+		if h, err := f.cfg.Tier.Acquire(sink.file, fl.req.Extent); err == nil {
+			h.Release()
+		}
+	}
+	return err
+}
+
+func (f *fetcher) readInto(ctx context.Context, sink cacheSink) error {
+	if err := f.cfg.Tier.Admits(tier.FileOf(sink.fl.req.Ticket), ""); err != nil {
+		return &unkeptError{err}
+	}
+	_, err := f.cfg.Origin.Read(ctx, sink.fl.req, sink)
+	if _, unsettled := errors.AsType[*origin.UnsettledError](err); unsettled {
+		return &unkeptError{err}
+	}
+	return err
+}
 
 // cacheSink fills the pages of a fetch into the tier, and publishes each to those that wait.
 type cacheSink struct {

@@ -295,7 +295,7 @@ func TestFrozenStoreDoesNotHoldTheStop(t *testing.T) {
 		t.Error("a read succeeded without its bytes")
 	}
 	close(goOn)
-	r.w.fetcher.pool.Wait()
+	r.w.fetcher.Wait()
 	r.w.mounts.Wait()
 }
 
@@ -357,10 +357,8 @@ func TestUnkeptReadersShare(t *testing.T) {
 		go func() { read <- r.read(r.conn, tk, h, block.Extent{Offset: 1000, Length: 100_000}) }()
 	}
 	eventually(t, "all share", func() bool {
-		r.w.fetcher.mu.Lock()
-		defer r.w.fetcher.mu.Unlock()
-		all := r.w.fetcher.loose[tk.FileID]
-		return len(all) == 1 && all[0].refs == readers+2
+		all := r.w.fetcher.inFlight(tk.FileID)
+		return len(all) == 1 && all[0].Bypass == readers+1
 	})
 	cancel()
 	if err := <-gone; !errors.Is(err, errs.Canceled) {
@@ -394,8 +392,6 @@ func TestUnkeptReadersShare(t *testing.T) {
 	}
 	<-canceled
 	eventually(t, "nothing is left", func() bool {
-		r.w.fetcher.mu.Lock()
-		defer r.w.fetcher.mu.Unlock()
-		return len(r.w.fetcher.loose) == 0
+		return len(r.w.fetcher.inFlight(tk.FileID)) == 0
 	})
 }

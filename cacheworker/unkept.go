@@ -2,135 +2,90 @@ package cacheworker
 
 import (
 	"context"
-	"slices"
 
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/bufpool"
 	"millrace/cacheworker/internal/origin"
-	"millrace/internal/tracing"
 )
 
-// looseBytes are a piece of a file on its way from the under-store, or from a
-// worker that caches it, to readers without being kept: there is no room for it, or it may change unseen. Who
-// comes while it is under way shares it; nobody finds it later.
-type looseBytes struct {
-	id       block.FileID
-	e        block.Extent
-	priority *admit.SharedPriority
-	cancel   context.CancelFunc
-	done     chan struct{} // closed when buf or err is there
-	buf      *[bufpool.ChunkSize]byte
-	err      error
-	origin   tracing.Origin
-
-	refs int // readers, and the fetch; guarded by the fetcher's lock
+// bypassBuffer is the sink of a fetch whose bytes cannot be cached, because there is no space
+// or their version may change unseen. Readers that come while it is in flight share it.
+type bypassBuffer struct {
+	offset int64
+	buf    *[bufpool.ChunkSize]byte // nil until bytes arrive
+	refs   int                      // its readers and its fetch; guarded by the fetcher's lock
 }
 
-// unkept reads e, which cannot be kept, and passes it to write in order, in
-// pieces that write may not hold on to. Each piece is received before it is
-// written, so that a slow client holds no connection to the under-store; a
-// reader holds one piece at a time.
+func (b *bypassBuffer) write(off int64, data []byte) error {
+	if b.buf == nil {
+		b.buf = bufpool.Chunks.Get()
+	}
+	copy(b.buf[off-b.offset:], data)
+	return nil
+}
+
+// unkept reads e without caching it, and passes it to write in chunks, which write must not
+// retain. Each chunk is received before it is written, so that a slow client holds one chunk of
+// memory and no connection to an origin.
 func (f *fetcher) unkept(ctx context.Context, t *block.Ticket, e block.Extent, write func([]byte) error) error {
 	for !e.IsEmpty() {
-		// Pieces of all readers end at the same places.
-		piece := block.Extent{Offset: e.Offset, Length: min(e.Length, bufpool.ChunkSize-e.Offset%bufpool.ChunkSize)}
-		if err := f.unkeptPiece(ctx, t, piece, write); err != nil {
+		// The chunks of all readers end at the same offsets.
+		chunk := block.Extent{Offset: e.Offset, Length: min(e.Length, bufpool.ChunkSize-e.Offset%bufpool.ChunkSize)}
+		if err := f.bypassChunk(ctx, t, chunk, write); err != nil {
 			return err
 		}
-		e = block.Extent{Offset: piece.End(), Length: e.Length - piece.Length}
+		e = block.Extent{Offset: chunk.End(), Length: e.Length - chunk.Length}
 	}
 	return nil
 }
 
-func (f *fetcher) unkeptPiece(ctx context.Context, t *block.Ticket, e block.Extent, write func([]byte) error) error {
-	l, err := f.joinLoose(ctx, t, e)
+func (f *fetcher) bypassChunk(ctx context.Context, t *block.Ticket, e block.Extent, write func([]byte) error) error {
+	fl, err := f.joinBypass(ctx, t, e)
 	if err != nil {
 		return err
 	}
-	defer f.dropLoose(l)
-	tracing.From(ctx).Join(&l.origin)
-	select {
-	case <-l.done:
-	case <-ctx.Done():
-		return ctx.Err()
+	defer f.leaveBypass(fl)
+	fl.join(ctx, admit.Read)
+	if err := fl.wait(ctx, fl.end); err != nil {
+		return err
 	}
-	if l.err != nil {
-		return l.err
-	}
-	from := e.Offset - l.e.Offset
-	return write(l.buf[from : from+e.Length])
+	return write(fl.bypass.buf[e.Offset-fl.bypass.offset:][:e.Length])
 }
 
-// joinLoose returns the piece that is under way and has e in it, or a new one.
-// The caller drops it.
-func (f *fetcher) joinLoose(ctx context.Context, t *block.Ticket, e block.Extent) (*looseBytes, error) {
+// joinBypass returns the bypassing fetch that covers e, or a new one. leaveBypass must follow.
+func (f *fetcher) joinBypass(ctx context.Context, t *block.Ticket, e block.Extent) (*flight, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.stopped {
 		return nil, errStopping
 	}
-	for _, l := range f.loose[t.FileID] {
-		if e.Intersect(l.e) == e {
-			l.refs++
-			return l, nil
+	for _, fl := range f.flights[t.FileID] {
+		if fl.bypass != nil && e.Intersect(fl.req.Extent) == e {
+			fl.bypass.refs++
+			return fl, nil
 		}
 	}
-	fctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	l := &looseBytes{id: t.FileID, e: e, priority: admit.NewSharedPriority(admit.Read), cancel: cancel, done: make(chan struct{}), refs: 2}
-	f.loose[t.FileID] = append(f.loose[t.FileID], l)
-	f.pool.Do(func() {
-		defer f.dropLoose(l)
-		l.err = f.receive(fctx, t, l)
-		f.mu.Lock()
-		f.landLoose(l)
-		f.mu.Unlock()
-		if l.err != nil && fctx.Err() != nil {
-			l.err = errStopping // or nobody is left to be told
-		}
-		close(l.done)
+	fl := newFlight(t, e, admit.Read)
+	fl.bypass = &bypassBuffer{offset: e.Offset, refs: 2}
+	f.launch(ctx, fl, func(ctx context.Context, fl *flight) error {
+		_, err := f.cfg.Origin.Read(ctx, fl.req, origin.SinkFunc(fl.bypass.write))
+		return err
 	})
-	return l, nil
+	return fl, nil
 }
 
-// landLoose lets nobody else join l. mu is held.
-func (f *fetcher) landLoose(l *looseBytes) {
-	left := slices.DeleteFunc(f.loose[l.id], func(o *looseBytes) bool { return o == l })
-	if f.loose[l.id] = left; len(left) == 0 {
-		delete(f.loose, l.id)
-	}
-}
-
-// dropLoose ends one use of l. When the last reader goes its fetch is
-// canceled, and the last use of all gives the memory back.
-func (f *fetcher) dropLoose(l *looseBytes) {
+// leaveBypass drops one reference to a bypassing fetch.
+func (f *fetcher) leaveBypass(fl *flight) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	l.refs--
-	switch l.refs {
-	case 1:
-		select {
-		case <-l.done:
-		default:
-			f.landLoose(l)
-			l.cancel()
-		}
-	case 0:
-		l.cancel()
-		if l.buf != nil {
-			bufpool.Chunks.Put(l.buf)
-		}
+	b := fl.bypass
+	b.refs--
+	switch {
+	case b.refs == 1: // either the fetch has ended, or it has no reader left
+		remove(f.flights, fl.req.Ticket.FileID, fl)
+		fl.cancel()
+	case b.refs == 0 && b.buf != nil:
+		bufpool.Chunks.Put(b.buf)
 	}
-}
-
-// receive reads l's bytes from the origins.
-func (f *fetcher) receive(ctx context.Context, t *block.Ticket, l *looseBytes) error {
-	_, err := f.cfg.Origin.Read(ctx, origin.Request{Ticket: t, Extent: l.e, Priority: l.priority, Trace: &l.origin}, origin.SinkFunc(func(off int64, data []byte) error {
-		if l.buf == nil {
-			l.buf = bufpool.Chunks.Get()
-		}
-		copy(l.buf[off-l.e.Offset:], data)
-		return nil
-	}))
-	return err
 }

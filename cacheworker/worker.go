@@ -292,7 +292,8 @@ func (w *Worker) Run(ctx context.Context) error {
 	if !waitFor(&writing, stopPatience) {
 		w.log.Warn("uploads do not end and are left behind", "after", stopPatience)
 	}
-	if !w.fetcher.stop(stopPatience) {
+	w.fetcher.stop()
+	if !waitFor(w.fetcher, stopPatience) {
 		w.log.Warn("requests to under-stores do not end and are left behind", "after", stopPatience)
 	}
 	w.peers.Close()
