@@ -64,19 +64,15 @@ func (f *openFile) mayHandOut() error {
 	}
 }
 
-// forReaderKey marks the context of a fetch that is for a reader whatever its urgency:
-// clients open files ahead with the priority of a load.
-type forReaderKey struct{}
-
 // fill fetches the one page of a file that is absent.
 func (f *openFile) fill(ctx context.Context, h *tier.Handle, p blockio.Priority) error {
 	if h.Has(0) {
 		return nil
 	}
 	f.w.counters.pageMisses.Add(1)
-	ctx, cancel := context.WithTimeout(context.WithValue(ctx, forReaderKey{}, true), fillPatience)
+	ctx, cancel := context.WithTimeout(ctx, fillPatience)
 	defer cancel()
-	return f.w.fetcher.ensure(ctx, pages{Ticket: f.t, Handle: h, First: 0, End: 1, Priority: priorityOf(p)})
+	return f.w.fetcher.ensure(ctx, pages{Ticket: f.t, Handle: h, First: 0, End: 1, Priority: priorityOf(p), ForReader: true})
 }
 
 // Touch implements blockio.Toucher. Files that the worker does not know are

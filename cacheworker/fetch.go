@@ -67,6 +67,9 @@ type pages struct {
 	Handle     *tier.Handle // pins them
 	First, End int64
 	Priority   admit.Priority
+	// ForReader counts the bytes as fetched for a reader whatever the priority: clients open
+	// files ahead at the priority of a load.
+	ForReader bool
 }
 
 // ensure returns when the first of the pages is present. It joins that page's fetch, or starts
@@ -137,7 +140,7 @@ func (f *fetcher) join(ctx context.Context, want pages) (*flight, error) {
 	space, end := f.roomAt(t.FileID, page, end)
 	fl := newFlight(t, t.Geometry().PagesExtent(page, end), want.Priority)
 	fl.room = space
-	fl.req.Replica, fl.req.ForReader = h.Replica(), ctx.Value(forReaderKey{}) != nil
+	fl.req.Replica, fl.req.ForReader = h.Replica(), want.ForReader
 	fl.req.OwnerFirst = space != nil && space.further
 	fl.req.Untrusted = space == nil // a master has named the version of a load
 	fl.join(ctx, want.Priority)
