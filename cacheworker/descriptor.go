@@ -9,6 +9,7 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/fetch"
 	"millrace/internal/errs"
 	"millrace/tier"
 )
@@ -72,7 +73,7 @@ func (f *openFile) fill(ctx context.Context, h *tier.Handle, p blockio.Priority)
 	f.w.counters.pageMisses.Add(1)
 	ctx, cancel := context.WithTimeout(ctx, fillPatience)
 	defer cancel()
-	return f.w.fetcher.ensure(ctx, pages{Ticket: f.t, Handle: h, First: 0, End: 1, Priority: priorityOf(p), ForReader: true})
+	return f.w.fetcher.Ensure(ctx, fetch.Pages{Ticket: f.t, Handle: h, First: 0, End: 1, Priority: priorityOf(p), ForReader: true})
 }
 
 // Touch implements blockio.Toucher. Files that the worker does not know are

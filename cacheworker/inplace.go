@@ -8,6 +8,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/fetch"
 	"millrace/internal/errs"
 	"millrace/tier"
 )
@@ -47,7 +48,7 @@ func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint
 		if req.CachedOnly {
 			return false, errs.NotCached
 		}
-		if err := f.w.fetcher.start(ctx, pages{Ticket: f.t, Handle: h, First: first, End: end, Priority: u}); err != nil {
+		if err := f.w.fetcher.Start(ctx, fetch.Pages{Ticket: f.t, Handle: h, First: first, End: end, Priority: u}); err != nil {
 			return false, err
 		}
 	}
@@ -60,8 +61,8 @@ func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint
 		if h.Has(page) {
 			continue
 		}
-		if err := f.w.fetcher.ensure(ctx, pages{Ticket: f.t, Handle: h, First: page, End: end, Priority: u}); err != nil {
-			if _, unkept := errors.AsType[*unkeptError](err); unkept || errors.Is(err, errVanished) {
+		if err := f.w.fetcher.Ensure(ctx, fetch.Pages{Ticket: f.t, Handle: h, First: page, End: end, Priority: u}); err != nil {
+			if _, unkept := errors.AsType[*fetch.BypassError](err); unkept || errors.Is(err, fetch.ErrVanished) {
 				return false, nil
 			}
 			return false, err

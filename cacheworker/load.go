@@ -12,6 +12,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/fetch"
 	"millrace/internal/errs"
 	"millrace/internal/size"
 	"millrace/loadjob"
@@ -153,15 +154,15 @@ func (l *loader) fill(ctx context.Context, t *block.Ticket, e block.Extent) (loa
 	if err != nil {
 		return 0, 0, err
 	}
-	room := l.w.fetcher.keepRoom(t, pages, l.claim, reserved, l.further[t])
-	defer l.w.fetcher.leaveRoom(room)
+	room := l.w.fetcher.ShareSpace(t, pages, l.claim, reserved, l.further[t])
+	defer l.w.fetcher.ReleaseSpace(room)
 	return l.fetch(ctx, t, e, item.Paid)
 }
 
 // fetch waits for the pages of e, some requests' sizes at a time. It calls paid
 // when the last request is under way.
 func (l *loader) fetch(ctx context.Context, t *block.Ticket, e block.Extent, paid func()) (loaded, cached int64, err error) {
-	request := l.w.fetcher.requestPages() * block.PageSize
+	request := l.w.fetcher.RequestPages() * block.PageSize
 	var ahead []loadPiece
 	defer func() {
 		for _, p := range ahead {
@@ -197,9 +198,9 @@ func (l *loader) finish(ctx context.Context, t *block.Ticket, p *loadPiece) erro
 	for try := 1; ; try++ {
 		var err error
 		for page := p.first; page < p.end && err == nil; page++ {
-			err = l.w.fetcher.ensure(ctx, pages{Ticket: t, Handle: p.h, First: page, End: p.end, Priority: admit.Load})
+			err = l.w.fetcher.Ensure(ctx, fetch.Pages{Ticket: t, Handle: p.h, First: page, End: p.end, Priority: admit.Load})
 		}
-		if !errors.Is(err, errVanished) || try == vanishTries {
+		if !errors.Is(err, fetch.ErrVanished) || try == fetch.VanishTries {
 			return err
 		}
 		again, err := l.begin(ctx, t, t.Geometry().PagesExtent(p.first, p.end))
@@ -225,7 +226,7 @@ func (l *loader) begin(ctx context.Context, t *block.Ticket, e block.Extent) (lo
 	}
 	if p.missing > 0 {
 		if err = l.job.Pay(ctx, p.missing); err == nil {
-			err = l.w.fetcher.start(ctx, pages{Ticket: t, Handle: h, First: p.first, End: p.end, Priority: admit.Load})
+			err = l.w.fetcher.Start(ctx, fetch.Pages{Ticket: t, Handle: h, First: p.first, End: p.end, Priority: admit.Load})
 		}
 		if err != nil {
 			h.Release()
@@ -264,7 +265,7 @@ func (s rpc) RunLoadTask(task *api.LoadTask, stream grpc.ServerStreamingServer[a
 		return stream.Send(resultProto(r))
 	})
 	if err != nil && stream.Context().Err() == nil && ctx.Err() != nil {
-		err = errStopping
+		err = fetch.ErrStopping
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/bufpool"
+	"millrace/cacheworker/internal/fetch"
 	"millrace/cacheworker/internal/origin"
 	"millrace/internal/errs"
 	"millrace/tier"
@@ -24,7 +25,7 @@ func (l *loader) verify(ctx context.Context, t *block.Ticket, e block.Extent) er
 	defer h.Release()
 	g := t.Geometry()
 	for page, end := g.PageRange(e); page < end; {
-		next := min(end, page+l.job.Step(l.w.fetcher.requestPages()*block.PageSize)/block.PageSize)
+		next := min(end, page+l.job.Step(l.w.fetcher.RequestPages()*block.PageSize)/block.PageSize)
 		if err := l.job.Pay(ctx, g.PagesExtent(page, next).Length); err != nil {
 			return err
 		}
@@ -34,7 +35,7 @@ func (l *loader) verify(ctx context.Context, t *block.Ticket, e block.Extent) er
 			l.w.tier.DropFile(t.FileID)
 			return errs.E(errs.Corrupt, "", "", fmt.Errorf("%w; the file was dropped from the cache, load it again", err))
 		case errors.Is(err, errs.NotCached):
-			return errVanished
+			return fetch.ErrVanished
 		case err != nil:
 			return err
 		}

@@ -14,6 +14,7 @@ import (
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/bufpool"
+	"millrace/cacheworker/internal/fetch"
 	"millrace/cacheworker/internal/origin"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
@@ -228,12 +229,12 @@ func (r *reader) piece(ctx context.Context, e, ahead block.Extent) error {
 	}
 	for try := 1; ; try++ {
 		n, err := r.pinned(ctx, e, ahead, try == 1)
-		if !errors.Is(err, errVanished) {
+		if !errors.Is(err, fetch.ErrVanished) {
 			return err
 		}
 		e = block.Extent{Offset: e.Offset + n, Length: e.Length - n}
 		ahead = block.Extent{}
-		if try == vanishTries {
+		if try == fetch.VanishTries {
 			return r.bypass(ctx, e)
 		}
 	}
@@ -261,7 +262,7 @@ func (r *reader) pinned(ctx context.Context, e, ahead block.Extent, count bool) 
 	}
 	if missing > 0 {
 		// All at once: a miss of several requests' size is fetched in parallel.
-		if err := r.w.fetcher.start(ctx, pages{Ticket: r.t, Handle: h, First: first, End: end, Priority: r.priority}); err != nil {
+		if err := r.w.fetcher.Start(ctx, fetch.Pages{Ticket: r.t, Handle: h, First: first, End: end, Priority: r.priority}); err != nil {
 			return 0, err
 		}
 	}
@@ -296,7 +297,7 @@ func (r *reader) walk(ctx context.Context, h *tier.Handle, e block.Extent) (page
 				r.corrupt = 0 // the bound is on one page's tries
 				continue
 			}
-			_, unreadable := errors.AsType[*unkeptError](err)
+			_, unreadable := errors.AsType[*fetch.BypassError](err)
 			switch {
 			case unreadable, dropped(err) && r.corrupt >= corruptTries:
 				if err = r.bypass(ctx, r.geo.PagesExtent(page, page+1).Intersect(e)); err != nil {
@@ -310,17 +311,17 @@ func (r *reader) walk(ctx context.Context, h *tier.Handle, e block.Extent) (page
 			}
 			r.corrupt++
 			if h.Has(page) { // for this handle alone: the whole file is gone
-				return page, errVanished
+				return page, fetch.ErrVanished
 			}
 			continue
 		}
 		if r.cachedOnly {
 			return page, errs.NotCached
 		}
-		err := r.w.fetcher.ensure(ctx, pages{Ticket: r.t, Handle: h, First: page, End: end, Priority: r.priority})
-		if _, unkept := errors.AsType[*unkeptError](err); unkept {
+		err := r.w.fetcher.Ensure(ctx, fetch.Pages{Ticket: r.t, Handle: h, First: page, End: end, Priority: r.priority})
+		if _, unkept := errors.AsType[*fetch.BypassError](err); unkept {
 			// The room may be there for what comes behind this request's size.
-			for run = page + 1; run < min(end, page+r.w.fetcher.requestPages()) && !h.Has(run); {
+			for run = page + 1; run < min(end, page+r.w.fetcher.RequestPages()) && !h.Has(run); {
 				run++
 			}
 			err = r.bypass(ctx, r.geo.PagesExtent(page, run).Intersect(e))
@@ -359,7 +360,7 @@ func (r *reader) bypass(ctx context.Context, e block.Extent) error {
 			return err
 		}
 	}
-	return r.w.fetcher.unkept(ctx, r.t, e, func(data []byte) error {
+	return r.w.fetcher.Bypass(ctx, r.t, e, func(data []byte) error {
 		err := r.to.Write(data)
 		if err == nil {
 			r.w.counters.unkeptBytes.Add(int64(len(data)))
@@ -387,7 +388,7 @@ func (r *reader) send(h *tier.Handle, first, end int64, e block.Extent) (int64, 
 	sums.take(h, first, first+1)
 	if _, err := h.ReadAt(buf[:part.Length], part.Offset); err != nil {
 		if !dropped(err) {
-			err = &unkeptError{err}
+			err = &fetch.BypassError{Err: err}
 		}
 		return 0, err
 	}
@@ -464,7 +465,7 @@ func (w *Worker) begin(ctx context.Context, t *block.Ticket, replica bool, e blo
 	}
 	defer h.Release()
 	first, end := t.Geometry().PageRange(e)
-	if err := w.fetcher.start(ctx, pages{Ticket: t, Handle: h, First: first, End: end, Priority: u}); err != nil {
+	if err := w.fetcher.Start(ctx, fetch.Pages{Ticket: t, Handle: h, First: first, End: end, Priority: u}); err != nil {
 		w.log.Debug("reading ahead", "path", t.Path, "err", err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/fetch"
 	"millrace/cacheworker/internal/origin"
 	"millrace/internal/errs"
 	"millrace/tier"
@@ -34,7 +35,7 @@ func (w *Worker) Refetch(ctx context.Context, f tier.File, page int64) ([]byte, 
 	if err != nil {
 		select {
 		case <-w.stopping: // it knows no mounts any more, which says nothing of the page
-			err = errStopping
+			err = fetch.ErrStopping
 		default:
 		}
 	}

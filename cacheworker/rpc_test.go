@@ -283,7 +283,7 @@ func TestLoadAndReadShareFlights(t *testing.T) {
 	read, h := make(chan error, 1), r.open(r.conn, tk)
 	go func() { read <- r.read(r.conn, tk, h, tk.Geometry().Whole()) }()
 	eventually(t, "the reader hurries the load's flight", func() bool {
-		flights := r.w.fetcher.inFlight(tk.FileID)
+		flights := r.w.fetcher.InFlight(tk.FileID)
 		return len(flights) == 1 && flights[0].Priority == admit.Read
 	})
 	close(goOn)

@@ -357,7 +357,7 @@ func TestUnkeptReadersShare(t *testing.T) {
 		go func() { read <- r.read(r.conn, tk, h, block.Extent{Offset: 1000, Length: 100_000}) }()
 	}
 	eventually(t, "all share", func() bool {
-		all := r.w.fetcher.inFlight(tk.FileID)
+		all := r.w.fetcher.InFlight(tk.FileID)
 		return len(all) == 1 && all[0].Bypass == readers+1
 	})
 	cancel()
@@ -392,6 +392,6 @@ func TestUnkeptReadersShare(t *testing.T) {
 	}
 	<-canceled
 	eventually(t, "nothing is left", func() bool {
-		return len(r.w.fetcher.inFlight(tk.FileID)) == 0
+		return len(r.w.fetcher.InFlight(tk.FileID)) == 0
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/fetch"
 	"millrace/cacheworker/internal/mounttable"
 	"millrace/cacheworker/internal/origin"
 	"millrace/cacheworker/internal/placement"
@@ -73,7 +74,7 @@ type Worker struct {
 	sem        *admit.Semaphore
 	peers      *origin.Peers
 	underStore *origin.UnderStore
-	fetcher    *fetcher
+	fetcher    *fetch.Fetcher
 	loader     *loader
 	claims     *loadClaims
 	aheads     *aheads
@@ -174,7 +175,7 @@ func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
 	w.underStore, err = origin.NewUnderStore(origin.UnderStoreConfig{
 		Mounts: w.mounts, Semaphore: w.sem, Tier: w.tier, Security: w.deps.Security, Counters: &w.counters.origins,
 	}, reg)
-	w.fetcher = newFetcher(fetchConfig{
+	w.fetcher = fetch.New(fetch.Config{
 		Tier: w.tier, Origin: origin.Chain{w.peers, w.underStore}, Placement: w.owners,
 		RequestSize: int64(w.cfg.FetchSize), Goroutines: w.cfg.FetchConcurrency,
 	})
@@ -292,7 +293,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	if !waitFor(&writing, stopPatience) {
 		w.log.Warn("uploads do not end and are left behind", "after", stopPatience)
 	}
-	w.fetcher.stop()
+	w.fetcher.Stop()
 	if !waitFor(w.fetcher, stopPatience) {
 		w.log.Warn("requests to under-stores do not end and are left behind", "after", stopPatience)
 	}
@@ -366,7 +367,7 @@ func (w *Worker) refresh(ctx context.Context, found func() bool) error {
 	defer release()
 	err := w.masters.Refresh(running, found)
 	if err != nil && running.Err() != nil && ctx.Err() == nil {
-		return errStopping
+		return fetch.ErrStopping
 	}
 	return err
 }

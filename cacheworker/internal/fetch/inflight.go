@@ -1,4 +1,4 @@
-package cacheworker
+package fetch
 
 import (
 	"context"
@@ -10,14 +10,14 @@ import (
 	"millrace/internal/tracing"
 )
 
-// flight is an in-flight fetch of one extent, shared by all who wait for any of it. Its pages
+// inFlight is an in-flight fetch of one extent, shared by all who wait for any of it. Its pages
 // arrive in ascending order.
-type flight struct {
+type inFlight struct {
 	req        origin.Request
 	first, end int64 // the pages of req.Extent
 	trace      tracing.Origin
 	cancel     context.CancelFunc
-	room       *loadRoom     // for its pages, if a load has reserved it
+	space      *Space        // for its pages, if a load has reserved it
 	bypass     *bypassBuffer // takes the bytes in place of the tier; nil for most
 
 	mu      sync.Mutex
@@ -28,8 +28,8 @@ type flight struct {
 	wanted  int64         // the first page that is waited for
 }
 
-func newFlight(t *block.Ticket, e block.Extent, p admit.Priority) *flight {
-	fl := &flight{}
+func newInFlight(t *block.Ticket, e block.Extent, p admit.Priority) *inFlight {
+	fl := &inFlight{}
 	fl.req = origin.Request{Ticket: t, Extent: e, Priority: admit.NewSharedPriority(p), Trace: &fl.trace}
 	fl.first, fl.end = t.Geometry().PageRange(e)
 	fl.next = fl.first
@@ -38,7 +38,7 @@ func newFlight(t *block.Ticket, e block.Extent, p admit.Priority) *flight {
 
 // join notes one more caller: it raises the priority and, unless the caller only reads ahead,
 // makes the fetch a source of the read that ctx traces.
-func (fl *flight) join(ctx context.Context, p admit.Priority) {
+func (fl *inFlight) join(ctx context.Context, p admit.Priority) {
 	fl.req.Priority.Raise(p)
 	if p != admit.ReadAhead {
 		tracing.From(ctx).Join(&fl.trace)
@@ -46,7 +46,7 @@ func (fl *flight) join(ctx context.Context, p admit.Priority) {
 }
 
 // publish says that all pages before next are in the tier.
-func (fl *flight) publish(next int64) {
+func (fl *inFlight) publish(next int64) {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
 	fl.next = next
@@ -55,8 +55,8 @@ func (fl *flight) publish(next int64) {
 	}
 }
 
-// land ends the fetch.
-func (fl *flight) land(err error) {
+// finish ends the fetch.
+func (fl *inFlight) finish(err error) {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
 	fl.ended, fl.err = true, err
@@ -64,7 +64,7 @@ func (fl *flight) land(err error) {
 }
 
 // wake wakes all waiters. mu is held.
-func (fl *flight) wake() {
+func (fl *inFlight) wake() {
 	if fl.changed != nil {
 		close(fl.changed)
 		fl.changed = nil
@@ -73,7 +73,7 @@ func (fl *flight) wake() {
 
 // wait returns when the page has arrived or the fetch has ended, with its error in that
 // case, or with ctx's.
-func (fl *flight) wait(ctx context.Context, page int64) error {
+func (fl *inFlight) wait(ctx context.Context, page int64) error {
 	for {
 		fl.mu.Lock()
 		if page < fl.next || fl.ended {

@@ -1,4 +1,4 @@
-package cacheworker
+package fetch
 
 import (
 	"context"
@@ -25,10 +25,10 @@ func (b *bypassBuffer) write(off int64, data []byte) error {
 	return nil
 }
 
-// unkept reads e without caching it, and passes it to write in chunks, which write must not
+// Bypass reads e without caching it, and passes it to write in chunks, which write must not
 // retain. Each chunk is received before it is written, so that a slow client holds one chunk of
 // memory and no connection to an origin.
-func (f *fetcher) unkept(ctx context.Context, t *block.Ticket, e block.Extent, write func([]byte) error) error {
+func (f *Fetcher) Bypass(ctx context.Context, t *block.Ticket, e block.Extent, write func([]byte) error) error {
 	for !e.IsEmpty() {
 		// The chunks of all readers end at the same offsets.
 		chunk := block.Extent{Offset: e.Offset, Length: min(e.Length, bufpool.ChunkSize-e.Offset%bufpool.ChunkSize)}
@@ -40,7 +40,7 @@ func (f *fetcher) unkept(ctx context.Context, t *block.Ticket, e block.Extent, w
 	return nil
 }
 
-func (f *fetcher) bypassChunk(ctx context.Context, t *block.Ticket, e block.Extent, write func([]byte) error) error {
+func (f *Fetcher) bypassChunk(ctx context.Context, t *block.Ticket, e block.Extent, write func([]byte) error) error {
 	fl, err := f.joinBypass(ctx, t, e)
 	if err != nil {
 		return err
@@ -54,21 +54,21 @@ func (f *fetcher) bypassChunk(ctx context.Context, t *block.Ticket, e block.Exte
 }
 
 // joinBypass returns the bypassing fetch that covers e, or a new one. leaveBypass must follow.
-func (f *fetcher) joinBypass(ctx context.Context, t *block.Ticket, e block.Extent) (*flight, error) {
+func (f *Fetcher) joinBypass(ctx context.Context, t *block.Ticket, e block.Extent) (*inFlight, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.stopped {
-		return nil, errStopping
+		return nil, ErrStopping
 	}
-	for _, fl := range f.flights[t.FileID] {
+	for _, fl := range f.fetches[t.FileID] {
 		if fl.bypass != nil && e.Intersect(fl.req.Extent) == e {
 			fl.bypass.refs++
 			return fl, nil
 		}
 	}
-	fl := newFlight(t, e, admit.Read)
+	fl := newInFlight(t, e, admit.Read)
 	fl.bypass = &bypassBuffer{offset: e.Offset, refs: 2}
-	f.launch(ctx, fl, func(ctx context.Context, fl *flight) error {
+	f.launch(ctx, fl, func(ctx context.Context, fl *inFlight) error {
 		_, err := f.cfg.Origin.Read(ctx, fl.req, origin.SinkFunc(fl.bypass.write))
 		return err
 	})
@@ -76,14 +76,14 @@ func (f *fetcher) joinBypass(ctx context.Context, t *block.Ticket, e block.Exten
 }
 
 // leaveBypass drops one reference to a bypassing fetch.
-func (f *fetcher) leaveBypass(fl *flight) {
+func (f *Fetcher) leaveBypass(fl *inFlight) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	b := fl.bypass
 	b.refs--
 	switch {
 	case b.refs == 1: // either the fetch has ended, or it has no reader left
-		remove(f.flights, fl.req.Ticket.FileID, fl)
+		remove(f.fetches, fl.req.Ticket.FileID, fl)
 		fl.cancel()
 	case b.refs == 0 && b.buf != nil:
 		bufpool.Chunks.Put(b.buf)

@@ -1,4 +1,4 @@
-package cacheworker
+package fetch
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 )
 
 // fill reads a fetch's pages from the origins into the tier.
-func (f *fetcher) fill(ctx context.Context, fl *flight) error {
+func (f *Fetcher) fill(ctx context.Context, fl *inFlight) error {
 	name, ahead := "fetch", fl.req.Priority.Current() == admit.ReadAhead
 	if ahead {
 		name = "fetch ahead"
@@ -30,13 +30,13 @@ func (f *fetcher) fill(ctx context.Context, fl *flight) error {
 	return err
 }
 
-func (f *fetcher) readInto(ctx context.Context, sink cacheSink) error {
+func (f *Fetcher) readInto(ctx context.Context, sink cacheSink) error {
 	if err := f.cfg.Tier.Admits(tier.FileOf(sink.fl.req.Ticket), ""); err != nil {
-		return &unkeptError{err}
+		return &BypassError{err}
 	}
 	_, err := f.cfg.Origin.Read(ctx, sink.fl.req, sink)
 	if _, unsettled := errors.AsType[*origin.UnsettledError](err); unsettled {
-		return &unkeptError{err}
+		return &BypassError{err}
 	}
 	return err
 }
@@ -45,14 +45,14 @@ func (f *fetcher) readInto(ctx context.Context, sink cacheSink) error {
 type cacheSink struct {
 	tier *tier.Store
 	file tier.File
-	fl   *flight
+	fl   *inFlight
 }
 
 // Open implements origin.Sink. It pins the pages of e and reserves space for them.
 func (s cacheSink) Open(e block.Extent) (origin.Writer, error) {
 	h, err := s.tier.Acquire(s.file, e)
 	if err != nil {
-		return nil, &unkeptError{err}
+		return nil, &BypassError{err}
 	}
 	if len(h.Missing()) == 0 { // the caller's handle was from before a drop
 		_, end := s.file.Geometry().PageRange(e)
@@ -63,13 +63,13 @@ func (s cacheSink) Open(e block.Extent) (origin.Writer, error) {
 	space, release, err := s.fl.reserve(h, e)
 	if err != nil {
 		h.Release()
-		return nil, &unkeptError{err}
+		return nil, &BypassError{err}
 	}
 	return &cacheWriter{s.fl, h, space, release}, nil
 }
 
 type cacheWriter struct {
-	fl      *flight
+	fl      *inFlight
 	handle  *tier.Handle
 	space   *tier.Reservation
 	release func() // of space
@@ -80,7 +80,7 @@ func (w *cacheWriter) Write(off int64, data []byte) error {
 	page := off / block.PageSize
 	if !w.handle.Has(page) {
 		if _, err := w.space.Fill(page, data); err != nil {
-			return &unkeptError{err}
+			return &BypassError{err}
 		}
 	}
 	w.fl.publish(page + 1)
