@@ -54,30 +54,3 @@ func (s rpc) MarkVersions(_ context.Context, in *api.MarkVersionsRequest) (*api.
 	}
 	return &api.MarkVersionsReply{}, nil
 }
-
-// restore gives pin and quota back to a version that a job has listed though it is marked
-// as outdated, as after its file system was away. One page is read again, since the file may
-// have been removed after the listing.
-func (l *loader) restore(ctx context.Context, t *block.Ticket, e block.Extent) error {
-	if !l.w.tier.IsOutdated(t.FileID) {
-		return nil
-	}
-	err := l.verify(ctx, t, block.Extent{Offset: e.Offset, Length: min(e.Length, 1)})
-	if err == nil {
-		l.w.tier.MarkCurrent(t.FileID)
-	}
-	return err
-}
-
-// outdateOthers lets the other versions of a file be evicted for the one that a job loads, even
-// if they are pinned or claimed. It reports whether there are any.
-func (l *loader) outdateOthers(t *block.Ticket) (found bool) {
-	v, _ := l.w.tier.VersionsOf(tier.Place{MountID: t.MountID, Path: t.Path})
-	for _, id := range v.IDs {
-		if id != t.FileID {
-			l.w.tier.MarkOutdated(id)
-			found = true
-		}
-	}
-	return found
-}

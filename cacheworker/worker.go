@@ -19,6 +19,7 @@ import (
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/fetch"
+	"millrace/cacheworker/internal/loader"
 	"millrace/cacheworker/internal/mounttable"
 	"millrace/cacheworker/internal/origin"
 	"millrace/cacheworker/internal/placement"
@@ -75,8 +76,7 @@ type Worker struct {
 	peers      *origin.Peers
 	underStore *origin.UnderStore
 	fetcher    *fetch.Fetcher
-	loader     *loader
-	claims     *loadClaims
+	loader     *loader.Loader
 	aheads     *aheads
 	heat       *heat
 	hot        *hotFiles
@@ -144,8 +144,6 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	if w.rules, err = openRuleTable(deps.DataDir, deps.Store, w.mounts, w.owners); err != nil {
 		return nil, err
 	}
-	w.claims = newLoadClaims(deps.Store)
-	w.loader = newLoader(w, cfg.LoadConcurrency, w.capacity().most)
 	w.data = blockio.NewServer(deps.DataPlane, blockio.Identity{WorkerID: id.current().WorkerID, BootID: deps.BootID}, w, log, reg)
 	w.masters, err = report.New(report.Config{
 		Addresses: deps.Masters, DataDir: deps.DataDir, Security: deps.Security, Log: log,
@@ -165,7 +163,7 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	return w, nil
 }
 
-// openMissPath connects the fetcher to its origins.
+// openMissPath connects the loader, the fetcher and its origins.
 func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
 	w.sem = admit.NewSemaphore(int64(w.cfg.MaxInflightBytes), w.cfg.FetchConcurrency)
 	w.peers = origin.NewPeers(origin.PeersConfig{
@@ -179,7 +177,20 @@ func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
 		Tier: w.tier, Origin: origin.Chain{w.peers, w.underStore}, Placement: w.owners,
 		RequestSize: int64(w.cfg.FetchSize), Goroutines: w.cfg.FetchConcurrency,
 	})
+	w.loader = loader.New(loader.Config{
+		Worker: w.ID(), Tier: w.tier, Fetcher: w.fetcher, UnderStore: w.underStore, Accept: w.acceptLoad,
+		Concurrency: w.cfg.LoadConcurrency, Capacity: w.capacity().most,
+	})
 	return errors.Join(err, registerSemaphore(reg, w.sem))
+}
+
+// acceptLoad is loader.Config.Accept.
+func (w *Worker) acceptLoad(ctx context.Context, t *block.Ticket) error {
+	if err := w.admit(ctx, t); err != nil {
+		return err
+	}
+	w.rules.apply() // the mount may be only a moment old
+	return nil
 }
 
 // addressesOf says where others reach the listeners.
@@ -385,12 +396,6 @@ func (w *Worker) capacity() capacities {
 		c.least, c.most = min(c.least, d.Capacity), max(c.most, d.Capacity)
 	}
 	return c
-}
-
-// Figures implements api.WorkerServiceServer.
-func (s rpc) Figures(context.Context, *api.FiguresRequest) (*api.FiguresReply, error) {
-	now := member{s.w}.HeartbeatRequest()
-	return &api.FiguresReply{Tiers: now.GetTiers(), Counters: now.GetCounters(), UfsTroubles: now.GetUfsTroubles()}, nil
 }
 
 // LoadMounts returns the mount table that the last run of a worker left in its data

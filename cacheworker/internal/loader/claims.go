@@ -1,7 +1,7 @@
-package cacheworker
+package loader
 
 import (
-	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -10,9 +10,9 @@ import (
 	"millrace/tier"
 )
 
-// loadClaims is what each load job has loaded, or found, in the cache. It is
-// safe for concurrent use.
-type loadClaims struct {
+// claims holds, for each load job, the claim on what it has loaded or found in the cache.
+// It is safe for concurrent use.
+type claims struct {
 	store *tier.Store
 	begun time.Time // before the first claim
 
@@ -26,14 +26,14 @@ type jobClaim struct {
 	index uint64 // the job was submitted by then, in the masters' log; 0: not known
 }
 
-func newLoadClaims(store *tier.Store) *loadClaims {
-	return &loadClaims{store: store, begun: time.Now(), jobs: map[string]*jobClaim{}}
+func newClaims(store *tier.Store) *claims {
+	return &claims{store: store, begun: time.Now(), jobs: map[string]*jobClaim{}}
 }
 
-// of returns the claim of the job of a task. The claims of jobs that are not open
-// any more go. A task of an older master does not say which those are, and has no
-// claim: nobody would end it.
-func (l *loadClaims) of(task *api.LoadTask) *tier.Claim {
+// of returns the claim of a task's job, and releases those of the jobs that have ended. An
+// older master does not say which jobs are open, so its tasks get no claim: nothing would
+// release it.
+func (l *claims) of(task *api.LoadTask) *tier.Claim {
 	job, open := task.GetJobId(), task.GetOpenJobs()
 	if len(open) == 0 {
 		return nil
@@ -57,12 +57,11 @@ func placesOf(in []*api.LoadPlace) (places []tier.Place) {
 	return places
 }
 
-// end ends the claims of the jobs that are not open any more, by the list that came
-// with a question about job. A list cannot speak of jobs that were submitted after
-// it was made. The log's index tells which those are; IDs do so only where the
-// master does not give it, since they follow the clocks of several masters. The
-// lock is held.
-func (l *loadClaims) end(job string, open []string, index uint64) {
+// end releases the claims of the jobs that are not in open, a list that came with a
+// request about job. The list says nothing of jobs that were submitted after it was made.
+// The log index tells which those are. IDs are compared only if the master gives no index,
+// since they follow the clocks of several masters. The lock is held.
+func (l *claims) end(job string, open []string, index uint64) {
 	if len(open) == 0 {
 		return
 	}
@@ -81,9 +80,17 @@ func (l *loadClaims) end(job string, open []string, index uint64) {
 	}
 }
 
-// LoadLosses implements api.WorkerServiceServer.
-func (s rpc) LoadLosses(_ context.Context, in *api.LoadLossesRequest) (*api.LoadLossesReply, error) {
-	l := s.w.claims
+// Losses tells which of a job's files have left the cache since it loaded them.
+func (l *Loader) Losses(in *api.LoadLossesRequest) *api.LoadLossesReply { return l.claims.losses(in) }
+
+// Jobs returns the IDs of the jobs that have a claim.
+func (l *Loader) Jobs() []string {
+	l.claims.mu.Lock()
+	defer l.claims.mu.Unlock()
+	return slices.Collect(maps.Keys(l.claims.jobs))
+}
+
+func (l *claims) losses(in *api.LoadLossesRequest) *api.LoadLossesReply {
 	l.mu.Lock()
 	l.end(in.GetJobId(), in.GetOpenJobs(), in.GetJobsIndex())
 	var claim *tier.Claim
@@ -95,7 +102,7 @@ func (s rpc) LoadLosses(_ context.Context, in *api.LoadLossesRequest) (*api.Load
 	out := &api.LoadLossesReply{
 		AccountMs: time.Since(l.begun).Milliseconds(),
 		MoreFiles: lost.MoreFiles, MoreBytes: lost.MoreBytes,
-		MoreRoom: in.GetLackedRoom() && s.w.tier.AnyUnclaimed(),
+		MoreRoom: in.GetLackedRoom() && l.store.AnyUnclaimed(),
 		Files:    make([]*api.LostFile, 0, len(lost.Files)),
 	}
 	for _, f := range lost.Files {
@@ -103,5 +110,5 @@ func (s rpc) LoadLosses(_ context.Context, in *api.LoadLossesRequest) (*api.Load
 			FileId: f.ID[:], MountId: f.MountID, Path: []byte(f.Path), Length: f.Length, Bytes: f.Bytes,
 		})
 	}
-	return out, nil
+	return out
 }

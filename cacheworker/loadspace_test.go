@@ -2,6 +2,7 @@ package cacheworker
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -114,8 +115,8 @@ func TestLoadLosses(t *testing.T) {
 		t.Errorf("%d losses are known", n)
 	}
 	runTask(t, c, openTask(t, "J3", []string{"J1", "J3"}, stays))
-	if n := len(losses("J2").GetFiles()); n != 0 || len(r.w.claims.jobs) != 2 {
-		t.Errorf("%d losses of a job that has ended, %d jobs have claims", n, len(r.w.claims.jobs))
+	if n := len(losses("J2").GetFiles()); n != 0 || len(r.w.loader.Jobs()) != 2 {
+		t.Errorf("%d losses of a job that has ended, %d jobs have claims", n, len(r.w.loader.Jobs()))
 	}
 }
 
@@ -168,11 +169,11 @@ func TestNewerJobEnds(t *testing.T) {
 	// Another master's clock is behind.
 	load("J3", 20, 1, "J3", "J5")
 	load("J5", 19, 1, "J5")
-	if r.w.claims.jobs["J3"] == nil {
+	if !slices.Contains(r.w.loader.Jobs(), "J3") {
 		t.Error("a job lost its claim to a list that is older than it")
 	}
 	load("J5", 21, 1, "J5")
-	if r.w.claims.jobs["J3"] != nil {
+	if slices.Contains(r.w.loader.Jobs(), "J3") {
 		t.Error("a job that has ended keeps its claim")
 	}
 }

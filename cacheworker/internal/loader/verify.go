@@ -1,4 +1,4 @@
-package cacheworker
+package loader
 
 import (
 	"bytes"
@@ -17,22 +17,22 @@ import (
 
 // verify reads e from the under-store once more and compares it with what the cache
 // gives. A file that differs is dropped, and the error is errs.Corrupt.
-func (l *loader) verify(ctx context.Context, t *block.Ticket, e block.Extent) error {
-	h, err := l.w.tier.Acquire(tier.FileOf(t), e)
+func (k *task) verify(ctx context.Context, t *block.Ticket, e block.Extent) error {
+	h, err := k.Tier.Acquire(tier.FileOf(t), e)
 	if err != nil {
 		return err
 	}
 	defer h.Release()
 	g := t.Geometry()
 	for page, end := g.PageRange(e); page < end; {
-		next := min(end, page+l.job.Step(l.w.fetcher.RequestPages()*block.PageSize)/block.PageSize)
-		if err := l.job.Pay(ctx, g.PagesExtent(page, next).Length); err != nil {
+		next := min(end, page+k.job.Step(k.Fetcher.RequestPages()*block.PageSize)/block.PageSize)
+		if err := k.job.Pay(ctx, g.PagesExtent(page, next).Length); err != nil {
 			return err
 		}
-		err := l.compare(ctx, t, h, g.PagesExtent(page, next))
+		err := k.compare(ctx, t, h, g.PagesExtent(page, next))
 		switch {
 		case errors.Is(err, errs.Corrupt):
-			l.w.tier.DropFile(t.FileID)
+			k.Tier.DropFile(t.FileID)
 			return errs.E(errs.Corrupt, "", "", fmt.Errorf("%w; the file was dropped from the cache, load it again", err))
 		case errors.Is(err, errs.NotCached):
 			return fetch.ErrVanished
@@ -45,11 +45,11 @@ func (l *loader) verify(ctx context.Context, t *block.Ticket, e block.Extent) er
 }
 
 // compare reads e, which h has, from the under-store in one request and compares it.
-func (l *loader) compare(ctx context.Context, t *block.Ticket, h *tier.Handle, e block.Extent) error {
+func (k *task) compare(ctx context.Context, t *block.Ticket, h *tier.Handle, e block.Extent) error {
 	buf := bufpool.Pages.Get()
 	defer bufpool.Pages.Put(buf)
 	req := origin.Request{Ticket: t, Extent: e, Priority: admit.NewSharedPriority(admit.Load)}
-	_, err := l.w.underStore.Read(ctx, req, origin.SinkFunc(func(off int64, theirs []byte) error {
+	_, err := k.UnderStore.Read(ctx, req, origin.SinkFunc(func(off int64, theirs []byte) error {
 		ours := buf[:len(theirs)]
 		if _, err := h.ReadAt(ours, off); err != nil {
 			return err
@@ -59,5 +59,19 @@ func (l *loader) compare(ctx context.Context, t *block.Ticket, h *tier.Handle, e
 		}
 		return nil
 	}))
+	return err
+}
+
+// restore gives pin and quota back to a version that a job has listed although it is
+// marked as outdated, as happens after its file system was unavailable. It reads one page
+// again, since the file may have been removed after the listing.
+func (k *task) restore(ctx context.Context, t *block.Ticket, e block.Extent) error {
+	if !k.Tier.IsOutdated(t.FileID) {
+		return nil
+	}
+	err := k.verify(ctx, t, block.Extent{Offset: e.Offset, Length: min(e.Length, 1)})
+	if err == nil {
+		k.Tier.MarkCurrent(t.FileID)
+	}
 	return err
 }
