@@ -167,7 +167,7 @@ func (d *dir) moveIn(p *part, path string, crcs []uint32) error {
 		frames = appendPages(frames, p, page, ofBlock, 0)
 		page += int64(len(ofBlock))
 	}
-	if int64(len(frames)) > d.index.left() {
+	if int64(len(frames)) > d.index.Left() {
 		return errMustCopy("the index has no room for all of its records at once")
 	}
 	name := d.partName(p.id)
@@ -187,7 +187,7 @@ func (d *dir) moveIn(p *part, path string, crcs []uint32) error {
 	case err != nil:
 		return d.wrap("", p, err)
 	}
-	if err := d.index.append(frames); err != nil {
+	if err := d.index.Append(frames); err != nil {
 		d.unknown.Store(true) // in case the file stays
 		return d.wrap("", p, errors.Join(err, d.fs.Rename(name, path)))
 	}

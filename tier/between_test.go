@@ -20,6 +20,7 @@ import (
 	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/internal/vfs"
+	"millrace/tier/internal/index"
 )
 
 // waitBlocked returns once a goroutine waits for a mutex within fn.
@@ -392,7 +393,7 @@ func TestSyncFailsBesideAll(t *testing.T) {
 	syncFails := func() {
 		ffs.Set(faultRule(t, "syncfs err=EIO"))
 		defer ffs.Set()
-		if err := d.checkpoint(flagClean); err == nil {
+		if err := d.checkpoint(index.FlagClean); err == nil {
 			t.Error("nothing failed")
 		}
 	}

@@ -106,7 +106,7 @@ func (s *Store) openAgain(old *dir, num uint8) (*dir, error) {
 	r, err := s.recoverAgain(d, cluster)
 	if err != nil {
 		d.closeIdle()
-		return nil, errors.Join(err, d.index.close(), d.lock.Close())
+		return nil, errors.Join(err, d.index.Close(), d.lock.Close())
 	}
 	d.store = s
 	d.ioErrors.Store(old.ioErrors.Load())

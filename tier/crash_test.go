@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"millrace/block"
+	"millrace/tier/internal/index"
 )
 
 // crashStore fills some files, drops one and fills it again, and returns the
@@ -34,7 +35,7 @@ func crashStore(t *testing.T) (dir, segment string, files []File) {
 	s.upkeep()
 	fill(t, s, files[2])
 	d := s.dirs[0]
-	segment = segmentName(d.index.dir, d.index.position().segment)
+	segment = index.SegmentName(d.index.Dir, d.index.Position().Segment)
 	abandon(t, s)
 	return dir, segment, files
 }
@@ -46,13 +47,13 @@ func boundaries(t *testing.T, segment string) []int64 {
 	if err != nil {
 		t.Fatal(err)
 	}
-	at := []int64{headerSize}
-	for off := int64(headerSize); off+frameHeader <= int64(len(b)); {
+	at := []int64{index.HeaderSize}
+	for off := int64(index.HeaderSize); off+index.FrameHeaderSize <= int64(len(b)); {
 		n := binary.LittleEndian.Uint32(b[off:])
 		if n == 0 {
 			break
 		}
-		off += frameHeader + int64(n)
+		off += index.FrameHeaderSize + int64(n)
 		at = append(at, off)
 	}
 	return at
@@ -73,7 +74,7 @@ func TestCrashAtEveryRecord(t *testing.T) {
 	}
 	var cuts []int64
 	for _, end := range ends {
-		cuts = append(cuts, end-1, end, end+3, end+frameHeader+1)
+		cuts = append(cuts, end-1, end, end+3, end+index.FrameHeaderSize+1)
 	}
 	for _, boot := range []byte{1, 2} {
 		for _, cut := range cuts {

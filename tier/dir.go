@@ -17,6 +17,7 @@ import (
 	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/internal/vfs"
+	"millrace/tier/internal/index"
 )
 
 // Names in a cache directory.
@@ -26,6 +27,7 @@ const (
 	dataDir    = "data"
 	heldDir    = "held"
 	indexDir   = "index"
+	tempSuffix = ".tmp"
 )
 
 // baseCharge is what the directory itself takes, in blocks: four directories,
@@ -71,7 +73,7 @@ type dir struct {
 	// gate keeps the log's order and the memory's apart from a rotation:
 	// whoever appends a record holds it shared until the memory says the same.
 	gate  sync.RWMutex
-	index indexLog
+	index index.Log
 
 	roomMu   sync.Mutex // one goroutine evicts at a time
 	searchMu sync.Mutex // one load job searches for long at a time; none of the others is held
@@ -170,9 +172,9 @@ func (d *dir) open() (err error) {
 	most := min(int64(d.cfg.Capacity), room.Total) // a small disk has a small index, whatever it may take
 	d.block = max(room.BlockSize, 512)
 	d.leaves.block = d.block
-	d.index = indexLog{
-		fs: d.fs, dir: filepath.Join(d.root, indexDir), boot: d.store.opts.BootID,
-		chunk: roundUp(min(max(most/256, 64<<10), 4<<20), d.block),
+	d.index = index.Log{
+		FS: d.fs, Dir: filepath.Join(d.root, indexDir), Boot: d.store.opts.BootID,
+		Chunk: roundUp(min(max(most/256, 64<<10), 4<<20), d.block),
 	}
 	return d.probe()
 }
@@ -241,9 +243,9 @@ func (d *dir) format(clusterID string) (have string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if info.Format != formatVersion {
+	if info.Format != index.FormatVersion {
 		return "", errs.E(errs.Invalid, "open cache directory", d.root,
-			fmt.Errorf("it has format %d, this release reads format %d", info.Format, formatVersion)).
+			fmt.Errorf("it has format %d, this release reads format %d", info.Format, index.FormatVersion)).
 			WithHint("use the release that wrote it, or another directory")
 	}
 	if clusterID != "" && info.ClusterID != "" && info.ClusterID != clusterID {
@@ -269,7 +271,7 @@ func readFormat(fsys vfs.FS, root string) (info formatInfo, err error) {
 }
 
 func (d *dir) writeFormat(clusterID string) error {
-	data, err := json.Marshal(formatInfo{Format: formatVersion, ClusterID: clusterID})
+	data, err := json.Marshal(formatInfo{Format: index.FormatVersion, ClusterID: clusterID})
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/internal/vfs"
+	"millrace/tier/internal/index"
 )
 
 // maxRefused bounds how many victims one reservation asks the kernel about in
@@ -519,27 +520,27 @@ func (d *dir) discard(name string) error {
 func (d *dir) ensureLog() error { return d.ensureLogBy(d.victim) }
 
 func (d *dir) ensureLogBy(choose func(refused int) *unit) error {
-	if d.index.left() >= d.index.chunk/2 {
+	if d.index.Left() >= d.index.Chunk/2 {
 		return nil
 	}
 	d.indexMu.Lock()
 	defer d.indexMu.Unlock()
-	if d.index.left() >= d.index.chunk/2 {
+	if d.index.Left() >= d.index.Chunk/2 {
 		return nil
 	}
-	if err := d.reserveBy(d.index.chunk, 0, choose); err != nil {
+	if err := d.reserveBy(d.index.Chunk, 0, choose); err != nil {
 		return err
 	}
-	if err := d.index.extend(); err != nil {
-		d.ledger.cancel(d.index.chunk, 0)
+	if err := d.index.Extend(); err != nil {
+		d.ledger.cancel(d.index.Chunk, 0)
 		d.countError(err)
 		if isNoSpace(err) {
 			return errs.E(errs.NoSpace, "", "", err)
 		}
 		return errs.E(errs.Unavailable, "", "", err)
 	}
-	d.ledger.written(d.index.chunk)
-	d.indexFiles[segmentName(d.index.dir, d.index.position().segment)] += d.index.chunk
+	d.ledger.written(d.index.Chunk)
+	d.indexFiles[index.SegmentName(d.index.Dir, d.index.Position().Segment)] += d.index.Chunk
 	return nil
 }
 
@@ -584,7 +585,7 @@ func (d *dir) logDropPart(p *part) error {
 	if !p.has(partLogged) {
 		return nil
 	}
-	return d.index.append(appendFrame(nil, &record{Type: recordDropPart, Serial: p.serial}))
+	return d.index.Append(index.AppendFrame(nil, &index.Record{Type: index.TypeDropPart, Serial: p.serial}))
 }
 
 // logDropPages records that the pages [first, end) of u are gone.
@@ -595,11 +596,11 @@ func (d *dir) logDropPages(u *unit, first, end int64) error {
 	for first < end {
 		b := first / perBlock
 		stop := min(end, (b+1)*perBlock, g.Pages())
-		frames = appendFrame(frames, &record{
-			Type: recordDropPages, Serial: u.part.serial, Block: uint32(b),
+		frames = index.AppendFrame(frames, &index.Record{
+			Type: index.TypeDropPages, Serial: u.part.serial, Block: uint32(b),
 			First: uint32(first - b*perBlock), Count: uint32(stop - first),
 		})
 		first = stop
 	}
-	return d.index.append(frames)
+	return d.index.Append(frames)
 }

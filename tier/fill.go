@@ -7,6 +7,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/tier/internal/index"
 )
 
 // Reservation is room on the disk for pages that are about to be filled. All
@@ -383,7 +384,7 @@ func (r *Reservation) record(page int64, crc uint32) error {
 	crcs := [1]uint32{crc}
 	frames = appendPages(frames, p, page, crcs[:], 0)
 	*scratch = frames
-	if err := r.d.index.append(frames); err != nil {
+	if err := r.d.index.Append(frames); err != nil {
 		return err
 	}
 	r.d.unsynced.Add(int64(len(frames)))
@@ -441,8 +442,8 @@ func (d *dir) fillCost(u *unit, page int64) int64 {
 // appendPart appends the part's record.
 func appendPart(b []byte, p *part) []byte {
 	g := p.geometry()
-	return appendFrame(b, &record{
-		Type: recordPart, Kind: p.kind(), Serial: p.serial, File: p.id, MountID: p.mountID,
+	return index.AppendFrame(b, &index.Record{
+		Type: index.TypePart, Kind: p.kind(), Serial: p.serial, File: p.id, MountID: p.mountID,
 		Length: g.Length, BlockSize: g.BlockSize, Path: []byte(p.path()), Tag: []byte(p.tag()),
 	})
 }
@@ -452,8 +453,8 @@ func appendPages(b []byte, p *part, page int64, crcs []uint32, flags uint8) []by
 	g := p.geometry()
 	perBlock := int64(p.blockPages)
 	i := page / perBlock
-	return appendFrame(b, &record{
-		Type: recordPages, Kind: p.kind(), Flags: flags, Serial: p.serial,
+	return index.AppendFrame(b, &index.Record{
+		Type: index.TypePages, Kind: p.kind(), Flags: flags, Serial: p.serial,
 		Block: uint32(i), BlockLength: uint32(g.Block(i).Length),
 		First: uint32(page - i*perBlock), CRCs: crcs,
 	})

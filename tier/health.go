@@ -62,8 +62,8 @@ func (h *health) strike(now time.Time, most int) bool {
 // there is no disk; or the index was left in a state that nobody knows.
 func (d *dir) judge(err error) {
 	switch {
-	case d.index.failure() != nil: // whatever it was
-		d.fail(d.unusable(d.index.failure()))
+	case d.index.Failure() != nil: // whatever it was
+		d.fail(d.unusable(d.index.Failure()))
 	case isNoSpace(err), errors.Is(err, vfs.ErrShared), errors.Is(err, fs.ErrNotExist),
 		errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ENOMEM):
 		// Of the room, of others, of this process. checkPlace looks whether
@@ -154,7 +154,7 @@ func (s *Store) takeOut(d *dir) {
 	d.out = true
 	d.gate.Lock() // no record and no eviction is under way
 	lost := s.forgetAll(d)
-	err := d.index.close()
+	err := d.index.Close()
 	if d.lock != nil {
 		err = errors.Join(err, d.lock.Close())
 	}

@@ -58,7 +58,7 @@ func abandon(t testing.TB, s *Store) {
 	t.Helper()
 	s.closed.Store(true)
 	for _, d := range s.dirs {
-		if err := errors.Join(d.index.close(), d.lock.Close()); err != nil {
+		if err := errors.Join(d.index.Close(), d.lock.Close()); err != nil {
 			t.Fatal(err)
 		}
 		d.closeIdle()

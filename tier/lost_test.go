@@ -15,6 +15,7 @@ import (
 	"millrace/internal/testenv"
 	"millrace/internal/vfs"
 	"millrace/test/disk"
+	"millrace/tier/internal/index"
 )
 
 // thinDisk returns a disk that can lose what is written to it.
@@ -307,7 +308,7 @@ func TestLostRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	log, err := os.OpenFile(segmentName(filepath.Join(dir, indexDir), 1), os.O_RDWR, 0)
+	log, err := os.OpenFile(index.SegmentName(filepath.Join(dir, indexDir), 1), os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -315,7 +316,7 @@ func TestLostRecords(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := log.WriteAt(make([]byte, fi.Size()-headerSize), headerSize); err != nil {
+	if _, err := log.WriteAt(make([]byte, fi.Size()-index.HeaderSize), index.HeaderSize); err != nil {
 		t.Fatal(err)
 	}
 	if err := log.Close(); err != nil {
@@ -338,11 +339,11 @@ func TestLogLostRecords(t *testing.T) {
 	s := openStore(t, t.TempDir(), 16*mib, withFS(ffs))
 	d := s.dirs[0]
 	fill(t, s, testFile("f", "1", mib))
-	before := d.index.position()
+	before := d.index.Position()
 	state := func() (moved, snapshot bool) {
 		t.Helper()
-		_, err := ffs.Stat(snapshotName(d.index.dir, before.segment+1))
-		return d.index.position().segment > before.segment, err == nil
+		_, err := ffs.Stat(index.SnapshotName(d.index.Dir, before.Segment+1))
+		return d.index.Position().Segment > before.Segment, err == nil
 	}
 	ffs.Set(faultRule(t, "syncfs err=EIO"))
 	s.upkeep()
@@ -412,7 +413,7 @@ func TestUnprovenIsBounded(t *testing.T) {
 	if err := fillRange(s, f, f.Geometry().Whole()); !errors.Is(err, errs.NoSpace) {
 		t.Errorf("past the bound: %v", err)
 	}
-	if err := s.dirs[0].checkpoint(flagClean); err != nil {
+	if err := s.dirs[0].checkpoint(index.FlagClean); err != nil {
 		t.Fatal(err)
 	}
 	fill(t, s, f)

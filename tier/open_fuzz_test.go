@@ -2,9 +2,14 @@ package tier
 
 import (
 	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"testing"
+
+	"millrace/block"
+	"millrace/tier/internal/index"
 )
 
 // FuzzOpen: whatever whole records an index holds, in a log and in a snapshot,
@@ -25,17 +30,17 @@ func FuzzOpen(f *testing.F) {
 		f.Fatal(err)
 	}
 	var all []byte
-	for _, v := range testRecords() {
-		all = appendPayload(all, appendFrame(nil, &v.Fields)[frameHeader:])
+	for _, frame := range exampleFrames(f) {
+		all = appendPayload(all, frame[index.FrameHeaderSize:])
 	}
-	part := record{
-		Type: recordPart, Serial: 1, File: file.ID, MountID: 1, Length: file.Length, BlockSize: file.BlockSize,
+	part := index.Record{
+		Type: index.TypePart, Serial: 1, File: file.ID, MountID: 1, Length: file.Length, BlockSize: file.BlockSize,
 		Path: []byte(file.Path), Tag: []byte(file.Tag),
 	}
-	pages := record{Type: recordPages, Serial: 1, BlockLength: 1000, Count: 1, CRCs: []uint32{7}}
+	pages := index.Record{Type: index.TypePages, Serial: 1, BlockLength: 1000, Count: 1, CRCs: []uint32{7}}
 	var good []byte
-	for _, r := range []*record{&part, &pages, {Type: recordCheckpoint, Flags: flagClean, Segment: 1, Offset: headerSize}, {Type: recordEnd, Records: 2}} {
-		good = appendPayload(good, appendFrame(nil, r)[frameHeader:])
+	for _, r := range []*index.Record{&part, &pages, {Type: index.TypeCheckpoint, Flags: index.FlagClean, Segment: 1, Offset: index.HeaderSize}, {Type: index.TypeEnd, Records: 2}} {
+		good = appendPayload(good, index.AppendFrame(nil, r)[index.FrameHeaderSize:])
 	}
 	f.Add(format, good, []byte(nil))
 	f.Add(format, all, good)
@@ -58,8 +63,8 @@ func FuzzOpen(f *testing.F) {
 		}
 		write(formatFile, format)
 		write(backing, pageBytes(file, 0))
-		write(segmentName(indexDir, 1), indexOf(segmentMagic, log))
-		write(snapshotName(indexDir, 1), indexOf(snapshotMagic, snapshot))
+		write(index.SegmentName(indexDir, 1), indexOf(index.SegmentMagic, log))
+		write(index.SnapshotName(indexDir, 1), indexOf(index.SnapshotMagic, snapshot))
 		s, err := tryOpen(dir, 64<<20, withFS(quick()))
 		if err != nil {
 			return
@@ -93,14 +98,39 @@ func appendPayload(b, payload []byte) []byte {
 }
 
 func indexOf(magic string, payloads []byte) []byte {
-	file := header{magic: magic, seq: 1, boot: testOptions().BootID}.encode()
+	file := index.Header{Magic: magic, Seq: 1, Boot: testOptions().BootID}.Encode()
 	for len(payloads) > 0 {
 		n := min(int(payloads[0]), len(payloads)-1)
 		payload := payloads[1 : 1+n]
 		payloads = payloads[1+n:]
 		head := binary.LittleEndian.AppendUint32(nil, uint32(n))
-		head = binary.LittleEndian.AppendUint32(head, frameChecksum(head, payload))
+		head = binary.LittleEndian.AppendUint32(head, block.UpdateChecksum(block.Checksum(head), payload))
 		file = append(append(file, head...), payload...)
 	}
 	return file
+}
+
+// exampleFrames returns a record of each type.
+func exampleFrames(f *testing.F) (frames [][]byte) {
+	f.Helper()
+	text, err := os.ReadFile("internal/index/testdata/records.json")
+	if err != nil {
+		f.Fatal(err)
+	}
+	var examples struct {
+		Records []struct {
+			Frame string `json:"frame"`
+		} `json:"records"`
+	}
+	if err := json.Unmarshal(text, &examples); err != nil {
+		f.Fatal(err)
+	}
+	for _, r := range examples.Records {
+		frame, err := hex.DecodeString(r.Frame)
+		if err != nil {
+			f.Fatal(err)
+		}
+		frames = append(frames, frame)
+	}
+	return frames
 }

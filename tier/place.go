@@ -136,10 +136,10 @@ func sorted(all []candidate, order func(a, b candidate) int) []*dir {
 
 // takeFree charges bytes and inodes if they fit without evicting anything.
 func (d *dir) takeFree(bytes, inodes int64) error {
-	if d.index.left() >= d.index.chunk/2 && d.ledger.reserve(bytes, inodes) {
+	if d.index.Left() >= d.index.Chunk/2 && d.ledger.reserve(bytes, inodes) {
 		return nil
 	}
-	if st := d.ledger.state(); st.used+bytes+d.index.chunk > st.limit {
+	if st := d.ledger.state(); st.used+bytes+d.index.Chunk > st.limit {
 		return fmt.Errorf("%w: the directory is full", errs.NoSpace)
 	}
 	if err := d.ensureLog(); err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/internal/vfs"
+	"millrace/tier/internal/index"
 )
 
 // TestEndOfAnEarlierRun: a run that ended well says nothing of the next one,
@@ -81,7 +82,7 @@ func TestIndexGrowsOnFullDisk(t *testing.T) {
 	m := vfs.NewMem(32*mib, 1000)
 	s := openStore(t, "/cache", 16*mib, withFS(m))
 	d := s.dirs[0]
-	for i := 0; d.index.left() >= d.index.chunk/2; i++ {
+	for i := 0; d.index.Left() >= d.index.Chunk/2; i++ {
 		fill(t, s, testFile(fmt.Sprint(i), "1", 1))
 	}
 	room, err := m.Statfs("/")
@@ -99,7 +100,7 @@ func TestIndexGrowsOnFullDisk(t *testing.T) {
 	if err := fillRange(s, f, f.Geometry().Whole()); !errors.Is(err, errs.NoSpace) {
 		t.Fatal(err)
 	}
-	name := segmentName(d.index.dir, d.index.position().segment)
+	name := index.SegmentName(d.index.Dir, d.index.Position().Segment)
 	if fi, err := m.Stat(name); err != nil || vfs.Allocated(fi) > d.indexFiles[name] {
 		t.Fatalf("the index takes %d bytes, %d are charged: %v", vfs.Allocated(fi), d.indexFiles[name], err)
 	}

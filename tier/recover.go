@@ -1,7 +1,6 @@
 package tier
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -17,6 +16,7 @@ import (
 	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/internal/vfs"
+	"millrace/tier/internal/index"
 )
 
 // recovery rebuilds a directory's memory from its index and its files.
@@ -42,7 +42,7 @@ type recovery struct {
 
 // suspect is a record of pages that may not have reached the disk.
 type suspect struct {
-	at     logPosition // behind the record
+	at     index.Position // behind the record
 	serial uint64
 	first  int64 // pages of the file
 	count  int64
@@ -143,23 +143,24 @@ func (s *Store) keepBetter(id block.FileID, twin *part) {
 // charges the files and removes leftovers.
 func (r *recovery) list() (segments, snapshots []uint64, err error) {
 	d := r.d
-	entries, err := d.fs.ReadDir(d.index.dir)
+	entries, err := d.fs.ReadDir(d.index.Dir)
 	if err != nil {
 		return nil, nil, err
 	}
 	for _, e := range entries {
-		name := filepath.Join(d.index.dir, e.Name())
+		name := filepath.Join(d.index.Dir, e.Name())
 		if strings.HasSuffix(e.Name(), tempSuffix) {
 			if err := d.fs.Remove(name); err != nil {
 				return nil, nil, err
 			}
 			continue
 		}
-		if seq, ok := parseIndexName(e.Name(), segmentPrefix); ok {
+		switch seq, magic := index.ParseName(e.Name()); magic {
+		case index.SegmentMagic:
 			segments = append(segments, seq)
-		} else if seq, ok := parseIndexName(e.Name(), snapshotPrefix); ok {
+		case index.SnapshotMagic:
 			snapshots = append(snapshots, seq)
-		} else {
+		default:
 			continue
 		}
 		fi, err := d.fs.Stat(name)
@@ -187,49 +188,39 @@ func (r *recovery) readIndex(segments, snapshots []uint64) error {
 		if err != nil {
 			return err
 		}
-		r.rebooted = boot == [16]byte{} || boot != d.index.boot
+		r.rebooted = boot == [16]byte{} || boot != d.index.Boot
 	}
 	if from > 0 {
-		size, err := r.readFile(snapshotName(d.index.dir, from), snapshotMagic)
+		size, err := r.readFile(index.SnapshotName(d.index.Dir, from), index.SnapshotMagic)
 		if err != nil {
 			return err
 		}
 		d.snapshot = size
 	}
+	last, logged := from, int64(0)
 	for _, seq := range segments {
 		r.segment = seq
-		size, err := r.readFile(segmentName(d.index.dir, seq), segmentMagic)
+		size, err := r.readFile(index.SegmentName(d.index.Dir, seq), index.SegmentMagic)
 		if err != nil {
 			return err
 		}
-		d.index.since += size
+		last, logged = seq, logged+size
 	}
 	// A later run may have ended well, and known all that the kernel had in memory.
 	r.clean = r.clean && !r.torn
-	d.index.seq = from
-	if n := len(segments); n > 0 {
-		d.index.seq = max(from, segments[n-1])
-	}
+	d.index.Resume(last, logged)
 	return nil
 }
 
 // bootOf returns the boot in which a segment was written; zero if its header
 // is not whole.
 func (r *recovery) bootOf(seq uint64) (boot [16]byte, err error) {
-	f, err := r.d.fs.OpenFile(segmentName(r.d.index.dir, seq), os.O_RDONLY, 0)
+	f, err := r.d.fs.OpenFile(index.SegmentName(r.d.index.Dir, seq), os.O_RDONLY, 0)
 	if err != nil {
 		return boot, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	head := make([]byte, headerSize)
-	if n, err := f.ReadAt(head, 0); n < headerSize {
-		return boot, ignoreEOF(err)
-	}
-	h, err := decodeHeader(head, segmentMagic)
-	if errors.Is(err, errNewerRecord) {
-		return boot, errs.E(errs.Invalid, "", "", err)
-	}
-	return h.boot, nil // a bad header is found again when the segment is read
+	return index.ReadBoot(f)
 }
 
 // readFile applies one index file and cuts a torn tail off.
@@ -239,7 +230,7 @@ func (r *recovery) readFile(name, magic string) (size int64, err error) {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	ended := magic == segmentMagic
+	ended := magic == index.SegmentMagic
 	if !ended {
 		if err := r.expect(f); err != nil {
 			return 0, err
@@ -250,8 +241,8 @@ func (r *recovery) readFile(name, magic string) (size int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	valid, torn, err := readRecords(f, magic, func(rec *record, end int64) error {
-		ended = ended || rec.Type == recordEnd
+	valid, torn, err := index.ReadRecords(f, magic, func(rec *index.Record, end int64) error {
+		ended = ended || rec.Type == index.TypeEnd
 		return r.apply(rec, end)
 	})
 	if err != nil {
@@ -262,11 +253,11 @@ func (r *recovery) readFile(name, magic string) (size int64, err error) {
 		r.d.log.Warn("index snapshot is damaged: what it does not tell is dropped", slog.String("file", name))
 		return valid, nil
 	}
-	if torn || magic == segmentMagic && valid < fi.Size() { // what was lost is zeros, as what was never written
+	if torn || magic == index.SegmentMagic && valid < fi.Size() { // what was lost is zeros, as what was never written
 		r.torn, r.clean = true, false
 		r.d.log.Info("index has a torn tail: it is cut", slog.String("file", name), slog.Int64("at", valid))
 	}
-	if magic == segmentMagic { // gives back room that was never written, too
+	if magic == index.SegmentMagic { // gives back room that was never written, too
 		if err := f.Truncate(valid); err != nil {
 			return 0, fmt.Errorf("cut index %s: %w", filepath.Base(name), err)
 		}
@@ -298,12 +289,12 @@ func (r *recovery) expect(snapshot vfs.File) error {
 
 // apply brings one record into memory. Records may come twice: in a snapshot
 // and in the segment that was written meanwhile.
-func (r *recovery) apply(rec *record, end int64) error {
+func (r *recovery) apply(rec *index.Record, end int64) error {
 	r.clean = false
 	switch rec.Type {
-	case recordPart:
+	case index.TypePart:
 		return r.applyPart(rec)
-	case recordPages:
+	case index.TypePages:
 		p := r.part(rec.Serial)
 		if p == nil {
 			return nil // dropped before
@@ -312,21 +303,19 @@ func (r *recovery) apply(rec *record, end int64) error {
 			return errUnknownKind(rec)
 		}
 		r.applyPages(p, rec, end)
-	case recordDropPages:
+	case index.TypeDropPages:
 		if p := r.part(rec.Serial); p != nil {
 			first, end := r.pagesOf(p, rec)
 			r.dropPages(p, first, end)
 		}
-	case recordDropPart:
+	case index.TypeDropPart:
 		if p := r.part(rec.Serial); p != nil {
 			r.dropPart(p)
 		}
-	case recordCheckpoint:
-		r.clean = rec.Flags&flagClean != 0
-		done := logPosition{rec.Segment, int64(min(rec.Offset, math.MaxInt64))}
-		r.suspects = slices.DeleteFunc(r.suspects, func(s suspect) bool {
-			return cmp.Or(cmp.Compare(s.at.segment, done.segment), cmp.Compare(s.at.offset, done.offset)) <= 0
-		})
+	case index.TypeCheckpoint:
+		r.clean = rec.Flags&index.FlagClean != 0
+		done := index.Position{Segment: rec.Segment, Offset: int64(min(rec.Offset, math.MaxInt64))}
+		r.suspects = slices.DeleteFunc(r.suspects, func(s suspect) bool { return !s.at.After(done) })
 	}
 	return nil
 }
@@ -339,13 +328,13 @@ func (r *recovery) part(serial uint64) *part {
 	return r.last
 }
 
-func errUnknownKind(rec *record) error {
+func errUnknownKind(rec *index.Record) error {
 	return errs.E(errs.Invalid, "", "", fmt.Errorf(
 		"it holds files of kind %d, shard %d, generation %d, which this release cannot keep", rec.Kind, rec.Shard, rec.Generation))
 }
 
-func (r *recovery) applyPart(rec *record) error {
-	if rec.Kind != kindCached && rec.Kind != kindReplica || rec.Shard != 0 {
+func (r *recovery) applyPart(rec *index.Record) error {
+	if rec.Kind != index.KindCached && rec.Kind != index.KindReplica || rec.Shard != 0 {
 		return errUnknownKind(rec)
 	}
 	d := r.d
@@ -356,7 +345,7 @@ func (r *recovery) applyPart(rec *record) error {
 	text := string(r.text)
 	p := d.store.newPart(File{
 		ID: rec.File, MountID: rec.MountID, Length: rec.Length, BlockSize: rec.BlockSize,
-		Replica: rec.Kind == kindReplica,
+		Replica: rec.Kind == index.KindReplica,
 		Path:    text, // the tag is set below: one string for both
 	})
 	p.tagLen = uint16(len(rec.Tag))
@@ -395,14 +384,14 @@ func (r *recovery) find(id block.FileID) *part {
 
 // pagesOf returns the pages [first, end) of the file that rec tells of, cut
 // to those that exist.
-func (r *recovery) pagesOf(p *part, rec *record) (first, end int64) {
+func (r *recovery) pagesOf(p *part, rec *index.Record) (first, end int64) {
 	g := p.geometry()
 	first = int64(rec.Block)*int64(p.blockPages) + int64(rec.First)
 	blockEnd := (int64(rec.Block) + 1) * int64(p.blockPages)
 	return first, min(first+int64(rec.Count), blockEnd, g.Pages())
 }
 
-func (r *recovery) applyPages(p *part, rec *record, at int64) {
+func (r *recovery) applyPages(p *part, rec *index.Record, at int64) {
 	d := r.d
 	first, end := r.pagesOf(p, rec)
 	if end-first != int64(rec.Count) || int64(rec.BlockLength) != p.geometry().Block(int64(rec.Block)).Length {
@@ -415,12 +404,12 @@ func (r *recovery) applyPages(p *part, rec *record, at int64) {
 		u.setPage(first+int64(i), crc, false)
 	}
 	u.state.Or(unitCharged)
-	if rec.Flags&flagVisited != 0 {
+	if rec.Flags&index.FlagVisited != 0 {
 		u.state.Or(unitVisited)
 	}
 	d.orderOf(p).add(u)
 	if r.segment > 0 {
-		r.suspects = append(r.suspects, suspect{logPosition{r.segment, at}, p.serial, first, int64(rec.Count)})
+		r.suspects = append(r.suspects, suspect{index.Position{Segment: r.segment, Offset: at}, p.serial, first, int64(rec.Count)})
 	}
 }
 
@@ -616,20 +605,6 @@ func (r *recovery) punchUnknown(p *part) (ok bool, err error) {
 	return true, nil
 }
 
-// begin makes this run's segment durable before the run keeps anything: should
-// the machine stop, the next start must not take the clean end of an earlier
-// run for the end of this one.
-func (r *recovery) begin() error {
-	index := &r.d.index
-	if err := index.start(); err != nil {
-		return err
-	}
-	if err := index.sync(); err != nil {
-		return err
-	}
-	return r.d.fs.SyncDir(index.dir)
-}
-
 // openLog starts this run's segment. On a full disk it gives up victims until
 // there is room for it.
 func (r *recovery) openLog() error {
@@ -637,7 +612,7 @@ func (r *recovery) openLog() error {
 	for {
 		err := d.rotate()
 		if err == nil {
-			return r.begin()
+			return d.index.Start()
 		}
 		if !isNoSpace(err) {
 			return err

@@ -8,6 +8,7 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/internal/vfs"
+	"millrace/tier/internal/index"
 )
 
 // Exists reports whether dir may be a cache directory: false only if it surely is none.
@@ -19,7 +20,7 @@ func Exists(dir string) bool {
 // Remove deletes the cache in dir, and others, which name what the caller keeps beside it.
 // All else stays, and so does a directory that holds no cache or is in use.
 func Remove(dir string, others ...string) error {
-	if info, err := readFormat(vfs.OS(), dir); err != nil || info.Format != formatVersion {
+	if info, err := readFormat(vfs.OS(), dir); err != nil || info.Format != index.FormatVersion {
 		return nil //nolint:nilerr // it holds no cache
 	}
 	lock, err := vfs.OS().OpenFile(filepath.Join(dir, lockFile), os.O_RDWR|os.O_CREATE, 0o600)

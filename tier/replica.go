@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"millrace/internal/errs"
+	"millrace/tier/internal/index"
 )
 
 // replicas are the parts of a directory that another worker owns and that are
@@ -48,11 +49,11 @@ func (r *replicas) bytes() int64 {
 func (p *part) isReplica() bool { return p.state.Load()&unitReplica != 0 }
 
 // kind returns what the records of p say that it is.
-func (p *part) kind() kind {
+func (p *part) kind() index.Kind {
 	if p.isReplica() {
-		return kindReplica
+		return index.KindReplica
 	}
-	return kindCached
+	return index.KindCached
 }
 
 // orderOf returns the order of victims that the units of p are in.

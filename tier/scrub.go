@@ -302,7 +302,7 @@ func (h *Handle) rewriteLocked(page int64, data []byte) error {
 	}
 	if err == nil && p.has(partLogged) {
 		// Behind the last checkpoint the next start doubts it, until it is synced.
-		err = d.index.append(appendPages(nil, p, page, []uint32{got}, 0))
+		err = d.index.Append(appendPages(nil, p, page, []uint32{got}, 0))
 	}
 	if err != nil {
 		d.countError(err)

@@ -278,7 +278,7 @@ func fill1(t *testing.T, s *Store, f File, page int64) {
 // TestSmallDiskSmallIndex: what the index takes follows the disk, too.
 func TestSmallDiskSmallIndex(t *testing.T) {
 	s := openStore(t, t.TempDir(), 1<<40, withFS(smallDisk{quick(), 64 * mib}))
-	if got := s.dirs[0].index.chunk; got != 64*mib/256 {
+	if got := s.dirs[0].index.Chunk; got != 64*mib/256 {
 		t.Fatalf("the index grows by %d bytes on a disk of 64 MiB", got)
 	}
 	if got := s.Status()[0].Used; got > mib {

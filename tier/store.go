@@ -137,7 +137,7 @@ func (s *Store) openDirs(cfgs []Config) (err error) {
 		}
 		for _, d := range s.dirs {
 			d.closeIdle()
-			err = errors.Join(err, d.index.close())
+			err = errors.Join(err, d.index.Close())
 			if d.lock != nil && !d.out {
 				err = errors.Join(err, d.lock.Close())
 			}

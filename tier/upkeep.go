@@ -9,6 +9,7 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/internal/vfs"
+	"millrace/tier/internal/index"
 )
 
 // checkpoint makes everything durable that is recorded so far, and records
@@ -29,16 +30,16 @@ func (d *dir) checkpointLocked(flags uint8) error {
 	}
 	// A page is written before its record, so the sync covers the pages of
 	// all records before this position.
-	pos := d.index.position()
+	pos := d.index.Position()
 	if err := d.sync(); err != nil {
 		return err
 	}
 	if d.logLost || d.unproven.any() {
 		return nil // not all that was recorded is on the disk
 	}
-	err := d.index.append(appendFrame(nil, &record{
-		Type: recordCheckpoint, Flags: flags, Segment: pos.segment,
-		Offset: uint64(pos.offset),
+	err := d.index.Append(index.AppendFrame(nil, &index.Record{
+		Type: index.TypeCheckpoint, Flags: flags, Segment: pos.Segment,
+		Offset: uint64(pos.Offset),
 		UnixMS: uint64(time.Now().UnixMilli()),
 	}))
 	if err != nil {
@@ -181,12 +182,12 @@ func (d *dir) compact(force bool) error {
 	d.indexMu.Lock()
 	files := len(d.indexFiles)
 	d.indexMu.Unlock()
-	if !force && !d.snapshotDue && files <= maxIndexFiles && d.index.grown() < max(d.snapshot, 4*d.index.chunk) {
+	if !force && !d.snapshotDue && files <= maxIndexFiles && d.index.Grown() < max(d.snapshot, 4*d.index.Chunk) {
 		return nil
 	}
 	// A short segment is read again on top of the snapshot; when the last
 	// attempt failed there is no need for yet another one.
-	if force || d.index.position().offset > d.index.chunk/2 {
+	if force || d.index.Position().Offset > d.index.Chunk/2 {
 		if err := d.rotate(); err != nil {
 			return err
 		}
@@ -197,24 +198,24 @@ func (d *dir) compact(force bool) error {
 // rotate starts a new log segment. When it returns, what the segments before
 // it say is in memory.
 func (d *dir) rotate() error {
-	seq := d.index.position().segment + 1
-	chunk := d.index.chunk
+	seq := d.index.Position().Segment + 1
+	chunk := d.index.Chunk
 	if err := d.reserve(chunk, 1); err != nil {
 		return err
 	}
-	f, err := d.index.newSegment(seq)
+	f, err := d.index.NewSegment(seq)
 	if err != nil {
 		d.ledger.cancel(chunk, 1)
 		return err
 	}
 	d.ledger.written(chunk)
-	oldName := segmentName(d.index.dir, seq-1)
+	oldName := index.SegmentName(d.index.Dir, seq-1)
 	d.gate.Lock()
-	old := d.index.use(f, seq)
+	old := d.index.Use(f, seq)
 	d.gate.Unlock()
 
 	d.indexMu.Lock()
-	d.indexFiles[segmentName(d.index.dir, seq)] += chunk // it may have been extended by now
+	d.indexFiles[index.SegmentName(d.index.Dir, seq)] += chunk // it may have been extended by now
 	d.indexMu.Unlock()
 	if old == nil {
 		return nil
@@ -283,8 +284,8 @@ func (w *snapshotWriter) flush() error {
 // snapshots that it replaces. Records that come meanwhile are in the current
 // segment, which is read after the snapshot; applying them twice is harmless.
 func (d *dir) writeSnapshot() (err error) {
-	seq := d.index.position().segment
-	name := snapshotName(d.index.dir, seq)
+	seq := d.index.Position().Segment
+	name := index.SnapshotName(d.index.Dir, seq)
 	if !d.ledger.reserve(0, 1) {
 		return errs.E(errs.NoSpace, "", "", nil)
 	}
@@ -293,7 +294,7 @@ func (d *dir) writeSnapshot() (err error) {
 		d.ledger.cancel(0, 1)
 		return err
 	}
-	w := &snapshotWriter{d: d, f: f, buf: header{magic: snapshotMagic, seq: seq, boot: d.index.boot}.encode()}
+	w := &snapshotWriter{d: d, f: f, buf: index.Header{Magic: index.SnapshotMagic, Seq: seq, Boot: d.index.Boot}.Encode()}
 	err = w.writeAll()
 	if err == nil {
 		err = d.sync() // the pages as well as the file
@@ -303,7 +304,7 @@ func (d *dir) writeSnapshot() (err error) {
 		err = d.fs.Rename(name+tempSuffix, name)
 	}
 	if err == nil {
-		err = d.fs.SyncDir(d.index.dir)
+		err = d.fs.SyncDir(d.index.Dir)
 	}
 	if err != nil {
 		if rmErr := d.fs.Remove(name + tempSuffix); rmErr == nil {
@@ -315,7 +316,7 @@ func (d *dir) writeSnapshot() (err error) {
 	d.indexFiles[name] = w.charged
 	d.indexMu.Unlock()
 	d.snapshot, d.snapshotDue = w.off, false
-	d.index.restart()
+	d.index.Restart()
 	return d.removeIndexBefore(seq)
 }
 
@@ -340,7 +341,7 @@ func (w *snapshotWriter) writeAll() error {
 			return err
 		}
 	}
-	w.buf = appendFrame(w.buf, &record{Type: recordEnd, Records: w.records})
+	w.buf = index.AppendFrame(w.buf, &index.Record{Type: index.TypeEnd, Records: w.records})
 	return w.flush()
 }
 
@@ -379,7 +380,7 @@ func (w *snapshotWriter) addUnit(u *unit) {
 	}
 	var flags uint8
 	if u.state.Load()&unitVisited != 0 {
-		flags = flagVisited
+		flags = index.FlagVisited
 	}
 	perBlock := int64(p.blockPages)
 	first, end := u.unitPages()
@@ -402,20 +403,16 @@ func (w *snapshotWriter) addUnit(u *unit) {
 
 // removeIndexBefore removes segments and snapshots older than seq.
 func (d *dir) removeIndexBefore(seq uint64) error {
-	entries, err := d.fs.ReadDir(d.index.dir)
+	entries, err := d.fs.ReadDir(d.index.Dir)
 	if err != nil {
 		return err
 	}
 	var problems []error
 	for _, e := range entries {
-		n, ok := parseIndexName(e.Name(), segmentPrefix)
-		if !ok {
-			n, ok = parseIndexName(e.Name(), snapshotPrefix)
-		}
-		if !ok || n >= seq {
+		if n, magic := index.ParseName(e.Name()); magic == "" || n >= seq {
 			continue
 		}
-		name := d.index.dir + string(os.PathSeparator) + e.Name()
+		name := d.index.Dir + string(os.PathSeparator) + e.Name()
 		if err := d.fs.Remove(name); err != nil {
 			problems = append(problems, err)
 			continue
@@ -435,13 +432,13 @@ func (d *dir) close() error {
 	d.gate.Lock()
 	var flags uint8
 	if !d.unknown.Load() && !d.unrecorded() {
-		flags = flagClean
+		flags = index.FlagClean
 	}
 	err := d.checkpointLocked(flags)
 	if err == nil {
-		err = d.index.sync()
+		err = d.index.Sync()
 	}
-	err = errors.Join(err, d.index.close())
+	err = errors.Join(err, d.index.Close())
 	d.gate.Unlock()
 	d.closeIdle()
 	return errors.Join(err, d.lock.Close())

@@ -1,4 +1,4 @@
-package tier
+package index
 
 import (
 	"encoding/binary"
@@ -9,36 +9,40 @@ import (
 )
 
 // Types of index records. Numbers are never changed or reused; a reader skips
-// unknown types from recordOptional on and refuses the others.
+// unknown types from typeOptional on and refuses the others.
 const (
-	recordPart       = 1 // a backing file exists
-	recordPages      = 2 // pages are present
-	recordDropPages  = 3 // pages are gone
-	recordDropPart   = 4 // a backing file is gone
-	recordCheckpoint = 5 // everything before a position is on the disk
-	recordEnd        = 6 // the snapshot is complete
-	recordOptional   = 128
+	TypePart       = 1 // a backing file exists
+	TypePages      = 2 // pages are present
+	TypeDropPages  = 3 // pages are gone
+	TypeDropPart   = 4 // a backing file is gone
+	TypeCheckpoint = 5 // everything before a position is on the disk
+	TypeEnd        = 6 // the snapshot is complete
+	typeOptional   = 128
 )
 
-// kind says what the bytes of a page are.
-type kind uint8
+// Kind says what the bytes of a page are.
+type Kind uint8
 
-// The kinds. This release writes kindCached and kindReplica alone; the formats
+// The kinds. This release writes KindCached and KindReplica alone; the formats
 // know the rest.
 const (
-	kindCached  kind = 1 // a copy of what the under-store has
-	kindDirty   kind = 2 // not yet in the under-store
-	kindParity  kind = 3 // of an erasure-coded file
-	kindReplica kind = 4 // a copy of what the under-store has, beside its owner's
+	KindCached  Kind = 1 // a copy of what the under-store has
+	KindDirty   Kind = 2 // not yet in the under-store
+	KindParity  Kind = 3 // of an erasure-coded file
+	KindReplica Kind = 4 // a copy of what the under-store has, beside its owner's
 )
 
+// Flags of records.
 const (
-	flagVisited = 1 << 0 // pages: was hit since the policy last looked
-	flagClean   = 1 << 0 // checkpoint: the store was closed
+	FlagVisited = 1 << 0 // pages: was hit since the policy last looked
+	FlagClean   = 1 << 0 // checkpoint: the store was closed
 )
 
+// FrameHeaderSize is the length of what precedes the payload of a frame.
+const FrameHeaderSize = 8
+
+// The lengths of the fixed parts of payloads.
 const (
-	frameHeader   = 8
 	partFixed     = 1 + 1 + 1 + 1 + 8 + 16 + 8 + 8 + 8 + 4 + 4
 	pagesFixed    = 1 + 1 + 1 + 1 + 8 + 8 + 4 + 4 + 4 + 4
 	dropFixed     = 1 + 3 + 8 + 4 + 4 + 4
@@ -52,54 +56,54 @@ const (
 )
 
 var (
-	errRecord      = errors.New("malformed index record")
-	errNewerRecord = errors.New("index record of a newer release")
+	errRecord = errors.New("malformed index record")
+	errNewer  = errors.New("index record of a newer release")
 )
 
-// record is any index record; Type says which fields hold.
-type record struct {
+// Record is any index record; Type says which fields hold.
+type Record struct {
 	Type  uint8
 	Flags uint8
-	Kind  kind
+	Kind  Kind
 	Shard uint8
 
 	Serial uint64 // of the part within this directory: all but checkpoint and end
 
-	// recordPart
+	// TypePart
 	File      block.FileID
 	MountID   uint64
 	Length    int64
 	BlockSize int64
 	Path, Tag []byte // alias the decoded payload
 
-	// recordPages and recordDropPages: pages First.. of the block
+	// TypePages and TypeDropPages: pages First.. of the block
 	Generation  uint64
 	Block       uint32
 	BlockLength uint32 // in bytes
 	First       uint32
 	Count       uint32
-	CRCs        []uint32 // Count of them; recordPages only
+	CRCs        []uint32 // Count of them; TypePages only
 
-	// recordCheckpoint: all records before Offset of log segment Segment
+	// TypeCheckpoint: all records before Offset of log segment Segment
 	// are durable, and so are the pages that they tell of
 	Segment uint64
 	Offset  uint64
 	UnixMS  uint64
 
-	Records uint64 // recordEnd: how many came before
+	Records uint64 // TypeEnd: how many came before
 }
 
-// appendFrame appends r to b as a frame:
+// AppendFrame appends r to b as a frame:
 //
 //	u32 n, length of the payload | u32 CRC32C of n and the payload | payload
 //
 // The payloads are specified in FORMAT.md.
-func appendFrame(b []byte, r *record) []byte {
+func AppendFrame(b []byte, r *Record) []byte {
 	le := binary.LittleEndian
 	start := len(b)
-	b = append(b, make([]byte, frameHeader)...)
+	b = append(b, make([]byte, FrameHeaderSize)...)
 	switch r.Type {
-	case recordPart:
+	case TypePart:
 		b = append(b, r.Type, byte(r.Kind), r.Shard, 0)
 		b = le.AppendUint64(b, r.Serial)
 		b = append(b, r.File[:]...)
@@ -109,7 +113,7 @@ func appendFrame(b []byte, r *record) []byte {
 		b = le.AppendUint32(b, uint32(len(r.Path)))
 		b = le.AppendUint32(b, uint32(len(r.Tag)))
 		b = append(append(b, r.Path...), r.Tag...)
-	case recordPages:
+	case TypePages:
 		b = append(b, r.Type, byte(r.Kind), r.Flags, 0)
 		b = le.AppendUint64(b, r.Serial)
 		b = le.AppendUint64(b, r.Generation)
@@ -120,25 +124,25 @@ func appendFrame(b []byte, r *record) []byte {
 		for _, crc := range r.CRCs {
 			b = le.AppendUint32(b, crc)
 		}
-	case recordDropPages:
+	case TypeDropPages:
 		b = append(b, r.Type, 0, 0, 0)
 		b = le.AppendUint64(b, r.Serial)
 		b = le.AppendUint32(b, r.Block)
 		b = le.AppendUint32(b, r.First)
 		b = le.AppendUint32(b, r.Count)
-	case recordDropPart:
+	case TypeDropPart:
 		b = append(b, r.Type, 0, 0, 0)
 		b = le.AppendUint64(b, r.Serial)
-	case recordCheckpoint:
+	case TypeCheckpoint:
 		b = append(b, r.Type, r.Flags, 0, 0)
 		b = le.AppendUint64(b, r.Segment)
 		b = le.AppendUint64(b, r.Offset)
 		b = le.AppendUint64(b, r.UnixMS)
-	case recordEnd:
+	case TypeEnd:
 		b = append(b, r.Type, 0, 0, 0)
 		b = le.AppendUint64(b, r.Records)
 	}
-	payload := b[start+frameHeader:]
+	payload := b[start+FrameHeaderSize:]
 	le.PutUint32(b[start:], uint32(len(payload)))
 	le.PutUint32(b[start+4:], frameChecksum(b[start:start+4], payload))
 	return b
@@ -150,33 +154,33 @@ func frameChecksum(length, payload []byte) uint32 {
 
 // decodeRecord reads a frame's payload into r. It reuses r.CRCs, and r.Path
 // and r.Tag alias payload. It allocates at most 4 bytes per 4 bytes of input.
-func decodeRecord(payload []byte, r *record) error {
+func decodeRecord(payload []byte, r *Record) error {
 	if len(payload) == 0 {
 		return fmt.Errorf("%w: empty", errRecord)
 	}
-	*r = record{Type: payload[0], CRCs: r.CRCs[:0]}
+	*r = Record{Type: payload[0], CRCs: r.CRCs[:0]}
 	var err error
 	switch r.Type {
-	case recordPart:
+	case TypePart:
 		err = r.decodePart(payload)
-	case recordPages:
+	case TypePages:
 		err = r.decodePages(payload)
-	case recordDropPages, recordDropPart, recordCheckpoint, recordEnd:
+	case TypeDropPages, TypeDropPart, TypeCheckpoint, TypeEnd:
 		err = r.decodeFixed(payload)
 	default:
-		if r.Type < recordOptional {
-			return fmt.Errorf("%w: type %d", errNewerRecord, r.Type)
+		if r.Type < typeOptional {
+			return fmt.Errorf("%w: type %d", errNewer, r.Type)
 		}
 	}
 	return err
 }
 
-func (r *record) decodePart(b []byte) error {
+func (r *Record) decodePart(b []byte) error {
 	if len(b) < partFixed {
 		return fmt.Errorf("%w: part of %d bytes", errRecord, len(b))
 	}
 	le := binary.LittleEndian
-	r.Kind, r.Shard = kind(b[1]), b[2]
+	r.Kind, r.Shard = Kind(b[1]), b[2]
 	r.Serial = le.Uint64(b[4:])
 	copy(r.File[:], b[12:28])
 	r.MountID = le.Uint64(b[28:])
@@ -187,8 +191,8 @@ func (r *record) decodePart(b []byte) error {
 		return fmt.Errorf("%w: part of %d bytes with a path of %d and a tag of %d", errRecord, len(b), path, tag)
 	}
 	r.Path, r.Tag = b[partFixed:partFixed+path], b[partFixed+path:]
-	if r.Kind < kindCached || r.Kind > kindReplica || b[3] != 0 {
-		return fmt.Errorf("%w: part of kind %d", errNewerRecord, r.Kind)
+	if r.Kind < KindCached || r.Kind > KindReplica || b[3] != 0 {
+		return fmt.Errorf("%w: part of kind %d", errNewer, r.Kind)
 	}
 	if err := (block.Geometry{Length: r.Length, BlockSize: r.BlockSize}).Validate(); err != nil {
 		return fmt.Errorf("%w: %w", errRecord, err)
@@ -199,20 +203,20 @@ func (r *record) decodePart(b []byte) error {
 	return nil
 }
 
-func (r *record) decodePages(b []byte) error {
+func (r *Record) decodePages(b []byte) error {
 	if len(b) < pagesFixed {
 		return fmt.Errorf("%w: pages of %d bytes", errRecord, len(b))
 	}
 	le := binary.LittleEndian
-	r.Kind, r.Flags = kind(b[1]), b[2]
+	r.Kind, r.Flags = Kind(b[1]), b[2]
 	r.Serial, r.Generation = le.Uint64(b[4:]), le.Uint64(b[12:])
 	r.Block, r.BlockLength = le.Uint32(b[20:]), le.Uint32(b[24:])
 	r.First, r.Count = le.Uint32(b[28:]), le.Uint32(b[32:])
 	if !r.pagesInBlock() || len(b) != pagesFixed+4*int(r.Count) || int64(r.BlockLength) > block.MaxBlockSize {
 		return fmt.Errorf("%w: pages %d+%d in %d bytes", errRecord, r.First, r.Count, len(b))
 	}
-	if r.Kind < kindCached || r.Kind > kindReplica || r.Flags&^flagVisited != 0 || b[3] != 0 {
-		return fmt.Errorf("%w: pages of kind %d, flags %#x", errNewerRecord, r.Kind, r.Flags)
+	if r.Kind < KindCached || r.Kind > KindReplica || r.Flags&^FlagVisited != 0 || b[3] != 0 {
+		return fmt.Errorf("%w: pages of kind %d, flags %#x", errNewer, r.Kind, r.Flags)
 	}
 	for b = b[pagesFixed:]; len(b) > 0; b = b[4:] {
 		r.CRCs = append(r.CRCs, le.Uint32(b))
@@ -220,36 +224,36 @@ func (r *record) decodePages(b []byte) error {
 	return nil
 }
 
-func (r *record) decodeFixed(b []byte) error {
+func (r *Record) decodeFixed(b []byte) error {
 	want := map[uint8]int{
-		recordDropPages: dropFixed, recordDropPart: dropPartFixed,
-		recordCheckpoint: checkFixed, recordEnd: endFixed,
+		TypeDropPages: dropFixed, TypeDropPart: dropPartFixed,
+		TypeCheckpoint: checkFixed, TypeEnd: endFixed,
 	}[r.Type]
 	if len(b) != want {
 		return fmt.Errorf("%w: type %d of %d bytes", errRecord, r.Type, len(b))
 	}
 	le := binary.LittleEndian
 	r.Flags = b[1]
-	if b[2] != 0 || b[3] != 0 || r.Flags != 0 && (r.Type != recordCheckpoint || r.Flags != flagClean) {
-		return fmt.Errorf("%w: type %d with flags %#x", errNewerRecord, r.Type, r.Flags)
+	if b[2] != 0 || b[3] != 0 || r.Flags != 0 && (r.Type != TypeCheckpoint || r.Flags != FlagClean) {
+		return fmt.Errorf("%w: type %d with flags %#x", errNewer, r.Type, r.Flags)
 	}
 	switch r.Type {
-	case recordDropPages:
+	case TypeDropPages:
 		r.Serial = le.Uint64(b[4:])
 		r.Block, r.First, r.Count = le.Uint32(b[12:]), le.Uint32(b[16:]), le.Uint32(b[20:])
 		if !r.pagesInBlock() {
 			return fmt.Errorf("%w: drop of pages %d+%d", errRecord, r.First, r.Count)
 		}
-	case recordDropPart:
+	case TypeDropPart:
 		r.Serial = le.Uint64(b[4:])
-	case recordCheckpoint:
+	case TypeCheckpoint:
 		r.Segment, r.Offset, r.UnixMS = le.Uint64(b[4:]), le.Uint64(b[12:]), le.Uint64(b[20:])
-	case recordEnd:
+	case TypeEnd:
 		r.Records = le.Uint64(b[4:])
 	}
 	return nil
 }
 
-func (r *record) pagesInBlock() bool {
+func (r *Record) pagesInBlock() bool {
 	return r.Count > 0 && uint64(r.First)+uint64(r.Count) <= uint64(maxPagesPerBlock)
 }
