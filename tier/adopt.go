@@ -114,7 +114,7 @@ func (r *Reservation) takeFile(path string, crcs []uint32) error {
 		return d.failure()
 	case p.has(partDead):
 		return fmt.Errorf("%w: the file was dropped meanwhile", errs.NoSpace)
-	case p.has(partCreated) || r.inodes == 0 || d.isCopied(p.id):
+	case p.has(partCreated) || r.inodes == 0 || d.copies.has(p.id):
 		return errMustCopy("some of it is cached already")
 	}
 	doubts := d.unproven.doubts.Load()
@@ -172,7 +172,7 @@ func (d *dir) moveIn(p *part, path string, crcs []uint32) error {
 	}
 	name := d.partName(p.id)
 	// A leftover of that name stays charged while somebody has it open.
-	if err := d.discard(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := d.held.discard(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return d.wrap("", p, err)
 	}
 	err := d.fs.Rename(path, name)

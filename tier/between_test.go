@@ -92,7 +92,7 @@ func laterShard(f File, length int64) File {
 func startMove(t *testing.T, s *Store, f File, to *dir) *move {
 	t.Helper()
 	p := s.lookup(f.ID)
-	if !to.startCopy(p.id) {
+	if !to.copies.begin(p.id) {
 		t.Fatal("it is being copied")
 	}
 	m := &move{s: s, from: s.dirOf(p), to: to, room: to.takeFree, buf: make([]byte, page)}
@@ -110,7 +110,7 @@ func startMove(t *testing.T, s *Store, f File, to *dir) *move {
 func (m *move) end() {
 	m.new.Release()
 	m.old.Release()
-	m.to.endCopy(m.old.p.id)
+	m.to.copies.end(m.old.p.id)
 }
 
 // TestVanishedFileIsToldWhole: an eviction that finds the file of a large part
@@ -326,22 +326,22 @@ func TestDroppedVersionsAreForgotten(t *testing.T) {
 	for i := range 2 * idleSuperseded {
 		p := &part{id: block.FileID{1, byte(i), byte(i >> 8)}, flags: partDead}
 		p.unit.part = p
-		d.supersede(p)
+		d.superseded.add(p)
 	}
 	old, now := testFile("f", "1", page), testFile("f", "2", page)
 	fill(t, s, old)
 	fill(t, s, now)
 	s.upkeep()
-	if n := len(d.superseded); n != 1 {
+	if n := len(d.superseded.list); n != 1 {
 		t.Fatalf("%d older versions are kept, 1 is there", n)
 	}
-	if p := d.nextSuperseded(); p != s.lookup(old.ID) {
+	if p := d.superseded.next(); p != s.lookup(old.ID) {
 		t.Fatal("the older version is no victim")
 	}
-	d.supersede(s.lookup(old.ID))
+	d.superseded.add(s.lookup(old.ID))
 	d.fail(d.unusable(syscall.EIO))
 	s.takeOut(d)
-	if len(d.superseded) != 0 {
+	if len(d.superseded.list) != 0 {
 		t.Fatal("a failed directory keeps what it had in memory")
 	}
 }
@@ -584,8 +584,8 @@ func TestAllAtOnce(t *testing.T) {
 		t.Errorf("%d files, %d bytes: %+v", files, size, st)
 	}
 	for _, d := range s.current() {
-		if len(d.copies) != 0 {
-			t.Errorf("%d copies are under way", len(d.copies))
+		if len(d.copies.parts) != 0 {
+			t.Errorf("%d copies are under way", len(d.copies.parts))
 		}
 		for _, u := range d.queue.units() {
 			if s.lookup(u.part.id) != u.part || s.dirOf(u.part) != d {

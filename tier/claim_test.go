@@ -317,8 +317,8 @@ func TestReadsNeedNotWaitForSearch(t *testing.T) {
 		free := make(chan struct{})
 		go func() {
 			defer close(free)
-			d.indexMu.Lock()
-			defer d.indexMu.Unlock()
+			d.indexSpace.mu.Lock()
+			defer d.indexSpace.mu.Unlock()
 			d.roomMu.Lock()
 			defer d.roomMu.Unlock()
 		}()

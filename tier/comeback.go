@@ -3,9 +3,7 @@ package tier
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"log/slog"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -163,28 +161,6 @@ func (s *Store) recoverAgain(d *dir, cluster string) (*recovery, error) {
 	return r, d.lock.SyncFS()
 }
 
-// mayReturn refuses what lies at the path of a failed directory if that is
-// not the directory, nor its empty file system: to fill the disk below the
-// mount point of one that is gone is worse than not to cache.
-func (d *dir) mayReturn() error {
-	if d.device == 0 {
-		return nil // it was never open, so that this is its start
-	}
-	fi, err := d.fs.Stat(d.root + "/.") // follows a link
-	if err != nil {
-		return d.unusable(err)
-	}
-	_, err = d.fs.Stat(filepath.Join(d.root, formatFile))
-	if !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if n, ok := fileNumbers(fi); ok && n.device != d.device {
-		return d.unusable(errors.New("it is empty and on another file system than before")).
-			WithHint("mount its file system, or restart the worker to use this one")
-	}
-	return nil
-}
-
 // adoptLate takes the parts of a directory that comes back into the store.
 func (s *Store) adoptLate(d *dir, r *recovery) {
 	for _, p := range r.parts {
@@ -272,7 +248,7 @@ func (m *missedDrops) has(p *part) bool {
 // supersede puts older versions of files in line before all other victims.
 func (s *Store) supersede(parts []*part) {
 	for _, p := range parts {
-		s.dirOf(p).supersede(p)
+		s.dirOf(p).superseded.add(p)
 	}
 }
 

@@ -274,8 +274,8 @@ func TestSupersededElsewhere(t *testing.T) {
 	wantAt(t, s, fresh, "ssd")
 	abandon(t, s)
 	s = openTiers(t, root, specs)
-	if len(s.dirs[0].superseded) != 1 || s.dirs[0].superseded[0].id != old.ID || len(s.dirs[1].superseded) != 0 {
-		t.Fatalf("superseded are %v and %v", s.dirs[0].superseded, s.dirs[1].superseded)
+	if len(s.dirs[0].superseded.list) != 1 || s.dirs[0].superseded.list[0].id != old.ID || len(s.dirs[1].superseded.list) != 0 {
+		t.Fatalf("superseded are %v and %v", s.dirs[0].superseded.list, s.dirs[1].superseded.list)
 	}
 }
 

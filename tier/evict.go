@@ -4,22 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
-	"path/filepath"
-	"slices"
 
 	"millrace/internal/errs"
-	"millrace/internal/vfs"
 	"millrace/tier/internal/index"
 )
 
 // maxRefused bounds how many victims one reservation asks the kernel about in
 // vain before it gives up.
 const maxRefused = 64
-
-// idleSuperseded is how many older versions may be on a directory's list,
-// beside twice as many as there were, before upkeep takes dropped ones off it.
-const idleSuperseded = 1000
 
 // errInUse is why there is no room where nothing can be evicted.
 var errInUse = fmt.Errorf("%w: all that is cached is in use", errs.NoSpace)
@@ -47,7 +39,7 @@ func (d *dir) reserveBy(bytes, inodes int64, choose func(refused int) *unit) err
 	if st := d.ledger.state(); bytes > st.limit-st.reserved {
 		return fmt.Errorf("%w: %d bytes are asked for, %d may be taken in all", errs.NoSpace, bytes, max(st.limit, 0))
 	}
-	d.sweepHeld()
+	d.held.sweep()
 	for refused := 0; !d.ledger.reserve(bytes, inodes); {
 		if err := d.failure(); err != nil {
 			return err
@@ -82,7 +74,7 @@ func (d *dir) evictNextBy(refused int, choose func(refused int) *unit) (done, fo
 
 // evictSuperseded is evictNext for older versions alone.
 func (d *dir) evictSuperseded() (done, found bool) {
-	p := d.nextSuperseded()
+	p := d.superseded.next()
 	if p == nil {
 		return false, false
 	}
@@ -92,66 +84,6 @@ func (d *dir) evictSuperseded() (done, found bool) {
 		d.store.stats.evictedBytes.Add(n - 1)
 	}
 	return n > 0, true
-}
-
-// supersede puts a part of this directory on the list of older versions.
-func (d *dir) supersede(p *part) {
-	d.heldMu.Lock()
-	d.superseded = append(d.superseded, p)
-	d.heldMu.Unlock()
-}
-
-// nextSuperseded takes the next older version that nobody uses off the list.
-// Only the goroutine that evicts calls it.
-func (d *dir) nextSuperseded() (idle *part) {
-	d.heldMu.Lock()
-	list := d.superseded
-	d.superseded = nil
-	d.heldMu.Unlock()
-	if len(list) == 0 {
-		return nil
-	}
-	var busy []*part // they come last from now on
-	for idle == nil && len(list) > 0 {
-		p := list[0]
-		list = list[1:]
-		p.mu.Lock()
-		dead, used := p.has(partDead) || p.state.Load()&unitSuperseded == 0, p.refs > 0
-		p.mu.Unlock()
-		switch {
-		case dead:
-		case used:
-			busy = append(busy, p)
-		default:
-			idle = p
-		}
-	}
-	d.heldMu.Lock()
-	d.superseded = append(append(list, busy...), d.superseded...)
-	d.heldMu.Unlock()
-	return idle
-}
-
-// pruneSuperseded takes the older versions that were dropped off their list,
-// when it has doubled since the last time.
-func (d *dir) pruneSuperseded() {
-	d.heldMu.Lock()
-	if len(d.superseded) <= 2*d.older+idleSuperseded {
-		d.heldMu.Unlock()
-		return
-	}
-	list := d.superseded
-	d.superseded = nil
-	d.heldMu.Unlock()
-	list = slices.DeleteFunc(list, func(p *part) bool {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		return p.has(partDead) || p.state.Load()&unitSuperseded == 0
-	})
-	d.heldMu.Lock()
-	d.superseded = append(list, d.superseded...)
-	d.older = len(d.superseded)
-	d.heldMu.Unlock()
 }
 
 // evict gives up a unit, if nobody uses it and the kernel proves that nobody
@@ -175,7 +107,7 @@ func (d *dir) evict(u *unit) bool {
 		changed = []uint32{u.word}
 		freed = d.evictBlock(p, u)
 		if freed >= 0 && p.refs == 0 && !p.has(partDead) && p.empty() && d.evictWhole(p) < 0 {
-			d.tidyLater(p) // it has no unit left that could be a victim
+			d.untidy.add(p) // it has no unit left that could be a victim
 		}
 		if p.has(partDead) { // perhaps since its file was gone, with pages in other blocks
 			changed = append(p.changedBlocks(), u.word)
@@ -193,26 +125,6 @@ func (d *dir) evict(u *unit) bool {
 	d.store.stats.evictedBytes.Add(freed)
 	d.store.notify(id, changed)
 	return true
-}
-
-// prove takes the lease that shows that nobody else has the backing file.
-// nil is the proof; where the file system had no leases as the directory was
-// opened nothing is ever given out, and the part's lock is the proof. Anything
-// else is none: descriptors may be out, also those of an earlier run.
-func (d *dir) prove(f vfs.File) error {
-	if !d.canLease.Load() {
-		return nil
-	}
-	return f.Lease()
-}
-
-func (d *dir) unprove(f vfs.File) {
-	if !d.canLease.Load() {
-		return
-	}
-	if err := f.Unlease(); err != nil {
-		d.ioError("end lease", err)
-	}
 }
 
 // evictWhole removes a part that nobody uses: the proof, the index, the file.
@@ -249,7 +161,7 @@ func (d *dir) evictWhole(p *part) int64 {
 		d.ledger.free(charge, 1)
 	} else {
 		d.ioError("remove victim", err)
-		d.moveToHeld(p)
+		d.held.moveIn(p)
 		d.forget(p)
 		d.ledger.hold(charge)
 		d.finishHeld(p)
@@ -293,37 +205,12 @@ func (d *dir) evictBlock(p *part, u *unit) int64 {
 				d.spoil(u, page)
 			}
 		}
-		d.tidyLater(p)
+		d.untidy.add(p)
 		return bytes
 	}
 	delete(p.set.blocks, u.word)
 	d.ledger.free(charge, 0)
 	return bytes
-}
-
-// punchBlock gives the room of a block back. Behind the end of the file it
-// goes on to where the last folio may end, so that none is cut.
-func (d *dir) punchBlock(f vfs.File, u *unit) error {
-	p := u.part
-	e := p.geometry().PagesExtent(u.unitPages())
-	length := roundUp(e.Length, d.block)
-	if p.sendable() {
-		length = roundUp(e.Length, largestFolio)
-	}
-	return f.PunchHole(e.Offset, length)
-}
-
-// spoil notes that the room of an absent page is taken all the same. p.mu is
-// held.
-func (d *dir) spoil(u *unit, page int64) {
-	u.spoil(page)
-	d.unknown.Store(true)
-}
-
-// addUnknown charges room of a file that no page has, until the next start.
-func (d *dir) addUnknown(bytes int64) {
-	d.ledger.add(bytes, 0)
-	d.unknown.Store(true)
 }
 
 // dropUnit forgets a block that nobody uses and that has no page. Where it
@@ -391,7 +278,7 @@ func (d *dir) detachLocked(p *part) (int64, error) {
 	if !gone {
 		// The name goes while the part is still found: whoever looks for the
 		// file waits for p.mu, and only then makes a new one.
-		d.moveToHeld(p)
+		d.held.moveIn(p)
 	}
 	d.forget(p)
 	if gone {
@@ -419,100 +306,12 @@ func (d *dir) finishHeld(p *part) {
 	if !p.has(partCreated) {
 		return
 	}
-	h := heldFile{d.heldName(p), d.partCharge(p)}
-	if !d.removeHeld(h) {
+	h := heldFile{d.held.nameOf(p), d.partCharge(p)}
+	if !d.held.remove(h) {
 		d.store.recalls.file(p.id)
-		d.heldMu.Lock()
-		d.held = append(d.held, h)
-		d.heldMu.Unlock()
+		d.held.add(h)
 	}
 	p.flags &^= partCreated
-}
-
-// moveToHeld takes the name of a part away that is about to be forgotten, so
-// that the same file can be cached anew. Where that fails the file stays
-// charged, and the next start finds it.
-func (d *dir) moveToHeld(p *part) {
-	if err := d.fs.Rename(d.partName(p.id), d.heldName(p)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		d.ioError("hold dropped file", err)
-		d.unknown.Store(true)
-		p.flags &^= partCreated
-	}
-}
-
-func (d *dir) heldName(p *part) string {
-	return filepath.Join(d.root, heldDir, fmt.Sprintf("%s-%x", p.id, p.serial))
-}
-
-// removeHeld unlinks a held file if the kernel proves that nobody has it.
-func (d *dir) removeHeld(h heldFile) bool {
-	if d.failure() != nil {
-		return false // found again when the directory comes back
-	}
-	f, err := d.fs.OpenFile(h.name, os.O_RDWR, 0)
-	if errors.Is(err, fs.ErrNotExist) {
-		d.ledger.hold(-h.bytes)
-		d.ledger.free(h.bytes, 1)
-		return true
-	}
-	if err != nil {
-		d.ioError("open held file", err)
-		return false
-	}
-	err = d.prove(f)
-	if err == nil {
-		err = d.fs.Remove(h.name)
-	}
-	if closeErr := f.Close(); closeErr != nil {
-		d.ioError("close held file", closeErr)
-	}
-	if err != nil {
-		if !errors.Is(err, vfs.ErrShared) {
-			d.ioError("remove held file", err)
-		}
-		return false
-	}
-	d.ledger.hold(-h.bytes)
-	d.ledger.free(h.bytes, 1)
-	return true
-}
-
-// sweepHeld removes the held files that are free by now.
-func (d *dir) sweepHeld() {
-	d.heldMu.Lock()
-	list := d.held
-	d.held = nil
-	d.heldMu.Unlock()
-	kept := list[:0]
-	for _, h := range list {
-		if !d.removeHeld(h) {
-			kept = append(kept, h)
-		}
-	}
-	d.heldMu.Lock()
-	d.held = append(kept, d.held...)
-	d.heldMu.Unlock()
-}
-
-// discard moves a file that no index knows to held/ and charges it.
-func (d *dir) discard(name string) error {
-	fi, err := d.fs.Stat(name)
-	if err != nil {
-		return err
-	}
-	held := filepath.Join(d.root, heldDir, fmt.Sprintf("%s-x%x", filepath.Base(name), d.heldNames.Add(1)))
-	if err := d.fs.Rename(name, held); err != nil {
-		return err
-	}
-	h := heldFile{held, vfs.Allocated(fi)}
-	d.ledger.add(h.bytes, 1)
-	d.ledger.hold(h.bytes)
-	if !d.removeHeld(h) {
-		d.heldMu.Lock()
-		d.held = append(d.held, h)
-		d.heldMu.Unlock()
-	}
-	return nil
 }
 
 // ensureLog keeps room in the log for the records of what is about to be
@@ -523,8 +322,8 @@ func (d *dir) ensureLogBy(choose func(refused int) *unit) error {
 	if d.index.Left() >= d.index.Chunk/2 {
 		return nil
 	}
-	d.indexMu.Lock()
-	defer d.indexMu.Unlock()
+	d.indexSpace.mu.Lock()
+	defer d.indexSpace.mu.Unlock()
 	if d.index.Left() >= d.index.Chunk/2 {
 		return nil
 	}
@@ -540,7 +339,7 @@ func (d *dir) ensureLogBy(choose func(refused int) *unit) error {
 		return errs.E(errs.Unavailable, "", "", err)
 	}
 	d.ledger.written(d.index.Chunk)
-	d.indexFiles[index.SegmentName(d.index.Dir, d.index.Position().Segment)] += d.index.Chunk
+	d.indexSpace.files[index.SegmentName(d.index.Dir, d.index.Position().Segment)] += d.index.Chunk
 	return nil
 }
 
@@ -552,12 +351,6 @@ func (d *dir) forget(p *part) {
 	p.all(d.store.claims.lose)
 	d.leaveShare(p)
 	d.store.forget(p)
-}
-
-func (d *dir) partCharge(p *part) int64 {
-	var n int64
-	p.all(func(u *unit) { n += d.charge(u) })
-	return n
 }
 
 // changedBlocks returns the blocks that have pages. p.mu is held.
@@ -579,28 +372,4 @@ func (p *part) changedBlocks() []uint32 {
 		}
 	})
 	return all
-}
-
-func (d *dir) logDropPart(p *part) error {
-	if !p.has(partLogged) {
-		return nil
-	}
-	return d.index.Append(index.AppendFrame(nil, &index.Record{Type: index.TypeDropPart, Serial: p.serial}))
-}
-
-// logDropPages records that the pages [first, end) of u are gone.
-func (d *dir) logDropPages(u *unit, first, end int64) error {
-	var frames []byte
-	g := u.part.geometry()
-	perBlock := int64(u.part.blockPages)
-	for first < end {
-		b := first / perBlock
-		stop := min(end, (b+1)*perBlock, g.Pages())
-		frames = index.AppendFrame(frames, &index.Record{
-			Type: index.TypeDropPages, Serial: u.part.serial, Block: uint32(b),
-			First: uint32(first - b*perBlock), Count: uint32(stop - first),
-		})
-		first = stop
-	}
-	return d.index.Append(frames)
 }

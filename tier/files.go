@@ -111,7 +111,7 @@ func leafName(leaf int) string {
 
 // partName returns the name of a part's backing file. It is put together
 // without filepath.Join, which costs as much as a system call.
-func (d *dir) partName(id block.FileID) string {
+func (d *volume) partName(id block.FileID) string {
 	const sep = string(filepath.Separator)
 	return d.root + sep + dataDir + sep + leafName(leafOf(id)) + sep + id.String()
 }
@@ -161,7 +161,7 @@ func (d *dir) createPart(p *part) (*openFile, error) {
 	if errors.Is(err, fs.ErrExist) {
 		// A leftover that no index knows: somebody may still have it open, so
 		// it is neither truncated nor overwritten.
-		if err = d.discard(name); err == nil {
+		if err = d.held.discard(name); err == nil {
 			f, err = d.fs.OpenFile(name, flags, 0o600)
 		}
 	}
@@ -184,7 +184,7 @@ func (d *dir) createPart(p *part) (*openFile, error) {
 
 // makeLeaf makes a fan-out directory, but nothing above them: where the cache
 // directory is gone there is another file system by now, which is not ours.
-func (d *dir) makeLeaf(name string) error {
+func (d *volume) makeLeaf(name string) error {
 	if _, err := d.fs.Stat(filepath.Join(d.root, dataDir)); err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			d.fail(d.unusable(err))
@@ -204,7 +204,7 @@ func (d *dir) letGo(p *part) {
 	}
 }
 
-func (d *dir) closeFile(f *openFile) {
+func (d *volume) closeFile(f *openFile) {
 	if err := f.Close(); err != nil {
 		d.ioError("close backing file", err)
 	}

@@ -284,7 +284,7 @@ func (r *Reservation) begin(page int64, crc uint32) (f *openFile, cost int64, er
 		return nil, 0, errs.E(errs.NoSpace, "fill", p.path(), errors.New("the file was dropped meanwhile"))
 	case p.has(partCreated):
 		f, err = d.openPart(p)
-	case !p.has(partCopy) && d.isCopied(p.id):
+	case !p.has(partCopy) && d.copies.has(p.id):
 		return nil, 0, errs.E(errs.NoSpace, "fill", p.path(), errors.New("a mover still has its name"))
 	case r.inodes == 0:
 		return nil, 0, errs.E(errs.NoSpace, "fill", p.path(), errors.New("no file was reserved"))
@@ -424,7 +424,7 @@ func (r *Reservation) fail(f *openFile, page, cost int64) {
 		d.ledger.hold(used)
 		return
 	}
-	d.tidyLater(p)
+	d.untidy.add(p)
 }
 
 // fillCost is what u will take more when page is filled.

@@ -138,7 +138,7 @@ func (d *dir) dropEmpty(p *part) {
 	}
 	if _, err := d.detachLocked(p); err != nil {
 		d.ioError("drop", err)
-		d.tidyLater(p)
+		d.untidy.add(p)
 	}
 }
 
@@ -471,7 +471,7 @@ func (d *dir) dropPage(p *part, u *unit, page int64) {
 	}
 	d.store.accountOf(p).add(u, -p.geometry().Page(page).Length)
 	d.store.cachedBytes.Add(-p.geometry().Page(page).Length)
-	d.tidyLater(p)
+	d.untidy.add(p)
 }
 
 // punchPage gives the room of one page back, and says if it did.

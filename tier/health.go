@@ -60,7 +60,7 @@ func (h *health) strike(now time.Time, most int) bool {
 // judge takes an operation that failed as a sign of the disk's health. One
 // error makes no dead disk, unless it says that nothing can be written or that
 // there is no disk; or the index was left in a state that nobody knows.
-func (d *dir) judge(err error) {
+func (d *volume) judge(err error) {
 	switch {
 	case d.index.Failure() != nil: // whatever it was
 		d.fail(d.unusable(d.index.Failure()))
@@ -75,26 +75,26 @@ func (d *dir) judge(err error) {
 	}
 }
 
-func (d *dir) unusable(cause error) *errs.Error {
+func (d *volume) unusable(cause error) *errs.Error {
 	return errs.E(errs.Unavailable, "use cache directory", d.root, cause)
 }
 
 // ioError counts a failed operation of the disk that no caller is told of.
 // The first since the last success of a checkpoint is logged.
-func (d *dir) ioError(doing string, err error) {
+func (d *volume) ioError(doing string, err error) {
 	d.countError(err)
 	if d.failure() == nil && !d.warned.Swap(true) {
 		d.log.Warn("cache directory fails", slog.String("doing", doing), slog.Any("error", err))
 	}
 }
 
-func (d *dir) countError(err error) {
+func (d *volume) countError(err error) {
 	d.ioErrors.Add(1)
 	d.judge(err)
 }
 
 // wrap gives an error of the disk its kind and counts it.
-func (d *dir) wrap(op string, p *part, err error) error {
+func (d *volume) wrap(op string, p *part, err error) error {
 	d.countError(err)
 	k := errs.KindOf(err)
 	switch {
@@ -108,7 +108,7 @@ func (d *dir) wrap(op string, p *part, err error) error {
 
 // checkPlace fails the directory if it is no longer at its path: removed, or
 // its file system unmounted.
-func (d *dir) checkPlace() {
+func (d *volume) checkPlace() {
 	fi, err := d.fs.Stat(filepath.Join(d.root, lockFile))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -159,9 +159,10 @@ func (s *Store) takeOut(d *dir) {
 		err = errors.Join(err, d.lock.Close())
 	}
 	d.gate.Unlock()
-	d.heldMu.Lock()
-	d.held, d.superseded, d.untidy = nil, nil, nil // found again when it comes back
-	d.heldMu.Unlock()
+	// What these lists have is found again when the directory is recovered.
+	d.held.take()
+	d.superseded.take()
+	d.untidy.take()
 	d.unproven.forget()
 	d.closeIdle()
 	s.recalls.all()
@@ -198,7 +199,7 @@ func (s *Store) forgetAll(d *dir) []lostPart {
 		return nil
 	}
 	// First the copies: one that is done meanwhile is in the maps by then.
-	for _, p := range d.copyParts() {
+	for _, p := range d.copies.all() {
 		_ = lose(p)
 	}
 	_ = s.eachPart(lose)

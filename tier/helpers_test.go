@@ -290,7 +290,7 @@ func checkDirLedger(t tester, d *dir, parts int64) {
 		t.Fatalf("disk has %d bytes, ledger %d", du, st.used)
 	}
 	var index int64
-	for _, n := range d.indexFiles {
+	for _, n := range d.indexSpace.files {
 		index += n
 	}
 	var leaves int64

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -204,10 +205,10 @@ func (s *Store) moveAs(ctx context.Context, p *part, to *dir, room func(bytes, i
 	if err := to.mayTakePinned(p); err != nil {
 		return 0, err
 	}
-	if !to.startCopy(p.id) {
+	if !to.copies.begin(p.id) {
 		return 0, errMove
 	}
-	defer to.endCopy(p.id)
+	defer to.copies.end(p.id)
 	old, err := s.beginMove(p, asked)
 	if err != nil {
 		return 0, err
@@ -262,37 +263,48 @@ func (s *Store) beginMove(p *part, asked bool) (*Handle, error) {
 	return h, nil
 }
 
-// startCopy takes the name of a file's backing file for a mover, until
-// endCopy: a part of the same file that is made meanwhile, since the old one
-// was dropped, must not meet the copy.
-func (d *dir) startCopy(id block.FileID) bool {
-	d.heldMu.Lock()
-	defer d.heldMu.Unlock()
-	_, busy := d.copies[id]
+// copies are the copies that movers are making in a directory. Each reserves the name of its
+// backing file: if the old part is dropped meanwhile, a new part of the same file must not meet
+// the copy.
+type copies struct {
+	mu    sync.Mutex
+	parts map[block.FileID]*part // nil until set
+}
+
+// begin reserves a file's name until end, and reports whether it was free.
+func (c *copies) begin(id block.FileID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, busy := c.parts[id]
 	if !busy {
-		d.copies[id] = nil
+		c.parts[id] = nil
 	}
 	return !busy
 }
 
-func (d *dir) endCopy(id block.FileID) {
-	d.heldMu.Lock()
-	delete(d.copies, id)
-	d.heldMu.Unlock()
+func (c *copies) set(p *part) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.parts[p.id] = p
 }
 
-func (d *dir) isCopied(id block.FileID) bool {
-	d.heldMu.Lock()
-	defer d.heldMu.Unlock()
-	_, busy := d.copies[id]
+func (c *copies) end(id block.FileID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.parts, id)
+}
+
+func (c *copies) has(id block.FileID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, busy := c.parts[id]
 	return busy
 }
 
-// copyParts returns the copies that are under way.
-func (d *dir) copyParts() []*part {
-	d.heldMu.Lock()
-	defer d.heldMu.Unlock()
-	return slices.DeleteFunc(slices.Collect(maps.Values(d.copies)), func(p *part) bool { return p == nil })
+func (c *copies) all() []*part {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.DeleteFunc(slices.Collect(maps.Values(c.parts)), func(p *part) bool { return p == nil })
 }
 
 // copyOf makes the part that a copy of p goes into, pinned. Its directory
@@ -311,9 +323,7 @@ func (s *Store) copyOf(p *part, to *dir) *Handle {
 	}
 	h := &Handle{s: s, p: q, end: q.geometry().Pages()}
 	q.pin(h.first, h.end)
-	to.heldMu.Lock()
-	to.copies[p.id] = q
-	to.heldMu.Unlock()
+	to.copies.set(q)
 	return h
 }
 
@@ -403,7 +413,7 @@ func (m *move) finish() (done bool, err error) {
 	sh.parts[p.id] = q
 	sh.mu.Unlock()
 	if s.paths.replace(p, q) {
-		m.to.supersede(q)
+		m.to.superseded.add(q)
 	}
 	s.claims.move(p, q)
 	s.cachedBytes.Add(q.cachedBytes() - p.cachedBytes())

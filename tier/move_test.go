@@ -453,7 +453,7 @@ func TestMoveMeetsOthers(t *testing.T) {
 			t.Helper()
 			wantAt(t, s, f, "ssd")
 			d := dirNamed(t, s, "ssd")
-			if n := len(d.superseded); n != 1 || d.superseded[0].id != f.ID || s.lookup(newer.ID).state.Load()&unitSuperseded != 0 {
+			if n := len(d.superseded.list); n != 1 || d.superseded.list[0].id != f.ID || s.lookup(newer.ID).state.Load()&unitSuperseded != 0 {
 				t.Fatalf("%d are superseded", n)
 			}
 		}},

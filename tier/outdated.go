@@ -77,7 +77,7 @@ func (s *Store) MarkOutdated(id block.FileID) {
 		s.repin(p, nil)
 		s.accountAll(p, -1)
 		if p.state.Or(unitOutdated|unitSuperseded)&unitSuperseded == 0 {
-			s.dirOf(p).supersede(p)
+			s.dirOf(p).superseded.add(p)
 		}
 	})
 }

@@ -101,8 +101,8 @@ func TestIndexGrowsOnFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	name := index.SegmentName(d.index.Dir, d.index.Position().Segment)
-	if fi, err := m.Stat(name); err != nil || vfs.Allocated(fi) > d.indexFiles[name] {
-		t.Fatalf("the index takes %d bytes, %d are charged: %v", vfs.Allocated(fi), d.indexFiles[name], err)
+	if fi, err := m.Stat(name); err != nil || vfs.Allocated(fi) > d.indexSpace.files[name] {
+		t.Fatalf("the index takes %d bytes, %d are charged: %v", vfs.Allocated(fi), d.indexSpace.files[name], err)
 	}
 	if err := others.Truncate(0); err != nil {
 		t.Fatal(err)

@@ -108,7 +108,7 @@ func (s *Store) adopt(found []*recovery) {
 	s.cachedFiles.Add(int64(len(all)))
 	for _, p := range s.paths.load(all) {
 		p.state.Or(unitSuperseded)
-		s.dirOf(p).supersede(p)
+		s.dirOf(p).superseded.add(p)
 	}
 	s.SetRules(s.opts.Rules)
 	for _, d := range s.dirs {

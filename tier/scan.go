@@ -103,12 +103,12 @@ func (r *recovery) scanHeld() error {
 		h := heldFile{name, vfs.Allocated(fi)}
 		r.d.ledger.add(h.bytes, 1)
 		r.d.ledger.hold(h.bytes)
-		r.d.held = append(r.d.held, h)
-		if seq, ok := heldNumber(e.Name()); ok && seq > r.d.heldNames.Load() {
-			r.d.heldNames.Store(seq)
+		r.d.held.add(h)
+		if seq, ok := heldNumber(e.Name()); ok && seq > r.d.held.names.Load() {
+			r.d.held.names.Store(seq)
 		}
 	}
-	r.d.sweepHeld()
+	r.d.held.sweep()
 	return nil
 }
 
@@ -204,5 +204,5 @@ func (r *recovery) hold(name string) error {
 	r.mu.Lock()
 	r.held++
 	r.mu.Unlock()
-	return r.d.discard(name)
+	return r.d.held.discard(name)
 }

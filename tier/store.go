@@ -276,7 +276,7 @@ func (s *Store) upkeep() {
 		}
 		d.unproven.wake()
 		d.tidy()
-		d.sweepHeld()
+		d.held.sweep()
 		d.refreshLimits()
 		d.shrink()
 	}

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"millrace/internal/errs"
@@ -70,31 +71,41 @@ func (s *Store) eachPart(fn func(p *part) error) error {
 	return nil
 }
 
-// tidyLater has upkeep come back to a part that was left empty, or that may
-// have blocks which are empty but for spoiled pages. Others keep those: they
-// may be sent from their file, and what sits in a socket's queue must not
-// become zeros.
-func (d *dir) tidyLater(p *part) {
+// untidyParts are the parts that upkeep has to come back to.
+type untidyParts struct {
+	mu    sync.Mutex
+	parts map[*part]struct{}
+}
+
+// add notes a part that was left empty, or that may have blocks with nothing but spoiled pages.
+// A part that is evicted as a whole keeps its spoiled pages: it may be sent from its file, and
+// what sits in a socket's queue must not become zeros.
+func (u *untidyParts) add(p *part) {
 	if !p.has(partByBlock) && !p.empty() {
 		return
 	}
-	d.heldMu.Lock()
-	defer d.heldMu.Unlock()
-	if d.untidy == nil {
-		d.untidy = map[*part]struct{}{}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.parts == nil {
+		u.parts = map[*part]struct{}{}
 	}
-	d.untidy[p] = struct{}{}
+	u.parts[p] = struct{}{}
+}
+
+// take empties the set and returns it.
+func (u *untidyParts) take() map[*part]struct{} {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	parts := u.parts
+	u.parts = nil
+	return parts
 }
 
 // tidy gives the room of spoiled pages back and drops parts that are empty.
 // What somebody uses, or what fails, is left for the next round.
 func (d *dir) tidy() {
-	d.pruneSuperseded()
-	d.heldMu.Lock()
-	parts := d.untidy
-	d.untidy = nil
-	d.heldMu.Unlock()
-	for p := range parts {
+	d.superseded.prune()
+	for p := range d.untidy.take() {
 		d.punchSpoiled(p)
 		d.dropEmpty(p)
 	}
@@ -119,18 +130,18 @@ func (d *dir) punchSpoiled(p *part) {
 		err = d.prove(f)
 	}
 	if err != nil {
-		d.tidyLater(p)
+		d.untidy.add(p)
 		return
 	}
 	defer d.unprove(f)
 	for _, u := range units {
 		if u.pins.Load() > 0 {
-			d.tidyLater(p)
+			d.untidy.add(p)
 			continue
 		}
 		if err := d.punchBlock(f, u); err != nil {
 			d.ioError("punch spoiled pages", err)
-			d.tidyLater(p)
+			d.untidy.add(p)
 			return
 		}
 		d.forgetBlock(u)
@@ -179,9 +190,9 @@ func (d *dir) compact(force bool) error {
 	if d.logLost || d.unproven.any() {
 		return nil
 	}
-	d.indexMu.Lock()
-	files := len(d.indexFiles)
-	d.indexMu.Unlock()
+	d.indexSpace.mu.Lock()
+	files := len(d.indexSpace.files)
+	d.indexSpace.mu.Unlock()
 	if !force && !d.snapshotDue && files <= maxIndexFiles && d.index.Grown() < max(d.snapshot, 4*d.index.Chunk) {
 		return nil
 	}
@@ -214,9 +225,9 @@ func (d *dir) rotate() error {
 	old := d.index.Use(f, seq)
 	d.gate.Unlock()
 
-	d.indexMu.Lock()
-	d.indexFiles[index.SegmentName(d.index.Dir, seq)] += chunk // it may have been extended by now
-	d.indexMu.Unlock()
+	d.indexSpace.mu.Lock()
+	d.indexSpace.files[index.SegmentName(d.index.Dir, seq)] += chunk // it may have been extended by now
+	d.indexSpace.mu.Unlock()
 	if old == nil {
 		return nil
 	}
@@ -243,11 +254,11 @@ func (d *dir) trim(f vfs.File, name string) error {
 // chargeIndex sets what an index file takes; 0 forgets it. Its inode is
 // charged by its maker.
 func (d *dir) chargeIndex(name string, bytes int64) {
-	d.indexMu.Lock()
-	defer d.indexMu.Unlock()
-	d.ledger.add(bytes-d.indexFiles[name], 0)
-	if d.indexFiles[name] = bytes; bytes == 0 {
-		delete(d.indexFiles, name)
+	d.indexSpace.mu.Lock()
+	defer d.indexSpace.mu.Unlock()
+	d.ledger.add(bytes-d.indexSpace.files[name], 0)
+	if d.indexSpace.files[name] = bytes; bytes == 0 {
+		delete(d.indexSpace.files, name)
 	}
 }
 
@@ -312,9 +323,9 @@ func (d *dir) writeSnapshot() (err error) {
 		}
 		return err
 	}
-	d.indexMu.Lock()
-	d.indexFiles[name] = w.charged
-	d.indexMu.Unlock()
+	d.indexSpace.mu.Lock()
+	d.indexSpace.files[name] = w.charged
+	d.indexSpace.mu.Unlock()
 	d.snapshot, d.snapshotDue = w.off, false
 	d.index.Restart()
 	return d.removeIndexBefore(seq)
@@ -325,7 +336,7 @@ func (d *dir) writeSnapshot() (err error) {
 func (w *snapshotWriter) writeAll() error {
 	// First the copies, which nobody finds: one that is done meanwhile is in
 	// the maps by then.
-	for _, p := range w.d.copyParts() {
+	for _, p := range w.d.copies.all() {
 		w.addPartByBlock(p)
 	}
 	err := w.d.store.eachPart(func(p *part) error {
@@ -453,7 +464,7 @@ func (d *dir) unrecorded() bool {
 		defer p.mu.Unlock()
 		found = found || p.flags&(partCreated|partLogged|partDead) == partCreated && d.store.dirOf(p) == d
 	}
-	for _, p := range d.copyParts() {
+	for _, p := range d.copies.all() {
 		look(p)
 	}
 	for i := range d.store.shards {
