@@ -293,14 +293,14 @@ func (r *recovery) apply(rec *index.Record, end int64) error {
 	r.clean = false
 	switch rec.Type {
 	case index.TypePart:
-		return r.applyPart(rec)
+		r.applyPart(rec)
 	case index.TypePages:
 		p := r.part(rec.Serial)
 		if p == nil {
 			return nil // dropped before
 		}
-		if rec.Kind != p.kind() || rec.Generation != 0 {
-			return errUnknownKind(rec)
+		if rec.Kind != p.kind() {
+			return errs.E(errs.Invalid, "", "", fmt.Errorf("it holds pages of kind %d in a file of kind %d", rec.Kind, p.kind()))
 		}
 		r.applyPages(p, rec, end)
 	case index.TypeDropPages:
@@ -328,18 +328,10 @@ func (r *recovery) part(serial uint64) *part {
 	return r.last
 }
 
-func errUnknownKind(rec *index.Record) error {
-	return errs.E(errs.Invalid, "", "", fmt.Errorf(
-		"it holds files of kind %d, shard %d, generation %d, which this release cannot keep", rec.Kind, rec.Shard, rec.Generation))
-}
-
-func (r *recovery) applyPart(rec *index.Record) error {
-	if rec.Kind != index.KindCached && rec.Kind != index.KindReplica || rec.Shard != 0 {
-		return errUnknownKind(rec)
-	}
+func (r *recovery) applyPart(rec *index.Record) {
 	d := r.d
 	if r.part(rec.Serial) != nil {
-		return nil
+		return
 	}
 	r.text = append(append(r.text[:0], rec.Path...), rec.Tag...)
 	text := string(r.text)
@@ -368,7 +360,6 @@ func (r *recovery) applyPart(rec *index.Record) error {
 	if d.store.serial.Load() < p.serial {
 		d.store.serial.Store(p.serial)
 	}
-	return nil
 }
 
 // find returns this directory's part of a file.

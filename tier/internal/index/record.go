@@ -23,14 +23,13 @@ const (
 // Kind says what the bytes of a page are.
 type Kind uint8
 
-// The kinds. This release writes KindCached and KindReplica alone; the formats
-// know the rest.
+// The kinds. Any other number is of a newer release.
 const (
 	KindCached  Kind = 1 // a copy of what the under-store has
-	KindDirty   Kind = 2 // not yet in the under-store
-	KindParity  Kind = 3 // of an erasure-coded file
-	KindReplica Kind = 4 // a copy of what the under-store has, beside its owner's
+	KindReplica Kind = 4 // the same, beside the copy of its owner
 )
+
+func (k Kind) known() bool { return k == KindCached || k == KindReplica }
 
 // Flags of records.
 const (
@@ -65,7 +64,6 @@ type Record struct {
 	Type  uint8
 	Flags uint8
 	Kind  Kind
-	Shard uint8
 
 	Serial uint64 // of the part within this directory: all but checkpoint and end
 
@@ -77,7 +75,6 @@ type Record struct {
 	Path, Tag []byte // alias the decoded payload
 
 	// TypePages and TypeDropPages: pages First.. of the block
-	Generation  uint64
 	Block       uint32
 	BlockLength uint32 // in bytes
 	First       uint32
@@ -104,7 +101,7 @@ func AppendFrame(b []byte, r *Record) []byte {
 	b = append(b, make([]byte, FrameHeaderSize)...)
 	switch r.Type {
 	case TypePart:
-		b = append(b, r.Type, byte(r.Kind), r.Shard, 0)
+		b = append(b, r.Type, byte(r.Kind), 0, 0)
 		b = le.AppendUint64(b, r.Serial)
 		b = append(b, r.File[:]...)
 		b = le.AppendUint64(b, r.MountID)
@@ -116,7 +113,7 @@ func AppendFrame(b []byte, r *Record) []byte {
 	case TypePages:
 		b = append(b, r.Type, byte(r.Kind), r.Flags, 0)
 		b = le.AppendUint64(b, r.Serial)
-		b = le.AppendUint64(b, r.Generation)
+		b = le.AppendUint64(b, 0)
 		b = le.AppendUint32(b, r.Block)
 		b = le.AppendUint32(b, r.BlockLength)
 		b = le.AppendUint32(b, r.First)
@@ -180,7 +177,7 @@ func (r *Record) decodePart(b []byte) error {
 		return fmt.Errorf("%w: part of %d bytes", errRecord, len(b))
 	}
 	le := binary.LittleEndian
-	r.Kind, r.Shard = Kind(b[1]), b[2]
+	r.Kind = Kind(b[1])
 	r.Serial = le.Uint64(b[4:])
 	copy(r.File[:], b[12:28])
 	r.MountID = le.Uint64(b[28:])
@@ -191,7 +188,7 @@ func (r *Record) decodePart(b []byte) error {
 		return fmt.Errorf("%w: part of %d bytes with a path of %d and a tag of %d", errRecord, len(b), path, tag)
 	}
 	r.Path, r.Tag = b[partFixed:partFixed+path], b[partFixed+path:]
-	if r.Kind < KindCached || r.Kind > KindReplica || b[3] != 0 {
+	if !r.Kind.known() || b[2] != 0 || b[3] != 0 {
 		return fmt.Errorf("%w: part of kind %d", errNewer, r.Kind)
 	}
 	if err := (block.Geometry{Length: r.Length, BlockSize: r.BlockSize}).Validate(); err != nil {
@@ -209,13 +206,13 @@ func (r *Record) decodePages(b []byte) error {
 	}
 	le := binary.LittleEndian
 	r.Kind, r.Flags = Kind(b[1]), b[2]
-	r.Serial, r.Generation = le.Uint64(b[4:]), le.Uint64(b[12:])
+	r.Serial = le.Uint64(b[4:])
 	r.Block, r.BlockLength = le.Uint32(b[20:]), le.Uint32(b[24:])
 	r.First, r.Count = le.Uint32(b[28:]), le.Uint32(b[32:])
 	if !r.pagesInBlock() || len(b) != pagesFixed+4*int(r.Count) || int64(r.BlockLength) > block.MaxBlockSize {
 		return fmt.Errorf("%w: pages %d+%d in %d bytes", errRecord, r.First, r.Count, len(b))
 	}
-	if r.Kind < KindCached || r.Kind > KindReplica || r.Flags&^FlagVisited != 0 || b[3] != 0 {
+	if !r.Kind.known() || r.Flags&^FlagVisited != 0 || b[3] != 0 || le.Uint64(b[12:]) != 0 {
 		return fmt.Errorf("%w: pages of kind %d, flags %#x", errNewer, r.Kind, r.Flags)
 	}
 	for b = b[pagesFixed:]; len(b) > 0; b = b[4:] {

@@ -29,16 +29,16 @@ func testRecords() []vector {
 			Type: TypePart, Kind: KindCached, Serial: 7, File: id, MountID: 1,
 			Length: length, BlockSize: block.DefaultBlockSize, Path: []byte(path), Tag: []byte(tag),
 		}},
-		{Name: "parity part", Fields: Record{
-			Type: TypePart, Kind: KindParity, Shard: 5, Serial: 1 << 40, File: id,
+		{Name: "replica part", Fields: Record{
+			Type: TypePart, Kind: KindReplica, Serial: 1 << 40, File: id,
 			Length: 1, BlockSize: block.PageSize, Path: []byte{}, Tag: []byte{},
 		}},
 		{Name: "pages", Fields: Record{
 			Type: TypePages, Kind: KindCached, Flags: FlagVisited, Serial: 7, BlockLength: uint32(length),
 			First: 2, Count: 2, CRCs: []uint32{0xdeadbeef, 1},
 		}},
-		{Name: "dirty pages", Fields: Record{
-			Type: TypePages, Kind: KindDirty, Serial: 9, Generation: 3, Block: 4, BlockLength: 1,
+		{Name: "replica pages", Fields: Record{
+			Type: TypePages, Kind: KindReplica, Serial: 9, Block: 4, BlockLength: 1,
 			Count: 1, CRCs: []uint32{0xffffffff},
 		}},
 		{Name: "drop pages", Fields: Record{Type: TypeDropPages, Serial: 7, Block: 2, First: 1, Count: 255}},
@@ -114,6 +114,22 @@ func TestRecordsOfNewerReleases(t *testing.T) {
 	h[12], h[13], h[14], h[15] = byte(sum), byte(sum>>8), byte(sum>>16), byte(sum>>24)
 	if _, err := decodeHeader(h, SegmentMagic); !errors.Is(err, errNewer) {
 		t.Fatal(err)
+	}
+}
+
+// TestReservedBytes: a kind or a reserved byte that this release does not write is of a newer one.
+func TestReservedBytes(t *testing.T) {
+	part, pages := testRecords()[0].Fields, testRecords()[2].Fields
+	for _, tc := range []struct {
+		record Record
+		at     int
+		value  byte
+	}{{part, 1, 2}, {part, 1, 3}, {part, 2, 5}, {pages, 1, 2}, {pages, 1, 3}, {pages, 12, 3}} {
+		payload := AppendFrame(nil, &tc.record)[FrameHeaderSize:]
+		payload[tc.at] = tc.value
+		if err := decodeRecord(payload, &Record{}); !errors.Is(err, errNewer) {
+			t.Errorf("type %d with %d at byte %d: %v", tc.record.Type, tc.value, tc.at, err)
+		}
 	}
 }
 
