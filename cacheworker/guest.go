@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"path"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"millrace/blockio"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 	"millrace/internal/security"
 	"millrace/ufs"
 )
@@ -149,7 +149,7 @@ func (w *Worker) pathOf(ctx context.Context, t *block.Ticket) (string, error) {
 func (w *Worker) checkShown(ctx context.Context, t *block.Ticket, p string) error {
 	shown := func() bool {
 		for _, m := range w.mounts.Current().GetMounts() {
-			if at := string(m.GetPath()); len(at) > len(p)-len(t.Path) && (atOrBelow(p, at) || atOrBelow(at, p)) {
+			if at := string(m.GetPath()); len(at) > len(p)-len(t.Path) && (nspath.Within(p, at) || nspath.Within(at, p)) {
 				return false
 			}
 		}
@@ -163,9 +163,4 @@ func (w *Worker) checkShown(ctx context.Context, t *block.Ticket, p string) erro
 		return nil
 	}
 	return forbidden("the ticket's file is hidden at %s by another under-store mount", p)
-}
-
-func atOrBelow(p, dir string) bool {
-	rest, ok := strings.CutPrefix(p, dir)
-	return ok && (rest == "" || rest[0] == '/')
 }

@@ -19,6 +19,7 @@ import (
 	"millrace/durable"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 	"millrace/internal/vfs"
 	"millrace/tier"
 	"millrace/ufs"
@@ -169,8 +170,8 @@ func (g *guest) writeRights(ctx context.Context) (*access.Rights, error) {
 // mountAt returns the under-store that p is in; its Mount is nil if there is none.
 func (w *Worker) mountAt(p string) (to writes.Target) {
 	for _, m := range w.mounts.Current().GetMounts() {
-		rest, ok := strings.CutPrefix(p, strings.TrimSuffix(string(m.GetPath()), "/")+"/")
-		if ok && len(m.GetPath()) > len(to.Mount.GetPath()) {
+		rest, _ := nspath.Rel(p, string(m.GetPath()))
+		if rest != "" && len(m.GetPath()) > len(to.Mount.GetPath()) {
 			to = writes.Target{Mount: m, Path: rest}
 		}
 	}
@@ -182,7 +183,7 @@ func (w *Worker) mountAt(p string) (to writes.Target) {
 func (w *Worker) target(mountID uint64, p string) (writes.Target, error) {
 	to := w.mountAt(p)
 	switch {
-	case slices.ContainsFunc(w.mounts.Current().GetMounts(), func(m *api.UFSMount) bool { return atOrBelow(strings.TrimSuffix(string(m.GetPath()), "/"), p) }):
+	case slices.ContainsFunc(w.mounts.Current().GetMounts(), func(m *api.UFSMount) bool { return nspath.Within(string(m.GetPath()), p) }):
 		return to, errs.IsDir
 	case to.Mount == nil || to.Mount.GetId() != mountID:
 		return to, errs.E(errs.Stale, "", "", errors.New("the under-store is not bound there any more"))

@@ -8,10 +8,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 	"millrace/internal/vfs"
 )
 
@@ -67,7 +67,7 @@ func errMustCopy(why string) error { return fmt.Errorf("%w: %s", errs.Unsupporte
 func (r *Reservation) chargeAbove(path string) error {
 	dirs := r.s.current()
 	i := slices.IndexFunc(dirs, func(d *dir) bool {
-		return d.failure() == nil && strings.HasPrefix(filepath.Clean(path), d.root+string(filepath.Separator))
+		return d.failure() == nil && nspath.StrictlyWithin(filepath.Clean(path), d.root)
 	})
 	switch {
 	case i < 0:

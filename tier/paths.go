@@ -11,6 +11,8 @@ import (
 	"sync"
 
 	"github.com/tidwall/btree"
+
+	"millrace/internal/nspath"
 )
 
 // pathIndex orders parts by (mount, path, serial), for operations on a
@@ -64,11 +66,8 @@ func (x *pathIndex) adopt(p *part) (superseded []*part) {
 	return superseded
 }
 
-// isBelow reports whether p is path or below it; "" is the root.
-func isBelow(p, path string) bool {
-	rest, ok := strings.CutPrefix(p, path)
-	return ok && (path == "" || rest == "" || rest[0] == '/')
-}
+// isBelow reports whether p is at or below dir. Both are relative to a mount, whose root is "".
+func isBelow(p, dir string) bool { return dir == "" || nspath.Within(p, dir) }
 
 func (x *pathIndex) remove(p *part) {
 	x.mu.Lock()
