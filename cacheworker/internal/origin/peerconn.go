@@ -3,10 +3,9 @@ package origin
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"sync"
-	"time"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 
 	"millrace/api"
 	"millrace/block"
@@ -26,7 +25,12 @@ type connections struct {
 
 	mu     sync.Mutex
 	closed bool
-	known  map[block.WorkerID]*peer
+	known  *simplelru.LRU[block.WorkerID, *peer]
+}
+
+func newConnections(config blockio.ClientConfig) *connections {
+	known, _ := simplelru.NewLRU[block.WorkerID, *peer](maxPeers, nil) // fails only for a size below one
+	return &connections{config: config, known: known}
 }
 
 // peer is another worker at one address.
@@ -34,10 +38,7 @@ type peer struct {
 	address string
 	turn    chan struct{} // held while dialing
 	breaker breaker.Breaker
-
-	// Guarded by the lock of connections.
-	conn *blockio.Conn // nil: none yet
-	used time.Time
+	conn    *blockio.Conn // nil before the first dial; guarded by the lock of connections
 }
 
 // connect returns the shared connection to a peer.
@@ -76,7 +77,7 @@ func (c *connections) connect(ctx context.Context, to *api.Holder) (*blockio.Con
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed || c.known[block.WorkerID(to.GetId())] != x {
+	if now, _ := c.known.Peek(block.WorkerID(to.GetId())); now != x {
 		_ = conn.Close() // it has no other user
 		return nil, errs.E(errs.Unavailable, "connect to", x.address, errClosed)
 	}
@@ -87,7 +88,7 @@ func (c *connections) connect(ctx context.Context, to *api.Holder) (*blockio.Con
 // peer returns a peer, unless its circuit breaker is open. To make space for a new one it
 // forgets the least recently used.
 func (c *connections) peer(w *api.Holder) (*peer, error) {
-	id, now := block.WorkerID(w.GetId()), time.Now()
+	id := block.WorkerID(w.GetId())
 	var left *blockio.Conn
 	defer func() {
 		if left != nil {
@@ -96,7 +97,7 @@ func (c *connections) peer(w *api.Holder) (*peer, error) {
 	}()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	x := c.known[id]
+	x, _ := c.known.Peek(id)
 	switch {
 	case c.closed:
 		return nil, errClosed
@@ -104,19 +105,16 @@ func (c *connections) peer(w *api.Holder) (*peer, error) {
 		if !x.breaker.Allow() {
 			return nil, errBreakerOpen
 		}
-		x.used = now
+		c.known.Get(id) // marks it as used
 		return x, nil
 	case x != nil:
 		left = x.conn
-	case len(c.known) >= maxPeers:
-		oldest := slices.MinFunc(slices.Collect(maps.Keys(c.known)), func(a, b block.WorkerID) int {
-			return c.known[a].used.Compare(c.known[b].used)
-		})
-		left = c.known[oldest].conn
-		delete(c.known, oldest)
+	case c.known.Len() == maxPeers:
+		_, oldest, _ := c.known.RemoveOldest()
+		left = oldest.conn
 	}
-	x = &peer{address: w.GetAddresses().GetData(), turn: make(chan struct{}, 1), used: now}
-	c.known[id] = x
+	x = &peer{address: w.GetAddresses().GetData(), turn: make(chan struct{}, 1)}
+	c.known.Add(id, x)
 	return x, nil
 }
 
@@ -138,8 +136,8 @@ func (c *connections) record(w *api.Holder, err error) {
 func (c *connections) close() {
 	c.mu.Lock()
 	c.closed = true
-	all := c.known
-	c.known = nil
+	all := c.known.Values()
+	c.known.Purge()
 	c.mu.Unlock()
 	for _, x := range all {
 		if x.conn != nil {
@@ -152,5 +150,6 @@ func (c *connections) close() {
 func (c *connections) lookup(id block.WorkerID) *peer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.known[id]
+	x, _ := c.known.Peek(id)
+	return x
 }

@@ -44,7 +44,7 @@ type PeersConfig struct {
 type Peers struct {
 	cfg     PeersConfig
 	locator *locator
-	conns   connections
+	conns   *connections
 	share   admit.Share
 }
 
@@ -54,7 +54,7 @@ func NewPeers(cfg PeersConfig) *Peers {
 	client.WorkerID, client.Security = string(self), cfg.Security
 	return &Peers{
 		cfg: cfg, locator: newLocator(cfg.Masters, self, cfg.Timeout/locateShare, cfg.Log),
-		conns: connections{config: client, known: make(map[block.WorkerID]*peer)},
+		conns: newConnections(client),
 	}
 }
 

@@ -119,7 +119,7 @@ func TestLocatorAsksWhoAnswers(t *testing.T) {
 // one that fails for longer each time.
 func TestPeersAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &connections{known: make(map[block.WorkerID]*peer), config: blockio.DefaultClientConfig()}
+		p := newConnections(blockio.DefaultClientConfig())
 		holder := func(i int) *api.Holder {
 			return &api.Holder{Id: fmt.Sprint("w", i), Addresses: &api.WorkerAddresses{Data: fmt.Sprint("h:", i)}}
 		}
@@ -129,8 +129,8 @@ func TestPeersAreBounded(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if _, kept := p.known["w0"]; kept || len(p.known) != maxPeers {
-			t.Errorf("%d workers are known, the oldest among them: %v", len(p.known), kept)
+		if kept := p.known.Contains("w0"); kept || p.known.Len() != maxPeers {
+			t.Errorf("%d workers are known, the oldest among them: %v", p.known.Len(), kept)
 		}
 		for _, seconds := range []int{1, 2, 4, 8, 10, 10} {
 			pause := time.Duration(seconds) * time.Second
