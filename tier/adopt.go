@@ -56,14 +56,14 @@ func (s *Store) Adopt(ctx context.Context, f File, path string, crcs []uint32) e
 		s.notifyOne(f.ID, i)
 	}
 	if r.d.unsynced.Load() >= checkBytes {
-		s.hurry()
+		s.upkeepSoon()
 	}
 	return nil
 }
 
 func errMustCopy(why string) error { return fmt.Errorf("%w: %s", errs.Unsupported, why) }
 
-// chargeAbove reserves room in the cache directory that path lies in.
+// chargeAbove reserves space in the cache directory that path lies in.
 func (r *Reservation) chargeAbove(path string) error {
 	dirs := r.s.current()
 	i := slices.IndexFunc(dirs, func(d *dir) bool {
@@ -82,7 +82,7 @@ func (r *Reservation) chargeAbove(path string) error {
 	if len(dirs) > 1 && !r.suits(d) {
 		return errMustCopy("it belongs in another cache directory")
 	}
-	return r.chargeTo(d, d.roomFor(nil))
+	return r.chargeTo(d, d.spaceFor(nil))
 }
 
 // suits reports whether the file may stay in d although there are other directories. A
@@ -93,7 +93,7 @@ func (r *Reservation) suits(d *dir) bool {
 			return false
 		}
 	}
-	if roomy := r.s.withRoom(r.p.length); len(roomy) > 0 {
+	if roomy := r.s.withSpace(r.p.length); len(roomy) > 0 {
 		return slices.Contains(roomy, d)
 	}
 	return slices.Index(r.s.forEviction(r.p.length), d) == 0
@@ -150,7 +150,7 @@ func (r *Reservation) checkFile(file vfs.File) error {
 	case fi.Size() != r.p.length:
 		return fmt.Errorf("%w: the local file has %d bytes, not %d", errs.Invalid, fi.Size(), r.p.length)
 	case vfs.Allocated(fi) > r.left:
-		return errMustCopy("it takes more room on the disk than its pages do")
+		return errMustCopy("it takes more space on the disk than its pages do")
 	}
 	// A sync of the directory that failed while the file was written knew nothing of it.
 	return vfs.LostWrite(file)
@@ -168,7 +168,7 @@ func (d *dir) moveIn(p *part, path string, crcs []uint32) error {
 		page += int64(len(ofBlock))
 	}
 	if int64(len(frames)) > d.index.Left() {
-		return errMustCopy("the index has no room for all of its records at once")
+		return errMustCopy("the index has no space for all of its records at once")
 	}
 	name := d.partName(p.id)
 	// A leftover of that name stays charged while somebody has it open.

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// adviser says which units of a directory are worth their room. It works
+// adviser says which units of a directory are worth their space. It works
 // behind the scenes and may be late, forget what it was told, and name units
 // that cannot be given up: what it says is advice. Its methods are called by
 // one goroutine, but for hit.
@@ -124,7 +124,7 @@ func (a *advised) touch(u *unit) {
 	}
 }
 
-// tell passes an event on, if there is room for it.
+// tell passes an event on, if there is space for it.
 func (a *advised) tell(u *unit, gone bool) {
 	select {
 	case a.events <- adviceEvent{u, gone}:

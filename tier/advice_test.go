@@ -213,7 +213,7 @@ func TestAdvice(t *testing.T) {
 	}
 }
 
-// TestAdviserIsTold: of what there was before it, of hits, of the room.
+// TestAdviserIsTold: of what there was before it, of hits, of the space.
 func TestAdviserIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fake := &fakeAdviser{known: map[*unit]bool{}}
@@ -323,7 +323,7 @@ func TestRefusedAdvice(t *testing.T) {
 	checkLedger(t, s)
 }
 
-// TestRistretto runs the real one: it names what is over the room, not what
+// TestRistretto runs the real one: it names what is over the space, not what
 // is read all the time, and takes its goroutines with it.
 func TestRistretto(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -3,7 +3,7 @@ package tier
 import "path/filepath"
 
 // SetAside counts bytes of a cache directory's capacity as taken by somebody else. It
-// replaces what an earlier call said, so 0 gives the room back. Run evicts what no
+// replaces what an earlier call said, so 0 gives the space back. Run evicts what no
 // longer fits. The amount holds until Close, also for a directory that fails and comes
 // back. The cache keeps the smallest capacity that can be configured.
 func (s *Store) SetAside(dir string, bytes int64) {
@@ -12,7 +12,7 @@ func (s *Store) SetAside(dir string, bytes int64) {
 	for _, d := range s.current() {
 		if d.root == dir && d.failure() == nil {
 			d.refreshLimits()
-			s.hurry()
+			s.upkeepSoon()
 		}
 	}
 }

@@ -126,7 +126,7 @@ func TestVanishedFileIsToldWhole(t *testing.T) {
 	}
 	d, p := s.dirs[0], s.lookup(f.ID)
 	p.mu.Lock()
-	d.letGo(p)
+	d.closeIfUnused(p)
 	u := p.unitOf(0)
 	p.mu.Unlock()
 	if err := os.Remove(d.partName(f.ID)); err != nil {
@@ -164,7 +164,7 @@ func TestDamagedIsNotHandedOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	crc, _ := h.PageCRC(1)
-	h.judge(1, crc, false, 0)
+	h.recordCheck(1, crc, false, 0)
 	if fd, err := h.openAnew(s.dirs[0]); !errors.Is(err, errs.NotCached) {
 		_ = fd.Close()
 		t.Fatalf("handed out: %v", err)
@@ -197,7 +197,7 @@ func TestDirectoryFailsAsACopyIsDone(t *testing.T) {
 	out := make(chan struct{})
 	go func() {
 		defer close(out)
-		s.takeOut(m.to)
+		s.takeOffline(m.to)
 	}()
 	waitBlocked(t, "forgetAll")
 	bfs.release <- nil
@@ -319,7 +319,7 @@ func TestSecondCopyOnABadDisk(t *testing.T) {
 }
 
 // TestDroppedVersionsAreForgotten: older versions that are dropped do not stay
-// in memory until room is wanted.
+// in memory until space is wanted.
 func TestDroppedVersionsAreForgotten(t *testing.T) {
 	s := openStore(t, t.TempDir(), 16*mib, withFS(quick()))
 	d := s.dirs[0]
@@ -340,20 +340,20 @@ func TestDroppedVersionsAreForgotten(t *testing.T) {
 	}
 	d.superseded.add(s.lookup(old.ID))
 	d.fail(d.unusable(syscall.EIO))
-	s.takeOut(d)
+	s.takeOffline(d)
 	if len(d.superseded.list) != 0 {
 		t.Fatal("a failed directory keeps what it had in memory")
 	}
 }
 
-// TestSupersededMakeRoomForMoves: a mover that needs room gives up older
+// TestSupersededMakeRoomForMoves: a mover that needs space gives up older
 // versions before it moves anything down.
 func TestSupersededMakeRoomForMoves(t *testing.T) {
 	s := twoTiers(t, t.TempDir())
 	var files []File
 	for _, name := range []string{"a", "b", "c", "d", "e", "x", "g"} {
 		f := testFile(name, "1", mib/2)
-		if name == "x" { // room for the other and its directory
+		if name == "x" { // space for the other and its directory
 			f = testFile(name, "1", mib*5/8)
 		}
 		fillIn(t, s, "mem", f)
@@ -366,7 +366,7 @@ func TestSupersededMakeRoomForMoves(t *testing.T) {
 	st := mem.ledger.state()
 	full := st.limit - st.used
 	mem.ledger.add(full, 0)
-	if _, err := s.move(t.Context(), s.lookup(f.ID), mem, s.roomByMoving(t.Context(), mem)); err != nil {
+	if _, err := s.move(t.Context(), s.lookup(f.ID), mem, s.spaceByMoving(t.Context(), mem)); err != nil {
 		t.Fatal(err)
 	}
 	mem.ledger.free(full, 0)
@@ -511,8 +511,8 @@ func TestAllAtOnce(t *testing.T) {
 			if i := n % 3; n < 30 {
 				d := s.current()[i]
 				d.fail(d.unusable(syscall.EIO))
-				s.takeOut(d)
-				if err := s.bringBack(i); err != nil {
+				s.takeOffline(d)
+				if err := s.recoverFailed(i); err != nil {
 					t.Error(err)
 					return
 				}

@@ -43,7 +43,7 @@ var errClaimed = fmt.Errorf("%w: all that is cached is in use, or was loaded by 
 
 // Claim is what one load job has loaded, or found in the cache. What is filled
 // for load jobs evicts nothing that any of them has claimed. Reads do, and the
-// claim remembers what it lost. The state of a cached file has room for claims:
+// claim remembers what it lost. The state of a cached file has space for claims:
 // they cost no memory. All methods are safe for concurrent use, and those of
 // nil do nothing.
 type Claim struct {
@@ -244,7 +244,7 @@ func (cs *claims) lose(u *unit) {
 	}
 }
 
-// remember notes a loss, by name as long as there is room for it. What lies
+// remember notes a loss, by name as long as there is space for it. What lies
 // elsewhere than the job's files was claimed by another one that has the same bit.
 func (c *Claim) remember(pages lostPages) {
 	if !c.anywhere && len(c.within) > 0 && !covered(c.within, pages.file.MountID, pages.file.Path) {
@@ -343,15 +343,15 @@ func (h *Handle) ReserveFor(c *Claim, e block.Extent) (*Reservation, error) {
 // which was not dropped and cached anew between the two.
 func (r *Reservation) IsFor(h *Handle) bool { return r.p == h.p }
 
-// roomFor returns what charges d for a load job; without a claim, for a read.
-func (d *dir) roomFor(c *Claim) func(bytes, inodes int64) error {
+// spaceFor returns what charges d for a load job; without a claim, for a read.
+func (d *dir) spaceFor(c *Claim) func(bytes, inodes int64) error {
 	if c == nil {
-		return d.makeRoom
+		return d.makeSpace
 	}
 	return func(bytes, inodes int64) error {
 		v := victims{c: c, d: d}
 		for {
-			err := d.makeRoomBy(bytes, inodes, v.next)
+			err := d.makeSpaceBy(bytes, inodes, v.next)
 			if !errors.Is(err, errInUse) {
 				return err
 			}
@@ -423,7 +423,7 @@ func covered(places map[Place]struct{}, mountID uint64, path string) bool {
 
 // victims names what gives way to one reservation of a load job in a directory.
 // Where jobs have claimed nearly all, a search goes over all that is cached. It is
-// done without the locks that makeRoomBy holds: reads need them to make room.
+// done without the locks that makeSpaceBy holds: reads need them to make space.
 type victims struct {
 	c       *Claim
 	d       *dir

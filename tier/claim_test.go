@@ -207,7 +207,7 @@ func TestClaimsEnd(t *testing.T) {
 			s.claims.slots[c.slot].few = nil
 			s.claims.mu.Unlock()
 		}
-		for i := range 5 { // more than half of the room: those of the last round must go
+		for i := range 5 { // more than half of the space: those of the last round must go
 			mustLoad(t, s, c, testFile(fmt.Sprint(round, "/", i), "1", mib))
 		}
 		wantLost(t, c)
@@ -306,7 +306,7 @@ func (w watchedSearch) victimBut(spared func(u *unit) bool) *unit {
 }
 
 // TestReadsNeedNotWaitForSearch: while a load job goes over all that is cached in
-// search of a victim, reads can make room.
+// search of a victim, reads can make space.
 func TestReadsNeedNotWaitForSearch(t *testing.T) {
 	s := openStore(t, t.TempDir(), 8*mib, withFS(quick()))
 	c := s.Claim()
@@ -319,8 +319,8 @@ func TestReadsNeedNotWaitForSearch(t *testing.T) {
 			defer close(free)
 			d.indexSpace.mu.Lock()
 			defer d.indexSpace.mu.Unlock()
-			d.roomMu.Lock()
-			defer d.roomMu.Unlock()
+			d.evictMu.Lock()
+			defer d.evictMu.Unlock()
 		}()
 		select {
 		case <-free:
@@ -328,9 +328,9 @@ func TestReadsNeedNotWaitForSearch(t *testing.T) {
 			t.Error("reads cannot make room during a search")
 		}
 	}
-	d.roomMu.Lock()
+	d.evictMu.Lock()
 	d.queue = watchedSearch{d.queue, searched}
-	d.roomMu.Unlock()
+	d.evictMu.Unlock()
 	var err error
 	for i := 0; err == nil; i++ {
 		err = loadFor(s, c, testFile(fmt.Sprint("f", i), "1", mib))

@@ -84,7 +84,7 @@ func TestCrashAtEveryRecord(t *testing.T) {
 				if err := os.Truncate(filepath.Join(to, rel), cut); err != nil {
 					t.Fatal(err)
 				}
-				// The files take more room after the copy; that is for the
+				// The files take more space after the copy; that is for the
 				// recovery to find.
 				checkRecovered(t, to, files, boot)
 			})
@@ -192,7 +192,7 @@ func TestReboot(t *testing.T) {
 }
 
 // TestFilesOfNoIndex checks that after kill -9 files and parts that do not
-// belong together go away, and that their room comes back.
+// belong together go away, and that their space comes back.
 func TestFilesOfNoIndex(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, dir, 32*mib)

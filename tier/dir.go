@@ -41,11 +41,11 @@ type dir struct {
 	// gate keeps a rotation of the log from coming between a record and its effect: whoever
 	// appends a record holds it shared until memory says the same.
 	gate     sync.RWMutex
-	roomMu   sync.Mutex // one goroutine evicts at a time
+	evictMu  sync.Mutex // one goroutine evicts at a time
 	searchMu sync.Mutex // one load job does a long search at a time; no other lock is held
 
 	upkeepMu    sync.Mutex // checkpoint, compaction, close; guards the following
-	out         bool       // forgotten after a failure
+	offline     bool       // forgotten after a failure
 	logLost     bool       // the log's segment may have lost records
 	snapshotDue bool       // and no snapshot was written since
 	snapshot    int64      // bytes of the last snapshot

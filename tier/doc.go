@@ -2,13 +2,14 @@
 // cache directories and gives them back, checked.
 //
 // It owns the directories' layout and index (FORMAT.md), the ledgers of what
-// they take on their file systems, the order of victims, and the checksums of
+// they take on their file systems, the eviction order, and the checksums of
 // pages. It knows nothing of under-stores, networks or other workers. The
 // directories of one medium form a tier; Store finds a file's part, type dir
-// is all that concerns one directory.
+// is all that concerns one directory, and its volume what concerns the file system.
+// Package internal/index reads and writes the index.
 //
 // A file's directory is chosen when something of it is kept for the first
-// time, by the length of the file: the fastest tier that has room without
+// time, by the length of the file: the fastest tier that has space without
 // giving anything up; if none has, the slowest tier that can give something
 // up (place.go). A directory in memory takes no part over an eighth of it,
 // unless there is nothing but memory. From then on all pages of the file go
@@ -16,13 +17,13 @@
 //
 // A file in a slower tier that is read often from its start is queued for a
 // faster one, and movers, which Run owns, copy it there (move.go). They make
-// room by moving what the policy names down to a tier that has room, and by
+// space by moving what the policy names down to a tier that has space, and by
 // giving it up where there is none; nobody who reads or fills waits for a
 // move. A copy is a part of its own that nobody finds until it is whole: then
 // it takes the old one's place in the maps, and the old one goes the way of a
 // dropped part, so that handles which have it read on.
 //
-// The order of victims is that of paced (policy.go), which has no object per
+// The eviction order is that of paced (policy.go), which has no object per
 // access and survives a restart: it keeps what is hit at every epoch of a
 // training, and lets go of it when nobody reads it any more. In memory,
 // ristretto's advice can be made to come before it (advice.go): that is
@@ -40,7 +41,7 @@
 // jobs evicts nothing that is claimed; reads do, and the claim tells what it lost.
 //
 // Rules say by path what stays (rulebook.go). What they pin leaves the order of
-// victims (kept.go), files under a quota give way to each other (quota.go), and what
+// victims (kept.go), files under a quota evict each other (quota.go), and what
 // has reached its age is named to the worker (expiry.go). The index on disk has
 // nothing of them: they are applied to the paths at each start and change. Only fills
 // look at them, never hits. A version that the leader has found removed or replaced is
@@ -51,20 +52,20 @@
 // evicting others if it must; Fill writes the page, then its index record,
 // and then shows it to everybody; ReadAt and Section serve it, after its
 // checksum was compared once in a run of the store; a handle that asks for it
-// has it compared at every read. Who keeps bytes of a page elsewhere asks Vouch
+// has it compared at every read. A caller that keeps bytes of a page elsewhere asks Vouch
 // whether it is still there. The scrubber (scrub.go) goes over all pages
 // round and round, and writes those that are damaged again in their place.
 //
 // A finished local file that lies in a cache directory is cached by a rename instead
-// of a copy (adopt.go). Whoever writes such files sets room aside for them (aside.go).
+// of a copy (adopt.go). Whoever writes such files sets space aside for them (aside.go).
 //
 // A file of which every page is there can be handed out (HandOut): somebody
-// else reads it by a descriptor of his own, which the store does not have to
+// else reads it by a descriptor of its own, which the store does not have to
 // remember, since it asks the kernel before it takes anything away. What is then
 // in the way, and what it would not hand out any more, it recalls (recall.go):
-// whoever keeps descriptors that he does not use asks for that list. One that
+// a client that keeps idle descriptors asks for that list. One that
 // still fills can be handed out as well (inplace.go): a mark names the backing
-// file, and who has the descriptor asks with it which bytes are in there. They
+// file, and the holder of the descriptor asks with it which bytes are in there. They
 // stay: a page that is present is written only by a repair, and punched only
 // with the proof.
 //
@@ -97,7 +98,7 @@
 //     is repaired or dropped. It is dropped when its source has changed or
 //     gone, has other bytes under the same tag, or the disk does not take
 //     them; while its source does not answer it stays and is tried again.
-//   - A page that failed its checksum is spoiled: absent, and its room stays
+//   - A page that failed its checksum is spoiled: absent, and its space stays
 //     taken and charged until the page is filled again or its unit goes.
 //   - Parts are sent from their files, and what waits in a socket's queue must
 //     not become zeros: a part that is evicted as a whole is never punched,
@@ -111,7 +112,7 @@
 //   - A directory whose disk fails (health.go) is forgotten at once: its parts
 //     leave the store and their handles find all pages absent, and none of its
 //     names is used any more; nothing is made in its place. What comes back
-//     (comeback.go) is another dir with a number of its own, so that whoever
+//     (dirrecovery.go) is another dir with a number of its own, so that whoever
 //     still has a part of the old one never meets the new one's ledger or
 //     index; each of its pages is compared before it is served. A part that
 //     was kept elsewhere meanwhile stays, and the one that comes back goes.
@@ -125,10 +126,10 @@
 //     all that was written since the last one that succeeded is in doubt: each read
 //     compares it, its file is given to nobody and recalled, and no checkpoint and no
 //     snapshot says that it is on the disk, until the scrubber has read it from there
-//     or written it again (settle.go). Until a sync has told, each file is asked.
+//     or written it again (resolve.go). Until a sync has told, each file is asked.
 //   - A copy is found by its directory until it is found by all: whoever wants
 //     every part of a directory looks at the copies first.
-//   - Locks are taken in this order: upkeepMu, quota.handMu, roomMu, dir.gate,
+//   - Locks are taken in this order: upkeepMu, quota.handMu, evictMu, dir.gate,
 //     part.mu, quota.mu, kept.mu, then at most one leaf lock.
 //     A mover takes the locks of two parts, the
 //     old one's before the copy's. The hit path takes a shard of the map for

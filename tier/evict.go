@@ -9,19 +9,19 @@ import (
 	"millrace/tier/internal/index"
 )
 
-// maxRefused bounds how many victims one reservation asks the kernel about in
-// vain before it gives up.
+// maxRefused bounds how many eviction candidates one reservation may find open elsewhere
+// before it gives up.
 const maxRefused = 64
 
-// errInUse is why there is no room where nothing can be evicted.
+// errInUse is why there is no space where nothing can be evicted.
 var errInUse = fmt.Errorf("%w: all that is cached is in use", errs.NoSpace)
 
-// makeRoom charges bytes and inodes, and evicts until they fit. The error is
+// makeSpace charges bytes and inodes, and evicts until they fit. The error is
 // of kind NoSpace if they cannot.
-func (d *dir) makeRoom(bytes, inodes int64) error { return d.makeRoomBy(bytes, inodes, d.victim) }
+func (d *dir) makeSpace(bytes, inodes int64) error { return d.makeSpaceBy(bytes, inodes, d.victim) }
 
-// makeRoomBy is makeRoom with the victims that choose names.
-func (d *dir) makeRoomBy(bytes, inodes int64, choose func(refused int) *unit) error {
+// makeSpaceBy is makeSpace with the victims that choose names.
+func (d *dir) makeSpaceBy(bytes, inodes int64, choose func(refused int) *unit) error {
 	if err := d.ensureLogBy(choose); err != nil {
 		return err
 	}
@@ -34,8 +34,8 @@ func (d *dir) reserveBy(bytes, inodes int64, choose func(refused int) *unit) err
 	if d.ledger.reserve(bytes, inodes) {
 		return nil
 	}
-	d.roomMu.Lock()
-	defer d.roomMu.Unlock()
+	d.evictMu.Lock()
+	defer d.evictMu.Unlock()
 	if st := d.ledger.state(); bytes > st.limit-st.reserved {
 		return fmt.Errorf("%w: %d bytes are asked for, %d may be taken in all", errs.NoSpace, bytes, max(st.limit, 0))
 	}
@@ -87,7 +87,7 @@ func (d *dir) evictSuperseded() (done, found bool) {
 }
 
 // evict gives up a unit, if nobody uses it and the kernel proves that nobody
-// else has the file. It reports whether room was won.
+// else has the file. It reports whether space was won.
 func (d *dir) evict(u *unit) bool {
 	d.gate.RLock()
 	defer d.gate.RUnlock()
@@ -157,7 +157,7 @@ func (d *dir) evictWhole(p *part) int64 {
 	if f == nil || err == nil {
 		p.flags &^= partCreated
 		d.forget(p)
-		d.letGo(p) // closing ends the lease
+		d.closeIfUnused(p) // closing ends the lease
 		d.ledger.free(charge, 1)
 	} else {
 		d.ioError("remove victim", err)
@@ -214,14 +214,14 @@ func (d *dir) evictBlock(p *part, u *unit) int64 {
 }
 
 // dropUnit forgets a block that nobody uses and that has no page. Where it
-// has room that is taken all the same, upkeep comes back to it. p.mu is held.
+// has space that is taken all the same, upkeep comes back to it. p.mu is held.
 func (d *dir) dropUnit(u *unit) {
 	if u.spoiledPages() == nil {
 		d.forgetBlock(u)
 	}
 }
 
-// forgetBlock forgets a block that takes no room any more. p.mu is held.
+// forgetBlock forgets a block that takes no space any more. p.mu is held.
 func (d *dir) forgetBlock(u *unit) {
 	d.unlist(u)
 	d.ledger.free(d.charge(u), 0)
@@ -302,7 +302,7 @@ func (d *dir) finishHeld(p *part) {
 	if p.file != nil {
 		p.file.refs = 0
 	}
-	d.letGo(p)
+	d.closeIfUnused(p)
 	if !p.has(partCreated) {
 		return
 	}
@@ -314,7 +314,7 @@ func (d *dir) finishHeld(p *part) {
 	p.flags &^= partCreated
 }
 
-// ensureLog keeps room in the log for the records of what is about to be
+// ensureLog keeps space in the log for the records of what is about to be
 // filled, and of evictions on a full disk.
 func (d *dir) ensureLog() error { return d.ensureLogBy(d.victim) }
 

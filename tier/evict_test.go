@@ -76,7 +76,7 @@ func TestFileLargerThanDirectory(t *testing.T) {
 }
 
 // TestPinnedIsNeverEvicted fills a directory through one handle: there is no
-// room for more, nothing of it goes, and after the release there is.
+// space for more, nothing of it goes, and after the release there is.
 func TestPinnedIsNeverEvicted(t *testing.T) {
 	for _, length := range []int64{20 * mib, wholeLimit + mib} {
 		s := openStore(t, t.TempDir(), 8*mib, withFS(quick()))
@@ -362,7 +362,7 @@ func TestConcurrent(t *testing.T) {
 }
 
 // readThrough reads e as a worker does: it fills what is absent if there is
-// room, and checks every byte that is present.
+// space, and checks every byte that is present.
 func readThrough(s *Store, f File, e block.Extent) error {
 	h, err := s.Acquire(f, e)
 	if err != nil {

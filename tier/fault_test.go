@@ -97,7 +97,7 @@ func TestFailedLog(t *testing.T) {
 	mustRead(t, s, f, 2)
 }
 
-// TestEvictionFaults lets evictions fail while room is needed.
+// TestEvictionFaults lets evictions fail while space is needed.
 func TestEvictionFaults(t *testing.T) {
 	for _, text := range []string{
 		"open path~data/ from=1 err=EIO", "lease from=1 err=shared", "remove path~data/ err=EIO",
@@ -268,7 +268,7 @@ func TestFailedSyncForgetsChecks(t *testing.T) {
 	}
 }
 
-// TestFullDiskStillEvicts: with no room for anything new, not even in the
+// TestFullDiskStillEvicts: with no space for anything new, not even in the
 // log, the directory can be opened and gives up victims.
 func TestFullDiskStillEvicts(t *testing.T) {
 	dir := t.TempDir()

@@ -194,8 +194,8 @@ func (d *volume) makeLeaf(name string) error {
 	return d.fs.MkdirAll(name, 0o700)
 }
 
-// letGo closes the part's descriptor if nothing uses it. p.mu is held.
-func (d *dir) letGo(p *part) {
+// closeIfUnused closes the part's descriptor if nothing uses it. p.mu is held.
+func (d *dir) closeIfUnused(p *part) {
 	if p.file != nil && p.file.refs == 0 {
 		f := p.file
 		p.file = nil
@@ -261,7 +261,7 @@ func (l *leaves) has(leaf int) bool {
 	return l.files[leaf] > 0
 }
 
-// isNoSpace reports whether the disk refused for want of room.
+// isNoSpace reports whether the disk refused for want of space.
 func isNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }

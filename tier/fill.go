@@ -10,7 +10,7 @@ import (
 	"millrace/tier/internal/index"
 )
 
-// Reservation is room on the disk for pages that are about to be filled. All
+// Reservation is space on the disk for pages that are about to be filled. All
 // methods are safe for concurrent use.
 type Reservation struct {
 	s          *Store
@@ -20,7 +20,7 @@ type Reservation struct {
 	claim      *Claim // it is for a load job: what that may not take is not evicted
 	medium     Medium // of the directory that is chosen; empty: any
 	pinnedBy   *zone  // nil: no rule pins the file
-	mustKeep   bool   // it is refused if the share of pins has no room
+	mustKeep   bool   // it is refused if the share of pins has no space
 	quota      *quota // nil: none
 
 	// guarded by p.mu
@@ -30,12 +30,12 @@ type Reservation struct {
 	released  bool
 }
 
-// Reserve makes room for the absent pages of e, which is page-aligned and
+// Reserve makes space for the absent pages of e, which is page-aligned and
 // within the handle's range, evicting others where it must. The first one of
 // a file chooses its directory. The pages stay pinned until both the handle
 // and the reservation are released.
 //
-// Errors: NoSpace if no room can be made; Invalid for an extent that is not
+// Errors: NoSpace if no space can be made; Invalid for an extent that is not
 // the handle's, and for a file that a rule does not admit; Unavailable if the
 // directory takes nothing any more.
 func (h *Handle) Reserve(e block.Extent) (*Reservation, error) { return h.reserve(e, nil, "") }
@@ -92,7 +92,7 @@ func (r *Reservation) charge() error {
 	case d == nil:
 		return r.place()
 	}
-	return r.chargeTo(d, d.roomFor(r.claim))
+	return r.chargeTo(d, d.spaceFor(r.claim))
 }
 
 // cost is what the absent pages of a reservation take in d. p.mu is held.
@@ -202,7 +202,7 @@ func (r *Reservation) Release() {
 // index record are in the kernel, and every handle sees the page. Filling a
 // page that is present again changes nothing.
 //
-// Errors: NoSpace or Unavailable if the disk refuses; the room is back in the
+// Errors: NoSpace or Unavailable if the disk refuses; the space is back in the
 // reservation and the store is as before. Corrupt if the page is present with
 // other bytes. Invalid for a page outside of the reservation or data of a
 // wrong length.
@@ -247,7 +247,7 @@ func (r *Reservation) write(page int64, data []byte, crc uint32) (present bool, 
 		return false, r.d.wrap("fill", r.p, err)
 	}
 	if r.d.unsynced.Load() >= checkBytes {
-		r.s.hurry()
+		r.s.upkeepSoon()
 	}
 	return present, nil
 }
@@ -276,8 +276,8 @@ func (r *Reservation) begin(page int64, crc uint32) (f *openFile, cost int64, er
 	if r.released {
 		return nil, 0, errs.E(errs.Invalid, "fill", p.path(), errors.New("the reservation is released"))
 	}
-	if cost > r.left { // the page was present when the room was reserved
-		return nil, 0, errs.E(errs.NoSpace, "fill", p.path(), fmt.Errorf("page %d has no room reserved", page))
+	if cost > r.left { // the page was present when the space was reserved
+		return nil, 0, errs.E(errs.NoSpace, "fill", p.path(), fmt.Errorf("page %d has no space reserved", page))
 	}
 	switch {
 	case p.has(partDead) && p.file == nil:

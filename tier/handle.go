@@ -113,7 +113,7 @@ func (s *Store) unpin(p *part, first, end int64) {
 		d.finishHeld(p)
 		idle = false
 	case idle && d.files.over():
-		d.letGo(p)
+		d.closeIfUnused(p)
 	}
 	idle = idle && p.empty()
 	p.mu.Unlock()
@@ -453,7 +453,7 @@ func (h *Handle) giveUp(page int64) bool {
 	return true
 }
 
-// dropPage makes a page absent. Its room stays taken until the page is filled
+// dropPage makes a page absent. Its space stays taken until the page is filled
 // again or its unit goes: somebody may be reading or sending it, or have the
 // file open, and must not see zeros. gate and p.mu are held.
 func (d *dir) dropPage(p *part, u *unit, page int64) {
@@ -474,7 +474,7 @@ func (d *dir) dropPage(p *part, u *unit, page int64) {
 	d.untidy.add(p)
 }
 
-// punchPage gives the room of one page back, and says if it did.
+// punchPage gives the space of one page back, and says if it did.
 func (d *dir) punchPage(f vfs.File, g block.Geometry, page int64) bool {
 	e := g.Page(page)
 	if err := f.PunchHole(e.Offset, roundUp(e.Length, d.block)); err != nil {

@@ -24,7 +24,7 @@ const heldShare = 2
 // file's bytes are the length bytes at base, each page compared with its
 // checksum once in this run. The handle must have the whole file. The
 // descriptor is the caller's; it stays good, and its bytes the same, whatever
-// becomes of the part, for the kernel tells of it whenever room is wanted.
+// becomes of the part, for the kernel tells of it whenever space is wanted.
 //
 // Errors: NotCached if a page is absent, or not checked yet where that would
 // take long; Unsupported if files of this directory are not handed out, or not
@@ -63,7 +63,7 @@ func (h *Handle) mayHandOut(d *dir) error {
 	case !d.canLease.Load():
 		return errs.E(errs.Unsupported, "", "", errors.New("the cache directory's file system has no leases"))
 	case d.ledger.state().held > int64(d.cfg.Capacity)/heldShare:
-		return errs.E(errs.Unsupported, "", "", errors.New("too much is held for who has files open that are out of the cache"))
+		return errs.E(errs.Unsupported, "", "", errors.New("too much space is held by files that have left the cache and are still open"))
 	default:
 		return nil
 	}

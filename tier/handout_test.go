@@ -256,8 +256,8 @@ func TestNoProofWithoutLease(t *testing.T) {
 // for and how many were given.
 func evictAll(s *Store) (asked, won int) {
 	d := s.dirs[0]
-	d.roomMu.Lock()
-	defer d.roomMu.Unlock()
+	d.evictMu.Lock()
+	defer d.evictMu.Unlock()
 	for range 64 {
 		done, found := d.evictNext(0)
 		if !found {

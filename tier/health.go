@@ -57,16 +57,16 @@ func (h *health) strike(now time.Time, most int) bool {
 	return h.strikes >= most
 }
 
-// judge takes an operation that failed as a sign of the disk's health. One
-// error makes no dead disk, unless it says that nothing can be written or that
-// there is no disk; or the index was left in a state that nobody knows.
-func (d *volume) judge(err error) {
+// assessError decides whether a failed operation takes the directory offline. A single
+// error does so only if it says that the disk is read-only or gone, or has left the index
+// in an unknown state.
+func (d *volume) assessError(err error) {
 	switch {
 	case d.index.Failure() != nil: // whatever it was
 		d.fail(d.unusable(d.index.Failure()))
 	case isNoSpace(err), errors.Is(err, vfs.ErrShared), errors.Is(err, fs.ErrNotExist),
 		errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ENOMEM):
-		// Of the room, of others, of this process. checkPlace looks whether
+		// Of the space, of others, of this process. checkPlace looks whether
 		// the directory is there.
 	case errors.Is(err, syscall.EROFS), errors.Is(err, syscall.ENODEV), errors.Is(err, syscall.ENXIO):
 		d.fail(d.unusable(err))
@@ -90,7 +90,7 @@ func (d *volume) ioError(doing string, err error) {
 
 func (d *volume) countError(err error) {
 	d.ioErrors.Add(1)
-	d.judge(err)
+	d.assessError(err)
 }
 
 // wrap gives an error of the disk its kind and counts it.
@@ -142,16 +142,16 @@ func fileNumbers(fi fs.FileInfo) (fileNumber, bool) {
 	return fileNumber{st.Dev, st.Ino}, true
 }
 
-// takeOut forgets all that a failed directory has, so that its files are
+// takeOffline forgets all that a failed directory has, so that its files are
 // fetched and kept elsewhere, and lets the directory go. Handles on its parts
 // find their pages absent. It touches nothing on the disk.
-func (s *Store) takeOut(d *dir) {
+func (s *Store) takeOffline(d *dir) {
 	d.upkeepMu.Lock()
 	defer d.upkeepMu.Unlock()
-	if d.out {
+	if d.offline {
 		return
 	}
-	d.out = true
+	d.offline = true
 	d.gate.Lock() // no record and no eviction is under way
 	lost := s.forgetAll(d)
 	err := d.index.Close()
@@ -213,5 +213,5 @@ func (d *dir) lose(p *part) {
 	p.flags &^= partCreated | partLogged
 	d.forget(p)
 	p.all((*unit).clearAll)
-	d.letGo(p)
+	d.closeIfUnused(p)
 }

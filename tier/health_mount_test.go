@@ -208,7 +208,7 @@ func TestDiskUnmounted(t *testing.T) {
 	}
 	until(t, s, "failed ok")
 	forgotten(t, s, f)
-	if err := s.current()[0].mayReturn(); err == nil || !strings.Contains(err.Error(), "another file system") {
+	if err := s.current()[0].checkSameDisk(); err == nil || !strings.Contains(err.Error(), "another file system") {
 		t.Errorf("an empty mount point: %v", err)
 	}
 	if names, err := os.ReadDir(disk); err != nil || len(names) != 0 {

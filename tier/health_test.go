@@ -134,7 +134,7 @@ func (f *fullFS) Statfs(name string) (vfs.Room, error) {
 	return room, err
 }
 
-// TestFullDiskShrinks: when others take the room, the directory gives up some
+// TestFullDiskShrinks: when others take the space, the directory gives up some
 // of its own and stays in service.
 func TestFullDiskShrinks(t *testing.T) {
 	room := &fullFS{FS: quick()}
@@ -205,8 +205,8 @@ func TestFailedDirectoryIsForgotten(t *testing.T) {
 	f := testFile("late", "1", page)
 	fill(t, s, f)
 	wantAt(t, s, f, "b")
-	s.takeOut(s.dirs[0])
-	s.takeOut(s.dirs[0])
+	s.takeOffline(s.dirs[0])
+	s.takeOffline(s.dirs[0])
 	for i, f := range files {
 		if told[f.ID] != 0 {
 			t.Errorf("%s: %d bytes are told", f.Path, told[f.ID])
@@ -271,8 +271,8 @@ func TestComeback(t *testing.T) {
 	d := s.dirs[0]
 	ffs.Set(faultRule(t, "any path~/one err=EIO"))
 	d.fail(d.unusable(syscall.EIO))
-	s.takeOut(d)
-	if err := s.bringBack(0); err == nil {
+	s.takeOffline(d)
+	if err := s.recoverFailed(0); err == nil {
 		t.Fatal("it came back from a dead disk")
 	}
 	fill(t, s, files[2])
@@ -283,7 +283,7 @@ func TestComeback(t *testing.T) {
 	newer := testFile("3", "2", page) // of a path that the failed one has, too
 	fill(t, s, newer)
 	ffs.Set()
-	if err := s.bringBack(0); err != nil {
+	if err := s.recoverFailed(0); err != nil {
 		t.Fatal(err)
 	}
 	if states(s) != "ok ok" || s.dirs[0] == d {
@@ -380,8 +380,8 @@ func TestLateFillHarmsNobody(t *testing.T) {
 			go func() { ended <- fillRange(s, f, block.Extent{Offset: page, Length: page}) }()
 			<-arrived
 			s.dirs[0].fail(s.dirs[0].unusable(syscall.EIO))
-			s.takeOut(s.dirs[0])
-			if err := s.bringBack(0); err != nil {
+			s.takeOffline(s.dirs[0])
+			if err := s.recoverFailed(0); err != nil {
 				t.Fatal(err)
 			}
 			fill(t, s, f)
@@ -433,11 +433,11 @@ func TestStartWithABadDisk(t *testing.T) {
 			fill(t, s, g)
 			wantAt(t, s, g, "good")
 			s.upkeep()
-			if err := s.bringBack(0); err == nil {
+			if err := s.recoverFailed(0); err == nil {
 				t.Fatal("it is back")
 			}
 			ffs.Set()
-			if err := s.bringBack(0); err != nil {
+			if err := s.recoverFailed(0); err != nil {
 				t.Fatal(err)
 			}
 			wantAt(t, s, f, "bad")
@@ -474,14 +474,14 @@ func TestRemovedDirectory(t *testing.T) {
 	if states(s) != StateFailed {
 		t.Fatal(states(s))
 	}
-	s.takeOut(s.dirs[0])
-	if err := s.bringBack(0); !errors.Is(err, os.ErrNotExist) {
+	s.takeOffline(s.dirs[0])
+	if err := s.recoverFailed(0); !errors.Is(err, os.ErrNotExist) {
 		t.Fatal(err)
 	}
 	if err := os.Mkdir(root, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.bringBack(0); err != nil {
+	if err := s.recoverFailed(0); err != nil {
 		t.Fatal(err)
 	}
 	mustRead(t, s, f, 0)
@@ -545,16 +545,16 @@ func TestTend(t *testing.T) {
 func TestNumbersRunOut(t *testing.T) {
 	s := openStore(t, t.TempDir(), 16*mib, strict)
 	s.dirs[0].fail(s.dirs[0].unusable(syscall.EIO))
-	s.takeOut(s.dirs[0])
-	if err := s.bringBack(0); err != nil {
+	s.takeOffline(s.dirs[0])
+	if err := s.recoverFailed(0); err != nil {
 		t.Fatal(err)
 	}
 	for ok := true; ok; {
 		_, ok = s.takeNumber()
 	}
 	s.dirs[0].fail(s.dirs[0].unusable(syscall.EIO))
-	s.takeOut(s.dirs[0])
-	if err := s.bringBack(0); !errors.Is(err, errs.Unavailable) || !strings.Contains(err.Error(), "restart the worker") {
+	s.takeOffline(s.dirs[0])
+	if err := s.recoverFailed(0); !errors.Is(err, errs.Unavailable) || !strings.Contains(err.Error(), "restart the worker") {
 		t.Fatal(err)
 	}
 }
@@ -564,11 +564,11 @@ func TestClusterOfAFailedDirectory(t *testing.T) {
 	root := t.TempDir()
 	s := openTiers(t, root, []spec{{"a", SSD, 8 * mib}, {"b", SSD, 8 * mib}}, strict)
 	s.dirs[0].fail(s.dirs[0].unusable(syscall.EIO))
-	s.takeOut(s.dirs[0])
+	s.takeOffline(s.dirs[0])
 	if err := s.BindCluster("ours"); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.bringBack(0); err != nil {
+	if err := s.recoverFailed(0); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"a", "b"} {
@@ -628,8 +628,8 @@ func TestFailuresBesideAll(t *testing.T) {
 			}
 			d := s.current()[i]
 			d.fail(d.unusable(syscall.EIO))
-			s.takeOut(d)
-			if err := s.bringBack(i); err != nil {
+			s.takeOffline(d)
+			if err := s.recoverFailed(i); err != nil {
 				t.Error(err)
 				return
 			}

@@ -304,7 +304,7 @@ func checkDirLedger(t tester, d *dir, parts int64) {
 }
 
 // copySparse copies the pieces of a file that are on the disk, a fourth more
-// of each, so that the copy has room that no record knows.
+// of each, so that the copy has space that no record knows.
 func copySparse(from, to string) (err error) {
 	src, err := os.Open(from)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 
 // fillingShare is the part of a directory up to which a file is handed out
 // before it is whole: nothing of it can be evicted then, so that a longer one
-// would drive out all others and in the end find no room itself.
+// would drive out all others and in the end find no space itself.
 const fillingShare = 4
 
 // HandOutFilling is HandOut for a file of which pages may be absent: those are
@@ -45,7 +45,7 @@ func (h *Handle) HandOutFilling() (fd *os.File, base, length int64, mark uint64,
 
 // LiesIn reports whether the bytes [off, off+n) are in the backing file that
 // the mark names, each page of them compared with its checksum once in this
-// run. Whoever has a descriptor of that file open, since before he asked, may
+// run. A client that had a descriptor of that file open before it asked may
 // read them by it for as long as it is: nothing is evicted meanwhile, for want
 // of the kernel's proof, and a file that is dropped keeps what it has.
 func (h *Handle) LiesIn(mark uint64, off, n int64) bool {

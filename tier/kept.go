@@ -11,7 +11,7 @@ import (
 )
 
 // kept are the units of a directory that a rule pins. The code calls them kept, since
-// a pin is what a handle has. They are in no order of victims, so that eviction never
+// a pin is what a handle has. They are in no eviction order, so that eviction never
 // has to pass them. Each counts with its whole size from its first reservation on.
 type kept struct {
 	mu    sync.Mutex // taken before the lock of a policy
@@ -41,7 +41,7 @@ func (d *dir) pinnedBytes() int64 {
 // overPinned reports whether the directory has shrunk below what is kept in it.
 func (d *dir) overPinned() bool { return d.pinnedBytes() > d.pinLimit() }
 
-// keep takes u out of the order of victims, and reports whether the share allows it.
+// keep takes u out of the eviction order, and reports whether the share allows it.
 // The lock of its part is held.
 func (d *dir) keep(u *unit) bool {
 	if u.isKept() {
@@ -114,17 +114,17 @@ func (s *Store) unkeepOthers(p *part) {
 	}
 }
 
-// placePinned is place for a file that a rule pins: it goes where the share has room.
+// placePinned is place for a file that a rule pins: it goes where the share has space.
 // If there is none, a load is refused, and a read keeps the file as any other.
 func (r *Reservation) placePinned() error {
 	r.s.unkeepOthers(r.p)
-	dirs := append(r.s.withRoom(r.p.length), r.s.forEviction(r.p.length)...)
+	dirs := append(r.s.withSpace(r.p.length), r.s.forEviction(r.p.length)...)
 	if r.medium != "" {
 		dirs = r.s.onMedium(r.medium)
 	} else if m := Medium(r.pinnedBy.Medium); r.s.HasMedium(m) {
 		dirs = r.s.onMedium(m)
 	}
-	// All further blocks follow the first one, so room for them all is worth most.
+	// All further blocks follow the first one, so space for them all is worth most.
 	roomy := slices.DeleteFunc(slices.Clone(dirs), func(d *dir) bool { return d.pinnedBytes()+r.p.length > d.pinLimit() })
 	must := r.mustKeep
 	r.mustKeep = true
@@ -167,7 +167,7 @@ func (r *Reservation) keep(d *dir) (err error) {
 }
 
 // mayTakePinned refuses the move of a part that a rule pins, before it begins, if the
-// share of d has no room for it.
+// share of d has no space for it.
 func (d *dir) mayTakePinned(p *part) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -2,7 +2,7 @@ package tier
 
 import "sync"
 
-// ledger is the authority on the room that a directory takes: what is not
+// ledger is the authority on the space that a directory takes: what is not
 // reserved here is not written. All amounts are rounded to the file system's
 // blocks by the callers.
 type ledger struct {

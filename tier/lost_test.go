@@ -208,14 +208,14 @@ func (r *reader) lockInMemory() (unlock func()) {
 	return unlock
 }
 
-// ageDoubts spares a test the wait of holdersPatience, in which the kernel might take the
+// ageDoubts spares a test the wait of holdersTimeout, in which the kernel might take the
 // only copy of a page for its memory.
 func ageDoubts(s *Store) {
 	u := &s.dirs[0].unproven
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for k, since := range u.doubted {
-		u.doubted[k] = since.Add(-holdersPatience)
+		u.doubted[k] = since.Add(-holdersTimeout)
 	}
 }
 
@@ -281,7 +281,7 @@ func TestLostWritesForgotten(t *testing.T) {
 			heal()
 			run(t, s)
 			if !had {
-				fill(t, s, f) // as a worker does for who reads
+				fill(t, s, f) // as a worker does for a reader
 			}
 			await(t, "the right bytes for who has it open", r.holds)
 			await(t, "no doubts", func() bool { r.check(); return !s.dirs[0].unproven.any() })

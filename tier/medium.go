@@ -86,7 +86,7 @@ func (s *Store) isAstray(p *part, m Medium) bool {
 func (s *Store) moveOnto(ctx context.Context, p *part, m Medium, c *Claim) error {
 	err := fmt.Errorf("%w: no cache directory lies on %s", errs.NoSpace, m)
 	for _, to := range s.onMedium(m) {
-		if _, err = s.moveAs(ctx, p, to, to.roomFor(c), true); !errors.Is(err, errs.NoSpace) {
+		if _, err = s.moveAs(ctx, p, to, to.spaceFor(c), true); !errors.Is(err, errs.NoSpace) {
 			break
 		}
 	}

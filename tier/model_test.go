@@ -231,7 +231,7 @@ func (m *model) move(rt *rapid.T) {
 	}
 	room := d.takeFree
 	if rapid.Bool().Draw(rt, "evict") {
-		room = m.s.roomByMoving(m.t.Context(), d)
+		room = m.s.spaceByMoving(m.t.Context(), d)
 	}
 	if _, err := m.s.move(m.t.Context(), p, d, room); err != nil && !errors.Is(err, errs.NoSpace) && !errors.Is(err, errMove) {
 		rt.Fatal(err)

@@ -109,7 +109,7 @@ func (s *Store) promote(ctx context.Context, p *part) {
 		return // its rule says where it lies
 	}
 	for _, to := range s.faster(from, p.length) {
-		n, err := s.move(ctx, p, to, s.roomByMoving(ctx, to))
+		n, err := s.move(ctx, p, to, s.spaceByMoving(ctx, to))
 		if err == nil {
 			s.stats.promotedFiles.Add(1)
 			s.stats.promotedBytes.Add(n)
@@ -121,7 +121,7 @@ func (s *Store) promote(ctx context.Context, p *part) {
 	}
 }
 
-// demote moves a victim into a slower tier that has room for it. Blocks of
+// demote moves a victim into a slower tier that has space for it. Blocks of
 // large files are not worth the move of all others.
 func (s *Store) demote(ctx context.Context, p *part) bool {
 	p.mu.Lock()
@@ -140,9 +140,9 @@ func (s *Store) demote(ctx context.Context, p *part) bool {
 	return false
 }
 
-// roomByMoving is d.makeRoom for movers, which have the time to move victims
-// down where there is room for them.
-func (s *Store) roomByMoving(ctx context.Context, d *dir) func(bytes, inodes int64) error {
+// spaceByMoving is d.makeSpace for movers, which have the time to move victims
+// down where there is space for them.
+func (s *Store) spaceByMoving(ctx context.Context, d *dir) func(bytes, inodes int64) error {
 	return func(bytes, inodes int64) error {
 		for tried := range maxRefused {
 			if err := d.takeFree(bytes, inodes); err == nil || !errors.Is(err, errs.NoSpace) {
@@ -159,14 +159,14 @@ func (s *Store) roomByMoving(ctx context.Context, d *dir) func(bytes, inodes int
 				d.evict(u)
 			}
 		}
-		return d.makeRoom(bytes, inodes)
+		return d.makeSpace(bytes, inodes)
 	}
 }
 
 // giveUpSuperseded gives up one older version, if there is any that can be.
 func (d *dir) giveUpSuperseded() bool {
-	d.roomMu.Lock()
-	defer d.roomMu.Unlock()
+	d.evictMu.Lock()
+	defer d.evictMu.Unlock()
 	done, found := d.evictSuperseded()
 	return found && done
 }
@@ -192,7 +192,7 @@ type move struct {
 }
 
 // move copies a part into another directory and makes the copy the one that
-// is found; the old one goes, or is held until all who have it are done. room
+// is found; the old one goes, or is held until all who have it are done. space
 // charges the directory. It returns the bytes moved. An error leaves the part
 // as it was.
 func (s *Store) move(ctx context.Context, p *part, to *dir, room func(bytes, inodes int64) error) (bytes int64, err error) {
@@ -245,7 +245,7 @@ func (s *Store) beginMove(p *part, asked bool) (*Handle, error) {
 	if d == nil || p.isReplica() || p.has(partDead|partMoving|partCopy) || p.state.Load()&unitSuperseded != 0 || p.empty() {
 		return nil, errMove
 	}
-	// Whoever has the file open keeps the old one, and its room: there is
+	// Whoever has the file open keeps the old one, and its space: there is
 	// nothing to win before they are done.
 	h := &Handle{s: s, p: p, end: p.geometry().Pages()}
 	f, err := h.open()

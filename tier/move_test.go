@@ -17,13 +17,13 @@ import (
 	"millrace/internal/vfs"
 )
 
-// twoTiers has room for a few small files in memory and for all on the disk.
+// twoTiers has space for a few small files in memory and for all on the disk.
 func twoTiers(t testing.TB, root string, opts ...opener) *Store {
 	t.Helper()
 	return openTiers(t, root, []spec{{"mem", Memory, 6 * mib}, {"ssd", SSD, 64 * mib}}, opts...)
 }
 
-// fillIn fills a file into one directory, as if the others had no room.
+// fillIn fills a file into one directory, as if the others had no space.
 func fillIn(t testing.TB, s *Store, dir string, f File) {
 	t.Helper()
 	var undo []func()
@@ -69,7 +69,7 @@ func promoteQueued(t testing.TB, s *Store) (n int) {
 func moveTo(t testing.TB, s *Store, f File, dir string) error {
 	t.Helper()
 	d := dirNamed(t, s, dir)
-	_, err := s.move(t.Context(), s.lookup(f.ID), d, d.makeRoom)
+	_, err := s.move(t.Context(), s.lookup(f.ID), d, d.makeSpace)
 	return err
 }
 
@@ -233,7 +233,7 @@ func TestLargeMoves(t *testing.T) {
 	checkLedger(t, s)
 }
 
-// TestMoveUnderHandle: who reads the old file goes on, and keeps its room.
+// TestMoveUnderHandle: who reads the old file goes on, and keeps its space.
 func TestMoveUnderHandle(t *testing.T) {
 	s := twoTiers(t, t.TempDir(), withFS(vfs.OS()))
 	f := testFile("f", "1", 3*page)
@@ -358,7 +358,7 @@ func TestCorruptPageIsNotMoved(t *testing.T) {
 	}
 }
 
-// TestDemotion: what makes room in the fast tier goes down if there is room,
+// TestDemotion: what makes space in the fast tier goes down if there is space,
 // and is given up if there is none.
 func TestDemotion(t *testing.T) {
 	for _, room := range []bool{true, false} {
@@ -403,7 +403,7 @@ func TestDemotion(t *testing.T) {
 }
 
 // TestOpenElsewhereIsNotMoved: whoever has the file open would keep it, and
-// its room.
+// its space.
 func TestOpenElsewhereIsNotMoved(t *testing.T) {
 	s := twoTiers(t, t.TempDir())
 	f := testFile("f", "1", page)
@@ -596,7 +596,7 @@ func TestMoveFaults(t *testing.T) {
 			fillIn(t, s, "ssd", f)
 			p := s.lookup(f.ID)
 			p.mu.Lock()
-			dirNamed(t, s, "ssd").letGo(p)
+			dirNamed(t, s, "ssd").closeIfUnused(p)
 			p.mu.Unlock()
 			ffs.Set(faultRule(t, text))
 			err := moveTo(t, s, f, "mem")
@@ -740,7 +740,7 @@ func TestMovesAtOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// A start's new segment of the index may need the room of a victim.
+	// A start's new segment of the index may need the space of a victim.
 	after := s.Stats()
 	kept, count := after.CachedBytes+after.EvictedBytes, after.CachedFiles+after.EvictedFiles
 	if kept != st.CachedBytes || count != st.CachedFiles || after.EvictedFiles > int64(len(specs)) || after.ChecksumErrors != 0 {

@@ -41,7 +41,7 @@ func TestReadNow(t *testing.T) {
 		"not open": {f: f, off: 5, n: 100, spoil: func(_ *testing.T, s *Store, p *part) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			s.dirs[0].letGo(p)
+			s.dirs[0].closeIfUnused(p)
 		}},
 		"being changed": {f: f, off: 5, n: 100, spoil: func(t *testing.T, _ *Store, p *part) {
 			t.Helper()
@@ -157,7 +157,7 @@ func TestSectionNow(t *testing.T) {
 		"not open": {e: f.Geometry().Whole(), spoil: func(_ *testing.T, s *Store, p *part) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			s.dirs[0].letGo(p)
+			s.dirs[0].closeIfUnused(p)
 		}},
 		"not in memory": {e: f.Geometry().Whole(), spoil: forgetBytes},
 	} {

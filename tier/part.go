@@ -23,7 +23,7 @@ const (
 	unitSuperseded                    // whole part: it is on the list of older versions
 	unitNamed                         // the policy has it on a list of first victims; changed under the policy's lock
 	unitMissed                        // the policy's adviser did not know it the last time it was asked
-	unitSpoiled                       // single-page unit: the page is absent, its room is taken; changed under part.mu
+	unitSpoiled                       // single-page unit: the page is absent, its space is taken; changed under part.mu
 	unitOld                           // the policy has it among the old ones; changed under the policy's lock
 	unitReplica                       // whole part: it is kept as a replica; never changed
 	unitClaim                         // the lowest of claimSlots bits: which claims have it (claim.go)
@@ -64,7 +64,7 @@ type unit struct {
 // part. Guarded by part.mu.
 type pageSet struct {
 	present, verified []uint64
-	spoiled           []uint64 // absent, and their room is taken; nil while there are none
+	spoiled           []uint64 // absent, and their space is taken; nil while there are none
 	crcs              []uint32
 	count             int              // pages present
 	blocks            map[uint32]*unit // of a large part; such a set has no pages itself
@@ -238,7 +238,7 @@ func (u *unit) crcOf(page int64) uint32 {
 	return u.set.crcs[u.slot(page)]
 }
 
-// setPage makes page present. Its room is the page's again if it was spoiled.
+// setPage makes page present. Its space is the page's again if it was spoiled.
 func (u *unit) setPage(page int64, crc uint32, verified bool) {
 	first, end := u.unitPages()
 	if end-first == 1 && !u.part.has(partByBlock) {
@@ -294,7 +294,7 @@ func (u *unit) clearPage(page int64) {
 	u.set.verified[i/64] &^= 1 << (i % 64)
 }
 
-// spoil notes that the room of an absent page is taken all the same: what is
+// spoil notes that the space of an absent page is taken all the same: what is
 // there may not be punched now.
 func (u *unit) spoil(page int64) {
 	first, end := u.unitPages()
@@ -312,7 +312,7 @@ func (u *unit) spoil(page int64) {
 	u.set.spoiled[i/64] |= 1 << (i % 64)
 }
 
-// isSpoiled reports whether page is absent and its room is taken.
+// isSpoiled reports whether page is absent and its space is taken.
 func (u *unit) isSpoiled(page int64) bool {
 	if u.set == nil {
 		return u.state.Load()&unitSpoiled != 0
@@ -324,7 +324,7 @@ func (u *unit) isSpoiled(page int64) bool {
 	return u.set.spoiled[i/64]&(1<<(i%64)) != 0
 }
 
-// spoiledPages returns the pages of u that are absent and whose room is taken.
+// spoiledPages returns the pages of u that are absent and whose space is taken.
 func (u *unit) spoiledPages() []int64 {
 	if u.state.Load()&unitSpoiled == 0 && (u.set == nil || u.set.spoiled == nil) {
 		return nil

@@ -13,13 +13,13 @@ import (
 const memoryShare = 8
 
 // place chooses the directory of a file that nothing is kept of, and charges
-// it: the fastest one that has room for the whole file; if none has, the one
+// it: the fastest one that has space for the whole file; if none has, the one
 // that loses least by evicting for it.
 func (r *Reservation) place() error {
 	if r.medium != "" {
 		return r.placeIn(r.s.onMedium(r.medium))
 	}
-	for _, d := range r.s.withRoom(r.p.length) {
+	for _, d := range r.s.withSpace(r.p.length) {
 		if !d.fitsShare(r.p) {
 			continue
 		}
@@ -30,11 +30,11 @@ func (r *Reservation) place() error {
 	return r.placeIn(r.s.forEviction(r.p.length))
 }
 
-// placeIn charges the first of the directories that can make room.
+// placeIn charges the first of the directories that can make space.
 func (r *Reservation) placeIn(dirs []*dir) error {
 	var first error
 	for _, d := range dirs {
-		err := r.chargeTo(d, d.roomFor(r.claim))
+		err := r.chargeTo(d, d.spaceFor(r.claim))
 		if err == nil {
 			return nil
 		}
@@ -79,9 +79,9 @@ func (s *Store) candidates(length int64) []candidate {
 	return all
 }
 
-// withRoom returns the directories in which a file fits beside all that they
+// withSpace returns the directories in which a file fits beside all that they
 // have, fastest first, those of one tier by their free share.
-func (s *Store) withRoom(length int64) []*dir {
+func (s *Store) withSpace(length int64) []*dir {
 	all := slices.DeleteFunc(s.candidates(length), func(c candidate) bool { return c.failed || c.free < length })
 	return sorted(all, fastestFirst)
 }
@@ -99,7 +99,7 @@ func (s *Store) faster(d *dir, length int64) []*dir {
 // slower returns the directories of slower tiers in which a file of d fits
 // beside all that they have, the fastest first.
 func (s *Store) slower(d *dir, length int64) []*dir {
-	return slices.DeleteFunc(s.withRoom(length), func(o *dir) bool { return o.cfg.Medium.rank() <= d.cfg.Medium.rank() })
+	return slices.DeleteFunc(s.withSpace(length), func(o *dir) bool { return o.cfg.Medium.rank() <= d.cfg.Medium.rank() })
 }
 
 // forEviction returns the directories that may evict for a file: those that

@@ -40,13 +40,13 @@ type runner interface {
 const (
 	// youngShare is the share of the units that are on probation: one of so
 	// many. More of them find more that is read twice in a short time, and
-	// leave less room for what has proved itself.
+	// leave less space for what has proved itself.
 	youngShare = 16
-	// settled is how many victims in a row must be taken from the young before
+	// quietVictims is how many victims in a row must be taken from the young before
 	// the old are looked at, with no hit meanwhile on one that a look had left
 	// without its bit. Fewer and shuffled epochs lose what they would hit;
 	// more and what is popular takes longer to change.
-	settled = 64
+	quietVictims = 64
 	// maxLooks bounds how many of the old are looked at for one victim. With
 	// fewer, more of a data set that is read once, as a load job does, is gone
 	// before the bits of what nobody reads any more are cleared.
@@ -85,7 +85,7 @@ func (q *paced) add(u *unit) {
 	u.state.Or(unitQueued)
 	q.young.push(u)
 	for q.young.n > max(1, (q.young.n+q.old.n)/youngShare) {
-		q.settle()
+		q.makeOld()
 	}
 }
 
@@ -124,8 +124,8 @@ func (q *paced) victim() *unit {
 		q.quiet++
 	}
 	q.asked++
-	if !q.settleHit() {
-		old := q.quiet >= min(settled, (q.young.n+q.old.n)/2)
+	if !q.makeHitOld() {
+		old := q.quiet >= min(quietVictims, (q.young.n+q.old.n)/2)
 		if old == (q.asked%2 == 1) { // after a refusal, the other queue's turn
 			if u := q.look(min(maxLooks, q.old.n)); u != nil {
 				return u
@@ -141,20 +141,20 @@ func (q *paced) victim() *unit {
 	return q.young.idle()
 }
 
-// settle makes the oldest of the young an old one. It has its bit set, so that
+// makeOld makes the oldest of the young an old one. It has its bit set, so that
 // its first hit says nothing about the pace.
-func (q *paced) settle() {
+func (q *paced) makeOld() {
 	u := q.young.tail
 	q.young.remove(u)
 	u.state.Or(unitOld | unitVisited)
 	q.old.push(u)
 }
 
-// settleHit settles the oldest of the young as long as it was hit, and reports
+// makeHitOld moves on the oldest of the young as long as it was hit, and reports
 // whether there was one.
-func (q *paced) settleHit() (found bool) {
+func (q *paced) makeHitOld() (found bool) {
 	for q.young.n > 0 && q.young.tail.state.Load()&unitVisited != 0 {
-		q.settle()
+		q.makeOld()
 		found = true
 	}
 	return found
@@ -196,12 +196,12 @@ func (q *paced) glance(spared func(u *unit) bool) *unit {
 }
 
 // search looks at the next units for one that may go. Of the young, what is
-// spared, used or hit settles, so that nobody looks at it there again.
+// spared, used or hit becomes old, so that nobody looks at it there again.
 func (q *paced) search(spared func(u *unit) bool) *unit {
 	for range min(searchStep, 2*(q.young.n+q.old.n)) {
 		if u := q.young.tail; u != nil {
 			if u.pins.Load() > 0 || u.state.Load()&unitVisited != 0 || spared(u) {
-				q.settle()
+				q.makeOld()
 				continue
 			}
 			q.young.remove(u) // it may be refused: the next call names another one

@@ -72,7 +72,7 @@ func TestPacedOrder(t *testing.T) {
 				ask(q, all, 31+4) // four times 16 looks, over sixty: the last ones name 0
 				q.touch(all[1])
 				ask(q, all, 1) // notices the hit
-				q.quiet = settled
+				q.quiet = quietVictims
 			},
 			n: 2, want: []int{2, 3},
 		},
@@ -113,7 +113,7 @@ func TestPacedRefused(t *testing.T) {
 		want  []int
 	}{
 		{name: "the young first", want: []int{60, 0, 61, 1, 62, 2}},
-		{name: "the old first", quiet: settled, want: []int{0, 60, 1, 61, 2, 62}},
+		{name: "the old first", quiet: quietVictims, want: []int{0, 60, 1, 61, 2, 62}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			q, all := pacedOf(64)
@@ -148,15 +148,15 @@ func TestPacedFew(t *testing.T) {
 // TestPacedWaits: as long as what was looked at is hit again, the old ones are
 // not looked at, and a hit on what was not says nothing.
 func TestPacedWaits(t *testing.T) {
-	const n = 4 * settled
+	const n = 4 * quietVictims
 	q, all := pacedOf(n)
 	for _, u := range all[:8] { // looked at
 		u.state.And(^unitVisited)
 	}
 	next := q.old.tail
-	for i := range 8 * (settled - 1) {
-		if i%(settled-1) == settled-2 {
-			q.touch(all[i/(settled-1)])
+	for i := range 8 * (quietVictims - 1) {
+		if i%(quietVictims-1) == quietVictims-2 {
+			q.touch(all[i/(quietVictims-1)])
 		}
 		q.asked = 0 // as if it were given up
 		q.victim()
@@ -165,7 +165,7 @@ func TestPacedWaits(t *testing.T) {
 	if q.old.tail != next {
 		t.Fatal("the old were looked at, although they were hit")
 	}
-	for range settled + 1 {
+	for range quietVictims + 1 {
 		q.asked = 0 // as if it were given up
 		q.victim()
 	}

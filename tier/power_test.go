@@ -57,7 +57,7 @@ func TestEndOfAnEarlierRun(t *testing.T) {
 	})
 }
 
-// TestCleanEndWithSpoiledPages: room that is taken by no page is found by the
+// TestCleanEndWithSpoiledPages: space that is taken by no page is found by the
 // next start, although the store was closed.
 func TestCleanEndWithSpoiledPages(t *testing.T) {
 	dir := t.TempDir()
@@ -76,7 +76,7 @@ func TestCleanEndWithSpoiledPages(t *testing.T) {
 	mustRead(t, s, f, 2)
 }
 
-// TestIndexGrowsOnFullDisk: a disk that has no room for the next piece of the
+// TestIndexGrowsOnFullDisk: a disk that has no space for the next piece of the
 // index gives none of it; what it gave before it said so is given back.
 func TestIndexGrowsOnFullDisk(t *testing.T) {
 	m := vfs.NewMem(32*mib, 1000)

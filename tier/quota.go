@@ -23,7 +23,7 @@ type quota struct {
 	mu       sync.Mutex // held while bytes pass from reserved to cached
 	reserved int64
 
-	handMu sync.Mutex   // one goroutine evicts at a time; taken before roomMu
+	handMu sync.Mutex   // one goroutine evicts at a time; taken before evictMu
 	place  int          // of zone.places
 	after  *part        // nil: at the place's start
 	vain   [2]time.Time // until when reads, and loads, look for no victim: there was none
@@ -48,7 +48,7 @@ func (q *quota) take(bytes int64) bool {
 	return true
 }
 
-// obey does for a reservation what the rules say before room is made: it refuses what
+// obey does for a reservation what the rules say before space is made: it refuses what
 // they do not admit, notes a pin, and charges the quota.
 func (r *Reservation) obey() error {
 	b, p := r.s.rules.now(), r.p

@@ -23,7 +23,7 @@ const (
 	idleInNeed = 5 * time.Second
 )
 
-// AnyTime is Recalls.Idle while no room is needed.
+// AnyTime is Recalls.Idle while no space is needed.
 const AnyTime time.Duration = math.MaxInt64
 
 // Recalls says what those who were given descriptors are to give back, as far
@@ -53,7 +53,7 @@ func (r *recalls) init(now time.Time) {
 }
 
 // file recalls the descriptors of a file: it was dropped, a page of it is in
-// doubt, or its room is wanted.
+// doubt, or its space is wanted.
 func (r *recalls) file(id block.FileID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -68,7 +68,7 @@ func TestRecalls(t *testing.T) {
 		}, true, false},
 		"its directory fails": {func(_ *testing.T, s *Store, _ File) {
 			s.dirs[0].fail(errs.E(errs.Unavailable, "", "", nil))
-			s.takeOut(s.dirs[0])
+			s.takeOffline(s.dirs[0])
 		}, true, true},
 		"a failed sync": {func(_ *testing.T, s *Store, _ File) { s.dirs[0].unverifyAll() }, true, true},
 		"everything":    {func(_ *testing.T, s *Store, _ File) { s.RecallAll() }, true, true},

@@ -34,7 +34,7 @@ type recovery struct {
 	suspects []suspect // pages behind the last checkpoint
 
 	mu   sync.Mutex     // of what the scanners note
-	odd  map[*part]bool // parts whose file may have room that no page has
+	odd  map[*part]bool // parts whose file may have space that no page has
 	held int            // files that the index does not know
 
 	dropped, verified int
@@ -66,7 +66,7 @@ func (d *dir) recover() (*recovery, error) {
 	if err := r.scan(); err != nil {
 		return nil, err
 	}
-	if err := r.settle(); err != nil {
+	if err := r.chargeParts(); err != nil {
 		return nil, err
 	}
 	if err := r.openLog(); err != nil {
@@ -257,7 +257,7 @@ func (r *recovery) readFile(name, magic string) (size int64, err error) {
 		r.torn, r.clean = true, false
 		r.d.log.Info("index has a torn tail: it is cut", slog.String("file", name), slog.Int64("at", valid))
 	}
-	if magic == index.SegmentMagic { // gives back room that was never written, too
+	if magic == index.SegmentMagic { // gives back space that was never written, too
 		if err := f.Truncate(valid); err != nil {
 			return 0, fmt.Errorf("cut index %s: %w", filepath.Base(name), err)
 		}
@@ -269,7 +269,7 @@ func (r *recovery) readFile(name, magic string) (size int64, err error) {
 	return valid, nil
 }
 
-// expect makes room for the parts of a snapshot, so that the maps need not
+// expect makes space for the parts of a snapshot, so that the maps need not
 // grow again and again.
 func (r *recovery) expect(snapshot vfs.File) error {
 	fi, err := snapshot.Stat()
@@ -449,8 +449,8 @@ func (r *recovery) lose(p *part) error {
 	return nil
 }
 
-// settle checks the pages that may not be on the disk and charges all parts.
-func (r *recovery) settle() error {
+// chargeParts checks the pages that may not be on the disk and charges all parts.
+func (r *recovery) chargeParts() error {
 	if err := r.checkSuspects(); err != nil {
 		return err
 	}
@@ -512,7 +512,7 @@ func (r *recovery) checkSuspects() error {
 				continue
 			}
 			r.dropped++
-			r.odd[p] = true // the room may be another page's, which has no record
+			r.odd[p] = true // the space may be another page's, which has no record
 			if err := d.logDropPages(u, i, i+1); err != nil {
 				return err
 			}
@@ -544,7 +544,7 @@ func (r *recovery) doubtSuspects() {
 // giveUp drops a part whose file is there.
 func (r *recovery) giveUp(p *part) error {
 	d := r.d
-	d.letGo(p)
+	d.closeIfUnused(p)
 	d.ledger.free(0, 1)
 	if err := r.lose(p); err != nil {
 		return err
@@ -555,9 +555,9 @@ func (r *recovery) giveUp(p *part) error {
 	return nil // somebody removed it
 }
 
-// punchUnknown gives the room of pages back that were written but not
+// punchUnknown gives the space of pages back that were written but not
 // recorded, if the file takes more than its recorded pages do. Where somebody
-// has the file open, that room stays charged until the next start. It reports
+// has the file open, that space stays charged until the next start. It reports
 // false for a file that is not what the index says and cannot be made so.
 func (r *recovery) punchUnknown(p *part) (ok bool, err error) {
 	d := r.d
@@ -597,7 +597,7 @@ func (r *recovery) punchUnknown(p *part) (ok bool, err error) {
 }
 
 // openLog starts this run's segment. On a full disk it gives up victims until
-// there is room for it.
+// there is space for it.
 func (r *recovery) openLog() error {
 	d := r.d
 	for {

@@ -9,7 +9,7 @@ import (
 )
 
 // replicas are the parts of a directory that another worker owns and that are
-// kept for the programs of this host as well. They are the first victims after
+// kept for the programs of this host as well. They are evicted first after
 // older versions, and take a share of the directory at most. Each is given up
 // as a whole, and counts with the whole length of its file from its first
 // reservation on.
@@ -56,7 +56,7 @@ func (p *part) kind() index.Kind {
 	return index.KindCached
 }
 
-// orderOf returns the order of victims that the units of p are in.
+// orderOf returns the eviction order that the units of p are in.
 func (d *dir) orderOf(p *part) policy {
 	if p.isReplica() {
 		return &d.replicas
@@ -105,8 +105,8 @@ func (d *dir) takeShare(p *part) error {
 	if n > limit {
 		return fmt.Errorf("%w: a replica of %d bytes, %d may be taken by all of them", errs.NoSpace, n, limit)
 	}
-	d.roomMu.Lock()
-	defer d.roomMu.Unlock()
+	d.evictMu.Lock()
+	defer d.evictMu.Unlock()
 	for refused := 0; !d.replicas.take(n, limit); {
 		if err := d.failure(); err != nil {
 			return err

@@ -29,7 +29,7 @@ func cachedOf(s *Store, files []File) int {
 }
 
 // TestReplicasTakeTheirShare fills more replicas than their share holds while
-// there is room in the directory: the share is never passed, and what is owned
+// there is space in the directory: the share is never passed, and what is owned
 // stays.
 func TestReplicasTakeTheirShare(t *testing.T) {
 	const capacity = 16 * mib

@@ -247,7 +247,7 @@ func (s *Store) keepRules(ctx context.Context) {
 }
 
 // review does what the rules want and could not be done when it arose, since files
-// were in use or there was no room. It returns how long that took, without the moves.
+// were in use or there was no space. It returns how long that took, without the moves.
 func (s *Store) review(ctx context.Context) time.Duration {
 	b, began := s.rules.now(), time.Now()
 	if b == nil {

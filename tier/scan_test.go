@@ -36,7 +36,7 @@ func TestCleanStartLooksAtNoFile(t *testing.T) {
 }
 
 // TestKillLooksAtIncompleteFiles: within one boot, a file with all its pages
-// can have no room that no page has.
+// can have no space that no page has.
 func TestKillLooksAtIncompleteFiles(t *testing.T) {
 	for _, tc := range []struct {
 		name  string

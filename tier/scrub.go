@@ -67,7 +67,7 @@ func (d *dir) scrub(ctx context.Context) {
 		case <-d.down:
 			return
 		case <-d.unproven.due:
-			s.settle(ctx)
+			s.resolveDoubts(ctx)
 			continue
 		case <-timer.C:
 		}
@@ -186,20 +186,20 @@ func (s *scrubber) compare(ctx context.Context, b partPage, again bool) {
 		d.store.stats.scrubbedPages.Add(1)
 		d.store.stats.scrubbedBytes.Add(int64(len(buf)))
 	}
-	if !h.judge(page, want, damage == nil, doubts) || damage == nil {
+	if !h.recordCheck(page, want, damage == nil, doubts) || damage == nil {
 		return
 	}
 	if !again {
 		d.store.stats.checksumErrors.Add(1)
 	}
-	s.mend(ctx, h, b, damage, again)
+	s.repairOrDrop(ctx, h, b, damage, again)
 }
 
-// judge notes whether a page is what its checksum says, as it was read when
+// recordCheck notes whether a page is what its checksum says, as it was read when
 // the directory had so many doubts. From a bad verdict on every read of it is
 // checked, and its file is given to nobody. It is false if the page was given
 // up meanwhile.
-func (h *Handle) judge(page int64, want uint32, good bool, doubts int64) bool {
+func (h *Handle) recordCheck(page int64, want uint32, good bool, doubts int64) bool {
 	h.p.mu.Lock()
 	defer h.p.mu.Unlock()
 	u := h.p.unitOf(page)
@@ -213,10 +213,10 @@ func (h *Handle) judge(page int64, want uint32, good bool, doubts int64) bool {
 	return true
 }
 
-// mend repairs a damaged page or gives it up. If its source does not answer it
+// repairOrDrop repairs a damaged page or gives it up. If its source does not answer it
 // stays as it is, to be tried again: readers check it and fetch it themselves,
 // and who has the file open is helped by a repair alone.
-func (s *scrubber) mend(ctx context.Context, h *Handle, b partPage, damage error, again bool) {
+func (s *scrubber) repairOrDrop(ctx context.Context, h *Handle, b partPage, damage error, again bool) {
 	d := s.d
 	log := d.log.With(slog.String("path", h.p.path()), slog.Int64("page", b.page), slog.Any("damage", damage))
 	err := s.repair(ctx, h, b.page)
@@ -313,7 +313,7 @@ func (h *Handle) rewriteLocked(page int64, data []byte) error {
 	return nil
 }
 
-// overwrite writes a page over what is there. ext4 does not find room anew for
+// overwrite writes a page over what is there. ext4 does not find space anew for
 // what it failed to write once as long as that is in memory, and so would lose it
 // again: it is dropped first.
 func overwrite(f *openFile, data []byte, off int64) error {

@@ -97,7 +97,7 @@ func pass(t testing.TB, s *Store) {
 func settle(t testing.TB, s *Store) {
 	t.Helper()
 	for _, d := range s.dirs {
-		newScrubber(d).settle(t.Context())
+		newScrubber(d).resolveDoubts(t.Context())
 	}
 }
 

@@ -116,7 +116,7 @@ func TestPinnedSpoiledPage(t *testing.T) {
 		t.Fatal("a pinned page was punched")
 	}
 	ffs.Set()
-	if err := fillMissing(b, f); err != nil { // in the room that it has
+	if err := fillMissing(b, f); err != nil { // in the space that it has
 		t.Fatal(err)
 	}
 	checkLedger(t, s)
@@ -127,7 +127,7 @@ func TestPinnedSpoiledPage(t *testing.T) {
 }
 
 // TestSpoiledPageOfWholePart: such a part may be sent from its file, so no
-// page of it is ever punched; a new fill takes no more room.
+// page of it is ever punched; a new fill takes no more space.
 func TestSpoiledPageOfWholePart(t *testing.T) {
 	for _, length := range []int64{1000, 3*page - 7} {
 		s := openStore(t, t.TempDir(), 16*mib)
@@ -159,7 +159,7 @@ func TestSpoiledPageOfWholePart(t *testing.T) {
 }
 
 // TestFailedPunchIsRetried lets the punch of a victim and of a failed fill
-// fail: upkeep gives their room back.
+// fail: upkeep gives their space back.
 func TestFailedPunchIsRetried(t *testing.T) {
 	ffs := vfs.Faulty(quick())
 	s := openStore(t, t.TempDir(), 16*mib, withFS(ffs))

@@ -138,7 +138,7 @@ func (s *Store) openDirs(cfgs []Config) (err error) {
 		for _, d := range s.dirs {
 			d.closeIdle()
 			err = errors.Join(err, d.index.Close())
-			if d.lock != nil && !d.out {
+			if d.lock != nil && !d.offline {
 				err = errors.Join(err, d.lock.Close())
 			}
 		}
@@ -194,7 +194,7 @@ func (s *Store) recoverDirs() (found []*recovery, err error) {
 	}
 	for _, d := range s.dirs {
 		if d.failure() != nil {
-			s.takeOut(d)
+			s.takeOffline(d)
 		}
 	}
 	return found, nil
@@ -230,7 +230,7 @@ func (s *Store) Run(ctx context.Context) error {
 		others.Go(func() { s.runMover(ctx) })
 	}
 	for i := range s.current() {
-		others.Go(func() { s.tend(ctx, i) })
+		others.Go(func() { s.supervise(ctx, i) })
 	}
 	others.Go(func() { s.keepRules(ctx) })
 	start := time.Now()
@@ -250,8 +250,8 @@ func (s *Store) Run(ctx context.Context) error {
 	}
 }
 
-// hurry has the next round of upkeep come before its time.
-func (s *Store) hurry() {
+// upkeepSoon has the next round of upkeep come before its time.
+func (s *Store) upkeepSoon() {
 	select {
 	case s.kick <- struct{}{}:
 	default:
@@ -295,7 +295,7 @@ func (s *Store) Close() error {
 	var problems []error
 	for _, d := range s.current() {
 		if d.failure() != nil {
-			s.takeOut(d)
+			s.takeOffline(d)
 			continue
 		}
 		problems = append(problems, d.close())

@@ -26,13 +26,13 @@ type partPage struct {
 // that something was lost, and not what; so all that was written since the last
 // one that succeeded is in doubt after one that failed. Such a page is compared
 // with its checksum at each read, its file is given to nobody, and the scrubber
-// settles it (settle.go).
+// resolves it (resolve.go).
 type unproven struct {
 	mu      sync.Mutex
 	written []partPage             // since the last sync that succeeded began; the next one proves them
 	doubted map[partPage]time.Time // since when; they were written before a sync that failed
 	some    atomic.Int64           // pages in doubted
-	due     chan struct{}          // the scrubber has pages to settle
+	due     chan struct{}          // the scrubber has pages to resolve
 
 	syncs  atomic.Uint64 // begun
 	synced atomic.Uint64 // the last that succeeded
@@ -138,8 +138,8 @@ func (u *unproven) since(k partPage) time.Time {
 	return u.doubted[k]
 }
 
-// settle ends the doubt about a page, one way or the other.
-func (u *unproven) settle(k partPage) {
+// resolve ends the doubt about a page, one way or the other.
+func (u *unproven) resolve(k partPage) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	delete(u.doubted, k)
@@ -179,7 +179,7 @@ func (u *unproven) full() bool {
 	return len(u.written)+len(u.doubted) >= maxUnproven
 }
 
-// wake has the scrubber settle what is in doubt.
+// wake has the scrubber resolve what is in doubt.
 func (u *unproven) wake() {
 	if u.any() {
 		select {
@@ -232,7 +232,7 @@ func (d *dir) lostWrite(f *openFile) bool {
 		k.distrust()
 	}
 	d.store.recalls.file(f.part.id)
-	d.store.hurry()
+	d.store.upkeepSoon()
 	return true
 }
 

@@ -101,7 +101,7 @@ func (u *untidyParts) take() map[*part]struct{} {
 	return parts
 }
 
-// tidy gives the room of spoiled pages back and drops parts that are empty.
+// tidy gives the space of spoiled pages back and drops parts that are empty.
 // What somebody uses, or what fails, is left for the next round.
 func (d *dir) tidy() {
 	d.superseded.prune()
@@ -149,10 +149,10 @@ func (d *dir) punchSpoiled(p *part) {
 }
 
 // shrink evicts down to the limit, when others filled the file system, or a
-// start needed room for its index.
+// start needed space for its index.
 func (d *dir) shrink() {
-	d.roomMu.Lock()
-	defer d.roomMu.Unlock()
+	d.evictMu.Lock()
+	defer d.evictMu.Unlock()
 	refused := 0
 	for range 1024 { // the rest at the next round
 		if st := d.ledger.state(); st.used <= st.limit {
@@ -235,7 +235,7 @@ func (d *dir) rotate() error {
 	return errors.Join(err, old.Close())
 }
 
-// trim gives back the room of a finished segment that was never written.
+// trim gives back the space of a finished segment that was never written.
 func (d *dir) trim(f vfs.File, name string) error {
 	fi, err := f.Stat()
 	if err != nil {
@@ -263,7 +263,7 @@ func (d *dir) chargeIndex(name string, bytes int64) {
 }
 
 // snapshotWriter collects frames and writes them in large pieces, within the
-// room that was reserved.
+// space that was reserved.
 type snapshotWriter struct {
 	d       *dir
 	f       vfs.File

@@ -238,7 +238,7 @@ func (d *volume) pageCost(g block.Geometry, page int64) int64 {
 	return roundUp(g.Page(page).Length, d.block)
 }
 
-// overhead is what a unit takes beside its pages: room for the extents of a
+// overhead is what a unit takes beside its pages: space for the extents of a
 // file that is written in any order.
 func (d *volume) overhead(u *unit) int64 {
 	first, end := u.unitPages()
@@ -266,13 +266,13 @@ func (d *volume) partCharge(p *part) int64 {
 	return n
 }
 
-// addUnknown charges room of a file that no page has, until the next start.
+// addUnknown charges space of a file that no page has, until the next start.
 func (d *volume) addUnknown(bytes int64) {
 	d.ledger.add(bytes, 0)
 	d.unknown.Store(true)
 }
 
-// spoil notes that the room of an absent page is taken all the same. p.mu is
+// spoil notes that the space of an absent page is taken all the same. p.mu is
 // held.
 func (d *volume) spoil(u *unit, page int64) {
 	u.spoil(page)
@@ -299,7 +299,7 @@ func (d *volume) unprove(f vfs.File) {
 	}
 }
 
-// punchBlock gives the room of a block back. Behind the end of the file it
+// punchBlock gives the space of a block back. Behind the end of the file it
 // goes on to where the last folio may end, so that none is cut.
 func (d *volume) punchBlock(f vfs.File, u *unit) error {
 	p := u.part
@@ -335,10 +335,10 @@ func (d *volume) logDropPages(u *unit, first, end int64) error {
 	return d.index.Append(frames)
 }
 
-// mayReturn refuses what lies at the path of a failed directory if that is
-// not the directory, nor its empty file system: to fill the disk below the
-// mount point of one that is gone is worse than not to cache.
-func (d *volume) mayReturn() error {
+// checkSameDisk refuses the path of a failed directory unless it holds that directory, or
+// is empty on the same file system. To fill the disk below the mount point of one that is
+// gone is worse than not to cache.
+func (d *volume) checkSameDisk() error {
 	if d.device == 0 {
 		return nil // it was never open, so that this is its start
 	}

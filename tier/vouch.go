@@ -2,7 +2,7 @@ package tier
 
 import "millrace/block"
 
-// Vouch is for who keeps bytes of f elsewhere, and is about to serve those at off:
+// Vouch is for a caller that keeps bytes of f elsewhere and is about to serve those at off:
 // it returns the checksum of their page if that is present and was checked, and
 // counts as a read of it. False says that the page is not cached any more, is in
 // doubt, or is being changed just now: then the store is to be asked for the bytes.

@@ -164,7 +164,7 @@ func (w *world) open() {
 	if err != nil {
 		w.rt.Fatalf("open: %v", err)
 	}
-	// Room that no record knows stays charged while others have the file.
+	// Space that no record knows stays charged while others have the file.
 	w.exact = !w.faulty || len(w.outside) == 0
 	w.s, w.faulty = s, false
 }
@@ -249,7 +249,7 @@ func (w *world) load(rt *rapid.T) {
 	}
 }
 
-// flood loads more than there is room for.
+// flood loads more than there is space for.
 func (w *world) flood(rt *rapid.T) {
 	from := rapid.IntRange(0, len(w.files)-1).Draw(rt, "from")
 	for i := range w.files {

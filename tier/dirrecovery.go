@@ -11,15 +11,15 @@ import (
 	"millrace/internal/wait"
 )
 
-// maxProbePause is how many times Config.ProbeInterval the pause between two
-// looks at a failed directory grows to, and how long one must serve for its
-// next failure to count as the first.
+// maxProbePause is the longest pause between two probes of a failed directory, in
+// multiples of Config.ProbeInterval. A directory that has served for that long starts
+// again with the shortest pause.
 const maxProbePause = 32
 
-// tend keeps the i-th directory: it has its pages scrubbed while it serves,
-// takes it out of service when it fails, and brings it back when it can be
-// used again. It returns when ctx ends.
-func (s *Store) tend(ctx context.Context, i int) {
+// supervise manages the i-th directory until ctx ends: it runs the scrubber while the
+// directory is in service, takes it offline when it fails, and recovers it when it can be
+// used again.
+func (s *Store) supervise(ctx context.Context, i int) {
 	probe := s.current()[i].cfg.ProbeInterval.Std()
 	pauses := wait.Doubling(probe, maxProbePause*probe, 0)
 	var told string // why it did not come back
@@ -36,19 +36,19 @@ func (s *Store) tend(ctx context.Context, i int) {
 			}
 			told = d.failure().Error()
 		}
-		s.takeOut(d)
+		s.takeOffline(d)
 		if wait.For(ctx, pauses.NextBackOff()) != nil {
 			return
 		}
-		if err := s.bringBack(i); err != nil && err.Error() != told {
+		if err := s.recoverFailed(i); err != nil && err.Error() != told {
 			told = err.Error()
 			d.log.Warn("cache directory cannot be used yet", slog.Any("reason", err))
 		}
 	}
 }
 
-// serve runs what goes on beside reads and fills until the directory fails or
-// ctx ends: its policy, where that has a life of its own, and the scrubber.
+// serve runs the background work of the eviction policy, if it has any, and the scrubber,
+// until the directory fails or ctx ends.
 func (d *dir) serve(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	var policy sync.WaitGroup
@@ -60,19 +60,19 @@ func (d *dir) serve(ctx context.Context) {
 	policy.Wait()
 }
 
-// bringBack opens a failed directory anew, as at the start, and adopts what it
-// has: each page is compared with its checksum before it is served. A file
-// that was kept elsewhere meanwhile stays there.
-func (s *Store) bringBack(i int) error {
+// recoverFailed opens a failed directory as at the start, and adopts its files. Each page
+// is compared with its checksum before it is served. A file that was cached elsewhere
+// meanwhile stays there.
+func (s *Store) recoverFailed(i int) error {
 	old := s.current()[i]
-	if err := old.mayReturn(); err != nil {
+	if err := old.checkSameDisk(); err != nil {
 		return err
 	}
 	num, ok := s.takeNumber()
 	if !ok {
 		return old.unusable(errors.New("cache directories failed too often in this run")).WithHint("restart the worker")
 	}
-	d, err := s.openAgain(old, num)
+	d, err := s.reopen(old, num)
 	if err != nil {
 		s.giveNumber(num)
 		return err
@@ -88,27 +88,27 @@ func (s *Store) bringBack(i int) error {
 	return nil
 }
 
-// openAgain opens what lies at the path of a failed directory, under a number
-// of its own: who still has parts of the failed one has that one's.
-func (s *Store) openAgain(old *dir, num uint8) (*dir, error) {
+// reopen opens the path of a failed directory under a new number, since handles may still
+// have parts with the old one.
+func (s *Store) reopen(old *dir, num uint8) (*dir, error) {
 	// What is found comes into a store of its own first, so that nobody meets
 	// a directory that is half recovered.
 	cluster := *s.cluster.Load()
-	nursery := newStore(s.opts, s.log)
-	nursery.byBlock, nursery.opts.OnChange, nursery.opts.ClusterID = s.byBlock, nil, cluster
-	d := newDir(old.cfg, num, nursery)
+	staging := newStore(s.opts, s.log)
+	staging.byBlock, staging.opts.OnChange, staging.opts.ClusterID = s.byBlock, nil, cluster
+	d := newDir(old.cfg, num, staging)
 	d.slow = old.slow
 	if err := d.open(); err != nil {
 		return nil, err
 	}
-	r, err := s.recoverAgain(d, cluster)
+	r, err := s.recoverReopened(d, cluster)
 	if err != nil {
 		d.closeIdle()
 		return nil, errors.Join(err, d.index.Close(), d.lock.Close())
 	}
 	d.store = s
 	d.ioErrors.Store(old.ioErrors.Load())
-	s.raiseSerial(nursery.serial.Load())
+	s.raiseSerial(staging.serial.Load())
 	s.byNumber[num] = d
 	s.adoptLate(d, r)
 	return d, nil
@@ -142,8 +142,9 @@ func (s *Store) raiseSerial(to uint64) {
 	}
 }
 
-// recoverAgain recovers a directory that failed, and has it write to its disk.
-func (s *Store) recoverAgain(d *dir, cluster string) (*recovery, error) {
+// recoverReopened reads the index of a directory that had failed, and proves by a sync
+// that its disk takes writes.
+func (s *Store) recoverReopened(d *dir, cluster string) (*recovery, error) {
 	if s.byBlock && !d.canPunch {
 		return nil, d.unusable(errors.New("its file system cannot punch holes any more")).WithHint("restart the worker")
 	}
@@ -245,7 +246,7 @@ func (m *missedDrops) has(p *part) bool {
 	})
 }
 
-// supersede puts older versions of files in line before all other victims.
+// supersede makes older versions of files the first to be evicted.
 func (s *Store) supersede(parts []*part) {
 	for _, p := range parts {
 		s.dirOf(p).superseded.add(p)

@@ -11,25 +11,25 @@ import (
 	"millrace/internal/vfs"
 )
 
-// holdersPatience is how long a page that is in the kernel's memory alone is left
+// holdersTimeout is how long a page that is in the kernel's memory alone is left
 // there because others have its file open. They were asked to give it back, and are
 // rarely longer at it.
-const holdersPatience = 10 * time.Second
+const holdersTimeout = 10 * time.Second
 
-// settle looks at the pages that are in doubt: what is on the disk is trusted
+// resolveDoubts looks at the pages that are in doubt: what is on the disk is trusted
 // again, what is in the kernel's memory alone is written again, and what is
 // nowhere is repaired as any other damage. A disk that does not take a page is
 // left alone until the next time.
-func (s *scrubber) settle(ctx context.Context) {
+func (s *scrubber) resolveDoubts(ctx context.Context) {
 	for _, k := range s.d.unproven.list() {
-		if ctx.Err() != nil || s.d.failure() != nil || !s.settlePage(ctx, k) {
+		if ctx.Err() != nil || s.d.failure() != nil || !s.resolvePage(ctx, k) {
 			return
 		}
 	}
 }
 
-// settlePage is false if the disk does not take the page.
-func (s *scrubber) settlePage(ctx context.Context, k partPage) (taken bool) {
+// resolvePage is false if the disk does not take the page.
+func (s *scrubber) resolvePage(ctx context.Context, k partPage) (taken bool) {
 	d := s.d
 	h, want := d.pinPage(k.part, k.page)
 	if h == nil {
@@ -42,7 +42,7 @@ func (s *scrubber) settlePage(ctx context.Context, k partPage) (taken bool) {
 	h.p.mu.Unlock()
 	if errors.Is(err, fs.ErrNotExist) {
 		h.fileGone()
-		d.unproven.settle(k)
+		d.unproven.resolve(k)
 		return true
 	}
 	if err != nil {
@@ -54,14 +54,14 @@ func (s *scrubber) settlePage(ctx context.Context, k partPage) (taken bool) {
 	}
 	buf := s.buf[:h.p.geometry().Page(k.page).Length]
 	if damage := h.readWhole(f, buf, k.page, want); damage != nil {
-		d.unproven.settle(k) // it is what the disk has
+		d.unproven.resolve(k) // it is what the disk has
 		d.store.stats.checksumErrors.Add(1)
-		if h.judge(k.page, want, false, 0) {
-			s.mend(ctx, h, k, damage, false)
+		if h.recordCheck(k.page, want, false, 0) {
+			s.repairOrDrop(ctx, h, k, damage, false)
 		}
 		return true
 	}
-	written, err := h.writeAgain(k.page, buf, time.Since(d.unproven.since(k)) > holdersPatience)
+	written, err := h.writeAgain(k.page, buf, time.Since(d.unproven.since(k)) > holdersTimeout)
 	if err != nil {
 		return false
 	}
@@ -103,8 +103,8 @@ func (s *scrubber) proves(h *Handle, f *openFile, k partPage, want uint32) bool 
 		}
 		return false
 	}
-	d.unproven.settle(k)
-	h.judge(k.page, want, true, doubts)
+	d.unproven.resolve(k)
+	h.recordCheck(k.page, want, true, doubts)
 	return true
 }
 
@@ -119,5 +119,5 @@ func (d *dir) dropDoubted(k partPage) {
 	if u := p.unitOf(k.page); p.has(partDead) && u.hasPage(k.page) {
 		d.dropPage(p, u, k.page)
 	}
-	d.unproven.settle(k)
+	d.unproven.resolve(k)
 }
