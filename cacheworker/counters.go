@@ -35,17 +35,17 @@ func opName(op int) string {
 // counters are the sums since the worker started. They are the ufs.Observer
 // of its under-stores.
 type counters struct {
-	bytesServed  atomic.Int64
-	bytesPlaced  atomic.Int64 // of those served, the ones that clients were told of
-	pageHits     atomic.Int64
-	pageMisses   atomic.Int64
-	unkeptBytes  atomic.Int64
-	handedOut    atomic.Int64
-	peerSent     atomic.Int64
-	ufsBytes     atomic.Int64
-	ufsListBytes atomic.Int64
-	ufsRequests  [opCount]atomic.Int64
-	origins      origin.Counters
+	bytesServed   atomic.Int64
+	bytesPlaced   atomic.Int64 // of those served, the ones that clients were told of
+	pageHits      atomic.Int64
+	pageMisses    atomic.Int64
+	bypassedBytes atomic.Int64
+	handedOut     atomic.Int64
+	peerSent      atomic.Int64
+	ufsBytes      atomic.Int64
+	ufsListBytes  atomic.Int64
+	ufsRequests   [opCount]atomic.Int64
+	origins       origin.Counters
 
 	// Files that reached the age of a rule, by what became of them.
 	expiredFreed, expiredRenewed, expiredReplaced, expiredFailed atomic.Int64
@@ -101,7 +101,7 @@ func (c *counters) register(reg prometheus.Registerer) error {
 		counterOf("in_place_bytes_total", "Bytes of files that clients on this host read where they are, as they came.", nil, &c.bytesPlaced),
 		counterOf("page_hits_total", "Pages that reads found in the cache.", nil, &c.pageHits),
 		counterOf("page_misses_total", "Pages that reads did not find in the cache.", nil, &c.pageMisses),
-		counterOf("unkept_bytes_total", "Bytes served that could not be kept.", nil, &c.unkeptBytes),
+		counterOf("unkept_bytes_total", "Bytes served that could not be kept.", nil, &c.bypassedBytes),
 		counterOf("descriptors_total", "Descriptors of cached files handed to programs on this host.", nil, &c.handedOut),
 		counterOf("peer_read_bytes_total", "Bytes of files had from other workers.", nil, &c.origins.PeerBytes),
 		counterOf("peer_sent_bytes_total", "Bytes of files sent to other workers.", nil, &c.peerSent),

@@ -14,10 +14,10 @@ import (
 	"millrace/tier"
 )
 
-// fillPatience bounds how long the question for a descriptor waits for a file to
-// be fetched: less than those who ask wait for any answer. The fetch goes on,
-// and whoever reads the file meanwhile waits for it.
-const fillPatience = 700 * time.Millisecond
+// fillTimeout bounds how long a request for a descriptor waits for the file to be fetched.
+// It is shorter than the timeout of clients. The fetch goes on, and readers of the file
+// wait for it.
+const fillTimeout = 700 * time.Millisecond
 
 // Descriptor implements blockio.Descriptors: the file's backing file, if all
 // of it is cached here, or is to be fetched first and comes in time.
@@ -71,7 +71,7 @@ func (f *openFile) fill(ctx context.Context, h *tier.Handle, p blockio.Priority)
 		return nil
 	}
 	f.w.counters.pageMisses.Add(1)
-	ctx, cancel := context.WithTimeout(ctx, fillPatience)
+	ctx, cancel := context.WithTimeout(ctx, fillTimeout)
 	defer cancel()
 	return f.w.fetcher.Ensure(ctx, fetch.Pages{Ticket: f.t, Handle: h, First: 0, End: 1, Priority: priorityOf(p), ForReader: true})
 }

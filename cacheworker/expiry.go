@@ -22,8 +22,8 @@ import (
 const (
 	// refreshers is how many files are refreshed at a time.
 	refreshers = 8
-	// refreshPatience bounds the question for the version of a file.
-	refreshPatience = 30 * time.Second
+	// refreshTimeout bounds the question for the version of a file.
+	refreshTimeout = 30 * time.Second
 	// refreshJob is the name under which refreshes take turns with load jobs.
 	refreshJob = "refresh"
 )
@@ -118,7 +118,7 @@ func successors(had []tier.BlockState, before, after int64) (blocks []int64) {
 // stat asks the under-store for the current version of a file. Another goroutine does it, so that
 // a request that cannot be canceled does not hold the worker's stop.
 func (w *Worker) stat(ctx context.Context, file tier.File) (ufs.Info, error) {
-	ctx, cancel := context.WithTimeout(ctx, refreshPatience)
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	var info ufs.Info
 	done := make(chan error, 1)

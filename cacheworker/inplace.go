@@ -53,9 +53,9 @@ func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint
 		}
 	}
 	if ahead := f.next(req, e, block.Extent{}); !ahead.IsEmpty() {
-		f.w.begin(ctx, f.t, false, ahead, admit.ReadAhead)
+		f.w.prefetch(ctx, f.t, false, ahead, admit.ReadAhead)
 	}
-	// The last page first: a flight brings those before it, and wakes nobody
+	// The last page first: a fetch brings those before it, and wakes nobody
 	// for them.
 	for page := end - 1; page >= first; page-- {
 		if h.Has(page) {
@@ -92,7 +92,7 @@ func (f *openFile) PlaceNow(ctx context.Context, req blockio.ReadRequest, mark u
 	first, end := f.t.Geometry().PageRange(e)
 	f.placed(req, end-first, 0)
 	if ahead := f.next(req, e, block.Extent{}); !ahead.IsEmpty() {
-		f.w.begin(ctx, f.t, false, ahead, admit.ReadAhead)
+		f.w.prefetch(ctx, f.t, false, ahead, admit.ReadAhead)
 	}
 	return true
 }

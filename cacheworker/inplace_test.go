@@ -233,7 +233,7 @@ func TestReadInPlaceFails(t *testing.T) {
 
 // TestReadInPlaceUnderPressure has readers with files of twice the cache, each
 // with backing files open for a while: whatever is evicted, dropped or finds no
-// room, every byte is the right one.
+// space, every byte is the right one.
 func TestReadInPlaceUnderPressure(t *testing.T) {
 	r := newRig(t, rigOptions{capacity: 48 * size.MiB, cfg: func(c *Config) { c.ReadaheadMax = mib }})
 	var tickets []*block.Ticket

@@ -20,7 +20,7 @@ func openTask(t *testing.T, job string, open []string, tickets ...*block.Ticket)
 	return task
 }
 
-// TestLoadMoreThanFits loads three times what there is room for, in two jobs:
+// TestLoadMoreThanFits loads three times what there is space for, in two jobs:
 // what was read before gives way, what jobs loaded stays, and of the rest
 // nothing is asked for.
 func TestLoadMoreThanFits(t *testing.T) {

@@ -38,7 +38,7 @@ func (w member) HeartbeatRequest() *api.HeartbeatRequest {
 		WorkerId: string(id.WorkerID), StartEpoch: id.StartEpoch, Addresses: w.addresses,
 		Counters:      counters,
 		MountsVersion: w.mounts.Version(), PlacementEpoch: w.owners.Epoch(),
-		Hottest: w.heat.hottest(), Build: w.build(), UfsTroubles: w.troubles(), RulesVersion: w.rules.version(),
+		Hottest: w.heat.hottest(), Build: w.build(), UfsTroubles: w.ufsErrors(), RulesVersion: w.rules.version(),
 		Security: ownSecurity(w.deps.Security),
 	}
 	for _, d := range w.tier.Status() {

@@ -193,7 +193,7 @@ func TestPeerIsFrozen(t *testing.T) {
 	p.otherIsAvoided()
 }
 
-// TestPeerWithoutRoom: without room here the other worker serves what it has,
+// TestPeerWithoutRoom: without space here the other worker serves what it has,
 // and the under-store the rest, unkept.
 func TestPeerWithoutRoom(t *testing.T) {
 	m := reporttest.NewMaster()

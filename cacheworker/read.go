@@ -31,14 +31,15 @@ const corruptTries = 3
 // Open implements blockio.Handler: it decides whether the ticket can be
 // served here.
 func (w *Worker) Open(ctx context.Context, t *block.Ticket) (blockio.File, error) {
-	if err := w.admit(ctx, t); err != nil {
+	if err := w.checkTicket(ctx, t); err != nil {
 		return nil, err
 	}
 	return &openFile{w: w, t: t, ahead: w.aheads.enter(t.FileID)}, nil
 }
 
-// admit checks a ticket that came from outside.
-func (w *Worker) admit(ctx context.Context, t *block.Ticket) error {
+// checkTicket validates a ticket that came from outside, and makes sure that its mount is
+// known.
+func (w *Worker) checkTicket(ctx context.Context, t *block.Ticket) error {
 	if err := t.Validate(); err != nil {
 		return errs.E(errs.Invalid, "", "", err)
 	}
@@ -76,7 +77,7 @@ type openFile struct {
 // mount has it now: a file stays open here for long.
 func (f *openFile) verifies() bool { return f.w.mounts.Verifies(f.t.MountID) }
 
-// Close implements blockio.File. Flights that it started go on.
+// Close implements blockio.File. Fetches that it started go on.
 func (f *openFile) Close() error {
 	f.w.aheads.leave(f.t.FileID)
 	return nil
@@ -103,7 +104,7 @@ func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio
 	}
 	if !r.cachedOnly && !f.t.Unsettled {
 		for _, e := range req.Ahead { // what misses of many ranges comes at the same time
-			f.w.begin(ctx, f.t, r.replica, e, r.priority)
+			f.w.prefetch(ctx, f.t, r.replica, e, r.priority)
 		}
 	}
 	for rest := req.Extent; !rest.IsEmpty(); {
@@ -117,7 +118,7 @@ func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio
 	return nil
 }
 
-// priorityOf returns how urgent a request of another process is.
+// priorityOf converts the priority of a request.
 func priorityOf(p blockio.Priority) admit.Priority {
 	switch p {
 	case blockio.PriorityRead:
@@ -129,8 +130,7 @@ func priorityOf(p blockio.Priority) admit.Priority {
 	}
 }
 
-// served counts bytes that were sent. What another worker asked for, that one
-// serves and counts.
+// served counts bytes that were sent. Those for another worker count as served there.
 func (f *openFile) served(req blockio.ReadRequest, n int64) {
 	if forWorker(req) {
 		f.w.counters.peerSent.Add(n)
@@ -190,7 +190,7 @@ func (f *openFile) hit(ctx context.Context, req blockio.ReadRequest, pages int64
 	}
 	f.w.counters.pageHits.Add(pages)
 	if ahead := f.next(req, req.Extent, block.Extent{}); !ahead.IsEmpty() {
-		f.w.begin(ctx, f.t, f.w.owners.AsReplica(f.t, req), ahead, admit.ReadAhead)
+		f.w.prefetch(ctx, f.t, f.w.owners.AsReplica(f.t, req), ahead, admit.ReadAhead)
 	}
 }
 
@@ -267,7 +267,7 @@ func (r *reader) pinned(ctx context.Context, e, ahead block.Extent, count bool) 
 		}
 	}
 	if !ahead.IsEmpty() {
-		r.w.begin(ctx, r.t, r.replica, ahead, admit.ReadAhead)
+		r.w.prefetch(ctx, r.t, r.replica, ahead, admit.ReadAhead)
 	}
 	reached, err := r.walk(ctx, h, e)
 	return max(r.geo.PagesExtent(0, reached).Length-e.Offset, 0), err
@@ -320,7 +320,7 @@ func (r *reader) walk(ctx context.Context, h *tier.Handle, e block.Extent) (page
 		}
 		err := r.w.fetcher.Ensure(ctx, fetch.Pages{Ticket: r.t, Handle: h, First: page, End: end, Priority: r.priority})
 		if _, unkept := errors.AsType[*fetch.BypassError](err); unkept {
-			// The room may be there for what comes behind this request's size.
+			// The space may be there for what comes behind this request's size.
 			for run = page + 1; run < min(end, page+r.w.fetcher.RequestPages()) && !h.Has(run); {
 				run++
 			}
@@ -337,9 +337,8 @@ func (r *reader) walk(ctx context.Context, h *tier.Handle, e block.Extent) (page
 	return page, nil
 }
 
-// dropped reports whether the tier dropped a page that it was asked for, since
-// it is damaged: it is Corrupt to the reader who found it, and NotCached to
-// who comes next, which may be the same one.
+// dropped reports whether the tier has dropped a damaged page. The reader that finds the
+// damage gets Corrupt; later ones, and its own next attempt, get NotCached.
 func dropped(err error) bool {
 	return errors.Is(err, errs.Corrupt) || errors.Is(err, errs.NotCached)
 }
@@ -363,7 +362,7 @@ func (r *reader) bypass(ctx context.Context, e block.Extent) error {
 	return r.w.fetcher.Bypass(ctx, r.t, e, func(data []byte) error {
 		err := r.to.Write(data)
 		if err == nil {
-			r.w.counters.unkeptBytes.Add(int64(len(data)))
+			r.w.counters.bypassedBytes.Add(int64(len(data)))
 		}
 		return err
 	})
@@ -452,9 +451,9 @@ func (s *pageSums) tell(to blockio.Responder, first int64) {
 	}
 }
 
-// begin starts to fetch what is missing of e. What cannot be started is left
+// prefetch starts to fetch what is missing of e. What cannot be started is left
 // to the reads that come for it.
-func (w *Worker) begin(ctx context.Context, t *block.Ticket, replica bool, e block.Extent, u admit.Priority) {
+func (w *Worker) prefetch(ctx context.Context, t *block.Ticket, replica bool, e block.Extent, u admit.Priority) {
 	if e.IsEmpty() {
 		return
 	}
@@ -470,6 +469,6 @@ func (w *Worker) begin(ctx context.Context, t *block.Ticket, replica bool, e blo
 	}
 }
 
-// forWorker reports whether another worker asks: what it serves of it, it
-// counts itself, and what it wants next it knows.
+// forWorker reports whether the request is from another worker, which counts the bytes and
+// reads ahead by itself.
 func forWorker(req blockio.ReadRequest) bool { return req.CachedOnly || req.ReadThrough }

@@ -13,15 +13,15 @@ import (
 	"millrace/tier"
 )
 
-// repairPatience bounds one fetch of a damaged page, the wait for its turn
+// repairTimeout bounds one fetch of a damaged page, the wait for its turn
 // included: then the tier tries again later.
-const repairPatience = time.Minute
+const repairTimeout = time.Minute
 
-// Refetch is to be the tier's Options.Refetch: it brings a page that the tier
-// has and found damaged, of the very version, behind all that readers and
-// loads want of the under-stores. It may be called before Run.
+// Refetch is to be the tier's Options.Refetch. It reads a page that the tier has found
+// damaged from the under-store again, of the same version, at the lowest priority. It may
+// be called before Run.
 func (w *Worker) Refetch(ctx context.Context, f tier.File, page int64) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, repairPatience)
+	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
 	defer cancel()
 	ctx, release := w.untilStop(ctx)
 	defer release()
@@ -34,7 +34,7 @@ func (w *Worker) Refetch(ctx context.Context, f tier.File, page int64) ([]byte, 
 	}))
 	if err != nil {
 		select {
-		case <-w.stopping: // it knows no mounts any more, which says nothing of the page
+		case <-w.stopping: // its mounts are closed, so the error says nothing about the page
 			err = fetch.ErrStopping
 		default:
 		}

@@ -27,21 +27,21 @@ import (
 	"millrace/ufs"
 )
 
-// patience bounds waits for what must happen: it only decides how long a broken
+// testTimeout bounds waits for what must happen: it only decides how long a broken
 // build takes to fail.
-const patience = time.Minute
+const testTimeout = time.Minute
 
 // eventually waits until ok says so.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	deadline := time.After(patience)
+	deadline := time.After(testTimeout)
 	for !ok() {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			t.Fatalf("%s: not within %v", what, patience)
+			t.Fatalf("%s: not within %v", what, testTimeout)
 		}
 	}
 }
@@ -395,7 +395,7 @@ func TestStopTellsTheMasters(t *testing.T) {
 	}
 }
 
-// TestNoSpaceSaysWhereAndWhatToDo loads more than there is room for.
+// TestNoSpaceSaysWhereAndWhatToDo loads more than there is space for.
 func TestNoSpaceSaysWhereAndWhatToDo(t *testing.T) {
 	r := newRig(t, rigOptions{capacity: 8 * size.MiB})
 	full := r.store.put("full", "v1", 5*mib)

@@ -23,25 +23,25 @@ import (
 	"millrace/tier"
 )
 
-// rulesFile holds a keptRules in the worker's data directory, once there was a rule.
+// rulesFile holds a savedRules in the worker's data directory, once there was a rule.
 const rulesFile = "rules.json"
 
-// keptRules is what a worker needs of the rules when it starts without a master.
-type keptRules struct {
-	Version uint64     `json:"version"`
-	Share   float64    `json:"share"` // of each quota
-	Rules   []keptRule `json:"rules"`
+// savedRules is what a worker needs of the rules when it starts without a master.
+type savedRules struct {
+	Version uint64      `json:"version"`
+	Share   float64     `json:"share"` // of each quota
+	Rules   []savedRule `json:"rules"`
 
 	set *rule.Set
 }
 
-type keptRule struct {
+type savedRule struct {
 	Path     []byte            `json:"path"` // in base64: it need not be text
 	Settings map[string]string `json:"settings"`
 }
 
 // parse makes k.set.
-func (k *keptRules) parse() (err error) {
+func (k *savedRules) parse() (err error) {
 	rules := make([]rule.Rule, 0, len(k.Rules))
 	for _, r := range k.Rules {
 		rules = append(rules, rule.Rule{Path: string(r.Path), Settings: r.Settings})
@@ -50,8 +50,8 @@ func (k *keptRules) parse() (err error) {
 	return err
 }
 
-func readRules(dataDir string) (*keptRules, error) {
-	name, k := filepath.Join(dataDir, rulesFile), &keptRules{Share: 1}
+func readRules(dataDir string) (*savedRules, error) {
+	name, k := filepath.Join(dataDir, rulesFile), &savedRules{Share: 1}
 	b, err := os.ReadFile(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return k, nil
@@ -83,15 +83,15 @@ type ruleTable struct {
 	name   string // of the file
 	store  *tier.Store
 	mounts *mounttable.Table
-	placed *placement.View
+	owners *placement.View
 	news   chan struct{} // one element: something may have changed
 
-	takeMu sync.Mutex
-	kept   atomic.Pointer[keptRules] // replaced under takeMu
-	saved  *keptRules                // what the file has; guarded by takeMu
+	takeMu  sync.Mutex
+	current atomic.Pointer[savedRules] // replaced under takeMu
+	saved   *savedRules                // what the file has; guarded by takeMu
 
 	applyMu       sync.Mutex
-	appliedRules  *keptRules
+	appliedRules  *savedRules
 	appliedMounts *api.Mounts
 }
 
@@ -101,25 +101,25 @@ func openRuleTable(dataDir string, store *tier.Store, mounts *mounttable.Table, 
 	if err != nil {
 		return nil, err
 	}
-	t := &ruleTable{name: filepath.Join(dataDir, rulesFile), store: store, mounts: mounts, placed: placed, news: make(chan struct{}, 1), saved: k}
-	t.kept.Store(k)
+	t := &ruleTable{name: filepath.Join(dataDir, rulesFile), store: store, mounts: mounts, owners: placed, news: make(chan struct{}, 1), saved: k}
+	t.current.Store(k)
 	t.apply()
 	return t, nil
 }
 
-func (t *ruleTable) version() uint64 { return t.kept.Load().Version }
+func (t *ruleTable) version() uint64 { return t.current.Load().Version }
 
 // take notes rules, if they are newer, and the worker's share by the placement of now.
 func (t *ruleTable) take(in *api.Rules) error {
 	t.takeMu.Lock()
 	defer t.takeMu.Unlock()
-	k := *t.kept.Load()
+	k := *t.current.Load()
 	// A worker that drains owns nothing, and keeps the share that it had.
-	share, newer := cmp.Or(t.placed.Share(), k.Share), in.GetVersion() > k.Version
+	share, newer := cmp.Or(t.owners.Share(), k.Share), in.GetVersion() > k.Version
 	if newer {
-		k = keptRules{Version: in.GetVersion()}
+		k = savedRules{Version: in.GetVersion()}
 		for _, r := range in.GetRules() {
-			k.Rules = append(k.Rules, keptRule{r.GetPath(), r.GetSettings()})
+			k.Rules = append(k.Rules, savedRule{r.GetPath(), r.GetSettings()})
 		}
 		if err := k.parse(); err != nil {
 			return err
@@ -127,7 +127,7 @@ func (t *ruleTable) take(in *api.Rules) error {
 	}
 	if newer || share != k.Share {
 		k.Share = share
-		t.kept.Store(&k)
+		t.current.Store(&k)
 	}
 	select {
 	case t.news <- struct{}{}:
@@ -140,7 +140,7 @@ func (t *ruleTable) take(in *api.Rules) error {
 func (t *ruleTable) save() error {
 	t.takeMu.Lock()
 	defer t.takeMu.Unlock()
-	k := t.kept.Load()
+	k := t.current.Load()
 	if k == t.saved || k.Version == 0 {
 		return nil
 	}
@@ -158,7 +158,7 @@ func (t *ruleTable) save() error {
 func (t *ruleTable) apply() {
 	t.applyMu.Lock()
 	defer t.applyMu.Unlock()
-	if k, mounts := t.kept.Load(), t.mounts.Current(); k != t.appliedRules || mounts != t.appliedMounts {
+	if k, mounts := t.current.Load(), t.mounts.Current(); k != t.appliedRules || mounts != t.appliedMounts {
 		t.store.SetRules(tier.Rules{Set: k.set, Mounts: mounttable.Paths(mounts), Share: k.Share})
 		t.appliedRules, t.appliedMounts = k, mounts
 	}

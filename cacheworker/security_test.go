@@ -61,7 +61,7 @@ func TestHelloNamesTheCause(t *testing.T) {
 	r.expect("trust", true, r.ca.Trust(foreign.Dir))
 	for cause, as := range map[string]security.Transport{
 		"plain connections are refused": {},
-		"no pass":                       r.ca.Transport(security.Client, "x"),
+		"no access token":               r.ca.Transport(security.Client, "x"),
 		"unknown authority":             securitytest.Open(t, foreign, security.Worker),
 	} {
 		if _, err := r.connect("tcp", as, nil); !errors.Is(err, errs.Permission) || !strings.Contains(err.Error(), cause) {

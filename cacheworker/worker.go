@@ -35,7 +35,7 @@ import (
 	"millrace/ufs"
 )
 
-// Deps are what a worker stands on. It closes the listeners and nothing else.
+// Deps are the dependencies of a worker. It closes the listeners and nothing else.
 type Deps struct {
 	Store    *tier.Store  // opened; run, flushed and closed by its owner after Run has returned
 	UFS      ufs.Registry // the kinds of under-stores
@@ -133,7 +133,7 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	if w.addresses, err = addressesOf(deps); err != nil {
 		return nil, err
 	}
-	w.watch = ufs.NewWatch(w.openMount, true, log)
+	w.watch = ufs.NewWatch(func(ctx context.Context, id uint64) (ufs.Store, func(), error) { return w.mounts.Store(ctx, id) }, true, log)
 	w.mounts, err = mounttable.Open(mounttable.Config{
 		DataDir: deps.DataDir, Registry: deps.UFS, Observer: w.counters, Watch: w.watch,
 		Cache: deps.Store, KeepUnbound: cfg.KeepUnbound.Std(), Log: log,
@@ -186,7 +186,7 @@ func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
 
 // acceptLoad is loader.Config.Accept.
 func (w *Worker) acceptLoad(ctx context.Context, t *block.Ticket) error {
-	if err := w.admit(ctx, t); err != nil {
+	if err := w.checkTicket(ctx, t); err != nil {
 		return err
 	}
 	w.rules.apply() // the mount may be only a moment old
@@ -252,7 +252,7 @@ const maxRPCConnections = 1024
 
 // Run serves until ctx ends or a listener fails, and returns when everything
 // it started has ended. The order of the stop is: admit no more requests and
-// leave the masters, let requests in flight end, end tasks and flights, close
+// leave the masters, let requests in flight end, end tasks and fetches, close
 // the under-stores, tell the masters what is cached in the end. The tier is its
 // owner's to flush, after Run. Each step takes its bounded time; a request to an
 // under-store that neither answers nor can be canceled is left behind.
@@ -301,18 +301,18 @@ func (w *Worker) Run(ctx context.Context) error {
 		"grpc", w.addresses.GetGrpc(), "data", w.addresses.GetData(), "unix", w.addresses.GetUnixSocket())
 
 	err := g.Wait()
-	if !waitFor(&writing, stopPatience) {
-		w.log.Warn("uploads do not end and are left behind", "after", stopPatience)
+	if !waitFor(&writing, stopTimeout) {
+		w.log.Warn("uploads do not end and are left behind", "after", stopTimeout)
 	}
 	w.fetcher.Stop()
-	if !waitFor(w.fetcher, stopPatience) {
-		w.log.Warn("requests to under-stores do not end and are left behind", "after", stopPatience)
+	if !waitFor(w.fetcher, stopTimeout) {
+		w.log.Warn("requests to under-stores do not end and are left behind", "after", stopTimeout)
 	}
 	w.peers.Close()
 	w.hot.close()
 	w.mounts.Close()
-	if !waitFor(w.mounts, stopPatience) {
-		w.log.Warn("under-stores are still in use and are left open", "after", stopPatience)
+	if !waitFor(w.mounts, stopTimeout) {
+		w.log.Warn("under-stores are still in use and are left open", "after", stopTimeout)
 	}
 	w.masters.Flush(context.WithoutCancel(ctx))
 	w.masters.Close()
@@ -320,8 +320,8 @@ func (w *Worker) Run(ctx context.Context) error {
 	return err
 }
 
-// stopPatience bounds each of the last steps of a stop.
-const stopPatience = 2 * time.Second
+// stopTimeout bounds each of the last steps of a stop.
+const stopTimeout = 2 * time.Second
 
 // waitFor reports whether the group came to its end within d. If it did not,
 // a goroutine goes on waiting for it.

@@ -7,13 +7,11 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
-	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/writes"
 	"millrace/durable"
@@ -30,7 +28,7 @@ import (
 // DraftsFolder is the name of the directory of drafts in a cache or data directory.
 const DraftsFolder = "drafts"
 
-const draftsShare = 10 // of the room, by default: one in so many
+const draftsShare = 10 // of the space, by default: one in so many
 
 // draftsPlace says where drafts are kept.
 type draftsPlace struct {
@@ -76,7 +74,7 @@ func (w *Worker) openWrites(reg prometheus.Registerer) error {
 	return err
 }
 
-// setDraftsAside has the cache leave room for drafts while an under-store can be written.
+// setDraftsAside has the cache leave space for drafts while an under-store can be written.
 func (w *Worker) setDraftsAside() {
 	var room int64
 	if slices.ContainsFunc(w.mounts.Current().GetMounts(), func(m *api.UFSMount) bool { return ufs.Writable(m.GetOptions()) }) {
@@ -93,11 +91,11 @@ func (w *Worker) Write(ctx context.Context, from blockio.Guest, head, data []byt
 	if err := proto.Unmarshal(head, in); err != nil {
 		return nil, errs.E(errs.Invalid, "", "", err)
 	}
-	g, p := from.(*guest), string(in.GetPath()) //nolint:forcetypeassert // Greet makes nothing else
+	g, p := from.(*principal), string(in.GetPath()) //nolint:forcetypeassert // Greet makes nothing else
 	if in.GetOp() == api.DraftOp_DRAFT_OP_LIST {
 		return g.listRecovery(ctx, in)
 	}
-	if err := g.judgeWrite(ctx, p); err != nil {
+	if err := g.authorizeWrite(ctx, p); err != nil {
 		return nil, err
 	}
 	if in.GetRecoveryId() != "" { // the under-store may have been bound anew since
@@ -135,8 +133,8 @@ func needsUnderStore(in *api.DraftRequest) bool {
 	return !in.GetRecover() || in.GetOp() != api.DraftOp_DRAFT_OP_DISCARD
 }
 
-// listRecovery shows the files of the recovery directory that the guest may write.
-func (g *guest) listRecovery(ctx context.Context, in *api.DraftRequest) ([]byte, error) {
+// listRecovery shows the files of the recovery directory that the principal may write.
+func (g *principal) listRecovery(ctx context.Context, in *api.DraftRequest) ([]byte, error) {
 	rights, err := g.writeRights(ctx)
 	if err != nil {
 		return nil, err
@@ -144,27 +142,6 @@ func (g *guest) listRecovery(ctx context.Context, in *api.DraftRequest) ([]byte,
 	mayWrite := func(p string) bool { return rights.Authorize(access.Change{Path: p}) == nil }
 	in.Length = min(in.GetLength(), blockio.MaxWriteData)
 	return proto.Marshal(g.w.writes.ListRecovery(in, mayWrite))
-}
-
-func (g *guest) judgeWrite(ctx context.Context, p string) error {
-	if rest, ok := strings.CutPrefix(p, "/"); !ok || rest == "" || len(p) > block.MaxPathLength || !ufs.ValidPath(rest) {
-		return errs.E(errs.Invalid, "", "", fmt.Errorf("%.200q is no clean path of a file", p))
-	}
-	rights, err := g.writeRights(ctx)
-	if err == nil {
-		err = rights.Authorize(access.Change{Path: p})
-	}
-	return g.record("write", p, err)
-}
-
-// writeRights returns the guest's rights; without a pass, those of his user on this host.
-func (g *guest) writeRights(ctx context.Context) (*access.Rights, error) {
-	if g.w.deps.Security.On() {
-		if rights, _, err := g.rights(ctx); rights != nil || err != nil {
-			return rights, err
-		}
-	}
-	return new(g.peer.User.Rights()), nil
 }
 
 // mountAt returns the under-store that p is in; its Mount is nil if there is none.

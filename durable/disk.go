@@ -31,7 +31,7 @@ func full(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err,
 // diskError gives an error of the file system its kind.
 func (s *Store) diskError(err error) error {
 	if full(err) {
-		return errs.E(errs.NoSpace, "keep a draft in", s.cfg.Dir, err).WithHint("make room on that disk, or set worker.drafts_dir")
+		return errs.E(errs.NoSpace, "keep a draft in", s.cfg.Dir, err).WithHint("free space on that disk, or set worker.drafts_dir")
 	}
 	return errs.E(errs.Unavailable, "keep a draft in", s.cfg.Dir, err)
 }

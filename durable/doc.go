@@ -17,6 +17,6 @@
 //     whether it has failed to write the file, since only then can it lose pages.
 //   - Changes are numbered, and applied once and without a gap.
 //   - A draft that was made before the host's last start is ErrLost, but keeps its note.
-//   - Nothing is removed for want of room: beyond the capacity, writes are refused.
+//   - Nothing is removed for want of space: beyond the capacity, writes are refused.
 //   - A store whose disk has failed to write takes no new drafts until it is opened again.
 package durable

@@ -132,7 +132,7 @@ func (d *Draft) Truncate(number uint64, size int64) error {
 		return err
 	}
 	if d.written.bytes < had {
-		_ = d.data.Truncate(size) // only gives room back: the journal says what counts
+		_ = d.data.Truncate(size) // only gives space back: the journal says what counts
 	}
 	return nil
 }
@@ -234,7 +234,7 @@ func (d *Draft) Close() error {
 	return d.end()
 }
 
-// Remove removes the draft and gives its room back.
+// Remove removes the draft and gives its space back.
 func (d *Draft) Remove() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"millrace/internal/errs"
 )
 
-// ErrFreed says that bytes are needed whose room was given back.
+// ErrFreed says that bytes are needed whose space was given back.
 var ErrFreed = errs.E(errs.NoSpace, "", "",
 	errors.New("a part of the file is needed again that was uploaded and then removed from the worker's disk, since the file did not fit there")).
 	WithHint("raise worker.drafts_capacity above the size of the file")
@@ -20,7 +20,7 @@ type Freed struct {
 	Receipt string
 }
 
-// Free gives back the room of e, which was written whole and is not freed yet. From now on to
+// Free gives back the space of e, which was written whole and is not freed yet. From now on to
 // read or write any of it, or to truncate the draft within it, is ErrFreed.
 func (d *Draft) Free(e block.Extent, receipt string) error {
 	d.mu.Lock()

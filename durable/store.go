@@ -26,7 +26,7 @@ var ErrLost = errs.E(errs.Corrupt, "", "", errors.New("what was written is lost"
 
 var errCapacity = errors.New("the files that are being written fill")
 
-// IsFull reports whether an error is for want of room, which other drafts may give back.
+// IsFull reports whether an error is for want of space, which other drafts may give back.
 func IsFull(err error) bool { return errors.Is(err, errCapacity) || full(err) }
 
 // Config says where drafts are kept.
@@ -176,7 +176,7 @@ func (d *Draft) reserve(n int64) error {
 	return nil
 }
 
-// Room returns how many bytes of the capacity the draft takes. It never waits for the disk.
+// Space returns how many bytes of the capacity the draft takes. It never waits for the disk.
 func (d *Draft) Room() int64 {
 	d.s.mu.Lock()
 	defer d.s.mu.Unlock()

@@ -39,7 +39,7 @@ func (s *Service) commit(ctx context.Context, r request, data []byte) (*api.Entr
 	d.wanted.in(wanted)
 	pause := min(answerWithin, wanted/4)
 	if !d.ending.Load() && !d.beginCommit(r, data) {
-		pause = roomPause
+		pause = spacePause
 	}
 	givenUp := d.givenUp()
 	moment := time.NewTimer(pause)
@@ -108,7 +108,7 @@ func (d *draft) commit(ctx context.Context, r request, data []byte) (o outcome) 
 	}
 	x, err := d.replace(ctx, r, data)
 	// Also after a failure: a request may have arrived, or have met a version that is news.
-	told := d.s.teller.tell(string(r.GetPath()))
+	told := d.s.notifier.notify(string(r.GetPath()))
 	if err != nil {
 		err = cmp.Or(context.Cause(ctx), err)
 		if errors.Is(err, errs.Stale) {

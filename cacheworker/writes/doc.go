@@ -1,14 +1,14 @@
 // Package writes owns the way of a written file through a worker: it takes the requests
 // of a writer (service.go) into a draft of package durable (draft.go), uploads parts while
 // the file is written (parts.go), commits it to the under-store (commit.go, replace.go), tells the
-// leader (teller.go) and has it cached. A small file comes whole with its commit, and
+// leader (notifier.go) and has it cached. A small file comes whole with its commit, and
 // touches no disk before that, since its writer still has it.
 //
 // A draft is committed once. A writer that goes on after fsync begins another draft, whose
 // base is the version that it has just made.
 //
-// An under-store that is away is waited for (retry.go). When room is short, uploaded parts
-// are freed (room.go). A draft that is not stored in the end goes to the recovery directory
+// An under-store that is away is waited for (retry.go). When space is short, uploaded parts
+// are freed (space.go). A draft that is not stored in the end goes to the recovery directory
 // if its writer wants that (salvage.go, recovery.go).
 //
 // Invariants:
@@ -19,7 +19,7 @@
 //   - An append is repeated on another version only if no attempt of it may have been made.
 //   - A part counts only if none of its bytes was written after it began to be read.
 //   - An upload is aborted only after its requests have ended, or have had their time to.
-//   - No request waits longer than a moment for room or for a commit: it is answered as
+//   - No request waits longer than a moment for space or for a commit: it is answered as
 //     pending, and comes again.
 //   - Every goroutine is waited for by Run.
 package writes

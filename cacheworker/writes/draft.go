@@ -47,8 +47,8 @@ type draft struct {
 	inMemory   atomic.Bool // its commit holds one of the service's buffers
 	ending     atomic.Bool // set by the one who commits or discards it
 
-	last    atomic.Pointer[request] // the latest change or commit
-	trouble atomic.Pointer[error]   // why the latest upload failed, unless one has succeeded since
+	last      atomic.Pointer[request] // the latest change or commit
+	uploadErr atomic.Pointer[error]   // why the latest upload failed, unless one has succeeded since
 
 	adopted   bool // its file is from the last run, or from the recovery directory
 	leftover  note // of that file

@@ -163,7 +163,7 @@ func (p *parts) sendQueued(r request, c *content) {
 		case !x.changed && !p.off:
 			p.off = true
 			if !errors.Is(err, errNoParts) {
-				p.d.trouble.Store(&err)
+				p.d.uploadErr.Store(&err)
 			}
 		}
 	}

@@ -101,7 +101,7 @@ func (v *recovery) all() []*kept {
 	return slices.SortedFunc(maps.Values(v.files), func(a, b *kept) int { return cmp.Compare(a.id, b.id) })
 }
 
-// usage returns the number of files, and the room that they take.
+// usage returns the number of files, and the space that they take.
 func (v *recovery) usage() (files, room int64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -145,7 +145,7 @@ func (v *recovery) loseOldest(before time.Time, why string) bool {
 // evict removes the oldest file if all together take more than most, and reports whether it did.
 func (v *recovery) evict(most int64) bool {
 	_, room := v.usage()
-	return room > most && v.loseOldest(time.Now(), "new files need the room; raise worker.drafts_capacity")
+	return room > most && v.loseOldest(time.Now(), "new files need the space; raise worker.drafts_capacity")
 }
 
 // expire removes the files that are too old, and returns all that were removed since its last call.

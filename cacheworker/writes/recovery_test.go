@@ -180,7 +180,7 @@ func TestKeptFilesExpireAndAreEvicted(t *testing.T) {
 		}
 		r.says(r.write("b", strings.Repeat("b", 200<<10)), "")
 		r.keeps("xz")
-		r.says(r.write("c", strings.Repeat("c", 600<<10)), "1 files that take room") // the last one has less than half
+		r.says(r.write("c", strings.Repeat("c", 600<<10)), "1 files that take space") // the last one has less than half
 		time.Sleep(recoveryLife - time.Hour - time.Minute)
 		r.keeps("z")
 		r.endsWith("")

@@ -20,12 +20,12 @@ func (d *draft) retry(ctx context.Context, r request, attempt func() error) erro
 	for stored := int64(-1); ; {
 		err := attempt()
 		if err == nil {
-			d.trouble.Store(nil)
+			d.uploadErr.Store(nil)
 		}
 		if !d.mayPass(r, err) || ctx.Err() != nil {
 			return err
 		}
-		d.trouble.Store(&err)
+		d.uploadErr.Store(&err)
 		if now := d.parts.stored.Load(); now != stored {
 			since, stored = time.Now(), now
 		}
@@ -55,7 +55,7 @@ func (d *draft) mayPass(r request, err error) bool {
 // stalled returns the error of an upload that is given up, with its last failure.
 func (d *draft) stalled() error {
 	const text = "the upload has made no progress for %v"
-	if trouble := d.trouble.Load(); trouble != nil {
+	if trouble := d.uploadErr.Load(); trouble != nil {
 		return fmt.Errorf(text+": %w", d.s.stall, *trouble)
 	}
 	return errs.E(errs.Unavailable, "", "", fmt.Errorf(text, d.s.stall))

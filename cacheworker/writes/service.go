@@ -32,8 +32,8 @@ const (
 	maxFailure  = 2048    // bytes of its text
 	// answerWithin is how long a request waits for a commit before it is answered as pending.
 	answerWithin = time.Second
-	// roomPause is the same for a request that waits for room.
-	roomPause = 50 * time.Millisecond
+	// spacePause is the same for a request that waits for space.
+	spacePause = 50 * time.Millisecond
 	// A draft is discarded when its writer was silent for idleLife, or for recoveredLife
 	// after the worker's start.
 	idleLife      = 10 * time.Minute
@@ -47,7 +47,7 @@ var (
 	errWriterGone = errs.E(errs.Unavailable, "", "", errors.New("its writer was not heard of any more before the file was closed"))
 	errStopping   = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
 
-	errNoSpareRoom = errs.E(errs.NoSpace, "", "", errors.New("half of the room for drafts is taken"))
+	errNoSpareSpace = errs.E(errs.NoSpace, "", "", errors.New("half of the space for drafts is taken"))
 )
 
 // Host is what writes need of their worker.
@@ -119,17 +119,17 @@ type Service struct {
 	stall    time.Duration
 	log      *slog.Logger
 	metrics  *metrics
-	teller   *teller
+	notifier *notifier
 	recovery recovery
 	left     []*draft // by the last run
-	// spareRoom is up to where the disk may be filled by writes that their sender can do
-	// without, and by files of the recovery directory that others need the room of.
-	spareRoom int64
+	// spareSpace is up to where the disk may be filled by writes that their sender can do
+	// without, and by files of the recovery directory that others need the space of.
+	spareSpace int64
 
 	buffers  sync.Pool    // *[blockio.MaxWriteData]byte
 	inMemory atomic.Int32 // those that are in use
 	hung     atomic.Int32 // those whose commits were given up, and still do not end
-	freeing  atomic.Int32 // drafts that are about to give their room back
+	freeing  atomic.Int32 // drafts that are about to give their space back
 	running  *gopool.Pool
 
 	mu       sync.Mutex
@@ -143,9 +143,9 @@ type Service struct {
 // made no progress for stall.
 func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, reg prometheus.Registerer) (*Service, error) {
 	s := &Service{
-		host: host, stall: stall, log: log, teller: newTeller(host.Committed), running: gopool.New(uploadsPerStore),
+		host: host, stall: stall, log: log, notifier: newNotifier(host.Committed), running: gopool.New(uploadsPerStore),
 		buffers: sync.Pool{New: func() any { return new([blockio.MaxWriteData]byte) }},
-		drafts:  make(map[string]*draft), turns: make(map[uint64]chan struct{}), spareRoom: disk.Capacity / 2,
+		drafts:  make(map[string]*draft), turns: make(map[uint64]chan struct{}), spareSpace: disk.Capacity / 2,
 		recovery: recovery{log: log, files: make(map[string]*kept)},
 	}
 	s.outcomes, _ = lru.New[string, outcome](maxOutcomes) // fails for a size below one only
@@ -169,7 +169,7 @@ func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, 
 
 // Run looks after the drafts until ctx ends, and then leaves them to the next run.
 func (s *Service) Run(ctx context.Context) {
-	s.running.Do(func() { s.teller.run(ctx) })
+	s.running.Do(func() { s.notifier.run(ctx) })
 	s.running.Do(func() { s.tendRecovery(ctx) })
 	s.running.Do(func() {
 		for _, d := range s.left {
@@ -292,10 +292,10 @@ func (s *Service) change(ctx context.Context, r request, data []byte) error {
 	if err != nil {
 		return err
 	}
-	if r.GetSpare() && s.disk.Used()+int64(len(data)) > s.spareRoom {
-		return errNoSpareRoom
+	if r.GetSpare() && s.disk.Used()+int64(len(data)) > s.spareSpace {
+		return errNoSpareSpace
 	}
-	return s.changeInRoom(ctx, d, r, data)
+	return s.changeMakingSpace(ctx, d, r, data)
 }
 
 // discard ends a draft. A writer that wants it kept is answered when it is, or after a moment.

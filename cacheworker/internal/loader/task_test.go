@@ -10,7 +10,7 @@ import (
 )
 
 // TestNoSpaceNamesAFullFileSystem: where the capacity is more than there is
-// room for, that is said too.
+// space for, that is said too.
 func TestNoSpaceNamesAFullFileSystem(t *testing.T) {
 	cfg := tier.DefaultConfig()
 	cfg.Dir, cfg.Capacity, cfg.FreeShare = t.TempDir(), 1<<60, 0

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// maxTroubles bounds the under-stores that one heartbeat names, and maxReason
+	// maxUFSErrors bounds the under-stores that one heartbeat names, and maxReason
 	// what it says of each, in bytes.
-	maxTroubles = 100
-	maxReason   = 1 << 10
+	maxUFSErrors = 100
+	maxReason    = 1 << 10
 	// maxChecks bounds the under-stores that are looked at at a time.
 	maxChecks = 8
 	// checkTimeout bounds one check, with the time that it takes to get keys. It is
@@ -28,22 +28,17 @@ const (
 	checkTimeout = 15 * time.Second
 )
 
-// openMount is the ufs.MountOpener of the worker's watch.
-func (w *Worker) openMount(ctx context.Context, id uint64) (ufs.Store, func(), error) {
-	return w.mounts.Store(ctx, id)
-}
-
-// troubles tells which under-stores do not serve this worker.
-func (w *Worker) troubles() (list []*api.UFSTrouble) {
+// ufsErrors returns the under-stores that are failing for this worker.
+func (w *Worker) ufsErrors() (list []*api.UFSTrouble) {
 	for _, h := range w.watch.Health() {
-		if h.Trouble != nil && len(list) < maxTroubles {
-			list = append(list, troubleProto(h.Mount, h.Trouble, h.Since))
+		if h.Trouble != nil && len(list) < maxUFSErrors {
+			list = append(list, ufsErrorProto(h.Mount, h.Trouble, h.Since))
 		}
 	}
 	return list
 }
 
-func troubleProto(mount uint64, err error, since time.Time) *api.UFSTrouble {
+func ufsErrorProto(mount uint64, err error, since time.Time) *api.UFSTrouble {
 	reason := err.Error()
 	reason = strings.ToValidUTF8(reason[:min(len(reason), maxReason)], "")
 	return &api.UFSTrouble{MountId: mount, Kind: uint32(errs.KindOf(err)), Reason: reason, SinceMs: since.UnixMilli()}
@@ -76,7 +71,7 @@ func (s rpc) CheckMounts(ctx context.Context, in *api.CheckMountsRequest) (*api.
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			out.Troubles = append(out.Troubles, troubleProto(m.GetMountId(), err, time.Now()))
+			out.Troubles = append(out.Troubles, ufsErrorProto(m.GetMountId(), err, time.Now()))
 			return nil
 		})
 	}
