@@ -349,9 +349,10 @@ func (r *reader) bypass(ctx context.Context, e block.Extent) error {
 	if r.cachedOnly {
 		return errs.NotCached
 	}
+	to, bypassed := r.to, &r.w.counters.bypassedBytes // a closure over r would put every reader on the heap
 	if r.replica {
 		req := origin.Request{Ticket: r.t, Extent: e, Priority: admit.NewSharedPriority(r.priority)}
-		n, err := r.w.peers.Relay(ctx, req, origin.SinkFunc(func(_ int64, data []byte) error { return r.to.Write(data) }))
+		n, err := r.w.peers.Relay(ctx, req, origin.SinkFunc(func(_ int64, data []byte) error { return to.Write(data) }))
 		if n > 0 {
 			tracing.From(ctx).Note(tracing.Peer)
 		}
@@ -360,9 +361,9 @@ func (r *reader) bypass(ctx context.Context, e block.Extent) error {
 		}
 	}
 	return r.w.fetcher.Bypass(ctx, r.t, e, func(data []byte) error {
-		err := r.to.Write(data)
+		err := to.Write(data)
 		if err == nil {
-			r.w.counters.bypassedBytes.Add(int64(len(data)))
+			bypassed.Add(int64(len(data)))
 		}
 		return err
 	})

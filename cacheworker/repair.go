@@ -28,7 +28,7 @@ func (w *Worker) Refetch(ctx context.Context, f tier.File, page int64) ([]byte, 
 	t := &block.Ticket{FileID: f.ID, MountID: f.MountID, Path: f.Path, Tag: f.Tag, Length: f.Length, BlockSize: f.BlockSize}
 	req := origin.Request{Ticket: t, Extent: t.Geometry().PagesExtent(page, page+1), Priority: admit.NewSharedPriority(admit.Repair)}
 	var data []byte
-	_, err := w.underStore.Read(ctx, req, origin.SinkFunc(func(_ int64, b []byte) error {
+	_, err := w.source.Read(ctx, req, origin.SinkFunc(func(_ int64, b []byte) error {
 		data = bytes.Clone(b)
 		return nil
 	}))

@@ -63,41 +63,46 @@ type Deps struct {
 // Worker serves cached blocks. Make it with New; all its methods are safe for
 // concurrent use.
 type Worker struct {
-	cfg        Config
-	log        *slog.Logger
-	tier       *tier.Store
-	deps       Deps
-	addresses  *api.WorkerAddresses
-	identity   *identity
-	mounts     *mounttable.Table
-	rules      *ruleTable
-	watch      *ufs.Watch // of the under-stores
-	sem        *admit.Semaphore
-	peers      *origin.Peers
-	underStore *origin.UnderStore
-	fetcher    *fetch.Fetcher
-	loader     *loader.Loader
-	aheads     *aheads
-	heat       *heat
-	hot        *hotFiles
-	counters   *counters
-	data       *blockio.Server
-	masters    *report.Masters
-	writes     *writes.Service
-	written    *writeHost
-	drafts     draftsPlace
-	// localRights are those of the names of users of this host.
-	localRights *access.Cache[string, access.Rights]
+	cfg       Config
+	deps      Deps
+	log       *slog.Logger
+	tier      *tier.Store
+	counters  *counters
+	addresses *api.WorkerAddresses
 
-	owners  *placement.View
-	isKnown atomic.Bool // to the cluster
-	// refusal is why the worker cannot join the cluster of the master that it
-	// last heard of, or is not let in; nil if it can.
-	refusal    atomic.Pointer[error]
-	isServing  atomic.Bool
-	stopping   chan struct{} // closed when nothing more is admitted
-	beginStop  sync.Once
-	adoptMutex sync.Mutex // orders what masters say
+	// What the worker knows of its cluster.
+	identity    *identity
+	masters     *report.Masters
+	mounts      *mounttable.Table
+	watch       *ufs.Watch // of the under-stores
+	owners      *placement.View
+	rules       *ruleTable
+	localRights *access.Cache[string, access.Rights] // by the names of this host's users
+	adoptMutex  sync.Mutex                           // orders what masters say
+
+	// Reads.
+	data   *blockio.Server
+	aheads *aheads
+	heat   *heat
+	hot    *hotFiles
+
+	// Misses and loads.
+	sem     *admit.Semaphore
+	peers   *origin.Peers
+	source  origin.Origin // has every file at first hand; verification and repair ask no other
+	fetcher *fetch.Fetcher
+	loader  *loader.Loader
+
+	// Writes.
+	writes  *writes.Service
+	written *writeHost
+	drafts  draftsPlace
+
+	isKnown   atomic.Bool           // to the cluster
+	refusal   atomic.Pointer[error] // why the last master that answered does not accept the worker
+	isServing atomic.Bool
+	stopping  chan struct{} // closed when nothing more is admitted
+	beginStop sync.Once
 }
 
 // New makes a worker with the identity that deps.DataDir holds, or a new one,
@@ -170,15 +175,15 @@ func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
 		Masters: w.masters.Locators, Placement: w.owners, Semaphore: w.sem, Security: w.deps.Security,
 		Timeout: w.cfg.PeerTimeout.Std(), Counters: &w.counters.origins, Log: w.log,
 	})
-	w.underStore, err = origin.NewUnderStore(origin.UnderStoreConfig{
+	w.source, err = origin.NewUnderStore(origin.UnderStoreConfig{
 		Mounts: w.mounts, Semaphore: w.sem, Tier: w.tier, Security: w.deps.Security, Counters: &w.counters.origins,
 	}, reg)
 	w.fetcher = fetch.New(fetch.Config{
-		Tier: w.tier, Origin: origin.Chain{w.peers, w.underStore}, Placement: w.owners,
+		Tier: w.tier, Origin: origin.Chain{w.peers, w.source}, Placement: w.owners,
 		RequestSize: int64(w.cfg.FetchSize), Goroutines: w.cfg.FetchConcurrency,
 	})
 	w.loader = loader.New(loader.Config{
-		Worker: w.ID(), Tier: w.tier, Fetcher: w.fetcher, UnderStore: w.underStore, Accept: w.acceptLoad,
+		Worker: w.ID(), Tier: w.tier, Fetcher: w.fetcher, Source: w.source, Accept: w.acceptLoad,
 		Concurrency: w.cfg.LoadConcurrency, Capacity: w.capacity().most,
 	})
 	return errors.Join(err, registerSemaphore(reg, w.sem))

@@ -40,8 +40,8 @@
 // A load job claims what it loads or finds (claim.go). What is filled for load
 // jobs evicts nothing that is claimed; reads do, and the claim tells what it lost.
 //
-// Rules say by path what stays (rulebook.go). What they pin leaves the order of
-// victims (kept.go), files under a quota evict each other (quota.go), and what
+// Rules say by path what stays (rulebook.go). What they pin leaves the eviction
+// order (kept.go), files under a quota evict each other (quota.go), and what
 // has reached its age is named to the worker (expiry.go). The index on disk has
 // nothing of them: they are applied to the paths at each start and change. Only fills
 // look at them, never hits. A version that the leader has found removed or replaced is

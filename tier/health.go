@@ -66,7 +66,7 @@ func (d *volume) assessError(err error) {
 		d.fail(d.unusable(d.index.Failure()))
 	case isNoSpace(err), errors.Is(err, vfs.ErrShared), errors.Is(err, fs.ErrNotExist),
 		errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ENOMEM):
-		// Of the space, of others, of this process. checkPlace looks whether
+		// These are not the fault of the disk. checkPlace looks whether
 		// the directory is there.
 	case errors.Is(err, syscall.EROFS), errors.Is(err, syscall.ENODEV), errors.Is(err, syscall.ENXIO):
 		d.fail(d.unusable(err))

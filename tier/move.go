@@ -192,7 +192,7 @@ type move struct {
 }
 
 // move copies a part into another directory and makes the copy the one that
-// is found; the old one goes, or is held until all who have it are done. space
+// is found; the old one goes, or is held until all who have it are done. room
 // charges the directory. It returns the bytes moved. An error leaves the part
 // as it was.
 func (s *Store) move(ctx context.Context, p *part, to *dir, room func(bytes, inodes int64) error) (bytes int64, err error) {

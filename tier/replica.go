@@ -9,7 +9,7 @@ import (
 )
 
 // replicas are the parts of a directory that another worker owns and that are
-// kept for the programs of this host as well. They are evicted first after
+// kept for the programs of this host as well. They are evicted next after
 // older versions, and take a share of the directory at most. Each is given up
 // as a whole, and counts with the whole length of its file from its first
 // reservation on.

@@ -41,7 +41,7 @@ func (s *Service) withStore(ctx context.Context, mount uint64, use func(store) e
 	return use(store{w, parts, turns})
 }
 
-// inTurn calls send when the under-store has space for one more upload.
+// inTurn calls send when the under-store may take one more upload.
 func (d *draft) inTurn(ctx context.Context, s store, send func() error) error {
 	d.queued.Add(1)
 	select {

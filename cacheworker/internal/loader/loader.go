@@ -30,10 +30,10 @@ const cacheShare = 4
 
 // Config is what a Loader needs.
 type Config struct {
-	Worker     block.WorkerID // for error messages
-	Tier       *tier.Store
-	Fetcher    *fetch.Fetcher
-	UnderStore origin.Origin // against which pages are verified
+	Worker  block.WorkerID // for error messages
+	Tier    *tier.Store
+	Fetcher *fetch.Fetcher
+	Source  origin.Origin // what pages are verified against; no cache
 	// Accept checks a ticket, and returns when the tier knows the rules for its mount.
 	Accept func(context.Context, *block.Ticket) error
 

@@ -49,7 +49,7 @@ func (k *task) compare(ctx context.Context, t *block.Ticket, h *tier.Handle, e b
 	buf := bufpool.Pages.Get()
 	defer bufpool.Pages.Put(buf)
 	req := origin.Request{Ticket: t, Extent: e, Priority: admit.NewSharedPriority(admit.Load)}
-	_, err := k.UnderStore.Read(ctx, req, origin.SinkFunc(func(off int64, theirs []byte) error {
+	_, err := k.Source.Read(ctx, req, origin.SinkFunc(func(off int64, theirs []byte) error {
 		ours := buf[:len(theirs)]
 		if _, err := h.ReadAt(ours, off); err != nil {
 			return err
