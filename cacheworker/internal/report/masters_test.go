@@ -86,6 +86,7 @@ func TestOneMasterByTwoAddresses(t *testing.T) {
 	m.ID, m.Mounts = "m1", &api.Mounts{Version: 2}
 	r := newRig(t, t.TempDir(), reporttest.Serve(t, m), reporttest.Serve(t, m))
 	eventually(t, "one of them", func() bool { return len(r.masters.links()) == 1 })
+	r.cache(1) // if the other link made the first full report, only a change makes this one's due
 	eventually(t, "its full report", func() bool { return r.masters.links()[0].reporter.changes.fulls() > 0 })
 	before := m.Count(&m.Fulls)
 	r.cache(5)
