@@ -156,12 +156,11 @@ func (cs *claims) choose() (slot int, stale uint32) {
 
 // clearClaims takes bits off all that is cached.
 func (s *Store) clearClaims(bits uint32) {
-	_ = s.eachPart(func(p *part) error { // the function returns no error
+	for p := range s.parts {
 		p.mu.Lock()
-		defer p.mu.Unlock()
 		p.all(func(u *unit) { u.state.And(^bits) })
-		return nil
-	})
+		p.mu.Unlock()
+	}
 }
 
 // Release ends the claim. It is idempotent.

@@ -85,6 +85,17 @@ func (d *dir) open() error {
 	return err
 }
 
+// partsAndCopies yields every part that may be in the directory, and also those of others. Copies come
+// first: one that is finished meanwhile is in the store's maps by then.
+func (d *dir) partsAndCopies(yield func(*part) bool) {
+	for _, p := range d.copies.all() {
+		if !yield(p) {
+			return
+		}
+	}
+	d.store.parts(yield)
+}
+
 // refreshLimits asks the file system how much of it may be taken now.
 func (d *dir) refreshLimits() {
 	room, err := d.fs.Statfs(d.root)

@@ -22,7 +22,7 @@ func (d *dir) makeSpace(bytes, inodes int64) error { return d.makeSpaceBy(bytes,
 
 // makeSpaceBy is makeSpace with the victims that choose names.
 func (d *dir) makeSpaceBy(bytes, inodes int64, choose func(refused int) *unit) error {
-	if err := d.ensureLogBy(choose); err != nil {
+	if err := d.ensureLog(choose); err != nil {
 		return err
 	}
 	return d.reserveBy(bytes, inodes, choose)
@@ -316,9 +316,7 @@ func (d *dir) finishHeld(p *part) {
 
 // ensureLog keeps space in the log for the records of what is about to be
 // filled, and of evictions on a full disk.
-func (d *dir) ensureLog() error { return d.ensureLogBy(d.victim) }
-
-func (d *dir) ensureLogBy(choose func(refused int) *unit) error {
+func (d *dir) ensureLog(choose func(refused int) *unit) error {
 	if d.index.Left() >= d.index.Chunk/2 {
 		return nil
 	}

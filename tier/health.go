@@ -153,7 +153,7 @@ func (s *Store) takeOffline(d *dir) {
 	}
 	d.offline = true
 	d.gate.Lock() // no record and no eviction is under way
-	lost := s.forgetAll(d)
+	lost := d.forgetAll()
 	err := d.index.Close()
 	if d.lock != nil {
 		err = errors.Join(err, d.lock.Close())
@@ -185,24 +185,17 @@ type lostPart struct {
 	blocks []uint32
 }
 
-// forgetAll takes the parts of a directory out of the store. The directory's
-// gate is held, and it takes no new ones, for it has failed.
-func (s *Store) forgetAll(d *dir) []lostPart {
-	var lost []lostPart
-	lose := func(p *part) error {
+// forgetAll takes the directory's parts out of the store. Its gate is held, and it
+// takes no new ones, since it has failed.
+func (d *dir) forgetAll() (lost []lostPart) {
+	for p := range d.partsAndCopies {
 		p.mu.Lock()
-		defer p.mu.Unlock()
 		if p.dirIndex == d.num && !p.has(partDead) {
 			lost = append(lost, lostPart{p.id, p.changedBlocks()})
 			d.lose(p)
 		}
-		return nil
+		p.mu.Unlock()
 	}
-	// First the copies: one that is done meanwhile is in the maps by then.
-	for _, p := range d.copies.all() {
-		_ = lose(p)
-	}
-	_ = s.eachPart(lose)
 	return lost
 }
 

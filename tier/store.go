@@ -6,6 +6,7 @@ import (
 	"errors"
 	"iter"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -312,6 +313,22 @@ func (s *Store) lookup(id block.FileID) *part {
 	return sh.parts[id]
 }
 
+// parts yields every part, holding no lock. Parts that are added meanwhile may be left out.
+func (s *Store) parts(yield func(*part) bool) {
+	var parts []*part
+	for i := range s.shards {
+		sh := &s.shards[i]
+		sh.mu.RLock()
+		parts = slices.AppendSeq(parts[:0], maps.Values(sh.parts))
+		sh.mu.RUnlock()
+		for _, p := range parts {
+			if !yield(p) {
+				return
+			}
+		}
+	}
+}
+
 // lockPart returns the part of f with its lock held; it makes one in memory
 // if there is none.
 func (s *Store) lockPart(f File) *part {
@@ -492,22 +509,12 @@ func (s *Store) Usage(mountID uint64, path string) (files int, bytes int64) {
 // during the walk. The store goes on meanwhile.
 func (s *Store) Blocks() iter.Seq[BlockState] {
 	return func(yield func(BlockState) bool) {
-		var parts []*part
 		var states []BlockState
-		for i := range s.shards {
-			sh := &s.shards[i]
-			parts = parts[:0]
-			sh.mu.RLock()
-			for _, p := range sh.parts {
-				parts = append(parts, p)
-			}
-			sh.mu.RUnlock()
-			for _, p := range parts {
-				states = p.blockStates(states[:0])
-				for _, b := range states {
-					if !yield(b) {
-						return
-					}
+		for p := range s.parts {
+			states = p.blockStates(states[:0])
+			for _, b := range states {
+				if !yield(b) {
+					return
 				}
 			}
 		}

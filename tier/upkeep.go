@@ -2,9 +2,7 @@ package tier
 
 import (
 	"errors"
-	"maps"
 	"os"
-	"slices"
 	"sync"
 	"time"
 
@@ -47,27 +45,6 @@ func (d *dir) checkpointLocked(flags uint8) error {
 		return err
 	}
 	d.unsynced.Add(-written)
-	return nil
-}
-
-// eachPart calls fn with each part until fn fails. Parts that come meanwhile
-// may be left out.
-func (s *Store) eachPart(fn func(p *part) error) error {
-	var parts []*part
-	for i := range s.shards {
-		sh := &s.shards[i]
-		parts = parts[:0]
-		sh.mu.RLock()
-		for _, p := range sh.parts {
-			parts = append(parts, p)
-		}
-		sh.mu.RUnlock()
-		for _, p := range parts {
-			if err := fn(p); err != nil {
-				return err
-			}
-		}
-	}
 	return nil
 }
 
@@ -334,17 +311,11 @@ func (d *dir) writeSnapshot() (err error) {
 // writeAll writes all parts in the order of the policy, so that it survives a
 // restart.
 func (w *snapshotWriter) writeAll() error {
-	// First the copies, which nobody finds: one that is done meanwhile is in
-	// the maps by then.
-	for _, p := range w.d.copies.all() {
+	for p := range w.d.partsAndCopies {
 		w.addPartByBlock(p)
-	}
-	err := w.d.store.eachPart(func(p *part) error {
-		w.addPartByBlock(p)
-		return w.flushPiece()
-	})
-	if err != nil {
-		return err
+		if err := w.flushPiece(); err != nil {
+			return err
+		}
 	}
 	for _, u := range w.d.units() {
 		w.addUnit(u)
@@ -458,25 +429,15 @@ func (d *dir) close() error {
 // unrecorded reports whether there is a file that the index does not know,
 // since nothing of it could be kept.
 func (d *dir) unrecorded() bool {
-	found := false
-	look := func(p *part) {
+	for p := range d.partsAndCopies {
 		p.mu.Lock()
-		defer p.mu.Unlock()
-		found = found || p.flags&(partCreated|partLogged|partDead) == partCreated && d.store.dirOf(p) == d
-	}
-	for _, p := range d.copies.all() {
-		look(p)
-	}
-	for i := range d.store.shards {
-		sh := &d.store.shards[i]
-		sh.mu.RLock()
-		parts := slices.Collect(maps.Values(sh.parts))
-		sh.mu.RUnlock()
-		for _, p := range parts {
-			look(p)
+		found := p.flags&(partCreated|partLogged|partDead) == partCreated && d.store.dirOf(p) == d
+		p.mu.Unlock()
+		if found {
+			return true
 		}
 	}
-	return found
+	return false
 }
 
 // closeIdle closes the descriptors that no handle uses; the others go with

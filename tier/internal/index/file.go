@@ -36,6 +36,7 @@ type Header struct {
 	Boot  [16]byte
 }
 
+// Encode returns the header's bytes.
 func (h Header) Encode() []byte {
 	b := make([]byte, HeaderSize)
 	copy(b, h.Magic)
@@ -64,10 +65,12 @@ func decodeHeader(b []byte, magic string) (Header, error) {
 	return h, nil
 }
 
+// SegmentName returns the path of a log segment.
 func SegmentName(dir string, seq uint64) string {
 	return filepath.Join(dir, fmt.Sprintf("%s%016x", segmentPrefix, seq))
 }
 
+// SnapshotName returns the path of a snapshot.
 func SnapshotName(dir string, seq uint64) string {
 	return filepath.Join(dir, fmt.Sprintf("%s%016x", snapshotPrefix, seq))
 }
