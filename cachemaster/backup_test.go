@@ -14,6 +14,7 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/consensus"
 	"millrace/internal/errs"
 )
 
@@ -45,14 +46,14 @@ func endsWith(t *testing.T, got, want error) {
 func TestBackupKeepsSecretsFromStrangers(t *testing.T) {
 	c := start(t, t.TempDir(), nil, testConfig())
 	const secret = "planted-secret"
-	_, err := c.m.raft.apply(t.Context(), fsm.Command{Key: "k", CreateToken: &fsm.Token{ID: "k", Name: "ann", S3Secret: secret}})
+	_, err := c.m.raft.Apply(t.Context(), fsm.Command{Key: "k", CreateToken: &fsm.Token{ID: "k", Name: "ann", S3Secret: secret}})
 	endsWith(t, err, nil)
 	file, err := c.backup(t)
 	endsWith(t, err, errs.Permission)
 	if len(file) > 0 {
 		t.Errorf("%d bytes came before the refusal", len(file))
 	}
-	_, err = c.m.raft.apply(t.Context(), fsm.Command{RevokeToken: &fsm.RevokeToken{ID: "k"}})
+	_, err = c.m.raft.Apply(t.Context(), fsm.Command{RevokeToken: &fsm.RevokeToken{ID: "k"}})
 	endsWith(t, err, nil)
 	_, err = c.backup(t)
 	endsWith(t, err, nil)
@@ -78,7 +79,7 @@ func TestRestoreRefusesAndRepeats(t *testing.T) {
 	c.stop()
 	flipped := slices.Clone(whole)
 	flipped[len(flipped)/2] ^= 1
-	for _, damaged := range [][]byte{flipped, whole[:len(whole)-1], whole[:len(backupMagic)], slices.Concat(whole, []byte{0})} {
+	for _, damaged := range [][]byte{flipped, whole[:len(whole)-1], whole[:len("millrace backup 1\n")], slices.Concat(whole, []byte{0})} {
 		endsWith(t, restore(offlineAt(dir), damaged), errs.Corrupt)
 	}
 	endsWith(t, restore(offlineAt(dir), nil), errs.Invalid)
@@ -101,9 +102,9 @@ func TestRestoreRefusesAndRepeats(t *testing.T) {
 			t.Fatalf("%+v follows %+v", st, was)
 		}
 		was = st
-		interrupted := founding{Unfinished: byRestore}
-		endsWith(t, interrupted.write(dir), nil)
-		endsWith(t, interrupted.usable(dir), errs.Invalid)
+		interrupted := consensus.Origin{Unfinished: byRestore}
+		endsWith(t, interrupted.Write(dir), nil)
+		endsWith(t, interrupted.Usable(dir), errs.Invalid)
 	}
 }
 
@@ -113,18 +114,18 @@ func TestRecoverTakesSnapshotAndLog(t *testing.T) {
 	dir := t.TempDir()
 	c := start(t, dir, nil, testConfig())
 	for _, id := range []string{"kept", "revoked"} {
-		_, err := c.m.raft.apply(t.Context(), fsm.Command{CreateToken: &fsm.Token{ID: id}})
+		_, err := c.m.raft.Apply(t.Context(), fsm.Command{CreateToken: &fsm.Token{ID: id}})
 		endsWith(t, err, nil)
 	}
-	endsWith(t, c.m.raft.raft.Snapshot().Error(), nil)
+	endsWith(t, c.m.node.Snapshot(), nil)
 	c.stop()
 	revoke, err := fsm.Command{RevokeToken: &fsm.RevokeToken{ID: "revoked"}}.Encode()
 	endsWith(t, err, nil)
-	log, err := openRaftLog(dir)
+	stopped, err := consensus.OpenStopped(dir)
 	endsWith(t, err, nil)
 	st := c.m.store.State()
 	entry := &raft.Log{Index: st.Index + 1, Term: st.Term, Data: revoke}
-	endsWith(t, errors.Join(log.StoreLog(entry), log.DeleteRange(0, st.Index), log.Close(), os.Remove(filepath.Join(dir, stateFile))), nil)
+	endsWith(t, errors.Join(stopped.Log().StoreLog(entry), stopped.Log().DeleteRange(0, st.Index), stopped.Close(), os.Remove(filepath.Join(dir, stateFile))), nil)
 
 	for _, act := range []bool{false, true} {
 		if s, err := offlineAt(dir).Recover(t.Context(), act); err != nil || s.Index != entry.Index || s.Unconfirmed != 1 {

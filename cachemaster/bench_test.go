@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"millrace/api"
+	"millrace/cachemaster/internal/rpc"
 	"millrace/cachemaster/memufs"
 )
 
@@ -96,7 +97,7 @@ func BenchmarkStat(b *testing.B) {
 	})
 	b.Run("master", func(b *testing.B) {
 		b.ReportAllocs()
-		s := &namespaceService{m: c.m}
+		s := rpc.NewNamespaceService(c.m.serverDeps())
 		took := startCPU()
 		for i := 0; b.Loop(); i++ {
 			if _, err := s.Stat(b.Context(), req(i)); err != nil {

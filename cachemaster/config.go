@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"millrace/block"
+	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/internal/size"
@@ -228,8 +229,8 @@ func (c Config) Validate() error {
 	if c.HotRate < 0 {
 		bad("hot_rate", "must not be negative")
 	}
-	if c.HotReplicas > maxHotReplicas {
-		bad("hot_replicas", "must be at most %d, is %d", maxHotReplicas, c.HotReplicas)
+	if c.HotReplicas > members.MaxHotReplicas {
+		bad("hot_replicas", "must be at most %d, is %d", members.MaxHotReplicas, c.HotReplicas)
 	}
 	if c.WholeFileLimit < 0 {
 		bad("whole_file_limit", "must not be negative")

@@ -39,15 +39,15 @@ func TestDirTimesOutliveTheLeader(t *testing.T) {
 	// With a master that lacks the feature, the leader's memory serves.
 	other := (number + 1) % 3
 	g.stop(other)
-	c.m.announced.put(&api.AnnounceRequest{Id: fmt.Sprint("m", other), Grpc: "h:1", Raft: "h:2"})
+	c.m.announcements.Put(&api.AnnounceRequest{Id: fmt.Sprint("m", other), Grpc: "h:1", Raft: "h:2"})
 	c.commit(t, "/w/d/f")
 	last := c.timeOf(t, "/w/d")
 	if used := c.m.store.State().Uses(feature.DirTimes); last == 0 || used {
 		t.Fatalf("beside an older master the time is %d, and the use of the feature %v", last, used)
 	}
-	c.m.announced.forget(fmt.Sprint("m", other))
+	c.m.announcements.Forget(fmt.Sprint("m", other))
 	g.start(other)
-	id, _ := c.m.dirID("/w/d")
+	id := c.dirID("/w/d")
 	saved := func() int64 {
 		at, _ := c.m.store.DirTime(id)
 		return at
@@ -55,23 +55,21 @@ func TestDirTimesOutliveTheLeader(t *testing.T) {
 	eventually(t, "the time is saved once all masters can", func() bool { return saved() == last })
 
 	// A directory that a crash would leave old is saved before the answer.
-	c.m.unsaved.advance(id, last+2*int64(maxUnsavedAge))
+	c.clock.advance(2 * time.Hour)
 	c.commit(t, "/w/d/f")
-	if at := saved(); at < last+int64(maxUnsavedAge) {
+	if at := saved(); at < last+int64(time.Hour) {
 		t.Errorf("the commit returned with the saved time %d", at)
 	}
 
-	// Other changes do not wait for Raft, and advance a time that is ahead of the clock.
-	c.m.unsaved.saving <- struct{}{}
+	// Other changes are saved before the leader hands over.
 	for range 3 {
 		last = c.timeOf(t, "/w/d")
 		c.commit(t, "/w/d/f")
-		if now := c.timeOf(t, "/w/d"); now <= last || c.m.farFromSaved("/w/d/f") {
+		if now := c.timeOf(t, "/w/d"); now <= last {
 			t.Fatalf("the time went from %d to %d, and %d is saved", last, now, saved())
 		}
 	}
 	last = c.timeOf(t, "/w/d")
-	<-c.m.unsaved.saving
 	g.stop(number)
 	_, c = g.leader()
 	if d, untouched := c.timeOf(t, "/w/d"), c.timeOf(t, "/w/untouched"); d != last || untouched != 0 {
@@ -79,31 +77,7 @@ func TestDirTimesOutliveTheLeader(t *testing.T) {
 	}
 }
 
-func TestUnsavedTimesAreBounded(t *testing.T) {
-	t.Parallel()
-	u, m := newUnsavedTimes(), &fsm.Mount{URI: "s3://b"}
-	const dirs = fsm.MaxDirTimes + 10
-	at := func(i int) int64 { return int64(i+1) * int64(time.Second) }
-	for i := range dirs {
-		u.advance(fsm.DirIDOf(m, fmt.Sprint(i)), at(i))
-	}
-	if n := len(u.list()); n > fsm.MaxDirTimes {
-		t.Errorf("%d times are kept", n)
-	}
-	for i := range dirs {
-		if got := u.get(fsm.DirIDOf(m, fmt.Sprint(i))); got < at(i) || i > dirs*2/3 && got != at(i) {
-			t.Fatalf("directory %d has the time %d, want %d", i, got, at(i))
-		}
-	}
-}
-
-func TestUnchangedStoreTakesNoLockForTimes(t *testing.T) {
-	t.Parallel()
-	u := newUnsavedTimes()
-	u.advance(fsm.DirIDOf(&fsm.Mount{URI: "s3://written"}, "d"), 1)
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if at := u.get(fsm.DirIDOf(&fsm.Mount{URI: "s3://read"}, "d")); at != 0 {
-		t.Errorf("it has the time %d", at)
-	}
+func (c *cluster) dirID(p string) fsm.DirID {
+	at, _ := c.m.ns.PlaceOf(p)
+	return fsm.DirIDOf(&at.Mount, at.Path)
 }

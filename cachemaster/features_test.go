@@ -1,15 +1,23 @@
 package cachemaster
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/builds"
+	"millrace/cachemaster/internal/convert"
+	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
@@ -56,19 +64,19 @@ func TestFeatureWaitsForMasters(t *testing.T) {
 		})
 	}
 	l.mount(t, "/m", "mem://a", nil)
-	l.clock.advance(silentAfter)
-	l.m.lastBuilds.setMasters(nil)
+	l.clock.advance(members.SilentAfter)
+	l.m.builds.SetMasters(nil)
 	refused("a master is silent, and not remembered", "5s", errs.Unsupported, feature.SetUFS, "nothing is heard of master "+name, "start "+name, "masters remove "+name)
-	l.m.announced.put(&api.AnnounceRequest{Id: name, Grpc: "h:1", Raft: "h:2"})
+	l.m.announcements.Put(&api.AnnounceRequest{Id: name, Grpc: "h:1", Raft: "h:2"})
 	refused("a master is older", "5s", errs.Unsupported, "master "+name+" runs an earlier version", "upgrade")
-	l.m.announced.put(&api.AnnounceRequest{Id: name, Grpc: "h:1", Raft: "h:2", Build: &api.Build{Version: "v0.9"}})
+	l.m.announcements.Put(&api.AnnounceRequest{Id: name, Grpc: "h:1", Raft: "h:2", Build: &api.Build{Version: "v0.9"}})
 	refused("a master lacks it", "5s", errs.Unsupported, "master "+name+" runs version v0.9")
 	refused("a mistake", "soon", errs.Invalid, "ttl")
 	if st := l.m.store.State(); len(st.Features) != 0 || len(st.Mounts[0].Options) != 0 {
 		t.Errorf("a refused change left features %v and options %v", st.Features, st.Mounts[0].Options)
 	}
 
-	l.m.announced.forget(name) // what was made up above
+	l.m.announcements.Forget(name) // what was made up above
 	g.start(other)
 	g.awaitState(name, masterFollower)
 	used("it is used when all know it", "5s")
@@ -80,7 +88,7 @@ func TestFeatureWaitsForMasters(t *testing.T) {
 	used("it is used while a master is away, as it was before", "6s")
 
 	groups := api.NewGroupServiceClient(l.conn)
-	l.m.announced.put(&api.AnnounceRequest{Id: "m9", Grpc: "h:1", Raft: "h:2"})
+	l.m.announcements.Put(&api.AnnounceRequest{Id: "m9", Grpc: "h:1", Raft: "h:2"})
 	_, err := groups.AddMaster(t.Context(), &api.AddMasterRequest{Id: "m9"})
 	wantText(t, err, errs.Unsupported, "add master m9", "an earlier version", feature.SetUFS, "upgrade it")
 }
@@ -110,22 +118,22 @@ func TestFeatureOfWorkers(t *testing.T) {
 	}
 	c.clock.advance(testConfig().SuspectAfter.Std())
 	for id, b := range map[string]*api.Build{"older": nil, "newer": {Version: "v2", Features: feature.Names()}} {
-		if err := c.m.members.reportClient("10.0.0.1", &api.ReportClientRequest{ClientId: id, Build: b}); err != nil {
+		if err := c.m.members.ReportClient("10.0.0.1", &api.ReportClientRequest{ClientId: id, Build: b}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := errors.Join(beat("new", knows), beat("old", nil)); err != nil {
 		t.Fatal(err)
 	}
-	w, err := c.m.without(f)
+	w, err := c.m.features.Blockers(f)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if d := cmp.Diff([][]string{{"worker old runs an earlier version", "a mount or SDK process at 10.0.0.1 runs an earlier version"}, {"worker gone (which last ran an earlier version)"}, {"worker away"}}, [][]string{w.lack, w.silent, w.away}); d != "" {
+	if d := cmp.Diff([][]string{{"worker old runs an earlier version", "a mount or SDK process at 10.0.0.1 runs an earlier version"}, {"worker gone (which last ran an earlier version)"}, {"worker away"}}, [][]string{w.Lack, w.Silent, w.Away}); d != "" {
 		t.Errorf("who keeps it from being used: (-want +got)\n%s", d)
 	}
 
-	_, err = c.m.raft.apply(t.Context(), fsm.Command{UseFeature: &fsm.UsedFeature{Name: f.Name, Version: "v2", Workers: true}})
+	_, err = c.m.raft.Apply(t.Context(), fsm.Command{UseFeature: &fsm.UsedFeature{Name: f.Name, Version: "v2", Workers: true}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +144,7 @@ func TestFeatureOfWorkers(t *testing.T) {
 		t.Errorf("a worker that knows it: %v", err)
 	}
 	c.clock.advance(testConfig().SuspectAfter.Std())
-	if s := c.workerState(t, "old"); s != stateSuspect {
+	if s := c.workerState(t, "old"); s != members.Suspect {
 		t.Errorf("a worker that is refused is %s", s)
 	}
 }
@@ -165,8 +173,8 @@ func TestStatusTellsVersions(t *testing.T) {
 			}
 		}
 	}
-	wantKind(t, "a version without end", l.m.members.reportClient("", &api.ReportClientRequest{
-		ClientId: "c", Build: &api.Build{Version: strings.Repeat("v", maxIDLength+1)},
+	wantKind(t, "a version without end", l.m.members.ReportClient("", &api.ReportClientRequest{
+		ClientId: "c", Build: &api.Build{Version: strings.Repeat("v", convert.MaxIDLength+1)},
 	}), errs.Invalid)
 }
 
@@ -175,7 +183,7 @@ func TestStatusTellsVersions(t *testing.T) {
 func TestOptionOfAFeature(t *testing.T) {
 	t.Parallel()
 	c := start(t, t.TempDir(), map[string]*memufs.Store{"a": memufs.New(nil)}, testConfig())
-	c.m.ofOption = func(key string) string {
+	c.m.mounts.FeatureOf = func(key string) string {
 		return map[string]string{"color": feature.SetUFS}[key]
 	}
 	c.mount(t, "/m", "mem://a", map[string]string{"ttl": "5s"})
@@ -186,4 +194,62 @@ func TestOptionOfAFeature(t *testing.T) {
 	if !c.m.store.State().Uses(feature.SetUFS) {
 		t.Error("the feature was not used")
 	}
+}
+
+// TestFeatureWithMembersAway: the last announcements of the former leader and of a worker
+// count, and are saved for a restart.
+func TestFeatureWithMembersAway(t *testing.T) {
+	t.Parallel()
+	g := newGroup(t, 3, 3)
+	g.startAll(3)
+	g.change("a worker registers", func(api.GroupServiceClient) error {
+		_, l := g.leader()
+		_, err := l.registry.Register(t.Context(), registration("w", 1000, 800))
+		return err
+	})
+	beat := func(c *cluster, b *api.Build) error {
+		_, err := c.registry.Heartbeat(t.Context(), &api.HeartbeatRequest{WorkerId: "w", StartEpoch: 1, Build: b})
+		return err
+	}
+	for _, c := range g.up {
+		eventually(t, "a master knows what all members run", func() bool {
+			c.clock.advance(time.Second)
+			return beat(c, &api.Build{Version: "test", Features: feature.Names()}) == nil && c.m.builds.Worker("w") != nil && len(c.m.builds.Masters()) == 3
+		})
+	}
+	away, _ := g.leader()
+	name := fmt.Sprint("m", away)
+	g.stop(away)
+	if saved := builds.OpenLast(g.deps[away].DataDir, slog.New(slog.DiscardHandler)); len(saved.Masters()) != 3 || saved.Worker("w") == nil {
+		t.Errorf("after a restart a master knows %+v", saved.Known)
+	}
+	var l *cluster
+	eventually(t, "the feature is used", func() bool {
+		_, l = g.leader()
+		l.clock.advance(max(members.SilentAfter, g.cfg.SuspectAfter.Std()))
+		return l.m.features.Use(t.Context(), feature.Rules) == nil
+	})
+	wantText(t, l.m.features.UseIfKnown(t.Context(), feature.DirTimes), errs.Unsupported, "nothing is heard of", "master "+name)
+
+	// A leader that was just elected waits for what members run now.
+	l.m.announcements.BeginTerm(l.clock.Now().Add(time.Hour))
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	wantKind(t, "a call that does not wait", l.m.features.Check(ended, feature.SetUFS), errs.Canceled)
+
+	// Both come back as an older build, and leave again.
+	wantText(t, beat(l, nil), errs.Unsupported, "lacks the feature "+feature.Rules, "upgrade it")
+	f, _ := feature.Find(feature.Writes)
+	want := []string{"master " + name + " (which last ran an earlier version)", "worker w (which last ran an earlier version)"}
+	eventually(t, "they keep further features from being used", func() bool {
+		_, l = g.leader()
+		d := g.deps[away]
+		_, err := api.NewGroupServiceClient(l.conn).Announce(t.Context(), &api.AnnounceRequest{Id: name, Grpc: d.GRPC.Addr().String(), Raft: d.Raft.Addr().String()})
+		if err != nil || beat(l, nil) == nil {
+			return false
+		}
+		l.clock.advance(max(members.SilentAfter, g.cfg.SuspectAfter.Std()))
+		w, err := l.m.features.Blockers(f)
+		return err == nil && slices.Equal(w.Silent, want)
+	})
 }

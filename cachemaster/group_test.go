@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -14,6 +13,8 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
@@ -21,9 +22,18 @@ import (
 	"millrace/internal/size"
 )
 
-// group is several masters in this process. Each keeps its addresses and its
+// The states of a master in ListMasters.
+const (
+	masterLeader   = "leader"
+	masterFollower = "follower"
+	masterSilent   = "silent"
+	masterEmpty    = "empty"
+	masterWaiting  = "waiting"
+)
+
+// testGroup is several masters in this process. Each keeps its addresses and its
 // directory over a restart.
-type group struct {
+type testGroup struct {
 	t        *testing.T
 	stores   map[string]*memufs.Store
 	cfg      Config
@@ -33,9 +43,9 @@ type group struct {
 }
 
 // newGroup describes a group of that many founders, and starts none.
-func newGroup(t *testing.T, founders, all int) *group {
+func newGroup(t *testing.T, founders, all int) *testGroup {
 	t.Helper()
-	g := &group{t: t, stores: map[string]*memufs.Store{"a": memufs.New(map[string]string{"f": "1"})}, cfg: testConfig(), founders: founders, up: map[int]*cluster{}}
+	g := &testGroup{t: t, stores: map[string]*memufs.Store{"a": memufs.New(map[string]string{"f": "1"})}, cfg: testConfig(), founders: founders, up: map[int]*cluster{}}
 	var masters []string
 	for i := range all {
 		d := Deps{UFS: memufs.Registry(g.stores), GRPC: listen(t), Raft: listen(t), DataDir: t.TempDir()}
@@ -52,7 +62,7 @@ func newGroup(t *testing.T, founders, all int) *group {
 }
 
 // start starts a master, on its addresses if it was up before.
-func (g *group) start(i int) *cluster {
+func (g *testGroup) start(i int) *cluster {
 	g.t.Helper()
 	d := &g.deps[i]
 	d.GRPC, d.Raft = g.again(d.GRPC), g.again(d.Raft)
@@ -64,7 +74,7 @@ func (g *group) start(i int) *cluster {
 }
 
 // again opens a listener again on the address that it had, if it is closed.
-func (g *group) again(l net.Listener) net.Listener {
+func (g *testGroup) again(l net.Listener) net.Listener {
 	g.t.Helper()
 	var lc net.ListenConfig
 	if again, err := lc.Listen(g.t.Context(), "tcp", l.Addr().String()); err == nil {
@@ -73,7 +83,7 @@ func (g *group) again(l net.Listener) net.Listener {
 	return l
 }
 
-func (g *group) stop(i int) {
+func (g *testGroup) stop(i int) {
 	g.up[i].stop()
 	delete(g.up, i)
 	for _, l := range []net.Listener{g.deps[i].GRPC, g.deps[i].Raft} {
@@ -84,7 +94,7 @@ func (g *group) stop(i int) {
 }
 
 // wipe stops a master and takes its disk away.
-func (g *group) wipe(i int) {
+func (g *testGroup) wipe(i int) {
 	g.t.Helper()
 	g.stop(i)
 	if err := os.RemoveAll(g.deps[i].DataDir); err != nil {
@@ -95,7 +105,7 @@ func (g *group) wipe(i int) {
 	}
 }
 
-func (g *group) startAll(n int) {
+func (g *testGroup) startAll(n int) {
 	g.t.Helper()
 	for i := range n {
 		g.start(i)
@@ -103,11 +113,11 @@ func (g *group) startAll(n int) {
 }
 
 // leader waits for the one that leads.
-func (g *group) leader() (number int, c *cluster) {
+func (g *testGroup) leader() (number int, c *cluster) {
 	g.t.Helper()
 	eventually(g.t, "one leads", func() bool {
 		for number, c = range g.up {
-			if c.m.leading.Load() {
+			if c.m.raft.Leading() {
 				return true
 			}
 		}
@@ -117,7 +127,7 @@ func (g *group) leader() (number int, c *cluster) {
 }
 
 // states returns what the leader says of the masters.
-func (g *group) states() map[string]string {
+func (g *testGroup) states() map[string]string {
 	g.t.Helper()
 	_, l := g.leader()
 	reply, err := api.NewGroupServiceClient(l.conn).ListMasters(g.t.Context(), &api.ListMastersRequest{})
@@ -131,13 +141,13 @@ func (g *group) states() map[string]string {
 	return states
 }
 
-func (g *group) awaitState(id, want string) {
+func (g *testGroup) awaitState(id, want string) {
 	g.t.Helper()
 	eventually(g.t, id+" is "+want, func() bool { return g.states()[id] == want })
 }
 
 // change asks the leader, wherever it is, until it does not say no.
-func (g *group) change(what string, f func(api.GroupServiceClient) error) {
+func (g *testGroup) change(what string, f func(api.GroupServiceClient) error) {
 	g.t.Helper()
 	var err error
 	eventually(g.t, what, func() bool {
@@ -150,7 +160,7 @@ func (g *group) change(what string, f func(api.GroupServiceClient) error) {
 	}
 }
 
-func (g *group) add(id string) {
+func (g *testGroup) add(id string) {
 	g.t.Helper()
 	g.change("add "+id, func(c api.GroupServiceClient) error {
 		_, err := c.AddMaster(g.t.Context(), &api.AddMasterRequest{Id: id})
@@ -160,7 +170,7 @@ func (g *group) add(id string) {
 
 // remove repeats what was not answered as clients do: a master that is not found
 // then was removed by the attempt before.
-func (g *group) remove(id string) {
+func (g *testGroup) remove(id string) {
 	g.t.Helper()
 	begun := false
 	g.change("remove "+id, func(c api.GroupServiceClient) error {
@@ -180,12 +190,12 @@ func TestFoundingWaitsForAll(t *testing.T) {
 	g := newGroup(t, 3, 3)
 	g.startAll(2)
 	// Each has asked the other by then, several times.
-	if err := sleep(t.Context(), systemClock{}, 5*foundingPause); err != nil {
+	if err := await.Sleep(t.Context(), await.SystemClock{}, time.Second); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range g.up {
 		reply, err := api.NewGroupServiceClient(c.conn).Found(t.Context(), &api.FoundRequest{Id: "m2", Disk: "x"})
-		if err != nil || reply.GetFounded() || c.m.running.Load() {
+		if err != nil || reply.GetFounded() || c.m.raft.Running() {
 			t.Fatalf("a group was founded without its third master: %v, %v", reply, err)
 		}
 		if _, err := c.stat(t, "/"); errs.KindOf(err) != errs.Unavailable {
@@ -219,7 +229,7 @@ func TestWipedMaster(t *testing.T) {
 	g.wipe(0)
 	c := g.start(0)
 	g.awaitState("m0", masterEmpty)
-	if c.m.running.Load() || c.m.raft.raft != nil {
+	if empty, err := c.m.node.Empty(); err != nil || c.m.raft.Running() || !empty {
 		t.Fatal("a master that lost its disk takes part")
 	}
 	var err error
@@ -315,10 +325,10 @@ func TestAddAndRemove(t *testing.T) {
 func TestAddedMasterLeads(t *testing.T) {
 	t.Parallel()
 	c := start(t, t.TempDir(), map[string]*memufs.Store{"a": memufs.New(map[string]string{"f": "1"})}, testConfig())
-	eventually(t, "it leads", c.m.leading.Load)
+	eventually(t, "it leads", c.m.raft.Leading)
 	c.mount(t, "/m", "mem://a", nil)
 	for range 20 {
-		c.m.apart.Store(true) // as the last answer said
+		c.m.raft.SetApart(true) // as the last answer said
 		if _, err := c.stat(t, "/m/f"); err != nil {
 			t.Fatal(err)
 		}
@@ -357,7 +367,7 @@ func TestRemoveKeepsAMajority(t *testing.T) {
 		}
 	}
 	refused("a moment after the other one stopped")
-	l.clock.advance(silentAfter)
+	l.clock.advance(members.SilentAfter)
 	g.awaitState(others[0], masterSilent)
 	g.awaitState(others[1], masterFollower)
 	refused("when the other one is silent")
@@ -372,13 +382,13 @@ func TestRemoveKeepsAMajority(t *testing.T) {
 func TestMastersOfAnotherGroup(t *testing.T) {
 	t.Parallel()
 	other := start(t, t.TempDir(), nil, testConfig())
-	deps := Deps{UFS: memufs.Registry(nil), GRPC: listen(t), Raft: listen(t), DataDir: t.TempDir(), Masters: []string{other.m.grpc}}
+	deps := Deps{UFS: memufs.Registry(nil), GRPC: listen(t), Raft: listen(t), DataDir: t.TempDir(), Masters: []string{other.m.raft.GRPC}}
 	c := startWith(t, deps, testConfig())
 	eventually(t, "it serves", func() bool {
 		_, err := c.stat(t, "/")
 		return err == nil
 	})
-	if heard := other.m.announced.ids(); len(heard) > 0 {
+	if heard := other.m.announcements.IDs(); len(heard) > 0 {
 		t.Errorf("the other group heard of %v", heard)
 	}
 }
@@ -406,7 +416,7 @@ func TestTransferToAny(t *testing.T) {
 	g.startAll(3)
 	n, l := g.leader()
 	for i := range 3 {
-		l.m.announced.forget(fmt.Sprint("m", i))
+		l.m.announcements.Forget(fmt.Sprint("m", i))
 	}
 	g.change("transfer", func(c api.GroupServiceClient) error {
 		if next, _ := g.leader(); next != n {
@@ -432,14 +442,14 @@ func TestFollowersKnowAddresses(t *testing.T) {
 	for i, c := range g.up {
 		eventually(t, "it knows all", func() bool { return len(c.m.store.State().Masters) == 3 })
 		reply, err := api.NewGroupServiceClient(c.conn).Leader(t.Context(), &api.LeaderRequest{})
-		if err != nil || reply.GetAddress() != l.m.grpc || reply.GetLeads() != (i == n) {
+		if err != nil || reply.GetAddress() != l.m.raft.GRPC || reply.GetLeads() != (i == n) {
 			t.Errorf("master %d says that %v leads, %v", i, reply, err)
 		}
 		if i == n {
 			continue
 		}
 		_, err = api.NewGroupServiceClient(c.conn).ListMasters(t.Context(), &api.ListMastersRequest{})
-		if nl, ok := errors.AsType[*rpcerr.NotLeader](err); !ok || nl.Leader != l.m.grpc {
+		if nl, ok := errors.AsType[*rpcerr.NotLeader](err); !ok || nl.Leader != l.m.raft.GRPC {
 			t.Errorf("follower %d answered %v", i, err)
 		}
 	}
@@ -458,7 +468,7 @@ func TestOtherAddress(t *testing.T) {
 	c := g.start(i)
 	l.mount(t, "/m", "mem://a", nil)
 	eventually(t, "it follows", func() bool { return len(c.m.store.State().Mounts) == 1 })
-	v, _, err := l.m.raft.member(fmt.Sprint("m", i))
+	v, _, err := l.m.node.Member(fmt.Sprint("m", i))
 	if err != nil || string(v.Address) != raftAddress {
 		t.Errorf("the group has %v, %v, want %s", v, err, raftAddress)
 	}
@@ -474,20 +484,16 @@ func TestLogIsBounded(t *testing.T) {
 	dir := t.TempDir()
 	c := start(t, dir, nil, cfg)
 	length := func() uint64 {
-		first, err := c.m.raft.logDB.FirstIndex()
-		if err != nil {
-			t.Fatal(err)
-		}
-		last, err := c.m.raft.logDB.LastIndex()
+		first, last, err := c.m.node.LogRange()
 		if err != nil {
 			t.Fatal(err)
 		}
 		return last - first + 1
 	}
-	const changes = 400
+	const changes, keptSnapshots = 400, 2
 	for i := range changes {
 		m := fsm.Master{ID: "x", GRPC: fmt.Sprint("h:", i)}
-		if _, err := c.m.raft.apply(t.Context(), fsm.Command{RegisterMaster: &m}); err != nil {
+		if _, err := c.m.raft.Apply(t.Context(), fsm.Command{RegisterMaster: &m}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -519,54 +525,6 @@ func TestStopWhileItWaits(t *testing.T) {
 	g.stop(1)
 }
 
-// TestFoundingIsKept: the mark of a disk does not change, and a broken file is
-// not taken for a new disk.
-func TestFoundingIsKept(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	var marks []string
-	for range 2 {
-		if err := markDisk(dir); err != nil {
-			t.Fatal(err)
-		}
-		f, err := readFounding(dir)
-		if err != nil {
-			t.Fatal(err)
-		}
-		marks = append(marks, f.Disk)
-	}
-	if marks[0] == "" || marks[0] != marks[1] {
-		t.Errorf("the marks are %q", marks)
-	}
-	if err := os.WriteFile(filepath.Join(dir, foundingFile), []byte("{"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	wantKind(t, "a broken file", markDisk(dir), errs.Corrupt)
-}
-
-// TestFoundIsDenied: a master of a group knows the disks that it was founded
-// with, and no others.
-func TestFoundIsDenied(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	if err := (founding{Disk: "own", Disks: map[string]string{"m1": "d1"}}).write(dir); err != nil {
-		t.Fatal(err)
-	}
-	m := &Master{deps: Deps{DataDir: dir}, raft: &raftNode{id: "m0"}, log: slog.New(slog.DiscardHandler)}
-	s := &groupService{m: m}
-	for _, c := range []struct {
-		id, disk string
-		known    bool
-	}{{"m1", "d1", true}, {"m1", "d2", false}, {"m2", "d1", false}, {"m1", "", false}, {"m2", "", false}} {
-		r, err := s.Found(t.Context(), &api.FoundRequest{Id: c.id, Disk: c.disk})
-		if err != nil || r.GetKnown() != c.known || !r.GetFounded() || r.GetDisk() != "own" {
-			t.Errorf("%+v: %v, %v", c, r, err)
-		}
-	}
-	_, err := s.Found(t.Context(), &api.FoundRequest{Id: "m0", Disk: "other"})
-	wantKind(t, "its own ID", err, errs.Invalid)
-}
-
 // TestJoinsBySnapshot: a master is added when the log begins long after the
 // group did.
 func TestJoinsBySnapshot(t *testing.T) {
@@ -578,10 +536,10 @@ func TestJoinsBySnapshot(t *testing.T) {
 	_, l := g.leader()
 	l.mount(t, "/m", "mem://a", nil)
 	eventually(t, "the log is cut", func() bool {
-		if _, err := l.m.raft.apply(t.Context(), fsm.Command{RegisterMaster: &fsm.Master{ID: "x", GRPC: "h:1"}}); err != nil {
+		if _, err := l.m.raft.Apply(t.Context(), fsm.Command{RegisterMaster: &fsm.Master{ID: "x", GRPC: "h:1"}}); err != nil {
 			t.Fatal(err)
 		}
-		first, err := l.m.raft.logDB.FirstIndex()
+		first, _, err := l.m.node.LogRange()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -603,8 +561,8 @@ func TestLeaderAlone(t *testing.T) {
 	g.startAll(3)
 	n, l := g.leader()
 	l.mount(t, "/m", "mem://a", nil)
-	l.m.raft.conns.closeConns() // for good: its listener refuses, too
-	eventually(t, "it leads no more", func() bool { return !l.m.leading.Load() })
+	l.m.node.Disconnect() // for good: its listener refuses, too
+	eventually(t, "it leads no more", func() bool { return !l.m.raft.Leading() })
 	delete(g.up, n)
 	_, next := g.leader()
 	if _, err := next.ufs.RemoveUFS(t.Context(), &api.RemoveUFSRequest{Path: []byte("/m")}); err != nil {

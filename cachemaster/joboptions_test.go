@@ -11,6 +11,7 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
@@ -34,7 +35,7 @@ func loading(t *testing.T, dir string, s *memufs.Store, workers ...*fakeWorker) 
 
 func (c *cluster) load(t *testing.T, r *api.StartLoadRequest, globs ...string) string {
 	t.Helper()
-	r.Globs = convertAll[[]byte](globs)
+	r.Globs = convert.Paths[[]byte](globs)
 	reply, err := c.jobs.StartLoad(t.Context(), r)
 	if err != nil {
 		t.Fatal(err)
@@ -129,7 +130,7 @@ func TestSchedule(t *testing.T) {
 	next := func(loaded, cached int64) {
 		t.Helper()
 		eventually(t, "the next job starts", func() bool {
-			poke(c.m.jobs.due) // the clock may have been moved just before it began to wait
+			c.m.jobs.StateChanged(&fsm.State{}, c.m.store.State()) // the clock may have been moved just before it began to wait
 			return c.m.store.State().Schedules[id].LastJob != last
 		})
 		last = c.m.store.State().Schedules[id].LastJob
@@ -137,7 +138,7 @@ func TestSchedule(t *testing.T) {
 		wantJob(t, c.await(t, last), api.JobState_JOB_STATE_SUCCEEDED, sums, sums)
 	}
 	changed := func(paths ...string) {
-		if err := c.m.jobs.loadChanged(t.Context(), paths); err != nil {
+		if err := c.m.jobs.LoadChanged(t.Context(), paths); err != nil {
 			t.Fatal(err)
 		}
 	}

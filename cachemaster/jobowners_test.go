@@ -1,22 +1,21 @@
 package cachemaster
 
 import (
-	"context"
 	"testing"
 
-	"github.com/hashicorp/raft"
-
 	"millrace/api"
+	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/access"
+	"millrace/internal/feature"
 	"millrace/internal/security"
 )
 
 // loadAs submits a job past the guard, as a caller that it has let in.
 func (c *cluster) loadAs(t *testing.T, who security.Identity, o *api.LoadOptions, p string) string {
 	t.Helper()
-	ctx := context.WithValue(t.Context(), callerKey{}, &caller{Caller: security.Caller{Identity: who}, rights: access.All(who.Name)})
-	reply, err := (&jobService{m: c.m}).StartLoad(ctx, &api.StartLoadRequest{Paths: [][]byte{[]byte(p)}, Options: o})
+	ctx := authz.WithCaller(t.Context(), &authz.Caller{Caller: security.Caller{Identity: who}, Rights: access.All(who.Name)})
+	reply, err := c.m.jobs.StartLoad(ctx, &api.StartLoadRequest{Paths: [][]byte{[]byte(p)}, Options: o})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +33,7 @@ func (c *cluster) job(t *testing.T, id string) *api.Job {
 
 func TestScheduleStopsWithItsGrant(t *testing.T) {
 	t.Parallel()
-	g, ctx := startGuarded(t, security.Required), t.Context()
+	g, ctx := startSecured(t, security.Required), t.Context()
 	ann := g.user("ann", access.Load, "/a")
 	repeat := func(c *cluster) string { // such jobs need no worker
 		return c.load(t, &api.StartLoadRequest{OnChange: true, Options: &api.LoadOptions{MetadataOnly: true}}, "/a")
@@ -49,8 +48,8 @@ func TestScheduleStopsWithItsGrant(t *testing.T) {
 		for id := range owners {
 			before[id] = g.await(t, last(id)).GetId()
 		}
-		g.ok(nil, g.m.jobs.loadChanged(ctx, []string{"/a/f"}))
-		g.m.jobs.startDue(ctx, g.m.store.State())
+		g.ok(nil, g.m.jobs.LoadChanged(ctx, []string{"/a/f"}))
+		g.m.jobs.StartDue(ctx, g.m.store.State())
 		list, err := g.jobs.ListSchedules(ctx, &api.ListSchedulesRequest{})
 		g.ok(list, err)
 		for _, sc := range list.GetSchedules() {
@@ -112,8 +111,47 @@ func TestOwnerBesideAnOlderMaster(t *testing.T) {
 	// A member without a vote that never answers: it has announced no feature.
 	l := listen(t)
 	defer l.Close()
-	if err := c.m.raft.raft.AddNonvoter("old", raft.ServerAddress(l.Addr().String()), 0, 0).Error(); err != nil {
+	if err := c.m.node.AddNonvoter("old", l.Addr().String()); err != nil {
 		t.Fatal(err)
 	}
 	wantUnrecordedOwner(t, c, security.Identity{Role: security.Client, Name: "ann"}, "client/ann")
+}
+
+func TestSlowJobsBlockNobody(t *testing.T) {
+	t.Parallel()
+	c := loading(t, t.TempDir(), memufs.New(tree(1))) // without a worker only jobs of metadata end
+	ann, bob := security.Identity{Role: security.Client, Name: "ann"}, security.Identity{Role: security.Client, Name: "bob"}
+	waitsFor := func(id, what string) {
+		t.Helper()
+		stream, err := c.jobs.WatchJob(t.Context(), &api.WatchJobRequest{Id: id})
+		for j := (&api.Job{}); err == nil && j.GetWaiting() != what; {
+			j, err = stream.Recv()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.m.jobs.WatchInterval = 0
+	var slow []string
+	for range testConfig().Jobs + 1 {
+		slow = append(slow, c.loadAs(t, ann, &api.LoadOptions{Bandwidth: 1 << 20}, "/d"))
+	}
+	queued := slow[len(slow)-1]
+	waitsFor(queued, "a job slot: 4 in use, 4 by client/ann")
+	for _, id := range []string{
+		c.loadAs(t, bob, &api.LoadOptions{MetadataOnly: true, Concurrency: 1}, "/d"),
+		c.loadAs(t, ann, &api.LoadOptions{MetadataOnly: true}, "/d"),
+	} {
+		if j := c.await(t, id); j.GetState() != api.JobState_JOB_STATE_SUCCEEDED || j.GetWaiting() != "" {
+			t.Errorf("%v", j)
+		}
+	}
+	if _, err := c.jobs.CancelJob(t.Context(), &api.CancelJobRequest{Id: slow[0]}); err != nil {
+		t.Fatal(err)
+	}
+	waitsFor(queued, "a worker: none is live")
+	w := newFakeWorker(t, "w1")
+	w.build, w.hold = &api.Build{Features: feature.Names()}, make(chan struct{})
+	c.join(t, w)
+	eventually(t, "it waits no more", func() bool { return c.job(t, queued).GetWaiting() == "" })
 }

@@ -508,7 +508,7 @@ func TestJobCancel(t *testing.T) {
 	if j := c.await(t, id); j.GetState() != api.JobState_JOB_STATE_CANCELED {
 		t.Errorf("watched: %v", j)
 	}
-	eventually(t, "the run has ended", func() bool { return c.m.jobs.live(id) == nil })
+	eventually(t, "the run has ended", func() bool { return !c.m.jobs.Runs(id) })
 	if _, err := c.jobs.CancelJob(t.Context(), &api.CancelJobRequest{Id: id}); err != nil {
 		t.Errorf("cancel again: %v", err)
 	}
@@ -520,7 +520,7 @@ func TestJobCancel(t *testing.T) {
 func TestJobEndIsTold(t *testing.T) {
 	t.Parallel()
 	c := start(t, t.TempDir(), map[string]*memufs.Store{"s": memufs.New(tree(10, 20, 30, 40))}, testConfig())
-	c.m.jobs.watchEvery = time.Hour
+	c.m.jobs.WatchInterval = time.Hour
 	c.mount(t, "/", "mem://s", nil)
 	w := newFakeWorker(t, "w1")
 	w.hold = make(chan struct{})

@@ -240,7 +240,7 @@ func TestOmissions(t *testing.T) {
 		t.Errorf("%q, %t", got, more)
 	}
 	reg := prometheus.NewRegistry()
-	if _, err := newMetrics(c.m, reg); err != nil {
+	if err := c.m.registerMetrics(reg); err != nil {
 		t.Fatal(err)
 	}
 	families, err := reg.Gather()
@@ -283,3 +283,6 @@ func TestOmissions(t *testing.T) {
 		t.Errorf("when all is well: %q, %t", got, more)
 	}
 }
+
+// The bounds of one message of a listing, and of the unsupported names in a usage.
+const listBatch, maxUnsupported = 1000, 100

@@ -1,12 +1,14 @@
 package cachemaster
 
 import (
+	"fmt"
 	"os"
 	"testing"
 	"time"
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
 	"millrace/internal/size"
@@ -31,7 +33,7 @@ func registration(id string, capacity, smallest int64) *api.RegisterRequest {
 
 func (c *cluster) workerState(t *testing.T, id string) string {
 	t.Helper()
-	for _, w := range c.m.members.workers() {
+	for _, w := range c.m.members.Workers() {
 		if w.GetId() == id {
 			return w.GetState()
 		}
@@ -89,7 +91,7 @@ func TestMembership(t *testing.T) {
 	_, err = c.registry.Register(ctx, other)
 	wantKind(t, "a worker of another cluster", err, errs.Invalid)
 
-	if s := c.workerState(t, "w1"); s != stateSuspect {
+	if s := c.workerState(t, "w1"); s != members.Suspect {
 		t.Errorf("before its first heartbeat w1 is %s", s)
 	}
 	c.mount(t, "/", "mem://a", nil)
@@ -120,9 +122,9 @@ func TestMembership(t *testing.T) {
 	// Clients are not to turn to w1 only because its heartbeat came first.
 	watched("both are live", func(m *api.Membership) bool {
 		w := m.GetWorkers()
-		return len(w) == 2 && w[0].GetState() == stateLive && w[1].GetState() == stateLive && m.GetMountsVersion() == 1
+		return len(w) == 2 && w[0].GetState() == members.Live && w[1].GetState() == members.Live && m.GetMountsVersion() == 1
 	})
-	if s := c.workerState(t, "w2"); s != stateSuspect {
+	if s := c.workerState(t, "w2"); s != members.Suspect {
 		t.Errorf("to the master itself, w2 is %s before its first heartbeat", s)
 	}
 
@@ -138,7 +140,7 @@ func TestMembership(t *testing.T) {
 	c.blocks(t, "w1", 5)
 	c.clock.advance(cfg.SuspectAfter.Std())
 	watched("both are suspect", func(m *api.Membership) bool {
-		return m.GetWorkers()[0].GetState() == stateSuspect && m.GetWorkers()[1].GetState() == stateSuspect
+		return m.GetWorkers()[0].GetState() == members.Suspect && m.GetWorkers()[1].GetState() == members.Suspect
 	})
 	if status().GetServing() {
 		t.Error("serving without a live worker")
@@ -147,7 +149,7 @@ func TestMembership(t *testing.T) {
 		t.Errorf("%d locations of a suspect worker, want 1", c.m.blocks.Len())
 	}
 	c.clock.advance((cfg.LostAfter - cfg.SuspectAfter).Std())
-	watched("w1 is lost", func(m *api.Membership) bool { return m.GetWorkers()[0].GetState() == stateLost })
+	watched("w1 is lost", func(m *api.Membership) bool { return m.GetWorkers()[0].GetState() == members.Lost })
 	eventually(t, "its locations are dropped", func() bool { return c.m.blocks.Len() == 0 })
 
 	hb.StartEpoch = 6
@@ -164,21 +166,21 @@ func TestMembership(t *testing.T) {
 	if _, err = c.registry.Heartbeat(ctx, hb); err != nil {
 		t.Fatal(err)
 	}
-	if s := c.workerState(t, "w1"); s != stateSuspect {
+	if s := c.workerState(t, "w1"); s != members.Suspect {
 		t.Errorf("a worker that leaves is %s", s)
 	}
 	hb.Leaving = false
 	if _, err = c.registry.Heartbeat(ctx, hb); err != nil {
 		t.Fatal(err)
 	}
-	if s := c.workerState(t, "w1"); s != stateSuspect {
+	if s := c.workerState(t, "w1"); s != members.Suspect {
 		t.Errorf("after a heartbeat that its last one has overtaken, it is %s", s)
 	}
 	hb.StartEpoch = 7
 	if _, err = c.registry.Heartbeat(ctx, hb); err != nil {
 		t.Fatal(err)
 	}
-	if s := c.workerState(t, "w1"); s != stateLive {
+	if s := c.workerState(t, "w1"); s != members.Live {
 		t.Errorf("a worker that is back is %s", s)
 	}
 }
@@ -200,22 +202,64 @@ func (c *cluster) blocks(t *testing.T, worker string, epoch uint64) {
 	}
 }
 
-// TestClientBounds forgets clients above the bound and after their time.
-func TestClientBounds(t *testing.T) {
+// TestHeatOfHeartbeats: what live workers say of a block counts together, and
+// who watches is told; what a silent one said, or makes no sense, does not.
+func TestHeatOfHeartbeats(t *testing.T) {
 	t.Parallel()
+	const hotTestRate, hotValid = 1000, 30 * time.Second
+	hotKey := func(i byte) block.Key { return block.Key{File: block.FileID{i, 0, 1}} }
 	cfg := testConfig()
-	cfg.MaxClients = 2
-	clock := &testClock{}
-	m := newMembership(cfg, clock.Now, nil, nil)
-	for i, id := range []string{"a", "b", "c"} {
-		clock.advance(time.Second)
-		err := m.reportClient("", &api.ReportClientRequest{ClientId: id, Counters: &api.Counters{OpensCopy: 1 << i}})
+	cfg.HotRate = hotTestRate
+	cfg.SuspectAfter, cfg.LostAfter, cfg.HotHold = size.Duration(time.Minute), size.Duration(time.Hour), size.Duration(time.Minute)
+	c := start(t, t.TempDir(), nil, cfg)
+	watch, err := c.status.Watch(t.Context(), &api.WatchRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	heat := func(k block.Key, rate int64) *api.BlockHeat {
+		return &api.BlockHeat{FileId: k.File[:], Index: k.Index, Rate: rate}
+	}
+	beat := func(id string, hottest ...*api.BlockHeat) {
+		t.Helper()
+		_, err := c.registry.Heartbeat(t.Context(), &api.HeartbeatRequest{
+			WorkerId: id, StartEpoch: 1, Addresses: &api.WorkerAddresses{Grpc: id + ":1", Data: id + ":2"}, Hottest: hottest,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	if n := m.counters().GetOpensCopy(); n != 2+4 {
-		t.Errorf("sum = %b, want without the oldest", n)
+	for i := range 3 {
+		c.joins(t, fmt.Sprintf("w%d", i))
 	}
-	wantKind(t, "empty ID", m.reportClient("", &api.ReportClientRequest{}), errs.Invalid)
+	key := block.Key{File: block.FileID{7}, Index: block.WholeFile}
+	negative := heat(hotKey(2), -1<<62)
+	short := heat(hotKey(3), 1<<40)
+	short.FileId = short.FileId[1:]
+	beat("w0", heat(key, hotTestRate), negative, short)
+	beat("w1", heat(key, hotTestRate), heat(hotKey(4), 1))
+	beat("unknown", heat(key, hotTestRate))
+	until := func(what string, ok func([]*api.HotBlock) bool) {
+		t.Helper()
+		for {
+			m, err := watch.Recv()
+			if err != nil {
+				t.Fatalf("watch until %s: %v", what, err)
+			}
+			if len(m.GetHot()) > 0 && m.GetHotValidMs() != hotValid.Milliseconds() {
+				t.Errorf("valid for %d ms", m.GetHotValidMs())
+			}
+			if ok(m.GetHot()) {
+				return
+			}
+		}
+	}
+	until("it is hot", func(hot []*api.HotBlock) bool {
+		return len(hot) == 1 && hot[0].GetServers() == 3 && block.FileID(hot[0].GetFileId()) == key.File && hot[0].GetIndex() == key.Index
+	})
+	eventually(t, "it cools down", func() bool {
+		c.clock.advance(time.Minute) // w0 and w1 are silent
+		hot, _ := c.m.members.HotBlocks()
+		return len(hot) == 0
+	})
+	until("it is not hot any more", func(hot []*api.HotBlock) bool { return len(hot) == 0 })
 }

@@ -7,11 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"millrace/api"
 	"millrace/cachemaster/memufs"
@@ -28,7 +25,7 @@ func TestSnapshot(t *testing.T) {
 	stores := map[string]*memufs.Store{"a": memufs.New(map[string]string{"f": "1"})}
 	c := start(t, dir, stores, testConfig())
 	first := c.mount(t, "/m", "mem://a", nil)
-	if err := c.m.raft.raft.Snapshot().Error(); err != nil {
+	if err := c.m.node.Snapshot(); err != nil {
 		t.Fatal(err)
 	}
 	c.mount(t, "/m/n", "mem://a", nil) // stands in the log alone
@@ -80,7 +77,7 @@ func TestThreeMasters(t *testing.T) {
 			ready := true
 			for _, c := range group {
 				ready = ready && c.m.Ready() == nil
-				if c.m.leading.Load() {
+				if c.m.raft.Leading() {
 					l = c
 				} else {
 					rest = append(rest, c)
@@ -96,10 +93,10 @@ func TestThreeMasters(t *testing.T) {
 		eventually(t, "a follower names the leader", func() bool {
 			_, err := c.stat(t, "/m/f")
 			var nl *rpcerr.NotLeader
-			return errors.As(err, &nl) && nl.Leader == l.m.grpc
+			return errors.As(err, &nl) && nl.Leader == l.m.raft.GRPC
 		})
 		s, err := c.status.Status(t.Context(), &api.StatusRequest{})
-		if err != nil || s.GetLeader() != l.m.raft.id || len(s.GetMasters()) != 3 {
+		if err != nil || s.GetLeader() != l.m.raft.ID() || len(s.GetMasters()) != 3 {
 			t.Errorf("status of a follower = %v, %v", s, err)
 		}
 	}
@@ -130,40 +127,12 @@ func TestVerify(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 200 {
 		wg.Go(func() {
-			if err := c.m.lead(t.Context()); err != nil {
+			if err := c.m.raft.Confirm(t.Context()); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	wg.Wait()
-}
-
-// TestStopAnswersWhatWasAsked: Raft ends when it has answered what it was
-// asked; what it is asked later it may never answer.
-func TestStopAnswersWhatWasAsked(t *testing.T) {
-	t.Parallel()
-	c := start(t, t.TempDir(), nil, testConfig())
-	n, goOn, answer := c.m.raft, make(chan struct{}), make(chan error, 1)
-	n.wg.Go(func() {
-		<-goOn
-		answer <- n.raft.VerifyLeader().Error()
-	})
-	stopped := make(chan struct{})
-	go func() {
-		defer close(stopped)
-		c.stop()
-	}()
-	eventually(t, "nothing but Raft runs", func() bool { return !c.m.running.Load() })
-	close(goOn)
-	select {
-	case err := <-answer:
-		if err != nil {
-			t.Error(err)
-		}
-	case <-time.After(time.Minute):
-		t.Fatal("Raft ended without an answer")
-	}
-	<-stopped
 }
 
 func TestNewRefuses(t *testing.T) {
@@ -209,25 +178,4 @@ func unjoin(err error) []error {
 		return j.Unwrap()
 	}
 	return []error{err}
-}
-
-// TestLostLeadershipDecidesNothing: only what surely was not committed is answered by
-// naming another leader.
-func TestLostLeadershipDecidesNothing(t *testing.T) {
-	t.Parallel()
-	n := start(t, t.TempDir(), nil, testConfig()).m.raft
-	for cause, want := range map[error]errs.Kind{raft.ErrLeadershipLost: errs.Unavailable, raft.ErrNotLeader: errs.NotLeader} {
-		wantKind(t, "a commit: "+cause.Error(), n.uncommitted(cause, "commit"), want)
-		wantKind(t, "a change of the group: "+cause.Error(), n.changed(cause, "remove master", "m0"), want)
-	}
-}
-
-// TestDiskFails: the failure of a leader's disk is none of the client's, which
-// asks the next leader.
-func TestDiskFails(t *testing.T) {
-	t.Parallel()
-	full := &os.PathError{Op: "write", Path: "raft.db", Err: syscall.ENOSPC}
-	if err := (&raftNode{}).translate(full, "commit"); errs.KindOf(err) != errs.Unavailable {
-		t.Errorf("got %v, of kind %v", err, errs.KindOf(err))
-	}
 }

@@ -4,11 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 
 	"github.com/hashicorp/raft"
 
+	"millrace/cachemaster/internal/consensus"
 	"millrace/internal/errs"
 )
 
@@ -16,10 +15,10 @@ import (
 // is set, it only says what that is.
 func (o Offline) Recover(ctx context.Context, act bool) (s Salvage, err error) {
 	const op = "recover"
-	if _, err := os.Stat(filepath.Join(o.DataDir, logFile)); errors.Is(err, os.ErrNotExist) {
+	if !consensus.HasLog(o.DataDir) {
 		return s, errs.Wrap(nothingToRecover(), op, o.DataDir)
 	}
-	err = o.refound(func(r *refounding) error {
+	err = o.withDraft(func(r *newCluster) error {
 		index, err := r.takeState()
 		if err != nil {
 			return err
@@ -45,40 +44,31 @@ func nothingToRecover() error {
 
 // takeState fills the draft from the state machine's file, or from a snapshot that is newer,
 // and returns up to which index of the log that reaches.
-func (r *refounding) takeState() (uint64, error) {
-	st, tables, err := r.kept()
+func (r *newCluster) takeState() (uint64, error) {
+	st, tables, err := r.storedState()
 	if err != nil {
 		return 0, err
 	}
-	list, err := r.snaps.List()
-	if err != nil {
-		return 0, fmt.Errorf("list Raft snapshots: %w", err)
+	if index, err := r.raft.RestoreAfter(st.Index, r.draft); index > 0 || err != nil {
+		return index, err
 	}
-	if len(list) == 0 || st.Index >= list[0].Index {
-		return st.Index, r.draft.Import(tables)
-	}
-	_, snapshot, err := r.snaps.Open(list[0].ID)
-	if err != nil {
-		return 0, fmt.Errorf("open Raft snapshot %s: %w", list[0].ID, err)
-	}
-	defer snapshot.Close()
-	return list[0].Index, r.draft.Restore(snapshot)
+	return st.Index, r.draft.Import(tables)
 }
 
 // takeLog applies the entries behind an index to the draft. A follower hears of a commit
 // after the caller does, so that any of them may have been acknowledged.
-func (r *refounding) takeLog(applied uint64) error {
-	last, err := r.log.LastIndex()
+func (r *newCluster) takeLog(applied uint64) error {
+	last, err := r.raft.Log().LastIndex()
 	if err != nil {
 		return fmt.Errorf("read Raft log: %w", err)
 	}
 	var entry raft.Log
-	if r.log.GetLog(applied, &entry) == nil {
+	if r.raft.Log().GetLog(applied, &entry) == nil {
 		r.asOf = entry.AppendedAt
 	}
 	for i := applied + 1; i <= last && r.draft.Err() == nil; i++ {
 		entry = raft.Log{}
-		if err := r.log.GetLog(i, &entry); err != nil {
+		if err := r.raft.Log().GetLog(i, &entry); err != nil {
 			return errs.E(errs.Corrupt, "read Raft log", "", fmt.Errorf("entry %d: %w", i, err)).WithHint("use another survivor, or a backup")
 		}
 		if entry.Term < r.draft.State().Term {

@@ -15,7 +15,7 @@ import (
 // TestRelay: a master that relays has the rights of its caller alone, and nobody else can vouch.
 func TestRelay(t *testing.T) {
 	t.Parallel()
-	g := startGuarded(t, security.Required)
+	g := startSecured(t, security.Required)
 	g.grant("ann", access.Read, "/a")
 	ann, root := security.Identity{Role: security.Client, Name: "ann"}, security.Identity{Role: security.Admin, Name: "root"}
 	master := g.authority.Transport(security.Master, "other")
@@ -58,7 +58,7 @@ func TestRelay(t *testing.T) {
 
 func TestUsersSeeOnlyMountsOfTheirPaths(t *testing.T) {
 	t.Parallel()
-	g := startGuarded(t, security.Required)
+	g := startSecured(t, security.Required)
 	for _, p := range []string{"/a", "/ahidden"} {
 		g.ok(g.status.ReportClient(t.Context(), &api.ReportClientRequest{ClientId: p, Mount: &api.MountPlace{Path: []byte(p)}}))
 	}

@@ -7,8 +7,7 @@ import (
 	"io"
 	"os"
 
-	"github.com/hashicorp/raft"
-
+	"millrace/cachemaster/internal/backup"
 	"millrace/internal/errs"
 )
 
@@ -19,11 +18,11 @@ func (o Offline) Restore(ctx context.Context, file string) (s Salvage, err error
 		return s, errs.Wrap(err, "read backup", file)
 	}
 	defer f.Close()
-	head, rest, err := readBackup(f)
+	head, rest, err := backup.Read(f)
 	if err != nil {
 		return s, errs.Wrap(err, "read backup", file)
 	}
-	err = o.refound(func(r *refounding) error {
+	err = o.withDraft(func(r *newCluster) error {
 		r.asOf = head.Taken
 		if err := r.checkEmpty(); err != nil {
 			return err
@@ -45,16 +44,16 @@ func (o Offline) Restore(ctx context.Context, file string) (s Salvage, err error
 
 // checkEmpty refuses a directory with state. What a master left that only waited for the
 // others is none, and neither is what an interrupted restore left.
-func (r *refounding) checkEmpty() error {
-	if r.was.Unfinished == byRestore {
+func (r *newCluster) checkEmpty() error {
+	if r.raft.Origin.Unfinished == byRestore {
 		return nil
 	}
-	used, err := raft.HasExistingState(r.log, r.log, r.snaps)
+	used, err := r.raft.HasState()
 	if err != nil {
 		return err
 	}
 	if !used {
-		if st, _, err := r.kept(); err != nil || st.Index == 0 {
+		if st, _, err := r.storedState(); err != nil || st.Index == 0 {
 			return err
 		}
 	}
@@ -62,9 +61,9 @@ func (r *refounding) checkEmpty() error {
 		WithHint("move that away, or go on from it by `millrace masters recover`")
 }
 
-func (r *refounding) restoreJobFiles(ctx context.Context, d *json.Decoder) error {
+func (r *newCluster) restoreJobFiles(ctx context.Context, d *json.Decoder) error {
 	for ctx.Err() == nil {
-		var f backupJobFile
+		var f backup.JobFile
 		if err := d.Decode(&f); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {

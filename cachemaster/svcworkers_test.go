@@ -7,6 +7,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cachemaster/internal/members"
 	"millrace/internal/errs"
 )
 
@@ -43,10 +44,10 @@ func TestDrainAndForget(t *testing.T) {
 	if err != nil || r.GetPlacementEpoch() != 3 {
 		t.Fatalf("drain: %v, %v", r, err)
 	}
-	if s := c.workerState(t, "w1"); s != stateDraining {
+	if s := c.workerState(t, "w1"); s != members.Draining {
 		t.Errorf("w1 is %s", s)
 	}
-	if n := len(c.m.members.reachable(true)); n != 2 {
+	if n := len(c.m.members.Live()); n != 2 {
 		t.Errorf("%d workers are reachable, want the draining one too", n)
 	}
 	c.joins(t, "w1") // as after a restart
@@ -120,7 +121,7 @@ func TestFindBlocks(t *testing.T) {
 	if err != nil || len(r.GetWorkers()) != 1 || r.GetWorkers()[0].GetId() != "b" {
 		t.Errorf("asked for b and for workers that are not alive, the master names %v: %v", r.GetWorkers(), err)
 	}
-	_, err = locations.FindBlocks(t.Context(), &api.FindBlocksRequest{Blocks: make([]uint64, maxFound+1)})
+	_, err = locations.FindBlocks(t.Context(), &api.FindBlocksRequest{Blocks: make([]uint64, 4097)})
 	wantKind(t, "too many at a time", err, errs.Invalid)
 }
 

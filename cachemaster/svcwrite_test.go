@@ -10,9 +10,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"millrace/api"
-	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/convert"
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
@@ -92,13 +93,13 @@ func TestWritableUnderStore(t *testing.T) {
 	}
 	eventually(t, "all files are in notices", func() bool {
 		paths, _ := c.m.store.State().Notices.Since(0)
-		return len(distinctPaths(paths)) == files+2
+		return len(convert.DistinctPaths(paths)) == files+2
 	})
 	if more, notices := s.looks.Load()-looks, len(c.m.store.State().Notices.Log); more > 0 || notices > files/2 {
 		t.Errorf("%d looks and %d notices for %d files", more, notices, files)
 	}
 	eventually(t, "uploads are swept again and again", func() bool {
-		c.clock.advance(sweepEvery)
+		c.clock.advance(time.Hour)
 		return s.sweeps.Load() >= 2
 	})
 }
@@ -124,43 +125,9 @@ func TestNewLeaderCoversLostNotices(t *testing.T) {
 	})
 }
 
-func TestUnpostedFitsOneNotice(t *testing.T) {
-	t.Parallel()
-	u := newUnposted()
-	u.add(nil, []string{"/w/tree"})
-	for i := range 3 * fsm.MaxNoticePaths {
-		u.add([]string{fmt.Sprint("/w/d/", i), "/w/d"}, nil)
-	}
-	paths, trees := u.take()
-	if len(paths) > fsm.MaxNoticePaths || !slices.Equal(distinctPaths(trees), []string{"/w/d", "/w/tree"}) {
-		t.Errorf("%d paths and the trees %v", len(paths), trees)
-	}
-}
-
-func TestChangedDirectoriesDoNotWidenANotice(t *testing.T) {
-	t.Parallel()
-	u := newUnposted()
-	u.add([]string{"/w", "/w/x"}, []string{"/w/x"})
-	u.add([]string{"/v", "/v/new", "/v/new/f"}, nil)
-	for i := range fsm.MaxNoticePaths {
-		u.add([]string{fmt.Sprint("/w/y/z/", i), "/w/y/z"}, nil)
-	}
-	paths, trees := u.take()
-	if !slices.Equal(distinctPaths(trees), []string{"/v/new", "/w/x", "/w/y/z"}) || !slices.Contains(paths, "/w") || !slices.Contains(paths, "/v") {
-		t.Errorf("the paths %v and the trees %v", paths, trees)
-	}
-
-	for i := range fsm.MaxNoticePaths {
-		u.add([]string{fmt.Sprint("/w/d/", i)}, []string{fmt.Sprint("/w/d/", i, "/x")})
-	}
-	if paths, trees = u.take(); len(paths)+len(trees) > fsm.MaxNoticePaths || slices.Contains(trees, "/w") {
-		t.Errorf("%d paths and %d trees", len(paths), len(trees))
-	}
-}
-
 func TestWriteGrants(t *testing.T) {
 	t.Parallel()
-	g, dir := startGuarded(t, security.Required), t.TempDir()
+	g, dir := startSecured(t, security.Required), t.TempDir()
 	g.m.deps.UFS["file"] = localfs.Open
 	g.ok(nil, os.Chmod(dir, 0o750))
 	g.mount(t, "/w", "file://"+dir, writeThrough())
@@ -210,7 +177,7 @@ func (batching) RemoveFiles(_ context.Context, _ string, files []ufs.Object) ([]
 
 func TestBatchIsAuthorizedAndAuditedByFile(t *testing.T) {
 	t.Parallel()
-	g := startGuarded(t, security.Required)
+	g := startSecured(t, security.Required)
 	g.m.deps.UFS["file"] = func(ctx context.Context, cfg ufs.Config) (ufs.Store, error) {
 		s, err := localfs.Open(ctx, cfg)
 		return batching{s}, err
@@ -240,7 +207,7 @@ func TestBatchIsAuthorizedAndAuditedByFile(t *testing.T) {
 
 func TestBatchSavesTheTimeOfItsDirectory(t *testing.T) {
 	t.Parallel()
-	g, dir := startGuarded(t, security.Required), t.TempDir()
+	g, dir := startSecured(t, security.Required), t.TempDir()
 	g.m.deps.UFS["mem"] = func(ctx context.Context, cfg ufs.Config) (ufs.Store, error) {
 		cfg.URI = "file://" + dir
 		s, err := localfs.Open(ctx, cfg)
@@ -249,7 +216,7 @@ func TestBatchSavesTheTimeOfItsDirectory(t *testing.T) {
 	g.mount(t, "/w", "mem://objects", writeThrough())
 	r := &api.RemoveFilesRequest{Path: []byte("/w/a"), Files: []*api.ListedFile{{Name: []byte("f")}}}
 	g.ok(api.NewWriteServiceClient(g.user("ann", access.Write, "/w").conn).RemoveFiles(t.Context(), r))
-	id, _ := g.m.dirID("/w/a")
+	id := g.dirID("/w/a")
 	if at, err := g.m.store.DirTime(id); at == 0 {
 		t.Errorf("the batch returned before the time was saved: %v", err)
 	}

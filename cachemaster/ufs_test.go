@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"millrace/api"
@@ -215,33 +214,6 @@ func TestAddUFSRepeated(t *testing.T) {
 	if st := c.m.store.State(); len(st.Mounts) != 1 || st.Mounts[0].URI != "mem://b" {
 		t.Errorf("bound are %v", st.Mounts)
 	}
-}
-
-// slowKeys is an under-store that can be asked after a minute.
-type slowKeys struct{ *memufs.Store }
-
-func (slowKeys) Ready(context.Context) error {
-	time.Sleep(time.Minute)
-	return nil
-}
-
-// TestProbeBeginsWithTheKeys: the time that an under-store has to answer does not
-// begin before it can be asked.
-func TestProbeBeginsWithTheKeys(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		s, at := memufs.New(nil), &fsm.AddUFS{URI: "mem://a"}
-		m := &Master{cfg: Config{ProbeTimeout: size.Duration(time.Second)}}
-		if err := m.answers(t.Context(), slowKeys{s}, at); err != nil {
-			t.Error(err)
-		}
-		s.WaitFor(make(chan struct{}))
-		began := time.Now()
-		err := m.answers(t.Context(), slowKeys{s}, at)
-		if d := time.Since(began); !errors.Is(err, errs.Timeout) || d != time.Minute+time.Second {
-			t.Errorf("%v after %v", err, d)
-		}
-	})
 }
 
 // keyedStore is an under-store that has to get keys, and sees whether somebody

@@ -40,7 +40,7 @@ func TestWhichDirectoriesAreTouched(t *testing.T) {
 	} {
 		r.newLeader()
 		var touched []string
-		r.OnTouch(func(dirs []string) { touched = append(touched, dirs...) })
+		r.touch = func(dirs []string) { touched = append(touched, dirs...) }
 		step.change()
 		slices.Sort(touched)
 		if got := strings.Join(slices.Compact(touched), " "); got != step.want {

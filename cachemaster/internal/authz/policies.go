@@ -1,0 +1,214 @@
+package authz
+
+import (
+	"slices"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/convert"
+	"millrace/internal/access"
+	"millrace/internal/security"
+	"millrace/loadjob"
+)
+
+// policy says who may call a method. The zero value admits every caller with an identity.
+type policy struct {
+	role  security.Role // that the caller's certificate must have
+	needs check
+	// secrets says that the call is about grants or secrets, which outlast the time in which
+	// a cluster is open: anonymous callers are refused.
+	secrets bool
+	audited bool // also when it is allowed
+}
+
+// check refuses a request for which the caller lacks a grant.
+type check func(c *Caller, request any) error
+
+// checkAnonymous authorizes a caller without an identity. Only an administrator passes for a
+// master or a worker, which could otherwise be made to do anything.
+func (p policy) checkAnonymous(c *Caller, request any) error {
+	switch {
+	case c.Rights.May(access.Admin, "/"):
+		return nil
+	case p.role != "":
+		return administers(c, request)
+	case p.needs != nil && request != nil:
+		return p.needs(c, request)
+	}
+	return nil
+}
+
+// policies has every method that a master serves. One that is not here is refused, and a
+// test holds the table against the descriptors of the services.
+func policies() map[string]policy {
+	var (
+		anyone      = policy{}
+		masters     = policy{role: security.Master}
+		workers     = policy{role: security.Worker}
+		reading     = policy{needs: atPath(access.Read)}
+		loading     = policy{needs: atPath(access.Load), audited: true}
+		submitting  = policy{needs: loadsPaths, audited: true}
+		watchingJob = policy{needs: ofJob(access.Read)}
+		changingJob = policy{needs: ofJob(access.Load), audited: true}
+		operating   = policy{needs: administers, audited: true}
+		granting    = policy{needs: administers, audited: true, secrets: true}
+	)
+	return map[string]policy{
+		api.NamespaceService_Stat_FullMethodName:   {needs: seesPath},
+		api.NamespaceService_List_FullMethodName:   {needs: seesPath},
+		api.NamespaceService_Locate_FullMethodName: {needs: seesPath},
+		api.NamespaceService_Usage_FullMethodName:  reading,
+		api.NamespaceService_Free_FullMethodName:   loading,
+
+		api.WriteService_Committed_FullMethodName:   workers,
+		api.WriteService_OpenWrite_FullMethodName:   {needs: writes},
+		api.WriteService_Unreserve_FullMethodName:   {needs: writes},
+		api.WriteService_Edit_FullMethodName:        {needs: edits, audited: true},
+		api.WriteService_RemoveFiles_FullMethodName: {needs: removesFiles, audited: true},
+		api.WriteService_Xattrs_FullMethodName:      reading,
+
+		// Whoever binds an under-store can read all that the workers' keys can.
+		api.UFSService_AddUFS_FullMethodName:    operating,
+		api.UFSService_SetUFS_FullMethodName:    operating,
+		api.UFSService_RemoveUFS_FullMethodName: operating,
+		api.UFSService_ListUFS_FullMethodName:   anyone,
+
+		api.JobService_SubmitLoad_FullMethodName:     submitting,
+		api.JobService_PutList_FullMethodName:        submitting,
+		api.JobService_StartLoad_FullMethodName:      submitting,
+		api.JobService_GetJob_FullMethodName:         watchingJob,
+		api.JobService_WatchJob_FullMethodName:       watchingJob,
+		api.JobService_JobFailures_FullMethodName:    watchingJob,
+		api.JobService_RetryJob_FullMethodName:       changingJob,
+		api.JobService_SetJob_FullMethodName:         changingJob,
+		api.JobService_CancelJob_FullMethodName:      changingJob,
+		api.JobService_RemoveSchedule_FullMethodName: changingJob,
+		api.JobService_ListJobs_FullMethodName:       anyone,
+		api.JobService_ListSchedules_FullMethodName:  anyone,
+
+		api.JobFileService_WriteJobFile_FullMethodName: masters,
+		api.JobFileService_ReadJobFile_FullMethodName:  masters,
+
+		api.NoticeService_Follow_FullMethodName:         anyone,
+		api.NoticeService_Sync_FullMethodName:           loading,
+		api.NoticeService_AwaitFollowers_FullMethodName: masters,
+		api.NoticeService_PostEvents_FullMethodName:     masters,
+
+		api.RulesService_ChangeRule_FullMethodName: {needs: atPath(access.Admin), audited: true},
+		api.RulesService_ListRules_FullMethodName:  anyone,
+		api.RulesService_RulesAt_FullMethodName:    {needs: seesPath},
+
+		api.ClusterService_Status_FullMethodName:       anyone,
+		api.ClusterService_Watch_FullMethodName:        anyone,
+		api.ClusterService_ReportClient_FullMethodName: anyone,
+		api.ClusterService_CheckUFS_FullMethodName:     {needs: administers},
+
+		api.OverviewService_Activity_FullMethodName:    anyone,
+		api.OverviewService_ListReaders_FullMethodName: anyone,
+		api.OverviewService_CachedAt_FullMethodName:    reading,
+
+		api.WorkersService_DrainWorker_FullMethodName:         operating,
+		api.WorkersService_ForgetWorker_FullMethodName:        operating,
+		api.WorkerRegistryService_Register_FullMethodName:     {role: security.Worker, audited: true},
+		api.WorkerRegistryService_Heartbeat_FullMethodName:    workers,
+		api.WorkerRegistryService_ReportBlocks_FullMethodName: workers,
+		api.LocationService_FindBlocks_FullMethodName:         workers,
+
+		api.GroupService_Found_FullMethodName:              masters,
+		api.GroupService_Announce_FullMethodName:           masters,
+		api.GroupService_Leader_FullMethodName:             anyone,
+		api.GroupService_ListMasters_FullMethodName:        anyone,
+		api.GroupService_Backup_FullMethodName:             operating, // which looks for secrets itself
+		api.GroupService_AddMaster_FullMethodName:          operating,
+		api.GroupService_RemoveMaster_FullMethodName:       operating,
+		api.GroupService_TransferLeadership_FullMethodName: operating,
+
+		api.AccessService_GetPass_FullMethodName:     anyone,
+		api.AccessService_RightsOf_FullMethodName:    {needs: mayAskRights},
+		api.AccessService_SigningKey_FullMethodName:  {role: security.Gateway, secrets: true},
+		api.AccessService_SetGrant_FullMethodName:    granting,
+		api.AccessService_ListGrants_FullMethodName:  granting,
+		api.AccessService_CreateToken_FullMethodName: granting,
+		api.AccessService_RevokeToken_FullMethodName: granting,
+		api.AccessService_ListTokens_FullMethodName:  granting,
+	}
+}
+
+// What requests are about.
+type (
+	aboutPath  interface{ GetPath() []byte }
+	aboutPaths interface{ GetPaths() [][]byte }
+	aboutID    interface{ GetId() string }
+)
+
+func administers(c *Caller, _ any) error { return c.Rights.Check(access.Admin, "/") }
+
+func atPath(l access.Level) check {
+	return func(c *Caller, r any) error { return c.Rights.Check(l, string(r.(aboutPath).GetPath())) }
+}
+
+// seesPath also admits the directories above what the caller may read. Caller.view filters
+// what is shown of them.
+func seesPath(c *Caller, r any) error {
+	if c.Rights.Sees(string(r.(aboutPath).GetPath()), true) {
+		return nil
+	}
+	return atPath(access.Read)(c, r)
+}
+
+// loadsPaths checks the paths that stand in a request. Those in a list, and the directories
+// of patterns, are checked when they are known: see ListRoots.
+func loadsPaths(c *Caller, r any) error {
+	if err := c.checkAll(access.Load, pathsIn(r.(aboutPaths))); err != nil || c.Rights.MaySomewhere(access.Load) {
+		return err
+	}
+	return c.Rights.Check(access.Load, "anything")
+}
+
+func pathsIn(r aboutPaths) []string {
+	start, _ := r.(*api.StartLoadRequest)
+	return convert.Paths[string](slices.Concat(r.GetPaths(), start.GetGlobs()))
+}
+
+// ListRoots refuses a list or patterns that reach beyond what the caller may load, and
+// returns fsm.Spec.ListRoots.
+func (c *Caller) ListRoots(list []string, patterns []fsm.Path) (roots []fsm.Path, err error) {
+	job := loadjob.Job{Paths: list, Patterns: convert.Paths[string](patterns)}
+	for _, g := range c.Rights.Grants {
+		if g.Level >= access.Load && slices.ContainsFunc(list, func(p string) bool { return fsm.Below(p, g.Path) }) {
+			roots = append(roots, fsm.Path(g.Path))
+		}
+	}
+	return roots, c.checkAll(access.Load, job.Roots())
+}
+
+// JobRoots returns paths at and below which all of a load lies.
+func JobRoots(paths []fsm.Path, spec fsm.Spec) []string {
+	job := loadjob.Job{Paths: convert.Paths[string](slices.Concat(paths, spec.ListRoots)), Patterns: convert.Paths[string](spec.Patterns)}
+	return job.Roots()
+}
+
+// mayJob reports whether the caller has a level at all paths of a job or schedule. An unknown
+// one counts as "/".
+func (c *Caller) mayJob(l access.Level, id string) bool {
+	j, sc := c.state.Jobs[id], c.state.Schedules[id]
+	roots := slices.Concat(JobRoots(j.Paths, j.Spec), JobRoots(sc.Paths, sc.Spec))
+	return c.Rights.May(l, "/") || len(roots) > 0 && c.checkAll(l, roots) == nil
+}
+
+func ofJob(l access.Level) check {
+	return func(c *Caller, r any) error {
+		if c.mayJob(l, r.(aboutID).GetId()) {
+			return nil
+		}
+		return forbidden("there is no such job, or %s may not %v all its paths", c.Rights.Name, l)
+	}
+}
+
+func mayAskRights(c *Caller, r any) error {
+	role, name := c.Identity.Role, r.(*api.RightsOfRequest).GetName()
+	if role == security.Worker || role == security.Gateway || name == access.Everyone || name == c.Identity.Name {
+		return nil
+	}
+	return administers(c, r)
+}

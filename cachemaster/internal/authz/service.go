@@ -1,0 +1,178 @@
+package authz
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/convert"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/access"
+	"millrace/internal/errs"
+	"millrace/internal/feature"
+	"millrace/internal/security"
+)
+
+// Service implements api.AccessServiceServer: grants, tokens and the access tokens that
+// workers check ("passes" in the API).
+type Service struct {
+	api.UnimplementedAccessServiceServer
+
+	Raft     Raft
+	Features interface {
+		Use(ctx context.Context, names ...string) error
+	}
+	Security security.Transport
+	Now      func() time.Time
+}
+
+var (
+	validHash    = regexp.MustCompile(`^[0-9a-f]{64}$`)
+	validSecret  = regexp.MustCompile(`^[0-9A-Za-z_]{40,128}$`)
+	validTokenID = regexp.MustCompile(`^MR[0-9A-F]{18}$`)
+)
+
+// tokenID returns the ID of a token by the hash of its secret. It looks like an access key.
+func tokenID(hash string) string { return "MR" + strings.ToUpper(hash[:min(len(hash), 18)]) }
+
+func newTokenID(r *api.CreateTokenRequest) string {
+	return tokenID(cmp.Or(r.GetHash(), security.HashToken(r.GetS3Secret())))
+}
+
+func rightsProto(r access.Rights) *api.Rights {
+	out := &api.Rights{Name: r.Name}
+	for _, g := range r.Grants {
+		out.Grants = append(out.Grants, &api.Grant{Level: uint32(g.Level), Path: []byte(g.Path)})
+	}
+	return out
+}
+
+func tokenProto(t fsm.Token) *api.Token {
+	return &api.Token{Id: t.ID, Name: t.Name, S3: t.S3Secret != "", CreatedMs: t.CreatedMillis, ExpiresMs: t.ExpiresMillis}
+}
+
+// GetPass implements api.AccessServiceServer.
+func (s *Service) GetPass(ctx context.Context, _ *api.GetPassRequest) (*api.GetPassReply, error) {
+	if err := s.Raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	c := CallerOf(ctx)
+	if c.Anonymous { // an empty name tells clients so
+		return &api.GetPassReply{Rights: rightsProto(access.Rights{Grants: c.Rights.Grants})}, nil
+	}
+	now, life := s.Now(), security.PassLife
+	if c.until != 0 {
+		life = min(life, convert.Time(c.until).Sub(now))
+	}
+	pass, err := s.Security.SignPass(security.Pass{Rights: c.Rights, Expiry: now.Add(life)})
+	return &api.GetPassReply{Pass: pass, ValidMs: life.Milliseconds(), Rights: rightsProto(c.Rights), Role: string(c.Identity.Role)}, err
+}
+
+// RightsOf implements api.AccessServiceServer.
+func (s *Service) RightsOf(ctx context.Context, r *api.RightsOfRequest) (*api.Rights, error) {
+	if err := s.Raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	return rightsProto(s.Raft.State().Access.RightsOf(r.GetName())), nil
+}
+
+// SigningKey implements api.AccessServiceServer.
+func (s *Service) SigningKey(ctx context.Context, r *api.SigningKeyRequest) (*api.SigningKeyReply, error) {
+	const day = 24 * time.Hour
+	if err := s.Raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	now, all := s.Now(), s.Raft.State().Access
+	// A presigned URL holds for a week, and a clock may be a little ahead at midnight.
+	if asked, err := time.Parse("20060102", r.GetDay()); err != nil || asked.After(now.Add(time.Hour)) || asked.Before(now.Add(-8*day)) {
+		return nil, errs.E(errs.Invalid, "", "", errors.New("a signing key is for a day from a week ago until today"))
+	}
+	t := all.Tokens[r.GetAccessKey()]
+	if t.S3Secret == "" || t.ExpiredAt(now.UnixMilli()) {
+		return nil, errs.E(errs.NotFound, "", "", errors.New("the access key is unknown, revoked or expired"))
+	}
+	return &api.SigningKeyReply{Key: security.S3SigningKey(t.S3Secret, r.GetDay(), r.GetRegion()), Rights: rightsProto(all.RightsOf(t.Name))}, nil
+}
+
+// change commits a command about access.
+func (s *Service) change(ctx context.Context, c fsm.Command) error {
+	if err := s.Raft.Confirm(ctx); err != nil {
+		return err
+	}
+	if err := s.Features.Use(ctx, feature.Access); err != nil {
+		return err
+	}
+	_, err := s.Raft.Apply(ctx, c)
+	return err
+}
+
+// SetGrant implements api.AccessServiceServer.
+func (s *Service) SetGrant(ctx context.Context, r *api.SetGrantRequest) (*api.SetGrantReply, error) {
+	g := r.GetGrant()
+	if err := cmp.Or(access.CheckName(r.GetName()), namespace.CheckPath(string(g.GetPath()))); err != nil {
+		return nil, err
+	}
+	if g.GetLevel() > uint32(access.Admin) {
+		return nil, errs.E(errs.Invalid, "", "", errors.New("the level is not known to this release"))
+	}
+	c := &fsm.SetGrant{Name: r.GetName(), Grant: fsm.Grant{Level: access.Level(g.GetLevel()), Path: fsm.Path(g.GetPath())}}
+	return &api.SetGrantReply{}, s.change(ctx, fsm.Command{Key: r.GetIdempotencyKey(), SetGrant: c})
+}
+
+// ListGrants implements api.AccessServiceServer.
+func (s *Service) ListGrants(ctx context.Context, _ *api.ListGrantsRequest) (*api.ListGrantsReply, error) {
+	if err := s.Raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	all, reply := s.Raft.State().Access.Grantees, &api.ListGrantsReply{}
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		reply.Names = append(reply.Names, rightsProto(all[name].Rights()))
+	}
+	return reply, nil
+}
+
+// CreateToken implements api.AccessServiceServer.
+func (s *Service) CreateToken(ctx context.Context, r *api.CreateTokenRequest) (*api.Token, error) {
+	if err := access.CheckName(r.GetName()); err != nil {
+		return nil, err
+	}
+	t := fsm.Token{ID: newTokenID(r), Name: r.GetName(), Hash: r.GetHash(), S3Secret: r.GetS3Secret(), CreatedMillis: s.Now().UnixMilli()}
+	one := validHash.MatchString(t.Hash) && t.S3Secret == "" || t.Hash == "" && validSecret.MatchString(t.S3Secret)
+	if !one || r.GetLifeMs() < 0 {
+		return nil, errs.E(errs.Invalid, "", "", errors.New("want either a hash or a secret for S3, and a life that is not negative"))
+	}
+	if r.GetLifeMs() > 0 {
+		t.ExpiresMillis = t.CreatedMillis + r.GetLifeMs()
+	}
+	return tokenProto(t), s.change(ctx, fsm.Command{Key: t.ID, CreateToken: &t})
+}
+
+// RevokeToken implements api.AccessServiceServer.
+func (s *Service) RevokeToken(ctx context.Context, r *api.RevokeTokenRequest) (*api.RevokeTokenReply, error) {
+	if !validTokenID.MatchString(r.GetId()) {
+		return nil, errs.E(errs.Invalid, "", "", errors.New("want the ID of a token, as `millrace tokens ls` shows it"))
+	}
+	return &api.RevokeTokenReply{}, s.change(ctx, fsm.Command{Key: r.GetIdempotencyKey(), RevokeToken: &fsm.RevokeToken{ID: r.GetId()}})
+}
+
+// ListTokens implements api.AccessServiceServer.
+func (s *Service) ListTokens(ctx context.Context, _ *api.ListTokensRequest) (*api.ListTokensReply, error) {
+	if err := s.Raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	reply := &api.ListTokensReply{}
+	for _, t := range s.Raft.State().Access.Tokens {
+		reply.Tokens = append(reply.Tokens, tokenProto(t))
+	}
+	slices.SortFunc(reply.Tokens, func(a, b *api.Token) int {
+		return cmp.Or(cmp.Compare(a.GetCreatedMs(), b.GetCreatedMs()), cmp.Compare(a.GetId(), b.GetId()))
+	})
+	return reply, nil
+}

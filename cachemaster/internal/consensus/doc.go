@@ -1,0 +1,11 @@
+// Package consensus runs one Raft node for any raft.FSM. It owns the log, the snapshots, the
+// transport and the record of the group's origin, all in one data directory. It knows neither
+// the commands nor gRPC.
+//
+// Invariants:
+//   - After a write to the log was lost, nothing more is written and Node.Failed is closed.
+//     The next start reads what is on the disk. A full disk is not such a failure.
+//   - The log is bounded by SnapshotEntries, TrailingEntries and two snapshots.
+//   - Only nodes of one generation connect to each other (see Origin).
+//   - A "not leader" error is returned only for a change that will never be committed.
+package consensus

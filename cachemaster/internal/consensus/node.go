@@ -1,0 +1,417 @@
+package consensus
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/google/renameio/v2"
+	"github.com/hashicorp/raft"
+	"github.com/oklog/ulid/v2"
+
+	"millrace/cachemaster/internal/await"
+	"millrace/internal/errs"
+	"millrace/internal/rpcerr"
+	"millrace/internal/security"
+)
+
+// The names of what a master keeps in its data directory.
+const (
+	idFile        = "id"
+	logFile       = "raft.db"
+	keptSnapshots = 2
+)
+
+const (
+	raftPool    = 3               // idle connections to each other master
+	raftTimeout = 5 * time.Second // of one Raft message
+	boltTimeout = 2 * time.Second // to wait for another process's lock
+)
+
+// Config tunes a node. The fields are explained at cachemaster.Config.
+type Config struct {
+	ID        string // empty: drawn at the first start
+	Advertise string // empty: the listener's address
+
+	HeartbeatTimeout, ElectionTimeout, LeaderLeaseTimeout time.Duration
+	CommitTimeout, ApplyTimeout, SnapshotInterval         time.Duration
+	SnapshotEntries, TrailingEntries                      uint64
+}
+
+// Deps is what a node is given.
+type Deps struct {
+	Dir      string
+	Listener net.Listener // Close closes it
+	Security security.Transport
+	Log      *slog.Logger
+
+	FSM raft.FSM
+	// Applied returns the last log index that the FSM holds durably; 0 if it keeps nothing.
+	Applied func() uint64
+	// FSMFiles are the FSM's files in Dir. Disk space is reserved in them, as in the log.
+	FSMFiles []string
+	// AddressOf returns where clients reach the node with an ID.
+	AddressOf func(id string) string
+}
+
+// Node is one member of a Raft group. It is used in the order Open, Start, Close. Between
+// Open and Start only ID, Address, Empty, Failed and the methods of the generation work.
+// It is safe for concurrent use.
+type Node struct {
+	cfg   Config
+	deps  Deps
+	id    string
+	logDB *raftLog
+	trans *raft.NetworkTransport
+	conns *streamLayer
+	snaps raft.SnapshotStore
+	conf  *raft.Config
+	raft  *raft.Raft // nil before Start
+
+	verifyMu sync.Mutex
+	next     *verification // not begun yet
+	verifier bool          // a goroutine runs
+	wg       sync.WaitGroup
+}
+
+// New returns a node that has not touched the disk yet.
+func New(cfg Config, deps Deps) *Node { return &Node{cfg: cfg, deps: deps} }
+
+// Open opens the data directory. Close must be called, also if it fails.
+func (n *Node) Open() (err error) {
+	if n.id, err = masterID(n.cfg.ID, n.deps.Dir); err != nil {
+		return err
+	}
+	logger := newRaftLogger(n.deps.Log)
+	if n.logDB, err = openRaftLog(n.deps.Dir); err != nil {
+		return err
+	}
+	if n.snaps, err = raft.NewFileSnapshotStoreWithLogger(n.deps.Dir, keptSnapshots, logger); err != nil {
+		return fmt.Errorf("open Raft snapshots: %w", err)
+	}
+	newer, err := snapshotAfter(n.snaps, n.deps.Applied())
+	if err != nil {
+		return err
+	}
+	n.conf = raftConfig(n.cfg, n.id)
+	n.conf.Logger, n.conf.NoSnapshotRestoreOnStart = logger, newer == nil
+	advertise := n.deps.Listener.Addr()
+	if n.cfg.Advertise != "" {
+		advertise = namedAddr(n.cfg.Advertise)
+	}
+	n.conns = newStreamLayer(n.deps.Listener, advertise, n.deps.Security)
+	return markDisk(n.deps.Dir)
+}
+
+// ID returns the node's name in the group.
+func (n *Node) ID() string { return n.id }
+
+func raftConfig(cfg Config, id string) *raft.Config {
+	conf := raft.DefaultConfig() // with pre-vote
+	conf.LocalID = raft.ServerID(id)
+	conf.HeartbeatTimeout = cfg.HeartbeatTimeout
+	conf.ElectionTimeout = cfg.ElectionTimeout
+	conf.LeaderLeaseTimeout = cfg.LeaderLeaseTimeout
+	conf.CommitTimeout = cfg.CommitTimeout
+	conf.SnapshotThreshold = cfg.SnapshotEntries
+	conf.SnapshotInterval = cfg.SnapshotInterval
+	conf.TrailingLogs = cfg.TrailingEntries
+	conf.NoLegacyTelemetry = true
+	// A batch of log entries is one write to the disk.
+	conf.BatchApplyCh = true
+	// A leader that is removed hands over first; the process goes on, to say so.
+	conf.ShutdownOnRemove = false
+	return conf
+}
+
+// Empty reports whether the node has no Raft state: it has never voted or received an entry.
+func (n *Node) Empty() (bool, error) {
+	exists, err := raft.HasExistingState(n.logDB, n.logDB, n.snaps)
+	if err != nil {
+		return false, fmt.Errorf("look for Raft state: %w", err)
+	}
+	return !exists, nil
+}
+
+// Start joins the group. With voters it bootstraps a new one; without, an empty node
+// waits to be added.
+func (n *Node) Start(voters []raft.Server) (err error) {
+	n.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream: n.conns, MaxPool: raftPool, Timeout: raftTimeout, Logger: n.conf.Logger,
+		// No pipelines: in one whose follower turned away, the library's sender
+		// may wait for ever, and the end of Raft for the sender. A message
+		// carries many entries anyway.
+		MaxRPCsInFlight: 1,
+	})
+	if len(voters) > 0 {
+		group := raft.Configuration{Servers: voters}
+		if err := raft.BootstrapCluster(n.conf, n.logDB, n.logDB, n.snaps, n.trans, group); err != nil {
+			return fmt.Errorf("bootstrap Raft group: %w", err)
+		}
+	}
+	if n.raft, err = raft.NewRaft(n.conf, n.deps.FSM, n.logDB, n.logDB, n.snaps, n.trans); err != nil {
+		return fmt.Errorf("start Raft: %w", err)
+	}
+	n.deps.Log.Debug("raft started", "id", n.id, "address", n.Address())
+	n.standAtOnce(n.conns.Listener.Addr().String())
+	return nil
+}
+
+// Address is where the other masters reach this one's Raft listener.
+func (n *Node) Address() string { return n.conns.Addr().String() }
+
+// Run detects a silent leader and keeps disk space in reserve, until ctx ends.
+func (n *Node) Run(ctx context.Context, c await.Clock) {
+	var wg sync.WaitGroup
+	wg.Go(func() { n.detectSilence(ctx, c) })
+	n.reserveSpace(ctx, c)
+	wg.Wait()
+}
+
+// Failed is closed when the log takes no more writes, for a reason that Err gives.
+func (n *Node) Failed() <-chan struct{} { return n.logDB.Failed() }
+
+// Err returns why the log takes no more writes, or nil.
+func (n *Node) Err() error { return n.logDB.Err() }
+
+// Snapshot takes a snapshot now.
+func (n *Node) Snapshot() error { return n.raft.Snapshot().Error() }
+
+// LogRange returns the indexes of the first and the last entry of the log.
+func (n *Node) LogRange() (first, last uint64, err error) {
+	if first, err = n.logDB.FirstIndex(); err == nil {
+		last, err = n.logDB.LastIndex()
+	}
+	return first, last, err
+}
+
+// snapshotAfter returns the newest snapshot if it is beyond an index, and else nil.
+func snapshotAfter(snapshots raft.SnapshotStore, index uint64) (newest *raft.SnapshotMeta, _ error) {
+	list, err := snapshots.List()
+	if err != nil {
+		return nil, fmt.Errorf("list Raft snapshots: %w", err)
+	}
+	if len(list) > 0 && list[0].Index > index {
+		newest = list[0]
+	}
+	return newest, nil
+}
+
+// standAtOnce makes a master that is the only voter stand for election without
+// the usual wait for a leader, since nobody else could be one. If that fails,
+// the wait is all that it costs.
+func (n *Node) standAtOnce(address string) {
+	if !n.Alone() {
+		return
+	}
+	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
+		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.id), Addr: []byte(address),
+	}}
+	err := n.trans.TimeoutNow(raft.ServerID(n.id), raft.ServerAddress(address), request, &raft.TimeoutNowResponse{})
+	if err != nil {
+		n.deps.Log.Debug("the only master waits before it stands for election", "error", err)
+	}
+	// Its connection to itself is not needed any more.
+	n.trans.CloseStreams()
+}
+
+// masterID returns the configured ID, or the one that the data directory
+// keeps; it never changes.
+func masterID(configured, dir string) (string, error) {
+	path := filepath.Join(dir, idFile)
+	kept, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return "", fmt.Errorf("read master's ID: %w", err)
+	}
+	id := strings.TrimSpace(string(kept))
+	switch {
+	case id != "" && configured != "" && id != configured:
+		return "", errs.E(errs.Invalid, "read master's ID", path, fmt.Errorf("this is the data of master %q, not of %q", id, configured))
+	case id != "":
+		return id, nil
+	case configured != "":
+		id = configured
+	default:
+		u, err := ulid.New(ulid.Now(), rand.Reader)
+		if err != nil {
+			return "", fmt.Errorf("draw master's ID: %w", err)
+		}
+		id = u.String()
+	}
+	if err := renameio.WriteFile(path, []byte(id+"\n"), 0o600); err != nil {
+		return "", fmt.Errorf("keep master's ID: %w", err)
+	}
+	return id, nil
+}
+
+// Apply commits a command and returns the FSM's answer.
+func (n *Node) Apply(ctx context.Context, command []byte) (any, error) {
+	f := n.raft.Apply(command, n.cfg.ApplyTimeout)
+	done := make(chan error, 1)
+	n.wg.Go(func() { done <- f.Error() })
+	select {
+	case err := <-done:
+		if err != nil {
+			return nil, n.uncommitted(err, "commit")
+		}
+		return f.Response(), nil
+	case <-ctx.Done():
+		return nil, errs.Wrap(ctx.Err(), "commit", "")
+	}
+}
+
+// translate gives Raft's errors their kinds.
+func (n *Node) translate(err error, op string) error {
+	switch {
+	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipLost),
+		errors.Is(err, raft.ErrLeadershipTransferInProgress):
+		return n.NotLeader()
+	case errors.Is(err, raft.ErrRaftShutdown), errors.Is(err, raft.ErrAbortedByRestore):
+		return errs.E(errs.Unavailable, op, "", err)
+	case errors.Is(err, raft.ErrEnqueueTimeout):
+		return errs.E(errs.Timeout, op, "", err)
+	case errors.As(err, new(syscall.Errno)):
+		// Its disk failed, on which a leader steps down. What it was about to keep
+		// may come back with its log: the next leader knows.
+		return errs.E(errs.Unavailable, op, "", err)
+	default:
+		return errs.Wrap(err, op, "")
+	}
+}
+
+// uncommitted is translate for a change. It says "not leader" only if the change will
+// never be committed.
+func (n *Node) uncommitted(err error, op string) error {
+	if errors.Is(err, raft.ErrLeadershipLost) {
+		return errs.E(errs.Unavailable, op, "", err) // the next leader may have it, and commit it
+	}
+	return n.translate(err, op)
+}
+
+// NotLeader returns the error that names the leader, if another is known.
+func (n *Node) NotLeader() error {
+	_, id := n.raft.LeaderWithID()
+	if id == "" || string(id) == n.id {
+		return &rpcerr.NotLeader{}
+	}
+	return &rpcerr.NotLeader{Leader: n.deps.AddressOf(string(id))}
+}
+
+// verification is one round of asking a majority whether this master leads.
+type verification struct {
+	done chan struct{}
+	err  error // set before done is closed
+}
+
+// Verify returns nil if this master led at some moment after the call began.
+// Calls that come while a round is under way share the next one.
+func (n *Node) Verify(ctx context.Context) error {
+	if n.Alone() {
+		if n.raft.State() != raft.Leader {
+			return n.NotLeader()
+		}
+		return nil
+	}
+	n.verifyMu.Lock()
+	if n.next == nil {
+		n.next = &verification{done: make(chan struct{})}
+	}
+	v := n.next
+	if !n.verifier {
+		n.verifier = true
+		n.wg.Go(n.runVerifications)
+	}
+	n.verifyMu.Unlock()
+	select {
+	case <-v.done:
+		return v.err
+	case <-ctx.Done():
+		return errs.Wrap(ctx.Err(), "verify leadership", "")
+	}
+}
+
+func (n *Node) runVerifications() {
+	for {
+		n.verifyMu.Lock()
+		v := n.next
+		n.next = nil
+		if v == nil {
+			n.verifier = false
+			n.verifyMu.Unlock()
+			return
+		}
+		n.verifyMu.Unlock()
+		if err := n.raft.VerifyLeader().Error(); err != nil {
+			v.err = n.translate(err, "verify leadership")
+		}
+		close(v.done)
+	}
+}
+
+// LeaderID returns the ID of the leader, or "".
+func (n *Node) LeaderID() string {
+	_, id := n.raft.LeaderWithID()
+	return string(id)
+}
+
+// LeaderCh delivers true when this node is elected, and false when it stops leading.
+func (n *Node) LeaderCh() <-chan bool { return n.raft.LeaderCh() }
+
+// Candidate reports whether this node stands for election.
+func (n *Node) Candidate() bool { return n.raft.State() == raft.Candidate }
+
+// Behind reports whether the FSM has not been given all that is known to be committed.
+func (n *Node) Behind() bool { return n.raft.AppliedIndex() < n.raft.CommitIndex() }
+
+// CatchUp returns when a new leader has applied all that earlier leaders committed.
+func (n *Node) CatchUp() error {
+	if err := n.raft.Barrier(n.cfg.ApplyTimeout).Error(); err != nil {
+		return n.translate(err, "wait for the log")
+	}
+	return nil
+}
+
+// HandOver gives the leadership to another voter, if there is one.
+func (n *Node) HandOver() {
+	if n.raft == nil || n.raft.State() != raft.Leader {
+		return
+	}
+	if servers, _, err := n.Servers(); err != nil || len(servers) < 2 {
+		return
+	}
+	if err := n.raft.LeadershipTransfer().Error(); err != nil {
+		n.deps.Log.Warn("leadership was not handed over", "error", err)
+	}
+}
+
+// Disconnect closes all connections to other nodes, and refuses new ones.
+func (n *Node) Disconnect() { n.conns.closeConns() }
+
+// Close waits for pending requests, stops Raft, and closes the listener and the files. The
+// order matters: Raft never answers a request that is queued when it stops.
+func (n *Node) Close() error {
+	n.wg.Wait()
+	var found []error
+	if n.raft != nil {
+		found = append(found, n.raft.Shutdown().Error())
+	}
+	if n.trans != nil {
+		found = append(found, n.trans.Close())
+		n.Disconnect()
+	} else if err := n.deps.Listener.Close(); !errors.Is(err, net.ErrClosed) {
+		found = append(found, err)
+	}
+	if n.logDB != nil {
+		found = append(found, n.logDB.Close())
+	}
+	return errors.Join(found...)
+}

@@ -1,0 +1,115 @@
+package consensus
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/hashicorp/raft"
+
+	"millrace/internal/errs"
+)
+
+// Servers returns the group's newest configuration, which may not be committed
+// yet, and the log index that it is from.
+func (n *Node) Servers() ([]raft.Server, uint64, error) {
+	f := n.raft.GetConfiguration()
+	if err := f.Error(); err != nil {
+		return nil, 0, n.translate(err, "read Raft configuration")
+	}
+	return f.Configuration().Servers, f.Index(), nil
+}
+
+// Member returns a master of the group.
+func (n *Node) Member(id string) (s raft.Server, ok bool, err error) {
+	servers, _, err := n.Servers()
+	for _, s := range servers {
+		if string(s.ID) == id {
+			return s, true, err
+		}
+	}
+	return raft.Server{}, false, err
+}
+
+// Alone reports whether this master is the only voter. Nobody else can lead
+// then, not even where the change that made it so is not committed: a group
+// changes by one voter at a time, and one of two needs the vote of this one.
+func (n *Node) Alone() bool {
+	servers, _, err := n.Servers()
+	if err != nil {
+		return false
+	}
+	voters, own := 0, false
+	for _, s := range servers {
+		if s.Suffrage == raft.Voter {
+			voters++
+			own = own || string(s.ID) == n.id
+		}
+	}
+	return voters == 1 && own
+}
+
+// Readdress corrects the Raft address of a member, which differs after a start
+// on another port. Only the leader can.
+func (n *Node) Readdress(id, address string) error {
+	servers, index, err := n.Servers()
+	if err != nil {
+		return err
+	}
+	for _, s := range servers {
+		if string(s.ID) != id || string(s.Address) == address {
+			continue
+		}
+		var f raft.IndexFuture
+		if s.Suffrage == raft.Voter {
+			f = n.raft.AddVoter(s.ID, raft.ServerAddress(address), index, n.cfg.ApplyTimeout)
+		} else {
+			f = n.raft.AddNonvoter(s.ID, raft.ServerAddress(address), index, n.cfg.ApplyTimeout)
+		}
+		return n.changed(f.Error(), "correct the address of master", id)
+	}
+	return nil
+}
+
+// Barrier returns when all that was in the log before is committed and applied.
+func (n *Node) Barrier() error {
+	return n.changed(n.raft.Barrier(n.cfg.ApplyTimeout).Error(), "wait for the log of master", n.id)
+}
+
+// AddNonvoter lets a master have the log, without a vote.
+func (n *Node) AddNonvoter(id, address string) error {
+	err := n.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(address), 0, n.cfg.ApplyTimeout).Error()
+	return n.changed(err, "add master", id)
+}
+
+// AddVoter gives an admitted master its vote.
+func (n *Node) AddVoter(id, address string) error {
+	err := n.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(address), 0, n.cfg.ApplyTimeout).Error()
+	return n.changed(err, "add master", id)
+}
+
+// Remove takes a master out of the group.
+func (n *Node) Remove(id string) error {
+	return n.changed(n.raft.RemoveServer(raft.ServerID(id), 0, n.cfg.ApplyTimeout).Error(), "remove master", id)
+}
+
+// Transfer makes another voter lead. It is errs.Unavailable if that one did not
+// take over in time.
+func (n *Node) Transfer(s raft.Server) error {
+	const op = "transfer leadership to"
+	err := n.changed(n.raft.LeadershipTransferToServer(s.ID, s.Address).Error(), op, string(s.ID))
+	if err != nil && errs.KindOf(err) == errs.Unknown {
+		return errs.E(errs.Unavailable, op, string(s.ID), err)
+	}
+	return err
+}
+
+// changed says what became of a change of the group.
+func (n *Node) changed(err error, op, id string) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, raft.ErrEnqueueTimeout), errors.Is(err, raft.ErrLeadershipTransferInProgress):
+		return errs.E(errs.Unavailable, op, id, fmt.Errorf("the group is changing already: %w", err))
+	}
+	return errs.Wrap(n.uncommitted(err, op), op, id)
+}

@@ -1,0 +1,140 @@
+package consensus
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"millrace/internal/fairshare"
+	"millrace/internal/security"
+)
+
+// maxRaftConnections is the limit that the peers share.
+const maxRaftConnections = 1024
+
+// streamLayer is Raft's transport over a listener that is given. It knows its
+// connections, since the library leaves open those that others made to us.
+type streamLayer struct {
+	net.Listener
+	advertise net.Addr
+	security  security.Transport
+	// generation is that of the group. Connections of another one are refused.
+	generation atomic.Uint64
+
+	mu     sync.Mutex
+	conns  map[*streamConn]struct{}
+	closed bool
+}
+
+var _ raft.StreamLayer = (*streamLayer)(nil)
+
+func newStreamLayer(l net.Listener, advertise net.Addr, s security.Transport) *streamLayer {
+	return &streamLayer{Listener: fairshare.Listener(l, maxRaftConnections), advertise: advertise, security: s, conns: make(map[*streamConn]struct{})}
+}
+
+// streamConn is one connection that a streamLayer knows.
+type streamConn struct {
+	net.Conn
+	layer   *streamLayer
+	awaited []byte // the greeting that the other side has yet to send
+}
+
+// greeting returns what the connections of this generation begin with. The first
+// generation has none, and refuses the others' because no message of Raft begins so.
+func (s *streamLayer) greeting() []byte {
+	if g := s.generation.Load(); g != 0 {
+		return binary.BigEndian.AppendUint64([]byte{'G'}, g)
+	}
+	return nil
+}
+
+// Read reads what follows the greeting.
+func (c *streamConn) Read(p []byte) (int, error) {
+	if c.awaited != nil {
+		got := make([]byte, len(c.awaited))
+		if _, err := io.ReadFull(c.Conn, got); err != nil {
+			return 0, err
+		}
+		if !bytes.Equal(got, c.awaited) {
+			return 0, fmt.Errorf("the master at %v is not of this group, which was restored or recovered: stop it, and empty its data directory", c.RemoteAddr())
+		}
+		c.awaited = nil
+	}
+	return c.Conn.Read(p)
+}
+
+// Close closes the connection.
+func (c *streamConn) Close() error {
+	c.layer.mu.Lock()
+	delete(c.layer.conns, c)
+	c.layer.mu.Unlock()
+	return c.Conn.Close()
+}
+
+// Accept takes a connection of another master.
+func (s *streamLayer) Accept() (net.Conn, error) {
+	c, err := s.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return s.enter(s.security.Only(security.Master, "Raft", c), s.greeting())
+}
+
+// Dial connects to another master.
+func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	c, err := s.security.Dial(ctx, "tcp", string(address))
+	if err != nil {
+		return nil, err
+	}
+	if greeting := s.greeting(); greeting != nil {
+		if _, err := c.Write(greeting); err != nil {
+			return nil, errors.Join(err, c.Close())
+		}
+	}
+	return s.enter(c, nil)
+}
+
+func (s *streamLayer) enter(c net.Conn, awaited []byte) (net.Conn, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return nil, errors.Join(net.ErrClosed, c.Close())
+	}
+	sc := &streamConn{Conn: c, layer: s, awaited: awaited}
+	s.conns[sc] = struct{}{}
+	return sc, nil
+}
+
+// closeConns closes all connections and admits none any more.
+func (s *streamLayer) closeConns() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	for c := range s.conns {
+		_ = c.Conn.Close() // it is given up; there is nothing to do about an error
+	}
+	clear(s.conns)
+}
+
+// Addr returns the address that the other masters are told.
+func (s *streamLayer) Addr() net.Addr { return s.advertise }
+
+// namedAddr is an address that may hold a host's name.
+type namedAddr string
+
+// Network returns "tcp".
+func (a namedAddr) Network() string { return "tcp" }
+
+// String returns host:port.
+func (a namedAddr) String() string { return string(a) }

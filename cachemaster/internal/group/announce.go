@@ -1,0 +1,134 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/internal/builds"
+	"millrace/cachemaster/internal/convert"
+	"millrace/internal/errs"
+)
+
+const (
+	// announceInterval is how often a master tells the leader that it is there.
+	announceInterval = time.Second
+	// maxAddress bounds an address, in bytes.
+	maxAddress = 4 << 10
+)
+
+// Run announces this master to the leader until ctx ends. The only voter announces nothing:
+// the masters that it knows of may be those of another cluster on the same host.
+func (s *Service) Run(ctx context.Context) {
+	told, pause := false, time.Duration(0)
+	for await.Sleep(ctx, s.Clock, pause) == nil {
+		pause = announceInterval
+		if s.Raft.Leading() || s.Node.Alone() {
+			s.setApart(false)
+			continue
+		}
+		reply, err := s.announceOnce(ctx)
+		if err == nil {
+			s.setApart(!reply.GetMember())
+			s.hearVersions(reply)
+			s.Builds.SetMasters(reply.GetBuilds())
+			s.told.Store(reply)
+		}
+		switch {
+		case err != nil:
+			s.Log.DebugContext(ctx, "announcing this master", "error", err)
+			pause = bootstrapPause // a new leader should hear of it soon
+		case reply.GetMember():
+			told = false
+		case !told:
+			told = true
+			s.Log.WarnContext(ctx, "this master does not belong to the group: it waits to be added, or may be stopped",
+				"command", "millrace masters add "+s.Node.ID())
+		}
+	}
+}
+
+// setApart records whether the group counts on this master.
+func (s *Service) setApart(apart bool) {
+	if s.Raft.SetApart(apart) {
+		s.Members.Changed.Notify() // streams end, or go on
+	}
+}
+
+func (s *Service) announceOnce(ctx context.Context) (*api.AnnounceReply, error) {
+	in := &api.AnnounceRequest{
+		Id: s.Node.ID(), Grpc: s.Raft.GRPC, Http: s.Raft.HTTP, Raft: s.Node.Address(),
+		AppliedIndex: s.Raft.State().Index, Empty: !s.entered.Load(), Build: s.build(), Security: s.ownSecurity(),
+	}
+	addresses := s.others()
+	if s.Raft.Running() {
+		if leader := s.Raft.State().Masters[s.Node.LeaderID()].GRPC; leader != "" && leader != s.Raft.GRPC {
+			addresses = append([]string{leader}, addresses...)
+		}
+	}
+	return askLeader(ctx, s.Peers, addresses, func(ctx context.Context, c api.GroupServiceClient) (*api.AnnounceReply, error) {
+		return c.Announce(ctx, in)
+	})
+}
+
+// Announce implements api.GroupServiceServer.
+func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.AnnounceReply, error) {
+	if _, err := s.Raft.Begin(ctx, 0); err != nil {
+		return nil, err
+	}
+	if err := checkAnnouncement(r); err != nil {
+		return nil, err
+	}
+	if applied := r.GetAppliedIndex(); applied > 0 && applied < s.Node.Generation() {
+		// It is of a group that was replaced, and its ID may be a member's by now.
+		return &api.AnnounceReply{}, nil
+	}
+	_, member, err := s.Node.Member(r.GetId())
+	if err != nil {
+		return nil, err
+	}
+	if member && s.Builds.PutMaster(r.GetId(), r.GetBuild()) {
+		if err := builds.MayReplicate(s.Raft.State(), r.GetBuild()); err != nil {
+			s.Log.WarnContext(ctx, "a master came back with an older build, and stops until it is upgraded", "master", r.GetId(), "error", err)
+		}
+	}
+	s.Announcements.Put(r)
+	switch {
+	case !member && r.GetEmpty():
+		// It relies on our word: its removal must be committed.
+		if err := s.Node.Barrier(); err != nil {
+			return nil, err
+		}
+		_, member, err = s.Node.Member(r.GetId())
+		return &api.AnnounceReply{Member: member, Versions: s.Versions()}, err
+	case !member, r.GetEmpty():
+		return &api.AnnounceReply{Member: member, Versions: s.Versions()}, nil
+	}
+	if err := s.Node.Readdress(r.GetId(), r.GetRaft()); err != nil {
+		return nil, err
+	}
+	if self := (fsm.Master{ID: r.GetId(), GRPC: r.GetGrpc(), HTTP: r.GetHttp()}); s.Raft.State().Masters[self.ID] != self {
+		if _, err := s.Raft.Apply(ctx, fsm.Command{RegisterMaster: &self}); err != nil {
+			return nil, err
+		}
+	}
+	s.Builds.PutMaster(s.Node.ID(), s.build())
+	return &api.AnnounceReply{
+		Member: true, Versions: s.Versions(), Builds: s.Builds.Masters(), UfsTroubles: s.OwnErrors(), Security: s.mastersSecurity(),
+	}, nil
+}
+
+func checkAnnouncement(r *api.AnnounceRequest) error {
+	switch {
+	case r.GetId() == "" || len(r.GetId()) > convert.MaxIDLength:
+		return errs.E(errs.Invalid, "announce master", "", errors.New("its ID is missing or too long"))
+	case r.GetGrpc() == "" || r.GetRaft() == "":
+		return errs.E(errs.Invalid, "announce master", r.GetId(), errors.New("an address is missing"))
+	case max(len(r.GetGrpc()), len(r.GetHttp()), len(r.GetRaft())) > maxAddress:
+		return errs.E(errs.Invalid, "announce master", r.GetId(), errors.New("an address is too long"))
+	}
+	return builds.Check("announce master", r.GetId(), r.GetBuild())
+}

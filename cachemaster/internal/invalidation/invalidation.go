@@ -1,0 +1,138 @@
+package invalidation
+
+import (
+	"context"
+	"log/slog"
+	"path"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/internal/convert"
+	"millrace/cachemaster/internal/replica"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/fairshare"
+	"millrace/internal/feature"
+)
+
+// Features is what the service needs of features.Gate.
+type Features interface {
+	Check(ctx context.Context, names ...string) error
+	Use(ctx context.Context, names ...string) error
+}
+
+// Deps is what the service is given.
+type Deps struct {
+	Raft      *replica.Replica
+	Features  Features
+	Namespace *namespace.Namespace
+	// Dial returns the connection to another master.
+	Dial func(address string) (*grpc.ClientConn, error)
+	// LoadChanged starts the loads that wait for changes at files or trees.
+	LoadChanged func(ctx context.Context, paths []string) error
+	// Posted is notified when the log of invalidations grows, MountsChanged when the mount
+	// table changes.
+	Posted, MountsChanged *await.Broadcast
+	// Syncs divides MaxSyncs among the users.
+	Syncs *fairshare.Slots
+
+	// SyncTimeout bounds the wait for subscribers to confirm a sync, ApplyTimeout that for
+	// the leader to take events.
+	SyncTimeout, ApplyTimeout time.Duration
+	Clock                     await.Clock
+	Log                       *slog.Logger
+}
+
+// Service implements api.NoticeServiceServer. It is safe for concurrent use.
+type Service struct {
+	api.UnimplementedNoticeServiceServer
+	Deps
+
+	subscribers *subscribers
+	pending     *pendingWrites
+}
+
+// New returns the service.
+func New(deps Deps) *Service {
+	return &Service{Deps: deps, subscribers: newSubscribers(), pending: newPendingWrites()}
+}
+
+// Run posts the invalidations of writes and runs the periodic syncs, until ctx ends. This
+// master leads.
+func (s *Service) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	wg.Go(func() { s.syncAtIntervals(ctx) })
+	s.postWrites(ctx)
+	wg.Wait()
+}
+
+// Wait returns when the goroutines of all streams have ended. The server has stopped.
+func (s *Service) Wait() { s.subscribers.reading.Wait() }
+
+// Written queues an invalidation of paths and trees that were changed through the cluster.
+func (s *Service) Written(paths, trees []string) { s.pending.add(paths, trees) }
+
+// Post enters into the log of invalidations that single paths and whole trees may have
+// changed, and returns the index at which this master, which leads, has applied that.
+func (s *Service) Post(ctx context.Context, paths, trees []string) (index uint64, err error) {
+	if err := s.Features.Use(ctx, feature.Notices); err != nil {
+		return 0, err
+	}
+	notice := &fsm.PostNotice{Paths: statePaths(paths), Trees: statePaths(trees)}
+	if !notice.Fits() {
+		notice = &fsm.PostNotice{Trees: []fsm.Path{fsm.Path(commonTree(slices.Concat(paths, trees)))}}
+	}
+	result, err := s.Raft.Apply(ctx, fsm.Command{PostNotice: notice})
+	return result.Index, err
+}
+
+// PostIfUsed posts a tree for a command that does without invalidations, too. It is never
+// their first use, which would keep older builds from coming back, and never fails.
+func (s *Service) PostIfUsed(ctx context.Context, tree string) {
+	if !s.Raft.State().Uses(feature.Notices) {
+		return
+	}
+	if _, err := s.Post(ctx, nil, []string{tree}); err != nil {
+		s.Log.WarnContext(ctx, "mounts were not told to look again; millrace sync tells them", "path", tree, "error", err)
+	}
+}
+
+// startLoads starts the loads that wait for changes at files or trees, and reports
+// whether that worked.
+func (s *Service) startLoads(ctx context.Context, paths []string) bool {
+	if len(paths) == 0 {
+		return true
+	}
+	if len(paths) > fsm.MaxNoticePaths {
+		paths = []string{commonTree(paths)}
+	}
+	err := s.LoadChanged(ctx, paths)
+	if err != nil {
+		s.Log.WarnContext(ctx, "what changed is not loaded; the next sync tries again", "path", commonTree(paths), "error", err)
+	}
+	return err == nil
+}
+
+// commonTree returns the longest path that all of at least one are at or below.
+func commonTree(paths []string) string {
+	tree := paths[0]
+	for _, p := range paths {
+		for !fsm.Below(p, tree) {
+			tree = path.Dir(tree)
+		}
+	}
+	return tree
+}
+
+func statePaths(paths []string) []fsm.Path {
+	out := make([]fsm.Path, 0, len(paths))
+	for _, p := range convert.DistinctPaths(paths) {
+		out = append(out, fsm.Path(p))
+	}
+	return out
+}

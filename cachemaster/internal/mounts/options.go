@@ -1,0 +1,124 @@
+package mounts
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"millrace/block"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/errs"
+	"millrace/internal/feature"
+	"millrace/internal/size"
+	"millrace/ufs"
+)
+
+// parseMount makes the command that adds an under-store, from what the user
+// gave. The keys that only its kind knows are checked when it is opened. op is
+// for errors.
+func parseMount(cfg Config, op, p, uri string, options map[string]string) (*fsm.AddUFS, error) {
+	if err := namespace.CheckPath(p); err != nil {
+		return nil, err
+	}
+	c := &fsm.AddUFS{
+		Path: fsm.Path(p), URI: uri, Options: options,
+		BlockSize: int64(cfg.BlockSize), Freshness: fsm.FreshTTL, TTLMillis: cfg.FreshnessTTL.Milliseconds(),
+	}
+	bad := func(key string, err error) error {
+		return errs.E(errs.Invalid, op, p, fmt.Errorf("option %s=%s: %w", key, options[key], err))
+	}
+	for key, value := range options {
+		switch key {
+		case ufs.OptionBlockSize:
+			n, err := size.ParseBytes(value)
+			if err != nil {
+				return nil, bad(key, err)
+			}
+			if err := (block.Geometry{BlockSize: int64(n)}).Validate(); err != nil {
+				return nil, bad(key, err)
+			}
+			c.BlockSize = int64(n)
+		case ufs.OptionFreshness:
+			c.Freshness = fsm.Freshness(value)
+			if err := oneOf(value, string(fsm.FreshTTL), string(fsm.FreshNever), string(fsm.FreshAlways)); err != nil {
+				return nil, bad(key, err)
+			}
+		case ufs.OptionTTL:
+			var err error
+			if c.TTLMillis, err = parseTTL(value); err != nil {
+				return nil, bad(key, err)
+			}
+		case ufs.OptionSyncInterval:
+			if _, err := ParseSyncInterval(value); err != nil {
+				return nil, bad(key, err)
+			}
+		default:
+			if err := checkChoice(key, value); err != nil {
+				return nil, bad(key, err)
+			}
+		}
+	}
+	if c.Freshness != fsm.FreshTTL && options[ufs.OptionTTL] != "" {
+		return nil, bad(ufs.OptionTTL, fmt.Errorf("it is of freshness %s alone, not of %s", fsm.FreshTTL, c.Freshness))
+	}
+	return c, nil
+}
+
+// checkChoice checks the options that are passed on as they are and have few values.
+func checkChoice(key, value string) error {
+	switch key {
+	case ufs.OptionVerify:
+		return oneOf(value, ufs.VerifyOnce, ufs.VerifyAlways)
+	case ufs.OptionPlacement:
+		return oneOf(value, ufs.PlacementLocal, ufs.PlacementSpread)
+	case ufs.OptionWrite:
+		return oneOf(value, ufs.WriteNever, ufs.WriteThrough)
+	}
+	return nil
+}
+
+func oneOf(value string, known ...string) error {
+	if slices.Contains(known, value) {
+		return nil
+	}
+	return fmt.Errorf("want one of %s", strings.Join(known, ", "))
+}
+
+func parseTTL(value string) (millis int64, err error) {
+	d, err := size.ParseDuration(value)
+	if err != nil {
+		return 0, err
+	}
+	if d.Std() < time.Millisecond || d.Std() > math.MaxInt32*time.Millisecond {
+		return 0, errors.New("want a time from 1ms to 24 days")
+	}
+	return d.Std().Milliseconds(), nil
+}
+
+// featuresOf returns those that options of an under-store came with.
+func (s *Service) featuresOf(options map[string]string) []string {
+	var names []string
+	for key := range options {
+		if name := s.FeatureOf(key); name != "" && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	if ufs.Writable(options) {
+		names = append(names, feature.Notices)
+	}
+	slices.Sort(names)
+	return names
+}
+
+// ParseSyncInterval reads the value of ufs.OptionSyncInterval.
+func ParseSyncInterval(value string) (time.Duration, error) {
+	d, err := size.ParseDuration(value)
+	if err == nil && d.Std() < time.Second {
+		err = errors.New("want at least 1s; without the option there is no periodic sync")
+	}
+	return d.Std(), err
+}

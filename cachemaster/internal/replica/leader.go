@@ -1,0 +1,139 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/await"
+	"millrace/internal/errs"
+)
+
+// Leader is the work of a master that leads.
+type Leader struct {
+	// Prepare is called when the log is applied, just before Leading becomes true.
+	Prepare func()
+	// Serve runs until its context ends with the term.
+	Serve func(context.Context)
+}
+
+// Run does the leader's work during each term that this master leads, until ctx ends. The
+// node was started.
+func (r *Replica) Run(ctx context.Context, l Leader) {
+	r.running.Store(true)
+	defer r.running.Store(false)
+	stop := func() {}
+	defer func() { stop() }()
+	for {
+		select {
+		case leads := <-r.Node.LeaderCh():
+			stop()
+			if stop = func() {}; leads {
+				stop = r.beginTerm(ctx, l)
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// beginTerm starts the leader's work and returns what ends it.
+func (r *Replica) beginTerm(ctx context.Context, l Leader) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if err := r.establish(ctx); err != nil {
+			if ctx.Err() == nil {
+				r.Log.Warn("leadership was not established", "error", err)
+			}
+			return
+		}
+		r.Log.Info("leading", "master", r.ID(), "cluster", r.State().ClusterID)
+		l.Prepare()
+		r.leading.Store(true)
+		l.Serve(ctx)
+	})
+	return func() {
+		r.leading.Store(false)
+		r.deposed.Notify()
+		cancel()
+		wg.Wait()
+	}
+}
+
+// establish makes an elected master ready to serve. It retries, since a leader that cannot
+// serve blocks the others.
+func (r *Replica) establish(ctx context.Context) error {
+	for {
+		err := r.tryEstablish(ctx)
+		if err == nil || ctx.Err() != nil || errors.Is(err, errs.NotLeader) {
+			return err
+		}
+		r.Log.Warn("leadership is not established yet", "error", err)
+		if err := await.Sleep(ctx, r.Clock, time.Second); err != nil {
+			return err
+		}
+	}
+}
+
+// tryEstablish applies the log, gives a new cluster its ID, and records this master's addresses.
+func (r *Replica) tryEstablish(ctx context.Context) error {
+	if err := r.Node.CatchUp(); err != nil {
+		return err
+	}
+	if r.State().ClusterID == "" {
+		id, err := r.NewID()
+		if err != nil {
+			return err
+		}
+		if _, err := r.Apply(ctx, fsm.Command{Bootstrap: &fsm.Bootstrap{ClusterID: id}}); err != nil {
+			return err
+		}
+	}
+	if self := (fsm.Master{ID: r.ID(), GRPC: r.GRPC, HTTP: r.HTTP}); r.State().Masters[self.ID] != self {
+		if _, err := r.Apply(ctx, fsm.Command{RegisterMaster: &self}); err != nil {
+			return err
+		}
+	}
+	return r.Node.Readdress(r.ID(), r.Node.Address())
+}
+
+// Leading reports whether this master serves as the leader, as far as it knows.
+func (r *Replica) Leading() bool { return r.leading.Load() }
+
+// LeaderID returns the ID of the leader, or "".
+func (r *Replica) LeaderID() string { return r.Node.LeaderID() }
+
+// Deposed returns a channel that is closed when this master next stops leading.
+func (r *Replica) Deposed() <-chan struct{} { return r.deposed.Next() }
+
+// NotLeader returns the error that sends a caller to the leader.
+func (r *Replica) NotLeader() error {
+	if !r.running.Load() {
+		return errs.E(errs.Unavailable, "", "", ErrNotEntered)
+	}
+	return r.Node.NotLeader()
+}
+
+// Confirm returns nil if this master led at some moment after the call began.
+func (r *Replica) Confirm(ctx context.Context) error {
+	if !r.leading.Load() {
+		return r.NotLeader()
+	}
+	return r.Node.Verify(ctx)
+}
+
+// Begin is Confirm for a client that has seen the state at an index. It returns the applied
+// index, which is not below that.
+func (r *Replica) Begin(ctx context.Context, seen uint64) (index uint64, err error) {
+	if err := r.Confirm(ctx); err != nil {
+		return 0, err
+	}
+	if index = r.State().Index; index < seen {
+		return 0, errs.E(errs.Unavailable, "", "", fmt.Errorf("the state machine is at %d and has not caught up with %d", index, seen))
+	}
+	return index, nil
+}

@@ -1,0 +1,89 @@
+package rpc
+
+import (
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/cachemaster/internal/convert"
+	"millrace/cachemaster/internal/dirtimes"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+// entries describes files and directories to clients.
+type entries struct {
+	ns       *namespace.Namespace
+	dirTimes *dirtimes.Times
+}
+
+// entry describes f to clients. The bytes of all its fields are in one array.
+func (s entries) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
+	e := &api.Entry{Type: api.FileType_FILE_TYPE_DIR, MountId: f.Mount.ID}
+	mtime, err := s.dirTimes.ModTime(f)
+	if err != nil {
+		return nil, err
+	}
+	e.MtimeMs, e.MtimeRest = wire.MTime(mtime)
+	if ufs.Writable(f.Mount.Options) {
+		e.Writable, e.Attr, e.StrictAttr = true, wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
+	}
+	if f.Info.Type == ufs.Dir {
+		e.Path = []byte(f.Path)
+		return e, nil
+	}
+	t := s.ns.Ticket(f)
+	b := make([]byte, 0, len(f.Path)+2*len(t.Tag)+len(t.FileID)+ticketOverhead+len(t.Path))
+	b, e.Path = field(b, append(b, f.Path...))
+	b, e.Tag = field(b, append(b, f.Info.Tag...))
+	b, e.FileId = field(b, append(b, t.FileID[:]...))
+	encoded, err := t.AppendBinary(b) // it checks the bounds too
+	if err != nil {
+		return nil, errs.E(errs.Invalid, "issue ticket", f.Path, err)
+	}
+	e.Type = api.FileType_FILE_TYPE_FILE
+	e.Spread = f.Mount.Options[ufs.OptionPlacement] == ufs.PlacementSpread
+	e.Size = f.Info.Size
+	e.BlockSize = t.BlockSize
+	if withTicket {
+		_, e.Ticket = field(b, encoded)
+	}
+	return e, nil
+}
+
+// ticketOverhead is what an encoded ticket without a signature takes beside
+// its path and tag, in bytes.
+const ticketOverhead = 72
+
+// field returns what longer has beyond b, so that appending to it touches
+// nothing behind it.
+func field(b, longer []byte) (all, added []byte) {
+	return longer, longer[len(b):len(longer):len(longer)]
+}
+
+// leftOutProtos tells the latest names that lists of each under-store mount left
+// out, as many as fit in a message.
+func leftOutProtos(mounts []namespace.LeftOut) []*api.MountLeftOut {
+	var list []*api.MountLeftOut
+	bytes := 0
+	for _, at := range mounts {
+		told := &api.MountLeftOut{Mount: []byte(at.Mount), More: at.More}
+		for _, o := range at.Names {
+			name := leftOutProto(o)
+			if bytes += leftOutBytes(name); bytes > batchTarget {
+				told.More = true
+				break
+			}
+			told.Names = append(told.Names, name)
+		}
+		list = append(list, told)
+	}
+	return list
+}
+
+// leftOutProto describes a name whose path is that of the namespace.
+func leftOutProto(o ufs.LeftOut) *api.LeftOut {
+	return &api.LeftOut{Path: []byte(o.Path), Kind: uint32(errs.KindOf(o.Err)), Reason: convert.Reason(o.Err.Error())}
+}
+
+// leftOutBytes is about what a name takes in a message.
+func leftOutBytes(o *api.LeftOut) int { return len(o.GetPath()) + len(o.GetReason()) + 16 }

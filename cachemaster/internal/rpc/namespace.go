@@ -1,0 +1,298 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"iter"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"millrace/api"
+	"millrace/cachemaster/internal/authz"
+	"millrace/cachemaster/internal/invalidation"
+	"millrace/cachemaster/internal/members"
+	"millrace/cachemaster/internal/replica"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/access"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+// listBatch bounds the entries of one message of a listing, and of one
+// question to workers about what they have of files.
+const listBatch = 1000
+
+// batchTarget is after how many bytes of paths and tags a message of a listing
+// is sent, so that a batch of long paths stays below rpcconn.MaxMessage.
+const batchTarget = 1 << 20
+
+// namespaceService answers what is where.
+type namespaceService struct {
+	api.UnimplementedNamespaceServiceServer
+
+	entries
+
+	raft          *replica.Replica
+	members       *members.Table
+	workers       *members.Pool
+	invalidations *invalidation.Service
+}
+
+// NewNamespaceService returns the service that NewServer registers.
+func NewNamespaceService(d Deps) api.NamespaceServiceServer {
+	return &namespaceService{entries: entries{d.Namespace, d.DirTimes}, raft: d.Raft, members: d.Members, workers: d.Workers, invalidations: d.Invalidations}
+}
+
+// Stat implements api.NamespaceServiceServer. That nothing is there is an
+// answer too, which may be used for as long as another.
+func (s *namespaceService) Stat(ctx context.Context, r *api.StatRequest) (*api.StatReply, error) {
+	index, err := s.raft.Begin(ctx, r.GetSeenIndex())
+	if err != nil {
+		return nil, err
+	}
+	f, err := s.ns.Stat(ctx, string(r.GetPath()), r.GetLook())
+	if gone, ok := errors.AsType[*namespace.MissingError](err); ok {
+		return &api.StatReply{ValidMs: gone.Valid.Milliseconds(), AppliedIndex: index}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	e, err := s.entry(&f, r.GetWithTicket())
+	if err != nil {
+		return nil, err
+	}
+	if r.GetWithCached() {
+		if err := s.fillCached(ctx, []*api.Entry{e}); err != nil {
+			return nil, err
+		}
+	}
+	return &api.StatReply{Entry: e, ValidMs: f.Valid.Milliseconds(), AppliedIndex: index}, nil
+}
+
+// fillCached enters into files how much of them is cached. Workers that do
+// not answer count as having nothing.
+func (s *namespaceService) fillCached(ctx context.Context, entries []*api.Entry) error {
+	var ids [][]byte
+	var files []*api.Entry
+	for _, e := range entries {
+		if e.GetType() == api.FileType_FILE_TYPE_FILE && e.GetSize() > 0 {
+			ids, files = append(ids, e.GetFileId()), append(files, e)
+		}
+	}
+	cached, _ := s.workers.Cached(ctx, s.members.Live(), ids)
+	for i, e := range files {
+		e.CachedBytes = min(cached[i].Sum(), e.GetSize())
+	}
+	return ctx.Err()
+}
+
+// List implements api.NamespaceServiceServer.
+func (s *namespaceService) List(r *api.ListRequest, stream grpc.ServerStreamingServer[api.ListReply]) error {
+	ctx := stream.Context()
+	index, err := s.raft.Begin(ctx, r.GetSeenIndex())
+	if err != nil {
+		return err
+	}
+	b := listBatcher{s: s, r: r, index: index, stream: stream}
+	p := string(r.GetPath())
+	var leftOut func(ufs.LeftOut)
+	if r.GetWithLeftOut() {
+		leftOut = b.leaveOut
+	}
+	part := namespace.Part{After: string(r.GetStartAfter())}
+	if asked := r.GetPart(); asked != nil {
+		part = namespace.Part{Prefix: string(asked.GetPrefix()), After: string(asked.GetAfter()), Want: int(asked.GetLimit())}
+	}
+	var files iter.Seq2[namespace.File, error]
+	switch {
+	case r.GetRecursive():
+		files = s.readableFiles(ctx, p, part, leftOut)
+	case r.GetPart() != nil:
+		files = s.ns.Ordered(ctx, p, part, leftOut)
+	case part.After != "":
+		return errs.E(errs.Invalid, "list", p, errors.New("start_after is for recursive lists"))
+	default:
+		files = s.ns.Children(ctx, p, leftOut)
+	}
+	for f, err := range files {
+		if err != nil {
+			// What came before is there all the same.
+			return cmp.Or(b.flush(), err)
+		}
+		if err := b.add(&f); err != nil {
+			return err
+		}
+		if b.added == part.Want && part.Want > 0 {
+			break
+		}
+	}
+	return b.flush()
+}
+
+// listBatcher gathers the entries of a listing into messages.
+type listBatcher struct {
+	s      *namespaceService
+	r      *api.ListRequest
+	index  uint64
+	stream grpc.ServerStreamingServer[api.ListReply]
+
+	added    int // entries, those that were sent included
+	entries  []*api.Entry
+	leftOut  []*api.LeftOut
+	bytes    int
+	valid    time.Duration
+	complete time.Duration // of the last entry that has such a time
+	err      error         // of a message that leaveOut sent
+}
+
+// leaveOut enters a name that the listing cannot show.
+func (b *listBatcher) leaveOut(o ufs.LeftOut) {
+	if b.err != nil {
+		return // add says so
+	}
+	told := leftOutProto(o)
+	told.Before = uint32(len(b.entries))
+	b.leftOut = append(b.leftOut, told)
+	b.bytes += leftOutBytes(told)
+	b.err = b.flushFull()
+}
+
+func (b *listBatcher) add(f *namespace.File) error {
+	if b.err != nil {
+		return b.err
+	}
+	e, err := b.s.entry(f, b.r.GetWithTickets())
+	if err != nil && b.r.GetWithLeftOut() { // its path or tag is too long
+		o := ufs.LeftOut{Path: f.Info.Path, Err: err}
+		b.leaveOut(b.s.ns.Omit(f.Mount, o))
+		return b.err
+	}
+	if err != nil {
+		return err
+	}
+	if len(b.entries) == 0 {
+		b.valid = f.Valid
+	}
+	b.valid = min(b.valid, f.Valid)
+	b.complete = cmp.Or(f.Complete, b.complete)
+	b.entries = append(b.entries, e)
+	b.added++
+	b.bytes += len(e.GetPath()) + len(e.GetTag()) + len(e.GetTicket())
+	return b.flushFull()
+}
+
+// flushFull sends a message that is long enough.
+func (b *listBatcher) flushFull() error {
+	if len(b.entries)+len(b.leftOut) >= listBatch || b.bytes >= batchTarget {
+		return b.flush()
+	}
+	return nil
+}
+
+func (b *listBatcher) flush() error {
+	if b.err != nil || len(b.entries)+len(b.leftOut) == 0 {
+		return b.err
+	}
+	if b.r.GetWithCached() {
+		if err := b.s.fillCached(b.stream.Context(), b.entries); err != nil {
+			return err
+		}
+	}
+	err := b.stream.Send(&api.ListReply{
+		Entries: b.entries, LeftOut: b.leftOut, ValidMs: b.valid.Milliseconds(), AppliedIndex: b.index, InPart: b.r.GetPart() != nil,
+		CompleteMs: b.complete.Milliseconds(),
+	})
+	b.entries, b.leftOut, b.bytes = nil, nil, 0
+	return err
+}
+
+// Locate implements api.NamespaceServiceServer.
+func (s *namespaceService) Locate(ctx context.Context, r *api.LocateRequest) (*api.LocateReply, error) {
+	if err := s.raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	f, err := s.ns.Stat(ctx, string(r.GetPath()), false)
+	if err != nil {
+		return nil, err
+	}
+	e, err := s.entry(&f, false)
+	if err != nil {
+		return nil, err
+	}
+	reply := &api.LocateReply{Entry: e}
+	if f.Info.Type == ufs.Dir {
+		return reply, nil
+	}
+	cached, _ := s.workers.Cached(ctx, s.members.Live(), [][]byte{e.GetFileId()})
+	e.CachedBytes = min(cached[0].Sum(), e.GetSize())
+	reply.Blocks = cached[0].Sorted()
+	return reply, ctx.Err()
+}
+
+// Free implements api.NamespaceServiceServer. It fails if a worker that may
+// be alive fails, since that may still have pages; what the others dropped
+// stays dropped.
+func (s *namespaceService) Free(ctx context.Context, r *api.FreeRequest) (*api.FreeReply, error) {
+	if err := s.raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	p := string(r.GetPath())
+	if err := namespace.CheckPath(p); err != nil {
+		return nil, err
+	}
+	var sum members.Sum
+	err := s.workers.EachPlace(ctx, s.raft.State(), p, s.members.Reachable(), func(ctx context.Context, c api.WorkerServiceClient, at namespace.Place) error {
+		d, err := members.RetryOnce(ctx, func() (*api.DropReply, error) {
+			return c.Drop(ctx, &api.DropRequest{MountId: at.Mount.ID, Path: []byte(at.Path)})
+		})
+		sum.Add(d.GetFiles(), d.GetBytes())
+		return err
+	})
+	if err == nil && p == "/" { // all that is cached, also of what is not bound any more
+		s.members.AwaitMounts(ctx, s.raft.State().MountsVersion)
+		err = s.workers.Drop(ctx, s.members.Reachable(), 0, &sum)
+	}
+	if err != nil {
+		return nil, errs.Wrap(err, "free", p)
+	}
+	s.invalidations.PostIfUsed(ctx, p)
+	reply := &api.FreeReply{}
+	reply.Files, reply.FreedBytes = sum.Get()
+	return reply, nil
+}
+
+// readableFiles is Namespace.Files for a caller. Above the caller's grants it lists these
+// alone, so that the rest costs nothing and is not revealed by errors.
+func (s *namespaceService) readableFiles(ctx context.Context, dir string, part namespace.Part, leftOut func(ufs.LeftOut)) iter.Seq2[namespace.File, error] {
+	rights := authz.CallerOf(ctx).Rights
+	if rights.May(access.Read, dir) {
+		return s.ns.Files(ctx, dir, part, leftOut)
+	}
+	return func(yield func(namespace.File, error) bool) {
+		var keys []string // of the outermost grants, by which their files are in order
+		for _, g := range rights.Grants {
+			if !strings.HasPrefix(g.Path, strings.TrimSuffix(dir, "/")+"/"+part.Prefix) || rights.May(access.Read, path.Dir(g.Path)) {
+				continue
+			}
+			switch f, err := s.ns.Stat(ctx, g.Path, false); {
+			case err == nil && f.Info.Type == ufs.File:
+				keys = append(keys, g.Path)
+			case errs.KindOf(err) != errs.NotFound:
+				keys = append(keys, g.Path+"/")
+			}
+		}
+		slices.Sort(keys)
+		for _, key := range slices.Compact(keys) {
+			for f, err := range s.ns.FilesAt(ctx, path.Clean(key), part.After, false, leftOut) {
+				if !yield(f, err) || err != nil {
+					return
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,95 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"millrace/api"
+	"millrace/cachemaster/internal/authz"
+	"millrace/cachemaster/internal/members"
+	"millrace/cachemaster/internal/replica"
+	"millrace/cachemaster/namespace"
+)
+
+// overviewService tells operators what the cluster is doing.
+type overviewService struct {
+	api.UnimplementedOverviewServiceServer
+
+	raft    *replica.Replica
+	members *members.Table
+	workers *members.Pool
+	now     func() time.Time
+}
+
+// Activity implements api.OverviewServiceServer. Clients that read report to the leader.
+func (s *overviewService) Activity(ctx context.Context, r *api.ActivityRequest) (*api.ActivityReply, error) {
+	if err := s.raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	return s.members.Activity(r), nil
+}
+
+// ListReaders implements api.OverviewServiceServer. It leaves out mounts of paths that the
+// caller may not see.
+func (s *overviewService) ListReaders(ctx context.Context, _ *api.ListReadersRequest) (*api.ListReadersReply, error) {
+	reply := &api.ListReadersReply{}
+	for id, m := range s.raft.State().Masters {
+		if id != s.raft.ID() && m.GRPC != "" {
+			reply.OtherMasters = append(reply.OtherMasters, m.GRPC)
+		}
+	}
+	for _, c := range s.members.Clients() {
+		r := &api.Reader{
+			Id: c.ID, Kind: "program", Host: cmp.Or(c.Mount.GetHost(), c.Gateway.GetHost(), c.Host), Version: c.Build.GetVersion(),
+			OpensPassthrough: c.Counters.GetOpensPassthrough(), OpensCopy: c.Counters.GetOpensCopy(),
+			SilentMs: s.now().Sub(c.Heard).Milliseconds(),
+		}
+		switch {
+		case c.Gateway != nil:
+			r.Kind, r.At = "gateway", []byte(c.Gateway.GetSocket())
+		case c.Mount == nil:
+		case authz.CallerOf(ctx).Rights.Sees(string(c.Mount.GetPath()), true):
+			r.Kind, r.At, r.Path = "mount", c.Mount.GetPoint(), c.Mount.GetPath()
+		default:
+			continue
+		}
+		reply.Readers = append(reply.Readers, r)
+	}
+	return reply, nil
+}
+
+// CachedAt implements api.OverviewServiceServer.
+func (s *overviewService) CachedAt(ctx context.Context, r *api.CachedAtRequest) (*api.CachedAtReply, error) {
+	if err := s.raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	p := string(r.GetPath())
+	if err := namespace.CheckPath(p); err != nil {
+		return nil, err
+	}
+	var mu sync.Mutex
+	reply, places := &api.CachedAtReply{}, namespace.Covering(s.raft.State(), p)
+	err := s.workers.Each(ctx, s.members.Live(), func(ctx context.Context, w members.Worker, c api.WorkerServiceClient) error {
+		share := &api.WorkerShare{WorkerId: w.ID}
+		for _, at := range places {
+			u, err := c.CachedUsage(ctx, &api.CachedUsageRequest{MountId: at.Mount.ID, Path: []byte(at.Path)})
+			if err != nil {
+				return err
+			}
+			share.Files += u.GetFiles()
+			share.Bytes += u.GetBytes()
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if share.GetFiles() > 0 {
+			reply.Workers = append(reply.Workers, share)
+		}
+		return nil
+	})
+	reply.Partial = err != nil
+	slices.SortFunc(reply.Workers, func(a, b *api.WorkerShare) int { return cmp.Compare(a.GetWorkerId(), b.GetWorkerId()) })
+	return reply, ctx.Err()
+}

@@ -1,0 +1,113 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/cachemaster/blockmap"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/builds"
+	"millrace/cachemaster/internal/convert"
+	"millrace/cachemaster/internal/members"
+	"millrace/cachemaster/internal/replica"
+	"millrace/internal/errs"
+)
+
+// registryService is what workers tell this master.
+type registryService struct {
+	api.UnimplementedWorkerRegistryServiceServer
+
+	raft           *replica.Replica
+	members        *members.Table
+	blocks         *blockmap.Map
+	builds         *builds.Last
+	wholeFileLimit int64
+}
+
+// Register implements api.WorkerRegistryServiceServer.
+func (s *registryService) Register(ctx context.Context, r *api.RegisterRequest) (*api.RegisterReply, error) {
+	if err := s.raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	if err := checkWorker(r); err != nil {
+		return nil, err
+	}
+	st := s.raft.State()
+	if err := builds.MayServe(st, r.GetWorkerId(), r.GetBuild()); err != nil {
+		return nil, err
+	}
+	if c := r.GetClusterId(); c != "" && c != st.ClusterID {
+		return nil, errs.E(errs.Invalid, "register worker", r.GetWorkerId(), fmt.Errorf("it belongs to cluster %s, this is %s", c, st.ClusterID)).
+			WithHint("use the worker's data directory with its own cluster, or an empty one")
+	}
+	w := fsm.Worker{
+		ID: r.GetWorkerId(), Addresses: convert.AddressesOf(r.GetAddresses()),
+		CapacityBytes: r.GetCapacityBytes(), SmallestDirBytes: r.GetSmallestDirBytes(),
+	}
+	w.Draining = st.Workers[w.ID].Draining
+	override := s.wholeFileLimit
+	limit := st.WholeFileLimit
+	if old, ok := st.Workers[w.ID]; ok && old == w {
+		limit = fsm.WholeFileLimit(st.Workers, override)
+	}
+	if st.Workers[w.ID] != w || limit != st.WholeFileLimit {
+		c := fsm.Command{RegisterWorker: &fsm.RegisterWorker{Worker: w, WholeFileLimit: override}}
+		if _, err := s.raft.Apply(ctx, c); err != nil {
+			return nil, err
+		}
+		st = s.raft.State()
+	}
+	return &api.RegisterReply{ClusterId: st.ClusterID, Placement: convert.Placement(st), Mounts: convert.Mounts(st), Rules: convert.Rules(st)}, nil
+}
+
+func checkWorker(r *api.RegisterRequest) error {
+	const maxAddress = 4 << 10 // bytes
+	a := r.GetAddresses()
+	switch {
+	case r.GetWorkerId() == "" || len(r.GetWorkerId()) > convert.MaxIDLength:
+		return errs.E(errs.Invalid, "register worker", "", fmt.Errorf("worker ID of %d bytes, want 1 to %d", len(r.GetWorkerId()), convert.MaxIDLength))
+	case r.GetCapacityBytes() < 0 || r.GetSmallestDirBytes() < 0:
+		return errs.E(errs.Invalid, "register worker", r.GetWorkerId(), errors.New("a capacity is negative"))
+	case a.GetGrpc() == "" || a.GetData() == "":
+		return errs.E(errs.Invalid, "register worker", r.GetWorkerId(), errors.New("an address is missing"))
+	case max(len(a.GetGrpc()), len(a.GetData()), len(a.GetHttp()), len(a.GetUnixSocket()), len(a.GetBootId())) > maxAddress:
+		return errs.E(errs.Invalid, "register worker", r.GetWorkerId(), fmt.Errorf("an address is longer than %d bytes", maxAddress))
+	}
+	return nil
+}
+
+// Heartbeat implements api.WorkerRegistryServiceServer.
+func (s *registryService) Heartbeat(_ context.Context, r *api.HeartbeatRequest) (*api.HeartbeatReply, error) {
+	if _, ok := s.raft.State().Workers[r.GetWorkerId()]; ok && builds.Check("", "", r.GetBuild()) == nil {
+		s.builds.PutWorker(r.GetWorkerId(), r.GetBuild()) // also of one that is refused
+	}
+	reply, err := s.members.Heartbeat(r)
+	if err != nil {
+		return nil, err
+	}
+	reply.MasterId = s.raft.ID()
+	for _, m := range s.raft.State().Masters {
+		reply.Masters = append(reply.Masters, &api.MasterAddress{Id: m.ID, Grpc: m.GRPC})
+	}
+	return reply, nil
+}
+
+// ReportBlocks implements api.WorkerRegistryServiceServer.
+func (s *registryService) ReportBlocks(_ context.Context, r *api.ReportBlocksRequest) (*api.ReportBlocksReply, error) {
+	id := r.GetWorkerId()
+	if _, ok := s.raft.State().Workers[id]; !ok {
+		return nil, errs.E(errs.NotFound, "report blocks", id, errors.New("the worker is not registered"))
+	}
+	return &api.ReportBlocksReply{NeedFull: s.blocks.Apply(block.WorkerID(id), reportOf(r))}, nil
+}
+
+func reportOf(r *api.ReportBlocksRequest) blockmap.Report {
+	return blockmap.Report{
+		Epoch: r.GetStartEpoch(), Sequence: r.GetSequence(),
+		First: r.GetFullFirst(), Part: r.GetFullPart(), Last: r.GetFullLast(),
+		Cached: r.GetCached(), Gone: r.GetGone(),
+	}
+}

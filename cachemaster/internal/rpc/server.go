@@ -1,0 +1,131 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+	"google.golang.org/grpc"
+
+	"millrace/api"
+	"millrace/cachemaster/blockmap"
+	"millrace/cachemaster/edit"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/authz"
+	"millrace/cachemaster/internal/builds"
+	"millrace/cachemaster/internal/dirtimes"
+	"millrace/cachemaster/internal/group"
+	"millrace/cachemaster/internal/invalidation"
+	"millrace/cachemaster/internal/members"
+	"millrace/cachemaster/internal/metrics"
+	"millrace/cachemaster/internal/mounts"
+	"millrace/cachemaster/internal/replica"
+	"millrace/cachemaster/internal/rules"
+	"millrace/cachemaster/internal/scheduler"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/errs"
+	"millrace/internal/rpcconn"
+	"millrace/internal/rpcerr"
+	"millrace/internal/security"
+)
+
+const (
+	// MaxConnections is the limit that the peers share. A client has one connection to a master.
+	MaxConnections = 16384
+	// maxStreams bounds the calls under way on one connection.
+	maxStreams = 4096
+)
+
+// Deps is what the server is made of.
+type Deps struct {
+	Raft      *replica.Replica
+	Store     *fsm.Store
+	Namespace *namespace.Namespace
+	Editor    *edit.Editor
+	DirTimes  *dirtimes.Times
+	Members   *members.Table
+	Workers   *members.Pool
+	Blocks    *blockmap.Map
+	Builds    *builds.Last
+	Counters  *metrics.UFSCounters
+
+	// These are services themselves.
+	Group         *group.Service
+	Access        *authz.Service
+	Mounts        *mounts.Service
+	Rules         *rules.Service
+	Jobs          *scheduler.Scheduler
+	Invalidations *invalidation.Service
+
+	WholeFileLimit int64 // as configured
+	Security       security.Transport
+	Now            func() time.Time
+}
+
+// NewServer returns a server with all services of a master.
+func NewServer(d Deps) *grpc.Server {
+	authorizer, gate := authz.New(d.Raft, d.Security, d.Now), memberGate{d.Raft}
+	s := grpc.NewServer(append(rpcconn.ServerOptions(d.Security),
+		grpc.ChainUnaryInterceptor(authorizer.Unary, gate.unary),
+		grpc.ChainStreamInterceptor(authorizer.Stream, gate.stream),
+		grpc.MaxConcurrentStreams(maxStreams),
+	)...)
+	api.RegisterAccessServiceServer(s, d.Access)
+	api.RegisterUFSServiceServer(s, d.Mounts)
+	api.RegisterRulesServiceServer(s, d.Rules)
+	api.RegisterNoticeServiceServer(s, d.Invalidations)
+	api.RegisterJobServiceServer(s, d.Jobs)
+	api.RegisterJobFileServiceServer(s, &scheduler.FileService{Dir: d.Jobs.Files.Dir})
+	api.RegisterGroupServiceServer(s, &groupService{
+		Service: d.Group, raft: d.Raft, store: d.Store, files: d.Jobs.Files, now: d.Now, running: semaphore.NewWeighted(maxBackups),
+	})
+	api.RegisterNamespaceServiceServer(s, NewNamespaceService(d))
+	api.RegisterWriteServiceServer(s, &writeService{
+		entries: entries{d.Namespace, d.DirTimes}, raft: d.Raft, editor: d.Editor, authorizer: authorizer,
+	})
+	api.RegisterClusterServiceServer(s, &clusterService{
+		raft: d.Raft, group: d.Group, members: d.Members, workers: d.Workers, ns: d.Namespace, mounts: d.Mounts, rules: d.Rules, counters: d.Counters,
+	})
+	api.RegisterWorkerRegistryServiceServer(s, &registryService{
+		raft: d.Raft, members: d.Members, blocks: d.Blocks, builds: d.Builds, wholeFileLimit: d.WholeFileLimit,
+	})
+	api.RegisterWorkersServiceServer(s, &workersService{raft: d.Raft, members: d.Members, wholeFileLimit: d.WholeFileLimit})
+	api.RegisterLocationServiceServer(s, &locationService{members: d.Members, blocks: d.Blocks})
+	api.RegisterOverviewServiceServer(s, &overviewService{raft: d.Raft, members: d.Members, workers: d.Workers, now: d.Now})
+	return s
+}
+
+// memberGate refuses calls while this master is not in the group.
+type memberGate struct{ raft *replica.Replica }
+
+// entered admits all calls to a member of the group, and to others those about entering it.
+func (g memberGate) entered(method string) error {
+	if g.raft.Running() && !g.raft.Apart() || method == api.GroupService_Found_FullMethodName || method == api.GroupService_Leader_FullMethodName {
+		return nil
+	}
+	return errs.E(errs.Unavailable, "", "", replica.ErrNotEntered)
+}
+
+func (g memberGate) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	if err := g.entered(info.FullMethod); err != nil {
+		return nil, err
+	}
+	reply, err := handler(ctx, req)
+	return reply, outside(err)
+}
+
+func (g memberGate) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+	if err := g.entered(info.FullMethod); err != nil {
+		return err
+	}
+	return outside(handler(srv, stream))
+}
+
+// outside marks an under-store's error, so that the caller does not try another master.
+func outside(err error) error {
+	if _, ok := errors.AsType[*namespace.UFSError](err); ok {
+		return &rpcerr.Outside{Err: err}
+	}
+	return err
+}

@@ -1,0 +1,206 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"google.golang.org/grpc"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/cachemaster/edit"
+	"millrace/cachemaster/internal/authz"
+	"millrace/cachemaster/internal/convert"
+	"millrace/cachemaster/internal/replica"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/errs"
+)
+
+// maxCommitted bounds the paths of one call of Committed.
+const maxCommitted = 1000
+
+// writeService offers package edit. No call waits for its invalidation: it is enough
+// that this master still leads after a change, since a later leader begins without a
+// cache and has everybody look again (edit.Editor.TakeOver). Only the first change of a
+// directory in an hour waits for Raft's log (package dirtimes).
+type writeService struct {
+	api.UnimplementedWriteServiceServer
+
+	entries
+
+	raft       *replica.Replica
+	editor     *edit.Editor
+	authorizer *authz.Authorizer
+}
+
+type editStream = grpc.BidiStreamingServer[api.EditRequest, api.EditReply]
+
+// Committed implements api.WriteServiceServer.
+func (s *writeService) Committed(ctx context.Context, r *api.CommittedRequest) (*api.CommittedReply, error) {
+	paths := convert.Paths[string](r.GetPaths())
+	if len(paths) > maxCommitted {
+		return nil, errs.E(errs.Invalid, "tell of written files", "", fmt.Errorf("%d paths, at most %d are allowed", len(paths), maxCommitted))
+	}
+	for _, p := range paths {
+		if err := namespace.CheckPath(p); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	s.editor.Committed(paths)
+	return &api.CommittedReply{}, s.dirTimes.Secure(ctx, paths...)
+}
+
+// OpenWrite implements api.WriteServiceServer.
+func (s *writeService) OpenWrite(ctx context.Context, r *api.OpenWriteRequest) (*api.OpenWriteReply, error) {
+	if len(r.GetHolder()) > convert.MaxIDLength {
+		return nil, errs.E(errs.Invalid, "", "", fmt.Errorf("the holder of a reservation may have %d bytes", convert.MaxIDLength))
+	}
+	if _, err := s.raft.Begin(ctx, r.GetSeenIndex()); err != nil {
+		return nil, err
+	}
+	f, err := s.editor.Open(ctx, string(r.GetPath()), r.GetHolder(), r.GetFresh())
+	at, _ := s.ns.PlaceOf(string(r.GetPath()))
+	if f == nil {
+		return &api.OpenWriteReply{MountId: at.Mount.ID}, err
+	}
+	e, err := s.entry(f, true)
+	return &api.OpenWriteReply{Entry: e, ValidMs: f.Valid.Milliseconds(), MountId: f.Mount.ID}, err
+}
+
+// Unreserve implements api.WriteServiceServer.
+func (s *writeService) Unreserve(ctx context.Context, r *api.UnreserveRequest) (*api.UnreserveReply, error) {
+	if err := s.raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	s.editor.Unreserve(string(r.GetPath()), r.GetHolder())
+	return &api.UnreserveReply{}, nil
+}
+
+// Xattrs implements api.WriteServiceServer.
+func (s *writeService) Xattrs(ctx context.Context, r *api.XattrsRequest) (*api.XattrsReply, error) {
+	if err := s.raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	all, err := s.editor.Xattrs(ctx, string(r.GetPath()))
+	reply := &api.XattrsReply{}
+	for name, value := range all {
+		reply.Xattrs = append(reply.Xattrs, &api.Xattr{Name: []byte(name), Value: value})
+	}
+	return reply, err
+}
+
+// Edit implements api.WriteServiceServer.
+func (s *writeService) Edit(stream editStream) error {
+	r, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	ctx, deposed := stream.Context(), s.raft.Deposed()
+	if _, err := s.raft.Begin(ctx, r.GetSeenIndex()); err != nil {
+		return err
+	}
+	f, failed := s.edit(stream, editOf(r), deposed)
+	if err := s.raft.Confirm(ctx); err != nil {
+		return err // the client's repetition tells the new leader of the change
+	}
+	if failed != nil {
+		return failed
+	}
+	changed := []string{string(r.GetPath())}
+	if f != nil {
+		changed = append(changed, f.Path) // where a rename has put it
+	}
+	if err := s.dirTimes.Secure(ctx, changed...); err != nil {
+		return err
+	}
+	reply := &api.EditReply{}
+	if f != nil {
+		reply.ValidMs = f.Valid.Milliseconds()
+		if reply.Entry, err = s.entry(f, true); err != nil {
+			return err
+		}
+	}
+	return stream.Send(reply)
+}
+
+// edit makes a change. Once begun it goes on without its caller, who may come back for
+// the answer, but no longer than this master leads.
+func (s *writeService) edit(stream editStream, r edit.Request, deposed <-chan struct{}) (*namespace.File, error) {
+	ctx, cancel := s.whileLeading(context.WithoutCancel(stream.Context()), deposed)
+	defer cancel()
+	detach := context.AfterFunc(stream.Context(), cancel)
+	defer detach()
+	f, err := s.editor.Do(ctx, r, func(f edit.Found) error {
+		detach()
+		found := &api.EditFound{Dir: f.Dir, Tag: []byte(f.Tag), Size: f.Size, MtimeNs: f.MTime, Cached: f.Cached}
+		if err := stream.Send(&api.EditReply{Found: found}); err != nil {
+			return err
+		}
+		_, err := stream.Recv()
+		return errors.Join(err, ctx.Err())
+	})
+	if err != nil && ctx.Err() != nil {
+		return nil, errs.E(errs.Unavailable, "", "", errors.New("this master stopped leading during the change"))
+	}
+	return f, err
+}
+
+// whileLeading returns a context that ends when this master stops leading. cancel waits
+// for the goroutine that watches for that.
+func (s *writeService) whileLeading(ctx context.Context, deposed <-chan struct{}) (_ context.Context, cancel func()) {
+	ctx, end := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer end()
+		select {
+		case <-deposed:
+		case <-s.raft.Stopping():
+		case <-ctx.Done():
+		}
+	})
+	return ctx, func() { end(); wg.Wait() }
+}
+
+// RemoveFiles implements api.WriteServiceServer. The audit log gets each file that it has
+// removed, as if Edit had.
+func (s *writeService) RemoveFiles(ctx context.Context, r *api.RemoveFilesRequest) (*api.RemoveFilesReply, error) {
+	deposed := s.raft.Deposed()
+	if _, err := s.raft.Begin(ctx, r.GetSeenIndex()); err != nil {
+		return nil, err
+	}
+	files := make([]edit.Listed, len(r.GetFiles()))
+	for i, f := range r.GetFiles() {
+		files[i] = edit.Listed{Name: string(f.GetName()), Tag: string(f.GetTag())}
+	}
+	// Like an edit it outlives its caller, so that caches are invalidated after the change.
+	leading, cancel := s.whileLeading(context.WithoutCancel(ctx), deposed)
+	defer cancel()
+	removed, failed := s.editor.RemoveFiles(leading, string(r.GetPath()), files)
+	for i, one := range authz.Removals(r) {
+		if failed == nil && removed[i] {
+			s.authorizer.Record(authz.CallerOf(ctx), api.WriteService_Edit_FullMethodName, one, nil)
+		}
+	}
+	if err := cmp.Or(s.raft.Confirm(ctx), failed); err != nil {
+		return nil, err
+	}
+	return &api.RemoveFilesReply{Removed: removed}, s.dirTimes.Secure(ctx, string(r.GetPath()))
+}
+
+func editOf(r *api.EditRequest) edit.Request {
+	out := edit.Request{
+		ID: r.GetId(), Op: edit.Op(r.GetOp()), Path: string(r.GetPath()), To: string(r.GetTo()),
+		IfVersion: string(r.GetIfVersion()), Attr: wire.ToChange(r.GetAttr()),
+		Dir: r.GetDir(), Prune: r.GetPrune(), NoReplace: r.GetNoReplace(), Parents: r.GetParents(), Cached: r.GetCached(),
+	}
+	if f := r.GetFound(); f != nil {
+		out.Found = &edit.Found{Dir: f.GetDir(), Tag: string(f.GetTag()), Size: f.GetSize(), MTime: f.GetMtimeNs(), Cached: f.GetCached()}
+	}
+	return out
+}

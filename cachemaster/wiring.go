@@ -1,0 +1,179 @@
+package cachemaster
+
+import (
+	"context"
+	"path/filepath"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"millrace/api"
+	"millrace/cachemaster/blockmap"
+	"millrace/cachemaster/edit"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/authz"
+	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/internal/builds"
+	"millrace/cachemaster/internal/consensus"
+	"millrace/cachemaster/internal/dirtimes"
+	"millrace/cachemaster/internal/features"
+	"millrace/cachemaster/internal/group"
+	"millrace/cachemaster/internal/invalidation"
+	"millrace/cachemaster/internal/members"
+	"millrace/cachemaster/internal/metrics"
+	"millrace/cachemaster/internal/mounts"
+	"millrace/cachemaster/internal/replica"
+	"millrace/cachemaster/internal/rpc"
+	"millrace/cachemaster/internal/rules"
+	"millrace/cachemaster/internal/scheduler"
+	"millrace/cachemaster/jobfiles"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/errs"
+	"millrace/internal/fairshare"
+	"millrace/internal/feature"
+	"millrace/internal/security"
+	"millrace/ufs"
+)
+
+// watchJobInterval is the time between two messages of WatchJob.
+const watchJobInterval = 500 * time.Millisecond
+
+// parts are what a master is made of, each after those that it uses.
+type parts struct {
+	clock                 await.Clock
+	posted, mountsChanged *await.Broadcast
+
+	store         *fsm.Store
+	node          *consensus.Node
+	raft          *replica.Replica
+	blocks        *blockmap.Map
+	members       *members.Table
+	workers       *members.Pool
+	announcements *members.Announcements
+	builds        *builds.Last
+	features      *features.Gate
+	peers         *group.Peers
+	group         *group.Service
+
+	counters      *metrics.UFSCounters
+	watch         *ufs.Watch
+	stores        *namespace.Stores
+	ns            *namespace.Namespace
+	jobs          *scheduler.Scheduler
+	invalidations *invalidation.Service
+	dirTimes      *dirtimes.Times
+	editor        *edit.Editor
+	mounts        *mounts.Service
+	rules         *rules.Service
+}
+
+// wireCluster makes the parts that know who belongs to the cluster.
+func (m *Master) wireCluster() {
+	cfg, deps := &m.cfg, &m.deps
+	m.node = consensus.New(consensus.Config{
+		ID: cfg.ID, Advertise: cfg.AdvertiseRaft,
+		HeartbeatTimeout: cfg.RaftHeartbeatTimeout.Std(), ElectionTimeout: cfg.RaftElectionTimeout.Std(),
+		LeaderLeaseTimeout: cfg.RaftLeaderLeaseTimeout.Std(), CommitTimeout: cfg.RaftCommitTimeout.Std(), ApplyTimeout: cfg.ApplyTimeout.Std(),
+		SnapshotInterval: cfg.RaftSnapshotInterval.Std(), SnapshotEntries: cfg.RaftSnapshotEntries, TrailingEntries: cfg.RaftTrailingEntries,
+	}, consensus.Deps{
+		Dir: deps.DataDir, Listener: deps.Raft, Security: deps.Security, Log: m.log, FSM: m.store, FSMFiles: []string{stateFile},
+		Applied:   func() uint64 { return m.store.State().Index },
+		AddressOf: func(id string) string { return m.store.State().Masters[id].GRPC },
+	})
+	address := cfg.AdvertiseGRPC
+	if address == "" {
+		address = deps.GRPC.Addr().String()
+	}
+	m.raft = replica.New(replica.Deps{Node: m.node, Store: m.store, GRPC: address, HTTP: deps.HTTPAddr, Clock: m.clock, Log: m.log})
+
+	m.blocks = blockmap.New(m.clock.Now)
+	m.members = members.NewTable(members.Config{
+		SuspectAfter: cfg.SuspectAfter.Std(), LostAfter: cfg.LostAfter.Std(), WholeFileLimit: int64(cfg.WholeFileLimit),
+		HotRate: int64(cfg.HotRate), HotReplicas: cfg.HotReplicas, HotHold: cfg.HotHold.Std(),
+		MaxClients: cfg.MaxClients, ClientTTL: cfg.ClientTTL.Std(),
+	}, m.clock.Now, m.store.State, m.blocks)
+	m.workers = members.NewPool(deps.Security.To(security.Worker), cfg.WorkerTimeout.Std(), m.log)
+	m.announcements = members.NewAnnouncements(m.clock.Now)
+	m.builds = builds.OpenLast(deps.DataDir, m.log)
+	m.features = features.New(features.Deps{
+		Raft: m.raft, Node: m.node, Members: m.members, Announcements: m.announcements, Builds: m.builds, Version: deps.Version, Log: m.log,
+	})
+
+	var voters []raft.Server
+	for _, v := range cfg.Voters {
+		voters = append(voters, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(v.ID), Address: raft.ServerAddress(v.Raft)})
+	}
+	m.peers = group.NewPeers(deps.Security)
+	m.group = group.New(group.Deps{
+		Raft: m.raft, Node: m.node, Peers: m.peers, Members: m.members, Announcements: m.announcements, Builds: m.builds, Features: m.features,
+		Voters: voters, Seeds: deps.Masters, DataDir: deps.DataDir, Version: deps.Version, Security: deps.Security, Clock: m.clock, Log: m.log,
+		// These two parts are made later.
+		OwnErrors:       func() []*api.UFSTrouble { return m.mounts.OwnErrors() },
+		PrepareHandOver: func(ctx context.Context) { m.dirTimes.PrepareHandOver(ctx) },
+	})
+}
+
+// wireServices makes the parts that know the namespace and what is cached of it.
+func (m *Master) wireServices() {
+	cfg := &m.cfg
+	m.posted, m.mountsChanged = await.NewBroadcast(), await.NewBroadcast()
+	m.counters = metrics.NewUFSCounters()
+	m.watch = ufs.NewWatch(m.openMount, false, m.log)
+	m.watch.SetMounts(mounts.Paths(m.store.State()))
+	m.stores = namespace.NewStores(m.deps.UFS, m.counters, m.watch, m.log)
+	m.ns = namespace.New(cfg.Config, m.clock.Now, m.store.State, m.stores)
+
+	m.jobs = scheduler.New(scheduler.Config{
+		Jobs: cfg.Jobs, TasksPerWorker: cfg.TasksPerWorker, TaskItems: cfg.TaskItems, TaskBytes: int64(cfg.TaskBytes), ItemAttempts: cfg.ItemAttempts,
+		JobCommitInterval: cfg.JobCommitInterval.Std(), TicketTTL: cfg.TicketTTL.Std(), Job: cfg.Job,
+	}, scheduler.Deps{
+		Raft: m.raft, Features: m.features, Namespace: m.ns, Members: m.members, Workers: m.workers,
+		Files:  &jobfiles.Store{Dir: jobfiles.Dir(filepath.Join(m.deps.DataDir, jobFilesDir)), Group: m.group.FilePeers},
+		Secure: m.deps.Security.On, WatchInterval: watchJobInterval, Clock: m.clock, Log: m.log,
+	})
+	m.invalidations = invalidation.New(invalidation.Deps{
+		Raft: m.raft, Features: m.features, Namespace: m.ns, Dial: m.peers.Conn, LoadChanged: m.jobs.LoadChanged,
+		Posted: m.posted, MountsChanged: m.mountsChanged, Syncs: fairshare.New(invalidation.MaxSyncs),
+		SyncTimeout: cfg.SyncPatience.Std(), ApplyTimeout: cfg.ApplyTimeout.Std(), Clock: m.clock, Log: m.log,
+	})
+	m.dirTimes = dirtimes.New(dirtimes.Deps{
+		Raft: m.raft, Saved: m.store.DirTime, PlaceOf: m.ns.PlaceOf, UseFeature: m.features.UseIfKnown, Now: m.clock.Now, Log: m.log,
+	})
+	m.editor = edit.New(m.ns, m.stores, m.clock.Now, m.invalidations.Written, m.dirTimes.Touch)
+	m.mounts = mounts.New(mounts.Config{
+		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,
+	}, mounts.Deps{
+		Raft: m.raft, Store: m.store, Features: m.features, FeatureOf: feature.OfOption, Stores: m.stores, Watch: m.watch,
+		Members: m.members, Workers: m.workers, Invalidate: m.invalidations.PostIfUsed, MountsChanged: m.mountsChanged, Clock: m.clock, Log: m.log,
+	})
+	m.rules = &rules.Service{
+		Raft: m.raft, Answered: m.store.Answered, Features: m.features, Namespace: m.ns, Members: m.members, Workers: m.workers,
+		Posted: m.posted, Log: m.log,
+	}
+}
+
+// openMount is the ufs.MountOpener of the watch.
+func (m *Master) openMount(ctx context.Context, id uint64) (ufs.Store, func(), error) {
+	mount, ok := m.store.State().MountByID(id)
+	if !ok {
+		return nil, nil, errs.E(errs.NotFound, "", "", nil)
+	}
+	return m.stores.Use(ctx, mount)
+}
+
+func (m *Master) serverDeps() rpc.Deps {
+	return rpc.Deps{
+		Raft: m.raft, Store: m.store, Namespace: m.ns, Editor: m.editor, DirTimes: m.dirTimes,
+		Members: m.members, Workers: m.workers, Blocks: m.blocks, Builds: m.builds, Counters: m.counters,
+		Group: m.group, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations,
+		Access:         &authz.Service{Raft: m.raft, Features: m.features, Security: m.deps.Security, Now: m.clock.Now},
+		WholeFileLimit: int64(m.cfg.WholeFileLimit), Security: m.deps.Security, Now: m.clock.Now,
+	}
+}
+
+func (m *Master) registerMetrics(reg prometheus.Registerer) error {
+	return metrics.Register(reg, metrics.Sources{
+		State: m.store.State, Leading: m.raft.Leading, Members: m.members, Blocks: m.blocks, Namespace: m.ns, Watch: m.watch, Counters: m.counters,
+	})
+}
