@@ -91,7 +91,21 @@ func (a *Access) RightsOf(name string) access.Rights {
 	return Grantee{Name: name, Grants: grants}.Rights()
 }
 
-func setGrant(s *State, w writer, c *SetGrant) Result {
+// accessTable has the grants and the tokens.
+type accessTable struct{}
+
+func (accessTable) changes(c *Command) []change {
+	return slices.Concat(on(c.SetGrant, setGrant), on(c.CreateToken, createToken), on(c.RevokeToken, revokeToken))
+}
+
+func (accessTable) load(tx *bbolt.Tx, s *State) error {
+	return errors.Join(
+		loadShared(tx, tableGrants, &s.Access.Grantees, func(g Grantee) string { return g.Name }),
+		loadShared(tx, tableTokens, &s.Access.Tokens, func(t Token) string { return t.ID }),
+	)
+}
+
+func setGrant(s *State, w writer, _ uint64, c *SetGrant) Result {
 	old, known := s.Access.Grantees[c.Name]
 	grants := slices.DeleteFunc(slices.Clone(old.Grants), func(g Grant) bool { return g.Path == c.Grant.Path })
 	if c.Grant.Level > 0 {
@@ -119,7 +133,7 @@ func setGrant(s *State, w writer, c *SetGrant) Result {
 
 // createToken enters a token, and forgets those that have expired. Its ID follows from its
 // secret, so that one which is there already is the same.
-func createToken(s *State, w writer, t *Token) Result {
+func createToken(s *State, w writer, _ uint64, t *Token) Result {
 	if _, again := s.Access.Tokens[t.ID]; again {
 		return Result{}
 	}
@@ -135,17 +149,10 @@ func createToken(s *State, w writer, t *Token) Result {
 	return Result{}
 }
 
-func revokeToken(s *State, w writer, c *RevokeToken) Result {
+func revokeToken(s *State, w writer, _ uint64, c *RevokeToken) Result {
 	if _, ok := s.Access.Tokens[c.ID]; !ok {
 		return Result{Err: errs.E(errs.NotFound, "", "", errors.New("no token has this ID")).WithHint("`millrace tokens ls` lists them")}
 	}
 	removeShared(w, tableTokens, &s.Access.Tokens, c.ID)
 	return Result{}
-}
-
-func loadAccess(tx *bbolt.Tx, s *State) error {
-	return errors.Join(
-		loadShared(tx, tableGrants, &s.Access.Grantees, func(g Grantee) string { return g.Name }),
-		loadShared(tx, tableTokens, &s.Access.Tokens, func(t Token) string { return t.ID }),
-	)
 }

@@ -160,19 +160,7 @@ func DecodeCommand(b []byte) (Command, error) {
 }
 
 func (c Command) validate() error {
-	n := 0
-	for _, set := range []bool{
-		c.Bootstrap != nil, c.RegisterMaster != nil, c.RemoveMaster != nil, c.AddUFS != nil, c.RemoveUFS != nil,
-		c.RegisterWorker != nil, c.DrainWorker != nil, c.ForgetWorker != nil, c.SubmitJob != nil, c.ProgressJob != nil,
-		c.UseFeature != nil, c.SetUFS != nil, c.PostNotice != nil, c.ChangeRule != nil,
-		c.SetJob != nil, c.MarkSchedule != nil, c.RunSchedule != nil, c.RemoveSchedule != nil,
-		c.SetGrant != nil, c.CreateToken != nil, c.RevokeToken != nil, c.SetDirTimes != nil,
-	} {
-		if set {
-			n++
-		}
-	}
-	if n != 1 {
+	if n := len(c.changes()); n != 1 {
 		return errs.E(errs.Internal, "check command", "", fmt.Errorf("%d commands in one envelope", n))
 	}
 	if len(c.Key) > maxKeyLength {

@@ -91,7 +91,29 @@ func storedTime(times *bbolt.Bucket, id DirID) int64 {
 	return 0
 }
 
-func setDirTimes(s *State, w writer, c *SetDirTimes) Result {
+// dirTimeTable has the times of directories, in the file alone. State only knows which
+// under-stores have some.
+type dirTimeTable struct{}
+
+func (dirTimeTable) changes(c *Command) []change {
+	return on(c.SetDirTimes, setDirTimes)
+}
+
+func (dirTimeTable) load(tx *bbolt.Tx, s *State) error {
+	times := tx.Bucket([]byte(tableDirTimes))
+	if times == nil {
+		return nil
+	}
+	return times.ForEach(func(key, _ []byte) error {
+		if len(key) < 8 {
+			return fmt.Errorf("%s has the short key %x", tableDirTimes, key)
+		}
+		s.noteTimed(DirID{Store: binary.BigEndian.Uint64(key)})
+		return nil
+	})
+}
+
+func setDirTimes(s *State, w writer, _ uint64, c *SetDirTimes) Result {
 	if !s.Uses(feature.DirTimes) {
 		return Result{Err: errs.E(errs.Internal, "set times of directories", "", fmt.Errorf("the feature %s was not announced", feature.DirTimes))}
 	}
@@ -111,20 +133,6 @@ func (s *State) noteTimed(id DirID) {
 		maps.Copy(timed, s.TimedStores)
 		s.TimedStores = timed
 	}
-}
-
-func loadTimedStores(tx *bbolt.Tx, s *State) error {
-	times := tx.Bucket([]byte(tableDirTimes))
-	if times == nil {
-		return nil
-	}
-	return times.ForEach(func(key, _ []byte) error {
-		if len(key) < 8 {
-			return fmt.Errorf("%s has the short key %x", tableDirTimes, key)
-		}
-		s.noteTimed(DirID{Store: binary.BigEndian.Uint64(key)})
-		return nil
-	})
 }
 
 // raiseDirTimes enters times, and then evicts the oldest beyond limit.

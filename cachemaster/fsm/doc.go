@@ -8,6 +8,8 @@
 // because commands are few, small (at most MaxCommandSize) and worth reading
 // in a dump of a log; paths, which may hold any byte, are escaped as in URLs.
 //
+// The state is divided into tables, which apply their own commands (apply.go).
+//
 // Invariants:
 //   - The state depends on the sequence of applied commands alone: applying
 //     reads no clock and no randomness; both come in the command.

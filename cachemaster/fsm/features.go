@@ -32,7 +32,7 @@ func (s *State) Uses(name string) bool {
 }
 
 // useFeature records the first use of a feature. Later ones change nothing.
-func useFeature(s *State, c *UsedFeature) Result {
+func useFeature(s *State, _ writer, _ uint64, c *UsedFeature) Result {
 	if !s.Uses(c.Name) {
 		s.Features = append(slices.Clip(s.Features), *c)
 	}

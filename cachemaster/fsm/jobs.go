@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/bbolt"
+
 	"millrace/internal/errs"
 	"millrace/internal/feature"
 )
@@ -128,6 +130,23 @@ const (
 	JobFailed    = "failed"
 	JobCanceled  = "canceled"
 )
+
+// jobTable has the load jobs and their schedules.
+type jobTable struct{}
+
+func (jobTable) changes(c *Command) []change {
+	return slices.Concat(
+		on(c.SubmitJob, submitJob), on(c.ProgressJob, progressJob), on(c.SetJob, setJob),
+		on(c.MarkSchedule, markSchedule), on(c.RunSchedule, runSchedule), on(c.RemoveSchedule, removeSchedule),
+	)
+}
+
+func (jobTable) load(tx *bbolt.Tx, s *State) error {
+	return errors.Join(
+		each(tx, tableJobs, func(j Job) { s.Jobs[j.ID] = j }),
+		loadShared(tx, tableSchedules, &s.Schedules, func(sc Schedule) string { return sc.ID }),
+	)
+}
 
 func submitJob(s *State, w writer, index uint64, c *SubmitJob) Result {
 	if _, ok := s.Jobs[c.ID]; ok {

@@ -98,6 +98,20 @@ func (c *PostNotice) bytes() (n int) {
 
 func noticeKey(index uint64) string { return fmt.Sprintf("%016x", index) }
 
+// noticeTable is the log of invalidations.
+type noticeTable struct{}
+
+func (noticeTable) changes(c *Command) []change {
+	return on(c.PostNotice, postNotice)
+}
+
+func (noticeTable) load(tx *bbolt.Tx, s *State) error {
+	return each(tx, tableNotices, func(n Notice) {
+		s.Notices.Log = append(s.Notices.Log, n)
+		s.Notices.Bytes += n.bytes()
+	})
+}
+
 func postNotice(s *State, w writer, index uint64, c *PostNotice) Result {
 	const op = "post notice"
 	switch {
@@ -115,11 +129,4 @@ func postNotice(s *State, w writer, index uint64, c *PostNotice) Result {
 	w.put(tableNotices, noticeKey(index), notice)
 	s.Notices = Notices{Log: append(slices.Clip(log), notice), Bytes: bytes}
 	return Result{Index: index}
-}
-
-func loadNotices(tx *bbolt.Tx, s *State) error {
-	return each(tx, tableNotices, func(n Notice) {
-		s.Notices.Log = append(s.Notices.Log, n)
-		s.Notices.Bytes += n.bytes()
-	})
 }

@@ -8,10 +8,11 @@ import (
 	"millrace/internal/feature"
 )
 
-// Refound makes the state that of a new group, which has no masters yet. Workers and clients
+// Refound forces a new cluster: it makes the state that of a new group,
+// which has no masters yet. Workers and clients
 // may have seen later states, which are lost. So everything that only grows leaps to
 // generation, which must be above all that they saw: they take this state for the newest, and
-// no mount ID is given out twice. A notice has them ask for every name again.
+// no mount ID is given out twice. An invalidation makes clients ask for every name again.
 //
 // version is the program's. Raft must not run.
 func (s *Store) Refound(generation uint64, version string) error {
@@ -26,8 +27,8 @@ func (s *Store) Refound(generation uint64, version string) error {
 		for id := range st.Masters {
 			w.remove(tableMasters, id)
 		}
-		useFeature(st, &UsedFeature{Name: feature.Generations, Version: version})
-		useFeature(st, &UsedFeature{Name: feature.Notices, Version: version})
+		useFeature(st, w, generation, &UsedFeature{Name: feature.Generations, Version: version})
+		useFeature(st, w, generation, &UsedFeature{Name: feature.Notices, Version: version})
 		posted := postNotice(st, w, generation, &PostNotice{Trees: []Path{"/"}})
 		w.put(tableMeta, metaKey, metaOf(st))
 		return errors.Join(posted.Err, w.err)

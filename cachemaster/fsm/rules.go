@@ -62,6 +62,20 @@ func (r Rules) index(path Path) (int, bool) {
 	return slices.BinarySearchFunc(r.List, path, func(o Rule, p Path) int { return cmp.Compare(o.Path, p) })
 }
 
+// ruleTable has the cache rules.
+type ruleTable struct{}
+
+func (ruleTable) changes(c *Command) []change {
+	return on(c.ChangeRule, changeRule)
+}
+
+func (ruleTable) load(tx *bbolt.Tx, s *State) error {
+	return errors.Join(
+		each(tx, tableRules, func(r Rule) { s.Rules.List = append(s.Rules.List, r) }),
+		each(tx, tableRulesVersion, func(v uint64) { s.Rules.Version = v }),
+	)
+}
+
 func changeRule(s *State, w writer, index uint64, c *ChangeRule) Result {
 	const op = "change rule"
 	path := string(c.Rule.Path)
@@ -80,11 +94,4 @@ func changeRule(s *State, w writer, index uint64, c *ChangeRule) Result {
 	s.Rules = Rules{Version: index, List: s.Rules.With(c.Rule)}
 	w.put(tableRulesVersion, metaKey, index)
 	return Result{Index: index}
-}
-
-func loadRules(tx *bbolt.Tx, s *State) error {
-	return errors.Join(
-		each(tx, tableRules, func(r Rule) { s.Rules.List = append(s.Rules.List, r) }),
-		each(tx, tableRulesVersion, func(v uint64) { s.Rules.Version = v }),
-	)
 }

@@ -226,13 +226,14 @@ func applyLog(next *State, w *txWriter, l *raft.Log) (Result, error) {
 	if err != nil {
 		return Result{}, fmt.Errorf("entry %d: %w", l.Index, err)
 	}
+	apply := c.changes()[0] // DecodeCommand has checked that there is one
 	if c.Key == "" {
-		return apply(next, w, l.Index, &c), nil
+		return apply(next, w, l.Index), nil
 	}
 	if r, ok, err := w.answered(c.scope()); ok || err != nil {
 		return r, err
 	}
-	r := apply(next, w, l.Index, &c)
+	r := apply(next, w, l.Index)
 	if r.Err == nil {
 		w.remember(c.scope(), l.Index, r)
 	}
@@ -342,17 +343,10 @@ func (s *State) read(tx *bbolt.Tx) error {
 	s.MountsVersion, s.LastMountID, s.InvalidatedIndex = m.MountsVersion, m.LastMountID, m.InvalidatedIndex
 	s.PlacementEpoch, s.WholeFileLimit, s.JobsIndex = m.PlacementEpoch, m.WholeFileLimit, m.JobsIndex
 	s.Features = m.Features
-	return errors.Join(
-		each(tx, tableMounts, func(m Mount) { s.Mounts = append(s.Mounts, m) }),
-		each(tx, tableWorkers, func(w Worker) { s.Workers[w.ID] = w }),
-		each(tx, tableMasters, func(m Master) { s.Masters[m.ID] = m }),
-		each(tx, tableJobs, func(j Job) { s.Jobs[j.ID] = j }),
-		loadShared(tx, tableSchedules, &s.Schedules, func(sc Schedule) string { return sc.ID }),
-		loadAccess(tx, s),
-		loadNotices(tx, s),
-		loadRules(tx, s),
-		loadTimedStores(tx, s),
-	)
+	for _, t := range tables() {
+		err = errors.Join(err, t.load(tx, s))
+	}
+	return err
 }
 
 // loadMeta returns the meta record, the zero one of a new file, and refuses

@@ -3,6 +3,9 @@ package fsm
 import (
 	"errors"
 	"fmt"
+	"slices"
+
+	"go.etcd.io/bbolt"
 
 	"millrace/internal/errs"
 )
@@ -11,9 +14,20 @@ import (
 // file has one owner: an eighth.
 const wholeFileShare = 8
 
+// workerTable is the registry of workers.
+type workerTable struct{}
+
+func (workerTable) changes(c *Command) []change {
+	return slices.Concat(on(c.RegisterWorker, registerWorker), on(c.DrainWorker, drainWorker), on(c.ForgetWorker, forgetWorker))
+}
+
+func (workerTable) load(tx *bbolt.Tx, s *State) error {
+	return each(tx, tableWorkers, func(w Worker) { s.Workers[w.ID] = w })
+}
+
 // registerWorker enters a worker, or what is new of it. That it drains is the
 // operator's word, which a restart of the worker does not take back.
-func registerWorker(s *State, w writer, c *RegisterWorker) Result {
+func registerWorker(s *State, w writer, _ uint64, c *RegisterWorker) Result {
 	old, known := s.Workers[c.Worker.ID]
 	if !known && len(s.Workers) >= MaxWorkers {
 		return Result{Err: errs.E(errs.NoSpace, "register worker", c.Worker.ID, fmt.Errorf("there are %d workers, which is the bound", MaxWorkers))}
@@ -28,7 +42,7 @@ func registerWorker(s *State, w writer, c *RegisterWorker) Result {
 
 // drainWorker makes a worker own no blocks any more, or own its share again.
 // The last one that owns blocks stays: reads would have nowhere to go.
-func drainWorker(s *State, w writer, c *DrainWorker) Result {
+func drainWorker(s *State, w writer, _ uint64, c *DrainWorker) Result {
 	old, known := s.Workers[c.ID]
 	switch {
 	case !known:
@@ -47,7 +61,7 @@ func drainWorker(s *State, w writer, c *DrainWorker) Result {
 
 // forgetWorker takes a worker off the registry. That it is gone was checked by
 // who proposed it: one that is not registers again.
-func forgetWorker(s *State, w writer, c *ForgetWorker) Result {
+func forgetWorker(s *State, w writer, _ uint64, c *ForgetWorker) Result {
 	old, known := s.Workers[c.ID]
 	if !known {
 		return Result{Err: errs.E(errs.NotFound, "forget worker", c.ID, errors.New("no worker of this ID is registered"))}
