@@ -35,21 +35,5 @@ func (e *Editor) RemoveFiles(ctx context.Context, dir string, files []Listed) ([
 			return nil, refuse(errs.Busy, "an under-store is bound at or below %s", paths[i])
 		}
 	}
-	store, release, err := e.stores.Use(ctx, at.Mount)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-	remover, ok := ufs.As[ufs.BatchRemover](store)
-	if !ok {
-		return nil, refuse(errs.Unsupported, "this under-store removes files one by one")
-	}
-	unlock, err := e.locks.lock(ctx, true, dir)
-	if err != nil {
-		return nil, err
-	}
-	defer unlock()
-	defer e.changed(paths, nil)
-	removed, err := remover.RemoveFiles(ctx, at.Path, objects)
-	return removed, fromStore(err)
+	return e.providerOf(at.Mount).removeFiles(ctx, at, paths, objects)
 }

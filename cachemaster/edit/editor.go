@@ -83,38 +83,7 @@ func (e *Editor) Do(ctx context.Context, r Request, announce func(Found) error) 
 	if err != nil {
 		return nil, err
 	}
-	store, release, err := e.stores.Use(ctx, at.Mount)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-	c := &change{Request: r, e: e, at: at}
-	c.attrs, _ = ufs.As[ufs.Attributes](store)
-	c.unlinker, _ = ufs.As[ufs.BatchRemover](store)
-	if c.store, _ = ufs.As[ufs.Writer](store); c.store == nil {
-		return nil, refuse(errs.ReadOnly, "%s cannot be written", at.Mount.URI)
-	}
-	unlock, err := e.locks.lock(ctx, r.Op == Remove || r.Op == Rename, r.paths()...)
-	if err != nil {
-		return nil, err
-	}
-	defer unlock()
-
-	o := c.once(ctx, func(f Found) error {
-		silence := time.AfterFunc(callerPatience, unlock)
-		if err := announce(f); !silence.Stop() || err != nil {
-			return refuse(errs.Unavailable, "the client did not confirm the change")
-		}
-		return nil
-	})
-	if o.err != nil || !exists(o.info) {
-		return nil, o.err
-	}
-	f := e.ns.Describe(at.Mount, o.info)
-	if !c.acted {
-		f.Valid = 0 // it may be old
-	}
-	return &f, nil
+	return e.providerOf(at.Mount).change(ctx, at, r, announce)
 }
 
 // change is a request that holds the locks of its paths.
@@ -238,15 +207,5 @@ func (e *Editor) Xattrs(ctx context.Context, p string) (map[string][]byte, error
 	if err != nil {
 		return nil, err
 	}
-	store, release, err := e.stores.Use(ctx, at.Mount)
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-	keeper, ok := ufs.As[ufs.Attributes](store)
-	if !ok {
-		return nil, refuse(errs.Unsupported, "this under-store keeps no extended attributes")
-	}
-	all, err := keeper.Xattrs(ctx, at.Path)
-	return all, fromStore(err)
+	return e.providerOf(at.Mount).xattrs(ctx, at)
 }

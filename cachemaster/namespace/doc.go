@@ -8,7 +8,9 @@
 // package fsm), and neither Raft nor gRPC.
 //
 // The files: namespace.go answers looks at single paths, list.go lists directories and
-// trees, ordered.go directories in byte order and parts of them, paths.go is the arithmetic of paths and mounts. Behind them are the cache
+// trees, ordered.go directories in byte order and parts of them,
+// paths.go is the arithmetic of paths and mounts. Each mount
+// resolves to a provider (provider.go). Behind that of under-stores are the cache
 // (metacache.go), listings that several callers follow at once (listing.go), the
 // listing of a directory whose names are looked at one by one (siblings.go), what a
 // walk over a tree leaves in the cache (gather.go), and the renewal of what is in use

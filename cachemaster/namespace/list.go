@@ -38,7 +38,7 @@ func (n *Namespace) Children(ctx context.Context, p string, leftOut func(ufs.Lef
 			}
 			return
 		}
-		for f, err := range n.listUFS(ctx, st.Index, m, rel, except(leftOut, p, virtual)) {
+		for f, err := range n.providerOf(m).list(ctx, st.Index, Place{m, rel}, listQuery{leftOut: except(leftOut, p, virtual)}) {
 			if err != nil {
 				if len(virtual) > 0 && (errors.Is(err, errs.NotFound) || errors.Is(err, errs.NotDir)) {
 					return // a directory that the mount table alone makes
@@ -315,7 +315,7 @@ func (w *walk) dir(p string) bool {
 	nested := outermost(w.st, p)
 	m, rel, ok := resolve(w.st, p)
 	if ok {
-		next, ok := w.ufs(p, m, rel, nested)
+		next, ok := w.mount(p, m, rel, nested)
 		if !ok {
 			return false
 		}
@@ -329,43 +329,29 @@ func (w *walk) dir(p string) bool {
 	return true
 }
 
-// ufs yields what the under-store has below p, with the nested mounts that
-// sort before its last file; it returns those that are left.
-func (w *walk) ufs(p string, m fsm.Mount, rel string, nested []string) (left []string, ok bool) {
-	store, release, err := w.n.stores.Use(w.ctx, m)
-	if err != nil {
-		return nested, w.failed(p, m, err, nested)
+// mount yields what the mount m has below p, with the nested mounts that sort before its last
+// file; it returns those that are left.
+func (w *walk) mount(p string, m fsm.Mount, rel string, nested []string) (left []string, ok bool) {
+	q := listQuery{opts: ufs.ListOptions{Recursive: true, Want: w.part.Want}, nested: nested, leftOut: w.leftOut}
+	if p == w.root {
+		q.opts.Prefix = w.part.Prefix
 	}
-	defer release()
-	began, all := w.n.now(), nested
-	kept := w.n.newGatherer(w.st.Index, m, rel)
-	defer kept.end()
-	whole := w.part.After == "" && w.part.Prefix == ""
-	kept.seesAll(whole)
-	expires, _ := w.n.freshness(m)
-	valid := w.n.valid(expires)
-	for info, err := range w.list(store, p, m, rel, all, kept.watch(w.leftOut)) {
+	if after, _ := w.part.behind(p); after != "" {
+		q.opts.After = ufs.Join(rel, after)
+	}
+	for f, err := range w.n.providerOf(m).list(w.ctx, w.st.Index, Place{m, rel}, q) {
 		if err != nil {
 			return nested, w.failed(p, m, err, nested)
 		}
-		kept.add(info)
-		f := File{Path: Absolute(string(m.Path), info.Path), Mount: m, Info: info, Valid: valid}
 		for len(nested) > 0 && below(nested[0]) < f.Path {
 			if !w.dir(nested[0]) {
 				return nil, false
 			}
 			nested = nested[1:]
 		}
-		if shadowed(f.Path, all) {
-			continue
-		}
-		if !w.yield(f, nil) {
+		if !shadowed(f.Path, q.nested) && !w.yield(f, nil) {
 			return nil, false
 		}
-	}
-	kept.finish()
-	if whole {
-		w.n.omissions.passed(m, rel, true, began)
 	}
 	return nested, true
 }
@@ -384,26 +370,4 @@ func (w *walk) failed(p string, m fsm.Mount, err error, nested []string) (more b
 	o := ufs.LeftOut{Path: relative(p, string(m.Path)), Err: err}
 	w.leftOut(w.n.Omit(m, o))
 	return true
-}
-
-// list passes over what the under-store has below p, which is nothing where the
-// mount table alone makes the directory.
-func (w *walk) list(store ufs.Store, p string, m fsm.Mount, rel string, nested []string, leftOut func(ufs.LeftOut)) iter.Seq2[ufs.Info, error] {
-	return func(yield func(ufs.Info, error) bool) {
-		opts := ufs.ListOptions{Recursive: true, Want: w.part.Want}
-		if p == w.root {
-			opts.Prefix = w.part.Prefix
-		}
-		if after, _ := w.part.behind(p); after != "" {
-			opts.After = ufs.Join(rel, after)
-		}
-		for info, err := range w.n.entries(w.ctx, store, m, rel, opts, nested, leftOut) {
-			if len(nested) > 0 && (errors.Is(err, errs.NotFound) || errors.Is(err, errs.NotDir)) {
-				return
-			}
-			if !yield(info, err) {
-				return
-			}
-		}
-	}
 }

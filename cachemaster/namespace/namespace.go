@@ -31,6 +31,8 @@ type Namespace struct {
 	state  func() *fsm.State
 	stores *Stores
 	cache  *metaCache
+	// providerOf returns what answers for the names of a mount.
+	providerOf func(fsm.Mount) provider
 
 	omissions *omissions
 	baseline  *baseline
@@ -87,6 +89,7 @@ func New(cfg Config, now func() time.Time, state func() *fsm.State, st *Stores) 
 		renewals: newRenewals(cfg, now), lists: make(map[listKey]*listing),
 	}
 	n.state = func() *fsm.State { return n.cache.noticed.catchUp(state()) }
+	n.providerOf = func(fsm.Mount) provider { return ufsProvider{n} }
 	n.stats.detached = &n.detached
 	return n
 }
@@ -252,26 +255,9 @@ func (n *Namespace) Stat(ctx context.Context, p string, look bool) (File, error)
 	if !ok {
 		return File{}, errs.E(errs.NotFound, "stat", p, errors.New("no under-store is bound here"))
 	}
-	answer, ok := statAnswer{}, false
-	if !look && m.Freshness != fsm.FreshAlways {
-		answer, ok = n.known(m, rel)
-	}
-	if ok {
-		n.hits.Add(1)
-	} else {
-		n.misses.Add(1)
-		var err error
-		if answer, err = n.ask(ctx, st.Index, m, rel, look); err != nil {
-			return File{}, errs.Wrap(err, "stat", p)
-		}
-	}
-	if (answer.err == nil || errors.Is(answer.err, errs.NotFound)) && !unlisted(rel) {
-		dir, _ := splitPath(rel)
-		expires := answer.expires
-		if answer.err != nil { // which ends after missing_ttl, and the rest about dir after the ttl
-			expires = expires.Add(max(ttlOf(m)-n.cfg.MissingTTL.Std(), 0))
-		}
-		n.renewals.used(m, dir, expires)
+	answer, err := n.providerOf(m).stat(ctx, st.Index, Place{m, rel}, look)
+	if err != nil {
+		return File{}, errs.Wrap(err, "stat", p)
 	}
 	if answer.err != nil {
 		if errors.Is(answer.err, errs.NotFound) {

@@ -79,9 +79,8 @@ func (n *Namespace) Ordered(ctx context.Context, p string, part Part, leftOut fu
 			if after != "" {
 				opts.After = ufs.Join(rel, after)
 			}
-			l := orderedList{n: n, ctx: ctx, index: st.Index, mount: m, dir: rel, opts: opts}
-			l.leftOut, l.yield = g.leaveOut(except(leftOut, p, virtual)), g.add(virtual)
-			l.run()
+			q := listQuery{opts: opts, leftOut: g.leaveOut(except(leftOut, p, virtual))}
+			n.providerOf(m).list(ctx, st.Index, Place{m, rel}, q)(g.add(virtual))
 		}
 		g.rest()
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"millrace/cachemaster/fsm"
-	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
@@ -68,16 +67,11 @@ func (n *Namespace) Current(ctx context.Context, p string) (File, error) {
 	if !ok || holdsMounts(st, p) {
 		return n.Stat(ctx, p, false)
 	}
-	if err := n.stores.ready(ctx, m); err != nil {
-		return File{}, &UFSError{Err: err}
+	info, err := n.providerOf(m).current(ctx, st.Index, Place{m, rel})
+	if err != nil {
+		return File{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.UFSTimeout.Std())
-	defer cancel()
-	answer := n.lookup(ctx, st.Index, m, rel)
-	if answer.err != nil {
-		return File{}, errs.Wrap(&UFSError{Err: answer.err}, "stat", p)
-	}
-	return n.Describe(m, answer.info), nil
+	return n.Describe(m, info), nil
 }
 
 // Wrote outdates all that was asked until now about single paths and whole trees.

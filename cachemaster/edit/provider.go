@@ -1,0 +1,97 @@
+package edit
+
+import (
+	"context"
+	"time"
+
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+// provider makes the changes in one kind of mount. Editor has checked the request, and that
+// the mount is writable. The provider of lookups and lists is in package namespace.
+type provider interface {
+	// change is Editor.Do for the place of r.Path.
+	change(ctx context.Context, at namespace.Place, r Request, announce func(Found) error) (*namespace.File, error)
+	// removeFiles is Editor.RemoveFiles for objects in the directory at. paths are theirs in
+	// the namespace.
+	removeFiles(ctx context.Context, at namespace.Place, paths []string, objects []ufs.Object) ([]bool, error)
+	xattrs(ctx context.Context, at namespace.Place) (map[string][]byte, error)
+}
+
+// providerOf returns what makes the changes in a mount.
+func (e *Editor) providerOf(fsm.Mount) provider { return ufsProvider{e} }
+
+// ufsProvider writes changes through to an under-store.
+type ufsProvider struct{ *Editor }
+
+func (e ufsProvider) change(ctx context.Context, at namespace.Place, r Request, announce func(Found) error) (*namespace.File, error) {
+	store, release, err := e.stores.Use(ctx, at.Mount)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	c := &change{Request: r, e: e.Editor, at: at}
+	c.attrs, _ = ufs.As[ufs.Attributes](store)
+	c.unlinker, _ = ufs.As[ufs.BatchRemover](store)
+	if c.store, _ = ufs.As[ufs.Writer](store); c.store == nil {
+		return nil, refuse(errs.ReadOnly, "%s cannot be written", at.Mount.URI)
+	}
+	unlock, err := e.locks.lock(ctx, r.Op == Remove || r.Op == Rename, r.paths()...)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+
+	o := c.once(ctx, func(f Found) error {
+		silence := time.AfterFunc(callerPatience, unlock)
+		if err := announce(f); !silence.Stop() || err != nil {
+			return refuse(errs.Unavailable, "the client did not confirm the change")
+		}
+		return nil
+	})
+	if o.err != nil || !exists(o.info) {
+		return nil, o.err
+	}
+	f := e.ns.Describe(at.Mount, o.info)
+	if !c.acted {
+		f.Valid = 0 // it may be old
+	}
+	return &f, nil
+}
+
+func (e ufsProvider) removeFiles(ctx context.Context, at namespace.Place, paths []string, objects []ufs.Object) ([]bool, error) {
+	store, release, err := e.stores.Use(ctx, at.Mount)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	remover, ok := ufs.As[ufs.BatchRemover](store)
+	if !ok {
+		return nil, refuse(errs.Unsupported, "this under-store removes files one by one")
+	}
+	unlock, err := e.locks.lock(ctx, true, namespace.Absolute(string(at.Mount.Path), at.Path))
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	defer e.changed(paths, nil)
+	removed, err := remover.RemoveFiles(ctx, at.Path, objects)
+	return removed, fromStore(err)
+}
+
+func (e ufsProvider) xattrs(ctx context.Context, at namespace.Place) (map[string][]byte, error) {
+	store, release, err := e.stores.Use(ctx, at.Mount)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	keeper, ok := ufs.As[ufs.Attributes](store)
+	if !ok {
+		return nil, refuse(errs.Unsupported, "this under-store keeps no extended attributes")
+	}
+	all, err := keeper.Xattrs(ctx, at.Path)
+	return all, fromStore(err)
+}
