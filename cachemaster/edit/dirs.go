@@ -4,8 +4,8 @@ import (
 	"path"
 	"slices"
 
-	"millrace/cachemaster/fsm"
 	"millrace/internal/changes"
+	"millrace/internal/nspath"
 )
 
 // A change of a name changes its directory. A new name may also bring the directories
@@ -51,7 +51,7 @@ func (e *Editor) madeDir(p string) { e.announce([]string{p}, nil, append(e.dirsC
 func (e *Editor) dirsAbove(p string, last func(dir string) bool) (dirs []string) {
 	at, _ := e.ns.PlaceOf(p)
 	for dir := range changes.Upward(path.Dir(p)) {
-		if !fsm.Below(dir, string(at.Mount.Path)) {
+		if !nspath.Within(dir, string(at.Mount.Path)) {
 			break
 		}
 		if dirs = append(dirs, dir); last(dir) {

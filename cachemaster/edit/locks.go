@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"millrace/cachemaster/fsm"
+	"millrace/internal/nspath"
 )
 
 // locks orders changes whose paths overlap. The zero value is ready.
@@ -24,7 +24,7 @@ type claim struct {
 func (c *claim) covers(other *claim) bool {
 	for _, own := range c.paths {
 		for _, p := range other.paths {
-			if p == own || c.trees && fsm.Below(p, own) {
+			if p == own || c.trees && nspath.Within(p, own) {
 				return true
 			}
 		}

@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 
-	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 	"millrace/ufs"
 )
 
@@ -61,9 +61,9 @@ func (c *change) checkDestination(ctx context.Context, from, to ufs.Info) error 
 		return refuse(errs.Exists, "%s already exists", c.To)
 	case c.Path == c.To:
 		return nil
-	case isDir(from) && fsm.Below(c.To, c.Path):
+	case isDir(from) && nspath.Within(c.To, c.Path):
 		return refuse(errs.Invalid, "a directory cannot be moved into itself")
-	case fsm.Below(c.Path, c.To):
+	case nspath.Within(c.Path, c.To):
 		return refuse(errs.NotEmpty, "%s is not empty", c.To)
 	case isDir(from) && isDir(to):
 		return c.e.reserved.checkEmpty(c.To)

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 )
 
 const (
@@ -70,7 +70,7 @@ func (r *reservations) end(paths ...string) {
 func (r *reservations) endBelow(dir string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	maps.DeleteFunc(r.names, func(p string, _ reservation) bool { return fsm.Below(p, dir) })
+	maps.DeleteFunc(r.names, func(p string, _ reservation) bool { return nspath.Within(p, dir) })
 }
 
 func (r *reservations) has(p string) bool {
@@ -84,7 +84,7 @@ func (r *reservations) checkEmpty(dir string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for p, v := range r.names {
-		if fsm.Below(p, dir) && r.now().Before(v.until) {
+		if nspath.Within(p, dir) && r.now().Before(v.until) {
 			return refuse(errs.NotEmpty, "%s is being created", p)
 		}
 	}

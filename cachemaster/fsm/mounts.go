@@ -10,6 +10,7 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/internal/feature"
+	"millrace/internal/nspath"
 )
 
 // mountTable is the under-store mount table.
@@ -69,7 +70,7 @@ func removeUFS(s *State, w writer, index uint64, c *RemoveUFS) Result {
 		return Result{Err: errs.E(errs.NotFound, "remove under-store", string(c.Path), errors.New("no under-store is bound here"))}
 	}
 	for _, m := range s.Mounts {
-		if Below(string(m.Path), string(c.Path)) && m.Path != c.Path {
+		if nspath.StrictlyWithin(string(m.Path), string(c.Path)) {
 			return Result{Err: errs.E(errs.NotEmpty, "remove under-store", string(c.Path), fmt.Errorf("%s is bound below it, at %s", m.URI, m.Path)).
 				WithHint("remove that first")}
 		}

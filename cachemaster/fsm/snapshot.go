@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"millrace/internal/errs"
+	"millrace/internal/vfs"
 )
 
 // snapshot is one read transaction: a cut of the file that later writes do
@@ -80,7 +81,7 @@ func (s *Store) replace(tmp string) error {
 	}
 	err := os.Rename(tmp, s.path)
 	if err == nil {
-		err = syncDir(filepath.Dir(s.path))
+		err = vfs.OS().SyncDir(filepath.Dir(s.path))
 	}
 	db, openErr := openFile(s.path)
 	if openErr == nil {
@@ -106,12 +107,4 @@ func remove(path string) error {
 		return err
 	}
 	return nil
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

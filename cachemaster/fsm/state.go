@@ -68,8 +68,10 @@ type State struct {
 	MountsVersion uint64  `json:"mounts_version"` // grows with each change of Mounts; 0 is no table
 	Mounts        []Mount `json:"mounts"`         // in byte order of the path
 	LastMountID   uint64  `json:"last_mount_id"`
-	// InvalidatedIndex is the log index of the last change that makes cached
-	// metadata wrong. Changes of the mount table are the only ones so far.
+	// InvalidatedIndex is the log index of the last change of Mounts.
+	//
+	// Deprecated: nothing reads it; use Mount.Changed. It is still written, because the
+	// stored format is that of the first release.
 	InvalidatedIndex uint64 `json:"invalidated_index"`
 
 	Workers        map[string]Worker `json:"workers"`

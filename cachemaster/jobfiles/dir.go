@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/errs"
+	"millrace/internal/vfs"
 )
 
 const (
@@ -60,14 +61,14 @@ func (d Dir) Write(name string, packed []byte) error {
 	if err := renameio.WriteFile(p, packed, 0o600, renameio.WithTempDir(string(d))); err != nil {
 		return err
 	}
-	return syncDir(string(d))
+	return vfs.OS().SyncDir(string(d))
 }
 
 // prepare makes sure that the directory is there and has room for so many bytes.
 func (d Dir) prepare(n int) error {
 	err := os.Mkdir(string(d), 0o700)
 	if err == nil {
-		err = syncDir(filepath.Dir(string(d)))
+		err = vfs.OS().SyncDir(filepath.Dir(string(d)))
 	}
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
@@ -80,14 +81,6 @@ func (d Dir) prepare(n int) error {
 		return errs.E(errs.NoSpace, "write to", string(d), errors.New("the master's disk is nearly full")).WithHint("make room on it")
 	}
 	return nil
-}
-
-func syncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }
 
 // size returns the room that the files take whose names begin so.

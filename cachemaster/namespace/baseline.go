@@ -8,8 +8,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"millrace/cachemaster/fsm"
 	"millrace/internal/changes"
+	"millrace/internal/nspath"
 	"millrace/ufs"
 )
 
@@ -58,7 +58,7 @@ func (b *baseline) at(p string) ([]seenFile, treeSet) {
 	defer b.mu.Unlock()
 	var files []seenFile
 	for _, f := range b.files {
-		if fsm.Below(f.path, p) {
+		if nspath.Within(f.path, p) {
 			files = append(files, f)
 		}
 	}
@@ -71,7 +71,7 @@ func (b *baseline) at(p string) ([]seenFile, treeSet) {
 func (b *baseline) replace(p string, files []seenFile) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.files = slices.DeleteFunc(b.files, func(f seenFile) bool { return fsm.Below(f.path, p) })
+	b.files = slices.DeleteFunc(b.files, func(f seenFile) bool { return nspath.Within(f.path, p) })
 	if len(files) > 0 {
 		i, _ := slices.BinarySearchFunc(b.files, files[0], byPath)
 		b.files = slices.Insert(b.files, i, files...)
@@ -99,6 +99,6 @@ func (b *baseline) forget(p string) {
 }
 
 func (b *baseline) forgetLocked(p string) {
-	maps.DeleteFunc(b.trees, func(tree string, _ bool) bool { return fsm.Below(tree, p) || fsm.Below(p, tree) })
+	maps.DeleteFunc(b.trees, func(tree string, _ bool) bool { return nspath.Within(tree, p) || nspath.Within(p, tree) })
 	b.files = slices.Clone(slices.DeleteFunc(b.files, func(f seenFile) bool { return !b.trees.covers(f.path) }))
 }

@@ -4,8 +4,8 @@ import (
 	"path"
 	"slices"
 
-	"millrace/cachemaster/fsm"
 	"millrace/internal/changes"
+	"millrace/internal/nspath"
 	"millrace/ufs"
 )
 
@@ -27,7 +27,7 @@ func (n *Namespace) earlier(p string) *earlier {
 	keys, entries := n.cache.all()
 	for i, e := range entries {
 		at := Absolute(e.origin.root, keys[i].path)
-		if !fsm.Below(at, p) && !fsm.Below(p, at) {
+		if !nspath.Within(at, p) && !nspath.Within(p, at) {
 			continue
 		}
 		if m, _, _ := resolve(st, at); versionOf(m) == keys[i].mount {
@@ -53,7 +53,7 @@ func (k *earlier) learn(p, at string, list bool, e *metaEntry, nested []string) 
 	}
 	for i := range infos {
 		file := Absolute(e.origin.root, infos[i].Path)
-		if infos[i].Type == ufs.File && fsm.Below(file, p) && !k.synced.covers(file) && !shadowed(file, nested) {
+		if infos[i].Type == ufs.File && nspath.Within(file, p) && !k.synced.covers(file) && !shadowed(file, nested) {
 			k.files = append(k.files, seenAs(file, &infos[i]))
 		}
 	}

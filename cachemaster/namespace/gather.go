@@ -6,6 +6,7 @@ import (
 
 	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 	"millrace/ufs"
 )
 
@@ -75,7 +76,7 @@ func (g *gatherer) add(info ufs.Info) {
 		return
 	}
 	dir, _ := splitPath(info.Path)
-	for !fsm.Below("/"+dir, "/"+g.top().dir) {
+	for !nspath.Within("/"+dir, "/"+g.top().dir) {
 		g.close()
 	}
 	for g.top().dir != dir {

@@ -11,6 +11,7 @@ import (
 
 	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 	"millrace/ufs"
 )
 
@@ -62,7 +63,7 @@ func (n *Namespace) Children(ctx context.Context, p string, leftOut func(ufs.Lef
 func childMounts(st *fsm.State, p string) map[string]bool {
 	names := make(map[string]bool)
 	for i := range st.Mounts {
-		if mp := string(st.Mounts[i].Path); mp != p && fsm.Below(mp, p) {
+		if mp := string(st.Mounts[i].Path); nspath.StrictlyWithin(mp, p) {
 			names[child(mp, p)] = true
 		}
 	}
@@ -228,7 +229,7 @@ func (n *Namespace) entries(ctx context.Context, store ufs.Store, m fsm.Mount, d
 		var failure error
 		opts.LeftOut = func(o ufs.LeftOut) {
 			at := inNamespace(m, o)
-			if slices.ContainsFunc(hidden, func(mp string) bool { return fsm.Below(at.Path, mp) }) {
+			if slices.ContainsFunc(hidden, func(mp string) bool { return nspath.Within(at.Path, mp) }) {
 				return
 			}
 			n.omissions.add(m, o)

@@ -11,6 +11,7 @@ import (
 	"millrace/block"
 	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 	"millrace/ufs"
 )
 
@@ -46,7 +47,7 @@ func unlisted(p string) bool {
 func resolve(st *fsm.State, p string) (m fsm.Mount, rel string, ok bool) {
 	for i := range st.Mounts {
 		c := &st.Mounts[i]
-		if fsm.Below(p, string(c.Path)) && (!ok || len(c.Path) > len(m.Path)) {
+		if nspath.Within(p, string(c.Path)) && (!ok || len(c.Path) > len(m.Path)) {
 			m, ok = *c, true
 		}
 	}
@@ -56,7 +57,8 @@ func resolve(st *fsm.State, p string) (m fsm.Mount, rel string, ok bool) {
 	return m, relative(p, string(m.Path)), true
 }
 
-// relative returns p below dir, which it is, without a leading slash.
+// relative returns p below dir, which it is, without a leading slash. Unlike nspath.Rel it
+// also takes the paths within an under-store, which begin without a slash and whose root is "".
 func relative(p, dir string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(p, strings.TrimSuffix(dir, "/")), "/")
 }
@@ -85,7 +87,7 @@ func below(p string) string {
 // path is a directory, whatever an under-store has in its place.
 func holdsMounts(st *fsm.State, p string) bool {
 	for i := range st.Mounts {
-		if fsm.Below(string(st.Mounts[i].Path), p) {
+		if nspath.Within(string(st.Mounts[i].Path), p) {
 			return true
 		}
 	}
@@ -103,7 +105,7 @@ func inNamespace(m fsm.Mount, o ufs.LeftOut) ufs.LeftOut {
 // at p: the mount is there, above it, or below it.
 func shadowed(p string, mounts []string) bool {
 	for _, mp := range mounts {
-		if fsm.Below(p, mp) || fsm.Below(mp, p) {
+		if nspath.Within(p, mp) || nspath.Within(mp, p) {
 			return true
 		}
 	}
@@ -116,7 +118,7 @@ func outermost(st *fsm.State, p string) []string {
 	var found []string
 	for i := range st.Mounts { // in byte order: a mount comes before those below it
 		mp := string(st.Mounts[i].Path)
-		if mp == p || !fsm.Below(mp, p) || slices.ContainsFunc(found, func(o string) bool { return fsm.Below(mp, o) }) {
+		if !nspath.StrictlyWithin(mp, p) || slices.ContainsFunc(found, func(o string) bool { return nspath.Within(mp, o) }) {
 			continue
 		}
 		found = append(found, mp)
@@ -139,7 +141,7 @@ func Covering(st *fsm.State, p string) []Place {
 		found = append(found, Place{m, rel})
 	}
 	for i := range st.Mounts {
-		if m := st.Mounts[i]; string(m.Path) != p && fsm.Below(string(m.Path), p) {
+		if m := st.Mounts[i]; nspath.StrictlyWithin(string(m.Path), p) {
 			found = append(found, Place{Mount: m})
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/convert"
 	"millrace/internal/access"
+	"millrace/internal/nspath"
 	"millrace/internal/security"
 	"millrace/loadjob"
 )
@@ -175,7 +176,7 @@ func pathsIn(r aboutPaths) []string {
 func (c *Caller) ListRoots(list []string, patterns []fsm.Path) (roots []fsm.Path, err error) {
 	job := loadjob.Job{Paths: list, Patterns: convert.Paths[string](patterns)}
 	for _, g := range c.Rights.Grants {
-		if g.Level >= access.Load && slices.ContainsFunc(list, func(p string) bool { return fsm.Below(p, g.Path) }) {
+		if g.Level >= access.Load && slices.ContainsFunc(list, func(p string) bool { return nspath.Within(p, g.Path) }) {
 			roots = append(roots, fsm.Path(g.Path))
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/internal/fairshare"
 	"millrace/internal/feature"
+	"millrace/internal/nspath"
 )
 
 // Features is what the service needs of features.Gate.
@@ -122,7 +123,7 @@ func (s *Service) startLoads(ctx context.Context, paths []string) bool {
 func commonTree(paths []string) string {
 	tree := paths[0]
 	for _, p := range paths {
-		for !fsm.Below(p, tree) {
+		for tree != "/" && !nspath.Within(p, tree) {
 			tree = path.Dir(tree)
 		}
 	}

@@ -6,8 +6,8 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 	"millrace/rule"
 	"millrace/ufs"
 )
@@ -68,7 +68,7 @@ func (s *Service) toBePinned(ctx context.Context, set *rule.Set, t *rule.Terms) 
 func (s *Service) pinnedInQuota(ctx context.Context, set *rule.Set, p string) int64 {
 	bytes := s.pinnedAt(ctx, p)
 	for _, status := range s.Statuses(ctx, s.Raft.State(), stepTimeout) {
-		if other := string(status.GetRule().GetPath()); fsm.Below(other, p) && set.At(other).Settings[rule.Quota].From != p {
+		if other := string(status.GetRule().GetPath()); nspath.Within(other, p) && set.At(other).Settings[rule.Quota].From != p {
 			bytes -= status.GetPinnedBytes()
 		}
 	}

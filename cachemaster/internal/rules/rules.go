@@ -19,6 +19,7 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
+	"millrace/internal/nspath"
 	"millrace/rule"
 	"millrace/ufs"
 )
@@ -253,5 +254,5 @@ func (s *Service) pinnedAt(ctx context.Context, p string) int64 {
 // pinsWithin reports whether something at or below a path may be pinned.
 func pinsWithin(set *rule.Set, p string) bool {
 	at := set.At(p)
-	return slices.ContainsFunc(set.All(), func(t *rule.Terms) bool { return t.Pinned && (t == at || fsm.Below(t.Path, p)) })
+	return slices.ContainsFunc(set.All(), func(t *rule.Terms) bool { return t.Pinned && (t == at || nspath.Within(t.Path, p)) })
 }

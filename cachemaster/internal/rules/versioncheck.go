@@ -18,6 +18,7 @@ import (
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 	"millrace/rule"
 )
 
@@ -182,7 +183,7 @@ func (c *versionCheck) checkNews(ctx context.Context) (failed error) {
 		for batch := range slices.Chunk(byMount[m.ID], versionsBatch) {
 			r := &api.ListVersionsRequest{MountId: m.ID}
 			for _, p := range batch {
-				rel, _ := rule.Below(p, string(m.Path))
+				rel, _ := nspath.Rel(p, string(m.Path))
 				r.Files = append(r.Files, []byte(rel))
 			}
 			if _, err := c.check(ctx, m, r); err != nil {
@@ -225,7 +226,7 @@ func (c *versionCheck) takeDue() []string {
 			continue
 		}
 		for _, t := range c.set.All() {
-			if fsm.Below(t.Path, tree) && c.ruled(t.Path) {
+			if nspath.Within(t.Path, tree) && c.ruled(t.Path) {
 				due[t.Path] = true
 			}
 		}

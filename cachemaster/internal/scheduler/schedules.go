@@ -10,6 +10,7 @@ import (
 	"millrace/cachemaster/internal/convert"
 	"millrace/internal/errs"
 	"millrace/internal/glob"
+	"millrace/internal/nspath"
 	"millrace/loadjob"
 )
 
@@ -115,9 +116,9 @@ func concerning(sc *fsm.Schedule, changed []string) (paths []fsm.Path) {
 	for _, p := range changed {
 		for i, root := range roots {
 			switch {
-			case fsm.Below(root, p):
+			case nspath.Within(root, p):
 				paths = append(paths, fsm.Path(root))
-			case fsm.Below(p, root) && (i < len(job.Paths) || glob.Reaches(job.Patterns[i-len(job.Paths)], p)):
+			case nspath.Within(p, root) && (i < len(job.Paths) || glob.Reaches(job.Patterns[i-len(job.Paths)], p)):
 				paths = append(paths, fsm.Path(p))
 			}
 		}
