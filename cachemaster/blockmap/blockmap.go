@@ -36,9 +36,9 @@ type Report struct {
 const (
 	// fullsAtOnce is how many workers are asked for a full report at a time.
 	fullsAtOnce = 8
-	// fullPatience is how long one that was asked may be silent before another
+	// fullTimeout is how long one that was asked may be silent before another
 	// one is asked in its place.
-	fullPatience = 10 * time.Second
+	fullTimeout = 10 * time.Second
 )
 
 // Location is one worker that may hold a block.
@@ -112,7 +112,7 @@ func (m *Map) Apply(id block.WorkerID, r Report) (needFull bool) {
 func (m *Map) ask(id block.WorkerID) bool {
 	now := m.now()
 	for other, at := range m.asked {
-		if now.Sub(at) > fullPatience {
+		if now.Sub(at) > fullTimeout {
 			delete(m.asked, other)
 		}
 	}

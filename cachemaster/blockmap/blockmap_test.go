@@ -131,7 +131,7 @@ func TestAskedInTurn(t *testing.T) {
 		t.Error("a report that does not fit is answered with a question out of turn")
 	}
 	if m.Apply(worker(0), Report{Epoch: 1, Sequence: 1, First: true}) {
-		t.Error("the first part of who was asked does not fit")
+		t.Error("the first part of the worker that was asked does not fit")
 	}
 	if n := asked(); n != fullsAtOnce-1 {
 		t.Errorf("%d workers are asked beside one that tells, want %d", n, fullsAtOnce-1)
@@ -141,7 +141,7 @@ func TestAskedInTurn(t *testing.T) {
 	if n := asked(); n != fullsAtOnce {
 		t.Errorf("%d workers are asked once one has told, want %d", n, fullsAtOnce)
 	}
-	now = now.Add(fullPatience + 1)
+	now = now.Add(fullTimeout + 1)
 	m.Apply(worker(1), Report{Epoch: 1, Sequence: 1, First: true})
 	if !m.NeedFull("other", 1) {
 		t.Error("workers that are silent keep others waiting")

@@ -408,7 +408,7 @@ func TestSilentCallerLosesItsTurn(t *testing.T) {
 		r := localRig(t)
 		r.want(r.do(Request{Op: Mkdir, Path: "/w/d"}), nil)
 		err := r.try(&Request{Op: Rename, Path: "/w/d", To: "/w/e"}, func() error {
-			ctx, cancel := context.WithTimeout(t.Context(), callerPatience/2)
+			ctx, cancel := context.WithTimeout(t.Context(), callerTimeout/2)
 			defer cancel()
 			_, err := r.Open(ctx, "/w/d/f", "ann", false)
 			r.want(err, context.DeadlineExceeded)

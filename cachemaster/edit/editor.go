@@ -18,8 +18,8 @@ const (
 	maxOutcomes = 32 << 10
 	// maxPlans bounds how often a change is planned because writers get in its way.
 	maxPlans = 64
-	// callerPatience is how long a silent caller may keep others from its paths.
-	callerPatience = 5 * time.Second
+	// callerTimeout is how long a silent caller may keep others from its paths.
+	callerTimeout = 5 * time.Second
 )
 
 // Listener is told of single paths and whole trees that have changed. It must not wait.

@@ -11,7 +11,7 @@ import (
 	"millrace/ufs"
 )
 
-// Open judges whether a file may be written at p, and returns the one that is there; nil
+// Open decides whether a file may be written at p, and returns the one that is there; nil
 // if there is none. Directories above it may be missing. With fresh the under-store is
 // asked. A holder that is not empty wants the name to be free, and reserves it.
 func (e *Editor) Open(ctx context.Context, p, holder string, fresh bool) (*namespace.File, error) {

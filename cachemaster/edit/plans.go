@@ -44,7 +44,7 @@ func (c *change) plan(ctx context.Context) (plan, error) {
 }
 
 // takesAnyVersion reports whether this is the first attempt to remove an object, by a caller
-// who wants that in as few requests as can be.
+// that wants as few requests as possible.
 func (c *change) takesAnyVersion() bool {
 	return c.Op == Remove && c.Cached && !c.Dir && c.IfVersion == "" && c.unlinker != nil && c.Found == nil
 }

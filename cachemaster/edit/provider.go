@@ -46,7 +46,7 @@ func (e ufsProvider) change(ctx context.Context, at namespace.Place, r Request, 
 	defer unlock()
 
 	o := c.once(ctx, func(f Found) error {
-		silence := time.AfterFunc(callerPatience, unlock)
+		silence := time.AfterFunc(callerTimeout, unlock)
 		if err := announce(f); !silence.Stop() || err != nil {
 			return refuse(errs.Unavailable, "the client did not confirm the change")
 		}

@@ -8,8 +8,7 @@ import (
 	"millrace/internal/feature"
 )
 
-// Refound forces a new cluster: it makes the state that of a new group,
-// which has no masters yet. Workers and clients
+// Refound forces a new cluster: the state becomes that of a group without masters. Workers and clients
 // may have seen later states, which are lost. So everything that only grows leaps to
 // generation, which must be above all that they saw: they take this state for the newest, and
 // no mount ID is given out twice. An invalidation makes clients ask for every name again.

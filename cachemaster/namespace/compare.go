@@ -13,7 +13,7 @@ import (
 // maxUnlistable bounds the names that may fail before a comparison does as a whole.
 const maxUnlistable = 500
 
-// Tally counts files, and names as many of the first ones as a notice holds.
+// Tally counts files, and names as many of the first ones as an invalidation holds.
 type Tally struct {
 	Count int64
 	Paths []string

@@ -3,27 +3,27 @@
 // long as the under-store mount's freshness allows. It holds the open under-stores,
 // and remembers which names their lists could not show.
 //
-// Who may ask, and how a question and its answer travel, is the business of package
-// cachemaster: this one knows the table of under-store mounts (the plain types of
-// package fsm), and neither Raft nor gRPC.
+// It knows the mount table (the plain types of package fsm), and neither Raft nor gRPC.
 //
-// The files: namespace.go answers looks at single paths, list.go lists directories and
-// trees, ordered.go directories in byte order and parts of them,
-// paths.go is the arithmetic of paths and mounts. Each mount
-// resolves to a provider (provider.go). Behind that of under-stores are the cache
-// (metacache.go), listings that several callers follow at once (listing.go), the
-// listing of a directory whose names are looked at one by one (siblings.go), what a
-// walk over a tree leaves in the cache (gather.go), and the renewal of what is in use
-// before its time ends (refresh.go) or after missing_ttl (relist.go). notices.go holds
-// answers against the log of changes, and written.go against what this cluster wrote.
-// A sync compares a tree (compare.go) with what was
-// known (earlier.go), which is at best what the last one found (baseline.go).
+// namespace.go looks up single paths, list.go lists directories and trees, and ordered.go
+// lists directories in byte order. They resolve a path to a mount (paths.go) and ask its
+// provider (provider.go). The provider of under-stores consists of:
+//
+//	metacache.go                  the cache
+//	listing.go                    listings that several callers share
+//	listahead.go                  listing a directory whose names are looked up one by one
+//	gather.go                     what a walk over a tree leaves in the cache
+//	refresh.go, relist.go         renewing what is in use before it expires
+//	invalidations.go, written.go  expiring answers after changes by others and by this cluster
+//
+// A sync compares a tree (compare.go) with what was known (earlier.go), which is at best what
+// the last sync found (baseline.go).
 //
 // Invariants:
 //   - No answer is given that is older than the freshness of its mount allows. A time
 //     counts from before the under-store was asked.
 //   - What was asked for before a change of an under-store mount is never given after
-//     that change, nor what was asked for before a notice or a write that covers it.
+//     that change, nor what was asked for before an invalidation or a write that covers it.
 //   - Of a directory that is known in part, the cache tells what is there and never
 //     what is not.
 //   - That something is missing is never believed for longer than missing_ttl,

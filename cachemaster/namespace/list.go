@@ -141,9 +141,9 @@ func (n *Namespace) listUFS(ctx context.Context, index uint64, m fsm.Mount, rel 
 }
 
 // joinable reports whether a listing of rel began no more than a ttl ago, and after the
-// last notice about it.
+// last invalidation about it.
 func (n *Namespace) joinable(l *listing, rel string) bool {
-	return n.valid(l.expires) > 0 && !n.cache.noticed.within(l.origin, rel)
+	return n.valid(l.expires) > 0 && !n.cache.invalidated.within(l.origin, rel)
 }
 
 // joinListing follows the listing of a directory that is under way and

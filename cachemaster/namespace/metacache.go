@@ -35,7 +35,7 @@ type mountVersion uint64
 // versionOf returns the version that m is of: no two changes have one log index.
 func versionOf(m fsm.Mount) mountVersion { return mountVersion(m.Changed) }
 
-// metaKey names what is cached: a look at a path, or the listing of it.
+// metaKey names what is cached: a lookup of a path, or the listing of it.
 type metaKey struct {
 	mount mountVersion
 	path  string // below the under-store mount
@@ -67,9 +67,9 @@ func (e *metaEntry) freshAt(now time.Time) bool { return e.expires.IsZero() || n
 // that are no longer fresh are not given; what was used least recently makes
 // room. It is safe for concurrent use.
 type metaCache struct {
-	bound   int64
-	now     func() time.Time
-	noticed noticed
+	bound       int64
+	now         func() time.Time
+	invalidated invalidated
 
 	mu    sync.Mutex
 	lru   *simplelru.LRU[metaKey, *metaEntry]
@@ -100,7 +100,7 @@ func (c *metaCache) listing(mount mountVersion, dir string) (*metaEntry, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e, ok := c.fresh(metaKey{mount: mount, path: dir, list: true})
-	return e, ok && !e.part && !c.noticed.within(e.origin, dir)
+	return e, ok && !e.part && !c.invalidated.within(e.origin, dir)
 }
 
 // holds reports whether a fresh and whole listing of a directory is there, which is no
@@ -128,7 +128,7 @@ func (c *metaCache) all() ([]metaKey, []*metaEntry) {
 	return c.lru.Keys(), c.lru.Values()
 }
 
-// above returns the fresh listing of the parent of p, unless a notice has overtaken
+// above returns the fresh listing of the parent of p, unless an invalidation has overtaken
 // what it says of p, and p in it if it is there. The lock is held.
 func (c *metaCache) above(mount mountVersion, p string) (e *metaEntry, child *ufs.Info, ok bool) {
 	dir, _ := splitPath(p)
@@ -139,19 +139,19 @@ func (c *metaCache) above(mount mountVersion, p string) (e *metaEntry, child *uf
 	if child = e.child(p); child != nil {
 		is = child.Type
 	}
-	if c.noticed.outdates(e.origin, p, is) {
+	if c.invalidated.outdates(e.origin, p, is) {
 		return nil, nil, false
 	}
 	return e, child, true
 }
 
-// stat answers a look at a path from what is known of it, or from the
+// stat answers a lookup of a path from what is known of it, or from the
 // listings of it or of its parent.
 func (c *metaCache) stat(mount mountVersion, p string) (answer statAnswer, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	above, child, known := c.above(mount, p)
-	if e, ok := c.fresh(metaKey{mount: mount, path: p}); ok && !c.noticed.outdates(e.origin, p, e.info.Type) && !(known && above.outdates(e, p)) {
+	if e, ok := c.fresh(metaKey{mount: mount, path: p}); ok && !c.invalidated.outdates(e.origin, p, e.info.Type) && !(known && above.outdates(e, p)) {
 		if !e.found {
 			return statAnswer{expires: e.expires, err: notThere(p)}, true
 		}
@@ -161,7 +161,7 @@ func (c *metaCache) stat(mount mountVersion, p string) (answer statAnswer, ok bo
 		return statAnswer{info: *child, expires: above.expires, origin: above.origin}, true
 	}
 	// Of a part nobody knows whether its directory is a file too.
-	if e, ok := c.fresh(metaKey{mount: mount, path: p, list: true}); ok && !e.part && !c.noticed.outdates(e.origin, p, ufs.Dir) {
+	if e, ok := c.fresh(metaKey{mount: mount, path: p, list: true}); ok && !e.part && !c.invalidated.outdates(e.origin, p, ufs.Dir) {
 		return statAnswer{info: ufs.Info{Path: p, Type: ufs.Dir}, expires: e.expires}, true
 	}
 	if known && !above.part && c.now().Before(above.absence) && !above.leavesOut(p) {
@@ -171,7 +171,7 @@ func (c *metaCache) stat(mount mountVersion, p string) (answer statAnswer, ok bo
 }
 
 // outdates reports whether a listing says anything of p that was asked for after the
-// answer to a look at it.
+// answer to a lookup of it.
 func (e *metaEntry) outdates(look *metaEntry, p string) bool {
 	if e.part || e.leavesOut(p) {
 		return false
@@ -183,7 +183,7 @@ func (e *metaEntry) outdates(look *metaEntry, p string) bool {
 }
 
 // leavesOut reports whether a path is among those that a listing could not show, or that
-// none shows: what is there the under-store says to who asks for it.
+// none shows: only a lookup in the under-store finds it.
 func (e *metaEntry) leavesOut(p string) bool {
 	_, hidden := e.hidden[p]
 	return hidden || unlisted(p)
@@ -278,7 +278,7 @@ func (c *metaCache) put(k metaKey, e *metaEntry) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e.part {
-		if old, ok := c.fresh(k); ok && !c.noticed.outdates(old.origin, k.path, ufs.Dir) && (!old.part || len(old.children) > len(e.children)) {
+		if old, ok := c.fresh(k); ok && !c.invalidated.outdates(old.origin, k.path, ufs.Dir) && (!old.part || len(old.children) > len(e.children)) {
 			return
 		}
 	}

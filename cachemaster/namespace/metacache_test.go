@@ -12,7 +12,7 @@ import (
 )
 
 // TestLeftOutNames: what a listing could not show is not taken for missing, and may be
-// known from a look.
+// known from a lookup.
 func TestLeftOutNames(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -37,7 +37,7 @@ func TestLeftOutNames(t *testing.T) {
 		c.putStat(1, origin{}, "d/a", ufs.Info{Path: "d/a", Size: 9}, true, in(time.Minute))
 		time.Sleep(time.Second)
 		list("d/hidden", "d/odd")
-		want("d/a", true, true, 1) // the listing is newer than the look
+		want("d/a", true, true, 1) // the listing is newer than the lookup
 		want("d/gone", true, false, 0)
 		want("d/hidden", true, true, 7) // of which the listing says nothing
 		want("d/odd", false, false, 0)

@@ -16,7 +16,7 @@ import (
 	"millrace/ufs"
 )
 
-// maxStats bounds the looks at under-stores that are under way at a time.
+// maxStats bounds the lookups of under-stores that are under way at a time.
 const maxStats = 256
 
 // errStopping is why a namespace that ends refuses work.
@@ -57,11 +57,11 @@ type statKey struct {
 	path           string
 }
 
-// lookKey names a look that callers may share: none that began before a notice or a write.
+// lookKey names a lookup that callers may share: none that began before an invalidation or a write.
 type lookKey struct {
 	statKey
 
-	noticed, wrote uint64
+	invalidated, wrote uint64
 }
 
 // listKey names a listing that callers may share.
@@ -88,7 +88,7 @@ func New(cfg Config, now func() time.Time, state func() *fsm.State, st *Stores) 
 		looking: semaphore.NewWeighted(maxStats), siblings: newSiblings(),
 		renewals: newRenewals(cfg, now), lists: make(map[listKey]*listing),
 	}
-	n.state = func() *fsm.State { return n.cache.noticed.catchUp(state()) }
+	n.state = func() *fsm.State { return n.cache.invalidated.catchUp(state()) }
 	n.providerOf = func(fsm.Mount) provider { return ufsProvider{n} }
 	n.stats.detached = &n.detached
 	return n
@@ -274,7 +274,7 @@ func (n *Namespace) Stat(ctx context.Context, p string, look bool) (File, error)
 func (n *Namespace) known(m fsm.Mount, rel string) (answer statAnswer, ok bool) {
 	answer, ok = n.cache.stat(versionOf(m), rel)
 	incomplete := answer.info.Type == ufs.Dir && IsFileSystem(m) &&
-		(answer.info.MTime.IsZero() || n.cache.noticed.retimed(answer.origin, rel))
+		(answer.info.MTime.IsZero() || n.cache.invalidated.retimed(answer.origin, rel))
 	return answer, ok && !incomplete
 }
 
@@ -301,12 +301,12 @@ func (n *Namespace) ask(ctx context.Context, index uint64, m fsm.Mount, rel stri
 }
 
 func (n *Namespace) lookKey(index uint64, m fsm.Mount, rel string) lookKey {
-	p, d := Absolute(string(m.Path), rel), &n.cache.noticed
+	p, d := Absolute(string(m.Path), rel), &n.cache.invalidated
 	return lookKey{statKey{mount: m.ID, changed: m.Changed, path: rel}, min(d.record.LastWithin(p), index), d.written.LastWithin(p)}
 }
 
 // distrustListing has the listing that is under way of a path's directory not kept: it
-// could bring back what a look at the path has found gone.
+// could bring back what a lookup of the path has found gone.
 func (n *Namespace) distrustListing(m fsm.Mount, rel string) {
 	dir, _ := splitPath(rel)
 	n.listMu.Lock()
@@ -322,7 +322,7 @@ func (n *Namespace) distrustListing(m fsm.Mount, rel string) {
 // index at the start.
 func (n *Namespace) lookup(ctx context.Context, index uint64, m fsm.Mount, rel string) statAnswer {
 	if err := n.looking.Acquire(ctx, 1); err != nil {
-		return statAnswer{err: errs.E(errs.Timeout, "", "", fmt.Errorf("too many looks at under-stores are under way: %w", err))}
+		return statAnswer{err: errs.E(errs.Timeout, "", "", fmt.Errorf("too many lookups in under-stores are under way: %w", err))}
 	}
 	defer n.looking.Release(1)
 	expires, keep := n.freshness(m)

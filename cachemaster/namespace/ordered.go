@@ -183,7 +183,7 @@ func (l *orderedList) run() {
 		}
 	}
 	n.misses.Add(1)
-	if l.opts.Want > 0 { // more is no help to who looks at the names next
+	if l.opts.Want > 0 { // a longer list would not help the lookups that follow
 		l.kept = n.newGatherer(l.index, l.mount, l.dir)
 		defer l.kept.end()
 	}
@@ -253,8 +253,8 @@ func keeps(ctx context.Context, r *listingReader) bool {
 	}
 }
 
-// join returns the listing of the whole directory to follow; nil if the caller had better ask
-// for his part alone.
+// join returns the listing of the whole directory to follow; nil if it is cheaper to ask
+// for the part alone.
 func (l *orderedList) join(whole bool) (*listingReader, error) {
 	switch {
 	case l.opts.Prefix != "", l.opts.After != "" && !whole:

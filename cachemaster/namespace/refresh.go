@@ -286,7 +286,7 @@ func (r *renewals) next() (due renewal, wait time.Duration) {
 func (r *renewals) share(names int) int { return min(names, r.most/2) }
 
 // first returns the directory whose time comes first, and forgets those before it that
-// nobody uses any more, or whose answers have ended: who uses them next asks by himself.
+// nobody uses any more, or whose answers have ended: their next use asks the under-store.
 // The lock is held.
 func (r *renewals) first(q *mountQueue, now time.Time) *watched {
 	for len(q.waiting) > 0 {

@@ -486,8 +486,8 @@ func TestRefreshBudget(t *testing.T) {
 	}
 }
 
-// TestLookDuringListing: a listing that began before a look at one of its names does
-// not bring back what the look found gone.
+// TestLookDuringListing: a listing that began before a lookup of one of its names does
+// not bring back what the lookup found gone.
 func TestLookDuringListing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -9,13 +9,13 @@ import (
 	"millrace/ufs"
 )
 
-// What is written through this cluster outdates answers as a notice does, but at once and
+// What is written through this cluster outdates answers as an invalidation does, but at once and
 // in the leader's memory alone. The listing of a directory goes on to answer for all
 // names that were not written, so that a new file costs no look at the under-store.
 
-// rootPatience bounds the wait for the attributes of a directory that the mount table
+// rootTimeout bounds the wait for the attributes of a directory that the mount table
 // makes, which is shown even while its under-store is away.
-const rootPatience = 2 * time.Second
+const rootTimeout = 2 * time.Second
 
 // StrictAttr reports whether m refuses changes of attributes that it does not keep.
 func StrictAttr(m fsm.Mount) bool { return m.Options[ufs.OptionAttributes] == ufs.AttributesStrict }
@@ -59,7 +59,7 @@ func (n *Namespace) Describe(m fsm.Mount, info ufs.Info) File {
 	return File{Path: Absolute(string(m.Path), info.Path), Mount: m, Info: info, Valid: n.valid(expires)}
 }
 
-// Current asks the under-store about a path that is about to be changed. Unlike a look by
+// Current asks the under-store about a path that is about to be changed. Unlike a lookup by
 // Stat it leaves the listings that are under way alone, since Wrote is going to follow.
 func (n *Namespace) Current(ctx context.Context, p string) (File, error) {
 	st := n.state()
@@ -76,7 +76,7 @@ func (n *Namespace) Current(ctx context.Context, p string) (File, error) {
 
 // Wrote outdates all that was asked until now about single paths and whole trees.
 func (n *Namespace) Wrote(paths, trees []string) {
-	d := &n.cache.noticed
+	d := &n.cache.invalidated
 	d.writing.Lock()
 	defer d.writing.Unlock()
 	d.written.Add(d.written.Last()+1, paths, trees)
@@ -85,14 +85,14 @@ func (n *Namespace) Wrote(paths, trees []string) {
 // Touched outdates the times of directories that were changed by what Wrote or MakeDir
 // has been told.
 func (n *Namespace) Touched(dirs []string) {
-	d := &n.cache.noticed
+	d := &n.cache.invalidated
 	d.touched.Add(d.written.Last(), dirs, nil)
 }
 
 // MakeDir runs mkdir, which makes a new directory, and is Wrote for it. It keeps that the
 // directory is empty, unless something was written there meanwhile.
 func (n *Namespace) MakeDir(at Place, mkdir func() (ufs.Info, error)) (ufs.Info, error) {
-	m, d := at.Mount, &n.cache.noticed
+	m, d := at.Mount, &n.cache.invalidated
 	expires, keep := n.freshness(m)
 	absence, from := n.absence(expires), n.origin(m, n.state().Index)
 	info, err := mkdir()
@@ -118,7 +118,7 @@ func (n *Namespace) withAttr(ctx context.Context, index uint64, f File) File {
 	}
 	answer, ok := n.known(m, rel)
 	if !ok {
-		ctx, cancel := context.WithTimeout(ctx, rootPatience)
+		ctx, cancel := context.WithTimeout(ctx, rootTimeout)
 		defer cancel()
 		answer, _ = n.stats.do(ctx, n.lookKey(index, m, rel), n.cfg.UFSTimeout.Std(), func(ctx context.Context) statAnswer {
 			return n.lookup(ctx, index, m, rel)
@@ -138,7 +138,7 @@ func (c *metaCache) wasDir(mount mountVersion, p string) bool {
 	defer c.mu.Unlock()
 	says := func(k metaKey, isDir func(*metaEntry) bool) bool {
 		e, ok := c.lru.Peek(k)
-		return ok && isDir(e) && !c.noticed.outdates(e.origin, p, ufs.Dir)
+		return ok && isDir(e) && !c.invalidated.outdates(e.origin, p, ufs.Dir)
 	}
 	parent, _ := splitPath(p)
 	return says(metaKey{mount, p, false}, func(e *metaEntry) bool { return e.found && e.info.Type == ufs.Dir }) ||

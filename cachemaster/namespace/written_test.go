@@ -11,7 +11,7 @@ import (
 	"millrace/ufs"
 )
 
-// overtakenStore has something happen while the answer to a look is on its way.
+// overtakenStore has something happen while the answer to a lookup is on its way.
 type overtakenStore struct {
 	ufs.Store
 

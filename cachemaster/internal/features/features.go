@@ -64,7 +64,7 @@ func (g *Gate) use(ctx context.Context, name string) error {
 	if g.Raft.State().Uses(name) {
 		return nil
 	}
-	// No master may be admitted between the look and the record.
+	// No master may be admitted between the check and the record.
 	select {
 	case g.admitting <- struct{}{}:
 		defer func() { <-g.admitting }()

@@ -99,7 +99,7 @@ func (s *Service) PostIfUsed(ctx context.Context, tree string) {
 		return
 	}
 	if _, err := s.Post(ctx, nil, []string{tree}); err != nil {
-		s.Log.WarnContext(ctx, "mounts were not told to look again; millrace sync tells them", "path", tree, "error", err)
+		s.Log.WarnContext(ctx, "the invalidation was not posted; millrace sync posts one", "path", tree, "error", err)
 	}
 }
 

@@ -111,7 +111,7 @@ func (s *Service) postWrites(ctx context.Context) {
 		if err != nil {
 			s.pending.add(paths, trees)
 			if !failing && ctx.Err() == nil {
-				s.Log.WarnContext(ctx, "mounts were not told of written files; it is tried again", "error", err)
+				s.Log.WarnContext(ctx, "the invalidation of written files was not posted; retrying", "error", err)
 			}
 		}
 		failing = err != nil

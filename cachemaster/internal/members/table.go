@@ -18,7 +18,7 @@ import (
 	"millrace/internal/errs"
 )
 
-// The states of a worker. A live one that drains is told to be draining.
+// The states of a worker. A live one that drains is reported as Draining.
 const (
 	Live     = "live"
 	Suspect  = "suspect"
@@ -68,8 +68,8 @@ type member struct {
 	mountsVersion  uint64
 	placementEpoch uint64
 	hottest        []heatOf
-	ufsErrors      []*api.UFSTrouble // with under-stores
-	build          *api.Build        // nil: an older one, or none was heard of
+	ufsErrors      []*api.UFSTrouble
+	build          *api.Build // nil: an older one, or none was heard of
 	security       *api.MemberSecurity
 	state          string // as watchers were told
 
@@ -160,9 +160,9 @@ func (m *Table) checkBuild(st *fsm.State, r *api.HeartbeatRequest) error {
 	return builds.MayServe(st, r.GetWorkerId(), r.GetBuild())
 }
 
-// isCurrent reports whether the registry has what placement hangs on as it is
-// now: the room that the worker says to have, and the limit of whole files as
-// it is configured. Else the worker is to register again, with the leader.
+// isCurrent reports whether the registry has the current inputs of placement: the
+// worker's capacity and the configured whole-file limit. If not, the worker must register
+// again with the leader.
 func (m *Table) isCurrent(st *fsm.State, known fsm.Worker, r *api.HeartbeatRequest) bool {
 	var sum, least int64
 	for i, t := range r.GetTiers() {

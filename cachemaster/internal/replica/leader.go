@@ -61,6 +61,7 @@ func (r *Replica) beginTerm(ctx context.Context, l Leader) (stop func()) {
 		r.deposed.Notify()
 		cancel()
 		wg.Wait()
+		r.leading.Store(false) // again: the term may have ended while it was established
 	}
 }
 

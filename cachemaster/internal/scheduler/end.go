@@ -26,7 +26,7 @@ import (
 // the job was, or was lost, makes the job go over all its files once more: what
 // is there costs nothing but the question, and the rest is loaded.
 //
-// In the first round nothing that is cached at the job's paths gives way to the
+// In the first round nothing that is cached at the job's paths is evicted for the
 // job: it may come to it yet. What had no room then, and finds that files of
 // another time are left there, is tried in a second round. So are replaced files
 // that loadjob.Recheck has missed.
@@ -48,7 +48,7 @@ type losses struct {
 	more  members.Sum              // without names
 	asked map[string]bool          // workers that answered, older ones included
 	blind bool                     // one of them has not kept account for as long as the round takes
-	room  bool                     // one of them has files that may give way to the rest of the job
+	room  bool                     // one of them has files that may be evicted for the rest of the job
 }
 
 // audit asks the workers what of the round is no longer cached, and enters it.

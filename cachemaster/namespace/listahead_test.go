@@ -209,7 +209,7 @@ func TestListAheadIsShared(t *testing.T) {
 		if err := <-gone; !errors.Is(err, context.Canceled) {
 			t.Errorf("who left: %v", err)
 		}
-		time.Sleep(listPatience / 2)
+		time.Sleep(listTimeout / 2)
 		close(hold)
 		wg.Wait()
 		wantAsked(t, "all others", s, 0, 1)
@@ -225,7 +225,7 @@ func TestListAheadIsShared(t *testing.T) {
 			_, err := n.Stat(t.Context(), paths[0][2], false)
 			done <- err
 		}()
-		time.Sleep(listPatience + time.Millisecond)
+		time.Sleep(listTimeout + time.Millisecond)
 		synctest.Wait()
 		wantAsked(t, "a listing that hangs", s, 3, 1)
 		close(hold)
@@ -315,7 +315,7 @@ func (s hidingStore) List(ctx context.Context, dir string, o ufs.ListOptions) it
 }
 
 // TestSnapshotsByName: snapshots are found by name, also where the whole listing of their
-// directory is known, and a look at them does not spoil that.
+// directory is known, and a lookup of them does not spoil that.
 func TestSnapshotsByName(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -334,7 +334,7 @@ func TestSnapshotsByName(t *testing.T) {
 			}
 			time.Sleep(ttl / 2)
 		}
-		// The first listing, and each look at .snapshot, .zfs, s1 and f in five ttls.
+		// The first listing, and each lookup of .snapshot, .zfs, s1 and f in five ttls.
 		if f := n.Figures(); f.Misses > 1+4*5 {
 			t.Errorf("%+v", f)
 		}

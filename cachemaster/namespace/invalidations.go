@@ -22,12 +22,12 @@ type origin struct {
 
 // origin returns that of a question that is asked now.
 func (n *Namespace) origin(m fsm.Mount, index uint64) origin {
-	return origin{root: string(m.Path), index: index, wrote: n.cache.noticed.written.Last(), at: n.now()}
+	return origin{root: string(m.Path), index: index, wrote: n.cache.invalidated.written.Last(), at: n.now()}
 }
 
-// noticed is what the log of notices said, stamped with the applied index, and what
+// invalidated is what the log of invalidations said, stamped with the applied index, and what
 // was written, stamped with a count. It is safe for concurrent use.
-type noticed struct {
+type invalidated struct {
 	reading sync.Mutex
 	record  changes.Record
 
@@ -36,9 +36,9 @@ type noticed struct {
 	touched changes.Record // the directories that writes changed, with the stamps of written
 }
 
-// catchUp takes in the notices of a state, and returns it. Every state passes through
-// here before it is used, so that no answer comes with an index whose notices it ignores.
-func (d *noticed) catchUp(st *fsm.State) *fsm.State {
+// catchUp takes in the invalidations of a state, and returns it. Every state passes through
+// here before it is used, so that no answer comes with an index whose invalidations it ignores.
+func (d *invalidated) catchUp(st *fsm.State) *fsm.State {
 	last := st.Notices.Last()
 	if last <= d.record.Last() {
 		return st
@@ -52,20 +52,20 @@ func (d *noticed) catchUp(st *fsm.State) *fsm.State {
 	return st
 }
 
-// within reports whether a notice or a write of rel, or anything below it, followed o.
-func (d *noticed) within(o origin, rel string) bool {
+// within reports whether an invalidation or a write of rel, or anything below it, followed o.
+func (d *invalidated) within(o origin, rel string) bool {
 	return o.index < d.record.Last() && d.record.Within(Absolute(o.root, rel), o.index) ||
 		o.wrote < d.written.Last() && d.written.Within(Absolute(o.root, rel), o.wrote)
 }
 
 // retimed reports whether a write that gave the directory rel a new time followed o.
-func (d *noticed) retimed(o origin, rel string) bool {
+func (d *invalidated) retimed(o origin, rel string) bool {
 	return o.wrote < d.touched.Last() && d.touched.At(Absolute(o.root, rel), o.wrote)
 }
 
 // outdates reports whether a change overtook the answer that rel is of a type, which
 // is 0 for nothing. A directory stays one while its files come and go.
-func (d *noticed) outdates(o origin, rel string, is ufs.Type) bool {
+func (d *invalidated) outdates(o origin, rel string, is ufs.Type) bool {
 	if is != ufs.Dir {
 		return d.within(o, rel)
 	}
@@ -73,14 +73,14 @@ func (d *noticed) outdates(o origin, rel string, is ufs.Type) bool {
 		o.wrote < d.written.Last() && d.written.At(Absolute(o.root, rel), o.wrote)
 }
 
-// emptiedPatience bounds the looks of one call of Emptied.
-const emptiedPatience = 2 * time.Second
+// emptiedTimeout bounds the lookups of one call of Emptied.
+const emptiedTimeout = 2 * time.Second
 
 // Emptied returns the directories that may have gone with the removed paths, as those
 // of an object store do with their last object. One that cannot be looked at in time
 // is among them.
 func (n *Namespace) Emptied(ctx context.Context, removed []string) []string {
-	ctx, cancel := context.WithTimeout(ctx, emptiedPatience)
+	ctx, cancel := context.WithTimeout(ctx, emptiedTimeout)
 	defer cancel()
 	var gone []string
 	seen := make(map[string]bool)

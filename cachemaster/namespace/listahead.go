@@ -14,35 +14,38 @@ import (
 )
 
 // Whoever walks a tree looks at the files of a directory one by one, and one
-// listing answers for all of them. After a few looks at names of one directory
+// listing answers for all of them. After a few lookups of names of one directory
 // that no cache could answer, the directory is listed once, for all who ask
 // for its names meanwhile and until the answer is no longer fresh. The listing
 // is bounded, so that a prefix of millions of keys costs a few requests more
 // and no others until then.
 //
-// In a directory that is being written, every new file is preceded by a look at its name.
+// In a directory that is being written, every new file is preceded by a lookup of its name.
 // There one listing of up to max_listing_entries is worth its price, and it is not
 // repeated for the sake of the files that were written since.
+//
+// Clients make a similar choice (package siblings), but only prefetch. Here lookups wait
+// for the listing and are answered from it.
 
 const (
 	// maxLookedAt bounds the directories whose looks are counted: 200 bytes
 	// and a path each. What is forgotten is counted anew.
 	maxLookedAt = 16 << 10
-	// listPatience bounds a look's wait for the listing of its directory; one
+	// listTimeout bounds a lookup's wait for the listing of its directory; one
 	// that waited for so long asks by itself.
-	listPatience = 500 * time.Millisecond
-	// maxPasses bounds the listings for the looks' sake that are under way.
-	maxPasses = 64
-	// manyLooks is how many looks come before a listing beyond list_ahead_entries.
+	listTimeout = 500 * time.Millisecond
+	// maxScans bounds the listings for the lookups' sake that are under way.
+	maxScans = 64
+	// manyLooks is how many lookups come before a listing beyond list_ahead_entries.
 	manyLooks = 32
 )
 
-// siblings counts the looks at directories, and knows those that are listed
-// for the looks' sake. It is safe for concurrent use.
+// siblings counts the lookups of directories, and knows those that are listed
+// for the lookups' sake. It is safe for concurrent use.
 type siblings struct {
-	mu     sync.Mutex
-	dirs   *simplelru.LRU[statKey, *lookedAt]
-	passes int // under way
+	mu    sync.Mutex
+	dirs  *simplelru.LRU[statKey, *lookedAt]
+	scans int // under way
 }
 
 // lookedAt is what is remembered of a directory.
@@ -51,12 +54,12 @@ type lookedAt struct {
 	looks int       // that asked the under-store
 	// futile says that the directory was too long to list, or could not be.
 	futile bool
-	pass   *pass // the listing under way, if there is one
+	scan   *scan // the listing under way, if there is one
 
 	absent bool   // futile, since there was no such directory
 	cut    bool   // futile, since it has more than list_ahead_entries
-	wrote  uint64 // the stamp of the last write below it, as of the last look
-	busy   bool   // it was written between two looks
+	wrote  uint64 // the stamp of the last write below it, as of the last lookup
+	busy   bool   // it was written between two lookups
 }
 
 func newSiblings() *siblings {
@@ -71,7 +74,7 @@ func (s *siblings) of(key statKey, now time.Time, window time.Duration) *lookedA
 	if !ok || !now.Before(d.until) {
 		next := &lookedAt{until: now.Add(window)}
 		if ok {
-			next.pass = d.pass
+			next.scan = d.scan
 		}
 		d = next
 		s.dirs.Add(key, d)
@@ -81,15 +84,15 @@ func (s *siblings) of(key statKey, now time.Time, window time.Duration) *lookedA
 
 // ended enters the end of a directory's listing. One that failed is not tried
 // again until then.
-func (s *siblings) ended(key statKey, p *pass, err error, then time.Time) {
+func (s *siblings) ended(key statKey, p *scan, err error, then time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.passes--
+	s.scans--
 	d, ok := s.dirs.Peek(key)
-	if !ok || d.pass != p {
+	if !ok || d.scan != p {
 		return
 	}
-	d.pass, d.looks, d.futile = nil, 0, err != nil
+	d.scan, d.looks, d.futile = nil, 0, err != nil
 	d.absent, d.cut = errors.Is(err, errs.NotFound), errors.Is(err, errEnough) && !p.long
 	if p.long && errors.Is(err, errEnough) {
 		d.until = then.Add(restFor * time.Minute)
@@ -99,7 +102,7 @@ func (s *siblings) ended(key statKey, p *pass, err error, then time.Time) {
 	}
 }
 
-// fromSiblings answers a look at a path by the listing of its directory, if
+// fromSiblings answers a lookup of a path by the listing of its directory, if
 // that is worth it; otherwise the under-store is to be asked, as it always is for a name
 // that no listing shows.
 func (n *Namespace) fromSiblings(ctx context.Context, index uint64, m fsm.Mount, rel string) (statAnswer, bool) {
@@ -111,7 +114,7 @@ func (n *Namespace) fromSiblings(ctx context.Context, index uint64, m fsm.Mount,
 	expires, _ := n.freshness(m)
 	n.siblings.mu.Lock()
 	d := n.siblings.of(key, n.now(), n.valid(expires))
-	p := d.pass
+	p := d.scan
 	if p == nil {
 		// A listing may have ended since the cache was asked.
 		if answer, ok := n.known(m, rel); ok {
@@ -119,7 +122,7 @@ func (n *Namespace) fromSiblings(ctx context.Context, index uint64, m fsm.Mount,
 			return answer, true
 		}
 		worth, long := n.worthListing(d, m, dir)
-		if !worth || n.siblings.passes >= maxPasses {
+		if !worth || n.siblings.scans >= maxScans {
 			d.looks++
 			n.siblings.mu.Unlock()
 			return statAnswer{}, false
@@ -130,25 +133,25 @@ func (n *Namespace) fromSiblings(ctx context.Context, index uint64, m fsm.Mount,
 			n.siblings.mu.Unlock()
 			return statAnswer{}, false
 		}
-		d.pass = p
-		n.siblings.passes++
+		d.scan = p
+		n.siblings.scans++
 	}
 	n.siblings.mu.Unlock()
-	if n.valid(p.expires) == 0 || n.cache.noticed.within(p.origin, rel) { // it began too early
+	if n.valid(p.expires) == 0 || n.cache.invalidated.within(p.origin, rel) { // it began too early
 		return statAnswer{}, false
 	}
-	if p.long && n.now().Sub(p.origin.at) > listPatience {
+	if p.long && n.now().Sub(p.origin.at) > listTimeout {
 		return statAnswer{}, false
 	}
 	return p.wait(ctx, name)
 }
 
-// worthListing reports whether a directory is to be listed now for the looks' sake, and
+// worthListing reports whether a directory is to be listed now for the lookups' sake, and
 // whether beyond list_ahead_entries. The lock of the siblings is held.
 func (n *Namespace) worthListing(d *lookedAt, m fsm.Mount, dir string) (worth, long bool) {
 	if ufs.Writable(m.Options) {
 		listed := n.cache.tellsOfOthers(versionOf(m), dir)
-		if wrote := n.cache.noticed.written.LastWithin(Absolute(string(m.Path), dir)); wrote != d.wrote {
+		if wrote := n.cache.invalidated.written.LastWithin(Absolute(string(m.Path), dir)); wrote != d.wrote {
 			d.wrote, d.busy = wrote, d.busy || d.looks > 0
 			d.futile = d.futile && !d.absent
 			if listed { // it is listed again when the writing has ended
@@ -162,9 +165,9 @@ func (n *Namespace) worthListing(d *lookedAt, m fsm.Mount, dir string) (worth, l
 	return !d.futile && d.looks >= n.cfg.ListAheadLooks, false
 }
 
-// listAhead starts the listing of a directory for the sake of who looks at its
+// listAhead starts the listing of a directory to answer lookups of its
 // files; nil if that cannot be.
-func (n *Namespace) listAhead(ctx context.Context, index uint64, m fsm.Mount, key statKey, long bool) *pass {
+func (n *Namespace) listAhead(ctx context.Context, index uint64, m fsm.Mount, key statKey, long bool) *scan {
 	most := n.listAheadEntries()
 	if long {
 		most = n.cfg.MaxListingEntries
@@ -173,7 +176,7 @@ func (n *Namespace) listAhead(ctx context.Context, index uint64, m fsm.Mount, ke
 	if err != nil {
 		return nil
 	}
-	p := newPass(r.l)
+	p := newScan(r.l)
 	p.long = long
 	_, err = n.detached.start(ctx, n.cfg.UFSTimeout.Std(), func(ctx context.Context) {
 		defer r.leave()
@@ -191,14 +194,14 @@ func (n *Namespace) listAhead(ctx context.Context, index uint64, m fsm.Mount, ke
 	return p
 }
 
-// listAheadEntries returns how long a listing for the sake of looks may be.
+// listAheadEntries returns how long a listing for the sake of lookups may be.
 func (n *Namespace) listAheadEntries() int {
 	return min(n.cfg.ListAheadEntries, n.cfg.MaxListingEntries)
 }
 
-// pass is a listing of a directory that answers looks at its names. It is safe
+// scan is a listing of a directory that answers lookups of its names. It is safe
 // for concurrent use.
-type pass struct {
+type scan struct {
 	origin  origin
 	expires time.Time
 	absence time.Time // as of listing
@@ -209,22 +212,22 @@ type pass struct {
 	mu       sync.Mutex
 	seen     map[string]int      // name -> index in all
 	hidden   map[string]struct{} // names that the listing left out
-	waiting  map[string][]chan passAnswer
+	waiting  map[string][]chan scanAnswer
 	done     bool
 	complete bool // once it is done: what was not seen does not exist
 }
 
-type passAnswer struct {
+type scanAnswer struct {
 	answer statAnswer
 	ok     bool
 }
 
-func newPass(l *listing) *pass {
-	return &pass{origin: l.origin, expires: l.expires, absence: l.absence, seen: make(map[string]int), hidden: make(map[string]struct{}), waiting: make(map[string][]chan passAnswer)}
+func newScan(l *listing) *scan {
+	return &scan{origin: l.origin, expires: l.expires, absence: l.absence, seen: make(map[string]int), hidden: make(map[string]struct{}), waiting: make(map[string][]chan scanAnswer)}
 }
 
 // follow reads the listing to its end and answers whom it can.
-func (p *pass) follow(ctx context.Context, r *listingReader) error {
+func (p *scan) follow(ctx context.Context, r *listingReader) error {
 	for {
 		infos, leftOut, err := r.next(ctx)
 		if err == nil {
@@ -237,7 +240,7 @@ func (p *pass) follow(ctx context.Context, r *listingReader) error {
 	}
 }
 
-func (p *pass) add(infos []ufs.Info, leftOut []ufs.LeftOut) {
+func (p *scan) add(infos []ufs.Info, leftOut []ufs.LeftOut) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i := range leftOut {
@@ -249,14 +252,14 @@ func (p *pass) add(infos []ufs.Info, leftOut []ufs.LeftOut) {
 		p.seen[name] = len(p.all)
 		p.all = append(p.all, infos[i])
 		for _, ch := range p.waiting[name] {
-			ch <- passAnswer{statAnswer{info: infos[i], expires: p.expires}, true}
+			ch <- scanAnswer{statAnswer{info: infos[i], expires: p.expires}, true}
 		}
 		delete(p.waiting, name)
 	}
 }
 
 // end answers who waits still.
-func (p *pass) end(complete bool) {
+func (p *scan) end(complete bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.done, p.complete = true, complete
@@ -269,16 +272,16 @@ func (p *pass) end(complete bool) {
 }
 
 // missing answers for a name that was not seen, after the end.
-func (p *pass) missing(name string) passAnswer {
+func (p *scan) missing(name string) scanAnswer {
 	if _, hidden := p.hidden[name]; hidden || !p.complete {
-		return passAnswer{}
+		return scanAnswer{}
 	}
-	return passAnswer{statAnswer{expires: p.absence, err: notThere(name)}, true}
+	return scanAnswer{statAnswer{expires: p.absence, err: notThere(name)}, true}
 }
 
 // wait returns the listing's answer about a name; false if it has none, or
 // not in time.
-func (p *pass) wait(ctx context.Context, name string) (statAnswer, bool) {
+func (p *scan) wait(ctx context.Context, name string) (statAnswer, bool) {
 	p.mu.Lock()
 	if i, ok := p.seen[name]; ok {
 		defer p.mu.Unlock()
@@ -289,15 +292,15 @@ func (p *pass) wait(ctx context.Context, name string) (statAnswer, bool) {
 		a := p.missing(name)
 		return a.answer, a.ok
 	}
-	ch := make(chan passAnswer, 1) // whoever answers does not wait
+	ch := make(chan scanAnswer, 1) // whoever answers does not wait
 	p.waiting[name] = append(p.waiting[name], ch)
 	p.mu.Unlock()
-	patience := time.NewTimer(listPatience)
-	defer patience.Stop()
+	timeout := time.NewTimer(listTimeout)
+	defer timeout.Stop()
 	select {
 	case a := <-ch:
 		return a.answer, a.ok
-	case <-patience.C:
+	case <-timeout.C:
 	case <-ctx.Done():
 	}
 	return statAnswer{}, false

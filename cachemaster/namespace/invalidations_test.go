@@ -16,7 +16,7 @@ import (
 	"millrace/ufs"
 )
 
-// noticingNamespace is a bareNamespace with freshness "never" whose state takes notices.
+// noticingNamespace is a bareNamespace with freshness "never" whose state takes invalidations.
 func noticingNamespace(t *testing.T, s ufs.Store) (n *Namespace, post func(fsm.PostNotice)) {
 	t.Helper()
 	bare := bareNamespace(t, DefaultConfig(), s, fsm.FreshNever)
