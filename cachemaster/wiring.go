@@ -140,7 +140,8 @@ func (m *Master) wireServices() {
 	m.dirTimes = dirtimes.New(dirtimes.Deps{
 		Raft: m.raft, Saved: m.store.DirTime, PlaceOf: m.ns.PlaceOf, UseFeature: m.features.UseIfKnown, Now: m.clock.Now, Log: m.log,
 	})
-	m.editor = edit.New(m.ns, m.stores, m.clock.Now, m.invalidations.Written, m.dirTimes.Touch)
+	m.editor = edit.New(m.ns, m.stores, m.clock.Now, m.invalidations.Written)
+	m.editor.OnTouch(m.dirTimes.Touch)
 	m.mounts = mounts.New(mounts.Config{
 		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,
 	}, mounts.Deps{

@@ -26,7 +26,7 @@ func TestCostOfNewFiles(t *testing.T) {
 		ns := namespace.New(namespace.DefaultConfig(), time.Now, func() *fsm.State { return st }, stores)
 		defer stores.Close()
 		defer ns.Close()
-		r := &rig{t: t, Editor: New(ns, stores, time.Now, func(_, _ []string) {}, func([]string) {})}
+		r := &rig{t: t, Editor: New(ns, stores, time.Now, func(_, _ []string) {})}
 
 		files := 0
 		name := func(i int) string { return fmt.Sprint("/a/b/", i) }

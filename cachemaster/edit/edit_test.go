@@ -69,7 +69,7 @@ func (r *rig) newLeader() {
 	stores := namespace.NewStores(ufs.Registry{"file": localfs.Open, "s3": s3fs.Open}, nil, nil, slog.New(slog.DiscardHandler))
 	ns := namespace.New(namespace.DefaultConfig(), time.Now, func() *fsm.State { return r.state }, stores)
 	r.t.Cleanup(func() { ns.Close(); stores.Close() })
-	r.Editor = New(ns, stores, time.Now, func(_, _ []string) {}, func([]string) {})
+	r.Editor = New(ns, stores, time.Now, func(_, _ []string) {})
 }
 
 func (r *rig) want(err, want error) {

@@ -47,16 +47,19 @@ type outcome struct {
 	notBegun bool // the under-store is untouched, whatever the caller was told
 }
 
-// New makes an editor, and starts nothing. touch is told of the directories that were
-// made or changed, and must not wait.
-func New(ns *namespace.Namespace, stores *namespace.Stores, now func() time.Time, tell Listener, touch func(dirs []string)) *Editor {
+// New makes an editor, and starts nothing.
+func New(ns *namespace.Namespace, stores *namespace.Stores, now func() time.Time, tell Listener) *Editor {
 	outcomes, _ := lru.New[outcomeKey, outcome](maxOutcomes) // fails for a size below one only
 	bases, _ := lru.New[string, string](maxBases)
 	return &Editor{
-		ns: ns, stores: stores, tell: tell, touch: touch, outcomes: outcomes, bases: bases,
+		ns: ns, stores: stores, tell: tell, touch: func([]string) {}, outcomes: outcomes, bases: bases,
 		reserved: reservations{now: now, names: make(map[string]reservation)},
 	}
 }
+
+// OnTouch has touch told of the directories that are made or changed. touch must not wait.
+// OnTouch is called before the editor is used.
+func (e *Editor) OnTouch(touch func(dirs []string)) { e.touch = touch }
 
 // TakeOver is for a new leader. The one before may have changed anything in the writable
 // under-stores, whose paths are given, without having told anybody.
