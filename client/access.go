@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 	"millrace/internal/access"
 	"millrace/internal/security"
 )
@@ -63,12 +64,12 @@ type MemberSecurity struct {
 }
 
 // askAccess makes one call of the masters' AccessService.
-func askAccess[Request, Reply any](ctx context.Context, m *masters, op string, r Request,
+func askAccess[Request, Reply any](ctx context.Context, m *leader.Masters, op string, r Request,
 	method func(api.AccessServiceClient, context.Context, Request, ...grpc.CallOption) (Reply, error),
 ) (reply Reply, err error) {
-	err = m.call(ctx, op, "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+	err = m.Call(ctx, op, "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 		reply, err = method(api.NewAccessServiceClient(cc), ctx, r)
-		return explainUnknown(ctx, cc, err)
+		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	return reply, err
 }

@@ -21,7 +21,7 @@ func (c *Client) UndrainWorker(ctx context.Context, id string) error {
 }
 
 func (c *Client) drain(ctx context.Context, op string, req *api.DrainWorkerRequest) error {
-	return c.masters.call(ctx, op, req.GetWorkerId(), func(ctx context.Context, cc *grpc.ClientConn) error {
+	return c.masters.Call(ctx, op, req.GetWorkerId(), func(ctx context.Context, cc *grpc.ClientConn) error {
 		_, err := api.NewWorkersServiceClient(cc).DrainWorker(ctx, req)
 		return err
 	})
@@ -31,7 +31,7 @@ func (c *Client) drain(ctx context.Context, op string, req *api.DrainWorkerReque
 // for one that is alive.
 func (c *Client) ForgetWorker(ctx context.Context, id string) error {
 	var r removal
-	return c.masters.call(ctx, "forget worker", id, func(ctx context.Context, cc *grpc.ClientConn) error {
+	return c.masters.Call(ctx, "forget worker", id, func(ctx context.Context, cc *grpc.ClientConn) error {
 		_, err := api.NewWorkersServiceClient(cc).ForgetWorker(ctx, &api.ForgetWorkerRequest{WorkerId: id})
 		return r.outcome(err)
 	})

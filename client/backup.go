@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 	"millrace/internal/errs"
 )
 
@@ -33,10 +34,10 @@ func (c *Client) BackUp(ctx context.Context, file string) (b Backup, err error) 
 	if info, err := os.Lstat(file); err == nil && !info.Mode().IsRegular() {
 		return b, errs.E(errs.Invalid, op, file, errors.New("it is there, and is no regular file")).WithHint("name a file")
 	}
-	err = c.masters.retry(ctx, always, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.Retry(ctx, leader.Always, func(ctx context.Context, cc *grpc.ClientConn) error {
 		return writeWhole(file, func(w io.Writer) (err error) {
 			b, err = receiveBackup(ctx, cc, w)
-			return explainUnknown(ctx, cc, err)
+			return leader.ExplainUnknown(ctx, cc, err)
 		})
 	})
 	return b, errs.Wrap(err, op, file)

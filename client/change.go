@@ -10,6 +10,7 @@ import (
 
 	"millrace/api"
 	"millrace/api/wire"
+	"millrace/client/internal/leader"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 )
@@ -74,7 +75,7 @@ func (c *Client) RemoveFiles(ctx context.Context, files []*Entry) (removed []boo
 		return removed, nil
 	}
 	dir := gopath.Dir(files[0].Path)
-	r, paths := &api.RemoveFilesRequest{Path: []byte(dir), SeenIndex: c.masters.seen.Load()}, make([]string, len(files))
+	r, paths := &api.RemoveFilesRequest{Path: []byte(dir), SeenIndex: c.masters.SeenIndex()}, make([]string, len(files))
 	for i, e := range files {
 		if gopath.Dir(e.Path) != dir || e.Dir {
 			return removed, errs.E(errs.Invalid, op, dir, fmt.Errorf("%s is no file of this directory", e.Path))
@@ -83,12 +84,12 @@ func (c *Client) RemoveFiles(ctx context.Context, files []*Entry) (removed []boo
 		r.Files = append(r.Files, &api.ListedFile{Name: []byte(gopath.Base(e.Path)), Tag: []byte(e.Tag)})
 	}
 	defer c.notices.record.Add(paths, nil)
-	err = c.masters.retry(ctx, ifRefused, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.Retry(ctx, leader.IfRefused, func(ctx context.Context, cc *grpc.ClientConn) error {
 		ctx, cancel := context.WithTimeout(ctx, c.lookTimeout())
 		defer cancel()
 		reply, err := api.NewWriteServiceClient(cc).RemoveFiles(ctx, r)
 		copy(removed, reply.GetRemoved())
-		return explainUnknown(ctx, cc, err)
+		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	return removed, errs.WrapOnce(err, op, dir)
 }
@@ -119,8 +120,8 @@ func (c *Client) SetAttr(ctx context.Context, path, ifVersion string, change Att
 // where Entry.Attr is nil.
 func (c *Client) Xattrs(ctx context.Context, path string) (map[string][]byte, error) {
 	all := make(map[string][]byte)
-	err := c.askWrites(ctx, "read attributes of", path, func(ctx context.Context, leader api.WriteServiceClient, p []byte) error {
-		reply, err := leader.Xattrs(ctx, &api.XattrsRequest{Path: p})
+	err := c.askWrites(ctx, "read attributes of", path, func(ctx context.Context, writes api.WriteServiceClient, p []byte) error {
+		reply, err := writes.Xattrs(ctx, &api.XattrsRequest{Path: p})
 		for _, x := range reply.GetXattrs() {
 			all[string(x.GetName())] = append([]byte{}, x.GetValue()...) // not nil, which in a change removes it
 		}
@@ -142,9 +143,9 @@ func (c *Client) Symlink(ctx context.Context, path, target string, a AttrChange)
 // asked. A holder that is not empty wants the name to be free and reserves it for a
 // minute, or renews that; a commit at the path ends the reservation.
 func (c *Client) openWrite(ctx context.Context, path, holder string, fresh bool) (e *Entry, mountID uint64, err error) {
-	err = c.askWrites(ctx, "write", path, func(ctx context.Context, leader api.WriteServiceClient, p []byte) error {
+	err = c.askWrites(ctx, "write", path, func(ctx context.Context, writes api.WriteServiceClient, p []byte) error {
 		asked := time.Now()
-		reply, err := leader.OpenWrite(ctx, &api.OpenWriteRequest{Path: p, Holder: holder, Fresh: fresh, SeenIndex: c.masters.seen.Load()})
+		reply, err := writes.OpenWrite(ctx, &api.OpenWriteRequest{Path: p, Holder: holder, Fresh: fresh, SeenIndex: c.masters.SeenIndex()})
 		mountID = reply.GetMountId()
 		if reply.GetEntry() != nil {
 			e, err = entryOf(reply.GetEntry(), reply.GetValidMs(), asked)
@@ -156,8 +157,8 @@ func (c *Client) openWrite(ctx context.Context, path, holder string, fresh bool)
 
 // unreserve gives up a reservation.
 func (c *Client) unreserve(ctx context.Context, path, holder string) error {
-	return c.askWrites(ctx, "give up the name", path, func(ctx context.Context, leader api.WriteServiceClient, p []byte) error {
-		_, err := leader.Unreserve(ctx, &api.UnreserveRequest{Path: p, Holder: holder})
+	return c.askWrites(ctx, "give up the name", path, func(ctx context.Context, writes api.WriteServiceClient, p []byte) error {
+		_, err := writes.Unreserve(ctx, &api.UnreserveRequest{Path: p, Holder: holder})
 		return err
 	})
 }
@@ -168,8 +169,8 @@ func (c *Client) askWrites(ctx context.Context, op, path string, ask func(contex
 	if err != nil {
 		return err
 	}
-	return c.masters.callFor(ctx, c.lookTimeout(), op, path, func(ctx context.Context, cc *grpc.ClientConn) error {
-		return explainUnknown(ctx, cc, ask(ctx, api.NewWriteServiceClient(cc), []byte(path)))
+	return c.masters.CallFor(ctx, c.lookTimeout(), op, path, func(ctx context.Context, cc *grpc.ClientConn) error {
+		return leader.ExplainUnknown(ctx, cc, ask(ctx, api.NewWriteServiceClient(cc), []byte(path)))
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"millrace/client/internal/leader"
 	"millrace/internal/changes"
 	"millrace/internal/errs"
 )
@@ -30,7 +31,7 @@ type Client struct {
 	id      string // random, one for each Client
 	log     *slog.Logger
 	clock   clock
-	masters *masters
+	masters *leader.Masters
 	members *members
 	workers *workers
 	entries *lru.Cache[string, *Entry] // files whose tickets Open may use again
@@ -93,7 +94,10 @@ func Dial(ctx context.Context, cfg Config, log *slog.Logger, reg prometheus.Regi
 		return nil, errs.E(errs.Exists, "client metrics", "", err)
 	}
 	c.notices.record = changes.NewTimeline()
-	c.masters = newMasters(&c.cfg)
+	c.masters = leader.New(leader.Config{
+		Addresses: cfg.Masters, Security: cfg.Security,
+		CallTimeout: cfg.CallTimeout.Std(), Silence: cfg.MasterSilence.Std(), RetryFor: cfg.RetryFor.Std(),
+	})
 	c.workers = newWorkers(&c.cfg, cfg.hostID(), log)
 	c.members = newMembers(c.masters, c.workers.local, log, c.workers.keep)
 
@@ -107,7 +111,7 @@ func Dial(ctx context.Context, cfg Config, log *slog.Logger, reg prometheus.Regi
 	c.start(c.members.run)
 	c.start(c.report)
 	c.start(cfg.Security.Run)
-	c.start(func(ctx context.Context) { c.workers.passes.run(ctx, c.masters.askPass) })
+	c.start(func(ctx context.Context) { c.workers.passes.run(ctx, c.masters.AccessToken) })
 	c.start(c.followNotices)
 	c.start(c.writers.run)
 	c.start(func(ctx context.Context) { c.descriptors.run(ctx, c.workers) })
@@ -142,7 +146,7 @@ func (c *Client) Close() error {
 	c.descriptors.close()
 	c.workers.close()
 	c.unregister()
-	return c.masters.close()
+	return c.masters.Close()
 }
 
 // background runs f in a goroutine of the client, unless too many run, and

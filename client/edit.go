@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 	"millrace/internal/errs"
 	"millrace/internal/rpcerr"
 )
@@ -27,11 +28,11 @@ func (c *Client) edit(ctx context.Context, op, p string, r *api.EditRequest) (e 
 	r.Id, r.Path = rand.Text(), []byte(p)
 	for range maxResumes {
 		var long bool
-		err = c.masters.retry(ctx, always, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+		err = c.masters.Retry(ctx, leader.Always, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 			began := time.Now()
 			e, err = c.editAt(ctx, cc, r)
 			long = r.GetFound() != nil && time.Since(began) > c.cfg.RetryFor.Std()
-			return explainUnknown(ctx, cc, err)
+			return leader.ExplainUnknown(ctx, cc, err)
 		})
 		if _, outside := errors.AsType[*rpcerr.Outside](err); outside || !long || errs.KindOf(err) != errs.Unavailable {
 			break
@@ -60,7 +61,7 @@ func (c *Client) editAt(ctx context.Context, cc *grpc.ClientConn, r *api.EditReq
 	if err != nil {
 		return nil, err
 	}
-	r.SeenIndex = c.masters.seen.Load()
+	r.SeenIndex = c.masters.SeenIndex()
 	for next := proto.CloneOf(r); ; next = new(api.EditRequest) {
 		asked := time.Now()
 		if err := stream.Send(next); err != nil && !errors.Is(err, io.EOF) { // for which Recv has the reason

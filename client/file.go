@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/block"
+	"millrace/client/internal/retry"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
 )
@@ -338,7 +339,7 @@ func refused(err error, t *block.Ticket) bool {
 // what an attempt before said; nil if there was none.
 func (f *File) readSlowly(ctx context.Context, until time.Time, r *piece, renewed bool, last error) error {
 	c := f.c
-	var wait pause
+	var backoff retry.Backoff
 	for round := 1; ; round++ {
 		t, err := f.validTicket(ctx)
 		if err != nil {
@@ -376,7 +377,7 @@ func (f *File) readSlowly(ctx context.Context, until time.Time, r *piece, renewe
 				break
 			}
 		}
-		if !wait.wait(ctx, news) {
+		if !backoff.Wait(ctx, news) {
 			return spent(ctx, last)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 	"millrace/internal/errs"
 )
 
@@ -81,17 +82,17 @@ func (c *Client) TransferLeadership(ctx context.Context, id string) error {
 		_, err := api.NewGroupServiceClient(cc).TransferLeadership(ctx, &api.TransferLeadershipRequest{Id: id})
 		return err
 	}
-	how := always
+	how := leader.Always
 	if id == "" {
-		how = ifRefused // the next leader would give it away once more
+		how = leader.IfRefused // the next leader would give it away once more
 	}
-	return errs.Wrap(c.masters.retry(ctx, how, transfer), "transfer leadership to", id)
+	return errs.Wrap(c.masters.Retry(ctx, how, transfer), "transfer leadership to", id)
 }
 
 // group asks the leader something about the masters. All of it may be asked
 // again.
 func (c *Client) group(ctx context.Context, op, id string, f func(context.Context, api.GroupServiceClient) error) error {
-	return c.masters.call(ctx, op, id, func(ctx context.Context, cc *grpc.ClientConn) error {
+	return c.masters.Call(ctx, op, id, func(ctx context.Context, cc *grpc.ClientConn) error {
 		return f(ctx, api.NewGroupServiceClient(cc))
 	})
 }

@@ -9,13 +9,14 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 	"millrace/internal/errs"
 )
 
 // Job returns the state of a load job.
 func (c *Client) Job(ctx context.Context, id string) (Job, error) {
 	var out Job
-	err := c.masters.call(ctx, "look up load job", id, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err := c.masters.Call(ctx, "look up load job", id, func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewJobServiceClient(cc).GetJob(ctx, &api.GetJobRequest{Id: id})
 		if err == nil {
 			out = c.sawJob(reply)
@@ -38,7 +39,7 @@ func (c *Client) sawJob(in *api.Job) Job {
 // Jobs returns the load jobs that the masters remember, newest first.
 func (c *Client) Jobs(ctx context.Context) ([]Job, error) {
 	out := []Job{}
-	err := c.masters.call(ctx, "list jobs", "", func(ctx context.Context, cc *grpc.ClientConn) error {
+	err := c.masters.Call(ctx, "list jobs", "", func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewJobServiceClient(cc).ListJobs(ctx, &api.ListJobsRequest{})
 		if err != nil {
 			return err
@@ -56,7 +57,7 @@ func (c *Client) Jobs(ctx context.Context) ([]Job, error) {
 func (c *Client) CancelJob(ctx context.Context, id string) (Job, error) {
 	var out Job
 	// Canceling twice is canceling once.
-	err := c.masters.call(ctx, "cancel load job", id, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err := c.masters.Call(ctx, "cancel load job", id, func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewJobServiceClient(cc).CancelJob(ctx, &api.CancelJobRequest{Id: id})
 		if err == nil {
 			out = jobOf(reply)
@@ -92,7 +93,7 @@ func (c *Client) watchOnce(ctx context.Context, id string, yield func(Job, error
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var stream grpc.ServerStreamingClient[api.Job]
-	err = c.masters.retry(ctx, always, func(attempt context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.Retry(ctx, leader.Always, func(attempt context.Context, cc *grpc.ClientConn) error {
 		ctx, cancel := context.WithCancel(ctx) // of the stream, which goes on behind the attempt
 		defer context.AfterFunc(attempt, cancel)()
 		s, err := api.NewJobServiceClient(cc).WatchJob(ctx, &api.WatchJobRequest{Id: id})
@@ -150,7 +151,7 @@ func (c *Client) JobFailures(id string) *JobFailures {
 func (f *JobFailures) Next(ctx context.Context) ([]JobFailure, error) {
 	for {
 		var reply *api.JobFailuresReply
-		err := f.c.masters.call(ctx, "name failures of load job", f.id, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+		err := f.c.masters.Call(ctx, "name failures of load job", f.id, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 			reply, err = api.NewJobServiceClient(cc).JobFailures(ctx, &api.JobFailuresRequest{Id: f.id, List: f.list, After: f.after})
 			return err
 		})

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 	"millrace/internal/errs"
 	"millrace/internal/glob"
 )
@@ -28,8 +29,8 @@ const (
 	// so many bytes at a time.
 	directPaths = 1000
 	directBytes = 1 << 20
-	// listPatience bounds a call for which the leader goes through all of a list.
-	listPatience = 5 * time.Minute
+	// listTimeout bounds a call for which the leader goes through all of a list.
+	listTimeout = 5 * time.Minute
 )
 
 // Load says what a load job is to bring into the cache.
@@ -70,15 +71,15 @@ func (c *Client) StartLoad(ctx context.Context, l Load) (id string, err error) {
 	if r.Globs, globBytes, err = loadPaths(l.Globs); err != nil {
 		return "", err
 	}
-	patience := c.masters.cfg.CallTimeout.Std()
+	timeout := c.cfg.CallTimeout.Std()
 	if len(r.Paths)+len(r.Globs) > directPaths || pathBytes+globBytes > directBytes {
 		if r.List, err = c.putList(ctx, r.Paths); err != nil {
 			return "", err
 		}
-		r.Paths, patience = nil, listPatience
+		r.Paths, timeout = nil, listTimeout
 	}
 	plain := len(r.List) == 0 && l.Every == "" && !l.OnChange && reflect.ValueOf(l.Options).IsZero()
-	err = c.masters.callFor(ctx, patience, "submit load job", "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+	err = c.masters.CallFor(ctx, timeout, "submit load job", "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 		id, err = startLoad(ctx, cc, r, plain)
 		return err
 	})
@@ -92,7 +93,7 @@ func startLoad(ctx context.Context, cc *grpc.ClientConn, r *api.StartLoadRequest
 	if !plain || len(r.GetGlobs()) > 0 {
 		reply, err := jobs.StartLoad(ctx, r)
 		if !plain || errs.KindOf(err) != errs.Unsupported || !strings.Contains(err.Error(), "unknown method") {
-			return reply.GetId(), explainUnknown(ctx, cc, err)
+			return reply.GetId(), leader.ExplainUnknown(ctx, cc, err)
 		}
 	}
 	reply, err := jobs.SubmitLoad(ctx, &api.SubmitLoadRequest{Paths: slices.Concat(r.GetGlobs(), r.GetPaths()), IdempotencyKey: r.GetIdempotencyKey()})
@@ -121,10 +122,10 @@ func (c *Client) putList(ctx context.Context, paths [][]byte) (parts []string, e
 		for size := 0; n < len(paths) && size < directBytes; n++ {
 			size += len(paths[n])
 		}
-		err := c.masters.call(ctx, "send list of paths", "", func(ctx context.Context, cc *grpc.ClientConn) error {
+		err := c.masters.Call(ctx, "send list of paths", "", func(ctx context.Context, cc *grpc.ClientConn) error {
 			reply, err := api.NewJobServiceClient(cc).PutList(ctx, &api.PutListRequest{Paths: paths[:n]})
 			parts = append(parts, reply.GetParts()...)
-			return explainUnknown(ctx, cc, err)
+			return leader.ExplainUnknown(ctx, cc, err)
 		})
 		if err != nil {
 			return nil, err
@@ -138,10 +139,10 @@ func (c *Client) putList(ctx context.Context, paths [][]byte) (parts []string, e
 // options, and returns its ID.
 func (c *Client) RetryJob(ctx context.Context, id string) (retry string, err error) {
 	r := &api.RetryJobRequest{Id: id, IdempotencyKey: rand.Text()}
-	err = c.masters.callFor(ctx, listPatience, "retry load job", id, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.CallFor(ctx, listTimeout, "retry load job", id, func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewJobServiceClient(cc).RetryJob(ctx, r)
 		retry = reply.GetId()
-		return explainUnknown(ctx, cc, err)
+		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	return retry, err
 }
@@ -157,8 +158,8 @@ func (c *Client) SetJob(ctx context.Context, id string, l JobLimits) error {
 	if l == (JobLimits{}) {
 		return errs.E(errs.Invalid, "change load job", id, errors.New("no limit is given"))
 	}
-	return c.masters.call(ctx, "change load job", id, func(ctx context.Context, cc *grpc.ClientConn) error {
+	return c.masters.Call(ctx, "change load job", id, func(ctx context.Context, cc *grpc.ClientConn) error {
 		_, err := api.NewJobServiceClient(cc).SetJob(ctx, &api.SetJobRequest{Id: id, Bandwidth: l.Bandwidth, Concurrency: l.Concurrency})
-		return explainUnknown(ctx, cc, err)
+		return leader.ExplainUnknown(ctx, cc, err)
 	})
 }

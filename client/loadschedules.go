@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 )
 
 // Schedule is a load that is done again and again, by one job at a time.
@@ -28,7 +29,7 @@ type Schedule struct {
 // Schedules returns the loads that are done again and again, oldest first.
 func (c *Client) Schedules(ctx context.Context) ([]Schedule, error) {
 	out := []Schedule{}
-	err := c.masters.call(ctx, "list schedules", "", func(ctx context.Context, cc *grpc.ClientConn) error {
+	err := c.masters.Call(ctx, "list schedules", "", func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewJobServiceClient(cc).ListSchedules(ctx, &api.ListSchedulesRequest{})
 		for _, in := range reply.GetSchedules() {
 			s := Schedule{
@@ -41,7 +42,7 @@ func (c *Client) Schedules(ctx context.Context) ([]Schedule, error) {
 			}
 			out = append(out, s)
 		}
-		return explainUnknown(ctx, cc, err)
+		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	return out, err
 }
@@ -50,10 +51,10 @@ func (c *Client) Schedules(ctx context.Context) ([]Schedule, error) {
 // is under way.
 func (c *Client) RemoveSchedule(ctx context.Context, id string) (lastJob string, err error) {
 	r := &api.RemoveScheduleRequest{Id: id, IdempotencyKey: rand.Text()}
-	err = c.masters.call(ctx, "remove schedule", id, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.Call(ctx, "remove schedule", id, func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewJobServiceClient(cc).RemoveSchedule(ctx, r)
 		lastJob = reply.GetLastJob()
-		return explainUnknown(ctx, cc, err)
+		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	return lastJob, err
 }

@@ -8,12 +8,11 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"millrace/api"
 	"millrace/block"
+	"millrace/client/internal/leader"
+	"millrace/client/internal/retry"
 	"millrace/internal/errs"
-	"millrace/internal/rpcerr"
 )
 
 // member is what the masters say about a worker.
@@ -114,7 +113,7 @@ func (m *membership) owners(k block.Key, length int64, n int, doubtful func(bloc
 
 // members follows the membership through a stream from a master.
 type members struct {
-	masters *masters
+	masters *leader.Masters
 	local   func(*member) bool
 	log     *slog.Logger
 	changed func(*membership) // told each version, one at a time
@@ -126,7 +125,7 @@ type members struct {
 	news chan struct{} // closed at the next version
 }
 
-func newMembers(m *masters, local func(*member) bool, log *slog.Logger, changed func(*membership)) *members {
+func newMembers(m *leader.Masters, local func(*member) bool, log *slog.Logger, changed func(*membership)) *members {
 	return &members{masters: m, local: local, log: log, changed: changed, kick: make(chan struct{}, 1), news: make(chan struct{})}
 }
 
@@ -162,54 +161,19 @@ func (m *members) wait(ctx context.Context) (*membership, <-chan struct{}, error
 
 // run follows until ctx ends.
 func (m *members) run(ctx context.Context) {
-	var p pause
-	for ctx.Err() == nil {
-		addr, cc, err := m.masters.pick()
-		if err != nil {
-			return
-		}
-		told, err := m.follow(ctx, cc)
-		if told {
-			p.reset()
-		}
+	var backoff retry.Backoff
+	for {
+		err := m.masters.WatchMembership(ctx, func(msg *api.Membership) {
+			backoff.Reset()
+			v := membershipOf(msg)
+			v.find(m.local)
+			m.take(v)
+		})
 		if ctx.Err() != nil {
 			return
 		}
-		m.log.LogAttrs(ctx, slog.LevelDebug, "membership stream ended", slog.String("master", addr), slog.Any("error", err))
-		if nl, ok := errors.AsType[*rpcerr.NotLeader](err); ok {
-			m.masters.moved(addr, nl.Leader)
-		} else {
-			m.masters.failed(addr)
-		}
-		p.wait(ctx, m.kick)
-	}
-}
-
-// follow reads one stream to its end, which is also that of a master that has
-// fallen silent: it may have been cut off with workers that it believes in. told
-// says whether it brought anything.
-func (m *members) follow(ctx context.Context, cc *grpc.ClientConn) (told bool, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	var g sync.WaitGroup
-	defer g.Wait()
-	defer cancel()
-	g.Go(func() {
-		m.masters.untilSilent(ctx, cc)
-		cancel()
-	})
-	stream, err := api.NewClusterServiceClient(cc).Watch(ctx, &api.WatchRequest{})
-	if err != nil {
-		return false, err
-	}
-	for {
-		msg, err := stream.Recv()
-		if err != nil {
-			return told, err
-		}
-		told = true
-		v := membershipOf(msg)
-		v.find(m.local)
-		m.take(v)
+		m.log.LogAttrs(ctx, slog.LevelDebug, "membership stream ended", slog.Any("error", err))
+		backoff.Wait(ctx, m.kick)
 	}
 }
 

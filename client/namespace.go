@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 	"millrace/internal/errs"
 )
 
@@ -60,15 +61,15 @@ func (c *Client) Stat(ctx context.Context, p string, o StatOptions) (*Entry, err
 	}
 	var e *Entry
 	look := o.Fresh || c.doubted.Contains(p)
-	err = c.masters.callFor(ctx, c.lookTimeout(), "stat", p, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.CallFor(ctx, c.lookTimeout(), "stat", p, func(ctx context.Context, cc *grpc.ClientConn) error {
 		asked := time.Now()
 		reply, err := api.NewNamespaceServiceClient(cc).Stat(ctx, &api.StatRequest{
-			Path: []byte(p), WithTicket: o.WithTicket, WithCached: o.WithCached, SeenIndex: c.masters.seen.Load(), Look: look,
+			Path: []byte(p), WithTicket: o.WithTicket, WithCached: o.WithCached, SeenIndex: c.masters.SeenIndex(), Look: look,
 		})
 		if err != nil {
 			return err
 		}
-		c.masters.sawIndex(reply.GetAppliedIndex())
+		c.masters.SawIndex(reply.GetAppliedIndex())
 		if look {
 			c.doubted.Remove(p)
 		}
@@ -214,7 +215,7 @@ func (l *lister) receive(ctx context.Context) error {
 			return nil
 		}
 	}
-	return l.c.masters.retry(ctx, always, func(attempt context.Context, cc *grpc.ClientConn) error {
+	return l.c.masters.Retry(ctx, leader.Always, func(attempt context.Context, cc *grpc.ClientConn) error {
 		reply, err := l.open(ctx, attempt, cc)
 		if errors.Is(err, io.EOF) {
 			return nil // nothing there; recv says so again
@@ -238,7 +239,7 @@ func (l *lister) open(ctx, attempt context.Context, cc *grpc.ClientConn) (*api.L
 	l.asked = time.Now()
 	req := &api.ListRequest{
 		Path: []byte(l.path), Recursive: l.o.Recursive, WithTickets: l.o.WithTickets, WithCached: l.o.WithCached,
-		SeenIndex: l.c.masters.seen.Load(), StartAfter: []byte(l.o.After), WithLeftOut: l.o.LeftOut != nil,
+		SeenIndex: l.c.masters.SeenIndex(), StartAfter: []byte(l.o.After), WithLeftOut: l.o.LeftOut != nil,
 	}
 	l.skipLeftOut = l.told
 	switch {
@@ -259,7 +260,7 @@ func (l *lister) open(ctx, attempt context.Context, cc *grpc.ClientConn) (*api.L
 	l.stream = stream
 	reply, err := l.recv(l.c.lookTimeout())
 	if err == nil && l.o.inPart() && !reply.GetInPart() {
-		return nil, olderLeader(attempt, cc)
+		return nil, leader.TooOld(attempt, cc)
 	}
 	return reply, err
 }
@@ -275,7 +276,7 @@ func (l *lister) recv(within time.Duration) (*api.ListReply, error) {
 }
 
 func (l *lister) take(r *api.ListReply) {
-	l.c.masters.sawIndex(r.GetAppliedIndex())
+	l.c.masters.SawIndex(r.GetAppliedIndex())
 	l.batch, l.valid, l.complete = r.GetEntries(), r.GetValidMs(), r.GetCompleteMs()
 	l.passed = 0
 	if l.o.LeftOut != nil {
@@ -299,7 +300,7 @@ func (c *Client) Locate(ctx context.Context, p string) (*Entry, []BlockLocation,
 	}
 	var e *Entry
 	var blocks []BlockLocation
-	err = c.masters.callFor(ctx, c.lookTimeout(), "locate", p, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.CallFor(ctx, c.lookTimeout(), "locate", p, func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewNamespaceServiceClient(cc).Locate(ctx, &api.LocateRequest{Path: []byte(p)})
 		if err != nil {
 			return err
@@ -336,7 +337,7 @@ func (c *Client) UsageWith(ctx context.Context, p string, o UsageOptions) (Usage
 	var leftOut []*api.LeftOut
 	ctx, cancel := context.WithTimeout(ctx, subtreeTimeout)
 	defer cancel()
-	err = c.masters.retry(ctx, always, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.Retry(ctx, leader.Always, func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewNamespaceServiceClient(cc).Usage(ctx, &api.UsageRequest{Path: []byte(p), WithLeftOut: o.LeftOut != nil, MaxFiles: o.MaxFiles})
 		if err != nil {
 			return err
@@ -365,7 +366,7 @@ func (c *Client) Free(ctx context.Context, p string) (Freed, error) {
 	var out Freed
 	ctx, cancel := context.WithTimeout(ctx, subtreeTimeout)
 	defer cancel()
-	err = c.masters.retry(ctx, ifRefused, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.Retry(ctx, leader.IfRefused, func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewNamespaceServiceClient(cc).Free(ctx, &api.FreeRequest{Path: []byte(p)})
 		if err != nil {
 			return err
@@ -384,7 +385,7 @@ func (c *Client) AddUFS(ctx context.Context, p, uri string, options map[string]s
 	}
 	var out UFSMount
 	req := &api.AddUFSRequest{Path: []byte(p), Uri: uri, Options: options, IdempotencyKey: rand.Text()}
-	err = c.masters.callFor(ctx, c.lookTimeout(), "add under-store", p, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.CallFor(ctx, c.lookTimeout(), "add under-store", p, func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewUFSServiceClient(cc).AddUFS(ctx, req)
 		if err == nil {
 			out = mountOf(reply.GetMount())
@@ -398,7 +399,7 @@ func (c *Client) AddUFS(ctx context.Context, p, uri string, options map[string]s
 // ListUFS returns the under-store mounts.
 func (c *Client) ListUFS(ctx context.Context) ([]UFSMount, error) {
 	var out []UFSMount
-	err := c.masters.call(ctx, "list under-stores", "", func(ctx context.Context, cc *grpc.ClientConn) error {
+	err := c.masters.Call(ctx, "list under-stores", "", func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewUFSServiceClient(cc).ListUFS(ctx, &api.ListUFSRequest{})
 		if err == nil {
 			out = mountsOf(reply.GetMounts())
@@ -411,7 +412,7 @@ func (c *Client) ListUFS(ctx context.Context) ([]UFSMount, error) {
 // Status tells the state of the cluster.
 func (c *Client) Status(ctx context.Context) (*Status, error) {
 	var out *Status
-	err := c.masters.call(ctx, "status", "", func(ctx context.Context, cc *grpc.ClientConn) error {
+	err := c.masters.Call(ctx, "status", "", func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewClusterServiceClient(cc).Status(ctx, &api.StatusRequest{})
 		if err != nil {
 			return err
@@ -419,7 +420,7 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 		first := out == nil
 		out = statusOf(reply)
 		if first && len(out.Builds) == 0 {
-			return leaderInstead(ctx, cc)
+			return leader.Redirect(ctx, cc)
 		}
 		return nil
 	})

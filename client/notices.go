@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/retry"
 	"millrace/internal/changes"
 )
 
@@ -60,19 +61,19 @@ func (c *Client) current(e *Entry, now time.Time) bool {
 
 // outdate has nothing believed that a notice covers and that was asked for until now.
 func (c *Client) outdate(index uint64, n Notice) {
-	c.masters.sawIndex(index) // first: the leader answers later questions only with the notice applied
+	c.masters.SawIndex(index) // first: the leader answers later questions only with the notice applied
 	c.notices.record.Add(n.Paths, n.Trees)
 }
 
 // followNotices follows the log until ctx ends, at one master after the other. Those of
 // an earlier release refuse, and are asked again since they may be upgraded.
 func (c *Client) followNotices(ctx context.Context) {
-	var p pause
-	for addr := c.masters.after(""); ; addr = c.masters.after(addr) {
-		err := c.masters.at(ctx, addr, func(ctx context.Context, cc *grpc.ClientConn) error {
-			return c.followAt(ctx, addr, cc, p.reset)
+	var backoff retry.Backoff
+	for addr := c.masters.After(""); ; addr = c.masters.After(addr) {
+		err := c.masters.At(ctx, addr, func(ctx context.Context, cc *grpc.ClientConn) error {
+			return c.followAt(ctx, addr, cc, backoff.Reset)
 		})
-		if !p.wait(ctx, nil) {
+		if !backoff.Wait(ctx, nil) {
 			return
 		}
 		c.log.LogAttrs(ctx, slog.LevelDebug, "stream of notices ended", slog.Any("error", err))
@@ -84,7 +85,7 @@ func (c *Client) followAt(ctx context.Context, addr string, cc *grpc.ClientConn,
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	silence := time.AfterFunc(noticeSilence, func() {
-		if c.masters.after(addr) != addr {
+		if c.masters.After(addr) != addr {
 			cancel()
 		}
 	})

@@ -72,7 +72,7 @@ func TestNoticesResumeAtAnotherMaster(t *testing.T) {
 			t.Errorf("%s is known: %v", p, known)
 		}
 	}
-	if seen := c.masters.seen.Load(); seen != 2 {
+	if seen := c.masters.SeenIndex(); seen != 2 {
 		t.Errorf("the leader may answer from index %d", seen)
 	}
 }

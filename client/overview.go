@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 )
 
 // Activity is what the cluster has read and written lately.
@@ -85,9 +86,9 @@ func (c *Client) Activity(ctx context.Context) (Activity, error) {
 // ActivityWith is Activity with options.
 func (c *Client) ActivityWith(ctx context.Context, o ActivityOptions) (Activity, error) {
 	var reply *api.ActivityReply
-	err := c.masters.call(ctx, "ask for the activity", "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+	err := c.masters.Call(ctx, "ask for the activity", "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 		reply, err = api.NewOverviewServiceClient(cc).Activity(ctx, &api.ActivityRequest{PeriodMs: o.Period.Milliseconds(), Workers: o.Workers})
-		return explainUnknown(ctx, cc, err)
+		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	out := Activity{
 		StepMillis: reply.GetStepMs(), ReadLatency: percentilesOf(reply.GetReadLatency()), UFSLatency: percentilesOf(reply.GetUfsLatency()),
@@ -138,9 +139,9 @@ type ReaderStatus struct {
 // by host. Each reports to one master, so all are asked; one that is silent is left out.
 func (c *Client) Readers(ctx context.Context) ([]ReaderStatus, error) {
 	var first *api.ListReadersReply
-	err := c.masters.call(ctx, "list readers", "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+	err := c.masters.Call(ctx, "list readers", "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 		first, err = api.NewOverviewServiceClient(cc).ListReaders(ctx, &api.ListReadersRequest{})
-		return explainUnknown(ctx, cc, err)
+		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	if err != nil {
 		return nil, err
@@ -151,7 +152,7 @@ func (c *Client) Readers(ctx context.Context) ([]ReaderStatus, error) {
 	others := make([][]*api.Reader, len(first.GetOtherMasters()))
 	for i, addr := range first.GetOtherMasters() {
 		asking.Go(func() {
-			_ = c.masters.at(ctx, addr, func(ctx context.Context, cc *grpc.ClientConn) error { // its readers turn to another
+			_ = c.masters.At(ctx, addr, func(ctx context.Context, cc *grpc.ClientConn) error { // its readers turn to another
 				reply, err := api.NewOverviewServiceClient(cc).ListReaders(ctx, &api.ListReadersRequest{})
 				others[i] = reply.GetReaders()
 				return err
@@ -200,9 +201,9 @@ func (c *Client) CachedAt(ctx context.Context, p string) (Cached, error) {
 		return Cached{}, err
 	}
 	var reply *api.CachedAtReply
-	err = c.masters.call(ctx, op, p, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+	err = c.masters.Call(ctx, op, p, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 		reply, err = api.NewOverviewServiceClient(cc).CachedAt(ctx, &api.CachedAtRequest{Path: []byte(p)})
-		return explainUnknown(ctx, cc, err)
+		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	out := Cached{Workers: []WorkerShare{}, Partial: reply.GetPartial()}
 	for _, w := range reply.GetWorkers() {

@@ -79,10 +79,6 @@ func newPasses(on func() bool) *passes {
 	return &passes{on: on, wanted: make(chan struct{}, 1), stopped: make(chan struct{}), first: first, next: first}
 }
 
-func (m *masters) askPass(ctx context.Context) (*api.GetPassReply, error) {
-	return askAccess(ctx, m, "get a pass", &api.GetPassRequest{}, api.AccessServiceClient.GetPass)
-}
-
 // run renews the pass when it is due or wanted, until ctx ends.
 func (p *passes) run(ctx context.Context, ask func(context.Context) (*api.GetPassReply, error)) {
 	defer close(p.stopped)

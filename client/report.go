@@ -102,7 +102,7 @@ func (c *Client) sendReport(ctx context.Context, counts *api.Counters, age time.
 	if g := c.cfg.Gateway; g != nil {
 		req.Gateway = &api.Gateway{Host: g.Host, S3: g.S3, Socket: g.Socket}
 	}
-	return c.masters.call(ctx, "report", "", func(ctx context.Context, cc *grpc.ClientConn) error {
+	return c.masters.Call(ctx, "report", "", func(ctx context.Context, cc *grpc.ClientConn) error {
 		_, err := api.NewClusterServiceClient(cc).ReportClient(ctx, req)
 		return err
 	})

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 	"millrace/internal/errs"
 )
 
@@ -146,15 +147,15 @@ func (c *Client) RulesAt(ctx context.Context, p string) (out RulesInForce, err e
 
 // callRules calls the leader. It is errs.Unsupported if that is too old for rules.
 func (c *Client) callRules(ctx context.Context, op, p string, call func(context.Context, api.RulesServiceClient) error) error {
-	return c.masters.callFor(ctx, rulesTimeout, op, p, func(ctx context.Context, cc *grpc.ClientConn) error {
+	return c.masters.CallFor(ctx, rulesTimeout, op, p, func(ctx context.Context, cc *grpc.ClientConn) error {
 		err := call(ctx, api.NewRulesServiceClient(cc))
 		if errs.KindOf(err) != errs.Unsupported || !strings.Contains(err.Error(), "unknown service") {
 			return err
 		}
-		if err := leaderInstead(ctx, cc); err != nil {
+		if err := leader.Redirect(ctx, cc); err != nil {
 			return err
 		}
-		return olderLeader(ctx, cc)
+		return leader.TooOld(ctx, cc)
 	})
 }
 

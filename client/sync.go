@@ -6,6 +6,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 	"millrace/internal/errs"
 )
 
@@ -53,9 +54,9 @@ func (c *Client) Sync(ctx context.Context, p string) (Synced, error) {
 		return Synced{}, err
 	}
 	var reply *api.SyncReply
-	err = c.masters.retry(ctx, always, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+	err = c.masters.Retry(ctx, leader.Always, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 		reply, err = api.NewNoticeServiceClient(cc).Sync(ctx, &api.SyncRequest{Path: []byte(p)})
-		return explainUnknown(ctx, cc, err)
+		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	if err != nil {
 		return Synced{}, errs.WrapOnce(err, "sync", p)

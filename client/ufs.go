@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 	"millrace/internal/errs"
 )
 
@@ -35,14 +36,14 @@ func (c *Client) SetUFS(ctx context.Context, p string, options map[string]string
 	}
 	out := UFSChange{Behind: []string{}}
 	req := &api.SetUFSRequest{Path: []byte(p), Options: options, IdempotencyKey: rand.Text()}
-	err = c.masters.callFor(ctx, c.lookTimeout(), op, p, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.CallFor(ctx, c.lookTimeout(), op, p, func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewUFSServiceClient(cc).SetUFS(ctx, req)
 		if err == nil {
 			out.UFSMount = mountOf(reply.GetMount())
 			out.Warnings = reply.GetWarnings()
 			out.Behind = append(out.Behind, reply.GetBehind()...)
 		}
-		return explainUnknown(ctx, cc, err)
+		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	return out, err
 }
@@ -74,9 +75,9 @@ func (c *Client) CheckUFS(ctx context.Context, p string, workers bool) ([]UFSTro
 	}
 	var err error
 	if len(c.cfg.Masters) == 1 {
-		err = c.masters.at(ctx, c.cfg.Masters[0], ask)
+		err = c.masters.At(ctx, c.cfg.Masters[0], ask)
 	} else {
-		err = c.masters.retry(ctx, always, ask)
+		err = c.masters.Retry(ctx, leader.Always, ask)
 	}
 	return out, errs.Wrap(err, op, p)
 }
@@ -103,7 +104,7 @@ func (c *Client) removeUFS(ctx context.Context, p string, free bool) (Freed, err
 	}
 	out := Freed{Path: p}
 	req := &api.RemoveUFSRequest{Path: []byte(p), IdempotencyKey: rand.Text(), Free: free}
-	err = c.masters.call(ctx, op, p, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.Call(ctx, op, p, func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewUFSServiceClient(cc).RemoveUFS(ctx, req)
 		out.Files, out.Bytes = reply.GetFreedFiles(), reply.GetFreedBytes()
 		return err

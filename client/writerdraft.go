@@ -15,6 +15,7 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/block"
+	"millrace/client/internal/retry"
 	"millrace/internal/errs"
 )
 
@@ -23,8 +24,8 @@ const (
 	tellFor = 3 * time.Second
 	// replyFixed bounds a DraftReply, beside its data and paths.
 	replyFixed = 8 << 10
-	// leastPatience is for how long a writer waits for its worker, whatever RetryFor says.
-	leastPatience = 2 * time.Second
+	// minWorkerTimeout is for how long a writer waits for its worker, whatever RetryFor says.
+	minWorkerTimeout = 2 * time.Second
 )
 
 // draft is what a Writer has on a worker between two commits.
@@ -68,26 +69,26 @@ func (w *Writer) request(op api.DraftOp) (*draft, *api.DraftRequest) {
 // ask repeats a request until it is done, has failed for good, or the worker has not
 // answered for Config.RetryFor.
 func (d *draft) ask(ctx context.Context, r *api.DraftRequest, data []byte) (*api.DraftReply, error) {
-	patience := max(d.c.cfg.RetryFor.Std(), leastPatience)
-	var p pause
-	for until := time.Now().Add(patience); ; {
+	timeout := max(d.c.cfg.RetryFor.Std(), minWorkerTimeout)
+	var backoff retry.Backoff
+	for until := time.Now().Add(timeout); ; {
 		// The worker gives a commit up before this client does.
-		reply, err := d.try(ctx, r, data, until, until.Add(-patience/4))
+		reply, err := d.try(ctx, r, data, until, until.Add(-timeout/4))
 		if r.GetCommit() != nil && err != nil {
 			r.Commit.Repeated = d.commitSent
 		}
 		switch {
 		case err == nil && reply.GetPending():
-			until = time.Now().Add(patience)
+			until = time.Now().Add(timeout)
 		case err == nil && len(reply.GetFailure()) > 0:
 			return nil, errs.E(errs.Kind(min(reply.GetKind(), math.MaxUint16)), "", "", errors.New(string(reply.GetFailure())))
 		case err == nil, !failover(err):
 			return reply, err
-		case !p.wait(ctx, nil):
+		case !backoff.Wait(ctx, nil):
 			return nil, ctx.Err()
 		case time.Now().After(until):
 			d.unreachable.Store(true)
-			return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("the worker that takes the file has not answered for %v: %w", patience, err))
+			return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("the worker that takes the file has not answered for %v: %w", timeout, err))
 		}
 	}
 }

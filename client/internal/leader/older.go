@@ -1,4 +1,4 @@
-package client
+package leader
 
 import (
 	"context"
@@ -12,20 +12,19 @@ import (
 	"millrace/internal/rpcerr"
 )
 
-// leaderInstead is for answers of older masters that say less than newer ones: if
-// another master leads, it is errs.NotLeader, and that one is asked.
-func leaderInstead(ctx context.Context, cc *grpc.ClientConn) error {
+// Redirect returns errs.NotLeader if the master at cc names another one as the leader. It
+// is for answers that may be incomplete because they come from an older follower.
+func Redirect(ctx context.Context, cc *grpc.ClientConn) error {
 	who, err := api.NewGroupServiceClient(cc).Leader(ctx, &api.LeaderRequest{})
 	if err != nil || who.GetLeads() || who.GetAddress() == "" {
-		return nil //nolint:nilerr // what was answered will do
+		return nil //nolint:nilerr // the answer in hand will do
 	}
 	return &rpcerr.NotLeader{Leader: who.GetAddress()}
 }
 
-// explainUnknown is for calls that older masters do not know: one that does not
-// lead says so before it says who does. The error of any other answer is returned
-// as it is.
-func explainUnknown(ctx context.Context, cc *grpc.ClientConn, err error) error {
+// ExplainUnknown turns the "unknown method" of an older master into a redirect, or, if that
+// master leads, into the advice to upgrade. It returns any other error unchanged.
+func ExplainUnknown(ctx context.Context, cc *grpc.ClientConn, err error) error {
 	if errs.KindOf(err) != errs.Unsupported || !strings.Contains(err.Error(), "unknown method") && !strings.Contains(err.Error(), "unknown service") {
 		return err
 	}
@@ -39,12 +38,12 @@ func explainUnknown(ctx context.Context, cc *grpc.ClientConn, err error) error {
 	return tooOld(who.GetId())
 }
 
-// olderLeader is the error for an answer that shows that a master does not know what
-// was asked.
-func olderLeader(ctx context.Context, cc *grpc.ClientConn) error {
+// TooOld is the error for an answer which shows that the leader at cc did not understand
+// the request.
+func TooOld(ctx context.Context, cc *grpc.ClientConn) error {
 	who, err := api.NewGroupServiceClient(cc).Leader(ctx, &api.LeaderRequest{})
 	if err != nil {
-		return tooOld("") // which is known, whatever it is called
+		return tooOld("") // only its name is unknown
 	}
 	return tooOld(who.GetId())
 }
