@@ -7,6 +7,7 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/client/internal/route"
 	"millrace/internal/errs"
 )
 
@@ -14,7 +15,7 @@ import (
 // valid; nil if a master would have to be asked.
 func (c *Client) Known(p string) *Entry {
 	e, ok := c.entries.Get(p)
-	if now := time.Now(); !ok || !c.current(e, now) || expired(e.Ticket, now) || c.doubted.Contains(p) {
+	if now := time.Now(); !ok || !c.current(e, now) || route.Expired(e.Ticket, now) || c.doubted.Contains(p) {
 		return nil
 	}
 	return e
@@ -74,28 +75,20 @@ func (c *Client) Descriptors(ctx context.Context, entries []*Entry) []*Descripto
 // askDescriptors asks the workers for what Descriptors did not find, for which ask has
 // made room.
 func (c *Client) askDescriptors(ctx context.Context, entries []*Entry, missing []int, out []*Descriptor) {
-	within := c.attempts.begin(ctx, time.Now().Add(askTimeout))
-	defer within.end()
-	m, _, err := c.members.wait(within) //nolint:contextcheck // within is made of ctx
+	within, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
 	groups := make(map[block.WorkerID][]int)
-	members := make(map[block.WorkerID]*member)
-	now := time.Now()
 	for _, i := range missing {
-		var w *member
-		if err == nil && !expired(entries[i].Ticket, now) {
-			f := &File{c: c, entry: entries[i]}
-			f.ticket.Store(entries[i].Ticket)
-			w = f.neighbor(m)
-		}
-		if w == nil {
+		w, err := c.newFile(entries[i]).remote.LocalOwner(within)
+		if w == "" {
 			no := errs.E(errs.Unsupported, "", "", errors.New("no worker of this host is to have it"))
 			_, _ = c.descriptors.answered(c.descriptors.question(entries[i]), no, err == nil)
 			continue
 		}
-		groups[w.id], members[w.id] = append(groups[w.id], i), w
+		groups[w] = append(groups[w], i)
 	}
 	for id, group := range groups {
-		passed, ok := c.askWorker(within, members[id], entries, group) //nolint:contextcheck // the same
+		passed, ok := c.askWorker(within, id, entries, group)
 		for i, at := range group {
 			d, err := c.descriptors.answered(passed[i].to, passed[i].err, ok && ctx.Err() == nil)
 			if err == nil {
@@ -113,16 +106,16 @@ type asked struct {
 
 // askWorker asks one worker for the descriptors of the entries of a group. It returns
 // false if the worker does not answer that.
-func (c *Client) askWorker(ctx context.Context, w *member, entries []*Entry, group []int) ([]asked, bool) {
+func (c *Client) askWorker(ctx context.Context, w block.WorkerID, entries []*Entry, group []int) ([]asked, bool) {
 	tickets := make([]*block.Ticket, len(group))
 	all := make([]asked, len(group))
 	for i, at := range group {
 		tickets[i], all[i] = entries[at].Ticket, asked{c.descriptors.question(entries[at]), errs.Unavailable}
 	}
-	passed, ok := c.workers.descriptorsOf(ctx, w, tickets, blockio.PriorityRead)
+	passed, ok := c.router.Descriptors(ctx, w, tickets, blockio.PriorityRead)
 	for i := range passed {
 		all[i].err = passed[i].Err
-		all[i].to.worker, all[i].to.file, all[i].to.base = w.id, passed[i].File, passed[i].Base
+		all[i].to.worker, all[i].to.file, all[i].to.base = w, passed[i].File, passed[i].Base
 	}
 	return all, ok
 }

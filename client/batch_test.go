@@ -8,6 +8,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/client/internal/workertest"
 	"millrace/internal/errs"
 )
 
@@ -34,7 +35,7 @@ func TestDescriptors(t *testing.T) {
 		t.Error("other entries are known")
 	}
 	entries = append(entries, nil, &Entry{Path: "/", Dir: true}, &Entry{Path: "/empty"})
-	opens := w.opens.Load()
+	opens := w.Opens.Load()
 	for round := range 2 {
 		all := c.Descriptors(t.Context(), entries)
 		for i, d := range all {
@@ -48,7 +49,7 @@ func TestDescriptors(t *testing.T) {
 				t.Fatalf("round %d: no descriptor for %s", round, entries[i].Path)
 			}
 			p := make([]byte, d.Length-1)
-			if n, err := d.ReadAt(p, 1); err != nil || !bytes.Equal(p[:n], bytesOf(entries[i].Ticket)[1:]) {
+			if n, err := d.ReadAt(p, 1); err != nil || !bytes.Equal(p[:n], workertest.BytesOf(entries[i].Ticket)[1:]) {
 				t.Errorf("%s: %d bytes, %v", entries[i].Path, n, err)
 			}
 			if _, err := d.ReadAt(p, 2); errs.KindOf(err) != errs.Invalid {
@@ -59,7 +60,7 @@ func TestDescriptors(t *testing.T) {
 			}
 		}
 	}
-	if n := w.asked.Load(); n != 10 || w.opens.Load() != opens+10 {
+	if n := w.asked.Load(); n != 10 || w.Opens.Load() != opens+10 {
 		t.Errorf("asked for %d descriptors", n)
 	}
 

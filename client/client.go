@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"millrace/client/internal/leader"
+	"millrace/client/internal/route"
 	"millrace/internal/changes"
 	"millrace/internal/errs"
 )
@@ -30,10 +31,8 @@ type Client struct {
 	cfg     Config
 	id      string // random, one for each Client
 	log     *slog.Logger
-	clock   clock
 	masters *leader.Masters
-	members *members
-	workers *workers
+	router  *route.Router
 	entries *lru.Cache[string, *Entry] // files whose tickets Open may use again
 	enters  sync.Mutex                 // held to replace one of them
 	// doubted are paths of which a worker found the version gone: the master
@@ -43,10 +42,6 @@ type Client struct {
 	writers writers
 
 	descriptors      *descriptors
-	attempts         attempts
-	hedges           *budget
-	hedgesBegun      atomic.Int64
-	hedgesWon        atomic.Int64
 	opensCopy        atomic.Int64
 	opensPassthrough atomic.Int64
 	passedBytes      atomic.Int64
@@ -81,40 +76,37 @@ func Dial(ctx context.Context, cfg Config, log *slog.Logger, reg prometheus.Regi
 		return nil, errs.E(errs.Internal, "client", "", err)
 	}
 	c := &Client{
-		cfg: cfg, id: rand.Text(), log: log, clock: newClock(), entries: entries, doubted: doubted,
-		slots: make(chan struct{}, maxBackground), hedges: newBudget(cfg.HedgeShare),
+		cfg: cfg, id: rand.Text(), log: log, entries: entries, doubted: doubted,
+		slots: make(chan struct{}, maxBackground),
 	}
 	if c.cfg.Version == "" {
 		c.cfg.Version = moduleVersion()
 	}
-	if c.descriptors, err = newDescriptors(&c.cfg, c.clock, log); err != nil {
+	if c.descriptors, err = newDescriptors(&c.cfg, log); err != nil {
 		return nil, err
-	}
-	if c.unregister, err = c.register(reg); err != nil {
-		return nil, errs.E(errs.Exists, "client metrics", "", err)
 	}
 	c.notices.record = changes.NewTimeline()
 	c.masters = leader.New(leader.Config{
 		Addresses: cfg.Masters, Security: cfg.Security,
 		CallTimeout: cfg.CallTimeout.Std(), Silence: cfg.MasterSilence.Std(), RetryFor: cfg.RetryFor.Std(),
 	})
-	c.workers = newWorkers(&c.cfg, cfg.hostID(), log)
-	c.members = newMembers(c.masters, c.workers.local, log, c.workers.keep)
+	c.router = route.New(cfg.routeConfig(), route.Deps{Masters: c.masters, Stat: c.currentVersion, Background: c.background, Log: log})
+	if c.unregister, err = c.register(reg); err != nil {
+		return nil, errs.E(errs.Exists, "client metrics", "", err)
+	}
 
 	life, stop := context.WithCancel(context.WithoutCancel(ctx))
 	c.stop = stop
 	c.start = func(f func(context.Context)) { c.running.Go(func() { f(life) }) }
 	if cfg.Passive {
-		c.workers.passes.on = func() bool { return false }
 		return c, nil
 	}
-	c.start(c.members.run)
+	c.start(c.router.Run)
 	c.start(c.report)
 	c.start(cfg.Security.Run)
-	c.start(func(ctx context.Context) { c.workers.passes.run(ctx, c.masters.AccessToken) })
 	c.start(c.followNotices)
 	c.start(c.writers.run)
-	c.start(func(ctx context.Context) { c.descriptors.run(ctx, c.workers) })
+	c.start(func(ctx context.Context) { c.descriptors.run(ctx, c.router) })
 	return c, nil
 }
 
@@ -144,7 +136,7 @@ func (c *Client) Close() error {
 	c.stop()
 	c.running.Wait()
 	c.descriptors.close()
-	c.workers.close()
+	c.router.Close()
 	c.unregister()
 	return c.masters.Close()
 }
@@ -174,10 +166,10 @@ func (c *Client) register(reg prometheus.Registerer) (undo func(), err error) {
 	if reg == nil {
 		return func() {}, nil
 	}
-	counter := func(name, help, label, value string, v *atomic.Int64) prometheus.Collector {
+	counter := func(name, help, label, value string, v func() int64) prometheus.Collector {
 		return prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "millrace_client_" + name, Help: help, ConstLabels: prometheus.Labels{label: value},
-		}, func() float64 { return float64(v.Load()) })
+		}, func() float64 { return float64(v()) })
 	}
 	const (
 		opens  = "Files opened for programs, by how they are read."
@@ -190,10 +182,10 @@ func (c *Client) register(reg prometheus.Registerer) (undo func(), err error) {
 		}
 	}
 	for _, m := range []prometheus.Collector{
-		counter("opens_total", opens, "mode", "copy", &c.opensCopy),
-		counter("opens_total", opens, "mode", "passthrough", &c.opensPassthrough),
-		counter("hedges_total", hedges, "event", "begun", &c.hedgesBegun),
-		counter("hedges_total", hedges, "event", "won", &c.hedgesWon),
+		counter("opens_total", opens, "mode", "copy", c.opensCopy.Load),
+		counter("opens_total", opens, "mode", "passthrough", c.opensPassthrough.Load),
+		counter("hedges_total", hedges, "event", "begun", c.router.HedgesBegun),
+		counter("hedges_total", hedges, "event", "won", c.router.HedgesWon),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "millrace_client_local_read_bytes_total", Help: "Bytes read from cached files of this host without a request to a worker.",
 		}, func() float64 { return float64(c.descriptors.bytes.Load()) }),

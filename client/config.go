@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"millrace/client/internal/route"
 	"millrace/internal/security"
 	"millrace/internal/size"
 )
@@ -141,4 +142,12 @@ func (c *Config) Validate() error {
 		}
 	}
 	return errors.Join(list...)
+}
+
+func (c *Config) routeConfig() route.Config {
+	return route.Config{
+		HostID: c.hostID(), Security: c.Security, Passive: c.Passive,
+		Owners: c.Owners, HedgeShare: c.HedgeShare, ReadTimeout: c.ReadTimeout.Std(),
+		TCPConnections: c.TCPConnections, UnixConnections: c.UnixConnections, IdleHandles: c.IdleHandles,
+	}
 }

@@ -15,12 +15,13 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/client/internal/workertest"
 	"millrace/internal/errs"
 )
 
-// localWorker is a fakeWorker of this host that hands out descriptors.
+// localWorker is a fake worker of this host that hands out descriptors.
 type localWorker struct {
-	*fakeWorker
+	*workertest.Worker
 
 	dir    string
 	asked  atomic.Int64 // for descriptors
@@ -46,16 +47,16 @@ func newLocalClusterWith(t *testing.T, around func(*localWorker) blockio.Handler
 	}
 	c := &cluster{master: newFakeMaster()}
 	c.master.serve(t, "127.0.0.1:0")
-	w := &localWorker{fakeWorker: &fakeWorker{id: "w0", bootID: boot}, dir: t.TempDir(), touches: map[block.FileID]int{}}
-	w.handler = around(w)
-	c.stops = append(c.stops, w.serve(t, "", socketPath(t)))
-	c.workers = append(c.workers, w.fakeWorker)
+	w := &localWorker{Worker: &workertest.Worker{ID: "w0", BootID: boot}, dir: t.TempDir(), touches: map[block.FileID]int{}}
+	w.Handler = around(w)
+	c.stops = append(c.stops, w.Serve(t, "", socketPath(t)))
+	c.workers = append(c.workers, w.Worker)
 	c.announce()
 	return c, w
 }
 
 func (w *localWorker) Open(ctx context.Context, t *block.Ticket) (blockio.File, error) {
-	f, err := w.fakeWorker.Open(ctx, t)
+	f, err := w.Worker.Open(ctx, t)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +104,7 @@ func (f *localFile) Descriptor(_ context.Context, o blockio.DescriptorOptions) (
 	}
 	const base = 4096
 	name := filepath.Join(f.w.dir, f.t.FileID.String())
-	if err := os.WriteFile(name, append(make([]byte, base), bytesOf(f.t)...), 0o600); err != nil {
+	if err := os.WriteFile(name, append(make([]byte, base), workertest.BytesOf(f.t)...), 0o600); err != nil {
 		return nil, 0, 0, err
 	}
 	fd, err := os.Open(name)
@@ -134,7 +135,7 @@ func TestDescriptor(t *testing.T) {
 	}
 	cl.stops[0]()
 	got := make([]byte, d.Length)
-	if _, err := d.File.ReadAt(got, d.Base); err != nil || !bytes.Equal(got, bytesOf(tk)) {
+	if _, err := d.File.ReadAt(got, d.Base); err != nil || !bytes.Equal(got, workertest.BytesOf(tk)) {
 		t.Fatalf("wrong bytes, %v", err)
 	}
 	// Opens of a version whose descriptor is there read it without the worker.
@@ -143,8 +144,8 @@ func TestDescriptor(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	check(t, other, bytesOf(tk), 10, 99_000)
-	check(t, other, bytesOf(tk), 99_000, 5000)
+	check(t, other, workertest.BytesOf(tk), 10, 99_000)
+	check(t, other, workertest.BytesOf(tk), 99_000, 5000)
 	if n := c.descriptors.bytes.Load(); n != 100_000 {
 		t.Errorf("%d bytes are counted as served, want 100000", n)
 	}
@@ -164,8 +165,8 @@ func TestReadOutlivesWorker(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	check(t, f, bytesOf(tk), 0, 100_000)
-	if w.reads.Load() == 0 {
+	check(t, f, workertest.BytesOf(tk), 0, 100_000)
+	if w.Reads.Load() == 0 {
 		t.Fatal("it was not read through the worker")
 	}
 	d, err := f.Descriptor(t.Context())
@@ -174,7 +175,7 @@ func TestReadOutlivesWorker(t *testing.T) {
 	}
 	defer d.Close()
 	cl.stops[0]()
-	check(t, f, bytesOf(tk), 0, 100_000)
+	check(t, f, workertest.BytesOf(tk), 0, 100_000)
 }
 
 // A refusal is remembered for a moment; the worker goes on to serve reads.
@@ -198,7 +199,7 @@ func TestDescriptorRefused(t *testing.T) {
 			if n := w.asked.Load(); n != 1 {
 				t.Errorf("the worker was asked %d times", n)
 			}
-			check(t, f, bytesOf(tk), 0, 100_000)
+			check(t, f, workertest.BytesOf(tk), 0, 100_000)
 		})
 	}
 }
@@ -226,7 +227,7 @@ func TestDescriptorTouches(t *testing.T) {
 	told := func(held bool) map[block.WorkerID][]blockio.Touch {
 		t.Helper()
 		all := s.gather(held)
-		s.tell(t.Context(), c.workers, all)
+		s.tell(t.Context(), c.router, all)
 		return all
 	}
 	// The client's own goroutine may have told some of them already.
@@ -382,7 +383,7 @@ func TestReadWithoutDescriptor(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 3 {
-		check(t, f, bytesOf(tk), 0, 50_000)
+		check(t, f, workertest.BytesOf(tk), 0, 50_000)
 	}
 	if n := w.asked.Load(); n != 0 {
 		t.Errorf("the worker was asked %d times", n)
@@ -407,7 +408,7 @@ func TestReadWithoutDescriptor(t *testing.T) {
 	if err := os.Truncate(filepath.Join(w.dir, tk.FileID.String()), 5000); err != nil {
 		t.Fatal(err)
 	}
-	check(t, h, bytesOf(tk), 90_000, 10_000)
+	check(t, h, workertest.BytesOf(tk), 90_000, 10_000)
 	if h.local.Load() != nil || c.descriptors.known(tk.FileID) != nil {
 		t.Error("a descriptor that does not give its bytes is still used")
 	}
@@ -425,12 +426,12 @@ func TestReadFindsDescriptor(t *testing.T) {
 	}
 	defer f.Close()
 	for f.local.Load() == nil {
-		check(t, f, bytesOf(tk), 20_000, 30_000)
+		check(t, f, workertest.BytesOf(tk), 20_000, 30_000)
 	}
-	reads := w.reads.Load()
-	check(t, f, bytesOf(tk), 0, 100_000)
-	if w.reads.Load() != reads || w.asked.Load() != 1 {
-		t.Errorf("%d reads of %d came to the worker, it was asked %d times", w.reads.Load()-reads, reads, w.asked.Load())
+	reads := w.Reads.Load()
+	check(t, f, workertest.BytesOf(tk), 0, 100_000)
+	if w.Reads.Load() != reads || w.asked.Load() != 1 {
+		t.Errorf("%d reads of %d came to the worker, it was asked %d times", w.Reads.Load()-reads, reads, w.asked.Load())
 	}
 	p := make([]byte, 4096)
 	if n := testing.AllocsPerRun(100, func() {
@@ -589,8 +590,8 @@ func TestPrepareCached(t *testing.T) {
 // this host hands out what it has.
 func TestFillDescriptorOfOwner(t *testing.T) {
 	cl, w := newLocalCluster(t)
-	far := &fakeWorker{id: "far"}
-	cl.stops = append(cl.stops, far.serve(t, "127.0.0.1:0", ""))
+	far := &workertest.Worker{ID: "far"}
+	cl.stops = append(cl.stops, far.Serve(t, "127.0.0.1:0", ""))
 	cl.workers = append(cl.workers, far)
 	cl.announce()
 	c := cl.dial(t)

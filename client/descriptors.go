@@ -141,7 +141,7 @@ type touched struct {
 // most limit of them, those that nobody uses for a while.
 type descriptors struct {
 	limit    int // 0: short-circuit is off
-	clock    clock
+	began    time.Time
 	log      *slog.Logger
 	bytes    atomic.Int64 // read through descriptors
 	refusals *lru.Cache[block.FileID, refusal]
@@ -163,13 +163,13 @@ type descriptors struct {
 	telling   sync.Mutex // held while listeners are called; taken before mu
 }
 
-func newDescriptors(cfg *Config, clock clock, log *slog.Logger) (*descriptors, error) {
+func newDescriptors(cfg *Config, log *slog.Logger) (*descriptors, error) {
 	refusals, err := lru.New[block.FileID, refusal](maxRefusals)
 	if err != nil {
 		return nil, errs.E(errs.Internal, "client", "", err)
 	}
 	s := &descriptors{
-		limit: cfg.Descriptors, clock: clock, log: log, refusals: refusals,
+		limit: cfg.Descriptors, began: time.Now(), log: log, refusals: refusals,
 		wake: make(chan struct{}, 1), keepers: make(map[block.WorkerID]*keeper),
 		files: make(map[block.FileID]*sharedFile), touches: make(map[block.FileID]touched),
 		lent: make(map[*Filling]*File),
@@ -245,38 +245,9 @@ func (f *File) descriptor(ctx context.Context, o blockio.DescriptorOptions) (*De
 
 // askDescriptor asks the worker; take has made room for the answer.
 func (f *File) askDescriptor(ctx context.Context, o blockio.DescriptorOptions) (*Descriptor, error) {
-	within := f.c.attempts.begin(ctx, time.Now().Add(askTimeout))
-	defer within.end()
 	shared := f.c.descriptors.question(f.entry)
-	err := f.fetchDescriptor(within, shared, o) //nolint:contextcheck // within is made of ctx
+	err := f.fetchDescriptor(ctx, shared, o)
 	return f.c.descriptors.answered(shared, err, ctx.Err() == nil)
-}
-
-// fetchDescriptor fills in what the first owner on this host hands out. Only the
-// first of all owners is to fetch the file for it: the others have it only when
-// that one fails, and a replica is filled by reads.
-func (f *File) fetchDescriptor(ctx context.Context, to *sharedFile, o blockio.DescriptorOptions) error {
-	t, err := f.validTicket(ctx)
-	if err != nil {
-		return err
-	}
-	m, _, err := f.c.members.wait(ctx)
-	if err != nil {
-		return err
-	}
-	owners := f.owners(m, block.Key{File: f.entry.FileID}, f.c.cfg.Owners, never)
-	for i := range owners {
-		w := &owners[i]
-		if !f.c.workers.sameHost(w) {
-			continue
-		}
-		to.worker = w.id
-		o.Fill = o.Fill && i == 0 && !w.replica
-		if to.file, to.base, err = f.c.workers.descriptor(ctx, w, t, o); !errors.Is(err, errPassesNone) {
-			return err
-		}
-	}
-	return errs.E(errs.Unsupported, "", "", errors.New("no worker of this host, whose socket can be seen, is to have it"))
 }
 
 // take returns a descriptor that is there, or why there is none. If both are
@@ -530,3 +501,13 @@ func (s *descriptors) close() {
 		s.forget(f)
 	}
 }
+
+// fetchDescriptor fills in what a worker of this host hands out.
+func (f *File) fetchDescriptor(ctx context.Context, to *sharedFile, o blockio.DescriptorOptions) error {
+	worker, p := f.remote.Descriptor(ctx, time.Now().Add(askTimeout), o)
+	to.worker, to.file, to.base = worker, p.File, p.Base
+	return p.Err
+}
+
+// now is a monotonic time in nanoseconds.
+func (s *descriptors) now() int64 { return int64(time.Since(s.began)) }

@@ -3,7 +3,6 @@ package client
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -22,7 +21,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
-	"millrace/blockio"
+	"millrace/client/internal/workertest"
 	"millrace/internal/errs"
 	"millrace/internal/rpcconn"
 	"millrace/internal/rpcerr"
@@ -338,139 +337,10 @@ func (m *fakeMaster) ReportClient(_ context.Context, r *api.ReportClientRequest)
 	return &api.ReportClientReply{}, nil
 }
 
-// fakeWorker serves made-up bytes over real blockio.
-type fakeWorker struct {
-	id     block.WorkerID
-	bootID string
-	tcp    string
-	unix   string
-
-	opens, reads, closes atomic.Int64
-	replicas             atomic.Int64 // reads that are to be kept as replicas
-
-	handler blockio.Handler // in its place; nil for itself
-
-	mu   sync.Mutex
-	fail func(t *block.Ticket, e block.Extent) error
-}
-
-// serve runs the worker until stop. addr and socket may be "".
-func (w *fakeWorker) serve(t *testing.T, addr, socket string) (stop func()) {
-	t.Helper()
-	if addr == "" {
-		addr = "127.0.0.1:0"
-	}
-	cfg := blockio.DefaultServerConfig()
-	cfg.DrainTimeout = 0
-	if w.handler == nil {
-		w.handler = w
-	}
-	s := blockio.NewServer(cfg, blockio.Identity{WorkerID: w.id, BootID: w.bootID}, w.handler, slog.New(slog.DiscardHandler), nil)
-	ctx, cancel := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	listen := func(network, addr string) net.Listener {
-		var lc net.ListenConfig
-		l, err := lc.Listen(ctx, network, addr)
-		if err != nil {
-			t.Fatal(err)
-		}
-		wg.Go(func() {
-			if err := s.Serve(ctx, l); err != nil {
-				t.Error(err)
-			}
-		})
-		return l
-	}
-	w.tcp = listen("tcp", addr).Addr().String()
-	if socket != "" {
-		w.unix = socket
-		listen("unix", socket)
-	}
-	stop = sync.OnceFunc(func() { cancel(); wg.Wait() })
-	t.Cleanup(stop)
-	return stop
-}
-
-func (w *fakeWorker) info(state string) *api.WorkerInfo {
-	return &api.WorkerInfo{
-		Id: string(w.id), State: state,
-		Addresses: &api.WorkerAddresses{Data: w.tcp, UnixSocket: w.unix, BootId: w.bootID},
-	}
-}
-
-func (w *fakeWorker) failWith(f func(t *block.Ticket, e block.Extent) error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.fail = f
-}
-
-func (w *fakeWorker) Open(_ context.Context, t *block.Ticket) (blockio.File, error) {
-	w.opens.Add(1)
-	return &fakeFile{w, t}, nil
-}
-
-type fakeFile struct {
-	w *fakeWorker
-	t *block.Ticket
-}
-
-func (f *fakeFile) Read(_ context.Context, req blockio.ReadRequest, r blockio.Responder) error {
-	f.w.reads.Add(1)
-	if req.Replica {
-		f.w.replicas.Add(1)
-	}
-	f.w.mu.Lock()
-	fail := f.w.fail
-	f.w.mu.Unlock()
-	if fail != nil {
-		if err := fail(f.t, req.Extent); err != nil {
-			return err
-		}
-	}
-	p := make([]byte, req.Extent.Length)
-	fill(p, f.t.FileID, req.Extent.Offset)
-	g := f.t.Geometry()
-	for page := g.PageOf(req.Extent.Offset); page < g.Pages(); page++ {
-		e := g.Page(page)
-		if e.Offset < req.Extent.Offset {
-			continue
-		}
-		if e.End() > req.Extent.End() {
-			break
-		}
-		r.PageCRC(page, block.Checksum(p[e.Offset-req.Extent.Offset:][:e.Length]))
-	}
-	return r.Write(p)
-}
-
-func (f *fakeFile) Close() error {
-	f.w.closes.Add(1)
-	return nil
-}
-
-// fill makes up the bytes of a file at off.
-func fill(p []byte, id block.FileID, off int64) {
-	seed := binary.LittleEndian.Uint64(id[:])
-	var word [8]byte
-	for len(p) > 0 {
-		x := seed ^ uint64(off/8)*0x9e3779b97f4a7c15
-		x ^= x >> 29
-		binary.LittleEndian.PutUint64(word[:], x*0xbf58476d1ce4e5b9)
-		n := copy(p, word[off%8:])
-		p, off = p[n:], off+int64(n)
-	}
-}
-
-func bytesOf(t *block.Ticket) []byte {
-	p := make([]byte, t.Length)
-	fill(p, t.FileID, 0)
-	return p
-}
-
 // cluster is one master that leads, and some workers.
 type cluster struct {
 	master  *fakeMaster
-	workers []*fakeWorker
+	workers []*workertest.Worker
 	stops   []func()
 }
 
@@ -479,8 +349,8 @@ func newCluster(t *testing.T, workers int) *cluster {
 	c := &cluster{master: newFakeMaster()}
 	c.master.serve(t, "127.0.0.1:0")
 	for i := range workers {
-		w := &fakeWorker{id: block.WorkerID(fmt.Sprint("w", i)), bootID: "elsewhere"}
-		c.stops = append(c.stops, w.serve(t, "", ""))
+		w := &workertest.Worker{ID: block.WorkerID(fmt.Sprint("w", i)), BootID: "elsewhere"}
+		c.stops = append(c.stops, w.Serve(t, "", ""))
 		c.workers = append(c.workers, w)
 	}
 	c.announce()
@@ -492,18 +362,22 @@ func (c *cluster) announce() {
 	c.master.tell(func(m *api.Membership) {
 		m.Workers, m.Placement.Workers = nil, nil
 		for _, w := range c.workers {
-			m.Workers = append(m.Workers, w.info("live"))
-			m.Placement.Workers = append(m.Placement.Workers, &api.PlacedWorker{Id: string(w.id), Weight: 1 << 30})
+			m.Workers = append(m.Workers, w.Info("live"))
+			m.Placement.Workers = append(m.Placement.Workers, &api.PlacedWorker{Id: string(w.ID), Weight: 1 << 30})
 		}
 	})
 }
 
 // owner returns the index of the n-th owner of a block, by the membership.
 func (c *cluster) owner(t *block.Ticket, index uint32, n int) int {
-	p := membershipOf(c.master.membership).placement
+	told := c.master.membership.GetPlacement()
+	p := block.Placement{WholeFileLimit: told.GetWholeFileLimit()}
+	for _, w := range told.GetWorkers() {
+		p.Workers = append(p.Workers, block.PlacedWorker{ID: block.WorkerID(w.GetId()), Weight: w.GetWeight()})
+	}
 	id := p.Owners(block.Key{File: t.FileID, Index: index}, t.Length, n+1)[n]
 	for i, w := range c.workers {
-		if w.id == id {
+		if w.ID == id {
 			return i
 		}
 	}

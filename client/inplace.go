@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"millrace/block"
-	"millrace/blockio"
+	"millrace/client/internal/route"
 	"millrace/internal/errs"
 )
 
@@ -17,6 +17,9 @@ import (
 // file: the copies that it saves are more than what it costs to splice or send
 // from there, and to keep the file from being evicted.
 const placeWorth = 64 << 10
+
+// smallFile is the longest file whose partial descriptor is not worth a request.
+const smallFile = 1 << 20
 
 // Filling is a descriptor of the local file into which a worker of this host
 // fetches a version, so that bytes may be missing. Reads with its mark are told
@@ -68,15 +71,16 @@ func (f *File) ReadInPlace(ctx context.Context, p []byte, off int64) (n int, d *
 // placePiece fills p with bytes of one block, or lends the local file that has
 // them.
 func (f *File) placePiece(ctx context.Context, until time.Time, p []byte, off int64, lend lending) (*Loan, error) {
-	r := piece{
-		key: block.Key{File: f.entry.FileID, Index: uint32(f.entry.geometry().BlockOf(off))},
-		p:   p, off: off,
-	}
+	r := route.Piece{Block: uint32(f.entry.geometry().BlockOf(off)), Offset: off, Buf: p}
+	var in *Filling
 	if len(p) >= placeWorth {
-		r.in = f.useFilling()
+		in = f.useFilling()
 	}
-	err := f.readPiece(ctx, until, &r)
-	in, inPlace := r.in, r.inPlace
+	if in != nil {
+		r.Worker, r.Mark = in.worker, in.mark
+	}
+	err := f.remote.ReadPiece(ctx, until, &r)
+	inPlace := r.InPlace
 	if err == nil && inPlace && lend != lendNothing {
 		return &Loan{from: in, off: in.base + off}, nil
 	}
@@ -89,8 +93,8 @@ func (f *File) placePiece(ctx context.Context, until time.Time, p []byte, off in
 	if n, _ := in.file.ReadAt(p, in.base+off); n == len(p) {
 		return nil, nil //nolint:nilnil // p is filled
 	}
-	r.in, r.inPlace = nil, false // the disk fails: the worker finds out
-	return nil, f.readPiece(ctx, until, &r)
+	r.Worker, r.InPlace = "", false // the disk fails: the worker finds out
+	return nil, f.remote.ReadPiece(ctx, until, &r)
 }
 
 // useFilling returns the local file with one use more; nil if there is none.
@@ -99,7 +103,7 @@ func (f *File) useFilling() *Filling {
 	if d == nil || !d.users.join() {
 		return nil
 	}
-	d.used.Store(d.of.clock.now())
+	d.used.Store(d.of.now())
 	return d
 }
 
@@ -109,35 +113,35 @@ func (f *File) seekFilling(n int) {
 	if n < placeWorth || f.entry.Size <= smallFile || f.filling.Load() != nil || f.local.Load() != nil {
 		return
 	}
-	r := f.routed.Load()
-	if r == nil || r.to == nil || !f.c.workers.sameHost(r.to) {
+	worker := f.remote.ServedBy()
+	if worker == "" {
 		return
 	}
-	now, ask := f.c.clock.now(), f.askFilling.Load()
+	now, ask := f.c.descriptors.now(), f.askFilling.Load()
 	if now < ask || !f.askFilling.CompareAndSwap(ask, math.MaxInt64) { // one question at a time
 		return
 	}
 	if !f.c.background(func(ctx context.Context) {
-		again := f.findFilling(ctx, r.to)
-		f.askFilling.Store(f.c.clock.now() + int64(again))
+		again := f.findFilling(ctx, worker)
+		f.askFilling.Store(f.c.descriptors.now() + int64(again))
 	}) {
 		f.askFilling.Store(now + int64(askAgain))
 	}
 }
 
 // findFilling asks the worker, and returns when to ask again for what it refuses.
-func (f *File) findFilling(ctx context.Context, w *member) (again time.Duration) {
+func (f *File) findFilling(ctx context.Context, w block.WorkerID) (again time.Duration) {
 	s := f.c.descriptors
-	d := &Filling{of: s, worker: w.id, length: f.entry.Size}
+	d := &Filling{of: s, worker: w, length: f.entry.Size}
 	if ok, soon := s.lend(d, f); soon {
 		return 0
 	} else if !ok {
 		return askAgainLate
 	}
-	within := f.c.attempts.begin(ctx, time.Now().Add(askTimeout))
-	defer within.end()
+	within, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
 	var err error
-	d.file, d.base, d.mark, err = f.c.workers.partialDescriptor(within, w, f.ticket.Load()) //nolint:contextcheck // within is made of ctx
+	d.file, d.base, d.mark, err = f.remote.PartialDescriptor(within, w)
 	if err != nil {
 		s.giveBack(d)
 		if errors.Is(err, errs.Unsupported) {
@@ -146,7 +150,7 @@ func (f *File) findFilling(ctx context.Context, w *member) (again time.Duration)
 		return askAgain
 	}
 	d.users.begin()
-	d.used.Store(s.clock.now())
+	d.used.Store(s.now())
 	if !f.filling.CompareAndSwap(nil, d) {
 		_ = d.Close() // was not used
 	}
@@ -205,36 +209,4 @@ func (s *descriptors) idleLoans(now int64) (idle []*File) {
 		}
 	}
 	return idle
-}
-
-// partialDescriptor asks the worker, which is on this host, for the local file
-// as it is now.
-func (w *workers) partialDescriptor(ctx context.Context, m *member, t *block.Ticket) (f *os.File, base int64, mark uint64, err error) {
-	x, err := w.get(m)
-	if err != nil {
-		return nil, 0, 0, err
-	}
-	c, err := x.slot(t).get(ctx, w, m)
-	if err != nil {
-		return nil, 0, 0, err
-	}
-	if !c.places {
-		return nil, 0, 0, errs.E(errs.Unsupported, "", "", errPassesNone)
-	}
-	h, err := c.acquire(ctx, t, nil)
-	if err != nil {
-		return nil, 0, 0, err
-	}
-	defer c.release(h)
-	return c.PartialDescriptor(ctx, h.id)
-}
-
-// readInPlace is readAt for a read whose bytes may be in the local file r.in.
-func (c *dataConn) readInPlace(ctx context.Context, t *block.Ticket, r *piece, o blockio.ReadOptions) (bool, error) {
-	h, err := c.acquire(ctx, t, nil)
-	if err != nil {
-		return false, err
-	}
-	defer c.release(h)
-	return c.ReadInPlace(ctx, h.id, r.p, r.off, r.in.mark, o)
 }

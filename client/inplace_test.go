@@ -18,6 +18,7 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/client/internal/workertest"
 	"millrace/internal/errs"
 )
 
@@ -49,7 +50,7 @@ func newFillingCluster(t *testing.T) (*cluster, *fillingWorker) {
 }
 
 func (w *fillingWorker) Open(ctx context.Context, t *block.Ticket) (blockio.File, error) {
-	f, err := w.fakeWorker.Open(ctx, t)
+	f, err := w.Worker.Open(ctx, t)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +86,7 @@ func (f *fillingFile) make() error {
 	if _, err := os.Stat(f.w.name(f.t)); err == nil {
 		return nil
 	}
-	b := append(make([]byte, fillingBase), bytesOf(f.t)...)
+	b := append(make([]byte, fillingBase), workertest.BytesOf(f.t)...)
 	if there := f.w.there.Load(); there < f.t.Length {
 		clear(b[fillingBase+there:])
 	}
@@ -123,21 +124,21 @@ func TestReadInPlace(t *testing.T) {
 	cl, w := newFillingCluster(t)
 	const length = 9<<20 + 77
 	tk := cl.master.addFile("/a", "1", length, block.DefaultBlockSize, time.Time{})
-	want := bytesOf(tk)
+	want := workertest.BytesOf(tk)
 	w.there.Store(8 << 20)
 	c := cl.dial(t)
 	f := openFilling(t, c, "/a", want)
-	sent := w.reads.Load()
+	sent := w.Reads.Load()
 	check(t, f, want, 5, 300_000)
 	check(t, f, want, 100, 8<<20-100) // several pieces
-	if w.reads.Load() != sent || w.placed.Load() < 3 {
-		t.Errorf("%d reads were told of, %d were sent", w.placed.Load(), w.reads.Load()-sent)
+	if w.Reads.Load() != sent || w.placed.Load() < 3 {
+		t.Errorf("%d reads were told of, %d were sent", w.placed.Load(), w.Reads.Load()-sent)
 	}
 	check(t, f, want, 8<<20-5, placeWorth)
 	check(t, f, want, length-5, 10)
 	check(t, f, want, 0, placeWorth-1) // not worth it
-	if w.reads.Load() != sent+3 {
-		t.Errorf("%d reads were sent of what is not there", w.reads.Load()-sent)
+	if w.Reads.Load() != sent+3 {
+		t.Errorf("%d reads were sent of what is not there", w.Reads.Load()-sent)
 	}
 	if n := c.descriptors.bytes.Load(); n != 0 {
 		t.Errorf("%d bytes are counted that the worker counts", n)
@@ -180,20 +181,20 @@ func TestReadInPlace(t *testing.T) {
 func TestReadInPlaceFails(t *testing.T) {
 	cl, w := newFillingCluster(t)
 	tk := cl.master.addFile("/a", "1", 2<<20, block.DefaultBlockSize, time.Time{})
-	want := bytesOf(tk)
+	want := workertest.BytesOf(tk)
 	f := openFilling(t, cl.dial(t), "/a", want)
 	if err := os.Truncate(w.name(tk), fillingBase+100_000); err != nil {
 		t.Fatal(err)
 	}
-	sent := w.reads.Load()
+	sent := w.Reads.Load()
 	check(t, f, want, 0, 1<<20)
-	if w.placed.Load() == 0 || w.reads.Load() != sent+1 {
-		t.Errorf("%d reads were told of, %d sent", w.placed.Load(), w.reads.Load()-sent)
+	if w.placed.Load() == 0 || w.Reads.Load() != sent+1 {
+		t.Errorf("%d reads were told of, %d sent", w.placed.Load(), w.Reads.Load()-sent)
 	}
 	w.mark.Add(1)
-	sent, told := w.reads.Load(), w.placed.Load()
+	sent, told := w.Reads.Load(), w.placed.Load()
 	check(t, f, want, 0, placeWorth)
-	if w.placed.Load() != told || w.reads.Load() != sent+1 {
+	if w.placed.Load() != told || w.Reads.Load() != sent+1 {
 		t.Errorf("%d reads were told of in another file", w.placed.Load()-told)
 	}
 }
@@ -226,11 +227,11 @@ func TestNoLocalFile(t *testing.T) {
 			defer f.Close()
 			began := time.Now()
 			for range 5 {
-				check(t, f, bytesOf(tk), 0, placeWorth)
+				check(t, f, workertest.BytesOf(tk), 0, placeWorth)
 			}
 			if tt.asks > 0 {
 				eventually(t, "the question", func() bool {
-					check(t, f, bytesOf(tk), 0, placeWorth)
+					check(t, f, workertest.BytesOf(tk), 0, placeWorth)
 					return w.given.Load() > 0
 				})
 			}
@@ -248,7 +249,7 @@ func TestLocalFilesAreBounded(t *testing.T) {
 	a := cl.master.addFile("/a", "1", 2<<20, block.DefaultBlockSize, time.Time{})
 	b := cl.master.addFile("/b", "1", 2<<20, block.DefaultBlockSize, time.Time{})
 	c := cl.dial(t, func(c *Config) { c.Descriptors = 1 })
-	first := openFilling(t, c, "/a", bytesOf(a))
+	first := openFilling(t, c, "/a", workertest.BytesOf(a))
 	d := first.useFilling() // else it is given back on a slow machine
 	if d == nil {
 		t.Fatal("it is given back already")
@@ -258,8 +259,8 @@ func TestLocalFilesAreBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	began := c.clock.now()
-	check(t, f, bytesOf(b), 0, placeWorth) // asks
+	began := c.descriptors.now()
+	check(t, f, workertest.BytesOf(b), 0, placeWorth) // asks
 	eventually(t, "the end of the question", func() bool { return f.askFilling.Load() != math.MaxInt64 })
 	if again := time.Duration(f.askFilling.Load() - began); again < askAgainLate || f.filling.Load() != nil {
 		t.Errorf("there is one more than may be, or it is asked for again after %v", again)
@@ -269,7 +270,7 @@ func TestLocalFilesAreBounded(t *testing.T) {
 	}
 	f.askFilling.Store(0)
 	eventually(t, "the local file", func() bool {
-		check(t, f, bytesOf(b), 0, placeWorth)
+		check(t, f, workertest.BytesOf(b), 0, placeWorth)
 		return f.filling.Load() != nil
 	})
 }
@@ -279,7 +280,7 @@ func TestLocalFilesAreBounded(t *testing.T) {
 func TestPlaceOfAQuestion(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.Descriptors = 1
-	s, err := newDescriptors(&cfg, newClock(), slog.New(slog.DiscardHandler))
+	s, err := newDescriptors(&cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -305,7 +306,7 @@ func TestPlaceOfAQuestion(t *testing.T) {
 func TestCloseUnderReadsInPlace(t *testing.T) {
 	cl, w := newFillingCluster(t)
 	tk := cl.master.addFile("/a", "1", 2<<20, block.DefaultBlockSize, time.Time{})
-	want := bytesOf(tk)
+	want := workertest.BytesOf(tk)
 	c := cl.dial(t)
 	for round := range 8 {
 		var f *File
@@ -369,7 +370,7 @@ func TestIdleLocalFileIsGivenBack(t *testing.T) {
 	cl, w := newFillingCluster(t)
 	tk := cl.master.addFile("/a", "1", 2<<20, block.DefaultBlockSize, time.Time{})
 	c := cl.dial(t)
-	f := openFilling(t, c, "/a", bytesOf(tk))
+	f := openFilling(t, c, "/a", workertest.BytesOf(tk))
 	d := f.useFilling()
 	if d == nil {
 		t.Fatal("it was given back at once")
@@ -388,7 +389,7 @@ func TestIdleLocalFileIsGivenBack(t *testing.T) {
 	eventually(t, "the local file to be closed", func() bool { return filesOpen(t, w.name(tk)) == 0 })
 	f.askFilling.Store(0)
 	eventually(t, "the local file", func() bool {
-		check(t, f, bytesOf(tk), 0, placeWorth)
+		check(t, f, workertest.BytesOf(tk), 0, placeWorth)
 		return f.filling.Load() != nil
 	})
 }

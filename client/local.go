@@ -136,8 +136,7 @@ func (f *File) known() *wholeFile {
 // worth the question, unless it is read again.
 func (f *File) seekLocal(n int64) {
 	again := f.copied.Swap(true)
-	r := f.routed.Load()
-	if n == f.entry.Size && !again || r == nil || r.to == nil || !f.c.workers.sameHost(r.to) || f.local.Load() != nil {
+	if n == f.entry.Size && !again || f.remote.ServedBy() == "" || f.local.Load() != nil {
 		return
 	}
 	if !f.c.descriptors.worthAsking(f.entry.FileID) || f.asking.Swap(true) {

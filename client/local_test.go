@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/block"
+	"millrace/client/internal/workertest"
 )
 
 // wantLoan reads from where the loan says that n bytes are.
@@ -33,7 +34,7 @@ func TestReadOrLend(t *testing.T) {
 	cl, w := newLocalCluster(t)
 	const length = 4*placeWorth + 77
 	tk := cl.master.addFile("/a", "1", length, block.DefaultBlockSize, time.Time{})
-	want := bytesOf(tk)
+	want := workertest.BytesOf(tk)
 	c := cl.dial(t)
 	f, err := c.Open(t.Context(), "/a")
 	if err != nil {
@@ -45,7 +46,7 @@ func TestReadOrLend(t *testing.T) {
 		t.Fatalf("through the worker: %d bytes, %v, %v", n, l, err)
 	}
 	useLocal(t, f)
-	reads := w.reads.Load()
+	reads := w.Reads.Load()
 	clear(p)
 	n, l, err = f.ReadOrLend(t.Context(), p, 5)
 	if n != len(p) || err != nil || !bytes.Equal(p, make([]byte, len(p))) {
@@ -70,7 +71,7 @@ func TestReadOrLend(t *testing.T) {
 			t.Errorf("at %d: %d bytes, %v, %v", off, n, l, err)
 		}
 	}
-	if w.reads.Load() != reads {
+	if w.Reads.Load() != reads {
 		t.Error("the worker was asked")
 	}
 	if err := errors.Join(f.Close(), c.Close()); err != nil {
@@ -89,12 +90,12 @@ func TestReadOrLend(t *testing.T) {
 func TestReadOrLendFilling(t *testing.T) {
 	cl, w := newFillingCluster(t)
 	tk := cl.master.addFile("/a", "1", 2<<20, block.DefaultBlockSize, time.Time{})
-	f := openFilling(t, cl.dial(t), "/a", bytesOf(tk))
+	f := openFilling(t, cl.dial(t), "/a", workertest.BytesOf(tk))
 	_, l, err := f.ReadOrLend(t.Context(), make([]byte, placeWorth), 12_345)
 	if err := errors.Join(err, f.Close()); err != nil {
 		t.Fatal(err)
 	}
-	wantLoan(t, l, bytesOf(tk)[12_345:][:placeWorth])
+	wantLoan(t, l, workertest.BytesOf(tk)[12_345:][:placeWorth])
 	l.Release()
 	// The worker, in this process too, closes its own behind the answer.
 	eventually(t, "no descriptor is open", func() bool { return filesOpen(t, w.name(tk)) == 0 })
@@ -105,7 +106,7 @@ func TestReadOrLendFilling(t *testing.T) {
 func TestLoanThatFails(t *testing.T) {
 	cl, w := newLocalCluster(t)
 	tk := cl.master.addFile("/a", "1", 1<<18, block.DefaultBlockSize, time.Time{})
-	want := bytesOf(tk)
+	want := workertest.BytesOf(tk)
 	f := openLocal(t, cl.dial(t), "/a")
 	p := make([]byte, 1<<17)
 	_, l, err := f.ReadOrLend(t.Context(), p, 1<<17)
@@ -156,7 +157,7 @@ func TestUseDescriptorOfAnother(t *testing.T) {
 			t.Errorf("it is used; given back: %v", back)
 		}
 	}
-	check(t, old, bytesOf(a), 0, 1<<18)
+	check(t, old, workertest.BytesOf(a), 0, 1<<18)
 	if err := old.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -183,7 +184,7 @@ func TestLoanOfARecalledFile(t *testing.T) {
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
-	wantLoan(t, l, bytesOf(tk))
+	wantLoan(t, l, workertest.BytesOf(tk))
 	l.Release()
 	if s.known(tk.FileID) != nil {
 		t.Error("it is kept though the worker wants it back")
@@ -195,7 +196,7 @@ func TestLoanOfARecalledFile(t *testing.T) {
 func TestCloseUnderLoans(t *testing.T) {
 	cl, w := newLocalCluster(t)
 	tk := cl.master.addFile("/a", "1", 1<<18, block.DefaultBlockSize, time.Time{})
-	want, c := bytesOf(tk), cl.dial(t)
+	want, c := workertest.BytesOf(tk), cl.dial(t)
 	for range 20 {
 		f := openLocal(t, c, "/a")
 		var wg sync.WaitGroup

@@ -162,7 +162,7 @@ func (l *lister) next(ctx context.Context) (*Entry, error) {
 			}
 			e.CompleteUntil = validUntil(l.asked, l.complete)
 			if l.given == 0 {
-				l.filtered = l.c.workers.passes.get(ctx).lacks(l.path)
+				l.filtered = l.c.router.Denies(ctx, l.path)
 			}
 			if l.filtered { // a name that it lacks is refused, or was granted since
 				e.CompleteUntil = l.asked

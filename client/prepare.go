@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -38,10 +37,8 @@ func (c *Client) PrepareDescriptors(entries []*Entry) {
 		group.SetLimit(prepareParallel)
 		for _, q := range list {
 			group.Go(func() error {
-				within := c.attempts.begin(ctx, time.Now().Add(askTimeout))
-				defer within.end()
 				ahead := blockio.DescriptorOptions{Fill: true, Priority: blockio.PriorityLoad}
-				err := q.file.fetchDescriptor(within, q.shared, ahead) //nolint:contextcheck // within is made of ctx
+				err := q.file.fetchDescriptor(ctx, q.shared, ahead)
 				c.descriptors.prepared(q.shared, err, ctx.Err() == nil)
 				return nil
 			})
@@ -70,9 +67,7 @@ func (c *Client) reserveAll(entries []*Entry) []wanted {
 		if e.Dir || e.Size == 0 || e.Ticket == nil || !c.descriptors.reserve(e.FileID) {
 			continue
 		}
-		f := &File{c: c, entry: e}
-		f.ticket.Store(e.Ticket)
-		list = append(list, wanted{f, c.descriptors.question(e), e.Ticket})
+		list = append(list, wanted{c.newFile(e), c.descriptors.question(e), e.Ticket})
 	}
 	return list
 }
@@ -81,28 +76,23 @@ func (c *Client) reserveAll(entries []*Entry) []wanted {
 // the descriptors of those that are cached, all of a worker's at once. It
 // returns the files that must be asked for one by one.
 func (c *Client) takeCached(ctx context.Context, list []wanted) (rest []wanted) {
-	m, _, err := c.members.wait(ctx)
-	if err != nil {
-		return list
-	}
 	groups := make(map[block.WorkerID][]wanted)
-	members := make(map[block.WorkerID]*member)
 	for _, q := range list {
-		w := q.file.neighbor(m)
-		if w == nil || expired(q.ticket, time.Now()) {
+		w, err := q.file.remote.LocalOwner(ctx)
+		if err != nil || w == "" {
 			rest = append(rest, q)
 			continue
 		}
-		groups[w.id], members[w.id] = append(groups[w.id], q), w
+		groups[w] = append(groups[w], q)
 	}
 	for id, group := range groups {
 		tickets := make([]*block.Ticket, len(group))
 		for i := range group {
 			tickets[i] = group[i].ticket
 		}
-		within := c.attempts.begin(ctx, time.Now().Add(askTimeout))
-		passed, ok := c.workers.descriptorsOf(within, members[id], tickets, blockio.PriorityLoad) //nolint:contextcheck // within is made of ctx
-		within.end()
+		within, cancel := context.WithTimeout(ctx, askTimeout)
+		passed, ok := c.router.Descriptors(within, id, tickets, blockio.PriorityLoad)
+		cancel()
 		if !ok {
 			rest = append(rest, group...)
 			continue
@@ -117,16 +107,4 @@ func (c *Client) takeCached(ctx context.Context, list []wanted) (rest []wanted) 
 		}
 	}
 	return rest
-}
-
-// neighbor returns the first owner of a file that is on this host; nil if there
-// is none.
-func (f *File) neighbor(m *membership) *member {
-	owners := f.owners(m, block.Key{File: f.entry.FileID}, f.c.cfg.Owners, never)
-	for i := range owners {
-		if f.c.workers.sameHost(&owners[i]) {
-			return &owners[i]
-		}
-	}
-	return nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/client/internal/route"
 )
 
 // A descriptor that nobody uses is kept for the next one who reads the file,
@@ -73,7 +74,7 @@ func (k *keeper) allowance(now time.Time) time.Duration {
 
 // run closes what nobody is to keep, and tells the workers what was used, until
 // ctx ends.
-func (s *descriptors) run(ctx context.Context, w *workers) {
+func (s *descriptors) run(ctx context.Context, w *route.Router) {
 	if s.limit == 0 {
 		return
 	}
@@ -89,7 +90,7 @@ func (s *descriptors) run(ctx context.Context, w *workers) {
 			}
 			s.tell(ctx, w, s.gather(again))
 			s.askRecalls(ctx, w)
-			s.endLoans(s.clock.now())
+			s.endLoans(s.now())
 			s.closeIdle(time.Now())
 		case <-s.wake: // what is handed out before the first answer cannot be kept
 			s.askRecalls(ctx, w)
@@ -123,10 +124,10 @@ func (s *descriptors) gather(held bool) map[block.WorkerID][]blockio.Touch {
 }
 
 // tell sends notices. One that does not arrive is lost: it is a hint.
-func (s *descriptors) tell(ctx context.Context, w *workers, all map[block.WorkerID][]blockio.Touch) {
+func (s *descriptors) tell(ctx context.Context, w *route.Router, all map[block.WorkerID][]blockio.Touch) {
 	for id, touches := range all {
 		within, cancel := context.WithTimeout(ctx, touchTimeout)
-		if err := w.touch(within, id, touches); err != nil {
+		if err := w.Touch(within, id, touches); err != nil {
 			s.log.Debug("tell a worker which cached files were read", "worker", string(id), "error", err)
 		}
 		cancel()
@@ -134,11 +135,11 @@ func (s *descriptors) tell(ctx context.Context, w *workers, all map[block.Worker
 }
 
 // askRecalls asks all workers that handed out what is kept.
-func (s *descriptors) askRecalls(ctx context.Context, w *workers) {
+func (s *descriptors) askRecalls(ctx context.Context, w *route.Router) {
 	for _, q := range s.toAsk() {
 		now := time.Now()
 		within, cancel := context.WithTimeout(ctx, touchTimeout)
-		v, err := w.recalls(within, q.id, q.position)
+		v, err := w.Recalls(within, q.id, q.position)
 		cancel()
 		if err != nil {
 			s.log.Debug("ask a worker which descriptors it wants back", "worker", string(q.id), "error", err)

@@ -50,7 +50,7 @@ func (w *recallingWorker) say(t *testing.T, c *Client, v blockio.Recalls) {
 	w.mu.Lock()
 	w.answer = &v
 	w.mu.Unlock()
-	c.descriptors.askRecalls(t.Context(), c.workers) // or the client has done it by itself
+	c.descriptors.askRecalls(t.Context(), c.router) // or the client has done it by itself
 	eventually(t, "the answer was heard", func() bool {
 		c.descriptors.mu.Lock()
 		defer c.descriptors.mu.Unlock()

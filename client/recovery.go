@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"time"
 
@@ -39,11 +38,10 @@ func (c *Client) RecoveryFiles(ctx context.Context) ([]RecoveryFile, error) {
 	const op, workersAtOnce = "list the recovery directories", 32
 	within, cancel := context.WithTimeout(ctx, c.lookTimeout())
 	defer cancel()
-	m, _, err := c.members.wait(within)
+	ids, err := c.router.WorkerIDs(within)
 	if err != nil {
 		return nil, errs.Wrap(err, op, "")
 	}
-	ids := slices.Sorted(maps.Keys(m.members))
 	found, failures := make([][]RecoveryFile, len(ids)), make([]error, len(ids))
 	var g errgroup.Group
 	g.SetLimit(workersAtOnce)

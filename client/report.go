@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"log/slog"
-	"math"
 	"runtime/debug"
 	"strings"
 	"time"
@@ -22,19 +21,9 @@ const (
 	module = "millrace"
 )
 
-// CacheCapacity returns how many bytes the workers can cache that own blocks now, as
-// the masters said last; it asks nobody.
-func (c *Client) CacheCapacity() int64 {
-	m, _ := c.members.now()
-	if m == nil {
-		return 0
-	}
-	var sum uint64
-	for _, w := range m.placement.Workers {
-		sum += w.Weight
-	}
-	return int64(min(sum, math.MaxInt64))
-}
+// CacheCapacity returns how many bytes the workers that own blocks can cache, as the
+// masters last reported it. It sends no request.
+func (c *Client) CacheCapacity() int64 { return c.router.Capacity() }
 
 // CountOpen counts a file that was opened for a program: by handing the
 // kernel a descriptor (passthrough) or by copying. The masters add the counts

@@ -2,11 +2,12 @@ package client
 
 import (
 	"context"
-	"net"
+	"slices"
 	"testing"
 	"time"
 
 	"millrace/api"
+	"millrace/block"
 	"millrace/internal/size"
 )
 
@@ -20,18 +21,6 @@ func freeze(t *testing.T, m *fakeMaster) {
 	ch := make(chan struct{})
 	m.set(func() { m.frozen = ch })
 	t.Cleanup(func() { close(ch) })
-}
-
-// blackHole is the address of a host that takes connections and says nothing.
-func blackHole(t *testing.T) string {
-	t.Helper()
-	var lc net.ListenConfig
-	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = l.Close() })
-	return l.Addr().String()
 }
 
 // TestLeavesAFrozenLeader: every kind of call goes on at the next leader.
@@ -88,15 +77,15 @@ func TestMembershipLeavesASilentMaster(t *testing.T) {
 	old.serve(t, "127.0.0.1:0")
 	next.serve(t, "127.0.0.1:0")
 	c := dial(t, []string{old.addr, next.addr}, quick)
-	first, _, err := c.members.wait(t.Context())
-	if err != nil || len(first.members) != 0 {
-		t.Fatalf("%d workers, %v", len(first.members), err)
+	first, err := c.router.WorkerIDs(t.Context())
+	if err != nil || len(first) != 0 {
+		t.Fatalf("%d workers, %v", len(first), err)
 	}
 	freeze(t, old)
 	next.tell(func(m *api.Membership) { m.Workers = []*api.WorkerInfo{{Id: "w", State: "lost"}} })
 	// On a busy machine the first one may seem silent before, and be heard again.
 	eventually(t, "what the other master tells", func() bool {
-		now, _ := c.members.now()
-		return now.members["w"].state == "lost"
+		now, _ := c.router.WorkerIDs(t.Context())
+		return slices.Equal(now, []block.WorkerID{"w"})
 	})
 }

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -16,6 +15,7 @@ import (
 	"millrace/api/wire"
 	"millrace/block"
 	"millrace/client/internal/retry"
+	"millrace/client/internal/route"
 	"millrace/internal/errs"
 )
 
@@ -82,7 +82,7 @@ func (d *draft) ask(ctx context.Context, r *api.DraftRequest, data []byte) (*api
 			until = time.Now().Add(timeout)
 		case err == nil && len(reply.GetFailure()) > 0:
 			return nil, errs.E(errs.Kind(min(reply.GetKind(), math.MaxUint16)), "", "", errors.New(string(reply.GetFailure())))
-		case err == nil, !failover(err):
+		case err == nil, !route.Retryable(err):
 			return reply, err
 		case !backoff.Wait(ctx, nil):
 			return nil, ctx.Err()
@@ -111,57 +111,42 @@ func (d *draft) discard(ctx context.Context) {
 func (d *draft) try(ctx context.Context, r *api.DraftRequest, data []byte, until, wanted time.Time) (*api.DraftReply, error) {
 	ctx, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
-	x, err := d.route(ctx)
+	x, err := d.findWorker(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if r.GetCommit() != nil {
-		r.Commit.UntilMs = wanted.UnixMilli() + x.ahead.Load()
+		r.Commit.UntilMs = x.ClockAt(wanted)
 	}
 	head, err := proto.Marshal(r)
 	if err != nil {
 		return nil, errs.E(errs.Invalid, "", "", err)
 	}
 	reply := &api.DraftReply{}
-	err = d.c.workers.passes.twice(ctx, func() error {
-		conn, err := x.writing[int(d.id[0])%len(x.writing)].get(ctx, d.c.workers, &x.member)
-		if err != nil || ctx.Err() != nil {
-			return cmp.Or(err, ctx.Err())
-		}
+	err = d.c.router.Write(ctx, x, d.id[0], func(write route.WriteFunc) error {
 		if r.GetOp() != api.DraftOp_DRAFT_OP_READ {
-			d.worker.Store(&x.id)
+			d.worker.Store(new(x.ID()))
 		}
 		if r.GetCommit() != nil {
 			d.commitSent = true
 		}
-		answer, err := conn.write(ctx, head, data, make([]byte, replyFixed+2*len(r.GetPath())+int(r.GetLength())))
+		answer, err := write(ctx, head, data, make([]byte, replyFixed+2*len(r.GetPath())+int(r.GetLength())))
 		if err != nil {
 			return err
 		}
 		return proto.Unmarshal(answer, reply)
 	})
-	if x.judge(ctx, err); err == nil {
-		x.ahead.Store(reply.GetNowMs() - time.Now().UnixMilli())
+	if err == nil {
+		x.SawClock(reply.GetNowMs())
 	}
 	return reply, err
 }
 
-// route returns the draft's worker. For a new one it is that of this host, or else one
-// by the path, so that the next draft of the file finds its base cached.
-func (d *draft) route(ctx context.Context) (*worker, error) {
-	m, _, err := d.c.members.wait(ctx)
-	if err != nil {
-		return nil, err
-	}
+// findWorker returns the draft's worker. A new draft goes to the worker of this host, or else
+// to one chosen by the path, so that the next draft of the file finds its base cached.
+func (d *draft) findWorker(ctx context.Context) (*route.Worker, error) {
 	if id := d.worker.Load(); id != nil {
-		if w, ok := m.members[*id]; ok {
-			return d.c.workers.get(&w)
-		}
-		return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("worker %s has left the cluster", *id))
+		return d.c.router.Worker(ctx, *id)
 	}
-	owners := m.owners(block.Key{File: block.DeriveFileID(d.mount, d.path, "", 0, 0)}, 0, d.c.cfg.Owners, d.c.workers.doubtful, true)
-	if len(owners) == 0 {
-		return nil, errs.E(errs.Unavailable, "", "", errors.New("the cluster has no worker"))
-	}
-	return d.c.workers.get(&owners[0])
+	return d.c.router.WorkerToWrite(ctx, block.DeriveFileID(d.mount, d.path, "", 0, 0))
 }

@@ -1,18 +1,15 @@
-package client
+package route
 
 import (
 	"context"
 	"errors"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/internal/errs"
-	"millrace/internal/size"
 )
 
 // countedWire tells which requests were made.
@@ -69,36 +66,5 @@ func TestFirstRead(t *testing.T) {
 				t.Error(diff)
 			}
 		})
-	}
-}
-
-// What a user reads of a failed read: the path, the cause, what to do; and
-// nothing of sockets.
-func TestMessages(t *testing.T) {
-	cl, w := newLocalCluster(t)
-	cl.master.addFile("/dir/a", "1", 100_000, block.DefaultBlockSize, time.Time{})
-	c := cl.dial(t, func(c *Config) { c.ReadRetryFor = size.Duration(200 * time.Millisecond) })
-	f, err := c.Open(t.Context(), "/dir/a")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	p := make([]byte, 100)
-	for kind, want := range map[errs.Kind]string{
-		errs.NotFound:    "read /dir/a: get s3://b/a: the store says so (do that) (it has changed or was deleted since it was opened: open it again)",
-		errs.Permission:  "read /dir/a: get s3://b/a: the store says so (do that)",
-		errs.Unavailable: "read /dir/a: from worker w0: get s3://b/a: the store says so (do that)",
-	} {
-		w.failWith(func(*block.Ticket, block.Extent) error {
-			return errs.E(kind, "get", "s3://b/a", errors.New("the store says so")).WithHint("do that")
-		})
-		if _, err := f.ReadAt(p, 0); err == nil || err.Error() != want {
-			t.Errorf("%v:\n%v, want\n%s", kind, err, want)
-		}
-	}
-	cl.stops[0]()
-	_, err = f.ReadAt(p, 0)
-	if err == nil || strings.Contains(err.Error(), w.unix) || !strings.HasPrefix(err.Error(), "read /dir/a: from worker w0: ") || !strings.Contains(err.Error(), "is the worker running?") {
-		t.Errorf("a worker that is gone: %v", err)
 	}
 }

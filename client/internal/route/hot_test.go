@@ -1,7 +1,6 @@
-package client
+package route
 
 import (
-	"log/slog"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -9,6 +8,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/client/internal/workertest"
 )
 
 // hotCluster is what a master says of five workers and one hot file.
@@ -32,12 +32,12 @@ func hotCluster(limit int64, index, servers uint32) (m *membership, key block.Ke
 // replica, and all others are next in the order that they were.
 func TestHotBlocksAreSpread(t *testing.T) {
 	for name, tc := range map[string]struct {
-		limit    int64
-		index    uint32
-		servers  uint32
-		here     []int // in order
-		doubtful []int
-		want     []int // those that may be first
+		limit   int64
+		index   uint32
+		servers uint32
+		here    []int // in order
+		tripped []int
+		want    []int // those that may be first
 	}{
 		"a whole file":            {100, block.WholeFile, 3, nil, nil, []int{0, 1, 2}},
 		"a block":                 {99, 4, 2, nil, nil, []int{0, 1}},
@@ -54,18 +54,18 @@ func TestHotBlocksAreSpread(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m, key, order := hotCluster(tc.limit, tc.index, tc.servers)
 			is := func(list []int, id block.WorkerID) bool { return slices.Contains(list, slices.Index(order, id)) }
-			doubtful := func(id block.WorkerID) bool { return is(tc.doubtful, id) }
+			tripped := func(id block.WorkerID) bool { return is(tc.tripped, id) }
 			m.find(func(w *member) bool { return is(tc.here, w.id) })
 			count := make(map[int]int)
 			for range 1000 {
-				list := m.owners(key, 100, max(2, m.servers(key, 100)), doubtful, false)
-				list = m.spread(list, key, 100, doubtful)
+				list := m.owners(key, 100, max(2, m.servers(key, 100)), tripped, false)
+				list = m.spread(list, key, 100, tripped)
 				first := slices.Index(order, list[0].id)
 				count[first]++
-				if keeps := first != 0 && !is(tc.doubtful, order[0]); list[0].replica != keeps {
+				if keeps := first != 0 && !is(tc.tripped, order[0]); list[0].replica != keeps {
 					t.Fatalf("number %d keeps a replica: %v", first, list[0].replica)
 				}
-				rest := slices.DeleteFunc(m.owners(key, 100, len(list), doubtful, false), func(w member) bool { return w.id == list[0].id })
+				rest := slices.DeleteFunc(m.owners(key, 100, len(list), tripped, false), func(w member) bool { return w.id == list[0].id })
 				if !slices.Equal(rest, list[1:]) {
 					t.Fatalf("after number %d come %v, want %v", first, list[1:], rest)
 				}
@@ -109,13 +109,13 @@ func TestReadsOfAHotFile(t *testing.T) {
 		t.Helper()
 		var before []int64
 		for _, w := range c.workers {
-			before = append(before, w.reads.Load())
+			before = append(before, w.Reads.Load())
 		}
 		for range 64 { // each draws one: two thirds to the 64th that one is left out
-			check(t, open(t, cl, "/x"), bytesOf(ticket), 0, 64<<10)
+			check(t, open(t, cl, "/x"), workertest.BytesOf(ticket), 0, 64<<10)
 		}
 		for i, w := range c.workers {
-			asked = append(asked, w.reads.Load() > before[i])
+			asked = append(asked, w.Reads.Load() > before[i])
 		}
 		return asked
 	}
@@ -136,7 +136,7 @@ func TestReadsOfAHotFile(t *testing.T) {
 		t.Errorf("%v are asked for a hot file", asked)
 	}
 	for i, w := range c.workers {
-		if replica := w.replicas.Load() > 0; replica != (i != owner) {
+		if replica := w.Replicas.Load() > 0; replica != (i != owner) {
 			t.Errorf("worker %d is to keep a replica: %v", i, replica)
 		}
 	}
@@ -151,18 +151,14 @@ func TestReadsOfAHotFile(t *testing.T) {
 func TestWhoIsAskedBesideAReplica(t *testing.T) {
 	m, key, order := hotCluster(100, block.WholeFile, 1)
 	m.find(func(w *member) bool { return w.id == order[4] })
-	cfg := DefaultConfig()
-	f := &File{
-		c: &Client{
-			cfg: cfg, workers: newWorkers(&cfg, "", slog.New(slog.DiscardHandler)),
-			members: &members{cur: m}, hedges: newBudget(cfg.HedgeShare),
-		},
-		entry: &Entry{FileID: key.File, Size: 100},
-	}
-	f.ticket.Store(&block.Ticket{})
+	cfg := testConfig()
+	hedging(&cfg)
+	f := &Reader{}
+	f.Init(New(cfg, Deps{}), Version{ID: key.File, Size: 100, Ticket: &block.Ticket{}})
+	f.router.members.cur = m
 	began := time.Now()
 	second := func(slow int) int {
-		h := hedge{read: hedgedRead{f: f, key: key, from: &worker{member: member{id: order[slow]}}, began: began}}
+		h := hedge{read: hedgedRead{f: f, key: key, from: &Worker{member: member{id: order[slow]}}, began: began}}
 		w, _, _ := h.next()
 		if w == nil {
 			return -1
@@ -182,7 +178,7 @@ func TestWhoIsAskedBesideAReplica(t *testing.T) {
 	if a := second(4); a != -1 {
 		t.Errorf("beside the replica %d is asked, of those that are lost", a)
 	}
-	began = began.Add(-slowMost)
+	began = began.Add(-maxHedgeDelay)
 	if a := second(4); a != 3 {
 		t.Errorf("%d is asked after a long wait, want the next one that is alive, 3", a)
 	}

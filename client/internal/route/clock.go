@@ -1,9 +1,9 @@
-package client
+package route
 
 import "time"
 
-// clock tells the time since the client began, an hour more, so that 0 is long
-// ago: what is kept by it stays where it is when the clock of the host jumps.
+// clock is a monotonic clock whose readings fit into an atomic. It starts at one hour, so
+// that 0 means long ago.
 type clock struct{ zero time.Time }
 
 func newClock() clock { return clock{time.Now().Add(-time.Hour)} }

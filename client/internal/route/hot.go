@@ -1,4 +1,4 @@
-package client
+package route
 
 import (
 	"math/rand/v2"
@@ -12,7 +12,7 @@ import (
 // maxHotServers bounds the workers among which one is drawn for a block.
 const maxHotServers = 256
 
-// hotOf converts what a master said; what makes no sense is left out.
+// hotOf converts the hot blocks of a membership, and skips malformed ones.
 func hotOf(told []*api.HotBlock) map[block.Key]int {
 	hot := make(map[block.Key]int, len(told))
 	for _, h := range told {
@@ -38,12 +38,10 @@ func (m *membership) servers(k block.Key, length int64) int {
 	return n
 }
 
-// spread moves one of those that serve a hot block to the front of list, which
-// is of all of them in order: one of this host, else whoever is drawn, so that
-// all readers together ask each of them about as often. One that is not the
-// owner is to keep a replica, unless the owner, through which it would have to
-// read, is not likely to answer.
-func (m *membership) spread(list []member, k block.Key, length int64, doubtful func(block.WorkerID) bool) []member {
+// spread moves one of the servers of a hot block to the front of list: one of this host, or
+// else a random one, which balances the readers. If that is not the owner, it keeps a
+// replica. Nothing is moved if the owner, through which a replica is filled, is not first.
+func (m *membership) spread(list []member, k block.Key, length int64, tripped func(block.WorkerID) bool) []member {
 	order := m.placement.Owners(k, length, m.servers(k, length))
 	if len(order) < 2 || len(list) == 0 || list[0].id != order[0] {
 		return list
@@ -53,7 +51,7 @@ func (m *membership) spread(list []member, k block.Key, length int64, doubtful f
 		drawn = order[i]
 	}
 	i := slices.IndexFunc(list, func(w member) bool { return w.id == drawn })
-	if i <= 0 || list[i].rank(doubtful) > 0 {
+	if i <= 0 || list[i].rank(tripped) > 0 {
 		return list
 	}
 	w := list[i]

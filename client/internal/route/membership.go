@@ -1,4 +1,4 @@
-package client
+package route
 
 import (
 	"context"
@@ -10,7 +10,6 @@ import (
 
 	"millrace/api"
 	"millrace/block"
-	"millrace/client/internal/leader"
 	"millrace/client/internal/retry"
 	"millrace/internal/errs"
 )
@@ -19,7 +18,7 @@ import (
 type member struct {
 	id     block.WorkerID
 	data   string // TCP address of its data plane
-	unix   string // path of its socket, on the host of boot
+	unix   string // path of its socket, on the host that has bootID
 	bootID string
 	state  string // "live", "suspect", "lost", "draining"
 	here   bool   // it is on this host, and its socket can be seen
@@ -27,28 +26,28 @@ type member struct {
 	replica bool
 }
 
-// believed reports whether the masters expect the worker to answer.
-func (w *member) believed() bool { return w.state != "lost" && w.state != "suspect" }
+// healthy reports whether the masters expect the worker to answer.
+func (w *member) healthy() bool { return w.state != "lost" && w.state != "suspect" }
 
 // rank orders workers by how likely they are to answer; 0 is best.
-func (w *member) rank(doubtful func(block.WorkerID) bool) int {
+func (w *member) rank(tripped func(block.WorkerID) bool) int {
 	r := 0
-	if !w.believed() {
+	if !w.healthy() {
 		r++
 	}
-	if doubtful(w.id) {
+	if tripped(w.id) {
 		r += 2
 	}
 	return r
 }
 
-// membership is one version of who is there. It is immutable.
+// membership is one version of the list of workers. It is immutable.
 type membership struct {
 	clusterID string
 	placement block.Placement
 	members   map[block.WorkerID]member
-	hot       map[block.Key]int // how many serve a hot block; by its unit of placement
-	hotUntil  time.Time         // then none is
+	hot       map[block.Key]int // how many workers serve each hot unit of placement
+	hotUntil  time.Time         // when hot expires
 }
 
 func membershipOf(m *api.Membership) *membership {
@@ -67,7 +66,7 @@ func membershipOf(m *api.Membership) *membership {
 	return out
 }
 
-// find notes who is on this host: once, since every open file wants to know.
+// find marks the workers of this host, once for all open files.
 func (m *membership) find(local func(*member) bool) {
 	for id, w := range m.members {
 		if w.here = local(&w); w.here {
@@ -76,11 +75,10 @@ func (m *membership) find(local func(*member) bool) {
 	}
 }
 
-// owners returns who to ask for a block, best first: the owners in the order
-// of placement, those that are believed to answer before the others. With keep,
-// and if the first owner is not on this host, the best of the workers that are
-// comes before all others, to keep a replica.
-func (m *membership) owners(k block.Key, length int64, n int, doubtful func(block.WorkerID) bool, keep bool) []member {
+// owners returns the workers to ask for a block, best first: its owners in the order of
+// placement, the healthy ones before the others. With keep, if the first owner is on another
+// host, the best worker of this host comes before them all, to keep a replica.
+func (m *membership) owners(k block.Key, length int64, n int, tripped func(block.WorkerID) bool, keep bool) []member {
 	most := n
 	if keep {
 		most = max(n, len(m.placement.Workers))
@@ -92,7 +90,7 @@ func (m *membership) owners(k block.Key, length int64, n int, doubtful func(bloc
 			list = append(list, w)
 		}
 	}
-	slices.SortStableFunc(list, func(a, b member) int { return a.rank(doubtful) - b.rank(doubtful) })
+	slices.SortStableFunc(list, func(a, b member) int { return a.rank(tripped) - b.rank(tripped) })
 	if !keep {
 		return list
 	}
@@ -102,7 +100,7 @@ func (m *membership) owners(k block.Key, length int64, n int, doubtful func(bloc
 		case !ok || !w.here:
 		case i == 0:
 			return list
-		case w.rank(doubtful) == 0:
+		case w.rank(tripped) == 0:
 			list = slices.DeleteFunc(list, func(o member) bool { return o.id == id })
 			w.replica = true
 			return slices.Insert(list, 0, w)
@@ -113,19 +111,19 @@ func (m *membership) owners(k block.Key, length int64, n int, doubtful func(bloc
 
 // members follows the membership through a stream from a master.
 type members struct {
-	masters *leader.Masters
+	masters Masters
 	local   func(*member) bool
 	log     *slog.Logger
-	changed func(*membership) // told each version, one at a time
+	changed func(*membership) // called with each version, one at a time
 
-	kick chan struct{} // asks a follower that waits to try at once
+	kick chan struct{} // cuts the pause between two streams short
 
 	mu   sync.Mutex
 	cur  *membership
 	news chan struct{} // closed at the next version
 }
 
-func newMembers(m *leader.Masters, local func(*member) bool, log *slog.Logger, changed func(*membership)) *members {
+func newMembers(m Masters, local func(*member) bool, log *slog.Logger, changed func(*membership)) *members {
 	return &members{masters: m, local: local, log: log, changed: changed, kick: make(chan struct{}, 1), news: make(chan struct{})}
 }
 
@@ -177,7 +175,7 @@ func (m *members) run(ctx context.Context) {
 	}
 }
 
-// take accepts a version, unless a master that lags behind told an older one.
+// take accepts a version, unless it is an older one from a master that lags behind.
 func (m *members) take(v *membership) {
 	m.mu.Lock()
 	if m.cur != nil && m.cur.clusterID == v.clusterID && v.placement.Epoch < m.cur.placement.Epoch {

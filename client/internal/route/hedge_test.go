@@ -1,4 +1,4 @@
-package client
+package route
 
 import (
 	"context"
@@ -13,14 +13,14 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/client/internal/workertest"
 	"millrace/internal/breaker"
 	"millrace/internal/errs"
-	"millrace/internal/size"
 	"millrace/internal/testmode"
 )
 
-// hedging switches hedges on, which the timers of tests leave off.
-func hedging(cfg *Config) { cfg.HedgeShare = DefaultConfig().HedgeShare }
+// hedging switches hedges on.
+func hedging(cfg *Config) { cfg.HedgeShare = 0.05 }
 
 // stuck is a worker that takes reads and answers them only when it is told to.
 type stuck struct {
@@ -50,20 +50,20 @@ func (f *stuckFile) Read(ctx context.Context, req blockio.ReadRequest, r blockio
 		return f.s.fail
 	}
 	p := make([]byte, req.Extent.Length)
-	fill(p, f.t.FileID, req.Extent.Offset)
+	workertest.Fill(p, f.t.FileID, req.Extent.Offset)
 	return r.Write(p)
 }
 
 func (f *stuckFile) Close() error { return nil }
 
 // knownTo returns what the client keeps of a worker.
-func knownTo(t *testing.T, cl *Client, w *fakeWorker) *worker {
+func knownTo(t *testing.T, cl *Router, w *workertest.Worker) *Worker {
 	t.Helper()
 	m, _, err := cl.members.wait(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	to := m.members[w.id]
+	to := m.members[w.ID]
 	x, err := cl.workers.get(&to)
 	if err != nil {
 		t.Fatal(err)
@@ -73,7 +73,7 @@ func knownTo(t *testing.T, cl *Client, w *fakeWorker) *worker {
 
 // neverSlow has the client take no answer of these workers for slow: on a busy
 // machine any may be, and then others are asked beside them.
-func neverSlow(t *testing.T, cl *Client, workers ...*fakeWorker) {
+func neverSlow(t *testing.T, cl *Router, workers ...*workertest.Worker) {
 	t.Helper()
 	for _, w := range workers {
 		x := knownTo(t, cl, w)
@@ -86,9 +86,9 @@ func neverSlow(t *testing.T, cl *Client, workers ...*fakeWorker) {
 // answerBehind has w answer a read only when the slow workers, each of which was
 // asked for it before, have all begun theirs: else they might be told to stop
 // before they hear of it.
-func answerBehind(w *fakeWorker, s *stuck, slow int64) {
-	w.failWith(func(*block.Ticket, block.Extent) error {
-		if !soon(func() bool { return s.began.Load() >= slow*w.reads.Load() }) {
+func answerBehind(w *workertest.Worker, s *stuck, slow int64) {
+	w.FailWith(func(*block.Ticket, block.Extent) error {
+		if !soon(func() bool { return s.began.Load() >= slow*w.Reads.Load() }) {
 			return errs.E(errs.Internal, "", "", errors.New("the slow workers were not asked"))
 		}
 		return nil
@@ -96,9 +96,9 @@ func answerBehind(w *fakeWorker, s *stuck, slow int64) {
 }
 
 // checkLeftAlone reads until no slow worker is asked first: a read that asks one
-// ends by a hedge alone. On a busy machine the doubt may be over before the next
-// read, which then tries the worker anew, and prolongs the doubt.
-func checkLeftAlone(t *testing.T, cl *Client, f *File, want []byte) {
+// ends by a hedge alone. On a busy machine the circuit breaker may let the next
+// read probe the worker, which opens it for longer.
+func checkLeftAlone(t *testing.T, cl *Router, f *Reader, want []byte) {
 	t.Helper()
 	for range 5 {
 		begun := cl.hedgesBegun.Load()
@@ -112,14 +112,14 @@ func checkLeftAlone(t *testing.T, cl *Client, f *File, want []byte) {
 
 // stuckCluster is a cluster whose owner of a file of one block is stuck. The other
 // workers are never slow.
-func stuckCluster(t *testing.T) (s *stuck, other *fakeWorker, cl *Client, ticket *block.Ticket) {
+func stuckCluster(t *testing.T) (s *stuck, other *workertest.Worker, cl *Router, ticket *block.Ticket) {
 	t.Helper()
 	c := newCluster(t, 3)
 	ticket = c.master.addFile("/x", "1", 1<<20, 1<<20, time.Time{})
 	s = &stuck{release: make(chan struct{})}
 	old := c.workers[c.owner(ticket, 0, 0)]
-	owner := &fakeWorker{id: old.id, handler: s}
-	owner.serve(t, "", "")
+	owner := &workertest.Worker{ID: old.ID, Handler: s}
+	owner.Serve(t, "", "")
 	c.workers[c.owner(ticket, 0, 0)] = owner
 	c.announce()
 	cl = c.dial(t, hedging)
@@ -133,11 +133,11 @@ func stuckCluster(t *testing.T) (s *stuck, other *fakeWorker, cl *Client, ticket
 func TestSlowReadsAreHedged(t *testing.T) {
 	s, other, cl, ticket := stuckCluster(t)
 	f := open(t, cl, "/x")
-	want := bytesOf(ticket)
+	want := workertest.BytesOf(ticket)
 	answerBehind(other, s, 1)
 	for i := range breaker.MaxLost {
 		check(t, f, want, int64(i), 1<<20-int64(i))
-		if n := other.reads.Load(); int(n) != i+1 {
+		if n := other.Reads.Load(); int(n) != i+1 {
 			t.Fatalf("%d reads of the other worker, want %d", n, i+1)
 		}
 	}
@@ -148,32 +148,32 @@ func TestSlowReadsAreHedged(t *testing.T) {
 	if n := s.began.Load(); n != breaker.MaxLost {
 		t.Errorf("%d reads of the slow worker, want %d", n, breaker.MaxLost)
 	}
-	other.failWith(nil)
+	other.FailWith(nil)
 	checkLeftAlone(t, cl, f, want)
 }
 
 // TestHedgesNeedABudget: without one a slow read waits for its worker, unless
-// that is in doubt.
+// its circuit breaker is open.
 func TestHedgesNeedABudget(t *testing.T) {
 	s, other, cl, ticket := stuckCluster(t)
 	f := open(t, cl, "/x")
 	cl.hedges.share = 0
 	cl.hedges.saved.Store(wholeHedge - 1)
-	cl.hedges.helping.Store(mostHedges)
+	cl.hedges.overdrawn.Store(maxSavedHedges)
 	read := make(chan struct{})
 	go func() {
 		defer close(read)
-		check(t, f, bytesOf(ticket), 0, 1<<20)
+		check(t, f, workertest.BytesOf(ticket), 0, 1<<20)
 	}()
 	eventually(t, "the read of the slow worker", func() bool { return s.began.Load() > 0 })
-	x := cl.workers.find(f.routed.Load().to.id)
+	x := cl.workers.find(f.choice.Load().to.id)
 	// Who looks for another worker, and finds none, has the slow one probed.
 	eventually(t, "the look for another worker", func() bool { return x.probed.Load() != 0 || cl.hedgesBegun.Load() != 0 })
 	if n := cl.hedgesBegun.Load(); n != 0 {
 		t.Errorf("%d hedges without a budget", n)
 	}
 	eventually(t, "the answer of the other worker", func() bool {
-		x.breaker.Failed() // and again, when the doubt is over
+		x.breaker.Failed() // and again, when the breaker has closed
 		select {
 		case <-read:
 			return true
@@ -184,7 +184,7 @@ func TestHedgesNeedABudget(t *testing.T) {
 	if n := cl.hedgesWon.Load(); n != 1 {
 		t.Errorf("%d hedges won, want 1", n)
 	}
-	if n := other.reads.Load(); n != 1 {
+	if n := other.Reads.Load(); n != 1 {
 		t.Errorf("%d reads of the other worker, want 1", n)
 	}
 }
@@ -195,11 +195,11 @@ func TestStuckReadsNeedNone(t *testing.T) {
 	f := open(t, cl, "/x")
 	cl.hedges.share = 0
 	cl.hedges.saved.Store(0)
-	check(t, f, bytesOf(ticket), 0, 1<<20)
-	if n := other.reads.Load(); n != 1 {
+	check(t, f, workertest.BytesOf(ticket), 0, 1<<20)
+	if n := other.Reads.Load(); n != 1 {
 		t.Errorf("%d reads of the other worker, want 1", n)
 	}
-	if n := cl.hedges.helping.Load(); n != 0 {
+	if n := cl.hedges.overdrawn.Load(); n != 0 {
 		t.Errorf("%d are being helped still", n)
 	}
 }
@@ -210,7 +210,7 @@ func TestSlowReadThatAnswers(t *testing.T) {
 	s, other, cl, ticket := stuckCluster(t)
 	began := make(chan struct{})
 	hold := make(chan struct{})
-	other.failWith(func(*block.Ticket, block.Extent) error {
+	other.FailWith(func(*block.Ticket, block.Extent) error {
 		close(began)
 		<-hold
 		return errs.E(errs.Internal, "", "", nil)
@@ -220,7 +220,7 @@ func TestSlowReadThatAnswers(t *testing.T) {
 		close(s.release)
 	}()
 	f := open(t, cl, "/x")
-	check(t, f, bytesOf(ticket), 0, 1<<20)
+	check(t, f, workertest.BytesOf(ticket), 0, 1<<20)
 	close(hold)
 	if b, w := cl.hedgesBegun.Load(), cl.hedgesWon.Load(); b != 1 || w != 0 {
 		t.Errorf("%d hedges begun, %d won", b, w)
@@ -232,12 +232,12 @@ func TestSlowReadThatAnswers(t *testing.T) {
 func TestHedgeThatFails(t *testing.T) {
 	s, other, cl, ticket := stuckCluster(t)
 	release := sync.OnceFunc(func() { close(s.release) })
-	other.failWith(func(*block.Ticket, block.Extent) error {
+	other.FailWith(func(*block.Ticket, block.Extent) error {
 		release()
 		return errs.E(errs.Internal, "", "", nil)
 	})
 	f := open(t, cl, "/x")
-	check(t, f, bytesOf(ticket), 0, 1<<20)
+	check(t, f, workertest.BytesOf(ticket), 0, 1<<20)
 }
 
 // TestSecondIsSlowToo: the third worker is asked, and both slow ones are told to
@@ -248,8 +248,8 @@ func TestSecondIsSlowToo(t *testing.T) {
 	s := &stuck{release: make(chan struct{})}
 	for n := range 2 {
 		i := c.owner(ticket, 0, n)
-		w := &fakeWorker{id: c.workers[i].id, handler: s}
-		w.serve(t, "", "")
+		w := &workertest.Worker{ID: c.workers[i].ID, Handler: s}
+		w.Serve(t, "", "")
 		c.workers[i] = w
 	}
 	third := c.workers[c.owner(ticket, 0, 2)]
@@ -259,17 +259,17 @@ func TestSecondIsSlowToo(t *testing.T) {
 	answerBehind(third, s, 2)
 	f := open(t, cl, "/x")
 	for range breaker.MaxLost {
-		check(t, f, bytesOf(ticket), 0, 1<<20)
+		check(t, f, workertest.BytesOf(ticket), 0, 1<<20)
 	}
 	eventually(t, "word to the slow workers that nobody waits", func() bool { return s.ended.Load() == 2*breaker.MaxLost })
 	if n := s.began.Load(); n != 2*breaker.MaxLost {
 		t.Errorf("%d reads of the slow workers, want %d", n, 2*breaker.MaxLost)
 	}
-	if b, w, n := cl.hedgesBegun.Load(), cl.hedgesWon.Load(), third.reads.Load(); b != 2*w || w != breaker.MaxLost || n != w {
+	if b, w, n := cl.hedgesBegun.Load(), cl.hedgesWon.Load(), third.Reads.Load(); b != 2*w || w != breaker.MaxLost || n != w {
 		t.Errorf("%d hedges begun, %d won, %d reads of the third worker", b, w, n)
 	}
-	third.failWith(nil)
-	checkLeftAlone(t, cl, f, bytesOf(ticket))
+	third.FailWith(nil)
+	checkLeftAlone(t, cl, f, workertest.BytesOf(ticket))
 }
 
 // TestSilentWorkersAreLeft: whom nothing is heard of any more does not hold a
@@ -280,14 +280,14 @@ func TestSilentWorkersAreLeft(t *testing.T) {
 	const silent = 3
 	for n := range silent {
 		i := c.owner(ticket, 0, n)
-		c.workers[i] = &fakeWorker{id: c.workers[i].id, tcp: blackHole(t)}
+		c.workers[i] = &workertest.Worker{ID: c.workers[i].ID, TCP: blackHole(t)}
 	}
 	c.announce()
 	cl := c.dial(t, func(cfg *Config) { cfg.Owners, cfg.HedgeShare = 2, 0 })
-	cl.hedges.helping.Store(mostHedges)
+	cl.hedges.overdrawn.Store(maxSavedHedges)
 	neverSlow(t, cl, c.workers[c.owner(ticket, 0, silent)], c.workers[c.owner(ticket, 0, silent+1)])
 	f := open(t, cl, "/x")
-	check(t, f, bytesOf(ticket), 0, 1<<20)
+	check(t, f, workertest.BytesOf(ticket), 0, 1<<20)
 	if b, w := cl.hedgesBegun.Load(), cl.hedgesWon.Load(); b != silent || w != 1 {
 		t.Errorf("%d hedges begun, %d won, want %d and 1", b, w, silent)
 	}
@@ -344,13 +344,13 @@ func TestOthersAreAskedAnew(t *testing.T) {
 	c := newCluster(t, 3)
 	ticket := c.master.addFile("/x", "1", 1<<20, 1<<20, time.Time{})
 	i := c.owner(ticket, 0, 0)
-	frozen := &fakeWorker{id: c.workers[i].id, handler: &stuck{release: make(chan struct{})}}
-	frozen.serve(t, "", "")
-	frozen.tcp = firstOnly(t, frozen.tcp)
+	frozen := &workertest.Worker{ID: c.workers[i].ID, Handler: &stuck{release: make(chan struct{})}}
+	frozen.Serve(t, "", "")
+	frozen.TCP = firstOnly(t, frozen.TCP)
 	c.workers[i] = frozen
 	for n := 1; n < 3; n++ {
 		var failed atomic.Bool
-		c.workers[c.owner(ticket, 0, n)].failWith(func(*block.Ticket, block.Extent) error {
+		c.workers[c.owner(ticket, 0, n)].FailWith(func(*block.Ticket, block.Extent) error {
 			if failed.CompareAndSwap(false, true) {
 				return errs.E(errs.Unavailable, "", "", nil)
 			}
@@ -358,8 +358,8 @@ func TestOthersAreAskedAnew(t *testing.T) {
 		})
 	}
 	c.announce()
-	cl := c.dial(t, hedging, func(cfg *Config) { cfg.TCPConnections, cfg.ReadTimeout = 1, size.Duration(time.Hour) })
-	check(t, open(t, cl, "/x"), bytesOf(ticket), 0, 1<<20)
+	cl := c.dial(t, hedging, func(cfg *Config) { cfg.TCPConnections, cfg.ReadTimeout = 1, time.Hour })
+	check(t, open(t, cl, "/x"), workertest.BytesOf(ticket), 0, 1<<20)
 }
 
 // TestFirstFailsWhileOthersAreAsked: the read goes on at them.
@@ -367,7 +367,7 @@ func TestFirstFailsWhileOthersAreAsked(t *testing.T) {
 	s, other, cl, ticket := stuckCluster(t)
 	began, hold := make(chan struct{}), make(chan struct{})
 	asked := sync.OnceFunc(func() { close(began) })
-	other.failWith(func(*block.Ticket, block.Extent) error {
+	other.FailWith(func(*block.Ticket, block.Extent) error {
 		asked()
 		<-hold
 		return nil
@@ -380,7 +380,7 @@ func TestFirstFailsWhileOthersAreAsked(t *testing.T) {
 		close(hold)
 	}()
 	f := open(t, cl, "/x")
-	check(t, f, bytesOf(ticket), 0, 1<<20)
+	check(t, f, workertest.BytesOf(ticket), 0, 1<<20)
 	if b, w := cl.hedgesBegun.Load(), cl.hedgesWon.Load(); b != 1 || w != 1 {
 		t.Errorf("%d hedges begun, %d won", b, w)
 	}
@@ -394,8 +394,8 @@ func TestBudget(t *testing.T) {
 		}
 		return n
 	}
-	if n := spent(); n != mostHedges {
-		t.Errorf("%d at the start, want %d", n, mostHedges)
+	if n := spent(); n != maxSavedHedges {
+		t.Errorf("%d at the start, want %d", n, maxSavedHedges)
 	}
 	for range 100 {
 		b.earn()
@@ -406,22 +406,22 @@ func TestBudget(t *testing.T) {
 	for range 100_000 {
 		b.earn()
 	}
-	if n := spent(); n != mostHedges {
-		t.Errorf("%d after very many reads, want %d", n, mostHedges)
+	if n := spent(); n != maxSavedHedges {
+		t.Errorf("%d after very many reads, want %d", n, maxSavedHedges)
 	}
 	if newBudget(0).spend() {
 		t.Error("a hedge where there are none")
 	}
-	for range mostHedges {
-		if !b.help() {
+	for range maxSavedHedges {
+		if !b.overdraw() {
 			t.Error("too few are helped")
 		}
 	}
-	if b.help() {
+	if b.overdraw() {
 		t.Error("too many are helped")
 	}
-	b.helped()
-	if !b.help() {
+	b.repay()
+	if !b.overdraw() {
 		t.Error("nobody is helped any more")
 	}
 }
@@ -430,28 +430,28 @@ func TestHistory(t *testing.T) {
 	random := testmode.Rand(t)
 	var h history
 	small, large := 1000, 1<<20
-	if d := h.slowAt(small); d != slowUnknown {
+	if d := h.hedgeDelay(small); d != defaultHedgeDelay {
 		t.Errorf("slow at %v before anything is known", d)
 	}
 	for range historyLength {
 		h.note(small, time.Duration(random.Int64N(int64(time.Second))))
 	}
-	if d := h.slowAt(small); d < 900*time.Millisecond || d > 1250*time.Millisecond {
+	if d := h.hedgeDelay(small); d < 900*time.Millisecond || d > 1250*time.Millisecond {
 		t.Errorf("slow at %v, where 5 %% take 0.95 s and more", d)
 	}
-	if d := h.slowAt(large); d != slowUnknown {
+	if d := h.hedgeDelay(large); d != defaultHedgeDelay {
 		t.Errorf("large reads are slow at %v", d)
 	}
 	for range 10 * historyLength { // what was long ago counts no more
 		h.note(small, time.Millisecond)
 	}
-	if d := h.slowAt(small); d != slowLeast {
+	if d := h.hedgeDelay(small); d != minHedgeDelay {
 		t.Errorf("slow at %v, where all take 1 ms", d)
 	}
-	for range slowAfter {
+	for range minSamples {
 		h.note(large, time.Hour)
 	}
-	if d := h.slowAt(large); d != slowMost {
+	if d := h.hedgeDelay(large); d != maxHedgeDelay {
 		t.Errorf("slow at %v, where all take an hour", d)
 	}
 }
@@ -459,7 +459,7 @@ func TestHistory(t *testing.T) {
 func TestHistoryRanges(t *testing.T) {
 	random := testmode.Rand(t)
 	var ends []time.Duration
-	for i := range historyRanges {
+	for i := range historyBuckets {
 		ends = append(ends, endOf(i))
 	}
 	if !slices.IsSorted(ends) {
@@ -467,13 +467,13 @@ func TestHistoryRanges(t *testing.T) {
 	}
 	for range 10_000 {
 		d := time.Duration(random.Int64N(int64(30 * time.Second)))
-		i := rangeOf(d)
+		i := bucketOf(d)
 		if d >= endOf(i) || i > 0 && d < endOf(i-1) {
 			t.Errorf("%v is in range %d, which ends at %v", d, i, endOf(i))
 		}
 	}
 	for _, d := range []time.Duration{-1, 0, 1<<63 - 1} {
-		if i := rangeOf(d); i < 0 || i >= historyRanges {
+		if i := bucketOf(d); i < 0 || i >= historyBuckets {
 			t.Errorf("%v is in range %d", d, i)
 		}
 	}
@@ -484,13 +484,13 @@ func TestHistoryRanges(t *testing.T) {
 func TestWatchedReadAllocatesNothing(t *testing.T) {
 	var pool attempts
 	endless := context.WithoutCancel(t.Context())
-	r := hedgedRead{from: &worker{}, p: make([]byte, 1)}
+	r := hedgedRead{from: &Worker{}, p: make([]byte, 1)}
 	until := time.Now().Add(time.Hour)
 	failed := errors.New("failed")
 	if n := testing.AllocsPerRun(1000, func() {
 		a := pool.begin(endless, until)
 		a.watch(r, until)
-		if err := a.settle(failed); !errors.Is(err, failed) {
+		if err := a.finish(failed); !errors.Is(err, failed) {
 			t.Error(err)
 		}
 		a.end()

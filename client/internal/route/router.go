@@ -1,0 +1,146 @@
+// Package route sends the reads and writes of a client to the workers. It owns the
+// membership, the pipelined connections to each worker, and the access token that goes
+// with them.
+//
+// A read goes to the owner of its block, or before that to a worker of this host that keeps
+// a replica, or to any of those that serve a hot block. If that worker fails, its circuit
+// breaker opens and the next owner is asked, which reads through to the under-store. If it
+// is slower than it used to be, the read is hedged: the next owner is asked as well.
+//
+// Invariants:
+//   - A Reader reads one version. Its ticket is only replaced by one for the same file ID.
+//   - A read that succeeds at its first worker asks no master.
+//   - Hedges are limited to Config.HedgeShare of the reads, except for a worker that is
+//     not expected to answer, and a few for reads that have waited very long.
+//   - The membership of a cluster never goes back to an older epoch.
+package route
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/internal/access"
+	"millrace/internal/errs"
+	"millrace/internal/security"
+)
+
+// Config holds the settings of client.Config that concern workers.
+type Config struct {
+	HostID   string // a worker with the same one is on this host; empty: none is
+	Security security.Transport
+	Passive  bool // Run is not called, so nothing waits for an access token
+
+	Owners          int
+	HedgeShare      float64
+	ReadTimeout     time.Duration
+	TCPConnections  int
+	UnixConnections int
+	IdleHandles     int
+}
+
+// Masters is what a Router follows at the masters.
+type Masters interface {
+	// WatchMembership calls each with every version of the membership, until the stream ends.
+	WatchMembership(ctx context.Context, each func(*api.Membership)) error
+	// AccessToken asks for a new token.
+	AccessToken(ctx context.Context) (*api.GetPassReply, error)
+}
+
+// Deps is what a Router needs of its client.
+type Deps struct {
+	Masters Masters
+	// Stat returns the current version of a file, with a new ticket.
+	Stat func(ctx context.Context, path string) (Version, error)
+	// Background runs a function in a goroutine of the client, or reports false.
+	Background func(func(context.Context)) bool
+	Log        *slog.Logger
+}
+
+// Router is a client's way to the workers. It is safe for concurrent use.
+type Router struct {
+	cfg      Config
+	deps     Deps
+	clock    clock
+	members  *members
+	workers  *workers
+	attempts attempts
+
+	hedges      *budget
+	hedgesBegun atomic.Int64
+	hedgesWon   atomic.Int64
+}
+
+// New returns a router. It knows no workers before Run.
+func New(cfg Config, deps Deps) *Router {
+	r := &Router{cfg: cfg, deps: deps, clock: newClock(), hedges: newBudget(cfg.HedgeShare)}
+	r.workers = newWorkers(&r.cfg)
+	r.members = newMembers(deps.Masters, r.workers.local, deps.Log, r.workers.keep)
+	return r
+}
+
+// Run follows the membership and renews the access token until ctx ends.
+func (r *Router) Run(ctx context.Context) {
+	var g sync.WaitGroup
+	g.Go(func() { r.workers.tokens.run(ctx, r.deps.Masters.AccessToken) })
+	r.members.run(ctx)
+	g.Wait()
+}
+
+// Close closes all connections. Requests in flight fail.
+func (r *Router) Close() { r.workers.close() }
+
+// HedgesBegun returns how many hedged requests were sent.
+func (r *Router) HedgesBegun() int64 { return r.hedgesBegun.Load() }
+
+// HedgesWon returns how many reads were answered by a hedged request.
+func (r *Router) HedgesWon() int64 { return r.hedgesWon.Load() }
+
+// Denies reports whether the client has an access token that does not let it read path.
+func (r *Router) Denies(ctx context.Context, path string) bool {
+	t := r.workers.tokens.get(ctx)
+	return t != nil && !t.rights.May(access.Read, path)
+}
+
+// Capacity returns how many bytes the workers that own blocks can cache. It never waits.
+func (r *Router) Capacity() int64 {
+	m, _ := r.members.now()
+	if m == nil {
+		return 0
+	}
+	var sum uint64
+	for _, w := range m.placement.Workers {
+		sum += w.Weight
+	}
+	return int64(min(sum, math.MaxInt64))
+}
+
+// WorkerIDs returns the IDs of all workers, sorted.
+func (r *Router) WorkerIDs(ctx context.Context) ([]block.WorkerID, error) {
+	m, _, err := r.members.wait(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Sorted(maps.Keys(m.members)), nil
+}
+
+// Worker returns the worker that has an ID.
+func (r *Router) Worker(ctx context.Context, id block.WorkerID) (*Worker, error) {
+	m, _, err := r.members.wait(ctx)
+	if err != nil {
+		return nil, err
+	}
+	w, ok := m.members[id]
+	if !ok {
+		return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("worker %s has left the cluster", id))
+	}
+	return r.workers.get(&w)
+}

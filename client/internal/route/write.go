@@ -1,0 +1,51 @@
+package route
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"millrace/block"
+	"millrace/internal/errs"
+)
+
+// WriteFunc sends one write request, and returns the answer in room.
+type WriteFunc func(ctx context.Context, head, data, room []byte) ([]byte, error)
+
+// WorkerToWrite returns the worker for a new draft: one of this host, or else the owner
+// of id.
+func (r *Router) WorkerToWrite(ctx context.Context, id block.FileID) (*Worker, error) {
+	m, _, err := r.members.wait(ctx)
+	if err != nil {
+		return nil, err
+	}
+	owners := m.owners(block.Key{File: id}, 0, r.cfg.Owners, r.workers.tripped, true)
+	if len(owners) == 0 {
+		return nil, errs.E(errs.Unavailable, "", "", errors.New("the cluster has no worker"))
+	}
+	return r.workers.get(&owners[0])
+}
+
+// Write runs request on a write connection to x: always the same one for the same stream.
+// A request that is refused is run once more, with a new access token.
+func (r *Router) Write(ctx context.Context, x *Worker, stream byte, request func(WriteFunc) error) error {
+	err := r.workers.tokens.withRenewal(ctx, func() error {
+		c, err := x.writing[int(stream)%len(x.writing)].get(ctx, r.workers, &x.member)
+		if err != nil || ctx.Err() != nil {
+			return cmp.Or(err, ctx.Err())
+		}
+		return request(c.write)
+	})
+	x.record(ctx, err)
+	return err
+}
+
+// ID returns the worker's ID.
+func (w *Worker) ID() block.WorkerID { return w.id }
+
+// SawClock records the time that the worker has just reported, in Unix ms.
+func (w *Worker) SawClock(ms int64) { w.ahead.Store(ms - time.Now().UnixMilli()) }
+
+// ClockAt returns what the worker's clock shows at least when ours shows t, in Unix ms.
+func (w *Worker) ClockAt(t time.Time) int64 { return t.UnixMilli() + w.ahead.Load() }

@@ -1,0 +1,150 @@
+// Package workertest has a fake worker for the tests of the SDK. It speaks the real data
+// plane, and makes up the bytes of a file from its ID.
+package workertest
+
+import (
+	"context"
+	"encoding/binary"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/blockio"
+)
+
+// Worker serves made-up bytes over blockio.
+type Worker struct {
+	ID     block.WorkerID
+	BootID string
+	TCP    string
+	Unix   string
+
+	Opens, Reads, Closes atomic.Int64
+	Replicas             atomic.Int64 // reads that asked for a replica
+
+	Handler blockio.Handler // serves instead of the Worker, if it is set
+
+	mu   sync.Mutex
+	fail func(t *block.Ticket, e block.Extent) error
+}
+
+// Serve runs the worker until stop. addr and socket may be "".
+func (w *Worker) Serve(t *testing.T, addr, socket string) (stop func()) {
+	t.Helper()
+	if addr == "" {
+		addr = "127.0.0.1:0"
+	}
+	cfg := blockio.DefaultServerConfig()
+	cfg.DrainTimeout = 0
+	if w.Handler == nil {
+		w.Handler = w
+	}
+	s := blockio.NewServer(cfg, blockio.Identity{WorkerID: w.ID, BootID: w.BootID}, w.Handler, slog.New(slog.DiscardHandler), nil)
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	listen := func(network, addr string) net.Listener {
+		var lc net.ListenConfig
+		l, err := lc.Listen(ctx, network, addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		wg.Go(func() {
+			if err := s.Serve(ctx, l); err != nil {
+				t.Error(err)
+			}
+		})
+		return l
+	}
+	w.TCP = listen("tcp", addr).Addr().String()
+	if socket != "" {
+		w.Unix = socket
+		listen("unix", socket)
+	}
+	stop = sync.OnceFunc(func() { cancel(); wg.Wait() })
+	t.Cleanup(stop)
+	return stop
+}
+
+// Info returns what a master would say of the worker.
+func (w *Worker) Info(state string) *api.WorkerInfo {
+	return &api.WorkerInfo{
+		Id: string(w.ID), State: state,
+		Addresses: &api.WorkerAddresses{Data: w.TCP, UnixSocket: w.Unix, BootId: w.BootID},
+	}
+}
+
+// FailWith has f called before each read, which fails with its error.
+func (w *Worker) FailWith(f func(t *block.Ticket, e block.Extent) error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.fail = f
+}
+
+// Open implements blockio.Handler.
+func (w *Worker) Open(_ context.Context, t *block.Ticket) (blockio.File, error) {
+	w.Opens.Add(1)
+	return &file{w, t}, nil
+}
+
+type file struct {
+	w *Worker
+	t *block.Ticket
+}
+
+func (f *file) Read(_ context.Context, req blockio.ReadRequest, r blockio.Responder) error {
+	f.w.Reads.Add(1)
+	if req.Replica {
+		f.w.Replicas.Add(1)
+	}
+	f.w.mu.Lock()
+	fail := f.w.fail
+	f.w.mu.Unlock()
+	if fail != nil {
+		if err := fail(f.t, req.Extent); err != nil {
+			return err
+		}
+	}
+	p := make([]byte, req.Extent.Length)
+	Fill(p, f.t.FileID, req.Extent.Offset)
+	g := f.t.Geometry()
+	for page := g.PageOf(req.Extent.Offset); page < g.Pages(); page++ {
+		e := g.Page(page)
+		if e.Offset < req.Extent.Offset {
+			continue
+		}
+		if e.End() > req.Extent.End() {
+			break
+		}
+		r.PageCRC(page, block.Checksum(p[e.Offset-req.Extent.Offset:][:e.Length]))
+	}
+	return r.Write(p)
+}
+
+func (f *file) Close() error {
+	f.w.Closes.Add(1)
+	return nil
+}
+
+// Fill makes up the bytes of a file at off.
+func Fill(p []byte, id block.FileID, off int64) {
+	seed := binary.LittleEndian.Uint64(id[:])
+	var word [8]byte
+	for len(p) > 0 {
+		x := seed ^ uint64(off/8)*0x9e3779b97f4a7c15
+		x ^= x >> 29
+		binary.LittleEndian.PutUint64(word[:], x*0xbf58476d1ce4e5b9)
+		n := copy(p, word[off%8:])
+		p, off = p[n:], off+int64(n)
+	}
+}
+
+// BytesOf returns all bytes of a file.
+func BytesOf(t *block.Ticket) []byte {
+	p := make([]byte, t.Length)
+	Fill(p, t.FileID, 0)
+	return p
+}
