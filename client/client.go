@@ -14,6 +14,7 @@ import (
 
 	"millrace/client/internal/leader"
 	"millrace/client/internal/route"
+	"millrace/client/internal/shortcircuit"
 	"millrace/internal/changes"
 	"millrace/internal/errs"
 )
@@ -33,6 +34,7 @@ type Client struct {
 	log     *slog.Logger
 	masters *leader.Masters
 	router  *route.Router
+	local   *shortcircuit.Cache
 	entries *lru.Cache[string, *Entry] // files whose tickets Open may use again
 	enters  sync.Mutex                 // held to replace one of them
 	// doubted are paths of which a worker found the version gone: the master
@@ -41,7 +43,6 @@ type Client struct {
 	notices notices
 	writers writers
 
-	descriptors      *descriptors
 	opensCopy        atomic.Int64
 	opensPassthrough atomic.Int64
 	passedBytes      atomic.Int64
@@ -82,15 +83,13 @@ func Dial(ctx context.Context, cfg Config, log *slog.Logger, reg prometheus.Regi
 	if c.cfg.Version == "" {
 		c.cfg.Version = moduleVersion()
 	}
-	if c.descriptors, err = newDescriptors(&c.cfg, log); err != nil {
-		return nil, err
-	}
 	c.notices.record = changes.NewTimeline()
 	c.masters = leader.New(leader.Config{
 		Addresses: cfg.Masters, Security: cfg.Security,
 		CallTimeout: cfg.CallTimeout.Std(), Silence: cfg.MasterSilence.Std(), RetryFor: cfg.RetryFor.Std(),
 	})
 	c.router = route.New(cfg.routeConfig(), route.Deps{Masters: c.masters, Stat: c.currentVersion, Background: c.background, Log: log})
+	c.local = shortcircuit.New(cfg.descriptorLimit(), shortcircuit.Deps{Workers: c.router, Background: c.background, Log: log})
 	if c.unregister, err = c.register(reg); err != nil {
 		return nil, errs.E(errs.Exists, "client metrics", "", err)
 	}
@@ -106,7 +105,7 @@ func Dial(ctx context.Context, cfg Config, log *slog.Logger, reg prometheus.Regi
 	c.start(cfg.Security.Run)
 	c.start(c.followNotices)
 	c.start(c.writers.run)
-	c.start(func(ctx context.Context) { c.descriptors.run(ctx, c.router) })
+	c.start(c.local.Run)
 	return c, nil
 }
 
@@ -135,7 +134,7 @@ func (c *Client) Close() error {
 	c.writers.each((*Writer).Abandon)
 	c.stop()
 	c.running.Wait()
-	c.descriptors.close()
+	c.local.Close()
 	c.router.Close()
 	c.unregister()
 	return c.masters.Close()
@@ -188,7 +187,7 @@ func (c *Client) register(reg prometheus.Registerer) (undo func(), err error) {
 		counter("hedges_total", hedges, "event", "won", c.router.HedgesWon),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "millrace_client_local_read_bytes_total", Help: "Bytes read from cached files of this host without a request to a worker.",
-		}, func() float64 { return float64(c.descriptors.bytes.Load()) }),
+		}, func() float64 { return float64(c.local.BytesRead()) }),
 	} {
 		if err := reg.Register(m); err != nil {
 			undo()

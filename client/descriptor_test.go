@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -146,7 +145,7 @@ func TestDescriptor(t *testing.T) {
 	defer other.Close()
 	check(t, other, workertest.BytesOf(tk), 10, 99_000)
 	check(t, other, workertest.BytesOf(tk), 99_000, 5000)
-	if n := c.descriptors.bytes.Load(); n != 100_000 {
+	if n := c.local.BytesRead(); n != 100_000 {
 		t.Errorf("%d bytes are counted as served, want 100000", n)
 	}
 	if err := d.Close(); err != nil {
@@ -201,137 +200,6 @@ func TestDescriptorRefused(t *testing.T) {
 			}
 			check(t, f, workertest.BytesOf(tk), 0, 100_000)
 		})
-	}
-}
-
-// A worker hears how often its files were used through descriptors, and of
-// those that are in use for long once a minute.
-func TestDescriptorTouches(t *testing.T) {
-	cl, w := newLocalCluster(t)
-	tk := cl.master.addFile("/a", "1", 100_000, block.DefaultBlockSize, time.Time{})
-	c := cl.dial(t)
-	f, err := c.Open(t.Context(), "/a")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	var open []*Descriptor
-	for range 3 {
-		d, err := f.Descriptor(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		open = append(open, d)
-	}
-	s := c.descriptors
-	told := func(held bool) map[block.WorkerID][]blockio.Touch {
-		t.Helper()
-		all := s.gather(held)
-		s.tell(t.Context(), c.router, all)
-		return all
-	}
-	// The client's own goroutine may have told some of them already.
-	told(false)
-	for w.touchesOf(tk.FileID) != 3 {
-		if t.Context().Err() != nil || w.touchesOf(tk.FileID) > 3 {
-			t.Fatalf("%d uses were told, want 3", w.touchesOf(tk.FileID))
-		}
-		runtime.Gosched()
-	}
-	told(true)
-	if n := w.touchesOf(tk.FileID); n != 4 {
-		t.Errorf("%d uses are known after a minute, want 4", n)
-	}
-	for _, d := range open {
-		if err := d.Close(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := f.Close(); err != nil { // its reads have one, too
-		t.Fatal(err)
-	}
-	if all := told(true); all != nil {
-		t.Errorf("uses of an idle descriptor were told: %v", all)
-	}
-}
-
-// The descriptors that are kept are bounded, and those that nobody uses are
-// closed after a while.
-func TestDescriptorsAreBounded(t *testing.T) {
-	cl, _ := newLocalCluster(t)
-	c := cl.dial(t, func(cfg *Config) { cfg.Descriptors = 2 })
-	take := func(path string) (*Descriptor, error) {
-		t.Helper()
-		cl.master.addFile(path, "1", 1000, block.DefaultBlockSize, time.Time{})
-		f, err := c.Open(t.Context(), path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer f.Close()
-		return f.Descriptor(t.Context())
-	}
-	a, errA := take("/a")
-	b, errB := take("/b")
-	if err := errors.Join(errA, errB); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := take("/c"); !errors.Is(err, errs.Unsupported) {
-		t.Fatalf("a third one: %v", err)
-	}
-	if err := a.Close(); err != nil {
-		t.Fatal(err)
-	}
-	d, err := take("/d") // in the place of a
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := a.File.Close(); !errors.Is(err, os.ErrClosed) {
-		t.Errorf("what nobody uses was left open: %v", err)
-	}
-	if err := errors.Join(b.Close(), d.Close()); err != nil {
-		t.Fatal(err)
-	}
-	c.descriptors.closeIdle(time.Now().Add(descriptorIdle / 2))
-	if n := len(c.descriptors.files); n != 2 {
-		t.Errorf("%d are kept, want 2", n)
-	}
-	c.descriptors.closeIdle(time.Now().Add(2 * descriptorIdle))
-	if n := len(c.descriptors.files); n != 0 {
-		t.Errorf("%d idle ones are kept", n)
-	}
-	if err := d.File.Close(); !errors.Is(err, os.ErrClosed) {
-		t.Errorf("an idle one was left open: %v", err)
-	}
-}
-
-// A descriptor that came long ago is not given to who opens the file anew, so
-// that what the worker does not hand out any more is not read by it for ever.
-func TestDescriptorIsAskedForAnew(t *testing.T) {
-	cl, w := newLocalCluster(t)
-	tk := cl.master.addFile("/a", "1", 100_000, block.DefaultBlockSize, time.Time{})
-	c := cl.dial(t)
-	use := func() error {
-		t.Helper()
-		f, err := c.Open(t.Context(), "/a")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer f.Close()
-		d, err := f.Descriptor(t.Context())
-		if err != nil {
-			return err
-		}
-		return d.Close()
-	}
-	if err := errors.Join(use(), use()); err != nil || w.asked.Load() != 1 {
-		t.Fatalf("%v; the worker was asked %d times", err, w.asked.Load())
-	}
-	c.descriptors.mu.Lock()
-	c.descriptors.files[tk.FileID].came = time.Now().Add(-descriptorKept)
-	c.descriptors.mu.Unlock()
-	w.refuseWith(errs.Unsupported)
-	if err := use(); !errors.Is(err, errs.Unsupported) || w.asked.Load() != 2 {
-		t.Errorf("%v; the worker was asked %d times", err, w.asked.Load())
 	}
 }
 
@@ -409,7 +277,7 @@ func TestReadWithoutDescriptor(t *testing.T) {
 		t.Fatal(err)
 	}
 	check(t, h, workertest.BytesOf(tk), 90_000, 10_000)
-	if h.local.Load() != nil || c.descriptors.known(tk.FileID) != nil {
+	if h.local.HasDescriptor() || isKept(c, tk.FileID) {
 		t.Error("a descriptor that does not give its bytes is still used")
 	}
 }
@@ -425,7 +293,7 @@ func TestReadFindsDescriptor(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	for f.local.Load() == nil {
+	for !f.local.HasDescriptor() {
 		check(t, f, workertest.BytesOf(tk), 20_000, 30_000)
 	}
 	reads := w.Reads.Load()
@@ -471,18 +339,10 @@ func TestPrepareDescriptors(t *testing.T) {
 	// idle returns how many are kept, when nothing is asked any more.
 	idle := func(asked int64) int {
 		t.Helper()
-		for {
-			c.descriptors.mu.Lock()
-			n, under := len(c.descriptors.files), c.descriptors.asked
-			c.descriptors.mu.Unlock()
-			if w.asked.Load() >= asked && under == 0 {
-				return n
-			}
-			if t.Context().Err() != nil {
-				t.Fatal("the worker is not asked")
-			}
-			runtime.Gosched()
+		if awaitBackground(t, c); w.asked.Load() < asked {
+			t.Fatal("the worker is not asked")
 		}
+		return 20 - c.local.Free()
 	}
 	c.PrepareDescriptors(entries[:10])
 	if n := idle(10); n != 10 {
@@ -518,7 +378,6 @@ func TestPrepareDescriptors(t *testing.T) {
 	if n := w.asked.Load(); n != 30 {
 		t.Errorf("the worker was asked %d times for 30 files", n)
 	}
-	c.descriptors.gather(false)
 	for _, id := range ids[10:] {
 		if w.touchesOf(id) != 0 {
 			t.Error("a file that nobody used counts as used")
@@ -530,7 +389,7 @@ func TestPrepareDescriptors(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.PrepareDescriptors(entries)
-	if n := len(c.descriptors.files); n != 0 {
+	if n := 20 - c.local.Free(); n != 0 {
 		t.Errorf("%d descriptors are left", n)
 	}
 }
@@ -552,11 +411,9 @@ func TestPrepareCached(t *testing.T) {
 	}
 	over := func(asked int64) {
 		t.Helper()
-		eventually(t, "the questions are over", func() bool {
-			c.descriptors.mu.Lock()
-			defer c.descriptors.mu.Unlock()
-			return w.asked.Load() == asked && c.descriptors.asked == 0
-		})
+		if awaitBackground(t, c); w.asked.Load() != asked {
+			t.Fatalf("the worker was asked %d times, want %d", w.asked.Load(), asked)
+		}
 	}
 	w.refuseWith(errs.NotCached)
 	c.PrepareCached(entries[:5])
@@ -577,10 +434,7 @@ func TestPrepareCached(t *testing.T) {
 	c.PrepareCached(entries[20:])
 	over(35)
 	for _, e := range entries[:20] {
-		c.descriptors.mu.Lock()
-		kept := c.descriptors.files[e.FileID] != nil
-		c.descriptors.mu.Unlock()
-		if !kept {
+		if !isKept(c, e.FileID) {
 			t.Errorf("the descriptor of %s was closed for one that nobody wants yet", e.Path)
 		}
 	}
@@ -621,11 +475,9 @@ func TestPreparedInVain(t *testing.T) {
 	defer f.Close()
 	w.refuseWith(errs.NotCached)
 	c.PrepareDescriptors([]*Entry{f.Entry()})
-	eventually(t, "the question is over", func() bool {
-		c.descriptors.mu.Lock()
-		defer c.descriptors.mu.Unlock()
-		return w.asked.Load() == 1 && c.descriptors.asked == 0
-	})
+	if awaitBackground(t, c); w.asked.Load() != 1 {
+		t.Fatalf("the worker was asked %d times, want %d", w.asked.Load(), 1)
+	}
 	w.refuseWith(nil)
 	d, err := f.Descriptor(t.Context())
 	if err != nil {
@@ -634,4 +486,16 @@ func TestPreparedInVain(t *testing.T) {
 	if err := d.Close(); err != nil {
 		t.Error(err)
 	}
+}
+
+// isKept reports whether the client has the descriptor of a file.
+func isKept(c *Client, id block.FileID) bool {
+	h, ok := c.local.Lookup(id)
+	return ok && h.Release() == nil
+}
+
+// awaitBackground waits until the client has no background work.
+func awaitBackground(t *testing.T, c *Client) {
+	t.Helper()
+	eventually(t, "the end of the background work", func() bool { return len(c.slots) == 0 })
 }

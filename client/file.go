@@ -13,6 +13,7 @@ import (
 
 	"millrace/block"
 	"millrace/client/internal/route"
+	"millrace/client/internal/shortcircuit"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
 )
@@ -21,19 +22,9 @@ import (
 type File struct {
 	c      *Client
 	entry  *Entry
-	remote route.Reader
-	// local is the descriptor that the reads use, once there is one; looked is
-	// set when they have looked for one and there is no news, asking while the
-	// worker is asked.
-	local  atomic.Pointer[wholeFile]
-	looked atomic.Bool
-	asking atomic.Bool
-	copied atomic.Bool // bytes came from a worker
-	// filling is what the worker's file is read by while it is not whole yet,
-	// once there is one, and askFilling when to ask for it, by the client's clock.
-	filling    atomic.Pointer[Filling]
-	askFilling atomic.Int64
-	closed     atomic.Bool
+	local  shortcircuit.File // reads from cached files of this host
+	remote route.Reader      // reads from the workers
+	closed atomic.Bool
 }
 
 var (
@@ -82,13 +73,10 @@ func (c *Client) OpenEntry(ctx context.Context, e *Entry) (*File, error) {
 		}
 		e = fresh
 	}
-	return c.newFile(e), nil
-}
-
-func (c *Client) newFile(e *Entry) *File {
 	f := &File{c: c, entry: e}
 	f.remote.Init(c.router, e.version())
-	return f
+	f.local.Init(c.local, &f.remote)
+	return f, nil
 }
 
 func (e *Entry) version() route.Version {
@@ -115,8 +103,7 @@ func (f *File) Close() error {
 	if f.closed.Swap(true) {
 		return errs.E(errs.Invalid, "close", f.entry.Path, fs.ErrClosed)
 	}
-	f.leaveLocal()
-	f.leaveFilling()
+	f.local.Close()
 	return nil
 }
 
@@ -141,9 +128,9 @@ func (f *File) ReadAtContext(ctx context.Context, p []byte, off int64) (int, err
 // with a loan err is nil or io.EOF.
 //
 // Short reads are always copied, since that costs less, and so are those of
-// more than a few MiB that no local file has whole. Who finds that he cannot use
-// a loan, or gets fewer bytes by it than n, calls ReadAtContext for the rest: it
-// finds them elsewhere if the local disk fails.
+// more than a few MiB that no local file has whole. A caller that cannot use a loan,
+// or gets fewer than n bytes from it, calls ReadAtContext for the rest: that finds
+// them elsewhere if the local disk fails.
 func (f *File) ReadOrLend(ctx context.Context, p []byte, off int64) (n int, l *Loan, err error) {
 	return f.read(ctx, p, off, lendAll)
 }
@@ -164,14 +151,16 @@ func (f *File) read(ctx context.Context, p []byte, off int64, lend lending) (n i
 	if left := f.entry.Size - off; int64(len(p)) > left {
 		p, atEnd = p[:left], io.EOF
 	}
-	if l, ok := f.readLocal(p, off, lend); ok {
+	if from, at, ok := f.local.Read(p, off, lend == lendAll); ok {
+		if from != nil {
+			l = &Loan{from: from, off: at}
+		}
 		tracing.From(ctx).Note(tracing.LocalFile)
 		return len(p), l, atEnd
 	}
 	n, l, err = f.readPieces(ctx, time.Now().Add(f.c.cfg.ReadRetryFor.Std()), p, off, lend)
 	if err == nil {
-		f.seekLocal(int64(n))
-		f.seekFilling(n)
+		f.local.AfterRemoteRead(n)
 		return n, l, atEnd
 	}
 	kind := errs.KindOf(err)
@@ -196,7 +185,7 @@ func (f *File) readPieces(ctx context.Context, until time.Time, p []byte, off in
 	g := f.entry.geometry()
 	whole := block.Extent{Offset: off, Length: int64(len(p))}
 	if first := nextPiece(g, whole); first == whole {
-		if l, err = f.placePiece(ctx, until, p, off, lend); err != nil {
+		if l, err = f.readPiece(ctx, until, p, off, lend); err != nil {
 			return 0, nil, err
 		}
 		return len(p), l, nil
@@ -214,7 +203,7 @@ func (f *File) readPieces(ctx context.Context, until time.Time, p []byte, off in
 		rest = block.Extent{Offset: one.e.End(), Length: rest.End() - one.e.End()}
 		group.Go(func() error {
 			start := one.e.Offset - off
-			_, one.err = f.placePiece(ctx, until, p[start:start+one.e.Length], one.e.Offset, lendNothing)
+			_, one.err = f.readPiece(ctx, until, p[start:start+one.e.Length], one.e.Offset, lendNothing)
 			return nil
 		})
 	}
@@ -228,6 +217,27 @@ func (f *File) readPieces(ctx context.Context, until time.Time, p []byte, off in
 		n += int(one.e.Length)
 	}
 	return n, nil, nil
+}
+
+// readPiece fills p with bytes of one block, or lends the partial file that has them.
+func (f *File) readPiece(ctx context.Context, until time.Time, p []byte, off int64, lend lending) (*Loan, error) {
+	piece := route.Piece{Block: uint32(f.entry.geometry().BlockOf(off)), Offset: off, Buf: p}
+	partial := f.local.Partial(len(p))
+	if partial == nil {
+		return nil, f.remote.ReadPiece(ctx, until, &piece)
+	}
+	piece.Worker, piece.Mark = partial.Source()
+	err := f.remote.ReadPiece(ctx, until, &piece)
+	if err == nil && piece.InPlace && lend != lendNothing {
+		base, _ := partial.Extent()
+		return &Loan{from: partial, off: base + off}, nil
+	}
+	defer partial.Close()
+	if err != nil || !piece.InPlace || partial.Read(p, off) {
+		return nil, err
+	}
+	piece.Worker, piece.InPlace = "", false // the disk is failing, which the worker will find out
+	return nil, f.remote.ReadPiece(ctx, until, &piece)
 }
 
 // nextPiece cuts the first piece off e: within one block, not too long, and

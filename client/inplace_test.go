@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
-	"math"
 	"os"
 	"path/filepath"
 	"sync"
@@ -18,6 +16,7 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/client/internal/shortcircuit"
 	"millrace/client/internal/workertest"
 	"millrace/internal/errs"
 )
@@ -112,8 +111,9 @@ func openFilling(t *testing.T, c *Client, path string, want []byte) *File {
 	}
 	t.Cleanup(func() { _ = f.Close() })
 	eventually(t, "the local file", func() bool {
-		check(t, f, want, 0, placeWorth) // the first may come before the members are known
-		return f.filling.Load() != nil
+		check(t, f, want, 0, shortcircuit.MinLend) // the first may come before the members are known
+		d := f.local.Partial(shortcircuit.MinLend)
+		return d != nil && d.Close() == nil
 	})
 	return f
 }
@@ -134,26 +134,26 @@ func TestReadInPlace(t *testing.T) {
 	if w.Reads.Load() != sent || w.placed.Load() < 3 {
 		t.Errorf("%d reads were told of, %d were sent", w.placed.Load(), w.Reads.Load()-sent)
 	}
-	check(t, f, want, 8<<20-5, placeWorth)
+	check(t, f, want, 8<<20-5, shortcircuit.MinLend)
 	check(t, f, want, length-5, 10)
-	check(t, f, want, 0, placeWorth-1) // not worth it
+	check(t, f, want, 0, shortcircuit.MinLend-1) // not worth it
 	if w.Reads.Load() != sent+3 {
 		t.Errorf("%d reads were sent of what is not there", w.Reads.Load()-sent)
 	}
-	if n := c.descriptors.bytes.Load(); n != 0 {
+	if n := c.local.BytesRead(); n != 0 {
 		t.Errorf("%d bytes are counted that the worker counts", n)
 	}
 	// Left where they are.
-	p := make([]byte, placeWorth)
+	p := make([]byte, shortcircuit.MinLend)
 	n, d, err := f.ReadInPlace(t.Context(), p, 12_345)
-	if err != nil || n != placeWorth || d == nil || !bytes.Equal(p, make([]byte, placeWorth)) {
+	if err != nil || n != shortcircuit.MinLend || d == nil || !bytes.Equal(p, make([]byte, shortcircuit.MinLend)) {
 		t.Fatalf("%d bytes in %v, %v", n, d, err)
 	}
 	base, _ := d.Extent()
 	if err := f.Close(); err != nil { // a use goes on
 		t.Fatal(err)
 	}
-	if _, err := unix.Pread(d.FD(), p, base+12_345); err != nil || !bytes.Equal(p, want[12_345:][:placeWorth]) {
+	if _, err := unix.Pread(d.FD(), p, base+12_345); err != nil || !bytes.Equal(p, want[12_345:][:shortcircuit.MinLend]) {
 		t.Errorf("other bytes are there, %v", err)
 	}
 	if err := d.Close(); err != nil {
@@ -170,10 +170,10 @@ func TestReadInPlace(t *testing.T) {
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if c.descriptors.mu.Lock(); c.descriptors.asked != 0 {
-		t.Errorf("the places of %d descriptors are taken", c.descriptors.asked)
+	awaitBackground(t, c)
+	if n := c.cfg.descriptorLimit() - c.local.Free(); n != 0 {
+		t.Errorf("the places of %d descriptors are taken", n)
 	}
-	c.descriptors.mu.Unlock()
 	eventually(t, "no descriptor is open", func() bool { return filesOpen(t, w.name(tk)) == 0 })
 }
 
@@ -193,7 +193,7 @@ func TestReadInPlaceFails(t *testing.T) {
 	}
 	w.mark.Add(1)
 	sent, told := w.Reads.Load(), w.placed.Load()
-	check(t, f, want, 0, placeWorth)
+	check(t, f, want, 0, shortcircuit.MinLend)
 	if w.placed.Load() != told || w.Reads.Load() != sent+1 {
 		t.Errorf("%d reads were told of in another file", w.placed.Load()-told)
 	}
@@ -207,7 +207,7 @@ func TestNoLocalFile(t *testing.T) {
 		refusal *errs.Error
 		asks    int64
 	}{
-		"small":            {smallFile, nil, nil, 0},
+		"small":            {1 << 20, nil, nil, 0},
 		"switched off":     {2 << 20, func(c *Config) { c.ShortCircuit = false }, nil, 0},
 		"not handed out":   {2 << 20, nil, errs.E(errs.Unsupported, "", "", nil), 1},
 		"nothing is there": {2 << 20, nil, errs.E(errs.NotCached, "", "", nil), 1},
@@ -227,77 +227,19 @@ func TestNoLocalFile(t *testing.T) {
 			defer f.Close()
 			began := time.Now()
 			for range 5 {
-				check(t, f, workertest.BytesOf(tk), 0, placeWorth)
+				check(t, f, workertest.BytesOf(tk), 0, shortcircuit.MinLend)
 			}
 			if tt.asks > 0 {
 				eventually(t, "the question", func() bool {
-					check(t, f, workertest.BytesOf(tk), 0, placeWorth)
+					check(t, f, workertest.BytesOf(tk), 0, shortcircuit.MinLend)
 					return w.given.Load() > 0
 				})
 			}
-			most := tt.asks * int64(1+time.Since(began)/askAgain)
+			most := tt.asks * int64(1+time.Since(began)/time.Second)
 			if n := w.given.Load(); n > most || w.placed.Load() != 0 {
 				t.Errorf("the worker was asked %d times, and told of %d reads", n, w.placed.Load())
 			}
 		})
-	}
-}
-
-// The descriptors of files that fill count with all others.
-func TestLocalFilesAreBounded(t *testing.T) {
-	cl, _ := newFillingCluster(t)
-	a := cl.master.addFile("/a", "1", 2<<20, block.DefaultBlockSize, time.Time{})
-	b := cl.master.addFile("/b", "1", 2<<20, block.DefaultBlockSize, time.Time{})
-	c := cl.dial(t, func(c *Config) { c.Descriptors = 1 })
-	first := openFilling(t, c, "/a", workertest.BytesOf(a))
-	d := first.useFilling() // else it is given back on a slow machine
-	if d == nil {
-		t.Fatal("it is given back already")
-	}
-	f, err := c.Open(t.Context(), "/b")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	began := c.descriptors.now()
-	check(t, f, workertest.BytesOf(b), 0, placeWorth) // asks
-	eventually(t, "the end of the question", func() bool { return f.askFilling.Load() != math.MaxInt64 })
-	if again := time.Duration(f.askFilling.Load() - began); again < askAgainLate || f.filling.Load() != nil {
-		t.Errorf("there is one more than may be, or it is asked for again after %v", again)
-	}
-	if err := errors.Join(first.Close(), d.Close()); err != nil {
-		t.Fatal(err)
-	}
-	f.askFilling.Store(0)
-	eventually(t, "the local file", func() bool {
-		check(t, f, workertest.BytesOf(b), 0, placeWorth)
-		return f.filling.Load() != nil
-	})
-}
-
-// A question under way takes the last place, perhaps for a moment: what would fill
-// comes back soon, and not as if all places were in use.
-func TestPlaceOfAQuestion(t *testing.T) {
-	cfg := DefaultConfig()
-	cfg.Descriptors = 1
-	s, err := newDescriptors(&cfg, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
-	e := &Entry{FileID: block.FileID{1}}
-	if !s.reserve(e.FileID) {
-		t.Fatal("there is no place for a question")
-	}
-	var d, more Filling
-	if ok, soon := s.lend(&d, nil); ok || !soon {
-		t.Errorf("beside a question: %v, soon: %v", ok, soon)
-	}
-	s.prepared(s.question(e), errs.E(errs.NotCached, "", "", nil), true)
-	if ok, _ := s.lend(&d, nil); !ok {
-		t.Error("the question is over, and there is no place")
-	}
-	if ok, soon := s.lend(&more, nil); ok || soon {
-		t.Errorf("beside a local file: %v, soon: %v", ok, soon)
 	}
 }
 
@@ -321,7 +263,7 @@ func TestCloseUnderReadsInPlace(t *testing.T) {
 		var reads atomic.Int64
 		for i := range 4 {
 			wg.Go(func() {
-				p := make([]byte, placeWorth)
+				p := make([]byte, shortcircuit.MinLend)
 				for off := int64(i) * 100; ; off += 1000 {
 					n, err := f.ReadAt(p, off%(1<<20))
 					if err != nil && errs.KindOf(err) == errs.Invalid {
@@ -362,36 +304,6 @@ func soon(ok func() bool) bool {
 		}
 	}
 	return true
-}
-
-// A File that has not read by its local file for a while gives it back, and has
-// it again when it reads on.
-func TestIdleLocalFileIsGivenBack(t *testing.T) {
-	cl, w := newFillingCluster(t)
-	tk := cl.master.addFile("/a", "1", 2<<20, block.DefaultBlockSize, time.Time{})
-	c := cl.dial(t)
-	f := openFilling(t, c, "/a", workertest.BytesOf(tk))
-	d := f.useFilling()
-	if d == nil {
-		t.Fatal("it was given back at once")
-	}
-	used := d.used.Load()
-	if idle := c.descriptors.idleLoans(used + int64(descriptorIdle) - 1); len(idle) != 0 {
-		t.Error("it is given back too early")
-	}
-	c.descriptors.endLoans(used + int64(descriptorIdle))
-	if f.filling.Load() != nil || filesOpen(t, w.name(tk)) == 0 {
-		t.Error("it is not given back, or a read that uses it has lost it")
-	}
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the local file to be closed", func() bool { return filesOpen(t, w.name(tk)) == 0 })
-	f.askFilling.Store(0)
-	eventually(t, "the local file", func() bool {
-		check(t, f, workertest.BytesOf(tk), 0, placeWorth)
-		return f.filling.Load() != nil
-	})
 }
 
 // filesOpen returns how many descriptors of this process are of name.

@@ -31,7 +31,7 @@ func (c *Client) Job(ctx context.Context, id string) (Job, error) {
 func (c *Client) sawJob(in *api.Job) Job {
 	j := jobOf(in)
 	if j.Final() {
-		c.descriptors.loads.Add(1)
+		c.local.LoadEnded()
 	}
 	return j
 }

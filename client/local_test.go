@@ -13,6 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/block"
+	"millrace/blockio"
+	"millrace/client/internal/shortcircuit"
 	"millrace/client/internal/workertest"
 )
 
@@ -32,7 +34,7 @@ func wantLoan(t *testing.T, l *Loan, want []byte) {
 // there. Loans outlive the File and the Client.
 func TestReadOrLend(t *testing.T) {
 	cl, w := newLocalCluster(t)
-	const length = 4*placeWorth + 77
+	const length = 4*shortcircuit.MinLend + 77
 	tk := cl.master.addFile("/a", "1", length, block.DefaultBlockSize, time.Time{})
 	want := workertest.BytesOf(tk)
 	c := cl.dial(t)
@@ -40,9 +42,9 @@ func TestReadOrLend(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := make([]byte, 3*placeWorth)
-	n, l, err := f.ReadOrLend(t.Context(), p[:placeWorth], 5)
-	if n != placeWorth || l != nil || err != nil || !bytes.Equal(p[:n], want[5:][:n]) {
+	p := make([]byte, 3*shortcircuit.MinLend)
+	n, l, err := f.ReadOrLend(t.Context(), p[:shortcircuit.MinLend], 5)
+	if n != shortcircuit.MinLend || l != nil || err != nil || !bytes.Equal(p[:n], want[5:][:n]) {
 		t.Fatalf("through the worker: %d bytes, %v, %v", n, l, err)
 	}
 	useLocal(t, f)
@@ -53,17 +55,17 @@ func TestReadOrLend(t *testing.T) {
 		t.Fatalf("%d bytes, %v", n, err)
 	}
 	wantLoan(t, l, want[5:][:n])
-	n, atEnd, err := f.ReadOrLend(t.Context(), p, length-placeWorth)
-	if n != placeWorth || !errors.Is(err, io.EOF) {
+	n, atEnd, err := f.ReadOrLend(t.Context(), p, length-shortcircuit.MinLend)
+	if n != shortcircuit.MinLend || !errors.Is(err, io.EOF) {
 		t.Errorf("at the end: %d bytes, %v", n, err)
 	}
-	wantLoan(t, atEnd, want[length-placeWorth:])
+	wantLoan(t, atEnd, want[length-shortcircuit.MinLend:])
 	atEnd.Release()
 	atEnd.Release() // does not end the other loan
 	if atEnd.FD() != -1 {
 		t.Error("a released loan has a descriptor")
 	}
-	if n, l, err := f.ReadOrLend(t.Context(), p[:placeWorth-1], 5); n != placeWorth-1 || l != nil || err != nil || !bytes.Equal(p[:n], want[5:][:n]) {
+	if n, l, err := f.ReadOrLend(t.Context(), p[:shortcircuit.MinLend-1], 5); n != shortcircuit.MinLend-1 || l != nil || err != nil || !bytes.Equal(p[:n], want[5:][:n]) {
 		t.Errorf("a short read: %d bytes, %v, %v", n, l, err)
 	}
 	for _, off := range []int64{-1, length} {
@@ -91,11 +93,11 @@ func TestReadOrLendFilling(t *testing.T) {
 	cl, w := newFillingCluster(t)
 	tk := cl.master.addFile("/a", "1", 2<<20, block.DefaultBlockSize, time.Time{})
 	f := openFilling(t, cl.dial(t), "/a", workertest.BytesOf(tk))
-	_, l, err := f.ReadOrLend(t.Context(), make([]byte, placeWorth), 12_345)
+	_, l, err := f.ReadOrLend(t.Context(), make([]byte, shortcircuit.MinLend), 12_345)
 	if err := errors.Join(err, f.Close()); err != nil {
 		t.Fatal(err)
 	}
-	wantLoan(t, l, workertest.BytesOf(tk)[12_345:][:placeWorth])
+	wantLoan(t, l, workertest.BytesOf(tk)[12_345:][:shortcircuit.MinLend])
 	l.Release()
 	// The worker, in this process too, closes its own behind the answer.
 	eventually(t, "no descriptor is open", func() bool { return filesOpen(t, w.name(tk)) == 0 })
@@ -153,7 +155,7 @@ func TestUseDescriptorOfAnother(t *testing.T) {
 		if back {
 			_ = d.Close()
 		}
-		if f.UseDescriptor(d); f.local.Load() != nil {
+		if f.UseDescriptor(d); f.local.HasDescriptor() {
 			t.Errorf("it is used; given back: %v", back)
 		}
 	}
@@ -161,7 +163,7 @@ func TestUseDescriptorOfAnother(t *testing.T) {
 	if err := old.Close(); err != nil {
 		t.Fatal(err)
 	}
-	c.descriptors.closeIdle(time.Now().Add(time.Hour))
+	c.local.Close() // closes only the descriptors that nobody uses
 	// The worker, in this process too, closes its own behind the answer.
 	eventually(t, "no descriptor is open", func() bool { return filesOpen(t, filepath.Join(w.dir, a.FileID.String())) == 0 })
 }
@@ -169,7 +171,7 @@ func TestUseDescriptorOfAnother(t *testing.T) {
 // A worker wants a file back while it is lent: nobody gets it anew behind the last
 // loan, and then it is closed.
 func TestLoanOfARecalledFile(t *testing.T) {
-	cl, w := newLocalCluster(t)
+	cl, w := newRecallingCluster(t)
 	tk := cl.master.addFile("/a", "1", 1<<18, block.DefaultBlockSize, time.Time{})
 	c := cl.dial(t)
 	f := openLocal(t, c, "/a")
@@ -177,16 +179,16 @@ func TestLoanOfARecalledFile(t *testing.T) {
 	if err != nil || l == nil {
 		t.Fatal(l, err)
 	}
-	s := c.descriptors
-	s.mu.Lock()
-	s.recall(s.files[tk.FileID], s.keepers["w0"])
-	s.mu.Unlock()
+	heard := make(chan Recall, 1)
+	defer c.OnRecall(func(r Recall) { heard <- r })()
+	w.say(blockio.Recalls{Idle: blockio.AnyTime, Files: []block.FileID{tk.FileID}})
+	<-heard
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
 	wantLoan(t, l, workertest.BytesOf(tk))
 	l.Release()
-	if s.known(tk.FileID) != nil {
+	if isKept(c, tk.FileID) {
 		t.Error("it is kept though the worker wants it back")
 	}
 	eventually(t, "it is closed", func() bool { return filesOpen(t, filepath.Join(w.dir, tk.FileID.String())) == 0 })
@@ -203,7 +205,7 @@ func TestCloseUnderLoans(t *testing.T) {
 		started := make(chan struct{}, 4)
 		for range 4 {
 			wg.Go(func() {
-				p, got := make([]byte, placeWorth), make([]byte, placeWorth)
+				p, got := make([]byte, shortcircuit.MinLend), make([]byte, shortcircuit.MinLend)
 				for off := int64(0); ; off = (off + 1000) % (1 << 17) {
 					_, l, err := f.ReadOrLend(t.Context(), p, off)
 					if err != nil {
@@ -212,7 +214,7 @@ func TestCloseUnderLoans(t *testing.T) {
 					if l == nil { // it was being closed
 						continue
 					}
-					if _, err := unix.Pread(l.FD(), got, l.Offset()); err != nil || !bytes.Equal(got, want[off:][:placeWorth]) {
+					if _, err := unix.Pread(l.FD(), got, l.Offset()); err != nil || !bytes.Equal(got, want[off:][:shortcircuit.MinLend]) {
 						t.Errorf("other bytes, %v", err)
 					}
 					l.Release()
@@ -229,7 +231,7 @@ func TestCloseUnderLoans(t *testing.T) {
 		}
 		wg.Wait()
 	}
-	c.descriptors.closeIdle(time.Now().Add(time.Hour))
+	c.local.Close() // closes only the descriptors that nobody uses
 	// The worker, in this process too, closes its own behind the answer.
 	eventually(t, "no descriptor is open", func() bool { return filesOpen(t, filepath.Join(w.dir, tk.FileID.String())) == 0 })
 }

@@ -42,7 +42,7 @@ func (c *Client) CountPassed(length int64) { c.passedBytes.Add(length) }
 
 func (c *Client) counters() *api.Counters {
 	return &api.Counters{
-		BytesServed: c.descriptors.bytes.Load(),
+		BytesServed: c.local.BytesRead(),
 		OpensCopy:   c.opensCopy.Load(), OpensPassthrough: c.opensPassthrough.Load(),
 	}
 }
