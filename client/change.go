@@ -83,7 +83,7 @@ func (c *Client) RemoveFiles(ctx context.Context, files []*Entry) (removed []boo
 		paths[i] = e.Path
 		r.Files = append(r.Files, &api.ListedFile{Name: []byte(gopath.Base(e.Path)), Tag: []byte(e.Tag)})
 	}
-	defer c.notices.record.Add(paths, nil)
+	defer c.entries.invalidate(paths...)
 	err = c.masters.Retry(ctx, leader.IfRefused, func(ctx context.Context, cc *grpc.ClientConn) error {
 		ctx, cancel := context.WithTimeout(ctx, c.lookTimeout())
 		defer cancel()
@@ -138,7 +138,7 @@ func (c *Client) Symlink(ctx context.Context, path, target string, a AttrChange)
 	return c.edit(ctx, "make link", path, &api.EditRequest{Op: api.EditOp_EDIT_OP_SYMLINK, To: []byte(target), Attr: wire.FromChange(a)})
 }
 
-// openWrite has the leader judge whether a file may be written at path, and returns the
+// openWrite asks the leader whether a file may be written at path, and returns the
 // one that is there, with its ticket; nil if there is none. With fresh the under-store is
 // asked. A holder that is not empty wants the name to be free and reserves it for a
 // minute, or renews that; a commit at the path ends the reservation.
@@ -173,6 +173,3 @@ func (c *Client) askWrites(ctx context.Context, op, path string, ask func(contex
 		return leader.ExplainUnknown(ctx, cc, ask(ctx, api.NewWriteServiceClient(cc), []byte(path)))
 	})
 }
-
-// changed has this client believe nothing that it was told about path until now.
-func (c *Client) changed(path string) { c.notices.record.Add([]string{path}, nil) }

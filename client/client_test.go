@@ -324,7 +324,7 @@ func TestCountersAreReported(t *testing.T) {
 	reported := func(copies, passed int64) bool {
 		c.master.mu.Lock()
 		defer c.master.mu.Unlock()
-		got := c.master.counters[cl.id]
+		got := c.master.counters[cl.reporter.id]
 		return got.GetOpensCopy() == copies && got.GetOpensPassthrough() == passed
 	}
 	cl.CountOpen(false)

@@ -3,8 +3,11 @@ package client
 import (
 	"errors"
 	"fmt"
+	"os"
+	"strings"
 	"time"
 
+	"millrace/client/internal/leader"
 	"millrace/client/internal/route"
 	"millrace/internal/security"
 	"millrace/internal/size"
@@ -149,5 +152,27 @@ func (c *Config) routeConfig() route.Config {
 		HostID: c.hostID(), Security: c.Security, Passive: c.Passive,
 		Owners: c.Owners, HedgeShare: c.HedgeShare, ReadTimeout: c.ReadTimeout.Std(),
 		TCPConnections: c.TCPConnections, UnixConnections: c.UnixConnections, IdleHandles: c.IdleHandles,
+	}
+}
+
+const bootIDFile = "/proc/sys/kernel/random/boot_id"
+
+// hostID returns HostID, or else the boot ID. It is "" if there is neither, and then no
+// worker counts as local.
+func (c *Config) hostID() string {
+	if c.HostID != "" {
+		return c.HostID
+	}
+	b, err := os.ReadFile(bootIDFile)
+	if err != nil {
+		return ""
+	}
+	return strings.TrimSpace(string(b))
+}
+
+func (c *Config) leaderConfig() leader.Config {
+	return leader.Config{
+		Addresses: c.Masters, Security: c.Security,
+		CallTimeout: c.CallTimeout.Std(), Silence: c.MasterSilence.Std(), RetryFor: c.RetryFor.Std(),
 	}
 }

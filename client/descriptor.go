@@ -175,14 +175,14 @@ func (c *Client) Descriptors(ctx context.Context, entries []*Entry) []*Descripto
 // be opened soon, as far as workers of this host have them and there is room. Files of at
 // most a page are fetched, as by FillDescriptor. It is a hint, and reports no errors.
 func (c *Client) PrepareDescriptors(entries []*Entry) {
-	c.background(func(ctx context.Context) { c.local.Prepare(ctx, c.remotes(entries)) })
+	c.tasks.try(func(ctx context.Context) { c.local.Prepare(ctx, c.remotes(entries)) })
 }
 
 // PrepareCached is PrepareDescriptors for files that are less likely to be opened: nothing
 // is fetched for them, and no other descriptor is closed to make room.
 func (c *Client) PrepareCached(entries []*Entry) {
 	if entries = entries[:min(len(entries), c.local.Free())]; len(entries) > 0 {
-		c.background(func(ctx context.Context) { c.local.PrepareCached(ctx, c.remotes(entries)) })
+		c.tasks.try(func(ctx context.Context) { c.local.PrepareCached(ctx, c.remotes(entries)) })
 	}
 }
 

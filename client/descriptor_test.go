@@ -320,7 +320,7 @@ func TestDescriptorsByLimit(t *testing.T) {
 	}
 }
 
-// Descriptors that were prepared are there for who opens the files; nothing
+// Descriptors that were prepared are there when the files are opened; nothing
 // counts as used before, and their bounds are the same.
 func TestPrepareDescriptors(t *testing.T) {
 	cl, w := newLocalCluster(t)
@@ -394,8 +394,8 @@ func TestPrepareDescriptors(t *testing.T) {
 	}
 }
 
-// Files that are not cached are fetched for who will surely open them, and not
-// for who may; for those no descriptor that is kept is closed, either.
+// PrepareDescriptors has files fetched, and PrepareCached does not. Nor does it close another
+// descriptor to make room.
 func TestPrepareCached(t *testing.T) {
 	cl, w := newLocalCluster(t)
 	c := cl.dial(t, func(cfg *Config) { cfg.Descriptors = 20 })
@@ -497,5 +497,5 @@ func isKept(c *Client, id block.FileID) bool {
 // awaitBackground waits until the client has no background work.
 func awaitBackground(t *testing.T, c *Client) {
 	t.Helper()
-	eventually(t, "the end of the background work", func() bool { return len(c.slots) == 0 })
+	eventually(t, "the end of the background work", func() bool { return len(c.tasks.slots) == 0 })
 }

@@ -41,11 +41,11 @@ func (c *Client) edit(ctx context.Context, op, p string, r *api.EditRequest) (e 
 	// A refusal, too, may show that what this client believes is old.
 	switch r.GetOp() {
 	case api.EditOp_EDIT_OP_RENAME:
-		c.notices.record.Add(nil, []string{p, string(r.GetTo())})
+		c.entries.invalidateTrees(p, string(r.GetTo()))
 	case api.EditOp_EDIT_OP_REMOVE:
-		c.notices.record.Add(nil, []string{p})
+		c.entries.invalidateTrees(p)
 	default:
-		c.changed(p)
+		c.entries.invalidate(p)
 	}
 	return e, errs.WrapOnce(err, op, p)
 }

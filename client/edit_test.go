@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
@@ -49,8 +50,11 @@ func TestEditIsRepeatedWithWhatWasFound(t *testing.T) {
 	defer wg.Wait()
 	defer s.Stop()
 	c := dial(t, []string{l.Addr().String()})
-	known := &Entry{Path: "/f", Asked: time.Now(), ValidUntil: time.Now().Add(time.Hour)}
-	if err := c.Remove(t.Context(), "/f", RemoveOptions{}); err != nil || c.current(known, time.Now()) {
+	c.Remember([]*Entry{{Path: "/f", Ticket: &block.Ticket{}, Asked: time.Now(), ValidUntil: time.Now().Add(time.Hour)}})
+	if c.Known("/f") == nil {
+		t.Fatal("the file is not known")
+	}
+	if err := c.Remove(t.Context(), "/f", RemoveOptions{}); err != nil || c.Known("/f") != nil {
 		t.Errorf("it failed, or the client still believes in the file: %v", err)
 	}
 }

@@ -39,14 +39,13 @@ func (c *Client) Open(ctx context.Context, p string) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	e, ok := c.entries.Get(p)
-	if now := time.Now(); !ok || !c.current(e, now) || e.Ticket.ExpiredAt(now) {
+	now := time.Now()
+	e := c.entries.get(p, now)
+	if e == nil || e.Ticket.ExpiredAt(now) {
 		if e, err = c.Stat(ctx, p, StatOptions{WithTicket: true}); err != nil {
 			return nil, err
 		}
-		if !e.Dir && e.Ticket != nil {
-			c.enter(e)
-		}
+		c.entries.put(e)
 	}
 	return c.OpenEntry(ctx, e)
 }
@@ -58,10 +57,10 @@ func (c *Client) OpenEntry(ctx context.Context, e *Entry) (*File, error) {
 	if e.Dir {
 		return nil, errs.E(errs.IsDir, "open", e.Path, nil)
 	}
-	if c.closed.Load() {
+	if c.tasks.closed.Load() {
 		return nil, errs.E(errs.Invalid, "open", e.Path, fs.ErrClosed)
 	}
-	if e.Ticket == nil || route.Expired(e.Ticket, time.Now()) || c.doubted.Contains(e.Path) {
+	if e.Ticket == nil || route.Expired(e.Ticket, time.Now()) || c.entries.stale.Contains(e.Path) {
 		fresh, err := c.Stat(ctx, e.Path, StatOptions{WithTicket: true})
 		switch {
 		case err != nil:
@@ -171,8 +170,7 @@ func (f *File) read(ctx context.Context, p []byte, off int64, lend lending) (n i
 		kind = errs.Stale // it was there when it was opened
 	}
 	if kind == errs.Stale {
-		f.c.entries.Remove(f.entry.Path)
-		f.c.doubted.Add(f.entry.Path, struct{}{})
+		f.c.entries.markStale(f.entry.Path)
 		return n, nil, errs.E(kind, "read", f.entry.Path, err).WithHint("it has changed or was deleted since it was opened: open it again")
 	}
 	return n, nil, errs.E(kind, "read", f.entry.Path, err)

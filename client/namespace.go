@@ -60,7 +60,7 @@ func (c *Client) Stat(ctx context.Context, p string, o StatOptions) (*Entry, err
 		return nil, err
 	}
 	var e *Entry
-	look := o.Fresh || c.doubted.Contains(p)
+	look := o.Fresh || c.entries.stale.Contains(p)
 	err = c.masters.CallFor(ctx, c.lookTimeout(), "stat", p, func(ctx context.Context, cc *grpc.ClientConn) error {
 		asked := time.Now()
 		reply, err := api.NewNamespaceServiceClient(cc).Stat(ctx, &api.StatRequest{
@@ -71,7 +71,7 @@ func (c *Client) Stat(ctx context.Context, p string, o StatOptions) (*Entry, err
 		}
 		c.masters.SawIndex(reply.GetAppliedIndex())
 		if look {
-			c.doubted.Remove(p)
+			c.entries.stale.Remove(p)
 		}
 		if reply.GetEntry() == nil {
 			return NotFound(validUntil(asked, reply.GetValidMs()))

@@ -96,7 +96,7 @@ func (c *Client) StoreRecoveryFile(ctx context.Context, f *RecoveryFile, force b
 	d, r := c.aboutRecovery(f, api.DraftOp_DRAFT_OP_COMMIT)
 	r.Commit = &api.DraftCommit{Strict: !force}
 	_, err := d.ask(ctx, r, nil)
-	c.changed(f.Path)
+	c.entries.invalidate(f.Path)
 	return errs.Wrap(err, "store", f.Path)
 }
 

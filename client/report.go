@@ -5,11 +5,13 @@ import (
 	"log/slog"
 	"runtime/debug"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 	"millrace/internal/feature"
 )
 
@@ -30,39 +32,52 @@ func (c *Client) CacheCapacity() int64 { return c.router.Capacity() }
 // of all clients up.
 func (c *Client) CountOpen(passthrough bool) {
 	if passthrough {
-		c.opensPassthrough.Add(1)
+		c.reporter.opensPassthrough.Add(1)
 	} else {
-		c.opensCopy.Add(1)
+		c.reporter.opensCopy.Add(1)
 	}
 }
 
 // CountPassed counts the length of a file that the kernel is to read by itself, for
 // Activity: nobody sees those reads.
-func (c *Client) CountPassed(length int64) { c.passedBytes.Add(length) }
+func (c *Client) CountPassed(length int64) { c.reporter.passedBytes.Add(length) }
 
-func (c *Client) counters() *api.Counters {
+// reporter tells the masters about the client.
+type reporter struct {
+	id        string
+	cfg       *Config
+	masters   *leader.Masters
+	bytesRead func() int64
+	log       *slog.Logger
+
+	opensCopy        atomic.Int64
+	opensPassthrough atomic.Int64
+	passedBytes      atomic.Int64
+}
+
+func (r *reporter) counters() *api.Counters {
 	return &api.Counters{
-		BytesServed: c.local.BytesRead(),
-		OpensCopy:   c.opensCopy.Load(), OpensPassthrough: c.opensPassthrough.Load(),
+		BytesServed: r.bytesRead(),
+		OpensCopy:   r.opensCopy.Load(), OpensPassthrough: r.opensPassthrough.Load(),
 	}
 }
 
-// report tells the masters that the client is there and what it runs, its
+// run tells the masters that the client is there and what it runs, its
 // counters while they change, and those once more at the end.
-func (c *Client) report(ctx context.Context) {
+func (r *reporter) run(ctx context.Context) {
 	ticker := time.NewTicker(reportEvery)
 	defer ticker.Stop()
 	began := time.Now()
 	var sent [3]int64
 	var at time.Time // of the last report; zero: none
 	send := func(ctx context.Context, anyway bool) {
-		counts := c.counters()
+		counts := r.counters()
 		now := [...]int64{counts.GetOpensCopy(), counts.GetOpensPassthrough(), counts.GetBytesServed()}
 		if now == sent && !anyway {
 			return
 		}
-		if err := c.sendReport(ctx, counts, time.Since(began)); err != nil {
-			c.log.LogAttrs(ctx, slog.LevelDebug, "report counters", slog.Any("error", err))
+		if err := r.sendReport(ctx, counts, time.Since(began)); err != nil {
+			r.log.LogAttrs(ctx, slog.LevelDebug, "report counters", slog.Any("error", err))
 			return
 		}
 		sent, at = now, time.Now()
@@ -78,20 +93,20 @@ func (c *Client) report(ctx context.Context) {
 	}
 }
 
-func (c *Client) sendReport(ctx context.Context, counts *api.Counters, age time.Duration) error {
+func (r *reporter) sendReport(ctx context.Context, counts *api.Counters, age time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	req := &api.ReportClientRequest{
-		ClientId: c.id, Counters: counts, Build: &api.Build{Version: c.cfg.Version, Features: feature.Names()},
-		PassedBytes: c.passedBytes.Load(), AgeMs: max(age.Milliseconds(), 1),
+		ClientId: r.id, Counters: counts, Build: &api.Build{Version: r.cfg.Version, Features: feature.Names()},
+		PassedBytes: r.passedBytes.Load(), AgeMs: max(age.Milliseconds(), 1),
 	}
-	if m := c.cfg.Mount; m != nil {
+	if m := r.cfg.Mount; m != nil {
 		req.Mount = &api.MountPlace{Host: strings.ToValidUTF8(m.Host, "?"), Point: []byte(m.Point), Path: []byte(m.Path)}
 	}
-	if g := c.cfg.Gateway; g != nil {
+	if g := r.cfg.Gateway; g != nil {
 		req.Gateway = &api.Gateway{Host: g.Host, S3: g.S3, Socket: g.Socket}
 	}
-	return c.masters.Call(ctx, "report", "", func(ctx context.Context, cc *grpc.ClientConn) error {
+	return r.masters.Call(ctx, "report", "", func(ctx context.Context, cc *grpc.ClientConn) error {
 		_, err := api.NewClusterServiceClient(cc).ReportClient(ctx, req)
 		return err
 	})

@@ -30,7 +30,7 @@ type Synced struct {
 	// Failures could not be listed.
 	Failures []SyncFailure `json:"failures"`
 
-	// Heard counts the mounts and gateways that confirmed the notice, and Silent names
+	// Heard counts the mounts and gateways that acknowledged the invalidation, and Silent names
 	// those that did not in time.
 	Heard  int      `json:"heard"`
 	Silent []string `json:"silent"`
@@ -45,7 +45,7 @@ type SyncFailure struct {
 }
 
 // Sync has the file or tree at a path listed again. When it returns, neither this client
-// nor the mounts and gateways that have heard believe anything of it from before the
+// nor the mounts and gateways that have acknowledged use metadata of it from before the
 // call. Only ctx bounds how long the listing takes. It is ErrUnsupported while a master
 // runs an earlier release.
 func (c *Client) Sync(ctx context.Context, p string) (Synced, error) {
@@ -61,7 +61,7 @@ func (c *Client) Sync(ctx context.Context, p string) (Synced, error) {
 	if err != nil {
 		return Synced{}, errs.WrapOnce(err, "sync", p)
 	}
-	c.outdate(reply.GetIndex(), Notice{Trees: []string{p}})
+	c.invalidations.apply(reply.GetIndex(), Notice{Trees: []string{p}})
 	return syncedOf(p, reply), nil
 }
 

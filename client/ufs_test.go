@@ -65,7 +65,7 @@ func TestClientAnnounces(t *testing.T) {
 	cl := dial(t, []string{m.addr}, func(c *Config) { c.Version = "v7" })
 	var got *api.Build
 	for deadline := time.Now().Add(time.Minute); got == nil; time.Sleep(10 * time.Millisecond) {
-		m.set(func() { got = m.builds[cl.id] })
+		m.set(func() { got = m.builds[cl.reporter.id] })
 		if time.Now().After(deadline) {
 			t.Fatal("it said nothing")
 		}

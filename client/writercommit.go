@@ -80,7 +80,7 @@ func (w *Writer) commit(pieces []int64) error {
 		r.Tag, r.Commit.Strict = []byte(w.o.IfVersion), true
 	}
 	reply, err := d.ask(w.life, r, whole)
-	w.c.changed(w.path)
+	w.c.entries.invalidate(w.path)
 	if w.o.Exclusive && errors.Is(err, errs.Stale) {
 		err = errs.E(errs.Exists, "", "", errors.New("somebody else has made the file meanwhile, so this one was not stored"))
 	}

@@ -123,7 +123,7 @@ func (c *Client) enterWriter(w *Writer) error {
 	c.writers.mu.Lock()
 	defer c.writers.mu.Unlock()
 	switch {
-	case c.closed.Load():
+	case c.tasks.closed.Load():
 		return errs.E(errs.Invalid, "", "", errors.New("the client is closed"))
 	case len(c.writers.open) == maxWriters:
 		return errs.E(errs.Busy, "", "", fmt.Errorf("%d files are open for writing", maxWriters)).WithHint("close some")

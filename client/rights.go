@@ -10,11 +10,11 @@ import (
 // OwnRights returns what the masters let this client do. It is for Millrace's gateways;
 // programs use WhoAmI.
 func (c *Client) OwnRights(ctx context.Context) (access.Rights, error) {
-	reply, err := askAccess(ctx, c.masters, "ask for the own grants", &api.GetPassRequest{}, api.AccessServiceClient.GetPass)
+	reply, err := askAccess(ctx, c.masters, "ask for this client's grants", &api.GetPassRequest{}, api.AccessServiceClient.GetPass)
 	return grantedRights(reply.GetRights()), err
 }
 
-// RightsOf returns what a name may do, for a gateway that judges its callers.
+// RightsOf returns what a name may do, for a gateway that authorizes its callers.
 func (c *Client) RightsOf(ctx context.Context, name string) (access.Rights, error) {
 	reply, err := askAccess(ctx, c.masters, "ask for the grants of "+name, &api.RightsOfRequest{Name: name}, api.AccessServiceClient.RightsOf)
 	return grantedRights(reply), err

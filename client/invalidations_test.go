@@ -12,7 +12,7 @@ import (
 	"millrace/block"
 )
 
-// noticeMaster sends its one notice to who has heard the one before, and nothing else.
+// noticeMaster sends its one invalidation to a client that has the one before, and nothing else.
 type noticeMaster struct {
 	api.UnimplementedNoticeServiceServer
 
