@@ -19,6 +19,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/errs"
+	"millrace/internal/mountinfo"
 	"millrace/internal/tracing"
 )
 
@@ -280,7 +281,7 @@ func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string
 	if err == nil {
 		return server, nil
 	}
-	if e := m.mounted(point); e.ours() { // it failed behind the mount itself
+	if e := m.mounted(point); isOurs(e) { // it failed behind the mount itself
 		err = errors.Join(err, detach(context.WithoutCancel(ctx), point))
 	}
 	switch {
@@ -327,22 +328,22 @@ func haveFusermount() bool {
 }
 
 // mounted returns the mount's line of the mount table, zero if it is gone.
-func (m *Mount) mounted(point string) mountEntry {
-	all, err := mounts()
+func (m *Mount) mounted(point string) mountinfo.Entry {
+	all, err := mountinfo.Read()
 	if err != nil {
-		return mountEntry{}
+		return mountinfo.Entry{}
 	}
-	e, _ := topmost(all, point)
+	e, _ := all.At(point)
 	return e
 }
 
 // tune raises the kernel's read-ahead, which it bounds to 128 KiB for FUSE
 // however much the mount asks for, unless root says otherwise afterwards.
-func (m *Mount) tune(ctx context.Context, e mountEntry) {
-	if !e.ours() {
+func (m *Mount) tune(ctx context.Context, e mountinfo.Entry) {
+	if !isOurs(e) {
 		return
 	}
-	name := filepath.Join("/sys/class/bdi", fmt.Sprintf("%d:%d", e.major, e.minor), "read_ahead_kb")
+	name := filepath.Join("/sys/class/bdi", fmt.Sprintf("%d:%d", e.Major, e.Minor), "read_ahead_kb")
 	kb := strconv.FormatInt(int64(m.cfg.ReadAhead)>>10, 10)
 	if err := os.WriteFile(name, []byte(kb), 0o600); err != nil {
 		m.log.LogAttrs(ctx, slog.LevelDebug, "read-ahead stays at the kernel's default", slog.Any("error", err))
@@ -352,7 +353,7 @@ func (m *Mount) tune(ctx context.Context, e mountEntry) {
 // unmount ends the mount whatever holds it, and the connection with it. An
 // error says that the connection goes on, since this process has not the
 // right to abort it: its end is then that of the process.
-func (m *Mount) unmount(ctx context.Context, point string, e mountEntry, stop context.CancelFunc, served <-chan struct{}) error {
+func (m *Mount) unmount(ctx context.Context, point string, e mountinfo.Entry, stop context.CancelFunc, served <-chan struct{}) error {
 	patient, cancel := context.WithTimeout(ctx, m.cfg.UnmountTimeout.Std())
 	defer cancel()
 	err := unmountWhenIdle(patient, point)

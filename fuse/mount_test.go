@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/errs"
+	"millrace/internal/mountinfo"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -469,11 +470,11 @@ func TestErrorsReachThePrograms(t *testing.T) {
 
 func isMounted(t *testing.T, dir string) bool {
 	t.Helper()
-	all, err := mounts()
+	all, err := mountinfo.Read()
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, ok := topmost(all, dir)
+	_, ok := all.At(dir)
 	return ok
 }
 

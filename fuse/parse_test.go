@@ -15,6 +15,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/internal/errs"
+	"millrace/internal/mountinfo"
 )
 
 func TestErrno(t *testing.T) {
@@ -157,11 +158,11 @@ not a line
 `
 
 func TestMountinfo(t *testing.T) {
-	all, err := parseMountinfo(strings.NewReader(sampleMounts))
-	if err != nil || len(all) != 6 {
-		t.Fatal(err, all)
+	all := mountinfo.Parse(sampleMounts)
+	if len(all) != 6 {
+		t.Fatal(all)
 	}
-	if m, ok := topmost(all, "/mnt/x"); !ok || !m.ours() || m.minor != 40 {
+	if m, ok := all.At("/mnt/x"); !ok || !isOurs(m) || m.Minor != 40 {
 		t.Errorf("%+v %v", m, ok)
 	}
 	masters := []string{"127.0.0.1:7760"}
@@ -210,9 +211,9 @@ func FuzzMountinfo(f *testing.F) {
 	f.Add("0 0 0:0 0 0 0 - fuse.millrace 0")
 	f.Add("0 0 : 0 0 0 - 0 0")
 	f.Fuzz(func(_ *testing.T, line string) {
-		m, ok := parseMountLine(line)
-		if ok {
-			place([]mountEntry{m}, m.point)
+		all := mountinfo.Parse(line)
+		for _, m := range all {
+			place(all, m.Point)
 		}
 	})
 }

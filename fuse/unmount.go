@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/errs"
+	"millrace/internal/mountinfo"
 )
 
 const (
@@ -30,16 +31,16 @@ func Unmount(ctx context.Context, mountPoint string, lazy bool) error {
 	if err != nil {
 		return errs.Wrap(err, "unmount", mountPoint)
 	}
-	all, err := mounts()
+	all, err := mountinfo.Read()
 	if err != nil {
 		return errs.Wrap(err, "unmount", mountPoint)
 	}
-	m, ok := topmost(all, point)
+	m, ok := all.At(point)
 	switch {
 	case !ok:
 		return errs.E(errs.NotFound, "unmount", mountPoint, errors.New("nothing is mounted here"))
-	case !m.ours():
-		return errs.E(errs.Invalid, "unmount", mountPoint, fmt.Errorf("this is a mount of type %s, not of Millrace", m.fsType))
+	case !isOurs(m):
+		return errs.E(errs.Invalid, "unmount", mountPoint, fmt.Errorf("this is a mount of type %s, not of Millrace", m.Type))
 	case lazy:
 		return errs.Wrap(detach(ctx, point), "unmount", mountPoint)
 	}
@@ -109,8 +110,8 @@ func unmountOnce(ctx context.Context, point string, flags int) error {
 // ENOTCONN. It tries the kernel's control directory, which also works for the
 // owner of a mount without other rights, and where that is mounted nowhere, as
 // in containers, one of its own.
-func abort(m mountEntry) error {
-	name := strconv.FormatUint(uint64(m.minor), 10) + "/abort"
+func abort(m mountinfo.Entry) error {
+	name := strconv.FormatUint(uint64(m.Minor), 10) + "/abort"
 	err := os.WriteFile(filepath.Join("/sys/fs/fuse/connections", name), []byte("1"), 0o600)
 	if !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -168,12 +169,12 @@ var ErrMounted = errors.New("already a mount of Millrace")
 // of Millrace that is alive is errs.Busy and ErrMounted.
 func clearDead(ctx context.Context, point string) (cleared int, err error) {
 	for range maxStacked {
-		all, err := mounts()
+		all, err := mountinfo.Read()
 		if err != nil {
 			return cleared, err
 		}
-		m, ok := topmost(all, point)
-		if !ok || !m.ours() {
+		m, ok := all.At(point)
+		if !ok || !isOurs(m) {
 			return cleared, nil
 		}
 		if alive, err := answers(ctx, point); err != nil {

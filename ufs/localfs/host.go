@@ -5,11 +5,10 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
-)
 
-const mountTable = "/proc/self/mountinfo"
+	"millrace/internal/mountinfo"
+	"millrace/internal/nspath"
+)
 
 // host knows by which names of this host the served directory can be reached,
 // so that a symbolic link that names it by another one leads nowhere else: by
@@ -21,7 +20,7 @@ const mountTable = "/proc/self/mountinfo"
 type host struct {
 	root   string   // the directory's name, without symbolic links
 	names  []string // all such names: root, and those by other mounts
-	mounts []mount
+	mounts mountinfo.Table
 }
 
 func newHost(dir string) (*host, error) {
@@ -29,11 +28,11 @@ func newHost(dir string) (*host, error) {
 	if err != nil {
 		return nil, err
 	}
-	table, err := os.ReadFile(mountTable)
+	mounts, err := mountinfo.Read()
 	if err != nil {
 		return nil, err
 	}
-	h := &host{root: root, mounts: parseMounts(string(table))}
+	h := &host{root: root, mounts: mounts}
 	h.names = aliases(h.mounts, root)
 	return h, nil
 }
@@ -52,7 +51,7 @@ func (h *host) below(at string, names []string) ([]string, error) {
 			at = next
 			continue
 		}
-		if slices.ContainsFunc(h.mounts, func(m mount) bool { return m.point == next }) {
+		if _, mounted := h.mounts.At(next); mounted {
 			return nil, errLeaves
 		}
 		target, err := os.Readlink(next)
@@ -69,88 +68,27 @@ func (h *host) below(at string, names []string) ([]string, error) {
 
 // leadsOn reports whether the served directory is name, or is below it.
 func (h *host) leadsOn(name string) bool {
-	return slices.ContainsFunc(h.names, func(served string) bool {
-		_, ok := cutDir(served, name)
-		return ok
-	})
-}
-
-// mount is one line of the mount table; see proc_pid_mountinfo(5).
-type mount struct {
-	device string
-	root   string // what of the device is mounted
-	point  string // where
-}
-
-func parseMounts(table string) []mount {
-	var all []mount
-	for line := range strings.Lines(table) {
-		if f := strings.Fields(line); len(f) > 4 {
-			all = append(all, mount{device: f[2], root: unescape(f[3]), point: unescape(f[4])})
-		}
-	}
-	return all
-}
-
-// unescape undoes the octal escapes of a mount table: \040 is a space.
-func unescape(s string) string {
-	var b strings.Builder
-	for {
-		before, after, found := strings.Cut(s, `\`)
-		b.WriteString(before)
-		if !found {
-			return b.String()
-		}
-		if s = after; len(s) < 3 {
-			continue
-		}
-		if code, err := strconv.ParseUint(s[:3], 8, 8); err == nil {
-			b.WriteByte(byte(code))
-			s = s[3:]
-		}
-	}
+	return slices.ContainsFunc(h.names, func(served string) bool { return nspath.Within(served, name) })
 }
 
 // aliases returns the names without symbolic links that a directory has: dir,
 // and one for each other mount that shows the same part of its device.
-func aliases(mounts []mount, dir string) []string {
+func aliases(mounts mountinfo.Table, dir string) []string {
 	names := []string{dir}
-	home := covering(mounts, dir)
+	home, rest := mounts.Covering(dir)
 	if home < 0 {
 		return names
 	}
-	rest, _ := cutDir(dir, mounts[home].point)
-	onDevice := path.Join(mounts[home].root, rest)
+	onDevice := path.Join(mounts[home].Root, rest)
 	for i, m := range mounts {
-		rest, ok := cutDir(onDevice, m.root)
-		if !ok || m.device != mounts[home].device {
+		rest, ok := nspath.Rel(onDevice, m.Root)
+		if !ok || m.Major != mounts[home].Major || m.Minor != mounts[home].Minor {
 			continue
 		}
-		if name := path.Join(m.point, rest); name != dir && covering(mounts, name) == i {
+		name := path.Join(m.Point, rest)
+		if on, _ := mounts.Covering(name); name != dir && on == i {
 			names = append(names, name)
 		}
 	}
 	return names
-}
-
-// covering returns the index of the mount that a name without symbolic links is
-// on: of those on one mount point the last one is seen.
-func covering(mounts []mount, name string) int {
-	found := -1
-	for i, m := range mounts {
-		if _, ok := cutDir(name, m.point); ok && (found < 0 || len(m.point) >= len(mounts[found].point)) {
-			found = i
-		}
-	}
-	return found
-}
-
-// cutDir returns what of an absolute name is below the directory dir; false if
-// it is not in there.
-func cutDir(name, dir string) (rest string, ok bool) {
-	if dir == "/" {
-		return name, true
-	}
-	rest, ok = strings.CutPrefix(name, dir)
-	return rest, ok && (rest == "" || rest[0] == '/')
 }

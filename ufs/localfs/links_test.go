@@ -13,6 +13,8 @@ import (
 	"pgregory.net/rapid"
 
 	"millrace/internal/errs"
+	"millrace/internal/mountinfo"
+	"millrace/internal/nspath"
 	"millrace/internal/testenv"
 	"millrace/ufs"
 )
@@ -150,7 +152,7 @@ func TestLooksUpAsTheKernelDoes(t *testing.T) {
 			name := strings.Join(rapid.SliceOfN(rapid.SampledFrom([]string{"a", "b", "f", "x", "y", "z"}), 1, 5).Draw(rt, "name"), "/")
 			got, err := tree.stat(name, 0)
 			place, placeErr := filepath.EvalSymlinks(filepath.Join(dir, name))
-			_, inside := cutDir(place, dir)
+			inside := nspath.Within(place, dir)
 			if placeErr != nil || !inside {
 				if err == nil {
 					rt.Fatalf("%s is found, and leads to %q, %v", name, place, placeErr)
@@ -280,8 +282,8 @@ func TestParseMounts(t *testing.T) {
 43 22 0:50 / /mnt/twice rw - nfs4 server:/ rw
 short line
 `
-	mounts := parseMounts(table)
-	if len(mounts) != 5 || mounts[1].point != "/mnt/disk 1" || mounts[2].root != `/a\b` {
+	mounts := mountinfo.Parse(table)
+	if len(mounts) != 5 || mounts[1].Point != "/mnt/disk 1" || mounts[2].Root != `/a\b` {
 		t.Fatalf("%+v", mounts)
 	}
 	for dir, want := range map[string][]string{
@@ -298,10 +300,5 @@ short line
 	}
 	if got := aliases(nil, "/x"); len(got) != 1 {
 		t.Errorf("without mounts: %v", got)
-	}
-	for in, want := range map[string]string{`a\040b\011`: "a b\t", `\`: "", `\04`: "04", `\999`: "999", "": ""} {
-		if got := unescape(in); got != want {
-			t.Errorf("%q becomes %q, want %q", in, got, want)
-		}
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"millrace/internal/nspath"
 )
 
 // Bounds of one lookup: as many symbolic links as the kernel follows, and more
@@ -200,7 +202,7 @@ func (w *walk) follow(cause error) error {
 // absolute returns the names by which an absolute name of this host is reached
 // from the root, or errLeaves.
 func (t *tree) absolute(name string) ([]string, error) {
-	if rest, ok := cutDir(name, t.dir); ok {
+	if rest, ok := nspath.Rel(name, t.dir); ok {
 		return components(rest), nil
 	}
 	h, err := t.names()
