@@ -7,6 +7,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
+	"millrace/fuse/internal/packtime"
 )
 
 // traits are what an under-store with write=through says of a name.
@@ -38,7 +39,7 @@ func typeOf(e *client.Entry) uint32 {
 // with returns the version as it looks after a change of attributes at that time.
 func (v version) with(c client.AttrChange, at time.Time) version {
 	if c.MTime != nil {
-		v.mtime = stampOf(*c.MTime)
+		v.mtime = packtime.StampOf(*c.MTime)
 	}
 	if a := v.attr; a != nil {
 		v.attr = &client.Attr{
@@ -72,7 +73,7 @@ func (f *fsys) fillAttr(a *gofuse.Attr, n *node, v shown) {
 	if n.removed.Load() {
 		a.Nlink = 0
 	}
-	mtime := v.mtime.shown()
+	mtime := shownTime(v.mtime)
 	atime, ctime := mtime, mtime
 	if v.attr != nil {
 		atime, ctime = cmp.Or(v.attr.ATime, mtime), cmp.Or(v.attr.CTime, mtime)
@@ -118,4 +119,16 @@ func (f *fsys) Readlink(_ <-chan struct{}, in *gofuse.InHeader) ([]byte, gofuse.
 	}
 	v, _ := f.table.state(n)
 	return []byte(v.attr.Link), gofuse.OK
+}
+
+// timeless is shown for what has no time, so that it is the same on every host and after
+// every mount. It is late enough for a ZIP archive in any time zone.
+const timeless packtime.Stamp = 315_619_200 * packtime.Stamp(time.Second) // 1980-01-02 00:00 UTC
+
+// shownTime returns the time that programs see for a stamp.
+func shownTime(s packtime.Stamp) time.Time {
+	if s == packtime.NoStamp {
+		s = timeless
+	}
+	return s.Time()
 }

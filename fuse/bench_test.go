@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"syscall"
 	"testing"
@@ -13,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/client"
 	"millrace/internal/size"
 )
 
@@ -89,4 +91,28 @@ func readDirect(name, length, times string) error {
 		}
 	}
 	return nil
+}
+
+// heap returns the bytes that live objects take.
+func heap() int64 {
+	runtime.GC()
+	runtime.GC()
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+// BenchmarkNodeMemory states what a name takes in the table of nodes.
+func BenchmarkNodeMemory(b *testing.B) {
+	const names = 100_000
+	now := time.Now()
+	for b.Loop() {
+		before := heap()
+		t := newTable(&client.Entry{Path: "/", Dir: true})
+		for i := range names {
+			t.refer(entry(fmt.Sprintf("/mnt/dataset/part-00042/image-%08d.jpeg", i), fmt.Sprintf("%032x", i), now), now)
+		}
+		b.ReportMetric(float64(heap()-before)/names, "B/name")
+		runtime.KeepAlive(t)
+	}
 }

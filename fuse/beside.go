@@ -103,7 +103,7 @@ func (p *passthrough) share(n *node, o *opening) bool {
 func (p *passthrough) oust(n *node, e *client.Entry, asked time.Time) {
 	s := p.table.lock(n)
 	defer s.mu.Unlock()
-	o, checked := n.opening, p.table.epoch.moment(asked)
+	o, checked := n.opening, p.table.epoch.Moment(asked)
 	if n.is(e) || n.idle() || n.checked > checked || o.backing != 0 || o.source.Load() != nil {
 		return // it has changed meanwhile
 	}

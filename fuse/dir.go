@@ -1,7 +1,6 @@
 package fuse
 
 import (
-	"cmp"
 	"context"
 	"path"
 	"sync"
@@ -23,9 +22,6 @@ const (
 	// as many at most), so that the kernel can ask again for what the
 	// program's buffer had no room for.
 	dirWindow = 8192
-	// absentFor bounds how long a listing is believed about the names that it
-	// lacks: also what never changes is added to.
-	absentFor = time.Minute
 )
 
 // The positions of an open directory: 0 is ".", 1 is "..", and from 2 on the
@@ -80,10 +76,9 @@ func (f *fsys) OpenDir(_ <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut
 			if !to.addDrafts(f.drafts.below(n.path()), n.path()) {
 				return
 			}
-			if !anew && f.listKnown(n.path(), &to) {
-				return
+			if end, err := f.entries.List(ctx, n.path(), anew, to.add); end || err != nil {
+				to.send(chunk{err: err, end: end})
 			}
-			f.list(n.path(), &to)
 		})
 		return ch, stop
 	}})
@@ -95,7 +90,6 @@ type feeder struct {
 	ctx     context.Context //nolint:containedctx // lives as long as the one listing
 	ch      chan<- chunk
 	part    []listed
-	fed     int             // entries
 	written map[string]bool // the paths that were fed as drafts
 }
 
@@ -116,12 +110,11 @@ func (t *feeder) addDrafts(drafts []*draft, dir string) bool {
 }
 
 // add feeds an entry; false ends the listing.
-func (t *feeder) add(l listed) bool {
-	t.fed++
-	if t.written[l.entry.Path] {
+func (t *feeder) add(e *client.Entry, asked time.Time) bool {
+	if t.written[e.Path] {
 		return true
 	}
-	t.part = append(t.part, l)
+	t.part = append(t.part, listed{entry: e, asked: asked})
 	return len(t.part) < dirChunk || t.send(chunk{})
 }
 
@@ -134,102 +127,6 @@ func (t *feeder) send(c chunk) bool {
 	case <-t.ctx.Done():
 		return false
 	}
-}
-
-// listKnown feeds a directory whose whole listing is in the cache, and asks no
-// master. It reports false if the cache has not all of it, or lost some
-// meanwhile: what was fed then is the listing's beginning.
-func (f *fsys) listKnown(dir string, to *feeder) bool {
-	l := f.entries.whole.of(dir)
-	if l == nil || !time.Now().Before(l.until) || f.entries.noticed.Within(dir, l.asked) || f.relists(to.ctx, l) {
-		return false
-	}
-	for _, p := range l.paths {
-		a, ok := f.entries.peek(p)
-		switch {
-		case !ok || l.spoilt.Load():
-			return false
-		case a.entry == nil: // it went since
-		case !to.add(listed{entry: a.entry, asked: a.asked}):
-			return true
-		}
-	}
-	to.send(chunk{end: true})
-	return true
-}
-
-// relists reports whether a listing whose entries are valid is to be asked for again, since
-// names may have been added. While no master answers, it serves on.
-func (f *fsys) relists(ctx context.Context, l *listing) bool {
-	now := time.Now()
-	if l.relist.IsZero() || now.Before(l.relist) {
-		return false
-	}
-	dir := &client.Entry{Path: l.dir, Dir: true, ValidUntil: l.until}
-	_, err := f.confirm(ctx, l.dir, now, dir)
-	return !outlives(errs.KindOf(err), dir)
-}
-
-// list feeds a listing until it ends or its reader is gone, but for what was
-// fed before, and the entries into the cache.
-func (f *fsys) list(dir string, to *feeder) {
-	skip := to.fed
-	end, err := f.listInto(to.ctx, dir, func(l listed) bool {
-		if skip > 0 {
-			skip--
-			return true
-		}
-		return to.add(l)
-	})
-	if end || err != nil {
-		to.send(chunk{err: err, end: end})
-	}
-}
-
-// listInto lists a directory from the masters, puts the entries into the
-// cache, and calls add with each until that returns false. end says that all
-// of them were there.
-func (f *fsys) listInto(ctx context.Context, dir string, add func(listed) bool) (end bool, err error) {
-	var until time.Time // zero while nothing came, or when nothing may be kept
-	whole := f.entries.whole.begin(dir)
-	defer func() {
-		if !end {
-			f.entries.whole.end(whole, time.Time{}, time.Time{})
-		}
-	}()
-	first, asked := true, time.Now()
-	var failure error // of a name that should have been listed
-	leave := func(o client.LeftOut) {
-		if o.Failed && failure == nil {
-			failure = o.Err
-		}
-		if path.Clean(o.Path) == o.Path { // else nobody can ask for it
-			whole.hide(o.Path)
-		}
-	}
-	for e, err := range f.client.List(ctx, dir, client.ListOptions{WithTickets: true, LeftOut: leave}) {
-		if err = cmp.Or(failure, err); err != nil {
-			return false, err
-		}
-		if first || e.ValidUntil.Before(until) {
-			first, until = false, e.ValidUntil
-		}
-		if whole.relist.IsZero() {
-			whole.relist = e.CompleteUntil
-		}
-		if !validName(path.Base(e.Path)) {
-			continue
-		}
-		f.entries.put(e, asked, whole)
-		if !add(listed{entry: e, asked: asked}) {
-			return false, nil
-		}
-	}
-	if failure != nil {
-		return false, failure
-	}
-	f.entries.whole.end(whole, until, asked.Add(absentFor))
-	return true, nil
 }
 
 // at returns the entry at a position of the listing; ok is false behind its
@@ -331,7 +228,7 @@ func (f *fsys) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofus
 			return false
 		}
 		if l.entry != nil { // "." and ".." refer to no node
-			if f.table.len() >= f.listedNodes || l.draft != nil || f.look.writes && f.entries.outdated(l.entry.Path, l.entry.Dir, l.asked) {
+			if f.table.len() >= f.listedNodes || l.draft != nil || f.look.writes && f.entries.Outdated(l.entry.Path, l.entry.Dir, l.asked) {
 				return true // with no node either: it is looked up when it is used
 			}
 			n, v, _ := f.table.refer(l.entry, l.asked)

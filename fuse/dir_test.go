@@ -67,21 +67,21 @@ func TestKnownDirectoryAsksNoMaster(t *testing.T) {
 	}{
 		{what: "nothing", want: all},
 		{what: "its end of freshness", before: func(*fsys, *fakeClient) { time.Sleep(time.Hour) }, lists: 1, want: all},
-		{what: "the end of what is believed of missing names", before: func(*fsys, *fakeClient) { time.Sleep(2 * absentFor) }, want: all},
+		{what: "the end of what is believed of missing names", before: func(*fsys, *fakeClient) { time.Sleep(2 * time.Minute) }, want: all},
 		{what: "a new version", before: func(f *fsys, c *fakeClient) {
 			c.put("/d/"+name(7), 99, "2")
-			f.entries.put(c.answer(c.entries["/d/"+name(7)], true, false), time.Now(), nil)
+			f.entries.Put(c.answer(c.entries["/d/"+name(7)], true, false), time.Now())
 		}, want: all},
 		{what: "a name that came", before: func(f *fsys, c *fakeClient) {
 			c.put("/d/"+name(files), 1, "1")
-			f.entries.put(c.answer(c.entries["/d/"+name(files)], true, false), time.Now(), nil)
+			f.entries.Put(c.answer(c.entries["/d/"+name(files)], true, false), time.Now())
 		}, lists: 1, want: append(slices.Clone(all), name(files))},
 		{what: "a name that went", before: func(f *fsys, _ *fakeClient) {
-			f.entries.putAbsent("/d/"+name(7), time.Now(), time.Now().Add(time.Hour))
+			f.entries.PutAbsent("/d/"+name(7), time.Now(), time.Now().Add(time.Hour))
 		}, want: slices.Delete(slices.Clone(all), 7, 8)},
-		{what: "a name that the cache lost", before: func(f *fsys, _ *fakeClient) { f.entries.drop("/d/" + name(7)) }, lists: 1, want: all},
+		{what: "a name that the cache lost", before: func(f *fsys, _ *fakeClient) { f.entries.Drop("/d/" + name(7)) }, lists: 1, want: all},
 		{what: "a name that the cache loses", meanwhile: func(f *fsys, _ *fakeClient) {
-			f.entries.drop("/d/" + name(files-1))
+			f.entries.Drop("/d/" + name(files-1))
 		}, lists: 1, want: all},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"millrace/client"
+	"millrace/fuse/internal/packtime"
 )
 
 // A directory that this mount changes shows the time of that at once, by this host's clock
@@ -29,21 +30,21 @@ const (
 
 // ownTime is the time of a directory that this mount has changed.
 type ownTime struct {
-	made stamp // when it did
+	made packtime.Stamp // when it did
 
 	mu      sync.Mutex
-	shown   stamp
-	masters stamp // their latest time
-	arrived bool  // their time of our change has
+	shown   packtime.Stamp
+	masters packtime.Stamp // their latest time
+	arrived bool           // their time of our change has
 }
 
 // follow takes in a time of the masters, and returns the one to show.
-func (o *ownTime) follow(masters stamp) stamp {
+func (o *ownTime) follow(masters packtime.Stamp) packtime.Stamp {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if masters > o.masters && masters != o.made { // which touch has put into the node
-		if o.arrived || masters < o.made-stamp(sameChange) {
-			o.shown += stamp(touchStep)
+		if o.arrived || masters < o.made-packtime.Stamp(sameChange) {
+			o.shown += packtime.Stamp(touchStep)
 		}
 		o.masters, o.arrived = masters, true
 	}
@@ -65,15 +66,15 @@ func (t touchedDirs) show(p string, v version) version {
 		return v
 	}
 	own := o.follow(v.mtime)
-	at := own.time()
-	if own < v.mtime || v.attr != nil && (v.mtime < own-stamp(sameChange) || time.Since(at) > touchedFor) {
+	at := own.Time()
+	if own < v.mtime || v.attr != nil && (v.mtime < own-packtime.Stamp(sameChange) || time.Since(at) > touchedFor) {
 		return v
 	}
 	return v.with(client.AttrChange{MTime: &at}, at)
 }
 
 // add enters a change of the directory p, whose node had the time was.
-func (t touchedDirs) add(p string, at, was stamp) {
+func (t touchedDirs) add(p string, at, was packtime.Stamp) {
 	if o, ok := t.Peek(p); ok && was == o.made { // that is ours, not the masters'
 		o.mu.Lock()
 		was = o.masters
@@ -87,10 +88,10 @@ func (w *writable) touch(dir *node) {
 	now := time.Now()
 	v, _ := w.table.state(dir)
 	if v.attr == nil {
-		now = max(stampOf(now), w.touched.show(dir.path(), v.version).mtime+stamp(touchStep)).time()
+		now = max(packtime.StampOf(now), w.touched.show(dir.path(), v.version).mtime+packtime.Stamp(touchStep)).Time()
 	}
 	w.table.amend(dir, client.AttrChange{MTime: &now})
-	w.touched.add(dir.path(), stampOf(now), v.mtime)
+	w.touched.add(dir.path(), packtime.StampOf(now), v.mtime)
 }
 
 // touchDirOf touches the directory of a file that was stored, which the kernel does not expect.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/fuse/internal/packtime"
 )
 
 func TestChangesOfOthersShowWhenOurClockIsAhead(t *testing.T) {
@@ -29,7 +30,7 @@ func TestChangesOfOthersShowWhenOurClockIsAhead(t *testing.T) {
 			v, _ := w.table.state(dir)
 			last := w.touched.show("/", v.version).mtime
 			for i, behind := range c.behind {
-				v.mtime = stampOf(time.Now().Add(-behind))
+				v.mtime = packtime.StampOf(time.Now().Add(-behind))
 				now := w.touched.show("/", v.version).mtime
 				if now < last || (now == last) != (i < c.ours) || w.touched.show("/", v.version).mtime != now {
 					t.Errorf("%s: with the masters %v behind, the time went from %d to %d", c.what, behind, last, now)

@@ -143,7 +143,7 @@ func (f *fsys) openNode(ctx context.Context, n *node, pid uint32, noatime bool) 
 		o, why, err := f.openVersion(ctx, n, e)
 		switch {
 		case errs.KindOf(err) == errs.Stale:
-			f.entries.drop(n.path()) // the masters know better by now
+			f.entries.Drop(n.path()) // the masters know better by now
 		case err != nil:
 			return nil, "", f.faults.status("open", n.path(), err)
 		case o != nil:
@@ -180,26 +180,10 @@ func (f *fsys) openVersion(ctx context.Context, n *node, e *client.Entry) (*open
 	return o, why, nil
 }
 
-// present returns what is at a path now, a file with a valid ticket; nil if
-// nothing is there. asked is when the masters said so.
+// present is namecache.Cache.Resolve with an errno.
 func (f *fsys) present(ctx context.Context, path string) (e *client.Entry, asked time.Time, status gofuse.Status) {
-	now := time.Now()
-	a, known := f.entries.get(path)
-	usable := known && (a.fresh(now) || now.Sub(a.asked) < openGrace) && !f.entries.overtaken(path, &a)
-	if usable && (a.entry == nil || a.entry.Dir || ticketValid(a.entry, now)) {
-		return a.entry, a.asked, gofuse.OK
-	}
-	e, err := f.confirm(ctx, path, now, a.entry)
-	switch kind := errs.KindOf(err); {
-	case err == nil:
-		return e, now, gofuse.OK
-	case kind == errs.NotFound:
-		return nil, now, gofuse.OK
-	case outlives(kind, a.entry):
-		return a.entry, a.asked, gofuse.OK
-	default:
-		return nil, now, f.faults.status("open", path, err)
-	}
+	e, asked, err := f.entries.Resolve(ctx, path)
+	return e, asked, f.faults.status("open", path, err)
 }
 
 func (f *fsys) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {

@@ -2,8 +2,8 @@ package fuse
 
 import (
 	"context"
-	"errors"
 	"log/slog"
+	"path"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -11,18 +11,15 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
+	"millrace/fuse/internal/namecache"
+	"millrace/fuse/internal/packtime"
 	"millrace/internal/errs"
-	"millrace/internal/siblings"
 )
 
 const (
 	typeFile uint32 = syscall.S_IFREG
 	typeDir  uint32 = syscall.S_IFDIR
 	typeLink uint32 = syscall.S_IFLNK
-
-	// maxName is the longest name that the kernel takes in a directory, in
-	// bytes. Longer ones cannot be reached through the mount.
-	maxName = 1024
 
 	// dirTimeout is for attributes of directories that have no time: they change
 	// only with a notice.
@@ -33,12 +30,6 @@ const (
 	// attrGrace is how much longer attributes are valid than the name that they
 	// came with, so that it alone is asked for.
 	attrGrace = time.Second
-	// knownPatience is how long the masters are asked about a name that can go
-	// on without them.
-	knownPatience = 3 * time.Second
-	// openGrace lets the OPEN that follows a LOOKUP rely on its answer, when
-	// answers may not be kept (freshness "always").
-	openGrace = time.Second
 	// outageTimeout is how long an entry lives that could not be confirmed,
 	// since no master answered.
 	outageTimeout = time.Second
@@ -55,19 +46,14 @@ type fsys struct {
 	look     look
 	client   Client
 	table    *table
-	entries  *entryCache
+	entries  *namecache.Cache
 	absences absences
 	drafts   draftSet
 	numbers  inodeNumbers
 	touched  touchedDirs
-	// siblings lists directories whose names are asked for one by one.
-	siblings *siblings.Counter
 	// listedNodes is how many nodes there may be for listings to make more.
 	listedNodes int
 	listXattrs  bool
-	// silentUntil is until when the masters are taken to be silent, for names
-	// that can go on without them; a moment of the table's.
-	silentUntil atomic.Int64
 
 	pass    *passthrough
 	backer  func(*gofuse.Server) backer
@@ -100,9 +86,8 @@ func newFsys(cfg *Config, l look, root *client.Entry, c Client, req *requests, m
 		client:        c,
 		table:         t,
 		pass:          newPassthrough(t, mode, log),
-		entries:       newEntryCache(int64(cfg.EntryCache)),
+		entries:       namecache.New(int64(cfg.EntryCache), c, req.background),
 		touched:       newTouchedDirs(),
-		siblings:      siblings.New(),
 		listedNodes:   cfg.ListedNodes,
 		listXattrs:    cfg.ListXattrs,
 		req:           req,
@@ -110,7 +95,7 @@ func newFsys(cfg *Config, l look, root *client.Entry, c Client, req *requests, m
 		metrics:       m,
 		log:           log,
 	}
-	f.entries.put(root, time.Now(), nil)
+	f.entries.Put(root, time.Now())
 	f.ahead = newOpenAhead(c, f.entries)
 	f.pass.fresh = f.ahead.note
 	if cfg.NoOpen {
@@ -134,10 +119,6 @@ func join(dir, name string) string {
 	return dir + "/" + name
 }
 
-func validName(name string) bool {
-	return name != "" && name != "." && name != ".." && len(name) <= maxName
-}
-
 func (f *fsys) Lookup(cancel <-chan struct{}, header *gofuse.InHeader, name string, out *gofuse.EntryOut) gofuse.Status {
 	parent := f.table.get(header.NodeId)
 	switch {
@@ -145,31 +126,31 @@ func (f *fsys) Lookup(cancel <-chan struct{}, header *gofuse.InHeader, name stri
 		return gofuse.Status(syscall.ESTALE)
 	case !parent.dir:
 		return gofuse.ENOTDIR
-	case len(name) > maxName:
+	case len(name) > namecache.MaxName:
 		return gofuse.Status(syscall.ENAMETOOLONG)
-	case !validName(name):
+	case !namecache.ValidName(name):
 		return gofuse.ENOENT
 	}
 	path, now := join(parent.path(), name), time.Now()
-	if e, asked, until, absent, ok := f.entries.glance(path, now); ok {
+	if e, asked, until, absent, ok := f.entries.Glance(path, now); ok {
 		if absent {
 			return f.nothing(out, path, header.Pid, asked, until.Sub(now))
 		}
 		f.stand(out, &e, asked, header.Pid, until.Sub(now))
 		return gofuse.OK
 	}
-	a, known := f.entries.get(path)
+	a, known := f.entries.Get(path)
 	if !known {
-		if until, ok := f.entries.absent(path, now); ok {
+		if until, ok := f.entries.Absent(path, now); ok {
 			return f.nothing(out, path, header.Pid, now, until.Sub(now))
 		}
 	}
-	f.listSiblings(parent.path(), now)
+	f.entries.CountMiss(parent.path(), now)
 	ctx := f.req.context(cancel, header.Pid)
 	defer ctx.end()
-	e, err := f.confirm(ctx, path, now, a.entry)
+	e, err := f.entries.Confirm(ctx, path, now, a.Entry)
 	if err != nil {
-		return f.lookupFailed(path, header.Pid, now, a.entry, err, out)
+		return f.lookupFailed(path, header.Pid, now, a.Entry, err, out)
 	}
 	f.stand(out, e, now, header.Pid, time.Until(e.ValidUntil))
 	return gofuse.OK
@@ -190,38 +171,6 @@ func (f *fsys) stand(out *gofuse.EntryOut, e *client.Entry, asked time.Time, pid
 	f.fillEntry(out, n, v, f.believed(n, asked, valid))
 }
 
-// stat asks the masters and keeps the answer, also that nothing is there.
-func (f *fsys) stat(ctx context.Context, path string, now time.Time, o client.StatOptions) (*client.Entry, error) {
-	e, err := f.client.Stat(ctx, path, o)
-	switch {
-	case err == nil:
-		f.entries.put(e, now, nil)
-	case errs.KindOf(err) == errs.NotFound:
-		f.entries.putAbsent(path, now, client.NotFoundUntil(err))
-	}
-	return e, err
-}
-
-// confirm is stat for a path of which known, if not nil, was said before. A
-// name that can go on without the masters does not wait for them as long as
-// others do, and while they are silent only one question in that time is sent.
-func (f *fsys) confirm(ctx context.Context, path string, now time.Time, known *client.Entry) (*client.Entry, error) {
-	o := client.StatOptions{WithTicket: true}
-	if !outlives(errs.Unavailable, known) {
-		return f.stat(ctx, path, now, o)
-	}
-	if int64(f.table.epoch.moment(now)) < f.silentUntil.Load() {
-		return nil, errs.E(errs.Unavailable, "stat", path, errors.New("the masters were silent a moment ago"))
-	}
-	bound, cancel := context.WithTimeout(ctx, knownPatience)
-	defer cancel()
-	e, err := f.stat(bound, path, now, o)
-	if err != nil && ctx.Err() == nil && outlives(errs.KindOf(err), known) {
-		f.silentUntil.Store(int64(f.table.epoch.moment(time.Now().Add(knownPatience))))
-	}
-	return e, err
-}
-
 // nothing answers that a name does not exist; the kernel remembers it as long
 // as that answer is valid. An overlay that asks gets the node which it holds, and will
 // find nothing there.
@@ -234,7 +183,7 @@ func (f *fsys) nothing(out *gofuse.EntryOut, path string, pid uint32, asked time
 			return gofuse.OK
 		}
 	}
-	if valid <= 0 || !f.absences.add(path, valid) || f.entries.outdated(path, false, asked) {
+	if valid <= 0 || !f.absences.add(path, valid) || f.entries.Outdated(path, false, asked) {
 		return gofuse.ENOENT
 	}
 	out.NodeId = 0
@@ -249,27 +198,11 @@ func (f *fsys) lookupFailed(path string, pid uint32, asked time.Time, known *cli
 	if kind == errs.NotFound {
 		return f.nothing(out, path, pid, asked, time.Until(client.NotFoundUntil(err)))
 	}
-	if outlives(kind, known) {
+	if namecache.ServesStale(kind, known) {
 		f.stand(out, known, time.Time{}, pid, outageTimeout)
 		return gofuse.OK
 	}
 	return f.faults.status("lookup", path, err)
-}
-
-// outlives reports whether an entry may be used on when the masters failed to
-// confirm it: not one whose answers must never be kept.
-func outlives(kind errs.Kind, e *client.Entry) bool {
-	switch kind {
-	case errs.Unavailable, errs.NotLeader, errs.Timeout, errs.Throttled:
-	default:
-		return false
-	}
-	return e != nil && !e.ValidUntil.IsZero() && (e.Dir || ticketValid(e, time.Now()))
-}
-
-// ticketValid reports whether the entry can be opened without a master.
-func ticketValid(e *client.Entry, now time.Time) bool {
-	return e.Ticket != nil && (e.Ticket.Expiry.IsZero() || now.Before(e.Ticket.Expiry))
 }
 
 func (f *fsys) Forget(nodeID, count uint64) {
@@ -319,7 +252,7 @@ func (f *fsys) constant(n *node, v shown) bool {
 	if n.id == rootID {
 		return !f.look.writes
 	}
-	return v.mtime == noStamp
+	return v.mtime == packtime.NoStamp
 }
 
 // follow has a node that nobody has open show what its path has now, and returns
@@ -337,14 +270,17 @@ func (f *fsys) follow(ctx context.Context, n *node) (valid time.Duration, status
 	case !idle:
 		return attrGrace, gofuse.OK
 	}
-	f.listAfterNotice(n.path()) //nolint:contextcheck // the listing outlives the request
+	// After the invalidation of a tree, one listing answers for all files of the directory.
+	if a, known := f.entries.Peek(n.path()); known && n.path() != f.table.root.path() && f.entries.Overtaken(n.path(), &a) {
+		f.entries.CountMiss(path.Dir(n.path()), time.Now())
+	}
 	e, asked, status := f.present(ctx, n.path())
 	switch {
 	case status != gofuse.OK && n.dir:
 		return outageTimeout, gofuse.OK // with the time that it had
 	case status != gofuse.OK:
 		return 0, status
-	case e != nil && e.Dir != n.dir && f.entries.outdated(n.path(), n.dir, f.table.checkedAt(n)):
+	case e != nil && e.Dir != n.dir && f.entries.Outdated(n.path(), n.dir, f.table.checkedAt(n)):
 		return 0, again // the kernel still has the name
 	case e == nil || e.Dir != n.dir:
 		return 0, gofuse.ENOENT
@@ -365,7 +301,7 @@ func (f *fsys) fillEntry(out *gofuse.EntryOut, n *node, v shown, valid time.Dura
 	valid = max(valid, 0)
 	out.SetEntryTimeout(valid)
 	switch {
-	case n.dir && v.mtime == noStamp:
+	case n.dir && v.mtime == packtime.NoStamp:
 		out.SetAttrTimeout(dirTimeout)
 	case !v.shared:
 		out.SetAttrTimeout(valid + attrGrace)

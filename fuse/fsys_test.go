@@ -6,11 +6,13 @@ import (
 	"os"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
+	"millrace/fuse/internal/namecache"
 	"millrace/internal/errs"
 )
 
@@ -148,7 +150,7 @@ func TestOpenLooksWhenNothingIsFresh(t *testing.T) {
 	c.put("/x", 5, "v1")
 	f := newTestFsys(t, c)
 	out, _ := f.lookup(t, rootID, "x")
-	f.entries.drop("/x")
+	f.entries.Drop("/x")
 	c.put("/x", 6, "v2")
 	o, st := f.open(out.NodeId, os.O_RDONLY)
 	if st != gofuse.OK {
@@ -159,7 +161,7 @@ func TestOpenLooksWhenNothingIsFresh(t *testing.T) {
 	}
 	f.close(o)
 	c.remove("/x")
-	f.entries.drop("/x")
+	f.entries.Drop("/x")
 	if _, st := f.open(out.NodeId, os.O_RDONLY); st != gofuse.Status(syscall.ESTALE) {
 		t.Error("removed: the kernel is not to look again:", st)
 	}
@@ -195,11 +197,14 @@ func TestAttributesLastWhileOpen(t *testing.T) {
 	}
 }
 
-func TestKnownFilesOutliveTheMasters(t *testing.T) {
+func TestKnownFilesOutliveTheMasters(t *testing.T) { synctest.Test(t, knownFilesOutliveTheMasters) }
+
+func knownFilesOutliveTheMasters(t *testing.T) { //nolint:thelper // it is the test
 	c := newFake(time.Nanosecond)
 	c.put("/x", 5, "v1")
 	f := newTestFsys(t, c)
 	out, _ := f.lookup(t, rootID, "x")
+	time.Sleep(time.Millisecond)
 	c.fail(errs.E(errs.Unavailable, "stat", "", nil))
 	again, st := f.lookup(t, rootID, "x")
 	if st != gofuse.OK || again.NodeId != out.NodeId || again.EntryTimeout() != outageTimeout {
@@ -211,10 +216,11 @@ func TestKnownFilesOutliveTheMasters(t *testing.T) {
 	if _, st := f.lookup(t, rootID, "unknown"); st != gofuse.EIO {
 		t.Error(st)
 	}
-	if f.silentUntil.Load() == 0 {
+	asked := c.stats.Load()
+	if f.lookup(t, rootID, "x"); asked == 0 || c.stats.Load() != asked {
 		t.Error("each name waits for the silent masters by itself")
 	}
-	f.silentUntil.Store(0)
+	time.Sleep(time.Minute) // they are asked again
 	// Freshness "always" promises that every open sees the newest version.
 	c.fail(nil)
 	c.validFor(0)
@@ -252,7 +258,7 @@ func TestNamesThatCannotBe(t *testing.T) {
 	f := newTestFsys(t, c)
 	for name, want := range map[string]gofuse.Status{
 		"": gofuse.ENOENT, ".": gofuse.ENOENT, "..": gofuse.ENOENT, "none": gofuse.ENOENT,
-		string(make([]byte, maxName+1)): gofuse.Status(syscall.ENAMETOOLONG),
+		string(make([]byte, namecache.MaxName+1)): gofuse.Status(syscall.ENAMETOOLONG),
 	} {
 		if _, st := f.lookup(t, rootID, name); st != want {
 			t.Errorf("%.10q: %v", name, st)
@@ -336,5 +342,22 @@ func TestInterrupt(t *testing.T) {
 	close(c.stall)
 	if st := <-live; st != gofuse.OK {
 		t.Error(st)
+	}
+}
+
+// A LOOKUP of what is known and there costs what the name costs: the path that
+// is put together, and nothing for the answer.
+func TestLookupAllocatesLittle(t *testing.T) {
+	c := newFake(time.Hour)
+	c.put("/a", 1, "v1")
+	f := newTestFsys(t, c)
+	f.lookup(t, rootID, "a")
+	var out gofuse.EntryOut
+	in := &gofuse.InHeader{NodeId: rootID}
+	if n := testing.AllocsPerRun(500, func() { f.Lookup(nil, in, "a", &out) }); n > 1 {
+		t.Errorf("%v allocations for each LOOKUP", n)
+	}
+	if n := c.stats.Load(); n != 1 {
+		t.Errorf("a master was asked %d times", n)
 	}
 }

@@ -435,7 +435,7 @@ func TestHugeDirectory(t *testing.T) {
 	if want := min(many, f.listedNodes-2); nodes != want { // beside the root and the directory
 		t.Errorf("%d nodes were given out, want %d", nodes, want)
 	}
-	if n, limit := f.entries.bytes(), int(DefaultConfig().EntryCache); n > limit {
+	if n, limit := f.entries.Bytes(), int(DefaultConfig().EntryCache); n > limit {
 		t.Errorf("%d bytes of entries are kept, the bound is %d", n, limit)
 	}
 	// What the listing gave no node for is looked up when it is used.

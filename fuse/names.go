@@ -67,7 +67,7 @@ func (w *writable) vacate(at target) {
 func (w *writable) gone(at target) {
 	w.vacate(at)
 	w.outdate(at.path())
-	w.entries.putAbsent(at.path(), time.Now(), time.Time{})
+	w.entries.PutAbsent(at.path(), time.Now(), time.Time{})
 }
 
 // made answers with the node of a new directory or symbolic link.
@@ -85,27 +85,17 @@ func (w *writable) Mkdir(_ <-chan struct{}, in *gofuse.MkdirIn, name string, out
 	}
 	c := w.claims.take(toChange, at)
 	defer c.release()
-	// As long as the directory would have been believed missing, so are the names in it.
-	until, listing := w.missingUntil(c.path), w.entries.whole.begin(c.path)
-	e, err := w.changer.Mkdir(w.req.life, c.path, client.MkdirOptions{Attr: w.firstAttr(at.node, in.Owner, typeDir|in.Mode)})
+	err := w.entries.Creating(c.path, func() error {
+		e, err := w.changer.Mkdir(w.req.life, c.path, client.MkdirOptions{Attr: w.firstAttr(at.node, in.Owner, typeDir|in.Mode)})
+		if err == nil {
+			w.made(at, e, out)
+		}
+		return err
+	})
 	if err != nil {
-		w.entries.whole.forget(c.path)
 		return w.refused("mkdir", c.path, err)
 	}
-	w.made(at, e, out)
-	w.entries.whole.end(listing, until, listing.asked.Add(absentFor))
 	return gofuse.OK
-}
-
-// missingUntil returns how long a path is believed missing; the zero time if it is not.
-func (w *writable) missingUntil(p string) time.Time {
-	if a, known := w.entries.peek(p); known && a.entry == nil {
-		return a.until
-	}
-	if until, ok := w.entries.absent(p, time.Now()); ok {
-		return until
-	}
-	return time.Time{}
 }
 
 func (w *writable) Symlink(_ <-chan struct{}, in *gofuse.InHeader, to, name string, out *gofuse.EntryOut) gofuse.Status {

@@ -46,7 +46,7 @@ func (t *table) attachNew(e *client.Entry, d *draft) {
 	index, s := t.shard(e.Path)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t.add(index, e, t.epoch.moment(time.Now())).attach(d)
+	t.add(index, e, t.epoch.Moment(time.Now())).attach(d)
 }
 
 // attach counts the draft as an open and as a reference. The shard's lock is held.
@@ -81,7 +81,7 @@ func (t *table) detach(d *draft) (read bool) {
 	if e == nil || n.removed.Load() {
 		n.version = last
 	} else {
-		n.become(e, t.epoch.moment(time.Now()))
+		n.become(e, t.epoch.Moment(time.Now()))
 		d.opening.entry = e
 	}
 	d.opening.draft, n.retired = nil, false
@@ -92,7 +92,7 @@ func (t *table) detach(d *draft) (read bool) {
 func (t *table) relabel(n *node, e *client.Entry) {
 	s := t.lock(n)
 	defer s.mu.Unlock()
-	n.version, n.checked = versionOf(e), t.epoch.moment(time.Now())
+	n.version, n.checked = versionOf(e), t.epoch.Moment(time.Now())
 	if n.opening != nil {
 		n.opening.entry = e
 	}
@@ -104,7 +104,7 @@ func (t *table) amend(n *node, c client.AttrChange) {
 	s := t.lock(n)
 	defer s.mu.Unlock()
 	if n.attr != nil {
-		n.version, n.checked = n.with(c, now), t.epoch.moment(now)
+		n.version, n.checked = n.with(c, now), t.epoch.Moment(now)
 	}
 }
 

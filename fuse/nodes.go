@@ -11,6 +11,7 @@ import (
 
 	"millrace/block"
 	"millrace/client"
+	"millrace/fuse/internal/packtime"
 )
 
 // node is what a node ID stands for: a directory, or a file in one version for
@@ -41,8 +42,8 @@ type node struct {
 
 	// Guarded by the shard's lock.
 	version
-	lookups uint64 // references that the kernel holds
-	checked moment // when the master was asked about this version last
+	lookups uint64          // references that the kernel holds
+	checked packtime.Moment // when the master was asked about this version last
 	opening *opening
 	retired bool  // lookups find another node until nobody has this one open
 	held    bool  // an overlay has opened it
@@ -67,7 +68,7 @@ func (n *node) path() string {
 type version struct {
 	fileID block.FileID // zero for directories
 	size   int64        // bytes
-	mtime  stamp
+	mtime  packtime.Stamp
 	ino    uint64 // inode number, unless inodeNumbers has another
 	traits
 }
@@ -83,7 +84,7 @@ type shown struct {
 }
 
 func versionOf(e *client.Entry) version {
-	return version{fileID: e.FileID, size: e.Size, mtime: stampOf(e.MTime), ino: inode(e), traits: traitsOf(e)}
+	return version{fileID: e.FileID, size: e.Size, mtime: packtime.StampOf(e.MTime), ino: inode(e), traits: traitsOf(e)}
 }
 
 // is reports whether the node shows what e describes. The shard's lock is held.
@@ -110,7 +111,7 @@ func (n *node) draft() *draft {
 
 // become has the node show another version of its file. The shard's lock is
 // held.
-func (n *node) become(e *client.Entry, checked moment) {
+func (n *node) become(e *client.Entry, checked packtime.Moment) {
 	n.version, n.checked = versionOf(e), checked
 	n.superseded.Store(false)
 	n.tried.Store(false)
@@ -129,7 +130,7 @@ func (n *node) mayHaveOtherPages(t *block.Ticket) bool {
 	return n.unsettled.Swap(false)
 }
 
-func newNode(id uint64, e *client.Entry, checked moment) *node {
+func newNode(id uint64, e *client.Entry, checked packtime.Moment) *node {
 	n := &node{id: id, firstPath: e.Path, dir: e.Dir, link: e.IsLink(), version: versionOf(e), checked: checked}
 	if id == rootID {
 		n.ino = rootID
@@ -146,7 +147,7 @@ const (
 // is bounded by the kernel's own cache of entries, which forgets under memory
 // pressure. The low bits of an ID are the shard of its first path.
 type table struct {
-	epoch  epoch
+	epoch  packtime.Epoch
 	root   *node
 	fixed  bool // nobody knows who has a node open: it keeps the version that was read
 	count  atomic.Int64
@@ -167,7 +168,7 @@ type tableShard struct {
 const rootID = gofuse.FUSE_ROOT_ID
 
 func newTable(root *client.Entry) *table {
-	t := &table{epoch: epoch{time.Now()}, root: newNode(rootID, root, 0)}
+	t := &table{epoch: packtime.NewEpoch(), root: newNode(rootID, root, 0)}
 	for i := range t.shards {
 		t.shards[i].byID, t.shards[i].byPath = make(map[uint64]*node), make(map[string]*node)
 	}
@@ -238,7 +239,7 @@ func (t *table) refer(e *client.Entry, asked time.Time) (n *node, v shown, other
 	index, s := t.shard(e.Path)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	checked := t.epoch.moment(asked)
+	checked := t.epoch.Moment(asked)
 	n = s.find(e, checked, t.fixed)
 	if n == nil {
 		n = t.add(index, e, checked)
@@ -250,7 +251,7 @@ func (t *table) refer(e *client.Entry, asked time.Time) (n *node, v shown, other
 }
 
 // add makes a node in the shard of e's path, whose lock the caller holds.
-func (t *table) add(index uint64, e *client.Entry, checked moment) *node {
+func (t *table) add(index uint64, e *client.Entry, checked packtime.Moment) *node {
 	s := &t.shards[index]
 	s.last++
 	n := newNode(s.last<<tableShardBits|index, e, checked)
@@ -265,7 +266,7 @@ func (t *table) add(index uint64, e *client.Entry, checked moment) *node {
 // find returns the node that lookups are to find for e; nil if there is none.
 // What shows another version is superseded from then on, unless nobody has it
 // open: then it shows this one. The caller holds the lock.
-func (s *tableShard) find(e *client.Entry, checked moment, fixed bool) *node {
+func (s *tableShard) find(e *client.Entry, checked packtime.Moment, fixed bool) *node {
 	first := s.byPath[e.Path]
 	if first == nil || first.id == rootID { // the mount outlives what its root was
 		return first
@@ -293,7 +294,7 @@ func (s *tableShard) find(e *client.Entry, checked moment, fixed bool) *node {
 		n.superseded.Store(!n.is(e))
 	}
 	if same != nil {
-		same.checked, same.mtime, same.traits = checked, stampOf(e.MTime), traitsOf(e)
+		same.checked, same.mtime, same.traits = checked, packtime.StampOf(e.MTime), traitsOf(e)
 	}
 	return same
 }
@@ -351,20 +352,20 @@ func (t *table) turnInRead(n *node, e *client.Entry, asked time.Time) (ok, short
 func (t *table) turnLocked(n *node, e *client.Entry, asked time.Time) bool {
 	switch {
 	case n.is(e):
-		if n.checked <= t.epoch.moment(asked) {
-			n.mtime, n.traits = stampOf(e.MTime), traitsOf(e) // they may change within a version
+		if n.checked <= t.epoch.Moment(asked) {
+			n.mtime, n.traits = packtime.StampOf(e.MTime), traitsOf(e) // they may change within a version
 			if n.dir {
-				n.checked = t.epoch.moment(asked) // or an older listing would bring back its time
+				n.checked = t.epoch.Moment(asked) // or an older listing would bring back its time
 			}
 		}
 		return true
-	case n.checked > t.epoch.moment(asked):
+	case n.checked > t.epoch.Moment(asked):
 		return false
 	case !n.mayBecome(e, t.fixed):
 		n.superseded.Store(true)
 		return false
 	default:
-		n.become(e, t.epoch.moment(asked))
+		n.become(e, t.epoch.Moment(asked))
 		return true
 	}
 }

@@ -40,7 +40,7 @@ func (f *fsys) followNotices(ctx context.Context) (stop func()) {
 
 // hear returns when neither the mount nor the kernel believes what a notice covers.
 func (f *fsys) hear(ctx context.Context, notice client.Notice) {
-	f.entries.noticed.Add(notice.Paths, notice.Trees)
+	f.entries.Invalidate(notice.Paths, notice.Trees)
 	for _, p := range slices.Concat(notice.Paths, notice.Trees) {
 		for at := range changes.Upward(p) { // a new file may bring its directories
 			if f.absences.take(at) {
@@ -103,25 +103,17 @@ func (f *fsys) believed(n *node, asked time.Time, valid time.Duration) time.Dura
 	if n.dir {
 		f.absences.take(n.path()) // or a notice would drop its name
 	}
-	if f.entries.outdated(n.path(), n.dir, asked) {
+	if f.entries.Outdated(n.path(), n.dir, asked) {
 		return 0
 	}
 	return valid
 }
 
-// listAfterNotice counts a question about a name that a notice has outdated, as a lookup
-// would: after one about a tree, a listing answers for the other files of the directory.
-func (f *fsys) listAfterNotice(p string) {
-	if a, known := f.entries.peek(p); known && p != f.table.root.path() && f.entries.overtaken(p, &a) {
-		f.listSiblings(path.Dir(p), time.Now())
-	}
-}
-
 // checkDir says whether a directory is still there, as far as the mount has heard. After a
 // notice it has the node show the masters' time. valid is for attributes that are constant.
 func (f *fsys) checkDir(cancel <-chan struct{}, pid uint32, n *node) (valid time.Duration, status gofuse.Status) {
-	if !f.entries.outdated(n.path(), true, f.table.checkedAt(n)) {
-		if a, known := f.entries.get(n.path()); known && a.entry == nil && n.id != rootID && !f.entries.overtaken(n.path(), &a) {
+	if !f.entries.Outdated(n.path(), true, f.table.checkedAt(n)) {
+		if a, known := f.entries.Get(n.path()); known && a.Entry == nil && n.id != rootID && !f.entries.Overtaken(n.path(), &a) {
 			return 0, gofuse.ENOENT
 		}
 		return dirTimeout, gofuse.OK
@@ -140,31 +132,17 @@ func (f *fsys) checkDir(cancel <-chan struct{}, pid uint32, n *node) (valid time
 		return 0, again
 	}
 	f.table.turn(n, e, asked)
-	if f.entries.outdated(n.path(), true, asked) {
+	if f.entries.Outdated(n.path(), true, asked) {
 		return outageTimeout, gofuse.OK
 	}
 	return dirTimeout, gofuse.OK
-}
-
-// outdated reports whether a notice came after the question about a path. dir says that
-// the answer was a directory, which stays one while its files come and go.
-func (c *entryCache) outdated(p string, dir bool, asked time.Time) bool {
-	if dir {
-		return c.noticed.At(p, asked)
-	}
-	return c.noticed.Within(p, asked)
-}
-
-// overtaken is outdated for an answer in hand.
-func (c *entryCache) overtaken(p string, a *answer) bool {
-	return c.outdated(p, a.entry != nil && a.entry.Dir, a.asked)
 }
 
 // checkedAt returns when the answer was asked for by which the kernel last got a node.
 func (t *table) checkedAt(n *node) time.Time {
 	s := t.lock(n)
 	defer s.mu.Unlock()
-	return t.epoch.time(n.checked)
+	return t.epoch.Time(n.checked)
 }
 
 // nodesAt returns the nodes that the kernel has of a path.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/fuse/internal/namecache"
 )
 
 const (
@@ -36,7 +37,7 @@ const (
 // who reads a sample pays little for them, who reads all is soon ahead.
 type openAhead struct {
 	client  Client
-	entries *entryCache
+	entries *namecache.Cache
 
 	mu   sync.Mutex
 	runs map[string]*openRun // by directory
@@ -52,29 +53,26 @@ type openRun struct {
 	swept int // the place behind what was prepared for them
 }
 
-func newOpenAhead(c Client, entries *entryCache) *openAhead {
+func newOpenAhead(c Client, entries *namecache.Cache) *openAhead {
 	return &openAhead{client: c, entries: entries, runs: make(map[string]*openRun)}
 }
 
 // note tells of an open.
 func (a *openAhead) note(p string) {
 	dir := path.Dir(p)
-	l := a.entries.whole.of(dir)
-	if l == nil {
-		return
-	}
-	place, ok := slices.BinarySearch(l.paths, p)
-	if !ok { // the listing is in another order, or of another time
+	paths := a.entries.Names(dir)
+	place, ok := slices.BinarySearch(paths, p)
+	if !ok { // there is no listing, or it is older or in another order
 		return
 	}
 	if from, end := a.follow(dir, place); from < end {
-		if list := a.known(l.paths, from, end); len(list) > 0 {
+		if list := a.known(paths, from, end); len(list) > 0 {
 			a.client.PrepareDescriptors(list)
 		}
 		return
 	}
-	if from, end := a.sweep(dir, len(l.paths)); from < end {
-		if list := a.known(l.paths, from, end); len(list) > 0 {
+	if from, end := a.sweep(dir, len(paths)); from < end {
+		if list := a.known(paths, from, end); len(list) > 0 {
 			a.client.PrepareCached(list)
 		}
 	}
@@ -89,9 +87,8 @@ func (a *openAhead) known(paths []string, from, end int) []*client.Entry {
 	now := time.Now()
 	list := make([]*client.Entry, 0, end-from)
 	for _, p := range paths[from:end] {
-		known, ok := a.entries.peek(p)
-		if ok && known.fresh(now) && known.entry != nil && !known.entry.Dir && ticketValid(known.entry, now) {
-			list = append(list, known.entry)
+		if e := a.entries.Openable(p, now); e != nil {
+			list = append(list, e)
 		}
 	}
 	return list

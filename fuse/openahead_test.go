@@ -21,8 +21,7 @@ func aheadOf(t *testing.T, n int, places []int) (prepared []int) {
 		c.put(name(i), 1, "v1")
 	}
 	f := newTestFsys(t, c)
-	to := feeder{ctx: t.Context(), ch: make(chan chunk, n/dirChunk+2)}
-	f.list("/d", &to)
+	listWhole(t, f, "/d")
 	for _, i := range places {
 		f.ahead.note(name(i))
 	}
@@ -101,8 +100,7 @@ func TestOpenAheadIsBounded(t *testing.T) {
 		t.Errorf("%d directories are followed, %v prepared", n, c.prepared)
 	}
 	for i := range 3 * maxRuns {
-		to := feeder{ctx: t.Context(), ch: make(chan chunk, 2)}
-		f.list(fmt.Sprintf("/%d", i), &to)
+		listWhole(t, f, fmt.Sprintf("/%d", i))
 		f.ahead.note(fmt.Sprintf("/%d/a", i))
 		f.ahead.note(fmt.Sprintf("/%d/b", i))
 	}
@@ -144,8 +142,7 @@ func TestSweep(t *testing.T) {
 			c.put(fmt.Sprintf("/d/%05d", i), 1, "v1")
 		}
 		f := newTestFsys(t, c)
-		to := feeder{ctx: t.Context(), ch: make(chan chunk, 4)}
-		f.list("/d", &to)
+		listWhole(t, f, "/d")
 		for _, i := range places {
 			f.ahead.note(fmt.Sprintf("/d/%05d", i))
 		}
@@ -172,28 +169,10 @@ func TestSweep(t *testing.T) {
 	}
 }
 
-// A name that was asked for while its directory is being listed does not spoil
-// the listing, unless the listing lacks it.
-func TestListingMeetsNames(t *testing.T) {
-	c := newEntryCache(1 << 20)
-	now := time.Now()
-	put := func(p string, by *listing) {
-		c.put(&client.Entry{Path: p, ValidUntil: now.Add(time.Hour)}, now, by)
-	}
-	l := c.whole.begin("/d")
-	put("/d/b", nil)
-	put("/d/a", l)
-	put("/d/b", l)
-	c.whole.end(l, now.Add(time.Hour), now.Add(time.Hour))
-	if c.whole.of("/d") == nil {
-		t.Error("the listing came to the name, and is spoilt")
-	}
-	l = c.whole.begin("/d")
-	put("/d/c", nil)
-	put("/d/a", l)
-	put("/d/b", l)
-	c.whole.end(l, now.Add(time.Hour), now.Add(time.Hour))
-	if c.whole.of("/d") != nil {
-		t.Error("the listing lacks a name that is there, and counts as whole")
+// listWhole brings the listing of a directory into the cache.
+func listWhole(t *testing.T, f *fsys, dir string) {
+	t.Helper()
+	if _, err := f.entries.List(t.Context(), dir, true, func(*client.Entry, time.Time) bool { return true }); err != nil {
+		t.Fatal(err)
 	}
 }

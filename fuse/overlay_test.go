@@ -54,7 +54,7 @@ func TestOpenWithoutAName(t *testing.T) {
 	x, _ := f.lookup(t, rootID, "x")
 	old, _ := f.open(x.NodeId, os.O_RDONLY)
 	c.put("/x", 10, "v2")
-	f.entries.drop("/x")
+	f.entries.Drop("/x")
 	if _, st := f.open(x.NodeId, os.O_RDONLY); st != again {
 		t.Fatal("the kernel is not to look the name up again: ", st)
 	}

@@ -196,12 +196,12 @@ func (p *passthrough) descriptor(ctx context.Context, n *node, e *client.Entry, 
 
 // ask asks for the local file of an open file, unless a worker hangs.
 func (p *passthrough) ask(ctx context.Context, n *node, file File, fill bool) (Descriptor, error) {
-	if int64(p.table.epoch.moment(time.Now())) < p.silentUntil.Load() {
+	if int64(p.table.epoch.Moment(time.Now())) < p.silentUntil.Load() {
 		return nil, errs.E(errs.Unavailable, "", "", errors.New("a worker was silent a moment ago"))
 	}
 	d, err := file.Descriptor(ctx, fill)
 	if err != nil && errs.KindOf(err) == errs.Timeout && ctx.Err() == nil {
-		p.silentUntil.Store(int64(p.table.epoch.moment(time.Now().Add(descriptorPause))))
+		p.silentUntil.Store(int64(p.table.epoch.Moment(time.Now().Add(descriptorPause))))
 	}
 	if err == nil && d.IsFresh() {
 		p.fresh(n.path())

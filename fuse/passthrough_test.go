@@ -666,14 +666,14 @@ func TestLateOpensOfAReplacedNode(t *testing.T) {
 	}
 	// The answer about the name is no longer fresh: the old node is still of
 	// the path's version.
-	f.entries.drop("/d/x")
+	f.entries.Drop("/d/x")
 	again, st := f.open(x.NodeId, os.O_RDONLY)
 	if st != gofuse.OK || again.BackingID != 0 {
 		t.Error(st, again)
 	}
 	// With another version it is not.
 	c.put("/d/x", 2<<20, "v2")
-	f.entries.drop("/d/x")
+	f.entries.Drop("/d/x")
 	if _, st := f.open(x.NodeId, os.O_RDONLY); st != gofuse.Status(unix.ESTALE) {
 		t.Error(st)
 	}

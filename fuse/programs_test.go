@@ -15,6 +15,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"millrace/fuse/internal/packtime"
 	"millrace/internal/testmode"
 )
 
@@ -35,7 +36,7 @@ func TestTimes(t *testing.T) {
 		"file":  time.Unix(1_577_836_800, 123_456_789),
 		"zero":  time.Unix(0, 0),
 		"old":   time.Date(1960, 1, 1, 0, 0, 0, 1, time.UTC),
-		"older": time.Unix(0, int64(firstStamp)), // 1500
+		"older": time.Unix(0, int64(packtime.NoStamp+1)), // 1500
 		"d":     time.Unix(1_600_000_000, 1),
 		"none":  time.Date(1980, 1, 2, 0, 0, 0, 0, time.UTC),
 		"":      time.Date(1980, 1, 2, 0, 0, 0, 0, time.UTC),
@@ -98,12 +99,12 @@ func TestDirectoryTimeMovesOn(t *testing.T) {
 
 func TestStamps(t *testing.T) {
 	for _, at := range []time.Time{{}, time.Unix(0, 0), time.Unix(-1, 1), time.Unix(1, 999_999_999)} {
-		if got := stampOf(at).time(); !got.Equal(at) || got.IsZero() != at.IsZero() {
+		if got := packtime.StampOf(at).Time(); !got.Equal(at) || got.IsZero() != at.IsZero() {
 			t.Errorf("%v became %v", at, got)
 		}
 	}
-	if far := stampOf(time.Unix(math.MaxInt32*100, 0)); far != lastStamp {
-		t.Error("a time that is too late became ", far.time())
+	if far := packtime.StampOf(time.Unix(math.MaxInt32*100, 0)); far != packtime.Stamp(math.MaxInt64) {
+		t.Error("a time that is too late became ", far.Time())
 	}
 }
 

@@ -105,7 +105,7 @@ func (f *fsys) outcome(o *openFile, p []byte, n int, err error) ([]byte, gofuse.
 		// A short answer would be the file's end to the kernel.
 		err = errs.E(errs.Internal, "read", o.node.path(), io.ErrUnexpectedEOF)
 	case errs.KindOf(err) == errs.Stale:
-		f.entries.drop(o.node.path())
+		f.entries.Drop(o.node.path())
 		switch {
 		case o.opening != nil: // else others may read on what they have of it
 			o.node.tried.Store(false)
@@ -150,7 +150,7 @@ func (l *local) seek(ctx context.Context, p *passthrough, o *openFile) bool {
 // later puts off the next question, and reports whether it was time for one.
 func (l *local) later(t *table, now time.Time) bool {
 	ask := l.ask.Load()
-	return int64(t.epoch.moment(now)) >= ask && l.ask.CompareAndSwap(ask, int64(t.epoch.moment(now.Add(localAgain))))
+	return int64(t.epoch.Moment(now)) >= ask && l.ask.CompareAndSwap(ask, int64(t.epoch.Moment(now.Add(localAgain))))
 }
 
 // holds reports whether the local file has all bytes of a version: a short

@@ -90,7 +90,7 @@ func (w *writable) moveNodes(from, to string) {
 
 // renamedTree has all that is below a directory follow it.
 func (w *writable) renamedTree(from, to string) {
-	w.entries.noticed.Add(nil, []string{from, to})
+	w.entries.Invalidate(nil, []string{from, to})
 	w.absences.move(from, to)
 	for _, old := range w.table.pathsBelow(from) {
 		p := to + old[len(from):]

@@ -53,6 +53,9 @@ func (r *requests) begin() (context.Context, context.CancelFunc) {
 	return context.WithCancel(r.life)
 }
 
+// background runs f in a goroutine, until the mount ends.
+func (r *requests) background(f func(context.Context)) { r.workers.Go(func() { f(r.life) }) }
+
 // context returns the context of a request. Its end must be called when the
 // request is over, after which nobody may use it.
 func (r *requests) context(interrupt <-chan struct{}, pid uint32) *request {

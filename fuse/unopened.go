@@ -263,7 +263,7 @@ func (f *fsys) openUntold(ctx context.Context, n *node) (*nodeFile, *opening, go
 		if err != nil {
 			f.pass.leave(n, first)
 			if errs.KindOf(err) == errs.Stale {
-				f.entries.drop(n.path())
+				f.entries.Drop(n.path())
 			}
 			return nil, nil, f.faults.status("open", n.path(), err)
 		}

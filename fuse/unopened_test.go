@@ -186,7 +186,7 @@ func TestUnopenedIsSuperseded(t *testing.T) {
 	}
 	o := f.unopened.use(x.NodeId) // a READ under way
 	c.put("/x", 50_000, "v2")
-	f.entries.drop("/x")
+	f.entries.Drop("/x")
 	if y, _ := f.lookup(t, rootID, "x"); y.NodeId == x.NodeId {
 		t.Fatal("the new version has the old node")
 	}
@@ -225,7 +225,7 @@ func TestNoOpenOfDeletedObject(t *testing.T) {
 		t.Fatal(r.status)
 	}
 	c.remove("/x")
-	f.entries.drop("/x")
+	f.entries.Drop("/x")
 	asked := c.stats.Load()
 	var attr gofuse.AttrOut
 	st := f.GetAttr(nil, &gofuse.GetAttrIn{InHeader: gofuse.InHeader{NodeId: x.NodeId}}, &attr)
@@ -274,7 +274,7 @@ func TestUnopenedStaysWhileItIsRead(t *testing.T) {
 	read := f.beginRead(x.NodeId)
 	await(t, "the first READ", func() bool { return c.reads.Load() == 1 })
 	c.put("/x", 50_000, "v2")
-	f.entries.drop("/x")
+	f.entries.Drop("/x")
 	var attr gofuse.AttrOut
 	if st := f.GetAttr(nil, &gofuse.GetAttrIn{InHeader: gofuse.InHeader{NodeId: x.NodeId}}, &attr); st != gofuse.OK || attr.Size != 100_000 {
 		t.Errorf("%v: the node has %d bytes while it is read", st, attr.Size)
@@ -468,7 +468,7 @@ func TestNoOpenReadsWhileTheKernelWaits(t *testing.T) {
 	}, noOpen)
 	f := open(t, filepath.Join(m.dir, "x"))
 	c.put("/x", 1<<20, "v2")
-	time.Sleep(openGrace) // until the mount asks for the version again
+	time.Sleep(time.Second) // until the mount asks for the version again
 	read := make(chan error, 1)
 	p := make([]byte, 5000)
 	go func() {

@@ -103,7 +103,7 @@ func (w *writable) StatFs(cancel <-chan struct{}, in *gofuse.InHeader, out *gofu
 
 // outdate has the mount believe nothing that it was told about these paths. It does not
 // wait for the masters' notice of its own changes.
-func (w *writable) outdate(paths ...string) { w.entries.noticed.Add(paths, nil) }
+func (w *writable) outdate(paths ...string) { w.entries.Invalidate(paths, nil) }
 
 // learn enters what a change has left at its path.
 func (w *writable) learn(e *client.Entry) {
@@ -111,7 +111,7 @@ func (w *writable) learn(e *client.Entry) {
 	if e.Attr != nil { // a directory's time may have been set
 		w.touched.Remove(e.Path)
 	}
-	w.entries.put(e, time.Now(), nil)
+	w.entries.Put(e, time.Now())
 }
 
 // refused answers a change that failed. The path may be other than the mount believed.

@@ -9,12 +9,13 @@ import (
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
+	"millrace/fuse/internal/namecache"
 	"millrace/internal/errs"
 )
 
 func TestCommitThatTheEndCutsOffIsNotEINTR(t *testing.T) {
 	t.Parallel()
-	w := &writable{fsys: &fsys{entries: newEntryCache(1 << 20), faults: newFaultLog(slogDiscard())}}
+	w := &writable{fsys: &fsys{entries: namecache.New(1<<20, nil, nil), faults: newFaultLog(slogDiscard())}}
 	if got := w.refused("commit", "/f", errs.Wrap(context.Canceled, "write", "/f")); got != gofuse.Status(syscall.ENOTCONN) {
 		t.Errorf("got %v, want ENOTCONN", got)
 	}

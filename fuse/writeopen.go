@@ -210,9 +210,9 @@ func (w *writable) create(at target, flags uint32, attr client.AttrChange) (*dra
 	if w.table.draftAt(p, false) != nil {
 		return nil, again
 	}
-	parent, _ := w.entries.get(at.node.path())
+	parent, _ := w.entries.Get(at.node.path())
 	o := client.WriteOptions{
-		MissingIn: parent.entry, Exclusive: flags&syscall.O_EXCL != 0, Keep: flags&(syscall.O_EXCL|syscall.O_TRUNC) == 0, Attr: attr,
+		MissingIn: parent.Entry, Exclusive: flags&syscall.O_EXCL != 0, Keep: flags&(syscall.O_EXCL|syscall.O_TRUNC) == 0, Attr: attr,
 		Recover: true,
 	}
 	writer, err := w.changer.OpenWriter(w.req.life, p, o)

@@ -70,8 +70,8 @@ func (f *fsys) xattr(ctx context.Context, n *node, name string) (value string, o
 		v, _ := f.table.state(n)
 		return v.fileID.String(), true, nil
 	case XattrVersion:
-		if a, ok := f.entries.get(n.path()); ok && a.entry != nil && f.table.stillIs(n, a.entry) {
-			return a.entry.Tag, true, nil
+		if a, ok := f.entries.Get(n.path()); ok && a.Entry != nil && f.table.stillIs(n, a.Entry) {
+			return a.Entry.Tag, true, nil
 		}
 		e, err := f.restat(ctx, n, client.StatOptions{WithTicket: true})
 		if err != nil {
@@ -90,7 +90,7 @@ func (f *fsys) xattr(ctx context.Context, n *node, name string) (value string, o
 			return "", false, err
 		}
 		if !f.table.stillIs(n, e) {
-			f.entries.drop(n.path())
+			f.entries.Drop(n.path())
 			return "", false, errs.E(errs.Stale, "locate", n.path(), nil)
 		}
 		return workersOf(blocks), true, nil
@@ -102,7 +102,7 @@ func (f *fsys) xattr(ctx context.Context, n *node, name string) (value string, o
 // restat asks the masters about a node; another version is errs.Stale.
 func (f *fsys) restat(ctx context.Context, n *node, o client.StatOptions) (*client.Entry, error) {
 	asked := time.Now()
-	e, err := f.stat(ctx, n.path(), asked, o)
+	e, err := f.entries.Stat(ctx, n.path(), asked, o)
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package fuse
+package namecache
 
 import (
 	"math"
@@ -7,25 +7,26 @@ import (
 
 	"millrace/block"
 	"millrace/client"
+	"millrace/fuse/internal/packtime"
 )
 
-// packed is an answer in the form in which many of them are kept: without
-// what can be told from the rest, and without a text twice.
+// packed is the compact form of an answer: it leaves out what can be derived, and shares
+// its strings.
 type packed struct {
 	path             string
 	tag              string
 	fileID           block.FileID
-	asked, until     moment
+	asked, until     packtime.Moment
 	size             int64
-	mtime            stamp
+	mtime            packtime.Stamp
 	blockSize        int64
 	mountID          uint64
-	expiry           int64         // of a ticket that the rest tells, Unix ms; 0: never
-	ticket           *block.Ticket // that the rest does not tell
+	expiry           int64         // of a plain ticket, Unix ms; 0: never
+	ticket           *block.Ticket // one that is not plain
 	attr             *client.Attr
 	ticketAt         uint32 // where in path the ticket's begins
 	kind             packedKind
-	plainTicket      bool // there is a ticket, and the rest tells it
+	plainTicket      bool // there is a ticket, and it can be derived from the other fields
 	unsettled        bool // of that ticket
 	spread           bool
 	writable, strict bool
@@ -39,33 +40,10 @@ const (
 	packedDir
 )
 
-// moment is a time as the ns since an epoch, so that it keeps its monotonic
-// reading in eight bytes.
-type moment int64
-
-const noMoment moment = math.MinInt64
-
-// epoch is the moment from which others are counted.
-type epoch struct{ time.Time }
-
-func (o epoch) moment(t time.Time) moment {
-	if t.IsZero() {
-		return noMoment
-	}
-	return moment(t.Sub(o.Time))
-}
-
-func (o epoch) time(m moment) time.Time {
-	if m == noMoment {
-		return time.Time{}
-	}
-	return o.Add(time.Duration(m))
-}
-
 // pack returns the answer about a path.
-func (o epoch) pack(p string, a *answer) packed {
-	x := packed{path: p, asked: o.moment(a.asked), until: o.moment(a.until)}
-	e := a.entry
+func (c *Cache) pack(p string, a *Answer) packed {
+	x := packed{path: p, asked: c.epoch.Moment(a.Asked), until: c.epoch.Moment(a.Until)}
+	e := a.Entry
 	switch {
 	case e == nil:
 		return x
@@ -76,7 +54,7 @@ func (o epoch) pack(p string, a *answer) packed {
 	}
 	x.path, x.tag, x.fileID, x.size, x.blockSize, x.mountID = e.Path, e.Tag, e.FileID, e.Size, e.BlockSize, e.MountID
 	x.spread, x.attr, x.writable, x.strict = e.Spread, e.Attr, e.Writable, e.StrictAttr
-	x.mtime = stampOf(e.MTime)
+	x.mtime = packtime.StampOf(e.MTime)
 	if t := e.Ticket; t != nil {
 		x.packTicket(t)
 	}
@@ -105,13 +83,13 @@ func (x *packed) hasTicket() bool { return x.plainTicket || x.ticket != nil }
 // one's.
 func (x *packed) takeTicket(from *packed) {
 	x.ticket, x.plainTicket, x.ticketAt, x.unsettled, x.expiry = from.ticket, from.plainTicket, from.ticketAt, from.unsettled, from.expiry
-	// What a ticket is told from comes with it.
+	// So do the fields from which it is derived.
 	x.path, x.tag, x.size, x.blockSize, x.mountID = from.path, from.tag, from.size, from.blockSize, from.mountID
 }
 
 // unpack is the reverse of pack.
-func (o epoch) unpack(x *packed) answer {
-	a := answer{asked: o.time(x.asked), until: o.time(x.until)}
+func (c *Cache) unpack(x *packed) Answer {
+	a := Answer{Asked: c.epoch.Time(x.asked), Until: c.epoch.Time(x.until)}
 	if x.kind == packedAbsent {
 		return a
 	}
@@ -119,7 +97,7 @@ func (o epoch) unpack(x *packed) answer {
 	both := &struct {
 		entry  client.Entry
 		ticket block.Ticket
-	}{entry: o.entry(x)}
+	}{entry: c.entry(x)}
 	if x.plainTicket {
 		both.ticket = block.Ticket{
 			MountID: x.mountID, Path: x.path[x.ticketAt:], Tag: x.tag, Length: x.size, BlockSize: x.blockSize,
@@ -130,16 +108,16 @@ func (o epoch) unpack(x *packed) answer {
 		}
 		both.entry.Ticket = &both.ticket
 	}
-	a.entry = &both.entry
+	a.Entry = &both.entry
 	return a
 }
 
 // entry returns the entry of an answer that something is there, without a
-// ticket that the rest tells.
-func (o epoch) entry(x *packed) client.Entry {
+// plain ticket.
+func (c *Cache) entry(x *packed) client.Entry {
 	return client.Entry{
-		Path: x.path, Dir: x.kind == packedDir, Size: x.size, MTime: x.mtime.time(), Tag: x.tag, FileID: x.fileID,
-		BlockSize: x.blockSize, MountID: x.mountID, Ticket: x.ticket, Spread: x.spread, ValidUntil: o.time(x.until),
+		Path: x.path, Dir: x.kind == packedDir, Size: x.size, MTime: x.mtime.Time(), Tag: x.tag, FileID: x.fileID,
+		BlockSize: x.blockSize, MountID: x.mountID, Ticket: x.ticket, Spread: x.spread, ValidUntil: c.epoch.Time(x.until),
 		Attr: x.attr, Writable: x.writable, StrictAttr: x.strict,
 	}
 }

@@ -1,9 +1,8 @@
-package fuse
+package namecache
 
 import (
 	"fmt"
 	"runtime"
-	"strings"
 	"testing"
 	"time"
 
@@ -50,32 +49,22 @@ func TestPackedSaysTheSame(t *testing.T) {
 		"of 1970":           {&client.Entry{Path: "/d", Dir: true, MTime: time.Unix(0, 0)}, now, false},
 		"nothing":           {nil, now, false},
 	} {
-		want := answer{entry: tc.entry, asked: now, until: tc.until}
+		want := Answer{Entry: tc.entry, Asked: now, Until: tc.until}
 		if tc.entry != nil {
 			tc.entry.ValidUntil = tc.until
 		}
-		e := epoch{now.Add(-time.Hour)}
+		e := newEntryCache(0)
 		x := e.pack("/nothing", &want)
 		got := e.unpack(&x)
-		if !got.asked.Equal(want.asked) || !got.until.Equal(want.until) || got.until.IsZero() != want.until.IsZero() {
-			t.Errorf("%s: asked %v until %v, want %v and %v", name, got.asked, got.until, want.asked, want.until)
+		if !got.Asked.Equal(want.Asked) || !got.Until.Equal(want.Until) || got.Until.IsZero() != want.Until.IsZero() {
+			t.Errorf("%s: asked %v until %v, want %v and %v", name, got.Asked, got.Until, want.Asked, want.Until)
 		}
-		if d := cmp.Diff(want.entry, got.entry); d != "" {
+		if d := cmp.Diff(want.Entry, got.Entry); d != "" {
 			t.Errorf("%s: (-want +got)\n%s", name, d)
 		}
 		if x.plainTicket != tc.plain {
 			t.Errorf("%s: plain ticket = %v, want %v", name, x.plainTicket, tc.plain)
 		}
-	}
-}
-
-// TestPackedTimesAreMonotonic: what is kept is fresh as long as it should be,
-// also when somebody sets the clock.
-func TestPackedTimesAreMonotonic(t *testing.T) {
-	t.Parallel()
-	e := epoch{time.Now()}
-	if got := e.time(e.moment(time.Now())); !strings.Contains(got.String(), " m=") {
-		t.Errorf("%v has no monotonic reading", got)
 	}
 }
 
@@ -88,9 +77,7 @@ func heap() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// BenchmarkMemory states what a name takes, beside its own text where that is
-// shared with the other table: in the cache of answers, and in the table of
-// nodes.
+// BenchmarkMemory states what a name takes in the cache.
 func BenchmarkMemory(b *testing.B) {
 	const names = 100_000
 	now := time.Now()
@@ -110,19 +97,8 @@ func BenchmarkMemory(b *testing.B) {
 				c.put(listed(i), now, nil)
 			}
 			b.ReportMetric(float64(heap()-before)/names, "B/name")
-			b.ReportMetric(float64(c.bytes())/names, "accounted-B/name")
+			b.ReportMetric(float64(c.Bytes())/names, "accounted-B/name")
 			runtime.KeepAlive(c)
-		}
-	})
-	b.Run("node", func(b *testing.B) {
-		for b.Loop() {
-			before := heap()
-			t := newTable(&client.Entry{Path: "/", Dir: true})
-			for i := range names {
-				t.refer(listed(i), now)
-			}
-			b.ReportMetric(float64(heap()-before)/names, "B/name")
-			runtime.KeepAlive(t)
 		}
 	})
 }
@@ -146,7 +122,7 @@ func BenchmarkEntries(b *testing.B) {
 	b.Run("get", func(b *testing.B) {
 		b.ReportAllocs()
 		for i := 0; b.Loop(); i++ {
-			if _, ok := c.get(listed[i%names].Path); !ok {
+			if _, ok := c.Get(listed[i%names].Path); !ok {
 				b.Fatal("not there")
 			}
 		}

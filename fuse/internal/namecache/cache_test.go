@@ -1,4 +1,4 @@
-package fuse
+package namecache
 
 import (
 	"fmt"
@@ -7,30 +7,29 @@ import (
 	"testing"
 	"time"
 
-	gofuse "github.com/hanwen/go-fuse/v2/fuse"
-
 	"millrace/block"
+	"millrace/client"
 )
 
 func TestEntriesFreshness(t *testing.T) {
 	c := newEntryCache(1 << 20)
 	now := time.Now()
 	c.put(entry("/x", "1", now.Add(time.Minute)), now, nil)
-	a, ok := c.get("/x")
-	if !ok || !a.fresh(now) || a.fresh(now.Add(time.Minute)) || a.entry.Tag != "1" {
+	a, ok := c.Get("/x")
+	if !ok || !a.Fresh(now) || a.Fresh(now.Add(time.Minute)) || a.Entry.Tag != "1" {
 		t.Fatalf("%+v %v", a, ok)
 	}
 	c.put(entry("/x", "0", now.Add(time.Hour)), now.Add(-1), nil)
-	if a, _ := c.get("/x"); a.entry.Tag != "1" {
+	if a, _ := c.Get("/x"); a.Entry.Tag != "1" {
 		t.Error("an older answer replaced a newer one")
 	}
-	c.putAbsent("/x", now.Add(1), now.Add(time.Minute))
-	if a, _ := c.get("/x"); a.entry != nil || !a.fresh(now) {
+	c.PutAbsent("/x", now.Add(1), now.Add(time.Minute))
+	if a, _ := c.Get("/x"); a.Entry != nil || !a.Fresh(now) {
 		t.Errorf("%+v", a)
 	}
-	c.drop("/x")
-	if _, ok := c.get("/x"); ok || c.bytes() != 0 || c.len() != 0 {
-		t.Error("dropped, but there", c.bytes(), c.len())
+	c.Drop("/x")
+	if _, ok := c.Get("/x"); ok || c.Bytes() != 0 || c.Len() != 0 {
+		t.Error("dropped, but there", c.Bytes(), c.Len())
 	}
 }
 
@@ -41,11 +40,11 @@ func TestEntriesKeepTickets(t *testing.T) {
 	e.Ticket = &block.Ticket{FileID: e.FileID}
 	c.put(e, now, nil)
 	c.put(entry("/x", "1", now.Add(time.Hour)), now.Add(1), nil)
-	if a, _ := c.get("/x"); a.entry.Ticket == nil || !a.until.Equal(now.Add(time.Hour)) {
-		t.Errorf("an answer without a ticket took the ticket away: %+v", a.entry)
+	if a, _ := c.Get("/x"); a.Entry.Ticket == nil || !a.Until.Equal(now.Add(time.Hour)) {
+		t.Errorf("an answer without a ticket took the ticket away: %+v", a.Entry)
 	}
 	c.put(entry("/x", "2", now), now.Add(2), nil)
-	if a, _ := c.get("/x"); a.entry.Ticket != nil {
+	if a, _ := c.Get("/x"); a.Entry.Ticket != nil {
 		t.Error("a version has the ticket of another")
 	}
 }
@@ -57,23 +56,23 @@ func TestEntriesAreBounded(t *testing.T) {
 	for i := range 200 { // what programs use
 		p := fmt.Sprintf("/used/%d", i)
 		c.put(entry(p, "1", now.Add(time.Hour)), now, nil)
-		c.get(p) // as LOOKUP does
-		c.get(p) // as OPEN does
+		c.Get(p) // as LOOKUP does
+		c.Get(p) // as OPEN does
 	}
 	for i := range 100_000 { // a listing and a look, and nobody comes back
 		p := fmt.Sprintf("/scan/%d", i)
 		c.put(entry(p, "1", now.Add(time.Hour)), now, nil)
-		c.get(p)
-		if c.bytes() > limit {
-			t.Fatalf("%d bytes after %d entries", c.bytes(), i)
+		c.Get(p)
+		if c.Bytes() > limit {
+			t.Fatalf("%d bytes after %d entries", c.Bytes(), i)
 		}
 	}
 	for i := range 200 {
-		if _, ok := c.get(fmt.Sprintf("/used/%d", i)); !ok {
+		if _, ok := c.Get(fmt.Sprintf("/used/%d", i)); !ok {
 			t.Errorf("/used/%d was driven out by a scan", i)
 		}
 	}
-	if n := c.len(); n < 1000 {
+	if n := c.Len(); n < 1000 {
 		t.Errorf("only %d entries in %d bytes", n, limit)
 	}
 }
@@ -91,7 +90,7 @@ func TestEntriesOfAScanStay(t *testing.T) {
 	for i := range 30_000 {
 		c.put(entry(name(i), "1", now.Add(time.Hour)), now, nil)
 		if i >= behind {
-			if _, ok := c.get(name(i - behind)); !ok {
+			if _, ok := c.Get(name(i - behind)); !ok {
 				missed++
 			}
 		}
@@ -102,7 +101,7 @@ func TestEntriesOfAScanStay(t *testing.T) {
 }
 
 // listAll puts a listing of a directory of n files.
-func listAll(c *entryCache, dir string, n int, asked, until time.Time) *listing {
+func listAll(c *Cache, dir string, n int, asked, until time.Time) *listing {
 	l := c.whole.begin(dir)
 	for i := range n {
 		c.put(entry(fmt.Sprintf("%s/%d", dir, i), "1", until), asked, l)
@@ -114,48 +113,48 @@ func listAll(c *entryCache, dir string, n int, asked, until time.Time) *listing 
 func TestWholeListingsKnowWhatIsNotThere(t *testing.T) {
 	now := time.Now()
 	until := now.Add(time.Minute)
-	missing := func(c *entryCache, p string) bool {
-		_, ok := c.absent(p, now)
+	missing := func(c *Cache, p string) bool {
+		_, ok := c.Absent(p, now)
 		return ok
 	}
 	for name, tc := range map[string]struct {
-		do   func(c *entryCache)
+		do   func(c *Cache)
 		want bool
 	}{
-		"whole":      {func(c *entryCache) { listAll(c, "/d", 10, now, until) }, true},
-		"no listing": {func(*entryCache) {}, false},
-		"under way": {func(c *entryCache) {
+		"whole":      {func(c *Cache) { listAll(c, "/d", 10, now, until) }, true},
+		"no listing": {func(*Cache) {}, false},
+		"under way": {func(c *Cache) {
 			l := c.whole.begin("/d")
 			c.put(entry("/d/1", "1", until), now, l)
 		}, false},
-		"broken off": {func(c *entryCache) { c.whole.end(c.whole.begin("/d"), time.Time{}, time.Time{}) }, false},
-		"not fresh":  {func(c *entryCache) { listAll(c, "/d", 10, now, now) }, false},
-		"another began": {func(c *entryCache) {
+		"broken off": {func(c *Cache) { c.whole.end(c.whole.begin("/d"), time.Time{}, time.Time{}) }, false},
+		"not fresh":  {func(c *Cache) { listAll(c, "/d", 10, now, now) }, false},
+		"another began": {func(c *Cache) {
 			listAll(c, "/d", 10, now, until)
 			c.whole.begin("/d")
 		}, false},
-		"a name came": {func(c *entryCache) {
+		"a name came": {func(c *Cache) {
 			listAll(c, "/d", 10, now, until)
 			c.put(entry("/d/new", "1", until), now.Add(1), nil)
 		}, false},
-		"a name came while it was under way": {func(c *entryCache) {
+		"a name came while it was under way": {func(c *Cache) {
 			l := c.whole.begin("/d")
 			c.put(entry("/d/new", "1", until), now.Add(1), nil)
 			c.whole.end(l, until, until)
 		}, false},
-		"a version came": {func(c *entryCache) {
+		"a version came": {func(c *Cache) {
 			listAll(c, "/d", 10, now, until)
 			c.put(entry("/d/3", "2", until), now.Add(1), nil)
 		}, true},
-		"a name is doubted": {func(c *entryCache) {
+		"a name is doubted": {func(c *Cache) {
 			listAll(c, "/d", 10, now, until)
-			c.drop("/d/3")
+			c.Drop("/d/3")
 		}, false},
-		"names were evicted": {func(c *entryCache) {
+		"names were evicted": {func(c *Cache) {
 			listAll(c, "/d", 10, now, until)
 			listAll(c, "/e", 10_000, now, until)
 		}, false},
-		"it is larger than the cache": {func(c *entryCache) { listAll(c, "/d", 10_000, now, until) }, false},
+		"it is larger than the cache": {func(c *Cache) { listAll(c, "/d", 10_000, now, until) }, false},
 	} {
 		c := newEntryCache(1 << 20)
 		tc.do(c)
@@ -200,8 +199,8 @@ func lookupBeside(t *testing.T, n int) time.Duration {
 	for i := range 100 {
 		missing, there := fmt.Sprintf("/d/%d-", i), hidden(i*7919%n)
 		began := time.Now()
-		_, isMissing := c.absent(missing, now)
-		_, isHidden := c.absent(there, now)
+		_, isMissing := c.Absent(missing, now)
+		_, isHidden := c.Absent(there, now)
 		least = min(least, time.Since(began))
 		if !isMissing {
 			t.Fatal("a missing name is not known to be missing")
@@ -228,15 +227,15 @@ func TestEntriesTogether(t *testing.T) {
 					listAll(c, fmt.Sprintf("/many%d", i), 100, now, until)
 				}
 				if g == 1 {
-					c.drop(fmt.Sprintf("/d/%d", i%20))
+					c.Drop(fmt.Sprintf("/d/%d", i%20))
 				}
 			}
 		})
 		wg.Go(func() {
 			for i := range 3000 {
 				p := fmt.Sprintf("/d/%d", i%20)
-				c.get(p)
-				if _, ok := c.absent(p, now); ok {
+				c.Get(p)
+				if _, ok := c.Absent(p, now); ok {
 					t.Errorf("%s is absent", p)
 				}
 			}
@@ -245,19 +244,36 @@ func TestEntriesTogether(t *testing.T) {
 	wg.Wait()
 }
 
-// A LOOKUP of what is known and there costs what the name costs: the path that
-// is put together, and nothing for the answer.
-func TestLookupAllocatesLittle(t *testing.T) {
-	c := newFake(time.Hour)
-	c.put("/a", 1, "v1")
-	f := newTestFsys(t, c)
-	f.lookup(t, rootID, "a")
-	var out gofuse.EntryOut
-	in := &gofuse.InHeader{NodeId: rootID}
-	if n := testing.AllocsPerRun(500, func() { f.Lookup(nil, in, "a", &out) }); n > 1 {
-		t.Errorf("%v allocations for each LOOKUP", n)
+// A name that was asked for while its directory is being listed does not spoil
+// the listing, unless the listing lacks it.
+func TestListingMeetsNames(t *testing.T) {
+	c := newEntryCache(1 << 20)
+	now := time.Now()
+	put := func(p string, by *listing) {
+		c.put(&client.Entry{Path: p, ValidUntil: now.Add(time.Hour)}, now, by)
 	}
-	if n := c.stats.Load(); n != 1 {
-		t.Errorf("a master was asked %d times", n)
+	l := c.whole.begin("/d")
+	put("/d/b", nil)
+	put("/d/a", l)
+	put("/d/b", l)
+	c.whole.end(l, now.Add(time.Hour), now.Add(time.Hour))
+	if c.whole.of("/d") == nil {
+		t.Error("the listing came to the name, and is spoilt")
 	}
+	l = c.whole.begin("/d")
+	put("/d/c", nil)
+	put("/d/a", l)
+	put("/d/b", l)
+	c.whole.end(l, now.Add(time.Hour), now.Add(time.Hour))
+	if c.whole.of("/d") != nil {
+		t.Error("the listing lacks a name that is there, and counts as whole")
+	}
+}
+
+func newEntryCache(limit int64) *Cache { return New(limit, nil, nil) }
+
+func entry(p, tag string, valid time.Time) *client.Entry {
+	e := &client.Entry{Path: p, Size: 3, MTime: time.Unix(1_600_000_000, 0), Tag: tag, ValidUntil: valid}
+	e.FileID = block.DeriveFileID(1, p, tag, 3, block.DefaultBlockSize)
+	return e
 }
