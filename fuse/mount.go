@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
+	"millrace/fuse/internal/optrace"
 	"millrace/internal/errs"
 	"millrace/internal/mountinfo"
 	"millrace/internal/tracing"
@@ -123,8 +124,9 @@ func (m *Mount) run(ctx context.Context) error {
 		answers = newWritable(fs, changer)
 	}
 	counts.watch(fs)
-	observed := newObserver(answers, fs, m.tracer)
-	defer observed.followers.serve(serving, m.log)()
+	observed := optrace.New(answers, fs.table.pathOf, &req.spans, m.tracer)
+	counts.all = append(counts.all, observed.Collectors()...)
+	defer observed.Serve(serving, m.log)()
 	unregister, err := counts.register(m.reg)
 	if err != nil {
 		return err

@@ -453,3 +453,11 @@ func (s *tableShard) unlink(n *node) {
 
 // len returns the number of nodes that the kernel refers to.
 func (t *table) len() int { return int(t.count.Load()) }
+
+// pathOf returns the path of a node in the namespace, or "?" if it is not known.
+func (t *table) pathOf(id uint64) string {
+	if n := t.get(id); n != nil {
+		return n.path()
+	}
+	return "?"
+}

@@ -46,7 +46,7 @@ func (f *fsys) read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte, o *op
 	case want <= 0:
 		return gofuse.ReadResultData(nil), gofuse.OK
 	case o.head.read(buf[:want], off):
-		f.req.spans.of(cancel).Note(tracing.Buffer)
+		f.req.spans.Of(cancel).Note(tracing.Buffer)
 		f.metrics.readBytes.Add(float64(want))
 		return f.replies.of(buf[:want]), gofuse.OK
 	}

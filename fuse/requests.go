@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"millrace/fuse/internal/optrace"
 	"millrace/internal/tracing"
 )
 
@@ -32,7 +33,7 @@ type requests struct {
 	workers sync.WaitGroup
 	pool    sync.Pool
 	wake    chan struct{}
-	spans   requestSpans
+	spans   optrace.Spans
 
 	mu       sync.Mutex
 	first    *request // of those under way
@@ -65,7 +66,7 @@ func (r *requests) context(interrupt <-chan struct{}, pid uint32) *request {
 		q.forgetFirst = func() bool { return q.unhook(0) }
 	}
 	q.interrupt, q.pid = interrupt, pid
-	if span := r.spans.of(interrupt); span != q.span.Load() {
+	if span := r.spans.Of(interrupt); span != q.span.Load() {
 		q.span.Store(span)
 	}
 	r.mu.Lock()

@@ -1,4 +1,4 @@
-package fuse
+package optrace
 
 import (
 	"encoding/gob"
@@ -25,9 +25,13 @@ func (idleFS) Open(_ <-chan struct{}, _ *gofuse.OpenIn, out *gofuse.OpenOut) gof
 	return gofuse.OK
 }
 
+func observeIdle(tracer *tracing.Tracer) *Observer {
+	return New(idleFS{}, func(uint64) string { return "/" }, new(Spans), tracer)
+}
+
 func TestObserverAllocatesNothing(t *testing.T) {
 	for _, tracer := range []*tracing.Tracer{nil, {Share: 0}} {
-		o, in := newObserver(idleFS{}, newTestFsys(t, newFake(time.Hour)), tracer), &gofuse.ReadIn{}
+		o, in := observeIdle(tracer), &gofuse.ReadIn{}
 		if n := testing.AllocsPerRun(500, func() { o.Read(nil, in, nil) }); n != 0 {
 			t.Errorf("%v allocations with the tracer %v", n, tracer)
 		}
@@ -35,17 +39,17 @@ func TestObserverAllocatesNothing(t *testing.T) {
 }
 
 func BenchmarkObserver(b *testing.B) {
-	o, in := newObserver(idleFS{}, &fsys{req: newRequests(b.Context()), metrics: newMetrics()}, nil), &gofuse.ReadIn{}
+	o, in := observeIdle(nil), &gofuse.ReadIn{}
 	for b.Loop() {
 		o.Read(nil, in, nil)
 	}
 }
 
 func TestSlowFollowerLosesEventsAndIsTold(t *testing.T) {
-	o := newObserver(idleFS{}, newTestFsys(t, newFake(time.Hour)), nil)
-	defer o.followers.serve(t.Context(), slog.New(slog.DiscardHandler))() // with followers that are stuck
+	o := observeIdle(nil)
+	defer o.subscribers.serve(t.Context(), slog.New(slog.DiscardHandler))() // with subscribers that are stuck
 	attach := func() (stream *gob.Decoder, refusal string) {
-		conn, err := net.Dial("unix", o.followers.socket)
+		conn, err := net.Dial("unix", o.subscribers.socket)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -58,14 +62,14 @@ func TestSlowFollowerLosesEventsAndIsTold(t *testing.T) {
 		return stream, refusal
 	}
 	stream, _ := attach()
-	for n := 2; n <= maxFollowers+1; n++ {
-		if _, refusal := attach(); (refusal != "") != (n > maxFollowers) {
-			t.Fatalf("follower %d: %q", n, refusal)
+	for n := 2; n <= maxSubscribers+1; n++ {
+		if _, refusal := attach(); (refusal != "") != (n > maxSubscribers) {
+			t.Fatalf("subscriber %d: %q", n, refusal)
 		}
 	}
-	const opens = 4 * followerQueue
+	const opens = 4 * subscriberQueue
 	for range opens {
-		o.Open(nil, &gofuse.OpenIn{InHeader: gofuse.InHeader{NodeId: rootID}}, &gofuse.OpenOut{})
+		o.Open(nil, &gofuse.OpenIn{InHeader: gofuse.InHeader{NodeId: gofuse.FUSE_ROOT_ID}}, &gofuse.OpenOut{})
 	}
 	var got, lost int64
 	for got+lost < opens {
@@ -82,7 +86,7 @@ func TestSlowFollowerLosesEventsAndIsTold(t *testing.T) {
 
 func TestOtherUsersMayNotFollow(t *testing.T) {
 	testenv.Require(t, testenv.Root)
-	var f followers
+	var f subscribers
 	defer f.serve(t.Context(), slog.New(slog.DiscardHandler))()
 	conn, err := testenv.DialAs(t.Context(), 65534, "unix", f.socket)
 	if err != nil {

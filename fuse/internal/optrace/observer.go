@@ -1,7 +1,18 @@
-package fuse
+// Package optrace observes the requests of the kernel to a mount. It records their latency and
+// errors as metrics, begins sampled traces of opens and reads, and streams events to
+// `millrace trace`.
+//
+// Invariants:
+//   - A successful request that is neither sampled nor subscribed to allocates nothing here.
+//   - A slow subscriber loses events, and is told how many. It never delays a request.
+//   - Only root and the user of the mount's process may subscribe.
+package optrace
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
+	"path"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -14,34 +25,30 @@ import (
 	"millrace/internal/tracing"
 )
 
-// observer stands between the kernel and the file system. It measures every request, and
-// describes those that somebody follows or that the tracer samples. A successful request
-// that is not described allocates nothing here.
-type observer struct {
+// Observer stands between the kernel and a file system.
+type Observer struct {
 	gofuse.RawFileSystem
 
-	pathOf    func(node uint64) string
-	spans     *requestSpans
-	tracer    *tracing.Tracer // may be nil
-	followers followers
+	pathOf      func(node uint64) string
+	spans       *Spans
+	tracer      *tracing.Tracer // may be nil
+	subscribers subscribers
 
 	epoch    time.Time // time.Since reads one clock where time.Now reads two
-	seconds  map[string]prometheus.Observer
+	latency  *prometheus.HistogramVec
+	seconds  map[string]prometheus.Observer // of latency, by operation
 	failures *prometheus.CounterVec
 }
 
-// TraceTo makes the mount begin traces of opens and reads. Call it before Run.
-func (m *Mount) TraceTo(t *tracing.Tracer) { m.tracer = t }
-
-// newObserver observes the requests to next, which serves the nodes of fs. It adds its
-// metrics to those of fs.
-func newObserver(next gofuse.RawFileSystem, fs *fsys, tracer *tracing.Tracer) *observer {
+// New observes the requests to next. pathOf names a node in events, and spans gets the spans of
+// the requests in progress. tracer may be nil.
+func New(next gofuse.RawFileSystem, pathOf func(node uint64) string, spans *Spans, tracer *tracing.Tracer) *Observer {
 	seconds := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "millrace_fuse_operation_seconds", Help: "Time that the mount took for requests of the kernel, by operation.",
 		Buckets: []float64{.0001, .0005, .002, .01, .05, .25, 1, 5, 30},
 	}, []string{"op"})
-	o := &observer{
-		RawFileSystem: next, pathOf: fs.pathOfNode, spans: &fs.req.spans, tracer: tracer,
+	o := &Observer{
+		RawFileSystem: next, pathOf: pathOf, spans: spans, tracer: tracer, latency: seconds,
 		epoch: time.Now(), seconds: map[string]prometheus.Observer{},
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "millrace_fuse_errors_total", Help: "Requests of the kernel that were answered with an error, by errno.",
@@ -54,21 +61,22 @@ func newObserver(next gofuse.RawFileSystem, fs *fsys, tracer *tracing.Tracer) *o
 	for _, errno := range []string{"EIO", "ENOSPC"} {
 		o.failures.WithLabelValues(errno)
 	}
-	fs.metrics.all = append(fs.metrics.all, seconds, o.failures)
 	return o
 }
 
-// pathOfNode returns the path of a node in the namespace, or "?" if it is not known.
-func (f *fsys) pathOfNode(id uint64) string {
-	if n := f.table.get(id); n != nil {
-		return n.path()
-	}
-	return "?"
+// Collectors returns the observer's metrics.
+func (o *Observer) Collectors() []prometheus.Collector {
+	return []prometheus.Collector{o.latency, o.failures}
+}
+
+// Serve accepts subscribers until stop is called. Call it before the first request.
+func (o *Observer) Serve(ctx context.Context, log *slog.Logger) (stop func()) {
+	return o.subscribers.serve(ctx, log)
 }
 
 // observation is one request on its way through the observer.
 type observation struct {
-	of      *observer
+	of      *Observer
 	seconds prometheus.Observer
 	began   time.Duration // since the epoch
 
@@ -79,19 +87,19 @@ type observation struct {
 }
 
 // begin starts to observe a request about a node, or about a name in it.
-func (o *observer) begin(op string, cancel <-chan struct{}, in *gofuse.InHeader, name string) observation {
+func (o *Observer) begin(op string, cancel <-chan struct{}, in *gofuse.InHeader, name string) observation {
 	v := observation{of: o, seconds: o.seconds[op], began: time.Since(o.epoch)}
 	reads := op == "open" || op == "read"
 	var trace uint64
 	if reads {
 		trace = o.tracer.Sample()
 	}
-	if trace == 0 && !o.followers.present() {
+	if trace == 0 && !o.subscribers.present() {
 		return v
 	}
 	v.event = &Event{Time: time.Now(), Op: op, Path: o.pathOf(in.NodeId), PID: in.Pid, UID: in.Uid}
 	if name != "" {
-		v.event.Path = join(v.event.Path, name)
+		v.event.Path = path.Join(v.event.Path, name)
 	}
 	if trace != 0 {
 		v.event.TraceID = fmt.Sprintf("%032x", trace)
@@ -126,7 +134,7 @@ func (v *observation) end(status gofuse.Status) gofuse.Status {
 	if v.span != nil {
 		v.endSpan(status)
 	}
-	v.of.followers.publish(v.event)
+	v.of.subscribers.publish(v.event)
 	return status
 }
 
@@ -145,25 +153,25 @@ func (v *observation) endSpan(status gofuse.Status) {
 	v.span.End(err)
 }
 
-// requestSpans carries spans from the observer to the contexts of requests. The methods of
+// Spans carries spans from the observer to the contexts of requests. The methods of
 // a file system take no context, but each request under way has its own cancel channel.
-type requestSpans struct {
+type Spans struct {
 	count    atomic.Int32
 	byCancel sync.Map
 }
 
-func (s *requestSpans) add(cancel <-chan struct{}, span *tracing.Span) {
+func (s *Spans) add(cancel <-chan struct{}, span *tracing.Span) {
 	s.count.Add(1)
 	s.byCancel.Store(cancel, span)
 }
 
-func (s *requestSpans) remove(cancel <-chan struct{}) {
+func (s *Spans) remove(cancel <-chan struct{}) {
 	s.byCancel.Delete(cancel)
 	s.count.Add(-1)
 }
 
-// of returns the span of a request, or nil.
-func (s *requestSpans) of(cancel <-chan struct{}) *tracing.Span {
+// Of returns the span of a request, or nil.
+func (s *Spans) Of(cancel <-chan struct{}) *tracing.Span {
 	if s.count.Load() == 0 {
 		return nil
 	}

@@ -1,4 +1,4 @@
-package fuse
+package optrace
 
 import (
 	"bufio"
@@ -19,30 +19,30 @@ import (
 )
 
 const (
-	maxFollowers  = 8
-	followerQueue = 8192 // events
+	maxSubscribers  = 8
+	subscriberQueue = 8192 // events
 )
 
-// followers are the mount's side of Follow. A slow follower loses events, and never makes
+// subscribers are the mount's side of Subscribe. A slow subscriber loses events, and never makes
 // a request wait.
-type followers struct {
+type subscribers struct {
 	socket string // set before the first request; empty if there is none
 	count  atomic.Int32
 
 	mu  sync.RWMutex
-	all []*follower
+	all []*subscriber
 }
 
-type follower struct {
+type subscriber struct {
 	queue chan *Event
 	lost  atomic.Int64
 }
 
-// present reports whether anybody follows.
-func (f *followers) present() bool { return f.count.Load() > 0 }
+// present reports whether there are subscribers.
+func (f *subscribers) present() bool { return f.count.Load() > 0 }
 
-// publish sends an event to all followers. It must not be changed afterwards.
-func (f *followers) publish(e *Event) {
+// publish sends an event to all subscribers. It must not be changed afterwards.
+func (f *subscribers) publish(e *Event) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	for _, to := range f.all {
@@ -54,9 +54,9 @@ func (f *followers) publish(e *Event) {
 	}
 }
 
-// serve accepts followers until stop is called, which waits for their connections to end.
-func (f *followers) serve(ctx context.Context, log *slog.Logger) (stop func()) {
-	l, err := new(net.ListenConfig).Listen(ctx, "unix", followPrefix+rand.Text())
+// serve accepts subscribers until stop is called, which waits for their connections to end.
+func (f *subscribers) serve(ctx context.Context, log *slog.Logger) (stop func()) {
+	l, err := new(net.ListenConfig).Listen(ctx, "unix", socketPrefix+rand.Text())
 	if err != nil {
 		log.WarnContext(ctx, "millrace trace will not work for this mount", "error", err)
 		return func() {}
@@ -90,35 +90,35 @@ func (f *followers) serve(ctx context.Context, log *slog.Logger) (stop func()) {
 	}
 }
 
-// admit adds a follower for a connection, or says why not.
-func (f *followers) admit(conn net.Conn) (to *follower, refusal string) {
+// admit adds a subscriber for a connection, or says why not.
+func (f *subscribers) admit(conn net.Conn) (to *subscriber, refusal string) {
 	if uid, ok := peercred.UID(conn); !ok || uid != 0 && uid != os.Geteuid() {
 		return nil, "only root and the user who mounted it may trace a mount"
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(f.all) == maxFollowers {
-		return nil, fmt.Sprintf("%d traces of this mount are running already: end one of them", maxFollowers)
+	if len(f.all) == maxSubscribers {
+		return nil, fmt.Sprintf("%d traces of this mount are running already: end one of them", maxSubscribers)
 	}
-	to = &follower{queue: make(chan *Event, followerQueue)}
+	to = &subscriber{queue: make(chan *Event, subscriberQueue)}
 	f.all = append(f.all, to)
 	f.count.Add(1)
 	return to, ""
 }
 
-func (f *followers) remove(to *follower) {
+func (f *subscribers) remove(to *subscriber) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.all = slices.DeleteFunc(f.all, func(other *follower) bool { return other == to })
+	f.all = slices.DeleteFunc(f.all, func(other *subscriber) bool { return other == to })
 	f.count.Add(-1)
 }
 
-// feed sends events until ctx ends or the follower hangs up, and closes conn.
-func (to *follower) feed(ctx context.Context, conn net.Conn) {
+// feed sends events until ctx ends or the subscriber hangs up, and closes conn.
+func (to *subscriber) feed(ctx context.Context, conn net.Conn) {
 	gone := make(chan struct{})
 	go func() {
 		defer close(gone)
-		_, _ = conn.Read(make([]byte, 1)) // a follower sends nothing, so this waits for the end
+		_, _ = conn.Read(make([]byte, 1)) // a subscriber sends nothing, so this waits for the end
 	}()
 	defer func() {
 		conn.Close()
