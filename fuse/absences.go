@@ -4,6 +4,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"millrace/internal/nspath"
 )
 
 const (
@@ -57,7 +59,7 @@ func (a *absences) move(from, to string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for p, until := range a.until {
-		if isBelow(p, from) {
+		if nspath.StrictlyWithin(p, from) {
 			delete(a.until, p)
 			a.until[to+p[len(from):]] = until
 		}

@@ -2,6 +2,8 @@ package fuse
 
 import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/fuse/internal/pathlock"
 )
 
 // Flush comes with the close of each copy of a descriptor: also when a shell has
@@ -52,19 +54,19 @@ func (w *writable) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 	}
 	w.release(o)
 	if o.draft != nil {
-		defer w.claims.take(toChange, target{node: o.node}).release()
+		defer w.lockPath(pathlock.Change, target{node: o.node}).Unlock()
 		w.letGo(o.draft)
 	}
 }
 
-// sync is commit for who has no claim.
+// sync is commit for a caller without the path lock.
 func (w *writable) sync(d *draft) gofuse.Status {
-	defer w.claims.take(toChange, target{node: d.node}).release()
+	defer w.lockPath(pathlock.Change, target{node: d.node}).Unlock()
 	return w.commit(d)
 }
 
 // commit returns when the under-store has what was written. A draft that fails loses its
-// name, so that new opens find what the under-store has. The caller has a claim on the path.
+// name, so that new opens find what the under-store has. The caller holds the path lock.
 func (w *writable) commit(d *draft) gofuse.Status {
 	changes, dirty := d.progress()
 	if !dirty {
@@ -80,7 +82,7 @@ func (w *writable) commit(d *draft) gofuse.Status {
 	d.failed.Store(true)
 	if !d.node.removed.Load() {
 		w.table.remove(p)
-		w.req.workers.Go(func() { w.dropName(p) }) // it needs the directory's lock, whose holder may wait for the claim
+		w.req.workers.Go(func() { w.dropName(p) }) // it needs the directory's lock, whose holder may wait for the path lock
 	}
 	return w.refused("commit", p, err)
 }
@@ -115,7 +117,7 @@ func (w *writable) stored(d *draft, changes uint64) {
 }
 
 // letGo gives up a hold on a draft. The last one commits and ends it; those who still
-// read its node stay with that version. The caller has a claim on the path.
+// read its node stay with that version. The caller holds the path lock.
 func (w *writable) letGo(d *draft) {
 	if d.holds.Add(-1) > 0 {
 		return

@@ -26,7 +26,7 @@
 // A mount that can be written has writable (writable.go) in front of all that. A file
 // that is open for writing has a writing node with a draft (draft.go): one client.Writer
 // for all its descriptors (writeopen.go), which close and fsync commit (commit.go,
-// lastclose.go). Requests claim the paths that they use (claims.go), nodes follow renames
+// lastclose.go). Requests lock the paths that they use (lockpath.go), nodes follow renames
 // (rename.go), and readers go on when their file loses its name (source.go). It keeps the
 // locks of flock(2) itself (flock.go), and logs once what it cannot do (unsupported.go).
 //
@@ -75,7 +75,7 @@
 //     and stays with a file that this mount removes or renames another over.
 //   - The mount sees its own changes at once, without waiting for their notices. So do
 //     the times of the directories that it changes (dirtimes.go).
-//   - Who has a claim never waits for the kernel's lock of a directory.
+//   - The holder of a path lock never waits for the kernel's lock of a directory.
 //   - In a read-only mount or under-store, every change is EROFS.
 //   - Run leaves no dead mount point behind.
 package fuse

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/internal/nspath"
 )
 
 // draft is a file that is open for writing: one writer, which all descriptors of its
@@ -24,7 +25,7 @@ type draft struct {
 	ended  chan struct{}
 	failed atomic.Bool
 	// holds counts the descriptors that may write, and the expected ones. It changes
-	// under a claim on the path, which also guards expected and emptiedBy.
+	// under the path lock, which also guards expected and emptiedBy.
 	holds     atomic.Int32
 	expected  []*expectation
 	emptiedBy uint32 // the process whose open made or emptied the file last; else 0
@@ -172,7 +173,7 @@ func (s *draftSet) list() []*draft {
 
 // below returns the drafts that have a name in the tree of a directory, in a steady order.
 func (s *draftSet) below(dir string) []*draft {
-	list := slices.DeleteFunc(s.list(), func(d *draft) bool { return d.node.removed.Load() || !isBelow(d.node.path(), dir) })
+	list := slices.DeleteFunc(s.list(), func(d *draft) bool { return d.node.removed.Load() || !nspath.StrictlyWithin(d.node.path(), dir) })
 	slices.SortFunc(list, func(a, b *draft) int { return cmp.Compare(a.node.id, b.node.id) })
 	return list
 }

@@ -67,7 +67,7 @@ func (w *writable) lockOf(in *gofuse.LkIn) (*openFile, *fileLock) {
 		return nil, nil
 	}
 	o.knownOpen.Store(o.flushes)
-	defer w.steady(in.NodeId).release()
+	defer w.steady(in.NodeId).Unlock()
 	return o, w.locks.join(o)
 }
 
@@ -92,8 +92,8 @@ type lockTable struct {
 	removals uint32
 }
 
-// join returns the lock of an open file, which is the same until leave. The caller has a
-// claim on the path.
+// join returns the lock of an open file, which is the same until leave. The caller holds
+// the path lock.
 func (t *lockTable) join(o *openFile) *fileLock {
 	t.mu.Lock()
 	defer t.mu.Unlock()

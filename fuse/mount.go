@@ -21,6 +21,7 @@ import (
 	"millrace/fuse/internal/optrace"
 	"millrace/internal/errs"
 	"millrace/internal/mountinfo"
+	"millrace/internal/nspath"
 	"millrace/internal/tracing"
 )
 
@@ -190,7 +191,7 @@ func (m *Mount) changer(ctx context.Context, root *client.Entry) (Changer, error
 	}
 	stores, err := c.ListUFS(ctx)
 	for _, s := range stores {
-		if s.Options["write"] == "through" && (s.Path == m.root || isBelow(s.Path, m.root) || isBelow(m.root, s.Path)) {
+		if s.Options["write"] == "through" && (nspath.Within(s.Path, m.root) || nspath.Within(m.root, s.Path)) {
 			return c, nil
 		}
 	}

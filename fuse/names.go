@@ -7,6 +7,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
+	"millrace/fuse/internal/pathlock"
 	"millrace/internal/errs"
 )
 
@@ -83,17 +84,17 @@ func (w *writable) Mkdir(_ <-chan struct{}, in *gofuse.MkdirIn, name string, out
 	if status != gofuse.OK {
 		return status
 	}
-	c := w.claims.take(toChange, at)
-	defer c.release()
-	err := w.entries.Creating(c.path, func() error {
-		e, err := w.changer.Mkdir(w.req.life, c.path, client.MkdirOptions{Attr: w.firstAttr(at.node, in.Owner, typeDir|in.Mode)})
+	lock := w.lockPath(pathlock.Change, at)
+	defer lock.Unlock()
+	err := w.entries.Creating(lock.Path, func() error {
+		e, err := w.changer.Mkdir(w.req.life, lock.Path, client.MkdirOptions{Attr: w.firstAttr(at.node, in.Owner, typeDir|in.Mode)})
 		if err == nil {
 			w.made(at, e, out)
 		}
 		return err
 	})
 	if err != nil {
-		return w.refused("mkdir", c.path, err)
+		return w.refused("mkdir", lock.Path, err)
 	}
 	return gofuse.OK
 }
@@ -103,11 +104,11 @@ func (w *writable) Symlink(_ <-chan struct{}, in *gofuse.InHeader, to, name stri
 	if status != gofuse.OK {
 		return status
 	}
-	c := w.claims.take(toChange, at)
-	defer c.release()
-	e, err := w.changer.Symlink(w.req.life, c.path, to, w.firstAttr(at.node, in.Owner, typeLink))
+	lock := w.lockPath(pathlock.Change, at)
+	defer lock.Unlock()
+	e, err := w.changer.Symlink(w.req.life, lock.Path, to, w.firstAttr(at.node, in.Owner, typeLink))
 	if err != nil {
-		return w.refused("symlink", c.path, err)
+		return w.refused("symlink", lock.Path, err)
 	}
 	w.made(at, e, out)
 	return gofuse.OK
@@ -136,22 +137,22 @@ func (w *writable) Unlink(_ <-chan struct{}, in *gofuse.InHeader, name string) g
 		return status
 	}
 	w.awaitRelease(at)
-	c := w.claims.take(toMove, at)
-	defer c.release()
-	d := w.table.draftAt(c.path, false)
+	lock := w.lockPath(pathlock.Move, at)
+	defer lock.Unlock()
+	d := w.table.draftAt(lock.Path, false)
 	onlyHere := d != nil && d.writer.Entry() == nil
-	err := w.outliving(c.path, func() error {
+	err := w.outliving(lock.Path, func() error {
 		if onlyHere {
 			return nil
 		}
-		err := w.changer.Remove(w.req.life, c.path, client.RemoveOptions{Cached: true})
+		err := w.changer.Remove(w.req.life, lock.Path, client.RemoveOptions{Cached: true})
 		if d != nil && errs.KindOf(err) == errs.NotFound {
 			return nil
 		}
 		return err
 	})
 	if err != nil {
-		return w.refused("unlink", c.path, err)
+		return w.refused("unlink", lock.Path, err)
 	}
 	w.gone(at)
 	return gofuse.OK
@@ -162,13 +163,13 @@ func (w *writable) Rmdir(_ <-chan struct{}, in *gofuse.InHeader, name string) go
 	if status != gofuse.OK {
 		return status
 	}
-	c := w.claims.take(toMove, at)
-	defer c.release()
-	if len(w.drafts.below(c.path)) > 0 {
+	lock := w.lockPath(pathlock.Move, at)
+	defer lock.Unlock()
+	if len(w.drafts.below(lock.Path)) > 0 {
 		return gofuse.Status(syscall.ENOTEMPTY)
 	}
-	if err := w.changer.Remove(w.req.life, c.path, client.RemoveOptions{Dir: true}); err != nil {
-		return w.refused("rmdir", c.path, err)
+	if err := w.changer.Remove(w.req.life, lock.Path, client.RemoveOptions{Dir: true}); err != nil {
+		return w.refused("rmdir", lock.Path, err)
 	}
 	w.gone(at)
 	return gofuse.OK

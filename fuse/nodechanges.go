@@ -6,10 +6,11 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"millrace/client"
+	"millrace/internal/nspath"
 )
 
-// What the changes that this mount makes do to the table of nodes. The caller has a claim
-// on the paths.
+// What the changes that this mount makes do to the table of nodes. The caller has locked
+// the paths.
 
 // draftAt returns the draft of a path's writing node; nil if it has none. With refer, a
 // reference of the kernel to that node is counted.
@@ -149,7 +150,7 @@ func (t *table) pathsBelow(dir string) (all []string) {
 		s := &t.shards[i]
 		s.mu.Lock()
 		for p := range s.byPath {
-			if isBelow(p, dir) {
+			if nspath.StrictlyWithin(p, dir) {
 				all = append(all, p)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
+	"millrace/fuse/internal/pathlock"
 )
 
 func (w *writable) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newName string) gofuse.Status {
@@ -20,18 +21,18 @@ func (w *writable) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newNa
 		return w.unsupported("renameat2", from.path(), "under-stores have neither RENAME_EXCHANGE nor RENAME_WHITEOUT", gofuse.EINVAL)
 	}
 	w.awaitRelease(to)
-	c := w.claims.takeBoth(toMove, from, to)
-	defer c.release()
-	if len(w.drafts.below(c.second)) > 0 {
+	lock := w.lockPaths(pathlock.Move, from, to)
+	defer lock.Unlock()
+	if len(w.drafts.below(lock.Second)) > 0 {
 		return gofuse.Status(syscall.ENOTEMPTY)
 	}
 	o := client.RenameOptions{NoReplace: in.Flags != 0}
-	if err := w.outliving(c.second, func() error { return w.rename(from, to, o) }); err != nil {
-		w.outdate(c.second)
-		if nodes := w.table.nodesAt(c.path); len(nodes) > 0 && nodes[0].dir {
-			return w.refused("rename directory", c.path, err)
+	if err := w.outliving(lock.Second, func() error { return w.rename(from, to, o) }); err != nil {
+		w.outdate(lock.Second)
+		if nodes := w.table.nodesAt(lock.Path); len(nodes) > 0 && nodes[0].dir {
+			return w.refused("rename directory", lock.Path, err)
 		}
-		return w.refused("rename", c.path, err)
+		return w.refused("rename", lock.Path, err)
 	}
 	return gofuse.OK
 }

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
+	"millrace/fuse/internal/pathlock"
 )
 
 func (w *writable) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
@@ -15,7 +16,7 @@ func (w *writable) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.
 	if n == nil {
 		return again
 	}
-	defer w.claimAttr(n).release()
+	defer w.lockAttr(n).Unlock()
 	change := changeOf(in)
 	if in.Valid&gofuse.FATTR_SIZE != 0 {
 		if status := w.truncate(n, in); status != gofuse.OK {
@@ -31,13 +32,13 @@ func (w *writable) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.
 	return gofuse.OK
 }
 
-// claimAttr claims a node for a change of attributes. That of a file may end its
+// lockAttr locks the path of a node for a change of attributes. That of a file may end its
 // version, which is to its readers as a rename is.
-func (w *writable) claimAttr(n *node) *claim {
+func (w *writable) lockAttr(n *node) *pathlock.Lock {
 	if n.dir {
-		return w.claims.take(toChange, target{node: n})
+		return w.lockPath(pathlock.Change, target{node: n})
 	}
-	return w.claims.take(toMove, target{node: n})
+	return w.lockPath(pathlock.Move, target{node: n})
 }
 
 func changeOf(in *gofuse.SetAttrIn) (c client.AttrChange) {
@@ -80,7 +81,7 @@ func (w *writable) truncate(n *node, in *gofuse.SetAttrIn) gofuse.Status {
 	return w.commit(d)
 }
 
-// setAttr changes the attributes of a node, on whose path the caller has a claim.
+// setAttr changes the attributes of a node, whose path the caller has locked.
 func (w *writable) setAttr(n *node, c client.AttrChange) gofuse.Status {
 	v, _ := w.table.state(n)
 	switch {
@@ -135,7 +136,7 @@ func (w *writable) setXattr(id uint64, name string, value []byte, flags uint32) 
 	case v.attr == nil:
 		return w.unsupported("setxattr", n.path(), "this under-store keeps no extended attributes", gofuse.ENOTSUP)
 	}
-	defer w.claimAttr(n).release()
+	defer w.lockAttr(n).Unlock()
 	if flags != 0 {
 		all, err := w.keptXattrs(w.req.life, n)
 		switch _, there := all[name]; {

@@ -60,7 +60,7 @@ func (w *writable) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (
 		if v, _ := w.table.state(o.node); v.draft != nil {
 			w.checkWriter(v.draft)
 		}
-		w.claims.awaitMove(o.node.path())
+		w.paths.AwaitMove(o.node.path())
 		if o.opening.source.Load() == s {
 			return nil, status
 		}

@@ -9,6 +9,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
+	"millrace/fuse/internal/pathlock"
 )
 
 // writable answers the kernel's requests in a mount that is not read-only. What concerns
@@ -20,7 +21,7 @@ type writable struct {
 	*fsys
 
 	changer Changer
-	claims  claims
+	paths   pathlock.Table
 	locks   lockTable
 	// explained has the kinds of unsupported calls that were logged.
 	explained sync.Map
@@ -41,9 +42,9 @@ func (w *writable) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name stri
 			return gofuse.Status(syscall.ENAMETOOLONG)
 		}
 	}
-	c := w.claims.take(toLook, target{parent, name})
-	defer c.release()
-	if d := w.table.draftAt(c.path, true); d != nil {
+	lock := w.lockPath(pathlock.Read, target{parent, name})
+	defer lock.Unlock()
+	if d := w.table.draftAt(lock.Path, true); d != nil {
 		w.fillEntry(out, d.node, shown{draft: d}, 0)
 		return gofuse.OK
 	}
@@ -55,7 +56,7 @@ func (w *writable) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *go
 	if n == nil {
 		return again
 	}
-	defer w.claims.take(toLook, target{node: n}).release()
+	defer w.lockPath(pathlock.Read, target{node: n}).Unlock()
 	if v, _ := w.table.state(n); v.draft != nil || n.removed.Load() {
 		w.fillAttr(&out.Attr, n, v)
 		return gofuse.OK
@@ -63,28 +64,28 @@ func (w *writable) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *go
 	return w.fsys.GetAttr(cancel, in, out)
 }
 
-// steady keeps a node from being renamed until the claim is released.
-func (w *writable) steady(id uint64) *claim {
-	return w.claims.take(toLook, target{node: w.table.get(id)})
+// steady keeps a node from being renamed until it is unlocked.
+func (w *writable) steady(id uint64) *pathlock.Lock {
+	return w.lockPath(pathlock.Read, target{node: w.table.get(id)})
 }
 
 func (w *writable) ReadDir(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntryList) gofuse.Status {
-	defer w.steady(in.NodeId).release()
+	defer w.steady(in.NodeId).Unlock()
 	return w.fsys.ReadDir(cancel, in, out)
 }
 
 func (w *writable) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntryList) gofuse.Status {
-	defer w.steady(in.NodeId).release()
+	defer w.steady(in.NodeId).Unlock()
 	return w.fsys.ReadDirPlus(cancel, in, out)
 }
 
 func (w *writable) GetXAttr(cancel <-chan struct{}, in *gofuse.InHeader, name string, dest []byte) (uint32, gofuse.Status) {
-	defer w.steady(in.NodeId).release()
+	defer w.steady(in.NodeId).Unlock()
 	return w.fsys.GetXAttr(cancel, in, name, dest)
 }
 
 func (w *writable) ListXAttr(cancel <-chan struct{}, in *gofuse.InHeader, dest []byte) (uint32, gofuse.Status) {
-	defer w.steady(in.NodeId).release()
+	defer w.steady(in.NodeId).Unlock()
 	return w.fsys.ListXAttr(cancel, in, dest)
 }
 

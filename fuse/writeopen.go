@@ -9,6 +9,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
+	"millrace/fuse/internal/pathlock"
 	"millrace/internal/errs"
 )
 
@@ -25,7 +26,7 @@ func (w *writable) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.O
 	if in.Flags&syscall.O_ACCMODE == syscall.O_RDONLY && !emptied {
 		return w.openToRead(cancel, n, in, out)
 	}
-	defer w.claims.take(toChange, target{node: n}).release()
+	defer w.lockPath(pathlock.Change, target{node: n}).Unlock()
 	d, status := w.hold(n, in.Pid, emptied)
 	if status != gofuse.OK {
 		return status
@@ -53,7 +54,7 @@ func (w *writable) openToRead(cancel <-chan struct{}, n *node, in *gofuse.OpenIn
 	if v, _ := w.table.state(n); v.draft != nil {
 		v.draft.awaitRelease()
 	}
-	defer w.claims.take(toLook, target{node: n}).release()
+	defer w.lockPath(pathlock.Read, target{node: n}).Unlock()
 	if n.removed.Load() && !w.callers.cameBack(in.Pid, n.path()) {
 		return again
 	}
@@ -86,7 +87,7 @@ func (w *writable) watchDraft(n *node, out *gofuse.OpenOut) bool {
 }
 
 // hold returns the draft of a node, which lasts until letGo. If the path's writing node
-// is another one, the thread is sent to look it up. The caller has a claim on the path.
+// is another one, the thread is sent to look it up. The caller holds the path lock.
 func (w *writable) hold(n *node, pid uint32, emptied bool) (*draft, gofuse.Status) {
 	v, _ := w.table.state(n)
 	d := v.draft
@@ -168,7 +169,7 @@ func (w *writable) expect(d *draft, pid uint32) {
 	w.req.workers.Go(func() {
 		defer cancel()
 		<-ctx.Done()
-		defer w.claims.take(toChange, target{node: d.node}).release()
+		defer w.lockPath(pathlock.Change, target{node: d.node}).Unlock()
 		if d.arrived(func(other *expectation) bool { return other == x }) {
 			w.letGo(d)
 		}
@@ -192,7 +193,7 @@ func (w *writable) Create(_ <-chan struct{}, in *gofuse.CreateIn, name string, o
 	if status != gofuse.OK {
 		return status
 	}
-	defer w.claims.take(toChange, at).release()
+	defer w.lockPath(pathlock.Change, at).Unlock()
 	d, status := w.create(at, in.Flags, w.firstAttr(at.node, in.Owner, typeFile|in.Mode))
 	if status != gofuse.OK {
 		return status
@@ -247,7 +248,7 @@ func (w *writable) Mknod(_ <-chan struct{}, in *gofuse.MknodIn, name string, out
 	case in.Mode&syscall.S_IFMT != typeFile:
 		return w.unsupported("mknod", at.path(), "the mount has no devices, pipes or sockets", gofuse.EPERM)
 	}
-	defer w.claims.take(toChange, at).release()
+	defer w.lockPath(pathlock.Change, at).Unlock()
 	d, status := w.create(at, syscall.O_EXCL, w.firstAttr(at.node, in.Owner, in.Mode))
 	if status != gofuse.OK {
 		return status
