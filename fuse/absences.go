@@ -9,16 +9,16 @@ import (
 )
 
 const (
-	// maxAbsences bounds the names that the kernel believes missing. It asks for
+	// maxAbsences bounds the names that the kernel caches as missing. It asks for
 	// further ones each time, which the entry cache answers.
 	maxAbsences = 64 << 10
-	// absenceSlack is how much later than by this process's clock the kernel may stop
-	// believing: it counts from when it takes the answer.
+	// absenceSlack is how much later than by this process's clock the kernel may expire
+	// one: it counts from when it takes the answer.
 	absenceSlack = 10 * time.Second
 )
 
-// absences are the names that the kernel believes missing. It has no node of them and
-// forgets them by name only, so a notice about a tree needs this list. The zero value
+// absences are the names that the kernel caches as missing. It has no node of them and
+// forgets them by name only, so an invalidation about a tree needs this list. The zero value
 // is empty. It is safe for concurrent use.
 type absences struct {
 	mu    sync.Mutex

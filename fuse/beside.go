@@ -43,9 +43,9 @@ func (f *fsys) openBeside(ctx context.Context, n *node) *openFile {
 	return o
 }
 
-// closePatience is how long an OPEN waits for others to close what it cannot share
+// closeTimeout is how long an OPEN waits for others to close what it cannot share
 // with them.
-const closePatience = 200 * time.Millisecond
+const closeTimeout = 200 * time.Millisecond
 
 // awaitClose waits so long for those who have a node open to close it, and reports
 // whether they did. It does not wait again where that was in vain.
@@ -61,13 +61,13 @@ func (p *passthrough) awaitClose(ctx context.Context, n *node, most time.Duratio
 	}
 	closed := o.closed
 	s.mu.Unlock()
-	patience := time.NewTimer(most)
-	defer patience.Stop()
+	timeout := time.NewTimer(most)
+	defer timeout.Stop()
 	select {
 	case <-closed:
 		return true
 	case <-ctx.Done():
-	case <-patience.C:
+	case <-timeout.C:
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

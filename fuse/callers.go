@@ -6,9 +6,9 @@ import (
 )
 
 const (
-	// callerPatience is for how long somebody is known who was sent to look
+	// callerTimeout is for how long somebody is known who was sent to look
 	// again; the kernel does so at once.
-	callerPatience = 2 * time.Second
+	callerTimeout = 2 * time.Second
 	// maxCallers bounds those who are known.
 	maxCallers = 1024
 )
@@ -43,6 +43,6 @@ func (c *callers) cameBack(pid uint32, path string) bool {
 	if c.sent == nil || len(c.sent) >= maxCallers {
 		c.sent = make(map[caller]time.Time) // they have come back long ago, or never will
 	}
-	c.sent[k] = now.Add(callerPatience)
+	c.sent[k] = now.Add(callerTimeout)
 	return false
 }

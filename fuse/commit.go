@@ -82,7 +82,7 @@ func (w *writable) commit(d *draft) gofuse.Status {
 	d.failed.Store(true)
 	if !d.node.removed.Load() {
 		w.table.remove(p)
-		w.req.workers.Go(func() { w.dropName(p) }) // it needs the directory's lock, whose holder may wait for the path lock
+		w.req.workers.Go(func() { w.dentries.dropName(p) }) // it needs the directory's lock, whose holder may wait for the path lock
 	}
 	return w.refused("commit", p, err)
 }

@@ -232,7 +232,7 @@ func (f *fsys) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofus
 				return true // with no node either: it is looked up when it is used
 			}
 			n, v, _ := f.table.refer(l.entry, l.asked)
-			f.fillEntry(entry, n, v, f.believed(n, l.asked, time.Until(l.entry.ValidUntil)))
+			f.fillEntry(entry, n, v, f.dentries.validFor(n, l.asked, time.Until(l.entry.ValidUntil)))
 			out.FixMode(entry.Mode)
 		}
 		return true
@@ -268,4 +268,33 @@ func (f *fsys) ReleaseDir(in *gofuse.ReleaseIn) {
 	if d, ok := f.dirs.remove(in.Fh); ok {
 		d.close()
 	}
+}
+
+// checkDir says whether a directory is still there, as far as the mount has heard. After a
+// notice it has the node show the masters' time. valid is for attributes that are constant.
+func (f *fsys) checkDir(cancel <-chan struct{}, pid uint32, n *node) (valid time.Duration, status gofuse.Status) {
+	if !f.entries.Outdated(n.path(), true, f.table.checkedAt(n)) {
+		if a, known := f.entries.Get(n.path()); known && a.Entry == nil && n.id != rootID && !f.entries.Overtaken(n.path(), &a) {
+			return 0, gofuse.ENOENT
+		}
+		return dirTimeout, gofuse.OK
+	}
+	ctx := f.req.context(cancel, pid)
+	defer ctx.end()
+	e, asked, status := f.present(ctx, n.path())
+	switch {
+	case status != gofuse.OK:
+		return outageTimeout, gofuse.OK // what is cached below it stays within reach
+	case n.id == rootID && (e == nil || !e.Dir): // the mount outlives what its root was
+		return dirTimeout, gofuse.OK
+	case e == nil:
+		return 0, gofuse.ENOENT
+	case !e.Dir:
+		return 0, again
+	}
+	f.table.turn(n, e, asked)
+	if f.entries.Outdated(n.path(), true, asked) {
+		return outageTimeout, gofuse.OK
+	}
+	return dirTimeout, gofuse.OK
 }

@@ -129,11 +129,11 @@ func (d *draft) awaitRelease() {
 	if !d.closing.Load() {
 		return
 	}
-	patience := time.NewTimer(closePatience)
-	defer patience.Stop()
+	timeout := time.NewTimer(closeTimeout)
+	defer timeout.Stop()
 	select {
 	case <-d.ended:
-	case <-patience.C:
+	case <-timeout.C:
 		d.closing.Store(false) // only a copy of the descriptor was closed
 	}
 }

@@ -108,7 +108,7 @@ const openTries = 32
 
 // openNode opens the version that the node's path has now. Where others have the
 // node open at another one, or nothing is there any more, the kernel is to look
-// the path up again. Who comes back with the same node, since it was not opened by
+// the path up again. A thread that comes back with the same node, since it was not opened by
 // its name (a file that is bind-mounted by itself, a descriptor in /proc) or is
 // held by an overlay, is served with it.
 func (f *fsys) openNode(ctx context.Context, n *node, pid uint32, noatime bool) (*openFile, reason, gofuse.Status) {
@@ -120,14 +120,14 @@ func (f *fsys) openNode(ctx context.Context, n *node, pid uint32, noatime bool) 
 		}
 		there := e != nil && !e.Dir && !e.IsLink()
 		if !there || !f.table.turn(n, e, asked) {
-			back = back || noatime && f.opensForOverlay(pid) || f.callers.cameBack(pid, n.path())
+			back = back || noatime && opensForOverlay(f.req.life, pid) || f.callers.cameBack(pid, n.path())
 			switch {
 			case !back:
 				return nil, "", again
 			case !there:
 				return nil, "", gofuse.ENOENT
 			}
-			if f.pass.awaitClose(ctx, n, closePatience) {
+			if f.pass.awaitClose(ctx, n, closeTimeout) {
 				continue
 			}
 			if o := f.openBeside(ctx, n); o != nil {

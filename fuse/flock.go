@@ -43,7 +43,7 @@ func (w *writable) SetLk(_ <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
 	if l == nil {
 		return gofuse.EBADF
 	}
-	ctx, cancel := context.WithTimeout(w.req.life, closePatience)
+	ctx, cancel := context.WithTimeout(w.req.life, closeTimeout)
 	defer cancel()
 	for {
 		unlocked, stillOpen := l.try(o, in.Lk.Typ)

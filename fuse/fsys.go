@@ -22,7 +22,7 @@ const (
 	typeLink uint32 = syscall.S_IFLNK
 
 	// dirTimeout is for attributes of directories that have no time: they change
-	// only with a notice.
+	// only with an invalidation.
 	dirTimeout = time.Hour
 	// fileTimeout is for attributes of files that stay at their version until the kernel
 	// is told otherwise.
@@ -38,16 +38,16 @@ const (
 	ioSize    = 1 << 20 // preferred size of a read
 )
 
-// fsys answers the kernel's requests. Everything that is not answered here or
-// in the files beside is "not implemented" by the embedded default.
+// fsys answers the kernel's requests. Changes are refused by readOnly, and all
+// else that is not answered here or in the files beside is "not implemented".
 type fsys struct {
-	gofuse.RawFileSystem
+	readOnly
 
 	look     look
 	client   Client
 	table    *table
 	entries  *namecache.Cache
-	absences absences
+	dentries *invalidator
 	drafts   draftSet
 	numbers  inodeNumbers
 	touched  touchedDirs
@@ -81,21 +81,22 @@ func newFsys(cfg *Config, l look, root *client.Entry, c Client, req *requests, m
 		mode = PassthroughOff
 	}
 	f := &fsys{
-		RawFileSystem: gofuse.NewDefaultRawFileSystem(),
-		look:          l,
-		client:        c,
-		table:         t,
-		pass:          newPassthrough(t, mode, log),
-		entries:       namecache.New(int64(cfg.EntryCache), c, req.background),
-		touched:       newTouchedDirs(),
-		listedNodes:   cfg.ListedNodes,
-		listXattrs:    cfg.ListXattrs,
-		req:           req,
-		faults:        newFaultLog(log),
-		metrics:       m,
-		log:           log,
+		readOnly:    readOnly{gofuse.NewDefaultRawFileSystem()},
+		look:        l,
+		client:      c,
+		table:       t,
+		pass:        newPassthrough(t, mode, log),
+		entries:     namecache.New(int64(cfg.EntryCache), c, req.background),
+		touched:     newTouchedDirs(),
+		listedNodes: cfg.ListedNodes,
+		listXattrs:  cfg.ListXattrs,
+		req:         req,
+		faults:      newFaultLog(log),
+		metrics:     m,
+		log:         log,
 	}
 	f.entries.Put(root, time.Now())
+	f.dentries = &invalidator{table: t, entries: f.entries, pass: f.pass, faults: f.faults}
 	f.ahead = newOpenAhead(c, f.entries)
 	f.pass.fresh = f.ahead.note
 	if cfg.NoOpen {
@@ -160,30 +161,30 @@ func (f *fsys) Lookup(cancel <-chan struct{}, header *gofuse.InHeader, name stri
 // asks gets the node which it holds.
 func (f *fsys) stand(out *gofuse.EntryOut, e *client.Entry, asked time.Time, pid uint32, valid time.Duration) {
 	n, v, others := f.table.refer(e, asked)
-	if others && f.asksForOverlay(pid) {
-		held := f.held(e.Path, pid)
+	if others && asksForOverlay(f.req.life, pid) {
+		held := f.overlays.held(f.table, e.Path, pid)
 		f.table.forget(n.id, 1)
 		if n = held; !f.table.turn(n, e, asked) {
 			valid = 0
 		}
 		v, _ = f.table.state(n)
 	}
-	f.fillEntry(out, n, v, f.believed(n, asked, valid))
+	f.fillEntry(out, n, v, f.dentries.validFor(n, asked, valid))
 }
 
 // nothing answers that a name does not exist; the kernel remembers it as long
 // as that answer is valid. An overlay that asks gets the node which it holds, and will
 // find nothing there.
 func (f *fsys) nothing(out *gofuse.EntryOut, path string, pid uint32, asked time.Time, valid time.Duration) gofuse.Status {
-	if f.table.has(path) && f.asksForOverlay(pid) {
-		if n := f.held(path, pid); n != nil {
+	if f.table.has(path) && asksForOverlay(f.req.life, pid) {
+		if n := f.overlays.held(f.table, path, pid); n != nil {
 			v, _ := f.table.state(n)
 			f.fillEntry(out, n, v, 0)
 			out.SetAttrTimeout(0)
 			return gofuse.OK
 		}
 	}
-	if valid <= 0 || !f.absences.add(path, valid) || f.entries.Outdated(path, false, asked) {
+	if valid <= 0 || !f.dentries.absences.add(path, valid) || f.entries.Outdated(path, false, asked) {
 		return gofuse.ENOENT
 	}
 	out.NodeId = 0
@@ -246,7 +247,7 @@ func (f *fsys) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse
 	return gofuse.OK
 }
 
-// constant reports whether the attributes of a directory change only with a notice. Others
+// constant reports whether the attributes of a directory change only with an invalidation. Others
 // are asked for as those of a file.
 func (f *fsys) constant(n *node, v shown) bool {
 	if n.id == rootID {
@@ -257,7 +258,7 @@ func (f *fsys) constant(n *node, v shown) bool {
 
 // follow has a node that nobody has open show what its path has now, and returns
 // how long its attributes are valid. The kernel asks only where it has no name to
-// look up, or after a notice: for a file that is bind-mounted by itself, or that is open for long, and for
+// look up, or after an invalidation: for a file that is bind-mounted by itself, or that is open for long, and for
 // the directory that a program works in.
 func (f *fsys) follow(ctx context.Context, n *node) (valid time.Duration, status gofuse.Status) {
 	if f.table.stays(n) {

@@ -15,8 +15,8 @@ const (
 	// maxHeads bounds the memory for what no READ has asked for yet. Beyond, opens
 	// read a byte, too.
 	maxHeads = 64 << 20
-	// headPatience is how long an open waits for that.
-	headPatience = time.Second
+	// headTimeout is how long an open waits for that.
+	headTimeout = time.Second
 )
 
 // head is what was read of a file when it was opened, from its start on, and is
@@ -70,7 +70,7 @@ func (f *fsys) begin(ctx context.Context, o *openFile) error {
 		n = 1
 	}
 	b := make([]byte, n)
-	bound, cancel := context.WithTimeout(ctx, headPatience)
+	bound, cancel := context.WithTimeout(ctx, headTimeout)
 	defer cancel()
 	got, lent, err := o.file.ReadOrLend(bound, b, 0)
 	if lent != nil {

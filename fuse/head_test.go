@@ -58,7 +58,7 @@ func TestFirstOpenDuringOutage(t *testing.T) {
 	x, _ := f.lookup(t, rootID, "x")
 	began := time.Now()
 	o, st := f.open(x.NodeId, os.O_RDONLY)
-	if st != gofuse.OK || time.Since(began) < headPatience || f.heads.Load() != 0 {
+	if st != gofuse.OK || time.Since(began) < headTimeout || f.heads.Load() != 0 {
 		t.Errorf("%v after %v, %d bytes are kept", st, time.Since(began), f.heads.Load())
 	}
 	close(c.stall)

@@ -259,7 +259,7 @@ func TestKilledReaderIsInterrupted(t *testing.T) {
 		if err == nil {
 			t.Error("it read what does not come")
 		}
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		t.Error("a program that waits for bytes cannot be killed")
 	}
 	// The kernel does not interrupt what it reads ahead; that ends by itself.

@@ -18,9 +18,9 @@ import (
 // apart. Where it does not, RELEASE commits a moment later.
 
 const (
-	// procPatience bounds the look at /proc, which may wait for a process that is in
+	// procTimeout bounds the look at /proc, which may wait for a process that is in
 	// execve(2) and waits for this very FLUSH.
-	procPatience = time.Second
+	procTimeout = time.Second
 	// procBudget bounds the descriptors and threads that are looked at.
 	procBudget = 4096
 )
@@ -47,12 +47,12 @@ func (w *writable) isLastClose(o *openFile, pid uint32) bool {
 		s := descriptorSearch{name: path.Base(o.node.path()), ino: o.draft.ino, budget: procBudget}
 		last <- err == nil && !s.mayFind(strconv.FormatUint(uint64(pid), 10))
 	})
-	patience := time.NewTimer(procPatience)
-	defer patience.Stop()
+	timeout := time.NewTimer(procTimeout)
+	defer timeout.Stop()
 	select {
 	case is := <-last:
 		return is
-	case <-patience.C:
+	case <-timeout.C:
 		return false
 	}
 }

@@ -148,9 +148,9 @@ func (m *mounted) gauge(t *testing.T, name string) float64 {
 	return 0
 }
 
-// patience bounds waits for what must happen: it only decides how long a broken
+// timeout bounds waits for what must happen: it only decides how long a broken
 // build takes to fail.
-const patience = time.Minute
+const timeout = time.Minute
 
 // await waits until ok holds.
 func (m *mounted) await(t *testing.T, what string, ok func() bool) {
@@ -160,7 +160,7 @@ func (m *mounted) await(t *testing.T, what string, ok func() bool) {
 
 func await(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(timeout)
 	ticker := time.NewTicker(10 * time.Millisecond)
 	defer ticker.Stop()
 	for !ok() {
@@ -179,7 +179,7 @@ func (m *mounted) wait(t *testing.T) error {
 	case err := <-m.done:
 		m.done <- err
 		return err
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		t.Fatal("Run does not return")
 		return nil
 	}
@@ -217,7 +217,7 @@ func startMount(t testing.TB, c Client, dir string, prepare func(*Mount), change
 	go func() { m.done <- mount.Run(ctx) }()
 	t.Cleanup(func() {
 		stop()
-		forced := time.AfterFunc(patience, func() {
+		forced := time.AfterFunc(timeout, func() {
 			t.Error("the mount does not end; it is forced")
 			_ = unix.Unmount(dir, unix.MNT_FORCE|unix.MNT_DETACH)
 		})
@@ -231,7 +231,7 @@ func startMount(t testing.TB, c Client, dir string, prepare func(*Mount), change
 	case err := <-m.done:
 		m.done <- err
 		t.Fatal("mount: ", err)
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		t.Fatal("the mount does not get ready")
 	}
 	return m

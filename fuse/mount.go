@@ -139,7 +139,7 @@ func (m *Mount) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer fs.followNotices(serving)()
+	defer fs.dentries.follow(serving, m.client)()
 	req.workers.Go(req.run)
 	req.workers.Go(func() { fs.pass.run(serving) })
 	if fs.unopened != nil {

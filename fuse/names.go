@@ -60,14 +60,14 @@ func (w *writable) firstAttr(dir *node, user gofuse.Owner, mode uint32) client.A
 func (w *writable) vacate(at target) {
 	p := at.path()
 	w.removeNodes(p)
-	w.absences.take(p)
+	w.dentries.absences.take(p)
 	w.touch(at.node)
 }
 
 // gone notes that a name was removed.
 func (w *writable) gone(at target) {
 	w.vacate(at)
-	w.outdate(at.path())
+	w.invalidate(at.path())
 	w.entries.PutAbsent(at.path(), time.Now(), time.Time{})
 }
 
@@ -141,7 +141,7 @@ func (w *writable) Unlink(_ <-chan struct{}, in *gofuse.InHeader, name string) g
 	defer lock.Unlock()
 	d := w.table.draftAt(lock.Path, false)
 	onlyHere := d != nil && d.writer.Entry() == nil
-	err := w.outliving(lock.Path, func() error {
+	err := w.unlinkKeepingOpen(lock.Path, func() error {
 		if onlyHere {
 			return nil
 		}

@@ -348,7 +348,7 @@ func (t *table) turnInRead(n *node, e *client.Entry, asked time.Time) (ok, short
 	return t.turnLocked(n, e, asked), false
 }
 
-// turnLocked is turn for who holds the lock of the node's shard.
+// turnLocked is turn for a caller that holds the lock of the node's shard.
 func (t *table) turnLocked(n *node, e *client.Entry, asked time.Time) bool {
 	switch {
 	case n.is(e):
@@ -460,4 +460,33 @@ func (t *table) pathOf(id uint64) string {
 		return n.path()
 	}
 	return "?"
+}
+
+// checkedAt returns when the answer was asked for by which the kernel last got a node.
+func (t *table) checkedAt(n *node) time.Time {
+	s := t.lock(n)
+	defer s.mu.Unlock()
+	return t.epoch.Time(n.checked)
+}
+
+// nodesAt returns the nodes that the kernel has of a path.
+func (t *table) nodesAt(p string) (all []*node) {
+	_, s := t.shard(p)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for n := s.byPath[p]; n != nil; n = n.older {
+		all = append(all, n)
+	}
+	return all
+}
+
+// nodes returns those of the shard.
+func (s *tableShard) nodes() []*node {
+	s.idMu.Lock()
+	defer s.idMu.Unlock()
+	all := make([]*node, 0, len(s.byID))
+	for _, n := range s.byID {
+		all = append(all, n)
+	}
+	return all
 }

@@ -18,21 +18,21 @@ import (
 
 // asksForOverlay reports whether the LOOKUP that a thread waits for is such a
 // question of an overlay.
-func (f *fsys) asksForOverlay(pid uint32) bool {
-	stack := kernelStack(f.req.life, pid)
+func asksForOverlay(ctx context.Context, pid uint32) bool {
+	stack := kernelStack(ctx, pid)
 	return bytes.Contains(stack, []byte(" ovl_")) && bytes.Contains(stack, []byte(" fuse_dentry_revalidate"))
 }
 
 // opensForOverlay reports whether the OPEN that a thread waits for is for a file of
 // an overlay.
-func (f *fsys) opensForOverlay(pid uint32) bool {
-	return bytes.Contains(kernelStack(f.req.life, pid), []byte(" ovl_"))
+func opensForOverlay(ctx context.Context, pid uint32) bool {
+	return bytes.Contains(kernelStack(ctx, pid), []byte(" ovl_"))
 }
 
 const (
 	// A thread has no stack to show until it sleeps, which it is about to do.
-	stackPatience = 2 * time.Millisecond
-	stackPause    = 20 * time.Microsecond
+	stackTimeout = 2 * time.Millisecond
+	stackPause   = 20 * time.Microsecond
 )
 
 // kernelStack returns the names of the kernel's functions in which a thread waits for
@@ -40,7 +40,7 @@ const (
 // is empty if it cannot be had.
 func kernelStack(ctx context.Context, pid uint32) []byte {
 	name := "/proc/" + strconv.FormatUint(uint64(pid), 10) + "/stack"
-	ctx, cancel := context.WithTimeout(ctx, stackPatience)
+	ctx, cancel := context.WithTimeout(ctx, stackTimeout)
 	defer cancel()
 	pause := time.NewTicker(stackPause)
 	defer pause.Stop()
@@ -91,7 +91,7 @@ func (o *overlays) give(pid uint32, path string, id uint64) {
 	if o.given == nil || len(o.given) >= maxCallers {
 		o.given = make(map[caller]givenNode)
 	}
-	o.given[caller{pid, path}] = givenNode{id: id, until: time.Now().Add(callerPatience)}
+	o.given[caller{pid, path}] = givenNode{id: id, until: time.Now().Add(callerTimeout)}
 	o.count.Store(int32(len(o.given)))
 }
 
@@ -116,10 +116,10 @@ func (o *overlays) takeBack(id uint64) {
 
 // held returns the node of a path that an overlay holds, and counts a reference
 // to it; nil if there is none.
-func (f *fsys) held(path string, pid uint32) *node {
-	n := f.table.hold(path, f.overlays.refused(pid, path))
+func (o *overlays) held(t *table, path string, pid uint32) *node {
+	n := t.hold(path, o.refused(pid, path))
 	if n != nil {
-		f.overlays.give(pid, path, n.id)
+		o.give(pid, path, n.id)
 	}
 	return n
 }

@@ -68,20 +68,20 @@ type passthrough struct {
 	// did not answer; a moment of the table's.
 	silentUntil atomic.Int64
 
-	// notices are the nodes whose names the kernel should look up again.
-	notices chan *node
+	// relookups are the nodes whose names the kernel should look up again.
+	relookups chan *node
 }
 
 // descriptorPause is how long no descriptor is asked for when a worker did not
 // answer: one that hangs must not delay who wants what it may not even have.
 const descriptorPause = time.Second
 
-// maxNotices bounds the names that wait to be looked up again. One that finds
+// maxRelookups bounds the names that wait to be looked up again. One that finds
 // no room is noticed by a later open.
-const maxNotices = 256
+const maxRelookups = 256
 
 func newPassthrough(t *table, mode string, log *slog.Logger) *passthrough {
-	p := &passthrough{table: t, log: log, notices: make(chan *node, maxNotices)}
+	p := &passthrough{table: t, log: log, relookups: make(chan *node, maxRelookups)}
 	why := notOffered // before begin
 	if mode == PassthroughOff {
 		why = switchedOff
@@ -336,7 +336,7 @@ func (p *passthrough) renew(ctx context.Context, n *node, e *client.Entry, file 
 	}
 	_ = d.Close() // it is asked for again
 	select {
-	case p.notices <- n:
+	case p.relookups <- n:
 	default:
 	}
 }
@@ -378,7 +378,7 @@ func (p *passthrough) dropAttr(n *node) {
 func (p *passthrough) run(ctx context.Context) {
 	for {
 		select {
-		case n := <-p.notices:
+		case n := <-p.relookups:
 			p.replace(n)
 		case <-ctx.Done():
 			return

@@ -643,7 +643,7 @@ func TestLateOpensOfAReplacedNode(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	select {
-	case n := <-f.pass.notices:
+	case n := <-f.pass.relookups:
 		f.pass.replace(n)
 	default:
 		t.Fatal("no notice")

@@ -10,7 +10,7 @@ import (
 // which it touches what requests are long.
 const deviceReaders = 8
 
-// settingProcs is held by who changes GOMAXPROCS.
+// settingProcs is held while GOMAXPROCS is changed.
 var settingProcs sync.Mutex //nolint:gochecknoglobals // what it guards is the process's
 
 // makeReadersRoom lets the runtime run deviceReaders threads more than it did,

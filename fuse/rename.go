@@ -27,8 +27,8 @@ func (w *writable) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newNa
 		return gofuse.Status(syscall.ENOTEMPTY)
 	}
 	o := client.RenameOptions{NoReplace: in.Flags != 0}
-	if err := w.outliving(lock.Second, func() error { return w.rename(from, to, o) }); err != nil {
-		w.outdate(lock.Second)
+	if err := w.unlinkKeepingOpen(lock.Second, func() error { return w.rename(from, to, o) }); err != nil {
+		w.invalidate(lock.Second)
 		if nodes := w.table.nodesAt(lock.Path); len(nodes) > 0 && nodes[0].dir {
 			return w.refused("rename directory", lock.Path, err)
 		}
@@ -92,11 +92,11 @@ func (w *writable) moveNodes(from, to string) {
 // renamedTree has all that is below a directory follow it.
 func (w *writable) renamedTree(from, to string) {
 	w.entries.Invalidate(nil, []string{from, to})
-	w.absences.move(from, to)
+	w.dentries.absences.move(from, to)
 	for _, old := range w.table.pathsBelow(from) {
 		p := to + old[len(from):]
 		w.removeNodes(p)
-		w.absences.take(p)
+		w.dentries.absences.take(p)
 		w.moveNodes(old, p)
 		if d := w.table.draftAt(p, false); d != nil {
 			w.movedDraft(d, p)

@@ -146,16 +146,16 @@ func (w *writable) keepingBytes(p string, change func(ifVersion string) (*client
 	return nil
 }
 
-// outliving calls remove, which takes the name p away, so that those who have the file
-// open can go on.
-func (w *writable) outliving(p string, remove func() error) error {
+// unlinkKeepingOpen calls remove, which unlinks p, and keeps its data readable through open
+// descriptors.
+func (w *writable) unlinkKeepingOpen(p string, remove func() error) error {
 	if d := w.table.draftAt(p, false); d != nil {
 		inner := remove
 		remove = func() error { return d.writer.Unlink(inner) }
 	}
 	for _, n := range w.table.nodesAt(p) {
 		if o, _ := w.pass.current(n); o != nil && o.backing == 0 {
-			w.pass.awaitClose(w.req.life, n, releasePatience)
+			w.pass.awaitClose(w.req.life, n, releaseTimeout)
 		}
 	}
 	all, done := w.readings(p)

@@ -224,14 +224,14 @@ func (f *fsys) fileOf(cancel <-chan struct{}, in *gofuse.ReadIn) (o *nodeFile, f
 	return o, first, gofuse.OK
 }
 
-// replaced is the answer to who reads a node that has to stay at its version.
+// replaced is the answer to a READ of a node that has to stay at its version.
 func (f *fsys) replaced(n *node) gofuse.Status {
 	return f.faults.status("read", n.path(), errs.E(errs.Stale, "", "", errors.New("the object was replaced since it was opened")))
 }
 
-// firstPatience is how long a READ that needs another version than others are reading
+// firstTimeout is how long a READ that needs another version than others are reading
 // waits for them: they may find that theirs is gone, too.
-const firstPatience = 10 * time.Second
+const firstTimeout = 10 * time.Second
 
 // openUntold opens the version that the node's path has now, if it is the node's, or if
 // nobody has read the node at another, nor does so now. It counts an open of the node.
@@ -249,7 +249,7 @@ func (f *fsys) openUntold(ctx context.Context, n *node) (*nodeFile, *opening, go
 			f.tellInRead(func() { f.pass.dropAttr(n) })
 			return nil, nil, f.replaced(n)
 		case ok:
-		case n.tried.Load() || !f.pass.awaitClose(ctx, n, firstPatience):
+		case n.tried.Load() || !f.pass.awaitClose(ctx, n, firstTimeout):
 			return nil, nil, f.replaced(n)
 		default:
 			continue
@@ -281,24 +281,24 @@ func (f *fsys) tellMoves(n *node) {
 }
 
 const (
-	// maxTelling bounds the notices of tellInRead that wait for the kernel.
+	// maxTelling bounds the notifications of tellInRead that wait for the kernel.
 	maxTelling = 16
-	// tellPatience is how long a READ waits for its notice, which nearly always
+	// tellTimeout is how long a READ waits for its notification, which nearly always
 	// takes the kernel a few microseconds.
-	tellPatience = 100 * time.Millisecond
+	tellTimeout = 100 * time.Millisecond
 )
 
 // tellInRead tells the kernel something about a node while a READ of it is under way.
-// The kernel may be giving up the inode at that moment, which a notice about it waits
+// The kernel may be giving up the inode at that moment, which a notification about it waits
 // for. Where it is not told of opens, some kernels (6.9 and later, until they were
 // mended) do so while they still read ahead, and wait for the READ: so that must not
-// wait for the notice for long. What finds too many waiting is told by a later READ.
+// wait for the notification for long. What finds too many waiting is told by a later READ.
 func (f *fsys) tellInRead(tell func()) {
-	patience := time.NewTimer(tellPatience)
-	defer patience.Stop()
+	timeout := time.NewTimer(tellTimeout)
+	defer timeout.Stop()
 	select {
 	case f.unopened.telling <- struct{}{}:
-	case <-patience.C:
+	case <-timeout.C:
 		return
 	}
 	told := make(chan struct{})
@@ -309,7 +309,7 @@ func (f *fsys) tellInRead(tell func()) {
 	})
 	select {
 	case <-told:
-	case <-patience.C:
+	case <-timeout.C:
 	}
 }
 

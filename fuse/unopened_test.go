@@ -453,7 +453,7 @@ func (k *busyKernel) InodeNotify(node uint64, off, length int64) gofuse.Status {
 	return k.backer.InodeNotify(node, off, length)
 }
 
-// TestNoOpenReadsWhileTheKernelWaits: the kernel may not take a notice about a file
+// TestNoOpenReadsWhileTheKernelWaits: the kernel may not take an invalidation about a file
 // before a READ of it is answered.
 func TestNoOpenReadsWhileTheKernelWaits(t *testing.T) {
 	c := newFake(20 * time.Millisecond)
@@ -480,7 +480,7 @@ func TestNoOpenReadsWhileTheKernelWaits(t *testing.T) {
 		if err != nil || !bytes.Equal(p, c.bytesOf("/x")[:len(p)]) {
 			t.Errorf("other bytes, %v", err)
 		}
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		t.Error("the READ waits for the kernel")
 	}
 	await(t, "the notice to the kernel", func() bool { return k.asked.Load() > 0 })

@@ -102,13 +102,13 @@ func (w *writable) StatFs(cancel <-chan struct{}, in *gofuse.InHeader, out *gofu
 	return status
 }
 
-// outdate has the mount believe nothing that it was told about these paths. It does not
-// wait for the masters' notice of its own changes.
-func (w *writable) outdate(paths ...string) { w.entries.Invalidate(paths, nil) }
+// invalidate outdates the cached answers about these paths, without waiting for the masters'
+// invalidation of the mount's own change.
+func (w *writable) invalidate(paths ...string) { w.entries.Invalidate(paths, nil) }
 
 // learn enters what a change has left at its path.
 func (w *writable) learn(e *client.Entry) {
-	w.outdate(e.Path)
+	w.invalidate(e.Path)
 	if e.Attr != nil { // a directory's time may have been set
 		w.touched.Remove(e.Path)
 	}
@@ -117,7 +117,7 @@ func (w *writable) learn(e *client.Entry) {
 
 // refused answers a change that failed. The path may be other than the mount believed.
 func (w *writable) refused(op, p string, err error) gofuse.Status {
-	w.outdate(p)
+	w.invalidate(p)
 	switch status := w.faults.status(op, p, err); status {
 	case gofuse.ENOTSUP, gofuse.EXDEV:
 		return w.unsupported(op, p, err.Error(), status)

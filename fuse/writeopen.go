@@ -13,9 +13,9 @@ import (
 	"millrace/internal/errs"
 )
 
-// releasePatience is how long a change waits for the RELEASE of a reader, who may have
+// releaseTimeout is how long a change waits for the RELEASE of a reader, who may have
 // closed the file already, before it provides for that reader.
-const releasePatience = 10 * time.Millisecond
+const releaseTimeout = 10 * time.Millisecond
 
 func (w *writable) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
 	n := w.table.get(in.NodeId)
@@ -101,7 +101,7 @@ func (w *writable) hold(n *node, pid uint32, emptied bool) (*draft, gofuse.Statu
 		if d = w.table.draftAt(n.path(), false); d == nil {
 			var err error
 			if d, err = w.beginDraft(n, emptied); errs.KindOf(err) == errs.NotFound {
-				w.outdate(n.path())
+				w.invalidate(n.path())
 				return nil, again
 			} else if err != nil {
 				return nil, w.refused("open", n.path(), err)
@@ -131,7 +131,7 @@ func (w *writable) hold(n *node, pid uint32, emptied bool) (*draft, gofuse.Statu
 // somebody reads it.
 func (w *writable) beginDraft(n *node, emptied bool) (*draft, error) {
 	v, _ := w.table.state(n)
-	alone := v.size == 0 || w.pass.awaitClose(w.req.life, n, releasePatience)
+	alone := v.size == 0 || w.pass.awaitClose(w.req.life, n, releaseTimeout)
 	// A thread that is sent to another node may never arrive, and then has emptied nothing.
 	writer, err := w.changer.OpenWriter(w.req.life, n.path(), client.WriteOptions{Keep: !emptied || !alone, Recover: true})
 	if err != nil {
@@ -162,7 +162,7 @@ type expectation struct {
 
 // expect holds d until the thread arrives, or is given up.
 func (w *writable) expect(d *draft, pid uint32) {
-	ctx, cancel := context.WithTimeout(w.req.life, callerPatience)
+	ctx, cancel := context.WithTimeout(w.req.life, callerTimeout)
 	x := &expectation{pid: pid, cancel: cancel}
 	d.holds.Add(1)
 	d.expected = append(d.expected, x)
@@ -222,7 +222,7 @@ func (w *writable) create(at target, flags uint32, attr client.AttrChange) (*dra
 	}
 	if o.Keep && writer.Entry() != nil { // it is there after all, and the kernel has to check its mode
 		writer.Abort()
-		w.outdate(p)
+		w.invalidate(p)
 		return nil, again
 	}
 	dir, _ := w.table.state(at.node)
