@@ -35,7 +35,7 @@ type Conn struct {
 	lengths map[uint32]int64 // of the open files, by handle
 
 	watch   chan struct{} // a call was abandoned
-	writing chan struct{} // held by who sends the data of a WRITE
+	writing chan struct{} // held while the data of a WRITE is sent
 }
 
 // Dial connects to a server and shakes hands. network is "tcp" or "unix". The

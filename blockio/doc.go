@@ -27,7 +27,7 @@
 // # Security
 //
 // A TCP connection is plain or TLS, as the security.Transport has it. A Handler that
-// is a Guard learns who calls and sees his passes, from the hello and from PASS. It is
+// is a Guard learns who calls, and sees the access tokens from the hello and from PASS. It is
 // asked before each ticket is opened, and again when a handle is used after its verdict
 // has ended (guard.go).
 //
@@ -44,7 +44,7 @@
 //
 // # Invariants
 //
-//   - A pass is sent and taken only by TLS or on a Unix socket.
+//   - An access token is sent and accepted only by TLS or on a Unix socket.
 //   - Every length that arrives is checked against a bound before anything is
 //     allocated or read for it.
 //   - A peer that breaks the protocol, stalls or lies costs its connection and

@@ -11,41 +11,41 @@ import (
 	"millrace/internal/security"
 )
 
-// Peer is who is at the other end of a server's connection.
+// Peer describes the other end of a server's connection.
 type Peer struct {
 	security.Caller
 
-	// Local says that he came by a Unix socket, and that the kernel knows him as UID.
+	// Local says that the peer uses a Unix socket, and that the kernel knows it as UID.
 	Local bool
 	UID   int
 }
 
-// Guard is a Handler that decides who may read what. It keeps its own record of whom it
-// refuses. Without one, all whom the Transport admits may do everything.
+// Guard is a Handler that authorizes requests, and logs its own refusals. Without one, every
+// peer that the Transport admits may do everything.
 type Guard interface {
-	// Greet is called for each hello, with its pass, which may be empty. An error
-	// refuses the connection. The pass must not be kept.
+	// Greet is called for each hello, with its access token, which may be empty. An error
+	// refuses the connection. The token must not be kept.
 	Greet(p Peer, pass []byte) (Guest, error)
 }
 
-// Guest judges the requests of one connection. It is safe for concurrent use.
+// Guest is the principal of one connection, and authorizes its requests. It is safe for
+// concurrent use.
 type Guest interface {
-	// Show takes a pass in place of the one before. It must not wait, nor keep the pass.
+	// Show replaces the access token. It must not wait, nor keep the token.
 	Show(pass []byte) error
-	// Judge is asked before a ticket is opened, and without a ticket before a TOUCH. The
-	// handle is used without asking again until the time that it returns, of which the
-	// zero value has no end, or until the next pass is shown.
+	// Judge authorizes the opening of a ticket, or a TOUCH, which has none. The handle may
+	// then be used until the returned time (zero: for ever), or until the next access token.
 	Judge(ctx context.Context, op string, t *block.Ticket) (until time.Time, err error)
 }
 
 // verdict is for how long a handle may be used without asking the Guest.
 type verdict struct {
-	until time.Time
-	shown uint64 // serverConn.shown before he was asked
+	until  time.Time
+	tokens uint64 // serverConn.tokens before the Guest was asked
 }
 
-func (v verdict) holds(now time.Time, shown uint64) bool {
-	return v.shown == shown && (v.until.IsZero() || now.Before(v.until))
+func (v verdict) holds(now time.Time, tokens uint64) bool {
+	return v.tokens == tokens && (v.until.IsZero() || now.Before(v.until))
 }
 
 // identify finds out who has connected, and returns what to use for the connection.
@@ -62,7 +62,7 @@ func (s *Server) identify(ctx context.Context, raw net.Conn) (net.Conn, Peer, er
 	return nc, p, err
 }
 
-// greet returns why the peer is refused, if he is.
+// greet returns an error if the peer is refused.
 func (c *serverConn) greet(pass []byte) (err error) {
 	if c.srv.guard == nil {
 		return c.srv.cfg.Security.Admit(c.peer.Caller, security.AnyRole)
@@ -74,28 +74,28 @@ func (c *serverConn) greet(pass []byte) (err error) {
 	return err
 }
 
-// show does a PASS. The goroutine that reads frames calls it, so that the pass holds for
-// all requests behind it.
-func (c *serverConn) show(pass []byte) error {
-	defer c.shown.Add(1)
+// takeToken handles a PASS. The goroutine that reads frames calls it, so that the token applies
+// to all later requests.
+func (c *serverConn) takeToken(pass []byte) error {
+	defer c.tokens.Add(1)
 	return c.guest.Show(pass)
 }
 
-// judge asks whether the request may be done with a ticket.
-func (r *request) judge(t *block.Ticket) (v verdict, err error) {
+// authorize asks whether the request may use a ticket.
+func (r *request) authorize(t *block.Ticket) (v verdict, err error) {
 	if c := r.conn; c.guest != nil {
-		v.shown = c.shown.Load()
+		v.tokens = c.tokens.Load()
 		v.until, err = c.guest.Judge(r.ctx, r.head.Op.name(), t)
 	}
 	return v, err
 }
 
-// judgeAgain asks about the request's handle, if the last verdict is over.
-func (r *request) judgeAgain() error {
-	if !r.unjudged {
+// reauthorize asks about the request's handle again, if its verdict has expired.
+func (r *request) reauthorize() error {
+	if !r.verdictExpired {
 		return nil
 	}
-	v, err := r.judge(r.handle.ticket)
+	v, err := r.authorize(r.handle.ticket)
 	if err == nil {
 		r.conn.mu.Lock()
 		defer r.conn.mu.Unlock()
@@ -106,7 +106,7 @@ func (r *request) judgeAgain() error {
 
 // openTicket is the one way to the Handler's files. The caller has the one reference.
 func (r *request) openTicket(t *block.Ticket) (*openFile, error) {
-	v, err := r.judge(t)
+	v, err := r.authorize(t)
 	if err != nil {
 		return nil, err
 	}

@@ -54,7 +54,7 @@ func (c *Conn) PartialDescriptor(ctx context.Context, handle uint32) (f *os.File
 	return c.askFD(ctx, handle, DescriptorOptions{}, true)
 }
 
-// ReadInPlace is ReadAt, for at most Hello().MaxRead bytes, by who has the
+// ReadInPlace is ReadAt, for at most Hello().MaxRead bytes, for a caller that has the
 // descriptor that came with the mark: if inPlace is true the bytes are where
 // that descriptor has them, and stay there for as long as it is open, and p
 // was not filled. Else they are in p.

@@ -7,11 +7,11 @@ import (
 	"millrace/internal/security"
 )
 
-// ShowPass has the server judge all further requests by another pass, also those of handles
-// that are open. An empty one takes the last one back. One that is refused is
-// errs.Permission and changes nothing. Without FeaturePass in Hello it is errs.Unsupported.
+// ShowPass replaces the access token by which the server authorizes requests, also those of
+// open handles. An empty one withdraws the last one. A refused one is errs.Permission and
+// changes nothing. Without FeaturePass in Hello it is errs.Unsupported.
 func (c *Conn) ShowPass(ctx context.Context, pass []byte) error {
-	const op = "show a pass to"
+	const op = "send an access token to"
 	if err := c.offers(FeaturePass, op); err != nil {
 		return err
 	}

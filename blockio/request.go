@@ -29,7 +29,7 @@ type request struct {
 	ctx    *requestContext
 	span   *tracing.Span // nil unless the client asked for it
 
-	unjudged bool // the verdict about the handle is over
+	verdictExpired bool // for the handle
 
 	mark    uint64 // of a READ in place; 0 for none
 	touches []Touch
@@ -99,7 +99,7 @@ func (r *request) run() {
 // sending, and the File has the bytes at hand. END leaves with what follows, or
 // when push is called.
 func (r *request) runNow() bool {
-	if r.head.Op != opRead || r.refuse != nil || r.unjudged {
+	if r.head.Op != opRead || r.refuse != nil || r.verdictExpired {
 		return false
 	}
 	f, ok := r.handle.file.(Prompt)
@@ -192,7 +192,7 @@ func (r *request) do() error {
 		}
 		return errs.Wrap(err, "serve", "")
 	}
-	if err := r.judgeAgain(); err != nil {
+	if err := r.reauthorize(); err != nil {
 		return err
 	}
 	switch r.head.Op {
@@ -211,7 +211,7 @@ func (r *request) do() error {
 	case opOpenFD:
 		return r.openFD()
 	case opTouch:
-		if _, err := r.judge(nil); err != nil {
+		if _, err := r.authorize(nil); err != nil {
 			return err
 		}
 		return r.conn.srv.toucher.Touch(r.ctx, r.touches)

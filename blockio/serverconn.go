@@ -41,9 +41,9 @@ type serverConn struct {
 	idle  atomic.Int32  // goroutines that wait, or are about to
 	wg    sync.WaitGroup
 
-	peer  Peer
-	guest Guest         // nil without a Guard
-	shown atomic.Uint64 // counts the passes behind the hello
+	peer   Peer
+	guest  Guest         // nil without a Guard
+	tokens atomic.Uint64 // counts the access tokens since the hello
 
 	features uint64 // that both sides offer
 	held     bool   // answers wait for the reader, who gathered them, to send them
@@ -72,7 +72,7 @@ type openFile struct {
 func (c *serverConn) serve(ctx context.Context) error {
 	defer c.closeAll()
 	stop := context.AfterFunc(ctx, func() {
-		// Wakes the reader, also one that sends answers to who does not receive.
+		// Wakes the reader, also one that sends answers to a peer that does not receive.
 		_ = c.nc.SetReadDeadline(time.Unix(1, 0))
 		_ = c.nc.SetWriteDeadline(time.Now().Add(c.srv.cfg.DrainTimeout.Std()))
 	})
@@ -337,7 +337,7 @@ func (c *serverConn) payload(ctx context.Context, r *request) error {
 	case opRecalls:
 		r.since = binary.LittleEndian.Uint64(b)
 	case opPass:
-		r.refuse = c.show(b)
+		r.refuse = c.takeToken(b)
 	default: // unsupported knows the others
 	}
 	return nil
@@ -409,7 +409,7 @@ func (c *serverConn) refer(r *request) error {
 		return errs.E(errs.Invalid, "serve", "", fmt.Errorf("handle %d is not open", r.head.Handle))
 	}
 	f.refs++
-	r.handle, r.unjudged = f, !f.verdict.holds(r.started, c.shown.Load())
+	r.handle, r.verdictExpired = f, !f.verdict.holds(r.started, c.tokens.Load())
 	return nil
 }
 

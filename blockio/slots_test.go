@@ -29,7 +29,7 @@ func TestTurnsHavePatience(t *testing.T) {
 			})
 		}
 		synctest.Wait()
-		for range 3 * patience { // always one that waits while another has its turn
+		for range 3 * maxOvertakes { // always one that waits while another has its turn
 			wg.Go(func() {
 				turns.take(PriorityRead)
 				n++
@@ -39,8 +39,8 @@ func TestTurnsHavePatience(t *testing.T) {
 		}
 		turns.give()
 		wg.Wait()
-		if reads[PriorityLoad] != patience || reads[PriorityRepair] != patience && reads[PriorityRepair] != patience+1 {
-			t.Errorf("turns of reads before others' had theirs: %v, want %d", reads, patience)
+		if reads[PriorityLoad] != maxOvertakes || reads[PriorityRepair] != maxOvertakes && reads[PriorityRepair] != maxOvertakes+1 {
+			t.Errorf("turns of reads before others' had theirs: %v, want %d", reads, maxOvertakes)
 		}
 	})
 }

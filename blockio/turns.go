@@ -2,11 +2,11 @@ package blockio
 
 import "sync"
 
-// patience is how many turns in a row may go to more urgent frames while one
+// maxOvertakes is how many turns in a row may go to more urgent frames while one
 // waits; then it is its turn, so that steady reads do not starve a load.
-const patience = 16
+const maxOvertakes = 16
 
-// turns is a lock that goes to who waits with the most urgent priority, so
+// turns is a lock that goes to the waiter with the most urgent priority, so
 // that a read is not held up behind the frames of loads.
 type turns struct {
 	mu      sync.Mutex
@@ -49,7 +49,7 @@ func (t *turns) isFree() bool {
 }
 
 // next returns whose turn it is of those who wait: the most urgent, unless
-// another has no patience left. Called with the lock, while somebody waits.
+// another was overtaken too often. Called with the lock, while somebody waits.
 func (t *turns) next() Priority {
 	next := PriorityRepair
 	for p := PriorityRepair + 1; p > 0; p-- {
@@ -58,7 +58,7 @@ func (t *turns) next() Priority {
 		}
 	}
 	for p := next + 1; p <= PriorityRepair; p++ {
-		if t.waiting[p] > 0 && t.passed[p] >= patience && t.passed[p] > t.passed[next] {
+		if t.waiting[p] > 0 && t.passed[p] >= maxOvertakes && t.passed[p] > t.passed[next] {
 			next = p
 		}
 	}
