@@ -88,7 +88,7 @@ type cluster struct {
 	stops   []func()
 }
 
-func newCluster(t *testing.T, workers int) *cluster {
+func newCluster(t testing.TB, workers int) *cluster {
 	t.Helper()
 	c := &cluster{master: &fakeMaster{
 		files: map[string]Version{}, news: make(chan struct{}),
@@ -126,7 +126,7 @@ func testConfig() Config {
 }
 
 // dial returns a running router that knows the workers.
-func (c *cluster) dial(t *testing.T, change ...func(*Config)) *Router {
+func (c *cluster) dial(t testing.TB, change ...func(*Config)) *Router {
 	t.Helper()
 	cfg := testConfig()
 	for _, f := range change {
@@ -149,7 +149,7 @@ func (c *cluster) dial(t *testing.T, change ...func(*Config)) *Router {
 	return r
 }
 
-func open(t *testing.T, r *Router, p string) *Reader {
+func open(t testing.TB, r *Router, p string) *Reader {
 	t.Helper()
 	v, err := r.deps.Stat(t.Context(), p)
 	if err != nil {

@@ -3,6 +3,7 @@ package route
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -100,5 +101,23 @@ func TestTicketOfAVersionThatIsGone(t *testing.T) {
 	f.ticket.Store(&past)
 	if err := read(t.Context(), f, make([]byte, 1), 0); !errors.Is(err, errs.Stale) {
 		t.Error(err)
+	}
+}
+
+// BenchmarkReadPiece is a read of 4 KiB over TCP, client and fake worker together. With several
+// workers it is watched for hedging.
+func BenchmarkReadPiece(b *testing.B) {
+	for _, workers := range []int{1, 3} {
+		b.Run(fmt.Sprint("workers=", workers), func(b *testing.B) {
+			c := newCluster(b, workers)
+			c.master.addFile("/x", "1", 1<<20, 1<<20, time.Time{})
+			f, p := open(b, c.dial(b), "/x"), make([]byte, 4096)
+			b.ReportAllocs()
+			for b.Loop() {
+				if err := read(b.Context(), f, p, 0); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
 	}
 }

@@ -33,7 +33,7 @@ type Worker struct {
 }
 
 // Serve runs the worker until stop. addr and socket may be "".
-func (w *Worker) Serve(t *testing.T, addr, socket string) (stop func()) {
+func (w *Worker) Serve(t testing.TB, addr, socket string) (stop func()) {
 	t.Helper()
 	if addr == "" {
 		addr = "127.0.0.1:0"
