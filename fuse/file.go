@@ -120,7 +120,7 @@ func (f *fsys) openNode(ctx context.Context, n *node, pid uint32, noatime bool) 
 		}
 		there := e != nil && !e.Dir && !e.IsLink()
 		if !there || !f.table.turn(n, e, asked) {
-			back = back || noatime && opensForOverlay(f.req.life, pid) || f.callers.cameBack(pid, n.path())
+			back = back || noatime && opensForOverlay(ctx, pid) || f.callers.cameBack(pid, n.path())
 			switch {
 			case !back:
 				return nil, "", again

@@ -199,7 +199,7 @@ func TestAttributesLastWhileOpen(t *testing.T) {
 
 func TestKnownFilesOutliveTheMasters(t *testing.T) { synctest.Test(t, knownFilesOutliveTheMasters) }
 
-func knownFilesOutliveTheMasters(t *testing.T) { //nolint:thelper // it is the test
+func knownFilesOutliveTheMasters(t *testing.T) {
 	c := newFake(time.Nanosecond)
 	c.put("/x", 5, "v1")
 	f := newTestFsys(t, c)

@@ -195,9 +195,9 @@ func (m *Masters) At(ctx context.Context, addr string, f Func) error {
 type Repeat int
 
 const (
-	// Always: the call changes nothing, or has an idempotency key.
+	// Always is for a call that changes nothing, or has an idempotency key.
 	Always Repeat = iota
-	// IfRefused: only if the master certainly did not carry it out.
+	// IfRefused repeats a call only if the master certainly did not carry it out.
 	IfRefused
 )
 

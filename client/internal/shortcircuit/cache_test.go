@@ -20,7 +20,7 @@ import (
 type fakeWorker struct {
 	t       *testing.T
 	asked   atomic.Int64 // for descriptors
-	handing sync.Mutex   // held while it hands one out
+	handing sync.Mutex   // held while it hands one out; guards touches
 	refuse  error
 	touches map[block.FileID]int
 	answer  blockio.Recalls
@@ -42,6 +42,8 @@ func (w *fakeWorker) Descriptors(context.Context, block.WorkerID, []*block.Ticke
 }
 
 func (w *fakeWorker) Touch(_ context.Context, _ block.WorkerID, touches []blockio.Touch) error {
+	w.handing.Lock()
+	defer w.handing.Unlock()
 	for _, t := range touches {
 		w.touches[t.FileID] += int(t.Count)
 	}
@@ -137,7 +139,10 @@ func TestDescriptorTouches(t *testing.T) {
 		after := func(d time.Duration, want int) {
 			t.Helper()
 			time.Sleep(d)
-			if synctest.Wait(); w.touches[f.id] != want {
+			synctest.Wait()
+			w.handing.Lock()
+			defer w.handing.Unlock()
+			if w.touches[f.id] != want {
 				t.Errorf("%d uses were reported, want %d", w.touches[f.id], want)
 			}
 		}
