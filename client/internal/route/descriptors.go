@@ -45,12 +45,8 @@ func (f *Reader) LocalOwner(ctx context.Context) (block.WorkerID, error) {
 // which one answered. Only the first of all owners honors o.Fill: the others cache the file
 // only when that one fails, and a replica is filled by reads.
 func (f *Reader) Descriptor(ctx context.Context, until time.Time, o blockio.DescriptorOptions) (block.WorkerID, blockio.Passed) {
-	a := f.router.attempts.begin(ctx, until)
-	defer a.end()
-	return f.descriptor(a, o) //nolint:contextcheck // a is derived from ctx
-}
-
-func (f *Reader) descriptor(ctx context.Context, o blockio.DescriptorOptions) (block.WorkerID, blockio.Passed) {
+	ctx, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
 	t, err := f.validTicket(ctx)
 	if err != nil {
 		return "", blockio.Passed{Err: err}

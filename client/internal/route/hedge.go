@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -29,16 +30,18 @@ const maxRivals = 8
 // worker, with a buffer of its own, and to a third if that is slow too. The first answer
 // cancels the rest. A read that is not slow costs only a timer.
 type hedge struct {
-	read  hedgedRead
-	until time.Time
-	delay time.Duration
-	timer *time.Timer // calls late
+	read   hedgedRead
+	until  time.Time
+	delay  time.Duration
+	timer  *time.Timer        // calls late
+	cancel context.CancelFunc // of the first request
 
-	mu       sync.Mutex
-	over     bool // the read has ended: nothing begins any more
-	failed   bool // at the first worker, and the rivals are waited for
-	rivals   []*rival
-	inFlight int // of the rivals
+	mu        sync.Mutex
+	over      bool  // the read has ended: nothing begins any more
+	failed    bool  // at the first worker, and the rivals are waited for
+	abandoned error // why the first request was canceled
+	rivals    []*rival
+	inFlight  int // of the rivals
 }
 
 // hedgedRead is a read of part of a block.
@@ -57,29 +60,29 @@ type hedgedRead struct {
 type rival struct {
 	hedgedRead
 
-	id      block.WorkerID
-	attempt *attempt
-	done    chan struct{} // closed when it has ended
-	err     error
+	id     block.WorkerID
+	cancel context.CancelFunc
+	done   chan struct{} // closed when it has ended
+	err    error
 }
 
-// watch starts the timer of a read.
-func (t *attempt) watch(v hedgedRead, until time.Time) {
-	h := &t.hedge
+// startHedge begins to watch a read. cancel cancels its first request.
+func startHedge(ctx context.Context, cancel context.CancelFunc, v hedgedRead, until time.Time) *hedge {
+	h := &hedge{read: v, until: until, delay: v.from.history.hedgeDelay(len(v.p)), cancel: cancel}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.read, h.until, h.delay = v, until, v.from.history.hedgeDelay(len(v.p))
-	h.over, h.failed = false, false
-	if h.timer == nil {
-		h.timer = time.AfterFunc(h.delay, t.late)
-	} else {
-		h.timer.Reset(h.delay)
-	}
+	h.timer = time.AfterFunc(h.delay, func() { h.late(ctx) })
+	return h
+}
+
+// abandon cancels the first request. The lock is held.
+func (h *hedge) abandon(why error) {
+	h.abandoned = cmp.Or(h.abandoned, why)
+	h.cancel()
 }
 
 // late is called when no worker has answered in time. It sends the next hedged request.
-func (t *attempt) late() {
-	h := &t.hedge
+func (h *hedge) late(ctx context.Context) {
 	h.mu.Lock()
 	if h.over {
 		h.mu.Unlock()
@@ -89,7 +92,7 @@ func (t *attempt) late() {
 	to, epoch, overdrawn := h.next()
 	if to == nil {
 		if len(h.rivals) > 0 && h.inFlight == 0 && time.Since(h.read.began) >= silentAfter && r.workers.silent(h.read.from.id) {
-			t.cancel(errSilent) // the others may do better when they are asked anew
+			h.abandon(errSilent) // the others may do better when they are asked anew
 		}
 		h.probe()
 		h.delay = min(2*h.delay, probeFor/2) // a circuit breaker may be open by then
@@ -98,7 +101,9 @@ func (t *attempt) late() {
 		return
 	}
 	r.hedgesBegun.Add(1)
-	v := &rival{hedgedRead: h.read, id: to.id, attempt: r.attempts.begin(t.parent, h.until), done: make(chan struct{})}
+	ctx, cancel := context.WithDeadline(ctx, h.until)
+	defer cancel()
+	v := &rival{hedgedRead: h.read, id: to.id, cancel: cancel, done: make(chan struct{})}
 	v.p, v.began = make([]byte, len(h.read.p)), time.Now()
 	h.rivals = append(h.rivals, v)
 	h.inFlight++
@@ -110,13 +115,13 @@ func (t *attempt) late() {
 	h.mu.Unlock()
 
 	if v.from, v.err = r.workers.get(to); v.err == nil {
-		v.err = r.workers.readAt(v.attempt, v.from, v.t, &Piece{Offset: v.off, Buf: v.p}, epoch, to.replica)
+		v.err = r.workers.readAt(ctx, v.from, v.t, &Piece{Offset: v.off, Buf: v.p}, epoch, to.replica)
 	}
 	h.mu.Lock()
 	h.inFlight--
 	switch {
 	case v.err == nil, h.failed && h.inFlight == 0:
-		t.cancel(errOutrun)
+		h.abandon(errOutrun)
 	case !h.over:
 		h.timer.Reset(0) // it has failed: ask the next one
 	}
@@ -227,28 +232,27 @@ func (r *Router) probe(id block.WorkerID) {
 
 // finish ends the hedging of a read whose first request returned err. It returns nil if any
 // request has filled the buffer.
-func (t *attempt) finish(err error) error {
-	h := &t.hedge
+func (h *hedge) finish(attempt context.Context, err error) error {
 	h.mu.Lock()
 	if err != nil && h.inFlight > 0 {
 		h.failed = true
 		h.mu.Unlock()
-		<-t.Done() // a rival has won, all have failed, or the time is up
+		<-attempt.Done() // a rival has won, all have failed, or the time is up
 		h.mu.Lock()
 	}
 	h.over = true
-	if !h.timer.Stop() {
-		t.used = true // late may come yet
+	h.timer.Stop()
+	if h.abandoned != nil && errors.Is(err, context.Canceled) {
+		err = h.abandoned
 	}
 	first, rivals := h.read, h.rivals
 	h.mu.Unlock()
 	var won *rival
 	for _, v := range rivals {
-		v.attempt.cancel(context.Canceled)
+		v.cancel()
 	}
 	for _, v := range rivals {
 		<-v.done
-		v.attempt.end()
 		if won == nil && v.err == nil {
 			won = v
 		}

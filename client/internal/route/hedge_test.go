@@ -478,23 +478,3 @@ func TestHistoryRanges(t *testing.T) {
 		}
 	}
 }
-
-// TestWatchedReadAllocatesNothing: a read that is not slow costs a timer that
-// is used again.
-func TestWatchedReadAllocatesNothing(t *testing.T) {
-	var pool attempts
-	endless := context.WithoutCancel(t.Context())
-	r := hedgedRead{from: &Worker{}, p: make([]byte, 1)}
-	until := time.Now().Add(time.Hour)
-	failed := errors.New("failed")
-	if n := testing.AllocsPerRun(1000, func() {
-		a := pool.begin(endless, until)
-		a.watch(r, until)
-		if err := a.finish(failed); !errors.Is(err, failed) {
-			t.Error(err)
-		}
-		a.end()
-	}); n >= 3 {
-		t.Errorf("%v allocations", n)
-	}
-}

@@ -221,18 +221,18 @@ func (f *Reader) try(ctx context.Context, until time.Time, w *member, t *block.T
 	if err != nil {
 		return err
 	}
-	a := f.router.attempts.begin(ctx, until)
-	defer a.end()
+	attempt, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
 	f.router.hedges.earn()
-	watched := len(m.placement.Workers) > 1
-	if watched {
-		a.watch(hedgedRead{f: f, from: x, t: t, key: f.key(r), p: r.Buf, off: r.Offset, began: began}, until)
+	var h *hedge
+	if len(m.placement.Workers) > 1 {
+		h = startHedge(ctx, cancel, hedgedRead{f: f, from: x, t: t, key: f.key(r), p: r.Buf, off: r.Offset, began: began}, until)
 	}
-	err = f.router.workers.readAt(a, x, t, r, m.placement.Epoch, w.replica) //nolint:contextcheck // a is derived from ctx
-	if watched {
-		err = a.finish(err)
+	err = f.router.workers.readAt(attempt, x, t, r, m.placement.Epoch, w.replica)
+	if h != nil {
+		err = h.finish(attempt, err)
 	}
-	if err != nil && a.Err() != nil && !time.Now().Before(until) && errs.KindOf(err) == errs.Timeout {
+	if err != nil && attempt.Err() != nil && !time.Now().Before(until) && errs.KindOf(err) == errs.Timeout {
 		return errs.E(errs.Timeout, "", "", fmt.Errorf("no answer within %v: %w", until.Sub(began).Round(time.Millisecond), err)).
 			WithHint("is the under-store slow, or out of the worker's reach?")
 	}

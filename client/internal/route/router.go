@@ -67,12 +67,11 @@ type Deps struct {
 
 // Router is a client's way to the workers. It is safe for concurrent use.
 type Router struct {
-	cfg      Config
-	deps     Deps
-	clock    clock
-	members  *members
-	workers  *workers
-	attempts attempts
+	cfg     Config
+	deps    Deps
+	clock   clock
+	members *members
+	workers *workers
 
 	hedges      *budget
 	hedgesBegun atomic.Int64
