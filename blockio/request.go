@@ -1,6 +1,7 @@
 package blockio
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"time"
@@ -25,8 +26,9 @@ type request struct {
 	size   int           // of the encoded ticket
 	refuse error         // if not nil, the answer
 	ranges []block.Extent
-	read   ReadRequest // the range that is being read, and what holds for all
-	ctx    *requestContext
+	read   ReadRequest     // the range that is being read, and what holds for all
+	ctx    context.Context //nolint:containedctx // the request is what it belongs to
+	cancel context.CancelFunc
 	span   *tracing.Span // nil unless the client asked for it
 
 	verdictExpired bool // for the handle
@@ -52,7 +54,7 @@ type request struct {
 }
 
 func newRequest() *request {
-	r := &request{ctx: &requestContext{}}
+	r := &request{}
 	r.goWork = r.work
 	return r
 }
@@ -62,11 +64,8 @@ func (r *request) reset() {
 	if r.received != nil {
 		r.conn.srv.writes.give(r.received)
 	}
-	ctx := r.ctx
-	if !ctx.finish() {
-		ctx = &requestContext{}
-	}
-	*r = request{small: r.small[:0], crcs: r.crcs[:0], ranges: r.ranges[:0], ctx: ctx, goWork: r.goWork}
+	r.cancel()
+	*r = request{small: r.small[:0], crcs: r.crcs[:0], ranges: r.ranges[:0], goWork: r.goWork}
 }
 
 // run does the request and answers it.
