@@ -6,11 +6,12 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"millrace/fuse/internal/optrace"
@@ -27,17 +28,16 @@ import (
 // about to die, as NFS does.
 //
 // One goroutine looks after the requests that take longer than a moment, so
-// that the others cost neither a goroutine nor memory.
+// that none needs a goroutine of its own.
 type requests struct {
 	life    context.Context //nolint:containedctx // of the mount; its end is the end of every request
 	workers sync.WaitGroup
-	pool    sync.Pool
 	wake    chan struct{}
 	spans   optrace.Spans
 
 	mu       sync.Mutex
-	first    *request // of those under way
-	watching bool     // or about to
+	active   map[*request]struct{}
+	watching bool // or about to
 }
 
 // doomedEvery is how often the requests under way are looked after.
@@ -46,7 +46,7 @@ const doomedEvery = 100 * time.Millisecond
 // newRequests returns the requests of a mount that lives as long as ctx. run
 // must be called once, and returns when ctx has ended.
 func newRequests(ctx context.Context) *requests {
-	return &requests{life: ctx, wake: make(chan struct{}, 1)}
+	return &requests{life: ctx, wake: make(chan struct{}, 1), active: make(map[*request]struct{})}
 }
 
 // begin makes a context of its own for what outlives a request.
@@ -57,28 +57,16 @@ func (r *requests) begin() (context.Context, context.CancelFunc) {
 // background runs f in a goroutine, until the mount ends.
 func (r *requests) background(f func(context.Context)) { r.workers.Go(func() { f(r.life) }) }
 
-// context returns the context of a request. Its end must be called when the
-// request is over, after which nobody may use it.
+// context returns the context of a request, whose end must be called.
 func (r *requests) context(interrupt <-chan struct{}, pid uint32) *request {
-	q, ok := r.pool.Get().(*request)
-	if !ok {
-		q = &request{of: r, done: make(chan struct{})}
-		q.forgetFirst = func() bool { return q.unhook(0) }
+	ctx, cancel := context.WithCancel(r.life)
+	if span := r.spans.Of(interrupt); span != nil {
+		ctx = tracing.With(ctx, span)
 	}
-	q.interrupt, q.pid = interrupt, pid
-	if span := r.spans.Of(interrupt); span != q.span.Load() {
-		q.span.Store(span)
-	}
+	q := &request{Context: ctx, cancel: cancel, of: r, interrupt: interrupt, pid: pid}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if q.next = r.first; q.next != nil {
-		q.next.prev = q
-	}
-	r.first = q
-	if err := r.life.Err(); err != nil {
-		q.cancel(err)
-		return q
-	}
+	r.active[q] = struct{}{}
 	if !r.watching {
 		r.watching = true
 		r.wake <- struct{}{} // has room: it is received before watching ends
@@ -94,7 +82,6 @@ func (r *requests) run() {
 	for {
 		select {
 		case <-r.life.Done():
-			r.cancelAll(r.life.Err())
 			return
 		case <-r.wake:
 			ticker.Reset(doomedEvery)
@@ -106,179 +93,41 @@ func (r *requests) run() {
 	}
 }
 
-func (r *requests) cancelAll(err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for q := r.first; q != nil; q = q.next {
-		q.cancel(err)
-	}
-}
-
-// look ends the requests of processes that were killed. It reports false when
-// none is under way.
+// look cancels the requests of processes that were killed. It reports false when there are
+// no requests.
 func (r *requests) look() bool {
-	type suspect struct {
-		q   *request
-		use uint64
-		pid uint32
-	}
-	var list []suspect
 	r.mu.Lock()
-	if r.first == nil {
-		r.watching = false
-		r.mu.Unlock()
-		return false
-	}
-	for q := r.first; q != nil; q = q.next {
+	active := slices.Collect(maps.Keys(r.active))
+	r.watching = len(active) > 0
+	r.mu.Unlock()
+	for _, q := range active {
 		select {
 		case <-q.interrupt:
-			list = append(list, suspect{q, q.use, q.pid})
+			if doomed(q.pid) {
+				q.cancel()
+			}
 		default:
 		}
 	}
-	r.mu.Unlock()
-	for _, s := range list {
-		if !doomed(s.pid) {
-			continue
-		}
-		r.mu.Lock()
-		if s.q.use == s.use {
-			s.q.cancel(context.Canceled)
-		}
-		r.mu.Unlock()
-	}
-	return true
+	return len(active) > 0
 }
 
-// request is the context of one request of the kernel. It is used again for
-// another, unless it was canceled.
+// request is a request of the kernel, with its context.
 type request struct {
-	of   *requests
-	span atomic.Pointer[tracing.Span]
+	context.Context //nolint:containedctx // the request is what it belongs to
 
-	// Guarded by of.mu.
-	interrupt  <-chan struct{} // closed by the kernel's INTERRUPT
-	pid        uint32
-	use        uint64 // counts the requests that this was the context of
-	prev, next *request
-
-	forgetFirst func() bool // unhook(0), made once
-
-	mu    sync.Mutex
-	done  chan struct{}
-	err   error
-	hooks []func() // nil where one was taken back
-}
-
-// Deadline implements context.Context: the client sets deadlines.
-func (*request) Deadline() (time.Time, bool) { return time.Time{}, false }
-
-// Value implements context.Context.
-func (q *request) Value(key any) any {
-	if _, ok := key.(tracing.Key); ok {
-		return q.span.Load()
-	}
-	return nil
-}
-
-// Done implements context.Context.
-func (q *request) Done() <-chan struct{} { return q.done }
-
-// Err implements context.Context.
-func (q *request) Err() error {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.err
-}
-
-// AfterFunc calls f in a goroutine of its own when the request is canceled,
-// unless stop is called first, as context.AfterFunc does; package context
-// uses it for what is derived from this one, and may call stop twice.
-func (q *request) AfterFunc(f func()) (stop func() bool) {
-	var stopped atomic.Bool
-	unhook := q.OnEnd(f)
-	return func() bool { return !stopped.Swap(true) && unhook() }
-}
-
-// OnEnd is AfterFunc without an allocation, for the client's reads. stop must be called at
-// most once, since the next hook takes the place of f.
-func (q *request) OnEnd(f func()) (stop func() bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.err != nil {
-		q.of.workers.Go(f)
-		return func() bool { return false }
-	}
-	for i := range q.hooks {
-		if q.hooks[i] == nil {
-			q.hooks[i] = f
-			return q.stopper(i)
-		}
-	}
-	q.hooks = append(q.hooks, f)
-	return q.stopper(len(q.hooks) - 1)
-}
-
-func (q *request) stopper(i int) func() bool {
-	if i == 0 {
-		return q.forgetFirst
-	}
-	return func() bool { return q.unhook(i) }
-}
-
-// unhook takes a hook back; it reports false if the hook was called.
-func (q *request) unhook(i int) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.err != nil || i >= len(q.hooks) || q.hooks[i] == nil {
-		return false
-	}
-	q.hooks[i] = nil
-	return true
-}
-
-func (q *request) cancel(err error) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.err != nil {
-		return
-	}
-	q.err = err
-	close(q.done)
-	for _, f := range q.hooks {
-		if f != nil {
-			q.of.workers.Go(f)
-		}
-	}
-	q.hooks = nil
+	cancel    context.CancelFunc
+	of        *requests
+	interrupt <-chan struct{} // closed by the kernel's INTERRUPT
+	pid       uint32
 }
 
 // end says that the request is over.
 func (q *request) end() {
-	r := q.of
-	r.mu.Lock()
-	if q.prev != nil {
-		q.prev.next = q.next
-	} else {
-		r.first = q.next
-	}
-	if q.next != nil {
-		q.next.prev = q.prev
-	}
-	q.prev, q.next, q.interrupt = nil, nil, nil
-	q.use++
-	r.mu.Unlock()
-	q.mu.Lock()
-	clean := q.err == nil
-	for _, f := range q.hooks {
-		clean = clean && f == nil // else something still stands on this context
-	}
-	q.mu.Unlock()
-	if clean {
-		r.pool.Put(q)
-		return
-	}
-	q.cancel(context.Canceled)
+	q.cancel()
+	q.of.mu.Lock()
+	defer q.of.mu.Unlock()
+	delete(q.of.active, q)
 }
 
 // doomed reports whether a thread is gone or has been sent SIGKILL, which is

@@ -414,7 +414,7 @@ func TestUnopenedTwice(t *testing.T) {
 	}
 }
 
-// A READ of a node whose file is kept allocates nothing.
+// A READ of a node whose file is kept allocates nothing but its context.
 func TestUnopenedReadsAllocateNothing(t *testing.T) {
 	c := newFake(time.Hour)
 	c.put("/x", 1<<20, "v1")
@@ -431,7 +431,7 @@ func TestUnopenedReadsAllocateNothing(t *testing.T) {
 		}
 		res.Done()
 	})
-	if n != 0 && !testmode.Race {
+	if n > contextAllocs && !testmode.Race {
 		t.Errorf("%v allocations for each READ", n)
 	}
 	f.closeUnopened(f.unopened.idle(time.Now())...)
