@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
+	"millrace/internal/atomicfile"
 	"millrace/internal/errs"
-	"millrace/internal/landing"
 )
 
 // TestFailures: each is a line of text, whatever its name, and only a failure
@@ -66,9 +66,9 @@ func TestCopyingEnds(t *testing.T) {
 	}{
 		"nobody serves":       {errs.E(errs.Unavailable, "", "", errors.New("no worker answers")), maxUnavailable - 1, true},
 		"refused":             {errs.E(errs.Permission, "", "", nil), 2 * maxUnavailable, false},
-		"too large for a gap": {&landing.RefusedError{Path: "/dst", Err: unix.ENOSPC}, 2 * maxUnavailable, false}, // there is room for small ones
+		"too large for a gap": {&atomicfile.WriteError{Path: "/dst", Err: unix.ENOSPC}, 2 * maxUnavailable, false}, // there is room for small ones
 	} {
-		to, err := landing.New(t.TempDir())
+		to, err := atomicfile.New(t.TempDir())
 		if err != nil {
 			t.Fatal(err)
 		}

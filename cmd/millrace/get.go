@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
+	"millrace/internal/atomicfile"
 	"millrace/internal/errs"
-	"millrace/internal/landing"
 )
 
 func (a *app) getCommand() *cobra.Command {
@@ -85,7 +85,7 @@ func (g *getter) get(ctx context.Context, s *session, src, dst string) error {
 	if err != nil {
 		return errs.WrapOnce(err, "get", dst)
 	}
-	to, err := landing.New(into)
+	to, err := atomicfile.New(into)
 	if err != nil {
 		return errs.Wrap(err, "get", dst)
 	}
@@ -141,7 +141,7 @@ type copying struct {
 	*getter
 
 	s    *session
-	to   *landing.Lander
+	to   *atomicfile.Writer
 	step func()                  // shows how far it is
 	stop context.CancelCauseFunc // ends it with the cause that every further file would have
 }
@@ -173,7 +173,7 @@ func (c *copying) tree(ctx context.Context, src, dst string) {
 
 // missing copies a file unless it is there already.
 func (c *copying) missing(ctx context.Context, e *client.Entry, dst string) {
-	switch there, err := c.to.Has(dst, e.Size, e.MTime); {
+	switch there, err := c.to.UpToDate(dst, e.Size, e.MTime); {
 	case err != nil:
 		c.failed(ctx, e, err)
 	case there && !c.ignoreTimes:
@@ -224,7 +224,7 @@ func (c *copying) version(ctx context.Context, e *client.Entry, dst string) erro
 		return err
 	}
 	c.unavailable.Store(0)
-	to.Land(ctx, e.MTime, func(err error) {
+	to.Commit(ctx, e.MTime, func(err error) {
 		if err != nil {
 			c.bytes.Add(-copied)
 			c.failed(ctx, e, err)
@@ -249,7 +249,7 @@ func (c *copying) failed(ctx context.Context, e *client.Entry, err error) {
 	err = errs.WrapOnce(err, "get", e.Path)
 	switch kind := errs.KindOf(err); {
 	case full(err):
-		if none := c.to.Room(e.Size); full(none) {
+		if none := c.to.CheckSpace(e.Size); full(none) {
 			c.stop(none)
 			return
 		}
@@ -265,7 +265,7 @@ func (c *copying) failed(ctx context.Context, e *client.Entry, err error) {
 // full reports whether the destination refuses what it may refuse to every file,
 // and not for the sake of a name.
 func full(err error) bool {
-	refused, ok := errors.AsType[*landing.RefusedError](err)
+	refused, ok := errors.AsType[*atomicfile.WriteError](err)
 	if !ok {
 		return false
 	}

@@ -1,4 +1,4 @@
-package landing
+package atomicfile
 
 import (
 	"context"
@@ -18,38 +18,38 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func newLander(t *testing.T, dir string, nameless bool) *Lander {
+func newWriter(t *testing.T, dir string, anonymous bool) *Writer {
 	t.Helper()
-	l, err := New(dir)
+	w, err := New(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.nameless = l.nameless && nameless
-	return l
+	w.anonymous = w.anonymous && anonymous
+	return w
 }
 
-// both runs a test with files that have no name until they land, and with
+// both runs a test with files that have no name until they are committed, and with
 // temporary names.
-func both(t *testing.T, test func(t *testing.T, nameless bool)) {
+func both(t *testing.T, test func(t *testing.T, anonymous bool)) {
 	t.Helper()
-	for _, nameless := range []bool{true, false} {
-		t.Run(fmt.Sprintf("nameless=%t", nameless), func(t *testing.T) { test(t, nameless) })
+	for _, anonymous := range []bool{true, false} {
+		t.Run(fmt.Sprintf("anonymous=%t", anonymous), func(t *testing.T) { test(t, anonymous) })
 	}
 }
 
-// land writes a file and returns what becomes of it.
-func land(t *testing.T, l *Lander, path, content string, changed time.Time) error {
+// commit writes a file and returns what becomes of it.
+func commit(t *testing.T, w *Writer, path, content string, mtime time.Time) error {
 	t.Helper()
-	f, err := l.Create(path)
+	f, err := w.Create(path)
 	if err != nil {
 		return err
 	}
 	if _, err := f.Write([]byte(content)); err != nil {
 		t.Fatal(err)
 	}
-	landed := make(chan error, 1)
-	f.Land(t.Context(), changed, func(err error) { landed <- err })
-	return <-landed
+	done := make(chan error, 1)
+	f.Commit(t.Context(), mtime, func(err error) { done <- err })
+	return <-done
 }
 
 func names(t *testing.T, dir string) []string {
@@ -67,17 +67,17 @@ func names(t *testing.T, dir string) []string {
 	return list
 }
 
-func TestLand(t *testing.T) {
-	both(t, func(t *testing.T, nameless bool) {
+func TestCommit(t *testing.T) {
+	both(t, func(t *testing.T, anonymous bool) {
 		t.Helper()
 		dir := t.TempDir()
-		l := newLander(t, dir, nameless)
-		name, changed := filepath.Join(dir, "a/b/f"), time.UnixMilli(1_700_000_000_123)
+		w := newWriter(t, dir, anonymous)
+		name, mtime := filepath.Join(dir, "a/b/f"), time.UnixMilli(1_700_000_000_123)
 		for _, content := range []string{"one", "another"} { // the second takes the place of the first
-			if there, err := l.Has(name, int64(len(content)), changed); there || err != nil {
+			if there, err := w.UpToDate(name, int64(len(content)), mtime); there || err != nil {
 				t.Errorf("before: %t, %v", there, err)
 			}
-			if err := land(t, l, name, content, changed); err != nil {
+			if err := commit(t, w, name, content, mtime); err != nil {
 				t.Fatal(err)
 			}
 			if got, err := os.ReadFile(name); string(got) != content || err != nil {
@@ -85,20 +85,20 @@ func TestLand(t *testing.T) {
 			}
 		}
 		for what, tc := range map[string]struct {
-			size    int64
-			changed time.Time
-			want    bool
+			size  int64
+			mtime time.Time
+			want  bool
 		}{
-			"the same":     {7, changed, true},
-			"another size": {8, changed, false},
-			"another time": {7, changed.Add(time.Millisecond), false},
+			"the same":     {7, mtime, true},
+			"another size": {8, mtime, false},
+			"another time": {7, mtime.Add(time.Millisecond), false},
 			"no time":      {7, time.Time{}, false},
 		} {
-			if got, err := l.Has(name, tc.size, tc.changed); got != tc.want || err != nil {
+			if got, err := w.UpToDate(name, tc.size, tc.mtime); got != tc.want || err != nil {
 				t.Errorf("%s: %t, %v", what, got, err)
 			}
 		}
-		if err := l.Close(); err != nil {
+		if err := w.Close(); err != nil {
 			t.Error(err)
 		}
 		ordinary := filepath.Join(t.TempDir(), "f")
@@ -119,17 +119,17 @@ func TestLand(t *testing.T) {
 // TestTimes: what a file system does not keep of a time is not compared.
 func TestTimes(t *testing.T) {
 	dir := t.TempDir()
-	l := newLander(t, dir, true)
-	defer l.Close()
+	w := newWriter(t, dir, true)
+	defer w.Close()
 	name := filepath.Join(dir, "f")
 	kept := time.Unix(1_700_000_000, 0)
-	if err := land(t, l, name, "x", kept); err != nil {
+	if err := commit(t, w, name, "x", kept); err != nil {
 		t.Fatal(err)
 	}
-	for grain, want := range map[time.Duration]bool{time.Millisecond: false, time.Second: false, 2 * time.Second: true} {
-		l.grain = grain
-		if got, err := l.Has(name, 1, kept.Add(1500*time.Millisecond)); got != want || err != nil {
-			t.Errorf("%v: %t, %v", grain, got, err)
+	for granularity, want := range map[time.Duration]bool{time.Millisecond: false, time.Second: false, 2 * time.Second: true} {
+		w.granularity = granularity
+		if got, err := w.UpToDate(name, 1, kept.Add(1500*time.Millisecond)); got != want || err != nil {
+			t.Errorf("%v: %t, %v", granularity, got, err)
 		}
 	}
 }
@@ -137,11 +137,11 @@ func TestTimes(t *testing.T) {
 // TestRefused: what cannot be where it should says so, leaves nothing behind, and
 // does not keep others.
 func TestRefused(t *testing.T) {
-	both(t, func(t *testing.T, nameless bool) {
+	both(t, func(t *testing.T, anonymous bool) {
 		t.Helper()
 		dir := t.TempDir()
-		l := newLander(t, dir, nameless)
-		if err := land(t, l, filepath.Join(dir, "file"), "x", time.Time{}); err != nil {
+		w := newWriter(t, dir, anonymous)
+		if err := commit(t, w, filepath.Join(dir, "file"), "x", time.Time{}); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.Mkdir(filepath.Join(dir, "dir"), 0o700); err != nil {
@@ -151,15 +151,15 @@ func TestRefused(t *testing.T) {
 			strings.Repeat("n", 256): unix.ENAMETOOLONG, "file/below": unix.ENOTDIR, "dir": unix.EISDIR, "a\x00b": unix.EINVAL,
 		} {
 			path := filepath.Join(dir, name)
-			_, hasErr := l.Has(path, 1, time.Now())
-			landErr := land(t, l, path, "x", time.Time{})
-			for _, err := range []error{hasErr, landErr} {
-				if refused, ok := errors.AsType[*RefusedError](err); !ok || !errors.Is(err, want) || !strings.HasPrefix(refused.Path, dir) {
+			_, hasErr := w.UpToDate(path, 1, time.Now())
+			commitErr := commit(t, w, path, "x", time.Time{})
+			for _, err := range []error{hasErr, commitErr} {
+				if refused, ok := errors.AsType[*WriteError](err); !ok || !errors.Is(err, want) || !strings.HasPrefix(refused.Path, dir) {
 					t.Errorf("%.20q: %v, want %v", name, err, want)
 				}
 			}
 		}
-		if err := l.Close(); err != nil {
+		if err := w.Close(); err != nil {
 			t.Error(err)
 		}
 		if diff := cmp.Diff([]string{"dir", "file"}, names(t, dir)); diff != "" {
@@ -178,28 +178,28 @@ func TestAbandoned(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	writing := newLander(t, dir, false)
+	writing := newWriter(t, dir, false)
 	f, err := writing.Create(filepath.Join(dir, "f"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	other := newLander(t, dir, true)
-	if err := land(t, other, filepath.Join(dir, "g"), "x", time.Time{}); err != nil {
+	other := newWriter(t, dir, true)
+	if err := commit(t, other, filepath.Join(dir, "g"), "x", time.Time{}); err != nil {
 		t.Error(err)
 	}
 	if diff := cmp.Diff([]string{filepath.Base(f.temp), old, tempPrefix + "short", "g"}, names(t, dir), sorted()); diff != "" {
 		t.Errorf("beside a living one (-want +got)\n%s", diff)
 	}
-	landed := make(chan error, 1)
-	f.Land(t.Context(), time.Time{}, func(err error) { landed <- err })
-	if err := errors.Join(<-landed, writing.Close(), other.Close()); err != nil {
+	done := make(chan error, 1)
+	f.Commit(t.Context(), time.Time{}, func(err error) { done <- err })
+	if err := errors.Join(<-done, writing.Close(), other.Close()); err != nil {
 		t.Error(err)
 	}
-	last := newLander(t, dir, true)
+	last := newWriter(t, dir, true)
 	defer last.Close()
-	last.tidied.Purge()
-	last.idle = 0
-	if _, err := last.Has(filepath.Join(dir, "f"), 0, time.Time{}); err != nil {
+	last.cleaned.Purge()
+	last.staleAfter = 0
+	if _, err := last.UpToDate(filepath.Join(dir, "f"), 0, time.Time{}); err != nil {
 		t.Error(err)
 	}
 	if diff := cmp.Diff([]string{tempPrefix + "short", "f", "g"}, names(t, dir), sorted()); diff != "" {
@@ -217,23 +217,23 @@ func sorted() cmp.Option {
 	})
 }
 
-// TestCanceled: a file that need not land any more is gone.
+// TestCanceled: a file that is no longer wanted is gone.
 func TestCanceled(t *testing.T) {
 	dir := t.TempDir()
-	l := newLander(t, dir, false)
+	w := newWriter(t, dir, false)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	var told error
 	for told == nil { // until the choice falls on the end of the context
-		f, err := l.Create(filepath.Join(dir, "f"))
+		f, err := w.Create(filepath.Join(dir, "f"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		landed := make(chan error, 1)
-		f.Land(ctx, time.Time{}, func(err error) { landed <- err })
-		told = <-landed
+		done := make(chan error, 1)
+		f.Commit(ctx, time.Time{}, func(err error) { done <- err })
+		told = <-done
 	}
-	if err := l.Close(); err != nil || !errors.Is(told, context.Canceled) {
+	if err := w.Close(); err != nil || !errors.Is(told, context.Canceled) {
 		t.Errorf("%v, %v", told, err)
 	}
 	for _, name := range names(t, dir) {
@@ -243,9 +243,9 @@ func TestCanceled(t *testing.T) {
 	}
 }
 
-// BenchmarkLand lands small files.
-func BenchmarkLand(b *testing.B) {
-	l, err := New(b.TempDir())
+// BenchmarkCommit commits small files.
+func BenchmarkCommit(b *testing.B) {
+	w, err := New(b.TempDir())
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -253,20 +253,20 @@ func BenchmarkLand(b *testing.B) {
 	n := 0
 	for b.Loop() {
 		n++
-		f, err := l.Create(filepath.Join(l.dir, fmt.Sprint(n/1000), fmt.Sprint(n)))
+		f, err := w.Create(filepath.Join(w.dir, fmt.Sprint(n/1000), fmt.Sprint(n)))
 		if err != nil {
 			b.Fatal(err)
 		}
 		if _, err := f.Write(content); err != nil {
 			b.Fatal(err)
 		}
-		f.Land(b.Context(), time.Time{}, func(err error) {
+		f.Commit(b.Context(), time.Time{}, func(err error) {
 			if err != nil {
 				b.Error(err)
 			}
 		})
 	}
-	if err := l.Close(); err != nil {
+	if err := w.Close(); err != nil {
 		b.Fatal(err)
 	}
 }

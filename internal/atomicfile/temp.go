@@ -1,4 +1,4 @@
-package landing
+package atomicfile
 
 import (
 	"crypto/rand"
@@ -20,15 +20,14 @@ const (
 	tempRandom = 12
 )
 
-// longIdle is how long a file is left alone of which no lock tells whether
-// somebody writes it.
-const longIdle = time.Hour
+// staleAfter is the age at which a temporary file counts as abandoned if locks cannot tell.
+const staleAfter = time.Hour
 
 func tempName(dir string) string {
 	return filepath.Join(dir, tempPrefix+rand.Text()[:tempRandom]+tempSuffix)
 }
 
-// createTemp makes a file with a temporary name and holds it.
+// createTemp creates and locks a file with a temporary name.
 func createTemp(dir string) (f *os.File, name string, err error) {
 	for {
 		name = tempName(dir)
@@ -39,32 +38,33 @@ func createTemp(dir string) (f *os.File, name string, err error) {
 		if err != nil {
 			return nil, "", err
 		}
-		held := hold(f)
-		if _, err := os.Lstat(name); held && !errors.Is(err, fs.ErrNotExist) {
+		locked := tryLock(f)
+		if _, err := os.Lstat(name); locked && !errors.Is(err, fs.ErrNotExist) {
 			return f, name, nil
 		}
-		_ = f.Close() // somebody tidied up before the lock was held
+		_ = f.Close() // another Writer removed it before it was locked
 	}
 }
 
-// hold locks a file for as long as it is open; false if somebody else has it.
-// Where there are no locks, its age tells that it is in use.
-func hold(f *os.File) bool {
+// tryLock locks a file until it is closed, and returns false if another process has the
+// lock. On a file system without locks it returns true.
+func tryLock(f *os.File) bool {
 	return !errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
 }
 
-// tidy removes what dead processes left in a directory, once.
-func (l *Lander) tidy(dir string) {
-	l.mu.Lock()
-	known := l.tidied.Contains(dir)
-	l.tidied.Add(dir, struct{}{})
-	l.mu.Unlock()
+// removeStale removes the temporary files that dead processes left in dir, once for each
+// directory.
+func (w *Writer) removeStale(dir string) {
+	w.mu.Lock()
+	known := w.cleaned.Contains(dir)
+	w.cleaned.Add(dir, struct{}{})
+	w.mu.Unlock()
 	if known {
 		return
 	}
 	d, err := os.Open(dir)
 	if err != nil {
-		return // whoever creates a file there is told why
+		return // Create will report the error
 	}
 	defer d.Close()
 	temp := regexp.MustCompile(`^` + regexp.QuoteMeta(tempPrefix) + `[A-Z2-7]{12}(` + regexp.QuoteMeta(tempSuffix) + `)?$`)
@@ -73,7 +73,7 @@ func (l *Lander) tidy(dir string) {
 		names, err := d.Readdirnames(some)
 		for _, name := range names {
 			if m := temp.FindStringSubmatch(name); m != nil {
-				removeAbandoned(filepath.Join(dir, name), m[1] != "", l.idle)
+				removeAbandoned(filepath.Join(dir, name), m[1] != "", w.staleAfter)
 			}
 		}
 		if err != nil || len(names) == 0 {
@@ -82,10 +82,9 @@ func (l *Lander) tidy(dir string) {
 	}
 }
 
-// removeAbandoned removes a temporary file that nobody writes any more. locked
-// says that whoever writes it holds a lock, if the file system has locks; else it
-// is abandoned when nothing happened to it for longer than idle.
-func removeAbandoned(name string, locked bool, idle time.Duration) {
+// removeAbandoned removes a temporary file unless it is still being written. locked says
+// that its writer would hold a lock; otherwise its age decides.
+func removeAbandoned(name string, locked bool, staleAfter time.Duration) {
 	f, err := os.OpenFile(name, os.O_WRONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return
@@ -99,9 +98,9 @@ func removeAbandoned(name string, locked bool, idle time.Duration) {
 	if unix.Fstat(int(f.Fd()), &st) != nil || st.Mode&unix.S_IFMT != unix.S_IFREG {
 		return
 	}
-	// The time of its last change is that of the source by now.
+	// Use the ctime: the mtime may already be that of the source.
 	since := time.Since(time.Unix(st.Ctim.Unix()))
-	if err == nil && locked || since > idle {
+	if err == nil && locked || since > staleAfter {
 		_ = os.Remove(name) // the next one tries again
 	}
 }
