@@ -3,11 +3,10 @@ package main
 import (
 	"context"
 	"errors"
-	"io"
 
 	"github.com/spf13/cobra"
 
-	"millrace/client"
+	"millrace/client/transfer"
 	"millrace/internal/errs"
 	"millrace/internal/size"
 )
@@ -65,34 +64,6 @@ func (a *app) cat(ctx context.Context, s *session, path string, offset int64, le
 	if length.set {
 		end = min(end, offset+int64(length.Bytes))
 	}
-	err = copyRange(ctx, a.stdout, f, offset, end, nil)
+	err = transfer.CopyRange(ctx, a.stdout, f, offset, end)
 	return errors.Join(errs.Wrap(err, "cat", path), f.Close())
-}
-
-// copyBuffer is how much a command asks for at once, in bytes.
-const copyBuffer = 4 << 20
-
-// copyRange writes the bytes [offset, end) of f to w; count is told of each
-// piece and may be nil.
-func copyRange(ctx context.Context, w io.Writer, f *client.File, offset, end int64, count func(int64)) error {
-	if offset >= end {
-		return nil
-	}
-	buf := make([]byte, min(copyBuffer, end-offset))
-	for offset < end {
-		n, err := f.ReadAtContext(ctx, buf[:min(int64(len(buf)), end-offset)], offset)
-		if n > 0 {
-			if _, err := w.Write(buf[:n]); err != nil {
-				return err
-			}
-			offset += int64(n)
-			if count != nil {
-				count(int64(n))
-			}
-		}
-		if err != nil && (!errors.Is(err, io.EOF) || offset < end) {
-			return err
-		}
-	}
-	return nil
 }

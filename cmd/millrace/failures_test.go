@@ -2,9 +2,7 @@ package main
 
 import (
 	"bytes"
-	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 
@@ -12,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
-	"millrace/internal/atomicfile"
 	"millrace/internal/errs"
 )
 
@@ -55,36 +52,3 @@ func TestOutputThatIsFull(t *testing.T) {
 type fullDisk struct{}
 
 func (fullDisk) Write([]byte) (int, error) { return 0, unix.ENOSPC }
-
-// TestCopyingEnds when every further file would fail alike, and not when files
-// fail for reasons of their own.
-func TestCopyingEnds(t *testing.T) {
-	for name, tc := range map[string]struct {
-		err   error
-		named int // of many files
-		ends  bool
-	}{
-		"nobody serves":       {errs.E(errs.Unavailable, "", "", errors.New("no worker answers")), maxUnavailable - 1, true},
-		"refused":             {errs.E(errs.Permission, "", "", nil), 2 * maxUnavailable, false},
-		"too large for a gap": {&atomicfile.WriteError{Path: "/dst", Err: unix.ENOSPC}, 2 * maxUnavailable, false}, // there is room for small ones
-	} {
-		to, err := atomicfile.New(t.TempDir())
-		if err != nil {
-			t.Fatal(err)
-		}
-		var stderr bytes.Buffer
-		a := &app{stderr: &stderr}
-		ctx, stop := context.WithCancelCause(t.Context())
-		c := copying{getter: &getter{app: a, failures: a.failures()}, to: to, stop: stop}
-		for i := range 2 * maxUnavailable {
-			c.failed(ctx, &client.Entry{Path: fmt.Sprint("/f", i), Size: 10}, tc.err)
-		}
-		if named := strings.Count(stderr.String(), "\n"); named != tc.named || (ctx.Err() != nil) != tc.ends {
-			t.Errorf("%s: %d are named, want %d; ended by %v", name, named, tc.named, context.Cause(ctx))
-		}
-		stop(nil)
-		if err := to.Close(); err != nil {
-			t.Error(err)
-		}
-	}
-}

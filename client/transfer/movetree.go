@@ -1,4 +1,4 @@
-package main
+package transfer
 
 import (
 	"cmp"
@@ -18,11 +18,11 @@ const (
 	// the directory. Without it a second run would move the rest into the half-made
 	// destination, as a subdirectory.
 	moveRecord = ".millrace-move"
-	// maxMoveRecord is more than any path has, in bytes.
+	// maxMoveRecord is longer than any path, in bytes.
 	maxMoveRecord = 16 << 10
 )
 
-// directory gives a directory the name to, or resumes its move to or into dst.
+// directory renames a directory to to, or resumes its move to or into dst.
 func (m *mover) directory(ctx context.Context, e *client.Entry, dst, to string) error {
 	record := path.Join(e.Path, moveRecord)
 	begun, err := m.readRecord(ctx, record)
@@ -31,12 +31,11 @@ func (m *mover) directory(ctx context.Context, e *client.Entry, dst, to string) 
 		return err
 	case begun == dst || begun == to:
 		to = begun
-		m.shown.note(oneLine("resuming the move of " + e.Path + " to " + to))
 	case begun != "":
 		return errs.E(errs.Busy, "move", e.Path, fmt.Errorf("its move to %s is not finished", begun)).
 			WithHint("move it there to finish that, or remove " + record + " to give it up")
 	default:
-		if _, err := m.s.Rename(ctx, e.Path, to, m.options); !errors.Is(err, errs.CrossStore) {
+		if _, err := m.client.Rename(ctx, e.Path, to, m.rename); !errors.Is(err, errs.CrossStore) {
 			if err == nil {
 				m.dirs.Add(1)
 			}
@@ -49,14 +48,16 @@ func (m *mover) directory(ctx context.Context, e *client.Entry, dst, to string) 
 	if err := m.checkApart(e.Path, to); err != nil {
 		return err
 	}
-	m.shown.note(oneLine(e.Path + " is moved file by file, which is not atomic; if this is interrupted, the same command resumes it"))
+	if m.onFileByFile != nil {
+		m.onFileByFile(e.Path, to, begun != "")
+	}
 	if err := m.contents(ctx, e, to, record); err != nil {
 		return err
 	}
-	if err := unlessGone(m.s.Remove(ctx, record, client.RemoveOptions{})); err != nil {
+	if err := ignoreNotFound(m.client.Remove(ctx, record, client.RemoveOptions{})); err != nil {
 		return err
 	}
-	if err := m.removeDir(ctx, e.Path); err != nil { // files have come meanwhile, for example
+	if err := m.removeDir(ctx, e.Path); err != nil { // for example, files were added meanwhile
 		return errors.Join(err, m.writeRecord(ctx, record, to))
 	}
 	return nil
@@ -65,18 +66,18 @@ func (m *mover) directory(ctx context.Context, e *client.Entry, dst, to string) 
 // begin refuses what a rename would refuse, and records the move.
 func (m *mover) begin(ctx context.Context, record, to string) error {
 	const op = "move to"
-	above, err := m.s.Stat(ctx, path.Dir(to), client.StatOptions{})
+	above, err := m.client.Stat(ctx, path.Dir(to), client.StatOptions{})
 	if err = cmp.Or(err, m.checkApart(path.Dir(record), to)); err != nil {
 		return err
 	}
-	switch _, err := m.s.Stat(ctx, to, client.StatOptions{}); {
+	switch _, err := m.client.Stat(ctx, to, client.StatOptions{}); {
 	case !above.Dir:
 		return errs.E(errs.NotDir, op, to, nil)
-	case err == nil && m.options.NoReplace:
+	case err == nil && m.rename.NoReplace:
 		return errs.E(errs.Exists, op, to, nil)
 	}
 	// This fails if the place is read-only, or has a file or a directory that is not empty.
-	if err := unlessGone(m.s.Remove(ctx, to, client.RemoveOptions{Dir: true})); err != nil {
+	if err := ignoreNotFound(m.client.Remove(ctx, to, client.RemoveOptions{Dir: true})); err != nil {
 		return errs.Wrap(err, op, to)
 	}
 	return m.writeRecord(ctx, record, to)
@@ -86,9 +87,9 @@ func (m *mover) begin(ctx context.Context, record, to string) error {
 func (m *mover) contents(ctx context.Context, dir *client.Entry, to, record string) error {
 	o := client.MkdirOptions{Parents: true}
 	if dir.Attr != nil {
-		o.Attr.Mode = new(dir.Attr.Mode | 0o700) // it has to be filled
+		o.Attr.Mode = new(dir.Attr.Mode | 0o700) // the owner must be able to fill it
 	}
-	if _, err := m.s.Mkdir(ctx, to, o); err != nil {
+	if _, err := m.client.Mkdir(ctx, to, o); err != nil {
 		return err
 	}
 	return m.eachChild(ctx, dir.Path, func(e *client.Entry) error {
@@ -108,17 +109,17 @@ func (m *mover) contents(ctx context.Context, dir *client.Entry, to, record stri
 
 // readRecord returns where a directory is being moved to; "" if it is not.
 func (m *mover) readRecord(ctx context.Context, record string) (string, error) {
-	f, err := m.s.Open(ctx, record)
+	f, err := m.client.Open(ctx, record)
 	if err != nil {
-		return "", unlessGone(err)
+		return "", ignoreNotFound(err)
 	}
 	var text strings.Builder
-	err = copyRange(ctx, &text, f, 0, min(f.Size(), maxMoveRecord), nil)
+	err = CopyRange(ctx, &text, f, 0, min(f.Size(), maxMoveRecord))
 	return strings.TrimSuffix(text.String(), "\n"), errors.Join(err, f.Close())
 }
 
 func (m *mover) writeRecord(ctx context.Context, record, to string) error {
-	w, err := m.s.OpenWriter(ctx, record, client.WriteOptions{Exclusive: true})
+	w, err := m.client.OpenWriter(ctx, record, client.WriteOptions{Exclusive: true})
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,218 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"millrace/client"
+	"millrace/internal/atomicfile"
+	"millrace/internal/errs"
+)
+
+// GetOptions are the options of Get.
+type GetOptions struct {
+	Options
+
+	// Recursive allows the source to be a directory.
+	Recursive bool
+	// IgnoreTimes copies all files of a directory. By default, a file is skipped if the
+	// destination has one with the same size and modification time.
+	IgnoreTimes bool
+}
+
+// getter is one call of Get.
+type getter struct {
+	*run
+
+	to          *atomicfile.Writer
+	ignoreTimes bool
+}
+
+// Get copies the file or directory src to the local path dst, or into dst if that is an
+// existing directory. Files keep their modification times, and are on disk when Get returns.
+//
+// OnProgress is first called when src has been found and dst can be written.
+func Get(ctx context.Context, c *client.Client, src, dst string, o GetOptions) (Stats, error) {
+	src = path.Clean(src)
+	e, err := c.Stat(ctx, src, client.StatOptions{WithTicket: true})
+	if err != nil {
+		return Stats{}, err
+	}
+	if e.Dir && !o.Recursive {
+		return Stats{}, errs.E(errs.IsDir, "get", src, nil).WithHint("copy a directory with -r")
+	}
+	if fi, err := os.Stat(dst); err == nil && fi.IsDir() && src != "/" {
+		dst = filepath.Join(dst, path.Base(src))
+	}
+	into := dst
+	if e.Dir {
+		err = os.MkdirAll(dst, 0o777) //nolint:gosec // the user's umask decides
+	} else {
+		into = filepath.Dir(dst)
+		err = replaceable(dst)
+	}
+	if err != nil {
+		return Stats{}, errs.WrapOnce(err, "get", dst)
+	}
+	to, err := atomicfile.New(into)
+	if err != nil {
+		return Stats{}, errs.Wrap(err, "get", dst)
+	}
+	return execute(ctx, c, o.Options, "get", src, func(ctx context.Context, r *run) error {
+		g := &getter{run: r, to: to, ignoreTimes: o.IgnoreTimes}
+		g.progress()
+		if e.Dir {
+			g.dirs.Add(1)
+			g.tree(ctx, src, dst)
+		} else {
+			g.file(ctx, e, dst)
+		}
+		return to.Close()
+	})
+}
+
+// replaceable refuses a destination that a rename would destroy: a device, pipe, socket
+// or symbolic link.
+func replaceable(dst string) error {
+	fi, err := os.Lstat(dst)
+	if err != nil || fi.Mode().IsRegular() || fi.IsDir() {
+		return nil //nolint:nilerr // creating the file will report any error
+	}
+	return errs.E(errs.Invalid, "get", dst, errors.New("the destination is there and is no regular file")).
+		WithHint("write to devices and pipes with `millrace cat`")
+}
+
+// tree copies all files below src, several at once.
+func (g *getter) tree(ctx context.Context, src, dst string) {
+	var group errgroup.Group
+	group.SetLimit(g.opts.Parallel)
+	for e, err := range g.client.List(ctx, src, client.ListOptions{Recursive: true, WithTickets: true, LeftOut: g.leftOut}) {
+		if ctx.Err() != nil {
+			break
+		}
+		if err != nil {
+			g.fail(err)
+			break
+		}
+		rel := strings.TrimPrefix(strings.TrimPrefix(e.Path, src), "/")
+		if !filepath.IsLocal(rel) {
+			g.fail(errs.E(errs.Invalid, "get", e.Path, errors.New("its name leads out of the destination")))
+			continue
+		}
+		group.Go(func() error {
+			g.ifChanged(ctx, e, filepath.Join(dst, rel))
+			return nil
+		})
+	}
+	_ = group.Wait() // the goroutines report their own failures
+}
+
+// ifChanged copies a file unless the destination is up to date.
+func (g *getter) ifChanged(ctx context.Context, e *client.Entry, dst string) {
+	switch upToDate, err := g.to.UpToDate(dst, e.Size, e.MTime); {
+	case err != nil:
+		g.failFile(ctx, e, err)
+	case upToDate && !g.ignoreTimes:
+		g.skipped.Add(1)
+	default:
+		g.file(ctx, e, dst)
+	}
+}
+
+// file copies a file. It tries once more if the listed version has been replaced since.
+func (g *getter) file(ctx context.Context, e *client.Entry, dst string) {
+	g.totalFiles.Add(1)
+	g.totalBytes.Add(e.Size)
+	err := g.version(ctx, e, dst)
+	if errors.Is(err, errs.Stale) {
+		now, again := g.client.Stat(ctx, e.Path, client.StatOptions{WithTicket: true}) // after a stale read, the client bypasses the cache
+		if again == nil && !now.Dir && now.FileID != e.FileID {
+			g.totalBytes.Add(now.Size - e.Size)
+			e = now
+			err = g.version(ctx, e, dst)
+		}
+	}
+	if err != nil {
+		g.failFile(ctx, e, err)
+	}
+}
+
+// version copies one version of a file. It returns before the file is committed.
+func (g *getter) version(ctx context.Context, e *client.Entry, dst string) error {
+	f, err := g.client.OpenEntry(ctx, e)
+	if err != nil {
+		return err
+	}
+	to, err := g.to.Create(dst)
+	if err != nil {
+		return errors.Join(err, f.Close())
+	}
+	var copied int64
+	err = CopyRange(ctx, countingWriter{to, func(n int64) {
+		copied += n
+		g.bytes.Add(n)
+		g.progress()
+	}}, f, 0, f.Size())
+	if err = errors.Join(err, f.Close()); err != nil {
+		g.bytes.Add(-copied)
+		to.Discard()
+		return err
+	}
+	g.inARow.Store(0)
+	to.Commit(ctx, e.MTime, func(err error) {
+		if err != nil {
+			g.bytes.Add(-copied)
+			g.failFile(ctx, e, err)
+			return
+		}
+		g.files.Add(1)
+		g.progress()
+	})
+	return nil
+}
+
+// failFile reports a file that was not copied, or aborts the transfer if all further files
+// would fail in the same way.
+func (g *getter) failFile(ctx context.Context, e *client.Entry, err error) {
+	if ctx.Err() != nil {
+		return // Get returns the cause
+	}
+	err = errs.WrapOnce(err, "get", e.Path)
+	switch kind := errs.KindOf(err); {
+	case diskFailed(err):
+		if probe := g.to.CheckSpace(e.Size); diskFailed(probe) {
+			g.abort(probe)
+			return
+		}
+	case kind == errs.Unavailable || kind == errs.Timeout:
+		if g.inARow.Add(1) == maxInARow {
+			g.abort(fmt.Errorf("%d files in a row could not be had; the last one: %w", maxInARow, err))
+			return
+		}
+	}
+	g.fail(err)
+}
+
+// diskFailed reports whether err concerns the destination as a whole, not just one name.
+func diskFailed(err error) bool {
+	refused, ok := errors.AsType[*atomicfile.WriteError](err)
+	if !ok {
+		return false
+	}
+	for _, errno := range []error{
+		unix.ENOSPC, unix.EDQUOT, unix.EROFS, unix.EIO, unix.ENXIO, unix.ENODEV, unix.ESTALE, unix.ENOTCONN, unix.EMFILE, unix.ENFILE,
+	} {
+		if errors.Is(refused.Err, errno) {
+			return true
+		}
+	}
+	return false
+}
