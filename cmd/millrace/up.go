@@ -12,6 +12,7 @@ import (
 	"millrace/internal/config"
 	"millrace/internal/size"
 	"millrace/launch"
+	"millrace/launch/process"
 )
 
 // defaultUpDir is the data directory of `up` unless the user names another.
@@ -79,8 +80,8 @@ func (a *app) upCommand() *cobra.Command {
 			}
 			if u.background {
 				err := a.startInBackground(cmd.Context(), "it serves "+args[0]+" as", p.DataDir)
-				if address, ok := addressIn(p.DataDir, "master", "http"); ok && err == nil && s.Master.Console.Enabled {
-					fmt.Fprintln(a.stderr, "its console is at", s.ConsoleURL(address))
+				if master, unknown := process.Addresses(p.DataDir, "master"); err == nil && unknown == nil && master["http"] != "" && s.Master.Console.Enabled {
+					fmt.Fprintln(a.stderr, "its console is at", s.ConsoleURL(master["http"]))
 				}
 				return err
 			}

@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"context"
@@ -14,17 +14,18 @@ import (
 	"millrace/client"
 	"millrace/fuse"
 	"millrace/internal/daemon"
+	"millrace/internal/text"
 	"millrace/launch"
 	"millrace/tier"
 )
 
-// cacheFS is a file system that caches are often on, or should not be.
+// cacheFS is the type of a file system, and how well it suits a cache.
 type cacheFS struct {
-	name    string
-	trouble string // why it is no place for a cache; empty: it is one
+	name     string
+	drawback string // why it does not suit a cache; empty if it does
 }
 
-// cacheFSOf names a file system by the magic number of statfs(2).
+// cacheFSOf identifies a file system by its statfs(2) magic number.
 func cacheFSOf(magic int64) cacheFS {
 	const stacked = "it is stacked on another file system: its files cannot be handed to the kernel, so that all reads are copied"
 	const remote = "it is not local: a cache on it is no faster than what it caches"
@@ -57,15 +58,15 @@ func cacheFSOf(magic int64) cacheFS {
 	}
 }
 
-// checkCaches looks at the cache directories of the configuration, and returns them,
-// except for those that a worker of another user has in use.
-func (d *doctor) checkCaches(ctx context.Context, workers []client.WorkerStatus) (own []tier.Config) {
-	for _, c := range d.settings.Worker.Tiers {
+// checkCaches checks the configured cache directories. It returns them, except for those
+// that belong to a worker of another user.
+func (s *section) checkCaches(ctx context.Context, workers []client.WorkerStatus) (own []tier.Config) {
+	for _, c := range s.Settings.Worker.Tiers {
 		if errors.Is(accessCache(c.Dir), fs.ErrPermission) && usedHere(ctx, c.Dir, workers) {
-			d.ok("cache "+c.Dir, "not checked: the worker that uses it runs as another user")
+			s.OK("cache "+c.Dir, "not checked: the worker that uses it runs as another user")
 			continue
 		}
-		d.checkCache(c)
+		s.checkCache(c)
 		own = append(own, c)
 	}
 	return own
@@ -90,62 +91,62 @@ func usedHere(ctx context.Context, dir string, workers []client.WorkerStatus) bo
 	})
 }
 
-func (d *doctor) checkCache(c tier.Config) {
+func (s *section) checkCache(c tier.Config) {
 	check := "cache " + c.Dir
 	if place, ok := fuse.Lookup(c.Dir); ok {
-		d.problem(check, "it is below the mount of Millrace on "+place.MountPoint, "choose a directory on a local disk")
+		s.Problem(check, "it is below the mount of Millrace on "+place.MountPoint, "choose a directory on a local disk")
 		return
 	}
 	there := launch.ExistingParent(c.Dir)
 	if err := accessCache(c.Dir); err != nil {
-		d.problem(check, fmt.Sprintf("this user may not use %s: %v", there, err), "run the doctor as the worker's user, or change the directory's owner")
+		s.Problem(check, fmt.Sprintf("this user may not use %s: %v", there, err), "run the doctor as the worker's user, or change the directory's owner")
 		return
 	}
 	if fi, err := os.Stat(c.Dir); err == nil && !fi.IsDir() {
-		d.problem(check, "it is no directory", "name a directory")
+		s.Problem(check, "it is no directory", "name a directory")
 		return
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		d.problem(check, err.Error(), "check the disk and its file system")
+		s.Problem(check, err.Error(), "check the disk and its file system")
 		return
 	}
 	var st unix.Statfs_t
 	if err := unix.Statfs(there, &st); err != nil {
-		d.problem(check, err.Error(), "check the disk and its file system")
+		s.Problem(check, err.Error(), "check the disk and its file system")
 		return
 	}
 	kind := cacheFSOf(st.Type)
 	total, free := int64(st.Blocks)*st.Bsize, int64(st.Bavail)*st.Bsize
-	detail := fmt.Sprintf("%s, %s of %s free, may take %s", kind.name, sizeText(free), sizeText(total), sizeText(int64(c.Capacity)))
+	detail := fmt.Sprintf("%s, %s of %s free, may take %s", kind.name, text.Size(free), text.Size(total), text.Size(int64(c.Capacity)))
 	switch most := int64(float64(total) * (1 - c.FreeShare)); {
 	case st.Flags&unix.ST_RDONLY != 0:
-		d.problem(check, detail+"; it is mounted read-only", "mount it for writing; look into the kernel's log for why it is not")
-	case kind.trouble != "":
-		d.warn(check, detail+"; "+kind.trouble, "choose a directory on ext4 or xfs on a local disk (of a container: a volume)")
+		s.Problem(check, detail+"; it is mounted read-only", "mount it for writing; look into the kernel's log for why it is not")
+	case kind.drawback != "":
+		s.Warn(check, detail+"; "+kind.drawback, "choose a directory on ext4 or xfs on a local disk (of a container: a volume)")
 	case int64(c.Capacity) > most:
-		d.warn(check, fmt.Sprintf("%s, which is more than the %s that may be taken with a free share of %.0f %%", detail, sizeText(most), 100*c.FreeShare),
+		s.Warn(check, fmt.Sprintf("%s, which is more than the %s that may be taken with a free share of %.0f %%", detail, text.Size(most), 100*c.FreeShare),
 			"give it a smaller capacity, or a file system of its own")
 	case st.Files > 0 && st.Ffree < st.Files/20:
-		d.warn(check, fmt.Sprintf("%s; only %d of %d inodes are free", detail, st.Ffree, st.Files), "make the file system anew with more inodes (mkfs.ext4 -i 16384)")
+		s.Warn(check, fmt.Sprintf("%s; only %d of %d inodes are free", detail, st.Ffree, st.Files), "make the file system anew with more inodes (mkfs.ext4 -i 16384)")
 	default:
-		d.ok(check, "%s", detail)
+		s.OK(check, "%s", detail)
 	}
 }
 
-// checkSharedMemory looks whether the tmpfs holds the memory tier.
-func (d *doctor) checkSharedMemory() {
-	dir, want := launch.SharedMemory, int64(d.settings.Worker.Memory)
-	if d.settings.Worker.MemoryDir != "" {
-		dir = d.settings.Worker.MemoryDir
+// checkSharedMemory checks that the tmpfs is large enough for the memory tier.
+func (s *section) checkSharedMemory() {
+	dir, want := launch.SharedMemory, int64(s.Settings.Worker.Memory)
+	if s.Settings.Worker.MemoryDir != "" {
+		dir = s.Settings.Worker.MemoryDir
 	}
 	total, free, err := launch.TmpfsRoom(dir)
 	switch {
 	case err != nil && want > 0:
-		d.problem(dir, err.Error(), hintOf(err, launch.MoreSharedMemory))
+		s.Problem(dir, err.Error(), hintOf(err, launch.MoreSharedMemory))
 	case err != nil:
-		d.warn(dir, err.Error(), "a memory tier needs a tmpfs; without one nothing is to be done")
+		s.Warn(dir, err.Error(), "a memory tier needs a tmpfs; without one nothing is to be done")
 	case total < want:
-		d.warn(dir, fmt.Sprintf("it has %s in all, and the memory tier is to have %s", sizeText(total), sizeText(want)), launch.MoreSharedMemory)
+		s.Warn(dir, fmt.Sprintf("it has %s in all, and the memory tier is to have %s", text.Size(total), text.Size(want)), launch.MoreSharedMemory)
 	default:
-		d.ok(dir, "%s of %s free", sizeText(free), sizeText(total))
+		s.OK(dir, "%s of %s free", text.Size(free), text.Size(total))
 	}
 }

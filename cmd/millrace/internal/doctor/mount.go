@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"context"
@@ -14,61 +14,61 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/fuse"
+	"millrace/gateway/health"
 	"millrace/internal/daemon"
 	"millrace/internal/security"
 	"millrace/launch/process"
 )
 
-// checkMounts looks at the mounts of this host.
-func (d *doctor) checkMounts(ctx context.Context, places []fuse.Place) {
+// checkMounts checks the FUSE mounts of this host.
+func (s *section) checkMounts(ctx context.Context, places []fuse.Place) {
 	if len(places) == 0 {
-		d.ok("mounts", "there are none on this host")
+		s.OK("mounts", "there are none on this host")
 	}
 	for _, p := range places {
-		d.checkMount(ctx, p)
+		s.checkMount(ctx, p)
 	}
 }
 
-func (d *doctor) checkMount(ctx context.Context, p fuse.Place) {
+func (s *section) checkMount(ctx context.Context, p fuse.Place) {
 	check := "mount " + p.MountPoint
 	var st unix.Statfs_t
 	if err := unix.Statfs(p.MountPoint, &st); errors.Is(err, unix.ENOTCONN) {
-		d.problem(check, "its process is gone", "umount -l "+p.MountPoint+", and mount again")
+		s.Problem(check, "its process is gone", "umount -l "+p.MountPoint+", and mount again")
 		return
 	} else if err != nil && !errors.Is(err, unix.EACCES) {
-		d.problem(check, err.Error(), "look into the mount's log")
+		s.Problem(check, err.Error(), "look into the mount's log")
 		return
 	}
-	address, ok := d.mountAddress(p)
-	if !ok && !d.manages(p) {
-		d.ok(check, "%s of the namespace; its counters are not checked: uid %d mounted it", p.Path, p.UID)
+	address, ok := s.mountAddress(p)
+	if !ok && !s.owns(p) {
+		s.OK(check, "%s of the namespace; its counters are not checked: uid %d mounted it", p.Path, p.UID)
 		return
 	}
 	if !ok {
-		d.warn(check, p.Path+" of the namespace; where its counters are is not known", "name its data directory with --data-dir, or as fuse.data_dir")
+		s.Warn(check, p.Path+" of the namespace; where its counters are is not known", "name its data directory with --data-dir, or as fuse.data_dir")
 		return
 	}
-	resp, err := get(ctx, d.security, "http://"+address+"/metrics")
+	resp, err := get(ctx, s.security, "http://"+address+"/metrics")
 	if resp.refused {
-		d.ok(check, "%s of the namespace; its counters are not checked: %v", p.Path, err)
+		s.OK(check, "%s of the namespace; its counters are not checked: %v", p.Path, err)
 		return
 	}
 	if err != nil {
-		d.warn(check, "its counters cannot be had: "+err.Error(), "ask on the host and as the user that mounted")
+		s.Warn(check, "its counters cannot be had: "+err.Error(), "ask on the host and as the user that mounted")
 		return
 	}
-	d.tellOpens(check, p.Path, opensOf(resp.body))
+	s.reportOpens(check, p.Path, opensOf(resp.body))
 }
 
-// openWay is one way that opens went, and why; labels of
-// millrace_fuse_opens_total.
-type openWay struct{ mode, reason string }
+// openKind is the labels of millrace_fuse_opens_total.
+type openKind struct{ mode, reason string }
 
-// opensOf reads the counters of opens from what /metrics says.
-func opensOf(metrics string) map[openWay]int64 {
-	opens := map[openWay]int64{}
+// opensOf parses the counters of opens from the text of /metrics.
+func opensOf(metrics string) map[openKind]int64 {
+	opens := map[openKind]int64{}
 	for line := range strings.Lines(metrics) {
-		var w openWay
+		var w openKind
 		rest, ok := strings.CutPrefix(strings.TrimSpace(line), "millrace_fuse_opens_total{")
 		if !ok {
 			continue
@@ -93,9 +93,9 @@ func opensOf(metrics string) map[openWay]int64 {
 	return opens
 }
 
-// tellOpens says how many opens went which way. Those that passthrough could
-// have had, but for something that the operator can change, are warned of.
-func (d *doctor) tellOpens(check, path string, opens map[openWay]int64) {
+// reportOpens reports how many opens used passthrough. It warns about those that did not
+// for a reason that the operator can fix.
+func (s *section) reportOpens(check, path string, opens map[openKind]int64) {
 	passed := int64(0)
 	copied := map[string]int64{}
 	for way, n := range opens {
@@ -116,14 +116,13 @@ func (d *doctor) tellOpens(check, path string, opens map[openWay]int64) {
 	}
 	detail := strings.Join(parts, ", ")
 	if advice != "" {
-		d.warn(check, detail, advice)
+		s.Warn(check, detail, advice)
 		return
 	}
-	d.ok(check, "%s", detail)
+	s.OK(check, "%s", detail)
 }
 
-// copyReason says what a reason for a copying open means, and what to do where
-// something can be done.
+// copyReason explains why opens did not use passthrough, with advice if there is a remedy.
 func copyReason(reason string) (why, advice string) {
 	switch reason {
 	case "switched_off":
@@ -145,13 +144,13 @@ func copyReason(reason string) (why, advice string) {
 	}
 }
 
-// mountAddress finds where a mount of this host answers.
-func (d *doctor) mountAddress(p fuse.Place) (string, bool) {
-	for _, dir := range append(slices.Clone(d.dataDirs), d.settings.FUSE.DataDir) {
+// mountAddress returns the HTTP address of a local mount.
+func (s *section) mountAddress(p fuse.Place) (string, bool) {
+	for _, dir := range append(slices.Clone(s.DataDirs), s.Settings.FUSE.DataDir) {
 		if address, ok := addressIn(process.MountDir(dir, p.MountPoint), "mount", "http"); ok {
 			return address, true
 		}
-		// That of an `up` has one mount, which is known by its master.
+		// The data directory of an `up` has one mount, which is recognized by its master.
 		if master, ok := addressIn(dir, "master", "grpc"); ok && slices.Contains(p.Masters, master) {
 			return addressIn(dir, "mount", "http")
 		}
@@ -159,32 +158,15 @@ func (d *doctor) mountAddress(p fuse.Place) (string, bool) {
 	return "", false
 }
 
-// localAddress finds where a role of this host answers: of an `up`, or of a
-// process with a data directory of the configuration.
-func (d *doctor) localAddress(role, name string) string {
-	for _, dir := range append(slices.Clone(d.dataDirs), d.settings.Master.DataDir) {
-		if address, ok := addressIn(dir, role, name); ok {
-			return address
-		}
-	}
-	return ""
-}
-
-// addressIn reads an address from a data directory's addresses.json.
-func addressIn(dir, role, name string) (string, bool) {
-	addresses, err := process.Addresses(dir, role)
-	return addresses[name], err == nil && addresses[name] != ""
-}
-
-// answer is what an HTTP server of ours said.
+// answer is the response of a role's HTTP server.
 type answer struct {
 	body    string
-	refused bool // to this user
+	refused bool // this user is not authorized
 }
 
-// get asks an HTTP server of ours.
+// get fetches a page from a role's HTTP server.
 func get(ctx context.Context, through security.Transport, url string) (answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
+	ctx, cancel := context.WithTimeout(ctx, health.Patience)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {
