@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"millrace/internal/errs"
+	"millrace/launch/internal/localdir"
 )
 
 const (
@@ -52,8 +53,8 @@ func (e *FailedError) Error() string {
 // log goes to a file in dir. If it fails and leaves nothing else in a dir that was made
 // for it, dir is removed: the FailedError has what the log said.
 func StartBackground(ctx context.Context, environ Environ, dir string, args []string) (b Background, err error) {
-	var made newDirs
-	made.add(dir)
+	var made localdir.Created
+	made.Add(dir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return b, errs.Wrap(err, "make data directory", dir)
 	}
@@ -102,7 +103,7 @@ func StartBackground(ctx context.Context, environ Environ, dir string, args []st
 		return b, errs.Wrap(err, "read log", b.LogFile)
 	}
 	if names, _ := os.ReadDir(dir); len(made) > 0 && len(names) == 1 && len(said) < maxLogShown && os.Remove(b.LogFile) == nil {
-		made.remove()
+		made.Remove()
 		b.LogFile = ""
 	}
 	return b, &FailedError{LogFile: b.LogFile, Said: said}

@@ -1,7 +1,6 @@
 package launch
 
 import (
-	"fmt"
 	"io"
 	"log/slog"
 	"slices"
@@ -48,5 +47,3 @@ type SettingsError struct{ err error }
 
 func (e *SettingsError) Error() string { return e.err.Error() }
 func (e *SettingsError) Unwrap() error { return e.err }
-
-func settingsErrorf(format string, a ...any) error { return &SettingsError{fmt.Errorf(format, a...)} }

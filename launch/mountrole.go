@@ -8,12 +8,9 @@ import (
 	"os"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"millrace/client"
 	"millrace/fuse"
 	"millrace/internal/daemon"
-	"millrace/internal/errs"
 	"millrace/internal/security"
 )
 
@@ -114,24 +111,6 @@ func (n *node) runMount(ctx context.Context, m *fuse.Mount, c *client.Client, op
 	err := m.Run(bound)
 	release()
 	return errors.Join(err, needs.Wait(bound))
-}
-
-// makeMountPoint makes a mount point that does not exist, and returns what
-// takes it away again, unless others have come to use it.
-func makeMountPoint(point string) (remove func() error, err error) {
-	if err := os.Mkdir(point, 0o755); err != nil {
-		if errors.Is(err, os.ErrExist) {
-			return func() error { return nil }, nil
-		}
-		return nil, errs.Wrap(err, "make mount point", point)
-	}
-	return func() error {
-		err := os.Remove(point)
-		if errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.EBUSY) || errors.Is(err, unix.ENOTEMPTY) {
-			return nil
-		}
-		return err
-	}, nil
 }
 
 // MountPlan is what RunMount is to mount.

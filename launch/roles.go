@@ -22,7 +22,15 @@ import (
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
 	"millrace/internal/security"
+	"millrace/launch/internal/memtier"
+	"millrace/launch/internal/up"
 	"millrace/tier"
+)
+
+// The roles that have both a command and a section of the settings.
+const (
+	roleMaster = up.RoleMaster
+	roleWorker = up.RoleWorker
 )
 
 // The names of the roles of a process in addresses.json.
@@ -43,11 +51,9 @@ type node struct {
 	addresses daemon.Addresses
 	group     *daemon.Group
 	closers   []func() error // in the order of opening; closed in the reverse
-	memory    memoryTier     // of the worker
 	beside    bool           // a mount or a gateway runs beside the worker, and keeps files open too
 	made      []string       // directories that go again if the start fails
 	manager   daemon.Manager // of the service that this process is
-	logging   sync.Mutex     // held by the instance that logs
 
 	countingLog   sync.Once // the roles share one log, so the first alone reports its counters
 	warnedExposed sync.Once
@@ -330,7 +336,7 @@ func (n *node) listenWorker(ctx context.Context) (l workerListeners, err error) 
 }
 
 // startWorker opens the cache directories, makes the worker and starts both.
-func (n *node) startWorker(ctx context.Context, l workerListeners, masters []string) (*cacheworker.Worker, error) {
+func (n *node) startWorker(ctx context.Context, l workerListeners, memory memtier.Tier, masters []string) (*cacheworker.Worker, error) {
 	c := &n.settings.Worker
 	if err := os.MkdirAll(c.DataDir, 0o700); err != nil {
 		return nil, errs.Wrap(err, "make data directory", c.DataDir)
@@ -339,7 +345,7 @@ func (n *node) startWorker(ctx context.Context, l workerListeners, masters []str
 	if err != nil {
 		return nil, err
 	}
-	caches, err := n.readyCaches(ctx, id.ClusterID)
+	caches, err := n.prepareCaches(ctx, memory, id.ClusterID)
 	if err != nil {
 		return nil, err
 	}

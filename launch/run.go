@@ -60,12 +60,7 @@ func RunWorker(ctx context.Context, s *Settings, d Deps) error {
 	if err != nil {
 		return err
 	}
-	n.memory = memory
-	return n.runWorker(ctx)
-}
-
-func (n *node) runWorker(ctx context.Context) error {
-	dir := n.settings.Worker.DataDir
+	dir = s.Worker.DataDir
 	if err := n.lock(dir, "--data-dir or worker.data_dir"); err != nil {
 		return n.fail(ctx, err)
 	}
@@ -73,7 +68,7 @@ func (n *node) runWorker(ctx context.Context) error {
 	if err != nil {
 		return n.fail(ctx, err)
 	}
-	w, err := n.startWorker(ctx, l, n.settings.Cluster.Masters)
+	w, err := n.startWorker(ctx, l, memory, s.Cluster.Masters)
 	if err != nil {
 		return n.fail(ctx, err)
 	}

@@ -3,17 +3,20 @@ package launch
 import (
 	"context"
 	"errors"
-	"fmt"
+	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
+	"millrace/client"
 	"millrace/fuse"
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
+	"millrace/internal/security"
+	"millrace/launch/internal/memtier"
+	"millrace/launch/internal/up"
 	"millrace/tier"
-	"millrace/ufs"
 )
 
 // Plan is which cluster Up is to run on this host.
@@ -48,55 +51,11 @@ type Running struct {
 	MasterHTTP string // HOST:PORT of a master's HTTP server
 }
 
-// plan is a Plan and what was decided about it.
-type plan struct {
-	Plan
-
-	memory memoryTier
-	kept   binding // what of the sizes is kept for the next start
-	layout layout  // empty: all roles in this process
-}
-
-// probeLimit bounds the first look at an under-store, retries included. It is
-// less than the S3 client waits for one answer, so that it is the one to speak.
-const probeLimit = 25 * time.Second
-
-// probe looks whether an under-store answers, before anything is made for it, and
-// whether anything lies there.
-func probe(ctx context.Context, uri string, options map[string]string) (empty bool, err error) {
-	store, err := UnderStores().Open(ctx, ufs.Config{URI: uri, Options: options})
-	if err != nil {
-		return false, err
-	}
-	if err := ufs.Ready(ctx, store); err != nil {
-		return false, errors.Join(err, store.Close())
-	}
-	ctx, cancel := context.WithTimeout(ctx, probeLimit)
-	defer cancel()
-	empty = true
-	for _, err = range store.List(ctx, "", ufs.ListOptions{}) {
-		empty = false
-		break
-	}
-	if kind := errs.KindOf(err); kind != errs.Unknown {
-		e := errs.E(kind, "look at under-store", uri, fmt.Errorf("%w: %w", kind, err))
-		if kind == errs.Timeout {
-			e = e.WithHint(fmt.Sprintf("nothing answered within %v: is the endpoint right, and can it be reached?", probeLimit))
-		}
-		err = e
-	}
-	return empty, errors.Join(err, store.Close())
-}
-
 // Up runs a cluster until ctx ends or a role does. It calls ready once, when reads
-// work, and stops if that fails. What it decides it enters in the settings.
+// work, and stops if that fails. It enters what it decides in the settings.
 func Up(ctx context.Context, s *Settings, d Deps, wanted Plan, ready func(Running) error) error {
-	p := &plan{Plan: wanted}
-	s.Master.DataDir, s.Worker.DataDir = filepath.Join(p.DataDir, "master"), filepath.Join(p.DataDir, "worker")
-	s.Gateway.DataDir = p.DataDir
-	if err := p.instances(s); err != nil {
-		return err
-	}
+	s.Master.DataDir, s.Worker.DataDir = filepath.Join(wanted.DataDir, roleMaster), filepath.Join(wanted.DataDir, roleWorker)
+	s.Gateway.DataDir = wanted.DataDir
 	if err := s.NeedDirs(roleWorker); err != nil {
 		return err
 	}
@@ -104,186 +63,219 @@ func Up(ctx context.Context, s *Settings, d Deps, wanted Plan, ready func(Runnin
 	if err != nil {
 		return err
 	}
-	known, err := readBinding(p.DataDir)
-	if err != nil {
+	c := &localCluster{node: n, wanted: wanted}
+	if err := c.makePlan(ctx); err != nil {
 		return err
 	}
-	if err := p.fits(known); err != nil {
+	c.rollback = up.NewRollback(wanted.DataDir)
+	if err := c.start(ctx, ready); err != nil {
+		return errors.Join(n.fail(ctx, err), c.rollback.RemoveDirs())
+	}
+	return errors.Join(n.finish(ctx), c.rollback.RemoveDirs())
+}
+
+// request returns what the plan and the settings ask for.
+func (p *Plan) request(s *Settings) up.Request {
+	return up.Request{
+		URI: p.URI, UFSOptions: p.UFSOptions, DataDir: p.DataDir, MountPoint: p.MountPoint,
+		Storage:     up.Storage{Caches: p.Caches, Memory: s.Worker.Memory, MemoryDir: s.Worker.MemoryDir},
+		MemoryGiven: p.MemoryGiven,
+		Masters:     p.Masters, Workers: p.Workers, InstanceMemory: p.Limits.Memory,
+		MasterListen: map[string]string{"grpc": s.Master.Listen, "raft": s.Master.RaftListen, "http": s.Master.HTTPListen},
+		WorkerListen: map[string]string{"grpc": s.Worker.Listen, "data": s.Worker.DataListen, "http": s.Worker.HTTPListen},
+	}
+}
+
+// localCluster is the process of `up`, which starts the roles of a plan.
+type localCluster struct {
+	*node
+
+	wanted   Plan
+	plan     *up.Plan
+	memory   memtier.Tier // of a worker in this process
+	rollback *up.Rollback
+
+	masters    []string // gRPC addresses
+	masterHTTP string
+	mountHTTP  net.Listener
+	gateway    gatewayListeners
+}
+
+// makePlan decides what to start and checks the under-store. It creates nothing.
+func (c *localCluster) makePlan(ctx context.Context) (err error) {
+	c.plan, err = up.NewPlan(c.wanted.request(c.settings))
+	if _, ok := errors.AsType[*up.PortError](err); ok {
+		return &SettingsError{err}
+	} else if err != nil {
 		return err
 	}
-	if err := p.sizes(&s.Worker, known); err != nil {
+	w := &c.settings.Worker
+	w.Tiers, w.Memory = c.plan.Caches, c.plan.Memory
+	if c.memory, err = w.memory(c.plan.MemoryGiven, w.DataDir); err != nil {
 		return err
 	}
-	if err := p.outside(); err != nil {
+	if err := c.notFromItself(c.plan.URI, c.plan.Options()); err != nil {
 		return err
 	}
-	if err := n.notFromItself(p.URI, p.effectiveOptions(known)); err != nil {
-		return err
-	}
-	empty, err := probe(ctx, p.URI, p.effectiveOptions(known))
-	if err != nil {
-		return p.unreachable(known, err)
-	}
+	empty, err := c.plan.Probe(ctx, UnderStores())
 	if empty {
-		n.log.WarnContext(ctx, "nothing lies below the under-store's URI: is it the right one?", "uri", p.URI)
-	}
-	r := newRollback(p.DataDir)
-	if err := n.lock(p.DataDir, "--data-dir"); err != nil {
-		return errors.Join(n.fail(ctx, err), r.removeDirs())
-	}
-	r.record(p, &s.Worker)
-	n.closers = append(n.closers, r.removeState)
-	start := n.startUp
-	if len(p.layout.Instances) > 0 {
-		start = n.startMany
-	}
-	if err := start(ctx, p, r, ready); err != nil {
-		return errors.Join(n.fail(ctx, err), r.removeDirs())
-	}
-	return errors.Join(n.finish(ctx), r.removeDirs())
-}
-
-func (n *node) startUp(ctx context.Context, p *plan, r *rollback, ready func(Running) error) error {
-	n.beside = p.MountPoint != "" || n.settings.Gateway.Enabled
-	if p.MountPoint != "" {
-		if err := n.readyMountPoint(ctx, p, r); err != nil {
-			return err
-		}
-	}
-	ml, err := n.listenMaster(ctx)
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(n.settings.Worker.DataDir, 0o700); err != nil {
-		return errs.Wrap(err, "make data directory", n.settings.Worker.DataDir)
-	}
-	wl, err := n.listenWorker(ctx)
-	if err != nil {
-		return err
-	}
-	in := n.waysInto(p, []string{ml.grpc.Addr().String()})
-	if err := n.listenWays(ctx, &in); err != nil {
-		return err
-	}
-	if err := n.addresses.Write(p.DataDir); err != nil {
-		return err
-	}
-	n.memory = p.memory
-	m, err := n.startMaster(ctx, ml)
-	if err != nil {
-		return err
-	}
-	if err := n.waitReady(ctx, "master", m.Ready); err != nil {
-		return err
-	}
-	w, err := n.startWorker(ctx, wl, in.masters)
-	if err != nil {
-		return err
-	}
-	if err := n.waitReady(ctx, "worker", w.Ready); err != nil {
-		return err
-	}
-	if err := n.bind(ctx, p, in.masters, w.Refresh); err != nil {
-		return err
-	}
-	return n.finishStart(ctx, r, &in, ml.http.Addr().String(), ready)
-}
-
-// waysIn are by what programs read that know nothing of Millrace: a mount, if it has
-// a mount point, and a gateway, unless that is switched off.
-type waysIn struct {
-	mountSpec
-
-	gateway  gatewayListeners
-	idleExit time.Duration
-}
-
-func (n *node) waysInto(p *plan, masters []string) waysIn {
-	return waysIn{
-		mountSpec: mountSpec{point: p.MountPoint, root: "/", dataDir: p.DataDir, options: p.MountOptions, masters: masters},
-		idleExit:  p.IdleExit,
-	}
-}
-
-func (n *node) listenWays(ctx context.Context, in *waysIn) (err error) {
-	if in.point != "" {
-		in.http, err = n.listen(ctx, mountRole, "http", tcp("the mount's HTTP", n.settings.FUSE.HTTPListen, "--mount-http-port", "fuse.http_listen"))
-	}
-	if err == nil && n.settings.Gateway.Enabled {
-		in.gateway, err = n.listenGateway(ctx, true)
+		c.log.WarnContext(ctx, "nothing lies below the under-store's URI: is it the right one?", "uri", c.plan.URI)
 	}
 	return err
 }
 
-// finishStart starts the ways in, and says that reads work.
-func (n *node) finishStart(ctx context.Context, r *rollback, in *waysIn, masterHTTP string, ready func(Running) error) error {
-	if n.settings.Gateway.Enabled {
-		limit, err := OpenFilesLimit()
-		if err != nil {
-			return err
-		}
-		gateway, err := n.startGateway(ctx, in.gateway, in.masters, filesOfGateway(limit, true, in.point != ""))
-		if err != nil {
-			return err
-		}
-		if in.idleExit > 0 {
-			n.endIdle(ctx, gateway, in.idleExit)
-		}
+// start starts all roles, and reports that reads work.
+func (c *localCluster) start(ctx context.Context, ready func(Running) error) error {
+	if err := c.lock(c.plan.DataDir, "--data-dir"); err != nil {
+		return err
 	}
-	if in.point != "" {
-		if err := n.startMount(ctx, in.mountSpec); err != nil {
+	c.rollback.Record(c.plan, daemon.AddressesFile, auditFile)
+	c.closers = append(c.closers, c.rollback.RemoveState)
+	startServers := c.startInProcess
+	if len(c.plan.Layout.Instances) > 0 {
+		startServers = c.startInstances
+	}
+	for _, step := range []func(context.Context) error{c.prepareMountPoint, startServers, c.startClients} {
+		if err := step(ctx); err != nil {
 			return err
 		}
 	}
-	r.commit()
-	n.made = nil
-	masterHTTP = told(masterHTTP, hostAddress(ctx, nil).String())
-	if n.settings.Master.Console.Enabled {
-		n.log.InfoContext(ctx, "open the console in a browser", "url", n.settings.ConsoleURL(masterHTTP))
+	c.rollback.Commit()
+	c.made = nil
+	masterHTTP := told(c.masterHTTP, hostAddress(ctx, nil).String())
+	if c.settings.Master.Console.Enabled {
+		c.log.InfoContext(ctx, "open the console in a browser", "url", c.settings.ConsoleURL(masterHTTP))
 	}
 	err := ready(Running{MasterHTTP: masterHTTP})
-	n.tell(ctx, daemon.Ready)
-	return errors.Join(err, n.tellStarter())
+	c.tell(ctx, daemon.Ready)
+	return errors.Join(err, c.tellStarter())
 }
 
-// readyMountPoint makes the mount point if it is missing, and finds out now
-// what would fail only when everything else runs.
-func (n *node) readyMountPoint(ctx context.Context, p *plan, r *rollback) error {
-	if err := p.apart(); err != nil {
+// prepareMountPoint creates the mount point if it is missing, and checks now what would
+// otherwise fail after everything else has started.
+func (c *localCluster) prepareMountPoint(ctx context.Context) error {
+	point := c.plan.MountPoint
+	if point == "" {
+		return nil
+	}
+	if err := c.plan.CheckMountPoint(); err != nil {
 		return err
 	}
-	remove, err := makeMountPoint(p.MountPoint)
-	if err != nil {
+	if err := c.rollback.MakeMountPoint(point); err != nil {
 		return err
 	}
-	r.mountPoint = remove
-	m, err := fuse.New(n.settings.FUSE.Config, p.MountPoint, "/", nil, n.log, nil)
+	m, err := fuse.New(c.settings.FUSE.Config, point, "/", nil, c.log, nil)
 	if err != nil {
 		return err
 	}
 	return m.Check(ctx)
 }
 
-// sizes decides how large the cache is where nobody said it: as at the first
-// start, if there was one.
-func (p *plan) sizes(w *Worker, known *binding) (err error) {
-	if known != nil {
-		p.kept = *known
+// startInProcess starts one master and one worker in this process.
+func (c *localCluster) startInProcess(ctx context.Context) error {
+	c.beside = c.plan.MountPoint != "" || c.settings.Gateway.Enabled
+	ml, err := c.listenMaster(ctx)
+	if err != nil {
+		return err
 	}
-	if len(p.Caches) == 0 {
-		t, err := defaultCache(filepath.Join(p.DataDir, "cache"), p.kept.Cache)
+	c.masters, c.masterHTTP = []string{ml.grpc.Addr().String()}, ml.http.Addr().String()
+	if err := os.MkdirAll(c.settings.Worker.DataDir, 0o700); err != nil {
+		return errs.Wrap(err, "make data directory", c.settings.Worker.DataDir)
+	}
+	wl, err := c.listenWorker(ctx)
+	if err != nil {
+		return err
+	}
+	if err := c.listenClients(ctx); err != nil {
+		return err
+	}
+	m, err := c.startMaster(ctx, ml)
+	if err != nil {
+		return err
+	}
+	if err := c.waitReady(ctx, "master", m.Ready); err != nil {
+		return err
+	}
+	w, err := c.startWorker(ctx, wl, c.memory, c.masters)
+	if err != nil {
+		return err
+	}
+	if err := c.waitReady(ctx, "worker", w.Ready); err != nil {
+		return err
+	}
+	return c.bind(ctx, w.Refresh)
+}
+
+// listenClients opens the listeners of the mount and the gateway. They are the last ones, so
+// it writes addresses.json.
+func (c *localCluster) listenClients(ctx context.Context) (err error) {
+	if c.plan.MountPoint != "" {
+		c.mountHTTP, err = c.listen(ctx, mountRole, "http", tcp("the mount's HTTP", c.settings.FUSE.HTTPListen, "--mount-http-port", "fuse.http_listen"))
+	}
+	if err == nil && c.settings.Gateway.Enabled {
+		c.gateway, err = c.listenGateway(ctx, true)
+	}
+	if err != nil {
+		return err
+	}
+	return c.addresses.Write(c.plan.DataDir)
+}
+
+// bind mounts the under-store at /, and waits until a stat through the cluster works. refresh
+// makes the worker fetch the new mount table at once.
+func (c *localCluster) bind(ctx context.Context, refresh func(context.Context) error) (err error) {
+	ctx, release := c.group.Bound(ctx)
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	defer cancel()
+	quiet := slog.New(slog.DiscardHandler)
+	through, err := security.Open(c.settings.Security, security.Master, quiet)
+	if err != nil {
+		return err
+	}
+	cl, err := client.Dial(ctx, c.settings.ClientConfig(c.masters, c.deps.Version, through), quiet, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, cl.Close()) }()
+	warnings, err := c.plan.Bind(ctx, cl)
+	if err != nil {
+		return err
+	}
+	c.warnings = append(c.warnings, warnings...)
+	for _, w := range warnings {
+		c.log.WarnContext(ctx, "the under-store can be written, with a limitation", "limitation", w)
+	}
+	if err := refresh(ctx); err != nil {
+		return err
+	}
+	if _, err := WaitServing(ctx, cl); err != nil {
+		return err
+	}
+	_, err = cl.Stat(ctx, "/", client.StatOptions{})
+	return err
+}
+
+// startClients starts the gateway and the mount, as far as they are wanted.
+func (c *localCluster) startClients(ctx context.Context) error {
+	point := c.plan.MountPoint
+	if c.settings.Gateway.Enabled {
+		limit, err := OpenFilesLimit()
 		if err != nil {
 			return err
 		}
-		p.Caches, p.kept.Cache = []tier.Config{t}, t.Capacity
-	}
-	w.Tiers = p.Caches
-	if !p.MemoryGiven && !slices.ContainsFunc(p.Caches, inMemory) {
-		if w.Memory, err = p.defaultMemory(w.MemoryDir); err != nil {
+		gateway, err := c.startGateway(ctx, c.gateway, c.masters, filesOfGateway(limit, true, point != ""))
+		if err != nil {
 			return err
 		}
-		p.kept.Memory = w.Memory
+		if c.wanted.IdleExit > 0 {
+			c.endIdle(ctx, gateway, c.wanted.IdleExit)
+		}
 	}
-	p.memory, err = w.memory(p.MemoryGiven, w.DataDir)
-	return err
+	if point == "" {
+		return nil
+	}
+	return c.startMount(ctx, mountSpec{
+		point: point, root: "/", dataDir: c.plan.DataDir, options: c.wanted.MountOptions, masters: c.masters, http: c.mountHTTP,
+	})
 }

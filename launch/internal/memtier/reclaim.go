@@ -1,4 +1,4 @@
-package launch
+package memtier
 
 import (
 	"context"
@@ -11,29 +11,28 @@ import (
 
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
+	"millrace/launch/internal/localdir"
 	"millrace/tier"
 )
 
-// memoryRecord is the file in a worker's data directory that names the directory
-// of its memory tier. That is called after the data directory, so that it would
-// stay behind, and take memory, when the data directory is moved.
+// memoryRecord is the file in a worker's data directory that names its memory tier. Without
+// it, moving the data directory would leave the tier behind and leak its memory.
 const memoryRecord = "memory_dir"
 
-// settle takes over what an earlier start of the data directory left in memory
-// under another name, or frees it where the tier is not to be, or to be in a
-// directory of the user's. What cannot be done costs memory and is logged.
-// Other cache directories are left alone, whatever they are called.
-func (m *memoryTier) settle(ctx context.Context, log *slog.Logger, dataDir string, others []tier.Config) {
+// reclaim adopts the tier that an earlier start left under another name, or frees it if the
+// tier is now off or in a directory of the user. It never touches the other cache
+// directories. A failure only costs memory, and is logged.
+func (m *Tier) reclaim(ctx context.Context, log *slog.Logger, dataDir string, others []tier.Config) {
 	record := filepath.Join(dataDir, memoryRecord)
-	text, err := os.ReadFile(record)
+	recorded, err := os.ReadFile(record)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		log.WarnContext(ctx, "an earlier memory tier may have stayed behind", "err", err)
 	}
-	was, own := string(text), ""
+	was, own := string(recorded), ""
 	if m.own {
 		own = m.dir
 	}
-	for _, old := range []string{was, daemon.NameFor(SharedMemory, dataDir)} {
+	for _, old := range []string{was, DefaultDir(dataDir)} {
 		named := old == m.dir || slices.ContainsFunc(others, func(c tier.Config) bool { return c.Dir == old })
 		if named || !strings.HasPrefix(old, SharedMemory+"/millrace-") {
 			continue
@@ -50,11 +49,10 @@ func (m *memoryTier) settle(ctx context.Context, log *slog.Logger, dataDir strin
 	}
 }
 
-// takeOver makes an earlier memory tier the one in the directory own, or removes
-// it where that is there already, or is "". One in use belongs to the data
-// directory that this one is a copy of.
+// takeOver renames the tier in old to own, or removes it if own exists or is "". A tier that is
+// locked is left alone: it belongs to the data directory that this one was copied from.
 func takeOver(old, own string) error {
-	if _, err := os.Lstat(old); errors.Is(err, os.ErrNotExist) {
+	if localdir.Missing(old) {
 		return nil
 	}
 	if _, err := daemon.PrivateDir(old); err != nil {
@@ -67,10 +65,8 @@ func takeOver(old, own string) error {
 	if err != nil {
 		return err
 	}
-	if own != "" {
-		if _, err := os.Lstat(own); errors.Is(err, os.ErrNotExist) {
-			return errors.Join(os.Rename(old, own), lock.Close())
-		}
+	if own != "" && localdir.Missing(own) {
+		return errors.Join(os.Rename(old, own), lock.Close())
 	}
 	return errors.Join(os.RemoveAll(old), lock.Close())
 }

@@ -1,0 +1,176 @@
+package up
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"millrace/api"
+	"millrace/cacheworker"
+	"millrace/client"
+	"millrace/internal/daemon"
+	"millrace/internal/errs"
+	"millrace/internal/size"
+	"millrace/ufs"
+)
+
+// binding is the content of up.json: the under-store that a data directory belongs to. It
+// mirrors the masters' mount table, so that another URI is refused before anything starts.
+type binding struct {
+	URI     string            `json:"uri"`
+	Options map[string]string `json:"options,omitempty"` // they name secrets, but hold none
+	// The sizes that were chosen by default.
+	Cache  size.Bytes `json:"cache_capacity,omitempty"`
+	Memory size.Bytes `json:"memory_capacity,omitempty"`
+
+	blockSize int64 // of the cached pages; 0 where only the masters know it
+}
+
+func bindingFile(dataDir string) string { return filepath.Join(dataDir, "up.json") }
+
+// readBinding returns nil when there is none.
+func readBinding(dataDir string) (*binding, error) {
+	name := bindingFile(dataDir)
+	b, err := os.ReadFile(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil //nolint:nilnil // nothing is bound yet, which is no failure
+	}
+	if err != nil {
+		return nil, errs.Wrap(err, "read", name)
+	}
+	var v binding
+	if err := json.Unmarshal(b, &v); err != nil {
+		return nil, errs.E(errs.Corrupt, "read", name, err)
+	}
+	now, err := boundMount(dataDir, v.URI)
+	if now != nil {
+		v.Options, v.blockSize = now.GetOptions(), now.GetBlockSize()
+	}
+	return &v, err
+}
+
+func (b binding) write(dataDir string) error {
+	text, err := json.MarshalIndent(b, "", "  ")
+	if err != nil {
+		return errs.Wrap(err, "encode binding of", dataDir)
+	}
+	return daemon.WriteFile(bindingFile(dataDir), append(text, '\n'), 0o600)
+}
+
+// checkBinding refuses a data directory that belongs to another URI or block size.
+func (p *Plan) checkBinding(known *binding) error {
+	if known == nil {
+		return nil
+	}
+	if known.URI != p.URI {
+		return errs.E(errs.Exists, "use data directory", p.DataDir,
+			fmt.Errorf("it belongs to %s, not to %s", known.URI, p.URI)).WithHint("choose another with --data-dir")
+	}
+	given, ok := p.UFSOptions[ufs.OptionBlockSize]
+	if !ok || known.blockSize == 0 {
+		return nil
+	}
+	if n, err := size.ParseBytes(given); err != nil || int64(n) != known.blockSize {
+		return errs.E(errs.Exists, "use data directory", p.DataDir, fmt.Errorf("%s=%s: it stays %s, since the names of all cached pages are made with it",
+			ufs.OptionBlockSize, given, size.Bytes(known.blockSize))).
+			WithHint("leave it out, or begin with an empty cache in another --data-dir")
+	}
+	return nil
+}
+
+// Options returns the options of the under-store: those of the request, or else those of the
+// last start. Options with empty values are left out.
+func (p *Plan) Options() map[string]string { return p.effectiveOptions(p.previous) }
+
+func (p *Plan) effectiveOptions(known *binding) map[string]string {
+	options := maps.Clone(p.UFSOptions)
+	if len(options) == 0 && known != nil {
+		options = maps.Clone(known.Options)
+	}
+	maps.DeleteFunc(options, func(_, value string) bool { return value == "" })
+	return options
+}
+
+// changes returns the update that replaces the bound options by the requested ones. The
+// block size is never changed.
+func (p *Plan) changes(bound map[string]string) map[string]string {
+	changes := map[string]string{}
+	if len(p.UFSOptions) == 0 {
+		return changes
+	}
+	for key := range bound {
+		if _, given := p.UFSOptions[key]; !given {
+			changes[key] = "" // which removes it
+		}
+	}
+	for key, value := range p.UFSOptions {
+		if bound[key] != value {
+			changes[key] = value
+		}
+	}
+	delete(changes, ufs.OptionBlockSize)
+	return changes
+}
+
+// Bind mounts the under-store at / in the running cluster, or updates its options, and
+// records it in the data directory. It returns the masters' warnings about the under-store.
+func (p *Plan) Bind(ctx context.Context, c *client.Client) (warnings []string, err error) {
+	mounts, err := c.ListUFS(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var bound client.UFSMount
+	if i := slices.IndexFunc(mounts, func(m client.UFSMount) bool { return m.Path == "/" }); i >= 0 {
+		bound, err = p.rebind(ctx, c, mounts[i])
+	} else {
+		bound, err = c.AddUFS(ctx, "/", p.URI, p.effectiveOptions(nil))
+	}
+	if err != nil {
+		return nil, err
+	}
+	p.binding.URI, p.binding.Options = bound.URI, bound.Options
+	return bound.Warnings, p.binding.write(p.DataDir)
+}
+
+// rebind updates the options of the existing mount, which keeps its cache warm.
+func (p *Plan) rebind(ctx context.Context, c *client.Client, bound client.UFSMount) (client.UFSMount, error) {
+	if err := p.checkBinding(&binding{URI: bound.URI, blockSize: bound.BlockSize}); err != nil {
+		return bound, err
+	}
+	changes := p.changes(bound.Options)
+	if len(changes) == 0 {
+		return bound, nil
+	}
+	changed, err := c.SetUFS(ctx, bound.Path, changes)
+	return changed.UFSMount, err
+}
+
+// boundMount returns the mount at / from the workers' copies of the mount table, or nil if they
+// have none. `ufs set` may have changed its options since up.json was written.
+func boundMount(dataDir, uri string) (*api.UFSMount, error) {
+	workers, err := filepath.Glob(filepath.Join(dataDir, "worker*")) // one, or one an instance
+	if err != nil {
+		return nil, err
+	}
+	newest := &api.Mounts{}
+	for _, dir := range workers {
+		table, err := cacheworker.LoadMounts(dir)
+		if err != nil {
+			return nil, err
+		}
+		if table.GetVersion() > newest.GetVersion() {
+			newest = table
+		}
+	}
+	i := slices.IndexFunc(newest.GetMounts(), func(m *api.UFSMount) bool { return string(m.GetPath()) == "/" && m.GetUri() == uri })
+	if i < 0 {
+		return nil, nil //nolint:nilnil // the caller falls back on up.json
+	}
+	return newest.GetMounts()[i], nil
+}
