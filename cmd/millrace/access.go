@@ -10,7 +10,7 @@ import (
 	"millrace/internal/access"
 )
 
-func (a *app) accessCommand() *cobra.Command {
+func newAccessCommand(a *app) *cobra.Command {
 	c := &cobra.Command{Use: "access", Short: "Say who may do what"}
 	c.AddCommand(
 		&cobra.Command{
@@ -20,67 +20,46 @@ func (a *app) accessCommand() *cobra.Command {
 				_, err := access.ParseLevel(args[1])
 				return errors.Join(access.CheckName(args[0]), err)
 			}),
-			RunE: a.inSession(func(ctx context.Context, s *session, args []string) error {
-				return s.Grant(ctx, client.Grant{Name: args[0], Level: args[1], Path: args[2]})
+			RunE: a.withClient(func(ctx context.Context, _ *printer, cl *client.Client, args []string) error {
+				return cl.Grant(ctx, client.Grant{Name: args[0], Level: args[1], Path: args[2]})
 			}, 2),
 		},
 		&cobra.Command{
 			Use:   "revoke NAME PATH",
 			Short: "Take back the grant of a name at a path",
 			Args:  cobra.ExactArgs(2),
-			RunE:  a.inSession(a.revoke, 1),
+			RunE:  a.withClient(revokeGrant, 1),
 		},
-		a.withOutput(&cobra.Command{Use: "ls", Short: "List all grants", RunE: a.inSession(a.listGrants)}),
-		a.withOutput(&cobra.Command{Use: "whoami", Short: "Say who the masters take you for, and what you may do", RunE: a.inSession(a.whoAmI)}),
+		a.withOutput(&cobra.Command{Use: "ls", Short: "List all grants", RunE: a.withClient(listGrants)}),
+		a.withOutput(&cobra.Command{Use: "whoami", Short: "Say who the masters take you for, and what you may do", RunE: a.withClient(whoAmI)}),
 	)
 	return c
 }
 
-// inSession returns what runs a command with a connection to the cluster. paths are the
-// places of the arguments that are paths.
-func (a *app) inSession(do func(context.Context, *session, []string) error, paths ...int) func(*cobra.Command, []string) error {
-	return func(cmd *cobra.Command, args []string) error {
-		var list []*string
-		for _, i := range paths {
-			list = append(list, &args[i])
-		}
-		s, err := a.connect(cmd, list...)
-		if err != nil {
-			return err
-		}
-		return errors.Join(do(cmd.Context(), s, args), s.Close())
-	}
-}
-
-func (a *app) withOutput(c *cobra.Command) *cobra.Command {
-	a.outputFlag(c.Flags())
-	return c
-}
-
-func (a *app) listGrants(ctx context.Context, s *session, _ []string) error {
-	grants, err := s.Grants(ctx)
+func listGrants(ctx context.Context, out *printer, cl *client.Client, _ []string) error {
+	grants, err := cl.Grants(ctx)
 	if err != nil {
 		return err
 	}
-	if a.output == "json" {
-		return a.json(grants)
+	if out.output == "json" {
+		return out.json(grants)
 	}
-	t := a.table("NAME", "MAY", "PATH")
+	t := out.table("NAME", "MAY", "PATH")
 	for _, g := range grants {
 		t.row(g.Name, g.Level, g.Path)
 	}
 	return t.flush()
 }
 
-func (a *app) whoAmI(ctx context.Context, s *session, _ []string) error {
-	c, err := s.WhoAmI(ctx)
+func whoAmI(ctx context.Context, out *printer, cl *client.Client, _ []string) error {
+	c, err := cl.WhoAmI(ctx)
 	switch {
 	case err != nil:
 		return err
-	case a.output == "json":
-		return a.json(c)
+	case out.output == "json":
+		return out.json(c)
 	}
-	t := a.table()
+	t := out.table()
 	if c.Name == "" {
 		t.row("name", "nobody in particular: the cluster asks for no certificate or token")
 	} else {

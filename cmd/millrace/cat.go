@@ -6,12 +6,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"millrace/client"
 	"millrace/client/transfer"
 	"millrace/internal/errs"
 	"millrace/internal/size"
 )
 
-func (a *app) catCommand() *cobra.Command {
+func newCatCommand(a *app) *cobra.Command {
 	var offset size.Bytes
 	length := optionalSize{}
 	c := &cobra.Command{
@@ -19,16 +20,9 @@ func (a *app) catCommand() *cobra.Command {
 		Short: "Write files to the standard output",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := a.connect(cmd, pathArgs(args)...)
-			if err != nil {
-				return err
-			}
-			f := a.failures()
-			f.each(cmd.Context(), s, args, func(p string) error {
-				return a.cat(cmd.Context(), s, p, int64(offset), length)
+			return a.forEachPath(cmd, args, func(cl *client.Client, _ *failures, p string) error {
+				return catFile(cmd.Context(), a.printer, cl, p, int64(offset), length)
 			})
-			f.add(s.Close())
-			return f.end()
 		},
 	}
 	c.Flags().Var(&offset, "offset", "begin at byte `SIZE`")
@@ -55,8 +49,8 @@ func (o *optionalSize) String() string {
 	return o.Bytes.String()
 }
 
-func (a *app) cat(ctx context.Context, s *session, path string, offset int64, length optionalSize) error {
-	f, err := s.Open(ctx, path)
+func catFile(ctx context.Context, out *printer, cl *client.Client, path string, offset int64, length optionalSize) error {
+	f, err := cl.Open(ctx, path)
 	if err != nil {
 		return err
 	}
@@ -64,6 +58,6 @@ func (a *app) cat(ctx context.Context, s *session, path string, offset int64, le
 	if length.set {
 		end = min(end, offset+int64(length.Bytes))
 	}
-	err = transfer.CopyRange(ctx, a.stdout, f, offset, end)
+	err = transfer.CopyRange(ctx, out.stdout, f, offset, end)
 	return errors.Join(errs.Wrap(err, "cat", path), f.Close())
 }

@@ -17,14 +17,14 @@ import (
 
 const year = 365 * 24 * time.Hour
 
-func (a *app) certsCommand() *cobra.Command {
+func newCertsCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "certs",
 		Short: "Make and show certificates",
 		Long: "Security is on for a process when certificates lie in its security.dir. `init` makes the\n" +
 			"cluster's authority, whose key stays apart; `issue` makes a certificate for each role and user.",
 	}
-	c.AddCommand(a.certsInitCommand(), a.certsIssueCommand(), a.certsShowCommand())
+	c.AddCommand(newCertsInitCommand(a), newCertsIssueCommand(a), newCertsShowCommand(a))
 	return c
 }
 
@@ -41,7 +41,7 @@ func authorityFlags(c *cobra.Command, dir *string, life *time.Duration) {
 	}
 }
 
-func (a *app) certsInitCommand() *cobra.Command {
+func newCertsInitCommand(a *app) *cobra.Command {
 	dir, cluster, life := "", "", 10*year
 	c := &cobra.Command{
 		Use:   "init",
@@ -59,7 +59,7 @@ func (a *app) certsInitCommand() *cobra.Command {
 	return c
 }
 
-func (a *app) certsIssueCommand() *cobra.Command {
+func newCertsIssueCommand(a *app) *cobra.Command {
 	ca, dir, life := "", "", year
 	var hosts []string
 	c := &cobra.Command{
@@ -95,15 +95,6 @@ func (a *app) certsIssueCommand() *cobra.Command {
 	return c
 }
 
-// warn prints what works and should be mended; nil is nothing.
-func (a *app) warn(warnings ...error) {
-	for _, err := range warnings {
-		if err != nil {
-			_, _ = fmt.Fprintln(a.stderr, "millrace: warning: "+errorText(err))
-		}
-	}
-}
-
 // certificateJSON describes one certificate of a file.
 type certificateJSON struct {
 	File    string    `json:"file"`
@@ -112,7 +103,7 @@ type certificateJSON struct {
 	Expires time.Time `json:"expires"`
 }
 
-func (a *app) certsShowCommand() *cobra.Command {
+func newCertsShowCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "show [DIR|FILE]",
 		Short: "Say whose the certificates in security.dir are, and until when they hold",
@@ -122,7 +113,7 @@ func (a *app) certsShowCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			list, err := a.certificatesAt(append(args, s.Security.Dir)[0])
+			list, err := certificatesAt(a.printer, append(args, s.Security.Dir)[0])
 			if err != nil {
 				return err
 			}
@@ -140,7 +131,7 @@ func (a *app) certsShowCommand() *cobra.Command {
 	return c
 }
 
-func (a *app) certificatesAt(place string) (list []certificateJSON, err error) {
+func certificatesAt(out *printer, place string) (list []certificateJSON, err error) {
 	files := []string{place}
 	if entries, err := os.ReadDir(place); err == nil {
 		files = nil
@@ -155,7 +146,7 @@ func (a *app) certificatesAt(place string) (list []certificateJSON, err error) {
 		if err != nil {
 			return nil, err
 		}
-		a.warn(security.CheckPrivate(strings.TrimSuffix(file, ".crt") + ".key"))
+		out.warn(security.CheckPrivate(strings.TrimSuffix(file, ".crt") + ".key"))
 		for _, c := range all {
 			holder := c.Subject.CommonName
 			if id, err := security.IdentityOf(c); err == nil {

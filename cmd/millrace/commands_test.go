@@ -27,5 +27,5 @@ func TestCommandsAreDocumented(t *testing.T) {
 			t.Errorf("docs/commands.md does not name %s", c.CommandPath())
 		}
 	}
-	look((&app{stdout: io.Discard, stderr: io.Discard}).root())
+	look(newRootCommand(&app{printer: &printer{stdout: io.Discard, stderr: io.Discard}}))
 }

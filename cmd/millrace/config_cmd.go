@@ -12,13 +12,13 @@ import (
 	"millrace/launch"
 )
 
-func (a *app) configCommand() *cobra.Command {
+func newConfigCommand(a *app) *cobra.Command {
 	c := &cobra.Command{Use: "config", Short: "Check and show the configuration"}
-	c.AddCommand(a.configCheckCommand(), a.configShowCommand(), a.configDefaultCommand())
+	c.AddCommand(newConfigCheckCommand(a), newConfigShowCommand(a), newConfigDefaultCommand(a))
 	return c
 }
 
-func (a *app) configCheckCommand() *cobra.Command {
+func newConfigCheckCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "check FILE",
 		Short: "Name every mistake in a configuration file",
@@ -36,7 +36,7 @@ func (a *app) configCheckCommand() *cobra.Command {
 			}
 			if err != nil {
 				_, _ = fmt.Fprintln(a.stderr, err)
-				return errTold
+				return errReported
 			}
 			if err := loaded.Check(s.Doubts(cmd.Context())); err != nil {
 				for line := range strings.SplitSeq(err.Error(), "\n") {
@@ -48,7 +48,7 @@ func (a *app) configCheckCommand() *cobra.Command {
 	}
 }
 
-func (a *app) configShowCommand() *cobra.Command {
+func newConfigShowCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "show",
 		Short: "Print the effective values and where each comes from",
@@ -81,7 +81,7 @@ func (a *app) configShowCommand() *cobra.Command {
 	return c
 }
 
-func (a *app) configDefaultCommand() *cobra.Command {
+func newConfigDefaultCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "default",
 		Short: "Print the default configuration file, with its documentation",

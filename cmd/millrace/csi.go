@@ -10,7 +10,7 @@ import (
 	"millrace/launch"
 )
 
-func (a *app) csiCommand() *cobra.Command {
+func newCSICommand(a *app) *cobra.Command {
 	var p launch.CSIPlan
 	c := &cobra.Command{
 		Use:   "csi",
@@ -41,11 +41,11 @@ func (a *app) csiCommand() *cobra.Command {
 	f.StringVar(&p.RegistrationSocket, "registration-socket", "", "`PATH` of a socket to make in the kubelet's directory plugins_registry")
 	f.StringArrayVar(&p.Inline.Paths, "inline-path", nil, "`PATH` of the namespace that inline volumes may show; may be repeated")
 	f.BoolVar(&p.Inline.Writable, "inline-writable", false, "let pods write to inline volumes")
-	c.AddCommand(a.csiMounterCommand())
+	c.AddCommand(newCSIMounterCommand(a))
 	return c
 }
 
-func (a *app) csiMounterCommand() *cobra.Command {
+func newCSIMounterCommand(a *app) *cobra.Command {
 	var p launch.MounterPlan
 	c := &cobra.Command{
 		Use:   "mounter",

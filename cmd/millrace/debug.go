@@ -18,7 +18,7 @@ import (
 	"millrace/launch"
 )
 
-func (a *app) debugCommand() *cobra.Command {
+func newDebugCommand(a *app) *cobra.Command {
 	r := &bugReport{app: a, cpu: size.Duration(5 * time.Second)}
 	c := &cobra.Command{
 		Use:   "debug [FILE]",

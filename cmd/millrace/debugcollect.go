@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// commandPatience bounds each command whose output goes into a report.
-	commandPatience = 30 * time.Second
+	// commandTimeout bounds each command whose output goes into a report.
+	commandTimeout = 30 * time.Second
 	// pageTime is the extra time for a page of a process that has answered /healthz. It has to
 	// redact the page, and reports are often taken on overloaded hosts.
 	pageTime = 30 * time.Second
@@ -83,7 +83,7 @@ func (r *bugReport) commands() map[string][]string {
 // output runs a command. One that printed something has not failed: doctor exits with 1
 // when it finds a problem.
 func (r *bugReport) output(ctx context.Context, command []string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, commandPatience)
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)

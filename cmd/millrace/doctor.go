@@ -7,7 +7,7 @@ import (
 	"millrace/gateway/health"
 )
 
-func (a *app) doctorCommand() *cobra.Command {
+func newDoctorCommand(a *app) *cobra.Command {
 	in := doctor.Input{Environ: a.environ}
 	c := &cobra.Command{
 		Use:   "doctor",
@@ -17,11 +17,11 @@ func (a *app) doctorCommand() *cobra.Command {
 			in.Settings, in.Loaded, in.SettingsErr = a.settings(cmd, nil)
 			in.Version = build().Version
 			findings := doctor.Run(cmd.Context(), in)
-			if err := a.printFindings(findings); err != nil {
+			if err := printFindings(a.printer, findings); err != nil {
 				return err
 			}
 			if doctor.Worst(findings) == health.Problem {
-				return errTold
+				return errReported
 			}
 			return nil
 		},
@@ -31,11 +31,11 @@ func (a *app) doctorCommand() *cobra.Command {
 	return c
 }
 
-func (a *app) printFindings(findings health.Findings) error {
-	if a.output == "json" {
-		return a.json(findings)
+func printFindings(out *printer, findings health.Findings) error {
+	if out.output == "json" {
+		return out.json(findings)
 	}
-	t := a.table("STATE", "CHECK", "FOUND")
+	t := out.table("STATE", "CHECK", "FOUND")
 	for _, f := range findings {
 		t.row(f.State, f.Check, f.Detail)
 		if f.Advice != "" {

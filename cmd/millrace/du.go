@@ -10,24 +10,24 @@ import (
 	"millrace/gateway/document"
 )
 
-func (a *app) duCommand() *cobra.Command {
+func newDuCommand(a *app) *cobra.Command {
 	var cached bool
 	c := &cobra.Command{
 		Use:   "du PATH...",
 		Short: "Sum the files at and below a path",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := a.connect(cmd, pathArgs(args)...)
+			cl, err := a.connect(cmd, pathArgs(args)...)
 			if err != nil {
 				return err
 			}
 			f := a.failures()
 			var list []document.Usage
-			f.each(cmd.Context(), s, args, func(p string) error {
-				u, err := f.usage(cmd.Context(), s, p)
+			f.each(cmd.Context(), cl, args, func(p string) error {
+				u, err := f.usage(cmd.Context(), cl, p)
 				var held client.RulesInForce
 				if err == nil && (cached || a.output == "json") {
-					held, err = document.RulesAt(cmd.Context(), s.Client, p)
+					held, err = document.RulesAt(cmd.Context(), cl, p)
 				}
 				if cached && u.Partial {
 					f.partlyCached(p)
@@ -37,8 +37,8 @@ func (a *app) duCommand() *cobra.Command {
 				}
 				return err
 			})
-			f.add(a.printUsage(list, cached))
-			f.add(s.Close())
+			f.add(printUsage(a.printer, list, cached))
+			f.add(cl.Close())
 			return f.end()
 		},
 	}
@@ -48,10 +48,10 @@ func (a *app) duCommand() *cobra.Command {
 }
 
 // usage sums what is at and below a path, and names what the sum lacks.
-func (f *failures) usage(ctx context.Context, s *session, p string) (client.Usage, error) {
+func (f *failures) usage(ctx context.Context, cl *client.Client, p string) (client.Usage, error) {
 	failed, leftOut := int64(0), int64(0)
-	u, err := s.UsageWith(ctx, p, client.UsageOptions{LeftOut: func(o client.LeftOut) {
-		f.leave(o)
+	u, err := cl.UsageWith(ctx, p, client.UsageOptions{LeftOut: func(o client.LeftOut) {
+		f.skipped(o)
 		if o.Failed {
 			failed++
 		} else {
@@ -71,13 +71,13 @@ func (f *failures) partlyCached(p string) {
 }
 
 // printUsage prints one sum as an object, several as one object a line.
-func (a *app) printUsage(list []document.Usage, cached bool) error {
+func printUsage(out *printer, list []document.Usage, cached bool) error {
 	if len(list) == 0 {
 		return nil
 	}
-	if a.output == "json" {
+	if out.output == "json" {
 		for _, u := range list {
-			if err := a.jsonLine(u); err != nil {
+			if err := out.jsonLine(u); err != nil {
 				return err
 			}
 		}
@@ -95,7 +95,7 @@ func (a *app) printUsage(list []document.Usage, cached bool) error {
 	if ruled {
 		head = slices.Insert(head, len(head)-1, "PINNED", "RULES")
 	}
-	t := a.table(head...)
+	t := out.table(head...)
 	for _, u := range list {
 		row := []string{countText(u.Files), countText(u.Bytes), sizeText(u.Bytes)}
 		if cached {

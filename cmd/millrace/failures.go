@@ -27,9 +27,9 @@ type failures struct {
 }
 
 // failures begins a command that goes on when something fails.
-func (a *app) failures() *failures {
-	f := &failures{out: &output{w: a.stdout}, note: func(line string) { _, _ = fmt.Fprintln(a.stderr, line) }}
-	a.stdout = f.out
+func (out *printer) failures() *failures {
+	f := &failures{out: &output{w: out.stdout}, note: func(line string) { _, _ = fmt.Fprintln(out.stderr, line) }}
+	out.stdout = f.out
 	return f
 }
 
@@ -49,7 +49,7 @@ func (o *output) Write(p []byte) (int, error) {
 }
 
 // above has p, which shows how far the command is, print the names until leave.
-func (f *failures) above(p progress) (leave func()) {
+func (f *failures) showAbove(p progress) (leave func()) {
 	set := func(note func(string)) (before func(string)) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -61,7 +61,7 @@ func (f *failures) above(p progress) (leave func()) {
 }
 
 // each does something for every path, one after the other.
-func (f *failures) each(ctx context.Context, s *session, paths []string, do func(p string) error) {
+func (f *failures) each(ctx context.Context, cl *client.Client, paths []string, do func(p string) error) {
 	for i, p := range paths {
 		err := do(p)
 		f.add(err)
@@ -71,7 +71,7 @@ func (f *failures) each(ctx context.Context, s *session, paths []string, do func
 		if errs.KindOf(err) != errs.Unavailable || i == len(paths)-1 {
 			continue
 		}
-		if _, err := s.Status(ctx); err != nil {
+		if _, err := cl.Status(ctx); err != nil {
 			f.add(fmt.Errorf("the masters do not answer: %s not tried", plural(int64(len(paths)-1-i), "path was", "paths were")))
 			return
 		}
@@ -85,8 +85,8 @@ func (f *failures) add(err error) {
 	}
 }
 
-// leave names what a list could not show.
-func (f *failures) leave(o client.LeftOut) {
+// skipped names what a list could not show.
+func (f *failures) skipped(o client.LeftOut) {
 	if o.Failed {
 		f.add(errs.Wrap(o.Err, "", o.Path))
 	} else {
@@ -127,7 +127,7 @@ func (f *failures) end() error {
 		f.note("millrace: " + strings.Join(parts, "; "))
 	}
 	if f.failed > 0 {
-		return errTold
+		return errReported
 	}
 	return nil
 }

@@ -17,17 +17,17 @@ import (
 // changes the exit status.
 func TestFailures(t *testing.T) {
 	var stderr bytes.Buffer
-	a := &app{stderr: &stderr}
+	a := &printer{stderr: &stderr}
 	f := a.failures()
 	odd := errs.E(errs.Unsupported, "", "", errors.New("the key is no path"))
-	f.leave(client.LeftOut{Path: "/2026//1\x1b[31m", Err: odd})
+	f.skipped(client.LeftOut{Path: "/2026//1\x1b[31m", Err: odd})
 	f.add(nil)
 	if err := f.end(); err != nil {
 		t.Errorf("a name without a place in a tree of files is a failure: %v", err)
 	}
-	f.leave(client.LeftOut{Path: "/a\nb\xff", Err: errs.E(errs.Permission, "", "", nil), Failed: true})
-	if err := f.end(); !errors.Is(err, errTold) {
-		t.Errorf("%v, want %v", err, errTold)
+	f.skipped(client.LeftOut{Path: "/a\nb\xff", Err: errs.E(errs.Permission, "", "", nil), Failed: true})
+	if err := f.end(); !errors.Is(err, errReported) {
+		t.Errorf("%v, want %v", err, errReported)
 	}
 	want := `millrace: warning: /2026//1\x1b[31m is left out: the key is no path
 millrace: /a\nb\xff: permission denied
@@ -41,7 +41,7 @@ millrace: 1 failure; 1 name is left out, with no place in a tree of files
 // TestOutputThatIsFull ends a command once, however many paths it has.
 func TestOutputThatIsFull(t *testing.T) {
 	var stderr bytes.Buffer
-	a := &app{stdout: fullDisk{}, stderr: &stderr}
+	a := &printer{stdout: fullDisk{}, stderr: &stderr}
 	f := a.failures()
 	f.each(t.Context(), nil, []string{"/a", "/b"}, func(p string) error { return a.jsonLine(p) })
 	if err := f.end(); err == nil || strings.Count(stderr.String(), "no space left") != 1 {

@@ -6,7 +6,7 @@ import (
 	"millrace/launch"
 )
 
-func (a *app) gatewayCommand() *cobra.Command {
+func newGatewayCommand(a *app) *cobra.Command {
 	bind := bindings{
 		"data-dir": "gateway.data_dir", "s3-listen": "gateway.s3.listen", "http-listen": "gateway.http_listen",
 		"unix-socket": "gateway.unix_socket",

@@ -7,10 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"millrace/client"
 	"millrace/client/transfer"
 )
 
-func (a *app) getCommand() *cobra.Command {
+func newGetCommand(a *app) *cobra.Command {
 	var o transfer.GetOptions
 	c := &cobra.Command{
 		Use:   "get SRC DST",
@@ -24,13 +25,13 @@ func (a *app) getCommand() *cobra.Command {
 			if err := checkParallel(o.Parallel); err != nil {
 				return err
 			}
-			s, err := a.connect(cmd, &args[0])
+			cl, err := a.connect(cmd, &args[0])
 			if err != nil {
 				return err
 			}
 			f := a.failures()
-			f.add(a.runGet(cmd.Context(), s, f, args[0], args[1], o))
-			f.add(s.Close())
+			f.add(runGet(cmd.Context(), a.printer, cl, f, args[0], args[1], o))
+			f.add(cl.Close())
 			return f.end()
 		},
 	}
@@ -40,26 +41,26 @@ func (a *app) getCommand() *cobra.Command {
 	return c
 }
 
-func (a *app) runGet(ctx context.Context, s *session, f *failures, src, dst string, o transfer.GetOptions) error {
+func runGet(ctx context.Context, out *printer, cl *client.Client, f *failures, src, dst string, o transfer.GetOptions) error {
 	var p progress // nil until the copying starts
 	var restore func()
 	start := sync.OnceFunc(func() {
-		p = a.progress("get " + src)
-		restore = f.above(p)
+		p = out.progress("get " + src)
+		restore = f.showAbove(p)
 	})
-	o.OnError, o.OnLeftOut = f.add, f.leave
+	o.OnError, o.OnLeftOut = f.add, f.skipped
 	o.OnProgress = func(stats transfer.Stats) {
 		start()
 		p.update(progressOf(stats, false))
 	}
-	stats, err := transfer.Get(ctx, s.Client, src, dst, o)
+	stats, err := transfer.Get(ctx, cl, src, dst, o)
 	if p != nil {
 		p.update(progressOf(stats, true))
 		restore()
 		p.end()
 	}
 	if stats.Files+stats.Directories > 0 {
-		fmt.Fprintln(a.stderr, "copied", summaryText(transfer.Stats{Files: stats.Files, Bytes: stats.Bytes, Skipped: stats.Skipped}))
+		fmt.Fprintln(out.stderr, "copied", summaryText(transfer.Stats{Files: stats.Files, Bytes: stats.Bytes, Skipped: stats.Skipped}))
 	}
 	return unreported(err)
 }

@@ -13,81 +13,74 @@ import (
 	"millrace/loadjob"
 )
 
-func (a *app) jobsCommand() *cobra.Command {
+func newJobsCommand(a *app) *cobra.Command {
 	c := &cobra.Command{Use: "jobs", Short: "Look after load jobs"}
 	c.AddCommand(
-		a.jobsListCommand(), a.jobsShowCommand(), a.jobsWatchCommand(), a.jobsSetCommand(), a.jobsRetryCommand(), a.jobsSchedulesCommand(),
-		a.jobCommand("failures ID", "Name all that a job could not load, and why; as JSON, an object a line", a.listFailures),
-		a.jobCommand("cancel ID", "End a job, or a load that is repeated; what is loaded stays", a.cancel),
+		a.withOutput(&cobra.Command{Use: "ls", Short: "List the jobs, newest first", RunE: a.withClient(listJobs)}),
+		newJobsShowCommand(a),
+		newJobsWatchCommand(a),
+		newJobsSetCommand(a),
+		newJobsRetryCommand(a),
+		a.withOutput(&cobra.Command{Use: "schedules", Short: "List the loads that are done again and again", RunE: a.withClient(listSchedules)}),
+		newJobCommand(a, "failures ID", "Name all that a job could not load, and why; as JSON, an object a line", listFailures),
+		newJobCommand(a, "cancel ID", "End a job, or a load that is repeated; what is loaded stays", cancelJob),
 	)
 	return c
 }
 
-func (a *app) jobsListCommand() *cobra.Command {
-	c := &cobra.Command{
-		Use:   "ls",
-		Short: "List the jobs, newest first",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := a.connect(cmd)
-			if err != nil {
-				return err
-			}
-			list, err := s.Jobs(cmd.Context())
-			if err = errors.Join(err, s.Close()); err != nil {
-				return err
-			}
-			if a.output == "json" {
-				return a.json(noNil(list))
-			}
-			t := a.table("ID", "STATE", "FILES", "BYTES", "FAILED", "STARTED", "OWNER", "PATHS")
-			for _, j := range list {
-				t.row(j.ID, jobStateText(&j), countText(sumDone(j.Files))+"/"+countText(j.Files.Listed),
-					sizeText(sumDone(j.Bytes))+"/"+sizeText(j.Bytes.Listed), countText(j.Files.Failed),
-					timeText(j.Started), cmp.Or(j.Owner, "-"), pathsText(j.Paths, j.ListPaths))
-			}
-			return t.flush()
-		},
+func listJobs(ctx context.Context, out *printer, cl *client.Client, _ []string) error {
+	list, err := cl.Jobs(ctx)
+	if err != nil {
+		return err
 	}
-	a.outputFlag(c.Flags())
-	return c
+	if out.output == "json" {
+		return out.json(noNil(list))
+	}
+	t := out.table("ID", "STATE", "FILES", "BYTES", "FAILED", "STARTED", "OWNER", "PATHS")
+	for _, j := range list {
+		t.row(j.ID, jobStateText(&j), countText(sumDone(j.Files))+"/"+countText(j.Files.Listed),
+			sizeText(sumDone(j.Bytes))+"/"+sizeText(j.Bytes.Listed), countText(j.Files.Failed),
+			timeText(j.Started), cmp.Or(j.Owner, "-"), pathsText(j.Paths, j.ListPaths))
+	}
+	return t.flush()
 }
 
-func (a *app) jobsShowCommand() *cobra.Command {
+func newJobsShowCommand(a *app) *cobra.Command {
 	var failedOnly bool
-	c := a.jobCommand("show ID", "Describe a job, and name what it could not load", func(ctx context.Context, s *session, id string) error {
-		return a.showJob(ctx, s, id, failedOnly)
+	c := newJobCommand(a, "show ID", "Describe a job, and name what it could not load", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
+		return showJob(ctx, out, cl, id, failedOnly)
 	})
 	c.Flags().BoolVar(&failedOnly, "failed", false, "print only the paths of what failed, one a line")
 	return c
 }
 
-func (a *app) jobsWatchCommand() *cobra.Command {
-	return a.jobCommand("watch ID", "Follow a job to its end", func(ctx context.Context, s *session, id string) error {
-		return a.follow(ctx, s, id, a.output == "json", nil)
+func newJobsWatchCommand(a *app) *cobra.Command {
+	return newJobCommand(a, "watch ID", "Follow a job to its end", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
+		return followJob(ctx, out, cl, id, out.output == "json", nil)
 	})
 }
 
-func (a *app) jobsRetryCommand() *cobra.Command {
+func newJobsRetryCommand(a *app) *cobra.Command {
 	var detach bool
-	c := a.jobCommand("retry ID", "Load what has failed in a job, and nothing else", func(ctx context.Context, s *session, id string) error {
-		retry, err := s.RetryJob(ctx, id)
+	c := newJobCommand(a, "retry ID", "Load what has failed in a job, and nothing else", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
+		retry, err := cl.RetryJob(ctx, id)
 		if err != nil {
 			return err
 		}
-		return a.started(ctx, s, retry, detach, nil)
+		return followOrDetach(ctx, out, cl, retry, detach, nil)
 	})
 	detachFlag(c.Flags(), &detach)
 	return c
 }
 
-func (a *app) jobsSetCommand() *cobra.Command {
+func newJobsSetCommand(a *app) *cobra.Command {
 	var o client.LoadOptions
 	var limits client.JobLimits
-	c := a.jobCommand("set ID", "Change the limits of a job while it runs, or of a load that is repeated", func(ctx context.Context, s *session, id string) error {
-		if err := s.SetJob(ctx, id, limits); err != nil || a.output != "json" {
+	c := newJobCommand(a, "set ID", "Change the limits of a job while it runs, or of a load that is repeated", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
+		if err := cl.SetJob(ctx, id, limits); err != nil || out.output != "json" {
 			return err
 		}
-		return a.json(map[string]string{"id": id})
+		return out.json(map[string]string{"id": id})
 	})
 	limitFlags(c.Flags(), &o)
 	c.PreRunE = func(*cobra.Command, []string) error {
@@ -108,17 +101,17 @@ func (a *app) jobsSetCommand() *cobra.Command {
 	return c
 }
 
-func (a *app) jobCommand(use, short string, do func(context.Context, *session, string) error) *cobra.Command {
+func newJobCommand(a *app, use, short string, do func(context.Context, *printer, *client.Client, string) error) *cobra.Command {
 	c := &cobra.Command{
 		Use:   use,
 		Short: short,
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := a.connect(cmd)
+			cl, err := a.connect(cmd)
 			if err != nil {
 				return err
 			}
-			return errors.Join(do(cmd.Context(), s, args[0]), s.Close())
+			return errors.Join(do(cmd.Context(), a.printer, cl, args[0]), cl.Close())
 		},
 	}
 	a.outputFlag(c.Flags())
@@ -138,11 +131,11 @@ func sumDone(s client.JobSums) int64 {
 	return s.Loaded + s.AlreadyCached + s.Failed + s.Gone + s.NoRoom
 }
 
-func (a *app) printJob(j *client.Job) error {
-	if a.output == "json" {
-		return a.json(j)
+func printJob(out *printer, j *client.Job) error {
+	if out.output == "json" {
+		return out.json(j)
 	}
-	t := a.table()
+	t := out.table()
 	t.row("job", j.ID)
 	t.row("state", jobStateText(j))
 	if j.Owner != "" {

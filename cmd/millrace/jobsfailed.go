@@ -17,7 +17,9 @@ type failedNames struct {
 	failed int64 // of known; the others were left out
 }
 
-func namesOf(s *session, id string) *failedNames { return &failedNames{from: s.JobFailures(id)} }
+func namesOf(cl *client.Client, id string) *failedNames {
+	return &failedNames{from: cl.JobFailures(id)}
+}
 
 // follow adds the names that came since the last call, and returns them.
 func (n *failedNames) follow(ctx context.Context, j *client.Job) ([]client.JobFailure, error) {
@@ -81,27 +83,27 @@ func jobDocument(j *client.Job, names []client.JobFailure, unnamed int64) jobJSO
 
 // showJob prints a job with all names; with failedOnly the paths that failed
 // alone, one a line.
-func (a *app) showJob(ctx context.Context, s *session, id string, failedOnly bool) error {
-	j, err := s.Job(ctx, id)
+func showJob(ctx context.Context, out *printer, cl *client.Client, id string, failedOnly bool) error {
+	j, err := cl.Job(ctx, id)
 	if err != nil {
 		return err
 	}
-	names := namesOf(s, id)
+	names := namesOf(cl, id)
 	if _, err := names.follow(ctx, &j); err != nil {
 		return err
 	}
 	unnamed := names.unnamed(&j)
 	switch {
 	case failedOnly:
-		return a.printFailed(names, unnamed)
-	case a.output == "json":
-		return a.json(jobDocument(&j, names.known, unnamed))
+		return printFailed(out, names, unnamed)
+	case out.output == "json":
+		return out.json(jobDocument(&j, names.known, unnamed))
 	}
-	if err := a.printJob(&j); err != nil {
+	if err := printJob(out, &j); err != nil {
 		return err
 	}
 	if len(names.known) > 0 {
-		t := a.section("NOT LOADED", "REASON")
+		t := out.section("NOT LOADED", "REASON")
 		for _, f := range names.known {
 			t.row(f.Path, f.Error)
 		}
@@ -110,12 +112,12 @@ func (a *app) showJob(ctx context.Context, s *session, id string, failedOnly boo
 		}
 	}
 	if unnamed > 0 {
-		_, err = fmt.Fprintf(a.stderr, "millrace: %s\n", unnamedText(unnamed))
+		_, err = fmt.Fprintf(out.stderr, "millrace: %s\n", unnamedText(unnamed))
 	}
 	return err
 }
 
-func (a *app) printFailed(names *failedNames, unnamed int64) error {
+func printFailed(out *printer, names *failedNames, unnamed int64) error {
 	var failed []client.JobFailure
 	for _, f := range names.known {
 		if !f.LeftOut {
@@ -123,11 +125,11 @@ func (a *app) printFailed(names *failedNames, unnamed int64) error {
 		}
 	}
 	var err error
-	if a.output == "json" {
-		err = a.json(jobDocument(nil, failed, unnamed).Failures)
+	if out.output == "json" {
+		err = out.json(jobDocument(nil, failed, unnamed).Failures)
 	} else {
 		for _, f := range failed {
-			if _, err = fmt.Fprintln(a.stdout, printable(f.Path)); err != nil {
+			if _, err = fmt.Fprintln(out.stdout, printable(f.Path)); err != nil {
 				break
 			}
 		}
@@ -139,13 +141,13 @@ func (a *app) printFailed(names *failedNames, unnamed int64) error {
 }
 
 // listFailures prints the names of a job with their reasons, as the masters give them.
-func (a *app) listFailures(ctx context.Context, s *session, id string) error {
-	j, err := s.Job(ctx, id)
+func listFailures(ctx context.Context, out *printer, cl *client.Client, id string) error {
+	j, err := cl.Job(ctx, id)
 	if err != nil {
 		return err
 	}
 	unnamed := j.Files.Failed
-	for names := s.JobFailures(id); ; {
+	for names := cl.JobFailures(id); ; {
 		more, err := names.Next(ctx)
 		if err != nil {
 			return err
@@ -157,7 +159,7 @@ func (a *app) listFailures(ctx context.Context, s *session, id string) error {
 			if !f.LeftOut {
 				unnamed--
 			}
-			if err := a.printFailure(f); err != nil {
+			if err := printFailure(out, f); err != nil {
 				return err
 			}
 		}
@@ -168,13 +170,13 @@ func (a *app) listFailures(ctx context.Context, s *session, id string) error {
 	return nil
 }
 
-func (a *app) printFailure(f client.JobFailure) error {
-	if a.output == "json" {
-		return a.jsonLine(document.FailureOf(f))
+func printFailure(out *printer, f client.JobFailure) error {
+	if out.output == "json" {
+		return out.jsonLine(document.FailureOf(f))
 	}
 	if f.LeftOut {
 		f.Error = "left out: " + f.Error
 	}
-	_, err := fmt.Fprintf(a.stdout, "%s\t%s\n", printable(f.Path), oneLine(f.Error))
+	_, err := fmt.Fprintf(out.stdout, "%s\t%s\n", printable(f.Path), oneLine(f.Error))
 	return err
 }

@@ -10,16 +10,16 @@ import (
 	"millrace/internal/errs"
 )
 
-// follow shows a job's progress until it ends, and names what fails as it comes.
+// followJob shows a job's progress until it ends, and names what fails as it comes.
 // With stream, each state is an object a line on stdout, with the names that
 // came since the one before. It fails unless every file is cached. list is
 // where its paths are from, or nil.
-func (a *app) follow(ctx context.Context, s *session, id string, stream bool, list *loadList) error {
+func followJob(ctx context.Context, out *printer, cl *client.Client, id string, stream bool, list *loadList) error {
 	var last client.Job
-	p := a.progress("job " + id)
-	names := namesOf(s, id)
+	p := out.progress("job " + id)
+	names := namesOf(cl, id)
 	var failed error
-	for j, err := range s.WatchJob(ctx, id) {
+	for j, err := range cl.WatchJob(ctx, id) {
 		var fresh []client.JobFailure
 		if err == nil {
 			fresh, err = names.follow(ctx, &j)
@@ -40,7 +40,7 @@ func (a *app) follow(ctx context.Context, s *session, id string, stream bool, li
 			doneFiles: sumDone(j.Files), totalFiles: j.Files.Listed, final: j.Final(),
 		})
 		if stream {
-			if failed = a.jsonLine(jobDocument(&j, fresh, names.unnamed(&j))); failed != nil {
+			if failed = out.jsonLine(jobDocument(&j, fresh, names.unnamed(&j))); failed != nil {
 				break
 			}
 			continue
@@ -51,8 +51,8 @@ func (a *app) follow(ctx context.Context, s *session, id string, stream bool, li
 	}
 	p.end()
 	if ctx.Err() != nil {
-		_, _ = fmt.Fprintf(a.stderr, "no longer watching; job %s goes on: see it with `millrace jobs show %s`, end it with `millrace jobs cancel %s`\n", id, id, id)
-		return errTold
+		_, _ = fmt.Fprintf(out.stderr, "no longer watching; job %s goes on: see it with `millrace jobs show %s`, end it with `millrace jobs cancel %s`\n", id, id, id)
+		return errReported
 	}
 	if failed != nil {
 		return failed
@@ -61,7 +61,7 @@ func (a *app) follow(ctx context.Context, s *session, id string, stream bool, li
 		return errs.E(errs.Unavailable, "watch job", id, errors.New("the watch ended before the job"))
 	}
 	if !stream {
-		failed = a.printEnd(&last, names)
+		failed = printEnd(out, &last, names)
 	}
 	return cmp.Or(failed, outcome(&last))
 }
@@ -82,17 +82,17 @@ func tooLargeText(j *client.Job) string {
 }
 
 // printEnd describes a job that was followed to its end.
-func (a *app) printEnd(j *client.Job, names *failedNames) error {
+func printEnd(out *printer, j *client.Job, names *failedNames) error {
 	unnamed := names.unnamed(j)
 	if j.State == client.JobSucceeded && j.Files.Listed == 0 && loadOptionsText(j.Options) != "" {
-		_, _ = fmt.Fprintln(a.stderr, "millrace: warning: there is no file at these paths, or none passes the filters")
+		_, _ = fmt.Fprintln(out.stderr, "millrace: warning: there is no file at these paths, or none passes the filters")
 	}
-	if a.output == "json" {
-		return a.json(jobDocument(j, names.known, unnamed))
+	if out.output == "json" {
+		return out.json(jobDocument(j, names.known, unnamed))
 	}
-	err := a.printJob(j)
+	err := printJob(out, j)
 	if err == nil && unnamed > 0 {
-		_, err = fmt.Fprintf(a.stderr, "millrace: %s\n", unnamedText(unnamed))
+		_, err = fmt.Fprintf(out.stderr, "millrace: %s\n", unnamedText(unnamed))
 	}
 	return err
 }

@@ -24,7 +24,7 @@ type loadFlags struct {
 	detach bool
 }
 
-func (a *app) loadCommand() *cobra.Command {
+func newLoadCommand(a *app) *cobra.Command {
 	var l loadFlags
 	c := &cobra.Command{
 		Use:   "load PATH...",
@@ -44,16 +44,16 @@ func (a *app) loadCommand() *cobra.Command {
 			if err := l.check(cmd); err != nil {
 				return usageError{err}
 			}
-			files := &listFiles{stdin: cmd.InOrStdin(), connect: func() (*session, error) { return a.connect(cmd) }}
+			files := &listFiles{stdin: cmd.InOrStdin(), connect: func() (*client.Client, error) { return a.connect(cmd) }}
 			list, err := readLists(cmd.Context(), l.lists, files)
 			if err := errors.Join(err, files.close()); err != nil {
 				return err
 			}
-			s, err := a.connect(cmd, append(list.mountPoint(), pathArgs(l.Globs)...)...)
+			cl, err := a.connect(cmd, append(list.mountPoint(), pathArgs(l.Globs)...)...)
 			if err != nil {
 				return err
 			}
-			return errors.Join(a.load(cmd.Context(), s, &l, list), s.Close())
+			return errors.Join(runLoad(cmd.Context(), a.printer, cl, &l, list), cl.Close())
 		},
 	}
 	f := c.Flags()
@@ -84,41 +84,41 @@ func (l *loadFlags) check(cmd *cobra.Command) error {
 	return (*loadjob.Options)(&l.Options).Validate()
 }
 
-func (a *app) load(ctx context.Context, s *session, l *loadFlags, list *loadList) (err error) {
-	if l.Paths, err = list.resolve(ctx, s); err != nil {
+func runLoad(ctx context.Context, out *printer, cl *client.Client, l *loadFlags, list *loadList) (err error) {
+	if l.Paths, err = list.resolve(ctx, cl); err != nil {
 		return err
 	}
 	named := int64(badLinesNamed)
 	if len(l.Paths) == 0 { // the list as a whole is wrong
 		named = 1
 	}
-	bad := list.report(named, func(text string) { _, _ = fmt.Fprintln(a.stderr, "millrace: "+oneLine(text)) })
+	bad := list.report(named, func(text string) { _, _ = fmt.Fprintln(out.stderr, "millrace: "+oneLine(text)) })
 	if len(l.Paths)+len(l.Globs) == 0 {
 		return errors.New("the list has no path to load")
 	}
-	id, err := s.StartLoad(ctx, l.Load)
+	id, err := cl.StartLoad(ctx, l.Load)
 	if err != nil {
 		return err
 	}
 	if l.Every != "" || l.OnChange {
 		next, _ := loadjob.Next(l.Every, time.Now()) // none without --every
-		_, _ = fmt.Fprintf(a.stderr, "this load is repeated %s; end that with `millrace jobs cancel %s`\n", repeatText(l.Every, l.OnChange, next), id)
+		_, _ = fmt.Fprintf(out.stderr, "this load is repeated %s; end that with `millrace jobs cancel %s`\n", repeatText(l.Every, l.OnChange, next), id)
 	}
-	err = a.started(ctx, s, id, l.detach, list)
+	err = followOrDetach(ctx, out, cl, id, l.detach, list)
 	if bad > 0 {
 		err = errors.Join(err, fmt.Errorf("%s of the list could not be used", plural(bad, "line", "lines")))
 	}
 	return err
 }
 
-// started follows a job that was just started, or prints its ID. list may be nil.
-func (a *app) started(ctx context.Context, s *session, id string, detach bool, list *loadList) error {
+// followOrDetach follows a job that was just started, or prints its ID. list may be nil.
+func followOrDetach(ctx context.Context, out *printer, cl *client.Client, id string, detach bool, list *loadList) error {
 	if !detach {
-		return a.follow(ctx, s, id, false, list)
+		return followJob(ctx, out, cl, id, false, list)
 	}
-	if a.output == "json" {
-		return a.json(map[string]string{"id": id})
+	if out.output == "json" {
+		return out.json(map[string]string{"id": id})
 	}
-	_, err := fmt.Fprintln(a.stdout, id)
+	_, err := fmt.Fprintln(out.stdout, id)
 	return err
 }

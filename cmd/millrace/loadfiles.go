@@ -10,14 +10,16 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+
+	"millrace/client"
 )
 
 // listFiles opens the files that hold lists: on this host, or by a URI through the cluster.
 type listFiles struct {
 	stdin   io.Reader
-	connect func() (*session, error)
+	connect func() (*client.Client, error)
 
-	cluster *session // connected for the first URI
+	cluster *client.Client // connected for the first URI
 }
 
 func (f *listFiles) close() error {

@@ -14,6 +14,7 @@ import (
 	"millrace/client"
 	"millrace/fuse"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 	"millrace/internal/pathlist"
 )
 
@@ -146,11 +147,11 @@ func (l *loadList) mountPoint() []*string {
 
 // resolve returns the paths of the namespace that the lines name. It leaves the reason in
 // each line that names none.
-func (l *loadList) resolve(ctx context.Context, s *session) (paths []string, err error) {
+func (l *loadList) resolve(ctx context.Context, cl *client.Client) (paths []string, err error) {
 	if len(l.lines) == 0 {
 		return nil, nil
 	}
-	bound, err := s.ListUFS(ctx)
+	bound, err := cl.ListUFS(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -166,13 +167,13 @@ func (l *loadList) resolve(ctx context.Context, s *session) (paths []string, err
 		if line.Err == nil {
 			line.Path, line.Err = inNamespace(line.Path, bound)
 		}
-		line.Heading = line.Heading && (line.Err != nil || isMissing(ctx, s, line.Path))
+		line.Heading = line.Heading && (line.Err != nil || isMissing(ctx, cl, line.Path))
 		if line.Err == nil && !line.Heading {
 			paths = append(paths, line.Path)
 		}
 	}
 	l.lines = slices.DeleteFunc(l.lines, func(line listLine) bool { return line.Heading })
-	return paths, l.checkPlain(ctx, s)
+	return paths, l.checkPlain(ctx, cl)
 }
 
 // onlyBucket returns "s3://BUCKET/" if exactly one bucket is bound, in whole or in parts.
@@ -195,7 +196,7 @@ const plainProbes = 8
 // checkPlain refuses a table without a header whose rows were taken for paths. Since names
 // may have commas and blanks, only the cluster can tell: each line has a separator, none of
 // those tried exists, and one is a path up to its separator.
-func (l *loadList) checkPlain(ctx context.Context, s *session) (refusal error) {
+func (l *loadList) checkPlain(ctx context.Context, cl *client.Client) (refusal error) {
 	const separators = ",;\t|"
 	if len(l.columns) > 0 || slices.ContainsFunc(l.lines, func(line listLine) bool { return !strings.ContainsAny(line.Path, separators+" ") }) {
 		return nil
@@ -206,14 +207,14 @@ func (l *loadList) checkPlain(ctx context.Context, s *session) (refusal error) {
 		if line.Err != nil {
 			continue
 		}
-		if !isMissing(ctx, s, line.Path) {
+		if !isMissing(ctx, cl, line.Path) {
 			return nil
 		}
 		end := strings.IndexAny(line.Path, separators)
 		if end < 0 {
 			end = strings.IndexByte(line.Path, ' ')
 		}
-		e, err := s.Stat(ctx, strings.TrimRight(line.Path[:end], `" `), client.StatOptions{})
+		e, err := cl.Stat(ctx, strings.TrimRight(line.Path[:end], `" `), client.StatOptions{})
 		if refusal == nil && err == nil && (!e.Dir || !strings.Contains(line.Path[end:], "/")) {
 			refusal = fmt.Errorf("%s: %.200q does not exist, but %q does: for a table without a header, add --column 1", line.where(), line.Path, e.Path)
 		}
@@ -221,8 +222,8 @@ func (l *loadList) checkPlain(ctx context.Context, s *session) (refusal error) {
 	return refusal
 }
 
-func isMissing(ctx context.Context, s *session, p string) bool {
-	_, err := s.Stat(ctx, p, client.StatOptions{})
+func isMissing(ctx context.Context, cl *client.Client, p string) bool {
+	_, err := cl.Stat(ctx, p, client.StatOptions{})
 	return errors.Is(err, errs.NotFound)
 }
 
@@ -269,7 +270,7 @@ func inNamespace(p string, bound []client.UFSMount) (string, error) {
 		return p, fmt.Errorf("a path has at most %d bytes, none of them zero", block.MaxPathLength)
 	}
 	p = path.Clean(p)
-	if !slices.ContainsFunc(bound, func(m client.UFSMount) bool { return atOrBelow(p, m.Path) || atOrBelow(m.Path, p) }) {
+	if !slices.ContainsFunc(bound, func(m client.UFSMount) bool { return nspath.Within(p, m.Path) || nspath.Within(m.Path, p) }) {
 		return p, errors.New("no under-store is bound there, and it is not below a FUSE mount; see `millrace ufs ls`")
 	}
 	return p, nil
@@ -282,8 +283,8 @@ func boundAt(uri string, bound []client.UFSMount) (p string, ok bool) {
 	}
 	longest := 0
 	for _, m := range bound {
-		if root := strings.TrimSuffix(m.URI, "/"); atOrBelow(uri, root) && len(root) > longest {
-			p, longest = m.Path+cleanPath(uri[len(root):]), len(root)
+		if root := strings.TrimSuffix(m.URI, "/"); nspath.Within(uri, root) && len(root) > longest {
+			p, longest = m.Path+nspath.Clean(uri[len(root):]), len(root)
 		}
 	}
 	return p, longest > 0
@@ -297,11 +298,6 @@ func withoutSecrets(uri string) string {
 	}
 	rest, _, _ = strings.Cut(rest, "?")
 	return scheme + "://" + rest[strings.LastIndexByte(rest, '@')+1:]
-}
-
-func atOrBelow(p, dir string) bool {
-	rest, ok := strings.CutPrefix(p, strings.TrimSuffix(dir, "/"))
-	return ok && (rest == "" || rest[0] == '/')
 }
 
 // origin says in which line a path stood, to follow a message about it; "" if in none.

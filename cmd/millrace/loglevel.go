@@ -18,7 +18,7 @@ import (
 	"millrace/internal/size"
 )
 
-func (a *app) logLevelCommand() *cobra.Command {
+func newLogLevelCommand(a *app) *cobra.Command {
 	var v survey
 	var period size.Duration
 	levels := []string{"debug", "info", "warn", "error"}
@@ -55,7 +55,7 @@ host. After a restart, a process has the level of its configuration again.`,
 				return cmp.Or(v.clusterErr, errors.New("no such process was found: name it with --config, --data-dir or --address"))
 			}
 			rows, failed := askLevels(cmd.Context(), &v, method, page)
-			return errors.Join(a.printLevels(rows), failed, v.clusterErr)
+			return errors.Join(printLevels(a.printer, rows), failed, v.clusterErr)
 		},
 	}
 	v.flags(c.Flags())
@@ -94,11 +94,11 @@ func askLevels(ctx context.Context, v *survey, method, page string) ([]levelRow,
 	return slices.DeleteFunc(rows, func(r levelRow) bool { return r.Level == "" }), errors.Join(failed...)
 }
 
-func (a *app) printLevels(rows []levelRow) error {
-	if a.output == "json" {
-		return a.json(rows)
+func printLevels(out *printer, rows []levelRow) error {
+	if out.output == "json" {
+		return out.json(rows)
 	}
-	t := a.table("ROLE", "ID", "ADDRESS", "LEVEL", "UNTIL")
+	t := out.table("ROLE", "ID", "ADDRESS", "LEVEL", "UNTIL")
 	for _, r := range rows {
 		t.row(r.Role, cmp.Or(r.ID, "-"), r.Address, r.Level, timeText(r.Until))
 	}

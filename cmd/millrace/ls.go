@@ -12,8 +12,8 @@ import (
 	"millrace/internal/errs"
 )
 
-func (a *app) lsCommand() *cobra.Command {
-	l := &lister{app: a}
+func newLsCommand(a *app) *cobra.Command {
+	l := &lister{printer: a.printer}
 	c := &cobra.Command{
 		Use:   "ls [PATH...]",
 		Short: "List files and directories",
@@ -22,13 +22,13 @@ func (a *app) lsCommand() *cobra.Command {
 			if len(args) == 0 {
 				args = []string{"/"}
 			}
-			s, err := a.connect(cmd, pathArgs(args)...)
+			cl, err := a.connect(cmd, pathArgs(args)...)
 			if err != nil {
 				return err
 			}
 			l.failures = a.failures()
-			l.add(l.list(cmd.Context(), s, args))
-			l.add(s.Close())
+			l.add(l.list(cmd.Context(), cl, args))
+			l.add(cl.Close())
 			return l.end()
 		},
 	}
@@ -39,7 +39,7 @@ func (a *app) lsCommand() *cobra.Command {
 }
 
 type lister struct {
-	*app
+	*printer
 	*failures
 
 	long, recursive bool
@@ -47,23 +47,23 @@ type lister struct {
 
 // list prints what is at and below paths, as it comes. Its error is that of
 // printing; what cannot be listed is among the failures.
-func (l *lister) list(ctx context.Context, s *session, paths []string) error {
+func (l *lister) list(ctx context.Context, cl *client.Client, paths []string) error {
 	if l.output == "json" {
 		out := &jsonArray{w: l.stdout}
-		err := l.entries(ctx, s, paths, true, func(e *client.Entry) error {
+		err := l.entries(ctx, cl, paths, true, func(e *client.Entry) error {
 			return out.add(document.EntryOf(e.Info()))
 		})
 		return errors.Join(err, out.end())
 	}
 	if !l.long {
 		t := l.table()
-		return l.entries(ctx, s, paths, false, func(e *client.Entry) error {
+		return l.entries(ctx, cl, paths, false, func(e *client.Entry) error {
 			t.row(l.name(e, len(paths) > 1))
 			return t.flush()
 		})
 	}
 	t := l.table("TYPE", "SIZE", "CACHED", "MODIFIED", "PATH")
-	err := l.entries(ctx, s, paths, true, func(e *client.Entry) error {
+	err := l.entries(ctx, cl, paths, true, func(e *client.Entry) error {
 		kind, size, cached := client.TypeFile, countText(e.Size), cachedText(e.CachedBytes, e.Size)
 		if e.Dir {
 			kind, size, cached = client.TypeDir, "-", "-"
@@ -88,12 +88,12 @@ func (l *lister) name(e *client.Entry, full bool) string {
 }
 
 // entries passes what is at and below paths to do, whose error ends it.
-func (l *lister) entries(ctx context.Context, s *session, paths []string, cached bool, do func(*client.Entry) error) (ended error) {
-	o := client.ListOptions{Recursive: l.recursive, WithCached: cached, LeftOut: l.leave}
-	l.each(ctx, s, paths, func(p string) error {
-		for e, err := range s.List(ctx, p, o) {
+func (l *lister) entries(ctx context.Context, cl *client.Client, paths []string, cached bool, do func(*client.Entry) error) (ended error) {
+	o := client.ListOptions{Recursive: l.recursive, WithCached: cached, LeftOut: l.skipped}
+	l.each(ctx, cl, paths, func(p string) error {
+		for e, err := range cl.List(ctx, p, o) {
 			if errs.KindOf(err) == errs.NotDir {
-				e, err = s.Stat(ctx, p, client.StatOptions{WithCached: cached})
+				e, err = cl.Stat(ctx, p, client.StatOptions{WithCached: cached})
 			}
 			if err != nil {
 				return err

@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra/doc"
 )
 
-// manualsCommand is for those who make packages.
-func manualsCommand() *cobra.Command {
+// newManualsCommand is for those who make packages.
+func newManualsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:    "manuals DIR",
 		Short:  "Write a man page of each command into a directory",

@@ -6,7 +6,7 @@ import (
 	"millrace/launch"
 )
 
-func (a *app) masterCommand() *cobra.Command {
+func newMasterCommand(a *app) *cobra.Command {
 	bind := bindings{"data-dir": "master.data_dir", "listen": "master.listen", "raft-listen": "master.raft_listen", "http-listen": "master.http_listen"}
 	c := &cobra.Command{
 		Use:   "master",

@@ -25,7 +25,7 @@ Start this master: it leads alone. Then start each other master with an empty da
 directory, and run "millrace masters add ID" for it.
 `
 
-func (a *app) mastersBackupCommand() *cobra.Command {
+func newMastersBackupCommand(a *app) *cobra.Command {
 	return a.withOutput(&cobra.Command{
 		Use:   "backup FILE",
 		Short: "Write the masters' state to a file: under-stores, rules, jobs, grants and tokens",
@@ -34,12 +34,12 @@ func (a *app) mastersBackupCommand() *cobra.Command {
 			if args[0] == "-" || args[0] == "" {
 				return usagef("a backup needs the name of a file, so that it can be written whole or not at all")
 			}
-			s, err := a.connect(cmd)
+			cl, err := a.connect(cmd)
 			if err != nil {
 				return err
 			}
-			b, err := s.BackUp(cmd.Context(), args[0])
-			if err = errors.Join(err, s.Close()); err != nil {
+			b, err := cl.BackUp(cmd.Context(), args[0])
+			if err = errors.Join(err, cl.Close()); err != nil {
 				return err
 			}
 			if b.LostJobFiles > 0 {
@@ -54,8 +54,8 @@ func (a *app) mastersBackupCommand() *cobra.Command {
 	})
 }
 
-func (a *app) mastersRestoreCommand() *cobra.Command {
-	return a.offlineCommand(&cobra.Command{
+func newMastersRestoreCommand(a *app) *cobra.Command {
+	return newOfflineCommand(a, &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Fill the empty data directory of one stopped master from a backup, when all masters are lost",
 		Args:  cobra.ExactArgs(1),
@@ -64,13 +64,13 @@ func (a *app) mastersRestoreCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.showSalvage(salvage, backToAGroup)
+		return showSalvage(a.printer, salvage, backToAGroup)
 	})
 }
 
-func (a *app) mastersRecoverCommand() *cobra.Command {
+func newMastersRecoverCommand(a *app) *cobra.Command {
 	var yes bool
-	c := a.offlineCommand(&cobra.Command{
+	c := newOfflineCommand(a, &cobra.Command{
 		Use:   "recover",
 		Short: "Make one stopped master lead alone, when a majority of the disks is gone for good",
 	}, func(cmd *cobra.Command, s *launch.Settings, _ []string) error {
@@ -79,17 +79,17 @@ func (a *app) mastersRecoverCommand() *cobra.Command {
 		case err != nil:
 			return err
 		case yes:
-			return a.showSalvage(salvage, backToAGroup)
+			return showSalvage(a.printer, salvage, backToAGroup)
 		}
-		return errors.Join(a.showSalvage(salvage, "\n"),
+		return errors.Join(showSalvage(a.printer, salvage, "\n"),
 			errors.New("nothing was changed: if the other masters are gone for good, run this again with --yes"))
 	})
 	c.Flags().BoolVar(&yes, "yes", false, "do it; without this, only say what the master holds and what may be missing")
 	return c
 }
 
-// offlineCommand completes a command that works on a master's data directory.
-func (a *app) offlineCommand(c *cobra.Command, run func(*cobra.Command, *launch.Settings, []string) error) *cobra.Command {
+// newOfflineCommand completes a command that works on a master's data directory.
+func newOfflineCommand(a *app, c *cobra.Command, run func(*cobra.Command, *launch.Settings, []string) error) *cobra.Command {
 	c.Long = c.Short + ".\n\nRun it on the master's host, as its user and with its configuration."
 	c.Flags().String("data-dir", "", "`DIR` of the master's state")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -103,27 +103,27 @@ func (a *app) offlineCommand(c *cobra.Command, run func(*cobra.Command, *launch.
 }
 
 // showSalvage says what a new group begins with, what it may lack, and what to do next.
-func (a *app) showSalvage(s cachemaster.Salvage, next string) error {
+func showSalvage(out *printer, s cachemaster.Salvage, next string) error {
 	if s.LostJobFiles > 0 {
-		a.warn(lostJobFiles(s.LostJobFiles))
+		out.warn(lostJobFiles(s.LostJobFiles))
 	}
-	if a.output == "json" {
+	if out.output == "json" {
 		s.Masters = noNil(s.Masters)
-		err := a.json(s)
-		fmt.Fprint(a.stderr, mayBeMissing, next)
+		err := out.json(s)
+		fmt.Fprint(out.stderr, mayBeMissing, next)
 		return err
 	}
 	when := ""
 	if !s.AsOf.IsZero() {
 		when = ", as of " + s.AsOf.UTC().Format(time.RFC3339)
 	}
-	fmt.Fprintf(a.stdout, "Cluster %s up to entry %d%s\n  old masters: %s\n", s.ClusterID, s.Index, when, strings.Join(s.Masters, ", "))
-	fmt.Fprintf(a.stdout, "  under-stores: %d, workers: %d, rules: %d, jobs: %d, schedules: %d, grants: %d, tokens: %d\n",
+	fmt.Fprintf(out.stdout, "Cluster %s up to entry %d%s\n  old masters: %s\n", s.ClusterID, s.Index, when, strings.Join(s.Masters, ", "))
+	fmt.Fprintf(out.stdout, "  under-stores: %d, workers: %d, rules: %d, jobs: %d, schedules: %d, grants: %d, tokens: %d\n",
 		s.UnderStores, s.Workers, s.Rules, s.Jobs, s.Schedules, s.Grants, s.Tokens)
 	if s.Unconfirmed > 0 {
-		fmt.Fprintf(a.stdout, "  changes that are kept, though their callers may have seen them fail: %d\n", s.Unconfirmed)
+		fmt.Fprintf(out.stdout, "  changes that are kept, though their callers may have seen them fail: %d\n", s.Unconfirmed)
 	}
-	fmt.Fprint(a.stdout, mayBeMissing, next)
+	fmt.Fprint(out.stdout, mayBeMissing, next)
 	return nil
 }
 

@@ -7,20 +7,20 @@ import (
 	"millrace/gateway/document"
 )
 
-func (a *app) mkdirCommand() *cobra.Command {
+func newMkdirCommand(a *app) *cobra.Command {
 	var o client.MkdirOptions
 	c := &cobra.Command{
 		Use:   "mkdir PATH...",
 		Short: "Make directories in an under-store that has write=through",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := a.connectToChange(cmd, pathArgs(args)...)
+			cl, err := a.connectToChange(cmd, pathArgs(args)...)
 			if err != nil {
 				return err
 			}
 			f := a.failures()
-			f.each(cmd.Context(), s, args, func(p string) error {
-				e, err := s.Mkdir(cmd.Context(), p, o)
+			f.each(cmd.Context(), cl, args, func(p string) error {
+				e, err := cl.Mkdir(cmd.Context(), p, o)
 				if err != nil || a.output != "json" {
 					return err
 				}
@@ -30,7 +30,7 @@ func (a *app) mkdirCommand() *cobra.Command {
 					Raw string `json:"path_base64,omitempty"`
 				}{e.Info(), document.RawPath(p)})
 			})
-			f.add(s.Close())
+			f.add(cl.Close())
 			return f.end()
 		},
 	}

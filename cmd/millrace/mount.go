@@ -10,11 +10,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"millrace/fuse"
+	"millrace/internal/nspath"
 	"millrace/launch"
 	"millrace/launch/process"
 )
 
-func (a *app) mountCommand() *cobra.Command {
+func newMountCommand(a *app) *cobra.Command {
 	bind := bindings{"data-dir": "fuse.data_dir", "http-listen": "fuse.http_listen"}
 	var options, root string
 	var background, unlessMounted bool
@@ -42,14 +43,14 @@ func (a *app) mountCommand() *cobra.Command {
 			}
 			dir := process.MountDir(s.FUSE.DataDir, point)
 			if background && unlessMounted {
-				if done, err := a.isMounted(cmd.Context(), s, point, cleanPath(root)); done || err != nil {
+				if done, err := isMounted(cmd.Context(), a, s, point, nspath.Clean(root)); done || err != nil {
 					return err
 				}
 			}
 			if background {
-				return a.startInBackground(cmd.Context(), "mounted on "+point+" by", dir)
+				return startInBackground(cmd.Context(), a, "mounted on "+point+" by", dir)
 			}
-			return launch.RunMount(cmd.Context(), s, a.deps(s), launch.MountPlan{Point: point, Root: cleanPath(root), DataDir: dir})
+			return launch.RunMount(cmd.Context(), s, a.deps(s), launch.MountPlan{Point: point, Root: nspath.Clean(root), DataDir: dir})
 		},
 	}
 	f := c.Flags()
@@ -64,7 +65,7 @@ func (a *app) mountCommand() *cobra.Command {
 
 // isMounted reports whether a path of a cluster is mounted at a mount point and
 // answers. What else is there is found when it is mounted on.
-func (a *app) isMounted(ctx context.Context, s *launch.Settings, point, root string) (bool, error) {
+func isMounted(ctx context.Context, a *app, s *launch.Settings, point, root string) (bool, error) {
 	m, err := fuse.New(s.FUSE.Config, point, root, nil, a.logger(s), nil)
 	if err != nil {
 		return false, err
@@ -83,11 +84,11 @@ func (a *app) isMounted(ctx context.Context, s *launch.Settings, point, root str
 
 // startInBackground starts this program again, without --background, and says what it
 // is once it is ready. If it fails, what it logged is shown.
-func (a *app) startInBackground(ctx context.Context, what, dir string) error {
+func startInBackground(ctx context.Context, a *app, what, dir string) error {
 	b, err := launch.StartBackground(ctx, a.environ, dir, withoutBackground(a.args))
 	if failed, ok := errors.AsType[*launch.FailedError](err); ok {
 		_, _ = a.stderr.Write(failed.Said)
-		return errTold
+		return errReported
 	}
 	a.warnAll(b.Warnings)
 	if b.PID > 0 {

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"millrace/internal/nspath"
 	"millrace/launch"
 )
 
@@ -163,7 +164,7 @@ func parseMountSource(source string) (masters, root string, err error) {
 		return "", "", fmt.Errorf("source %q: want [MASTER[,...]]:/PATH, as in :/ or 10.0.0.1:7760,10.0.0.2:7760:/images", source)
 	}
 	if before == "" {
-		return "", cleanPath("/" + after), nil
+		return "", nspath.Clean("/" + after), nil
 	}
 	list := strings.Split(before, ",")
 	for i, m := range list {
@@ -177,5 +178,5 @@ func parseMountSource(source string) (masters, root string, err error) {
 			return "", "", fmt.Errorf("source %q: %q is not HOST or HOST:PORT", source, m)
 		}
 	}
-	return strings.Join(list, ","), cleanPath("/" + after), nil
+	return strings.Join(list, ","), nspath.Clean("/" + after), nil
 }

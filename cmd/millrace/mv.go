@@ -7,7 +7,7 @@ import (
 	"millrace/client/transfer"
 )
 
-func (a *app) mvCommand() *cobra.Command {
+func newMvCommand(a *app) *cobra.Command {
 	var o transfer.MoveOptions
 	c := &cobra.Command{
 		Use:   "mv SRC... DST",
@@ -37,6 +37,6 @@ func (a *app) mvCommand() *cobra.Command {
 		},
 	}
 	c.Flags().BoolVarP(&o.NoClobber, "no-clobber", "n", false, "fail if the new name is taken")
-	transferFlags(a, c, &o.Options)
+	transferFlags(a.printer, c, &o.Options)
 	return c
 }

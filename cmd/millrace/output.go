@@ -6,29 +6,63 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path"
 	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
 	"millrace/internal/text"
 )
 
+// printer is the output of a command. Data goes to stdout, everything else to stderr.
+type printer struct {
+	stdout, stderr io.Writer
+	output         string // the value of --output
+}
+
+// outputFlag adds --output. short is "o", or "" on mount.
+func (out *printer) outputFlag(f *pflag.FlagSet) {
+	out.output = "table"
+	f.VarP(&choice{&out.output, []string{"table", "json"}}, "output", "o", "table or json")
+}
+
+func (out *printer) withOutput(c *cobra.Command) *cobra.Command {
+	out.outputFlag(c.Flags())
+	return c
+}
+
+// warn prints what works and should be mended; nil is nothing.
+func (out *printer) warn(warnings ...error) {
+	for _, err := range warnings {
+		if err != nil {
+			_, _ = fmt.Fprintln(out.stderr, "millrace: warning: "+errorText(err))
+		}
+	}
+}
+
+// warnAll prints the warnings that another process has sent.
+func (out *printer) warnAll(warnings []string) {
+	for _, w := range warnings {
+		out.warn(errors.New(w))
+	}
+}
+
 // json prints one document.
-func (a *app) json(v any) error {
-	e := json.NewEncoder(a.stdout)
+func (out *printer) json(v any) error {
+	e := json.NewEncoder(out.stdout)
 	e.SetEscapeHTML(false)
 	e.SetIndent("", "  ")
 	return e.Encode(v)
 }
 
 // jsonLine prints one object of a stream.
-func (a *app) jsonLine(v any) error {
-	e := json.NewEncoder(a.stdout)
+func (out *printer) jsonLine(v any) error {
+	e := json.NewEncoder(out.stdout)
 	e.SetEscapeHTML(false)
 	return e.Encode(v)
 }
@@ -69,8 +103,8 @@ type table struct {
 	err error
 }
 
-func (a *app) table(head ...string) *table {
-	t := &table{w: tabwriter.NewWriter(a.stdout, 0, 8, 2, ' ', 0)}
+func (out *printer) table(head ...string) *table {
+	t := &table{w: tabwriter.NewWriter(out.stdout, 0, 8, 2, ' ', 0)}
 	if len(head) > 0 {
 		t.row(head...)
 	}
@@ -78,9 +112,9 @@ func (a *app) table(head ...string) *table {
 }
 
 // section is a table behind another one.
-func (a *app) section(head ...string) *table {
-	_, err := fmt.Fprintln(a.stdout)
-	t := a.table(head...)
+func (out *printer) section(head ...string) *table {
+	_, err := fmt.Fprintln(out.stdout)
+	t := out.table(head...)
 	t.err = errors.Join(err, t.err)
 	return t
 }
@@ -100,8 +134,6 @@ func (t *table) flush() error {
 	}
 	return t.w.Flush()
 }
-
-func cleanPath(p string) string { return path.Clean("/" + p) }
 
 func countText(n int64) string { return humanize.Comma(n) }
 
@@ -128,3 +160,12 @@ func printable(s string) string               { return text.Printable(s) }
 func sizeText(n int64) string                 { return text.Size(n) }
 func timeText(t time.Time) string             { return text.Time(t) }
 func plural(n int64, one, many string) string { return text.Plural(n, one, many) }
+
+// noNil turns a list that is not there into an empty one, which is what JSON
+// should say.
+func noNil[T any](list []T) []T {
+	if list == nil {
+		return []T{}
+	}
+	return list
+}

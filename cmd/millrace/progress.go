@@ -27,11 +27,11 @@ type progress interface {
 }
 
 // progress shows a bar when stderr is a terminal, else a line each few seconds.
-func (a *app) progress(what string) progress {
-	if isTerminal(a.stderr) {
-		return newBar(a.stderr, what)
+func (out *printer) progress(what string) progress {
+	if isTerminal(out.stderr) {
+		return newBar(out.stderr, what)
 	}
-	return &lines{w: a.stderr, what: what, last: time.Now(), every: 3 * time.Second}
+	return &lines{w: out.stderr, what: what, last: time.Now(), every: 3 * time.Second}
 }
 
 func (s progressState) text() string {

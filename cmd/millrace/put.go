@@ -10,7 +10,7 @@ import (
 	"millrace/fuse"
 )
 
-func (a *app) putCommand() *cobra.Command {
+func newPutCommand(a *app) *cobra.Command {
 	o := transfer.PutOptions{Mounted: mountedPath}
 	c := &cobra.Command{
 		Use:   "put SRC... DST",
@@ -38,7 +38,7 @@ func (a *app) putCommand() *cobra.Command {
 	}
 	c.Flags().BoolVarP(&o.Recursive, "recursive", "r", false, "copy directories")
 	c.Flags().BoolVarP(&o.NoClobber, "no-clobber", "n", false, "skip files that are there already")
-	transferFlags(a, c, &o.Options)
+	transferFlags(a.printer, c, &o.Options)
 	return c
 }
 

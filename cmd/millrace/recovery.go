@@ -12,7 +12,7 @@ import (
 	"millrace/internal/errs"
 )
 
-func (a *app) recoveryCommand() *cobra.Command {
+func newRecoveryCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "recovery",
 		Short: "List, store or discard files that were written through a mount and could not be stored",
@@ -20,9 +20,9 @@ func (a *app) recoveryCommand() *cobra.Command {
 			"do not tell, and when a mount ended while the file was open.",
 	}
 	var force bool
-	store := eachRecoveryFile(a, "store", "Store files under their paths; an append goes to the end of what is there now",
-		func(ctx context.Context, s *session, f *client.RecoveryFile) error {
-			err := s.StoreRecoveryFile(ctx, f, force)
+	store := newRecoveryActionCommand(a, "store", "Store files under their paths; an append goes to the end of what is there now",
+		func(ctx context.Context, cl *client.Client, f *client.RecoveryFile) error {
+			err := cl.StoreRecoveryFile(ctx, f, force)
 			if errors.Is(err, errs.Stale) {
 				return errs.E(errs.Stale, "store", f.Path, errors.New("the file has been changed or removed since")).
 					WithHint("--force replaces it with a whole file; `millrace recovery cat " + f.ID + "` prints what was written")
@@ -35,30 +35,30 @@ func (a *app) recoveryCommand() *cobra.Command {
 	c.AddCommand(
 		a.withOutput(&cobra.Command{
 			Use: "ls", Short: "List the files whose paths you may write",
-			RunE: a.inSession(func(ctx context.Context, s *session, _ []string) error {
-				files, err := s.RecoveryFiles(ctx)
-				if a.output == "json" {
-					return errors.Join(a.json(files), err)
+			RunE: a.withClient(func(ctx context.Context, out *printer, cl *client.Client, _ []string) error {
+				files, err := cl.RecoveryFiles(ctx)
+				if out.output == "json" {
+					return errors.Join(out.json(files), err)
 				}
-				return errors.Join(printRecovery(a.table(recoveryColumns("ID")...), files), err)
+				return errors.Join(printRecovery(out.table(recoveryColumns("ID")...), files), err)
 			}),
 		}),
 		store,
-		eachRecoveryFile(a, "discard", "Remove files from the recovery directory",
-			func(ctx context.Context, s *session, f *client.RecoveryFile) error {
-				return s.DiscardRecoveryFile(ctx, f)
+		newRecoveryActionCommand(a, "discard", "Remove files from the recovery directory",
+			func(ctx context.Context, cl *client.Client, f *client.RecoveryFile) error {
+				return cl.DiscardRecoveryFile(ctx, f)
 			}),
-		eachRecoveryFile(a, "cat", "Print the bytes of files; of an append, the appended ones",
-			func(ctx context.Context, s *session, f *client.RecoveryFile) error {
-				return s.CopyRecoveryFile(ctx, a.stdout, f)
+		newRecoveryActionCommand(a, "cat", "Print the bytes of files; of an append, the appended ones",
+			func(ctx context.Context, cl *client.Client, f *client.RecoveryFile) error {
+				return cl.CopyRecoveryFile(ctx, a.stdout, f)
 			}),
 	)
 	return c
 }
 
-// eachRecoveryFile returns a command that does something to the files that it is given, and
+// newRecoveryActionCommand returns a command that does something to the files that it is given, and
 // goes on behind one that fails.
-func eachRecoveryFile(a *app, name, short string, do func(context.Context, *session, *client.RecoveryFile) error) *cobra.Command {
+func newRecoveryActionCommand(a *app, name, short string, do func(context.Context, *client.Client, *client.RecoveryFile) error) *cobra.Command {
 	var all bool
 	c := &cobra.Command{
 		Use: name + " ID...", Short: short,
@@ -68,17 +68,17 @@ func eachRecoveryFile(a *app, name, short string, do func(context.Context, *sess
 			}
 			return cobra.MinimumNArgs(1)(cmd, args)
 		},
-		RunE: a.inSession(func(ctx context.Context, s *session, ids []string) (failed error) {
-			files, unlisted := s.RecoveryFiles(ctx)
+		RunE: a.withClient(func(ctx context.Context, _ *printer, cl *client.Client, ids []string) (failed error) {
+			files, unlisted := cl.RecoveryFiles(ctx)
 			if all {
 				failed = unlisted
 				for i := range files {
-					failed = errors.Join(failed, do(ctx, s, &files[i]))
+					failed = errors.Join(failed, do(ctx, cl, &files[i]))
 				}
 			}
 			for _, id := range ids {
 				if i := slices.IndexFunc(files, func(f client.RecoveryFile) bool { return f.ID == id }); i >= 0 {
-					failed = errors.Join(failed, do(ctx, s, &files[i]))
+					failed = errors.Join(failed, do(ctx, cl, &files[i]))
 				} else {
 					missing := errs.E(errs.NotFound, name, id, errors.New("no recovery directory has it")).WithHint("`millrace recovery ls` shows the IDs")
 					failed = errors.Join(failed, unlisted, missing)
@@ -92,14 +92,14 @@ func eachRecoveryFile(a *app, name, short string, do func(context.Context, *sess
 }
 
 // printUnstored is the part of the status that names some files of the recovery directories.
-func (a *app) printUnstored(st *client.Status, named []client.RecoveryFile) error {
+func printUnstored(out *printer, st *client.Status, named []client.RecoveryFile) error {
 	if st.Counters.RecoveryFiles == 0 {
 		return nil
 	}
-	if err := printRecovery(a.section(recoveryColumns("NOT STORED")...), named); err != nil {
+	if err := printRecovery(out.section(recoveryColumns("NOT STORED")...), named); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(a.stdout, "files that were written and not stored: %s; see `millrace recovery --help`\n", countText(st.Counters.RecoveryFiles))
+	_, err := fmt.Fprintf(out.stdout, "files that were written and not stored: %s; see `millrace recovery --help`\n", countText(st.Counters.RecoveryFiles))
 	return err
 }
 

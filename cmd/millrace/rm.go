@@ -7,7 +7,7 @@ import (
 	"millrace/client/transfer"
 )
 
-func (a *app) rmCommand() *cobra.Command {
+func newRmCommand(a *app) *cobra.Command {
 	var o transfer.RemoveOptions
 	c := &cobra.Command{
 		Use:   "rm PATH...",
@@ -28,6 +28,6 @@ func (a *app) rmCommand() *cobra.Command {
 	c.Flags().BoolVarP(&o.Recursive, "recursive", "r", false, "remove directories with all that is in them")
 	c.Flags().BoolVarP(&o.EmptyDirs, "dir", "d", false, "remove empty directories")
 	c.Flags().BoolVarP(&o.IgnoreMissing, "force", "f", false, "ignore paths that do not exist")
-	transferFlags(a, c, &o.Options)
+	transferFlags(a.printer, c, &o.Options)
 	return c
 }

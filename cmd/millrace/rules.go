@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"unicode/utf8"
@@ -27,13 +26,17 @@ longest path wins. Keys that are not named stay as they are; KEY= removes one.
 A LIST has patterns (*.tmp, logs/**) and sizes ('<=1GiB', '>4KiB') with commas between them.
 admit=1GiB means up to that size, and skip=1GiB above it.`
 
-func (a *app) ruleCommands() []*cobra.Command {
+func newRuleCommands(a *app) []*cobra.Command {
 	c := &cobra.Command{Use: "rules", Short: "Say by path what stays in the cache: pins, ages, quotas and admission"}
-	c.AddCommand(a.rulesSetCommand(), a.rulesListCommand(), a.rulesRemoveCommand())
-	return []*cobra.Command{c, a.pinCommand(), a.unpinCommand()}
+	c.AddCommand(
+		newRulesSetCommand(a),
+		a.withOutput(&cobra.Command{Use: "ls", Short: "List the rules, and what is cached and pinned under each", RunE: a.withClient(listRules)}),
+		newRulesRemoveCommand(a),
+	)
+	return []*cobra.Command{c, newPinCommand(a), newUnpinCommand(a)}
 }
 
-func (a *app) rulesSetCommand() *cobra.Command {
+func newRulesSetCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "set PATH KEY=VALUE...",
 		Short: "Set or change the rule of a path",
@@ -46,7 +49,7 @@ func (a *app) rulesSetCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.changeRules(cmd, args[:1], func(c *client.Client, ctx context.Context, p string) (client.RuleChange, error) {
+			return changeRules(a, cmd, args[:1], func(c *client.Client, ctx context.Context, p string) (client.RuleChange, error) {
 				return c.SetRule(ctx, p, settings)
 			})
 		},
@@ -79,20 +82,20 @@ func parseRuleSettings(args []string) (map[string]string, error) {
 	return settings, nil
 }
 
-func (a *app) rulesRemoveCommand() *cobra.Command {
+func newRulesRemoveCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "rm PATH...",
 		Short: "Remove the rule of a path; what is cached stays until it is evicted",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.changeRules(cmd, args, (*client.Client).RemoveRule)
+			return changeRules(a, cmd, args, (*client.Client).RemoveRule)
 		},
 	}
 	a.outputFlag(c.Flags())
 	return c
 }
 
-func (a *app) pinCommand() *cobra.Command {
+func newPinCommand(a *app) *cobra.Command {
 	var medium string
 	c := &cobra.Command{
 		Use:   "pin PATH...",
@@ -101,7 +104,7 @@ func (a *app) pinCommand() *cobra.Command {
 			"rules set PATH pin=yes, and loads nothing: millrace load does.",
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.changeRules(cmd, args, func(c *client.Client, ctx context.Context, p string) (client.RuleChange, error) {
+			return changeRules(a, cmd, args, func(c *client.Client, ctx context.Context, p string) (client.RuleChange, error) {
 				return c.Pin(ctx, p, medium)
 			})
 		},
@@ -111,13 +114,13 @@ func (a *app) pinCommand() *cobra.Command {
 	return c
 }
 
-func (a *app) unpinCommand() *cobra.Command {
+func newUnpinCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "unpin PATH...",
 		Short: "Let what is cached of a path be evicted again",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.changeRules(cmd, args, func(c *client.Client, ctx context.Context, p string) (client.RuleChange, error) {
+			return changeRules(a, cmd, args, func(c *client.Client, ctx context.Context, p string) (client.RuleChange, error) {
 				changed, err := c.Unpin(ctx, p)
 				if err != nil {
 					return changed, err
@@ -134,14 +137,9 @@ func (a *app) unpinCommand() *cobra.Command {
 }
 
 // changeRules changes the rule of each path, and says what it is then.
-func (a *app) changeRules(cmd *cobra.Command, paths []string, change func(*client.Client, context.Context, string) (client.RuleChange, error)) error {
-	s, err := a.connect(cmd, pathArgs(paths)...)
-	if err != nil {
-		return err
-	}
-	f := a.failures()
-	f.each(cmd.Context(), s, paths, func(p string) error {
-		changed, err := change(s.Client, cmd.Context(), p)
+func changeRules(a *app, cmd *cobra.Command, paths []string, change func(*client.Client, context.Context, string) (client.RuleChange, error)) error {
+	return a.forEachPath(cmd, paths, func(cl *client.Client, _ *failures, p string) error {
+		changed, err := change(cl, cmd.Context(), p)
 		if err != nil {
 			return err
 		}
@@ -161,29 +159,15 @@ func (a *app) changeRules(cmd *cobra.Command, paths []string, change func(*clien
 		_, err = fmt.Fprintf(a.stdout, "%s: %s\n", printable(p), printable(text))
 		return err
 	})
-	f.add(s.Close())
-	return f.end()
 }
 
-func (a *app) rulesListCommand() *cobra.Command {
-	c := &cobra.Command{
-		Use:   "ls",
-		Short: "List the rules, and what is cached and pinned under each",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := a.connect(cmd)
-			if err != nil {
-				return err
-			}
-			rules, err := s.Rules(cmd.Context())
-			if err = errors.Join(err, s.Close()); err != nil {
-				return err
-			}
-			if a.output == "json" {
-				return a.json(append([]client.Rule{}, rules...))
-			}
-			return printRules(a.table, rules)
-		},
+func listRules(ctx context.Context, out *printer, cl *client.Client, _ []string) error {
+	rules, err := cl.Rules(ctx)
+	if err != nil {
+		return err
 	}
-	a.outputFlag(c.Flags())
-	return c
+	if out.output == "json" {
+		return out.json(append([]client.Rule{}, rules...))
+	}
+	return printRules(out.table, rules)
 }

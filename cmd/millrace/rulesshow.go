@@ -29,11 +29,11 @@ func printRules(begin func(head ...string) *table, rules []client.Rule) error {
 
 // printRulesOfStatus prints the rules, if there are any, and the directories that hold
 // pinned files.
-func (a *app) printRulesOfStatus(st *client.Status) error {
+func printRulesOfStatus(out *printer, st *client.Status) error {
 	if len(st.Rules) == 0 {
 		return nil
 	}
-	if err := printRules(a.section, st.Rules); err != nil {
+	if err := printRules(out.section, st.Rules); err != nil {
 		return err
 	}
 	var t *table
@@ -43,7 +43,7 @@ func (a *app) printRulesOfStatus(st *client.Status) error {
 				continue
 			}
 			if t == nil {
-				t = a.section("PINS ON", "MEDIUM", "PINNED", "PIN SHARE", "DIRECTORY")
+				t = out.section("PINS ON", "MEDIUM", "PINNED", "PIN SHARE", "DIRECTORY")
 			}
 			t.row(w.ID, d.Medium, sizeText(d.PinnedBytes), sizeText(d.PinLimitBytes), d.Dir)
 		}

@@ -11,24 +11,19 @@ import (
 	"millrace/gateway/document"
 )
 
-func (a *app) statCommand() *cobra.Command {
+func newStatCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "stat PATH...",
 		Short: "Describe files or directories, and where their blocks are cached",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := a.connect(cmd, pathArgs(args)...)
-			if err != nil {
-				return err
-			}
-			f := a.failures()
 			show := a.json // one document
 			if len(args) > 1 {
 				show = a.jsonLine
 			}
 			shown := 0
-			f.each(cmd.Context(), s, args, func(p string) error {
-				doc, err := document.Describe(cmd.Context(), s.Client, p)
+			return a.forEachPath(cmd, args, func(cl *client.Client, _ *failures, p string) error {
+				doc, err := document.Describe(cmd.Context(), cl, p)
 				if err != nil {
 					return err
 				}
@@ -37,19 +32,17 @@ func (a *app) statCommand() *cobra.Command {
 					return show(doc)
 				}
 				if shown > 1 {
-					return a.printStat(a.section(), doc.FileInfo, doc.RulesInForce)
+					return printStat(a.section(), doc.FileInfo, doc.RulesInForce)
 				}
-				return a.printStat(a.table(), doc.FileInfo, doc.RulesInForce)
+				return printStat(a.table(), doc.FileInfo, doc.RulesInForce)
 			})
-			f.add(s.Close())
-			return f.end()
 		},
 	}
 	a.outputFlag(c.Flags())
 	return c
 }
 
-func (a *app) printStat(t *table, i client.FileInfo, held client.RulesInForce) error {
+func printStat(t *table, i client.FileInfo, held client.RulesInForce) error {
 	t.row("path", i.Path)
 	t.row("type", i.Type)
 	if i.Type == client.TypeDir {

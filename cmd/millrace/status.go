@@ -17,26 +17,26 @@ import (
 	"millrace/launch"
 )
 
-func (a *app) statusCommand() *cobra.Command {
+func newStatusCommand(a *app) *cobra.Command {
 	var wait size.Duration
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show the cluster: masters, workers, under-stores and counters",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := a.connect(cmd)
+			cl, err := a.connect(cmd)
 			if err != nil {
 				return err
 			}
-			st, err := a.statusOf(cmd.Context(), s, wait.Std())
+			st, err := fetchStatus(cmd.Context(), cl, wait.Std())
 			var unstored []client.RecoveryFile
 			hitRatio := "-"
 			if err == nil {
-				unstored = health.RecoveryFiles(cmd.Context(), s.Client, st)
+				unstored = health.RecoveryFiles(cmd.Context(), cl, st)
 				if a.output != "json" && st.Leader != "" {
-					hitRatio = recentHitRatio(cmd.Context(), s.Client)
+					hitRatio = recentHitRatio(cmd.Context(), cl)
 				}
 			}
-			if err = errors.Join(err, s.Close()); err != nil {
+			if err = errors.Join(err, cl.Close()); err != nil {
 				return err
 			}
 			if a.output == "json" {
@@ -46,7 +46,7 @@ func (a *app) statusCommand() *cobra.Command {
 					Recovery []client.RecoveryFile `json:"recovery,omitempty"`
 				}{st, unstored})
 			}
-			return cmp.Or(a.printStatus(st, hitRatio), a.printUnstored(st, unstored))
+			return cmp.Or(printStatus(a.printer, st, hitRatio), printUnstored(a.printer, st, unstored))
 		},
 	}
 	c.Flags().Var(&wait, "wait", "wait this long for the cluster to serve reads; fail if it does not")
@@ -54,14 +54,14 @@ func (a *app) statusCommand() *cobra.Command {
 	return c
 }
 
-// statusOf asks once, or, with wait, until the cluster serves.
-func (a *app) statusOf(ctx context.Context, s *session, wait time.Duration) (*client.Status, error) {
+// fetchStatus asks once, or, with wait, until the cluster serves.
+func fetchStatus(ctx context.Context, cl *client.Client, wait time.Duration) (*client.Status, error) {
 	if wait <= 0 {
-		return s.Status(ctx)
+		return cl.Status(ctx)
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	return launch.WaitServing(ctx, s.Client)
+	return launch.WaitServing(ctx, cl)
 }
 
 // recentHitRatio asks the leader, since only that knows what clients read from local files.
@@ -76,8 +76,8 @@ func recentHitRatio(ctx context.Context, c *client.Client) string {
 	return hitRatioText(float64(served), float64(missed))
 }
 
-func (a *app) printStatus(st *client.Status, hitRatio string) error {
-	t := a.table()
+func printStatus(out *printer, st *client.Status, hitRatio string) error {
+	t := out.table()
 	t.row("cluster", st.ClusterID)
 	serving := "yes"
 	if !st.Serving {
@@ -90,14 +90,14 @@ func (a *app) printStatus(st *client.Status, hitRatio string) error {
 	if err := t.flush(); err != nil {
 		return err
 	}
-	t = a.section("MASTER", "ADDRESS", "STATE")
+	t = out.section("MASTER", "ADDRESS", "STATE")
 	for _, m := range st.Masters {
 		t.row(m.ID, m.Address, m.State)
 	}
 	if err := t.flush(); err != nil {
 		return err
 	}
-	t = a.section("WORKER", "ADDRESS", "STATE", "MEDIUM", "USED", "CAPACITY", "DISK", "DIRECTORY")
+	t = out.section("WORKER", "ADDRESS", "STATE", "MEDIUM", "USED", "CAPACITY", "DISK", "DIRECTORY")
 	for _, w := range st.Workers {
 		if len(w.Tiers) == 0 {
 			t.row(w.ID, w.Address, w.State, "-", "-", "-", "-", "-")
@@ -109,26 +109,26 @@ func (a *app) printStatus(st *client.Status, hitRatio string) error {
 	if err := t.flush(); err != nil {
 		return err
 	}
-	t = a.section("UNDER-STORE", "URI", "OPTIONS")
+	t = out.section("UNDER-STORE", "URI", "OPTIONS")
 	for _, m := range st.UFS {
 		t.row(m.Path, m.URI, optionsText(m.Options))
 	}
 	if err := t.flush(); err != nil {
 		return err
 	}
-	if err := a.printTroubles(st.UFSTroubles); err != nil {
+	if err := printUFSErrors(out, st.UFSTroubles); err != nil {
 		return err
 	}
-	if err := a.printGateways(st.Gateways); err != nil {
+	if err := printGateways(out, st.Gateways); err != nil {
 		return err
 	}
-	if err := a.printRulesOfStatus(st); err != nil {
+	if err := printRulesOfStatus(out, st); err != nil {
 		return err
 	}
-	if err := a.printSecurity(st.Security); err != nil {
+	if err := printSecurity(out, st.Security); err != nil {
 		return err
 	}
-	t = a.section("COUNTER", "")
+	t = out.section("COUNTER", "")
 	c := st.Counters
 	t.row("hit ratio, last 15 min", hitRatio)
 	t.row("bytes served", sizeText(c.BytesServed))
@@ -146,23 +146,23 @@ func (a *app) printStatus(st *client.Status, hitRatio string) error {
 	return t.flush()
 }
 
-func (a *app) printGateways(list []client.GatewayStatus) error {
+func printGateways(out *printer, list []client.GatewayStatus) error {
 	if len(list) == 0 {
 		return nil
 	}
-	t := a.section("GATEWAY", "S3", "LOCAL SOCKET")
+	t := out.section("GATEWAY", "S3", "LOCAL SOCKET")
 	for _, g := range list {
 		t.row(g.Host, cmp.Or(g.S3, "-"), g.Socket)
 	}
 	return t.flush()
 }
 
-// printTroubles names the under-stores that do not serve somebody.
-func (a *app) printTroubles(list []client.UFSTrouble) error {
+// printUFSErrors names the under-stores that do not serve somebody.
+func printUFSErrors(out *printer, list []client.UFSTrouble) error {
 	if len(list) == 0 {
 		return nil
 	}
-	t := a.section("NOT SERVED", "BY UNDER-STORE", "SINCE", "BECAUSE")
+	t := out.section("NOT SERVED", "BY UNDER-STORE", "SINCE", "BECAUSE")
 	for _, u := range list {
 		t.row(u.Role+" "+u.Member, u.Path, timeText(u.Since), u.Error)
 	}
@@ -170,11 +170,11 @@ func (a *app) printTroubles(list []client.UFSTrouble) error {
 }
 
 // printSecurity says how far the members are with security, and who still comes plainly.
-func (a *app) printSecurity(list []client.MemberSecurity) error {
+func printSecurity(out *printer, list []client.MemberSecurity) error {
 	if len(list) == 0 {
 		return nil
 	}
-	t := a.section("MEMBER", "SECURITY", "CERTIFICATE UNTIL", "SERVES WITHOUT TLS")
+	t := out.section("MEMBER", "SECURITY", "CERTIFICATE UNTIL", "SERVES WITHOUT TLS")
 	for _, m := range list {
 		t.row(m.Member, m.Mode, timeText(m.Expires), cmp.Or(strings.Join(m.Plain, " "), "-"))
 	}

@@ -25,9 +25,9 @@ import (
 )
 
 const (
-	// surveyPatience bounds one question to a process, and surveyParallel the processes
+	// surveyTimeout bounds one question to a process, and surveyParallel the processes
 	// that are asked at a time.
-	surveyPatience = 10 * time.Second
+	surveyTimeout  = 10 * time.Second
 	surveyParallel = 16
 	// maxPage bounds an answer, in bytes.
 	maxPage = 32 << 20
@@ -63,18 +63,18 @@ func (v *survey) flags(f *pflag.FlagSet) {
 	f.StringSliceVar(&v.addresses, "address", nil, "ask only the processes with these HTTP addresses, `HOST:PORT[,...]`")
 }
 
-// find looks for the processes. told says that the user has named the masters.
-func (v *survey) find(ctx context.Context, s *launch.Settings, told bool) {
+// find looks for the processes. mastersGiven says that the user has named the masters.
+func (v *survey) find(ctx context.Context, s *launch.Settings, mastersGiven bool) {
 	if len(v.addresses) > 0 {
 		for _, address := range v.addresses {
 			v.add(opsAddress{role: "process", address: address})
 		}
 		return
 	}
-	v.findDirs(s, told)
+	v.findDirs(s, mastersGiven)
 	v.findLocal()
 	switch {
-	case told, len(v.masters) == 0 && len(v.dataDirs) == 0:
+	case mastersGiven, len(v.masters) == 0 && len(v.dataDirs) == 0:
 		v.masters = s.Cluster.Masters
 		v.clusterErr = v.findMembers(ctx, s)
 	case len(v.masters) > 0:
@@ -87,11 +87,11 @@ func (v *survey) find(ctx context.Context, s *launch.Settings, told bool) {
 }
 
 // findDirs lists the data directories, with those below them: each mount has its own.
-func (v *survey) findDirs(s *launch.Settings, told bool) {
+func (v *survey) findDirs(s *launch.Settings, mastersGiven bool) {
 	roots := v.dataDirs
 	if len(roots) == 0 {
 		roots = []string{s.Master.DataDir, s.Worker.DataDir, s.Gateway.DataDir, s.FUSE.DataDir}
-		if !told {
+		if !mastersGiven {
 			roots = append(roots, defaultUpDir)
 		}
 	}
@@ -126,7 +126,7 @@ func (v *survey) findLocal() {
 }
 
 func (v *survey) findMembers(ctx context.Context, s *launch.Settings) error {
-	ctx, cancel := context.WithTimeout(ctx, surveyPatience)
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	cfg := s.ClientConfig(v.masters, build().Version, v.through)
 	cfg.RetryFor = min(cfg.RetryFor, toolRetryFor)
@@ -190,7 +190,7 @@ func (v *survey) ask(ctx context.Context, o opsAddress, method, page string, bus
 	if o.elsewhere != "" {
 		return nil, fmt.Errorf("its HTTP port listens on loopback: run this command on %s", o.elsewhere)
 	}
-	ctx, cancel := context.WithTimeout(ctx, surveyPatience+busy)
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout+busy)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+o.address+page, http.NoBody)
 	if err != nil {

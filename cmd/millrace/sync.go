@@ -13,7 +13,7 @@ import (
 // syncNames is how many files of each kind the text names.
 const syncNames = 20
 
-func (a *app) syncCommand() *cobra.Command {
+func newSyncCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "sync PATH...",
 		Short: "Look at the under-store again now, and tell all mounts",
@@ -24,25 +24,18 @@ path. Those that have not after 5 s (master.sync_patience) are named, and the ex
 status is 1. Cached data of files that did not change stays.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := a.connect(cmd, pathArgs(args)...)
-			if err != nil {
-				return err
-			}
-			f := a.failures()
-			f.each(cmd.Context(), s, args, func(p string) error {
-				synced, err := s.Sync(cmd.Context(), p)
+			return a.forEachPath(cmd, args, func(cl *client.Client, f *failures, p string) error {
+				synced, err := cl.Sync(cmd.Context(), p)
 				if err != nil {
 					return err
 				}
-				defer syncTroubles(f, &synced)
+				defer reportSyncFailures(f, &synced)
 				if a.output == "json" {
 					return a.jsonLine(synced)
 				}
 				_, err = io.WriteString(a.stdout, syncText(&synced))
 				return err
 			})
-			f.add(s.Close())
-			return f.end()
 		},
 	}
 	a.outputFlag(c.Flags())
@@ -74,8 +67,8 @@ func syncText(s *client.Synced) string {
 	return b.String()
 }
 
-// syncTroubles names what a sync could not list, and whom it did not reach.
-func syncTroubles(f *failures, s *client.Synced) {
+// reportSyncFailures names what a sync could not list, and whom it did not reach.
+func reportSyncFailures(f *failures, s *client.Synced) {
 	for _, failure := range s.Failures {
 		f.add(fmt.Errorf("%s was not compared: %s", failure.Path, failure.Reason))
 	}

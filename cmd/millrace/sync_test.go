@@ -13,8 +13,8 @@ func TestSyncSaysWhatItDoesNotKnow(t *testing.T) {
 		Heard: 1, Silent: []string{"mount /mnt/x on gpu7"}, SilentMasters: []string{"m2"},
 	}
 	var out strings.Builder
-	f := (&app{stdout: &out, stderr: &out}).failures()
-	syncTroubles(f, s)
+	f := (&printer{stdout: &out, stderr: &out}).failures()
+	reportSyncFailures(f, s)
 	if f.end() == nil {
 		t.Error("a silent mount is no failure")
 	}

@@ -9,38 +9,40 @@ import (
 	"millrace/client"
 )
 
-func (a *app) tokensCommand() *cobra.Command {
+func newTokensCommand(a *app) *cobra.Command {
 	c := &cobra.Command{Use: "tokens", Short: "Look after tokens, and keys for the S3 gateway"}
 	c.AddCommand(
-		a.tokensCreateCommand(),
-		a.withOutput(&cobra.Command{Use: "ls", Short: "List tokens and keys, without their secrets", RunE: a.inSession(a.listTokens)}),
+		newTokensCreateCommand(a),
+		a.withOutput(&cobra.Command{Use: "ls", Short: "List tokens and keys, without their secrets", RunE: a.withClient(listTokens)}),
 		&cobra.Command{
 			Use:   "revoke ID",
 			Short: "End a token or a key pair",
 			Args:  cobra.ExactArgs(1),
-			RunE:  a.inSession(func(ctx context.Context, s *session, args []string) error { return s.RevokeToken(ctx, args[0]) }),
+			RunE: a.withClient(func(ctx context.Context, _ *printer, cl *client.Client, args []string) error {
+				return cl.RevokeToken(ctx, args[0])
+			}),
 		},
 	)
 	return c
 }
 
-func (a *app) tokensCreateCommand() *cobra.Command {
+func newTokensCreateCommand(a *app) *cobra.Command {
 	var o client.TokenOptions
 	c := &cobra.Command{
 		Use:     "create NAME",
 		Short:   "Print a new secret whose holder has the grants of a name. It cannot be shown again",
 		Example: "  (umask 077; millrace tokens create ann >token)",
 		Args:    cobra.ExactArgs(1),
-		RunE: a.inSession(func(ctx context.Context, s *session, args []string) error {
-			t, err := s.CreateToken(ctx, args[0], o)
+		RunE: a.withClient(func(ctx context.Context, out *printer, cl *client.Client, args []string) error {
+			t, err := cl.CreateToken(ctx, args[0], o)
 			switch {
 			case err != nil:
-			case a.output == "json":
-				err = a.json(t)
+			case out.output == "json":
+				err = out.json(t)
 			case t.S3:
-				_, err = fmt.Fprintf(a.stdout, "AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", t.ID, t.Secret)
+				_, err = fmt.Fprintf(out.stdout, "AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", t.ID, t.Secret)
 			default:
-				_, err = fmt.Fprintln(a.stdout, t.Secret)
+				_, err = fmt.Fprintln(out.stdout, t.Secret)
 			}
 			return err
 		}),
@@ -50,15 +52,15 @@ func (a *app) tokensCreateCommand() *cobra.Command {
 	return a.withOutput(c)
 }
 
-func (a *app) listTokens(ctx context.Context, s *session, _ []string) error {
-	list, err := s.Tokens(ctx)
+func listTokens(ctx context.Context, out *printer, cl *client.Client, _ []string) error {
+	list, err := cl.Tokens(ctx)
 	if err != nil {
 		return err
 	}
-	if a.output == "json" {
-		return a.json(list)
+	if out.output == "json" {
+		return out.json(list)
 	}
-	t := a.table("ID", "NAME", "KIND", "CREATED", "EXPIRES")
+	t := out.table("ID", "NAME", "KIND", "CREATED", "EXPIRES")
 	for _, token := range list {
 		kind := "token"
 		if token.S3 {

@@ -16,7 +16,7 @@ import (
 	"millrace/internal/wait"
 )
 
-func (a *app) topCommand() *cobra.Command {
+func newTopCommand(a *app) *cobra.Command {
 	interval, count := size.Duration(2*time.Second), 0
 	c := &cobra.Command{
 		Use:   "top [MOUNT]",
@@ -30,19 +30,19 @@ until q or Ctrl-C. Otherwise, or with --count, one report follows the other.`,
 			if interval.Std() < 100*time.Millisecond || count < 0 {
 				return usagef("want an --interval of at least 100ms, and a --count of 0 or more")
 			}
-			s, err := a.connect(cmd, pathArgs(args)...)
+			cl, err := a.connect(cmd, pathArgs(args)...)
 			if err != nil {
 				return err
 			}
-			defer s.Close()
+			defer cl.Close()
 			ctx, quit := context.WithCancel(cmd.Context())
 			defer quit()
-			t := &topWatch{client: s.Client}
+			t := &topWatch{client: cl}
 			first := t.next(ctx)
 			if first.err != nil {
 				return first.err
 			}
-			show := a.printTop
+			show := func(f *topFrame) error { return printTop(a.printer, f) }
 			if a.output != "json" && count == 0 && isTerminal(a.stdout) && a.environ.Get("TERM") != "dumb" {
 				screen := openScreen(ctx, cmd.InOrStdin(), a.stdout, quit)
 				defer screen.close()
@@ -60,11 +60,11 @@ until q or Ctrl-C. Otherwise, or with --count, one report follows the other.`,
 	return c
 }
 
-func (a *app) printTop(f *topFrame) error {
-	if a.output == "json" {
-		return a.jsonLine(f)
+func printTop(out *printer, f *topFrame) error {
+	if out.output == "json" {
+		return out.jsonLine(f)
 	}
-	_, err := fmt.Fprintln(a.stdout, f.text())
+	_, err := fmt.Fprintln(out.stdout, f.text())
 	return err
 }
 
@@ -124,28 +124,28 @@ func (f *topFrame) text() string {
 		fmt.Fprintln(&b, "! "+printable(p))
 	}
 	if f.err == nil {
-		_ = f.tables(&app{stdout: &b}) // a buffer takes everything
+		_ = f.tables(&printer{stdout: &b}) // a buffer takes everything
 	}
 	return b.String()
 }
 
-func (f *topFrame) tables(a *app) error {
+func (f *topFrame) tables(out *printer) error {
 	rate := func(v float64) string { return sizeText(int64(v)) + "/s" }
 	often := func(v float64) string { return fmt.Sprintf("%.1f/s", v) }
-	t := a.section()
+	t := out.section()
 	t.row("served", rate(f.Served), "hit ratio", f.hitText())
 	t.row("fetched", rate(f.Fetched), "under-store requests", often(f.Requests))
 	t.row("saved", rate(max(f.Served-f.Fetched, 0)), "opens by passthrough", often(f.Passthrough))
 	t.row("evicted", rate(f.Evicted), "opens copied", often(f.Copied))
 	err := t.flush()
 	if len(f.Jobs) > 0 {
-		t = a.section("JOB", "STATE", "CACHED", "LISTED", "FAILED FILES")
+		t = out.section("JOB", "STATE", "CACHED", "LISTED", "FAILED FILES")
 		for _, j := range f.Jobs {
 			t.row(j.ID, j.State, sizeText(j.Bytes.Loaded+j.Bytes.AlreadyCached), sizeText(j.Bytes.Listed), countText(j.Files.Failed))
 		}
 		err = errors.Join(err, t.flush())
 	}
-	t = a.section("WORKER", "STATE", "SERVED", "HITS", "FETCHED", "USED", "CAPACITY")
+	t = out.section("WORKER", "STATE", "SERVED", "HITS", "FETCHED", "USED", "CAPACITY")
 	for _, w := range f.Workers {
 		t.row(w.Address, w.State, rate(w.Served), w.hitText(), rate(w.Fetched), sizeText(w.Used), sizeText(w.Capacity))
 	}

@@ -14,10 +14,11 @@ import (
 	"millrace/fuse"
 	"millrace/gateway/document"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 	"millrace/internal/size"
 )
 
-func (a *app) traceCommand() *cobra.Command {
+func newTraceCommand(a *app) *cobra.Command {
 	var filter traceFilter
 	var period size.Duration
 	c := &cobra.Command{
@@ -47,7 +48,7 @@ answers from its own caches, or reads by passthrough, does not reach the mount.`
 				ctx, cancel = context.WithTimeout(ctx, period.Std())
 				defer cancel()
 			}
-			return a.trace(ctx, place.MountPoint, &filter)
+			return runTrace(ctx, a.printer, place.MountPoint, &filter)
 		},
 	}
 	f := c.Flags()
@@ -66,28 +67,28 @@ type traceFilter struct {
 }
 
 func (f *traceFilter) shows(e *fuse.Event) bool {
-	within := func(p string) bool { return f.below == "/" || p == f.below || strings.HasPrefix(p, f.below+"/") }
+	within := func(p string) bool { return f.below == "/" || nspath.Within(p, f.below) }
 	return e.Took >= f.slower.Std() && (len(f.ops) == 0 || slices.Contains(f.ops, e.Op)) && (within(e.Path) || within(e.To))
 }
 
 const traceColumns = "%-12s %7v %-9s %11s %-7s %-23s %s\n"
 
-func (a *app) trace(ctx context.Context, point string, filter *traceFilter) error {
+func runTrace(ctx context.Context, out *printer, point string, filter *traceFilter) error {
 	attached := func() {
-		fmt.Fprintf(a.stderr, "tracing %s; Ctrl-C ends it\n", printable(point))
-		if a.output != "json" {
-			fmt.Fprintf(a.stdout, traceColumns, "TIME", "PID", "OPERATION", "TOOK", "RESULT", "SOURCE", "PATH")
+		fmt.Fprintf(out.stderr, "tracing %s; Ctrl-C ends it\n", printable(point))
+		if out.output != "json" {
+			fmt.Fprintf(out.stdout, traceColumns, "TIME", "PID", "OPERATION", "TOOK", "RESULT", "SOURCE", "PATH")
 		}
 	}
 	return fuse.Follow(ctx, point, attached, func(e *fuse.Event) error {
 		if e.Lost > 0 {
-			a.warn(fmt.Errorf("the output is too slow for the mount: %s missing", plural(e.Lost, "operation is", "operations are")))
+			out.warn(fmt.Errorf("the output is too slow for the mount: %s missing", plural(e.Lost, "operation is", "operations are")))
 		}
 		switch {
 		case !filter.shows(e):
 			return nil
-		case a.output == "json":
-			return a.jsonLine(traceLine{
+		case out.output == "json":
+			return out.jsonLine(traceLine{
 				e.Time, e.Op, e.Path, document.RawPath(e.Path), e.To, document.RawPath(e.To), e.Offset, e.Length, e.Took.Seconds(),
 				cmp.Or(e.Errno, "ok"), e.Source, e.Worker, e.PID, e.UID, e.TraceID,
 			})
@@ -99,7 +100,7 @@ func (a *app) trace(ctx context.Context, point string, filter *traceFilter) erro
 		if e.Length > 0 {
 			what += fmt.Sprintf("  (%s at %d)", sizeText(e.Length), e.Offset)
 		}
-		_, err := fmt.Fprintf(a.stdout, traceColumns, e.Time.Local().Format("15:04:05.000"), e.PID, e.Op,
+		_, err := fmt.Fprintf(out.stdout, traceColumns, e.Time.Local().Format("15:04:05.000"), e.PID, e.Op,
 			fmt.Sprintf("%.3fms", 1000*e.Took.Seconds()), cmp.Or(e.Errno, "ok"), cmp.Or(e.Source, "-"), what)
 		return err
 	})

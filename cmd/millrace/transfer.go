@@ -16,9 +16,9 @@ import (
 )
 
 // transferFlags adds the flags that put, mv and rm share.
-func transferFlags(a *app, c *cobra.Command, o *transfer.Options) {
+func transferFlags(out *printer, c *cobra.Command, o *transfer.Options) {
 	c.Flags().IntVar(&o.Parallel, "parallel", 8, "work on `N` files at once")
-	a.outputFlag(c.Flags())
+	out.outputFlag(c.Flags())
 }
 
 func checkParallel(n int) error {
@@ -41,20 +41,20 @@ func runChange(a *app, cmd *cobra.Command, ch change) error {
 	if err := checkParallel(ch.options.Parallel); err != nil {
 		return err
 	}
-	s, err := a.connectToChange(cmd, ch.paths...)
+	cl, err := a.connectToChange(cmd, ch.paths...)
 	if err != nil {
 		return err
 	}
 	f, p := a.failures(), a.progress(cmd.Name())
-	restore := f.above(p)
-	ch.options.OnError, ch.options.OnLeftOut = f.add, f.leave
+	restore := f.showAbove(p)
+	ch.options.OnError, ch.options.OnLeftOut = f.add, f.skipped
 	ch.options.OnProgress = func(stats transfer.Stats) { p.update(progressOf(stats, false)) }
-	stats, err := ch.run(s.Client, p)
+	stats, err := ch.run(cl, p)
 	p.update(progressOf(stats, false))
 	restore()
 	p.end()
 	f.add(unreported(err))
-	f.add(s.Close())
+	f.add(cl.Close())
 	if a.output == "json" {
 		f.add(a.json(changeResult{stats.Files, stats.Bytes, stats.Directories, stats.Skipped, f.leftOut, f.failed}))
 	} else if stats.Files+stats.Directories+stats.Skipped > 0 {

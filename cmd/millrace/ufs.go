@@ -11,17 +11,24 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"millrace/client"
 	"millrace/internal/errs"
 	"millrace/launch"
 )
 
-func (a *app) ufsCommand() *cobra.Command {
+func newUFSCommand(a *app) *cobra.Command {
 	c := &cobra.Command{Use: "ufs", Short: "Bind under-stores to paths of the namespace"}
-	c.AddCommand(a.ufsAddCommand(), a.ufsApplyCommand(), a.ufsSetCommand(), a.ufsListCommand(), a.ufsRemoveCommand())
+	c.AddCommand(
+		newUFSAddCommand(a),
+		newUFSApplyCommand(a),
+		newUFSSetCommand(a),
+		a.withOutput(&cobra.Command{Use: "ls", Short: "List the under-stores and where they are bound", RunE: a.withClient(listUFS)}),
+		newUFSRemoveCommand(a),
+	)
 	return c
 }
 
-func (a *app) ufsAddCommand() *cobra.Command {
+func newUFSAddCommand(a *app) *cobra.Command {
 	var options []string
 	c := &cobra.Command{
 		Use:   "add PATH URI",
@@ -37,16 +44,16 @@ func (a *app) ufsAddCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			s, err := a.connect(cmd, &args[0])
+			cl, err := a.connect(cmd, &args[0])
 			if err != nil {
 				return err
 			}
-			bound, err := s.AddUFS(cmd.Context(), args[0], uri, opts)
+			bound, err := cl.AddUFS(cmd.Context(), args[0], uri, opts)
 			if err == nil {
 				a.warnAll(bound.Warnings)
-				a.warnUnserved(cmd.Context(), s, args[0])
+				warnUnserved(cmd.Context(), a.printer, cl, args[0])
 			}
-			return errors.Join(err, s.Close())
+			return errors.Join(err, cl.Close())
 		},
 	}
 	addUFSOptFlag(c, &options)
@@ -55,13 +62,13 @@ func (a *app) ufsAddCommand() *cobra.Command {
 
 // warnUnserved names the workers that an under-store does not serve, which was just
 // bound: the masters alone have tried it. Older masters do not know the question.
-func (a *app) warnUnserved(ctx context.Context, s *session, p string) {
-	troubles, err := s.CheckUFS(ctx, p, true)
+func warnUnserved(ctx context.Context, out *printer, cl *client.Client, p string) {
+	troubles, err := cl.CheckUFS(ctx, p, true)
 	if err != nil && errs.KindOf(err) != errs.Unsupported {
-		_, _ = fmt.Fprintln(a.stderr, "millrace: warning: it is bound, but nobody knows whether it serves the workers: "+oneLine(err.Error()))
+		_, _ = fmt.Fprintln(out.stderr, "millrace: warning: it is bound, but nobody knows whether it serves the workers: "+oneLine(err.Error()))
 	}
 	for _, t := range troubles {
-		_, _ = fmt.Fprintln(a.stderr, "millrace: warning: it is bound, but does not serve "+oneLine(t.Role+" "+t.Member+": "+t.Error))
+		_, _ = fmt.Fprintln(out.stderr, "millrace: warning: it is bound, but does not serve "+oneLine(t.Role+" "+t.Member+": "+t.Error))
 	}
 }
 
@@ -69,34 +76,22 @@ func addUFSOptFlag(c *cobra.Command, options *[]string) {
 	c.Flags().StringArrayVar(options, "ufs-opt", nil, "option of the under-store, `key=value`; may be repeated (ufs add --help lists them)")
 }
 
-func (a *app) ufsListCommand() *cobra.Command {
-	c := &cobra.Command{
-		Use:   "ls",
-		Short: "List the under-stores and where they are bound",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := a.connect(cmd)
-			if err != nil {
-				return err
-			}
-			list, err := s.ListUFS(cmd.Context())
-			if err = errors.Join(err, s.Close()); err != nil {
-				return err
-			}
-			if a.output == "json" {
-				return a.json(noNil(list))
-			}
-			t := a.table("PATH", "URI", "OPTIONS")
-			for _, m := range list {
-				t.row(m.Path, m.URI, optionsText(m.Options))
-			}
-			return t.flush()
-		},
+func listUFS(ctx context.Context, out *printer, cl *client.Client, _ []string) error {
+	list, err := cl.ListUFS(ctx)
+	if err != nil {
+		return err
 	}
-	a.outputFlag(c.Flags())
-	return c
+	if out.output == "json" {
+		return out.json(noNil(list))
+	}
+	t := out.table("PATH", "URI", "OPTIONS")
+	for _, m := range list {
+		t.row(m.Path, m.URI, optionsText(m.Options))
+	}
+	return t.flush()
 }
 
-func (a *app) ufsRemoveCommand() *cobra.Command {
+func newUFSRemoveCommand(a *app) *cobra.Command {
 	var free bool
 	c := &cobra.Command{
 		Use:   "rm PATH",
@@ -106,15 +101,15 @@ func (a *app) ufsRemoveCommand() *cobra.Command {
 			"that. --free gives the room back at once.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := a.connect(cmd, &args[0])
+			cl, err := a.connect(cmd, &args[0])
 			if err != nil {
 				return err
 			}
 			if !free {
-				return errors.Join(s.RemoveUFS(cmd.Context(), args[0]), s.Close())
+				return errors.Join(cl.RemoveUFS(cmd.Context(), args[0]), cl.Close())
 			}
-			freed, err := s.RemoveAndFreeUFS(cmd.Context(), args[0])
-			if err = errors.Join(err, s.Close()); err != nil {
+			freed, err := cl.RemoveAndFreeUFS(cmd.Context(), args[0])
+			if err = errors.Join(err, cl.Close()); err != nil {
 				return err
 			}
 			_, err = fmt.Fprintf(a.stdout, "freed %s, %s\n", plural(freed.Files, "file", "files"), sizeText(freed.Bytes))
@@ -200,20 +195,4 @@ func checkURI(uri string) (string, error) {
 		return trimmed, nil
 	}
 	return uri, nil
-}
-
-// noNil turns a list that is not there into an empty one, which is what JSON
-// should say.
-func noNil[T any](list []T) []T {
-	if list == nil {
-		return []T{}
-	}
-	return list
-}
-
-// warnAll prints the warnings that another process has sent.
-func (a *app) warnAll(warnings []string) {
-	for _, w := range warnings {
-		a.warn(errors.New(w))
-	}
 }

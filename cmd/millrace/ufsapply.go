@@ -14,7 +14,7 @@ import (
 	"millrace/ufs"
 )
 
-func (a *app) ufsApplyCommand() *cobra.Command {
+func newUFSApplyCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "apply PATH URI [KEY=VALUE...]",
 		Short: "Bind an under-store, or give the bound one exactly these options",
@@ -30,26 +30,26 @@ func (a *app) ufsApplyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			s, err := a.connect(cmd, &args[0])
+			cl, err := a.connect(cmd, &args[0])
 			if err != nil {
 				return err
 			}
-			if err = s.applyUFS(cmd.Context(), args[0], uri, options); err == nil {
-				a.warnUnserved(cmd.Context(), s, args[0])
+			if err = applyUFS(cmd.Context(), cl, args[0], uri, options); err == nil {
+				warnUnserved(cmd.Context(), a.printer, cl, args[0])
 			}
-			return errors.Join(err, s.Close())
+			return errors.Join(err, cl.Close())
 		},
 	}
 }
 
-func (s *session) applyUFS(ctx context.Context, p, uri string, options map[string]string) error {
-	all, err := s.ListUFS(ctx)
+func applyUFS(ctx context.Context, cl *client.Client, p, uri string, options map[string]string) error {
+	all, err := cl.ListUFS(ctx)
 	if err != nil {
 		return err
 	}
 	i := slices.IndexFunc(all, func(m client.UFSMount) bool { return m.Path == p })
 	if i < 0 {
-		_, err = s.AddUFS(ctx, p, uri, options)
+		_, err = cl.AddUFS(ctx, p, uri, options)
 		return err
 	}
 	bound := all[i]
@@ -66,7 +66,7 @@ func (s *session) applyUFS(ctx context.Context, p, uri string, options map[strin
 		}
 	}
 	if len(changes) > 0 {
-		_, err = s.SetUFS(ctx, p, changes)
+		_, err = cl.SetUFS(ctx, p, changes)
 	}
 	return err
 }

@@ -45,12 +45,12 @@ func TestUFSOptionsAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var told []string
+	var documented []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `([a-z0-9_]+)=").FindAllSubmatch(doc, -1) {
-		told = append(told, string(m[1]))
+		documented = append(documented, string(m[1]))
 	}
-	slices.Sort(told)
-	if d := cmp.Diff(want, told); d != "" {
+	slices.Sort(documented)
+	if d := cmp.Diff(want, documented); d != "" {
 		t.Errorf("docs/ufs.md (-known +there)\n%s", d)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func (a *app) ufsSetCommand() *cobra.Command {
+func newUFSSetCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "set PATH KEY=VALUE...",
 		Short: "Change options of a bound under-store while it is read; what is cached stays",
@@ -22,12 +22,12 @@ func (a *app) ufsSetCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			s, err := a.connect(cmd, &args[0])
+			cl, err := a.connect(cmd, &args[0])
 			if err != nil {
 				return err
 			}
-			changed, err := s.SetUFS(cmd.Context(), args[0], options)
-			if err = errors.Join(err, s.Close()); err != nil {
+			changed, err := cl.SetUFS(cmd.Context(), args[0], options)
+			if err = errors.Join(err, cl.Close()); err != nil {
 				return err
 			}
 			a.warnAll(changed.Warnings)

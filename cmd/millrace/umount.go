@@ -10,7 +10,7 @@ import (
 	"millrace/internal/size"
 )
 
-func (a *app) umountCommand() *cobra.Command {
+func newUmountCommand() *cobra.Command {
 	timeout := size.Duration(10 * time.Second)
 	var lazy bool
 	c := &cobra.Command{

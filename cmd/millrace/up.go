@@ -54,7 +54,7 @@ func portFlags() []portFlag {
 	}
 }
 
-func (a *app) upCommand() *cobra.Command {
+func newUpCommand(a *app) *cobra.Command {
 	var u upFlags
 	c := &cobra.Command{
 		Use:   "up URI [MOUNTPOINT]",
@@ -79,7 +79,7 @@ func (a *app) upCommand() *cobra.Command {
 				return err
 			}
 			if u.background {
-				err := a.startInBackground(cmd.Context(), "it serves "+args[0]+" as", p.DataDir)
+				err := startInBackground(cmd.Context(), a, "it serves "+args[0]+" as", p.DataDir)
 				if master, unknown := process.Addresses(p.DataDir, "master"); err == nil && unknown == nil && master["http"] != "" && s.Master.Console.Enabled {
 					fmt.Fprintln(a.stderr, "its console is at", s.ConsoleURL(master["http"]))
 				}

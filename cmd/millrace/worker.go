@@ -12,7 +12,7 @@ import (
 	"millrace/tier"
 )
 
-func (a *app) workerCommand() *cobra.Command {
+func newWorkerCommand(a *app) *cobra.Command {
 	bind := bindings{
 		"data-dir": "worker.data_dir", "listen": "worker.listen", "data-listen": "worker.data_listen",
 		"http-listen": "worker.http_listen", "unix-socket": "worker.unix_socket", "memory": "worker.memory",

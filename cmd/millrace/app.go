@@ -1,0 +1,194 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"millrace/client"
+	"millrace/fuse"
+	"millrace/gateway/health"
+	"millrace/internal/config"
+	"millrace/internal/errs"
+	"millrace/internal/logging"
+	"millrace/internal/nspath"
+	"millrace/internal/size"
+	"millrace/launch"
+)
+
+// app is what all commands share: the output, the settings, the log, and the connection to
+// the cluster. Code that only prints takes the printer alone.
+type app struct {
+	*printer
+
+	environ launch.Environ
+	args    []string // of the command line
+
+	defaultMasters bool         // the user did not say where the masters are
+	log            *logging.Log // nil until something logs
+}
+
+// bindings say which flags of a command set which keys.
+type bindings map[string]string
+
+// settings composes the configuration of a command: defaults, file,
+// environment, and the flags that bind names.
+func (a *app) settings(cmd *cobra.Command, bind bindings) (*launch.Settings, *config.Loaded, error) {
+	name, err := cmd.Flags().GetString("config")
+	if err != nil {
+		return nil, nil, err
+	}
+	if name == "" {
+		name = a.environ.Get("MILLRACE_CONFIG")
+	}
+	src := launch.Sources(a.environ)
+	if name != "" {
+		if src.Data, err = os.ReadFile(name); err != nil {
+			return nil, nil, errs.Wrap(err, "read configuration", name)
+		}
+		src.File = name
+	}
+	src.Flags = map[string]config.Flag{}
+	enter := func(flag, path string) {
+		if f := cmd.Flags().Lookup(flag); f != nil && f.Changed {
+			src.Flags[path] = config.Flag{Name: "--" + flag, Text: f.Value.String()}
+		}
+	}
+	enter("masters", "cluster.masters")
+	enter("log-level", "cluster.log_level")
+	enter("log-format", "cluster.log_format")
+	for flag, path := range bind {
+		enter(flag, path)
+	}
+	return launch.Load(src)
+}
+
+// logger writes to stderr at the level and in the format of the settings.
+func (a *app) logger(s *launch.Settings) *slog.Logger {
+	var level slog.Level
+	if err := level.UnmarshalText([]byte(s.Cluster.LogLevel)); err != nil {
+		level = slog.LevelInfo // Validate has refused it
+	}
+	if a.log == nil {
+		a.log = logging.New(a.stderr, s.Cluster.LogFormat, level)
+	}
+	return a.log.Logger()
+}
+
+// deps is what the roles of this process get from the command.
+func (a *app) deps(s *launch.Settings) launch.Deps {
+	log := a.logger(s)
+	return launch.Deps{Log: log, LogControl: a.log, Version: build().Version, Environ: a.environ, Output: a.stderr}
+}
+
+// toolRetryFor is how long a tool goes on asking while no leader answers: longer
+// than a change of the leader takes, and shorter than a mount's patience.
+const toolRetryFor = size.Duration(5 * time.Second)
+
+// connect dials the masters for a command that takes paths: those that are
+// below a FUSE mount on this host are turned into paths of the namespace, and
+// say which cluster is meant when the user did not.
+func (a *app) connect(cmd *cobra.Command, args ...*string) (*client.Client, error) {
+	return a.dial(cmd, false, args)
+}
+
+// connectToChange is connect for commands that change files. It refuses a path below a mount
+// of another cluster than the one that it dials, where the same path is another file.
+func (a *app) connectToChange(cmd *cobra.Command, args ...*string) (*client.Client, error) {
+	return a.dial(cmd, true, args)
+}
+
+func (a *app) dial(cmd *cobra.Command, toChange bool, args []*string) (*client.Client, error) {
+	s, loaded, err := a.settings(cmd, nil)
+	if err != nil {
+		return nil, err
+	}
+	mastersGiven := loaded.Origin("cluster.masters") != ""
+	a.defaultMasters = !mastersGiven
+	dialed := func(master string) bool { return slices.Contains(s.Cluster.Masters, master) }
+	for _, arg := range args {
+		place, ok := fuse.Lookup(*arg)
+		switch {
+		case !ok && !strings.HasPrefix(*arg, "/"):
+			return nil, usagef("%q is neither a path of the namespace, which begins with a slash, nor below a FUSE mount", *arg)
+		case !ok:
+			place.Path = nspath.Clean(*arg)
+		case toChange && leavesALink(*arg):
+			return nil, usagef("%q goes upward from a symbolic link: give the path without \"..\"", *arg)
+		case len(place.Masters) == 0:
+		case toChange && !a.defaultMasters && !slices.ContainsFunc(place.Masters, dialed):
+			return nil, usagef("%q is in a mount of the masters %s, but this command goes to %s; if that is the same cluster, give the path %q",
+				*arg, strings.Join(place.Masters, ","), strings.Join(s.Cluster.Masters, ","), place.Path)
+		case !mastersGiven:
+			s.Cluster.Masters, a.defaultMasters = place.Masters, false
+		}
+		*arg = place.Path
+	}
+	// A tool says what is wrong once, in its own words.
+	log := slog.New(slog.DiscardHandler)
+	if loaded.Origin("cluster.log_level") != "" {
+		log = a.logger(s)
+	}
+	if loaded.Origin("client.retry_for") == "" {
+		s.Client.RetryFor = min(s.Client.RetryFor, toolRetryFor) // somebody is waiting at a prompt
+	}
+	through, err := s.ToolSecurity(log)
+	if err != nil {
+		return nil, err
+	}
+	a.warn(through.Warnings()...)
+	return client.Dial(cmd.Context(), s.ClientConfig(s.Cluster.Masters, build().Version, through), log, nil)
+}
+
+// mastersHint is what to do about masters that do not answer, where nobody said
+// where they are and this host has none.
+func (a *app) mastersHint(ctx context.Context, err error) string {
+	kind := errs.KindOf(err)
+	if !a.defaultMasters || kind != errs.Unavailable && kind != errs.Timeout || health.Reach(ctx, "tcp", launch.DefaultSettings().Cluster.Masters[0]) == nil {
+		return ""
+	}
+	return " (nobody said where the masters are: --masters, MILLRACE_MASTERS or --config does)"
+}
+
+// pathArgs returns pointers to all args, for connect.
+func pathArgs(args []string) []*string {
+	list := make([]*string, len(args))
+	for i := range args {
+		list[i] = &args[i]
+	}
+	return list
+}
+
+// withClient returns what runs a command with a connection to the cluster. paths are the
+// places of the arguments that are paths.
+func (a *app) withClient(do func(context.Context, *printer, *client.Client, []string) error, paths ...int) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		var list []*string
+		for _, i := range paths {
+			list = append(list, &args[i])
+		}
+		cl, err := a.connect(cmd, list...)
+		if err != nil {
+			return err
+		}
+		return errors.Join(do(cmd.Context(), a.printer, cl, args), cl.Close())
+	}
+}
+
+// forEachPath connects and calls do for each path. It goes on after a failure.
+func (a *app) forEachPath(cmd *cobra.Command, paths []string, do func(cl *client.Client, f *failures, p string) error) error {
+	cl, err := a.connect(cmd, pathArgs(paths)...)
+	if err != nil {
+		return err
+	}
+	f := a.failures()
+	f.each(cmd.Context(), cl, paths, func(p string) error { return do(cl, f, p) })
+	f.add(cl.Close())
+	return f.end()
+}
