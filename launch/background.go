@@ -34,24 +34,22 @@ type Background struct {
 	LogFile  string
 }
 
-// FailedError is the failure of a process in the background, which ended before it
-// was ready, and said why in its log.
+// FailedError means that a background process exited before it was ready.
 type FailedError struct {
 	LogFile string // empty if it was removed
-	Said    []byte // in its log
+	Said    []byte // what it logged
 }
 
 func (e *FailedError) Error() string {
 	if e.LogFile == "" {
-		return "it ended before it was ready"
+		return "it exited before it was ready"
 	}
-	return "it ended before it was ready; its log is " + e.LogFile
+	return "it exited before it was ready; its log is " + e.LogFile
 }
 
-// StartBackground starts this program again with args, which run a role in the
-// foreground, in a session of its own, and waits until that is ready or has ended. Its
-// log goes to a file in dir. If it fails and leaves nothing else in a dir that was made
-// for it, dir is removed: the FailedError has what the log said.
+// StartBackground runs this program with args in a new session, and waits until it is ready or
+// has exited. args must run a role in the foreground. Its log goes to a file in dir. If it fails,
+// and dir was created for it and holds nothing else, dir is removed; the FailedError has the log.
 func StartBackground(ctx context.Context, environ Environ, dir string, args []string) (b Background, err error) {
 	var made localdir.Created
 	made.Add(dir)
@@ -82,7 +80,7 @@ func StartBackground(ctx context.Context, environ Environ, dir string, args []st
 	child.Args[0] = "millrace" // not the name that this process may have been called by
 	child.Stdout, child.Stderr = logFile, logFile
 	child.ExtraFiles = []*os.File{w}
-	// It is no part of the service that this process may be.
+	// If this process is a systemd service, the child is not part of it.
 	child.Env = append(environ.without(managerEnv), readyFDEnv+"=3")
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	err = child.Start()
@@ -119,12 +117,12 @@ func readFrom(name string, offset int64) ([]byte, error) {
 	return io.ReadAll(io.NewSectionReader(f, offset, maxLogShown))
 }
 
-// tellStarter tells the process that put this one into the background that it is
-// ready: one line, in which warnings follow after tabs.
-func (n *node) tellStarter() error {
+// notifyParent tells the process that started this one in the background that it is ready. It
+// writes one line, in which warnings follow after tabs.
+func (n *node) notifyParent() error {
 	fd, err := strconv.Atoi(n.deps.Environ.Get(readyFDEnv))
 	if err != nil {
-		return nil //nolint:nilerr // there is nobody to tell
+		return nil //nolint:nilerr // no parent is waiting
 	}
 	f := os.NewFile(uintptr(fd), "ready")
 	said := []string{readyWord}

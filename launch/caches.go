@@ -35,7 +35,7 @@ func ExistingParent(path string) string { return localdir.ExistingParent(path) }
 // asked for it. dataDir is the worker's, and absolute.
 func (w *Worker) memory(required bool, dataDir string) (memtier.Tier, error) {
 	if i := slices.IndexFunc(w.Tiers, memtier.InMemory); i >= 0 && w.Memory != 0 {
-		return memtier.Tier{}, &SettingsError{fmt.Errorf("%s is a cache directory in memory already: leave --memory and worker.memory out, or that directory", w.Tiers[i].Dir)}
+		return memtier.Tier{}, &SettingsError{fmt.Errorf("%s is already a cache directory in memory: remove either that directory, or --memory and worker.memory", w.Tiers[i].Dir)}
 	}
 	return memtier.New(w.Memory, w.MemoryDir, dataDir, required)
 }
@@ -62,7 +62,7 @@ func (n *node) prepareCaches(ctx context.Context, tierInMemory memtier.Tier, clu
 	}
 	memory, newDir, err := tierInMemory.Prepare(ctx, n.log, dataDir, clusterID, caches)
 	if newDir != "" {
-		n.made = append(n.made, newDir)
+		n.created = append(n.created, newDir)
 	}
 	if err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func (n *node) prepareCaches(ctx context.Context, tierInMemory memtier.Tier, clu
 	if err != nil {
 		return nil, err
 	}
-	most := max(FilesOfCaches(limit, n.beside)/uint64(len(caches)), 1)
+	most := max(FilesOfCaches(limit, n.sharesFiles)/uint64(len(caches)), 1)
 	for i := range caches {
 		c := &caches[i]
 		if place, ok := fuse.Lookup(c.Dir); ok {
@@ -92,7 +92,7 @@ func (n *node) prepareCaches(ctx context.Context, tierInMemory memtier.Tier, clu
 			continue
 		}
 		if most < FewFiles {
-			n.log.WarnContext(ctx, "few open files are allowed: the cache keeps fewer open than it would",
+			n.log.WarnContext(ctx, "the limit of open files is low: the cache keeps fewer files open than configured",
 				"dir", c.Dir, "limit", limit, "kept", most, "configured", c.OpenFiles, "hint", MoreFiles)
 		}
 		c.OpenFiles = int(most)
@@ -107,7 +107,7 @@ func explainCache(err error) error {
 	case errors.Is(err, unix.EROFS):
 		hint = "the file system is mounted read-only: mount it read-write, or name another directory with --cache DIR:SIZE"
 	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
-		hint = "the file system is full: make room, or name another directory with --cache DIR:SIZE"
+		hint = "the file system is full: free some space, or name another directory with --cache DIR:SIZE"
 	case errors.Is(err, fs.ErrPermission):
 		hint = "this user may not write there: change its owner, or name another directory with --cache DIR:SIZE"
 	case errors.Is(err, unix.EMFILE), errors.Is(err, unix.ENFILE):

@@ -41,8 +41,8 @@ func (e Environ) without(name string) Environ {
 	return slices.DeleteFunc(slices.Clone(e), func(kv string) bool { return strings.HasPrefix(kv, name+"=") })
 }
 
-// SettingsError is about settings that cannot be meant, whatever the host is like:
-// who gave them did not know how they are used.
+// SettingsError means that settings contradict each other or are malformed, whatever the host
+// is like. The command line treats it as a usage error.
 type SettingsError struct{ err error }
 
 func (e *SettingsError) Error() string { return e.err.Error() }

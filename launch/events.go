@@ -8,8 +8,8 @@ import (
 	"millrace/internal/errs"
 )
 
-// leastSecret is how many bytes the secret of events has at least.
-const leastSecret = 16
+// minSecret is the minimum length of the events secret, in bytes.
+const minSecret = 16
 
 // readEventsSecret returns the secret in a file; "" if none is named.
 func readEventsSecret(file string) (string, error) {
@@ -18,8 +18,8 @@ func readEventsSecret(file string) (string, error) {
 	}
 	b, err := os.ReadFile(file)
 	secret := strings.TrimSpace(string(b))
-	if err == nil && (len(secret) < leastSecret || strings.ContainsAny(secret, " \t\r\n")) {
-		err = fmt.Errorf("want one word of at least %d characters", leastSecret)
+	if err == nil && (len(secret) < minSecret || strings.ContainsAny(secret, " \t\r\n")) {
+		err = fmt.Errorf("want one word of at least %d characters", minSecret)
 	}
 	if err != nil {
 		return "", errs.E(errs.Invalid, "read master.events_secret_file", file, err).WithHint("`openssl rand -hex 32` prints a secret to put there")
@@ -27,7 +27,7 @@ func readEventsSecret(file string) (string, error) {
 	return secret, nil
 }
 
-// onThisHost returns the name by which a sync calls a mount or gateway of this process.
+// onThisHost returns the name under which `millrace sync` reports a mount or gateway of this process.
 func onThisHost(what string) string {
 	if host, err := os.Hostname(); err == nil {
 		return what + " on " + host

@@ -30,16 +30,15 @@ const (
 	// systemRuntime is where programs of all users look for the socket of a gateway that
 	// runs as root.
 	systemRuntime = "/run/millrace"
-	// ownRuntime is where those of one user look for his.
+	// ownRuntime is where programs look for the socket of their own user's gateway.
 	ownRuntime = "~/.millrace"
 )
 
-// gatewayListeners are the sockets of a gateway. Those that are nil were taken, which
-// in `up` is no reason to end.
+// gatewayListeners are the sockets of a gateway. In `up`, one whose port was in use is nil.
 type gatewayListeners struct{ s3, unix, http net.Listener }
 
-// listenGateway opens the sockets of a gateway. With lenient, one at its default port
-// is left out with a warning if somebody else has that.
+// listenGateway opens the sockets of a gateway. With lenient, a default port that is in use is
+// skipped with a warning.
 func (n *node) listenGateway(ctx context.Context, lenient bool) (l gatewayListeners, err error) {
 	c := &n.settings.Gateway
 	for _, s := range []struct {
@@ -56,7 +55,7 @@ func (n *node) listenGateway(ctx context.Context, lenient bool) (l gatewayListen
 		case err == nil:
 			*s.to = listener
 		case errors.Is(err, errs.Busy) && lenient && strings.HasSuffix(s.e.Address, ":"+strconv.Itoa(s.normal)):
-			n.log.WarnContext(ctx, "the gateway goes without an address that somebody else has", "role", "gateway", "error", err)
+			n.log.WarnContext(ctx, "an address of the gateway is in use; running without it", "role", "gateway", "error", err)
 		default:
 			return l, err
 		}
@@ -65,10 +64,9 @@ func (n *node) listenGateway(ctx context.Context, lenient bool) (l gatewayListen
 	return l, err
 }
 
-// listenLocal opens the socket for programs of this host: the one that the settings
-// name, or where programs look for it. Where the system chooses the ports, several
-// gateways are meant to run, and each has its own in its data directory; with lenient,
-// also where the place that programs look at cannot be had.
+// listenLocal opens the socket for local programs, at the configured path or the well-known one.
+// It is in the data directory instead if the ports are random, since several gateways may then
+// run, or if lenient is set and the well-known path cannot be used.
 func (n *node) listenLocal(ctx context.Context, lenient bool) (net.Listener, error) {
 	c := &n.settings.Gateway
 	own := func() (net.Listener, error) {
@@ -93,15 +91,15 @@ func (n *node) listenLocal(ctx context.Context, lenient bool) (net.Listener, err
 		return l, err
 	}
 	if l, err2 := own(); err2 == nil {
-		n.log.WarnContext(ctx, "the local socket is not where programs look for it: they find it by MILLRACE_GATEWAY",
+		n.log.WarnContext(ctx, "the local socket is not at its default path: programs need MILLRACE_GATEWAY to find it",
 			"role", "gateway", "socket", l.Addr().String(), "reason", err)
 		return l, nil
 	}
 	return nil, err
 }
 
-// listenUnix opens a socket for all users, who may read by the loopback addresses, too,
-// or with security on are judged one by one.
+// listenUnix opens a socket for all users. They could read over loopback anyway, and with
+// security on each one is authorized.
 func (n *node) listenUnix(ctx context.Context, path string) (net.Listener, error) {
 	l, err := n.listen(ctx, gatewayRole, "unix", daemon.Endpoint{
 		What: "the gateway's local socket", Network: "unix", Address: path, Setting: "gateway.unix_socket",
@@ -132,7 +130,7 @@ func runtimeDir() (string, error) {
 	return dir, errs.Wrap(err, "make the directory of the gateway's socket", dir)
 }
 
-// idler says since when nobody has used something; the zero time: it is in use.
+// idler reports since when it has been unused; the zero time while it is in use.
 type idler interface {
 	IdleSince() time.Time
 	// KeepIdle makes an idle connection count as use for as long as its program keeps it.
@@ -199,8 +197,8 @@ func (n *node) startGateway(ctx context.Context, l gatewayListeners, masters []s
 	return loc, nil
 }
 
-// endIdle ends this process when nobody has used the gateway for so long.
-func (n *node) endIdle(ctx context.Context, gateway idler, after time.Duration) {
+// exitWhenIdle ends this process when the gateway has been unused for that long.
+func (n *node) exitWhenIdle(ctx context.Context, gateway idler, after time.Duration) {
 	gateway.KeepIdle()
 	n.group.Start(ctx, "idle end", func(ctx context.Context) error {
 		for {
@@ -209,7 +207,7 @@ func (n *node) endIdle(ctx context.Context, gateway idler, after time.Duration) 
 				left = after - time.Since(since)
 			}
 			if left <= 0 {
-				n.log.InfoContext(ctx, "nobody has used the gateway for a while, which ends the process", "after", after)
+				n.log.InfoContext(ctx, "the gateway is idle; exiting", "after", after)
 				return daemon.ErrDone
 			}
 			if wait.For(ctx, max(left, pollInterval)) != nil {

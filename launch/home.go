@@ -11,8 +11,8 @@ import (
 	"millrace/internal/errs"
 )
 
-// HomeDir returns the user's home: what HOME says, or the system's list of users
-// where a service manager or mount(8) has left HOME out.
+// HomeDir returns the user's home directory: HOME, or the entry in the user database if a service
+// manager or mount(8) has left HOME unset.
 func HomeDir() (string, error) {
 	if home, err := os.UserHomeDir(); err == nil {
 		return home, nil
@@ -27,7 +27,7 @@ func HomeDir() (string, error) {
 	return u.HomeDir, nil
 }
 
-// expandHome puts the user's home in the place of a leading ~.
+// expandHome replaces a leading ~ by the user's home.
 func expandHome(path string) (string, error) {
 	rest, ok := strings.CutPrefix(path, "~/")
 	if !ok {
@@ -36,12 +36,12 @@ func expandHome(path string) (string, error) {
 	home, err := HomeDir()
 	if err != nil {
 		return "", errs.E(errs.Invalid, "use directory", path, err).
-			WithHint("name one that begins with a slash, with --data-dir or the key data_dir, or set HOME")
+			WithHint("give an absolute path with --data-dir or the key data_dir, or set HOME")
 	}
 	return filepath.Join(home, rest), nil
 }
 
-// Absolute returns an absolute path for what the user called a directory.
+// Absolute expands a leading ~ and makes a path absolute.
 func Absolute(path string) (string, error) {
 	path, err := expandHome(path)
 	if err != nil {
@@ -76,8 +76,8 @@ func (s *Settings) dirs() []dirKey {
 	return list
 }
 
-// atHome expands the directories below the user's home. Where nobody has one
-// they stay as they are, since who does not use them needs none.
+// atHome expands ~ in all directories. Without a home they stay as they are, which is an error
+// only for a role that uses them; see NeedDirs.
 func (s *Settings) atHome() {
 	for _, d := range s.dirs() {
 		if dir, err := expandHome(*d.dir); err == nil {
@@ -86,8 +86,7 @@ func (s *Settings) atHome() {
 	}
 }
 
-// NeedDirs refuses to use a section with a directory below a home that there is
-// not.
+// NeedDirs fails if a directory of that section begins with ~ and the user has no home.
 func (s *Settings) NeedDirs(section string) error {
 	for _, d := range s.dirs() {
 		if d.section != section {

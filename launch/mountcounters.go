@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	// countersPatience bounds the questions of one scrape, well within Prometheus' own limit.
-	countersPatience = 3 * time.Second
-	countersAtOnce   = 16
+	// scrapeTimeout bounds the questions of one scrape, well within Prometheus' own limit.
+	scrapeTimeout  = 3 * time.Second
+	countersAtOnce = 16
 )
 
 // mountCounters is a prometheus.Collector with the sums of the counters of a mounter's
@@ -71,7 +71,7 @@ func (c *mountCounters) Collect(out chan<- prometheus.Metric) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.dropEnded()
-	ctx, cancel := context.WithTimeout(context.Background(), countersPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer cancel()
 	answers := make([]map[string]counter, len(c.mounts))
 	var g errgroup.Group
@@ -83,7 +83,7 @@ func (c *mountCounters) Collect(out chan<- prometheus.Metric) {
 		})
 	}
 	if err := g.Wait(); err != nil {
-		c.log.WarnContext(ctx, "the counters of a mount lag behind", "err", err)
+		c.log.WarnContext(ctx, "cannot fetch the counters of a mount", "err", err)
 	}
 	for i, m := range c.mounts {
 		for series, now := range answers[i] {

@@ -110,7 +110,7 @@ func (n *node) startChild(ctx context.Context, args []string) (*child.Process, e
 	if err != nil {
 		return nil, errs.Wrap(err, "start", exe)
 	}
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = r.SetReadDeadline(time.Now()) })
 	if line, _ := bufio.NewReader(r).ReadString('\n'); strings.TrimSpace(line) == readyWord {

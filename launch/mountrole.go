@@ -76,14 +76,14 @@ func (n *node) startMount(ctx context.Context, spec mountSpec) error {
 			return err
 		}
 		if spec.alone {
-			n.log.InfoContext(ctx, "somebody unmounted, which ends the process", "mount_point", spec.point)
+			n.log.InfoContext(ctx, "unmounted externally; exiting", "mount_point", spec.point)
 			return daemon.ErrDone
 		}
 		again := "millrace mount --background --masters " + strings.Join(spec.masters, ",")
 		if spec.options != "" {
 			again += " -o " + spec.options
 		}
-		n.log.WarnContext(ctx, "somebody unmounted; the cluster goes on without this mount", "mount_point", spec.point,
+		n.log.WarnContext(ctx, "unmounted externally; the cluster keeps running without this mount", "mount_point", spec.point,
 			"mount_again", again+" "+spec.point)
 		<-ctx.Done()
 		return nil
@@ -98,8 +98,8 @@ func (n *node) startMount(ctx context.Context, spec mountSpec) error {
 	}
 }
 
-// runMount runs a mount until ctx ends or somebody unmounts, and with it what it
-// needs: afterwards its port is free, and none of its files is open.
+// runMount runs a mount with its client and HTTP server, until ctx ends or it is unmounted.
+// Afterwards its port is free, and none of its files is open.
 func (n *node) runMount(ctx context.Context, m *fuse.Mount, c *client.Client, ops *daemon.OpsServer) error {
 	needs := daemon.NewGroup(n.log)
 	needs.Start(ctx, "mount's client", func(ctx context.Context) error {
@@ -139,9 +139,9 @@ func RunMount(ctx context.Context, s *Settings, d Deps, p MountPlan) error {
 	if err := n.startMount(ctx, spec); err != nil {
 		return n.fail(ctx, err)
 	}
-	if err := n.tellStarter(); err != nil {
+	if err := n.notifyParent(); err != nil {
 		return n.fail(ctx, err)
 	}
-	n.tell(ctx, daemon.Ready)
+	n.notify(ctx, daemon.Ready)
 	return n.finish(ctx)
 }

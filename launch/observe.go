@@ -82,7 +82,7 @@ func (n *node) cleanPage(text func() []byte) http.Handler {
 func byAddressOnly(next http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if host := (&url.URL{Host: r.Host}).Hostname(); host != "localhost" && net.ParseIP(host) == nil {
-			http.Error(w, "ask for this page by IP address, or with the header Host: localhost", http.StatusForbidden)
+			http.Error(w, "request this page by IP address, or with the header Host: localhost", http.StatusForbidden)
 			return
 		}
 		next(w, r)

@@ -7,10 +7,9 @@ import (
 	"millrace/internal/errs"
 )
 
-// A process may have so many files open and no more, and each part of it would
-// keep thousands: a worker those of its cache, which saves it the opening for the
-// next read by another host; a mount those that it hands to the kernel, which saves
-// a question to the worker and costs several times as much as the opening.
+// The roles of a process share its limit of open files, and each would keep thousands open.
+// A worker saves an open for the next remote read. A mount saves a request to the worker,
+// which costs several times as much, so it gets the larger share.
 
 // FilesOfCaches is how many files the cache directories of a worker may keep open
 // together: half of all, or a quarter where a mount runs in the same process.
@@ -39,11 +38,11 @@ func filesOfGateway(limit uint64, worker, mount bool) int {
 	return filesOfMount(limit, worker)
 }
 
-// FewFiles is how many open files of a cache directory are worth a warning: with
-// fewer, many hits must open theirs first.
+// FewFiles is the number of open files of a cache directory below which a warning is due, because
+// many cache hits must then open their file first.
 const FewFiles = 1024
 
-// MoreFiles is what to do when too few files may be open.
+// MoreFiles is the advice for a limit of open files that is too low.
 const MoreFiles = "raise the limit with ulimit -n, or LimitNOFILE= of the service"
 
 // OpenFilesLimit returns how many files this process may have open.

@@ -13,41 +13,39 @@ import (
 	"millrace/internal/errs"
 )
 
-// Masters and workers tell others where to reach them. What they listen on does
-// not say it where it is all addresses of the host, and is no use to other hosts
-// where it is loopback: the former is replaced by the address that the masters
-// see, the latter is refused.
+// Masters and workers advertise the addresses at which others reach them. A wildcard listen
+// address is replaced by the local address of the route to the masters. A loopback address
+// is refused if there are masters on other hosts.
 
-// masterWay is a master, as the configuration names it, and the way to it.
-type masterWay struct {
+// route is a master's configured address and the network route to it.
+type route struct {
 	address string
 	daemon.Way
 }
 
-// waysTo finds the ways to masters, all at once, since a name may take its time.
-// One whose name is not known, or not known yet, is left out.
-func waysTo(ctx context.Context, masters []string) []masterWay {
-	list := make([]masterWay, len(masters))
+// routesTo resolves the masters concurrently. Those whose names do not resolve are left out.
+func routesTo(ctx context.Context, masters []string) []route {
+	list := make([]route, len(masters))
 	var wg sync.WaitGroup
 	for i, m := range masters {
 		wg.Go(func() {
 			if w, err := daemon.FindWay(ctx, m); err == nil {
-				list[i] = masterWay{m, w}
+				list[i] = route{m, w}
 			}
 		})
 	}
 	wg.Wait()
-	return slices.DeleteFunc(list, func(w masterWay) bool { return w.address == "" })
+	return slices.DeleteFunc(list, func(w route) bool { return w.address == "" })
 }
 
-// hostAddress returns by which address of this host others reach it.
-func hostAddress(ctx context.Context, near []masterWay) netip.Addr {
+// hostAddress returns the address of this host that others can reach.
+func hostAddress(ctx context.Context, near []route) netip.Addr {
 	for _, n := range near {
 		if !n.Here() && n.From.IsValid() {
 			return n.From
 		}
 	}
-	for _, n := range near { // it is a master's host, and known by that
+	for _, n := range near { // a master runs here: use its address
 		if n.From.IsValid() && !n.To.IsLoopback() && !n.To.IsUnspecified() {
 			return n.From
 		}
@@ -55,7 +53,7 @@ func hostAddress(ctx context.Context, near []masterWay) netip.Addr {
 	if own := daemon.OwnAddress(ctx); own.IsValid() {
 		return own
 	}
-	return netip.MustParseAddr(Loopback) // where there are no others
+	return netip.MustParseAddr(Loopback) // the host has no other address
 }
 
 // hostOf returns the IP address of HOST:PORT, the zero Addr where it is a name.
@@ -77,9 +75,8 @@ func hostOf(address string) netip.Addr {
 	return ip.Unmap()
 }
 
-// onLoopbackAlone reports whether nobody on other hosts can reach HOST:PORT. Many a
-// host has its own name for loopback.
-func onLoopbackAlone(ctx context.Context, address string) bool {
+// loopbackOnly reports whether HOST:PORT is a loopback address. A host's own name often is one.
+func loopbackOnly(ctx context.Context, address string) bool {
 	ip := hostOf(address)
 	if !ip.IsValid() {
 		if w, err := daemon.FindWay(ctx, address); err == nil {
@@ -89,9 +86,8 @@ func onLoopbackAlone(ctx context.Context, address string) bool {
 	return ip.IsLoopback()
 }
 
-// told returns the address that others are told for one that is listened on: that
-// of the host where it is all addresses.
-func told(listen, host string) string {
+// advertised returns the listen address, with host in place of a wildcard.
+func advertised(listen, host string) string {
 	_, port, err := net.SplitHostPort(listen)
 	if err != nil || host == "" || !hostOf(listen).IsUnspecified() {
 		return listen
@@ -99,34 +95,33 @@ func told(listen, host string) string {
 	return net.JoinHostPort(host, port)
 }
 
-// tellMaster sets the addresses of a master that others are told.
-func (s *Settings) tellMaster(ctx context.Context, l masterListeners) (http string) {
+// advertiseMaster fills in the master's advertised addresses, and returns that of HTTP.
+func (s *Settings) advertiseMaster(ctx context.Context, l masterListeners) (http string) {
 	c := &s.Master
 	grpc, raft := l.grpc.Addr().String(), l.raft.Addr().String()
-	near := waysTo(ctx, s.Cluster.Masters)
+	near := routesTo(ctx, s.Cluster.Masters)
 	host := hostAddress(ctx, near).String()
 	if c.AdvertiseGRPC == "" && hostOf(grpc).IsUnspecified() {
-		c.AdvertiseGRPC = told(grpc, host)
-		for _, n := range near { // by the name that all others have for it
+		c.AdvertiseGRPC = advertised(grpc, host)
+		for _, n := range near { // prefer the name in cluster.masters
 			if n.Here() && !n.To.IsLoopback() && !n.To.IsUnspecified() && samePort(n.address, grpc) {
 				c.AdvertiseGRPC = n.address
 			}
 		}
 	}
 	if c.AdvertiseRaft == "" && hostOf(raft).IsUnspecified() {
-		c.AdvertiseRaft = told(raft, host)
+		c.AdvertiseRaft = advertised(raft, host)
 		for _, v := range c.Voters {
 			if v.ID == c.ID && !hostOf(v.Raft).IsUnspecified() {
 				c.AdvertiseRaft = v.Raft
 			}
 		}
 	}
-	return told(l.http.Addr().String(), host)
+	return advertised(l.http.Addr().String(), host)
 }
 
-// tellWorker returns the host that others are told for a worker: "" where its
-// listeners say it.
-func (w *Worker) tellWorker(ctx context.Context, l workerListeners, masters []string) string {
+// advertisedHost returns the worker's advertised host; "" if its listeners have specific addresses.
+func (w *Worker) advertisedHost(ctx context.Context, l workerListeners, masters []string) string {
 	if w.AdvertiseHost != "" {
 		return w.AdvertiseHost
 	}
@@ -139,7 +134,7 @@ func (w *Worker) tellWorker(ctx context.Context, l workerListeners, masters []st
 	case !data.IsUnspecified():
 		return data.String()
 	}
-	return hostAddress(ctx, waysTo(ctx, masters)).String()
+	return hostAddress(ctx, routesTo(ctx, masters)).String()
 }
 
 func samePort(a, b string) bool {
@@ -148,16 +143,15 @@ func samePort(a, b string) bool {
 	return errA == nil && errB == nil && portA == portB
 }
 
-// unheard says which addresses of a role nobody on other hosts can reach, though
-// there are such hosts.
-type unheard struct {
+// listenCheck is a listen address that other hosts may have to reach.
+type listenCheck struct {
 	key, listen string
-	advertised  string // what others are told instead; not empty: it is reached somehow
-	suggest     string // a key beside that with which it can be mended
+	advertised  string // if set, the listen address is not checked
+	suggest     string // another way to fix it
 }
 
-func (u unheard) by(ctx context.Context, others []masterWay) error {
-	if u.advertised != "" || len(others) == 0 || !onLoopbackAlone(ctx, u.listen) {
+func (u listenCheck) reachableBy(ctx context.Context, others []route) error {
+	if u.advertised != "" || len(others) == 0 || !loopbackOnly(ctx, u.listen) {
 		return nil
 	}
 	_, port, err := net.SplitHostPort(u.listen)
@@ -172,47 +166,47 @@ func (u unheard) by(ctx context.Context, others []masterWay) error {
 		u.key, u.listen, others[0].address, net.JoinHostPort(host, port), u.suggest)
 }
 
-// elsewhere returns those that are on other hosts.
-func elsewhere(list []masterWay) []masterWay {
-	return slices.DeleteFunc(slices.Clone(list), masterWay.Here)
+// remote returns the routes that lead to other hosts.
+func remote(list []route) []route {
+	return slices.DeleteFunc(slices.Clone(list), route.Here)
 }
 
 // checkWorkerReach refuses a worker that the masters' hosts could not reach. Each
 // line begins with a key's path.
 func (s *Settings) checkWorkerReach(ctx context.Context) error {
 	c := &s.Worker
-	others := elsewhere(waysTo(ctx, s.Cluster.Masters))
-	const suggest = "worker.advertise_host to the name by which they do"
+	others := remote(routesTo(ctx, s.Cluster.Masters))
+	const suggest = "worker.advertise_host to a name that they can reach"
 	return errors.Join(
-		unheard{"worker.listen", c.Listen, c.AdvertiseHost, suggest}.by(ctx, others),
-		unheard{"worker.data_listen", c.DataListen, c.AdvertiseHost, suggest}.by(ctx, others))
+		listenCheck{"worker.listen", c.Listen, c.AdvertiseHost, suggest}.reachableBy(ctx, others),
+		listenCheck{"worker.data_listen", c.DataListen, c.AdvertiseHost, suggest}.reachableBy(ctx, others))
 }
 
 // checkMasterReach refuses a master that others are to find at an address of this
 // host, or from another host, and cannot.
 func (s *Settings) checkMasterReach(ctx context.Context) error {
 	c := &s.Master
-	clients := waysTo(ctx, s.Cluster.Masters)
-	group := elsewhere(clients)
-	clients = slices.DeleteFunc(clients, func(w masterWay) bool { return w.To.IsLoopback() || w.To.IsUnspecified() })
-	var founders []string
+	clients := routesTo(ctx, s.Cluster.Masters)
+	group := remote(clients)
+	clients = slices.DeleteFunc(clients, func(w route) bool { return w.To.IsLoopback() || w.To.IsUnspecified() })
+	var voters []string
 	for _, v := range c.Voters {
 		if v.ID != c.ID {
-			founders = append(founders, v.Raft)
+			voters = append(voters, v.Raft)
 		}
 	}
-	group = append(group, elsewhere(waysTo(ctx, founders))...)
+	group = append(group, remote(routesTo(ctx, voters))...)
 	return errors.Join(
-		unheard{"master.listen", c.Listen, c.AdvertiseGRPC, "master.advertise_grpc to where they do"}.by(ctx, clients),
-		unheard{"master.raft_listen", c.RaftListen, c.AdvertiseRaft, "master.advertise_raft to where they do"}.by(ctx, group))
+		listenCheck{"master.listen", c.Listen, c.AdvertiseGRPC, "master.advertise_grpc to an address that they can reach"}.reachableBy(ctx, clients),
+		listenCheck{"master.raft_listen", c.RaftListen, c.AdvertiseRaft, "master.advertise_raft to an address that they can reach"}.reachableBy(ctx, group))
 }
 
 // unreachable is the failure of a start that checkWorkerReach or checkMasterReach
 // refuses.
 func unreachable(role string, err error) error { return errs.E(errs.Invalid, "start", role, err) }
 
-// CheckReach is both, for the roles that a configuration describes: many are for
-// clients alone. A master of a group has founders, a worker has a cache.
+// CheckReach checks that other hosts can reach the roles which the settings describe: a master if
+// there are voters, and a worker if there is a cache.
 func (s *Settings) CheckReach(ctx context.Context) error {
 	var list []error
 	if len(s.Master.Voters) > 0 {

@@ -41,30 +41,30 @@ const (
 )
 
 // node is one process with the roles that run in it. Listeners are opened
-// first, all of them, so that a port in use is told before anything starts;
+// first, all of them, so that a port in use is reported before anything starts;
 // then the roles are made; then they are started one after the other.
 type node struct {
-	log       *slog.Logger
-	warnings  []string // for the process that has put this one into the background
-	deps      Deps
-	settings  *Settings
-	addresses daemon.Addresses
-	group     *daemon.Group
-	closers   []func() error // in the order of opening; closed in the reverse
-	beside    bool           // a mount or a gateway runs beside the worker, and keeps files open too
-	made      []string       // directories that go again if the start fails
-	manager   daemon.Manager // of the service that this process is
+	log         *slog.Logger
+	warnings    []string // for the parent, if this process runs in the background
+	deps        Deps
+	settings    *Settings
+	addresses   daemon.Addresses
+	group       *daemon.Group
+	closers     []func() error // in the order of opening; closed in the reverse
+	sharesFiles bool           // a mount or a gateway runs beside the worker, and keeps files open too
+	created     []string       // directories to remove if the start fails
+	manager     daemon.Manager // of the service that this process is
 
 	countingLog   sync.Once // the roles share one log, so the first alone reports its counters
 	warnedExposed sync.Once
 }
 
-// LeastFiles is how many files a process of Millrace must be able to open: with
-// fewer it may start, and then stand without a connection or a log.
+// LeastFiles is the lowest limit of open files that Millrace accepts. With fewer, a process might
+// start and then be unable to open a connection or its log.
 const LeastFiles = 64
 
-// newNode makes this process one that lasts: it outlives its terminal and who reads
-// its log, and its heap keeps to the memory of its container.
+// newNode prepares this process to run as a daemon: it survives the loss of its terminal or log
+// reader, and its heap respects the container's memory limit.
 func newNode(s *Settings, d Deps) (*node, error) {
 	limit, err := OpenFilesLimit()
 	if err != nil {
@@ -90,10 +90,10 @@ func newNode(s *Settings, d Deps) (*node, error) {
 // managerEnv is systemd's name for the socket of a service's manager.
 const managerEnv = "NOTIFY_SOCKET"
 
-// tell tells the manager of the service, if this is one.
-func (n *node) tell(ctx context.Context, s daemon.State) {
+// notify reports a state to systemd, if this process is a service.
+func (n *node) notify(ctx context.Context, s daemon.State) {
 	if err := n.manager.Tell(context.WithoutCancel(ctx), s); err != nil {
-		n.log.WarnContext(ctx, "the service manager does not learn how this service does", "state", s, "err", err)
+		n.log.WarnContext(ctx, "cannot notify the service manager", "state", s, "err", err)
 	}
 }
 
@@ -121,7 +121,7 @@ func (n *node) listen(ctx context.Context, role, name string, e daemon.Endpoint)
 func (n *node) lock(dir, setting string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return errs.E(errs.KindOf(err), "make data directory", dir, err).
-			WithHint("make it for this user, or name another with --data-dir")
+			WithHint("create it for this user, or name another with --data-dir")
 	}
 	l, err := daemon.LockDir(dir, setting)
 	if err != nil {
@@ -131,7 +131,7 @@ func (n *node) lock(dir, setting string) error {
 	return nil
 }
 
-// close gives back what was opened, after the group has ended.
+// close releases what was opened. The group must have ended.
 func (n *node) close() error {
 	var list []error
 	for _, v := range slices.Backward(n.closers) {
@@ -150,26 +150,26 @@ func (n *node) fail(ctx context.Context, err error) error {
 		n.group.Fail(err)
 	}
 	list := []error{context.Cause(ctx), n.finish(ctx)} // the cause is a signal, if one came
-	for _, dir := range n.made {
+	for _, dir := range n.created {
 		list = append(list, os.RemoveAll(dir))
 	}
 	return errors.Join(list...)
 }
 
-// finish waits for the end and gives everything back.
+// finish waits until the roles end, and releases everything.
 func (n *node) finish(ctx context.Context) error {
 	bound, release := n.group.Bound(ctx)
 	<-bound.Done()
 	release()
-	n.tell(ctx, daemon.Stopping)
+	n.notify(ctx, daemon.Stopping)
 	return errors.Join(n.group.Wait(ctx), n.close())
 }
 
-// serve is finish for a role that is a process of its own: the manager of the
-// service learns when it is ready, however long that takes.
+// serve is finish for a single role. It first notifies systemd when the role is ready, however
+// long that takes.
 func (n *node) serve(ctx context.Context, ready func() error) error {
 	if n.manager != "" && n.until(ctx, ready) == nil {
-		n.tell(ctx, daemon.Ready)
+		n.notify(ctx, daemon.Ready)
 	}
 	return n.finish(ctx)
 }
@@ -186,7 +186,7 @@ func (n *node) readyOrAlone(ctx context.Context, ready func() error) func() erro
 	return func() error {
 		err := ready()
 		if errors.Is(err, errs.Unavailable) && time.Since(began) >= registrationWait && alone() && ctx.Err() == nil {
-			n.log.WarnContext(ctx, "the service counts as started, though no master can be reached", "role", roleWorker, "err", err)
+			n.log.WarnContext(ctx, "reporting the service as started, although no master can be reached", "role", roleWorker, "err", err)
 			return nil
 		}
 		return err
@@ -205,10 +205,9 @@ func anyListens(ctx context.Context, addresses []string) bool {
 	})
 }
 
-// waitReady waits for a role of this process until it is ready, for as long as a
-// start may take.
+// waitReady waits until a role is ready, for at most startTimeout.
 func (n *node) waitReady(ctx context.Context, what string, ready func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	err := n.until(ctx, ready)
 	if err == nil || errors.Is(err, errs.Invalid) {
@@ -217,9 +216,8 @@ func (n *node) waitReady(ctx context.Context, what string, ready func() error) e
 	return errs.E(errs.Timeout, "start", what, err)
 }
 
-// until asks a role until it is ready, ctx ends, a role has ended, or the role
-// says what waiting cannot mend, which is errs.Invalid. The error is what the
-// role said last.
+// until polls ready until it succeeds, ctx ends, a role ends, or it returns errs.Invalid, which
+// waiting cannot fix. It returns the last result.
 func (n *node) until(ctx context.Context, ready func() error) error {
 	ctx, release := n.group.Bound(ctx)
 	defer release()
@@ -238,12 +236,12 @@ func (n *node) until(ctx context.Context, ready func() error) error {
 	}
 }
 
-// startLimit is how long a role may take to be ready in `up`, recovery of a
+// startTimeout is how long a role may take to be ready in `up`, recovery of a
 // large cache included.
-const startLimit = 2 * time.Minute
+const startTimeout = 2 * time.Minute
 
-// socket is one TCP socket that a role listens on: where its listener goes,
-// its name in addresses.json, what it is, its address, and what moves it.
+// socket describes one TCP listener of a role: where to store it, its name in addresses.json, its
+// description, its address, and the flag and key that change it.
 type socket struct {
 	to                          *net.Listener
 	name, what, addr, flag, key string
@@ -290,9 +288,9 @@ func (n *node) startMaster(ctx context.Context, l masterListeners) (*cachemaster
 		return nil, err
 	}
 	if err := security.CheckPrivate(n.settings.Master.EventsSecretFile); err != nil {
-		n.log.WarnContext(ctx, "others can read the secret of events", "error", err)
+		n.log.WarnContext(ctx, "other users can read the events secret", "error", err)
 	}
-	httpAddr := n.settings.tellMaster(ctx, l)
+	httpAddr := n.settings.advertiseMaster(ctx, l)
 	m, err := cachemaster.New(n.settings.Master.Config, cachemaster.Deps{
 		UFS: confinedStores(through), GRPC: l.grpc, Raft: l.raft, HTTPAddr: httpAddr, DataDir: n.settings.Master.DataDir,
 		Masters: n.settings.Cluster.Masters, Version: n.deps.Version, Security: through,
@@ -375,7 +373,7 @@ func (n *node) startWorker(ctx context.Context, l workerListeners, memory memtie
 		Refetch: func(ctx context.Context, f tier.File, page int64) ([]byte, error) {
 			w := worker.Load()
 			if w == nil {
-				return nil, errs.E(errs.Unavailable, "", "", errors.New("the worker is not made yet"))
+				return nil, errs.E(errs.Unavailable, "", "", errors.New("the worker has not started yet"))
 			}
 			return w.Refetch(ctx, f, page)
 		},
@@ -388,10 +386,10 @@ func (n *node) startWorker(ctx context.Context, l workerListeners, memory memtie
 	if err != nil {
 		return nil, err
 	}
-	reached := c.tellWorker(ctx, l, masters)
+	reached := c.advertisedHost(ctx, l, masters)
 	w, err := cacheworker.New(c.Config, cacheworker.Deps{
 		Store: store, UFS: confinedStores(through), Masters: masters, GRPC: l.grpc, Data: l.data, Unix: l.unix,
-		HTTPAddr: told(l.http.Addr().String(), reached), DataDir: c.DataDir, BootID: host, AdvertiseHost: reached, Tracer: tracer,
+		HTTPAddr: advertised(l.http.Addr().String(), reached), DataDir: c.DataDir, BootID: host, AdvertiseHost: reached, Tracer: tracer,
 		Version: n.deps.Version, Security: through,
 	}, log, reg)
 	if err != nil {

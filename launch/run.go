@@ -14,7 +14,7 @@ func RunMaster(ctx context.Context, s *Settings, d Deps) error {
 		return unreachable(roleMaster, err)
 	}
 	if firstStart(s.Master.DataDir) {
-		if err := s.founderDoubts(ctx); err != nil {
+		if err := s.checkVoters(ctx); err != nil {
 			d.Log.WarnContext(ctx, "this may be the configuration of another host", "role", roleMaster, "err", err)
 		}
 	}
@@ -75,6 +75,6 @@ func RunWorker(ctx context.Context, s *Settings, d Deps) error {
 	if err := n.addresses.Write(dir); err != nil {
 		return n.fail(ctx, err)
 	}
-	n.made = nil
+	n.created = nil
 	return n.serve(ctx, n.readyOrAlone(ctx, w.Ready))
 }

@@ -19,13 +19,12 @@ import (
 // auditFile is the name of the audit log in a role's data directory.
 const auditFile = "audit.log"
 
-// ToolSecurity opens the security of a command that a user runs.
+// ToolSecurity loads the credentials of a command that a user runs.
 func (s *Settings) ToolSecurity(log *slog.Logger) (security.Transport, error) {
 	return security.Open(s.Security, security.Admin, log)
 }
 
-// secure opens the security of a role, and has changes of its files taken over for as long
-// as the node runs.
+// secure loads the credentials of a role, and reloads them for as long as the node runs.
 func (n *node) secure(ctx context.Context, role security.Role, dataDir string, reg prometheus.Registerer) (security.Transport, error) {
 	cfg := n.settings.Security
 	cfg.AuditLog = cmp.Or(cfg.AuditLog, filepath.Join(dataDir, auditFile))
@@ -49,8 +48,7 @@ func (n *node) secure(ctx context.Context, role security.Role, dataDir string, r
 	}))
 }
 
-// warnExposed says, once for the process, that other hosts are served at an address without
-// saying who they are.
+// warnExposed warns, once for the process, that an address serves other hosts without authentication.
 func (n *node) warnExposed(ctx context.Context, address string) {
 	at, err := netip.ParseAddrPort(address)
 	if cfg := &n.settings.Security; err != nil || at.Addr().IsLoopback() || cfg.Mode == security.Required || cfg.Private {
@@ -64,8 +62,8 @@ func (n *node) warnExposed(ctx context.Context, address string) {
 	})
 }
 
-// confinedStores is UnderStores for a master or worker. While its security is on, whoever
-// binds an under-store reaches no file of this host outside of security.local_roots.
+// confinedStores is UnderStores for a master or worker. With security on, an under-store cannot
+// use local files outside of security.local_roots.
 func confinedStores(t security.Transport) ufs.Registry {
 	all := UnderStores()
 	for scheme, open := range all {

@@ -10,7 +10,7 @@ import (
 	"millrace/internal/wait"
 )
 
-// pollInterval is how often something is asked for that cannot be waited for.
+// pollInterval is the pause between two polls of a condition.
 const pollInterval = 50 * time.Millisecond
 
 // ErrNotServing is why a cluster that answers does not serve reads.
@@ -38,7 +38,7 @@ func WaitServing(ctx context.Context, c *client.Client) (*client.Status, error) 
 	}
 }
 
-// Checks describes the cluster to the checks of its health, which reach it as cfg says.
+// Checks returns the cluster for the health checks, which connect with cfg.
 func (s *Settings) Checks(cfg client.Config) health.Cluster {
 	c := health.Cluster{Client: cfg, MasterHTTP: s.Master.HTTPListen}
 	for _, v := range s.Master.Voters {

@@ -26,23 +26,23 @@ import (
 
 // Settings is the whole configuration: the sections of all roles.
 type Settings struct {
-	// What all roles and tools share.
+	// Settings shared by all roles and commands.
 	Cluster Cluster `toml:"cluster"`
-	// TLS, and who may do what; docs/security.md leads through it.
+	// TLS, authentication and authorization; see docs/security.md.
 	Security security.Config `toml:"security"`
-	// OpenTelemetry traces of reads; docs/monitoring.md explains them.
+	// OpenTelemetry traces of reads; see docs/monitoring.md.
 	Tracing otlp.Config `toml:"tracing"`
 	// A master. It keeps the table of under-stores, the load jobs and the list
 	// of workers.
 	Master Master `toml:"master"`
-	// A worker: it keeps and serves cached data.
+	// A worker. It caches and serves data, and uploads written files.
 	Worker Worker `toml:"worker"`
-	// Everything that reads: mounts, tools, and programs with the Go SDK.
+	// All clients: mounts, gateways, commands, and programs with the Go SDK.
 	Client client.Config `toml:"client"`
 	// A FUSE mount.
 	FUSE FUSE `toml:"fuse"`
-	// A gateway: Python and other programs of this host read through it, by a
-	// local socket and by S3.
+	// A gateway. Python reads and writes through its local socket, and S3 clients
+	// through its S3 endpoint.
 	Gateway Gateway `toml:"gateway"`
 }
 
@@ -65,7 +65,7 @@ type Cluster struct {
 	// LogLevel is the lowest level that is logged: debug, info, warn or error.
 	// `millrace log-level` changes it while a process runs.
 	LogLevel string `toml:"log_level"`
-	// LogFormat is text, or json for one object a line.
+	// LogFormat is text, or json for one object per line.
 	LogFormat string `toml:"log_format"`
 }
 
@@ -85,18 +85,19 @@ type Master struct {
 	HTTPListen string `toml:"http_listen"`
 	// EventsSecretFile holds the secret with which S3 servers send event
 	// notifications to /events at http_listen: one word of at least 16 characters.
-	// It is read for each request. Empty: no events are taken.
+	// It is read for each request. Empty: events are refused.
 	EventsSecretFile string `toml:"events_secret_file"`
 
 	cachemaster.Config
 
-	// The web console and the HTTP API; docs/console.md describes them.
+	// The web console and the HTTP API; see docs/console.md.
 	Console console.Config `toml:"console"`
 }
 
 // Worker is the section [worker].
 type Worker struct {
-	// DataDir holds the worker's identity and what it knows of the cluster.
+	// DataDir holds the worker's identity and its copy of the cluster's state. Cached
+	// data is in the directories of worker.tier.
 	DataDir string `toml:"data_dir"`
 	// Listen is the address of the gRPC service.
 	Listen string `toml:"listen"`
@@ -107,19 +108,18 @@ type Worker struct {
 	// /debug/pprof.
 	HTTPListen string `toml:"http_listen"`
 	// AdvertiseHost is the name or address at which others reach this host, if
-	// it is another one than the worker listens on. Empty: the one that it
-	// listens on; if that is all addresses, the one from which it reaches the
-	// masters.
+	// that differs from the listen address. Empty: the listen address or, if that
+	// is a wildcard, the address from which the worker reaches the masters.
 	AdvertiseHost string `toml:"advertise_host"`
-	// UnixSocket is the path of the socket through which programs on this host
-	// read. Empty: worker.sock in the data directory.
+	// UnixSocket is the path of the socket for clients on this
+	// host. Empty: worker.sock in the data directory.
 	UnixSocket string `toml:"unix_socket"`
 
 	cacheworker.Config
 	tier.MoveConfig
 
 	// Memory is the size of a memory tier: a cache directory on a tmpfs. It
-	// keeps its contents when the worker stops, until the machine does. 0:
+	// keeps its contents across restarts of the worker, but not across reboots. 0:
 	// none. `up` takes a quarter of the machine's memory by default.
 	Memory size.Bytes `toml:"memory"`
 	// MemoryDir is the directory of the memory tier. Empty: one in /dev/shm
@@ -145,7 +145,7 @@ type FUSE struct {
 
 // Gateway is the section [gateway].
 type Gateway struct {
-	// Enabled has `up` run a gateway beside the other roles.
+	// Enabled makes `up` run a gateway along with the other roles.
 	Enabled bool `toml:"enabled"`
 	// DataDir holds the lock and the addresses of a gateway.
 	DataDir string `toml:"data_dir"`
@@ -156,28 +156,28 @@ type Gateway struct {
 	// it, /run/millrace/gateway.sock for root and ~/.millrace/gateway.sock for
 	// others; or gateway.sock in the data directory, if the port of S3 is 0.
 	UnixSocket string `toml:"unix_socket"`
-	// WriteUIDs are the numeric IDs of the users of this host, beside root, the server's
-	// own and security.admin_uids, who may write without a certificate: through the
-	// socket, and at masters and workers by commands, SDKs and their own mounts. -1 stands
-	// for all users. Where security is required, grants decide instead, as they do on the
-	// socket for users in security.local_users.
+	// WriteUIDs are the numeric IDs of local users who may write without a certificate,
+	// whether through the gateway's socket, commands, SDKs or their own mounts. Root, the
+	// server's own user and security.admin_uids always may. -1 stands for all users. Grants
+	// decide instead if security is required, and on the socket for users in
+	// security.local_users.
 	WriteUIDs []int `toml:"write_uids"`
 
 	local.Config
 
-	// The S3 protocol.
+	// The gateway's S3 endpoint.
 	S3 S3 `toml:"s3"`
 }
 
 // S3 is the section [gateway.s3].
 type S3 struct {
-	// Listen is the address at which programs that speak S3 connect.
+	// Listen is the address to which S3 clients connect.
 	Listen string `toml:"listen"`
 
 	s3.Config
 }
 
-// The ports that are ours unless the user says otherwise.
+// The default ports.
 const (
 	PortMaster     = 7760
 	PortRaft       = 7761
@@ -190,7 +190,7 @@ const (
 	PortS3          = 7790
 	PortGatewayHTTP = 7792
 
-	// Loopback is where everything listens unless the user says otherwise.
+	// Loopback is the default address of all listeners.
 	Loopback = "127.0.0.1"
 )
 
@@ -198,7 +198,7 @@ func onLoopback(port int) string { return net.JoinHostPort(Loopback, strconv.Ito
 
 const envPrefix = "MILLRACE"
 
-// DefaultSettings returns the settings that hold where nobody says anything.
+// DefaultSettings returns the default settings.
 func DefaultSettings() *Settings {
 	return &Settings{
 		Cluster: Cluster{Masters: []string{onLoopback(PortMaster)}, LogLevel: "info", LogFormat: logging.Text},
@@ -251,8 +251,8 @@ func Sources(environ []string) config.Sources {
 	}
 }
 
-// Load reads and checks settings, and puts the home of the user in the place of a
-// leading ~. It says where each value comes from.
+// Load reads and validates settings, and expands a leading ~ in directories. It also returns
+// where each value comes from.
 func Load(src config.Sources) (*Settings, *config.Loaded, error) {
 	s := DefaultSettings()
 	loaded, err := config.Load(s, src)

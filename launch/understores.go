@@ -19,9 +19,8 @@ func UnderStores() ufs.Registry {
 	return ufs.Registry{"file": localfs.Open, "hdfs": hdfsfs.Open, "s3": s3fs.Open}
 }
 
-// GatewayEndpoint returns the variable of an environment that sends programs which
-// speak S3 to the gateway that listens at an address; "" if none does. A master or
-// worker with it would read from itself.
+// GatewayEndpoint returns the name of the environment variable that points S3 clients at the
+// gateway with that address; "" if none does. A master or worker with it would read from itself.
 func GatewayEndpoint(environ Environ, address string) string {
 	const forS3, forAll = "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"
 	name := forAll
@@ -35,7 +34,7 @@ func GatewayEndpoint(environ Environ, address string) string {
 	return name
 }
 
-// notFromItself refuses an under-store that this process would ask itself for.
+// notFromItself refuses an S3 under-store whose endpoint is this process's own gateway.
 func (n *node) notFromItself(uri string, options map[string]string) error {
 	name := GatewayEndpoint(n.deps.Environ, n.settings.Gateway.S3.Listen)
 	if !strings.HasPrefix(uri, "s3:") || cmp.Or(options["endpoint"], name) != name || name == "" {

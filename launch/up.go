@@ -19,23 +19,23 @@ import (
 	"millrace/tier"
 )
 
-// Plan is which cluster Up is to run on this host.
+// Plan describes the cluster that Up runs on this host.
 type Plan struct {
 	URI        string            // of the under-store bound at /
 	UFSOptions map[string]string // none: those of the last start
 	DataDir    string            // absolute
 	MountPoint string            // absolute; empty: no mount
-	// MountOptions are those that the settings hold as they were given, for the
-	// command that mounts again.
+	// MountOptions are the mount's options as the user wrote them, for the hint on how to
+	// mount again. The settings already hold their values.
 	MountOptions string
 	// Caches are the cache directories. None: one in DataDir, with a share of
 	// what is free there.
 	Caches []tier.Config
-	// MemoryGiven says that somebody chose the size of the memory tier, which the
-	// settings hold. Else it is a share of the memory.
+	// MemoryGiven says that the user chose the size of the memory tier, which is in the
+	// settings. Otherwise it is a share of the memory.
 	MemoryGiven bool
 
-	// IdleExit ends all when no program has been connected to the gateway's local
+	// IdleExit stops the cluster when no program has been connected to the gateway's local
 	// socket for so long; 0: never.
 	IdleExit time.Duration
 
@@ -119,7 +119,7 @@ func (c *localCluster) makePlan(ctx context.Context) (err error) {
 	}
 	empty, err := c.plan.Probe(ctx, UnderStores())
 	if empty {
-		c.log.WarnContext(ctx, "nothing lies below the under-store's URI: is it the right one?", "uri", c.plan.URI)
+		c.log.WarnContext(ctx, "the under-store is empty: is its URI correct?", "uri", c.plan.URI)
 	}
 	return err
 }
@@ -141,14 +141,14 @@ func (c *localCluster) start(ctx context.Context, ready func(Running) error) err
 		}
 	}
 	c.rollback.Commit()
-	c.made = nil
-	masterHTTP := told(c.masterHTTP, hostAddress(ctx, nil).String())
+	c.created = nil
+	masterHTTP := advertised(c.masterHTTP, hostAddress(ctx, nil).String())
 	if c.settings.Master.Console.Enabled {
 		c.log.InfoContext(ctx, "open the console in a browser", "url", c.settings.ConsoleURL(masterHTTP))
 	}
 	err := ready(Running{MasterHTTP: masterHTTP})
-	c.tell(ctx, daemon.Ready)
-	return errors.Join(err, c.tellStarter())
+	c.notify(ctx, daemon.Ready)
+	return errors.Join(err, c.notifyParent())
 }
 
 // prepareMountPoint creates the mount point if it is missing, and checks now what would
@@ -173,7 +173,7 @@ func (c *localCluster) prepareMountPoint(ctx context.Context) error {
 
 // startInProcess starts one master and one worker in this process.
 func (c *localCluster) startInProcess(ctx context.Context) error {
-	c.beside = c.plan.MountPoint != "" || c.settings.Gateway.Enabled
+	c.sharesFiles = c.plan.MountPoint != "" || c.settings.Gateway.Enabled
 	ml, err := c.listenMaster(ctx)
 	if err != nil {
 		return err
@@ -226,7 +226,7 @@ func (c *localCluster) listenClients(ctx context.Context) (err error) {
 func (c *localCluster) bind(ctx context.Context, refresh func(context.Context) error) (err error) {
 	ctx, release := c.group.Bound(ctx)
 	defer release()
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	quiet := slog.New(slog.DiscardHandler)
 	through, err := security.Open(c.settings.Security, security.Master, quiet)
@@ -269,7 +269,7 @@ func (c *localCluster) startClients(ctx context.Context) error {
 			return err
 		}
 		if c.wanted.IdleExit > 0 {
-			c.endIdle(ctx, gateway, c.wanted.IdleExit)
+			c.exitWhenIdle(ctx, gateway, c.wanted.IdleExit)
 		}
 	}
 	if point == "" {

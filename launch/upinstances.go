@@ -55,7 +55,7 @@ func (l Limits) cgroups(ctx context.Context, log *slog.Logger) *daemon.Cgroups {
 	}
 	groups, err := daemon.OwnCgroups()
 	if err != nil {
-		log.InfoContext(ctx, "there are no control groups for the instances: GOMEMLIMIT and GOMAXPROCS alone hold their limits", "reason", err)
+		log.InfoContext(ctx, "cgroups are unavailable: only GOMEMLIMIT and GOMAXPROCS limit the instances", "reason", err)
 		return nil
 	}
 	return groups

@@ -86,7 +86,7 @@ func replaceable(dst string) error {
 	if err != nil || fi.Mode().IsRegular() || fi.IsDir() {
 		return nil //nolint:nilerr // creating the file will report any error
 	}
-	return errs.E(errs.Invalid, "get", dst, errors.New("the destination is there and is no regular file")).
+	return errs.E(errs.Invalid, "get", dst, errors.New("the destination exists and is not a regular file")).
 		WithHint("write to devices and pipes with `millrace cat`")
 }
 
@@ -194,7 +194,7 @@ func (g *getter) failFile(ctx context.Context, e *client.Entry, err error) {
 		}
 	case kind == errs.Unavailable || kind == errs.Timeout:
 		if g.inARow.Add(1) == maxInARow {
-			g.abort(fmt.Errorf("%d files in a row could not be had; the last one: %w", maxInARow, err))
+			g.abort(fmt.Errorf("%d files in a row were unavailable; the last one: %w", maxInARow, err))
 			return
 		}
 	}

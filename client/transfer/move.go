@@ -69,7 +69,7 @@ func (m *mover) move(ctx context.Context, sources []string, dst string, slash bo
 			case err != nil:
 				t = failedTask(err)
 			case !into && (len(sources) > 1 || slash && !isTree(e)):
-				yield(failedTask(errs.E(errs.NotDir, "move into", dst, nil).WithHint("`millrace mkdir` makes one")))
+				yield(failedTask(errs.E(errs.NotDir, "move into", dst, nil).WithHint("create it with `millrace mkdir`")))
 				return
 			case isTree(e):
 				t = task{true, func() error { return m.directory(ctx, e, dst, to) }}

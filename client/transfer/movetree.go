@@ -33,7 +33,7 @@ func (m *mover) directory(ctx context.Context, e *client.Entry, dst, to string) 
 		to = begun
 	case begun != "":
 		return errs.E(errs.Busy, "move", e.Path, fmt.Errorf("its move to %s is not finished", begun)).
-			WithHint("move it there to finish that, or remove " + record + " to give it up")
+			WithHint("move it there to finish that, or remove " + record + " to abandon it")
 	default:
 		if _, err := m.client.Rename(ctx, e.Path, to, m.rename); !errors.Is(err, errs.CrossStore) {
 			if err == nil {

@@ -63,7 +63,7 @@ func (p *putter) put(ctx context.Context, sources []string, dst string, into boo
 		}
 	}
 	if !into && len(sources) > 1 {
-		return errs.E(errs.NotDir, "put", dst, nil).WithHint("with a slash at its end, a missing directory is made")
+		return errs.E(errs.NotDir, "put", dst, nil).WithHint("end it with a slash to create the directory")
 	}
 	return p.runAll(ctx, func(yield func(task) bool) {
 		for _, src := range sources {

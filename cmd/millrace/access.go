@@ -11,11 +11,11 @@ import (
 )
 
 func newAccessCommand(a *app) *cobra.Command {
-	c := &cobra.Command{Use: "access", Short: "Say who may do what"}
+	c := &cobra.Command{Use: "access", Short: "Manage grants: who may read, load, write and administer"}
 	c.AddCommand(
 		&cobra.Command{
 			Use:   "grant NAME read|load|write|admin PATH",
-			Short: "Let a name, or everyone, do something at and below a path; each level includes those before it",
+			Short: "Grant NAME, or \"everyone\", access to a path and all below it; each level includes the lower ones",
 			Args: cobra.MatchAll(cobra.ExactArgs(3), func(_ *cobra.Command, args []string) error {
 				_, err := access.ParseLevel(args[1])
 				return errors.Join(access.CheckName(args[0]), err)
@@ -26,12 +26,12 @@ func newAccessCommand(a *app) *cobra.Command {
 		},
 		&cobra.Command{
 			Use:   "revoke NAME PATH",
-			Short: "Take back the grant of a name at a path",
+			Short: "Revoke the grant of NAME on a path",
 			Args:  cobra.ExactArgs(2),
 			RunE:  a.withClient(revokeGrant, 1),
 		},
 		a.withOutput(&cobra.Command{Use: "ls", Short: "List all grants", RunE: a.withClient(listGrants)}),
-		a.withOutput(&cobra.Command{Use: "whoami", Short: "Say who the masters take you for, and what you may do", RunE: a.withClient(whoAmI)}),
+		a.withOutput(&cobra.Command{Use: "whoami", Short: "Show your identity and your grants", RunE: a.withClient(whoAmI)}),
 	)
 	return c
 }
@@ -61,7 +61,7 @@ func whoAmI(ctx context.Context, out *printer, cl *client.Client, _ []string) er
 	}
 	t := out.table()
 	if c.Name == "" {
-		t.row("name", "nobody in particular: the cluster asks for no certificate or token")
+		t.row("name", "anonymous: the cluster requires no certificate or token")
 	} else {
 		t.row("name", c.Name)
 		t.row("role", c.Role)

@@ -81,19 +81,18 @@ func (a *app) logger(s *launch.Settings) *slog.Logger {
 	return a.log.Logger()
 }
 
-// deps is what the roles of this process get from the command.
+// deps returns the dependencies of the roles in this process.
 func (a *app) deps(s *launch.Settings) launch.Deps {
 	log := a.logger(s)
 	return launch.Deps{Log: log, LogControl: a.log, Version: build().Version, Environ: a.environ, Output: a.stderr}
 }
 
-// toolRetryFor is how long a tool goes on asking while no leader answers: longer
-// than a change of the leader takes, and shorter than a mount's patience.
+// toolRetryFor is how long a command retries while no leader answers: longer than an election
+// takes, and shorter than a mount would.
 const toolRetryFor = size.Duration(5 * time.Second)
 
-// connect dials the masters for a command that takes paths: those that are
-// below a FUSE mount on this host are turned into paths of the namespace, and
-// say which cluster is meant when the user did not.
+// connect dials the masters. It replaces each of args by its path in the namespace. A path in a
+// local FUSE mount also selects the cluster, unless the user has configured one.
 func (a *app) connect(cmd *cobra.Command, args ...*string) (*client.Client, error) {
 	return a.dial(cmd, false, args)
 }
@@ -116,11 +115,11 @@ func (a *app) dial(cmd *cobra.Command, toChange bool, args []*string) (*client.C
 		place, ok := fuse.Lookup(*arg)
 		switch {
 		case !ok && !strings.HasPrefix(*arg, "/"):
-			return nil, usagef("%q is neither a path of the namespace, which begins with a slash, nor below a FUSE mount", *arg)
+			return nil, usagef("%q is neither a path of the namespace (which must start with a slash) nor in a FUSE mount", *arg)
 		case !ok:
 			place.Path = nspath.Clean(*arg)
 		case toChange && leavesALink(*arg):
-			return nil, usagef("%q goes upward from a symbolic link: give the path without \"..\"", *arg)
+			return nil, usagef("%q has \"..\" after a symbolic link: give the path without \"..\"", *arg)
 		case len(place.Masters) == 0:
 		case toChange && !a.defaultMasters && !slices.ContainsFunc(place.Masters, dialed):
 			return nil, usagef("%q is in a mount of the masters %s, but this command goes to %s; if that is the same cluster, give the path %q",
@@ -130,7 +129,7 @@ func (a *app) dial(cmd *cobra.Command, toChange bool, args []*string) (*client.C
 		}
 		*arg = place.Path
 	}
-	// A tool says what is wrong once, in its own words.
+	// A command reports errors itself, so the client does not log by default.
 	log := slog.New(slog.DiscardHandler)
 	if loaded.Origin("cluster.log_level") != "" {
 		log = a.logger(s)
@@ -146,14 +145,14 @@ func (a *app) dial(cmd *cobra.Command, toChange bool, args []*string) (*client.C
 	return client.Dial(cmd.Context(), s.ClientConfig(s.Cluster.Masters, build().Version, through), log, nil)
 }
 
-// mastersHint is what to do about masters that do not answer, where nobody said
-// where they are and this host has none.
+// mastersHint returns advice for an unreachable cluster, if the user did not configure any masters
+// and none listens at the default address.
 func (a *app) mastersHint(ctx context.Context, err error) string {
 	kind := errs.KindOf(err)
 	if !a.defaultMasters || kind != errs.Unavailable && kind != errs.Timeout || health.Reach(ctx, "tcp", launch.DefaultSettings().Cluster.Masters[0]) == nil {
 		return ""
 	}
-	return " (nobody said where the masters are: --masters, MILLRACE_MASTERS or --config does)"
+	return " (no masters are configured: set --masters, MILLRACE_MASTERS or --config)"
 }
 
 // pathArgs returns pointers to all args, for connect.
@@ -165,8 +164,8 @@ func pathArgs(args []string) []*string {
 	return list
 }
 
-// withClient returns what runs a command with a connection to the cluster. paths are the
-// places of the arguments that are paths.
+// withClient returns a RunE that calls do with a connected client. paths are the indexes of the
+// arguments that are paths.
 func (a *app) withClient(do func(context.Context, *printer, *client.Client, []string) error, paths ...int) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		var list []*string

@@ -17,7 +17,7 @@ func newCatCommand(a *app) *cobra.Command {
 	length := optionalSize{}
 	c := &cobra.Command{
 		Use:   "cat PATH...",
-		Short: "Write files to the standard output",
+		Short: "Write files to standard output",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.forEachPath(cmd, args, func(cl *client.Client, _ *failures, p string) error {
@@ -25,7 +25,7 @@ func newCatCommand(a *app) *cobra.Command {
 			})
 		},
 	}
-	c.Flags().Var(&offset, "offset", "begin at byte `SIZE`")
+	c.Flags().Var(&offset, "offset", "skip the first `SIZE` bytes")
 	c.Flags().Var(&length, "length", "write at most `SIZE` bytes")
 	return c
 }

@@ -20,9 +20,10 @@ const year = 365 * 24 * time.Hour
 func newCertsCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "certs",
-		Short: "Make and show certificates",
-		Long: "Security is on for a process when certificates lie in its security.dir. `init` makes the\n" +
-			"cluster's authority, whose key stays apart; `issue` makes a certificate for each role and user.",
+		Short: "Create and inspect TLS certificates",
+		Long: `Security is on for a process when its security.dir holds certificates. "init" creates the
+cluster's certificate authority (CA), whose key is kept separately. "issue" creates a
+certificate for each role and user.`,
 	}
 	c.AddCommand(newCertsInitCommand(a), newCertsIssueCommand(a), newCertsShowCommand(a))
 	return c
@@ -30,11 +31,11 @@ func newCertsCommand(a *app) *cobra.Command {
 
 // authorityFlags adds those of a command that makes a certificate.
 func authorityFlags(c *cobra.Command, dir *string, life *time.Duration) {
-	c.Flags().StringVar(dir, "ca", "~/.millrace/ca", "`DIR` of the authority")
-	c.Flags().Var((*ageFlag)(life), "valid", "for how long it holds, an `AGE` such as 90d")
+	c.Flags().StringVar(dir, "ca", "~/.millrace/ca", "`DIR` of the certificate authority (CA)")
+	c.Flags().Var((*ageFlag)(life), "valid", "validity period, an `AGE` such as 90d")
 	c.PreRunE = func(*cobra.Command, []string) (err error) {
 		if *life <= 0 {
-			return usagef("--valid: want a length of time, such as 90d")
+			return usagef("--valid: want a duration, such as 90d")
 		}
 		*dir, err = launch.Absolute(*dir)
 		return err
@@ -45,16 +46,16 @@ func newCertsInitCommand(a *app) *cobra.Command {
 	dir, cluster, life := "", "", 10*year
 	c := &cobra.Command{
 		Use:   "init",
-		Short: "Make the authority of a cluster",
+		Short: "Create the certificate authority (CA) of a cluster",
 		RunE: func(*cobra.Command, []string) error {
 			if _, err := security.CreateAuthority(dir, cluster, life); err != nil {
 				return err
 			}
-			_, err := fmt.Fprintf(a.stderr, "the authority is in %s; whoever has its %s can be anybody, and no master or worker needs it\n", dir, security.AuthorityKeyFile)
+			_, err := fmt.Fprintf(a.stderr, "the certificate authority is in %s; keep its %s secret: it can issue any identity, and no master or worker needs it\n", dir, security.AuthorityKeyFile)
 			return err
 		},
 	}
-	c.Flags().StringVar(&cluster, "cluster", "millrace", "`NAME` of the cluster in all its certificates")
+	c.Flags().StringVar(&cluster, "cluster", "millrace", "cluster `NAME` to put into all certificates")
 	authorityFlags(c, &dir, &life)
 	return c
 }
@@ -64,7 +65,7 @@ func newCertsIssueCommand(a *app) *cobra.Command {
 	var hosts []string
 	c := &cobra.Command{
 		Use:     "issue ROLE[,ROLE...] NAME",
-		Short:   "Make certificates for a host or a user: master, worker, gateway, client or admin",
+		Short:   "Issue certificates for a host or a user; the roles are master, worker, gateway, client or admin",
 		Example: "  millrace certs issue master,worker host1 --dir host1\n  millrace certs issue admin root",
 		Args:    cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -89,8 +90,8 @@ func newCertsIssueCommand(a *app) *cobra.Command {
 			return nil
 		},
 	}
-	c.Flags().StringVar(&dir, "dir", "", "`DIR` that gets the files (default: security.dir)")
-	c.Flags().StringSliceVar(&hosts, "host", nil, "`NAME` or address under which curl, Prometheus and S3 clients reach the process")
+	c.Flags().StringVar(&dir, "dir", "", "output `DIR` (default: security.dir)")
+	c.Flags().StringSliceVar(&hosts, "host", nil, "host `NAME` or IP address that curl, Prometheus and S3 clients use to reach the process")
 	authorityFlags(c, &ca, &life)
 	return c
 }
@@ -106,7 +107,7 @@ type certificateJSON struct {
 func newCertsShowCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "show [DIR|FILE]",
-		Short: "Say whose the certificates in security.dir are, and until when they hold",
+		Short: "Show the holder and expiry of certificates (default: those in security.dir)",
 		Args:  cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, _, err := a.settings(cmd, nil)
@@ -156,7 +157,7 @@ func certificatesAt(out *printer, place string) (list []certificateJSON, err err
 		}
 	}
 	if len(list) == 0 {
-		return nil, errors.New(place + " holds no certificate; `millrace certs issue` makes one")
+		return nil, errors.New(place + " holds no certificate; create one with `millrace certs issue`")
 	}
 	return list, nil
 }

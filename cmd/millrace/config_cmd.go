@@ -21,7 +21,7 @@ func newConfigCommand(a *app) *cobra.Command {
 func newConfigCheckCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "check FILE",
-		Short: "Name every mistake in a configuration file",
+		Short: "Validate a configuration file and report all errors",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b, err := os.ReadFile(args[0])

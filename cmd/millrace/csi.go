@@ -14,8 +14,8 @@ func newCSICommand(a *app) *cobra.Command {
 	var p launch.CSIPlan
 	c := &cobra.Command{
 		Use:   "csi",
-		Short: "Run the CSI plugin, which gives volumes to the pods of Kubernetes",
-		Long:  "Runs the CSI plugin in the foreground: for a node, as the controller, or both. The Helm chart starts it.",
+		Short: "Run the CSI plugin, which provides volumes to Kubernetes pods",
+		Long:  "Runs the CSI plugin in the foreground: as a node plugin, as the controller, or both. The Helm chart starts it.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch {
 			case !filepath.IsAbs(p.Socket):
@@ -35,11 +35,11 @@ func newCSICommand(a *app) *cobra.Command {
 	f := c.Flags()
 	csiListenFlags(f, &p.Socket, &p.HTTPListen)
 	f.StringVar(&p.Name, "driver-name", csi.DefaultName, "`NAME` of the driver in volumes and storage classes")
-	f.BoolVar(&p.Controller, "controller", false, "make and delete dynamic volumes")
+	f.BoolVar(&p.Controller, "controller", false, "run the controller, which creates and deletes dynamic volumes")
 	f.StringVar(&p.NodeID, "node", "", "serve the kubelet of the node with this `NAME`")
 	f.StringVar(&p.MounterSocket, "mounter-socket", "", "`PATH` of the socket of this node's mounter")
-	f.StringVar(&p.RegistrationSocket, "registration-socket", "", "`PATH` of a socket to make in the kubelet's directory plugins_registry")
-	f.StringArrayVar(&p.Inline.Paths, "inline-path", nil, "`PATH` of the namespace that inline volumes may show; may be repeated")
+	f.StringVar(&p.RegistrationSocket, "registration-socket", "", "`PATH` of the socket to create in the kubelet's plugins_registry directory")
+	f.StringArrayVar(&p.Inline.Paths, "inline-path", nil, "`PATH` in the namespace that inline volumes may mount; may be repeated")
 	f.BoolVar(&p.Inline.Writable, "inline-writable", false, "let pods write to inline volumes")
 	c.AddCommand(newCSIMounterCommand(a))
 	return c
@@ -49,7 +49,7 @@ func newCSIMounterCommand(a *app) *cobra.Command {
 	var p launch.MounterPlan
 	c := &cobra.Command{
 		Use:   "mounter",
-		Short: "Keep the volumes of a node mounted, also while the plugin is restarted",
+		Short: "Keep a node's volumes mounted, even while the plugin restarts",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if p.Socket == "" || p.DataDir == "" {
 				return usagef("--socket and --data-dir are needed")

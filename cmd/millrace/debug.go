@@ -26,8 +26,8 @@ func newDebugCommand(a *app) *cobra.Command {
 		Long: `Collect configuration, logs, metrics and profiles into an archive for a bug report.
 
 FILE is millrace-debug-TIME.tar.gz by default; "-" is standard output. Secrets are
-removed. Names of files, buckets and hosts stay. What cannot be collected is listed
-in missing.txt, and is no failure.`,
+removed, but names of files, buckets and hosts are not. Anything unavailable is listed
+in missing.txt, and does not make the command fail.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if r.cpu != 0 && (r.cpu.Std() < time.Second || r.cpu.Std() > 2*time.Minute) {
@@ -48,7 +48,7 @@ in missing.txt, and is no failure.`,
 		},
 	}
 	r.survey.flags(c.Flags())
-	c.Flags().Var(&r.cpu, "cpu-profile", "how long each process profiles its use of the CPU; 0s leaves that out")
+	c.Flags().Var(&r.cpu, "cpu-profile", "length of each process's CPU profile; 0s for none")
 	return c
 }
 
@@ -98,7 +98,7 @@ func (r *bugReport) write(cmd *cobra.Command, to io.Writer) error {
 	for _, line := range r.archive.missing {
 		r.app.warn(errors.New("not collected: " + line))
 	}
-	fmt.Fprintln(r.app.stderr, "Secrets were removed. Names of files, buckets and hosts were not: look through it before you share it.")
+	fmt.Fprintln(r.app.stderr, "Secrets were removed. Names of files, buckets and hosts were not: review the archive before you share it.")
 	return nil
 }
 

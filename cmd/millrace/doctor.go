@@ -11,7 +11,7 @@ func newDoctorCommand(a *app) *cobra.Command {
 	in := doctor.Input{Environ: a.environ}
 	c := &cobra.Command{
 		Use:   "doctor",
-		Short: "Check this host and the cluster, and say what to do",
+		Short: "Check this host and the cluster, and suggest fixes",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			in.Settings, in.Loaded, in.SettingsErr = a.settings(cmd, nil)
@@ -26,7 +26,7 @@ func newDoctorCommand(a *app) *cobra.Command {
 			return nil
 		},
 	}
-	c.Flags().StringArrayVar(&in.DataDirs, "data-dir", nil, "data `DIR` of an `up` on this host, beside those of the configuration; may be repeated")
+	c.Flags().StringArrayVar(&in.DataDirs, "data-dir", nil, "data `DIR` of a local \"millrace up\", in addition to the configured ones; may be repeated")
 	a.outputFlag(c.Flags())
 	return c
 }

@@ -14,7 +14,7 @@ func newDuCommand(a *app) *cobra.Command {
 	var cached bool
 	c := &cobra.Command{
 		Use:   "du PATH...",
-		Short: "Sum the files at and below a path",
+		Short: "Show the number and total size of the files under a path",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cl, err := a.connect(cmd, pathArgs(args)...)
@@ -42,7 +42,7 @@ func newDuCommand(a *app) *cobra.Command {
 			return f.end()
 		},
 	}
-	c.Flags().BoolVar(&cached, "cached", false, "also how much of it is cached and pinned, and which rules hold")
+	c.Flags().BoolVar(&cached, "cached", false, "also show how much is cached and pinned, and which rules apply")
 	a.outputFlag(c.Flags())
 	return c
 }

@@ -14,26 +14,25 @@ import (
 	"millrace/internal/errs"
 )
 
-// failures names on standard error what a command could not do, while it does
-// all the rest. Each is named as it comes, and only their number is kept: there
-// may be millions. It is safe for concurrent use.
+// failures reports on stderr what a command could not do, while the command goes on. It keeps
+// only counts, since there may be millions. It is safe for concurrent use.
 type failures struct {
 	out *output
 
 	mu      sync.Mutex
 	note    func(line string)
 	failed  int64
-	leftOut int64 // names that have no place in a tree of files, which is no failure
+	leftOut int64 // names that are not valid file paths; they are not failures
 }
 
-// failures begins a command that goes on when something fails.
+// failures starts collecting the failures of a command, those of writing to stdout included.
 func (out *printer) failures() *failures {
 	f := &failures{out: &output{w: out.stdout}, note: func(line string) { _, _ = fmt.Fprintln(out.stderr, line) }}
 	out.stdout = f.out
 	return f
 }
 
-// output remembers that nothing more can be written.
+// output is a writer that remembers its first error.
 type output struct {
 	w   io.Writer
 	err error
@@ -48,8 +47,8 @@ func (o *output) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// above has p, which shows how far the command is, print the names until leave.
-func (f *failures) showAbove(p progress) (leave func()) {
+// showAbove prints failures above the progress display p, until restore is called.
+func (f *failures) showAbove(p progress) (restore func()) {
 	set := func(note func(string)) (before func(string)) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -60,7 +59,7 @@ func (f *failures) showAbove(p progress) (leave func()) {
 	return func() { set(before) }
 }
 
-// each does something for every path, one after the other.
+// each calls do for each path in turn. It gives up when the masters or stdout are gone.
 func (f *failures) each(ctx context.Context, cl *client.Client, paths []string, do func(p string) error) {
 	for i, p := range paths {
 		err := do(p)
@@ -78,14 +77,14 @@ func (f *failures) each(ctx context.Context, cl *client.Client, paths []string, 
 	}
 }
 
-// add names a failure; nil is none.
+// add reports a failure; nil is ignored.
 func (f *failures) add(err error) {
 	if err != nil {
 		f.say(&f.failed, err.Error())
 	}
 }
 
-// skipped names what a list could not show.
+// skipped reports a name that a listing left out.
 func (f *failures) skipped(o client.LeftOut) {
 	if o.Failed {
 		f.add(errs.Wrap(o.Err, "", o.Path))
@@ -101,18 +100,18 @@ func (f *failures) say(count *int64, text string) {
 	f.note("millrace: " + oneLine(text))
 }
 
-// unnamed counts what a master did not name, since its answer has a bound.
+// unnamed counts the names that did not fit into a master's answer.
 func (f *failures) unnamed(p string, failed, leftOut int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.failed += failed
 	f.leftOut += leftOut
 	if failed+leftOut > 0 {
-		f.note(fmt.Sprintf("millrace: %s: %s more; millrace ls -R names all", oneLine(p), countText(failed+leftOut)))
+		f.note(fmt.Sprintf("millrace: %s: %s more; millrace ls -R lists them all", oneLine(p), countText(failed+leftOut)))
 	}
 }
 
-// end sums up, and returns what makes the command fail if it must.
+// end prints the totals, and returns errReported if anything failed.
 func (f *failures) end() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -121,7 +120,7 @@ func (f *failures) end() error {
 		parts = append(parts, plural(f.failed, "failure", "failures"))
 	}
 	if f.leftOut > 0 {
-		parts = append(parts, plural(f.leftOut, "name is", "names are")+" left out, with no place in a tree of files")
+		parts = append(parts, plural(f.leftOut, "name is", "names are")+" left out (not valid as a file path)")
 	}
 	if f.failed+f.leftOut > 1 {
 		f.note("millrace: " + strings.Join(parts, "; "))
@@ -132,8 +131,7 @@ func (f *failures) end() error {
 	return nil
 }
 
-// errorText is what a user reads of an error, whatever names are in it. Errors
-// that were joined stand on lines of their own.
+// errorText formats an error for the terminal. Joined errors get a line each.
 func errorText(err error) string {
 	lines := strings.Split(err.Error(), "\n")
 	for i, l := range lines {
@@ -142,8 +140,8 @@ func errorText(err error) string {
 	return strings.Join(lines, "\n")
 }
 
-// oneLine shows a text that may hold any names: what would end the line or speak
-// to the terminal is written as Go does in quotes.
+// oneLine escapes control characters and invalid UTF-8 as Go does, so that a file name can neither
+// break the line nor control the terminal.
 func oneLine(s string) string {
 	var b strings.Builder
 	for len(s) > 0 {

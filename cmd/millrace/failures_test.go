@@ -31,7 +31,7 @@ func TestFailures(t *testing.T) {
 	}
 	want := `millrace: warning: /2026//1\x1b[31m is left out: the key is no path
 millrace: /a\nb\xff: permission denied
-millrace: 1 failure; 1 name is left out, with no place in a tree of files
+millrace: 1 failure; 1 name is left out (not valid as a file path)
 `
 	if diff := cmp.Diff(want, stderr.String()); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)

@@ -15,7 +15,7 @@ import (
 func newFreeCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "free PATH...",
-		Short: "Drop what is cached at and below a path",
+		Short: "Evict the cached data under a path; the under-store is not changed",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.forEachPath(cmd, args, func(cl *client.Client, _ *failures, p string) error {
@@ -39,16 +39,16 @@ func newFreeCommand(a *app) *cobra.Command {
 	return c
 }
 
-// existsTimeout bounds the question whether something is at a path of which nothing
-// was cached: an under-store that is down does not make that a failure.
+// existsTimeout limits the check whether a path exists, so that an under-store that is down does
+// not make free fail.
 const existsTimeout = 2 * time.Second
 
-// checkExists returns an error if surely nothing is at a path.
+// checkExists fails only if the path is known not to exist.
 func checkExists(ctx context.Context, cl *client.Client, p string) error {
 	ctx, cancel := context.WithTimeout(ctx, existsTimeout)
 	defer cancel()
 	if _, err := cl.Stat(ctx, p, client.StatOptions{}); errors.Is(err, errs.NotFound) {
-		return errs.E(errs.NotFound, "free", p, errors.New("there is no such file or directory, and nothing of it was cached"))
+		return errs.E(errs.NotFound, "free", p, errors.New("no such file or directory, and nothing is cached there"))
 	}
 	return nil
 }

@@ -13,8 +13,14 @@ func newGatewayCommand(a *app) *cobra.Command {
 	}
 	c := &cobra.Command{
 		Use:   "gateway",
-		Short: "Run a gateway in the foreground: Python, S3 clients and others of this host read through it",
-		Args:  cobra.NoArgs,
+		Short: "Run a gateway in the foreground, through which Python and S3 clients read and write",
+		Long: `Runs a gateway in the foreground. Programs read and write through it: Python by a local
+socket, and S3 clients by the S3 protocol.
+
+Writing needs an under-store with write=through, and permission: gateway.write_uids for the
+socket, and a key in gateway.s3.credentials_file for S3. With security.mode = "required",
+grants decide instead.`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, _, err := a.settings(cmd, bind)
 			if err != nil {
@@ -24,8 +30,8 @@ func newGatewayCommand(a *app) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.String("data-dir", "", "`DIR` of the lock and the addresses")
-	f.String("s3-listen", "", "`HOST:PORT` of the S3 protocol")
+	f.String("data-dir", "", "`DIR` for the lock file and addresses.json")
+	f.String("s3-listen", "", "`HOST:PORT` of the S3 endpoint")
 	f.String("http-listen", "", "`HOST:PORT` of /metrics, /healthz, /readyz and /debug/pprof")
 	f.String("unix-socket", "", "`PATH` of the local socket")
 	return c

@@ -15,11 +15,13 @@ func newGetCommand(a *app) *cobra.Command {
 	var o transfer.GetOptions
 	c := &cobra.Command{
 		Use:   "get SRC DST",
-		Short: "Copy files out of the namespace",
-		Long: "Copies the file SRC to DST, or into DST if that is a directory. With -r SRC may be a directory,\n" +
-			"whose content goes to DST, or to a directory of its name in DST if DST exists.\n" +
-			"A destination file appears when all of it is on the disk, and not before. A file that -r finds there\n" +
-			"with the same size and time of its last change is not copied again.",
+		Short: "Download files from the namespace",
+		Long: `Copies the file SRC to the local path DST, or into DST if that is a directory.
+
+With -r, SRC may be a directory. It is copied into DST if that exists, and becomes DST
+otherwise. Files whose size and modification time already match are skipped.
+
+A file appears in DST only when all of it is on disk.`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkParallel(o.Parallel); err != nil {
@@ -36,7 +38,7 @@ func newGetCommand(a *app) *cobra.Command {
 		},
 	}
 	c.Flags().BoolVarP(&o.Recursive, "recursive", "r", false, "copy a directory")
-	c.Flags().BoolVar(&o.IgnoreTimes, "ignore-times", false, "with -r, also copy what is there with the same size and time")
+	c.Flags().BoolVar(&o.IgnoreTimes, "ignore-times", false, "with -r, copy files even if size and modification time match")
 	c.Flags().IntVar(&o.Parallel, "parallel", 8, "copy `N` files at once")
 	return c
 }

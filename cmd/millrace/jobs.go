@@ -14,16 +14,16 @@ import (
 )
 
 func newJobsCommand(a *app) *cobra.Command {
-	c := &cobra.Command{Use: "jobs", Short: "Look after load jobs"}
+	c := &cobra.Command{Use: "jobs", Short: "Manage load jobs"}
 	c.AddCommand(
 		a.withOutput(&cobra.Command{Use: "ls", Short: "List the jobs, newest first", RunE: a.withClient(listJobs)}),
 		newJobsShowCommand(a),
 		newJobsWatchCommand(a),
 		newJobsSetCommand(a),
 		newJobsRetryCommand(a),
-		a.withOutput(&cobra.Command{Use: "schedules", Short: "List the loads that are done again and again", RunE: a.withClient(listSchedules)}),
-		newJobCommand(a, "failures ID", "Name all that a job could not load, and why; as JSON, an object a line", listFailures),
-		newJobCommand(a, "cancel ID", "End a job, or a load that is repeated; what is loaded stays", cancelJob),
+		a.withOutput(&cobra.Command{Use: "schedules", Short: "List recurring loads", RunE: a.withClient(listSchedules)}),
+		newJobCommand(a, "failures ID", "List the files that a job could not load, with the reasons; -o json prints JSON Lines", listFailures),
+		newJobCommand(a, "cancel ID", "Cancel a job or a recurring load; loaded data stays cached", cancelJob),
 	)
 	return c
 }
@@ -47,22 +47,22 @@ func listJobs(ctx context.Context, out *printer, cl *client.Client, _ []string) 
 
 func newJobsShowCommand(a *app) *cobra.Command {
 	var failedOnly bool
-	c := newJobCommand(a, "show ID", "Describe a job, and name what it could not load", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
+	c := newJobCommand(a, "show ID", "Show a job and the files that it could not load", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
 		return showJob(ctx, out, cl, id, failedOnly)
 	})
-	c.Flags().BoolVar(&failedOnly, "failed", false, "print only the paths of what failed, one a line")
+	c.Flags().BoolVar(&failedOnly, "failed", false, "print only the paths that failed, one per line")
 	return c
 }
 
 func newJobsWatchCommand(a *app) *cobra.Command {
-	return newJobCommand(a, "watch ID", "Follow a job to its end", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
+	return newJobCommand(a, "watch ID", "Show a job's progress until it ends", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
 		return followJob(ctx, out, cl, id, out.output == "json", nil)
 	})
 }
 
 func newJobsRetryCommand(a *app) *cobra.Command {
 	var detach bool
-	c := newJobCommand(a, "retry ID", "Load what has failed in a job, and nothing else", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
+	c := newJobCommand(a, "retry ID", "Retry only the files that failed in a job", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
 		retry, err := cl.RetryJob(ctx, id)
 		if err != nil {
 			return err
@@ -76,7 +76,7 @@ func newJobsRetryCommand(a *app) *cobra.Command {
 func newJobsSetCommand(a *app) *cobra.Command {
 	var o client.LoadOptions
 	var limits client.JobLimits
-	c := newJobCommand(a, "set ID", "Change the limits of a job while it runs, or of a load that is repeated", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
+	c := newJobCommand(a, "set ID", "Change the limits of a running job or a recurring load", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
 		if err := cl.SetJob(ctx, id, limits); err != nil || out.output != "json" {
 			return err
 		}
@@ -158,7 +158,7 @@ func printJob(out *printer, j *client.Job) error {
 		t.row("finished", timeText(*j.Finished)+" after "+j.Finished.Sub(j.Started).Round(time.Millisecond).String())
 	}
 	if j.LeftOut > 0 {
-		t.row("left out", plural(j.LeftOut, "name", "names")+" that no tree of files can hold")
+		t.row("left out", plural(j.LeftOut, "name", "names")+" (not valid as a file path)")
 	}
 	if j.Error != "" {
 		t.row("error", j.Error)
@@ -175,7 +175,7 @@ func sumsText(s client.JobSums, text func(int64) string) string {
 		parts = append(parts, text(s.Gone)+" gone")
 	}
 	if s.NoRoom > 0 {
-		parts = append(parts, text(s.NoRoom)+" without room")
+		parts = append(parts, text(s.NoRoom)+" did not fit")
 	}
 	return strings.Join(parts, ", ")
 }

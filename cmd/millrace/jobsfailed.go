@@ -54,7 +54,7 @@ func (n *failedNames) unnamed(j *client.Job) int64 {
 
 // unnamedText says what to do about names that are lost.
 func unnamedText(n int64) string {
-	return fmt.Sprintf("%s cannot be named: there were too many, or no master that answers has their names; load the same paths again: it fetches what is missing and names what fails",
+	return fmt.Sprintf("%s cannot be listed: there were too many, or no reachable master has their names; load the same paths again to fetch what is missing and list what fails",
 		plural(n, "more failure", "more failures"))
 }
 
@@ -135,7 +135,7 @@ func printFailed(out *printer, names *failedNames, unnamed int64) error {
 		}
 	}
 	if err == nil && unnamed > 0 {
-		err = errors.New(unnamedText(unnamed)) // who works with the list must not take it for whole
+		err = errors.New(unnamedText(unnamed)) // a script must not take the list for complete
 	}
 	return err
 }

@@ -51,7 +51,7 @@ func followJob(ctx context.Context, out *printer, cl *client.Client, id string, 
 	}
 	p.end()
 	if ctx.Err() != nil {
-		_, _ = fmt.Fprintf(out.stderr, "no longer watching; job %s goes on: see it with `millrace jobs show %s`, end it with `millrace jobs cancel %s`\n", id, id, id)
+		_, _ = fmt.Fprintf(out.stderr, "no longer watching; job %s keeps running: see it with `millrace jobs show %s`, cancel it with `millrace jobs cancel %s`\n", id, id, id)
 		return errReported
 	}
 	if failed != nil {
@@ -78,7 +78,7 @@ func tooLargeText(j *client.Job) string {
 	if j.State == client.JobPlanning {
 		needs = "at least " + needs
 	}
-	return fmt.Sprintf("millrace: warning: this load needs %s, and the cache has room for %s: what fits is loaded", needs, sizeText(j.RoomBytes))
+	return fmt.Sprintf("millrace: warning: this load needs %s, and the cache has room for %s: only what fits is loaded", needs, sizeText(j.RoomBytes))
 }
 
 // printEnd describes a job that was followed to its end.

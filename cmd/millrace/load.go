@@ -28,10 +28,12 @@ func newLoadCommand(a *app) *cobra.Command {
 	var l loadFlags
 	c := &cobra.Command{
 		Use:   "load PATH...",
-		Short: "Load files into the cache and follow the job",
-		Long: "Loads all files at and below the paths. What cannot be loaded is named, and the rest is loaded.\n" +
-			"A PATH may be a pattern, in quotes, or - for a list of paths on standard input.\n" +
-			"Ends with 0 only if every file is cached at the end. Ctrl-C ends the following; the job goes on.",
+		Short: "Load files into the cache and show the progress",
+		Long: `Loads all files under the paths into the cache. Files that fail are reported, and the rest
+are loaded. A PATH may be a quoted glob pattern, or - to read paths from standard input.
+
+Exits 0 only if every file is cached at the end. Ctrl-C stops the progress display; the job
+keeps running.`,
 		Example: "  millrace load '/tables/*.parquet' --newer-than 7d\n" +
 			"  millrace load --from list.txt --bandwidth 200MiB\n" +
 			"  millrace load --from train.csv.gz --column image --base /images\n" +
@@ -57,11 +59,11 @@ func newLoadCommand(a *app) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringArrayVar(&l.lists.from, "from", nil, "`FILE` or URI of a list: one path a line, CSV, JSON Lines, an S3 Inventory or the output of aws s3 ls; - is standard input")
-	f.StringArrayVar(&l.lists.columns, "column", nil, "`NAME` or number of the column of a list that has the paths; may be repeated")
-	f.StringVar(&l.lists.base, "base", "", "`PATH` or URI of the directory that the relative paths and keys of a list are in")
+	f.StringArrayVar(&l.lists.from, "from", nil, "read paths from a `FILE` or URI: one per line, CSV, JSON Lines, an S3 Inventory or the output of aws s3 ls; - is standard input")
+	f.StringArrayVar(&l.lists.columns, "column", nil, "`NAME` or number of the list's column with the paths; may be repeated")
+	f.StringVar(&l.lists.base, "base", "", "`PATH` or URI that the list's relative paths and keys start from")
 	f.StringVar(&l.Every, "every", "", "load now, and again at the times of a `CRON` expression, in UTC unless it begins with CRON_TZ=ZONE")
-	f.BoolVar(&l.OnChange, "on-change", false, "load now, and then what a sync or an event finds new or changed")
+	f.BoolVar(&l.OnChange, "on-change", false, "load now, and again whenever a sync or an event finds new or changed files")
 	detachFlag(f, &l.detach)
 	loadOptionFlags(f, &l.Options)
 	a.outputFlag(f)
@@ -74,7 +76,7 @@ func (l *loadFlags) check(cmd *cobra.Command) error {
 		return errors.New("requires at least 1 path, or a list of them: --from FILE")
 	}
 	if len(l.lists.from) == 0 && (len(l.lists.columns) > 0 || l.lists.base != "") {
-		return errors.New("--column and --base are about a list: --from FILE")
+		return errors.New("--column and --base need a list: --from FILE")
 	}
 	if cmd.Flags().Changed("every") {
 		if _, err := loadjob.Next(l.Every, time.Now()); err != nil {
@@ -102,7 +104,7 @@ func runLoad(ctx context.Context, out *printer, cl *client.Client, l *loadFlags,
 	}
 	if l.Every != "" || l.OnChange {
 		next, _ := loadjob.Next(l.Every, time.Now()) // none without --every
-		_, _ = fmt.Fprintf(out.stderr, "this load is repeated %s; end that with `millrace jobs cancel %s`\n", repeatText(l.Every, l.OnChange, next), id)
+		_, _ = fmt.Fprintf(out.stderr, "this load is repeated %s; stop it with `millrace jobs cancel %s`\n", repeatText(l.Every, l.OnChange, next), id)
 	}
 	err = followOrDetach(ctx, out, cl, id, l.detach, list)
 	if bad > 0 {

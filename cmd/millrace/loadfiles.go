@@ -88,7 +88,7 @@ func (f *listFiles) openPart(ctx context.Context, manifest, bucket, key string) 
 	}
 	r, err := f.openURI(ctx, "s3://"+bucket+"/"+key)
 	if err != nil {
-		return nil, fmt.Errorf("put it beside manifest.json, since it cannot be read from the bucket %.63q: %w", bucket, err)
+		return nil, fmt.Errorf("put it next to manifest.json, since it cannot be read from the bucket %.63q: %w", bucket, err)
 	}
 	return r, nil
 }

@@ -132,7 +132,7 @@ func (l *loadList) fromHost(p string) (string, error) {
 	case l.first.MountPoint == "":
 		l.first = place
 	case len(place.Masters) > 0 && !slices.ContainsFunc(place.Masters, func(m string) bool { return slices.Contains(l.first.Masters, m) }):
-		return p, fmt.Errorf("its mount has other masters than %s: make a load for each cluster", l.first.MountPoint)
+		return p, fmt.Errorf("its mount has other masters than %s: run a separate load for each cluster", l.first.MountPoint)
 	}
 	return path.Join(place.Path, name), nil
 }
@@ -265,7 +265,7 @@ func inNamespace(p string, bound []client.UFSMount) (string, error) {
 	}
 	switch {
 	case p[0] != '/':
-		return p, errors.New("it is relative, and not below a FUSE mount: want one path a line, which begins with a slash, or --base with the directory that it is in")
+		return p, errors.New("it is relative, and not below a FUSE mount: want one path a line, starting with a slash, or its directory in --base")
 	case len(p) > block.MaxPathLength || strings.ContainsRune(p, 0):
 		return p, fmt.Errorf("a path has at most %d bytes, none of them zero", block.MaxPathLength)
 	}

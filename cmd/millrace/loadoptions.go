@@ -11,28 +11,28 @@ import (
 )
 
 func detachFlag(f *pflag.FlagSet, detach *bool) {
-	f.BoolVar(detach, "detach", false, "print the job's ID and do not follow it")
+	f.BoolVar(detach, "detach", false, "print the job ID and return without waiting")
 }
 
 func loadOptionFlags(f *pflag.FlagSet, o *client.LoadOptions) {
-	f.StringArrayVar(&o.Include, "include", nil, "only files that match this `PATTERN`, or another one given")
-	f.StringArrayVar(&o.Exclude, "exclude", nil, "no files that match this `PATTERN`, such as '*.tmp' or '_temporary/**'")
+	f.StringArrayVar(&o.Include, "include", nil, "only files that match this `PATTERN`; may be repeated")
+	f.StringArrayVar(&o.Exclude, "exclude", nil, "skip files that match this `PATTERN`, such as '*.tmp' or '_temporary/**'")
 	f.Var((*size.Bytes)(&o.MinSize), "min-size", "only files of at least this `SIZE`")
 	f.Var((*size.Bytes)(&o.MaxSize), "max-size", "only files of at most this `SIZE`")
-	f.Var((*ageFlag)(&o.NewerThan), "newer-than", "only files that were written less than this `AGE` ago, such as 7d or 12h")
-	f.Var((*ageFlag)(&o.OlderThan), "older-than", "only files that were written more than this `AGE` ago")
-	f.BoolVar(&o.MetadataOnly, "metadata-only", false, "list the files for the masters' cache, and fetch no bytes")
-	f.IntVar(&o.Replicas, "replicas", 0, "have each byte on `N` workers (default 1)")
-	f.StringVar(&o.Medium, "medium", "", "have the files on this `MEDIUM`: memory, ssd or hdd")
-	f.BoolVar(&o.Verify, "verify", false, "read each byte from the under-store again, and compare it with the cache")
-	f.BoolVar(&o.Fill, "fill", false, "load until the cache is full: what has no room is no failure")
+	f.Var((*ageFlag)(&o.NewerThan), "newer-than", "only files modified less than this `AGE` ago, such as 7d or 12h")
+	f.Var((*ageFlag)(&o.OlderThan), "older-than", "only files modified more than this `AGE` ago")
+	f.BoolVar(&o.MetadataOnly, "metadata-only", false, "only warm the masters' metadata cache; fetch no data")
+	f.IntVar(&o.Replicas, "replicas", 0, "cache the data on `N` workers (default 1)")
+	f.StringVar(&o.Medium, "medium", "", "cache the data on this `MEDIUM`: memory, ssd or hdd")
+	f.BoolVar(&o.Verify, "verify", false, "read all data from the under-store again and compare it with the cache")
+	f.BoolVar(&o.Fill, "fill", false, "load until the cache is full; files that do not fit do not count as failures")
 	limitFlags(f, o)
 }
 
 // limitFlags adds the options that can be changed while a job runs.
 func limitFlags(f *pflag.FlagSet, o *client.LoadOptions) {
-	f.Var((*rateFlag)(&o.Bandwidth), "bandwidth", "fetch at most this `SIZE` a second, all workers together; 0 is no limit")
-	f.IntVar(&o.Concurrency, "concurrency", 0, "have at most `N` small files or blocks under way, all workers together; 0 is no limit")
+	f.Var((*rateFlag)(&o.Bandwidth), "bandwidth", "fetch at most this `SIZE` per second across all workers; 0 is no limit")
+	f.IntVar(&o.Concurrency, "concurrency", 0, "fetch at most `N` small files or blocks at once across all workers; 0 is no limit")
 }
 
 // loadOptionsText returns the flags that make the options.

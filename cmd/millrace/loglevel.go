@@ -27,8 +27,8 @@ func newLogLevelCommand(a *app) *cobra.Command {
 		Short: "Show or change the log level of running processes",
 		Long: `Show or change the log level of running processes: debug, info, warn or error.
 
-It asks the masters and workers of the cluster, and the mounts and gateways of this
-host. After a restart, a process has the level of its configuration again.`,
+It applies to the cluster's masters and workers, and to the mounts and gateways of this
+host. A restart resets a process to its configured level.`,
 		Example:   "  millrace log-level debug --only worker --for 10m",
 		Args:      cobra.MaximumNArgs(1),
 		ValidArgs: levels,
@@ -59,7 +59,7 @@ host. After a restart, a process has the level of its configuration again.`,
 		},
 	}
 	v.flags(c.Flags())
-	c.Flags().Var(&period, "for", "return to the former level after this long")
+	c.Flags().Var(&period, "for", "restore the previous level after this long")
 	a.outputFlag(c.Flags())
 	return c
 }

@@ -32,8 +32,8 @@ func newLsCommand(a *app) *cobra.Command {
 			return l.end()
 		},
 	}
-	c.Flags().BoolVarP(&l.long, "long", "l", false, "sizes, times and what is cached")
-	c.Flags().BoolVarP(&l.recursive, "recursive", "R", false, "all files below PATH")
+	c.Flags().BoolVarP(&l.long, "long", "l", false, "show size, modification time and cached share")
+	c.Flags().BoolVarP(&l.recursive, "recursive", "R", false, "list all files below PATH")
 	a.outputFlag(c.Flags())
 	return c
 }

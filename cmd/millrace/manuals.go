@@ -7,11 +7,11 @@ import (
 	"github.com/spf13/cobra/doc"
 )
 
-// newManualsCommand is for those who make packages.
+// newManualsCommand is for packagers.
 func newManualsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:    "manuals DIR",
-		Short:  "Write a man page of each command into a directory",
+		Short:  "Write the man pages of all commands to a directory",
 		Hidden: true,
 		Args:   cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

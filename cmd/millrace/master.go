@@ -21,8 +21,8 @@ func newMasterCommand(a *app) *cobra.Command {
 	}
 	f := c.Flags()
 	f.String("data-dir", "", "`DIR` of the master's state")
-	f.String("listen", "", "`HOST:PORT` of gRPC")
-	f.String("raft-listen", "", "`HOST:PORT` of Raft")
+	f.String("listen", "", "`HOST:PORT` of the gRPC service")
+	f.String("raft-listen", "", "`HOST:PORT` for Raft traffic between masters")
 	f.String("http-listen", "", "`HOST:PORT` of /metrics, /healthz, /readyz and /debug/pprof")
 	return c
 }

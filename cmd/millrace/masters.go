@@ -12,9 +12,9 @@ import (
 )
 
 func newMastersCommand(a *app) *cobra.Command {
-	c := &cobra.Command{Use: "masters", Short: "Look after the group of masters"}
+	c := &cobra.Command{Use: "masters", Short: "Manage the Raft group of masters"}
 	c.AddCommand(
-		a.withOutput(&cobra.Command{Use: "ls", Short: "List the masters, those included that wait to be added", RunE: a.withClient(listMasters)}),
+		a.withOutput(&cobra.Command{Use: "ls", Short: "List the masters, including those waiting to be added", RunE: a.withClient(listMasters)}),
 		newMastersAddCommand(a),
 		newMastersRemoveCommand(a),
 		newMastersTransferCommand(a),
@@ -41,17 +41,17 @@ func listMasters(ctx context.Context, out *printer, cl *client.Client, _ []strin
 }
 
 func newMastersAddCommand(a *app) *cobra.Command {
-	return newMastersChangeCommand(a, "add ID", "Make a master that waits to be added a voter; returns when it has caught up",
+	return newMastersChangeCommand(a, "add ID", "Add a waiting master as a voter; returns when it has caught up",
 		func(ctx context.Context, cl *client.Client, id string) error { return cl.AddMaster(ctx, id) })
 }
 
 func newMastersRemoveCommand(a *app) *cobra.Command {
-	return newMastersChangeCommand(a, "remove ID", "Take a master out of the group, also one that has lost its disk",
+	return newMastersChangeCommand(a, "remove ID", "Remove a master from the group, even one that has lost its disk",
 		func(ctx context.Context, cl *client.Client, id string) error { return cl.RemoveMaster(ctx, id) })
 }
 
 func newMastersTransferCommand(a *app) *cobra.Command {
-	c := newMastersChangeCommand(a, "transfer [ID]", "Make another master lead: ID, or the one that has applied most",
+	c := newMastersChangeCommand(a, "transfer [ID]", "Transfer leadership to ID, or to the most up-to-date master",
 		func(ctx context.Context, cl *client.Client, id string) error { return cl.TransferLeadership(ctx, id) })
 	c.Args = cobra.MaximumNArgs(1)
 	return c

@@ -13,26 +13,26 @@ import (
 )
 
 const mayBeMissing = `
-Whatever the cluster did after that is missing:
-  - Tokens, S3 keys and grants that were revoked since are valid again. Look at
-    "millrace tokens ls" and "millrace access ls", and revoke them once more.
-  - Tokens, grants, under-stores, rules, jobs and schedules that were made since are gone.
-    Those that were changed or removed are as before, and so are drained workers.
+All later changes are missing:
+  - Tokens, S3 keys and grants that were revoked since are valid again. Check
+    "millrace tokens ls" and "millrace access ls", and revoke them again.
+  - Tokens, grants, under-stores, rules, jobs and schedules that were created since are gone.
+    Later changes and removals are undone, and so is the draining of workers.
 `
 
 const backToAGroup = `
-Start this master: it leads alone. Then start each other master with an empty data
+Start this master: it is the only voter. Then start each other master with an empty data
 directory, and run "millrace masters add ID" for it.
 `
 
 func newMastersBackupCommand(a *app) *cobra.Command {
 	return a.withOutput(&cobra.Command{
 		Use:   "backup FILE",
-		Short: "Write the masters' state to a file: under-stores, rules, jobs, grants and tokens",
+		Short: "Back up the masters' state to a file: under-stores, rules, jobs, grants and tokens",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] == "-" || args[0] == "" {
-				return usagef("a backup needs the name of a file, so that it can be written whole or not at all")
+				return usagef("a backup needs the name of a file, so that it can be written atomically")
 			}
 			cl, err := a.connect(cmd)
 			if err != nil {
@@ -57,7 +57,7 @@ func newMastersBackupCommand(a *app) *cobra.Command {
 func newMastersRestoreCommand(a *app) *cobra.Command {
 	return newOfflineCommand(a, &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Fill the empty data directory of one stopped master from a backup, when all masters are lost",
+		Short: "Restore a backup into a stopped master's empty data directory, after all masters were lost",
 		Args:  cobra.ExactArgs(1),
 	}, func(cmd *cobra.Command, s *launch.Settings, args []string) error {
 		salvage, err := launch.RestoreMaster(cmd.Context(), s, a.deps(s), args[0])
@@ -72,7 +72,7 @@ func newMastersRecoverCommand(a *app) *cobra.Command {
 	var yes bool
 	c := newOfflineCommand(a, &cobra.Command{
 		Use:   "recover",
-		Short: "Make one stopped master lead alone, when a majority of the disks is gone for good",
+		Short: "Force a new cluster from one stopped master, after the quorum is permanently lost",
 	}, func(cmd *cobra.Command, s *launch.Settings, _ []string) error {
 		salvage, err := launch.RecoverMaster(cmd.Context(), s, a.deps(s), yes)
 		switch {
@@ -82,9 +82,9 @@ func newMastersRecoverCommand(a *app) *cobra.Command {
 			return showSalvage(a.printer, salvage, backToAGroup)
 		}
 		return errors.Join(showSalvage(a.printer, salvage, "\n"),
-			errors.New("nothing was changed: if the other masters are gone for good, run this again with --yes"))
+			errors.New("nothing was changed: if the other masters are permanently lost, run this again with --yes"))
 	})
-	c.Flags().BoolVar(&yes, "yes", false, "do it; without this, only say what the master holds and what may be missing")
+	c.Flags().BoolVar(&yes, "yes", false, "make the change; without it, only show the master's state and what may be missing")
 	return c
 }
 
@@ -121,12 +121,12 @@ func showSalvage(out *printer, s cachemaster.Salvage, next string) error {
 	fmt.Fprintf(out.stdout, "  under-stores: %d, workers: %d, rules: %d, jobs: %d, schedules: %d, grants: %d, tokens: %d\n",
 		s.UnderStores, s.Workers, s.Rules, s.Jobs, s.Schedules, s.Grants, s.Tokens)
 	if s.Unconfirmed > 0 {
-		fmt.Fprintf(out.stdout, "  changes that are kept, though their callers may have seen them fail: %d\n", s.Unconfirmed)
+		fmt.Fprintf(out.stdout, "  unconfirmed changes that are kept (their callers may have seen an error): %d\n", s.Unconfirmed)
 	}
 	fmt.Fprint(out.stdout, mayBeMissing, next)
 	return nil
 }
 
 func lostJobFiles(n int) error {
-	return fmt.Errorf("%d files of load jobs are missing: a job without its list fails, and others cannot name all that failed", n)
+	return fmt.Errorf("%d files of load jobs are missing: a job without its path list will fail, and others cannot list all their failures", n)
 }

@@ -11,7 +11,7 @@ func newMkdirCommand(a *app) *cobra.Command {
 	var o client.MkdirOptions
 	c := &cobra.Command{
 		Use:   "mkdir PATH...",
-		Short: "Make directories in an under-store that has write=through",
+		Short: "Create directories in an under-store that has write=through",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cl, err := a.connectToChange(cmd, pathArgs(args)...)
@@ -34,7 +34,7 @@ func newMkdirCommand(a *app) *cobra.Command {
 			return f.end()
 		},
 	}
-	c.Flags().BoolVarP(&o.Parents, "parents", "p", false, "make the directories above too, and accept one that exists")
+	c.Flags().BoolVarP(&o.Parents, "parents", "p", false, "create missing parents, and accept an existing directory")
 	a.outputFlag(c.Flags())
 	return c
 }

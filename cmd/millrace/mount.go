@@ -21,7 +21,7 @@ func newMountCommand(a *app) *cobra.Command {
 	var background, unlessMounted bool
 	c := &cobra.Command{
 		Use:   "mount MOUNTPOINT",
-		Short: "Mount the namespace on a directory",
+		Short: "Mount the namespace on a local directory with FUSE",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, _, err := a.settings(cmd, bind)
@@ -32,7 +32,7 @@ func newMountCommand(a *app) *cobra.Command {
 				return usageError{err}
 			}
 			if !strings.HasPrefix(root, "/") {
-				return usagef("--path %q: want a path of the namespace, which begins with a slash", root)
+				return usagef("--path %q: want a path of the namespace, starting with a slash", root)
 			}
 			if err := s.NeedDirs("fuse"); err != nil {
 				return err
@@ -54,11 +54,11 @@ func newMountCommand(a *app) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&root, "path", "/", "`PATH` of the namespace that is mounted")
+	f.StringVar(&root, "path", "/", "`PATH` in the namespace to mount")
 	f.StringVarP(&options, "options", "o", "", "mount `OPTIONS`, separated by commas: ro, rw, allow_other, uid=, gid=, umask=, file_mode=, dir_mode=, noexec, list_xattrs, passthrough=auto|off, no_open, read_ahead=, nonempty")
-	f.BoolVar(&background, "background", false, "return when it is mounted; umount ends it")
-	f.BoolVar(&unlessMounted, "unless-mounted", false, "with --background: be content when the same path of the same cluster is mounted there already")
-	f.String("data-dir", "", "`DIR` of locks, addresses and logs")
+	f.BoolVar(&background, "background", false, "keep running in the background, and return once mounted")
+	f.BoolVar(&unlessMounted, "unless-mounted", false, "with --background: succeed if the same path of the same cluster is already mounted there")
+	f.String("data-dir", "", "`DIR` for lock files, addresses and logs")
 	f.String("http-listen", "", "`HOST:PORT` of /metrics, /healthz, /readyz and /debug/pprof")
 	return c
 }

@@ -20,8 +20,7 @@ const mountHelper = "mount.millrace"
 // defaultMasterPort is that of a master whose address names none.
 const defaultMasterPort = "7760"
 
-// systemDataDir is for mounts that the system makes as it boots, when nobody
-// has a home.
+// systemDataDir is for mounts at boot time, when HOME is not set.
 const systemDataDir = "/var/lib/millrace/mount"
 
 // runAs is run for a whole command line, the program's own name first: what

@@ -12,9 +12,10 @@ func newMvCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "mv SRC... DST",
 		Short: "Rename or move files and directories",
-		Long: "Renames SRC to DST, or moves it into DST if that is a directory. Both need write=through.\n" +
-			"A directory of S3, and one that goes to another under-store, is moved file by file, which is not atomic.\n" +
-			"If that is interrupted, the same command resumes it.",
+		Long: `Renames SRC to DST, or moves it into DST if that is a directory. Both need write=through.
+
+A directory in S3, or one that moves to another under-store, is moved file by file, which
+is not atomic. If that is interrupted, run the same command again to resume.`,
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			last := len(args) - 1
@@ -36,7 +37,7 @@ func newMvCommand(a *app) *cobra.Command {
 			}})
 		},
 	}
-	c.Flags().BoolVarP(&o.NoClobber, "no-clobber", "n", false, "fail if the new name is taken")
+	c.Flags().BoolVarP(&o.NoClobber, "no-clobber", "n", false, "fail if the destination exists")
 	transferFlags(a.printer, c, &o.Options)
 	return c
 }

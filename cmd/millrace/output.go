@@ -25,18 +25,19 @@ type printer struct {
 	output         string // the value of --output
 }
 
-// outputFlag adds --output. short is "o", or "" on mount.
+// outputFlag adds --output.
 func (out *printer) outputFlag(f *pflag.FlagSet) {
 	out.output = "table"
-	f.VarP(&choice{&out.output, []string{"table", "json"}}, "output", "o", "table or json")
+	f.VarP(&choice{&out.output, []string{"table", "json"}}, "output", "o", "output format")
 }
 
+// withOutput adds --output to a command, and returns the command.
 func (out *printer) withOutput(c *cobra.Command) *cobra.Command {
 	out.outputFlag(c.Flags())
 	return c
 }
 
-// warn prints what works and should be mended; nil is nothing.
+// warn prints warnings; nil ones are skipped.
 func (out *printer) warn(warnings ...error) {
 	for _, err := range warnings {
 		if err != nil {
@@ -111,7 +112,7 @@ func (out *printer) table(head ...string) *table {
 	return t
 }
 
-// section is a table behind another one.
+// section starts a table after an empty line.
 func (out *printer) section(head ...string) *table {
 	_, err := fmt.Fprintln(out.stdout)
 	t := out.table(head...)
@@ -148,7 +149,7 @@ func isTerminal(w io.Writer) bool {
 	return err == nil && rows > 0
 }
 
-// percent is never rounded to 0 % or 100 % of what is neither.
+// percent formats a share, without ever rounding to 0% or 100%.
 func percent(part, whole int64) string {
 	p := min(max(100*float64(part)/float64(whole), 0.1), 99.9)
 	return strconv.FormatFloat(p, 'f', 1, 64) + "%"
@@ -161,8 +162,7 @@ func sizeText(n int64) string                 { return text.Size(n) }
 func timeText(t time.Time) string             { return text.Time(t) }
 func plural(n int64, one, many string) string { return text.Plural(n, one, many) }
 
-// noNil turns a list that is not there into an empty one, which is what JSON
-// should say.
+// noNil returns an empty list for nil, so that JSON has [] and not null.
 func noNil[T any](list []T) []T {
 	if list == nil {
 		return []T{}

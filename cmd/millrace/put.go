@@ -14,10 +14,12 @@ func newPutCommand(a *app) *cobra.Command {
 	o := transfer.PutOptions{Mounted: mountedPath}
 	c := &cobra.Command{
 		Use:   "put SRC... DST",
-		Short: "Copy files into an under-store that has write=through",
-		Long: "Copies the local file SRC, or standard input for -, to DST. It copies into DST if that is a directory or\n" +
-			"ends with a slash. With -r SRC may be a directory; SRC/. stands for what is in it. Missing directories\n" +
-			"are made. A file appears when the under-store has all of it, and not before.",
+		Short: "Upload files to an under-store that has write=through",
+		Long: `Copies the local file SRC to DST, or into DST if that is a directory or ends with a slash.
+If SRC is -, standard input is copied. With -r, SRC may be a directory; SRC/. copies only
+its contents. Missing directories are created.
+
+A file appears in the under-store only when all of it has been uploaded.`,
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			sources, dst := args[:len(args)-1], args[len(args)-1]
@@ -37,7 +39,7 @@ func newPutCommand(a *app) *cobra.Command {
 		},
 	}
 	c.Flags().BoolVarP(&o.Recursive, "recursive", "r", false, "copy directories")
-	c.Flags().BoolVarP(&o.NoClobber, "no-clobber", "n", false, "skip files that are there already")
+	c.Flags().BoolVarP(&o.NoClobber, "no-clobber", "n", false, "skip files that already exist")
 	transferFlags(a.printer, c, &o.Options)
 	return c
 }

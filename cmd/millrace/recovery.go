@@ -15,12 +15,13 @@ import (
 func newRecoveryCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "recovery",
-		Short: "List, store or discard files that were written through a mount and could not be stored",
-		Long: "A worker keeps such a file in its recovery directory for a day: after a failed close, of which shells\n" +
-			"do not tell, and when a mount ended while the file was open.",
+		Short: "Recover files that were written through a mount but not uploaded",
+		Long: `If an upload fails at close (which shells do not report), or a mount ends while a file is
+open for writing, the worker keeps the file in its recovery directory for a day. These
+commands list, print, upload or discard such files.`,
 	}
 	var force bool
-	store := newRecoveryActionCommand(a, "store", "Store files under their paths; an append goes to the end of what is there now",
+	store := newRecoveryActionCommand(a, "store", "Upload files to their paths; an append is added to the current file",
 		func(ctx context.Context, cl *client.Client, f *client.RecoveryFile) error {
 			err := cl.StoreRecoveryFile(ctx, f, force)
 			if errors.Is(err, errs.Stale) {
@@ -31,10 +32,10 @@ func newRecoveryCommand(a *app) *cobra.Command {
 			}
 			return err
 		})
-	store.Flags().BoolVarP(&force, "force", "f", false, "replace a later version, and repeat what may have been stored before")
+	store.Flags().BoolVarP(&force, "force", "f", false, "overwrite a newer version, and repeat an upload that may already have succeeded")
 	c.AddCommand(
 		a.withOutput(&cobra.Command{
-			Use: "ls", Short: "List the files whose paths you may write",
+			Use: "ls", Short: "List the recoverable files whose paths you may write",
 			RunE: a.withClient(func(ctx context.Context, out *printer, cl *client.Client, _ []string) error {
 				files, err := cl.RecoveryFiles(ctx)
 				if out.output == "json" {
@@ -48,7 +49,7 @@ func newRecoveryCommand(a *app) *cobra.Command {
 			func(ctx context.Context, cl *client.Client, f *client.RecoveryFile) error {
 				return cl.DiscardRecoveryFile(ctx, f)
 			}),
-		newRecoveryActionCommand(a, "cat", "Print the bytes of files; of an append, the appended ones",
+		newRecoveryActionCommand(a, "cat", "Print the contents of files; for an append, only the appended bytes",
 			func(ctx context.Context, cl *client.Client, f *client.RecoveryFile) error {
 				return cl.CopyRecoveryFile(ctx, a.stdout, f)
 			}),
@@ -87,7 +88,7 @@ func newRecoveryActionCommand(a *app, name, short string, do func(context.Contex
 			return failed
 		}),
 	}
-	c.Flags().BoolVar(&all, "all", false, "take all files, the oldest first")
+	c.Flags().BoolVar(&all, "all", false, "apply to all files, oldest first")
 	return c
 }
 

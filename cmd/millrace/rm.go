@@ -12,9 +12,11 @@ func newRmCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "rm PATH...",
 		Short: "Delete files from their under-store",
-		Long: "Deletes files from their under-store, which needs write=through. To drop them from the cache alone, use\n" +
-			"`millrace free`. Links are removed, not followed. A directory at or below which an under-store is bound\n" +
-			"is refused before anything in it is removed.",
+		Long: `Deletes files from their under-store, which needs write=through. To remove them only from
+the cache, use "millrace free".
+
+Symbolic links are removed, not followed. If an under-store is bound at or below a
+directory, the directory is refused and nothing in it is deleted.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkNames(args); err != nil {
@@ -25,7 +27,7 @@ func newRmCommand(a *app) *cobra.Command {
 			}})
 		},
 	}
-	c.Flags().BoolVarP(&o.Recursive, "recursive", "r", false, "remove directories with all that is in them")
+	c.Flags().BoolVarP(&o.Recursive, "recursive", "r", false, "remove directories and their contents")
 	c.Flags().BoolVarP(&o.EmptyDirs, "dir", "d", false, "remove empty directories")
 	c.Flags().BoolVarP(&o.IgnoreMissing, "force", "f", false, "ignore paths that do not exist")
 	transferFlags(a.printer, c, &o.Options)

@@ -13,21 +13,21 @@ import (
 	"millrace/rule"
 )
 
-const rulesHelp = `Sets what stays in the cache, for a path and all below it. For each key, the rule with the
-longest path wins. Keys that are not named stay as they are; KEY= removes one.
+const rulesHelp = `Sets the cache rule for a path and everything below it. For each key, the rule with the
+longest path wins. Keys that you leave out are unchanged; KEY= removes a key.
 
-  pin=yes|memory|ssd|hdd|no   never evict it, and keep it on that medium
-  expire=7d|never             how long after it was fetched a file expires
-  then=free|refresh           drop it then (the default), or ask the under-store and load a new version
-  quota=2TiB|none             how much of it may be cached, on all workers together
-  admit=LIST|all              keep only files with one of these patterns and all of these sizes
-  skip=LIST|none              never keep files with one of these patterns or sizes
+  pin=yes|memory|ssd|hdd|no   never evict the data; a medium also says where to keep it
+  expire=7d|never             time to live, counted from when a file was fetched
+  then=free|refresh           on expiry, evict the file (default), or revalidate and reload it
+  quota=2TiB|none             how much may be cached, across all workers
+  admit=LIST|all              cache only files that match one of the patterns and all size limits
+  skip=LIST|none              never cache files that match one of the patterns or size limits
 
-A LIST has patterns (*.tmp, logs/**) and sizes ('<=1GiB', '>4KiB') with commas between them.
+A LIST is comma-separated patterns (*.tmp, logs/**) and size limits ('<=1GiB', '>4KiB').
 admit=1GiB means up to that size, and skip=1GiB above it.`
 
 func newRuleCommands(a *app) []*cobra.Command {
-	c := &cobra.Command{Use: "rules", Short: "Say by path what stays in the cache: pins, ages, quotas and admission"}
+	c := &cobra.Command{Use: "rules", Short: "Manage cache rules by path: pinning, expiry, quotas and admission"}
 	c.AddCommand(
 		newRulesSetCommand(a),
 		a.withOutput(&cobra.Command{Use: "ls", Short: "List the rules, and what is cached and pinned under each", RunE: a.withClient(listRules)}),
@@ -85,7 +85,7 @@ func parseRuleSettings(args []string) (map[string]string, error) {
 func newRulesRemoveCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "rm PATH...",
-		Short: "Remove the rule of a path; what is cached stays until it is evicted",
+		Short: "Remove the rule of a path; cached data stays until it is evicted",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return changeRules(a, cmd, args, (*client.Client).RemoveRule)
@@ -99,9 +99,9 @@ func newPinCommand(a *app) *cobra.Command {
 	var medium string
 	c := &cobra.Command{
 		Use:   "pin PATH...",
-		Short: "Keep what is cached of a path from being evicted",
-		Long: "Keeps what is cached of a path, now or later, from being evicted. It is short for\n" +
-			"rules set PATH pin=yes, and loads nothing: millrace load does.",
+		Short: "Protect the cached data under a path from eviction",
+		Long: `Protects the data under a path from eviction, whether it is cached now or later. It is short
+for "millrace rules set PATH pin=yes". It loads nothing; use "millrace load" for that.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return changeRules(a, cmd, args, func(c *client.Client, ctx context.Context, p string) (client.RuleChange, error) {
@@ -109,7 +109,7 @@ func newPinCommand(a *app) *cobra.Command {
 			})
 		},
 	}
-	c.Flags().Var(&choice{&medium, []string{"memory", "ssd", "hdd"}}, "medium", "keep it on this medium")
+	c.Flags().Var(&choice{&medium, []string{"memory", "ssd", "hdd"}}, "medium", "keep the data on this medium")
 	a.outputFlag(c.Flags())
 	return c
 }
@@ -117,7 +117,7 @@ func newPinCommand(a *app) *cobra.Command {
 func newUnpinCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "unpin PATH...",
-		Short: "Let what is cached of a path be evicted again",
+		Short: "Allow the cached data under a path to be evicted again",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return changeRules(a, cmd, args, func(c *client.Client, ctx context.Context, p string) (client.RuleChange, error) {
@@ -144,10 +144,10 @@ func changeRules(a *app, cmd *cobra.Command, paths []string, change func(*client
 			return err
 		}
 		if changed.Missing {
-			fmt.Fprintf(a.stderr, "%s does not exist; the rule is set, and holds for what comes there\n", printable(p))
+			fmt.Fprintf(a.stderr, "%s does not exist; the rule is set, and applies once it does\n", printable(p))
 		}
 		if len(changed.Behind) > 0 {
-			fmt.Fprintf(a.stderr, "these workers go on with the old rules until they hear from a master: %s\n", strings.Join(changed.Behind, ", "))
+			fmt.Fprintf(a.stderr, "these workers keep the old rules until they reach a master: %s\n", strings.Join(changed.Behind, ", "))
 		}
 		if a.output == "json" {
 			return a.jsonLine(changed)

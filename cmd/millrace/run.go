@@ -48,7 +48,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	}
 }
 
-// errReported is a failure whose reason the user has already been told.
+// errReported is a failure that has already been printed.
 var errReported = errors.New("failed")
 
 // usageError is a wrong command line.
@@ -62,7 +62,7 @@ func usagef(format string, a ...any) error { return usageError{fmt.Errorf(format
 func newRootCommand(a *app) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "millrace",
-		Short:         "A distributed cache for data in S3 and other under-stores",
+		Short:         "A distributed cache for data in S3, HDFS and other under-stores",
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
@@ -72,8 +72,8 @@ func newRootCommand(a *app) *cobra.Command {
 	f := root.PersistentFlags()
 	f.String("config", "", "configuration `FILE` (MILLRACE_CONFIG)")
 	f.String("masters", "", "gRPC addresses of the masters, `HOST:PORT[,...]` (MILLRACE_MASTERS; default 127.0.0.1:7760)")
-	f.String("log-level", "", "`LEVEL` of the log: debug, info, warn or error")
-	f.String("log-format", "", "`FORMAT` of the log: text or json")
+	f.String("log-level", "", "log `LEVEL`: debug, info, warn or error")
+	f.String("log-format", "", "log `FORMAT`: text or json")
 	root.AddCommand(
 		newUpCommand(a), newMasterCommand(a), newWorkerCommand(a), newMountCommand(a), newUmountCommand(), newGatewayCommand(a),
 		newUFSCommand(a), newLoadCommand(a), newJobsCommand(a),
@@ -91,8 +91,8 @@ func newRootCommand(a *app) *cobra.Command {
 	return root
 }
 
-// strict makes wrong arguments usage errors everywhere, and a command that
-// only groups others one when it is called alone.
+// strict turns wrong arguments into usage errors for all commands, and likewise a group of commands
+// that is called without one.
 func strict(c *cobra.Command) {
 	for _, sub := range c.Commands() {
 		strict(sub)
@@ -119,11 +119,11 @@ func strict(c *cobra.Command) {
 	}
 }
 
-// helpCommand is cobra's, which exits 0 for a command that there is not.
+// helpCommand replaces cobra's, which exits 0 for an unknown command.
 func helpCommand(root *cobra.Command) *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND]",
-		Short: "Show what a command does",
+		Short: "Show the help of a command",
 		Args:  cobra.ArbitraryArgs,
 		RunE: func(_ *cobra.Command, args []string) error {
 			c, rest, err := root.Find(args)
@@ -153,7 +153,7 @@ func commandNames(c *cobra.Command) []string {
 	return list
 }
 
-// choice is a flag whose values are few.
+// choice is a flag with a fixed set of values.
 type choice struct {
 	value *string
 	from  []string

@@ -49,7 +49,7 @@ func newStatusCommand(a *app) *cobra.Command {
 			return cmp.Or(printStatus(a.printer, st, hitRatio), printUnstored(a.printer, st, unstored))
 		},
 	}
-	c.Flags().Var(&wait, "wait", "wait this long for the cluster to serve reads; fail if it does not")
+	c.Flags().Var(&wait, "wait", "wait up to this long for the cluster to serve reads, then fail")
 	a.outputFlag(c.Flags())
 	return c
 }
@@ -157,7 +157,7 @@ func printGateways(out *printer, list []client.GatewayStatus) error {
 	return t.flush()
 }
 
-// printUFSErrors names the under-stores that do not serve somebody.
+// printUFSErrors lists the under-stores that a master or worker cannot use.
 func printUFSErrors(out *printer, list []client.UFSTrouble) error {
 	if len(list) == 0 {
 		return nil
@@ -169,7 +169,7 @@ func printUFSErrors(out *printer, list []client.UFSTrouble) error {
 	return t.flush()
 }
 
-// printSecurity says how far the members are with security, and who still comes plainly.
+// printSecurity shows each member's security mode, and its clients that still connect without TLS.
 func printSecurity(out *printer, list []client.MemberSecurity) error {
 	if len(list) == 0 {
 		return nil

@@ -58,7 +58,7 @@ type opsAddress struct {
 func (o opsAddress) String() string { return o.role + " " + cmp.Or(o.id, o.address) }
 
 func (v *survey) flags(f *pflag.FlagSet) {
-	f.StringArrayVar(&v.dataDirs, "data-dir", nil, "data `DIR` of processes on this host, instead of those of the configuration; may be repeated")
+	f.StringArrayVar(&v.dataDirs, "data-dir", nil, "data `DIR` of processes on this host, instead of the configured ones; may be repeated")
 	f.StringSliceVar(&v.only, "only", nil, "ask only these `ROLES` (master, worker, mount, gateway) or IDs")
 	f.StringSliceVar(&v.addresses, "address", nil, "ask only the processes with these HTTP addresses, `HOST:PORT[,...]`")
 }

@@ -19,7 +19,7 @@ func TestSyncSaysWhatItDoesNotKnow(t *testing.T) {
 		t.Error("a silent mount is no failure")
 	}
 	text := syncText(s) + out.String()
-	for _, want := range []string{"added    2 more", "heard by 1 of 2", "no earlier knowledge of 6 files", "mount /mnt/x on gpu7 has not", "warning: master m2"} {
+	for _, want := range []string{"added    2 more", "confirmed by 1 of 2", "no earlier metadata for 6 files", "mount /mnt/x on gpu7 has not", "warning: master m2"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is not in\n%s", want, text)
 		}

@@ -10,13 +10,13 @@ import (
 )
 
 func newTokensCommand(a *app) *cobra.Command {
-	c := &cobra.Command{Use: "tokens", Short: "Look after tokens, and keys for the S3 gateway"}
+	c := &cobra.Command{Use: "tokens", Short: "Manage tokens, and keys for the S3 gateway"}
 	c.AddCommand(
 		newTokensCreateCommand(a),
 		a.withOutput(&cobra.Command{Use: "ls", Short: "List tokens and keys, without their secrets", RunE: a.withClient(listTokens)}),
 		&cobra.Command{
 			Use:   "revoke ID",
-			Short: "End a token or a key pair",
+			Short: "Revoke a token or a key pair",
 			Args:  cobra.ExactArgs(1),
 			RunE: a.withClient(func(ctx context.Context, _ *printer, cl *client.Client, args []string) error {
 				return cl.RevokeToken(ctx, args[0])
@@ -30,7 +30,7 @@ func newTokensCreateCommand(a *app) *cobra.Command {
 	var o client.TokenOptions
 	c := &cobra.Command{
 		Use:     "create NAME",
-		Short:   "Print a new secret whose holder has the grants of a name. It cannot be shown again",
+		Short:   "Create a token with the grants of NAME; its secret is printed only once",
 		Example: "  (umask 077; millrace tokens create ann >token)",
 		Args:    cobra.ExactArgs(1),
 		RunE: a.withClient(func(ctx context.Context, out *printer, cl *client.Client, args []string) error {
@@ -47,8 +47,8 @@ func newTokensCreateCommand(a *app) *cobra.Command {
 			return err
 		}),
 	}
-	c.Flags().BoolVar(&o.S3, "s3", false, "make a key pair for the S3 gateway")
-	c.Flags().Var((*ageFlag)(&o.Life), "valid", "for how long it holds, an `AGE` such as 90d (default: until it is revoked)")
+	c.Flags().BoolVar(&o.S3, "s3", false, "create a key pair for the S3 gateway")
+	c.Flags().Var((*ageFlag)(&o.Life), "valid", "validity period, an `AGE` such as 90d (default: until revoked)")
 	return a.withOutput(c)
 }
 

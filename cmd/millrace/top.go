@@ -20,11 +20,11 @@ func newTopCommand(a *app) *cobra.Command {
 	interval, count := size.Duration(2*time.Second), 0
 	c := &cobra.Command{
 		Use:   "top [MOUNT]",
-		Short: "Show live what the cluster serves, hits and fetches",
-		Long: `Show live what the cluster serves, hits and fetches, in total and by worker.
+		Short: "Show live throughput and hit ratio",
+		Long: `Shows live throughput and hit ratio, for the cluster and for each worker.
 
-MOUNT names the cluster by one of its mounts. In a terminal the screen is redrawn
-until q or Ctrl-C. Otherwise, or with --count, one report follows the other.`,
+MOUNT selects the cluster by one of its mount points. On a terminal the screen is
+redrawn until q or Ctrl-C. Otherwise, or with --count, reports are printed in sequence.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if interval.Std() < 100*time.Millisecond || count < 0 {
@@ -54,8 +54,8 @@ until q or Ctrl-C. Otherwise, or with --count, one report follows the other.`,
 			return t.run(ctx, interval.Std(), count, show)
 		},
 	}
-	c.Flags().Var(&interval, "interval", "time between two reports")
-	c.Flags().IntVarP(&count, "count", "n", 0, "end after `N` reports")
+	c.Flags().Var(&interval, "interval", "time between reports")
+	c.Flags().IntVarP(&count, "count", "n", 0, "exit after `N` reports")
 	a.outputFlag(c.Flags())
 	return c
 }

@@ -26,8 +26,8 @@ func newTraceCommand(a *app) *cobra.Command {
 		Short: "Print the operations of a mount, with their latency and the source of the bytes",
 		Long: `Print the operations of a mount, with their latency and the source of the bytes.
 
-MOUNT is a mount point, or a path below one to see only that part. What the kernel
-answers from its own caches, or reads by passthrough, does not reach the mount.`,
+MOUNT is a mount point, or a path below one to trace only that part. Operations that the
+kernel serves from its caches, and passthrough reads, do not appear.`,
 		Example: "  millrace trace /mnt/data --op open,read --slower-than 50ms",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -54,7 +54,7 @@ answers from its own caches, or reads by passthrough, does not reach the mount.`
 	f := c.Flags()
 	f.StringSliceVar(&filter.ops, "op", nil, "show only these `OPERATIONS`, such as open,read,write")
 	f.Var(&filter.slower, "slower-than", "show only operations that took at least this long")
-	f.Var(&period, "for", "end after this long (default: at Ctrl-C)")
+	f.Var(&period, "for", "exit after this long (default: at Ctrl-C)")
 	a.outputFlag(f)
 	return c
 }
@@ -75,7 +75,7 @@ const traceColumns = "%-12s %7v %-9s %11s %-7s %-23s %s\n"
 
 func runTrace(ctx context.Context, out *printer, point string, filter *traceFilter) error {
 	attached := func() {
-		fmt.Fprintf(out.stderr, "tracing %s; Ctrl-C ends it\n", printable(point))
+		fmt.Fprintf(out.stderr, "tracing %s; press Ctrl-C to stop\n", printable(point))
 		if out.output != "json" {
 			fmt.Fprintf(out.stdout, traceColumns, "TIME", "PID", "OPERATION", "TOOK", "RESULT", "SOURCE", "PATH")
 		}

@@ -109,8 +109,8 @@ func trailingSlash(dst string) string {
 	return ""
 }
 
-// checkNames refuses arguments of rm and mv that app.connect would turn into the path of
-// something that the user did not name.
+// checkNames refuses arguments of rm and mv that connect would resolve to something that the user
+// did not name.
 func checkNames(args []string) error {
 	for _, arg := range args {
 		if base := path.Base(arg); base == "." || base == ".." {
@@ -120,7 +120,7 @@ func checkNames(args []string) error {
 		place, mounted := fuse.Lookup(name)
 		if _, inside := fuse.Lookup(filepath.Dir(name)); mounted && !inside {
 			if _, err := os.Readlink(name); err == nil {
-				return usagef("%q is a link on this host; if you mean what it leads to, give that path: %q", arg, place.Path)
+				return usagef("%q is a link on this host; if you mean its target, give that path: %q", arg, place.Path)
 			}
 		}
 	}

@@ -22,7 +22,7 @@ func newUFSCommand(a *app) *cobra.Command {
 		newUFSAddCommand(a),
 		newUFSApplyCommand(a),
 		newUFSSetCommand(a),
-		a.withOutput(&cobra.Command{Use: "ls", Short: "List the under-stores and where they are bound", RunE: a.withClient(listUFS)}),
+		a.withOutput(&cobra.Command{Use: "ls", Short: "List the under-stores and their paths", RunE: a.withClient(listUFS)}),
 		newUFSRemoveCommand(a),
 	)
 	return c
@@ -60,12 +60,12 @@ func newUFSAddCommand(a *app) *cobra.Command {
 	return c
 }
 
-// warnUnserved names the workers that an under-store does not serve, which was just
-// bound: the masters alone have tried it. Older masters do not know the question.
+// warnUnserved reports the workers that cannot use an under-store that was just bound; so far only
+// the masters have tested it. Older masters do not support the check.
 func warnUnserved(ctx context.Context, out *printer, cl *client.Client, p string) {
 	troubles, err := cl.CheckUFS(ctx, p, true)
 	if err != nil && errs.KindOf(err) != errs.Unsupported {
-		_, _ = fmt.Fprintln(out.stderr, "millrace: warning: it is bound, but nobody knows whether it serves the workers: "+oneLine(err.Error()))
+		_, _ = fmt.Fprintln(out.stderr, "millrace: warning: it is bound, but the workers' access to it could not be checked: "+oneLine(err.Error()))
 	}
 	for _, t := range troubles {
 		_, _ = fmt.Fprintln(out.stderr, "millrace: warning: it is bound, but does not serve "+oneLine(t.Role+" "+t.Member+": "+t.Error))
@@ -73,7 +73,7 @@ func warnUnserved(ctx context.Context, out *printer, cl *client.Client, p string
 }
 
 func addUFSOptFlag(c *cobra.Command, options *[]string) {
-	c.Flags().StringArrayVar(options, "ufs-opt", nil, "option of the under-store, `key=value`; may be repeated (ufs add --help lists them)")
+	c.Flags().StringArrayVar(options, "ufs-opt", nil, "under-store option, `key=value`; may be repeated (see millrace ufs add --help)")
 }
 
 func listUFS(ctx context.Context, out *printer, cl *client.Client, _ []string) error {
@@ -95,10 +95,11 @@ func newUFSRemoveCommand(a *app) *cobra.Command {
 	var free bool
 	c := &cobra.Command{
 		Use:   "rm PATH",
-		Short: "Unbind the under-store at a path; its data stays where it is",
-		Long: "Unbinds the under-store at a path; its data stays where it is. What is cached of it stays for some time\n" +
-			"(worker.keep_unbound, an hour) and is evicted before all else: when the same URI is bound again, it finds\n" +
-			"that. --free gives the room back at once.",
+		Short: "Unbind an under-store; its data is not deleted",
+		Long: `Unbinds the under-store at a path. Its data is not deleted.
+
+Its cached data is kept for a while (worker.keep_unbound, one hour by default), and is
+reused if the same URI is bound again. It is the first to be evicted; --free evicts it now.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cl, err := a.connect(cmd, &args[0])
@@ -116,7 +117,7 @@ func newUFSRemoveCommand(a *app) *cobra.Command {
 			return err
 		},
 	}
-	c.Flags().BoolVar(&free, "free", false, "drop what is cached of it, too")
+	c.Flags().BoolVar(&free, "free", false, "also evict its cached data")
 	return c
 }
 
@@ -133,9 +134,8 @@ func parseUFSOptions(list []string) (map[string]string, error) {
 	return parsePairs("--ufs-opt", list)
 }
 
-// parsePairs reads options of an under-store, key=value, which messages say to be
-// of a flag or an argument. Their values are never repeated there, since one of
-// them may be a secret by mistake.
+// parsePairs parses an under-store's options, key=value. name is the flag or command for error
+// messages, which never repeat a value, since it might be a secret.
 func parsePairs(name string, list []string) (map[string]string, error) {
 	m := map[string]string{}
 	for _, s := range list {
@@ -181,11 +181,11 @@ func checkURI(uri string) (string, error) {
 	u, err := url.Parse(head)
 	switch {
 	case err != nil:
-		return "", usagef("the under-store's URI cannot be read, want one like s3://bucket/prefix, hdfs://namenode/dir or file:///dir")
+		return "", usagef("the under-store's URI cannot be parsed, want one like s3://bucket/prefix, hdfs://namenode/dir or file:///dir")
 	case u.User != nil:
-		return "", usagef("%s: credentials do not belong into the URI", u.Redacted()+name)
+		return "", usagef("%s: credentials do not belong in the URI", u.Redacted()+name)
 	case u.Scheme == "":
-		return "", usagef("%q is no URI of an under-store, want one like s3://bucket/prefix, hdfs://namenode/dir or file:///dir", uri)
+		return "", usagef("%q is not an under-store URI, want one like s3://bucket/prefix, hdfs://namenode/dir or file:///dir", uri)
 	}
 	if known := launch.UnderStores(); known[u.Scheme] == nil {
 		return "", errs.E(errs.Unsupported, "open under-store", uri,

@@ -17,9 +17,11 @@ import (
 func newUFSApplyCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "apply PATH URI [KEY=VALUE...]",
-		Short: "Bind an under-store, or give the bound one exactly these options",
-		Long: "Binds an under-store to a path. If it is bound there already, it gets exactly these options and keeps\n" +
-			"its cache. So the command can be repeated, as Helm and other tools that install do.\n" + ufsOptionsHelp(),
+		Short: "Bind an under-store, or replace its options if it is already bound",
+		Long: `Binds an under-store to a path. If it is already bound there, its options are replaced by
+exactly these, and its cache is kept. The command is idempotent, which suits Helm and other
+deployment tools.
+` + ufsOptionsHelp(),
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			options, err := parsePairs("ufs apply", args[2:])

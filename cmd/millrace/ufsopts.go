@@ -12,49 +12,49 @@ type ufsOption struct{ key, value, text string }
 // HDFS.
 func ufsOptions() (all, s3, hdfs []ufsOption) {
 	all = []ufsOption{
-		{"freshness", "ttl|never|always", "for how long what is known of names is believed (ttl)"},
-		{"ttl", "DURATION", "how long that is with freshness=ttl (60s)"},
-		{"sync_interval", "DURATION", "list everything again so often, and tell mounts what changed (never)"},
-		{"block_size", "SIZE", "of the blocks that files are divided into (64MiB)"},
-		{"placement", "local|spread", "replicas on the hosts that read, or none (local)"},
-		{"verify", "once|always", "how often a cached page is compared with its checksum (once)"},
+		{"freshness", "ttl|never|always", "revalidate cached metadata after the ttl, never, or always (ttl)"},
+		{"ttl", "DURATION", "lifetime of cached metadata with freshness=ttl (60s)"},
+		{"sync_interval", "DURATION", "run `millrace sync` on the whole under-store at this interval (never)"},
+		{"block_size", "SIZE", "size of the blocks that files are divided into (64MiB)"},
+		{"placement", "local|spread", "local also keeps replicas on the reading hosts; spread does not (local)"},
+		{"verify", "once|always", "when to verify the checksum of a cached page (once)"},
 		{"write", "read-only|through", "whether files may be written, renamed and removed (read-only)"},
-		{"max_bandwidth", "SIZE[/s]", "bytes of files per second and process (no limit)"},
-		{"max_requests", "NUMBER[/s]", "requests per second and process (no limit)"},
+		{"max_bandwidth", "SIZE[/s]", "data rate limit for each process (no limit)"},
+		{"max_requests", "NUMBER[/s]", "request rate limit for each process (no limit)"},
 	}
 	s3 = []ufsOption{
-		{"endpoint", "URL", "http(s)://HOST[:PORT] (AWS_ENDPOINT_URL, else AWS)"},
-		{"region", "NAME", "(that of the AWS environment, else us-east-1)"},
-		{"path_style", "BOOL", "the bucket in the path, not in the host name (by the endpoint)"},
+		{"endpoint", "URL", "S3 server, as http(s)://HOST[:PORT] (AWS_ENDPOINT_URL, else AWS)"},
+		{"region", "NAME", "AWS region (from the AWS environment, else us-east-1)"},
+		{"path_style", "BOOL", "use path-style instead of virtual-hosted addressing (depends on the endpoint)"},
 		{"anonymous", "BOOL", "do not sign requests"},
-		{"profile", "NAME", "of the AWS configuration files"},
-		{"credentials_file", "FILE", "in the format of ~/.aws/credentials"},
+		{"profile", "NAME", "profile in the AWS configuration files"},
+		{"credentials_file", "FILE", "file with keys, in the format of ~/.aws/credentials"},
 		{"access_key_env", "NAME", "environment variable that holds the access key"},
 		{"secret_key_env", "NAME", "environment variable that holds the secret key"},
-		{"session_token_env", "NAME", "environment variable that holds the token of temporary keys"},
-		{"requester_pays", "BOOL", "who asks pays"},
-		{"sse_c_key_file", "FILE", "key of objects that are encrypted with the customer's"},
-		{"sse_c_key_env", "NAME", "environment variable that holds that key, as base64"},
-		{"connections", "NUMBER", "idle connections that are kept (128)"},
+		{"session_token_env", "NAME", "environment variable that holds the session token"},
+		{"requester_pays", "BOOL", "for Requester Pays buckets"},
+		{"sse_c_key_file", "FILE", "file with the SSE-C key"},
+		{"sse_c_key_env", "NAME", "environment variable that holds the SSE-C key, in base64"},
+		{"connections", "NUMBER", "idle connections to keep open (128)"},
 		{"attributes", "ignore|strict", "whether chmod, chown and utimes do nothing or are refused (ignore)"},
-		{"abort_uploads_after", "DURATION", "abort unfinished uploads of this age, of any program; 0: none (only Millrace's, after 7 days)"},
-		{"sse", "AES256|aws:kms|aws:kms:dsse", "server-side encryption of what is written (as the object before, else the bucket's)"},
-		{"sse_kms_key", "ID", "the KMS key for that"},
-		{"storage_class", "NAME", "of what is written (the server's)"},
-		{"acl", "NAME", "canned ACL of what is written"},
-		{"tags", "KEY=VALUE&...", "tags of what is written, encoded as in a URL"},
+		{"abort_uploads_after", "DURATION", "abort any program's incomplete multipart uploads at this age; 0: never (only Millrace's, after 7 days)"},
+		{"sse", "AES256|aws:kms|aws:kms:dsse", "server-side encryption of written objects (that of the replaced object, else the bucket's)"},
+		{"sse_kms_key", "ID", "KMS key for server-side encryption"},
+		{"storage_class", "NAME", "storage class of written objects (the server's default)"},
+		{"acl", "NAME", "canned ACL of written objects"},
+		{"tags", "KEY=VALUE&...", "tags of written objects, URL-encoded"},
 	}
 	hdfs = []ufsOption{
-		{"namenodes", "HOST:PORT,...", "all NameNodes of a cluster that has several (by the URI and HADOOP_CONF_DIR)"},
-		{"user", "NAME", "who asks (HADOOP_USER_NAME, else the process's user)"},
-		{"conf_dir", "DIR", "with core-site.xml and hdfs-site.xml (HADOOP_CONF_DIR)"},
-		{"keytab", "FILE", "switches Kerberos on; with principal"},
-		{"principal", "NAME@REALM", "of the keytab"},
-		{"krb5_conf", "FILE", "(KRB5_CONFIG, else /etc/krb5.conf)"},
-		{"namenode_principal", "NAME/HOST", "of the NameNodes (as configured, else nn/_HOST)"},
-		{"use_hostname", "BOOL", "DataNodes by name, not by IP (as configured)"},
-		{"datanode_timeout", "DURATION", "how long a DataNode may bring nothing (2s)"},
-		{"namenode_timeout", "DURATION", "how long a call of a NameNode may take (5s)"},
+		{"namenodes", "HOST:PORT,...", "all NameNodes of an HA cluster (from the URI and HADOOP_CONF_DIR)"},
+		{"user", "NAME", "HDFS user (HADOOP_USER_NAME, else the process's user)"},
+		{"conf_dir", "DIR", "directory with core-site.xml and hdfs-site.xml (HADOOP_CONF_DIR)"},
+		{"keytab", "FILE", "keytab file; enables Kerberos, and needs principal"},
+		{"principal", "NAME@REALM", "Kerberos principal in the keytab"},
+		{"krb5_conf", "FILE", "Kerberos configuration (KRB5_CONFIG, else /etc/krb5.conf)"},
+		{"namenode_principal", "NAME/HOST", "Kerberos principal of the NameNodes (as configured, else nn/_HOST)"},
+		{"use_hostname", "BOOL", "connect to DataNodes by host name instead of IP address (as configured)"},
+		{"datanode_timeout", "DURATION", "how long to wait for data from a DataNode (2s)"},
+		{"namenode_timeout", "DURATION", "timeout of a NameNode call (5s)"},
 		{"clients", "NUMBER", "connections to the NameNode (4)"},
 	}
 	return all, s3, hdfs
@@ -67,7 +67,7 @@ func ufsOptionsHelp() string {
 	for _, group := range []struct {
 		title string
 		list  []ufsOption
-	}{{"Options of every under-store (--ufs-opt key=value), with their defaults:", all}, {"of S3:", s3}, {"and of HDFS:", hdfs}} {
+	}{{"Options of all under-stores (defaults in parentheses):", all}, {"S3 options:", s3}, {"HDFS options:", hdfs}} {
 		fmt.Fprintf(&b, "\n%s\n", group.title)
 		for _, o := range group.list {
 			fmt.Fprintf(&b, "  %-30s %s\n", o.key+"="+o.value, o.text)

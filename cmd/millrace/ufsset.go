@@ -11,11 +11,14 @@ import (
 func newUFSSetCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "set PATH KEY=VALUE...",
-		Short: "Change options of a bound under-store while it is read; what is cached stays",
-		Long: "Changes options of the under-store that is bound at a path, while it is read. What is cached stays,\n" +
-			"and requests under way end with the options that they began with. KEY= removes an option, so that\n" +
-			"its default holds again. block_size cannot change: the names of all cached pages are made with it.\n" +
-			"New options are tried first, and refused if the under-store does not answer with them.\n" + ufsOptionsHelp(),
+		Short: "Change the options of an under-store while it is in use; its cache is kept",
+		Long: `Changes options of the under-store at a path while it is in use. Its cache is kept, and
+requests in progress finish with the old options. The new options are tested first, and
+refused if the under-store does not answer with them.
+
+KEY= resets an option to its default. block_size cannot be changed, because all cached pages
+depend on it.
+` + ufsOptionsHelp(),
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			options, err := parsePairs("ufs set", args[1:])
@@ -32,7 +35,7 @@ func newUFSSetCommand(a *app) *cobra.Command {
 			}
 			a.warnAll(changed.Warnings)
 			if len(changed.Behind) > 0 {
-				fmt.Fprintf(a.stderr, "changed; these workers go on with the old options until they hear from a master: %s\n", strings.Join(changed.Behind, ", "))
+				fmt.Fprintf(a.stderr, "changed; these workers keep the old options until they reach a master: %s\n", strings.Join(changed.Behind, ", "))
 			}
 			return nil
 		},

@@ -15,7 +15,7 @@ func newUmountCommand() *cobra.Command {
 	var lazy bool
 	c := &cobra.Command{
 		Use:   "umount MOUNTPOINT",
-		Short: "End a mount",
+		Short: "Unmount a FUSE mount",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, cancel := context.WithTimeout(cmd.Context(), timeout.Std())
@@ -23,7 +23,7 @@ func newUmountCommand() *cobra.Command {
 			return fuse.Unmount(ctx, args[0], lazy)
 		},
 	}
-	c.Flags().Var(&timeout, "timeout", "wait this long for open files")
-	c.Flags().BoolVar(&lazy, "lazy", false, "take it out of sight at once; open files stay usable until they are closed")
+	c.Flags().Var(&timeout, "timeout", "wait this long for open files to be closed")
+	c.Flags().BoolVar(&lazy, "lazy", false, "detach the mount at once; open files stay usable until they are closed")
 	return c
 }

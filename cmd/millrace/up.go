@@ -42,15 +42,15 @@ type portFlag struct {
 
 func portFlags() []portFlag {
 	return []portFlag{
-		{"master-port", "master.listen", "the master's gRPC", launch.PortMaster},
-		{"raft-port", "master.raft_listen", "the master's Raft", launch.PortRaft},
-		{"master-http-port", "master.http_listen", "the master's HTTP", launch.PortMasterHTTP},
-		{"worker-port", "worker.listen", "the worker's gRPC", launch.PortWorker},
+		{"master-port", "master.listen", "the master's gRPC service", launch.PortMaster},
+		{"raft-port", "master.raft_listen", "the master's Raft transport", launch.PortRaft},
+		{"master-http-port", "master.http_listen", "the master's HTTP server", launch.PortMasterHTTP},
+		{"worker-port", "worker.listen", "the worker's gRPC service", launch.PortWorker},
 		{"data-port", "worker.data_listen", "the worker's data plane", launch.PortData},
-		{"worker-http-port", "worker.http_listen", "the worker's HTTP", launch.PortWorkerHTTP},
-		{"mount-http-port", "fuse.http_listen", "the mount's HTTP", launch.PortMountHTTP},
-		{"s3-port", "gateway.s3.listen", "the gateway's S3, on loopback", launch.PortS3},
-		{"gateway-http-port", "gateway.http_listen", "the gateway's HTTP", launch.PortGatewayHTTP},
+		{"worker-http-port", "worker.http_listen", "the worker's HTTP server", launch.PortWorkerHTTP},
+		{"mount-http-port", "fuse.http_listen", "the mount's HTTP server", launch.PortMountHTTP},
+		{"s3-port", "gateway.s3.listen", "the gateway's S3 endpoint, on loopback", launch.PortS3},
+		{"gateway-http-port", "gateway.http_listen", "the gateway's HTTP server", launch.PortGatewayHTTP},
 	}
 }
 
@@ -59,15 +59,22 @@ func newUpCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "up URI [MOUNTPOINT]",
 		Short: "Run a cluster on this host, with an under-store bound at /",
-		Long: "Runs a master, a worker, a gateway for Python and S3 clients and, with MOUNTPOINT, a FUSE mount in the\n" +
-			"foreground, with the under-store URI (s3://bucket/prefix, file:///dir) bound at /. When reads work, it prints one line to the standard\n" +
-			"output: ready URI MOUNTPOINT-or-- http://MASTER_HTTP. SIGTERM or Ctrl-C stops it cleanly, a second one\n" +
-			"at once. The same URI again comes back with its cache warm. With --ufs-opt, the options given take the\n" +
-			"place of those of the last time: another endpoint or other keys keep the cache.\n\n" +
-			"With --num-masters or --num-workers the masters and workers are processes of their own, which are started\n" +
-			"again when they end; a mount stays in this one. Instance n of a role has its ports plus 100·n, and a\n" +
-			"directory of its own below DATA_DIR; what --cache and --memory give is shared out among the workers. A\n" +
-			"data directory keeps its masters and their addresses; it may be given more workers.",
+		Long: `Runs a whole cluster in the foreground: a master, a worker, a gateway for Python and S3
+clients, and a FUSE mount if MOUNTPOINT is given. The under-store URI (s3://bucket/prefix,
+hdfs://namenode/dir or file:///dir) is bound at /.
+
+When reads work, it prints one line to standard output, with - if there is no mount point:
+
+  ready URI MOUNTPOINT http://MASTER_HTTP
+
+SIGTERM or Ctrl-C stops it cleanly, and a second one stops it at once. A restart with the same
+URI finds its cache warm. --ufs-opt replaces all options of the last start; changing the
+endpoint or the keys keeps the cache.
+
+With --num-masters or --num-workers, masters and workers run as separate processes, and are
+restarted if they exit. Instance n of a role adds 100·n to its ports, and has its own directory
+in DATA_DIR. --cache and --memory are divided among the workers. You can add workers at a later
+start, but the masters and their addresses cannot change.`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, loaded, err := a.settings(cmd, bindings{"memory": "worker.memory"})
@@ -96,25 +103,25 @@ func newUpCommand(a *app) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&u.dataDir, "data-dir", defaultUpDir, "`DIR` of all state")
-	f.StringArrayVar(&u.caches, "cache", nil, "cache directory, `DIR:SIZE[:memory|ssd|hdd]`; may be repeated (default DATA_DIR/cache with 80 % of what is free)")
-	addMemoryFlag(f, "`SIZE` of the memory tier, in /dev/shm; 0 for none (default a quarter of the memory)")
+	f.StringVar(&u.dataDir, "data-dir", defaultUpDir, "`DIR` for all state of the cluster")
+	f.StringArrayVar(&u.caches, "cache", nil, "cache directory, `DIR:SIZE[:memory|ssd|hdd]`; may be repeated (default DATA_DIR/cache with 80% of the free space)")
+	addMemoryFlag(f, "`SIZE` of the memory tier, in /dev/shm; 0 for none (default a quarter of the host's memory)")
 	addUFSOptFlag(c, &u.ufsOptions)
 	f.StringVar(&u.mountOptions, "mount-opt", "", "mount `OPTIONS`, separated by commas: allow_other, uid=, gid=, umask=, file_mode=, dir_mode=, noexec, list_xattrs, passthrough=auto|off, no_open, read_ahead=, nonempty")
-	f.StringVar(&u.listen, "listen", launch.Loopback, "`IP` to listen on")
+	f.StringVar(&u.listen, "listen", launch.Loopback, "`IP` address to listen on")
 	for _, p := range portFlags() {
 		f.Uint16(p.flag, p.port, "`PORT` of "+p.what+"; 0 lets the system choose")
 	}
 	f.BoolVar(&u.noGateway, "no-gateway", false, "run no gateway: no local socket for Python, and no S3")
-	f.BoolVar(&u.background, "background", false, "return when reads work; the log goes to DATA_DIR/log")
-	f.Var(&u.idleExit, "idle-exit", "end when no program has been connected to the local socket for this `TIME`, such as 15m")
+	f.BoolVar(&u.background, "background", false, "keep running in the background, and return once reads work; logs go to DATA_DIR/log")
+	f.Var(&u.idleExit, "idle-exit", "exit when no program has been connected to the local socket for this `TIME`, such as 15m")
 	f.Lookup("idle-exit").DefValue = ""
-	f.IntVar(&u.numMasters, "num-masters", 0, "run `N` masters, each a process: 1, 3 or 5")
-	f.IntVar(&u.numWorkers, "num-workers", 0, "run `N` workers, each a process")
-	f.Var(&u.memory, "instance-memory", "`SIZE` of memory for each process of those: GOMEMLIMIT, and a control group where that is allowed")
+	f.IntVar(&u.numMasters, "num-masters", 0, "run `N` masters as separate processes: 1, 3 or 5")
+	f.IntVar(&u.numWorkers, "num-workers", 0, "run `N` workers as separate processes")
+	f.Var(&u.memory, "instance-memory", "memory limit (`SIZE`) of each separate process; sets GOMEMLIMIT, and a cgroup limit if possible")
 	f.Lookup("instance-memory").DefValue = ""
-	f.Float64Var(&u.cpus, "instance-cpus", 0, "`N` CPU cores for each process of those: GOMAXPROCS, and a control group where that is allowed")
-	f.Bool("random-ports", false, "let the system choose every port; DATA_DIR/addresses.json has them")
+	f.Float64Var(&u.cpus, "instance-cpus", 0, "limit each separate process to `N` cores; sets GOMAXPROCS, and a cgroup limit if possible")
+	f.Bool("random-ports", false, "let the system choose every port; DATA_DIR/addresses.json lists them")
 	return c
 }
 
@@ -152,7 +159,7 @@ func (u *upFlags) plan(cmd *cobra.Command, s *launch.Settings, loaded *config.Lo
 	p.MemoryGiven = loaded.Origin("worker.memory") != ""
 	s.Gateway.Enabled = s.Gateway.Enabled && !u.noGateway
 	if u.idleExit > 0 && !s.Gateway.Enabled {
-		return nil, usagef("--idle-exit: there is no gateway whose users could be counted")
+		return nil, usagef("--idle-exit needs a gateway, whose clients it counts")
 	}
 	return p, u.ports(cmd, s, loaded)
 }

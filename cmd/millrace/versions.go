@@ -8,9 +8,8 @@ import (
 	"millrace/gateway/health"
 )
 
-// upgradeRows say which versions run, if they are several, and whether the one
-// before can come back. There are none for a cluster of one version that has used
-// nothing new.
+// upgradeRows show the versions that run, if there are several, and whether a downgrade is possible.
+// A cluster of one version that has used no new feature has no such rows.
 func upgradeRows(st *client.Status) [][]string {
 	var rows [][]string
 	mixed := len(st.Builds) != 1
@@ -23,9 +22,9 @@ func upgradeRows(st *client.Status) [][]string {
 		for _, f := range st.Features {
 			list = append(list, fmt.Sprintf("%s (which %s; used since version %s)", f.Name, f.Does, f.Version))
 		}
-		rows = append(rows, []string{"way back", "closed to versions that lack " + strings.Join(list, ", ")})
+		rows = append(rows, []string{"downgrade", "not possible to versions that lack " + strings.Join(list, ", ")})
 	case mixed && len(st.Builds) > 0:
-		rows = append(rows, []string{"way back", "open: nothing was used that the earlier version lacks"})
+		rows = append(rows, []string{"downgrade", "possible: no feature was used that the earlier version lacks"})
 	}
 	return rows
 }

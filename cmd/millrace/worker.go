@@ -33,13 +33,13 @@ func newWorkerCommand(a *app) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.String("data-dir", "", "`DIR` of the worker's identity")
+	f.String("data-dir", "", "`DIR` for the worker's identity and state, not for cached data")
 	f.StringArrayVar(&caches, "cache", nil, "cache directory, `DIR:SIZE[:memory|ssd|hdd]`; may be repeated")
 	addMemoryFlag(f, "`SIZE` of a memory tier, in /dev/shm (default none)")
-	f.String("listen", "", "`HOST:PORT` of gRPC")
+	f.String("listen", "", "`HOST:PORT` of the gRPC service")
 	f.String("data-listen", "", "`HOST:PORT` of the data plane")
 	f.String("http-listen", "", "`HOST:PORT` of /metrics, /healthz, /readyz and /debug/pprof")
-	f.String("unix-socket", "", "`PATH` of the data plane's socket for this host")
+	f.String("unix-socket", "", "`PATH` of the data plane's Unix socket, for local clients")
 	return c
 }
 

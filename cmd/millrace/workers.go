@@ -11,12 +11,12 @@ import (
 )
 
 func newWorkersCommand(a *app) *cobra.Command {
-	c := &cobra.Command{Use: "workers", Short: "Look after the workers"}
+	c := &cobra.Command{Use: "workers", Short: "Manage workers"}
 	c.AddCommand(
 		a.withOutput(&cobra.Command{Use: "ls", Short: "List the workers", RunE: a.withClient(listWorkers)}),
-		newWorkersChangeCommand(a, "drain", "Send new reads elsewhere, so that the worker can be stopped", (*client.Client).DrainWorker),
-		newWorkersChangeCommand(a, "undrain", "Give a drained worker its share of the reads again", (*client.Client).UndrainWorker),
-		newWorkersChangeCommand(a, "forget", "Take a worker that is gone for good off the list", (*client.Client).ForgetWorker),
+		newWorkersChangeCommand(a, "drain", "Route new reads to other workers, so that this one can be stopped", (*client.Client).DrainWorker),
+		newWorkersChangeCommand(a, "undrain", "Put a drained worker back into service", (*client.Client).UndrainWorker),
+		newWorkersChangeCommand(a, "forget", "Remove a permanently lost worker from the cluster", (*client.Client).ForgetWorker),
 	)
 	return c
 }

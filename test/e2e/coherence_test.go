@@ -72,7 +72,7 @@ func TestEightMountsSeeAReplacedObject(t *testing.T) {
 	s.Put(t, "d/new/x", []byte("x"))
 	s.Delete(t, "d/old/x")
 	const want = "added    /d/new/x\nchanged  /d/f\nremoved  /d/old/x\n" +
-		"synced /d: 2 files, 1 added, 1 changed, 1 removed; heard by 9 of 9 mounts and gateways\n"
+		"synced /d: 2 files, 1 added, 1 changed, 1 removed; confirmed by 9 of 9 mounts and gateways\n"
 	if out := c.run("sync", "/d"); out != want {
 		t.Errorf("sync printed\n%s", out)
 	}

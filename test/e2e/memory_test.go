@@ -161,7 +161,7 @@ func TestSmallSharedMemory(t *testing.T) {
 		says       []string
 		tiers      int
 	}{
-		{"64 MiB", "64m", []string{"takes what its tmpfs has room for", "takes=\"58 MiB\"", "tmpfs=\"64 MiB\"", "--shm-size"}, 2},
+		{"64 MiB", "64m", []string{"is reduced to fit its tmpfs", "takes=\"58 MiB\"", "tmpfs=\"64 MiB\"", "--shm-size"}, 2},
 		{"1 MiB", "1m", []string{"there is no memory tier", "tmpfs of 1.0 MiB", "--shm-size"}, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -86,7 +86,7 @@ func TestNothingBelow(t *testing.T) {
 		u.args = []string{u.cacheOption("64MiB")}
 		u.start()
 		u.stop()
-		if strings.Contains(u.stderr.String(), "nothing lies below the under-store's URI") != warns {
+		if strings.Contains(u.stderr.String(), "the under-store is empty") != warns {
 			t.Errorf("of %s it says:\n%s", u.uri, u.stderr)
 		}
 	}

@@ -113,7 +113,7 @@ func TestCommandsGoUpwardAsTheKernelDoes(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "local")
 	s.sh(`mkdir -p runs/7; echo top > old; echo inner > runs/old; ln -s runs/7 latest`)
-	if _, err := s.up.try("rm", s.path("latest")+"/../old"); err == nil || !strings.Contains(err.Error(), "upward from a symbolic link") {
+	if _, err := s.up.try("rm", s.path("latest")+"/../old"); err == nil || !strings.Contains(err.Error(), "after a symbolic link") {
 		t.Errorf("rm upward from a link: %v", err)
 	}
 	s.has("old", "top\n")

@@ -21,7 +21,7 @@ func TestNobodySaidWhere(t *testing.T) {
 	m := boot(t, n, "a", build(t))
 	for options, hint := range map[string]bool{"": true, "--masters 127.0.0.1:7760": false} {
 		_, err := m.sh(t.Context(), "MILLRACE_CLIENT_RETRY_FOR=100ms bin/millrace status "+options)
-		if err == nil || strings.Contains(err.Error(), "nobody said where the masters are") != hint {
+		if err == nil || strings.Contains(err.Error(), "no masters are configured") != hint {
 			t.Errorf("with %q: %v", options, err)
 		}
 	}

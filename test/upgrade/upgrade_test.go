@@ -324,7 +324,7 @@ func TestUpgrade(t *testing.T) {
 	u.run(u.now, again...)
 	u.refused(u.now, set, "ufs-set", "master "+leader.Name+" runs an earlier version", "master "+others[1].Name+" runs an earlier version", "upgrade")
 	u.refusesWrites("master " + leader.Name)
-	u.status("earlier (2 masters, 2 workers", "way back", "open: nothing was used that the earlier version lacks")
+	u.status("earlier (2 masters, 2 workers", "downgrade", "possible: no feature was used that the earlier version lacks")
 	u.replaceMaster(leader, u.now)
 	u.replaceMaster(others[1], u.now)
 	// Binding again what nothing is cached of leaves the way back open.
@@ -354,7 +354,7 @@ func TestUpgrade(t *testing.T) {
 	if after := u.fetched(); after != before {
 		t.Errorf("workers fetched %v bytes again after the options had changed", after-before)
 	}
-	u.status("closed to versions that lack ufs-set", "ttl=30s")
+	u.status("not possible to versions that lack ufs-set", "ttl=30s")
 	for _, w := range u.Workers() {
 		u.refusesWrites("worker ")
 		u.replaceWorker(w, u.now)

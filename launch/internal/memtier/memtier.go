@@ -54,7 +54,7 @@ func New(capacity size.Bytes, dir, dataDir string, required bool) (Tier, error) 
 		return m, err
 	}
 	if int64(m.size) > have.Total {
-		return m, errs.E(errs.Invalid, "use memory tier", m.dir, fmt.Errorf("it is to have %s, and this %s has %s of memory",
+		return m, errs.E(errs.Invalid, "use memory tier", m.dir, fmt.Errorf("its size is %s, but this %s has %s of memory",
 			text.Size(int64(m.size)), scope(have), text.Size(have.Total))).WithHint("give less with --memory, or 0 for none")
 	}
 	return m, nil
@@ -118,7 +118,7 @@ func (m *Tier) create(ctx context.Context, log *slog.Logger, clusterID string) (
 		if m.required {
 			level = slog.LevelWarn
 		}
-		log.Log(ctx, level, "the memory tier takes what its tmpfs has room for", "dir", m.dir,
+		log.Log(ctx, level, "the memory tier is reduced to fit its tmpfs", "dir", m.dir,
 			"wanted", text.Size(int64(m.size)), "takes", text.Size(int64(c.Capacity)), "tmpfs", text.Size(total), "hint", GrowHint)
 	}
 	return c, created, m.clear(clusterID)

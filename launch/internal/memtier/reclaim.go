@@ -26,7 +26,7 @@ func (m *Tier) reclaim(ctx context.Context, log *slog.Logger, dataDir string, ot
 	record := filepath.Join(dataDir, memoryRecord)
 	recorded, err := os.ReadFile(record)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		log.WarnContext(ctx, "an earlier memory tier may have stayed behind", "err", err)
+		log.WarnContext(ctx, "an earlier memory tier may still use memory", "err", err)
 	}
 	was, own := string(recorded), ""
 	if m.own {
@@ -38,14 +38,14 @@ func (m *Tier) reclaim(ctx context.Context, log *slog.Logger, dataDir string, ot
 			continue
 		}
 		if err := takeOver(old, own); err != nil {
-			log.WarnContext(ctx, "an earlier memory tier stays behind", "dir", old, "err", err)
+			log.WarnContext(ctx, "cannot free an earlier memory tier", "dir", old, "err", err)
 		}
 	}
 	if was == own {
 		return
 	}
 	if err := daemon.WriteFile(record, []byte(own), 0o600); err != nil {
-		log.WarnContext(ctx, "the memory tier stays behind if the data directory is moved", "err", err)
+		log.WarnContext(ctx, "cannot record the memory tier; moving the data directory would leak it", "err", err)
 	}
 }
 

@@ -71,7 +71,7 @@ func (s *Process) Run(ctx context.Context) error {
 			pauses.Reset()
 		}
 		pause := pauses.NextBackOff()
-		s.Log.WarnContext(ctx, "an instance ended by itself and is started again", "instance", s.Name, "error", p.Ended(), "after", pause)
+		s.Log.WarnContext(ctx, "an instance exited; restarting it", "instance", s.Name, "error", p.Ended(), "after", pause)
 		if wait.For(ctx, pause) != nil {
 			return nil //nolint:nilerr // it was stopped while it waited
 		}

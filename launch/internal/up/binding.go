@@ -77,9 +77,9 @@ func (p *Plan) checkBinding(known *binding) error {
 		return nil
 	}
 	if n, err := size.ParseBytes(given); err != nil || int64(n) != known.blockSize {
-		return errs.E(errs.Exists, "use data directory", p.DataDir, fmt.Errorf("%s=%s: it stays %s, since the names of all cached pages are made with it",
+		return errs.E(errs.Exists, "use data directory", p.DataDir, fmt.Errorf("%s=%s: it stays %s, because all cached pages depend on it",
 			ufs.OptionBlockSize, given, size.Bytes(known.blockSize))).
-			WithHint("leave it out, or begin with an empty cache in another --data-dir")
+			WithHint("leave it out, or start with an empty cache in another --data-dir")
 	}
 	return nil
 }

@@ -121,7 +121,7 @@ func (p *Plan) planInstances() error {
 			WithHint("leave --num-masters out, or choose another with --data-dir")
 	case p.Workers != 0 && p.Workers < workers:
 		return errs.E(errs.Exists, "use data directory", p.DataDir, fmt.Errorf("it has %d workers, not %d", workers, p.Workers)).
-			WithHint("give as many, or more")
+			WithHint("give at least as many")
 	}
 	if p.Masters > 0 {
 		masters = p.Masters
@@ -179,8 +179,8 @@ func (in *Instance) keepAddresses(previous Layout) error {
 	for name, was := range previous.Instances[i].Addresses {
 		now := in.Addresses[name]
 		if _, port, err := net.SplitHostPort(now); err == nil && port != "0" && now != was {
-			return errs.E(errs.Exists, "use "+in.Name, was, fmt.Errorf("it listens there since its first start, not on %s", now)).
-				WithHint("the addresses of several instances stay: give none, or those, or --random-ports")
+			return errs.E(errs.Exists, "use "+in.Name, was, fmt.Errorf("it has listened there since its first start, not on %s", now)).
+				WithHint("the addresses of instances cannot change: give the same ones, none, or --random-ports")
 		}
 		in.Addresses[name] = was
 	}
@@ -209,7 +209,7 @@ func (l Layout) Reserve(ctx context.Context, dataDir string) (err error) {
 		for _, name := range slices.Sorted(maps.Keys(in.Addresses)) {
 			listener, err := daemon.Listen(ctx, daemon.Endpoint{
 				What: "the " + name + " service of " + in.Name, Network: "tcp", Address: in.Addresses[name],
-				Setting: "the port flags, whose ports instance n has plus " + strconv.Itoa(portStride) + "·n, or --random-ports",
+				Setting: "the port flags (instance n adds " + strconv.Itoa(portStride) + "·n to each) or --random-ports",
 			})
 			if err != nil {
 				return err

@@ -87,7 +87,7 @@ func TestLayoutIsKept(t *testing.T) {
 		t.Errorf("%d instances (-want +got)\n%s", len(again.Layout.Instances), d)
 	}
 	master["grpc"] = "127.0.0.1:9999"
-	if err := (&Plan{Request: Request{DataDir: dir, MasterListen: master, WorkerListen: worker}}).planInstances(); err == nil || !strings.Contains(err.Error(), "it listens there since its first start") {
+	if err := (&Plan{Request: Request{DataDir: dir, MasterListen: master, WorkerListen: worker}}).planInstances(); err == nil || !strings.Contains(err.Error(), "it has listened there since its first start") {
 		t.Error(err)
 	}
 }

@@ -66,5 +66,5 @@ func (p *Plan) explainOptions(err error) error {
 		list[i] = key + "=" + kept[key]
 	}
 	return errs.E(errs.KindOf(err), "", "", err).
-		WithHint("the options of the last start hold: " + strings.Join(list, ",") + "; --ufs-opt puts others in their place, and keeps the cache")
+		WithHint("the options of the last start apply: " + strings.Join(list, ",") + "; --ufs-opt replaces them and keeps the cache")
 }

@@ -37,7 +37,7 @@ def test_three_lines_share_one_cache(
     assert data_dir.parent == tmp_path / "c" / "millrace"
     log = data_dir / "log"
     assert log.read_text().count("msg=leading") == 1, "more than one was started"
-    wait(lambda: "which ends the process" in log.read_text(), "the end of a cache without users")
+    wait(lambda: "the gateway is idle" in log.read_text(), "the end of a cache without users")
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
@@ -63,7 +63,7 @@ for host, port in ports:
 """
     python(code, f"file://{source}", str(tmp_path / "c"))
     log = tmp_path / "c" / "log"
-    wait(lambda: "which ends the process" in log.read_text(), "the end of a cache without users")
+    wait(lambda: "the gateway is idle" in log.read_text(), "the end of a cache without users")
 
 
 def test_a_cache_that_cannot_start_says_why(tmp_path: Path) -> None:
@@ -89,4 +89,4 @@ print(fs.cat_file("/a").decode())
 """
     assert python(code, f"file://{source}", str(tmp_path / "c")) == "hello\n"
     log = tmp_path / "c" / "log"
-    wait(lambda: "which ends the process" in log.read_text(), "the end of a cache without users")
+    wait(lambda: "the gateway is idle" in log.read_text(), "the end of a cache without users")

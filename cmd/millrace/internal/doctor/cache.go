@@ -27,7 +27,7 @@ type cacheFS struct {
 
 // cacheFSOf identifies a file system by its statfs(2) magic number.
 func cacheFSOf(magic int64) cacheFS {
-	const stacked = "it is stacked on another file system: its files cannot be handed to the kernel, so that all reads are copied"
+	const stacked = "it is a stacked file system, which FUSE passthrough does not support: all reads are copied"
 	const remote = "it is not local: a cache on it is no faster than what it caches"
 	const ecryptfs, fuseFS = 0xf15f, 0x65735546
 	switch magic {
@@ -103,7 +103,7 @@ func (s *section) checkCache(c tier.Config) {
 		return
 	}
 	if fi, err := os.Stat(c.Dir); err == nil && !fi.IsDir() {
-		s.Problem(check, "it is no directory", "name a directory")
+		s.Problem(check, "it is not a directory", "name a directory")
 		return
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.Problem(check, err.Error(), "check the disk and its file system")
@@ -119,14 +119,14 @@ func (s *section) checkCache(c tier.Config) {
 	detail := fmt.Sprintf("%s, %s of %s free, may take %s", kind.name, text.Size(free), text.Size(total), text.Size(int64(c.Capacity)))
 	switch most := int64(float64(total) * (1 - c.FreeShare)); {
 	case st.Flags&unix.ST_RDONLY != 0:
-		s.Problem(check, detail+"; it is mounted read-only", "mount it for writing; look into the kernel's log for why it is not")
+		s.Problem(check, detail+"; it is mounted read-only", "remount it read-write; the kernel log may say why it is read-only")
 	case kind.drawback != "":
-		s.Warn(check, detail+"; "+kind.drawback, "choose a directory on ext4 or xfs on a local disk (of a container: a volume)")
+		s.Warn(check, detail+"; "+kind.drawback, "choose a directory on ext4 or xfs on a local disk (in a container: a volume)")
 	case int64(c.Capacity) > most:
 		s.Warn(check, fmt.Sprintf("%s, which is more than the %s that may be taken with a free share of %.0f %%", detail, text.Size(most), 100*c.FreeShare),
 			"give it a smaller capacity, or a file system of its own")
 	case st.Files > 0 && st.Ffree < st.Files/20:
-		s.Warn(check, fmt.Sprintf("%s; only %d of %d inodes are free", detail, st.Ffree, st.Files), "make the file system anew with more inodes (mkfs.ext4 -i 16384)")
+		s.Warn(check, fmt.Sprintf("%s; only %d of %d inodes are free", detail, st.Ffree, st.Files), "recreate the file system with more inodes (mkfs.ext4 -i 16384)")
 	default:
 		s.OK(check, "%s", detail)
 	}
@@ -143,9 +143,9 @@ func (s *section) checkSharedMemory() {
 	case err != nil && want > 0:
 		s.Problem(dir, err.Error(), hintOf(err, launch.MoreSharedMemory))
 	case err != nil:
-		s.Warn(dir, err.Error(), "a memory tier needs a tmpfs; without one nothing is to be done")
+		s.Warn(dir, err.Error(), "only a memory tier needs a tmpfs; ignore this if you use none")
 	case total < want:
-		s.Warn(dir, fmt.Sprintf("it has %s in all, and the memory tier is to have %s", text.Size(total), text.Size(want)), launch.MoreSharedMemory)
+		s.Warn(dir, fmt.Sprintf("its size is %s, but the memory tier needs %s", text.Size(total), text.Size(want)), launch.MoreSharedMemory)
 	default:
 		s.OK(dir, "%s of %s free", text.Size(free), text.Size(total))
 	}

@@ -86,7 +86,7 @@ type section struct {
 
 func (s *section) checkConfiguration(ctx context.Context) {
 	if s.SettingsErr != nil {
-		s.Problem("configuration", s.SettingsErr.Error(), "correct it; millrace config check FILE names every mistake")
+		s.Problem("configuration", s.SettingsErr.Error(), "correct it; millrace config check FILE lists all errors")
 		return
 	}
 	s.mastersGiven = s.Loaded.Origin("cluster.masters") != ""
@@ -98,7 +98,7 @@ func (s *section) checkConfiguration(ctx context.Context) {
 	}
 	s.OK("configuration", "valid; keys that are not at their defaults: %d", changed)
 	if err := s.Settings.Doubts(ctx); err != nil {
-		s.Warn("this host's configuration", err.Error(), "put the one here that is for this host, or correct it")
+		s.Warn("this host's configuration", err.Error(), "install this host's configuration, or correct this one")
 	}
 }
 

@@ -34,16 +34,16 @@ func (s *section) checkGateway(ctx context.Context, g client.GatewayStatus) {
 		s.OK(check, "not checked: its socket is in a directory of another user")
 		return
 	} else if err != nil {
-		s.Warn(check, "its local socket does not answer: "+err.Error(), "look into its log; if it has just ended, start it: millrace gateway")
+		s.Warn(check, "its local socket does not answer: "+err.Error(), "check its log; if it has just exited, start it: millrace gateway")
 		return
 	}
 	if g.S3 == "" {
-		s.Warn(check, "it does not speak S3, since something else had the port when it started",
+		s.Warn(check, "it does not serve S3, because the port was in use when it started",
 			"free the port, or choose another with gateway.s3.listen or up --s3-port, and start it again")
 		return
 	}
 	if err := health.Reach(ctx, "tcp", g.S3); err != nil {
-		s.Warn(check, "its S3 address does not answer: "+err.Error(), "look into its log")
+		s.Warn(check, "its S3 address does not answer: "+err.Error(), "check its log")
 		return
 	}
 	scheme := "http"
@@ -56,7 +56,7 @@ func (s *section) checkGateway(ctx context.Context, g client.GatewayStatus) {
 // checkEndpoint warns if the environment points S3 clients at the gateway.
 func (s *section) checkEndpoint() {
 	if name := launch.GatewayEndpoint(s.Environ, s.Settings.Gateway.S3.Listen); name != "" {
-		s.Warn("environment", name+" is that of the gateway: S3 programs of this shell read through it",
-			"start no masters and workers here, since they would read from themselves; or give their under-stores an endpoint")
+		s.Warn("environment", name+" points to the gateway: S3 clients in this shell go through it",
+			"do not start masters or workers from this shell, since they would read from themselves; or give their under-stores an endpoint")
 	}
 }

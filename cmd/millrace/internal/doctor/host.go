@@ -86,10 +86,10 @@ func (s *section) checkPassthrough() {
 	case err != nil:
 		s.Warn(check, err.Error(), "")
 	case !admin:
-		s.Warn(check, "this user lacks CAP_SYS_ADMIN: mounts of it copy all reads",
+		s.Warn(check, "this user lacks CAP_SYS_ADMIN: this user's mounts copy all reads",
 			"mount as root, or give the process CAP_SYS_ADMIN (AmbientCapabilities= of a service, --cap-add SYS_ADMIN of a container)")
 	case !initial:
-		s.Warn(check, "this is a user namespace of its own: mounts in it copy all reads", "mount in the host's user namespace")
+		s.Warn(check, "this is not the initial user namespace: mounts in it copy all reads", "mount in the host's user namespace")
 	default:
 		s.OK(check, "Linux %s, and this user has CAP_SYS_ADMIN", release)
 	}
@@ -142,9 +142,9 @@ func (s *section) checkOpenFiles(caches []tier.Config) {
 	case len(caches) == 0 && len(s.Settings.Worker.Tiers) > 0: // the worker has the limit of another user
 		s.OK(check, "%s", detail)
 	case kept/max(uint64(len(caches)), 1) < launch.FewFiles:
-		s.Warn(check, detail+": many hits of a worker must open their files first", launch.MoreFiles)
+		s.Warn(check, detail+": a worker will have to reopen its files for many cache hits", launch.MoreFiles)
 	case kept < wanted:
-		s.Warn(check, fmt.Sprintf("%s: beside a mount, a worker keeps %d open, and not the %d that are configured", detail, kept, wanted), launch.MoreFiles)
+		s.Warn(check, fmt.Sprintf("%s: a worker that shares its process with a mount keeps %d open, not the configured %d", detail, kept, wanted), launch.MoreFiles)
 	default:
 		s.OK(check, "%s", detail)
 	}

@@ -37,7 +37,7 @@ func (s *section) checkMount(ctx context.Context, p fuse.Place) {
 		s.Problem(check, "its process is gone", "umount -l "+p.MountPoint+", and mount again")
 		return
 	} else if err != nil && !errors.Is(err, unix.EACCES) {
-		s.Problem(check, err.Error(), "look into the mount's log")
+		s.Problem(check, err.Error(), "check the mount's log")
 		return
 	}
 	address, ok := s.mountAddress(p)
@@ -46,7 +46,7 @@ func (s *section) checkMount(ctx context.Context, p fuse.Place) {
 		return
 	}
 	if !ok {
-		s.Warn(check, p.Path+" of the namespace; where its counters are is not known", "name its data directory with --data-dir, or as fuse.data_dir")
+		s.Warn(check, p.Path+" of the namespace; the address of its metrics is not known", "name its data directory with --data-dir, or as fuse.data_dir")
 		return
 	}
 	resp, err := get(ctx, s.security, "http://"+address+"/metrics")
@@ -55,7 +55,7 @@ func (s *section) checkMount(ctx context.Context, p fuse.Place) {
 		return
 	}
 	if err != nil {
-		s.Warn(check, "its counters cannot be had: "+err.Error(), "ask on the host and as the user that mounted")
+		s.Warn(check, "its counters cannot be fetched: "+err.Error(), "run the doctor on its host, as the user who mounted it")
 		return
 	}
 	s.reportOpens(check, p.Path, opensOf(resp.body))
@@ -136,7 +136,7 @@ func copyReason(reason string) (why, advice string) {
 	case "not_alone":
 		return "their cached file holds more than this version", ""
 	case "open_before":
-		return "somebody had them open so", ""
+		return "they were already open without passthrough", ""
 	case "empty":
 		return "they are empty", ""
 	default:

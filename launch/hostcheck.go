@@ -12,13 +12,9 @@ import (
 	"millrace/internal/daemon"
 )
 
-// The configurations of a cluster's hosts look alike, and are copied: one may be
-// valid, and another host's. That is a doubt and no mistake, since a file may be
-// looked at where it is not used, and a group of masters outgrows the list of those
-// that founded it.
-
-// Doubts says what of a configuration does not fit this host. Each line begins with a
-// key's path.
+// Doubts returns warnings about a valid configuration that seems to be meant for another host.
+// They are not errors: a file may be checked where it is not used, and the masters of a cluster
+// may differ from its initial voters. Each line begins with the path of a key.
 func (s *Settings) Doubts(ctx context.Context) error {
 	listens := map[string]string{}
 	if len(s.Master.Voters) > 0 {
@@ -33,13 +29,13 @@ func (s *Settings) Doubts(ctx context.Context) error {
 		wg   sync.WaitGroup
 	)
 	look := func(key, address string, mine bool) {
-		wg.Go(func() { // a name may take its time
+		wg.Go(func() { // name lookups may be slow
 			w, err := daemon.FindWay(ctx, address)
 			switch {
 			case err != nil:
 				err = fmt.Errorf("%s: %w", key, err)
 			case mine && !w.Here():
-				err = fmt.Errorf("%s: %s is not an address of this host%s: is this the configuration of another one?", key, address, known(w))
+				err = fmt.Errorf("%s: %s is not an address of this host%s: is this another host's configuration?", key, address, ownAddressText(w))
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -53,29 +49,29 @@ func (s *Settings) Doubts(ctx context.Context) error {
 		look("cluster.masters", m, false)
 	}
 	wg.Wait()
-	list = append(list, s.founderDoubts(ctx))
+	list = append(list, s.checkVoters(ctx))
 	list = slices.DeleteFunc(list, func(err error) bool { return err == nil })
 	slices.SortFunc(list, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
 	return errors.Join(list...)
 }
 
-func known(w daemon.Way) string {
+func ownAddressText(w daemon.Way) string {
 	if !w.From.IsValid() {
 		return ""
 	}
 	return ", which has " + w.From.String()
 }
 
-// founderDoubts says where the list of founders has this host under another name, or
-// not at all. With either no group is founded, or one too many.
-func (s *Settings) founderDoubts(ctx context.Context) error {
+// checkVoters reports a list of initial voters that lacks this host, or has it under another ID.
+// Either would bootstrap no cluster, or a second one.
+func (s *Settings) checkVoters(ctx context.Context) error {
 	c := &s.Master
 	if len(c.Voters) == 0 {
-		all := waysTo(ctx, s.Cluster.Masters)
-		own := func(w masterWay) bool { return w.Here() && !w.To.IsLoopback() && samePort(w.address, c.Listen) }
-		if slices.ContainsFunc(all, own) && len(elsewhere(all)) > 0 {
-			return errors.New("master.voter: there is none, so that this master founds a group of its own: " +
-				"name all masters that found the cluster, as on their hosts")
+		all := routesTo(ctx, s.Cluster.Masters)
+		own := func(w route) bool { return w.Here() && !w.To.IsLoopback() && samePort(w.address, c.Listen) }
+		if slices.ContainsFunc(all, own) && len(remote(all)) > 0 {
+			return errors.New("master.voter: there is none, so this master would bootstrap a cluster of its own: " +
+				"list all initial masters, with the same list on each host")
 		}
 		return nil
 	}
@@ -90,7 +86,7 @@ func (s *Settings) founderDoubts(ctx context.Context) error {
 	return nil
 }
 
-// firstStart reports whether a role has never kept anything in its data directory.
+// firstStart reports whether a role's data directory is empty or missing.
 func firstStart(dataDir string) bool {
 	entries, err := os.ReadDir(dataDir)
 	return len(entries) == 0 && (err == nil || errors.Is(err, os.ErrNotExist))
