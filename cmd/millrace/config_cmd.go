@@ -90,22 +90,41 @@ func newConfigDefaultCommand(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return config.WriteDefault(a.stdout, launch.DefaultSettings(), launch.Elements(), keyDoc)
+			return config.WriteDefault(a.stdout, launch.DefaultSettings(), launch.Elements(), keyDoc, commonKeys())
 		},
 	}
 }
 
-const defaultFileHead = `# The configuration of Millrace: one file for all roles, each of which reads
-# its own sections. This one holds all defaults: change what you need, and leave
-# out the rest. No file is found by itself: name yours with --config, or with
-# the variable MILLRACE_CONFIG.
+const defaultFileHead = `# The configuration of Millrace: one file for all roles, each of which reads its
+# own sections. This one lists every key with its default: first the common
+# settings, then the advanced ones, which rarely need to change.
 #
-# Each key is also an environment variable, such as MILLRACE_WORKER_LISTEN for
-# worker.listen, and the common ones are flags. A flag wins over the
-# environment, and that over this file.
+# Your own file needs only the keys that you change. Millrace does not look for
+# one: name it with --config or MILLRACE_CONFIG. Check it with
+# "millrace config check FILE".
+#
+# Keys have their full names here, such as worker.listen. You can also write
+# listen under a header [worker], but TOML does not allow both forms for one
+# section.
+#
+# Each key is also an environment variable, such as MILLRACE_WORKER_LISTEN, and
+# some are flags. Flags override the environment, which overrides the file.
 #
 # Sizes are written as "64MiB", "10GB" or "1048576", durations as "30s".
 `
+
+// commonKeys are the keys that operators usually set, in the order of the default file.
+func commonKeys() []string {
+	return strings.Fields(`
+		cluster.masters cluster.log_level cluster.log_format
+		master.data_dir master.id master.listen master.raft_listen master.http_listen
+		master.voter master.voter.id master.voter.raft
+		worker.tier worker.tier.dir worker.tier.medium worker.tier.capacity worker.memory
+		worker.data_dir worker.listen worker.data_listen worker.http_listen worker.advertise_host worker.descriptor_uids
+		fuse.data_dir fuse.allow_other fuse.write
+		gateway.data_dir gateway.unix_socket gateway.write_uids gateway.s3.listen gateway.s3.credentials_file
+		security.mode security.dir security.token_file`)
+}
 
 // keyDoc returns the documentation of a table or key.
 func keyDoc(path string) string { return keyDocs()[path] }

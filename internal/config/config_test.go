@@ -2,6 +2,7 @@ package config_test
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -173,27 +174,47 @@ func TestWriteDefault(t *testing.T) {
 	doc := func(path string) string {
 		return map[string]string{"top": "The top.", "work.dir": "Directories.", "work.dir.size": "Bytes."}[path]
 	}
-	if err := config.WriteDefault(&b, defaults(), elements, doc); err != nil {
+	if err := config.WriteDefault(&b, defaults(), elements, doc, []string{"work.listen", "work.dir", "work.dir.size", "top.on"}); err != nil {
 		t.Fatal(err)
 	}
 	want := `
+# ============================================================================
+# Common settings
+# ============================================================================
+
+# -- work --------------------------------------------------------------------
+
+work.listen = "127.0.0.1:1"
+
+# Directories.
+# Bytes.
+#work.dir = [
+#  { size = "7" },
+#]
+
+# -- top ---------------------------------------------------------------------
 # The top.
-[top]
 
-names = ["a"]
+top.on = false
 
-on = false
+# ============================================================================
+# Advanced
+# ============================================================================
 
-wait = "1s"
+# -- top ---------------------------------------------------------------------
+# The top.
 
-[work]
+top.names = ["a"]
 
-listen = "127.0.0.1:1"
+top.wait = "1s"
 
-ratio = 0.5
+# -- work --------------------------------------------------------------------
 
-count = 0
+work.ratio = 0.5
 
+work.count = 0
+
+# work.dir with all its keys. Use either this form or the inline one above.
 # Directories.
 #[[work.dir]]
 
@@ -211,6 +232,16 @@ count = 0
 	}
 	if d := cmp.Diff(defaults(), s); d != "" {
 		t.Errorf("the default file changes something (-want +got)\n%s", d)
+	}
+	// Each form of an array can be uncommented where it stands.
+	for _, lines := range []string{`(?m)^#(work\.dir = |  \{|\])`, `(?m)^#(\[\[|path|size)`} {
+		text := regexp.MustCompile(lines).ReplaceAllString(b.String(), "$1")
+		if _, err := config.Load(defaults(), config.Sources{File: "d", Data: []byte(text), Prefix: "APP"}); err != nil || text == b.String() {
+			t.Errorf("%v in\n%s", err, text)
+		}
+	}
+	if err := config.WriteDefault(&b, defaults(), elements, doc, []string{"top.typo"}); err == nil {
+		t.Error("a common key that does not exist is accepted")
 	}
 }
 
