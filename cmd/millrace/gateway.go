@@ -17,9 +17,9 @@ func newGatewayCommand(a *app) *cobra.Command {
 		Long: `Runs a gateway in the foreground. Programs read and write through it: Python by a local
 socket, and S3 clients by the S3 protocol.
 
-Writing needs an under-store with write=through, and permission: gateway.write_uids for the
-socket, and a key in gateway.s3.credentials_file for S3. With security.mode = "required",
-grants decide instead.`,
+Writing needs an under-store with write=through. Through the socket, root, the gateway's own
+user, and the users in gateway.write_uids and security.admin_uids may write. S3 clients need a
+key from gateway.s3.credentials_file. With security.mode = "required", grants decide instead.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, _, err := a.settings(cmd, bind)

@@ -70,7 +70,7 @@ func ufsOptionsHelp() string {
 	}{{"Options of all under-stores (defaults in parentheses):", all}, {"S3 options:", s3}, {"HDFS options:", hdfs}} {
 		fmt.Fprintf(&b, "\n%s\n", group.title)
 		for _, o := range group.list {
-			fmt.Fprintf(&b, "  %-30s %s\n", o.key+"="+o.value, o.text)
+			fmt.Fprintf(&b, "  %-31s %s\n", o.key+"="+o.value, o.text)
 		}
 	}
 	return strings.TrimSuffix(b.String(), "\n")

@@ -136,7 +136,7 @@ func TestFewFileDescriptors(t *testing.T) {
 	u.start()
 	u.readAll(s)
 	readConcurrently(t, u.mountPoint, s.objects, 40)
-	says(t, errors.New(u.stderr.String()), "few open files are allowed", "ulimit -n")
+	says(t, errors.New(u.stderr.String()), "the limit of open files is low", "ulimit -n")
 	u.stop()
 	if _, err := os.ReadDir(u.mountPoint); err != nil {
 		t.Errorf("the mount point after SIGTERM: %v", err)
