@@ -245,6 +245,14 @@ work.count = 0
 	}
 }
 
+func TestInlineTablesHaveLines(t *testing.T) {
+	const text = "work.dir = [\n  { size = 3 }, # one\n  { siez = 3 },\n]\n"
+	_, err := config.Load(defaults(), config.Sources{File: "f", Data: []byte(text), Prefix: "APP"})
+	if err == nil || !strings.HasPrefix(err.Error(), "f:3:5: work.dir[1].siez") {
+		t.Error(err)
+	}
+}
+
 func FuzzLoad(f *testing.F) {
 	f.Add("[top]\nnames = [\"x\"]\n[[work.dir]]\nsize = 3\n[work]\n")
 	f.Add("top.on = true\nwork.dir = [{path = \"x\"}, 3]\n")

@@ -179,7 +179,18 @@ func (l *Loaded) locate() {
 			prefix = fmt.Sprintf("%s[%d]", path, counts[path]-1)
 			l.places[prefix] = l.places[path]
 		case unstable.KeyValue:
-			l.keyPath(&p, prefix, e, counts)
+			l.locateInline(&p, l.keyPath(&p, prefix, e, counts), e.Value())
+		}
+	}
+}
+
+// locateInline enters where the keys of the inline tables in a value stand.
+func (l *Loaded) locateInline(p *unstable.Parser, path string, value *unstable.Node) {
+	for it, i := value.Children(), 0; it.Next(); i++ {
+		if n := it.Node(); n.Kind == unstable.KeyValue {
+			l.locateInline(p, l.keyPath(p, path, n, nil), n.Value())
+		} else {
+			l.locateInline(p, fmt.Sprintf("%s[%d]", path, i), n)
 		}
 	}
 }
