@@ -6,5 +6,6 @@
 // belongs: to the hosts whose addresses it names, to "one of the hosts", or else to
 // each. Where it ends with the name of a file, as in `/etc/millrace.toml`: the block
 // is what the file holds, or the lines that are added to /etc/fstab; elsewhere it is
-// what root types.
+// what root types. The section prints the first host's configuration only; the test
+// derives the other two as the section describes.
 package setup

@@ -95,9 +95,20 @@ func documented(t *testing.T) []step {
 	body, err := section(string(text), "## Three hosts")
 	must(t, err)
 	list := steps(body)
-	files := func(s step) bool { return s.file == "/etc/millrace.toml" }
-	if n := len(slices.DeleteFunc(slices.Clone(list), func(s step) bool { return !files(s) })); n != 3 {
-		t.Fatalf("the section has %d configurations, want 3", n)
+	i := slices.IndexFunc(list, func(s step) bool { return s.file == "/etc/millrace.toml" })
+	if i < 0 {
+		t.Fatal("the section has no configuration")
 	}
-	return list
+	return slices.Insert(list, i+1, list[i].forHost("m1", "10.77.0.11"), list[i].forHost("m2", "10.77.0.12"))
+}
+
+// forHost returns the first host's configuration with the changes that the section
+// describes for another host.
+func (s step) forHost(id, address string) step {
+	s.text = strings.NewReplacer(
+		"[master]\nid = \"m0", "[master]\nid = \""+id,
+		`listen = "`+s.hosts[0], `listen = "`+address,
+	).Replace(s.text)
+	s.hosts = []string{address}
+	return s
 }
