@@ -227,7 +227,7 @@ linters:
         internal:
           list-mode: lax
           files: ["${config-path}/internal/**", "!**/internal/rpcerr/**", "!**/internal/testenv/**"]
-          deny: [{pkg: millrace, desc: internal knows nothing of the domain}]
+          deny: [{pkg: millrace, desc: internal imports no other top folder}]
           allow: [millrace/internal/]
         internal-rpcerr:
           list-mode: lax
@@ -238,7 +238,7 @@ linters:
     errcheck:
       check-type-assertions: false
       exclude-functions:
-        # Writing a report for a human: who reads it sees that it is cut.
+        # Writing a report for a human: its reader sees that it is cut.
         - fmt.Fprint
         - fmt.Fprintf
         - fmt.Fprintln

@@ -38,7 +38,7 @@ define no-python
 	@case ",$$MILLRACE_REQUIRE," in *,all,* | *,python,*) exit 1 ;; esac
 endef
 
-# The package as pip installs it, with its entry points, for who has bin/python in
+# The package as pip installs it, with its entry points, for those who have bin/python in
 # PYTHONPATH.
 install-python = $(TOOLS)/python/bin/python -m pip install -q --no-deps --no-build-isolation --upgrade --target bin/python ./sdk/python
 

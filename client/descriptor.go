@@ -172,14 +172,14 @@ func (c *Client) Descriptors(ctx context.Context, entries []*Entry) []*Descripto
 }
 
 // PrepareDescriptors gets, in the background, the descriptors of files that are likely to
-// be opened soon, as far as workers of this host have them and there is room. Files of at
+// be opened soon, as far as workers of this host have them and the limit allows. Files of at
 // most a page are fetched, as by FillDescriptor. It is a hint, and reports no errors.
 func (c *Client) PrepareDescriptors(entries []*Entry) {
 	c.tasks.try(func(ctx context.Context) { c.local.Prepare(ctx, c.remotes(entries)) })
 }
 
 // PrepareCached is PrepareDescriptors for files that are less likely to be opened: nothing
-// is fetched for them, and no other descriptor is closed to make room.
+// is fetched for them, and no other descriptor is closed for them.
 func (c *Client) PrepareCached(entries []*Entry) {
 	if entries = entries[:min(len(entries), c.local.Free())]; len(entries) > 0 {
 		c.tasks.try(func(ctx context.Context) { c.local.PrepareCached(ctx, c.remotes(entries)) })
@@ -201,7 +201,7 @@ func (c *Client) remotes(entries []*Entry) []shortcircuit.Remote {
 }
 
 // Recall names cached files of this host whose descriptors are wanted back, so that the
-// cache can use their room.
+// cache can use their space.
 type Recall struct {
 	// All wants back the descriptors of all files.
 	All bool

@@ -81,7 +81,7 @@ var (
 	// ErrBusy says that something is in use, such as a worker that is to be
 	// forgotten and still answers. End that use first.
 	ErrBusy error = errs.Busy
-	// ErrNoSpace says that no room can be made, in a cache or on a disk. Free some
+	// ErrNoSpace says that no space can be freed, in a cache or on a disk. Free some
 	// of it, or give it more.
 	ErrNoSpace error = errs.NoSpace
 	// ErrNotCached says that the bytes are in no cache, and that the call did not

@@ -35,7 +35,7 @@ type Job struct {
 	ListPaths int64       `json:"list_paths,omitempty"`
 	Options   LoadOptions `json:"options,omitzero"`
 	Schedule  string      `json:"schedule,omitempty"` // that started it
-	// RoomBytes is what the cache has room for now, on the job's medium; 0: not known.
+	// RoomBytes is what the cache has space for now, on the job's medium; 0: not known.
 	RoomBytes int64 `json:"room_bytes,omitempty"`
 	// Owner submitted the job or its schedule: ROLE/NAME, such as "client/ann", or without
 	// security a user of the leader's host, such as "uid:1001". Empty: not known.
@@ -118,7 +118,7 @@ type LoadOptions struct {
 	Replicas     int    `json:"replicas,omitempty"`      // how many workers are to have each byte
 	Medium       string `json:"medium,omitempty"`        // "memory", "ssd" or "hdd"
 	Verify       bool   `json:"verify,omitempty"`        // each byte is read again and compared
-	Fill         bool   `json:"fill,omitempty"`          // what has no room is no failure
+	Fill         bool   `json:"fill,omitempty"`          // what does not fit is no failure
 
 	Bandwidth   int64 `json:"bandwidth,omitempty"`   // bytes per second, of all workers together
 	Concurrency int   `json:"concurrency,omitempty"` // small files, or blocks, under way in all

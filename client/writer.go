@@ -256,7 +256,7 @@ func (w *Writer) Truncate(size int64) error {
 }
 
 // changeNow returns when the worker has a change and all before it. spare is the bytes of
-// a write, which the worker takes only while it has ample room.
+// a write, which the worker takes only while it has ample space.
 func (w *Writer) changeNow(op api.DraftOp, off int64, spare []byte) error {
 	if err := w.flush(); err != nil {
 		return err

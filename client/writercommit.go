@@ -164,7 +164,7 @@ func (w *Writer) Moved(to string, there *Entry) {
 
 // Unlink has remove take the file's name away, by Client.Remove or by a rename over it.
 // If that succeeds, the writer goes on without a name, and commits nothing. Up to 1 GiB
-// of what the file had before stay readable, as far as half of the worker's room for
+// of what the file had before stay readable, as far as half of the worker's space for
 // drafts holds them.
 func (w *Writer) Unlink(remove func() error) error {
 	w.mu.Lock()

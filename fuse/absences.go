@@ -26,7 +26,7 @@ type absences struct {
 	swept time.Time
 }
 
-// add enters a name; false if there is no room.
+// add enters a name; false if the set is full.
 func (a *absences) add(p string, valid time.Duration) bool {
 	now := time.Now()
 	a.mu.Lock()

@@ -271,7 +271,7 @@ func (f *fsys) ReleaseDir(in *gofuse.ReleaseIn) {
 }
 
 // checkDir says whether a directory is still there, as far as the mount has heard. After a
-// notice it has the node show the masters' time. valid is for attributes that are constant.
+// invalidation it has the node show the masters' time. valid is for attributes that are constant.
 func (f *fsys) checkDir(cancel <-chan struct{}, pid uint32, n *node) (valid time.Duration, status gofuse.Status) {
 	if !f.entries.Outdated(n.path(), true, f.table.checkedAt(n)) {
 		if a, known := f.entries.Get(n.path()); known && a.Entry == nil && n.id != rootID && !f.entries.Overtaken(n.path(), &a) {

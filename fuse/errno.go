@@ -76,7 +76,7 @@ type fault struct {
 }
 
 const (
-	// faultQuiet is after how long without an error the next one is a new trouble.
+	// faultQuiet is after how long without an error the next one is a new fault.
 	faultQuiet = 10 * time.Minute
 	maxFaults  = 1024 // remembered
 )
@@ -94,16 +94,16 @@ func (l *faultLog) status(op, name string, err error) gofuse.Status {
 	if errors.Is(err, syscall.EFBIG) {
 		errno = syscall.EFBIG
 	}
-	if isTrouble(op, errno) && l.begins(fault{errno, path.Dir(name)}, time.Now()) {
+	if needsOperator(op, errno) && l.begins(fault{errno, path.Dir(name)}, time.Now()) {
 		l.log.Warn("programs get errors",
 			slog.String("errno", unix.ErrnoName(errno)), slog.String("op", op), slog.String("path", name), slog.Any("error", err))
 	}
 	return gofuse.Status(errno)
 }
 
-// isTrouble reports whether somebody has to know of an error beside the program that
+// needsOperator reports whether somebody has to know of an error beside the program that
 // gets it. Others are answers: that nothing is there, or that it is a directory.
-func isTrouble(op string, errno syscall.Errno) bool {
+func needsOperator(op string, errno syscall.Errno) bool {
 	switch errno {
 	case syscall.EOPNOTSUPP: // programs probe for extended attributes, but every file should be readable: this one is archived
 		return op == "open" || op == "read"

@@ -70,7 +70,7 @@ type fileReply struct {
 	off  int64 // in the open file
 
 	// What is in use until the bytes have left: the pipe refers to the memory of the
-	// local file, whose room the worker may use again behind the loan.
+	// local file, whose space the worker may use again behind the loan.
 	lent     Loan
 	unopened *nodeFile // nil if it was opened
 }

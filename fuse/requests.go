@@ -27,7 +27,7 @@ import (
 // fault is SIGBUS). So an interrupted request goes on until the process is
 // about to die, as NFS does.
 //
-// One goroutine looks after the requests that take longer than a moment, so
+// One goroutine watches the requests that take longer than a moment, so
 // that none needs a goroutine of its own.
 type requests struct {
 	life    context.Context //nolint:containedctx // of the mount; its end is the end of every request
@@ -74,7 +74,7 @@ func (r *requests) context(interrupt <-chan struct{}, pid uint32) *request {
 	return q
 }
 
-// run looks after the requests until the mount ends.
+// run watches the requests until the mount ends.
 func (r *requests) run() {
 	ticker := time.NewTicker(doomedEvery)
 	ticker.Stop()

@@ -23,7 +23,7 @@ const (
 	maxUnopened    = 1024
 	unopenedShards = 16
 	// unopenedIdle is how long one stays that nobody reads: as long as it
-	// does, the worker cannot give the file's room to others.
+	// does, the worker cannot give the file's space to others.
 	unopenedIdle = 5 * time.Second
 )
 

@@ -92,12 +92,12 @@ func (w *writable) ListXAttr(cancel <-chan struct{}, in *gofuse.InHeader, dest [
 // Access is answered by the kernel itself (default_permissions).
 func (w *writable) Access(<-chan struct{}, *gofuse.AccessIn) gofuse.Status { return gofuse.OK }
 
-// StatFs tells of more room than any program asks for: what the under-stores have left
+// StatFs reports more space than any program asks for: what the under-stores have left
 // nobody knows.
 func (w *writable) StatFs(cancel <-chan struct{}, in *gofuse.InHeader, out *gofuse.StatfsOut) gofuse.Status {
-	const room, names = 1 << 50, 1 << 31
+	const space, names = 1 << 50, 1 << 31
 	status := w.fsys.StatFs(cancel, in, out)
-	blocks := room / uint64(out.Frsize)
+	blocks := space / uint64(out.Frsize)
 	out.Blocks, out.Bfree, out.Bavail, out.Files, out.Ffree = blocks, blocks, blocks, names, names
 	return status
 }

@@ -46,7 +46,7 @@ func (w *writable) Write(_ <-chan struct{}, in *gofuse.WriteIn, data []byte) (ui
 	return uint32(len(data)), gofuse.OK
 }
 
-// Fallocate changes size and bytes as it is asked to, but reserves no room. The kernel
+// Fallocate changes size and bytes as it is asked to, but reserves no space. The kernel
 // lets no write run beside it.
 func (w *writable) Fallocate(_ <-chan struct{}, in *gofuse.FallocateIn) gofuse.Status {
 	const zeroing = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_ZERO_RANGE

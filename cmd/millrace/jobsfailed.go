@@ -44,7 +44,7 @@ func (n *failedNames) follow(ctx context.Context, j *client.Job) ([]client.JobFa
 }
 
 // unnamed returns how many files failed whose names nobody knows any more. Until
-// the job has ended more names may come: of what had no room yet.
+// the job has ended more names may come: of what had not fitted yet.
 func (n *failedNames) unnamed(j *client.Job) int64 {
 	if !j.Final() {
 		return 0

@@ -122,7 +122,7 @@ groups:
           severity: warning
         annotations:
           summary: 'Readers wait for the fetch limits of {{ $labels.instance }}.'
-          description: 'If the network has room, raise worker.fetch_concurrency and worker.max_inflight_bytes. Otherwise add workers.'
+          description: 'If the network has spare capacity, raise worker.fetch_concurrency and worker.max_inflight_bytes. Otherwise add workers.'
   - name: millrace-writes
     rules:
       - alert: MillraceCommitsFail
@@ -146,5 +146,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.instance }} has little room left for files that are being written.'
+          summary: '{{ $labels.instance }} has little space left for files that are being written.'
           description: 'Large files are not cached whole, and those that are not written in sequence will fail with ENOSPC. Raise worker.drafts_capacity.'

@@ -50,8 +50,8 @@ func (p Program) Run(ctx context.Context, stdout, stderr io.Writer, args ...stri
 	return nil
 }
 
-// stopPatience is how long a role may take to end that does not become ready.
-const stopPatience = 30 * time.Second
+// stopTimeout is how long a role may take to end that does not become ready.
+const stopTimeout = 30 * time.Second
 
 // Start starts a role, "master", "worker" or "mount", and waits until it is ready and
 // has said where it listens: its ports may be any. dataDir is that of its
@@ -81,7 +81,7 @@ func (p Program) Start(ctx context.Context, role, dataDir string, stderr io.Writ
 		return r, nil
 	}
 	if r.Running() {
-		err = errors.Join(err, r.Terminate(stopPatience))
+		err = errors.Join(err, r.Terminate(stopTimeout))
 	}
 	return nil, fmt.Errorf("start the %s: %w", role, err)
 }

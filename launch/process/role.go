@@ -71,12 +71,12 @@ func (p *Role) Kill() {
 }
 
 // Terminate ends it by SIGTERM, which must be clean.
-func (p *Role) Terminate(patience time.Duration) error {
+func (p *Role) Terminate(timeout time.Duration) error {
 	c := p.process()
 	if c == nil {
 		return fmt.Errorf("%s was never started", p.Name)
 	}
-	if err := c.Terminate(patience); err != nil {
+	if err := c.Terminate(timeout); err != nil {
 		return fmt.Errorf("%s: %w", p.Name, err)
 	}
 	return nil

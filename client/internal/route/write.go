@@ -10,8 +10,8 @@ import (
 	"millrace/internal/errs"
 )
 
-// WriteFunc sends one write request, and returns the answer in room.
-type WriteFunc func(ctx context.Context, head, data, room []byte) ([]byte, error)
+// WriteFunc sends one write request, and returns the answer in buf.
+type WriteFunc func(ctx context.Context, head, data, buf []byte) ([]byte, error)
 
 // WorkerToWrite returns the worker for a new draft: one of this host, or else the owner
 // of id.

@@ -52,7 +52,7 @@ func (c *Cache) GetAll(ctx context.Context, files []Remote, got func(int, Handle
 	}
 }
 
-// Prepare gets descriptors before anybody wants them, as far as there is room. Small files
+// Prepare gets descriptors before anybody wants them, as far as the limit allows. Small files
 // are fetched for that.
 func (c *Cache) Prepare(ctx context.Context, files []Remote) {
 	list := c.reserveAll(files)

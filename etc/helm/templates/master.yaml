@@ -31,7 +31,7 @@ metadata: {{- include "millrace.metadata" (list $ "master") | nindent 2 }}
 spec:
   replicas: {{ $v.replicas }}
   serviceName: {{ $name }}-pods
-  # The founders wait for each other. Upgrades still go one by one.
+  # The initial voters wait for each other. Upgrades still go one by one.
   podManagementPolicy: Parallel
   minReadySeconds: {{ $v.minReadySeconds }}
   selector:

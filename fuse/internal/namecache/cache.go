@@ -249,7 +249,7 @@ func (c *Cache) enter(p string, a Answer, by *listing) {
 	s.evict(c)
 }
 
-// evict makes room. The shard's lock is held.
+// evict frees space in a shard. The shard's lock is held.
 func (s *cacheShard) evict(c *Cache) {
 	for s.hot.bytes+s.cold.bytes > s.limit {
 		oldest := s.cold.last()

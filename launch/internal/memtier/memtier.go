@@ -101,13 +101,13 @@ func (m *Tier) create(ctx context.Context, log *slog.Logger, clusterID string) (
 		return c, false, err
 	}
 	reserve := int64(float64(total) * c.FreeShare)
-	room := total - reserve // including what the tier holds from an earlier run
+	space := total - reserve // including what the tier holds from an earlier run
 	if localdir.Missing(m.dir) {
-		room = free - reserve
+		space = free - reserve
 	}
-	c.Capacity = min(m.size, size.Bytes(max(room, 0)))
+	c.Capacity = min(m.size, size.Bytes(max(space, 0)))
 	if err := c.Validate(); err != nil {
-		return c, false, errs.E(errs.NoSpace, "use memory tier", m.dir, fmt.Errorf("its tmpfs of %s has room for %s: %w",
+		return c, false, errs.E(errs.NoSpace, "use memory tier", m.dir, fmt.Errorf("its tmpfs of %s has space for %s: %w",
 			text.Size(total), text.Size(int64(c.Capacity)), err)).WithHint(GrowHint)
 	}
 	if created, err = daemon.PrivateDir(m.dir); err != nil {

@@ -100,11 +100,11 @@ class Connection:
         self._socket.sendall(frame, socket.MSG_NOSIGNAL)  # not every program ignores SIGPIPE
 
     def call(
-        self, frame: bytes, room: memoryview | None = None
+        self, frame: bytes, buffer: memoryview | None = None
     ) -> tuple[dict[str, Any], list[int]]:
         """Send a request and return its answer, and the descriptors that came with it."""
         self.send(frame)
-        return self.receive(room)
+        return self.receive(buffer)
 
     def change(self, frame: bytes, about: str, body: memoryview | None = None) -> dict[str, Any]:
         """Send a request that writes, and return its answer or raise its error.
@@ -121,11 +121,11 @@ class Connection:
             raise error_of(answer["error"], about)
         return answer
 
-    def receive(self, room: memoryview | None = None) -> tuple[dict[str, Any], list[int]]:
+    def receive(self, buffer: memoryview | None = None) -> tuple[dict[str, Any], list[int]]:
         """Return an answer, and the descriptors that came with it, which are the caller's.
 
         The bytes of an item that has no descriptor are its ``data``. Those of an answer with
-        one item go into room instead, if that is given.
+        one item go into buffer instead, if that is given.
         """
         descriptors: list[int] = []
         try:
@@ -143,7 +143,7 @@ class Connection:
                 first += self._take(start - len(first))
             answer: dict[str, Any] = _decode(first[_HEADER.size : start].decode())[0]
             if body:
-                self._body(answer, memoryview(first)[start:], body, room)
+                self._body(answer, memoryview(first)[start:], body, buffer)
             if flags & _TRUNCATED:
                 raise DescriptorsLostError
         except BlockingIOError as e:
@@ -155,12 +155,12 @@ class Connection:
         return answer, descriptors
 
     def _body(
-        self, answer: dict[str, Any], first: memoryview, size: int, room: memoryview | None
+        self, answer: dict[str, Any], first: memoryview, size: int, buffer: memoryview | None
     ) -> None:
         """Take the body, of which the first bytes are here."""
-        if room is not None:
-            room[: len(first)] = first
-            self._fill(room[len(first) : size])
+        if buffer is not None:
+            buffer[: len(first)] = first
+            self._fill(buffer[len(first) : size])
             return
         for item in answer["items"]:
             if "fd" in item or not (size := item.get("size", 0)):
@@ -190,10 +190,10 @@ class Connection:
             missing -= len(parts[-1])
         return b"".join(parts)
 
-    def _fill(self, room: memoryview) -> None:
-        """Put the next bytes into room."""
-        while len(room):
-            n = self._socket.recv_into(room, 0, _WAITALL)
+    def _fill(self, buffer: memoryview) -> None:
+        """Put the next bytes into buffer."""
+        while len(buffer):
+            n = self._socket.recv_into(buffer, 0, _WAITALL)
             if not n:
                 raise ConnectionResetError("the Millrace gateway has closed the connection")
-            room = room[n:]
+            buffer = buffer[n:]

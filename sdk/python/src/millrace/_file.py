@@ -187,7 +187,7 @@ class File(io.BufferedReader):
         """Return a descriptor for programs that need one, at the position of this file.
 
         io.UnsupportedOperation: this host does not have the whole file in its cache. As long as
-        the file is open, the cache cannot use its room for others.
+        the file is open, the cache cannot use its space for others.
         """
         descriptor = self._version.fileno()
         os.lseek(descriptor, self.tell(), os.SEEK_SET)
@@ -197,7 +197,7 @@ class File(io.BufferedReader):
         """Map the cached file into memory, without a copy.
 
         io.UnsupportedOperation: this host does not have the whole file in its cache. As long as
-        the map is there, the cache cannot use the file's room for others.
+        the map is there, the cache cannot use the file's space for others.
         """
         descriptor = self._version.fresh()
         try:

@@ -50,16 +50,16 @@ class Pool:
         return Connection(self.path)
 
     def call(
-        self, frame: bytes, room: memoryview | None = None, about: str | None = None
+        self, frame: bytes, buffer: memoryview | None = None, about: str | None = None
     ) -> Answer:
         """Return the answer to a request and its descriptors; see Connection.receive.
 
-        While there is no gateway, go on asking for as long as the pool has patience.
+        While there is no gateway, retry until the timeout of the pool.
         """
         pauses = None
         while True:
             try:
-                return _checked(self._received(self._asked(frame), frame, room), about)
+                return _checked(self._received(self._asked(frame), frame, buffer), about)
             except _LostError as e:
                 reason = e.reason
             if pauses is None:  # the gateway may only have closed an idle connection
@@ -134,12 +134,12 @@ class Pool:
             raise
         return connection
 
-    def _received(self, connection: Connection, frame: bytes, room: memoryview | None) -> Answer:
+    def _received(self, connection: Connection, frame: bytes, buffer: memoryview | None) -> Answer:
         try:
             try:
-                answer = connection.receive(room)
+                answer = connection.receive(buffer)
             except DescriptorsLostError:
-                answer = connection.call(without_descriptors(frame), room)
+                answer = connection.call(without_descriptors(frame), buffer)
         except BaseException as e:
             connection.close()
             if isinstance(e, OSError):

@@ -62,7 +62,7 @@ def read_items(pool: Pool, items: Sequence[Item], raising: bool) -> list[Any]:
             start, batch, frame, connection = asked.popleft()
             answer, descriptors = pool.answer(connection, frame)
             parts = answer["items"]
-            if len(parts) < len(batch):  # no more had room in the answer
+            if len(parts) < len(batch):  # no more fitted into the answer
                 todo.append((start + len(parts), batch[len(parts) :]))
             try:
                 for i, part in enumerate(parts):
@@ -97,16 +97,16 @@ def _data(
 def read_into(
     pool: Pool,
     item: Item,
-    room: memoryview,
+    buffer: memoryview,
     keep: Callable[[int], None] | None = None,
 ) -> None:
-    """Fill room from item's path, ticket and offset on, where the file has as many bytes.
+    """Fill buffer from item's path, ticket and offset on, where the file has as many bytes.
 
     If this host has the file whole by now, keep is given its descriptor.
     """
     done, options = 0, {} if keep else {"descriptors": False}
-    while done < len(room):
-        offset, rest = item["offset"] + done, room[done:]
+    while done < len(buffer):
+        offset, rest = item["offset"] + done, buffer[done:]
         answer, descriptors = pool.call(
             request("read", items=[{**item, "offset": offset, "length": len(rest)}], **options),
             rest,
@@ -128,12 +128,12 @@ def read_into(
         done += n
 
 
-def pread_into(descriptor: int, room: memoryview, offset: int) -> int:
-    """Fill room from a descriptor. Less comes from one that was given up, or a disk that fails."""
+def pread_into(descriptor: int, buffer: memoryview, offset: int) -> int:
+    """Fill buffer from a descriptor. The read is short if that was recalled, or the disk fails."""
     done = 0
-    while done < len(room):
+    while done < len(buffer):
         try:
-            n = os.preadv(descriptor, [room[done:] if done else room], offset + done)
+            n = os.preadv(descriptor, [buffer[done:] if done else buffer], offset + done)
         except OSError:
             break
         if not n:
@@ -163,12 +163,12 @@ def _wanted(item: Item, length: int) -> int:
 
 def _read_on(pool: Pool, item: Item, part: Item, data: bytes, wanted: int) -> bytes:
     """Return all of an item of which an answer had only the first bytes."""
-    room = bytearray(wanted)
-    room[: len(data)] = data
+    buffer = bytearray(wanted)
+    buffer[: len(data)] = data
     ticket = item.get("ticket") or part["ticket"]
     rest = {"path": item["path"], "ticket": ticket, "offset": item.get("offset", 0) + len(data)}
-    read_into(pool, rest, memoryview(room)[len(data) :])
-    return bytes(room)
+    read_into(pool, rest, memoryview(buffer)[len(data) :])
+    return bytes(buffer)
 
 
 def _read_anew(pool: Pool, item: Item) -> bytes:

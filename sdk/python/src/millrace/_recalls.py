@@ -1,4 +1,4 @@
-"""Descriptors that are kept, until the worker wants the room of their files back."""
+"""Descriptors that are kept, until the worker wants the space of their files back."""
 
 from __future__ import annotations
 
