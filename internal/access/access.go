@@ -94,7 +94,7 @@ func (r Rights) MaySomewhere(l Level) bool {
 // Sees reports whether a name may be shown: it may be read, or is a directory on the way
 // to something that may.
 func (r Rights) Sees(p string, isDir bool) bool {
-	return r.May(Read, p) || isDir && slices.ContainsFunc(r.Grants, func(g Grant) bool { return covers(p, g.Path) })
+	return r.May(Read, p) || isDir && path.Clean(p) == p && slices.ContainsFunc(r.Grants, func(g Grant) bool { return covers(p, g.Path) })
 }
 
 // Check is May with an error, errs.Permission, that says what to do.

@@ -6,7 +6,7 @@ func TestRights(t *testing.T) {
 	r := Rights{Name: "ann", Grants: []Grant{{Read, "/d/a"}, {Write, "/w"}}}
 	for p, want := range map[string]Level{
 		"/d/a": Read, "/d/a/x": Read, "/w/x": Write,
-		"/": 0, "/d": 0, "/d/ab": 0, "/d/a/../b": 0, "/d/a//x": 0, "d/a": 0, "": 0,
+		"/": 0, "/d": 0, "/d/": 0, "/d/ab": 0, "/d/a/../b": 0, "/d/a//x": 0, "d/a": 0, "": 0,
 	} {
 		for l := Read; l <= Admin; l++ {
 			if may := r.Check(l, p) == nil; may != (l <= want) {
