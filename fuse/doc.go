@@ -53,7 +53,7 @@
 //     the kernel demands. The first open decides, and the last release ends it.
 //   - A local file is used only if it has the right length. One that cannot be read is read
 //     through the client instead.
-//   - A READ allocates nothing but its context.
+//   - The mount allocates nothing for a READ but its context.
 //   - In no-open mode (unopened.go) the kernel reports no opens, and a READ finds its file by node
 //     in a bounded table. Since nobody knows who has a node open, it keeps the version that was
 //     read, and a READ answers ESTALE once the path has another. Only the first READs may find

@@ -76,15 +76,15 @@ type Span struct {
 	joined []*Origin // at most one for each page of a read
 }
 
-// Key is the key under which a context has its *Span.
-type Key struct{}
+// spanKey is the key under which a context has its *Span.
+type spanKey struct{}
 
 // With returns a context that carries s.
-func With(ctx context.Context, s *Span) context.Context { return context.WithValue(ctx, Key{}, s) }
+func With(ctx context.Context, s *Span) context.Context { return context.WithValue(ctx, spanKey{}, s) }
 
 // From returns the span of a context, or nil.
 func From(ctx context.Context) *Span {
-	s, _ := ctx.Value(Key{}).(*Span)
+	s, _ := ctx.Value(spanKey{}).(*Span)
 	return s
 }
 

@@ -81,6 +81,9 @@ func (f *Reader) ReadPiece(ctx context.Context, until time.Time, r *Piece) error
 				return f.tryOthers(ctx, until, w.id, t, r, m, first)
 			}
 			by, said = w.id, errs.Wrap(first, "from worker", string(w.id))
+			if ctx.Err() != nil { // another attempt would time out at once, and trip a healthy worker's breaker
+				return spent(ctx, said)
+			}
 		}
 	}
 	budget, cancel := context.WithDeadline(ctx, until)

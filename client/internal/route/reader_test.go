@@ -63,6 +63,26 @@ func TestSilentWorkerIsNamed(t *testing.T) {
 	}
 }
 
+func TestCallersTimeoutTripsNoOtherWorker(t *testing.T) {
+	c := newCluster(t, 2)
+	ticket := c.master.addFile("/x", "1", 1<<20, 1<<20, time.Time{})
+	silent := make(chan struct{})
+	defer close(silent)
+	for _, w := range c.workers {
+		w.FailWith(func(*block.Ticket, block.Extent) error { <-silent; return nil })
+	}
+	r := c.dial(t)
+	f := open(t, r, "/x")
+	ctx, cancel := context.WithDeadline(t.Context(), time.Now())
+	defer cancel()
+	if err := read(ctx, f, make([]byte, 10), 0); errs.KindOf(err) != errs.Timeout {
+		t.Fatal(err)
+	}
+	if r.workers.tripped(c.workers[c.owner(ticket, 0, 1)].ID) {
+		t.Error("the breaker of the second owner is open")
+	}
+}
+
 func TestSlowWorkerIsPassedOver(t *testing.T) {
 	c := newCluster(t, 2)
 	ticket := c.master.addFile("/x", "1", 1<<20, 1<<20, time.Time{})
