@@ -95,24 +95,19 @@ func (g Geometry) Page(i int64) Extent {
 
 // PageRange returns the first page and the page behind the last one that e
 // touches. For an empty extent they are equal.
-func (g Geometry) PageRange(e Extent) (first, end int64) {
-	e = e.Intersect(g.Whole())
-	if e.IsEmpty() {
-		p := e.Offset / PageSize
-		return p, p
-	}
-	return e.Offset / PageSize, ceilDiv(e.End(), PageSize)
-}
+func (g Geometry) PageRange(e Extent) (first, end int64) { return g.units(e, PageSize) }
 
 // BlockRange returns the first block and the block behind the last one that e
 // touches. For an empty extent they are equal.
-func (g Geometry) BlockRange(e Extent) (first, end int64) {
+func (g Geometry) BlockRange(e Extent) (first, end int64) { return g.units(e, g.BlockSize) }
+
+// units is PageRange for pieces of any size.
+func (g Geometry) units(e Extent, size int64) (first, end int64) {
 	e = e.Intersect(g.Whole())
 	if e.IsEmpty() {
-		b := e.Offset / g.BlockSize
-		return b, b
+		return e.Offset / size, e.Offset / size
 	}
-	return e.Offset / g.BlockSize, ceilDiv(e.End(), g.BlockSize)
+	return e.Offset / size, ceilDiv(e.End(), size)
 }
 
 // PagesExtent returns the bytes of pages [first, end), cut at the file's end.

@@ -19,8 +19,11 @@ const (
 	AttributesStrict = "strict"
 )
 
-// The requests of a Writer that an Observer is told of.
+// The requests that an Observer is told of.
 const (
+	OpGet    = "get"    // bytes of a file
+	OpHead   = "head"   // metadata of one name
+	OpList   = "list"   // a listing, or a page of one
 	OpPut    = "put"    // a file, a part, a directory or attributes
 	OpCopy   = "copy"   // a copy within the store, or a rename
 	OpDelete = "delete" // a file or a directory

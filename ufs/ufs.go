@@ -106,8 +106,7 @@ type Store interface {
 // Observer is told what a store asks of its server: each attempt, retries
 // included. Its methods must be fast and safe for concurrent use.
 type Observer interface {
-	// Request counts one attempt; op is "get", "head", "list", or one of a
-	// Writer, such as OpPut.
+	// Request counts one attempt; op is OpGet, OpPut or one of their like.
 	Request(op string)
 	// FileBytes counts bytes of files received.
 	FileBytes(n int64)

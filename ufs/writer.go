@@ -88,6 +88,10 @@ type Writer interface {
 	Probe(ctx context.Context) (warnings []string, err error)
 }
 
+// ErrUnconfirmed is in the error of a change that may have been made all the same, or may
+// yet be made by a request that is still in flight.
+var ErrUnconfirmed = errors.New("it is not known whether the under-store made the change")
+
 // ErrOvertaken takes the place of errs.Stale after an attempt whose answer was lost. To
 // repeat the change could make it twice, or undo what was built on it.
 var ErrOvertaken = errs.E(errs.Unavailable, "", "",

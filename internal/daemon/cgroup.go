@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -46,7 +47,7 @@ func cgroupsAt(dir string) (*Cgroups, error) {
 		return nil, errs.Wrap(err, "read controllers of", dir)
 	}
 	for _, c := range []string{"memory", "cpu"} {
-		if !strings.Contains(" "+strings.TrimSpace(string(have))+" ", " "+c+" ") {
+		if !slices.Contains(strings.Fields(string(have)), c) {
 			return nil, errs.E(errs.Unsupported, "use control groups", dir, fmt.Errorf("the controller %q was not delegated", c))
 		}
 	}

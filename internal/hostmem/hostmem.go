@@ -3,13 +3,12 @@
 package hostmem
 
 import (
-	"bufio"
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -72,7 +71,7 @@ func groups(fsys fs.FS) []group {
 		top := "sys/fs/cgroup"
 		switch {
 		case controllers == "":
-		case strings.Contains(","+controllers+",", ",memory,"):
+		case slices.Contains(strings.Split(controllers, ","), "memory"):
 			top = "sys/fs/cgroup/memory"
 			g = group{limit: "memory.limit_in_bytes", usage: "memory.usage_in_bytes", inactive: "total_inactive_file"}
 		default:
@@ -106,8 +105,8 @@ func numbers(fsys fs.FS, name string) (map[string]int64, error) {
 		return nil, err
 	}
 	list := map[string]int64{}
-	for s := bufio.NewScanner(bytes.NewReader(b)); s.Scan(); {
-		if f := strings.Fields(s.Text()); len(f) >= 2 {
+	for line := range strings.Lines(string(b)) {
+		if f := strings.Fields(line); len(f) >= 2 {
 			if n, err := strconv.ParseInt(f[1], 10, 64); err == nil {
 				list[f[0]] = n
 			}

@@ -126,8 +126,8 @@ func cause(kind errs.Kind, text string) error {
 // hintOf returns the outermost hint in err's chain.
 func hintOf(err error) string {
 	for err != nil {
-		var e *errs.Error
-		if !errors.As(err, &e) {
+		e, ok := errors.AsType[*errs.Error](err)
+		if !ok {
 			return ""
 		}
 		if e.Hint != "" {

@@ -55,13 +55,7 @@ func units() []unit {
 // 8 EiB.
 func ParseBytes(s string) (Bytes, error) {
 	text := strings.TrimSpace(s)
-	digits := len(text)
-	for i, r := range text {
-		if (r < '0' || r > '9') && r != '.' && r != '_' {
-			digits = i
-			break
-		}
-	}
+	digits := len(text) - len(strings.TrimLeft(text, "0123456789._"))
 	number, name := text[:digits], strings.TrimSpace(text[digits:])
 	factor := int64(0)
 	for _, u := range units() {

@@ -15,8 +15,7 @@ import (
 // Printable returns a name as it is when a table can show it, and quoted when
 // it would break the table or speak to the terminal.
 func Printable(s string) string {
-	ok := utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
-	if ok {
+	if utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl) {
 		return s
 	}
 	return strconv.Quote(s)

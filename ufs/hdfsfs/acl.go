@@ -36,7 +36,7 @@ func (s *Store) acl(ctx context.Context, path string, st *hdfs.FileStatus) ([]ac
 	}
 	var status string
 	// The answer to createSnapshot is a string in field 1, where this one has its message.
-	err := s.nameNode.call(ctx, opHead, extras{method: "createSnapshot", as: "getAclStatus"}, func(c *hdfs.Client) (err error) {
+	err := s.nameNode.call(ctx, ufs.OpHead, extras{method: "createSnapshot", as: "getAclStatus"}, func(c *hdfs.Client) (err error) {
 		status, err = c.CreateSnapshot(s.path(path), "/") // no snapshot can have that name
 		return err
 	})

@@ -154,7 +154,7 @@ func (s *Store) Xattrs(ctx context.Context, path string) (map[string][]byte, err
 
 func (s *Store) xattrs(ctx context.Context, path string, take func(name string) bool) (map[string][]byte, error) {
 	all := make(map[string][]byte)
-	err := s.nameNode.call(ctx, opHead, extras{}, func(c *hdfs.Client) error {
+	err := s.nameNode.call(ctx, ufs.OpHead, extras{}, func(c *hdfs.Client) error {
 		names, err := c.ListXAttrs(s.path(path))
 		if err != nil {
 			return err

@@ -1,6 +1,7 @@
 package hdfsfs
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -17,6 +18,7 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 // The option keys of an HDFS under-store mount.
@@ -115,24 +117,14 @@ func (s *settings) setOptions(options map[string]string, conf hadoopconf.HadoopC
 		return err
 	}
 	s.dataNodeTimeout, s.nameNodeTimeout, s.clients = defaultDataNodeTimeout, defaultNameNodeTimeout, defaultClients
-	if err := setTimeout(options, optDataNodeTimeout, &s.dataNodeTimeout); err != nil {
-		return err
-	}
-	if err := setTimeout(options, optNameNodeTimeout, &s.nameNodeTimeout); err != nil {
-		return err
-	}
-	if v := options[optClients]; v != "" {
-		n, err := strconv.Atoi(v)
-		if err != nil || n < 1 || n > maxClients {
-			return fmt.Errorf("option %s: want a number from 1 to %d, not %q", optClients, maxClients, v)
-		}
-		s.clients = n
-	}
 	s.useHostname = conf["dfs.client.use.datanode.hostname"] == "true"
-	if v := options[optUseHostname]; v != "" {
-		if s.useHostname, err = strconv.ParseBool(v); err != nil {
-			return fmt.Errorf("option %s: want true or false, not %q", optUseHostname, v)
-		}
+	err = cmp.Or(
+		setTimeout(options, optDataNodeTimeout, &s.dataNodeTimeout),
+		setTimeout(options, optNameNodeTimeout, &s.nameNodeTimeout),
+		backend.CountOption(options, optClients, maxClients, &s.clients),
+		backend.BoolOption(options, optUseHostname, &s.useHostname))
+	if err != nil {
+		return err
 	}
 	s.protectedData = conf["dfs.data.transfer.protection"] != "" || conf["dfs.encrypt.data.transfer"] == "true"
 	return s.setIdentity(options, conf)
@@ -206,10 +198,7 @@ func (s *settings) setIdentity(options map[string]string, conf hadoopconf.Hadoop
 	if strings.EqualFold(conf["hadoop.security.authentication"], "kerberos") {
 		return fmt.Errorf("the configuration asks for Kerberos: set the options %s and %s", optKeytab, optPrincipal)
 	}
-	s.user = options[optUser]
-	if s.user == "" {
-		s.user = os.Getenv("HADOOP_USER_NAME") //nolint:forbidigo // as all of Hadoop's clients do
-	}
+	s.user = cmp.Or(options[optUser], os.Getenv("HADOOP_USER_NAME")) //nolint:forbidigo // as all of Hadoop's clients do
 	if s.user == "" {
 		u, err := user.Current()
 		if err != nil {
@@ -233,25 +222,13 @@ func (s *settings) setKerberos(options map[string]string, conf hadoopconf.Hadoop
 	if err != nil {
 		return fmt.Errorf("option %s: %w", optKeytab, err)
 	}
-	path := options[optKrb5Conf]
-	if path == "" {
-		path = os.Getenv("KRB5_CONFIG") //nolint:forbidigo // as all users of Kerberos do
-	}
-	if path == "" {
-		path = "/etc/krb5.conf"
-	}
+	path := cmp.Or(options[optKrb5Conf], os.Getenv("KRB5_CONFIG"), "/etc/krb5.conf") //nolint:forbidigo // as all users of Kerberos do
 	krb, err := krbconfig.Load(path)
 	if err != nil {
 		return fmt.Errorf("option %s: %w", optKrb5Conf, err)
 	}
 	s.kerberos = krbclient.NewWithKeytab(name, realm, keys, krb, krbclient.DisablePAFXFAST(true))
-	principal := options[optNameNodePrincipal]
-	if principal == "" {
-		principal = conf["dfs.namenode.kerberos.principal"]
-	}
-	if principal == "" {
-		principal = "nn/_HOST"
-	}
+	principal := cmp.Or(options[optNameNodePrincipal], conf["dfs.namenode.kerberos.principal"], "nn/_HOST")
 	s.nameNodePrincipal, _, _ = strings.Cut(principal, "@")
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"hash/crc32"
 	"io"
 	"net"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -193,18 +194,12 @@ func (r *run) verify(sums, data []byte) error {
 
 // readRequest builds the request for length bytes of a block from offset on.
 func readRequest(b *fileBlock, offset, length int64) []byte {
-	field := func(to []byte, num protowire.Number, value []byte) []byte {
-		return protowire.AppendBytes(protowire.AppendTag(to, num, protowire.BytesType), value)
-	}
-	number := func(to []byte, num protowire.Number, value int64) []byte {
-		return protowire.AppendVarint(protowire.AppendTag(to, num, protowire.VarintType), uint64(value))
-	}
-	base := field(nil, 1, b.id)
+	base := bytesField(1, b.id)
 	if len(b.token) > 0 {
-		base = field(base, 2, b.token)
+		base = append(base, bytesField(2, b.token)...)
 	}
-	op := field(nil, 1, field(field(nil, 1, base), 2, []byte("millrace")))
-	op = number(number(op, 2, offset), 3, length)
+	header := slices.Concat(bytesField(1, base), bytesField(2, []byte("millrace")))
+	op := slices.Concat(bytesField(1, header), varintField(2, uint64(offset)), varintField(3, uint64(length)))
 	return protowire.AppendBytes([]byte{0, transferVersion, opReadBlock}, op)
 }
 

@@ -13,6 +13,7 @@ import (
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 // Rename implements ufs.Writer. What is renamed keeps its attributes.
@@ -109,7 +110,7 @@ func afterLoss(err error, moved ufs.Type) error {
 	if moved == ufs.Dir { // such as one above a file that is yet to be written
 		return err
 	}
-	return unconfirmed(err)
+	return backend.Unconfirmed(err)
 }
 
 // isRefusal reports whether an error proves that a change was not made. An exception that we
@@ -191,7 +192,7 @@ func (s *Store) emptying(ctx context.Context, dir string, do func() error) error
 // isLeased reports whether the writer of an open file was alive within the last minute,
 // which the NameNode tells whoever wants to append to it.
 func (s *Store) isLeased(ctx context.Context, path string) bool {
-	err := s.nameNode.call(ctx, opHead, extras{}, func(c *hdfs.Client) error {
+	err := s.nameNode.call(ctx, ufs.OpHead, extras{}, func(c *hdfs.Client) error {
 		_, err := c.Append(s.path(path)) // removing it closes it
 		return err
 	})

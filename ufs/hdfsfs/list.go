@@ -12,6 +12,7 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 // batch is how many entries one call lists: as many as a NameNode answers at
@@ -23,27 +24,20 @@ const batch = 1000
 // directory is read to its end, and again for each part of the list. What goes away meanwhile is left out
 // without a word.
 func (s *Store) List(ctx context.Context, dir string, opts ufs.ListOptions) iter.Seq2[ufs.Info, error] {
-	return func(yield func(ufs.Info, error) bool) {
-		err := s.check(ctx, "list", dir)
-		if err == nil {
-			l := &listing{store: s, ctx: ctx, top: dir, opts: opts, yield: yield}
-			if opts.Recursive || opts.Ordered || opts.After != "" {
-				err = l.inOrder(dir)
-			} else {
-				err = l.children()
-			}
+	return backend.List(func(emit func(ufs.Info) error) error {
+		if err := s.check(ctx, "list", dir); err != nil {
+			return err
 		}
-		if err != nil && !errors.Is(err, errStop) {
-			yield(ufs.Info{}, err)
+		l := &listing{store: s, ctx: ctx, top: dir, opts: opts, emit: emit}
+		if opts.Recursive || opts.Ordered || opts.After != "" {
+			return l.inOrder(dir)
 		}
-	}
+		return l.children()
+	})
 }
 
 // ReadsWhole says that each part of a directory's list costs as much; see ufs.ReadsWhole.
 func (s *Store) ReadsWhole() bool { return true }
-
-// errStop says that the consumer of a listing has seen enough.
-var errStop = errors.New("stop")
 
 // listing is one List under way.
 type listing struct {
@@ -51,7 +45,7 @@ type listing struct {
 	ctx   context.Context //nolint:containedctx // a listing is one call
 	top   string          // the directory that is listed
 	opts  ufs.ListOptions
-	yield func(ufs.Info, error) bool
+	emit  func(ufs.Info) error
 }
 
 // children yields what is in one directory.
@@ -60,40 +54,22 @@ func (l *listing) children() error {
 		if err != nil {
 			return l.failed(l.top, err)
 		}
-		if err := l.emit(e); err != nil {
+		if err := l.show(e); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// emit yields an entry, or tells that it is left out.
-func (l *listing) emit(e entry) error {
+// show yields an entry, or tells that it is left out.
+func (l *listing) show(e entry) error {
 	if err := l.ctx.Err(); err != nil {
 		return l.store.fail("list", e.info.Path, err)
 	}
 	if e.unfit != nil {
-		return l.leaveOut(e.info.Path, errs.E(errs.Unsupported, "list", l.store.uri(e.info.Path), e.unfit))
+		return backend.LeaveOut(&l.opts, e.info.Path, errs.E(errs.Unsupported, "list", l.store.uri(e.info.Path), e.unfit))
 	}
-	if !l.yield(e.info, nil) {
-		return errStop
-	}
-	return nil
-}
-
-// leaveOut tells of a name that the list cannot show. If nobody listens, a
-// failure ends the list.
-func (l *listing) leaveOut(path string, err error) error {
-	if l.opts.LeftOut == nil {
-		if errors.Is(err, errs.Unsupported) {
-			return nil
-		}
-		return err
-	}
-	if path != l.opts.After || !l.opts.Recursive {
-		l.opts.LeftOut(ufs.LeftOut{Path: path, Err: err})
-	}
-	return nil
+	return l.emit(e.info)
 }
 
 // failed returns nil if the list can go on although dir could not be listed: it
@@ -114,7 +90,7 @@ func (l *listing) failed(dir string, err error) error {
 			return err // of all that is listed
 		}
 	}
-	return l.leaveOut(dir, err)
+	return backend.LeaveOut(&l.opts, dir, err)
 }
 
 // entry is what a NameNode lists. Its info says no more than the path if it
@@ -177,7 +153,7 @@ func (l *listing) entry(path string, st *hdfs.FileStatus) (entry, error) {
 // are the last ones.
 func (s *Store) list(ctx context.Context, dir, after string) ([]*hdfs.FileStatus, error) {
 	var out []*hdfs.FileStatus
-	err := s.nameNode.call(ctx, opList, extras{after: after}, func(c *hdfs.Client) error {
+	err := s.nameNode.call(ctx, ufs.OpList, extras{after: after}, func(c *hdfs.Client) error {
 		f, err := c.Open(s.path(dir))
 		if err != nil {
 			return err
@@ -202,10 +178,11 @@ func (s *Store) list(ctx context.Context, dir, after string) ([]*hdfs.FileStatus
 
 // inOrder yields what is in dir in byte order, or all files below it.
 func (l *listing) inOrder(dir string) error {
-	from, some := l.start(dir)
+	from, some := backend.Start(&l.opts, dir)
 	if !some {
 		return nil
 	}
+	from.Key = ufs.Join(dir, from.Key) // the keys of entries are whole paths
 	for {
 		chunk, more, err := l.sorted(dir, from)
 		if err != nil {
@@ -215,7 +192,7 @@ func (l *listing) inOrder(dir string) error {
 			if e.info.Type == ufs.Dir && l.opts.Recursive {
 				err = l.inOrder(e.info.Path)
 			} else {
-				err = l.emit(e)
+				err = l.show(e)
 			}
 			if err != nil {
 				return err
@@ -224,14 +201,14 @@ func (l *listing) inOrder(dir string) error {
 		if !more {
 			return nil
 		}
-		from = bound{key: chunk[len(chunk)-1].info.Key()}
+		from = backend.Bound{Key: chunk[len(chunk)-1].info.Key()}
 		l.opts.Want = 0 // who goes on behind them may want all
 	}
 }
 
 // sorted returns the first entries of a directory behind from, in order, and
 // whether there are more. The order of a NameNode is another.
-func (l *listing) sorted(dir string, from bound) (out []entry, more bool, err error) {
+func (l *listing) sorted(dir string, from backend.Bound) (out []entry, more bool, err error) {
 	most := l.store.chunk
 	if l.opts.Want > 0 {
 		most = min(most, max(l.opts.Want, batch))
@@ -247,7 +224,7 @@ func (l *listing) sorted(dir string, from bound) (out []entry, more bool, err er
 		if err != nil {
 			return nil, false, err
 		}
-		if from.skips(e.info.Key()) || more && ufs.CompareKeys(&e.info, &out[most-1].info) > 0 {
+		if from.Skips(e.info.Key()) || more && ufs.CompareKeys(&e.info, &out[most-1].info) > 0 {
 			continue
 		}
 		// Twice the bound is let in before it is cut down again.
@@ -257,35 +234,4 @@ func (l *listing) sorted(dir string, from bound) (out []entry, more bool, err er
 	}
 	cut()
 	return out, more, nil
-}
-
-// bound is where the entries of a directory start: behind key, or with it.
-type bound struct {
-	key       string
-	inclusive bool
-}
-
-func (b bound) skips(key string) bool {
-	return key < b.key || (key == b.key && !b.inclusive)
-}
-
-// start returns where after puts the start in dir: behind a file, or with the
-// directory that after is in; false when all of dir is up to after.
-func (l *listing) start(dir string) (bound, bool) {
-	all := bound{inclusive: true}
-	if l.opts.After == "" {
-		return all, true
-	}
-	prefix := ""
-	if dir != "" {
-		prefix = dir + "/"
-	}
-	rest, in := strings.CutPrefix(l.opts.After, prefix)
-	if !in {
-		return all, l.opts.After < prefix
-	}
-	if name, below, isDir := strings.Cut(rest, "/"); isDir {
-		return bound{key: prefix + name + "/", inclusive: l.opts.Recursive || below != ""}, true
-	}
-	return bound{key: l.opts.After}, true
 }

@@ -1,7 +1,6 @@
 package hdfsfs
 
 import (
-	"container/list"
 	"errors"
 	"fmt"
 	"math"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/colinmarc/hdfs/v2"
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"google.golang.org/protobuf/proto"
 
 	"millrace/internal/errs"
@@ -137,46 +137,37 @@ const (
 	maxBlocks    = 1 << 16
 )
 
-// locations remembers where the blocks of files are, the last used ones.
-// It is safe for concurrent use.
+// locations is an LRU cache of the block locations of files. It is safe for concurrent use.
 type locations struct {
 	mu     sync.Mutex
-	byFile map[ufs.Object]*list.Element
-	used   *list.List // of *remembered, the last used first
-	blocks int
-}
-
-// remembered is one entry of locations.
-type remembered struct {
-	file     ufs.Object
-	location *location
+	byFile *simplelru.LRU[ufs.Object, *location]
+	blocks int // of all of them
 }
 
 func newLocations() *locations {
-	return &locations{byFile: make(map[ufs.Object]*list.Element), used: list.New()}
+	l := &locations{}
+	// NewLRU fails for a size below one only.
+	l.byFile, _ = simplelru.NewLRU(maxLocations, func(_ ufs.Object, at *location) { l.blocks -= len(at.blocks) })
+	return l
 }
 
 // get returns the location of a version, nil if it is not known.
 func (l *locations) get(file ufs.Object) *location {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e, ok := l.byFile[file]
-	if !ok {
-		return nil
-	}
-	l.used.MoveToFront(e)
-	return e.Value.(*remembered).location //nolint:forcetypeassert // nothing else is in it
+	at, _ := l.byFile.Get(file)
+	return at
 }
 
-// put remembers the location of a version, and forgets others for it.
+// put caches the location of a version, and evicts others if necessary.
 func (l *locations) put(file ufs.Object, at *location) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.remove(file)
-	l.byFile[file] = l.used.PushFront(&remembered{file: file, location: at})
+	l.byFile.Remove(file) // Add would replace it without subtracting its blocks
+	l.byFile.Add(file, at)
 	l.blocks += len(at.blocks)
-	for l.used.Len() > 1 && (l.used.Len() > maxLocations || l.blocks > maxBlocks) {
-		l.remove(l.used.Back().Value.(*remembered).file) //nolint:forcetypeassert // nothing else is in it
+	for l.byFile.Len() > 1 && l.blocks > maxBlocks {
+		l.byFile.RemoveOldest()
 	}
 }
 
@@ -184,14 +175,5 @@ func (l *locations) put(file ufs.Object, at *location) {
 func (l *locations) drop(file ufs.Object) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.remove(file)
-}
-
-func (l *locations) remove(file ufs.Object) {
-	e, ok := l.byFile[file]
-	if !ok {
-		return
-	}
-	delete(l.byFile, file)
-	l.blocks -= len(l.used.Remove(e).(*remembered).location.blocks) //nolint:forcetypeassert // nothing else is in it
+	l.byFile.Remove(file)
 }

@@ -140,7 +140,7 @@ func (n *nameNode) try(ctx context.Context, op string, more extras, do func(*hdf
 	n.observer.Request(op)
 	before := c.received.Load()
 	err := c.use(ctx, more, func() error { return do(c.hdfs) })
-	if op == opList {
+	if op == ufs.OpList {
 		n.observer.ListBytes(c.received.Load() - before)
 	}
 	if c.isBroken() || (err != nil && passes(err)) {

@@ -11,6 +11,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/wait"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 // How many bytes wait at once for the look at their version: few at first, so
@@ -28,8 +29,8 @@ func (s *Store) Read(ctx context.Context, obj ufs.Object, e block.Extent) (io.Re
 	if err := s.check(ctx, op, obj.Path); err != nil {
 		return nil, err
 	}
-	if e.IsEmpty() || e.Offset < 0 || e.End() > obj.Length || obj.Path == "" || obj.Tag == "" {
-		return nil, errs.E(errs.Invalid, op, s.uri(obj.Path), fmt.Errorf("extent %v of %d bytes, tag %q", e, obj.Length, obj.Tag))
+	if err := backend.CheckExtent(obj, e); err != nil {
+		return nil, errs.E(errs.Invalid, op, s.uri(obj.Path), err)
 	}
 	r := &reader{store: s, ctx: ctx, obj: obj, rest: e, size: firstWindow, location: s.locations.get(obj)}
 	if r.location == nil {
@@ -87,7 +88,7 @@ func (r *reader) Read(p []byte) (int, error) {
 // Close ends the run that is under way.
 func (r *reader) Close() error {
 	if r.err == nil {
-		r.err = errs.E(errs.Invalid, "read", r.store.uri(r.obj.Path), errors.New("the reader is closed"))
+		r.err = errs.E(errs.Invalid, "read", r.store.uri(r.obj.Path), backend.ErrClosed)
 	}
 	r.endRun()
 	if r.window != nil {
@@ -104,10 +105,7 @@ func (r *reader) fill() error {
 		return err
 	}
 	if r.window == nil {
-		var ok bool
-		if r.window, ok = r.store.windows.Get().(*[maxWindow]byte); !ok {
-			return errs.E(errs.Internal, "", "", errors.New("a foreign buffer in the pool"))
-		}
+		r.window = r.store.windows.Get().(*[maxWindow]byte) //nolint:forcetypeassert // nothing else is in it
 	}
 	w := r.window[:min(r.size, r.rest.Length)]
 	r.size = min(2*r.size, maxWindow)
@@ -175,7 +173,7 @@ func (r *reader) startRun() error {
 		if err := r.store.limiter.Request(r.ctx); err != nil {
 			return err
 		}
-		r.store.observer.Request(opGet)
+		r.store.observer.Request(ufs.OpGet)
 		err := r.ask()
 		if err == nil {
 			return nil

@@ -1,6 +1,7 @@
 package hdfsfs
 
 import (
+	"maps"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -61,10 +62,6 @@ func (r *replicas) order(addresses []string) []string {
 func (r *replicas) avoid(address string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for a, at := range r.failed {
-		if time.Since(at) >= avoidFor {
-			delete(r.failed, a)
-		}
-	}
+	maps.DeleteFunc(r.failed, func(_ string, at time.Time) bool { return time.Since(at) >= avoidFor })
 	r.failed[address] = time.Now()
 }

@@ -123,19 +123,18 @@ func withExtras(packet []byte, more extras) []byte {
 	switch {
 	case method == methodInfo && more.located:
 		method = methodLocatedInfo
-		added = protowire.AppendVarint(protowire.AppendTag(nil, 2, protowire.VarintType), 1) // needBlockToken
+		added = varintField(2, 1) // needBlockToken
 	case method == methodListing:
-		added = protowire.AppendVarint(protowire.AppendTag(nil, 3, protowire.VarintType), 1) // needLocation
+		added = varintField(3, 1) // needLocation
 		if more.after != "" && len(valueOf(request, fieldStartAfter)) == 0 {
-			added = protowire.AppendString(protowire.AppendTag(added, fieldStartAfter, protowire.BytesType), more.after)
+			added = append(added, bytesField(fieldStartAfter, []byte(more.after))...)
 		}
 	case method == more.method:
 		method, added = cmp.Or(more.as, method), slices.Concat(added, more.fields)
 	case len(added) == 0:
 		return packet
 	}
-	newHeader := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), method)
-	newHeader = append(newHeader, header[n+m:]...)
+	newHeader := append(bytesField(1, []byte(method)), header[n+m:]...)
 
 	out := make([]byte, frame, len(packet)+32)
 	out = protowire.AppendBytes(out, call)

@@ -1,6 +1,7 @@
 package hdfsfs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,19 +16,13 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 	"millrace/ufs/ufslimit"
 )
 
 // settleTime is how old a modification time must be before the tag stands for
 // the bytes.
 const settleTime = 2 * time.Second
-
-// The operations that observers are told.
-const (
-	opGet  = "get"
-	opHead = "head"
-	opList = "list"
-)
 
 // Store is a directory of HDFS. It is safe for concurrent use.
 type Store struct {
@@ -70,15 +65,12 @@ func open(cfg ufs.Config) (*Store, error) {
 	s := &Store{
 		prefix: scheme + set.authority, dir: strings.TrimSuffix(set.dir, "/"),
 		replicas: newReplicas(), locations: newLocations(),
-		limiter: ufslimit.New(limits), observer: cfg.Observer,
+		limiter: ufslimit.New(limits), observer: backend.Observer(cfg),
 		dial:  (&net.Dialer{Timeout: set.dataNodeTimeout}).DialContext,
 		chunk: 1 << 16, now: time.Now,
 		writable: ufs.Writable(cfg.Options), users: newUsers(set.user), groups: newGroups(), lockLife: lockLife,
 	}
 	s.windows.New = func() any { return new([maxWindow]byte) }
-	if s.observer == nil {
-		s.observer = nobody{}
-	}
 	s.nameNode = newNameNode(set, s.limiter, s.observer)
 	return s, nil
 }
@@ -116,7 +108,7 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Info, error) {
 // status asks the NameNode for what is at path.
 func (s *Store) status(ctx context.Context, path string, more extras) (*hdfs.FileStatus, error) {
 	var st *hdfs.FileStatus
-	err := s.nameNode.call(ctx, opHead, more, func(c *hdfs.Client) (err error) {
+	err := s.nameNode.call(ctx, ufs.OpHead, more, func(c *hdfs.Client) (err error) {
 		st, err = statusOf(c, s.path(path))
 		return err
 	})
@@ -155,11 +147,8 @@ const (
 
 // path returns the absolute path in HDFS.
 func (s *Store) path(path string) string {
-	if path == "" && s.dir == "" {
-		return "/"
-	}
 	if path == "" {
-		return s.dir
+		return cmp.Or(s.dir, "/")
 	}
 	return s.dir + "/" + path
 }
@@ -173,7 +162,7 @@ func (s *Store) check(ctx context.Context, op, path string) error {
 		return errs.Wrap(err, op, s.uri(path))
 	}
 	if !ufs.ValidPath(path) {
-		return errs.E(errs.Invalid, op, s.uri(path), errors.New(`the path has an empty component, "." or ".."`))
+		return errs.E(errs.Invalid, op, s.uri(path), backend.ErrPath)
 	}
 	if !utf8.ValidString(path) {
 		return errs.E(errs.NotFound, op, s.uri(path), errors.New("names in HDFS are UTF-8"))
@@ -194,11 +183,7 @@ func (s *Store) fail(op, path string, err error) error {
 		first, _, _ := strings.Cut(remote.Message(), "\n")
 		return errs.E(kindOf(remote.Exception()), op, s.uri(path), fmt.Errorf("%s: %s", remote.Exception(), first))
 	}
-	kind := errs.KindOf(err)
-	if kind == errs.Unknown {
-		kind = errs.Unavailable
-	}
-	return errs.E(kind, op, s.uri(path), err)
+	return errs.E(cmp.Or(errs.KindOf(err), errs.Unavailable), op, s.uri(path), err)
 }
 
 // What a Router throws for a path that its mount table does not lead anywhere.
@@ -231,10 +216,3 @@ func kindOf(exception string) errs.Kind {
 		return errs.Unavailable
 	}
 }
-
-// nobody is the observer of a store without one.
-type nobody struct{}
-
-func (nobody) Request(string)  {}
-func (nobody) FileBytes(int64) {}
-func (nobody) ListBytes(int64) {}

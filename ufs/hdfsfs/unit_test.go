@@ -332,16 +332,16 @@ func TestLocations(t *testing.T) {
 		t.Error("the first is forgotten too early")
 	}
 	l.put(file(maxLocations), &location{blocks: make([]fileBlock, 1)})
-	if l.get(file(0)) == nil || l.get(file(1)) != nil || len(l.byFile) != maxLocations {
+	if l.get(file(0)) == nil || l.get(file(1)) != nil || l.byFile.Len() != maxLocations {
 		t.Error("not the one that was not used for longest is forgotten")
 	}
 	l.put(file(-1), &location{blocks: make([]fileBlock, maxBlocks+1)})
-	if len(l.byFile) != 1 || l.get(file(-1)) == nil || l.blocks != maxBlocks+1 {
-		t.Errorf("%d files with %d blocks", len(l.byFile), l.blocks)
+	if l.byFile.Len() != 1 || l.get(file(-1)) == nil || l.blocks != maxBlocks+1 {
+		t.Errorf("%d files with %d blocks", l.byFile.Len(), l.blocks)
 	}
 	l.drop(file(-1))
-	if l.used.Len() != 0 || l.blocks != 0 {
-		t.Errorf("left are %d, %d blocks", l.used.Len(), l.blocks)
+	if l.byFile.Len() != 0 || l.blocks != 0 {
+		t.Errorf("left are %d, %d blocks", l.byFile.Len(), l.blocks)
 	}
 }
 

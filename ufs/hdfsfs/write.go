@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"strings"
@@ -16,6 +15,7 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 var _ ufs.Writer = (*Store)(nil)
@@ -223,13 +223,11 @@ func (s *Store) failChange(op, path string, err error) error {
 	if e, ok := errors.AsType[*errs.Error](failure); ok {
 		e.Kind = cmp.Or(kindOfChange(err), e.Kind)
 		if errors.Is(err, ufs.ErrUnconfirmed) && !errors.Is(e, ufs.ErrUnconfirmed) { // fail keeps only the library's cause
-			e.Err = unconfirmed(e.Err)
+			e.Err = backend.Unconfirmed(e.Err)
 		}
 	}
 	return failure
 }
-
-func unconfirmed(cause error) error { return fmt.Errorf("%w: %w", ufs.ErrUnconfirmed, cause) }
 
 // kindOfChange returns what an error means to a writer, or errs.Unknown if that is the
 // same as to a reader.

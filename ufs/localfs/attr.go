@@ -89,7 +89,7 @@ func (s *Store) SetAttr(ctx context.Context, path string, c attr.Change) (ufs.In
 
 // Xattrs implements ufs.Attributes.
 func (s *Store) Xattrs(ctx context.Context, path string) (all map[string][]byte, err error) {
-	_, err = s.change(ctx, "read attributes of", opHead, path, nil, func(t *tree) (ufs.Info, error) {
+	_, err = s.change(ctx, "read attributes of", ufs.OpHead, path, nil, func(t *tree) (ufs.Info, error) {
 		return ufs.Info{}, t.at(path, fresh, func(dir int, name string) (err error) {
 			all, err = place{dir, name}.xattrs(ufs.IsUserXattr)
 			return err

@@ -14,6 +14,7 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 // List streams what is in dir. Both kinds of list are in byte order, where a
@@ -21,19 +22,14 @@ import (
 // end, and again for each part of its list. What goes away meanwhile is left
 // out without a word.
 func (s *Store) List(ctx context.Context, dir string, opts ufs.ListOptions) iter.Seq2[ufs.Info, error] {
-	return func(yield func(ufs.Info, error) bool) {
-		l := &listing{store: s, ctx: ctx, top: dir, opts: opts, yield: yield}
-		if err := l.run(dir); err != nil && !errors.Is(err, errStop) {
-			yield(ufs.Info{}, err)
-		}
-	}
+	return backend.List(func(emit func(ufs.Info) error) error {
+		l := &listing{store: s, ctx: ctx, top: dir, opts: opts, emit: emit}
+		return l.run(dir)
+	})
 }
 
 // ReadsWhole says that each part of a directory's list costs as much; see ufs.ReadsWhole.
 func (s *Store) ReadsWhole() bool { return true }
-
-// errStop says that the consumer of a listing has seen enough.
-var errStop = errors.New("stop")
 
 // listing is one List under way.
 type listing struct {
@@ -41,7 +37,7 @@ type listing struct {
 	ctx   context.Context //nolint:containedctx // a listing is one call
 	top   string          // the directory that is listed
 	opts  ufs.ListOptions
-	yield func(ufs.Info, error) bool
+	emit  func(ufs.Info) error
 	tree  *tree
 	above []identity // the directories that the listing is in
 }
@@ -73,7 +69,7 @@ var errNotDir = errors.New("not a directory")
 func (l *listing) dir(dir string) error {
 	const op = "list"
 	s := l.store
-	s.observer.Request(opList)
+	s.observer.Request(ufs.OpList)
 	f, err := l.tree.open(dir, 0)
 	if err != nil {
 		return s.fail(op, dir, err)
@@ -87,12 +83,12 @@ func (l *listing) dir(dir string) error {
 		return errNotDir
 	}
 	if slices.Contains(l.above, a.identity) {
-		return l.leaveOut(dir, errs.E(errs.Unsupported, op, s.uri(dir), errors.New("it leads back to a directory above it")))
+		return backend.LeaveOut(&l.opts, dir, errs.E(errs.Unsupported, op, s.uri(dir), errors.New("it leads back to a directory above it")))
 	}
 	l.above = append(l.above, a.identity)
 	defer func() { l.above = l.above[:len(l.above)-1] }()
 
-	from, some := l.start(dir)
+	from, some := backend.Start(&l.opts, dir)
 	if !some {
 		return nil
 	}
@@ -109,7 +105,7 @@ func (l *listing) dir(dir string) error {
 		if !more {
 			return nil
 		}
-		from = bound{key: names[len(names)-1].key}
+		from = backend.Bound{Key: names[len(names)-1].key}
 		l.opts.Want = 0 // who goes on behind them may want all
 	}
 }
@@ -144,10 +140,7 @@ func (l *listing) entry(f *os.File, dir string, n name) error {
 	if !ok || (info.Type == ufs.Dir) != isDir {
 		return nil // replaced since its name was read
 	}
-	if !l.yield(info, nil) {
-		return errStop
-	}
-	return nil
+	return l.emit(info)
 }
 
 // link yields a symbolic link as Stat shows it.
@@ -156,10 +149,10 @@ func (l *listing) link(path string, isDir bool) error {
 	if err != nil {
 		return l.goOn(path, l.store.fail("list", path, err))
 	}
-	if (info.Type == ufs.Dir) == isDir && !l.yield(info, nil) {
-		return errStop
+	if (info.Type == ufs.Dir) != isDir {
+		return nil // replaced since its name was read
 	}
-	return nil
+	return l.emit(info)
 }
 
 // unusable deals with a name of the open directory f that leads to nothing that
@@ -177,7 +170,7 @@ func (l *listing) unusable(f *os.File, path string, n name) error {
 	default:
 		return l.goOn(path, l.store.fail(op, path, cause))
 	}
-	return l.leaveOut(path, advise(errs.E(errs.Unsupported, op, l.store.uri(path), cause)))
+	return backend.LeaveOut(&l.opts, path, advise(errs.E(errs.Unsupported, op, l.store.uri(path), cause)))
 }
 
 // goOn returns nil if the list can go on behind path in spite of err: it was
@@ -199,20 +192,5 @@ func (l *listing) goOn(path string, err error) error {
 			return err // of the whole file system, such as that of a server that is away
 		}
 	}
-	return l.leaveOut(path, err)
-}
-
-// leaveOut tells of a name that the list cannot show. If nobody listens, a
-// failure ends the list.
-func (l *listing) leaveOut(path string, err error) error {
-	if l.opts.LeftOut == nil {
-		if errors.Is(err, errs.Unsupported) {
-			return nil
-		}
-		return err
-	}
-	if path != l.opts.After || !l.opts.Recursive {
-		l.opts.LeftOut(ufs.LeftOut{Path: path, Err: err})
-	}
-	return nil
+	return backend.LeaveOut(&l.opts, path, err)
 }

@@ -12,40 +12,11 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 // readAhead is how many names are read from a directory at once.
 const readAhead = 1024
-
-// bound is where the names of a directory start: behind key, or with it.
-type bound struct {
-	key       string
-	inclusive bool
-}
-
-func (b bound) skips(key string) bool {
-	return key < b.key || (key == b.key && !b.inclusive)
-}
-
-// start returns where After puts the start in dir: behind a file, or with the
-// directory that After is in; false when all of dir is up to After.
-func (l *listing) start(dir string) (bound, bool) {
-	all := bound{inclusive: true}
-	if l.opts.After == "" {
-		return all, true
-	}
-	rest := l.opts.After
-	if dir != "" {
-		var in bool
-		if rest, in = strings.CutPrefix(l.opts.After, dir+"/"); !in {
-			return all, l.opts.After < dir+"/"
-		}
-	}
-	if name, below, isDir := strings.Cut(rest, "/"); isDir {
-		return bound{key: name + "/", inclusive: l.opts.Recursive || below != ""}, true
-	}
-	return bound{key: rest}, true
-}
 
 // name is an entry of a directory. Its key is the name, with a slash behind
 // that of a directory: byte order of the keys is byte order of the paths.
@@ -60,7 +31,7 @@ var errNeither = errors.New("neither a file nor a directory, but a socket, a pip
 
 // names returns the first names of a directory behind from, in order, and
 // whether there are more.
-func (l *listing) names(f *os.File, dir string, from bound) (names []name, more bool, err error) {
+func (l *listing) names(f *os.File, dir string, from backend.Bound) (names []name, more bool, err error) {
 	const op = "list"
 	s := l.store
 	most := s.chunk
@@ -79,7 +50,7 @@ func (l *listing) names(f *os.File, dir string, from bound) (names []name, more 
 			if dir == l.top && !strings.HasPrefix(e.Name(), l.opts.Prefix) || more && e.Name() > names[most-1].key {
 				continue
 			}
-			if n := l.name(dir, e); !from.skips(n.key) && !ufs.IsTemp(n.key) {
+			if n := l.name(dir, e); !from.Skips(n.key) && !ufs.IsTemp(n.key) {
 				names = append(names, n)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 // Read opens the bytes e of one version of a file. The file is looked at when
@@ -21,10 +22,10 @@ func (s *Store) Read(ctx context.Context, obj ufs.Object, e block.Extent) (io.Re
 	if err := s.check(ctx, op, obj.Path); err != nil {
 		return nil, err
 	}
-	if e.IsEmpty() || e.Offset < 0 || e.End() > obj.Length || obj.Path == "" || obj.Tag == "" {
-		return nil, errs.E(errs.Invalid, op, s.uri(obj.Path), fmt.Errorf("extent %v of %d bytes, tag %q", e, obj.Length, obj.Tag))
+	if err := backend.CheckExtent(obj, e); err != nil {
+		return nil, errs.E(errs.Invalid, op, s.uri(obj.Path), err)
 	}
-	s.observer.Request(opGet)
+	s.observer.Request(ufs.OpGet)
 	tree, err := s.tree(op, obj.Path)
 	if err != nil {
 		return nil, err
@@ -108,7 +109,7 @@ func (r *reader) failed(err error) error {
 // Close closes the file.
 func (r *reader) Close() error {
 	if r.err == nil {
-		r.err = errs.E(errs.Invalid, "read", r.store.uri(r.obj.Path), errors.New("the reader is closed"))
+		r.err = errs.E(errs.Invalid, "read", r.store.uri(r.obj.Path), backend.ErrClosed)
 	}
 	return r.f.Close()
 }

@@ -16,6 +16,7 @@ import (
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 	"millrace/ufs/ufslimit"
 )
 
@@ -24,13 +25,6 @@ const scheme = "file://"
 // settleTime is how old the time stamps of a file must be before its tag
 // stands for its bytes.
 const settleTime = 2 * time.Second
-
-// The operations that observers are told.
-const (
-	opGet  = "get"
-	opHead = "head"
-	opList = "list"
-)
 
 // Store is a directory. It is safe for concurrent use.
 type Store struct {
@@ -66,11 +60,7 @@ func open(cfg ufs.Config) (*Store, error) {
 	if err := ufs.CheckOptions(cfg); err != nil {
 		return nil, err
 	}
-	s := &Store{dir: path.Clean(dir), observer: cfg.Observer, chunk: 1 << 16, now: time.Now, writable: ufs.Writable(cfg.Options)}
-	if s.observer == nil {
-		s.observer = nobody{}
-	}
-	return s, nil
+	return &Store{dir: path.Clean(dir), observer: backend.Observer(cfg), chunk: 1 << 16, now: time.Now, writable: ufs.Writable(cfg.Options)}, nil
 }
 
 // Close frees nothing: a store holds no descriptor between calls.
@@ -82,7 +72,7 @@ func (s *Store) Stat(ctx context.Context, name string) (ufs.Info, error) {
 	if err := s.check(ctx, op, name); err != nil {
 		return ufs.Info{}, err
 	}
-	s.observer.Request(opHead)
+	s.observer.Request(ufs.OpHead)
 	tree, err := s.tree(op, name)
 	if err != nil {
 		return ufs.Info{}, err
@@ -158,7 +148,7 @@ func (s *Store) check(ctx context.Context, op, name string) error {
 		return errs.Wrap(err, op, s.uri(name))
 	}
 	if !ufs.ValidPath(name) {
-		return errs.E(errs.Invalid, op, s.uri(name), errors.New(`the path has an empty component, "." or ".."`))
+		return errs.E(errs.Invalid, op, s.uri(name), backend.ErrPath)
 	}
 	return nil
 }
@@ -208,10 +198,3 @@ func kindOf(err error) errs.Kind {
 func (s *Store) uri(name string) string {
 	return scheme + path.Join(s.dir, name)
 }
-
-// nobody is the observer of a store without one.
-type nobody struct{}
-
-func (nobody) Request(string)  {}
-func (nobody) FileBytes(int64) {}
-func (nobody) ListBytes(int64) {}

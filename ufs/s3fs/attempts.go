@@ -13,6 +13,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/wait"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 // repeat makes attempts of a request that changes the bucket, and classifies the error
@@ -39,11 +40,11 @@ func (s *Store) repeat(ctx context.Context, attempt func() error, took func() (b
 				return nil
 			case !unanswered:
 			case unknown != nil:
-				return unconfirmed(unknown)
+				return backend.Unconfirmed(unknown)
 			case isConflict(err):
 				return ufs.ErrOvertaken
 			case last:
-				return unconfirmed(err)
+				return backend.Unconfirmed(err)
 			}
 		}
 		if last {
@@ -61,11 +62,6 @@ func (s *Store) repeat(ctx context.Context, attempt func() error, took func() (b
 
 // isConflict reports whether an object is not the version that a request was meant for.
 func isConflict(err error) bool { return errors.Is(err, errs.Stale) || errors.Is(err, errs.NotFound) }
-
-// unconfirmed says of a failure that the change may have been made.
-func unconfirmed(err error) error {
-	return errs.E(errs.KindOf(err), "", "", fmt.Errorf("%w: %w", ufs.ErrUnconfirmed, err))
-}
 
 // turnedDown reports whether the server has said that it did nothing, or was not reached.
 func turnedDown(raw error) bool {

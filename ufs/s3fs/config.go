@@ -1,18 +1,19 @@
 package s3fs
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 // The option keys of an S3 under-store mount.
@@ -114,22 +115,14 @@ func (s *settings) setOptions(options map[string]string) error {
 	}
 	if options[optPathStyle] != "" {
 		s.pathStyle = new(bool)
-		if err := parseBool(options, optPathStyle, s.pathStyle); err != nil {
-			return err
-		}
 	}
-	if err := parseBool(options, optAnonymous, &s.anonymous); err != nil {
+	err := cmp.Or(
+		backend.BoolOption(options, optPathStyle, s.pathStyle),
+		backend.BoolOption(options, optAnonymous, &s.anonymous),
+		backend.BoolOption(options, optRequesterPays, &s.requesterPays),
+		backend.CountOption(options, optConnections, maxConnections, &s.connections))
+	if err != nil {
 		return err
-	}
-	if err := parseBool(options, optRequesterPays, &s.requesterPays); err != nil {
-		return err
-	}
-	if v := options[optConnections]; v != "" {
-		n, err := strconv.Atoi(v)
-		if err != nil || n < 1 || n > maxConnections {
-			return fmt.Errorf("option %s: want a number from 1 to %d, not %q", optConnections, maxConnections, v)
-		}
-		s.connections = n
 	}
 	s.sseCKeyFile, s.sseCKeyEnv = options[optSSECKeyFile], options[optSSECKeyEnv]
 	switch {
@@ -154,20 +147,6 @@ func (s *settings) setWriteOptions(options map[string]string) (err error) {
 	}
 	s.policy, err = parsePolicy(options)
 	return err
-}
-
-// parseBool sets to where the option is given.
-func parseBool(options map[string]string, key string, to *bool) error {
-	v := options[key]
-	if v == "" {
-		return nil
-	}
-	b, err := strconv.ParseBool(v)
-	if err != nil {
-		return fmt.Errorf("option %s: want true or false, not %q", key, v)
-	}
-	*to = b
-	return nil
 }
 
 // checkCredentialOptions reports options that say two things about who asks.

@@ -56,6 +56,15 @@ func (c *customerKeys) current() *customerKey {
 	return c.held
 }
 
+// fields returns the SSE-C fields of a GET or HEAD; all nil without a key.
+func (c *customerKeys) fields() (algorithm, key, digest *string) {
+	k := c.current()
+	if k == nil {
+		return nil, nil, nil
+	}
+	return new(customerAlgorithm), &k.key, &k.md5
+}
+
 // loadCustomerKey reads the key that the options name, nil when they name none.
 // Its errors never repeat what was read.
 func (s *settings) loadCustomerKey() (*customerKey, error) {

@@ -30,14 +30,14 @@ func (s *seen) serve(w http.ResponseWriter, r *http.Request) {
 	defer s.mu.Unlock()
 	switch {
 	case r.Method == http.MethodHead:
-		s.headers[opHead] = r.Header
+		s.headers[ufs.OpHead] = r.Header
 		w.Header().Set("ETag", `"t"`)
 		w.Header().Set("Content-Length", "10")
 	case r.URL.Query().Has("list-type"):
-		s.headers[opList] = r.Header
+		s.headers[ufs.OpList] = r.Header
 		w.Write([]byte("<ListBucketResult></ListBucketResult>"))
 	default:
-		s.headers[opGet] = r.Header
+		s.headers[ufs.OpGet] = r.Header
 		answerObject(w, r, `"t"`, make([]byte, 10))
 	}
 }
@@ -67,7 +67,7 @@ func TestRequesterPays(t *testing.T) {
 		if pays == "true" {
 			want = "requester"
 		}
-		for _, op := range []string{opGet, opHead, opList} {
+		for _, op := range []string{ufs.OpGet, ufs.OpHead, ufs.OpList} {
 			if got := saw.headers[op].Get("X-Amz-Request-Payer"); got != want {
 				t.Errorf("requester_pays=%s: %s says %q", pays, op, got)
 			}
@@ -102,14 +102,14 @@ func TestCustomerKey(t *testing.T) {
 		options[option[0]] = option[1]
 		s := openStore(t, ufs.Config{URI: "s3://bucket", Options: options})
 		saw.ask(t, s)
-		for _, op := range []string{opGet, opHead, opList} {
+		for _, op := range []string{ufs.OpGet, ufs.OpHead, ufs.OpList} {
 			want := map[string]string{
 				"X-Amz-Server-Side-Encryption-Customer-Algorithm": "AES256",
 				"X-Amz-Server-Side-Encryption-Customer-Key":       encoded,
 				"X-Amz-Server-Side-Encryption-Customer-Key-Md5":   base64.StdEncoding.EncodeToString(sum[:]),
 			}
 			for header, v := range want {
-				if op == opList {
+				if op == ufs.OpList {
 					v = ""
 				}
 				if got := saw.headers[op].Get(header); got != v {
@@ -208,7 +208,7 @@ func TestCustomerKeyIsReplaced(t *testing.T) {
 		write(t, file, step.text)
 		later += keysAge
 		saw.ask(t, s)
-		for _, op := range []string{opGet, opHead} {
+		for _, op := range []string{ufs.OpGet, ufs.OpHead} {
 			want := base64.StdEncoding.EncodeToString([]byte(step.want))
 			if got := saw.headers[op].Get("X-Amz-Server-Side-Encryption-Customer-Key"); got != want {
 				t.Errorf("with %q in the file, %s has %q", step.text, op, got)

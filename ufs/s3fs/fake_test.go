@@ -18,11 +18,11 @@ type counts struct{ get, head, list, fileBytes, listBytes atomic.Int64 }
 
 func (c *counts) Request(op string) {
 	switch op {
-	case opGet:
+	case ufs.OpGet:
 		c.get.Add(1)
-	case opHead:
+	case ufs.OpHead:
 		c.head.Add(1)
-	case opList:
+	case ufs.OpList:
 		c.list.Add(1)
 	}
 }

@@ -3,6 +3,7 @@ package s3fs
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -101,7 +102,7 @@ func (k *keptDirs) of(dir string) *keptDir {
 // removing runs remove, which removes these entries of dir, and makes sure beforehand that
 // dir stays. With prune it need not, and so the directories above may go too.
 func (s *Store) removing(ctx context.Context, dir string, paths []string, prune bool, remove func() error) error {
-	leaving := append([]string(nil), paths...)
+	leaving := slices.Clone(paths)
 	for above := dir; prune && above != ""; above, _ = ufs.Split(above) {
 		leaving = append(leaving, above)
 	}

@@ -10,22 +10,18 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 // List streams what is in dir, with at most two pages of the server's listing
 // in memory: the next one is fetched while the consumer is at one. Both kinds
 // of list are in byte order, directories as if their names ended in a slash.
 func (s *Store) List(ctx context.Context, dir string, opts ufs.ListOptions) iter.Seq2[ufs.Info, error] {
-	return func(yield func(ufs.Info, error) bool) {
-		l := &listing{store: s, dir: dir, opts: opts, yield: yield}
-		if err := l.run(ctx); err != nil && !errors.Is(err, errStop) {
-			yield(ufs.Info{}, err)
-		}
-	}
+	return backend.List(func(emit func(ufs.Info) error) error {
+		l := &listing{store: s, dir: dir, opts: opts, emit: emit}
+		return l.run(ctx)
+	})
 }
-
-// errStop says that the consumer of a listing has seen enough.
-var errStop = errors.New("stop")
 
 // errVendor says that the first page of a listing came from a server that has to be asked
 // in another way.
@@ -42,7 +38,7 @@ type listing struct {
 	store *Store
 	dir   string
 	opts  ufs.ListOptions
-	yield func(ufs.Info, error) bool
+	emit  func(ufs.Info) error
 
 	vendor   vendor
 	seen     bool   // there was any key below dir
@@ -368,10 +364,7 @@ func (l *listing) wasFile(ctx context.Context, dir string) (bool, error) {
 
 func (l *listing) pass(info ufs.Info) error {
 	l.given++
-	if !l.yield(info, nil) {
-		return errStop
-	}
-	return nil
+	return l.emit(info)
 }
 
 // leaveOut tells of a path that the list cannot show.

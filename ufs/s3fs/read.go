@@ -17,6 +17,7 @@ import (
 	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 // Read opens the bytes e of one version of a file: one GET, whose answer is
@@ -26,8 +27,8 @@ func (s *Store) Read(ctx context.Context, obj ufs.Object, e block.Extent) (io.Re
 	if err := s.checkPath(op, obj.Path); err != nil {
 		return nil, err
 	}
-	if e.IsEmpty() || e.Offset < 0 || e.End() > obj.Length || obj.Path == "" || obj.Tag == "" {
-		return nil, errs.E(errs.Invalid, op, s.name(obj.Path), fmt.Errorf("extent %v of %d bytes, tag %q", e, obj.Length, obj.Tag))
+	if err := backend.CheckExtent(obj, e); err != nil {
+		return nil, errs.E(errs.Invalid, op, s.name(obj.Path), err)
 	}
 	content, err := s.getStored(ctx, obj, e)
 	if err != nil {
@@ -56,7 +57,7 @@ func (s *Store) getChecked(ctx context.Context, gzip bool, obj ufs.Object, e blo
 // get asks for e: once without the SDK, and then, if that was no success, with
 // it, which goes on from there.
 func (s *Store) get(ctx context.Context, obj ufs.Object, e block.Extent) (answer, io.ReadCloser, error) {
-	in := &s3.GetObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(obj.Path)), Range: aws.String(byteRange(e))}
+	in := &s3.GetObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(obj.Path)), Range: aws.String(byteRange(e)), RequestPayer: s.payer}
 	if modified, ok := tagModified(obj.Tag); ok {
 		// A server that keeps fractions of a second has it modified after the
 		// whole second that it tells. What the answer says is compared exactly.
@@ -64,7 +65,7 @@ func (s *Store) get(ctx context.Context, obj ufs.Object, e block.Extent) (answer
 	} else {
 		in.IfMatch = aws.String(`"` + obj.Tag + `"`)
 	}
-	s.identifyReader(in)
+	in.SSECustomerAlgorithm, in.SSECustomerKey, in.SSECustomerKeyMD5 = s.customerKey.fields()
 	var first *outcome
 	if g := s.getter; g != nil && !g.off.Load() {
 		var err error
@@ -96,14 +97,6 @@ func (s *Store) get(ctx context.Context, obj ufs.Object, e block.Extent) (answer
 		head.length = *out.ContentLength
 	}
 	return head, out.Body, nil
-}
-
-// identifyReader adds what says who pays and what the object is encrypted with.
-func (s *Store) identifyReader(in *s3.GetObjectInput) {
-	in.RequestPayer = s.payer
-	if k := s.customerKey.current(); k != nil {
-		in.SSECustomerAlgorithm, in.SSECustomerKey, in.SSECustomerKeyMD5 = aws.String(customerAlgorithm), &k.key, &k.md5
-	}
 }
 
 // checkAnswer holds a GET's answer against what was asked for.
@@ -210,7 +203,7 @@ func (b *body) fail(err error) error {
 // connection to the next request; any other takes it along.
 func (b *body) Close() error {
 	if b.err == nil {
-		b.err = errs.E(errs.Invalid, "read", b.store.name(b.path), errors.New("the reader is closed"))
+		b.err = errs.E(errs.Invalid, "read", b.store.name(b.path), backend.ErrClosed)
 	}
 	return b.body.Close()
 }

@@ -2,13 +2,10 @@ package s3fs
 
 import (
 	"context"
-	"errors"
 	"net/http"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/aws/retry"
-	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
-	"github.com/aws/smithy-go"
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
@@ -63,19 +60,9 @@ func (k *keys) signAnew(stack *middleware.Stack) error {
 // refusesKeys reports whether an answer may mean that the keys are not good any
 // more. sure says that it means that; the answer to a HEAD has no text to say so.
 func refusesKeys(err error) (refused, sure bool) {
-	if api, ok := errors.AsType[smithy.APIError](err); ok && isAboutKeys(api.ErrorCode()) {
-		return true, true
-	}
-	response, ok := errors.AsType[*awshttp.ResponseError](err)
-	if !ok {
-		return false, false
-	}
-	switch response.HTTPStatusCode() {
-	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden:
-		return true, false
-	default:
-		return false, false
-	}
+	status, code := statusOf(err)
+	sure = isAboutKeys(code)
+	return sure || status == http.StatusBadRequest || status == http.StatusUnauthorized || status == http.StatusForbidden, sure
 }
 
 // isAboutKeys reports whether a code says that the keys are not, or no longer,

@@ -1,15 +1,16 @@
 package s3fs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
-	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
@@ -90,10 +91,7 @@ func (s *Store) statRefused(ctx context.Context, path string, noObject, noDir er
 	if noDir != nil && !errors.Is(noDir, errs.Permission) {
 		return ufs.Info{}, noDir
 	}
-	refusal := noObject
-	if refusal == nil {
-		refusal = noDir
-	}
+	refusal := cmp.Or(noObject, noDir)
 	key := s.key(path)
 	in := s.listInput(key, "/", 1) // the object first, if there is one
 	if noDir != nil {
@@ -111,10 +109,8 @@ func (s *Store) statRefused(ctx context.Context, path string, noObject, noDir er
 		}
 		return ufs.Info{}, err
 	}
-	for i := range p.objects {
-		if p.objects[i].key == key {
-			return ufs.Info{}, refusal
-		}
+	if slices.ContainsFunc(p.objects, func(o object) bool { return o.key == key }) {
+		return ufs.Info{}, refusal
 	}
 	switch found, known := p.holds(key + "/"); {
 	case found:
@@ -135,12 +131,10 @@ func (s *Store) statObject(ctx context.Context, path string) (ufs.Info, error) {
 // describe is statObject that returns the headers of the answer too.
 func (s *Store) describe(ctx context.Context, path string) (ufs.Info, http.Header, error) {
 	in := &s3.HeadObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(path)), RequestPayer: s.payer}
-	if k := s.customerKey.current(); k != nil {
-		in.SSECustomerAlgorithm, in.SSECustomerKey, in.SSECustomerKeyMD5 = aws.String(customerAlgorithm), &k.key, &k.md5
-	}
+	in.SSECustomerAlgorithm, in.SSECustomerKey, in.SSECustomerKeyMD5 = s.customerKey.fields()
 	out, err := s.head(ctx, in)
 	if err != nil {
-		if response, ok := errors.AsType[*awshttp.ResponseError](err); ok && response.HTTPStatusCode() == http.StatusBadRequest {
+		if status, _ := statusOf(err); status == http.StatusBadRequest {
 			// Temporary keys that ended are one reason, of which a HEAD is not told.
 			_, why := s.listPage(ctx, s.listInput(*in.Key, "/", 1))
 			if _, isKeys := refusesKeys(why); isKeys {

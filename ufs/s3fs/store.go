@@ -1,8 +1,8 @@
 package s3fs
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -21,6 +21,7 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 	"millrace/ufs/ufslimit"
 )
 
@@ -175,11 +176,7 @@ func loadConfig(ctx context.Context, set settings) (aws.Config, error) {
 	case set.credentialsFile != "":
 		// A profile that is named overrules AWS_ACCESS_KEY_ID, so the default
 		// one is named too: who names a file means that file.
-		profile := set.profile
-		if profile == "" {
-			profile = "default"
-		}
-		opts = append(opts, config.WithSharedConfigProfile(profile),
+		opts = append(opts, config.WithSharedConfigProfile(cmp.Or(set.profile, "default")),
 			config.WithSharedCredentialsFiles([]string{set.credentialsFile}),
 			config.WithSharedConfigFiles([]string{}))
 	case set.profile != "":
@@ -199,9 +196,7 @@ func (s *Store) newClient(awsConfig aws.Config, set settings, client *http.Clien
 		if set.endpoint != "" {
 			o.BaseEndpoint = aws.String(set.endpoint)
 		}
-		if o.Region == "" {
-			o.Region = defaultRegion
-		}
+		o.Region = cmp.Or(o.Region, defaultRegion)
 		if set.pathStyle != nil {
 			o.UsePathStyle = *set.pathStyle
 		} else if o.BaseEndpoint != nil {
@@ -284,5 +279,5 @@ func (s *Store) checkPath(op, path string) error {
 	if ufs.ValidPath(path) {
 		return nil
 	}
-	return errs.E(errs.Invalid, op, s.name(path), errors.New(`the path has an empty component, "." or ".."`))
+	return errs.E(errs.Invalid, op, s.name(path), backend.ErrPath)
 }

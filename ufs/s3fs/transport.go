@@ -145,22 +145,15 @@ func (b *guardedBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// The operations that observers are told.
-const (
-	opGet  = "get"
-	opHead = "head"
-	opList = "list"
-)
-
 // operationOf returns what observers are told of a request.
 func operationOf(req *http.Request) string {
 	switch query := req.URL.Query(); {
 	case req.Method == http.MethodHead, query.Has("tagging"):
-		return opHead
+		return ufs.OpHead
 	case req.Method == http.MethodGet && slices.ContainsFunc([]string{"list-type", "uploads", "uploadId", "versions", "versioning"}, query.Has):
-		return opList
+		return ufs.OpList
 	case req.Method == http.MethodGet:
-		return opGet
+		return ufs.OpGet
 	case req.Header.Get(copySourceHeader) != "":
 		return ufs.OpCopy
 	case req.Method == http.MethodPut:
@@ -181,9 +174,9 @@ func (o *observed) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	switch {
-	case op == opList:
+	case op == ufs.OpList:
 		resp.Body = &observedBody{ReadCloser: resp.Body, count: o.observer.ListBytes}
-	case op == opGet && resp.StatusCode/100 == 2: // an error document is no file
+	case op == ufs.OpGet && resp.StatusCode/100 == 2: // an error document is no file
 		resp.Body = &observedBody{ReadCloser: resp.Body, count: o.observer.FileBytes}
 	}
 	return resp, nil

@@ -11,6 +11,7 @@ import (
 	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 var _ ufs.Writer = (*Store)(nil)
@@ -112,7 +113,7 @@ func (s *Store) confirm(ctx context.Context, d ufs.Draft, size int64, w written)
 	case err == nil || isNoFile(err):
 		return info, ufs.ErrOvertaken
 	default:
-		return info, unconfirmed(err)
+		return info, backend.Unconfirmed(err)
 	}
 }
 
