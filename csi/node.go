@@ -4,12 +4,12 @@ import (
 	"context"
 	"path"
 	"slices"
-	"strings"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 
 	"millrace/csi/mounter"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 )
 
 // InlinePolicy says what volumes may show that a pod describes by itself.
@@ -19,9 +19,7 @@ type InlinePolicy struct {
 }
 
 func (p InlinePolicy) allows(dir string) bool {
-	return slices.ContainsFunc(p.Paths, func(root string) bool {
-		return strings.HasPrefix(dir+"/", strings.TrimSuffix(path.Clean(root), "/")+"/")
-	})
+	return slices.ContainsFunc(p.Paths, func(root string) bool { return nspath.Within(dir, path.Clean(root)) })
 }
 
 // Node is the service that the kubelet calls.

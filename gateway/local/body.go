@@ -129,6 +129,6 @@ func (c *conn) sendFile(part *segment) (sent int64, err error) {
 }
 
 func isTimeout(err error) bool {
-	var t net.Error
-	return errors.As(err, &t) && t.Timeout()
+	t, ok := errors.AsType[net.Error](err)
+	return ok && t.Timeout()
 }

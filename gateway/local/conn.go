@@ -150,9 +150,7 @@ func (c *conn) do(ctx context.Context, q *request) bool {
 		if err != nil {
 			c.discard()
 			c.begin()
-			c.a.json = append(c.a.json, `{"error":`...)
 			c.a.json = appendError(c.a.json, err)
-			c.a.json = append(c.a.json, '}')
 		}
 		err = c.send(ctx)
 		c.discard()
@@ -192,9 +190,7 @@ func (c *conn) discard() {
 func (c *conn) fail(ctx context.Context, err error) {
 	c.s.log.Debug("a program at the local gateway is refused", "client", c.name, "error", err)
 	c.begin()
-	c.a.json = append(c.a.json, `{"error":`...)
 	c.a.json = appendError(c.a.json, err)
-	c.a.json = append(c.a.json, '}')
 	_ = c.send(ctx) // it may have left
 }
 

@@ -93,13 +93,13 @@ func appendEntry(b []byte, e *client.Entry, with carried) ([]byte, error) {
 	return append(b, '}'), nil
 }
 
-// appendError appends an error as an object.
+// appendError appends the object that replaces a result, or an item, that has failed.
 func appendError(b []byte, err error) []byte {
-	b = append(b, `{"kind":"`...)
+	b = append(b, `{"error":{"kind":"`...)
 	b = append(b, kindOf(err)...)
 	b = append(b, `","message":`...)
 	b = appendString(b, err.Error())
-	return append(b, '}')
+	return append(b, "}}"...)
 }
 
 // appendJSON appends what is not worth an encoder of its own.

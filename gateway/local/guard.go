@@ -177,7 +177,7 @@ func (t *task) noteJob(j *client.Job, paths []string) {
 		return
 	}
 	t.c.s.started.Add(j.ID, slices.DeleteFunc(t.who.Roots(access.Load), func(root string) bool {
-		return !slices.ContainsFunc(paths, func(p string) bool { return root == "/" || nspath.Within(p, root) })
+		return !slices.ContainsFunc(paths, func(p string) bool { return nspath.Within(p, root) })
 	}))
 }
 

@@ -37,7 +37,7 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	}, func() float64 {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return float64(len(s.conns))
+		return float64(s.conns)
 	})
 	var done []prometheus.Collector
 	m.unregister = func() {

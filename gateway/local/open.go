@@ -19,14 +19,7 @@ func (t *task) hello() error {
 	b := t.c.a.json
 	b = append(b, `{"protocol":1,"version":`...)
 	b = appendString(b, t.c.s.deps.Version)
-	b = append(b, `,"descriptors":`...)
-	if t.c.passes {
-		b = append(b, "true"...)
-	} else {
-		b = append(b, "false"...)
-	}
-	b = append(b, `,"limits":{"request":`...)
-	b, err := appendJSON(b, maxRequest)
+	b = fmt.Appendf(b, `,"descriptors":%t,"limits":{"request":%d`, t.c.passes, maxRequest)
 	b = appendInt(b, "items", maxItems)
 	b = appendInt(b, "removals", maxRemovals)
 	b = appendInt(b, "descriptors", maxDescriptors)
@@ -34,7 +27,7 @@ func (t *task) hello() error {
 	b = appendInt(b, "connections", int64(t.c.s.cfg.Connections))
 	b = append(b, "}}"...)
 	t.c.a.json = b
-	return err
+	return nil
 }
 
 // stat describes one path.
@@ -190,9 +183,7 @@ func (t *task) open() error {
 			f.err = errs.E(errs.IsDir, "open", f.e.Path, nil)
 		}
 		if f.err != nil {
-			b = append(b, `{"error":`...)
 			b = appendError(b, f.err)
-			b = append(b, '}')
 			continue
 		}
 		b = append(b, `{"entry":`...)

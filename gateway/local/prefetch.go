@@ -99,6 +99,5 @@ func (t *task) prefetch() error {
 		}
 	}
 	t.c.s.prefetch.add(entries)
-	t.c.a.json = append(t.c.a.json, "{}"...)
-	return nil
+	return t.done(nil)
 }

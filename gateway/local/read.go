@@ -229,9 +229,7 @@ func (t *task) write(parts []part) error {
 			b = append(b, ',')
 		}
 		if p.err != nil {
-			b = append(b, `{"error":`...)
 			b = appendError(b, p.err)
-			b = append(b, '}')
 			continue
 		}
 		b = append(b, `{"size":`...)

@@ -69,7 +69,7 @@ type Server struct {
 	keepsIdle atomic.Bool
 
 	mu    sync.Mutex
-	conns map[*conn]struct{}
+	conns int
 	idle  time.Time // since when there is no connection
 }
 
@@ -81,7 +81,7 @@ func New(cfg Config, d Deps, log *slog.Logger, reg prometheus.Registerer) (*Serv
 	s := &Server{
 		cfg: cfg, deps: d, log: log, prefetch: newPrefetcher(d.Client), ahead: lookahead.New(d.Client, nil),
 		tickets: newTickets(), ops: operations(), bound: newMountCache(d.Client),
-		slots: fairshare.Connections(cfg.Connections), conns: make(map[*conn]struct{}), idle: time.Now(),
+		slots: fairshare.Connections(cfg.Connections), idle: time.Now(),
 	}
 	s.changer, _ = d.Client.(Changer)
 	s.started, _ = lru.New[string, []string](maxStarted) // fails for a size below one only
@@ -107,14 +107,8 @@ func (s *Server) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var serving sync.WaitGroup
 	defer serving.Wait()
-	defer func() {
-		cancel()
-		s.closeAll() // the one below may have been stopped, or was before the last connection
-	}()
-	defer context.AfterFunc(ctx, func() {
-		_ = s.deps.Listener.Close() // ends Accept
-		s.closeAll()
-	})()
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { _ = s.deps.Listener.Close() })() // ends Accept
 	defer s.deps.Listener.Close()
 	defer s.deps.Client.OnRecall(s.watchers.recalled)()
 	serving.Go(func() { s.prefetch.run(ctx) })
@@ -138,7 +132,7 @@ func (s *Server) Run(ctx context.Context) error {
 			return errs.Wrap(err, "accept on", s.deps.Listener.Addr().String())
 		}
 		c := newConn(s, nc, peercred.MayHaveDescriptors(nc, s.deps.DescriptorUIDs))
-		if !s.enter(ctx, c) {
+		if !s.enter(c) {
 			c.patience = refuseTimeout
 			c.fail(ctx, errs.E(errs.Busy, "connect", "", fmt.Errorf("too many programs are connected, %d of them by %s", s.slots.Held(c.user), c.user)).
 				WithHint("close some connections, or raise gateway.connections"))
@@ -147,23 +141,21 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 		serving.Go(func() {
 			defer s.leave(c)
+			defer context.AfterFunc(ctx, func() { _ = nc.Close() })() // ends serve
 			c.serve(ctx)
 		})
 	}
 }
 
 // enter counts a connection, unless its user can have no more.
-func (s *Server) enter(ctx context.Context, c *conn) bool {
+func (s *Server) enter(c *conn) bool {
 	if !s.slots.TryAcquire(c.user) {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.conns[c] = struct{}{}
+	s.conns++
 	s.idle = time.Time{}
-	if ctx.Err() != nil { // closeAll may have been before
-		c.nc.Close()
-	}
 	return true
 }
 
@@ -172,16 +164,7 @@ func (s *Server) leave(c *conn) {
 	c.nc.Close()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.conns, c)
-	if len(s.conns) == 0 {
+	if s.conns--; s.conns == 0 {
 		s.idle = time.Now()
-	}
-}
-
-func (s *Server) closeAll() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for c := range s.conns {
-		c.nc.Close()
 	}
 }

@@ -27,20 +27,15 @@ func (s *Server) listBuckets(ctx context.Context, c *call) error {
 		return err
 	}
 	var b bytes.Buffer
-	b.WriteString(xml.Header + "<ListAllMyBucketsResult" + xmlns + "><Owner>")
-	element(&b, "ID", ownerID)
-	b.WriteString("</Owner><Buckets>")
+	group(&b, "Owner", detail{"ID", ownerID})
+	b.WriteString("<Buckets>")
 	for _, name := range slices.Sorted(maps.Keys(t.buckets)) {
-		if t.buckets[name].seenBy(&c.who) == nil {
-			continue
+		if t.buckets[name].seenBy(&c.who) != nil {
+			group(&b, "Bucket", detail{"Name", name}, detail{"CreationDate", noTime})
 		}
-		b.WriteString("<Bucket>")
-		element(&b, "Name", name)
-		element(&b, "CreationDate", noTime)
-		b.WriteString("</Bucket>")
 	}
-	b.WriteString("</Buckets></ListAllMyBucketsResult>")
-	return c.document(b.Bytes())
+	b.WriteString("</Buckets>")
+	return c.document(resultWith("ListAllMyBucketsResult", b.Bytes()))
 }
 
 // describeBucket answers HeadBucket and GetBucketLocation.
@@ -59,10 +54,8 @@ func (s *Server) describeBucket(ctx context.Context, c *call) error {
 		region = "" // that is how S3 says it
 	}
 	var b bytes.Buffer
-	b.WriteString(xml.Header + "<LocationConstraint" + xmlns + ">")
 	_ = xml.EscapeText(&b, []byte(region)) // a Buffer takes everything
-	b.WriteString("</LocationConstraint>")
-	return c.document(b.Bytes())
+	return c.document(resultWith("LocationConstraint", b.Bytes()))
 }
 
 // document answers with XML.

@@ -156,10 +156,11 @@ func newTable(mounts []client.UFSMount, configured []string) *table {
 func newBinding(mounts []client.UFSMount, m client.UFSMount, prefix string) binding {
 	b := binding{prefix: prefix, path: m.Path, mount: m.ID, writable: anyWritable(mounts, m.Path)}
 	for _, o := range mounts {
-		if o.Path == m.Path || !nspath.Within(o.Path, m.Path) {
+		rel, _ := nspath.Rel(o.Path, m.Path)
+		if rel == "" { // not below m
 			continue
 		}
-		here := strings.TrimSuffix(m.URI, "/") + "/" + strings.TrimPrefix(strings.TrimPrefix(o.Path, m.Path), "/")
+		here := strings.TrimSuffix(m.URI, "/") + "/" + rel
 		if strings.TrimSuffix(o.URI, "/") == here && o.Options["endpoint"] == m.Options["endpoint"] {
 			b.nested = append(b.nested, o.ID)
 		} else {
@@ -255,14 +256,22 @@ func (b *binding) file(key string) (string, error) {
 	if !ok || !isPath(rel) {
 		return "", errNoPath
 	}
-	p := join(b.path, rel)
-	for _, o := range b.others {
-		if nspath.Within(p, o) {
-			return "", denied("Millrace has another under-store at " + o + ", where this key would be. " +
-				"Bind the bucket elsewhere as well, or read it without AWS_ENDPOINT_URL_S3.")
-		}
+	p := b.below(rel)
+	if o := b.otherAt(p); o != "" {
+		return "", denied("Millrace has another under-store at " + o + ", where this key would be. " +
+			"Bind the bucket elsewhere as well, or read it without AWS_ENDPOINT_URL_S3.")
 	}
 	return p, nil
+}
+
+// otherAt returns the mount point of another under-store that covers p, or "" if there is none.
+func (b *binding) otherAt(p string) string {
+	for _, o := range b.others {
+		if nspath.Within(p, o) {
+			return o
+		}
+	}
+	return ""
 }
 
 // isPath reports whether rel is made of names that files can have.
@@ -275,17 +284,8 @@ func isPath(rel string) bool {
 	return !strings.Contains(rel, "\x00")
 }
 
-// join puts a clean relative path below dir.
-func join(dir, rel string) string {
-	switch {
-	case rel == "":
-		return dir
-	case dir == "/":
-		return "/" + rel
-	default:
-		return dir + "/" + rel
-	}
-}
+// below returns the namespace path of rel, which is not empty. It keeps a trailing slash.
+func (b *binding) below(rel string) string { return strings.TrimSuffix(b.path, "/") + "/" + rel }
 
 // errMoved says that the under-stores are bound in another way than the table says.
 var errMoved = errors.New("another under-store was bound here a moment ago")

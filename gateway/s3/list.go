@@ -10,7 +10,6 @@ import (
 	"millrace/client"
 	"millrace/gateway/judge"
 	"millrace/internal/errs"
-	"millrace/internal/nspath"
 )
 
 // list answers ListObjects and ListObjectsV2.
@@ -92,7 +91,7 @@ func (l *lister) page(ctx context.Context) error {
 		if !isPath(rel[:at]) {
 			return nil
 		}
-		l.dir, rel = join(l.b.path, rel[:at]), rel[at+1:]
+		l.dir, rel = l.b.below(rel[:at]), rel[at+1:]
 	}
 	if inside {
 		l.name = rel
@@ -140,10 +139,7 @@ func (l *lister) add(n listed) bool {
 func (l *lister) take(ctx context.Context, o client.ListOptions, after string) error {
 	// One more tells whether there are more, but of a full page: that would cost the under-store
 	// a second one.
-	room := l.q.limit - len(l.names)
-	if o.Limit = room + 1; o.Limit > maxKeys {
-		o.Limit = maxKeys
-	}
+	o.Limit = min(l.q.limit-len(l.names)+1, maxKeys)
 	for n, err := range l.entries(ctx, o, after) {
 		if err != nil {
 			return err
@@ -195,7 +191,7 @@ func (l *lister) entries(ctx context.Context, o client.ListOptions, after string
 	if after != "" {
 		rel := strings.TrimPrefix(after, l.b.prefix)
 		if isPath(strings.TrimSuffix(rel, "/")) {
-			o.After = join(l.b.path, rel)
+			o.After = l.b.below(rel)
 		} else {
 			o.Limit = 0 // what is before it must be skipped here
 		}
@@ -219,7 +215,7 @@ func (l *lister) entries(ctx context.Context, o client.ListOptions, after string
 			l.came = true
 			l.seen++
 			l.lastSeen = key
-			if !l.wants(key, after) || l.isOther(e.Path) {
+			if !l.wants(key, after) || l.b.otherAt(e.Path) != "" {
 				continue
 			}
 			if !e.Dir && !l.b.holds(e) {
@@ -258,7 +254,7 @@ type leftOut struct {
 // is bound where there is nothing lacks nothing.
 func (o *leftOut) add(name client.LeftOut) {
 	l := o.l
-	if l.isOther(name.Path) {
+	if l.b.otherAt(name.Path) != "" {
 		return
 	}
 	if name.Failed {
@@ -298,14 +294,4 @@ func (l *lister) key(p string, dir bool) string {
 		rel += "/"
 	}
 	return l.b.prefix + rel
-}
-
-// isOther reports whether a path is of another under-store, below the bound one.
-func (l *lister) isOther(p string) bool {
-	for _, o := range l.b.others {
-		if nspath.Within(p, o) {
-			return true
-		}
-	}
-	return false
 }

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/url"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -132,7 +133,7 @@ func TestListAgainstModel(t *testing.T) {
 		for range 1 + rnd.IntN(40) {
 			k := text(4)
 			keys[bound+k] = true
-			c.put(join(c.mounts[0].Path, k), []byte(k))
+			c.put(path.Join(c.mounts[0].Path, k), []byte(k))
 		}
 		sorted := slices.Sorted(mapsKeys(keys))
 		base := serve(t, c, nil) + "/b"

@@ -33,9 +33,7 @@ func (l *lister) document(bucket string) []byte {
 	}
 	for i := range l.names {
 		if l.names[i].entry == nil {
-			b.WriteString("<CommonPrefixes>")
-			element(&b, "Prefix", q.text(l.names[i].name))
-			b.WriteString("</CommonPrefixes>")
+			group(&b, "CommonPrefixes", detail{"Prefix", q.text(l.names[i].name)})
 		}
 	}
 	b.WriteString("</ListBucketResult>")
@@ -66,19 +64,13 @@ func (l *lister) position(b *bytes.Buffer) {
 
 func (l *lister) contents(b *bytes.Buffer, n *listed) {
 	v := versionOf(n.entry)
-	modified := noTime
-	if !v.modified.IsZero() {
-		modified = v.modified.UTC().Format(timeFormat)
-	}
 	b.WriteString("<Contents>")
 	element(b, "Key", l.q.text(n.name))
-	element(b, "LastModified", modified)
+	elements(b, timed("LastModified", v.modified))
 	element(b, "ETag", v.etag)
 	element(b, "Size", strconv.FormatInt(v.size, 10))
 	if l.q.owner {
-		b.WriteString("<Owner>")
-		element(b, "ID", ownerID)
-		b.WriteString("</Owner>")
+		group(b, "Owner", detail{"ID", ownerID})
 	}
 	element(b, "StorageClass", "STANDARD")
 	b.WriteString("</Contents>")

@@ -59,7 +59,7 @@ func (l *lister) markers(ctx context.Context) error {
 }
 
 func (l *lister) addMarkers(ctx context.Context, e *client.Entry) error {
-	if !e.Dir || !e.Writable || l.isOther(e.Path) {
+	if !e.Dir || !e.Writable || l.b.otherAt(e.Path) != "" {
 		return nil
 	}
 	if e.Path != l.b.path {

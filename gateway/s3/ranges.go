@@ -111,10 +111,6 @@ func parseNumber(s string) (int64, bool) {
 	if s == "" || strings.Trim(s, "0123456789") != "" {
 		return 0, false
 	}
-	n, err := strconv.ParseInt(s, 10, 64)
-	if err != nil {
-		const most = 1<<63 - 1
-		return most, true
-	}
+	n, _ := strconv.ParseInt(s, 10, 64) // on overflow, n is the maximum
 	return n, true
 }

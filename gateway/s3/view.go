@@ -35,7 +35,7 @@ func (b *binding) admit(who *judge.Caller, key string) error {
 	if !inside || !isPath(rel) {
 		return withoutPath(key)
 	}
-	p := join(b.path, rel)
+	p := b.below(rel)
 	err := who.Check(access.Read, p)
 	if err != nil && who.Sees(p, true) {
 		return noSuchKey(key)

@@ -93,7 +93,7 @@ func (s *Server) placeOf(ctx context.Context, c *call, key string) (place, error
 	case !inside || !isPath(rel):
 		return at, invalid(codeInvalidArg, `Millrace writes no keys with an empty component, ".", ".." or NUL, and none in place of a bound directory. `+askDirectly)
 	}
-	if err := c.who.Authorize(access.Change{Path: join(b.path, rel)}); err != nil {
+	if err := c.who.Authorize(access.Change{Path: b.below(rel)}); err != nil {
 		return at, err
 	}
 	at.path, err = b.file(name)
