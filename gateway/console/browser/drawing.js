@@ -41,7 +41,7 @@ console.log(
     arrow("ask", "M174 184H270", 223, 175, "1. Open"),
     arrow("ask", "M349 160V100", 435, 124, "2. Which version?", "The answer is cached."),
     arrow("ask", "M424 184H546", 486, 175, "3. Read a block"),
-    arrow("miss", "M826 196H704", 765, 165, "4. On a miss:", "fetched once"),
+    arrow("miss", "M826 196H704", 765, 165, "4. On a miss:", "fetch and cache"),
     arrow("hit", "M550 208H428", 489, 227, "5. Checked bytes"),
     arrow("hit", "M274 208H178", 226, 227, "6. Bytes"),
     arrow(
