@@ -16,22 +16,22 @@
 // When all items are done, a Recheck lists the job again and has replaced files
 // loaded in their new version, a bounded number of times.
 //
-// One bad name does not stop the rest: a directory that cannot be listed, or a
-// whole path of the job, counts as one file that failed. Names that no tree of
-// files can hold are told and not counted. Every Failure is told as it comes.
+// One bad name does not stop the rest: a directory that cannot be listed, or a whole path of
+// the job, counts as one file that failed. Names that have no place in a tree of files are
+// reported and not counted. Every Failure is reported as it occurs.
 //
 // Invariants:
 //   - Each listed file is counted once in Sums.Listed of files and once in one
 //     of Loaded, AlreadyCached, Failed, Gone and NoRoom; its bytes likewise.
-//   - Snapshot's sums and cursor are of the same moment. In it, and in every
-//     final state but Canceled, listed = loaded + already cached + failed +
-//     gone + no room, in files and in bytes.
+//   - Snapshot's sums and cursor are of the same moment. In it, and in every final state but
+//     Canceled, listed = loaded + already cached + failed + gone + no space, in files and in
+//     bytes.
 //   - A file is AlreadyCached only if nothing of it was fetched. It is Gone
 //     when it was not found or changed since it was listed, and nothing else
 //     went wrong with it. A Recheck that lists it again counts it anew: as its
 //     new version, or as Failed if it keeps changing.
-//   - A file that did not stay in the cache until the job's end has Failed, as
-//     has one without room. In a job that is to fill the cache both are NoRoom.
+//   - A file that did not stay in the cache until the job's end has Failed, as has one that did
+//     not fit. In a job that is to fill the cache both are NoRoom.
 //   - A file that several paths or patterns name is listed once. One that the
 //     filters leave out is in no sum.
 //   - At most Config.Window items and files are held at a time, however long

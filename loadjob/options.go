@@ -32,7 +32,7 @@ type Options struct {
 	Replicas     int    // how many workers are to have each byte
 	Medium       string // where they are to have it
 	Verify       bool   // what is cached is compared with the under-store
-	Fill         bool   // what has no room is no failure
+	Fill         bool   // what does not fit is no failure
 
 	Bandwidth   int64 // bytes per second that all workers together fetch
 	Concurrency int   // items that are under way on all workers together

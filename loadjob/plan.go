@@ -35,8 +35,8 @@ type Source interface {
 	List(ctx context.Context, path, prefix, after string) iter.Seq2[FileEntry, error]
 }
 
-// Looker is a Source that can look at one file anew. Plan asks it about files
-// that may still change under the same version tag, after a wait.
+// Looker is a Source that can stat one file again. Plan asks it about files that may still
+// change under the same version tag, after a wait.
 type Looker interface {
 	// Look describes the file at path as it is now in the under-store.
 	Look(ctx context.Context, path string) (FileEntry, error)
@@ -54,7 +54,7 @@ const preparedPaths = 512
 // errNoMatch is why a pattern fails.
 var errNoMatch = errs.E(errs.NotFound, "", "", errors.New("no file matches this pattern")).WithHint("* stays within one name, ** crosses directories")
 
-// A file is unsettled while its time stamp is within 2 s of the look.
+// A file is unsettled while its time stamp is within 2 s of the stat.
 const (
 	settleWait  = 2100 * time.Millisecond
 	settleTries = 3
@@ -89,11 +89,10 @@ func (i *Item) Path() string {
 // Plan lists the job's paths, and then its patterns, from its cursor on and
 // passes each item to emit, in order.
 //
-// emit blocks when it wants no more for the time being, and ends
-// the planning by an error, which Plan returns. A path that lies below
-// another one of the job is listed with that one only. What cannot be listed,
-// be it all of a path, is told to fail between the items, and the rest is
-// planned all the same.
+// emit blocks when it wants no more for the time being, and ends the planning by an error,
+// which Plan returns. A path that lies below another one of the job is listed with that one
+// only. What cannot be listed, be it all of a path, is passed to fail between the items, and
+// the rest is planned all the same.
 func Plan(ctx context.Context, job Job, src Source, emit func(*Item) error, fail func(Failure)) error {
 	if c, n := job.Cursor, len(job.Paths)+len(job.Patterns); c.PathIndex < 0 || c.PathIndex > n {
 		return errs.E(errs.Corrupt, "plan", job.ID, fmt.Errorf("its cursor is at path %d of %d", c.PathIndex, n))
@@ -230,7 +229,7 @@ func (p *planner) settled(ctx context.Context, e FileEntry) (*block.Ticket, erro
 		return e.Ticket, nil
 	}
 	for try := 0; e.Ticket.Unsettled && try < settleTries; try++ {
-		// The file may have settled since it was listed: look before waiting.
+		// The file may have settled since it was listed: check before waiting.
 		if try > 0 {
 			if err := wait.For(ctx, settleWait); err != nil {
 				return nil, err

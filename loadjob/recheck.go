@@ -14,8 +14,8 @@ import (
 const (
 	// maxReloads is how many times a job loads the new versions of replaced files.
 	maxReloads = 3
-	// maxVersions bounds the cached files whose version a job remembers, at 40 bytes
-	// each. There is room for a tenth more of those that were gone.
+	// maxVersions bounds the cached files whose version a job remembers, at 40 bytes each. A
+	// tenth more is allowed for files that were gone.
 	maxVersions = 1 << 20
 )
 

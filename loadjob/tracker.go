@@ -74,7 +74,7 @@ type Tracker struct {
 	first  string           // the first failure
 	ended  bool             // the listing has
 	err    error            // of the listing
-	room   chan struct{}    // closed and replaced when room is made
+	freed  chan struct{}    // closed and replaced when an item leaves the window
 
 	recheck *Recheck  // nil: versions are not remembered
 	frozen  *Progress // the last Snapshot before the first pass of recheck
@@ -87,30 +87,29 @@ func NewTracker(job Job, cfg Config, fail func(Failure)) *Tracker {
 	return &Tracker{
 		paths: len(job.Paths) + len(job.Patterns), fill: job.Options.Fill, window: max(cfg.Window, 1), fail: fail,
 		cursor: job.Cursor, files: job.Files, bytes: job.Bytes, first: job.Error,
-		open: make(map[uint64]*Item), room: make(chan struct{}),
+		open: make(map[uint64]*Item), freed: make(chan struct{}),
 	}
 }
 
-// Wait returns when there is room in the window for another item, or ctx's
-// error when that ends first.
+// Wait returns when the window has space for another item, or ctx's error when that ends first.
 func (t *Tracker) Wait(ctx context.Context) error {
 	for {
 		t.mu.Lock()
-		room, full := t.room, t.full()
+		freed, full := t.freed, t.full()
 		t.mu.Unlock()
 		if !full {
 			return ctx.Err()
 		}
 		select {
-		case <-room:
+		case <-freed:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// full says that the window has no room. With no item open there always is
-// some: the one file in the queue may need items that were not added yet.
+// full reports whether the window is full. It never is while no item is open: the one file in
+// the queue may need items that were not added yet.
 func (t *Tracker) full() bool {
 	return len(t.open) > 0 && len(t.open)+len(t.queue) >= t.window
 }
@@ -193,8 +192,8 @@ func (t *Tracker) Done(r Result) bool {
 	if f.left == 0 {
 		t.fileDone(f)
 	}
-	close(t.room)
-	t.room = make(chan struct{})
+	close(t.freed)
+	t.freed = make(chan struct{})
 	return true
 }
 
@@ -279,7 +278,7 @@ func (t *Tracker) Lose(f Failure, files, bytes int64) {
 	}
 }
 
-// lose moves n from what is cached to what failed or, with fill, had no room.
+// lose moves n from what is cached to what failed or, with fill, did not fit.
 func (s Sums) lose(n int64, fill bool) Sums {
 	n = min(n, s.Loaded+s.AlreadyCached)
 	loaded := min(n, s.Loaded)

@@ -16,11 +16,12 @@ type Call struct {
 	Body io.ReaderAt
 }
 
-// Interceptor stands around a call, which it makes by do.
+// Interceptor wraps a call, which it makes by calling do.
 type Interceptor func(ctx context.Context, c *Call, do func() error) error
 
-// Intercept is for the As method of a store that wraps next. If target points to a Writer,
-// an Uploader, a BatchRemover or Attributes that next offers, it is set to one whose calls pass around.
+// Intercept is for the As method of a store that wraps next. If target points to a Writer, an
+// Uploader, a BatchRemover or Attributes that next offers, it is set to one whose calls go
+// through around.
 func Intercept(next Store, target any, around Interceptor) bool {
 	switch target := target.(type) {
 	case *Writer:
@@ -47,7 +48,7 @@ func Intercept(next Store, target any, around Interceptor) bool {
 	return false
 }
 
-func pass[T any](ctx context.Context, around Interceptor, c *Call, do func() (T, error)) (T, error) {
+func callThrough[T any](ctx context.Context, around Interceptor, c *Call, do func() (T, error)) (T, error) {
 	var result, none T
 	if err := around(ctx, c, func() (err error) { result, err = do(); return err }); err != nil {
 		return none, err
@@ -63,7 +64,7 @@ type interceptedWriter struct {
 // Put implements Writer.
 func (i interceptedWriter) Put(ctx context.Context, d Draft, over string, body io.ReaderAt, size int64) (Info, error) {
 	c := &Call{Method: "Put", Path: d.Path, Body: body}
-	return pass(ctx, i.around, c, func() (Info, error) { return i.next.Put(ctx, d, over, c.Body, size) })
+	return callThrough(ctx, i.around, c, func() (Info, error) { return i.next.Put(ctx, d, over, c.Body, size) })
 }
 
 // Current implements Writer.
@@ -82,7 +83,7 @@ func (i interceptedWriter) Abandon(ctx context.Context, d Draft) error {
 
 // Rename implements Writer.
 func (i interceptedWriter) Rename(ctx context.Context, from Info, to Draft, over string) (Info, error) {
-	return pass(ctx, i.around, &Call{Method: "Rename", Path: to.Path}, func() (Info, error) { return i.next.Rename(ctx, from, to, over) })
+	return callThrough(ctx, i.around, &Call{Method: "Rename", Path: to.Path}, func() (Info, error) { return i.next.Rename(ctx, from, to, over) })
 }
 
 // Remove implements Writer.
@@ -92,12 +93,12 @@ func (i interceptedWriter) Remove(ctx context.Context, what Info, prune bool) er
 
 // Mkdir implements Writer.
 func (i interceptedWriter) Mkdir(ctx context.Context, path string, a attr.Change) (Info, error) {
-	return pass(ctx, i.around, &Call{Method: "Mkdir", Path: path}, func() (Info, error) { return i.next.Mkdir(ctx, path, a) })
+	return callThrough(ctx, i.around, &Call{Method: "Mkdir", Path: path}, func() (Info, error) { return i.next.Mkdir(ctx, path, a) })
 }
 
 // Probe implements Writer.
 func (i interceptedWriter) Probe(ctx context.Context) ([]string, error) {
-	return pass(ctx, i.around, &Call{Method: "Probe"}, func() ([]string, error) { return i.next.Probe(ctx) })
+	return callThrough(ctx, i.around, &Call{Method: "Probe"}, func() ([]string, error) { return i.next.Probe(ctx) })
 }
 
 type interceptedUploader struct {
@@ -107,23 +108,23 @@ type interceptedUploader struct {
 
 // Begin implements Uploader.
 func (i interceptedUploader) Begin(ctx context.Context, d Draft) (Upload, error) {
-	return pass(ctx, i.around, &Call{Method: "Begin", Path: d.Path}, func() (Upload, error) { return i.next.Begin(ctx, d) })
+	return callThrough(ctx, i.around, &Call{Method: "Begin", Path: d.Path}, func() (Upload, error) { return i.next.Begin(ctx, d) })
 }
 
 // PutPart implements Uploader.
 func (i interceptedUploader) PutPart(ctx context.Context, u Upload, number int, body io.ReaderAt, size int64) (string, error) {
 	c := &Call{Method: "PutPart", Path: u.Draft.Path, Body: body}
-	return pass(ctx, i.around, c, func() (string, error) { return i.next.PutPart(ctx, u, number, c.Body, size) })
+	return callThrough(ctx, i.around, c, func() (string, error) { return i.next.PutPart(ctx, u, number, c.Body, size) })
 }
 
 // CopyPart implements Uploader.
 func (i interceptedUploader) CopyPart(ctx context.Context, u Upload, number int, from Object, e block.Extent) (string, error) {
-	return pass(ctx, i.around, &Call{Method: "CopyPart", Path: u.Draft.Path}, func() (string, error) { return i.next.CopyPart(ctx, u, number, from, e) })
+	return callThrough(ctx, i.around, &Call{Method: "CopyPart", Path: u.Draft.Path}, func() (string, error) { return i.next.CopyPart(ctx, u, number, from, e) })
 }
 
 // Complete implements Uploader.
 func (i interceptedUploader) Complete(ctx context.Context, u Upload, over string, receipts []string, size int64) (Info, error) {
-	return pass(ctx, i.around, &Call{Method: "Complete", Path: u.Draft.Path}, func() (Info, error) { return i.next.Complete(ctx, u, over, receipts, size) })
+	return callThrough(ctx, i.around, &Call{Method: "Complete", Path: u.Draft.Path}, func() (Info, error) { return i.next.Complete(ctx, u, over, receipts, size) })
 }
 
 // Abort implements Uploader.
@@ -133,7 +134,7 @@ func (i interceptedUploader) Abort(ctx context.Context, u Upload) error {
 
 // Sweep implements Uploader.
 func (i interceptedUploader) Sweep(ctx context.Context) (int, error) {
-	return pass(ctx, i.around, &Call{Method: "Sweep"}, func() (int, error) { return i.next.Sweep(ctx) })
+	return callThrough(ctx, i.around, &Call{Method: "Sweep"}, func() (int, error) { return i.next.Sweep(ctx) })
 }
 
 type interceptedBatchRemover struct {
@@ -143,7 +144,7 @@ type interceptedBatchRemover struct {
 
 // RemoveFiles implements BatchRemover.
 func (i interceptedBatchRemover) RemoveFiles(ctx context.Context, dir string, files []Object) ([]bool, error) {
-	return pass(ctx, i.around, &Call{Method: "RemoveFiles", Path: dir}, func() ([]bool, error) { return i.next.RemoveFiles(ctx, dir, files) })
+	return callThrough(ctx, i.around, &Call{Method: "RemoveFiles", Path: dir}, func() ([]bool, error) { return i.next.RemoveFiles(ctx, dir, files) })
 }
 
 // Unlink implements BatchRemover.
@@ -158,15 +159,15 @@ type interceptedAttributes struct {
 
 // SetAttr implements Attributes.
 func (i interceptedAttributes) SetAttr(ctx context.Context, path string, c attr.Change) (Info, error) {
-	return pass(ctx, i.around, &Call{Method: "SetAttr", Path: path}, func() (Info, error) { return i.next.SetAttr(ctx, path, c) })
+	return callThrough(ctx, i.around, &Call{Method: "SetAttr", Path: path}, func() (Info, error) { return i.next.SetAttr(ctx, path, c) })
 }
 
 // Xattrs implements Attributes.
 func (i interceptedAttributes) Xattrs(ctx context.Context, path string) (map[string][]byte, error) {
-	return pass(ctx, i.around, &Call{Method: "Xattrs", Path: path}, func() (map[string][]byte, error) { return i.next.Xattrs(ctx, path) })
+	return callThrough(ctx, i.around, &Call{Method: "Xattrs", Path: path}, func() (map[string][]byte, error) { return i.next.Xattrs(ctx, path) })
 }
 
 // Symlink implements Attributes.
 func (i interceptedAttributes) Symlink(ctx context.Context, path, target string, c attr.Change) (Info, error) {
-	return pass(ctx, i.around, &Call{Method: "Symlink", Path: path}, func() (Info, error) { return i.next.Symlink(ctx, path, target, c) })
+	return callThrough(ctx, i.around, &Call{Method: "Symlink", Path: path}, func() (Info, error) { return i.next.Symlink(ctx, path, target, c) })
 }

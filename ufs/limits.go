@@ -11,8 +11,7 @@ import (
 	"millrace/internal/size"
 )
 
-// Bounds of the limits: what is below MinBandwidth would rather be no mount at
-// all, for a page would take longer than any reader waits.
+// Bounds of the limits. Below MinBandwidth a page would take longer than any reader waits.
 const (
 	MinBandwidth = 16 * size.KiB
 	MinRequests  = 0.01

@@ -24,17 +24,16 @@ const (
 	OptionMaxRequests  = "max_requests"  // requests per second
 )
 
-// The values of OptionVerify: what a worker reads from its cache is compared
-// with its checksum once in a run of the worker, which is the default, or at
-// every read, for which readers are given no descriptors of its files.
+// The values of OptionVerify. By default a worker verifies the checksum of cached data once
+// after each start. With VerifyAlways it does so at every read, and gives readers no
+// descriptors of its files.
 const (
 	VerifyOnce   = "once"
 	VerifyAlways = "always"
 )
 
-// The values of OptionPlacement: whether a worker keeps replicas of files that
-// another one owns and that programs of its host read, which is the default, or
-// every file is on its owner alone.
+// The values of OptionPlacement. By default a worker keeps replicas of the files that programs
+// on its host read. With PlacementSpread a file is cached on its owner only.
 const (
 	PlacementLocal  = "local"
 	PlacementSpread = "spread"
@@ -48,9 +47,8 @@ func GenericOptions() []string {
 	}
 }
 
-// CheckOptions reports the first key, in byte order, that is neither generic
-// nor among known, as errs.Invalid that names it and those that would do; and
-// limits that are none.
+// CheckOptions returns errs.Invalid for the first key, in byte order, that is neither generic
+// nor in known, and for invalid limits.
 func CheckOptions(cfg Config, known ...string) error {
 	for _, key := range slices.Sorted(maps.Keys(cfg.Options)) {
 		if slices.Contains(known, key) || slices.Contains(GenericOptions(), key) {

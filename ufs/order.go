@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// CheckOrder is errs.Unsupported if a store is seen to list in no order: recursive and
-// resumed lists rely on it. One that cannot be asked passes.
+// CheckOrder is errs.Unsupported if a store is seen to list in no order: recursive and resumed
+// lists rely on it. A store without such a check passes.
 func CheckOrder(ctx context.Context, s Store) error {
 	if v, ok := As[interface {
 		CheckOrder(ctx context.Context) error

@@ -2,9 +2,9 @@ package ufs
 
 import "strings"
 
-// SettledByTag reports whether a version in the under-store at uri cannot be
-// Info.Unsettled, so that nobody needs to look: its tag is the strong ETag of an object.
-// All other tags are made of time stamps.
+// SettledByTag reports whether a version in the under-store at uri cannot be Info.Unsettled, so
+// that no stat is needed: its tag is the strong ETag of an object. All other tags are made of
+// time stamps.
 func SettledByTag(uri, tag string) bool {
 	return strings.HasPrefix(uri, "s3://") && !strings.HasPrefix(tag, "lm:")
 }

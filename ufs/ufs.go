@@ -29,11 +29,11 @@ type Info struct {
 	MTime time.Time // zero if the store knows none (S3 prefixes)
 	// Tag is the version tag of a file: equal tags mean equal bytes.
 	Tag string
-	// Unsettled says that the file may still change under the same tag, so
-	// that its bytes must not be kept.
+	// Unsettled says that the file may still change under the same tag, so that its bytes must
+	// not be cached.
 	Unsettled bool
-	// Open says that somebody writes the file now, as far as the store knows. It
-	// is Unsettled for as long as that takes.
+	// Open says that the file is open for writing, as far as the store knows. It is Unsettled
+	// for as long as that takes.
 	Open bool
 	// Attr is nil unless the store has write=through and keeps attributes. Of a symbolic
 	// link, the other fields describe what it leads to, or an empty file if that is nothing.
@@ -55,17 +55,16 @@ type ListOptions struct {
 	Recursive bool
 	// Ordered yields the children in the order of their keys; see Info.Key.
 	Ordered bool
-	// Prefix is how the names in dir begin that are wanted: a recursive list has
-	// what is below them. It has no slash.
+	// Prefix selects the names in dir that begin with it; a recursive list has what is below
+	// them. It has no slash.
 	Prefix string
 	// After skips every path up to and including this one, in the order of a
 	// recursive list; it resumes a list that was cut. Of children it skips
 	// those up to this key, and implies Ordered: "d/sub/" skips the directory
 	// d/sub, and "d/sub/x" does not, since there may be something behind x.
 	After string
-	// Want is how many entries the caller is going to take; 0: all. The list does
-	// not end there, but asks the under-store for no more than they need until the
-	// caller goes on behind them.
+	// Want is how many entries the caller is going to take; 0: all. It is a hint for the page
+	// size: the list does not end there, and fetches more if the caller goes on.
 	Want int
 	// LeftOut is told of what the list cannot show, at its place in the order
 	// of the list, which goes on. Without it such a name is left out silently

@@ -18,26 +18,25 @@ import (
 )
 
 const (
-	// lookEvery is how often an under-store is looked at while it fails.
-	lookEvery = 5 * time.Second
-	// lookTimeout bounds one look.
-	lookTimeout = 10 * time.Second
-	// lookFiles bounds the files that one look tries: one that this process may
-	// not read says little about the others.
-	lookFiles = 3
-	// endPatience bounds how long looks are waited for at the end: a file system that
-	// hangs does not let go.
-	endPatience = time.Second
+	// probeInterval is how often a failing under-store is probed.
+	probeInterval = 5 * time.Second
+	// probeTimeout bounds one probe.
+	probeTimeout = 10 * time.Second
+	// probeFiles bounds the files that one probe tries: one that this process may not read says
+	// little about the others.
+	probeFiles = 3
+	// stopTimeout bounds the wait for probes at shutdown: a call to a hung file system never
+	// returns.
+	stopTimeout = time.Second
 )
 
 // MountOpener returns the store of an under-store mount, for use until release.
 type MountOpener func(ctx context.Context, mount uint64) (store Store, release func(), err error)
 
-// Watch knows how under-stores serve this process. It counts the errors of the
-// stores that it watches, and after one it looks for itself: a file that may not be
-// read is an error, and no trouble with the under-store. An under-store in trouble
-// is looked at until it is well again. The log has one line when that begins, and
-// one when it ends.
+// Watch tracks the health of under-stores, as this process sees it. It counts the errors of the
+// stores that it wraps, and probes an under-store after an error: one unreadable file does not
+// make it unhealthy. An unhealthy under-store is probed until it recovers. The log has one line
+// when it becomes unhealthy, and one when it recovers.
 //
 // It is safe for concurrent use.
 type Watch struct {
@@ -47,54 +46,54 @@ type Watch struct {
 
 	mu     sync.Mutex
 	mounts map[uint64]*watchedMount
-	ended  bool // no more looks
+	ended  bool // no more probes
 }
 
 type watchedMount struct {
 	Health
 
-	doubted bool      // there was an error since the last look
+	suspect bool      // there was an error since the last probe
 	failed  time.Time // when that was, the first one
-	looked  time.Time
+	probed  time.Time
 	served  time.Time // when a file was read or described last
-	look    *look     // under way; nil: none
+	probe   *probe    // under way; nil: none
 }
 
-// look is one look at an under-store. There is one at a time: a file system that hangs
-// keeps it, whatever its context says.
-type look struct {
+// probe is one health check of an under-store. Only one runs at a time, since a hung file
+// system blocks it regardless of its context.
+type probe struct {
 	cancel context.CancelFunc
-	done   chan struct{} // closed when the following is set
+	done   chan struct{} // closed when seen and err are set
 	seen   *Object
 	err    error
 }
 
-// Health is how the under-store of a mount serves this process.
+// Health is the state of a mount's under-store, as this process sees it.
 type Health struct {
 	Mount  uint64              // its ID
 	Path   string              // in the namespace, quoted if it is no UTF-8
-	Errors map[errs.Kind]int64 // that there were, after the store's own retries
-	// Trouble says why it does not serve; nil: it does, as far as is known.
+	Errors map[errs.Kind]int64 // counted after the store's own retries
+	// Trouble is why the under-store is unhealthy; nil if it is healthy, as far as is known.
 	Trouble error
-	Since   time.Time // of the trouble
+	Since   time.Time // when it became unhealthy
 }
 
-// NewWatch makes a Watch. reads says that this process reads files, so that a look
-// does; else it describes them.
+// NewWatch makes a Watch. reads says that this process reads files, so that a probe reads one
+// too; otherwise a probe only stats it.
 func NewWatch(open MountOpener, reads bool, log *slog.Logger) *Watch {
 	return &Watch{open: open, reads: reads, log: log, mounts: make(map[uint64]*watchedMount)}
 }
 
-// Run looks at under-stores that fail, until ctx ends. It must be called once.
+// Run probes failing under-stores until ctx ends. It must be called once.
 func (w *Watch) Run(ctx context.Context) {
 	defer w.end()
-	var looks sync.WaitGroup
-	defer looks.Wait()
+	var probes sync.WaitGroup
+	defer probes.Wait()
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
 		for _, id := range w.due() {
-			looks.Go(func() { _, _ = w.Look(ctx, id) }) // it keeps what it finds
+			probes.Go(func() { _, _ = w.Look(ctx, id) }) // it records its result
 		}
 		select {
 		case <-tick.C:
@@ -104,45 +103,45 @@ func (w *Watch) Run(ctx context.Context) {
 	}
 }
 
-// end ends all looks. It waits for them, but for those that hang.
+// end cancels all probes, and waits for those that do not hang.
 func (w *Watch) end() {
 	w.mu.Lock()
 	w.ended = true
-	var left []*look
+	var left []*probe
 	for _, m := range w.mounts {
-		if m.look != nil {
-			m.look.cancel()
-			left = append(left, m.look)
+		if m.probe != nil {
+			m.probe.cancel()
+			left = append(left, m.probe)
 		}
 	}
 	w.mu.Unlock()
-	patience := time.NewTimer(endPatience)
-	defer patience.Stop()
-	for _, l := range left {
+	timeout := time.NewTimer(stopTimeout)
+	defer timeout.Stop()
+	for _, p := range left {
 		select {
-		case <-l.done:
-		case <-patience.C:
+		case <-p.done:
+		case <-timeout.C:
 			return
 		}
 	}
 }
 
-// due returns the mounts that are to be looked at now.
+// due returns the mounts that are to be probed now.
 func (w *Watch) due() (ids []uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
 	for id, m := range w.mounts {
-		if (m.doubted || m.Trouble != nil) && m.look == nil && now.Sub(m.looked) >= lookEvery {
-			m.doubted = false
+		if (m.suspect || m.Trouble != nil) && m.probe == nil && now.Sub(m.probed) >= probeInterval {
+			m.suspect = false
 			ids = append(ids, id)
 		}
 	}
 	return ids
 }
 
-// Look asks an under-store now whether it serves this process. It returns a file
-// that it does serve, if there is any.
+// Look probes an under-store now, and returns why it is unhealthy. It also returns a file that
+// this process can access, if there is any.
 func (w *Watch) Look(ctx context.Context, id uint64) (seen *Object, err error) {
 	w.mu.Lock()
 	m := w.mounts[id]
@@ -150,35 +149,35 @@ func (w *Watch) Look(ctx context.Context, id uint64) (seen *Object, err error) {
 		w.mu.Unlock()
 		return nil, errs.E(errs.NotFound, "", "", errors.New("the under-store is not bound any more"))
 	}
-	l := m.look
-	if l == nil {
-		l = &look{done: make(chan struct{})}
-		var own context.Context // others may wait for it longer than who began it
-		own, l.cancel = context.WithCancel(context.WithoutCancel(ctx))
-		m.look = l
+	p := m.probe
+	if p == nil {
+		p = &probe{done: make(chan struct{})}
+		var own context.Context // others may wait for it longer than the first caller
+		own, p.cancel = context.WithCancel(context.WithoutCancel(ctx))
+		m.probe = p
 		go func() {
-			defer l.cancel()
-			defer close(l.done)
-			l.seen, l.err = w.look(own, id)
+			defer p.cancel()
+			defer close(p.done)
+			p.seen, p.err = w.runProbe(own, id)
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			m.look = nil
+			m.probe = nil
 		}()
 	}
 	w.mu.Unlock()
 	select {
-	case <-l.done:
-		return l.seen, l.err
+	case <-p.done:
+		return p.seen, p.err
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-func (w *Watch) look(ctx context.Context, id uint64) (seen *Object, err error) {
+func (w *Watch) runProbe(ctx context.Context, id uint64) (seen *Object, err error) {
 	var refused error
 	err = w.use(ctx, id, func(ctx context.Context, store Store) (err error) {
-		hangs := time.AfterFunc(2*lookTimeout, func() {
-			w.enter(id, errs.E(errs.Timeout, "", "", fmt.Errorf("it hangs: no answer for %v", 2*lookTimeout)))
+		hangs := time.AfterFunc(2*probeTimeout, func() {
+			w.record(id, errs.E(errs.Timeout, "", "", fmt.Errorf("it hangs: no answer for %v", 2*probeTimeout)))
 		})
 		defer hangs.Stop()
 		seen, refused, err = w.ask(ctx, store)
@@ -196,7 +195,7 @@ func (w *Watch) look(ctx context.Context, id uint64) (seen *Object, err error) {
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	w.enter(id, err)
+	w.record(id, err)
 	return seen, err
 }
 
@@ -205,8 +204,7 @@ func (w *Watch) Has(ctx context.Context, id uint64, seen Object) error {
 	return w.use(ctx, id, func(ctx context.Context, store Store) error { return w.try(ctx, store, seen) })
 }
 
-// use has do ask the store of a mount within a look's time. Its errors are not
-// counted.
+// use calls do with the store of a mount, bounded by probeTimeout. Its errors are not counted.
 func (w *Watch) use(ctx context.Context, id uint64, do func(context.Context, Store) error) error {
 	store, release, err := w.open(ctx, id)
 	if err != nil {
@@ -216,19 +214,19 @@ func (w *Watch) use(ctx context.Context, id uint64, do func(context.Context, Sto
 	if err := Ready(ctx, store); err != nil {
 		return err
 	}
-	bound, cancel := context.WithTimeout(ctx, lookTimeout)
+	bound, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if watched, ok := store.(*watchedStore); ok {
 		store = watched.next
 	}
 	err = do(bound, store)
 	if err != nil && bound.Err() != nil && ctx.Err() == nil {
-		return errs.E(errs.Timeout, "", "", fmt.Errorf("no answer within %v: %w", lookTimeout, err))
+		return errs.E(errs.Timeout, "", "", fmt.Errorf("no answer within %v: %w", probeTimeout, err))
 	}
 	return err
 }
 
-// ask lists the root, and tries files until one serves. refused is why none did.
+// ask lists the root, and tries files until one can be accessed. refused is why none could.
 func (w *Watch) ask(ctx context.Context, store Store) (seen *Object, refused, err error) {
 	for _, err := range store.List(ctx, "", ListOptions{Want: 1}) {
 		if err != nil {
@@ -238,7 +236,7 @@ func (w *Watch) ask(ctx context.Context, store Store) (seen *Object, refused, er
 	}
 	tried := 0
 	for info, err := range store.List(ctx, "", ListOptions{Recursive: true, LeftOut: func(LeftOut) {}}) {
-		if err != nil || tried == lookFiles {
+		if err != nil || tried == probeFiles {
 			break // the root can be listed, and no more is asked of it
 		}
 		if info.Size == 0 || info.Unsettled {
@@ -250,14 +248,14 @@ func (w *Watch) ask(ctx context.Context, store Store) (seen *Object, refused, er
 		if err == nil {
 			return &seen, nil, nil
 		}
-		if !answers(errs.KindOf(err)) {
+		if !isAboutName(errs.KindOf(err)) {
 			refused = err
 		}
 	}
 	return nil, refused, nil
 }
 
-// try looks at a file as this process does.
+// try reads or stats a file, whichever this process does.
 func (w *Watch) try(ctx context.Context, store Store, o Object) error {
 	if !w.reads {
 		_, err := store.Stat(ctx, o.Path)
@@ -271,34 +269,33 @@ func (w *Watch) try(ctx context.Context, store Store, o Object) error {
 	return errors.Join(err, r.Close())
 }
 
-// answers says that an error is an under-store's answer about one name: it is not
-// there, not what it was, or archived.
-func answers(kind errs.Kind) bool {
+// isAboutName reports whether an error concerns one name and not the under-store: the file is
+// missing, changed or archived.
+func isAboutName(kind errs.Kind) bool {
 	return kind == errs.NotFound || kind == errs.Stale || kind == errs.NotDir || kind == errs.IsDir || kind == errs.Unsupported
 }
 
-// enter keeps what a look found.
-func (w *Watch) enter(id uint64, err error) {
+// record stores the result of a probe.
+func (w *Watch) record(id uint64, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	m := w.mounts[id]
 	if m == nil { // it was removed meanwhile
 		return
 	}
-	m.looked = time.Now()
+	m.probed = time.Now()
 	switch {
 	case err != nil && m.Trouble == nil:
-		m.Since = m.looked
+		m.Since = m.probed
 		w.log.Warn("an under-store does not serve this process", "path", m.Path, "error", err)
 	case err == nil && m.Trouble != nil:
 		w.log.Info("an under-store serves this process again", "path", m.Path,
-			"after", m.looked.Sub(m.Since).Round(time.Second), "was", m.Trouble)
+			"after", m.probed.Sub(m.Since).Round(time.Second), "was", m.Trouble)
 	}
 	m.Trouble = err
 }
 
-// Health tells of each under-store mount how it serves this process, in the order
-// of their IDs.
+// Health returns the health of each under-store mount, ordered by ID.
 func (w *Watch) Health() []Health {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -331,8 +328,8 @@ func (w *Watch) SetMounts(paths map[uint64]string) {
 	}
 }
 
-// serves notes that a file was read or described.
-func (w *Watch) serves(id uint64) {
+// markServed records that a file was read or described.
+func (w *Watch) markServed(id uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if m := w.mounts[id]; m != nil {
@@ -340,9 +337,9 @@ func (w *Watch) serves(id uint64) {
 	}
 }
 
-// servesOthers reports whether files were read or described since errors began: then
-// those that a look tries are private, and others are not. When they have just begun
-// that is not known yet, and the next look will tell.
+// servesOthers reports whether files were read or described since errors began. If so, only the
+// files that a probe tries are private. Just after the first error that is not known yet, and
+// the next probe decides.
 func (w *Watch) servesOthers(id uint64) (others, known bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -352,16 +349,16 @@ func (w *Watch) servesOthers(id uint64) (others, known bool) {
 		return false, true
 	case m.served.After(m.failed):
 		return true, true
-	case m.Trouble == nil && time.Since(m.failed) < lookEvery:
-		m.doubted, m.looked = true, time.Now()
+	case m.Trouble == nil && time.Since(m.failed) < probeInterval:
+		m.suspect, m.probed = true, time.Now()
 		return false, false
 	default:
 		return false, true
 	}
 }
 
-// Failed counts an error of a mount's under-store, or of opening it, and has it
-// looked at: others may meet the same. A nil *Watch does nothing.
+// Failed counts an error of a mount's under-store, or of opening it, and schedules a probe. A
+// nil *Watch does nothing.
 func (w *Watch) Failed(id uint64, err error) {
 	kind := errs.KindOf(err)
 	if w == nil || kind == errs.Canceled {
@@ -371,8 +368,8 @@ func (w *Watch) Failed(id uint64, err error) {
 	defer w.mu.Unlock()
 	if m := w.mounts[id]; m != nil {
 		m.Errors[kind]++
-		if !m.doubted {
-			m.doubted, m.failed = true, time.Now()
+		if !m.suspect {
+			m.suspect, m.failed = true, time.Now()
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"millrace/internal/errs"
 )
 
-// watchedStore tells a Watch of its errors.
+// watchedStore reports its errors to a Watch.
 type watchedStore struct {
 	next  Store
 	watch *Watch
@@ -38,9 +38,9 @@ func (s *watchedStore) Close() error { return s.next.Close() }
 func (s *watchedStore) Stat(ctx context.Context, path string) (Info, error) {
 	info, err := s.next.Stat(ctx, path)
 	if err == nil && !s.watch.reads {
-		s.watch.serves(s.mount)
+		s.watch.markServed(s.mount)
 	}
-	s.tell(path, err)
+	s.report(path, err)
 	return info, err
 }
 
@@ -48,7 +48,7 @@ func (s *watchedStore) Stat(ctx context.Context, path string) (Info, error) {
 func (s *watchedStore) List(ctx context.Context, dir string, opts ListOptions) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
 		s.next.List(ctx, dir, opts)(func(info Info, err error) bool {
-			s.tell(dir, err)
+			s.report(dir, err)
 			return yield(info, err)
 		})
 	}
@@ -58,17 +58,17 @@ func (s *watchedStore) List(ctx context.Context, dir string, opts ListOptions) i
 func (s *watchedStore) Read(ctx context.Context, obj Object, e block.Extent) (io.ReadCloser, error) {
 	r, err := s.next.Read(ctx, obj, e)
 	if err != nil {
-		s.tell(obj.Path, err)
+		s.report(obj.Path, err)
 		return nil, err
 	}
-	s.watch.serves(s.mount)
+	s.watch.markServed(s.mount)
 	return &watchedReader{ReadCloser: r, store: s, path: obj.Path}, nil
 }
 
-// tell passes on an error about a path. That a name is not there, or not what it
-// was, is an answer; but the root is always there.
-func (s *watchedStore) tell(path string, err error) {
-	if err != nil && (path == "" || !answers(errs.KindOf(err))) {
+// report passes on an error about a path. A missing or changed name is not a failure of the
+// under-store, unless it is the root.
+func (s *watchedStore) report(path string, err error) {
+	if err != nil && (path == "" || !isAboutName(errs.KindOf(err))) {
 		s.watch.Failed(s.mount, err)
 	}
 }
@@ -76,17 +76,17 @@ func (s *watchedStore) tell(path string, err error) {
 type watchedReader struct {
 	io.ReadCloser
 
-	store *watchedStore
-	path  string
-	told  bool
+	store    *watchedStore
+	path     string
+	reported bool
 }
 
 // Read reads the next bytes.
 func (r *watchedReader) Read(p []byte) (int, error) {
 	n, err := r.ReadCloser.Read(p)
-	if err != nil && !errors.Is(err, io.EOF) && !r.told {
-		r.told = true
-		r.store.tell(r.path, err)
+	if err != nil && !errors.Is(err, io.EOF) && !r.reported {
+		r.reported = true
+		r.store.report(r.path, err)
 	}
 	return n, err
 }

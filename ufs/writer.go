@@ -21,8 +21,8 @@ const (
 // Writable reports whether the options of an under-store mount allow changes.
 func Writable(options map[string]string) bool { return options[OptionWrite] == WriteThrough }
 
-// As returns what a store, or one that it wraps, offers beside Store, such as Writer.
-// A wrapper that wants a say in it has a method As; see Intercept.
+// As returns what a store, or one that it wraps, offers beside Store, such as Writer. A wrapper
+// that intercepts such calls has a method As; see Intercept.
 func As[T any](s Store) (T, bool) {
 	for {
 		found, ok := s.(T)

@@ -1,4 +1,4 @@
-// Package access owns what it means that somebody may do something at a path.
+// Package access defines grants, and decides what they authorize at a path.
 //
 // Invariants:
 //   - A grant holds at its path and everywhere below it, by whole names. Nothing denies.
@@ -18,8 +18,8 @@ import (
 	"millrace/internal/nspath"
 )
 
-// Everyone is the name whose grants hold for all who are known: by a certificate, a
-// token, a key, or as a user of the host.
+// Everyone is the name whose grants apply to every authenticated user, whether known by a
+// certificate, a token, a key, or as a user of the host.
 const Everyone = "everyone"
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,127}$`)

@@ -11,18 +11,18 @@ import (
 )
 
 const (
-	// Fresh is for how long the masters' answer about somebody is used without asking again.
+	// Fresh is how long the masters' answer about a principal is cached.
 	Fresh = 5 * time.Second
-	// outage is for how long it is used while they do not answer: as long as a pass.
+	// outage is how long it is used while the masters are down: the life of an access token.
 	outage = 15 * time.Minute
-	// patience is how long they are waited for by somebody who has such an answer.
-	patience = time.Second
+	// renewTimeout bounds the wait for the masters when a cached answer can be used instead.
+	renewTimeout = time.Second
 
 	maxCached = 4096
 )
 
-// Cache keeps the masters' answers for whoever judges others by them, refusals included.
-// It is safe for concurrent use.
+// Cache holds the masters' answers by which a gateway or worker authorizes its callers,
+// refusals included. It is safe for concurrent use.
 type Cache[K comparable, V any] struct {
 	ask func(context.Context, K) (V, error)
 
@@ -53,14 +53,15 @@ func (c *Cache[K, V]) Get(ctx context.Context, key K) (V, error) {
 		return old.value, old.err
 	}
 	if usable {
-		// Others wait for the masters too if the answer has lain unused: it may be long revoked.
+		// Others wait for the masters too if the answer was not used lately: it may have been
+		// revoked long ago.
 		if now.Sub(old.asked) < 2*Fresh {
 			old.asked = now
 			c.answers.Add(key, old)
 		}
-		// A caller who hangs up must not make the masters seem to be away.
+		// A caller that cancels must not make the masters seem to be down.
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), patience)
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), renewTimeout)
 		defer cancel()
 	}
 	c.mu.Unlock()

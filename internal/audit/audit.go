@@ -4,7 +4,7 @@
 // Invariants:
 //   - The file is its owner's alone. It is opened for each line, so that it may be moved
 //     away at any time.
-//   - Its room is bounded: at 64 MiB it is renamed, and four such files are kept.
+//   - Its size is bounded: at 64 MiB it is renamed, and four such files are kept.
 //   - It holds no token, in whichever field one was given.
 //   - Nobody can fill it by being refused. Beyond a rate, refusals are counted, and the
 //     next line says how many they were.

@@ -1,7 +1,6 @@
-// Package changes remembers when paths were last said to have changed, so that a
-// cache can tell at each use whether an answer is from before that. Nothing is
-// searched for or removed when a change comes, and an answer that was under way at
-// that moment is judged like any other.
+// Package changes records when paths were last invalidated, so that a cache can tell at each
+// use whether an entry is older than that. An invalidation searches and removes nothing, and an
+// answer that was in flight at that moment is checked like any other.
 //
 // Paths are absolute and clean. A stamp is any number that grows with time: an
 // index of a log, or the reading of a clock.

@@ -1,6 +1,6 @@
-// Package child runs other programs that end with this one. It is for what
-// supervises instances, and for tests, benchmarks and tools that start servers:
-// a child of theirs must not stay behind, however they end.
+// Package child runs programs that exit with this one. It is for supervisors, and for tests,
+// benchmarks and tools that start servers: their children must not outlive them, however they
+// exit.
 //
 // Invariants: a child is in a process group of its own, so that a Ctrl-C at
 // the terminal reaches its starter alone; the kernel ends it when its starter
@@ -85,17 +85,16 @@ func (p *Process) Kill() {
 	<-p.done
 }
 
-// Terminate asks the child to end by SIGTERM and waits. It returns how the
-// child ended: nil is a clean end. That it ended before, or that it did not
-// within patience and was killed, is an error.
-func (p *Process) Terminate(patience time.Duration) error {
+// Terminate sends SIGTERM and waits. It returns nil after a clean exit. It is an error if the
+// child had exited before, or did not exit within timeout and was killed.
+func (p *Process) Terminate(timeout time.Duration) error {
 	if !p.Running() {
 		return p.Ended()
 	}
 	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case <-p.done:
@@ -105,7 +104,7 @@ func (p *Process) Terminate(patience time.Duration) error {
 		return nil
 	case <-timer.C:
 		p.Kill()
-		return fmt.Errorf("%s did not end within %v of SIGTERM and was killed", p.cmd.Path, patience)
+		return fmt.Errorf("%s did not end within %v of SIGTERM and was killed", p.cmd.Path, timeout)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 )
 
 // patience bounds waits that end at once unless something is broken.
-const patience = time.Minute
+const timeout = time.Minute
 
 func start(t *testing.T, script string) (*child.Process, *child.Tail) {
 	t.Helper()
@@ -49,7 +49,7 @@ func TestTerminate(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			p, out := start(t, c.script)
 			await(t, p, out, "ready\n")
-			err := p.Terminate(patience)
+			err := p.Terminate(timeout)
 			if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
@@ -64,7 +64,7 @@ func TestTerminateWhatEndedBefore(t *testing.T) {
 	for _, script := range []string{"exit 0", "exit 7"} {
 		p, _ := start(t, script)
 		<-p.Done()
-		if err := p.Terminate(patience); err == nil || !strings.Contains(err.Error(), "by itself: exit status "+script[5:]) {
+		if err := p.Terminate(timeout); err == nil || !strings.Contains(err.Error(), "by itself: exit status "+script[5:]) {
 			t.Errorf("%s: got %v", script, err)
 		}
 	}
@@ -130,7 +130,7 @@ func TestEndsWithItsStarter(t *testing.T) {
 		t.Fatal(err)
 	}
 	starter.Kill()
-	for deadline := time.Now().Add(patience); alive(pid); {
+	for deadline := time.Now().Add(timeout); alive(pid); {
 		if time.Now().After(deadline) {
 			t.Fatalf("process %d outlives its starter", pid)
 		}

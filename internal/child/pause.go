@@ -12,8 +12,8 @@ import (
 	"millrace/internal/wait"
 )
 
-// pausePatience bounds the wait for a thread that is in a system call which no signal ends.
-const pausePatience = time.Minute
+// pauseTimeout bounds the wait for a thread that is in a system call which no signal ends.
+const pauseTimeout = time.Minute
 
 // Pause stops a process by SIGSTOP and returns when none of its threads runs. The signal
 // alone does not do that: one thread takes it when it is next scheduled, and until then the
@@ -22,11 +22,11 @@ func Pause(pid int) error {
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		return fmt.Errorf("pause process %d: %w", pid, err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), pausePatience)
+	ctx, cancel := context.WithTimeout(context.Background(), pauseTimeout)
 	defer cancel()
 	for !stopped(pid) {
 		if wait.For(ctx, time.Millisecond) != nil {
-			return fmt.Errorf("process %d still runs %v after SIGSTOP", pid, pausePatience)
+			return fmt.Errorf("process %d still runs %v after SIGSTOP", pid, pauseTimeout)
 		}
 	}
 	return nil

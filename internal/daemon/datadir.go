@@ -116,7 +116,7 @@ func PrivateDir(path string) (made bool, err error) {
 	made = err == nil
 	fi, err := os.Lstat(path)
 	if err != nil {
-		return made, errs.Wrap(err, "look at directory", path)
+		return made, errs.Wrap(err, "stat directory", path)
 	}
 	st, ok := fi.Sys().(*syscall.Stat_t)
 	if !fi.IsDir() || fi.Mode().Perm() != 0o700 || (ok && int(st.Uid) != os.Getuid()) {

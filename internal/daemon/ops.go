@@ -39,8 +39,8 @@ type Audience int
 const (
 	Admins     Audience = iota
 	Identified          // in any role
-	Encrypted           // whoever comes by TLS: the handler asks for a secret of its own
-	Everybody           // also without TLS, as probes come
+	Encrypted           // any caller with TLS: the handler asks for a secret of its own
+	Everybody           // also without TLS, for health probes
 )
 
 // connKey is where the context of a request has its caller.

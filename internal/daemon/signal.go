@@ -15,9 +15,9 @@ type SignalError struct{ Signal os.Signal }
 // Error names the signal.
 func (e SignalError) Error() string { return fmt.Sprintf("stopped by signal: %s", e.Signal) }
 
-// OutliveHangup lets this process go on at SIGHUP if no terminal controls it: a
-// service gets it when logs are rotated, which must not end what others use. In
-// a terminal it says that this was closed, and ends the process as before.
+// OutliveHangup ignores SIGHUP if the process has no controlling terminal: a service gets that
+// signal when logs are rotated, and must keep running. With a terminal, SIGHUP means that it
+// was closed, and still ends the process.
 func OutliveHangup() {
 	if tty, err := os.Open("/dev/tty"); err == nil {
 		_ = tty.Close()
@@ -26,8 +26,8 @@ func OutliveHangup() {
 	signal.Ignore(syscall.SIGHUP)
 }
 
-// sameMoment is for how long signals count as one.
-const sameMoment = 200 * time.Millisecond
+// debounce is for how long signals count as one.
+const debounce = 200 * time.Millisecond
 
 // Signals returns a context that ends at the first SIGTERM, SIGINT or SIGHUP, with a
 // SignalError as its cause. A second one calls exit with 128 plus the
@@ -53,7 +53,7 @@ func Signals(ctx context.Context, exit func(int)) (context.Context, func()) {
 					first = time.Now()
 					cancel(SignalError{s})
 				}
-				if time.Since(first) < sameMoment {
+				if time.Since(first) < debounce {
 					continue
 				}
 				code := 1

@@ -10,27 +10,27 @@ import (
 	"millrace/internal/errs"
 )
 
-// Way is how this host sends to an address.
+// Way is the route from this host to an address.
 type Way struct {
 	To netip.Addr
-	// From is the address of this host that the other end sees. The zero Addr:
-	// there is no way.
+	// From is the address of this host that the other end sees. The zero Addr: there is no
+	// route.
 	From netip.Addr
 }
 
-// Here reports whether the way ends on this host.
+// Here reports whether the route ends on this host.
 func (w Way) Here() bool { return w.To == w.From || w.To.IsLoopback() || w.To.IsUnspecified() }
 
-// wayTimeout bounds the search for a name.
+// wayTimeout bounds the DNS lookup.
 const wayTimeout = 3 * time.Second
 
-// FindWay finds the way to HOST:PORT. Nothing is sent there; a name is looked up.
+// FindWay finds the route to HOST:PORT. Nothing is sent there; a name is looked up.
 func FindWay(ctx context.Context, address string) (Way, error) {
 	ctx, cancel := context.WithTimeout(ctx, wayTimeout)
 	defer cancel()
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
-		return Way{}, errs.E(errs.Invalid, "find the way to", address, err)
+		return Way{}, errs.E(errs.Invalid, "find a route to", address, err)
 	}
 	if host == "" {
 		host = "0.0.0.0"
@@ -40,15 +40,15 @@ func FindWay(ctx context.Context, address string) (Way, error) {
 		err = errors.New("it has no address")
 	}
 	if err != nil {
-		return Way{}, errs.Wrap(err, "find the way to", address)
+		return Way{}, errs.Wrap(err, "find a route to", address)
 	}
 	w := Way{To: all[0].Unmap()}
 	w.From = source(ctx, w.To)
 	return w, nil
 }
 
-// source returns the address that this host would send from, the zero Addr
-// without a way. To connect a UDP socket sends nothing.
+// source returns the address that this host would send from, the zero Addr without a route. To
+// connect a UDP socket sends nothing.
 func source(ctx context.Context, to netip.Addr) netip.Addr {
 	const discard = 9
 	var d net.Dialer

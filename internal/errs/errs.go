@@ -22,7 +22,7 @@ const (
 	NotDir      Kind = 6  // a directory is needed, the name is a file
 	IsDir       Kind = 7  // a file is needed, the name is a directory
 	NotEmpty    Kind = 8  // the thing still holds others
-	NoSpace     Kind = 9  // no room can be made
+	NoSpace     Kind = 9  // no space can be freed
 	NotLeader   Kind = 10 // this master does not lead; another may
 	Corrupt     Kind = 11 // bytes do not match their checksum or their description
 	Unavailable Kind = 12 // the other side cannot be reached or cannot serve now; try later

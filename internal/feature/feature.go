@@ -1,13 +1,12 @@
 // Package feature names what this build can do that released ones cannot, and
 // who in a cluster must know it before it may be used.
 //
-// An older master stops on a Raft command or a field that it does not know, and
-// an older worker does not understand what it is not told in its own words. So
-// every member announces the names of its features to the masters, outside of
-// Raft, in messages whose unknown fields an older build ignores. The leader uses
-// a feature when all who must know it have announced it, those that are away before
-// they left, and records the first use in the replicated state: from then on a build
-// that lacks it is refused, and until then it may come back.
+// An older master stops on a Raft command or a field that it does not know, and an older worker
+// cannot follow new instructions. So every member announces the names of its features to the
+// masters, outside of Raft, in messages whose unknown fields an older build ignores. The leader
+// uses a feature once all members that need it have announced it; for one that is down, its
+// last announcement counts. The first use is recorded in the replicated state. Until then a
+// downgrade is possible, and afterwards a build without the feature is refused.
 //
 // A new feature is a constant and a line in All, and a call of the leader's
 // useFeatures before what it brings is proposed or sent for the first time. A new
@@ -33,7 +32,7 @@ const (
 	SessionToken = "ufs-session-token" //nolint:gosec // a name
 	// LoadOptions has load jobs with lists, patterns, limits and schedules.
 	LoadOptions = "load-options"
-	// Notices keeps a log of changes in the under-stores.
+	// Notices keeps a log of invalidations: changes in the under-stores.
 	Notices = "notices"
 	// SyncInterval has an under-store listed again at intervals.
 	SyncInterval = "ufs-sync-interval"

@@ -26,10 +26,10 @@ func (t *text) nextRow(sep string) (row, bool) {
 		if ignored(t.line) && !strings.Contains(t.line, sep) {
 			continue
 		}
-		r, room, filled := row{number: t.number}, maxRow, false
+		r, budget, filled := row{number: t.number}, maxRow, false
 		for rest, more := t.line, true; more; {
 			line := t.number
-			cell, after, quoted := t.quoted(rest, sep, &room)
+			cell, after, quoted := t.quoted(rest, sep, &budget)
 			switch {
 			case quoted:
 				rest, more = strings.CutPrefix(after, sep)
@@ -54,9 +54,9 @@ func (t *text) nextRow(sep string) (row, bool) {
 }
 
 // quoted reads the cell at the start of s, if it is in quotes. It may go on in further lines,
-// whose bytes are taken from room. Not so between tabs or bars: such tables are often written
+// whose bytes are taken from budget. Not so between tabs or bars: such tables are often written
 // without quoting, and a caption that begins with a quote would swallow later rows.
-func (t *text) quoted(s, sep string, room *int) (cell, after string, ok bool) {
+func (t *text) quoted(s, sep string, budget *int) (cell, after string, ok bool) {
 	if s, ok = strings.CutPrefix(strings.TrimLeft(s, " "), `"`); !ok {
 		return "", "", false
 	}
@@ -66,11 +66,11 @@ func (t *text) quoted(s, sep string, room *int) (cell, after string, ok bool) {
 		b.WriteString(part)
 		switch {
 		case !found:
-			if sep == "\t" || sep == "|" || !t.next() || *room < 0 {
+			if sep == "\t" || sep == "|" || !t.next() || *budget < 0 {
 				return "", "", false
 			}
 			b.WriteByte('\n')
-			s, *room = t.line, *room-len(t.line)-1
+			s, *budget = t.line, *budget-len(t.line)-1
 		case strings.HasPrefix(rest, `"`):
 			b.WriteByte('"')
 			s = rest[1:]

@@ -34,9 +34,9 @@ func (e *NotLeader) Error() string {
 // Unwrap returns errs.NotLeader.
 func (e *NotLeader) Unwrap() error { return errs.NotLeader }
 
-// Outside is a failure of what the leader asked for its caller, such as an
-// under-store or another master that does not answer. The leader itself is well,
-// whatever the kind says, and nobody could do better.
+// Outside is the failure of something that the leader called for its caller, such as an
+// under-store or another master. The leader itself is healthy, whatever the kind says, so
+// trying another master does not help.
 type Outside struct{ Err error }
 
 // Error is that of Err.

@@ -18,22 +18,22 @@ import (
 const (
 	// tlsHandshake is the first byte of a connection by TLS.
 	tlsHandshake = 22
-	// handshakeTime is how long a peer has to say who he is.
-	handshakeTime = 10 * time.Second
+	// handshakeTimeout is how long a peer has to identify itself.
+	handshakeTimeout = 10 * time.Second
 )
 
-// Caller is who is at the other end of a connection that was accepted.
+// Caller is the peer of an accepted connection.
 type Caller struct {
-	// Identity is that of his certificate, if he has one that holds.
+	// Identity is that of its certificate, if it has a valid one.
 	Identity Identity
-	From     string // his address
+	From     string // its address
 	TLS      bool
 	// User says what a caller without an identity may do, where security is not required.
 	User access.LocalUser
-	// For names the user for whom a gateway makes a call, by the gateway's word.
+	// For names the user for whom a gateway makes a call, as the gateway asserts.
 	For string
-	// Refused is why he may do nothing, as errs.Permission: his certificate is wrong, or he
-	// comes plainly where that is not allowed.
+	// Refused is why it may do nothing, as errs.Permission: its certificate is invalid, or it
+	// uses plaintext where that is not allowed.
 	Refused error
 }
 
@@ -47,8 +47,8 @@ func (c Caller) Who() string {
 
 func refusal(cause error) *errs.Error { return errs.E(errs.Permission, "", "", cause) }
 
-// Admit returns nil if a caller has a certificate of the role, which may be AnyRole, or
-// needs none. Among the users of this host, only administrators pass for a role.
+// Admit returns nil if a caller has a certificate of the role, which may be AnyRole, or needs
+// none. Among the users of this host, only administrators count as having a role.
 func (t Transport) Admit(c Caller, role Role) error {
 	switch {
 	case c.Refused != nil:
@@ -65,9 +65,9 @@ func (t Transport) Admit(c Caller, role Role) error {
 	return nil
 }
 
-// Accept finds out who has connected, and returns what to use for the connection: raw
-// itself, unless he speaks TLS. While security is on it waits for his first bytes, up to
-// raw's deadline. An error says that the connection is of no use; the caller closes it.
+// Accept identifies the peer, and returns the connection to use: raw itself, unless the peer
+// speaks TLS. While security is on it waits for the first bytes, up to raw's deadline. After an
+// error the caller must close raw.
 func (t Transport) Accept(raw net.Conn) (net.Conn, Caller, error) {
 	conn, c, err := t.accept(raw, true)
 	c.User = t.UserOf(raw)
@@ -87,13 +87,13 @@ func (t Transport) accept(raw net.Conn, ours bool) (net.Conn, Caller, error) {
 	}
 	m := t.material()
 	if m != nil {
-		defer time.AfterFunc(handshakeTime, func() { _ = raw.Close() }).Stop()
+		defer time.AfterFunc(handshakeTimeout, func() { _ = raw.Close() }).Stop()
 		first, err := peek(tcp)
 		if err != nil {
 			return nil, c, err
 		}
 		if first == tlsHandshake {
-			return t.shakeHands(tcp, m, c)
+			return t.handshake(tcp, m, c)
 		}
 	}
 	if t.Required() {
@@ -106,15 +106,15 @@ func (t Transport) accept(raw net.Conn, ours bool) (net.Conn, Caller, error) {
 	return raw, c, nil
 }
 
-func (t Transport) shakeHands(tcp *net.TCPConn, m *material, c Caller) (net.Conn, Caller, error) {
+func (t Transport) handshake(tcp *net.TCPConn, m *material, c Caller) (net.Conn, Caller, error) {
 	if m.certificate == nil {
-		return nil, c, errors.New("this process has no certificate to speak TLS with")
+		return nil, c, errors.New("this process has no certificate for TLS")
 	}
 	conn := tls.Server(&batchedConn{Conn: tcp}, &tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*m.certificate},
 		ClientAuth: tls.RequestClientCert, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
 	})
-	if err := conn.Handshake(); err != nil { //nolint:noctx // the connection is closed after handshakeTime
+	if err := conn.Handshake(); err != nil { //nolint:noctx // the connection is closed after handshakeTimeout
 		return nil, c, t.Refuse(c, "TLS handshake", tcp.LocalAddr().String(), err)
 	}
 	c.TLS = true
@@ -145,7 +145,7 @@ func peek(c *net.TCPConn) (byte, error) {
 		return !errors.Is(failed, unix.EAGAIN)
 	})
 	if err == nil && n <= 0 {
-		err = io.EOF // or reset: he has gone without a word
+		err = io.EOF // or reset: the peer closed without sending anything
 	}
 	return b[0], err
 }
@@ -193,15 +193,15 @@ func (t Transport) Only(role Role, protocol string, raw net.Conn) net.Conn {
 			return nil, c, err
 		}
 		if err := t.Admit(c, role); err != nil {
-			_, _ = fmt.Fprintln(conn, "refused:", t.Refuse(c, protocol, "", err)) // a new socket has room for it
+			_, _ = fmt.Fprintln(conn, "refused:", t.Refuse(c, protocol, "", err)) // a new socket has buffer space for it
 			return nil, c, errs.Wrap(err, "refuse", c.From)
 		}
 		return conn, c, nil
 	})
 }
 
-// Listener returns what an HTTP server accepts from instead of l. While security is off,
-// its connections are those of l. The server must judge each request, by CallerOf.
+// Listener returns what an HTTP server accepts from instead of l. While security is off, its
+// connections are those of l. The server must authorize each request, by CallerOf.
 func (t Transport) Listener(l net.Listener) net.Listener { return listener{l, t} }
 
 type listener struct {
@@ -218,8 +218,8 @@ func (l listener) Accept() (net.Conn, error) {
 	return lazy(raw, func() (net.Conn, Caller, error) { return l.t.accept(raw, false) }), nil
 }
 
-// CallerOf returns who is at the other end of a connection of a Listener. It waits for him
-// unless something was read already. Caller.User is left for UserOf.
+// CallerOf returns who is at the other end of a connection of a Listener. It waits for the
+// handshake unless something was read already. Caller.User is left for UserOf.
 func CallerOf(c net.Conn) Caller {
 	l, ok := c.(*lazyConn)
 	if !ok {

@@ -47,8 +47,8 @@ func (t Transport) secure(ctx context.Context, raw net.Conn) (net.Conn, error) {
 	return t.fallBack(ctx, m, raw.RemoteAddr())
 }
 
-// fallBack connects plainly to a peer that has not answered by TLS, and then offers TLS once
-// more. The first attempt may have met a process that was ending, or not switched on yet,
+// fallBack connects in plaintext to a peer that has not answered by TLS, and then offers TLS
+// once more. The first attempt may have met a process that was ending, or not switched on yet,
 // and what is there now may refuse plain callers.
 func (t Transport) fallBack(ctx context.Context, m *material, peer net.Addr) (net.Conn, error) {
 	plain, err := dialAgain(ctx, peer)
@@ -85,8 +85,8 @@ func dialAgain(ctx context.Context, peer net.Addr) (*net.TCPConn, error) {
 	return c.(*net.TCPConn), nil
 }
 
-// offerTLS shakes hands, and closes raw if that fails. answered says that the peer has shown
-// a certificate, right or wrong.
+// offerTLS does the handshake, and closes raw if that fails. answered says that the peer has
+// shown a certificate, right or wrong.
 func (t Transport) offerTLS(ctx context.Context, m *material, raw *net.TCPConn) (_ net.Conn, answered bool, _ error) {
 	conn := tls.Client(&batchedConn{Conn: raw}, &tls.Config{
 		MinVersion:         tls.VersionTLS13,
@@ -111,7 +111,7 @@ func (t Transport) offerTLS(ctx context.Context, m *material, raw *net.TCPConn) 
 	return tlsConn{conn}, true, nil
 }
 
-// tlsConn closes without TLS's farewell, which would wait for a peer that receives nothing.
+// tlsConn closes without TLS's close_notify, which would wait for a peer that receives nothing.
 // All our protocols notice by themselves when they are cut.
 type tlsConn struct{ *tls.Conn }
 

@@ -3,21 +3,21 @@
 // servers all go through a Transport, which whoever starts a role opens and passes on.
 // Unix sockets pass through it as they are.
 //
-// A Transport is off until certificates lie in its directory. Then it dials TLS 1.3 first
-// and takes both kinds of connection on one port, for a TLS record begins with a byte that
-// none of our protocols begins with. In the mode "required" it does without plain ones.
+// A Transport is off until certificates lie in its directory. Then it dials TLS 1.3 first, and
+// accepts both TLS and plaintext on one port, since a TLS record begins with a byte that none
+// of our protocols begins with. The mode "required" refuses plaintext.
 //
 // An identity is the one URI of a certificate, spiffe://CLUSTER/millrace/ROLE/NAME. Chain,
-// cluster and role are verified, host names are not. A server ends the handshake with
-// whoever comes and notes in the Caller why he is refused, so that each protocol can tell
-// him the cause in its own words. Whoever serves must look at Caller.Refused first.
+// cluster and role are verified, host names are not. A server completes the handshake with
+// every peer and records in the Caller why it is refused, so that each protocol can report the
+// cause in its own way. Servers must check Caller.Refused first.
 //
 // A caller without an identity is known by uid if it is on this host: see Caller.User.
 //
 // Invariants:
 //   - A token is sent over TLS alone, and only to a verified master.
 //   - What a master asks for a caller of its HTTP API never has the master's own rights: see Relay.
-//   - A peer whose certificate is wrong is never tried again plainly.
+//   - A peer whose certificate is wrong is never retried in plaintext.
 //   - Files that are damaged or half replaced change nothing. Under "required", files that
 //     are removed change nothing either.
 //   - A connection does not outlive what it was trusted for: it is closed when its peer's

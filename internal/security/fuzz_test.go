@@ -18,8 +18,8 @@ import (
 	"millrace/internal/security/securitytest"
 )
 
-// FuzzPass replaces a part of a signed pass. The result gives the rights that were signed or none,
-// and never counts as a voucher.
+// FuzzPass replaces a part of a signed access token. The result gives the rights that were
+// signed or none, and never counts as a voucher.
 func FuzzPass(f *testing.F) {
 	f.Add(uint16(0), uint16(0), []byte{})
 	f.Add(uint16(12), uint16(3), []byte("bob"))

@@ -18,8 +18,8 @@ const (
 	tokenScheme = "Bearer "
 )
 
-// GRPC returns what both ends of gRPC use on connections that gRPC itself makes and
-// accepts. A server must judge each call, by CallerIn.
+// GRPC returns what both ends of gRPC use on connections that gRPC itself makes and accepts. A
+// server must authorize each call, by CallerIn.
 func (t Transport) GRPC() credentials.TransportCredentials { return grpcCredentials{t} }
 
 // GRPCToken returns what adds to this process's calls its token, if it has one, and the user
@@ -64,8 +64,8 @@ func (grpcCredentials) Info() credentials.ProtocolInfo {
 	return credentials.ProtocolInfo{SecurityProtocol: "millrace"}
 }
 
-// CallerIn returns who makes a call to a gRPC server, and the token that he has sent by
-// TLS, which nobody has looked at yet.
+// CallerIn returns who makes a call to a gRPC server, and the token that it sent over TLS,
+// which is not verified yet.
 func CallerIn(ctx context.Context) (c Caller, token string) {
 	p, _ := peer.FromContext(ctx)
 	info, ok := cmp.Or(p, &peer.Peer{}).AuthInfo.(authInfo)

@@ -20,7 +20,7 @@ type Role string
 const (
 	Master  Role = "master"
 	Worker  Role = "worker"
-	Gateway Role = "gateway" // has the grants of its name, and may learn those of others to judge them
+	Gateway Role = "gateway" // has the grants of its name, and may fetch those of others to authorize them
 	Client  Role = "client"  // has the grants of its name
 	Admin   Role = "admin"   // may do all that a user can, without a grant
 
@@ -79,8 +79,8 @@ func IdentityOf(c *x509.Certificate) (Identity, error) {
 	return Identity{}, fmt.Errorf("the certificate %.100q names no identity: want one URI, spiffe://CLUSTER/millrace/ROLE/NAME", c.Subject.CommonName)
 }
 
-// verify returns who holds a chain of certificates, the own one first, if he is of this
-// cluster and has the role.
+// verify returns the identity of a certificate chain, leaf first, if it is of this cluster and
+// has the role.
 func (m *material) verify(chain []*x509.Certificate, want Role) (Identity, error) {
 	if len(chain) == 0 {
 		return Identity{}, errors.New("there is no certificate")

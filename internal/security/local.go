@@ -33,8 +33,8 @@ func (s *state) lookUpUsers() error {
 	return nil
 }
 
-// LocalName returns the name under which a user of this host is judged; access.Everyone,
-// and false, if he has no entry.
+// LocalName returns the name under which a user of this host is authorized; access.Everyone,
+// and false, if the user has no entry.
 func (t Transport) LocalName(uid int) (name string, ok bool) {
 	if t.s == nil || t.s.users[uid] == "" {
 		return access.Everyone, false

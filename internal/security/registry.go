@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxPlain bounds the hosts that are named for coming plainly.
+	// maxPlain bounds the hosts that are reported for using plaintext.
 	maxPlain = 100
 	// plainReloads is for how many of Config.ReloadInterval such a host is remembered.
 	plainReloads = 6
@@ -20,19 +20,19 @@ const (
 type tracked struct {
 	by        *material           // nil: security was off
 	chain     []*x509.Certificate // of the peer
-	plainFrom string              // the peer's address, if he has connected without TLS
+	plainFrom string              // the peer's address, if it has connected without TLS
 	refused   bool
 	since     time.Time
 }
 
-// holds reports whether a connection may stay, now that the files are m. Who was refused
-// has had time to hear why, and is to come again: his files, or ours, may have changed.
+// holds reports whether a connection may stay, now that the files are m. A refused peer gets
+// time to read why, and must then reconnect: its files, or ours, may have changed.
 func (c *tracked) holds(m *material) bool {
 	switch {
 	case m == nil || c.by == nil:
 		return m == c.by
 	case c.refused:
-		return time.Since(c.since) < handshakeTime
+		return time.Since(c.since) < handshakeTimeout
 	case m.self != c.by.self:
 		return false
 	case len(c.chain) == 0, m == c.by && time.Now().Before(firstEnd(c.chain)):
@@ -49,7 +49,7 @@ type registry struct {
 	mu     sync.Mutex
 	conns  map[*net.TCPConn]*tracked
 	pruned int                  // how many were open when the closed ones were last dropped
-	plain  map[string]time.Time // when a host last came plainly
+	plain  map[string]time.Time // when a host last used plaintext
 }
 
 func (r *registry) add(c *net.TCPConn, t tracked) {
@@ -74,7 +74,7 @@ func (r *registry) prune() {
 	r.pruned = len(r.conns)
 }
 
-// review closes the connections that do not hold with m.
+// review closes the connections that m no longer allows.
 func (r *registry) review(m *material) {
 	var over []*net.TCPConn
 	r.mu.Lock()
@@ -95,7 +95,7 @@ func hostOf(address string) string {
 	return host
 }
 
-// NotePlain remembers a caller for Plain, unless he speaks TLS or was refused.
+// NotePlain remembers a caller for Plain, unless it speaks TLS or was refused.
 func (t Transport) NotePlain(c Caller) {
 	if c.TLS || c.Refused != nil || !t.On() {
 		return

@@ -12,13 +12,13 @@ import (
 
 const (
 	voucherHeader = "millrace-voucher-bin"
-	// voucherContext keeps the signature of a voucher from being that of a pass.
+	// voucherContext keeps the signature of a voucher from being that of an access token.
 	voucherContext = "Millrace voucher 1\x00"
 	// voucherLife outlasts any HTTP request, also where clocks differ by minutes.
 	voucherLife = 15 * time.Minute
 )
 
-// voucher is a master's signed word to the other masters about who has called it by HTTP.
+// voucher is a master's signed statement to the other masters about who has called it by HTTP.
 type voucher struct {
 	Role   Role      `json:"role"` // of the caller's certificate; empty without one
 	Name   string    `json:"name"`
@@ -40,8 +40,8 @@ func (t Transport) Relay() Transport {
 	return t
 }
 
-// OnBehalfOf returns a context whose calls through a Relay are judged as those of a caller,
-// with the token that he has sent, if any.
+// OnBehalfOf returns a context whose calls through a Relay are authorized as those of a caller,
+// with the token that it sent, if any.
 func OnBehalfOf(ctx context.Context, c Caller, token string) context.Context {
 	// The user counts wherever token and voucher do not, as on a plain connection.
 	return context.WithValue(withUser(ctx, c.User), relayed{}, relayed{c, token})
@@ -85,7 +85,7 @@ func (t Transport) byVoucher(ctx context.Context, c Caller) Caller {
 		err = errors.New("it has expired; compare the clocks of the masters")
 	}
 	if err != nil {
-		c.Refused = refusal(fmt.Errorf("the voucher for the caller does not hold: %w", err))
+		c.Refused = refusal(fmt.Errorf("the voucher for the caller is invalid: %w", err))
 		return c
 	}
 	return Caller{Identity: Identity{Role: v.Role, Name: v.Name}, From: v.From, TLS: true}

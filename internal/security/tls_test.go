@@ -217,7 +217,7 @@ func TestPass(t *testing.T) {
 		says(t, refusal(sign(worker)), "role master")
 		says(t, refusal(sign(securitytest.New(t).Transport(security.Master, "m"))), "unknown authority")
 		<-time.After(security.PassLife + time.Second)
-		says(t, refusal(pass), "the pass of ann expired")
+		says(t, refusal(pass), "the access token of ann expired")
 	})
 }
 

@@ -21,9 +21,9 @@ import (
 // WarnBefore is how long before a certificate expires that is a warning.
 const WarnBefore = 30 * 24 * time.Hour
 
-// Transport makes and takes the connections of one role. The zero value is off for good:
-// bytes pass as they are, and nobody is asked who he is. It is safe for concurrent use, and
-// copies are the same Transport.
+// Transport makes and takes the connections of one role. The zero value is always off: it
+// neither encrypts nor authenticates. It is safe for concurrent use, and copies are the same
+// Transport.
 type Transport struct {
 	s  *state
 	to Role // whom it dials; "" is Master
@@ -75,22 +75,21 @@ func (t Transport) material() *material {
 	return t.s.now.Load()
 }
 
-// Run takes over changes of the files until ctx ends. Several may run at a time.
+// Run reloads the files periodically until ctx ends. Several may run at a time.
 func (t Transport) Run(ctx context.Context) {
 	for more := t.s != nil; more; more = wait.For(ctx, t.s.cfg.ReloadInterval.Std()) == nil {
 		t.Reload()
 	}
 }
 
-// Reload takes over changes of the files now, and closes the connections that do not hold
-// any more.
+// Reload reads the files now, and closes the connections that they no longer allow.
 func (t Transport) Reload() {
 	s := t.s
 	s.reloading.Lock()
 	defer s.reloading.Unlock()
 	m, err := s.read()
 	if err != nil {
-		err = fmt.Errorf("the files are not taken over: %w", err)
+		err = fmt.Errorf("the files were not reloaded: %w", err)
 	} else if !m.same(s.now.Load()) {
 		s.now.Store(m)
 		s.log.Info("the files of security have changed", "mode", t.Mode(), "identity", t.Identity().String())
@@ -110,7 +109,7 @@ func (t Transport) Equal(o Transport) bool { return t == o }
 // On reports whether security is on now.
 func (t Transport) On() bool { return t.material() != nil }
 
-// Required reports whether those who do not say who they are get refused.
+// Required reports whether unauthenticated callers are refused.
 func (t Transport) Required() bool { return t.s != nil && t.s.cfg.Mode == Required }
 
 // Mode returns Off, Permissive or Required.
@@ -147,7 +146,7 @@ func (t Transport) Expiry() time.Time {
 	return firstEnd(chains[0])
 }
 
-// Warnings returns what works and should be mended.
+// Warnings returns the problems that need attention although the Transport works.
 func (t Transport) Warnings() (list []error) {
 	m := t.material()
 	if m == nil {
@@ -162,8 +161,8 @@ func (t Transport) Warnings() (list []error) {
 	return list
 }
 
-// shutOut warns a master or worker whose security is off, perhaps only because root has made
-// the files and kept them.
+// shutOut warns a master or worker whose security is off because it may not read the directory,
+// as when root has created the files.
 func (s *state) shutOut() []error {
 	if s == nil || !s.role.isMember() {
 		return nil

@@ -27,9 +27,9 @@ func Keeps(blockSize int64) bool {
 }
 
 // Send sends up to n bytes of the file from, at off, to the socket to, as many as it takes
-// without waiting, and moves off behind them. If these are fewer than n, the error says
-// why: unix.EAGAIN if the socket has no more room, io.ErrUnexpectedEOF if the file is
-// shorter. Those for which IsOfSocket is false are the file's.
+// without waiting, and moves off behind them. If these are fewer than n, the error says why:
+// unix.EAGAIN if the socket is full, io.ErrUnexpectedEOF if the file is shorter. Those for
+// which IsOfSocket is false are the file's.
 func Send(to, from int, off *int64, n int) (sent int, err error) {
 	for sent < n {
 		k, err := unix.Sendfile(to, from, off, n-sent)
@@ -46,8 +46,8 @@ func Send(to, from int, off *int64, n int) (sent int, err error) {
 	return sent, nil
 }
 
-// IsOfSocket reports whether an error of Send is the socket's: it has no room, or the
-// connection is over.
+// IsOfSocket reports whether an error of Send is the socket's: it is full, or the connection is
+// over.
 func IsOfSocket(err error) bool {
 	return errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EPIPE) || errors.Is(err, unix.ECONNRESET) || errors.Is(err, unix.ENOTCONN)
 }

@@ -1,11 +1,9 @@
-// Package siblings says when a directory is worth listing whose names are asked for one
-// by one.
+// Package siblings decides when to list a directory whose names are looked up one by one.
 //
-// Programs that know the names of their files open them without a listing, each at the
-// price of a question to a master. A listing brings a name for a thirtieth of that, its
-// ticket included. So after a few questions about names of one directory it is listed
-// beside them: a little of it at first, in case that these were all, and more of it when
-// there are more.
+// Programs that know the names of their files open them without a listing, at the cost of one
+// request to a master each. A listing returns a name and its ticket for a thirtieth of that. So
+// after a few lookups in one directory it is listed in the background: a small part at first,
+// in case no more follow, and more as they do.
 package siblings
 
 import (
@@ -15,33 +13,31 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
-// listAhead says after how many questions about a directory's names how many
-// of them are listed.
+// listAhead says after how many lookups in a directory how many of its names are listed.
 //
 //nolint:gochecknoglobals // a table
-var listAhead = [...]struct{ looks, names int }{{3, 256}, {16, 4096}, {256, 64 << 10}}
+var listAhead = [...]struct{ lookups, names int }{{3, 256}, {16, 4096}, {256, 64 << 10}}
 
 const (
-	// looksWindow is for how long questions are counted together.
-	looksWindow = time.Minute
-	// maxLookedAt bounds the directories whose questions are counted: 200
-	// bytes and a path each.
-	maxLookedAt = 8192
-	// maxAhead bounds the listings for the questions' sake that are under way.
+	// lookupWindow is for how long lookups are counted together.
+	lookupWindow = time.Minute
+	// maxDirs bounds the directories whose lookups are counted: 200 bytes and a path each.
+	maxDirs = 8192
+	// maxAhead bounds the background listings in flight.
 	maxAhead = 16
 )
 
-// Counter counts the questions about names by directory. It is safe for concurrent use.
+// Counter counts lookups by directory. It is safe for concurrent use.
 type Counter struct {
 	mu    sync.Mutex
-	dirs  *simplelru.LRU[string, *lookedAt]
+	dirs  *simplelru.LRU[string, *dirState]
 	ahead int // listings under way
 }
 
-// lookedAt is what is remembered of a directory.
-type lookedAt struct {
+// dirState is what is remembered of a directory.
+type dirState struct {
 	until   time.Time // then all of this is forgotten
-	looks   int
+	lookups int
 	level   int  // of listAhead that comes next
 	listing bool // one is under way
 }
@@ -49,22 +45,22 @@ type lookedAt struct {
 // New returns a Counter that has counted nothing.
 func New() *Counter {
 	// NewLRU fails for a size below one only.
-	dirs, _ := simplelru.NewLRU[string, *lookedAt](maxLookedAt, nil)
+	dirs, _ := simplelru.NewLRU[string, *dirState](maxDirs, nil)
 	return &Counter{dirs: dirs}
 }
 
-// Look counts a question about a name of dir, and returns how many of its names are to
-// be listed now; 0 for none. Otherwise Listed must follow.
+// Look counts a lookup in dir, and returns how many of its names are to be listed now; 0 for
+// none. Otherwise Listed must follow.
 func (s *Counter) Look(dir string, now time.Time) (names int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	d, ok := s.dirs.Get(dir)
 	if !ok || !d.listing && !now.Before(d.until) {
-		d = &lookedAt{until: now.Add(looksWindow)}
+		d = &dirState{until: now.Add(lookupWindow)}
 		s.dirs.Add(dir, d)
 	}
-	d.looks++
-	if d.listing || s.ahead == maxAhead || d.level == len(listAhead) || d.looks < listAhead[d.level].looks {
+	d.lookups++
+	if d.listing || s.ahead == maxAhead || d.level == len(listAhead) || d.lookups < listAhead[d.level].lookups {
 		return 0
 	}
 	names = listAhead[d.level].names

@@ -18,7 +18,7 @@ func TestCounter(t *testing.T) {
 	for range 3 {
 		look("/slow", 0, 0)
 		look("/slow", 0, 0)
-		now = now.Add(looksWindow)
+		now = now.Add(lookupWindow)
 	}
 	// One listing of a directory at a time, and few in all.
 	for i := range maxAhead {
@@ -28,7 +28,7 @@ func TestCounter(t *testing.T) {
 		look(dir, 0, 256)
 	}
 	for range 20 {
-		look("/0", 2*looksWindow, 0)
+		look("/0", 2*lookupWindow, 0)
 	}
 	look("/more", 0, 0)
 	look("/more", 0, 0)

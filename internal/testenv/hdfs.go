@@ -344,8 +344,8 @@ func checkHDFS() error {
 	if err != nil {
 		return err
 	}
-	const patience = 5 * time.Minute
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	const timeout = 5 * time.Minute
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	if out, err := exec.CommandContext(ctx, "bash", script, "jars").CombinedOutput(); err != nil {
 		return fmt.Errorf("the jars of Hadoop: %w: %s", err, out)

@@ -36,7 +36,7 @@ type MemoryS3 struct {
 	buckets map[string]KeySet
 }
 
-// NewMemoryS3 returns a server without buckets, for who serves it himself.
+// NewMemoryS3 returns a server without buckets, for a caller that serves it itself.
 func NewMemoryS3() *MemoryS3 { return &MemoryS3{buckets: map[string]KeySet{}} }
 
 // StartMemoryS3 starts a server without buckets; it is stopped when the test

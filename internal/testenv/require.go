@@ -35,7 +35,7 @@ const (
 	HadoopFS Need = "hdfs"  // Java, and Hadoop's jars or Maven to fetch them once
 	Fuse     Need = "fuse"  // /dev/fuse, and the right to mount
 	Root     Need = "root"  // effective user ID 0
-	Tmpfs    Need = "tmpfs" // TmpfsDir is one, with room for tests
+	Tmpfs    Need = "tmpfs" // TmpfsDir is one, with space for tests
 
 	MinIO     Need = "minio" // the program of that name
 	SeaweedFS Need = "weed"  // likewise

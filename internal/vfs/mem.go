@@ -106,7 +106,7 @@ func (d *memDisk) make(dir uint64, name string, isDir bool) (uint64, error) {
 	}
 	d.next++
 	d.do(memChange{op: memLink, ino: d.next, isDir: isDir, dir: dir, name: name})
-	d.used += d.now[d.next].room()
+	d.used += d.now[d.next].allocated()
 	return d.next, nil
 }
 
@@ -116,7 +116,7 @@ func (d *memDisk) release(ino uint64) {
 	if n == nil || n.parent != 0 || d.open[ino] != nil {
 		return
 	}
-	d.used -= n.room()
+	d.used -= n.allocated()
 	delete(d.now, ino)
 }
 
@@ -277,7 +277,7 @@ func (m *MemFS) Spread(name string) error {
 	return errors.ErrUnsupported
 }
 
-// Statfs returns the room that is left.
+// Statfs returns the capacity and the free space.
 func (m *MemFS) Statfs(name string) (Room, error) {
 	d := m.d
 	d.mu.Lock()
@@ -298,7 +298,7 @@ func (d *memDisk) info(base string, ino uint64) memInfo {
 		mode = fs.ModeDir | 0o700
 	}
 	return memInfo{name: base, mode: mode, stat: syscall.Stat_t{
-		Ino: ino, Size: n.size, Blksize: memBlock, Blocks: n.room() * (memBlock / 512),
+		Ino: ino, Size: n.size, Blksize: memBlock, Blocks: n.allocated() * (memBlock / 512),
 	}}
 }
 

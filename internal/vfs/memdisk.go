@@ -15,8 +15,8 @@ const memSector = 512
 // memRoot is the root directory's inode number.
 const memRoot = 1
 
-// memNode is a file or directory. Blocks are never changed once they are in a
-// map, so that states can share them; a nil block is all zeros and takes room.
+// memNode is a file or directory. Blocks are never changed once they are in a map, so that
+// states can share them; a nil block is all zeros and takes space.
 type memNode struct {
 	dir    bool
 	size   int64
@@ -53,8 +53,8 @@ const (
 	memLink   memOp = iota // ino gets a name, and loses the one it had
 	memUnlink              // a name goes
 	memWrite               // a block has new content
-	memAlloc               // a block takes room
-	memPunch               // a block takes no room
+	memAlloc               // a block takes space
+	memPunch               // a block takes no space
 	memGrow                // the file is at least so long
 	memCut                 // the file is so long, and has nothing behind
 )
@@ -143,8 +143,8 @@ func (n *memNode) cut(size int64) {
 	n.size = size
 }
 
-// room is the number of blocks that the node takes.
-func (n *memNode) room() int64 {
+// allocated is the number of blocks that the node takes.
+func (n *memNode) allocated() int64 {
 	if n.dir {
 		return 1
 	}
@@ -210,7 +210,7 @@ func (d *memDisk) crash(seed uint64) *memDisk {
 	after.prune()
 	to := &memDisk{now: after, durable: after.clone(), next: d.next, blocks: d.blocks, inodes: d.inodes, open: map[uint64]*memOpen{}}
 	for _, n := range after {
-		to.used += n.room()
+		to.used += n.allocated()
 	}
 	return to
 }

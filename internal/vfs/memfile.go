@@ -86,7 +86,7 @@ func (f *memFile) WriteAt(p []byte, off int64) (done int, err error) {
 	return done, err
 }
 
-// take makes room for a block that is about to be written.
+// take allocates a block that is about to be written.
 func (d *memDisk) take(n *memNode, block int64) error {
 	if _, has := n.blocks[block]; has {
 		return nil
@@ -108,9 +108,9 @@ func (f *memFile) Truncate(size int64) error {
 // cut is Truncate with the disk locked.
 func (f *memFile) cut(size int64) {
 	d := f.fs.d
-	before := d.now[f.ino].room()
+	before := d.now[f.ino].allocated()
 	d.do(memChange{op: memCut, ino: f.ino, size: size})
-	d.used += d.now[f.ino].room() - before
+	d.used += d.now[f.ino].allocated() - before
 }
 
 func (f *memFile) Fallocate(off, n int64) error {

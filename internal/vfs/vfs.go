@@ -17,7 +17,7 @@ type FS interface {
 	Remove(name string) error
 	// Stat does not follow a symbolic link at the end of name.
 	Stat(name string) (fs.FileInfo, error)
-	// Statfs returns the room on the file system that holds name.
+	// Statfs returns the capacity and free space of the file system that holds name.
 	Statfs(name string) (Room, error)
 }
 
@@ -46,12 +46,11 @@ type File interface {
 	Stat() (fs.FileInfo, error)
 }
 
-// Allocator changes which bytes of a file take room on the disk.
+// Allocator changes which bytes of a file take space on the disk.
 type Allocator interface {
-	// Fallocate gives [off, off+n) room on the disk, without a change of the
-	// file's size.
+	// Fallocate gives [off, off+n) space on the disk, without a change of the file's size.
 	Fallocate(off, n int64) error
-	// PunchHole gives the room of [off, off+n) back; the bytes read as zeros.
+	// PunchHole frees the space of [off, off+n); the bytes read as zeros.
 	PunchHole(off, n int64) error
 }
 
@@ -83,7 +82,7 @@ var (
 	ErrShared = errors.New("file is open elsewhere")
 )
 
-// Room is what a file system has and what of it is free.
+// Room is the capacity and the free space of a file system.
 type Room struct {
 	BlockSize   int64 // unit of allocation, in bytes
 	Total       int64 // bytes

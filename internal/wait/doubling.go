@@ -6,11 +6,9 @@ import (
 	"github.com/cenkalti/backoff/v5"
 )
 
-// Doubling returns the waits between attempts that go on failing, one after the
-// other from its NextBackOff: first, then twice as long each time, at most most.
-// Each is longer or shorter at random by up to spread of itself, 0 to 1, so that
-// many who wait do not come back at once. Its Reset is for an attempt that
-// succeeded.
+// Doubling returns an exponential backoff: NextBackOff yields first, then twice as much each
+// time, up to most. spread, from 0 to 1, is the jitter, which keeps many callers from retrying
+// at once. Call Reset after a success.
 func Doubling(first, most time.Duration, spread float64) backoff.ExponentialBackOff {
 	return backoff.ExponentialBackOff{InitialInterval: first, MaxInterval: most, Multiplier: 2, RandomizationFactor: spread}
 }

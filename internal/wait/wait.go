@@ -1,4 +1,4 @@
-// Package wait waits for time to pass, for who can be told to stop waiting.
+// Package wait has sleeps that a context can cancel, and exponential backoff.
 package wait
 
 import (

@@ -185,7 +185,7 @@ func addresses(list []string) ([]string, error) {
 	return out, nil
 }
 
-// setIdentity sets who asks.
+// setIdentity sets the user or the Kerberos principal.
 func (s *settings) setIdentity(options map[string]string, conf hadoopconf.HadoopConf) error {
 	if options[optKeytab] != "" {
 		return s.setKerberos(options, conf)
@@ -212,7 +212,7 @@ func (s *settings) setIdentity(options map[string]string, conf hadoopconf.Hadoop
 // setKerberos prepares a login by keytab, which the first call makes.
 func (s *settings) setKerberos(options map[string]string, conf hadoopconf.HadoopConf) error {
 	if options[optUser] != "" {
-		return fmt.Errorf("options %s and %s exclude each other: Kerberos says who asks", optUser, optKeytab)
+		return fmt.Errorf("options %s and %s exclude each other: the Kerberos principal is the user", optUser, optKeytab)
 	}
 	name, realm, ok := strings.Cut(options[optPrincipal], "@")
 	if !ok || name == "" || realm == "" {

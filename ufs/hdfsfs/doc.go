@@ -1,12 +1,11 @@
 // Package hdfsfs is the under-store kind of HDFS 3.1 and later: a directory of
 // a cluster with one or several NameNodes.
 //
-// NameNodes are asked through the client library of colinmarc/hdfs: it knows
-// their calls, high availability and Kerberos. It has no deadlines, no contexts
-// and one call at a time, and it does not ask for where blocks are and whether a
-// file is open for write; package-internal clients (namenode.go) own its
-// connections (rpcconn.go) and see to that. A call is repeated, on new
-// connections and the next NameNode, until its context ends or 30 s are over.
+// NameNodes are called through the client library colinmarc/hdfs, which has their RPCs, high
+// availability and Kerberos. It has no deadlines and no contexts, makes one call at a time, and
+// does not ask for block locations or whether a file is open for write. The clients in
+// namenode.go own its connections (rpcconn.go) and add these. A call is retried, on new
+// connections and the next NameNode, until its context ends or 30 s have passed.
 //
 // Blocks are read without the library (datanode.go), whose reader passes on
 // bytes of which the checksum was wrong, asks for the rest of a block whatever
@@ -16,10 +15,9 @@
 // bytes, is left for another replica at once, and avoided by others for half a
 // minute (replicas.go).
 //
-// The version tag is file ID, modification time in ms and length. A look at a
-// file tells its version and its blocks in one answer (locate.go). A file that
-// is open for write, or whose modification time is within 2 s of the look, is
-// Unsettled.
+// The version tag is file ID, modification time in ms and length. One stat returns a file's
+// version and its blocks (locate.go). A file that is open for write, or whose modification time
+// is within 2 s of the stat, is Unsettled.
 //
 // A file is written through the library under a hidden name, synced by the DataNodes
 // (pipeline.go), and renamed. Its ID tells after a lost answer whether that happened. A new
@@ -30,9 +28,8 @@
 //   - A mode is never carried over without its ACL: a file whose ACL cannot be read or set
 //     is not replaced.
 //   - A version is compared and replaced under a lock that our processes share (lock.go).
-//   - Every byte that is passed on was compared with its checksum, and the file
-//     was looked at after it came: it has the version asked for. A reader has at
-//     most 2 MiB that wait for that look.
+//   - Every byte that is returned was verified by its checksum, and a stat after its arrival
+//     found the requested version. A reader buffers at most 2 MiB until that stat.
 //   - Nothing waits for a NameNode or DataNode without a deadline, or beyond the
 //     caller's context.
 //   - Opening asks nothing of the network; Close leaves no connection and no
@@ -46,10 +43,10 @@
 // blocks of a directory above its mount points are, so such a one is asked for
 // once more, without them.
 //
-// HDFS knows no names with a colon, and none that are not UTF-8. A list goes on
-// behind what it cannot show, and tells ufs.ListOptions.LeftOut: symbolic links,
-// which are not followed, as errs.Unsupported; directories that cannot be listed
-// with their error, unless the listed one itself fails too.
+// HDFS knows no names with a colon, and none that are not UTF-8. A list skips what it cannot
+// show, and reports it to ufs.ListOptions.LeftOut: symbolic links, which are not followed, as
+// errs.Unsupported; directories that cannot be listed with their error, unless the listed one
+// itself fails too.
 //
 // Not offered, and refused as errs.Unsupported: files that are erasure-coded or
 // encrypted by HDFS, blocks without checksums, and dfs.data.transfer.protection

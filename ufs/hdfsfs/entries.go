@@ -116,7 +116,7 @@ func afterLoss(err error, moved ufs.Type) error {
 // isRefusal reports whether an error proves that a change was not made. An exception that we
 // do not know does not: it may be that of a Router which has lost the NameNode's answer.
 func isRefusal(err error) bool {
-	return !passes(err) && (kindOfChange(err) != errs.Unknown || !errors.As(err, new(hdfs.Error)))
+	return !isTransient(err) && (kindOfChange(err) != errs.Unknown || !errors.As(err, new(hdfs.Error)))
 }
 
 // mayReplace checks the condition of a rename on what is there, which may be nil.

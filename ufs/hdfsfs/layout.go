@@ -44,7 +44,7 @@ func keepPolicy(ctx context.Context, c *client, name string, st, like *hdfs.File
 		return nil
 	}
 	more := extras{method: methodCarrier, as: "setStoragePolicy", fields: bytesField(fieldPolicy, []byte(policy))}
-	if err := c.use(ctx, more, func() error { return carry(c.hdfs, name) }); err != nil && (passes(err) || errors.Is(err, fs.ErrNotExist)) {
+	if err := c.use(ctx, more, func() error { return carry(c.hdfs, name) }); err != nil && (isTransient(err) || errors.Is(err, fs.ErrNotExist)) {
 		return err
 	}
 	return nil

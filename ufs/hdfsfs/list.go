@@ -20,9 +20,9 @@ import (
 const batch = 1000
 
 // List streams what is in dir: the children in the order of the NameNode, unless
-// ufs.ListOptions want another, or all files in byte order of their paths. For that a
-// directory is read to its end, and again for each part of the list. What goes away meanwhile is left out
-// without a word.
+// ufs.ListOptions want another, or all files in byte order of their paths. For that a directory
+// is read to its end, and again for each part of the list. Entries that are removed meanwhile
+// are skipped silently.
 func (s *Store) List(ctx context.Context, dir string, opts ufs.ListOptions) iter.Seq2[ufs.Info, error] {
 	return backend.List(func(emit func(ufs.Info) error) error {
 		if err := s.check(ctx, "list", dir); err != nil {
@@ -72,8 +72,8 @@ func (l *listing) show(e entry) error {
 	return l.emit(e.info)
 }
 
-// failed returns nil if the list can go on although dir could not be listed: it
-// went away since its name was, or it alone fails, and that was told.
+// failed returns nil if the list can go on although dir could not be listed: it was removed
+// since its name was read, or only it fails, which is reported to LeftOut.
 func (l *listing) failed(dir string, err error) error {
 	err = l.store.fail("list", dir, err)
 	if dir == l.top || l.ctx.Err() != nil {
@@ -202,7 +202,7 @@ func (l *listing) inOrder(dir string) error {
 			return nil
 		}
 		from = backend.Bound{Key: chunk[len(chunk)-1].info.Key()}
-		l.opts.Want = 0 // who goes on behind them may want all
+		l.opts.Want = 0 // a caller that goes on may want all
 	}
 }
 

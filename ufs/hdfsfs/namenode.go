@@ -27,10 +27,10 @@ const (
 	maxPause   = time.Second
 )
 
-// nameNode calls the NameNodes. The library allows one call at a time on each
-// of its clients and knows neither deadlines nor contexts; so a client here is
-// of one caller at a time, and one that failed is thrown away: it would go on
-// with the rest of an answer, or refuse its NameNode for 5 s.
+// nameNode calls the NameNodes. The library allows one call at a time on each of its clients
+// and knows neither deadlines nor contexts; so a client here serves one caller at a time, and
+// one that failed is discarded: it would go on with the rest of an answer, or refuse its
+// NameNode for 5 s.
 type nameNode struct {
 	settings settings
 	limiter  *ufslimit.Limiter
@@ -87,7 +87,7 @@ func (n *nameNode) call(ctx context.Context, op string, more extras, do func(*hd
 			return err
 		}
 		err := n.try(ctx, op, more, do)
-		if err == nil || !passes(err) {
+		if err == nil || !isTransient(err) {
 			return err
 		}
 		if ctx.Err() != nil {
@@ -143,7 +143,7 @@ func (n *nameNode) try(ctx context.Context, op string, more extras, do func(*hdf
 	if op == ufs.OpList {
 		n.observer.ListBytes(c.received.Load() - before)
 	}
-	if c.isBroken() || (err != nil && passes(err)) {
+	if c.isBroken() || (err != nil && isTransient(err)) {
 		c.close()
 		c = nil
 	}
@@ -172,9 +172,9 @@ func (n *nameNode) demote(address string) {
 // notReplicatedYet refuses a new block until the DataNodes have reported the last but one.
 const notReplicatedYet = "org.apache.hadoop.hdfs.server.namenode.NotReplicatedYetException"
 
-// passes reports whether an error may be gone at the next attempt: what the
-// NameNode did not say itself, and what it says while it starts or hands over.
-func passes(err error) bool {
+// isTransient reports whether a retry may succeed: after an error that did not come from the
+// NameNode, and while that starts or fails over.
+func isTransient(err error) bool {
 	var remote hdfs.Error
 	if errors.As(err, &remote) {
 		switch remote.Exception() {
@@ -272,8 +272,7 @@ func (c *client) arm(conn *rpcConn) error {
 	return conn.SetDeadline(time.Now().Add(c.node.settings.nameNodeTimeout))
 }
 
-// fail says that conn serves nobody any more, and that its NameNode is to be
-// tried last; unless that is our own doing.
+// fail marks conn as broken and has its NameNode tried last, unless we closed it ourselves.
 func (c *client) fail(conn *rpcConn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -26,9 +26,9 @@ import (
 const (
 	copySize      = 256 << 10 // what is read from a body at once
 	writeAttempts = 5
-	// writePatience is how many times datanode_timeout a pipeline may be silent: it waits
+	// writeTimeoutFactor is how many times datanode_timeout a pipeline may be silent: it waits
 	// for the disks of all replicas.
-	writePatience = 10
+	writeTimeoutFactor = 10
 )
 
 // upload is the writing of one temporary file. The library cannot mend a pipeline of
@@ -66,7 +66,7 @@ func (u *upload) run(ctx context.Context) error {
 			return ctx.Err()
 		case errors.Is(err, fs.ErrNotExist):
 			return errTempGone()
-		case !passes(err), n >= writeAttempts && !mayWait:
+		case !isTransient(err), n >= writeAttempts && !mayWait:
 			return err
 		case !refused:
 			u.blame(ctx, n)
@@ -236,7 +236,7 @@ func (s *Store) dialPipeline(ctx context.Context, address string) (net.Conn, err
 		return nil, cmp.Or(errSASL(), conn.Close())
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // the block is given up
-	return &pipelineConn{Conn: conn, stop: stop, timeout: writePatience * s.nameNode.settings.dataNodeTimeout}, nil
+	return &pipelineConn{Conn: conn, stop: stop, timeout: writeTimeoutFactor * s.nameNode.settings.dataNodeTimeout}, nil
 }
 
 // pipelineConn is a connection that the library writes a block through. It adds

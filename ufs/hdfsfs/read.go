@@ -14,9 +14,8 @@ import (
 	"millrace/ufs/internal/backend"
 )
 
-// How many bytes wait at once for the look at their version: few at first, so
-// that a small read is not longer than it must be, then more, so that the
-// NameNode is not asked all the time.
+// How many bytes are buffered until the file's version is checked again: few at first, to keep
+// small reads fast, then more, to spare the NameNode.
 const (
 	firstWindow = 256 << 10
 	maxWindow   = 2 << 20
@@ -51,7 +50,7 @@ type reader struct {
 
 	window *[maxWindow]byte
 	size   int64  // of the next window's use
-	ready  []byte // received, and looked at since
+	ready  []byte // received, and the version was checked since
 
 	location *location
 	block    *fileBlock // that is read; nil: none
@@ -98,8 +97,7 @@ func (r *reader) Close() error {
 	return nil
 }
 
-// fill receives the next bytes, and then looks whether the file still has the
-// version that they are to be of.
+// fill receives the next bytes, and then checks that the file still has the requested version.
 func (r *reader) fill() error {
 	if err := r.ctx.Err(); err != nil {
 		return err

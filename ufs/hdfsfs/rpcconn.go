@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// rpcConn is a connection to a NameNode that the library talks through. Each
-// call has a deadline, after a failure the connection serves nobody any more,
-// and requests ask for more than those of the library do.
+// rpcConn is a connection to a NameNode that the library talks through. Each call has a
+// deadline, a connection is not used again after a failure, and requests ask for more than
+// those of the library do.
 type rpcConn struct {
 	net.Conn
 	owner   *client

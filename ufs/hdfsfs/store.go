@@ -89,8 +89,8 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Info, error) {
 	}
 	st, err := s.status(ctx, path, extras{located: true})
 	if err != nil && unplaced(err) {
-		// A Router knows the directories above its mount points, and not
-		// answers for their locations.
+		// A Router knows the directories above its mount points, but fails if asked for their
+		// locations.
 		if st, err = s.status(ctx, path, extras{}); err == nil && st.GetFileType() == isFile {
 			st, err = s.status(ctx, path, extras{located: true}) // made meanwhile
 		}
@@ -156,7 +156,7 @@ func (s *Store) path(path string) string {
 // uri returns the URI of path, for messages.
 func (s *Store) uri(path string) string { return s.prefix + s.path(path) }
 
-// check looks at what each call has to look at first.
+// check validates the context and the path of a call.
 func (s *Store) check(ctx context.Context, op, path string) error {
 	if err := ctx.Err(); err != nil {
 		return errs.Wrap(err, op, s.uri(path))

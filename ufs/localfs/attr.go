@@ -32,7 +32,7 @@ func (s *Store) describe(t *tree, path string, flags int) (info ufs.Info, err er
 
 // describeAt describes path, which is at p.
 func (s *Store) describeAt(t *tree, p place, path string, flags int) (ufs.Info, error) {
-	own, err := look(p.dir, p.name, flags)
+	own, err := statAt(p.dir, p.name, flags)
 	if err != nil {
 		return ufs.Info{}, err
 	}
@@ -181,7 +181,7 @@ func (n node) flush() error {
 
 // apply sets attributes. What is new gets owner and mode as far as this process may set them.
 func (n node) apply(c attr.Change, isNew bool) error {
-	a, err := look(int(n), "", 0)
+	a, err := statAt(int(n), "", 0)
 	if err != nil {
 		return err
 	}

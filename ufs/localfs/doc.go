@@ -1,9 +1,8 @@
 // Package localfs is the under-store kind of a directory of this host, or of a
 // file system that is mounted on it (NFS, Lustre, CephFS).
 //
-// The version tag is inode, change time in ns and length. The kernel's change
-// time has the grain of its clock tick, so a file whose time stamps are within
-// 2 s of the look is Unsettled.
+// The version tag is inode, change time in ns and length. The kernel's change time has the
+// grain of its clock tick, so a file whose time stamps are within 2 s of the stat is Unsettled.
 //
 // Symbolic links that stay below the root are followed, in listings too, as
 // long as they do not lead back to a directory that the listing is in. They may
@@ -11,14 +10,14 @@
 // (host.go). Stat answers errs.Permission for a link that leaves the root,
 // errs.NotFound for broken links, sockets, pipes and devices.
 //
-// A list goes on behind what it cannot show, and tells ufs.ListOptions.LeftOut:
-// links that it does not follow, sockets, pipes and devices as
-// errs.Unsupported, a directory that may not be read or fails with its error.
-// What fails the whole file system or this process ends the list.
+// A list skips what it cannot show, and reports it to ufs.ListOptions.LeftOut: links that it
+// does not follow, sockets, pipes and devices as errs.Unsupported, a directory that may not be
+// read or fails with its error. A failure of the whole file system or of this process ends the
+// list.
 //
-// The client of a network file system remembers attributes, NFS for up to a
-// minute. Stat and Read therefore have it ask its server (look.go); a list, which
-// would have to ask for each name, takes what it remembers.
+// The client of a network file system caches attributes, NFS for up to a minute. Stat and Read
+// therefore force a request to its server (statx.go). A list, which would need one for each
+// name, uses the cached attributes.
 //
 // With write=through, Stat and lists of one level show every symbolic link, and
 // attributes (attr.go). A file is written under a hidden name, synced, and renamed
@@ -30,8 +29,8 @@
 //   - Every name is looked up below the root component by component, and the
 //     kernel follows no link (tree.go): one that is swapped in at any moment
 //     does not lead out.
-//   - Every piece of bytes that Read passes on was read between two looks at the
-//     file: bytes of another version are never passed on.
+//   - Read checks the version at open and after each read, so it never returns bytes of another
+//     version.
 //   - A list keeps at most 65,536 names per directory level in memory, and
 //     twice that while it reads a directory. A larger directory is read again
 //     for each further 65,536.

@@ -10,13 +10,11 @@ import (
 	"millrace/internal/nspath"
 )
 
-// host knows by which names of this host the served directory can be reached,
-// so that a symbolic link that names it by another one leads nowhere else: by
-// links that stand beside the way to it, and by bind mounts.
+// host knows the other names that the served directory has on this host, through symbolic links
+// and bind mounts, so that a link which uses one of them counts as staying inside.
 //
-// It looks at links only, and at none that is, or is behind, a mount point that
-// is not on the way: the server of a network file system may be away, and who
-// asks for it would wait.
+// It reads only links, and none at or below a mount point that is not on the way to the
+// directory: the server of a network file system may be down, and the call would hang.
 type host struct {
 	root   string   // the directory's name, without symbolic links
 	names  []string // all such names: root, and those by other mounts

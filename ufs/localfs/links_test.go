@@ -159,7 +159,7 @@ func TestLooksUpAsTheKernelDoes(t *testing.T) {
 				}
 				continue
 			}
-			want, wantErr := look(unix.AT_FDCWD, place, 0)
+			want, wantErr := statAt(unix.AT_FDCWD, place, 0)
 			if wantErr != nil {
 				rt.Fatal(wantErr)
 			}

@@ -17,10 +17,9 @@ import (
 	"millrace/ufs/internal/backend"
 )
 
-// List streams what is in dir. Both kinds of list are in byte order, where a
-// directory counts as its name and a slash: the names of a directory are read to the
-// end, and again for each part of its list. What goes away meanwhile is left
-// out without a word.
+// List streams what is in dir. Both kinds of list are in byte order, where a directory counts
+// as its name and a slash: the names of a directory are read to the end, and again for each
+// part of its list. Entries that are removed meanwhile are skipped silently.
 func (s *Store) List(ctx context.Context, dir string, opts ufs.ListOptions) iter.Seq2[ufs.Info, error] {
 	return backend.List(func(emit func(ufs.Info) error) error {
 		l := &listing{store: s, ctx: ctx, top: dir, opts: opts, emit: emit}
@@ -75,7 +74,7 @@ func (l *listing) dir(dir string) error {
 		return s.fail(op, dir, err)
 	}
 	defer f.Close()
-	a, err := lookFrom(f, "", 0)
+	a, err := statFrom(f, "", 0)
 	if err != nil {
 		return s.fail(op, dir, err)
 	}
@@ -106,7 +105,7 @@ func (l *listing) dir(dir string) error {
 			return nil
 		}
 		from = backend.Bound{Key: names[len(names)-1].key}
-		l.opts.Want = 0 // who goes on behind them may want all
+		l.opts.Want = 0 // a caller that goes on may want all
 	}
 }
 
@@ -131,7 +130,7 @@ func (l *listing) entry(f *os.File, dir string, n name) error {
 	if n.link {
 		a, err = l.tree.stat(path, 0)
 	} else {
-		a, err = lookFrom(f, base, 0)
+		a, err = statFrom(f, base, 0)
 	}
 	if err != nil {
 		return l.goOn(path, l.store.fail("list", path, err))
@@ -159,7 +158,7 @@ func (l *listing) link(path string, isDir bool) error {
 // could be listed.
 func (l *listing) unusable(f *os.File, path string, n name) error {
 	const op = "list"
-	if _, err := lookFrom(f, n.key, 0); err != nil {
+	if _, err := statFrom(f, n.key, 0); err != nil {
 		return l.goOn(path, l.store.fail(op, path, err))
 	}
 	cause := n.err
@@ -173,8 +172,8 @@ func (l *listing) unusable(f *os.File, path string, n name) error {
 	return backend.LeaveOut(&l.opts, path, advise(errs.E(errs.Unsupported, op, l.store.uri(path), cause)))
 }
 
-// goOn returns nil if the list can go on behind path in spite of err: it was
-// removed since its name was read, or it alone fails, and that was told.
+// goOn returns nil if the list can go on after path in spite of err: it was removed since its
+// name was read, or only it fails, which is reported to LeftOut.
 func (l *listing) goOn(path string, err error) error {
 	no, ok := errors.AsType[syscall.Errno](err)
 	switch {
@@ -188,7 +187,7 @@ func (l *listing) goOn(path string, err error) error {
 		return err // of this process, or of the host
 	case unix.EACCES, unix.EPERM:
 	default:
-		if _, rootErr := look(l.tree.root, "", fresh); rootErr != nil {
+		if _, rootErr := statAt(l.tree.root, "", fresh); rootErr != nil {
 			return err // of the whole file system, such as that of a server that is away
 		}
 	}

@@ -43,7 +43,7 @@ func (t *tree) place(path string) (p place, err error) {
 // target is place for what path leads to. A link that leads to nothing stands for itself.
 func (t *tree) target(path string) (p place, err error) {
 	err = t.at(path, fresh, func(dir int, name string) error {
-		a, err := look(dir, name, fresh)
+		a, err := statAt(dir, name, fresh)
 		if err != nil {
 			return err
 		}
@@ -87,7 +87,7 @@ const lockTimeout = 30 * time.Second
 func locked(ctx context.Context, do func() error, places ...place) error {
 	ids := make(map[place]identity, len(places))
 	for _, p := range places {
-		a, err := look(p.dir, "", 0)
+		a, err := statAt(p.dir, "", 0)
 		if err != nil {
 			return err
 		}
@@ -142,11 +142,11 @@ func move(from, to place, over string) error {
 // p, which is about to go. Else a later file could get its inode, its time, and so its tag.
 func (p place) outlast(ctx context.Context) error {
 	const longestTick = 10 * time.Millisecond
-	old, err := look(p.dir, p.name, 0)
+	old, err := statAt(p.dir, p.name, 0)
 	if err != nil || old.is(unix.S_IFDIR) {
 		return nil //nolint:nilerr // the comparison that follows tells what is wrong
 	}
-	if dir, err := look(p.dir, "", 0); err == nil && dir.ctime.After(old.ctime) {
+	if dir, err := statAt(p.dir, "", 0); err == nil && dir.ctime.After(old.ctime) {
 		return nil
 	}
 	if old.ctime.Nanosecond() == 0 { // the file system counts whole seconds

@@ -15,8 +15,8 @@ import (
 	"millrace/ufs/internal/backend"
 )
 
-// Read opens the bytes e of one version of a file. The file is looked at when
-// it is opened, and again after each piece of bytes before they are passed on.
+// Read opens the bytes e of one version of a file. The version is checked when the file is
+// opened, and after each read before its bytes are returned.
 func (s *Store) Read(ctx context.Context, obj ufs.Object, e block.Extent) (io.ReadCloser, error) {
 	const op = "read"
 	if err := s.check(ctx, op, obj.Path); err != nil {
@@ -36,7 +36,7 @@ func (s *Store) Read(ctx context.Context, obj ufs.Object, e block.Extent) (io.Re
 		return nil, s.fail(op, obj.Path, err)
 	}
 	r := &reader{store: s, ctx: ctx, f: f, obj: obj, rest: e}
-	if err := r.look(); err != nil {
+	if err := r.checkVersion(); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return r, nil
@@ -68,11 +68,11 @@ func (r *reader) Read(p []byte) (int, error) {
 	if n == 0 && err != nil && !errors.Is(err, io.EOF) {
 		return 0, r.failed(err)
 	}
-	if err := r.look(); err != nil {
+	if err := r.checkVersion(); err != nil {
 		r.err = err
 		return 0, err
 	}
-	if n == 0 { // the look found the length that the reading did not
+	if n == 0 { // the file ended before the length that the stat found
 		return 0, r.failed(io.ErrUnexpectedEOF)
 	}
 	r.store.observer.FileBytes(int64(n))
@@ -81,10 +81,10 @@ func (r *reader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// look fails when the file is no longer the version asked for.
-func (r *reader) look() error {
+// checkVersion fails when the file is no longer the version asked for.
+func (r *reader) checkVersion() error {
 	const op = "read"
-	a, err := lookFrom(r.f, "", fresh)
+	a, err := statFrom(r.f, "", fresh)
 	if err != nil {
 		return r.store.fail(op, r.obj.Path, err)
 	}

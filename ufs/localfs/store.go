@@ -142,7 +142,7 @@ func (s *Store) info(name string, a attributes) (ufs.Info, bool) {
 // near reports whether t is within the settle time of now.
 func near(now, t time.Time) bool { return now.Sub(t).Abs() <= settleTime }
 
-// check looks at what each call has to look at first.
+// check validates the context and the path of a call.
 func (s *Store) check(ctx context.Context, op, name string) error {
 	if err := ctx.Err(); err != nil {
 		return errs.Wrap(err, op, s.uri(name))

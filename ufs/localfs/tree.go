@@ -45,7 +45,7 @@ func (t *tree) close() { _ = unix.Close(t.root) } // nothing was written
 // stat returns the attributes of what name leads to.
 func (t *tree) stat(name string, flags int) (a attributes, err error) {
 	err = t.at(name, flags, func(dir int, base string) error {
-		if a, err = look(dir, base, flags); err == nil && a.is(unix.S_IFLNK) {
+		if a, err = statAt(dir, base, flags); err == nil && a.is(unix.S_IFLNK) {
 			return unix.ELOOP
 		}
 		return err
@@ -149,7 +149,7 @@ func (w *walk) arrive(flags int, do func(dir int, base string) error) error {
 	if flags&fresh != 0 {
 		// NFS looks up anew what it remembers of a directory once it knows that
 		// the directory has changed.
-		if _, err := look(w.dir, "", flags); err != nil {
+		if _, err := statAt(w.dir, "", flags); err != nil {
 			return err
 		}
 	}

@@ -86,7 +86,7 @@ func (s *Store) put(ctx context.Context, t *tree, d ufs.Draft, over string, body
 		if err := move(tmp.place, p, over); err != nil {
 			return err
 		}
-		a, err := look(int(tmp.node), "", fresh) // the rename has changed the tag
+		a, err := statAt(int(tmp.node), "", fresh) // the rename has changed the tag
 		info, _ = s.info(d.Path, a)
 		return err
 	}, p)
@@ -101,7 +101,7 @@ func (s *Store) put(ctx context.Context, t *tree, d ufs.Draft, over string, body
 
 // holds returns what is at p, which is to be the version over of a file.
 func (p place) holds(over string) (attributes, error) {
-	a, err := look(p.dir, p.name, fresh)
+	a, err := statAt(p.dir, p.name, fresh)
 	switch {
 	case errors.Is(err, unix.ENOENT):
 		return a, ufs.CheckVersion(ufs.Absent, over)
@@ -163,8 +163,8 @@ func (p place) unlink(flags int) error {
 
 // isThere reports whether the file still has its temporary name.
 func (t *temp) isThere() bool {
-	named, err1 := look(t.place.dir, t.place.name, 0)
-	open, err2 := look(int(t.node), "", 0)
+	named, err1 := statAt(t.place.dir, t.place.name, 0)
+	open, err2 := statAt(int(t.node), "", 0)
 	return err1 == nil && err2 == nil && named.identity == open.identity
 }
 
@@ -249,7 +249,7 @@ func (t *tree) draftOf(info ufs.Info) string {
 	}
 	defer f.Close()
 	id, _ := node(f.Fd()).xattr(ufs.DraftXattr)
-	if a, err := lookFrom(f, "", 0); err != nil || a.tag() != info.Tag {
+	if a, err := statFrom(f, "", 0); err != nil || a.tag() != info.Tag {
 		return ""
 	}
 	return string(id)

@@ -70,24 +70,24 @@ func (a abilities) guardsPartCopies() bool { return a.guards() && !a.noPartCopy 
 // probePause is how long a probe that the server refused is not repeated.
 const probePause = time.Minute
 
-// finding is the outcome of a probe, which runs when it is first needed.
-type finding struct {
+// lazyProbe caches the result of a probe, which runs when it is first needed.
+type lazyProbe struct {
 	probe func(context.Context) (abilities, error)
 
-	turn   chan struct{} // a lock for what follows, which can be given up waiting for
+	turn   chan struct{} // a cancelable lock for the fields below
 	can    abilities
 	known  bool
 	err    error     // of the last probe
 	failed time.Time // when that ended
 }
 
-func newFinding(probe func(context.Context) (abilities, error)) *finding {
-	return &finding{probe: probe, turn: make(chan struct{}, 1)}
+func newLazyProbe(probe func(context.Context) (abilities, error)) *lazyProbe {
+	return &lazyProbe{probe: probe, turn: make(chan struct{}, 1)}
 }
 
 // get returns the abilities. If the server refuses the probe, there are none: credentials
 // may be good for some prefixes only, and the request itself will tell.
-func (f *finding) get(ctx context.Context) (abilities, error) {
+func (f *lazyProbe) get(ctx context.Context) (abilities, error) {
 	asked := time.Now()
 	select {
 	case f.turn <- struct{}{}:
@@ -113,7 +113,7 @@ func (f *finding) get(ctx context.Context) (abilities, error) {
 	return f.can, f.err
 }
 
-// isRefusal reports whether err is the answer of a server that is well.
+// isRefusal reports whether err is the answer of a healthy server.
 func isRefusal(err error) bool {
 	switch errs.KindOf(err) {
 	case errs.Unknown, errs.Unavailable, errs.Throttled, errs.Timeout, errs.Canceled:

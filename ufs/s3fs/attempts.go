@@ -28,7 +28,7 @@ func (s *Store) repeat(ctx context.Context, attempt func() error, took func() (b
 			return nil
 		}
 		err := s.failChange(ctx, raw)
-		again := mayPass(raw, err)
+		again := isTransient(raw, err)
 		if again {
 			failed, unanswered = true, unanswered || !turnedDown(raw)
 		}
@@ -72,9 +72,9 @@ func turnedDown(raw error) bool {
 	return status/100 == 4 || throttled(raw)
 }
 
-// mayPass reports whether another attempt may go better than the one that failed with
+// isTransient reports whether another attempt may go better than the one that failed with
 // raw, which is classified as err.
-func mayPass(raw, err error) bool {
+func isTransient(raw, err error) bool {
 	if _, own := errors.AsType[*errs.Error](raw); own || tlsHint(raw) != "" {
 		return false // of the body, of the limiter, or of a request that had its own attempts
 	}

@@ -339,7 +339,7 @@ func TestConnectionsAreProbed(t *testing.T) {
 	}
 	gone := time.Duration(get(unix.TCP_KEEPIDLE)+get(unix.TCP_KEEPCNT)*get(unix.TCP_KEEPINTVL)) * time.Second
 	unheard := time.Duration(get(unix.TCP_USER_TIMEOUT)) * time.Millisecond
-	if gone != silence || unheard != silence {
-		t.Errorf("a connection without another end lasts %v, one that does not take what is sent %v, want %v", gone, unheard, silence)
+	if gone != deadPeerTimeout || unheard != deadPeerTimeout {
+		t.Errorf("a connection without another end lasts %v, one that does not take what is sent %v, want %v", gone, unheard, deadPeerTimeout)
 	}
 }

@@ -28,8 +28,8 @@ const (
 	optSecretKeyEnv    = "secret_key_env"    //nolint:gosec // the option names the environment variable of the secret key
 	optSessionTokenEnv = "session_token_env" // name of the environment variable of temporary keys' token
 	optConnections     = "connections"       // idle connections kept, default 128
-	optRequesterPays   = "requester_pays"    // who asks pays for the request
-	optSSECKeyFile     = "sse_c_key_file"    // file with the customer's key: 32 bytes, or their base64
+	optRequesterPays   = "requester_pays"    // for Requester Pays buckets
+	optSSECKeyFile     = "sse_c_key_file"    // file with the SSE-C key: 32 bytes, or their base64
 	optSSECKeyEnv      = "sse_c_key_env"     // name of the environment variable with its base64
 
 	optAbortAfter = "abort_uploads_after" // the age at which anybody's unfinished uploads are aborted; 0: never
@@ -149,7 +149,7 @@ func (s *settings) setWriteOptions(options map[string]string) (err error) {
 	return err
 }
 
-// checkCredentialOptions reports options that say two things about who asks.
+// checkCredentialOptions reports conflicting options for credentials.
 func (s *settings) checkCredentialOptions() error {
 	fromEnv := s.accessKeyEnv != "" || s.secretKeyEnv != "" || s.sessionTokenEnv != ""
 	fromFile := s.profile != "" || s.credentialsFile != ""
@@ -179,7 +179,7 @@ func checkEndpoint(endpoint string) error {
 	case err != nil:
 		return errors.New("want http(s)://HOST[:PORT]")
 	case u.User != nil:
-		return errors.New("a user or password does not belong into the endpoint")
+		return errors.New("a user or password does not belong in the endpoint")
 	case (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RawQuery != "" || u.Fragment != "":
 		return fmt.Errorf("want http(s)://HOST[:PORT], not %q", endpoint)
 	}
@@ -203,9 +203,9 @@ func validBucket(name string) bool {
 	return true
 }
 
-// wantsPathStyle reports whether the bucket of an endpoint stands in the path.
-// All servers take that but those of a few clouds, while a name with the bucket in
-// front of the host's is known to the name service of clouds alone.
+// wantsPathStyle reports whether the bucket of an endpoint stands in the path. All servers
+// accept that, except those of a few clouds. A host name with the bucket in it resolves only
+// for clouds.
 func wantsPathStyle(endpoint string) bool {
 	u, err := url.Parse(endpoint)
 	if err != nil {

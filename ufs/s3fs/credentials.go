@@ -37,12 +37,11 @@ func (e *credentialsError) Error() string { return "no credentials: " + e.text }
 // RetryableError tells the SDK's retryer to give up.
 func (*credentialsError) RetryableError() bool { return false }
 
-// origin is who gives keys, and what the files say by which it does, as they were
-// when it was made.
+// origin is a credentials provider, with a snapshot of the files that configure it.
 type origin struct {
 	provider aws.CredentialsProvider
 	profile  config.SharedConfig
-	tokens   []string // what is in the files that are shown to get keys
+	tokens   []string // the content of the token files that are exchanged for keys
 }
 
 func originOf(c aws.Config) origin {
@@ -65,7 +64,7 @@ func originOf(c aws.Config) origin {
 		}
 		text, err := os.ReadFile(name)
 		if err != nil {
-			text = nil // who needs it says so
+			text = nil // a provider that needs it reports the error
 		}
 		o.tokens = append(o.tokens, string(text))
 	}
@@ -128,8 +127,8 @@ func (o origin) ask(ctx context.Context) (aws.Credentials, error) {
 	}
 }
 
-// whyNone says why a source has no keys. Of a program's output that it cannot read
-// the SDK's error has all, keys too, so that only its cause is passed on.
+// whyNone says why a provider has no keys. If the SDK cannot parse a program's output, its
+// error quotes all of it, keys included, so only the cause is passed on.
 func whyNone(err error) string {
 	program, ok := errors.AsType[*processcreds.ProviderError](err)
 	if !ok {

@@ -29,15 +29,15 @@ func (*customerKey) String() string { return "(a secret)" }
 // GoString keeps the key out of messages.
 func (*customerKey) GoString() string { return "(a secret)" }
 
-// customerKeys are the key that the options name, as it is now: files are read again
-// every half minute. A file that holds no key changes nothing.
+// customerKeys caches the SSE-C key that the options name. Its file is read again every half
+// minute; a file without a valid key changes nothing.
 type customerKeys struct {
 	load func() (*customerKey, error)
 	now  func() time.Time
 
 	mu     sync.Mutex
 	held   *customerKey
-	looked time.Time
+	loaded time.Time
 }
 
 // current returns the key to send along; nil: none.
@@ -47,8 +47,8 @@ func (c *customerKeys) current() *customerKey {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now := c.now(); now.Sub(c.looked) >= keysAge {
-		c.looked = now
+	if now := c.now(); now.Sub(c.loaded) >= keysAge {
+		c.loaded = now
 		if k, err := c.load(); err == nil {
 			c.held = k
 		}
@@ -99,8 +99,8 @@ func (s *settings) loadCustomerKey() (*customerKey, error) {
 	return &customerKey{key: base64.StdEncoding.EncodeToString(raw), md5: base64.StdEncoding.EncodeToString(sum[:])}, nil
 }
 
-// keepsSecrets reports whether nobody between here and an endpoint can read
-// along; "" is AWS itself.
+// keepsSecrets reports whether the connection to an endpoint is safe from eavesdropping; "" is
+// AWS itself.
 func keepsSecrets(endpoint string) bool {
 	if endpoint == "" || strings.HasPrefix(endpoint, "https://") {
 		return true

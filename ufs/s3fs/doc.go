@@ -1,9 +1,8 @@
 // Package s3fs is the under-store kind of S3: a bucket, or a prefix of one,
 // on AWS or any server that speaks S3's protocol.
 //
-// Paths are keys below the prefix, byte by byte; the slash makes directories.
-// What no tree of files can hold is in no list, and ufs.ListOptions.LeftOut is
-// told of it:
+// Paths are keys below the prefix, byte by byte; the slash makes directories. Keys that have no
+// place in a tree of files are not listed, but reported to ufs.ListOptions.LeftOut:
 //
 //   - A key with an empty component ("a//b", "/a"), with a component "." or
 //     "..", or with a NUL is no path; to name it is errs.Invalid, and the server
@@ -36,15 +35,15 @@
 // (vendor.go), and SeaweedFS lists in another order (treeorder.go). Any other list that is
 // out of order fails wherever the order matters (order.go).
 //
-// Who asks: the SDK's own chain (AWS_* variables, files, metadata service), or
+// Credentials come from the SDK's own chain (AWS_* variables, files, metadata service), or from
 // the options profile, credentials_file, access_key_env with secret_key_env (and
-// session_token_env), or anonymous. Files of keys are rotated under an open store:
-// they are read again every half minute, and when the server refuses the keys
-// (keys.go), and the request is made again if there are others (resign.go). Option requester_pays says with each request that the one who asks
-// pays. Options sse_c_key_file and sse_c_key_env name a key of 32 bytes, raw or
-// as base64, which goes along with each GET and HEAD (SSE-C): over https only,
-// or to loopback. The bucket stands in the path, and for Amazon and other clouds
-// that want it so in front of the host's name; path_style says otherwise.
+// session_token_env), or anonymous. Credential files may be rotated while a store is open: they
+// are read again every half minute, and when the server refuses the keys (keys.go). A refused
+// request is then retried with the new keys (resign.go). The option requester_pays is for
+// Requester Pays buckets. The options sse_c_key_file and sse_c_key_env name an SSE-C key of 32
+// bytes, raw or as base64, which is sent only over https or to loopback. Requests are
+// path-style, except to Amazon and other clouds that want virtual-hosted style; path_style
+// overrides that.
 //
 // The version tag is the strong ETag without its quotes; without one it is
 // "lm:SECONDS:LENGTH", from LastModified. A version ID is no part of it, since
@@ -54,21 +53,20 @@
 // costs more than all else that a small object takes; what is no success is
 // handed to the SDK as the outcome of its own first attempt.
 //
-// Reads are retried by the AWS SDK alone: 5 attempts, with 0.1 to 5 s in
-// between, or as long as Retry-After says, up to 20 s. What cannot get better
-// is not tried again: a certificate that does not hold, and an endpoint that
-// takes a connection and does not answer within 30 s. Bodies are not retried:
-// one that breaks off, or brings nothing for 30 s, is errs.Unavailable, and its
-// reader asks for the rest again.
+// Reads are retried by the AWS SDK alone: 5 attempts, with 0.1 to 5 s in between, or as long as
+// Retry-After says, up to 20 s. Permanent failures are not retried: an invalid certificate, and
+// an endpoint that accepts a connection and does not answer within 30 s. Bodies are not
+// retried: one that breaks off, or brings nothing for 30 s, is errs.Unavailable, and its reader
+// asks for the rest again.
 //
 // A bucket that does not exist makes the root errs.NotFound and all below it
 // errs.Unavailable: its files are not known to be deleted.
 //
-// Writes have attempts of their own (attempts.go): after one that may have had its
-// effect, a HEAD looks for the draft's ID in the object's metadata. Before the first
-// request of each kind, a probe finds out what the server does with conditions and
-// checksums (probe.go, trial.go). Bodies are not signed, but have a CRC32C (payload.go).
-// A new version takes over properties of the one before it (properties.go).
+// Writes have their own retries (attempts.go): after one that may have had its effect, a HEAD
+// looks for the draft's ID in the object's metadata. Before the first request of each kind, a
+// probe finds out what the server does with conditions and checksums (probe.go, trial.go).
+// Bodies are not signed, but have a CRC32C (payload.go). A new version takes over properties of
+// the one before it (properties.go).
 //
 // Invariants:
 //   - Every change of a file carries a condition that the server was seen to honor, or
@@ -85,7 +83,7 @@
 //     was sent with the request: servers that ignore Range or If-Match exist.
 //   - A listing has at most two pages of the server's answer in memory, for each
 //     directory that it is in where it goes from one to the other.
-//   - A page means what the SDK's parser says it does: the one here reads what
-//     is written plainly, at a sixth of the cost, and leaves the rest to that.
+//   - The parser of pages agrees with the SDK's. It reads plain XML at a sixth of the cost, and
+//     leaves anything else to the SDK.
 //   - Messages name the bucket, the key and what to do, and never a secret.
 package s3fs

@@ -18,11 +18,10 @@ import (
 	"millrace/ufs"
 )
 
-// Objects are asked for as they are, with Accept-Encoding: identity. Some front
-// ends take that for a wish to have those decompressed that are stored with
-// Content-Encoding: gzip, Google's for one: the bytes are others then, and ranges
-// of them mean nothing. Such a front end is asked for gzip, and sends what is
-// stored. Which of the two an under-store wants is seen in its answers.
+// Objects are requested with Accept-Encoding: identity. Some front ends, such as Google's, then
+// decompress objects that are stored with Content-Encoding: gzip, which changes the bytes and
+// breaks ranges. Such a front end is asked for gzip instead, and sends the stored bytes. Its
+// answers show which of the two an under-store needs.
 const (
 	asItIs = "identity"
 	asGzip = "gzip"
@@ -50,9 +49,9 @@ func encodingOf(ctx context.Context) string {
 // maxUnsaid is how long an answer may be that does not say its length.
 const maxUnsaid = 64 << 20
 
-// checkLength reads an answer of length bytes that does not say how many it has, as
-// one does not that is decompressed on the way: what is passed on is kept, so that
-// it must have proven whole before.
+// checkLength buffers a body without a Content-Length, such as one that is decompressed on the
+// way, and checks that it has length bytes. What is returned gets cached, so it must be known
+// to be complete first.
 func checkLength(a answer, body io.ReadCloser, length int64) (io.ReadCloser, error) {
 	if a.length >= 0 {
 		return body, nil
@@ -119,7 +118,7 @@ func (s *Store) getStored(ctx context.Context, obj ufs.Object, e block.Extent) (
 	case !head.altered(obj, err):
 		return nil, err
 	case head.status == http.StatusPartialContent && errors.Is(err, errs.Stale):
-		// A part of something longer or shorter: who asks may be wrong about it.
+		// A part of something longer or shorter: the caller may be wrong about its length.
 		if info, serr := s.statObject(ctx, obj.Path); serr == nil && info.Size != obj.Length {
 			return nil, err
 		}

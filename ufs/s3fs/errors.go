@@ -17,8 +17,8 @@ import (
 	"millrace/internal/errs"
 )
 
-// fail gives an error of the SDK its kind, and a text that a user can act on.
-// ctx is the caller's own: a deadline of a part of the request is not his.
+// fail gives an error of the SDK its kind, and a text that a user can act on. ctx is the
+// caller's own: a deadline of a part of the request does not count as the caller's.
 func (s *Store) fail(ctx context.Context, op, path string, err error) error {
 	if cause := ctx.Err(); cause != nil {
 		return errs.Wrap(cause, op, s.name(path))
@@ -82,7 +82,7 @@ func (s *Store) classify(response *awshttp.ResponseError, path, code string) (er
 	return kind, hint
 }
 
-// badRequestHint guesses what a server minds that says no more than 400.
+// badRequestHint guesses the cause of a 400 without details.
 func (s *Store) badRequestHint(code string) string {
 	switch {
 	case code == "KeyTooLongError":
@@ -90,9 +90,9 @@ func (s *Store) badRequestHint(code string) string {
 	case code == "InvalidBucketName":
 		return "a bucket's name has 3 to 63 lower-case letters, digits, dots and hyphens"
 	case strings.HasPrefix(s.endpoint, "http://") && !strings.HasPrefix(code, "Invalid"):
-		return "does the endpoint speak https? If the object is encrypted with a key of the customer's, set the option sse_c_key_file"
+		return "does the endpoint speak https? If the object is encrypted with SSE-C, set the option sse_c_key_file"
 	default:
-		return "if the object is encrypted with a key of the customer's, set the option sse_c_key_file"
+		return "if the object is encrypted with SSE-C, set the option sse_c_key_file"
 	}
 }
 
@@ -114,9 +114,9 @@ func (s *Store) failWithout(op, path string, err error) error {
 	switch {
 	case hint != "":
 	case errors.Is(err, errNoResult):
-		hint = "is the server well, and does a proxy in front of it cut long answers off?"
+		hint = "is the server healthy, and does a proxy in front of it cut long answers off?"
 	case timedOut(err), errors.Is(err, errStalled):
-		hint = "the endpoint takes connections and does not answer: is it an S3 server, and is it well?"
+		hint = "the endpoint takes connections and does not answer: is it an S3 server, and is it healthy?"
 	default:
 		hint = "is the endpoint right, and can it be reached?"
 	}
@@ -139,7 +139,7 @@ func endpointVariable(endpoint string) string {
 	return ""
 }
 
-// codeNoSuchBucket is the code of an answer that is no word on any object.
+// codeNoSuchBucket is the code of an answer that says nothing about any object.
 const codeNoSuchBucket = "NoSuchBucket"
 
 // classify returns what a status and a code mean, and a hint.
@@ -149,8 +149,8 @@ func classify(status int, code string) (errs.Kind, string) {
 	}
 	switch code {
 	case codeNoSuchBucket:
-		// The files are not gone: who sees a mistyped or vanished bucket as
-		// deleted files would forget what he has of them.
+		// The files are not gone: if a mistyped or vanished bucket counted as deleted files,
+		// their cached bytes would be dropped.
 		return errs.Unavailable, "the bucket does not exist: check its name, the endpoint and the region"
 	case "NoSuchKey", "NotFound":
 		return errs.NotFound, ""

@@ -194,8 +194,8 @@ func (a *adopter) RoundTrip(req *http.Request) (*http.Response, error) {
 	return a.next.RoundTrip(req)
 }
 
-// refusal reports whether an outcome says that the server minds the request
-// itself, which another way of asking may change.
+// refusal reports whether an outcome says that the server rejects the request itself, which
+// another way of asking may change.
 func (o *outcome) refusal() bool {
 	if o == nil || o.resp == nil {
 		return false

@@ -12,55 +12,53 @@ import (
 )
 
 const (
-	// keysAge is how long files that say who asks are believed before they are
-	// read again, so that a change holds within a minute.
+	// keysAge is how long credential files are cached, so that a change takes effect within a
+	// minute.
 	keysAge = 30 * time.Second
-	// refusalPause is the least time between two looks at them because requests
-	// were refused.
+	// refusalPause is the least time between two refreshes that refused requests cause.
 	refusalPause = time.Second
-	// renewAhead is how long before temporary keys end new ones are asked for: a
-	// program that gives them may take a minute, and nobody waits for it then.
+	// renewAhead is how long before their expiry temporary keys are renewed: a
+	// credential_process may take a minute, and no request should wait for it.
 	renewAhead = 5 * time.Minute
-	// moment is how long a request that could do with old keys waits for a look:
+	// refreshWait is how long a request that could use the old keys waits for a refresh: long
 	// enough to read files.
-	moment = time.Second
+	refreshWait = time.Second
 )
 
-// keys are what requests are signed with. Files of keys are rotated under a
-// running process, so where they are from is looked at again from time to time,
-// and when the server refuses them. Keys that work stay until others are had: a
-// file that is half written changes nothing. There is one look at a time, in a
-// goroutine that close ends.
+// keys are the credentials that sign requests. Credential files are rotated while a process
+// runs, so the keys are refreshed periodically, and when the server refuses them. Working keys
+// stay until new ones are loaded: a half-written file changes nothing. One refresh runs at a
+// time, in a goroutine that close ends.
 type keys struct {
 	read   func(context.Context) (origin, error)
 	now    func() time.Time
-	ctx    context.Context //nolint:containedctx // the life of the looks, which serve all requests
+	ctx    context.Context //nolint:containedctx // the life of the refreshes, which serve all requests
 	cancel context.CancelFunc
 
-	mu      sync.Mutex
-	held    *heldKeys // nil: none yet
-	looked  time.Time // when the last look began
-	looks   int       // how many have begun
-	running *look     // nil: none
-	failed  error     // why the last look found no keys
-	closed  bool
+	mu        sync.Mutex
+	held      *heldKeys // nil: none yet
+	refreshed time.Time // when the last refresh began
+	refreshes int       // how many have begun
+	running   *refresh  // nil: none
+	failed    error     // why the last refresh found no keys
+	closed    bool
 
-	// What follows belongs to the look under way.
+	// What follows belongs to the running refresh.
 	origin origin    // where held are from
 	asked  time.Time // when an origin was last asked for keys
 	before *heldKeys // were accepted, and replaced; nil: none
 }
 
-// heldKeys are keys as one look found them. Their address tells them from others.
+// heldKeys are keys as one refresh found them. Their address tells them from others.
 type heldKeys struct {
 	aws.Credentials
 	accepted atomic.Bool // by the server, ever
 }
 
-// look is one look at where the keys are from.
-type look struct {
+// refresh is one reload of the keys from their origin.
+type refresh struct {
 	done chan struct{}   // closed when err is set and the keys are held
-	soon context.Context //nolint:containedctx // over when done, and after a moment in any case
+	soon context.Context //nolint:containedctx // ends with done, or after refreshWait
 	err  error           // why there are none
 }
 
@@ -72,7 +70,7 @@ func newKeys(ctx context.Context, read func(context.Context) (origin, error)) *k
 // take returns the keys to sign with.
 func (k *keys) take(ctx context.Context) (*heldKeys, error) {
 	k.mu.Lock()
-	held, age := k.held, k.now().Sub(k.looked)
+	held, age := k.held, k.now().Sub(k.refreshed)
 	usable := held.usable(k.now())
 	if usable && (age < keysAge || k.closed) {
 		k.mu.Unlock()
@@ -82,22 +80,22 @@ func (k *keys) take(ctx context.Context) (*heldKeys, error) {
 		defer k.mu.Unlock()
 		return nil, k.failed // a program that fails is not run for each request
 	}
-	l := k.look(false)
+	r := k.startRefresh(false)
 	k.mu.Unlock()
 	switch {
 	case usable && age < 2*keysAge:
 		return held, nil // the next request has the new ones
 	case usable: // nobody asked for long, and files are read in no time
-		l.waitSoon(ctx)
+		r.waitSoon(ctx)
 		return k.current(), nil
 	}
-	if err := l.wait(ctx); err != nil {
+	if err := r.wait(ctx); err != nil {
 		return nil, err
 	}
 	return k.current(), nil
 }
 
-// usable reports whether there are keys, and they have not ended.
+// usable reports whether there are keys, and they have not expired.
 func (h *heldKeys) usable(now time.Time) bool {
 	return h != nil && (!h.CanExpire || now.Before(h.Expires))
 }
@@ -119,32 +117,31 @@ func (h *heldKeys) accept() {
 	}
 }
 
-// replaced reports whether there are other keys than those that a request was
-// refused with, and looks for them. sure says that the server minds the keys, and
-// not what is asked for: then it is worth waiting for a look, and keys are asked
-// for anew also where no file has changed.
+// replaced reports whether there are other keys than those that a request was refused with, and
+// refreshes them. sure says that the server rejects the keys and not the request: then the
+// refresh is worth waiting for, and keys are fetched again even if no file has changed.
 func (k *keys) replaced(ctx context.Context, refused *heldKeys, sure bool) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for before := k.looks; k.held == refused && !k.closed; {
-		l := k.running
+	for before := k.refreshes; k.held == refused && !k.closed; {
+		r := k.running
 		switch {
-		case l == nil && k.looks > before:
-			return false // somebody has looked since
-		case l == nil && k.now().Sub(k.looked) >= refusalPause:
-			l = k.look(sure)
-		case l == nil && !sure:
+		case r == nil && k.refreshes > before:
+			return false // they were refreshed meanwhile
+		case r == nil && k.now().Sub(k.refreshed) >= refusalPause:
+			r = k.startRefresh(sure)
+		case r == nil && !sure:
 			return false
 		}
 		k.mu.Unlock()
 		var err error
 		switch {
-		case l == nil:
+		case r == nil:
 			err = wait.For(ctx, refusalPause)
 		case sure:
-			err = l.wait(ctx)
+			err = r.wait(ctx)
 		default:
-			l.waitSoon(ctx)
+			r.waitSoon(ctx)
 		}
 		k.mu.Lock()
 		if err != nil || !sure {
@@ -154,57 +151,57 @@ func (k *keys) replaced(ctx context.Context, refused *heldKeys, sure bool) bool 
 	return k.held != refused
 }
 
-// waitSoon returns when the look is over, or after a moment.
-func (l *look) waitSoon(ctx context.Context) {
+// waitSoon returns when the refresh is over, or after refreshWait.
+func (r *refresh) waitSoon(ctx context.Context) {
 	select {
-	case <-l.soon.Done():
+	case <-r.soon.Done():
 	case <-ctx.Done():
 	}
 }
 
-// wait returns when the look is over; its error is why there are no keys.
-func (l *look) wait(ctx context.Context) error {
+// wait returns when the refresh is over; its error is why there are no keys.
+func (r *refresh) wait(ctx context.Context) error {
 	select {
-	case <-l.done:
-		return l.err
+	case <-r.done:
+		return r.err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// look returns the look under way, or begins one. The caller holds k.mu.
-func (k *keys) look(refused bool) *look {
+// startRefresh returns the running refresh, or starts one. The caller holds k.mu.
+func (k *keys) startRefresh(refused bool) *refresh {
 	if k.running != nil {
 		return k.running
 	}
-	soon, cancel := context.WithTimeout(k.ctx, moment)
-	l := &look{done: make(chan struct{}), soon: soon}
+	soon, cancel := context.WithTimeout(k.ctx, refreshWait)
+	r := &refresh{done: make(chan struct{}), soon: soon}
 	if k.closed {
-		l.err = &credentialsError{text: "the under-store is closed"}
-		close(l.done)
+		r.err = &credentialsError{text: "the under-store is closed"}
+		close(r.done)
 		cancel()
-		return l
+		return r
 	}
-	k.running, k.looked = l, k.now()
-	k.looks++
+	k.running, k.refreshed = r, k.now()
+	k.refreshes++
 	go func() {
 		defer cancel()
-		defer close(l.done)
+		defer close(r.done)
 		held, err := k.find(refused)
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		k.running, k.failed, l.err = nil, err, err
+		k.running, k.failed, r.err = nil, err, err
 		if err == nil {
 			k.held = held
 		} else {
-			k.looked = k.now() // the pause begins when a program has failed
+			k.refreshed = k.now() // the pause begins when a program has failed
 		}
 	}()
-	return l
+	return r
 }
 
-// find returns the keys that hold from now on. refused says that the server minds
-// those that did.
+// find returns the keys to use from now on. refused says that the server rejects the current
+// ones.
 func (k *keys) find(refused bool) (*heldKeys, error) {
 	held, now := k.current(), k.now()
 	usable := held.usable(now)
@@ -274,14 +271,14 @@ func sameKeys(a, b aws.Credentials) bool {
 		a.CanExpire == b.CanExpire && a.Expires.Equal(b.Expires)
 }
 
-// close ends the look under way. Who asks later gets the keys that are held.
+// close ends the running refresh. Later callers get the keys that are held.
 func (k *keys) close() {
 	k.cancel()
 	k.mu.Lock()
 	k.closed = true
-	l := k.running
+	r := k.running
 	k.mu.Unlock()
-	if l != nil {
-		<-l.done
+	if r != nil {
+		<-r.done
 	}
 }

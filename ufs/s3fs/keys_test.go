@@ -145,7 +145,7 @@ func TestSlowOrigin(t *testing.T) {
 		time.Sleep(time.Until(k.current().Expires) - renewAhead + time.Second)
 		held := wantKeys(t, k, k.current().AccessKeyID)
 		began := time.Now()
-		if k.replaced(t.Context(), held, false) || time.Since(began) > moment {
+		if k.replaced(t.Context(), held, false) || time.Since(began) > refreshWait {
 			t.Errorf("waited %v for keys that may be good", time.Since(began))
 		}
 		if n := f.asks.Load(); n > 13 {

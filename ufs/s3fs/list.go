@@ -277,7 +277,7 @@ func (l *listing) object(ctx context.Context, pages *pages, p *page, o *object) 
 		l.files = append(l.files, o.key)
 	}
 	v := version{etag: o.etag, modified: o.modified, length: o.size}
-	return l.pass(l.store.fileInfo(path, v, p.now))
+	return l.show(l.store.fileInfo(path, v, p.now))
 }
 
 // isMark reports whether an empty object marks a directory: keys follow that
@@ -332,7 +332,7 @@ func (l *listing) prefix(ctx context.Context, key string) error {
 	case l.opts.Recursive:
 		return l.walk(ctx, dir)
 	default:
-		return l.pass(ufs.Info{Path: dir, Type: ufs.Dir})
+		return l.show(ufs.Info{Path: dir, Type: ufs.Dir})
 	}
 }
 
@@ -362,7 +362,7 @@ func (l *listing) wasFile(ctx context.Context, dir string) (bool, error) {
 	}
 }
 
-func (l *listing) pass(info ufs.Info) error {
+func (l *listing) show(info ufs.Info) error {
 	l.given++
 	return l.emit(info)
 }

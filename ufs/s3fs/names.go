@@ -30,14 +30,14 @@ func (s *Store) listNames(ctx context.Context, in *s3.ListObjectsV2Input) (*page
 	}
 	keys := nameReader{
 		store: s, known: &s.keyNotation, texts: p.keys, promised: promised,
-		fits: func(name string) bool { return strings.HasPrefix(name, *in.Prefix) }, look: s.lookForKey,
+		fits: func(name string) bool { return strings.HasPrefix(name, *in.Prefix) }, lookUp: s.lookUpKey,
 	}
 	if err := keys.read(ctx); err != nil {
 		return nil, err
 	}
 	dirs := nameReader{
 		store: s, known: &s.dirNotation, texts: p.dirs, promised: promised,
-		fits: func(name string) bool { return strings.HasPrefix(name, *in.Prefix) && strings.HasSuffix(name, "/") }, look: s.lookForDir,
+		fits: func(name string) bool { return strings.HasPrefix(name, *in.Prefix) && strings.HasSuffix(name, "/") }, lookUp: s.lookUpDir,
 	}
 	if err := dirs.read(ctx); err != nil || in.Delimiter == nil {
 		return p, err
@@ -58,9 +58,9 @@ type nameReader struct {
 	texts    iter.Seq[*string]
 	promised notation               // what the answer says
 	fits     func(name string) bool // it may stand on this page
-	// look returns the texts of the names that begin with asked, the one that
-	// stands for name among them if it exists.
-	look func(ctx context.Context, name string) (asked string, texts []string, err error)
+	// lookUp returns the texts of the names that begin with asked, the one that stands for name
+	// among them if it exists.
+	lookUp func(ctx context.Context, name string) (asked string, texts []string, err error)
 }
 
 func (r *nameReader) read(ctx context.Context) error {
@@ -130,11 +130,11 @@ func (r *nameReader) ask(ctx context.Context, left notation, text string) (notat
 			continue
 		}
 		name, _ := one.read(text)
-		asked, texts, err := r.look(ctx, name)
+		asked, texts, err := r.lookUp(ctx, name)
 		if err != nil {
 			switch errs.KindOf(r.store.fail(ctx, "list", "", err)) {
 			case errs.Permission, errs.Invalid, errs.Unsupported, errs.NotFound:
-				return r.likely(left), nil // who may not ask has the server's word
+				return r.likely(left), nil // without the right to ask, trust the server
 			default:
 				return 0, err
 			}
@@ -174,9 +174,9 @@ func (r *nameReader) likely(of notation) notation {
 	return r.promised
 }
 
-// lookForKey asks for the first of the keys that begin with name, which is
+// lookUpKey asks for the first of the keys that begin with name, which is
 // name, if it is a key.
-func (s *Store) lookForKey(ctx context.Context, name string) (asked string, texts []string, err error) {
+func (s *Store) lookUpKey(ctx context.Context, name string) (asked string, texts []string, err error) {
 	p, err := s.listPage(ctx, s.listInput(name, "/", 1))
 	if err != nil {
 		return "", nil, err
@@ -187,9 +187,9 @@ func (s *Store) lookForKey(ctx context.Context, name string) (asked string, text
 	return name, texts, nil
 }
 
-// lookForDir asks for the common prefixes that begin with name, which ends in
+// lookUpDir asks for the common prefixes that begin with name, which ends in
 // a slash, but for that slash: the server has to write them.
-func (s *Store) lookForDir(ctx context.Context, name string) (asked string, texts []string, err error) {
+func (s *Store) lookUpDir(ctx context.Context, name string) (asked string, texts []string, err error) {
 	asked = strings.TrimSuffix(name, "/")
 	in := s.listInput(asked, "/", s.pageSize)
 	in.StartAfter = aws.String(asked + ".~") // past most of what sorts before the slash

@@ -85,7 +85,7 @@ func (p *pages) peek() (*page, error) {
 			return nil, errs.E(errs.Unavailable, "", "", errors.New("the server says that there is more, but not where"))
 		}
 		p.in.ContinuationToken = &token
-		p.in.MaxKeys = &p.store.pageSize // who comes for a second page may want many
+		p.in.MaxKeys = &p.store.pageSize // a caller that needs a second page may want many
 	}
 	p.ahead = done.page
 	return p.ahead, nil

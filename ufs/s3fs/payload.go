@@ -20,7 +20,7 @@ import (
 // A body is read and sent in chunks. With a trailing checksum they are framed as "aws-chunked".
 const (
 	chunkSize = 256 << 10
-	frameSize = chunkSize + 128 // with room for the chunk's head and the trailer
+	frameSize = chunkSize + 128 // with space for the chunk's head and the trailer
 
 	checksumHeader  = "x-amz-checksum-crc32c"
 	encodingHeader  = "Content-Encoding"
@@ -202,15 +202,15 @@ func (r *payloadReader) Close() error {
 // move bytes before it answers.
 type sender struct {
 	next    *http.Transport
-	patient *http.Transport
+	slow    *http.Transport
 	limiter *ufslimit.Limiter
 	frames  frames
 }
 
 // newSender also has the connections of next write whole frames, and hear early refusals.
 func newSender(next *http.Transport, limiter *ufslimit.Limiter) *sender {
-	s := &sender{next: next, patient: next.Clone(), limiter: limiter}
-	s.patient.ResponseHeaderTimeout = copyTimeout
+	s := &sender{next: next, slow: next.Clone(), limiter: limiter}
+	s.slow.ResponseHeaderTimeout = copyTimeout
 	dial := earlyanswer.Dial(next.DialContext)
 	next.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := dial(ctx, network, address)
@@ -225,7 +225,7 @@ func newSender(next *http.Transport, limiter *ufslimit.Limiter) *sender {
 // RoundTrip does one attempt.
 func (s *sender) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Header.Get(copySourceHeader) != "" || req.Method == http.MethodPost && req.URL.Query().Has("uploadId") {
-		return s.patient.RoundTrip(req)
+		return s.slow.RoundTrip(req)
 	}
 	ctx := req.Context()
 	if p, ok := ctx.Value(payloadKey{}).(*payload); ok && p.size > 0 {

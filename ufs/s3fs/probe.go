@@ -29,7 +29,7 @@ func (s *Store) probe(ctx context.Context) (warnings []string, err error) {
 	}
 	var can [4]abilities
 	var all errgroup.Group
-	for i, f := range []*finding{s.puts, s.uploads, s.copies, s.deletes} {
+	for i, f := range []*lazyProbe{s.puts, s.uploads, s.copies, s.deletes} {
 		all.Go(func() (err error) {
 			can[i], err = f.get(ctx)
 			return err
@@ -79,9 +79,9 @@ func shortcomings(puts, uploads, copies, deletes abilities) (warnings []string) 
 	return warnings
 }
 
-// judge tells from the outcome of a request whose condition does not hold what the
-// server does with it.
-func judge(err error) (support, error) {
+// supportOf tells from the result of a request with a false condition how the server treats
+// that condition.
+func supportOf(err error) (support, error) {
 	switch {
 	case err == nil:
 		return ignored, nil
@@ -97,11 +97,11 @@ func judge(err error) (support, error) {
 // tryCondition sends a request with a condition that does not hold, and if that is honored,
 // with one that does: there are servers to which nothing matches.
 func tryCondition(wrong, right func() error) (support, error) {
-	found, err := judge(wrong())
+	found, err := supportOf(wrong())
 	if found != honored {
 		return found, err
 	}
-	if found, err = judge(right()); found != ignored {
+	if found, err = supportOf(right()); found != ignored {
 		return refused, nil
 	}
 	return honored, err
@@ -123,7 +123,7 @@ func (t *trial) conditions(ctx context.Context, send func(*trial, context.Contex
 	missing := t.store.newTrial(t.checksum)
 	defer missing.discard(ctx)
 	if can.match == honored {
-		found, err := judge(send(missing, ctx, ignored.condition("", wrongTag)))
+		found, err := supportOf(send(missing, ctx, ignored.condition("", wrongTag)))
 		if err != nil {
 			return can, err
 		}
@@ -191,8 +191,8 @@ func (t *trial) uploads(ctx context.Context) (abilities, error) {
 	return can, err
 }
 
-// works reports whether an upload that ended with err has made the object as it was sent.
-// It fails if the server is not well.
+// works reports whether an upload that ended with err has made the object as it was sent. It
+// fails if the server is unhealthy.
 func (t *trial) works(ctx context.Context, err error) (bool, error) {
 	if err == nil {
 		err = t.verify(ctx)

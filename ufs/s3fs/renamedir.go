@@ -21,7 +21,7 @@ func (s *Store) renameDir(ctx context.Context, from ufs.Info, to, over string) (
 	case from.Path == to:
 		return from, nil
 	}
-	if err := s.claimDir(ctx, to, over); err != nil {
+	if err := s.ensureEmptyDir(ctx, to, over); err != nil {
 		return ufs.Info{}, err
 	}
 	// A file that somebody has written there meanwhile has made the old directory anew.
@@ -31,8 +31,8 @@ func (s *Store) renameDir(ctx context.Context, from ufs.Info, to, over string) (
 	return ufs.Info{Path: to, Type: ufs.Dir}, nil
 }
 
-// claimDir makes dir an empty directory. One that is there will do, unless over is ufs.Absent.
-func (s *Store) claimDir(ctx context.Context, dir, over string) error {
+// ensureEmptyDir makes dir an empty directory. One that is there will do, unless over is ufs.Absent.
+func (s *Store) ensureEmptyDir(ctx context.Context, dir, over string) error {
 	there, err := s.Stat(ctx, dir)
 	switch {
 	case errors.Is(err, errs.NotFound):

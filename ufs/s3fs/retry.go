@@ -40,9 +40,8 @@ func newRetryer(pause func(attempt int, err error) (time.Duration, error)) aws.R
 	})
 }
 
-// isFinal says no to what would be the same the next time, or has used up the
-// reader's patience already: a server that takes connections and does not
-// answer, for one.
+// isFinal forbids the retry of permanent failures, and of those that have already used up a
+// timeout, as when a server accepts connections and does not answer.
 func isFinal(err error) aws.Ternary {
 	own, isOwn := errors.AsType[*errs.Error](err)
 	if (isOwn && own.Kind == errs.Timeout) || errors.Is(err, errStalled) || timedOut(err) || tlsHint(err) != "" {

@@ -68,8 +68,8 @@ func (s *Store) stat(ctx context.Context, path string) (ufs.Info, error) {
 	}
 }
 
-// statEmpty tells an empty file from the mark of a directory. Who may not list
-// what is below it has a file.
+// statEmpty tells an empty file from the mark of a directory. Without the right to list below
+// it, it counts as a file.
 func (s *Store) statEmpty(ctx context.Context, info ufs.Info) (ufs.Info, error) {
 	exists, err := s.dirExists(ctx, "stat", info.Path)
 	switch {
@@ -82,10 +82,10 @@ func (s *Store) statEmpty(ctx context.Context, info ufs.Info) (ufs.Info, error) 
 	}
 }
 
-// statRefused describes a path that the server refuses to look at. A HEAD is
-// refused also of what does not exist, to who may not list the whole bucket;
-// a list of what is below the path, to who may list other prefixes. noObject
-// and noDir are these refusals. Another list may be allowed, and tell.
+// statRefused describes a path for which the server refuses a request. Credentials that may not
+// list the whole bucket get 403 for a HEAD of a missing key, and those restricted to other
+// prefixes get it for a list below the path. noObject and noDir are these refusals. Another
+// list may be allowed, and give the answer.
 func (s *Store) statRefused(ctx context.Context, path string, noObject, noDir error) (ufs.Info, error) {
 	const op = "stat"
 	if noDir != nil && !errors.Is(noDir, errs.Permission) {

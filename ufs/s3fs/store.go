@@ -57,7 +57,7 @@ type Store struct {
 	policy     http.Header   // of every object that is written
 	wholeLimit int64         // the most bytes of one PUT or copy
 	// What the server does with each kind of request.
-	puts, uploads, copies, deletes *finding
+	puts, uploads, copies, deletes *lazyProbe
 }
 
 var _ ufs.Opener = Open
@@ -135,7 +135,7 @@ func open(ctx context.Context, cfg ufs.Config) (*Store, error) {
 	s.endpoint = aws.ToString(o.BaseEndpoint)
 	if s.customerKey != nil && !keepsSecrets(s.endpoint) {
 		return nil, errs.E(errs.Invalid, "open under-store", cfg.URI,
-			fmt.Errorf("a key of the customer's is sent over https alone, not to %s", s.endpoint))
+			fmt.Errorf("an SSE-C key is sent over https only, not to %s", s.endpoint))
 	}
 	if s.endpoint == "" {
 		s.endpoint = "AWS in region " + o.Region
@@ -150,7 +150,7 @@ func (s *Store) setAccess(set settings) error {
 	}
 	k, err := set.loadCustomerKey()
 	if k != nil {
-		s.customerKey = &customerKeys{load: set.loadCustomerKey, now: time.Now, held: k, looked: time.Now()}
+		s.customerKey = &customerKeys{load: set.loadCustomerKey, now: time.Now, held: k, loaded: time.Now()}
 	}
 	return err
 }
@@ -174,8 +174,8 @@ func loadConfig(ctx context.Context, set settings) (aws.Config, error) {
 			accessKey: set.accessKeyEnv, secretKey: set.secretKeyEnv, sessionToken: set.sessionTokenEnv,
 		}))
 	case set.credentialsFile != "":
-		// A profile that is named overrules AWS_ACCESS_KEY_ID, so the default
-		// one is named too: who names a file means that file.
+		// A profile that is named overrules AWS_ACCESS_KEY_ID, so the default one is named too:
+		// the option means that file and nothing else.
 		opts = append(opts, config.WithSharedConfigProfile(cmp.Or(set.profile, "default")),
 			config.WithSharedCredentialsFiles([]string{set.credentialsFile}),
 			config.WithSharedConfigFiles([]string{}))
@@ -252,7 +252,7 @@ func (s *Store) Close() error {
 		s.keys.close()
 	}
 	s.transport.CloseIdleConnections()
-	s.sender.patient.CloseIdleConnections()
+	s.sender.slow.CloseIdleConnections()
 	return nil
 }
 

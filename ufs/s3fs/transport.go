@@ -29,7 +29,7 @@ const (
 // tuneTransport sets what bulk reads need: one HTTP/1.1 connection per request
 // under way, kept for the next, and no compression in between.
 func tuneTransport(tr *http.Transport, connections int) {
-	dialer := &net.Dialer{Timeout: dialTimeout, KeepAliveConfig: probes(), Control: bearSilence}
+	dialer := &net.Dialer{Timeout: dialTimeout, KeepAliveConfig: keepAlive(), Control: setUserTimeout}
 	tr.DialContext = dialer.DialContext
 	tr.Proxy = http.ProxyFromEnvironment
 	tr.TLSHandshakeTimeout = tlsTimeout
@@ -48,22 +48,21 @@ func tuneTransport(tr *http.Transport, connections int) {
 	}
 }
 
-// silence is how long a connection lasts whose other end does not even take what
-// is sent, or answer the kernel's probes: when a network was cut, the end of a
-// connection may be among what was lost. A request on it does not wait for
-// headerTimeout then.
-const silence = 13 * time.Second
+// deadPeerTimeout is how long a connection lasts whose peer acknowledges neither data nor
+// keep-alive probes, as in a network partition. A request on it then fails before
+// headerTimeout.
+const deadPeerTimeout = 13 * time.Second
 
-func probes() net.KeepAliveConfig {
+func keepAlive() net.KeepAliveConfig {
 	return net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 4}
 }
 
-// bearSilence bounds the silence also while bytes are sent again and again, when
-// the kernel does not probe (tcp(7), TCP_USER_TIMEOUT).
-func bearSilence(_, _ string, c syscall.RawConn) error {
+// setUserTimeout applies deadPeerTimeout during retransmissions too, when the kernel sends no
+// probes (tcp(7), TCP_USER_TIMEOUT).
+func setUserTimeout(_, _ string, c syscall.RawConn) error {
 	var err error
 	if e := c.Control(func(fd uintptr) {
-		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(silence/time.Millisecond))
+		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(deadPeerTimeout/time.Millisecond))
 	}); e != nil {
 		return e
 	}

@@ -38,9 +38,9 @@ func (s *Store) newTrial(checksum checksum) *trial {
 	return &trial{store: s, path: ufs.TempPrefix + rand.Text(), checksum: checksum}
 }
 
-// onTrial returns the finding of a probe that needs an object.
-func (s *Store) onTrial(probe func(*trial, context.Context) (abilities, error)) *finding {
-	return newFinding(func(ctx context.Context) (abilities, error) {
+// onTrial returns a lazy probe that needs a trial object.
+func (s *Store) onTrial(probe func(*trial, context.Context) (abilities, error)) *lazyProbe {
+	return newLazyProbe(func(ctx context.Context) (abilities, error) {
 		t := s.newTrial(trailing)
 		if err := t.create(ctx); err != nil {
 			return abilities{}, err
@@ -61,18 +61,18 @@ func (t *trial) create(ctx context.Context) error {
 	if err == nil {
 		err = t.verify(ctx)
 	}
-	// A server that knows no trailers may mind the signature. To go without any checksum
+	// A server that knows no trailers may reject the signature. To go without any checksum
 	// takes a plainer answer than that.
-	if verdict, _ := judge(err); t.checksum.framed() && isRefusal(err) || t.checksum == leading && verdict == refused {
+	if verdict, _ := supportOf(err); t.checksum.framed() && isRefusal(err) || t.checksum == leading && verdict == refused {
 		t.checksum = t.checksum.lesser()
 		return t.create(ctx)
 	}
 	return err
 }
 
-// look learns the tag, and reports whether the object is as it was sent: a server may take the
-// frames of a checksum, or their header, for the object's.
-func (t *trial) look(ctx context.Context) (intact bool, err error) {
+// inspect learns the tag, and reports whether the object is as it was sent: a server may take
+// the frames of a checksum, or their header, for the object's.
+func (t *trial) inspect(ctx context.Context) (intact bool, err error) {
 	info, headers, err := t.store.describe(ctx, t.path)
 	if err != nil {
 		return false, err
@@ -83,7 +83,7 @@ func (t *trial) look(ctx context.Context) (intact bool, err error) {
 
 // verify fails unless the object is as it was sent.
 func (t *trial) verify(ctx context.Context) error {
-	intact, err := t.look(ctx)
+	intact, err := t.inspect(ctx)
 	if err == nil && !intact {
 		return errs.E(errs.Unsupported, "", "", errors.New("the server does not store an object as it was sent"))
 	}
@@ -116,7 +116,7 @@ func (t *trial) replace(ctx context.Context, send func() (written, error)) error
 		return err
 	}, func() (bool, error) {
 		before := t.tag
-		if _, err := t.look(ctx); !isNoFile(err) && !errors.Is(err, errs.Permission) {
+		if _, err := t.inspect(ctx); !isNoFile(err) && !errors.Is(err, errs.Permission) {
 			return t.tag != before, err
 		}
 		return false, nil
@@ -130,7 +130,7 @@ func (t *trial) replace(ctx context.Context, send func() (written, error)) error
 // confirm learns the tag after an answer without a strong ETag.
 func (t *trial) confirm(ctx context.Context) error {
 	before := t.tag
-	_, err := t.look(ctx)
+	_, err := t.inspect(ctx)
 	if isNoFile(err) || err == nil && t.tag == before && !strings.HasPrefix(t.tag, tagTime) {
 		return errNoResult
 	}

@@ -133,7 +133,7 @@ func (s *Store) copyPart(ctx context.Context, u ufs.Upload, number int, from ufs
 		return err
 	}, nil)
 	switch {
-	case err == nil: // nobody sees a part yet, so that a look afterwards leaves no race
+	case err == nil: // nobody sees a part yet, so that a check afterwards leaves no race
 		_, err = s.require(ctx, can.source, sourcePrefix, from.Path, from.Tag)
 	case errors.Is(err, errs.Invalid): // the range may lie outside of another version
 		if _, changed := s.require(ctx, ignored, sourcePrefix, from.Path, from.Tag); changed != nil {

@@ -56,7 +56,7 @@ func (v vendor) takes(path string) error {
 
 // resumesFlat reports whether a listing of dir without a delimiter may start behind After. If a
 // directory on the way there has a neighbor that sorts just before it, as "a.b/" does before
-// "a/", MinIO counts the neighbor's keys against the page, and leaves out as many without a word.
+// "a/", MinIO counts the neighbor's keys against the page, and leaves out as many silently.
 func (l *listing) resumesFlat(ctx context.Context, dir string) bool {
 	s := l.store
 	above := s.dirKey(dir)

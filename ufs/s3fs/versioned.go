@@ -52,8 +52,8 @@ func (s *Store) mayListDeleted(ctx context.Context, p *page) (bool, error) {
 	return on, nil
 }
 
-// hasVersions asks for the bucket's versioning. Keys that may not do so, but may list,
-// judge by the first page of versions.
+// hasVersions asks for the bucket's versioning. Keys that may not do so, but may list, decide
+// by the first page of versions.
 func (s *Store) hasVersions(ctx context.Context) (bool, error) {
 	config, err := s.client.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: &s.bucket})
 	if err == nil {

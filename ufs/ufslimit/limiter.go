@@ -98,7 +98,7 @@ func pay(ctx context.Context, r *rate.Limiter, n int, option string) error {
 	}
 	if deadline, ok := ctx.Deadline(); ok && deadline.Sub(now) < delay {
 		turn.CancelAt(now)
-		return errs.E(errs.Timeout, "", "", fmt.Errorf("option %s makes this wait %v, longer than the caller does", option, delay.Round(time.Millisecond)))
+		return errs.E(errs.Timeout, "", "", fmt.Errorf("option %s would delay this by %v, past the caller's deadline", option, delay.Round(time.Millisecond)))
 	}
 	err := wait.For(ctx, delay)
 	if err != nil {

@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	sendEvery    = time.Second
-	stopPatience = 2 * time.Second // for the last spans
+	sendEvery   = time.Second
+	stopTimeout = 2 * time.Second // for the last spans
 )
 
 // Start returns the tracer of a service. stop sends the remaining spans and ends the sending.
@@ -52,7 +52,7 @@ func Start(ctx context.Context, cfg Config, service, version string, log *slog.L
 		sdktrace.WithResource(who), sdktrace.WithSampler(sdktrace.AlwaysSample()), sdktrace.WithIDGenerator(givenIDs{}))
 	to := provider.Tracer("millrace")
 	stop = func() {
-		ctx, cancel := context.WithTimeout(ctx, stopPatience)
+		ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 		defer cancel()
 		if err := provider.Shutdown(ctx); err != nil {
 			log.WarnContext(ctx, "the last traces were not sent", "error", err)

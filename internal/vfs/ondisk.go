@@ -11,12 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What the kernel could not write back it keeps in memory as if it were on the
-// disk, and reads something else when it has dropped it from there. The functions
-// here tell the two apart.
+// After a failed write-back the page cache keeps the data as if it were on the disk, and reads
+// return something else once it is dropped. The functions here tell the two apart.
 
-// directUnit is what the offset, the length and the memory of a read past the
-// kernel's memory must be multiples of, on every disk.
+// directUnit is what the offset, the length and the memory of an O_DIRECT read must be
+// multiples of, on every disk.
 const directUnit = 4096
 
 // ReadDisk reads as f.ReadAt does, but what is on the disk, whatever the kernel
@@ -62,8 +61,7 @@ func aligned(n int) []byte {
 	return b[skip : skip+size]
 }
 
-// Forget has the kernel drop from its memory what it has of [off, off+n) and
-// takes for written, but for what somebody uses just now.
+// Forget drops the clean pages of [off, off+n) from the page cache, except those in use.
 func Forget(f File, off, n int64) error {
 	file, ok := OSFile(f)
 	if !ok {

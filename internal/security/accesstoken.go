@@ -14,33 +14,34 @@ import (
 )
 
 const (
-	// PassLife is for how long a pass holds.
+	// PassLife is how long an access token is valid.
 	PassLife = 15 * time.Minute
-	// MaxPass bounds an encoded pass, in bytes: it goes into the hello of the data plane.
+	// MaxPass bounds an encoded access token, in bytes: it goes into the hello of the data
+	// plane.
 	MaxPass = 8 << 10
-	// passContext goes before what is signed, so that no other signature of a master's key
-	// is that of a pass.
-	passContext = "Millrace pass 1\x00" //nolint:gosec // no secret
+	// tokenContext goes before what is signed, so that no other signature of a master's key is
+	// valid for an access token.
+	tokenContext = "Millrace pass 1\x00" //nolint:gosec // no secret
 )
 
-// Pass is a master's word to workers about what its holder may read and write. It is a
-// secret, and is sent only where a connection is Private.
+// Pass is an access token: a master's signed statement to workers of what its holder may read
+// and write. It is a secret, and is sent only where a connection is Private.
 type Pass struct {
 	Rights access.Rights // at the levels Read and Write
 	Expiry time.Time
 }
 
-// A pass is encoded by DER, as certificates are. It is signed with the key of the master's
-// certificate and brings that along, so that workers need nothing but the authority.
+// An access token is encoded in DER, as certificates are. It is signed with the key of the
+// master's certificate and brings that along, so that workers need nothing but the authority.
 type (
-	signedPass struct{ Content, Signature, Chain []byte }
+	signedMessage struct{ Content, Signature, Chain []byte }
 
-	passContent struct {
+	tokenContent struct {
 		Name   []byte
 		Paths  [][]byte
 		Expiry int64 // Unix ms
-		// Writes are the indexes of the paths that may be written, too. Older workers pass
-		// over what follows the fields that they know.
+		// Writes are the indexes of the paths that may be written, too. Older workers skip what
+		// follows the fields that they know.
 		Writes []int `asn1:"optional"`
 	}
 )
@@ -57,9 +58,9 @@ func signing(c *x509.Certificate) (x509.SignatureAlgorithm, crypto.Hash) {
 	}
 }
 
-// SignPass encodes a pass. Only that of a master holds.
+// SignPass encodes and signs an access token. Only a master's signature is valid.
 func (t Transport) SignPass(p Pass) ([]byte, error) {
-	c := passContent{Name: []byte(p.Rights.Name), Expiry: p.Expiry.UnixMilli()}
+	c := tokenContent{Name: []byte(p.Rights.Name), Expiry: p.Expiry.UnixMilli()}
 	for i, g := range p.Rights.Grants {
 		c.Paths = append(c.Paths, []byte(g.Path))
 		if g.Level >= access.Write {
@@ -70,23 +71,23 @@ func (t Transport) SignPass(p Pass) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	b, err := t.material().sign(passContext, content)
+	b, err := t.material().sign(tokenContext, content)
 	if len(b) > MaxPass {
-		return nil, fmt.Errorf("the pass of %s has %d bytes with the master's certificates, at most %d are allowed: grant fewer paths", p.Rights.Name, len(b), MaxPass)
+		return nil, fmt.Errorf("the access token of %s has %d bytes with the master's certificates, at most %d are allowed: grant fewer paths", p.Rights.Name, len(b), MaxPass)
 	}
 	return b, err
 }
 
-// VerifyPass decodes a pass that a master of this cluster has signed, and that has not
+// VerifyPass decodes an access token that a master of this cluster has signed, and that has not
 // expired. Any other is errs.Permission.
 func (t Transport) VerifyPass(b []byte) (Pass, error) {
-	c, err := t.material().passContent(b)
+	c, err := t.material().tokenContent(b)
 	if err != nil {
-		return Pass{}, refusal(fmt.Errorf("the pass does not hold: %w", err))
+		return Pass{}, refusal(fmt.Errorf("the access token is invalid: %w", err))
 	}
 	p := Pass{Rights: access.Rights{Name: string(c.Name)}, Expiry: time.UnixMilli(c.Expiry).UTC()}
 	if time.Now().After(p.Expiry) {
-		return Pass{}, refusal(fmt.Errorf("the pass of %s expired at %s", c.Name, p.Expiry.Format(time.RFC3339))).
+		return Pass{}, refusal(fmt.Errorf("the access token of %s expired at %s", c.Name, p.Expiry.Format(time.RFC3339))).
 			WithHint("no master has renewed it, or the clocks differ")
 	}
 	for i, path := range c.Paths {
@@ -99,15 +100,15 @@ func (t Transport) VerifyPass(b []byte) (Pass, error) {
 	return p, nil
 }
 
-func (m *material) passContent(b []byte) (c passContent, _ error) {
-	content, err := m.signedContent(passContext, b)
+func (m *material) tokenContent(b []byte) (c tokenContent, _ error) {
+	content, err := m.signedContent(tokenContext, b)
 	if err == nil {
 		_, err = asn1.Unmarshal(content, &c)
 	}
 	return c, err
 }
 
-// sign encodes content with a signature that holds for one purpose.
+// sign encodes content with a signature that is valid for one purpose.
 func (m *material) sign(purpose string, content []byte) ([]byte, error) {
 	if m == nil || m.certificate == nil {
 		return nil, errors.New("there is no certificate to sign with")
@@ -117,7 +118,7 @@ func (m *material) sign(purpose string, content []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return asn1.Marshal(signedPass{content, signature, slices.Concat(m.certificate.Certificate...)})
+	return asn1.Marshal(signedMessage{content, signature, slices.Concat(m.certificate.Certificate...)})
 }
 
 // signedContent returns what a master of this cluster has signed for a purpose.
@@ -125,7 +126,7 @@ func (m *material) signedContent(purpose string, b []byte) ([]byte, error) {
 	if m == nil {
 		return nil, errors.New("security is off")
 	}
-	var s signedPass
+	var s signedMessage
 	if rest, err := asn1.Unmarshal(b, &s); err != nil || len(rest) > 0 || len(b) > MaxPass {
 		return nil, errors.New("it is malformed")
 	}

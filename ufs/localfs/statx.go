@@ -11,15 +11,15 @@ import (
 	"millrace/internal/attr"
 )
 
-// fresh makes a look ask the server of a network file system, which else may
-// answer from what it remembers. Other file systems know no difference.
+// fresh makes a stat bypass the attribute cache of a network file system. Other file systems
+// ignore it.
 const fresh = unix.AT_STATX_FORCE_SYNC
 
-// shown is what of a file is asked for.
+// shown is the mask of the attributes that statx is asked for.
 const shown = unix.STATX_TYPE | unix.STATX_INO | unix.STATX_SIZE | unix.STATX_MTIME | unix.STATX_CTIME |
 	unix.STATX_MODE | unix.STATX_UID | unix.STATX_GID
 
-// attributes are what a look at a file shows.
+// attributes are the result of a stat.
 type attributes struct {
 	mode         uint32
 	identity     identity
@@ -44,9 +44,9 @@ func (a attributes) attr() *attr.Attr {
 	return &attr.Attr{Mode: a.mode &^ unix.S_IFMT, UID: a.uid, GID: a.gid, ATime: a.atime, CTime: a.ctime}
 }
 
-// look returns the attributes of name in the open directory dir, or of what is
-// open as dir if name is "". It follows no symbolic link and mounts nothing.
-func look(dir int, name string, flags int) (attributes, error) {
+// statAt returns the attributes of name in the open directory dir, or of what is open as dir if
+// name is "". It follows no symbolic link and mounts nothing.
+func statAt(dir int, name string, flags int) (attributes, error) {
 	flags |= unix.AT_SYMLINK_NOFOLLOW | unix.AT_NO_AUTOMOUNT
 	if name == "" {
 		flags |= unix.AT_EMPTY_PATH
@@ -54,7 +54,7 @@ func look(dir int, name string, flags int) (attributes, error) {
 	var st unix.Statx_t
 	err := uninterrupted(func() error { return unix.Statx(dir, name, flags, shown, &st) })
 	if errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM) {
-		return plainLook(dir, name, flags&^fresh) // Linux before 4.11, or a filter of system calls that is as old
+		return fstatAt(dir, name, flags&^fresh) // Linux before 4.11, or a filter of system calls that is as old
 	}
 	if err != nil {
 		return attributes{}, err
@@ -67,19 +67,19 @@ func look(dir int, name string, flags int) (attributes, error) {
 	}, nil
 }
 
-// lookFrom is look at name in an open directory, or at f itself if name is "".
-func lookFrom(f *os.File, name string, flags int) (a attributes, err error) {
+// statFrom is statAt for name in an open directory, or for f itself if name is "".
+func statFrom(f *os.File, name string, flags int) (a attributes, err error) {
 	raw, err := f.SyscallConn()
 	if err != nil {
 		return a, err
 	}
-	var lookErr error
-	err = raw.Control(func(fd uintptr) { a, lookErr = look(int(fd), name, flags) })
-	return a, errors.Join(err, lookErr)
+	var statErr error
+	err = raw.Control(func(fd uintptr) { a, statErr = statAt(int(fd), name, flags) })
+	return a, errors.Join(err, statErr)
 }
 
-// plainLook is look where the kernel knows no statx.
-func plainLook(dir int, name string, flags int) (attributes, error) {
+// fstatAt is statAt where the kernel knows no statx.
+func fstatAt(dir int, name string, flags int) (attributes, error) {
 	var st unix.Stat_t
 	if err := uninterrupted(func() error { return unix.Fstatat(dir, name, &st, flags) }); err != nil {
 		return attributes{}, err
