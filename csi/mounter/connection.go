@@ -60,8 +60,8 @@ func (c *connection) stall() {
 	}
 }
 
-// handTo has a standIn answer from now on, unless one does. If that is not possible, it
-// ends the connection, so that nobody waits for good.
+// handTo lets a standIn answer from now on, unless one does already. If that fails, it closes the
+// connection, so that no program waits forever.
 func (c *connection) handTo(ctx context.Context, s *standIn) {
 	if c.file != nil {
 		return

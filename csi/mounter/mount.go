@@ -22,8 +22,8 @@ const (
 	firstPause, longestPause = 50 * time.Millisecond, 5 * time.Second
 	// holdLimit is how long programs wait for a mount to come back before they get errors.
 	holdLimit = 2 * time.Minute
-	// stopPatience is how long a process may take to end before it is killed.
-	stopPatience = 75 * time.Second
+	// stopTimeout is how long a process may take to exit before it is killed.
+	stopTimeout = 75 * time.Second
 	// maxConnections bounds the connections of one volume. All but the last are of dead
 	// mounts, and serve only files that were opened there.
 	maxConnections = 8
@@ -83,13 +83,13 @@ func (v *mount) serve(ctx context.Context) error {
 	return nil
 }
 
-// bind puts the new mount at the target, and sends there whoever waits for the dead one.
+// bind puts the new mount at the target, and redirects the calls that wait for the dead one.
 func (v *mount) bind(ctx context.Context) error {
 	if n := len(v.connections); n > 0 {
 		s := &standIn{volume: v.Volume, names: v.owner.names}
 		v.connections[n-1].handTo(ctx, s)
 		defer s.release()
-		defer time.AfterFunc(bindPatience, s.release).Stop()
+		defer time.AfterFunc(bindTimeout, s.release).Stop()
 	}
 	return unix.Mount(v.point(), v.Target, "", unix.MS_BIND, "")
 }
@@ -148,7 +148,7 @@ func (v *mount) watch(ctx context.Context) {
 func (v *mount) stopServing() {
 	v.closeConnections(0)
 	if v.process != nil && v.process.Running() {
-		if err := v.process.Terminate(stopPatience); err != nil {
+		if err := v.process.Terminate(stopTimeout); err != nil {
 			v.owner.log.Warn("the process of a mount ended badly", "target", v.Target, "err", err)
 		}
 	}

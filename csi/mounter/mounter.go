@@ -107,8 +107,8 @@ func (m *Mounter) keep(ctx context.Context, v *mount) {
 	m.volumes.Inc()
 }
 
-// exclusively has work run for one call of a target at a time. work gets a mount that
-// has not been started.
+// exclusively runs work for one call per target at a time. work gets a mount that has not been
+// started.
 func (m *Mounter) exclusively(work func(context.Context, *mount) error) func(context.Context, Volume) error {
 	return func(ctx context.Context, v Volume) (err error) {
 		if v.Target, err = resolve(v.Target); err != nil {

@@ -15,9 +15,9 @@ import (
 	"millrace/internal/errs"
 )
 
-// bindPatience is how long a standIn holds requests. A few calls, such as a rename out
-// of the root, keep its lock during a request that is held, and so block the new mount.
-const bindPatience = 5 * time.Second
+// bindTimeout is how long a standIn holds requests. A few calls, such as a rename out of the
+// root, keep the root locked while their request is held, and so block the new mount.
+const bindTimeout = 5 * time.Second
 
 // standIn answers the kernel in place of a mount's dead process.
 //
@@ -40,7 +40,7 @@ type standIn struct {
 
 // run answers until the device is closed or the mount is gone.
 func (s *standIn) run(ctx context.Context) {
-	buffer := make([]byte, requestRoom)
+	buffer := make([]byte, requestBuffer)
 	for {
 		n, err := s.device.Read(buffer)
 		if err != nil {
@@ -71,7 +71,7 @@ func locksRoot(r request) bool {
 }
 
 func (s *standIn) lookUp(ctx context.Context, r request) {
-	ctx, cancel := context.WithTimeout(ctx, bindPatience)
+	ctx, cancel := context.WithTimeout(ctx, bindTimeout)
 	defer cancel()
 	node := 1<<63 | r.id // one that the kernel does not know yet
 	switch e, err := s.names.Stat(ctx, path.Join(s.volume.Path, unix.ByteSliceToString(r.body)), client.StatOptions{}); {

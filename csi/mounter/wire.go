@@ -20,8 +20,8 @@ const (
 	notifyInvalidateInode = 2
 	notifyResend          = 7
 
-	rootNode    = 1
-	requestRoom = 2 << 20 // the kernel wants room for the longest write
+	rootNode      = 1
+	requestBuffer = 2 << 20 // the kernel requires a buffer that fits the longest write
 )
 
 type request struct {
@@ -44,7 +44,7 @@ func message(id uint64, result int32, body []byte) []byte {
 	return append(binary.NativeEndian.AppendUint64(b, id), body...)
 }
 
-// expiredEntry is a fuse_entry_out of which the kernel believes nothing but the file's type.
+// expiredEntry is a fuse_entry_out that expires at once, so the kernel uses only its file type.
 func expiredEntry(node uint64, fileType uint32) []byte {
 	const size, modeAt, linksAt = 128, 100, 104
 	b := make([]byte, size)

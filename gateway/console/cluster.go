@@ -9,7 +9,7 @@ import (
 	"millrace/gateway/health"
 )
 
-// session is who the masters take the caller for.
+// session describes the caller as the masters see it.
 type session struct {
 	client.Caller
 
@@ -37,7 +37,7 @@ func (s *Server) activity(r *http.Request) (client.Activity, error) {
 }
 
 func (s *Server) health(r *http.Request) (health.Findings, error) {
-	// The checks go on after a refusal, and would show addresses to a stranger.
+	// The checks continue after a refusal, and would show addresses to an unauthenticated caller.
 	if s.security.On() {
 		if _, err := s.client.Status(r.Context()); err != nil {
 			return nil, err

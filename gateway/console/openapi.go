@@ -78,7 +78,7 @@ func (c *components) content(contentType string, t reflect.Type) object {
 	return object{contentType: object{"schema": c.schema(t)}}
 }
 
-// leftOut is what client.LeftOut writes of itself.
+// leftOut is the JSON form of client.LeftOut.
 type leftOut struct {
 	Path   string `json:"path"`
 	Failed bool   `json:"failed"`

@@ -84,7 +84,7 @@ func problemOf(err error) problem {
 func writeProblem(w http.ResponseWriter, err error) {
 	p := problemOf(err)
 	if p.Status == http.StatusUnauthorized {
-		w.Header().Set("WWW-Authenticate", `Bearer realm="millrace"`) // by which it gets into the audit log, too
+		w.Header().Set("WWW-Authenticate", `Bearer realm="millrace"`) // this also gets the request into the audit log
 	}
 	writeJSON(w, p.Status, problemType, p)
 }

@@ -34,7 +34,7 @@ func (s *Server) routes() []route {
 		events = endpoint{handle: s.jobEvents, answer: reflect.TypeFor[client.Job](), status: http.StatusOK, contentType: eventsType}
 	)
 	return []route{
-		{get, "/session", "getSession", "Who the caller is, and what he may do", plain(s.session), nil},
+		{get, "/session", "getSession", "The caller's identity and rights", plain(s.session), nil},
 		{get, "/status", "getStatus", "The state of the cluster", plain(c.Status), nil},
 		{get, "/health", "checkHealth", "The checks of doctor about the cluster, made from this master", answers(s.health), []param{probe}},
 		{get, "/activity", "getActivity", "Traffic, latency and errors over time", answers(s.activity), []param{minutes, workers}},

@@ -30,8 +30,8 @@ const (
 	// requestTime bounds one request. It is less than the HTTP server allows, so that the
 	// caller learns why it ended.
 	requestTime = 4 * time.Minute
-	// leaderPatience outlasts an election, and is what a person will wait for.
-	leaderPatience = 5 * time.Second
+	// leaderTimeout is longer than an election, and short enough for a person to wait.
+	leaderTimeout = 5 * time.Second
 
 	contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 		"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
@@ -40,7 +40,7 @@ const (
 //go:embed web
 var web embed.FS
 
-// Server answers for the API and the console.
+// Server serves the API and the console.
 type Server struct {
 	hostNames []string
 	cluster   health.Cluster
@@ -54,7 +54,7 @@ type Server struct {
 // master's address and security. It connects at the first request.
 func New(ctx context.Context, cfg Config, cluster health.Cluster, log *slog.Logger) (*Server, error) {
 	relay := cluster.Client.Security.Relay()
-	cluster.Client.Security, cluster.Client.Passive, cluster.Client.RetryFor = relay, true, size.Duration(leaderPatience)
+	cluster.Client.Security, cluster.Client.Passive, cluster.Client.RetryFor = relay, true, size.Duration(leaderTimeout)
 	c, err := client.Dial(ctx, cluster.Client, log, nil)
 	if err != nil {
 		return nil, err
@@ -68,10 +68,10 @@ func New(ctx context.Context, cfg Config, cluster health.Cluster, log *slog.Logg
 // Close ends the connections to the masters.
 func (s *Server) Close() error { return s.client.Close() }
 
-// Register adds all routes to a master's HTTP server. They admit their callers by
-// themselves, since that server knows no tokens.
+// Register adds all routes to a master's HTTP server. They authenticate their callers themselves,
+// since that server does not handle tokens.
 func (s *Server) Register(ops *daemon.OpsServer) {
-	handle := func(pattern string, h handler) { ops.Handle(pattern, daemon.Everybody, s.guarded(h)) }
+	handle := func(pattern string, h handler) { ops.Handle(pattern, daemon.Everybody, s.protected(h)) }
 	handle("GET /{$}", s.serveFile)
 	handle("GET /web/{file...}", s.serveFile)
 	description := sync.OnceValues(OpenAPI)

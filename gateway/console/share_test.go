@@ -24,12 +24,12 @@ func TestOneCallerCannotTakeAllRequests(t *testing.T) {
 	authority := securitytest.New(t)
 	s := &Server{security: authority.Transport(security.Master, "m"), underWay: fairshare.New(1), large: fairshare.New(1)}
 	ops := daemon.NewOpsServer(l, s.security, daemon.NewRegistry(""), nil, slog.New(slog.DiscardHandler))
-	ops.Handle("GET /stream", daemon.Everybody, s.guarded(s.asCaller(func(w http.ResponseWriter, r *http.Request) error {
+	ops.Handle("GET /stream", daemon.Everybody, s.protected(s.asCaller(func(w http.ResponseWriter, r *http.Request) error {
 		writeEvent(w, "message", 1)
 		<-r.Context().Done()
 		return nil
 	})))
-	ops.Handle("POST /large", daemon.Everybody, s.guarded(s.asCaller(func(w http.ResponseWriter, r *http.Request) error {
+	ops.Handle("POST /large", daemon.Everybody, s.protected(s.asCaller(func(w http.ResponseWriter, r *http.Request) error {
 		_, err := io.Copy(io.Discard, r.Body)
 		w.Header().Set("Held", strconv.Itoa(s.large.Held("ann")))
 		return err

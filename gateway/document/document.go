@@ -1,5 +1,5 @@
-// Package document owns the JSON documents about paths that commands print with -o json
-// and the HTTP API sends, where they are more than one type of the SDK.
+// Package document defines the JSON documents about paths that commands print with -o json and
+// that the HTTP API sends, where these combine several types of the SDK.
 //
 // Invariants:
 //   - A field is never removed, and never changes its meaning.
@@ -16,8 +16,8 @@ import (
 	"millrace/internal/errs"
 )
 
-// RawPath is what JSON cannot say of a path that is not valid UTF-8: its
-// bytes. In `path` each invalid byte is then U+FFFD.
+// RawPath returns a path in base64 if it is not valid UTF-8, and otherwise "". JSON cannot hold
+// such a path: in `path`, each invalid byte becomes U+FFFD.
 func RawPath(p string) string {
 	if utf8.ValidString(p) {
 		return ""
@@ -85,8 +85,8 @@ func Describe(ctx context.Context, c *client.Client, path string) (Stat, error) 
 	return s, err
 }
 
-// RulesAt returns what holds at a path. Under a master that is too old for rules, that
-// is nothing.
+// RulesAt returns the rules in force at a path. There are none if the master's version has no
+// rules.
 func RulesAt(ctx context.Context, c *client.Client, path string) (client.RulesInForce, error) {
 	held, err := c.RulesAt(ctx, path)
 	if errors.Is(err, errs.Unsupported) {

@@ -9,8 +9,8 @@ import (
 	"millrace/internal/daemon"
 )
 
-// The clocks: a ticket may be off by clockLimit; long before that something is
-// wrong with the time of a host.
+// Tickets are refused from a clock skew of clockLimit on. A skew of clockWarn already shows that
+// a host's time is wrong.
 const (
 	clockLimit = 5 * time.Minute
 	clockWarn  = 10 * time.Second
@@ -19,7 +19,7 @@ const (
 // checkClock compares this host's clock with that of an HTTP server, which
 // tells its time in whole seconds. A server that does not answer is no finding:
 // most listen on loopback alone.
-func (e *exam) checkClock(ctx context.Context, check, address string) {
+func (e *checker) checkClock(ctx context.Context, check, address string) {
 	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/healthz", http.NoBody)
@@ -37,7 +37,7 @@ func (e *exam) checkClock(ctx context.Context, check, address string) {
 		return
 	}
 	skew := clockSkew(there, before, time.Now())
-	detail := strconv.FormatFloat(skew.Seconds(), 'f', 0, 64) + " s before this host's"
+	detail := strconv.FormatFloat(skew.Seconds(), 'f', 0, 64) + " s ahead of this host's"
 	if skew < 0 {
 		detail = strconv.FormatFloat(-skew.Seconds(), 'f', 0, 64) + " s behind this host's"
 	}

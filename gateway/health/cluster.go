@@ -17,7 +17,7 @@ import (
 	"millrace/internal/text"
 )
 
-// Patience bounds each question over the network.
+// Patience is the timeout of each network call of a check.
 const Patience = 3 * time.Second
 
 // workersAtOnce is how many workers are checked at a time.
@@ -26,7 +26,7 @@ const workersAtOnce = 32
 // ErrNotServing is why a cluster that answers does not serve reads.
 var ErrNotServing = errors.New("there is no leader, or no live worker that knows the under-stores")
 
-// Founder is a master that the configuration names, with the address of its Raft.
+// Founder is a bootstrap master from the configuration, with its Raft address.
 type Founder struct{ ID, Raft string }
 
 // Cluster says what is to be checked.
@@ -44,17 +44,17 @@ type Cluster struct {
 	Probe bool
 }
 
-// exam is one run of the checks.
-type exam struct {
+// checker is one run of the checks.
+type checker struct {
 	Cluster
 	Findings
 }
 
-// Check asks the masters for the state of the cluster, and then looks whether this host
-// reaches each of its processes. The status is nil if no master answered.
+// Check asks the masters for the state of the cluster, and then probes whether this host reaches
+// each of its processes. The status is nil if no master answered.
 func (c Cluster) Check(ctx context.Context) (Findings, *client.Status) {
 	const check = "cluster"
-	e := &exam{Cluster: c}
+	e := &checker{Cluster: c}
 	st, err := e.status(ctx, c.Client.Masters)
 	switch {
 	case errs.KindOf(err) == errs.Permission:
@@ -63,11 +63,11 @@ func (c Cluster) Check(ctx context.Context) (Findings, *client.Status) {
 	case err != nil:
 		e.Problem(check, fmt.Sprintf("masters %v: %v", c.Client.Masters, err),
 			"start a master, or say where they are with --masters; from another host they must listen on more than loopback")
-		e.checkFounders(ctx)
+		e.checkRaftPorts(ctx)
 		return e.Findings, nil
 	case st.Leader == "":
 		e.Problem(check, "there is no leader", "start the masters that are down: more than half of them must run")
-		e.checkFounders(ctx)
+		e.checkRaftPorts(ctx)
 	case !st.Serving:
 		e.Problem(check, ErrNotServing.Error(), "start a worker; bind an under-store with ufs add")
 	default:
@@ -80,24 +80,24 @@ func (c Cluster) Check(ctx context.Context) (Findings, *client.Status) {
 	}
 	e.checkWorkers(ctx, st.Workers)
 	e.checkRecovery(ctx, st)
-	leaders := e.leaders(ctx, st)
-	e.tellLeftOut(leaders.LeftOut)
+	leader := e.leaderStatus(ctx, st)
+	e.reportLeftOut(leader.LeftOut)
 	if c.Probe {
-		e.checkUnderStores(ctx, st, leaders.UFSTroubles)
+		e.checkUnderStores(ctx, st, leader.UFSTroubles)
 	} else {
-		e.tellUnderStores(st, leaders.UFSTroubles, reported)
+		e.reportUnderStores(st, leader.UFSTroubles, reported)
 	}
 	return e.Findings, st
 }
 
 // checkWorkers checks several at a time, since each that is cut off takes seconds.
-func (e *exam) checkWorkers(ctx context.Context, workers []client.WorkerStatus) {
+func (e *checker) checkWorkers(ctx context.Context, workers []client.WorkerStatus) {
 	var g errgroup.Group
 	g.SetLimit(workersAtOnce)
 	found := make([]Findings, len(workers))
 	for i, w := range workers {
 		g.Go(func() error {
-			one := exam{Cluster: e.Cluster}
+			one := checker{Cluster: e.Cluster}
 			one.checkWorker(ctx, w)
 			found[i] = one.Findings
 			return nil
@@ -107,13 +107,13 @@ func (e *exam) checkWorkers(ctx context.Context, workers []client.WorkerStatus) 
 	e.Findings = append(e.Findings, slices.Concat(found...)...)
 }
 
-func (e *exam) dial(ctx context.Context, masters ...string) (*client.Client, error) {
+func (e *checker) dial(ctx context.Context, masters ...string) (*client.Client, error) {
 	cfg := e.Client
 	cfg.Masters, cfg.RetryFor, cfg.Passive = masters, size.Duration(Patience), true
 	return client.Dial(ctx, cfg, slog.New(slog.DiscardHandler), nil)
 }
 
-func (e *exam) status(ctx context.Context, masters []string) (*client.Status, error) {
+func (e *checker) status(ctx context.Context, masters []string) (*client.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*Patience)
 	defer cancel()
 	c, err := e.dial(ctx, masters...)
@@ -124,9 +124,9 @@ func (e *exam) status(ctx context.Context, masters []string) (*client.Status, er
 	return st, errors.Join(err, c.Close())
 }
 
-// leaders returns the status as the leader knows it, which lists the
-// under-stores; that which another master gave where it does not answer.
-func (e *exam) leaders(ctx context.Context, st *client.Status) *client.Status {
+// leaderStatus returns the leader's status, which lists the under-stores. It falls back on st if
+// the leader does not answer.
+func (e *checker) leaderStatus(ctx context.Context, st *client.Status) *client.Status {
 	for _, m := range st.Masters {
 		if m.ID != st.Leader || len(st.Masters) == 1 {
 			continue
@@ -138,23 +138,23 @@ func (e *exam) leaders(ctx context.Context, st *client.Status) *client.Status {
 	return st
 }
 
-// checkFounders looks whether this host reaches the masters where they talk to each
-// other: where nobody leads, a closed port may be why.
-func (e *exam) checkFounders(ctx context.Context) {
+// checkRaftPorts probes the Raft ports of the bootstrap masters. A closed port may be why there
+// is no leader.
+func (e *checker) checkRaftPorts(ctx context.Context) {
 	for _, v := range e.Founders {
 		check := "Raft of master " + v.ID
 		if err := Reach(ctx, "tcp", v.Raft); err != nil {
-			e.Problem(check, err.Error(), "start it, or let this host through to that port: masters need each other's")
+			e.Problem(check, err.Error(), "start it, or open that port to this host: masters must reach each other's Raft ports")
 		} else {
 			e.OK(check, "it answers at %s", v.Raft)
 		}
 	}
 }
 
-func (e *exam) checkMaster(ctx context.Context, m client.MasterStatus) {
+func (e *checker) checkMaster(ctx context.Context, m client.MasterStatus) {
 	check := "master " + m.ID
 	if m.Address == "" {
-		e.Problem(check, "it has told nobody where it is", "start it, and let the masters' hosts through to each other's ports")
+		e.Problem(check, "it has not announced its address", "start it, and let the masters' hosts through to each other's ports")
 		return
 	}
 	if err := Reach(ctx, "tcp", m.Address); err != nil {
@@ -174,7 +174,7 @@ func (e *exam) checkMaster(ctx context.Context, m client.MasterStatus) {
 	e.checkClock(ctx, "clock of master "+m.ID, http)
 }
 
-func (e *exam) checkWorker(ctx context.Context, w client.WorkerStatus) {
+func (e *checker) checkWorker(ctx context.Context, w client.WorkerStatus) {
 	check := "worker " + w.ID
 	switch w.State {
 	case "live", "draining":
@@ -192,7 +192,7 @@ func (e *exam) checkWorker(ctx context.Context, w client.WorkerStatus) {
 		if t.State == "ok" {
 			e.OK(check+" "+t.Dir, "%s", what)
 		} else {
-			e.Problem(check+" "+t.Dir, "the directory is "+t.State, "look into the worker's log for why; replace the disk")
+			e.Problem(check+" "+t.Dir, "the directory is "+t.State, "see the worker's log for the cause; replace the disk")
 		}
 	}
 	e.checkClock(ctx, "clock of worker "+w.ID, w.HTTPAddress)

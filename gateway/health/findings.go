@@ -1,8 +1,8 @@
 // Package health owns the checks of a cluster that `millrace doctor` prints and the console
-// shows. They are made from the host that runs them, with the rights of who asks.
+// shows. They run on the calling host, with the caller's rights.
 //
 // Invariants:
-//   - A check changes nothing, and each question over the network has a deadline.
+//   - A check changes nothing, and each network call has a deadline.
 //   - Every warning and every problem says what to do.
 package health
 
@@ -14,7 +14,7 @@ import (
 // The states of a finding.
 const (
 	OK      = "ok"
-	Warning = "warning" // works, and not as well as it could
+	Warning = "warning" // works, but not as well as it could
 	Problem = "problem" // does not work
 )
 
@@ -42,6 +42,6 @@ func (f *Findings) Problem(check, detail, advice string) { f.Add(Problem, check,
 
 // Add adds a finding, whose detail it makes one line.
 func (f *Findings) Add(state, check, detail, advice string) {
-	detail = strings.ReplaceAll(strings.TrimSpace(detail), "\n", "; ") // of several mistakes
+	detail = strings.ReplaceAll(strings.TrimSpace(detail), "\n", "; ") // joined errors have several
 	*f = append(*f, Finding{state, check, detail, advice})
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // the returns the finding of a check.
-func (e *exam) the(t *testing.T, check string) Finding {
+func (e *checker) the(t *testing.T, check string) Finding {
 	t.Helper()
 	found := slices.DeleteFunc(slices.Clone(e.Findings), func(f Finding) bool { return f.Check != check })
 	if len(found) != 1 {
@@ -35,26 +35,26 @@ func TestLeftOut(t *testing.T) {
 		{client.MountLeftOut{Names: []client.LeftOut{odd, refused, odd, odd, odd}}, "/m/lost (permission denied), /m//x (the key is no path), and 2 more", "read"},
 		{client.MountLeftOut{Names: []client.LeftOut{odd, odd, odd, odd}, More: true}, ", and more than 1 others", "rename"},
 	} {
-		e := &exam{}
+		e := &checker{}
 		tc.m.Path = "/m"
-		e.tellLeftOut([]client.MountLeftOut{tc.m})
+		e.reportLeftOut([]client.MountLeftOut{tc.m})
 		if f := e.the(t, "under-store /m"); f.State != Warning || !strings.HasSuffix(f.Detail, tc.detail) || !strings.Contains(f.Advice, tc.advice) {
 			t.Errorf("%+v, want %s", f, tc.detail)
 		}
 	}
 }
 
-// TestFounders: where nobody leads, each founder's port of Raft is tried.
+// TestFounders: without a leader, the Raft port of each bootstrap master is probed.
 func TestFounders(t *testing.T) {
 	open := httptest.NewServer(http.NotFoundHandler())
 	defer open.Close()
 	closed := httptest.NewServer(http.NotFoundHandler())
 	closed.Close()
-	e := &exam{}
+	e := &checker{}
 	e.Founders = []Founder{
 		{ID: "a", Raft: open.Listener.Addr().String()}, {ID: "b", Raft: closed.Listener.Addr().String()},
 	}
-	e.checkFounders(t.Context())
+	e.checkRaftPorts(t.Context())
 	if f := e.the(t, "Raft of master a"); f.State != OK {
 		t.Errorf("%+v", f)
 	}
@@ -82,7 +82,7 @@ func TestClock(t *testing.T) {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Date", time.Now().Add(skew).UTC().Format(http.TimeFormat))
 		}))
-		e := &exam{}
+		e := &checker{}
 		e.checkClock(t.Context(), "clock", strings.TrimPrefix(server.URL, "http://"))
 		server.Close()
 		if f := e.the(t, "clock"); f.State != want {

@@ -23,7 +23,7 @@ func RecoveryFiles(ctx context.Context, c *client.Client, st *client.Status) []c
 	return files[:min(len(files), mostNamed)]
 }
 
-func (e *exam) recoveryFiles(ctx context.Context, st *client.Status) []client.RecoveryFile {
+func (e *checker) recoveryFiles(ctx context.Context, st *client.Status) []client.RecoveryFile {
 	c, err := client.Dial(ctx, e.Client, slog.New(slog.DiscardHandler), nil)
 	if err != nil {
 		return nil
@@ -32,9 +32,9 @@ func (e *exam) recoveryFiles(ctx context.Context, st *client.Status) []client.Re
 	return RecoveryFiles(ctx, c, st)
 }
 
-// checkRecovery reports the files that could not be stored. Their names are for a caller who
-// asks the workers with rights of its own.
-func (e *exam) checkRecovery(ctx context.Context, st *client.Status) {
+// checkRecovery reports the files that could not be stored. Only a probe names them, since that
+// needs a call to the workers with the caller's own rights.
+func (e *checker) checkRecovery(ctx context.Context, st *client.Status) {
 	left := st.Counters.RecoveryFiles
 	if e.Probe && left > 0 {
 		for _, f := range e.recoveryFiles(ctx, st) {

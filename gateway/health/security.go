@@ -16,7 +16,7 @@ const CertificateAdvice = "millrace certs show lists the certificates, millrace 
 const CredentialsAdvice = "set security.dir to a directory with the cluster's ca.crt and this user's own certificate or token"
 
 // checkMembersSecurity warns of members that leave a cluster open, or soon will be refused.
-func (e *exam) checkMembersSecurity(members []client.MemberSecurity) {
+func (e *checker) checkMembersSecurity(members []client.MemberSecurity) {
 	for _, m := range members {
 		check := "security of " + m.Member
 		switch {

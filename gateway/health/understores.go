@@ -21,11 +21,10 @@ const (
 	refused                // as reported, since the caller may not have them probed
 )
 
-// checkUnderStores has the masters and the live workers read from each under-store
-// with the keys that they have. Only administrators may ask for that: others are shown
-// the errors that are known.
-func (e *exam) checkUnderStores(ctx context.Context, st *client.Status, known []client.UFSTrouble) {
-	var troubles []client.UFSTrouble
+// checkUnderStores has the masters and the live workers probe each under-store with their own
+// credentials. Only administrators may request that; others are shown the known errors.
+func (e *checker) checkUnderStores(ctx context.Context, st *client.Status, known []client.UFSTrouble) {
+	var failures []client.UFSTrouble
 	asked := false // the workers, by one master
 	denied := false
 	for _, m := range st.Masters {
@@ -33,24 +32,24 @@ func (e *exam) checkUnderStores(ctx context.Context, st *client.Status, known []
 		switch {
 		case err == nil:
 			asked = true
-			troubles = append(troubles, found...)
+			failures = append(failures, found...)
 		case errs.KindOf(err) == errs.Unsupported: // an older one
 		case errs.KindOf(err) == errs.Permission:
 			denied = true
 		default:
-			e.Warn("under-stores", fmt.Sprintf("master %s did not look at them: %v", m.ID, err), "see what is said of that master")
+			e.Warn("under-stores", fmt.Sprintf("master %s did not probe them: %v", m.ID, err), "see the findings for that master")
 		}
 	}
 	switch {
 	case asked:
-		e.tellUnderStores(st, troubles, probed)
+		e.reportUnderStores(st, failures, probed)
 	case denied:
-		e.tellUnderStores(st, known, refused)
+		e.reportUnderStores(st, known, refused)
 	}
 }
 
 // askUnderStores asks one master, and no other in its place.
-func (e *exam) askUnderStores(ctx context.Context, master string, workers bool) ([]client.UFSTrouble, error) {
+func (e *checker) askUnderStores(ctx context.Context, master string, workers bool) ([]client.UFSTrouble, error) {
 	c, err := e.dial(ctx, master)
 	if err != nil {
 		return nil, err
@@ -59,9 +58,9 @@ func (e *exam) askUnderStores(ctx context.Context, master string, workers bool) 
 	return list, errors.Join(err, c.Close())
 }
 
-// tellUnderStores says of each under-store whom it does not serve. Where it serves
-// another worker, that one's readers are served all the same.
-func (e *exam) tellUnderStores(st *client.Status, troubles []client.UFSTrouble, from source) {
+// reportUnderStores reports the members for which each under-store fails. A failing worker is
+// only a warning while another worker can read for it.
+func (e *checker) reportUnderStores(st *client.Status, failures []client.UFSTrouble, from source) {
 	live := 0
 	for _, w := range st.Workers {
 		if w.State == "live" || w.State == "draining" {
@@ -70,7 +69,7 @@ func (e *exam) tellUnderStores(st *client.Status, troubles []client.UFSTrouble, 
 	}
 	for _, m := range st.UFS {
 		check, unserved := "under-store "+m.Path, 0
-		of := slices.DeleteFunc(slices.Clone(troubles), func(t client.UFSTrouble) bool { return t.Path != m.Path })
+		of := slices.DeleteFunc(slices.Clone(failures), func(t client.UFSTrouble) bool { return t.Path != m.Path })
 		for _, t := range of {
 			if t.Role == "worker" {
 				unserved++
@@ -79,9 +78,9 @@ func (e *exam) tellUnderStores(st *client.Status, troubles []client.UFSTrouble, 
 		for _, t := range of {
 			detail := fmt.Sprintf("%s does not serve %s %s: %s", m.URI, t.Role, t.Member, t.Error)
 			if t.Role == "worker" && unserved < live {
-				e.Warn(check, detail, "mend what it reaches the under-store with; until then other workers read for it")
+				e.Warn(check, detail, "fix its credentials or its route to the under-store; until then other workers read for it")
 			} else {
-				e.Problem(check, detail, "mend it, or what the cluster reaches it with; what is cached is served meanwhile")
+				e.Problem(check, detail, "fix the under-store, or the cluster's credentials or route to it; cached data is served meanwhile")
 			}
 		}
 		switch {
@@ -89,15 +88,15 @@ func (e *exam) tellUnderStores(st *client.Status, troubles []client.UFSTrouble, 
 		case from == refused:
 			e.OK(check, "%s is not tested: only administrators may do that", m.URI)
 		case from == reported:
-			e.OK(check, "no master or worker reports trouble with %s", m.URI)
+			e.OK(check, "no master or worker reports errors with %s", m.URI)
 		default:
 			e.OK(check, "%s serves the masters and %s", m.URI, text.Plural(int64(live), "worker", "workers"))
 		}
 	}
 }
 
-// tellLeftOut warns of names that lists of under-stores do not show.
-func (e *exam) tellLeftOut(mounts []client.MountLeftOut) {
+// reportLeftOut warns of names that listings of under-stores leave out.
+func (e *checker) reportLeftOut(mounts []client.MountLeftOut) {
 	const most = 3 // named in one finding
 	for _, m := range mounts {
 		var names []string

@@ -12,19 +12,20 @@ const earlier = "earlier"
 
 // checkVersions says when members of the cluster run different versions, as
 // during an upgrade.
-func (e *exam) checkVersions(st *client.Status) {
+func (e *checker) checkVersions(st *client.Status) {
 	const check = "versions"
 	switch {
 	case len(st.Builds) == 1:
 		e.OK(check, "all members run %s", VersionText(st.Builds[0].Version, true))
 	case len(st.Features) > 0:
-		e.Warn(check, BuildsText(st.Builds), "upgrade the others too; the earlier version cannot come back: millrace status says why")
+		e.Warn(check, BuildsText(st.Builds), "upgrade the others too; a downgrade is no longer possible: millrace status says why")
 	default:
-		e.Warn(check, BuildsText(st.Builds), "upgrade the others too, or go back to the earlier version")
+		e.Warn(check, BuildsText(st.Builds), "upgrade the others too, or downgrade")
 	}
 }
 
-// VersionText is a member's version in a table; heard says that it is there.
+// VersionText formats a member's version for a table. heard means that the member has reported
+// in.
 func VersionText(version string, heard bool) string {
 	switch {
 	case version != "":
@@ -36,7 +37,7 @@ func VersionText(version string, heard bool) string {
 	}
 }
 
-// BuildsText says who runs what.
+// BuildsText describes how many members run each version.
 func BuildsText(builds []client.BuildCount) string {
 	if len(builds) == 0 {
 		return earlier + ", that of the master which answered"

@@ -11,7 +11,7 @@ import (
 	"millrace/internal/security"
 )
 
-// Caller is who makes one request. The zero value may do nothing.
+// Caller is the principal that makes one request. The zero value may do nothing.
 type Caller struct {
 	free            bool // security is off
 	rights, gateway access.Rights
@@ -20,24 +20,25 @@ type Caller struct {
 	from    string
 }
 
-// May reports whether he has a level at a path, and the gateway has it too.
+// May reports whether both the caller and the gateway have a level of access at a path.
 func (c *Caller) May(l access.Level, p string) bool {
 	return c.free || c.rights.May(l, p) && c.gateway.May(l, p)
 }
 
-// ReadsAll reports whether nothing is hidden from him.
+// ReadsAll reports whether the caller may read the whole namespace.
 func (c *Caller) ReadsAll() bool { return c.May(access.Read, "/") }
 
-// Unbounded reports whether only the gateway's grants bound him at a level. What the masters
-// allow the gateway then needs no second look.
+// Unbounded reports whether only the gateway's own grants limit the caller at a level. Whatever
+// the masters allow the gateway then needs no further check.
 func (c *Caller) Unbounded(l access.Level) bool { return c.free || c.rights.May(l, "/") }
 
-// Sees reports whether a name may be shown to him.
+// Sees reports whether a name may be shown to the caller.
 func (c *Caller) Sees(p string, isDir bool) bool {
 	return c.free || c.rights.Sees(p, isDir) && c.gateway.Sees(p, isDir)
 }
 
-// Check is May with an error, errs.Permission, that says who lacks the grant.
+// Check is like May, but returns an errs.Permission that says whether the caller or the gateway
+// lacks the grant.
 func (c *Caller) Check(l access.Level, p string) error {
 	if c.May(l, p) {
 		return nil
@@ -48,7 +49,7 @@ func (c *Caller) Check(l access.Level, p string) error {
 	return errs.Wrap(c.gateway.Check(l, p), "the gateway itself lacks a grant", "")
 }
 
-// Authorize returns errs.Permission unless both he and the gateway may make a change.
+// Authorize returns errs.Permission unless both the caller and the gateway may make a change.
 func (c *Caller) Authorize(change access.Change) error {
 	if c.free {
 		return nil
@@ -59,8 +60,8 @@ func (c *Caller) Authorize(change access.Change) error {
 	return errs.Wrap(c.gateway.Authorize(change), "the gateway itself lacks a grant", "")
 }
 
-// Context returns a context whose calls name the caller to the masters. alias stands for a
-// caller without a name.
+// Context returns a context whose calls name the caller to the masters. An anonymous caller is
+// named by alias.
 func (c *Caller) Context(ctx context.Context, alias string) context.Context {
 	if c.rights.Name == "" || c.rights.Name == access.Everyone {
 		return security.ForUser(ctx, alias)
@@ -68,7 +69,7 @@ func (c *Caller) Context(ctx context.Context, alias string) context.Context {
 	return security.ForUser(ctx, c.rights.Name)
 }
 
-// Roots returns the topmost paths at which grants give him a level, in order.
+// Roots returns the topmost paths at which the caller has a level of access, sorted.
 func (c *Caller) Roots(l access.Level) (roots []string) {
 	for _, g := range slices.Concat(c.rights.Grants, c.gateway.Grants) {
 		if c.May(l, g.Path) && (g.Path == "/" || !c.May(l, path.Dir(g.Path))) {
@@ -79,12 +80,12 @@ func (c *Caller) Roots(l access.Level) (roots []string) {
 	return slices.Compact(roots)
 }
 
-// Refused adds to the audit log that a call of his was refused.
+// Refused records a refused call in the audit log.
 func (c *Caller) Refused(call, target string, why error) {
 	_ = c.through.Refuse(security.Caller{Identity: c.identity(), From: c.from}, call, target, why) // returns why
 }
 
-// Did adds to the audit log a call that he was allowed, and how it failed, if it did.
+// Did records an authorized call in the audit log, with its error if it failed.
 func (c *Caller) Did(call, target string, failure error) {
 	e := audit.Event{Who: c.identity().String(), From: c.from, Call: call, Target: target}
 	if failure != nil {

@@ -1,13 +1,13 @@
-// Package judge says what the callers of a gateway may do. A gateway reads with its own
-// identity and answers much from what it has kept, so neither masters nor workers can judge
-// its callers for it.
+// Package judge authorizes the callers of a gateway. A gateway reads with its own identity and
+// answers many requests from its caches, so masters and workers cannot authorize its callers for
+// it.
 //
 // Invariants:
-//   - Nobody may do more than the gateway itself.
-//   - A refusal does not depend on what exists beyond the caller's grants.
-//   - The masters' answers are used for as long as access.Cache says. Without one, a request
-//     fails.
-//   - While security is off, nobody is asked and nothing is allocated.
+//   - No caller may do more than the gateway itself.
+//   - A refusal does not depend on what exists outside the caller's grants.
+//   - Grants and keys from the masters are cached as access.Cache describes. A request fails if
+//     they are neither cached nor available.
+//   - While security is off, authorization makes no calls and no allocations.
 package judge
 
 import (
@@ -21,15 +21,16 @@ import (
 	"millrace/internal/security"
 )
 
-// Masters are the questions that a Judge asks, as the SDK has them.
+// Masters is the part of the SDK from which the authorizer gets grants and keys.
 type Masters interface {
 	OwnRights(ctx context.Context) (access.Rights, error)
 	RightsOf(ctx context.Context, name string) (access.Rights, error)
 	SigningKey(ctx context.Context, accessKey, day, region string) ([]byte, access.Rights, error)
 }
 
-// Judge knows the rights of a gateway and of its callers. The zero value is that of a
-// gateway without security. It is safe for concurrent use, and copies are the same Judge.
+// Judge is a gateway's authorizer: it knows the rights of the gateway and of its callers. The
+// zero value is for a gateway without security. It is safe for concurrent use, and copies share
+// their state.
 type Judge struct {
 	security.Transport
 
@@ -38,19 +39,19 @@ type Judge struct {
 	keys   *access.Cache[Scope, Key]
 }
 
-// itself stands for the gateway among the names.
+// itself is the key of the gateway's own rights in Judge.rights.
 const itself = ""
 
-// Scope is what a signature for S3 says of its key.
+// Scope is the credential scope of an S3 signature.
 type Scope struct{ AccessKey, Day, Region string }
 
-// Key signs within one Scope.
+// Key is the signing key for one Scope, with the rights of its holder.
 type Key struct {
 	Signing []byte
 	Holder  access.Rights
 }
 
-// New returns the Judge of a gateway. It starts nothing.
+// New returns a gateway's authorizer. It starts no goroutines.
 func New(t security.Transport, m Masters) Judge {
 	return Judge{
 		Transport: t, uid: os.Geteuid(),
@@ -61,7 +62,7 @@ func New(t security.Transport, m Masters) Judge {
 				r, err = m.RightsOf(ctx, name)
 			}
 			if errors.Is(err, errs.Unsupported) && !t.Required() {
-				return access.All(name), nil // an earlier release leads, which knows no grants
+				return access.All(name), nil // the leader runs a release without grants
 			}
 			return r, err
 		}),
@@ -72,11 +73,11 @@ func New(t security.Transport, m Masters) Judge {
 	}
 }
 
-// Key returns a signing key of a pair that the masters keep; errs.NotFound if they have none.
+// Key returns the signing key of a key pair that the masters keep, or errs.NotFound.
 func (j Judge) Key(ctx context.Context, s Scope) (Key, error) { return j.keys.Get(ctx, s) }
 
-// Holder returns the caller who has proved that he has these rights. Like the methods
-// below, it returns beside an error a Caller who may do nothing, for the audit log.
+// Holder returns an authenticated caller that has these rights. On error it returns a Caller
+// without rights, for the audit log; so do Nameless and User.
 func (j Judge) Holder(ctx context.Context, from string, r access.Rights) (Caller, error) {
 	c := j.Stranger(from)
 	c.rights.Name = r.Name
@@ -87,11 +88,11 @@ func (j Judge) Holder(ctx context.Context, from string, r access.Rights) (Caller
 	return c, err
 }
 
-// Stranger returns a caller who may do nothing.
+// Stranger returns an unauthenticated caller, which may do nothing.
 func (j Judge) Stranger(from string) Caller { return Caller{through: j.Transport, from: from} }
 
-// Nameless returns a caller who is let in and has no name. Where security is required he has
-// the rights of access.Everyone, and elsewhere those of the gateway.
+// Nameless returns an anonymous caller. It has the rights of access.Everyone where security is
+// required, and otherwise those of the gateway.
 func (j Judge) Nameless(ctx context.Context, from string) (Caller, error) {
 	switch {
 	case !j.On():
@@ -103,7 +104,7 @@ func (j Judge) Nameless(ctx context.Context, from string) (Caller, error) {
 	}
 }
 
-// User returns the caller who is a user of this host, by the kernel's word.
+// User returns the caller for a local user whose uid the kernel has reported.
 func (j Judge) User(ctx context.Context, uid int) (Caller, error) {
 	if !j.On() {
 		return Caller{free: true}, nil
@@ -112,15 +113,15 @@ func (j Judge) User(ctx context.Context, uid int) (Caller, error) {
 	switch name, listed := j.LocalName(uid); {
 	case listed:
 		return j.named(ctx, from, name)
-	case uid == j.uid: // he can read the gateway's key
+	case uid == j.uid: // this user can read the gateway's key anyway
 		return j.Holder(ctx, from, access.All(j.Identity().Name))
 	default:
 		return j.Nameless(ctx, from)
 	}
 }
 
-// HasOwnGrants reports whether grants say what a user of this host may do. If not, he is let in
-// with the gateway's rights whoever he is, which is not enough for writing.
+// HasOwnGrants reports whether grants decide what a local user may do. If not, any user gets the
+// gateway's rights, which is not enough to authorize writes.
 func (j Judge) HasOwnGrants(uid int) bool {
 	if !j.On() {
 		return false

@@ -12,16 +12,16 @@ import (
 	"millrace/internal/errs"
 )
 
-// Names are the questions about the namespace, as the SDK has them.
+// Names is the part of the SDK that looks up and lists paths.
 type Names interface {
 	Stat(ctx context.Context, path string, o client.StatOptions) (*client.Entry, error)
 	List(ctx context.Context, path string, o client.ListOptions) iter.Seq2[*client.Entry, error]
 }
 
-// List is the SDK's list of a clean path, as far as the caller may see it.
+// List lists a clean path, and yields only what the caller may see.
 //
-// A directory above his grants is not listed and sifted: its list is put together from the
-// grants. So what is hidden costs nothing, counts for no limit, and is named by no failure.
+// The listing of a directory above the caller's grants is built from the grants, not filtered.
+// Hidden entries thus cost nothing, count toward no limit, and appear in no error.
 func (c *Caller) List(ctx context.Context, n Names, dir string, o client.ListOptions) iter.Seq2[*client.Entry, error] {
 	if c.May(access.Read, dir) {
 		return n.List(ctx, dir, o)
@@ -45,8 +45,8 @@ func (c *Caller) List(ctx context.Context, n Names, dir string, o client.ListOpt
 	}
 }
 
-// ways returns the paths below dir that a list is made of: those of grants if it is
-// recursive, and else the children on the way to them.
+// ways returns the paths below dir from which a listing is built: the granted paths if it is
+// recursive, and otherwise the children of dir that lead to them.
 func (c *Caller) ways(dir string, o client.ListOptions) (paths []string) {
 	dir = strings.TrimSuffix(dir, "/") + "/"
 	for _, p := range c.Roots(access.Read) {
@@ -63,7 +63,7 @@ func (c *Caller) ways(dir string, o client.ListOptions) (paths []string) {
 	return slices.Compact(paths)
 }
 
-// tops returns what there is at the ways, in the order of a list.
+// tops returns the entries that exist at the paths of ways, in listing order.
 func (c *Caller) tops(ctx context.Context, n Names, dir string, o client.ListOptions) (tops []*client.Entry, err error) {
 	if !c.Sees(dir, true) {
 		return nil, c.Check(access.Read, dir)
@@ -78,14 +78,14 @@ func (c *Caller) tops(ctx context.Context, n Names, dir string, o client.ListOpt
 			tops = append(tops, e)
 		}
 	}
-	slices.SortFunc(tops, func(a, b *client.Entry) int { return strings.Compare(place(a), place(b)) })
+	slices.SortFunc(tops, func(a, b *client.Entry) int { return strings.Compare(sortKey(a), sortKey(b)) })
 	return tops, nil
 }
 
-// expand yields what stands for one of the tops in a list.
+// expand yields the part of a listing that comes from one entry of tops.
 func expand(ctx context.Context, n Names, top *client.Entry, o client.ListOptions) iter.Seq2[*client.Entry, error] {
 	return func(yield func(*client.Entry, error) bool) {
-		at := place(top)
+		at := sortKey(top)
 		inside := top.Dir && o.After != at && strings.HasPrefix(o.After, at)
 		if !top.Dir || !o.Recursive {
 			if at > o.After || inside {
@@ -106,8 +106,8 @@ func expand(ctx context.Context, n Names, top *client.Entry, o client.ListOption
 	}
 }
 
-// place returns what an entry is ordered by.
-func place(e *client.Entry) string {
+// sortKey returns what a listing orders an entry by.
+func sortKey(e *client.Entry) string {
 	if e.Dir {
 		return e.Path + "/"
 	}

@@ -12,8 +12,7 @@ import (
 	"millrace/internal/sendfile"
 )
 
-// fillStep is how much of a cached file is read at a time that could not be sent from
-// the disk.
+// fillStep is the size of the reads that take over when sendfile fails on a cached file.
 const fillStep = 128 << 10
 
 // write writes b and the body.
@@ -39,19 +38,18 @@ func (c *conn) write(ctx context.Context, b []byte) error {
 	return c.writeBytes(buffers)
 }
 
-// extend gives the client the time again to take something. Setting a deadline costs more
-// than looking at the clock, so it is done now and then.
+// extend renews the write deadline. Setting a deadline costs more than reading the clock, so most
+// calls leave it as it is.
 func (c *conn) extend() error {
 	now := time.Now()
-	if now.Sub(c.extended) < c.patience/8 {
+	if now.Sub(c.extended) < c.writeTimeout/8 {
 		return nil
 	}
 	c.extended = now
-	return c.nc.SetWriteDeadline(now.Add(c.patience))
+	return c.nc.SetWriteDeadline(now.Add(c.writeTimeout))
 }
 
-// writeBytes writes buffers. A client may take as long as it likes, as long as it goes on
-// taking.
+// writeBytes writes buffers. It does not time out while the client keeps reading.
 func (c *conn) writeBytes(left net.Buffers) error {
 	for {
 		if err := c.extend(); err != nil {
@@ -64,8 +62,8 @@ func (c *conn) writeBytes(left net.Buffers) error {
 	}
 }
 
-// writeFile writes a part of a cached file from there, and what cannot be read there
-// from where the SDK finds it.
+// writeFile sends a part of a cached file. If the file cannot be read, it reads the rest through
+// the SDK.
 func (c *conn) writeFile(ctx context.Context, part *segment) error {
 	sent, err := c.sendFile(part)
 	if err == nil || sent == part.size || !errors.Is(err, errNotRead) {
@@ -73,7 +71,7 @@ func (c *conn) writeFile(ctx context.Context, part *segment) error {
 	}
 	f, err := c.s.deps.Client.OpenEntry(ctx, part.e)
 	if err != nil {
-		return err // the answer cannot be ended: the connection is
+		return err // the answer cannot be completed, so the connection is closed
 	}
 	defer f.Close()
 	b := make([]byte, fillStep)
@@ -89,7 +87,7 @@ func (c *conn) writeFile(ctx context.Context, part *segment) error {
 	return nil
 }
 
-// errNotRead says that a cached file does not give its bytes.
+// errNotRead means that sendfile failed because of the cached file, not the socket.
 var errNotRead = errors.New("the cached file cannot be read")
 
 // sendFile has the kernel send a part of a file, and returns how much was sent.
@@ -113,7 +111,7 @@ func (c *conn) sendFile(part *segment) (sent int64, err error) {
 			var n int
 			n, failed = sendfile.Send(int(fd), from, &off, int(part.size-sent))
 			sent += int64(n)
-			return n > 0 || !errors.Is(failed, unix.EAGAIN) // when some were taken, the time begins anew
+			return n > 0 || !errors.Is(failed, unix.EAGAIN) // progress renews the deadline
 		})
 		switch {
 		case err != nil:

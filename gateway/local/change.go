@@ -21,7 +21,7 @@ type change struct {
 // removal is a file as a listing has shown it.
 type removal struct {
 	path    name
-	version []byte // of the request's text
+	version []byte // points into the request's text
 }
 
 func (r *removal) field(s *scanner, key []byte) (err error) {
@@ -36,7 +36,7 @@ func (r *removal) field(s *scanner, key []byte) (err error) {
 	return err
 }
 
-// changeField takes the value of a field of change, or else of file.
+// changeField parses the value of a field of change, or else of file.
 func (r *request) changeField(s *scanner, key []byte) (err error) {
 	switch string(key) {
 	case "to":
@@ -131,7 +131,7 @@ func (t *task) mkdir() error {
 	return t.describe(t.c.s.changer.Mkdir(t.asCaller(), p, client.MkdirOptions{Parents: t.q.parents}))
 }
 
-// done answers with nothing, or with the error.
+// done answers with an empty object, or with the error.
 func (t *task) done(err error) error {
 	t.c.a.json = append(t.c.a.json, "{}"...)
 	return err

@@ -16,7 +16,7 @@ type Client interface {
 	Jobs
 }
 
-// Names are the questions about the namespace.
+// Names is the part of a Client that looks up and lists paths.
 type Names interface {
 	// Stat describes a path.
 	Stat(ctx context.Context, path string, o client.StatOptions) (*client.Entry, error)
@@ -24,28 +24,27 @@ type Names interface {
 	List(ctx context.Context, path string, o client.ListOptions) iter.Seq2[*client.Entry, error]
 	// ListUFS returns the under-store mounts.
 	ListUFS(ctx context.Context) ([]client.UFSMount, error)
-	// Known returns a file that needs no question, with its ticket; nil if there is none.
+	// Known returns a file's cached entry with its ticket, or nil.
 	Known(path string) *client.Entry
-	// Remember has Known know these entries.
+	// Remember caches entries for Known.
 	Remember(entries []*client.Entry)
 }
 
-// Files give the bytes.
+// Files is the part of a Client that reads files.
 type Files interface {
-	// OpenEntry opens the version of a file that e has the ticket of.
+	// OpenEntry opens the version of a file that e's ticket names.
 	OpenEntry(ctx context.Context, e *client.Entry) (File, error)
-	// Descriptors returns for each entry the cached file of this host that has all of
-	// its bytes; nil where there is none, and for an entry that is nil.
+	// Descriptors returns a descriptor for each entry that is fully cached on this host. The
+	// others, and nil entries, get nil.
 	Descriptors(ctx context.Context, entries []*client.Entry) []Descriptor
-	// PrepareDescriptors begins to get the descriptors of files, and to fetch those of
-	// at most a page for it, and returns at once.
+	// PrepareDescriptors gets the descriptors of files in the background. Files of at most one
+	// page are fetched first if need be.
 	PrepareDescriptors(entries []*client.Entry)
-	// OnRecall calls f, which returns at once, with what is wanted back of the
-	// descriptors, until stop.
+	// OnRecall calls f for each recall of descriptors, until stop is called. f must not block.
 	OnRecall(f func(client.Recall)) (stop func())
 }
 
-// Jobs are the load jobs.
+// Jobs is the part of a Client that manages load jobs.
 type Jobs interface {
 	SubmitLoad(ctx context.Context, paths []string) (string, error)
 	Job(ctx context.Context, id string) (client.Job, error)
@@ -54,7 +53,7 @@ type Jobs interface {
 	CancelJob(ctx context.Context, id string) (client.Job, error)
 }
 
-// Changer is what a Client has besides if the gateway is to write. That of ClientOf has it.
+// Changer is implemented by a Client that can write, such as the one from ClientOf.
 type Changer interface {
 	OpenWriter(ctx context.Context, path string, o client.WriteOptions) (*client.Writer, error)
 	Remove(ctx context.Context, path string, o client.RemoveOptions) error
@@ -62,7 +61,8 @@ type Changer interface {
 	Mkdir(ctx context.Context, path string, o client.MkdirOptions) (*client.Entry, error)
 }
 
-// BatchRemover is a Changer that removes many files with one request. That of ClientOf is one.
+// BatchRemover is a Changer that removes many files with one request. The Client from ClientOf
+// implements it.
 type BatchRemover interface {
 	Changer
 	// RemoveFiles removes files of one directory, and reports for each whether it is known
@@ -82,22 +82,22 @@ type File interface {
 
 // Descriptor is an open local file that has all bytes of a version.
 type Descriptor interface {
-	// FD is the number of the descriptor, good until Close.
+	// FD is the number of the descriptor, valid until Close.
 	FD() int
 	// Extent says which bytes of the local file are the version.
 	Extent() (base, length int64)
 	// ReadAt fills p from the version's bytes at off, or fails.
 	ReadAt(p []byte, off int64) (int, error)
-	// ID is that of the version.
+	// ID identifies the version.
 	ID() block.FileID
-	// IsRecalled reports whether the descriptor is wanted back.
+	// IsRecalled reports whether the worker has recalled the descriptor.
 	IsRecalled() bool
-	// Count tells that n bytes are read by others, for the cluster's counters.
+	// Count adds n bytes that are read without ReadAt to the cluster's counters.
 	Count(n int64)
 	Close() error
 }
 
-// ClientOf returns the Client that stands on the SDK.
+// ClientOf adapts the SDK to Client.
 func ClientOf(c *client.Client) Client { return sdk{c} }
 
 type sdk struct{ *client.Client }

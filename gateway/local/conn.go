@@ -22,66 +22,66 @@ import (
 
 const (
 	frameHeader = 8
-	// readBuffer is for the requests that arrive. Of larger ones the rest is read in
-	// its place.
+	// readBuffer is the size of the buffer for incoming requests. The rest of a larger request
+	// bypasses it.
 	readBuffer = 4 << 10
-	// keepBuffer is how much of a connection's buffers stays between requests.
+	// keepBuffer is the largest buffer that a connection keeps between requests.
 	keepBuffer = 128 << 10
-	// frameTimeout is how long the rest of a request may take, and takeTimeout how
-	// long a client may take nothing of its answer.
+	// frameTimeout limits the wait for the rest of a request, and stallTimeout the time for which
+	// a client may read nothing of its answer.
 	frameTimeout = 30 * time.Second
-	takeTimeout  = time.Minute
+	stallTimeout = time.Minute
 )
 
 // conn is one connection. All of it belongs to the goroutine of serve.
 type conn struct {
-	s      *Server
-	nc     net.Conn
-	in     *bufio.Reader
-	uid    int    // of the client
-	user   string // whose slot it holds
-	passes bool   // this client may have descriptors
-	// patience is how long the client may take nothing of an answer.
-	patience time.Duration
-	extended time.Time // when the client got that time last
-	text     []byte
-	name     string // that it gave
-	a        answer
-	unread   int64  // of the request's body
-	draft    *draft // nil: no file is being written
+	s       *Server
+	nc      net.Conn
+	in      *bufio.Reader
+	uid     int    // of the client
+	user    string // whose slot it holds
+	passFDs bool   // this client may have descriptors
+	// writeTimeout is how long the client may read nothing of an answer.
+	writeTimeout time.Duration
+	extended     time.Time // when the write deadline was last renewed
+	text         []byte
+	name         string // from hello
+	a            answer
+	unread       int64  // of the request's body
+	draft        *draft // nil: no file is being written
 	// announced says that the first byte of the next answer was sent already; see await.
 	announced bool
 }
 
-// answer is what goes back for one request.
+// answer is the response to one request.
 type answer struct {
-	json []byte // behind frameHeader bytes of room
+	json []byte // starts with frameHeader bytes that send fills in
 	fds  []Descriptor
 	held []Descriptor // that the body refers to
 	body []segment
-	room *room
-	text int64 // of the common room, for a long list
+	buf  *buffer
+	text int64 // bytes of the shared budget that a long listing has reserved
 }
 
-// segment is a part of the body: bytes, or a part of a cached file, which leaves without
-// coming through this process.
+// segment is a part of the body: either bytes, or a range of a cached file that the kernel sends
+// without copying it through this process.
 type segment struct {
 	b    []byte
-	from Descriptor // nil: b is it
+	from Descriptor // nil: send b
 	e    *client.Entry
 	off  int64
 	size int64
 }
 
-func newConn(s *Server, nc net.Conn, passes bool) *conn {
+func newConn(s *Server, nc net.Conn, passFDs bool) *conn {
 	uid, ok := peercred.UID(nc)
 	if !ok {
 		uid = noUser
 	}
-	return &conn{s: s, uid: uid, user: fairshare.Peer(nc), nc: nc, in: bufio.NewReaderSize(nc, readBuffer), passes: passes, patience: takeTimeout}
+	return &conn{s: s, uid: uid, user: fairshare.Peer(nc), nc: nc, in: bufio.NewReaderSize(nc, readBuffer), passFDs: passFDs, writeTimeout: stallTimeout}
 }
 
-// serve does one request after the other, until the client leaves.
+// serve handles requests one at a time, until the client disconnects.
 func (c *conn) serve(ctx context.Context) {
 	defer c.dropDraft()
 	for {
@@ -106,7 +106,7 @@ func (c *conn) serve(ctx context.Context) {
 	}
 }
 
-// read returns the JSON of the next request, good until the next call.
+// read returns the JSON of the next request, valid until the next call.
 func (c *conn) read() ([]byte, error) {
 	if err := c.await(); err != nil {
 		return nil, err
@@ -136,14 +136,14 @@ func (c *conn) read() ([]byte, error) {
 	return c.text, c.nc.SetReadDeadline(time.Time{})
 }
 
-// do answers one request, and reports whether the connection goes on.
+// do answers one request, and reports whether the connection stays open.
 func (c *conn) do(ctx context.Context, q *request) bool {
-	t := &task{c: c, q: q, parent: ctx, passes: c.passes && !q.noFDs && !c.announced}
+	t := &task{c: c, q: q, parent: ctx, passFDs: c.passFDs && !q.noFDs && !c.announced}
 	for {
 		c.begin()
 		err := t.run()
 		t.end()
-		if errors.Is(err, errLeft) || !c.skipBody() {
+		if errors.Is(err, errDisconnected) || !c.skipBody() {
 			c.discard()
 			return false
 		}
@@ -154,8 +154,8 @@ func (c *conn) do(ctx context.Context, q *request) bool {
 		}
 		err = c.send(ctx)
 		c.discard()
-		if errors.Is(err, unix.ETOOMANYREFS) && t.passes { // too many descriptors are on their way to this user's programs
-			t.passes = false
+		if errors.Is(err, unix.ETOOMANYREFS) && t.passFDs { // this user has too many descriptors in flight
+			t.passFDs = false
 			continue
 		}
 		return err == nil
@@ -167,7 +167,7 @@ func (c *conn) begin() {
 	c.a.json = append(c.a.json[:0], make([]byte, frameHeader)...)
 }
 
-// discard gives back what the answer holds.
+// discard releases the descriptors and memory that the answer holds.
 func (c *conn) discard() {
 	closeAll(c.a.fds)
 	closeAll(c.a.held)
@@ -175,9 +175,9 @@ func (c *conn) discard() {
 	clear(c.a.held)
 	clear(c.a.body)
 	c.a.fds, c.a.held, c.a.body = c.a.fds[:0], c.a.held[:0], c.a.body[:0]
-	c.s.memory.give(c.a.room)
+	c.s.memory.give(c.a.buf)
 	c.s.memory.left.Add(c.a.text)
-	c.a.room, c.a.text = nil, 0
+	c.a.buf, c.a.text = nil, 0
 	if cap(c.a.json) > keepBuffer {
 		c.a.json = nil
 	}
@@ -186,12 +186,12 @@ func (c *conn) discard() {
 	}
 }
 
-// fail tells an error that ends the connection.
+// fail sends an error after which the connection is closed.
 func (c *conn) fail(ctx context.Context, err error) {
 	c.s.log.Debug("a program at the local gateway is refused", "client", c.name, "error", err)
 	c.begin()
 	c.a.json = appendError(c.a.json, err)
-	_ = c.send(ctx) // it may have left
+	_ = c.send(ctx) // the client may be gone
 }
 
 // send writes the answer: the descriptors with its first byte.
@@ -218,13 +218,13 @@ func (c *conn) send(ctx context.Context) error {
 	}
 	c.s.count.bytes.Add(float64(size))
 	err := c.write(ctx, rest)
-	c.tellAgain()
+	c.repeatRecalls()
 	return err
 }
 
-// tellAgain tells the watchers of those descriptors of the answer that were recalled
-// before the client had them: until then it could not know that it was meant.
-func (c *conn) tellAgain() {
+// repeatRecalls repeats the recall of descriptors in the answer. The client could not act on a
+// recall that came before it had the descriptor.
+func (c *conn) repeatRecalls() {
 	var files []block.FileID
 	for _, d := range c.a.fds {
 		if d.IsRecalled() {

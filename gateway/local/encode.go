@@ -10,12 +10,12 @@ import (
 	"millrace/client"
 )
 
-// Answers are appended to the connection's buffer, field by field: of a batch that
-// this host has whole, writing it by reflection would be a good part of the work.
+// Answers are appended to the connection's buffer field by field. For a batch that is fully
+// cached on this host, encoding by reflection would be much of the work.
 
 const hexDigits = "0123456789abcdef"
 
-// appendString appends s as a JSON string. Bytes that are no UTF-8 are replaced.
+// appendString appends s as a JSON string. Invalid UTF-8 is replaced.
 func appendString(b []byte, s string) []byte {
 	if !utf8.ValidString(s) {
 		s = strings.ToValidUTF8(s, "\ufffd")
@@ -102,7 +102,7 @@ func appendError(b []byte, err error) []byte {
 	return append(b, "}}"...)
 }
 
-// appendJSON appends what is not worth an encoder of its own.
+// appendJSON encodes by reflection, for answers that are not on the hot path.
 func appendJSON(b []byte, v any) ([]byte, error) {
 	text, err := json.Marshal(v)
 	return append(b, text...), err

@@ -22,7 +22,7 @@ func kindOf(err error) string {
 		errs.Unavailable: "unavailable",
 		errs.NotLeader:   "unavailable",
 		errs.NotCached:   "unavailable",
-		errs.Canceled:    "unavailable", // the gateway ends
+		errs.Canceled:    "unavailable", // the gateway is shutting down
 		errs.Throttled:   "throttled",
 		errs.Timeout:     "timeout",
 		errs.Busy:        "busy",

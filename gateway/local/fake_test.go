@@ -228,19 +228,19 @@ func (f *fakeClient) PrepareDescriptors(entries []*client.Entry) {
 	f.prepared = append(f.prepared, entries...)
 }
 
-func (f *fakeClient) OnRecall(tell func(client.Recall)) (stop func()) {
+func (f *fakeClient) OnRecall(sendRecall func(client.Recall)) (stop func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.recall = tell
+	f.recall = sendRecall
 	return func() {}
 }
 
 // recalled is what a worker wants back.
 func (f *fakeClient) recalled(r client.Recall) {
 	f.mu.Lock()
-	tell := f.recall
+	sendRecall := f.recall
 	f.mu.Unlock()
-	tell(r)
+	sendRecall(r)
 }
 
 func (f *fakeClient) SubmitLoad(context.Context, []string) (string, error) { return "j1", nil }

@@ -16,8 +16,9 @@ const (
 	idleShare = 8
 )
 
-// KeepIdle stops the closing of idle connections. It is for a process that ends by IdleSince:
-// there a connection is how a program says that it still needs the gateway.
+// KeepIdle stops the server from closing idle connections. It is for a process that uses
+// IdleSince to decide when to exit: there, an open connection means that a program still needs
+// the gateway.
 func (s *Server) KeepIdle() { s.keepsIdle.Store(true) }
 
 // await waits for the first byte of a request, and fails if the connection is to be closed.

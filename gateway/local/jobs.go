@@ -42,12 +42,12 @@ func (t *task) load() error {
 	return t.answerJob(&j)
 }
 
-// job tells the state of a load job, perhaps behind its next change.
+// job answers with the state of a load job, optionally after its next change.
 func (t *task) job() error {
 	if t.q.wait < 0 || t.q.wait > maxJobWait {
 		return errs.E(errs.Invalid, "look up load job", t.q.id, fmt.Errorf("wait %d: want 0 to %d ms", t.q.wait, maxJobWait))
 	}
-	if err := t.admitJob(); err != nil {
+	if err := t.authorizeJob(); err != nil {
 		return err
 	}
 	request := t.wait()
@@ -90,7 +90,7 @@ func (t *task) jobNow(ctx context.Context) error {
 
 // cancel ends a load job.
 func (t *task) cancel() error {
-	if err := t.admitJob(); err != nil {
+	if err := t.authorizeJob(); err != nil {
 		return err
 	}
 	j, err := t.c.s.deps.Client.CancelJob(t.asCaller(), t.q.id)
@@ -106,7 +106,7 @@ func (t *task) answerJob(j *client.Job) (err error) {
 	return err
 }
 
-// mounts tells where under-stores are bound.
+// mounts lists the under-store mounts that the caller may see.
 func (t *task) mounts() error {
 	list, err := t.c.s.deps.Client.ListUFS(t.wait())
 	if err != nil {

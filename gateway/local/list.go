@@ -8,16 +8,16 @@ import (
 )
 
 const (
-	// maxListText is where a list ends whose entries are long, in bytes.
+	// maxListText is the size of JSON, in bytes, at which a page of a listing ends.
 	maxListText = 8 << 20
-	// textStep is how much room a long list takes at a time.
+	// textStep is how much memory a long listing reserves at a time.
 	textStep = 512 << 10
 )
 
-// roomForText reports whether the JSON of an answer may grow on from n bytes: what is
-// long takes of the common room.
-func (c *conn) roomForText(n int) bool {
-	for int64(n) > ownRoom+c.a.text {
+// reserveText reports whether the JSON of an answer may grow beyond n bytes. What exceeds
+// connMemory is reserved from the shared budget.
+func (c *conn) reserveText(n int) bool {
+	for int64(n) > connMemory+c.a.text {
 		if !c.s.memory.reserve(textStep) {
 			return false
 		}
@@ -46,7 +46,7 @@ func (t *task) list() error {
 		if err != nil {
 			return err
 		}
-		if n == limit || n > 0 && (len(b) > maxListText || !t.c.roomForText(len(b))) {
+		if n == limit || n > 0 && (len(b) > maxListText || !t.c.reserveText(len(b))) {
 			b = append(b, `],"next":`...)
 			b = appendName(b, next)
 			b = append(b, '}')

@@ -4,7 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metrics count what the gateway does. They are there without a registerer too.
+// metrics count what the gateway does. They work without a registerer too.
 type metrics struct {
 	requests    *prometheus.CounterVec
 	items       prometheus.Counter

@@ -13,13 +13,13 @@ import (
 // parallel is how many files of one request are looked up or fetched at a time.
 const parallel = 32
 
-// hello tells who is there.
+// hello answers with the gateway's version and limits.
 func (t *task) hello() error {
 	t.c.name = fmt.Sprintf("%.100s", t.q.client)
 	b := t.c.a.json
 	b = append(b, `{"protocol":1,"version":`...)
 	b = appendString(b, t.c.s.deps.Version)
-	b = fmt.Appendf(b, `,"descriptors":%t,"limits":{"request":%d`, t.c.passes, maxRequest)
+	b = fmt.Appendf(b, `,"descriptors":%t,"limits":{"request":%d`, t.c.passFDs, maxRequest)
 	b = appendInt(b, "items", maxItems)
 	b = appendInt(b, "removals", maxRemovals)
 	b = appendInt(b, "descriptors", maxDescriptors)
@@ -50,22 +50,22 @@ func (t *task) describe(e *client.Entry, err error) error {
 	return err
 }
 
-// found is what is known of one of the files that were asked for.
+// found is the result of looking up one file of a request.
 type found struct {
 	e     *client.Entry
-	fixed bool // that version is meant, and no later one
+	fixed bool // a ticket has fixed the version
 	err   error
 }
 
-// known looks up a file that the caller may read without asking anybody; false: a master
-// must be asked.
+// known authorizes a file and looks it up by its ticket or in the SDK's cache. It returns false
+// if a master must be asked.
 func (t *task) known(f *file) (found, bool) {
 	p, err := f.path.clean()
 	if err != nil {
 		return found{err: err}, true
 	}
 	if !t.who.May(access.Read, p) {
-		return t.onTheWay(p), true
+		return t.statAncestor(p), true
 	}
 	if len(f.ticket) == 0 {
 		e := t.c.s.deps.Client.Known(p)
@@ -75,14 +75,14 @@ func (t *task) known(f *file) (found, bool) {
 	if err != nil {
 		return found{err: err}, true
 	}
-	if err := t.doubt(e); err != nil {
+	if err := t.verifyTicket(e); err != nil {
 		return found{e, true, err}, t.boundErr != nil
 	}
 	if !e.Ticket.Unsettled {
 		return found{e, true, nil}, true
 	}
-	// It was made a moment after the file was written, and no cache keeps what is read
-	// by it. By now there may be another one for the same version.
+	// The ticket was issued just after the file was written, so reads with it bypass the cache.
+	// By now there may be a better one for the same version.
 	if now := t.c.s.deps.Client.Known(p); now != nil && now.FileID == e.FileID {
 		return found{now, true, nil}, true
 	}
@@ -91,7 +91,7 @@ func (t *task) known(f *file) (found, bool) {
 
 // ask asks a master about a file that is not known.
 func (t *task) ask(f *found, path name) {
-	p, _ := path.clean() // known has seen that it is one
+	p, _ := path.clean() // known has validated it
 	e, err := t.c.s.deps.Client.Stat(t.wait(), p, client.StatOptions{WithTicket: true})
 	if err == nil {
 		t.c.s.deps.Client.Remember([]*client.Entry{e})
@@ -104,7 +104,7 @@ func (t *task) ask(f *found, path name) {
 	}
 }
 
-// lookUpAll looks up files, those that masters must be asked for beside each other.
+// lookUpAll looks up files. The calls to masters run concurrently.
 func (t *task) lookUpAll(n int, at func(i int) *file) []found {
 	all := make([]found, n)
 	var missing []int
@@ -130,8 +130,9 @@ func (t *task) lookUpAll(n int, at func(i int) *file) []found {
 	return all
 }
 
-// localOnes returns the descriptors of the files among them; of others nil.
-func (t *task) localOnes(all []found) []Descriptor {
+// localDescriptors returns a descriptor for each file that is fully cached on this host, and nil
+// for the others.
+func (t *task) localDescriptors(all []found) []Descriptor {
 	entries := make([]*client.Entry, len(all))
 	for i, f := range all {
 		if f.err == nil && !f.e.Dir {
@@ -141,7 +142,8 @@ func (t *task) localOnes(all []found) []Descriptor {
 	return t.c.s.deps.Client.Descriptors(t.parent, entries)
 }
 
-// passable reports whether a client can use a descriptor: the protocol's begin at 0.
+// passable reports whether a client can use a descriptor: the protocol requires the bytes to
+// begin at offset 0.
 func passable(d Descriptor) bool {
 	if d == nil {
 		return false
@@ -165,12 +167,12 @@ func closeAll(local []Descriptor) {
 	}
 }
 
-// open describes files, with the descriptors of those that are here.
+// open describes files, and passes the descriptors of those that are cached on this host.
 func (t *task) open() error {
 	all := t.lookUpAll(len(t.q.files), func(i int) *file { return &t.q.files[i] })
 	var local []Descriptor
-	if t.passes {
-		local = t.localOnes(all[:min(len(all), maxDescriptors)])
+	if t.passFDs {
+		local = t.localDescriptors(all[:min(len(all), maxDescriptors)])
 		defer closeAll(local)
 	}
 	b := t.c.a.json

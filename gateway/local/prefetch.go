@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// prefetchParallel is how many files are fetched at a time that nobody waits for,
-	// and prefetchWaiting how many more wait for their turn; others are forgotten.
+	// prefetchParallel is how many files are prefetched at a time, and prefetchWaiting how many
+	// more are queued. Any others are dropped.
 	prefetchParallel = 16
 	prefetchWaiting  = 4096
 	// prefetchStep is how much of a file is fetched by one read.
@@ -48,7 +48,7 @@ func (p *prefetcher) run(ctx context.Context) {
 	}
 }
 
-// add begins to fetch files, as far as there is room.
+// add begins to fetch files, and drops those that do not fit in the queue.
 func (p *prefetcher) add(entries []*client.Entry) {
 	small := make([]*client.Entry, 0, len(entries))
 	for _, e := range entries {
@@ -58,7 +58,7 @@ func (p *prefetcher) add(entries []*client.Entry) {
 		}
 		select {
 		case p.queue <- e:
-		default: // a hint
+		default: // a prefetch is only a hint
 		}
 	}
 	if len(small) > 0 {
@@ -66,7 +66,7 @@ func (p *prefetcher) add(entries []*client.Entry) {
 	}
 }
 
-// fetch reads a file, unless this host has it: what was read is cached.
+// fetch reads a file to get it cached, unless this host has it already.
 func (p *prefetcher) fetch(ctx context.Context, e *client.Entry) {
 	if d := p.client.Descriptors(ctx, []*client.Entry{e})[0]; d != nil {
 		_ = d.Close() // was only opened
@@ -89,7 +89,7 @@ func (p *prefetcher) fetch(ctx context.Context, e *client.Entry) {
 	}
 }
 
-// prefetch begins to fetch files, and answers at once if their names need no question.
+// prefetch looks up files and answers without waiting for their bytes.
 func (t *task) prefetch() error {
 	all := t.lookUpAll(len(t.q.files), func(i int) *file { return &t.q.files[i] })
 	entries := make([]*client.Entry, 0, len(all))

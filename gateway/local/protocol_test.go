@@ -231,7 +231,7 @@ func TestList(t *testing.T) {
 	}
 }
 
-// A list that is long ends where the common room does, and goes on from there.
+// A list that is long ends where the shared budget does, and goes on from there.
 func TestLongList(t *testing.T) {
 	f := newFakeClient()
 	long := strings.Repeat("x", 4000)
@@ -281,7 +281,7 @@ func TestOpen(t *testing.T) {
 		t.Errorf("%d bytes by the descriptor, %v", n, err)
 	}
 
-	// By its ticket nobody is asked, and all is as it was.
+	// With its ticket, no master is asked and the version stays the same.
 	f.mu.Lock()
 	stats := f.stats
 	f.mu.Unlock()
@@ -340,7 +340,7 @@ func TestJobs(t *testing.T) {
 	}
 }
 
-// A prefetch answers at once, and fetches files of all sizes behind that.
+// A prefetch answers at once, and fetches files of all sizes in the background.
 func TestPrefetch(t *testing.T) {
 	f, dir := newFakeClient(), t.TempDir()
 	f.add(t, "/small", "1", pattern(1000, 0), "")
@@ -355,8 +355,8 @@ func TestPrefetch(t *testing.T) {
 	})
 }
 
-// Watchers hear at once that they do, then what is recalled; who is too far behind is
-// told to close all.
+// A watcher gets a first answer at once, and then the recalls. One that lags too far is told to
+// close all descriptors.
 func TestWatch(t *testing.T) {
 	f := newFakeClient()
 	g := serve(t, f)
@@ -395,7 +395,7 @@ func TestWatch(t *testing.T) {
 	}
 
 	w := newWatcher()
-	for range maxWanted + 1 {
+	for range maxPending + 1 {
 		w.add(client.Recall{Files: []block.FileID{id}})
 	}
 	if r := w.take(); !r.All || r.Files != nil {
@@ -461,14 +461,14 @@ func TestTooManyConnections(t *testing.T) {
 		t.Errorf("%+v, %v", a, err)
 	}
 	first.Close()
-	eventually(t, "there is room again", func() bool {
+	eventually(t, "a connection is accepted again", func() bool {
 		_, err := g.dial(t).Call(m{"op": "hello"}, nil)
 		return err == nil
 	})
 }
 
-// What is recalled while an answer with its descriptor waits for other files is told once
-// more behind that answer: before, the client did not have it.
+// A descriptor that is recalled while its answer waits for other files is recalled again after
+// that answer: the client did not have it before.
 func TestRecallBeforeTheAnswer(t *testing.T) {
 	f := newFakeClient()
 	cached := f.add(t, "/cached", "1", pattern(5000, 1), t.TempDir())

@@ -14,18 +14,15 @@ import (
 )
 
 const (
-	// passFrom is from how many bytes on a descriptor costs less than the bytes in the
-	// answer.
+	// passFrom is the size from which passing a descriptor is cheaper than sending the bytes.
 	passFrom = 2 << 10
-	// sendFrom is from how many bytes on the kernel sends them from the cached file at a
-	// lower cost than by reading them here first.
+	// sendFrom is the size from which sendfile is cheaper than copying.
 	sendFrom = 16 << 10
-	// readAnew is how often the latest version of a file is looked for that changes
-	// while it is read.
-	readAnew = 3
+	// readTries limits the attempts to read a file that is replaced during the read.
+	readTries = 3
 )
 
-// part is what is answered of one item of a read.
+// part is the answer to one item of a read.
 type part struct {
 	found
 
@@ -33,12 +30,12 @@ type part struct {
 	d    Descriptor // nil: this host does not have the file whole
 	fd   int        // its number in the answer; -1: the bytes are in the body
 	want int64      // bytes that were asked for and that the file has
-	size int64      // of them that are answered
+	size int64      // how many of these are answered
 	p    []byte     // their place in the body; nil if they are sent from a cached file
 }
 
-// read answers parts of files: by descriptors, from what this host has, and by fetching
-// the rest all at once.
+// read answers with ranges of files: by descriptor or from the cached file where this host has
+// them, and by fetching the rest concurrently.
 func (t *task) read() error {
 	q := t.q.items
 	all := t.lookUpAll(len(q), func(i int) *file { return &q[i].file })
@@ -48,7 +45,7 @@ func (t *task) read() error {
 		parts[i].choose()
 	}
 	parts = t.cut(parts)
-	local := t.localOnes(all[:len(parts)])
+	local := t.localDescriptors(all[:len(parts)])
 	defer closeAll(local)
 	parts = t.place(parts, local)
 	t.fetch(parts)
@@ -78,7 +75,7 @@ func (t *task) cut(parts []part) []part {
 	for i := range parts {
 		switch p := &parts[i]; {
 		case p.err != nil:
-		case t.passes && p.want >= passFrom:
+		case t.passFDs && p.want >= passFrom:
 			large++
 		default:
 			total += p.want
@@ -92,17 +89,17 @@ func (t *task) cut(parts []part) []part {
 
 // byDescriptor reports whether a part is answered by a descriptor.
 func (t *task) byDescriptor(want int64, d Descriptor) bool {
-	return want >= passFrom && t.passes && passable(d)
+	return want >= passFrom && t.passFDs && passable(d)
 }
 
-// fromFile reports whether the part is sent from the cached file. The descriptor is given
-// back when all of it is in the socket, and not when the client has taken it.
+// fromFile reports whether the part is sent from the cached file. The descriptor is released once
+// the bytes are in the socket, which may be before the client has read them.
 func (p *part) fromFile(d Descriptor) bool {
 	return p.want >= sendFrom && d != nil && sendfile.Keeps(p.e.BlockSize)
 }
 
-// place gives each part its descriptor or its place in the body, and returns those that
-// have room, at least one.
+// place gives each part its descriptor or its place in the body, and returns those that fit, at
+// least one.
 func (t *task) place(parts []part, local []Descriptor) []part {
 	var total int64
 	for i := range parts {
@@ -110,10 +107,10 @@ func (t *task) place(parts []part, local []Descriptor) []part {
 			total += p.want
 		}
 	}
-	var room []byte
+	var buf []byte
 	if total > 0 {
-		t.c.a.room = t.c.s.memory.take(min(total, maxBody))
-		room = t.c.a.room.b
+		t.c.a.buf = t.c.s.memory.take(min(total, maxBody))
+		buf = t.c.a.buf.b
 	}
 	left := int64(maxBody)
 	for i := range parts {
@@ -131,11 +128,11 @@ func (t *task) place(parts []part, local []Descriptor) []part {
 			p.size = min(p.want, left)
 			p.d.Count(p.size)
 			left -= p.size
-		case int64(len(room)) < p.want && i > 0:
+		case int64(len(buf)) < p.want && i > 0:
 			return parts[:i]
 		default:
-			p.d, p.size = local[i], min(p.want, int64(len(room)))
-			p.p, room = room[:p.size:p.size], room[p.size:]
+			p.d, p.size = local[i], min(p.want, int64(len(buf)))
+			p.p, buf = buf[:p.size:p.size], buf[p.size:]
 			left -= p.size
 		}
 	}
@@ -144,7 +141,7 @@ func (t *task) place(parts []part, local []Descriptor) []part {
 
 // fetch fills in the bytes of the body.
 func (t *task) fetch(parts []part) {
-	if t.c.a.room == nil {
+	if t.c.a.buf == nil {
 		return
 	}
 	var group errgroup.Group
@@ -168,12 +165,12 @@ func (t *task) fetch(parts []part) {
 	_ = group.Wait() // there are no errors
 }
 
-// fill reads a part. If no version was asked for, and the one that was there is gone,
-// it reads the one that is there now.
+// fill reads a part. If the file was replaced and no ticket fixes the version, it reads the new
+// one.
 func (t *task) fill(ctx context.Context, p *part) error {
 	for try := 1; ; try++ {
 		err := t.fillFrom(ctx, p)
-		if p.fixed || try == readAnew || !errors.Is(err, errs.Stale) {
+		if p.fixed || try == readTries || !errors.Is(err, errs.Stale) {
 			return err
 		}
 		if p.e, err = t.c.s.deps.Client.Stat(ctx, p.e.Path, client.StatOptions{WithTicket: true}); err != nil {
@@ -240,7 +237,7 @@ func (t *task) write(parts []part) error {
 		} else if p.size > 0 {
 			t.c.a.body = append(t.c.a.body, p.segment())
 		}
-		if p.size < p.want && !p.fixed { // the rest is to be of the same version
+		if p.size < p.want && !p.fixed { // so that the rest comes from the same version
 			var err error
 			b = append(b, `,"ticket":"`...)
 			if b, err = appendTicket(b, p.e); err != nil {

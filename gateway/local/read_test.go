@@ -183,7 +183,7 @@ func TestUnsettled(t *testing.T) {
 	}
 }
 
-// Without common room answers are small, and whole all the same; what was taken of it
+// Without a shared budget answers are small, and whole all the same; what was taken of it
 // comes back.
 func TestLittleMemory(t *testing.T) {
 	f := newFakeClient()
@@ -198,7 +198,7 @@ func TestLittleMemory(t *testing.T) {
 	const least = 1 << 20
 	g := serve(t, f, func(c *Config, _ *Deps) { c.Memory = least })
 	c := g.dial(t)
-	// Clients that take nothing of their answers hold what they got, and nobody else.
+	// Clients that do not read their answers keep their memory, but delay no other client.
 	for range 3 {
 		slow := g.dial(t)
 		if err := slow.Send([]byte(`{"op":"read","items":[{"path":"/19"},{"path":"/18"}]}`)); err != nil {
@@ -216,7 +216,7 @@ func TestLittleMemory(t *testing.T) {
 	}
 }
 
-// Users who may not have descriptors get bytes, and so does who says that he wants
+// Users who may not have descriptors get bytes, and so does a client that says it wants
 // none.
 func TestWithoutDescriptors(t *testing.T) {
 	testenv.Require(t, testenv.Root)
@@ -309,7 +309,7 @@ func TestSentFromTheDisk(t *testing.T) {
 // from there: the client may take them later.
 func TestGivenBackBeforeItIsTaken(t *testing.T) {
 	f := newFakeClient()
-	data := pattern(100_000, 1) // a socket has room for it
+	data := pattern(100_000, 1) // fits in a socket's buffer
 	e := f.add(t, "/a", "1", data, t.TempDir())
 	e.BlockSize = 5 << 20
 	closed := make(chan struct{})

@@ -11,7 +11,7 @@ import (
 	"millrace/internal/errs"
 )
 
-// The limits of the protocol, which hello tells.
+// The limits of the protocol, which hello reports.
 const (
 	maxRequest     = 1 << 20               // bytes of JSON
 	maxItems       = 1024                  // in the lists of a request
@@ -27,7 +27,7 @@ type name string
 // file names a file, and perhaps its version.
 type file struct {
 	path   name
-	ticket []byte // of the request's text; good until the answer
+	ticket []byte // points into the request's text; valid until the answer
 }
 
 // item is a part of a file.
@@ -77,7 +77,7 @@ func parseRequest(b []byte) (*request, error) {
 	return r, nil
 }
 
-// field takes the value of one field.
+// field parses the value of one field.
 func (r *request) field(s *scanner, key []byte) (err error) {
 	var text []byte
 	switch string(key) {
@@ -150,7 +150,7 @@ func (i *item) field(s *scanner, key []byte) (err error) {
 	return err
 }
 
-// listOf takes a list of at most maxItems.
+// listOf parses a list of at most maxItems.
 func listOf[T any](s *scanner, element func(*T) error) ([]T, error) {
 	var out []T
 	err := s.array(func() error {

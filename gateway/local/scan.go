@@ -11,12 +11,11 @@ import (
 	"unicode/utf8"
 )
 
-// maxDepth bounds how deep values may be nested that are passed over.
+// maxDepth bounds the nesting of values that are skipped.
 const maxDepth = 32
 
-// scanner reads JSON in one pass. Requests have a thousand small objects of known
-// fields, which encoding/json takes as long for as all else that is done for a cached
-// file. The text is UTF-8.
+// scanner parses UTF-8 JSON in one pass. A request has up to a thousand small objects with known
+// fields, and encoding/json would take as long as all other work for a cached file.
 type scanner struct {
 	b []byte
 	i int
@@ -28,7 +27,7 @@ func (s *scanner) fail(want string) error {
 	return fmt.Errorf("%w at byte %d: want %s", errText, s.i, want)
 }
 
-// next returns the first byte behind white space, without taking it; 0 at the end.
+// next skips white space and returns the next byte without consuming it; 0 at the end.
 func (s *scanner) next() byte {
 	for ; s.i < len(s.b); s.i++ {
 		switch c := s.b[s.i]; c {
@@ -40,7 +39,7 @@ func (s *scanner) next() byte {
 	return 0
 }
 
-// take reports whether c is next, and takes it then.
+// take consumes c if it is next, and reports whether it was.
 func (s *scanner) take(c byte) bool {
 	if s.next() != c || s.i == len(s.b) {
 		return false
@@ -66,8 +65,8 @@ func (s *scanner) end() error {
 	return nil
 }
 
-// object calls field for each field of an object, which takes the value. A field that
-// is null is as if it were not there.
+// object calls field for each field of an object, which must consume the value. Null fields are
+// skipped.
 func (s *scanner) object(field func(key []byte) error) error {
 	if !s.take('{') {
 		return s.fail("an object")
@@ -97,7 +96,7 @@ func (s *scanner) object(field func(key []byte) error) error {
 	}
 }
 
-// array calls element for each element, which takes it.
+// array calls element for each element, which must consume it.
 func (s *scanner) array(element func() error) error {
 	if !s.take('[') {
 		return s.fail("a list")
@@ -118,7 +117,7 @@ func (s *scanner) array(element func() error) error {
 	}
 }
 
-// text takes a string. What it returns may be a part of the text that is read.
+// text takes a string. The result may point into the input.
 func (s *scanner) text() ([]byte, error) {
 	if !s.take('"') {
 		return nil, s.fail("a string")
@@ -184,8 +183,8 @@ func (s *scanner) escaped(out []byte, i int) ([]byte, error) {
 	return nil, s.fail("the string's end")
 }
 
-// character takes what follows \u. Half of a surrogate pair is no character: other
-// parsers replace it silently, and another name would be meant.
+// character takes what follows \u. It refuses half a surrogate pair: other parsers silently
+// replace that, which would name another file.
 func (s *scanner) character() (rune, error) {
 	first, err := s.unit()
 	if err != nil || !utf16.IsSurrogate(first) {

@@ -23,27 +23,27 @@ import (
 )
 
 const (
-	// acceptAgain is the pause after a connection could not be taken because too many
-	// files are open.
+	// acceptAgain is the pause after Accept has failed because too many files are open.
 	acceptAgain = 100 * time.Millisecond
-	// refuseTimeout is for telling a connection that there are too many.
+	// refuseTimeout limits the time to tell a client that there are too many connections.
 	refuseTimeout = time.Second
 )
 
-// Deps are what a Server stands on.
+// Deps are the dependencies of a Server.
 type Deps struct {
 	// Client is the SDK; see ClientOf.
 	Client Client
-	// Listener is that of the socket. Run closes it.
+	// Listener listens on the socket. Run closes it.
 	Listener net.Listener
 	// DescriptorUIDs are the users beside root and this process's own who get
 	// descriptors of cached files.
 	DescriptorUIDs []int
-	// WriteUIDs are the users beside these two who may write where no grants decide.
+	// WriteUIDs are the users beside root and this process's own who may write where no grants
+	// apply.
 	WriteUIDs []int
-	// Version is what hello tells.
+	// Version is what hello reports.
 	Version string
-	// Judge says who may do what. Its zero value is a gateway without security.
+	// Judge is the authorizer. Its zero value is for a gateway without security.
 	Judge judge.Judge
 }
 
@@ -93,15 +93,14 @@ func New(cfg Config, d Deps, log *slog.Logger, reg prometheus.Registerer) (*Serv
 	return s, nil
 }
 
-// IdleSince returns since when no program is connected; the zero time while one is.
+// IdleSince returns when the last program disconnected, or the zero time while one is connected.
 func (s *Server) IdleSince() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.idle
 }
 
-// Run serves until ctx ends, and returns when all that it started has ended. An error
-// is about the listener.
+// Run serves until ctx ends or the listener fails, and waits for all its goroutines.
 func (s *Server) Run(ctx context.Context) error {
 	defer s.count.unregister()
 	ctx, cancel := context.WithCancel(ctx)
@@ -133,7 +132,7 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 		c := newConn(s, nc, peercred.MayHaveDescriptors(nc, s.deps.DescriptorUIDs))
 		if !s.enter(c) {
-			c.patience = refuseTimeout
+			c.writeTimeout = refuseTimeout
 			c.fail(ctx, errs.E(errs.Busy, "connect", "", fmt.Errorf("too many programs are connected, %d of them by %s", s.slots.Held(c.user), c.user)).
 				WithHint("close some connections, or raise gateway.connections"))
 			nc.Close()
@@ -147,7 +146,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
-// enter counts a connection, unless its user can have no more.
+// enter counts a connection, unless its user is at the limit.
 func (s *Server) enter(c *conn) bool {
 	if !s.slots.TryAcquire(c.user) {
 		return false

@@ -13,15 +13,15 @@ import (
 	"millrace/internal/errs"
 )
 
-// errLeft says that there is nobody to answer.
-var errLeft = errors.New("the client has left")
+// errDisconnected means that no answer can be sent.
+var errDisconnected = errors.New("the client has disconnected")
 
 // task does one request.
 type task struct {
-	c      *conn
-	q      *request
-	parent context.Context //nolint:containedctx // the request's own is made of it when it is needed
-	passes bool            // descriptors may be in the answer
+	c       *conn
+	q       *request
+	parent  context.Context //nolint:containedctx // wait derives the request's context from it
+	passFDs bool            // descriptors may be in the answer
 
 	who      judge.Caller
 	bound    mountTable // once a ticket has needed it
@@ -31,17 +31,17 @@ type task struct {
 	stop func()
 }
 
-// operation is what an op stands for.
+// operation is the handler of an op.
 type operation struct {
 	do func(*task) error
-	// open says that it is answered without the caller's rights, and so without masters.
+	// open means that the op needs no authorization, and therefore no master.
 	open    bool
 	audited bool // also when it is allowed
-	// drafts says that its failure discards the connection's file, which would lack something.
+	// drafts means that a failure discards the connection's file, which would be incomplete.
 	drafts bool
 }
 
-// operations returns all ops. A test holds them against a table of who may use them.
+// operations returns all ops. A test checks them against a table of who may use them.
 func operations() map[string]operation {
 	return map[string]operation{
 		"hello":        {do: (*task).hello, open: true},
@@ -79,15 +79,15 @@ func (t *task) run() error {
 	if op.open {
 		return op.do(t)
 	}
-	err := t.judged(op)
+	err := t.authorized(op)
 	if err != nil && op.drafts {
 		t.c.dropDraft()
 	}
 	return err
 }
 
-// wait returns the context of the request, which ends when the client leaves. Who
-// waits for nothing does not need it, and saves the watching.
+// wait returns the request's context, which ends when the client disconnects. It is created on
+// first use, so a request that never blocks avoids watching the connection.
 func (t *task) wait() context.Context {
 	if t.ctx == nil {
 		var cancel context.CancelFunc
@@ -109,8 +109,8 @@ func (t *task) end() {
 	}
 }
 
-// watch calls gone when the client closes the connection, or says that it writes no
-// more, until stop, which waits for its end. With silent, it may not write either.
+// watch calls gone when the client closes the connection or its writing side. With silent, it
+// also does so when the client sends anything. stop ends the watch and waits for it.
 func (c *conn) watch(gone func(), silent bool) (stop func()) {
 	socket, ok := c.nc.(*net.UnixConn)
 	if !ok || c.in.Buffered() > 0 {
@@ -143,6 +143,6 @@ func (c *conn) watch(gone func(), silent bool) (stop func()) {
 	return func() {
 		_ = c.nc.SetReadDeadline(time.Unix(1, 0)) // ends raw.Read
 		<-done
-		_ = c.nc.SetReadDeadline(time.Time{}) // an error is that of the next read, too
+		_ = c.nc.SetReadDeadline(time.Time{}) // if this fails, so does the next read
 	}
 }

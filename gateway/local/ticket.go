@@ -14,8 +14,8 @@ import (
 	"millrace/internal/errs"
 )
 
-// A ticket of this protocol is the masters' ticket and what else makes an entry,
-// so that any gateway understands it, also one that was started anew:
+// A ticket of this protocol is the masters' ticket plus the other fields of an entry,
+// so that any gateway understands it, even after a restart:
 //
 //	u8 version = 1 | u8 flags (bit 0: Entry.Spread) | i64 mtime in ns, 0 unknown |
 //	the masters' ticket
@@ -29,12 +29,12 @@ const (
 
 // appendTicket appends the ticket of an entry that has one.
 func appendTicket(b []byte, e *client.Entry) ([]byte, error) {
-	var room [512]byte
+	var scratch [512]byte
 	var flags byte
 	if e.Spread {
 		flags |= flagSpread
 	}
-	raw := append(room[:0], ticketVersion, flags)
+	raw := append(scratch[:0], ticketVersion, flags)
 	var mtime uint64
 	if !e.MTime.IsZero() {
 		mtime = uint64(e.MTime.UnixNano())
@@ -47,11 +47,11 @@ func appendTicket(b []byte, e *client.Entry) ([]byte, error) {
 	return base64.RawURLEncoding.AppendEncode(b, raw), nil
 }
 
-// maxTickets bounds the tickets that stay known, at about a KiB each.
+// maxTickets bounds the cache of tickets, at about a KiB each.
 const maxTickets = 16384
 
-// tickets are those that were read lately: a program that reads its files again carries
-// the same ones, and to check a ticket costs several times what it costs to compare it.
+// tickets caches parsed tickets. A program that rereads its files sends the same ones, and
+// verifying a ticket costs several times as much as comparing it.
 type tickets struct {
 	seed  maphash.Seed
 	known *lru.Cache[uint64, *readTicket]
@@ -70,8 +70,8 @@ func newTickets() *tickets {
 // entryOf returns the entry of path that a ticket stands for.
 func (t *tickets) entryOf(path string, ticket []byte) (*client.Entry, error) {
 	const op = "read the ticket of"
-	var room [512]byte
-	raw, err := base64.RawURLEncoding.AppendDecode(room[:0], ticket)
+	var scratch [512]byte
+	raw, err := base64.RawURLEncoding.AppendDecode(scratch[:0], ticket)
 	if err == nil && (len(raw) < ticketFixed || raw[0] != ticketVersion || raw[1]&^flagSpread != 0) {
 		err = errors.New("it is not one of this protocol")
 	}

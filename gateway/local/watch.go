@@ -8,17 +8,17 @@ import (
 	"millrace/client"
 )
 
-// maxWanted bounds the files that are wanted back of one watcher and that it was not
-// told of yet. Who is further behind is told to close all.
-const maxWanted = 4096
+// maxPending bounds the recalled files that are queued for one watcher. Beyond that, the watcher
+// is told to close all descriptors.
+const maxPending = 4096
 
-// watchers are the connections that are told of recalls.
+// watchers are the connections that subscribe to recalls.
 type watchers struct {
 	mu  sync.Mutex
 	all map[*watcher]struct{}
 }
 
-// watcher gathers what its connection was not told of yet.
+// watcher queues the recalls for one connection.
 type watcher struct {
 	wake chan struct{} // there is something
 
@@ -46,7 +46,7 @@ func (w *watchers) remove(x *watcher) {
 	delete(w.all, x)
 }
 
-// recalled tells all watchers. It waits for none of them.
+// recalled queues a recall for all watchers. It does not block.
 func (w *watchers) recalled(r client.Recall) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -60,7 +60,7 @@ func (x *watcher) add(r client.Recall) {
 	defer x.mu.Unlock()
 	switch {
 	case x.every:
-	case r.All || len(x.files)+len(r.Files) > maxWanted:
+	case r.All || len(x.files)+len(r.Files) > maxPending:
 		x.every, x.files = true, nil
 	default:
 		x.files = append(x.files, r.Files...)
@@ -71,7 +71,7 @@ func (x *watcher) add(r client.Recall) {
 	}
 }
 
-// take returns what was gathered.
+// take empties the queue.
 func (x *watcher) take() client.Recall {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -80,27 +80,27 @@ func (x *watcher) take() client.Recall {
 	return r
 }
 
-// watch tells of recalls until the client leaves. The first answer comes at once: what
-// is recalled behind it is told.
+// watch streams recalls until the client disconnects. The first answer is sent at once, and no
+// later recall is missed.
 func (t *task) watch() error {
 	x := t.c.s.watchers.add()
 	defer t.c.s.watchers.remove(x)
 	ctx := t.wait()
-	for err := t.tell(ctx, client.Recall{}); err == nil; {
+	for err := t.sendRecall(ctx, client.Recall{}); err == nil; {
 		select {
 		case <-x.wake:
-			if r := x.take(); t.hearsRecalls() {
-				err = t.tell(ctx, r)
+			if r := x.take(); t.getsRecalls() {
+				err = t.sendRecall(ctx, r)
 			}
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
 	}
-	return errLeft
+	return errDisconnected
 }
 
-// tell sends one recall.
-func (t *task) tell(ctx context.Context, r client.Recall) error {
+// sendRecall sends one recall.
+func (t *task) sendRecall(ctx context.Context, r client.Recall) error {
 	t.c.begin()
 	if r.All {
 		t.c.a.json = append(t.c.a.json, `{"all":true}`...)

@@ -48,7 +48,7 @@ func (t *task) authorize(change access.Change) error {
 	return nil
 }
 
-// asCaller is wait for calls that change something: the masters learn for whom they are made.
+// asCaller is like wait, for calls that change something: it names the caller to the masters.
 func (t *task) asCaller() context.Context {
 	return t.who.Context(t.wait(), access.LocalName(t.c.uid))
 }
@@ -71,7 +71,7 @@ func (t *task) create() error {
 	return nil
 }
 
-// onDraft makes an op of what is done to the connection's file. The caller is judged each time.
+// onDraft makes an op that works on the connection's file. Each request is authorized anew.
 func onDraft(do func(*task, *draft) error) func(*task) error {
 	return func(t *task) error {
 		d := t.c.draft
@@ -95,10 +95,10 @@ func (t *task) writeBody(d *draft) error {
 	if off < 0 || off > math.MaxInt64-c.unread {
 		return errs.E(errs.Invalid, "write", d.path, fmt.Errorf("offset %d is out of range", off))
 	}
-	room := c.s.memory.take(min(c.unread, writeStep))
-	defer c.s.memory.give(room)
+	buf := c.s.memory.take(min(c.unread, writeStep))
+	defer c.s.memory.give(buf)
 	for c.unread > 0 {
-		b, err := c.readBody(room.b)
+		b, err := c.readBody(buf.b)
 		if err != nil {
 			return err
 		}
@@ -142,26 +142,26 @@ func (c *conn) dropDraft() {
 	}
 }
 
-// readBody returns the next bytes of the request's body, in room.
-func (c *conn) readBody(room []byte) ([]byte, error) {
-	b := room[:min(int64(len(room)), c.unread)]
-	_ = c.nc.SetReadDeadline(time.Now().Add(frameTimeout)) // an error is that of the read, too
+// readBody reads the next bytes of the request's body into buf.
+func (c *conn) readBody(buf []byte) ([]byte, error) {
+	b := buf[:min(int64(len(buf)), c.unread)]
+	_ = c.nc.SetReadDeadline(time.Now().Add(frameTimeout)) // if this fails, so does the read
 	if _, err := io.ReadFull(c.in, b); err != nil || c.nc.SetReadDeadline(time.Time{}) != nil {
-		return nil, errLeft
+		return nil, errDisconnected
 	}
 	c.unread -= int64(len(b))
 	return b, nil
 }
 
-// skipBody reads what a failed request has left of its body, and reports whether all came.
+// skipBody discards the rest of a failed request's body, and reports whether all of it arrived.
 func (c *conn) skipBody() bool {
 	if c.unread == 0 {
 		return true
 	}
-	room := c.s.memory.take(ownRoom)
-	defer c.s.memory.give(room)
+	buf := c.s.memory.take(connMemory)
+	defer c.s.memory.give(buf)
 	for c.unread > 0 {
-		if _, err := c.readBody(room.b); err != nil {
+		if _, err := c.readBody(buf.b); err != nil {
 			return false
 		}
 	}

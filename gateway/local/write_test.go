@@ -33,7 +33,7 @@ var writeOps = map[string][]string{
 	"write": nil, "truncate": nil, "sync": nil, "commit": nil, "discard": nil,
 }
 
-// fullClient has no room for any change, which shows that one was attempted.
+// fullClient has no space for any change, which shows that one was attempted.
 type fullClient struct{ *fakeClient }
 
 func (fullClient) OpenWriter(context.Context, string, client.WriteOptions) (*client.Writer, error) {

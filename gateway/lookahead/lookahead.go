@@ -1,9 +1,8 @@
-// Package lookahead lists directories whose files programs ask for by name, one after the
-// other, so that masters need not be asked for each of them. It stands beside the requests of a
-// gateway: what it finds is remembered by the SDK, which then answers from there.
+// Package lookahead lists a directory in the background when programs look up its files one by
+// one. The SDK caches the entries, so later lookups need no call to a master.
 //
-// Invariants: no request waits for it; a few directories are listed at a time, and a few more
-// wait; when Run returns, all that it started has ended.
+// Invariants: no request waits for a listing; a few directories are listed at a time, and a few
+// more are queued; Run waits for all its goroutines.
 package lookahead
 
 import (
@@ -45,13 +44,12 @@ type listing struct {
 	names int
 }
 
-// New makes a Lister. listed may be nil; else it is told of the files of each list that
-// was of use.
+// New makes a Lister. If listed is not nil, it is called with the files of each useful listing.
 func New(c Client, listed func(dir string, files []*client.Entry)) *Lister {
 	return &Lister{client: c, listed: listed, count: siblings.New(), queue: make(chan listing, waiting)}
 }
 
-// Asked counts a question to a master about a path.
+// Asked counts a lookup of a path that went to a master.
 func (l *Lister) Asked(p string) {
 	dir := path.Dir(p)
 	names := l.count.Look(dir, time.Now())
@@ -83,7 +81,7 @@ func (l *Lister) Run(ctx context.Context) {
 	}
 }
 
-// list remembers entries of a directory, and reports whether that is of use.
+// list caches the entries of a directory, and reports whether that was useful.
 func (l *Lister) list(ctx context.Context, one listing) bool {
 	some := make([]*client.Entry, 0, rememberAtOnce)
 	defer func() { l.client.Remember(some) }()

@@ -11,18 +11,17 @@ import (
 )
 
 const (
-	// maxNeighbors bounds the entries that are held to prepare their local files, those of all
-	// directories together: some 400 bytes each.
+	// maxNeighbors bounds the entries held for all directories together, at some 400 bytes each.
 	maxNeighbors = 64 << 10
-	// sweepMost is how many local files are prepared at most for each one that is read, a
-	// batch of sweepLeast or more at a time. One in vain costs a tenth of a GET.
+	// Up to sweepMost local files are prepared for each one that is read, in batches of at least
+	// sweepLeast. Preparing one in vain costs a tenth of a GET.
 	sweepMost, sweepLeast = 6, 32
 )
 
-// ahead gets ready what is likely to be asked for next. Programs read the objects of a
-// directory one by one, and each by itself costs a question to a master and one to a worker.
-// Many at once cost a fraction of that: so after a few objects the directory is listed, and for
-// each one that is read then, some others are prepared that are cached on this host.
+// ahead prepares for the likely next requests. Programs read the objects of a directory one by
+// one, and each costs a call to a master and one to a worker. Batches are much cheaper. So after
+// a few objects the directory is listed, and each further read prepares some other files that are
+// cached on this host.
 type ahead struct {
 	*lookahead.Lister
 
@@ -48,14 +47,14 @@ func newAhead(c Client) *ahead {
 	return a
 }
 
-// reads tells that a file is read.
+// reads records that a file is read.
 func (a *ahead) reads(p string) {
 	if list := a.next(path.Dir(p)); len(list) > 0 {
 		a.client.PrepareCached(list)
 	}
 }
 
-// next returns which files of a directory are to be prepared since one more is read.
+// next counts a read in a directory, and returns the files to prepare now.
 func (a *ahead) next(dir string) []*client.Entry {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -75,8 +74,8 @@ func (a *ahead) next(dir string) []*client.Entry {
 	return list
 }
 
-// hold has the files prepared while others of their directory are read. A longer list takes the
-// place of one with the same files in front.
+// hold keeps files to prepare while others of their directory are read. A longer listing replaces
+// one that begins with the same files.
 func (a *ahead) hold(dir string, entries []*client.Entry) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

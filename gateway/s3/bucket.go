@@ -13,9 +13,9 @@ import (
 
 const (
 	xmlns = ` xmlns="http://s3.amazonaws.com/doc/2006-03-01/"`
-	// ownerID is who owns all that is shown: the cache does not know.
+	// ownerID is reported as the owner of everything, since the cache does not know the real one.
 	ownerID = "millrace"
-	// noTime stands where S3 has a time and the cache does not know any.
+	// noTime is reported where S3 requires a time that the cache does not know.
 	noTime        = "1970-01-01T00:00:00.000Z"
 	defaultRegion = "us-east-1"
 )

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	// tableEvery is how often the table of under-stores is asked for while it is used.
+	// tableEvery is how often the table is refreshed while it is in use.
 	tableEvery = 5 * time.Second
-	// tableFresh is how old it may be where it is to say that something is missing.
+	// tableFresh is the maximum age of a table by which something is reported as missing.
 	tableFresh = time.Second
 )
 
@@ -30,8 +30,8 @@ type binding struct {
 	path   string
 	// mount is the under-store mount that is bound there; 0: files may be of any.
 	mount uint64
-	// nested are mounts below path that have what mount has there: s3://B/d at /m/d, where
-	// s3://B is at /m.
+	// nested are the mounts below path that show the same objects as mount would: s3://B/d at
+	// /m/d, where s3://B is at /m.
 	nested []uint64
 	// others are the paths below path at which anything else is bound.
 	others []string
@@ -47,7 +47,7 @@ type bucket struct {
 	clash string
 }
 
-// table is what the under-stores and the configuration make of buckets.
+// table has the buckets, derived from the under-stores and the configuration.
 type table struct {
 	buckets map[string]*bucket
 	at      time.Time
@@ -74,7 +74,7 @@ func (b *buckets) current(ctx context.Context) (*table, error) {
 	return b.fresh(ctx)
 }
 
-// fresh returns the table as it was a moment ago. Those who want it at the same time ask once.
+// fresh returns a table that is at most tableFresh old. Concurrent callers share one call.
 func (b *buckets) fresh(ctx context.Context) (*table, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -86,7 +86,7 @@ func (b *buckets) fresh(ctx context.Context) (*table, error) {
 	}
 	mounts, err := b.client.ListUFS(ctx)
 	if err != nil {
-		if ctx.Err() == nil { // else it is this caller's own end
+		if ctx.Err() == nil { // a canceled request says nothing about the masters
 			b.failed, b.err = time.Now(), err
 		}
 		return nil, err
@@ -96,7 +96,7 @@ func (b *buckets) fresh(ctx context.Context) (*table, error) {
 	return t, nil
 }
 
-// renew asks for the table again and again while it is used, until ctx ends.
+// renew refreshes the table while it is in use, until ctx ends.
 func (b *buckets) renew(ctx context.Context) {
 	tick := time.NewTicker(tableEvery)
 	defer tick.Stop()
@@ -107,14 +107,14 @@ func (b *buckets) renew(ctx context.Context) {
 		case <-tick.C:
 		}
 		if b.used.Swap(false) {
-			// Without masters the old table goes on to serve; each file says
-			// which under-store it is of.
+			// While no master answers, the old table is used. That is safe, since each file names
+			// its under-store.
 			_, _ = b.fresh(ctx)
 		}
 	}
 }
 
-// newTable makes the table. What is configured takes the place of what the under-stores say.
+// newTable builds the table. A configured bucket overrides an under-store's of the same name.
 func newTable(mounts []client.UFSMount, configured []string) *table {
 	t := &table{buckets: map[string]*bucket{}, at: time.Now()}
 	mounts = slices.Clone(mounts)
@@ -138,7 +138,7 @@ func newTable(mounts []client.UFSMount, configured []string) *table {
 			b.clash = fmt.Sprintf("Two servers have a bucket %s, bound at %s and %s. "+
 				"Say in gateway.s3.buckets which names they have here, such as %q.", name, f.Path, m.Path, name+"="+f.Path)
 		}
-		// Of those with one prefix, a caller gets the first that he sees.
+		// Among bindings with the same prefix, a caller gets the first that it may see.
 		b.bindings = append(b.bindings, newBinding(mounts, m, prefix))
 	}
 	for _, b := range t.buckets {
@@ -176,12 +176,14 @@ func anyWritable(mounts []client.UFSMount, p string) bool {
 	})
 }
 
-// holds reports whether a file is of the bucket, and not of what was bound in its place.
+// holds reports whether a file belongs to the bucket, and not to an under-store that has replaced
+// it.
 func (b *binding) holds(e *client.Entry) bool {
 	return b.mount == 0 || e.MountID == b.mount || slices.Contains(b.nested, e.MountID)
 }
 
-// bucket returns what a caller may know of a bucket, from a newer table if it is in none.
+// bucket returns a bucket as the caller may see it. It refreshes the table before it reports that
+// there is none.
 func (b *buckets) bucket(ctx context.Context, who *judge.Caller, name string) (*bucket, error) {
 	t, err := b.current(ctx)
 	if err == nil && t.buckets[name].seenBy(who) == nil {
@@ -213,8 +215,7 @@ func (b *buckets) find(ctx context.Context, who *judge.Caller, name, key string)
 	return found.find(name, key)
 }
 
-// stillBound reports whether the masters say, now or a moment ago, that a key is where the table
-// had it.
+// stillBound reports whether a fresh table still has the same binding for a key.
 func (b *buckets) stillBound(ctx context.Context, who *judge.Caller, name, key string, then *binding) (bool, error) {
 	if _, err := b.fresh(ctx); err != nil {
 		return false, err
@@ -250,7 +251,7 @@ func (b *bucket) find(name, key string) (*binding, error) {
 // errNoPath says that a key has no place in a tree of files.
 var errNoPath = errors.New("no tree of files has this key")
 
-// file returns the path of the file that a key is.
+// file returns the path of a key's file.
 func (b *binding) file(key string) (string, error) {
 	rel, ok := strings.CutPrefix(key, b.prefix)
 	if !ok || !isPath(rel) {
@@ -287,7 +288,7 @@ func isPath(rel string) bool {
 // below returns the namespace path of rel, which is not empty. It keeps a trailing slash.
 func (b *binding) below(rel string) string { return strings.TrimSuffix(b.path, "/") + "/" + rel }
 
-// errMoved says that the under-stores are bound in another way than the table says.
+// errMoved means that the table is out of date.
 var errMoved = errors.New("another under-store was bound here a moment ago")
 
 func moved(p string) error {

@@ -18,25 +18,25 @@ var (
 	// clusterKey is the form of the access keys of `millrace tokens create --s3`. The masters
 	// are asked for no others: programs come with their keys for the origin, too.
 	clusterKey = regexp.MustCompile(`^MR[0-9A-F]{18}$`)
-	// validRegion bounds what a stranger can have sent to the masters and kept.
+	// validRegion bounds what an unauthenticated caller can get sent to the masters and cached.
 	validRegion = regexp.MustCompile(`^[[:print:]]{0,64}$`)
 )
 
 // wantsSignatures reports whether unsigned requests are refused.
-func (s *Server) wantsSignatures() bool { return s.keys != nil || s.judge.Required() }
+func (s *Server) wantsSignatures() bool { return s.keys != nil || s.authorizer.Required() }
 
-// identify finds out who asks, or refuses him.
-func (s *Server) identify(ctx context.Context, c *call) (err error) {
-	if s.judge.On() {
+// authenticate identifies the caller, or refuses the request.
+func (s *Server) authenticate(ctx context.Context, c *call) (err error) {
+	if s.authorizer.On() {
 		peer := peerOf(ctx)
 		if peer.Refused != nil && peer.TLS {
 			return peer.Refused
 		}
-		if !peer.TLS && s.judge.Required() {
+		if !peer.TLS && s.authorizer.Required() {
 			return denied("Plain connections are refused, since security is required here. " +
 				"Use https:// in the endpoint, with the cluster's " + security.AuthorityFile + " as AWS_CA_BUNDLE.")
 		}
-		s.judge.NotePlain(peer)
+		s.authorizer.NotePlain(peer)
 		c.encrypted = peer.TLS
 		if named, err := s.byClusterKey(ctx, c); named {
 			return err
@@ -47,12 +47,12 @@ func (s *Server) identify(ctx context.Context, c *call) (err error) {
 			return err
 		}
 	}
-	c.who, err = s.judge.Nameless(ctx, c.r.RemoteAddr)
+	c.who, err = s.authorizer.Nameless(ctx, c.r.RemoteAddr)
 	return err
 }
 
-// byClusterKey is identify for a request that names a key of the masters, and reports
-// whether this is one.
+// byClusterKey authenticates a request by a key that the masters keep, and reports whether the
+// request names such a key.
 func (s *Server) byClusterKey(ctx context.Context, c *call) (named bool, err error) {
 	sig, err := findSignature(c.r, c.query)
 	if !clusterKey.MatchString(sig.accessKey) {
@@ -69,8 +69,8 @@ func (s *Server) byClusterKey(ctx context.Context, c *call) (named bool, err err
 	case errors.Is(err, errs.NotFound):
 		return true, unknownKey()
 	case !s.wantsSignatures() && (errors.Is(err, errs.Permission) || errors.Is(err, errs.Unsupported)):
-		// The masters give this gateway no keys, as on the way from on to off. He is
-		// served as he would be without a signature.
+		// The masters give this gateway no keys, as happens while security is being turned off.
+		// The request is served as if it were unsigned.
 		return false, nil
 	case err != nil:
 		return true, err
@@ -79,12 +79,12 @@ func (s *Server) byClusterKey(ctx context.Context, c *call) (named bool, err err
 		return true, err
 	}
 	c.sig = &sig
-	c.who, err = s.judge.Holder(ctx, c.r.RemoteAddr, key.Holder)
+	c.who, err = s.authorizer.Holder(ctx, c.r.RemoteAddr, key.Holder)
 	return true, err
 }
 
-// signingKey returns the masters' key for a signature. The question takes a slot, since
-// anybody can cause one.
+// signingKey returns the masters' key for a signature. The call takes a slot, since anybody can
+// cause one.
 func (s *Server) signingKey(ctx context.Context, sig *signature) (judge.Key, error) {
 	if err := sig.checkTime(time.Now()); err != nil {
 		return judge.Key{}, err
@@ -98,12 +98,12 @@ func (s *Server) signingKey(ctx context.Context, sig *signature) (judge.Key, err
 	}
 	defer s.slots.Release(peer)
 	// The parts are copied, so that the cache does not hold on to whole headers.
-	return s.judge.Key(ctx, judge.Scope{AccessKey: strings.Clone(sig.accessKey), Day: strings.Clone(sig.day()), Region: strings.Clone(sig.region())})
+	return s.authorizer.Key(ctx, judge.Scope{AccessKey: strings.Clone(sig.accessKey), Day: strings.Clone(sig.day()), Region: strings.Clone(sig.region())})
 }
 
-// audit adds a request that has failed to the audit log, if that was a refusal.
+// audit records a failed request in the audit log, if it was refused.
 func (c *call) audit(err error) {
-	if status := apiErrorOf(err).status; status == http.StatusForbidden || !c.admitted && status < http.StatusInternalServerError {
+	if status := apiErrorOf(err).status; status == http.StatusForbidden || !c.authenticated && status < http.StatusInternalServerError {
 		c.who.Refused(string(c.op), "s3://"+c.bucket+"/"+c.key, err)
 	}
 }

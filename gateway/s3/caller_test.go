@@ -202,7 +202,7 @@ func TestEveryOperationByEveryCaller(t *testing.T) {
 	}
 }
 
-// Two clusters that differ only beyond a caller's grants give him the same answers.
+// Two clusters that differ only beyond a caller's grants give that caller the same answers.
 func TestNothingShowsBeyondTheGrants(t *testing.T) {
 	bare, full := newFakeCluster(t), newFakeCluster(t)
 	bare.put("/m/way/own/f", nil)

@@ -10,8 +10,7 @@ import (
 // Client is what the gateway needs of the cluster. Its methods are called
 // concurrently and keep their own deadlines.
 type Client interface {
-	// Open opens the current version of a file, by an earlier answer of the masters
-	// while that may be used.
+	// Open opens the current version of a file, from cached metadata while that is valid.
 	Open(ctx context.Context, path string) (File, error)
 	// Stat describes a path.
 	Stat(ctx context.Context, path string, o client.StatOptions) (*client.Entry, error)
@@ -19,16 +18,16 @@ type Client interface {
 	List(ctx context.Context, path string, o client.ListOptions) iter.Seq2[*client.Entry, error]
 	// ListUFS returns the under-store mounts.
 	ListUFS(ctx context.Context) ([]client.UFSMount, error)
-	// Known returns a file that Open needs no master for; nil if there is none.
+	// Known returns the cached entry that Open would use, or nil.
 	Known(path string) *client.Entry
-	// Remember has Open know these entries.
+	// Remember caches entries for Open.
 	Remember(entries []*client.Entry)
-	// PrepareCached begins to get the local files ready of what is cached on this host, and
-	// returns at once.
+	// PrepareCached opens, in the background, the local files of entries that are cached on this
+	// host.
 	PrepareCached(entries []*client.Entry)
 }
 
-// Changer is what a Client has besides if the gateway is to write. That of ClientOf has it.
+// Changer is implemented by a Client that can write, such as the one from ClientOf.
 type Changer interface {
 	OpenWriter(ctx context.Context, path string, o client.WriteOptions) (*client.Writer, error)
 	Remove(ctx context.Context, path string, o client.RemoveOptions) error
@@ -41,26 +40,25 @@ var _ Changer = sdk{}
 type File interface {
 	// Entry describes it.
 	Entry() *client.Entry
-	// SeekLocal looks for a local file with all bytes of the version, from which
-	// reads then lend.
+	// SeekLocal looks for a local file with all bytes of the version, for ReadOrLend to use.
 	SeekLocal(ctx context.Context)
 	// ReadAtContext fills p from off; it is short only with an error, which
 	// is io.EOF at the file's end.
 	ReadAtContext(ctx context.Context, p []byte, off int64) (int, error)
-	// ReadOrLend is ReadAtContext that may leave the n bytes where they are: in a
-	// local file, if l is not nil. The caller releases it when they have left.
+	// ReadOrLend is like ReadAtContext, but may return a Loan instead of copying the n bytes into
+	// p. The caller releases the loan once the bytes are sent.
 	ReadOrLend(ctx context.Context, p []byte, off int64) (n int, l Loan, err error)
 	Close() error
 }
 
-// Loan is where a local file has the bytes of one read, until Release.
+// Loan locates the bytes of one read in a local file. It is valid until Release.
 type Loan interface {
 	FD() int
 	Offset() int64
 	Release()
 }
 
-// ClientOf returns the Client that stands on the SDK.
+// ClientOf adapts the SDK to Client.
 func ClientOf(c *client.Client) Client { return sdk{c} }
 
 type sdk struct{ *client.Client }

@@ -90,7 +90,8 @@ func (s *Server) completeUpload(ctx context.Context, c *call) error {
 	if stored, _ := s.uploads.state(u); stored != nil {
 		err = s.beginCompletion(ctx, c, u, asked, stored)
 	}
-	// A twin of this request may have begun it meanwhile, and so made the conditions fail.
+	// A duplicate of this request may have begun the commit meanwhile, and so made the conditions
+	// fail.
 	_, commit := s.uploads.state(u)
 	if commit == nil || commit.parts != fingerprint(asked) {
 		return cmp.Or(err, noSuchUpload(u.id))
@@ -111,8 +112,8 @@ func (s *Server) completeUpload(ctx context.Context, c *call) error {
 	})
 }
 
-// beginCompletion checks all that the request says, and begins the commit. After an error the
-// upload is as it was.
+// beginCompletion validates the request and begins the commit. An error leaves the upload
+// unchanged.
 func (s *Server) beginCompletion(ctx context.Context, c *call, u *upload, named []namedPart, stored map[int]storedPart) error {
 	parts, err := chooseParts(named, stored)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// outcome is what the conditions of a request come to.
+// outcome is the result of a request's conditions.
 type outcome int
 
 const (
@@ -14,8 +14,8 @@ const (
 	notModified
 )
 
-// checkConditions evaluates the conditions of a GET or HEAD, in the order of RFC 9110, section 13.2.2. One
-// that says that nothing is to be done is an error.
+// checkConditions evaluates the conditions of a GET or HEAD, in the order of RFC 9110, section
+// 13.2.2. A failed precondition is an error.
 func checkConditions(h http.Header, v version) (outcome, error) {
 	if match := h.Get("If-Match"); match != "" {
 		if !matches(match, v.etag) {

@@ -45,7 +45,7 @@ type Config struct {
 	// 1s to 24h. 0 stands for the default.
 	UploadTimeout size.Duration `toml:"upload_timeout"`
 
-	// Judge says who may do what. Its zero value is a gateway without security.
+	// Judge is the authorizer. Its zero value is for a gateway without security.
 	Judge judge.Judge `toml:"-"`
 }
 

@@ -14,12 +14,12 @@ import (
 	"millrace/internal/security"
 )
 
-// writeStep is how much is written at once, so that a client that takes that much in
-// time is not taken for a stalled one.
+// writeStep is how much is written at once. A client that reads this much within the timeout does
+// not count as stalled.
 const writeStep = 256 << 10
 
-// listener makes the connections that send from shared descriptors, and that end when
-// the other side takes nothing for a while.
+// listener accepts connections that can send from shared descriptors, and that time out when the
+// client stops reading.
 type listener struct {
 	net.Listener
 	stall   time.Duration
@@ -34,13 +34,13 @@ func (l listener) Accept() (net.Conn, error) {
 	}
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {
-		return &plainConn{Conn: c, patience: patience{stall: l.stall}}, nil
+		return &plainConn{Conn: c, deadline: stallDeadline{stall: l.stall}}, nil
 	}
 	raw, err := tcp.SyscallConn()
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	plain := &conn{TCPConn: tcp, raw: raw, patience: patience{stall: l.stall}}
+	plain := &conn{TCPConn: tcp, raw: raw, deadline: stallDeadline{stall: l.stall}}
 	if !l.through.On() {
 		return plain, nil
 	}
@@ -67,7 +67,7 @@ type eitherConn struct {
 // Write implements net.Conn.
 func (c *eitherConn) Write(b []byte) (int, error) {
 	if security.CallerOf(c.Conn).TLS {
-		return c.plain.patience.write(c.Conn, b)
+		return c.plain.deadline.write(c.Conn, b)
 	}
 	return c.plain.Write(b)
 }
@@ -83,7 +83,7 @@ func (c *eitherConn) ReadFrom(r io.Reader) (int64, error) {
 // CloseWrite lets net/http get a refusal to a client that is still sending its body.
 func (c *eitherConn) CloseWrite() error { return c.plain.CloseWrite() }
 
-// peerOf returns who is at the other end of a request's connection.
+// peerOf returns the peer of a request's connection.
 func peerOf(ctx context.Context) security.Caller {
 	switch c := ctx.Value(connKey{}).(type) {
 	case *eitherConn:
@@ -107,27 +107,27 @@ func socketOf(ctx context.Context) *conn {
 	}
 }
 
-// patience moves the deadline for writes along while there is progress.
-type patience struct {
+// stallDeadline is a write deadline that moves while there is progress.
+type stallDeadline struct {
 	stall time.Duration
 	set   time.Time
 }
 
-// extend gives the other side the full time again. Setting a deadline costs more than looking at
-// the clock, so it is done now and then.
-func (p *patience) extend(c net.Conn) error {
+// extend renews the deadline. Setting a deadline costs more than reading the clock, so most calls
+// leave it as it is.
+func (d *stallDeadline) extend(c net.Conn) error {
 	now := time.Now()
-	if now.Sub(p.set) < p.stall/8 {
+	if now.Sub(d.set) < d.stall/8 {
 		return nil
 	}
-	p.set = now
-	return c.SetWriteDeadline(now.Add(p.stall))
+	d.set = now
+	return c.SetWriteDeadline(now.Add(d.stall))
 }
 
 // write writes b step by step.
-func (p *patience) write(c net.Conn, b []byte) (n int, err error) {
+func (d *stallDeadline) write(c net.Conn, b []byte) (n int, err error) {
 	for {
-		if err := p.extend(c); err != nil {
+		if err := d.extend(c); err != nil {
 			return n, err
 		}
 		k, err := c.Write(b[n:min(len(b), n+writeStep)])
@@ -141,32 +141,32 @@ func (p *patience) write(c net.Conn, b []byte) (n int, err error) {
 // plainConn is any connection that is not TCP.
 type plainConn struct {
 	net.Conn
-	patience patience
+	deadline stallDeadline
 }
 
 // Write implements net.Conn.
-func (c *plainConn) Write(b []byte) (int, error) { return c.patience.write(c.Conn, b) }
+func (c *plainConn) Write(b []byte) (int, error) { return c.deadline.write(c.Conn, b) }
 
 // conn is a TCP connection. net/http writes the bodies of answers by ReadFrom.
 type conn struct {
 	*net.TCPConn
 	raw      syscall.RawConn
-	patience patience
+	deadline stallDeadline
 	// more says that lent bytes follow what is written, so that the kernel waits for them
 	// before it sends a packet that is not full.
 	more bool
 }
 
-// connKey is that of a request's connection in its context.
+// connKey is the context key of a request's connection.
 type connKey struct{}
 
 // Write implements net.Conn.
 func (c *conn) Write(b []byte) (n int, err error) {
 	if !c.more {
-		return c.patience.write(c.TCPConn, b)
+		return c.deadline.write(c.TCPConn, b)
 	}
 	for n < len(b) {
-		if err := c.patience.extend(c.TCPConn); err != nil {
+		if err := c.deadline.extend(c.TCPConn); err != nil {
 			return n, err
 		}
 		var sent int
@@ -194,7 +194,7 @@ func (c *conn) ReadFrom(r io.Reader) (n int64, err error) {
 		return io.Copy(struct{ io.Writer }{c}, r)
 	}
 	for l.left > 0 {
-		if err := c.patience.extend(c.TCPConn); err != nil {
+		if err := c.deadline.extend(c.TCPConn); err != nil {
 			return n, err
 		}
 		sent, err := l.send(c.raw)
@@ -206,12 +206,13 @@ func (c *conn) ReadFrom(r io.Reader) (n int64, err error) {
 	return n, nil
 }
 
-// lent is bytes in a shared file. Its position is never used: others read by it.
+// lent is a range of a shared file. The file's position is never used, since other readers share
+// it.
 type lent struct {
 	fd     int
 	off    int64
 	left   int64
-	failed bool // the file, or sending from it: the rest is to be had elsewhere
+	failed bool // the file or sendfile has failed: the rest must be read another way
 }
 
 // send sends what the socket takes, at least a byte.
@@ -226,7 +227,7 @@ func (l *lent) send(to syscall.RawConn) (n int, err error) {
 		}
 	})
 	if err != nil {
-		return 0, err // the connection is closed, or its time over
+		return 0, err // the connection is closed, or has timed out
 	}
 	if failure == nil && n == 0 {
 		failure = io.ErrUnexpectedEOF
@@ -239,8 +240,8 @@ func (l *lent) send(to syscall.RawConn) (n int, err error) {
 	return n, nil
 }
 
-// Read implements io.Reader: net/http puts the first bytes of a body behind the head, and
-// connections without sendfile take all this way.
+// Read implements io.Reader. net/http uses it for the first bytes of a body, and for all of it on
+// connections without sendfile.
 func (l *lent) Read(p []byte) (int, error) {
 	if l.left == 0 {
 		return 0, io.EOF

@@ -70,8 +70,8 @@ func (s *Server) copyPart(ctx context.Context, c *call) error {
 	})
 }
 
-// copyFrom answers with what do makes of the source of a copy. If that is replaced meanwhile,
-// do is called again.
+// copyFrom opens the source of a copy and answers with the result of do. If the source is
+// replaced meanwhile, do is called again.
 func (s *Server) copyFrom(ctx context.Context, c *call, root string, do func(File) ([]detail, error)) error {
 	name, query, _ := strings.Cut(c.r.Header.Get(headerSource), "?versionId=")
 	if query != "" && query != "null" {

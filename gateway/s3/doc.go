@@ -1,42 +1,38 @@
-// Package s3 answers the S3 protocol on top of the SDK: a program
-// whose environment has AWS_ENDPOINT_URL_S3 reads and writes s3://BUCKET/KEY through the
-// cache, and is not changed.
+// Package s3 serves the S3 protocol on top of the SDK. An unmodified program with
+// AWS_ENDPOINT_URL_S3 in its environment reads and writes s3://BUCKET/KEY through the cache.
 //
-// A bucket is that of an under-store's URI (buckets.go): where s3://B/P is bound
-// at /m, the key P/k of the bucket B is the file /m/k. The configuration names
-// buckets for what has no such URI, or two of them.
+// Buckets are named after the URIs of under-stores (buckets.go): where s3://B/P is bound at /m,
+// the key P/k of the bucket B is the file /m/k. The configuration can name further buckets, for
+// paths without such a URI and for names that clash.
 //
-// A request goes through the guards (guard.go), which refuse web pages and
-// Millrace's own requests, and with configured keys through the check of its
-// signature (signature.go). What it asks for is found out in one place
-// (operation.go). Objects (object.go) are opened by the SDK; the first bytes are
-// there before the answer begins, so that a failure has a status and an object
-// that was replaced is opened again. Bytes that lie in a local file leave from
-// there (conn.go). What is likely to be read next is got ready beside that (ahead.go).
-// Lists (list.go) are made of one page of the SDK's.
+// Requests from web pages and from Millrace itself are refused first (sender.go). The others are
+// parsed in one place (operation.go) and, if keys are configured, their signatures are verified
+// (signature.go). Objects (object.go) are opened by the SDK. The first bytes are read before the
+// answer begins, so that a failure gets a status and a replaced object is opened again. Bytes in
+// a local file are sent with sendfile (conn.go). Files that are likely to be read next are
+// prepared in the background (ahead.go). Each page of a listing (list.go) is made from one page
+// of the SDK's.
 //
 // Writes (write.go) need a verified signature. Their bytes (payload.go, chunked.go) stream into a
 // writer of the SDK. A multipart upload is one such writer, which this process holds (uploads.go)
 // and commits as the ranges of the parts that were named (complete.go).
 //
-// While security is on, the port speaks TLS as well, the key of a request says who asks
-// (caller.go), and he is shown what his grants cover (view.go).
+// While security is on, the port also speaks TLS, a request's key identifies the caller
+// (caller.go), and callers see only what their grants cover (view.go).
 //
 // Invariants:
-//   - A path is judged before anything is looked up for it, in a cache or elsewhere.
-//   - Every byte of an answer is of the version that its ETag names. A failure
-//     behind the head cuts the connection, so that no client takes a part for
-//     the whole.
+//   - A path is authorized before anything is looked up for it, in a cache or elsewhere.
+//   - Every byte of an answer belongs to the version that its ETag names. A failure after the
+//     headers closes the connection, so that no client takes a part for the whole.
 //   - Nothing is committed, and no part counts, before its length, its signatures and every
 //     digest that came with it are verified.
-//   - A write that asks for what would not be done, such as encryption, is refused.
-//   - A key that may exist outside of what is bound is refused, and never said
-//     to be missing.
-//   - A list that lacks keys of the bucket is an error, and never said to be complete.
+//   - A write that asks for an unsupported feature, such as encryption, is refused.
+//   - A key that may exist outside of what is bound is refused, never reported as missing.
+//   - A listing that lacks keys of the bucket is an error, never reported as complete.
 //   - Signatures, secrets and query strings are in no log and no error.
 //   - A request takes bounded memory, whatever the size of objects and buckets. XML is counted
 //     while it is parsed (document.go).
 //   - Connections, requests and uploads are shared among users (package fairshare).
 //   - The position of a shared descriptor is never moved.
-//   - When Run returns, all that it started has ended.
+//   - Run waits for all its goroutines.
 package s3

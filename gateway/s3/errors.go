@@ -129,7 +129,7 @@ func (c *call) refuse(err error) {
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	c.begin(e.status)
 	if c.r.Method != http.MethodHead {
-		_, _ = c.w.Write(body) // the client went away: its loss
+		_, _ = c.w.Write(body) // fails only if the client is gone
 	}
 }
 

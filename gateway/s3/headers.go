@@ -13,9 +13,9 @@ const (
 	maxMetadata = 2 << 10
 )
 
-// settleHeaders refuses a write whose headers are not signed, or ask for what would not be done.
+// checkWriteHeaders refuses a write whose headers are unsigned or ask for an unsupported feature.
 // It adds the headers that a presigned URL carries in its query.
-func (c *call) settleHeaders() error {
+func (c *call) checkWriteHeaders() error {
 	h := c.r.Header
 	for name := range h {
 		// Else the holder of a presigned PUT could make it a copy of whatever its signer may read.

@@ -16,16 +16,16 @@ import (
 	"millrace/internal/security"
 )
 
-// keysEvery is how often the file of the keys is looked at, while requests come.
+// keysEvery is how often the credentials file is checked for changes, while requests arrive.
 const keysEvery = 10 * time.Second
 
-// keys are the access keys that are let in, and their secrets.
+// keys are the access keys of the credentials file, with their secrets.
 type keys struct {
 	file string
 	log  *slog.Logger
 
 	mu      sync.Mutex
-	looked  time.Time
+	checked time.Time
 	version fs.FileInfo
 	secrets map[string]string
 }
@@ -36,7 +36,7 @@ func openKeys(file string, log *slog.Logger) (*keys, error) {
 	if err := k.read(); err != nil {
 		return nil, err
 	}
-	k.looked = time.Now()
+	k.checked = time.Now()
 	return k, nil
 }
 
@@ -47,8 +47,8 @@ func (k *keys) secret(accessKey string) (string, bool) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if time.Since(k.looked) >= keysEvery {
-		k.looked = time.Now()
+	if time.Since(k.checked) >= keysEvery {
+		k.checked = time.Now()
 		if err := k.read(); err != nil {
 			k.log.Warn("the S3 gateway goes on with the keys that it has", slog.Any("error", err))
 		}
@@ -57,7 +57,7 @@ func (k *keys) secret(accessKey string) (string, bool) {
 	return s, ok
 }
 
-// read reads the file if it has changed. After an error the keys are the old ones.
+// read reads the file if it has changed. After an error the old keys stay.
 func (k *keys) read() error {
 	const op = "read gateway.s3.credentials_file"
 	info, err := os.Stat(k.file)

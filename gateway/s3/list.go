@@ -59,13 +59,13 @@ type lister struct {
 	dir   string // the directory that is listed
 	name  string // how the names in it begin
 	names []listed
-	// truncated says that there may be more, behind last.
+	// truncated says that there may be more, after last.
 	truncated bool
 	last      string
 
-	came     bool   // any entry of the SDK's lists
+	came     bool   // the SDK has yielded an entry
 	limit    int    // of the SDK's latest list; 0: none
-	seen     int    // entries that came of it
+	seen     int    // entries that it has yielded
 	lastSeen string // the key of the last one
 }
 
@@ -75,7 +75,7 @@ type listed struct {
 	entry *client.Entry
 }
 
-// lastKey is behind all keys that follow a prefix, as far as they are text.
+// lastKey, appended to a prefix, sorts after all UTF-8 keys with that prefix.
 const lastKey = "\U0010FFFF"
 
 // page fills the page.
@@ -102,7 +102,7 @@ func (l *lister) page(ctx context.Context) error {
 	case q.delimiter == "":
 		return l.take(ctx, client.ListOptions{Recursive: true}, after)
 	case q.delimiter == "/" && inside:
-		// A directory is before what is in it, and is not shown behind that.
+		// A directory sorts before its contents, so a page that starts inside it skips it.
 		start := len(l.key(l.dir, true))
 		if at := strings.IndexByte(after[min(start, len(after)):], '/'); at >= 0 {
 			after = after[:start+at+1]
@@ -113,8 +113,8 @@ func (l *lister) page(ctx context.Context) error {
 	}
 }
 
-// begin returns the key behind which the list begins, "" if that is before all that is bound, and
-// whether anything can be in the list.
+// begin returns the key after which the listing starts, or "" if it starts before all bound keys.
+// some is false if the listing must be empty.
 func (l *lister) begin() (after string, some bool) {
 	for _, prefix := range []string{l.q.prefix, l.b.prefix} {
 		if !strings.HasPrefix(l.q.after, prefix) {
@@ -124,7 +124,7 @@ func (l *lister) begin() (after string, some bool) {
 	return l.q.after, true
 }
 
-// add puts a name into the page, if there is room.
+// add puts a name into the page, unless that is full.
 func (l *lister) add(n listed) bool {
 	if len(l.names) == l.q.limit {
 		l.truncated = true
@@ -137,8 +137,8 @@ func (l *lister) add(n listed) bool {
 
 // take fills the page with what the SDK lists.
 func (l *lister) take(ctx context.Context, o client.ListOptions, after string) error {
-	// One more tells whether there are more, but of a full page: that would cost the under-store
-	// a second one.
+	// One extra entry shows whether the listing is truncated. A page of maxKeys does without it,
+	// since it would cost the under-store a second request.
 	o.Limit = min(l.q.limit-len(l.names)+1, maxKeys)
 	for n, err := range l.entries(ctx, o, after) {
 		if err != nil {
@@ -167,14 +167,14 @@ func (l *lister) groups(ctx context.Context, after string) error {
 				n = listed{name: n.name[:len(q.prefix)+at+len(q.delimiter)]}
 				if n.name == common || n.name <= q.after {
 					common = n.name
-					if skipped++; skipped > maxKeys { // it is cheaper to list anew behind them
+					if skipped++; skipped > maxKeys { // it is cheaper to start a new listing after them
 						break
 					}
 					continue
 				}
 				common = n.name
 			}
-			if !l.add(n) || common != "" && strings.HasPrefix(l.b.prefix, common) { // as all others
+			if !l.add(n) || common != "" && strings.HasPrefix(l.b.prefix, common) { // all other keys have this prefix too
 				return nil
 			}
 		}
@@ -185,7 +185,7 @@ func (l *lister) groups(ctx context.Context, after string) error {
 	}
 }
 
-// entries yields what the SDK lists behind a key.
+// entries yields what the SDK lists after a key.
 func (l *lister) entries(ctx context.Context, o client.ListOptions, after string) iter.Seq2[listed, error] {
 	o.Prefix = l.name
 	if after != "" {
@@ -201,7 +201,7 @@ func (l *lister) entries(ctx context.Context, o client.ListOptions, after string
 	return func(yield func(listed, error) bool) {
 		l.seen, l.limit = 0, o.Limit
 		for e, err := range l.who.List(ctx, l.client, l.dir, o) {
-			if !left.tell(yield) {
+			if !left.flush(yield) {
 				return
 			}
 			if err != nil {
@@ -230,11 +230,11 @@ func (l *lister) entries(ctx context.Context, o client.ListOptions, after string
 				return
 			}
 		}
-		left.tell(yield)
+		left.flush(yield)
 	}
 }
 
-// wants reports whether a key is in the list, behind another one.
+// wants reports whether a key has the listing's prefix and sorts after another key.
 func (l *lister) wants(key, after string) bool {
 	return key > after && strings.HasPrefix(key, l.q.prefix)
 }
@@ -243,15 +243,15 @@ func (l *lister) wants(key, after string) bool {
 type leftOut struct {
 	l     *lister
 	after string
-	// dirs says that the list has directories. One that has the name of a file is no directory
-	// for the SDK, and a common prefix all the same.
+	// dirs means that the listing includes directories. The SDK leaves out one that has the name
+	// of a file, but for S3 it is still a common prefix.
 	dirs     bool
 	prefixes []string
 	failure  error
 }
 
-// add takes what the SDK tells. What is of other under-stores is not in the bucket, and one that
-// is bound where there is nothing lacks nothing.
+// add records a name that the SDK has left out. It ignores other under-stores, which are not part
+// of the bucket, and under-stores whose root does not exist, which hide nothing.
 func (o *leftOut) add(name client.LeftOut) {
 	l := o.l
 	if l.b.otherAt(name.Path) != "" {
@@ -272,8 +272,8 @@ func (o *leftOut) add(name client.LeftOut) {
 	}
 }
 
-// tell yields what came since the last time.
-func (o *leftOut) tell(yield func(listed, error) bool) bool {
+// flush yields what was added since its last call.
+func (o *leftOut) flush(yield func(listed, error) bool) bool {
 	for _, p := range o.prefixes {
 		if !yield(listed{name: p}, nil) {
 			return false

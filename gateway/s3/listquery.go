@@ -13,7 +13,7 @@ const maxKeys = 1000
 // listQuery is what a ListObjects or ListObjectsV2 asks for.
 type listQuery struct {
 	prefix, delimiter string
-	// after is the key or common prefix behind which the list begins.
+	// after is the key or common prefix after which the list begins.
 	after  string
 	limit  int
 	escape bool // names are to be written as in a URL

@@ -18,13 +18,13 @@ import (
 const (
 	// chunk is how much of an object is read, or sent from a local file, at once.
 	chunk = 1 << 20
-	// lendWorth is from how many bytes on they are sent from a local file.
+	// lendWorth is the size from which bytes are sent from a local file.
 	lendWorth = 64 << 10
 	// seekTimeout bounds the search for a local file: a worker that hangs is no reason to
 	// wait while others can serve.
 	seekTimeout = 100 * time.Millisecond
-	// openTries is how often an object is opened that changes between that and its
-	// first bytes.
+	// openTries limits the attempts to open an object that is replaced before its first bytes are
+	// read.
 	openTries = 3
 )
 
@@ -87,7 +87,7 @@ func (s *Server) open(ctx context.Context, c *call) (File, error) {
 	}
 }
 
-// lookAhead tells of a file that was opened; known says that no master was asked for it.
+// lookAhead records that a file was opened. known means that its entry was cached.
 func (s *Server) lookAhead(op operation, p string, known bool) {
 	if !known {
 		s.ahead.Asked(p)
@@ -103,8 +103,8 @@ func isMissing(err error) bool {
 	return kind == errs.NotFound || kind == errs.IsDir || kind == errs.NotDir
 }
 
-// withoutPath is the answer for a key that no file has. One with a slash at its end marks a
-// directory, and those who ask for it can do without.
+// withoutPath is the answer for a key that cannot be a file. A key with a trailing slash is a
+// directory marker, which clients can do without.
 func withoutPath(key string) error {
 	if isPath(strings.TrimSuffix(key, "/")) {
 		return noSuchKey(key)
@@ -172,7 +172,7 @@ func (s *Server) serve(ctx context.Context, c *call, f File) error {
 	return s.send(ctx, c, f, part, status)
 }
 
-// describe sets the headers that tell of the object's version.
+// describe sets the headers that describe the object's version.
 func (c *call) describe(v version) {
 	h := c.w.Header()
 	h["ETag"] = []string{v.etag}
@@ -194,7 +194,7 @@ func (c *call) override() {
 	}
 }
 
-// buffer returns room for a chunk, which goes back to s.chunks.
+// buffer returns a buffer of one chunk, which the caller puts back into s.chunks.
 func (s *Server) buffer() *[]byte {
 	if buf, ok := s.chunks.Get().(*[]byte); ok {
 		return buf
@@ -202,7 +202,7 @@ func (s *Server) buffer() *[]byte {
 	return new(make([]byte, chunk))
 }
 
-// send sends a part of a file. The first bytes are there before the head is sent.
+// send sends a part of a file. It reads the first bytes before it sends the headers.
 func (s *Server) send(ctx context.Context, c *call, f File, part part, status int) error {
 	buf := s.buffer()
 	defer s.chunks.Put(buf)
@@ -245,9 +245,8 @@ func (s *Server) send(ctx context.Context, c *call, f File, part part, status in
 	return nil
 }
 
-// filled returns why a read has fewer bytes than were wanted, and nil if it has them all: then
-// an error says no more than that the file ends there. An error that wraps io.EOF may
-// be that of a connection.
+// filled returns why a read was short, or nil if it was not: any error then only means that the
+// file ends there. An error that wraps io.EOF may come from a connection.
 func filled(n, want int, err error) error {
 	switch {
 	case n == want:
@@ -265,8 +264,7 @@ func (c *call) write(p []byte) error {
 	return err
 }
 
-// sendLent sends the len(p) bytes at off of f, which loan has; p is for those that cannot be
-// sent from there.
+// sendLent sends the len(p) bytes at off of f from loan. If that fails, it reads the rest into p.
 func (c *call) sendLent(ctx context.Context, f File, loan Loan, p []byte, off int64) error {
 	from := lent{fd: loan.FD(), off: loan.Offset(), left: int64(len(p))}
 	to := socketOf(ctx)

@@ -118,7 +118,7 @@ func TestAnswers(t *testing.T) {
 }
 
 // TestReplacedObject: an object that changes between its opening and its first bytes is opened
-// again; behind the first bytes the connection is cut.
+// again; after the first bytes the connection is cut.
 func TestReplacedObject(t *testing.T) {
 	c := newFakeCluster(t)
 	f := c.put("/m/o", pattern(3<<20))

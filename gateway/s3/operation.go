@@ -20,7 +20,7 @@ const (
 	opListV2      operation = "ListObjectsV2"
 	opGetObject   operation = "GetObject"
 	opHeadObject  operation = "HeadObject"
-	opOther       operation = "Other" // what is read, but not here
+	opOther       operation = "Other" // a read that the gateway does not support
 
 	opPutObject     operation = "PutObject"
 	opCopyObject    operation = "CopyObject"
@@ -34,7 +34,7 @@ const (
 	opListParts     operation = "ListParts"
 	opListUploads   operation = "ListMultipartUploads"
 	opCreateBucket  operation = "CreateBucket"
-	opWrite         operation = "Write" // whatever else would change something
+	opWrite         operation = "Write" // a write that it does not support
 )
 
 // movesBytes reports whether an operation takes as long as its object is large.
@@ -42,8 +42,8 @@ func (op operation) movesBytes() bool {
 	return op == opGetObject || op == opPutObject || op == opCopyObject || op == opUploadPart || op == opCopyPart || op == opComplete
 }
 
-// subresources are the parameters that make a GET or HEAD ask for something else than
-// an object or a list.
+// isSubresource reports whether a parameter makes a GET or HEAD ask for something other than an
+// object or a listing.
 func isSubresource(name string) bool {
 	switch name {
 	case "accelerate", "acl", "analytics", "attributes", "cors", "encryption", "intelligent-tiering", "inventory",
@@ -64,8 +64,8 @@ type target struct {
 	query       url.Values
 }
 
-// parseTarget finds out what a request asks for. bucketHost is the bucket that the host's
-// name has in front, or empty.
+// parseTarget finds out what a request asks for. bucketHost is the bucket of a
+// virtual-hosted-style request, or empty.
 func parseTarget(r *http.Request, bucketHost string) (target, error) {
 	method, u := r.Method, r.URL
 	var t target
@@ -175,8 +175,8 @@ func newHosts(names []string) hosts {
 	return list
 }
 
-// find returns the bucket in front of a name of the gateway in a Host header, and whether that
-// is such a name, or an IP address.
+// find returns the bucket of a virtual-hosted-style Host header. ours reports whether the header
+// has one of the gateway's names, or an IP address.
 func (h hosts) find(host string) (bucket string, ours bool) {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name

@@ -51,7 +51,7 @@ func FuzzSignature(f *testing.F) {
 	const scope, stamp = "A/20130524/r/s3/aws4_request", "20130524T000000Z"
 	f.Add("", algorithm+" Credential="+scope+",SignedHeaders=host;x,Signature=00", stamp, " a  b ")
 	f.Add("X-Amz-Algorithm="+algorithm+"&X-Amz-Credential="+scope+"&X-Amz-Date="+stamp+"&X-Amz-Expires=9&X-Amz-SignedHeaders=host;x&X-Amz-Signature=0", "", "", "")
-	k := &keys{secrets: map[string]string{"A": judgetest.Secret}, looked: time.Now().Add(24 * time.Hour)}
+	k := &keys{secrets: map[string]string{"A": judgetest.Secret}, checked: time.Now().Add(24 * time.Hour)}
 	f.Fuzz(func(t *testing.T, rawQuery, authorization, date, x string) {
 		query, _ := url.ParseQuery(rawQuery)
 		r := &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/"}, Host: "h", Header: http.Header{"Authorization": {authorization}, "X-Amz-Date": {date}, "X": {x}}}
@@ -165,7 +165,7 @@ func FuzzWriteRequest(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	s.keys = &keys{secrets: map[string]string{"A": judgetest.Secret}, looked: time.Now().Add(24 * time.Hour)}
+	s.keys = &keys{secrets: map[string]string{"A": judgetest.Secret}, checked: time.Now().Add(24 * time.Hour)}
 	f.Fuzz(func(t *testing.T, method uint8, p, query, header, value, body string) {
 		r, w := httptest.NewRequest(http.MethodPut, "http://localhost/", strings.NewReader(body)), httptest.NewRecorder()
 		r.Method, r.URL.Path, r.URL.RawQuery = []string{http.MethodPut, http.MethodPost, http.MethodDelete}[method%3], p, query

@@ -66,7 +66,8 @@ func (s *Server) payloadOf(c *call) (*payload, error) {
 	return p, nil
 }
 
-// expect notes the digests that headers have. It returns where a checksum goes that they announce.
+// expect records the digests in the headers. If they announce a trailing checksum, it returns
+// where to store that.
 func (p *payload) expect(h http.Header, op operation) (trailing *sumValue, err error) {
 	if values, ok := h["Content-Md5"]; ok {
 		if p.md5, ok = sumMD5.decode(strings.Join(values, ",")); !ok {
@@ -97,7 +98,7 @@ func (p *payload) expect(h http.Header, op operation) (trailing *sumValue, err e
 	return nil, nil
 }
 
-// calculate has a digest calculated, once however many want it.
+// calculate adds a digest to those that are calculated, unless it is among them.
 func (p *payload) calculate(a checksum) {
 	if p.hashes == nil {
 		p.hashes = map[checksum]hash.Hash{}
@@ -133,7 +134,7 @@ func (s *Server) transfer(to io.Writer, p *payload) error {
 }
 
 func isEnd(err error) bool {
-	return err == io.EOF || err == io.ErrUnexpectedEOF //nolint:errorlint // one that wraps these is of a connection to a worker
+	return err == io.EOF || err == io.ErrUnexpectedEOF //nolint:errorlint // a wrapped one comes from a connection to a worker
 }
 
 func (p *payload) verify() error {

@@ -41,7 +41,7 @@ func (s *Server) putObject(ctx context.Context, c *call) error {
 	return nil
 }
 
-// confirm answers that an object or a part was taken.
+// confirm answers that an object or a part was stored.
 func (c *call) confirm(etag string, sum sumValue) {
 	c.w.Header()["ETag"] = []string{etag}
 	if sum.algorithm != "" {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// part is what of an object is sent.
+// part is the range of an object that is sent.
 type part struct {
 	off, length int64
 	partial     bool // the answer is 206
@@ -40,7 +40,7 @@ func choosePart(c *call, v version) (part, error) {
 	switch outcome {
 	case rangeIgnored:
 		return whole, nil
-	case rangeBehind:
+	case rangeUnsatisfiable:
 		return part{}, &apiError{
 			status: http.StatusRequestedRangeNotSatisfiable, code: "InvalidRange", message: "The requested range is not satisfiable",
 			details: []detail{{"RangeRequested", header}, {"ActualObjectSize", strconv.FormatInt(v.size, 10)}},
@@ -67,7 +67,7 @@ type rangeOutcome int
 const (
 	rangeIgnored rangeOutcome = iota // it is not understood, or names several ranges: the whole object
 	rangeTaken
-	rangeBehind // it names no byte of the object
+	rangeUnsatisfiable // it names no byte of the object
 )
 
 // parseRange reads "bytes=FIRST-LAST", "bytes=FIRST-" and "bytes=-LENGTH".
@@ -84,7 +84,7 @@ func parseRange(header string, size int64) (part, rangeOutcome) {
 		case !ok:
 			return part{}, rangeIgnored
 		case length == 0:
-			return part{}, rangeBehind
+			return part{}, rangeUnsatisfiable
 		case size == 0:
 			return part{}, rangeIgnored
 		}
@@ -100,13 +100,13 @@ func parseRange(header string, size int64) (part, rangeOutcome) {
 	case !ok || to != "" && last < first:
 		return part{}, rangeIgnored
 	case first >= size:
-		return part{}, rangeBehind
+		return part{}, rangeUnsatisfiable
 	}
 	last = min(last, size-1)
 	return part{off: first, length: last - first + 1, partial: true}, rangeTaken
 }
 
-// parseNumber reads digits alone. What does not fit is as large as can be.
+// parseNumber accepts digits only. A number that overflows becomes the largest int64.
 func parseNumber(s string) (int64, bool) {
 	if s == "" || strings.Trim(s, "0123456789") != "" {
 		return 0, false

@@ -50,8 +50,8 @@ func resultWith(root string, rest []byte, fields ...detail) []byte {
 	return b.Bytes()
 }
 
-// heartbeat is how often a waiting client gets a byte. The gateway is silent no longer than
-// it lets its clients be.
+// heartbeat is how often a waiting client gets a byte, which is at least as often as the gateway
+// expects one from its clients.
 func (s *Server) heartbeat() time.Duration { return min(s.stall, maxSilence) }
 
 // answerSlowly answers with the document that work returns, however long that takes. As S3 does,

@@ -30,9 +30,9 @@ const (
 	idleTimeout   = 2 * time.Minute  // how long an unused connection is kept
 	maxHeader     = 32 << 10         // S3 takes 8 KiB; tokens in presigned URLs are long
 	slotTimeout   = 10 * time.Second // how long a request waits for others to end
-	grace         = 5 * time.Second  // for requests under way, at the end
-	// answersShare is which part of the requests at a time are kept for those that ask for no
-	// bytes of objects: clients may take as long as they like for these.
+	grace         = 5 * time.Second  // for running requests at shutdown
+	// One in answersShare request slots is reserved for requests that move no object bytes, since
+	// slow clients can hold the others for any time.
 	answersShare = 8
 	// idleConnections is how many connections the peers share beside those of Config.MaxRequests.
 	idleConnections = 8192
@@ -40,22 +40,22 @@ const (
 
 // Server is the gateway. It is made by New and runs in Run.
 type Server struct {
-	client  Client
-	changer Changer // nil: the client cannot write
-	uploads *uploads
-	stall   time.Duration
-	l       net.Listener
-	log     *slog.Logger
-	metrics *metrics
-	buckets buckets
-	ahead   *ahead
-	hosts   hosts
-	keys    *keys // nil: there is no file of keys
-	judge   judge.Judge
-	slots   *fairshare.Slots // taken by each request that is answered
-	bodies  *fairshare.Slots // and before that by those for the bytes of objects
-	chunks  sync.Pool        // of *[]byte, each chunk long
-	ids     atomic.Uint64
+	client     Client
+	changer    Changer // nil: the client cannot write
+	uploads    *uploads
+	stall      time.Duration
+	l          net.Listener
+	log        *slog.Logger
+	metrics    *metrics
+	buckets    buckets
+	ahead      *ahead
+	hosts      hosts
+	keys       *keys // nil: there is no file of keys
+	authorizer judge.Judge
+	slots      *fairshare.Slots // taken by each request that is answered
+	bodies     *fairshare.Slots // taken first by requests that move object bytes
+	chunks     sync.Pool        // of *[]byte, each chunk long
+	ids        atomic.Uint64
 }
 
 var _ http.Handler = (*Server)(nil)
@@ -71,7 +71,7 @@ func New(cfg Config, c Client, l net.Listener, log *slog.Logger, reg prometheus.
 	}
 	l = fairshare.Listener(l, cfg.MaxRequests+idleConnections)
 	s := &Server{
-		client: c, l: listener{l, cfg.StallTimeout.Std(), cfg.Judge.Transport}, log: log, judge: cfg.Judge,
+		client: c, l: listener{l, cfg.StallTimeout.Std(), cfg.Judge.Transport}, log: log, authorizer: cfg.Judge,
 		buckets: buckets{client: c, configured: cfg.Buckets},
 		ahead:   newAhead(c),
 		uploads: newUploads(cmp.Or(cfg.MaxUploads, defaultUploads), cmp.Or(cfg.UploadTimeout.Std(), defaultUploadTimeout)),
@@ -87,7 +87,7 @@ func New(cfg Config, c Client, l net.Listener, log *slog.Logger, reg prometheus.
 			return nil, err
 		}
 	}
-	if s.metrics, err = newMetrics(reg, s.judge.Plain, s.uploads); err != nil {
+	if s.metrics, err = newMetrics(reg, s.authorizer.Plain, s.uploads); err != nil {
 		return nil, fmt.Errorf("S3 gateway: %w", err)
 	}
 	var seed [8]byte
@@ -160,10 +160,10 @@ type call struct {
 	copied   int64
 	received int64
 
-	sig       *signature // nil unless it was verified
-	who       judge.Caller
-	admitted  bool // he has said who he is, or need not
-	encrypted bool // he speaks TLS
+	sig           *signature // nil unless it was verified
+	who           judge.Caller
+	authenticated bool // or the gateway takes anonymous requests
+	encrypted     bool // the connection is TLS
 }
 
 // user names whose share of the gateway's limits the request takes: that of its key once the
@@ -175,7 +175,7 @@ func (c *call) user(ctx context.Context) string {
 	return fairshare.PeerIn(ctx)
 }
 
-// begin sends the head of the answer.
+// begin sends the status and headers.
 func (c *call) begin(status int) {
 	c.status = status
 	c.w.WriteHeader(status)
@@ -185,7 +185,7 @@ func (c *call) begin(status int) {
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	began := time.Now()
 	c := &call{w: w, r: r, id: strings.ToUpper(strconv.FormatUint(s.ids.Add(1), 16))}
-	c.op, c.who = opOther, s.judge.Stranger(r.RemoteAddr)
+	c.op, c.who = opOther, s.authorizer.Stranger(r.RemoteAddr)
 	h := w.Header()
 	h["X-Amz-Request-Id"] = []string{c.id}
 	h["Server"] = []string{"Millrace"}
@@ -215,17 +215,17 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // answer answers a request, or returns why not.
 func (s *Server) answer(ctx context.Context, c *call) error {
-	bucket, err := s.guard(c.r)
+	bucket, err := s.checkSender(c.r)
 	if err != nil {
 		return err
 	}
 	if c.target, err = parseTarget(c.r, bucket); err != nil {
 		return err
 	}
-	if err := s.identify(ctx, c); err != nil {
+	if err := s.authenticate(ctx, c); err != nil {
 		return err
 	}
-	c.admitted = true
+	c.authenticated = true
 	user := c.user(ctx)
 	if c.op.movesBytes() {
 		if err := enter(ctx, s.bodies, user); err != nil {

@@ -144,7 +144,7 @@ func TestKeysFile(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		k.looked = time.Time{}
+		k.checked = time.Time{}
 		if _, ok := k.secret("a"); ok {
 			t.Error("an old key is still good")
 		}

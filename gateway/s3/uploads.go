@@ -168,8 +168,8 @@ func (t *uploads) seal(u *upload) *client.Writer {
 	return w
 }
 
-// complete begins a completion, unless the upload has one or was aborted. The commit goes on
-// when the client leaves, who will ask again.
+// complete begins a completion, unless the upload has one or was aborted. The commit continues if
+// the client disconnects, since it will retry.
 func (t *uploads) complete(u *upload, c *completion, commit func(*client.Writer)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -204,7 +204,7 @@ func (t *uploads) abort(u *upload, onlyExpired bool) bool {
 	return true
 }
 
-// expire discards the uploads that their clients have left, until ctx ends.
+// expire aborts abandoned uploads, until ctx ends.
 func (t *uploads) expire(ctx context.Context) {
 	tick := time.NewTicker(min(t.timeout/4, time.Minute))
 	defer tick.Stop()

@@ -9,7 +9,7 @@ import (
 	"millrace/internal/access"
 )
 
-// seenBy returns what a caller may know of a bucket, which may be nil; nil if that is nothing.
+// seenBy returns the part of a bucket that a caller may see, or nil. b may be nil.
 func (b *bucket) seenBy(who *judge.Caller) *bucket {
 	hidden := func(o binding) bool { return !who.Sees(o.path, true) }
 	if b == nil || who.ReadsAll() || b.clash == "" && !slices.ContainsFunc(b.bindings, hidden) {
@@ -25,9 +25,10 @@ func (b *bucket) seenBy(who *judge.Caller) *bucket {
 	return seen
 }
 
-// admit refuses a key that a caller may not read, without a look at what is there. A directory
-// on the way to his grants is no object: clients ask for it before they list it.
-func (b *binding) admit(who *judge.Caller, key string) error {
+// authorizeRead refuses a key that a caller may not read, without looking it up. A directory
+// above the caller's grants is reported as missing instead: clients request it as an object
+// before they list it.
+func (b *binding) authorizeRead(who *judge.Caller, key string) error {
 	if who.May(access.Read, b.path) {
 		return nil
 	}
@@ -43,9 +44,9 @@ func (b *binding) admit(who *judge.Caller, key string) error {
 	return err
 }
 
-// fileFor returns the path of the file that a key is, if the caller may read it.
+// fileFor returns the path of a key's file, if the caller may read it.
 func (b *binding) fileFor(who *judge.Caller, key string) (string, error) {
-	if err := b.admit(who, key); err != nil {
+	if err := b.authorizeRead(who, key); err != nil {
 		return "", err
 	}
 	p, err := b.file(key)

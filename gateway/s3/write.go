@@ -20,7 +20,7 @@ func (s *Server) write(ctx context.Context, c *call) error {
 	case s.changer == nil:
 		return denied("This gateway is read-only.")
 	}
-	if err := c.settleHeaders(); err != nil {
+	if err := c.checkWriteHeaders(); err != nil {
 		return err
 	}
 	// A table that is out of date could lead into another under-store.

@@ -31,7 +31,7 @@ var writeRequests = map[operation]string{
 	opListParts: "GET /@/f?uploadId=u", opListUploads: "GET /@?uploads", opCreateBucket: "PUT /@", opWrite: "PUT /@/f?renameObject",
 }
 
-// fullCluster has no room for any change, which shows that one was attempted.
+// fullCluster has no space for any change, which shows that one was attempted.
 type fullCluster struct{ *fakeCluster }
 
 func (fullCluster) OpenWriter(context.Context, string, client.WriteOptions) (*client.Writer, error) {

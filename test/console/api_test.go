@@ -19,7 +19,7 @@ func TestEveryRoute(t *testing.T) {
 	c.call("GET /masters", 200, `"leader"`)
 	c.call("GET /workers", 200, `"capacity_bytes":268435456`)
 	c.call("GET /ufs", 200, c.files)
-	c.call("GET /health", 200, "serves reads", "no master or worker reports trouble")
+	c.call("GET /health", 200, "serves reads", "no master or worker reports errors")
 	c.call("GET /health?probe=true", 200, "serves the masters and 1 worker")
 	c.call("GET /jobs", 200, "[]")
 	c.call("GET /rules", 200, "[]")

@@ -3,7 +3,7 @@
 import { Problem } from "./api.js";
 
 /**
- * The latest answer to a question. After an error, `data` stays what it was.
+ * The latest answer to a request. After an error, `data` stays what it was.
  * @template T
  * @typedef {{data?: T, error?: Problem, reload: () => Promise<void>}} Resource
  */
@@ -28,12 +28,12 @@ export class Scope {
   /**
    * Asks now, and again after each answer, unless the tab is hidden or the caller was refused.
    * @template T
-   * @param {number} seconds The least pause. Slow questions get longer ones, to spare the cluster.
+   * @param {number} seconds The least pause. Slow requests get longer ones, to spare the cluster.
    * @param {(signal: AbortSignal) => Promise<T>} ask
-   * @param {number} patience After so many seconds, a master that is silent counts as away.
+   * @param {number} timeout After so many seconds, a silent master counts as unreachable.
    * @returns {Resource<T>}
    */
-  poll(seconds, ask, patience = 120) {
+  poll(seconds, ask, timeout = 120) {
     let latest = new AbortController();
     /** @type {Resource<T>} */
     const resource = {
@@ -42,7 +42,7 @@ export class Scope {
         latest = new AbortController();
         const signal = AbortSignal.any([this.signal, latest.signal]);
         const began = performance.now();
-        const outcome = await ask(AbortSignal.any([signal, AbortSignal.timeout(patience * 1000)])).then(
+        const outcome = await ask(AbortSignal.any([signal, AbortSignal.timeout(timeout * 1000)])).then(
           (data) => ({ data, error: undefined }),
           (error) => ({ error: Problem.of(error) }),
         );

@@ -172,7 +172,7 @@ const failures = { 0: "No connection", 403: "Not allowed", 404: "Not found", 503
  * @param {Resource<T>} resource @param {(data: T) => Child | Child[]} view
  */
 export function shown({ data, error, reload }, view) {
-  // Of a lost connection the frame tells once, above what was shown last.
+  // The frame reports a lost connection once, above the last data.
   const told = data && error?.status === 0;
   return h(
     "div.stack",

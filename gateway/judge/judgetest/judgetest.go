@@ -1,4 +1,4 @@
-// Package judgetest stands in for the masters in tests of gateways.
+// Package judgetest fakes the masters for tests of a gateway's authorization.
 package judgetest
 
 import (
@@ -17,17 +17,17 @@ import (
 )
 
 const (
-	// Gateway is the name of the gateway that asks.
+	// Gateway is the name of the gateway under test.
 	Gateway = "gw"
-	// Secret is that of all key pairs.
+	// Secret is the secret of all key pairs.
 	Secret = "planted-secret"
 )
 
-// Masters implements judge.Masters. Its fields must not change during a question.
+// Masters implements judge.Masters. Its fields must not change during a call.
 type Masters struct {
 	Grants  map[string][]access.Grant // by name
 	Holders map[string]string         // names, by access key
-	Err     error                     // of all questions
+	Err     error                     // returned by all calls
 }
 
 // At returns grants of one level.
@@ -38,7 +38,7 @@ func At(l access.Level, paths ...string) (grants []access.Grant) {
 	return grants
 }
 
-// OwnRights returns those of Gateway.
+// OwnRights returns the rights of Gateway.
 func (m *Masters) OwnRights(ctx context.Context) (access.Rights, error) {
 	return m.RightsOf(ctx, Gateway)
 }
@@ -57,7 +57,8 @@ func (m *Masters) SigningKey(ctx context.Context, accessKey, day, region string)
 	return security.S3SigningKey(Secret, day, region), r, err
 }
 
-// Drain returns the events of an audit log, which must not hold Secret, and removes it.
+// Drain returns the events of an audit log and removes the file. It fails the test if the log
+// contains Secret.
 func Drain(tb testing.TB, file string) (events []audit.Event) {
 	tb.Helper()
 	text, err := os.ReadFile(file)

@@ -58,8 +58,8 @@ func New(socket *net.UnixConn) *Conn {
 // Close ends the connection.
 func (c *Conn) Close() error { return c.Socket.Close() }
 
-// Call asks one question. The answer is decoded into out, if that is not nil, and its
-// bytes are good until the next call. An error of the whole answer is an *Error.
+// Call sends one request. The answer is decoded into out, if that is not nil, and its bytes are
+// valid until the next call. An error of the whole answer is an *Error.
 func (c *Conn) Call(request, out any) (*Answer, error) {
 	text, err := json.Marshal(request)
 	if err != nil {

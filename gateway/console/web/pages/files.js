@@ -234,7 +234,7 @@ function askPin(path, refresh) {
 function askUnpin(path, refresh) {
   ask(
     "Remove the pin?",
-    [h("p", {}, code(textOf(path)), " stays cached until its room is needed.")],
+    [h("p", {}, code(textOf(path)), " stays cached until it is evicted.")],
     "Unpin",
     async () => {
       await post("/unpin", { path });

@@ -105,7 +105,7 @@ function summary(now) {
     speed > 0 && `${bytes(speed)}/s`,
     speed > 0 && now.state === "running" && `about ${duration(left / speed)} left`,
     now.files.gone && `${plural(now.files.gone, "file")} gone`,
-    now.files.no_room && `${plural(now.files.no_room, "file")} without room`,
+    now.files.no_room && `${plural(now.files.no_room, "file")} did not fit`,
   ];
   const about = h(
     "div.spread.note",

@@ -27,7 +27,7 @@ export function mounts({ scope, status }) {
     card(
       "Clients",
       shown(readers, (all) => (all.length ? clients.view(all) : noClients())),
-      h("div.actions", {}, h("span.note", {}, "Heard of in the last 30 s"), clients.filter()),
+      h("div.actions", {}, h("span.note", {}, "Seen in the last 30 s"), clients.filter()),
     ),
   ];
 }
@@ -41,7 +41,7 @@ const storeTable = (scope, fails) =>
     {
       Path: (store) => h("span.name", {}, pathLink(store), fails(store.path) && badge("failing", "problem")),
       Source: (store) => code(store.uri),
-      "Looks for changes": (store) =>
+      "Checks for changes": (store) =>
         store.freshness === "ttl" ? `after ${duration(store.ttl_ms / 1000)}` : store.freshness,
       Options: (store) => (Object.keys(store.options).length ? settings(store.options) : "Defaults"),
     },

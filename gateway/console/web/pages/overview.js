@@ -49,7 +49,7 @@ export function overview({ scope, status }) {
       shown(health, (found) => findings(found, button("Check now", probe, { symbol: "again", disabled: probing }))),
     ),
     shown(activity, (data) =>
-      activityView(data, card("Cache", shown(status, room), h("a", { href: "#/workers" }, "All workers"))),
+      activityView(data, card("Cache", shown(status, cacheUsage), h("a", { href: "#/workers" }, "All workers"))),
     ),
     card(
       "Latest load jobs",
@@ -107,7 +107,7 @@ function findings(all, action) {
 }
 
 /** @param {Types["Status"]} status */
-function room(status) {
+function cacheUsage(status) {
   const tiers = status.workers
     .filter(isUp)
     .flatMap((worker) => worker.tiers)

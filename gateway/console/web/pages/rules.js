@@ -71,7 +71,7 @@ function askRule(refresh, rule) {
   ];
   ask(rule ? "Edit the rule" : "New rule", content, "Save", async (value) => {
     const path = pathOf(rule ?? { path: value("path").trim() });
-    // Only changes are sent, so that those stay which somebody else has made meanwhile.
+    // Only changes are sent, so that another user's concurrent changes are kept.
     const changes = keys.filter((key) => value(key).trim() !== (old[key] ?? "")).map((key) => [key, value(key).trim()]);
     if (rule && changes.length === 0) return "Nothing was changed.";
     await patch("/rules", { path, body: { settings: Object.fromEntries(changes) } });

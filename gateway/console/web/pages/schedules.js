@@ -88,7 +88,7 @@ function askSchedule(refresh, old) {
   /** It exists beside the current one until that is removed. @type {Saved | undefined} */
   let successor;
 
-  /** Removes the current schedule. If that is refused, the one goes that was to replace it. */
+  /** Removes the current schedule. If that is refused, its replacement is removed instead. */
   async function retire() {
     if (!current || !successor) return;
     try {

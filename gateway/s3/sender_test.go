@@ -10,8 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// TestGuards: who is answered without keys.
-func TestGuards(t *testing.T) {
+// TestCheckSender: which requests are answered without keys.
+func TestCheckSender(t *testing.T) {
 	c := newFakeCluster(t)
 	c.put("/m/o", []byte("x"))
 	base := serve(t, c, func(cfg *Config) { cfg.HostNames = []string{"Cache.example.com"} })

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// checkListener refuses to serve others than this host to whoever comes.
+// checkListener refuses to serve unsigned requests on an address other than loopback.
 func checkListener(l net.Listener, signed bool) error {
 	tcp, ok := l.Addr().(*net.TCPAddr)
 	if signed || !ok || tcp.IP.IsLoopback() {
@@ -18,15 +18,15 @@ func checkListener(l net.Listener, signed bool) error {
 		"set gateway.s3.credentials_file, require security by security.mode, or listen on a loopback address", l.Addr())
 }
 
-// guard refuses requests that are not made by the programs that the gateway is for. It
-// returns the bucket that the host's name has in front.
-func (s *Server) guard(r *http.Request) (bucket string, err error) {
+// checkSender refuses requests from web pages and from Millrace itself. It returns the bucket of
+// a virtual-hosted-style request.
+func (s *Server) checkSender(r *http.Request) (bucket string, err error) {
 	if isOwn(r.Header.Get("User-Agent")) {
 		return "", &apiError{
 			status: http.StatusMisdirectedRequest, code: "LoopDetected",
-			message: "This is Millrace's own S3 gateway, and a master or worker of Millrace asks it for the under-store: " +
+			message: "This is Millrace's own S3 gateway, and a master or worker of Millrace is using it as an under-store: " +
 				"it would read from itself. Its environment has AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL set to this gateway. " +
-				"Start it without, or give the under-store the option endpoint.",
+				"Start it without that variable, or give the under-store the option endpoint.",
 		}
 	}
 	// Browsers say on whose behalf they ask; "none" is the user.
@@ -35,13 +35,14 @@ func (s *Server) guard(r *http.Request) (bucket string, err error) {
 	}
 	bucket, ours := s.hosts.find(r.Host)
 	if !ours && !s.wantsSignatures() {
-		return "", denied("The gateway does not know the name " + headerText(r.Host) + " as its own, and it may be that of a web page " +
-			"that lets it point here. Use an IP address or localhost, or add the name to gateway.s3.host_names.")
+		return "", denied("The gateway does not know the name " + headerText(r.Host) + " as its own. It may belong to a web page " +
+			"that points it here (DNS rebinding). Use an IP address or localhost, or add the name to gateway.s3.host_names.")
 	}
 	return bucket, nil
 }
 
-// isOwn reports whether a master or worker of Millrace asks: ufs/s3fs says so in each request.
+// isOwn reports whether a request comes from a master or worker, by the user agent that ufs/s3fs
+// sets.
 func isOwn(userAgent string) bool {
 	return userAgent == "millrace" || slices.Contains(strings.Fields(userAgent), "app/millrace")
 }

@@ -141,7 +141,7 @@ func ticketText(t *testing.T, ticket block.Ticket) string {
 
 func TestEveryOpByEveryCaller(t *testing.T) {
 	// In a request, @ is a directory and # the ticket of its file. Without a level, nobody is
-	// refused; shows says that the answer then names the directories that he may read.
+	// refused; shows says that the answer then names the directories that the caller may read.
 	type use struct {
 		fields string
 		level  access.Level
@@ -234,7 +234,7 @@ func TestTicketsThatTheCallerMade(t *testing.T) {
 		id    block.FileID
 		want  string
 	}{
-		"his own":           {"/a/f", 1, "f", block.FileID{}, ""},
+		"its own":           {"/a/f", 1, "f", block.FileID{}, ""},
 		"of a new mount":    {"/a/new/f", 6, "f", block.FileID{}, ""},
 		"of another mount":  {"/a/f", 2, "f", block.FileID{}, "permission"},
 		"of another path":   {"/a/d/f", 1, "f", block.FileID{}, "permission"},
@@ -288,10 +288,10 @@ func TestJobsWithinTheGrants(t *testing.T) {
 
 func TestRecallsAreForHoldersOfDescriptors(t *testing.T) {
 	g, _ := serveSecured(t, newBoundClient(t), security.Required)
-	for _, passes := range []bool{false, true} {
-		watching := task{c: &conn{s: g.Server, uid: noUser, passes: passes}, ctx: t.Context()}
-		if watching.hearsRecalls() != passes {
-			t.Errorf("with descriptors: %v, with recalls: %v", passes, !passes)
+	for _, passFDs := range []bool{false, true} {
+		watching := task{c: &conn{s: g.Server, uid: noUser, passFDs: passFDs}, ctx: t.Context()}
+		if watching.getsRecalls() != passFDs {
+			t.Errorf("with descriptors: %v, with recalls: %v", passFDs, !passFDs)
 		}
 	}
 }

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// noUser is the user of a connection of which the kernel tells nothing.
+	// noUser is the uid of a connection without peer credentials.
 	noUser = -1
 	// maxStarted bounds Server.started.
 	maxStarted = 1024
@@ -27,8 +27,8 @@ const (
 	auditedPaths = 10
 )
 
-// judged does an op as the user of the connection, and keeps the audit log.
-func (t *task) judged(op operation) (err error) {
+// authorized runs an op with the rights of the connection's user, and writes the audit log.
+func (t *task) authorized(op operation) (err error) {
 	if t.who, err = t.c.s.deps.Judge.User(t.parent, t.c.uid); err == nil {
 		err = op.do(t)
 	}
@@ -41,7 +41,7 @@ func (t *task) judged(op operation) (err error) {
 	return err
 }
 
-// target says for the audit log what a request is about, by the field that its op reads.
+// target returns what the audit log names as the object of a request.
 func (r *request) target() string {
 	switch r.op {
 	case "job", "cancel":
@@ -80,9 +80,9 @@ func (t *task) auditItems(all []found, at func(i int) *file) {
 	t.who.Refused(t.q.op, target, all[first].err)
 }
 
-// onTheWay describes a path that the caller may not read, if it is a directory above his
-// grants. Whether anything else is there, he is not told.
-func (t *task) onTheWay(p string) found {
+// statAncestor describes a path that the caller may not read, if it is a directory above the
+// caller's grants. Any other path is refused, whether or not it exists.
+func (t *task) statAncestor(p string) found {
 	if t.who.Sees(p, true) {
 		e, err := t.c.s.deps.Client.Stat(t.wait(), p, client.StatOptions{})
 		if err == nil && e.Dir || err != nil && !errors.Is(err, errs.NotFound) && !errors.Is(err, errs.NotDir) && !errors.Is(err, errs.Permission) {
@@ -92,12 +92,11 @@ func (t *task) onTheWay(p string) found {
 	return found{err: t.who.Check(access.Read, p)}
 }
 
-// doubt returns nil if the ticket that a caller has brought is one of the path at which he
-// was judged. Tickets are not signed, and it is the ticket that finds the bytes: its file ID
-// must derive from its mount and path, and these must be what the path leads to. Otherwise
-// doubt returns what to answer unless a master names the same version: an under-store may
-// have been bound a moment ago.
-func (t *task) doubt(e *client.Entry) error {
+// verifyTicket checks that a caller's ticket belongs to the path that was authorized. Tickets are
+// not signed, and the ticket alone selects the bytes. So its file ID must derive from its mount
+// and path, and the authorized path must resolve to these. The error is the answer unless a
+// master confirms the version: the under-store may have been bound a moment ago.
+func (t *task) verifyTicket(e *client.Entry) error {
 	const op = "read the ticket of"
 	if t.who.ReadsAll() {
 		return nil
@@ -117,7 +116,7 @@ func (t *task) doubt(e *client.Entry) error {
 	case t.bound[mount] == e.MountID || !t.bound.has(e.MountID):
 		return errs.E(errs.Stale, op, e.Path, errors.New("its under-store is not bound there"))
 	}
-	return errs.E(errs.Permission, op, e.Path, errors.New("it is that of another file")).WithHint("ask without a ticket")
+	return errs.E(errs.Permission, op, e.Path, errors.New("it belongs to another file")).WithHint("ask without a ticket")
 }
 
 // mountTable has the IDs of the under-store mounts, by their paths.
@@ -145,9 +144,9 @@ func (m mountTable) leadsTo(p, mount string, id uint64) bool {
 
 func (m mountTable) has(id uint64) bool { return slices.Contains(slices.Collect(maps.Values(m)), id) }
 
-// admitJob refuses a job unless the caller may load all its paths. One that there is not is
-// refused in the same words.
-func (t *task) admitJob() error {
+// authorizeJob refuses a job unless the caller may load all its paths. A job that does not exist
+// gets the same error.
+func (t *task) authorizeJob() error {
 	if t.who.Unbounded(access.Load) {
 		return nil
 	}
@@ -170,8 +169,8 @@ func (t *task) admitJob() error {
 	return nil
 }
 
-// noteJob remembers below which grants a job lies whose state does not say so: it has too
-// many paths to name them, or names that look like patterns.
+// noteJob remembers the grants that cover a job, if its state does not show them: either it has
+// too many paths to list, or some paths look like patterns.
 func (t *task) noteJob(j *client.Job, paths []string) {
 	if j.ListPaths == 0 && !slices.ContainsFunc(paths, glob.Is) {
 		return
@@ -181,10 +180,10 @@ func (t *task) noteJob(j *client.Job, paths []string) {
 	}))
 }
 
-// hearsRecalls reports whether a watcher is told of recalls now. They name the files of all
-// users, and are of no use to somebody who gets no descriptors.
-func (t *task) hearsRecalls() bool {
-	if t.c.passes {
+// getsRecalls reports whether this watcher is sent recalls now. They name the files of all users,
+// and are useless to a client that gets no descriptors.
+func (t *task) getsRecalls() bool {
+	if t.c.passFDs {
 		return true
 	}
 	who, err := t.c.s.deps.Judge.User(t.wait(), t.c.uid)

@@ -20,8 +20,8 @@ import (
 // handler answers a request, or returns an error before it has written anything.
 type handler func(http.ResponseWriter, *http.Request) error
 
-// guarded refuses what pages of other sites have a browser send, and writes h's error.
-func (s *Server) guarded(h handler) http.HandlerFunc {
+// protected refuses cross-site requests, sets the security headers, and writes h's error.
+func (s *Server) protected(h handler) http.HandlerFunc {
 	origins := http.NewCrossOriginProtection()
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Security-Policy", contentPolicy)
@@ -39,8 +39,8 @@ func (s *Server) guarded(h handler) http.HandlerFunc {
 	}
 }
 
-// checkHost refuses a name that may be that of a web page which lets it point here. By TLS
-// the browser has compared the name with the certificate.
+// checkHost refuses unknown host names, which prevents DNS rebinding. Over TLS, the browser has
+// checked the name against the certificate.
 func (s *Server) checkHost(r *http.Request) error {
 	name := strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), ".")
 	known := slices.ContainsFunc(s.hostNames, func(own string) bool { return strings.EqualFold(own, name) })
@@ -60,12 +60,12 @@ func checkSite(r *http.Request) error {
 	return nil
 }
 
-// asCaller runs h with a context whose calls have the rights of who has sent the request.
+// asCaller runs h with a context whose calls have the rights of the request's sender.
 func (s *Server) asCaller(h handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		caller := daemon.CallerOf(r)
 		s.security.NotePlain(caller)
-		token, err := s.admit(caller, r.Header.Get("Authorization"))
+		token, err := s.bearerToken(caller, r.Header.Get("Authorization"))
 		if err != nil {
 			return statusError{errs.E(errs.Permission, "", "", err), http.StatusUnauthorized}
 		}
@@ -85,7 +85,8 @@ func (s *Server) asCaller(h handler) handler {
 		}
 		err = h(w, r.WithContext(ctx))
 		if errs.KindOf(err) == errs.Permission {
-			// Whoever is known may list the masters. That tells a wrong token from a missing grant.
+			// Any authenticated caller may list the masters, so this tells a wrong token from a
+			// missing grant.
 			if _, unknown := s.client.Masters(ctx); errs.KindOf(unknown) == errs.Permission {
 				return statusError{err, http.StatusUnauthorized}
 			}
@@ -94,9 +95,10 @@ func (s *Server) asCaller(h handler) handler {
 	}
 }
 
-// admit returns the caller's token, if he has sent one. Whether it holds is for the
-// masters to say. Other schemes than Bearer are for a proxy in front, and are ignored.
-func (s *Server) admit(c security.Caller, authorization string) (string, error) {
+// bearerToken returns the caller's token, if any, and refuses a request without the required
+// credentials. The masters verify the token. Schemes other than Bearer are ignored: they are
+// meant for a reverse proxy.
+func (s *Server) bearerToken(c security.Caller, authorization string) (string, error) {
 	scheme, token, _ := strings.Cut(authorization, " ")
 	bearer := s.security.On() && strings.EqualFold(scheme, "Bearer")
 	switch {
@@ -107,9 +109,9 @@ func (s *Server) admit(c security.Caller, authorization string) (string, error) 
 	case !bearer:
 		return "", nil
 	case !c.TLS:
-		return "", errors.New("a token is taken by https alone")
+		return "", errors.New("tokens are accepted only over https")
 	case !security.IsToken(token):
-		return "", errors.New("this is no token of `millrace tokens create`")
+		return "", errors.New("this is not a token from `millrace tokens create`")
 	}
 	return token, nil
 }
