@@ -2,9 +2,9 @@ package blockio
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
+	"millrace/internal/bounds"
 	"millrace/internal/security"
 	"millrace/internal/size"
 	"millrace/internal/tracing"
@@ -73,15 +73,15 @@ func DefaultServerConfig() ServerConfig {
 // Validate reports every field that is out of range.
 func (c ServerConfig) Validate() error {
 	return errors.Join(
-		inRange("max_connections", c.MaxConnections, 1, 1<<20),
-		inRange("max_requests", c.MaxRequests, 1, 4096),
-		inRange("max_handles", c.MaxHandles, 1, 1<<24),
-		inRange("max_ticket_bytes", c.MaxTicketBytes, 1<<20, size.GiB),
-		inRange("handshake_timeout", c.HandshakeTimeout, size.Duration(time.Millisecond), size.Duration(time.Hour)),
-		inRange("idle_timeout", c.IdleTimeout, size.Duration(time.Millisecond), size.Duration(24*time.Hour)),
-		inRange("write_timeout", c.WriteTimeout, size.Duration(time.Millisecond), size.Duration(time.Hour)),
-		inRange("request_timeout", c.RequestTimeout, size.Duration(time.Millisecond), size.Duration(24*time.Hour)),
-		inRange("drain_timeout", c.DrainTimeout, 0, size.Duration(time.Hour)),
+		bounds.Between("max_connections", c.MaxConnections, 1, 1<<20),
+		bounds.Between("max_requests", c.MaxRequests, 1, 4096),
+		bounds.Between("max_handles", c.MaxHandles, 1, 1<<24),
+		bounds.Between("max_ticket_bytes", c.MaxTicketBytes, 1<<20, size.GiB),
+		bounds.Between("handshake_timeout", c.HandshakeTimeout, size.Duration(time.Millisecond), size.Duration(time.Hour)),
+		bounds.Between("idle_timeout", c.IdleTimeout, size.Duration(time.Millisecond), size.Duration(24*time.Hour)),
+		bounds.Between("write_timeout", c.WriteTimeout, size.Duration(time.Millisecond), size.Duration(time.Hour)),
+		bounds.Between("request_timeout", c.RequestTimeout, size.Duration(time.Millisecond), size.Duration(24*time.Hour)),
+		bounds.Between("drain_timeout", c.DrainTimeout, 0, size.Duration(time.Hour)),
 		ValidCongestionControl(c.CongestionControl),
 	)
 }
@@ -124,19 +124,12 @@ func DefaultClientConfig() ClientConfig {
 // Validate reports every field that is out of range.
 func (c ClientConfig) Validate() error {
 	return errors.Join(
-		inRange("max_requests", c.MaxRequests, 1, 4096),
-		inRange("handshake_timeout", c.HandshakeTimeout, size.Duration(time.Millisecond), size.Duration(time.Hour)),
-		inRange("write_timeout", c.WriteTimeout, size.Duration(time.Millisecond), size.Duration(time.Hour)),
-		inRange("cancel_timeout", c.CancelTimeout, size.Duration(time.Millisecond), size.Duration(time.Hour)),
-		inRange("boot_id's length", len(c.BootID), 0, maxIDText),
-		inRange("worker_id's length", len(c.WorkerID), 0, maxIDText),
-		inRange("token's length", len(c.Token), 0, maxToken),
+		bounds.Between("max_requests", c.MaxRequests, 1, 4096),
+		bounds.Between("handshake_timeout", c.HandshakeTimeout, size.Duration(time.Millisecond), size.Duration(time.Hour)),
+		bounds.Between("write_timeout", c.WriteTimeout, size.Duration(time.Millisecond), size.Duration(time.Hour)),
+		bounds.Between("cancel_timeout", c.CancelTimeout, size.Duration(time.Millisecond), size.Duration(time.Hour)),
+		bounds.Between("boot_id's length", len(c.BootID), 0, maxIDText),
+		bounds.Between("worker_id's length", len(c.WorkerID), 0, maxIDText),
+		bounds.Between("token's length", len(c.Token), 0, maxToken),
 	)
-}
-
-func inRange[T int | size.Bytes | size.Duration](field string, v, least, most T) error {
-	if v < least || v > most {
-		return fmt.Errorf("%s: %v is not in [%v, %v]", field, v, least, most)
-	}
-	return nil
 }

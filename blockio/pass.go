@@ -3,6 +3,7 @@ package blockio
 import (
 	"context"
 
+	"millrace/internal/bounds"
 	"millrace/internal/errs"
 	"millrace/internal/security"
 )
@@ -15,7 +16,7 @@ func (c *Conn) ShowPass(ctx context.Context, pass []byte) error {
 	if err := c.offers(FeaturePass, op); err != nil {
 		return err
 	}
-	if err := inRange("its length", len(pass), 0, security.MaxPass); err != nil {
+	if err := bounds.Between("its length", len(pass), 0, security.MaxPass); err != nil {
 		return errs.E(errs.Invalid, op, c.addr, err)
 	}
 	k := c.newCall()

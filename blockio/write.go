@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"millrace/block"
+	"millrace/internal/bounds"
 	"millrace/internal/errs"
 )
 
@@ -107,7 +108,7 @@ func (c *Conn) Write(ctx context.Context, head, data, room []byte) ([]byte, erro
 	if err := c.offers(FeatureWrite, op); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(inRange("the length of the head", len(head), 0, MaxWriteHead), inRange("the length of the data", len(data), 0, MaxWriteData)); err != nil {
+	if err := errors.Join(bounds.Between("the length of the head", len(head), 0, MaxWriteHead), bounds.Between("the length of the data", len(data), 0, MaxWriteData)); err != nil {
 		return nil, errs.E(errs.Invalid, op, c.addr, err)
 	}
 	var crc uint32

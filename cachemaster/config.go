@@ -9,6 +9,7 @@ import (
 	"millrace/block"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
+	"millrace/internal/bounds"
 	"millrace/internal/errs"
 	"millrace/internal/size"
 	"millrace/loadjob"
@@ -172,50 +173,37 @@ func DefaultConfig() Config {
 
 // Validate reports every value that is out of its range.
 func (c Config) Validate() error {
-	var found []error
+	const ms = size.Duration(time.Millisecond)
+	found := []error{
+		bounds.AtLeast("raft_heartbeat_timeout", c.RaftHeartbeatTimeout, ms),
+		bounds.AtLeast("raft_election_timeout", c.RaftElectionTimeout, ms),
+		bounds.AtLeast("raft_leader_lease_timeout", c.RaftLeaderLeaseTimeout, ms),
+		bounds.AtLeast("raft_commit_timeout", c.RaftCommitTimeout, ms),
+		bounds.AtLeast("raft_snapshot_interval", c.RaftSnapshotInterval, ms),
+		bounds.AtLeast("apply_timeout", c.ApplyTimeout, ms),
+		bounds.AtLeast("suspect_after", c.SuspectAfter, ms),
+		bounds.AtLeast("hot_hold", c.HotHold, ms),
+		bounds.AtLeast("probe_timeout", c.ProbeTimeout, ms),
+		bounds.AtLeast("sync_patience", c.SyncPatience, ms),
+		bounds.AtLeast("job_commit_interval", c.JobCommitInterval, ms),
+		bounds.AtLeast("worker_timeout", c.WorkerTimeout, ms),
+		bounds.AtLeast("client_ttl", c.ClientTTL, ms),
+		bounds.AtLeast("stop_timeout", c.StopTimeout, ms),
+		bounds.AtLeast("raft_snapshot_entries", c.RaftSnapshotEntries, 1),
+		bounds.AtLeast("raft_trailing_entries", c.RaftTrailingEntries, 1),
+		bounds.AtLeast("jobs", c.Jobs, 1),
+		bounds.AtLeast("tasks_per_worker", c.TasksPerWorker, 1),
+		bounds.AtLeast("task_items", c.TaskItems, 1),
+		bounds.AtLeast("task_bytes", c.TaskBytes, 1),
+		bounds.AtLeast("item_attempts", c.ItemAttempts, 1),
+		bounds.AtLeast("max_clients", c.MaxClients, 1),
+		bounds.Between("hot_replicas", c.HotReplicas, 1, members.MaxHotReplicas),
+		bounds.AtLeast("hot_rate", c.HotRate, 0),
+		bounds.AtLeast("whole_file_limit", c.WholeFileLimit, 0),
+		c.Config.Validate(),
+	}
 	bad := func(key, format string, args ...any) {
 		found = append(found, errs.E(errs.Invalid, "", key, fmt.Errorf(format, args...)))
-	}
-	for _, d := range []struct {
-		key string
-		val size.Duration
-	}{
-		{"raft_heartbeat_timeout", c.RaftHeartbeatTimeout},
-		{"raft_election_timeout", c.RaftElectionTimeout},
-		{"raft_leader_lease_timeout", c.RaftLeaderLeaseTimeout},
-		{"raft_commit_timeout", c.RaftCommitTimeout},
-		{"raft_snapshot_interval", c.RaftSnapshotInterval},
-		{"apply_timeout", c.ApplyTimeout},
-		{"suspect_after", c.SuspectAfter},
-		{"hot_hold", c.HotHold},
-		{"probe_timeout", c.ProbeTimeout},
-		{"sync_patience", c.SyncPatience},
-		{"job_commit_interval", c.JobCommitInterval},
-		{"worker_timeout", c.WorkerTimeout},
-		{"client_ttl", c.ClientTTL},
-		{"stop_timeout", c.StopTimeout},
-	} {
-		if d.val < size.Duration(time.Millisecond) {
-			bad(d.key, "must be at least 1ms, is %s", d.val)
-		}
-	}
-	for _, n := range []struct {
-		key string
-		val int64
-	}{
-		{"raft_snapshot_entries", int64(min(c.RaftSnapshotEntries, 1<<62))},
-		{"raft_trailing_entries", int64(min(c.RaftTrailingEntries, 1<<62))},
-		{"jobs", int64(c.Jobs)},
-		{"tasks_per_worker", int64(c.TasksPerWorker)},
-		{"task_items", int64(c.TaskItems)},
-		{"task_bytes", int64(c.TaskBytes)},
-		{"item_attempts", int64(c.ItemAttempts)},
-		{"max_clients", int64(c.MaxClients)},
-		{"hot_replicas", int64(c.HotReplicas)},
-	} {
-		if n.val < 1 {
-			bad(n.key, "must be at least 1, is %d", n.val)
-		}
 	}
 	if c.RaftElectionTimeout < c.RaftHeartbeatTimeout {
 		bad("raft_election_timeout", "must not be below raft_heartbeat_timeout, %s", c.RaftHeartbeatTimeout)
@@ -226,41 +214,25 @@ func (c Config) Validate() error {
 	if c.LostAfter <= c.SuspectAfter {
 		bad("lost_after", "must be above suspect_after, %s, is %s", c.SuspectAfter, c.LostAfter)
 	}
-	if c.HotRate < 0 {
-		bad("hot_rate", "must not be negative")
-	}
-	if c.HotReplicas > members.MaxHotReplicas {
-		bad("hot_replicas", "must be at most %d, is %d", members.MaxHotReplicas, c.HotReplicas)
-	}
-	if c.WholeFileLimit < 0 {
-		bad("whole_file_limit", "must not be negative")
-	}
 	if err := (block.Geometry{BlockSize: int64(c.BlockSize)}).Validate(); err != nil {
 		bad("block_size", "%w", err)
 	}
 	if err := c.Job.Validate(); err != nil {
 		bad("job", "%w", err)
 	}
-	found = append(found, c.Config.Validate())
-	found = append(found, c.validateVoters()...)
-	return errors.Join(found...)
-}
-
-func (c Config) validateVoters() []error {
-	var found []error
 	ids := make(map[string]bool)
 	for i, v := range c.Voters {
 		key := fmt.Sprintf("voter[%d]", i)
 		if v.ID == "" || ids[v.ID] {
-			found = append(found, errs.E(errs.Invalid, "", key+".id", fmt.Errorf("must be there and differ from the others', is %q", v.ID)))
+			bad(key+".id", "must be there and differ from the others', is %q", v.ID)
 		}
 		ids[v.ID] = true
 		if _, _, err := net.SplitHostPort(v.Raft); err != nil {
-			found = append(found, errs.E(errs.Invalid, "", key+".raft", err))
+			bad(key+".raft", "%w", err)
 		}
 	}
 	if len(c.Voters) > 0 && c.ID == "" {
-		found = append(found, errs.E(errs.Invalid, "", "id", errors.New("must be given where voters are")))
+		bad("id", "must be given where voters are")
 	}
-	return found
+	return errors.Join(found...)
 }

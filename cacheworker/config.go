@@ -9,6 +9,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/report"
+	"millrace/internal/bounds"
 	"millrace/internal/size"
 )
 
@@ -112,21 +113,21 @@ func DefaultConfig() Config {
 func (c Config) Validate() error {
 	const page = size.Bytes(block.PageSize)
 	return errors.Join(
-		inRange("heartbeat", c.Heartbeat, size.Duration(10*time.Millisecond), size.Duration(time.Minute)),
-		inRange("master_timeout", c.MasterTimeout, size.Duration(10*time.Millisecond), size.Duration(10*time.Minute)),
-		inRange("report_interval", c.ReportInterval, size.Duration(time.Millisecond), size.Duration(time.Minute)),
-		inRange("report_queue", c.ReportQueue, report.BatchSize, 10_000_000),
-		inRange("readahead_max", c.ReadaheadMax, 0, size.GiB),
-		inRange("fetch_size", c.FetchSize, page, size.GiB),
-		inRange("fetch_concurrency", c.FetchConcurrency, 1, 10_000),
-		inRange("max_inflight_bytes", c.MaxInflightBytes, c.FetchSize, 1024*size.GiB),
-		inRange("load_concurrency", c.LoadConcurrency, 1, 10_000),
-		inRange("peer_timeout", c.PeerTimeout, size.Duration(10*time.Millisecond), size.Duration(10*time.Minute)),
-		inRange("keep_unbound", c.KeepUnbound, 0, size.Duration(30*24*time.Hour)),
-		inRange("hot_files", c.HotFiles, 0, 1024*size.GiB),
-		inRange("drain_timeout", c.DrainTimeout, 0, size.Duration(time.Hour)),
-		inRange("drafts_capacity", c.DraftsCapacity, 0, 1024*1024*size.GiB),
-		inRange("upload_stall", c.UploadStall, size.Duration(time.Second), size.Duration(time.Hour)),
+		bounds.Between("heartbeat", c.Heartbeat, size.Duration(10*time.Millisecond), size.Duration(time.Minute)),
+		bounds.Between("master_timeout", c.MasterTimeout, size.Duration(10*time.Millisecond), size.Duration(10*time.Minute)),
+		bounds.Between("report_interval", c.ReportInterval, size.Duration(time.Millisecond), size.Duration(time.Minute)),
+		bounds.Between("report_queue", c.ReportQueue, report.BatchSize, 10_000_000),
+		bounds.Between("readahead_max", c.ReadaheadMax, 0, size.GiB),
+		bounds.Between("fetch_size", c.FetchSize, page, size.GiB),
+		bounds.Between("fetch_concurrency", c.FetchConcurrency, 1, 10_000),
+		bounds.Between("max_inflight_bytes", c.MaxInflightBytes, c.FetchSize, 1024*size.GiB),
+		bounds.Between("load_concurrency", c.LoadConcurrency, 1, 10_000),
+		bounds.Between("peer_timeout", c.PeerTimeout, size.Duration(10*time.Millisecond), size.Duration(10*time.Minute)),
+		bounds.Between("keep_unbound", c.KeepUnbound, 0, size.Duration(30*24*time.Hour)),
+		bounds.Between("hot_files", c.HotFiles, 0, 1024*size.GiB),
+		bounds.Between("drain_timeout", c.DrainTimeout, 0, size.Duration(time.Hour)),
+		bounds.Between("drafts_capacity", c.DraftsCapacity, 0, 1024*1024*size.GiB),
+		bounds.Between("upload_stall", c.UploadStall, size.Duration(time.Second), size.Duration(time.Hour)),
 		blockio.ValidCongestionControl(c.CongestionControl),
 		c.validateUIDs(),
 	)
@@ -137,13 +138,6 @@ func (c Config) validateUIDs() error {
 		if uid < 0 || uid > math.MaxUint32 {
 			return fmt.Errorf("descriptor_uids: %d is no user ID", uid)
 		}
-	}
-	return nil
-}
-
-func inRange[T int | size.Bytes | size.Duration](field string, v, least, most T) error {
-	if v < least || v > most {
-		return fmt.Errorf("%s: %v is not in [%v, %v]", field, v, least, most)
 	}
 	return nil
 }

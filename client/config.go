@@ -2,13 +2,13 @@ package client
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"strings"
 	"time"
 
 	"millrace/client/internal/leader"
 	"millrace/client/internal/route"
+	"millrace/internal/bounds"
 	"millrace/internal/security"
 	"millrace/internal/size"
 )
@@ -104,47 +104,27 @@ func DefaultConfig() Config {
 
 // Validate checks the ranges of all fields.
 func (c *Config) Validate() error {
-	var list []error
-	bad := func(field string, v any, want string) {
-		list = append(list, fmt.Errorf("client.%s: %v: want %s", field, v, want))
-	}
+	const ms, day = size.Duration(time.Millisecond), size.Duration(24 * time.Hour)
+	var masters error
 	if len(c.Masters) == 0 {
-		list = append(list, errors.New("client.masters: want at least one HOST:PORT"))
+		masters = errors.New("client.masters: want at least one HOST:PORT")
 	}
-	for _, d := range []struct {
-		field string
-		v     size.Duration
-	}{
-		{"call_timeout", c.CallTimeout},
-		{"master_silence", c.MasterSilence},
-		{"retry_for", c.RetryFor},
-		{"read_timeout", c.ReadTimeout},
-		{"read_retry_for", c.ReadRetryFor},
-	} {
-		if d.v.Std() < time.Millisecond || d.v.Std() > 24*time.Hour {
-			bad(d.field, d.v, "1ms to 24h")
-		}
-	}
-	if !(c.HedgeShare >= 0 && c.HedgeShare <= 1) { // not what is no number either
-		bad("hedge_share", c.HedgeShare, "0 to 1")
-	}
-	for _, n := range []struct {
-		field       string
-		v, low, top int
-	}{
-		{"owners", c.Owners, 1, 16},
-		{"tcp_connections", c.TCPConnections, 1, 64},
-		{"unix_connections", c.UnixConnections, 1, 64},
-		{"read_parallel", c.ReadParallel, 1, 64},
-		{"idle_handles", c.IdleHandles, 0, 8192},
-		{"descriptors", c.Descriptors, 0, 1 << 20},
-		{"entry_cache", c.EntryCache, 1, 1 << 20},
-	} {
-		if n.v < n.low || n.v > n.top {
-			bad(n.field, n.v, fmt.Sprintf("%d to %d", n.low, n.top))
-		}
-	}
-	return errors.Join(list...)
+	return errors.Join(
+		masters,
+		bounds.Between("client.call_timeout", c.CallTimeout, ms, day),
+		bounds.Between("client.master_silence", c.MasterSilence, ms, day),
+		bounds.Between("client.retry_for", c.RetryFor, ms, day),
+		bounds.Between("client.read_timeout", c.ReadTimeout, ms, day),
+		bounds.Between("client.read_retry_for", c.ReadRetryFor, ms, day),
+		bounds.Between("client.hedge_share", c.HedgeShare, 0, 1),
+		bounds.Between("client.owners", c.Owners, 1, 16),
+		bounds.Between("client.tcp_connections", c.TCPConnections, 1, 64),
+		bounds.Between("client.unix_connections", c.UnixConnections, 1, 64),
+		bounds.Between("client.read_parallel", c.ReadParallel, 1, 64),
+		bounds.Between("client.idle_handles", c.IdleHandles, 0, 8192),
+		bounds.Between("client.descriptors", c.Descriptors, 0, 1<<20),
+		bounds.Between("client.entry_cache", c.EntryCache, 1, 1<<20),
+	)
 }
 
 func (c *Config) routeConfig() route.Config {

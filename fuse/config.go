@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"millrace/internal/bounds"
 	"millrace/internal/size"
 )
 
@@ -133,21 +134,13 @@ func (c *Config) Validate() error {
 	if c.Passthrough != PassthroughAuto && c.Passthrough != PassthroughOff {
 		bad("passthrough", c.Passthrough, "auto or off")
 	}
-	if c.ReadAhead < 4*size.KiB || c.ReadAhead > size.GiB {
-		bad("read_ahead", c.ReadAhead, "4KiB to 1GiB")
-	}
-	if c.MaxBackground < 1 || c.MaxBackground > 1<<16-1 {
-		bad("max_background", c.MaxBackground, "1 to 65535")
-	}
-	if c.EntryCache < size.MiB || c.EntryCache > 64*size.GiB {
-		bad("entry_cache", c.EntryCache, "1MiB to 64GiB")
-	}
-	if c.ListedNodes < 1024 {
-		bad("listed_nodes", c.ListedNodes, "1024 or more")
-	}
-	if c.UnmountTimeout < 0 {
-		bad("unmount_timeout", c.UnmountTimeout, "0s or more")
-	}
+	list = append(list,
+		bounds.Between("fuse.read_ahead", c.ReadAhead, 4*size.KiB, size.GiB),
+		bounds.Between("fuse.max_background", c.MaxBackground, 1, 1<<16-1),
+		bounds.Between("fuse.entry_cache", c.EntryCache, size.MiB, 64*size.GiB),
+		bounds.AtLeast("fuse.listed_nodes", c.ListedNodes, 1024),
+		bounds.AtLeast("fuse.unmount_timeout", c.UnmountTimeout, 0),
+	)
 	return errors.Join(list...)
 }
 

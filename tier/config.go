@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"millrace/block"
+	"millrace/internal/bounds"
 	"millrace/internal/size"
 	"millrace/internal/vfs"
 )
@@ -120,38 +121,25 @@ func (c Config) Validate() error {
 	if c.Medium.rank() < 0 {
 		add("medium: %q is not one of memory, ssd, hdd", c.Medium)
 	}
-	if c.Capacity < minCapacity {
-		add("capacity: %d bytes is less than %d", c.Capacity, minCapacity)
-	}
-	share := func(field string, v, most float64) {
-		if !(v >= 0 && v <= most) { // a NaN is out of range too
-			add("%s: %v is out of range [0, %v]", field, v, most)
-		}
-	}
-	share("free_share", c.FreeShare, maxFreeShare)
-	share("replica_share", c.ReplicaShare, 1)
-	share("pin_share", c.PinShare, maxPinShare)
 	switch {
 	case c.Advice != NoAdvice && c.Advice != RistrettoAdvice:
 		add("advice: %q is not one of none, ristretto", c.Advice)
 	case c.Advice != NoAdvice && c.Medium != Memory:
 		add("advice: %s advises memory, not %s", c.Advice, c.Medium)
 	}
-	if c.OpenFiles < 1 || c.OpenFiles > maxOpenFiles {
-		add("open_files: %d is out of range [1, %d]", c.OpenFiles, maxOpenFiles)
+	if c.ScrubInterval != 0 {
+		problems = append(problems, bounds.AtLeast("scrub_interval", c.ScrubInterval, minScrub))
 	}
-	if c.ScrubInterval != 0 && c.ScrubInterval < minScrub {
-		add("scrub_interval: %v is less than %v", c.ScrubInterval, minScrub)
-	}
-	if c.ScrubRate < minScrubRate {
-		add("scrub_rate: %d bytes is less than %d", c.ScrubRate, minScrubRate)
-	}
-	if c.MaxErrors < 1 {
-		add("max_errors: %d is less than 1", c.MaxErrors)
-	}
-	if c.ProbeInterval < minProbeInterval || c.ProbeInterval > maxProbeInterval {
-		add("probe_interval: %v is out of range [%v, %v]", c.ProbeInterval, minProbeInterval, maxProbeInterval)
-	}
+	problems = append(problems,
+		bounds.AtLeast("capacity", c.Capacity, minCapacity),
+		bounds.Between("free_share", c.FreeShare, 0, maxFreeShare),
+		bounds.Between("replica_share", c.ReplicaShare, 0, 1),
+		bounds.Between("pin_share", c.PinShare, 0, maxPinShare),
+		bounds.Between("open_files", c.OpenFiles, 1, maxOpenFiles),
+		bounds.AtLeast("scrub_rate", c.ScrubRate, minScrubRate),
+		bounds.AtLeast("max_errors", c.MaxErrors, 1),
+		bounds.Between("probe_interval", c.ProbeInterval, minProbeInterval, maxProbeInterval),
+	)
 	return errors.Join(problems...)
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"millrace/block"
+	"millrace/internal/bounds"
 	"millrace/internal/errs"
 	"millrace/internal/size"
 )
@@ -40,19 +41,12 @@ func DefaultMoves() MoveConfig {
 
 // Validate reports every field that is out of range.
 func (c MoveConfig) Validate() error {
-	var problems []error
-	check := func(name string, n, most int) {
-		if n < 1 || n > most {
-			problems = append(problems, fmt.Errorf("%s: %d is out of range [1, %d]", name, n, most))
-		}
-	}
-	check("movers", c.Movers, 64)
-	check("move_queue", c.MoveQueue, 1_000_000)
-	check("promote_hits", c.PromoteHits, maxHits)
-	if w := time.Duration(c.PromoteWindow); w < time.Second || w > 24*time.Hour {
-		problems = append(problems, fmt.Errorf("promote_window: %v is out of range [1s, 24h]", w))
-	}
-	return errors.Join(problems...)
+	return errors.Join(
+		bounds.Between("movers", c.Movers, 1, 64),
+		bounds.Between("move_queue", c.MoveQueue, 1, 1_000_000),
+		bounds.Between("promote_hits", c.PromoteHits, 1, maxHits),
+		bounds.Between("promote_window", c.PromoteWindow, size.Duration(time.Second), size.Duration(24*time.Hour)),
+	)
 }
 
 // moveQueue collects the parts that were read often enough for a faster tier.

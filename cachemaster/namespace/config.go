@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"millrace/internal/bounds"
 	"millrace/internal/errs"
 	"millrace/internal/size"
 )
@@ -76,42 +77,21 @@ func DefaultConfig() Config {
 
 // Validate reports every value that is out of its range.
 func (c Config) Validate() error {
-	var found []error
-	bad := func(key, format string, args ...any) {
-		found = append(found, errs.E(errs.Invalid, "", key, fmt.Errorf(format, args...)))
-	}
-	for _, d := range []struct {
-		key string
-		val size.Duration
-	}{
-		{"freshness_ttl", c.FreshnessTTL},
-		{"never_ttl", c.NeverTTL},
-		{"missing_ttl", c.MissingTTL},
-		{"ticket_ttl", c.TicketTTL},
-		{"ufs_timeout", c.UFSTimeout},
-	} {
-		if d.val < size.Duration(time.Millisecond) {
-			bad(d.key, "must be at least 1ms, is %s", d.val)
-		}
-	}
-	for _, n := range []struct {
-		key string
-		val int64
-	}{
-		{"metadata_cache_bytes", int64(c.MetadataCacheBytes)},
-		{"sync_memory_bytes", int64(c.SyncMemoryBytes)},
-		{"max_listing_entries", int64(c.MaxListingEntries)},
-		{"list_ahead_entries", int64(c.ListAheadEntries)},
-	} {
-		if n.val < 1 {
-			bad(n.key, "must be at least 1, is %d", n.val)
-		}
-	}
-	if c.ListAheadLooks < 0 {
-		bad("list_ahead_looks", "must not be negative")
+	const ms = size.Duration(time.Millisecond)
+	found := []error{
+		bounds.AtLeast("freshness_ttl", c.FreshnessTTL, ms),
+		bounds.AtLeast("never_ttl", c.NeverTTL, ms),
+		bounds.AtLeast("missing_ttl", c.MissingTTL, ms),
+		bounds.AtLeast("ticket_ttl", c.TicketTTL, ms),
+		bounds.AtLeast("ufs_timeout", c.UFSTimeout, ms),
+		bounds.AtLeast("metadata_cache_bytes", c.MetadataCacheBytes, 1),
+		bounds.AtLeast("sync_memory_bytes", c.SyncMemoryBytes, 1),
+		bounds.AtLeast("max_listing_entries", c.MaxListingEntries, 1),
+		bounds.AtLeast("list_ahead_entries", c.ListAheadEntries, 1),
+		bounds.AtLeast("list_ahead_looks", c.ListAheadLooks, 0),
 	}
 	if c.RefreshListsPerHour != 0 && c.RefreshListsPerHour < minRefreshLists {
-		bad("refresh_lists_per_hour", "must be 0 or at least %d, is %d", minRefreshLists, c.RefreshListsPerHour)
+		found = append(found, errs.E(errs.Invalid, "", "refresh_lists_per_hour", fmt.Errorf("%d: want 0, or %d or more", c.RefreshListsPerHour, minRefreshLists)))
 	}
 	return errors.Join(found...)
 }

@@ -2,8 +2,8 @@ package local
 
 import (
 	"errors"
-	"fmt"
 
+	"millrace/internal/bounds"
 	"millrace/internal/size"
 )
 
@@ -25,12 +25,8 @@ func DefaultConfig() Config {
 
 // Validate checks the ranges of all fields.
 func (c *Config) Validate() error {
-	var list []error
-	if c.Connections < 1 || c.Connections > 1<<16 {
-		list = append(list, fmt.Errorf("connections: %d: want 1 to 65536", c.Connections))
-	}
-	if c.Memory < 1<<20 || c.Memory > 64<<30 {
-		list = append(list, fmt.Errorf("memory: %v: want 1MiB to 64GiB", c.Memory))
-	}
-	return errors.Join(list...)
+	return errors.Join(
+		bounds.Between("connections", c.Connections, 1, 1<<16),
+		bounds.Between("memory", c.Memory, size.MiB, 64*size.GiB),
+	)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"millrace/gateway/judge"
+	"millrace/internal/bounds"
 	"millrace/internal/size"
 )
 
@@ -79,18 +80,12 @@ func (c *Config) Validate() error {
 			bad("host_names", fmt.Sprintf("%q", h), "a name without a port, such as cache.example.com")
 		}
 	}
-	if c.MaxRequests < 1 || c.MaxRequests > 1<<16 {
-		bad("max_requests", c.MaxRequests, "1 to 65536")
-	}
-	if c.StallTimeout < size.Duration(leastStall) {
-		bad("stall_timeout", c.StallTimeout, "1s or more")
-	}
-	if c.MaxUploads < 0 || c.MaxUploads > 1<<16 {
-		bad("max_uploads", c.MaxUploads, "1 to 65536")
-	}
-	if d := cmp.Or(c.UploadTimeout.Std(), defaultUploadTimeout); d < time.Second || d > 24*time.Hour {
-		bad("upload_timeout", c.UploadTimeout, "1s to 24h")
-	}
+	list = append(list,
+		bounds.Between("gateway.s3.max_requests", c.MaxRequests, 1, 1<<16),
+		bounds.AtLeast("gateway.s3.stall_timeout", c.StallTimeout, size.Duration(leastStall)),
+		bounds.Between("gateway.s3.max_uploads", cmp.Or(c.MaxUploads, 1), 1, 1<<16), // 0 is the default
+		bounds.Between("gateway.s3.upload_timeout", cmp.Or(c.UploadTimeout, size.Duration(defaultUploadTimeout)), size.Duration(time.Second), size.Duration(24*time.Hour)),
+	)
 	return errors.Join(list...)
 }
 

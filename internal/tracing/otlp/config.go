@@ -2,8 +2,9 @@ package otlp
 
 import (
 	"errors"
-	"fmt"
 	"net/url"
+
+	"millrace/internal/bounds"
 )
 
 // Config is the section [tracing].
@@ -22,14 +23,11 @@ func DefaultConfig() Config { return Config{SampleShare: 0.01} }
 
 // Validate checks all fields.
 func (c Config) Validate() error {
-	var list []error
-	if _, err := c.url(); c.Endpoint != "" {
-		list = append(list, err)
+	var endpoint error
+	if c.Endpoint != "" {
+		_, endpoint = c.url()
 	}
-	if !(c.SampleShare >= 0 && c.SampleShare <= 1) {
-		list = append(list, fmt.Errorf("sample_share: %v: want 0 to 1", c.SampleShare))
-	}
-	return errors.Join(list...)
+	return errors.Join(endpoint, bounds.Between("sample_share", c.SampleShare, 0, 1))
 }
 
 // url returns where spans are posted. Its errors do not quote the endpoint, which may hold
