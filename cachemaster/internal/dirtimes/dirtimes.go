@@ -18,6 +18,7 @@ import (
 	"millrace/internal/changes"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
+	"millrace/internal/wait"
 )
 
 const (
@@ -166,7 +167,7 @@ func (d *Times) flush(ctx context.Context) error {
 
 // Run saves the times of directories until ctx ends. This master leads.
 func (d *Times) Run(ctx context.Context) {
-	for failing := false; await.Sleep(ctx, await.SystemClock{}, savePause) == nil; {
+	for failing := false; wait.For(ctx, savePause) == nil; {
 		select {
 		case <-d.unsaved.wake:
 		case <-ctx.Done():

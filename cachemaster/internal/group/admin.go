@@ -82,7 +82,7 @@ func (s *Service) Leader(context.Context, *api.LeaderRequest) (*api.LeaderReply,
 
 // ListMasters implements api.GroupServiceServer.
 func (s *Service) ListMasters(ctx context.Context, _ *api.ListMastersRequest) (*api.ListMastersReply, error) {
-	if _, err := s.Raft.Begin(ctx, 0); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	servers, _, err := s.Node.Servers()
@@ -149,7 +149,7 @@ func (s *Service) stateOf(v raft.Server) string {
 // for the majority and bring nothing.
 func (s *Service) AddMaster(ctx context.Context, r *api.AddMasterRequest) (*api.AddMasterReply, error) {
 	id := r.GetId()
-	if _, err := s.Raft.Begin(ctx, 0); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	v, member, err := s.Node.Member(id)
@@ -203,7 +203,7 @@ func (s *Service) awaitCaughtUp(ctx context.Context, id string) error {
 // removed hands over, so that the next one removes it.
 func (s *Service) RemoveMaster(ctx context.Context, r *api.RemoveMasterRequest) (*api.RemoveMasterReply, error) {
 	id := r.GetId()
-	if _, err := s.Raft.Begin(ctx, 0); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	servers, _, err := s.Node.Servers()
@@ -290,7 +290,7 @@ func (s *Service) away(ctx context.Context, voters []raft.Server) []string {
 // TransferLeadership implements api.GroupServiceServer.
 func (s *Service) TransferLeadership(ctx context.Context, r *api.TransferLeadershipRequest) (*api.TransferLeadershipReply, error) {
 	id := r.GetId()
-	if _, err := s.Raft.Begin(ctx, 0); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	if id == s.Node.ID() {

@@ -76,7 +76,7 @@ func (s *Service) announceOnce(ctx context.Context) (*api.AnnounceReply, error) 
 
 // Announce implements api.GroupServiceServer.
 func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.AnnounceReply, error) {
-	if _, err := s.Raft.Begin(ctx, 0); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	if err := checkAnnouncement(r); err != nil {

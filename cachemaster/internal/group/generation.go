@@ -8,7 +8,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/internal/consensus"
 	"millrace/internal/rpcerr"
-	waits "millrace/internal/wait"
+	"millrace/internal/wait"
 )
 
 // A cluster keeps its ID when its masters are restored or recovered, since the workers' caches
@@ -31,7 +31,7 @@ func (s *Service) leadersGeneration(ctx context.Context) (uint64, error) {
 
 // WatchGeneration returns when ctx ends, or with the reason why this master must.
 func (s *Service) WatchGeneration(ctx context.Context) (err error) {
-	for err == nil && waits.For(ctx, generationInterval) == nil {
+	for err == nil && wait.For(ctx, generationInterval) == nil {
 		if s.Raft.Running() {
 			err = s.checkGeneration(ctx)
 		}

@@ -9,6 +9,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
 	"millrace/internal/feature"
+	"millrace/internal/wait"
 )
 
 // batchPause is the least time between two invalidations of writes, so that they cost
@@ -96,7 +97,7 @@ func (u *pendingWrites) take() (paths, trees []string) {
 // postWrites posts what is written until ctx ends. This master leads. It starts no loads
 // that wait for changes: what a worker wrote is in its cache.
 func (s *Service) postWrites(ctx context.Context) {
-	for failing := false; await.Sleep(ctx, await.SystemClock{}, batchPause) == nil; {
+	for failing := false; wait.For(ctx, batchPause) == nil; {
 		select {
 		case <-s.pending.wake:
 		case <-ctx.Done():

@@ -4,6 +4,7 @@ package metrics
 import (
 	"errors"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -69,19 +70,7 @@ type Sources struct {
 	Counters  *UFSCounters
 }
 
-type collector struct {
-	Sources
-
-	leader, applied, workers            *prometheus.Desc
-	blocks, hot                         *prometheus.Desc
-	cacheEntries, cacheBytes            *prometheus.Desc
-	cacheHits, cacheMisses              *prometheus.Desc
-	refreshLists, refreshRefused        *prometheus.Desc
-	ufsRequests, ufsListBytes, ufsBytes *prometheus.Desc
-	ufsErrors, ufsUp                    *prometheus.Desc
-	leftOut                             *prometheus.Desc
-	jobs                                *prometheus.Desc
-}
+type collector struct{ Sources }
 
 var _ prometheus.Collector = (*collector)(nil)
 
@@ -90,31 +79,7 @@ func Register(reg prometheus.Registerer, from Sources) error {
 	if reg == nil {
 		return nil
 	}
-	desc := func(name, help string, labels ...string) *prometheus.Desc {
-		return prometheus.NewDesc("millrace_master_"+name, help, labels, nil)
-	}
-	c := &collector{
-		Sources:        from,
-		leader:         desc("leader", "1 if this master leads."),
-		applied:        desc("applied_index", "Index of the last log entry that the state machine applied."),
-		workers:        desc("workers", "Registered workers by state.", "state"),
-		hot:            desc("hot_blocks", "Blocks that more workers than their owner serve."),
-		blocks:         desc("block_locations", "Locations in the block map."),
-		cacheEntries:   desc("metadata_cache_entries", "Stats and listings in the metadata cache."),
-		cacheBytes:     desc("metadata_cache_bytes", "Memory that the metadata cache takes."),
-		cacheHits:      desc("metadata_cache_hits_total", "Questions that the metadata cache answered."),
-		cacheMisses:    desc("metadata_cache_misses_total", "Questions that went to an under-store."),
-		refreshLists:   desc("refresh_lists_total", "Requests for listings, of up to 1000 names each, that renewed what is known of directories in use."),
-		refreshRefused: desc("refresh_refused_total", "Directories in use that were not renewed because refresh_lists_per_hour was reached."),
-		ufsRequests:    desc("ufs_requests_total", "Requests to under-stores, each attempt.", "op"),
-		ufsListBytes:   desc("ufs_list_bytes_total", "Bytes of listings received from under-stores."),
-		ufsBytes:       desc("ufs_file_bytes_total", "Bytes of files received from under-stores."),
-		ufsErrors:      desc("ufs_errors_total", "Errors of under-stores, after their retries, by under-store mount and kind.", "mount", "kind"),
-		ufsUp:          desc("ufs_up", "0 while an under-store does not serve this master, by under-store mount.", "mount"),
-		leftOut:        desc("left_out_total", "Names that lists of under-stores could not show, at each list, by under-store mount and kind; not_supported has no place in a tree of files.", "mount", "kind"),
-		jobs:           desc("jobs", "Load jobs that are kept, by state.", "state"),
-	}
-	if err := reg.Register(c); err != nil {
+	if err := reg.Register(&collector{from}); err != nil {
 		return errors.Join(errors.New("register the master's metrics"), err)
 	}
 	return nil
@@ -125,57 +90,68 @@ func (c *collector) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeBy
 
 // Collect implements prometheus.Collector.
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
-	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
+	// emit sends one sample. labels are names and values in turn.
+	emit := func(kind prometheus.ValueType, v float64, name, help string, labels []string) {
+		var names, values []string
+		for pair := range slices.Chunk(labels, 2) {
+			names, values = append(names, pair[0]), append(values, pair[1])
+		}
+		ch <- prometheus.MustNewConstMetric(prometheus.NewDesc("millrace_master_"+name, help, names, nil), kind, v, values...)
 	}
-	counter := func(d *prometheus.Desc, v int64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), labels...)
+	gauge := func(v float64, name, help string, labels ...string) {
+		emit(prometheus.GaugeValue, v, name, help, labels)
 	}
+	counter := func(v int64, name, help string, labels ...string) {
+		emit(prometheus.CounterValue, float64(v), name, help, labels)
+	}
+
 	st := c.State()
 	leads := 0.0
 	if c.Leading() {
 		leads = 1
 	}
-	gauge(c.leader, leads)
-	gauge(c.applied, float64(st.Index))
+	gauge(leads, "leader", "1 if this master leads.")
+	gauge(float64(st.Index), "applied_index", "Index of the last log entry that the state machine applied.")
 	for state, n := range c.Members.CountByState() {
-		gauge(c.workers, float64(n), state)
+		gauge(float64(n), "workers", "Registered workers by state.", "state", state)
 	}
 	hot, _ := c.Members.HotBlocks()
-	gauge(c.hot, float64(len(hot)))
-	gauge(c.blocks, float64(c.Blocks.Len()))
+	gauge(float64(len(hot)), "hot_blocks", "Blocks that more workers than their owner serve.")
+	gauge(float64(c.Blocks.Len()), "block_locations", "Locations in the block map.")
 	names := c.Namespace.Figures()
-	gauge(c.cacheEntries, float64(names.Entries))
-	gauge(c.cacheBytes, float64(names.Bytes))
-	counter(c.cacheHits, names.Hits)
-	counter(c.cacheMisses, names.Misses)
-	counter(c.refreshLists, names.RefreshLists)
-	counter(c.refreshRefused, names.RefreshRefused)
+	gauge(float64(names.Entries), "metadata_cache_entries", "Stats and listings in the metadata cache.")
+	gauge(float64(names.Bytes), "metadata_cache_bytes", "Memory that the metadata cache takes.")
+	counter(names.Hits, "metadata_cache_hits_total", "Questions that the metadata cache answered.")
+	counter(names.Misses, "metadata_cache_misses_total", "Questions that went to an under-store.")
+	counter(names.RefreshLists, "refresh_lists_total", "Requests for listings, of up to 1000 names each, that renewed what is known of directories in use.")
+	counter(names.RefreshRefused, "refresh_refused_total", "Directories in use that were not renewed because refresh_lists_per_hour was reached.")
 	own := c.Counters.Counters()
 	for op, n := range own.GetUfsRequests() {
-		counter(c.ufsRequests, n, op)
+		counter(n, "ufs_requests_total", "Requests to under-stores, each attempt.", "op", op)
 	}
-	counter(c.ufsListBytes, own.GetUfsListBytes())
-	counter(c.ufsBytes, own.GetUfsBytesRead())
+	counter(own.GetUfsListBytes(), "ufs_list_bytes_total", "Bytes of listings received from under-stores.")
+	counter(own.GetUfsBytesRead(), "ufs_file_bytes_total", "Bytes of files received from under-stores.")
 	for _, h := range c.Watch.Health() {
 		up := 1.0
 		if h.Trouble != nil {
 			up = 0
 		}
-		gauge(c.ufsUp, up, h.Path)
+		gauge(up, "ufs_up", "0 while an under-store does not serve this master, by under-store mount.", "mount", h.Path)
 		for kind, n := range h.Errors {
-			counter(c.ufsErrors, n, h.Path, strings.ReplaceAll(kind.String(), " ", "_"))
+			counter(n, "ufs_errors_total", "Errors of under-stores, after their retries, by under-store mount and kind.",
+				"mount", h.Path, "kind", strings.ReplaceAll(kind.String(), " ", "_"))
 		}
 	}
 	c.Namespace.EachLeftOut(func(mount string, kind errs.Kind, n int64) {
-		counter(c.leftOut, n, labelText(mount), strings.ReplaceAll(kind.String(), " ", "_"))
+		counter(n, "left_out_total", "Names that lists of under-stores could not show, at each list, by under-store mount and kind; not_supported has no place in a tree of files.",
+			"mount", labelText(mount), "kind", strings.ReplaceAll(kind.String(), " ", "_"))
 	})
 	states := make(map[string]int)
 	for _, j := range st.Jobs {
 		states[j.State]++
 	}
 	for state, n := range states {
-		gauge(c.jobs, float64(n), state)
+		gauge(float64(n), "jobs", "Load jobs that are kept, by state.", "state", state)
 	}
 }
 

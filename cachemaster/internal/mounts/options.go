@@ -1,6 +1,7 @@
 package mounts
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -32,34 +33,8 @@ func parseMount(cfg Config, op, p, uri string, options map[string]string) (*fsm.
 		return errs.E(errs.Invalid, op, p, fmt.Errorf("option %s=%s: %w", key, options[key], err))
 	}
 	for key, value := range options {
-		switch key {
-		case ufs.OptionBlockSize:
-			n, err := size.ParseBytes(value)
-			if err != nil {
-				return nil, bad(key, err)
-			}
-			if err := (block.Geometry{BlockSize: int64(n)}).Validate(); err != nil {
-				return nil, bad(key, err)
-			}
-			c.BlockSize = int64(n)
-		case ufs.OptionFreshness:
-			c.Freshness = fsm.Freshness(value)
-			if err := oneOf(value, string(fsm.FreshTTL), string(fsm.FreshNever), string(fsm.FreshAlways)); err != nil {
-				return nil, bad(key, err)
-			}
-		case ufs.OptionTTL:
-			var err error
-			if c.TTLMillis, err = parseTTL(value); err != nil {
-				return nil, bad(key, err)
-			}
-		case ufs.OptionSyncInterval:
-			if _, err := ParseSyncInterval(value); err != nil {
-				return nil, bad(key, err)
-			}
-		default:
-			if err := checkChoice(key, value); err != nil {
-				return nil, bad(key, err)
-			}
+		if err := applyOption(c, key, value); err != nil {
+			return nil, bad(key, err)
 		}
 	}
 	if c.Freshness != fsm.FreshTTL && options[ufs.OptionTTL] != "" {
@@ -68,9 +43,20 @@ func parseMount(cfg Config, op, p, uri string, options map[string]string) (*fsm.
 	return c, nil
 }
 
-// checkChoice checks the options that are passed on as they are and have few values.
-func checkChoice(key, value string) error {
+// applyOption checks a generic option, and enters it into c if that has a field for it.
+func applyOption(c *fsm.AddUFS, key, value string) (err error) {
 	switch key {
+	case ufs.OptionBlockSize:
+		n, err := size.ParseBytes(value)
+		c.BlockSize = int64(n)
+		return cmp.Or(err, block.Geometry{BlockSize: c.BlockSize}.Validate())
+	case ufs.OptionFreshness:
+		c.Freshness = fsm.Freshness(value)
+		return oneOf(value, string(fsm.FreshTTL), string(fsm.FreshNever), string(fsm.FreshAlways))
+	case ufs.OptionTTL:
+		c.TTLMillis, err = parseTTL(value)
+	case ufs.OptionSyncInterval:
+		_, err = ParseSyncInterval(value)
 	case ufs.OptionVerify:
 		return oneOf(value, ufs.VerifyOnce, ufs.VerifyAlways)
 	case ufs.OptionPlacement:
@@ -78,7 +64,7 @@ func checkChoice(key, value string) error {
 	case ufs.OptionWrite:
 		return oneOf(value, ufs.WriteNever, ufs.WriteThrough)
 	}
-	return nil
+	return err
 }
 
 func oneOf(value string, known ...string) error {

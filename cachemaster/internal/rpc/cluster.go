@@ -16,13 +16,8 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/convert"
-	"millrace/cachemaster/internal/group"
 	"millrace/cachemaster/internal/members"
-	"millrace/cachemaster/internal/metrics"
-	"millrace/cachemaster/internal/mounts"
 	"millrace/cachemaster/internal/replica"
-	"millrace/cachemaster/internal/rules"
-	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
 )
@@ -30,74 +25,62 @@ import (
 // clusterService says who is there. Every master answers, from what it knows.
 type clusterService struct {
 	api.UnimplementedClusterServiceServer
-
-	raft     *replica.Replica
-	group    *group.Service
-	members  *members.Table
-	workers  *members.Pool
-	ns       *namespace.Namespace
-	mounts   *mounts.Service
-	rules    *rules.Service
-	counters *metrics.UFSCounters
+	*Deps
 }
 
 // Status implements api.ClusterServiceServer.
 func (s *clusterService) Status(ctx context.Context, _ *api.StatusRequest) (*api.StatusReply, error) {
-	s.workers.RefreshCounters(ctx, s.members)
-	st := s.raft.State()
-	leader := s.raft.LeaderID()
-	counters := s.members.Counters()
-	members.AddCounters(counters, s.counters.Counters())
-	masters, workers := s.group.Masters(st, leader), s.members.Workers()
+	s.Workers.RefreshCounters(ctx, s.Members)
+	st := s.Raft.State()
+	leader := s.Raft.LeaderID()
+	counters := s.Members.Counters()
+	members.AddCounters(counters, s.Counters.Counters())
+	masters, workers := s.Group.Masters(st, leader), s.Members.Workers()
 	return &api.StatusReply{
 		ClusterId: st.ClusterID,
 		Leader:    leader,
 		Masters:   masters,
 		Workers:   workers,
-		Builds:    s.builds(masters, workers),
+		Builds:    s.countBuilds(masters, workers),
 		Features:  featuresProto(st),
 		Mounts:    convert.Mounts(st),
 		Counters:  counters,
-		Serving:   leader != "" && (leader != s.raft.ID() || s.raft.Leading()) && s.members.Serving(),
-		LeftOut:   leftOutProtos(s.ns.LeftOut()),
+		Serving:   leader != "" && (leader != s.Raft.ID() || s.Raft.Leading()) && s.Members.Serving(),
+		LeftOut:   leftOutProtos(s.Namespace.LeftOut()),
 
-		UfsTroubles: s.mounts.Errors(s.group.LeaderErrors()),
-		Gateways:    s.members.Gateways(),
-		Security:    s.group.SecurityStatus(),
-		Rules:       s.rules.Statuses(ctx, st, members.StatusTimeout),
+		UfsTroubles: s.Mounts.Errors(s.Group.LeaderErrors()),
+		Gateways:    s.Members.Gateways(),
+		Security:    s.Group.SecurityStatus(),
+		Rules:       s.Rules.Statuses(ctx, st, members.StatusTimeout),
 
-		WorkerCounters: s.members.WorkerCounters(),
+		WorkerCounters: s.Members.WorkerCounters(),
 	}, nil
 }
 
 // CheckUFS implements api.ClusterServiceServer.
 func (s *clusterService) CheckUFS(ctx context.Context, r *api.CheckUFSRequest) (*api.CheckUFSReply, error) {
-	return s.mounts.Check(ctx, r)
+	return s.Mounts.Check(ctx, r)
 }
 
 // Watch implements api.ClusterServiceServer.
 func (s *clusterService) Watch(_ *api.WatchRequest, stream grpc.ServerStreamingServer[api.Membership]) error {
 	for {
-		changed := s.members.Changed.Next()
-		if s.raft.Apart() {
+		changed := s.Members.Changed.Next()
+		if s.Raft.Apart() {
 			return errs.E(errs.Unavailable, "watch", "", replica.ErrNotEntered)
 		}
-		st := s.raft.State()
-		hot, valid := s.members.HotBlocks()
+		st := s.Raft.State()
+		hot, valid := s.Members.HotBlocks()
 		err := stream.Send(&api.Membership{
 			ClusterId: st.ClusterID, Placement: convert.Placement(st),
-			Workers: s.members.ForClients(), MountsVersion: st.MountsVersion,
+			Workers: s.Members.ForClients(), MountsVersion: st.MountsVersion,
 			Hot: hot, HotValidMs: valid.Milliseconds(),
 		})
 		if err != nil {
 			return err
 		}
-		select {
-		case <-changed:
-		case <-s.raft.Stopping():
-			return errs.E(errs.Unavailable, "watch", "", await.ErrStopping)
-		case <-stream.Context().Done():
-			return stream.Context().Err()
+		if err := await.Receive(stream.Context(), s.Raft.Stopping(), changed); err != nil {
+			return err
 		}
 	}
 }
@@ -115,12 +98,12 @@ func (s *clusterService) ReportClient(ctx context.Context, r *api.ReportClientRe
 	if p, ok := grpcpeer.FromContext(ctx); ok {
 		host, _, _ = net.SplitHostPort(p.Addr.String()) // it is for messages
 	}
-	return &api.ReportClientReply{}, s.members.ReportClient(host, r)
+	return &api.ReportClientReply{}, s.Members.ReportClient(host, r)
 }
 
-// builds counts the members of the cluster by what they run, the version of
+// countBuilds counts the members of the cluster by what they run, the version of
 // most of them first.
-func (s *clusterService) builds(masters []*api.MasterInfo, workers []*api.WorkerInfo) []*api.BuildCount {
+func (s *clusterService) countBuilds(masters []*api.MasterInfo, workers []*api.WorkerInfo) []*api.BuildCount {
 	counts := make(map[string]*api.BuildCount)
 	of := func(version string) *api.BuildCount {
 		if counts[version] == nil {
@@ -128,8 +111,8 @@ func (s *clusterService) builds(masters []*api.MasterInfo, workers []*api.Worker
 		}
 		return counts[version]
 	}
-	of(s.group.Version) // also where the group does not count on this master
-	versions := s.group.Versions()
+	of(s.Group.Version) // also where the group does not count on this master
+	versions := s.Group.Versions()
 	for _, i := range masters {
 		if version, known := versions[i.GetId()]; known {
 			of(version).Masters++
@@ -140,7 +123,7 @@ func (s *clusterService) builds(masters []*api.MasterInfo, workers []*api.Worker
 			of(i.GetVersion()).Workers++
 		}
 	}
-	for _, c := range s.members.Clients() {
+	for _, c := range s.Members.Clients() {
 		of(c.Build.GetVersion()).Clients++
 	}
 	sum := func(c *api.BuildCount) int64 { return c.GetMasters() + c.GetWorkers() + c.GetClients() }

@@ -4,22 +4,15 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/cachemaster/internal/convert"
-	"millrace/cachemaster/internal/dirtimes"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
-// entries describes files and directories to clients.
-type entries struct {
-	ns       *namespace.Namespace
-	dirTimes *dirtimes.Times
-}
-
 // entry describes f to clients. The bytes of all its fields are in one array.
-func (s entries) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
+func (d *Deps) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
 	e := &api.Entry{Type: api.FileType_FILE_TYPE_DIR, MountId: f.Mount.ID}
-	mtime, err := s.dirTimes.ModTime(f)
+	mtime, err := d.DirTimes.ModTime(f)
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +24,7 @@ func (s entries) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
 		e.Path = []byte(f.Path)
 		return e, nil
 	}
-	t := s.ns.Ticket(f)
+	t := d.Namespace.Ticket(f)
 	b := make([]byte, 0, len(f.Path)+2*len(t.Tag)+len(t.FileID)+ticketOverhead+len(t.Path))
 	b, e.Path = field(b, append(b, f.Path...))
 	b, e.Tag = field(b, append(b, f.Info.Tag...))

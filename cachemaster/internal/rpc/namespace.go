@@ -14,9 +14,7 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/internal/authz"
-	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
-	"millrace/cachemaster/internal/replica"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/access"
 	"millrace/internal/errs"
@@ -34,28 +32,20 @@ const batchTarget = 1 << 20
 // namespaceService answers what is where.
 type namespaceService struct {
 	api.UnimplementedNamespaceServiceServer
-
-	entries
-
-	raft          *replica.Replica
-	members       *members.Table
-	workers       *members.Pool
-	invalidations *invalidation.Service
+	*Deps
 }
 
 // NewNamespaceService returns the service that NewServer registers.
-func NewNamespaceService(d Deps) api.NamespaceServiceServer {
-	return &namespaceService{entries: entries{d.Namespace, d.DirTimes}, raft: d.Raft, members: d.Members, workers: d.Workers, invalidations: d.Invalidations}
-}
+func NewNamespaceService(d Deps) api.NamespaceServiceServer { return &namespaceService{Deps: &d} }
 
 // Stat implements api.NamespaceServiceServer. That nothing is there is an
 // answer too, which may be used for as long as another.
 func (s *namespaceService) Stat(ctx context.Context, r *api.StatRequest) (*api.StatReply, error) {
-	index, err := s.raft.Begin(ctx, r.GetSeenIndex())
+	index, err := s.Raft.Begin(ctx, r.GetSeenIndex())
 	if err != nil {
 		return nil, err
 	}
-	f, err := s.ns.Stat(ctx, string(r.GetPath()), r.GetLook())
+	f, err := s.Namespace.Stat(ctx, string(r.GetPath()), r.GetLook())
 	if gone, ok := errors.AsType[*namespace.MissingError](err); ok {
 		return &api.StatReply{ValidMs: gone.Valid.Milliseconds(), AppliedIndex: index}, nil
 	}
@@ -84,7 +74,7 @@ func (s *namespaceService) fillCached(ctx context.Context, entries []*api.Entry)
 			ids, files = append(ids, e.GetFileId()), append(files, e)
 		}
 	}
-	cached, _ := s.workers.Cached(ctx, s.members.Live(), ids)
+	cached, _ := s.Workers.Cached(ctx, s.Members.Live(), ids)
 	for i, e := range files {
 		e.CachedBytes = min(cached[i].Sum(), e.GetSize())
 	}
@@ -94,7 +84,7 @@ func (s *namespaceService) fillCached(ctx context.Context, entries []*api.Entry)
 // List implements api.NamespaceServiceServer.
 func (s *namespaceService) List(r *api.ListRequest, stream grpc.ServerStreamingServer[api.ListReply]) error {
 	ctx := stream.Context()
-	index, err := s.raft.Begin(ctx, r.GetSeenIndex())
+	index, err := s.Raft.Begin(ctx, r.GetSeenIndex())
 	if err != nil {
 		return err
 	}
@@ -113,11 +103,11 @@ func (s *namespaceService) List(r *api.ListRequest, stream grpc.ServerStreamingS
 	case r.GetRecursive():
 		files = s.readableFiles(ctx, p, part, leftOut)
 	case r.GetPart() != nil:
-		files = s.ns.Ordered(ctx, p, part, leftOut)
+		files = s.Namespace.Ordered(ctx, p, part, leftOut)
 	case part.After != "":
 		return errs.E(errs.Invalid, "list", p, errors.New("start_after is for recursive lists"))
 	default:
-		files = s.ns.Children(ctx, p, leftOut)
+		files = s.Namespace.Children(ctx, p, leftOut)
 	}
 	for f, err := range files {
 		if err != nil {
@@ -169,7 +159,7 @@ func (b *listBatcher) add(f *namespace.File) error {
 	e, err := b.s.entry(f, b.r.GetWithTickets())
 	if err != nil && b.r.GetWithLeftOut() { // its path or tag is too long
 		o := ufs.LeftOut{Path: f.Info.Path, Err: err}
-		b.leaveOut(b.s.ns.Omit(f.Mount, o))
+		b.leaveOut(b.s.Namespace.Omit(f.Mount, o))
 		return b.err
 	}
 	if err != nil {
@@ -213,10 +203,10 @@ func (b *listBatcher) flush() error {
 
 // Locate implements api.NamespaceServiceServer.
 func (s *namespaceService) Locate(ctx context.Context, r *api.LocateRequest) (*api.LocateReply, error) {
-	if err := s.raft.Confirm(ctx); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	f, err := s.ns.Stat(ctx, string(r.GetPath()), false)
+	f, err := s.Namespace.Stat(ctx, string(r.GetPath()), false)
 	if err != nil {
 		return nil, err
 	}
@@ -228,7 +218,7 @@ func (s *namespaceService) Locate(ctx context.Context, r *api.LocateRequest) (*a
 	if f.Info.Type == ufs.Dir {
 		return reply, nil
 	}
-	cached, _ := s.workers.Cached(ctx, s.members.Live(), [][]byte{e.GetFileId()})
+	cached, _ := s.Workers.Cached(ctx, s.Members.Live(), [][]byte{e.GetFileId()})
 	e.CachedBytes = min(cached[0].Sum(), e.GetSize())
 	reply.Blocks = cached[0].Sorted()
 	return reply, ctx.Err()
@@ -238,7 +228,7 @@ func (s *namespaceService) Locate(ctx context.Context, r *api.LocateRequest) (*a
 // be alive fails, since that may still have pages; what the others dropped
 // stays dropped.
 func (s *namespaceService) Free(ctx context.Context, r *api.FreeRequest) (*api.FreeReply, error) {
-	if err := s.raft.Confirm(ctx); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	p := string(r.GetPath())
@@ -246,7 +236,7 @@ func (s *namespaceService) Free(ctx context.Context, r *api.FreeRequest) (*api.F
 		return nil, err
 	}
 	var sum members.Sum
-	err := s.workers.EachPlace(ctx, s.raft.State(), p, s.members.Reachable(), func(ctx context.Context, c api.WorkerServiceClient, at namespace.Place) error {
+	err := s.Workers.EachPlace(ctx, s.Raft.State(), p, s.Members.Reachable(), func(ctx context.Context, c api.WorkerServiceClient, at namespace.Place) error {
 		d, err := members.RetryOnce(ctx, func() (*api.DropReply, error) {
 			return c.Drop(ctx, &api.DropRequest{MountId: at.Mount.ID, Path: []byte(at.Path)})
 		})
@@ -254,13 +244,13 @@ func (s *namespaceService) Free(ctx context.Context, r *api.FreeRequest) (*api.F
 		return err
 	})
 	if err == nil && p == "/" { // all that is cached, also of what is not bound any more
-		s.members.AwaitMounts(ctx, s.raft.State().MountsVersion)
-		err = s.workers.Drop(ctx, s.members.Reachable(), 0, &sum)
+		s.Members.AwaitMounts(ctx, s.Raft.State().MountsVersion)
+		err = s.Workers.Drop(ctx, s.Members.Reachable(), 0, &sum)
 	}
 	if err != nil {
 		return nil, errs.Wrap(err, "free", p)
 	}
-	s.invalidations.PostIfUsed(ctx, p)
+	s.Invalidations.PostIfUsed(ctx, p)
 	reply := &api.FreeReply{}
 	reply.Files, reply.FreedBytes = sum.Get()
 	return reply, nil
@@ -271,7 +261,7 @@ func (s *namespaceService) Free(ctx context.Context, r *api.FreeRequest) (*api.F
 func (s *namespaceService) readableFiles(ctx context.Context, dir string, part namespace.Part, leftOut func(ufs.LeftOut)) iter.Seq2[namespace.File, error] {
 	rights := authz.CallerOf(ctx).Rights
 	if rights.May(access.Read, dir) {
-		return s.ns.Files(ctx, dir, part, leftOut)
+		return s.Namespace.Files(ctx, dir, part, leftOut)
 	}
 	return func(yield func(namespace.File, error) bool) {
 		var keys []string // of the outermost grants, by which their files are in order
@@ -279,7 +269,7 @@ func (s *namespaceService) readableFiles(ctx context.Context, dir string, part n
 			if !strings.HasPrefix(g.Path, strings.TrimSuffix(dir, "/")+"/"+part.Prefix) || rights.May(access.Read, path.Dir(g.Path)) {
 				continue
 			}
-			switch f, err := s.ns.Stat(ctx, g.Path, false); {
+			switch f, err := s.Namespace.Stat(ctx, g.Path, false); {
 			case err == nil && f.Info.Type == ufs.File:
 				keys = append(keys, g.Path)
 			case errs.KindOf(err) != errs.NotFound:
@@ -288,7 +278,7 @@ func (s *namespaceService) readableFiles(ctx context.Context, dir string, part n
 		}
 		slices.Sort(keys)
 		for _, key := range slices.Compact(keys) {
-			for f, err := range s.ns.FilesAt(ctx, path.Clean(key), part.After, false, leftOut) {
+			for f, err := range s.Namespace.FilesAt(ctx, path.Clean(key), part.After, false, leftOut) {
 				if !yield(f, err) || err != nil {
 					return
 				}

@@ -5,47 +5,41 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"time"
 
 	"millrace/api"
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/members"
-	"millrace/cachemaster/internal/replica"
 	"millrace/cachemaster/namespace"
 )
 
 // overviewService tells operators what the cluster is doing.
 type overviewService struct {
 	api.UnimplementedOverviewServiceServer
-
-	raft    *replica.Replica
-	members *members.Table
-	workers *members.Pool
-	now     func() time.Time
+	*Deps
 }
 
 // Activity implements api.OverviewServiceServer. Clients that read report to the leader.
 func (s *overviewService) Activity(ctx context.Context, r *api.ActivityRequest) (*api.ActivityReply, error) {
-	if err := s.raft.Confirm(ctx); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	return s.members.Activity(r), nil
+	return s.Members.Activity(r), nil
 }
 
 // ListReaders implements api.OverviewServiceServer. It leaves out mounts of paths that the
 // caller may not see.
 func (s *overviewService) ListReaders(ctx context.Context, _ *api.ListReadersRequest) (*api.ListReadersReply, error) {
 	reply := &api.ListReadersReply{}
-	for id, m := range s.raft.State().Masters {
-		if id != s.raft.ID() && m.GRPC != "" {
+	for id, m := range s.Raft.State().Masters {
+		if id != s.Raft.ID() && m.GRPC != "" {
 			reply.OtherMasters = append(reply.OtherMasters, m.GRPC)
 		}
 	}
-	for _, c := range s.members.Clients() {
+	for _, c := range s.Members.Clients() {
 		r := &api.Reader{
 			Id: c.ID, Kind: "program", Host: cmp.Or(c.Mount.GetHost(), c.Gateway.GetHost(), c.Host), Version: c.Build.GetVersion(),
 			OpensPassthrough: c.Counters.GetOpensPassthrough(), OpensCopy: c.Counters.GetOpensCopy(),
-			SilentMs: s.now().Sub(c.Heard).Milliseconds(),
+			SilentMs: s.Now().Sub(c.Heard).Milliseconds(),
 		}
 		switch {
 		case c.Gateway != nil:
@@ -63,7 +57,7 @@ func (s *overviewService) ListReaders(ctx context.Context, _ *api.ListReadersReq
 
 // CachedAt implements api.OverviewServiceServer.
 func (s *overviewService) CachedAt(ctx context.Context, r *api.CachedAtRequest) (*api.CachedAtReply, error) {
-	if err := s.raft.Confirm(ctx); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	p := string(r.GetPath())
@@ -71,8 +65,8 @@ func (s *overviewService) CachedAt(ctx context.Context, r *api.CachedAtRequest) 
 		return nil, err
 	}
 	var mu sync.Mutex
-	reply, places := &api.CachedAtReply{}, namespace.Covering(s.raft.State(), p)
-	err := s.workers.Each(ctx, s.members.Live(), func(ctx context.Context, w members.Worker, c api.WorkerServiceClient) error {
+	reply, places := &api.CachedAtReply{}, namespace.Covering(s.Raft.State(), p)
+	err := s.Workers.Each(ctx, s.Members.Live(), func(ctx context.Context, w members.Worker, c api.WorkerServiceClient) error {
 		share := &api.WorkerShare{WorkerId: w.ID}
 		for _, at := range places {
 			u, err := c.CachedUsage(ctx, &api.CachedUsageRequest{MountId: at.Mount.ID, Path: []byte(at.Path)})

@@ -11,31 +11,24 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/convert"
-	"millrace/cachemaster/internal/members"
-	"millrace/cachemaster/internal/replica"
 	"millrace/internal/errs"
 )
 
 // registryService is what workers tell this master.
 type registryService struct {
 	api.UnimplementedWorkerRegistryServiceServer
-
-	raft           *replica.Replica
-	members        *members.Table
-	blocks         *blockmap.Map
-	builds         *builds.Last
-	wholeFileLimit int64
+	*Deps
 }
 
 // Register implements api.WorkerRegistryServiceServer.
 func (s *registryService) Register(ctx context.Context, r *api.RegisterRequest) (*api.RegisterReply, error) {
-	if err := s.raft.Confirm(ctx); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	if err := checkWorker(r); err != nil {
 		return nil, err
 	}
-	st := s.raft.State()
+	st := s.Raft.State()
 	if err := builds.MayServe(st, r.GetWorkerId(), r.GetBuild()); err != nil {
 		return nil, err
 	}
@@ -48,17 +41,17 @@ func (s *registryService) Register(ctx context.Context, r *api.RegisterRequest) 
 		CapacityBytes: r.GetCapacityBytes(), SmallestDirBytes: r.GetSmallestDirBytes(),
 	}
 	w.Draining = st.Workers[w.ID].Draining
-	override := s.wholeFileLimit
+	override := s.WholeFileLimit
 	limit := st.WholeFileLimit
 	if old, ok := st.Workers[w.ID]; ok && old == w {
 		limit = fsm.WholeFileLimit(st.Workers, override)
 	}
 	if st.Workers[w.ID] != w || limit != st.WholeFileLimit {
 		c := fsm.Command{RegisterWorker: &fsm.RegisterWorker{Worker: w, WholeFileLimit: override}}
-		if _, err := s.raft.Apply(ctx, c); err != nil {
+		if _, err := s.Raft.Apply(ctx, c); err != nil {
 			return nil, err
 		}
-		st = s.raft.State()
+		st = s.Raft.State()
 	}
 	return &api.RegisterReply{ClusterId: st.ClusterID, Placement: convert.Placement(st), Mounts: convert.Mounts(st), Rules: convert.Rules(st)}, nil
 }
@@ -81,15 +74,15 @@ func checkWorker(r *api.RegisterRequest) error {
 
 // Heartbeat implements api.WorkerRegistryServiceServer.
 func (s *registryService) Heartbeat(_ context.Context, r *api.HeartbeatRequest) (*api.HeartbeatReply, error) {
-	if _, ok := s.raft.State().Workers[r.GetWorkerId()]; ok && builds.Check("", "", r.GetBuild()) == nil {
-		s.builds.PutWorker(r.GetWorkerId(), r.GetBuild()) // also of one that is refused
+	if _, ok := s.Raft.State().Workers[r.GetWorkerId()]; ok && builds.Check("", "", r.GetBuild()) == nil {
+		s.Builds.PutWorker(r.GetWorkerId(), r.GetBuild()) // also of one that is refused
 	}
-	reply, err := s.members.Heartbeat(r)
+	reply, err := s.Members.Heartbeat(r)
 	if err != nil {
 		return nil, err
 	}
-	reply.MasterId = s.raft.ID()
-	for _, m := range s.raft.State().Masters {
+	reply.MasterId = s.Raft.ID()
+	for _, m := range s.Raft.State().Masters {
 		reply.Masters = append(reply.Masters, &api.MasterAddress{Id: m.ID, Grpc: m.GRPC})
 	}
 	return reply, nil
@@ -98,10 +91,10 @@ func (s *registryService) Heartbeat(_ context.Context, r *api.HeartbeatRequest) 
 // ReportBlocks implements api.WorkerRegistryServiceServer.
 func (s *registryService) ReportBlocks(_ context.Context, r *api.ReportBlocksRequest) (*api.ReportBlocksReply, error) {
 	id := r.GetWorkerId()
-	if _, ok := s.raft.State().Workers[id]; !ok {
+	if _, ok := s.Raft.State().Workers[id]; !ok {
 		return nil, errs.E(errs.NotFound, "report blocks", id, errors.New("the worker is not registered"))
 	}
-	return &api.ReportBlocksReply{NeedFull: s.blocks.Apply(block.WorkerID(id), reportOf(r))}, nil
+	return &api.ReportBlocksReply{NeedFull: s.Blocks.Apply(block.WorkerID(id), reportOf(r))}, nil
 }
 
 func reportOf(r *api.ReportBlocksRequest) blockmap.Report {

@@ -37,7 +37,7 @@ const (
 	maxStreams = 4096
 )
 
-// Deps is what the server is made of.
+// Deps is what the server is made of. The services of this package share it.
 type Deps struct {
 	Raft      *replica.Replica
 	Store     *fsm.Store
@@ -81,18 +81,12 @@ func NewServer(d Deps) *grpc.Server {
 		Service: d.Group, raft: d.Raft, store: d.Store, files: d.Jobs.Files, now: d.Now, running: semaphore.NewWeighted(maxBackups),
 	})
 	api.RegisterNamespaceServiceServer(s, NewNamespaceService(d))
-	api.RegisterWriteServiceServer(s, &writeService{
-		entries: entries{d.Namespace, d.DirTimes}, raft: d.Raft, editor: d.Editor, authorizer: authorizer,
-	})
-	api.RegisterClusterServiceServer(s, &clusterService{
-		raft: d.Raft, group: d.Group, members: d.Members, workers: d.Workers, ns: d.Namespace, mounts: d.Mounts, rules: d.Rules, counters: d.Counters,
-	})
-	api.RegisterWorkerRegistryServiceServer(s, &registryService{
-		raft: d.Raft, members: d.Members, blocks: d.Blocks, builds: d.Builds, wholeFileLimit: d.WholeFileLimit,
-	})
-	api.RegisterWorkersServiceServer(s, &workersService{raft: d.Raft, members: d.Members, wholeFileLimit: d.WholeFileLimit})
-	api.RegisterLocationServiceServer(s, &locationService{members: d.Members, blocks: d.Blocks})
-	api.RegisterOverviewServiceServer(s, &overviewService{raft: d.Raft, members: d.Members, workers: d.Workers, now: d.Now})
+	api.RegisterWriteServiceServer(s, &writeService{Deps: &d, authorizer: authorizer})
+	api.RegisterClusterServiceServer(s, &clusterService{Deps: &d})
+	api.RegisterWorkerRegistryServiceServer(s, &registryService{Deps: &d})
+	api.RegisterWorkersServiceServer(s, &workersService{Deps: &d})
+	api.RegisterLocationServiceServer(s, &locationService{Deps: &d})
+	api.RegisterOverviewServiceServer(s, &overviewService{Deps: &d})
 	return s
 }
 

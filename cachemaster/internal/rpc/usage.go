@@ -15,7 +15,7 @@ import (
 // Usage implements api.NamespaceServiceServer. Workers are asked for the versions that
 // the listing shows, so whatever else they hold at the path does not count.
 func (s *namespaceService) Usage(ctx context.Context, r *api.UsageRequest) (*api.UsageReply, error) {
-	if err := s.raft.Confirm(ctx); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	reply := &api.UsageReply{}
@@ -23,8 +23,8 @@ func (s *namespaceService) Usage(ctx context.Context, r *api.UsageRequest) (*api
 	if r.GetWithLeftOut() {
 		leftOut = (&usageLeftOut{reply: reply}).add
 	}
-	cached := usageCached{reply: reply, conns: s.workers, workers: s.members.Live()}
-	for f, err := range s.ns.FilesAt(ctx, string(r.GetPath()), "", false, leftOut) {
+	cached := usageCached{reply: reply, conns: s.Workers, workers: s.Members.Live()}
+	for f, err := range s.Namespace.FilesAt(ctx, string(r.GetPath()), "", false, leftOut) {
 		if err != nil {
 			return nil, err
 		}
@@ -34,7 +34,7 @@ func (s *namespaceService) Usage(ctx context.Context, r *api.UsageRequest) (*api
 		reply.Files++
 		reply.Bytes += f.Info.Size
 		if f.Info.Size > 0 {
-			cached.add(ctx, s.ns.Ticket(&f).FileID)
+			cached.add(ctx, s.Namespace.Ticket(&f).FileID)
 		}
 	}
 	cached.flush(ctx)

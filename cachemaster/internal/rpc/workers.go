@@ -7,59 +7,51 @@ import (
 
 	"millrace/api"
 	"millrace/block"
-	"millrace/cachemaster/blockmap"
 	"millrace/cachemaster/fsm"
-	"millrace/cachemaster/internal/members"
-	"millrace/cachemaster/internal/replica"
 	"millrace/internal/errs"
 )
 
 // workersService changes which workers there are.
 type workersService struct {
 	api.UnimplementedWorkersServiceServer
-
-	raft           *replica.Replica
-	members        *members.Table
-	wholeFileLimit int64
+	*Deps
 }
 
 // DrainWorker implements api.WorkersServiceServer.
 func (s *workersService) DrainWorker(ctx context.Context, r *api.DrainWorkerRequest) (*api.DrainWorkerReply, error) {
-	if err := s.raft.Confirm(ctx); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
 	c := fsm.Command{DrainWorker: &fsm.DrainWorker{
-		ID: r.GetWorkerId(), Draining: !r.GetUndrain(), WholeFileLimit: s.wholeFileLimit,
+		ID: r.GetWorkerId(), Draining: !r.GetUndrain(), WholeFileLimit: s.WholeFileLimit,
 	}}
-	if _, err := s.raft.Apply(ctx, c); err != nil {
+	if _, err := s.Raft.Apply(ctx, c); err != nil {
 		return nil, err
 	}
-	return &api.DrainWorkerReply{PlacementEpoch: s.raft.State().PlacementEpoch}, nil
+	return &api.DrainWorkerReply{PlacementEpoch: s.Raft.State().PlacementEpoch}, nil
 }
 
 // ForgetWorker implements api.WorkersServiceServer. A worker that is alive
 // would register again at once, and is refused.
 func (s *workersService) ForgetWorker(ctx context.Context, r *api.ForgetWorkerRequest) (*api.ForgetWorkerReply, error) {
-	if err := s.raft.Confirm(ctx); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	if s.members.LiveAddresses(r.GetWorkerId()) != nil {
+	if s.Members.LiveAddresses(r.GetWorkerId()) != nil {
 		return nil, errs.E(errs.Busy, "forget worker", r.GetWorkerId(), errors.New("it is alive, and would register again")).
 			WithHint("drain it, then stop it")
 	}
-	c := fsm.Command{ForgetWorker: &fsm.ForgetWorker{ID: r.GetWorkerId(), WholeFileLimit: s.wholeFileLimit}}
-	if _, err := s.raft.Apply(ctx, c); err != nil {
+	c := fsm.Command{ForgetWorker: &fsm.ForgetWorker{ID: r.GetWorkerId(), WholeFileLimit: s.WholeFileLimit}}
+	if _, err := s.Raft.Apply(ctx, c); err != nil {
 		return nil, err
 	}
-	return &api.ForgetWorkerReply{PlacementEpoch: s.raft.State().PlacementEpoch}, nil
+	return &api.ForgetWorkerReply{PlacementEpoch: s.Raft.State().PlacementEpoch}, nil
 }
 
 // locationService tells workers who else has a block. Every master answers.
 type locationService struct {
 	api.UnimplementedLocationServiceServer
-
-	members *members.Table
-	blocks  *blockmap.Map
+	*Deps
 }
 
 // maxFound bounds the blocks of one question, and maxHolders the workers that
@@ -75,14 +67,14 @@ func (s *locationService) FindBlocks(_ context.Context, r *api.FindBlocksRequest
 		return nil, errs.E(errs.Invalid, "find blocks", "", fmt.Errorf("%d of them, at most %d are allowed", n, maxFound))
 	}
 	reply := &api.FindBlocksReply{
-		Blocks: make([]*api.Holders, 0, len(r.GetBlocks())), Others: s.members.CountOthers(r.GetWorkerId()),
+		Blocks: make([]*api.Holders, 0, len(r.GetBlocks())), Others: s.Members.CountOthers(r.GetWorkerId()),
 	}
 	named := make(map[block.WorkerID]uint32)
 	name := func(id block.WorkerID) (at uint32, ok bool) {
 		if at, ok = named[id]; ok {
 			return at, true
 		}
-		addresses := s.members.LiveAddresses(string(id))
+		addresses := s.Members.LiveAddresses(string(id))
 		if addresses == nil {
 			return 0, false
 		}
@@ -96,7 +88,7 @@ func (s *locationService) FindBlocks(_ context.Context, r *api.FindBlocksRequest
 	}
 	for _, hash := range r.GetBlocks() {
 		found := &api.Holders{}
-		for _, l := range s.blocks.Locations(hash) {
+		for _, l := range s.Blocks.Locations(hash) {
 			if !l.Whole || string(l.Worker) == r.GetWorkerId() || len(found.GetWorkers()) == maxHolders {
 				continue
 			}

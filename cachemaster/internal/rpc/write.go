@@ -14,7 +14,6 @@ import (
 	"millrace/cachemaster/edit"
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/convert"
-	"millrace/cachemaster/internal/replica"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 )
@@ -28,11 +27,8 @@ const maxCommitted = 1000
 // directory in an hour waits for Raft's log (package dirtimes).
 type writeService struct {
 	api.UnimplementedWriteServiceServer
+	*Deps
 
-	entries
-
-	raft       *replica.Replica
-	editor     *edit.Editor
 	authorizer *authz.Authorizer
 }
 
@@ -49,11 +45,11 @@ func (s *writeService) Committed(ctx context.Context, r *api.CommittedRequest) (
 			return nil, err
 		}
 	}
-	if err := s.raft.Confirm(ctx); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	s.editor.Committed(paths)
-	return &api.CommittedReply{}, s.dirTimes.Secure(ctx, paths...)
+	s.Editor.Committed(paths)
+	return &api.CommittedReply{}, s.DirTimes.Secure(ctx, paths...)
 }
 
 // OpenWrite implements api.WriteServiceServer.
@@ -61,11 +57,11 @@ func (s *writeService) OpenWrite(ctx context.Context, r *api.OpenWriteRequest) (
 	if len(r.GetHolder()) > convert.MaxIDLength {
 		return nil, errs.E(errs.Invalid, "", "", fmt.Errorf("the holder of a reservation may have %d bytes", convert.MaxIDLength))
 	}
-	if _, err := s.raft.Begin(ctx, r.GetSeenIndex()); err != nil {
+	if _, err := s.Raft.Begin(ctx, r.GetSeenIndex()); err != nil {
 		return nil, err
 	}
-	f, err := s.editor.Open(ctx, string(r.GetPath()), r.GetHolder(), r.GetFresh())
-	at, _ := s.ns.PlaceOf(string(r.GetPath()))
+	f, err := s.Editor.Open(ctx, string(r.GetPath()), r.GetHolder(), r.GetFresh())
+	at, _ := s.Namespace.PlaceOf(string(r.GetPath()))
 	if f == nil {
 		return &api.OpenWriteReply{MountId: at.Mount.ID}, err
 	}
@@ -75,19 +71,19 @@ func (s *writeService) OpenWrite(ctx context.Context, r *api.OpenWriteRequest) (
 
 // Unreserve implements api.WriteServiceServer.
 func (s *writeService) Unreserve(ctx context.Context, r *api.UnreserveRequest) (*api.UnreserveReply, error) {
-	if err := s.raft.Confirm(ctx); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	s.editor.Unreserve(string(r.GetPath()), r.GetHolder())
+	s.Editor.Unreserve(string(r.GetPath()), r.GetHolder())
 	return &api.UnreserveReply{}, nil
 }
 
 // Xattrs implements api.WriteServiceServer.
 func (s *writeService) Xattrs(ctx context.Context, r *api.XattrsRequest) (*api.XattrsReply, error) {
-	if err := s.raft.Confirm(ctx); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	all, err := s.editor.Xattrs(ctx, string(r.GetPath()))
+	all, err := s.Editor.Xattrs(ctx, string(r.GetPath()))
 	reply := &api.XattrsReply{}
 	for name, value := range all {
 		reply.Xattrs = append(reply.Xattrs, &api.Xattr{Name: []byte(name), Value: value})
@@ -101,12 +97,12 @@ func (s *writeService) Edit(stream editStream) error {
 	if err != nil {
 		return err
 	}
-	ctx, deposed := stream.Context(), s.raft.Deposed()
-	if _, err := s.raft.Begin(ctx, r.GetSeenIndex()); err != nil {
+	ctx, deposed := stream.Context(), s.Raft.Deposed()
+	if _, err := s.Raft.Begin(ctx, r.GetSeenIndex()); err != nil {
 		return err
 	}
 	f, failed := s.edit(stream, editOf(r), deposed)
-	if err := s.raft.Confirm(ctx); err != nil {
+	if err := s.Raft.Confirm(ctx); err != nil {
 		return err // the client's repetition tells the new leader of the change
 	}
 	if failed != nil {
@@ -116,7 +112,7 @@ func (s *writeService) Edit(stream editStream) error {
 	if f != nil {
 		changed = append(changed, f.Path) // where a rename has put it
 	}
-	if err := s.dirTimes.Secure(ctx, changed...); err != nil {
+	if err := s.DirTimes.Secure(ctx, changed...); err != nil {
 		return err
 	}
 	reply := &api.EditReply{}
@@ -136,7 +132,7 @@ func (s *writeService) edit(stream editStream, r edit.Request, deposed <-chan st
 	defer cancel()
 	detach := context.AfterFunc(stream.Context(), cancel)
 	defer detach()
-	f, err := s.editor.Do(ctx, r, func(f edit.Found) error {
+	f, err := s.Editor.Do(ctx, r, func(f edit.Found) error {
 		detach()
 		found := &api.EditFound{Dir: f.Dir, Tag: []byte(f.Tag), Size: f.Size, MtimeNs: f.MTime, Cached: f.Cached}
 		if err := stream.Send(&api.EditReply{Found: found}); err != nil {
@@ -160,7 +156,7 @@ func (s *writeService) whileLeading(ctx context.Context, deposed <-chan struct{}
 		defer end()
 		select {
 		case <-deposed:
-		case <-s.raft.Stopping():
+		case <-s.Raft.Stopping():
 		case <-ctx.Done():
 		}
 	})
@@ -170,8 +166,8 @@ func (s *writeService) whileLeading(ctx context.Context, deposed <-chan struct{}
 // RemoveFiles implements api.WriteServiceServer. The audit log gets each file that it has
 // removed, as if Edit had.
 func (s *writeService) RemoveFiles(ctx context.Context, r *api.RemoveFilesRequest) (*api.RemoveFilesReply, error) {
-	deposed := s.raft.Deposed()
-	if _, err := s.raft.Begin(ctx, r.GetSeenIndex()); err != nil {
+	deposed := s.Raft.Deposed()
+	if _, err := s.Raft.Begin(ctx, r.GetSeenIndex()); err != nil {
 		return nil, err
 	}
 	files := make([]edit.Listed, len(r.GetFiles()))
@@ -181,16 +177,16 @@ func (s *writeService) RemoveFiles(ctx context.Context, r *api.RemoveFilesReques
 	// Like an edit it outlives its caller, so that caches are invalidated after the change.
 	leading, cancel := s.whileLeading(context.WithoutCancel(ctx), deposed)
 	defer cancel()
-	removed, failed := s.editor.RemoveFiles(leading, string(r.GetPath()), files)
+	removed, failed := s.Editor.RemoveFiles(leading, string(r.GetPath()), files)
 	for i, one := range authz.Removals(r) {
 		if failed == nil && removed[i] {
 			s.authorizer.Record(authz.CallerOf(ctx), api.WriteService_Edit_FullMethodName, one, nil)
 		}
 	}
-	if err := cmp.Or(s.raft.Confirm(ctx), failed); err != nil {
+	if err := cmp.Or(s.Raft.Confirm(ctx), failed); err != nil {
 		return nil, err
 	}
-	return &api.RemoveFilesReply{Removed: removed}, s.dirTimes.Secure(ctx, string(r.GetPath()))
+	return &api.RemoveFilesReply{Removed: removed}, s.DirTimes.Secure(ctx, string(r.GetPath()))
 }
 
 func editOf(r *api.EditRequest) edit.Request {

@@ -4,10 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/dustin/go-humanize"
-
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/internal/text"
 	"millrace/rule"
 	"millrace/ufs"
 )
@@ -30,7 +29,7 @@ func (s *Service) checkCapacity(ctx context.Context, set *rule.Set, old, next ru
 	if t.Quota > 0 {
 		now := s.pinnedInQuota(ctx, set, t.Settings[rule.Quota].From)
 		if need := max(now, inQuota+max(now-pinned, 0)); need > t.Quota {
-			return errs.E(errs.Invalid, opChangeRule, p, fmt.Errorf("%s would be below what is pinned there, which is at least %s", t.Cite(rule.Quota), sizeText(need))).
+			return errs.E(errs.Invalid, opChangeRule, p, fmt.Errorf("%s would be below what is pinned there, which is at least %s", t.Cite(rule.Quota), text.Size(need))).
 				WithHint("nothing was changed; choose a larger quota, or pin less")
 		}
 	}
@@ -102,10 +101,8 @@ func (s *Service) checkPinShare(ctx context.Context, t *rule.Terms, need, alread
 			WithHint("millrace status shows the media that there are; pin=yes takes any")
 	case need > 0 && need+others > limit:
 		return errs.E(errs.NoSpace, opChangeRule, t.Path, fmt.Errorf("at least %s are to be pinned, but pin_share allows %s of %s, and other pins take %s of that",
-			sizeText(need), sizeText(limit), where, sizeText(others))).
+			text.Size(need), text.Size(limit), where, text.Size(others))).
 			WithHint("nothing was changed; pin less, unpin something else, raise pin_share in [[worker.tier]], or add cache")
 	}
 	return nil
 }
-
-func sizeText(n int64) string { return humanize.IBytes(uint64(n)) }

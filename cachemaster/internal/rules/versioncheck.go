@@ -19,6 +19,7 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/internal/wait"
 	"millrace/rule"
 )
 
@@ -62,7 +63,7 @@ func (s *Service) CheckVersions(ctx context.Context) {
 		stop  func()
 	}
 	running, lookups := make(map[members.Worker]process), make(chan struct{}, versionLookups)
-	for ; ctx.Err() == nil; _ = await.Sleep(ctx, await.SystemClock{}, versionsInterval) {
+	for ; ctx.Err() == nil; _ = wait.For(ctx, versionsInterval) {
 		live := s.Members.LiveEpochs()
 		for w, p := range running {
 			if live[w] != p.epoch {

@@ -6,7 +6,7 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/jobfiles"
-	waits "millrace/internal/wait"
+	"millrace/internal/wait"
 )
 
 // tendInterval is how often a master looks for files that it lacks.
@@ -35,7 +35,7 @@ func (s *FileService) ReadJobFile(_ context.Context, r *api.ReadJobFileRequest) 
 func (s *Scheduler) KeepFiles(ctx context.Context) {
 	var tended time.Time
 	var index uint64
-	for waits.For(ctx, tendInterval) == nil {
+	for wait.For(ctx, tendInterval) == nil {
 		st := s.Raft.State()
 		// A master that has not caught up does not know what is needed.
 		if s.Raft.Ready() != nil || st.JobsIndex == index && time.Since(tended) < time.Minute {

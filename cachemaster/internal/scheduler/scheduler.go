@@ -17,7 +17,7 @@ import (
 	"millrace/cachemaster/jobfiles"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
-	waits "millrace/internal/wait"
+	"millrace/internal/wait"
 	"millrace/loadjob"
 )
 
@@ -229,7 +229,7 @@ const (
 // backoff returns the wait before attempt n, from 1: it doubles, up to a
 // bound, and is spread by a quarter either way.
 func backoff(n int) time.Duration {
-	d := waits.Doubling(firstBackoff, maxBackoff, 0.25)
+	d := wait.Doubling(firstBackoff, maxBackoff, 0.25)
 	for range min(n, 10) - 1 {
 		d.NextBackOff()
 	}

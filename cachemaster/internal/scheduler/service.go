@@ -130,9 +130,6 @@ func (s *Scheduler) SetJob(ctx context.Context, r *api.SetJobRequest) (*api.SetJ
 	return &api.SetJobReply{}, err
 }
 
-// newestFirst orders jobs. IDs sort by time.
-func newestFirst(a, b fsm.Job) int { return cmp.Compare(b.ID, a.ID) }
-
 // GetJob implements api.JobServiceServer.
 func (s *Scheduler) GetJob(ctx context.Context, r *api.GetJobRequest) (*api.Job, error) {
 	if err := s.Raft.Confirm(ctx); err != nil {
@@ -146,11 +143,8 @@ func (s *Scheduler) ListJobs(ctx context.Context, _ *api.ListJobsRequest) (*api.
 	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	var jobs []fsm.Job
-	for _, j := range s.Raft.State().Jobs {
-		jobs = append(jobs, j)
-	}
-	slices.SortFunc(jobs, newestFirst)
+	// The newest first: IDs sort by time.
+	jobs := slices.SortedFunc(maps.Values(s.Raft.State().Jobs), func(a, b fsm.Job) int { return cmp.Compare(b.ID, a.ID) })
 	reply := &api.ListJobsReply{}
 	size := 0
 	for _, j := range jobs {
