@@ -11,6 +11,7 @@ import (
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/origin"
 	"millrace/internal/errs"
+	"millrace/tier"
 	"millrace/ufs"
 )
 
@@ -66,10 +67,7 @@ func (c *counters) FileBytes(n int64) { c.ufsBytes.Add(n) }
 // ListBytes implements ufs.Observer.
 func (c *counters) ListBytes(n int64) { c.ufsListBytes.Add(n) }
 
-// tierCounts are the sums that the tier keeps.
-type tierCounts struct{ checksumErrors, evictedBytes int64 }
-
-func (c *counters) proto(t tierCounts) *api.Counters {
+func (c *counters) proto(t tier.Stats) *api.Counters {
 	requests := make(map[string]int64, opCount)
 	for op := range opCount {
 		requests[opName(op)] = c.ufsRequests[op].Load()
@@ -82,8 +80,8 @@ func (c *counters) proto(t tierCounts) *api.Counters {
 		UfsRequests:    requests,
 		PageHits:       c.pageHits.Load(),
 		PageMisses:     c.pageMisses.Load(),
-		ChecksumErrors: t.checksumErrors,
-		EvictedBytes:   t.evictedBytes,
+		ChecksumErrors: t.ChecksumErrors,
+		EvictedBytes:   t.EvictedBytes,
 
 		UfsBytesForReads: new(c.origins.UFSBytesForReads.Load()),
 		UfsLatency:       c.origins.UFSFirstByte.Counts(),

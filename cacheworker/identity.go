@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"millrace/block"
+	"millrace/cacheworker/internal/statefile"
 	"millrace/internal/errs"
 )
 
@@ -36,20 +36,18 @@ type Identity struct {
 // LoadIdentity reads the identity that a worker keeps in dataDir. It is the
 // zero Identity when there is none yet.
 func LoadIdentity(dataDir string) (Identity, error) {
-	name := filepath.Join(dataDir, identityFile)
-	b, err := os.ReadFile(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return Identity{}, nil
-	}
-	if err != nil {
-		return Identity{}, errs.Wrap(err, "read worker identity", name)
-	}
 	var id Identity
-	if err := json.Unmarshal(b, &id); err != nil {
-		return Identity{}, errs.E(errs.Corrupt, "read worker identity", name, err)
-	}
-	if _, err := ulid.ParseStrict(string(id.WorkerID)); err != nil {
-		return Identity{}, errs.E(errs.Corrupt, "read worker identity", name, fmt.Errorf("worker ID %q: %w", id.WorkerID, err))
+	err := statefile.Read("read worker identity", filepath.Join(dataDir, identityFile), func(b []byte) error {
+		if err := json.Unmarshal(b, &id); err != nil {
+			return err
+		}
+		if _, err := ulid.ParseStrict(string(id.WorkerID)); err != nil {
+			return fmt.Errorf("worker ID %q: %w", id.WorkerID, err)
+		}
+		return nil
+	})
+	if err != nil {
+		return Identity{}, err
 	}
 	return id, nil
 }

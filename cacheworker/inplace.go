@@ -52,9 +52,7 @@ func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint
 			return false, err
 		}
 	}
-	if ahead := f.next(req, e, block.Extent{}); !ahead.IsEmpty() {
-		f.w.prefetch(ctx, f.t, false, ahead, admit.ReadAhead)
-	}
+	f.w.prefetch(ctx, f.t, false, f.next(req, e, block.Extent{}), admit.ReadAhead)
 	// The last page first: a fetch brings those before it, and wakes nobody
 	// for them.
 	for page := end - 1; page >= first; page-- {
@@ -91,9 +89,7 @@ func (f *openFile) PlaceNow(ctx context.Context, req blockio.ReadRequest, mark u
 	}
 	first, end := f.t.Geometry().PageRange(e)
 	f.placed(req, end-first, 0)
-	if ahead := f.next(req, e, block.Extent{}); !ahead.IsEmpty() {
-		f.w.prefetch(ctx, f.t, false, ahead, admit.ReadAhead)
-	}
+	f.w.prefetch(ctx, f.t, false, f.next(req, e, block.Extent{}), admit.ReadAhead)
 	return true
 }
 

@@ -29,8 +29,7 @@ func (w *Worker) build() *api.Build {
 
 // HeartbeatRequest implements report.Worker.
 func (w member) HeartbeatRequest() *api.HeartbeatRequest {
-	id, stats := w.identity.current(), w.tier.Stats()
-	counters := w.counters.proto(tierCounts{checksumErrors: stats.ChecksumErrors, evictedBytes: stats.EvictedBytes})
+	id, counters := w.identity.current(), w.counters.proto(w.tier.Stats())
 	counters.RecoveryFiles = w.writes.RecoveryFiles()
 	counters.BytesWritten, counters.Commits, counters.CommitErrors = w.writes.Totals()
 	counters.ReadLatency, counters.ReadErrors = w.data.ReadStats()

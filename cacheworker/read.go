@@ -266,9 +266,7 @@ func (r *reader) pinned(ctx context.Context, e, ahead block.Extent, count bool) 
 			return 0, err
 		}
 	}
-	if !ahead.IsEmpty() {
-		r.w.prefetch(ctx, r.t, r.replica, ahead, admit.ReadAhead)
-	}
+	r.w.prefetch(ctx, r.t, r.replica, ahead, admit.ReadAhead)
 	reached, err := r.walk(ctx, h, e)
 	return max(r.geo.PagesExtent(0, reached).Length-e.Offset, 0), err
 }

@@ -336,12 +336,10 @@ func waitFor(g interface{ Wait() }, d time.Duration) bool {
 		g.Wait()
 		close(ended)
 	}()
-	t := time.NewTimer(d)
-	defer t.Stop()
 	select {
 	case <-ended:
 		return true
-	case <-t.C:
+	case <-time.After(d):
 		return false
 	}
 }

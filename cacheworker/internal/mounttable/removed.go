@@ -2,8 +2,6 @@ package mounttable
 
 import (
 	"encoding/json"
-	"errors"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -13,6 +11,7 @@ import (
 
 	"github.com/google/renameio/v2"
 
+	"millrace/cacheworker/internal/statefile"
 	"millrace/internal/errs"
 )
 
@@ -60,15 +59,9 @@ func newRemovedMounts(pages Cache, keep time.Duration, log *slog.Logger) *remove
 // load reads what the last run left in dataDir.
 func (r *removedMounts) load(dataDir string) error {
 	r.name = filepath.Join(dataDir, removedFile)
-	b, err := os.ReadFile(r.name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return errs.Wrap(err, "read removed mounts", r.name)
-	}
-	if err := json.Unmarshal(b, &r.ids); err != nil {
-		return errs.E(errs.Corrupt, "read removed mounts", r.name, err)
+	err := statefile.Read("read removed mounts", r.name, func(b []byte) error { return json.Unmarshal(b, &r.ids) })
+	if err != nil || len(r.ids) == 0 {
+		return err
 	}
 	info, err := os.Stat(r.name)
 	if err != nil {

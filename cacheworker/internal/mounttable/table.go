@@ -11,12 +11,9 @@ package mounttable
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"maps"
-	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -26,6 +23,7 @@ import (
 
 	"millrace/api"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/statefile"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -97,17 +95,13 @@ func Paths(table *api.Mounts) map[uint64]string {
 // Load returns the mount table that the last run of a worker left in its data
 // directory; an empty one if there was none.
 func Load(dataDir string) (*api.Mounts, error) {
-	name, table := filepath.Join(dataDir, FileName), &api.Mounts{}
-	b, err := os.ReadFile(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return table, nil
-	}
+	table := &api.Mounts{}
+	err := statefile.Read("read mount table", filepath.Join(dataDir, FileName), func(b []byte) error {
+		// After a downgrade the file may have fields of a later release.
+		return protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, table)
+	})
 	if err != nil {
-		return nil, errs.Wrap(err, "read mount table", name)
-	}
-	// After a downgrade the file may have fields of a later release.
-	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, table); err != nil {
-		return nil, errs.E(errs.Corrupt, "read mount table", name, err)
+		return nil, err
 	}
 	return table, nil
 }
@@ -117,11 +111,7 @@ func newMount(spec *api.UFSMount) *Mount {
 }
 
 // Version returns the table's version.
-func (t *Table) Version() uint64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.table.GetVersion()
-}
+func (t *Table) Version() uint64 { return t.Current().GetVersion() }
 
 // Current returns the table, which must not be modified.
 func (t *Table) Current() *api.Mounts {
@@ -145,10 +135,7 @@ func (t *Table) Spec(id uint64) *api.UFSMount {
 
 // Verifies reports whether all reads from a mount are to be checked.
 func (t *Table) Verifies(id uint64) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	m := t.mounts[id]
-	return m != nil && m.spec.GetOptions()[ufs.OptionVerify] == ufs.VerifyAlways
+	return t.Spec(id).GetOptions()[ufs.OptionVerify] == ufs.VerifyAlways
 }
 
 // Apply adopts and saves a newer table, and retires the mounts that it removes or changes.

@@ -13,10 +13,7 @@ package report
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -24,11 +21,10 @@ import (
 	"time"
 
 	"github.com/google/renameio/v2"
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/internal/errs"
+	"millrace/cacheworker/internal/statefile"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
 	"millrace/tier"
@@ -88,9 +84,10 @@ type link struct {
 // them.
 func New(cfg Config, w Worker) (*Masters, error) {
 	m := &Masters{cfg: cfg, worker: w, news: make(chan struct{}, 1), name: filepath.Join(cfg.DataDir, mastersFile)}
-	if err := m.load(); err != nil {
+	if err := statefile.Read("read the masters", m.name, func(b []byte) error { return json.Unmarshal(b, &m.saved) }); err != nil {
 		return nil, err
 	}
+	m.saved = m.saved[:min(len(m.saved), maxMasters)]
 	var all []*link
 	for i, addr := range append(slices.Clone(cfg.Addresses), m.saved...) {
 		if slices.ContainsFunc(all, func(l *link) bool { return l.addr == addr }) {
@@ -106,22 +103,6 @@ func New(cfg Config, w Worker) (*Masters, error) {
 		m.list.Store(&all)
 	}
 	return m, nil
-}
-
-// load reads which masters there were when the worker last heard of them.
-func (m *Masters) load() error {
-	b, err := os.ReadFile(m.name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return errs.Wrap(err, "read the masters", m.name)
-	}
-	if err := json.Unmarshal(b, &m.saved); err != nil {
-		return errs.E(errs.Corrupt, "read the masters", m.name, err)
-	}
-	m.saved = m.saved[:min(len(m.saved), maxMasters)]
-	return nil
 }
 
 // save writes the group's addresses to mastersFile. mu is held.
@@ -249,7 +230,7 @@ func (m *Masters) drop(gone *link) {
 
 // Run reports to all masters until ctx ends, and then tells them that the worker leaves.
 func (m *Masters) Run(ctx context.Context) {
-	var g errgroup.Group
+	var g sync.WaitGroup
 	begun := make(map[*link]bool)
 	for {
 		for _, l := range m.links() {
@@ -257,12 +238,12 @@ func (m *Masters) Run(ctx context.Context) {
 				continue
 			}
 			begun[l] = true
-			g.Go(func() error { l.reporter.run(ctx); return nil })
+			g.Go(func() { l.reporter.run(ctx) })
 		}
 		select {
 		case <-m.news:
 		case <-ctx.Done():
-			_ = g.Wait() // none fails
+			g.Wait()
 			return
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
 	"millrace/api"
@@ -86,18 +85,15 @@ func newReporter(addr string, master registry, s Worker, cfg Config) *reporter {
 func (r *reporter) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var g errgroup.Group
-	g.Go(func() error {
-		select {
-		case <-r.retired:
-			cancel()
-		case <-ctx.Done():
-		}
-		return nil
-	})
-	g.Go(func() error { r.sendHeartbeats(ctx); return nil })
-	g.Go(func() error { r.sendReports(ctx); return nil })
-	_ = g.Wait() // neither fails
+	var g sync.WaitGroup
+	g.Go(func() { r.sendHeartbeats(ctx) })
+	g.Go(func() { r.sendReports(ctx) })
+	select {
+	case <-r.retired:
+		cancel()
+	case <-ctx.Done():
+	}
+	g.Wait()
 	select {
 	case <-r.retired:
 		return // another one reports to that master
