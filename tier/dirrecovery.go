@@ -209,14 +209,8 @@ func (s *Store) adoptPart(p *part) bool {
 // missedDrops is what was dropped while a directory was out of service. Past
 // maxMissed, nothing that such a directory had is taken back.
 type missedDrops struct {
-	list []drop
+	list []Place
 	all  bool
-}
-
-// drop is a path of a mount with all below it.
-type drop struct {
-	mountID uint64
-	path    string
 }
 
 const maxMissed = 1000
@@ -227,7 +221,7 @@ func (s *Store) anyFailed() bool {
 }
 
 // noteDrop remembers a drop if there is a directory that misses it.
-func (s *Store) noteDrop(d drop) {
+func (s *Store) noteDrop(d Place) {
 	s.dirsMu.Lock()
 	defer s.dirsMu.Unlock()
 	switch {
@@ -241,8 +235,8 @@ func (s *Store) noteDrop(d drop) {
 }
 
 func (m *missedDrops) has(p *part) bool {
-	return m.all || slices.ContainsFunc(m.list, func(d drop) bool {
-		return p.mountID == d.mountID && isBelow(p.path(), d.path)
+	return m.all || slices.ContainsFunc(m.list, func(d Place) bool {
+		return p.mountID == d.MountID && isBelow(p.path(), d.Path)
 	})
 }
 

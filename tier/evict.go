@@ -25,12 +25,11 @@ func (d *dir) makeSpaceBy(bytes, inodes int64, choose func(refused int) *unit) e
 	if err := d.ensureLog(choose); err != nil {
 		return err
 	}
-	return d.reserveBy(bytes, inodes, choose)
+	return d.reserve(bytes, inodes, choose)
 }
 
-func (d *dir) reserve(bytes, inodes int64) error { return d.reserveBy(bytes, inodes, d.victim) }
-
-func (d *dir) reserveBy(bytes, inodes int64, choose func(refused int) *unit) error {
+// reserve is makeSpaceBy that leaves the index log alone.
+func (d *dir) reserve(bytes, inodes int64, choose func(refused int) *unit) error {
 	if d.ledger.reserve(bytes, inodes) {
 		return nil
 	}
@@ -44,7 +43,7 @@ func (d *dir) reserveBy(bytes, inodes int64, choose func(refused int) *unit) err
 		if err := d.failure(); err != nil {
 			return err
 		}
-		done, found := d.evictNextBy(refused, choose)
+		done, found := d.evictNext(refused, choose)
 		if !found {
 			return errInUse
 		}
@@ -59,9 +58,7 @@ func (d *dir) reserveBy(bytes, inodes int64, choose func(refused int) *unit) err
 
 // evictNext gives up one victim, after so many that were refused in a row.
 // found is false if there is none.
-func (d *dir) evictNext(refused int) (done, found bool) { return d.evictNextBy(refused, d.victim) }
-
-func (d *dir) evictNextBy(refused int, choose func(refused int) *unit) (done, found bool) {
+func (d *dir) evictNext(refused int, choose func(refused int) *unit) (done, found bool) {
 	if done, found = d.evictSuperseded(); found {
 		return done, true
 	}
@@ -325,7 +322,7 @@ func (d *dir) ensureLog(choose func(refused int) *unit) error {
 	if d.index.Left() >= d.index.Chunk/2 {
 		return nil
 	}
-	if err := d.reserveBy(d.index.Chunk, 0, choose); err != nil {
+	if err := d.reserve(d.index.Chunk, 0, choose); err != nil {
 		return err
 	}
 	if err := d.index.Extend(); err != nil {

@@ -259,7 +259,7 @@ func evictAll(s *Store) (asked, won int) {
 	d.evictMu.Lock()
 	defer d.evictMu.Unlock()
 	for range 64 {
-		done, found := d.evictNext(0)
+		done, found := d.evictNext(0, d.victim)
 		if !found {
 			break
 		}

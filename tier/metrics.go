@@ -2,6 +2,7 @@ package tier
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -75,7 +76,7 @@ func newCollector(s *Store) *collector {
 
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, m := range append(append([]metric(nil), c.gauges...), c.totals...) {
+	for _, m := range slices.Concat(c.gauges, c.totals) {
 		ch <- m.desc
 	}
 	for _, m := range c.perDirs {

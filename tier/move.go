@@ -139,7 +139,7 @@ func (s *Store) demote(ctx context.Context, p *part) bool {
 func (s *Store) spaceByMoving(ctx context.Context, d *dir) func(bytes, inodes int64) error {
 	return func(bytes, inodes int64) error {
 		for tried := range maxRefused {
-			if err := d.takeFree(bytes, inodes); err == nil || !errors.Is(err, errs.NoSpace) {
+			if err := d.takeFree(bytes, inodes); !errors.Is(err, errs.NoSpace) {
 				return err
 			}
 			if d.giveUpSuperseded() {

@@ -38,9 +38,7 @@ func (r *Reservation) placeIn(dirs []*dir) error {
 		if err == nil {
 			return nil
 		}
-		if first == nil {
-			first = err
-		}
+		first = cmp.Or(first, err)
 	}
 	if first == nil {
 		first = fmt.Errorf("%w: no directory takes a file of %d bytes", errs.NoSpace, r.p.length)

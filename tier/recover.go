@@ -608,7 +608,7 @@ func (r *recovery) openLog() error {
 		if !isNoSpace(err) {
 			return err
 		}
-		if done, found := d.evictNext(0); !found || !done {
+		if done, found := d.evictNext(0, d.victim); !found || !done {
 			return errs.E(errs.NoSpace, "", "", err)
 		}
 	}

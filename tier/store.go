@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -434,7 +435,7 @@ func (s *Store) Drop(mountID uint64, path string) (files int, bytes int64, err e
 	if s.closed.Load() {
 		return 0, 0, errClosed("drop", path)
 	}
-	what := drop{mountID, path}
+	what := Place{mountID, path}
 	s.noteDrop(what)
 	for _, p := range s.paths.below(mountID, path) {
 		for p != nil {
@@ -599,13 +600,7 @@ func readBootID(fsys vfs.FS) (id [16]byte) {
 	if err != nil {
 		return [16]byte{}
 	}
-	digits := make([]byte, 0, 32)
-	for _, c := range text {
-		if c != '-' && c != '\n' {
-			digits = append(digits, c)
-		}
-	}
-	parsed, err := block.ParseFileID(string(digits))
+	parsed, err := block.ParseFileID(strings.NewReplacer("-", "", "\n", "").Replace(string(text)))
 	if err != nil {
 		return [16]byte{}
 	}

@@ -2,6 +2,7 @@ package tier
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -150,14 +151,9 @@ func (u *unproven) resolve(k partPage) {
 func (u *unproven) list() []partPage {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	all := make([]partPage, 0, len(u.doubted))
-	for k := range u.doubted {
-		all = append(all, k)
-	}
-	slices.SortFunc(all, func(a, b partPage) int {
+	return slices.SortedFunc(maps.Keys(u.doubted), func(a, b partPage) int {
 		return cmp.Or(cmp.Compare(a.part.serial, b.part.serial), cmp.Compare(a.page, b.page))
 	})
-	return all
 }
 
 // forget ends all doubts, since the directory is forgotten.
