@@ -93,8 +93,8 @@ func (r *Reservation) suits(d *dir) bool {
 			return false
 		}
 	}
-	if roomy := r.s.withSpace(r.p.length); len(roomy) > 0 {
-		return slices.Contains(roomy, d)
+	if fitting := r.s.withSpace(r.p.length); len(fitting) > 0 {
+		return slices.Contains(fitting, d)
 	}
 	return slices.Index(r.s.forEviction(r.p.length), d) == 0
 }
@@ -117,7 +117,7 @@ func (r *Reservation) takeFile(path string, crcs []uint32) error {
 	case p.has(partCreated) || r.inodes == 0 || d.copies.has(p.id):
 		return errMustCopy("some of it is cached already")
 	}
-	doubts := d.unproven.doubts.Load()
+	syncFailures := d.unproven.syncFailures.Load()
 	file, err := d.fs.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return err
@@ -136,7 +136,7 @@ func (r *Reservation) takeFile(path string, crcs []uint32) error {
 	for page := range r.end {
 		cost := d.fillCost(p.unitOf(page), page)
 		r.left -= cost
-		r.show(f, page, crcs[page], cost, doubts)
+		r.show(f, page, crcs[page], cost, syncFailures)
 	}
 	return nil
 }

@@ -129,7 +129,7 @@ func TestAdoptOnAFailingDisk(t *testing.T) {
 	disk.Set(vfs.Rule{Ops: []string{"syncfs"}, Err: "EIO"})
 	s.upkeep()
 	if n := s.Stats().DoubtedPages; n != 3 {
-		t.Errorf("%d pages are in doubt after a failed sync, want 3", n)
+		t.Errorf("%d pages are suspect after a failed sync, want 3", n)
 	}
 }
 

@@ -7,10 +7,9 @@ import (
 	"time"
 )
 
-// adviser says which units of a directory are worth their space. It works
-// behind the scenes and may be late, forget what it was told, and name units
-// that cannot be given up: what it says is advice. Its methods are called by
-// one goroutine, but for hit.
+// adviser suggests which units of a directory to evict. It is asynchronous: it may be late,
+// lose events, and name units that cannot be evicted. One goroutine calls its methods, except
+// for hit.
 type adviser interface {
 	// admit tells of a unit that takes so many bytes. false: it did not
 	// listen, and may be told again.
@@ -26,15 +25,15 @@ type adviser interface {
 	close()
 }
 
-// makeAdviser starts an adviser that calls victim with each unit that it would
-// give up; victim never waits.
-type makeAdviser func(bytes int64, victim func(*unit)) (adviser, error)
+// makeAdviser starts an adviser that calls suggest with each unit that it would evict. suggest
+// never blocks.
+type makeAdviser func(bytes int64, suggest func(*unit)) (adviser, error)
 
 const (
-	// adviceShare is the share of a directory that its adviser is told of: it
-	// names victims before the directory is full, since nobody waits for it.
+	// adviceShare is the share of a directory that its adviser is told of: it names eviction
+	// candidates before the directory is full, since nobody waits for it.
 	adviceShare = 0.9
-	// maxAdvice bounds the victims that are remembered, and the events that
+	// maxAdvice bounds the eviction candidates that are remembered, and the events that
 	// the adviser is behind by; what is more is lost, and found by a sweep.
 	maxAdvice = 1 << 14
 	// sweepUnits is how many units are looked at each sweepInterval.
@@ -43,13 +42,11 @@ const (
 	seedPause     = 10 * time.Millisecond
 )
 
-// advised is the policy of memory: paced's order, before which comes what an
-// adviser would give up. Nothing waits for the adviser: events go to it by a
-// bounded channel and are lost when that is full, its advice comes into a
-// bounded list, and where there is none paced decides. A victim that is
-// refused, as somebody has it open, stays in the directory and the ledger
-// although the adviser has struck it off; a sweep finds it, as it finds what
-// was lost on the way, and makes it the first victim.
+// advised is the eviction policy of memory: the adviser's suggestions first, then the order of
+// paced. Nothing waits for the adviser. Events reach it through a bounded channel and are
+// dropped when that is full; its suggestions arrive in a bounded list. A suggested unit that
+// somebody has open stays cached, although the adviser has forgotten it. A sweep finds such
+// units, and those whose events were dropped, and has them evicted first.
 type advised struct {
 	paced
 
@@ -58,11 +55,11 @@ type advised struct {
 	log    *slog.Logger
 	events chan adviceEvent
 
-	guard   sync.RWMutex // keeps hits away from an adviser that is closed
-	adviser adviser      // nil while none runs
+	adviserMu sync.RWMutex // keeps hits away from an adviser that is closed
+	adviser   adviser      // nil while none runs
 
 	listsMu sync.Mutex
-	lost    unitQueue // found by the sweep: the first victims
+	lost    unitQueue // found by the sweep; evicted first
 	named   unitQueue // by the adviser
 }
 
@@ -115,10 +112,10 @@ func (a *advised) remove(u *unit) {
 
 func (a *advised) touch(u *unit) {
 	a.paced.touch(u)
-	if !a.guard.TryRLock() {
+	if !a.adviserMu.TryRLock() {
 		return
 	}
-	defer a.guard.RUnlock()
+	defer a.adviserMu.RUnlock()
 	if a.adviser != nil {
 		a.adviser.hit(u)
 	}
@@ -132,14 +129,14 @@ func (a *advised) tell(u *unit, gone bool) {
 	}
 }
 
-// victim returns what was lost, then what the adviser named, then what paced
-// says. What was hit since it was named gets another chance.
-func (a *advised) victim() *unit {
+// nextToEvict returns what the sweep found, then what the adviser suggested, then what paced
+// says. A unit that was hit since it was suggested gets another chance.
+func (a *advised) nextToEvict() *unit {
 	for {
 		u := a.next()
 		switch {
 		case u == nil:
-			return a.paced.victim()
+			return a.paced.nextToEvict()
 		case u.state.Load()&unitQueued == 0 || u.pins.Load() > 0:
 		case u.state.Load()&unitVisited != 0:
 			a.tell(u, false)
@@ -214,9 +211,9 @@ func (a *advised) run(ctx context.Context) {
 func (a *advised) size() int64 { return int64(adviceShare * float64(a.limit())) }
 
 func (a *advised) set(ad adviser) {
-	a.guard.Lock()
+	a.adviserMu.Lock()
 	a.adviser = ad
-	a.guard.Unlock()
+	a.adviserMu.Unlock()
 }
 
 // seed tells of what was there before the adviser, as fast as it listens.
@@ -233,8 +230,8 @@ func (a *advised) seed(ctx context.Context, ad adviser) bool {
 	return ctx.Err() == nil
 }
 
-// sweep makes first victims of the units that the adviser does not know, this
-// time and the last time: what it was told just now it may not have read yet.
+// sweep queues for eviction the units that the adviser knows neither now nor at the last sweep.
+// One miss is not enough: it may not have read a recent event yet.
 func (a *advised) sweep(ad adviser, units []*unit) {
 	for _, u := range units {
 		state := u.state.Load()

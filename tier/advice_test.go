@@ -98,14 +98,14 @@ func startAdvised(t *testing.T, f *fakeAdviser) *advised {
 	return a
 }
 
-// giveUp takes victims out until there is none, and names them by their place
+// giveUp takes candidates out until there is none, and names them by their place
 // in all.
 func giveUp(a policy, all []*unit) (order []int) {
 	at := map[*unit]int{}
 	for i, u := range all {
 		at[u] = i
 	}
-	for u := a.victim(); u != nil; u = a.victim() {
+	for u := a.nextToEvict(); u != nil; u = a.nextToEvict() {
 		order = append(order, at[u])
 		a.remove(u)
 	}
@@ -272,7 +272,7 @@ func TestNobodyWaitsForTheAdviser(t *testing.T) {
 			a.name(all[i])
 		}
 		if n := len(a.named.list); n != maxAdvice {
-			t.Fatalf("%d victims are remembered", n)
+			t.Fatalf("%d candidates are remembered", n)
 		}
 		if n := len(giveUp(a, all)); n != len(all) {
 			t.Fatalf("%d of %d units were given up", n, len(all))
@@ -282,7 +282,7 @@ func TestNobodyWaitsForTheAdviser(t *testing.T) {
 }
 
 // TestRefusedAdvice: a file in memory that somebody has open stays, and stays
-// charged, although the adviser has struck it off; it is the first victim when
+// charged, although the adviser has struck it off; it is evicted first when
 // it is free.
 func TestRefusedAdvice(t *testing.T) {
 	s := openTiers(t, t.TempDir(), []spec{{"mem", Memory, 6 * mib}}, withAdvice)
@@ -361,7 +361,7 @@ func TestRistretto(t *testing.T) {
 			t.Fatalf("%d of %d units that are read all the time are named", n, len(hot))
 		}
 		for range named { // the kernel refuses all of them; what was hit since is admitted again
-			a.victim()
+			a.nextToEvict()
 		}
 		time.Sleep(4 * sweepInterval)
 		synctest.Wait()

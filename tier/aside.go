@@ -2,10 +2,10 @@ package tier
 
 import "path/filepath"
 
-// SetAside counts bytes of a cache directory's capacity as taken by somebody else. It
-// replaces what an earlier call said, so 0 gives the space back. Run evicts what no
-// longer fits. The amount holds until Close, also for a directory that fails and comes
-// back. The cache keeps the smallest capacity that can be configured.
+// SetAside takes bytes off a cache directory's capacity for another use. It replaces the amount
+// of an earlier call, so 0 gives the space back. Run evicts what no longer fits. The amount
+// holds until Close, also if the directory fails and recovers. The cache keeps at least the
+// smallest capacity that can be configured.
 func (s *Store) SetAside(dir string, bytes int64) {
 	dir = filepath.Clean(dir)
 	s.aside.Store(dir, max(bytes, 0))

@@ -95,7 +95,7 @@ func startMove(t *testing.T, s *Store, f File, to *dir) *move {
 	if !to.copies.begin(p.id) {
 		t.Fatal("it is being copied")
 	}
-	m := &move{s: s, from: s.dirOf(p), to: to, room: to.takeFree, buf: make([]byte, page)}
+	m := &move{s: s, from: s.dirOf(p), to: to, reserve: to.takeFree, buf: make([]byte, page)}
 	var err error
 	if m.old, err = s.beginMove(p, false); err != nil {
 		t.Fatal(err)
@@ -270,7 +270,7 @@ func TestCopyGoesThoughTheIndexFails(t *testing.T) {
 	m.end()
 	ffs.Set()
 	if u := mem.queue.units(); len(u) != 0 {
-		t.Fatal("the copy is still a victim of its directory")
+		t.Fatal("the copy is still a candidate of its directory")
 	}
 	s.upkeep()
 	if st := mem.ledger.state(); st.held != 0 {
@@ -336,7 +336,7 @@ func TestDroppedVersionsAreForgotten(t *testing.T) {
 		t.Fatalf("%d older versions are kept, 1 is there", n)
 	}
 	if p := d.superseded.next(); p != s.lookup(old.ID) {
-		t.Fatal("the older version is no victim")
+		t.Fatal("the older version is not evictable")
 	}
 	d.superseded.add(s.lookup(old.ID))
 	d.fail(d.unusable(syscall.EIO))
@@ -589,7 +589,7 @@ func TestAllAtOnce(t *testing.T) {
 		}
 		for _, u := range d.queue.units() {
 			if s.lookup(u.part.id) != u.part || s.dirOf(u.part) != d {
-				t.Errorf("a victim of %s that nobody finds: %s", d.root, u.part.path())
+				t.Errorf("a candidate of %s that nobody finds: %s", d.root, u.part.path())
 			}
 		}
 	}

@@ -41,18 +41,17 @@ const (
 // errClaimed is errInUse for load jobs.
 var errClaimed = fmt.Errorf("%w: all that is cached is in use, or was loaded by jobs that go on", errs.NoSpace)
 
-// Claim is what one load job has loaded, or found in the cache. What is filled
-// for load jobs evicts nothing that any of them has claimed. Reads do, and the
-// claim remembers what it lost. The state of a cached file has space for claims:
-// they cost no memory. All methods are safe for concurrent use, and those of
-// nil do nothing.
+// Claim protects what one load job has loaded, or found in the cache. Fills for load jobs evict
+// nothing that any job has claimed. Reads may, and the claim records what it lost. A claim is a
+// bit in the state of a cached file, so it costs no memory per file. All methods are safe for
+// concurrent use, and those of nil do nothing.
 type Claim struct {
 	s        *Store
 	slot     int
 	expected atomic.Pointer[map[Place]struct{}]
 
 	// guarded by claims.mu
-	vain     map[*dir]time.Time // until when no victim is looked for there: there was none
+	vain     map[*dir]time.Time // no search there before this time: the last one found nothing
 	within   map[Place]struct{} // where the job's files are, unless anywhere
 	anywhere bool
 	lost     map[lostUnit]lostPages
@@ -76,7 +75,7 @@ type lostPages struct {
 	bytes      int64 // that were cached
 }
 
-// Lost is what of a claim is not cached any more.
+// Lost is the part of a claim that is no longer cached.
 type Lost struct {
 	Files     []LostFile // in byte order of the path
 	MoreFiles int64      // that are not named
@@ -219,7 +218,7 @@ func (s *claimSlot) note(u *unit) {
 }
 
 // lose tells the claims on u that it is about to lose pages. An older version
-// of a file is no loss: who claimed it finds the file changed. The lock of its
+// of a file is no loss: the job that claimed it finds the file changed. The lock of its
 // part is held.
 func (cs *claims) lose(u *unit) {
 	bits := u.state.Load() & claimMask
@@ -286,8 +285,8 @@ func (cs *claims) move(from, to *part) {
 	})
 }
 
-// Lost returns what of the claim is not cached now. What was cached again since
-// it was lost is no loss.
+// Lost returns the claimed data that is not cached now. Data that was evicted and cached again
+// does not count.
 func (c *Claim) Lost() Lost {
 	if c == nil {
 		return Lost{}
@@ -348,7 +347,7 @@ func (d *dir) spaceFor(c *Claim) func(bytes, inodes int64) error {
 		return d.makeSpace
 	}
 	return func(bytes, inodes int64) error {
-		v := victims{c: c, d: d}
+		v := claimSearch{c: c, d: d}
 		for {
 			err := d.makeSpaceBy(bytes, inodes, v.next)
 			if !errors.Is(err, errInUse) {
@@ -367,8 +366,8 @@ type Place struct {
 	Path    string
 }
 
-// Within says where the job's files are: there, and where it was told before.
-// Without places they may be anywhere, from then on.
+// Within adds places at or below which the job's files are. A call without places means that
+// they may be anywhere, from then on.
 func (c *Claim) Within(places []Place) {
 	c.s.claims.mu.Lock()
 	defer c.s.claims.mu.Unlock()
@@ -378,9 +377,9 @@ func (c *Claim) Within(places []Place) {
 	}
 }
 
-// Expect says where the files are that the job is going over. What is cached
-// there does not give way to its fills either: it may be what the job finds
-// next. Without places all that nobody has claimed does.
+// Expect names the places that the job is about to go over. Its fills do not evict what is
+// cached there, claimed or not, since the job may find it next. Without places they may evict
+// all that is unclaimed.
 func (c *Claim) Expect(places []Place) {
 	if c == nil {
 		return
@@ -420,23 +419,23 @@ func covered(places map[Place]struct{}, mountID uint64, path string) bool {
 	}
 }
 
-// victims names what gives way to one reservation of a load job in a directory.
-// Where jobs have claimed nearly all, a search goes over all that is cached. It is
-// done without the locks that makeSpaceBy holds: reads need them to make space.
-type victims struct {
+// claimSearch finds what to evict for one reservation of a load job in a directory. If jobs
+// have claimed nearly everything, a search goes over all that is cached. It runs without the
+// locks that makeSpaceBy holds, which reads need to make space.
+type claimSearch struct {
 	c       *Claim
 	d       *dir
 	found   *unit // by the last search
 	refused int   // before the last search
 }
 
-// spared reports whether a unit does not give way.
-func (v *victims) spared(u *unit) bool {
+// spared reports whether a unit must not be evicted for the job.
+func (v *claimSearch) spared(u *unit) bool {
 	return u.state.Load()&v.c.s.claims.held.Load() != 0 || v.c.expects(u.part)
 }
 
-// next returns a victim that needs no long search; nil if there is none.
-func (v *victims) next(refused int) *unit {
+// next returns an eviction candidate that needs no long search; nil if there is none.
+func (v *claimSearch) next(refused int) *unit {
 	u := v.found
 	v.found = nil
 	if u != nil && !v.spared(u) { // a job may have found it meanwhile
@@ -444,7 +443,7 @@ func (v *victims) next(refused int) *unit {
 	}
 	u = nil
 	if !v.vain() {
-		u = v.look(v.refused+refused, v.d.replicas.glance, v.d.queue.glance)
+		u = v.pick(v.refused+refused, v.d.replicas.glance, v.d.queue.glance)
 	}
 	if u == nil {
 		v.refused += refused
@@ -452,16 +451,16 @@ func (v *victims) next(refused int) *unit {
 	return u
 }
 
-// search looks for a victim among all that is cached, for next to return. It
+// search looks for an eviction candidate among all that is cached, for next to return. It
 // reports whether there is one.
-func (v *victims) search() bool {
+func (v *claimSearch) search() bool {
 	v.d.searchMu.Lock()
 	defer v.d.searchMu.Unlock()
 	if v.refused > maxRefused || v.vain() {
 		return false
 	}
 	began := time.Now()
-	v.found = v.look(v.refused, v.d.replicas.victimBut, v.d.queue.victimBut)
+	v.found = v.pick(v.refused, v.d.replicas.nextToEvictExcept, v.d.queue.nextToEvictExcept)
 	if v.found == nil {
 		cs := &v.c.s.claims
 		cs.mu.Lock()
@@ -472,15 +471,15 @@ func (v *victims) search() bool {
 }
 
 // vain reports whether a search in vain was a short time ago.
-func (v *victims) vain() bool {
+func (v *claimSearch) vain() bool {
 	cs := &v.c.s.claims
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	return time.Now().Before(v.c.vain[v.d])
 }
 
-// look asks for a replica first, as dir.victim does.
-func (v *victims) look(refused int, replica, owned func(spared func(u *unit) bool) *unit) *unit {
+// pick tries the replicas first, as dir.nextToEvict does.
+func (v *claimSearch) pick(refused int, replica, owned func(spared func(u *unit) bool) *unit) *unit {
 	if refused < maxRefused/2 {
 		if u := replica(v.spared); u != nil {
 			return u
@@ -494,7 +493,7 @@ func (s *Store) AnyUnclaimed() bool {
 	held := s.claims.held.Load()
 	claimed := func(u *unit) bool { return u.state.Load()&held != 0 }
 	for _, d := range s.current() {
-		if d.failure() == nil && (d.replicas.victimBut(claimed) != nil || d.queue.victimBut(claimed) != nil) {
+		if d.failure() == nil && (d.replicas.nextToEvictExcept(claimed) != nil || d.queue.nextToEvictExcept(claimed) != nil) {
 			return true
 		}
 	}

@@ -275,21 +275,21 @@ func TestLossesOfOthers(t *testing.T) {
 // the one that is not is found, young or old.
 func TestVictimBut(t *testing.T) {
 	q, all := pacedOf(3 * searchStep)
-	if q.victimBut(func(*unit) bool { return true }) != nil {
-		t.Fatal("a spared unit is a victim")
+	if q.nextToEvictExcept(func(*unit) bool { return true }) != nil {
+		t.Fatal("a spared unit is evictable")
 	}
 	for _, i := range []int{5, 2 * searchStep, 3*searchStep - 1} {
-		if u := q.victimBut(func(u *unit) bool { return u != all[i] }); u != all[i] {
+		if u := q.nextToEvictExcept(func(u *unit) bool { return u != all[i] }); u != all[i] {
 			t.Fatalf("unit %d was not found", i)
 		}
 	}
 	q, all = pacedOf(64) // the last four are young
-	first, second := q.victimBut(func(*unit) bool { return false }), q.victimBut(func(*unit) bool { return false })
+	first, second := q.nextToEvictExcept(func(*unit) bool { return false }), q.nextToEvictExcept(func(*unit) bool { return false })
 	if first != all[60] || second != all[61] {
 		t.Error("the young do not come in turn")
 	}
-	if (&paced{}).victimBut(func(*unit) bool { return false }) != nil {
-		t.Error("a victim of none")
+	if (&paced{}).nextToEvictExcept(func(*unit) bool { return false }) != nil {
+		t.Error("a candidate in an empty order")
 	}
 }
 
@@ -300,13 +300,13 @@ type watchedSearch struct {
 	searched func()
 }
 
-func (w watchedSearch) victimBut(spared func(u *unit) bool) *unit {
+func (w watchedSearch) nextToEvictExcept(spared func(u *unit) bool) *unit {
 	w.searched()
-	return w.policy.victimBut(spared)
+	return w.policy.nextToEvictExcept(spared)
 }
 
 // TestReadsNeedNotWaitForSearch: while a load job goes over all that is cached in
-// search of a victim, reads can make space.
+// search of a candidate, reads can make space.
 func TestReadsNeedNotWaitForSearch(t *testing.T) {
 	s := openStore(t, t.TempDir(), 8*mib, withFS(quick()))
 	c := s.Claim()

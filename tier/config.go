@@ -79,7 +79,7 @@ type Config struct {
 	// then fetched again and kept in other directories. A disk that turns
 	// read-only or is gone is taken out at once, a full one never.
 	MaxErrors int `toml:"max_errors"`
-	// ProbeInterval is how long the worker waits before it looks at such a
+	// ProbeInterval is how long the worker waits before it probes such a
 	// directory again: 10 ms to 1 hour. The pause doubles with each failure,
 	// up to 32 times as long.
 	ProbeInterval size.Duration `toml:"probe_interval"`
@@ -88,7 +88,7 @@ type Config struct {
 const (
 	minCapacity  = 4 << 20
 	maxFreeShare = 0.9
-	maxPinShare  = 0.95 // the index needs room
+	maxPinShare  = 0.95 // the index needs space
 	maxOpenFiles = 1_000_000
 	minScrub     = size.Duration(time.Minute)
 	minScrubRate = 4 << 10
@@ -267,7 +267,7 @@ type DirStatus struct {
 	Medium   Medium
 	Dir      string
 	Capacity int64 // bytes that it may take
-	Limit    int64 // bytes of them that its file system has room for; 0 unless State is StateOK
+	Limit    int64 // bytes of them that its file system has space for; 0 unless State is StateOK
 	Used     int64 // bytes charged: pages, index, directories, reservations and Held
 	Held     int64 // bytes of files that are out of the cache but not yet proven free
 	Replicas int64 // bytes that count of the replicas' share: the lengths of their files
@@ -289,7 +289,7 @@ const (
 type Stats struct {
 	FilledPages    int64
 	FilledBytes    int64
-	EvictedBytes   int64 // cached bytes given up for others
+	EvictedBytes   int64 // cached bytes evicted
 	EvictedFiles   int64
 	ChecksumErrors int64 // pages that did not match their checksum, or could not be read
 	NoSpace        int64 // reservations refused
@@ -305,5 +305,5 @@ type Stats struct {
 	IOErrors       int64 // failed operations on the disk
 	CachedBytes    int64 // now
 	CachedFiles    int64 // now
-	DoubtedPages   int64 // now: that a disk may not have taken
+	DoubtedPages   int64 // now: suspect pages, which a disk may not have written
 }

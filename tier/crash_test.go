@@ -265,8 +265,8 @@ func TestOrderSurvivesRestart(t *testing.T) {
 			fill(t, s, testFile(fmt.Sprintf("f%d", i), "1", 1000))
 		}
 		if compact {
-			s.dirs[0].queue.victim()
-			s.dirs[0].queue.(*paced).look(3) // turns the order of the old ones
+			s.dirs[0].queue.nextToEvict()
+			s.dirs[0].queue.(*paced).turnClock(3) // turns the order of the old ones
 			mustRead(t, s, testFile("f19", "1", 1000), 1)
 			if err := s.dirs[0].compact(true); err != nil {
 				t.Fatal(err)

@@ -69,7 +69,7 @@ func newDir(cfg Config, num uint8, s *Store) *dir {
 		indexSpace: indexSpace{files: map[string]int64{}},
 		copies:     copies{parts: map[block.FileID]*part{}},
 		fills:      fillLocks{busy: map[partPage]chan struct{}{}},
-		unproven:   unproven{doubted: map[partPage]time.Time{}, due: make(chan struct{}, 1)},
+		unproven:   unproven{suspect: map[partPage]time.Time{}, due: make(chan struct{}, 1)},
 	}
 	d.held.volume = &d.volume
 	if cfg.Advice == RistrettoAdvice {
@@ -98,17 +98,17 @@ func (d *dir) partsAndCopies(yield func(*part) bool) {
 
 // refreshLimits asks the file system how much of it may be taken now.
 func (d *dir) refreshLimits() {
-	room, err := d.fs.Statfs(d.root)
+	space, err := d.fs.Statfs(d.root)
 	if err != nil {
 		d.ioError("statfs", err)
 		return
 	}
 	st := d.ledger.state()
-	keep := int64(float64(room.Total) * d.cfg.FreeShare)
-	limit := min(d.capacity(), st.used-st.reserved+room.Free-keep)
+	keep := int64(float64(space.Total) * d.cfg.FreeShare)
+	limit := min(d.capacity(), st.used-st.reserved+space.Free-keep)
 	inodes := int64(1 << 62)
-	if room.TotalInodes > 0 {
-		inodes = st.inodes + room.FreeInodes - int64(float64(room.TotalInodes)*d.cfg.FreeShare)
+	if space.TotalInodes > 0 {
+		inodes = st.inodes + space.FreeInodes - int64(float64(space.TotalInodes)*d.cfg.FreeShare)
 	}
 	d.ledger.setLimit(limit, inodes)
 }

@@ -148,7 +148,7 @@ func TestFullDirectoryIsPassedBy(t *testing.T) {
 		}
 	}
 	fill(t, s, testFile("b", "1", 3*mib))
-	evictable := testFile("evictable", "1", 3*mib) // as the newest, it is the next victim
+	evictable := testFile("evictable", "1", 3*mib) // as the newest, it is next to be evicted
 	fill(t, s, evictable)
 	wantAt(t, s, evictable, "ssd")
 	hdd := s.dirs[1]

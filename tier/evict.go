@@ -18,9 +18,11 @@ var errInUse = fmt.Errorf("%w: all that is cached is in use", errs.NoSpace)
 
 // makeSpace charges bytes and inodes, and evicts until they fit. The error is
 // of kind NoSpace if they cannot.
-func (d *dir) makeSpace(bytes, inodes int64) error { return d.makeSpaceBy(bytes, inodes, d.victim) }
+func (d *dir) makeSpace(bytes, inodes int64) error {
+	return d.makeSpaceBy(bytes, inodes, d.nextToEvict)
+}
 
-// makeSpaceBy is makeSpace with the victims that choose names.
+// makeSpaceBy is makeSpace with choose deciding what to evict.
 func (d *dir) makeSpaceBy(bytes, inodes int64, choose func(refused int) *unit) error {
 	if err := d.ensureLog(choose); err != nil {
 		return err
@@ -56,8 +58,8 @@ func (d *dir) reserve(bytes, inodes int64, choose func(refused int) *unit) error
 	return nil
 }
 
-// evictNext gives up one victim, after so many that were refused in a row.
-// found is false if there is none.
+// evictNext evicts one unit. refused is how many candidates in a row were open elsewhere. found
+// is false if there is no candidate.
 func (d *dir) evictNext(refused int, choose func(refused int) *unit) (done, found bool) {
 	if done, found = d.evictSuperseded(); found {
 		return done, true
@@ -83,8 +85,8 @@ func (d *dir) evictSuperseded() (done, found bool) {
 	return n > 0, true
 }
 
-// evict gives up a unit, if nobody uses it and the kernel proves that nobody
-// else has the file. It reports whether space was won.
+// evict evicts a unit, if nobody uses it and the kernel proves that nobody
+// else has the file. It reports whether space was freed.
 func (d *dir) evict(u *unit) bool {
 	d.gate.RLock()
 	defer d.gate.RUnlock()
@@ -104,7 +106,7 @@ func (d *dir) evict(u *unit) bool {
 		changed = []uint32{u.word}
 		freed = d.evictBlock(p, u)
 		if freed >= 0 && p.refs == 0 && !p.has(partDead) && p.empty() && d.evictWhole(p) < 0 {
-			d.untidy.add(p) // it has no unit left that could be a victim
+			d.untidy.add(p) // it has no unit left in the eviction order
 		}
 		if p.has(partDead) { // perhaps since its file was gone, with pages in other blocks
 			changed = append(p.changedBlocks(), u.word)
@@ -115,7 +117,7 @@ func (d *dir) evict(u *unit) bool {
 	}
 	id := p.id
 	p.mu.Unlock()
-	d.store.recalls.victim(id, freed < 0)
+	d.store.recalls.noteEviction(id, freed < 0)
 	if freed < 0 {
 		return false
 	}
@@ -125,11 +127,11 @@ func (d *dir) evict(u *unit) bool {
 }
 
 // evictWhole removes a part that nobody uses: the proof, the index, the file.
-// It returns the cached bytes given up, or -1. gate and p.mu are held.
+// It returns the cached bytes evicted, or -1. gate and p.mu are held.
 func (d *dir) evictWhole(p *part) int64 {
 	f, err := d.openPart(p)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		d.ioError("open victim", err)
+		d.ioError("open file to evict", err)
 		return -1
 	}
 	if f != nil {
@@ -157,7 +159,7 @@ func (d *dir) evictWhole(p *part) int64 {
 		d.closeIfUnused(p) // closing ends the lease
 		d.ledger.free(charge, 1)
 	} else {
-		d.ioError("remove victim", err)
+		d.ioError("remove evicted file", err)
 		d.held.moveIn(p)
 		d.forget(p)
 		d.ledger.hold(charge)
@@ -167,12 +169,12 @@ func (d *dir) evictWhole(p *part) int64 {
 	return bytes
 }
 
-// evictBlock punches a block of a large part. It returns the cached bytes
-// given up, or -1. gate and p.mu are held.
+// evictBlock punches a block of a large part. It returns the cached bytes evicted, or -1. gate
+// and p.mu are held.
 func (d *dir) evictBlock(p *part, u *unit) int64 {
 	f, err := d.openPart(p)
 	if err != nil {
-		d.ioError("open victim", err)
+		d.ioError("open file to evict", err)
 		if errors.Is(err, fs.ErrNotExist) {
 			return d.evictWhole(p)
 		}
@@ -195,7 +197,7 @@ func (d *dir) evictBlock(p *part, u *unit) int64 {
 		d.store.cachedBytes.Add(-bytes)
 	}
 	if err := d.punchBlock(f, u); err != nil {
-		d.ioError("punch victim", err)
+		d.ioError("punch evicted block", err)
 		for page := first; page < end; page++ {
 			if u.hasPage(page) {
 				u.clearPage(page)

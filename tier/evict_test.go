@@ -126,7 +126,7 @@ func fillOne(h *Handle, f File, p int64) error {
 	return err
 }
 
-// TestProof checks that a victim that somebody else has open stays, and that
+// TestProof checks that a candidate that somebody else has open stays, and that
 // a dropped one keeps its bytes and its charge until it is closed.
 func TestProof(t *testing.T) {
 	s := openStore(t, t.TempDir(), 8*mib)
@@ -216,7 +216,7 @@ func TestDropUnderHandle(t *testing.T) {
 }
 
 // TestRefusedVictim: a file that somebody has open stays, and stays charged,
-// though it is the next victim; another one goes, and it goes when it is free.
+// though it is next to be evicted; another one goes, and it goes when it is free.
 func TestRefusedVictim(t *testing.T) {
 	s := openTiers(t, t.TempDir(), []spec{{"mem", Memory, 6 * mib}})
 	d := s.dirs[0]

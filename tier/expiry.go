@@ -11,7 +11,7 @@ import (
 )
 
 // A file may expire late by a part of its age, one of expirySlack, and by
-// maxExpirySlack at most: each look at a zone asks the disk about all its files.
+// maxExpirySlack at most: each check of a zone stats all its files.
 const (
 	expirySlack    = 16
 	maxExpirySlack = time.Hour
@@ -63,7 +63,7 @@ func (s *Store) writtenAt(p *part) (at time.Time, known bool) {
 	return fi.ModTime(), true
 }
 
-// Renew has the age of a cached file count from now.
+// Renew resets the age of a cached file.
 func (s *Store) Renew(id block.FileID, now time.Time) {
 	if p := s.lookup(id); p != nil {
 		p.mu.Lock()

@@ -269,7 +269,7 @@ func TestFailedSyncForgetsChecks(t *testing.T) {
 }
 
 // TestFullDiskStillEvicts: with no space for anything new, not even in the
-// log, the directory can be opened and gives up victims.
+// log, the directory can be opened and evicts.
 func TestFullDiskStillEvicts(t *testing.T) {
 	dir := t.TempDir()
 	ffs := vfs.Faulty(quick())

@@ -232,7 +232,7 @@ func (r *Reservation) write(page int64, data []byte, crc uint32) (present bool, 
 	key := partPage{r.p, page}
 	r.d.fills.lock(key)
 	defer r.d.fills.unlock(key)
-	doubts := r.d.unproven.doubts.Load()
+	syncFailures := r.d.unproven.syncFailures.Load()
 	f, cost, err := r.begin(page, crc)
 	if err != nil || f == nil {
 		return false, err
@@ -242,7 +242,7 @@ func (r *Reservation) write(page int64, data []byte, crc uint32) (present bool, 
 		return false, r.d.wrap("fill", r.p, err)
 	}
 	r.d.unsynced.Add(int64(len(data)))
-	if present, err = r.commit(f, page, crc, cost, doubts); err != nil {
+	if present, err = r.commit(f, page, crc, cost, syncFailures); err != nil {
 		r.fail(f, page, cost)
 		return false, r.d.wrap("fill", r.p, err)
 	}
@@ -302,8 +302,8 @@ func (r *Reservation) begin(page int64, crc uint32) (f *openFile, cost int64, er
 }
 
 // commit records the page and makes it present, unless another fill of it
-// came first. doubts is what the directory had before the page was written.
-func (r *Reservation) commit(f *openFile, page int64, crc uint32, cost, doubts int64) (present bool, err error) {
+// came first. syncFailures is the directory's count from before the page was written.
+func (r *Reservation) commit(f *openFile, page int64, crc uint32, cost, syncFailures int64) (present bool, err error) {
 	d, p := r.d, r.p
 	d.gate.RLock()
 	defer d.gate.RUnlock()
@@ -314,12 +314,12 @@ func (r *Reservation) commit(f *openFile, page int64, crc uint32, cost, doubts i
 	defer p.mu.Unlock()
 	f.refs--
 	p.flags |= partLogged
-	return r.show(f, page, crc, cost, doubts), nil
+	return r.show(f, page, crc, cost, syncFailures), nil
 }
 
 // show makes a recorded page present, and reports whether it is in the cache by this
 // call. p.mu is held.
-func (r *Reservation) show(f *openFile, page int64, crc uint32, cost, doubts int64) bool {
+func (r *Reservation) show(f *openFile, page int64, crc uint32, cost, syncFailures int64) bool {
 	d, p := r.d, r.p
 	u := p.unitOf(page)
 	if u.hasPage(page) {
@@ -331,7 +331,7 @@ func (r *Reservation) show(f *openFile, page int64, crc uint32, cost, doubts int
 	r.refund(cost - used)
 	d.ledger.written(used)
 	u.state.Or(unitCharged)
-	u.setPage(page, crc, d.wrote(f, partPage{p, page}, doubts))
+	u.setPage(page, crc, d.wrote(f, partPage{p, page}, syncFailures))
 	if p.has(partDead) { // dropped meanwhile: for the handles alone
 		d.ledger.hold(used)
 		return false

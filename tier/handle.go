@@ -359,12 +359,12 @@ func (h *Handle) readPage(f *openFile, b []byte, off, page int64, pe block.Exten
 	d := h.s.dirOf(h.p)
 	h.p.mu.Lock()
 	u := h.p.unitOf(page)
-	present, checked, doubted := u.hasPage(page), false, false
+	present, checked, isSuspect := u.hasPage(page), false, false
 	var want uint32
-	var doubts int64
+	var syncFailures int64
 	if present {
 		checked, want = h.trusts(u, page), u.crcOf(page)
-		doubts, doubted = d.unproven.doubts.Load(), d.unproven.isDoubted(partPage{h.p, page})
+		syncFailures, isSuspect = d.unproven.syncFailures.Load(), d.unproven.isSuspect(partPage{h.p, page})
 	}
 	h.p.mu.Unlock()
 	if !present { // another reader found it corrupt just now
@@ -384,7 +384,7 @@ func (h *Handle) readPage(f *openFile, b []byte, off, page int64, pe block.Exten
 		return err
 	}
 	err := h.readWhole(f, whole, page, want)
-	if err != nil && (doubted || !d.unproven.trusts(partPage{h.p, page}, doubts)) {
+	if err != nil && (isSuspect || !d.unproven.trusts(partPage{h.p, page}, syncFailures)) {
 		h.p.mu.Lock() // it may have been on its way to the disk: see writeAgain
 		err = h.readWhole(f, whole, page, want)
 		h.p.mu.Unlock()
@@ -396,7 +396,7 @@ func (h *Handle) readPage(f *openFile, b []byte, off, page int64, pe block.Exten
 		copy(b, whole[off-pe.Offset:])
 	}
 	h.p.mu.Lock()
-	if u := h.p.unitOf(page); u.hasPage(page) && u.crcOf(page) == want && d.unproven.trusts(partPage{h.p, page}, doubts) {
+	if u := h.p.unitOf(page); u.hasPage(page) && u.crcOf(page) == want && d.unproven.trusts(partPage{h.p, page}, syncFailures) {
 		u.setVerified(page, true)
 	}
 	h.p.mu.Unlock()
@@ -527,6 +527,6 @@ func (h *Handle) check(f *openFile, e block.Extent) bool {
 			return false
 		}
 	}
-	_, checked, err := h.ready(e) // in doubt a page stays unchecked
+	_, checked, err := h.ready(e) // a suspect page stays unchecked
 	return err == nil && checked
 }

@@ -20,11 +20,10 @@ const checkAtOnce = 16 << 20
 // still open elsewhere before no more are handed out.
 const heldShare = 2
 
-// HandOut opens the backing file for somebody else, for reading alone: the
-// file's bytes are the length bytes at base, each page compared with its
-// checksum once in this run. The handle must have the whole file. The
-// descriptor is the caller's; it stays good, and its bytes the same, whatever
-// becomes of the part, for the kernel tells of it whenever space is wanted.
+// HandOut opens the backing file read-only for another process. The file's content is the
+// length bytes at base, and each page has been verified once in this run. The handle must cover
+// the whole file. The caller owns the descriptor. It stays valid, with the same bytes, whatever
+// happens to the cached file: the store changes no file that the kernel says is open elsewhere.
 //
 // Errors: NotCached if a page is absent, or not checked yet where that would
 // take long; Unsupported if files of this directory are not handed out, or not

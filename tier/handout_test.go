@@ -209,14 +209,14 @@ func TestHandedOutIsNoVictim(t *testing.T) {
 			fill(t, s, f)
 			fd := mustHandOut(t, s, f)
 			if asked, won := evictAll(s); asked == 0 || won != 0 {
-				t.Errorf("%d of %d victims were evicted", won, asked)
+				t.Errorf("%d of %d candidates were evicted", won, asked)
 			}
 			sameBytes(t, fd, f)
 			if _, n := s.Cached(f.ID); n != f.Length {
 				t.Errorf("%d of %d bytes are cached", n, f.Length)
 			}
 			checkLedger(t, s)
-			// It is a victim once it is closed.
+			// It is evictable once it is closed.
 			if err := fd.Close(); err != nil {
 				t.Fatal(err)
 			}
@@ -246,20 +246,20 @@ func TestNoProofWithoutLease(t *testing.T) {
 	for _, fault := range []string{"lease err=EOPNOTSUPP", "lease err=EINVAL", "lease err=EIO"} {
 		ffs.Set(faultRule(t, fault))
 		if _, won := evictAll(s); won != 0 {
-			t.Errorf("%s: %d victims were evicted", fault, won)
+			t.Errorf("%s: %d candidates were evicted", fault, won)
 		}
 		sameBytes(t, fd, f)
 	}
 }
 
-// evictAll asks for every victim a few times, and returns how many were asked
+// evictAll asks for every candidate a few times, and returns how many were asked
 // for and how many were given.
 func evictAll(s *Store) (asked, won int) {
 	d := s.dirs[0]
 	d.evictMu.Lock()
 	defer d.evictMu.Unlock()
 	for range 64 {
-		done, found := d.evictNext(0, d.victim)
+		done, found := d.evictNext(0, d.nextToEvict)
 		if !found {
 			break
 		}
@@ -277,7 +277,7 @@ func TestTouch(t *testing.T) {
 	a, b, c := testFile("a", "1", 3*mib), testFile("b", "1", 3*mib), testFile("c", "1", 3*mib)
 	fill(t, s, a)
 	fill(t, s, b)
-	fill(t, s, c) // the young one, and the victim
+	fill(t, s, c) // the young one, and the candidate
 	s.Touch(c.ID, 1)
 	s.Touch(block.FileID{1}, 1) // unknown
 	fill(t, s, testFile("d", "1", 2*mib))

@@ -66,7 +66,7 @@ func (d *volume) assessError(err error) {
 		d.fail(d.unusable(d.index.Failure()))
 	case isNoSpace(err), errors.Is(err, vfs.ErrShared), errors.Is(err, fs.ErrNotExist),
 		errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ENOMEM):
-		// These are not the fault of the disk. checkPlace looks whether
+		// These are not the fault of the disk. checkPlace checks whether
 		// the directory is there.
 	case errors.Is(err, syscall.EROFS), errors.Is(err, syscall.ENODEV), errors.Is(err, syscall.ENXIO):
 		d.fail(d.unusable(err))
@@ -115,12 +115,12 @@ func (d *volume) checkPlace() {
 		d.fail(d.unusable(err))
 		return
 	case err != nil:
-		d.ioError("look for the directory", err)
+		d.ioError("stat the directory", err)
 		return
 	}
 	mine, err := d.lock.Stat()
 	if err != nil {
-		d.ioError("look for the directory", err)
+		d.ioError("stat the directory", err)
 		return
 	}
 	if there, ok := fileNumbers(fi); ok {

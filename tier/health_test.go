@@ -305,10 +305,10 @@ func TestComeback(t *testing.T) {
 		t.Errorf("a page that changed meanwhile: %v", err)
 	}
 	if p := s.lookup(files[3].ID); p.state.Load()&unitSuperseded == 0 {
-		t.Error("an older version that came back is not the first victim")
+		t.Error("an older version that came back is not evicted first")
 	}
 	if p := s.lookup(newer.ID); p.state.Load()&unitSuperseded != 0 {
-		t.Error("the newer version is a first victim")
+		t.Error("the newer version is evicted first")
 	}
 	checkLedger(t, s)
 	old.Release()
@@ -580,7 +580,7 @@ func TestClusterOfAFailedDirectory(t *testing.T) {
 }
 
 // TestEvictionBeforeAdoption: of a directory that comes back, a part may be a
-// victim before it is counted.
+// candidate before it is counted.
 func TestEvictionBeforeAdoption(t *testing.T) {
 	s := openStore(t, t.TempDir(), 16*mib)
 	f := testFileBlocks("large", "1", wholeLimit+page, 2*page)

@@ -399,7 +399,7 @@ func quick() vfs.FS { return quickFS{vfs.OS()} }
 // unverifyAll has the next read of every page check it again, also of those that
 // are being filled or checked just now, as a start does.
 func (d *dir) unverifyAll() {
-	d.unproven.doubts.Add(1)
+	d.unproven.syncFailures.Add(1)
 	for _, u := range d.units() {
 		u.part.mu.Lock()
 		u.unverify()

@@ -43,11 +43,10 @@ func (h *Handle) HandOutFilling() (fd *os.File, base, length int64, mark uint64,
 	return fd, 0, p.length, mark, nil
 }
 
-// LiesIn reports whether the bytes [off, off+n) are in the backing file that
-// the mark names, each page of them compared with its checksum once in this
-// run. A client that had a descriptor of that file open before it asked may
-// read them by it for as long as it is: nothing is evicted meanwhile, for want
-// of the kernel's proof, and a file that is dropped keeps what it has.
+// LiesIn reports whether the bytes [off, off+n) are in the backing file that the mark
+// identifies, with each page verified once in this run. A client that had a descriptor of that
+// file before it asked may read them as long as it keeps that open: an open file is not
+// evicted, and a dropped one keeps its bytes.
 func (h *Handle) LiesIn(mark uint64, off, n int64) bool {
 	e, ok := h.within(off, n)
 	if !ok {

@@ -161,7 +161,7 @@ func TestFillingIsNoVictim(t *testing.T) {
 			}
 			fd, mark := mustHandOutFilling(t, s, f)
 			if asked, won := evictAll(s); asked == 0 || won != 0 {
-				t.Errorf("%d of %d victims were evicted", won, asked)
+				t.Errorf("%d of %d candidates were evicted", won, asked)
 			}
 			if _, ever := liesIn(t, s, f, mark, half); !ever {
 				t.Error("what was there is not any more")

@@ -10,9 +10,9 @@ import (
 	"millrace/rule"
 )
 
-// kept are the units of a directory that a rule pins. The code calls them kept, since
-// a pin is what a handle has. They are in no eviction order, so that eviction never
-// has to pass them. Each counts with its whole size from its first reservation on.
+// kept are the units of a directory that a rule pins. The code calls them kept, since a pin is
+// what a handle has. They are in no eviction order, so that eviction never has to skip them.
+// Each counts with its whole size from its first reservation on.
 type kept struct {
 	mu    sync.Mutex // taken before the lock of a policy
 	list  unitList
@@ -125,10 +125,10 @@ func (r *Reservation) placePinned() error {
 		dirs = r.s.onMedium(m)
 	}
 	// All further blocks follow the first one, so space for them all is worth most.
-	roomy := slices.DeleteFunc(slices.Clone(dirs), func(d *dir) bool { return d.pinnedBytes()+r.p.length > d.pinLimit() })
+	fitting := slices.DeleteFunc(slices.Clone(dirs), func(d *dir) bool { return d.pinnedBytes()+r.p.length > d.pinLimit() })
 	must := r.mustKeep
 	r.mustKeep = true
-	err := r.placeIn(append(roomy, dirs...))
+	err := r.placeIn(append(fitting, dirs...))
 	if r.mustKeep = must; err == nil || must {
 		return err
 	}

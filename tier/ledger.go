@@ -44,7 +44,7 @@ func (l *ledger) cancel(bytes, inodes int64) {
 	l.mu.Unlock()
 }
 
-// add charges what is on the disk already, and may pass the limit.
+// add charges what is on the disk already, and may exceed the limit.
 func (l *ledger) add(bytes, inodes int64) {
 	l.mu.Lock()
 	l.used += bytes

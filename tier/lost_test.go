@@ -208,14 +208,14 @@ func (r *reader) lockInMemory() (unlock func()) {
 	return unlock
 }
 
-// ageDoubts spares a test the wait of holdersTimeout, in which the kernel might take the
+// ageSuspects spares a test the wait of holdersTimeout, in which the kernel might take the
 // only copy of a page for its memory.
-func ageDoubts(s *Store) {
+func ageSuspects(s *Store) {
 	u := &s.dirs[0].unproven
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	for k, since := range u.doubted {
-		u.doubted[k] = since.Add(-holdersTimeout)
+	for k, since := range u.suspect {
+		u.suspect[k] = since.Add(-holdersTimeout)
 	}
 }
 
@@ -238,7 +238,7 @@ func TestLostWrites(t *testing.T) {
 			r.check()
 			heal()
 			unlock()
-			await(t, "no doubts", func() bool { r.check(); ageDoubts(s); return !s.dirs[0].unproven.any() })
+			await(t, "no suspect pages", func() bool { r.check(); ageSuspects(s); return !s.dirs[0].unproven.any() })
 			forget(t, s, f)
 			if !r.holds() {
 				t.Error("whoever has the file open reads other bytes")
@@ -284,7 +284,7 @@ func TestLostWritesForgotten(t *testing.T) {
 				fill(t, s, f) // as a worker does for a reader
 			}
 			await(t, "the right bytes for who has it open", r.holds)
-			await(t, "no doubts", func() bool { r.check(); return !s.dirs[0].unproven.any() })
+			await(t, "no suspect pages", func() bool { r.check(); return !s.dirs[0].unproven.any() })
 			if err := s.dirs[0].checkpoint(0); err != nil {
 				t.Fatal(err)
 			}
@@ -353,7 +353,7 @@ func TestLogLostRecords(t *testing.T) {
 	ffs.Set()
 	s.upkeep()
 	if moved, snapshot := state(); !moved || snapshot {
-		t.Errorf("with pages in doubt: a new segment: %t, a snapshot: %t", moved, snapshot)
+		t.Errorf("with suspect pages: a new segment: %t, a snapshot: %t", moved, snapshot)
 	}
 	settle(t, s)
 	s.upkeep()
@@ -391,7 +391,7 @@ func TestLostWritesOfADeadRun(t *testing.T) {
 		t.Error("the wrong file is trusted")
 	}
 	run(t, s)
-	await(t, "no doubts", func() bool { return s.Stats().DoubtedPages == 0 })
+	await(t, "no suspect pages", func() bool { return s.Stats().DoubtedPages == 0 })
 	if n := s.Stats().IOErrors; n > 0 {
 		t.Errorf("a disk that is well again counts %d errors", n)
 	}

@@ -42,11 +42,11 @@ func (s *Store) onMedium(m Medium) []*dir {
 	return sorted(all, fastestFirst)
 }
 
-// MoveTo moves what is cached of a file onto a medium, unless it is there. Room is
-// made as by ReserveFor. Whoever has the file open keeps the old one. A replica never
-// moves: it is dropped, to be fetched anew.
+// MoveTo moves the cached pages of a file to a medium, unless they are there. It makes space as
+// ReserveFor does. Open descriptors keep reading the old copy. A replica never moves: it is
+// dropped, to be fetched again.
 //
-// Errors: NoSpace if there is no room there, Busy if the file is being filled.
+// Errors: NoSpace if no space can be made there, Busy if the file is being filled.
 func (s *Store) MoveTo(ctx context.Context, id block.FileID, m Medium, c *Claim) error {
 	for tries := 0; tries < moveTries; {
 		p := s.lookup(id)
@@ -82,7 +82,7 @@ func (s *Store) isAstray(p *part, m Medium) bool {
 	return m != "" && p.has(partIndexed) && p.state.Load()&unitSuperseded == 0 && s.dirOf(p).cfg.Medium != m
 }
 
-// moveOnto moves a part into the first directory on a medium that has room for it.
+// moveOnto moves a part into the first directory on a medium that has space for it.
 func (s *Store) moveOnto(ctx context.Context, p *part, m Medium, c *Claim) error {
 	err := fmt.Errorf("%w: no cache directory lies on %s", errs.NoSpace, m)
 	for _, to := range s.onMedium(m) {

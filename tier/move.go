@@ -115,7 +115,7 @@ func (s *Store) promote(ctx context.Context, p *part) {
 	}
 }
 
-// demote moves a victim into a slower tier that has space for it. Blocks of
+// demote moves an eviction candidate into a slower tier that has space for it. Blocks of
 // large files are not worth the move of all others.
 func (s *Store) demote(ctx context.Context, p *part) bool {
 	p.mu.Lock()
@@ -134,18 +134,18 @@ func (s *Store) demote(ctx context.Context, p *part) bool {
 	return false
 }
 
-// spaceByMoving is d.makeSpace for movers, which have the time to move victims
-// down where there is space for them.
+// spaceByMoving is d.makeSpace for movers, which have the time to demote eviction candidates to
+// a tier with free space.
 func (s *Store) spaceByMoving(ctx context.Context, d *dir) func(bytes, inodes int64) error {
 	return func(bytes, inodes int64) error {
 		for tried := range maxRefused {
 			if err := d.takeFree(bytes, inodes); !errors.Is(err, errs.NoSpace) {
 				return err
 			}
-			if d.giveUpSuperseded() {
+			if d.evictOneSuperseded() {
 				continue
 			}
-			u := d.victim(tried)
+			u := d.nextToEvict(tried)
 			if u == nil {
 				break
 			}
@@ -157,8 +157,8 @@ func (s *Store) spaceByMoving(ctx context.Context, d *dir) func(bytes, inodes in
 	}
 }
 
-// giveUpSuperseded gives up one older version, if there is any that can be.
-func (d *dir) giveUpSuperseded() bool {
+// evictOneSuperseded evicts one older version, and reports whether it could.
+func (d *dir) evictOneSuperseded() bool {
 	d.evictMu.Lock()
 	defer d.evictMu.Unlock()
 	done, found := d.evictSuperseded()
@@ -181,21 +181,20 @@ type move struct {
 	s        *Store
 	from, to *dir
 	old, new *Handle
-	room     func(bytes, inodes int64) error // charges to
+	reserve  func(bytes, inodes int64) error // charges to
 	buf      []byte
 }
 
-// move copies a part into another directory and makes the copy the one that
-// is found; the old one goes, or is held until all who have it are done. room
-// charges the directory. It returns the bytes moved. An error leaves the part
-// as it was.
-func (s *Store) move(ctx context.Context, p *part, to *dir, room func(bytes, inodes int64) error) (bytes int64, err error) {
-	return s.moveAs(ctx, p, to, room, false)
+// move copies a part into another directory and makes the copy the one that is found; the old
+// one goes, or is held until all who have it are done. reserve charges the directory. It
+// returns the bytes moved. An error leaves the part as it was.
+func (s *Store) move(ctx context.Context, p *part, to *dir, reserve func(bytes, inodes int64) error) (bytes int64, err error) {
+	return s.moveAs(ctx, p, to, reserve, false)
 }
 
 // moveAs is move. One that somebody asked for also takes a file that others have
 // open.
-func (s *Store) moveAs(ctx context.Context, p *part, to *dir, room func(bytes, inodes int64) error, asked bool) (bytes int64, err error) {
+func (s *Store) moveAs(ctx context.Context, p *part, to *dir, reserve func(bytes, inodes int64) error, asked bool) (bytes int64, err error) {
 	if err := to.mayTakePinned(p); err != nil {
 		return 0, err
 	}
@@ -207,7 +206,7 @@ func (s *Store) moveAs(ctx context.Context, p *part, to *dir, room func(bytes, i
 	if err != nil {
 		return 0, err
 	}
-	m := &move{s: s, from: s.dirOf(p), to: to, old: old, new: s.copyOf(p, to), room: room, buf: make([]byte, block.PageSize)}
+	m := &move{s: s, from: s.dirOf(p), to: to, old: old, new: s.copyOf(p, to), reserve: reserve, buf: make([]byte, block.PageSize)}
 	defer m.old.Release()
 	defer m.new.Release()
 	for range moveRounds {
@@ -337,7 +336,7 @@ func (m *move) copyPages(ctx context.Context) error {
 			r.pinnedBy, r.mustKeep = z, true
 		}
 		r.pin()
-		err := r.chargeTo(m.to, m.room)
+		err := r.chargeTo(m.to, m.reserve)
 		for page := first; page < end && err == nil; page++ {
 			if err = ctx.Err(); err == nil {
 				err = m.copyPage(r, page)
@@ -389,8 +388,8 @@ func (m *move) finish() (done bool, err error) {
 	case p.has(partDead) || p.empty() || q.has(partDead):
 		return false, errMove
 	case p.state.Load()&unitSuperseded != 0:
-		// The copy may have a higher serial than the newer version, and would
-		// pass for the current one after a restart.
+		// The copy may have a higher serial than the newer version, and would be taken for the current
+		// one after a restart.
 		return false, errMove
 	case p.fills > 0 || !q.covers(p):
 		return false, nil

@@ -539,7 +539,7 @@ func TestCrashInMove(t *testing.T) {
 			s := twoTiers(t, root)
 			fillIn(t, s, "ssd", f)
 			p, mem := s.lookup(f.ID), dirNamed(t, s, "mem")
-			m := &move{s: s, from: dirNamed(t, s, "ssd"), to: mem, new: s.copyOf(p, mem), room: mem.takeFree, buf: make([]byte, page)}
+			m := &move{s: s, from: dirNamed(t, s, "ssd"), to: mem, new: s.copyOf(p, mem), reserve: mem.takeFree, buf: make([]byte, page)}
 			var err error
 			if m.old, err = s.beginMove(p, false); err != nil {
 				t.Fatal(err)
@@ -740,7 +740,7 @@ func TestMovesAtOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// A start's new segment of the index may need the space of a victim.
+	// A start's new segment of the index may need the space of a candidate.
 	after := s.Stats()
 	kept, count := after.CachedBytes+after.EvictedBytes, after.CachedFiles+after.EvictedFiles
 	if kept != st.CachedBytes || count != st.CachedFiles || after.EvictedFiles > int64(len(specs)) || after.ChecksumErrors != 0 {

@@ -7,12 +7,10 @@ import (
 	"millrace/internal/vfs"
 )
 
-// ReadNow fills b, which is not empty, with the bytes of f at off if it need
-// not wait for that: they lie in one page that is present and was checked, the
-// backing file is open, the kernel has the bytes in memory, and nobody changes
-// the part just now. It is Acquire, ReadAt and Release in one, and returns the
-// page's checksum too. When it is false b is worth nothing, and those are to
-// be asked.
+// ReadNow is a non-blocking read: it fills b, which is not empty, with the bytes of f at off,
+// and returns their page's checksum. It succeeds only if they lie in one page that is present
+// and verified, the backing file is open, the page cache has the bytes, and the part is not
+// locked. If ok is false, b is undefined, and the caller falls back on Acquire and ReadAt.
 func (s *Store) ReadNow(f File, b []byte, off int64) (crc uint32, ok bool) {
 	p := s.lookup(f.ID)
 	end := off + int64(len(b))
@@ -37,9 +35,8 @@ func (s *Store) ReadNow(f File, b []byte, off int64) (crc uint32, ok bool) {
 	return u.crcOf(page), true
 }
 
-// SectionNow is Section if it need not wait and nor will who sends what it
-// returns, or for a disk that reads already: the pages were checked, the file
-// is open, and the kernel has all of it in memory or on its way.
+// SectionNow is a non-blocking Section. It succeeds only if the pages are verified, the file is
+// open, and the kernel has the range in the page cache or is reading it already.
 func (h *Handle) SectionNow(off, n int64) (f *os.File, base int64, ok bool) {
 	e := block.Extent{Offset: off, Length: n}
 	file := h.openNow(e)

@@ -69,9 +69,8 @@ func versionsIn(parts iter.Seq[*part]) iter.Seq[Versions] {
 	}
 }
 
-// MarkOutdated takes the pin and the quota from a version whose file is gone or has
-// another one, and makes it a first victim. It stays readable until it is evicted. The
-// mark is not kept on the disk.
+// MarkOutdated marks a version whose file was removed or replaced: it loses its pin and its
+// quota, and is evicted first. It stays readable until then. The mark is not saved on the disk.
 func (s *Store) MarkOutdated(id block.FileID) {
 	s.withIndexed(id, func(p *part) {
 		s.repin(p, nil)

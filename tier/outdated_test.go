@@ -44,7 +44,7 @@ func TestOutdatedVersionsLeavePinAndQuota(t *testing.T) {
 		fillBelow(t, s, "b", i)
 	}
 	if _, n := s.Cached(gone.ID); n != 0 {
-		t.Error("the outdated version was not the first victim")
+		t.Error("the outdated version was not evicted first")
 	}
 	counts(2 * mib)
 }

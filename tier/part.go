@@ -15,13 +15,13 @@ const wholeLimit int64 = 64 << 20
 
 // Bits of unit.state.
 const (
-	unitVisited    uint32 = 1 << iota // hit since the policy last looked
+	unitVisited    uint32 = 1 << iota // hit since the clock last passed it
 	unitQueued                        // known to the policy; changed under the policy's lock
 	unitPresent                       // single-page unit: the page is there; changed under part.mu
 	unitVerified                      // single-page unit: the page was checked in this run; changed under part.mu
 	unitCharged                       // the unit's overhead is in the ledger; changed under part.mu
 	unitSuperseded                    // whole part: it is on the list of older versions
-	unitNamed                         // the policy has it on a list of first victims; changed under the policy's lock
+	unitNamed                         // the policy has it on a list of units to evict first; changed under the policy's lock
 	unitMissed                        // the policy's adviser did not know it the last time it was asked
 	unitSpoiled                       // single-page unit: the page is absent, its space is taken; changed under part.mu
 	unitOld                           // the policy has it among the old ones; changed under the policy's lock

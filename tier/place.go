@@ -140,7 +140,7 @@ func (d *dir) takeFree(bytes, inodes int64) error {
 	if st := d.ledger.state(); st.used+bytes+d.index.Chunk > st.limit {
 		return fmt.Errorf("%w: the directory is full", errs.NoSpace)
 	}
-	if err := d.ensureLog(d.victim); err != nil {
+	if err := d.ensureLog(d.nextToEvict); err != nil {
 		return err
 	}
 	if !d.ledger.reserve(bytes, inodes) {

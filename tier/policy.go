@@ -17,13 +17,12 @@ type policy interface {
 	remove(u *unit)
 	// touch notes a hit.
 	touch(u *unit)
-	// victim returns the next unit to give up, or nil if all are pinned. The
-	// unit stays in; the next call returns another one where there is one.
-	victim() *unit
-	// victimBut is victim for those who may not take what is spared; nil if it
-	// finds no other.
-	victimBut(spared func(u *unit) bool) *unit
-	// glance is victimBut that looks at a bounded number of units. The next call
+	// nextToEvict returns the next eviction candidate, or nil if all units are pinned. The unit
+	// stays in the order; the next call returns another one if there is one.
+	nextToEvict() *unit
+	// nextToEvictExcept is nextToEvict that skips the spared units; nil if it finds no other.
+	nextToEvictExcept(spared func(u *unit) bool) *unit
+	// glance is nextToEvictExcept that examines a bounded number of units. The next call
 	// goes on from there.
 	glance(spared func(u *unit) bool) *unit
 	// units returns all units in the order in which a later run is to add
@@ -42,15 +41,15 @@ const (
 	// many. More of them find more that is read twice in a short time, and
 	// leave less space for what has proved itself.
 	youngShare = 16
-	// quietVictims is how many victims in a row must be taken from the young before
-	// the old are looked at, with no hit meanwhile on one that a look had left
-	// without its bit. Fewer and shuffled epochs lose what they would hit;
-	// more and what is popular takes longer to change.
-	quietVictims = 64
-	// maxLooks bounds how many of the old are looked at for one victim. With
+	// quietEvictions is how many evictions in a row must take young units, with no hit on an old
+	// unit whose bit was cleared, before the clock of the old ones turns. With fewer, shuffled
+	// epochs lose what they would hit; with more, the cache adapts more slowly to a change in
+	// popularity.
+	quietEvictions = 64
+	// maxClockSteps bounds how many old units the clock passes for one eviction. With
 	// fewer, more of a data set that is read once, as a load job does, is gone
 	// before the bits of what nobody reads any more are cleared.
-	maxLooks = 16
+	maxClockSteps = 16
 )
 
 // paced keeps what has proved itself until it has had the time to prove
@@ -59,21 +58,19 @@ const (
 // was read last is the last to be read again, so that whoever replaces the old
 // by the new, as LRU and SIEVE do, loses what the rest of the epoch would hit.
 //
-// A unit comes in young, in a queue of a sixteenth of all, from which it moves
-// on to the old when it is pushed over that size or was hit. Victims are the
-// oldest of the young. The old are a clock: a look at the oldest clears its
-// bit and sends it to the other end, or, if the bit was clear, names it the
-// victim, so that one of the young can move on. The pace of the looks is the
-// point: as long as old units whose bits were cleared are still being hit, the
-// clock is fast enough, and waits. When all that will be hit has been, or
-// nobody wants the old ones any more, as another data set is being read, it
-// turns by up to maxLooks at each victim.
+// A unit enters young, in a FIFO queue that holds a sixteenth of all units. It becomes old when
+// it is pushed out of that queue or was hit. Eviction takes the oldest young unit. The old
+// units form a CLOCK: a step clears the oldest one's bit and moves it to the other end or, if
+// the bit was clear, evicts it, so that a young one can become old. The pace of the clock is
+// the point. While old units whose bits were cleared are still being hit, it is fast enough,
+// and stands still. When these hits stop, because the epoch is over or another data set is
+// being read, it takes up to maxClockSteps steps for each eviction.
 type paced struct {
 	mu         sync.Mutex
 	young, old unitList
-	asked      int         // victims since one was taken out: the others were refused
-	quiet      int         // victims since the last that found fresh set
-	fresh      atomic.Bool // an old unit's bit was set since the last victim
+	asked      int         // candidates since one was removed: the others were refused
+	quiet      int         // candidates since the last that found fresh set
+	fresh      atomic.Bool // an old unit's bit was set since the last candidate
 }
 
 func (q *paced) add(u *unit) {
@@ -115,7 +112,7 @@ func (q *paced) touch(u *unit) {
 	}
 }
 
-func (q *paced) victim() *unit {
+func (q *paced) nextToEvict() *unit {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.fresh.Swap(false) {
@@ -125,9 +122,9 @@ func (q *paced) victim() *unit {
 	}
 	q.asked++
 	if !q.makeHitOld() {
-		old := q.quiet >= min(quietVictims, (q.young.n+q.old.n)/2)
+		old := q.quiet >= min(quietEvictions, (q.young.n+q.old.n)/2)
 		if old == (q.asked%2 == 1) { // after a refusal, the other queue's turn
-			if u := q.look(min(maxLooks, q.old.n)); u != nil {
+			if u := q.turnClock(min(maxClockSteps, q.old.n)); u != nil {
 				return u
 			}
 		}
@@ -135,7 +132,7 @@ func (q *paced) victim() *unit {
 			return u
 		}
 	}
-	if u := q.look(2 * q.old.n); u != nil { // the first round may do no more than clear all bits
+	if u := q.turnClock(2 * q.old.n); u != nil { // the first round may do no more than clear all bits
 		return u
 	}
 	return q.young.idle()
@@ -160,9 +157,8 @@ func (q *paced) makeHitOld() (found bool) {
 	return found
 }
 
-// look turns the clock of the old n times, and returns the first unit that may
-// go.
-func (q *paced) look(n int) *unit {
+// turnClock takes up to n steps over the old units, and returns the first that may be evicted.
+func (q *paced) turnClock(n int) *unit {
 	for range n {
 		u := q.old.tail
 		q.old.remove(u)
@@ -174,16 +170,15 @@ func (q *paced) look(n int) *unit {
 	return nil
 }
 
-// searchStep is how many units a search for one that is not spared looks at
-// before it lets others have the policy.
+// searchStep is how many units a search examines before it releases the policy's lock.
 const searchStep = 4096
 
-func (q *paced) victimBut(spared func(u *unit) bool) *unit {
-	for looked := 0; ; looked += searchStep {
+func (q *paced) nextToEvictExcept(spared func(u *unit) bool) *unit {
+	for examined := 0; ; examined += searchStep {
 		q.mu.Lock()
 		u, all := q.search(spared), q.young.n+q.old.n
 		q.mu.Unlock()
-		if u != nil || looked > 2*all { // the first round may do no more than clear all bits
+		if u != nil || examined > 2*all { // the first round may do no more than clear all bits
 			return u
 		}
 	}
@@ -195,8 +190,8 @@ func (q *paced) glance(spared func(u *unit) bool) *unit {
 	return q.search(spared)
 }
 
-// search looks at the next units for one that may go. Of the young, what is
-// spared, used or hit becomes old, so that nobody looks at it there again.
+// search examines the next units for one that may be evicted. A young one that is spared, in
+// use or hit becomes old, so that the next search need not skip it again.
 func (q *paced) search(spared func(u *unit) bool) *unit {
 	for range min(searchStep, 2*(q.young.n+q.old.n)) {
 		if u := q.young.tail; u != nil {

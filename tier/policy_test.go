@@ -29,11 +29,11 @@ func pacedOf(n int) (*paced, []*unit) {
 	return q, all
 }
 
-// ask returns the places of the next n victims, which stay.
+// ask returns the places of the next n candidates, which stay.
 func ask(q *paced, all []*unit, n int) (places []int) {
 	for range n {
 		q.asked = 0 // as if it were given up
-		places = append(places, slices.Index(all, q.victim()))
+		places = append(places, slices.Index(all, q.nextToEvict()))
 	}
 	return places
 }
@@ -72,7 +72,7 @@ func TestPacedOrder(t *testing.T) {
 				ask(q, all, 31+4) // four times 16 looks, over sixty: the last ones name 0
 				q.touch(all[1])
 				ask(q, all, 1) // notices the hit
-				q.quiet = quietVictims
+				q.quiet = quietEvictions
 			},
 			n: 2, want: []int{2, 3},
 		},
@@ -89,31 +89,31 @@ func TestPacedOrder(t *testing.T) {
 	}
 }
 
-// TestPacedAllPinned: there is no victim, and it is found in time.
+// TestPacedAllPinned: there is not evictable, and it is found in time.
 func TestPacedAllPinned(t *testing.T) {
 	q, all := pacedOf(40)
 	for _, u := range all {
 		u.pins.Add(1)
 	}
-	if u := q.victim(); u != nil {
-		t.Fatal("a pinned unit is a victim")
+	if u := q.nextToEvict(); u != nil {
+		t.Fatal("a pinned unit is evictable")
 	}
-	if u := (&paced{}).victim(); u != nil {
-		t.Fatal("a victim of none")
+	if u := (&paced{}).nextToEvict(); u != nil {
+		t.Fatal("a candidate in an empty order")
 	}
 }
 
-// TestPacedRefused: who asks again, as the victim that was named stays, is
+// TestPacedRefused: who asks again, as the candidate that was named stays, is
 // sent to the other queue and back, so that one whose files are all open does
 // not hide the other one.
 func TestPacedRefused(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
-		quiet int // victims without a hit on the old so far
+		quiet int // candidates without a hit on the old so far
 		want  []int
 	}{
 		{name: "the young first", want: []int{60, 0, 61, 1, 62, 2}},
-		{name: "the old first", quiet: quietVictims, want: []int{0, 60, 1, 61, 2, 62}},
+		{name: "the old first", quiet: quietEvictions, want: []int{0, 60, 1, 61, 2, 62}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			q, all := pacedOf(64)
@@ -123,14 +123,14 @@ func TestPacedRefused(t *testing.T) {
 			q.quiet = tc.quiet
 			var got []int
 			for range tc.want {
-				got = append(got, slices.Index(all, q.victim()))
+				got = append(got, slices.Index(all, q.nextToEvict()))
 			}
 			if diff := cmp.Diff(tc.want, got); diff != "" {
 				t.Fatal(diff)
 			}
 			q.remove(all[63])
 			if q.asked != 0 {
-				t.Fatal("a victim that went counts as refused")
+				t.Fatal("a candidate that went counts as refused")
 			}
 		})
 	}
@@ -140,7 +140,7 @@ func TestPacedRefused(t *testing.T) {
 // that was not.
 func TestPacedFew(t *testing.T) {
 	q, all := pacedOf(2)
-	if q.touch(all[0]); q.victim() != all[1] {
+	if q.touch(all[0]); q.nextToEvict() != all[1] {
 		t.Fatal("the one that was hit goes first")
 	}
 }
@@ -148,26 +148,26 @@ func TestPacedFew(t *testing.T) {
 // TestPacedWaits: as long as what was looked at is hit again, the old ones are
 // not looked at, and a hit on what was not says nothing.
 func TestPacedWaits(t *testing.T) {
-	const n = 4 * quietVictims
+	const n = 4 * quietEvictions
 	q, all := pacedOf(n)
 	for _, u := range all[:8] { // looked at
 		u.state.And(^unitVisited)
 	}
 	next := q.old.tail
-	for i := range 8 * (quietVictims - 1) {
-		if i%(quietVictims-1) == quietVictims-2 {
-			q.touch(all[i/(quietVictims-1)])
+	for i := range 8 * (quietEvictions - 1) {
+		if i%(quietEvictions-1) == quietEvictions-2 {
+			q.touch(all[i/(quietEvictions-1)])
 		}
 		q.asked = 0 // as if it were given up
-		q.victim()
+		q.nextToEvict()
 		q.touch(all[100]) // has its bit
 	}
 	if q.old.tail != next {
 		t.Fatal("the old were looked at, although they were hit")
 	}
-	for range quietVictims + 1 {
+	for range quietEvictions + 1 {
 		q.asked = 0 // as if it were given up
-		q.victim()
+		q.nextToEvict()
 	}
 	if q.old.tail == next {
 		t.Fatal("the old were not looked at, although none was hit")
@@ -200,13 +200,13 @@ func TestPacedQueues(t *testing.T) {
 			q.remove(u)
 			delete(in, u)
 		case 4:
-			if v := q.victim(); v == nil != (len(in) == 0) || v != nil && !in[v] {
-				t.Fatal("the victim is not one that is in")
+			if v := q.nextToEvict(); v == nil != (len(in) == 0) || v != nil && !in[v] {
+				t.Fatal("the candidate is not one that is in")
 			}
 		case 5:
 			u.pins.Add(1)
-			if q.victim() == u {
-				t.Fatal("a pinned unit is a victim")
+			if q.nextToEvict() == u {
+				t.Fatal("a pinned unit is evictable")
 			}
 			u.pins.Add(-1)
 		}
@@ -223,12 +223,12 @@ func TestPacedQueues(t *testing.T) {
 	}
 }
 
-// TestPacedAllocatesNothing per access or victim.
+// TestPacedAllocatesNothing per access or candidate.
 func TestPacedAllocatesNothing(t *testing.T) {
 	q, all := pacedOf(200)
 	if n := testing.AllocsPerRun(1000, func() {
 		q.touch(all[7])
-		u := q.victim()
+		u := q.nextToEvict()
 		q.remove(u)
 		q.add(u)
 	}); n != 0 {

@@ -11,9 +11,9 @@ import (
 	"millrace/rule"
 )
 
-// quota is a store's part of what a rule allows to be cached. Files under it give way
-// to each other: a hand goes round them in order of their paths, and takes what was
-// not read since it last came by.
+// quota is a store's share of what a rule allows to be cached. Files under it evict each other:
+// a CLOCK hand goes over them in the order of their paths, and evicts what was not read since
+// its last visit.
 type quota struct {
 	book   *rulebook
 	zone   *zone // of its rule
@@ -26,7 +26,7 @@ type quota struct {
 	handMu sync.Mutex   // one goroutine evicts at a time; taken before evictMu
 	place  int          // of zone.places
 	after  *part        // nil: at the place's start
-	vain   [2]time.Time // until when reads, and loads, look for no victim: there was none
+	vain   [2]time.Time // no search for reads, and for loads, before this time: the last one found nothing
 }
 
 func newQuota(b *rulebook, z *zone) *quota {
@@ -77,7 +77,7 @@ func (r *Reservation) obey() error {
 	}
 	if bytes > 0 && !r.s.takeQuota(z.quota, bytes, r.claim) {
 		return errs.E(errs.NoSpace, "", "", &RuleError{fmt.Sprintf(
-			"%s allows %v on this worker, and has no room for %v more beside what is pinned, in use or being loaded; raise the quota, or load less",
+			"%s allows %v on this worker, and has no space for %v more beside what is pinned, in use or being loaded; raise the quota, or load less",
 			z.Cite(rule.Quota), size.Bytes(z.quota.limit), size.Bytes(bytes))})
 	}
 	r.quota, r.quotaLeft = z.quota, bytes
@@ -116,19 +116,19 @@ func (s *Store) takeQuota(q *quota, bytes int64, c *Claim) bool {
 	defer q.handMu.Unlock()
 	spared, vain := func(*unit) bool { return false }, &q.vain[0]
 	if c != nil {
-		spared, vain = (&victims{c: c}).spared, &q.vain[1]
+		spared, vain = (&claimSearch{c: c}).spared, &q.vain[1]
 	}
 	began := time.Now()
 	if bytes > q.limit || began.Before(*vain) {
 		return false
 	}
-	looked, refused := 0, 0
+	examined, refused := 0, 0
 	// The rest of this round, one that may do no more than clear all bits, and a last one.
 	for range 3 * len(q.zone.places) {
 		for p := range s.paths.within(q.zone.places[q.place], q.after) {
-			looked++
+			examined++
 			q.after = p
-			for _, u := range q.victimsIn(p, spared) {
+			for _, u := range q.evictableIn(p, spared) {
 				if q.take(bytes) {
 					return true
 				}
@@ -144,14 +144,14 @@ func (s *Store) takeQuota(q *quota, bytes int64, c *Claim) bool {
 		}
 		q.place, q.after = (q.place+1)%len(q.zone.places), nil
 	}
-	if looked > searchStep {
+	if examined > searchStep {
 		*vain = began.Add(vainPause * time.Since(began))
 	}
 	return q.take(bytes)
 }
 
-// victimsIn returns the units of p that may go for the quota.
-func (q *quota) victimsIn(p *part, spared func(*unit) bool) (found []*unit) {
+// evictableIn returns the units of p that may be evicted for the quota.
+func (q *quota) evictableIn(p *part, spared func(*unit) bool) (found []*unit) {
 	if z := q.book.zoneOf(p); z == nil || z.quota != q || !p.countsForRules() {
 		return nil
 	}

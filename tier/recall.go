@@ -9,26 +9,25 @@ import (
 )
 
 const (
-	// maxRecalls bounds the files that are recalled by name. Who is further
-	// behind than that is to give back everything.
+	// maxRecalls bounds the files that are recalled by ID. A client that is further behind must
+	// return all its descriptors.
 	maxRecalls = 1024
-	// recallWindow is how long victims and refusals are counted together.
+	// recallWindow is the window in which eviction attempts, and those that open files block, are
+	// counted.
 	recallWindow = 5 * time.Second
-	// refusedShare says from which part of the victims on it is many that
-	// others have open, refusedLeast of how many at least.
+	// Space counts as needed when more than one in refusedShare attempts is blocked, and at least
+	// refusedLeast are.
 	refusedShare = 4
 	refusedLeast = 16
-	// idleInNeed is how long descriptors that nobody uses may be kept while
-	// they are in the way of many victims.
+	// idleInNeed is how long descriptors that nobody uses may be kept while they block many evictions.
 	idleInNeed = 5 * time.Second
 )
 
 // AnyTime is Recalls.Idle while no space is needed.
 const AnyTime time.Duration = math.MaxInt64
 
-// Recalls says what those who were given descriptors are to give back, as far
-// as they do not use them, and not to give to others of theirs without asking
-// anew.
+// Recalls tells clients which descriptors to close once they are idle. A client must not reuse
+// a recalled descriptor for a new open without asking again.
 type Recalls struct {
 	Position uint64         // to be asked from the next time
 	Idle     time.Duration  // how long a descriptor that nobody uses may be kept; 0: give back all
@@ -43,8 +42,8 @@ type recalls struct {
 	position uint64 // of the next file
 	files    [maxRecalls]block.FileID
 
-	window           time.Time // when the counts below began
-	victims, refused [2]int    // in this window and in the one before
+	window             time.Time // when the counts below began
+	evictions, refused [2]int    // in this window and in the one before
 }
 
 func (r *recalls) init(now time.Time) {
@@ -52,8 +51,8 @@ func (r *recalls) init(now time.Time) {
 	r.first = r.position
 }
 
-// file recalls the descriptors of a file: it was dropped, a page of it is in
-// doubt, or its space is wanted.
+// file recalls the descriptors of a file: it was dropped, a page of it is suspect, or its space
+// is needed.
 func (r *recalls) file(id block.FileID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -69,16 +68,16 @@ func (r *recalls) all() {
 	r.first = r.position
 }
 
-// victim notes that a victim was given up, or, with refused, that somebody else
-// has it open: its descriptors are recalled.
-func (r *recalls) victim(id block.FileID, refused bool) {
+// noteEviction counts an eviction attempt. refused says that somebody else has the file open:
+// its descriptors are recalled.
+func (r *recalls) noteEviction(id block.FileID, refused bool) {
 	if refused {
 		r.file(id)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.turn(time.Now())
-	r.victims[0]++
+	r.evictions[0]++
 	if refused {
 		r.refused[0]++
 	}
@@ -91,10 +90,10 @@ func (r *recalls) turn(now time.Time) {
 		return
 	}
 	r.window = now
-	r.victims[1], r.refused[1] = r.victims[0], r.refused[0]
-	r.victims[0], r.refused[0] = 0, 0
+	r.evictions[1], r.refused[1] = r.evictions[0], r.refused[0]
+	r.evictions[0], r.refused[0] = 0, 0
 	if past >= 2*recallWindow {
-		r.victims[1], r.refused[1] = 0, 0
+		r.evictions[1], r.refused[1] = 0, 0
 	}
 }
 
@@ -111,17 +110,16 @@ func (r *recalls) since(position uint64, now time.Time) Recalls {
 		out.Files = append(out.Files, r.files[position%maxRecalls])
 	}
 	r.turn(now)
-	victims, refused := r.victims[0]+r.victims[1], r.refused[0]+r.refused[1]
-	if refused >= refusedLeast && refused > victims/refusedShare {
+	evictions, refused := r.evictions[0]+r.evictions[1], r.refused[0]+r.refused[1]
+	if refused >= refusedLeast && refused > evictions/refusedShare {
 		out.Idle = idleInNeed
 	}
 	return out
 }
 
-// Recalls returns which of the descriptors that were handed out are wanted
-// back, from a position on that it returned before; 0 asks for the first time.
-// It is safe for concurrent use.
+// Recalls returns the descriptors that were recalled since a position that it returned before;
+// 0 for the first call. It is safe for concurrent use.
 func (s *Store) Recalls(since uint64) Recalls { return s.recalls.since(since, time.Now()) }
 
-// RecallAll wants all descriptors back that were handed out so far.
+// RecallAll recalls all descriptors that were handed out so far.
 func (s *Store) RecallAll() { s.recalls.all() }

@@ -166,7 +166,7 @@ func TestRecallPositions(t *testing.T) {
 }
 
 // TestIdleInNeed checks that descriptors which nobody uses may stay for a short
-// time alone while they are in the way of many victims, and no longer.
+// time alone while they are in the way of many candidates, and no longer.
 func TestIdleInNeed(t *testing.T) {
 	for name, tc := range map[string]struct {
 		given, refused int
@@ -183,10 +183,10 @@ func TestIdleInNeed(t *testing.T) {
 			var r recalls
 			r.init(time.Now())
 			for range tc.refused {
-				r.victim(block.FileID{1}, true)
+				r.noteEviction(block.FileID{1}, true)
 			}
 			for range tc.given {
-				r.victim(block.FileID{2}, false)
+				r.noteEviction(block.FileID{2}, false)
 			}
 			at := r.since(0, time.Now()).Position
 			if got := r.since(at, time.Now()).Idle; got != tc.want {

@@ -481,11 +481,11 @@ func (r *recovery) chargeParts() error {
 // checkSuspects reads the pages that were recorded behind the last checkpoint
 // of a run that ended with the machine's, and drops those that are not what
 // was recorded. While the machine runs on, what is read may be in its memory
-// alone: such pages are in doubt until the scrubber has looked at the disk.
+// alone: such pages are suspect until the scrubber has read them from the disk.
 func (r *recovery) checkSuspects() error {
 	d := r.d
 	if !r.rebooted {
-		r.doubtSuspects()
+		r.markSuspects()
 		return nil
 	}
 	page := make([]byte, block.PageSize)
@@ -525,7 +525,7 @@ func (r *recovery) checkSuspects() error {
 	return nil
 }
 
-func (r *recovery) doubtSuspects() {
+func (r *recovery) markSuspects() {
 	var pages []partPage
 	for _, s := range r.suspects {
 		p := r.parts[s.serial]
@@ -538,7 +538,7 @@ func (r *recovery) doubtSuspects() {
 			}
 		}
 	}
-	r.d.unproven.doubt(pages...)
+	r.d.unproven.markSuspect(pages...)
 }
 
 // giveUp drops a part whose file is there.
@@ -596,7 +596,7 @@ func (r *recovery) punchUnknown(p *part) (ok bool, err error) {
 	return true, nil
 }
 
-// openLog starts this run's segment. On a full disk it gives up victims until
+// openLog starts this run's segment. On a full disk it evicts until
 // there is space for it.
 func (r *recovery) openLog() error {
 	d := r.d
@@ -608,7 +608,7 @@ func (r *recovery) openLog() error {
 		if !isNoSpace(err) {
 			return err
 		}
-		if done, found := d.evictNext(0, d.victim); !found || !done {
+		if done, found := d.evictNext(0, d.nextToEvict); !found || !done {
 			return errs.E(errs.NoSpace, "", "", err)
 		}
 	}

@@ -7,10 +7,9 @@ import (
 	"millrace/internal/errs"
 )
 
-// Replay is the order of eviction of a directory without the directory: it
-// keeps objects that are nothing but a key and a length, so that a trace of
-// accesses can be replayed against the code that decides in a Store. Objects
-// are evicted whole. It is for one goroutine.
+// Replay simulates the eviction policy of a directory, without a disk. Its objects are only a
+// key and a length, so that a trace of accesses can be replayed against the policy of a Store.
+// Objects are evicted whole. It is not safe for concurrent use.
 type Replay struct {
 	capacity, used int64
 	queue          policy
@@ -37,7 +36,7 @@ func (r *Replay) Access(key uint64, length int64) (hit bool) {
 		return false
 	}
 	for r.used+length > r.capacity {
-		p := r.queue.victim().part // nothing is pinned
+		p := r.queue.nextToEvict().part // nothing is pinned
 		r.queue.remove(&p.unit)
 		r.used -= p.length
 		delete(r.parts, binary.LittleEndian.Uint64(p.id[8:]))

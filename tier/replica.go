@@ -8,11 +8,10 @@ import (
 	"millrace/tier/internal/index"
 )
 
-// replicas are the parts of a directory that another worker owns and that are
-// kept for the programs of this host as well. They are evicted next after
-// older versions, and take a share of the directory at most. Each is given up
-// as a whole, and counts with the whole length of its file from its first
-// reservation on.
+// replicas are the parts of a directory that another worker owns and that are kept for the
+// programs of this host as well. They are evicted next after older versions, and take a share
+// of the directory at most. Each is evicted as a whole, and counts with the whole length of its
+// file from its first reservation on.
 type replicas struct {
 	paced
 
@@ -71,16 +70,15 @@ func (d *dir) units() []*unit {
 	return append(d.kept.list.appendTo(d.replicas.units()), d.queue.units()...)
 }
 
-// victim returns the next unit to give up; nil if all are pinned. Replicas
-// come first, but not for ever where so many victims were refused in a row
-// since somebody has them open.
-func (d *dir) victim(refused int) *unit {
+// nextToEvict returns the next eviction candidate; nil if all units are pinned. Replicas come
+// first, unless many candidates in a row were refused because somebody has them open.
+func (d *dir) nextToEvict(refused int) *unit {
 	if refused < maxRefused/2 {
-		if u := d.replicas.victim(); u != nil {
+		if u := d.replicas.nextToEvict(); u != nil {
 			return u
 		}
 	}
-	return d.queue.victim()
+	return d.queue.nextToEvict()
 }
 
 // replicaCharge is what p counts of the replicas' share.
@@ -95,8 +93,8 @@ func (d *dir) fitsShare(p *part) bool {
 	return !p.isReplica() || d.replicas.bytes()+d.replicaCharge(p) <= d.replicaLimit()
 }
 
-// takeShare charges a replica to the replicas' share, and gives others up
-// until it fits. The error is of kind NoSpace if it cannot.
+// takeShare charges a replica to the replicas' share, and evicts other replicas until it fits.
+// The error is of kind NoSpace if it cannot.
 func (d *dir) takeShare(p *part) error {
 	n, limit := d.replicaCharge(p), d.replicaLimit()
 	if d.replicas.take(n, limit) {
@@ -111,7 +109,7 @@ func (d *dir) takeShare(p *part) error {
 		if err := d.failure(); err != nil {
 			return err
 		}
-		u := d.replicas.victim()
+		u := d.replicas.nextToEvict()
 		if u == nil {
 			return fmt.Errorf("%w: all replicas are in use", errs.NoSpace)
 		}

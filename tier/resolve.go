@@ -11,16 +11,14 @@ import (
 	"millrace/internal/vfs"
 )
 
-// holdersTimeout is how long a page that is in the kernel's memory alone is left
-// there because others have its file open. They were asked to give it back, and are
-// rarely longer at it.
+// holdersTimeout is how long a page that is in the kernel's memory alone is left there because
+// others have its file open. Their descriptors were recalled, which rarely takes longer.
 const holdersTimeout = 10 * time.Second
 
-// resolveDoubts looks at the pages that are in doubt: what is on the disk is trusted
-// again, what is in the kernel's memory alone is written again, and what is
-// nowhere is repaired as any other damage. A disk that does not take a page is
-// left alone until the next time.
-func (s *scrubber) resolveDoubts(ctx context.Context) {
+// resolveSuspects verifies the suspect pages. One that is on the disk is trusted again, one
+// that is only in the page cache is written again, and one that is in neither is repaired like
+// any other damage. If the disk fails a write, the rest waits for the next time.
+func (s *scrubber) resolveSuspects(ctx context.Context) {
 	for _, k := range s.d.unproven.list() {
 		if ctx.Err() != nil || s.d.failure() != nil || !s.resolvePage(ctx, k) {
 			return
@@ -33,7 +31,7 @@ func (s *scrubber) resolvePage(ctx context.Context, k partPage) (taken bool) {
 	d := s.d
 	h, want := d.pinPage(k.part, k.page)
 	if h == nil {
-		d.dropDoubted(k)
+		d.dropSuspect(k)
 		return true
 	}
 	defer h.Release()
@@ -46,7 +44,7 @@ func (s *scrubber) resolvePage(ctx context.Context, k partPage) (taken bool) {
 		return true
 	}
 	if err != nil {
-		d.ioError("open file to look for lost pages", err)
+		d.ioError("open file to verify suspect pages", err)
 		return false
 	}
 	if s.proves(h, f, k, want) {
@@ -91,26 +89,27 @@ func (h *Handle) writeAgain(page int64, data []byte, atOnce bool) (written bool,
 	return true, h.rewriteLocked(page, data)
 }
 
-// proves ends the doubt about a page that is on the disk. Newer kernels answer EIO for
-// a page that was lost. That is no further error: the sync that failed was counted.
+// proves reports whether a suspect page is on the disk, and then trusts it again. Newer kernels
+// answer EIO for a page that was lost. That is no further error: the sync that failed was
+// counted.
 func (s *scrubber) proves(h *Handle, f *openFile, k partPage, want uint32) bool {
 	d := s.d
 	buf := s.buf[:h.p.geometry().Page(k.page).Length]
-	doubts := d.unproven.doubts.Load()
+	syncFailures := d.unproven.syncFailures.Load()
 	if n, err := vfs.ReadDisk(f.File, buf, h.p.geometry().Page(k.page).Offset); n < len(buf) || block.Checksum(buf) != want {
 		if err != nil && !errors.Is(err, syscall.EIO) {
-			d.ioError("look for a page on the disk", err)
+			d.ioError("read a suspect page from the disk", err)
 		}
 		return false
 	}
 	d.unproven.resolve(k)
-	h.recordCheck(k.page, want, true, doubts)
+	h.recordCheck(k.page, want, true, syncFailures)
 	return true
 }
 
-// dropDoubted ends the doubt about a page that the store has no more. Handles that
+// dropSuspect forgets a suspect page that has left the store. Handles that
 // still have its part find it absent.
-func (d *dir) dropDoubted(k partPage) {
+func (d *dir) dropSuspect(k partPage) {
 	d.gate.RLock()
 	defer d.gate.RUnlock()
 	p := k.part

@@ -21,10 +21,10 @@ const (
 )
 
 // newRistretto starts an adviser.
-func newRistretto(bytes int64, victim func(*unit)) (adviser, error) {
+func newRistretto(bytes int64, suggest func(*unit)) (adviser, error) {
 	named := func(item *ristretto.Item[*unit]) {
 		if item.Value != nil {
-			victim(item.Value)
+			suggest(item.Value)
 		}
 	}
 	cache, err := ristretto.NewCache(&ristretto.Config[uint64, *unit]{

@@ -87,7 +87,7 @@ func storeOf(t *testing.T, dir string, sh shape) *Store {
 	return s
 }
 
-// TestHeldElsewhere: what another process has open or mapped is no victim,
+// TestHeldElsewhere: what another process has open or mapped is not evictable,
 // whatever that process does, and is one when it is gone.
 func TestHeldElsewhere(t *testing.T) {
 	for _, tc := range []struct {
@@ -126,7 +126,7 @@ func TestHeldElsewhere(t *testing.T) {
 						h.leave()
 					}
 					if !evictFile(t, s, sh.f) {
-						t.Error("it is no victim although nobody has it")
+						t.Error("it is not evictable although nobody has it")
 					}
 					mustRead(t, s, sh.f, 0)
 					checkLedger(t, s)
@@ -145,8 +145,8 @@ func TestHeldFiles(t *testing.T) {
 			t.Helper()
 			newer := testFileBlocks(f.Path, "2", f.Length, f.BlockSize)
 			fill1(t, s, newer, 0)
-			if done, found := s.dirs[0].evictNext(0, s.dirs[0].victim); !done || !found {
-				t.Fatal("the older version is no victim")
+			if done, found := s.dirs[0].evictNext(0, s.dirs[0].nextToEvict); !done || !found {
+				t.Fatal("the older version is not evictable")
 			}
 			mustRead(t, s, newer, 1)
 		},

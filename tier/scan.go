@@ -17,7 +17,7 @@ import (
 
 // scan compares the files with the index: files that the index does not know
 // go to held/, parts whose file is gone are dropped. After a clean end the
-// index knows all files, so that they are counted and not looked at; one that
+// index knows all files, so they are counted and not examined; one that
 // somebody removed since is found missing when it is opened.
 func (r *recovery) scan() error {
 	if err := r.scanHeld(); err != nil {
@@ -122,7 +122,7 @@ func heldNumber(name string) (n uint64, ok bool) {
 	return n, err == nil
 }
 
-// scanLeaf looks at the files of one fan-out directory and charges it.
+// scanLeaf examines the files of one fan-out directory and charges it.
 func (r *recovery) scanLeaf(top, leaf string) error {
 	d := r.d
 	rel := filepath.Join(top, leaf)

@@ -14,12 +14,11 @@ import (
 	"millrace/internal/vfs"
 )
 
-// Refetch brings a page of f anew from where f comes from, for the scrubber:
-// all the bytes of that page, of this version of the file. It is called by at
-// most one goroutine per directory, and must return soon after ctx has ended.
+// Refetch reads one whole page of this version of f from its origin, for the scrubber. At most
+// one goroutine per directory calls it. It must return soon after ctx ends.
 //
-// Errors: Stale or NotFound says that this version is gone for good; any
-// other error that nobody could be asked, so that it is tried again later.
+// Errors: Stale or NotFound says that this version is gone for good; after any other error the
+// repair is retried later.
 type Refetch func(ctx context.Context, f File, page int64) ([]byte, error)
 
 const (
@@ -33,7 +32,7 @@ const (
 	scrubWaiting = 256
 )
 
-// scrubber goes over the cached pages of one directory, round and round, in
+// scrubber goes over the cached pages of one directory, in an endless cycle, in
 // the order of the path index.
 type scrubber struct {
 	d       *dir
@@ -67,7 +66,7 @@ func (d *dir) scrub(ctx context.Context) {
 		case <-d.down:
 			return
 		case <-d.unproven.due:
-			s.resolveDoubts(ctx)
+			s.resolveSuspects(ctx)
 			continue
 		case <-timer.C:
 		}
@@ -146,7 +145,7 @@ func (d *dir) presentFrom(p *part, page int64) (int64, bool) {
 	return 0, false
 }
 
-// pinPage is Acquire for the scrubber: its look at a page is no hit. It
+// pinPage is Acquire for the scrubber: its read of a page does not count as a hit. It
 // returns nil if the page is gone.
 func (d *dir) pinPage(p *part, page int64) (h *Handle, crc uint32) {
 	p.mu.Lock()
@@ -180,13 +179,13 @@ func (s *scrubber) compare(ctx context.Context, b partPage, again bool) {
 		return
 	}
 	buf := s.buf[:p.geometry().Page(page).Length]
-	doubts := d.unproven.doubts.Load()
+	syncFailures := d.unproven.syncFailures.Load()
 	damage := h.readWhole(f, buf, page, want)
 	if !again {
 		d.store.stats.scrubbedPages.Add(1)
 		d.store.stats.scrubbedBytes.Add(int64(len(buf)))
 	}
-	if !h.recordCheck(page, want, damage == nil, doubts) || damage == nil {
+	if !h.recordCheck(page, want, damage == nil, syncFailures) || damage == nil {
 		return
 	}
 	if !again {
@@ -195,18 +194,17 @@ func (s *scrubber) compare(ctx context.Context, b partPage, again bool) {
 	s.repairOrDrop(ctx, h, b, damage, again)
 }
 
-// recordCheck notes whether a page is what its checksum says, as it was read when
-// the directory had so many doubts. From a bad verdict on every read of it is
-// checked, and its file is given to nobody. It is false if the page was given
-// up meanwhile.
-func (h *Handle) recordCheck(page int64, want uint32, good bool, doubts int64) bool {
+// recordCheck notes whether a page is what its checksum says, as read when the directory had
+// that count of syncFailures. After a mismatch every read of the page is verified, and its file
+// is not handed out. It is false if the page was dropped meanwhile.
+func (h *Handle) recordCheck(page int64, want uint32, good bool, syncFailures int64) bool {
 	h.p.mu.Lock()
 	defer h.p.mu.Unlock()
 	u := h.p.unitOf(page)
 	if h.p.has(partDead) || !u.hasPage(page) || u.crcOf(page) != want {
 		return false
 	}
-	u.setVerified(page, good && h.s.dirOf(h.p).unproven.trusts(partPage{h.p, page}, doubts))
+	u.setVerified(page, good && h.s.dirOf(h.p).unproven.trusts(partPage{h.p, page}, syncFailures))
 	if !good {
 		h.s.recalls.file(h.p.id)
 	}
@@ -215,7 +213,7 @@ func (h *Handle) recordCheck(page int64, want uint32, good bool, doubts int64) b
 
 // repairOrDrop repairs a damaged page or gives it up. If its source does not answer it
 // stays as it is, to be tried again: readers check it and fetch it themselves,
-// and who has the file open is helped by a repair alone.
+// and only a repair helps those that hold a descriptor.
 func (s *scrubber) repairOrDrop(ctx context.Context, h *Handle, b partPage, damage error, again bool) {
 	d := s.d
 	log := d.log.With(slog.String("path", h.p.path()), slog.Int64("page", b.page), slog.Any("damage", damage))
@@ -245,7 +243,7 @@ func (s *scrubber) repairOrDrop(ctx context.Context, h *Handle, b partPage, dama
 	}
 }
 
-// tryWaiting looks at the damaged pages that are left, once.
+// tryWaiting retries once the damaged pages that are left.
 func (s *scrubber) tryWaiting(ctx context.Context) {
 	waiting := s.waiting
 	s.waiting = nil
@@ -254,8 +252,8 @@ func (s *scrubber) tryWaiting(ctx context.Context) {
 	}
 }
 
-// repair writes the bytes of a damaged page again, in its place: who has the
-// file open sees from now on what should have been there all along.
+// repair writes the bytes of a damaged page again, in place, so that open descriptors read the
+// right bytes from now on.
 //
 // Errors: NotFound or Stale if nobody has these bytes any more, Corrupt if the
 // source has others or the disk does not take them; any other if the source
@@ -295,13 +293,13 @@ func (h *Handle) rewriteLocked(page int64, data []byte) error {
 	case got != u.crcOf(page):
 		return errs.E(errs.Corrupt, "", "", fmt.Errorf("the source has checksum %08x, expected %08x", got, u.crcOf(page)))
 	}
-	doubts := d.unproven.doubts.Load()
+	syncFailures := d.unproven.syncFailures.Load()
 	f, err := h.open()
 	if err == nil {
 		err = overwrite(f, data, p.geometry().Page(page).Offset)
 	}
 	if err == nil && p.has(partLogged) {
-		// Behind the last checkpoint the next start doubts it, until it is synced.
+		// Behind the last checkpoint the next start treats it as suspect, until it is synced.
 		err = d.index.Append(appendPages(nil, p, page, []uint32{got}, 0))
 	}
 	if err != nil {
@@ -309,7 +307,7 @@ func (h *Handle) rewriteLocked(page int64, data []byte) error {
 		return errs.E(errs.Corrupt, "", "", err)
 	}
 	d.unsynced.Add(int64(len(data)))
-	u.setVerified(page, d.wrote(f, partPage{p, page}, doubts))
+	u.setVerified(page, d.wrote(f, partPage{p, page}, syncFailures))
 	return nil
 }
 

@@ -93,11 +93,11 @@ func pass(t testing.TB, s *Store) {
 	}
 }
 
-// settle looks at the pages in doubt once.
+// settle looks at the suspect pages once.
 func settle(t testing.TB, s *Store) {
 	t.Helper()
 	for _, d := range s.dirs {
-		newScrubber(d).resolveDoubts(t.Context())
+		newScrubber(d).resolveSuspects(t.Context())
 	}
 }
 

@@ -158,7 +158,7 @@ func TestSpoiledPageOfWholePart(t *testing.T) {
 	}
 }
 
-// TestFailedPunchIsRetried lets the punch of a victim and of a failed fill
+// TestFailedPunchIsRetried lets the punch of a candidate and of a failed fill
 // fail: upkeep gives their space back.
 func TestFailedPunchIsRetried(t *testing.T) {
 	ffs := vfs.Faulty(quick())
@@ -169,7 +169,7 @@ func TestFailedPunchIsRetried(t *testing.T) {
 	}
 	ffs.Set(faultRule(t, "punch from=1 err=EIO"))
 	d := s.dirs[0]
-	if !d.evict(d.queue.victim()) {
+	if !d.evict(d.queue.nextToEvict()) {
 		t.Fatal("no eviction")
 	}
 	if ffs.Fired() != 1 {
@@ -203,7 +203,7 @@ func TestEmptiedPartIsRetried(t *testing.T) {
 	}
 	ffs.Set(faultRule(t, "write path~index/ nth=2 err=EIO"))
 	d := s.dirs[0]
-	if !d.evict(d.queue.victim()) || ffs.Fired() != 1 {
+	if !d.evict(d.queue.nextToEvict()) || ffs.Fired() != 1 {
 		t.Fatal("no eviction")
 	}
 	if s.lookup(f.ID) == nil {
@@ -231,7 +231,7 @@ func TestCompactKeepsEmptyParts(t *testing.T) {
 	evict := func(t *testing.T, s *Store, _ *Handle, f File) {
 		t.Helper()
 		fill1(t, s, f, 4)
-		if d := s.dirs[0]; !d.evict(d.queue.victim()) {
+		if d := s.dirs[0]; !d.evict(d.queue.nextToEvict()) {
 			t.Fatal("no eviction")
 		}
 	}

@@ -426,7 +426,7 @@ func (s *Store) notifyOne(id block.FileID, i uint32) {
 	s.opts.OnChange(state)
 }
 
-// Drop gives up what is cached of a mount's path and of everything below it;
+// Drop removes what is cached of a mount's path and of everything below it;
 // path "" is the whole mount. Handles go on reading what they had; their
 // fills are refused or lost. Files that others have open stay charged as held
 // until they are closed. What a failed directory has is dropped when it comes

@@ -21,23 +21,22 @@ type partPage struct {
 	page int64
 }
 
-// unproven are the pages of a directory that may not be on its disk. What the
-// kernel cannot write back it keeps in memory as if it were written, until it
-// needs the memory: from then on it reads zeros, without an error. One sync tells
-// that something was lost, and not what; so all that was written since the last
-// one that succeeded is in doubt after one that failed. Such a page is compared
-// with its checksum at each read, its file is given to nobody, and the scrubber
-// resolves it (resolve.go).
+// unproven are the pages of a directory that may not be on its disk. When writeback fails, the
+// kernel keeps the page in memory as if it were written, until it needs the memory; from then
+// on the page reads as zeros, without an error. A failed sync says that something was lost, but
+// not what. So all that was written since the last successful sync becomes suspect. A suspect
+// page is verified at each read, its file is not handed out, and the scrubber resolves it
+// (resolve.go).
 type unproven struct {
 	mu      sync.Mutex
 	written []partPage             // since the last sync that succeeded began; the next one proves them
-	doubted map[partPage]time.Time // since when; they were written before a sync that failed
-	some    atomic.Int64           // pages in doubted
+	suspect map[partPage]time.Time // since when; they were written before a sync that failed
+	some    atomic.Int64           // len(suspect)
 	due     chan struct{}          // the scrubber has pages to resolve
 
-	syncs  atomic.Uint64 // begun
-	synced atomic.Uint64 // the last that succeeded
-	doubts atomic.Int64  // failures: what was checked before one may have been read from memory
+	syncs        atomic.Uint64 // begun
+	synced       atomic.Uint64 // the last that succeeded
+	syncFailures atomic.Int64  // what was checked before one may have been read from memory
 }
 
 // begin starts a sync, which proves so many of the pages written.
@@ -55,18 +54,18 @@ func (u *unproven) prove(number uint64, pages int) {
 	u.synced.Store(number)
 }
 
-// fail ends a sync that failed, and returns the pages that are in doubt by it.
+// fail ends a sync that failed, and returns the pages that it makes suspect.
 func (u *unproven) fail() []partPage {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.doubts.Add(1)
+	u.syncFailures.Add(1)
 	lost := u.written
 	u.written = nil
 	u.add(lost...)
 	return lost
 }
 
-// failPart puts in doubt what was written of a part, and returns it.
+// failPart marks the unsynced pages of a part as suspect, and returns them.
 func (u *unproven) failPart(p *part) (lost []partPage) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -75,7 +74,7 @@ func (u *unproven) failPart(p *part) (lost []partPage) {
 			lost = append(lost, k)
 		}
 	}
-	u.doubts.Add(1)
+	u.syncFailures.Add(1)
 	u.add(lost...)
 	return lost
 }
@@ -83,99 +82,99 @@ func (u *unproven) failPart(p *part) (lost []partPage) {
 // lastSynced reports whether the last sync succeeded.
 func (u *unproven) lastSynced() bool { return u.synced.Load() == u.syncs.Load() }
 
-// add puts pages in doubt. mu is held.
+// add marks pages as suspect. mu is held.
 func (u *unproven) add(pages ...partPage) {
 	now := time.Now()
 	for _, k := range pages {
-		if _, known := u.doubted[k]; !known {
-			u.doubted[k] = now
+		if _, known := u.suspect[k]; !known {
+			u.suspect[k] = now
 		}
 	}
-	u.some.Store(int64(len(u.doubted)))
+	u.some.Store(int64(len(u.suspect)))
 	u.wake()
 }
 
-// doubt puts pages in doubt.
-func (u *unproven) doubt(pages ...partPage) {
+// markSuspect marks pages as suspect.
+func (u *unproven) markSuspect(pages ...partPage) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.add(pages...)
 }
 
-// wrote notes that a page was written, when there were so many doubts. It reports
+// wrote notes that a page was written, at that count of syncFailures. It reports
 // whether the page may be trusted: it may not if a sync failed since.
-func (u *unproven) wrote(k partPage, doubts int64) bool {
+func (u *unproven) wrote(k partPage, syncFailures int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.doubts.Load() != doubts {
+	if u.syncFailures.Load() != syncFailures {
 		u.add(k)
 		return false
 	}
 	u.written = append(u.written, k)
-	_, doubted := u.doubted[k]
-	return !doubted
+	_, suspect := u.suspect[k]
+	return !suspect
 }
 
-// trusts reports whether a page that was found right when there were so many
-// doubts is so on the disk.
-func (u *unproven) trusts(k partPage, doubts int64) bool {
-	return u.doubts.Load() == doubts && !u.isDoubted(k)
+// trusts reports whether a page that matched its checksum at that count of syncFailures is also
+// right on the disk.
+func (u *unproven) trusts(k partPage, syncFailures int64) bool {
+	return u.syncFailures.Load() == syncFailures && !u.isSuspect(k)
 }
 
-func (u *unproven) isDoubted(k partPage) bool {
+func (u *unproven) isSuspect(k partPage) bool {
 	if u.some.Load() == 0 {
 		return false
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	_, doubted := u.doubted[k]
-	return doubted
+	_, suspect := u.suspect[k]
+	return suspect
 }
 
-// since returns when a page came to be in doubt.
+// since returns when a page became suspect.
 func (u *unproven) since(k partPage) time.Time {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.doubted[k]
+	return u.suspect[k]
 }
 
-// resolve ends the doubt about a page, one way or the other.
+// resolve takes a page off the suspects, whether it is good or lost.
 func (u *unproven) resolve(k partPage) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	delete(u.doubted, k)
-	u.some.Store(int64(len(u.doubted)))
+	delete(u.suspect, k)
+	u.some.Store(int64(len(u.suspect)))
 }
 
-// list returns the pages in doubt, file by file, as a disk likes them.
+// list returns the suspect pages, by file and offset, which is the cheapest order to read them in.
 func (u *unproven) list() []partPage {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return slices.SortedFunc(maps.Keys(u.doubted), func(a, b partPage) int {
+	return slices.SortedFunc(maps.Keys(u.suspect), func(a, b partPage) int {
 		return cmp.Or(cmp.Compare(a.part.serial, b.part.serial), cmp.Compare(a.page, b.page))
 	})
 }
 
-// forget ends all doubts, since the directory is forgotten.
+// forget drops all pages, since the directory has gone offline.
 func (u *unproven) forget() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.written = nil
-	clear(u.doubted)
+	clear(u.suspect)
 	u.some.Store(0)
 }
 
-// any reports whether pages are in doubt.
+// any reports whether there are suspect pages.
 func (u *unproven) any() bool { return u.some.Load() > 0 }
 
 // full reports whether there are so many pages that no more may be written.
 func (u *unproven) full() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return len(u.written)+len(u.doubted) >= maxUnproven
+	return len(u.written)+len(u.suspect) >= maxUnproven
 }
 
-// wake has the scrubber resolve what is in doubt.
+// wake has the scrubber resolve the suspect pages.
 func (u *unproven) wake() {
 	if u.any() {
 		select {
@@ -217,9 +216,9 @@ func (d *dir) isUnproven(f *openFile) bool {
 	return f.proven.Load() > d.unproven.synced.Load() && d.unsynced.Load() > 0
 }
 
-// lostWrite reports whether the kernel failed to write something of f since it was
-// asked last, and puts in doubt what was written there: the sync that will tell may
-// be a second away. It waits for no disk. part.mu is held.
+// lostWrite reports whether the kernel failed to write something of f since it was asked last,
+// and then marks what was written there as suspect: the next sync may be a second away. It
+// waits for no disk. part.mu is held.
 func (d *dir) lostWrite(f *openFile) bool {
 	if !d.isUnproven(f) || vfs.LostWrite(f.File) == nil {
 		return false
@@ -232,9 +231,9 @@ func (d *dir) lostWrite(f *openFile) bool {
 	return true
 }
 
-// wrote notes that a page was written to f, when the directory had so many doubts,
+// wrote notes that a page was written to f, at that count of syncFailures,
 // and reports whether it may be trusted.
-func (d *dir) wrote(f *openFile, k partPage, doubts int64) bool {
+func (d *dir) wrote(f *openFile, k partPage, syncFailures int64) bool {
 	f.proven.Store(d.unproven.syncs.Load() + 1)
-	return d.unproven.wrote(k, doubts)
+	return d.unproven.wrote(k, syncFailures)
 }

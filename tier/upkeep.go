@@ -135,7 +135,7 @@ func (d *dir) shrink() {
 		if st := d.ledger.state(); st.used <= st.limit {
 			return
 		}
-		done, found := d.evictNext(refused, d.victim)
+		done, found := d.evictNext(refused, d.nextToEvict)
 		if !done {
 			refused++
 		}
@@ -150,7 +150,7 @@ const maxIndexFiles = 10
 
 // compact writes a snapshot and starts a new log segment, when the log has
 // outgrown the last snapshot or lost something, or always when forced. It does
-// nothing while pages are in doubt: a snapshot says that all is on the disk.
+// nothing while pages are suspect: a snapshot says that all is on the disk.
 func (d *dir) compact(force bool) error {
 	d.upkeepMu.Lock()
 	defer d.upkeepMu.Unlock()
@@ -188,7 +188,7 @@ func (d *dir) compact(force bool) error {
 func (d *dir) rotate() error {
 	seq := d.index.Position().Segment + 1
 	chunk := d.index.Chunk
-	if err := d.reserve(chunk, 1, d.victim); err != nil {
+	if err := d.reserve(chunk, 1, d.nextToEvict); err != nil {
 		return err
 	}
 	f, err := d.index.NewSegment(seq)
@@ -255,7 +255,7 @@ const snapshotPiece = 1 << 20
 func (w *snapshotWriter) flush() error {
 	end := w.off + int64(len(w.buf))
 	if need := roundUp(end, w.d.block) - w.charged; need > 0 {
-		if err := w.d.reserve(need, 0, w.d.victim); err != nil {
+		if err := w.d.reserve(need, 0, w.d.nextToEvict); err != nil {
 			return err
 		}
 		w.d.ledger.written(need)

@@ -48,7 +48,7 @@ type volume struct {
 	ledger ledger
 	index  index.Log
 	// unknown is set if a file takes more space than its recorded pages, or is not in the index:
-	// the next start has to look at all files.
+	// the next start has to examine all files.
 	unknown atomic.Bool
 
 	health
@@ -87,13 +87,13 @@ func (d *volume) open(clusterID string, boot [16]byte) (err error) {
 			return fmt.Errorf("make cache directory: %w", err)
 		}
 	}
-	// ext4 looks for a free inode near the directory of a new file, and on its way
-	// at each that was freed in the last minutes: a full cache, which frees one for
-	// each that it takes, would look at thousands for every small file.
+	// ext4 searches for a free inode near the directory of a new file, and skips each that was
+	// freed in the last minutes. A full cache frees one for each that it takes, so it would skip
+	// thousands for every small file.
 	if err := d.fs.Spread(filepath.Join(d.root, dataDir)); err != nil {
 		d.log.Debug("spreading the cache's directories over the disk", "dir", d.root, "err", err)
 	}
-	room, err := d.fs.Statfs(d.root)
+	space, err := d.fs.Statfs(d.root)
 	if err != nil {
 		return err
 	}
@@ -104,8 +104,8 @@ func (d *volume) open(clusterID string, boot [16]byte) (err error) {
 	if n, ok := fileNumbers(fi); ok {
 		d.device = n.device
 	}
-	most := min(int64(d.cfg.Capacity), room.Total) // a small disk has a small index, whatever it may take
-	d.block = max(room.BlockSize, 512)
+	most := min(int64(d.cfg.Capacity), space.Total) // a small disk has a small index, whatever it may take
+	d.block = max(space.BlockSize, 512)
 	d.index = index.Log{
 		FS: d.fs, Dir: filepath.Join(d.root, indexDir), Boot: boot,
 		Chunk: roundUp(min(max(most/256, 64<<10), 4<<20), d.block),

@@ -2,10 +2,10 @@ package tier
 
 import "millrace/block"
 
-// Vouch is for a caller that keeps bytes of f elsewhere and is about to serve those at off:
-// it returns the checksum of their page if that is present and was checked, and
-// counts as a read of it. False says that the page is not cached any more, is in
-// doubt, or is being changed just now: then the store is to be asked for the bytes.
+// Vouch validates a copy that the caller keeps elsewhere, before it serves the bytes of f at
+// off. It returns the checksum of their page if that is present and verified, and counts as a
+// read of it. If ok is false, the page is no longer cached, is suspect, or is being changed:
+// the caller must read from the store.
 func (s *Store) Vouch(f File, off int64) (crc uint32, ok bool) {
 	p := s.lookup(f.ID)
 	if p == nil || off < 0 || off >= p.length || !p.mu.TryLock() {

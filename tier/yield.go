@@ -12,8 +12,8 @@ func (s *Store) GiveWay(mountID uint64) {
 	s.supersede(first)
 }
 
-// TakeBack ends what GiveWay began: the current versions of the mount's files are
-// victims like all others.
+// TakeBack ends what GiveWay began: the current versions of the mount's files return to the
+// normal eviction order.
 func (s *Store) TakeBack(mountID uint64) {
 	s.paths.versions(mountID, func(p *part, current bool) {
 		if current && !p.isOutdated() {

@@ -143,7 +143,7 @@ func (l *Log) Resume(seq uint64, grown int64) { l.seq, l.since = seq, grown }
 
 // Start writes what was appended before the first segment, and makes that segment durable. It
 // must come before anything is cached: after a power cut, the clean end of an earlier run
-// must not pass for the end of this one.
+// must not be taken for the end of this one.
 func (l *Log) Start() error {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
