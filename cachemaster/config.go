@@ -20,9 +20,9 @@ type Config struct {
 	// ID is this master's name in the group. Empty: the master draws one at
 	// its first start and keeps it in the data directory.
 	ID string `toml:"id"`
-	// Voters lists the masters that found the group. The group begins when all
-	// of them are up for the first time. A master that is not in the list
-	// waits to be added. Empty: this master alone.
+	// Voters lists the masters that bootstrap the group. The group begins when all of them are up
+	// for the first time. A master that is not in the list waits to be added. Empty: this master
+	// alone.
 	Voters []Voter `toml:"voter"`
 	// AdvertiseRaft is the address at which the other masters reach this one's
 	// raft_listen. Empty: that of raft_listen.

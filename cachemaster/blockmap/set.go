@@ -47,7 +47,7 @@ func (s *set) put(location uint64) {
 	s.change(location&^wholeBit, c)
 }
 
-// settle gives back the room that a run which has grown has left.
+// settle frees the unused capacity of a run that has grown.
 func (s *set) settle() {
 	if cap(s.run)-len(s.run) > len(s.run)/mergeShare {
 		s.run = append(make([]uint64, 0, len(s.run)), s.run...)

@@ -1,11 +1,11 @@
 // Package edit owns the changes of names in writable under-stores: remove, rename, mkdir,
 // links and attributes, and the reservation of names for exclusive writers. It runs on the
-// leader, and knows neither Raft nor gRPC. The bytes of files are the workers' business.
+// leader, and knows neither Raft nor gRPC. Workers handle the bytes of files.
 //
-// A change is first planned from a look at the under-store (plans.go, rename.go), then
-// announced to its caller, and then made, on the condition that the look still holds. The
-// removal of an object takes the cached entry for its first look. Files of a tree that goes
-// as a whole are removed in batches, without a plan (batch.go).
+// A change is planned from a lookup in the under-store (plans.go, rename.go), then announced to
+// its caller, and then made, on the condition that what the lookup found still holds. The
+// removal of an object is first planned from the cached entry. The files of a tree that is
+// removed as a whole are removed in batches, without a plan (batch.go).
 //
 // Invariants:
 //   - Changes of one path are made one after the other, in the order of their arrival. A
@@ -17,7 +17,8 @@
 //   - The namespace and the Listener learn of each change before its caller does, also of
 //     one that failed and may have been made all the same.
 //   - The directories that a change has made or changed are touched before the Listener is
-//     told, and it is told of them too. In doubt a directory counts as changed (dirs.go).
+//     told, and it is told of them too. A directory that may have changed counts as changed
+//     (dirs.go).
 //   - A reserved name counts as taken for all who want a free one. Reservations are lost
 //     with the leader, and when their directory is renamed; then
 //     the condition of the commit alone decides.

@@ -101,10 +101,10 @@ type change struct {
 	acted    bool
 }
 
-// plan is what a look at the under-store has shown to be necessary.
+// plan is what a lookup in the under-store has shown to be necessary.
 type plan struct {
 	found  ufs.Info
-	cached bool // found is from the cache, without a look
+	cached bool // found is from the cache, without a lookup
 	// act makes the change. If it is nil there is nothing to do, and found is the result.
 	act func() (ufs.Info, error)
 }

@@ -26,7 +26,7 @@ func (e *Editor) Open(ctx context.Context, p, holder string, fresh bool) (*names
 		return nil, err
 	}
 	defer unlock()
-	// The reservation comes before the look, and Committed goes the other way around, so
+	// The reservation comes before the lookup, and Committed goes the other way around, so
 	// that of an earlier writer either the reservation or the file is seen.
 	renewal := e.reserved.has(p)
 	if err := e.reserved.take(p, holder); err != nil {

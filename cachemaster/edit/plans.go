@@ -49,7 +49,7 @@ func (c *change) takesAnyVersion() bool {
 	return c.Op == Remove && c.Cached && !c.Dir && c.IfVersion == "" && c.unlinker != nil && c.Found == nil
 }
 
-// cachedFile returns the file that such a removal is first planned from, which saves the look.
+// cachedFile returns the file that such a removal is first planned from, which saves the lookup.
 // If the entry is outdated and the server says so, the next plan asks the under-store.
 func (c *change) cachedFile() (ufs.Info, bool) {
 	if !c.takesAnyVersion() || c.acted {
@@ -73,7 +73,7 @@ func (c *change) remove(ctx context.Context, what ufs.Info) (plan, error) {
 	if c.Found != nil && !c.Found.is(what) {
 		if c.Found.Cached && exists(what) { // which may be older than the request
 			return plan{}, refuse(errs.Unknown, "the removal was interrupted and the path has another version now, which may be from before or after it").
-				WithHint("look at it, and remove it again if it is to go")
+				WithHint("check it, and remove it again if you still want to")
 		}
 		c.pruned(ctx)
 		return plan{}, nil

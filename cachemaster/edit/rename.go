@@ -101,5 +101,5 @@ func (c *change) resumeRename(ctx context.Context, from, to ufs.Info) (done bool
 		return true, nil
 	}
 	return false, refuse(errs.Unknown, "the rename was interrupted and others have changed the names since, so it may or may not have been made").
-		WithHint("look at both names")
+		WithHint("check both names")
 }

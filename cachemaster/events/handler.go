@@ -7,7 +7,7 @@
 //   - No body is read before the sender has shown the secret.
 //   - Messages and records are decoded one at a time, and the first wrong one ends the request.
 //   - Neither the secret nor the token of a subscription is logged or answered.
-//   - Of an event, only which object it is about is believed, so that neither order
+//   - Only the name of an event's object is used, so that neither order
 //     nor repetition matters.
 //   - 200 says that the events are committed. After 503 the sender is to try again.
 //   - The only request that leaves is a confirmation to SNS, by HTTPS, and no redirect

@@ -22,8 +22,8 @@ const (
 const (
 	MaxGrantees = 10_000
 	MaxTokens   = 10_000
-	// maxGrantBytes bounds the paths of one name, each with grantOverhead: they go into its
-	// pass, with those of everyone and a master's certificates.
+	// maxGrantBytes bounds the paths of one name, each with grantOverhead: they go into its access
+	// token, with those of everyone and a master's certificates.
 	maxGrantBytes = 2560
 	grantOverhead = 4
 )

@@ -45,7 +45,7 @@ type table interface {
 
 // tables returns all tables. A new one is added here, and its commands to Command.
 func tables() []table {
-	return []table{clusterTable{}, mountTable{}, workerTable{}, jobTable{}, noticeTable{}, ruleTable{}, accessTable{}, dirTimeTable{}}
+	return []table{clusterTable{}, mountTable{}, workerTable{}, jobTable{}, invalidationTable{}, ruleTable{}, accessTable{}, dirTimeTable{}}
 }
 
 // change applies one command, the log entry at index. It changes nothing if its answer is an error.

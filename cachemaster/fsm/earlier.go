@@ -9,10 +9,9 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// Earlier returns the IDs that an under-store had when it was bound with blocks of
-// that size, the last one first, without those that are bound now. It looks through
-// the answers that are remembered for idempotency keys, so an ID is forgotten after
-// maxKeys further commands.
+// Earlier returns the IDs that an under-store had when it was bound with blocks of that size,
+// the last one first, without those that are bound now. It searches the answers that are
+// remembered for idempotency keys, so an ID is forgotten after maxKeys further commands.
 func (s *Store) Earlier(uri string, blockSize int64) ([]uint64, error) {
 	var ids []uint64
 	prefix, st := []byte(scopeAddUFS), s.State()

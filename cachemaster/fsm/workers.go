@@ -59,8 +59,8 @@ func drainWorker(s *State, w writer, _ uint64, c *DrainWorker) Result {
 	return Result{}
 }
 
-// forgetWorker takes a worker off the registry. That it is gone was checked by
-// who proposed it: one that is not registers again.
+// forgetWorker takes a worker off the registry. The proposer has checked that it is gone; one
+// that is still alive registers again.
 func forgetWorker(s *State, w writer, _ uint64, c *ForgetWorker) Result {
 	old, known := s.Workers[c.ID]
 	if !known {

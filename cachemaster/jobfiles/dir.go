@@ -23,8 +23,8 @@ import (
 const (
 	// maxContent bounds a file when it is unpacked.
 	maxContent = 64 << 20
-	// roomLeft is what stays free of a file system, or an eighth of a small one.
-	roomLeft = 64 << 20
+	// keptFree is what stays free of a file system, or an eighth of a small one.
+	keptFree = 64 << 20
 )
 
 var validName = regexp.MustCompile(`^(list|(part|index)\.[0-9A-Za-z]{1,64})\.[0-9a-f]{32}$`)
@@ -64,7 +64,7 @@ func (d Dir) Write(name string, packed []byte) error {
 	return vfs.OS().SyncDir(string(d))
 }
 
-// prepare makes sure that the directory is there and has room for so many bytes.
+// prepare makes sure that the directory is there and has space for so many bytes.
 func (d Dir) prepare(n int) error {
 	err := os.Mkdir(string(d), 0o700)
 	if err == nil {
@@ -75,15 +75,15 @@ func (d Dir) prepare(n int) error {
 	}
 	var st unix.Statfs_t
 	if err := unix.Statfs(string(d), &st); err != nil {
-		return errs.Wrap(err, "look at", string(d))
+		return errs.Wrap(err, "check free space of", string(d))
 	}
-	if unit := uint64(st.Bsize); st.Bavail*unit < uint64(n)+min(roomLeft, st.Blocks*unit/8) {
-		return errs.E(errs.NoSpace, "write to", string(d), errors.New("the master's disk is nearly full")).WithHint("make room on it")
+	if unit := uint64(st.Bsize); st.Bavail*unit < uint64(n)+min(keptFree, st.Blocks*unit/8) {
+		return errs.E(errs.NoSpace, "write to", string(d), errors.New("the master's disk is nearly full")).WithHint("free space on it")
 	}
 	return nil
 }
 
-// size returns the room that the files take whose names begin so.
+// size returns the space that the files take whose names begin so.
 func (d Dir) size(prefix string) (sum int64) {
 	const least = 64 << 10              // so that their number is bounded, too
 	entries, _ := os.ReadDir(string(d)) // whoever writes finds out what is wrong

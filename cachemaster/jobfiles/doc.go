@@ -16,5 +16,5 @@
 //   - A file is on the disks of a majority of the masters when Store.Put returns nil,
 //     and nothing that is committed refers to it before that was tried.
 //   - A file is whole or absent. A damaged one is taken for absent, and fetched.
-//   - Files never take the last room of a disk, which the Raft log needs.
+//   - Files never take the last free space of a disk, which the Raft log needs.
 package jobfiles

@@ -124,7 +124,7 @@ func (s *Store) Get(ctx context.Context, name string) ([]byte, error) {
 		}
 		switch k := errs.KindOf(a.err); {
 		case a.err == nil:
-			_ = s.Dir.Write(name, a.packed) // without room it is fetched again the next time
+			_ = s.Dir.Write(name, a.packed) // without space it is fetched again the next time
 		case k != errs.NotFound && k != errs.Unsupported && k != errs.Corrupt:
 			kind, cause = errs.Unavailable, a.err
 		}

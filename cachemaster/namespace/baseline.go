@@ -67,7 +67,7 @@ func (b *baseline) at(p string) ([]seenFile, treeSet) {
 	return files, trees
 }
 
-// replace enters all files at and below p, if there is room for them.
+// replace enters all files at and below p, if they fit.
 func (b *baseline) replace(p string, files []seenFile) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -49,7 +49,7 @@ type Comparison struct {
 	before *earlier
 	failed treeSet
 	found  []seenFile
-	room   int64 // bytes that found may take yet; below 0, it was given up
+	budget int64 // bytes that found may take yet; below 0, it was given up
 }
 
 // Compare lists the file or tree at p, whatever is cached, and compares it with what
@@ -58,7 +58,7 @@ func (n *Namespace) Compare(ctx context.Context, p string) (*Comparison, error) 
 	if err := CheckPath(p); err != nil {
 		return nil, err
 	}
-	c := &Comparison{path: p, before: n.earlier(p), failed: treeSet{}, room: n.baseline.bound}
+	c := &Comparison{path: p, before: n.earlier(p), failed: treeSet{}, budget: n.baseline.bound}
 	c.SinceSync = c.before.synced.covers(p)
 	for f, err := range n.FilesAt(ctx, p, "", true, c.leaveOut) {
 		if _, c.Missing = errors.AsType[*MissingError](err); c.Missing {
@@ -86,7 +86,7 @@ func (n *Namespace) Compare(ctx context.Context, p string) (*Comparison, error) 
 // Accept makes what c found that which the next comparison starts from. It is called when
 // the differences have been dealt with: until then they are found again.
 func (n *Namespace) Accept(c *Comparison) {
-	if c.room < 0 {
+	if c.budget < 0 {
 		n.baseline.forget(c.path)
 		return
 	}
@@ -132,7 +132,7 @@ func (c *Comparison) lacks(old seenFile) {
 }
 
 func (c *Comparison) keep(f seenFile) {
-	if c.room -= f.cost(); c.room < 0 {
+	if c.budget -= f.cost(); c.budget < 0 {
 		c.found = nil
 		return
 	}

@@ -26,7 +26,7 @@
 //     that change, nor what was asked for before an invalidation or a write that covers it.
 //   - Of a directory that is known in part, the cache tells what is there and never
 //     what is not.
-//   - That something is missing is never believed for longer than missing_ttl,
+//   - That something is missing is never cached for longer than missing_ttl,
 //     whatever the freshness. A listing is given for its ttl; with freshness "never" for
 //     missing_ttl, and beyond that only while the under-store is away.
 //   - Calls that ask for the same thing at the same time share one request, and a caller

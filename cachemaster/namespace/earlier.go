@@ -14,7 +14,7 @@ import (
 type earlier struct {
 	files   []seenFile // by path
 	synced  treeSet
-	missing treeSet               // looks found nothing there
+	missing treeSet               // lookups found nothing there
 	listed  map[string]*metaEntry // directories of which no child with files is unknown
 }
 

@@ -77,7 +77,7 @@ func (d *invalidated) outdates(o origin, rel string, is ufs.Type) bool {
 const emptiedTimeout = 2 * time.Second
 
 // Emptied returns the directories that may have gone with the removed paths, as those
-// of an object store do with their last object. One that cannot be looked at in time
+// of an object store do with their last object. One that cannot be looked up in time
 // is among them.
 func (n *Namespace) Emptied(ctx context.Context, removed []string) []string {
 	ctx, cancel := context.WithTimeout(ctx, emptiedTimeout)

@@ -30,7 +30,7 @@ type omitted struct {
 	path   string // of the mount
 	counts map[errs.Kind]int64
 	names  []omittedName // the latest last
-	more   time.Time     // when a name was forgotten for want of room; zero: none was
+	more   time.Time     // when a name was forgotten for lack of space; zero: none was
 }
 
 type omittedName struct {
@@ -95,7 +95,7 @@ func (o *omissions) retain(st *fsm.State) {
 type LeftOut struct {
 	Mount string        // its path
 	Names []ufs.LeftOut // the latest first, by their paths in the namespace
-	More  bool          // others were forgotten for want of room
+	More  bool          // others were forgotten for lack of space
 }
 
 // latest returns the latest names of each mount that has any, in the order of

@@ -278,11 +278,10 @@ func (n *Namespace) Files(ctx context.Context, p string, part Part, leftOut func
 }
 
 // FilesAt streams every file at and below p behind after, in byte order; a p
-// that is a file yields itself. look says to ask the under-store about p
-// whatever is cached; leftOut is as in Files.
-func (n *Namespace) FilesAt(ctx context.Context, p, after string, look bool, leftOut func(ufs.LeftOut)) iter.Seq2[File, error] {
+// that is a file yields itself. fresh bypasses the cache for p; leftOut is as in Files.
+func (n *Namespace) FilesAt(ctx context.Context, p, after string, fresh bool, leftOut func(ufs.LeftOut)) iter.Seq2[File, error] {
 	return func(yield func(File, error) bool) {
-		f, err := n.Stat(ctx, p, look)
+		f, err := n.Stat(ctx, p, fresh)
 		if err != nil {
 			yield(File{}, err)
 			return
@@ -357,9 +356,9 @@ func (w *walk) mount(p string, m fsm.Mount, rel string, nested []string) (left [
 	return nested, true
 }
 
-// failed deals with an under-store that cannot be listed at p, or not to its end.
-// It does not end the list of others. Where p is the root of the list, a failure
-// that may pass does: whoever asked takes the list up again behind its last file.
+// failed handles an under-store that cannot be listed at p, or not to its end. That does not
+// end the list of the others. Only a transient failure at the root of the list does: the caller
+// then resumes the list after its last file.
 func (w *walk) failed(p string, m fsm.Mount, err error, nested []string) (more bool) {
 	if w.leftOut == nil || w.ctx.Err() != nil || p == w.root && (len(nested) == 0 || Passing(err)) {
 		w.yield(File{}, errs.Wrap(&UFSError{Err: err}, "list", p))

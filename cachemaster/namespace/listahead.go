@@ -13,7 +13,7 @@ import (
 	"millrace/ufs"
 )
 
-// Whoever walks a tree looks at the files of a directory one by one, and one
+// A program that walks a tree looks up the files of a directory one by one, and one
 // listing answers for all of them. After a few lookups of names of one directory
 // that no cache could answer, the directory is listed once, for all who ask
 // for its names meanwhile and until the answer is no longer fresh. The listing
@@ -28,30 +28,30 @@ import (
 // for the listing and are answered from it.
 
 const (
-	// maxLookedAt bounds the directories whose looks are counted: 200 bytes
+	// maxCountedDirs bounds the directories whose lookups are counted: 200 bytes
 	// and a path each. What is forgotten is counted anew.
-	maxLookedAt = 16 << 10
+	maxCountedDirs = 16 << 10
 	// listTimeout bounds a lookup's wait for the listing of its directory; one
 	// that waited for so long asks by itself.
 	listTimeout = 500 * time.Millisecond
 	// maxScans bounds the listings for the lookups' sake that are under way.
 	maxScans = 64
-	// manyLooks is how many lookups come before a listing beyond list_ahead_entries.
-	manyLooks = 32
+	// manyLookups is how many lookups come before a listing beyond list_ahead_entries.
+	manyLookups = 32
 )
 
 // siblings counts the lookups of directories, and knows those that are listed
 // for the lookups' sake. It is safe for concurrent use.
 type siblings struct {
 	mu    sync.Mutex
-	dirs  *simplelru.LRU[statKey, *lookedAt]
+	dirs  *simplelru.LRU[statKey, *dirLookups]
 	scans int // under way
 }
 
-// lookedAt is what is remembered of a directory.
-type lookedAt struct {
-	until time.Time // then all of this is forgotten
-	looks int       // that asked the under-store
+// dirLookups is what is remembered of a directory.
+type dirLookups struct {
+	until   time.Time // then all of this is forgotten
+	lookups int       // that asked the under-store
 	// futile says that the directory was too long to list, or could not be.
 	futile bool
 	scan   *scan // the listing under way, if there is one
@@ -64,15 +64,15 @@ type lookedAt struct {
 
 func newSiblings() *siblings {
 	// NewLRU fails for a size below one only.
-	dirs, _ := simplelru.NewLRU[statKey, *lookedAt](maxLookedAt, nil)
+	dirs, _ := simplelru.NewLRU[statKey, *dirLookups](maxCountedDirs, nil)
 	return &siblings{dirs: dirs}
 }
 
 // of returns what is remembered of a directory. The lock is held.
-func (s *siblings) of(key statKey, now time.Time, window time.Duration) *lookedAt {
+func (s *siblings) of(key statKey, now time.Time, window time.Duration) *dirLookups {
 	d, ok := s.dirs.Get(key)
 	if !ok || !now.Before(d.until) {
-		next := &lookedAt{until: now.Add(window)}
+		next := &dirLookups{until: now.Add(window)}
 		if ok {
 			next.scan = d.scan
 		}
@@ -92,7 +92,7 @@ func (s *siblings) ended(key statKey, p *scan, err error, then time.Time) {
 	if !ok || d.scan != p {
 		return
 	}
-	d.scan, d.looks, d.futile = nil, 0, err != nil
+	d.scan, d.lookups, d.futile = nil, 0, err != nil
 	d.absent, d.cut = errors.Is(err, errs.NotFound), errors.Is(err, errEnough) && !p.long
 	if p.long && errors.Is(err, errEnough) {
 		d.until = then.Add(restFor * time.Minute)
@@ -123,7 +123,7 @@ func (n *Namespace) fromSiblings(ctx context.Context, index uint64, m fsm.Mount,
 		}
 		worth, long := n.worthListing(d, m, dir)
 		if !worth || n.siblings.scans >= maxScans {
-			d.looks++
+			d.lookups++
 			n.siblings.mu.Unlock()
 			return statAnswer{}, false
 		}
@@ -148,21 +148,21 @@ func (n *Namespace) fromSiblings(ctx context.Context, index uint64, m fsm.Mount,
 
 // worthListing reports whether a directory is to be listed now for the lookups' sake, and
 // whether beyond list_ahead_entries. The lock of the siblings is held.
-func (n *Namespace) worthListing(d *lookedAt, m fsm.Mount, dir string) (worth, long bool) {
+func (n *Namespace) worthListing(d *dirLookups, m fsm.Mount, dir string) (worth, long bool) {
 	if ufs.Writable(m.Options) {
 		listed := n.cache.tellsOfOthers(versionOf(m), dir)
 		if wrote := n.cache.invalidated.written.LastWithin(Absolute(string(m.Path), dir)); wrote != d.wrote {
-			d.wrote, d.busy = wrote, d.busy || d.looks > 0
+			d.wrote, d.busy = wrote, d.busy || d.lookups > 0
 			d.futile = d.futile && !d.absent
 			if listed { // it is listed again when the writing has ended
-				d.looks = 0
+				d.lookups = 0
 			}
 		}
 		if listed && !d.futile || d.cut && d.busy {
-			return d.looks >= manyLooks, true
+			return d.lookups >= manyLookups, true
 		}
 	}
-	return !d.futile && d.looks >= n.cfg.ListAheadLooks, false
+	return !d.futile && d.lookups >= n.cfg.ListAheadLooks, false
 }
 
 // listAhead starts the listing of a directory to answer lookups of its
@@ -258,7 +258,7 @@ func (p *scan) add(infos []ufs.Info, leftOut []ufs.LeftOut) {
 	}
 }
 
-// end answers who waits still.
+// end answers the lookups that still wait.
 func (p *scan) end(complete bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

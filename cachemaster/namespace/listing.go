@@ -98,7 +98,7 @@ func (r *listingReader) leave() {
 	r.l.changed()
 }
 
-// changed wakes who waits. The lock is held.
+// changed wakes the waiters. The lock is held.
 func (l *listing) changed() {
 	if l.waiting > 0 {
 		close(l.wake)
@@ -150,7 +150,7 @@ func (r *listingReader) next(ctx context.Context) ([]ufs.Info, []ufs.LeftOut, er
 func (l *listing) add(ctx context.Context, info ufs.Info) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err := l.room(ctx); err != nil {
+	if err := l.awaitSpace(ctx); err != nil {
 		return err
 	}
 	l.items.items = append(l.items.items, info)
@@ -171,15 +171,15 @@ func (l *listing) add(ctx context.Context, info ufs.Info) error {
 func (l *listing) leaveOut(ctx context.Context, o ufs.LeftOut) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.room(ctx) != nil {
+	if l.awaitSpace(ctx) != nil {
 		return
 	}
 	l.leftOut.items = append(l.leftOut.items, o)
 	l.changed()
 }
 
-// room waits until there is room for one more. The lock is held.
-func (l *listing) room(ctx context.Context) error {
+// awaitSpace waits until one more item fits. The lock is held.
+func (l *listing) awaitSpace(ctx context.Context) error {
 	if len(l.items.items)+len(l.leftOut.items) < l.bound {
 		return nil
 	}
@@ -192,7 +192,7 @@ func (l *listing) room(ctx context.Context) error {
 	return nil
 }
 
-// trim forgets what every caller has read, and reports whether that made room.
+// trim forgets what every caller has read, and reports whether that freed space.
 func (l *listing) trim() bool {
 	pos, leftOut := l.items.end(), l.leftOut.end()
 	for r := range l.readers {
@@ -210,8 +210,8 @@ func (l *listing) whole(err error) (all []ufs.Info, leftOut []ufs.LeftOut, ok bo
 	return l.items.items, l.leftOut.items, err == nil && !l.long && !l.stale && failureIn(l.leftOut.items) == nil
 }
 
-// distrust has the listing kept by nobody: somebody looked at a name, and it may say
-// what was there before.
+// distrust keeps the listing out of the cache: a name was looked up meanwhile, and the listing
+// may show what was there before.
 func (l *listing) distrust() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -63,9 +63,8 @@ type metaEntry struct {
 
 func (e *metaEntry) freshAt(now time.Time) bool { return e.expires.IsZero() || now.Before(e.expires) }
 
-// metaCache is the leader's bounded cache of under-store metadata. Answers
-// that are no longer fresh are not given; what was used least recently makes
-// room. It is safe for concurrent use.
+// metaCache is the leader's bounded cache of under-store metadata. Answers that are no longer
+// fresh are not given; the least recently used is evicted. It is safe for concurrent use.
 type metaCache struct {
 	bound       int64
 	now         func() time.Time
@@ -112,8 +111,8 @@ func (c *metaCache) holds(mount mountVersion, dir string) bool {
 	return ok && !e.part && e.freshAt(c.now())
 }
 
-// fresh returns an entry whose time has not ended. Others stay until their room is
-// needed, for a sync to compare with.
+// fresh returns an entry whose time has not ended. Others stay until their space is needed, for
+// a sync to compare with.
 func (c *metaCache) fresh(k metaKey) (*metaEntry, bool) {
 	if e, ok := c.lru.Peek(k); !ok || !e.freshAt(c.now()) {
 		return nil, false
@@ -172,14 +171,14 @@ func (c *metaCache) stat(mount mountVersion, p string) (answer statAnswer, ok bo
 
 // outdates reports whether a listing says anything of p that was asked for after the
 // answer to a lookup of it.
-func (e *metaEntry) outdates(look *metaEntry, p string) bool {
+func (e *metaEntry) outdates(lookup *metaEntry, p string) bool {
 	if e.part || e.leavesOut(p) {
 		return false
 	}
-	if look.found {
-		return e.expires.After(look.expires) || e.expires.IsZero() && e.origin.at.After(look.origin.at)
+	if lookup.found {
+		return e.expires.After(lookup.expires) || e.expires.IsZero() && e.origin.at.After(lookup.origin.at)
 	}
-	return e.absence.After(look.expires)
+	return e.absence.After(lookup.expires)
 }
 
 // leavesOut reports whether a path is among those that a listing could not show, or that

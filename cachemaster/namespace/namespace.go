@@ -37,10 +37,10 @@ type Namespace struct {
 	omissions *omissions
 	baseline  *baseline
 
-	detached detached
-	stats    flights[lookKey, statAnswer]
-	looking  *semaphore.Weighted
-	siblings *siblings
+	detached    detached
+	stats       flights[lookupKey, statAnswer]
+	lookupSlots *semaphore.Weighted
+	siblings    *siblings
 
 	renewals *renewals
 
@@ -57,8 +57,8 @@ type statKey struct {
 	path           string
 }
 
-// lookKey names a lookup that callers may share: none that began before an invalidation or a write.
-type lookKey struct {
+// lookupKey names a lookup that callers may share: none that began before an invalidation or a write.
+type lookupKey struct {
 	statKey
 
 	invalidated, wrote uint64
@@ -85,7 +85,7 @@ func New(cfg Config, now func() time.Time, state func() *fsm.State, st *Stores) 
 	n := &Namespace{
 		cfg: cfg, now: now, stores: st, baseline: &baseline{bound: int64(cfg.SyncMemoryBytes), trees: treeSet{}},
 		cache: newMetaCache(int64(cfg.MetadataCacheBytes), now), omissions: newOmissions(now),
-		looking: semaphore.NewWeighted(maxStats), siblings: newSiblings(),
+		lookupSlots: semaphore.NewWeighted(maxStats), siblings: newSiblings(),
 		renewals: newRenewals(cfg, now), lists: make(map[listKey]*listing),
 	}
 	n.state = func() *fsm.State { return n.cache.invalidated.catchUp(state()) }
@@ -160,8 +160,8 @@ type File struct {
 	Info  ufs.Info
 	// Valid says for how long the answer may be used.
 	Valid time.Duration
-	// Complete says for how long the Children that it came with may be believed to be
-	// all; 0 stands for Valid.
+	// Complete says for how long the Children that it came with may be taken for complete; 0 stands
+	// for Valid.
 	Complete time.Duration
 }
 
@@ -231,7 +231,7 @@ func (e *UFSError) Error() string { return e.Err.Error() }
 // Unwrap returns Err.
 func (e *UFSError) Unwrap() error { return e.Err }
 
-// Passing reports whether what failed may succeed a little later.
+// Passing reports whether an error is transient.
 func Passing(err error) bool {
 	switch errs.KindOf(err) {
 	case errs.Unavailable, errs.Throttled, errs.Timeout, errs.Canceled, errs.Busy:
@@ -241,9 +241,8 @@ func Passing(err error) bool {
 	}
 }
 
-// Stat describes the path. look says to ask the under-store whatever is
-// cached.
-func (n *Namespace) Stat(ctx context.Context, p string, look bool) (File, error) {
+// Stat describes the path. fresh bypasses the cache.
+func (n *Namespace) Stat(ctx context.Context, p string, fresh bool) (File, error) {
 	if err := CheckPath(p); err != nil {
 		return File{}, err
 	}
@@ -255,7 +254,7 @@ func (n *Namespace) Stat(ctx context.Context, p string, look bool) (File, error)
 	if !ok {
 		return File{}, errs.E(errs.NotFound, "stat", p, errors.New("no under-store is bound here"))
 	}
-	answer, err := n.providerOf(m).stat(ctx, st.Index, Place{m, rel}, look)
+	answer, err := n.providerOf(m).stat(ctx, st.Index, Place{m, rel}, fresh)
 	if err != nil {
 		return File{}, errs.Wrap(err, "stat", p)
 	}
@@ -280,19 +279,19 @@ func (n *Namespace) known(m fsm.Mount, rel string) (answer statAnswer, ok bool) 
 
 // ask asks the under-store about one path. Calls that overlap share the
 // answer, unless it must be newer than each of them.
-func (n *Namespace) ask(ctx context.Context, index uint64, m fsm.Mount, rel string, look bool) (statAnswer, error) {
+func (n *Namespace) ask(ctx context.Context, index uint64, m fsm.Mount, rel string, fresh bool) (statAnswer, error) {
 	// The time for the answer begins when the under-store can be asked.
 	if err := n.stores.ready(ctx, m); err != nil {
 		return statAnswer{}, err
 	}
-	if look || m.Freshness == fsm.FreshAlways {
+	if fresh || m.Freshness == fsm.FreshAlways {
 		ctx, cancel := context.WithTimeout(ctx, n.cfg.UFSTimeout.Std())
 		defer cancel()
 		answer := n.lookup(ctx, index, m, rel)
 		n.distrustListing(m, rel)
 		return answer, nil
 	}
-	return n.stats.do(ctx, n.lookKey(index, m, rel), n.cfg.UFSTimeout.Std(), func(ctx context.Context) statAnswer {
+	return n.stats.do(ctx, n.lookupKey(index, m, rel), n.cfg.UFSTimeout.Std(), func(ctx context.Context) statAnswer {
 		if answer, ok := n.fromSiblings(ctx, index, m, rel); ok {
 			return answer
 		}
@@ -300,9 +299,9 @@ func (n *Namespace) ask(ctx context.Context, index uint64, m fsm.Mount, rel stri
 	})
 }
 
-func (n *Namespace) lookKey(index uint64, m fsm.Mount, rel string) lookKey {
+func (n *Namespace) lookupKey(index uint64, m fsm.Mount, rel string) lookupKey {
 	p, d := Absolute(string(m.Path), rel), &n.cache.invalidated
-	return lookKey{statKey{mount: m.ID, changed: m.Changed, path: rel}, min(d.record.LastWithin(p), index), d.written.LastWithin(p)}
+	return lookupKey{statKey{mount: m.ID, changed: m.Changed, path: rel}, min(d.record.LastWithin(p), index), d.written.LastWithin(p)}
 }
 
 // distrustListing has the listing that is under way of a path's directory not kept: it
@@ -321,10 +320,10 @@ func (n *Namespace) distrustListing(m fsm.Mount, rel string) {
 // lookup asks the under-store and keeps its answer. index is the applied
 // index at the start.
 func (n *Namespace) lookup(ctx context.Context, index uint64, m fsm.Mount, rel string) statAnswer {
-	if err := n.looking.Acquire(ctx, 1); err != nil {
+	if err := n.lookupSlots.Acquire(ctx, 1); err != nil {
 		return statAnswer{err: errs.E(errs.Timeout, "", "", fmt.Errorf("too many lookups in under-stores are under way: %w", err))}
 	}
-	defer n.looking.Release(1)
+	defer n.lookupSlots.Release(1)
 	expires, keep := n.freshness(m)
 	absence, from := n.absence(expires), n.origin(m, index)
 	store, release, err := n.stores.Use(ctx, m)

@@ -15,9 +15,9 @@ import (
 // sees one mount at a time. index is the applied index at the start of the call. The provider of
 // changes is in package edit.
 type provider interface {
-	// stat describes a path, from a cache unless look is set. That the path is missing or cannot
+	// stat describes a path, from a cache unless fresh is set. That the path is missing or cannot
 	// be described is part of the answer; an error says that there is no answer.
-	stat(ctx context.Context, index uint64, at Place, look bool) (statAnswer, error)
+	stat(ctx context.Context, index uint64, at Place, fresh bool) (statAnswer, error)
 	// current describes a path that is about to be changed, never from a cache.
 	current(ctx context.Context, index uint64, at Place) (ufs.Info, error)
 	// list streams a directory, or with Recursive the files below it.
@@ -37,10 +37,10 @@ type listQuery struct {
 // ufsProvider answers from an under-store, through the metadata cache.
 type ufsProvider struct{ n *Namespace }
 
-func (u ufsProvider) stat(ctx context.Context, index uint64, at Place, look bool) (statAnswer, error) {
+func (u ufsProvider) stat(ctx context.Context, index uint64, at Place, fresh bool) (statAnswer, error) {
 	n, m, rel := u.n, at.Mount, at.Path
 	answer, ok := statAnswer{}, false
-	if !look && m.Freshness != fsm.FreshAlways {
+	if !fresh && m.Freshness != fsm.FreshAlways {
 		answer, ok = n.known(m, rel)
 	}
 	if ok {
@@ -48,7 +48,7 @@ func (u ufsProvider) stat(ctx context.Context, index uint64, at Place, look bool
 	} else {
 		n.misses.Add(1)
 		var err error
-		if answer, err = n.ask(ctx, index, m, rel, look); err != nil {
+		if answer, err = n.ask(ctx, index, m, rel, fresh); err != nil {
 			return answer, err
 		}
 	}

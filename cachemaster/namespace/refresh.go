@@ -57,7 +57,7 @@ type watched struct {
 	ttl     time.Duration
 	used    time.Time // when somebody asked last; if once, first
 	expires time.Time // of the answers that are to be renewed
-	at      time.Time // when it is looked at next
+	at      time.Time // when it is checked next
 	names   int       // in its listing
 	listed  bool      // all of it is known, not only single names
 	limited bool      // its mount has max_requests
@@ -183,7 +183,7 @@ func (r *renewals) of(m fsm.Mount, dir string) (d *watched, known bool) {
 		return d, true
 	}
 	if len(r.dirs) >= maxWatched {
-		r.makeRoom()
+		r.evictOne()
 	}
 	limits, _ := ufs.ParseLimits(m.Options) // what is wrong there keeps the mount from being opened
 	d = &watched{key: key, ttl: ttlOf(m), used: r.now(), limited: limits.Requests > 0, index: -1}
@@ -191,10 +191,10 @@ func (r *renewals) of(m fsm.Mount, dir string) (d *watched, known bool) {
 	return d, false
 }
 
-// makeRoom forgets a directory of the mount that has most of them: any leaf of the heap,
+// evictOne forgets a directory of the mount that has most of them: any leaf of the heap,
 // few of which have their time near. Otherwise a long ttl would keep the places of
 // others for days. The lock is held.
-func (r *renewals) makeRoom() {
+func (r *renewals) evictOne() {
 	var longest *mountQueue
 	for _, q := range r.mounts {
 		if longest == nil || len(q.waiting) > len(longest.waiting) {
@@ -217,7 +217,7 @@ func (r *renewals) plan(d *watched, expires time.Time) {
 	r.put(d, expires.Add(-d.ttl*3/20-rand.N(d.ttl/4)))
 }
 
-// put has a directory looked at then. The lock is held.
+// put schedules a directory for that time. The lock is held.
 func (r *renewals) put(d *watched, at time.Time) {
 	q := r.mounts[d.key.mount]
 	if q == nil {
@@ -235,7 +235,7 @@ func (r *renewals) put(d *watched, at time.Time) {
 	}
 }
 
-// changed wakes who waits for the next directory.
+// changed wakes the goroutine that waits for the next directory.
 func (r *renewals) changed() {
 	select {
 	case r.wake <- struct{}{}:
@@ -253,7 +253,7 @@ type renewal struct {
 }
 
 // next returns a directory that is to be listed now; if there is none, for how long
-// there will be none unless something changes. Who gets one calls done.
+// there will be none unless something changes. A caller that gets one calls done.
 func (r *renewals) next() (due renewal, wait time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -282,7 +282,7 @@ func (r *renewals) next() (due renewal, wait time.Duration) {
 }
 
 // share returns how many names a listing counts for among those under way: at most half
-// of all, so that a very long directory leaves room for others.
+// of all, so that a very long directory leaves capacity for others.
 func (r *renewals) share(names int) int { return min(names, r.most/2) }
 
 // first returns the directory whose time comes first, and forgets those before it that
@@ -433,7 +433,7 @@ func (n *Namespace) renew(ctx context.Context, due renewal) (long bool) {
 	most := n.cfg.MaxListingEntries + 1
 	if !n.cache.holds(versionOf(m), due.key.path) {
 		if due.listed {
-			return false // there was no room for it, or it had changed: its readers ask
+			return false // it did not fit, or it had changed: its readers ask
 		}
 		if n.cfg.ListAheadLooks == 0 {
 			return true

@@ -11,7 +11,7 @@ import (
 
 // What is written through this cluster outdates answers as an invalidation does, but at once and
 // in the leader's memory alone. The listing of a directory goes on to answer for all
-// names that were not written, so that a new file costs no look at the under-store.
+// names that were not written, so that a new file costs no lookup in the under-store.
 
 // rootTimeout bounds the wait for the attributes of a directory that the mount table
 // makes, which is shown even while its under-store is away.
@@ -120,7 +120,7 @@ func (n *Namespace) withAttr(ctx context.Context, index uint64, f File) File {
 	if !ok {
 		ctx, cancel := context.WithTimeout(ctx, rootTimeout)
 		defer cancel()
-		answer, _ = n.stats.do(ctx, n.lookKey(index, m, rel), n.cfg.UFSTimeout.Std(), func(ctx context.Context) statAnswer {
+		answer, _ = n.stats.do(ctx, n.lookupKey(index, m, rel), n.cfg.UFSTimeout.Std(), func(ctx context.Context) statAnswer {
 			return n.lookup(ctx, index, m, rel)
 		})
 	}

@@ -25,7 +25,7 @@ type policy struct {
 // check refuses a request for which the caller lacks a grant.
 type check func(c *Caller, request any) error
 
-// checkAnonymous authorizes a caller without an identity. Only an administrator passes for a
+// checkAnonymous authorizes a caller without an identity. Only an administrator may act as a
 // master or a worker, which could otherwise be made to do anything.
 func (p policy) checkAnonymous(c *Caller, request any) error {
 	switch {
@@ -119,7 +119,7 @@ func policies() map[string]policy {
 		api.GroupService_Announce_FullMethodName:           masters,
 		api.GroupService_Leader_FullMethodName:             anyone,
 		api.GroupService_ListMasters_FullMethodName:        anyone,
-		api.GroupService_Backup_FullMethodName:             operating, // which looks for secrets itself
+		api.GroupService_Backup_FullMethodName:             operating, // which checks for secrets itself
 		api.GroupService_AddMaster_FullMethodName:          operating,
 		api.GroupService_RemoveMaster_FullMethodName:       operating,
 		api.GroupService_TransferLeadership_FullMethodName: operating,

@@ -71,8 +71,8 @@ func (s *Service) GetPass(ctx context.Context, _ *api.GetPassRequest) (*api.GetP
 	if c.until != 0 {
 		life = min(life, convert.Time(c.until).Sub(now))
 	}
-	pass, err := s.Security.SignPass(security.Pass{Rights: c.Rights, Expiry: now.Add(life)})
-	return &api.GetPassReply{Pass: pass, ValidMs: life.Milliseconds(), Rights: rightsProto(c.Rights), Role: string(c.Identity.Role)}, err
+	token, err := s.Security.SignPass(security.Pass{Rights: c.Rights, Expiry: now.Add(life)})
+	return &api.GetPassReply{Pass: token, ValidMs: life.Milliseconds(), Rights: rightsProto(c.Rights), Role: string(c.Identity.Role)}, err
 }
 
 // RightsOf implements api.AccessServiceServer.

@@ -137,7 +137,7 @@ func raftConfig(cfg Config, id string) *raft.Config {
 func (n *Node) Empty() (bool, error) {
 	exists, err := raft.HasExistingState(n.logDB, n.logDB, n.snaps)
 	if err != nil {
-		return false, fmt.Errorf("look for Raft state: %w", err)
+		return false, fmt.Errorf("check for Raft state: %w", err)
 	}
 	return !exists, nil
 }

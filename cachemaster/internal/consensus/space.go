@@ -94,5 +94,5 @@ func (n *Node) CheckSpace() error {
 		kind = errs.NoSpace
 	}
 	return errs.E(kind, "", "", fmt.Errorf("the disk of master %s is full, so that nothing can be changed; reads go on", n.id)).
-		WithHint("make room on the file system of " + n.deps.Dir)
+		WithHint("free space on the file system of " + n.deps.Dir)
 }

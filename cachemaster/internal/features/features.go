@@ -193,7 +193,7 @@ func (w *Blockers) error(f feature.Feature) error {
 		f.Name, f.Does, strings.Join(says, ", "))).WithHint(strings.Join(advice, "; "))
 }
 
-// Blockers looks at all who must know a feature. This master leads. A master that comes
+// Blockers checks all members that must know a feature. This master leads. A master that comes
 // back with an older build than it announced last stops at the record of the use, and
 // goes on when it is upgraded again.
 func (g *Gate) Blockers(f feature.Feature) (Blockers, error) {

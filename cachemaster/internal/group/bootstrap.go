@@ -195,13 +195,13 @@ func (s *Service) Found(_ context.Context, r *api.FoundRequest) (*api.FoundReply
 		return nil, errs.E(errs.Invalid, "bootstrap group", r.GetId(), errors.New("two masters have this ID, or this one asked itself"))
 	}
 	// In this order: the file is written before the master enters.
-	founded := s.entered.Load()
+	entered := s.entered.Load()
 	f, err := consensus.ReadOrigin(s.DataDir)
 	if err != nil {
 		return nil, err
 	}
 	return &api.FoundReply{
-		Id: s.Node.ID(), Disk: f.Disk, Founded: founded,
+		Id: s.Node.ID(), Disk: f.Disk, Founded: entered,
 		Known: r.GetDisk() != "" && f.Disks[r.GetId()] == r.GetDisk(),
 	}, nil
 }

@@ -84,11 +84,11 @@ func (s *Service) Post(ctx context.Context, paths, trees []string) (index uint64
 	if err := s.Features.Use(ctx, feature.Notices); err != nil {
 		return 0, err
 	}
-	notice := &fsm.PostNotice{Paths: statePaths(paths), Trees: statePaths(trees)}
-	if !notice.Fits() {
-		notice = &fsm.PostNotice{Trees: []fsm.Path{fsm.Path(commonTree(slices.Concat(paths, trees)))}}
+	post := &fsm.PostNotice{Paths: statePaths(paths), Trees: statePaths(trees)}
+	if !post.Fits() {
+		post = &fsm.PostNotice{Trees: []fsm.Path{fsm.Path(commonTree(slices.Concat(paths, trees)))}}
 	}
-	result, err := s.Raft.Apply(ctx, fsm.Command{PostNotice: notice})
+	result, err := s.Raft.Apply(ctx, fsm.Command{PostNotice: post})
 	return result.Index, err
 }
 

@@ -42,8 +42,8 @@ func (s *Service) Sync(ctx context.Context, r *api.SyncRequest) (*api.SyncReply,
 	return reply, nil
 }
 
-// syncNow compares p and posts the whole tree, whatever differs: mounts may believe
-// what no sync ever saw.
+// syncNow compares p and posts the whole tree, whatever differs: mounts may have cached what no
+// sync ever saw.
 func (s *Service) syncNow(ctx context.Context, p string) (c *namespace.Comparison, index uint64, err error) {
 	if err := s.Features.Check(ctx, feature.Notices); err != nil {
 		return nil, 0, err

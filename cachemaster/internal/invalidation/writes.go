@@ -107,8 +107,8 @@ func (s *Service) postWrites(ctx context.Context) {
 		if st := s.Raft.State(); len(paths)+len(trees) == 0 || !st.Uses(feature.Writes) || !st.Uses(feature.Notices) {
 			continue // without the features nothing can have been written
 		}
-		notice := &fsm.PostNotice{Paths: statePaths(paths), Trees: statePaths(trees), Written: true}
-		_, err := s.Raft.Apply(ctx, fsm.Command{PostNotice: notice})
+		post := &fsm.PostNotice{Paths: statePaths(paths), Trees: statePaths(trees), Written: true}
+		_, err := s.Raft.Apply(ctx, fsm.Command{PostNotice: post})
 		if err != nil {
 			s.pending.add(paths, trees)
 			if !failing && ctx.Err() == nil {

@@ -66,7 +66,7 @@ func (s *series) last(now time.Time, period time.Duration) *api.ActivityReply {
 
 // activity is the traffic of the last day. It adds up what each member has counted
 // since its previous report, so that members which come, go or restart cause no jumps.
-// The lock of the membership guards it.
+// The lock of the Table guards it.
 type activity struct {
 	recent, history series
 	started, led    time.Time // when this master started, and last became the leader

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// checkTimeout bounds how long one worker looks at under-stores.
+	// checkTimeout bounds how long one worker probes under-stores.
 	checkTimeout = 20 * time.Second
-	// maxChecks bounds the under-stores that are looked at at a time.
+	// maxChecks bounds the under-stores that are probed at a time.
 	maxChecks = 8
 )
 
@@ -96,13 +96,13 @@ func sortErrors(list []*api.UFSTrouble) {
 func (s *Service) Check(ctx context.Context, r *api.CheckUFSRequest) (*api.CheckUFSReply, error) {
 	var mu sync.Mutex
 	reply, samples := &api.CheckUFSReply{}, []*api.MountSample(nil)
-	var looks errgroup.Group
-	looks.SetLimit(maxChecks)
+	var probes errgroup.Group
+	probes.SetLimit(maxChecks)
 	for id, path := range Paths(s.Raft.State()) {
 		if p := string(r.GetMount()); p != "" && p != path {
 			continue
 		}
-		looks.Go(func() error {
+		probes.Go(func() error {
 			seen, err := s.Watch.Look(ctx, id)
 			mu.Lock()
 			defer mu.Unlock()
@@ -117,7 +117,7 @@ func (s *Service) Check(ctx context.Context, r *api.CheckUFSRequest) (*api.Check
 			return nil
 		})
 	}
-	_ = looks.Wait() // they return no error
+	_ = probes.Wait() // they return no error
 	if r.GetWorkers() && len(samples) > 0 && ctx.Err() == nil {
 		err := s.Workers.EachWithin(ctx, s.Members.Live(), checkTimeout, func(ctx context.Context, w members.Worker, c api.WorkerServiceClient) error {
 			said, err := members.RetryOnce(ctx, func() (*api.CheckMountsReply, error) {
@@ -138,7 +138,7 @@ func (s *Service) Check(ctx context.Context, r *api.CheckUFSRequest) (*api.Check
 			return err
 		})
 		if err != nil {
-			s.Log.Debug("a worker did not look at the under-stores", "error", err)
+			s.Log.Debug("a worker did not probe the under-stores", "error", err)
 		}
 	}
 	sortErrors(reply.GetTroubles())

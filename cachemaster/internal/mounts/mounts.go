@@ -75,7 +75,7 @@ type Service struct {
 func New(cfg Config, deps Deps) *Service { return &Service{Deps: deps, cfg: cfg} }
 
 // AddUFS implements api.UFSServiceServer. The same under-store with the same
-// options at the same path again is a success, without a look at it: a
+// options at the same path again is a success, without a probe: a
 // cluster that starts while its under-store is away serves what it cached. A
 // path that is taken is left to the state machine to refuse: this may be the
 // repetition of a call that it has answered.
@@ -125,7 +125,7 @@ func (s *Service) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.AddUFS
 	return &api.AddUFSReply{Mount: convert.Mount(result.Mount), Warnings: warnings}, nil
 }
 
-// probe opens an under-store that is to be added, and looks at it. The caller
+// probe opens an under-store that is to be added, and checks that it can be listed. The caller
 // closes it.
 func (s *Service) probe(ctx context.Context, c *fsm.AddUFS) (ufs.Store, error) {
 	store, err := s.Stores.Open(ctx, c.URI, c.Options)

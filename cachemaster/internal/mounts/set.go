@@ -128,7 +128,7 @@ func changedOptions(cfg Config, old fsm.Mount, changes map[string]string) (*fsm.
 	return parseMount(cfg, opSetUFS, string(old.Path), old.URI, options)
 }
 
-// tryOptions opens an under-store with other options, and looks at it if they are
+// tryOptions opens an under-store with other options, and probes it if they are
 // about how it is reached. The caller closes it.
 func (s *Service) tryOptions(ctx context.Context, old fsm.Mount, next *fsm.AddUFS) (ufs.Store, error) {
 	store, err := s.Stores.Open(ctx, next.URI, next.Options)

@@ -74,7 +74,7 @@ type usageLeftOut struct {
 }
 
 // maxUnsupported bounds the names without a place in a tree of files that one
-// answer carries, so that there is room for what failed.
+// answer carries, so that failures still fit.
 const maxUnsupported = listBatch / 10
 
 func (u *usageLeftOut) add(o ufs.LeftOut) {

@@ -23,7 +23,7 @@ const maxCommitted = 1000
 
 // writeService offers package edit. No call waits for its invalidation: it is enough
 // that this master still leads after a change, since a later leader begins without a
-// cache and has everybody look again (edit.Editor.TakeOver). Only the first change of a
+// cache and invalidates everything (edit.Editor.TakeOver). Only the first change of a
 // directory in an hour waits for Raft's log (package dirtimes).
 type writeService struct {
 	api.UnimplementedWriteServiceServer

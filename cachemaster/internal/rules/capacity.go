@@ -74,7 +74,7 @@ func (s *Service) pinnedInQuota(ctx context.Context, set *rule.Set, p string) in
 	return bytes
 }
 
-// checkPinShare refuses to pin more bytes than pin_share leaves room for on the medium
+// checkPinShare refuses to pin more bytes than pin_share allows on the medium
 // of t. Some of them may be pinned already.
 func (s *Service) checkPinShare(ctx context.Context, t *rule.Terms, need, already int64) error {
 	s.Workers.RefreshCounters(ctx, s.Members)
@@ -82,7 +82,7 @@ func (s *Service) checkPinShare(ctx context.Context, t *rule.Terms, need, alread
 	var limit, taken, dirs int64
 	for _, w := range workers {
 		if len(w.GetTiers()) == 0 {
-			return nil // its room is not known
+			return nil // its capacity is not known
 		}
 		for _, d := range w.GetTiers() {
 			if t.Medium == "" || d.GetMedium() == t.Medium {

@@ -33,7 +33,7 @@ import (
 // stop: each new process is checked from the start of the log.
 
 const (
-	// versionsInterval is how often the leader looks for new workers and rules.
+	// versionsInterval is how often the leader checks for new workers and rules.
 	versionsInterval = time.Second
 	// versionsBatch bounds the single files of one question to a worker.
 	versionsBatch = 250

@@ -38,7 +38,7 @@ func (v *comparison) pathOf(f *api.FileVersions) string {
 
 // list compares files, which are in order and come after a path, with a listing of their
 // tree. It returns those with versions that the listing does not confirm.
-func (v *comparison) list(ctx context.Context, tree, after string, files []*api.FileVersions) (doubtful []*api.FileVersions, _ error) {
+func (v *comparison) list(ctx context.Context, tree, after string, files []*api.FileVersions) (unconfirmed []*api.FileVersions, _ error) {
 	if len(files) == 0 {
 		return nil, nil
 	}
@@ -57,13 +57,13 @@ func (v *comparison) list(ctx context.Context, tree, after string, files []*api.
 			if v.pathOf(files[0]) == listed.Path {
 				uncached, files[0].FileIds = 0, v.confirm(&listed, files[0].GetFileIds())
 			}
-			doubtful = append(doubtful, files[0])
+			unconfirmed = append(unconfirmed, files[0])
 		}
 		if len(files) == 0 {
 			break
 		}
 	}
-	return slices.DeleteFunc(append(doubtful, files...), func(f *api.FileVersions) bool { return len(f.GetFileIds()) == 0 }), nil
+	return slices.DeleteFunc(append(unconfirmed, files...), func(f *api.FileVersions) bool { return len(f.GetFileIds()) == 0 }), nil
 }
 
 // confirm marks the version of a file as current, and returns the other ones among ids.

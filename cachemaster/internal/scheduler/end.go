@@ -21,25 +21,21 @@ import (
 	"millrace/loadjob"
 )
 
-// A job ends well only if all that it loaded or found is still cached. Workers
-// keep account of what goes. One that does not know, since it was started after
-// the job was, or was lost, makes the job go over all its files once more: what
-// is there costs nothing but the question, and the rest is loaded.
+// A job succeeds only if all that it loaded or found is still cached. Workers record what is
+// evicted. If one cannot tell, because it started after the job or was lost, the job goes over
+// all its files once more: a cached file costs only the question, and the rest is loaded.
 //
-// In the first round nothing that is cached at the job's paths is evicted for the
-// job: it may come to it yet. What had no room then, and finds that files of
-// another time are left there, is tried in a second round. So are replaced files
-// that loadjob.Recheck has missed.
-
-// maxRounds is how often a job goes over its files. Workers that are started
-// again and again meanwhile would never let it end.
+// In the first round nothing that is cached at the job's paths is evicted for the job, which
+// may still come to it. If files found no space then, and stale files are left at these paths,
+// a second round tries them again. It also covers replaced files that loadjob.Recheck has
+// missed.
 const maxRounds = 3
 
 // errRestarts is why a job fails that nobody can vouch for.
 var errRestarts = errors.New("workers were started again or lost each time that the job went over its files, so that nobody knows what is cached; see `millrace workers ls`, and load again when they stay")
 
 // errEvicted is why a file that was loaded or found is not cached in the end.
-var errEvicted = errs.E(errs.NotCached, "", "", errors.New("it did not stay in the cache until the job's end: reads needed its room, it was freed, or its disk failed"))
+var errEvicted = errs.E(errs.NotCached, "", "", errors.New("it did not stay in the cache until the job's end: reads needed its space, it was freed, or its disk failed"))
 
 // losses is what workers say of a job at its end.
 type losses struct {
@@ -48,13 +44,13 @@ type losses struct {
 	more  members.Sum              // without names
 	asked map[string]bool          // workers that answered, older ones included
 	blind bool                     // one of them has not kept account for as long as the round takes
-	room  bool                     // one of them has files that may be evicted for the rest of the job
+	space bool                     // one of them has files that may be evicted for the rest of the job
 }
 
-// audit asks the workers what of the round is no longer cached, and enters it.
-// sure is false if there may be more that nobody knows of, room is true if there
-// may be some for what failed. The error is ctx's.
-func (r *jobRun) audit(ctx context.Context) (sure, room bool, err error) {
+// audit asks the workers what of the round is no longer cached, and enters it. sure is false if
+// there may be more that nobody knows of, space is true if space can be made for what failed.
+// The error is ctx's.
+func (r *jobRun) audit(ctx context.Context) (sure, space bool, err error) {
 	if p := r.tracker().Live(); p.Files.Loaded+p.Files.AlreadyCached == 0 && !r.full.Load() || r.plan.Options.MetadataOnly {
 		return true, false, nil
 	}
@@ -82,7 +78,7 @@ func (r *jobRun) audit(ctx context.Context) (sure, room bool, err error) {
 	for _, id := range append(r.used(), r.s.Members.HeardSince(r.began)...) {
 		l.blind = l.blind || !l.asked[id]
 	}
-	return !l.blind, l.room, ctx.Err()
+	return !l.blind, l.space, ctx.Err()
 }
 
 // ask collects what workers lost. Its error is that of workers that did not
@@ -105,7 +101,7 @@ func (r *jobRun) ask(ctx context.Context, workers []members.Worker, l *losses) e
 		}
 		l.asked[w.ID] = true
 		l.blind = l.blind || time.Duration(reply.GetAccountMs())*time.Millisecond < took.Truncate(time.Millisecond)
-		l.room = l.room || reply.GetMoreRoom()
+		l.space = l.space || reply.GetMoreRoom()
 		l.more.Add(reply.GetMoreFiles(), reply.GetMoreBytes())
 		for _, f := range reply.GetFiles() {
 			if before := l.files[string(f.GetFileId())]; before != nil { // other blocks of the same file
@@ -215,20 +211,20 @@ func (r *jobRun) end(sure bool) loadjob.Progress {
 	return p
 }
 
-// explain says of a job that failed for want of room how much there was to load
-// and how much there is room for.
+// explain adds to the error of a job that failed for lack of space how much there was to load,
+// and how much fits.
 func (r *jobRun) explain(p *loadjob.Progress) {
 	o := r.plan.Options
-	room := r.s.Members.Capacity(o.Medium) / int64(max(o.Replicas, 1))
-	if p.State != loadjob.Failed || o.Fill || !r.full.Load() && p.Bytes.Listed <= room {
+	space := r.s.Members.Capacity(o.Medium) / int64(max(o.Replicas, 1))
+	if p.State != loadjob.Failed || o.Fill || !r.full.Load() && p.Bytes.Listed <= space {
 		return
 	}
 	text := fmt.Sprintf("loaded %s of %s: the cache has room for %s",
-		sizeText(p.Bytes.Loaded+p.Bytes.AlreadyCached), sizeText(p.Bytes.Listed), sizeText(room))
+		sizeText(p.Bytes.Loaded+p.Bytes.AlreadyCached), sizeText(p.Bytes.Listed), sizeText(space))
 	if o.Replicas > 1 {
 		text += fmt.Sprintf(" in %d replicas", o.Replicas)
 	}
-	if room >= p.Bytes.Listed {
+	if space >= p.Bytes.Listed {
 		text += ", but not for all of this beside what other jobs load and programs read, or not on each worker for its share"
 	}
 	p.Error = text + "; load less at a time, give the workers larger cache directories, or ask for no more than fits, by --fill. " + p.Error

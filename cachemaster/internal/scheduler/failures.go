@@ -98,16 +98,16 @@ func (s *Scheduler) leftOut(j *fsm.Job, r *jobRun) int64 {
 	return s.Files.OwnFailures(j).LeftOut
 }
 
-// noRoomError is what a worker says that has no room. What it says of its cache
-// directories is told once, not of each file.
-type noRoomError struct {
+// noSpaceError is the error of a worker that has no space. Its description of the cache
+// directories is reported once, not for each file.
+type noSpaceError struct {
 	worker string
 	err    error
 }
 
-func (e *noRoomError) Error() string { return e.err.Error() }
+func (e *noSpaceError) Error() string { return e.err.Error() }
 
-func (e *noRoomError) Unwrap() error { return e.err }
+func (e *noSpaceError) Unwrap() error { return e.err }
 
 // failureRecord returns what is kept of a failure, with a reason of bounded length.
 func failureRecord(f loadjob.Failure) jobfiles.Failure {
@@ -115,7 +115,7 @@ func failureRecord(f loadjob.Failure) jobfiles.Failure {
 		Path: fsm.Path(f.Path), Reason: convert.Reason(f.Reason()), LeftOut: f.LeftOut(), Place: f.Place,
 		Held: errors.Is(f.Err, errs.NoSpace) || errors.Is(f.Err, errs.NotCached),
 	}
-	if full, ok := errors.AsType[*noRoomError](f.Err); ok {
+	if full, ok := errors.AsType[*noSpaceError](f.Err); ok {
 		out.Reason = "no room in the cache of worker " + full.worker
 	}
 	return out

@@ -9,7 +9,7 @@ import (
 	"millrace/internal/wait"
 )
 
-// tendInterval is how often a master looks for files that it lacks.
+// tendInterval is how often a master checks for files that it lacks.
 const tendInterval = 3 * time.Second
 
 // FileService gives other masters this one's files of jobs, and takes theirs.

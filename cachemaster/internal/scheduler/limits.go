@@ -21,7 +21,7 @@ func (r *jobRun) startTasks(ctx context.Context, live map[string]members.Worker,
 	tasks, free := r.s.cfg.TasksPerWorker, r.s.cfg.Job.Window
 	items := r.s.cfg.TaskItems
 	if n := limits.Concurrency; n > 0 {
-		// Each item that ends makes room for one, whichever task it was of.
+		// Each item that ends frees a slot, whichever task it was of.
 		tasks, free, items = n, n-int(r.underWay.Load()), min(items, max(n/max(len(live), 1), 1))
 	}
 	for free > 0 {

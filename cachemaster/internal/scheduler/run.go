@@ -35,7 +35,7 @@ type jobRun struct {
 	began    time.Time        // the round, or the job that another leader began it for
 	recheck  *loadjob.Recheck // of the round; used by the goroutine of run alone
 	last     loadjob.Progress // as committed
-	full     atomic.Bool      // something had no room, or did not keep it
+	full     atomic.Bool      // something found no space, or was evicted
 	underWay atomic.Int64     // items that workers have
 	waitsFor atomic.Value     // a string; see waitFor
 
@@ -173,16 +173,16 @@ func (r *jobRun) run(ctx context.Context) {
 		if !r.load(ctx, job, err) {
 			return
 		}
-		sure, room, err := r.audit(ctx)
+		sure, space, err := r.audit(ctx)
 		if err != nil {
 			return
 		}
 		missed := r.recheck.Missed()
-		if sure && (!room && !missed || round > 1) || round == maxRounds {
+		if sure && (!space && !missed || round > 1) || round == maxRounds {
 			r.finish(ctx, r.end(sure))
 			return
 		}
-		r.s.Log.Info("a load job goes over its files once more", "job", r.job.ID, "workers_came_or_went", !sure, "found_room", room, "files_changed", missed)
+		r.s.Log.Info("a load job goes over its files once more", "job", r.job.ID, "workers_came_or_went", !sure, "found_room", space, "files_changed", missed)
 		if !r.commit(ctx) {
 			return
 		}

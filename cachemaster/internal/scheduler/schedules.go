@@ -17,9 +17,9 @@ import (
 // A schedule has one job at a time. What becomes due while that runs, or while no master
 // leads or the schedule is stopped, is made up for by one job afterwards.
 
-// scheduleLook bounds the time between two looks at the schedules: the clock may be set,
+// scheduleInterval bounds the time between two checks of the schedules: the clock may be set,
 // a grant may be given back, and a job that could not be started is tried again.
-const scheduleLook = 30 * time.Second
+const scheduleInterval = 30 * time.Second
 
 // runSchedules starts the jobs of schedules when they are due, until ctx ends.
 func (s *Scheduler) runSchedules(ctx context.Context) {
@@ -38,9 +38,9 @@ func (s *Scheduler) runSchedules(ctx context.Context) {
 	}
 }
 
-// StartDue starts what is due, and returns when to look again.
+// StartDue starts what is due, and returns when to check again.
 func (s *Scheduler) StartDue(ctx context.Context, st *fsm.State) time.Duration {
-	pause := scheduleLook
+	pause := scheduleInterval
 	for _, sc := range st.Schedules {
 		if j, ok := st.Jobs[sc.LastJob]; ok && !j.Final() || s.stopped(st, &sc) != "" {
 			continue

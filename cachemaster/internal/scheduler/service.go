@@ -191,7 +191,7 @@ func (s *Scheduler) WatchJob(r *api.WatchJobRequest, stream grpc.ServerStreaming
 }
 
 // pause waits between two messages about a job, until it has come to its end,
-// which is worth a message at once. ended is of before the last look at it.
+// which is worth a message at once. ended was taken before the job was last read.
 func (s *Scheduler) pause(ctx context.Context, id string, ended <-chan struct{}) error {
 	pause := time.NewTimer(s.WatchInterval)
 	defer pause.Stop()
@@ -243,9 +243,9 @@ func (s *Scheduler) CancelJob(ctx context.Context, r *api.CancelJobRequest) (*ap
 	if err != nil && !final(err) {
 		return nil, err
 	}
-	out, lookErr := s.job(r.GetId())
-	if lookErr != nil {
-		return nil, lookErr
+	out, lookupErr := s.job(r.GetId())
+	if lookupErr != nil {
+		return nil, lookupErr
 	}
 	if out.GetState() != api.JobState_JOB_STATE_CANCELED {
 		return nil, errs.E(errs.Invalid, "cancel load job", job.ID, errors.New("it has ended already"))

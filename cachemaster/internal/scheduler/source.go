@@ -29,33 +29,33 @@ type jobSource struct {
 	// gaveUp says that a listing was taken up in vain: until one succeeds, others
 	// are not waited for.
 	gaveUp bool
-	// prepared is what was found at the next paths, which is believed until stale.
-	prepared map[string]*pathLook
+	// prepared is what was found at the next paths, which is used until stale.
+	prepared map[string]*pathLookup
 	stale    time.Time
 }
 
 func (s *Scheduler) newSource() *jobSource { return &jobSource{ns: s.Namespace, clock: s.Clock} }
 
-// pathLook is what the under-store said of a path.
-type pathLook struct {
+// pathLookup is what the under-store said of a path.
+type pathLookup struct {
 	file namespace.File
 	err  error
 }
 
 const (
-	// looksAtOnce is how many paths of one job the under-store is asked about at a time.
-	looksAtOnce = 64
+	// lookupsAtOnce is how many paths of one job the under-store is asked about at a time.
+	lookupsAtOnce = 64
 	// preparedFor is for how long such an answer is used.
 	preparedFor = time.Minute
 )
 
 // Prepare implements loadjob.Preparer.
 func (s *jobSource) Prepare(ctx context.Context, paths []string) {
-	s.prepared = make(map[string]*pathLook, len(paths))
+	s.prepared = make(map[string]*pathLookup, len(paths))
 	var g errgroup.Group
-	g.SetLimit(looksAtOnce)
+	g.SetLimit(lookupsAtOnce)
 	for _, p := range paths {
-		l := &pathLook{}
+		l := &pathLookup{}
 		s.prepared[p] = l
 		g.Go(func() error {
 			l.file, l.err = s.ns.Stat(ctx, p, true)
@@ -71,9 +71,9 @@ func (s *jobSource) files(ctx context.Context, p string, part namespace.Part, le
 	return func(yield func(namespace.File, error) bool) {
 		l := s.prepared[p]
 		delete(s.prepared, p)
-		// A failure that may pass has had time to, and costs no pause for each path.
+		// A transient failure has had time to end, and is retried without a pause for each path.
 		if l == nil || s.clock.Now().After(s.stale) || namespace.Passing(l.err) && !s.gaveUp {
-			l = &pathLook{}
+			l = &pathLookup{}
 			l.file, l.err = s.ns.Stat(ctx, p, true)
 		}
 		switch {

@@ -130,7 +130,7 @@ func (s *Scheduler) checkLoad(r *api.StartLoadRequest) error {
 func (s *Scheduler) sortGlobs(ctx context.Context, globs []string) (names, patterns []fsm.Path, err error) {
 	isPattern := make([]bool, len(globs))
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(looksAtOnce)
+	g.SetLimit(lookupsAtOnce)
 	for i, p := range globs {
 		g.Go(func() error {
 			if !glob.Is(p) {
@@ -182,7 +182,7 @@ func (s *Scheduler) RetryJob(ctx context.Context, r *api.RetryJobRequest) (*api.
 		return nil, errs.Wrap(err, "retry load job", j.ID)
 	}
 	c := &fsm.SubmitJob{Spec: fsm.Spec{Patterns: patterns, Within: within(j.Paths, j.Spec), Options: j.Spec.Options}}
-	// The same files pass the filters, though they have grown older.
+	// The same files match the filters, though they have grown older.
 	for _, age := range []*time.Duration{&c.Spec.Options.NewerThan, &c.Spec.Options.OlderThan} {
 		if *age > 0 {
 			*age += max(s.Clock.Now().Sub(convert.Time(j.StartedMillis)), 0)

@@ -140,7 +140,7 @@ func (r *jobRun) follow(ctx context.Context, to members.Worker, task *api.LoadTa
 			kind := errs.Kind(min(res.GetErrorKind(), 1<<16-1))
 			result.Err = errs.E(kind, "", "", errors.New(res.GetError()))
 			if kind == errs.NoSpace && !res.GetByRule() {
-				result.Err = errs.E(kind, "", "", &noRoomError{worker: to.ID, err: errors.New(res.GetError())})
+				result.Err = errs.E(kind, "", "", &noSpaceError{worker: to.ID, err: errors.New(res.GetError())})
 			}
 		}
 		if result.Loaded+result.Cached > 0 {
@@ -188,7 +188,7 @@ func (r *jobRun) failed(w *work, result loadjob.Result) {
 // done ends an item. What an earlier attempt fetched is found in the cache by
 // a later one, and was loaded by the job all the same.
 func (r *jobRun) done(w *work, result loadjob.Result) {
-	if _, ok := errors.AsType[*noRoomError](result.Err); ok {
+	if _, ok := errors.AsType[*noSpaceError](result.Err); ok {
 		r.full.Store(true)
 	}
 	carried := min(w.loaded, result.Cached)

@@ -8,10 +8,10 @@ import (
 	"millrace/internal/feature"
 )
 
-// Refound forces a new cluster: the state becomes that of a group without masters. Workers and clients
-// may have seen later states, which are lost. So everything that only grows leaps to
-// generation, which must be above all that they saw: they take this state for the newest, and
-// no mount ID is given out twice. An invalidation makes clients ask for every name again.
+// Refound forces a new cluster: the state becomes that of a group without masters. Workers and
+// clients may have seen later states, which are lost. So every counter jumps to generation,
+// which must be above all that they saw: they take this state for the newest, and no mount ID
+// is given out twice. An invalidation makes clients look up every name again.
 //
 // version is the program's. Raft must not run.
 func (s *Store) Refound(generation uint64, version string) error {
@@ -28,7 +28,7 @@ func (s *Store) Refound(generation uint64, version string) error {
 		}
 		useFeature(st, w, generation, &UsedFeature{Name: feature.Generations, Version: version})
 		useFeature(st, w, generation, &UsedFeature{Name: feature.Notices, Version: version})
-		posted := postNotice(st, w, generation, &PostNotice{Trees: []Path{"/"}})
+		posted := postInvalidation(st, w, generation, &PostNotice{Trees: []Path{"/"}})
 		w.put(tableMeta, metaKey, metaOf(st))
 		return errors.Join(posted.Err, w.err)
 	})

@@ -11,46 +11,46 @@ import (
 	"millrace/internal/feature"
 )
 
-// Bounds of one notice. The bytes are those of its paths, which fit into a command
+// Bounds of one invalidation. The bytes are those of its paths, which fit into a command
 // however they are escaped.
 const (
 	MaxNoticePaths = 10_000
 	MaxNoticeBytes = 640 << 10
 )
 
-// Bounds of the log. The oldest notices are dropped first.
+// Bounds of the log. The oldest invalidations are dropped first.
 const (
-	maxNotices      = 1024
-	maxNoticesBytes = 4 << 20
+	maxInvalidations     = 1024
+	maxInvalidationBytes = 4 << 20
 )
 
-const tableNotices = "notices" // log index, 16 hexadecimal digits -> Notice
+const tableInvalidations = "notices" // log index, 16 hexadecimal digits -> Notice
 
-// PostNotice enters a change. It says where to look again, never what is there, so
-// that one which comes twice or late does no harm.
+// PostNotice appends an invalidation to the log. It names paths to look up again, never their
+// content, so a duplicate or a late one does no harm.
 type PostNotice struct {
 	Paths []Path `json:"paths,omitempty"` // single names
 	Trees []Path `json:"trees,omitempty"` // names with all that is below them
 	// Written says that the cluster itself made the changes, so that the leader knew of
-	// them before the notice. It needs feature.Writes.
+	// them before the invalidation. It needs feature.Writes.
 	Written bool `json:"written,omitempty"`
 }
 
-// Notice is one entry of the log of changes.
+// Notice is one entry of the log of invalidations.
 type Notice struct {
 	PostNotice
 
 	Index    uint64 `json:"index"`    // of the command that posted it
-	Previous uint64 `json:"previous"` // Index of the notice before; 0 for the first
+	Previous uint64 `json:"previous"` // Index of the previous invalidation; 0 for the first
 }
 
-// Notices is the log of changes in the under-stores.
+// Notices is the log of invalidations.
 type Notices struct {
 	Log   []Notice `json:"log"`   // the oldest first
 	Bytes int      `json:"bytes"` // of all paths in it
 }
 
-// Last returns the index of the latest notice; 0 if there never was one.
+// Last returns the index of the latest invalidation; 0 if there never was one.
 func (n Notices) Last() uint64 {
 	if len(n.Log) == 0 {
 		return 0
@@ -62,7 +62,7 @@ func (n Notices) Last() uint64 {
 // the log does not reach back so far.
 func (n Notices) Since(index uint64) (paths, trees []string) { return n.since(index, true) }
 
-// ForeignSince is Since without the notices that are Written.
+// ForeignSince is Since without the invalidations that are Written.
 func (n Notices) ForeignSince(index uint64) (paths, trees []string) { return n.since(index, false) }
 
 func (n Notices) since(index uint64, written bool) (paths, trees []string) {
@@ -70,21 +70,21 @@ func (n Notices) since(index uint64, written bool) (paths, trees []string) {
 	if len(later) > 0 && later[0].Previous > index {
 		return nil, []string{"/"}
 	}
-	for _, notice := range later {
-		if notice.Written && !written {
+	for _, entry := range later {
+		if entry.Written && !written {
 			continue
 		}
-		for _, p := range notice.Paths {
+		for _, p := range entry.Paths {
 			paths = append(paths, string(p))
 		}
-		for _, p := range notice.Trees {
+		for _, p := range entry.Trees {
 			trees = append(trees, string(p))
 		}
 	}
 	return paths, trees
 }
 
-// Fits reports whether the notice is within its bounds.
+// Fits reports whether the invalidation is within its bounds.
 func (c *PostNotice) Fits() bool {
 	return len(c.Paths) <= MaxNoticePaths && c.bytes() <= MaxNoticeBytes
 }
@@ -96,37 +96,37 @@ func (c *PostNotice) bytes() (n int) {
 	return n
 }
 
-func noticeKey(index uint64) string { return fmt.Sprintf("%016x", index) }
+func invalidationKey(index uint64) string { return fmt.Sprintf("%016x", index) }
 
-// noticeTable is the log of invalidations.
-type noticeTable struct{}
+// invalidationTable is the log of invalidations.
+type invalidationTable struct{}
 
-func (noticeTable) changes(c *Command) []change {
-	return on(c.PostNotice, postNotice)
+func (invalidationTable) changes(c *Command) []change {
+	return on(c.PostNotice, postInvalidation)
 }
 
-func (noticeTable) load(tx *bbolt.Tx, s *State) error {
-	return each(tx, tableNotices, func(n Notice) {
+func (invalidationTable) load(tx *bbolt.Tx, s *State) error {
+	return each(tx, tableInvalidations, func(n Notice) {
 		s.Notices.Log = append(s.Notices.Log, n)
 		s.Notices.Bytes += n.bytes()
 	})
 }
 
-func postNotice(s *State, w writer, index uint64, c *PostNotice) Result {
-	const op = "post notice"
+func postInvalidation(s *State, w writer, index uint64, c *PostNotice) Result {
+	const op = "post invalidation"
 	switch {
 	case !s.Uses(feature.Notices):
 		return Result{Err: errs.E(errs.Internal, op, "", fmt.Errorf("the feature %s was not announced", feature.Notices))}
 	case !c.Fits():
 		return Result{Err: errs.E(errs.Internal, op, "", fmt.Errorf("%d paths of %d bytes are too many", len(c.Paths), c.bytes()))}
 	}
-	notice := Notice{PostNotice: *c, Index: index, Previous: s.Notices.Last()}
+	entry := Notice{PostNotice: *c, Index: index, Previous: s.Notices.Last()}
 	log, bytes := s.Notices.Log, s.Notices.Bytes+c.bytes()
-	for len(log) >= maxNotices || bytes > maxNoticesBytes {
-		w.remove(tableNotices, noticeKey(log[0].Index))
+	for len(log) >= maxInvalidations || bytes > maxInvalidationBytes {
+		w.remove(tableInvalidations, invalidationKey(log[0].Index))
 		log, bytes = log[1:], bytes-log[0].bytes()
 	}
-	w.put(tableNotices, noticeKey(index), notice)
-	s.Notices = Notices{Log: append(slices.Clip(log), notice), Bytes: bytes}
+	w.put(tableInvalidations, invalidationKey(index), entry)
+	s.Notices = Notices{Log: append(slices.Clip(log), entry), Bytes: bytes}
 	return Result{Index: index}
 }

@@ -18,7 +18,7 @@ func TestNoticesAreBoundedAndKept(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const last = maxNotices + 10
+	const last = maxInvalidations + 10
 	var logs []*raft.Log
 	for i := uint64(1); i <= last; i++ {
 		c := Command{PostNotice: &PostNotice{Paths: []Path{Path(fmt.Sprint("/\xff", i))}}}
@@ -35,7 +35,7 @@ func TestNoticesAreBoundedAndKept(t *testing.T) {
 		t.Error("a notice was taken before the feature was used")
 	}
 	log := s.State().Notices
-	for index, want := range map[uint64][2]int{0: {0, 1}, 9: {0, 1}, 10: {maxNotices, 0}, last - 1: {1, 0}, last: {}} {
+	for index, want := range map[uint64][2]int{0: {0, 1}, 9: {0, 1}, 10: {maxInvalidations, 0}, last - 1: {1, 0}, last: {}} {
 		if paths, trees := log.Since(index); [2]int{len(paths), len(trees)} != want {
 			t.Errorf("since %d: %d paths and the trees %q, want %v", index, len(paths), trees, want)
 		}
