@@ -41,10 +41,10 @@ func forbidden(format string, a ...any) *errs.Error {
 }
 
 // Greet implements blockio.Guard.
-func (w *Worker) Greet(p blockio.Peer, pass []byte) (blockio.Guest, error) {
+func (w *Worker) Greet(p blockio.Peer, token []byte) (blockio.Guest, error) {
 	g, err := &principal{w: w, peer: p}, p.Refused
 	if err == nil {
-		err = g.acceptToken(pass)
+		err = g.acceptToken(token)
 	}
 	if err != nil {
 		return nil, g.audit("hello", "", err)
@@ -53,7 +53,7 @@ func (w *Worker) Greet(p blockio.Peer, pass []byte) (blockio.Guest, error) {
 }
 
 // Show implements blockio.Guest.
-func (g *principal) Show(pass []byte) error { return g.audit("pass", "", g.acceptToken(pass)) }
+func (g *principal) Show(token []byte) error { return g.audit("pass", "", g.acceptToken(token)) }
 
 // acceptToken verifies an access token and adopts it. On error the previous one stays.
 func (g *principal) acceptToken(encoded []byte) error {
@@ -62,10 +62,10 @@ func (g *principal) acceptToken(encoded []byte) error {
 		g.token.Store(&security.Pass{Rights: access.All(g.peer.Identity.Name)})
 		return nil
 	}
-	pass, err := t.VerifyPass(encoded)
+	token, err := t.VerifyPass(encoded)
 	switch {
 	case err == nil:
-		g.token.Store(&pass)
+		g.token.Store(&token)
 	case !t.Required(), len(encoded) == 0 && g.peer.Local:
 		g.token.Store(nil)
 	case len(encoded) == 0:
@@ -80,13 +80,13 @@ func (g *principal) acceptToken(encoded []byte) error {
 // restricted.
 func (g *principal) rights(ctx context.Context) (*access.Rights, time.Time, error) {
 	t := g.w.deps.Security
-	switch pass := g.token.Load(); {
-	case pass != nil && (pass.Expiry.IsZero() || time.Now().Before(pass.Expiry)):
-		return &pass.Rights, pass.Expiry, nil
+	switch token := g.token.Load(); {
+	case token != nil && (token.Expiry.IsZero() || time.Now().Before(token.Expiry)):
+		return &token.Rights, token.Expiry, nil
 	case !t.Required():
 		return nil, time.Time{}, nil
-	case pass != nil:
-		return nil, time.Time{}, forbidden("the access token of %s expired at %s", pass.Rights.Name, pass.Expiry.Format(time.RFC3339)).
+	case token != nil:
+		return nil, time.Time{}, forbidden("the access token of %s expired at %s", token.Rights.Name, token.Expiry.Format(time.RFC3339)).
 			WithHint("no master has renewed it, or the clocks differ")
 	}
 	name, _ := t.LocalName(g.peer.UID)
@@ -122,8 +122,8 @@ func (g *principal) audit(op, target string, err error) error {
 		return err
 	}
 	t, c := g.w.deps.Security, g.peer.Caller
-	if pass := g.token.Load(); pass != nil && c.Identity.Role == "" {
-		c.Identity = security.Identity{Role: security.Client, Name: pass.Rights.Name}
+	if token := g.token.Load(); token != nil && c.Identity.Role == "" {
+		c.Identity = security.Identity{Role: security.Client, Name: token.Rights.Name}
 	} else if name, ok := t.LocalName(g.peer.UID); ok && g.peer.Local {
 		c.Identity = security.Identity{Role: security.Client, Name: name}
 	}

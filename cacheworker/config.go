@@ -77,7 +77,7 @@ type Config struct {
 	DraftsDir string `toml:"drafts_dir"`
 	// DraftsCapacity is how much may be written and not yet closed or synced,
 	// over all files. 0 is a tenth of that cache directory's capacity, or
-	// elsewhere of the disk's free room.
+	// elsewhere of the disk's free space.
 	DraftsCapacity size.Bytes `toml:"drafts_capacity"`
 	// UploadStall is how long an upload may make no progress before the close
 	// or fsync that waits for it fails.

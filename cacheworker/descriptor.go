@@ -44,7 +44,7 @@ func (f *openFile) Descriptor(ctx context.Context, o blockio.DescriptorOptions) 
 		}
 	}
 	fd, base, length, err = h.HandOut()
-	if errors.Is(err, errs.Corrupt) { // a page was damaged; it is fetched anew by who reads it
+	if errors.Is(err, errs.Corrupt) { // a page was damaged; the next read fetches it again
 		return nil, 0, 0, errs.E(errs.NotCached, op, f.t.Path, err)
 	}
 	if err == nil {

@@ -23,11 +23,10 @@ const (
 	leastHeat = 64 << 10
 )
 
-// heat finds what other hosts read most from this worker, of any number of
-// blocks in little memory, by the Space-Saving algorithm: a block that is not
-// among those that are counted takes the place of the least of them, and
-// inherits its count as its possible error. Metwally, Agrawal and El Abbadi,
-// "Efficient Computation of Frequent and Top-k Elements in Data Streams", 2005.
+// heat finds the blocks that other hosts read most from this worker, in bounded memory, by the
+// Space-Saving algorithm: a block without a counter takes the smallest one, and inherits its
+// count as its possible error. Metwally, Agrawal and El Abbadi, "Efficient Computation of
+// Frequent and Top-k Elements in Data Streams", 2005.
 //
 // It is safe for concurrent use. Counting allocates nothing.
 type heat struct {

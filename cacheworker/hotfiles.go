@@ -34,11 +34,10 @@ const (
 // worker's memory. To send them from there costs less than from the cache
 // directory, even where the kernel has that in memory.
 //
-// What is cached the tier alone knows. It is asked at each read, and bytes are
-// served from here only if it has the same ones at that moment. So it does not
-// matter for any reader that ristretto takes in and lets go when it finds the
-// time to: a file that is freed, evicted, replaced or damaged is not served from
-// here, also if it arrives here later.
+// Only the tier knows what is cached. It is asked at each read, and bytes are served from here
+// only if it has the same ones at that moment. So readers are not affected by ristretto
+// admitting and evicting asynchronously: a file that is freed, evicted, replaced or damaged is
+// not served from here, even if it arrives here later.
 type hotFiles struct {
 	tier *tier.Store
 	most int64 // bytes; 0 switches all of it off
@@ -50,10 +49,10 @@ type hotFiles struct {
 	// gets far.
 	reads []atomic.Uint64
 
-	// guard is held to open and close the cache, and by drop, which the tier may
+	// openMu is held to open and close the cache, and by drop, which the tier may
 	// cause at any time. All others are there only while it is open.
-	guard sync.RWMutex
-	cache *ristretto.Cache[uint64, *hotFile] // nil while it is not open
+	openMu sync.RWMutex
+	cache  *ristretto.Cache[uint64, *hotFile] // nil while it is not open
 }
 
 // hotFile is never changed.
@@ -92,24 +91,24 @@ func (h *hotFiles) open() error {
 	if err != nil {
 		return errs.E(errs.Internal, "keep hot files in memory", "", err)
 	}
-	h.guard.Lock()
-	defer h.guard.Unlock()
+	h.openMu.Lock()
+	defer h.openMu.Unlock()
 	h.cache = cache
 	return nil
 }
 
 // close gives everything up, when no read runs any more.
 func (h *hotFiles) close() {
-	h.guard.Lock()
-	defer h.guard.Unlock()
+	h.openMu.Lock()
+	defer h.openMu.Unlock()
 	h.cache.Close()
 	h.cache = nil
 }
 
 // size returns how many bytes are kept.
 func (h *hotFiles) size() int64 {
-	h.guard.RLock()
-	defer h.guard.RUnlock()
+	h.openMu.RLock()
+	defer h.openMu.RUnlock()
 	if h.cache == nil {
 		return 0
 	}
@@ -180,8 +179,8 @@ func (h *hotFiles) keep(t *block.Ticket) *hotFile {
 
 // drop gives back the memory of a file that the tier has given up.
 func (h *hotFiles) drop(id block.FileID) {
-	h.guard.RLock()
-	defer h.guard.RUnlock()
+	h.openMu.RLock()
+	defer h.openMu.RUnlock()
 	h.cache.Del(hotKey(id))
 }
 

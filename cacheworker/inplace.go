@@ -60,7 +60,7 @@ func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint
 			continue
 		}
 		if err := f.w.fetcher.Ensure(ctx, fetch.Pages{Ticket: f.t, Handle: h, First: page, End: end, Priority: u}); err != nil {
-			if _, unkept := errors.AsType[*fetch.BypassError](err); unkept || errors.Is(err, fetch.ErrVanished) {
+			if _, bypass := errors.AsType[*fetch.BypassError](err); bypass || errors.Is(err, fetch.ErrVanished) {
 				return false, nil
 			}
 			return false, err

@@ -317,7 +317,7 @@ func (r *reader) walk(ctx context.Context, h *tier.Handle, e block.Extent) (page
 			return page, errs.NotCached
 		}
 		err := r.w.fetcher.Ensure(ctx, fetch.Pages{Ticket: r.t, Handle: h, First: page, End: end, Priority: r.priority})
-		if _, unkept := errors.AsType[*fetch.BypassError](err); unkept {
+		if _, bypass := errors.AsType[*fetch.BypassError](err); bypass {
 			// The space may be there for what comes behind this request's size.
 			for run = page + 1; run < min(end, page+r.w.fetcher.RequestPages()) && !h.Has(run); {
 				run++

@@ -21,7 +21,7 @@ const (
 	// what it says of each, in bytes.
 	maxUFSErrors = 100
 	maxReason    = 1 << 10
-	// maxChecks bounds the under-stores that are looked at at a time.
+	// maxChecks bounds the under-stores that are probed at a time.
 	maxChecks = 8
 	// checkTimeout bounds one check, with the time that it takes to get keys. It is
 	// less than the masters wait for all of them.
@@ -61,10 +61,10 @@ func (s rpc) CheckMounts(ctx context.Context, in *api.CheckMountsRequest) (*api.
 	}
 	out := &api.CheckMountsReply{}
 	var mu sync.Mutex
-	var looks errgroup.Group
-	looks.SetLimit(maxChecks)
+	var probes errgroup.Group
+	probes.SetLimit(maxChecks)
 	for _, m := range in.GetMounts() {
-		looks.Go(func() error {
+		probes.Go(func() error {
 			err := s.w.checkMount(ctx, m)
 			if err == nil || ctx.Err() != nil || !s.w.mounts.Known(m.GetMountId()) {
 				return nil
@@ -75,11 +75,11 @@ func (s rpc) CheckMounts(ctx context.Context, in *api.CheckMountsRequest) (*api.
 			return nil
 		})
 	}
-	_ = looks.Wait() // they return no error
+	_ = probes.Wait() // they return no error
 	return out, ctx.Err()
 }
 
-// checkMount looks at an under-store, and then for a file that the master sees in it.
+// checkMount probes an under-store, and then checks a file that the master sees in it.
 func (w *Worker) checkMount(ctx context.Context, m *api.MountSample) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()

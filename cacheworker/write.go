@@ -52,8 +52,8 @@ func (w *Worker) placeDrafts() draftsPlace {
 	}
 	p := draftsPlace{dir: cmp.Or(w.cfg.DraftsDir, filepath.Join(w.deps.DataDir, DraftsFolder))}
 	for dir := p.dir; ; dir = filepath.Dir(dir) {
-		if room, err := vfs.OS().Statfs(dir); err == nil || dir == filepath.Dir(dir) {
-			p.capacity = cmp.Or(given, room.Free/draftsShare)
+		if space, err := vfs.OS().Statfs(dir); err == nil || dir == filepath.Dir(dir) {
+			p.capacity = cmp.Or(given, space.Free/draftsShare)
 			return p
 		}
 	}
@@ -76,12 +76,12 @@ func (w *Worker) openWrites(reg prometheus.Registerer) error {
 
 // setDraftsAside has the cache leave space for drafts while an under-store can be written.
 func (w *Worker) setDraftsAside() {
-	var room int64
+	var space int64
 	if slices.ContainsFunc(w.mounts.Current().GetMounts(), func(m *api.UFSMount) bool { return ufs.Writable(m.GetOptions()) }) {
-		room = w.drafts.setAside
+		space = w.drafts.setAside
 	}
 	if w.drafts.cacheDir != "" {
-		w.tier.SetAside(w.drafts.cacheDir, room)
+		w.tier.SetAside(w.drafts.cacheDir, space)
 	}
 }
 
@@ -155,8 +155,7 @@ func (w *Worker) mountAt(p string) (to writes.Target) {
 	return to
 }
 
-// target returns where the file at p is written, if that is in the mount that its writer
-// believes in.
+// target returns where the file at p is written, if that is in the mount that the writer named.
 func (w *Worker) target(mountID uint64, p string) (writes.Target, error) {
 	to := w.mountAt(p)
 	switch {

@@ -88,12 +88,12 @@ func (h *writeHost) fillPage(f tier.File, page int64, e block.Extent, data []byt
 	if handle.Has(page) {
 		return nil
 	}
-	room, err := handle.Reserve(e)
+	space, err := handle.Reserve(e)
 	if err != nil {
 		return err
 	}
-	defer room.Release()
-	_, err = room.Fill(page, data)
+	defer space.Release()
+	_, err = space.Fill(page, data)
 	return err
 }
 

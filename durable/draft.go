@@ -202,8 +202,8 @@ func (d *Draft) Read(p []byte, off int64, base io.ReaderAt) error {
 	return d.check()
 }
 
-// check returns why the bytes cannot be believed. The kernel tells of a failure once, so
-// that is remembered. mu is held.
+// check returns an error if the bytes cannot be trusted. The kernel reports a failed write only
+// once, so it is remembered. mu is held.
 func (d *Draft) check() error {
 	if d.err == nil {
 		if err := d.writeError(); err != nil {
@@ -230,7 +230,7 @@ func (d *Draft) Freeze() (name string, crcs []uint32, ok bool) {
 func (d *Draft) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	_ = d.check() // it leaves nothing that cannot be believed
+	_ = d.check() // it leaves nothing that cannot be trusted
 	return d.end()
 }
 

@@ -176,7 +176,8 @@ func (d *Draft) reserve(n int64) error {
 	return nil
 }
 
-// Room returns how many bytes of the capacity the draft takes. It never waits for the disk.
+// Room returns the space that the draft takes of the capacity, in bytes. It never waits for the
+// disk.
 func (d *Draft) Room() int64 {
 	d.s.mu.Lock()
 	defer d.s.mu.Unlock()

@@ -1,4 +1,4 @@
-// Package writes owns the way of a written file through a worker: it takes the requests
+// Package writes handles the files that clients write to a worker: it takes the requests
 // of a writer (service.go) into a draft of package durable (draft.go), uploads parts while
 // the file is written (parts.go), commits it to the under-store (commit.go, replace.go), tells the
 // leader (notifier.go) and has it cached. A small file comes whole with its commit, and

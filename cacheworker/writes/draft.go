@@ -14,7 +14,7 @@ import (
 	"millrace/ufs"
 )
 
-// deadline is a time that is moved while others look at it. The zero value has passed.
+// deadline is a time that is moved while others read it. The zero value has passed.
 type deadline struct{ at atomic.Pointer[time.Time] }
 
 // in moves the deadline to d from now, unless it is later.

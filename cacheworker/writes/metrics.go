@@ -36,13 +36,13 @@ func newMetrics(s *Service, capacity int64, reg prometheus.Registerer) (*metrics
 		commits("ok", &m.ok), commits("conflict", &m.conflict), commits("failed", &m.failed), reg.Register(m.seconds),
 		counter("millrace_worker_written_bytes_total", "Bytes received from writers.", nil, &m.written),
 		gauge("millrace_worker_drafts", "Files that are being written.", func() int64 { return int64(len(s.all())) }),
-		gauge("millrace_worker_draft_bytes", "Room that the files take which are being written.", s.disk.Used),
+		gauge("millrace_worker_draft_bytes", "Disk space taken by the files that are being written.", s.disk.Used),
 		gauge("millrace_worker_recovery_files", "Files that could not be stored, and are kept in the recovery directory.", s.RecoveryFiles),
-		gauge("millrace_worker_recovery_bytes", "Room that the files of the recovery directory take.", func() int64 { _, n := s.recovery.usage(); return n }),
+		gauge("millrace_worker_recovery_bytes", "Disk space taken by the files of the recovery directory.", func() int64 { _, n := s.recovery.usage(); return n }),
 		reg.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "millrace_worker_recovery_lost_total", Help: "Files that could not be stored, and then could not be kept, expired or were evicted.",
 		}, func() float64 { return float64(s.recovery.lost.Load()) })),
-		gauge("millrace_worker_draft_capacity_bytes", "Room for the files that are being written.", func() int64 { return capacity }),
+		gauge("millrace_worker_draft_capacity_bytes", "Disk space that the files being written may take.", func() int64 { return capacity }),
 	)
 }
 

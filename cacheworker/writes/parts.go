@@ -155,7 +155,7 @@ func (p *parts) sendQueued(r request, c *content) {
 		p.mu.Unlock()
 		err := p.sendEarly(p.d.life, r, c, x)
 		p.mu.Lock()
-		switch away = p.d.mayPass(r, err); {
+		switch away = p.d.transient(r, err); {
 		case away:
 			p.queue = append(p.queue, x)
 		case err == nil:

@@ -102,13 +102,13 @@ func (v *recovery) all() []*kept {
 }
 
 // usage returns the number of files, and the space that they take.
-func (v *recovery) usage() (files, room int64) {
+func (v *recovery) usage() (files, space int64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, k := range v.files {
-		room += k.file.Room()
+		space += k.file.Room()
 	}
-	return int64(len(v.files)), room
+	return int64(len(v.files)), space
 }
 
 // discard removes a file that was taken.
@@ -144,8 +144,8 @@ func (v *recovery) loseOldest(before time.Time, why string) bool {
 
 // evict removes the oldest file if all together take more than most, and reports whether it did.
 func (v *recovery) evict(most int64) bool {
-	_, room := v.usage()
-	return room > most && v.loseOldest(time.Now(), "new files need the space; raise worker.drafts_capacity")
+	_, space := v.usage()
+	return space > most && v.loseOldest(time.Now(), "new files need the space; raise worker.drafts_capacity")
 }
 
 // expire removes the files that are too old, and returns all that were removed since its last call.
@@ -204,14 +204,14 @@ func (s *Service) RecoveryFiles() int64 {
 
 // ListRecovery answers DRAFT_OP_LIST with the files whose paths its sender may write.
 func (s *Service) ListRecovery(in *api.DraftRequest, mayWrite func(path string) bool) *api.DraftReply {
-	reply, room := &api.DraftReply{NowMs: time.Now().UnixMilli()}, in.GetLength()
+	reply, space := &api.DraftReply{NowMs: time.Now().UnixMilli()}, in.GetLength()
 	for _, k := range s.recovery.all() {
 		if k.id <= in.GetRecoveryId() || !mayWrite(string(k.r.GetPath())) {
 			continue
 		}
 		const fixed = 256 // bounds the other fields
 		dir := s.disk.RecoveryDir()
-		if room -= int64(len(k.r.GetPath()) + len(k.note.Reason) + len(dir) + fixed); room < 0 {
+		if space -= int64(len(k.r.GetPath()) + len(k.note.Reason) + len(dir) + fixed); space < 0 {
 			break
 		}
 		reply.Recovery = append(reply.Recovery, &api.RecoveryFile{

@@ -52,7 +52,7 @@ func (x *replacement) run(ctx context.Context) error {
 		}
 		var ours bool
 		err := x.d.retry(ctx, x.r, func() (err error) {
-			ours, err = x.look(ctx)
+			ours, err = x.stat(ctx)
 			return err
 		})
 		if err != nil || ours {
@@ -68,7 +68,7 @@ func (x *replacement) run(ctx context.Context) error {
 // attempt stores the content, on the condition that the file has the version over.
 func (x *replacement) attempt(ctx context.Context) (err error) {
 	if x.uncertain {
-		if ours, err := x.look(ctx); ours || err != nil {
+		if ours, err := x.stat(ctx); ours || err != nil {
 			return err
 		}
 	}
@@ -90,8 +90,8 @@ func (x *replacement) attempt(ctx context.Context) (err error) {
 	return err
 }
 
-// look sets info to what the path has, and reports whether this draft has made that.
-func (x *replacement) look(ctx context.Context) (ours bool, err error) {
+// stat sets info to what is at the path, and reports whether this draft wrote it.
+func (x *replacement) stat(ctx context.Context) (ours bool, err error) {
 	var by string
 	if x.info, by, err = x.s.Current(ctx, x.r.to.Path); errors.Is(err, errs.NotFound) {
 		x.info, by, err = ufs.Info{Tag: ufs.Absent}, "", nil
@@ -102,7 +102,7 @@ func (x *replacement) look(ctx context.Context) (ours bool, err error) {
 	return ours, err
 }
 
-// adapt prepares the next attempt after one that failed and a look, or says why there is none.
+// adapt prepares the next attempt after a failed one and a stat, or says why there is none.
 func (x *replacement) adapt(ctx context.Context, failed error) error {
 	uploadLost, changed := errors.Is(failed, ufs.ErrUploadLost), x.info.Tag != x.over
 	switch {

@@ -22,7 +22,7 @@ func (d *draft) retry(ctx context.Context, r request, attempt func() error) erro
 		if err == nil {
 			d.uploadErr.Store(nil)
 		}
-		if !d.mayPass(r, err) || ctx.Err() != nil {
+		if !d.transient(r, err) || ctx.Err() != nil {
 			return err
 		}
 		d.uploadErr.Store(&err)
@@ -38,9 +38,9 @@ func (d *draft) retry(ctx context.Context, r request, attempt func() error) erro
 	}
 }
 
-// mayPass reports whether a later attempt may go better. What a disk has failed to do, of the
+// transient reports whether a later attempt may go better. What a disk has failed to do, of the
 // drafts or of a local directory, is not made good by a repetition.
-func (d *draft) mayPass(r request, err error) bool {
+func (d *draft) transient(r request, err error) bool {
 	kind := errs.KindOf(err)
 	switch {
 	case kind != errs.Unavailable && kind != errs.Throttled && kind != errs.Timeout:
@@ -55,8 +55,8 @@ func (d *draft) mayPass(r request, err error) bool {
 // stalled returns the error of an upload that is given up, with its last failure.
 func (d *draft) stalled() error {
 	const text = "the upload has made no progress for %v"
-	if trouble := d.uploadErr.Load(); trouble != nil {
-		return fmt.Errorf(text+": %w", d.s.stall, *trouble)
+	if last := d.uploadErr.Load(); last != nil {
+		return fmt.Errorf(text+": %w", d.s.stall, *last)
 	}
 	return errs.E(errs.Unavailable, "", "", fmt.Errorf(text, d.s.stall))
 }

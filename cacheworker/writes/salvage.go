@@ -46,7 +46,7 @@ func (d *draft) salvage(failure error, data []byte) error {
 		"dir", d.s.disk.RecoveryDir(), "command", "millrace recovery store "+d.name)
 	switch {
 	case again && errors.Is(failure, ufs.ErrOvertaken):
-		return fmt.Errorf("%w; look at the file, and use --force if it lacks this change", failure)
+		return fmt.Errorf("%w; check the file, and use --force if it lacks this change", failure)
 	case again:
 		return failure
 	}

@@ -167,7 +167,7 @@ func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, 
 	return s, err
 }
 
-// Run looks after the drafts until ctx ends, and then leaves them to the next run.
+// Run manages the drafts until ctx ends, and then leaves them to the next run.
 func (s *Service) Run(ctx context.Context) {
 	s.running.Do(func() { s.notifier.run(ctx) })
 	s.running.Do(func() { s.tendRecovery(ctx) })

@@ -343,7 +343,7 @@ func (l *Loaded) environment() {
 }
 
 // inSection says that a variable can only be meant as a key: it begins with
-// the name of a section. Other variables with the prefix are not ours to judge.
+// the name of a section. Other variables with the prefix are ignored.
 func (l *Loaded) inSection(name string) bool {
 	for _, f := range fields(l.root) {
 		if !isLeaf(f.value.Type()) && strings.HasPrefix(name, envName(l.src.Prefix, f.name)+"_") {

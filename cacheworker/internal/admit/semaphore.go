@@ -29,7 +29,7 @@ func (u usage) plus(bytes int64) usage  { return usage{u.count + 1, u.bytes + by
 func (u usage) minus(bytes int64) usage { return usage{u.count - 1, u.bytes - bytes} }
 
 // Semaphore is a priority semaphore over the requests and bytes in flight to all origins.
-// Waiters pass by priority, and equals in the order of their arrival.
+// Waiters are admitted by priority, and equals in the order of their arrival.
 //
 // Each under-store mount has a Share, which holds a bounded number of requests and at most
 // shareOfFree times the bytes that are still free. So frozen servers never take the whole
@@ -184,7 +184,7 @@ func (p *Permit) poll() <-chan struct{} {
 	return p.ready
 }
 
-// admit lets the waiters pass that fit, the highest priority first. The lock is held.
+// admit admits the waiters that fit, the highest priority first. The lock is held.
 func (s *Semaphore) admit() {
 	s.round++
 	for _, p := range s.waiters {

@@ -73,7 +73,7 @@ func (k *task) noSpace(cause error) error {
 	if k.claim != nil { // the master gives the advice, once for the job
 		return errs.E(errs.NoSpace, "", "", fmt.Errorf("%s: %w", text, cause))
 	}
-	return errs.E(errs.NoSpace, "", "", fmt.Errorf("%s: %w; free other paths, close files, or give the worker a larger cache directory or its file system more room", text, cause))
+	return errs.E(errs.NoSpace, "", "", fmt.Errorf("%s: %w; free other paths, close files, or give the worker a larger cache directory or its file system more free space", text, cause))
 }
 
 // piece is the part of an item that one request brings.

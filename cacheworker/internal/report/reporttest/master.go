@@ -217,7 +217,7 @@ func (m grpcMaster) ReportBlocks(_ context.Context, in *api.ReportBlocksRequest)
 	return m.report(in)
 }
 
-// locationMaster is the same for who asks where blocks are.
+// locationMaster is the same for callers that ask where blocks are.
 type locationMaster struct {
 	api.UnimplementedLocationServiceServer
 	m *Master
