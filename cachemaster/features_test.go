@@ -99,7 +99,7 @@ func TestFeatureOfWorkers(t *testing.T) {
 	t.Parallel()
 	c := start(t, t.TempDir(), nil, testConfig())
 	f, _ := feature.Find(feature.SetUFS)
-	f.Workers, f.Clients = true, true
+	f.Workers = true
 	beat := func(id string, b *api.Build) error {
 		t.Helper()
 		r := registration(id, 1000, 800)
@@ -117,11 +117,6 @@ func TestFeatureOfWorkers(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.clock.advance(testConfig().SuspectAfter.Std())
-	for id, b := range map[string]*api.Build{"older": nil, "newer": {Version: "v2", Features: feature.Names()}} {
-		if err := c.m.members.ReportClient("10.0.0.1", &api.ReportClientRequest{ClientId: id, Build: b}); err != nil {
-			t.Fatal(err)
-		}
-	}
 	if err := errors.Join(beat("new", knows), beat("old", nil)); err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +124,7 @@ func TestFeatureOfWorkers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if d := cmp.Diff([][]string{{"worker old runs an earlier version", "a mount or SDK process at 10.0.0.1 runs an earlier version"}, {"worker gone (which last ran an earlier version)"}, {"worker away"}}, [][]string{w.Lack, w.Silent, w.Away}); d != "" {
+	if d := cmp.Diff([][]string{{"worker old runs an earlier version"}, {"worker gone (which last ran an earlier version)"}, {"worker away"}}, [][]string{w.Lack, w.Silent, w.Away}); d != "" {
 		t.Errorf("who keeps it from being used: (-want +got)\n%s", d)
 	}
 

@@ -61,10 +61,6 @@ type Feature struct {
 	// Workers says that every worker must know it, beside the masters, who must
 	// know each: one that lacks it is not let into the cluster any more.
 	Workers bool
-	// Clients says that the mounts and SDK processes that were heard of lately
-	// must know it. It is asked for once: an older one may come later, and must
-	// then fail with a clear error, not misunderstand.
-	Clients bool
 	// Options are the keys of options of under-stores that came with it: an older
 	// worker or master cannot open an under-store that has one of them.
 	Options []string

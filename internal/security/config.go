@@ -38,7 +38,7 @@ type Config struct {
 	// ReloadInterval is how often these files are looked at. Changes are taken over
 	// without a restart.
 	ReloadInterval size.Duration `toml:"reload_interval"`
-	// LocalUsers say under which names users of this host are judged on Unix sockets:
+	// LocalUsers say under which names users of this host are authorized on Unix sockets:
 	// "USER=NAME" or "UID=NAME". Others have what is granted to "everyone".
 	LocalUsers []string `toml:"local_users"`
 	// AdminUIDs are the numeric IDs of the users of this host, beside root and the server's

@@ -216,13 +216,6 @@ func (g *Gate) Blockers(f feature.Feature) (Blockers, error) {
 	if f.Workers {
 		g.blockingWorkers(f, &w)
 	}
-	if f.Clients {
-		for _, c := range g.Members.Clients() {
-			if !slices.Contains(c.Build.GetFeatures(), f.Name) {
-				w.lacks("a mount or SDK process at "+c.Host, c.Build)
-			}
-		}
-	}
 	return w, nil
 }
 
