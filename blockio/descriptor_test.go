@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/size"
 )
 
@@ -70,7 +71,7 @@ func TestDescriptor(t *testing.T) {
 	}
 	// The test's and the one that was passed: the server closes its own behind
 	// the answer.
-	await(t, func() bool { return filesOpen(t, disk.Name()) == 2 })
+	must.Eventually(t, "the number of open files", func() bool { return filesOpen(t, disk.Name()) == 2 })
 	flags, err := unix.FcntlInt(fd.Fd(), unix.F_GETFD, 0)
 	if err != nil || flags&unix.FD_CLOEXEC == 0 {
 		t.Errorf("flags %#x, %v: it would be inherited", flags, err)
@@ -142,7 +143,7 @@ func TestDescriptorErrors(t *testing.T) {
 				t.Errorf("Descriptor of a handle that is not open: %v", err)
 			}
 			// What the client refuses was passed, and the server closes its own behind the answer.
-			await(t, func() bool { return filesOpen(t, disk.Name()) == 1 && filesOpen(t, filepath.Dir(disk.Name())) == 0 })
+			must.Eventually(t, "the number of open files", func() bool { return filesOpen(t, disk.Name()) == 1 && filesOpen(t, filepath.Dir(disk.Name())) == 0 })
 		})
 	}
 }
@@ -489,7 +490,7 @@ func TestNoDescriptorsLeft(t *testing.T) {
 	if err != nil {
 		t.Fatalf("the next one: %v", err)
 	}
-	await(t, func() bool { return filesOpen(t, disk.Name()) == 2 }) // the server closes its own behind the answer
+	must.Eventually(t, "the number of open files", func() bool { return filesOpen(t, disk.Name()) == 2 }) // the server closes its own behind the answer
 	got.Close()
 	noneLeft(t, disk)
 }

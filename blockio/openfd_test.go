@@ -15,6 +15,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 )
 
 // manyFiles is a server of n files on one disk file each, every third of which
@@ -64,7 +65,7 @@ func TestOpenDescriptors(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	await(t, func() bool {
+	must.Eventually(t, "the state of the slots", func() bool {
 		left := 0
 		for _, disk := range disks {
 			left += filesOpen(t, disk.Name()) - 1

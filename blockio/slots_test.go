@@ -6,10 +6,10 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 )
 
 // Steady reads let a frame of a load pass now and then.
@@ -79,13 +79,13 @@ func TestStuckReadsLeaveRoom(t *testing.T) {
 			}
 		})
 	}
-	await(t, func() bool { return inside() == many })
+	must.Eventually(t, "the number of requests in the handler", func() bool { return inside() == many })
 	if _, err := c.ReadAt(t.Context(), h, make([]byte, 10), block.PageSize, ReadOptions{}); err != nil {
 		t.Error(err)
 	}
 	cancel()
 	wg.Wait()
-	await(t, func() bool { return len(c.slots.all) == 0 })
+	must.Eventually(t, "all slots are free", func() bool { return len(c.slots.all) == 0 })
 }
 
 // Loads never have all of the requests that a connection may have in flight.
@@ -106,7 +106,7 @@ func TestLoadsLeaveRoomForReads(t *testing.T) {
 			}
 		})
 	}
-	await(t, func() bool { return inside() == cfg.MaxRequests/2 })
+	must.Eventually(t, "the number of requests in the handler", func() bool { return inside() == cfg.MaxRequests/2 })
 	for range 10 {
 		if _, err := c.ReadAt(t.Context(), h, make([]byte, 10), block.PageSize, ReadOptions{}); err != nil {
 			t.Fatal(err)
@@ -117,15 +117,5 @@ func TestLoadsLeaveRoomForReads(t *testing.T) {
 	}
 	cancel()
 	wg.Wait()
-	await(t, func() bool { return len(c.slots.all)+len(c.slots.background) == 0 })
-}
-
-// await waits until cond holds, which it does soon if the code is right.
-func await(t *testing.T, cond func() bool) {
-	t.Helper()
-	for end := time.Now().Add(30 * time.Second); !cond(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("what the test waits for does not happen")
-		}
-	}
+	must.Eventually(t, "all slots are free", func() bool { return len(c.slots.all)+len(c.slots.background) == 0 })
 }

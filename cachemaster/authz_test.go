@@ -23,6 +23,7 @@ import (
 	"millrace/cachemaster/memufs"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
 	"millrace/internal/security/securitytest"
@@ -47,7 +48,7 @@ func startSecured(t *testing.T, mode string) *secured {
 	g.cluster = startWith(t, Deps{
 		UFS: memufs.Registry(stores), GRPC: listen(t), Raft: listen(t), DataDir: t.TempDir(), Security: securitytest.Open(t, cfg, security.Master),
 	}, testConfig())
-	eventually(t, "the master leads", func() bool { return g.m.Ready() == nil })
+	must.Eventually(t, "the master leads", func() bool { return g.m.Ready() == nil })
 	g.cluster = g.as(g.authority.Transport(security.Admin, "root"))
 	g.access = api.NewAccessServiceClient(g.conn)
 	g.mount(t, "/", "mem://s", nil)

@@ -8,6 +8,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/internal/feature"
+	"millrace/internal/must"
 )
 
 func (c *cluster) commit(t *testing.T, p string) {
@@ -52,7 +53,7 @@ func TestDirTimesOutliveTheLeader(t *testing.T) {
 		at, _ := c.m.store.DirTime(id)
 		return at
 	}
-	eventually(t, "the time is saved once all masters can", func() bool { return saved() == last })
+	must.Eventually(t, "the time is saved once all masters can", func() bool { return saved() == last })
 
 	// A directory that a crash would leave old is saved before the answer.
 	c.clock.advance(2 * time.Hour)

@@ -21,6 +21,7 @@ import (
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
+	"millrace/internal/must"
 )
 
 func wantText(t *testing.T, err error, kind errs.Kind, parts ...string) {
@@ -57,7 +58,7 @@ func TestFeatureWaitsForMasters(t *testing.T) {
 	}
 	used := func(what, ttl string) {
 		t.Helper()
-		eventually(t, what, func() bool {
+		must.Eventually(t, what, func() bool {
 			number, l = g.leader() // it may be another by now
 			_, err := l.set(t, "/m", "", map[string]string{"ttl": ttl})
 			return err == nil
@@ -82,7 +83,7 @@ func TestFeatureWaitsForMasters(t *testing.T) {
 	used("it is used when all know it", "5s")
 	want := []fsm.UsedFeature{{Name: feature.SetUFS, Version: "test"}}
 	for _, c := range g.up {
-		eventually(t, "every master knows what was used", func() bool { return cmp.Equal(want, c.m.store.State().Features) })
+		must.Eventually(t, "every master knows what was used", func() bool { return cmp.Equal(want, c.m.store.State().Features) })
 	}
 	g.stop((number + 1) % 3)
 	used("it is used while a master is away, as it was before", "6s")
@@ -158,7 +159,7 @@ func TestStatusTellsVersions(t *testing.T) {
 		}
 		want := []*api.BuildCount{{Version: "test", Masters: 3}, {Version: "v1", Clients: 1}}
 		var got *api.StatusReply
-		eventually(t, "a master knows what the others run", func() bool {
+		must.Eventually(t, "a master knows what the others run", func() bool {
 			got, err = c.status.Status(t.Context(), &api.StatusRequest{})
 			return err == nil && cmp.Equal(want, got.GetBuilds(), protocmp.Transform())
 		})
@@ -207,7 +208,7 @@ func TestFeatureWithMembersAway(t *testing.T) {
 		return err
 	}
 	for _, c := range g.up {
-		eventually(t, "a master knows what all members run", func() bool {
+		must.Eventually(t, "a master knows what all members run", func() bool {
 			c.clock.advance(time.Second)
 			return beat(c, &api.Build{Version: "test", Features: feature.Names()}) == nil && c.m.builds.Worker("w") != nil && len(c.m.builds.Masters()) == 3
 		})
@@ -219,7 +220,7 @@ func TestFeatureWithMembersAway(t *testing.T) {
 		t.Errorf("after a restart a master knows %+v", saved.Known)
 	}
 	var l *cluster
-	eventually(t, "the feature is used", func() bool {
+	must.Eventually(t, "the feature is used", func() bool {
 		_, l = g.leader()
 		l.clock.advance(max(members.SilentAfter, g.cfg.SuspectAfter.Std()))
 		return l.m.features.Use(t.Context(), feature.Rules) == nil
@@ -236,7 +237,7 @@ func TestFeatureWithMembersAway(t *testing.T) {
 	wantText(t, beat(l, nil), errs.Unsupported, "lacks the feature "+feature.Rules, "upgrade it")
 	f, _ := feature.Find(feature.Writes)
 	want := []string{"master " + name + " (which last ran an earlier version)", "worker w (which last ran an earlier version)"}
-	eventually(t, "they keep further features from being used", func() bool {
+	must.Eventually(t, "they keep further features from being used", func() bool {
 		_, l = g.leader()
 		d := g.deps[away]
 		_, err := api.NewGroupServiceClient(l.conn).Announce(t.Context(), &api.AnnounceRequest{Id: name, Grpc: d.GRPC.Addr().String(), Raft: d.Raft.Addr().String()})

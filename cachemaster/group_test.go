@@ -18,6 +18,7 @@ import (
 	"millrace/cachemaster/memufs"
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/rpcerr"
 	"millrace/internal/size"
 )
@@ -115,7 +116,7 @@ func (g *testGroup) startAll(n int) {
 // leader waits for the one that leads.
 func (g *testGroup) leader() (number int, c *cluster) {
 	g.t.Helper()
-	eventually(g.t, "one leads", func() bool {
+	must.Eventually(g.t, "one leads", func() bool {
 		for number, c = range g.up {
 			if c.m.raft.Leading() {
 				return true
@@ -143,14 +144,14 @@ func (g *testGroup) states() map[string]string {
 
 func (g *testGroup) awaitState(id, want string) {
 	g.t.Helper()
-	eventually(g.t, id+" is "+want, func() bool { return g.states()[id] == want })
+	must.Eventually(g.t, id+" is "+want, func() bool { return g.states()[id] == want })
 }
 
 // change asks the leader, wherever it is, until it does not say no.
 func (g *testGroup) change(what string, f func(api.GroupServiceClient) error) {
 	g.t.Helper()
 	var err error
-	eventually(g.t, what, func() bool {
+	must.Eventually(g.t, what, func() bool {
 		_, l := g.leader()
 		err = f(api.NewGroupServiceClient(l.conn))
 		return errs.KindOf(err) != errs.NotLeader && errs.KindOf(err) != errs.Unavailable
@@ -224,7 +225,7 @@ func TestWipedMaster(t *testing.T) {
 	_, l := g.leader()
 	l.mount(t, "/m", "mem://a", nil)
 	for _, id := range []string{"m0", "m1", "m2"} {
-		eventually(t, id+" is heard", func() bool { s := g.states()[id]; return s == masterLeader || s == masterFollower })
+		must.Eventually(t, id+" is heard", func() bool { s := g.states()[id]; return s == masterLeader || s == masterFollower })
 	}
 	g.wipe(0)
 	c := g.start(0)
@@ -233,7 +234,7 @@ func TestWipedMaster(t *testing.T) {
 		t.Fatal("a master that lost its disk takes part")
 	}
 	var err error
-	eventually(t, "the leader answers", func() bool {
+	must.Eventually(t, "the leader answers", func() bool {
 		_, l = g.leader()
 		_, err = api.NewGroupServiceClient(l.conn).TransferLeadership(t.Context(), &api.TransferLeadershipRequest{Id: "m0"})
 		return errs.KindOf(err) != errs.NotLeader
@@ -254,7 +255,7 @@ func TestWipedMaster(t *testing.T) {
 			g.stop(i)
 		}
 	}
-	eventually(t, "the leader answers", func() bool {
+	must.Eventually(t, "the leader answers", func() bool {
 		_, l = g.leader()
 		_, err = l.stat(t, "/m/f")
 		return errs.KindOf(err) != errs.NotLeader
@@ -291,8 +292,8 @@ func TestAddAndRemove(t *testing.T) {
 		t.Fatal(err)
 	}
 	g.remove("m0")
-	eventually(t, "another leads", func() bool { n, _ := g.leader(); return n != 0 })
-	eventually(t, "it waits", func() bool { return g.states()["m0"] == masterWaiting && len(g.states()) == 3 })
+	must.Eventually(t, "another leads", func() bool { n, _ := g.leader(); return n != 0 })
+	must.Eventually(t, "it waits", func() bool { return g.states()["m0"] == masterWaiting && len(g.states()) == 3 })
 	g.change("remove m0 once more", func(c api.GroupServiceClient) error {
 		_, err := c.RemoveMaster(t.Context(), &api.RemoveMasterRequest{Id: "m0"})
 		return err
@@ -325,7 +326,7 @@ func TestAddAndRemove(t *testing.T) {
 func TestAddedMasterLeads(t *testing.T) {
 	t.Parallel()
 	c := start(t, t.TempDir(), map[string]*memufs.Store{"a": memufs.New(map[string]string{"f": "1"})}, testConfig())
-	eventually(t, "it leads", c.m.raft.Leading)
+	must.Eventually(t, "it leads", c.m.raft.Leading)
 	c.mount(t, "/m", "mem://a", nil)
 	for range 20 {
 		c.m.raft.SetApart(true) // as the last answer said
@@ -384,7 +385,7 @@ func TestMastersOfAnotherGroup(t *testing.T) {
 	other := start(t, t.TempDir(), nil, testConfig())
 	deps := Deps{UFS: memufs.Registry(nil), GRPC: listen(t), Raft: listen(t), DataDir: t.TempDir(), Masters: []string{other.m.raft.GRPC}}
 	c := startWith(t, deps, testConfig())
-	eventually(t, "it serves", func() bool {
+	must.Eventually(t, "it serves", func() bool {
 		_, err := c.stat(t, "/")
 		return err == nil
 	})
@@ -405,7 +406,7 @@ func TestTransfer(t *testing.T) {
 		_, err := c.TransferLeadership(t.Context(), &api.TransferLeadershipRequest{Id: fmt.Sprint("m", to)})
 		return err
 	})
-	eventually(t, "it leads", func() bool { n, _ := g.leader(); return n == to })
+	must.Eventually(t, "it leads", func() bool { n, _ := g.leader(); return n == to })
 }
 
 // TestTransferToAny makes a follower lead, though the leader has not heard of any
@@ -425,7 +426,7 @@ func TestTransferToAny(t *testing.T) {
 		_, err := c.TransferLeadership(t.Context(), &api.TransferLeadershipRequest{})
 		return err
 	})
-	eventually(t, "another one leads", func() bool { next, _ := g.leader(); return next != n })
+	must.Eventually(t, "another one leads", func() bool { next, _ := g.leader(); return next != n })
 	_, err := api.NewGroupServiceClient(l.conn).TransferLeadership(t.Context(), &api.TransferLeadershipRequest{Id: "nobody"})
 	if errs.KindOf(err) == errs.Unknown {
 		t.Error("leadership was given to nobody")
@@ -440,7 +441,7 @@ func TestFollowersKnowAddresses(t *testing.T) {
 	g.startAll(3)
 	n, l := g.leader()
 	for i, c := range g.up {
-		eventually(t, "it knows all", func() bool { return len(c.m.store.State().Masters) == 3 })
+		must.Eventually(t, "it knows all", func() bool { return len(c.m.store.State().Masters) == 3 })
 		reply, err := api.NewGroupServiceClient(c.conn).Leader(t.Context(), &api.LeaderRequest{})
 		if err != nil || reply.GetAddress() != l.m.raft.GRPC || reply.GetLeads() != (i == n) {
 			t.Errorf("master %d says that %v leads, %v", i, reply, err)
@@ -467,7 +468,7 @@ func TestOtherAddress(t *testing.T) {
 	raftAddress := g.deps[i].Raft.Addr().String()
 	c := g.start(i)
 	l.mount(t, "/m", "mem://a", nil)
-	eventually(t, "it follows", func() bool { return len(c.m.store.State().Mounts) == 1 })
+	must.Eventually(t, "it follows", func() bool { return len(c.m.store.State().Mounts) == 1 })
 	v, _, err := l.m.node.Member(fmt.Sprint("m", i))
 	if err != nil || string(v.Address) != raftAddress {
 		t.Errorf("the group has %v, %v, want %s", v, err, raftAddress)
@@ -497,9 +498,9 @@ func TestLogIsBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "the log is cut", func() bool { return length() <= cfg.RaftSnapshotEntries+cfg.RaftTrailingEntries })
+	must.Eventually(t, "the log is cut", func() bool { return length() <= cfg.RaftSnapshotEntries+cfg.RaftTrailingEntries })
 	// One more is there while the newest is written and the oldest not yet removed.
-	eventually(t, fmt.Sprintf("1 to %d snapshots are kept", keptSnapshots), func() bool {
+	must.Eventually(t, fmt.Sprintf("1 to %d snapshots are kept", keptSnapshots), func() bool {
 		names, err := filepath.Glob(filepath.Join(dir, "snapshots", "*"))
 		if err != nil {
 			t.Fatal(err)
@@ -535,7 +536,7 @@ func TestJoinsBySnapshot(t *testing.T) {
 	g.startAll(1)
 	_, l := g.leader()
 	l.mount(t, "/m", "mem://a", nil)
-	eventually(t, "the log is cut", func() bool {
+	must.Eventually(t, "the log is cut", func() bool {
 		if _, err := l.m.raft.Apply(t.Context(), fsm.Command{RegisterMaster: &fsm.Master{ID: "x", GRPC: "h:1"}}); err != nil {
 			t.Fatal(err)
 		}
@@ -562,7 +563,7 @@ func TestLeaderAlone(t *testing.T) {
 	n, l := g.leader()
 	l.mount(t, "/m", "mem://a", nil)
 	l.m.node.Disconnect() // for good: its listener refuses, too
-	eventually(t, "it leads no more", func() bool { return !l.m.raft.Leading() })
+	must.Eventually(t, "it leads no more", func() bool { return !l.m.raft.Leading() })
 	delete(g.up, n)
 	_, next := g.leader()
 	if _, err := next.ufs.RemoveUFS(t.Context(), &api.RemoveUFSRequest{Path: []byte("/m")}); err != nil {

@@ -19,6 +19,7 @@ import (
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
+	"millrace/internal/must"
 	"millrace/internal/size"
 	"millrace/ufs"
 )
@@ -129,7 +130,7 @@ func TestSyncInterval(t *testing.T) {
 	f.want(t, "[] [/m]")
 	s.Set("d/g", "1")
 	f.want(t, "[/m/d/g] []")
-	eventually(t, "a sync finds nothing and posts nothing", func() bool {
+	must.Eventually(t, "a sync finds nothing and posts nothing", func() bool {
 		heard := c.m.store.State().Notices.Last()
 		return c.m.invalidations.SyncDifferences(t.Context(), "/m") == nil && c.m.store.State().Notices.Last() == heard
 	})
@@ -146,7 +147,7 @@ func TestNoticesAtEveryMaster(t *testing.T) {
 	}
 	g.startAll(3)
 	// Calls are repeated, as clients do: a busy machine may change the leader.
-	eventually(t, "the bucket is bound, and all masters are known", func() bool {
+	must.Eventually(t, "the bucket is bound, and all masters are known", func() bool {
 		_, c := g.leader()
 		_, err := c.ufs.AddUFS(t.Context(), &api.AddUFSRequest{Path: []byte("/"), Uri: "s3://b"})
 		return err == nil && len(c.m.store.State().Masters) == 3
@@ -154,7 +155,7 @@ func TestNoticesAtEveryMaster(t *testing.T) {
 	var confirming sync.WaitGroup
 	t.Cleanup(confirming.Wait)
 	for i, c := range g.up {
-		eventually(t, "each master takes events", func() bool {
+		must.Eventually(t, "each master takes events", func() bool {
 			n, err := c.m.invalidations.TakeEvents(t.Context(), []events.Event{{Bucket: "b", Key: "f"}})
 			return err == nil && n == 1
 		})
@@ -167,7 +168,7 @@ func TestNoticesAtEveryMaster(t *testing.T) {
 	}
 	synced := func(heard int, silent ...string) {
 		var r *api.SyncReply
-		eventually(t, "a sync succeeds", func() bool {
+		must.Eventually(t, "a sync succeeds", func() bool {
 			_, c := g.leader()
 			r, _ = c.syncPath(t, "/")
 			return r != nil && slices.Equal(r.GetSilentMasters(), silent)
@@ -203,6 +204,6 @@ func TestOneUserCannotTakeAllSyncs(t *testing.T) {
 	for range invalidation.MaxSyncs + 1 {
 		held.Go(func() { syncAs("ann", "/slow") })
 	}
-	eventually(t, "ann has all syncs", func() bool { return c.m.invalidations.Syncs.Held("ann") == invalidation.MaxSyncs })
+	must.Eventually(t, "ann has all syncs", func() bool { return c.m.invalidations.Syncs.Held("ann") == invalidation.MaxSyncs })
 	syncAs("bob", "/b")
 }

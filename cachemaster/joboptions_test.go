@@ -15,6 +15,7 @@ import (
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
+	"millrace/internal/must"
 	"millrace/internal/size"
 )
 
@@ -71,7 +72,7 @@ func TestCanceledJobKeepsItsNames(t *testing.T) {
 	t.Parallel()
 	c := loading(t, t.TempDir(), memufs.New(tree(1))) // without a worker it waits
 	id := c.submit(t, "/gone", "/d")
-	eventually(t, "a failure is named", func() bool { return len(c.failed(t, id)) == 1 })
+	must.Eventually(t, "a failure is named", func() bool { return len(c.failed(t, id)) == 1 })
 	if _, err := c.jobs.CancelJob(t.Context(), &api.CancelJobRequest{Id: id}); err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +96,7 @@ func TestLimitsChange(t *testing.T) {
 	c := loading(t, t.TempDir(), memufs.New(tree(slices.Repeat([]int{1}, many)...)), workers...)
 	id := c.load(t, &api.StartLoadRequest{Options: &api.LoadOptions{Concurrency: 1, Bandwidth: 1 << 20}}, "/d")
 	have := func(items int, bandwidth int64) {
-		eventually(t, fmt.Sprintf("workers have %d items and a bandwidth of %d", items, bandwidth), func() bool {
+		must.Eventually(t, fmt.Sprintf("workers have %d items and a bandwidth of %d", items, bandwidth), func() bool {
 			j, err := c.jobs.GetJob(t.Context(), &api.GetJobRequest{Id: id})
 			n, sum := 0, int64(0)
 			for _, w := range workers {
@@ -129,7 +130,7 @@ func TestSchedule(t *testing.T) {
 	last := ""
 	next := func(loaded, cached int64) {
 		t.Helper()
-		eventually(t, "the next job starts", func() bool {
+		must.Eventually(t, "the next job starts", func() bool {
 			c.m.jobs.StateChanged(&fsm.State{}, c.m.store.State()) // the clock may have been moved just before it began to wait
 			return c.m.store.State().Schedules[id].LastJob != last
 		})

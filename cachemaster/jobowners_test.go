@@ -8,6 +8,7 @@ import (
 	"millrace/cachemaster/memufs"
 	"millrace/internal/access"
 	"millrace/internal/feature"
+	"millrace/internal/must"
 	"millrace/internal/security"
 )
 
@@ -153,5 +154,5 @@ func TestSlowJobsBlockNobody(t *testing.T) {
 	w := newFakeWorker(t, "w1")
 	w.build, w.hold = &api.Build{Features: feature.Names()}, make(chan struct{})
 	c.join(t, w)
-	eventually(t, "it waits no more", func() bool { return c.job(t, queued).GetWaiting() == "" })
+	must.Eventually(t, "it waits no more", func() bool { return c.job(t, queued).GetWaiting() == "" })
 }

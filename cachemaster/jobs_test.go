@@ -19,6 +19,7 @@ import (
 	"millrace/block"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
 )
@@ -329,7 +330,7 @@ func TestJob(t *testing.T) {
 	c.mount(t, "/", "mem://s", nil)
 	id := c.submit(t, "/d")
 	// No worker: the job waits.
-	eventually(t, "the job waits", func() bool {
+	must.Eventually(t, "the job waits", func() bool {
 		j, err := c.jobs.GetJob(t.Context(), &api.GetJobRequest{Id: id})
 		return err == nil && j.GetState() == api.JobState_JOB_STATE_RUNNING && j.GetFiles().GetListed() == many
 	})
@@ -411,7 +412,7 @@ func TestJobRetries(t *testing.T) {
 	c.join(t, w)
 	began := c.clock.Now()
 	id := c.submit(t, "/d")
-	eventually(t, "the job has ended", func() bool {
+	must.Eventually(t, "the job has ended", func() bool {
 		c.clock.skip()
 		j, err := c.jobs.GetJob(t.Context(), &api.GetJobRequest{Id: id})
 		return err == nil && j.GetFinishedMs() != 0
@@ -500,7 +501,7 @@ func TestJobCancel(t *testing.T) {
 	w.hold = make(chan struct{})
 	c.join(t, w)
 	id := c.submit(t, "/d")
-	eventually(t, "the worker has a task", func() bool { w.mu.Lock(); defer w.mu.Unlock(); return w.held > 0 })
+	must.Eventually(t, "the worker has a task", func() bool { w.mu.Lock(); defer w.mu.Unlock(); return w.held > 0 })
 	j, err := c.jobs.CancelJob(t.Context(), &api.CancelJobRequest{Id: id})
 	if err != nil || j.GetState() != api.JobState_JOB_STATE_CANCELED || j.GetFinishedMs() == 0 {
 		t.Errorf("canceled: %v, %v", j, err)
@@ -508,7 +509,7 @@ func TestJobCancel(t *testing.T) {
 	if j := c.await(t, id); j.GetState() != api.JobState_JOB_STATE_CANCELED {
 		t.Errorf("watched: %v", j)
 	}
-	eventually(t, "the run has ended", func() bool { return !c.m.jobs.Runs(id) })
+	must.Eventually(t, "the run has ended", func() bool { return !c.m.jobs.Runs(id) })
 	if _, err := c.jobs.CancelJob(t.Context(), &api.CancelJobRequest{Id: id}); err != nil {
 		t.Errorf("cancel again: %v", err)
 	}
@@ -566,7 +567,7 @@ func TestJobResume(t *testing.T) {
 	c.join(t, w)
 	id := c.submit(t, "/d")
 	committed := func(m *Master) int64 { return m.store.State().Jobs[id].Files.Listed }
-	eventually(t, "half of the job is committed", func() bool { return committed(c.m) == many/2 })
+	must.Eventually(t, "half of the job is committed", func() bool { return committed(c.m) == many/2 })
 	killed := copyDir(t, dir)
 	c.stop()
 	close(hold)
@@ -606,7 +607,7 @@ func TestLostWorker(t *testing.T) {
 	defer close(hung.hold)
 	c.join(t, hung)
 	id := c.submit(t, "/d")
-	eventually(t, "the worker has a task", func() bool { hung.mu.Lock(); defer hung.mu.Unlock(); return hung.held > 0 })
+	must.Eventually(t, "the worker has a task", func() bool { hung.mu.Lock(); defer hung.mu.Unlock(); return hung.held > 0 })
 	c.clock.advance(testConfig().LostAfter.Std() + time.Second)
 	c.join(t, well)
 	wantJob(t, c.await(t, id), api.JobState_JOB_STATE_SUCCEEDED,

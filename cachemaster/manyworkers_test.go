@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"millrace/api"
+	"millrace/internal/must"
 )
 
 // manyWorkers are workers that a master has just lost all knowledge of: they
@@ -79,7 +80,7 @@ func (m manyWorkers) complete(t testing.TB, cfg Config) (took time.Duration, pea
 		g.Go(func() { m.run(ctx, t, c.registry, w) })
 	}
 	memory := []gometrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
-	eventually(t, "the block map is complete", func() bool {
+	must.Eventually(t, "the block map is complete", func() bool {
 		gometrics.Read(memory)
 		peak = max(peak, memory[0].Value.Uint64()-memory[1].Value.Uint64())
 		return c.m.blocks.Len() == m.workers*m.blocks

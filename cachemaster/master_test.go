@@ -18,6 +18,7 @@ import (
 	"millrace/block"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
 	"millrace/internal/size"
@@ -126,7 +127,7 @@ func start(t testing.TB, dir string, stores map[string]*memufs.Store, cfg Config
 	t.Helper()
 	deps := Deps{UFS: memufs.Registry(stores), GRPC: listen(t), Raft: listen(t), DataDir: dir}
 	c := startWith(t, deps, cfg)
-	eventually(t, "the master leads", func() bool { return c.m.Ready() == nil })
+	must.Eventually(t, "the master leads", func() bool { return c.m.Ready() == nil })
 	return c
 }
 
@@ -168,18 +169,6 @@ func dial(t testing.TB, address string) *grpc.ClientConn {
 		t.Fatal(err)
 	}
 	return conn
-}
-
-// eventually waits for a condition.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for !ok() {
-		if time.Now().After(deadline) {
-			t.Fatalf("it did not come to pass that %s", what)
-		}
-		time.Sleep(2 * time.Millisecond)
-	}
 }
 
 func (c *cluster) mount(t testing.TB, p, uri string, options map[string]string) *api.UFSMount {

@@ -11,6 +11,7 @@ import (
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/size"
 )
 
@@ -150,7 +151,7 @@ func TestMembership(t *testing.T) {
 	}
 	c.clock.advance((cfg.LostAfter - cfg.SuspectAfter).Std())
 	watched("w1 is lost", func(m *api.Membership) bool { return m.GetWorkers()[0].GetState() == members.Lost })
-	eventually(t, "its locations are dropped", func() bool { return c.m.blocks.Len() == 0 })
+	must.Eventually(t, "its locations are dropped", func() bool { return c.m.blocks.Len() == 0 })
 
 	hb.StartEpoch = 6
 	if r, err = c.registry.Heartbeat(ctx, hb); err != nil || !r.GetNeedFull() {
@@ -256,7 +257,7 @@ func TestHeatOfHeartbeats(t *testing.T) {
 	until("it is hot", func(hot []*api.HotBlock) bool {
 		return len(hot) == 1 && hot[0].GetServers() == 3 && block.FileID(hot[0].GetFileId()) == key.File && hot[0].GetIndex() == key.Index
 	})
-	eventually(t, "it cools down", func() bool {
+	must.Eventually(t, "it cools down", func() bool {
 		c.clock.advance(time.Minute) // w0 and w1 are silent
 		hot, _ := c.m.members.HotBlocks()
 		return len(hot) == 0

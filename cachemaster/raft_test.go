@@ -13,6 +13,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/rpcerr"
 	"millrace/internal/size"
 )
@@ -72,7 +73,7 @@ func TestThreeMasters(t *testing.T) {
 	// leads returns the leader among those of the group that run.
 	leads := func() (l *cluster, rest []*cluster) {
 		t.Helper()
-		eventually(t, "one leads and all are ready", func() bool {
+		must.Eventually(t, "one leads and all are ready", func() bool {
 			l, rest = nil, nil
 			ready := true
 			for _, c := range group {
@@ -90,7 +91,7 @@ func TestThreeMasters(t *testing.T) {
 	l, rest := leads()
 	l.mount(t, "/m", "mem://a", nil)
 	for _, c := range rest {
-		eventually(t, "a follower names the leader", func() bool {
+		must.Eventually(t, "a follower names the leader", func() bool {
 			_, err := c.stat(t, "/m/f")
 			var nl *rpcerr.NotLeader
 			return errors.As(err, &nl) && nl.Leader == l.m.raft.GRPC

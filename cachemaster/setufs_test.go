@@ -12,6 +12,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 )
 
 func (c *cluster) set(t *testing.T, p, key string, options map[string]string) (*api.SetUFSReply, error) {
@@ -179,7 +180,7 @@ func TestSetUFSWaitsForWorkers(t *testing.T) {
 		version := uint64(i + 2)
 		var wg sync.WaitGroup
 		wg.Go(func() {
-			eventually(t, "the table has changed", func() bool { return c.m.store.State().MountsVersion == version })
+			must.Eventually(t, "the table has changed", func() bool { return c.m.store.State().MountsVersion == version })
 			for _, id := range tc.takes {
 				beat(id, version)
 			}

@@ -15,6 +15,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 )
 
 // seeingWorker looks at under-stores and tells its figures, as older ones do not.
@@ -91,9 +92,9 @@ func TestStatusNamesTroubles(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{"/a master " + c.m.raft.ID() + ": list mem://a: connection refused", "/a worker w1: the key is unknown"}
-	eventually(t, "the status names both", func() bool { return cmp.Equal(status(), want) })
+	must.Eventually(t, "the status names both", func() bool { return cmp.Equal(status(), want) })
 	store.Fail(nil)
-	eventually(t, "the master is served again", func() bool { return !slices.Contains(status(), want[0]) })
+	must.Eventually(t, "the master is served again", func() bool { return !slices.Contains(status(), want[0]) })
 }
 
 // TestFollowersNameTheLeadersTroubles: whoever answers a status knows them.
@@ -106,7 +107,7 @@ func TestFollowersNameTheLeadersTroubles(t *testing.T) {
 	g.stores["a"].Fail(errs.E(errs.Unavailable, "", "", errors.New("connection refused")))
 	_, _ = l.stat(t, "/a/f") // which fails
 	for i, c := range g.up {
-		eventually(t, fmt.Sprintf("master %d names it, and %d leads", i, n), func() bool {
+		must.Eventually(t, fmt.Sprintf("master %d names it, and %d leads", i, n), func() bool {
 			s, err := c.status.Status(t.Context(), &api.StatusRequest{})
 			return err == nil && cmp.Equal(told(s.GetUfsTroubles()), []string{"/a master " + l.m.raft.ID() + ": connection refused"})
 		})

@@ -12,6 +12,7 @@ import (
 	"millrace/block"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 )
 
 func TestNamespace(t *testing.T) {
@@ -291,7 +292,7 @@ func TestFillIsDiscarded(t *testing.T) {
 		_, err := c.ns.Stat(context.Background(), &api.StatRequest{Path: []byte("/m/f")}) //nolint:usetesting // outlives nothing
 		done <- err
 	}()
-	eventually(t, "the under-store is asked", func() bool { s, _ := old.Asked(); return s == 1 })
+	must.Eventually(t, "the under-store is asked", func() bool { s, _ := old.Asked(); return s == 1 })
 	if _, err := c.ufs.RemoveUFS(t.Context(), &api.RemoveUFSRequest{Path: []byte("/m")}); err != nil {
 		t.Fatal(err)
 	}
@@ -349,8 +350,8 @@ func TestNamesInUseStayFresh(t *testing.T) {
 	for i, early := range []time.Duration{90 * time.Second, 70 * time.Second, 70 * time.Second} {
 		s.Set("d/a", strings.Repeat("1", i+2))
 		c.clock.advance(early)
-		eventually(t, "the directory is listed again", func() bool { return c.m.ns.Figures().RefreshLists == int64(i+1) })
-		eventually(t, "the answer is new", func() bool {
+		must.Eventually(t, "the directory is listed again", func() bool { return c.m.ns.Figures().RefreshLists == int64(i+1) })
+		must.Eventually(t, "the answer is new", func() bool {
 			r, err := c.stat(t, "/s/d/a")
 			return err == nil && r.GetEntry().GetSize() == int64(i+2)
 		})

@@ -17,6 +17,7 @@ import (
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
+	"millrace/internal/must"
 	"millrace/internal/security"
 	"millrace/ufs"
 	"millrace/ufs/localfs"
@@ -68,7 +69,7 @@ func TestWritableUnderStore(t *testing.T) {
 		return warningWriter{s, w}, err
 	}
 	c := startWith(t, Deps{UFS: ufs.Registry{"file": open}, GRPC: listen(t), Raft: listen(t), DataDir: t.TempDir()}, testConfig())
-	eventually(t, "the master leads", func() bool { return c.m.Ready() == nil })
+	must.Eventually(t, "the master leads", func() bool { return c.m.Ready() == nil })
 	added, err := c.ufs.AddUFS(ctx, &api.AddUFSRequest{Path: []byte("/w"), Uri: "file://" + t.TempDir(), Options: writeThrough()})
 	if err != nil || !slices.Equal(added.GetWarnings(), []string{"no conditions"}) {
 		t.Fatalf("%v, %v", added, err)
@@ -91,14 +92,14 @@ func TestWritableUnderStore(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "all files are in notices", func() bool {
+	must.Eventually(t, "all files are in notices", func() bool {
 		paths, _ := c.m.store.State().Notices.Since(0)
 		return len(convert.DistinctPaths(paths)) == files+2
 	})
 	if more, notices := s.looks.Load()-looks, len(c.m.store.State().Notices.Log); more > 0 || notices > files/2 {
 		t.Errorf("%d looks and %d notices for %d files", more, notices, files)
 	}
-	eventually(t, "uploads are swept again and again", func() bool {
+	must.Eventually(t, "uploads are swept again and again", func() bool {
 		c.clock.advance(time.Hour)
 		return s.sweeps.Load() >= 2
 	})
@@ -119,7 +120,7 @@ func TestNewLeaderCoversLostNotices(t *testing.T) {
 	c.mount(t, "/w", "file://"+t.TempDir(), writeThrough())
 	g.stop(0)
 	c = g.start(0)
-	eventually(t, "the writable tree is posted", func() bool {
+	must.Eventually(t, "the writable tree is posted", func() bool {
 		_, trees := c.m.store.State().Notices.Since(0)
 		return slices.Equal(trees, []string{"/w"})
 	})
@@ -150,7 +151,7 @@ func TestWriteGrants(t *testing.T) {
 		return r.GetEntry()
 	}
 	var root *api.Entry // a store that is slow to answer leaves it without attributes
-	eventually(t, "the root has attributes", func() bool {
+	must.Eventually(t, "the root has attributes", func() bool {
 		root = entry(g.cluster, "/w")
 		return root.GetAttr() != nil
 	})
@@ -195,7 +196,7 @@ func TestBatchIsAuthorizedAndAuditedByFile(t *testing.T) {
 	wantKind(t, "a name outside of her grant", remove("one", "../b"), errs.Permission)
 	g.ok(nil, remove("one", "two", "stays"))
 	var log []byte
-	eventually(t, "the batch is in the audit log", func() bool {
+	must.Eventually(t, "the batch is in the audit log", func() bool {
 		log, _ = os.ReadFile(g.auditLog) // it may not be there yet
 		return strings.Count(string(log), `"RemoveFiles"`) == 2
 	})

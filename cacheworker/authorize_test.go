@@ -20,6 +20,7 @@ import (
 	"millrace/blockio"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
 	"millrace/internal/security/securitytest"
@@ -312,11 +313,11 @@ func TestExpiredPassEndsOpenHandles(t *testing.T) {
 		h := r.open(c, tk)
 		read := func() error { return r.read(c, tk, h, tk.Geometry().Whole()) }
 		life := time.Duration(0)
-		eventually(t, "a read by a short pass", func() bool {
+		must.Eventually(t, "a read by a short pass", func() bool {
 			life += 50 * time.Millisecond
 			return c.ShowPass(t.Context(), r.sign(r.master, life, "/a")) == nil && read() == nil
 		})
-		eventually(t, "its end", func() bool { return read() != nil })
+		must.Eventually(t, "its end", func() bool { return read() != nil })
 		r.expect("expired", false, read())
 		r.expect("renewed", true, errors.Join(c.ShowPass(t.Context(), r.pass("/a")), read()))
 	}

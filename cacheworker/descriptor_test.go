@@ -15,6 +15,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/ufs"
 )
 
@@ -206,7 +207,7 @@ func TestReadVStartsAllRanges(t *testing.T) {
 		_, err := r.conn.ReadV(ctx, h, ranges, blockio.ReadOptions{})
 		done <- err
 	}()
-	eventually(t, "requests for all ranges", func() bool { return asked.Load() == 8*block.PageSize })
+	must.Eventually(t, "requests for all ranges", func() bool { return asked.Load() == 8*block.PageSize })
 	release()
 	if err := <-done; err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/size"
 	"millrace/tier"
 )
@@ -127,7 +128,7 @@ func TestReadInPlaceAsItArrives(t *testing.T) {
 			t.Errorf("all of it: in place %t, %v", was, err)
 		}
 	})
-	eventually(t, "the flight", func() bool { return r.store.open() > 0 })
+	must.Eventually(t, "the flight", func() bool { return r.store.open() > 0 })
 	q, err := r.reader(tk)
 	if err != nil {
 		t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 )
 
 // wantResult checks how an item ended; errs.Unknown is well.
@@ -40,7 +41,7 @@ func TestBandwidthHoldsNobodyElse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "room for an item", func() bool { return r.tier.Status()[0].Used > 2*mib })
+	must.Eventually(t, "room for an item", func() bool { return r.tier.Status()[0].Used > 2*mib })
 	r.fetched(0, 0)
 	r.mustRead(a, a.Geometry().Whole())
 	r.mustRead(b, b.Geometry().Whole())

@@ -11,6 +11,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/cacheworker/internal/report/reporttest"
+	"millrace/internal/must"
 	"millrace/internal/size"
 )
 
@@ -56,7 +57,7 @@ func (p *pair) had(served, missing, failed int64) {
 	ended := func() int64 {
 		return c.origins.PeerServed.Load() + c.origins.PeerMissing.Load() + c.origins.PeerFailed.Load()
 	}
-	eventually(p.t, "the end of all requests to the other worker", func() bool { return ended() >= served+missing+failed })
+	must.Eventually(p.t, "the end of all requests to the other worker", func() bool { return ended() >= served+missing+failed })
 	if s, m, f := c.origins.PeerServed.Load(), c.origins.PeerMissing.Load(), c.origins.PeerFailed.Load(); s != served || m != missing || f != failed {
 		p.t.Errorf("requests to the other worker: %d served, %d missing, %d failed; want %d, %d, %d", s, m, f, served, missing, failed)
 	}
@@ -72,7 +73,7 @@ func TestPeerHasIt(t *testing.T) {
 			p.mustRead(tk, tk.Geometry().Whole())
 			p.fetched(0, 0)
 			mine, others := p.w.counters, p.other.w.counters
-			eventually(t, "the count of what the other worker sent", func() bool { // it is counted behind its last byte
+			must.Eventually(t, "the count of what the other worker sent", func() bool { // it is counted behind its last byte
 				return mine.origins.PeerBytes.Load() == length && others.peerSent.Load() == length
 			})
 			if n := others.bytesServed.Load(); n != length {

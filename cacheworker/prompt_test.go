@@ -6,6 +6,7 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -60,7 +61,7 @@ func TestPromptReads(t *testing.T) {
 			p := make([]byte, small.Length)
 			var crc uint32
 			var ok bool
-			eventually(t, "the small read", func() bool { // the fetch may still hold the file's lock
+			must.Eventually(t, "the small read", func() bool { // the fetch may still hold the file's lock
 				crc, ok = prompt.ReadNow(t.Context(), blockio.ReadRequest{Extent: small}, p)
 				return ok || !tc.want
 			})
@@ -117,12 +118,12 @@ func TestPromptReadsAhead(t *testing.T) {
 	p := make([]byte, 4096)
 	for off := int64(0); off < page.Length-8192; off += int64(len(p)) {
 		req := blockio.ReadRequest{Extent: block.Extent{Offset: off, Length: int64(len(p))}}
-		eventually(t, "the read to be answered at once", func() bool { // not while a fill begins, which was told to begin by the one before
+		must.Eventually(t, "the read to be answered at once", func() bool { // not while a fill begins, which was told to begin by the one before
 			_, ok := f.(blockio.Prompt).ReadNow(t.Context(), req, p) //nolint:forcetypeassert // a test
 			return ok
 		})
 	}
-	eventually(t, "something is fetched ahead", func() bool {
+	must.Eventually(t, "something is fetched ahead", func() bool {
 		gets, _ := r.store.fetched()
 		return gets > 0
 	})

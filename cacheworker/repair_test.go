@@ -11,6 +11,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/vfs"
 	"millrace/tier"
 	"millrace/ufs"
@@ -147,7 +148,7 @@ func TestRefetchComesLast(t *testing.T) {
 	third := r.store.put("third", "v1", 1000)
 	waiting := func(n int) {
 		t.Helper()
-		eventually(t, "as many wait as should", func() bool {
+		must.Eventually(t, "as many wait as should", func() bool {
 			return r.w.sem.Queued() == n
 		})
 	}
@@ -238,7 +239,7 @@ func TestReadsOverADyingDisk(t *testing.T) {
 	close(died)
 	readers.Wait()
 	state := func() string { return r.tier.Status()[0].State }
-	eventually(t, "the directory is out of service", func() bool {
+	must.Eventually(t, "the directory is out of service", func() bool {
 		return state() == tier.StateFailed && r.tier.Stats().CachedBytes == 0
 	})
 	for _, tk := range tickets {

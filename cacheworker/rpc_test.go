@@ -20,6 +20,7 @@ import (
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/report/reporttest"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
 	"millrace/internal/size"
@@ -30,21 +31,6 @@ import (
 // testTimeout bounds waits for what must happen: it only decides how long a broken
 // build takes to fail.
 const testTimeout = time.Minute
-
-// eventually waits until ok says so.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(testTimeout)
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("%s: not within %v", what, testTimeout)
-		}
-	}
-}
 
 // client is a connection of a master to the rig's worker.
 func (r *rig) client() api.WorkerServiceClient {
@@ -68,7 +54,7 @@ func TestWorkerAndMasters(t *testing.T) {
 		noMounts: true, masters: []string{gone.Addr().String(), reporttest.Serve(t, leader), reporttest.Serve(t, follower)},
 		cfg: func(c *Config) { c.KeepUnbound = size.Duration(time.Millisecond) },
 	})
-	eventually(t, "ready", func() bool { return r.w.Ready() == nil })
+	must.Eventually(t, "ready", func() bool { return r.w.Ready() == nil })
 	if id, err := LoadIdentity(r.data); err != nil || id.ClusterID != "C1" || id.WorkerID != r.w.ID() {
 		t.Errorf("identity %+v, %v", id, err)
 	}
@@ -90,14 +76,14 @@ func TestWorkerAndMasters(t *testing.T) {
 	// Both masters learn of the blocks.
 	want := reporttest.BlockMap(r.tier.Blocks())
 	for _, m := range []*reporttest.Master{leader, follower} {
-		eventually(t, "block map", func() bool { return maps.Equal(want, m.BlockMap()) })
+		must.Eventually(t, "block map", func() bool { return maps.Equal(want, m.BlockMap()) })
 	}
-	eventually(t, "counters", func() bool {
+	must.Eventually(t, "counters", func() bool {
 		var c *api.Counters
 		leader.Set(func() { c = leader.LastBeat.GetCounters() })
 		return c.GetBytesServed() == 3*mib && c.GetUfsBytesRead() == 3*mib && c.GetUfsRequests()["get"] >= 1 && c.GetPageMisses() >= 1
 	})
-	eventually(t, "placement", func() bool {
+	must.Eventually(t, "placement", func() bool {
 		var p uint64
 		leader.Set(func() { p = leader.LastBeat.GetPlacementEpoch() })
 		return p == 4
@@ -105,9 +91,9 @@ func TestWorkerAndMasters(t *testing.T) {
 
 	// A mount that is removed takes its pages along, when its time is over.
 	leader.Set(func() { leader.Mounts = &api.Mounts{Version: 3} })
-	eventually(t, "drop", func() bool { _, n := r.tier.Cached(tk.FileID); return n == 0 })
+	must.Eventually(t, "drop", func() bool { _, n := r.tier.Cached(tk.FileID); return n == 0 })
 	for _, m := range []*reporttest.Master{leader, follower} {
-		eventually(t, "empty block map", func() bool { return len(m.BlockMap()) == 0 })
+		must.Eventually(t, "empty block map", func() bool { return len(m.BlockMap()) == 0 })
 	}
 	if _, err := r.w.Open(t.Context(), tk); !errors.Is(err, errs.NotFound) {
 		t.Errorf("a removed mount: %v", err)
@@ -128,12 +114,12 @@ func TestServesWithoutAMaster(t *testing.T) {
 func TestForeignMasterIsRefused(t *testing.T) {
 	m := reporttest.NewMaster()
 	first := newRig(t, rigOptions{masters: []string{reporttest.Serve(t, m)}})
-	eventually(t, "ready", func() bool { return first.w.Ready() == nil })
+	must.Eventually(t, "ready", func() bool { return first.w.Ready() == nil })
 	first.stop()
 	other := reporttest.NewMaster()
 	other.Cluster = "C2"
 	r := newRig(t, rigOptions{old: first, masters: []string{reporttest.Serve(t, other)}})
-	eventually(t, "contact", func() bool { return other.Count(&other.Beats) > 2 })
+	must.Eventually(t, "contact", func() bool { return other.Count(&other.Beats) > 2 })
 	if r.w.Ready() == nil || other.Count(&other.Registers) != 0 || other.Count(&other.Reports) != 0 {
 		t.Errorf("a master of another cluster was taken: ready %v", r.w.Ready())
 	}
@@ -282,7 +268,7 @@ func TestLoadAndReadShareFlights(t *testing.T) {
 	<-started
 	read, h := make(chan error, 1), r.open(r.conn, tk)
 	go func() { read <- r.read(r.conn, tk, h, tk.Geometry().Whole()) }()
-	eventually(t, "the reader hurries the load's flight", func() bool {
+	must.Eventually(t, "the reader hurries the load's flight", func() bool {
 		flights := r.w.fetcher.InFlight(tk.FileID)
 		return len(flights) == 1 && flights[0].Priority == admit.Read
 	})
@@ -378,7 +364,7 @@ func TestStopTellsTheMasters(t *testing.T) {
 		c.ReportInterval = size.Duration(time.Minute) // nothing but a stop brings a delta
 		c.DrainTimeout = size.Duration(100 * time.Millisecond)
 	}})
-	eventually(t, "the first full reports", func() bool { return m.Count(&m.Fulls) == 1 && down.Count(&down.Fulls) == 1 })
+	must.Eventually(t, "the first full reports", func() bool { return m.Count(&m.Fulls) == 1 && down.Count(&down.Fulls) == 1 })
 	down.Set(func() { down.Down = true })
 	tk := r.store.put("f", "v1", 3*mib)
 	r.mustRead(tk, tk.Geometry().Whole())
@@ -488,12 +474,12 @@ func TestRestartUnderAReader(t *testing.T) {
 	old := first
 	for range 3 {
 		before := rounds.Load()
-		eventually(t, "reads", func() bool { return rounds.Load() > before+25 })
+		must.Eventually(t, "reads", func() bool { return rounds.Load() > before+25 })
 		old.stop()
 		old = newRig(t, rigOptions{old: old})
 	}
 	before := rounds.Load()
-	eventually(t, "reads after the restarts", func() bool { return rounds.Load() > before+25 })
+	must.Eventually(t, "reads after the restarts", func() bool { return rounds.Load() > before+25 })
 	close(stop)
 	if err := <-ended; err != nil {
 		t.Errorf("a reader got %v", err)

@@ -13,6 +13,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/tier"
 	"millrace/ufs"
 )
@@ -76,7 +77,7 @@ func TestShareOfQuotasIsKept(t *testing.T) {
 
 func TestRefresh(t *testing.T) {
 	p := newPair(t)
-	eventually(t, "ready", func() bool { return p.w.Ready() == nil })
+	must.Eventually(t, "ready", func() bool { return p.w.Ready() == nil })
 	same, changed, gone, denied := p.put("d/same", 10), p.put("d/changed", 10), p.put("d/gone", 10), p.put("d/denied", 10)
 	for _, tk := range []*block.Ticket{same, changed, gone, denied} {
 		p.mustRead(tk, tk.Geometry().Whole())
@@ -94,7 +95,7 @@ func TestRefresh(t *testing.T) {
 	})
 	p.rule(1, map[string]string{"expire": "1d", "then": "refresh"})
 	c := p.w.counters
-	eventually(t, "one file of each kind", func() bool {
+	must.Eventually(t, "one file of each kind", func() bool {
 		return c.expiredRenewed.Load()*c.expiredReplaced.Load()*c.expiredFreed.Load()*c.expiredFailed.Load() == 1
 	})
 	p.fetched(0, 0)
@@ -102,7 +103,7 @@ func TestRefresh(t *testing.T) {
 		t.Errorf("not all is where it belongs: %v", got)
 	}
 	p.rule(2, map[string]string{"expire": "1d"})
-	eventually(t, "what was not renewed is freed", func() bool { return !p.holds(denied) })
+	must.Eventually(t, "what was not renewed is freed", func() bool { return !p.holds(denied) })
 	if !p.holds(same) {
 		t.Error("a file that was renewed is freed")
 	}

@@ -13,6 +13,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/size"
 	"millrace/ufs"
 )
@@ -93,7 +94,7 @@ func TestAnswersWhileBytesArrive(t *testing.T) {
 	to := &sink{}
 	done := make(chan error, 1)
 	go func() { done <- f.Read(t.Context(), blockio.ReadRequest{Extent: tk.Geometry().Whole()}, to) }()
-	eventually(t, "the first pages", func() bool { return int64(len(to.bytes())) == early })
+	must.Eventually(t, "the first pages", func() bool { return int64(len(to.bytes())) == early })
 	select {
 	case err := <-done:
 		t.Fatalf("the read ended early: %v", err)
@@ -127,7 +128,7 @@ func TestReadAheadInFlight(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "what is under way", func() bool { return r.store.open() == 0 })
+	must.Eventually(t, "what is under way", func() bool { return r.store.open() == 0 })
 	asked, release := r.store.hold(t, everything)
 	done := make(chan error, 1)
 	go func() {
@@ -139,7 +140,7 @@ func TestReadAheadInFlight(t *testing.T) {
 		}
 		done <- nil
 	}()
-	eventually(t, "8 MiB in flight for one reader", func() bool { return asked.Load() >= 8*mib })
+	must.Eventually(t, "8 MiB in flight for one reader", func() bool { return asked.Load() >= 8*mib })
 	if n := asked.Load(); n > int64(DefaultConfig().ReadaheadMax)+2*mib {
 		t.Errorf("%d bytes are asked for", n)
 	}
@@ -169,7 +170,7 @@ func TestBytesInFlightAreBounded(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "readers wait", func() bool {
+	must.Eventually(t, "readers wait", func() bool {
 		return r.w.sem.Queued() > 30
 	})
 	if n := asked.Load(); n == 0 || n > bound {
@@ -226,7 +227,7 @@ func TestReadsGoBeforeLoadsBeforeRepairs(t *testing.T) {
 				read(tk, blockio.PriorityRead)
 			}
 		})
-		eventually(t, name+" waits", func() bool {
+		must.Eventually(t, name+" waits", func() bool {
 			return r.w.sem.Queued() == i+1
 		})
 	}
@@ -260,7 +261,7 @@ func TestFrozenStoreDelaysNobodyElse(t *testing.T) {
 		h := r.open(r.conn, tk)
 		g.Go(func() { _, _ = r.conn.ReadAt(ctx, h, make([]byte, tk.Length), 0, blockio.ReadOptions{}) })
 	}
-	eventually(t, "readers of the frozen mount wait", func() bool {
+	must.Eventually(t, "readers of the frozen mount wait", func() bool {
 		return r.w.sem.Queued() > 30
 	})
 	r.mustRead(cached, cached.Geometry().Whole())
@@ -352,11 +353,11 @@ func TestUnkeptReadersShare(t *testing.T) {
 		_, err := r.conn.ReadAt(ctx, h, make([]byte, tk.Length), 0, blockio.ReadOptions{})
 		gone <- err
 	}()
-	eventually(t, "the first asks", func() bool { return asked.Load() > 0 })
+	must.Eventually(t, "the first asks", func() bool { return asked.Load() > 0 })
 	for range readers {
 		go func() { read <- r.read(r.conn, tk, h, block.Extent{Offset: 1000, Length: 100_000}) }()
 	}
-	eventually(t, "all share", func() bool {
+	must.Eventually(t, "all share", func() bool {
 		all := r.w.fetcher.InFlight(tk.FileID)
 		return len(all) == 1 && all[0].Bypass == readers+1
 	})
@@ -391,7 +392,7 @@ func TestUnkeptReadersShare(t *testing.T) {
 		t.Errorf("the last one that gave up got %v", err)
 	}
 	<-canceled
-	eventually(t, "nothing is left", func() bool {
+	must.Eventually(t, "nothing is left", func() bool {
 		return len(r.w.fetcher.InFlight(tk.FileID)) == 0
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"millrace/block"
 	"millrace/cacheworker/internal/report/reporttest"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/ufs"
 )
 
@@ -85,7 +86,7 @@ func TestRefusedKeys(t *testing.T) {
 		master.Set(func() { list = master.LastBeat.GetUfsTroubles() })
 		return list
 	}
-	eventually(t, "the master hears of it", func() bool {
+	must.Eventually(t, "the master hears of it", func() bool {
 		list := troubles()
 		return len(list) == 1 && list[0].GetMountId() == testMount && strings.Contains(list[0].GetReason(), "the key is unknown")
 	})
@@ -94,7 +95,7 @@ func TestRefusedKeys(t *testing.T) {
 		t.Errorf("ready: %v", err)
 	}
 	r.store.setBefore(nil)
-	eventually(t, "the master hears that it is over", func() bool { return len(troubles()) == 0 })
+	must.Eventually(t, "the master hears that it is over", func() bool { return len(troubles()) == 0 })
 	if begins, ends := log.with("does not serve this process"), log.with("serves this process again"); begins != 1 || ends != 1 {
 		t.Errorf("the log has %d lines for the begin, %d for the end, want one each", begins, ends)
 	}

@@ -11,6 +11,7 @@ import (
 	"millrace/api"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/security"
 	"millrace/ufs"
 )
@@ -81,7 +82,7 @@ func TestRecoveryShowsWhatMayBeWritten(t *testing.T) {
 	}
 	alice, bob, list := as("/a"), as("/b"), &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_LIST, Length: 4096}
 	alice(&api.DraftRequest{Op: api.DraftOp_DRAFT_OP_DISCARD, Path: []byte("/a/f"), Recover: true}, "secret")
-	eventually(t, "the file is kept", func() bool { return len(alice(list, "").GetRecovery()) == 1 })
+	must.Eventually(t, "the file is kept", func() bool { return len(alice(list, "").GetRecovery()) == 1 })
 	if got := bob(list, "").GetRecovery(); len(got) > 0 {
 		t.Errorf("bob is shown %v", got)
 	}

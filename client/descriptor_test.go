@@ -16,6 +16,7 @@ import (
 	"millrace/blockio"
 	"millrace/client/internal/workertest"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 )
 
 // localWorker is a fake worker of this host that hands out descriptors.
@@ -497,5 +498,5 @@ func isKept(c *Client, id block.FileID) bool {
 // awaitBackground waits until the client has no background work.
 func awaitBackground(t *testing.T, c *Client) {
 	t.Helper()
-	eventually(t, "the end of the background work", func() bool { return len(c.tasks.slots) == 0 })
+	must.Eventually(t, "the end of the background work", func() bool { return len(c.tasks.slots) == 0 })
 }

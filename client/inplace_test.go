@@ -19,6 +19,7 @@ import (
 	"millrace/client/internal/shortcircuit"
 	"millrace/client/internal/workertest"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 )
 
 const fillingBase = 4096
@@ -110,7 +111,7 @@ func openFilling(t *testing.T, c *Client, path string, want []byte) *File {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = f.Close() })
-	eventually(t, "the local file", func() bool {
+	must.Eventually(t, "the local file", func() bool {
 		check(t, f, want, 0, shortcircuit.MinLend) // the first may come before the members are known
 		d := f.local.Partial(shortcircuit.MinLend)
 		return d != nil && d.Close() == nil
@@ -174,7 +175,7 @@ func TestReadInPlace(t *testing.T) {
 	if n := c.cfg.descriptorLimit() - c.local.Free(); n != 0 {
 		t.Errorf("the places of %d descriptors are taken", n)
 	}
-	eventually(t, "no descriptor is open", func() bool { return filesOpen(t, w.name(tk)) == 0 })
+	must.Eventually(t, "no descriptor is open", func() bool { return filesOpen(t, w.name(tk)) == 0 })
 }
 
 // The worker's local file is another one by now, or does not give its bytes.
@@ -230,7 +231,7 @@ func TestNoLocalFile(t *testing.T) {
 				check(t, f, workertest.BytesOf(tk), 0, shortcircuit.MinLend)
 			}
 			if tt.asks > 0 {
-				eventually(t, "the question", func() bool {
+				must.Eventually(t, "the question", func() bool {
 					check(t, f, workertest.BytesOf(tk), 0, shortcircuit.MinLend)
 					return w.given.Load() > 0
 				})
@@ -277,7 +278,7 @@ func TestCloseUnderReadsInPlace(t *testing.T) {
 				}
 			})
 		}
-		eventually(t, "reads", func() bool { return reads.Load() > 20 })
+		must.Eventually(t, "reads", func() bool { return reads.Load() > 20 })
 		if err := f.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -286,24 +287,7 @@ func TestCloseUnderReadsInPlace(t *testing.T) {
 	if w.placed.Load() == 0 {
 		t.Error("no read was told of")
 	}
-	eventually(t, "all descriptors to be closed", func() bool { return filesOpen(t, w.name(tk)) == 0 })
-}
-
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	if !soon(ok) {
-		t.Fatalf("%s: not within a minute", what)
-	}
-}
-
-// soon waits for ok to hold, and reports whether it came to that within a minute.
-func soon(ok func() bool) bool {
-	for began := time.Now(); !ok(); time.Sleep(time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			return false
-		}
-	}
-	return true
+	must.Eventually(t, "all descriptors to be closed", func() bool { return filesOpen(t, w.name(tk)) == 0 })
 }
 
 // filesOpen returns how many descriptors of this process are of name.

@@ -16,6 +16,7 @@ import (
 	"millrace/blockio"
 	"millrace/client/internal/shortcircuit"
 	"millrace/client/internal/workertest"
+	"millrace/internal/must"
 )
 
 // wantLoan reads from where the loan says that n bytes are.
@@ -85,7 +86,7 @@ func TestReadOrLend(t *testing.T) {
 	wantLoan(t, l, want[5:][:len(p)])
 	l.Release()
 	// The worker, in this process too, closes its own behind the answer.
-	eventually(t, "no descriptor is open", func() bool { return filesOpen(t, filepath.Join(w.dir, tk.FileID.String())) == 0 })
+	must.Eventually(t, "no descriptor is open", func() bool { return filesOpen(t, filepath.Join(w.dir, tk.FileID.String())) == 0 })
 }
 
 // Bytes of a file that still fills are lent as well.
@@ -100,7 +101,7 @@ func TestReadOrLendFilling(t *testing.T) {
 	wantLoan(t, l, workertest.BytesOf(tk)[12_345:][:shortcircuit.MinLend])
 	l.Release()
 	// The worker, in this process too, closes its own behind the answer.
-	eventually(t, "no descriptor is open", func() bool { return filesOpen(t, w.name(tk)) == 0 })
+	must.Eventually(t, "no descriptor is open", func() bool { return filesOpen(t, w.name(tk)) == 0 })
 }
 
 // Who gets too little by a loan reads again: the bytes come from the worker, and the
@@ -165,7 +166,7 @@ func TestUseDescriptorOfAnother(t *testing.T) {
 	}
 	c.local.Close() // closes only the descriptors that nobody uses
 	// The worker, in this process too, closes its own behind the answer.
-	eventually(t, "no descriptor is open", func() bool { return filesOpen(t, filepath.Join(w.dir, a.FileID.String())) == 0 })
+	must.Eventually(t, "no descriptor is open", func() bool { return filesOpen(t, filepath.Join(w.dir, a.FileID.String())) == 0 })
 }
 
 // A worker wants a file back while it is lent: nobody gets it anew behind the last
@@ -191,7 +192,7 @@ func TestLoanOfARecalledFile(t *testing.T) {
 	if isKept(c, tk.FileID) {
 		t.Error("it is kept though the worker wants it back")
 	}
-	eventually(t, "it is closed", func() bool { return filesOpen(t, filepath.Join(w.dir, tk.FileID.String())) == 0 })
+	must.Eventually(t, "it is closed", func() bool { return filesOpen(t, filepath.Join(w.dir, tk.FileID.String())) == 0 })
 }
 
 // Files are closed while others read by loans of them.
@@ -233,7 +234,7 @@ func TestCloseUnderLoans(t *testing.T) {
 	}
 	c.local.Close() // closes only the descriptors that nobody uses
 	// The worker, in this process too, closes its own behind the answer.
-	eventually(t, "no descriptor is open", func() bool { return filesOpen(t, filepath.Join(w.dir, tk.FileID.String())) == 0 })
+	must.Eventually(t, "no descriptor is open", func() bool { return filesOpen(t, filepath.Join(w.dir, tk.FileID.String())) == 0 })
 }
 
 // openLocal opens a file whose reads use a descriptor.
@@ -252,7 +253,7 @@ func openLocal(t *testing.T, c *Client, path string) *File {
 // longer than a client waits at once.
 func useLocal(t *testing.T, f *File) {
 	t.Helper()
-	eventually(t, "the descriptor", func() bool {
+	must.Eventually(t, "the descriptor", func() bool {
 		d, err := f.Descriptor(t.Context())
 		if err == nil {
 			f.UseDescriptor(d)

@@ -19,6 +19,7 @@ import (
 	"millrace/block"
 	"millrace/client/internal/workertest"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/size"
 )
 
@@ -328,7 +329,7 @@ func TestMembershipIsFollowedOverMasters(t *testing.T) {
 		m.tell(func(m *api.Membership) {
 			m.Placement.Workers = []*api.PlacedWorker{{Id: "w", Weight: uint64(capacity)}}
 		})
-		eventually(t, "the next membership", func() bool { return cl.CacheCapacity() == capacity })
+		must.Eventually(t, "the next membership", func() bool { return cl.CacheCapacity() == capacity })
 	}
 	grow(first, 1)
 	grow(first, 2)

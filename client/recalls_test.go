@@ -10,6 +10,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 )
 
 // recallingWorker is a localWorker that wants descriptors back.
@@ -66,7 +67,7 @@ func TestRecallsAreAskedFor(t *testing.T) {
 	if r := <-heard; r.All || !slices.Equal(r.Files, []block.FileID{id}) {
 		t.Errorf("heard %+v, want one file", r)
 	}
-	eventually(t, "the report of the use", func() bool { return w.touchesOf(id) == 1 })
+	must.Eventually(t, "the report of the use", func() bool { return w.touchesOf(id) == 1 })
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.since != 7 {

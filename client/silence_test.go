@@ -8,6 +8,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/internal/must"
 	"millrace/internal/size"
 )
 
@@ -84,7 +85,7 @@ func TestMembershipLeavesASilentMaster(t *testing.T) {
 	freeze(t, old)
 	next.tell(func(m *api.Membership) { m.Workers = []*api.WorkerInfo{{Id: "w", State: "lost"}} })
 	// On a busy machine the first one may seem silent before, and be heard again.
-	eventually(t, "what the other master tells", func() bool {
+	must.Eventually(t, "what the other master tells", func() bool {
 		now, _ := c.router.WorkerIDs(t.Context())
 		return slices.Equal(now, []block.WorkerID{"w"})
 	})

@@ -13,19 +13,13 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/vfs"
 	"millrace/test/disk"
 )
 
 const id, otherID = "AAAAAAAAAAAAAAAA", "BBBBBBBBBBBBBBBB"
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func inMemory() Config {
 	return Config{FS: vfs.NewMem(1<<30, 100), Dir: "/drafts", Capacity: 1 << 20, BootID: "first"}
@@ -35,7 +29,7 @@ func create(t *testing.T, cfg Config, baseLength int) (*Store, *Draft) {
 	t.Helper()
 	s, _ := Open(cfg)
 	d, err := s.Create(id, int64(baseLength), []byte("note"))
-	must(t, err)
+	must.OK(t, err)
 	return s, d
 }
 
@@ -78,16 +72,16 @@ func TestModel(t *testing.T) {
 			if rnd.IntN(5) == 0 {
 				s, d = reopen(t, cfg)
 			}
-			must(t, errors.Join(change(), earlier()))
+			must.OK(t, errors.Join(change(), earlier()))
 			earlier = change
 			from := rnd.IntN(len(want)/2 + 1)
 			got := bytes.Repeat([]byte{1}, len(want)-from)
-			must(t, d.Read(got, int64(from), bytes.NewReader(base)))
+			must.OK(t, d.Read(got, int64(from), bytes.NewReader(base)))
 			if d.State().Size != int64(len(want)) || !bytes.Equal(got, want[from:]) {
 				t.Fatalf("seed %d, change %d: other bytes", seed, number)
 			}
 		}
-		must(t, d.Remove())
+		must.OK(t, d.Remove())
 		if names, _ := cfg.FS.ReadDir(cfg.Dir); s.Used() != 0 || len(names) != 0 {
 			t.Fatalf("%d bytes and %v are left", s.Used(), names)
 		}
@@ -105,7 +99,7 @@ func TestPowerCutLosesTheBytesAndKeepsTheNote(t *testing.T) {
 	for seed := range uint64(20) {
 		cfg := inMemory()
 		_, d := create(t, cfg, 0)
-		must(t, errors.Join(cfg.FS.SyncDir("/"), d.SetNote([]byte("upload")), d.Write(1, []byte("x"), 0)))
+		must.OK(t, errors.Join(cfg.FS.SyncDir("/"), d.SetNote([]byte("upload")), d.Write(1, []byte("x"), 0)))
 		cfg.FS, cfg.BootID = cfg.FS.(*vfs.MemFS).Crash(seed), "second"
 		_, d = reopen(t, cfg)
 		if err := d.Read(make([]byte, 1), 0, nil); !errors.Is(err, ErrLost) || string(d.State().Note) != "upload" {
@@ -117,11 +111,11 @@ func TestPowerCutLosesTheBytesAndKeepsTheNote(t *testing.T) {
 func TestCapacity(t *testing.T) {
 	_, d := create(t, inMemory(), 0)
 	p := make([]byte, 600<<10)
-	must(t, errors.Join(d.Write(1, p, 0), d.Write(2, p, 0)))
+	must.OK(t, errors.Join(d.Write(1, p, 0), d.Write(2, p, 0)))
 	if err := d.Write(3, p, 1<<20); !errors.Is(err, errs.NoSpace) {
 		t.Fatal(err)
 	}
-	must(t, errors.Join(d.Truncate(3, 0), d.Write(4, p, 1<<20)))
+	must.OK(t, errors.Join(d.Truncate(3, 0), d.Write(4, p, 1<<20)))
 }
 
 func TestJournalStaysShort(t *testing.T) {
@@ -129,13 +123,13 @@ func TestJournalStaysShort(t *testing.T) {
 	_, d := create(t, cfg, 3)
 	const writes = journalSlack/recordFixed + 100
 	for i := range uint64(writes) {
-		must(t, d.Write(i+1, []byte("x"), 1))
+		must.OK(t, d.Write(i+1, []byte("x"), 1))
 	}
-	must(t, d.Close())
+	must.OK(t, d.Close())
 	_, d = reopen(t, cfg)
 	defer d.Close()
 	got := make([]byte, 3)
-	must(t, d.Read(got, 0, bytes.NewReader([]byte("abc"))))
+	must.OK(t, d.Read(got, 0, bytes.NewReader([]byte("abc"))))
 	if s := d.State(); string(got) != "axc" || s.Number != writes || string(s.Note) != "note" || d.logged > journalSlack/2 {
 		t.Errorf("%q, %+v, a journal of %d bytes", got, s, d.logged)
 	}
@@ -150,7 +144,7 @@ func TestFreeze(t *testing.T) {
 		"grown":       func(d *Draft) error { return d.Truncate(3, 1<<20) },
 	} {
 		_, d := create(t, inMemory(), 0)
-		must(t, errors.Join(d.Write(1, data[:7], 0), d.Write(2, data[7:], 7), spoil(d)))
+		must.OK(t, errors.Join(d.Write(1, data[:7], 0), d.Write(2, data[7:], 7), spoil(d)))
 		_, crcs, ok := d.Freeze()
 		if ok != (name == "") || ok && !slices.Equal(crcs, []uint32{block.Checksum(data[:block.PageSize]), block.Checksum(data[block.PageSize:])}) {
 			t.Errorf("%s: %x, %v", name, crcs, ok)
@@ -162,7 +156,7 @@ func TestFailedDiskTakesNoDrafts(t *testing.T) {
 	cfg := inMemory()
 	cfg.FS = vfs.Faulty(cfg.FS, vfs.Rule{Ops: []string{"sync"}, Nth: 1, Err: "EIO"})
 	s, d := create(t, cfg, 0)
-	must(t, d.Write(1, []byte("x"), 0))
+	must.OK(t, d.Write(1, []byte("x"), 0))
 	first, second := d.Read(make([]byte, 1), 0, nil), d.Read(make([]byte, 1), 0, nil)
 	_, third := s.Create(otherID, 0, nil)
 	for i, err := range []error{first, second, third} {
@@ -179,21 +173,21 @@ func TestRealDiskThatLosesWrites(t *testing.T) {
 	testenv.Require(t, testenv.Mounts)
 	dir := t.TempDir()
 	m, err := disk.NewThin(t.Context(), filepath.Join(dir, "back"), filepath.Join(dir, "disk"), 64<<20)
-	must(t, err)
+	must.OK(t, err)
 	defer m.Close()
 	_, d := create(t, Config{FS: vfs.OS(), Dir: m.Dir, Capacity: 64 << 20}, 0)
 	defer d.Close()
 	heal, err := m.LoseWrites()
-	must(t, err)
+	must.OK(t, err)
 	p := bytes.Repeat([]byte{1}, 8<<20)
-	must(t, d.Write(1, p, 0))
+	must.OK(t, d.Write(1, p, 0))
 	other, err := os.Open(d.name(dataSuffix))
-	must(t, err)
+	must.OK(t, err)
 	defer other.Close()
 	if other.Sync() == nil {
 		t.Error("the disk has lost nothing")
 	}
-	must(t, heal())
+	must.OK(t, heal())
 	if d.writeError() == nil {
 		t.Error("the failure went unnoticed")
 	}

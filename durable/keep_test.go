@@ -7,13 +7,14 @@ import (
 	"testing"
 
 	"millrace/block"
+	"millrace/internal/must"
 	"millrace/internal/vfs"
 )
 
 func wantBytes(t *testing.T, d *Draft, off int64, want []byte) {
 	t.Helper()
 	got := make([]byte, len(want))
-	must(t, d.Read(got, off, nil))
+	must.OK(t, d.Read(got, off, nil))
 	if !bytes.Equal(got, want) {
 		t.Fatalf("the draft has other bytes at %d", off)
 	}
@@ -27,13 +28,13 @@ func TestFreedPartsGiveTheirRoomBack(t *testing.T) {
 	data := func(i int) []byte { return bytes.Repeat([]byte{byte(i + 1)}, size) }
 	for i := range 10 {
 		e := block.Extent{Offset: int64(i) * size, Length: size}
-		must(t, d.Write(uint64(i+1), data(i), e.Offset))
+		must.OK(t, d.Write(uint64(i+1), data(i), e.Offset))
 		if i%9 != 0 {
 			freed = append(freed, Freed{e, string(rune('a' + i))})
-			must(t, d.Free(e, freed[i-1].Receipt))
+			must.OK(t, d.Free(e, freed[i-1].Receipt))
 		}
 	}
-	must(t, d.compact())
+	must.OK(t, d.compact())
 	for range 2 {
 		wantBytes(t, d, 0, data(0))
 		wantBytes(t, d, 9*size, data(9))
@@ -45,12 +46,12 @@ func TestFreedPartsGiveTheirRoomBack(t *testing.T) {
 		if _, _, whole := d.Freeze(); whole || !slices.Equal(d.State().Freed, freed) {
 			t.Errorf("whole: %t; freed: %v", whole, d.State().Freed)
 		}
-		must(t, d.Close())
+		must.OK(t, d.Close())
 		s, d = reopen(t, cfg)
 	}
-	must(t, errors.Join(d.Truncate(11, size), d.Write(12, data(3), size)))
+	must.OK(t, errors.Join(d.Truncate(11, size), d.Write(12, data(3), size)))
 	wantBytes(t, d, size, data(3))
-	if must(t, d.Remove()); s.Used() != 0 {
+	if must.OK(t, d.Remove()); s.Used() != 0 {
 		t.Errorf("%d bytes are taken", s.Used())
 	}
 }
@@ -61,7 +62,7 @@ func TestKeepIsCutOff(t *testing.T) {
 		cfg := inMemory()
 		faulty := vfs.Faulty(cfg.FS)
 		_, d := create(t, Config{FS: faulty, Dir: cfg.Dir, Capacity: cfg.Capacity, BootID: cfg.BootID}, 0)
-		must(t, d.Write(1, []byte("a day's log"), 0))
+		must.OK(t, d.Write(1, []byte("a day's log"), 0))
 		var rules []vfs.Rule
 		for i := range 20 {
 			rules = append(rules, vfs.Rule{Ops: []string{"rename", "remove", "write"}, Nth: n + i, Err: "EIO"})
@@ -81,7 +82,7 @@ func TestKeptDraftOutlivesAPowerCut(t *testing.T) {
 		mem := vfs.NewMem(1<<30, 100)
 		cfg := Config{FS: mem, Dir: "/drafts", Capacity: 1 << 20, BootID: "first"}
 		_, d := create(t, cfg, 0)
-		must(t, errors.Join(d.Write(1, []byte("a day's log"), 0), d.Keep([]byte("why"))))
+		must.OK(t, errors.Join(d.Write(1, []byte("a day's log"), 0), d.Keep([]byte("why"))))
 		cfg.FS, cfg.BootID = mem.Crash(seed), "second"
 		s, d := reopen(t, cfg)
 		wantBytes(t, d, 0, []byte("a day's log"))

@@ -16,6 +16,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -155,21 +156,7 @@ const timeout = time.Minute
 // await waits until ok holds.
 func (m *mounted) await(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	await(t, what, ok)
-}
-
-func await(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.After(timeout)
-	ticker := time.NewTicker(10 * time.Millisecond)
-	defer ticker.Stop()
-	for !ok() {
-		select {
-		case <-ticker.C:
-		case <-deadline:
-			t.Fatal(what, " does not come")
-		}
-	}
+	must.Eventually(t, what, ok)
 }
 
 // wait returns what Run returned.

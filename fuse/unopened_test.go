@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/block"
+	"millrace/internal/must"
 	"millrace/internal/testmode"
 )
 
@@ -272,7 +273,7 @@ func TestUnopenedStaysWhileItIsRead(t *testing.T) {
 	x, _ := f.lookup(t, rootID, "x")
 	v1 := c.bytesOf("/x")[:4096]
 	read := f.beginRead(x.NodeId)
-	await(t, "the first READ", func() bool { return c.reads.Load() == 1 })
+	must.Eventually(t, "the first READ", func() bool { return c.reads.Load() == 1 })
 	c.put("/x", 50_000, "v2")
 	f.entries.Drop("/x")
 	var attr gofuse.AttrOut
@@ -316,7 +317,7 @@ func TestUnopenedFirstReadsAgree(t *testing.T) {
 			if gone {
 				<-began
 			} else {
-				await(t, "the first READ", func() bool { return c.reads.Load() == 1 })
+				must.Eventually(t, "the first READ", func() bool { return c.reads.Load() == 1 })
 			}
 			c.mu.Lock()
 			c.stall = nil // for others
@@ -324,7 +325,7 @@ func TestUnopenedFirstReadsAgree(t *testing.T) {
 			c.mu.Unlock()
 			c.put("/x", 200_000, "v2")
 			fast := f.beginRead(x.NodeId)
-			await(t, "the READ that finds it gone", func() bool { return n.superseded.Load() || len(fast) > 0 })
+			must.Eventually(t, "the READ that finds it gone", func() bool { return n.superseded.Load() || len(fast) > 0 })
 			close(stall)
 			a, b := <-slow, <-fast
 			if gone {
@@ -483,5 +484,5 @@ func TestNoOpenReadsWhileTheKernelWaits(t *testing.T) {
 	case <-time.After(timeout):
 		t.Error("the READ waits for the kernel")
 	}
-	await(t, "the notice to the kernel", func() bool { return k.asked.Load() > 0 })
+	must.Eventually(t, "the notice to the kernel", func() bool { return k.asked.Load() > 0 })
 }

@@ -7,11 +7,11 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/vfs"
 	"millrace/test/disk"
@@ -54,16 +54,6 @@ func loseWrites(t *testing.T, m *disk.Thin, s *Store, files ...File) (heal func(
 		t.Helper()
 		if err := end(); err != nil {
 			t.Fatal(err)
-		}
-	}
-}
-
-// await waits until done.
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !done(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("in vain: %s", what)
 		}
 	}
 }
@@ -234,16 +224,16 @@ func TestLostWrites(t *testing.T) {
 			r := newReader(t, s, f, read)
 			unlock := r.lockInMemory()
 			run(t, s)
-			await(t, "a sync that fails", func() bool { r.check(); return s.Stats().IOErrors > 0 })
+			must.Eventually(t, "a sync that fails", func() bool { r.check(); return s.Stats().IOErrors > 0 })
 			r.check()
 			heal()
 			unlock()
-			await(t, "no suspect pages", func() bool { r.check(); ageSuspects(s); return !s.dirs[0].unproven.any() })
+			must.Eventually(t, "no suspect pages", func() bool { r.check(); ageSuspects(s); return !s.dirs[0].unproven.any() })
 			forget(t, s, f)
 			if !r.holds() {
 				t.Error("whoever has the file open reads other bytes")
 			}
-			await(t, "the file that way", func() bool {
+			must.Eventually(t, "the file that way", func() bool {
 				if r.check() {
 					return true
 				}
@@ -283,8 +273,8 @@ func TestLostWritesForgotten(t *testing.T) {
 			if !had {
 				fill(t, s, f) // as a worker does for a reader
 			}
-			await(t, "the right bytes for who has it open", r.holds)
-			await(t, "no suspect pages", func() bool { r.check(); return !s.dirs[0].unproven.any() })
+			must.Eventually(t, "the right bytes for who has it open", r.holds)
+			must.Eventually(t, "no suspect pages", func() bool { r.check(); return !s.dirs[0].unproven.any() })
 			if err := s.dirs[0].checkpoint(0); err != nil {
 				t.Fatal(err)
 			}
@@ -391,7 +381,7 @@ func TestLostWritesOfADeadRun(t *testing.T) {
 		t.Error("the wrong file is trusted")
 	}
 	run(t, s)
-	await(t, "no suspect pages", func() bool { return s.Stats().DoubtedPages == 0 })
+	must.Eventually(t, "no suspect pages", func() bool { return s.Stats().DoubtedPages == 0 })
 	if n := s.Stats().IOErrors; n > 0 {
 		t.Errorf("a disk that is well again counts %d errors", n)
 	}

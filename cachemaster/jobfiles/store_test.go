@@ -12,6 +12,7 @@ import (
 
 	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 )
 
 // master is a store that others reach directly, unless it answers with an error.
@@ -45,13 +46,6 @@ func three(t *testing.T) (a, b, c *master) {
 	return all[0], all[1], all[2]
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestListOutlivesDisks(t *testing.T) {
 	a, b, c := three(t)
 	var paths []string
@@ -64,26 +58,26 @@ func TestListOutlivesDisks(t *testing.T) {
 	}
 	b.err = nil
 	parts, err := a.PutList(t.Context(), paths)
-	must(t, err)
+	must.OK(t, err)
 
-	must(t, os.RemoveAll(string(a.Dir)))
+	must.OK(t, os.RemoveAll(string(a.Dir)))
 	b.err, c.err = errs.Unavailable, nil
 	if _, err := c.List(t.Context(), parts); errs.KindOf(err) != errs.Unavailable {
 		t.Errorf("while the one that has it is away: %v", err)
 	}
 	b.err = nil
 	st, later := &fsm.State{Jobs: map[string]fsm.Job{"J": {ID: "J", Spec: fsm.Spec{List: parts}}}}, time.Now().Add(2*grace)
-	must(t, c.Tend(t.Context(), st, later))
-	must(t, os.Truncate(filepath.Join(string(b.Dir), parts[1]), 100))
+	must.OK(t, c.Tend(t.Context(), st, later))
+	must.OK(t, os.Truncate(filepath.Join(string(b.Dir), parts[1]), 100))
 	if got, err := b.List(t.Context(), parts); err != nil || !slices.Equal(got, paths) {
 		t.Errorf("with a damaged part: %d paths, %v", len(got), err)
 	}
 
-	must(t, b.Tend(t.Context(), &fsm.State{}, later))
-	must(t, c.Tend(t.Context(), &fsm.State{}, time.Now()))
+	must.OK(t, b.Tend(t.Context(), &fsm.State{}, later))
+	must.OK(t, c.Tend(t.Context(), &fsm.State{}, time.Now()))
 	_, err = c.List(t.Context(), parts) // its job may be on its way
-	must(t, err)
-	must(t, c.Tend(t.Context(), &fsm.State{}, later))
+	must.OK(t, err)
+	must.OK(t, c.Tend(t.Context(), &fsm.State{}, later))
 	if _, err := a.List(t.Context(), parts); errs.KindOf(err) != errs.NotFound {
 		t.Errorf("a list that no job needs: %v", err)
 	}
@@ -92,7 +86,7 @@ func TestListOutlivesDisks(t *testing.T) {
 func TestOlderMasters(t *testing.T) {
 	a, b, c := three(t)
 	b.err, c.err = errs.Unsupported, errs.Unsupported
-	must(t, a.PutFailures(t.Context(), &fsm.Job{ID: "J"}, Failures{Told: Sequence{Tail: []Failure{{Path: "/a"}}}}))
+	must.OK(t, a.PutFailures(t.Context(), &fsm.Job{ID: "J"}, Failures{Told: Sequence{Tail: []Failure{{Path: "/a"}}}}))
 	if f, err := a.Failures(t.Context(), &fsm.Job{ID: "K", Files: fsm.Sums{Failed: 1}}); err != nil || f.Told.Len() != 0 {
 		t.Errorf("of a job that they ran: %v, %v", f, err)
 	}
@@ -124,21 +118,21 @@ func TestResume(t *testing.T) {
 			told = append(told, f.Path)
 		}
 	}
-	must(t, c.Flush(t.Context()))
+	must.OK(t, c.Flush(t.Context()))
 	j, f := &fsm.Job{ID: "J", Files: fsm.Sums{Failed: passed}}, c.Failures()
 	if n := len(f.Told.Tail) + len(f.Held.Tail); n != all-3*partNames {
 		t.Errorf("%d names are still in memory", n)
 	}
 	f.Passed = passed
-	must(t, a.PutFailures(t.Context(), j, f))
-	must(t, os.RemoveAll(string(a.Dir)))
+	must.OK(t, a.PutFailures(t.Context(), j, f))
+	must.OK(t, os.RemoveAll(string(a.Dir)))
 
 	c, err := b.Resume(t.Context(), j)
-	must(t, err)
+	must.OK(t, err)
 	for _, skip := range []int{0, 999, 2000, len(told), len(told) + 1001, passed} {
 		var got []fsm.Path
 		for f, err := range b.Each(t.Context(), skip, c.Failures().Told, c.Failures().Held) {
-			must(t, err)
+			must.OK(t, err)
 			got = append(got, f.Path)
 		}
 		if !slices.Equal(got, slices.Concat(told, held)[skip:]) {

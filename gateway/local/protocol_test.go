@@ -17,6 +17,7 @@ import (
 	"millrace/client"
 	"millrace/gateway/local/localtest"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 )
 
 // kindOfCall asks, and returns the kind of the error of the whole answer.
@@ -28,15 +29,6 @@ func kindOfCall(tb testing.TB, c *localtest.Conn, q any) string {
 		tb.Fatalf("%v: %v", q, err)
 	}
 	return e.Kind
-}
-
-func eventually(tb testing.TB, what string, condition func() bool) {
-	tb.Helper()
-	for end := time.Now().Add(30 * time.Second); !condition(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			tb.Fatalf("not in time: %s", what)
-		}
-	}
 }
 
 func TestHello(t *testing.T) {
@@ -348,7 +340,7 @@ func TestPrefetch(t *testing.T) {
 	f.add(t, "/cached", "1", pattern(3<<20, 1), dir)
 	c := serve(t, f).dial(t)
 	call(t, c, m{"op": "prefetch", "files": []m{{"path": "/none"}, {"path": "/small"}, {"path": "/large"}, {"path": "/cached"}}}, nil)
-	eventually(t, "both are fetched", func() bool {
+	must.Eventually(t, "both are fetched", func() bool {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		return f.reads == 3 && len(f.prepared) == 1
@@ -410,7 +402,7 @@ func TestWatch(t *testing.T) {
 	if err := slow.Send([]byte(`{"op":"hello"}`)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "nobody watches", func() bool {
+	must.Eventually(t, "nobody watches", func() bool {
 		g.watchers.mu.Lock()
 		defer g.watchers.mu.Unlock()
 		return len(g.watchers.all) == 0
@@ -425,14 +417,14 @@ func TestClientLeaves(t *testing.T) {
 	g := serve(t, f)
 	c := g.dial(t)
 	if !g.IdleSince().IsZero() {
-		eventually(t, "it is connected", func() bool { return g.IdleSince().IsZero() })
+		must.Eventually(t, "it is connected", func() bool { return g.IdleSince().IsZero() })
 	}
 	if err := c.Send([]byte(`{"op":"read","items":[{"path":"/a"}]}`)); err != nil {
 		t.Fatal(err)
 	}
 	<-f.hanged
 	c.Close()
-	eventually(t, "nobody is connected", func() bool { return !g.IdleSince().IsZero() })
+	must.Eventually(t, "nobody is connected", func() bool { return !g.IdleSince().IsZero() })
 }
 
 // The end of Run ends requests that wait.
@@ -461,7 +453,7 @@ func TestTooManyConnections(t *testing.T) {
 		t.Errorf("%+v, %v", a, err)
 	}
 	first.Close()
-	eventually(t, "a connection is accepted again", func() bool {
+	must.Eventually(t, "a connection is accepted again", func() bool {
 		_, err := g.dial(t).Call(m{"op": "hello"}, nil)
 		return err == nil
 	})
@@ -511,7 +503,7 @@ func TestLookahead(t *testing.T) {
 	}
 	c := serve(t, f).dial(t)
 	next := 0
-	eventually(t, "most files are known", func() bool {
+	must.Eventually(t, "most files are known", func() bool {
 		call(t, c, m{"op": "stat", "path": fmt.Sprintf("/d/%04d", next)}, nil)
 		next = (next + 1) % files
 		f.mu.Lock()

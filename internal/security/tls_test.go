@@ -19,16 +19,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"millrace/internal/access"
+	"millrace/internal/must"
 	"millrace/internal/security"
 	"millrace/internal/security/securitytest"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func says(t *testing.T, got any, want string) {
 	t.Helper()
@@ -42,7 +36,7 @@ func says(t *testing.T, got any, want string) {
 func serve(t *testing.T, last security.Transport, before ...security.Transport) (address string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	must.OK(t, err)
 	var wg sync.WaitGroup
 	t.Cleanup(func() { l.Close(); wg.Wait() })
 	wg.Go(func() {
@@ -92,7 +86,7 @@ func TestWhoGetsThrough(t *testing.T) {
 	cfg.Mode = security.Permissive
 	permissive := securitytest.Open(t, cfg, security.Master)
 	cfg = other.Config(security.Master, "x")
-	must(t, a.Trust(cfg.Dir))
+	must.OK(t, a.Trust(cfg.Dir))
 	stranger := securitytest.Open(t, cfg, security.Master)
 	cfg = a.Config(security.Client, "")
 	cfg.Cluster = "elsewhere"
@@ -143,7 +137,7 @@ func TestFilesChange(t *testing.T) {
 	cfg.Dir = t.TempDir()
 	server, peer := securitytest.Open(t, cfg, security.Master), first.Transport(security.Master, "peer")
 	address, authorities := serve(t, server), filepath.Join(cfg.Dir, security.AuthorityFile)
-	change := func(err error) { t.Helper(); must(t, err); server.Reload() }
+	change := func(err error) { t.Helper(); must.OK(t, err); server.Reload() }
 
 	ask := dial(t, security.Transport{}, address)
 	says(t, ask(), "served")
@@ -161,7 +155,7 @@ func TestFilesChange(t *testing.T) {
 	change(os.Chmod(filepath.Join(cfg.Dir, "master.key"), 0o640))
 	says(t, server.Warnings(), "has the mode 0640")
 
-	must(t, os.Remove(authorities))
+	must.OK(t, os.Remove(authorities))
 	change(second.Trust(cfg.Dir))
 	says(t, ask(), "cut")
 
@@ -178,7 +172,7 @@ func TestFilesChange(t *testing.T) {
 func TestWorkerIsNoMaster(t *testing.T) {
 	cfg := securitytest.New(t).Config(security.Worker, "w")
 	for _, kind := range []string{".crt", ".key"} {
-		must(t, os.Rename(filepath.Join(cfg.Dir, "worker"+kind), filepath.Join(cfg.Dir, "tls"+kind)))
+		must.OK(t, os.Rename(filepath.Join(cfg.Dir, "worker"+kind), filepath.Join(cfg.Dir, "tls"+kind)))
 	}
 	securitytest.Open(t, cfg, security.Worker)
 	_, err := security.Open(cfg, security.Master, slog.New(slog.DiscardHandler))
@@ -191,7 +185,7 @@ func TestPass(t *testing.T) {
 		worker := a.Transport(security.Worker, "w")
 		want := security.Pass{Rights: access.Rights{Name: "ann", Grants: []access.Grant{{Level: access.Read, Path: "/\xff"}}}, Expiry: time.Now().Add(security.PassLife)}
 		want.Rights.Grants = append(want.Rights.Grants, access.Grant{Level: access.Write, Path: "/w"})
-		sign := func(by security.Transport) []byte { b, err := by.SignPass(want); must(t, err); return b }
+		sign := func(by security.Transport) []byte { b, err := by.SignPass(want); must.OK(t, err); return b }
 		refusal := func(b []byte) error { _, err := worker.VerifyPass(b); return err }
 		pass := sign(a.Transport(security.Master, "m"))
 		if got, err := worker.VerifyPass(pass); err != nil || !cmp.Equal(got, want) {
@@ -204,7 +198,7 @@ func TestPass(t *testing.T) {
 			Expiry int64
 		}
 		_, err := asn1.Unmarshal(pass, &signed)
-		must(t, err)
+		must.OK(t, err)
 		if _, err := asn1.Unmarshal(signed.Content, &older); err != nil || len(older.Paths) != 2 || older.Expiry != want.Expiry.UnixMilli() {
 			t.Errorf("an older worker reads %+v, %v", older, err)
 		}
@@ -223,7 +217,7 @@ func TestPass(t *testing.T) {
 
 func TestLocalRoots(t *testing.T) {
 	root, outside := t.TempDir(), t.TempDir()
-	must(t, os.Symlink(outside, root+"/link"))
+	must.OK(t, os.Symlink(outside, root+"/link"))
 	cfg := securitytest.New(t).Config(security.Worker, "w")
 	cfg.LocalRoots = []string{root + "/"}
 	through := securitytest.Open(t, cfg, security.Worker)

@@ -10,13 +10,14 @@ import (
 	"testing"
 
 	"millrace/internal/daemon"
+	"millrace/internal/must"
 )
 
 // script returns a program that does what a shell script says.
 func script(t *testing.T, text string) Program {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "millrace")
-	must(t, os.WriteFile(name, []byte("#!/bin/sh\n"+text), 0o700))
+	must.OK(t, os.WriteFile(name, []byte("#!/bin/sh\n"+text), 0o700))
 	return Program{Binary: name}
 }
 
@@ -25,13 +26,13 @@ func TestStart(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
 	dir := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(dir, daemon.AddressesFile), []byte(`{"worker-0": {"http": "127.0.0.1:1"}}`), 0o600))
+	must.OK(t, os.WriteFile(filepath.Join(dir, daemon.AddressesFile), []byte(`{"worker-0": {"http": "127.0.0.1:1"}}`), 0o600))
 	p := script(t, `test "$*" = "worker --data-dir $DIR" && echo "{\"worker-0\": {\"http\": \"$HTTP\"}}" > "$DIR/new" && mv "$DIR/new" "$DIR/addresses.json"
 exec sleep 1000`)
 	address := strings.TrimPrefix(server.URL, "http://")
 	p.Env = []string{"DIR=" + dir, "HTTP=" + address}
 	r, err := p.Start(t.Context(), "worker", dir, nil, "--data-dir", dir)
-	must(t, err)
+	must.OK(t, err)
 	defer r.Kill()
 	if r.Address("http") != address || !r.Running() {
 		t.Errorf("it listens at %q, want %q; running: %v", r.Address("http"), address, r.Running())
@@ -50,7 +51,7 @@ func TestRun(t *testing.T) {
 	p := script(t, `echo "$0 $* $MILLRACE_MASTERS $MORE"; exit $1`)
 	p.Masters, p.Env, p.Enter = []string{"a:1", "b:2"}, []string{"MORE=more"}, []string{"env", "MORE=less"}
 	var out bytes.Buffer
-	must(t, p.Run(t.Context(), &out, nil, "0", "x"))
+	must.OK(t, p.Run(t.Context(), &out, nil, "0", "x"))
 	if want := p.Binary + " 0 x a:1,b:2 less\n"; out.String() != want {
 		t.Errorf("it wrote %q, want %q", out.String(), want)
 	}

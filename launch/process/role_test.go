@@ -12,14 +12,9 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-)
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+	"millrace/internal/must"
+)
 
 func TestSumOf(t *testing.T) {
 	const text = "# HELP a_total all\na_total{x=\"1 2\"} 2\na_total{x=\"3\"} 40\na_total_more 7\nb 1.5e3\nbad x\n"
@@ -39,9 +34,9 @@ func TestSumOf(t *testing.T) {
 
 func TestAddresses(t *testing.T) {
 	dir := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(dir, "addresses.json"), []byte(`{"worker-7": {"grpc": "1.2.3.4:5"}}`), 0o600))
+	must.OK(t, os.WriteFile(filepath.Join(dir, "addresses.json"), []byte(`{"worker-7": {"grpc": "1.2.3.4:5"}}`), 0o600))
 	got, err := Addresses(dir, "worker")
-	must(t, err)
+	must.OK(t, err)
 	if diff := cmp.Diff(map[string]string{"grpc": "1.2.3.4:5"}, got); diff != "" {
 		t.Error(diff)
 	}
@@ -66,9 +61,9 @@ func TestReady(t *testing.T) {
 	if err := p.Ready(t.Context()); err == nil || !strings.Contains(err.Error(), "never started") {
 		t.Errorf("before the start: %v", err)
 	}
-	must(t, p.Start(exec.CommandContext(t.Context(), "sleep", "1000")))
+	must.OK(t, p.Start(exec.CommandContext(t.Context(), "sleep", "1000")))
 	defer p.Kill()
-	must(t, p.Ready(t.Context()))
+	must.OK(t, p.Ready(t.Context()))
 	if asked != 3 {
 		t.Errorf("it was asked %d times, want 3", asked)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"millrace/internal/errs"
+	"millrace/internal/must"
 )
 
 func TestFailOvers(t *testing.T) {
@@ -25,7 +26,7 @@ func TestFailOvers(t *testing.T) {
 		var y tally
 		for s := range strings.FieldsSeq(c.took) {
 			d, err := time.ParseDuration(s + "s")
-			must(t, err)
+			must.OK(t, err)
 			y.failOver(d)
 		}
 		err := y.checkFailOvers()
@@ -37,9 +38,9 @@ func TestFailOvers(t *testing.T) {
 
 func TestSwitches(t *testing.T) {
 	var y tally
-	must(t, y.checkSwitches())
+	must.OK(t, y.checkSwitches())
 	y.switched(slowestSwitch)
-	must(t, y.checkSwitches())
+	must.OK(t, y.checkSwitches())
 	y.switched(slowestSwitch + time.Second)
 	if err := y.checkSwitches(); err == nil {
 		t.Error("a slow switch is let pass")
@@ -75,19 +76,19 @@ func TestFlipBit(t *testing.T) {
 	if gone != nil || err != nil {
 		t.Errorf("a file that has gone: %v, %v", gone, err)
 	}
-	must(t, os.WriteFile(name, []byte{0, 0, 0}, 0o600))
+	must.OK(t, os.WriteFile(name, []byte{0, 0, 0}, 0o600))
 	b, err := flipBit(name, 1, 4)
-	must(t, err)
+	must.OK(t, err)
 	got, err := os.ReadFile(name)
-	must(t, err)
+	must.OK(t, err)
 	if !bytes.Equal(got, []byte{0, 4, 0}) || !b.isThere() {
 		t.Errorf("flipped: % x, there: %v", got, b.isThere())
 	}
-	must(t, os.WriteFile(name, []byte{0, 0, 0}, 0o600)) // as a repair does
+	must.OK(t, os.WriteFile(name, []byte{0, 0, 0}, 0o600)) // as a repair does
 	if b.isThere() {
 		t.Error("it is there after the repair")
 	}
-	must(t, os.Remove(name))
+	must.OK(t, os.Remove(name))
 	if b.isThere() {
 		t.Error("it is there without the file")
 	}

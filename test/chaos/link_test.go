@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"millrace/internal/must"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -16,7 +18,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func echo(t *testing.T) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = ln.Close() })
 	go func() {
 		for {
@@ -33,25 +35,18 @@ func echo(t *testing.T) string {
 	return ln.Addr().String()
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func startLink(t *testing.T) *link {
 	t.Helper()
 	l, err := newLink(t.Context(), "127.0.0.1:0", echo(t))
-	must(t, err)
-	t.Cleanup(func() { must(t, l.close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, l.close()) })
 	return l
 }
 
 func dial(t *testing.T, l *link) net.Conn {
 	t.Helper()
 	c, err := net.Dial("tcp", l.address())
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
@@ -67,7 +62,7 @@ func say(t *testing.T, c net.Conn, word string, within time.Duration) (string, e
 
 func hear(t *testing.T, c net.Conn, n int, within time.Duration) (string, error) {
 	t.Helper()
-	must(t, c.SetReadDeadline(time.Now().Add(within)))
+	must.OK(t, c.SetReadDeadline(time.Now().Add(within)))
 	p := make([]byte, n)
 	n, err := io.ReadFull(c, p)
 	return string(p[:n]), err
@@ -111,7 +106,7 @@ func TestLinkCuts(t *testing.T) {
 	l := startLink(t)
 	c := dial(t, l)
 	_, err := say(t, c, "hello", patience)
-	must(t, err)
+	must.OK(t, err)
 	l.set(cut, 0)
 	for name, c := range map[string]net.Conn{"old": c, "new": dial(t, l)} {
 		if got, err := hear(t, c, 1, patience); got != "" || err == nil || isTimeout(err) {
@@ -129,7 +124,7 @@ func TestLinkSwallows(t *testing.T) {
 	idle, c := dial(t, l), dial(t, l)
 	for _, c := range []net.Conn{idle, c} {
 		_, err := say(t, c, "hello", patience)
-		must(t, err)
+		must.OK(t, err)
 	}
 	l.set(blackHole, 0)
 	if got, err := say(t, c, "hello", moment); got != "" || !isTimeout(err) {

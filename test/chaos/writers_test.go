@@ -12,6 +12,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
 
@@ -84,9 +85,9 @@ func (l *liar) remove(ctx context.Context, path string) error {
 func TestLostChangesAreFound(t *testing.T) {
 	testenv.Require(t, testenv.S3Server)
 	server, err := testenv.LaunchS3(context.WithoutCancel(t.Context()), t.TempDir())
-	must(t, err)
-	defer func() { must(t, server.Stop()) }()
-	must(t, server.CreateBucket(t.Context(), bucket))
+	must.OK(t, err)
+	defer func() { must.OK(t, server.Stop()) }()
+	must.OK(t, server.CreateBucket(t.Context(), bucket))
 	w := &world{s3: server}
 	for _, loses := range []string{"nothing", "write", "change", "rename", "rename over a file"} {
 		r := &writer{name: loses, way: &liar{server, map[string][]byte{}, loses}, s3: server, files: map[string][]version{}}
@@ -94,7 +95,7 @@ func TestLostChangesAreFound(t *testing.T) {
 		var found error
 		for n := 0; n < 60 && found == nil; n++ {
 			paths, err := r.change(t.Context(), rng, false)
-			must(t, err)
+			must.OK(t, err)
 			found = w.compare(t.Context(), r, paths)
 		}
 		if errors.Is(found, errWrong) == (loses == "nothing") {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -31,18 +32,18 @@ func startDoomed(t *testing.T) *doomed {
 	t.Helper()
 	d := &doomed{stores: t.TempDir()}
 	for _, at := range []string{"/kept", "/lost", "/new"} {
-		must(t, os.Mkdir(d.stores+at, 0o700))
-		must(t, os.WriteFile(d.stores+at+"/f", content("f", salvagedSize), 0o600))
+		must.OK(t, os.Mkdir(d.stores+at, 0o700))
+		must.OK(t, os.WriteFile(d.stores+at+"/f", content("f", salvagedSize), 0o600))
 	}
 	d.Cluster = start(t, 3, 1, func(cfg *Config) { cfg.Secure, cfg.LocalRoots = true, []string{d.stores} })
 	var err error
 	d.cl, err = d.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = d.cl.Close() })
 	d.bind(t, "/kept")
 	d.run(t, "access", "grant", "ann", "read", "/kept")
 	d.ann, err = d.User(t.Context(), "ann")
-	must(t, err)
+	must.OK(t, err)
 	return d
 }
 
@@ -50,10 +51,10 @@ func startDoomed(t *testing.T) *doomed {
 func (d *doomed) bind(t *testing.T, at string) uint64 {
 	t.Helper()
 	m, err := d.cl.AddUFS(t.Context(), at, "file://"+d.stores+at, map[string]string{"freshness": "never"})
-	must(t, err)
+	must.OK(t, err)
 	d.run(t, "status", "--wait", patience.String())
 	d.run(t, "load", at) // which waits until a new file may be cached
-	must(t, readWhole(t.Context(), d.cl, at+"/f", salvagedSize))
+	must.OK(t, readWhole(t.Context(), d.cl, at+"/f", salvagedSize))
 	return m.ID
 }
 
@@ -76,9 +77,9 @@ func (d *doomed) refuses(t *testing.T, why string, p *Process, args ...string) s
 func (d *doomed) refound(t *testing.T, p *Process, args ...string) {
 	t.Helper()
 	_, err := d.offline(t, p, args...)
-	must(t, err)
-	must(t, p.Start())
-	must(t, p.Ready(bounded(t)))
+	must.OK(t, err)
+	must.OK(t, p.Start())
+	must.OK(t, p.Ready(bounded(t)))
 	d.run(t, "status", "--wait", patience.String())
 }
 
@@ -86,13 +87,13 @@ func (d *doomed) refound(t *testing.T, p *Process, args ...string) {
 func (d *doomed) regrow(t *testing.T, first *Process) {
 	t.Helper()
 	for _, p := range d.Followers(first) {
-		must(t, p.Wipe())
-		must(t, p.Start())
+		must.OK(t, p.Wipe())
+		must.OK(t, p.Start())
 	}
 	for _, p := range d.Followers(first) {
-		must(t, d.Rejoin(bounded(t), p))
+		must.OK(t, d.Rejoin(bounded(t), p))
 	}
-	must(t, first.Terminate(patience))
+	must.OK(t, first.Terminate(patience))
 	d.leader(t)
 }
 
@@ -100,8 +101,8 @@ func (d *doomed) regrow(t *testing.T, first *Process) {
 func (d *doomed) checkKept(t *testing.T) {
 	t.Helper()
 	_, err := d.cl.Stat(t.Context(), "/kept/f", client.StatOptions{})
-	must(t, err)
-	must(t, os.Remove(d.stores+"/kept/f"))
+	must.OK(t, err)
+	must.OK(t, os.Remove(d.stores+"/kept/f"))
 	got, err := d.RunAs(t.Context(), d.ann, "cat", "/kept/f")
 	if err != nil || got != string(content("f", salvagedSize)) {
 		t.Errorf("ann read %d bytes: %v", len(got), err)
@@ -114,7 +115,7 @@ func (d *doomed) checkKept(t *testing.T) {
 // awaitRule waits until the worker has a rule for /lost, or none.
 func (d *doomed) awaitRule(t *testing.T, want bool) {
 	t.Helper()
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		b, err := os.ReadFile(filepath.Join(d.Workers()[0].DataDir(), "rules.json"))
 		if err == nil && strings.Contains(string(b), "pin") != want {
 			err = fmt.Errorf("the worker's rules are %s", b)
@@ -130,17 +131,17 @@ func TestRestoreAfterAllMastersAreLost(t *testing.T) {
 	testenv.Require(t, testenv.Fuse)
 	d, file := startDoomed(t), filepath.Join(t.TempDir(), "backup")
 	mount, err := d.AddMount()
-	must(t, err)
-	must(t, mount.Start())
-	must(t, mount.Ready(bounded(t)))
+	must.OK(t, err)
+	must.OK(t, mount.Start())
+	must.OK(t, mount.Ready(bounded(t)))
 	load := client.Load{Paths: []string{"/kept/f"}, Every: "0 0 29 2 *"}
 	for i := range 1100 { // so many that the list and the failures are files
 		load.Paths = append(load.Paths, fmt.Sprint("/kept/absent-", i))
 	}
 	job, err := d.cl.StartLoad(t.Context(), load)
-	must(t, err)
+	must.OK(t, err)
 	for _, err := range d.cl.WatchJob(bounded(t), job) {
-		must(t, err)
+		must.OK(t, err)
 	}
 	failed := d.run(t, "jobs", "show", "--failed", job)
 
@@ -168,7 +169,7 @@ func TestRestoreAfterAllMastersAreLost(t *testing.T) {
 	d.run(t, "sync", "/lost")
 	d.awaitRule(t, true)
 	_, err = os.Stat(mount.Point() + "/lost/f")
-	must(t, err)
+	must.OK(t, err)
 
 	first := d.Masters()[1]
 	d.refuses(t, "in use", first, "restore", file)
@@ -176,7 +177,7 @@ func TestRestoreAfterAllMastersAreLost(t *testing.T) {
 		p.Kill()
 	}
 	d.refuses(t, "holds the state", first, "restore", file)
-	must(t, first.Wipe())
+	must.OK(t, first.Wipe())
 	d.refound(t, first, "restore", file)
 
 	if got := d.run(t, "jobs", "show", "--failed", job); got != failed || !strings.Contains(got, "absent-1099") {
@@ -186,7 +187,7 @@ func TestRestoreAfterAllMastersAreLost(t *testing.T) {
 		t.Errorf("the schedule's list is %v", lists)
 	}
 	d.awaitRule(t, false)
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		if _, err := os.Stat(mount.Point() + "/lost/f"); !errors.Is(err, fs.ErrNotExist) {
 			return errors.Join(errors.New("the mount still knows an under-store that was lost"), err)
 		}
@@ -196,12 +197,12 @@ func TestRestoreAfterAllMastersAreLost(t *testing.T) {
 		t.Errorf("a new under-store has the ID %d, and a lost one had %d", id, lost)
 	}
 	_, err = os.ReadFile(mount.Point() + "/new/f")
-	must(t, err)
+	must.OK(t, err)
 	d.regrow(t, first)
 	worker := d.Workers()[0]
-	must(t, worker.Terminate(patience))
-	must(t, worker.Start())
-	must(t, worker.Ready(bounded(t)))
+	must.OK(t, worker.Terminate(patience))
+	must.OK(t, worker.Start())
+	must.OK(t, worker.Ready(bounded(t)))
 	d.checkKept(t)
 }
 
@@ -213,7 +214,7 @@ func TestRecoverFromOneSurvivor(t *testing.T) {
 	d := startDoomed(t)
 	survivor := d.leader(t)
 	d.refuses(t, "in use", survivor, "recover", "--yes")
-	must(t, survivor.Terminate(patience))
+	must.OK(t, survivor.Terminate(patience))
 	lost := d.bind(t, "/lost")
 	d.refuses(t, "has a leader", survivor, "recover", "--yes")
 	for _, p := range d.Followers(survivor) {
@@ -226,10 +227,10 @@ func TestRecoverFromOneSurvivor(t *testing.T) {
 	d.refound(t, survivor, "recover", "--yes")
 
 	for _, p := range d.Followers(survivor) {
-		must(t, p.Start())
+		must.OK(t, p.Start())
 	}
 	for _, p := range d.Followers(survivor) {
-		must(t, Until(bounded(t), func() error {
+		must.OK(t, Until(bounded(t), func() error {
 			if p.Running() || !strings.Contains(p.LogTail(), "its group was replaced") {
 				return fmt.Errorf("%s has not ended as one of the old group", p.Name)
 			}

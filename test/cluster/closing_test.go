@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/security"
 	"millrace/internal/security/securitytest"
 	"millrace/internal/size"
@@ -31,14 +32,14 @@ func TestOffToOnAndBack(t *testing.T) {
 	for _, p := range members {
 		p.Setenv("MILLRACE_SECURITY_DIR=" + p.SecurityDir())
 	}
-	must(t, c.Start(bounded(t)))
+	must.OK(t, c.Start(bounded(t)))
 	files := c.source(t, 24, 300<<10)
 
 	cfg := security.DefaultConfig()
 	cfg.Dir, cfg.ReloadInterval = t.TempDir(), size.Duration(50*time.Millisecond)
 	user := securitytest.Open(t, cfg, security.Client)
 	cl, err := c.Client(t.Context(), func(conf *client.Config) { conf.Security, conf.EntryCache = user, 1 })
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	ctx, quit := context.WithCancel(t.Context())
 	l := &load{t: t, quit: quit}
@@ -53,14 +54,14 @@ func TestOffToOnAndBack(t *testing.T) {
 
 	changes := func(p *Process) int {
 		log, err := os.ReadFile(p.LogFile())
-		must(t, err)
+		must.OK(t, err)
 		return strings.Count(string(log), "the files of security have changed")
 	}
 	changeMembers := func(change func(*Process) error) {
 		for _, p := range members {
 			before := changes(p)
-			must(t, change(p))
-			must(t, Until(bounded(t), func() error {
+			must.OK(t, change(p))
+			must.OK(t, Until(bounded(t), func() error {
 				if changes(p) == before {
 					return fmt.Errorf("%s has not taken over its files", p.Name)
 				}
@@ -69,24 +70,24 @@ func TestOffToOnAndBack(t *testing.T) {
 			l.more(12, 0)
 		}
 	}
-	changeUser := func(err error) { must(t, err); user.Reload(); l.more(12, 0) }
+	changeUser := func(err error) { must.OK(t, err); user.Reload(); l.more(12, 0) }
 	changeAll := func(change func(dir string) error) {
 		changeMembers(func(p *Process) error { return change(p.SecurityDir()) })
 		changeUser(change(cfg.Dir))
 	}
 	restart := func(mode string) {
 		for _, p := range members {
-			must(t, p.Terminate(patience))
+			must.OK(t, p.Terminate(patience))
 			p.Setenv("MILLRACE_SECURITY_MODE=" + mode)
-			must(t, p.Start())
-			must(t, p.Ready(bounded(t)))
+			must.OK(t, p.Start())
+			must.OK(t, p.Ready(bounded(t)))
 			l.more(12, 0)
 		}
 	}
 	shows := func(mode string, count int, plain bool) {
-		must(t, Until(bounded(t), func() error {
+		must.OK(t, Until(bounded(t), func() error {
 			st, err := cl.Status(t.Context())
-			must(t, err)
+			must.OK(t, err)
 			n, served := 0, false
 			for _, s := range st.Security {
 				if served = served || len(s.Plain) > 0; s.Mode == mode {
@@ -104,7 +105,7 @@ func TestOffToOnAndBack(t *testing.T) {
 	changeMembers(func(p *Process) error { return p.Certify(first.Authority) })
 	shows(security.Permissive, len(members), true)
 	admin := first.Config(security.Admin, "root").Dir
-	must(t, Until(bounded(t), func() error { _, err := c.RunAs(t.Context(), admin, "access", "grant", "ann", "read", "/"); return err }))
+	must.OK(t, Until(bounded(t), func() error { _, err := c.RunAs(t.Context(), admin, "access", "grant", "ann", "read", "/"); return err }))
 	changeUser(first.Issue(cfg.Dir, security.Client, "ann", securitytest.Life))
 	shows(security.Permissive, len(members), false)
 	restart(security.Required)
@@ -116,7 +117,7 @@ func TestOffToOnAndBack(t *testing.T) {
 	changeAll(func(dir string) error {
 		return os.Rename(filepath.Join(second.Config("", "").Dir, security.AuthorityFile), filepath.Join(dir, security.AuthorityFile))
 	})
-	must(t, second.Trust(admin))
+	must.OK(t, second.Trust(admin))
 	if _, err := c.RunAs(t.Context(), admin, "ls", "/"); err == nil || !strings.Contains(err.Error(), "unknown authority") {
 		t.Errorf("with a certificate of the first authority: %v", err)
 	}

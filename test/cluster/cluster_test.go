@@ -11,6 +11,7 @@ import (
 
 	"millrace/bench/rig"
 	"millrace/client"
+	"millrace/internal/must"
 )
 
 func content(name string, size int64) []byte {
@@ -47,10 +48,10 @@ func TestCluster(t *testing.T) {
 	c := start(t, 3, 2, nil)
 	files := c.source(t, 8, 300<<10)
 	cl, err := c.Client(t.Context(), nil)
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	for name, size := range files {
-		must(t, readWhole(t.Context(), cl, name, size))
+		must.OK(t, readWhole(t.Context(), cl, name, size))
 	}
 	var st struct {
 		Leader  string `json:"leader"`
@@ -58,11 +59,11 @@ func TestCluster(t *testing.T) {
 			ID string `json:"id"`
 		} `json:"masters"`
 	}
-	must(t, json.Unmarshal([]byte(c.run(t, "status", "-o", "json")), &st))
+	must.OK(t, json.Unmarshal([]byte(c.run(t, "status", "-o", "json")), &st))
 	if len(st.Masters) != 3 || st.Leader != c.leader(t).Name {
 		t.Errorf("status = %+v", st)
 	}
 	for _, p := range append(c.Workers(), c.Masters()...) {
-		must(t, p.Terminate(patience))
+		must.OK(t, p.Terminate(patience))
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/test/disk"
@@ -18,8 +19,8 @@ func cuttable(t *testing.T, p *Process) *disk.Image {
 	t.Helper()
 	testenv.Require(t, testenv.Mounts)
 	m, err := disk.NewImage(t.Context(), filepath.Join(t.TempDir(), "image"), p.DiskDir(), 128<<20)
-	must(t, err)
-	t.Cleanup(func() { must(t, m.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, m.Close()) })
 	return m
 }
 
@@ -33,7 +34,7 @@ func TestMastersLosePower(t *testing.T) {
 			for _, m := range c.Masters() {
 				images = append(images, cuttable(t, m))
 			}
-			must(t, c.Start(bounded(t)))
+			must.OK(t, c.Start(bounded(t)))
 			uri := stores(t)[0]
 			bound := map[string]bool{}
 			for round := range 2 {
@@ -42,13 +43,13 @@ func TestMastersLosePower(t *testing.T) {
 				}
 				for i, m := range c.Masters() {
 					m.Kill()
-					must(t, images[i].Restore(bounded(t)))
+					must.OK(t, images[i].Restore(bounded(t)))
 				}
-				must(t, c.Start(bounded(t)))
+				must.OK(t, c.Start(bounded(t)))
 				cl, err := c.Client(t.Context(), nil)
-				must(t, err)
+				must.OK(t, err)
 				mounts, err := cl.ListUFS(bounded(t))
-				must(t, err)
+				must.OK(t, err)
 				got := map[string]bool{}
 				for _, m := range mounts {
 					got[m.Path] = true
@@ -58,7 +59,7 @@ func TestMastersLosePower(t *testing.T) {
 						t.Errorf("%s was acknowledged, and is lost", p)
 					}
 				}
-				must(t, cl.Close())
+				must.OK(t, cl.Close())
 			}
 			t.Logf("%d changes were acknowledged", len(bound))
 		})
@@ -71,7 +72,7 @@ func (c *Cluster) bindUntilCut(t *testing.T, images []*disk.Image, round int, ur
 	t.Helper()
 	const before = 20 // changes
 	cl, err := c.Client(t.Context(), nil)
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	ctx, quit := context.WithCancel(t.Context())
 	defer quit()
@@ -94,7 +95,7 @@ func (c *Cluster) bindUntilCut(t *testing.T, images []*disk.Image, round int, ur
 		t.Error("nothing can be bound")
 	}
 	for _, m := range images {
-		must(t, m.Cut())
+		must.OK(t, m.Cut())
 	}
 	for _, m := range c.Masters() {
 		m.Kill()
@@ -111,26 +112,26 @@ func TestWorkerLosesPower(t *testing.T) {
 	c, n := prepareOnHosts(t, 1, 2, func(cfg *Config) { cfg.Cache = "64MiB" })
 	w := c.Workers()[0]
 	image := cuttable(t, w)
-	must(t, c.Start(bounded(t)))
+	must.OK(t, c.Start(bounded(t)))
 	files := c.source(t, 60, 300<<10)
 	for range 3 {
 		cl, err := c.Client(t.Context(), throughWorkers)
-		must(t, err)
+		must.OK(t, err)
 		r := c.readers(t, cl, 4, files)
 		r.progress(t, 40)
-		must(t, image.Cut())
+		must.OK(t, image.Cut())
 		w.Kill()
-		must(t, n.Reboot(w.Name))
+		must.OK(t, n.Reboot(w.Name))
 		t.Logf("worst read without it: %v", r.progress(t, 40))
-		must(t, image.Restore(bounded(t)))
-		must(t, w.Start())
-		must(t, w.Ready(bounded(t)))
+		must.OK(t, image.Restore(bounded(t)))
+		must.OK(t, w.Start())
+		must.OK(t, w.Ready(bounded(t)))
 		t.Logf("worst read when it came back: %v", r.progress(t, 40))
 		r.stop(t)
 		c.readAll(t, files)
-		must(t, cl.Close())
+		must.OK(t, cl.Close())
 		_, err = c.Run(t.Context(), "free", "/")
-		must(t, err)
+		must.OK(t, err)
 	}
 	if bad, err := w.Metric(t.Context(), "millrace_tier_checksum_errors_total"); err != nil || bad > 0 {
 		t.Errorf("%v pages are not what their checksums say, %v", bad, err)
@@ -146,23 +147,23 @@ func TestWorkersDiskFails(t *testing.T) {
 	c := start(t, 1, 2, func(cfg *Config) { cfg.TierTOML = `probe_interval = "100ms"` })
 	files := c.source(t, 40, 300<<10)
 	cl, err := c.Client(t.Context(), throughWorkers)
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	r := c.readers(t, cl, 4, files)
 	r.progress(t, 20)
 	w := c.Workers()[0]
 	for _, f := range disk.Failures() {
 		heal, err := disk.Fail(t.Context(), w.PID(), f)
-		must(t, err)
+		must.OK(t, err)
 		_, _ = c.Run(t.Context(), "free", "/") // so that it has to write; what it cannot delete stays
 		t.Logf("worst read with %s: %v", f.What, r.progress(t, 100))
-		must(t, heal())
-		must(t, c.DisksServe(bounded(t), w))
+		must.OK(t, heal())
+		must.OK(t, c.DisksServe(bounded(t), w))
 		r.progress(t, 100)
 	}
 	r.stop(t)
 	c.readAll(t, files)
-	must(t, w.Terminate(patience))
+	must.OK(t, w.Terminate(patience))
 }
 
 // TestLeadersDiskFails lets the disk of the leader fail under load: another
@@ -175,12 +176,12 @@ func TestLeadersDiskFails(t *testing.T) {
 		l.more(10, 5)
 		leader := c.leader(t)
 		heal, err := disk.Fail(t.Context(), leader.PID(), f)
-		must(t, err)
+		must.OK(t, err)
 		l.more(10, 10)
 		leader.Kill() // if it has not ended by itself
-		must(t, heal())
-		must(t, leader.Start())
-		must(t, leader.Ready(bounded(t)))
+		must.OK(t, heal())
+		must.OK(t, leader.Start())
+		must.OK(t, leader.Ready(bounded(t)))
 	}
 	l.check(c)
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/test/hosts"
@@ -39,14 +40,6 @@ func bounded(t *testing.T) context.Context {
 	return ctx
 }
 
-// must fails the test at once.
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // defaultTimers is for tests of how a cluster detects that a process has failed.
 func defaultTimers(cfg *Config) { cfg.Env = append(cfg.Env, testmode.DefaultTimers()...) }
 
@@ -54,7 +47,7 @@ func defaultTimers(cfg *Config) { cfg.Env = append(cfg.Env, testmode.DefaultTime
 func start(t *testing.T, masters, workers int, change func(*Config)) *Cluster {
 	t.Helper()
 	c := prepare(t, masters, workers, change)
-	must(t, c.Start(bounded(t)))
+	must.OK(t, c.Start(bounded(t)))
 	return c
 }
 
@@ -66,7 +59,7 @@ func prepare(t *testing.T, masters, workers int, change func(*Config)) *Cluster 
 		change(&cfg)
 	}
 	c, err := New(cfg)
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)
@@ -86,11 +79,11 @@ func prepareOnHosts(t *testing.T, masters, workers int, change func(*Config)) (*
 	t.Helper()
 	testenv.Require(t, testenv.Namespaces)
 	n, err := hosts.New(t.Context(), t.TempDir())
-	must(t, err)
-	t.Cleanup(func() { must(t, n.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, n.Close()) })
 	for role, count := range map[string]int{"master": masters, "worker": workers} {
 		for i := range count {
-			must(t, n.Add(t.Context(), fmt.Sprintf("%s-%d", role, i)))
+			must.OK(t, n.Add(t.Context(), fmt.Sprintf("%s-%d", role, i)))
 		}
 	}
 	return prepare(t, masters, workers, func(cfg *Config) {
@@ -105,7 +98,7 @@ func prepareOnHosts(t *testing.T, masters, workers int, change func(*Config)) (*
 func (c *Cluster) leader(t *testing.T) *Process {
 	t.Helper()
 	p, err := c.Leader(bounded(t))
-	must(t, err)
+	must.OK(t, err)
 	return p
 }
 
@@ -113,7 +106,7 @@ func (c *Cluster) leader(t *testing.T) *Process {
 func (c *Cluster) run(t *testing.T, args ...string) string {
 	t.Helper()
 	out, err := c.Run(t.Context(), args...)
-	must(t, err)
+	must.OK(t, err)
 	return out
 }
 
@@ -124,7 +117,7 @@ func (c *Cluster) source(t *testing.T, files int, size int64, options ...string)
 	dir, all := t.TempDir(), map[string]int64{}
 	for i := range files {
 		name := fmt.Sprintf("f%04d.bin", i)
-		must(t, os.WriteFile(filepath.Join(dir, name), content(name, size), 0o600))
+		must.OK(t, os.WriteFile(filepath.Join(dir, name), content(name, size), 0o600))
 		all["/"+name] = size
 	}
 	add := []string{"ufs", "add", "/", "file://" + dir}

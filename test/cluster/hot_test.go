@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testmode"
 )
 
@@ -33,12 +34,12 @@ func TestHotBlocks(t *testing.T) {
 			var all []*readers
 			for i := range 4 {
 				cl, err := c.Client(t.Context(), onOtherHost(i))
-				must(t, err)
+				must.OK(t, err)
 				t.Cleanup(func() { _ = cl.Close() }) // it is only read from
 				all = append(all, c.readers(t, cl, 1, files))
 			}
 			const hot = "millrace_master_hot_blocks"
-			must(t, Until(bounded(t), func() error {
+			must.OK(t, Until(bounded(t), func() error {
 				if n, err := c.Masters()[0].Metric(t.Context(), hot); err != nil || n != 1 {
 					return fmt.Errorf("%v blocks are hot: %w", n, err)
 				}
@@ -51,7 +52,7 @@ func TestHotBlocks(t *testing.T) {
 				t.Errorf("%v bytes came from the under-store, want %d", n, size)
 			}
 
-			must(t, Until(bounded(t), func() error {
+			must.OK(t, Until(bounded(t), func() error {
 				n, err := c.Masters()[0].Metric(t.Context(), hot)
 				if err == nil && n != 0 {
 					err = fmt.Errorf("%v blocks are hot that nobody reads", n)
@@ -61,11 +62,11 @@ func TestHotBlocks(t *testing.T) {
 			before := c.served(t)
 			for i := range 8 {
 				cl, err := c.Client(t.Context(), onOtherHost(i))
-				must(t, err)
+				must.OK(t, err)
 				f, err := cl.Open(t.Context(), file)
-				must(t, err)
+				must.OK(t, err)
 				_, err = f.ReadAt(make([]byte, 1), 0) // so little that it is not hot by that
-				must(t, errors.Join(err, f.Close(), cl.Close()))
+				must.OK(t, errors.Join(err, f.Close(), cl.Close()))
 			}
 			asked := 0
 			for i, n := range c.served(t) {
@@ -93,7 +94,7 @@ func (c *Cluster) served(t *testing.T) (bytes []float64) {
 	t.Helper()
 	for _, w := range c.Workers() {
 		n, err := w.Metric(t.Context(), "millrace_worker_bytes_served_total")
-		must(t, err)
+		must.OK(t, err)
 		bytes = append(bytes, n)
 	}
 	return bytes
@@ -103,7 +104,7 @@ func (c *Cluster) served(t *testing.T) (bytes []float64) {
 func (c *Cluster) servedByAll(t *testing.T, file string) error {
 	t.Helper()
 	cl, err := c.Client(t.Context(), nil)
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	_, blocks, err := cl.Locate(t.Context(), file)
 	if err != nil {

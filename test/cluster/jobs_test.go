@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/must"
 )
 
 // await follows a load job to its end, and returns it with the names that
@@ -13,7 +14,7 @@ import (
 func await(t *testing.T, cl *client.Client, id string, while func(client.Job)) (job client.Job, failed []string) {
 	t.Helper()
 	for j, err := range cl.WatchJob(bounded(t), id) {
-		must(t, err)
+		must.OK(t, err)
 		if job = j; !j.Final() && while != nil {
 			while(j)
 		}
@@ -21,7 +22,7 @@ func await(t *testing.T, cl *client.Client, id string, while func(client.Job)) (
 	names := cl.JobFailures(id)
 	for {
 		more, err := names.Next(t.Context())
-		must(t, err)
+		must.OK(t, err)
 		if len(more) == 0 {
 			return job, failed
 		}
@@ -35,7 +36,7 @@ func await(t *testing.T, cl *client.Client, id string, while func(client.Job)) (
 func cached(t *testing.T, cl *client.Client) int64 {
 	t.Helper()
 	u, err := cl.Usage(t.Context(), "/")
-	must(t, err)
+	must.OK(t, err)
 	return u.CachedBytes
 }
 
@@ -48,12 +49,12 @@ func TestLoadJobThatDoesNotFit(t *testing.T) {
 	const files, size = 20, 4 << 20
 	c.source(t, files, size)
 	cl, err := c.Client(t.Context(), nil)
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	var before int64
 	for round := range 2 {
 		id, err := cl.SubmitLoad(t.Context(), []string{"/"})
-		must(t, err)
+		must.OK(t, err)
 		job, failed := await(t, cl, id, nil)
 		has := cached(t, cl)
 		if job.State != client.JobFailed || job.Files.Failed == 0 || int(job.Files.Failed) != len(failed) {
@@ -80,10 +81,10 @@ func TestLoadJobAndRestart(t *testing.T) {
 	const files, size = 60, 256 << 10
 	c.source(t, files, size, "max_bandwidth=2MiB")
 	cl, err := c.Client(t.Context(), nil)
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	id, err := cl.SubmitLoad(t.Context(), []string{"/"})
-	must(t, err)
+	must.OK(t, err)
 	killed := false
 	job, failed := await(t, cl, id, func(j client.Job) {
 		if killed || j.Files.Loaded < files/4 {
@@ -92,7 +93,7 @@ func TestLoadJobAndRestart(t *testing.T) {
 		killed = true
 		w := c.Workers()[0]
 		w.Kill()
-		must(t, w.Start())
+		must.OK(t, w.Start())
 	})
 	if !killed {
 		t.Fatal("the job ended before the worker could be killed")
@@ -100,7 +101,7 @@ func TestLoadJobAndRestart(t *testing.T) {
 	if job.State != client.JobSucceeded || job.Files.Listed != files || len(failed) > 0 {
 		t.Errorf("job %+v failed for %v", job, failed)
 	}
-	must(t, Until(bounded(t), func() error { // the worker may be heard of only now
+	must.OK(t, Until(bounded(t), func() error { // the worker may be heard of only now
 		if has := cached(t, cl); has != files*size {
 			return fmt.Errorf("%d bytes of %d are cached", has, files*size)
 		}
@@ -115,18 +116,18 @@ func TestLoadReplicas(t *testing.T) {
 	const files, size = 12, 256 << 10
 	c.source(t, files, size)
 	cl, err := c.Client(t.Context(), nil)
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	c.run(t, "load", "/", "--replicas", "2", "--medium", "memory", "--verify")
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		s, err := cl.Status(t.Context())
-		must(t, err)
+		must.OK(t, err)
 		var memory int64
 		for _, w := range s.Workers {
 			memory += w.Tiers[0].UsedBytes
 		}
 		u, err := cl.Usage(t.Context(), "/")
-		must(t, err)
+		must.OK(t, err)
 		if u.CachedBytes != files*size || u.CopyBytes != files*size || memory < 2*files*size { // its index takes room, too
 			return fmt.Errorf("%d bytes are cached, %d are copies and %d used of the memory, want %d twice", u.CachedBytes, u.CopyBytes, memory, files*size)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"millrace/internal/must"
 	"millrace/internal/testmode"
 )
 
@@ -27,7 +28,7 @@ func TestLinearizable(t *testing.T) {
 	defer func() { quit(); wg.Wait() }()
 	for i := range 5 {
 		cl, err := c.Client(t.Context(), nil)
-		must(t, err)
+		must.OK(t, err)
 		t.Cleanup(func() { _ = cl.Close() })
 		p := h.Caller(i, cl, rand.New(rand.NewPCG(n, uint64(i))), uris)
 		wg.Go(func() {
@@ -69,18 +70,18 @@ func (c *Cluster) trouble(t *testing.T, times int, rnd *rand.Rand) map[string]in
 			did["killed"]++
 			victim.Kill()
 			pause(time.Second)
-			must(t, victim.Start())
+			must.OK(t, victim.Start())
 		case 1:
 			did["frozen"]++
-			must(t, victim.Pause())
+			must.OK(t, victim.Pause())
 			pause(4 * time.Second)
-			must(t, victim.Resume())
+			must.OK(t, victim.Resume())
 		default:
 			did["restarted"]++
-			must(t, victim.Terminate(patience))
-			must(t, victim.Start())
+			must.OK(t, victim.Terminate(patience))
+			must.OK(t, victim.Start())
 		}
-		must(t, victim.Ready(bounded(t)))
+		must.OK(t, victim.Ready(bounded(t)))
 		pause(time.Second)
 	}
 	return did

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/must"
 )
 
 // load is work in the background that must not see any error: readers of open
@@ -41,7 +42,7 @@ func newLoad(t *testing.T, c *Cluster, files map[string]int64, uris [2]string) *
 	l := &load{t: t, quit: quit, bound: map[string]string{}}
 	t.Cleanup(func() { _ = l.end() })
 	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 	for i := range 3 {
 		l.wg.Go(func() { l.read(ctx, cl, files, uint64(i)) })
@@ -124,7 +125,7 @@ func (l *load) more(reads, changes int64) {
 	l.t.Helper()
 	reads += l.reads.Load()
 	changes += l.changes.Load()
-	must(l.t, Until(bounded(l.t), func() error {
+	must.OK(l.t, Until(bounded(l.t), func() error {
 		if r, c := l.reads.Load(), l.changes.Load(); r < reads || c < changes {
 			return fmt.Errorf("%d reads of %d, %d changes of %d, %w", r, reads, c, changes, l.error())
 		}
@@ -159,10 +160,10 @@ func (l *load) check(c *Cluster) {
 		return
 	}
 	cl, err := c.Client(l.t.Context(), nil)
-	must(l.t, err)
+	must.OK(l.t, err)
 	defer cl.Close()
 	mounts, err := cl.ListUFS(bounded(l.t))
-	must(l.t, err)
+	must.OK(l.t, err)
 	got := map[string]string{}
 	for _, m := range mounts {
 		got[m.Path] = m.URI

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -54,22 +55,22 @@ func TestScale(t *testing.T) {
 			c.run(t, "ufs", "add", "/", "s3://bucket", "--ufs-opt", "endpoint="+server.URL, "--ufs-opt", "region=us-east-1", "--ufs-opt", "anonymous=true")
 			c.run(t, "status", "--wait", patience.String())
 			cl, err := c.Client(t.Context(), nil)
-			must(t, err)
+			must.OK(t, err)
 			defer cl.Close()
 
 			began := time.Now()
 			id, err := cl.SubmitLoad(t.Context(), paths)
-			must(t, err)
+			must.OK(t, err)
 			t.Logf("submitted in %v", time.Since(began))
 			var leader *Process
 			for j, err := range cl.WatchJob(t.Context(), id) {
-				must(t, err)
+				must.OK(t, err)
 				if leader == nil && int(j.Files.Failed) >= len(refused)/2 {
 					leader = c.leader(t)
 					resident, _ := leader.Metric(t.Context(), "process_resident_memory_bytes")
 					t.Logf("the leader has %.0f MiB, and is killed at %+v", resident/(1<<20), j.Files)
 					leader.Kill()
-					must(t, leader.Wipe())
+					must.OK(t, leader.Wipe())
 					close(last)
 				}
 			}
@@ -87,7 +88,7 @@ func TestScale(t *testing.T) {
 			c.run(t, "masters", "remove", leader.Name) // the first long list needs the word of every master
 			mended.Store(true)
 			id, err = cl.RetryJob(t.Context(), id)
-			must(t, err)
+			must.OK(t, err)
 			if j, _ = await(t, cl, id, nil); j.Files != (client.JobSums{Listed: f.Failed, Loaded: f.Failed}) {
 				t.Errorf("tried again: %+v: %s", j.Files, j.Error)
 			}

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/test/disk"
@@ -26,15 +27,15 @@ func TestMountOfLostWrites(t *testing.T) {
 	c := prepare(t, 1, 1, func(cfg *Config) { cfg.Cache = "64MiB" })
 	w := c.Workers()[0]
 	thin, err := disk.NewThin(t.Context(), filepath.Join(t.TempDir(), "back"), w.CacheDir(), 128<<20)
-	must(t, err)
-	t.Cleanup(func() { must(t, thin.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, thin.Close()) })
 	mount, err := c.AddMount()
-	must(t, err)
-	must(t, c.Start(bounded(t)))
+	must.OK(t, err)
+	must.OK(t, c.Start(bounded(t)))
 	files := c.source(t, 8, size, "ttl=100ms")
 	c.settled(t, files)
-	must(t, mount.Start())
-	must(t, mount.Ready(bounded(t)))
+	must.OK(t, mount.Start())
+	must.OK(t, mount.Ready(bounded(t)))
 
 	read := func(f *os.File, name string) error {
 		got := make([]byte, size)
@@ -51,17 +52,17 @@ func TestMountOfLostWrites(t *testing.T) {
 	}
 	open := func(name string) *os.File {
 		f, err := os.Open(filepath.Join(mount.Point(), name))
-		must(t, err)
+		must.OK(t, err)
 		t.Cleanup(func() { _ = f.Close() })
 		return f
 	}
 	heal, err := thin.LoseWrites()
-	must(t, err)
+	must.OK(t, err)
 	held := map[string]*os.File{}
 	for name := range files {
 		f := open(name)
-		must(t, read(f, name))
-		must(t, f.Close())
+		must.OK(t, read(f, name))
+		must.OK(t, f.Close())
 		held[name] = open(name) // it is cached: the kernel reads it without anybody
 	}
 	readAll := func() {
@@ -74,7 +75,7 @@ func TestMountOfLostWrites(t *testing.T) {
 		}
 	}
 	readAll()
-	must(t, w.Until(bounded(t), func() error {
+	must.OK(t, w.Until(bounded(t), func() error {
 		failed, err := w.Metric(t.Context(), "millrace_tier_io_errors_total")
 		if err == nil && failed == 0 {
 			err = fmt.Errorf("no sync has failed")
@@ -82,16 +83,16 @@ func TestMountOfLostWrites(t *testing.T) {
 		return err
 	}))
 	readAll()
-	must(t, heal())
-	must(t, c.DiskHasAll(bounded(t), w))
-	must(t, thin.Forget())
+	must.OK(t, heal())
+	must.OK(t, c.DiskHasAll(bounded(t), w))
+	must.OK(t, thin.Forget())
 	readAll()
 	n, err := mount.Metric(t.Context(), `millrace_fuse_opens_total{mode="passthrough",reason="complete"}`)
-	must(t, err)
+	must.OK(t, err)
 	if n == 0 {
 		t.Error("no file was opened by passthrough")
 	}
 	for _, f := range held {
-		must(t, f.Close())
+		must.OK(t, f.Close())
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testmode"
 )
 
@@ -24,30 +25,30 @@ func TestReadsNeedNoMaster(t *testing.T) {
 	c := start(t, 3, 2, nil)
 	files := c.source(t, 8, 300<<10)
 	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 	var open []*client.File
 	for name, size := range files {
-		must(t, readWhole(t.Context(), cl, name, size))
+		must.OK(t, readWhole(t.Context(), cl, name, size))
 		f, err := cl.Open(t.Context(), name)
-		must(t, err)
+		must.OK(t, err)
 		t.Cleanup(func() { _ = f.Close() })
 		open = append(open, f)
 	}
 	for _, m := range c.Masters() {
-		must(t, m.Pause())
+		must.OK(t, m.Pause())
 	}
 	for name, size := range files {
-		must(t, readWhole(t.Context(), cl, name, size))
+		must.OK(t, readWhole(t.Context(), cl, name, size))
 	}
 	for _, f := range open {
-		must(t, checkWhole(f, f.Entry().Path, f.Size()))
+		must.OK(t, checkWhole(f, f.Entry().Path, f.Size()))
 	}
 	for _, m := range c.Masters() {
-		must(t, m.Resume())
+		must.OK(t, m.Resume())
 	}
 	_, err = cl.Stat(bounded(t), "/", client.StatOptions{})
-	must(t, err)
+	must.OK(t, err)
 }
 
 // TestLeaderIsKilled kills the leader three times under load: nobody sees an
@@ -64,8 +65,8 @@ func TestLeaderIsKilled(t *testing.T) {
 		began := time.Now()
 		l.more(0, 4) // more than were under way
 		took = append(took, time.Since(began).Round(time.Millisecond))
-		must(t, leader.Start())
-		must(t, leader.Ready(bounded(t)))
+		must.OK(t, leader.Start())
+		must.OK(t, leader.Ready(bounded(t)))
 	}
 	l.check(c)
 	t.Logf("changes went on after %v", took)
@@ -79,15 +80,15 @@ func TestLeaderIsPaused(t *testing.T) {
 	l := newLoad(t, c, c.source(t, 8, 300<<10), stores(t))
 	l.more(20, 5)
 	leader := c.leader(t)
-	must(t, leader.Pause())
+	must.OK(t, leader.Pause())
 	began := time.Now()
 	l.more(20, 5) // while it is frozen
 	t.Logf("changes went on after %v", time.Since(began).Round(time.Millisecond))
 	if d := 10*time.Second - time.Since(began); d > 0 {
 		time.Sleep(d)
 	}
-	must(t, leader.Resume())
-	must(t, leader.Ready(bounded(t)))
+	must.OK(t, leader.Resume())
+	must.OK(t, leader.Ready(bounded(t)))
 	l.more(20, 5)
 	if next := c.leader(t); next == leader {
 		t.Logf("the leader that was frozen leads again")
@@ -102,10 +103,10 @@ func TestRollingRestart(t *testing.T) {
 	l := newLoad(t, c, c.source(t, 8, 300<<10), stores(t))
 	for _, m := range c.Masters() {
 		l.more(10, 3)
-		must(t, m.Terminate(patience))
+		must.OK(t, m.Terminate(patience))
 		l.more(10, 3)
-		must(t, m.Start())
-		must(t, m.Ready(bounded(t)))
+		must.OK(t, m.Start())
+		must.OK(t, m.Ready(bounded(t)))
 	}
 	l.more(10, 3)
 	l.check(c)
@@ -113,7 +114,7 @@ func TestRollingRestart(t *testing.T) {
 
 func (c *Cluster) awaitMember(t *testing.T, id, want string) {
 	t.Helper()
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		states, err := c.Members(t.Context())
 		if got := states[id]; err == nil && got != want {
 			err = fmt.Errorf("%s is %q, want %q", id, got, want)
@@ -132,15 +133,15 @@ func TestMasterLosesItsDisk(t *testing.T) {
 	leader := c.leader(t)
 	lost := c.Followers(leader)[0]
 	lost.Kill()
-	must(t, lost.Wipe())
-	must(t, lost.Start())
+	must.OK(t, lost.Wipe())
+	must.OK(t, lost.Start())
 	c.awaitMember(t, lost.Name, "empty")
 	if err := lost.readyNow(t); err == nil {
 		t.Error("a master that lost its disk says that it is ready")
 	}
-	must(t, c.Rejoin(bounded(t), lost))
+	must.OK(t, c.Rejoin(bounded(t), lost))
 	c.run(t, "masters", "transfer", lost.Name)
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		if got := c.leader(t); got != lost {
 			return errors.New(got.Name + " leads")
 		}
@@ -151,7 +152,7 @@ func TestMasterLosesItsDisk(t *testing.T) {
 	var mounts []struct {
 		Path string `json:"path"`
 	}
-	must(t, json.Unmarshal([]byte(c.run(t, "ufs", "ls", "-o", "json")), &mounts))
+	must.OK(t, json.Unmarshal([]byte(c.run(t, "ufs", "ls", "-o", "json")), &mounts))
 	if len(mounts) != 2 {
 		t.Errorf("bound are %v", mounts)
 	}

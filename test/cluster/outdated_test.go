@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/must"
 )
 
 // TestGoneFilesLeavePinsAndQuotas has a copy of each file on both workers.
@@ -17,14 +18,14 @@ func TestGoneFilesLeavePinsAndQuotas(t *testing.T) {
 	for _, name := range []string{"removed", "renamed", "replaced", "batch", "synced", "changed", "missed", "stays"} {
 		w.bucket.Put(t, "d/"+name, content(name, size))
 	}
-	must(t, Until(ctx, func() error { // the first rule needs a word from every member
+	must.OK(t, Until(ctx, func() error { // the first rule needs a word from every member
 		_, err := cl.SetRule(ctx, "/d", map[string]string{"pin": "yes", "quota": "1MiB"})
 		return err
 	}))
 	w.run(t, "load", "/d", "--replicas", "2")
 	counted := func(files int64) {
 		t.Helper()
-		must(t, Until(ctx, func() error {
+		must.OK(t, Until(ctx, func() error {
 			rules, err := cl.Rules(ctx)
 			if want := 2 * files * size; err == nil && (rules[0].CachedBytes != want || rules[0].PinnedBytes != want) {
 				err = fmt.Errorf("the rule counts %+v, want %d bytes", rules[0], want)
@@ -35,16 +36,16 @@ func TestGoneFilesLeavePinsAndQuotas(t *testing.T) {
 	counted(8)
 
 	open, err := cl.Open(ctx, "/d/removed")
-	must(t, err)
+	must.OK(t, err)
 	defer open.Close()
-	must(t, cl.Remove(ctx, "/d/removed", client.RemoveOptions{}))
+	must.OK(t, cl.Remove(ctx, "/d/removed", client.RemoveOptions{}))
 	_, err = cl.Rename(ctx, "/d/renamed", "/elsewhere", client.RenameOptions{})
-	must(t, err)
-	must(t, writeWhole(ctx, cl, "/d/replaced", nil))
+	must.OK(t, err)
+	must.OK(t, writeWhole(ctx, cl, "/d/replaced", nil))
 	e, err := cl.Stat(ctx, "/d/batch", client.StatOptions{})
-	must(t, err)
+	must.OK(t, err)
 	_, err = cl.RemoveFiles(ctx, []*client.Entry{e})
-	must(t, err)
+	must.OK(t, err)
 	counted(4)
 	got := make([]byte, size)
 	if n, err := open.ReadAt(got, 0); !bytes.Equal(got[:n], content("removed", size)) {
@@ -55,7 +56,7 @@ func TestGoneFilesLeavePinsAndQuotas(t *testing.T) {
 	w.bucket.Put(t, "d/changed", content("other", size))
 	w.bucket.Put(t, "d/removed", content("removed", size)) // the same version again
 	w.run(t, "sync", "/")
-	must(t, Until(ctx, func() error {
+	must.OK(t, Until(ctx, func() error {
 		u, err := cl.RulesAt(ctx, "/d/removed")
 		if err == nil && u.PinnedBytes != 2*size {
 			err = fmt.Errorf("the file that is back has %+v", u)
@@ -70,7 +71,7 @@ func TestGoneFilesLeavePinsAndQuotas(t *testing.T) {
 
 	away := w.Workers()[1]
 	away.Kill()
-	must(t, cl.Remove(ctx, "/d/missed", client.RemoveOptions{}))
+	must.OK(t, cl.Remove(ctx, "/d/missed", client.RemoveOptions{}))
 	launch(t, away)
 	counted(2)
 }

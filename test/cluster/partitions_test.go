@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 
+	"millrace/internal/must"
 	"millrace/test/hosts"
 )
 
@@ -12,7 +13,7 @@ import (
 // and reads go on and see no error, and heals it again.
 func TestPartitions(t *testing.T) {
 	c, n := prepareOnHosts(t, 3, 4, defaultTimers)
-	must(t, c.Start(bounded(t)))
+	must.OK(t, c.Start(bounded(t)))
 	l := newLoad(t, c, c.source(t, 8, 300<<10), stores(t))
 	l.more(20, 5)
 	workers := c.Workers()
@@ -36,9 +37,9 @@ func TestPartitions(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			leader := c.leader(t)
 			heal, err := tc.lose(t.Context(), leader.Name)
-			must(t, err)
+			must.OK(t, err)
 			if tc.deposed {
-				must(t, Until(bounded(t), func() error {
+				must.OK(t, Until(bounded(t), func() error {
 					for _, m := range c.Followers(leader) {
 						if m.Leads(t.Context()) {
 							return nil
@@ -48,9 +49,9 @@ func TestPartitions(t *testing.T) {
 				}))
 			}
 			l.more(40, 10)
-			must(t, heal(t.Context()))
+			must.OK(t, heal(t.Context()))
 			for _, p := range append(c.Masters(), workers...) {
-				must(t, p.Ready(bounded(t)))
+				must.OK(t, p.Ready(bounded(t)))
 			}
 			l.more(20, 5)
 		})

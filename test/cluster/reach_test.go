@@ -3,6 +3,8 @@ package cluster
 import (
 	"strings"
 	"testing"
+
+	"millrace/internal/must"
 )
 
 // TestListenOnAllAddresses: masters and workers that listen on 0.0.0.0 tell others
@@ -16,7 +18,7 @@ func TestListenOnAllAddresses(t *testing.T) {
 			cfg.Env = append(cfg.Env, "MILLRACE_"+key+"=0.0.0.0:"+port)
 		}
 	})
-	must(t, c.Start(bounded(t)))
+	must.OK(t, c.Start(bounded(t)))
 	files := c.loaded(t, 20, 300<<10)
 	c.readAll(t, files) // through the workers, from here
 	for _, w := range c.Workers() {
@@ -26,7 +28,7 @@ func TestListenOnAllAddresses(t *testing.T) {
 		}
 	}
 	for _, m := range c.Masters() { // a vote counts, and a new leader is found, if it is reached
-		must(t, Until(bounded(t), func() error {
+		must.OK(t, Until(bounded(t), func() error {
 			_, err := c.Run(t.Context(), "masters", "transfer", m.Name)
 			if m.Leads(t.Context()) {
 				return nil
@@ -55,7 +57,7 @@ func TestListenOnLoopback(t *testing.T) {
 					if p.Name != role {
 						continue
 					}
-					must(t, p.Start())
+					must.OK(t, p.Start())
 					err := p.Ready(bounded(t))
 					want := key + ": 127.0.0.1:" + port + " is loopback"
 					if err == nil || !strings.Contains(p.LogTail(), want) || !strings.Contains(p.LogTail(), "set it to "+n.Place(role).Address+":"+port) {

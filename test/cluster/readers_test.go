@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
 
@@ -20,23 +21,23 @@ func TestReaderKeepsToHisGrants(t *testing.T) {
 	const size = 300 << 10
 	source := t.TempDir()
 	for _, p := range []string{"/a/f", "/b/f", "/f"} {
-		must(t, os.MkdirAll(filepath.Dir(source+p), 0o700))
-		must(t, os.WriteFile(source+p, content(p, size), 0o600))
+		must.OK(t, os.MkdirAll(filepath.Dir(source+p), 0o700))
+		must.OK(t, os.WriteFile(source+p, content(p, size), 0o600))
 	}
 	c := start(t, 1, 1, func(cfg *Config) { cfg.Secure, cfg.LocalRoots = true, []string{source} })
 	c.run(t, "ufs", "add", "/", "file://"+source, "--ufs-opt", "ttl=1h")
 	admin, err := c.Client(t.Context(), nil)
-	must(t, err)
+	must.OK(t, err)
 	defer admin.Close()
 	grant := func(t *testing.T, name, p string) {
 		t.Helper()
-		must(t, admin.Grant(t.Context(), client.Grant{Name: name, Level: "read", Path: p}))
+		must.OK(t, admin.Grant(t.Context(), client.Grant{Name: name, Level: "read", Path: p}))
 	}
 	user := func(t *testing.T, name string) string {
 		t.Helper()
 		grant(t, name, "/a")
 		dir, err := c.User(t.Context(), name)
-		must(t, err)
+		must.OK(t, err)
 		return dir
 	}
 	compare := func(p string, got []byte, err error) error {
@@ -50,9 +51,9 @@ func TestReaderKeepsToHisGrants(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			sdk, err := c.Client(t.Context(), func(cfg *client.Config) {
 				cfg.HostID, cfg.ReadRetryFor = host, client.Duration(2*patience) // a refusal is not waited out
-				must(t, cfg.Secure(user(t, name), slog.New(slog.DiscardHandler)))
+				must.OK(t, cfg.Secure(user(t, name), slog.New(slog.DiscardHandler)))
 			})
-			must(t, err)
+			must.OK(t, err)
 			defer sdk.Close()
 			read := func(ticketOf *client.Client, p string) error {
 				e, err := ticketOf.Stat(t.Context(), p, client.StatOptions{WithTicket: true})
@@ -60,31 +61,31 @@ func TestReaderKeepsToHisGrants(t *testing.T) {
 					return err
 				}
 				f, err := sdk.OpenEntry(t.Context(), e)
-				must(t, err)
+				must.OK(t, err)
 				defer f.Close()
 				got, ctx := make([]byte, size), bounded(t)
 				_, err = f.ReadAtContext(ctx, got, 0)
-				must(t, ctx.Err())
+				must.OK(t, ctx.Err())
 				return compare(p, got, err)
 			}
-			must(t, read(sdk, "/a/f"))
+			must.OK(t, read(sdk, "/a/f"))
 			for by, ticketOf := range map[string]*client.Client{"master": sdk, "worker": admin} {
 				if err := read(ticketOf, "/b/f"); !errors.Is(err, client.ErrPermission) || !strings.Contains(err.Error(), name+" may not read /b/f") {
 					t.Errorf("the %s says: %v", by, err)
 				}
 			}
 			grant(t, name, "/b")
-			must(t, read(sdk, "/b/f"))
+			must.OK(t, read(sdk, "/b/f"))
 		})
 	}
 
 	t.Run("mount", func(t *testing.T) {
 		testenv.Require(t, testenv.Mounts)
 		mount, err := c.AddMount()
-		must(t, err)
+		must.OK(t, err)
 		mount.Setenv("MILLRACE_SECURITY_DIR=" + user(t, "alice"))
-		must(t, mount.Start())
-		must(t, mount.Ready(bounded(t)))
+		must.OK(t, mount.Start())
+		must.OK(t, mount.Ready(bounded(t)))
 		read := func(p string) error {
 			got, err := os.ReadFile(mount.Point() + p)
 			return compare(p, got, err)
@@ -92,13 +93,13 @@ func TestReaderKeepsToHisGrants(t *testing.T) {
 		if names, err := os.ReadDir(mount.Point()); err != nil || len(names) != 1 || names[0].Name() != "a" {
 			t.Errorf("the root shows %v: %v", names, err)
 		}
-		must(t, read("/a/f"))
+		must.OK(t, read("/a/f"))
 		for _, p := range []string{"/b/f", "/f", "/nothing"} {
 			if err := read(p); !errors.Is(err, syscall.EACCES) {
 				t.Errorf("%s: %v", p, err)
 			}
 		}
 		grant(t, "alice", "/b")
-		must(t, read("/b/f"))
+		must.OK(t, read("/b/f"))
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testmode"
 )
 
@@ -21,10 +22,10 @@ const ufsBytes = "millrace_worker_ufs_read_bytes_total"
 func (c *Cluster) settled(t *testing.T, files map[string]int64) {
 	t.Helper()
 	cl, err := c.Client(t.Context(), nil)
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	for name := range files {
-		must(t, Until(bounded(t), func() error {
+		must.OK(t, Until(bounded(t), func() error {
 			e, err := cl.Stat(t.Context(), name, client.StatOptions{WithTicket: true})
 			if err == nil && e.Ticket.Unsettled {
 				err = fmt.Errorf("%s may still change", name)
@@ -54,10 +55,10 @@ func TestReplicas(t *testing.T) {
 	readOn := func(p *Process) {
 		t.Helper()
 		cl, err := c.Client(t.Context(), onHost(p))
-		must(t, err)
+		must.OK(t, err)
 		defer cl.Close()
 		for name, size := range files {
-			must(t, readWhole(t.Context(), cl, name, size))
+			must.OK(t, readWhole(t.Context(), cl, name, size))
 		}
 	}
 	const given = "millrace_worker_descriptors_total"
@@ -79,29 +80,29 @@ func TestReplicas(t *testing.T) {
 	}
 	through = c.sum(t, sent)
 	before, err := first.Metric(t.Context(), served)
-	must(t, err)
+	must.OK(t, err)
 	readOn(first)
 	after, err := first.Metric(t.Context(), served)
-	must(t, err)
+	must.OK(t, err)
 	if after-before != count*size || c.sum(t, sent) != through {
 		t.Errorf("of %d bytes that were read again, its worker served %v, and the others sent it %v", count*size, after-before, c.sum(t, sent)-through)
 	}
 
 	// Replicas are handed out as what is owned is, and count once.
 	before, err = first.Metric(t.Context(), given)
-	must(t, err)
+	must.OK(t, err)
 	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.HostID = first.Name })
-	must(t, err)
+	must.OK(t, err)
 	for name := range files {
 		f, err := cl.Open(t.Context(), name)
-		must(t, err)
+		must.OK(t, err)
 		d, err := f.Descriptor(t.Context())
-		must(t, err)
-		must(t, errors.Join(d.Close(), f.Close()))
+		must.OK(t, err)
+		must.OK(t, errors.Join(d.Close(), f.Close()))
 	}
-	must(t, cl.Close())
+	must.OK(t, cl.Close())
 	after, err = first.Metric(t.Context(), given)
-	must(t, err)
+	must.OK(t, err)
 	if after-before != count {
 		t.Errorf("its worker handed out %v of %d files", after-before, count)
 	}
@@ -113,7 +114,7 @@ func TestReplicas(t *testing.T) {
 		other.Kill()
 	}
 	own, err := first.Metric(t.Context(), ufsBytes)
-	must(t, err)
+	must.OK(t, err)
 	readOn(first)
 	if n, err := first.Metric(t.Context(), ufsBytes); err != nil || n != own {
 		t.Errorf("with its owners dead, the under-store was asked for %v bytes: %v", n-own, err)
@@ -124,10 +125,10 @@ func TestReplicas(t *testing.T) {
 func (c *Cluster) usage(t *testing.T) client.Usage {
 	t.Helper()
 	cl, err := c.Client(t.Context(), nil)
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	u, err := cl.Usage(t.Context(), "/")
-	must(t, err)
+	must.OK(t, err)
 	return u
 }
 
@@ -148,17 +149,17 @@ func TestReplicasWithoutOwners(t *testing.T) {
 		cfg.HostID = reader.Name
 		throughWorkers(cfg)
 	})
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	r := c.readers(t, cl, 4, files)
 	r.progress(t, 20) // most of them are to be filled yet
-	must(t, owners[0].Pause())
+	must.OK(t, owners[0].Pause())
 	t.Logf("worst read when %s was paused: %v", owners[0].Name, r.progress(t, 40))
 	owners[1].Kill()
 	t.Logf("worst read when %s was killed: %v", owners[1].Name, r.progress(t, 240))
-	must(t, owners[0].Resume())
-	must(t, owners[1].Start())
-	must(t, owners[1].Ready(bounded(t)))
+	must.OK(t, owners[0].Resume())
+	must.OK(t, owners[1].Start())
+	must.OK(t, owners[1].Ready(bounded(t)))
 	t.Logf("worst read when both were back: %v", r.progress(t, 240))
 
 	// And what is new to the host, beside readers of what it has.
@@ -180,11 +181,11 @@ func TestReplicasFollowTheirObjects(t *testing.T) {
 		t.Helper()
 		for _, p := range c.Workers() {
 			cl, err := c.Client(t.Context(), onHost(p))
-			must(t, err)
+			must.OK(t, err)
 			for name, size := range files {
-				must(t, readWhole(t.Context(), cl, name, size))
+				must.OK(t, readWhole(t.Context(), cl, name, size))
 			}
-			must(t, cl.Close())
+			must.OK(t, cl.Close())
 		}
 	}
 	readAll()
@@ -198,7 +199,7 @@ func TestReplicasFollowTheirObjects(t *testing.T) {
 	}
 	readAll()
 	c.run(t, "ufs", "rm", "--free", "/")
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		if n, r := c.sum(t, cached), c.sum(t, replicas); n != 0 || r != 0 {
 			return fmt.Errorf("%v bytes are cached of a mount that is gone, %v of replicas", n, r)
 		}
@@ -215,11 +216,11 @@ func TestSpread(t *testing.T) {
 	c.settled(t, files)
 	for _, p := range c.Workers() {
 		cl, err := c.Client(t.Context(), onHost(p))
-		must(t, err)
+		must.OK(t, err)
 		for name, size := range files {
-			must(t, readWhole(t.Context(), cl, name, size))
+			must.OK(t, readWhole(t.Context(), cl, name, size))
 		}
-		must(t, cl.Close())
+		must.OK(t, cl.Close())
 	}
 	if n := c.sum(t, "millrace_tier_cached_bytes"); n != count*size {
 		t.Errorf("%v bytes are cached, want each of %d once", n, count*size)

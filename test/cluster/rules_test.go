@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/must"
 )
 
 // TestPinsOutlastScansAndMasters scans more than twice what the cache holds, also after the
@@ -21,8 +22,8 @@ func TestPinsOutlastScansAndMasters(t *testing.T) {
 	var names []string
 	for i := range hot + cold {
 		name := fmt.Sprintf("/%s/f%d", []string{"hot", "scan"}[min(i/hot, 1)], i)
-		must(t, os.MkdirAll(filepath.Dir(dir+name), 0o700))
-		must(t, os.WriteFile(dir+name, content(name, size), 0o600))
+		must.OK(t, os.MkdirAll(filepath.Dir(dir+name), 0o700))
+		must.OK(t, os.WriteFile(dir+name, content(name, size), 0o600))
 		names = append(names, name)
 	}
 	c := start(t, 1, 1, func(cfg *Config) { cfg.Cache = "8MiB" })
@@ -31,19 +32,19 @@ func TestPinsOutlastScansAndMasters(t *testing.T) {
 	c.run(t, "pin", "/hot")
 	c.run(t, "load", "/hot")
 	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 	var files []*client.File
 	for _, name := range names {
 		var e *client.Entry
-		must(t, Until(bounded(t), func() (err error) { // a file that was written a moment ago is not kept
+		must.OK(t, Until(bounded(t), func() (err error) { // a file that was written a moment ago is not kept
 			if e, err = cl.Stat(t.Context(), name, client.StatOptions{WithTicket: true}); err == nil && e.Ticket.Unsettled {
 				err = fmt.Errorf("%s may still change", name)
 			}
 			return err
 		}))
 		f, err := cl.OpenEntry(t.Context(), e)
-		must(t, err)
+		must.OK(t, err)
 		t.Cleanup(func() { _ = f.Close() })
 		files = append(files, f)
 	}
@@ -64,7 +65,7 @@ func TestPinsOutlastScansAndMasters(t *testing.T) {
 		const fetched = "millrace_worker_miss_bytes_total"
 		read(files[hot:])
 		before, err := worker.Metric(t.Context(), fetched)
-		must(t, err)
+		must.OK(t, err)
 		read(files[:hot])
 		if after, err := worker.Metric(t.Context(), fetched); err != nil || before == 0 || after != before {
 			t.Fatalf("%v bytes were fetched after the scan, and %v after the pinned files were read: %v", before, after, err)
@@ -74,7 +75,7 @@ func TestPinsOutlastScansAndMasters(t *testing.T) {
 
 	master.Kill()
 	worker.Kill()
-	must(t, worker.Start())
+	must.OK(t, worker.Start())
 	scanKeepsPinned()
 	if n, err := worker.Metric(t.Context(), "millrace_tier_evicted_bytes_total"); err != nil || n == 0 {
 		t.Fatalf("the scan evicted %v bytes: %v", n, err)
@@ -82,14 +83,14 @@ func TestPinsOutlastScansAndMasters(t *testing.T) {
 
 	// A worker that misses a change has it with its next heartbeat.
 	worker.Kill()
-	must(t, master.Start())
+	must.OK(t, master.Start())
 	c.leader(t)
 	changed, err := cl.Unpin(t.Context(), "/hot/f0")
 	if err != nil || changed.Settings["pin"] != "no" || len(changed.Behind) != 1 {
 		t.Fatalf("unpin below a pin: %+v, %v", changed, err)
 	}
-	must(t, worker.Start())
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, worker.Start())
+	must.OK(t, Until(bounded(t), func() error {
 		held, err := cl.RulesAt(t.Context(), "/hot")
 		if err == nil && held.PinnedBytes != (hot-1)*size {
 			err = fmt.Errorf("%d bytes are pinned", held.PinnedBytes)
@@ -105,10 +106,10 @@ func TestRulesSetAtOnceOutlastTheLeader(t *testing.T) {
 	c := start(t, 3, 2, nil)
 	c.source(t, 1, 1)
 	cl, err := c.Client(t.Context(), nil)
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 	// The first rule needs a word from every member.
-	must(t, Until(bounded(t), func() error { _, err := cl.Pin(t.Context(), "/", ""); return err }))
+	must.OK(t, Until(bounded(t), func() error { _, err := cl.Pin(t.Context(), "/", ""); return err }))
 	var g sync.WaitGroup
 	for key, value := range map[string]string{"expire": "7d", "quota": "1GiB", "skip": "*.tmp"} {
 		g.Go(func() {

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -39,9 +40,9 @@ func TestOptionsChangeUnderReaders(t *testing.T) {
 	was, is := testenv.Proxy(t, s3.Endpoint), testenv.Proxy(t, s3.Endpoint)
 	options := s3.Options(t)
 	keys, err := os.ReadFile(options["credentials_file"])
-	must(t, err)
+	must.OK(t, err)
 	moved := filepath.Join(t.TempDir(), "keys")
-	must(t, os.WriteFile(moved, keys, 0o600))
+	must.OK(t, os.WriteFile(moved, keys, 0o600))
 
 	c := start(t, 3, 2, nil)
 	add := []string{"ufs", "add", "/", bucket.URI("")}
@@ -52,10 +53,10 @@ func TestOptionsChangeUnderReaders(t *testing.T) {
 	c.run(t, add...)
 	c.run(t, "status", "--wait", patience.String())
 	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 	for name := range warm {
-		must(t, readWhole(t.Context(), cl, name, size))
+		must.OK(t, readWhole(t.Context(), cl, name, size))
 	}
 
 	var readers sync.WaitGroup
@@ -77,10 +78,10 @@ func TestOptionsChangeUnderReaders(t *testing.T) {
 		t.Error("an endpoint where nobody answers was taken")
 	}
 	c.run(t, "ufs", "set", "/", "endpoint="+is.Endpoint, "credentials_file="+moved)
-	must(t, os.Remove(options["credentials_file"]))
+	must.OK(t, os.Remove(options["credentials_file"]))
 	was.Reset()
 	for name := range cold {
-		must(t, readWhole(t.Context(), cl, name, size))
+		must.OK(t, readWhole(t.Context(), cl, name, size))
 	}
 	quit()
 	readers.Wait()

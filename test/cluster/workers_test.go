@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testmode"
 )
 
@@ -22,7 +23,7 @@ func (c *Cluster) sum(t *testing.T, metric string) (sum float64) {
 			continue
 		}
 		n, err := w.Metric(t.Context(), metric)
-		must(t, err)
+		must.OK(t, err)
 		sum += n
 	}
 	return sum
@@ -32,7 +33,7 @@ func (c *Cluster) sum(t *testing.T, metric string) (sum float64) {
 func (c *Cluster) worker(t *testing.T, p *Process) WorkerState {
 	t.Helper()
 	w, err := c.Worker(t.Context(), p)
-	must(t, err)
+	must.OK(t, err)
 	return w
 }
 
@@ -40,7 +41,7 @@ func (c *Cluster) worker(t *testing.T, p *Process) WorkerState {
 // registered.
 func (c *Cluster) inState(t *testing.T, p *Process, state string) {
 	t.Helper()
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		if w := c.worker(t, p); w.State != state {
 			return fmt.Errorf("%s is %q, not yet %q", p.Name, w.State, state)
 		}
@@ -55,7 +56,7 @@ func (c *Cluster) loaded(t *testing.T, files int, size int64) map[string]int64 {
 	all := c.source(t, files, size)
 	c.run(t, "load", "/")
 	for _, m := range c.Masters() {
-		must(t, Until(bounded(t), func() error {
+		must.OK(t, Until(bounded(t), func() error {
 			n, err := m.Metric(t.Context(), "millrace_master_block_locations")
 			if err == nil && int(n) < files {
 				err = fmt.Errorf("%s knows of %v blocks of %d", m.Name, n, files)
@@ -74,10 +75,10 @@ func throughWorkers(cfg *client.Config) { cfg.ShortCircuit = false }
 func (c *Cluster) readAll(t *testing.T, files map[string]int64) {
 	t.Helper()
 	cl, err := c.Client(t.Context(), throughWorkers)
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	for name, size := range files {
-		must(t, readWhole(t.Context(), cl, name, size))
+		must.OK(t, readWhole(t.Context(), cl, name, size))
 	}
 }
 
@@ -90,16 +91,16 @@ func TestJoin(t *testing.T) {
 	files := c.loaded(t, count, size)
 	gets := c.sum(t, "millrace_worker_ufs_requests_total")
 	fresh, err := c.AddWorker()
-	must(t, err)
-	must(t, fresh.Start())
-	must(t, fresh.Ready(bounded(t)))
+	must.OK(t, err)
+	must.OK(t, fresh.Start())
+	must.OK(t, fresh.Ready(bounded(t)))
 	c.inState(t, fresh, "live")
 	c.readAll(t, files)
 	if n := c.sum(t, "millrace_worker_ufs_requests_total"); n != gets {
 		t.Errorf("%v requests to the under-store after the join", n-gets)
 	}
 	moved, err := fresh.Metric(t.Context(), "millrace_worker_peer_read_bytes_total")
-	must(t, err)
+	must.OK(t, err)
 	if all := c.sum(t, "millrace_worker_peer_read_bytes_total"); all != moved {
 		t.Errorf("%v bytes moved to other workers than the new one", all-moved)
 	}
@@ -131,20 +132,20 @@ func TestDrain(t *testing.T) {
 	if n := c.sum(t, "millrace_worker_peer_read_bytes_total"); n == 0 {
 		t.Error("no byte came from the worker that is drained")
 	}
-	must(t, leaver.Terminate(patience))
+	must.OK(t, leaver.Terminate(patience))
 	c.readAll(t, files)
 	if n := c.sum(t, "millrace_worker_ufs_requests_total"); n > gets {
 		t.Errorf("%v requests to the under-store after the worker left", n-gets)
 	}
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		_, err := c.Run(t.Context(), "workers", "forget", id)
 		return err
 	}))
 	c.inState(t, leaver, "")
 
 	// It may come back, and owns its share again.
-	must(t, leaver.Start())
-	must(t, leaver.Ready(bounded(t)))
+	must.OK(t, leaver.Start())
+	must.OK(t, leaver.Ready(bounded(t)))
 	c.inState(t, leaver, "live")
 	c.readAll(t, files)
 }
@@ -192,7 +193,7 @@ func (r *readers) progress(t *testing.T, n int) time.Duration {
 	r.mu.Lock()
 	goal := r.reads + n
 	r.mu.Unlock()
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.err == nil && r.reads < goal {
@@ -223,24 +224,24 @@ func TestWorkersDie(t *testing.T) {
 	c := start(t, 1, 3, defaultTimers)
 	files := c.loaded(t, 40, 300<<10)
 	cl, err := c.Client(t.Context(), throughWorkers)
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	r, reads := c.readers(t, cl, 4, files), testmode.Size(len(files), 200)
 	t.Logf("worst read with all workers: %v", r.progress(t, reads))
 	for _, w := range c.Workers() {
 		w.Kill()
 		t.Logf("worst read after %s was killed: %v", w.Name, r.progress(t, 2*reads))
-		must(t, w.Start())
-		must(t, w.Ready(bounded(t)))
+		must.OK(t, w.Start())
+		must.OK(t, w.Ready(bounded(t)))
 		t.Logf("worst read when it came back: %v", r.progress(t, reads))
 	}
 	for _, w := range c.Workers()[:2] {
-		must(t, w.Pause())
+		must.OK(t, w.Pause())
 		if w == c.Workers()[0] {
 			c.inState(t, w, "suspect") // first: after the reads it may be lost already
 		}
 		worst := r.progress(t, 2*reads)
-		must(t, w.Resume())
+		must.OK(t, w.Resume())
 		t.Logf("worst read while %s was paused: %v", w.Name, worst)
 		t.Logf("worst read when it went on: %v", r.progress(t, reads))
 	}
@@ -256,23 +257,23 @@ func TestWorkersComeAndGo(t *testing.T) {
 	c := start(t, 1, 3, defaultTimers)
 	files := c.loaded(t, 60, 300<<10)
 	cl, err := c.Client(t.Context(), throughWorkers)
-	must(t, err)
+	must.OK(t, err)
 	defer cl.Close()
 	r := c.readers(t, cl, 4, files)
 	fresh, err := c.AddWorker()
-	must(t, err)
-	must(t, fresh.Start())
-	must(t, fresh.Ready(bounded(t)))
+	must.OK(t, err)
+	must.OK(t, fresh.Start())
+	must.OK(t, fresh.Ready(bounded(t)))
 	dies, drains := c.Workers()[0], c.Workers()[1]
 	dies.Kill()
 	r.progress(t, 300)
 
-	must(t, c.Replace(bounded(t), dies))
+	must.OK(t, c.Replace(bounded(t), dies))
 	r.progress(t, 200)
 
 	c.run(t, "workers", "drain", c.worker(t, drains).ID)
 	r.progress(t, 200)
-	must(t, drains.Terminate(patience))
+	must.OK(t, drains.Terminate(patience))
 	t.Logf("worst read: %v", r.progress(t, 200))
 	r.stop(t)
 }
@@ -285,17 +286,17 @@ func TestAddedMasterKnowsTheWorkers(t *testing.T) {
 	files := c.loaded(t, 10, 300<<10)
 	added := c.newMaster()
 	c.masters = append(c.masters, added)
-	must(t, c.configureMaster(added, c.masters[:1]))
-	must(t, added.Start())
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, c.configureMaster(added, c.masters[:1]))
+	must.OK(t, added.Start())
+	must.OK(t, Until(bounded(t), func() error {
 		_, err := c.Run(t.Context(), "masters", "add", added.Name)
 		return err
 	}))
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		_, err := c.Run(t.Context(), "masters", "transfer", added.Name)
 		return err
 	}))
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		if !added.Leads(t.Context()) {
 			return fmt.Errorf("%s does not lead yet", added.Name)
 		}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/size"
 	"millrace/internal/testenv"
 	"millrace/test/disk"
@@ -32,16 +33,16 @@ func TestWritesOutlastEveryProcess(t *testing.T) {
 	small, large := content("small", onePut), content("large", inParts)
 	synced, closed := draft(t, cl, "/sdk-synced", client.WriteOptions{}, small), draft(t, cl, "/sdk-closed", client.WriteOptions{}, large)
 	f, err := os.Create(filepath.Join(mount.Point(), "mount-synced"))
-	must(t, err)
+	must.OK(t, err)
 	defer f.Close()
 	_, err = f.Write(large)
-	must(t, err)
+	must.OK(t, err)
 	var all errgroup.Group
 	all.Go(synced.Sync)
 	all.Go(closed.Close)
 	all.Go(f.Sync)
 	all.Go(func() error { return os.WriteFile(filepath.Join(mount.Point(), "mount-closed"), small, 0o600) })
-	must(t, all.Wait())
+	must.OK(t, all.Wait())
 	for _, p := range []*Process{w.Workers()[0], mount, w.Masters()[0]} {
 		p.Kill()
 	}
@@ -51,7 +52,7 @@ func TestWritesOutlastEveryProcess(t *testing.T) {
 		}
 	}
 	check()
-	must(t, w.Start(bounded(t)))
+	must.OK(t, w.Start(bounded(t)))
 	check()
 }
 
@@ -99,14 +100,14 @@ func TestWriteGoesOnAfterRestarts(t *testing.T) {
 	worker.Kill()
 	launch(t, worker)
 	_, err := f.Write(data[first:second])
-	must(t, err)
-	must(t, worker.Terminate(patience))
+	must.OK(t, err)
+	must.OK(t, worker.Terminate(patience))
 	master.Kill()
-	must(t, w.Start(bounded(t)))
+	must.OK(t, w.Start(bounded(t)))
 	_, err = f.Write(data[second:])
-	must(t, err)
+	must.OK(t, err)
 	w.holds(t, "/model", nil)
-	must(t, f.Close())
+	must.OK(t, f.Close())
 	w.holds(t, "/model", data)
 	w.leavesNoUpload(t)
 }
@@ -120,7 +121,7 @@ func TestWriteFailsWithItsWorker(t *testing.T) {
 	f := w.uploading(t, cl, content("new", inParts))
 	lost.Kill()
 	wantFailure(t, f.Sync(), client.ErrUnavailable, "/model")
-	must(t, writeWhole(bounded(t), w.on(t, 0), "/next", old)) // by the other worker
+	must.OK(t, writeWhole(bounded(t), w.on(t, 0), "/next", old)) // by the other worker
 	w.holds(t, "/next", old)
 	launch(t, lost)
 	if f.Close() == nil {
@@ -136,29 +137,29 @@ func TestWriteAcrossAPowerCut(t *testing.T) {
 	c, network := prepareOnHosts(t, 1, 1, func(cfg *Config) { cfg.WorkerTOML = `drafts_capacity = "90MiB"` })
 	worker, dir := c.Workers()[0], t.TempDir()
 	image := cuttable(t, worker)
-	must(t, c.Start(bounded(t)))
+	must.OK(t, c.Start(bounded(t)))
 	c.run(t, "ufs", "add", "/", "file://"+dir, "--ufs-opt", "write=through")
 	c.run(t, "status", "--wait", patience.String())
 	cl, err := c.Client(t.Context(), throughWorkers)
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 	old, want := content("old", onePut), content("new", inParts)
-	must(t, writeWhole(bounded(t), cl, "/model", old))
+	must.OK(t, writeWhole(bounded(t), cl, "/model", old))
 	f := draft(t, cl, "/model", client.WriteOptions{}, want)
-	must(t, image.Cut())
+	must.OK(t, image.Cut())
 	worker.Kill()
-	must(t, errors.Join(network.Reboot(worker.Name), image.Restore(bounded(t))))
+	must.OK(t, errors.Join(network.Reboot(worker.Name), image.Restore(bounded(t))))
 	launch(t, worker)
 	if err := f.Close(); err != nil {
 		t.Log(err)
 		want = old
 	}
 	got, err := os.ReadFile(filepath.Join(dir, "model"))
-	must(t, err)
+	must.OK(t, err)
 	if !bytes.Equal(got, want) {
 		t.Errorf("the file's %d bytes are not the %d that were confirmed", len(got), len(want))
 	}
-	must(t, writeWhole(bounded(t), cl, "/next", old))
+	must.OK(t, writeWhole(bounded(t), cl, "/next", old))
 }
 
 func TestWriteWithoutRoom(t *testing.T) {
@@ -166,16 +167,16 @@ func TestWriteWithoutRoom(t *testing.T) {
 	testenv.Require(t, testenv.Mounts)
 	c := prepare(t, 1, 1, func(cfg *Config) { cfg.Hosts, cfg.Cache, cfg.WorkerTOML = true, "32MiB", `drafts_capacity = "16MiB"` })
 	small, err := disk.NewSmall(c.Workers()[0].CacheDir(), 48<<20)
-	must(t, err)
-	t.Cleanup(func() { must(t, small.Close()) })
-	must(t, c.Start(bounded(t)))
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, small.Close()) })
+	must.OK(t, c.Start(bounded(t)))
 	w := c.bindBucket(t)
 	cl, old, data := w.on(t, 0), content("old", onePut), content("new", 12<<20)
 	w.bucket.Put(t, "model", old)
 
 	err = writeWhole(bounded(t), cl, "/model", content("too large", 17<<20))
 	wantFailure(t, err, client.ErrNoSpace, "/model")
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		n, err := w.Workers()[0].Metric(t.Context(), "millrace_worker_drafts")
 		if err == nil && n > 0 {
 			err = errors.New("the refused draft still has its room")
@@ -183,12 +184,12 @@ func TestWriteWithoutRoom(t *testing.T) {
 		return err
 	}))
 	free, err := small.Fill()
-	must(t, err)
+	must.OK(t, err)
 	wantFailure(t, writeWhole(bounded(t), cl, "/model", data), client.ErrNoSpace, "/model")
 	w.holds(t, "/model", old)
-	must(t, free())
+	must.OK(t, free())
 	for range 2 { // no draft keeps its room
-		must(t, writeWhole(bounded(t), cl, "/model", data))
+		must.OK(t, writeWhole(bounded(t), cl, "/model", data))
 	}
 	w.holds(t, "/model", data)
 	w.leavesNoUpload(t)

@@ -15,6 +15,7 @@ import (
 
 	"millrace/bench/rig"
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -55,11 +56,11 @@ func TestWritesSurviveFaultsOfS3(t *testing.T) {
 			path, data := "/"+name, content(name, c.size)
 			want := data
 			if c.options.Keep {
-				must(t, writeWhole(bounded(t), cl, path, old))
+				must.OK(t, writeWhole(bounded(t), cl, path, old))
 				want = slices.Concat(old, data)
 			}
 			happened := w.once(t, c.request, c.fault)
-			must(t, writeWith(bounded(t), cl, path, c.options, data))
+			must.OK(t, writeWith(bounded(t), cl, path, c.options, data))
 			happened()
 			w.holds(t, path, want)
 			w.leavesNoUpload(t)
@@ -128,9 +129,9 @@ func TestWriteRequestsThatComeLate(t *testing.T) {
 			method = r.Method
 			return testenv.Fault{Late: func(deliver func() int) { late <- deliver }}
 		})
-		must(t, change(path))
+		must.OK(t, change(path))
 		kept()
-		must(t, writeWhole(bounded(t), cl, path, []byte("third")))
+		must.OK(t, writeWhole(bounded(t), cl, path, []byte("third")))
 		status := (<-late)()
 		// The server confirms a completion that it has done before, and does nothing.
 		repeated := method == http.MethodPost && status == http.StatusOK
@@ -153,15 +154,15 @@ func TestWriteOverASlowLinkTakesBoundedMemory(t *testing.T) {
 		time.Sleep(time.Duration(r.ContentLength) * time.Second / bytesASecond)
 		return testenv.Fault{}
 	})
-	must(t, rig.WriteFile(t.Context(), filepath.Join(mount.Point(), "model"), size))
+	must.OK(t, rig.WriteFile(t.Context(), filepath.Join(mount.Point(), "model"), size))
 	head, err := w.bucket.S3.Client().HeadObject(t.Context(), &s3.HeadObjectInput{Bucket: &w.bucket.Name, Key: new("model")})
-	must(t, err)
+	must.OK(t, err)
 	if *head.ContentLength != size {
 		t.Errorf("the object has %d bytes, want %d", *head.ContentLength, size)
 	}
 	for _, p := range []*Process{mount, w.Workers()[0]} {
 		peak, err := rig.PeakRSS(p.PID())
-		must(t, err)
+		must.OK(t, err)
 		if t.Logf("%s took %d MiB", p.Name, peak>>20); peak > most && !testmode.Race {
 			t.Errorf("%s took more than %d MiB for a file of %d", p.Name, most>>20, size>>20)
 		}

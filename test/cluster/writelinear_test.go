@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -112,7 +113,7 @@ func contend(t *testing.T, clients []*client.Client, path string, read func() ([
 			return nil
 		})
 	}
-	must(t, callers.Wait())
+	must.OK(t, callers.Wait())
 	return slices.Concat(histories...)
 }
 

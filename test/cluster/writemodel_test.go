@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -31,10 +32,10 @@ func TestWriterAgainstAModel(t *testing.T) {
 			off, p := max(rnd.IntN(3)*unit+(rnd.IntN(7)-3)<<rnd.IntN(18), 0), noise(1<<rnd.IntN(21)+rnd.IntN(2))
 			switch op := rnd.IntN(8); {
 			case step%15 == 14:
-				must(t, f.Sync())
+				must.OK(t, f.Sync())
 				w.holds(t, "/f", want)
 				cached, err := cl.Open(t.Context(), "/f")
-				must(t, err)
+				must.OK(t, err)
 				got := make([]byte, len(want))
 				_, err = io.ReadFull(io.NewSectionReader(cached, 0, cached.Size()), got)
 				if cached.Close(); err != nil || !bytes.Equal(got, want) {
@@ -42,7 +43,7 @@ func TestWriterAgainstAModel(t *testing.T) {
 				}
 			case op == 0:
 				want = append(want, make([]byte, max(off-len(want), 0))...)[:off]
-				must(t, f.Truncate(int64(off)))
+				must.OK(t, f.Truncate(int64(off)))
 			case op < 4:
 				n, err := f.ReadAt(p, int64(off))
 				if !bytes.Equal(p[:n], want[min(off, len(want)):min(off+len(p), len(want))]) || (err == nil) != (n == len(p)) {
@@ -52,10 +53,10 @@ func TestWriterAgainstAModel(t *testing.T) {
 				want = append(want, make([]byte, max(off+len(p)-len(want), 0))...)
 				copy(want[off:], p)
 				_, err := f.WriteAt(p, int64(off))
-				must(t, err)
+				must.OK(t, err)
 			}
 		}
-		must(t, f.Close())
+		must.OK(t, f.Close())
 	}
 	w.leavesNoUpload(t)
 }
@@ -72,7 +73,7 @@ func TestAppendSendsTheLastPartAlone(t *testing.T) {
 		}
 		return testenv.Fault{}
 	})
-	must(t, writeWith(t.Context(), cl, "/log", client.WriteOptions{Keep: true}, []byte("more")))
+	must.OK(t, writeWith(t.Context(), cl, "/log", client.WriteOptions{Keep: true}, []byte("more")))
 	w.holds(t, "/log", append(old, "more"...))
 	if sent.Load() < 1<<20 || sent.Load() > 2<<20 {
 		t.Errorf("%d bytes were sent", sent.Load())

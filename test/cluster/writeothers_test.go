@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
 
@@ -22,17 +23,17 @@ func TestWritesOfTwoHosts(t *testing.T) {
 	for _, size := range []int64{onePut, inParts} {
 		early, late := content("early", size+7), content("model", size)
 		a, b := draft(t, here, "/model", client.WriteOptions{}, late), draft(t, there, "/model", client.WriteOptions{}, early)
-		must(t, b.Close())
+		must.OK(t, b.Close())
 		w.holds(t, "/model", early)
-		must(t, a.Close())
+		must.OK(t, a.Close())
 		w.holds(t, "/model", late) // the last close wins
-		must(t, readWhole(bounded(t), here, "/model", size))
-		must(t, Until(bounded(t), func() error { return readWhole(t.Context(), there, "/model", size) }))
+		must.OK(t, readWhole(bounded(t), here, "/model", size))
+		must.OK(t, Until(bounded(t), func() error { return readWhole(t.Context(), there, "/model", size) }))
 	}
-	must(t, writeWhole(bounded(t), here, "/log", []byte("1")))
+	must.OK(t, writeWhole(bounded(t), here, "/log", []byte("1")))
 	keep := client.WriteOptions{Keep: true}
 	a, b := draft(t, here, "/log", keep, []byte("a")), draft(t, there, "/log", keep, []byte("b"))
-	must(t, a.Close())
+	must.OK(t, a.Close())
 	wantFailure(t, b.Close(), client.ErrStale, "/log")
 	w.holds(t, "/log", []byte("1a"))
 	w.leavesNoUpload(t)
@@ -56,7 +57,7 @@ func TestWriteMeetsAnOutsider(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			path, want := "/"+name, ours
 			if c.before > 0 {
-				must(t, writeWhole(bounded(t), cl, path, content("old", c.before)))
+				must.OK(t, writeWhole(bounded(t), cl, path, content("old", c.before)))
 			}
 			var outsider error
 			replaced := w.once(t, isCommit, func(*http.Request) testenv.Fault {
@@ -65,13 +66,13 @@ func TestWriteMeetsAnOutsider(t *testing.T) {
 			})
 			err := writeWith(bounded(t), cl, path, c.options, ours)
 			if c.refusal == nil {
-				must(t, err)
+				must.OK(t, err)
 			} else {
 				wantFailure(t, err, c.refusal, path)
 				want = theirs
 			}
 			replaced()
-			must(t, outsider)
+			must.OK(t, outsider)
 			w.holds(t, path, want)
 			w.leavesNoUpload(t)
 		})
@@ -84,12 +85,12 @@ func TestWriteUnderOpenReaders(t *testing.T) {
 	w := startWriting(t, 2)
 	cl, mount, old := w.on(t, 0), w.mount(t), content("old", size)
 	w.bucket.Put(t, "cold", old)
-	must(t, writeWhole(bounded(t), cl, "/cached", old))
+	must.OK(t, writeWhole(bounded(t), cl, "/cached", old))
 	for _, name := range []string{"cold", "cached"} {
 		bySDK, err := cl.Open(t.Context(), "/"+name)
-		must(t, err)
+		must.OK(t, err)
 		byMount, err := os.Open(filepath.Join(mount.Point(), name))
-		must(t, err)
+		must.OK(t, err)
 		read := func(off int64) (stale int) {
 			for _, f := range []io.ReaderAt{bySDK, byMount} {
 				got := make([]byte, piece)
@@ -101,19 +102,19 @@ func TestWriteUnderOpenReaders(t *testing.T) {
 					stale++
 					continue
 				}
-				must(t, err)
+				must.OK(t, err)
 			}
 			return stale
 		}
 		if read(size/2) > 0 {
 			t.Fatalf("%s is stale before it is written", name)
 		}
-		must(t, os.WriteFile(byMount.Name(), content(name, size), 0o600))
-		must(t, Until(bounded(t), func() error { return readWhole(t.Context(), cl, "/"+name, size) }))
+		must.OK(t, os.WriteFile(byMount.Name(), content(name, size), 0o600))
+		must.OK(t, Until(bounded(t), func() error { return readWhole(t.Context(), cl, "/"+name, size) }))
 		for off := int64(0); off < size; off += piece {
 			read(off)
 		}
-		must(t, errors.Join(bySDK.Close(), byMount.Close()))
+		must.OK(t, errors.Join(bySDK.Close(), byMount.Close()))
 	}
 }
 
@@ -129,16 +130,16 @@ func TestWriterKeepsToItsGrants(t *testing.T) {
 	w.run(t, "access", "grant", "ann", "load", "/")
 	w.run(t, "access", "grant", "ann", "write", "/ann")
 	dir, err := w.User(t.Context(), "ann")
-	must(t, err)
+	must.OK(t, err)
 	ctx := bounded(t)
 	for _, host := range []string{w.Workers()[0].Name, "elsewhere"} { // by the Unix socket, and by TLS
 		ann := w.on(t, 0, func(cfg *client.Config) {
 			cfg.HostID = host
-			must(t, cfg.Secure(dir, slog.New(slog.DiscardHandler)))
+			must.OK(t, cfg.Secure(dir, slog.New(slog.DiscardHandler)))
 		})
-		must(t, writeWhole(ctx, ann, "/ann/file", data))
+		must.OK(t, writeWhole(ctx, ann, "/ann/file", data))
 		own, err := ann.Stat(ctx, "/ann", client.StatOptions{})
-		must(t, err)
+		must.OK(t, err)
 		_, out := ann.Rename(ctx, "/ann/file", "/annex/file", client.RenameOptions{})
 		_, in := ann.Rename(ctx, "/annex/file", "/ann/file", client.RenameOptions{})
 		_, mkdir := ann.Mkdir(ctx, "/annex/dir", client.MkdirOptions{})

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
 
@@ -33,7 +34,7 @@ func (w *writing) refuse() {
 func (w *writing) unstored(t *testing.T, paths ...string) map[string]string {
 	t.Helper()
 	ids := make(map[string]string)
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		var files []client.RecoveryFile
 		out, err := w.Run(t.Context(), "recovery", "ls", "-o", "json")
 		if err := errors.Join(err, json.Unmarshal([]byte(out), &files)); err != nil {
@@ -58,7 +59,7 @@ func TestWhatAShellCouldNotStoreIsRecovered(t *testing.T) {
 	mount, worker := w.mount(t), w.Workers()[0]
 	w.refuse()
 	shell := exec.CommandContext(t.Context(), "sh", "-ec", `cd "$0"; echo a day >job.log; echo 3 >>results; echo x >unwanted`, mount.Point())
-	must(t, shell.Run()) // it does not look at close
+	must.OK(t, shell.Run()) // it does not look at close
 	ids := w.unstored(t, "/job.log", "/results", "/unwanted")
 	worker.Kill()
 	launch(t, worker)
@@ -101,13 +102,13 @@ func TestOpenFilesOfAStoppedMountAreRecovered(t *testing.T) {
 	files := map[string][]byte{"/large": content("large", inParts), "/removed": []byte("x"), "/small": []byte("a day\n")}
 	for path, data := range files {
 		f, err := os.Create(filepath.Join(mount.Point(), path))
-		must(t, err)
+		must.OK(t, err)
 		t.Cleanup(func() { _ = f.Close() })
 		_, err = f.Write(data)
-		must(t, err)
+		must.OK(t, err)
 	}
-	must(t, os.Remove(filepath.Join(mount.Point(), "removed")))
-	must(t, mount.Terminate(patience))
+	must.OK(t, os.Remove(filepath.Join(mount.Point(), "removed")))
+	must.OK(t, mount.Terminate(patience))
 	w.unstored(t, "/large", "/small")
 	w.holds(t, "/small", nil)
 	w.run(t, "recovery", "store", "--all")
@@ -145,7 +146,7 @@ func TestWritesWaitForS3(t *testing.T) {
 	var all errgroup.Group
 	cl, files := w.on(t, 0), map[string][]byte{"/small": content("small", onePut), "/large": content("large", inParts)}
 	root, err := cl.Stat(t.Context(), "/", client.StatOptions{})
-	must(t, err)
+	must.OK(t, err)
 	var requests atomic.Int64
 	w.proxy.Inject(func(_ *http.Request, op string) testenv.Fault {
 		return testenv.Fault{Disconnect: op == testenv.OpPut && requests.Add(1) <= 12}
@@ -153,7 +154,7 @@ func TestWritesWaitForS3(t *testing.T) {
 	for path, data := range files {
 		all.Go(func() error { return writeWith(bounded(t), cl, path, client.WriteOptions{MissingIn: root}, data) })
 	}
-	must(t, all.Wait())
+	must.OK(t, all.Wait())
 	for path, data := range files {
 		w.holds(t, path, data)
 	}
@@ -165,20 +166,20 @@ func TestAppendsOfTwoMountsAllArrive(t *testing.T) {
 	mounts := []*Process{w.mount(t), w.mount(t)}
 	for path, old := range map[string][]byte{"/new": nil, "/large": content("large", inParts)} {
 		if old != nil {
-			must(t, writeWhole(bounded(t), w.on(t, 0), path, old))
+			must.OK(t, writeWhole(bounded(t), w.on(t, 0), path, old))
 		}
 		want := old
 		for round := range 2 {
 			var files []*os.File
 			for i, m := range mounts {
 				f, err := os.OpenFile(filepath.Join(m.Point(), path), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
-				must(t, err)
+				must.OK(t, err)
 				line := fmt.Appendf(nil, "round %d of mount %d\n", round, i)
 				_, err = f.Write(line)
-				must(t, err)
+				must.OK(t, err)
 				files, want = append(files, f), append(want, line...)
 			}
-			must(t, errors.Join(files[0].Close(), files[1].Close()))
+			must.OK(t, errors.Join(files[0].Close(), files[1].Close()))
 			w.holds(t, path, want)
 			if got, err := os.ReadFile(files[1].Name()); !slices.Equal(got, want) {
 				t.Fatalf("the mount that lost the race shows %d of %d bytes (%v)", len(got), len(want), err)
@@ -201,9 +202,9 @@ func TestFileLargerThanTheDrafts(t *testing.T) {
 	worker.Kill()
 	launch(t, worker)
 	_, err := f.Write(data[52<<20:])
-	must(t, err)
+	must.OK(t, err)
 	_, err = f.WriteAt(data[:copy(data, "header")], 0)
-	must(t, err)
+	must.OK(t, err)
 	w.refuse()
 	wantFailure(t, f.Close(), client.ErrPermission, "/model")
 	w.proxy.Inject(nil)

@@ -15,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/ufs"
 )
@@ -64,7 +65,7 @@ func (w *writing) on(t *testing.T, worker int, changes ...func(*client.Config)) 
 			change(cfg)
 		}
 	})
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 	return cl
 }
@@ -73,15 +74,15 @@ func (w *writing) mount(t *testing.T) *Process {
 	t.Helper()
 	testenv.Require(t, testenv.Fuse)
 	m, err := w.AddMount()
-	must(t, err)
+	must.OK(t, err)
 	launch(t, m)
 	return m
 }
 
 func launch(t *testing.T, p *Process) {
 	t.Helper()
-	must(t, p.Start())
-	must(t, p.Ready(bounded(t)))
+	must.OK(t, p.Start())
+	must.OK(t, p.Ready(bounded(t)))
 }
 
 // object reads the bucket by a plain client. A missing object is nil.
@@ -101,7 +102,7 @@ func (w *writing) object(ctx context.Context, path string) ([]byte, error) {
 func (w *writing) holds(t *testing.T, path string, want []byte) {
 	t.Helper()
 	got, err := w.object(bounded(t), path)
-	must(t, err)
+	must.OK(t, err)
 	if !bytes.Equal(got, want) || (got == nil) != (want == nil) {
 		t.Fatalf("the bucket has %d bytes at %s (%.12q), want %d (%.12q)", len(got), path, got, len(want), want)
 	}
@@ -110,7 +111,7 @@ func (w *writing) holds(t *testing.T, path string, want []byte) {
 // leavesNoUpload waits until the bucket has no unfinished multipart upload.
 func (w *writing) leavesNoUpload(t *testing.T) {
 	t.Helper()
-	must(t, Until(bounded(t), func() error {
+	must.OK(t, Until(bounded(t), func() error {
 		out, err := w.bucket.S3.Client().ListMultipartUploads(t.Context(), &s3.ListMultipartUploadsInput{Bucket: &w.bucket.Name})
 		if err == nil && len(out.Uploads) > 0 {
 			err = fmt.Errorf("the bucket has an unfinished upload of %s", *out.Uploads[0].Key)
@@ -161,12 +162,12 @@ func (w *writing) once(t *testing.T, matches func(*http.Request) bool, fault fun
 func draft(t *testing.T, cl *client.Client, path string, o client.WriteOptions, data []byte) *client.Writer {
 	t.Helper()
 	f, err := cl.OpenWriter(t.Context(), path, o)
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(f.Abort)
 	_, err = f.Write(data)
-	must(t, err)
+	must.OK(t, err)
 	_, err = f.ReadAt(make([]byte, 1), 0)
-	must(t, err)
+	must.OK(t, err)
 	return f
 }
 

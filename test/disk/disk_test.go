@@ -8,32 +8,26 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/test/disk"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func TestFill(t *testing.T) {
 	testenv.Require(t, testenv.Mounts)
 	s, err := disk.NewSmall(filepath.Join(t.TempDir(), "small"), 1<<20)
-	must(t, err)
-	defer func() { must(t, s.Close()) }()
+	must.OK(t, err)
+	defer func() { must.OK(t, s.Close()) }()
 	name := filepath.Join(s.Dir, "mine")
 	for range 2 {
 		free, err := s.Fill()
-		must(t, err)
+		must.OK(t, err)
 		if err := os.WriteFile(name, []byte("x"), 0o600); !errors.Is(err, unix.ENOSPC) {
 			t.Errorf("a write to a full file system: %v", err)
 		}
-		must(t, free())
-		must(t, os.WriteFile(name, []byte("x"), 0o600))
-		must(t, os.Remove(name))
+		must.OK(t, free())
+		must.OK(t, os.WriteFile(name, []byte("x"), 0o600))
+		must.OK(t, os.Remove(name))
 	}
 }
 
@@ -43,8 +37,8 @@ func TestCut(t *testing.T) {
 	testenv.Require(t, testenv.Mounts)
 	dir := t.TempDir()
 	m, err := disk.NewImage(t.Context(), filepath.Join(dir, "image"), filepath.Join(dir, "disk"), 16<<20)
-	must(t, err)
-	defer func() { must(t, m.Close()) }()
+	must.OK(t, err)
+	defer func() { must.OK(t, m.Close()) }()
 	write := func(name string, sync bool) error {
 		f, err := os.Create(filepath.Join(m.Dir, name))
 		if err != nil {
@@ -56,15 +50,15 @@ func TestCut(t *testing.T) {
 		}
 		return f.Sync()
 	}
-	must(t, write("synced", true))
-	must(t, write("not", false))
-	must(t, m.Cut())
+	must.OK(t, write("synced", true))
+	must.OK(t, write("not", false))
+	must.OK(t, m.Cut())
 	if err := write("late", true); err == nil {
 		t.Error("a write without power succeeds")
 	}
-	must(t, m.Restore(t.Context()))
+	must.OK(t, m.Restore(t.Context()))
 	got, err := os.ReadFile(filepath.Join(m.Dir, "synced"))
-	must(t, err)
+	must.OK(t, err)
 	if string(got) != "synced" {
 		t.Errorf("what was synced is %q", got)
 	}
@@ -84,7 +78,7 @@ func found(t *testing.T, text []byte, err error) string {
 	if errors.Is(err, unix.EIO) {
 		return gone
 	}
-	must(t, err)
+	must.OK(t, err)
 	return string(text)
 }
 
@@ -95,14 +89,14 @@ func TestLoseWrites(t *testing.T) {
 	testenv.Require(t, testenv.Mounts)
 	dir := t.TempDir()
 	m, err := disk.NewThin(t.Context(), filepath.Join(dir, "back"), filepath.Join(dir, "disk"), 64<<20)
-	must(t, err)
-	defer func() { must(t, m.Close()) }()
+	must.OK(t, err)
+	defer func() { must.OK(t, m.Close()) }()
 	write := func(name string) *os.File {
 		f, err := os.Create(filepath.Join(m.Dir, name))
-		must(t, err)
+		must.OK(t, err)
 		t.Cleanup(func() { _ = f.Close() })
 		_, err = f.Write(append([]byte(name), make([]byte, 4096)...)) // less lies in the file system's tables
-		must(t, err)
+		must.OK(t, err)
 		return f
 	}
 	read := func(f *os.File) string {
@@ -111,27 +105,27 @@ func TestLoseWrites(t *testing.T) {
 		return found(t, text[:n], err)
 	}
 	before := write("before")
-	must(t, before.Sync())
+	must.OK(t, before.Sync())
 	heal, err := m.LoseWrites()
-	must(t, err)
+	must.OK(t, err)
 	lost := write("lost")
 	if err := unix.Syncfs(int(before.Fd())); !errors.Is(err, unix.ENOSPC) {
 		t.Fatalf("a sync of what cannot be written: %v", err)
 	}
-	must(t, heal())
-	must(t, unix.Syncfs(int(before.Fd())))
+	must.OK(t, heal())
+	must.OK(t, unix.Syncfs(int(before.Fd())))
 	if got := read(lost); got != "lost" {
 		t.Errorf("in memory there is %q", got)
 	}
 	after := write("after")
-	must(t, after.Sync())
+	must.OK(t, after.Sync())
 	for f, want := range map[*os.File]string{before: "before", lost: gone, after: "after"} {
-		must(t, unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
+		must.OK(t, unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
 		if got := read(f); got != want {
 			t.Errorf("on the disk there is %q, want %q", got, want)
 		}
 	}
 	for _, f := range []*os.File{before, lost, after} {
-		must(t, f.Close())
+		must.OK(t, f.Close())
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"millrace/internal/child"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/test/disk"
 )
@@ -19,9 +20,9 @@ func TestFail(t *testing.T) {
 	dir := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", script, filepath.Join(dir, "file"))
 	stdout, err := cmd.StdoutPipe()
-	must(t, err)
+	must.OK(t, err)
 	p, err := child.Start(cmd)
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() {
 		p.Kill()
 		for range 1000 {
@@ -46,9 +47,9 @@ func TestFail(t *testing.T) {
 			continue // dd asks for none by the calls that fail
 		}
 		heal, err := disk.Fail(t.Context(), p.PID(), f)
-		must(t, err)
+		must.OK(t, err)
 		await("lost")
-		must(t, heal())
+		must.OK(t, heal())
 		await("kept")
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/vfs"
 	"millrace/test/disk"
@@ -19,18 +20,18 @@ func TestTruth(t *testing.T) {
 	testenv.Require(t, testenv.Mounts)
 	dir := t.TempDir()
 	m, err := disk.NewThin(t.Context(), filepath.Join(dir, "back"), filepath.Join(dir, "disk"), 64<<20)
-	must(t, err)
-	defer func() { must(t, m.Close()) }()
+	must.OK(t, err)
+	defer func() { must.OK(t, m.Close()) }()
 	open := func(name string) vfs.File {
 		f, err := vfs.OS().OpenFile(filepath.Join(m.Dir, name), os.O_RDWR|os.O_CREATE, 0o600)
-		must(t, err)
+		must.OK(t, err)
 		t.Cleanup(func() { _ = f.Close() })
 		return f
 	}
 	kept, lost := open("kept"), open("lost")
 	write := func(f vfs.File) {
 		_, err := f.WriteAt(append([]byte("text"), make([]byte, 4092)...), 0) // less lies in the file system's tables
-		must(t, err)
+		must.OK(t, err)
 	}
 	check := func(when string, f vfs.File, memory, onDisk string) {
 		t.Helper()
@@ -45,7 +46,7 @@ func TestTruth(t *testing.T) {
 	write(kept)
 	check("not written back yet", kept, "text", "text")
 	heal, err := m.LoseWrites()
-	must(t, err)
+	must.OK(t, err)
 	write(lost)
 	if err := vfs.LostWrite(lost); err != nil {
 		t.Errorf("nothing is lost yet: %v", err)
@@ -61,11 +62,11 @@ func TestTruth(t *testing.T) {
 			t.Errorf("nothing is lost since: %v", err)
 		}
 	}
-	must(t, heal())
+	must.OK(t, heal())
 	check("lost", lost, "text", gone)
 	again, err := vfs.OpenOnDisk(filepath.Join(m.Dir, "lost"), os.O_RDWR, 0)
-	must(t, err)
-	must(t, again.Close())
+	must.OK(t, err)
+	must.OK(t, again.Close())
 	check("dropped", lost, gone, gone)
 	check("kept", kept, "text", "text")
 	if n, err := vfs.ReadDisk(kept, make([]byte, 5000), 0); n != 4096 || err == nil {

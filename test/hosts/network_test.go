@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"millrace/internal/child"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/test/hosts"
 )
@@ -24,21 +25,14 @@ func TestMain(m *testing.M) {
 	os.Exit(hosts.Main(m.Run, time.Minute))
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func network(t *testing.T, names ...string) *hosts.Network {
 	t.Helper()
 	testenv.Require(t, testenv.Namespaces)
 	n, err := hosts.New(t.Context(), t.TempDir())
-	must(t, err)
-	t.Cleanup(func() { must(t, n.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, n.Close()) })
 	for _, name := range names {
-		must(t, n.Add(t.Context(), name))
+		must.OK(t, n.Add(t.Context(), name))
 	}
 	return n
 }
@@ -76,12 +70,12 @@ func answerer(t *testing.T, n *hosts.Network, name string) {
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
 	cmd.Env = append(os.Environ(), answerVariable+"="+n.Place(name).Address+":7")
 	stdout, err := cmd.StdoutPipe()
-	must(t, err)
+	must.OK(t, err)
 	p, err := child.Start(cmd)
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(p.Kill)
 	_, err = bufio.NewReader(stdout).ReadString('\n')
-	must(t, err)
+	must.OK(t, err)
 }
 
 // hears reports whether a host answers this program within a second.
@@ -92,7 +86,7 @@ func hears(t *testing.T, n *hosts.Network, name string) bool {
 	if err != nil {
 		return false
 	}
-	must(t, c.Close())
+	must.OK(t, c.Close())
 	return true
 }
 
@@ -101,14 +95,14 @@ func TestBootID(t *testing.T) {
 	n := network(t, "a", "b")
 	id := func(name string) string {
 		s, err := at(t, n, name, "cat", "/proc/sys/kernel/random/boot_id")
-		must(t, err)
+		must.OK(t, err)
 		return s
 	}
 	a, b := id("a"), id("b")
 	if a == b || len(a) != 36 {
 		t.Errorf("the boot IDs are %q and %q", a, b)
 	}
-	must(t, n.Reboot("a"))
+	must.OK(t, n.Reboot("a"))
 	if id("a") == a || id("b") != b {
 		t.Errorf("after a's reboot they are %q and %q", id("a"), id("b"))
 	}
@@ -121,17 +115,17 @@ func TestHubStays(t *testing.T) {
 	n := network(t, names...)
 	address := func() string {
 		hub, err := net.InterfaceByName("br0")
-		must(t, err)
+		must.OK(t, err)
 		return hub.HardwareAddr.String()
 	}
 	was := address()
 	for _, name := range names {
 		heal, err := n.Isolate(t.Context(), name)
-		must(t, err)
+		must.OK(t, err)
 		if now := address(); now != was {
 			t.Errorf("without %s it is %s, and was %s", name, now, was)
 		}
-		must(t, heal(t.Context()))
+		must.OK(t, heal(t.Context()))
 		if now := address(); now != was {
 			t.Errorf("with %s again it is %s, and was %s", name, now, was)
 		}
@@ -154,14 +148,14 @@ func TestLosses(t *testing.T) {
 				t.Fatal("a does not answer before")
 			}
 			heal, err := lose()
-			must(t, err)
+			must.OK(t, err)
 			if hears(t, n, "a") {
 				t.Error("a answers")
 			}
 			if !hears(t, n, "b") {
 				t.Error("b does not answer")
 			}
-			must(t, heal(t.Context()))
+			must.OK(t, heal(t.Context()))
 			if !hears(t, n, "a") {
 				t.Error("a does not answer after")
 			}
@@ -174,14 +168,14 @@ func TestLossesOverlap(t *testing.T) {
 	n := network(t, "a", "b")
 	answerer(t, n, "a")
 	hide, err := n.Hide(t.Context(), "a")
-	must(t, err)
+	must.OK(t, err)
 	part, err := n.Part(t.Context(), "a")
-	must(t, err)
-	must(t, hide(t.Context()))
+	must.OK(t, err)
+	must.OK(t, hide(t.Context()))
 	if hears(t, n, "a") {
 		t.Error("a answers before both are healed")
 	}
-	must(t, part(t.Context()))
+	must.OK(t, part(t.Context()))
 	if !hears(t, n, "a") {
 		t.Error("a does not answer after")
 	}

@@ -10,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/launch"
@@ -48,16 +49,16 @@ func TestChart(t *testing.T) {
 		"--set security.certManager.enabled=true,security.certManager.issuerRef.name=vault,security.mode=permissive",
 	} {
 		_, err := helm(t, dir, "lint --strict", flags)
-		must(t, err)
+		must.OK(t, err)
 		manifests, err := helm(t, dir, "template cache", flags)
-		must(t, err)
+		must.OK(t, err)
 		checkPods(t, manifests)
 		all = append(all, manifests)
 	}
 	validate := validator(t)
 	out, err := validate(strings.Join(all, "\n---\n"))
 	t.Log(out)
-	must(t, err)
+	must.OK(t, err)
 	if out, err := validate(strings.Replace(blocks["epoch.yaml"], "mountPropagation", "spreading", 1)); err == nil || !strings.Contains(out, "spreading") {
 		t.Errorf("the schemas let an unknown field pass: %s", out)
 	}
@@ -74,7 +75,7 @@ func checkPods(t *testing.T, manifests string) {
 		if errors.Is(err, io.EOF) {
 			break
 		}
-		must(t, err)
+		must.OK(t, err)
 		name, pod := at(o, "metadata.name"), at(o, "spec.template.spec")
 		if data, _ := o["data"].(object); data["millrace.toml"] != nil {
 			files[name] = data["millrace.toml"].(string)
@@ -133,7 +134,7 @@ func TestDefaults(t *testing.T) {
 		{"--set underStores.x.uri=file:///x,underStores.x.volume.hostPath.path=/x", `"add":["CHOWN","DAC_OVERRIDE","FOWNER"],"drop":["ALL"]`, 2},
 	} {
 		manifests, err := helm(t, dir, "template", c.flags)
-		must(t, err)
+		must.OK(t, err)
 		if got := strings.Count(manifests, c.text); got != c.want {
 			t.Errorf("with %q, %q stands %d times, want %d", c.flags, c.text, got, c.want)
 		}

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"millrace/internal/child"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
 
@@ -70,20 +71,20 @@ func (o *operator) startBuckets(address string) {
 	t := o.t
 	s3 := &testenv.S3{Endpoint: "http://" + address, AccessKey: rand.Text(), SecretKey: rand.Text(), Region: "us-east-1"}
 	write(t, o.dir+"/keys.env", fmt.Appendf(nil, "AWS_ACCESS_KEY_ID=%s\nAWS_SECRET_ACCESS_KEY=%s\n", s3.AccessKey, s3.SecretKey))
-	must(t, os.Mkdir(buckets, 0o700))
+	must.OK(t, os.Mkdir(buckets, 0o700))
 	cmd := exec.Command(testenv.Tool(t, "versitygw"), "--port", address, "--keep-alive", "--quiet", "posix", buckets)
 	cmd.Env = []string{"ROOT_ACCESS_KEY=" + s3.AccessKey, "ROOT_SECRET_KEY=" + s3.SecretKey}
 	server, err := child.Start(cmd)
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(server.Kill)
 	o.until("busybox nc " + strings.Replace(address, ":", " ", 1))
-	must(t, s3.CreateBucket(t.Context(), "datasets"))
-	must(t, s3.CreateBucket(t.Context(), "results"))
+	must.OK(t, s3.CreateBucket(t.Context(), "datasets"))
+	must.OK(t, s3.CreateBucket(t.Context(), "results"))
 	for i := range 24 {
 		name, data := fmt.Sprintf("class %d/%d.jpg", i%3, i), make([]byte, 1<<i+i)
 		_, _ = rand.Read(data)
 		_, err := s3.PutObject(t.Context(), "datasets", "images/"+name, bytes.NewReader(data))
-		must(t, err)
+		must.OK(t, err)
 		write(t, "/var/lib/originals/"+name, data)
 		o.sums = append(o.sums, fmt.Sprintf("%x  ./%s", sha256.Sum256(data), name))
 	}
@@ -157,7 +158,7 @@ func (o *operator) provision(claim, class string) (remove func()) {
 	// The socket's own path is too long to connect to.
 	o.ask("ln -sf /var/lib/kubelet/pods/*/volumes/*empty-dir/socket/csi.sock /run/controller.sock")
 	conn, err := grpc.NewClient("unix:///run/controller.sock", grpc.WithTransportCredentials(insecure.NewCredentials()))
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { conn.Close() })
 	controller := spec.NewControllerClient(conn)
 	r := &spec.CreateVolumeRequest{Name: "pvc-" + claim}
@@ -170,20 +171,20 @@ func (o *operator) provision(claim, class string) (remove func()) {
 			AccessMode: &spec.VolumeCapability_AccessMode{Mode: mode},
 		})
 	}
-	must(t, json.Unmarshal([]byte(o.ask("kubectl get storageclass -o jsonpath={.parameters} "+class)), &r.Parameters))
+	must.OK(t, json.Unmarshal([]byte(o.ask("kubectl get storageclass -o jsonpath={.parameters} "+class)), &r.Parameters))
 	made, err := controller.CreateVolume(t.Context(), r)
-	must(t, err)
+	must.OK(t, err)
 	id := made.GetVolume().GetVolumeId()
 	fmt.Println("in place of csi-provisioner: CreateVolume made", id)
 	attributes, err := json.Marshal(made.GetVolume().GetVolumeContext())
-	must(t, err)
+	must.OK(t, err)
 	o.apply(fmt.Sprintf(`{apiVersion: v1, kind: PersistentVolume, metadata: {name: %s}, spec: {storageClassName: %s,
 		accessModes: [ReadOnlyMany, ReadWriteMany], capacity: {storage: 1Ti}, csi: {driver: millrace.csi, volumeHandle: %q, volumeAttributes: %s}}}`,
 		r.GetName(), class, id, attributes))
 	return func() {
 		o.ask("kubectl delete pv " + r.GetName())
 		_, err := controller.DeleteVolume(t.Context(), &spec.DeleteVolumeRequest{VolumeId: id})
-		must(t, err)
+		must.OK(t, err)
 		fmt.Println("in place of csi-provisioner: DeleteVolume deleted", id)
 	}
 }

@@ -6,28 +6,23 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"millrace/internal/must"
 )
 
 const repository = "../.."
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func read(t *testing.T, name string) []byte {
 	t.Helper()
 	b, err := os.ReadFile(name)
-	must(t, err)
+	must.OK(t, err)
 	return b
 }
 
 func write(t *testing.T, name string, content []byte) {
 	t.Helper()
-	must(t, os.MkdirAll(filepath.Dir(name), 0o755))
-	must(t, os.WriteFile(name, content, 0o644))
+	must.OK(t, os.MkdirAll(filepath.Dir(name), 0o755))
+	must.OK(t, os.WriteFile(name, content, 0o644))
 }
 
 // unpackPage returns the blocks of docs/kubernetes.md by name, and a directory that has
@@ -45,8 +40,8 @@ func unpackPage(t *testing.T) (dir string, blocks map[string]string) {
 	}
 	for _, name := range []string{repository + "/etc", "testdata"} {
 		abs, err := filepath.Abs(name)
-		must(t, err)
-		must(t, os.Symlink(abs, filepath.Join(dir, filepath.Base(abs))))
+		must.OK(t, err)
+		must.OK(t, os.Symlink(abs, filepath.Join(dir, filepath.Base(abs))))
 	}
 	return dir, blocks
 }

@@ -9,6 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
 
@@ -35,11 +36,11 @@ func validator(t *testing.T) func(manifests string) (string, error) {
 	kubeconform, sources, dir := testenv.Tool(t, "kubeconform"), testenv.Tool(t, "k8s-schemas"), t.TempDir()
 	save := func(name string, schema any) {
 		b, err := json.Marshal(schema)
-		must(t, err)
+		must.OK(t, err)
 		write(t, filepath.Join(dir, strings.ToLower(name)+".json"), b)
 	}
 	var api object
-	must(t, json.Unmarshal(read(t, sources+"/swagger.json"), &api))
+	must.OK(t, json.Unmarshal(read(t, sources+"/swagger.json"), &api))
 	definitions := api["definitions"].(object)
 	for _, name := range []string{"util.intstr.IntOrString", "api.resource.Quantity"} {
 		definitions["io.k8s.apimachinery.pkg."+name] = object{"type": []any{"string", "number"}}
@@ -53,10 +54,10 @@ func validator(t *testing.T) func(manifests string) (string, error) {
 		}
 	}
 	files, err := filepath.Glob(sources + "/*.yaml")
-	must(t, err)
+	must.OK(t, err)
 	for _, file := range files {
 		var crd object
-		must(t, yaml.Unmarshal(read(t, file), &crd))
+		must.OK(t, yaml.Unmarshal(read(t, file), &crd))
 		for _, v := range list(crd, "spec.versions") {
 			schema := at(v, "schema.openAPIV3Schema")
 			tighten(schema, nil, nil)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"millrace/gateway/local/localtest"
+	"millrace/internal/must"
 )
 
 type object = map[string]any
@@ -36,7 +37,7 @@ func BenchmarkRead(b *testing.B) {
 		s.run(b, "load", dir)
 		var listed struct{ Entries []entry }
 		_, err := c.Call(object{"op": "list", "path": dir, "tickets": true}, &listed)
-		must(b, err)
+		must.OK(b, err)
 		for _, tickets := range []bool{true, false} {
 			for _, descriptors := range []bool{true, false} {
 				b.Run(fmt.Sprintf("size=%d/tickets=%v/descriptors=%v", size, tickets, descriptors), func(b *testing.B) {
@@ -76,14 +77,14 @@ func read(tb testing.TB, c *localtest.Conn, request object, p []byte) int {
 	tb.Helper()
 	var got readAnswer
 	a, err := c.Call(request, &got)
-	must(tb, err)
+	must.OK(tb, err)
 	for _, one := range got.Items {
 		switch {
 		case one.Error != nil:
 			tb.Fatal(one.Error)
 		case one.FD != nil:
 			_, err := a.Files[*one.FD].ReadAt(p, 0)
-			must(tb, err)
+			must.OK(tb, err)
 			a.Files[*one.FD].Close()
 		}
 	}

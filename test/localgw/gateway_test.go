@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"millrace/gateway/local/localtest"
+	"millrace/internal/must"
 )
 
 // entry is what answers say of a file.
@@ -30,7 +31,7 @@ func readWhole(tb testing.TB, c *localtest.Conn, items []object) (all [][]byte, 
 	for next := 0; next < len(items); {
 		var got readAnswer
 		a, err := c.Call(object{"op": "read", "items": items[next:]}, &got)
-		must(tb, err)
+		must.OK(tb, err)
 		body := a.Body
 		for _, one := range got.Items {
 			if one.Error != nil {
@@ -40,7 +41,7 @@ func readWhole(tb testing.TB, c *localtest.Conn, items []object) (all [][]byte, 
 			p := make([]byte, one.Size)
 			if one.FD != nil {
 				_, err := a.Files[*one.FD].ReadAt(p, off)
-				must(tb, err)
+				must.OK(tb, err)
 				a.Files[*one.FD].Close()
 				descriptors++
 			} else {
@@ -80,7 +81,7 @@ func TestEveryByte(t *testing.T) {
 			Next    any     `json:"next"`
 		}
 		_, err := c.Call(list, &got)
-		must(t, err)
+		must.OK(t, err)
 		entries = append(entries, got.Entries...)
 		if list["after"] = got.Next; got.Next == nil {
 			list = nil
@@ -133,19 +134,19 @@ func TestVersionThatIsGone(t *testing.T) {
 	c := s.dial(t)
 	var old struct{ Entry entry }
 	_, err := c.Call(object{"op": "stat", "path": "/a"}, &old)
-	must(t, err)
+	must.OK(t, err)
 	second := s.write(t, "/a", "second", 90_000)
-	must(t, os.Chtimes(filepath.Join(s.source, "a"), time.Now(), time.Now().Add(time.Hour)))
+	must.OK(t, os.Chtimes(filepath.Join(s.source, "a"), time.Now(), time.Now().Add(time.Hour)))
 	var got readAnswer
 	_, err = c.Call(object{"op": "read", "items": []object{{"path": "/a", "ticket": old.Entry.Ticket}}}, &got)
-	must(t, err)
+	must.OK(t, err)
 	if e := got.Items[0].Error; e == nil || e.Kind != "stale" {
 		t.Errorf("%+v", got.Items[0])
 	}
 	if all, _ := readWhole(t, c, []object{{"path": "/a"}}); !bytes.Equal(all[0], second) {
 		t.Errorf("%d other bytes", len(all[0]))
 	}
-	must(t, os.Remove(filepath.Join(s.source, "a")))
+	must.OK(t, os.Remove(filepath.Join(s.source, "a")))
 	_, err = c.Call(object{"op": "stat", "path": "/a"}, nil)
 	var e *localtest.Error
 	if !errors.As(err, &e) || e.Kind != "not_found" {
@@ -163,7 +164,7 @@ func TestRecallsLetTheCacheEvict(t *testing.T) {
 	}
 	settle()
 	c, watching := s.dial(t), s.dial(t)
-	must(t, watching.Send([]byte(`{"op":"watch"}`)))
+	must.OK(t, watching.Send([]byte(`{"op":"watch"}`)))
 	type recall struct {
 		Files []string `json:"files"`
 		All   bool     `json:"all"`
@@ -195,7 +196,7 @@ func TestRecallsLetTheCacheEvict(t *testing.T) {
 			} `json:"items"`
 		}
 		a, err := c.Call(object{"op": "open", "files": []object{{"path": name}}}, &got)
-		must(t, err)
+		must.OK(t, err)
 		if len(a.Files) == 0 {
 			return false
 		}
@@ -246,7 +247,7 @@ func TestOpenBehindALoad(t *testing.T) {
 	open := func() int {
 		t.Helper()
 		a, err := c.Call(object{"op": "open", "files": []object{{"path": "/a"}}}, nil)
-		must(t, err)
+		must.OK(t, err)
 		for _, f := range a.Files {
 			f.Close()
 		}
@@ -260,14 +261,14 @@ func TestOpenBehindALoad(t *testing.T) {
 	}
 	var job answer
 	_, err := c.Call(object{"op": "load", "paths": []string{"/a"}}, &job)
-	must(t, err)
+	must.OK(t, err)
 	for end := time.Now().Add(patience); job.Job.State != "succeeded"; {
 		if time.Now().After(end) {
 			t.Fatalf("the job is %s", job.Job.State)
 		}
 		open() // it is cached at any moment from now on
 		_, err := c.Call(object{"op": "job", "id": job.Job.ID, "wait": 10}, &job)
-		must(t, err)
+		must.OK(t, err)
 	}
 	if open() != 1 {
 		t.Error("no descriptor came")

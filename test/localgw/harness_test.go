@@ -13,6 +13,7 @@ import (
 	"millrace/client"
 	"millrace/gateway/local"
 	"millrace/gateway/local/localtest"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/test/cluster"
 )
@@ -32,13 +33,6 @@ func buildAndRun(m *testing.M) int {
 	})
 }
 
-func must(tb testing.TB, err error) {
-	tb.Helper()
-	if err != nil {
-		tb.Fatal(err)
-	}
-}
-
 // site is a cluster with a gateway.
 type site struct {
 	*cluster.Cluster
@@ -53,11 +47,11 @@ type site struct {
 func newSite(tb testing.TB, cache string, options ...string) *site {
 	tb.Helper()
 	c, err := cluster.New(cluster.Config{Binary: binary, Dir: tb.TempDir(), Masters: 1, Workers: 1, Cache: cache})
-	must(tb, err)
-	tb.Cleanup(func() { must(tb, c.Close()) })
+	must.OK(tb, err)
+	tb.Cleanup(func() { must.OK(tb, c.Close()) })
 	ctx, cancel := context.WithTimeout(tb.Context(), patience)
 	defer cancel()
-	must(tb, c.Start(ctx))
+	must.OK(tb, c.Start(ctx))
 	s := &site{Cluster: c, source: tb.TempDir(), socket: filepath.Join(tb.TempDir(), "s")}
 	add := []string{"ufs", "add", "/", "file://" + s.source}
 	for _, o := range options {
@@ -67,18 +61,18 @@ func newSite(tb testing.TB, cache string, options ...string) *site {
 	s.run(tb, "status", "--wait", patience.String())
 
 	s.sdk, err = c.Client(tb.Context(), nil)
-	must(tb, err)
+	must.OK(tb, err)
 	tb.Cleanup(func() { s.sdk.Close() })
 	l, err := new(net.ListenConfig).Listen(tb.Context(), "unix", s.socket)
-	must(tb, err)
+	must.OK(tb, err)
 	g, err := local.New(local.DefaultConfig(), local.Deps{Client: local.ClientOf(s.sdk), Listener: l, Version: "test"}, slog.New(slog.DiscardHandler), nil)
-	must(tb, err)
+	must.OK(tb, err)
 	run, stop := context.WithCancel(tb.Context())
 	done := make(chan error, 1)
 	go func() { done <- g.Run(run) }()
 	tb.Cleanup(func() {
 		stop()
-		must(tb, <-done)
+		must.OK(tb, <-done)
 	})
 	return s
 }
@@ -86,14 +80,14 @@ func newSite(tb testing.TB, cache string, options ...string) *site {
 func (s *site) run(tb testing.TB, args ...string) string {
 	tb.Helper()
 	out, err := s.Run(tb.Context(), args...)
-	must(tb, err)
+	must.OK(tb, err)
 	return out
 }
 
 func (s *site) dial(tb testing.TB) *localtest.Conn {
 	tb.Helper()
 	c, err := localtest.Dial(tb.Context(), s.socket)
-	must(tb, err)
+	must.OK(tb, err)
 	tb.Cleanup(func() { c.Close() })
 	return c
 }
@@ -106,8 +100,8 @@ func settle() { time.Sleep(2100 * time.Millisecond) }
 func (s *site) write(tb testing.TB, name, seed string, size int64) []byte {
 	tb.Helper()
 	data := content(seed, size)
-	must(tb, os.MkdirAll(filepath.Dir(filepath.Join(s.source, name)), 0o755))
-	must(tb, os.WriteFile(filepath.Join(s.source, name), data, 0o600))
+	must.OK(tb, os.MkdirAll(filepath.Dir(filepath.Join(s.source, name)), 0o755))
+	must.OK(tb, os.WriteFile(filepath.Join(s.source, name), data, 0o600))
 	return data
 }
 

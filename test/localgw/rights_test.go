@@ -19,6 +19,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
 
@@ -60,25 +61,25 @@ func TestEveryChangeByEveryWayIn(t *testing.T) {
 	defer cancel()
 	s := newSecuredSite(ctx, t, "--ufs-opt", "write=through")
 	names := []string{"sdk", "command", "mount", "socket", "s3"}
-	must(t, s.sdk.Grant(ctx, client.Grant{Name: "gw", Level: "write", Path: "/"}))
+	must.OK(t, s.sdk.Grant(ctx, client.Grant{Name: "gw", Level: "write", Path: "/"}))
 	for _, name := range names {
 		for _, f := range []string{"own/f", "own/1", "own/2", "own/3", "own/4", "other/f", "own/other/f"} {
 			s.write(t, name+"/"+f, f, 10)
 		}
-		must(t, os.Symlink("other", filepath.Join(s.source, name, "own/link")))
+		must.OK(t, os.Symlink("other", filepath.Join(s.source, name, "own/link")))
 		for dir, level := range map[string]string{"": "read", "own": "write", "spare": "write"} {
-			must(t, s.sdk.Grant(ctx, client.Grant{Name: "ann", Level: level, Path: path.Join("/", name, dir)}))
+			must.OK(t, s.sdk.Grant(ctx, client.Grant{Name: "ann", Level: level, Path: path.Join("/", name, dir)}))
 		}
 	}
 	ann, err := s.User(ctx, "ann")
-	must(t, err)
+	must.OK(t, err)
 	ways := map[string]wayIn{"sdk": s.bySDK(t, ann), "command": s.byCommand(t, ann), "mount": s.byMount(t, ann), "socket": s.bySocket(t), "s3": s.byS3(t)}
 	for _, name := range names {
 		t.Run(name, func(t *testing.T) { s.tryChanges(t, name, ways[name]) })
 	}
 
 	audit, err := os.ReadFile(filepath.Join(s.Masters()[0].DataDir(), "audit.log"))
-	must(t, err)
+	must.OK(t, err)
 	for removed, who := range map[string]string{
 		"/sdk/own/1": `"client/ann","from"`, "/socket/own/1": `"gateway/gw","for":"ann"`,
 		"/s3/own/1": `"gateway/gw","for":"ann"`, "/s3/own/2": `"gateway/gw","for":"ann"`,
@@ -111,7 +112,7 @@ func (s *securedSite) tryChanges(t *testing.T, name string, way wayIn) {
 func (s *securedSite) tree(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
-	must(t, filepath.Walk(filepath.Join(s.source, dir), func(p string, info fs.FileInfo, err error) error {
+	must.OK(t, filepath.Walk(filepath.Join(s.source, dir), func(p string, info fs.FileInfo, err error) error {
 		var content []byte
 		if err == nil && info.Mode().IsRegular() {
 			content, err = os.ReadFile(p)
@@ -137,8 +138,8 @@ func failure[T any](_ T, err error) error { return err }
 func (s *securedSite) bySDK(t *testing.T, securityDir string) wayIn {
 	t.Helper()
 	ctx := t.Context()
-	c, err := s.Client(ctx, func(cfg *client.Config) { must(t, cfg.Secure(securityDir, slog.New(slog.DiscardHandler))) })
-	must(t, err)
+	c, err := s.Client(ctx, func(cfg *client.Config) { must.OK(t, cfg.Secure(securityDir, slog.New(slog.DiscardHandler))) })
+	must.OK(t, err)
 	t.Cleanup(func() { c.Close() })
 	return wayIn{
 		"put": func(p, _ string) error {
@@ -152,7 +153,7 @@ func (s *securedSite) bySDK(t *testing.T, securityDir string) wayIn {
 		"remove": func(p, _ string) error { return c.Remove(ctx, p, client.RemoveOptions{}) },
 		"remove in a batch": func(p, _ string) error {
 			e, err := c.Stat(ctx, p, client.StatOptions{})
-			must(t, err)
+			must.OK(t, err)
 			return s.finishBatch(p, failure(c.RemoveFiles(ctx, []*client.Entry{e})))
 		},
 		"rename":  func(p, to string) error { return failure(c.Rename(ctx, p, to, client.RenameOptions{})) },
@@ -177,10 +178,10 @@ func (s *securedSite) byCommand(t *testing.T, securityDir string) wayIn {
 func (s *securedSite) byMount(t *testing.T, securityDir string) wayIn {
 	t.Helper()
 	m, err := s.AddMount()
-	must(t, err)
+	must.OK(t, err)
 	m.Setenv("MILLRACE_SECURITY_DIR=" + securityDir)
-	must(t, m.Start())
-	must(t, m.Ready(t.Context()))
+	must.OK(t, m.Start())
+	must.OK(t, m.Ready(t.Context()))
 	at := m.Point()
 	return wayIn{
 		"put":     func(p, _ string) error { return os.WriteFile(at+p, []byte("new"), 0o600) },

@@ -22,6 +22,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/internal/security"
 	"millrace/internal/security/securitytest"
 	"millrace/internal/testenv"
@@ -50,9 +51,9 @@ func newSecuredSite(ctx context.Context, t *testing.T, ufsFlags ...string) *secu
 	}
 	var err error
 	s.Cluster, err = cluster.New(cluster.Config{Binary: binary, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "256MiB", Secure: true, LocalRoots: []string{s.source}})
-	must(t, err)
-	t.Cleanup(func() { must(t, s.Close()) })
-	must(t, s.Start(ctx))
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, s.Close()) })
+	must.OK(t, s.Start(ctx))
 	// New files are cached once they have settled.
 	s.run(t, append([]string{"ufs", "add", "/", "file://" + s.source, "--ufs-opt", "ttl=100ms"}, ufsFlags...)...)
 	s.run(t, "status", "--wait", patience.String())
@@ -61,17 +62,17 @@ func newSecuredSite(ctx context.Context, t *testing.T, ufsFlags ...string) *secu
 	}
 	for _, name := range []string{"ann", "bob"} {
 		var key client.Token
-		must(t, json.Unmarshal([]byte(s.run(t, "tokens", "create", name, "--s3", "-o", "json")), &key))
+		must.OK(t, json.Unmarshal([]byte(s.run(t, "tokens", "create", name, "--s3", "-o", "json")), &key))
 		s.keys[name] = key
 	}
 	s.sdk, err = s.Client(ctx, nil)
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { s.sdk.Close() })
 
 	certificates := filepath.Join(s.dir, "security")
-	must(t, s.Authority.Issue(certificates, security.Gateway, "gw", securitytest.Life))
+	must.OK(t, s.Authority.Issue(certificates, security.Gateway, "gw", securitytest.Life))
 	log, err := os.Create(filepath.Join(s.dir, "log"))
-	must(t, err)
+	must.OK(t, err)
 	defer log.Close()
 	g, err := process.Program{Binary: binary, Masters: s.Addresses(), Env: []string{
 		"MILLRACE_SECURITY_MODE=required", "MILLRACE_SECURITY_DIR=" + certificates, "MILLRACE_CLUSTER_LOG_LEVEL=debug",
@@ -80,7 +81,7 @@ func newSecuredSite(ctx context.Context, t *testing.T, ufsFlags ...string) *secu
 	if err != nil {
 		t.Fatal(err, s.file(t, "log"))
 	}
-	t.Cleanup(func() { must(t, g.Terminate(patience)) })
+	t.Cleanup(func() { must.OK(t, g.Terminate(patience)) })
 	s.socket, s.address = g.Address("unix"), g.Address("s3")
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(s.file(t, "security/ca.crt")))
@@ -91,7 +92,7 @@ func newSecuredSite(ctx context.Context, t *testing.T, ufsFlags ...string) *secu
 func (s *securedSite) file(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(s.dir, name))
-	must(t, err)
+	must.OK(t, err)
 	return string(text)
 }
 
@@ -132,21 +133,21 @@ func TestWhoMayReadAIsRefusedB(t *testing.T) {
 	s := newSecuredSite(ctx, t)
 	// The gateway has the entry and the descriptor of /b/f before ann asks.
 	var hidden *client.Entry
-	must(t, cluster.Until(ctx, func() (err error) {
-		must(t, getObject(ctx, s.s3As("bob", "https"), "b/f"))
+	must.OK(t, cluster.Until(ctx, func() (err error) {
+		must.OK(t, getObject(ctx, s.s3As("bob", "https"), "b/f"))
 		if hidden, err = s.sdk.Stat(ctx, "/b/f", client.StatOptions{WithTicket: true, WithCached: true}); err == nil && hidden.CachedBytes < securedSize {
 			err = client.ErrNotCached
 		}
 		return err
 	}))
-	must(t, getObject(ctx, s.s3As("bob", "https"), "b/f"))
+	must.OK(t, getObject(ctx, s.s3As("bob", "https"), "b/f"))
 	s.run(t, "tokens", "revoke", s.keys["bob"].ID)
 
 	t.Run("S3", s.refusesByS3)
 	t.Run("socket", func(t *testing.T) { s.refusesBySocket(t, hidden) })
 	t.Run("Python", s.refusesByPython)
 
-	must(t, cluster.Until(ctx, func() error {
+	must.OK(t, cluster.Until(ctx, func() error {
 		if got := fmt.Sprint(getObject(ctx, s.s3As("bob", "https"), "b/f")); !strings.Contains(got, "InvalidAccessKeyId") {
 			return fmt.Errorf("with a revoked key: %s", got)
 		}
@@ -164,21 +165,21 @@ func TestWhoMayReadAIsRefusedB(t *testing.T) {
 
 func (s *securedSite) refusesByS3(t *testing.T) {
 	ctx, ann := t.Context(), s.s3As("ann", "https")
-	must(t, getObject(ctx, ann, "a/f"))
+	must.OK(t, getObject(ctx, ann, "a/f"))
 	says(t, getObject(ctx, ann, "a/none"), "NoSuchKey")
 	says(t, getObject(ctx, ann, "b/f"), "AccessDenied: ann may not read /b/f")
 	says(t, getObject(ctx, ann, "b/none"), "AccessDenied")
 	says(t, getObject(ctx, s.s3As("ann", "http"), "a/f"), "Plain connections are refused")
 	list, err := ann.ListObjectsV2(ctx, &s3.ListObjectsV2Input{Bucket: aws.String("all")})
-	must(t, err)
+	must.OK(t, err)
 	if len(list.Contents) != 1 || *list.Contents[0].Key != "a/f" {
 		t.Errorf("%d keys are listed, want a/f alone", len(list.Contents))
 	}
 	for key, want := range map[string]string{"a/f": "200", "b/f": "403"} {
 		signed, err := s3.NewPresignClient(ann).PresignGetObject(ctx, objectAt(key), s3.WithPresignExpires(time.Hour))
-		must(t, err)
+		must.OK(t, err)
 		resp, err := s.web.Get(signed.URL)
-		must(t, err)
+		must.OK(t, err)
 		resp.Body.Close()
 		says(t, resp.Status, want)
 	}
@@ -188,16 +189,16 @@ func (s *securedSite) refusesBySocket(t *testing.T, hidden *client.Entry) {
 	c := s.dial(t)
 	var own struct{ Entry entry }
 	_, err := c.Call(object{"op": "stat", "path": "/a/f"}, &own)
-	must(t, err)
+	must.OK(t, err)
 	if got, _ := readWhole(t, c, []object{{"path": "/a/f", "ticket": own.Entry.Ticket}}); !bytes.Equal(got[0], content("a/f", securedSize)) {
 		t.Error("/a/f has other bytes")
 	}
 	raw, err := hidden.Ticket.AppendBinary([]byte{0: 1, 9: 0}) // as gateway/local/ticket.go says
-	must(t, err)
+	must.OK(t, err)
 	ticket := base64.RawURLEncoding.EncodeToString(raw)
 	for _, item := range []object{{"path": "/b/f"}, {"path": "/b/f", "ticket": ticket}, {"path": "/a/f", "ticket": ticket}, {"path": "/a/b/f", "ticket": ticket}} {
 		a, err := c.Call(object{"op": "read", "items": []object{item}}, nil)
-		must(t, err)
+		must.OK(t, err)
 		if says(t, string(a.JSON), `"kind":"permission"`); len(a.Body)+len(a.Files) > 0 {
 			t.Errorf("%v is read", item)
 		}
@@ -210,12 +211,12 @@ func (s *securedSite) refusesBySocket(t *testing.T, hidden *client.Entry) {
 	}
 	var started struct{ Job client.Job }
 	_, err = c.Call(object{"op": "load", "paths": []string{"/a/f"}}, &started)
-	must(t, err)
+	must.OK(t, err)
 	says(t, started.Job.Owner, "client/ann")
 	_, err = c.Call(object{"op": "job", "id": started.Job.ID}, nil)
-	must(t, err)
+	must.OK(t, err)
 	others, err := s.sdk.SubmitLoad(t.Context(), []string{"/b"})
-	must(t, err)
+	must.OK(t, err)
 	for _, op := range []string{"load", "job", "cancel"} {
 		_, err = c.Call(object{"op": op, "paths": []string{"/a/f", "/b"}, "id": others}, nil)
 		says(t, err, "permission: ")

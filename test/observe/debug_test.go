@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"millrace/internal/must"
 	"millrace/internal/security"
 	"millrace/internal/testenv"
 )
@@ -24,7 +25,7 @@ type archive map[string]string
 func gunzip(t *testing.T, r io.Reader) io.Reader {
 	t.Helper()
 	z, err := gzip.NewReader(r)
-	must(t, err)
+	must.OK(t, err)
 	return z
 }
 
@@ -36,13 +37,13 @@ func unpack(t *testing.T, packed string) archive {
 		if errors.Is(err, io.EOF) {
 			return files
 		}
-		must(t, err)
+		must.OK(t, err)
 		var content io.Reader = r
 		if path.Ext(head.Name) == ".pprof" {
 			content = gunzip(t, r)
 		}
 		b, err := io.ReadAll(content)
-		must(t, err)
+		must.OK(t, err)
 		if path.Ext(head.Name) == ".json" && !json.Valid(b) {
 			t.Errorf("%s is not JSON: %s", head.Name, b)
 		}
@@ -69,7 +70,7 @@ func TestDebugCollectsEverythingButSecrets(t *testing.T) {
 		inURL    = "hunter2hunter2"
 	)
 	token, dir := security.NewToken(), t.TempDir()
-	must(t, os.WriteFile(dir+"/events", []byte(ofFile+"\n"), 0o600))
+	must.OK(t, os.WriteFile(dir+"/events", []byte(ofFile+"\n"), 0o600))
 	shared := []string{"MILLRACE_MASTER_EVENTS_SECRET_FILE=" + dir + "/events", "PLAIN_NAME=" + ofOption}
 	// The secrets are planted in names, which reach the configuration, the labels of metrics, the status and the logs.
 	h := up(t, append([]string{"SOME_PASSWORD=" + ofDaemon, "MILLRACE_CLUSTER_INSTANCE=" + token + "." + ofDaemon}, shared...),
@@ -80,9 +81,9 @@ func TestDebugCollectsEverythingButSecrets(t *testing.T) {
 	h.run(t, "ufs", "add", "/"+token, "s3://other", "--ufs-opt", "endpoint="+other.Endpoint,
 		"--ufs-opt", "access_key_env=PLAIN_NAME", "--ufs-opt", "secret_key_env=PLAIN_NAME")
 	h.run(t, "load", "/small")
-	must(t, os.WriteFile(h.data+"/log", []byte("panic: https://ann:"+inURL+"@host/ "+ofFile+"\n"), 0o600))
+	must.OK(t, os.WriteFile(h.data+"/log", []byte("panic: https://ann:"+inURL+"@host/ "+ofFile+"\n"), 0o600))
 	metrics, err := fetch(h.address(t, "worker", "http"), "/metrics")
-	must(t, err)
+	must.OK(t, err)
 	for _, secret := range []string{ofDaemon, ofFile, ofOption, token} {
 		if !strings.Contains(metrics, secret) {
 			t.Fatalf("%s was not planted in the metrics", secret)
@@ -116,7 +117,7 @@ func TestDebugCollectsEverythingButSecrets(t *testing.T) {
 	}
 	h.refuses(t, "exists", "debug", file)
 
-	must(t, h.Terminate(patience))
+	must.OK(t, h.Terminate(patience))
 	h.tool.Env = append(h.tool.Env, "MILLRACE_CLIENT_RETRY_FOR=100ms")
 	files = unpack(t, h.run(t, "debug", "-", "--data-dir", h.data))
 	files.has(t, "missing.txt", "the cluster: ")

@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"regexp"
 	"testing"
+
+	"millrace/internal/must"
 )
 
 func TestLogLevelChangesAtRunTime(t *testing.T) {
@@ -18,15 +20,15 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 	h.refuses(t, "no such process", "log-level", "debug", "--only", "wroker")
 
 	req, err := http.NewRequest(http.MethodPut, "http://"+h.address(t, "master", "http")+"/debug/log-level?level=debug", http.NoBody)
-	must(t, err)
+	must.OK(t, err)
 	req.Host = "page.example"
 	resp, err := http.DefaultClient.Do(req)
-	must(t, err)
+	must.OK(t, err)
 	if resp.Body.Close(); resp.StatusCode != http.StatusForbidden {
 		t.Errorf("under a web page's name: %s", resp.Status)
 	}
 
-	must(t, h.Terminate(patience))
+	must.OK(t, h.Terminate(patience))
 	awaitObject(t, h.stderr, "instance", "worker-0", "level", "DEBUG", "msg", "role stops")
 	for _, line := range objects(t, h.stderr) {
 		if line["level"] == "DEBUG" && line["instance"] != "worker-0" {

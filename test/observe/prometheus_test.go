@@ -15,6 +15,7 @@ import (
 	"strings"
 	"testing"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
 
@@ -79,9 +80,9 @@ func startPrometheus(t *testing.T, targets []string) (p prometheus) {
 	t.Helper()
 	dir := t.TempDir()
 	config := fmt.Sprintf("scrape_configs: [{job_name: millrace, scrape_interval: 1s, static_configs: [{targets: ['%s']}]}]", strings.Join(targets, "', '"))
-	must(t, os.WriteFile(filepath.Join(dir, "config.yml"), []byte(config), 0o600))
+	must.OK(t, os.WriteFile(filepath.Join(dir, "config.yml"), []byte(config), 0o600))
 	r := start(t, tool(t, "prometheus", "--config.file="+dir+"/config.yml", "--storage.tsdb.path="+dir+"/data", "--web.listen-address=127.0.0.1:0"))
-	must(t, r.Until(bounded(t), func() error {
+	must.OK(t, r.Until(bounded(t), func() error {
 		found := matches(`address=(127\.0\.0\.1:[1-9]\d*)\s`, read(t, r.stderr))
 		if len(found) == 0 {
 			return errors.New("the server does not listen")
@@ -138,7 +139,7 @@ func TestDashboardAndAlertsFindTheirMetrics(t *testing.T) {
 			} `json:"targets"`
 		} `json:"panels"`
 	}
-	must(t, json.Unmarshal([]byte(read(t, dashboardFile)), &dashboard))
+	must.OK(t, json.Unmarshal([]byte(read(t, dashboardFile)), &dashboard))
 	queries := map[string][]string{} // with the labels that their results must have
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
@@ -173,7 +174,7 @@ func TestDashboardAndAlertsFindTheirMetrics(t *testing.T) {
 
 	for _, target := range targets {
 		metrics, err := fetch(target, "/metrics")
-		must(t, err)
+		must.OK(t, err)
 		promtool(t, metrics, "check", "metrics") // names, units and help
 		if found := matches(`(="[^"]*\b(?:big|small)")`, metrics); found != nil {
 			t.Errorf("names of files are labels, which are then not bounded: %q", found)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"millrace/fuse"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/launch/process"
 	"millrace/test/cluster"
@@ -47,13 +48,6 @@ func leaveOthersMounts() {
 	}
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func bounded(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -63,13 +57,13 @@ func bounded(t *testing.T) context.Context {
 
 func eventually(t *testing.T, condition func() error) {
 	t.Helper()
-	must(t, cluster.Until(bounded(t), condition))
+	must.OK(t, cluster.Until(bounded(t), condition))
 }
 
 func read(t *testing.T, name string) string {
 	t.Helper()
 	b, err := os.ReadFile(name)
-	must(t, err)
+	must.OK(t, err)
 	return string(b)
 }
 
@@ -130,13 +124,13 @@ func start(t *testing.T, cmd *exec.Cmd) *running {
 	dir := t.TempDir()
 	r := &running{stdout: filepath.Join(dir, "stdout"), stderr: filepath.Join(dir, "stderr")}
 	stdout, err := os.Create(r.stdout)
-	must(t, err)
+	must.OK(t, err)
 	defer stdout.Close()
 	stderr, err := os.Create(r.stderr)
-	must(t, err)
+	must.OK(t, err)
 	defer stderr.Close()
 	cmd.Stdout, cmd.Stderr = stdout, stderr
-	must(t, r.Start(cmd))
+	must.OK(t, r.Start(cmd))
 	t.Cleanup(func() {
 		if r.Running() {
 			if err := r.Terminate(patience); err != nil {
@@ -183,7 +177,7 @@ func up(t *testing.T, env []string, flags ...string) *host {
 	}, flags...)...)
 	cmd.Env = slices.Concat(cmd.Env, h.bucket.S3.Env(), env)
 	h.running = start(t, cmd)
-	must(t, h.Until(bounded(t), func() error {
+	must.OK(t, h.Until(bounded(t), func() error {
 		if !strings.HasPrefix(read(t, h.stdout), "ready") {
 			return fmt.Errorf("%s is not ready", h.point)
 		}
@@ -201,7 +195,7 @@ func (h *host) command(t *testing.T, args ...string) *exec.Cmd {
 func (h *host) address(t *testing.T, role, name string) string {
 	t.Helper()
 	addresses, err := process.Addresses(h.data, role)
-	must(t, err)
+	must.OK(t, err)
 	return addresses[name]
 }
 

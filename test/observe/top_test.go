@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"millrace/internal/must"
 )
 
 func TestTop(t *testing.T) {
@@ -38,18 +40,18 @@ func TestTop(t *testing.T) {
 
 	user, terminal := openTerminal(t)
 	before, err := unix.IoctlGetTermios(int(terminal.Fd()), unix.TCGETS)
-	must(t, err)
+	must.OK(t, err)
 	shown, err := os.Create(filepath.Join(t.TempDir(), "screen"))
-	must(t, err)
+	must.OK(t, err)
 	defer shown.Close()
 	go func() { _, _ = io.Copy(shown, user) }() // until the terminal is closed
 	cmd := h.tool.Command(bounded(t), "top")
 	cmd.Stdin, cmd.Stdout = terminal, terminal
-	must(t, cmd.Start())
+	must.OK(t, cmd.Start())
 	awaitText(t, shown.Name(), h.address(t, "worker", "grpc"))
 	_, err = user.WriteString("q")
-	must(t, err)
-	must(t, cmd.Wait())
+	must.OK(t, err)
+	must.OK(t, cmd.Wait())
 	awaitText(t, shown.Name(), "\x1b[?25h\x1b[?1049l") // the cursor and the first screen are back
 	if after, err := unix.IoctlGetTermios(int(terminal.Fd()), unix.TCGETS); err != nil || *after != *before {
 		t.Errorf("the terminal was %v, and is %v: %v", before, after, err)
@@ -60,15 +62,15 @@ func TestTop(t *testing.T) {
 func openTerminal(t *testing.T) (user, terminal *os.File) {
 	t.Helper()
 	user, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { user.Close() })
 	fd := int(user.Fd())
-	must(t, unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0))
-	must(t, unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: 24, Col: 80}))
+	must.OK(t, unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0))
+	must.OK(t, unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: 24, Col: 80}))
 	number, err := unix.IoctlGetUint32(fd, unix.TIOCGPTN)
-	must(t, err)
+	must.OK(t, err)
 	terminal, err = os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { terminal.Close() })
 	return user, terminal
 }

@@ -18,6 +18,7 @@ import (
 	otlp "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/protobuf/proto"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/test/cluster"
 )
@@ -45,10 +46,10 @@ func TestTraceNamesOperationsAndSources(t *testing.T) {
 	h.run(t, "load", "/warm")
 	eventually(t, func() error { // a worker that is slow to hand out the file serves the read itself
 		f, err := os.OpenFile(h.point+"/warm", syscall.O_DIRECT, 0)
-		must(t, err)
+		must.OK(t, err)
 		defer f.Close()
 		_, err = f.Read(make([]byte, 4096))
-		must(t, err)
+		must.OK(t, err)
 		if !regexp.MustCompile(`local-file\S* +/warm`).MatchString(read(t, table.stdout)) {
 			return errors.New("no read of warm came from a local file")
 		}
@@ -64,7 +65,7 @@ func TestTraceNamesOperationsAndSources(t *testing.T) {
 	h.refuses(t, "not in a mount", "trace", h.data)
 	h.refuses(t, "want one of", "trace", h.point, "--op", "raed")
 	t.Log(read(t, table.stdout))
-	must(t, h.Terminate(patience)) // a trace does not keep the mount busy, and ends with it
+	must.OK(t, h.Terminate(patience)) // a trace does not keep the mount busy, and ends with it
 	eventually(t, func() error {
 		if slow.Running() || all.Running() || reads.Running() || table.Running() {
 			return errors.New("a trace outlives its mount")
@@ -184,24 +185,24 @@ func TestSecureCluster(t *testing.T) {
 		Binary: binary, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "256MiB", Hosts: true, Secure: true,
 		Env: slices.Concat(env, bucket.S3.Env(), []string{"HOME=" + t.TempDir()}),
 	})
-	must(t, err)
-	t.Cleanup(func() { must(t, c.Close()) })
-	must(t, c.Start(bounded(t)))
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, c.Close()) })
+	must.OK(t, c.Start(bounded(t)))
 	run := func(args ...string) string {
 		out, err := c.Run(bounded(t), args...)
-		must(t, err)
+		must.OK(t, err)
 		return out
 	}
 	add := func(p *cluster.Process, err error) *cluster.Process {
-		must(t, err)
-		must(t, p.Start())
-		must(t, p.Ready(bounded(t)))
+		must.OK(t, err)
+		must.OK(t, p.Start())
+		must.OK(t, p.Ready(bounded(t)))
 		return p
 	}
 	run("ufs", "add", "/", bucket.URI(""), "--ufs-opt", "endpoint="+bucket.S3.Endpoint)
 	run("load", "/")
 	first, err := c.Worker(bounded(t), c.Workers()[0])
-	must(t, err)
+	must.OK(t, err)
 	add(c.AddWorker())
 	run("workers", "drain", first.ID)
 	run("cat", "/small")
@@ -214,7 +215,7 @@ func TestSecureCluster(t *testing.T) {
 	spans.await(t, `^millrace-mount: .* > millrace-worker: request \w+ > millrace-worker: serve \w+$`)
 
 	user, err := c.User(bounded(t), "ann")
-	must(t, err)
+	must.OK(t, err)
 	if _, err := c.RunAs(bounded(t), user, "log-level", "debug", "--address", mount.Address("http")); err == nil || !strings.Contains(err.Error(), "no certificate") {
 		t.Errorf("a user with a token sets the level: %v", err)
 	}

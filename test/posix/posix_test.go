@@ -13,18 +13,12 @@ import (
 	"strings"
 	"testing"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/test/cluster"
 )
 
 var operations = flag.Int("operations", 1_000_000, "of each run of fsx")
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // onEachKind runs test in a mount of each kind of under-store.
 func onEachKind(t *testing.T, test func(t *testing.T, kind, dir string)) {
@@ -52,24 +46,24 @@ func mount(t *testing.T, add []string) string {
 	c, err := cluster.New(cluster.Config{
 		Binary: os.Getenv("MILLRACE_BINARY"), Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "2GiB", MountTOML: "allow_other = true",
 	})
-	must(t, err)
-	t.Cleanup(func() { must(t, c.Close()) })
-	must(t, c.Start(t.Context()))
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, c.Close()) })
+	must.OK(t, c.Start(t.Context()))
 	_, err = c.Run(t.Context(), add...)
-	must(t, err)
+	must.OK(t, err)
 	m, err := c.AddMount()
-	must(t, err)
+	must.OK(t, err)
 	for dir, n := m.Dir, 0; n < 3; dir, n = filepath.Dir(dir), n+1 {
-		must(t, os.Chmod(dir, 0o755)) // for other users
+		must.OK(t, os.Chmod(dir, 0o755)) // for other users
 	}
-	must(t, m.Start())
-	must(t, m.Ready(t.Context()))
+	must.OK(t, m.Start())
+	must.OK(t, m.Ready(t.Context()))
 	return m.Point()
 }
 
 func configFile(t *testing.T, text string) string {
 	name := filepath.Join(t.TempDir(), "config.toml")
-	must(t, os.WriteFile(name, []byte(text), 0o600))
+	must.OK(t, os.WriteFile(name, []byte(text), 0o600))
 	return name
 }
 
@@ -118,7 +112,7 @@ entries = [["nobody", "nogroup"], ["daemon", "daemon"]]
 // known returns the patterns of known.txt that are about a kind of under-store.
 func known(t *testing.T, kind string) (patterns []*regexp.Regexp) {
 	text, err := os.ReadFile("known.txt")
-	must(t, err)
+	must.OK(t, err)
 	for line := range strings.Lines(string(text)) {
 		if f := strings.Fields(line); len(f) == 2 && slices.Contains(strings.Split(f[0], ","), kind) {
 			patterns = append(patterns, regexp.MustCompile("^("+f[1]+")$"))

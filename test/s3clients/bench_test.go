@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/launch/process"
 )
@@ -90,7 +91,7 @@ func measure(b *testing.B, url string, requests, connections int, length int64) 
 	cmd.Stderr = os.Stderr
 	before := cpuTime(b)
 	began := time.Now()
-	must(b, cmd.Run())
+	must.OK(b, cmd.Run())
 	b.ReportMetric(float64((cpuTime(b)-before).Microseconds())/float64(requests), "cpu-us/request")
 	b.ReportMetric(float64(time.Since(began).Microseconds())/float64(requests), "us/request")
 }
@@ -98,7 +99,7 @@ func measure(b *testing.B, url string, requests, connections int, length int64) 
 func cpuTime(b *testing.B) time.Duration {
 	b.Helper()
 	var u unix.Rusage
-	must(b, unix.Getrusage(unix.RUSAGE_SELF, &u))
+	must.OK(b, unix.Getrusage(unix.RUSAGE_SELF, &u))
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
@@ -110,19 +111,19 @@ func BenchmarkFirst(b *testing.B) {
 		bucket.PutMany(b, objects, func(i int) (string, []byte) { return fmt.Sprintf("small/%05d", i), make([]byte, size) })
 	})
 	id, err := w.client.SubmitLoad(b.Context(), []string{"/"})
-	must(b, err)
+	must.OK(b, err)
 	for job, err := range w.client.WatchJob(b.Context(), id) {
-		must(b, err)
+		must.OK(b, err)
 		_ = job
 	}
 	addresses, err := process.Addresses(w.cluster.data, "gateway")
-	must(b, err)
+	must.OK(b, err)
 	for _, pass := range []string{"first", "second"} {
 		cmd := exec.CommandContext(b.Context(), os.Args[0])
 		cmd.Env = append(os.Environ(), loadEnv+"="+fmt.Sprintln("http://"+addresses["s3"]+"/bucket/small/%05d", objects, 4, 0))
 		cmd.Stderr = os.Stderr
 		before := cpuTimeOf(b, w.cluster.pid)
-		must(b, cmd.Run())
+		must.OK(b, cmd.Run())
 		b.ReportMetric(float64((cpuTimeOf(b, w.cluster.pid)-before).Microseconds())/objects, pass+"-cpu-us/request")
 	}
 }
@@ -131,7 +132,7 @@ func BenchmarkFirst(b *testing.B) {
 func cpuTimeOf(b *testing.B, pid int) (sum time.Duration) {
 	b.Helper()
 	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
-	must(b, err)
+	must.OK(b, err)
 	for _, name := range threads {
 		text, err := os.ReadFile(name)
 		if err != nil {
@@ -139,7 +140,7 @@ func cpuTimeOf(b *testing.B, pid int) (sum time.Duration) {
 		}
 		var ran int64
 		_, err = fmt.Sscan(string(text), &ran)
-		must(b, err)
+		must.OK(b, err)
 		sum += time.Duration(ran)
 	}
 	return sum
@@ -150,7 +151,7 @@ func plainServer(b *testing.B, dir string) string {
 	b.Helper()
 	var lc net.ListenConfig
 	l, err := lc.Listen(b.Context(), "tcp", "127.0.0.1:0")
-	must(b, err)
+	must.OK(b, err)
 	srv := &http.Server{Handler: http.FileServer(http.Dir(dir)), ReadHeaderTimeout: time.Minute}
 	go func() { _ = srv.Serve(l) }()
 	b.Cleanup(func() { srv.Close() })
@@ -167,7 +168,7 @@ func BenchmarkWarm(b *testing.B) {
 	})
 	dir := b.TempDir()
 	for name, size := range map[string]int64{"small": small, "large": large} {
-		must(b, os.WriteFile(filepath.Join(dir, name), make([]byte, size), 0o600))
+		must.OK(b, os.WriteFile(filepath.Join(dir, name), make([]byte, size), 0o600))
 	}
 	servers := map[string]string{"gateway": w.gateway + "/bucket", "nethttp": plainServer(b, dir)}
 	for _, round := range []int{0, 1, 2} { // beside each other: the machine is not always the same

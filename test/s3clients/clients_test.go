@@ -15,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
 
@@ -44,21 +45,21 @@ func (w *world) objects(t *testing.T) string {
 	pages := awss3.NewListObjectsV2Paginator(w.S3.Client(), &awss3.ListObjectsV2Input{Bucket: aws.String(w.Name)})
 	for pages.HasMorePages() {
 		page, err := pages.NextPage(t.Context())
-		must(t, err)
+		must.OK(t, err)
 		for _, o := range page.Contents {
 			got, err := w.S3.Client().GetObject(t.Context(), &awss3.GetObjectInput{Bucket: aws.String(w.Name), Key: o.Key})
-			must(t, err)
+			must.OK(t, err)
 			sum := sha256.New()
 			n, err := io.Copy(sum, got.Body)
-			must(t, err)
-			must(t, got.Body.Close())
+			must.OK(t, err)
+			must.OK(t, got.Body.Close())
 			all[*o.Key] = [2]any{n, hex.EncodeToString(sum.Sum(nil))}
 		}
 	}
 	text, err := json.Marshal(all)
-	must(t, err)
+	must.OK(t, err)
 	file := filepath.Join(t.TempDir(), "objects.json")
-	must(t, os.WriteFile(file, text, 0o600))
+	must.OK(t, os.WriteFile(file, text, 0o600))
 	return file
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
 
@@ -56,21 +57,21 @@ func get(target string, headers ...string) asked { return asked{http.MethodGet, 
 func send(t testing.TB, base string, keys *testenv.S3, r asked) (*http.Response, []byte) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), r.method, base+"/"+r.target, http.NoBody)
-	must(t, err)
+	must.OK(t, err)
 	for _, h := range r.headers {
 		name, value, _ := strings.Cut(h, ": ")
 		req.Header.Set(name, value)
 	}
 	req.Header.Set("X-Amz-Content-Sha256", emptySum)
 	creds := aws.Credentials{AccessKeyID: keys.AccessKey, SecretAccessKey: keys.SecretKey}
-	must(t, v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true }).
+	must.OK(t, v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true }).
 		SignHTTP(t.Context(), creds, req, emptySum, "s3", keys.Region, time.Now()))
 	tr := &http.Transport{DisableCompression: true, DisableKeepAlives: true}
 	resp, err := tr.RoundTrip(req)
-	must(t, err)
+	must.OK(t, err)
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
-	must(t, err)
+	must.OK(t, err)
 	return resp, body
 }
 
@@ -107,13 +108,13 @@ func summary(t testing.TB, r asked, resp *http.Response, body []byte) string {
 			Code string `xml:"Code"`
 		}
 		if len(body) > 0 {
-			must(t, xml.Unmarshal(body, &e))
+			must.OK(t, xml.Unmarshal(body, &e))
 		}
 		return b.String() + " " + e.Code
 	}
 	if strings.HasPrefix(resp.Header.Get("Content-Type"), "application/xml") && len(body) > 0 {
 		var l list
-		must(t, xml.Unmarshal(body, &l))
+		must.OK(t, xml.Unmarshal(body, &l))
 		return b.String() + " " + l.summary(t)
 	}
 	for _, name := range []string{"ETag", "Last-Modified", "Content-Length", "Content-Range", "Accept-Ranges", "Content-Disposition"} {
@@ -135,7 +136,7 @@ func (l *list) summary(t testing.TB) string {
 			return s
 		}
 		s, err := url.QueryUnescape(s)
-		must(t, err)
+		must.OK(t, err)
 		return s
 	}
 	var b strings.Builder
@@ -143,7 +144,7 @@ func (l *list) summary(t testing.TB) string {
 		plain(l.Marker), plain(l.NextMarker), plain(l.StartAfter))
 	for _, c := range l.Contents {
 		modified, err := time.Parse(time.RFC3339, c.LastModified)
-		must(t, err)
+		must.OK(t, err)
 		fmt.Fprintf(&b, "\n\t%q %s %s %s", plain(c.Key), c.ETag, c.Size, modified.UTC().Format(time.DateTime))
 	}
 	for _, p := range l.CommonPrefixes {
@@ -243,7 +244,7 @@ func TestAnswersOfTheOrigin(t *testing.T) {
 	w := newWorld(t, func(b *testenv.Bucket) { fillCompared(b, t) })
 	resp, _ := send(t, w.S3.Endpoint, w.S3, get("bucket/data/ten"))
 	modified, err := http.ParseTime(resp.Header.Get("Last-Modified"))
-	must(t, err)
+	must.OK(t, err)
 	requests := slices.Concat(objectRequests(), conditionRequests(resp.Header.Get("ETag"), modified), listRequests())
 	names := strings.NewReplacer(resp.Header.Get("ETag"), "TAG", resp.Header.Get("Last-Modified"), "THEN",
 		modified.Add(-time.Hour).UTC().Format(http.TimeFormat), "BEFORE")
@@ -281,7 +282,7 @@ func TestListCost(t *testing.T) {
 			w.proxy.Reset()
 			_, body := send(t, w.gateway, w.S3, get("bucket?list-type=2&"+query+next))
 			var l list
-			must(t, xml.Unmarshal(body, &l))
+			must.OK(t, xml.Unmarshal(body, &l))
 			if want := min(1000, 3500-1000*page); len(l.Contents) != want || l.IsTruncated != (page < 3) {
 				t.Fatalf("%s: page %d has %d keys, truncated: %v", query, page, len(l.Contents), l.IsTruncated)
 			}
@@ -299,7 +300,7 @@ func TestReplaced(t *testing.T) {
 	w := newWorld(t, func(b *testenv.Bucket) { b.Put(t, "o", []byte("old")) })
 	_, body := send(t, w.gateway, w.S3, get("bucket?list-type=2"))
 	var l list
-	must(t, xml.Unmarshal(body, &l))
+	must.OK(t, xml.Unmarshal(body, &l))
 	tag := `"` + w.Put(t, "o", []byte("newer")) + `"`
 	resp, body := send(t, w.gateway, w.S3, get("bucket/o"))
 	if string(body) != "newer" || resp.Header.Get("ETag") != tag {

@@ -19,6 +19,7 @@ import (
 	"testing"
 
 	"millrace/gateway/s3"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
 
@@ -30,7 +31,7 @@ const suiteBuckets = 20
 func TestFullFlow(t *testing.T) {
 	w, _ := newWritableWorld(t)
 	list, err := os.ReadFile("testdata/full-flow.txt")
-	must(t, err)
+	must.OK(t, err)
 	patterns := strings.Fields(regexp.MustCompile(`#.*`).ReplaceAllString(string(list), ""))
 	names, listed := fullFlowNames(t), map[string]bool{}
 	for _, p := range patterns {
@@ -81,7 +82,7 @@ func fullFlowNames(t *testing.T) (names []string) {
 		"DeleteObjects_non_existing_objects", "GetBucketTagging_non_existing_bucket", "GetObjectTagging_success",
 		"PutObjectLockConfiguration_invalid_mode", "UnsignedStreamingPayloadTrailer_UploadPart_no_trailer_full_object")
 	help, err := suite(t, refusing.URL, "--help")
-	must(t, err)
+	must.OK(t, err)
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.Contains(help, " "+name+" ") })
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -105,7 +106,7 @@ func suite(t *testing.T, endpoint, name string) (string, error) {
 func withBuckets(t *testing.T, gateway string) string {
 	t.Helper()
 	target, err := url.Parse(gateway)
-	must(t, err)
+	must.OK(t, err)
 	transport := &http.Transport{DisableCompression: true, DisableKeepAlives: true}
 	server := httptest.NewServer(&httputil.ReverseProxy{
 		Transport: transport,

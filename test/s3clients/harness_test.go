@@ -15,6 +15,7 @@ import (
 	"millrace/client"
 	"millrace/gateway/s3"
 	"millrace/internal/child"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/launch/process"
@@ -85,28 +86,28 @@ func startCluster(t testing.TB, uri string, env []string, args ...string) cluste
 	log := child.NewTail(16 << 10)
 	cmd.Stderr = log
 	stdout, w, err := os.Pipe()
-	must(t, err)
+	must.OK(t, err)
 	defer stdout.Close()
 	cmd.Stdout = w
 	up, err := child.Start(cmd)
 	w.Close()
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() {
 		if err := up.Terminate(patience); err != nil {
 			t.Errorf("end the cluster: %v\n%s", err, log)
 		}
 	})
-	must(t, stdout.SetReadDeadline(time.Now().Add(patience)))
+	must.OK(t, stdout.SetReadDeadline(time.Now().Add(patience)))
 	var line [4096]byte
 	if n, err := stdout.Read(line[:]); err != nil || !strings.HasPrefix(string(line[:n]), "ready ") {
 		t.Fatalf("up printed %q (%v)\n%s", line[:n], err, log)
 	}
 	master, err := process.Addresses(data, "master")
-	must(t, err)
+	must.OK(t, err)
 	cfg := testmode.WithTimers("client", client.DefaultConfig())
 	cfg.Masters = []string{master["grpc"]}
 	c, err := client.Dial(t.Context(), cfg, slog.New(slog.DiscardHandler), nil)
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)
@@ -124,13 +125,13 @@ func startGateway(t testing.TB, c *client.Client, change func(*s3.Config)) strin
 	}
 	var lc net.ListenConfig
 	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
-	must(t, err)
+	must.OK(t, err)
 	level := slog.LevelWarn
 	if testing.Verbose() {
 		level = slog.LevelDebug
 	}
 	g, err := s3.New(cfg, s3.ClientOf(c), l, slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: level})), nil)
-	must(t, err)
+	must.OK(t, err)
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	ended := make(chan error, 1)
 	go func() { ended <- g.Run(ctx) }()
@@ -141,13 +142,6 @@ func startGateway(t testing.TB, c *client.Client, change func(*s3.Config)) strin
 		}
 	})
 	return "http://" + l.Addr().String()
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // TestLoop: a cluster whose under-store is a gateway is told so.

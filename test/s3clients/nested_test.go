@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
 
@@ -19,19 +20,19 @@ func TestNestedMounts(t *testing.T) {
 		}
 	})
 	gone := filepath.Join(t.TempDir(), "gone")
-	must(t, os.Mkdir(gone, 0o700))
+	must.OK(t, os.Mkdir(gone, 0o700))
 	for path, uri := range map[string]string{"/p": w.URI("p"), "/k": "file://" + gone} {
 		_, err := w.client.AddUFS(t.Context(), path, uri, nil)
-		must(t, err)
+		must.OK(t, err)
 	}
-	must(t, os.Remove(gone))
+	must.OK(t, os.Remove(gone))
 	for query, want := range map[string][]string{
 		"list-type=2":             {"a", "b", "p/1", "y", "z"},
 		"list-type=2&delimiter=/": {"a", "b", "p/", "y", "z"},
 	} {
 		resp, body := send(t, w.gateway, w.S3, get("bucket?"+query))
 		var l list
-		must(t, xml.Unmarshal(body, &l))
+		must.OK(t, xml.Unmarshal(body, &l))
 		var got []string
 		for _, c := range l.Contents {
 			got = append(got, c.Key)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -20,17 +21,17 @@ func s3aJars(t *testing.T) string {
 	t.Helper()
 	testenv.Require(t, testenv.HadoopFS) // Java and Maven
 	pom, err := os.ReadFile("s3a/pom.xml")
-	must(t, err)
+	must.OK(t, err)
 	cache, err := os.UserCacheDir()
-	must(t, err)
+	must.OK(t, err)
 	root := filepath.Join(cache, "s3a-jars")
 	dir := filepath.Join(root, fmt.Sprint(crc32.ChecksumIEEE(pom)))
 	if _, err := os.Stat(dir); err == nil {
 		return dir
 	}
-	must(t, os.MkdirAll(root, 0o700))
+	must.OK(t, os.MkdirAll(root, 0o700))
 	made, err := os.MkdirTemp(root, "tmp.") //nolint:usetesting // it is renamed to where it stays
-	must(t, err)
+	must.OK(t, err)
 	defer os.RemoveAll(made)
 	mvn := exec.CommandContext(t.Context(), "mvn", "-q", "-B", "-f", "s3a/pom.xml", "dependency:copy-dependencies",
 		"-DincludeScope=runtime", "-DoutputDirectory="+made)
@@ -56,7 +57,7 @@ func s3aShell(t *testing.T, jars string, w *world) func(args ...string) (string,
 	} {
 		fmt.Fprintf(conf, "<property><name>%s</name><value>%s</value></property>", name, value)
 	}
-	must(t, os.WriteFile(filepath.Join(home, "core-site.xml"), []byte("<configuration>"+conf.String()+"</configuration>"), 0o600))
+	must.OK(t, os.WriteFile(filepath.Join(home, "core-site.xml"), []byte("<configuration>"+conf.String()+"</configuration>"), 0o600))
 	return func(args ...string) (string, error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 		defer cancel()
@@ -93,7 +94,7 @@ func TestS3AWrites(t *testing.T) {
 	jars := s3aJars(t)
 	w, directory := newWritableWorld(t)
 	tree, data := t.TempDir(), strings.Repeat("0123456", 1<<20)
-	must(t, os.WriteFile(filepath.Join(tree, "f"), []byte(data), 0o600))
+	must.OK(t, os.WriteFile(filepath.Join(tree, "f"), []byte(data), 0o600))
 	out, err := s3aShell(t, jars, w)("-put", tree, "s3a://directory/tree")
 	names, _ := os.ReadDir(filepath.Join(directory, "tree"))
 	if got, _ := os.ReadFile(filepath.Join(directory, "tree/f")); err != nil || string(got) != data || len(names) != 1 {

@@ -27,6 +27,7 @@ import (
 	"github.com/aws/smithy-go"
 
 	"millrace/gateway/s3"
+	"millrace/internal/must"
 	"millrace/internal/size"
 	"millrace/internal/testenv"
 )
@@ -39,7 +40,7 @@ func newWritableWorld(t *testing.T) (w *world, directory string) {
 	t.Helper()
 	w, directory = newWorld(t, nil, "--ufs-opt", "write=through"), t.TempDir()
 	_, err := w.client.AddUFS(t.Context(), "/directory", "file://"+directory, map[string]string{"write": "through"})
-	must(t, err)
+	must.OK(t, err)
 	w.gateway = startGateway(t, w.client, func(c *s3.Config) { c.CredentialsFile, c.Buckets = keysFile(t), []string{"directory=/directory"} })
 	return w, directory
 }
@@ -47,7 +48,7 @@ func newWritableWorld(t *testing.T) (w *world, directory string) {
 func keysFile(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "keys")
-	must(t, os.WriteFile(file, []byte("[a]\naws_access_key_id="+accessKey+"\naws_secret_access_key="+secretKey), 0o600))
+	must.OK(t, os.WriteFile(file, []byte("[a]\naws_access_key_id="+accessKey+"\naws_secret_access_key="+secretKey), 0o600))
 	return file
 }
 
@@ -57,19 +58,19 @@ func TestWritingPrograms(t *testing.T) {
 	w, directory := newWritableWorld(t)
 	// Only over TLS does boto3 send chunks with a trailing checksum.
 	target, err := url.Parse(w.gateway)
-	must(t, err)
+	must.OK(t, err)
 	front := httptest.NewTLSServer(httputil.NewSingleHostReverseProxy(target))
 	defer front.Close()
 	home := t.TempDir()
 	ca := filepath.Join(home, "ca.pem")
-	must(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw}), 0o600))
+	must.OK(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw}), 0o600))
 	ctx, cancel := context.WithTimeout(t.Context(), 10*patience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, interpreter, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp", t.TempDir(), "testdata/write.py")
 	cmd.Env = append(clientEnv(w, home, ""), "DIRECTORY="+directory, "WITH_TLS="+front.URL, "AWS_CA_BUNDLE="+ca, "WITHOUT_KEYS="+startGateway(t, w.client, nil))
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)
-	must(t, err)
+	must.OK(t, err)
 }
 
 // writer is a client of a gateway of its own, for one key.
@@ -93,10 +94,10 @@ func (w *world) writer(t *testing.T, change func(*s3.Config)) writer {
 func (c writer) upload(t *testing.T, data string) *awss3.CompleteMultipartUploadInput {
 	t.Helper()
 	u, err := c.CreateMultipartUpload(t.Context(), &awss3.CreateMultipartUploadInput{Bucket: c.bucket, Key: c.key})
-	must(t, err)
+	must.OK(t, err)
 	one := new(int32(1))
 	p, err := c.UploadPart(t.Context(), &awss3.UploadPartInput{Bucket: c.bucket, Key: c.key, UploadId: u.UploadId, PartNumber: one, Body: strings.NewReader(data)})
-	must(t, err)
+	must.OK(t, err)
 	return &awss3.CompleteMultipartUploadInput{
 		Bucket: c.bucket, Key: c.key, UploadId: u.UploadId,
 		MultipartUpload: &types.CompletedMultipartUpload{Parts: []types.CompletedPart{{PartNumber: one, ETag: p.ETag}}},
@@ -106,7 +107,7 @@ func (c writer) upload(t *testing.T, data string) *awss3.CompleteMultipartUpload
 func (c writer) wantAtOrigin(t *testing.T, want string) {
 	t.Helper()
 	o, err := c.w.S3.Client().GetObject(t.Context(), &awss3.GetObjectInput{Bucket: c.bucket, Key: c.key})
-	must(t, err)
+	must.OK(t, err)
 	defer o.Body.Close()
 	if got, err := io.ReadAll(o.Body); err != nil || string(got) != want {
 		t.Errorf("the origin has %.20q (%v), want %q", got, err, want)
@@ -143,18 +144,18 @@ func TestWritesInTrouble(t *testing.T) {
 			})
 			w.Put(t, *c.key, []byte("old"))
 			signed, err := awss3.NewPresignClient(c.Client).PresignPutObject(t.Context(), &awss3.PutObjectInput{Bucket: c.bucket, Key: c.key})
-			must(t, err)
+			must.OK(t, err)
 			u, err := url.Parse(signed.URL)
-			must(t, err)
+			must.OK(t, err)
 			conn, err := net.Dial("tcp", u.Host)
-			must(t, err)
+			must.OK(t, err)
 			t.Cleanup(func() { conn.Close() })
 			_, err = fmt.Fprintf(conn, "PUT %s HTTP/1.1\r\nHost: %s\r\nContent-Length: 3000001\r\n\r\n%s", u.RequestURI(), u.Host, make([]byte, 3_000_000))
-			if must(t, err); hangsUp {
-				must(t, conn.(*net.TCPConn).CloseWrite())
+			if must.OK(t, err); hangsUp {
+				must.OK(t, conn.(*net.TCPConn).CloseWrite())
 			}
 			resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-			must(t, err)
+			must.OK(t, err)
 			if body, _ := io.ReadAll(resp.Body); !bytes.Contains(body, []byte(code)) {
 				t.Errorf("%s, want %s", body, code)
 			}
@@ -194,7 +195,7 @@ func TestWritesInTrouble(t *testing.T) {
 			wantCode(t, err, "AccessDenied")
 		}
 		_, err = c.AbortMultipartUpload(t.Context(), &awss3.AbortMultipartUploadInput{Bucket: c.bucket, Key: c.key, UploadId: complete.UploadId})
-		must(t, err)
+		must.OK(t, err)
 		c.wantAtOrigin(t, "old")
 	})
 	t.Run("many", func(t *testing.T) {
@@ -203,7 +204,7 @@ func TestWritesInTrouble(t *testing.T) {
 		_, err := c.CreateMultipartUpload(t.Context(), &awss3.CreateMultipartUploadInput{Bucket: c.bucket, Key: c.key})
 		wantCode(t, err, "SlowDown")
 		_, err = c.CompleteMultipartUpload(t.Context(), complete)
-		must(t, err)
+		must.OK(t, err)
 		c.upload(t, "open when the gateway ends")
 	})
 	t.Run("abandoned", func(t *testing.T) {

@@ -5,15 +5,17 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"millrace/internal/must"
 )
 
 // closing returns the steps of three hosts with those of docs/security.md at their places.
 func closing(t *testing.T) []step {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/security.md")
-	must(t, err)
+	must.OK(t, err)
 	body, err := section(string(text), "## A closed cluster")
-	must(t, err)
+	must.OK(t, err)
 	more, all := steps(body), documented(t)
 	at := func(title string) int {
 		return slices.IndexFunc(all, func(s step) bool { return strings.Contains(s.where, title) })
@@ -38,7 +40,7 @@ func TestClosedCluster(t *testing.T) {
 	try := func(m *machine, dir, command, want string) {
 		t.Helper()
 		out, err := m.sh(t.Context(), `export MILLRACE_CONFIG=/etc/millrace.toml MILLRACE_SECURITY_DIR="$PWD/$1"; sh -c "$2" 2>&1 || echo "exit $?"`, dir, command)
-		must(t, err)
+		must.OK(t, err)
 		t.Logf("\n%s$ %s\n%s", dir, command, out)
 		if said.Write(out); !strings.Contains(string(out), want) {
 			t.Errorf("want %q", want)
@@ -68,11 +70,11 @@ func TestClosedCluster(t *testing.T) {
 
 	// No secret is in what was said or logged, in a list, or on a command line.
 	secrets, err := a.sh(t.Context(), "cat ann/token; sed -n 's/^AWS_SECRET.*=//p' pair; sed -sn 3p a/*.key")
-	must(t, err)
+	must.OK(t, err)
 	for _, m := range s.all {
 		out, err := m.sh(t.Context(), `export MILLRACE_CONFIG=/etc/millrace.toml; millrace status -o json; millrace config show; ps -eo args
 			cat /run/*.log; find /var/lib/millrace -name log -o -name audit.log -perm 0600 | xargs cat`)
-		must(t, err)
+		must.OK(t, err)
 		said.Write(out)
 	}
 	for i, secret := range append(strings.Fields(string(secrets)), s.s3.SecretKey) {

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"millrace/internal/must"
 )
 
 // step is an indented block of a document.
@@ -73,7 +75,7 @@ func TestSteps(t *testing.T) {
 	const text = "\n## A\n\n    no\n\n## B\n\nText.\n\nOn each\nhost:\n\n    one\n\n      two\n\n" +
 		"On 1.2.3.4, `/etc/f`:\n\n    three\n\n### C\n\nOn one of the hosts:\n\n    four\n\n## D\n\n    no\n"
 	body, err := section(text, "## B")
-	must(t, err)
+	must.OK(t, err)
 	want := []step{
 		{where: "On each host:", text: "one\n\n  two\n"},
 		{where: "On 1.2.3.4, `/etc/f`:", hosts: []string{"1.2.3.4"}, file: "/etc/f", text: "three\n"},
@@ -91,9 +93,9 @@ func TestSteps(t *testing.T) {
 func documented(t *testing.T) []step {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/operating.md")
-	must(t, err)
+	must.OK(t, err)
 	body, err := section(string(text), "## Three hosts")
-	must(t, err)
+	must.OK(t, err)
 	list := steps(body)
 	i := slices.IndexFunc(list, func(s step) bool { return s.file == "/etc/millrace.toml" })
 	if i < 0 {

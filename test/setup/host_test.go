@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"millrace/internal/child"
+	"millrace/internal/must"
 	"millrace/test/hosts"
 )
 
@@ -71,18 +72,18 @@ func boot(t *testing.T, n *hosts.Network, name, dir string) *machine {
 	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), args[0], args[1:]...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
 	stdout, err := cmd.StdoutPipe()
-	must(t, err)
+	must.OK(t, err)
 	m := &machine{name: name, address: place.Address, dir: dir}
 	m.first, err = child.Start(cmd)
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(m.first.Kill)
 	_, err = bufio.NewReader(stdout).ReadString('\n')
-	must(t, err) // it is in its namespaces
+	must.OK(t, err) // it is in its namespaces
 	_, err = m.sh(t.Context(), ownScript)
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == cannotOverlay {
 		t.Skipf("SKIPPED, NOT TESTED: system directories cannot be overlaid here: %v", err)
 	}
-	must(t, err)
+	must.OK(t, err)
 	return m
 }
 

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/wait"
 	"millrace/launch/process"
@@ -28,21 +29,14 @@ const patience = time.Minute
 
 func TestMain(m *testing.M) { os.Exit(hosts.Main(m.Run, patience)) }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // build puts the program where `make build` does, below a directory.
 func build(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	must(t, os.Mkdir(filepath.Join(dir, "bin"), 0o755))
+	must.OK(t, os.Mkdir(filepath.Join(dir, "bin"), 0o755))
 	program := filepath.Join(dir, "bin", "millrace")
 	if built := os.Getenv("MILLRACE_BINARY"); built != "" {
-		must(t, os.Symlink(built, program))
+		must.OK(t, os.Symlink(built, program))
 		return dir
 	}
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", program, "millrace/cmd/millrace").CombinedOutput(); err != nil {
@@ -55,14 +49,14 @@ func build(t *testing.T) (dir string) {
 func serve(t *testing.T, s *testenv.S3, at string) {
 	t.Helper()
 	target, err := url.Parse(s.Endpoint)
-	must(t, err)
+	must.OK(t, err)
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", at)
-	must(t, err)
+	must.OK(t, err)
 	srv := httptest.NewUnstartedServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetURL(target)
 		r.Out.Host = r.In.Host // it is signed
 	}})
-	must(t, srv.Listener.Close())
+	must.OK(t, srv.Listener.Close())
 	srv.Listener = l
 	srv.Start()
 	t.Cleanup(srv.Close)
@@ -92,7 +86,7 @@ func (m *machine) readAll(t *testing.T, files map[string][]byte) {
 	t.Helper()
 	for name, want := range files {
 		got, err := m.sh(t.Context(), `cat "/mnt/data/$1"`, name)
-		must(t, err)
+		must.OK(t, err)
 		if !bytes.Equal(got, want) {
 			t.Errorf("%s reads %d bytes of %s, which are not the %d that it has", m.name, len(got), name, len(want))
 		}
@@ -103,12 +97,12 @@ func (m *machine) readAll(t *testing.T, files map[string][]byte) {
 func leads(t *testing.T, all []*machine) *machine {
 	t.Helper()
 	out, err := all[0].sh(t.Context(), "millrace --config /etc/millrace.toml masters ls -o json")
-	must(t, err)
+	must.OK(t, err)
 	var masters []struct {
 		Address string `json:"address"`
 		State   string `json:"state"`
 	}
-	must(t, json.Unmarshal(out, &masters))
+	must.OK(t, json.Unmarshal(out, &masters))
 	for _, m := range masters {
 		for _, host := range all {
 			if m.State == "leader" && strings.HasPrefix(m.Address, host.address+":") {
@@ -135,8 +129,8 @@ func setUp(t *testing.T, todo []step) site {
 	t.Helper()
 	testenv.Require(t, testenv.Namespaces, testenv.Fuse, testenv.S3Server)
 	n, err := hosts.New(t.Context(), t.TempDir())
-	must(t, err)
-	t.Cleanup(func() { must(t, n.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, n.Close()) })
 	s3 := testenv.StartS3(t)
 	serve(t, s3, hosts.StoreAddress+":9000")
 	bucket := s3.Bucket(t, "datasets")
@@ -150,14 +144,14 @@ func setUp(t *testing.T, todo []step) site {
 	var all []*machine
 	dir := build(t)
 	for _, name := range []string{"a", "b", "c"} {
-		must(t, n.Add(t.Context(), name))
+		must.OK(t, n.Add(t.Context(), name))
 		all = append(all, boot(t, n, name, dir))
 	}
 	t.Cleanup(func() { explain(t, all) })
 	keys := strings.NewReplacer("ACCESS_KEY", s3.AccessKey, "SECRET_KEY", s3.SecretKey)
 	for _, s := range todo {
 		s.text = keys.Replace(s.text)
-		must(t, s.do(t.Context(), all))
+		must.OK(t, s.do(t.Context(), all))
 	}
 	return site{net: n, all: all, s3: s3, bucket: bucket, files: files, keys: keys}
 }
@@ -177,7 +171,7 @@ func TestThreeHosts(t *testing.T) {
 
 	dead := leads(t, all)
 	_, err := n.Isolate(t.Context(), dead.name)
-	must(t, err)
+	must.OK(t, err)
 	dead.first.Kill()
 	later := []byte("It came when one of the hosts was dead.")
 	site.bucket.Put(t, "later/c", later)
@@ -188,18 +182,18 @@ func TestThreeHosts(t *testing.T) {
 		}
 	}
 
-	must(t, n.Add(t.Context(), "d"))
+	must.OK(t, n.Add(t.Context(), "d"))
 	more := boot(t, n, "d", dead.dir)
 	t.Cleanup(func() { explain(t, []*machine{more}) })
 	for _, s := range todo {
 		if s, ok := s.forMore(more.address); ok {
 			s.text = site.keys.Replace(s.text)
-			must(t, s.do(t.Context(), []*machine{more}))
+			must.OK(t, s.do(t.Context(), []*machine{more}))
 		}
 	}
 	more.readAll(t, files)
 	out, err := more.sh(t.Context(), "millrace --config /etc/millrace.toml workers ls")
-	must(t, err)
+	must.OK(t, err)
 	if !strings.Contains(string(out), more.address+":7771") {
 		t.Errorf("there is no worker of %s:\n%s", more.address, out)
 	}
@@ -225,11 +219,11 @@ func again(t *testing.T, m *machine) {
 	t.Helper()
 	const mounts = "cat /proc/mounts; pgrep -x millrace"
 	before, err := m.sh(t.Context(), mounts)
-	must(t, err)
+	must.OK(t, err)
 	_, err = m.sh(t.Context(), "mount -a")
-	must(t, err)
+	must.OK(t, err)
 	after, err := m.sh(t.Context(), mounts)
-	must(t, err)
+	must.OK(t, err)
 	if !bytes.Equal(before, after) || !bytes.Contains(before, []byte(" /mnt/data fuse")) {
 		t.Errorf("%s has mounted, before and after another mount -a,\n%s\n%s", m.name, before, after)
 	}

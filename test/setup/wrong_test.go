@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/test/hosts"
 )
@@ -15,9 +16,9 @@ var founders = regexp.MustCompile(`\[\[master\.voter\]\]\nid = .*\nraft = .*\n`)
 func TestNobodySaidWhere(t *testing.T) {
 	testenv.Require(t, testenv.Namespaces)
 	n, err := hosts.New(t.Context(), t.TempDir())
-	must(t, err)
-	t.Cleanup(func() { must(t, n.Close()) })
-	must(t, n.Add(t.Context(), "a"))
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, n.Close()) })
+	must.OK(t, n.Add(t.Context(), "a"))
 	m := boot(t, n, "a", build(t))
 	for options, hint := range map[string]bool{"": true, "--masters 127.0.0.1:7760": false} {
 		_, err := m.sh(t.Context(), "MILLRACE_CLIENT_RETRY_FOR=100ms bin/millrace status "+options)
@@ -33,25 +34,25 @@ func TestFileOfAnotherHost(t *testing.T) {
 	testenv.Require(t, testenv.Namespaces)
 	todo := documented(t)
 	n, err := hosts.New(t.Context(), t.TempDir())
-	must(t, err)
-	t.Cleanup(func() { must(t, n.Close()) })
-	must(t, n.Add(t.Context(), "a"))
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, n.Close()) })
+	must.OK(t, n.Add(t.Context(), "a"))
 	m := boot(t, n, "a", build(t))
 	for _, s := range todo {
 		if s.file != "/etc/millrace.toml" {
 			continue
 		}
-		must(t, m.write(t.Context(), s.file, s.text))
+		must.OK(t, m.write(t.Context(), s.file, s.text))
 		out, err := m.sh(t.Context(), "bin/millrace config check /etc/millrace.toml 2>&1")
-		must(t, err)
+		must.OK(t, err)
 		if s.hosts[0] == m.address {
 			if len(out) > 0 {
 				t.Errorf("its own file: %s", out)
 			}
 			alone := founders.ReplaceAllString(s.text, "")
-			must(t, m.write(t.Context(), s.file, alone))
+			must.OK(t, m.write(t.Context(), s.file, alone))
 			out, err = m.sh(t.Context(), "bin/millrace config check /etc/millrace.toml 2>&1")
-			must(t, err)
+			must.OK(t, err)
 			if !strings.Contains(string(out), "master.voter: there is none") {
 				t.Errorf("its own file without founders: %q", out)
 			}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/test/cluster"
@@ -18,20 +19,20 @@ func TestReleasedMasterReturns(t *testing.T) {
 	t.Parallel()
 	testenv.Require(t, testenv.Released)
 	released, err := testenv.FirstRelease.Binary(t.Context())
-	must(t, err)
+	must.OK(t, err)
 	now := os.Getenv(binaryEnv)
 	c, err := cluster.New(cluster.Config{Binary: now, Dir: t.TempDir(), Masters: 3, Workers: 1, Cache: "64MiB"})
-	must(t, err)
-	t.Cleanup(func() { must(t, c.Close()) })
-	must(t, c.Start(bounded(t)))
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, c.Close()) })
+	must.OK(t, c.Start(bounded(t)))
 	u := &trip{Cluster: c, t: t, now: now, source: t.TempDir()}
 	u.bind("/data", now)
 	leader, err := c.Leader(bounded(t))
-	must(t, err)
+	must.OK(t, err)
 	late := c.Followers(leader)[0]
 	is := func(want string) {
 		t.Helper()
-		must(t, cluster.Until(bounded(t), func() error {
+		must.OK(t, cluster.Until(bounded(t), func() error {
 			states, err := c.Members(t.Context())
 			if err == nil && states[late.Name] != want {
 				err = errors.New(late.Name + " is " + states[late.Name])
@@ -40,13 +41,13 @@ func TestReleasedMasterReturns(t *testing.T) {
 		}))
 	}
 	is("follower")
-	must(t, late.Terminate(patience))
+	must.OK(t, late.Terminate(patience))
 	is("silent")
 	u.run(now, "ufs", "set", "/data", "ttl=30s")
 
 	late.Use(released)
-	must(t, late.Start())
-	must(t, cluster.Until(bounded(t), func() error {
+	must.OK(t, late.Start())
+	must.OK(t, cluster.Until(bounded(t), func() error {
 		if late.Running() {
 			return errors.New("the release goes on")
 		}
@@ -56,7 +57,7 @@ func TestReleasedMasterReturns(t *testing.T) {
 		t.Errorf("the release ends with:\n%s", log)
 	}
 	late.Use(now)
-	must(t, late.Start())
-	must(t, late.Ready(bounded(t)))
+	must.OK(t, late.Start())
+	must.OK(t, late.Ready(bounded(t)))
 	is("follower")
 }

@@ -47,13 +47,6 @@ func buildAndRun(m *testing.M) int {
 	})
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // bounded returns a context that ends after patience.
 func bounded(t *testing.T) context.Context {
 	t.Helper()

@@ -15,6 +15,7 @@ import (
 
 	"millrace/bench/rig"
 	"millrace/client"
+	"millrace/internal/must"
 	"millrace/test/cluster"
 )
 
@@ -89,8 +90,8 @@ func (r *readers) more() {
 	const files = 3
 	for _, one := range r.all {
 		want := one.reads.Load() + files
-		must(r.t, cluster.Until(bounded(r.t), func() error {
-			must(r.t, r.failure())
+		must.OK(r.t, cluster.Until(bounded(r.t), func() error {
+			must.OK(r.t, r.failure())
 			if n := one.reads.Load(); n < want {
 				return fmt.Errorf("%s has read %d files, want %d", one.name, n, want)
 			}
@@ -120,7 +121,7 @@ func content(name string, size int64) []byte {
 func bySDK(t *testing.T, c *cluster.Cluster) *reader {
 	t.Helper()
 	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })
-	must(t, err)
+	must.OK(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 	return &reader{name: "SDK of this build", read: func(ctx context.Context, name string) ([]byte, error) {
 		f, err := cl.Open(ctx, name)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/test/cluster"
@@ -19,32 +20,32 @@ func TestRecoverReleasedMaster(t *testing.T) {
 	testenv.Require(t, testenv.Released)
 	ctx := bounded(t)
 	released, err := testenv.FirstRelease.Binary(ctx)
-	must(t, err)
+	must.OK(t, err)
 	c, err := cluster.New(cluster.Config{Binary: released, Dir: t.TempDir(), Masters: 3})
-	must(t, err)
-	t.Cleanup(func() { must(t, c.Close()) })
-	must(t, c.Start(ctx))
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, c.Close()) })
+	must.OK(t, c.Start(ctx))
 	run := func(args ...string) string {
 		t.Helper()
 		out, err := c.RunBy(ctx, os.Getenv(binaryEnv), args...)
-		must(t, err)
+		must.OK(t, err)
 		return out
 	}
 	run("ufs", "add", "/before", "file://"+t.TempDir())
 	survivor, err := c.Leader(ctx)
-	must(t, err)
+	must.OK(t, err)
 	for _, p := range c.Masters() {
 		p.Kill()
 	}
 	run("masters", "recover", "--yes", "--config", survivor.ConfigFile())
 	survivor.Use(os.Getenv(binaryEnv))
-	must(t, survivor.Start())
-	must(t, survivor.Ready(ctx))
+	must.OK(t, survivor.Start())
+	must.OK(t, survivor.Ready(ctx))
 	run("ufs", "add", "/after", "file://"+t.TempDir())
 
 	old := c.Followers(survivor)
-	must(t, errors.Join(old[0].Start(), old[1].Start()))
-	must(t, survivor.Until(ctx, func() error {
+	must.OK(t, errors.Join(old[0].Start(), old[1].Start()))
+	must.OK(t, survivor.Until(ctx, func() error {
 		if !old[0].Leads(ctx) && !old[1].Leads(ctx) || !strings.Contains(survivor.LogTail(), "is not of this group") {
 			return errors.New("the old masters have no leader, or were not refused")
 		}

@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/test/cluster"
@@ -22,7 +23,7 @@ import (
 func useOfWorkers(t *testing.T, master *cluster.Process) {
 	t.Helper()
 	db, err := bbolt.Open(filepath.Join(master.DataDir(), "state.db"), 0o600, &bbolt.Options{Timeout: time.Second})
-	must(t, err)
+	must.OK(t, err)
 	err = db.Update(func(tx *bbolt.Tx) error {
 		bucket, key, meta := tx.Bucket([]byte("meta")), []byte("state"), map[string]any{}
 		if err := json.Unmarshal(bucket.Get(key), &meta); err != nil {
@@ -35,7 +36,7 @@ func useOfWorkers(t *testing.T, master *cluster.Process) {
 		}
 		return bucket.Put(key, b)
 	})
-	must(t, errors.Join(err, db.Close()))
+	must.OK(t, errors.Join(err, db.Close()))
 }
 
 // TestReleasedWorkerIsRefused: a worker of the release that lacks what the cluster
@@ -45,21 +46,21 @@ func TestReleasedWorkerIsRefused(t *testing.T) {
 	t.Parallel()
 	testenv.Require(t, testenv.Released)
 	released, err := testenv.FirstRelease.Binary(t.Context())
-	must(t, err)
+	must.OK(t, err)
 	c, err := cluster.New(cluster.Config{Binary: os.Getenv(binaryEnv), Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "64MiB"})
-	must(t, err)
-	t.Cleanup(func() { must(t, c.Close()) })
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, c.Close()) })
 	master, worker := c.Masters()[0], c.Workers()[0]
 	worker.Use(released)
-	must(t, c.Start(bounded(t)))
+	must.OK(t, c.Start(bounded(t)))
 
-	must(t, master.Terminate(patience))
+	must.OK(t, master.Terminate(patience))
 	useOfWorkers(t, master)
-	must(t, master.Start())
-	must(t, master.Ready(bounded(t)))
+	must.OK(t, master.Start())
+	must.OK(t, master.Ready(bounded(t)))
 	is := func(want string) {
 		t.Helper()
-		must(t, worker.Until(bounded(t), func() error {
+		must.OK(t, worker.Until(bounded(t), func() error {
 			w, err := c.Worker(t.Context(), worker)
 			if err == nil && w.State != want {
 				err = fmt.Errorf("it is %s, not %s", w.State, want)
@@ -67,16 +68,16 @@ func TestReleasedWorkerIsRefused(t *testing.T) {
 			return err
 		}))
 	}
-	must(t, worker.Until(bounded(t), func() error {
+	must.OK(t, worker.Until(bounded(t), func() error {
 		if !strings.Contains(worker.LogTail(), "it runs an earlier version, which lacks the feature ufs-set that this cluster uses") {
 			return errors.New("it does not say why it is refused")
 		}
 		return nil
 	}))
 	is("suspect")
-	must(t, worker.Terminate(patience))
+	must.OK(t, worker.Terminate(patience))
 	worker.Use(os.Getenv(binaryEnv))
-	must(t, worker.Start())
-	must(t, worker.Ready(bounded(t)))
+	must.OK(t, worker.Start())
+	must.OK(t, worker.Ready(bounded(t)))
 	is("live")
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/test/cluster"
@@ -33,27 +34,27 @@ func begin(t *testing.T, release testenv.Release) *trip {
 	t.Helper()
 	testenv.Require(t, testenv.Released)
 	released, err := release.Binary(t.Context())
-	must(t, err)
+	must.OK(t, err)
 	c, err := cluster.New(cluster.Config{
 		Binary: released, Dir: t.TempDir(), Masters: 3, Workers: 2, Cache: "256MiB",
 		Env: []string{"MILLRACE_CLIENT_RETRY_FOR=" + patience.String()},
 	})
-	must(t, err)
+	must.OK(t, err)
 	u := &trip{Cluster: c, t: t, released: released, now: os.Getenv(binaryEnv), source: t.TempDir()}
 	t.Cleanup(func() {
-		must(t, c.Close())
+		must.OK(t, c.Close())
 		if t.Failed() {
 			for _, p := range append(c.Masters(), c.Workers()...) {
 				t.Logf("the log of %s ends with:\n%s", p.Name, p.LogTail())
 			}
 		}
 	})
-	must(t, c.Start(bounded(t)))
+	must.OK(t, c.Start(bounded(t)))
 
 	files := make(map[string]int64)
 	for i := range 12 {
 		name, size := fmt.Sprintf("f%02d.bin", i), int64(700<<10)
-		must(t, os.WriteFile(filepath.Join(u.source, name), content(name, size), 0o600))
+		must.OK(t, os.WriteFile(filepath.Join(u.source, name), content(name, size), 0o600))
 		files["/data/"+name] = size
 	}
 	u.bind("/data", released)
@@ -64,9 +65,9 @@ func begin(t *testing.T, release testenv.Release) *trip {
 	u.readers.all = []*reader{bySDK(t, c), byCat(c, "the release", released)}
 	if testenv.Fuse.Missing() == nil {
 		u.mount, err = c.AddMount()
-		must(t, err)
-		must(t, u.mount.Start())
-		must(t, u.mount.Ready(bounded(t)))
+		must.OK(t, err)
+		must.OK(t, u.mount.Start())
+		must.OK(t, u.mount.Ready(bounded(t)))
 		u.readers.all = append(u.readers.all, byMount(u.mount))
 	}
 	u.readers.start(files)
@@ -77,7 +78,7 @@ func begin(t *testing.T, release testenv.Release) *trip {
 func (u *trip) run(binary string, args ...string) string {
 	u.t.Helper()
 	out, err := u.RunBy(bounded(u.t), binary, args...)
-	must(u.t, err)
+	must.OK(u.t, err)
 	return out
 }
 
@@ -85,7 +86,7 @@ func (u *trip) run(binary string, args ...string) string {
 // this machine kept from saying something counts as silent for a moment.
 func (u *trip) refused(binary string, args []string, parts ...string) {
 	u.t.Helper()
-	must(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
 		_, err := u.RunBy(u.t.Context(), binary, args...)
 		if err == nil {
 			u.t.Fatalf("%q succeeded", args)
@@ -121,7 +122,7 @@ func (u *trip) bind(path, binary string) {
 // not kept.
 func (u *trip) fill(files int) {
 	u.t.Helper()
-	must(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
 		id := strings.TrimSpace(u.run(u.released, "load", "--detach", "/data"))
 		var job struct {
 			State string `json:"state"`
@@ -130,7 +131,7 @@ func (u *trip) fill(files int) {
 			} `json:"files"`
 		}
 		u.run(u.released, "jobs", "watch", id)
-		must(u.t, json.Unmarshal([]byte(u.run(u.released, "jobs", "show", id, "-o", "json")), &job))
+		must.OK(u.t, json.Unmarshal([]byte(u.run(u.released, "jobs", "show", id, "-o", "json")), &job))
 		if job.Files.AlreadyCached != files {
 			return fmt.Errorf("%d files of %d are cached", job.Files.AlreadyCached, files)
 		}
@@ -142,10 +143,10 @@ func (u *trip) fill(files int) {
 // replace ends a process and starts it again as another build.
 func (u *trip) replace(p *cluster.Process, binary string) {
 	u.t.Helper()
-	must(u.t, p.Terminate(patience))
+	must.OK(u.t, p.Terminate(patience))
 	p.Use(binary)
-	must(u.t, p.Start())
-	must(u.t, p.Ready(bounded(u.t)))
+	must.OK(u.t, p.Start())
+	must.OK(u.t, p.Ready(bounded(u.t)))
 }
 
 // replaceMaster does so with a master, and waits until the leader counts on it.
@@ -153,7 +154,7 @@ func (u *trip) replaceMaster(p *cluster.Process, binary string) {
 	u.t.Helper()
 	before := u.fetched()
 	u.replace(p, binary)
-	must(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
 		states, err := u.Members(u.t.Context())
 		if s := states[p.Name]; err == nil && s != "follower" && s != "leader" {
 			err = fmt.Errorf("%s is %q", p.Name, s)
@@ -176,7 +177,7 @@ func (u *trip) replaceMaster(p *cluster.Process, binary string) {
 // awaitHeartbeats waits until all workers are live to a master.
 func (u *trip) awaitHeartbeats(p *cluster.Process) {
 	u.t.Helper()
-	must(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
 		n, err := p.Metric(u.t.Context(), `millrace_master_workers{state="live"}`)
 		if err == nil && int(n) != len(u.Workers()) {
 			err = fmt.Errorf("%s has heard %v workers", p.Name, n)
@@ -190,7 +191,7 @@ func (u *trip) replaceWorker(p *cluster.Process, binary string) {
 	u.t.Helper()
 	before := u.cached(p)
 	u.replace(p, binary)
-	must(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
 		w, err := u.Worker(u.t.Context(), p)
 		if err == nil && w.State != "live" {
 			err = fmt.Errorf("%s is %s", p.Name, w.State)
@@ -207,7 +208,7 @@ func (u *trip) replaceWorker(p *cluster.Process, binary string) {
 func (u *trip) cached(p *cluster.Process) float64 {
 	u.t.Helper()
 	n, err := p.Metric(bounded(u.t), "millrace_tier_used_bytes")
-	must(u.t, err)
+	must.OK(u.t, err)
 	return n
 }
 
@@ -217,7 +218,7 @@ func (u *trip) fetched() (sum float64) {
 	u.t.Helper()
 	for _, w := range u.Workers() {
 		n, err := w.Metric(bounded(u.t), "millrace_worker_ufs_read_bytes_total")
-		must(u.t, err)
+		must.OK(u.t, err)
 		sum += n - math.Mod(n, 1<<10)
 	}
 	return sum
@@ -234,7 +235,7 @@ func (u *trip) works(binary string) {
 	var mounts []struct {
 		Path string `json:"path"`
 	}
-	must(u.t, json.Unmarshal([]byte(u.run(u.released, "ufs", "ls", "-o", "json")), &mounts))
+	must.OK(u.t, json.Unmarshal([]byte(u.run(u.released, "ufs", "ls", "-o", "json")), &mounts))
 	var bound []string
 	for _, m := range mounts {
 		bound = append(bound, m.Path)
@@ -243,12 +244,12 @@ func (u *trip) works(binary string) {
 	if !slices.Equal(bound, u.paths) {
 		u.t.Errorf("bound are %v, want %v", bound, u.paths)
 	}
-	must(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
 		var jobs []struct {
 			ID    string `json:"id"`
 			State string `json:"state"`
 		}
-		must(u.t, json.Unmarshal([]byte(u.run(u.now, "jobs", "ls", "-o", "json")), &jobs))
+		must.OK(u.t, json.Unmarshal([]byte(u.run(u.now, "jobs", "ls", "-o", "json")), &jobs))
 		done := 0
 		for _, j := range jobs {
 			if slices.Contains(u.jobs, j.ID) && j.State == "succeeded" {
@@ -279,7 +280,7 @@ func (u *trip) replaceMount(binary string) {
 func (u *trip) lead(p *cluster.Process) {
 	u.t.Helper()
 	u.run(u.now, "masters", "transfer", p.Name)
-	must(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
 		if !p.Leads(u.t.Context()) {
 			return errors.New(p.Name + " does not lead")
 		}
@@ -300,7 +301,7 @@ func TestUpgradeFromLatest(t *testing.T) {
 		}
 		u.replaceMount(binary)
 	}
-	must(t, u.readers.failure())
+	must.OK(t, u.readers.failure())
 }
 
 // TestUpgrade takes a cluster of the first release to this build, back, and here
@@ -309,7 +310,7 @@ func TestUpgrade(t *testing.T) {
 	testmode.Long(t)
 	u := begin(t, testenv.FirstRelease)
 	leader, err := u.Leader(bounded(t))
-	must(t, err)
+	must.OK(t, err)
 	others := u.Followers(leader)
 	set := []string{"ufs", "set", "/data", "ttl=30s"}
 
@@ -362,17 +363,17 @@ func TestUpgrade(t *testing.T) {
 	u.writes()
 
 	leader, err = u.Leader(bounded(t))
-	must(t, err)
+	must.OK(t, err)
 	late := u.Followers(leader)[0]
-	must(t, late.Terminate(patience))
+	must.OK(t, late.Terminate(patience))
 	late.Use(u.released)
-	must(t, late.Start())
+	must.OK(t, late.Start())
 	if err := late.Ready(bounded(t)); err == nil || !strings.Contains(err.Error(), "it has format 2, this release reads format 1") {
 		t.Errorf("a master of the release on the state of this build: %v", err)
 	}
 	late.Use(u.now)
-	must(t, late.Start())
-	must(t, late.Ready(bounded(t)))
+	must.OK(t, late.Start())
+	must.OK(t, late.Ready(bounded(t)))
 	u.works(u.now)
-	must(t, u.readers.failure())
+	must.OK(t, u.readers.failure())
 }

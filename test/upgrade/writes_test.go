@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"millrace/internal/must"
 	"millrace/test/cluster"
 )
 
@@ -32,6 +33,6 @@ func (u *trip) writes() {
 		u.t.Errorf("the under-store has %d bytes that are not the %d written: %v", len(got), len(want), err)
 	}
 	for _, r := range u.readers.all {
-		must(u.t, cluster.Until(bounded(u.t), func() error { return r.check(u.t.Context(), "/out/f00.bin", int64(len(want))) }))
+		must.OK(u.t, cluster.Until(bounded(u.t), func() error { return r.check(u.t.Context(), "/out/f00.bin", int64(len(want))) }))
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/cacheworker/internal/report/reporttest"
+	"millrace/internal/must"
 )
 
 // TestFurtherMasters: a master that joined the group hears of the worker and of
@@ -29,7 +30,7 @@ func TestFurtherMasters(t *testing.T) {
 	known.Set(func() { known.Group = group })
 	want := r.told()
 	for _, m := range []*reporttest.Master{known, further} {
-		eventually(t, "the block map", func() bool { return maps.Equal(want, m.BlockMap()) })
+		must.Eventually(t, "the block map", func() bool { return maps.Equal(want, m.BlockMap()) })
 	}
 	if n := len(r.masters.links()); n != 2 {
 		t.Errorf("reporting to %d masters, want 2", n)
@@ -49,12 +50,12 @@ func TestFurtherMastersAreKept(t *testing.T) {
 	known.Group = []*api.MasterAddress{{Id: "m1", Grpc: reporttest.Serve(t, known)}, {Id: "m2", Grpc: reporttest.Serve(t, further)}}
 	configured := known.Group[0].GetGrpc()
 	r := newRig(t, t.TempDir(), configured)
-	eventually(t, "contact", func() bool { return further.Count(&further.Beats) > 0 })
+	must.Eventually(t, "contact", func() bool { return further.Count(&further.Beats) > 0 })
 	known.Set(func() { known.Down = true })
 	r.stop()
 	before := further.Count(&further.Beats)
 	r = newRig(t, r.dir, configured)
-	eventually(t, "contact after a restart", func() bool { return further.Count(&further.Beats) > before })
+	must.Eventually(t, "contact after a restart", func() bool { return further.Count(&further.Beats) > before })
 	if n := len(r.masters.links()); n != 2 {
 		t.Errorf("%d masters, want 2", n)
 	}
@@ -68,12 +69,12 @@ func TestMastersThatLeftAreForgotten(t *testing.T) {
 	known.Mounts, gone.Mounts = &api.Mounts{Version: 2}, &api.Mounts{Version: 2}
 	known.Group = []*api.MasterAddress{{Id: "m1", Grpc: reporttest.Serve(t, known)}, {Id: "m2", Grpc: reporttest.Serve(t, gone)}}
 	r := newRig(t, t.TempDir(), known.Group[0].GetGrpc())
-	eventually(t, "contact", func() bool { return gone.Count(&gone.Beats) > 0 })
+	must.Eventually(t, "contact", func() bool { return gone.Count(&gone.Beats) > 0 })
 	gone.Set(func() { gone.Down = true })
 	known.Set(func() { known.Group = known.Group[:1] })
 	r.stop()
 	r = newRig(t, r.dir, known.Group[0].GetGrpc())
-	eventually(t, "one master", func() bool { return len(r.masters.links()) == 1 })
+	must.Eventually(t, "one master", func() bool { return len(r.masters.links()) == 1 })
 	if err := r.masters.Refresh(t.Context(), func() bool { return false }); err != nil {
 		t.Error(err)
 	}
@@ -85,12 +86,12 @@ func TestOneMasterByTwoAddresses(t *testing.T) {
 	m := reporttest.NewMaster()
 	m.ID, m.Mounts = "m1", &api.Mounts{Version: 2}
 	r := newRig(t, t.TempDir(), reporttest.Serve(t, m), reporttest.Serve(t, m))
-	eventually(t, "one of them", func() bool { return len(r.masters.links()) == 1 })
+	must.Eventually(t, "one of them", func() bool { return len(r.masters.links()) == 1 })
 	r.cache(1) // if the other link made the first full report, only a change makes this one's due
-	eventually(t, "its full report", func() bool { return r.masters.links()[0].reporter.changes.fulls() > 0 })
+	must.Eventually(t, "its full report", func() bool { return r.masters.links()[0].reporter.changes.fulls() > 0 })
 	before := m.Count(&m.Fulls)
 	r.cache(5)
-	eventually(t, "the block map", func() bool { return maps.Equal(r.told(), m.BlockMap()) })
+	must.Eventually(t, "the block map", func() bool { return maps.Equal(r.told(), m.BlockMap()) })
 	if n := m.Count(&m.Fulls); n != before {
 		t.Errorf("%d full reports, want no further one", n)
 	}
@@ -107,14 +108,14 @@ func TestMasterMoves(t *testing.T) {
 	other.ID, here.ID, there.ID = "m1", "m2", "m2"
 	addr := reporttest.Serve(t, there)
 	r := newRig(t, t.TempDir(), reporttest.Serve(t, other), reporttest.Serve(t, here))
-	eventually(t, "contact", func() bool { return here.Count(&here.Beats) > 0 && other.Count(&other.Beats) > 0 })
+	must.Eventually(t, "contact", func() bool { return here.Count(&here.Beats) > 0 && other.Count(&other.Beats) > 0 })
 	here.Set(func() { here.Down = true })
 	other.Set(func() { other.Group = []*api.MasterAddress{{Id: "m1", Grpc: "x:1"}, {Id: "m2", Grpc: addr}} })
-	eventually(t, "contact at the new address", func() bool { return there.Count(&there.Beats) > 0 })
+	must.Eventually(t, "contact at the new address", func() bool { return there.Count(&there.Beats) > 0 })
 	here.Set(func() { here.Down = false })
-	eventually(t, "one link to each master", func() bool { return len(r.masters.links()) == 2 })
+	must.Eventually(t, "one link to each master", func() bool { return len(r.masters.links()) == 2 })
 	before := here.Count(&here.Beats)
-	eventually(t, "contact at the first address", func() bool { return here.Count(&here.Beats) > before })
+	must.Eventually(t, "contact at the first address", func() bool { return here.Count(&here.Beats) > before })
 }
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -156,14 +157,5 @@ func newRig(t *testing.T, dir string, addresses ...string) *rig {
 func (r *rig) cache(n int) {
 	for i := range n {
 		r.put(i, wholeBytes)
-	}
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not within a minute", what)
-		}
 	}
 }

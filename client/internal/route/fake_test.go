@@ -174,23 +174,6 @@ func check(t *testing.T, f *Reader, want []byte, off, n int64) {
 	}
 }
 
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	if !soon(ok) {
-		t.Fatalf("%s: not within a minute", what)
-	}
-}
-
-// soon waits for ok to hold, and reports whether it came to that within a minute.
-func soon(ok func() bool) bool {
-	for began := time.Now(); !ok(); time.Sleep(time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			return false
-		}
-	}
-	return true
-}
-
 // blackHole is the address of a host that takes connections and says nothing.
 func blackHole(t *testing.T) string {
 	t.Helper()

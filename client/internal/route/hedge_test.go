@@ -16,6 +16,7 @@ import (
 	"millrace/client/internal/workertest"
 	"millrace/internal/breaker"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/testmode"
 )
 
@@ -88,7 +89,7 @@ func neverSlow(t *testing.T, cl *Router, workers ...*workertest.Worker) {
 // before they hear of it.
 func answerBehind(w *workertest.Worker, s *stuck, slow int64) {
 	w.FailWith(func(*block.Ticket, block.Extent) error {
-		if !soon(func() bool { return s.began.Load() >= slow*w.Reads.Load() }) {
+		if !must.Poll(func() bool { return s.began.Load() >= slow*w.Reads.Load() }) {
 			return errs.E(errs.Internal, "", "", errors.New("the slow workers were not asked"))
 		}
 		return nil
@@ -144,7 +145,7 @@ func TestSlowReadsAreHedged(t *testing.T) {
 	if b, w := cl.hedgesBegun.Load(), cl.hedgesWon.Load(); b != breaker.MaxLost || w != breaker.MaxLost {
 		t.Errorf("%d hedges begun, %d won, want %d", b, w, breaker.MaxLost)
 	}
-	eventually(t, "word to the slow worker that nobody waits", func() bool { return s.ended.Load() == breaker.MaxLost })
+	must.Eventually(t, "word to the slow worker that nobody waits", func() bool { return s.ended.Load() == breaker.MaxLost })
 	if n := s.began.Load(); n != breaker.MaxLost {
 		t.Errorf("%d reads of the slow worker, want %d", n, breaker.MaxLost)
 	}
@@ -165,14 +166,14 @@ func TestHedgesNeedABudget(t *testing.T) {
 		defer close(read)
 		check(t, f, workertest.BytesOf(ticket), 0, 1<<20)
 	}()
-	eventually(t, "the read of the slow worker", func() bool { return s.began.Load() > 0 })
+	must.Eventually(t, "the read of the slow worker", func() bool { return s.began.Load() > 0 })
 	x := cl.workers.find(f.choice.Load().to.id)
 	// Who looks for another worker, and finds none, has the slow one probed.
-	eventually(t, "the look for another worker", func() bool { return x.probed.Load() != 0 || cl.hedgesBegun.Load() != 0 })
+	must.Eventually(t, "the look for another worker", func() bool { return x.probed.Load() != 0 || cl.hedgesBegun.Load() != 0 })
 	if n := cl.hedgesBegun.Load(); n != 0 {
 		t.Errorf("%d hedges without a budget", n)
 	}
-	eventually(t, "the answer of the other worker", func() bool {
+	must.Eventually(t, "the answer of the other worker", func() bool {
 		x.breaker.Failed() // and again, when the breaker has closed
 		select {
 		case <-read:
@@ -261,7 +262,7 @@ func TestSecondIsSlowToo(t *testing.T) {
 	for range breaker.MaxLost {
 		check(t, f, workertest.BytesOf(ticket), 0, 1<<20)
 	}
-	eventually(t, "word to the slow workers that nobody waits", func() bool { return s.ended.Load() == 2*breaker.MaxLost })
+	must.Eventually(t, "word to the slow workers that nobody waits", func() bool { return s.ended.Load() == 2*breaker.MaxLost })
 	if n := s.began.Load(); n != 2*breaker.MaxLost {
 		t.Errorf("%d reads of the slow workers, want %d", n, 2*breaker.MaxLost)
 	}
@@ -376,7 +377,7 @@ func TestFirstFailsWhileOthersAreAsked(t *testing.T) {
 	go func() {
 		<-began
 		close(s.release)
-		soon(func() bool { return s.ended.Load() > 0 })
+		must.Poll(func() bool { return s.ended.Load() > 0 })
 		close(hold)
 	}()
 	f := open(t, cl, "/x")
