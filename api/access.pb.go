@@ -164,7 +164,7 @@ func (*GetPassRequest) Descriptor() ([]byte, []int) {
 
 type GetPassReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// pass is empty for a caller who has not said who he is, where he need not.
+	// pass is the access token. It is empty for an anonymous caller, where those are allowed.
 	Pass          []byte  `protobuf:"bytes,1,opt,name=pass,proto3" json:"pass,omitempty"`
 	ValidMs       int64   `protobuf:"varint,2,opt,name=valid_ms,json=validMs,proto3" json:"valid_ms,omitempty"`
 	Rights        *Rights `protobuf:"bytes,3,opt,name=rights,proto3" json:"rights,omitempty"` // with those of everyone

@@ -35,7 +35,7 @@ const (
 //
 // AccessService keeps who may do what. Only the leader answers.
 type AccessServiceClient interface {
-	// GetPass says who the caller is, and gives him what workers want to see.
+	// GetPass identifies the caller, and issues the access token that workers require.
 	GetPass(ctx context.Context, in *GetPassRequest, opts ...grpc.CallOption) (*GetPassReply, error)
 	// RightsOf tells workers and gateways what a user may do. Others may ask about
 	// "everyone" and themselves.
@@ -144,7 +144,7 @@ func (c *accessServiceClient) ListTokens(ctx context.Context, in *ListTokensRequ
 //
 // AccessService keeps who may do what. Only the leader answers.
 type AccessServiceServer interface {
-	// GetPass says who the caller is, and gives him what workers want to see.
+	// GetPass identifies the caller, and issues the access token that workers require.
 	GetPass(context.Context, *GetPassRequest) (*GetPassReply, error)
 	// RightsOf tells workers and gateways what a user may do. Others may ask about
 	// "everyone" and themselves.

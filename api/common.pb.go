@@ -500,7 +500,7 @@ type Tier struct {
 	UsedBytes     int64                  `protobuf:"varint,4,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
 	HeldBytes     int64                  `protobuf:"varint,5,opt,name=held_bytes,json=heldBytes,proto3" json:"held_bytes,omitempty"`
 	State         string                 `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`                                          // "ok", "failed"
-	LimitBytes    int64                  `protobuf:"varint,7,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"`             // of the capacity, what its file system has room for; 0: not said
+	LimitBytes    int64                  `protobuf:"varint,7,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"`             // of the capacity, what its file system has space for; 0: unknown
 	PinnedBytes   int64                  `protobuf:"varint,80,opt,name=pinned_bytes,json=pinnedBytes,proto3" json:"pinned_bytes,omitempty"`         // that count of pin_share
 	PinLimitBytes int64                  `protobuf:"varint,81,opt,name=pin_limit_bytes,json=pinLimitBytes,proto3" json:"pin_limit_bytes,omitempty"` // what pin_share allows
 	unknownFields protoimpl.UnknownFields

@@ -78,7 +78,7 @@ type FoundReply struct {
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // of the master that answers
 	Disk  string                 `protobuf:"bytes,2,opt,name=disk,proto3" json:"disk,omitempty"`
 	// founded says that this master has state of a group; known, that the
-	// asking master's disk was one of those that the group was founded with.
+	// asking master's disk was one of those that the group was bootstrapped with.
 	Founded       bool `protobuf:"varint,3,opt,name=founded,proto3" json:"founded,omitempty"`
 	Known         bool `protobuf:"varint,4,opt,name=known,proto3" json:"known,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -365,7 +365,7 @@ type LeaderReply struct {
 	Address   string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`                      // gRPC
 	Leads     bool                   `protobuf:"varint,3,opt,name=leads,proto3" json:"leads,omitempty"`                         // the asked master leads itself, and serves
 	ClusterId string                 `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // empty: it has none yet, or is an older one
-	// generation grows each time that the cluster's group is founded anew, from a
+	// generation grows each time that the cluster's group is bootstrapped again, from a
 	// backup or a survivor. 0: it never was.
 	Generation    uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -33,7 +33,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// GroupService is about the masters' own group: how it is founded, who is in
+// GroupService is about the masters' own group: how it is bootstrapped, who is in
 // it, and who leads.
 type GroupServiceClient interface {
 	// Found is asked of the other voters by a master whose disk is empty, before
@@ -161,7 +161,7 @@ type GroupService_BackupClient = grpc.ServerStreamingClient[BackupReply]
 // All implementations must embed UnimplementedGroupServiceServer
 // for forward compatibility.
 //
-// GroupService is about the masters' own group: how it is founded, who is in
+// GroupService is about the masters' own group: how it is bootstrapped, who is in
 // it, and who leads.
 type GroupServiceServer interface {
 	// Found is asked of the other voters by a master whose disk is empty, before

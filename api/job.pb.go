@@ -1612,7 +1612,7 @@ type Job struct {
 	ListPaths     int64                  `protobuf:"varint,10,opt,name=list_paths,json=listPaths,proto3" json:"list_paths,omitempty"` // how many paths it has in a list, beside paths
 	Options       *LoadOptions           `protobuf:"bytes,11,opt,name=options,proto3" json:"options,omitempty"`
 	Schedule      string                 `protobuf:"bytes,12,opt,name=schedule,proto3" json:"schedule,omitempty"`                     // that started it
-	RoomBytes     int64                  `protobuf:"varint,13,opt,name=room_bytes,json=roomBytes,proto3" json:"room_bytes,omitempty"` // what the cache has room for now, on the job's medium
+	RoomBytes     int64                  `protobuf:"varint,13,opt,name=room_bytes,json=roomBytes,proto3" json:"room_bytes,omitempty"` // what the cache has space for now, on the job's medium
 	Owner         string                 `protobuf:"bytes,14,opt,name=owner,proto3" json:"owner,omitempty"`                           // who submitted it, or its schedule; empty if that is not known
 	Waiting       string                 `protobuf:"bytes,15,opt,name=waiting,proto3" json:"waiting,omitempty"`                       // what it waits for, to follow "waiting for"; empty if it does not
 	unknownFields protoimpl.UnknownFields

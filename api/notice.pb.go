@@ -24,7 +24,7 @@ const (
 // FollowRequest opens the stream, and then confirms each reply that had changes.
 type FollowRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	HeardIndex    uint64                 `protobuf:"varint,1,opt,name=heard_index,json=heardIndex,proto3" json:"heard_index,omitempty"` // of the last notice that has taken effect; 0: none
+	HeardIndex    uint64                 `protobuf:"varint,1,opt,name=heard_index,json=heardIndex,proto3" json:"heard_index,omitempty"` // of the last invalidation that has taken effect; 0: none
 	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`                                    // of the client, in the first message
 	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`                                // in the first message; empty: no Sync waits for it
 	unknownFields protoimpl.UnknownFields
@@ -82,7 +82,7 @@ func (x *FollowRequest) GetName() string {
 	return ""
 }
 
-// FollowReply has the notices since the reply before, or is empty.
+// FollowReply has the invalidations since the reply before, or is empty.
 type FollowReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of the last of them
@@ -295,7 +295,7 @@ func (x *SyncFailure) GetReason() string {
 
 type SyncReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of the notice
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of the invalidation
 	Files         int64                  `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"` // that are there now
 	Added         *SyncFiles             `protobuf:"bytes,3,opt,name=added,proto3" json:"added,omitempty"`
 	Changed       *SyncFiles             `protobuf:"bytes,4,opt,name=changed,proto3" json:"changed,omitempty"`

@@ -34,7 +34,7 @@ type NoticeServiceClient interface {
 	// Follow streams the log from any master. One that knows a leader sends a
 	// message at least twice a second.
 	Follow(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[FollowRequest, FollowReply], error)
-	// Sync lists a path again, posts a notice, and waits for the followers that
+	// Sync lists a path again, posts an invalidation, and waits for the subscribers that
 	// have a name. Only the leader answers.
 	Sync(ctx context.Context, in *SyncRequest, opts ...grpc.CallOption) (*SyncReply, error)
 	// AwaitFollowers is what the leader asks the other masters in a Sync.
@@ -103,7 +103,7 @@ type NoticeServiceServer interface {
 	// Follow streams the log from any master. One that knows a leader sends a
 	// message at least twice a second.
 	Follow(grpc.BidiStreamingServer[FollowRequest, FollowReply]) error
-	// Sync lists a path again, posts a notice, and waits for the followers that
+	// Sync lists a path again, posts an invalidation, and waits for the subscribers that
 	// have a name. Only the leader answers.
 	Sync(context.Context, *SyncRequest) (*SyncReply, error)
 	// AwaitFollowers is what the leader asks the other masters in a Sync.

@@ -107,11 +107,11 @@ type LoadTask struct {
 	PlacementEpoch uint64                 `protobuf:"varint,3,opt,name=placement_epoch,json=placementEpoch,proto3" json:"placement_epoch,omitempty"`
 	Items          []*LoadItem            `protobuf:"bytes,4,rep,name=items,proto3" json:"items,omitempty"`
 	// open_jobs are the IDs of all load jobs that have not ended, in their order.
-	// What one of them loaded or found stays when room is made for others, and the
+	// What one of them loaded or found stays when space is freed for others, and the
 	// worker keeps account of what of it goes all the same. Empty: the master does
 	// not ask for that.
 	OpenJobs []string `protobuf:"bytes,5,rep,name=open_jobs,json=openJobs,proto3" json:"open_jobs,omitempty"`
-	// expected is where the job's files are. What is cached there does not give way
+	// expected is where the job's files are. What is cached there is not evicted
 	// to them: the job may find it next.
 	Expected []*LoadPlace `protobuf:"bytes,6,rep,name=expected,proto3" json:"expected,omitempty"`
 	// jobs_index is the log index of the last change of a job that open_jobs takes
@@ -122,7 +122,7 @@ type LoadTask struct {
 	// of its losses. Empty: they are too many to say.
 	Places []*LoadPlace `protobuf:"bytes,61,rep,name=places,proto3" json:"places,omitempty"`
 	// medium is where the items are to be cached: "memory", "ssd" or "hdd". What is
-	// cached on another one moves. Empty: wherever there is room.
+	// cached on another one moves. Empty: wherever there is space.
 	Medium string `protobuf:"bytes,70,opt,name=medium,proto3" json:"medium,omitempty"`
 	// verify has each item read from the under-store once more when it is cached, and
 	// compared. An item that differs is dropped, and ends as corrupt.
@@ -456,7 +456,7 @@ type LoadLossesReply struct {
 	MoreFiles int64       `protobuf:"varint,3,opt,name=more_files,json=moreFiles,proto3" json:"more_files,omitempty"` // that are not named
 	MoreBytes int64       `protobuf:"varint,4,opt,name=more_bytes,json=moreBytes,proto3" json:"more_bytes,omitempty"` // of those
 	// more_room says that something is cached that no load job loaded or found, now
-	// that the job has gone over its files. It may give way to the rest of them.
+	// that the job has gone over its files. It may be evicted for the rest of them.
 	MoreRoom      bool `protobuf:"varint,5,opt,name=more_room,json=moreRoom,proto3" json:"more_room,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -34,9 +34,9 @@ const (
 // WriteService changes names in the under-stores. The leader answers.
 type WriteServiceClient interface {
 	// Committed is how a worker tells that it has written files. When it is answered, no
-	// master gives an earlier answer about them any more. The notice follows.
+	// master gives an earlier answer about them any more. The invalidation follows.
 	Committed(ctx context.Context, in *CommittedRequest, opts ...grpc.CallOption) (*CommittedReply, error)
-	// OpenWrite judges whether a file may be written at a path, and may reserve the name.
+	// OpenWrite decides whether a file may be written at a path, and may reserve the name.
 	OpenWrite(ctx context.Context, in *OpenWriteRequest, opts ...grpc.CallOption) (*OpenWriteReply, error)
 	// Unreserve gives up a reservation.
 	Unreserve(ctx context.Context, in *UnreserveRequest, opts ...grpc.CallOption) (*UnreserveReply, error)
@@ -129,9 +129,9 @@ func (c *writeServiceClient) Xattrs(ctx context.Context, in *XattrsRequest, opts
 // WriteService changes names in the under-stores. The leader answers.
 type WriteServiceServer interface {
 	// Committed is how a worker tells that it has written files. When it is answered, no
-	// master gives an earlier answer about them any more. The notice follows.
+	// master gives an earlier answer about them any more. The invalidation follows.
 	Committed(context.Context, *CommittedRequest) (*CommittedReply, error)
-	// OpenWrite judges whether a file may be written at a path, and may reserve the name.
+	// OpenWrite decides whether a file may be written at a path, and may reserve the name.
 	OpenWrite(context.Context, *OpenWriteRequest) (*OpenWriteReply, error)
 	// Unreserve gives up a reservation.
 	Unreserve(context.Context, *UnreserveRequest) (*UnreserveReply, error)

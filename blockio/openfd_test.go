@@ -65,7 +65,7 @@ func TestOpenDescriptors(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	must.Eventually(t, "the state of the slots", func() bool {
+	must.Eventually(t, "all descriptors are closed", func() bool {
 		left := 0
 		for _, disk := range disks {
 			left += filesOpen(t, disk.Name()) - 1
