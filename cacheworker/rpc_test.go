@@ -28,10 +28,6 @@ import (
 	"millrace/ufs"
 )
 
-// testTimeout bounds waits for what must happen: it only decides how long a broken
-// build takes to fail.
-const testTimeout = time.Minute
-
 // client is a connection of a master to the rig's worker.
 func (r *rig) client() api.WorkerServiceClient {
 	r.t.Helper()

@@ -29,7 +29,7 @@ func Eventually(t testing.TB, what string, holds func() bool) {
 
 // Poll is Eventually for callers that report a timeout themselves. It returns false then.
 func Poll(holds func() bool) bool {
-	for began := time.Now(); !holds(); time.Sleep(2 * time.Millisecond) {
+	for began := time.Now(); !holds(); time.Sleep(2 * time.Millisecond) { //nolint:forbidigo // a test polls, for a bounded time
 		if time.Since(began) > timeout {
 			return false
 		}

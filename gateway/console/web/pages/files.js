@@ -232,16 +232,11 @@ function askPin(path, refresh) {
 
 /** @type {Question} */
 function askUnpin(path, refresh) {
-  ask(
-    "Remove the pin?",
-    [h("p", {}, code(textOf(path)), " stays cached until it is evicted.")],
-    "Unpin",
-    async () => {
-      await post("/unpin", { path });
-      refresh();
-      return `Unpinned ${textOf(path)}.`;
-    },
-  );
+  ask("Remove the pin?", [h("p", {}, code(textOf(path)), " stays cached until it is evicted.")], "Unpin", async () => {
+    await post("/unpin", { path });
+    refresh();
+    return `Unpinned ${textOf(path)}.`;
+  });
 }
 
 /** @type {Question} */
