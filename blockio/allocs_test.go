@@ -11,10 +11,7 @@ import (
 	"millrace/block"
 )
 
-// contextAllocs is what the server's context of a request costs.
-const contextAllocs = 5
-
-// A read that is served from the cache allocates nothing else, client and server
+// A read that is served from the cache allocates nothing, client and server
 // together, however it is sent.
 func TestReadsDoNotAllocate(t *testing.T) {
 	const length = 4 << 20
@@ -50,13 +47,13 @@ func readsDoNotAllocate(t *testing.T, tr transport, files Handler, length int) {
 			if err := read(); err != nil {
 				t.Error(err)
 			}
-		}); n > contextAllocs {
+		}); n != 0 {
 			t.Errorf("%s: %v allocations", name, n)
 		}
 	}
 }
 
-// Reads in place allocate nothing else either.
+// Reads in place allocate nothing, on either side.
 func TestReadInPlaceDoesNotAllocate(t *testing.T) {
 	data := pattern(1 << 20)
 	f := &placedFile{promptFile: &promptFile{testFile: &testFile{data: data}}, comes: 1 << 20}
@@ -70,7 +67,7 @@ func TestReadInPlaceDoesNotAllocate(t *testing.T) {
 		}
 	}
 	read()
-	if n := testing.AllocsPerRun(200, read); n > contextAllocs {
+	if n := testing.AllocsPerRun(200, read); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 }

@@ -56,7 +56,7 @@
 //   - A descriptor is closed by whoever holds it when its way ends: the server
 //     after it was sent or not, the client's reader if nobody waits for it.
 //   - A read of a connection that is served from the cache allocates nothing,
-//     on either side, but for the server's context of the request.
+//     on either side.
 //   - Bytes reach the caller with success only if all of them arrived and each
 //     page whose checksum the server gave matches it, or, where the caller asked
 //     for it, not at all: then they are in the file that the caller has open.

@@ -1,7 +1,6 @@
 package blockio
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"time"
@@ -26,9 +25,8 @@ type request struct {
 	size   int           // of the encoded ticket
 	refuse error         // if not nil, the answer
 	ranges []block.Extent
-	read   ReadRequest     // the range that is being read, and what holds for all
-	ctx    context.Context //nolint:containedctx // the request is what it belongs to
-	cancel context.CancelFunc
+	read   ReadRequest // the range that is being read, and what holds for all
+	ctx    *requestContext
 	span   *tracing.Span // nil unless the client asked for it
 
 	verdictExpired bool // for the handle
@@ -54,7 +52,7 @@ type request struct {
 }
 
 func newRequest() *request {
-	r := &request{}
+	r := &request{ctx: &requestContext{}}
 	r.goWork = r.work
 	return r
 }
@@ -64,8 +62,11 @@ func (r *request) reset() {
 	if r.received != nil {
 		r.conn.srv.writes.give(r.received)
 	}
-	r.cancel()
-	*r = request{small: r.small[:0], crcs: r.crcs[:0], ranges: r.ranges[:0], goWork: r.goWork}
+	ctx := r.ctx
+	if !ctx.finish() {
+		ctx = &requestContext{}
+	}
+	*r = request{small: r.small[:0], crcs: r.crcs[:0], ranges: r.ranges[:0], ctx: ctx, goWork: r.goWork}
 }
 
 // run does the request and answers it.

@@ -113,7 +113,7 @@ func (c *serverConn) cancelAll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range c.requests {
-		r.cancel()
+		r.ctx.cancel(context.Canceled)
 	}
 }
 
@@ -240,7 +240,7 @@ func (c *serverConn) frame(ctx context.Context, h *header) error {
 	}
 	// FD is not answered here: an open that hangs in one cache directory would hold up
 	// all other reads on the connection.
-	if r.runNow() {
+	if r.runNow() { //nolint:contextcheck // a request has its own
 		c.held = true
 		return nil
 	}
@@ -285,8 +285,8 @@ func (c *serverConn) prepare(ctx context.Context, r *request) error {
 	if h.TimeoutMS != 0 {
 		timeout = min(timeout, time.Duration(h.TimeoutMS)*time.Millisecond)
 	}
-	// A request outlives ctx while the connection drains.
-	r.ctx, r.cancel = context.WithDeadline(r.beginTrace(context.WithoutCancel(ctx)), r.started.Add(timeout))
+	ctx = r.beginTrace(ctx)
+	r.ctx.start(ctx, r.started.Add(timeout))
 	if h.Op == opClose {
 		r.handle = c.takeFile(h.Handle)
 		return nil
@@ -459,7 +459,7 @@ func (c *serverConn) cancel(id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if r := c.requests[id]; r != nil {
-		r.cancel()
+		r.ctx.cancel(context.Canceled)
 	}
 }
 

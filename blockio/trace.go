@@ -66,6 +66,9 @@ func (r *request) beginTrace(ctx context.Context) context.Context {
 	if h.Flags&flagExplain == 0 || !h.Op.traceable() {
 		return ctx
 	}
+	// Fetches outlive their requests and go on asking the context for values. So a context
+	// with a span must serve no other request, before or after this one.
+	r.ctx = &requestContext{single: true}
 	r.span = r.conn.srv.cfg.Tracer.Begin(tracing.ID{Trace: h.TraceID, Span: h.SpanID}, "serve "+h.Op.name(), tracing.Server)
 	return tracing.With(ctx, r.span)
 }
