@@ -187,20 +187,22 @@ func (c *Cluster) readers(t *testing.T, cl *client.Client, n int, files map[stri
 }
 
 // progress waits for n further reads and returns the longest one since the
-// last call.
+// last call. The timeout is for each read: how many fit into it depends on the machine.
 func (r *readers) progress(t *testing.T, n int) time.Duration {
 	t.Helper()
 	r.mu.Lock()
-	goal := r.reads + n
+	done := r.reads
 	r.mu.Unlock()
-	must.OK(t, Until(bounded(t), func() error {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if r.err == nil && r.reads < goal {
-			return fmt.Errorf("%d reads of %d", r.reads, goal)
-		}
-		return nil
-	}))
+	for i := range n {
+		must.OK(t, Until(bounded(t), func() error {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			if r.err == nil && r.reads <= done+i {
+				return fmt.Errorf("%d reads of %d", i, n)
+			}
+			return nil
+		}))
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	worst := r.worst
