@@ -10,11 +10,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // TestHDFS reads a directory of a real HDFS through a mount: cold, what was
 // replaced, and after a DataNode died; and loads it.
 func TestHDFS(t *testing.T) {
+	testmode.Long(t)
 	testenv.Require(t, testenv.Fuse, testenv.Root)
 	h := testenv.StartHDFS(t, 2)
 	client := h.Client(t)

@@ -23,6 +23,7 @@ import (
 	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/ufs"
 )
 
@@ -156,6 +157,7 @@ func (c *cluster) spoil(t *testing.T, dataNode string, id uint64) {
 // A byte that is wrong on a DataNode's disk is never served: it is read from
 // another replica, and when all are spoiled the read fails.
 func TestSpoiledBlocks(t *testing.T) {
+	testmode.Long(t)
 	c := newCluster(t)
 	s := c.open(t, nil, nil)
 	const size = 3*blockSize - 12345
