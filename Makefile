@@ -215,10 +215,16 @@ pictures: build $(NODE_TOOLS) ## the README's drawing and screenshot, and all pa
 	MILLRACE_BINARY=$(CURDIR)/bin/millrace node $(CONSOLE)/browser/screenshots.js docs/console.png bin/screenshots
 
 .PHONY: bench
-bench: build $(TOOLS)/versitygw ## this machine's figures beside the targets, some 20 minutes (BENCH_FLAGS='-only as-it-comes': millrace up with its defaults alone)
+bench: build $(TOOLS)/versitygw ## this machine's figures beside the targets, some 40 minutes (BENCH_FLAGS='-only as-it-comes' or '-only far': one section)
 	$(GO) build -o bin/barefuse ./bench/barefuse
+	$(GO) build -o bin/bench-far ./bench/far
 	$(GO) build -o bin/bench ./bench/report
 	exec bin/bench $(BENCH_FLAGS)
+
+.PHONY: bench-far
+bench-far: build $(TOOLS)/versitygw ## the section "far" of bench, by rows and for several builds (BENCH_FLAGS='-only cat,tar -runs 1 OLD NEW')
+	$(GO) build -o bin/bench-far ./bench/far
+	exec bin/bench-far $(BENCH_FLAGS)
 
 .PHONY: bench-peers
 bench-peers: $(TOOLS)/versitygw ## the same work on JuiceFS, geesefs and rclone, those that are on PATH (BENCH_FLAGS)

@@ -18,7 +18,6 @@ import (
 	"millrace/bench/peers/peer"
 	"millrace/bench/rig"
 	"millrace/internal/child"
-	datadir "millrace/internal/daemon"
 	"millrace/internal/wait"
 	"millrace/launch/process"
 )
@@ -103,29 +102,6 @@ func (r *report) root(who string) string {
 	return ""
 }
 
-// up is Millrace as a file system like those of others.
-func (r *report) up() peer.Peer {
-	return peer.Peer{
-		Name: millraceUp, Program: r.millrace, Ready: "ready ", Unmounts: true,
-		Mount: func(p peer.Place) []string {
-			return []string{"up", "s3://" + p.Bucket, p.Point, "--data-dir", p.Dir, "--random-ports", "--ufs-opt", "endpoint=" + p.Endpoint.URL}
-		},
-		Warm: func(p peer.Place, names ...string) ([]string, error) {
-			master, err := process.Addresses(p.Dir, "master")
-			args := []string{"load", "--masters", master["grpc"]}
-			for _, name := range names {
-				args = append(args, "/"+name)
-			}
-			return args, err
-		},
-		// The memory tier stays in /dev/shm, under a name that only this data
-		// directory has.
-		Clean: func(p peer.Place) error {
-			return errors.Join(os.RemoveAll(datadir.NameFor("/dev/shm", filepath.Join(p.Dir, "worker"))), os.RemoveAll(p.Dir))
-		},
-	}
-}
-
 func (r *report) placeOf(p peer.Peer) peer.Place {
 	dir := filepath.Join(r.dir, asItComes)
 	return peer.Place{Endpoint: r.server.Endpoint, Bucket: bucket, Dir: filepath.Join(dir, p.Name), Point: filepath.Join(dir, p.Name+" mount")}
@@ -190,7 +166,7 @@ func (r *report) comesRun(ctx context.Context, seed uint64, last bool) (err erro
 			err = errors.Join(err, m.Stop())
 		}
 	}()
-	for _, p := range append([]peer.Peer{r.up()}, r.comes.others...) {
+	for _, p := range append([]peer.Peer{peer.Millrace(millraceUp, r.millrace)}, r.comes.others...) {
 		if err := r.comesStart(ctx, p); err != nil {
 			return err
 		}

@@ -8,6 +8,8 @@
 //
 // A section of its own, "as it comes", is one `millrace up` with its defaults, beside
 // the file systems of others that are on PATH; -only as-it-comes measures it alone.
+// The last section, "far", is the program bench/far, with a table and a JSON file of
+// its own; -only far measures it alone.
 //
 // It needs root (to mount, and to drop the kernel's caches) and /dev/fuse.
 package main

@@ -23,6 +23,7 @@ const bucket = "millrace-bench"
 // settings are the command line.
 type settings struct {
 	millrace, barefuse string // binaries
+	far                string // likewise
 	runs               int
 	big                size.Bytes
 	small              int
@@ -36,23 +37,24 @@ func parse(args []string) (*settings, error) {
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.StringVar(&s.millrace, "millrace", "bin/millrace", "the binary to measure")
 	flags.StringVar(&s.barefuse, "barefuse", "bin/barefuse", "the FUSE mount to compare with")
+	flags.StringVar(&s.far, "far", "bin/bench-far", "the program that measures the section "+onlyFar)
 	flags.IntVar(&s.runs, "runs", 5, "interleaved runs")
 	flags.TextVar(&s.big, "big", s.big, "size of the large object")
 	flags.IntVar(&s.small, "small", 10000, "number of 100 KiB objects")
 	flags.StringVar(&s.dir, "dir", os.TempDir(), "directory on the disk to measure; it takes four times the data")
 	flags.StringVar(&s.memory, "memory", "/dev/shm", "directory on tmpfs; it takes twice the data")
 	flags.StringVar(&s.json, "json", "bench/out/report.json", "where the JSON goes; empty for nowhere")
-	flags.StringVar(&s.only, "only", "", "`SECTION` to measure alone: "+asItComes+", which is millrace up with its defaults, or "+onlyTLS+", which is what TLS costs on the data plane")
+	flags.StringVar(&s.only, "only", "", "`SECTION` to measure alone: "+asItComes+", which is millrace up with its defaults, "+onlyFar+", which is the same with a distant bucket, or "+onlyTLS+", which is what TLS costs on the data plane")
 	if err := flags.Parse(args); err != nil {
 		return nil, err
 	}
 	switch s.only {
-	case "", onlyTLS:
+	case "", onlyTLS, onlyFar:
 	case asItComes:
 		s.runs, s.big = min(s.runs, comesRuns), 0
 		return s, s.check(0)
 	default:
-		return nil, fmt.Errorf("-only %s: want %s or %s", s.only, asItComes, onlyTLS)
+		return nil, fmt.Errorf("-only %s: want %s, %s or %s", s.only, asItComes, onlyFar, onlyTLS)
 	}
 	return s, s.check(64 * size.MiB)
 }
@@ -96,11 +98,21 @@ type proc struct {
 	pid  int
 }
 
-func run(ctx context.Context, args []string) (err error) {
+func run(ctx context.Context, args []string) error {
 	s, err := parse(args)
 	if err != nil {
 		return err
 	}
+	if s.only != onlyFar {
+		if err := s.measureNear(ctx); err != nil || s.only != "" {
+			return err
+		}
+	}
+	return s.measureFar(ctx)
+}
+
+// measureNear does the sections whose S3 server answers at once.
+func (s *settings) measureNear(ctx context.Context) (err error) {
 	if os.Geteuid() != 0 && s.only != onlyTLS {
 		return errors.New("it needs root, to mount and to drop the kernel's caches")
 	}

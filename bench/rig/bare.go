@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"sync"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -75,13 +77,55 @@ func (b *Bare) Read(ctx context.Context, d Dataset, readers int) error {
 	g.SetLimit(readers)
 	for _, o := range d.Objects {
 		for off := int64(0); off < o.Size; off += Part {
-			g.Go(func() error { return b.get(ctx, o, off, min(Part, o.Size-off)) })
+			g.Go(func() error { return b.get(ctx, o, off, min(Part, o.Size-off), io.Discard) })
 		}
 	}
 	return g.Wait()
 }
 
-func (b *Bare) get(ctx context.Context, o Object, off, n int64) error {
+// Download is Read into files below root, which are not synced.
+func (b *Bare) Download(ctx context.Context, d Dataset, root string, readers int) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(readers)
+	for _, o := range d.Objects {
+		path := filepath.Join(root, filepath.FromSlash(o.Key))
+		for off := int64(0); off < o.Size; off += Part {
+			g.Go(func() error {
+				if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+					return err
+				}
+				f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o644)
+				if err != nil {
+					return err
+				}
+				return errors.Join(b.get(ctx, o, off, min(Part, o.Size-off), io.NewOffsetWriter(f, off)), f.Close())
+			})
+		}
+	}
+	return g.Wait()
+}
+
+// Walk counts the objects below a prefix by listing one directory after the other.
+func (b *Bare) Walk(ctx context.Context, prefix string) (objects int, err error) {
+	pages := s3.NewListObjectsV2Paginator(b.s3, &s3.ListObjectsV2Input{Bucket: &b.bucket, Prefix: &prefix, Delimiter: aws.String("/")})
+	for pages.HasMorePages() {
+		page, err := pages.NextPage(ctx)
+		if err != nil {
+			return 0, err
+		}
+		objects += len(page.Contents)
+		for _, dir := range page.CommonPrefixes {
+			below, err := b.Walk(ctx, aws.ToString(dir.Prefix))
+			if err != nil {
+				return 0, err
+			}
+			objects += below
+		}
+	}
+	return objects, nil
+}
+
+func (b *Bare) get(ctx context.Context, o Object, off, n int64, to io.Writer) error {
 	in := &s3.GetObjectInput{Bucket: &b.bucket, Key: &o.Key}
 	if n < o.Size {
 		in.Range = aws.String(fmt.Sprintf("bytes=%d-%d", off, off+n-1))
@@ -97,6 +141,9 @@ func (b *Bare) get(ctx context.Context, o Object, off, n int64) error {
 		var k int
 		k, err = out.Body.Read(*buf)
 		got += int64(k)
+		if _, werr := to.Write((*buf)[:k]); werr != nil {
+			err = werr
+		}
 	}
 	if cerr := out.Body.Close(); errors.Is(err, io.EOF) {
 		err = cerr

@@ -1,6 +1,6 @@
 // Package peer runs a file system over S3 of whoever made it as a child process:
 // it prepares, mounts, warms, measures and ends it. Known lists those of others;
-// a benchmark of Millrace adds its own.
+// Millrace is ours.
 //
 // Invariants: everything that a file system keeps is below the directory of its
 // Place, or removed by its Clean; nothing of it runs after Stop; it is given the
