@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -128,7 +129,7 @@ func (t *turn) measure(ctx context.Context, do work) (sample, error) {
 	began := time.Now()
 	verify, err := do(ctx, t)
 	if err != nil {
-		return sample{}, err
+		return sample{}, cmp.Or(context.Cause(ctx), err)
 	}
 	took := time.Since(began)
 	s, err := t.usage()
