@@ -12,6 +12,7 @@
 //	metacache.go                  the cache
 //	listing.go                    listings that several callers share
 //	listahead.go                  listing a directory whose names are looked up one by one
+//	walkahead.go                  listing directories ahead of a program that walks a tree
 //	gather.go                     what a walk over a tree leaves in the cache
 //	refresh.go, relist.go         renewing what is in use before it expires
 //	invalidations.go, written.go  expiring answers after changes by others and by this cluster
@@ -38,5 +39,6 @@
 //     only if that is longer than max_listing_entries or no longer fresh.
 //   - Renewals are asked for while Refresh runs, which is while this master leads, and
 //     within any hour no more than refresh_lists_per_hour allows.
+//   - Listing ahead of a tree walk makes at most twice as many requests in vain as were used.
 //   - Every goroutine is waited for by Close, or by Refresh.
 package namespace

@@ -110,6 +110,7 @@ func (n *Namespace) listUFS(ctx context.Context, index uint64, m fsm.Mount, rel 
 			if e, ok := n.keptListing(ctx, index, m, rel); ok {
 				n.hits.Add(1)
 				n.renewals.used(m, rel, e.expires)
+				n.walked(ctx, m, rel, served{origin: e.origin, expires: e.expires, names: len(e.children) + len(e.leftOut)})
 				emit(e.children, e.leftOut, &listing{expires: e.expires, absence: e.relist})
 				return
 			}
@@ -128,8 +129,9 @@ func (n *Namespace) listUFS(ctx context.Context, index uint64, m fsm.Mount, rel 
 				return
 			}
 			if len(infos)+len(names) == 0 {
-				if _, _, whole := r.l.whole(nil); whole {
+				if all, left, whole := r.l.whole(nil); whole {
 					n.renewals.used(m, rel, r.l.expires)
+					n.walked(ctx, m, rel, served{origin: r.l.origin, expires: r.l.expires, names: len(all) + len(left), waited: true})
 				}
 				return
 			}
@@ -150,28 +152,35 @@ func (n *Namespace) joinable(l *listing, rel string) bool {
 // joinable, or starts one. It is in the order of the keys if ordered. The caller
 // wants most items, or all for 0.
 func (n *Namespace) joinListing(ctx context.Context, index uint64, m fsm.Mount, rel string, ordered bool, most int) (*listingReader, error) {
-	key := listKey{statKey{mount: m.ID, changed: m.Changed, path: rel}, ordered}
+	return n.shareListing(ctx, index, m, rel, ufs.ListOptions{Ordered: ordered, Want: most}, true)
+}
+
+// shareListing is joinListing. A listing that it starts is renewed only if inUse.
+func (n *Namespace) shareListing(ctx context.Context, index uint64, m fsm.Mount, rel string, opts ufs.ListOptions, inUse bool) (*listingReader, error) {
+	key := listKey{statKey{mount: m.ID, changed: m.Changed, path: rel}, opts.Ordered}
 	shared := m.Freshness != fsm.FreshAlways
 	n.listMu.Lock()
 	defer n.listMu.Unlock()
 	if l := n.lists[key]; l != nil && shared && n.joinable(l, rel) {
-		if r, ok := l.join(most); ok {
+		if r, ok := l.join(opts.Want); ok {
 			return r, nil
 		}
 	}
 	expires, keep := n.freshness(m)
 	// A client whose list was cut counts on the order that it has had, and HDFS has
 	// its own.
-	keep = keep && !(ordered && strings.HasPrefix(m.URI, "hdfs://"))
+	keep = keep && !(opts.Ordered && strings.HasPrefix(m.URI, "hdfs://"))
 	l := newListing(n.cfg.MaxListingEntries, n.origin(m, index), expires, n.absence(expires))
-	r, _ := l.join(most)
+	r, _ := l.join(opts.Want)
 	cancel, err := n.detached.start(ctx, 0, func(ctx context.Context) {
-		err := n.collect(ctx, l, m, rel, ufs.ListOptions{Ordered: ordered, Want: most})
+		err := n.collect(ctx, l, m, rel, opts)
 		// Kept before its callers learn of the end, who may ask the cache. One that took
 		// longer than its time must not take the place of a later one.
 		if all, leftOut, ok := l.whole(err); ok && keep && n.valid(expires) > 0 && n.unchanged(m, index) {
 			n.cache.putListing(versionOf(m), l.origin, rel, all, leftOut, expires, l.absence)
-			n.renewals.listed(m, rel, len(all)+len(leftOut), expires)
+			if inUse {
+				n.renewals.listed(m, rel, len(all)+len(leftOut), expires)
+			}
 		}
 		l.end(err)
 		n.listMu.Lock()

@@ -26,6 +26,7 @@ type listing struct {
 	readers map[*listingReader]struct{}
 	long    bool // more than bound
 	stale   bool // it may have what is gone
+	enough  bool // it is ending early
 	done    bool
 	err     error
 	waiting int
@@ -76,7 +77,7 @@ func newListing(bound int, o origin, expires, absence time.Time) *listing {
 func (l *listing) join(most int) (*listingReader, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.long || (l.done && l.err != nil) {
+	if l.long || l.enough || (l.done && l.err != nil) {
 		return nil, false
 	}
 	if l.cancel != nil && len(l.readers) == 0 && !l.done {
@@ -161,6 +162,7 @@ func (l *listing) add(ctx context.Context, info ufs.Info) error {
 		}
 	}
 	if len(l.readers) > 0 {
+		l.enough = true
 		return errEnough // before the under-store is asked for more
 	}
 	return nil

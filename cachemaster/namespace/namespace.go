@@ -41,6 +41,7 @@ type Namespace struct {
 	stats       flights[lookupKey, statAnswer]
 	lookupSlots *semaphore.Weighted
 	siblings    *siblings
+	walks       *treeWalks
 
 	renewals *renewals
 
@@ -85,7 +86,7 @@ func New(cfg Config, now func() time.Time, state func() *fsm.State, st *Stores) 
 	n := &Namespace{
 		cfg: cfg, now: now, stores: st, baseline: &baseline{bound: int64(cfg.SyncMemoryBytes), trees: treeSet{}},
 		cache: newMetaCache(int64(cfg.MetadataCacheBytes), now), omissions: newOmissions(now),
-		lookupSlots: semaphore.NewWeighted(maxStats), siblings: newSiblings(),
+		lookupSlots: semaphore.NewWeighted(maxStats), siblings: newSiblings(), walks: newTreeWalks(),
 		renewals: newRenewals(cfg, now), lists: make(map[listKey]*listing),
 	}
 	n.state = func() *fsm.State { return n.cache.invalidated.catchUp(state()) }
@@ -114,6 +115,7 @@ func (n *Namespace) Forget() {
 	n.cache.purge()
 	n.baseline.forget("/")
 	n.renewals.forget()
+	n.walks.forget()
 	n.listMu.Lock()
 	defer n.listMu.Unlock()
 	clear(n.lists) // which nobody joins any more
