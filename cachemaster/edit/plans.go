@@ -14,11 +14,13 @@ func (c *change) plan(ctx context.Context) (plan, error) {
 	if c.Op == SetAttr && c.attrs == nil {
 		return c.ignoreAttr(ctx)
 	}
-	if what, ok := c.cachedFile(); ok {
+	if what, ok := c.cachedFile(ctx); ok {
 		p, err := c.remove(ctx, what)
 		p.cached = true
 		return p, err
 	}
+	destination, stop := c.lookUpDestination(ctx)
+	defer stop()
 	f, err := c.e.stat(ctx, c.Path, true)
 	if err == nil && !exists(f.Info) {
 		needsDir := c.Op == Symlink || c.Op == Mkdir && !c.Parents
@@ -31,7 +33,7 @@ func (c *change) plan(ctx context.Context) (plan, error) {
 	case Remove:
 		return c.remove(ctx, f.Info)
 	case Rename:
-		return c.rename(ctx, f.Info)
+		return c.rename(ctx, f.Info, destination)
 	case Mkdir:
 		return c.mkdir(ctx, f.Info)
 	case SetAttr:
@@ -51,11 +53,12 @@ func (c *change) takesAnyVersion() bool {
 
 // cachedFile returns the file that such a removal is first planned from, which saves the lookup.
 // If the entry is outdated and the server says so, the next plan asks the under-store.
-func (c *change) cachedFile() (ufs.Info, bool) {
+func (c *change) cachedFile(ctx context.Context) (ufs.Info, bool) {
 	if !c.takesAnyVersion() || c.acted {
 		return ufs.Info{}, false
 	}
 	what, ok := c.e.ns.CachedFile(c.Path)
+	c.e.ns.Removing(ctx, c.Path)
 	return what, ok && c.appliesTo(what) == nil
 }
 

@@ -4,13 +4,34 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync"
 
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 	"millrace/ufs"
 )
 
-func (c *change) rename(ctx context.Context, from ufs.Info) (plan, error) {
+// lookUpDestination begins the lookup of a rename's new name, so that it overlaps that of the old
+// one. result waits for it, and stop ends it.
+func (c *change) lookUpDestination(ctx context.Context) (result func() (ufs.Info, error), stop func()) {
+	lookUp := func() (ufs.Info, error) {
+		f, err := c.e.stat(ctx, c.To, true)
+		return f.Info, err
+	}
+	if c.Op != Rename || c.Found != nil { // an earlier attempt may be moving it from one name to the other
+		return lookUp, func() {}
+	}
+	if dest, _ := c.e.ns.PlaceOf(c.To); dest.Mount.ID != c.at.Mount.ID {
+		return lookUp, func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	result = sync.OnceValues(lookUp)
+	var wg sync.WaitGroup
+	wg.Go(func() { _, _ = result() })
+	return result, func() { cancel(); wg.Wait() }
+}
+
+func (c *change) rename(ctx context.Context, from ufs.Info, destination func() (ufs.Info, error)) (plan, error) {
 	if err := c.checkUnbound(); err != nil {
 		return plan{}, err
 	}
@@ -19,11 +40,10 @@ func (c *change) rename(ctx context.Context, from ufs.Info) (plan, error) {
 		return plan{}, cmp.Or[error](c.appliesTo(from),
 			refuse(errs.CrossStore, "%s is not in the same under-store", c.To).WithHint("`millrace mv` copies and removes"))
 	}
-	there, err := c.e.stat(ctx, c.To, true)
+	to, err := destination()
 	if err != nil {
 		return plan{}, err
 	}
-	to := there.Info
 	if c.Found != nil {
 		if done, err := c.resumeRename(ctx, from, to); done || err != nil {
 			return plan{found: to}, err

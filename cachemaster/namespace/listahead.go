@@ -3,6 +3,7 @@ package namespace
 import (
 	"context"
 	"errors"
+	"math/bits"
 	"sync"
 	"time"
 
@@ -38,6 +39,8 @@ const (
 	maxScans = 64
 	// manyLookups is how many lookups come before a listing beyond list_ahead_entries.
 	manyLookups = 32
+	// manyRemovals is how many removals of unlisted files come before a listing.
+	manyRemovals = 4
 )
 
 // siblings counts the lookups of directories, and knows those that are listed
@@ -60,6 +63,8 @@ type dirLookups struct {
 	cut    bool   // futile, since it has more than list_ahead_entries
 	wrote  uint64 // the stamp of the last write below it, as of the last lookup
 	busy   bool   // it was written between two lookups
+
+	removals uint // of files that no cached listing had
 }
 
 func newSiblings() *siblings {
@@ -144,6 +149,30 @@ func (n *Namespace) fromSiblings(ctx context.Context, index uint64, m fsm.Mount,
 		return statAnswer{}, false
 	}
 	return p.wait(ctx, name)
+}
+
+// Removing enters that the file p is about to be removed. One that no cached listing has costs a
+// lookup, by the mount or by the leader. After a few of those their directory is listed in the
+// background, and again each time their number has doubled, since more may have been written.
+func (n *Namespace) Removing(ctx context.Context, p string) {
+	st := n.state()
+	m, rel, ok := resolve(st, p)
+	expires, keep := n.freshness(m)
+	if !ok || !keep || n.cfg.ListAheadLooks == 0 || n.cache.listsChild(versionOf(m), rel) {
+		return
+	}
+	dir, _ := splitPath(rel)
+	key := statKey{mount: m.ID, changed: m.Changed, path: dir}
+	n.siblings.mu.Lock()
+	defer n.siblings.mu.Unlock()
+	d := n.siblings.of(key, n.now(), n.valid(expires))
+	d.removals++
+	if d.removals < manyRemovals || bits.OnesCount(d.removals) > 1 || d.futile || d.scan != nil || n.siblings.scans >= maxScans {
+		return
+	}
+	if d.scan = n.listAhead(ctx, st.Index, m, key, false); d.scan != nil {
+		n.siblings.scans++
+	}
 }
 
 // worthListing reports whether a directory is to be listed now for the lookups' sake, and

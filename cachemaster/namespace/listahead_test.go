@@ -367,3 +367,39 @@ func TestSlowListing(t *testing.T) {
 		wantAsked(t, "when the slow listing has ended", s, 0, 0)
 	})
 }
+
+// TestListAheadOfRemovals removes files that were written after their directory was listed.
+func TestListAheadOfRemovals(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, paths := folders(2, 100)
+		n := bareNamespace(t, DefaultConfig(), s, fsm.FreshTTL)
+		remove := func(p string) (lookups int) {
+			if _, ok := n.CachedFile(p); !ok {
+				lookups++
+			}
+			n.Removing(t.Context(), p)
+			synctest.Wait()
+			n.Wrote([]string{p}, nil)
+			if _, ok := n.CachedFile(p); ok {
+				t.Errorf("%s is cached after its removal", p)
+			}
+			return lookups
+		}
+		list(t, n, "/d000")
+		n.Wrote(paths[0], nil)
+		lookups := 0
+		for _, p := range paths[0] {
+			lookups += remove(p)
+		}
+		if lookups != manyRemovals {
+			t.Errorf("%d lookups, want %d", lookups, manyRemovals)
+		}
+		wantAsked(t, "written, then removed", s, 0, 2)
+		for _, p := range paths[1] {
+			n.Wrote([]string{p}, nil)
+			remove(p)
+		}
+		wantAsked(t, "each removed as soon as it is written", s, 0, 5)
+	})
+}

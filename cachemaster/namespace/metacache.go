@@ -144,6 +144,14 @@ func (c *metaCache) above(mount mountVersion, p string) (e *metaEntry, child *uf
 	return e, child, true
 }
 
+// listsChild reports whether the listing of the parent of p has p.
+func (c *metaCache) listsChild(mount mountVersion, p string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, child, _ := c.above(mount, p)
+	return child != nil
+}
+
 // stat answers a lookup of a path from what is known of it, or from the
 // listings of it or of its parent.
 func (c *metaCache) stat(mount mountVersion, p string) (answer statAnswer, ok bool) {
