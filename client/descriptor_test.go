@@ -104,7 +104,13 @@ func (f *localFile) Descriptor(_ context.Context, o blockio.DescriptorOptions) (
 	}
 	const base = 4096
 	name := filepath.Join(f.w.dir, f.t.FileID.String())
-	if err := os.WriteFile(name, append(make([]byte, base), workertest.BytesOf(f.t)...), 0o600); err != nil {
+	// Not truncated: a descriptor that was handed out before may be in use.
+	out, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, 0, 0, err
+	}
+	_, err = out.WriteAt(workertest.BytesOf(f.t), base)
+	if err := errors.Join(err, out.Close()); err != nil {
 		return nil, 0, 0, err
 	}
 	fd, err := os.Open(name)
