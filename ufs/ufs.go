@@ -112,3 +112,10 @@ type Observer interface {
 	// ListBytes counts bytes of listing answers received.
 	ListBytes(n int64)
 }
+
+// ThrottleObserver is an Observer that is also told of each response that asks for fewer
+// requests, such as S3's 503 SlowDown, even if a retry then succeeds.
+type ThrottleObserver interface { //nolint:iface // the backends use it
+	Observer
+	Throttled()
+}

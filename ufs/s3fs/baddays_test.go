@@ -90,6 +90,40 @@ func TestThrottledForLong(t *testing.T) {
 	}
 }
 
+type throttleCounter struct {
+	ufs.Observer
+
+	n atomic.Int64
+}
+
+func (*throttleCounter) Request(string)  {}
+func (*throttleCounter) FileBytes(int64) {}
+func (c *throttleCounter) Throttled()    { c.n.Add(1) }
+
+// The observer hears of a SlowDown that a retry hides from the reader.
+func TestThrottlingIsObserved(t *testing.T) {
+	var c throttleCounter
+	var asked atomic.Int64
+	s := fakeStore(t, &c, func(w http.ResponseWriter, _ *http.Request) {
+		switch asked.Add(1) {
+		case 1:
+			answerError(w, http.StatusServiceUnavailable, "SlowDown", "slow down")
+		case 2:
+			answerError(w, http.StatusInternalServerError, "InternalError", "no")
+		default:
+			w.Header().Set("ETag", `"v1"`)
+			_, _ = w.Write([]byte("x"))
+		}
+	})
+	body, err := s.Read(t.Context(), ufs.Object{Path: "k", Tag: "v1", Length: 1}, block.Extent{Length: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := body.Close(); err != nil || c.n.Load() != 1 {
+		t.Errorf("throttled %d times in %d requests: %v", c.n.Load(), asked.Load(), err)
+	}
+}
+
 // TestLimitsCountAttempts has a limit that a retry has to wait for.
 func TestLimitsCountAttempts(t *testing.T) {
 	var asked atomic.Int64

@@ -125,13 +125,5 @@ func throttled(err error) bool {
 		return true
 	}
 	var status interface{ HTTPStatusCode() int }
-	if !errors.As(err, &status) {
-		return false
-	}
-	switch status.HTTPStatusCode() {
-	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
-		return true
-	default:
-		return false
-	}
+	return errors.As(err, &status) && asksForFewer(status.HTTPStatusCode())
 }

@@ -172,6 +172,9 @@ func (o *observed) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+	if t, ok := o.observer.(ufs.ThrottleObserver); ok && asksForFewer(resp.StatusCode) {
+		t.Throttled()
+	}
 	switch {
 	case op == ufs.OpList:
 		resp.Body = &observedBody{ReadCloser: resp.Body, count: o.observer.ListBytes}
@@ -179,6 +182,11 @@ func (o *observed) RoundTrip(req *http.Request) (*http.Response, error) {
 		resp.Body = &observedBody{ReadCloser: resp.Body, count: o.observer.FileBytes}
 	}
 	return resp, nil
+}
+
+// asksForFewer reports whether a server throttles with this HTTP status.
+func asksForFewer(status int) bool {
+	return status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable
 }
 
 // observedBody tells of the bytes that were read from it.
