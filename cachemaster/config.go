@@ -160,7 +160,7 @@ func DefaultConfig() Config {
 		Jobs:                   4,
 		TasksPerWorker:         2,
 		TaskItems:              256,
-		TaskBytes:              256 * size.MiB,
+		TaskBytes:              size.GiB,
 		ItemAttempts:           8,
 		JobCommitInterval:      size.Duration(time.Second),
 		Job:                    loadjob.DefaultConfig(),

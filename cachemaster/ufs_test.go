@@ -116,6 +116,7 @@ func TestGenericOptions(t *testing.T) {
 	t.Parallel()
 	c := start(t, t.TempDir(), map[string]*memufs.Store{"s": memufs.New(nil)}, testConfig())
 	values := map[string]string{
+		ufs.OptionReadAhead: ufs.ReadAheadOff,
 		ufs.OptionFreshness: "never", ufs.OptionTTL: "5s", ufs.OptionSyncInterval: "1h", ufs.OptionVerify: ufs.VerifyAlways, ufs.OptionPlacement: ufs.PlacementSpread,
 		ufs.OptionWrite: ufs.WriteNever,
 	}

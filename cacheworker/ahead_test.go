@@ -1,119 +1,131 @@
 package cacheworker
 
 import (
-	"math/rand/v2"
+	"errors"
 	"testing"
 
+	"millrace/api"
 	"millrace/block"
+	"millrace/blockio"
+	"millrace/internal/errs"
+	"millrace/internal/must"
+	"millrace/internal/size"
+	"millrace/ufs"
 )
 
-func TestReadAheadIsSequentialOnly(t *testing.T) {
-	const length, limit = 64 << 20, 8 << 20
-	t.Run("sequential", func(t *testing.T) {
-		r := readAhead{limit: limit}
-		var asked, last int64
-		calls := 0
-		for off := int64(0); off < length; off += 128 << 10 {
-			e := r.note(block.Extent{Offset: off, Length: 128 << 10}, length)
-			if e.IsEmpty() {
-				continue
-			}
-			calls++
-			if e.Offset < last {
-				t.Fatalf("%v was asked for behind %d", e, last)
-			}
-			if e.End() > length || e.End() > off+(128<<10)+limit+block.PageSize {
-				t.Fatalf("at %d it fetches %v ahead", off, e)
-			}
-			asked, last = asked+e.Length, e.End()
-		}
-		if last != length || asked < length-(1<<20) || calls > 40 {
-			t.Errorf("%d bytes in %d calls up to %d", asked, calls, last)
-		}
-	})
-	t.Run("slightly out of order", func(t *testing.T) {
-		r := readAhead{limit: limit}
-		const n = 128 << 10
-		var last int64
-		for i := int64(0); i < 64; i += 4 {
-			for _, j := range []int64{1, 0, 3, 2} {
-				if e := r.note(block.Extent{Offset: (i + j) * n, Length: n}, length); !e.IsEmpty() {
-					last = e.End()
-				}
-			}
-		}
-		if last < 64*n+limit/2 {
-			t.Errorf("fetched ahead up to %d of %d", last, 64*n+limit)
-		}
-	})
-	t.Run("random", func(t *testing.T) {
-		r := readAhead{limit: limit}
-		rng := rand.New(rand.NewPCG(1, 2))
-		var ahead int64
-		for range 10_000 {
-			off := rng.Int64N(length/4096) * 4096
-			ahead += r.note(block.Extent{Offset: off, Length: 4096}, length).Length
-		}
-		if ahead > 2*block.PageSize { // two reads side by side may happen
-			t.Errorf("10,000 random reads fetch %d bytes ahead", ahead)
-		}
-	})
-	t.Run("dropped", func(t *testing.T) {
-		r := readAhead{limit: limit}
-		for off := int64(0); off < 8<<20; off += 1 << 20 {
-			r.note(block.Extent{Offset: off, Length: 1 << 20}, length)
-		}
-		for off := int64(40 << 20); off < 42<<20; off += 1 << 20 {
-			if e := r.note(block.Extent{Offset: off, Length: 4096}, length); !e.IsEmpty() {
-				t.Errorf("a jump to %d fetches %v ahead", off, e)
-			}
-		}
-	})
-	t.Run("many readers", func(t *testing.T) {
-		r := readAhead{limit: limit}
-		const n, readers = 128 << 10, 8
-		var last [readers]int64
-		for i := range int64(32) {
-			for reader := range int64(readers) {
-				start := reader * (length / readers)
-				if e := r.note(block.Extent{Offset: start + i*n, Length: n}, length); !e.IsEmpty() {
-					last[reader] = e.End() - start
-				}
-			}
-		}
-		for reader, ahead := range last {
-			if ahead < 32*n {
-				t.Errorf("reader %d was fetched for up to %d", reader, ahead)
-			}
-		}
-		if len(r.streams) != readers {
-			t.Errorf("%d streams for %d readers", len(r.streams), readers)
-		}
-	})
-	t.Run("off", func(t *testing.T) {
-		r := readAhead{}
-		for off := int64(0); off < 8<<20; off += 1 << 20 {
-			if e := r.note(block.Extent{Offset: off, Length: 1 << 20}, length); !e.IsEmpty() {
-				t.Fatalf("fetches %v ahead", e)
-			}
-		}
-	})
+// readInOrder reads e a page at a time, and waits for the read-ahead that this has started.
+func (r *rig) readInOrder(tk *block.Ticket, h uint32, e block.Extent) {
+	r.t.Helper()
+	for off := e.Offset; off < e.End(); off += block.PageSize {
+		must.OK(r.t, r.read(r.conn, tk, h, block.Extent{Offset: off, Length: block.PageSize}))
+	}
+	must.Eventually(r.t, "the end of read-ahead", func() bool { return len(r.w.fetcher.InFlight(tk.FileID)) == 0 })
 }
 
-func TestAheadsAreForgotten(t *testing.T) {
-	a := newAheads(1)
-	one, two := block.FileID{1}, block.FileID{2}
-	first := a.enter(one)
-	if a.enter(one) != first || a.enter(two) == first {
-		t.Error("files and their readers are mixed up")
+// fetchAhead asks for a small file as a mount does before it is opened.
+func (r *rig) fetchAhead(tk *block.Ticket, p blockio.Priority) error {
+	r.t.Helper()
+	fd, err := r.descriptorWith(tk, blockio.DescriptorOptions{Fill: true, Priority: p})
+	if err != nil {
+		return err
 	}
-	a.leave(one)
-	a.leave(two)
-	if len(a.files) != 1 {
-		t.Errorf("%d files", len(a.files))
+	return fd.Close()
+}
+
+func (r *rig) unusedReadAhead() int64 { return r.w.ahead.Fetched.Load() - r.w.ahead.Used.Load() }
+
+func TestUnusedReadAheadIsCounted(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	tk := r.store.putSparse("f", "v1", 32*mib)
+	r.readInOrder(tk, r.open(r.conn, tk), block.Extent{Length: 2 * mib})
+	_, fetched := r.store.fetched()
+	unused := r.unusedReadAhead()
+	if unused != fetched-2*mib || unused == 0 || unused > 4*mib {
+		t.Errorf("%d bytes were fetched for 2 MiB, and %d count as unused", fetched, unused)
 	}
-	a.leave(one)
-	if len(a.files) != 0 {
-		t.Errorf("%d files", len(a.files))
+	small := r.store.put("small", "v1", 1000)
+	must.OK(t, r.fetchAhead(small, blockio.PriorityLoad))
+	if got := r.unusedReadAhead() - unused; got != 1000 {
+		t.Errorf("%d bytes of a file that nobody has opened count as unused", got)
+	}
+	must.OK(t, r.w.Touch(t.Context(), []blockio.Touch{{FileID: small.FileID, Count: 1}}))
+	if got := r.unusedReadAhead() - unused; got != 0 {
+		t.Errorf("%d bytes of a file that was opened count as unused", got)
+	}
+}
+
+func TestReadAheadOff(t *testing.T) {
+	r := newRig(t, rigOptions{options: map[string]string{ufs.OptionReadAhead: ufs.ReadAheadOff}})
+	tk := r.store.putSparse("f", "v1", 32*mib)
+	r.readInOrder(tk, r.open(r.conn, tk), block.Extent{Length: 2 * mib})
+	r.fetched(8, 2*mib)
+	small := r.store.put("small", "v1", 1000)
+	if err := r.fetchAhead(small, blockio.PriorityLoad); !errors.Is(err, errs.NotCached) {
+		t.Errorf("a file that nobody has opened: %v", err)
+	}
+	must.OK(t, r.fetchAhead(small, blockio.PriorityRead))
+	r.fetched(1, 1000)
+}
+
+func TestSpeculationNeedsFreeSpace(t *testing.T) {
+	r := newRig(t, rigOptions{capacity: 16 * size.MiB})
+	must.OK(t, r.fetchAhead(r.store.put("a", "v1", 1000), blockio.PriorityRepair))
+	for _, name := range []string{"1", "2", "3", "4", "5", "6", "7"} {
+		tk := r.store.putSparse(name, "v1", 2*mib)
+		r.mustRead(tk, tk.Geometry().Whole())
+	}
+	tk := r.store.put("b", "v1", 1000)
+	if err := r.fetchAhead(tk, blockio.PriorityRepair); !errors.Is(err, errs.NotCached) {
+		t.Errorf("with a full cache: %v", err)
+	}
+	must.OK(t, r.fetchAhead(tk, blockio.PriorityLoad))
+}
+
+// Of a file that is spread over the workers, each fetches ahead its own blocks and no others.
+func TestReadAheadOfOwnBlocks(t *testing.T) {
+	r := newRig(t, rigOptions{capacity: 256 * size.MiB})
+	r.w.owners.Set(&api.Placement{Workers: []*api.PlacedWorker{{Id: "other", Weight: 1}, {Id: string(r.w.ID()), Weight: 1}}})
+	tk := r.store.putSparse("f", "v1", 256*mib)
+	tk.BlockSize = mib
+	tk.FileID = tk.Derive()
+	var own []block.Extent
+	for i := range tk.Geometry().Blocks() {
+		if e := tk.Geometry().Block(i); r.w.owners.Owner(tk, e.Offset) == r.w.ID() {
+			own = append(own, e)
+		}
+	}
+	h := r.open(r.conn, tk)
+	for _, e := range own[:30] {
+		r.readInOrder(tk, h, e)
+	}
+	var want int64
+	for _, e := range own {
+		held, err := r.tier.Acquire(r.w.owners.FileOf(tk, false), e)
+		must.OK(t, err)
+		want += e.Length - pagesIn(held.Missing())*block.PageSize
+		held.Release()
+	}
+	if _, got := r.store.fetched(); got != want || got <= 30*mib {
+		t.Errorf("%d bytes were fetched for a reader of 30 MiB, %d of them in own blocks", got, want)
+	}
+}
+
+func TestThrottlingNarrowsTheWindow(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	tk := r.store.put("f", "v1", 1000)
+	r.mustRead(tk, tk.Geometry().Whole())
+	throttled, ok := r.store.obs.(ufs.ThrottleObserver)
+	if !ok {
+		t.Fatal("the store cannot say that it is throttled")
+	}
+	window := r.w.mounts.Window(testMount)
+	before := window.Size()
+	for i := range 24 { // three rounds
+		throttled.Throttled()
+		tk := r.store.put(string(rune('A'+i)), "v1", 1000)
+		r.mustRead(tk, tk.Geometry().Whole())
+	}
+	if got := window.Size(); got > before/2 {
+		t.Errorf("the window went from %d to %d", before, got)
 	}
 }

@@ -28,22 +28,23 @@ type Config struct {
 	// master, at about 64 bytes each. If there are more, the worker reports
 	// all blocks anew.
 	ReportQueue int `toml:"report_queue"`
-	// ReadaheadMax is how far the worker fetches ahead of a sequential reader,
-	// and never more than 1/8 of the smallest cache directory. 0 switches it
-	// off.
+	// ReadaheadMax is how far the worker may fetch ahead of a sequential reader,
+	// and never more than 1/8 of the smallest cache directory. Beyond 16 MiB it
+	// goes only as far as is measured to help. 0 switches it off.
 	ReadaheadMax size.Bytes `toml:"readahead_max"`
 	// FetchSize is the most that one request to an under-store asks for. A
 	// longer read becomes several requests at a time.
 	FetchSize size.Bytes `toml:"fetch_size"`
 	// FetchConcurrency is how many requests to one under-store may be under
-	// way.
+	// way. Read-ahead and loads use only as many as are measured to help.
 	FetchConcurrency int `toml:"fetch_concurrency"`
 	// MaxInflightBytes is how many bytes may be asked for and not yet
 	// received, over all under-stores. One under-store may have 3/4 of them,
 	// and less while others are busy, but can always send one request.
 	MaxInflightBytes size.Bytes `toml:"max_inflight_bytes"`
-	// LoadConcurrency is how many items of one under-store load tasks work on
-	// at a time. All under-stores together have at most twice as many.
+	// LoadConcurrency is how many items of one under-store load tasks may work
+	// on at a time; beyond 16, only as many as are measured to help. All
+	// under-stores together have at most twice as many.
 	LoadConcurrency int `toml:"load_concurrency"`
 	// PeerTimeout is how long another worker may take to answer a request for
 	// what it has cached. A master may take a quarter of that to say which
@@ -84,21 +85,20 @@ type Config struct {
 	UploadStall size.Duration `toml:"upload_stall"`
 }
 
-// DefaultConfig returns the values that suit a host with a fast network: a
-// sequential reader has two to four requests of 4 MiB under way, which cost the
-// CPU of a GET half as often as 2 MiB, and 256 MiB in flight are what 64
-// connections to S3 need at 50 ms and 80 MB/s each.
+// DefaultConfig returns limits that let a worker fill 100 Gbit/s: that takes 240 requests of
+// 4 MiB to S3 at 30 ms and 85 MB/s each. Requests of 4 MiB cost the CPU of a GET half as often
+// as 2 MiB.
 func DefaultConfig() Config {
 	return Config{
 		Heartbeat:         size.Duration(time.Second),
 		MasterTimeout:     size.Duration(5 * time.Second),
 		ReportInterval:    size.Duration(100 * time.Millisecond),
 		ReportQueue:       100_000,
-		ReadaheadMax:      16 * size.MiB, // with 8 MiB each flight is waited for; 32 gains nothing
+		ReadaheadMax:      2 * size.GiB,
 		FetchSize:         4 * size.MiB,
-		FetchConcurrency:  64,
-		MaxInflightBytes:  256 * size.MiB,
-		LoadConcurrency:   16,
+		FetchConcurrency:  512,
+		MaxInflightBytes:  2 * size.GiB,
+		LoadConcurrency:   256,
 		PeerTimeout:       size.Duration(time.Second),
 		KeepUnbound:       size.Duration(time.Hour),
 		HotFiles:          64 * size.MiB,
@@ -117,7 +117,7 @@ func (c Config) Validate() error {
 		bounds.Between("master_timeout", c.MasterTimeout, size.Duration(10*time.Millisecond), size.Duration(10*time.Minute)),
 		bounds.Between("report_interval", c.ReportInterval, size.Duration(time.Millisecond), size.Duration(time.Minute)),
 		bounds.Between("report_queue", c.ReportQueue, report.BatchSize, 10_000_000),
-		bounds.Between("readahead_max", c.ReadaheadMax, 0, size.GiB),
+		bounds.Between("readahead_max", c.ReadaheadMax, 0, 64*size.GiB),
 		bounds.Between("fetch_size", c.FetchSize, page, size.GiB),
 		bounds.Between("fetch_concurrency", c.FetchConcurrency, 1, 10_000),
 		bounds.Between("max_inflight_bytes", c.MaxInflightBytes, c.FetchSize, 1024*size.GiB),

@@ -10,6 +10,7 @@ import (
 	"millrace/api"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/origin"
+	"millrace/cacheworker/internal/readahead"
 	"millrace/internal/errs"
 	"millrace/tier"
 	"millrace/ufs"
@@ -93,7 +94,7 @@ const peerRequestsHelp = "Runs of pages asked of another worker that should have
 const expiredHelp = "Files that reached the age of a rule: freed, renewed as unchanged, replaced by a new version, or failed to refresh."
 
 // register makes the counters metrics. The tier has metrics of its own.
-func (c *counters) register(reg prometheus.Registerer) error {
+func (c *counters) register(reg prometheus.Registerer, ahead *readahead.Tracker) error {
 	all := []prometheus.Collector{
 		counterOf("bytes_served_total", "Bytes of files sent to clients, or read by them in place.", nil, &c.bytesServed),
 		counterOf("in_place_bytes_total", "Bytes of files that clients on this host read where they are, as they came.", nil, &c.bytesPlaced),
@@ -112,6 +113,8 @@ func (c *counters) register(reg prometheus.Registerer) error {
 		counterOf("expired_files_total", expiredHelp, prometheus.Labels{"result": "failed"}, &c.expiredFailed),
 		counterOf("ufs_read_bytes_total", "Bytes of files received from under-stores, retries included.", nil, &c.ufsBytes),
 		counterOf("miss_bytes_total", "Bytes fetched from under-stores for readers, read-ahead included, and not for load jobs.", nil, &c.origins.UFSBytesForReads),
+		counterOf("readahead_bytes_total", "Bytes fetched ahead of readers, within files and across them.", nil, &ahead.Fetched),
+		counterOf("readahead_used_bytes_total", "Bytes of read-ahead that readers came for. The rest was fetched in vain so far.", nil, &ahead.Used),
 		counterOf("ufs_list_bytes_total", "Bytes of listings received from under-stores.", nil, &c.ufsListBytes),
 	}
 	for op := range opCount {

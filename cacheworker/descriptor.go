@@ -9,6 +9,7 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/fetch"
 	"millrace/internal/errs"
 	"millrace/tier"
@@ -49,6 +50,7 @@ func (f *openFile) Descriptor(ctx context.Context, o blockio.DescriptorOptions) 
 	}
 	if err == nil {
 		f.w.counters.handedOut.Add(1)
+		f.readers.HandedOut()
 	}
 	return fd, base, length, err
 }
@@ -65,15 +67,36 @@ func (f *openFile) mayHandOut() error {
 	}
 }
 
-// fill fetches the one page of a file that is absent.
+// fill fetches the one page of a file that is absent. Below the priority of a read, that is
+// read-ahead; at the lowest it is speculative, and needs free space.
 func (f *openFile) fill(ctx context.Context, h *tier.Handle, p blockio.Priority) error {
 	if h.Has(0) {
 		return nil
 	}
+	priority := admit.Read
+	if p != blockio.PriorityRead {
+		if !f.w.mounts.ReadsAhead(f.t.MountID) || p == blockio.PriorityRepair && !f.w.hasRoom() {
+			return errors.New("it is not fetched ahead")
+		}
+		if err := f.w.tier.Admits(tier.FileOf(f.t), ""); err != nil {
+			return err
+		}
+		priority = admit.ReadAhead
+		f.w.ahead.Prefetched(f.t.FileID, f.t.Length)
+	}
 	f.w.counters.pageMisses.Add(1)
 	ctx, cancel := context.WithTimeout(ctx, fillTimeout)
 	defer cancel()
-	return f.w.fetcher.Ensure(ctx, fetch.Pages{Ticket: f.t, Handle: h, First: 0, End: 1, Priority: priorityOf(p), ForReader: true})
+	return f.w.fetcher.Ensure(ctx, fetch.Pages{Ticket: f.t, Handle: h, First: 0, End: 1, Priority: priority})
+}
+
+// hasRoom reports whether an eighth of the cache is free.
+func (w *Worker) hasRoom() bool {
+	var limit, used int64
+	for _, d := range w.tier.Status() {
+		limit, used = limit+d.Limit, used+d.Used
+	}
+	return limit-used > limit/aheadShare
 }
 
 // Touch implements blockio.Toucher. Files that the worker does not know are
@@ -81,6 +104,7 @@ func (f *openFile) fill(ctx context.Context, h *tier.Handle, p blockio.Priority)
 func (w *Worker) Touch(_ context.Context, touches []blockio.Touch) error {
 	for i := range touches {
 		w.tier.Touch(touches[i].FileID, int(touches[i].Count))
+		w.ahead.Touched(touches[i].FileID)
 	}
 	return nil
 }

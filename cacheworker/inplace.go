@@ -7,8 +7,8 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
-	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/fetch"
+	"millrace/cacheworker/internal/readahead"
 	"millrace/internal/errs"
 	"millrace/tier"
 )
@@ -44,15 +44,16 @@ func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint
 	defer h.Release()
 	first, end := geo.PageRange(e)
 	missing := pagesIn(h.Missing())
+	found := readahead.Hit
 	if missing > 0 {
 		if req.CachedOnly {
 			return false, errs.NotCached
 		}
-		if err := f.w.fetcher.Start(ctx, fetch.Pages{Ticket: f.t, Handle: h, First: first, End: end, Priority: u}); err != nil {
+		if found, err = f.w.demand(ctx, fetch.Pages{Ticket: f.t, Handle: h, First: first, End: end, Priority: u}); err != nil {
 			return false, err
 		}
 	}
-	f.w.prefetch(ctx, f.t, false, f.next(req, e, block.Extent{}), admit.ReadAhead)
+	f.readAhead(ctx, req, e, found)
 	// The last page first: a fetch brings those before it, and wakes nobody
 	// for them.
 	for page := end - 1; page >= first; page-- {
@@ -89,7 +90,7 @@ func (f *openFile) PlaceNow(ctx context.Context, req blockio.ReadRequest, mark u
 	}
 	first, end := f.t.Geometry().PageRange(e)
 	f.placed(req, end-first, 0)
-	f.w.prefetch(ctx, f.t, false, f.next(req, e, block.Extent{}), admit.ReadAhead)
+	f.readAhead(ctx, req, e, readahead.Hit)
 	return true
 }
 

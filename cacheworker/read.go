@@ -16,6 +16,7 @@ import (
 	"millrace/cacheworker/internal/bufpool"
 	"millrace/cacheworker/internal/fetch"
 	"millrace/cacheworker/internal/origin"
+	"millrace/cacheworker/internal/readahead"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
 	"millrace/tier"
@@ -34,7 +35,7 @@ func (w *Worker) Open(ctx context.Context, t *block.Ticket) (blockio.File, error
 	if err := w.checkTicket(ctx, t); err != nil {
 		return nil, err
 	}
-	return &openFile{w: w, t: t, ahead: w.aheads.enter(t.FileID)}, nil
+	return &openFile{w: w, t: t, readers: w.ahead.Open(t.FileID, t.Geometry())}, nil
 }
 
 // checkTicket validates a ticket that came from outside, and makes sure that its mount is
@@ -68,9 +69,9 @@ func (w *Worker) findMount(ctx context.Context, id uint64) (*api.UFSMount, error
 
 // openFile is one ticket that is open on one connection.
 type openFile struct {
-	w     *Worker
-	t     *block.Ticket
-	ahead *readAhead
+	w       *Worker
+	t       *block.Ticket
+	readers *readahead.File
 }
 
 // verifies reports whether every read is to be checked, as the under-store
@@ -79,14 +80,14 @@ func (f *openFile) verifies() bool { return f.w.mounts.Verifies(f.t.MountID) }
 
 // Close implements blockio.File. Fetches that it started go on.
 func (f *openFile) Close() error {
-	f.w.aheads.leave(f.t.FileID)
+	f.readers.Close()
 	return nil
 }
 
 // Read implements blockio.File.
 func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio.Responder) error {
 	r := reader{
-		w: f.w, t: f.t, geo: f.t.Geometry(), to: to, priority: priorityOf(req.Priority), verify: f.verifies(),
+		file: f, req: req, w: f.w, t: f.t, geo: f.t.Geometry(), to: to, priority: priorityOf(req.Priority), verify: f.verifies(),
 		replica: f.w.owners.AsReplica(f.t, req), forWorker: forWorker(req),
 		cachedOnly: req.CachedOnly || req.ReadThrough && f.w.owners.Owner(f.t, req.Extent.Offset) != f.w.ID(),
 	}
@@ -104,13 +105,13 @@ func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio
 	}
 	if !r.cachedOnly && !f.t.Unsettled {
 		for _, e := range req.Ahead { // what misses of many ranges comes at the same time
-			f.w.prefetch(ctx, f.t, r.replica, e, r.priority)
+			f.w.prefetch(ctx, fetch.Pages{Ticket: f.t, Priority: r.priority}, r.replica, e)
 		}
 	}
 	for rest := req.Extent; !rest.IsEmpty(); {
 		piece := block.Extent{Offset: rest.Offset, Length: min(rest.Length, pieceSize-rest.Offset%pieceSize)}
 		rest = block.Extent{Offset: piece.End(), Length: rest.End() - piece.End()}
-		if err := r.piece(ctx, piece, f.next(req, piece, rest)); err != nil {
+		if err := r.piece(ctx, piece); err != nil {
 			return err
 		}
 		f.served(req, piece.Length)
@@ -189,27 +190,13 @@ func (f *openFile) hit(ctx context.Context, req blockio.ReadRequest, pages int64
 		return
 	}
 	f.w.counters.pageHits.Add(pages)
-	if ahead := f.next(req, req.Extent, block.Extent{}); !ahead.IsEmpty() {
-		f.w.prefetch(ctx, f.t, f.w.owners.AsReplica(f.t, req), ahead, admit.ReadAhead)
-	}
-}
-
-// next returns what to fetch ahead of a piece: what the same request wants
-// next, and what a sequential reader will.
-func (f *openFile) next(req blockio.ReadRequest, piece, rest block.Extent) block.Extent {
-	if forWorker(req) || f.t.Unsettled {
-		return block.Extent{Offset: piece.End()}
-	}
-	e := f.ahead.note(piece, f.t.Length)
-	if wanted := min(rest.Length, pieceSize); wanted > 0 {
-		end := max(e.End(), rest.Offset+wanted)
-		return block.Extent{Offset: rest.Offset, Length: end - rest.Offset}
-	}
-	return e
+	f.readAhead(ctx, req, req.Extent, readahead.Hit)
 }
 
 // reader serves one request.
 type reader struct {
+	file       *openFile
+	req        blockio.ReadRequest
 	w          *Worker
 	t          *block.Ticket
 	geo        block.Geometry
@@ -222,18 +209,17 @@ type reader struct {
 	corrupt    int // damaged pages met
 }
 
-// piece serves the bytes e, and starts to fetch what is missing of ahead.
-func (r *reader) piece(ctx context.Context, e, ahead block.Extent) error {
+// piece serves the bytes e.
+func (r *reader) piece(ctx context.Context, e block.Extent) error {
 	if r.t.Unsettled {
 		return r.bypass(ctx, e)
 	}
 	for try := 1; ; try++ {
-		n, err := r.pinned(ctx, e, ahead, try == 1)
+		n, err := r.pinned(ctx, e, try == 1)
 		if !errors.Is(err, fetch.ErrVanished) {
 			return err
 		}
 		e = block.Extent{Offset: e.Offset + n, Length: e.Length - n}
-		ahead = block.Extent{}
 		if try == fetch.VanishTries {
 			return r.bypass(ctx, e)
 		}
@@ -241,8 +227,8 @@ func (r *reader) piece(ctx context.Context, e, ahead block.Extent) error {
 }
 
 // pinned serves e under one handle of the tier, and returns how many bytes it
-// served.
-func (r *reader) pinned(ctx context.Context, e, ahead block.Extent, count bool) (int64, error) {
+// served. The first try counts, and starts to fetch what comes behind e.
+func (r *reader) pinned(ctx context.Context, e block.Extent, firstTry bool) (int64, error) {
 	h, err := r.w.tier.Acquire(r.w.owners.FileOf(r.t, r.replica), e)
 	if err != nil {
 		return 0, err
@@ -253,20 +239,24 @@ func (r *reader) pinned(ctx context.Context, e, ahead block.Extent, count bool) 
 	}
 	first, end := r.geo.PageRange(e)
 	missing := pagesIn(h.Missing())
-	if count && !r.forWorker {
+	if firstTry && !r.forWorker {
 		r.w.counters.pageHits.Add(end - first - missing)
 		r.w.counters.pageMisses.Add(missing)
 	}
 	if missing > 0 && r.cachedOnly {
 		return 0, errs.NotCached
 	}
+	found := readahead.Hit
 	if missing > 0 {
-		// All at once: a miss of several requests' size is fetched in parallel.
-		if err := r.w.fetcher.Start(ctx, fetch.Pages{Ticket: r.t, Handle: h, First: first, End: end, Priority: r.priority}); err != nil {
+		if found, err = r.w.demand(ctx, fetch.Pages{Ticket: r.t, Handle: h, First: first, End: end, Priority: r.priority}); err != nil {
 			return 0, err
 		}
 	}
-	r.w.prefetch(ctx, r.t, r.replica, ahead, admit.ReadAhead)
+	if firstTry && !r.forWorker {
+		next := block.Extent{Offset: e.End(), Length: pieceSize}.Intersect(r.req.Extent)
+		r.w.prefetch(ctx, fetch.Pages{Ticket: r.t, Priority: admit.ReadAhead}, r.replica, next)
+		r.file.readAhead(ctx, r.req, e, found)
+	}
 	reached, err := r.walk(ctx, h, e)
 	return max(r.geo.PagesExtent(0, reached).Length-e.Offset, 0), err
 }
@@ -447,24 +437,6 @@ func (s *pageSums) take(h *tier.Handle, first, end int64) {
 func (s *pageSums) tell(to blockio.Responder, first int64) {
 	for i, crc := range s.crcs[:s.n] {
 		to.PageCRC(first+int64(i), crc)
-	}
-}
-
-// prefetch starts to fetch what is missing of e. What cannot be started is left
-// to the reads that come for it.
-func (w *Worker) prefetch(ctx context.Context, t *block.Ticket, replica bool, e block.Extent, u admit.Priority) {
-	if e.IsEmpty() {
-		return
-	}
-	h, err := w.tier.Acquire(w.owners.FileOf(t, replica), e)
-	if err != nil {
-		w.log.Debug("reading ahead", "path", t.Path, "err", err)
-		return
-	}
-	defer h.Release()
-	first, end := t.Geometry().PageRange(e)
-	if err := w.fetcher.Start(ctx, fetch.Pages{Ticket: t, Handle: h, First: first, End: end, Priority: u}); err != nil {
-		w.log.Debug("reading ahead", "path", t.Path, "err", err)
 	}
 }
 

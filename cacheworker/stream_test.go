@@ -116,9 +116,9 @@ func TestAdjacentMissingPagesAreOneRequest(t *testing.T) {
 }
 
 // TestReadAheadInFlight holds the under-store back while one reader reads in
-// sequence: what is asked for by then is what it has in flight.
+// sequence: what is asked for by then is what it has in flight. A configured limit holds.
 func TestReadAheadInFlight(t *testing.T) {
-	r := newRig(t, rigOptions{capacity: 256 * size.MiB})
+	r := newRig(t, rigOptions{capacity: 256 * size.MiB, cfg: func(c *Config) { c.ReadaheadMax = 16 * mib }})
 	const length, step = 128 * mib, 128 << 10
 	tk := r.store.putSparse("f", "v1", length)
 	h := r.open(r.conn, tk)
@@ -141,7 +141,7 @@ func TestReadAheadInFlight(t *testing.T) {
 		done <- nil
 	}()
 	must.Eventually(t, "8 MiB in flight for one reader", func() bool { return asked.Load() >= 8*mib })
-	if n := asked.Load(); n > int64(DefaultConfig().ReadaheadMax)+2*mib {
+	if n := asked.Load(); n > 18*mib {
 		t.Errorf("%d bytes are asked for", n)
 	}
 	release()

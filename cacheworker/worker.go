@@ -23,6 +23,7 @@ import (
 	"millrace/cacheworker/internal/mounttable"
 	"millrace/cacheworker/internal/origin"
 	"millrace/cacheworker/internal/placement"
+	"millrace/cacheworker/internal/readahead"
 	"millrace/cacheworker/internal/report"
 	"millrace/cacheworker/writes"
 	"millrace/internal/access"
@@ -81,10 +82,10 @@ type Worker struct {
 	adoptMutex  sync.Mutex                           // orders what masters say
 
 	// Reads.
-	data   *blockio.Server
-	aheads *aheads
-	heat   *heat
-	hot    *hotFiles
+	data  *blockio.Server
+	ahead *readahead.Tracker
+	heat  *heat
+	hot   *hotFiles
 
 	// Misses and loads.
 	sem     *admit.Semaphore
@@ -130,9 +131,10 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 		counters: &counters{}, stopping: make(chan struct{}), owners: placement.NewView(id.current().WorkerID), heat: newHeat(),
 		hot: newHotFiles(deps.Store, int64(cfg.HotFiles)),
 	}
-	// What is fetched ahead must not be evicted before its reader comes.
-	w.aheads = newAheads(min(int64(cfg.ReadaheadMax), w.capacity().least/aheadShare))
-	if err := errors.Join(w.counters.register(reg), w.hot.register(reg), registerWatch(reg, w)); err != nil {
+	w.ahead = readahead.New(readahead.Config{
+		Max: int64(cfg.ReadaheadMax), Budget: w.capacity().least / aheadShare, RequestSize: int64(cfg.FetchSize),
+	})
+	if err := errors.Join(w.counters.register(reg, w.ahead), w.hot.register(reg), registerWatch(reg, w)); err != nil {
 		return nil, err
 	}
 	if w.addresses, err = addressesOf(deps); err != nil {
@@ -141,7 +143,8 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	w.watch = ufs.NewWatch(func(ctx context.Context, id uint64) (ufs.Store, func(), error) { return w.mounts.Store(ctx, id) }, true, log)
 	w.mounts, err = mounttable.Open(mounttable.Config{
 		DataDir: deps.DataDir, Registry: deps.UFS, Observer: w.counters, Watch: w.watch,
-		Cache: deps.Store, KeepUnbound: cfg.KeepUnbound.Std(), Log: log,
+		Throttled: func(id uint64) { w.writes.Throttled(id) },
+		Cache:     deps.Store, KeepUnbound: cfg.KeepUnbound.Std(), Log: log,
 	})
 	if err != nil {
 		return nil, err
@@ -168,6 +171,9 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	return w, nil
 }
 
+// idleFetchers bounds the goroutines that are kept for fetches.
+const idleFetchers = 64
+
 // openMissPath connects the loader, the fetcher and its origins.
 func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
 	w.sem = admit.NewSemaphore(int64(w.cfg.MaxInflightBytes), w.cfg.FetchConcurrency)
@@ -180,11 +186,11 @@ func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
 	}, reg)
 	w.fetcher = fetch.New(fetch.Config{
 		Tier: w.tier, Origin: origin.Chain{w.peers, w.source}, Placement: w.owners,
-		RequestSize: int64(w.cfg.FetchSize), Goroutines: w.cfg.FetchConcurrency,
+		RequestSize: int64(w.cfg.FetchSize), Goroutines: min(w.cfg.FetchConcurrency, idleFetchers),
 	})
 	w.loader = loader.New(loader.Config{
 		Worker: w.ID(), Tier: w.tier, Fetcher: w.fetcher, Source: w.source, Accept: w.acceptLoad,
-		Concurrency: w.cfg.LoadConcurrency, Capacity: w.capacity().most,
+		Concurrency: w.cfg.LoadConcurrency, Capacity: w.capacity().most, Window: w.mounts.Window,
 	})
 	return errors.Join(err, registerSemaphore(reg, w.sem))
 }

@@ -150,7 +150,7 @@ func (h *writeHost) Reader(ctx context.Context, t *block.Ticket, cachedOnly bool
 			return errs.E(errs.Invalid, "read", t.Path, io.ErrUnexpectedEOF)
 		}
 		for ; off < end; off += pieceSize {
-			if err := r.piece(ctx, block.Extent{Offset: off, Length: min(end-off, pieceSize)}, block.Extent{}); err != nil {
+			if err := r.piece(ctx, block.Extent{Offset: off, Length: min(end-off, pieceSize)}); err != nil {
 				return err
 			}
 		}

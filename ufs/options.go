@@ -20,6 +20,7 @@ const (
 	OptionPlacement    = "placement"
 	OptionBlockSize    = "block_size"
 	OptionVerify       = "verify"
+	OptionReadAhead    = "read_ahead"
 	OptionMaxBandwidth = "max_bandwidth" // bytes of files per second
 	OptionMaxRequests  = "max_requests"  // requests per second
 )
@@ -30,6 +31,13 @@ const (
 const (
 	VerifyOnce   = "once"
 	VerifyAlways = "always"
+)
+
+// The values of OptionReadAhead. With ReadAheadOff, workers fetch only the pages that readers
+// ask for, and masters do not list ahead of tree walks.
+const (
+	ReadAheadOn  = "on"
+	ReadAheadOff = "off"
 )
 
 // The values of OptionPlacement. By default a worker keeps replicas of the files that programs
@@ -43,7 +51,7 @@ const (
 func GenericOptions() []string {
 	return []string{
 		OptionFreshness, OptionTTL, OptionSyncInterval, OptionPlacement, OptionBlockSize, OptionVerify,
-		OptionMaxBandwidth, OptionMaxRequests, OptionWrite,
+		OptionMaxBandwidth, OptionMaxRequests, OptionWrite, OptionReadAhead,
 	}
 }
 

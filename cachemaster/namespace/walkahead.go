@@ -26,11 +26,6 @@ import (
 // and at most twice as many requests are in vain as were used.
 
 const (
-	optionReadAhead = "read_ahead"
-	readAheadOff    = "off"
-)
-
-const (
 	// walkAfter is how many listings a program waits for before any is made ahead of it.
 	walkAfter = 8
 	// walkIdle is the longest pause within a tree walk.
@@ -135,7 +130,7 @@ func depthOf(dir string) int { return strings.Count(ufs.Join(dir, "x"), "/") }
 // listsAhead returns how many listings of m may be under way ahead of tree walks.
 func listsAhead(m fsm.Mount) int {
 	kept := m.Freshness == fsm.FreshNever || m.Freshness == fsm.FreshTTL && ttlOf(m) >= walkIdle
-	if !kept || IsFileSystem(m) || m.Options[optionReadAhead] == readAheadOff {
+	if !kept || IsFileSystem(m) || m.Options[ufs.OptionReadAhead] == ufs.ReadAheadOff {
 		return 0
 	}
 	// What is wrong there keeps the mount from being opened.

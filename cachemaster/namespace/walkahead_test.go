@@ -117,7 +117,7 @@ func TestWalkAhead(t *testing.T) {
 		{name: "two pages each", widths: []int{10}, files: 1001, pages: 21, roundTrips: 9, atOnce: maxListsAhead},
 		{name: "max_requests", options: map[string]string{ufs.OptionMaxRequests: "40"}, widths: []int{100}, files: 1, pages: 101, roundTrips: 45, atOnce: 4 + 1},
 		{name: "few max_requests", options: map[string]string{ufs.OptionMaxRequests: "9"}, widths: []int{20}, files: 1, pages: 21, roundTrips: 21, atOnce: 1},
-		{name: "off", options: map[string]string{optionReadAhead: readAheadOff}, widths: []int{20}, files: 1, pages: 21, roundTrips: 21, atOnce: 1},
+		{name: "off", options: map[string]string{ufs.OptionReadAhead: ufs.ReadAheadOff}, widths: []int{20}, files: 1, pages: 21, roundTrips: 21, atOnce: 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

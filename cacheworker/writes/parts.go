@@ -16,20 +16,18 @@ import (
 	"millrace/ufs"
 )
 
-const (
-	partsAtOnce = 8 // of one draft
-	// partGrace is how long the requests of a canceled upload may take to end by themselves.
-	partGrace = 5 * time.Second
-)
+// partGrace is how long the requests of a canceled upload may take to end by themselves.
+const partGrace = 5 * time.Second
 
 var errNoParts = errs.E(errs.Unsupported, "", "", errors.New("no parts are sent before the commit"))
 
 // part is one that was, or is being, sent.
 type part struct {
-	number  int
-	e       block.Extent
-	receipt string // empty until it is sent
-	changed bool   // since it began to be read
+	number   int
+	e        block.Extent
+	receipt  string // empty until it is sent
+	changed  bool   // since it began to be read
+	underWay bool   // before the commit
 }
 
 // parts is the upload of one draft in parts. A part is sent when it is first written whole,
@@ -69,7 +67,7 @@ func (p *parts) wrote(r request, e block.Extent) {
 			p.offer(r, number, whole)
 		}
 	}
-	p.startSender(r)
+	p.startSenders(r, &content{file: p.d.file})
 }
 
 // offer queues a part if it is written whole. mu is held.
@@ -79,16 +77,19 @@ func (p *parts) offer(r request, number int, e block.Extent) {
 	}
 }
 
-// startSender starts one more, if there is work for it. mu is held.
-func (p *parts) startSender(r request) {
-	if len(p.queue) == 0 || p.off || p.sending == partsAtOnce {
+// startSenders starts as many as there is work and room in the window for. mu is held.
+func (p *parts) startSenders(r request, c *content) {
+	if len(p.queue) == 0 || p.off {
 		return
 	}
-	p.sending++
-	p.senders.Add(1)
-	c := &content{file: p.d.file}
-	if !p.d.s.start(func() { p.sendQueued(r, c) }) {
-		p.senders.Done()
+	for window := p.d.s.shareOf(r.to.Mount.GetId()).Window.Background(); len(p.queue) > 0 && p.sending < window; {
+		x := p.queue[0]
+		p.queue, x.changed, x.underWay = p.queue[1:], false, true
+		p.sending++
+		p.senders.Add(1)
+		if !p.d.s.start(func() { p.sendQueued(r, c, x) }) {
+			p.senders.Done()
+		}
 	}
 }
 
@@ -111,7 +112,7 @@ func (p *parts) resume(r request) {
 		number, whole := p.layout.partAt(off)
 		if off = whole.End(); p.known[number] == nil {
 			p.offer(r, number, whole)
-			p.startSender(r)
+			p.startSenders(r, &content{file: p.d.file})
 		}
 	}
 }
@@ -143,31 +144,28 @@ func (p *parts) cut(size int64) {
 	}
 }
 
-// sendQueued sends parts until there is none, or the under-store has been away for too long.
-// Then the next write tries again.
-func (p *parts) sendQueued(r request, c *content) {
+// sendQueued sends a part, and starts the next ones unless the under-store has been away for too
+// long. Then the next write tries again.
+func (p *parts) sendQueued(r request, c *content, x *part) {
 	defer p.senders.Done()
+	err := p.sendEarly(p.d.life, r, c, x)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for away := false; len(p.queue) > 0 && !p.off && !away; {
-		x := p.queue[0]
-		p.queue, x.changed = p.queue[1:], false
-		p.mu.Unlock()
-		err := p.sendEarly(p.d.life, r, c, x)
-		p.mu.Lock()
-		switch away = p.d.transient(r, err); {
-		case away:
-			p.queue = append(p.queue, x)
-		case err == nil:
-			p.sent = append(p.sent, x)
-		case !x.changed && !p.off:
-			p.off = true
-			if !errors.Is(err, errNoParts) {
-				p.d.uploadErr.Store(&err)
-			}
+	p.sending--
+	x.underWay = false
+	switch {
+	case p.d.transient(r, err):
+		p.queue = append(p.queue, x)
+		return
+	case err == nil:
+		p.sent = append(p.sent, x)
+	case !x.changed && !p.off:
+		p.off = true
+		if !errors.Is(err, errNoParts) {
+			p.d.uploadErr.Store(&err)
 		}
 	}
-	p.sending--
+	p.startSenders(r, c)
 }
 
 func (p *parts) sendEarly(ctx context.Context, r request, c *content, x *part) error {
@@ -220,7 +218,7 @@ func (p *parts) send(ctx context.Context, s store, r request, c *content, x *par
 	if err != nil {
 		return err
 	}
-	return p.d.inTurn(ctx, s, func() error {
+	return p.d.inTurn(ctx, s, x.e.Length, partOfFile, func() error {
 		receipt, err := "", error(errs.Unsupported)
 		if c.unchanged(x.e) {
 			p.d.finishing(x.e.Length)
@@ -256,28 +254,25 @@ func (p *parts) draining(ctx context.Context) (context.Context, context.CancelFu
 
 // complete sends what is missing, and completes the upload. Nothing is written any more.
 func (p *parts) complete(ctx context.Context, s store, r request, c *content, over string) (ufs.Info, error) {
-	p.stop()
-	if p.upload.Draft.Path != r.to.Path || p.mount != r.to.Mount.GetId() || c.pieces != nil && !r.GetHold() || !p.layout.holds(c.size) {
-		p.abort(ctx) // what was sent early is not of this file
+	p.mu.Lock()
+	p.off = true
+	fits := p.fits(r, c)
+	p.mu.Unlock()
+	var err error
+	if fits { // the parts under way are not waited for, or the link would drain
+		_, err = p.sendMissing(ctx, s, r, c)
+	}
+	if p.stop(); err != nil {
+		return ufs.Info{}, err
+	}
+	if !p.fits(r, c) {
+		p.abort(ctx)
 	}
 	if len(p.known) == 0 {
 		p.layout = evenLayout(c.size)
 	}
-	var all []*part
-	layout := p.layout
-	g, failed := errgroup.WithContext(ctx) // which cuts off no part that is under way
-	g.SetLimit(partsAtOnce)
-	for off := int64(0); off < c.size && failed.Err() == nil; {
-		number, e := layout.partAt(off)
-		e.Length, off = min(e.Length, c.size-off), e.End()
-		x := p.known[number]
-		if x == nil || x.receipt == "" || x.changed || x.e != e {
-			x = p.enter(number, e)
-			g.Go(func() error { return p.send(ctx, s, r, c, x) })
-		}
-		all = append(all, x)
-	}
-	if err := errors.Join(g.Wait(), p.d.goOn()); err != nil {
+	all, err := p.sendMissing(ctx, s, r, c)
+	if err != nil {
 		return ufs.Info{}, err
 	}
 	receipts := make([]string, len(all))
@@ -290,6 +285,42 @@ func (p *parts) complete(ctx context.Context, s store, r request, c *content, ov
 		p.upload = ufs.Upload{}
 	}
 	return info, err
+}
+
+// fits reports whether there is an upload, and what was sent early is of this file.
+func (p *parts) fits(r request, c *content) bool {
+	return p.upload.Draft.Path == r.to.Path && p.mount == r.to.Mount.GetId() &&
+		(c.pieces == nil || r.GetHold()) && p.layout.holds(c.size)
+}
+
+// sendMissing sends the parts that the under-store lacks and that are not under way. It returns
+// all parts of the file.
+func (p *parts) sendMissing(ctx context.Context, s store, r request, c *content) (all []*part, _ error) {
+	layout := p.layout
+	g, failed := errgroup.WithContext(ctx) // which cuts off no part that is under way
+	running, ended := 0, make(chan struct{}, uploadsPerStore)
+	for off := int64(0); off < c.size && failed.Err() == nil; {
+		number, e := layout.partAt(off)
+		e.Length, off = min(e.Length, c.size-off), e.End()
+		p.mu.Lock()
+		x := p.known[number]
+		missing := x == nil || !x.underWay && (x.receipt == "" || x.changed || x.e != e)
+		if missing {
+			x = p.enter(number, e)
+		}
+		p.mu.Unlock()
+		if all = append(all, x); !missing {
+			continue
+		}
+		g.Go(func() error {
+			defer func() { ended <- struct{}{} }()
+			return p.send(ctx, s, r, c, x)
+		})
+		for running++; running >= min(s.share.Window.Background(), uploadsPerStore); running-- {
+			<-ended
+		}
+	}
+	return all, errors.Join(g.Wait(), p.d.goOn())
 }
 
 // stop sends no more parts, and waits for those under way. Nothing is written any more.

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"millrace/api"
@@ -152,6 +153,58 @@ func TestNoRequestOutlastsTheAbort(t *testing.T) {
 				r.endsWith("")
 				if !server.begun.Load() || server.left.Load() {
 					t.Errorf("an upload was begun: %v; it is left: %v", server.begun.Load(), server.left.Load())
+				}
+			})
+		})
+	}
+}
+
+// farServer takes a second for each part, however many there are, and keeps no bytes.
+type farServer struct {
+	evenServer
+
+	running, most int
+}
+
+func (f *farServer) PutPart(ctx context.Context, _ ufs.Upload, _ int, _ io.ReaderAt, _ int64) (string, error) {
+	f.add(1)
+	defer f.add(-1)
+	return "receipt", wait.For(ctx, time.Second)
+}
+
+func (f *farServer) add(n int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.running += n
+	f.most = max(f.most, f.running)
+}
+
+func TestUploadWindow(t *testing.T) {
+	for name, tc := range map[string]struct {
+		parts       int64
+		throttled   bool
+		least, most int // parts at once
+		within      time.Duration
+	}{
+		"grows while the store keeps up":       {parts: 2000, least: 150, most: uploadsPerStore, within: 16 * time.Second},
+		"shrinks when the store throttles":     {parts: 16, throttled: true, least: 1, most: 10, within: 3 * time.Second},
+		"the last part waits for no other one": {parts: 2, least: 2, most: 2, within: 1500 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCapacity(t, 2*smallPart, func(t *testing.T, r *rig) {
+				t.Helper()
+				server := &farServer{}
+				if r.parts = server; tc.throttled {
+					r.s.Throttled(1)
+				}
+				began := time.Now()
+				r.says(r.write("a", strings.Repeat("x", smallPart)), "")
+				synctest.Wait() // the first part is under way
+				r.says(errors.Join(
+					r.once("a", &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_TRUNCATE, Number: 2, Offset: tc.parts * smallPart}, ""),
+					r.commitBy(&api.DraftRequest{Op: api.DraftOp_DRAFT_OP_COMMIT, Number: 2}, false)), "")
+				if took := time.Since(began); server.most < tc.least || server.most > tc.most || took > tc.within {
+					t.Errorf("%d parts at once, in %v", server.most, took)
 				}
 			})
 		})

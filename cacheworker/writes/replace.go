@@ -80,7 +80,7 @@ func (x *replacement) attempt(ctx context.Context) (err error) {
 		x.info, err = d.parts.complete(ctx, x.s, x.r, c, x.over)
 	default:
 		d.parts.stop() // of a file that was longer; a part that is cut off could outlast the abort
-		err = d.inTurn(ctx, x.s, func() (err error) {
+		err = d.inTurn(ctx, x.s, c.size, wholeFile, func() (err error) {
 			x.info, err = x.s.Put(ctx, x.r.version(), x.over, d.body(ctx, x.r, c, block.Extent{Length: c.size}), c.size)
 			return err
 		})

@@ -18,6 +18,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/admit"
 	"millrace/durable"
 	"millrace/internal/errs"
 	"millrace/internal/gopool"
@@ -26,10 +27,13 @@ import (
 )
 
 const (
-	maxDrafts   = 4096
-	maxInMemory = 256     // small files whose commits are under way
-	maxOutcomes = 1 << 14 // that are remembered for a writer who asks again
-	maxFailure  = 2048    // bytes of its text
+	maxDrafts      = 4096
+	maxInMemory    = 256     // small files whose commits are under way
+	maxOutcomes    = 1 << 14 // that are remembered for a writer who asks again
+	maxFailure     = 2048    // bytes of its text
+	idleGoroutines = 64
+	// anyBytes is no limit on the bytes of uploads, which are read from the disk as they are sent.
+	anyBytes = 1 << 60
 	// answerWithin is how long a request waits for a commit before it is answered as pending.
 	answerWithin = time.Second
 	// spacePause is the same for a request that waits for space.
@@ -131,21 +135,23 @@ type Service struct {
 	hung     atomic.Int32 // those whose commits were given up, and still do not end
 	freeing  atomic.Int32 // drafts that are about to give their space back
 	running  *gopool.Pool
+	uploads  *admit.Semaphore
 
 	mu       sync.Mutex
 	stopped  bool
 	drafts   map[string]*draft
 	outcomes *lru.Cache[string, outcome]
-	turns    map[uint64]chan struct{} // of uploads, by under-store mount
+	shares   map[uint64]*admit.Share // of uploads, by under-store mount
 }
 
 // New makes a service with the drafts that the last run left. A commit fails when it has
 // made no progress for stall.
 func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, reg prometheus.Registerer) (*Service, error) {
 	s := &Service{
-		host: host, stall: stall, log: log, notifier: newNotifier(host.Committed), running: gopool.New(uploadsPerStore),
+		host: host, stall: stall, log: log, notifier: newNotifier(host.Committed), running: gopool.New(idleGoroutines),
 		buffers: sync.Pool{New: func() any { return new([blockio.MaxWriteData]byte) }},
-		drafts:  make(map[string]*draft), turns: make(map[uint64]chan struct{}), spareSpace: disk.Capacity / 2,
+		drafts:  make(map[string]*draft), shares: make(map[uint64]*admit.Share), spareSpace: disk.Capacity / 2,
+		uploads:  admit.NewSemaphore(anyBytes, uploadsPerStore),
 		recovery: recovery{log: log, files: make(map[string]*kept)},
 	}
 	s.outcomes, _ = lru.New[string, outcome](maxOutcomes) // fails for a size below one only

@@ -200,7 +200,7 @@ func TestStuckCommitFailsForGood(t *testing.T) {
 }
 
 func TestHungUnderStoreHoldsNoWriter(t *testing.T) {
-	withRig(t, func(t *testing.T, r *rig) {
+	withCapacity(t, 8<<20, func(t *testing.T, r *rig) {
 		t.Helper()
 		r.delay, r.hung = idleLife, true
 		began := time.Now()

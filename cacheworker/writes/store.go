@@ -6,19 +6,27 @@ import (
 	"sync"
 
 	"millrace/api/wire"
+	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
 // uploadsPerStore bounds the requests with bytes that are under way to one under-store.
-const uploadsPerStore = 64
+const uploadsPerStore = 256
+
+// The priorities of uploads. Parts, of which one writer may have any number, keep to the
+// under-store's window, as read-ahead does.
+const (
+	wholeFile  = admit.Read
+	partOfFile = admit.ReadAhead
+)
 
 // store is an under-store that can be written.
 type store struct {
 	ufs.Writer
 
 	parts ufs.Uploader // nil if it takes whole files only
-	turns chan struct{}
+	share *admit.Share
 }
 
 func (s *Service) withStore(ctx context.Context, mount uint64, use func(store) error) error {
@@ -32,31 +40,40 @@ func (s *Service) withStore(ctx context.Context, mount uint64, use func(store) e
 		return errs.E(errs.ReadOnly, "", "", errors.New("this kind of under-store cannot be written"))
 	}
 	parts, _ := ufs.As[ufs.Uploader](opened)
-	s.mu.Lock()
-	if s.turns[mount] == nil {
-		s.turns[mount] = make(chan struct{}, uploadsPerStore)
-	}
-	turns := s.turns[mount]
-	s.mu.Unlock()
-	return use(store{w, parts, turns})
+	return use(store{w, parts, s.shareOf(mount)})
 }
 
-// inTurn calls send when the under-store may take one more upload.
-func (d *draft) inTurn(ctx context.Context, s store, send func() error) error {
+// shareOf returns the uploads to a mount's under-store.
+func (s *Service) shareOf(mount uint64) *admit.Share {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.shares[mount] == nil {
+		s.shares[mount] = &admit.Share{}
+	}
+	return s.shares[mount]
+}
+
+// Throttled says that a mount's under-store has asked for fewer requests.
+func (s *Service) Throttled(mount uint64) { s.shareOf(mount).Window.Throttled() }
+
+// inTurn calls send when the under-store may take one more upload, of n bytes.
+func (d *draft) inTurn(ctx context.Context, s store, n int64, p admit.Priority, send func() error) error {
 	d.queued.Add(1)
-	select {
-	case s.turns <- struct{}{}:
-		leave := sync.OnceFunc(func() { <-s.turns })
+	permit, err := d.s.uploads.Acquire(ctx, s.share, n, admit.NewSharedPriority(p))
+	if err == nil {
+		leave := sync.OnceFunc(permit.Release)
 		defer leave()
 		defer context.AfterFunc(ctx, leave)() // send may hang for good
-	case <-ctx.Done():
 	}
 	d.stalls.in(d.s.stall)
 	d.queued.Add(-1)
 	if err := errors.Join(d.goOn(), ctx.Err()); err != nil {
 		return err
 	}
-	return send()
+	if err = send(); err == nil && p == partOfFile {
+		permit.Succeeded()
+	}
+	return err
 }
 
 // version returns what the under-store is told of the new version.

@@ -19,6 +19,7 @@ func ufsOptions() (all, s3, hdfs []ufsOption) {
 		{"placement", "local|spread", "local also keeps replicas on the reading hosts; spread does not (local)"},
 		{"verify", "once|always", "when to verify the checksum of a cached page (once)"},
 		{"write", "read-only|through", "whether files may be written, renamed and removed (read-only)"},
+		{"read_ahead", "on|off", "whether data and listings are fetched before readers ask for them (on)"},
 		{"max_bandwidth", "SIZE[/s]", "data rate limit for each process (no limit)"},
 		{"max_requests", "NUMBER[/s]", "request rate limit for each process (no limit)"},
 	}
@@ -35,7 +36,7 @@ func ufsOptions() (all, s3, hdfs []ufsOption) {
 		{"requester_pays", "BOOL", "for Requester Pays buckets"},
 		{"sse_c_key_file", "FILE", "file with the SSE-C key"},
 		{"sse_c_key_env", "NAME", "environment variable that holds the SSE-C key, in base64"},
-		{"connections", "NUMBER", "idle connections to keep open (128)"},
+		{"connections", "NUMBER", "idle connections to keep open (512)"},
 		{"attributes", "ignore|strict", "whether chmod, chown and utimes do nothing or are refused (ignore)"},
 		{"abort_uploads_after", "DURATION", "abort any program's incomplete multipart uploads at this age; 0: never (only Millrace's, after 7 days)"},
 		{"sse", "AES256|aws:kms|aws:kms:dsse", "server-side encryption of written objects (that of the replaced object, else the bucket's)"},

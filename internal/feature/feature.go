@@ -50,6 +50,8 @@ const (
 	DirTimes = "directory-times"
 	// JobOwners records who submitted a load job or a schedule.
 	JobOwners = "job-owners"
+	// ReadAhead turns read-ahead off for an under-store.
+	ReadAhead = "ufs-read-ahead"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -85,6 +87,7 @@ func All() []Feature {
 		},
 		{Name: DirTimes, Does: "keeps the modification times of directories in object stores"},
 		{Name: JobOwners, Does: "records who submitted a load job or a schedule"},
+		{Name: ReadAhead, Does: "turns read-ahead off for an under-store", Workers: true, Options: []string{"read_ahead"}},
 	}
 }
 

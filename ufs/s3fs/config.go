@@ -27,7 +27,7 @@ const (
 	optAccessKeyEnv    = "access_key_env"    // name of the environment variable of the access key
 	optSecretKeyEnv    = "secret_key_env"    //nolint:gosec // the option names the environment variable of the secret key
 	optSessionTokenEnv = "session_token_env" // name of the environment variable of temporary keys' token
-	optConnections     = "connections"       // idle connections kept, default 128
+	optConnections     = "connections"       // idle connections kept, default 512
 	optRequesterPays   = "requester_pays"    // for Requester Pays buckets
 	optSSECKeyFile     = "sse_c_key_file"    // file with the SSE-C key: 32 bytes, or their base64
 	optSSECKeyEnv      = "sse_c_key_env"     // name of the environment variable with its base64
@@ -44,7 +44,7 @@ const (
 
 const (
 	scheme             = "s3://"
-	defaultConnections = 128
+	defaultConnections = 512
 	maxConnections     = 1 << 16
 	defaultRegion      = "us-east-1"
 	// Our own uploads may be idle for long: that of a log, or of a file that is kept for recovery.

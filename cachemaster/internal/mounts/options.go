@@ -59,6 +59,8 @@ func applyOption(c *fsm.AddUFS, key, value string) (err error) {
 		_, err = ParseSyncInterval(value)
 	case ufs.OptionVerify:
 		return oneOf(value, ufs.VerifyOnce, ufs.VerifyAlways)
+	case ufs.OptionReadAhead:
+		return oneOf(value, ufs.ReadAheadOn, ufs.ReadAheadOff)
 	case ufs.OptionPlacement:
 		return oneOf(value, ufs.PlacementLocal, ufs.PlacementSpread)
 	case ufs.OptionWrite:

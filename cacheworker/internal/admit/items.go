@@ -6,8 +6,12 @@ import (
 	"sync"
 )
 
-// fullMounts is how many mounts may be at their limits at the same time.
-const fullMounts = 2
+const (
+	// fullMounts is how many mounts may be at their limits at the same time.
+	fullMounts = 2
+	// minItemRequests is how many requests of a large item may always be in flight.
+	minItemRequests = 4
+)
 
 // Loads admits the items of load jobs, and keeps each job to its bandwidth.
 //
@@ -15,9 +19,11 @@ const fullMounts = 2
 // to twice as much for all mounts together, so that a frozen mount leaves capacity for the
 // others. Freed capacity goes to the mount with the fewest items and, within it, to the job
 // with the fewest. A job without any may exceed its mount's limit by half, so that it need not
-// wait for another job's long items. It is safe for concurrent use.
+// wait for another job's long items. Beyond minBackground items, a mount runs only as many as
+// fill its window. It is safe for concurrent use.
 type Loads struct {
-	limit usage // of one mount
+	limit  usage // of one mount
+	window func(mount uint64) *Window
 
 	mu       sync.Mutex
 	jobs     map[string]*Job
@@ -28,6 +34,7 @@ type Loads struct {
 
 // mountItems are the items of one mount that run or wait.
 type mountItems struct {
+	window  *Window
 	running usage
 	byJob   map[*Job]int // running
 	waiting []*Item      // in the order of arrival
@@ -44,8 +51,8 @@ type Item struct {
 }
 
 // NewLoads returns a Loads that runs up to so many items and bytes for each mount.
-func NewLoads(items int, bytes int64) *Loads {
-	return &Loads{limit: usage{items, bytes}, jobs: map[string]*Job{}, mounts: map[uint64]*mountItems{}}
+func NewLoads(items int, bytes int64, window func(mount uint64) *Window) *Loads {
+	return &Loads{limit: usage{items, bytes}, window: window, jobs: map[string]*Job{}, mounts: map[uint64]*mountItems{}}
 }
 
 // Begin waits until an item of the job may run, or returns ctx's error. An item larger than
@@ -63,12 +70,14 @@ func (j *Job) Begin(ctx context.Context, mount uint64, bytes int64) (*Item, erro
 			return nil, ctx.Err()
 		}
 	}
+	window := l.window(mount)
 	l.mu.Lock()
 	m := l.mounts[mount]
 	if m == nil {
 		m = &mountItems{byJob: map[*Job]int{}}
 		l.mounts[mount] = m
 	}
+	m.window = window
 	l.arrivals++
 	item.arrival = l.arrivals
 	m.waiting = append(m.waiting, item)
@@ -81,6 +90,15 @@ func (j *Job) Begin(ctx context.Context, mount uint64, bytes int64) (*Item, erro
 		item.End()
 		return nil, ctx.Err()
 	}
+}
+
+// Requests returns how many requests the item should have in flight now: its share of the window.
+func (item *Item) Requests() int {
+	l := item.job.loads
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	m := l.mounts[item.mount]
+	return max((m.window.Background()+m.running.count-1)/m.running.count, minItemRequests)
 }
 
 // Paid says that the item will not call Job.Pay again, so that the job's next item may begin.
@@ -135,7 +153,8 @@ func (l *Loads) next() (best *mountItems, first *Item) {
 			continue
 		}
 		item := slices.MinFunc(m.waiting, func(a, b *Item) int { return m.byJob[a.job] - m.byJob[b.job] })
-		limit := l.limit
+		requests := int(min(max(item.bytes/busyRequest, 1), minItemRequests))
+		limit := usage{min(l.limit.count, max(m.window.Size()/requests, minBackground)), l.limit.bytes}
 		if m.byJob[item.job] == 0 { // the other mounts keep half of their capacity
 			limit = usage{limit.count + limit.count/2, limit.bytes + limit.bytes/2}
 		}

@@ -53,11 +53,13 @@ func (u *gateUser) want(what string, names ...string) {
 	u.began = nil
 }
 
+func newWindow(uint64) *Window { return &Window{} }
+
 func gateTest(t *testing.T, items int, bytes int64, f func(ctx context.Context, u *gateUser)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		g := NewLoads(items, bytes)
+		g := NewLoads(items, bytes, newWindow)
 		u := &gateUser{t: t, g: g, ends: map[string]func(){}}
 		f(ctx, u)
 		cancel()
@@ -144,7 +146,7 @@ func TestLoadGateSharesAmongJobs(t *testing.T) {
 func TestPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const mib = 1 << 20
-		loads := NewLoads(1, 1)
+		loads := NewLoads(1, 1, newWindow)
 		p := loads.Join("J", mib)
 		takes := func(n int64, want time.Duration) {
 			t.Helper()

@@ -19,12 +19,16 @@ const (
 type SharedPriority struct {
 	value  atomic.Int32
 	raised chan struct{} // closed when a reader joins background work; nil if it never was such
+	urgent chan struct{} // closed when a reader waits; nil if one always has
 }
 
 // NewSharedPriority returns a priority that starts at p.
 func NewSharedPriority(p Priority) *SharedPriority {
 	s := &SharedPriority{}
 	s.value.Store(int32(p))
+	if p > Read {
+		s.urgent = make(chan struct{})
+	}
 	if p >= Load {
 		s.raised = make(chan struct{})
 	}
@@ -40,8 +44,14 @@ func (s *SharedPriority) Background() bool { return s.Current() >= Load }
 // Raise makes the priority at least as high as p.
 func (s *SharedPriority) Raise(p Priority) {
 	for old := s.Current(); old > p; old = s.Current() {
-		if s.value.CompareAndSwap(int32(old), int32(p)) && old >= Load && p < Load {
+		if !s.value.CompareAndSwap(int32(old), int32(p)) {
+			continue
+		}
+		if old >= Load && p < Load {
 			close(s.raised)
+		}
+		if p == Read {
+			close(s.urgent)
 		}
 	}
 }

@@ -12,6 +12,9 @@ const (
 	// shareOfFree is how many times the free bytes one Share may hold, which gives a Share
 	// that is alone 3/4 of the semaphore.
 	shareOfFree = 3
+	// While there are readers, loads get a part of the window: of at least busyWindow requests,
+	// each of busyRequest bytes.
+	busyWindow, busyRequest = 64, 4 << 20
 	// readerLinger is for how long after a read loads stay throttled.
 	readerLinger = 500 * time.Millisecond
 	// maxYield bounds how long a response lies unread between two pages, since servers
@@ -28,6 +31,11 @@ type usage struct {
 func (u usage) plus(bytes int64) usage  { return usage{u.count + 1, u.bytes + bytes} }
 func (u usage) minus(bytes int64) usage { return usage{u.count - 1, u.bytes - bytes} }
 
+// within reports whether u keeps to a limit, which always allows one.
+func (u usage) within(limit usage) bool {
+	return u.count <= 1 || u.count <= limit.count && u.bytes <= limit.bytes
+}
+
 // Semaphore is a priority semaphore over the requests and bytes in flight to all origins.
 // Waiters are admitted by priority, and equals in the order of their arrival.
 //
@@ -37,14 +45,15 @@ func (u usage) minus(bytes int64) usage { return usage{u.count - 1, u.bytes - by
 // request, even beyond the limit. A waiter that does not fit blocks those behind it in its own
 // Share, so that small requests cannot starve large ones, and no others.
 //
-// A request of a load also needs one of its Share's load slots, so that readers need not queue
-// at all. The slots cover 7/8 of a Share while loads are alone, and 1/8 while there are readers
-// of any mount, since all use the same link and disks. There is always one slot, so that loads
-// finish. A request that a reader joins needs none.
+// Read-ahead is limited to the Share's window. A request of a load needs one of its Share's load
+// slots, so that readers need not queue at all. The slots cover the window, up to 7/8 of a Share,
+// while loads are alone, and 1/8 while there are readers of any mount, since all use the same link
+// and disks. There is always one slot, so that loads finish. A request that a reader joins needs
+// none.
 type Semaphore struct {
-	size                 int64
-	maxRequests          int   // of one Share
-	idleLoads, busyLoads usage // the load slots of one Share, without and with readers
+	size        int64
+	maxRequests int   // of one Share
+	maxLoads    usage // the load slots of one Share
 
 	created   time.Time
 	busyUntil atomic.Int64 // a time.Duration since created
@@ -58,10 +67,16 @@ type Semaphore struct {
 // Share is the part of one Semaphore that one under-store mount, or all peers together, hold.
 // The zero value is ready to use.
 type Share struct {
-	// All fields are guarded by the Semaphore's lock.
+	Window Window
+
+	// Guarded by the Semaphore's lock.
 	inFlight, slots    usage
+	ahead              int    // requests in flight that began as read-ahead
 	blocked, throttled uint64 // the last round in which a waiter found no bytes, or no slot
 }
+
+// fitsAhead reports whether the window has room for more read-ahead.
+func (s *Share) fitsAhead() bool { return s.ahead < s.Window.Background() }
 
 // Permit is the right to have one request in flight.
 type Permit struct {
@@ -74,6 +89,9 @@ type Permit struct {
 	ready             chan struct{} // closed when it leaves the queue; nil outside of it
 	rank              Priority      // its priority during one round
 	hasBytes, hasSlot bool
+	ahead             bool // it counts in share.ahead
+	began             time.Time
+	among             int // how many requests of the Share were in flight then; 0 after a pause
 }
 
 // NewSemaphore returns a semaphore of size bytes, with up to maxRequests for each Share.
@@ -81,8 +99,7 @@ func NewSemaphore(size int64, maxRequests int) *Semaphore {
 	ofShare := size / (shareOfFree + 1) * shareOfFree
 	return &Semaphore{
 		size: size, free: size, maxRequests: maxRequests, created: time.Now(),
-		idleLoads: usage{maxRequests - max(maxRequests/8, 1), ofShare - ofShare/8},
-		busyLoads: usage{maxRequests / 8, size / 16},
+		maxLoads: usage{maxRequests - max(maxRequests/8, 1), ofShare - ofShare/8},
 	}
 }
 
@@ -122,15 +139,22 @@ func (p *Permit) Yield(ctx context.Context) {
 		return // it never had a slot
 	}
 	s.mu.Lock()
-	if p.hasSlot && !s.slotsFit(p.share.slots) {
+	if p.hasSlot && !p.share.slots.within(s.loadSlots(p.share)) {
 		p.share.slots, p.hasSlot = p.share.slots.minus(p.bytes), false
-		p.ready = make(chan struct{})
+		p.ready, p.among = make(chan struct{}), 0
 		s.waiters = slices.Insert(s.waiters, 0, p)
 	}
 	queued := p.ready != nil
 	s.mu.Unlock()
 	if queued {
 		p.wait(ctx, maxYield)
+	}
+}
+
+// Succeeded says that the response has arrived whole, so that its duration counts for the window.
+func (p *Permit) Succeeded() {
+	if p.among > 0 {
+		p.share.Window.observe(p.bytes, time.Since(p.began), p.among)
 	}
 }
 
@@ -145,6 +169,9 @@ func (p *Permit) Release() {
 	if p.hasSlot {
 		p.share.slots = p.share.slots.minus(p.bytes)
 	}
+	if p.ahead {
+		p.share.ahead--
+	}
 	if p.hasBytes {
 		p.share.inFlight = p.share.inFlight.minus(p.bytes)
 		s.free += p.bytes
@@ -152,18 +179,20 @@ func (p *Permit) Release() {
 	s.admit()
 }
 
-// wait reports whether p has left the queue. It gives up when ctx ends and, for background
-// work, after timeout or when a reader joins.
+// wait reports whether p has left the queue. It gives up when ctx ends, when a reader joins and,
+// for background work, after timeout.
 func (p *Permit) wait(ctx context.Context, timeout time.Duration) bool {
-	background := p.priority.Background()
+	priority := p.priority.Current()
 	ready := p.poll()
 	if ready == nil {
 		return true
 	}
 	var raised <-chan struct{}
 	var expired <-chan time.Time
-	if background {
+	if priority >= Load {
 		raised, expired = p.priority.raised, time.After(timeout)
+	} else if priority == ReadAhead {
+		raised = p.priority.urgent
 	}
 	select {
 	case <-ready:
@@ -201,13 +230,16 @@ func (s *Semaphore) admit() {
 	s.waiters = slices.DeleteFunc(s.waiters, func(p *Permit) bool { return p.ready == nil })
 }
 
-// takeSlot reports whether p has a load slot now, or needs none.
+// takeSlot reports whether p has a load slot now or, as read-ahead, fits the window.
 func (s *Semaphore) takeSlot(p *Permit) bool {
+	if p.rank == ReadAhead && !p.hasBytes {
+		return p.share.fitsAhead()
+	}
 	if p.rank != Load || p.hasSlot {
 		return true
 	}
 	slots := p.share.slots.plus(p.bytes)
-	if p.share.throttled == s.round || !s.slotsFit(slots) {
+	if p.share.throttled == s.round || !slots.within(s.loadSlots(p.share)) || slots.count > p.share.Window.Background() {
 		p.share.throttled = s.round
 		return false
 	}
@@ -215,13 +247,13 @@ func (s *Semaphore) takeSlot(p *Permit) bool {
 	return true
 }
 
-// slotsFit reports whether the loads of one Share may have u in flight now.
-func (s *Semaphore) slotsFit(u usage) bool {
-	limit := s.idleLoads
-	if int64(time.Since(s.created)) < s.busyUntil.Load() {
-		limit = s.busyLoads
+// loadSlots returns what the loads of a Share may have in flight now, for the sake of readers.
+func (s *Semaphore) loadSlots(share *Share) usage {
+	if int64(time.Since(s.created)) >= s.busyUntil.Load() {
+		return s.maxLoads
 	}
-	return u.count <= 1 || u.count <= limit.count && u.bytes <= limit.bytes
+	window := max(share.Window.Size(), busyWindow)
+	return usage{min(window, s.maxRequests) / 8, min(int64(window)*busyRequest, s.size) / 16}
 }
 
 // takeBytes reports whether p counts as in flight now.
@@ -235,16 +267,21 @@ func (s *Semaphore) takeBytes(p *Permit) bool {
 		return false
 	}
 	p.share.inFlight, s.free, p.hasBytes = u, free, true
+	p.began, p.among = time.Now(), u.count
+	if p.ahead = p.rank == ReadAhead; p.ahead {
+		p.share.ahead++
+	}
 	return true
 }
 
 // Queued returns how many requests the limits on requests and bytes hold back. Loads that
-// wait for a slot do not count.
+// wait for a slot and read-ahead that waits for the window do not count.
 func (s *Semaphore) Queued() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.waiters {
-		if !p.hasBytes && (p.hasSlot || p.priority.Current() != Load) {
+		rank := p.priority.Current()
+		if !p.hasBytes && (p.hasSlot || rank != Load) && (rank != ReadAhead || p.share.fitsAhead()) {
 			n++
 		}
 	}

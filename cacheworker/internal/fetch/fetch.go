@@ -14,6 +14,7 @@
 package fetch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -82,15 +83,14 @@ type Pages struct {
 	Handle     *tier.Handle // pins them
 	First, End int64
 	Priority   admit.Priority
-	// ForReader counts the bytes as fetched for a reader whatever the priority: clients open
-	// files ahead at the priority of a load.
-	ForReader bool
+	// RequestSize is the most bytes of one fetch, if that is to be less than usual.
+	RequestSize int64
 }
 
 // Ensure returns when the first of the pages is present. It joins that page's fetch, or starts
 // one that also brings the missing pages behind it.
 func (f *Fetcher) Ensure(ctx context.Context, want Pages) error {
-	fl, err := f.join(ctx, want)
+	fl, _, err := f.join(ctx, want)
 	if fl == nil {
 		return err
 	}
@@ -104,48 +104,51 @@ func (f *Fetcher) Ensure(ctx context.Context, want Pages) error {
 }
 
 // Start begins fetches for the pages that are neither present nor in flight, and raises the
-// priority of those in flight. It does not wait.
-func (f *Fetcher) Start(ctx context.Context, want Pages) error {
+// priority of those in flight. It does not wait, and returns the bytes of the new fetches.
+func (f *Fetcher) Start(ctx context.Context, want Pages) (started int64, err error) {
 	for want.First < want.End {
 		if want.Handle.Has(want.First) {
 			want.First++
 			continue
 		}
-		fl, err := f.join(ctx, want)
+		fl, isNew, err := f.join(ctx, want)
 		if err != nil {
-			return err
+			return started, err
+		}
+		if isNew {
+			started += fl.req.Extent.Length
 		}
 		if fl != nil {
 			want.First = max(want.First+1, fl.end)
 		}
 	}
-	return nil
+	return started, nil
 }
 
 // join returns the fetch that brings the first of the pages, or nil if that is present. A new
 // fetch covers the run of missing pages that begins there, up to the size of one request.
-func (f *Fetcher) join(ctx context.Context, want Pages) (*inFlight, error) {
+func (f *Fetcher) join(ctx context.Context, want Pages) (_ *inFlight, isNew bool, _ error) {
 	t, h, page := want.Ticket, want.Handle, want.First
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.stopped {
-		return nil, ErrStopping
+		return nil, false, ErrStopping
 	}
 	// A fetch leaves the list only after its pages are in the tier, and h pins them. So while
 	// the lock is held, a page that is in neither is missing.
-	end := min(want.End, page+f.RequestPages())
+	end := min(want.End, page+cmp.Or(want.RequestSize/block.PageSize, f.RequestPages()))
 	for _, fl := range f.fetches[t.FileID] {
 		switch {
 		case fl.bypass != nil:
 		case fl.first <= page && page < fl.end:
 			fl.join(ctx, want.Priority)
-			return fl, nil
+			return fl, false, nil
 		case fl.first > page:
 			end = min(end, fl.first)
 		}
 	}
 	if h.Has(page) {
-		return nil, nil //nolint:nilnil // no fetch is needed
+		return nil, false, nil
 	}
 	for p := page + 1; p < end; p++ {
 		if h.Has(p) {
@@ -155,12 +158,12 @@ func (f *Fetcher) join(ctx context.Context, want Pages) (*inFlight, error) {
 	space, end := f.spaceAt(t.FileID, page, end)
 	fl := newInFlight(t, t.Geometry().PagesExtent(page, end), want.Priority)
 	fl.space = space
-	fl.req.Replica, fl.req.ForReader = h.Replica(), want.ForReader
+	fl.req.Replica = h.Replica()
 	fl.req.OwnerFirst = space != nil && space.ownerFirst
 	fl.req.Untrusted = space == nil // a master has named the version of a load
 	fl.join(ctx, want.Priority)
 	f.launch(ctx, fl, f.fill)
-	return fl, nil
+	return fl, true, nil
 }
 
 // launch lists a new fetch and runs read for it. The fetch outlives ctx. mu is held.

@@ -84,9 +84,9 @@ func newFetcher(t *testing.T, origins ...origin.Origin) (*Fetcher, Pages) {
 func TestCallersShareOneFetchFromSeveralOrigins(t *testing.T) {
 	first, second := &pageOrigin{end: 1, hold: make(chan struct{})}, &pageOrigin{end: filePages}
 	f, want := newFetcher(t, first, second)
-	load := f.Start(t.Context(), want)
+	_, load := f.Start(t.Context(), want)
 	want.First, want.Priority = filePages-1, admit.Read
-	read := f.Start(t.Context(), want)
+	_, read := f.Start(t.Context(), want)
 	got := f.InFlight(want.Ticket.FileID)
 	close(first.hold)
 	if !slices.Equal(got, []Info{{Priority: admit.Read}}) {
@@ -103,7 +103,7 @@ func TestCallersShareOneFetchFromSeveralOrigins(t *testing.T) {
 func TestFailedFetchLeavesThePagesBefore(t *testing.T) {
 	o := &pageOrigin{end: 2, err: errs.Stale}
 	f, want := newFetcher(t, o)
-	if err := f.Start(t.Context(), want); err != nil {
+	if _, err := f.Start(t.Context(), want); err != nil {
 		t.Fatal(err)
 	}
 	want.First = 2

@@ -36,8 +36,10 @@ type Config struct {
 	Source  origin.Origin // what pages are verified against; no cache
 	// Accept checks a ticket, and returns when the tier knows the rules for its mount.
 	Accept func(context.Context, *block.Ticket) error
+	// Window returns the window of a mount's requests.
+	Window func(mount uint64) *admit.Window
 
-	Concurrency int   // items of one mount that run at a time
+	Concurrency int   // items of one mount that may run at a time
 	Capacity    int64 // of the largest cache directory
 }
 
@@ -50,7 +52,7 @@ type Loader struct {
 
 // New returns a loader that is ready to use.
 func New(cfg Config) *Loader {
-	return &Loader{cfg: cfg, loads: admit.NewLoads(cfg.Concurrency, max(cfg.Capacity/cacheShare, 1)), claims: newClaims(cfg.Tier)}
+	return &Loader{cfg: cfg, loads: admit.NewLoads(cfg.Concurrency, max(cfg.Capacity/cacheShare, 1), cfg.Window), claims: newClaims(cfg.Tier)}
 }
 
 // Load loads one extent that belongs to no job. It returns how many bytes it fetched, and how

@@ -14,9 +14,6 @@ import (
 	"millrace/tier"
 )
 
-// piecesInFlight is how many requests of one item are in flight at a time.
-const piecesInFlight = 4
-
 // task loads the items of one task. It implements loadjob.Loader.
 type task struct {
 	*Config
@@ -130,12 +127,11 @@ func (k *task) fill(ctx context.Context, t *block.Ticket, e block.Extent) (loade
 	}
 	space := k.Fetcher.ShareSpace(t, pages, k.claim, reserved, k.copies[t])
 	defer k.Fetcher.ReleaseSpace(space)
-	return k.fetchAll(ctx, t, e, item.Paid)
+	return k.fetchAll(ctx, t, e, item)
 }
 
-// fetchAll fetches the pages of e, a few requests at a time. It calls paid when the last
-// request has started.
-func (k *task) fetchAll(ctx context.Context, t *block.Ticket, e block.Extent, paid func()) (loaded, cached int64, err error) {
+// fetchAll fetches the pages of e, as many requests at a time as the item may have.
+func (k *task) fetchAll(ctx context.Context, t *block.Ticket, e block.Extent, item *admit.Item) (loaded, cached int64, err error) {
 	request := k.Fetcher.RequestPages() * block.PageSize
 	var ahead []piece
 	defer func() {
@@ -144,7 +140,7 @@ func (k *task) fetchAll(ctx context.Context, t *block.Ticket, e block.Extent, pa
 		}
 	}()
 	for rest := e.Intersect(t.Geometry().Whole()); !rest.IsEmpty() || len(ahead) > 0; {
-		if !rest.IsEmpty() && len(ahead) < piecesInFlight {
+		if !rest.IsEmpty() && len(ahead) < item.Requests() {
 			length := min(rest.Length, request-rest.Offset%request, k.job.Step(request))
 			p, err := k.begin(ctx, t, block.Extent{Offset: rest.Offset, Length: length})
 			if err != nil {
@@ -152,7 +148,7 @@ func (k *task) fetchAll(ctx context.Context, t *block.Ticket, e block.Extent, pa
 			}
 			ahead = append(ahead, p)
 			if rest = (block.Extent{Offset: rest.Offset + length, Length: rest.Length - length}); rest.IsEmpty() {
-				paid()
+				item.Paid()
 			}
 			continue
 		}
@@ -200,7 +196,7 @@ func (k *task) begin(ctx context.Context, t *block.Ticket, e block.Extent) (piec
 	}
 	if p.missing > 0 {
 		if err = k.job.Pay(ctx, p.missing); err == nil {
-			err = k.Fetcher.Start(ctx, fetch.Pages{Ticket: t, Handle: h, First: p.first, End: p.end, Priority: admit.Load})
+			_, err = k.Fetcher.Start(ctx, fetch.Pages{Ticket: t, Handle: h, First: p.first, End: p.end, Priority: admit.Load})
 		}
 		if err != nil {
 			h.Release()

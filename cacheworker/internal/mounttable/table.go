@@ -37,7 +37,8 @@ type Config struct {
 	DataDir     string
 	Registry    ufs.Registry
 	Observer    ufs.Observer
-	Watch       *ufs.Watch // is told of the under-stores' errors; may be nil
+	Throttled   func(mount uint64) // is told when an under-store asks for fewer requests; needed with an Observer
+	Watch       *ufs.Watch         // is told of the under-stores' errors; may be nil
 	Cache       Cache
 	KeepUnbound time.Duration // how long the pages of a removed mount stay
 	Log         *slog.Logger
@@ -65,6 +66,16 @@ type Mount struct {
 	users   sync.WaitGroup // of the store; Add only under the table's lock while the mount is in it
 	removed bool
 }
+
+// observer is a ufs.ThrottleObserver.
+type observer struct {
+	ufs.Observer
+
+	throttled func()
+}
+
+// Throttled implements ufs.ThrottleObserver.
+func (o observer) Throttled() { o.throttled() }
 
 // Open returns the table that the last run left in the data directory.
 func Open(cfg Config) (*Table, error) {
@@ -136,6 +147,21 @@ func (t *Table) Spec(id uint64) *api.UFSMount {
 // Verifies reports whether all reads from a mount are to be checked.
 func (t *Table) Verifies(id uint64) bool {
 	return t.Spec(id).GetOptions()[ufs.OptionVerify] == ufs.VerifyAlways
+}
+
+// ReadsAhead reports whether bytes of a mount may be fetched before a reader asks for them.
+func (t *Table) ReadsAhead(id uint64) bool {
+	return t.Spec(id).GetOptions()[ufs.OptionReadAhead] != ufs.ReadAheadOff
+}
+
+// Window returns the window of a mount's requests; an empty one if the mount is not known.
+func (t *Table) Window(id uint64) *admit.Window {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if m := t.mounts[id]; m != nil {
+		return &m.Share.Window
+	}
+	return &admit.Window{}
 }
 
 // Apply adopts and saves a newer table, and retires the mounts that it removes or changes.
@@ -255,7 +281,14 @@ func (t *Table) Use(ctx context.Context, id uint64) (m *Mount, release func(), e
 	}
 	if m.Store == nil {
 		// The store outlives the request that opens it.
-		store, err := t.cfg.Registry.Open(context.WithoutCancel(ctx), ufs.Config{URI: uri, Options: options, Observer: t.cfg.Observer})
+		cfg := ufs.Config{URI: uri, Options: options}
+		if t.cfg.Observer != nil {
+			cfg.Observer = observer{t.cfg.Observer, func() {
+				m.Share.Window.Throttled()
+				t.cfg.Throttled(id)
+			}}
+		}
+		store, err := t.cfg.Registry.Open(context.WithoutCancel(ctx), cfg)
 		if err != nil {
 			t.cfg.Watch.Failed(id, err)
 			m.users.Done()

@@ -47,8 +47,6 @@ type Request struct {
 	OwnerFirst bool
 	// Untrusted is set if the bytes will be cached on the word of a client's ticket.
 	Untrusted bool
-	// ForReader counts the bytes as fetched for a reader even at a background priority.
-	ForReader bool
 }
 
 // Skip returns the request without its first n bytes.

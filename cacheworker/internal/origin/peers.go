@@ -61,6 +61,9 @@ func NewPeers(cfg PeersConfig) *Peers {
 // Close closes all connections.
 func (p *Peers) Close() { p.conns.close() }
 
+// Window returns the window of all peers together.
+func (p *Peers) Window() *admit.Window { return &p.share.Window }
+
 // Breaker returns the circuit breaker of a peer that was asked before, or nil.
 func (p *Peers) Breaker(id block.WorkerID) *breaker.Breaker {
 	if x := p.conns.lookup(id); x != nil {
@@ -116,7 +119,9 @@ func (p *Peers) readFrom(ctx context.Context, from *api.Holder, through bool, re
 	}
 	defer permit.Release()
 	r := peerRead{peers: p, from: from, through: through, req: req}
-	n, err = r.copyTo(ctx, w)
+	if n, err = r.copyTo(ctx, w); err == nil {
+		permit.Succeeded()
+	}
 	return n, err != nil && r.writeErr == nil && ctx.Err() == nil && errs.KindOf(err) != errs.Timeout // one timeout is enough
 }
 

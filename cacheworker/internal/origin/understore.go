@@ -132,11 +132,8 @@ func (u *UnderStore) receive(ctx context.Context, store ufs.Store, req Request, 
 		if err := ReadFull(body, data, page == end-1); err != nil {
 			return n, true, err
 		}
-		reading := !req.Priority.Background()
-		if reading {
+		if !req.Priority.Background() {
 			u.cfg.Semaphore.NoteReader()
-		}
-		if reading || req.ForReader {
 			u.cfg.Counters.UFSBytesForReads.Add(part.Length)
 		}
 		if err := w.Write(part.Offset, data); err != nil {
@@ -144,6 +141,7 @@ func (u *UnderStore) receive(ctx context.Context, store ufs.Store, req Request, 
 		}
 		n += part.Length
 	}
+	permit.Succeeded()
 	return n, false, nil
 }
 

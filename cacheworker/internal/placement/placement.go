@@ -80,6 +80,27 @@ func (v *View) Owner(t *block.Ticket, off int64) block.WorkerID {
 	return owners[0]
 }
 
+// Spreads reports whether the blocks of the ticket's file have different owners.
+func (v *View) Spreads(t *block.Ticket) bool {
+	p := v.current.Load()
+	return p != nil && len(p.Workers) > 1 && !p.PlacesWhole(t.Length)
+}
+
+// maxGap bounds the blocks that NextOwned looks at.
+const maxGap = 256
+
+// NextOwned returns where the first block that this worker owns begins, at or after the start of
+// a block. It returns off if there is none nearby.
+func (v *View) NextOwned(t *block.Ticket, off int64) int64 {
+	step := t.Geometry().BlockSize
+	for next := off; v.Spreads(t) && next < min(t.Length, off+maxGap*step); next += step {
+		if v.Owner(t, next) == v.self {
+			return next
+		}
+	}
+	return off
+}
+
 // AsReplica reports whether what a request brings is to be kept as a replica:
 // the client wants it here, and another worker owns it.
 func (v *View) AsReplica(t *block.Ticket, req blockio.ReadRequest) bool {

@@ -1,0 +1,116 @@
+// Package readahead decides what a worker fetches ahead of sequential readers, and counts how
+// much of that they use. It fetches nothing itself.
+//
+// A reader's window begins small, and grows with what it has read. It passes 16 MiB only while
+// the reader has to wait, and as far as more concurrent requests help.
+//
+// Invariants:
+//   - What is fetched ahead of a reader and never read is at most twice what it has read,
+//     rounded up to a page.
+//   - Nothing is fetched ahead of a random reader.
+package readahead
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"millrace/block"
+)
+
+const (
+	// baseWindow is the window of a reader that never waits, and the least share of each of many.
+	baseWindow = 16 << 20
+	// censusPeriod is for how long a reader counts as active after its last read-ahead, at least.
+	censusPeriod = 2 * time.Second
+	// maxPrefetched bounds the whole files that are remembered until somebody uses them.
+	maxPrefetched = 1 << 14
+)
+
+// Config bounds read-ahead, in bytes.
+type Config struct {
+	Max         int64 // of one reader's window; 0 turns read-ahead off
+	Budget      int64 // of the windows beyond baseWindow together, and of each one
+	RequestSize int64
+}
+
+// Tracker follows the readers of all open files. It is safe for concurrent use.
+type Tracker struct {
+	// Fetched counts the bytes that were fetched ahead, and Used those that readers came for.
+	Fetched, Used atomic.Int64
+
+	cfg        Config
+	prefetched *lru.Cache[block.FileID, int64] // lengths
+
+	mu           sync.Mutex
+	files        map[block.FileID]*File
+	period       time.Time // when the current census began
+	active, last int       // readers in this census, and in the one before
+}
+
+// New returns a tracker without files.
+func New(cfg Config) *Tracker {
+	t := &Tracker{cfg: cfg, files: make(map[block.FileID]*File)}
+	t.prefetched, _ = lru.New[block.FileID, int64](maxPrefetched) // fails only for a size below one
+	return t
+}
+
+// Open returns the readers of a file; Close must follow. All who have the file open share
+// them, since one reader's requests may come over several connections.
+func (t *Tracker) Open(id block.FileID, geo block.Geometry) *File {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	f := t.files[id]
+	if f == nil {
+		f = &File{tracker: t, id: id, geo: geo}
+		t.files[id] = f
+	}
+	f.users++
+	return f
+}
+
+// Close ends one use of the file.
+func (f *File) Close() {
+	t := f.tracker
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if f.users--; f.users == 0 {
+		delete(t.files, f.id)
+	}
+}
+
+// Prefetched counts a whole file that is fetched before anybody has opened it.
+func (t *Tracker) Prefetched(id block.FileID, length int64) {
+	if known, _ := t.prefetched.ContainsOrAdd(id, length); !known {
+		t.Fetched.Add(length)
+	}
+}
+
+// Touched says that a program has used a file, which may have been prefetched.
+func (t *Tracker) Touched(id block.FileID) {
+	if length, ok := t.prefetched.Peek(id); ok && t.prefetched.Remove(id) {
+		t.Used.Add(length)
+	}
+}
+
+// limit returns the largest window of a reader whose origin is worth so many concurrent
+// requests, with extra bytes if the budget has them. It counts the reader as active.
+func (t *Tracker) limit(s *stream, requests int, extra int64) int64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if age := time.Since(t.period); age >= censusPeriod {
+		t.period, t.last, t.active = time.Now(), t.active, 0
+		if age >= 2*censusPeriod {
+			t.last = 0
+		}
+	}
+	if !s.counted.Equal(t.period) {
+		s.counted = t.period
+		t.active++
+	}
+	readers := int64(max(t.active, t.last))
+	limit := min(int64(requests)*t.cfg.RequestSize/readers+extra, t.cfg.Budget/readers)
+	return max(limit, min(baseWindow, t.cfg.Budget))
+}
