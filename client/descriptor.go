@@ -175,7 +175,13 @@ func (c *Client) Descriptors(ctx context.Context, entries []*Entry) []*Descripto
 // be opened soon, as far as workers of this host have them and the limit allows. Files of at
 // most a page are fetched, as by FillDescriptor. It is a hint, and reports no errors.
 func (c *Client) PrepareDescriptors(entries []*Entry) {
-	c.tasks.try(func(ctx context.Context) { c.local.Prepare(ctx, c.remotes(entries)) })
+	c.tasks.try(func(ctx context.Context) { c.local.Prepare(ctx, c.remotes(entries), blockio.PriorityLoad) })
+}
+
+// PrepareIfRoom is PrepareDescriptors for files that may be opened some time: they are fetched
+// only while the cache has free space.
+func (c *Client) PrepareIfRoom(entries []*Entry) {
+	c.tasks.try(func(ctx context.Context) { c.local.Prepare(ctx, c.remotes(entries), blockio.PriorityRepair) })
 }
 
 // PrepareCached is PrepareDescriptors for files that are less likely to be opened: nothing

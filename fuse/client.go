@@ -50,6 +50,9 @@ var _ Changer = sdk{}
 // passedCounter is a Client that also counts the lengths of files that are passed through.
 type passedCounter interface{ CountPassed(length int64) }
 
+// speculator is a Client that can also fetch files while the cache has free space.
+type speculator interface{ PrepareIfRoom(entries []*client.Entry) }
+
 // File is one version of an open file.
 type File interface {
 	// ReadAtContext fills p from off; it is short only with an error, which

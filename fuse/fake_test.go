@@ -60,6 +60,7 @@ type fakeClient struct {
 	silent         bool   // nor an answer
 	prepared       []string
 	preparedCached []string
+	preparedIfRoom []string
 }
 
 var born = time.Date(2020, 2, 29, 12, 0, 0, 0, time.UTC)
@@ -215,6 +216,14 @@ func (f *fakeClient) PrepareCached(entries []*client.Entry) {
 	defer f.mu.Unlock()
 	for _, e := range entries {
 		f.preparedCached = append(f.preparedCached, e.Path)
+	}
+}
+
+func (f *fakeClient) PrepareIfRoom(entries []*client.Entry) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, e := range entries {
+		f.preparedIfRoom = append(f.preparedIfRoom, e.Path)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"millrace/block"
 	"millrace/client"
 	"millrace/fuse/internal/namecache"
 )
@@ -19,131 +20,186 @@ const (
 	aheadSlack = 8
 	// aheadLeast and aheadMost bound the files that are prepared at once.
 	aheadLeast, aheadMost = 8, 64
+	// aheadWaste is how many bytes may be fetched in vain for each one that was opened.
+	aheadWaste = 2
 	// sweepMost is how many files are prepared at most for each one of a directory
 	// that is opened in any order, a batch of sweepLeast or more at a time. One that
 	// is prepared in vain costs a tenth of an open.
 	sweepMost, sweepLeast = 6, 8
+	// slowOpen is how long an open must have waited for fetching others to be worth it.
+	slowOpen = 10 * time.Millisecond
 	// maxRuns bounds the directories that are followed.
 	maxRuns = 4096
 )
 
 // openAhead has the client get the local files ready that are likely to be
 // opened next, since a directory is opened in order. Many of them at once cost
-// a fraction of what each costs by itself. It hears of opens whose local file was
-// not used before.
+// a fraction of what each costs by itself, and small ones are fetched in parallel.
+// It hears of opens whose local file was not used before.
 //
 // Data loaders read all files of a directory in any order. So when several of it
 // were opened, others that are cached are prepared too, a few for each open:
-// who reads a sample pays little for them, who reads all is soon ahead.
+// who reads a sample pays little for them, who reads all is soon ahead. If such
+// an open had to wait for the under-store, others are also fetched.
+//
+// Every fetch is paid from the directory's credit, which opens earn.
 type openAhead struct {
 	client  Client
 	entries *namecache.Cache
 
-	mu   sync.Mutex
-	runs map[string]*openRun // by directory
+	mu      sync.Mutex
+	dirs    map[string]*openDir
+	carried int64 // the credit of the last directory that was opened in order to its end
 }
 
-// openRun is how a directory is opened, by places in its listing.
+// openDir is how a directory is opened, by places in its listing.
+type openDir struct {
+	run    openRun
+	credit int64 // bytes that may be fetched ahead
+
+	opens   int // in any order
+	swept   int // the place behind the cached files that were prepared for them
+	fetched int // the place behind the files that were fetched for them
+}
+
+// openRun is a run of opens in order.
 type openRun struct {
-	length int // opens in order
-	next   int // the place behind what was opened or prepared
-	size   int // of what was prepared last
-
-	opens int // in any order
-	swept int // the place behind what was prepared for them
+	length      int // opens
+	first, next int // the places that were prepared; next is also behind those that were opened
+	size        int // of what was prepared last
 }
+
+// prepared are the files that an open makes worth preparing.
+type prepared struct{ next, cached, ifRoom []*client.Entry }
 
 func newOpenAhead(c Client, entries *namecache.Cache) *openAhead {
-	return &openAhead{client: c, entries: entries, runs: make(map[string]*openRun)}
+	return &openAhead{client: c, entries: entries, dirs: make(map[string]*openDir)}
 }
 
-// note tells of an open.
-func (a *openAhead) note(p string) {
+// note tells of an open that waited so long for its local file.
+func (a *openAhead) note(p string, waited time.Duration) {
 	dir := path.Dir(p)
 	paths := a.entries.Names(dir)
 	place, ok := slices.BinarySearch(paths, p)
 	if !ok { // there is no listing, or it is older or in another order
 		return
 	}
-	if from, end := a.follow(dir, place); from < end {
-		if list := a.known(paths, from, end); len(list) > 0 {
-			a.client.PrepareDescriptors(list)
-		}
-		return
+	files := a.plan(dir, paths, place, waited >= slowOpen)
+	if len(files.next) > 0 {
+		a.client.PrepareDescriptors(files.next)
 	}
-	if from, end := a.sweep(dir, len(paths)); from < end {
-		if list := a.known(paths, from, end); len(list) > 0 {
-			a.client.PrepareCached(list)
-		}
+	if len(files.cached) > 0 {
+		a.client.PrepareCached(files.cached)
+	}
+	if c, ok := a.client.(speculator); ok && len(files.ifRoom) > 0 {
+		c.PrepareIfRoom(files.ifRoom)
 	}
 }
 
-// known returns the files at those places of a listing whose tickets can be used.
-func (a *openAhead) known(paths []string, from, end int) []*client.Entry {
-	end = min(end, len(paths))
-	if from >= end {
-		return nil
+// plan enters the open of one place of a directory.
+func (a *openAhead) plan(dir string, paths []string, place int, slow bool) (files prepared) {
+	size := fetchCost(a.entries.Openable(paths[place], time.Now()))
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	d := a.dir(dir, place)
+	d.credit += aheadWaste * size
+	if place < d.fetched || d.run.size > 0 && place >= d.run.first && place < d.run.next {
+		d.credit += size // it was not fetched in vain
 	}
-	now := time.Now()
-	list := make([]*client.Entry, 0, end-from)
-	for _, p := range paths[from:end] {
-		if e := a.entries.Openable(p, now); e != nil {
-			list = append(list, e)
+	if n := d.run.follow(place); n > 0 {
+		files.next, d.run.next = a.pick(paths, d.run.next, d.run.next+n, &d.credit)
+	}
+	if d.run.length >= aheadRun && place == len(paths)-1 {
+		a.carried, d.credit = d.credit, 0
+	}
+	if len(files.next) > 0 {
+		return files
+	}
+	from, end := d.sweep(len(paths))
+	files.cached, _ = a.pick(paths, from, end, nil)
+	if slow && d.opens >= aheadRun && d.run.length < aheadRun {
+		files.ifRoom, d.fetched = a.pick(paths, d.fetched, d.fetched+aheadMost, &d.credit)
+	}
+	return files
+}
+
+// dir returns the state of a directory of which place is opened. A reader that has gone through
+// another in order, and begins this one at its start, is taken to go on. The lock is held.
+func (a *openAhead) dir(name string, place int) *openDir {
+	d := a.dirs[name]
+	if d != nil {
+		return d
+	}
+	if len(a.dirs) >= maxRuns {
+		for other := range a.dirs { // any
+			delete(a.dirs, other)
+			break
 		}
 	}
-	return list
+	d = &openDir{}
+	if place == 0 && a.carried > 0 {
+		d.run, d.credit, a.carried = openRun{length: aheadRun, first: 1, size: aheadMost}, a.carried, 0
+	}
+	a.dirs[name] = d
+	return d
+}
+
+// pick returns the files at those places of a listing whose tickets can be used, as far as
+// credit pays for fetching them unless it is nil, and the place where it stopped.
+func (a *openAhead) pick(paths []string, from, end int, credit *int64) (list []*client.Entry, next int) {
+	now := time.Now()
+	for next = from; next < min(end, len(paths)); next++ {
+		e := a.entries.Openable(paths[next], now)
+		if e == nil {
+			continue
+		}
+		if credit != nil {
+			if *credit < fetchCost(e) {
+				return list, next
+			}
+			*credit -= fetchCost(e)
+		}
+		list = append(list, e)
+	}
+	return list, next
+}
+
+// fetchCost returns how many bytes are fetched to prepare a file that is not cached.
+func fetchCost(e *client.Entry) int64 {
+	if e == nil || e.Size > block.PageSize {
+		return 0
+	}
+	return e.Size
 }
 
 // sweep returns which places of a directory of length files are to be prepared
-// since one more was opened, whichever it was. follow was called for it.
-func (a *openAhead) sweep(dir string, length int) (from, end int) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	r := a.runs[dir]
-	if r == nil {
-		return 0, 0
-	}
-	if r.opens++; r.opens > length { // another time
-		r.opens, r.swept = 1, 0
+// since one more was opened, whichever it was.
+func (d *openDir) sweep(length int) (from, end int) {
+	if d.opens++; d.opens > length { // another time
+		d.opens, d.swept, d.fetched, d.credit = 1, 0, 0, 0
 	}
 	// The more were opened, the more likely it is that all will be.
-	end = min(r.opens*(r.opens-2)/2, sweepMost*r.opens, length, r.swept+aheadMost)
-	if from = r.swept; end-from < sweepLeast && end < length {
+	end = min(d.opens*(d.opens-2)/2, sweepMost*d.opens, length, d.swept+aheadMost)
+	if from = d.swept; end-from < sweepLeast && end < length {
 		return 0, 0
 	}
-	r.swept = max(end, from)
-	return from, r.swept
+	d.swept = max(end, from)
+	return from, d.swept
 }
 
-// follow returns which places of a directory are to be prepared when one is
-// opened.
-func (a *openAhead) follow(dir string, place int) (from, end int) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	r := a.runs[dir]
-	if r == nil {
-		if len(a.runs) >= maxRuns {
-			for other := range a.runs { // any
-				delete(a.runs, other)
-				break
-			}
-		}
-		r = &openRun{}
-		a.runs[dir] = r
-	}
+// follow enters the open of a place, and returns how many from next on are to be prepared.
+func (r *openRun) follow(place int) int {
 	if place < r.next-2*r.size-aheadSlack || place > r.next+aheadSlack {
-		*r = openRun{opens: r.opens, swept: r.swept}
+		*r = openRun{}
 	}
 	r.length++
-	switch {
-	case r.length < aheadRun:
-		r.next = max(r.next, place+1)
-		return 0, 0
-	case r.next-place > r.size/2+1: // there is enough
-		return 0, 0
+	r.next = max(r.next, place+1)
+	if r.length < aheadRun || r.size > 0 && r.next-place > r.size/2+1 { // there is enough
+		return 0
+	}
+	if r.size == 0 {
+		r.first = r.next
 	}
 	r.size = min(max(2*r.size, aheadLeast), aheadMost)
-	from = max(r.next, place+1)
-	r.next = from + r.size
-	return from, r.next
+	return r.size
 }

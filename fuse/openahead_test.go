@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"path"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -23,7 +25,7 @@ func aheadOf(t *testing.T, n int, places []int) (prepared []int) {
 	f := newTestFsys(t, c)
 	listWhole(t, f, "/d")
 	for _, i := range places {
-		f.ahead.note(name(i))
+		f.ahead.note(name(i), 0)
 	}
 	for _, p := range c.prepared {
 		var i int
@@ -94,17 +96,17 @@ func TestOpenAheadIsBounded(t *testing.T) {
 		c.put(fmt.Sprintf("/%d/a", i), 1, "v1")
 	}
 	for range 10 {
-		f.ahead.note("/0/a")
+		f.ahead.note("/0/a", 0)
 	}
-	if n := len(f.ahead.runs); n != 0 || len(c.prepared) != 0 {
+	if n := len(f.ahead.dirs); n != 0 || len(c.prepared) != 0 {
 		t.Errorf("%d directories are followed, %v prepared", n, c.prepared)
 	}
 	for i := range 3 * maxRuns {
 		listWhole(t, f, fmt.Sprintf("/%d", i))
-		f.ahead.note(fmt.Sprintf("/%d/a", i))
-		f.ahead.note(fmt.Sprintf("/%d/b", i))
+		f.ahead.note(fmt.Sprintf("/%d/a", i), 0)
+		f.ahead.note(fmt.Sprintf("/%d/b", i), 0)
 	}
-	if n := len(f.ahead.runs); n != maxRuns {
+	if n := len(f.ahead.dirs); n != maxRuns {
 		t.Errorf("%d directories are followed, want %d", n, maxRuns)
 	}
 }
@@ -144,7 +146,7 @@ func TestSweep(t *testing.T) {
 		f := newTestFsys(t, c)
 		listWhole(t, f, "/d")
 		for _, i := range places {
-			f.ahead.note(fmt.Sprintf("/d/%05d", i))
+			f.ahead.note(fmt.Sprintf("/d/%05d", i), 0)
 		}
 		return c.preparedCached
 	}
@@ -166,6 +168,92 @@ func TestSweep(t *testing.T) {
 	}
 	if n := len(opened(append(order, order[:120]...))); n != 800 {
 		t.Errorf("in two epochs %d files were prepared, want 800: the descriptors of the first may be gone", n)
+	}
+}
+
+// The SDK is what a mount has.
+var _ speculator = sdk{}
+
+// aheadRig has two listed directories, /a and /b, of 200 files.
+func aheadRig(t *testing.T, size func(i int) int64) (*fakeClient, *fsys) {
+	t.Helper()
+	c := newFake(time.Hour)
+	f := newTestFsys(t, c)
+	for _, dir := range []string{"/a", "/b"} {
+		for i := range 200 {
+			c.put(fmt.Sprintf("%s/%03d", dir, i), size(i), "v1")
+		}
+		listWhole(t, f, dir)
+	}
+	return c, f
+}
+
+// A shuffled epoch that waits for the under-store finds most files fetched. One that does not
+// wait has nothing fetched.
+func TestColdEpochIsFetchedAhead(t *testing.T) {
+	for _, waited := range []time.Duration{0, slowOpen} {
+		c, f := aheadRig(t, func(int) int64 { return 1000 })
+		misses := 0
+		for _, i := range rand.New(rand.NewPCG(1, 0)).Perm(200) {
+			p := fmt.Sprintf("/a/%03d", i)
+			if slices.Contains(c.preparedIfRoom, p) {
+				f.ahead.note(p, 0)
+				continue
+			}
+			misses++
+			f.ahead.note(p, waited)
+		}
+		if waited == 0 && misses != 200 || waited > 0 && misses > 50 {
+			t.Errorf("%d of 200 opens miss, if a miss takes %v", misses, waited)
+		}
+	}
+}
+
+// Wherever a reader stops, at most twice its bytes were fetched in vain.
+func TestOpenAheadWasteIsBounded(t *testing.T) {
+	for seed := range uint64(20) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		sizes := map[int]int64{}
+		for i := range 200 {
+			sizes[i] = 1 << rng.IntN(19)
+		}
+		c, f := aheadRig(t, func(i int) int64 { return sizes[i] })
+		places := inOrder(0, 200)
+		if seed%2 == 0 {
+			places = rng.Perm(200)
+		}
+		var used int64
+		opened := map[string]bool{}
+		for _, dir := range []string{"/a", "/b"} {
+			for _, i := range places {
+				p := fmt.Sprintf("%s/%03d", dir, i)
+				f.ahead.note(p, slowOpen)
+				opened[p], used = true, used+sizes[i]
+				var vain int64
+				for _, q := range slices.Concat(c.prepared, c.preparedIfRoom) {
+					if !opened[q] {
+						n, _ := strconv.Atoi(path.Base(q))
+						vain += sizes[n]
+					}
+				}
+				if vain > 2*used {
+					t.Fatalf("seed %d, at %s: %d bytes were opened, and %d more fetched", seed, p, used, vain)
+				}
+			}
+		}
+	}
+}
+
+// A reader that goes from directory to directory in order does not begin anew in each.
+func TestOpenAheadGoesOnInNextDirectory(t *testing.T) {
+	c, f := aheadRig(t, func(int) int64 { return 1000 })
+	for i := range 200 {
+		f.ahead.note(fmt.Sprintf("/a/%03d", i), 0)
+	}
+	c.prepared = nil
+	f.ahead.note("/b/000", 0)
+	if len(c.prepared) != aheadMost || c.prepared[0] != "/b/001" {
+		t.Errorf("after the first open of /b these were prepared: %v", c.prepared)
 	}
 }
 

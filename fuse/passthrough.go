@@ -59,7 +59,7 @@ func backerOf(s *gofuse.Server) backer { return s }
 type passthrough struct {
 	kernel backer // nil until the mount has begun
 	table  *table
-	fresh  func(path string) // told of files for whose descriptor a worker was asked
+	fresh  func(path string, waited time.Duration) // told of files for whose descriptor a worker was asked
 	log    *slog.Logger
 	// off is why nothing is passed through; empty if it is.
 	off atomic.Pointer[reason]
@@ -196,7 +196,8 @@ func (p *passthrough) descriptor(ctx context.Context, n *node, e *client.Entry, 
 
 // ask asks for the local file of an open file, unless a worker hangs.
 func (p *passthrough) ask(ctx context.Context, n *node, file File, fill bool) (Descriptor, error) {
-	if int64(p.table.epoch.Moment(time.Now())) < p.silentUntil.Load() {
+	began := time.Now()
+	if int64(p.table.epoch.Moment(began)) < p.silentUntil.Load() {
 		return nil, errs.E(errs.Unavailable, "", "", errors.New("a worker was silent a moment ago"))
 	}
 	d, err := file.Descriptor(ctx, fill)
@@ -204,7 +205,7 @@ func (p *passthrough) ask(ctx context.Context, n *node, file File, fill bool) (D
 		p.silentUntil.Store(int64(p.table.epoch.Moment(time.Now().Add(descriptorPause))))
 	}
 	if err == nil && d.IsFresh() {
-		p.fresh(n.path())
+		p.fresh(n.path(), time.Since(began))
 	}
 	return d, err
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // prepareParallel is how many files Prepare has fetched at once.
-const prepareParallel = 16
+const prepareParallel = 64
 
 // request is one file of a batch, for which a place is reserved.
 type request struct {
@@ -53,8 +53,8 @@ func (c *Cache) GetAll(ctx context.Context, files []Remote, got func(int, Handle
 }
 
 // Prepare gets descriptors before anybody wants them, as far as the limit allows. Small files
-// are fetched for that.
-func (c *Cache) Prepare(ctx context.Context, files []Remote) {
+// are fetched for that, at priority p.
+func (c *Cache) Prepare(ctx context.Context, files []Remote, p blockio.Priority) {
 	list := c.reserveAll(files)
 	if len(list) > 1 {
 		list = c.prepareCached(ctx, list)
@@ -63,7 +63,7 @@ func (c *Cache) Prepare(ctx context.Context, files []Remote) {
 	group.SetLimit(prepareParallel)
 	for _, q := range list {
 		group.Go(func() error {
-			o := blockio.DescriptorOptions{Fill: true, Priority: blockio.PriorityLoad}
+			o := blockio.DescriptorOptions{Fill: true, Priority: p}
 			err := q.shared.accept(q.remote.Descriptor(ctx, time.Now().Add(askTimeout), o))
 			c.prepared(q.shared, err, ctx.Err() == nil)
 			return nil
