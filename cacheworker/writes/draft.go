@@ -42,7 +42,8 @@ type draft struct {
 	expires    deadline     // when its writer counts as gone
 	wanted     deadline     // until when its writer waits for the commit
 	stalls     deadline     // when the commit counts as stuck
-	queued     atomic.Int32 // uploads that wait for their turn, which is no stall
+	queued     atomic.Int32 // uploads that wait for their turn: no stall, unless behind its own
+	inFlight   atomic.Int32 // uploads that have their turn
 	committing atomic.Bool
 	inMemory   atomic.Bool // its commit holds one of the service's buffers
 	ending     atomic.Bool // set by the one who commits or discards it
@@ -127,7 +128,7 @@ func (d *draft) watch() {
 	case d.expires.passed():
 		d.discard(errWriterGone, nil)
 	case !d.committing.Load() || d.goOn() != nil:
-	case d.queued.Load() == 0 && d.stalls.passed():
+	case (d.queued.Load() == 0 || d.inFlight.Load() > 0) && d.stalls.passed():
 		d.cancel(d.stalled())
 	}
 }

@@ -84,12 +84,13 @@ func (p *parts) startSenders(r request, c *content) {
 	}
 	for window := p.d.s.shareOf(r.to.Mount.GetId()).Window.Background(); len(p.queue) > 0 && p.sending < window; {
 		x := p.queue[0]
-		p.queue, x.changed, x.underWay = p.queue[1:], false, true
-		p.sending++
 		p.senders.Add(1)
 		if !p.d.s.start(func() { p.sendQueued(r, c, x) }) {
 			p.senders.Done()
+			return
 		}
+		p.queue, x.underWay = p.queue[1:], true
+		p.sending++
 	}
 }
 
@@ -170,14 +171,22 @@ func (p *parts) sendQueued(r request, c *content, x *part) {
 
 func (p *parts) sendEarly(ctx context.Context, r request, c *content, x *part) error {
 	return p.d.retry(ctx, r, func() error {
-		p.mu.Lock()
-		off := p.off
-		p.mu.Unlock()
-		if off {
+		if !p.take(x) {
 			return errNoParts
 		}
 		return p.d.s.withStore(ctx, r.to.Mount.GetId(), func(s store) error { return p.send(ctx, s, r, c, x) })
 	})
+}
+
+// take reports whether a part is still to be sent, and notes that it is read anew.
+func (p *parts) take(x *part) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if x.underWay && p.off {
+		return false
+	}
+	x.changed = false
+	return true
 }
 
 // begin returns the upload, which is begun if there is none.
@@ -219,6 +228,9 @@ func (p *parts) send(ctx context.Context, s store, r request, c *content, x *par
 		return err
 	}
 	return p.d.inTurn(ctx, s, x.e.Length, partOfFile, func() error {
+		if !p.take(x) { // the turn may have been long in coming
+			return errNoParts
+		}
 		receipt, err := "", error(errs.Unsupported)
 		if c.unchanged(x.e) {
 			p.d.finishing(x.e.Length)

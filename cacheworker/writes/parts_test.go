@@ -163,13 +163,14 @@ func TestNoRequestOutlastsTheAbort(t *testing.T) {
 type farServer struct {
 	evenServer
 
+	slower        time.Duration
 	running, most int
 }
 
 func (f *farServer) PutPart(ctx context.Context, _ ufs.Upload, _ int, _ io.ReaderAt, _ int64) (string, error) {
 	f.add(1)
 	defer f.add(-1)
-	return "receipt", wait.For(ctx, time.Second)
+	return "receipt", wait.For(ctx, time.Second+f.slower)
 }
 
 func (f *farServer) add(n int) {
@@ -209,4 +210,21 @@ func TestUploadWindow(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCommitStallsBehindItsOwnParts(t *testing.T) {
+	withCapacity(t, 2*smallPart, func(t *testing.T, r *rig) {
+		t.Helper()
+		r.parts = &farServer{slower: time.Hour}
+		r.s.Throttled(1)
+		window := int64(r.s.shareOf(1).Window.Background())
+		r.says(r.write("a", strings.Repeat("x", smallPart)), "")
+		synctest.Wait() // the first part is under way, and the last one will find the window full
+		r.says(r.once("a", &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_TRUNCATE, Number: 2, Offset: (window + 1) * smallPart}, ""), "")
+		began := time.Now()
+		r.says(r.commitBy(&api.DraftRequest{Op: api.DraftOp_DRAFT_OP_COMMIT, Number: 2}, false), "no progress")
+		if took := time.Since(began); took > 2*time.Minute {
+			t.Errorf("the writer waited for %v", took)
+		}
+	})
 }

@@ -70,6 +70,8 @@ func (d *draft) inTurn(ctx context.Context, s store, n int64, p admit.Priority, 
 	if err := errors.Join(d.goOn(), ctx.Err()); err != nil {
 		return err
 	}
+	d.inFlight.Add(1)
+	defer d.inFlight.Add(-1)
 	if err = send(); err == nil && p == partOfFile {
 		permit.Succeeded()
 	}
