@@ -37,7 +37,7 @@ func run(ctx context.Context, args []string) (err error) {
 	flags := flag.NewFlagSet("bench-far", flag.ContinueOnError)
 	flags.IntVar(&b.runs, "runs", 3, "interleaved runs")
 	flags.TextVar(&big, "big", big, "size of the large object; load has 4 of a quarter of it, memory 64 of a sixteenth")
-	small := flags.Int("small", 10000, "number of 100 KiB objects; tar has 1/5 as many, rename and unlink 1/25, find 1/10 as many directories")
+	small := flags.Int("small", 10000, "number of 100 KiB objects; tar, rename and unlink have 1/5 as many, find 1/10 as many directories")
 	only := flags.String("only", "", "`ROWS` to measure, separated by commas, of: "+names(rows(0, 0)))
 	peers := flags.Bool("peers", true, "measure the other file systems that are on PATH")
 	flags.BoolVar(&b.sync, "sync", true, "write the machine's dirty pages to disk before each measurement")

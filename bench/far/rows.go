@@ -43,7 +43,7 @@ func (r row) stored() []rig.Dataset {
 func rows(big int64, small int) []row {
 	one, files := rig.Big(1, big), rig.Small(small, smallSize)
 	flat := dataset("flat", small/5, smallSize, func(i int) string { return fmt.Sprintf("%05d.jpg", i) })
-	own := dataset("own", small/25, 4<<10, func(i int) string { return fmt.Sprintf("%d/%04d.txt", i%threads, i/threads) })
+	own := dataset("own", small/5, 4<<10, func(i int) string { return fmt.Sprintf("%d/%04d.txt", i%threads, i/threads) })
 	tree := dataset("tree", small/10*treeFiles, 1<<10, func(i int) string {
 		return fmt.Sprintf("%02d/%02d/%d.txt", i/treeFiles/100, i/treeFiles%100, i%treeFiles)
 	})
@@ -59,8 +59,8 @@ func rows(big int64, small int) []row {
 			name: "write", title: "writing one large file, with fsync", set: one, writes: true, creates: true, minio: findMinIO(),
 			mount: write, bare: upload, targets: []target{timesBare(0.9), cpuAtMost(2.5)},
 		},
-		{name: "rename", title: "8 threads, each in its own directory", set: own, perSecond: small / 25, writes: true, noData: true, mount: rename, targets: []target{atLeast(80)}},
-		{name: "unlink", title: "8 threads, each in its own directory", set: own, perSecond: small / 25, writes: true, noData: true, mount: unlink, targets: []target{atLeast(200)}},
+		{name: "rename", title: "8 threads, each in its own directory", set: own, perSecond: small / 5, writes: true, noData: true, mount: rename, targets: []target{atLeast(80)}},
+		{name: "unlink", title: "8 threads, each in its own directory", set: own, perSecond: small / 5, writes: true, noData: true, mount: unlink, targets: []target{atLeast(200)}},
 		{name: "find", title: "directories that were never listed", set: tree, perSecond: small / 10, noData: true, mount: find, bare: walk, targets: []target{timesBare(10)}},
 		{name: "memory", title: "64 readers, each of its own object", set: rig.Big(64, big/16), mount: readFiles(64), bare: download, targets: []target{memoryAtMost(1024)}},
 	}

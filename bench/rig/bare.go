@@ -73,33 +73,31 @@ func (b *Bare) put(ctx context.Context, o Object) error {
 // Read gets every object of the set with that many readers at once: large
 // ones in ranges of Part, small ones whole. The bytes are thrown away.
 func (b *Bare) Read(ctx context.Context, d Dataset, readers int) error {
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(readers)
-	for _, o := range d.Objects {
-		for off := int64(0); off < o.Size; off += Part {
-			g.Go(func() error { return b.get(ctx, o, off, min(Part, o.Size-off), io.Discard) })
-		}
-	}
-	return g.Wait()
+	return eachRange(ctx, d, readers, func(ctx context.Context, o Object, off, n int64) error { return b.get(ctx, o, off, n, io.Discard) })
 }
 
 // Download is Read into files below root, which are not synced.
 func (b *Bare) Download(ctx context.Context, d Dataset, root string, readers int) error {
+	return eachRange(ctx, d, readers, func(ctx context.Context, o Object, off, n int64) error {
+		path := filepath.Join(root, filepath.FromSlash(o.Key))
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			return err
+		}
+		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o644)
+		if err != nil {
+			return err
+		}
+		return errors.Join(b.get(ctx, o, off, n, io.NewOffsetWriter(f, off)), f.Close())
+	})
+}
+
+// eachRange calls do for each Part of each object, in that many goroutines.
+func eachRange(ctx context.Context, d Dataset, readers int, do func(ctx context.Context, o Object, off, n int64) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(readers)
 	for _, o := range d.Objects {
-		path := filepath.Join(root, filepath.FromSlash(o.Key))
 		for off := int64(0); off < o.Size; off += Part {
-			g.Go(func() error {
-				if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-					return err
-				}
-				f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o644)
-				if err != nil {
-					return err
-				}
-				return errors.Join(b.get(ctx, o, off, min(Part, o.Size-off), io.NewOffsetWriter(f, off)), f.Close())
-			})
+			g.Go(func() error { return do(ctx, o, off, min(Part, o.Size-off)) })
 		}
 	}
 	return g.Wait()
