@@ -132,6 +132,18 @@ func TestReadAheadIsSequentialOnly(t *testing.T) {
 	})
 }
 
+func TestRequestsAreShortOnlyAtFirst(t *testing.T) {
+	for _, found := range []Outcome{Hit, InFlight} {
+		f := open(gib, gib)
+		for off := int64(0); off < 64*mib; off += mib {
+			p := f.Note(block.Extent{Offset: off, Length: mib}, found, window(64))
+			if !p.IsEmpty() && (off < 4*mib && p.RequestSize > mib || off >= 16*mib && p.RequestSize != 4*mib) {
+				t.Errorf("outcome %d: requests of %d bytes at %d", found, p.RequestSize, off)
+			}
+		}
+	}
+}
+
 func TestWindowLimits(t *testing.T) {
 	for name, c := range map[string]struct {
 		limit int64

@@ -55,8 +55,17 @@ func (w *simWorker) with(f func()) {
 	f()
 }
 
+// start runs f in a goroutine, and returns once that is blocked. So requests get their random
+// numbers and their turns in one order, and a run can be repeated.
+func (w *simWorker) start(f func()) {
+	w.wg.Go(f)
+	time.Sleep(time.Nanosecond)
+}
+
 // get is one GET: 20 ms and a random 10 more on average to the first byte, then 85 MB/s at most.
 func (w *simWorker) get(ctx context.Context, n int64, p *admit.SharedPriority) {
+	var latency time.Duration
+	w.with(func() { latency = 20*time.Millisecond + time.Duration(w.rng.ExpFloat64()*float64(10*time.Millisecond)) })
 	permit, err := w.sem.Acquire(ctx, &w.share, n, p)
 	if err != nil {
 		return
@@ -65,7 +74,7 @@ func (w *simWorker) get(ctx context.Context, n int64, p *admit.SharedPriority) {
 	var pause time.Duration
 	for refused := true; refused; time.Sleep(pause) {
 		w.with(func() {
-			pause = 20*time.Millisecond + time.Duration(w.rng.ExpFloat64()*float64(10*time.Millisecond))
+			pause = latency
 			if refused = w.slowDown > 0 && w.requests >= w.slowDown; refused {
 				w.throttled++
 				w.share.Window.Throttled()
@@ -108,7 +117,7 @@ func (w *simWorker) fetch(ctx context.Context, e block.Extent, size int64, p adm
 			w.pages[(off+n)/mib] = f
 		}
 		if off += max(n, mib); n > 0 {
-			w.wg.Go(func() { w.get(ctx, n, f.priority); close(f.done) })
+			w.start(func() { w.get(ctx, n, f.priority); close(f.done) })
 		}
 	}
 }
@@ -134,7 +143,7 @@ func read(ctx context.Context, workers ...*simWorker) {
 // load keeps so many requests in flight or waiting, until ctx ends.
 func (w *simWorker) load(ctx context.Context, requests int) {
 	for range requests {
-		w.wg.Go(func() {
+		w.start(func() {
 			for ctx.Err() == nil {
 				w.get(ctx, 4*mib, admit.NewSharedPriority(admit.Load))
 			}
@@ -175,7 +184,7 @@ func TestSimulatedLinkIsFilled(t *testing.T) {
 	}{
 		"100 Mbit": {0.1 * gbit, time.Minute, 40},
 		"10 Gbit":  {10 * gbit, 2 * time.Second, 80},
-		"100 Gbit": {100 * gbit, 1200 * time.Millisecond, 384},
+		"100 Gbit": {100 * gbit, 2 * time.Second, 384},
 	} {
 		for _, who := range []string{"reader", "load"} {
 			t.Run(name+"/"+who, func(t *testing.T) {

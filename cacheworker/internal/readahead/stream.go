@@ -19,6 +19,8 @@ const (
 	minStreak = 2
 	// maxWaste is how many bytes may be fetched in vain for each one that was read.
 	maxWaste = 2
+	// firstRequests is the size of requests until a reader has read four times as much.
+	firstRequests = 1 << 20
 )
 
 // Source is where the bytes of a file come from.
@@ -63,7 +65,7 @@ type stream struct {
 type Plan struct {
 	block.Extent
 
-	RequestSize int64 // smaller while the window is, so that it is fetched in parallel
+	RequestSize int64 // smaller at first, so that the window is fetched in parallel
 	stream      uint64
 }
 
@@ -106,11 +108,11 @@ func (f *File) Note(e block.Extent, found Outcome, from Source) Plan {
 		s.ahead, s.replan = s.next, s.next+min(s.window, baseWindow)/2
 	}
 	start := max(s.ahead, s.next)
-	if step := f.requestSize(s.window); start >= f.geo.Length || s.window > step && start-s.next > s.window-step {
+	if step := f.requestSize(s); start >= f.geo.Length || s.window > step && start-s.next > s.window-step {
 		return Plan{} // enough is under way
 	}
 	s.window, s.waited = f.window(s, from), false
-	size := f.requestSize(s.window)
+	size := f.requestSize(s)
 	// Whole pages: the rest of a page would be fetched anyway.
 	end := min(roundUp(s.next+s.window), f.geo.Length)
 	if first := roundUp(start); end < f.geo.Length && end-first > size {
@@ -161,9 +163,11 @@ func (f *File) shortestRun(s *stream) (n int64) {
 	return n
 }
 
-// requestSize returns in which steps a window moves.
-func (f *File) requestSize(window int64) int64 {
-	return max(min(window/2, f.tracker.cfg.RequestSize)/block.PageSize, 1) * block.PageSize
+// requestSize returns in which steps a reader's window moves. The window grows with what has
+// arrived, so the first requests are short: on a slow connection, long ones would hold it back.
+func (f *File) requestSize(s *stream) int64 {
+	size := min(s.window/2, max(s.read/4, firstRequests), f.tracker.cfg.RequestSize)
+	return max(size/block.PageSize, 1) * block.PageSize
 }
 
 func roundUp(off int64) int64 { return (off + block.PageSize - 1) / block.PageSize * block.PageSize }
