@@ -1,12 +1,15 @@
 package s3fs
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"millrace/block"
 	"millrace/internal/attr"
@@ -75,6 +78,35 @@ func TestProbeOutlastsLostRequests(t *testing.T) {
 			t.Errorf("with %+v the probe finds %+v, want %+v", f, got, want)
 		}
 	}
+}
+
+// A writer's first part waits for this probe.
+func TestProbeOfUploadsOverlapsItsRequests(t *testing.T) {
+	p := newProxied(t, testenv.StartS3(t), nil)
+	const atOnce = 5 // on the trial object, two missing ones, the source of copies and the marked upload
+	var begun atomic.Int64
+	all := make(chan struct{})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	p.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
+		if r.Method != http.MethodPost || !r.URL.Query().Has("uploads") {
+			return testenv.Fault{}
+		}
+		switch n := begun.Add(1) - 1; { // the first one finds the checksum for the others
+		case n == atOnce:
+			close(all)
+		case n > 0:
+			select {
+			case <-all:
+			case <-ctx.Done():
+			}
+		}
+		return testenv.Fault{}
+	})
+	if can, err := p.store.uploads.get(ctx); err != nil || !can.guardsPartCopies() || !can.marks {
+		t.Errorf("the probe finds %+v, %v", can, err)
+	}
+	p.wantLeft(t, 0, 0)
 }
 
 func TestServerWithoutPartCopies(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 
@@ -114,26 +115,33 @@ func (t *trial) match(prefix string, send func(conditions http.Header) error) (s
 		func() error { return send(ignored.condition(prefix, t.tag)) })
 }
 
-// conditions tries both conditions of a request that writes an object: on this one, and on
-// one that does not exist.
+// conditions tries both conditions of a request that writes an object: on this one and, at the
+// same time, on ones that do not exist.
 func (t *trial) conditions(ctx context.Context, send func(*trial, context.Context, http.Header) error) (can abilities, err error) {
+	var others sync.WaitGroup
+	defer others.Wait()
+	onMissing := func(conditions http.Header) (result func() error) {
+		missing := t.store.newTrial(t.checksum)
+		result = sync.OnceValue(func() error { return send(missing, ctx, conditions) })
+		others.Go(func() {
+			_ = result() // the caller reads it, if it matters
+			missing.discard(ctx)
+		})
+		return result
+	}
+	absent := ignored.condition("", ufs.Absent)
+	revived, created := onMissing(ignored.condition("", wrongTag)), onMissing(absent)
 	if can.match, err = t.match("", func(h http.Header) error { return send(t, ctx, h) }); err != nil {
 		return can, err
 	}
-	missing := t.store.newTrial(t.checksum)
-	defer missing.discard(ctx)
 	if can.match == honored {
-		found, err := supportOf(send(missing, ctx, ignored.condition("", wrongTag)))
+		found, err := supportOf(revived())
 		if err != nil {
 			return can, err
 		}
-		if can.revives = found != honored; can.revives {
-			missing = t.store.newTrial(t.checksum)
-			defer missing.discard(ctx)
-		}
+		can.revives = found != honored
 	}
-	absent := ignored.condition("", ufs.Absent)
-	can.absent, err = tryCondition(func() error { return send(t, ctx, absent) }, func() error { return send(missing, ctx, absent) })
+	can.absent, err = tryCondition(func() error { return send(t, ctx, absent) }, created)
 	return can, err
 }
 
@@ -151,14 +159,10 @@ func (t *trial) deletes(ctx context.Context) (can abilities, err error) {
 }
 
 func (t *trial) copies(ctx context.Context) (abilities, error) {
-	// There are servers that know the ETag of a source unless it was made of parts.
-	source := t.store.newTrial(unchecked)
+	source := t.store.newTrial(t.checksum)
 	defer source.discard(ctx)
-	if source.upload(ctx, nil) != nil {
-		source.checksum = t.checksum
-		if err := source.create(ctx); err != nil {
-			return abilities{}, err
-		}
+	if err := source.createSource(ctx); err != nil {
+		return abilities{}, err
 	}
 	send := func(to *trial, ctx context.Context, conditions http.Header) error {
 		return to.replace(ctx, func() (written, error) {
@@ -181,13 +185,32 @@ func (t *trial) uploads(ctx context.Context) (abilities, error) {
 			break
 		}
 	}
-	can, err := t.conditions(ctx, (*trial).upload)
-	if err == nil {
-		can.source, can.noPartCopy, err = t.partCopies(ctx)
+	// The rest has objects of its own and runs at once, since a writer's first part waits for it.
+	var (
+		can               abilities
+		source            support
+		noPartCopy, marks bool
+		all               errgroup.Group
+	)
+	copied, marked := t.store.newTrial(t.checksum), t.store.newTrial(t.checksum)
+	all.Go(func() (err error) {
+		can, err = t.conditions(ctx, (*trial).upload)
+		return err
+	})
+	all.Go(func() (err error) {
+		defer copied.discard(ctx)
+		source, noPartCopy, err = copied.partCopies(ctx)
+		return err
+	})
+	if t.store.abortAfter > 0 {
+		all.Go(func() (err error) {
+			defer marked.discard(ctx)
+			marks, err = marked.works(ctx, marked.markedUpload(ctx))
+			return err
+		})
 	}
-	if err == nil && t.store.abortAfter > 0 {
-		can.marks, err = t.works(ctx, t.markedUpload(ctx))
-	}
+	err := all.Wait()
+	can.source, can.noPartCopy, can.marks = source, noPartCopy, marks
 	return can, err
 }
 
@@ -203,8 +226,11 @@ func (t *trial) works(ctx context.Context, err error) (bool, error) {
 	return err == nil, err
 }
 
-// partCopies tries UploadPartCopy, and the condition on its source.
+// partCopies makes the object, and tries UploadPartCopy and the condition on its source.
 func (t *trial) partCopies(ctx context.Context) (source support, missing bool, err error) {
+	if err := t.createSource(ctx); err != nil {
+		return ignored, false, err
+	}
 	u, err := t.store.begin(ctx, ufs.Draft{Path: t.path}, t.store.policy)
 	if err != nil {
 		return ignored, false, err

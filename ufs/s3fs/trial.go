@@ -70,6 +70,18 @@ func (t *trial) create(ctx context.Context) error {
 	return err
 }
 
+// createSource makes the object to be copied, of parts if it can: there are servers that know the
+// ETag of a source unless it was made so.
+func (t *trial) createSource(ctx context.Context) error {
+	ofPut := t.checksum
+	t.checksum = unchecked
+	if err := t.upload(ctx, nil); err == nil || !isRefusal(err) && !errors.Is(err, ufs.ErrUploadLost) {
+		return err
+	}
+	t.checksum = ofPut
+	return t.create(ctx)
+}
+
 // inspect learns the tag, and reports whether the object is as it was sent: a server may take
 // the frames of a checksum, or their header, for the object's.
 func (t *trial) inspect(ctx context.Context) (intact bool, err error) {
