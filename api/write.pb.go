@@ -391,7 +391,7 @@ type EditRequest struct {
 	Attr          *AttrChange            `protobuf:"bytes,10,opt,name=attr,proto3" json:"attr,omitempty"`
 	Found         *EditFound             `protobuf:"bytes,11,opt,name=found,proto3" json:"found,omitempty"` // in a repetition: the last one that the client was sent
 	SeenIndex     uint64                 `protobuf:"varint,12,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
-	Cached        bool                   `protobuf:"varint,13,opt,name=cached,proto3" json:"cached,omitempty"` // a removal may rely on the leader's cache, and take any version
+	Cached        bool                   `protobuf:"varint,13,opt,name=cached,proto3" json:"cached,omitempty"` // a removal or rename may rely on the leader's cache; a removal takes any version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -43,6 +43,10 @@ type RenameOptions struct {
 	NoReplace bool
 	// IfVersion is the Entry.Tag that the file must have under its old name: else ErrStale.
 	IfVersion string
+	// Cached renames an object without looking its names up, as a mount does: the leader relies
+	// on its cached entries, and the requests' conditions find out if a file has changed since.
+	// They do not find a directory that was made at the new name outside the cluster.
+	Cached bool
 }
 
 // MkdirOptions say how a directory is made.
@@ -102,7 +106,9 @@ func (c *Client) Rename(ctx context.Context, from, to string, o RenameOptions) (
 	if err != nil {
 		return nil, err
 	}
-	return c.edit(ctx, "rename", from, &api.EditRequest{Op: api.EditOp_EDIT_OP_RENAME, To: []byte(to), NoReplace: o.NoReplace, IfVersion: []byte(o.IfVersion)})
+	return c.edit(ctx, "rename", from, &api.EditRequest{
+		Op: api.EditOp_EDIT_OP_RENAME, To: []byte(to), NoReplace: o.NoReplace, IfVersion: []byte(o.IfVersion), Cached: o.Cached,
+	})
 }
 
 // Mkdir makes a directory.

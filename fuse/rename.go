@@ -26,7 +26,7 @@ func (w *writable) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newNa
 	if len(w.drafts.below(lock.Second)) > 0 {
 		return gofuse.Status(syscall.ENOTEMPTY)
 	}
-	o := client.RenameOptions{NoReplace: in.Flags != 0}
+	o := client.RenameOptions{NoReplace: in.Flags != 0, Cached: true}
 	if err := w.unlinkKeepingOpen(lock.Second, func() error { return w.rename(from, to, o) }); err != nil {
 		w.invalidate(lock.Second)
 		if nodes := w.table.nodesAt(lock.Path); len(nodes) > 0 && nodes[0].dir {

@@ -4,8 +4,8 @@
 //
 // A change is planned from a lookup in the under-store (plans.go, rename.go), then announced to
 // its caller, and then made, on the condition that what the lookup found still holds. The
-// removal of an object is first planned from the cached entry. The files of a tree that is
-// removed as a whole are removed in batches, without a plan (batch.go).
+// removal or rename of an object may first be planned from cached entries (cached.go). The files
+// of a tree that is removed as a whole are removed in batches, without a plan (batch.go).
 //
 // Invariants:
 //   - Changes of one path are made one after the other, in the order of their arrival. A

@@ -273,7 +273,7 @@ func outdatedRig(t *testing.T, change func(*rig)) *rig {
 	r.newLeader()
 	change(r)
 	r.Editor = leader
-	if _, ok := r.ns.CachedFile("/w/f"); !ok {
+	if f, _ := r.ns.Cached("/w/f"); f.Type != ufs.File {
 		t.Fatal("the file is not cached")
 	}
 	return r

@@ -14,10 +14,8 @@ func (c *change) plan(ctx context.Context) (plan, error) {
 	if c.Op == SetAttr && c.attrs == nil {
 		return c.ignoreAttr(ctx)
 	}
-	if what, ok := c.cachedFile(ctx); ok {
-		p, err := c.remove(ctx, what)
-		p.cached = true
-		return p, err
+	if p, ok := c.planFromCache(ctx); ok {
+		return p, nil
 	}
 	destination, stop := c.lookUpDestination(ctx)
 	defer stop()
@@ -43,23 +41,6 @@ func (c *change) plan(ctx context.Context) (plan, error) {
 	default:
 		return plan{}, refuse(errs.Unsupported, "this master does not know the change number %d", c.Op)
 	}
-}
-
-// takesAnyVersion reports whether this is the first attempt to remove an object, by a caller
-// that wants as few requests as possible.
-func (c *change) takesAnyVersion() bool {
-	return c.Op == Remove && c.Cached && !c.Dir && c.IfVersion == "" && c.unlinker != nil && c.Found == nil
-}
-
-// cachedFile returns the file that such a removal is first planned from, which saves the lookup.
-// If the entry is outdated and the server says so, the next plan asks the under-store.
-func (c *change) cachedFile(ctx context.Context) (ufs.Info, bool) {
-	if !c.takesAnyVersion() || c.acted {
-		return ufs.Info{}, false
-	}
-	what, ok := c.e.ns.CachedFile(c.Path)
-	c.e.ns.Removing(ctx, c.Path)
-	return what, ok && c.appliesTo(what) == nil
 }
 
 // checkUnbound refuses paths at or below which an under-store is bound.

@@ -106,7 +106,7 @@ func (c *change) resumeRename(ctx context.Context, from, to ufs.Info) (done bool
 			return false, fromStore(err)
 		}
 	}
-	switch stays := c.Found.is(from); {
+	switch stays := c.Found.mayBe(from); {
 	case stays && madeBy == c.ID:
 		if err := c.store.Remove(ctx, from, false); !errors.Is(err, errs.Stale) && !errors.Is(err, errs.NotFound) {
 			return true, fromStore(err)

@@ -1,18 +1,24 @@
 package namespace
 
 import (
+	"errors"
+
 	"millrace/cachemaster/fsm"
+	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
-// CachedFile returns the file at p if the cache has a fresh answer that there is one. It
-// never asks the under-store.
-func (n *Namespace) CachedFile(p string) (ufs.Info, bool) {
+// Cached returns what is at p, or the zero value for nothing, if the cache has a fresh answer.
+// It never asks the under-store.
+func (n *Namespace) Cached(p string) (_ ufs.Info, known bool) {
 	st := n.state()
 	m, rel, ok := resolve(st, p)
 	if !ok || holdsMounts(st, p) || m.Freshness == fsm.FreshAlways {
 		return ufs.Info{}, false
 	}
 	answer, ok := n.known(m, rel)
-	return answer.info, ok && answer.err == nil && answer.info.Type == ufs.File
+	if !ok || answer.err != nil {
+		return ufs.Info{}, ok && errors.Is(answer.err, errs.NotFound)
+	}
+	return answer.info, true
 }

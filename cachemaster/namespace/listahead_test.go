@@ -375,13 +375,13 @@ func TestListAheadOfRemovals(t *testing.T) {
 		s, paths := folders(2, 100)
 		n := bareNamespace(t, DefaultConfig(), s, fsm.FreshTTL)
 		remove := func(p string) (lookups int) {
-			if _, ok := n.CachedFile(p); !ok {
+			if _, ok := n.Cached(p); !ok {
 				lookups++
 			}
 			n.Removing(t.Context(), p)
 			synctest.Wait()
 			n.Wrote([]string{p}, nil)
-			if _, ok := n.CachedFile(p); ok {
+			if _, ok := n.Cached(p); ok {
 				t.Errorf("%s is cached after its removal", p)
 			}
 			return lookups

@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"strings"
 
-	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -47,56 +45,4 @@ func (s *Store) rename(ctx context.Context, from ufs.Info, to ufs.Draft, over st
 		return ufs.Info{}, fmt.Errorf("the file was copied, but may still have its old name too: %w", err)
 	}
 	return info, nil
-}
-
-// copyFile has the server copy one version of a file, with its headers.
-func (s *Store) copyFile(ctx context.Context, from ufs.Info, to ufs.Draft, over string) (ufs.Info, error) {
-	found, inherited, err := s.describe(ctx, from.Path)
-	if err := cmp.Or(err, ufs.CheckVersion(found.Tag, from.Tag)); err != nil {
-		return ufs.Info{}, err
-	}
-	can, byParts, err := s.wayToCopy(ctx, found.Size)
-	if err != nil {
-		return ufs.Info{}, err
-	}
-	if inherited, err = s.inherit(ctx, from.Path, inherited, true, can); err != nil {
-		return ufs.Info{}, err
-	}
-	if inherited.Get(typeHeader) == typeByName(from.Path) && typeByName(to.Path) != "" {
-		inherited.Del(typeHeader) // it came from the name, and goes with it
-	}
-	headers, err := s.properties(to, inherited)
-	if headers.Get(tagsHeader) != "" && !byParts {
-		headers.Set(tagsHeader+"-Directive", "REPLACE")
-	}
-	switch {
-	case err != nil:
-		return ufs.Info{}, err
-	case byParts && found.Size == 0:
-		return s.put(ctx, to, over, headers, nil, 0)
-	case byParts:
-		source := ufs.Object{Path: found.Path, Tag: found.Tag, Length: found.Size}
-		return s.inParts(ctx, to, over, headers, found.Size, func(ctx context.Context, u ufs.Upload, number int, e block.Extent) (string, error) {
-			return s.copyPart(ctx, u, number, source, e)
-		})
-	}
-	return s.commit(ctx, to, over, found.Size, can, func(conditions http.Header) (written, error) {
-		source, err := s.require(ctx, can.source, sourcePrefix, from.Path, from.Tag)
-		if err != nil {
-			return written{}, err
-		}
-		return s.copyObject(ctx, from.Path, to.Path, headers, conditions, source)
-	})
-}
-
-// wayToCopy returns what the server does about copies, and whether an upload of copied parts
-// is needed or safer: many servers honor conditions on its completion but not on a copy.
-// Those that copy no parts copy objects of any size.
-func (s *Store) wayToCopy(ctx context.Context, size int64) (can abilities, byParts bool, err error) {
-	large := size > s.wholeLimit
-	if can, err = s.copies.get(ctx); err != nil || can.guardsCopies() && !large {
-		return can, false, err
-	}
-	uploads, err := s.uploads.get(ctx)
-	return can, uploads.guardsPartCopies() || large && !uploads.noPartCopy, err
 }

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -169,6 +170,15 @@ func TestWriteRequests(t *testing.T) {
 		want("head pays key")
 	}
 	_, err = p.Rename(t.Context(), info, ufstest.NewDraft("a/b/g"), ufs.Absent)
+	ufstest.Must(t, err)
+	mu.Lock()
+	slices.Sort(got[:2]) // they are sent at once
+	mu.Unlock()
+	want("get match pays key", "head pays key", "put absent pays key", "delete match pays")
+
+	info = p.Create(t, "a/b/large", ufstest.Text(1, maxCopyByPut+1))
+	want("put absent pays key")
+	_, err = p.Rename(t.Context(), info, ufstest.NewDraft("a/b/h"), ufs.Absent)
 	ufstest.Must(t, err)
 	want("head pays key", "upload pays key", "copy source pays key key", "upload absent pays key", "delete match pays")
 }

@@ -73,6 +73,14 @@ func (p *proxied) changes(t *testing.T) map[string]func(old ufs.Info) (ufs.Info,
 		"rename": func(old ufs.Info) (ufs.Info, error) {
 			return p.Rename(ctx, p.plant(t, "source", "new"), ufstest.NewDraft(old.Path), old.Tag)
 		},
+		"rename by parts": func(old ufs.Info) (ufs.Info, error) {
+			if _, err := p.store.puts.get(ctx); err != nil {
+				return ufs.Info{}, err
+			}
+			defer func(can abilities) { p.store.puts.can = can }(p.store.puts.can)
+			p.store.puts.can.absent = ignored
+			return p.Rename(ctx, p.plant(t, "source", "new"), ufstest.NewDraft(old.Path), old.Tag)
+		},
 		"remove": func(old ufs.Info) (ufs.Info, error) { return ufs.Info{}, p.Remove(ctx, old, true) },
 	}
 }
