@@ -200,7 +200,7 @@ func (r *report) whole(ctx context.Context) (err error) {
 		if err := r.parts(ctx); err != nil {
 			return err
 		}
-		r.procs = here // the others have ended
+		r.procs, r.cold = here, nil // the others have ended
 	}
 	if r.only != asItComes {
 		if err := r.measureTLS(ctx); err != nil || r.only == onlyTLS {
