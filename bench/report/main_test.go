@@ -22,9 +22,10 @@ import (
 // build takes to fail.
 const patience = 3 * time.Minute
 
-// Whoever has enough of it presses Ctrl-C: nothing is left, no process, no
-// mount, no file on the disk or in memory, no wire.
-func TestInterrupted(t *testing.T) {
+// smallest returns the command of the smallest benchmark, without the section "far", and its
+// directories.
+func smallest(t *testing.T) (cmd *exec.Cmd, disk, memory string) {
+	t.Helper()
 	testmode.Long(t)
 	testenv.Require(t, testenv.Root, testenv.Fuse, testenv.S3Server, testenv.Tmpfs)
 	bin, disk := t.TempDir(), t.TempDir()
@@ -43,8 +44,25 @@ func TestInterrupted(t *testing.T) {
 		build(t, bin, "millrace/cmd/millrace")
 		millrace = filepath.Join(bin, "millrace")
 	}
-	cmd := exec.Command(filepath.Join(bin, "report"), "-millrace", millrace, "-barefuse", filepath.Join(bin, "barefuse"),
-		"-runs", "1", "-big", "64MiB", "-small", "100", "-dir", disk, "-memory", memory, "-json", "")
+	return exec.Command(filepath.Join(bin, "report"), "-millrace", millrace, "-barefuse", filepath.Join(bin, "barefuse"),
+		"-runs", "1", "-big", "64MiB", "-small", "100", "-dir", disk, "-memory", memory, "-json", "", "-far", "true"), disk, memory
+}
+
+func TestSectionsFollowEachOther(t *testing.T) {
+	cmd, disk, memory := smallest(t)
+	out, err := cmd.CombinedOutput()
+	if err != nil || !bytes.Contains(out, []byte(tlsOn)) || !bytes.Contains(out, []byte(firstEpoch)) {
+		t.Errorf("it ended with %v, and said:\n%s", err, out)
+	}
+	if all := left(t, disk, memory); len(all) > 0 {
+		t.Errorf("left:\n%s", strings.Join(all, "\n"))
+	}
+}
+
+// Whoever has enough of it presses Ctrl-C: nothing is left, no process, no
+// mount, no file on the disk or in memory, no wire.
+func TestInterrupted(t *testing.T) {
+	cmd, disk, memory := smallest(t)
 	said, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
