@@ -215,7 +215,7 @@ pictures: build $(NODE_TOOLS) ## the README's drawing and screenshot, and all pa
 	MILLRACE_BINARY=$(CURDIR)/bin/millrace node $(CONSOLE)/browser/screenshots.js docs/console.png bin/screenshots
 
 .PHONY: bench
-bench: build $(TOOLS)/versitygw ## this machine's figures beside the targets, some 40 minutes (BENCH_FLAGS='-only as-it-comes' or '-only far': one section)
+bench: build $(TOOLS)/versitygw ## this machine's figures beside the targets, some 50 minutes (BENCH_FLAGS='-only as-it-comes' or '-only far': one section)
 	$(GO) build -o bin/barefuse ./bench/barefuse
 	$(GO) build -o bin/bench-far ./bench/far
 	$(GO) build -o bin/bench ./bench/report

@@ -187,10 +187,12 @@ func (r *report) smallSteps(seed uint64) (steps []step) {
 		}})
 	}
 	for _, p := range places[:3] {
-		steps = append(steps, step{name: p.name + ", stat", work: float64(len(r.small.Objects)), unit: inFiles, do: func(ctx context.Context) error {
+		statAll := func(ctx context.Context) error {
 			_, err := rig.StatTree(ctx, filepath.Join(p.root, "small"))
 			return err
-		}})
+		}
+		// The listings of the run before have expired.
+		steps = append(steps, step{name: p.name + ", stat", work: float64(len(r.small.Objects)), unit: inFiles, before: statAll, do: statAll})
 	}
 	n := min(openCloses, len(r.small.Objects))
 	for _, p := range append(places[:3:3], place{"mount, no-open", r.point("no-open")}) {
