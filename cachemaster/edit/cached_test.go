@@ -78,7 +78,7 @@ func TestRenameWithAnOutdatedCache(t *testing.T) {
 	}
 }
 
-func TestResumedRenameIgnoresTheCachedTime(t *testing.T) {
+func TestResumedRenameOfAnOutdatedEntry(t *testing.T) {
 	r := bucketRig(t)
 	r.put("/w/f")
 	r.shows("/w/f", "!/w/new")
@@ -93,6 +93,8 @@ func TestResumedRenameIgnoresTheCachedTime(t *testing.T) {
 	r.proxy.Inject(nil)
 	r.newLeader()
 	q.Found.MTime -= int64(time.Hour) // the same bytes were stored again since it was cached
-	r.want(r.try(&q, confirm), nil)
-	r.shows("!/w/f", "/w/new")
+	if err := r.try(&q, confirm); err == nil || !strings.Contains(err.Error(), "may or may not") {
+		t.Errorf("the outcome cannot be known, but it says %v", err)
+	}
+	r.shows("/w/f", "/w/new")
 }

@@ -106,7 +106,7 @@ func (c *change) resumeRename(ctx context.Context, from, to ufs.Info) (done bool
 			return false, fromStore(err)
 		}
 	}
-	switch stays := c.Found.mayBe(from); {
+	switch stays := c.Found.is(from); {
 	case stays && madeBy == c.ID:
 		if err := c.store.Remove(ctx, from, false); !errors.Is(err, errs.Stale) && !errors.Is(err, errs.NotFound) {
 			return true, fromStore(err)
@@ -117,6 +117,7 @@ func (c *change) resumeRename(ctx context.Context, from, to ufs.Info) (done bool
 		return false, nil
 	case stays: // or, of a directory, another one has taken its name
 		return c.Found.resembles(to) && !c.Found.resembles(from), nil
+	case c.Found.Cached && c.Found.Tag == from.Tag: // the same bytes were stored again, before or after the attempt
 	case madeBy == c.ID, c.attrs != nil && c.Found.resembles(to), c.Found.Dir && isDir(to):
 		return true, nil
 	}

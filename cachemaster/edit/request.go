@@ -56,11 +56,6 @@ func found(i ufs.Info, cached bool) Found {
 // is reports whether i is still what was found. Directories have no versions.
 func (f *Found) is(i ufs.Info) bool { return f.Dir && isDir(i) || f.resembles(i) && f.Tag == i.Tag }
 
-// mayBe is like is, but ignores the time of a cached entry: the same bytes may have been stored again.
-func (f *Found) mayBe(i ufs.Info) bool {
-	return f.is(i) || f.Cached && i.Type == ufs.File && f.Tag == i.Tag
-}
-
 // resembles compares what a file system keeps through a rename or a chmod.
 func (f *Found) resembles(i ufs.Info) bool {
 	return exists(i) && f.Dir == isDir(i) && f.Size == i.Size && f.MTime == i.MTime.UnixNano()
