@@ -117,7 +117,7 @@ func (c *change) resumeRename(ctx context.Context, from, to ufs.Info) (done bool
 		return false, nil
 	case stays: // or, of a directory, another one has taken its name
 		return c.Found.resembles(to) && !c.Found.resembles(from), nil
-	case c.Found.Cached && c.Found.Tag == from.Tag: // the same bytes were stored again, before or after the attempt
+	case c.Found.storedAgain(from): // before or after the attempt
 	case madeBy == c.ID, c.attrs != nil && c.Found.resembles(to), c.Found.Dir && isDir(to):
 		return true, nil
 	}

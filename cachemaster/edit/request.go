@@ -56,6 +56,9 @@ func found(i ufs.Info, cached bool) Found {
 // is reports whether i is still what was found. Directories have no versions.
 func (f *Found) is(i ufs.Info) bool { return f.Dir && isDir(i) || f.resembles(i) && f.Tag == i.Tag }
 
+// storedAgain reports whether i, which is not what was found, has the bytes of the cached entry.
+func (f *Found) storedAgain(i ufs.Info) bool { return f.Cached && f.Tag == i.Tag }
+
 // resembles compares what a file system keeps through a rename or a chmod.
 func (f *Found) resembles(i ufs.Info) bool {
 	return exists(i) && f.Dir == isDir(i) && f.Size == i.Size && f.MTime == i.MTime.UnixNano()
