@@ -29,31 +29,40 @@ const (
 const maxCopyByPut = 256 << 10
 
 // wayToCopy chooses the cheapest way on which the server honors conditions: many honor them on a
-// PUT and on the completion of an upload, but not on a copy. Servers that copy no parts copy
-// objects of any size. can is what the server does about copies.
-func (s *Store) wayToCopy(ctx context.Context, size int64, mayRead bool) (_ copyWay, can abilities, err error) {
-	large := size > s.wholeLimit
-	if can, err = s.copies.get(ctx); err != nil || can.guardsCopies() && !large {
-		return byCopy, can, err
-	}
-	if mayRead && size <= maxCopyByPut {
+// PUT and on the completion of an upload, but not on a copy. can is what it does about copies.
+func (s *Store) wayToCopy(ctx context.Context, size int64, can abilities) (copyWay, error) {
+	if size <= maxCopyByPut && (!can.guardsCopies() || size > s.wholeLimit) {
 		if puts, err := s.puts.get(ctx); err != nil || puts.guards() {
-			return byPut, can, err
+			return byPut, err
 		}
+	}
+	return s.wayWithoutGet(ctx, size, can)
+}
+
+// wayWithoutGet is wayToCopy for an object that is not to be downloaded. Servers that copy no
+// parts copy objects of any size.
+func (s *Store) wayWithoutGet(ctx context.Context, size int64, can abilities) (copyWay, error) {
+	large := size > s.wholeLimit
+	if can.guardsCopies() && !large {
+		return byCopy, nil
 	}
 	switch uploads, err := s.uploads.get(ctx); {
 	case !uploads.guardsPartCopies() && (!large || uploads.noPartCopy):
-		return byCopy, can, err
+		return byCopy, err
 	case size == 0: // which no part may be
-		return byPut, can, err
+		return byPut, err
 	default:
-		return byParts, can, err
+		return byParts, err
 	}
 }
 
 // copyFile copies one version of a file, with its headers.
 func (s *Store) copyFile(ctx context.Context, from ufs.Info, to ufs.Draft, over string) (ufs.Info, error) {
-	way, can, err := s.wayToCopy(ctx, from.Size, true)
+	can, err := s.copies.get(ctx)
+	if err != nil {
+		return ufs.Info{}, err
+	}
+	way, err := s.wayToCopy(ctx, from.Size, can)
 	if err != nil {
 		return ufs.Info{}, err
 	}
@@ -66,7 +75,7 @@ func (s *Store) copyFile(ctx context.Context, from ufs.Info, to ufs.Draft, over 
 	}
 	headers, err := s.propertiesOfCopy(ctx, source, to, can)
 	if reading.Wait() != nil && err == nil { // the server may still be able to copy it
-		way, can, err = s.wayToCopy(ctx, from.Size, false)
+		way, err = s.wayWithoutGet(ctx, from.Size, can)
 	}
 	if err != nil {
 		return ufs.Info{}, err
@@ -78,8 +87,13 @@ func (s *Store) copyFile(ctx context.Context, from ufs.Info, to ufs.Draft, over 
 		return s.inParts(ctx, to, over, headers, from.Size, func(ctx context.Context, u ufs.Upload, number int, e block.Extent) (string, error) {
 			return s.copyPart(ctx, u, number, source, e)
 		})
-	case byCopy:
+	default:
+		return s.copyWhole(ctx, from, to, over, headers, can)
 	}
+}
+
+// copyWhole copies with one CopyObject.
+func (s *Store) copyWhole(ctx context.Context, from ufs.Info, to ufs.Draft, over string, headers http.Header, can abilities) (ufs.Info, error) {
 	if headers.Get(tagsHeader) != "" {
 		headers.Set(tagsHeader+"-Directive", "REPLACE")
 	}
@@ -94,11 +108,9 @@ func (s *Store) copyFile(ctx context.Context, from ufs.Info, to ufs.Draft, over 
 
 // propertiesOfCopy returns the headers of the object that to makes of a version.
 func (s *Store) propertiesOfCopy(ctx context.Context, from ufs.Object, to ufs.Draft, can abilities) (http.Header, error) {
-	found, inherited, err := s.describe(ctx, from.Path)
-	if errors.Is(err, errs.Permission) { // which some credentials are told of what does not exist
-		if _, _, missing := s.Current(ctx, from.Path); isNoFile(missing) {
-			err = errs.NotFound
-		}
+	found, inherited, err := s.describeFile(ctx, from.Path)
+	if errors.Is(err, errs.IsDir) {
+		err = errs.NotFound
 	}
 	if err := cmp.Or(err, ufs.CheckVersion(found.Tag, from.Tag)); err != nil {
 		return nil, err

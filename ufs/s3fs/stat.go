@@ -154,6 +154,18 @@ func (s *Store) describe(ctx context.Context, path string) (ufs.Info, http.Heade
 	return s.fileInfo(path, v, s.serverTime(out.ResultMetadata)), headers, nil
 }
 
+// describeFile is describe, also for credentials that get "access denied" for a missing object.
+// To those, a directory is errs.IsDir.
+func (s *Store) describeFile(ctx context.Context, path string) (ufs.Info, http.Header, error) {
+	info, headers, err := s.describe(ctx, path)
+	if errors.Is(err, errs.Permission) {
+		if _, err = s.statRefused(ctx, path, err, nil); err == nil {
+			err = errs.E(errs.IsDir, "stat", s.name(path), nil)
+		}
+	}
+	return info, headers, err
+}
+
 // dirExists reports whether any key is below path. The root exists when its
 // bucket does.
 func (s *Store) dirExists(ctx context.Context, op, path string) (bool, error) {

@@ -162,12 +162,7 @@ func (s *Store) Current(ctx context.Context, path string) (ufs.Info, string, err
 	if path == "" {
 		return ufs.Info{}, "", errs.E(errs.IsDir, "stat", s.uri, nil)
 	}
-	info, headers, err := s.describe(ctx, path)
-	if errors.Is(err, errs.Permission) { // which some credentials are told of what does not exist
-		if _, err = s.statRefused(ctx, path, err, nil); err == nil {
-			err = errs.E(errs.IsDir, "stat", s.name(path), nil)
-		}
-	}
+	info, headers, err := s.describeFile(ctx, path)
 	return info, headers.Get(draftHeader), err
 }
 
