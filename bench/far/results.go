@@ -55,7 +55,7 @@ type result struct {
 
 func newResult(r row, sides []side) *result {
 	res := &result{Name: r.name, Server: "versitygw", Amount: mib(r.set.Bytes()), Unit: "MiB/s", row: r}
-	if r.minio != "" {
+	if r.minio {
 		res.Server = "MinIO"
 	}
 	if r.perSecond > 0 {

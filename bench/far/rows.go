@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"millrace/bench/rig"
+	"millrace/internal/testenv"
 )
 
 const (
@@ -24,11 +25,11 @@ type row struct {
 	mount, bare work // of a file system and of the bare client; the latter may be nil
 	targets     []target
 
-	loads   bool   // it needs a file system with a command that loads
-	writes  bool   // it changes the bucket, so each turn has a site of its own
-	creates bool   // the set is not in the bucket at first
-	noData  bool   // it reads and writes no contents
-	minio   string // the server's binary; empty: versitygw
+	loads   bool // it needs a file system with a command that loads
+	writes  bool // it changes the bucket, so each turn has a site of its own
+	creates bool // the set is not in the bucket at first
+	noData  bool // it reads and writes no contents
+	minio   bool // the server is MinIO instead of versitygw
 }
 
 // stored returns what the bucket has before the work.
@@ -56,7 +57,7 @@ func rows(big int64, small int) []row {
 		{name: "tar", title: "tar c of one directory", set: flat, perSecond: small / 5, mount: tarFiles, bare: download, targets: []target{atLeast(300)}},
 		{name: "epoch", title: "first epoch, 8 readers, random order", set: files, perSecond: small, mount: readFiles(threads), bare: download, targets: []target{atLeast(400)}},
 		{
-			name: "write", title: "writing one large file, with fsync", set: one, writes: true, creates: true, minio: findMinIO(),
+			name: "write", title: "writing one large file, with fsync", set: one, writes: true, creates: true, minio: testenv.HasMinIO(),
 			mount: write, bare: upload, targets: []target{timesBare(0.9), cpuAtMost(2.5)},
 		},
 		{name: "rename", title: "8 threads, each in its own directory", set: own, perSecond: small / 5, writes: true, noData: true, mount: rename, targets: []target{atLeast(80)}},

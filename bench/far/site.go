@@ -11,6 +11,7 @@ import (
 
 	"millrace/bench/peers/peer"
 	"millrace/bench/rig"
+	"millrace/internal/testenv"
 )
 
 const (
@@ -45,18 +46,26 @@ func openSite(ctx context.Context, dir string, r row) (*site, error) {
 	return s, nil
 }
 
+// startServer starts the S3 server that the row names.
+func startServer(ctx context.Context, dir string, r row) (server, rig.Endpoint, error) {
+	if !r.minio {
+		s, err := rig.StartServer(ctx, dir)
+		if err != nil {
+			return nil, rig.Endpoint{}, err
+		}
+		return s, s.Endpoint, nil
+	}
+	s, err := testenv.LaunchMinIO(context.WithoutCancel(ctx), dir)
+	if err != nil {
+		return nil, rig.Endpoint{}, err
+	}
+	return s, rig.Endpoint{URL: s.Endpoint, Region: s.Region, AccessKey: s.AccessKey, SecretKey: s.SecretKey}, nil
+}
+
 func (s *site) start(ctx context.Context, r row) (err error) {
 	var at rig.Endpoint
-	if dir := filepath.Join(s.dir, "s3"); r.minio != "" {
-		if s.server, at, err = startMinIO(ctx, r.minio, dir); err != nil {
-			return err
-		}
-	} else {
-		versity, err := rig.StartServer(ctx, dir)
-		if err != nil {
-			return err
-		}
-		s.server, at = versity, versity.Endpoint
+	if s.server, at, err = startServer(ctx, filepath.Join(s.dir, "s3"), r); err != nil {
+		return err
 	}
 	if s.relay, err = startRelay(ctx, strings.TrimPrefix(at.URL, "http://"), latency, rate); err != nil {
 		return err

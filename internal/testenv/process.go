@@ -23,13 +23,14 @@ type process struct {
 
 	path   string
 	output *child.Tail
+	grace  time.Duration // between SIGTERM and SIGKILL in end
 	stop   sync.Once
 }
 
 // startProcess starts a program. The child ends when ctx does, when end is
 // called, and when this process dies.
 func startProcess(ctx context.Context, path string, args, env []string) (*process, error) {
-	p := &process{path: path, output: child.NewTail(outputTail)}
+	p := &process{path: path, output: child.NewTail(outputTail), grace: stopGrace}
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Env = env
 	cmd.Stdout, cmd.Stderr = p.output, p.output
@@ -46,7 +47,7 @@ func (p *process) end() error {
 	var err error
 	p.stop.Do(func() {
 		alive := p.Running()
-		if e := p.Terminate(stopGrace); !alive {
+		if e := p.Terminate(p.grace); !alive {
 			err = fmt.Errorf("%w\n%s", e, p.output)
 		}
 	})

@@ -37,7 +37,7 @@ type S3 struct {
 type S3Process struct {
 	*S3
 	process *process
-	data    string // directory of the buckets
+	data    string // versitygw's directory of the buckets
 }
 
 // StartS3 starts an S3 server of the test's own, with its data in a temporary
@@ -46,18 +46,7 @@ type S3Process struct {
 func StartS3(tb testing.TB) *S3 {
 	tb.Helper()
 	Require(tb, S3Server)
-	// The context of the test ends before its cleanups run, and a server that
-	// is gone by then would disturb theirs.
-	p, err := LaunchS3(context.WithoutCancel(tb.Context()), tb.TempDir())
-	if err != nil {
-		tb.Fatalf("start the S3 server: %v", err)
-	}
-	tb.Cleanup(func() {
-		if err := p.Stop(); err != nil {
-			tb.Errorf("stop the S3 server: %v", err)
-		}
-	})
-	return p.S3
+	return forTest(tb, func(ctx context.Context, dir string) (*S3Process, error) { return LaunchS3(ctx, dir) })
 }
 
 // LaunchS3 starts an S3 server that keeps its data in dir, on a free loopback
