@@ -19,14 +19,15 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	AccessService_GetPass_FullMethodName     = "/millrace.v1.AccessService/GetPass"
-	AccessService_RightsOf_FullMethodName    = "/millrace.v1.AccessService/RightsOf"
-	AccessService_SigningKey_FullMethodName  = "/millrace.v1.AccessService/SigningKey"
-	AccessService_SetGrant_FullMethodName    = "/millrace.v1.AccessService/SetGrant"
-	AccessService_ListGrants_FullMethodName  = "/millrace.v1.AccessService/ListGrants"
-	AccessService_CreateToken_FullMethodName = "/millrace.v1.AccessService/CreateToken"
-	AccessService_RevokeToken_FullMethodName = "/millrace.v1.AccessService/RevokeToken"
-	AccessService_ListTokens_FullMethodName  = "/millrace.v1.AccessService/ListTokens"
+	AccessService_GetPass_FullMethodName         = "/millrace.v1.AccessService/GetPass"
+	AccessService_RightsOf_FullMethodName        = "/millrace.v1.AccessService/RightsOf"
+	AccessService_SigningKey_FullMethodName      = "/millrace.v1.AccessService/SigningKey"
+	AccessService_VerifySignature_FullMethodName = "/millrace.v1.AccessService/VerifySignature"
+	AccessService_SetGrant_FullMethodName        = "/millrace.v1.AccessService/SetGrant"
+	AccessService_ListGrants_FullMethodName      = "/millrace.v1.AccessService/ListGrants"
+	AccessService_CreateToken_FullMethodName     = "/millrace.v1.AccessService/CreateToken"
+	AccessService_RevokeToken_FullMethodName     = "/millrace.v1.AccessService/RevokeToken"
+	AccessService_ListTokens_FullMethodName      = "/millrace.v1.AccessService/ListTokens"
 )
 
 // AccessServiceClient is the client API for AccessService service.
@@ -43,6 +44,9 @@ type AccessServiceClient interface {
 	// SigningKey gives a gateway what it checks the signatures of one S3 key with, for a day
 	// from a week ago until today. A key that is unknown, revoked or expired is not found.
 	SigningKey(ctx context.Context, in *SigningKeyRequest, opts ...grpc.CallOption) (*SigningKeyReply, error)
+	// VerifySignature checks a signature of version 2 for a gateway, since that takes the secret
+	// itself. A key is not found as for SigningKey.
+	VerifySignature(ctx context.Context, in *VerifySignatureRequest, opts ...grpc.CallOption) (*VerifySignatureReply, error)
 	SetGrant(ctx context.Context, in *SetGrantRequest, opts ...grpc.CallOption) (*SetGrantReply, error)
 	ListGrants(ctx context.Context, in *ListGrantsRequest, opts ...grpc.CallOption) (*ListGrantsReply, error)
 	CreateToken(ctx context.Context, in *CreateTokenRequest, opts ...grpc.CallOption) (*Token, error)
@@ -82,6 +86,16 @@ func (c *accessServiceClient) SigningKey(ctx context.Context, in *SigningKeyRequ
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SigningKeyReply)
 	err := c.cc.Invoke(ctx, AccessService_SigningKey_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *accessServiceClient) VerifySignature(ctx context.Context, in *VerifySignatureRequest, opts ...grpc.CallOption) (*VerifySignatureReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(VerifySignatureReply)
+	err := c.cc.Invoke(ctx, AccessService_VerifySignature_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -152,6 +166,9 @@ type AccessServiceServer interface {
 	// SigningKey gives a gateway what it checks the signatures of one S3 key with, for a day
 	// from a week ago until today. A key that is unknown, revoked or expired is not found.
 	SigningKey(context.Context, *SigningKeyRequest) (*SigningKeyReply, error)
+	// VerifySignature checks a signature of version 2 for a gateway, since that takes the secret
+	// itself. A key is not found as for SigningKey.
+	VerifySignature(context.Context, *VerifySignatureRequest) (*VerifySignatureReply, error)
 	SetGrant(context.Context, *SetGrantRequest) (*SetGrantReply, error)
 	ListGrants(context.Context, *ListGrantsRequest) (*ListGrantsReply, error)
 	CreateToken(context.Context, *CreateTokenRequest) (*Token, error)
@@ -175,6 +192,9 @@ func (UnimplementedAccessServiceServer) RightsOf(context.Context, *RightsOfReque
 }
 func (UnimplementedAccessServiceServer) SigningKey(context.Context, *SigningKeyRequest) (*SigningKeyReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method SigningKey not implemented")
+}
+func (UnimplementedAccessServiceServer) VerifySignature(context.Context, *VerifySignatureRequest) (*VerifySignatureReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method VerifySignature not implemented")
 }
 func (UnimplementedAccessServiceServer) SetGrant(context.Context, *SetGrantRequest) (*SetGrantReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetGrant not implemented")
@@ -262,6 +282,24 @@ func _AccessService_SigningKey_Handler(srv interface{}, ctx context.Context, dec
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AccessServiceServer).SigningKey(ctx, req.(*SigningKeyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AccessService_VerifySignature_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VerifySignatureRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServiceServer).VerifySignature(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AccessService_VerifySignature_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServiceServer).VerifySignature(ctx, req.(*VerifySignatureRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -374,6 +412,10 @@ var AccessService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SigningKey",
 			Handler:    _AccessService_SigningKey_Handler,
+		},
+		{
+			MethodName: "VerifySignature",
+			Handler:    _AccessService_VerifySignature_Handler,
 		},
 		{
 			MethodName: "SetGrant",

@@ -91,7 +91,9 @@ type Entry struct {
 	MtimeRest     uint32 `protobuf:"varint,50,opt,name=mtime_rest,json=mtimeRest,proto3" json:"mtime_rest,omitempty"`
 	Writable      bool   `protobuf:"varint,90,opt,name=writable,proto3" json:"writable,omitempty"` // of directories too, as the next two
 	Attr          *Attr  `protobuf:"bytes,91,opt,name=attr,proto3" json:"attr,omitempty"`
-	StrictAttr    bool   `protobuf:"varint,92,opt,name=strict_attr,json=strictAttr,proto3" json:"strict_attr,omitempty"` // changes of attributes that are not kept are refused
+	StrictAttr    bool   `protobuf:"varint,92,opt,name=strict_attr,json=strictAttr,proto3" json:"strict_attr,omitempty"`      // changes of attributes that are not kept are refused
+	Marker        bool   `protobuf:"varint,93,opt,name=marker,proto3" json:"marker,omitempty"`                                // of a directory: it stands for the object that marks it
+	StorageClass  string `protobuf:"bytes,94,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"` // of an object, unless it is STANDARD
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -229,6 +231,20 @@ func (x *Entry) GetStrictAttr() bool {
 		return x.StrictAttr
 	}
 	return false
+}
+
+func (x *Entry) GetMarker() bool {
+	if x != nil {
+		return x.Marker
+	}
+	return false
+}
+
+func (x *Entry) GetStorageClass() string {
+	if x != nil {
+		return x.StorageClass
+	}
+	return ""
 }
 
 // UFSMount binds a path of the namespace to an under-store.
@@ -1385,11 +1401,173 @@ func (x *Xattr) GetValue() []byte {
 	return nil
 }
 
+// S3Request is a request that is forwarded to an S3 under-store; see internal/s3call.
+type S3Request struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Op            string                 `protobuf:"bytes,1,opt,name=op,proto3" json:"op,omitempty"`
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`     // in the namespace
+	Source        []byte                 `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"` // of a copy, in the namespace
+	Query         map[string][]byte      `protobuf:"bytes,4,rep,name=query,proto3" json:"query,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Header        map[string][]byte      `protobuf:"bytes,5,rep,name=header,proto3" json:"header,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Body          []byte                 `protobuf:"bytes,6,opt,name=body,proto3" json:"body,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *S3Request) Reset() {
+	*x = S3Request{}
+	mi := &file_common_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *S3Request) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*S3Request) ProtoMessage() {}
+
+func (x *S3Request) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use S3Request.ProtoReflect.Descriptor instead.
+func (*S3Request) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *S3Request) GetOp() string {
+	if x != nil {
+		return x.Op
+	}
+	return ""
+}
+
+func (x *S3Request) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *S3Request) GetSource() []byte {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *S3Request) GetQuery() map[string][]byte {
+	if x != nil {
+		return x.Query
+	}
+	return nil
+}
+
+func (x *S3Request) GetHeader() map[string][]byte {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *S3Request) GetBody() []byte {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
+
+// S3Reply is the server's response to an S3Request.
+type S3Reply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Status        uint32                 `protobuf:"varint,1,opt,name=status,proto3" json:"status,omitempty"`
+	Header        map[string][]byte      `protobuf:"bytes,2,rep,name=header,proto3" json:"header,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Body          []byte                 `protobuf:"bytes,3,opt,name=body,proto3" json:"body,omitempty"`
+	Code          []byte                 `protobuf:"bytes,4,opt,name=code,proto3" json:"code,omitempty"` // of a refusal, as the next one
+	Message       []byte                 `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *S3Reply) Reset() {
+	*x = S3Reply{}
+	mi := &file_common_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *S3Reply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*S3Reply) ProtoMessage() {}
+
+func (x *S3Reply) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use S3Reply.ProtoReflect.Descriptor instead.
+func (*S3Reply) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *S3Reply) GetStatus() uint32 {
+	if x != nil {
+		return x.Status
+	}
+	return 0
+}
+
+func (x *S3Reply) GetHeader() map[string][]byte {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *S3Reply) GetBody() []byte {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
+
+func (x *S3Reply) GetCode() []byte {
+	if x != nil {
+		return x.Code
+	}
+	return nil
+}
+
+func (x *S3Reply) GetMessage() []byte {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
 var File_common_proto protoreflect.FileDescriptor
 
 const file_common_proto_rawDesc = "" +
 	"\n" +
-	"\fcommon.proto\x12\vmillrace.v1\"\xb0\x03\n" +
+	"\fcommon.proto\x12\vmillrace.v1\"\xed\x03\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12)\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x15.millrace.v1.FileTypeR\x04type\x12\x12\n" +
@@ -1409,7 +1587,9 @@ const file_common_proto_rawDesc = "" +
 	"\bwritable\x18Z \x01(\bR\bwritable\x12%\n" +
 	"\x04attr\x18[ \x01(\v2\x11.millrace.v1.AttrR\x04attr\x12\x1f\n" +
 	"\vstrict_attr\x18\\ \x01(\bR\n" +
-	"strictAttr\"\x8e\x02\n" +
+	"strictAttr\x12\x16\n" +
+	"\x06marker\x18] \x01(\bR\x06marker\x12#\n" +
+	"\rstorage_class\x18^ \x01(\tR\fstorageClass\"\x8e\x02\n" +
 	"\bUFSMount\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x10\n" +
@@ -1528,7 +1708,30 @@ const file_common_proto_rawDesc = "" +
 	"\x05Xattr\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +
-	"\x06_value*L\n" +
+	"\x06_value\"\xc5\x02\n" +
+	"\tS3Request\x12\x0e\n" +
+	"\x02op\x18\x01 \x01(\tR\x02op\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\x12\x16\n" +
+	"\x06source\x18\x03 \x01(\fR\x06source\x127\n" +
+	"\x05query\x18\x04 \x03(\v2!.millrace.v1.S3Request.QueryEntryR\x05query\x12:\n" +
+	"\x06header\x18\x05 \x03(\v2\".millrace.v1.S3Request.HeaderEntryR\x06header\x12\x12\n" +
+	"\x04body\x18\x06 \x01(\fR\x04body\x1a8\n" +
+	"\n" +
+	"QueryEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1a9\n" +
+	"\vHeaderEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xd8\x01\n" +
+	"\aS3Reply\x12\x16\n" +
+	"\x06status\x18\x01 \x01(\rR\x06status\x128\n" +
+	"\x06header\x18\x02 \x03(\v2 .millrace.v1.S3Reply.HeaderEntryR\x06header\x12\x12\n" +
+	"\x04body\x18\x03 \x01(\fR\x04body\x12\x12\n" +
+	"\x04code\x18\x04 \x01(\fR\x04code\x12\x18\n" +
+	"\amessage\x18\x05 \x01(\fR\amessage\x1a9\n" +
+	"\vHeaderEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01*L\n" +
 	"\bFileType\x12\x19\n" +
 	"\x15FILE_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFILE_TYPE_FILE\x10\x01\x12\x11\n" +
@@ -1547,7 +1750,7 @@ func file_common_proto_rawDescGZIP() []byte {
 }
 
 var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_common_proto_goTypes = []any{
 	(FileType)(0),           // 0: millrace.v1.FileType
 	(*Entry)(nil),           // 1: millrace.v1.Entry
@@ -1565,24 +1768,32 @@ var file_common_proto_goTypes = []any{
 	(*Attr)(nil),            // 13: millrace.v1.Attr
 	(*AttrChange)(nil),      // 14: millrace.v1.AttrChange
 	(*Xattr)(nil),           // 15: millrace.v1.Xattr
-	nil,                     // 16: millrace.v1.UFSMount.OptionsEntry
-	nil,                     // 17: millrace.v1.Counters.UfsRequestsEntry
+	(*S3Request)(nil),       // 16: millrace.v1.S3Request
+	(*S3Reply)(nil),         // 17: millrace.v1.S3Reply
+	nil,                     // 18: millrace.v1.UFSMount.OptionsEntry
+	nil,                     // 19: millrace.v1.Counters.UfsRequestsEntry
+	nil,                     // 20: millrace.v1.S3Request.QueryEntry
+	nil,                     // 21: millrace.v1.S3Request.HeaderEntry
+	nil,                     // 22: millrace.v1.S3Reply.HeaderEntry
 }
 var file_common_proto_depIdxs = []int32{
 	0,  // 0: millrace.v1.Entry.type:type_name -> millrace.v1.FileType
 	13, // 1: millrace.v1.Entry.attr:type_name -> millrace.v1.Attr
-	16, // 2: millrace.v1.UFSMount.options:type_name -> millrace.v1.UFSMount.OptionsEntry
+	18, // 2: millrace.v1.UFSMount.options:type_name -> millrace.v1.UFSMount.OptionsEntry
 	2,  // 3: millrace.v1.Mounts.mounts:type_name -> millrace.v1.UFSMount
 	4,  // 4: millrace.v1.Placement.workers:type_name -> millrace.v1.PlacedWorker
 	8,  // 5: millrace.v1.WorkerInfo.addresses:type_name -> millrace.v1.WorkerAddresses
 	6,  // 6: millrace.v1.WorkerInfo.tiers:type_name -> millrace.v1.Tier
-	17, // 7: millrace.v1.Counters.ufs_requests:type_name -> millrace.v1.Counters.UfsRequestsEntry
+	19, // 7: millrace.v1.Counters.ufs_requests:type_name -> millrace.v1.Counters.UfsRequestsEntry
 	15, // 8: millrace.v1.AttrChange.xattrs:type_name -> millrace.v1.Xattr
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	20, // 9: millrace.v1.S3Request.query:type_name -> millrace.v1.S3Request.QueryEntry
+	21, // 10: millrace.v1.S3Request.header:type_name -> millrace.v1.S3Request.HeaderEntry
+	22, // 11: millrace.v1.S3Reply.header:type_name -> millrace.v1.S3Reply.HeaderEntry
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_common_proto_init() }
@@ -1599,7 +1810,7 @@ func file_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   17,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -35,6 +35,8 @@ const (
 	// The files of the recovery directory whose IDs sort after recovery_id, in up to length
 	// bytes. It needs no path.
 	DraftOp_DRAFT_OP_LIST DraftOp = 7
+	// A commit that sends the draft as a part of somebody else's multipart upload.
+	DraftOp_DRAFT_OP_COMMIT_PART DraftOp = 8
 )
 
 // Enum value maps for DraftOp.
@@ -48,6 +50,7 @@ var (
 		5: "DRAFT_OP_KEEP",
 		6: "DRAFT_OP_DISCARD",
 		7: "DRAFT_OP_LIST",
+		8: "DRAFT_OP_COMMIT_PART",
 	}
 	DraftOp_value = map[string]int32{
 		"DRAFT_OP_UNSPECIFIED": 0,
@@ -58,6 +61,7 @@ var (
 		"DRAFT_OP_KEEP":        5,
 		"DRAFT_OP_DISCARD":     6,
 		"DRAFT_OP_LIST":        7,
+		"DRAFT_OP_COMMIT_PART": 8,
 	}
 )
 
@@ -112,7 +116,8 @@ type DraftRequest struct {
 	// A read, commit or discard is about this file of the recovery directory. id then names
 	// the attempt, and a commit that is not strict replaces a later version too.
 	RecoveryId    string      `protobuf:"bytes,16,opt,name=recovery_id,json=recoveryId,proto3" json:"recovery_id,omitempty"`
-	Attr          *AttrChange `protobuf:"bytes,17,opt,name=attr,proto3" json:"attr,omitempty"` // with recover: that of the commit which is to come
+	Attr          *AttrChange `protobuf:"bytes,17,opt,name=attr,proto3" json:"attr,omitempty"`                             // with recover: that of the commit which is to come
+	SinglePut     bool        `protobuf:"varint,18,opt,name=single_put,json=singlePut,proto3" json:"single_put,omitempty"` // the file is to be sent in one request, unless space for drafts runs out
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -266,6 +271,13 @@ func (x *DraftRequest) GetAttr() *AttrChange {
 	return nil
 }
 
+func (x *DraftRequest) GetSinglePut() bool {
+	if x != nil {
+		return x.SinglePut
+	}
+	return false
+}
+
 // DraftCommit is how a draft is to be committed.
 type DraftCommit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -276,6 +288,7 @@ type DraftCommit struct {
 	Attr          *AttrChange `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`
 	Pieces        []int64     `protobuf:"varint,4,rep,packed,name=pieces,proto3" json:"pieces,omitempty"` // offset and length of each; none: the draft as it is
 	Repeated      bool        `protobuf:"varint,5,opt,name=repeated,proto3" json:"repeated,omitempty"`    // an earlier request may have arrived
+	Part          *S3Request  `protobuf:"bytes,6,opt,name=part,proto3" json:"part,omitempty"`             // of DRAFT_OP_COMMIT_PART; its path is not used
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -345,6 +358,13 @@ func (x *DraftCommit) GetRepeated() bool {
 	return false
 }
 
+func (x *DraftCommit) GetPart() *S3Request {
+	if x != nil {
+		return x.Part
+	}
+	return nil
+}
+
 // DraftReply answers a DraftRequest.
 type DraftReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -355,6 +375,7 @@ type DraftReply struct {
 	Data          []byte                 `protobuf:"bytes,5,opt,name=data,proto3" json:"data,omitempty"`                 // of a read
 	Entry         *Entry                 `protobuf:"bytes,6,opt,name=entry,proto3" json:"entry,omitempty"`               // of a commit, with its ticket
 	Recovery      []*RecoveryFile        `protobuf:"bytes,7,rep,name=recovery,proto3" json:"recovery,omitempty"`         // of a list
+	Part          *S3Reply               `protobuf:"bytes,8,opt,name=part,proto3" json:"part,omitempty"`                 // of DRAFT_OP_COMMIT_PART
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -434,6 +455,13 @@ func (x *DraftReply) GetEntry() *Entry {
 func (x *DraftReply) GetRecovery() []*RecoveryFile {
 	if x != nil {
 		return x.Recovery
+	}
+	return nil
+}
+
+func (x *DraftReply) GetPart() *S3Reply {
+	if x != nil {
+		return x.Part
 	}
 	return nil
 }
@@ -543,7 +571,7 @@ var File_draft_proto protoreflect.FileDescriptor
 
 const file_draft_proto_rawDesc = "" +
 	"\n" +
-	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xc8\x04\n" +
+	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xe7\x04\n" +
 	"\fDraftRequest\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.millrace.v1.DraftOpR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x19\n" +
@@ -564,16 +592,19 @@ const file_draft_proto_rawDesc = "" +
 	"\x06append\x18\x0f \x01(\bR\x06append\x12\x1f\n" +
 	"\vrecovery_id\x18\x10 \x01(\tR\n" +
 	"recoveryId\x12+\n" +
-	"\x04attr\x18\x11 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x1a:\n" +
+	"\x04attr\x18\x11 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x1d\n" +
+	"\n" +
+	"single_put\x18\x12 \x01(\bR\tsinglePut\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xa1\x01\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xcd\x01\n" +
 	"\vDraftCommit\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12+\n" +
 	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x16\n" +
 	"\x06pieces\x18\x04 \x03(\x03R\x06pieces\x12\x1a\n" +
-	"\brepeated\x18\x05 \x01(\bR\brepeated\"\xe0\x01\n" +
+	"\brepeated\x18\x05 \x01(\bR\brepeated\x12*\n" +
+	"\x04part\x18\x06 \x01(\v2\x16.millrace.v1.S3RequestR\x04part\"\x8a\x02\n" +
 	"\n" +
 	"DraftReply\x12\x15\n" +
 	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x18\n" +
@@ -582,7 +613,8 @@ const file_draft_proto_rawDesc = "" +
 	"\x04kind\x18\x04 \x01(\rR\x04kind\x12\x12\n" +
 	"\x04data\x18\x05 \x01(\fR\x04data\x12(\n" +
 	"\x05entry\x18\x06 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x125\n" +
-	"\brecovery\x18\a \x03(\v2\x19.millrace.v1.RecoveryFileR\brecovery\"\xbe\x01\n" +
+	"\brecovery\x18\a \x03(\v2\x19.millrace.v1.RecoveryFileR\brecovery\x12(\n" +
+	"\x04part\x18\b \x01(\v2\x14.millrace.v1.S3ReplyR\x04part\"\xbe\x01\n" +
 	"\fRecoveryFile\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x12\n" +
@@ -591,7 +623,7 @@ const file_draft_proto_rawDesc = "" +
 	"\bsince_ms\x18\x05 \x01(\x03R\asinceMs\x12\x19\n" +
 	"\buntil_ms\x18\x06 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06reason\x18\a \x01(\fR\x06reason\x12\x10\n" +
-	"\x03dir\x18\b \x01(\fR\x03dir*\xb2\x01\n" +
+	"\x03dir\x18\b \x01(\fR\x03dir*\xcc\x01\n" +
 	"\aDraftOp\x12\x18\n" +
 	"\x14DRAFT_OP_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eDRAFT_OP_WRITE\x10\x01\x12\x15\n" +
@@ -600,7 +632,8 @@ const file_draft_proto_rawDesc = "" +
 	"\x0fDRAFT_OP_COMMIT\x10\x04\x12\x11\n" +
 	"\rDRAFT_OP_KEEP\x10\x05\x12\x14\n" +
 	"\x10DRAFT_OP_DISCARD\x10\x06\x12\x11\n" +
-	"\rDRAFT_OP_LIST\x10\aB\x0eZ\fmillrace/apib\x06proto3"
+	"\rDRAFT_OP_LIST\x10\a\x12\x18\n" +
+	"\x14DRAFT_OP_COMMIT_PART\x10\bB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_draft_proto_rawDescOnce sync.Once
@@ -624,7 +657,9 @@ var file_draft_proto_goTypes = []any{
 	(*RecoveryFile)(nil), // 4: millrace.v1.RecoveryFile
 	nil,                  // 5: millrace.v1.DraftRequest.HeadersEntry
 	(*AttrChange)(nil),   // 6: millrace.v1.AttrChange
-	(*Entry)(nil),        // 7: millrace.v1.Entry
+	(*S3Request)(nil),    // 7: millrace.v1.S3Request
+	(*Entry)(nil),        // 8: millrace.v1.Entry
+	(*S3Reply)(nil),      // 9: millrace.v1.S3Reply
 }
 var file_draft_proto_depIdxs = []int32{
 	0, // 0: millrace.v1.DraftRequest.op:type_name -> millrace.v1.DraftOp
@@ -632,13 +667,15 @@ var file_draft_proto_depIdxs = []int32{
 	2, // 2: millrace.v1.DraftRequest.commit:type_name -> millrace.v1.DraftCommit
 	6, // 3: millrace.v1.DraftRequest.attr:type_name -> millrace.v1.AttrChange
 	6, // 4: millrace.v1.DraftCommit.attr:type_name -> millrace.v1.AttrChange
-	7, // 5: millrace.v1.DraftReply.entry:type_name -> millrace.v1.Entry
-	4, // 6: millrace.v1.DraftReply.recovery:type_name -> millrace.v1.RecoveryFile
-	7, // [7:7] is the sub-list for method output_type
-	7, // [7:7] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	7, // 5: millrace.v1.DraftCommit.part:type_name -> millrace.v1.S3Request
+	8, // 6: millrace.v1.DraftReply.entry:type_name -> millrace.v1.Entry
+	4, // 7: millrace.v1.DraftReply.recovery:type_name -> millrace.v1.RecoveryFile
+	9, // 8: millrace.v1.DraftReply.part:type_name -> millrace.v1.S3Reply
+	9, // [9:9] is the sub-list for method output_type
+	9, // [9:9] is the sub-list for method input_type
+	9, // [9:9] is the sub-list for extension type_name
+	9, // [9:9] is the sub-list for extension extendee
+	0, // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_draft_proto_init() }

@@ -29,9 +29,11 @@ type StatRequest struct {
 	SeenIndex  uint64                 `protobuf:"varint,4,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"` // highest applied index the client saw
 	// look asks the under-store whatever is cached: a worker found the version
 	// of an earlier answer gone.
-	Look          bool `protobuf:"varint,5,opt,name=look,proto3" json:"look,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Look bool `protobuf:"varint,5,opt,name=look,proto3" json:"look,omitempty"`
+	// confirm_missing asks the under-store if only a cached listing says that nothing is there.
+	ConfirmMissing bool `protobuf:"varint,6,opt,name=confirm_missing,json=confirmMissing,proto3" json:"confirm_missing,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StatRequest) Reset() {
@@ -95,6 +97,13 @@ func (x *StatRequest) GetSeenIndex() uint64 {
 func (x *StatRequest) GetLook() bool {
 	if x != nil {
 		return x.Look
+	}
+	return false
+}
+
+func (x *StatRequest) GetConfirmMissing() bool {
+	if x != nil {
+		return x.ConfirmMissing
 	}
 	return false
 }
@@ -172,7 +181,11 @@ type ListRequest struct {
 	WithLeftOut bool `protobuf:"varint,7,opt,name=with_left_out,json=withLeftOut,proto3" json:"with_left_out,omitempty"`
 	// part asks for the children in byte order too, and for no more than this part
 	// of the list. start_after is not used then.
-	Part          *ListPart `protobuf:"bytes,8,opt,name=part,proto3" json:"part,omitempty"`
+	Part *ListPart `protobuf:"bytes,8,opt,name=part,proto3" json:"part,omitempty"`
+	// markers asks for the objects that mark directories too, in a recursive list or a part.
+	Markers bool `protobuf:"varint,9,opt,name=markers,proto3" json:"markers,omitempty"`
+	// coherent holds entries back until mounts and gateways have dropped what they contradict.
+	Coherent      bool `protobuf:"varint,10,opt,name=coherent,proto3" json:"coherent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -261,6 +274,20 @@ func (x *ListRequest) GetPart() *ListPart {
 		return x.Part
 	}
 	return nil
+}
+
+func (x *ListRequest) GetMarkers() bool {
+	if x != nil {
+		return x.Markers
+	}
+	return false
+}
+
+func (x *ListRequest) GetCoherent() bool {
+	if x != nil {
+		return x.Coherent
+	}
+	return false
 }
 
 // ListPart is a part of a list in byte order of the paths, where a directory among
@@ -2998,7 +3025,7 @@ var File_master_proto protoreflect.FileDescriptor
 
 const file_master_proto_rawDesc = "" +
 	"\n" +
-	"\fmaster.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\vrules.proto\"\x96\x01\n" +
+	"\fmaster.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\vrules.proto\"\xbf\x01\n" +
 	"\vStatRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1f\n" +
 	"\vwith_ticket\x18\x02 \x01(\bR\n" +
@@ -3007,11 +3034,12 @@ const file_master_proto_rawDesc = "" +
 	"withCached\x12\x1d\n" +
 	"\n" +
 	"seen_index\x18\x04 \x01(\x04R\tseenIndex\x12\x12\n" +
-	"\x04look\x18\x05 \x01(\bR\x04look\"u\n" +
+	"\x04look\x18\x05 \x01(\bR\x04look\x12'\n" +
+	"\x0fconfirm_missing\x18\x06 \x01(\bR\x0econfirmMissing\"u\n" +
 	"\tStatReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
 	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12#\n" +
-	"\rapplied_index\x18\x03 \x01(\x04R\fappliedIndex\"\x92\x02\n" +
+	"\rapplied_index\x18\x03 \x01(\x04R\fappliedIndex\"\xc8\x02\n" +
 	"\vListRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x1f\n" +
@@ -3023,7 +3051,10 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"seen_index\x18\x06 \x01(\x04R\tseenIndex\x12\"\n" +
 	"\rwith_left_out\x18\a \x01(\bR\vwithLeftOut\x12)\n" +
-	"\x04part\x18\b \x01(\v2\x15.millrace.v1.ListPartR\x04part\"N\n" +
+	"\x04part\x18\b \x01(\v2\x15.millrace.v1.ListPartR\x04part\x12\x18\n" +
+	"\amarkers\x18\t \x01(\bR\amarkers\x12\x1a\n" +
+	"\bcoherent\x18\n" +
+	" \x01(\bR\bcoherent\"N\n" +
 	"\bListPart\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\fR\x05after\x12\x14\n" +

@@ -970,14 +970,15 @@ const file_write_proto_rawDesc = "" +
 	"\x0eEDIT_OP_RENAME\x10\x02\x12\x11\n" +
 	"\rEDIT_OP_MKDIR\x10\x03\x12\x14\n" +
 	"\x10EDIT_OP_SET_ATTR\x10\x04\x12\x13\n" +
-	"\x0fEDIT_OP_SYMLINK\x10\x052\xb6\x03\n" +
+	"\x0fEDIT_OP_SYMLINK\x10\x052\xef\x03\n" +
 	"\fWriteService\x12G\n" +
 	"\tCommitted\x12\x1d.millrace.v1.CommittedRequest\x1a\x1b.millrace.v1.CommittedReply\x12G\n" +
 	"\tOpenWrite\x12\x1d.millrace.v1.OpenWriteRequest\x1a\x1b.millrace.v1.OpenWriteReply\x12G\n" +
 	"\tUnreserve\x12\x1d.millrace.v1.UnreserveRequest\x1a\x1b.millrace.v1.UnreserveReply\x12<\n" +
 	"\x04Edit\x12\x18.millrace.v1.EditRequest\x1a\x16.millrace.v1.EditReply(\x010\x01\x12M\n" +
 	"\vRemoveFiles\x12\x1f.millrace.v1.RemoveFilesRequest\x1a\x1d.millrace.v1.RemoveFilesReply\x12>\n" +
-	"\x06Xattrs\x12\x1a.millrace.v1.XattrsRequest\x1a\x18.millrace.v1.XattrsReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\x06Xattrs\x12\x1a.millrace.v1.XattrsRequest\x1a\x18.millrace.v1.XattrsReply\x127\n" +
+	"\aForward\x12\x16.millrace.v1.S3Request\x1a\x14.millrace.v1.S3ReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_write_proto_rawDescOnce sync.Once
@@ -1012,6 +1013,8 @@ var file_write_proto_goTypes = []any{
 	(*Entry)(nil),              // 15: millrace.v1.Entry
 	(*AttrChange)(nil),         // 16: millrace.v1.AttrChange
 	(*Xattr)(nil),              // 17: millrace.v1.Xattr
+	(*S3Request)(nil),          // 18: millrace.v1.S3Request
+	(*S3Reply)(nil),            // 19: millrace.v1.S3Reply
 }
 var file_write_proto_depIdxs = []int32{
 	15, // 0: millrace.v1.OpenWriteReply.entry:type_name -> millrace.v1.Entry
@@ -1028,14 +1031,16 @@ var file_write_proto_depIdxs = []int32{
 	7,  // 11: millrace.v1.WriteService.Edit:input_type -> millrace.v1.EditRequest
 	10, // 12: millrace.v1.WriteService.RemoveFiles:input_type -> millrace.v1.RemoveFilesRequest
 	13, // 13: millrace.v1.WriteService.Xattrs:input_type -> millrace.v1.XattrsRequest
-	2,  // 14: millrace.v1.WriteService.Committed:output_type -> millrace.v1.CommittedReply
-	4,  // 15: millrace.v1.WriteService.OpenWrite:output_type -> millrace.v1.OpenWriteReply
-	6,  // 16: millrace.v1.WriteService.Unreserve:output_type -> millrace.v1.UnreserveReply
-	9,  // 17: millrace.v1.WriteService.Edit:output_type -> millrace.v1.EditReply
-	12, // 18: millrace.v1.WriteService.RemoveFiles:output_type -> millrace.v1.RemoveFilesReply
-	14, // 19: millrace.v1.WriteService.Xattrs:output_type -> millrace.v1.XattrsReply
-	14, // [14:20] is the sub-list for method output_type
-	8,  // [8:14] is the sub-list for method input_type
+	18, // 14: millrace.v1.WriteService.Forward:input_type -> millrace.v1.S3Request
+	2,  // 15: millrace.v1.WriteService.Committed:output_type -> millrace.v1.CommittedReply
+	4,  // 16: millrace.v1.WriteService.OpenWrite:output_type -> millrace.v1.OpenWriteReply
+	6,  // 17: millrace.v1.WriteService.Unreserve:output_type -> millrace.v1.UnreserveReply
+	9,  // 18: millrace.v1.WriteService.Edit:output_type -> millrace.v1.EditReply
+	12, // 19: millrace.v1.WriteService.RemoveFiles:output_type -> millrace.v1.RemoveFilesReply
+	14, // 20: millrace.v1.WriteService.Xattrs:output_type -> millrace.v1.XattrsReply
+	19, // 21: millrace.v1.WriteService.Forward:output_type -> millrace.v1.S3Reply
+	15, // [15:22] is the sub-list for method output_type
+	8,  // [8:15] is the sub-list for method input_type
 	8,  // [8:8] is the sub-list for extension type_name
 	8,  // [8:8] is the sub-list for extension extendee
 	0,  // [0:8] is the sub-list for field type_name

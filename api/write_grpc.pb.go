@@ -25,6 +25,7 @@ const (
 	WriteService_Edit_FullMethodName        = "/millrace.v1.WriteService/Edit"
 	WriteService_RemoveFiles_FullMethodName = "/millrace.v1.WriteService/RemoveFiles"
 	WriteService_Xattrs_FullMethodName      = "/millrace.v1.WriteService/Xattrs"
+	WriteService_Forward_FullMethodName     = "/millrace.v1.WriteService/Forward"
 )
 
 // WriteServiceClient is the client API for WriteService service.
@@ -49,6 +50,9 @@ type WriteServiceClient interface {
 	RemoveFiles(ctx context.Context, in *RemoveFilesRequest, opts ...grpc.CallOption) (*RemoveFilesReply, error)
 	// Xattrs returns extended attributes.
 	Xattrs(ctx context.Context, in *XattrsRequest, opts ...grpc.CallOption) (*XattrsReply, error)
+	// Forward sends a request without object data to an S3 under-store, once. The leader
+	// invalidates what it may have changed before it answers.
+	Forward(ctx context.Context, in *S3Request, opts ...grpc.CallOption) (*S3Reply, error)
 }
 
 type writeServiceClient struct {
@@ -122,6 +126,16 @@ func (c *writeServiceClient) Xattrs(ctx context.Context, in *XattrsRequest, opts
 	return out, nil
 }
 
+func (c *writeServiceClient) Forward(ctx context.Context, in *S3Request, opts ...grpc.CallOption) (*S3Reply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(S3Reply)
+	err := c.cc.Invoke(ctx, WriteService_Forward_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // WriteServiceServer is the server API for WriteService service.
 // All implementations must embed UnimplementedWriteServiceServer
 // for forward compatibility.
@@ -144,6 +158,9 @@ type WriteServiceServer interface {
 	RemoveFiles(context.Context, *RemoveFilesRequest) (*RemoveFilesReply, error)
 	// Xattrs returns extended attributes.
 	Xattrs(context.Context, *XattrsRequest) (*XattrsReply, error)
+	// Forward sends a request without object data to an S3 under-store, once. The leader
+	// invalidates what it may have changed before it answers.
+	Forward(context.Context, *S3Request) (*S3Reply, error)
 	mustEmbedUnimplementedWriteServiceServer()
 }
 
@@ -171,6 +188,9 @@ func (UnimplementedWriteServiceServer) RemoveFiles(context.Context, *RemoveFiles
 }
 func (UnimplementedWriteServiceServer) Xattrs(context.Context, *XattrsRequest) (*XattrsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Xattrs not implemented")
+}
+func (UnimplementedWriteServiceServer) Forward(context.Context, *S3Request) (*S3Reply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Forward not implemented")
 }
 func (UnimplementedWriteServiceServer) mustEmbedUnimplementedWriteServiceServer() {}
 func (UnimplementedWriteServiceServer) testEmbeddedByValue()                      {}
@@ -290,6 +310,24 @@ func _WriteService_Xattrs_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _WriteService_Forward_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(S3Request)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(WriteServiceServer).Forward(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: WriteService_Forward_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(WriteServiceServer).Forward(ctx, req.(*S3Request))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // WriteService_ServiceDesc is the grpc.ServiceDesc for WriteService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -316,6 +354,10 @@ var WriteService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Xattrs",
 			Handler:    _WriteService_Xattrs_Handler,
+		},
+		{
+			MethodName: "Forward",
+			Handler:    _WriteService_Forward_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

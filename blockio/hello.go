@@ -24,8 +24,10 @@ const (
 	FeatureInPlace  uint64 = 1 << 6 // Conn.PartialDescriptor and Conn.ReadInPlace; where FeatureFD is
 	FeatureOpenFD   uint64 = 1 << 7 // Conn.OpenDescriptors; where FeatureFD is
 	FeaturePass     uint64 = 1 << 8 // Conn.ShowPass; by TLS and on Unix sockets alone
+	FeatureDescribe uint64 = 1 << 9 // Conn.Describe
 
-	ourFeatures = FeatureReadV | FeatureOpenRead | FeatureFD | FeatureTouch | FeatureWrite | FeatureRecalls | FeatureInPlace | FeatureOpenFD | FeaturePass
+	ourFeatures = FeatureReadV | FeatureOpenRead | FeatureFD | FeatureTouch | FeatureWrite | FeatureRecalls | FeatureInPlace | FeatureOpenFD |
+		FeaturePass | FeatureDescribe
 )
 
 const (

@@ -7,6 +7,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/objmeta"
 	"millrace/internal/tracing"
 )
 
@@ -21,7 +22,7 @@ type request struct {
 	conn   *serverConn
 	head   header
 	handle *openFile     // a reference on it
-	ticket *block.Ticket // of an OPEN or OPEN_READ
+	ticket *block.Ticket // of an OPEN, OPEN_READ or DESCRIBE
 	size   int           // of the encoded ticket
 	refuse error         // if not nil, the answer
 	ranges []block.Extent
@@ -33,8 +34,9 @@ type request struct {
 
 	mark    uint64 // of a READ in place; 0 for none
 	touches []Touch
-	since   uint64 // of a RECALLS
-	opened  uint32 // the handle that an OPEN or OPEN_READ has given out
+	since   uint64        // of a RECALLS
+	query   objmeta.Query // of a DESCRIBE
+	opened  uint32        // the handle that an OPEN or OPEN_READ has given out
 
 	received *[maxWritePayload]byte // of a WRITE
 
@@ -217,6 +219,8 @@ func (r *request) do() error {
 		return r.conn.srv.toucher.Touch(r.ctx, r.touches)
 	case opWrite:
 		return r.write()
+	case opDescribe:
+		return r.describe()
 	case opRecalls:
 		return r.recalls()
 	default:

@@ -154,6 +154,9 @@ func (c *serverConn) offer() uint64 {
 	if c.srv.drafts != nil {
 		features |= FeatureWrite
 	}
+	if c.srv.describer != nil {
+		features |= FeatureDescribe
+	}
 	if c.srv.guard != nil && security.Private(c.nc) {
 		features |= FeaturePass
 	}
@@ -334,6 +337,8 @@ func (c *serverConn) payload(ctx context.Context, r *request) error {
 		if r.touches, err = parseTouches(b); err != nil {
 			r.refuse = errs.E(errs.Invalid, "touch", "", err)
 		}
+	case opDescribe:
+		r.query, r.refuse = parseQuery(b), c.prepareOpen(r, b[querySize:])
 	case opRecalls:
 		r.since = binary.LittleEndian.Uint64(b)
 	case opPass:

@@ -25,6 +25,7 @@ const (
 	opRecalls  op = 10   // payload: the position to ask from
 	opOpenFD   op = 11   // payload: up to MaxDescriptors tickets; OPEN, FD and CLOSE of each in one
 	opPass     op = 12   // payload: a pass, in place of the one before
+	opDescribe op = 13   // payload: a query, then a ticket; asks for the object's metadata
 	opData     op = 0x80 // bytes, in order
 	opEnd      op = 0x81 // the outcome; the last frame of a request
 )
@@ -169,6 +170,8 @@ func (o op) bounds() (least, most uint32, known bool) {
 		return ticketPrefix + 1, maxOpenFDPayload, true
 	case opPass:
 		return 0, maxToken, true
+	case opDescribe:
+		return querySize + 1, querySize + block.MaxTicketSize, true
 	case opData:
 		return 1, MaxDataFrame, true
 	case opEnd:
@@ -198,6 +201,8 @@ func (o op) feature() uint64 {
 		return FeatureOpenFD
 	case opPass:
 		return FeaturePass
+	case opDescribe:
+		return FeatureDescribe
 	default:
 		return 0
 	}
@@ -227,6 +232,8 @@ func (o op) name() string {
 		return "open_fd"
 	case opPass:
 		return "pass"
+	case opDescribe:
+		return "describe"
 	default:
 		return ""
 	}

@@ -140,14 +140,14 @@ func TestEveryMethodAndRole(t *testing.T) {
 	for who, names := range map[string]string{
 		"master":                      "Found Announce WriteJobFile ReadJobFile AwaitFollowers PostEvents",
 		"worker":                      "Register Heartbeat ReportBlocks FindBlocks Committed",
-		"gateway":                     "SigningKey",
+		"gateway":                     "SigningKey VerifySignature",
 		admins + " worker gateway":    "RightsOf",
 		admins + " admin:/a":          "ChangeRule",
 		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles",
 		admins: "AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup " +
 			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
 		loaders: "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",
-		readers: "Stat List Locate Usage CachedAt Xattrs RulesAt GetJob WatchJob JobFailures",
+		readers: "Stat List Locate Usage CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures",
 
 		readers + " worker admin:/b client": "Status Watch ReportClient Leader ListMasters ListUFS ListJobs ListSchedules ListRules Follow GetPass Activity ListReaders",
 	} {
@@ -181,6 +181,45 @@ func TestEveryMethodAndRole(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestForwardNeedsTheRightsOfItsOperation(t *testing.T) {
+	t.Parallel()
+	g := startSecured(t, security.Required)
+	g.grant("ann", access.Read, "/r")
+	ann := api.NewWriteServiceClient(g.user("ann", access.Write, "/a").conn)
+	for request, allowed := range map[string]bool{
+		"GetObjectTagging /r/f": true, "GetObjectTagging /x/f": false, "HeadObject /a/../x/f": false,
+		"ListObjectVersions /r": true, "ListObjectVersions /": false, "GetBucketVersioning /": true, "GetBucketVersioning /x": false,
+		"PutObjectTagging /a/f": true, "PutObjectTagging /r/f": false, "DeleteMarker /r": false,
+		"ListMultipartUploads /a": true, "ListMultipartUploads /r": false, "CompleteMultipartUpload /r/f": false,
+		"CopyObject /a/f /r/f": true, "CopyObject /a/f /x/f": false, "CopyObject /r/f /a/f": false, "UploadPartCopy /a/f /a/../x/f": false,
+	} {
+		words := append(strings.Fields(request), "")
+		_, err := ann.Forward(t.Context(), &api.S3Request{Op: words[0], Path: []byte(words[1]), Source: []byte(words[2])})
+		if (errs.KindOf(err) != errs.Permission) != allowed {
+			t.Errorf("%s: %v", request, err)
+		}
+	}
+}
+
+func TestVerifySignature(t *testing.T) {
+	t.Parallel()
+	g, ctx := startSecured(t, security.Required), t.Context()
+	g.grant("ann", access.Read, "/a")
+	const secret, text = "0123456789_0123456789_0123456789_0123456789", "GET\n\n\n1175139620\n/a/f"
+	const right = "T47pFU4nWRMSAvYpe80ms0nbvaM=" // by Python's hmac
+	token, err := g.access.CreateToken(ctx, &api.CreateTokenRequest{Name: "ann", S3Secret: secret})
+	g.ok(token, err)
+	gateway := api.NewAccessServiceClient(g.as(g.authority.Transport(security.Gateway, "gw")).conn)
+	for signature, want := range map[string]string{right: "ann", "=" + right[1:]: "", "": ""} {
+		reply, err := gateway.VerifySignature(ctx, &api.VerifySignatureRequest{AccessKey: token.GetId(), Text: []byte(text), Signature: []byte(signature)})
+		if err != nil || reply.GetRights().GetName() != want {
+			t.Errorf("%q: %v, %v", signature, reply, err)
+		}
+	}
+	_, err = gateway.VerifySignature(ctx, &api.VerifySignatureRequest{AccessKey: "MR00000000000000000B"})
+	wantKind(t, "an unknown key", err, errs.NotFound)
 }
 
 func TestUsersSeeOnlyTheirOwn(t *testing.T) {

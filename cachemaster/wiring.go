@@ -140,6 +140,7 @@ func (m *Master) wireServices() {
 	m.dirTimes = dirtimes.New(dirtimes.Deps{
 		Raft: m.raft, Saved: m.store.DirTime, PlaceOf: m.ns.PlaceOf, UseFeature: m.features.UseIfKnown, Now: m.clock.Now, Log: m.log,
 	})
+	m.ns.OnChange(m.invalidations.Listed)
 	m.editor = edit.New(m.ns, m.stores, m.clock.Now, m.invalidations.Written)
 	m.editor.OnTouch(m.dirTimes.Touch)
 	m.mounts = mounts.New(mounts.Config{
@@ -166,7 +167,7 @@ func (m *Master) openMount(ctx context.Context, id uint64) (ufs.Store, func(), e
 func (m *Master) serverDeps() rpc.Deps {
 	return rpc.Deps{
 		Raft: m.raft, Store: m.store, Namespace: m.ns, Editor: m.editor, DirTimes: m.dirTimes,
-		Members: m.members, Workers: m.workers, Blocks: m.blocks, Builds: m.builds, Counters: m.counters,
+		Members: m.members, Workers: m.workers, Blocks: m.blocks, Builds: m.builds, Features: m.features, Counters: m.counters,
 		Group: m.group, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations,
 		Access:         &authz.Service{Raft: m.raft, Features: m.features, Security: m.deps.Security, Now: m.clock.Now},
 		WholeFileLimit: int64(m.cfg.WholeFileLimit), Security: m.deps.Security, Now: m.clock.Now,

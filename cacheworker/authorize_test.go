@@ -21,6 +21,7 @@ import (
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/must"
+	"millrace/internal/objmeta"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
 	"millrace/internal/security/securitytest"
@@ -152,6 +153,7 @@ func opRules(ctx context.Context, c *blockio.Conn, tk *block.Ticket, h uint32, p
 		"OpenRead":          {needsTicket, 0, func() error { return second(c.OpenRead(ctx, tk, p, 0, o)) }},
 		"OpenFD":            {needsTicket, blockio.FeatureOpenFD, func() error { return openFD(tk) }},
 		"OpenFD of several": {needsTicket, blockio.FeatureOpenFD, func() error { return openFD(ticketOf("a/f", "v1", 1000), tk) }},
+		"Describe":          {needsTicket, blockio.FeatureDescribe, func() error { return second(c.Describe(ctx, tk, objmeta.Query{}, p)) }},
 		"Read":              {needsHandle, 0, func() error { return second(c.ReadAt(ctx, h, p, 0, o)) }},
 		"Read in place":     {needsHandle, blockio.FeatureInPlace, func() error { return second(c.ReadInPlace(ctx, h, p, 0, 1, o)) }},
 		"ReadV":             {needsHandle, 0, func() error { return second(c.ReadV(ctx, h, []blockio.Range{{Buf: p}}, o)) }},

@@ -18,6 +18,7 @@ import (
 	"millrace/cacheworker/internal/origin"
 	"millrace/cacheworker/internal/readahead"
 	"millrace/internal/errs"
+	"millrace/internal/objmeta"
 	"millrace/internal/tracing"
 	"millrace/tier"
 )
@@ -36,6 +37,14 @@ func (w *Worker) Open(ctx context.Context, t *block.Ticket) (blockio.File, error
 		return nil, err
 	}
 	return &openFile{w: w, t: t, readers: w.ahead.Open(t.FileID, t.Geometry())}, nil
+}
+
+// Describe implements blockio.Describer.
+func (w *Worker) Describe(ctx context.Context, t *block.Ticket, q objmeta.Query) (objmeta.Metadata, error) {
+	if err := w.checkTicket(ctx, t); err != nil {
+		return "", err
+	}
+	return w.source.Describe(ctx, t, q)
 }
 
 // checkTicket validates a ticket that came from outside, and makes sure that its mount is

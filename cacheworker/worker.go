@@ -90,7 +90,7 @@ type Worker struct {
 	// Misses and loads.
 	sem     *admit.Semaphore
 	peers   *origin.Peers
-	source  origin.Origin // has every file at first hand; verification and repair ask no other
+	source  *origin.UnderStore // has every file at first hand; verification and repair ask no other
 	fetcher *fetch.Fetcher
 	loader  *loader.Loader
 

@@ -6,6 +6,7 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
+	"millrace/block"
 	"millrace/client/internal/route"
 	"millrace/internal/changes"
 )
@@ -44,11 +45,14 @@ type entryCache struct {
 	// stale has the paths whose version a worker found gone. The next Stat has the master ask
 	// the under-store.
 	stale *lru.Cache[string, struct{}]
+	// described has the metadata of objects.
+	described *lru.Cache[block.FileID, described]
 }
 
 func newEntryCache(size int) *entryCache {
 	c := &entryCache{invalidated: changes.NewTimeline()}
 	c.files, _ = lru.New[string, *Entry](size) // fails only for a size below one
+	c.described, _ = lru.New[block.FileID, described](size)
 	c.stale, _ = lru.New[string, struct{}](maxStale)
 	return c
 }
@@ -72,6 +76,13 @@ func (c *entryCache) put(e *Entry) {
 	defer c.putting.Unlock()
 	if there, ok := c.files.Peek(e.Path); !ok || !there.Asked.After(e.Asked) {
 		c.files.Add(e.Path, e)
+	}
+}
+
+// reconcile drops the cached entry of a file that a list shows otherwise.
+func (c *entryCache) reconcile(listed *Entry) {
+	if e, ok := c.files.Peek(listed.Path); ok && !listed.Marker && (e.FileID != listed.FileID || !e.MTime.Equal(listed.MTime)) {
+		c.files.Remove(listed.Path)
 	}
 }
 

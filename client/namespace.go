@@ -65,6 +65,7 @@ func (c *Client) Stat(ctx context.Context, p string, o StatOptions) (*Entry, err
 		asked := time.Now()
 		reply, err := api.NewNamespaceServiceClient(cc).Stat(ctx, &api.StatRequest{
 			Path: []byte(p), WithTicket: o.WithTicket, WithCached: o.WithCached, SeenIndex: c.masters.SeenIndex(), Look: look,
+			ConfirmMissing: o.ConfirmMissing,
 		})
 		if err != nil {
 			return err
@@ -160,6 +161,7 @@ func (l *lister) next(ctx context.Context) (*Entry, error) {
 			if err != nil {
 				return nil, err
 			}
+			l.c.entries.reconcile(e)
 			e.CompleteUntil = validUntil(l.asked, l.complete)
 			if l.given == 0 {
 				l.filtered = l.c.router.Denies(ctx, l.path)
@@ -240,6 +242,7 @@ func (l *lister) open(ctx, attempt context.Context, cc *grpc.ClientConn) (*api.L
 	req := &api.ListRequest{
 		Path: []byte(l.path), Recursive: l.o.Recursive, WithTickets: l.o.WithTickets, WithCached: l.o.WithCached,
 		SeenIndex: l.c.masters.SeenIndex(), StartAfter: []byte(l.o.After), WithLeftOut: l.o.LeftOut != nil,
+		Markers: l.o.Markers, Coherent: l.o.Coherent,
 	}
 	l.skipLeftOut = l.told
 	switch {

@@ -29,6 +29,14 @@ func (c *Client) SigningKey(ctx context.Context, accessKey, day, region string) 
 	return reply.GetKey(), grantedRights(reply.GetRights()), err
 }
 
+// VerifySignature has the masters check a signature of version 2, and returns the rights of the
+// key's holder if it is right. Only a gateway may ask. Errors are those of SigningKey.
+func (c *Client) VerifySignature(ctx context.Context, accessKey, text, signature string) (_ access.Rights, valid bool, _ error) {
+	r := &api.VerifySignatureRequest{AccessKey: accessKey, Text: []byte(text), Signature: []byte(signature)}
+	reply, err := askAccess(ctx, c.masters, "verify a signature", r, api.AccessServiceClient.VerifySignature)
+	return grantedRights(reply.GetRights()), reply.GetRights() != nil, err
+}
+
 func grantedRights(r *api.Rights) access.Rights {
 	out := access.Rights{Name: r.GetName()}
 	for _, g := range r.GetGrants() {

@@ -25,6 +25,9 @@ type Entry struct {
 	// it, changes of mode, owner and times have no effect, or with StrictAttr are refused.
 	Attr       *Attr `json:"-"`
 	StrictAttr bool  `json:"-"`
+	// Marker says that the entry stands for the object that marks this directory in S3, and has
+	// its time; see ListOptions.Markers.
+	Marker bool `json:"-"`
 
 	// The rest is of files only.
 	Tag       string        `json:"version,omitempty"`
@@ -33,6 +36,8 @@ type Entry struct {
 	Ticket    *block.Ticket `json:"-"`                    // nil unless it was asked for
 	// Spread says that no replica is to be kept on the hosts that read it.
 	Spread bool `json:"-"`
+	// StorageClass is that of an object in S3, unless it is STANDARD.
+	StorageClass string `json:"-"`
 	// CachedBytes is how much of the file workers have; 0 unless asked for.
 	CachedBytes int64 `json:"cached_bytes"`
 
@@ -102,6 +107,8 @@ type StatOptions struct {
 	WithCached bool
 	// Fresh has the under-store asked, whatever the masters know.
 	Fresh bool
+	// ConfirmMissing has it asked if the masters know only that a listing lacked the name.
+	ConfirmMissing bool
 }
 
 // ListOptions say what List yields.
@@ -127,6 +134,12 @@ type ListOptions struct {
 	// no more pages than that takes. 0: none. Where a list has as many, there may be
 	// more: the next part begins After the last one, a directory's path with a slash.
 	Limit int
+	// Markers also yields the empty objects that mark directories in S3, in a list that is
+	// recursive or in order: first that of the path, and in a recursive list those below it.
+	Markers bool
+	// Coherent holds the list back, for up to a second, until other mounts and gateways have
+	// dropped the cached entries that it contradicts. This client's own are dropped anyway.
+	Coherent bool
 	// LeftOut is told of what the list cannot show, in the order of a recursive
 	// list, which goes on. Without it a name that has no place in a tree of
 	// files is left out silently, and the first failure ends the list. It is

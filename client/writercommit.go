@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"millrace/api"
@@ -38,7 +39,7 @@ func (w *Writer) Close() error {
 
 // CloseAs commits a file that consists of up to 10,000 pieces of what was written, in
 // their order, and ends the writer. The conditions Exclusive and IfVersion of o count
-// in place of those of the open.
+// in place of those of the open, and its Headers are added to those.
 func (w *Writer) CloseAs(pieces []block.Extent, o WriteOptions) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -46,6 +47,10 @@ func (w *Writer) CloseAs(pieces []block.Extent, o WriteOptions) error {
 		return w.end(errs.E(errs.Invalid, "", "", fmt.Errorf("%d pieces are more than %d", len(pieces), maxPieces)))
 	}
 	w.o.Exclusive, w.o.IfVersion, w.changed = o.Exclusive, o.IfVersion, true
+	headers := make(map[string]string)
+	maps.Copy(headers, w.o.Headers)
+	maps.Copy(headers, o.Headers)
+	w.o.Headers = headers
 	flat := []int64{0, 0}
 	for _, e := range pieces {
 		if n := len(flat); flat[n-2]+flat[n-1] == e.Offset && e.Length >= 0 {

@@ -51,7 +51,7 @@ func (w *Writer) request(op api.DraftOp) (*draft, *api.DraftRequest) {
 	}
 	r := &api.DraftRequest{
 		Op: op, Id: d.id, MountId: w.mount, Path: []byte(w.path), Number: w.number, BaseLength: w.baseLength,
-		Hold: w.o.Pieces || w.nameless, Headers: make(map[string][]byte), Recover: w.o.Recover && !w.nameless,
+		Hold: w.o.Pieces || w.nameless, SinglePut: w.o.SinglePut, Headers: make(map[string][]byte), Recover: w.o.Recover && !w.nameless,
 		Append: w.appended && !w.edited && w.depends && !w.o.Exclusive && w.o.IfVersion == "",
 	}
 	if r.GetRecover() {

@@ -40,6 +40,9 @@ type WriteOptions struct {
 	// Pieces says that the writer is going to be ended by CloseAs, so that nothing is
 	// uploaded before.
 	Pieces bool
+	// SinglePut sends the file to S3 in one request when it is closed, so that its ETag is that
+	// of a PUT. If the worker runs out of space for drafts, it is uploaded in parts all the same.
+	SinglePut bool
 	// Attr is set on the file, where the under-store keeps attributes.
 	Attr AttrChange
 	// Headers are kept by object stores: "content-type", "x-amz-meta-NAME" and their like,

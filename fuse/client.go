@@ -53,6 +53,11 @@ type passedCounter interface{ CountPassed(length int64) }
 // speculator is a Client that can also fetch files while the cache has free space.
 type speculator interface{ PrepareIfRoom(entries []*client.Entry) }
 
+// describer is a File that has the metadata of its object.
+type describer interface {
+	Metadata(ctx context.Context, o client.MetadataOptions) (map[string]string, error)
+}
+
 // File is one version of an open file.
 type File interface {
 	// ReadAtContext fills p from off; it is short only with an error, which

@@ -23,6 +23,9 @@ const (
 	XattrVersion     = "user.millrace.version"      // the version tag
 	XattrCachedBytes = "user.millrace.cached_bytes" // decimal, over all workers
 	XattrWorkers     = "user.millrace.workers"      // IDs of those that have cached bytes, by commas
+	// XattrHeader, followed by the name of a header in lower case, is what S3 stores with an
+	// object, such as content-type or x-amz-meta-owner.
+	XattrHeader = "user.millrace.header."
 )
 
 // How the names of extended attributes begin. Those of users alone are kept: the others
@@ -70,10 +73,7 @@ func (f *fsys) xattr(ctx context.Context, n *node, name string) (value string, o
 		v, _ := f.table.state(n)
 		return v.fileID.String(), true, nil
 	case XattrVersion:
-		if a, ok := f.entries.Get(n.path()); ok && a.Entry != nil && f.table.stillIs(n, a.Entry) {
-			return a.Entry.Tag, true, nil
-		}
-		e, err := f.restat(ctx, n, client.StatOptions{WithTicket: true})
+		e, err := f.cachedEntry(ctx, n)
 		if err != nil {
 			return "", false, err
 		}
@@ -94,9 +94,41 @@ func (f *fsys) xattr(ctx context.Context, n *node, name string) (value string, o
 			return "", false, errs.E(errs.Stale, "locate", n.path(), nil)
 		}
 		return workersOf(blocks), true, nil
-	default:
+	}
+	header, ok := strings.CutPrefix(name, XattrHeader)
+	if !ok {
 		return "", false, nil
 	}
+	all, err := f.headers(ctx, n)
+	value, ok = all[header]
+	return value, ok, err
+}
+
+// headers returns the metadata of a node's object; nil if it has none.
+func (f *fsys) headers(ctx context.Context, n *node) (map[string]string, error) {
+	e, err := f.cachedEntry(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	file, err := f.client.OpenEntry(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	if d, ok := file.(describer); ok {
+		if all, err := d.Metadata(ctx, client.MetadataOptions{}); errs.KindOf(err) != errs.Unsupported {
+			return all, err
+		}
+	}
+	return nil, nil
+}
+
+// cachedEntry returns the entry of a node's version, from the masters only if need be.
+func (f *fsys) cachedEntry(ctx context.Context, n *node) (*client.Entry, error) {
+	if a, ok := f.entries.Get(n.path()); ok && a.Entry != nil && f.table.stillIs(n, a.Entry) {
+		return a.Entry, nil
+	}
+	return f.restat(ctx, n, client.StatOptions{WithTicket: true})
 }
 
 // restat asks the masters about a node; another version is errs.Stale.
@@ -137,6 +169,13 @@ func (f *fsys) ListXAttr(cancel <-chan struct{}, header *gofuse.InHeader, dest [
 		names = append(names, XattrPath)
 		if f.hasVersion(n) {
 			names = append(names, XattrFileID, XattrVersion, XattrCachedBytes, XattrWorkers)
+			headers, err := f.headers(ctx, n)
+			if err != nil {
+				return 0, f.faults.status("listxattr", n.path(), err)
+			}
+			for _, name := range slices.Sorted(maps.Keys(headers)) {
+				names = append(names, XattrHeader+name)
+			}
 		}
 	}
 	if len(names) == 0 {

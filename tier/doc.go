@@ -48,6 +48,8 @@
 // whether it is still there. The scrubber (scrub.go) cycles over all pages, and rewrites
 // damaged ones in place.
 //
+// The metadata of an object is kept with its part, in memory and in the index (metadata.go).
+//
 // A finished local file that lies in a cache directory is cached by a rename instead
 // of a copy (adopt.go). Whoever writes such files sets space aside for them (aside.go).
 //
@@ -123,6 +125,6 @@
 //     old one's before the copy's. The hit path takes a shard of the map for
 //     reading and the part's lock.
 //
-// A cached file of one page costs about 200 bytes of memory and its path and
-// tag (BenchmarkMemoryPerFile); a page of a larger one, 4.25 bytes.
+// A cached file of one page costs about 220 bytes of memory, and its path, tag and
+// metadata (BenchmarkMemoryPerFile); a page of a larger one, 4.25 bytes.
 package tier

@@ -218,6 +218,7 @@ func (s *Store) moveAs(ctx context.Context, p *part, to *dir, reserve func(bytes
 			break
 		}
 		if moved {
+			s.SetMetadata(p.id, p.heldMetadata())
 			for _, b := range m.new.p.blockStates(nil) {
 				bytes += b.CachedBytes
 				s.notifyOne(p.id, b.Index)

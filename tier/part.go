@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"millrace/block"
+	"millrace/internal/objmeta"
 	"millrace/internal/sendfile"
 )
 
@@ -87,6 +88,7 @@ type part struct {
 	id         block.FileID
 	mountID    uint64
 	text       string // path, then tag
+	metadata   objmeta.Metadata
 	length     int64
 	file       *openFile // nil when no descriptor is open
 	serial     uint64    // names this part in the index of its directory; rising over all of them

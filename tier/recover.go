@@ -15,6 +15,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/objmeta"
 	"millrace/internal/vfs"
 	"millrace/tier/internal/index"
 )
@@ -311,6 +312,10 @@ func (r *recovery) apply(rec *index.Record, end int64) error {
 	case index.TypeDropPart:
 		if p := r.part(rec.Serial); p != nil {
 			r.dropPart(p)
+		}
+	case index.TypeMetadata:
+		if p, m := r.part(rec.Serial), objmeta.Metadata(rec.Metadata); p != nil && m.Valid() {
+			p.metadata = m
 		}
 	case index.TypeCheckpoint:
 		r.clean = rec.Flags&index.FlagClean != 0

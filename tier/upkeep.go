@@ -341,7 +341,16 @@ func (w *snapshotWriter) addPartByBlock(p *part) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.has(partByBlock) && p.has(partLogged) && !p.has(partDead) && w.d.store.dirOf(p) == w.d {
-		w.buf = appendPart(w.buf, p)
+		w.addPart(p)
+	}
+}
+
+// addPart writes the records of a part, without its pages. p.mu is held.
+func (w *snapshotWriter) addPart(p *part) {
+	w.buf = appendPart(w.buf, p)
+	w.records++
+	if p.metadata != "" {
+		w.buf = appendMetadata(w.buf, p, p.metadata)
 		w.records++
 	}
 }
@@ -357,8 +366,7 @@ func (w *snapshotWriter) addUnit(u *unit) {
 		return
 	}
 	if !p.has(partByBlock) {
-		w.buf = appendPart(w.buf, p)
-		w.records++
+		w.addPart(p)
 	}
 	var flags uint8
 	if u.state.Load()&unitVisited != 0 {

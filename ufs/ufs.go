@@ -8,6 +8,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/attr"
+	"millrace/internal/objmeta"
 )
 
 // Type tells files from directories.
@@ -35,6 +36,10 @@ type Info struct {
 	// Open says that the file is open for writing, as far as the store knows. It is Unsettled
 	// for as long as that takes.
 	Open bool
+	// Marker says that it describes the object that marks a directory; see ListOptions.Markers.
+	Marker bool
+	// Class is the storage class of an object, unless that is STANDARD.
+	Class string
 	// Attr is nil unless the store has write=through and keeps attributes. Of a symbolic
 	// link, the other fields describe what it leads to, or an empty file if that is nothing.
 	Attr *attr.Attr
@@ -45,6 +50,8 @@ type Object struct {
 	Path   string
 	Tag    string
 	Length int64
+	// Metadata, if not nil, is where Read puts the metadata that its response has.
+	Metadata *objmeta.Metadata
 }
 
 // ListOptions say what List yields.
@@ -66,6 +73,9 @@ type ListOptions struct {
 	// Want is how many entries the caller is going to take; 0: all. It is a hint for the page
 	// size: the list does not end there, and fetches more if the caller goes on.
 	Want int
+	// Markers also yields the empty objects that mark directories, at the places of their keys:
+	// that of dir itself, and in a recursive list those below it.
+	Markers bool
 	// LeftOut is told of what the list cannot show, at its place in the order
 	// of the list, which goes on. Without it such a name is left out silently
 	// if it is errs.Unsupported, and else ends the list with its error.

@@ -7,6 +7,9 @@
 // removal or rename of an object may first be planned from cached entries (cached.go). The files
 // of a tree that is removed as a whole are removed in batches, without a plan (batch.go).
 //
+// Requests that S3 clients send through a gateway have no plan either (forward.go). They are sent
+// once, and it is for their client to repeat them.
+//
 // Invariants:
 //   - Changes of one path are made one after the other, in the order of their arrival. A
 //     removal or a rename excludes changes below its paths too (locks.go).

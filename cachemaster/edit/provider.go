@@ -7,6 +7,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
+	"millrace/internal/s3call"
 	"millrace/ufs"
 )
 
@@ -19,6 +20,8 @@ type provider interface {
 	// the namespace.
 	removeFiles(ctx context.Context, at namespace.Place, paths []string, objects []ufs.Object) ([]bool, error)
 	xattrs(ctx context.Context, at namespace.Place) (map[string][]byte, error)
+	// forward is Editor.Forward for the place of r.Path, without the invalidation.
+	forward(ctx context.Context, at namespace.Place, r s3call.Request) (s3call.Reply, error)
 }
 
 // providerOf returns what makes the changes in a mount.

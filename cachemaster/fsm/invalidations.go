@@ -31,8 +31,8 @@ const tableInvalidations = "notices" // log index, 16 hexadecimal digits -> Noti
 type PostNotice struct {
 	Paths []Path `json:"paths,omitempty"` // single names
 	Trees []Path `json:"trees,omitempty"` // names with all that is below them
-	// Written says that the cluster itself made the changes, so that the leader knew of
-	// them before the invalidation. It needs feature.Writes.
+	// Written says that the leader knew of the changes before the invalidation: the cluster
+	// made them, or a listing showed them. Every release with feature.Notices knows it.
 	Written bool `json:"written,omitempty"`
 }
 

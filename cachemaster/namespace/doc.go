@@ -14,6 +14,7 @@
 //	listahead.go                  listing a directory whose names are looked up one by one
 //	walkahead.go                  listing directories ahead of a program that walks a tree
 //	gather.go                     what a walk over a tree leaves in the cache
+//	reconcile.go, keyorder.go     dropping the cached answers that a listing contradicts
 //	refresh.go, relist.go         renewing what is in use before it expires
 //	invalidations.go, written.go  expiring answers after changes by others and by this cluster
 //
@@ -25,6 +26,7 @@
 //     counts from before the under-store was asked.
 //   - What was asked for before a change of an under-store mount is never given after
 //     that change, nor what was asked for before an invalidation or a write that covers it.
+//   - When a listing yields a name, no cached answer contradicts it, or what it has passed over.
 //   - Of a directory that is known in part, the cache tells what is there and never
 //     what is not.
 //   - That something is missing is never cached for longer than missing_ttl,

@@ -72,7 +72,7 @@ func (g *gatherer) watch(leftOut func(ufs.LeftOut)) func(ufs.LeftOut) {
 
 // add enters a file, in the order of the listing.
 func (g *gatherer) add(info ufs.Info) {
-	if g == nil || g.left <= 0 {
+	if g == nil || g.left <= 0 || info.Marker {
 		return
 	}
 	dir, _ := splitPath(info.Path)

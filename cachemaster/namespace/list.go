@@ -162,7 +162,7 @@ func (n *Namespace) shareListing(ctx context.Context, index uint64, m fsm.Mount,
 	n.listMu.Lock()
 	defer n.listMu.Unlock()
 	if l := n.lists[key]; l != nil && shared && n.joinable(l, rel) {
-		if r, ok := l.join(opts.Want); ok {
+		if r, ok := l.joinWith(opts); ok {
 			return r, nil
 		}
 	}
@@ -171,13 +171,17 @@ func (n *Namespace) shareListing(ctx context.Context, index uint64, m fsm.Mount,
 	// its own.
 	keep = keep && !(opts.Ordered && strings.HasPrefix(m.URI, "hdfs://"))
 	l := newListing(n.cfg.MaxListingEntries, n.origin(m, index), expires, n.absence(expires))
-	r, _ := l.join(opts.Want)
+	r, _ := l.joinWith(opts)
 	cancel, err := n.detached.start(ctx, 0, func(ctx context.Context) {
 		err := n.collect(ctx, l, m, rel, opts)
 		// Kept before its callers learn of the end, who may ask the cache. One that took
 		// longer than its time must not take the place of a later one.
 		if all, leftOut, ok := l.whole(err); ok && keep && n.valid(expires) > 0 && n.unchanged(m, index) {
-			n.cache.putListing(versionOf(m), l.origin, rel, all, leftOut, expires, l.absence)
+			e := newWholeEntry(l.origin, rel, all, leftOut, expires, l.absence)
+			if e.marker = l.dirMarker(); !opts.Ordered {
+				n.reconcileWhole(m, rel, e)
+			}
+			n.cache.putListing(versionOf(m), rel, e)
 			if inUse {
 				n.renewals.listed(m, rel, len(all)+len(leftOut), expires)
 			}
@@ -213,7 +217,8 @@ func (n *Namespace) collect(ctx context.Context, l *listing, m fsm.Mount, rel st
 		n.omissions.add(m, o)
 		l.leaveOut(ctx, o)
 	}
-	for info, err := range store.List(ctx, rel, opts) {
+	opts.Markers = true // for whoever is answered from the cache later
+	for info, err := range n.reconciled(ctx, store, m, rel, opts) {
 		if err != nil {
 			return &UFSError{Err: err}
 		}
@@ -250,7 +255,7 @@ func (n *Namespace) entries(ctx context.Context, store ufs.Store, m fsm.Mount, d
 				cancel()
 			}
 		}
-		for info, err := range store.List(ctx, dir, opts) {
+		for info, err := range n.reconciled(ctx, store, m, dir, opts) {
 			if failure != nil {
 				break // err only says that the list was canceled
 			}
@@ -341,7 +346,7 @@ func (w *walk) dir(p string) bool {
 // mount yields what the mount m has below p, with the nested mounts that sort before its last
 // file; it returns those that are left.
 func (w *walk) mount(p string, m fsm.Mount, rel string, nested []string) (left []string, ok bool) {
-	q := listQuery{opts: ufs.ListOptions{Recursive: true, Want: w.part.Want}, nested: nested, leftOut: w.leftOut}
+	q := listQuery{opts: ufs.ListOptions{Recursive: true, Want: w.part.Want, Markers: w.part.Markers}, nested: nested, leftOut: w.leftOut}
 	if p == w.root {
 		q.opts.Prefix = w.part.Prefix
 	}
@@ -352,7 +357,7 @@ func (w *walk) mount(p string, m fsm.Mount, rel string, nested []string) (left [
 		if err != nil {
 			return nested, w.failed(p, m, err, nested)
 		}
-		for len(nested) > 0 && below(nested[0]) < f.Path {
+		for len(nested) > 0 && below(nested[0]) < f.Key() {
 			if !w.dir(nested[0]) {
 				return nil, false
 			}

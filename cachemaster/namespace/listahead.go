@@ -305,7 +305,7 @@ func (p *scan) missing(name string) scanAnswer {
 	if _, hidden := p.hidden[name]; hidden || !p.complete {
 		return scanAnswer{}
 	}
-	return scanAnswer{statAnswer{expires: p.absence, err: notThere(name)}, true}
+	return scanAnswer{statAnswer{expires: p.absence, err: notThere(name), inferred: true}, true}
 }
 
 // wait returns the listing's answer about a name; false if it has none, or

@@ -23,6 +23,7 @@ type listing struct {
 	mu      sync.Mutex
 	items   tail[ufs.Info]
 	leftOut tail[ufs.LeftOut]
+	marker  *ufs.Info // of the directory; it comes before the first item
 	readers map[*listingReader]struct{}
 	long    bool // more than bound
 	stale   bool // it may have what is gone
@@ -37,9 +38,10 @@ type listing struct {
 // listingReader is one caller that follows a listing.
 type listingReader struct {
 	l       *listing
-	pos     int // in the items
-	leftOut int // and in what was left out
-	most    int // items that it wants; 0: all
+	pos     int  // in the items
+	leftOut int  // and in what was left out
+	most    int  // items that it wants; 0: all
+	markers bool // the directory's marker counts as one of them
 }
 
 // tail is a list that grows and whose beginning may be forgotten.
@@ -75,6 +77,10 @@ func newListing(bound int, o origin, expires, absence time.Time) *listing {
 // join admits a caller that wants so many items, or all for 0; false if it
 // comes too late to see all.
 func (l *listing) join(most int) (*listingReader, bool) {
+	return l.joinWith(ufs.ListOptions{Want: most})
+}
+
+func (l *listing) joinWith(opts ufs.ListOptions) (*listingReader, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.long || l.enough || (l.done && l.err != nil) {
@@ -83,7 +89,7 @@ func (l *listing) join(most int) (*listingReader, bool) {
 	if l.cancel != nil && len(l.readers) == 0 && !l.done {
 		return nil, false // its last caller left: it is being canceled
 	}
-	r := &listingReader{l: l, most: most}
+	r := &listingReader{l: l, most: opts.Want, markers: opts.Markers}
 	l.readers[r] = struct{}{}
 	return r, true
 }
@@ -154,10 +160,18 @@ func (l *listing) add(ctx context.Context, info ufs.Info) error {
 	if err := l.awaitSpace(ctx); err != nil {
 		return err
 	}
-	l.items.items = append(l.items.items, info)
-	l.changed()
+	if info.Marker {
+		l.marker = new(info)
+	} else {
+		l.items.items = append(l.items.items, info)
+		l.changed()
+	}
 	for r := range l.readers {
-		if r.most == 0 || r.most > l.items.end() {
+		got := l.items.end()
+		if r.markers && l.marker != nil {
+			got++
+		}
+		if r.most == 0 || r.most > got {
 			return nil
 		}
 	}
@@ -210,6 +224,13 @@ func (l *listing) whole(err error) (all []ufs.Info, leftOut []ufs.LeftOut, ok bo
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.items.items, l.leftOut.items, err == nil && !l.long && !l.stale && failureIn(l.leftOut.items) == nil
+}
+
+// dirMarker returns the marker of the directory, or nil. It is known once next has returned.
+func (l *listing) dirMarker() *ufs.Info {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.marker
 }
 
 // distrust keeps the listing out of the cache: a name was looked up meanwhile, and the listing

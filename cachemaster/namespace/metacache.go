@@ -42,7 +42,7 @@ type metaKey struct {
 	list  bool
 }
 
-// metaEntry is the answer to one stat or one listing. It is immutable.
+// metaEntry is the answer to one stat or one listing. It is immutable, except for contradicted.
 type metaEntry struct {
 	origin  origin
 	expires time.Time // the zero time never comes
@@ -59,7 +59,14 @@ type metaEntry struct {
 	absence  time.Time           // until when a listing tells what is not there
 	relist   time.Time           // when a listing that never expires is asked for again
 	walked   bool                // of a part that lacks nothing but directories without files
+	marker   *ufs.Info           // of the listed directory, if it has one
+	// contradicted are the paths of which a later listing has said otherwise (reconcile.go). It
+	// is guarded by metaCache.mu.
+	contradicted map[string]struct{}
 }
+
+// whole reports whether a listing has all children, as far as is known. The lock is held.
+func (e *metaEntry) whole() bool { return !e.part && len(e.contradicted) == 0 }
 
 func (e *metaEntry) freshAt(now time.Time) bool { return e.expires.IsZero() || now.Before(e.expires) }
 
@@ -72,6 +79,7 @@ type metaCache struct {
 
 	mu    sync.Mutex
 	lru   *simplelru.LRU[metaKey, *metaEntry]
+	order *keyOrder
 	bytes int64
 }
 
@@ -90,8 +98,11 @@ func (c *metaCache) purge() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// NewLRU fails for a size below one only.
-	c.lru, _ = simplelru.NewLRU(maxMetaEntries, func(_ metaKey, e *metaEntry) { c.bytes -= e.bytes })
-	c.bytes = 0
+	c.lru, _ = simplelru.NewLRU(maxMetaEntries, func(k metaKey, e *metaEntry) {
+		c.bytes -= e.bytes
+		c.order.remove(k, e)
+	})
+	c.order, c.bytes = newKeyOrder(), 0
 }
 
 // listing returns a fresh and whole listing of a directory.
@@ -99,7 +110,7 @@ func (c *metaCache) listing(mount mountVersion, dir string) (*metaEntry, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e, ok := c.fresh(metaKey{mount: mount, path: dir, list: true})
-	return e, ok && !e.part && !c.invalidated.within(e.origin, dir)
+	return e, ok && e.whole() && !c.invalidated.within(e.origin, dir)
 }
 
 // holds reports whether a fresh and whole listing of a directory is there, which is no
@@ -108,7 +119,7 @@ func (c *metaCache) holds(mount mountVersion, dir string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e, ok := c.lru.Peek(metaKey{mount: mount, path: dir, list: true})
-	return ok && !e.part && e.freshAt(c.now())
+	return ok && e.whole() && e.freshAt(c.now())
 }
 
 // fresh returns an entry whose time has not ended. Others stay until their space is needed, for
@@ -127,8 +138,8 @@ func (c *metaCache) all() ([]metaKey, []*metaEntry) {
 	return c.lru.Keys(), c.lru.Values()
 }
 
-// above returns the fresh listing of the parent of p, unless an invalidation has overtaken
-// what it says of p, and p in it if it is there. The lock is held.
+// above returns the fresh listing of the parent of p, unless an invalidation or a later
+// listing has overtaken what it says of p, and p in it if it is there. The lock is held.
 func (c *metaCache) above(mount mountVersion, p string) (e *metaEntry, child *ufs.Info, ok bool) {
 	dir, _ := splitPath(p)
 	if e, ok = c.fresh(metaKey{mount: mount, path: dir, list: true}); !ok || p == "" {
@@ -138,7 +149,7 @@ func (c *metaCache) above(mount mountVersion, p string) (e *metaEntry, child *uf
 	if child = e.child(p); child != nil {
 		is = child.Type
 	}
-	if c.invalidated.outdates(e.origin, p, is) {
+	if _, wrong := e.contradicted[p]; wrong || c.invalidated.outdates(e.origin, p, is) {
 		return nil, nil, false
 	}
 	return e, child, true
@@ -165,14 +176,14 @@ func (c *metaCache) stat(mount mountVersion, p string) (answer statAnswer, ok bo
 		return statAnswer{info: e.info, expires: e.expires, origin: e.origin}, true
 	}
 	if child != nil {
-		return statAnswer{info: *child, expires: above.expires, origin: above.origin}, true
+		return statAnswer{info: *child, expires: above.expires, origin: above.origin, ofPart: above.part}, true
 	}
 	// Of a part nobody knows whether its directory is a file too.
-	if e, ok := c.fresh(metaKey{mount: mount, path: p, list: true}); ok && !e.part && !c.invalidated.outdates(e.origin, p, ufs.Dir) {
+	if e, ok := c.fresh(metaKey{mount: mount, path: p, list: true}); ok && e.whole() && !c.invalidated.outdates(e.origin, p, ufs.Dir) {
 		return statAnswer{info: ufs.Info{Path: p, Type: ufs.Dir}, expires: e.expires}, true
 	}
 	if known && !above.part && c.now().Before(above.absence) && !above.leavesOut(p) {
-		return statAnswer{expires: above.absence, err: notThere(p)}, true
+		return statAnswer{expires: above.absence, err: notThere(p), inferred: true}, true
 	}
 	return statAnswer{}, false
 }
@@ -224,9 +235,14 @@ func (c *metaCache) correct(mount mountVersion, p string, info ufs.Info, found b
 	}
 }
 
-// putListing keeps all children of a directory, and what its listing left out;
+// putListing keeps an entry from newWholeEntry.
+func (c *metaCache) putListing(mount mountVersion, dir string, e *metaEntry) {
+	c.put(metaKey{mount: mount, path: dir, list: true}, e)
+}
+
+// newWholeEntry holds all children of a directory, and what its listing left out;
 // absence is until when it is known that there are no others.
-func (c *metaCache) putListing(mount mountVersion, o origin, dir string, children []ufs.Info, leftOut []ufs.LeftOut, expires, absence time.Time) {
+func newWholeEntry(o origin, dir string, children []ufs.Info, leftOut []ufs.LeftOut, expires, absence time.Time) *metaEntry {
 	e := newListingEntry(dir, children, expires)
 	e.origin, e.absence, e.relist, e.leftOut = o, absence, absence, leftOut
 	if len(leftOut) > 0 {
@@ -236,7 +252,7 @@ func (c *metaCache) putListing(mount mountVersion, o origin, dir string, childre
 		e.hidden[leftOut[i].Path] = struct{}{}
 		e.bytes += int64(metaEntryCost + len(leftOut[i].Path)) // its error has texts too
 	}
-	c.put(metaKey{mount: mount, path: dir, list: true}, e)
+	return e
 }
 
 // putPart keeps children of a directory that may have more. It does not take
@@ -291,6 +307,7 @@ func (c *metaCache) put(k metaKey, e *metaEntry) {
 	}
 	c.lru.Remove(k) // Add would replace it without telling the callback
 	c.lru.Add(k, e)
+	c.order.add(k, e)
 	c.bytes += e.bytes
 	for c.bytes > c.bound {
 		c.lru.RemoveOldest()

@@ -23,7 +23,7 @@ func TestLeftOutNames(t *testing.T) {
 			for _, name := range names {
 				hidden = append(hidden, ufs.LeftOut{Path: name, Err: errs.Unsupported})
 			}
-			c.putListing(1, origin{}, "d", []ufs.Info{{Path: "d/a", Size: 1}}, hidden, in(time.Minute), in(time.Minute))
+			c.putListing(1, "d", newWholeEntry(origin{}, "d", []ufs.Info{{Path: "d/a", Size: 1}}, hidden, in(time.Minute), in(time.Minute)))
 		}
 		want := func(p string, known, found bool, size int64) {
 			t.Helper()
@@ -76,7 +76,7 @@ func BenchmarkMetadataMemory(b *testing.B) {
 			}
 		}
 		c := newMetaCache(1<<40, time.Now)
-		c.putListing(1, origin{}, "dataset/part-00042", children, nil, time.Time{}, time.Now().Add(time.Minute))
+		c.putListing(1, "dataset/part-00042", newWholeEntry(origin{}, "dataset/part-00042", children, nil, time.Time{}, time.Now().Add(time.Minute)))
 		b.ReportMetric(float64(heap()-before)/files, "B/file")
 		_, accounted := c.size()
 		b.ReportMetric(float64(accounted)/files, "accounted-B/file")

@@ -34,6 +34,9 @@ type Namespace struct {
 	// providerOf returns what answers for the names of a mount.
 	providerOf func(fsm.Mount) provider
 
+	// changed is told of the paths at which a listing has contradicted the cache.
+	changed func(paths []string)
+
 	omissions *omissions
 	baseline  *baseline
 
@@ -74,10 +77,12 @@ type listKey struct {
 
 // statAnswer is an under-store's answer about one path.
 type statAnswer struct {
-	info    ufs.Info
-	expires time.Time // the zero time never comes
-	origin  origin    // of one from the cache that found something
-	err     error
+	info     ufs.Info
+	expires  time.Time // the zero time never comes
+	origin   origin    // of one from the cache that found something
+	err      error
+	inferred bool // that it is missing, from a listing
+	ofPart   bool // it comes from a listing that may lack children
 }
 
 // New makes a namespace of what state has bound, and starts nothing. The caller
@@ -87,7 +92,7 @@ func New(cfg Config, now func() time.Time, state func() *fsm.State, st *Stores) 
 		cfg: cfg, now: now, stores: st, baseline: &baseline{bound: int64(cfg.SyncMemoryBytes), trees: treeSet{}},
 		cache: newMetaCache(int64(cfg.MetadataCacheBytes), now), omissions: newOmissions(now),
 		lookupSlots: semaphore.NewWeighted(maxStats), siblings: newSiblings(), walks: newTreeWalks(),
-		renewals: newRenewals(cfg, now), lists: make(map[listKey]*listing),
+		renewals: newRenewals(cfg, now), lists: make(map[listKey]*listing), changed: func([]string) {},
 	}
 	n.state = func() *fsm.State { return n.cache.invalidated.catchUp(state()) }
 	n.providerOf = func(fsm.Mount) provider { return ufsProvider{n} }
@@ -167,6 +172,14 @@ type File struct {
 	Complete time.Duration
 }
 
+// Key is what lists are ordered by: the path, with a slash behind that of a directory.
+func (f *File) Key() string {
+	if f.Info.Type == ufs.Dir {
+		return below(f.Path)
+	}
+	return f.Path
+}
+
 // freshness returns the moment at which an answer that was asked for now ends
 // to be fresh, which for freshness "never" does not come, and whether it may
 // be kept at all.
@@ -215,6 +228,8 @@ func (n *Namespace) virtual(ctx context.Context, st *fsm.State, p string) File {
 type MissingError struct {
 	path  string
 	Valid time.Duration // for how long the answer may be used
+	// Inferred says that a listing lacks the name, which has not been looked up itself.
+	Inferred bool
 }
 
 // Error implements error.
@@ -262,11 +277,28 @@ func (n *Namespace) Stat(ctx context.Context, p string, fresh bool) (File, error
 	}
 	if answer.err != nil {
 		if errors.Is(answer.err, errs.NotFound) {
-			return File{}, &MissingError{path: p, Valid: n.valid(answer.expires)}
+			return File{}, &MissingError{path: p, Valid: n.valid(answer.expires), Inferred: answer.inferred}
 		}
 		return File{}, errs.Wrap(&UFSError{Err: answer.err}, "stat", p)
 	}
 	return File{Path: p, Mount: m, Info: answer.info, Valid: n.valid(answer.expires)}, nil
+}
+
+// confirmTimeout bounds the lookup of StatConfirmed, which has an answer without it.
+const confirmTimeout = 3 * time.Second
+
+// StatConfirmed is Stat, but looks a name up before it reports it as missing for the first time.
+// Programs learn of new objects in other ways than by listings, such as from the log of a table.
+func (n *Namespace) StatConfirmed(ctx context.Context, p string) (File, error) {
+	f, err := n.Stat(ctx, p, false)
+	if gone, ok := errors.AsType[*MissingError](err); ok && gone.Inferred {
+		ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+		defer cancel()
+		if found, failure := n.Current(ctx, p); failure == nil {
+			return found, nil
+		}
+	}
+	return f, err
 }
 
 // known answers from the cache. A listing of a directory says that it is there, but not

@@ -20,6 +20,8 @@ type Part struct {
 	Prefix string // how the names in the listed directory begin
 	After  string // a path of the namespace; that of a directory may end in a slash
 	Want   int    // how many entries the caller takes; 0: all
+	// Markers asks for the markers of directories too. One may come although it is not behind After.
+	Markers bool
 }
 
 // check refuses what is no part of a list of dir.
@@ -66,7 +68,7 @@ func (n *Namespace) Ordered(ctx context.Context, p string, part Part, leftOut fu
 		}
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		opts := ufs.ListOptions{Ordered: true, Prefix: part.Prefix, After: after, Want: part.Want}
+		opts := ufs.ListOptions{Ordered: true, Prefix: part.Prefix, After: after, Want: part.Want, Markers: part.Markers}
 		g := merger{dir: p, yield: yield, cancel: cancel}
 		g.describe = func(name string) File { return n.virtual(ctx, st, Absolute(p, name)) }
 		for name := range virtual {
@@ -136,6 +138,8 @@ func (g *merger) add(virtual map[string]bool) func(File, error) bool {
 			return false
 		case err != nil:
 			return g.give(File{}, errs.Wrap(err, "list", g.dir))
+		case f.Info.Marker:
+			return g.give(f, nil)
 		}
 		dir, name := splitPath(f.Info.Path)
 		if !g.upTo(strings.TrimPrefix(strings.TrimPrefix(f.Info.Key(), dir), "/")) {
@@ -262,7 +266,7 @@ func (l *orderedList) join(whole bool) (*listingReader, error) {
 	case l.opts.After != "":
 		return l.underWay(), nil
 	case !whole:
-		return l.n.joinListing(l.ctx, l.index, l.mount, l.dir, true, l.opts.Want)
+		return l.n.shareListing(l.ctx, l.index, l.mount, l.dir, l.opts, true)
 	}
 	r, err := l.n.joinListing(l.ctx, l.index, l.mount, l.dir, true, 0)
 	if err != nil {
@@ -296,6 +300,9 @@ func (l *orderedList) underWay() *listingReader {
 
 // cached lists what the cache has of the whole directory.
 func (l *orderedList) cached(e *metaEntry) {
+	if !l.tellMarker(e.marker, e.expires) {
+		return
+	}
 	first, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(l.opts.After, l.dir), "/"), "/")
 	from, _ := e.search(&ufs.Info{Path: ufs.Join(l.dir, max(first, l.opts.Prefix)), Type: ufs.File})
 	var names []ufs.LeftOut
@@ -331,6 +338,8 @@ func (l *orderedList) follow(r *listingReader) (more bool) {
 	for {
 		infos, names, err := r.next(l.ctx)
 		switch {
+		case !l.tellMarker(r.l.dirMarker(), r.l.expires):
+			return false
 		case errors.Is(err, errEnough):
 			return true
 		case err != nil:
@@ -396,6 +405,17 @@ func (l *orderedList) tell(info ufs.Info, names []ufs.LeftOut, expires time.Time
 	}
 	f := File{Path: Absolute(string(l.mount.Path), info.Path), Mount: l.mount, Info: info, Valid: l.n.valid(expires)}
 	return names[at:], l.yield(f, nil)
+}
+
+// tellMarker passes on the directory's marker, once, if it has one and that is wanted. It returns
+// false if the caller has enough.
+func (l *orderedList) tellMarker(marker *ufs.Info, expires time.Time) bool {
+	if marker == nil || !l.opts.Markers || l.opts.Prefix != "" || l.opts.After != "" {
+		return true
+	}
+	l.opts.Markers = false
+	_, ok := l.tell(*marker, nil, expires)
+	return ok
 }
 
 // omit tells of names that were left out. If nobody listens, a failure ends the list,

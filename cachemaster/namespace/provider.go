@@ -45,6 +45,9 @@ func (u ufsProvider) stat(ctx context.Context, index uint64, at Place, fresh boo
 	}
 	if ok {
 		n.hits.Add(1)
+		if answer.ofPart { // which the next part replaces; later listings are compared with what clients were told
+			n.cache.putStat(versionOf(m), answer.origin, rel, answer.info, true, answer.expires)
+		}
 	} else {
 		n.misses.Add(1)
 		var err error

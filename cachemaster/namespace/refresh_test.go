@@ -214,8 +214,8 @@ func TestRefreshGrown(t *testing.T) {
 			s.Set(fmt.Sprintf("d000/new%d", i), "1")
 		}
 		time.Sleep(ttl - time.Second)
-		if names, _ := list(t, n, "/d000"); names != 100 {
-			t.Errorf("%d names within the ttl", names)
+		if names, _ := list(t, n, "/d000"); names != 150 {
+			t.Errorf("%d names after a renewal has seen the new ones", names)
 		}
 		for range 5 {
 			time.Sleep(2 * time.Second)

@@ -45,11 +45,11 @@ func (e *metaEntry) due(now time.Time) bool { return e.expires.IsZero() && !now.
 
 // postpone returns e as a listing that is due then, which takes its place.
 func (c *metaCache) postpone(mount mountVersion, dir string, e *metaEntry, then time.Time) *metaEntry {
-	later := *e
-	later.relist = then
 	k := metaKey{mount: mount, path: dir, list: true}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	later := *e
+	later.relist = then
 	if there, _ := c.lru.Peek(k); there == e {
 		c.lru.Add(k, &later) // of the same size
 	}

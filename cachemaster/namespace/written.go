@@ -27,7 +27,7 @@ func IsFileSystem(m fsm.Mount) bool {
 
 // LacksTime reports whether f is a directory of an object store, which keeps no times of them.
 func (f *File) LacksTime() bool {
-	return f.Info.Type == ufs.Dir && f.Mount.ID != 0 && !IsFileSystem(f.Mount)
+	return f.Info.Type == ufs.Dir && !f.Info.Marker && f.Mount.ID != 0 && !IsFileSystem(f.Mount)
 }
 
 // IsDir reports whether the cache has a fresh answer that p is a directory.
@@ -52,6 +52,18 @@ func (n *Namespace) PlaceOf(p string) (Place, bool) {
 
 // HoldsMounts reports whether an under-store is bound at or below p.
 func (n *Namespace) HoldsMounts(p string) bool { return holdsMounts(n.state(), p) }
+
+// MountBelow returns a mount point that hides paths below dir which go on with prefix; "" if
+// there is none.
+func (n *Namespace) MountBelow(dir, prefix string) string {
+	prefix = below(dir) + prefix
+	for _, at := range outermost(n.state(), dir) {
+		if strings.HasPrefix(at, prefix) || strings.HasPrefix(prefix, below(at)) {
+			return at
+		}
+	}
+	return ""
+}
 
 // Describe returns what the under-store of m has just said as a File.
 func (n *Namespace) Describe(m fsm.Mount, info ufs.Info) File {
@@ -104,7 +116,11 @@ func (n *Namespace) MakeDir(at Place, mkdir func() (ufs.Info, error)) (ufs.Info,
 	d.writing.Unlock()
 	if keep {
 		n.cache.putStat(versionOf(m), from, at.Path, info, true, expires)
-		n.cache.putListing(versionOf(m), from, at.Path, nil, nil, expires, absence)
+		empty := newWholeEntry(from, at.Path, nil, nil, expires, absence)
+		if !IsFileSystem(m) {
+			empty.marker = &ufs.Info{Path: at.Path, Type: ufs.Dir, Marker: true, MTime: n.now().Truncate(time.Second)}
+		}
+		n.cache.putListing(versionOf(m), at.Path, empty)
 	}
 	return info, err
 }

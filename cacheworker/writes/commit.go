@@ -24,17 +24,17 @@ var errMemoryHeld = errs.E(errs.Unavailable, "", "", fmt.Errorf("the worker hold
 	WithHint("check the disks and file servers that it writes to")
 
 // commit begins the commit of a draft, unless it has begun, and waits a moment for its end.
-func (s *Service) commit(ctx context.Context, r request, data []byte) (*api.Entry, error) {
+func (s *Service) commit(ctx context.Context, r request, data []byte) outcome {
 	wanted := time.Until(time.UnixMilli(r.GetCommit().GetUntilMs()))
 	if wanted <= 0 {
-		return nil, errPending // a writer who is still there learns the time from the reply
+		return outcome{err: errPending} // a writer who is still there learns the time from the reply
 	}
 	d, err := s.find(r.GetId(), true)
 	if err != nil {
 		if o, ok := s.outcomes.Get(r.GetId()); ok {
-			return o.entry, o.err
+			return o
 		}
-		return nil, err
+		return outcome{err: err}
 	}
 	d.wanted.in(wanted)
 	pause := min(answerWithin, wanted/4)
@@ -48,14 +48,14 @@ func (s *Service) commit(ctx context.Context, r request, data []byte) (*api.Entr
 	case <-d.done:
 	case <-moment.C:
 	case <-ctx.Done():
-		return nil, errPending
+		return outcome{err: errPending}
 	}
 	select {
 	case <-d.done: // it counts first: a commit that has succeeded is given up afterwards, too
-		return d.entry, d.err
+		return d.outcome
 	default:
 		// A system call on a disk or a file server that hangs does not end with its context.
-		return nil, cmp.Or(givenUp, errPending)
+		return outcome{err: cmp.Or(givenUp, errPending)}
 	}
 }
 
@@ -73,6 +73,9 @@ func (d *draft) beginCommit(r request, data []byte) bool {
 		defer release()
 		d.inMemory.Store(len(kept) > 0)
 		defer d.inMemory.Store(false)
+		if r.GetOp() == api.DraftOp_DRAFT_OP_COMMIT_PART {
+			return d.commitPart(d.life, r, kept)
+		}
 		o := d.commit(d.life, r, kept)
 		d.s.metrics.committed(o.err, time.Since(began))
 		return o

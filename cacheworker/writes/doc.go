@@ -4,6 +4,8 @@
 // leader (notifier.go) and has it cached. A small file comes whole with its commit, and
 // touches no disk before that, since its writer still has it.
 //
+// A draft may instead become a part of an S3 client's own multipart upload (clientpart.go).
+//
 // A draft is committed once. A writer that goes on after fsync begins another draft, whose
 // base is the version that it has just made.
 //

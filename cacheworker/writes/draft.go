@@ -46,6 +46,7 @@ type draft struct {
 	inFlight   atomic.Int32 // uploads that have their turn
 	committing atomic.Bool
 	inMemory   atomic.Bool // its commit holds one of the service's buffers
+	inParts    atomic.Bool // although its writer wants a single PUT, for which there is no space
 	ending     atomic.Bool // set by the one who commits or discards it
 
 	last      atomic.Pointer[request] // the latest change or commit
@@ -222,6 +223,7 @@ func (d *draft) close() {
 func (d *draft) adopt(file *durable.Draft, n note) {
 	d.file, d.leftover, d.adopted = file, n, true
 	if state := file.State(); state.Err == nil && len(state.Freed) > 0 {
+		d.inParts.Store(true)
 		d.parts.adopt(n.Mount, n.upload(d.name), state.Freed)
 		d.tidied.Do(func() {})
 	}

@@ -70,9 +70,12 @@ func (p *parts) wrote(r request, e block.Extent) {
 	p.startSenders(r, &content{file: p.d.file})
 }
 
+// singlePut reports whether the file is to be sent in one request, whatever its size.
+func (d *draft) singlePut(r request) bool { return r.GetSinglePut() && !d.inParts.Load() }
+
 // offer queues a part if it is written whole. mu is held.
 func (p *parts) offer(r request, number int, e block.Extent) {
-	if !p.off && !r.GetHold() && number <= maxParts && p.d.file.Written(e) {
+	if !p.off && !r.GetHold() && !p.d.singlePut(r) && number <= maxParts && p.d.file.Written(e) {
 		p.queue = append(p.queue, p.enter(number, e))
 	}
 }
@@ -105,7 +108,7 @@ func (p *parts) adopt(mount uint64, u ufs.Upload, freed []durable.Freed) {
 	}
 }
 
-// resume sends the parts that the last run has left on the disk, so that they can be freed.
+// resume sends the parts that are on the disk and were not sent, so that they can be freed.
 func (p *parts) resume(r request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

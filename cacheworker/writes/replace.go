@@ -76,7 +76,7 @@ func (x *replacement) attempt(ctx context.Context) (err error) {
 	switch {
 	case x.lost != nil:
 		return x.lost
-	case x.s.parts != nil && c.size >= smallPart:
+	case x.s.parts != nil && c.size >= smallPart && !d.singlePut(x.r):
 		x.info, err = d.parts.complete(ctx, x.s, x.r, c, x.over)
 	default:
 		d.parts.stop() // of a file that was longer; a part that is cut off could outlast the abort

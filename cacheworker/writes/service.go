@@ -113,6 +113,7 @@ func (r request) validate(data []byte) error {
 // outcome is how a draft has ended.
 type outcome struct {
 	entry *api.Entry
+	part  *api.S3Reply // in place of entry, if the draft was a part of a client's upload
 	err   error
 }
 
@@ -260,9 +261,10 @@ func (s *Service) do(ctx context.Context, r request, data []byte, reply *api.Dra
 	case api.DraftOp_DRAFT_OP_READ:
 		reply.Data = make([]byte, r.GetLength())
 		return s.read(ctx, r, reply.GetData())
-	case api.DraftOp_DRAFT_OP_COMMIT:
-		reply.Entry, err = s.commit(ctx, r, data)
-		return err
+	case api.DraftOp_DRAFT_OP_COMMIT, api.DraftOp_DRAFT_OP_COMMIT_PART:
+		o := s.commit(ctx, r, data)
+		reply.Entry, reply.Part = o.entry, o.part
+		return o.err
 	case api.DraftOp_DRAFT_OP_KEEP:
 		_, err = s.find(r.GetId(), false)
 		return err

@@ -3,6 +3,7 @@ package writes
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"millrace/durable"
 	"millrace/internal/wait"
@@ -68,10 +69,28 @@ func (s *Service) makeSpace(d *draft, ending bool) prospect {
 			return best
 		}
 	}
+	if slices.ContainsFunc(s.all(), (*draft).giveUpSinglePut) {
+		return spaceSoon
+	}
 	if found := d.free(anyPart); found != noSpace || !s.recovery.evict(s.spareSpace) {
 		return found
 	}
 	return spaceMade
+}
+
+// giveUpSinglePut has a draft that waits for a single PUT upload its parts, so that they can be
+// freed. It reports whether it has.
+func (d *draft) giveUpSinglePut() bool {
+	if r := d.last.Load(); r == nil || !d.singlePut(*r) || r.GetHold() || d.ending.Load() {
+		return false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.open() != nil || d.file == nil || d.file.State().Size < smallPart || d.inParts.Swap(true) {
+		return false
+	}
+	d.parts.resume(*d.last.Load())
+	return true
 }
 
 // explainFull adds to an error of no space what has kept the space from being freed.

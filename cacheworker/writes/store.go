@@ -25,8 +25,9 @@ const (
 type store struct {
 	ufs.Writer
 
-	parts ufs.Uploader // nil if it takes whole files only
-	share *admit.Share
+	parts  ufs.Uploader  // nil if it takes whole files only
+	server ufs.Forwarder // nil unless it is S3
+	share  *admit.Share
 }
 
 func (s *Service) withStore(ctx context.Context, mount uint64, use func(store) error) error {
@@ -40,7 +41,8 @@ func (s *Service) withStore(ctx context.Context, mount uint64, use func(store) e
 		return errs.E(errs.ReadOnly, "", "", errors.New("this kind of under-store cannot be written"))
 	}
 	parts, _ := ufs.As[ufs.Uploader](opened)
-	return use(store{w, parts, s.shareOf(mount)})
+	server, _ := ufs.As[ufs.Forwarder](opened)
+	return use(store{w, parts, server, s.shareOf(mount)})
 }
 
 // shareOf returns the uploads to a mount's under-store.

@@ -28,15 +28,21 @@ type Masters interface {
 	SigningKey(ctx context.Context, accessKey, day, region string) ([]byte, access.Rights, error)
 }
 
+// verifier is Masters that can check signatures of version 2, as the SDK can.
+type verifier interface {
+	VerifySignature(ctx context.Context, accessKey, text, signature string) (_ access.Rights, valid bool, _ error)
+}
+
 // Judge is a gateway's authorizer: it knows the rights of the gateway and of its callers. The
 // zero value is for a gateway without security. It is safe for concurrent use, and copies share
 // their state.
 type Judge struct {
 	security.Transport
 
-	uid    int // of this process
-	rights *access.Cache[string, access.Rights]
-	keys   *access.Cache[Scope, Key]
+	uid     int // of this process
+	masters Masters
+	rights  *access.Cache[string, access.Rights]
+	keys    *access.Cache[Scope, Key]
 }
 
 // itself is the key of the gateway's own rights in Judge.rights.
@@ -54,7 +60,7 @@ type Key struct {
 // New returns a gateway's authorizer. It starts no goroutines.
 func New(t security.Transport, m Masters) Judge {
 	return Judge{
-		Transport: t, uid: os.Geteuid(),
+		Transport: t, uid: os.Geteuid(), masters: m,
 		rights: access.NewCache(func(ctx context.Context, name string) (r access.Rights, err error) {
 			if name == itself {
 				r, err = m.OwnRights(ctx)
@@ -75,6 +81,15 @@ func New(t security.Transport, m Masters) Judge {
 
 // Key returns the signing key of a key pair that the masters keep, or errs.NotFound.
 func (j Judge) Key(ctx context.Context, s Scope) (Key, error) { return j.keys.Get(ctx, s) }
+
+// Verify has the masters check a signature of version 2 by a key pair that they keep, and returns
+// the rights of its holder. Nothing is cached. An unknown key is errs.NotFound.
+func (j Judge) Verify(ctx context.Context, accessKey, text, signature string) (_ access.Rights, valid bool, _ error) {
+	if v, ok := j.masters.(verifier); ok {
+		return v.VerifySignature(ctx, accessKey, text, signature)
+	}
+	return access.Rights{}, false, errs.Unsupported
+}
 
 // Holder returns an authenticated caller that has these rights. On error it returns a Caller
 // without rights, for the audit log; so do Nameless and User.

@@ -157,10 +157,11 @@ func TestEveryOpByEveryCaller(t *testing.T) {
 	table := map[string][]use{
 		"hello": {{}}, "watch": {{}}, "mounts": {{shows: true}},
 		"stat": files(",", ""), "open": files(`,"files":[{`, "}]"), "prefetch": files(`,"files":[{`, "}]"), "read": files(`,"items":[{`, "}]"),
-		"list":   {{`,"path":"@"`, access.Read, false}, {`,"path":"/"`, 0, true}, {`,"path":"/","recursive":true`, 0, true}},
-		"load":   {{`,"paths":["@"]`, access.Load, false}},
-		"job":    {{`,"id":"@"`, access.Load, false}, {`,"id":"@","wait":10000`, access.Load, false}},
-		"cancel": {{`,"id":"@"`, access.Load, false}},
+		"list":     {{`,"path":"@"`, access.Read, false}, {`,"path":"/"`, 0, true}, {`,"path":"/","recursive":true`, 0, true}},
+		"metadata": {{`,"path":"@/f"`, access.Read, false}, {`,"path":"/a/..@/f"`, access.Read, false}},
+		"load":     {{`,"paths":["@"]`, access.Load, false}},
+		"job":      {{`,"id":"@"`, access.Load, false}, {`,"id":"@","wait":10000`, access.Load, false}},
+		"cancel":   {{`,"id":"@"`, access.Load, false}},
 	}
 	for op := range writeOps { // see TestWhoMayWrite
 		table[op] = nil

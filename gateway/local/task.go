@@ -46,6 +46,7 @@ func operations() map[string]operation {
 	return map[string]operation{
 		"hello":        {do: (*task).hello, open: true},
 		"stat":         {do: (*task).stat},
+		"metadata":     {do: (*task).metadata},
 		"list":         {do: (*task).list},
 		"open":         {do: (*task).open},
 		"read":         {do: (*task).read},

@@ -35,8 +35,7 @@ type binding struct {
 	nested []uint64
 	// others are the paths below path at which anything else is bound.
 	others []string
-	// writable says that an under-store at, above or below path has write=through.
-	writable bool
+	stores stores
 }
 
 // bucket is what is known of one bucket.
@@ -146,7 +145,7 @@ func newTable(mounts []client.UFSMount, configured []string) *table {
 	}
 	for _, text := range configured {
 		if name, p, err := parseBucket(text); err == nil { // as Validate has seen
-			t.buckets[name] = &bucket{bindings: []binding{{path: p, writable: anyWritable(mounts, p)}}}
+			t.buckets[name] = &bucket{bindings: []binding{{path: p, stores: storesAt(mounts, p)}}}
 		}
 	}
 	return t
@@ -154,7 +153,7 @@ func newTable(mounts []client.UFSMount, configured []string) *table {
 
 // newBinding returns the binding of an S3 mount.
 func newBinding(mounts []client.UFSMount, m client.UFSMount, prefix string) binding {
-	b := binding{prefix: prefix, path: m.Path, mount: m.ID, writable: anyWritable(mounts, m.Path)}
+	b := binding{prefix: prefix, path: m.Path, mount: m.ID, stores: storesAt(mounts, m.Path)}
 	for _, o := range mounts {
 		rel, _ := nspath.Rel(o.Path, m.Path)
 		if rel == "" { // not below m
@@ -168,12 +167,6 @@ func newBinding(mounts []client.UFSMount, m client.UFSMount, prefix string) bind
 		}
 	}
 	return b
-}
-
-func anyWritable(mounts []client.UFSMount, p string) bool {
-	return slices.ContainsFunc(mounts, func(m client.UFSMount) bool {
-		return m.Options["write"] == "through" && (nspath.Within(p, m.Path) || nspath.Within(m.Path, p))
-	})
 }
 
 // holds reports whether a file belongs to the bucket, and not to an under-store that has replaced
@@ -287,6 +280,15 @@ func isPath(rel string) bool {
 
 // below returns the namespace path of rel, which is not empty. It keeps a trailing slash.
 func (b *binding) below(rel string) string { return strings.TrimSuffix(b.path, "/") + "/" + rel }
+
+// key returns the key of a file, or the common prefix of a directory.
+func (b *binding) key(p string, dir bool) string {
+	rel := strings.TrimPrefix(strings.TrimPrefix(p, b.path), "/")
+	if dir && rel != "" {
+		rel += "/"
+	}
+	return b.prefix + rel
+}
 
 // errMoved means that the table is out of date.
 var errMoved = errors.New("another under-store was bound here a moment ago")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"millrace/gateway/judge"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/fairshare"
 	"millrace/internal/security"
@@ -43,7 +44,7 @@ func (s *Server) authenticate(ctx context.Context, c *call) (err error) {
 		}
 	}
 	if s.wantsSignatures() {
-		if c.sig, err = s.keys.check(c.r, c.query, time.Now()); err != nil {
+		if c.sig, err = s.keys.check(c.r, &c.target, time.Now()); err != nil {
 			return err
 		}
 	}
@@ -54,7 +55,7 @@ func (s *Server) authenticate(ctx context.Context, c *call) (err error) {
 // byClusterKey authenticates a request by a key that the masters keep, and reports whether the
 // request names such a key.
 func (s *Server) byClusterKey(ctx context.Context, c *call) (named bool, err error) {
-	sig, err := findSignature(c.r, c.query)
+	sig, err := findSignature(c.r, &c.target)
 	if !clusterKey.MatchString(sig.accessKey) {
 		return false, nil
 	}
@@ -64,7 +65,7 @@ func (s *Server) byClusterKey(ctx context.Context, c *call) (named bool, err err
 	if err != nil {
 		return true, err
 	}
-	key, err := s.signingKey(ctx, &sig)
+	holder, err := s.verifyByMasters(ctx, c, &sig)
 	switch {
 	case errors.Is(err, errs.NotFound):
 		return true, unknownKey()
@@ -75,30 +76,38 @@ func (s *Server) byClusterKey(ctx context.Context, c *call) (named bool, err err
 	case err != nil:
 		return true, err
 	}
-	if err := sig.verify(key.Signing, c.r, c.query); err != nil {
-		return true, err
-	}
 	c.sig = &sig
-	c.who, err = s.authorizer.Holder(ctx, c.r.RemoteAddr, key.Holder)
+	c.who, err = s.authorizer.Holder(ctx, c.r.RemoteAddr, holder)
 	return true, err
 }
 
-// signingKey returns the masters' key for a signature. The call takes a slot, since anybody can
-// cause one.
-func (s *Server) signingKey(ctx context.Context, sig *signature) (judge.Key, error) {
+// verifyByMasters verifies a signature by a key that the masters keep, and returns the rights of
+// its holder. It takes a slot, since anybody can cause a call to them.
+func (s *Server) verifyByMasters(ctx context.Context, c *call, sig *signature) (access.Rights, error) {
 	if err := sig.checkTime(time.Now()); err != nil {
-		return judge.Key{}, err
+		return access.Rights{}, err
 	}
-	if !validRegion.MatchString(sig.region()) {
-		return judge.Key{}, invalid("AuthorizationHeaderMalformed", "The region of the signature must be at most 64 characters of ASCII.")
+	if sig.v2 == nil && !validRegion.MatchString(sig.region()) {
+		return access.Rights{}, invalid("AuthorizationHeaderMalformed", "The region of the signature must be at most 64 characters of ASCII.")
 	}
 	peer := fairshare.PeerIn(ctx)
 	if err := enter(ctx, s.slots, peer); err != nil {
-		return judge.Key{}, err
+		return access.Rights{}, err
 	}
 	defer s.slots.Release(peer)
+	if sig.v2 != nil {
+		holder, valid, err := s.authorizer.Verify(ctx, sig.accessKey, sig.v2.text, sig.value)
+		if err == nil && !valid {
+			err = wrongSignature()
+		}
+		return holder, err
+	}
 	// The parts are copied, so that the cache does not hold on to whole headers.
-	return s.authorizer.Key(ctx, judge.Scope{AccessKey: strings.Clone(sig.accessKey), Day: strings.Clone(sig.day()), Region: strings.Clone(sig.region())})
+	key, err := s.authorizer.Key(ctx, judge.Scope{AccessKey: strings.Clone(sig.accessKey), Day: strings.Clone(sig.day()), Region: strings.Clone(sig.region())})
+	if err == nil {
+		err = sig.verify(key.Signing, c.r, c.query)
+	}
+	return key.Holder, err
 }
 
 // audit records a failed request in the audit log, if it was refused.

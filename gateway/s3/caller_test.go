@@ -1,8 +1,12 @@
 package s3
 
 import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha1"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/base64"
 	"fmt"
 	"io"
 	"log/slog"
@@ -85,14 +89,22 @@ func check(t *testing.T, err error) {
 
 // program is how requests are made.
 type program struct {
-	key                       string
-	plain, presigns, mistyped bool
+	key                           string
+	plain, presigns, mistyped, v2 bool
 }
 
 func (p program) sign(r *http.Request) {
 	now, secret := time.Now().UTC().Format(timeStamp), judgetest.Secret
 	if p.mistyped {
 		secret += "x"
+	}
+	if p.v2 {
+		r.URL.RawQuery += "&AWSAccessKeyId=" + p.key + "&Expires=99999999999&Signature=HERE"
+		s, _ := presignedV2(r, &target{query: r.URL.Query()})
+		mac := hmac.New(sha1.New, []byte(secret))
+		mac.Write([]byte(s.v2.text))
+		r.URL.RawQuery = strings.Replace(r.URL.RawQuery, "HERE", url.QueryEscape(base64.StdEncoding.EncodeToString(mac.Sum(nil))), 1)
+		return
 	}
 	credential := p.key + "/" + now[:8] + "/eu-west-1/s3/aws4_request"
 	if p.presigns {
@@ -101,7 +113,7 @@ func (p program) sign(r *http.Request) {
 		r.Header.Set("X-Amz-Date", now)
 		r.Header.Set("Authorization", algorithm+" Credential="+credential+",SignedHeaders=host,Signature=HERE")
 	}
-	s, _ := findSignature(r, r.URL.Query())
+	s, _ := findSignature(r, &target{query: r.URL.Query()})
 	value := s.compute(security.S3SigningKey(secret, s.day(), s.region()), canonical(r, r.URL.Query(), &s))
 	r.URL.RawQuery = strings.Replace(r.URL.RawQuery, "HERE", value, 1)
 	r.Header.Set("Authorization", strings.Replace(r.Header.Get("Authorization"), "HERE", value, 1))
@@ -132,10 +144,18 @@ func (g *secured) as(t *testing.T, p program) func(string) answer {
 	}
 }
 
+// agreeingOrigin answers every forwarded request with 200.
+type agreeingOrigin struct{ *fakeCluster }
+
+func (agreeingOrigin) Forward(context.Context, client.S3Request) (client.S3Reply, error) {
+	return client.S3Reply{Status: http.StatusOK}, nil
+}
+
 func TestEveryOperationByEveryCaller(t *testing.T) {
 	requests := map[operation]string{ // @ stands for the bucket
 		opListBuckets: "GET /", opHeadBucket: "HEAD /@", opLocation: "GET /@?location", opList: "GET /@", opListV2: "GET /@?list-type=2",
 		opGetObject: "GET /@/f", opHeadObject: "HEAD /@/f", opOther: "GET /@/f?acl",
+		opAttributes: "GET /@/f?attributes", opGetTagging: "GET /@/f?tagging", opVersioning: "GET /@?versioning", opListVersions: "GET /@?versions",
 	}
 	maps.Copy(requests, writeRequests) // nobody has a grant for these; see TestWhoMayWrite
 	sources, err := filepath.Glob("*.go")
@@ -157,26 +177,30 @@ func TestEveryOperationByEveryCaller(t *testing.T) {
 		c.mounts = append(c.mounts, client.UFSMount{ID: fakeMount, Path: "/" + b, URI: "s3://" + b})
 	}
 	c.mounts = c.mounts[1:]
+	f := agreeingOrigin{c}
 	gateways := [4]*secured{
-		serveSecured(t, c, someMasters(), security.Required, false), serveSecured(t, c, someMasters(), security.Required, true),
-		serveSecured(t, c, someMasters(), security.Permissive, false), serveSecured(t, c, someMasters(), security.Permissive, true),
+		serveSecured(t, f, someMasters(), security.Required, false), serveSecured(t, f, someMasters(), security.Required, true),
+		serveSecured(t, f, someMasters(), security.Permissive, false), serveSecured(t, f, someMasters(), security.Permissive, true),
 	}
 	const out = "-" // not let in
 	// The buckets that each reads, at each of the gateways.
 	for p, reads := range map[program][4]string{
-		{}:                                {out, out, "abe", out},
-		{plain: true}:                     {out, out, "abe", out},
-		{key: "AKIAOFTHEORIGIN"}:          {out, out, "abe", out},
-		{key: exampleKey}:                 {out, "e", "abe", "abe"},
-		{key: exampleKey, plain: true}:    {out, out, "abe", "abe"},
-		{key: annKey}:                     {"a", "a", "a", "a"},
-		{key: annKey, presigns: true}:     {"a", "a", "a", "a"},
-		{key: annKey, plain: true}:        {out, out, "a", "a"},
-		{key: annKey, mistyped: true}:     {out, out, out, out},
-		{key: bossKey}:                    {"abe", "abe", "abe", "abe"},
-		{key: nobodyKey}:                  {"", "", "", ""},
-		{key: revokedKey}:                 {out, out, out, out},
-		{key: revokedKey, presigns: true}: {out, out, out, out},
+		{}:                                      {out, out, "abe", out},
+		{plain: true}:                           {out, out, "abe", out},
+		{key: "AKIAOFTHEORIGIN"}:                {out, out, "abe", out},
+		{key: exampleKey}:                       {out, "e", "abe", "abe"},
+		{key: exampleKey, plain: true}:          {out, out, "abe", "abe"},
+		{key: annKey}:                           {"a", "a", "a", "a"},
+		{key: annKey, presigns: true}:           {"a", "a", "a", "a"},
+		{key: annKey, plain: true}:              {out, out, "a", "a"},
+		{key: annKey, mistyped: true}:           {out, out, out, out},
+		{key: annKey, v2: true}:                 {"a", "a", "a", "a"},
+		{key: annKey, v2: true, mistyped: true}: {out, out, out, out},
+		{key: revokedKey, v2: true}:             {out, out, out, out},
+		{key: bossKey}:                          {"abe", "abe", "abe", "abe"},
+		{key: nobodyKey}:                        {"", "", "", ""},
+		{key: revokedKey}:                       {out, out, out, out},
+		{key: revokedKey, presigns: true}:       {out, out, out, out},
 	} {
 		for i, g := range gateways {
 			send := g.as(t, p)

@@ -112,6 +112,14 @@ type sumValue struct {
 // detail returns the checksum as an element of a document.
 func (v sumValue) detail() detail { return detail{v.algorithm.element(), v.text} }
 
+// headers returns the checksum as the one header of a request, or as none.
+func (v sumValue) headers() map[string]string {
+	if v.algorithm == "" {
+		return nil
+	}
+	return map[string]string{v.algorithm.header(): v.text}
+}
+
 // sumIn returns the checksum that headers have, if any.
 func sumIn(h http.Header) (v sumValue, err error) {
 	for name, values := range h {

@@ -34,7 +34,21 @@ type Changer interface {
 	Mkdir(ctx context.Context, path string, o client.MkdirOptions) (*client.Entry, error)
 }
 
-var _ Changer = sdk{}
+// forwarder is a Client that can have requests sent to an S3 under-store.
+type forwarder interface {
+	Forward(ctx context.Context, r client.S3Request) (client.S3Reply, error)
+}
+
+// describer is a File that has the metadata of its object.
+type describer interface {
+	Metadata(ctx context.Context, o client.MetadataOptions) (map[string]string, error)
+}
+
+var (
+	_ Changer   = sdk{}
+	_ forwarder = sdk{}
+	_ describer = sdkFile{}
+)
 
 // File is one version of an open file.
 type File interface {

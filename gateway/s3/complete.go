@@ -77,15 +77,20 @@ func fingerprint(parts []namedPart) [sha256.Size]byte {
 	return sha256.Sum256(b)
 }
 
-// completeUpload answers CompleteMultipartUpload. A repetition gets the answer of the first.
+// completeUpload answers CompleteMultipartUpload. For a staged upload, a repetition gets the
+// answer of the first.
 func (s *Server) completeUpload(ctx context.Context, c *call) error {
-	u, err := s.uploadOf(ctx, c)
+	named, err := s.uploadOf(ctx, c)
 	if err != nil {
 		return err
 	}
 	var asked namedParts
 	if err := s.readDocument(c, asked.element); err != nil {
 		return err
+	}
+	u := named.staged
+	if u == nil {
+		return s.passCompletion(ctx, c, named.place, asked)
 	}
 	if stored, _ := s.uploads.state(u); stored != nil {
 		err = s.beginCompletion(ctx, c, u, asked, stored)
@@ -96,18 +101,13 @@ func (s *Server) completeUpload(ctx context.Context, c *call) error {
 	if commit == nil || commit.parts != fingerprint(asked) {
 		return cmp.Or(err, noSuchUpload(u.id))
 	}
-	location := "http://"
-	if c.encrypted {
-		location = "https://"
-	}
-	location += c.r.Host + encode(c.r.URL.Path, true)
 	return c.answerSlowly(s.heartbeat(), func() ([]byte, error) {
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-commit.done:
 		}
-		return result("CompleteMultipartUploadResult", detail{"Location", location}, detail{"Bucket", u.bucket}, detail{"Key", u.key},
+		return result("CompleteMultipartUploadResult", detail{"Location", c.location()}, detail{"Bucket", u.bucket}, detail{"Key", u.key},
 			detail{"ETag", commit.etag}, commit.sum.detail(), detail{"ChecksumType", commit.sumType}), commit.err
 	})
 }

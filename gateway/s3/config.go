@@ -39,10 +39,10 @@ type Config struct {
 	// StallTimeout is how long a client may take nothing of an answer, or send nothing of a
 	// body, before its connection is closed: 1s or more. Either may take any time as a whole.
 	StallTimeout size.Duration `toml:"stall_timeout"`
-	// MaxUploads is how many multipart uploads may be open at a time: up to 65536,
+	// MaxUploads is how many multipart uploads may be staged at a time: up to 65536,
 	// with a reserve as for max_requests. 0 stands for the default.
 	MaxUploads int `toml:"max_uploads"`
-	// UploadTimeout is how long a multipart upload may get no part before it is aborted:
+	// UploadTimeout is how long a staged upload may get no part before it is aborted:
 	// 1s to 24h. 0 stands for the default.
 	UploadTimeout size.Duration `toml:"upload_timeout"`
 

@@ -66,12 +66,18 @@ func (s *Server) deleteObject(ctx context.Context, c *call) error {
 func (s *Server) remove(ctx context.Context, c *call, d *deletion) error {
 	at, err := s.placeOf(ctx, c, d.Key)
 	switch {
-	case err != nil || at.root:
+	case err != nil:
 		return err
-	case d.Version != "" && d.Version != "null":
+	case d.Version != "" && d.Version != nullVersion:
 		return noVersions()
 	case d.Size != "" || d.Modified != "":
 		return notImplemented("The only condition of a deletion that Millrace checks is the ETag.")
+	}
+	if err := s.removeMarker(ctx, at, d.ETag); !errors.Is(err, errNotForwarded) {
+		return err
+	}
+	if at.root {
+		return nil
 	}
 	o := client.RemoveOptions{Dir: at.dir, Prune: true}
 	if d.ETag != "" {

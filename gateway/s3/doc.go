@@ -7,15 +7,19 @@
 //
 // Requests from web pages and from Millrace itself are refused first (sender.go). The others are
 // parsed in one place (operation.go) and, if keys are configured, their signatures are verified
-// (signature.go). Objects (object.go) are opened by the SDK. The first bytes are read before the
+// (signature.go). Objects (open.go, object.go) are opened by the SDK. The first bytes are read before the
 // answer begins, so that a failure gets a status and a replaced object is opened again. Bytes in
 // a local file are sent with sendfile (conn.go). Files that are likely to be read next are
 // prepared in the background (ahead.go). Each page of a listing (list.go) is made from one page
 // of the SDK's.
 //
 // Writes (write.go) need a verified signature. Their bytes (payload.go, chunked.go) stream into a
-// writer of the SDK. A multipart upload is one such writer, which this process holds (uploads.go)
-// and commits as the ranges of the parts that were named (complete.go).
+// writer of the SDK.
+//
+// What only an S3 server knows or can do is forwarded to it (forward.go): tags and attributes,
+// versions, markers, copies, and multipart uploads (passthrough.go). For other under-stores a
+// multipart upload is one writer, which this process holds (uploads.go) and commits as the ranges
+// of the parts that were named (complete.go).
 //
 // While security is on, the port also speaks TLS, a request's key identifies the caller
 // (caller.go), and callers see only what their grants cover (view.go).
@@ -24,9 +28,11 @@
 //   - A path is authorized before anything is looked up for it, in a cache or elsewhere.
 //   - Every byte of an answer belongs to the version that its ETag names. A failure after the
 //     headers closes the connection, so that no client takes a part for the whole.
+//   - An object in S3 is answered with its metadata or not at all, unless its worker is of an
+//     earlier release.
 //   - Nothing is committed, and no part counts, before its length, its signatures and every
 //     digest that came with it are verified.
-//   - A write that asks for an unsupported feature, such as encryption, is refused.
+//   - A write that asks for an unsupported feature, such as an object lock, is refused.
 //   - A key that may exist outside of what is bound is refused, never reported as missing.
 //   - A listing that lacks keys of the bucket is an error, never reported as complete.
 //   - Signatures, secrets and query strings are in no log and no error.

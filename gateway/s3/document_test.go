@@ -27,7 +27,7 @@ func writingGateway(tb testing.TB) *Server {
 		tb.Fatal(err)
 	}
 	s.keys = &keys{secrets: map[string]string{"A": judgetest.Secret}, checked: time.Now().Add(24 * time.Hour)}
-	if err := s.uploads.add(&upload{id: "u", bucket: "b", key: "k", at: place{path: "/m/k", mount: fakeMount}, w: new(client.Writer)}); err != nil {
+	if err := s.uploads.add(&upload{id: "u", bucket: "b", key: "k", at: place{path: "/m/k", mount: fakeMount, inS3: true}, w: new(client.Writer)}); err != nil {
 		tb.Fatal(err)
 	}
 	return s

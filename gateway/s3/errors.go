@@ -49,7 +49,7 @@ func conflict(code, message string) *apiError {
 }
 
 func noVersions() *apiError {
-	return notImplemented("Millrace caches the current version of an object alone. " + askDirectly)
+	return notImplemented("Millrace reads and changes the current version of an object alone. " + askDirectly)
 }
 
 func notImplemented(message string) *apiError {

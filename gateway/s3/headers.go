@@ -1,9 +1,13 @@
 package s3
 
 import (
+	"iter"
 	"net/http"
 	"slices"
 	"strings"
+
+	"millrace/internal/objmeta"
+	"millrace/internal/s3call"
 )
 
 const (
@@ -39,48 +43,69 @@ func (c *call) checkWriteHeaders() error {
 	}
 	for name, values := range h {
 		if name = strings.ToLower(name); !isHonored(name, values[0]) {
-			return notImplemented("Millrace's S3 gateway cannot do what the header " + headerText(name) + " asks for. " + askDirectly)
+			return cannotHonor(name)
 		}
 	}
 	return nil
 }
 
-// isHonored reports whether a write with this header does what its sender expects.
+// isHonored reports whether a write with this header does what its sender expects, at least in S3.
 func isHonored(name, value string) bool {
 	switch {
 	case value == "":
 		return true
 	case name == "x-amz-acl":
 		return value == "private" || value == "bucket-owner-full-control"
-	case name == "x-amz-storage-class":
-		return value == "STANDARD"
-	case name == "x-amz-tagging", name == "content-range":
+	case name == "content-range":
 		return false
 	}
-	return !slices.ContainsFunc([]string{
+	return s3call.IsWriteOption(name) || !slices.ContainsFunc([]string{
 		"server-side-encryption", "copy-source-server-side-encryption", "grant-", "object-lock-",
-		"website-redirect-location", "write-offset-bytes", "if-match-", "expected-bucket-owner", "source-expected-bucket-owner",
+		"write-offset-bytes", "if-match-", "expected-bucket-owner", "source-expected-bucket-owner",
 	}, func(feature string) bool { return strings.HasPrefix(name, amzPrefix+feature) })
 }
 
-// keptHeaders returns the headers that are stored with an object.
-func keptHeaders(h http.Header) (map[string]string, error) {
-	kept, size := map[string]string{}, 0
-	for name, values := range h {
-		value := strings.Join(values, ",")
-		switch name = strings.ToLower(name); name {
-		case "content-encoding":
-			isChunked := func(e string) bool { return strings.TrimSpace(e) == "aws-chunked" }
-			if value = strings.TrimSpace(strings.Join(slices.DeleteFunc(strings.Split(value, ","), isChunked), ",")); value != "" {
-				kept[name] = value
+func cannotHonor(name string) error {
+	return notImplemented("Millrace's S3 gateway cannot do what the header " + headerText(name) + " asks for. " + askDirectly)
+}
+
+// headersOf yields the headers of a request by names in lower case, without what belongs to the
+// framing of its body.
+func headersOf(h http.Header) iter.Seq2[string, string] {
+	return func(yield func(name, value string) bool) {
+		for name, values := range h {
+			name, value := strings.ToLower(name), strings.Join(values, ",")
+			if name == "content-encoding" {
+				isChunked := func(e string) bool { return strings.TrimSpace(e) == "aws-chunked" }
+				value = strings.TrimSpace(strings.Join(slices.DeleteFunc(strings.Split(value, ","), isChunked), ","))
 			}
-		case "content-type", "content-language", "content-disposition", "cache-control", "expires":
-			kept[name] = value
-		default:
-			if own, ok := strings.CutPrefix(name, metaPrefix); ok {
-				kept[name] = value
-				size += len(own) + len(value)
+			if (value != "" || strings.HasPrefix(name, metaPrefix)) && !yield(name, value) {
+				return
 			}
+		}
+	}
+}
+
+// isDescription reports whether a header describes an object's content, so that a copy takes it
+// over. The other options of a write say how the object is kept.
+func isDescription(name string) bool {
+	return objmeta.IsProperty(name) && (!strings.HasPrefix(name, amzPrefix) || strings.HasPrefix(name, metaPrefix))
+}
+
+// keptHeaders returns the headers that are stored with an object. Outside of S3 none are, and an
+// option such as encryption is refused.
+func keptHeaders(h http.Header, inS3 bool) (map[string]string, error) {
+	kept, size := map[string]string{"content-type": defaultType}, 0
+	for name, value := range headersOf(h) {
+		if !s3call.IsWriteOption(name) {
+			continue
+		}
+		if !inS3 && !isDescription(name) && (name != "x-amz-storage-class" || value != standardClass) {
+			return nil, cannotHonor(name)
+		}
+		kept[name] = value
+		if own, ok := strings.CutPrefix(name, metaPrefix); ok {
+			size += len(own) + len(value)
 		}
 	}
 	if size > maxMetadata {

@@ -18,6 +18,11 @@ func (s *Server) list(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
+	return s.listPage(ctx, c, q)
+}
+
+// listPage answers with one page of the current objects.
+func (s *Server) listPage(ctx context.Context, c *call, q listQuery) error {
 	for tries := 1; ; tries++ {
 		b, err := s.buckets.find(ctx, &c.who, c.bucket, q.prefix)
 		if err != nil {
@@ -103,7 +108,7 @@ func (l *lister) page(ctx context.Context) error {
 		return l.take(ctx, client.ListOptions{Recursive: true}, after)
 	case q.delimiter == "/" && inside:
 		// A directory sorts before its contents, so a page that starts inside it skips it.
-		start := len(l.key(l.dir, true))
+		start := len(l.b.key(l.dir, true))
 		if at := strings.IndexByte(after[min(start, len(after)):], '/'); at >= 0 {
 			after = after[:start+at+1]
 		}
@@ -187,7 +192,7 @@ func (l *lister) groups(ctx context.Context, after string) error {
 
 // entries yields what the SDK lists after a key.
 func (l *lister) entries(ctx context.Context, o client.ListOptions, after string) iter.Seq2[listed, error] {
-	o.Prefix = l.name
+	o.Prefix, o.Markers, o.Coherent = l.name, true, true
 	if after != "" {
 		rel := strings.TrimPrefix(after, l.b.prefix)
 		if isPath(strings.TrimSuffix(rel, "/")) {
@@ -211,7 +216,7 @@ func (l *lister) entries(ctx context.Context, o client.ListOptions, after string
 				yield(listed{}, err)
 				return
 			}
-			key := l.key(e.Path, e.Dir)
+			key := l.b.key(e.Path, e.Dir)
 			l.came = true
 			l.seen++
 			l.lastSeen = key
@@ -223,7 +228,7 @@ func (l *lister) entries(ctx context.Context, o client.ListOptions, after string
 				return
 			}
 			n := listed{name: key, entry: e}
-			if e.Dir {
+			if e.Dir && !e.Marker {
 				n.entry = nil
 			}
 			if !yield(n, nil) {
@@ -267,7 +272,7 @@ func (o *leftOut) add(name client.LeftOut) {
 	if !o.dirs || !isDir || p == l.dir || !isPath(strings.TrimPrefix(p, "/")) {
 		return
 	}
-	if key := l.key(p, true); l.wants(key, o.after) {
+	if key := l.b.key(p, true); l.wants(key, o.after) {
 		o.prefixes = append(o.prefixes, key)
 	}
 }
@@ -285,13 +290,4 @@ func (o *leftOut) flush(yield func(listed, error) bool) bool {
 		return false
 	}
 	return true
-}
-
-// key returns the key of a file, or the common prefix of a directory.
-func (l *lister) key(p string, dir bool) string {
-	rel := strings.TrimPrefix(strings.TrimPrefix(p, l.b.path), "/")
-	if dir && rel != "" {
-		rel += "/"
-	}
-	return l.b.prefix + rel
 }

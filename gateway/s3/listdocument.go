@@ -2,6 +2,7 @@ package s3
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/xml"
 	"strconv"
 )
@@ -14,7 +15,11 @@ func (l *lister) document(bucket string) []byte {
 	q := l.q
 	var b bytes.Buffer
 	b.Grow(512 + 300*len(l.names))
-	b.WriteString(xml.Header + "<ListBucketResult" + xmlns + ">")
+	root := "ListBucketResult"
+	if q.versions {
+		root = "ListVersionsResult"
+	}
+	b.WriteString(xml.Header + "<" + root + xmlns + ">")
 	element(&b, "Name", bucket)
 	element(&b, "Prefix", q.text(q.prefix))
 	if q.delimiter != "" {
@@ -36,7 +41,7 @@ func (l *lister) document(bucket string) []byte {
 			group(&b, "CommonPrefixes", detail{"Prefix", q.text(l.names[i].name)})
 		}
 	}
-	b.WriteString("</ListBucketResult>")
+	b.WriteString("</" + root + ">")
 	return b.Bytes()
 }
 
@@ -44,9 +49,13 @@ func (l *lister) document(bucket string) []byte {
 func (l *lister) position(b *bytes.Buffer) {
 	q := l.q
 	if !q.v2 {
-		element(b, "Marker", q.text(q.after))
+		marker := "Marker"
+		if q.versions {
+			marker = "KeyMarker"
+		}
+		element(b, marker, q.text(q.after))
 		if l.truncated {
-			element(b, "NextMarker", q.text(l.last))
+			element(b, "Next"+marker, q.text(l.last))
 		}
 		return
 	}
@@ -64,7 +73,11 @@ func (l *lister) position(b *bytes.Buffer) {
 
 func (l *lister) contents(b *bytes.Buffer, n *listed) {
 	v := versionOf(n.entry)
-	b.WriteString("<Contents>")
+	open, end := "<Contents>", "</Contents>"
+	if l.q.versions {
+		open, end = "<Version><VersionId>"+nullVersion+"</VersionId><IsLatest>true</IsLatest>", "</Version>"
+	}
+	b.WriteString(open)
 	element(b, "Key", l.q.text(n.name))
 	elements(b, timed("LastModified", v.modified))
 	element(b, "ETag", v.etag)
@@ -72,8 +85,8 @@ func (l *lister) contents(b *bytes.Buffer, n *listed) {
 	if l.q.owner {
 		group(b, "Owner", detail{"ID", ownerID})
 	}
-	element(b, "StorageClass", "STANDARD")
-	b.WriteString("</Contents>")
+	element(b, "StorageClass", cmp.Or(n.entry.StorageClass, standardClass))
+	b.WriteString(end)
 }
 
 // text returns what stands for a name in the document.

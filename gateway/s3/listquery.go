@@ -19,6 +19,8 @@ type listQuery struct {
 	escape bool // names are to be written as in a URL
 	v2     bool
 	owner  bool
+	// versions wants the page as one of ListObjectVersions, with one version of each object.
+	versions bool
 	// What the request had, to be repeated in the answer.
 	startAfter, token string
 }

@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
 
 	"millrace/internal/access"
+	"millrace/internal/s3call"
 )
 
 // count returns a parameter of the query that is a number.
@@ -26,7 +28,7 @@ func (c *call) count(name string, absent int64) (int64, error) {
 
 // describe writes what both lists say of an upload beside its key.
 func (u *upload) describe(b *bytes.Buffer) {
-	elements(b, detail{"UploadId", u.id}, detail{"StorageClass", "STANDARD"},
+	elements(b, detail{"UploadId", u.id}, detail{"StorageClass", standardClass},
 		detail{"ChecksumAlgorithm", string(u.algorithm)}, detail{"ChecksumType", u.sumType})
 	group(b, "Initiator", detail{"ID", ownerID})
 	group(b, "Owner", detail{"ID", ownerID})
@@ -36,9 +38,13 @@ func (u *upload) describe(b *bytes.Buffer) {
 func (s *Server) listParts(ctx context.Context, c *call) error {
 	limit, limitErr := c.count("max-parts", maxKeys)
 	after, afterErr := c.count("part-number-marker", 0)
-	u, err := s.uploadOf(ctx, c)
+	named, err := s.uploadOf(ctx, c)
 	if err := cmp.Or(limitErr, afterErr, err); err != nil {
 		return err
+	}
+	u := named.staged
+	if u == nil {
+		return s.relay(ctx, c, c.request(s3call.ListParts, named.path))
 	}
 	parts, _ := s.uploads.state(u)
 	if parts == nil {
@@ -59,15 +65,24 @@ func (s *Server) listParts(ctx context.Context, c *call) error {
 		detail{"IsTruncated", strconv.FormatBool(limit > 0 && len(numbers) > int(limit))}))
 }
 
-// listUploads answers ListMultipartUploads, with those of this gateway that the caller may write.
+// listUploads answers ListMultipartUploads: with the staged ones that the caller may write if there
+// are any, and else with the server's.
 func (s *Server) listUploads(ctx context.Context, c *call) error {
-	_, err := s.buckets.bucket(ctx, &c.who, c.bucket)
+	found, err := s.buckets.bucket(ctx, &c.who, c.bucket)
 	q, queryErr := parseListQuery(c.query, false)
 	limit, limitErr := c.count("max-uploads", maxKeys)
 	if err := cmp.Or(err, queryErr, limitErr); err != nil {
 		return err
 	}
-	limit = min(limit, maxKeys)
+	if len(s.uploadsAfter(c, q.prefix, "", "")) == 0 {
+		if err := s.passUploadListing(ctx, c, found, q.prefix); !errors.Is(err, errNotForwarded) {
+			return err
+		}
+	}
+	return s.listStaged(c, q, min(limit, maxKeys))
+}
+
+func (s *Server) listStaged(c *call, q listQuery, limit int64) error {
 	afterKey, afterID := c.query.Get("key-marker"), c.query.Get("upload-id-marker")
 	var b, prefixes bytes.Buffer
 	lastKey, lastID, left, truncated := afterKey, "", limit, false

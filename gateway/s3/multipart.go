@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,7 +14,11 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/internal/s3call"
 )
+
+// An upload to S3 is passed through (passthrough.go): its ID is the server's, and the gateway keeps
+// nothing of it. Any other is staged by this process (uploads.go).
 
 // createUpload answers CreateMultipartUpload.
 func (s *Server) createUpload(ctx context.Context, c *call) error {
@@ -24,16 +29,26 @@ func (s *Server) createUpload(ctx context.Context, c *call) error {
 	if at.dir {
 		return markerWithBytes()
 	}
+	headers, err := keptHeaders(c.r.Header, at.inS3)
+	if err != nil {
+		return err
+	}
+	if at.inS3 {
+		if err := s.relay(ctx, c, c.request(s3call.CreateUpload, at.path)); !errors.Is(err, errNotForwarded) {
+			return err
+		}
+	}
+	return s.stageUpload(ctx, c, at, headers)
+}
+
+// stageUpload begins an upload whose parts go into one draft.
+func (s *Server) stageUpload(ctx context.Context, c *call, at place, headers map[string]string) (err error) {
 	u := &upload{bucket: strings.Clone(c.bucket), key: strings.Clone(c.key), user: c.user(ctx), at: at, began: time.Now()}
 	u.id = fmt.Sprintf("%016x%s", u.began.UnixNano(), rand.Text()) // lists have them by age
 	if u.algorithm, err = parseChecksum(c.r.Header.Get(headerAlgorithm)); err != nil {
 		return err
 	}
 	if u.sumType, err = sumTypeOf(u.algorithm, c.r.Header.Get(headerSumType)); err != nil {
-		return err
-	}
-	headers, err := keptHeaders(c.r.Header)
-	if err != nil {
 		return err
 	}
 	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -74,27 +89,45 @@ func sumTypeOf(a checksum, asked string) (string, error) {
 	}
 }
 
+// namedUpload is the upload that a request is about.
+type namedUpload struct {
+	place
+
+	staged *upload // nil if it is the server's
+	number int     // of the part, if the request names one
+}
+
 // uploadOf returns the upload that a request names, if the caller may write its key.
-func (s *Server) uploadOf(ctx context.Context, c *call) (*upload, error) {
+func (s *Server) uploadOf(ctx context.Context, c *call) (namedUpload, error) {
 	at, err := s.placeOf(ctx, c, c.key)
 	if err != nil {
-		return nil, err
+		return namedUpload{}, err
 	}
 	id := c.query.Get("uploadId")
-	u := s.uploads.find(id)
-	if u == nil || u.at != at {
-		return nil, noSuchUpload(id)
+	u := namedUpload{place: at, staged: s.uploads.find(id)}
+	if u.staged != nil && u.staged.at != at || u.staged == nil && (!at.inS3 || at.dir || id == "" || s.forwarder == nil) {
+		return u, noSuchUpload(id)
 	}
 	return u, nil
 }
 
 // partOf is uploadOf for a request that names a part, too.
-func (s *Server) partOf(ctx context.Context, c *call) (u *upload, number int, err error) {
-	if number, err = strconv.Atoi(c.query.Get("partNumber")); err != nil || number < 1 || number > maxParts {
-		return nil, 0, badPartNumber()
+func (s *Server) partOf(ctx context.Context, c *call) (namedUpload, error) {
+	number, err := partNumber(c)
+	if err != nil {
+		return namedUpload{}, err
 	}
-	u, err = s.uploadOf(ctx, c)
-	return u, number, err
+	u, err := s.uploadOf(ctx, c)
+	u.number = number
+	return u, err
+}
+
+func partNumber(c *call) (int, error) {
+	number, err := strconv.Atoi(c.query.Get("partNumber"))
+	if err != nil || number < 1 || number > maxParts {
+		return 0, badPartNumber()
+	}
+	return number, nil
 }
 
 func badPartNumber() error {
@@ -103,7 +136,7 @@ func badPartNumber() error {
 
 // uploadPart answers UploadPart.
 func (s *Server) uploadPart(ctx context.Context, c *call) error {
-	u, number, err := s.partOf(ctx, c)
+	u, err := s.partOf(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -111,16 +144,21 @@ func (s *Server) uploadPart(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	stored, err := s.storePart(u, number, p)
+	stored, err := s.storePart(ctx, c, u, p)
 	if err != nil {
 		return err
 	}
+	c.setHeaders(c.late)
 	c.confirm(stored.etag, stored.sum)
 	return nil
 }
 
 // storePart makes a payload a part of an upload. If that fails, an earlier part of its number stays.
-func (s *Server) storePart(u *upload, number int, p *payload) (storedPart, error) {
+func (s *Server) storePart(ctx context.Context, c *call, to namedUpload, p *payload) (storedPart, error) {
+	u := to.staged
+	if u == nil {
+		return s.passPart(ctx, c, to.place, p)
+	}
 	if p.sum.algorithm = cmp.Or(p.sum.algorithm, u.algorithm); u.algorithm != "" && p.sum.algorithm != u.algorithm {
 		return storedPart{}, otherAlgorithm(u.algorithm, p.sum.algorithm)
 	}
@@ -131,7 +169,7 @@ func (s *Server) storePart(u *upload, number int, p *payload) (storedPart, error
 	p.calculate(sumMD5)
 	err = s.transfer(io.NewOffsetWriter(w, extent.Offset), p)
 	stored := storedPart{Extent: extent, etag: `"` + hex.EncodeToString(p.hashes[sumMD5].Sum(nil)) + `"`, sum: p.sum, at: time.Now()}
-	return stored, s.uploads.arrived(u, number, stored, err)
+	return stored, s.uploads.arrived(u, to.number, stored, err)
 }
 
 func otherAlgorithm(expected, actual checksum) error {
@@ -141,9 +179,13 @@ func otherAlgorithm(expected, actual checksum) error {
 
 // abortUpload answers AbortMultipartUpload.
 func (s *Server) abortUpload(ctx context.Context, c *call) error {
-	u, err := s.uploadOf(ctx, c)
+	named, err := s.uploadOf(ctx, c)
 	if err != nil {
 		return err
+	}
+	u := named.staged
+	if u == nil {
+		return s.relay(ctx, c, c.request(s3call.AbortUpload, named.path))
 	}
 	if !s.uploads.abort(u, false) {
 		// Clients abort after a completion has failed, and another error would hide its cause.

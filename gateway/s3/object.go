@@ -12,6 +12,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/errs"
+	"millrace/internal/s3call"
 	"millrace/internal/sendfile"
 )
 
@@ -30,12 +31,14 @@ const (
 
 // object answers GetObject and HeadObject.
 func (s *Server) object(ctx context.Context, c *call) error {
-	if c.query.Has("versionId") {
-		return noVersions()
+	if id := c.query.Get("versionId"); id != "" && id != nullVersion && c.op == opHeadObject {
+		if err := s.askAboutObject(ctx, c, s3call.HeadObject); !errors.Is(err, errNotForwarded) {
+			return err
+		}
 	}
 	var err error
 	for range openTries {
-		var f File
+		var f opened
 		if f, err = s.open(ctx, c); err != nil {
 			return err
 		}
@@ -45,71 +48,6 @@ func (s *Server) object(ctx context.Context, c *call) error {
 		}
 	}
 	return err
-}
-
-// open opens the file that the request names.
-func (s *Server) open(ctx context.Context, c *call) (File, error) {
-	for tries := 1; ; tries++ {
-		b, err := s.buckets.find(ctx, &c.who, c.bucket, c.key)
-		if err != nil {
-			return nil, err
-		}
-		if name, isMarker := strings.CutSuffix(c.key, "/"); isMarker && b.writable && isPath(name) {
-			return s.openMarker(ctx, c, b)
-		}
-		p, err := b.fileFor(&c.who, c.key)
-		if err != nil {
-			return nil, err
-		}
-		known := s.client.Known(p) != nil
-		f, err := s.openFile(ctx, p, c.op == opCopyObject && b.writable)
-		if err == nil {
-			if b.holds(f.Entry()) {
-				s.lookAhead(c.op, p, known)
-				return f, nil
-			}
-			err = errors.Join(moved(p), f.Close())
-		}
-		// The under-store may be bound elsewhere, or not any more.
-		missing := isMissing(err)
-		if !missing && !errors.Is(err, errMoved) {
-			return nil, err
-		}
-		same, tableErr := s.buckets.stillBound(ctx, &c.who, c.bucket, c.key, b)
-		switch {
-		case tableErr != nil:
-			return nil, tableErr
-		case missing && same:
-			return nil, noSuchKey(c.key)
-		case same || tries == 2:
-			return nil, err
-		}
-	}
-}
-
-// lookAhead records that a file was opened. known means that its entry was cached.
-func (s *Server) lookAhead(op operation, p string, known bool) {
-	if !known {
-		s.ahead.Asked(p)
-	}
-	if op == opGetObject {
-		s.ahead.reads(p)
-	}
-}
-
-// isMissing reports whether err says that there is no such file, or no such directory.
-func isMissing(err error) bool {
-	kind := errs.KindOf(err)
-	return kind == errs.NotFound || kind == errs.IsDir || kind == errs.NotDir
-}
-
-// withoutPath is the answer for a key that cannot be a file. A key with a trailing slash is a
-// directory marker, which clients can do without.
-func withoutPath(key string) error {
-	if isPath(strings.TrimSuffix(key, "/")) {
-		return noSuchKey(key)
-	}
-	return denied(`Millrace shows no keys with an empty component, ".", ".." or NUL. Read this one without AWS_ENDPOINT_URL_S3.`)
 }
 
 // version is what an answer says of an object.
@@ -142,7 +80,10 @@ func isETag(tag string) bool {
 }
 
 // serve answers with an open file.
-func (s *Server) serve(ctx context.Context, c *call, f File) error {
+func (s *Server) serve(ctx context.Context, c *call, f opened) error {
+	if err := checkVersion(ctx, f, c.query.Get("versionId")); err != nil {
+		return err
+	}
 	v := versionOf(f.Entry())
 	if outcome, err := checkConditions(c.r.Header, v); err != nil {
 		return err
@@ -151,25 +92,35 @@ func (s *Server) serve(ctx context.Context, c *call, f File) error {
 		c.begin(http.StatusNotModified)
 		return nil
 	}
-	part, err := choosePart(c, v)
+	part, err := s.partOfObject(ctx, c, f, v)
 	if err != nil {
+		return err
+	}
+	if c.op == opHeadObject || part.length == 0 {
+		return c.beginObject(ctx, f, v, part)
+	}
+	return s.send(ctx, c, f, v, part)
+}
+
+// beginObject sends the status and the headers of an answer with a part of an object.
+func (c *call) beginObject(ctx context.Context, f opened, v version, part part) error {
+	if err := c.setMetadata(ctx, f, part.length == v.size); err != nil {
 		return err
 	}
 	h := c.w.Header()
 	c.describe(v)
-	h["Content-Type"] = []string{"binary/octet-stream"} // the cache does not know it; this is S3's default
 	c.override()
 	h["Content-Length"] = []string{strconv.FormatInt(part.length, 10)}
+	if part.of > 0 {
+		h[headerPartsCount] = []string{strconv.Itoa(part.of)}
+	}
 	status := http.StatusOK
 	if part.partial {
 		status = http.StatusPartialContent
 		h["Content-Range"] = []string{fmt.Sprintf("bytes %d-%d/%d", part.off, part.off+part.length-1, v.size)}
 	}
-	if c.op == opHeadObject || part.length == 0 {
-		c.begin(status)
-		return nil
-	}
-	return s.send(ctx, c, f, part, status)
+	c.begin(status)
+	return nil
 }
 
 // describe sets the headers that describe the object's version.
@@ -202,8 +153,9 @@ func (s *Server) buffer() *[]byte {
 	return new(make([]byte, chunk))
 }
 
-// send sends a part of a file. It reads the first bytes before it sends the headers.
-func (s *Server) send(ctx context.Context, c *call, f File, part part, status int) error {
+// send sends a part of a file. It reads the first bytes before it sends the headers: if
+// they are not cached, their fetch brings the metadata too.
+func (s *Server) send(ctx context.Context, c *call, f opened, v version, part part) error {
 	buf := s.buffer()
 	defer s.chunks.Put(buf)
 	mayLend := part.length >= lendWorth && sendfile.Keeps(f.Entry().BlockSize)
@@ -222,14 +174,14 @@ func (s *Server) send(ctx context.Context, c *call, f File, part part, status in
 		} else {
 			n, err = f.ReadAtContext(ctx, p, part.off)
 		}
-		if err := filled(n, len(p), err); err != nil {
+		if err = filled(n, len(p), err); err == nil && c.status == 0 {
+			err = c.beginObject(ctx, f, v, part)
+		}
+		if err != nil {
 			if loan != nil {
 				loan.Release()
 			}
 			return err
-		}
-		if c.status == 0 {
-			c.begin(status)
 		}
 		if loan != nil {
 			err = c.sendLent(ctx, f, loan, p, part.off)

@@ -13,14 +13,18 @@ import (
 type operation string
 
 const (
-	opListBuckets operation = "ListBuckets"
-	opHeadBucket  operation = "HeadBucket"
-	opLocation    operation = "GetBucketLocation"
-	opList        operation = "ListObjects"
-	opListV2      operation = "ListObjectsV2"
-	opGetObject   operation = "GetObject"
-	opHeadObject  operation = "HeadObject"
-	opOther       operation = "Other" // a read that the gateway does not support
+	opListBuckets  operation = "ListBuckets"
+	opHeadBucket   operation = "HeadBucket"
+	opLocation     operation = "GetBucketLocation"
+	opList         operation = "ListObjects"
+	opListV2       operation = "ListObjectsV2"
+	opGetObject    operation = "GetObject"
+	opHeadObject   operation = "HeadObject"
+	opAttributes   operation = "GetObjectAttributes"
+	opGetTagging   operation = "GetObjectTagging"
+	opVersioning   operation = "GetBucketVersioning"
+	opListVersions operation = "ListObjectVersions"
+	opOther        operation = "Other" // a read that the gateway does not support
 
 	opPutObject     operation = "PutObject"
 	opCopyObject    operation = "CopyObject"
@@ -34,6 +38,8 @@ const (
 	opListParts     operation = "ListParts"
 	opListUploads   operation = "ListMultipartUploads"
 	opCreateBucket  operation = "CreateBucket"
+	opPutTagging    operation = "PutObjectTagging"
+	opDeleteTagging operation = "DeleteObjectTagging"
 	opWrite         operation = "Write" // a write that it does not support
 )
 
@@ -62,13 +68,14 @@ type target struct {
 	op          operation
 	bucket, key string
 	query       url.Values
+	inHost      bool // the bucket is named by the host
 }
 
 // parseTarget finds out what a request asks for. bucketHost is the bucket of a
 // virtual-hosted-style request, or empty.
 func parseTarget(r *http.Request, bucketHost string) (target, error) {
 	method, u := r.Method, r.URL
-	var t target
+	t := target{inHost: bucketHost != ""}
 	// The path is taken byte by byte: "//", "." and ".." are parts of keys.
 	rest := strings.TrimPrefix(u.Path, "/")
 	if t.bucket = bucketHost; bucketHost == "" {
@@ -85,11 +92,7 @@ func parseTarget(r *http.Request, bucketHost string) (target, error) {
 	switch method {
 	case http.MethodHead:
 	case http.MethodGet:
-		if t.key != "" && t.query.Has("uploadId") {
-			t.op = opListParts
-		} else if t.key == "" && t.query.Has("uploads") {
-			t.op = opListUploads
-		}
+		t.op = subresourceOperation(&t)
 	case http.MethodPost:
 		if !t.query.Has("select") {
 			t.op = writeOperation(r, &t)
@@ -110,6 +113,28 @@ func parseTarget(r *http.Request, bucketHost string) (target, error) {
 	return t, nil
 }
 
+// subresourceOperation returns what a GET of a subresource asks for.
+func subresourceOperation(t *target) operation {
+	switch has := t.query.Has; {
+	case t.key != "" && has("uploadId"):
+		return opListParts
+	case t.key != "" && has("tagging"):
+		return opGetTagging
+	case t.key != "" && has("attributes"):
+		return opAttributes
+	case t.key != "":
+		return opOther
+	case has("uploads"):
+		return opListUploads
+	case has("versioning"):
+		return opVersioning
+	case has("versions"):
+		return opListVersions
+	default:
+		return opOther
+	}
+}
+
 // writeOperation knows a write by its whole form: a PUT with an unknown parameter, such as that
 // of a newer subresource, must not be taken for one that replaces the object.
 func writeOperation(r *http.Request, t *target) operation {
@@ -117,7 +142,7 @@ func writeOperation(r *http.Request, t *target) operation {
 	var names []string
 	for name := range t.query {
 		copies = copies || strings.EqualFold(name, headerSource)
-		if !strings.HasPrefix(strings.ToLower(name), "x-") {
+		if !strings.HasPrefix(strings.ToLower(name), "x-") && !isSignatureV2Parameter(name) {
 			names = append(names, name)
 		}
 	}
@@ -140,6 +165,8 @@ func writeOperation(r *http.Request, t *target) operation {
 		"COPY?partNumber&uploadId": opCopyPart,
 		"POST?uploadId":            opComplete,
 		"DELETE?uploadId":          opAbortUpload,
+		"PUT?tagging":              opPutTagging,
+		"DELETE?tagging":           opDeleteTagging,
 		"PUT bucket?":              opCreateBucket,
 	}[form+"?"+strings.Join(names, "&")], opWrite)
 }

@@ -55,10 +55,10 @@ func FuzzSignature(f *testing.F) {
 	f.Fuzz(func(t *testing.T, rawQuery, authorization, date, x string) {
 		query, _ := url.ParseQuery(rawQuery)
 		r := &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/"}, Host: "h", Header: http.Header{"Authorization": {authorization}, "X-Amz-Date": {date}, "X": {x}}}
-		if _, err := k.check(r, query, exampleTime()); err == nil || apiErrorOf(err).status/100 != 4 {
+		if _, err := k.check(r, &target{query: query}, exampleTime()); err == nil || apiErrorOf(err).status/100 != 4 {
 			t.Fatalf("want a refusal: %v", err)
 		}
-		if s, err := findSignature(r, query); err == nil {
+		if s, err := findSignature(r, &target{query: query}); err == nil {
 			if n, most := len(canonical(r, query, &s)), 8*len(rawQuery+authorization)+len(date+x)+200; n > most {
 				t.Errorf("the canonical request has %d bytes, want at most %d", n, most)
 			}

@@ -3,9 +3,9 @@ package s3
 import (
 	"context"
 	"errors"
-	"io"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"millrace/block"
 	"millrace/client"
@@ -15,6 +15,9 @@ import (
 // putObject answers PutObject.
 func (s *Server) putObject(ctx context.Context, c *call) error {
 	at, err := s.placeOf(ctx, c, c.key)
+	if err != nil && s.isAboveBinding(ctx, c) {
+		at, err = place{dir: true}, nil
+	}
 	if err != nil {
 		return err
 	}
@@ -22,16 +25,18 @@ func (s *Server) putObject(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	o, err := s.writeConditions(ctx, c, at)
+	o, err := s.writeOptions(ctx, c, at)
 	if err != nil {
 		return err
 	}
-	if o.Headers, err = keptHeaders(c.r.Header); err != nil {
-		return err
-	}
-	v, err := s.store(ctx, at, p, o)
+	v, err := s.store(ctx, c, at, p, o)
 	if err != nil {
 		return err
+	}
+	for name, value := range o.Headers {
+		if strings.HasPrefix(name, "x-amz-server-side-encryption") {
+			c.w.Header().Set(name, value)
+		}
 	}
 	if p.sum.algorithm != "" {
 		c.w.Header().Set(headerSumType, fullObject)
@@ -39,6 +44,17 @@ func (s *Server) putObject(ctx context.Context, c *call) error {
 	c.w.Header().Set("X-Amz-Object-Size", strconv.FormatInt(p.size, 10))
 	c.confirm(v.etag, p.sum)
 	return nil
+}
+
+// writeOptions returns the conditions and the headers of a PUT or a copy.
+func (s *Server) writeOptions(ctx context.Context, c *call, at place) (o client.WriteOptions, err error) {
+	if !at.dir || at.path != "" && !at.inS3 { // only the server knows whether a directory has a marker
+		o, err = s.writeConditions(ctx, c, at)
+	}
+	if err == nil {
+		o.Headers, err = keptHeaders(c.r.Header, at.inS3 || at.path == "")
+	}
+	return o, err
 }
 
 // confirm answers that an object or a part was stored.
@@ -51,14 +67,14 @@ func (c *call) confirm(etag string, sum sumValue) {
 }
 
 // store makes a payload the object at a place.
-func (s *Server) store(ctx context.Context, at place, p *payload, o client.WriteOptions) (version, error) {
+func (s *Server) store(ctx context.Context, c *call, at place, p *payload, o client.WriteOptions) (version, error) {
 	if at.dir {
-		return s.storeMarker(ctx, at, p)
+		return s.storeMarker(ctx, c, at, p, o.Headers)
 	}
 	// An exclusive open would reserve the name, and others would be told that it exists though
 	// this request may yet fail. In S3 the first to finish wins, so the condition comes last.
 	first := o
-	first.Exclusive, first.Pieces = false, o.Exclusive
+	first.Exclusive, first.SinglePut = false, at.inS3 && p.size <= maxPayload
 	w, err := s.changer.OpenWriter(ctx, at.path, first)
 	if err != nil {
 		return version{}, conditionError(err, o)
@@ -67,49 +83,45 @@ func (s *Server) store(ctx context.Context, at place, p *payload, o client.Write
 	if err := s.transfer(w, p); err != nil {
 		return version{}, err
 	}
-	if first.Pieces {
-		err = w.CloseAs([]block.Extent{{Length: p.size}}, o)
-	} else {
-		err = w.Close()
-	}
-	if err != nil {
+	o.Headers = p.sum.headers() // a trailing checksum is known only now
+	if err := w.CloseAs([]block.Extent{{Length: p.size}}, o); err != nil {
 		return version{}, conditionError(err, o)
 	}
 	return versionOf(w.Entry()), nil
 }
 
-// storeMarker makes the directory that an empty object stands for.
-func (s *Server) storeMarker(ctx context.Context, at place, p *payload) (version, error) {
-	if p.size > 0 {
-		return version{}, markerWithBytes()
-	}
-	if err := s.transfer(io.Discard, p); err != nil {
-		return version{}, err
-	}
-	e, err := s.changer.Mkdir(ctx, at.path, client.MkdirOptions{Parents: true})
-	if err != nil {
-		return version{}, err
-	}
-	return versionOf(e), nil
-}
-
 // writeConditions checks If-Match and If-None-Match, and returns them for the commit, which
 // checks them again.
 func (s *Server) writeConditions(ctx context.Context, c *call, at place) (o client.WriteOptions, err error) {
-	match, none := c.r.Header.Get("If-Match"), c.r.Header.Get("If-None-Match")
-	switch {
-	case none != "" && (none != "*" || match != ""):
-		return o, notImplemented("A header you provided implies functionality that is not implemented.")
-	case none != "":
-		var e *client.Entry
-		if e, err = s.current(ctx, at, func(e *client.Entry) bool { return e == nil }); e != nil {
-			err = preconditionFailed("If-None-Match")
-		}
-		o.Exclusive = true
+	switch match, none, formErr := c.conditions(); {
+	case formErr != nil:
+		return o, formErr
 	case match != "":
 		o.IfVersion, err = s.matchingTag(ctx, at, c.key, match)
+	case none != "":
+		differs := func(e *client.Entry) bool { return e == nil || !matches(none, versionOf(e).etag) }
+		var e *client.Entry
+		// With an ETag, which MinIO and Ceph take, the commit is tied to the version that has another.
+		e, err = s.current(ctx, at, func(e *client.Entry) bool { return e == nil && none == "*" })
+		switch {
+		case !differs(e):
+			err = preconditionFailed("If-None-Match")
+		case e != nil:
+			o.IfVersion = e.Tag
+		default:
+			o.Exclusive = true
+		}
 	}
 	return o, err
+}
+
+// conditions returns If-Match and If-None-Match of a write, which may have one of them.
+func (c *call) conditions() (match, none string, err error) {
+	match, none = c.r.Header.Get("If-Match"), c.r.Header.Get("If-None-Match")
+	if none != "" && match != "" {
+		err = notImplemented("A header you provided implies functionality that is not implemented.")
+	}
+	return match, none, err
 }
 
 // matchingTag returns the SDK's tag of an object, which must have one of the ETags.

@@ -10,25 +10,21 @@ import (
 type part struct {
 	off, length int64
 	partial     bool // the answer is 206
+	of          int  // how many parts the object was uploaded in, if this is one of them
 }
 
-// choosePart returns what a request wants of an object.
+// choosePart returns what a request wants of an object that counts as one part.
 func choosePart(c *call, v version) (part, error) {
 	whole := part{length: v.size}
 	header := c.r.Header.Get("Range")
-	if number := c.query.Get("partNumber"); number != "" {
-		n, err := strconv.Atoi(number)
-		switch {
-		case err != nil || n < 1 || n > maxParts:
-			return part{}, badPartNumber()
+	if c.query.Get("partNumber") != "" {
+		switch n, err := partNumber(c); {
+		case err != nil:
+			return part{}, err
 		case header != "":
 			return part{}, invalid(codeInvalidRequest, "Cannot specify both Range header and partNumber query parameter")
 		case n > 1:
-			// The cache does not know of parts: each object is one.
-			return part{}, &apiError{
-				status: http.StatusRequestedRangeNotSatisfiable, code: "InvalidPartNumber",
-				message: "Millrace does not know the parts of objects, and shows each as one part. Ask for ranges instead.",
-			}
+			return part{}, noSuchPart()
 		}
 		whole.partial = v.size > 0
 		return whole, nil

@@ -69,6 +69,7 @@ func (c *call) answerSlowly(every time.Duration, work func() ([]byte, error)) er
 	case c.status == 0 && err != nil:
 		return err
 	case c.status == 0:
+		c.setHeaders(c.late)
 		return c.document(body)
 	case err != nil:
 		c.audit(err)

@@ -41,8 +41,10 @@ const (
 // Server is the gateway. It is made by New and runs in Run.
 type Server struct {
 	client     Client
-	changer    Changer // nil: the client cannot write
+	changer    Changer   // nil: the client cannot write
+	forwarder  forwarder // nil: it cannot forward
 	uploads    *uploads
+	parts      *partCache
 	stall      time.Duration
 	l          net.Listener
 	log        *slog.Logger
@@ -75,12 +77,14 @@ func New(cfg Config, c Client, l net.Listener, log *slog.Logger, reg prometheus.
 		buckets: buckets{client: c, configured: cfg.Buckets},
 		ahead:   newAhead(c),
 		uploads: newUploads(cmp.Or(cfg.MaxUploads, defaultUploads), cmp.Or(cfg.UploadTimeout.Std(), defaultUploadTimeout)),
+		parts:   newPartCache(),
 		stall:   cfg.StallTimeout.Std(),
 		hosts:   newHosts(cfg.HostNames),
 		slots:   fairshare.New(cfg.MaxRequests),
 		bodies:  fairshare.New(max(cfg.MaxRequests-max(cfg.MaxRequests/answersShare, 1), 1)),
 	}
 	s.changer, _ = c.(Changer)
+	s.forwarder, _ = c.(forwarder)
 	var err error
 	if cfg.CredentialsFile != "" {
 		if s.keys, err = openKeys(cfg.CredentialsFile, log); err != nil {
@@ -159,6 +163,8 @@ type call struct {
 	lent     int64
 	copied   int64
 	received int64
+	// late are headers that a slow operation has found. They are sent unless the answer has begun.
+	late map[string]string
 
 	sig           *signature // nil unless it was verified
 	who           judge.Caller
@@ -246,6 +252,14 @@ func (s *Server) answer(ctx context.Context, c *call) error {
 		return s.describeBucket(ctx, c)
 	case opList, opListV2:
 		return s.list(ctx, c)
+	case opAttributes:
+		return s.attributes(ctx, c)
+	case opGetTagging:
+		return s.getTagging(ctx, c)
+	case opVersioning:
+		return s.versioning(ctx, c)
+	case opListVersions:
+		return s.listVersions(ctx, c)
 	case opOther:
 		return notImplemented("Millrace's S3 gateway reads, lists and writes objects, and does not answer this. " + askDirectly)
 	default:

@@ -27,7 +27,7 @@ const (
 	useKey = "use a key of gateway.s3.credentials_file or, with security on, of `millrace tokens create NAME --s3`."
 )
 
-// signature is what a request says of its signature (version 4).
+// signature is what a request says of its signature.
 type signature struct {
 	accessKey string
 	scope     []string // date, region, service, "aws4_request"
@@ -37,12 +37,14 @@ type signature struct {
 	expires   time.Duration // of a presigned URL; 0: the signature is in a header
 	payload   string
 	key       []byte // that made it, once it is verified
+	// v2 is set for a URL that is presigned by version 2, which has no scope, time or key.
+	v2 *signedV2
 }
 
 // check returns the signature of a request, and refuses one that is not signed with one of the
 // keys. Its body is compared with the signature when it is read (payload.go).
-func (k *keys) check(r *http.Request, query url.Values, now time.Time) (*signature, error) {
-	s, err := findSignature(r, query)
+func (k *keys) check(r *http.Request, t *target, now time.Time) (*signature, error) {
+	s, err := findSignature(r, t)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +55,12 @@ func (k *keys) check(r *http.Request, query url.Values, now time.Time) (*signatu
 	if !known {
 		return nil, unknownKey()
 	}
-	if err := s.verify(security.S3SigningKey(secret, s.day(), s.region()), r, query); err != nil {
+	if s.v2 == nil {
+		err = s.verify(security.S3SigningKey(secret, s.day(), s.region()), r, t.query)
+	} else if !security.IsS3SignatureV2(secret, s.v2.text, s.value) {
+		err = wrongSignature()
+	}
+	if err != nil {
 		return nil, err
 	}
 	return &s, nil
@@ -72,6 +79,9 @@ func (s *signature) region() string { return s.scope[1] }
 
 // checkTime refuses a signature that does not hold now.
 func (s *signature) checkTime(now time.Time) error {
+	if s.v2 != nil {
+		return s.v2.checkTime(now)
+	}
 	signed, err := time.Parse(timeStamp, s.time)
 	if err != nil || s.day() != s.time[:len("20060102")] {
 		return denied("AWS authentication requires a valid Date or x-amz-date header")
@@ -111,13 +121,16 @@ func wrongSignature() error {
 }
 
 // findSignature reads the signature in the header Authorization, or that of a presigned URL.
-func findSignature(r *http.Request, query url.Values) (s signature, err error) {
+func findSignature(r *http.Request, t *target) (s signature, err error) {
+	query := t.query
 	if query.Has("X-Amz-Algorithm") || query.Has("X-Amz-Signature") {
 		return presigned(query)
 	}
 	text := r.Header.Get("Authorization")
 	switch {
-	case query.Has("Signature"), strings.HasPrefix(text, "AWS "):
+	case query.Has("Signature"):
+		return presignedV2(r, t)
+	case strings.HasPrefix(text, "AWS "):
 		return s, invalid(codeInvalidRequest, "The authorization mechanism you have provided is not supported. Please use "+algorithm+", which clients call signature version 4 (s3v4).")
 	case text == "":
 		return s, denied("The gateway wants signed requests: " + useKey)
@@ -140,8 +153,8 @@ func findSignature(r *http.Request, query url.Values) (s signature, err error) {
 	}
 	s.time, s.payload = r.Header.Get("X-Amz-Date"), r.Header.Get("X-Amz-Content-Sha256")
 	if s.time == "" {
-		if t, err := http.ParseTime(r.Header.Get("Date")); err == nil {
-			s.time = t.UTC().Format(timeStamp)
+		if date, err := http.ParseTime(r.Header.Get("Date")); err == nil {
+			s.time = date.UTC().Format(timeStamp)
 		}
 	}
 	if s.payload == "" {

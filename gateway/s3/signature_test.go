@@ -93,13 +93,13 @@ func TestSignature(t *testing.T) {
 		{"no date", "/test.txt", []string{withRange, payload}, 0, "AuthorizationHeaderMalformed"},
 		{"no host", "/test.txt", []string{header("x-amz-date", object), payload, date}, 0, "AuthorizationHeaderMalformed"},
 		{"version 2", "/test.txt", []string{"Authorization: AWS AKIA:x"}, 0, codeInvalidRequest},
-		{"version 2 in the URL", "/test.txt?AWSAccessKeyId=x&Signature=y&Expires=1", nil, 0, codeInvalidRequest},
+		{"version 2 in an old URL", "/test.txt?AWSAccessKeyId=x&Signature=y&Expires=1", nil, 0, codeAccessDenied},
 		{"basic", "/test.txt", []string{"Authorization: Basic eDp5"}, 0, codeInvalidRequest},
 		{"half a URL", "/test.txt?X-Amz-Signature=" + presigned, nil, 0, "AuthorizationQueryParametersError"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			r := exampleRequest(t, tc.target, tc.headers...)
-			_, err := exampleKeys(t).check(r, r.URL.Query(), exampleTime().Add(tc.later))
+			_, err := exampleKeys(t).check(r, &target{query: r.URL.Query()}, exampleTime().Add(tc.later))
 			got := ""
 			if err != nil {
 				got = apiErrorOf(err).code

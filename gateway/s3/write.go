@@ -58,6 +58,8 @@ func (s *Server) dispatchWrite(ctx context.Context, c *call) error {
 		return s.listParts(ctx, c)
 	case opListUploads:
 		return s.listUploads(ctx, c)
+	case opPutTagging, opDeleteTagging:
+		return s.changeTagging(ctx, c)
 	case opCreateBucket: // some clients begin every upload with it
 		if _, err := s.buckets.bucket(ctx, &c.who, c.bucket); err != nil {
 			return err
@@ -74,6 +76,7 @@ type place struct {
 	mount uint64 // see binding
 	dir   bool   // the key ends with a slash, and so marks a directory
 	root  bool   // that directory is the bound one
+	inS3  bool
 }
 
 // placeOf returns the place of a key of the request's bucket, if the caller may write there.
@@ -83,7 +86,7 @@ func (s *Server) placeOf(ctx context.Context, c *call, key string) (place, error
 		return place{}, err
 	}
 	name, dir := strings.CutSuffix(key, "/")
-	at := place{path: b.path, mount: b.mount, dir: dir, root: dir && key == b.prefix}
+	at := place{path: b.path, mount: b.mount, dir: dir, root: dir && key == b.prefix, inS3: b.stores.inS3(b.path)}
 	rel, inside := strings.CutPrefix(name, b.prefix)
 	switch {
 	case at.root:
@@ -97,6 +100,7 @@ func (s *Server) placeOf(ctx context.Context, c *call, key string) (place, error
 		return at, err
 	}
 	at.path, err = b.file(name)
+	at.inS3 = b.stores.inS3(at.path)
 	return at, err
 }
 

@@ -29,6 +29,7 @@ var writeRequests = map[operation]string{
 	opCreateUpload: "POST /@/f?uploads", opUploadPart: "PUT /@/f?uploadId=u&partNumber=1", opComplete: "POST /@/f?uploadId=u",
 	opCopyPart: "PUT /@/f?uploadId=u&partNumber=1&x-amz-copy-source=@/f", opAbortUpload: "DELETE /@/f?uploadId=u",
 	opListParts: "GET /@/f?uploadId=u", opListUploads: "GET /@?uploads", opCreateBucket: "PUT /@", opWrite: "PUT /@/f?renameObject",
+	opPutTagging: "PUT /@/f?tagging <Tagging/>", opDeleteTagging: "DELETE /@/f?tagging",
 }
 
 // fullCluster has no space for any change, which shows that one was attempted.
@@ -42,6 +43,10 @@ func (fullCluster) Remove(context.Context, string, client.RemoveOptions) error {
 
 func (fullCluster) Mkdir(context.Context, string, client.MkdirOptions) (*client.Entry, error) {
 	return nil, errs.NoSpace
+}
+
+func (fullCluster) Forward(context.Context, client.S3Request) (client.S3Reply, error) {
+	return client.S3Reply{}, errs.NoSpace
 }
 
 func TestWhoMayWrite(t *testing.T) {
@@ -71,8 +76,11 @@ func TestWhoMayWrite(t *testing.T) {
 						continue
 					case !strings.Contains(writes[i], b):
 						want = http.StatusForbidden
-					case strings.Contains(request, "uploadId"):
-						want = http.StatusNotFound
+					case op == opComplete:
+						want = http.StatusBadRequest // it has no document
+					}
+					if op == opPutTagging && !p.presigns && want != http.StatusForbidden {
+						want = http.StatusBadRequest // it is signed as one without a body
 					}
 					if got := send(strings.ReplaceAll(request, "@", b)); got.status != want {
 						t.Fatalf("gateway %d, %+v, %s in %s: %d, want %d\n%s", i, p, op, b, got.status, want, got.body)
@@ -84,7 +92,8 @@ func TestWhoMayWrite(t *testing.T) {
 	ann := gateways[0].as(t, program{key: annKey, presigns: true})
 	for request, want := range map[string]string{
 		"PUT /a/f?x-amz-copy-source=b/f": "InsufficientStorage", "PUT /a/f?x-amz-copy-source=x/f": codeAccessDenied,
-		"PUT /a/../b/f": codeInvalidArg, "PUT /b/dir/": codeAccessDenied, "PUT /a/f?renameObject": codeNotImplemented,
+		"GET /x?versions": codeAccessDenied,
+		"PUT /a/../b/f":   codeInvalidArg, "PUT /b/dir/": codeAccessDenied, "PUT /a/f?renameObject": codeNotImplemented,
 		"POST /b?delete <Delete><Object><Key>f</Key></Object></Delete>": codeAccessDenied,
 		"POST /a?delete <Delete><Object><Key>f</Key></Object></Delete>": "InsufficientStorage",
 	} {

@@ -52,6 +52,9 @@ const (
 	JobOwners = "job-owners"
 	// ReadAhead turns read-ahead off for an under-store.
 	ReadAhead = "ufs-read-ahead"
+	// ClientUploads passes the multipart uploads of S3 clients through. It leaves nothing in the
+	// cluster's state, so that its use is not recorded.
+	ClientUploads = "client-uploads"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -88,6 +91,7 @@ func All() []Feature {
 		{Name: DirTimes, Does: "keeps the modification times of directories in object stores"},
 		{Name: JobOwners, Does: "records who submitted a load job or a schedule"},
 		{Name: ReadAhead, Does: "turns read-ahead off for an under-store", Workers: true, Options: []string{"read_ahead"}},
+		{Name: ClientUploads, Does: "passes the multipart uploads of S3 clients through", Workers: true},
 	}
 }
 

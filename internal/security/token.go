@@ -3,7 +3,9 @@ package security
 import (
 	"crypto/hmac"
 	"crypto/rand"
+	"crypto/sha1" //nolint:gosec // the protocol's HMAC
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
 	"regexp"
 )
@@ -34,4 +36,11 @@ func S3SigningKey(secret, day, region string) []byte {
 		key = mac.Sum(nil)
 	}
 	return key
+}
+
+// IsS3SignatureV2 reports whether signature, in base64, is that of text in AWS Signature Version 2.
+func IsS3SignatureV2(secret, text, signature string) bool {
+	mac := hmac.New(sha1.New, []byte(secret))
+	mac.Write([]byte(text))
+	return hmac.Equal([]byte(base64.StdEncoding.EncodeToString(mac.Sum(nil))), []byte(signature))
 }

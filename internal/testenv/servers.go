@@ -148,3 +148,11 @@ func condaBinary(name string) (string, error) {
 	}
 	return path, nil
 }
+
+// Program returns the path of a client program, such as rclone, and is Require for it.
+func Program(tb testing.TB, name string) string {
+	tb.Helper()
+	path, err := condaBinary(name)
+	Need(name).require(tb, err)
+	return path
+}

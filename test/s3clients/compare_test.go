@@ -117,7 +117,7 @@ func summary(t testing.TB, r asked, resp *http.Response, body []byte) string {
 		must.OK(t, xml.Unmarshal(body, &l))
 		return b.String() + " " + l.summary(t)
 	}
-	for _, name := range []string{"ETag", "Last-Modified", "Content-Length", "Content-Range", "Accept-Ranges", "Content-Disposition"} {
+	for _, name := range []string{"ETag", "Last-Modified", "Content-Length", "Content-Range", "Accept-Ranges", "Content-Disposition", "Content-Type"} {
 		if v := resp.Header.Get(name); v != "" {
 			fmt.Fprintf(&b, " %s=%s", name, v)
 		}

@@ -9,11 +9,9 @@ type exception struct {
 // exceptions are by the request. Further ones are in no summary, since each answer has
 // them:
 //
-//   - Content-Type is binary/octet-stream, and there is no user metadata, Content-Encoding, Cache-Control
-//     or checksum of the whole object: the cache knows bytes, ETag and time. response-* headers are obeyed.
-//   - The owner of everything is "millrace", the storage class STANDARD, and a bucket was made in 1970.
-//   - Keys that no tree of files can hold ("a//b", "a/../b", NUL) and directory markers ("a/") are in no
-//     list. To read the former is AccessDenied with advice, the latter NoSuchKey.
+//   - The owner of everything is "millrace", and a bucket was made in 1970.
+//   - Keys that no tree of files can hold ("a//b", "a/../b", NUL) are in no list. To read one is
+//     AccessDenied with advice.
 //   - Where another under-store is bound below a bucket's path, the keys that would be there are in no
 //     list, and to read one is AccessDenied with advice.
 //   - A page of 1,000 names says that there are more even if there are none: the next one is empty.
@@ -27,7 +25,7 @@ func exceptions() map[string]exception {
 		}
 	}
 	add("501 NotImplemented", "old versions are not cached", "GET bucket/data/ten?versionId=x")
-	add("501 NotImplemented", "the cache does not know it", "GET bucket?versioning", "GET bucket?acl", "GET bucket/data/ten?tagging")
+	add("501 NotImplemented", "Millrace has grants instead", "GET bucket?acl")
 	add("403", "what is not bound may exist all the same", "GET nobucket/key", "GET nobucket", "HEAD nobucket")
 	add("403 AccessDenied", "the gateway has no keys, and so is read-only", "PUT bucket/new", "DELETE bucket/data/never", "POST bucket/new?uploads")
 	add("304 ETag", "RFC 9110 wants ETag in a 304, and Amazon sends it",

@@ -63,7 +63,11 @@ type cluster struct {
 // newWorld starts everything once the bucket has what fill puts into it.
 func newWorld(t testing.TB, fill func(*testenv.Bucket), upArgs ...string) *world {
 	t.Helper()
-	server := testenv.StartS3(t)
+	return newWorldOn(t, testenv.StartS3(t), fill, upArgs...)
+}
+
+func newWorldOn(t testing.TB, server *testenv.S3, fill func(*testenv.Bucket), upArgs ...string) *world {
+	t.Helper()
 	w := &world{Bucket: server.Bucket(t, "bucket"), proxy: testenv.Proxy(t, server.Endpoint)}
 	if fill != nil {
 		fill(w.Bucket)
@@ -102,10 +106,16 @@ func startCluster(t testing.TB, uri string, env []string, args ...string) cluste
 	if n, err := stdout.Read(line[:]); err != nil || !strings.HasPrefix(string(line[:n]), "ready ") {
 		t.Fatalf("up printed %q (%v)\n%s", line[:n], err, log)
 	}
+	return cluster{dial(t, data), up.PID(), data}
+}
+
+// dial returns a client with caches of its own, as that of a gateway on another host has.
+func dial(t testing.TB, data string) *client.Client {
+	t.Helper()
 	master, err := process.Addresses(data, "master")
 	must.OK(t, err)
 	cfg := testmode.WithTimers("client", client.DefaultConfig())
-	cfg.Masters = []string{master["grpc"]}
+	cfg.Masters, cfg.Name = []string{master["grpc"]}, t.Name()
 	c, err := client.Dial(t.Context(), cfg, slog.New(slog.DiscardHandler), nil)
 	must.OK(t, err)
 	t.Cleanup(func() {
@@ -113,11 +123,16 @@ func startCluster(t testing.TB, uri string, env []string, args ...string) cluste
 			t.Error(err)
 		}
 	})
-	return cluster{c, up.PID(), data}
+	return c
 }
 
 // startGateway runs a gateway until the test ends, and returns its URL.
 func startGateway(t testing.TB, c *client.Client, change func(*s3.Config)) string {
+	t.Helper()
+	return startGatewayOn(t, s3.ClientOf(c), change)
+}
+
+func startGatewayOn(t testing.TB, c s3.Client, change func(*s3.Config)) string {
 	t.Helper()
 	cfg := s3.DefaultConfig()
 	if change != nil {
@@ -130,7 +145,7 @@ func startGateway(t testing.TB, c *client.Client, change func(*s3.Config)) strin
 	if testing.Verbose() {
 		level = slog.LevelDebug
 	}
-	g, err := s3.New(cfg, s3.ClientOf(c), l, slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: level})), nil)
+	g, err := s3.New(cfg, c, l, slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: level})), nil)
 	must.OK(t, err)
 	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	ended := make(chan error, 1)

@@ -38,7 +38,12 @@ const accessKey, secretKey = "AKIAEXAMPLE", "their-own"
 // newWritableWorld has a gateway with keys, and a directory as the further bucket "directory".
 func newWritableWorld(t *testing.T) (w *world, directory string) {
 	t.Helper()
-	w, directory = newWorld(t, nil, "--ufs-opt", "write=through"), t.TempDir()
+	return newWritableWorldOn(t, testenv.StartS3(t))
+}
+
+func newWritableWorldOn(t *testing.T, server *testenv.S3) (w *world, directory string) {
+	t.Helper()
+	w, directory = newWorldOn(t, server, nil, "--ufs-opt", "write=through"), t.TempDir()
 	_, err := w.client.AddUFS(t.Context(), "/directory", "file://"+directory, map[string]string{"write": "through"})
 	must.OK(t, err)
 	w.gateway = startGateway(t, w.client, func(c *s3.Config) { c.CredentialsFile, c.Buckets = keysFile(t), []string{"directory=/directory"} })
@@ -54,20 +59,25 @@ func keysFile(t *testing.T) string {
 
 // TestWritingPrograms has boto3, the aws command and pyarrow write, and looks into the under-stores.
 func TestWritingPrograms(t *testing.T) {
-	interpreter := python(t)
+	python(t)
 	w, directory := newWritableWorld(t)
 	// Only over TLS does boto3 send chunks with a trailing checksum.
 	target, err := url.Parse(w.gateway)
 	must.OK(t, err)
 	front := httptest.NewTLSServer(httputil.NewSingleHostReverseProxy(target))
 	defer front.Close()
-	home := t.TempDir()
-	ca := filepath.Join(home, "ca.pem")
+	ca := filepath.Join(t.TempDir(), "ca.pem")
 	must.OK(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw}), 0o600))
+	w.pytest(t, "write.py", "DIRECTORY="+directory, "WITH_TLS="+front.URL, "AWS_CA_BUNDLE="+ca, "WITHOUT_KEYS="+startGateway(t, w.client, nil))
+}
+
+// pytest runs the tests of a file in testdata, in the environment of people's programs.
+func (w *world) pytest(t *testing.T, file string, env ...string) {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*patience)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, interpreter, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp", t.TempDir(), "testdata/write.py")
-	cmd.Env = append(clientEnv(w, home, ""), "DIRECTORY="+directory, "WITH_TLS="+front.URL, "AWS_CA_BUNDLE="+ca, "WITHOUT_KEYS="+startGateway(t, w.client, nil))
+	cmd := exec.CommandContext(ctx, python(t), "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp", t.TempDir(), "testdata/"+file)
+	cmd.Env = append(clientEnv(w, t.TempDir(), ""), env...)
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)
 	must.OK(t, err)
@@ -80,10 +90,23 @@ type writer struct {
 	bucket, key *string
 }
 
+// staging is a client that cannot forward, as with a leader of an earlier release. Its gateway
+// stages uploads, also those to S3.
+type staging struct {
+	s3.Client
+	s3.Changer
+}
+
+// writer returns a writer whose gateway stages uploads.
 func (w *world) writer(t *testing.T, change func(*s3.Config)) writer {
 	t.Helper()
+	return w.writerOn(t, staging{s3.ClientOf(w.client), w.client}, change)
+}
+
+func (w *world) writerOn(t *testing.T, c s3.Client, change func(*s3.Config)) writer {
+	t.Helper()
 	gateway := &testenv.S3{AccessKey: accessKey, SecretKey: secretKey, Region: w.S3.Region}
-	gateway.Endpoint = startGateway(t, w.client, func(c *s3.Config) {
+	gateway.Endpoint = startGatewayOn(t, c, func(c *s3.Config) {
 		c.CredentialsFile = keysFile(t)
 		change(c)
 	})

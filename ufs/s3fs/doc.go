@@ -68,6 +68,10 @@
 // Bodies are not signed, but have a CRC32C (payload.go). A new version takes over properties of
 // the one before it (properties.go).
 //
+// The metadata of objects comes with reads, or from a HEAD (metadata.go). Requests of S3 clients
+// are passed on with the store's credentials and options (forward.go); they carry the conditions
+// that their client chose, and the first invariant is not about them.
+//
 // Invariants:
 //   - Every change of a file carries a condition that the server was seen to honor, or
 //     follows a HEAD that found the version it is meant for. RemoveFiles and Unlink send

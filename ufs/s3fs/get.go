@@ -82,11 +82,13 @@ type answer struct {
 	modified     time.Time
 	contentRange string
 	length       int64 // of the body; -1 if it is not said
+	headers      http.Header
+	checksums    bool // they were asked for
 }
 
 // get makes one attempt of a GET. A nil outcome with a nil error says that there
-// was none.
-func (g *getter) get(ctx context.Context, in *s3.GetObjectInput, limiter *ufslimit.Limiter) (*outcome, error) {
+// was none. With whole it asks for the object and its checksums, which servers send with no range.
+func (g *getter) get(ctx context.Context, in *s3.GetObjectInput, whole bool, limiter *ufslimit.Limiter) (*outcome, error) {
 	u, key := g.base, *in.Key
 	u.Path = smithyhttp.JoinPath(g.base.Path, key)
 	u.RawPath = smithyhttp.JoinPath(g.base.RawPath, httpbinding.EscapePath(key, false))
@@ -102,7 +104,11 @@ func (g *getter) get(ctx context.Context, in *s3.GetObjectInput, limiter *ufslim
 	req.Header["Accept-Encoding"] = []string{encodingOf(ctx)}
 	req.Header["User-Agent"] = []string{"millrace"}
 	req.Header["X-Amz-Content-Sha256"] = []string{emptyHash}
-	set("Range", in.Range)
+	if whole {
+		req.Header["X-Amz-Checksum-Mode"] = []string{"ENABLED"}
+	} else {
+		set("Range", in.Range)
+	}
 	set("If-Match", in.IfMatch)
 	if t := in.IfUnmodifiedSince; t != nil {
 		req.Header["If-Unmodified-Since"] = []string{t.UTC().Format(http.TimeFormat)}
@@ -141,10 +147,10 @@ func byteRange(e block.Extent) string {
 }
 
 // answerOf returns what the head of resp says.
-func answerOf(resp *http.Response) answer {
+func answerOf(resp *http.Response, checksums bool) answer {
 	a := answer{
 		status: resp.StatusCode, etag: resp.Header.Get("Etag"),
-		contentRange: resp.Header.Get("Content-Range"), length: resp.ContentLength,
+		contentRange: resp.Header.Get("Content-Range"), length: resp.ContentLength, headers: resp.Header, checksums: checksums,
 	}
 	// A time that cannot be read is none: the tag will differ.
 	a.modified, _ = http.ParseTime(strings.TrimSpace(resp.Header.Get("Last-Modified")))

@@ -84,7 +84,9 @@ func (k *keptDirs) leave(paths []string) (done func()) {
 func (k *keptDirs) forget(dir string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.dirs.Remove(dir)
+	if k.dirs != nil {
+		k.dirs.Remove(dir)
+	}
 }
 
 // of returns the state of a directory. It follows leave.

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"time"
 
 	"millrace/internal/errs"
 	"millrace/ufs"
@@ -164,7 +165,7 @@ func (l *listing) start(dir, delimiter string) string {
 // which would take a place on a page that is to bring just as many entries.
 func (l *listing) skipsMark() bool {
 	o := &l.opts
-	return o.Want > 0 && (o.Ordered || o.Recursive) && o.After == "" && o.Prefix == "" && !l.withMark && l.vendor != seaweedFS && l.store.dirKey(l.dir) != ""
+	return o.Want > 0 && !o.Markers && (o.Ordered || o.Recursive) && o.After == "" && o.Prefix == "" && !l.withMark && l.vendor != seaweedFS && l.store.dirKey(l.dir) != ""
 }
 
 // checkExists tells an empty directory from none and from a file.
@@ -258,10 +259,9 @@ func (l *listing) object(ctx context.Context, pages *pages, p *page, o *object) 
 	}
 	dir, marksDir := strings.CutSuffix(rest, "/")
 	marksDir = rest == "" || (marksDir && dir != "" && ufs.ValidPath(dir))
-	if marksDir && o.size <= 0 {
-		return nil
-	}
 	switch {
+	case marksDir && o.size <= 0:
+		return l.marker(path, rest == "", o)
 	case marksDir:
 		return l.leaveOut(path, errs.E(errs.Unsupported, "", "", fmt.Errorf("a key that ends in a slash marks a directory, and its %d bytes are no file", o.size)))
 	case !ufs.ValidPath(rest):
@@ -276,8 +276,16 @@ func (l *listing) object(ctx context.Context, pages *pages, p *page, o *object) 
 	if !l.opts.Recursive {
 		l.files = append(l.files, o.key)
 	}
-	v := version{etag: o.etag, modified: o.modified, length: o.size}
+	v := version{etag: o.etag, modified: o.modified, length: o.size, class: o.class}
 	return l.show(l.store.fileInfo(path, v, p.now))
+}
+
+// marker yields the marker of a directory, if it is wanted. own says that this is the listed one.
+func (l *listing) marker(path string, own bool, o *object) error {
+	if !l.opts.Markers || !own && !l.opts.Recursive {
+		return nil
+	}
+	return l.show(ufs.Info{Path: strings.TrimSuffix(path, "/"), Type: ufs.Dir, Marker: true, MTime: o.modified.Truncate(time.Second)})
 }
 
 // isMark reports whether an empty object marks a directory: keys follow that

@@ -122,7 +122,12 @@ func (p *page) contents(s *xmlScanner) error {
 			err = once(&o.etag, text)
 		case "LastModified":
 			o.modified, err = smithytime.ParseDateTime(string(text))
-		case "StorageClass", "ChecksumAlgorithm", "ChecksumType":
+		case "StorageClass":
+			if o.class != "" {
+				return errUnusual
+			}
+			o.class = storageClass(text)
+		case "ChecksumAlgorithm", "ChecksumType":
 		default:
 			err = errUnusual
 		}

@@ -33,6 +33,15 @@ type object struct {
 	etag     string
 	size     int64 // below 0: not said
 	modified time.Time
+	class    string // see storageClass
+}
+
+// storageClass returns ufs.Info.Class for the name of a class.
+func storageClass[T ~string | []byte](name T) string {
+	if string(name) == "STANDARD" {
+		return ""
+	}
+	return string(name)
 }
 
 // keys yields the places of the keys.
@@ -100,7 +109,7 @@ func pageOf(out *s3.ListObjectsV2Output) *page {
 			size = *o.Size
 		}
 		p.objects = append(p.objects, object{
-			key: aws.ToString(o.Key), etag: aws.ToString(o.ETag), size: size, modified: aws.ToTime(o.LastModified),
+			key: aws.ToString(o.Key), etag: aws.ToString(o.ETag), size: size, modified: aws.ToTime(o.LastModified), class: storageClass(o.StorageClass),
 		})
 	}
 	for i := range out.CommonPrefixes {

@@ -224,13 +224,13 @@ func newSender(next *http.Transport, limiter *ufslimit.Limiter) *sender {
 
 // RoundTrip does one attempt.
 func (s *sender) RoundTrip(req *http.Request) (*http.Response, error) {
-	if req.Header.Get(copySourceHeader) != "" || req.Method == http.MethodPost && req.URL.Query().Has("uploadId") {
-		return s.slow.RoundTrip(req)
-	}
 	ctx := req.Context()
 	if p, ok := ctx.Value(payloadKey{}).(*payload); ok && p.size > 0 {
 		req = req.WithContext(ctx)
 		req.Body = s.limiter.Body(ctx, &payloadReader{payload: p}, "")
+	}
+	if req.Header.Get(copySourceHeader) != "" || req.Method == http.MethodPost && req.URL.Query().Has("uploadId") {
+		return s.slow.RoundTrip(req)
 	}
 	return s.next.RoundTrip(req)
 }

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"millrace/internal/errs"
+	"millrace/internal/s3call"
 	"millrace/ufs"
 )
 
@@ -84,13 +85,7 @@ func isEncryption(name string) bool {
 
 // isKept reports whether a header, in its canonical form, is a property of an object.
 func isKept(name string) bool {
-	switch name {
-	case typeHeader, encodingHeader, "Content-Language", "Content-Disposition", "Cache-Control", "Expires",
-		classHeader, "X-Amz-Website-Redirect-Location", tagsHeader:
-		return true
-	default:
-		return isEncryption(name) || strings.HasPrefix(name, metaPrefix) && name != draftHeader
-	}
+	return name != draftHeader && s3call.IsWriteOption(strings.ToLower(name))
 }
 
 // drop deletes the headers whose names match.

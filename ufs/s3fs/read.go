@@ -51,6 +51,9 @@ func (s *Store) getChecked(ctx context.Context, gzip bool, obj ufs.Object, e blo
 		// Not drained: the body may be as long as the object.
 		return head, nil, errors.Join(err, content.Close())
 	}
+	if obj.Metadata != nil {
+		*obj.Metadata = s.metadataOf(head.headers, head.checksums)
+	}
 	return head, content, nil
 }
 
@@ -69,12 +72,13 @@ func (s *Store) get(ctx context.Context, obj ufs.Object, e block.Extent) (answer
 	var first *outcome
 	if g := s.getter; g != nil && !g.off.Load() {
 		var err error
-		if first, err = g.get(ctx, in, s.limiter); err != nil {
+		whole := obj.Metadata != nil && e.Length == obj.Length
+		if first, err = g.get(ctx, in, whole, s.limiter); err != nil {
 			return answer{}, nil, err
 		}
 		if first != nil && first.err == nil && first.resp.StatusCode/100 == 2 {
 			first.keys.accept()
-			return answerOf(first.resp), first.resp.Body, nil
+			return answerOf(first.resp, whole), first.resp.Body, nil
 		}
 		if first != nil {
 			ctx = context.WithValue(ctx, outcomeKey{}, first)
@@ -91,7 +95,7 @@ func (s *Store) get(ctx context.Context, obj ufs.Object, e block.Extent) (answer
 		etag: aws.ToString(out.ETag), modified: aws.ToTime(out.LastModified), contentRange: aws.ToString(out.ContentRange), length: -1,
 	}
 	if raw, ok := awsmiddleware.GetRawResponse(out.ResultMetadata).(*smithyhttp.Response); ok {
-		head.status = raw.StatusCode
+		head.status, head.headers = raw.StatusCode, raw.Header
 	}
 	if out.ContentLength != nil {
 		head.length = *out.ContentLength

@@ -91,7 +91,13 @@ func (s *Store) payload(c content) *payload {
 }
 
 func (s *Store) putObject(ctx context.Context, path string, c content, headers, conditions http.Header) (written, error) {
-	if c.checksum == trailing && headers.Get(encodingHeader) != "" {
+	switch {
+	case c.checksum == unchecked && hasChecksum(headers): // the server refuses them
+		headers = headers.Clone()
+		drop(headers, isChecksum)
+	case hasChecksum(headers):
+		c.checksum = unchecked
+	case c.checksum == trailing && headers.Get(encodingHeader) != "":
 		c.checksum = leading // servers differ in what they keep of two encodings
 	}
 	p := s.payload(c)

@@ -12,6 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
@@ -130,7 +131,11 @@ func (s *Store) statObject(ctx context.Context, path string) (ufs.Info, error) {
 
 // describe is statObject that returns the headers of the answer too.
 func (s *Store) describe(ctx context.Context, path string) (ufs.Info, http.Header, error) {
-	in := &s3.HeadObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(path)), RequestPayer: s.payer}
+	return s.describeWith(ctx, path, "")
+}
+
+func (s *Store) describeWith(ctx context.Context, path string, checksums types.ChecksumMode) (ufs.Info, http.Header, error) {
+	in := &s3.HeadObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(path)), RequestPayer: s.payer, ChecksumMode: checksums}
 	in.SSECustomerAlgorithm, in.SSECustomerKey, in.SSECustomerKeyMD5 = s.customerKey.fields()
 	out, err := s.head(ctx, in)
 	if err != nil {
@@ -143,7 +148,7 @@ func (s *Store) describe(ctx context.Context, path string) (ufs.Info, http.Heade
 		}
 		return ufs.Info{}, nil, s.fail(ctx, "stat", path, err)
 	}
-	v := version{etag: aws.ToString(out.ETag), modified: aws.ToTime(out.LastModified), length: *out.ContentLength}
+	v := version{etag: aws.ToString(out.ETag), modified: aws.ToTime(out.LastModified), length: *out.ContentLength, class: storageClass(out.StorageClass)}
 	if v.length == 0 && strings.HasSuffix(path, folderMark) {
 		return ufs.Info{}, nil, errs.E(errs.NotFound, "stat", s.name(path), errors.New("this object marks a directory"))
 	}
@@ -204,7 +209,7 @@ func (s *Store) firstKey(ctx context.Context, prefix, delimiter string) (*page, 
 func (s *Store) fileInfo(path string, v version, now time.Time) ufs.Info {
 	return ufs.Info{
 		Path: path, Type: ufs.File, Size: v.length, MTime: v.modified.Truncate(time.Second),
-		Tag: v.tag(), Unsettled: v.unsettled(now),
+		Tag: v.tag(), Class: v.class, Unsettled: v.unsettled(now),
 	}
 }
 

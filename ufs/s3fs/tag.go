@@ -19,6 +19,7 @@ type version struct {
 	etag     string
 	modified time.Time
 	length   int64
+	class    string
 }
 
 // tag returns the version tag.

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/objmeta"
 	"millrace/ufs"
 	"millrace/ufs/internal/backend"
 )
@@ -36,7 +39,30 @@ func (s *Store) putDraft(ctx context.Context, d ufs.Draft, over string, body io.
 			return ufs.Info{}, err
 		}
 	}
+	if size <= s.wholeLimit {
+		keepChecksum(headers, d.Headers)
+	}
 	return s.put(ctx, d, over, headers, body, size)
+}
+
+// keepChecksum adds the writer's checksum of the whole object to h, if its algorithm is one that
+// servers know. They would ignore another, and so check nothing.
+func keepChecksum(h http.Header, writers map[string]string) {
+	for _, algorithm := range []string{"crc32", "crc32c", "crc64nvme", "sha1", "sha256"} {
+		if name := objmeta.ChecksumPrefix + algorithm; writers[name] != "" {
+			h.Set(name, writers[name])
+			return
+		}
+	}
+}
+
+// hasChecksum reports whether h has a checksum. A request can have only one.
+func hasChecksum(h http.Header) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(h)), isChecksum)
+}
+
+func isChecksum(name string) bool {
+	return strings.HasPrefix(strings.ToLower(name), objmeta.ChecksumPrefix)
 }
 
 // checkDraft returns the headers of d, or why it cannot be a file of this size.

@@ -139,7 +139,7 @@ func (a *Authorizer) authorize(ctx context.Context, method string, request any) 
 // Record adds a call to the audit log if it was refused, or is one that changes something.
 func (a *Authorizer) Record(c *Caller, method string, request any, err error) {
 	refused := errs.KindOf(err) == errs.Permission
-	if !a.security.On() || !refused && (!a.table[method].audited || errors.Is(err, errs.NotLeader)) {
+	if !a.security.On() || !refused && (!a.table[method].audited || onlyAsks(request) || errors.Is(err, errs.NotLeader)) {
 		return
 	}
 	e := audit.Event{Who: c.Who(), For: c.For, From: c.From, Call: path.Base(method), Target: targetOf(request), Refused: refused}

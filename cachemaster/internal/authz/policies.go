@@ -66,6 +66,7 @@ func policies() map[string]policy {
 		api.WriteService_Unreserve_FullMethodName:   {needs: writes},
 		api.WriteService_Edit_FullMethodName:        {needs: edits, audited: true},
 		api.WriteService_RemoveFiles_FullMethodName: {needs: removesFiles, audited: true},
+		api.WriteService_Forward_FullMethodName:     {needs: forwards, audited: true},
 		api.WriteService_Xattrs_FullMethodName:      reading,
 
 		// Whoever binds an under-store can read all that the workers' keys can.
@@ -124,14 +125,15 @@ func policies() map[string]policy {
 		api.GroupService_RemoveMaster_FullMethodName:       operating,
 		api.GroupService_TransferLeadership_FullMethodName: operating,
 
-		api.AccessService_GetPass_FullMethodName:     anyone,
-		api.AccessService_RightsOf_FullMethodName:    {needs: mayAskRights},
-		api.AccessService_SigningKey_FullMethodName:  {role: security.Gateway, secrets: true},
-		api.AccessService_SetGrant_FullMethodName:    granting,
-		api.AccessService_ListGrants_FullMethodName:  granting,
-		api.AccessService_CreateToken_FullMethodName: granting,
-		api.AccessService_RevokeToken_FullMethodName: granting,
-		api.AccessService_ListTokens_FullMethodName:  granting,
+		api.AccessService_GetPass_FullMethodName:         anyone,
+		api.AccessService_RightsOf_FullMethodName:        {needs: mayAskRights},
+		api.AccessService_SigningKey_FullMethodName:      {role: security.Gateway, secrets: true},
+		api.AccessService_VerifySignature_FullMethodName: {role: security.Gateway, secrets: true},
+		api.AccessService_SetGrant_FullMethodName:        granting,
+		api.AccessService_ListGrants_FullMethodName:      granting,
+		api.AccessService_CreateToken_FullMethodName:     granting,
+		api.AccessService_RevokeToken_FullMethodName:     granting,
+		api.AccessService_ListTokens_FullMethodName:      granting,
 	}
 }
 

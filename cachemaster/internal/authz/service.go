@@ -89,16 +89,38 @@ func (s *Service) SigningKey(ctx context.Context, r *api.SigningKeyRequest) (*ap
 	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	now, all := s.Now(), s.Raft.State().Access
+	now := s.Now()
 	// A presigned URL holds for a week, and a clock may be a little ahead at midnight.
 	if asked, err := time.Parse("20060102", r.GetDay()); err != nil || asked.After(now.Add(time.Hour)) || asked.Before(now.Add(-8*day)) {
 		return nil, errs.E(errs.Invalid, "", "", errors.New("a signing key is for a day from a week ago until today"))
 	}
-	t := all.Tokens[r.GetAccessKey()]
-	if t.S3Secret == "" || t.ExpiredAt(now.UnixMilli()) {
-		return nil, errs.E(errs.NotFound, "", "", errors.New("the access key is unknown, revoked or expired"))
+	secret, rights, err := s.keyPair(r.GetAccessKey())
+	if err != nil {
+		return nil, err
 	}
-	return &api.SigningKeyReply{Key: security.S3SigningKey(t.S3Secret, r.GetDay(), r.GetRegion()), Rights: rightsProto(all.RightsOf(t.Name))}, nil
+	return &api.SigningKeyReply{Key: security.S3SigningKey(secret, r.GetDay(), r.GetRegion()), Rights: rights}, nil
+}
+
+// VerifySignature implements api.AccessServiceServer.
+func (s *Service) VerifySignature(ctx context.Context, r *api.VerifySignatureRequest) (*api.VerifySignatureReply, error) {
+	if err := s.Raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	secret, rights, err := s.keyPair(r.GetAccessKey())
+	if err != nil || !security.IsS3SignatureV2(secret, string(r.GetText()), string(r.GetSignature())) {
+		return &api.VerifySignatureReply{}, err
+	}
+	return &api.VerifySignatureReply{Rights: rights}, nil
+}
+
+// keyPair returns the secret of an S3 access key, and the rights of its holder.
+func (s *Service) keyPair(accessKey string) (secret string, _ *api.Rights, _ error) {
+	all := s.Raft.State().Access
+	t := all.Tokens[accessKey]
+	if t.S3Secret == "" || t.ExpiredAt(s.Now().UnixMilli()) {
+		return "", nil, errs.E(errs.NotFound, "", "", errors.New("the access key is unknown, revoked or expired"))
+	}
+	return t.S3Secret, rightsProto(all.RightsOf(t.Name)), nil
 }
 
 // change commits a command about access.

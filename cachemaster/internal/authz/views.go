@@ -93,6 +93,8 @@ func targetOf(request any) string {
 	case *api.EditRequest:
 		op := strings.ToLower(strings.TrimPrefix(r.GetOp().String(), "EDIT_OP_"))
 		return strings.TrimSuffix(fmt.Sprintf("%s %s %s", op, r.GetPath(), r.GetTo()), " ")
+	case *api.S3Request:
+		return strings.TrimSuffix(fmt.Sprintf("%.64s %s %s", r.GetOp(), r.GetPath(), r.GetSource()), " ")
 	case *api.RightsOfRequest:
 		return r.GetName()
 	case aboutPath:

@@ -1,11 +1,14 @@
 package authz
 
 import (
+	"cmp"
+	"net/http"
 	"path"
 
 	"millrace/api"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/access"
+	"millrace/internal/s3call"
 )
 
 // writes authorizes a change of the file that a request names.
@@ -25,6 +28,28 @@ func edits(c *Caller, request any) error {
 		}
 	}
 	return c.Rights.Authorize(change)
+}
+
+// forwards authorizes a request to an S3 server. One about a tree needs the right to all of it.
+func forwards(c *Caller, request any) error {
+	r := request.(*api.S3Request)
+	switch spec := s3call.Op(r.GetOp()).Spec(); {
+	case spec.Target == s3call.Bucket:
+		return seesPath(c, r)
+	case !spec.Writes:
+		return atPath(access.Read)(c, r)
+	case spec.Copies:
+		return cmp.Or(writes(c, r), c.Rights.Check(access.Read, string(r.GetSource())))
+	default:
+		return writes(c, r)
+	}
+}
+
+// onlyAsks reports whether a request changes nothing, although others of its method do.
+func onlyAsks(request any) bool {
+	r, ok := request.(*api.S3Request)
+	method := s3call.Op(r.GetOp()).Spec().Method
+	return ok && (method == http.MethodGet || method == http.MethodHead)
 }
 
 // Removals returns the single removals that a batch stands for.

@@ -1,6 +1,7 @@
 // Package invalidation tells mounts and gateways which of their cached metadata is outdated.
 // The leader posts invalidations ("notices" in the API and the state machine) to a replicated
-// log, after writes, syncs and S3 events. Every master streams that log to its subscribers.
+// log, after writes, syncs, S3 events, and listings that contradict its cache. Every master
+// streams that log to its subscribers.
 //
 // Invariants:
 //   - Invalidations only expire cached metadata early. A client that misses them falls back

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 
 	"millrace/api"
@@ -25,6 +26,7 @@ import (
 type Features interface {
 	Check(ctx context.Context, names ...string) error
 	Use(ctx context.Context, names ...string) error
+	UseIfKnown(ctx context.Context, name string) error
 }
 
 // Deps is what the service is given.
@@ -56,11 +58,13 @@ type Service struct {
 
 	subscribers *subscribers
 	pending     *pendingWrites
+	posting     *semaphore.Weighted // held from taking what is pending until it is in the log
+	listed      listedChanges
 }
 
 // New returns the service.
 func New(deps Deps) *Service {
-	return &Service{Deps: deps, subscribers: newSubscribers(), pending: newPendingWrites()}
+	return &Service{Deps: deps, subscribers: newSubscribers(), pending: newPendingWrites(), posting: semaphore.NewWeighted(1)}
 }
 
 // Run posts the invalidations of writes and runs the periodic syncs, until ctx ends. This

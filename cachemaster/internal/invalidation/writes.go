@@ -16,8 +16,8 @@ import (
 // Raft five entries a second however many files are written.
 const batchPause = 200 * time.Millisecond
 
-// pendingWrites gathers what was written since the last invalidation. It always fits into one: when
-// it grows beyond that, directories take the place of their files. What is lost with a
+// pendingWrites gathers what was written, or found changed by listings, since the last
+// invalidation. It always fits into one: when it grows beyond that, directories take the place of their files. What is lost with a
 // leader is covered by edit.Editor.TakeOver of the next.
 type pendingWrites struct {
 	wake chan struct{}
@@ -94,7 +94,7 @@ func (u *pendingWrites) take() (paths, trees []string) {
 	return paths, trees
 }
 
-// postWrites posts what is written until ctx ends. This master leads. It starts no loads
+// postWrites posts what is pending until ctx ends. This master leads. It starts no loads
 // that wait for changes: what a worker wrote is in its cache.
 func (s *Service) postWrites(ctx context.Context) {
 	for failing := false; wait.For(ctx, batchPause) == nil; {
@@ -103,18 +103,32 @@ func (s *Service) postWrites(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		paths, trees := s.pending.take()
-		if st := s.Raft.State(); len(paths)+len(trees) == 0 || !st.Uses(feature.Writes) || !st.Uses(feature.Notices) {
-			continue // without the features nothing can have been written
-		}
-		post := &fsm.PostNotice{Paths: statePaths(paths), Trees: statePaths(trees), Written: true}
-		_, err := s.Raft.Apply(ctx, fsm.Command{PostNotice: post})
-		if err != nil {
-			s.pending.add(paths, trees)
-			if !failing && ctx.Err() == nil {
-				s.Log.WarnContext(ctx, "the invalidation of written files was not posted; retrying", "error", err)
-			}
+		err := s.postPending(ctx)
+		if err != nil && !failing && ctx.Err() == nil {
+			s.Log.WarnContext(ctx, "the invalidation of changed files was not posted; retrying", "error", err)
 		}
 		failing = err != nil
 	}
+}
+
+// postPending returns nil when all that was pending at the call is in the log. Until the log is in
+// use it leaves everything pending.
+func (s *Service) postPending(ctx context.Context) error {
+	if err := s.posting.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer s.posting.Release(1)
+	if !s.Raft.State().Uses(feature.Notices) {
+		return nil
+	}
+	paths, trees := s.pending.take()
+	if len(paths)+len(trees) == 0 {
+		return nil
+	}
+	post := &fsm.PostNotice{Paths: statePaths(paths), Trees: statePaths(trees), Written: true}
+	_, err := s.Raft.Apply(ctx, fsm.Command{PostNotice: post})
+	if err != nil {
+		s.pending.add(paths, trees)
+	}
+	return err
 }

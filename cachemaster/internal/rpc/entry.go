@@ -1,6 +1,8 @@
 package rpc
 
 import (
+	"strings"
+
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/cachemaster/internal/convert"
@@ -21,7 +23,7 @@ func (d *Deps) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
 		e.Writable, e.Attr, e.StrictAttr = true, wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
 	}
 	if f.Info.Type == ufs.Dir {
-		e.Path = []byte(f.Path)
+		e.Path, e.Marker = []byte(f.Path), f.Info.Marker
 		return e, nil
 	}
 	t := d.Namespace.Ticket(f)
@@ -35,7 +37,7 @@ func (d *Deps) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
 	}
 	e.Type = api.FileType_FILE_TYPE_FILE
 	e.Spread = f.Mount.Options[ufs.OptionPlacement] == ufs.PlacementSpread
-	e.Size = f.Info.Size
+	e.Size, e.StorageClass = f.Info.Size, strings.ToValidUTF8(f.Info.Class, "?")
 	e.BlockSize = t.BlockSize
 	if withTicket {
 		_, e.Ticket = field(b, encoded)

@@ -45,7 +45,12 @@ func (s *namespaceService) Stat(ctx context.Context, r *api.StatRequest) (*api.S
 	if err != nil {
 		return nil, err
 	}
-	f, err := s.Namespace.Stat(ctx, string(r.GetPath()), r.GetLook())
+	var f namespace.File
+	if r.GetConfirmMissing() && !r.GetLook() {
+		f, err = s.Namespace.StatConfirmed(ctx, string(r.GetPath()))
+	} else {
+		f, err = s.Namespace.Stat(ctx, string(r.GetPath()), r.GetLook())
+	}
 	if gone, ok := errors.AsType[*namespace.MissingError](err); ok {
 		return &api.StatReply{ValidMs: gone.Valid.Milliseconds(), AppliedIndex: index}, nil
 	}
@@ -98,6 +103,7 @@ func (s *namespaceService) List(r *api.ListRequest, stream grpc.ServerStreamingS
 	if asked := r.GetPart(); asked != nil {
 		part = namespace.Part{Prefix: string(asked.GetPrefix()), After: string(asked.GetAfter()), Want: int(asked.GetLimit())}
 	}
+	part.Markers = r.GetMarkers()
 	var files iter.Seq2[namespace.File, error]
 	switch {
 	case r.GetRecursive():
@@ -113,6 +119,9 @@ func (s *namespaceService) List(r *api.ListRequest, stream grpc.ServerStreamingS
 		if err != nil {
 			// What came before is there all the same.
 			return cmp.Or(b.flush(), err)
+		}
+		if f.Info.Marker && f.Key() <= part.After {
+			continue
 		}
 		if err := b.add(&f); err != nil {
 			return err
@@ -185,6 +194,9 @@ func (b *listBatcher) flushFull() error {
 }
 
 func (b *listBatcher) flush() error {
+	if b.r.GetCoherent() { // also before an empty list, or an error that says that nothing is there
+		b.s.Invalidations.ConfirmListed(b.stream.Context())
+	}
 	if b.err != nil || len(b.entries)+len(b.leftOut) == 0 {
 		return b.err
 	}

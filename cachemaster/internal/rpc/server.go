@@ -15,6 +15,7 @@ import (
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/dirtimes"
+	"millrace/cachemaster/internal/features"
 	"millrace/cachemaster/internal/group"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
@@ -48,6 +49,7 @@ type Deps struct {
 	Workers   *members.Pool
 	Blocks    *blockmap.Map
 	Builds    *builds.Last
+	Features  *features.Gate
 	Counters  *metrics.UFSCounters
 
 	// These are services themselves.

@@ -15,6 +15,7 @@ import (
 	"millrace/cacheworker/internal/bufpool"
 	"millrace/cacheworker/internal/mounttable"
 	"millrace/internal/errs"
+	"millrace/internal/objmeta"
 	"millrace/internal/security"
 	"millrace/internal/tracing"
 	"millrace/internal/wait"
@@ -35,7 +36,7 @@ const (
 type UnderStoreConfig struct {
 	Mounts    *mounttable.Table
 	Semaphore *admit.Semaphore
-	Tier      *tier.Store // is only asked which versions it has
+	Tier      *tier.Store // is asked which versions it has, and keeps their metadata
 	Security  security.Transport
 	Counters  *Counters
 }
@@ -43,8 +44,9 @@ type UnderStoreConfig struct {
 // UnderStore is the origin that reads a ticket's file from its under-store, with one ranged
 // request that is bound to the ticket's version.
 type UnderStore struct {
-	cfg     UnderStoreConfig
-	settled *lru.Cache[block.FileID, struct{}]
+	cfg      UnderStoreConfig
+	settled  *lru.Cache[block.FileID, struct{}]
+	metadata *metadataCache
 
 	// These tell an operator whether the under-store or the worker's limits make misses slow.
 	queued, firstByte prometheus.Histogram
@@ -60,6 +62,7 @@ func NewUnderStore(cfg UnderStoreConfig, reg prometheus.Registerer) (*UnderStore
 	}
 	u := &UnderStore{
 		cfg:       cfg,
+		metadata:  newMetadataCache(cfg.Tier),
 		queued:    histogram("fetch_queue_seconds", "Time that fetches for waiting readers were held back by fetch_concurrency or max_inflight_bytes."),
 		firstByte: histogram("ufs_first_byte_seconds", "Time until an under-store delivered the first byte of a read, retries included."),
 	}
@@ -117,11 +120,15 @@ func (u *UnderStore) Read(ctx context.Context, req Request, sink Sink) (n int64,
 // receive makes one request and writes its pages as they arrive. cut says that the error
 // came after the response had begun.
 func (u *UnderStore) receive(ctx context.Context, store ufs.Store, req Request, permit *admit.Permit, w Writer) (n int64, cut bool, err error) {
-	body, err := u.request(ctx, store, req)
+	described := reading{asked: time.Now()}
+	body, err := u.request(ctx, store, req, &described.metadata)
 	if err != nil {
 		return 0, false, err
 	}
 	defer body.Close()
+	// Now, for a reader that asks as soon as it has the first page, and again when the tier has that.
+	u.metadata.put(req.Ticket.FileID, described)
+	defer u.metadata.put(req.Ticket.FileID, described)
 	buf := bufpool.Pages.Get()
 	defer bufpool.Pages.Put(buf)
 	geo := req.Ticket.Geometry()
@@ -167,13 +174,13 @@ func ReadFull(body io.Reader, p []byte, last bool) error {
 }
 
 // request sends a request, and returns a body that is measured and traced.
-func (u *UnderStore) request(ctx context.Context, store ufs.Store, req Request) (io.ReadCloser, error) {
+func (u *UnderStore) request(ctx context.Context, store ufs.Store, req Request, metadata *objmeta.Metadata) (io.ReadCloser, error) {
 	t, e := req.Ticket, req.Extent
 	req.trace(tracing.UnderStore)
 	span := tracing.From(ctx).Child("under-store read", tracing.Client)
 	span.SetRange(t.Path, e.Offset, e.Length)
 	sent := time.Now()
-	body, err := store.Read(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length}, e)
+	body, err := store.Read(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length, Metadata: metadata}, e)
 	if err != nil {
 		span.End(err)
 		return nil, err

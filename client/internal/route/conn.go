@@ -47,9 +47,10 @@ type passing interface {
 // its handle stays until too many others are idle.
 type dataConn struct {
 	plane
-	write   WriteFunc
-	sent    sentToken
-	maxIdle int
+	write    WriteFunc
+	describe describeFunc
+	sent     sentToken
+	maxIdle  int
 
 	// The features of the connection.
 	hasFD      bool // it passes descriptors

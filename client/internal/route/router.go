@@ -67,11 +67,12 @@ type Deps struct {
 
 // Router is a client's way to the workers. It is safe for concurrent use.
 type Router struct {
-	cfg     Config
-	deps    Deps
-	clock   clock
-	members *members
-	workers *workers
+	metadataBuffers sync.Pool // *[objmeta.MaxSize]byte
+	cfg             Config
+	deps            Deps
+	clock           clock
+	members         *members
+	workers         *workers
 
 	hedges      *budget
 	hedgesBegun atomic.Int64

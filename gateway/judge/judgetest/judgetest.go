@@ -57,6 +57,12 @@ func (m *Masters) SigningKey(ctx context.Context, accessKey, day, region string)
 	return security.S3SigningKey(Secret, day, region), r, err
 }
 
+// VerifySignature checks a signature of version 2 by Secret.
+func (m *Masters) VerifySignature(ctx context.Context, accessKey, text, signature string) (access.Rights, bool, error) {
+	_, r, err := m.SigningKey(ctx, accessKey, "", "")
+	return r, security.IsS3SignatureV2(Secret, text, signature), err
+}
+
 // Drain returns the events of an audit log and removes the file. It fails the test if the log
 // contains Secret.
 func Drain(tb testing.TB, file string) (events []audit.Event) {

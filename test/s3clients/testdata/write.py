@@ -112,12 +112,15 @@ def test_refusals_change_nothing(at):
         ("BadDigest", {"ChecksumSHA1": b64(hashlib.sha1(b"other").digest())}),
         ("BadDigest", {"ChecksumCRC64NVME": b64(bytes(8))}),
         ("InvalidDigest", {"ContentMD5": "short"}),
-        ("NotImplemented", {"ServerSideEncryption": "aws:kms"}),
+        ("NotImplemented", {"ObjectLockLegalHoldStatus": "ON"}),
         ("NotImplemented", {"WriteOffsetBytes": 3}),
     ]:
         assert code(s3.put_object, **at, Body=b"new", **options) == want
-    assert code(s3.put_object_tagging, **at, Tagging={"TagSet": []}) == "NotImplemented"
-    assert code(s3.delete_object_tagging, **at) == "NotImplemented"
+    if at["Bucket"] == "directory":
+        for options in ({"ServerSideEncryption": "aws:kms"}, {"Tagging": "a=b"}):
+            assert code(s3.put_object, **at, Body=b"new", **options) == "NotImplemented"
+        assert code(s3.put_object_tagging, **at, Tagging={"TagSet": []}) == "NotImplemented"
+        assert code(s3.delete_object_tagging, **at) == "NotImplemented"
     assert code(s3.delete_object, **at, VersionId="7") == "NotImplemented"
     damaging = boto3.client("s3", config=CONFIG)
     damaging.meta.events.register(
@@ -165,6 +168,8 @@ def test_conditions(at):
     assert code(s3.put_object, **at, IfMatch='"none"') == "NoSuchKey"
     first = race(b"a", IfNoneMatch="*")
     second = race(b"b", IfMatch=first)
+    assert code(s3.put_object, **at, IfNoneMatch=second) == "PreconditionFailed"
+    second = s3.put_object(**at, Body=b"c", IfNoneMatch=first)["ETag"]
     assert code(s3.delete_object, **at, IfMatch=first) == "PreconditionFailed"
     s3.delete_object(**at, IfMatch=second)
     assert stored(at) is None
@@ -184,7 +189,8 @@ def test_conditions_are_those_of_the_origin():
     assert stored(at) == b"5"
 
 
-def test_parts_in_any_order_and_again(at):
+def test_staged_parts_in_any_order_and_again():
+    at = {"Bucket": "directory", "Key": "staged/a b+%41&<ü"}
     old = s3.put_object(**at, Body=b"old")["ETag"]
     upload = begin(at, ChecksumAlgorithm="CRC32", ChecksumType="FULL_OBJECT")
     replaced, unused = send(upload, 2, b"replaced"), send(upload, 1, b"left out")
@@ -215,12 +221,13 @@ def test_parts_in_any_order_and_again(at):
     assert complete(upload, parts[:1]) == "NoSuchUpload"
 
 
-def test_listing_and_aborting_uploads():
-    uploads = [begin({"Bucket": "bucket", "Key": f"up/{k}"}) for k in ("a", "a", "d/1", "d/2", "e")]
+def test_listing_and_aborting_staged_uploads():
+    names = ("a", "a", "d/1", "d/2", "e")
+    uploads = [begin({"Bucket": "directory", "Key": f"up/{name}"}) for name in names]
 
     def listed(what, **options):
         pages = s3.get_paginator("list_multipart_uploads")
-        pages = pages.paginate(Bucket="bucket", Prefix="up/", MaxUploads=1, **options)
+        pages = pages.paginate(Bucket="directory", Prefix="up/", MaxUploads=1, **options)
         return [found for found in pages.search(what) if found]
 
     assert listed("Uploads[].UploadId") == [u["UploadId"] for u in uploads]
@@ -229,7 +236,7 @@ def test_listing_and_aborting_uploads():
         part = send(upload, 1, b"x")
         s3.abort_multipart_upload(**upload)
         assert complete(upload, [part]) == "NoSuchUpload"
-    assert listed("Uploads") == keys("bucket", "up/") == []
+    assert listed("Uploads") == keys("directory", "up/") == []
 
 
 def test_copy(at):
@@ -254,8 +261,8 @@ def test_copy_takes_the_newest_version(at):
     assert stored(at) == b"newer"
 
 
-def test_markers_and_deleting_many(at):
-    bucket, names = at["Bucket"], ["m/", "m/a/", "m/a/b/"]
+def test_markers_of_a_directory_and_deleting_many():
+    bucket, names = "directory", ["m/", "m/a/", "m/a/b/"]
     for name in names:
         s3.put_object(Bucket=bucket, Key=name)
         assert s3.head_object(Bucket=bucket, Key=name)["ContentLength"] == 0

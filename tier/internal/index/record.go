@@ -18,6 +18,7 @@ const (
 	TypeCheckpoint = 5 // everything before a position is on the disk
 	TypeEnd        = 6 // the snapshot is complete
 	typeOptional   = 128
+	TypeMetadata   = 129 // the metadata of a part's object
 )
 
 // Kind says what the bytes of a page are.
@@ -46,6 +47,7 @@ const (
 	pagesFixed    = 1 + 1 + 1 + 1 + 8 + 8 + 4 + 4 + 4 + 4
 	dropFixed     = 1 + 3 + 8 + 4 + 4 + 4
 	dropPartFixed = 1 + 3 + 8
+	metadataFixed = 1 + 3 + 8
 	checkFixed    = 1 + 1 + 2 + 8 + 8 + 8
 	endFixed      = 1 + 3 + 8
 
@@ -86,6 +88,8 @@ type Record struct {
 	Segment uint64
 	Offset  uint64
 	UnixMS  uint64
+
+	Metadata []byte `json:",omitempty"` // TypeMetadata; aliases the decoded payload
 
 	Records uint64 // TypeEnd: how many came before
 }
@@ -130,6 +134,9 @@ func AppendFrame(b []byte, r *Record) []byte {
 	case TypeDropPart:
 		b = append(b, r.Type, 0, 0, 0)
 		b = le.AppendUint64(b, r.Serial)
+	case TypeMetadata:
+		b = append(b, r.Type, 0, 0, 0)
+		b = append(le.AppendUint64(b, r.Serial), r.Metadata...)
 	case TypeCheckpoint:
 		b = append(b, r.Type, r.Flags, 0, 0)
 		b = le.AppendUint64(b, r.Segment)
@@ -164,6 +171,11 @@ func decodeRecord(payload []byte, r *Record) error {
 		err = r.decodePages(payload)
 	case TypeDropPages, TypeDropPart, TypeCheckpoint, TypeEnd:
 		err = r.decodeFixed(payload)
+	case TypeMetadata:
+		if len(payload) < metadataFixed {
+			return fmt.Errorf("%w: metadata of %d bytes", errRecord, len(payload))
+		}
+		r.Serial, r.Metadata = binary.LittleEndian.Uint64(payload[4:]), payload[metadataFixed:]
 	default:
 		if r.Type < typeOptional {
 			return fmt.Errorf("%w: type %d", errNewer, r.Type)

@@ -46,6 +46,7 @@ func testRecords() []vector {
 		{Name: "checkpoint", Fields: Record{Type: TypeCheckpoint, Segment: 3, Offset: 4096, UnixMS: 1_700_000_000_000}},
 		{Name: "clean checkpoint", Fields: Record{Type: TypeCheckpoint, Flags: FlagClean, Segment: 3, Offset: 64}},
 		{Name: "end", Fields: Record{Type: TypeEnd, Records: 12}},
+		{Name: "metadata", Fields: Record{Type: TypeMetadata, Serial: 7, Metadata: []byte("\x01\x80\xc4\x9f\xd5\x0c\x00\x1b")}},
 	}
 }
 

@@ -58,6 +58,15 @@ class Client:
         name = _name(path)
         return entry_of(self._ask("stat", path=name)["entry"])
 
+    def metadata(self, path: Path) -> dict[str, str]:
+        """Return the headers that S3 stores with an object, by names in lower case.
+
+        They are "content-type", "x-amz-meta-NAME" and their like. Directories, and files of other
+        under-stores, have none.
+        """
+        headers = self._ask("metadata", path=_name(path))["headers"]
+        return {name: _names.from_wire(value) for name, value in headers.items()}
+
     def exists(self, path: Path) -> bool:
         """Tell whether there is a file or directory."""
         try:

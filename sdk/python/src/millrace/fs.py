@@ -124,6 +124,15 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
 
     ukey = checksum
 
+    def metadata(self, path: str, **_: Any) -> dict[str, str]:
+        """Return the user metadata of an object, as s3fs does: without x-amz-meta-."""
+        headers, user = self.client.metadata(self._path_of(path)), "x-amz-meta-"
+        return {name[len(user) :]: headers[name] for name in headers if name.startswith(user)}
+
+    def getxattr(self, path: str, attr_name: str, **_: Any) -> str | None:
+        """Return one value of metadata(), or None."""
+        return self.metadata(path).get(attr_name)
+
     # Bytes.
 
     def open(

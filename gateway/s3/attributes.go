@@ -1,0 +1,123 @@
+package s3
+
+import (
+	"bytes"
+	"context"
+	"encoding/xml"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+
+	"millrace/internal/s3call"
+)
+
+const (
+	headerTagging = "x-amz-tagging"
+	// maxTagging bounds the document of PutObjectTagging, which has at most ten tags.
+	maxTagging = 64 << 10
+)
+
+// askAboutObject forwards a question about the call's object, if that is in S3.
+func (s *Server) askAboutObject(ctx context.Context, c *call, op s3call.Op) error {
+	b, err := s.buckets.find(ctx, &c.who, c.bucket, c.key)
+	if err != nil {
+		return err
+	}
+	if strings.HasSuffix(c.key, "/") {
+		return errNotForwarded
+	}
+	p, err := b.fileFor(&c.who, c.key)
+	if err != nil {
+		return err
+	}
+	if !b.stores.inS3(p) {
+		return errNotForwarded
+	}
+	err = s.relay(ctx, c, c.request(op, p))
+	if errors.Is(err, errNotForwarded) && op != s3call.HeadObject { // the cache would give a wrong answer
+		return notImplemented("This needs masters of a later release. " + askDirectly)
+	}
+	return err
+}
+
+// describeObject answers a question about an object: by its server, or else with what local makes
+// of its version.
+func (s *Server) describeObject(ctx context.Context, c *call, op s3call.Op, local func(version) []byte) error {
+	if err := s.askAboutObject(ctx, c, op); !errors.Is(err, errNotForwarded) {
+		return err
+	}
+	f, err := s.open(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := checkVersion(ctx, f, c.query.Get("versionId")); err != nil {
+		return err
+	}
+	return c.document(local(versionOf(f.Entry())))
+}
+
+// attributes answers GetObjectAttributes.
+func (s *Server) attributes(ctx context.Context, c *call) error {
+	return s.describeObject(ctx, c, s3call.GetAttributes, func(v version) []byte {
+		wanted := strings.Join(c.r.Header.Values("X-Amz-Object-Attributes"), ",")
+		fields := []detail{{"ETag", strings.Trim(v.etag, `"`)}, {"StorageClass", standardClass}, numbered("ObjectSize", v.size)}
+		c.w.Header().Set("Last-Modified", v.modified.UTC().Format(http.TimeFormat))
+		return result("GetObjectAttributesResponse", slices.DeleteFunc(fields, func(f detail) bool { return !strings.Contains(wanted, f.name) })...)
+	})
+}
+
+// getTagging answers GetObjectTagging.
+func (s *Server) getTagging(ctx context.Context, c *call) error {
+	return s.describeObject(ctx, c, s3call.GetTagging, func(version) []byte { return resultWith("Tagging", []byte("<TagSet></TagSet>")) })
+}
+
+// tagsOf returns the tags of an object in S3 as a header has them; "" if it has none, or none that
+// the server shows.
+func (s *Server) tagsOf(ctx context.Context, p string) (string, error) {
+	reply, err := s.forward(ctx, s3call.Request{Op: s3call.GetTagging, Path: p})
+	if errors.Is(err, errNotForwarded) || reply.Status/100 == 4 || reply.Status == http.StatusNotImplemented {
+		return "", nil
+	}
+	var document struct {
+		Tags []struct {
+			Key   string `xml:"Key"`
+			Value string `xml:"Value"`
+		} `xml:"TagSet>Tag"`
+	}
+	if err == nil {
+		err = xml.Unmarshal(reply.Body, &document)
+	}
+	pairs := make([]string, len(document.Tags))
+	for i, tag := range document.Tags {
+		pairs[i] = encode(tag.Key, false) + "=" + encode(tag.Value, false)
+	}
+	return strings.Join(pairs, "&"), err
+}
+
+// changeTagging answers PutObjectTagging and DeleteObjectTagging.
+func (s *Server) changeTagging(ctx context.Context, c *call) error {
+	at, err := s.placeOf(ctx, c, c.key)
+	if err != nil {
+		return err
+	}
+	if !at.inS3 || at.dir {
+		return notImplemented("Only files in an S3 under-store have tags.")
+	}
+	if c.op == opDeleteTagging {
+		return s.relay(ctx, c, c.request(s3call.DeleteTagging, at.path))
+	}
+	p, err := s.payloadOf(c)
+	if err != nil {
+		return err
+	}
+	if p.size == 0 || p.size > maxTagging {
+		return malformedXML()
+	}
+	var document bytes.Buffer
+	if err := s.transfer(&document, p); err != nil {
+		return err
+	}
+	return s.relay(ctx, c, s3call.Request{Op: s3call.PutTagging, Path: at.path, Body: document.Bytes()})
+}

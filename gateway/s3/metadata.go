@@ -1,0 +1,63 @@
+package s3
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+
+	"millrace/client"
+	"millrace/internal/errs"
+	"millrace/internal/objmeta"
+)
+
+const (
+	// defaultType is what S3 says of an object that was put without a Content-Type.
+	defaultType   = "binary/octet-stream"
+	standardClass = "STANDARD"
+)
+
+// metadata returns the headers that are stored with an object. Only S3 has any, and workers of an
+// earlier release do not know them.
+func (f opened) metadata(ctx context.Context, o client.MetadataOptions) (map[string]string, error) {
+	if d, ok := f.File.(describer); ok && f.inS3 {
+		if all, err := d.Metadata(ctx, o); !errors.Is(err, errs.Unsupported) {
+			return all, err
+		}
+	}
+	return nil, nil //nolint:nilnil // it has none
+}
+
+// setMetadata gives the answer the headers of an object. whole says that it is about all its bytes.
+func (c *call) setMetadata(ctx context.Context, f opened, whole bool) error {
+	checksums := whole && c.r.Header.Get("X-Amz-Checksum-Mode") == "ENABLED"
+	// SDKs ask for checksums with each GET, and can do without them.
+	all, err := f.metadata(ctx, client.MetadataOptions{Checksums: checksums && c.op == opHeadObject})
+	if err != nil {
+		return err
+	}
+	for name := range all {
+		if !checksums && strings.HasPrefix(name, objmeta.ChecksumPrefix) {
+			delete(all, name)
+		}
+	}
+	if c.setHeaders(all); all["content-type"] == "" {
+		c.w.Header()["Content-Type"] = []string{defaultType}
+	}
+	return nil
+}
+
+// setHeaders sets headers whose names are in lower case. S3's own stay so: clients take the names
+// of user metadata from them.
+func (c *call) setHeaders(all map[string]string) {
+	h := c.w.Header()
+	for name, value := range all {
+		switch {
+		case name == "etag":
+			name = "ETag"
+		case !strings.HasPrefix(name, amzPrefix):
+			name = http.CanonicalHeaderKey(name)
+		}
+		h[name] = []string{value}
+	}
+}

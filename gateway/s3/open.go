@@ -1,0 +1,107 @@
+package s3
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"millrace/client"
+	"millrace/internal/errs"
+)
+
+// opened is the file of a key.
+type opened struct {
+	File
+
+	inS3 bool
+}
+
+// open opens the file that the request names.
+func (s *Server) open(ctx context.Context, c *call) (opened, error) {
+	for tries := 1; ; tries++ {
+		b, err := s.buckets.find(ctx, &c.who, c.bucket, c.key)
+		if err != nil {
+			return opened{}, err
+		}
+		if name, isMarker := strings.CutSuffix(c.key, "/"); isMarker && isPath(name) {
+			return s.openMarker(ctx, c, b)
+		}
+		p, err := b.fileFor(&c.who, c.key)
+		if err != nil {
+			return opened{}, err
+		}
+		known := s.client.Known(p) != nil
+		f, err := s.openFile(ctx, p, c.op == opCopyObject && b.stores.anyWritable())
+		if err == nil {
+			if b.holds(f.Entry()) {
+				s.lookAhead(c.op, p, known)
+				return opened{f, b.stores.inS3(p)}, nil
+			}
+			err = errors.Join(moved(p), f.Close())
+		}
+		// The under-store may be bound elsewhere, or not any more.
+		missing := isMissing(err)
+		if !missing && !errors.Is(err, errMoved) {
+			return opened{}, err
+		}
+		same, tableErr := s.buckets.stillBound(ctx, &c.who, c.bucket, c.key, b)
+		switch {
+		case tableErr != nil:
+			return opened{}, tableErr
+		case missing && same:
+			return opened{}, noSuchKey(c.key)
+		case same || tries == 2:
+			return opened{}, err
+		}
+	}
+}
+
+// openFile opens a file. fresh is for the source of a copy that may be half of a move: the
+// delete that follows takes whatever the under-store has, so no older version may be copied.
+func (s *Server) openFile(ctx context.Context, p string, fresh bool) (File, error) {
+	if fresh {
+		if err := s.refresh(ctx, p, client.StatOptions{Fresh: true}); err != nil {
+			return nil, err
+		}
+	}
+	f, err := s.client.Open(ctx, p)
+	if errs.KindOf(err) == errs.NotFound && s.refresh(ctx, p, client.StatOptions{ConfirmMissing: true}) == nil {
+		return s.client.Open(ctx, p) // it is newer than the cached listing of its directory
+	}
+	return f, err
+}
+
+// refresh asks for the entry of a file, and caches that.
+func (s *Server) refresh(ctx context.Context, p string, o client.StatOptions) error {
+	o.WithTicket = true
+	e, err := s.client.Stat(ctx, p, o)
+	if err == nil {
+		s.client.Remember([]*client.Entry{e})
+	}
+	return err
+}
+
+// lookAhead records that a file was opened. known means that its entry was cached.
+func (s *Server) lookAhead(op operation, p string, known bool) {
+	if !known {
+		s.ahead.Asked(p)
+	}
+	if op == opGetObject {
+		s.ahead.reads(p)
+	}
+}
+
+// isMissing reports whether err says that there is no such file, or no such directory.
+func isMissing(err error) bool {
+	kind := errs.KindOf(err)
+	return kind == errs.NotFound || kind == errs.IsDir || kind == errs.NotDir
+}
+
+// withoutPath is the answer for a key that cannot be a file. A key with a trailing slash is a
+// directory marker, which clients can do without.
+func withoutPath(key string) error {
+	if isPath(strings.TrimSuffix(key, "/")) {
+		return noSuchKey(key)
+	}
+	return denied(`Millrace shows no keys with an empty component, ".", ".." or NUL. Read this one without AWS_ENDPOINT_URL_S3.`)
+}

@@ -1,0 +1,51 @@
+package s3
+
+import (
+	"slices"
+	"strings"
+
+	"millrace/client"
+	"millrace/internal/nspath"
+)
+
+// stores are the under-store mounts at, above and below a path, in byte order of their paths.
+type stores []client.UFSMount
+
+func storesAt(sorted []client.UFSMount, p string) stores {
+	return slices.DeleteFunc(slices.Clone(sorted), func(m client.UFSMount) bool { return !nspath.Within(p, m.Path) && !nspath.Within(m.Path, p) })
+}
+
+// of returns the under-store that has p; nil if there is none.
+func (all stores) of(p string) *client.UFSMount {
+	for i := len(all) - 1; i >= 0; i-- {
+		if nspath.Within(p, all[i].Path) {
+			return &all[i]
+		}
+	}
+	return nil
+}
+
+// inS3 reports whether p is in an S3 under-store.
+func (all stores) inS3(p string) bool {
+	m := all.of(p)
+	return m != nil && strings.HasPrefix(m.URI, "s3://")
+}
+
+// originPrefix returns how the keys below a directory in S3 begin at its server.
+func (all stores) originPrefix(dir string) string {
+	m := all.of(dir)
+	_, bound, _ := strings.Cut(strings.TrimPrefix(m.URI, "s3://"), "/")
+	rel, _ := nspath.Rel(dir, m.Path)
+	prefix := ""
+	for _, part := range []string{strings.TrimSuffix(bound, "/"), rel} {
+		if part != "" {
+			prefix += part + "/"
+		}
+	}
+	return prefix
+}
+
+func isWritable(m client.UFSMount) bool { return m.Options["write"] == "through" }
+
+// anyWritable reports whether one of them has write=through.
+func (all stores) anyWritable() bool { return slices.ContainsFunc(all, isWritable) }

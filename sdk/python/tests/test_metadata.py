@@ -1,0 +1,25 @@
+"""The metadata of objects."""
+
+from __future__ import annotations
+
+import pytest
+
+import millrace
+from conftest import Cluster
+from millrace.fs import MillraceFileSystem
+
+
+def test_metadata(cluster: Cluster, client: millrace.Client) -> None:
+    cluster.out_s3.client().put_object(
+        Bucket="out", Key="described/f", Body=b"x", ContentType="a/b", Metadata={"owner": "ann"}
+    )
+    cluster.command("sync", "/out-s3")
+    headers = client.metadata("/out-s3/described/f")
+    assert (headers["content-type"], headers["x-amz-meta-owner"]) == ("a/b", "ann")
+    fs = MillraceFileSystem(cluster.socket)
+    assert fs.metadata("/out-s3/described/f") == {"owner": "ann"}
+    assert fs.getxattr("/out-s3/described/f", "owner") == "ann"
+    client.write("/out/undescribed", b"x")
+    assert client.metadata("/out/undescribed") == client.metadata("/out-s3/described") == {}
+    with pytest.raises(FileNotFoundError):
+        client.metadata("/out-s3/described/none")

@@ -1,0 +1,35 @@
+package ufs
+
+import (
+	"context"
+	"io"
+
+	"millrace/internal/objmeta"
+	"millrace/internal/s3call"
+)
+
+// Describer is a Store whose files have metadata.
+type Describer interface {
+	// Describe returns the metadata of a version, with its checksums. Errors are those of Read.
+	Describe(ctx context.Context, obj Object) (objmeta.Metadata, error)
+}
+
+// Forwarder is a Store on an S3 server.
+type Forwarder interface {
+	// Forward sends a request once. That the server has refused it is a reply, and no error. It
+	// is errs.Unsupported, and nothing is sent, for a copy that the server cannot make exactly.
+	Forward(ctx context.Context, r Forwarded) (s3call.Reply, error)
+}
+
+// Forwarded is a request whose paths are below the roots of their stores.
+type Forwarded struct {
+	s3call.Request
+
+	// From is the store that has the source of a copy.
+	From Store
+	// Part has the bytes of s3call.UploadPart. It is read as the body of Writer.Put is.
+	Part *io.SectionReader
+	// Latest is told of each file whose latest version s3call.ListVersions has shown. The Type
+	// of a deleted one is 0.
+	Latest func(Info)
+}
