@@ -138,7 +138,7 @@ linters:
           list-mode: lax
           files: ["**/api/**"]
           deny: [{pkg: millrace, desc: api is messages and their translation}]
-          allow: [millrace/api$, millrace/api/wire$, millrace/internal/attr$]
+          allow: [millrace/api$, millrace/api/wire$, millrace/internal/attr$, millrace/internal/s3call$]
         blockio:
           list-mode: lax
           files: ["**/blockio/**"]

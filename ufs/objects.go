@@ -9,13 +9,13 @@ import (
 )
 
 // Describer is a Store whose files have metadata.
-type Describer interface {
+type Describer interface { //nolint:iface // s3fs implements it
 	// Describe returns the metadata of a version, with its checksums. Errors are those of Read.
 	Describe(ctx context.Context, obj Object) (objmeta.Metadata, error)
 }
 
 // Forwarder is a Store on an S3 server.
-type Forwarder interface {
+type Forwarder interface { //nolint:iface // s3fs implements it
 	// Forward sends a request once. That the server has refused it is a reply, and no error. It
 	// is errs.Unsupported, and nothing is sent, for a copy that the server cannot make exactly.
 	Forward(ctx context.Context, r Forwarded) (s3call.Reply, error)

@@ -36,13 +36,13 @@ func (all stores) originPrefix(dir string) string {
 	m := all.of(dir)
 	_, bound, _ := strings.Cut(strings.TrimPrefix(m.URI, "s3://"), "/")
 	rel, _ := nspath.Rel(dir, m.Path)
-	prefix := ""
+	var prefix strings.Builder
 	for _, part := range []string{strings.TrimSuffix(bound, "/"), rel} {
 		if part != "" {
-			prefix += part + "/"
+			prefix.WriteString(part + "/")
 		}
 	}
-	return prefix
+	return prefix.String()
 }
 
 func isWritable(m client.UFSMount) bool { return m.Options["write"] == "through" }

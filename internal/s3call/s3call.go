@@ -77,52 +77,34 @@ type Spec struct {
 }
 
 // Spec returns the zero Spec for an unknown operation.
-func (op Op) Spec() Spec {
+func (op Op) Spec() Spec { return specs[op] }
+
+var specs = func() map[Op]Spec { //nolint:gochecknoglobals // a constant table
 	version, upload, part := []string{"versionId"}, []string{"uploadId"}, []string{"uploadId", "partNumber"}
 	list := func(more ...string) []string {
 		return append(more, "prefix", "delimiter", "key-marker", "encoding-type")
 	}
-	switch op {
-	case HeadObject:
-		return Spec{Method: http.MethodHead, Optional: []string{"versionId", "partNumber"}}
-	case GetAttributes:
-		return Spec{Method: http.MethodGet, Subresource: "attributes", Optional: version}
-	case GetTagging:
-		return Spec{Method: http.MethodGet, Subresource: "tagging", Optional: version}
-	case PutTagging:
-		return Spec{Method: http.MethodPut, Subresource: "tagging", Writes: true}
-	case DeleteTagging:
-		return Spec{Method: http.MethodDelete, Subresource: "tagging", Writes: true}
-	case CopyObject:
-		return Spec{Method: http.MethodPut, Writes: true, Changes: true, Copies: true, Describes: true}
-	case HeadMarker:
-		return Spec{Method: http.MethodHead, Target: Marker}
-	case PutMarker:
-		return Spec{Method: http.MethodPut, Target: Marker, Writes: true, Changes: true, Describes: true}
-	case DeleteMarker:
-		return Spec{Method: http.MethodDelete, Target: Marker, Writes: true, Changes: true}
-	case CreateUpload:
-		return Spec{Method: http.MethodPost, Subresource: "uploads", Writes: true, Describes: true}
-	case UploadPart:
-		return Spec{Method: http.MethodPut, Required: part, Writes: true}
-	case CopyPart:
-		return Spec{Method: http.MethodPut, Required: part, Writes: true, Copies: true}
-	case Complete:
-		return Spec{Method: http.MethodPost, Required: upload, Writes: true, Changes: true}
-	case AbortUpload:
-		return Spec{Method: http.MethodDelete, Required: upload, Writes: true}
-	case ListParts:
-		return Spec{Method: http.MethodGet, Required: upload, Optional: []string{"max-parts", "part-number-marker"}, Writes: true}
-	case ListUploads:
-		return Spec{Method: http.MethodGet, Target: Tree, Subresource: "uploads", Optional: list("max-uploads", "upload-id-marker"), Writes: true}
-	case GetVersioning:
-		return Spec{Method: http.MethodGet, Target: Bucket, Subresource: "versioning"}
-	case ListVersions:
-		return Spec{Method: http.MethodGet, Target: Tree, Subresource: "versions", Optional: list("max-keys", "version-id-marker")}
-	default:
-		return Spec{}
+	return map[Op]Spec{
+		HeadObject:    {Method: http.MethodHead, Optional: []string{"versionId", "partNumber"}},
+		GetAttributes: {Method: http.MethodGet, Subresource: "attributes", Optional: version},
+		GetTagging:    {Method: http.MethodGet, Subresource: "tagging", Optional: version},
+		PutTagging:    {Method: http.MethodPut, Subresource: "tagging", Writes: true},
+		DeleteTagging: {Method: http.MethodDelete, Subresource: "tagging", Writes: true},
+		CopyObject:    {Method: http.MethodPut, Writes: true, Changes: true, Copies: true, Describes: true},
+		HeadMarker:    {Method: http.MethodHead, Target: Marker},
+		PutMarker:     {Method: http.MethodPut, Target: Marker, Writes: true, Changes: true, Describes: true},
+		DeleteMarker:  {Method: http.MethodDelete, Target: Marker, Writes: true, Changes: true},
+		CreateUpload:  {Method: http.MethodPost, Subresource: "uploads", Writes: true, Describes: true},
+		UploadPart:    {Method: http.MethodPut, Required: part, Writes: true},
+		CopyPart:      {Method: http.MethodPut, Required: part, Writes: true, Copies: true},
+		Complete:      {Method: http.MethodPost, Required: upload, Writes: true, Changes: true},
+		AbortUpload:   {Method: http.MethodDelete, Required: upload, Writes: true},
+		ListParts:     {Method: http.MethodGet, Required: upload, Optional: []string{"max-parts", "part-number-marker"}, Writes: true},
+		ListUploads:   {Method: http.MethodGet, Target: Tree, Subresource: "uploads", Optional: list("max-uploads", "upload-id-marker"), Writes: true},
+		GetVersioning: {Method: http.MethodGet, Target: Bucket, Subresource: "versioning"},
+		ListVersions:  {Method: http.MethodGet, Target: Tree, Subresource: "versions", Optional: list("max-keys", "version-id-marker")},
 	}
-}
+}()
 
 // TakesParameter reports whether a request may have a parameter in its query.
 func (s Spec) TakesParameter(name string) bool {
