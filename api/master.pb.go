@@ -21,6 +21,94 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ExpireRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Recursive     bool                   `protobuf:"varint,2,opt,name=recursive,proto3" json:"recursive,omitempty"` // also of all that is below it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpireRequest) Reset() {
+	*x = ExpireRequest{}
+	mi := &file_master_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpireRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpireRequest) ProtoMessage() {}
+
+func (x *ExpireRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpireRequest.ProtoReflect.Descriptor instead.
+func (*ExpireRequest) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ExpireRequest) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *ExpireRequest) GetRecursive() bool {
+	if x != nil {
+		return x.Recursive
+	}
+	return false
+}
+
+type ExpireReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpireReply) Reset() {
+	*x = ExpireReply{}
+	mi := &file_master_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpireReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpireReply) ProtoMessage() {}
+
+func (x *ExpireReply) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpireReply.ProtoReflect.Descriptor instead.
+func (*ExpireReply) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{1}
+}
+
 type StatRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Path       []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -38,7 +126,7 @@ type StatRequest struct {
 
 func (x *StatRequest) Reset() {
 	*x = StatRequest{}
-	mi := &file_master_proto_msgTypes[0]
+	mi := &file_master_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -50,7 +138,7 @@ func (x *StatRequest) String() string {
 func (*StatRequest) ProtoMessage() {}
 
 func (x *StatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[0]
+	mi := &file_master_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -63,7 +151,7 @@ func (x *StatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatRequest.ProtoReflect.Descriptor instead.
 func (*StatRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{0}
+	return file_master_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *StatRequest) GetPath() []byte {
@@ -119,7 +207,7 @@ type StatReply struct {
 
 func (x *StatReply) Reset() {
 	*x = StatReply{}
-	mi := &file_master_proto_msgTypes[1]
+	mi := &file_master_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -131,7 +219,7 @@ func (x *StatReply) String() string {
 func (*StatReply) ProtoMessage() {}
 
 func (x *StatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[1]
+	mi := &file_master_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -144,7 +232,7 @@ func (x *StatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatReply.ProtoReflect.Descriptor instead.
 func (*StatReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{1}
+	return file_master_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *StatReply) GetEntry() *Entry {
@@ -192,7 +280,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_master_proto_msgTypes[2]
+	mi := &file_master_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -204,7 +292,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[2]
+	mi := &file_master_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -217,7 +305,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{2}
+	return file_master_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListRequest) GetPath() []byte {
@@ -303,7 +391,7 @@ type ListPart struct {
 
 func (x *ListPart) Reset() {
 	*x = ListPart{}
-	mi := &file_master_proto_msgTypes[3]
+	mi := &file_master_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -315,7 +403,7 @@ func (x *ListPart) String() string {
 func (*ListPart) ProtoMessage() {}
 
 func (x *ListPart) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[3]
+	mi := &file_master_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -328,7 +416,7 @@ func (x *ListPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPart.ProtoReflect.Descriptor instead.
 func (*ListPart) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{3}
+	return file_master_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListPart) GetPrefix() []byte {
@@ -369,7 +457,7 @@ type ListReply struct {
 
 func (x *ListReply) Reset() {
 	*x = ListReply{}
-	mi := &file_master_proto_msgTypes[4]
+	mi := &file_master_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -381,7 +469,7 @@ func (x *ListReply) String() string {
 func (*ListReply) ProtoMessage() {}
 
 func (x *ListReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[4]
+	mi := &file_master_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -394,7 +482,7 @@ func (x *ListReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReply.ProtoReflect.Descriptor instead.
 func (*ListReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{4}
+	return file_master_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListReply) GetEntries() []*Entry {
@@ -454,7 +542,7 @@ type LeftOut struct {
 
 func (x *LeftOut) Reset() {
 	*x = LeftOut{}
-	mi := &file_master_proto_msgTypes[5]
+	mi := &file_master_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -466,7 +554,7 @@ func (x *LeftOut) String() string {
 func (*LeftOut) ProtoMessage() {}
 
 func (x *LeftOut) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[5]
+	mi := &file_master_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -479,7 +567,7 @@ func (x *LeftOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftOut.ProtoReflect.Descriptor instead.
 func (*LeftOut) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{5}
+	return file_master_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LeftOut) GetPath() []byte {
@@ -519,7 +607,7 @@ type LocateRequest struct {
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_master_proto_msgTypes[6]
+	mi := &file_master_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -531,7 +619,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[6]
+	mi := &file_master_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -544,7 +632,7 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{6}
+	return file_master_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LocateRequest) GetPath() []byte {
@@ -565,7 +653,7 @@ type BlockLocation struct {
 
 func (x *BlockLocation) Reset() {
 	*x = BlockLocation{}
-	mi := &file_master_proto_msgTypes[7]
+	mi := &file_master_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -577,7 +665,7 @@ func (x *BlockLocation) String() string {
 func (*BlockLocation) ProtoMessage() {}
 
 func (x *BlockLocation) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[7]
+	mi := &file_master_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -590,7 +678,7 @@ func (x *BlockLocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocation.ProtoReflect.Descriptor instead.
 func (*BlockLocation) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{7}
+	return file_master_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BlockLocation) GetIndex() uint32 {
@@ -624,7 +712,7 @@ type LocateReply struct {
 
 func (x *LocateReply) Reset() {
 	*x = LocateReply{}
-	mi := &file_master_proto_msgTypes[8]
+	mi := &file_master_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -636,7 +724,7 @@ func (x *LocateReply) String() string {
 func (*LocateReply) ProtoMessage() {}
 
 func (x *LocateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[8]
+	mi := &file_master_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -649,7 +737,7 @@ func (x *LocateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateReply.ProtoReflect.Descriptor instead.
 func (*LocateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{8}
+	return file_master_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LocateReply) GetEntry() *Entry {
@@ -677,7 +765,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_master_proto_msgTypes[9]
+	mi := &file_master_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -689,7 +777,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[9]
+	mi := &file_master_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -702,7 +790,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{9}
+	return file_master_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UsageRequest) GetPath() []byte {
@@ -744,7 +832,7 @@ type UsageReply struct {
 
 func (x *UsageReply) Reset() {
 	*x = UsageReply{}
-	mi := &file_master_proto_msgTypes[10]
+	mi := &file_master_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -756,7 +844,7 @@ func (x *UsageReply) String() string {
 func (*UsageReply) ProtoMessage() {}
 
 func (x *UsageReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[10]
+	mi := &file_master_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -769,7 +857,7 @@ func (x *UsageReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageReply.ProtoReflect.Descriptor instead.
 func (*UsageReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{10}
+	return file_master_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UsageReply) GetFiles() int64 {
@@ -844,7 +932,7 @@ type FreeRequest struct {
 
 func (x *FreeRequest) Reset() {
 	*x = FreeRequest{}
-	mi := &file_master_proto_msgTypes[11]
+	mi := &file_master_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -856,7 +944,7 @@ func (x *FreeRequest) String() string {
 func (*FreeRequest) ProtoMessage() {}
 
 func (x *FreeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[11]
+	mi := &file_master_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -869,7 +957,7 @@ func (x *FreeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeRequest.ProtoReflect.Descriptor instead.
 func (*FreeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{11}
+	return file_master_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *FreeRequest) GetPath() []byte {
@@ -889,7 +977,7 @@ type FreeReply struct {
 
 func (x *FreeReply) Reset() {
 	*x = FreeReply{}
-	mi := &file_master_proto_msgTypes[12]
+	mi := &file_master_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +989,7 @@ func (x *FreeReply) String() string {
 func (*FreeReply) ProtoMessage() {}
 
 func (x *FreeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[12]
+	mi := &file_master_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +1002,7 @@ func (x *FreeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeReply.ProtoReflect.Descriptor instead.
 func (*FreeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{12}
+	return file_master_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *FreeReply) GetFreedBytes() int64 {
@@ -943,7 +1031,7 @@ type AddUFSRequest struct {
 
 func (x *AddUFSRequest) Reset() {
 	*x = AddUFSRequest{}
-	mi := &file_master_proto_msgTypes[13]
+	mi := &file_master_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -955,7 +1043,7 @@ func (x *AddUFSRequest) String() string {
 func (*AddUFSRequest) ProtoMessage() {}
 
 func (x *AddUFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[13]
+	mi := &file_master_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -968,7 +1056,7 @@ func (x *AddUFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddUFSRequest.ProtoReflect.Descriptor instead.
 func (*AddUFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{13}
+	return file_master_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AddUFSRequest) GetPath() []byte {
@@ -1009,7 +1097,7 @@ type AddUFSReply struct {
 
 func (x *AddUFSReply) Reset() {
 	*x = AddUFSReply{}
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1021,7 +1109,7 @@ func (x *AddUFSReply) String() string {
 func (*AddUFSReply) ProtoMessage() {}
 
 func (x *AddUFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1034,7 +1122,7 @@ func (x *AddUFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddUFSReply.ProtoReflect.Descriptor instead.
 func (*AddUFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{14}
+	return file_master_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AddUFSReply) GetMount() *UFSMount {
@@ -1059,7 +1147,7 @@ type ListUFSRequest struct {
 
 func (x *ListUFSRequest) Reset() {
 	*x = ListUFSRequest{}
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1071,7 +1159,7 @@ func (x *ListUFSRequest) String() string {
 func (*ListUFSRequest) ProtoMessage() {}
 
 func (x *ListUFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1084,7 +1172,7 @@ func (x *ListUFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUFSRequest.ProtoReflect.Descriptor instead.
 func (*ListUFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{15}
+	return file_master_proto_rawDescGZIP(), []int{17}
 }
 
 type ListUFSReply struct {
@@ -1096,7 +1184,7 @@ type ListUFSReply struct {
 
 func (x *ListUFSReply) Reset() {
 	*x = ListUFSReply{}
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1108,7 +1196,7 @@ func (x *ListUFSReply) String() string {
 func (*ListUFSReply) ProtoMessage() {}
 
 func (x *ListUFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1121,7 +1209,7 @@ func (x *ListUFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUFSReply.ProtoReflect.Descriptor instead.
 func (*ListUFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{16}
+	return file_master_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListUFSReply) GetMounts() *Mounts {
@@ -1144,7 +1232,7 @@ type RemoveUFSRequest struct {
 
 func (x *RemoveUFSRequest) Reset() {
 	*x = RemoveUFSRequest{}
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1156,7 +1244,7 @@ func (x *RemoveUFSRequest) String() string {
 func (*RemoveUFSRequest) ProtoMessage() {}
 
 func (x *RemoveUFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1169,7 +1257,7 @@ func (x *RemoveUFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUFSRequest.ProtoReflect.Descriptor instead.
 func (*RemoveUFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{17}
+	return file_master_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RemoveUFSRequest) GetPath() []byte {
@@ -1203,7 +1291,7 @@ type RemoveUFSReply struct {
 
 func (x *RemoveUFSReply) Reset() {
 	*x = RemoveUFSReply{}
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1215,7 +1303,7 @@ func (x *RemoveUFSReply) String() string {
 func (*RemoveUFSReply) ProtoMessage() {}
 
 func (x *RemoveUFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1228,7 +1316,7 @@ func (x *RemoveUFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUFSReply.ProtoReflect.Descriptor instead.
 func (*RemoveUFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{18}
+	return file_master_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RemoveUFSReply) GetFreedFiles() int64 {
@@ -1256,7 +1344,7 @@ type SetUFSRequest struct {
 
 func (x *SetUFSRequest) Reset() {
 	*x = SetUFSRequest{}
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1268,7 +1356,7 @@ func (x *SetUFSRequest) String() string {
 func (*SetUFSRequest) ProtoMessage() {}
 
 func (x *SetUFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1281,7 +1369,7 @@ func (x *SetUFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUFSRequest.ProtoReflect.Descriptor instead.
 func (*SetUFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{19}
+	return file_master_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SetUFSRequest) GetPath() []byte {
@@ -1316,7 +1404,7 @@ type SetUFSReply struct {
 
 func (x *SetUFSReply) Reset() {
 	*x = SetUFSReply{}
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1328,7 +1416,7 @@ func (x *SetUFSReply) String() string {
 func (*SetUFSReply) ProtoMessage() {}
 
 func (x *SetUFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1341,7 +1429,7 @@ func (x *SetUFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUFSReply.ProtoReflect.Descriptor instead.
 func (*SetUFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{20}
+	return file_master_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SetUFSReply) GetMount() *UFSMount {
@@ -1375,7 +1463,7 @@ type CheckUFSRequest struct {
 
 func (x *CheckUFSRequest) Reset() {
 	*x = CheckUFSRequest{}
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1387,7 +1475,7 @@ func (x *CheckUFSRequest) String() string {
 func (*CheckUFSRequest) ProtoMessage() {}
 
 func (x *CheckUFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1400,7 +1488,7 @@ func (x *CheckUFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckUFSRequest.ProtoReflect.Descriptor instead.
 func (*CheckUFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{21}
+	return file_master_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CheckUFSRequest) GetMount() []byte {
@@ -1426,7 +1514,7 @@ type CheckUFSReply struct {
 
 func (x *CheckUFSReply) Reset() {
 	*x = CheckUFSReply{}
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1438,7 +1526,7 @@ func (x *CheckUFSReply) String() string {
 func (*CheckUFSReply) ProtoMessage() {}
 
 func (x *CheckUFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1451,7 +1539,7 @@ func (x *CheckUFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckUFSReply.ProtoReflect.Descriptor instead.
 func (*CheckUFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{22}
+	return file_master_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CheckUFSReply) GetTroubles() []*UFSTrouble {
@@ -1469,7 +1557,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1481,7 +1569,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1494,7 +1582,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{23}
+	return file_master_proto_rawDescGZIP(), []int{25}
 }
 
 type MasterInfo struct {
@@ -1510,7 +1598,7 @@ type MasterInfo struct {
 
 func (x *MasterInfo) Reset() {
 	*x = MasterInfo{}
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1522,7 +1610,7 @@ func (x *MasterInfo) String() string {
 func (*MasterInfo) ProtoMessage() {}
 
 func (x *MasterInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1535,7 +1623,7 @@ func (x *MasterInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterInfo.ProtoReflect.Descriptor instead.
 func (*MasterInfo) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{24}
+	return file_master_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *MasterInfo) GetId() string {
@@ -1600,7 +1688,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1612,7 +1700,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1625,7 +1713,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{25}
+	return file_master_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -1746,7 +1834,7 @@ type BuildCount struct {
 
 func (x *BuildCount) Reset() {
 	*x = BuildCount{}
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1758,7 +1846,7 @@ func (x *BuildCount) String() string {
 func (*BuildCount) ProtoMessage() {}
 
 func (x *BuildCount) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1771,7 +1859,7 @@ func (x *BuildCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildCount.ProtoReflect.Descriptor instead.
 func (*BuildCount) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{26}
+	return file_master_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BuildCount) GetVersion() string {
@@ -1814,7 +1902,7 @@ type UsedFeature struct {
 
 func (x *UsedFeature) Reset() {
 	*x = UsedFeature{}
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1826,7 +1914,7 @@ func (x *UsedFeature) String() string {
 func (*UsedFeature) ProtoMessage() {}
 
 func (x *UsedFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1839,7 +1927,7 @@ func (x *UsedFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsedFeature.ProtoReflect.Descriptor instead.
 func (*UsedFeature) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{27}
+	return file_master_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *UsedFeature) GetName() string {
@@ -1875,7 +1963,7 @@ type MountLeftOut struct {
 
 func (x *MountLeftOut) Reset() {
 	*x = MountLeftOut{}
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1887,7 +1975,7 @@ func (x *MountLeftOut) String() string {
 func (*MountLeftOut) ProtoMessage() {}
 
 func (x *MountLeftOut) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1900,7 +1988,7 @@ func (x *MountLeftOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountLeftOut.ProtoReflect.Descriptor instead.
 func (*MountLeftOut) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{28}
+	return file_master_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *MountLeftOut) GetMount() []byte {
@@ -1932,7 +2020,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1944,7 +2032,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1957,7 +2045,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{29}
+	return file_master_proto_rawDescGZIP(), []int{31}
 }
 
 type Membership struct {
@@ -1974,7 +2062,7 @@ type Membership struct {
 
 func (x *Membership) Reset() {
 	*x = Membership{}
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1986,7 +2074,7 @@ func (x *Membership) String() string {
 func (*Membership) ProtoMessage() {}
 
 func (x *Membership) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1999,7 +2087,7 @@ func (x *Membership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Membership.ProtoReflect.Descriptor instead.
 func (*Membership) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{30}
+	return file_master_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Membership) GetClusterId() string {
@@ -2058,7 +2146,7 @@ type HotBlock struct {
 
 func (x *HotBlock) Reset() {
 	*x = HotBlock{}
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2070,7 +2158,7 @@ func (x *HotBlock) String() string {
 func (*HotBlock) ProtoMessage() {}
 
 func (x *HotBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2083,7 +2171,7 @@ func (x *HotBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotBlock.ProtoReflect.Descriptor instead.
 func (*HotBlock) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{31}
+	return file_master_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *HotBlock) GetFileId() []byte {
@@ -2122,7 +2210,7 @@ type ReportClientRequest struct {
 
 func (x *ReportClientRequest) Reset() {
 	*x = ReportClientRequest{}
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2134,7 +2222,7 @@ func (x *ReportClientRequest) String() string {
 func (*ReportClientRequest) ProtoMessage() {}
 
 func (x *ReportClientRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2147,7 +2235,7 @@ func (x *ReportClientRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportClientRequest.ProtoReflect.Descriptor instead.
 func (*ReportClientRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{32}
+	return file_master_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ReportClientRequest) GetClientId() string {
@@ -2211,7 +2299,7 @@ type MountPlace struct {
 
 func (x *MountPlace) Reset() {
 	*x = MountPlace{}
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2223,7 +2311,7 @@ func (x *MountPlace) String() string {
 func (*MountPlace) ProtoMessage() {}
 
 func (x *MountPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2236,7 +2324,7 @@ func (x *MountPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountPlace.ProtoReflect.Descriptor instead.
 func (*MountPlace) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{33}
+	return file_master_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *MountPlace) GetHost() string {
@@ -2273,7 +2361,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2285,7 +2373,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2298,7 +2386,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{34}
+	return file_master_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Gateway) GetHost() string {
@@ -2337,7 +2425,7 @@ type ReportClientReply struct {
 
 func (x *ReportClientReply) Reset() {
 	*x = ReportClientReply{}
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2349,7 +2437,7 @@ func (x *ReportClientReply) String() string {
 func (*ReportClientReply) ProtoMessage() {}
 
 func (x *ReportClientReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2362,7 +2450,7 @@ func (x *ReportClientReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportClientReply.ProtoReflect.Descriptor instead.
 func (*ReportClientReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{35}
+	return file_master_proto_rawDescGZIP(), []int{37}
 }
 
 type RegisterRequest struct {
@@ -2379,7 +2467,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2391,7 +2479,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2404,7 +2492,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{36}
+	return file_master_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RegisterRequest) GetWorkerId() string {
@@ -2461,7 +2549,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2473,7 +2561,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2486,7 +2574,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{37}
+	return file_master_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RegisterReply) GetClusterId() string {
@@ -2538,7 +2626,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2638,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2563,7 +2651,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{38}
+	return file_master_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *HeartbeatRequest) GetWorkerId() string {
@@ -2669,7 +2757,7 @@ type BlockHeat struct {
 
 func (x *BlockHeat) Reset() {
 	*x = BlockHeat{}
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2681,7 +2769,7 @@ func (x *BlockHeat) String() string {
 func (*BlockHeat) ProtoMessage() {}
 
 func (x *BlockHeat) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2694,7 +2782,7 @@ func (x *BlockHeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockHeat.ProtoReflect.Descriptor instead.
 func (*BlockHeat) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{39}
+	return file_master_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *BlockHeat) GetFileId() []byte {
@@ -2734,7 +2822,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2746,7 +2834,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2759,7 +2847,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{40}
+	return file_master_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *HeartbeatReply) GetRegistered() bool {
@@ -2829,7 +2917,7 @@ type MasterAddress struct {
 
 func (x *MasterAddress) Reset() {
 	*x = MasterAddress{}
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2841,7 +2929,7 @@ func (x *MasterAddress) String() string {
 func (*MasterAddress) ProtoMessage() {}
 
 func (x *MasterAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2854,7 +2942,7 @@ func (x *MasterAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterAddress.ProtoReflect.Descriptor instead.
 func (*MasterAddress) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{41}
+	return file_master_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *MasterAddress) GetId() string {
@@ -2893,7 +2981,7 @@ type ReportBlocksRequest struct {
 
 func (x *ReportBlocksRequest) Reset() {
 	*x = ReportBlocksRequest{}
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2905,7 +2993,7 @@ func (x *ReportBlocksRequest) String() string {
 func (*ReportBlocksRequest) ProtoMessage() {}
 
 func (x *ReportBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2918,7 +3006,7 @@ func (x *ReportBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportBlocksRequest.ProtoReflect.Descriptor instead.
 func (*ReportBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{42}
+	return file_master_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReportBlocksRequest) GetWorkerId() string {
@@ -2986,7 +3074,7 @@ type ReportBlocksReply struct {
 
 func (x *ReportBlocksReply) Reset() {
 	*x = ReportBlocksReply{}
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2998,7 +3086,7 @@ func (x *ReportBlocksReply) String() string {
 func (*ReportBlocksReply) ProtoMessage() {}
 
 func (x *ReportBlocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3011,7 +3099,7 @@ func (x *ReportBlocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportBlocksReply.ProtoReflect.Descriptor instead.
 func (*ReportBlocksReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{43}
+	return file_master_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ReportBlocksReply) GetNeedFull() bool {
@@ -3025,7 +3113,11 @@ var File_master_proto protoreflect.FileDescriptor
 
 const file_master_proto_rawDesc = "" +
 	"\n" +
-	"\fmaster.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\vrules.proto\"\xbf\x01\n" +
+	"\fmaster.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\vrules.proto\"A\n" +
+	"\rExpireRequest\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1c\n" +
+	"\trecursive\x18\x02 \x01(\bR\trecursive\"\r\n" +
+	"\vExpireReply\"\xbf\x01\n" +
 	"\vStatRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1f\n" +
 	"\vwith_ticket\x18\x02 \x01(\bR\n" +
@@ -3280,13 +3372,14 @@ const file_master_proto_rawDesc = "" +
 	"\x06cached\x18\a \x03(\x06R\x06cached\x12\x12\n" +
 	"\x04gone\x18\b \x03(\x06R\x04gone\"0\n" +
 	"\x11ReportBlocksReply\x12\x1b\n" +
-	"\tneed_full\x18\x01 \x01(\bR\bneedFull2\xbf\x02\n" +
+	"\tneed_full\x18\x01 \x01(\bR\bneedFull2\xff\x02\n" +
 	"\x10NamespaceService\x128\n" +
 	"\x04Stat\x12\x18.millrace.v1.StatRequest\x1a\x16.millrace.v1.StatReply\x12:\n" +
 	"\x04List\x12\x18.millrace.v1.ListRequest\x1a\x16.millrace.v1.ListReply0\x01\x12>\n" +
 	"\x06Locate\x12\x1a.millrace.v1.LocateRequest\x1a\x18.millrace.v1.LocateReply\x12;\n" +
 	"\x05Usage\x12\x19.millrace.v1.UsageRequest\x1a\x17.millrace.v1.UsageReply\x128\n" +
-	"\x04Free\x12\x18.millrace.v1.FreeRequest\x1a\x16.millrace.v1.FreeReply2\x98\x02\n" +
+	"\x04Free\x12\x18.millrace.v1.FreeRequest\x1a\x16.millrace.v1.FreeReply\x12>\n" +
+	"\x06Expire\x12\x1a.millrace.v1.ExpireRequest\x1a\x18.millrace.v1.ExpireReply2\x98\x02\n" +
 	"\n" +
 	"UFSService\x12>\n" +
 	"\x06AddUFS\x12\x1a.millrace.v1.AddUFSRequest\x1a\x18.millrace.v1.AddUFSReply\x12A\n" +
@@ -3315,154 +3408,158 @@ func file_master_proto_rawDescGZIP() []byte {
 	return file_master_proto_rawDescData
 }
 
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_master_proto_goTypes = []any{
-	(*StatRequest)(nil),         // 0: millrace.v1.StatRequest
-	(*StatReply)(nil),           // 1: millrace.v1.StatReply
-	(*ListRequest)(nil),         // 2: millrace.v1.ListRequest
-	(*ListPart)(nil),            // 3: millrace.v1.ListPart
-	(*ListReply)(nil),           // 4: millrace.v1.ListReply
-	(*LeftOut)(nil),             // 5: millrace.v1.LeftOut
-	(*LocateRequest)(nil),       // 6: millrace.v1.LocateRequest
-	(*BlockLocation)(nil),       // 7: millrace.v1.BlockLocation
-	(*LocateReply)(nil),         // 8: millrace.v1.LocateReply
-	(*UsageRequest)(nil),        // 9: millrace.v1.UsageRequest
-	(*UsageReply)(nil),          // 10: millrace.v1.UsageReply
-	(*FreeRequest)(nil),         // 11: millrace.v1.FreeRequest
-	(*FreeReply)(nil),           // 12: millrace.v1.FreeReply
-	(*AddUFSRequest)(nil),       // 13: millrace.v1.AddUFSRequest
-	(*AddUFSReply)(nil),         // 14: millrace.v1.AddUFSReply
-	(*ListUFSRequest)(nil),      // 15: millrace.v1.ListUFSRequest
-	(*ListUFSReply)(nil),        // 16: millrace.v1.ListUFSReply
-	(*RemoveUFSRequest)(nil),    // 17: millrace.v1.RemoveUFSRequest
-	(*RemoveUFSReply)(nil),      // 18: millrace.v1.RemoveUFSReply
-	(*SetUFSRequest)(nil),       // 19: millrace.v1.SetUFSRequest
-	(*SetUFSReply)(nil),         // 20: millrace.v1.SetUFSReply
-	(*CheckUFSRequest)(nil),     // 21: millrace.v1.CheckUFSRequest
-	(*CheckUFSReply)(nil),       // 22: millrace.v1.CheckUFSReply
-	(*StatusRequest)(nil),       // 23: millrace.v1.StatusRequest
-	(*MasterInfo)(nil),          // 24: millrace.v1.MasterInfo
-	(*StatusReply)(nil),         // 25: millrace.v1.StatusReply
-	(*BuildCount)(nil),          // 26: millrace.v1.BuildCount
-	(*UsedFeature)(nil),         // 27: millrace.v1.UsedFeature
-	(*MountLeftOut)(nil),        // 28: millrace.v1.MountLeftOut
-	(*WatchRequest)(nil),        // 29: millrace.v1.WatchRequest
-	(*Membership)(nil),          // 30: millrace.v1.Membership
-	(*HotBlock)(nil),            // 31: millrace.v1.HotBlock
-	(*ReportClientRequest)(nil), // 32: millrace.v1.ReportClientRequest
-	(*MountPlace)(nil),          // 33: millrace.v1.MountPlace
-	(*Gateway)(nil),             // 34: millrace.v1.Gateway
-	(*ReportClientReply)(nil),   // 35: millrace.v1.ReportClientReply
-	(*RegisterRequest)(nil),     // 36: millrace.v1.RegisterRequest
-	(*RegisterReply)(nil),       // 37: millrace.v1.RegisterReply
-	(*HeartbeatRequest)(nil),    // 38: millrace.v1.HeartbeatRequest
-	(*BlockHeat)(nil),           // 39: millrace.v1.BlockHeat
-	(*HeartbeatReply)(nil),      // 40: millrace.v1.HeartbeatReply
-	(*MasterAddress)(nil),       // 41: millrace.v1.MasterAddress
-	(*ReportBlocksRequest)(nil), // 42: millrace.v1.ReportBlocksRequest
-	(*ReportBlocksReply)(nil),   // 43: millrace.v1.ReportBlocksReply
-	nil,                         // 44: millrace.v1.AddUFSRequest.OptionsEntry
-	nil,                         // 45: millrace.v1.SetUFSRequest.OptionsEntry
-	nil,                         // 46: millrace.v1.StatusReply.WorkerCountersEntry
-	(*Entry)(nil),               // 47: millrace.v1.Entry
-	(*UFSMount)(nil),            // 48: millrace.v1.UFSMount
-	(*Mounts)(nil),              // 49: millrace.v1.Mounts
-	(*UFSTrouble)(nil),          // 50: millrace.v1.UFSTrouble
-	(*WorkerInfo)(nil),          // 51: millrace.v1.WorkerInfo
-	(*Counters)(nil),            // 52: millrace.v1.Counters
-	(*RuleStatus)(nil),          // 53: millrace.v1.RuleStatus
-	(*MemberSecurity)(nil),      // 54: millrace.v1.MemberSecurity
-	(*Placement)(nil),           // 55: millrace.v1.Placement
-	(*Build)(nil),               // 56: millrace.v1.Build
-	(*WorkerAddresses)(nil),     // 57: millrace.v1.WorkerAddresses
-	(*Rules)(nil),               // 58: millrace.v1.Rules
-	(*Tier)(nil),                // 59: millrace.v1.Tier
+	(*ExpireRequest)(nil),       // 0: millrace.v1.ExpireRequest
+	(*ExpireReply)(nil),         // 1: millrace.v1.ExpireReply
+	(*StatRequest)(nil),         // 2: millrace.v1.StatRequest
+	(*StatReply)(nil),           // 3: millrace.v1.StatReply
+	(*ListRequest)(nil),         // 4: millrace.v1.ListRequest
+	(*ListPart)(nil),            // 5: millrace.v1.ListPart
+	(*ListReply)(nil),           // 6: millrace.v1.ListReply
+	(*LeftOut)(nil),             // 7: millrace.v1.LeftOut
+	(*LocateRequest)(nil),       // 8: millrace.v1.LocateRequest
+	(*BlockLocation)(nil),       // 9: millrace.v1.BlockLocation
+	(*LocateReply)(nil),         // 10: millrace.v1.LocateReply
+	(*UsageRequest)(nil),        // 11: millrace.v1.UsageRequest
+	(*UsageReply)(nil),          // 12: millrace.v1.UsageReply
+	(*FreeRequest)(nil),         // 13: millrace.v1.FreeRequest
+	(*FreeReply)(nil),           // 14: millrace.v1.FreeReply
+	(*AddUFSRequest)(nil),       // 15: millrace.v1.AddUFSRequest
+	(*AddUFSReply)(nil),         // 16: millrace.v1.AddUFSReply
+	(*ListUFSRequest)(nil),      // 17: millrace.v1.ListUFSRequest
+	(*ListUFSReply)(nil),        // 18: millrace.v1.ListUFSReply
+	(*RemoveUFSRequest)(nil),    // 19: millrace.v1.RemoveUFSRequest
+	(*RemoveUFSReply)(nil),      // 20: millrace.v1.RemoveUFSReply
+	(*SetUFSRequest)(nil),       // 21: millrace.v1.SetUFSRequest
+	(*SetUFSReply)(nil),         // 22: millrace.v1.SetUFSReply
+	(*CheckUFSRequest)(nil),     // 23: millrace.v1.CheckUFSRequest
+	(*CheckUFSReply)(nil),       // 24: millrace.v1.CheckUFSReply
+	(*StatusRequest)(nil),       // 25: millrace.v1.StatusRequest
+	(*MasterInfo)(nil),          // 26: millrace.v1.MasterInfo
+	(*StatusReply)(nil),         // 27: millrace.v1.StatusReply
+	(*BuildCount)(nil),          // 28: millrace.v1.BuildCount
+	(*UsedFeature)(nil),         // 29: millrace.v1.UsedFeature
+	(*MountLeftOut)(nil),        // 30: millrace.v1.MountLeftOut
+	(*WatchRequest)(nil),        // 31: millrace.v1.WatchRequest
+	(*Membership)(nil),          // 32: millrace.v1.Membership
+	(*HotBlock)(nil),            // 33: millrace.v1.HotBlock
+	(*ReportClientRequest)(nil), // 34: millrace.v1.ReportClientRequest
+	(*MountPlace)(nil),          // 35: millrace.v1.MountPlace
+	(*Gateway)(nil),             // 36: millrace.v1.Gateway
+	(*ReportClientReply)(nil),   // 37: millrace.v1.ReportClientReply
+	(*RegisterRequest)(nil),     // 38: millrace.v1.RegisterRequest
+	(*RegisterReply)(nil),       // 39: millrace.v1.RegisterReply
+	(*HeartbeatRequest)(nil),    // 40: millrace.v1.HeartbeatRequest
+	(*BlockHeat)(nil),           // 41: millrace.v1.BlockHeat
+	(*HeartbeatReply)(nil),      // 42: millrace.v1.HeartbeatReply
+	(*MasterAddress)(nil),       // 43: millrace.v1.MasterAddress
+	(*ReportBlocksRequest)(nil), // 44: millrace.v1.ReportBlocksRequest
+	(*ReportBlocksReply)(nil),   // 45: millrace.v1.ReportBlocksReply
+	nil,                         // 46: millrace.v1.AddUFSRequest.OptionsEntry
+	nil,                         // 47: millrace.v1.SetUFSRequest.OptionsEntry
+	nil,                         // 48: millrace.v1.StatusReply.WorkerCountersEntry
+	(*Entry)(nil),               // 49: millrace.v1.Entry
+	(*UFSMount)(nil),            // 50: millrace.v1.UFSMount
+	(*Mounts)(nil),              // 51: millrace.v1.Mounts
+	(*UFSTrouble)(nil),          // 52: millrace.v1.UFSTrouble
+	(*WorkerInfo)(nil),          // 53: millrace.v1.WorkerInfo
+	(*Counters)(nil),            // 54: millrace.v1.Counters
+	(*RuleStatus)(nil),          // 55: millrace.v1.RuleStatus
+	(*MemberSecurity)(nil),      // 56: millrace.v1.MemberSecurity
+	(*Placement)(nil),           // 57: millrace.v1.Placement
+	(*Build)(nil),               // 58: millrace.v1.Build
+	(*WorkerAddresses)(nil),     // 59: millrace.v1.WorkerAddresses
+	(*Rules)(nil),               // 60: millrace.v1.Rules
+	(*Tier)(nil),                // 61: millrace.v1.Tier
 }
 var file_master_proto_depIdxs = []int32{
-	47, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
-	3,  // 1: millrace.v1.ListRequest.part:type_name -> millrace.v1.ListPart
-	47, // 2: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
-	5,  // 3: millrace.v1.ListReply.left_out:type_name -> millrace.v1.LeftOut
-	47, // 4: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
-	7,  // 5: millrace.v1.LocateReply.blocks:type_name -> millrace.v1.BlockLocation
-	5,  // 6: millrace.v1.UsageReply.left_out:type_name -> millrace.v1.LeftOut
-	44, // 7: millrace.v1.AddUFSRequest.options:type_name -> millrace.v1.AddUFSRequest.OptionsEntry
-	48, // 8: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
-	49, // 9: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
-	45, // 10: millrace.v1.SetUFSRequest.options:type_name -> millrace.v1.SetUFSRequest.OptionsEntry
-	48, // 11: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
-	50, // 12: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
-	24, // 13: millrace.v1.StatusReply.masters:type_name -> millrace.v1.MasterInfo
-	51, // 14: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
-	49, // 15: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
-	52, // 16: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
-	26, // 17: millrace.v1.StatusReply.builds:type_name -> millrace.v1.BuildCount
-	27, // 18: millrace.v1.StatusReply.features:type_name -> millrace.v1.UsedFeature
-	28, // 19: millrace.v1.StatusReply.left_out:type_name -> millrace.v1.MountLeftOut
-	50, // 20: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	34, // 21: millrace.v1.StatusReply.gateways:type_name -> millrace.v1.Gateway
-	53, // 22: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
-	54, // 23: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
-	46, // 24: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
-	5,  // 25: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
-	55, // 26: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
-	51, // 27: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
-	31, // 28: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
-	52, // 29: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
-	56, // 30: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
-	34, // 31: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
-	33, // 32: millrace.v1.ReportClientRequest.mount:type_name -> millrace.v1.MountPlace
-	57, // 33: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	56, // 34: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
-	55, // 35: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
-	49, // 36: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
-	58, // 37: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
-	57, // 38: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	59, // 39: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
-	52, // 40: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
-	39, // 41: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
-	56, // 42: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
-	50, // 43: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	54, // 44: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
-	49, // 45: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
-	55, // 46: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
-	41, // 47: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
-	58, // 48: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
-	52, // 49: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
-	0,  // 50: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
-	2,  // 51: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
-	6,  // 52: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
-	9,  // 53: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
-	11, // 54: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
-	13, // 55: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
-	15, // 56: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
-	17, // 57: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
-	19, // 58: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
-	23, // 59: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
-	29, // 60: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
-	21, // 61: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
-	32, // 62: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
-	36, // 63: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
-	38, // 64: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
-	42, // 65: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
-	1,  // 66: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
-	4,  // 67: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
-	8,  // 68: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
-	10, // 69: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
-	12, // 70: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
-	14, // 71: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
-	16, // 72: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
-	18, // 73: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
-	20, // 74: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
-	25, // 75: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
-	30, // 76: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
-	22, // 77: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
-	35, // 78: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
-	37, // 79: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
-	40, // 80: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
-	43, // 81: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
-	66, // [66:82] is the sub-list for method output_type
-	50, // [50:66] is the sub-list for method input_type
+	49, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
+	5,  // 1: millrace.v1.ListRequest.part:type_name -> millrace.v1.ListPart
+	49, // 2: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
+	7,  // 3: millrace.v1.ListReply.left_out:type_name -> millrace.v1.LeftOut
+	49, // 4: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
+	9,  // 5: millrace.v1.LocateReply.blocks:type_name -> millrace.v1.BlockLocation
+	7,  // 6: millrace.v1.UsageReply.left_out:type_name -> millrace.v1.LeftOut
+	46, // 7: millrace.v1.AddUFSRequest.options:type_name -> millrace.v1.AddUFSRequest.OptionsEntry
+	50, // 8: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
+	51, // 9: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
+	47, // 10: millrace.v1.SetUFSRequest.options:type_name -> millrace.v1.SetUFSRequest.OptionsEntry
+	50, // 11: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
+	52, // 12: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
+	26, // 13: millrace.v1.StatusReply.masters:type_name -> millrace.v1.MasterInfo
+	53, // 14: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
+	51, // 15: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
+	54, // 16: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
+	28, // 17: millrace.v1.StatusReply.builds:type_name -> millrace.v1.BuildCount
+	29, // 18: millrace.v1.StatusReply.features:type_name -> millrace.v1.UsedFeature
+	30, // 19: millrace.v1.StatusReply.left_out:type_name -> millrace.v1.MountLeftOut
+	52, // 20: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	36, // 21: millrace.v1.StatusReply.gateways:type_name -> millrace.v1.Gateway
+	55, // 22: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
+	56, // 23: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
+	48, // 24: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
+	7,  // 25: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
+	57, // 26: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
+	53, // 27: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
+	33, // 28: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
+	54, // 29: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
+	58, // 30: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
+	36, // 31: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
+	35, // 32: millrace.v1.ReportClientRequest.mount:type_name -> millrace.v1.MountPlace
+	59, // 33: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	58, // 34: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
+	57, // 35: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
+	51, // 36: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
+	60, // 37: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
+	59, // 38: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	61, // 39: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
+	54, // 40: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
+	41, // 41: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
+	58, // 42: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
+	52, // 43: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	56, // 44: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
+	51, // 45: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
+	57, // 46: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
+	43, // 47: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
+	60, // 48: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
+	54, // 49: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
+	2,  // 50: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
+	4,  // 51: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
+	8,  // 52: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
+	11, // 53: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
+	13, // 54: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
+	0,  // 55: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
+	15, // 56: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
+	17, // 57: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
+	19, // 58: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
+	21, // 59: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
+	25, // 60: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
+	31, // 61: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
+	23, // 62: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
+	34, // 63: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
+	38, // 64: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
+	40, // 65: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
+	44, // 66: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
+	3,  // 67: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
+	6,  // 68: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
+	10, // 69: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
+	12, // 70: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
+	14, // 71: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
+	1,  // 72: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
+	16, // 73: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
+	18, // 74: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
+	20, // 75: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
+	22, // 76: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
+	27, // 77: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
+	32, // 78: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
+	24, // 79: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
+	37, // 80: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
+	39, // 81: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
+	42, // 82: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
+	45, // 83: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
+	67, // [67:84] is the sub-list for method output_type
+	50, // [50:67] is the sub-list for method input_type
 	50, // [50:50] is the sub-list for extension type_name
 	50, // [50:50] is the sub-list for extension extendee
 	0,  // [0:50] is the sub-list for field type_name
@@ -3482,7 +3579,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   47,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

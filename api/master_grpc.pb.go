@@ -24,6 +24,7 @@ const (
 	NamespaceService_Locate_FullMethodName = "/millrace.v1.NamespaceService/Locate"
 	NamespaceService_Usage_FullMethodName  = "/millrace.v1.NamespaceService/Usage"
 	NamespaceService_Free_FullMethodName   = "/millrace.v1.NamespaceService/Free"
+	NamespaceService_Expire_FullMethodName = "/millrace.v1.NamespaceService/Expire"
 )
 
 // NamespaceServiceClient is the client API for NamespaceService service.
@@ -41,6 +42,9 @@ type NamespaceServiceClient interface {
 	Usage(ctx context.Context, in *UsageRequest, opts ...grpc.CallOption) (*UsageReply, error)
 	// Free drops the cached pages at and below a path from every live worker.
 	Free(ctx context.Context, in *FreeRequest, opts ...grpc.CallOption) (*FreeReply, error)
+	// Expire ends the lifetime of the leader's cached metadata of a path. It asks no
+	// under-store, and posts no invalidation.
+	Expire(ctx context.Context, in *ExpireRequest, opts ...grpc.CallOption) (*ExpireReply, error)
 }
 
 type namespaceServiceClient struct {
@@ -110,6 +114,16 @@ func (c *namespaceServiceClient) Free(ctx context.Context, in *FreeRequest, opts
 	return out, nil
 }
 
+func (c *namespaceServiceClient) Expire(ctx context.Context, in *ExpireRequest, opts ...grpc.CallOption) (*ExpireReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ExpireReply)
+	err := c.cc.Invoke(ctx, NamespaceService_Expire_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // NamespaceServiceServer is the server API for NamespaceService service.
 // All implementations must embed UnimplementedNamespaceServiceServer
 // for forward compatibility.
@@ -125,6 +139,9 @@ type NamespaceServiceServer interface {
 	Usage(context.Context, *UsageRequest) (*UsageReply, error)
 	// Free drops the cached pages at and below a path from every live worker.
 	Free(context.Context, *FreeRequest) (*FreeReply, error)
+	// Expire ends the lifetime of the leader's cached metadata of a path. It asks no
+	// under-store, and posts no invalidation.
+	Expire(context.Context, *ExpireRequest) (*ExpireReply, error)
 	mustEmbedUnimplementedNamespaceServiceServer()
 }
 
@@ -149,6 +166,9 @@ func (UnimplementedNamespaceServiceServer) Usage(context.Context, *UsageRequest)
 }
 func (UnimplementedNamespaceServiceServer) Free(context.Context, *FreeRequest) (*FreeReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Free not implemented")
+}
+func (UnimplementedNamespaceServiceServer) Expire(context.Context, *ExpireRequest) (*ExpireReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Expire not implemented")
 }
 func (UnimplementedNamespaceServiceServer) mustEmbedUnimplementedNamespaceServiceServer() {}
 func (UnimplementedNamespaceServiceServer) testEmbeddedByValue()                          {}
@@ -254,6 +274,24 @@ func _NamespaceService_Free_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _NamespaceService_Expire_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ExpireRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NamespaceServiceServer).Expire(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NamespaceService_Expire_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NamespaceServiceServer).Expire(ctx, req.(*ExpireRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // NamespaceService_ServiceDesc is the grpc.ServiceDesc for NamespaceService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -276,6 +314,10 @@ var NamespaceService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Free",
 			Handler:    _NamespaceService_Free_Handler,
+		},
+		{
+			MethodName: "Expire",
+			Handler:    _NamespaceService_Expire_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -65,6 +65,28 @@ func (c *Client) Sync(ctx context.Context, p string) (Synced, error) {
 	return syncedOf(p, reply), nil
 }
 
+// ExpireOptions say what Expire covers.
+type ExpireOptions struct {
+	// Recursive covers all that is below the path, not only its own entry and listing.
+	Recursive bool
+}
+
+// Expire makes this client's next lookup or listing of a path ask the under-store. Unlike Sync
+// it lists nothing, leaves other clients alone, and needs only the right to read. It is
+// ErrUnsupported while an earlier release leads the masters.
+func (c *Client) Expire(ctx context.Context, p string, o ExpireOptions) error {
+	p, err := clean("expire", p)
+	if err != nil {
+		return err
+	}
+	// The whole tree, since the next listing does not name the files that are gone.
+	defer c.entries.invalidateTrees(p)
+	return c.masters.Call(ctx, "expire", p, func(ctx context.Context, cc *grpc.ClientConn) error {
+		_, err := api.NewNamespaceServiceClient(cc).Expire(ctx, &api.ExpireRequest{Path: []byte(p), Recursive: o.Recursive})
+		return leader.ExplainUnknown(ctx, cc, err)
+	})
+}
+
 func syncedOf(p string, r *api.SyncReply) Synced {
 	s := Synced{
 		Path: p, Files: r.GetFiles(), Uncompared: r.GetUncompared(), SinceSync: r.GetSinceSync(),

@@ -34,6 +34,25 @@ type invalidated struct {
 	writing sync.Mutex
 	written changes.Record
 	touched changes.Record // the directories that writes changed, with the stamps of written
+	expired changes.Record // what Expire was called for, with the stamps of written
+}
+
+// Expire makes the next lookup or listing of p ask the under-store; with recursive, also those
+// below p. Clients are not told, so listings are still compared with the expired answers.
+func (n *Namespace) Expire(p string, recursive bool) error {
+	if err := CheckPath(p); err != nil {
+		return err
+	}
+	paths, trees := []string{p}, []string(nil)
+	if recursive {
+		paths, trees = nil, paths
+	}
+	d := &n.cache.invalidated
+	d.writing.Lock()
+	defer d.writing.Unlock()
+	d.written.Add(d.written.Last()+1, nil, nil)
+	d.expired.Add(d.written.Last(), paths, trees)
+	return nil
 }
 
 // catchUp takes in the invalidations of a state, and returns it. Every state passes through
@@ -52,25 +71,36 @@ func (d *invalidated) catchUp(st *fsm.State) *fsm.State {
 	return st
 }
 
-// within reports whether an invalidation or a write of rel, or anything below it, followed o.
-func (d *invalidated) within(o origin, rel string) bool {
-	return o.index < d.record.Last() && d.record.Within(Absolute(o.root, rel), o.index) ||
-		o.wrote < d.written.Last() && d.written.Within(Absolute(o.root, rel), o.wrote)
-}
+// within reports whether rel, or anything below it, was invalidated, written or expired after o.
+func (d *invalidated) within(o origin, rel string) bool { return d.outdates(o, rel, 0) }
 
 // retimed reports whether a write that gave the directory rel a new time followed o.
 func (d *invalidated) retimed(o origin, rel string) bool {
 	return o.wrote < d.touched.Last() && d.touched.At(Absolute(o.root, rel), o.wrote)
 }
 
-// outdates reports whether a change overtook the answer that rel is of a type, which
-// is 0 for nothing. A directory stays one while its files come and go.
+// outdates reports whether the answer that rel is of a type, which is 0 for nothing, must
+// no longer be given.
 func (d *invalidated) outdates(o origin, rel string, is ufs.Type) bool {
-	if is != ufs.Dir {
-		return d.within(o, rel)
+	return d.announced(o, rel, is) || overtakes(&d.expired, o.wrote, o.root, rel, is)
+}
+
+// announced is outdates for the changes that clients are told of too.
+func (d *invalidated) announced(o origin, rel string, is ufs.Type) bool {
+	return overtakes(&d.record, o.index, o.root, rel, is) || overtakes(&d.written, o.wrote, o.root, rel, is)
+}
+
+// overtakes reports whether r has a change of rel after a stamp. A directory stays one while
+// its files come and go.
+func overtakes(r *changes.Record, stamp uint64, root, rel string, is ufs.Type) bool {
+	switch {
+	case stamp >= r.Last():
+		return false
+	case is == ufs.Dir:
+		return r.At(Absolute(root, rel), stamp)
+	default:
+		return r.Within(Absolute(root, rel), stamp)
 	}
-	return o.index < d.record.Last() && d.record.At(Absolute(o.root, rel), o.index) ||
-		o.wrote < d.written.Last() && d.written.At(Absolute(o.root, rel), o.wrote)
 }
 
 // emptiedTimeout bounds the lookups of one call of Emptied.

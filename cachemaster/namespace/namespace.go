@@ -335,7 +335,8 @@ func (n *Namespace) ask(ctx context.Context, index uint64, m fsm.Mount, rel stri
 
 func (n *Namespace) lookupKey(index uint64, m fsm.Mount, rel string) lookupKey {
 	p, d := Absolute(string(m.Path), rel), &n.cache.invalidated
-	return lookupKey{statKey{mount: m.ID, changed: m.Changed, path: rel}, min(d.record.LastWithin(p), index), d.written.LastWithin(p)}
+	wrote := max(d.written.LastWithin(p), d.expired.LastWithin(p))
+	return lookupKey{statKey{mount: m.ID, changed: m.Changed, path: rel}, min(d.record.LastWithin(p), index), wrote}
 }
 
 // distrustListing has the listing that is under way of a path's directory not kept: it

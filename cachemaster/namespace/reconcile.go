@@ -216,7 +216,7 @@ func (r *reconciler) peek(p string, list bool) *metaEntry {
 }
 
 func (r *reconciler) dropLookup(p string) {
-	if e := r.peek(p, false); e != nil && !r.c.invalidated.outdates(e.origin, p, e.info.Type) {
+	if e := r.peek(p, false); e != nil && !r.c.invalidated.announced(e.origin, p, e.info.Type) {
 		r.c.lru.Remove(metaKey{versionOf(r.mount), p, false})
 		r.wrong = append(r.wrong, Absolute(string(r.mount.Path), p))
 	}
@@ -228,7 +228,7 @@ func (r *reconciler) withdraw(e *metaEntry, p string, child *ufs.Info) {
 	if child != nil {
 		is = child.Type
 	}
-	if _, done := e.contradicted[p]; done || r.c.invalidated.outdates(e.origin, p, is) {
+	if _, done := e.contradicted[p]; done || r.c.invalidated.announced(e.origin, p, is) {
 		return
 	}
 	if e.contradicted == nil {

@@ -156,3 +156,29 @@ func TestListingsInvalidateWhatDiffers(t *testing.T) {
 	look(t, n, paths[1][3], paths[1][5])
 	wantAsked(t, "the other names of the directory", s, 0, 0)
 }
+
+// Clients are not told of an Expire, so the next listing must still tell them what differs.
+func TestExpiredAnswersAreStillCompared(t *testing.T) {
+	t.Parallel()
+	for _, recursive := range []bool{false, true} {
+		s, paths := folders(2, 3)
+		n := bareNamespace(t, DefaultConfig(), s, fsm.FreshNever)
+		var told []string
+		n.OnChange(func(changed []string) { told = append(told, changed...) })
+		list(t, n, "/d000")
+		list(t, n, "/d001")
+		s.Set(paths[1][2][1:], "another version")
+		s.Requests()
+		if err := n.Expire("/d001", recursive); err != nil {
+			t.Fatal(err)
+		}
+		list(t, n, "/d000")
+		wantAsked(t, "Expire, and another directory", s, 0, 0)
+		list(t, n, "/d001")
+		list(t, n, "/d001")
+		wantAsked(t, "the expired directory", s, 0, 1)
+		if got := fmt.Sprint(told); got != "["+paths[1][2]+"]" {
+			t.Errorf("recursive %v: invalidated %s", recursive, got)
+		}
+	}
+}

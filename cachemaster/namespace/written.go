@@ -154,7 +154,7 @@ func (c *metaCache) wasDir(mount mountVersion, p string) bool {
 	defer c.mu.Unlock()
 	says := func(k metaKey, isDir func(*metaEntry) bool) bool {
 		e, ok := c.lru.Peek(k)
-		return ok && isDir(e) && !c.invalidated.outdates(e.origin, p, ufs.Dir)
+		return ok && isDir(e) && !c.invalidated.announced(e.origin, p, ufs.Dir)
 	}
 	parent, _ := splitPath(p)
 	return says(metaKey{mount, p, false}, func(e *metaEntry) bool { return e.found && e.info.Type == ufs.Dir }) ||

@@ -31,7 +31,7 @@ import (
 type boundClient struct {
 	*fakeClient
 
-	effects atomic.Int64 // loads, cancels and prefetched files
+	effects atomic.Int64 // loads, cancels, expired paths and prefetched files
 }
 
 func newBoundClient(t *testing.T) *boundClient {
@@ -58,6 +58,14 @@ func (f *boundClient) ListUFS(context.Context) ([]client.UFSMount, error) {
 }
 
 func (f *boundClient) PrepareDescriptors([]*client.Entry) { f.effects.Add(1) }
+
+func (f *boundClient) Expire(_ context.Context, p string, _ client.ExpireOptions) error {
+	if p == "/" { // as the masters answer the gateway
+		return errs.Permission
+	}
+	f.effects.Add(1)
+	return nil
+}
 
 func (f *boundClient) SubmitLoad(_ context.Context, paths []string) (string, error) {
 	f.effects.Add(1)
@@ -159,6 +167,7 @@ func TestEveryOpByEveryCaller(t *testing.T) {
 		"stat": files(",", ""), "open": files(`,"files":[{`, "}]"), "prefetch": files(`,"files":[{`, "}]"), "read": files(`,"items":[{`, "}]"),
 		"list":     {{`,"path":"@"`, access.Read, false}, {`,"path":"/"`, 0, true}, {`,"path":"/","recursive":true`, 0, true}},
 		"metadata": {{`,"path":"@/f"`, access.Read, false}, {`,"path":"/a/..@/f"`, access.Read, false}},
+		"expire":   {{`,"path":"@"`, access.Read, false}, {`,"path":"/a/..@/f"`, access.Read, false}},
 		"load":     {{`,"paths":["@"]`, access.Load, false}},
 		"job":      {{`,"id":"@"`, access.Load, false}, {`,"id":"@","wait":10000`, access.Load, false}},
 		"cancel":   {{`,"id":"@"`, access.Load, false}},
@@ -208,7 +217,7 @@ func TestEveryOpByEveryCaller(t *testing.T) {
 						changes := op == "load" || op == "cancel"
 						switch {
 						case refused && (data || did || op != "prefetch" && !strings.Contains(text, `"kind":"permission"`)),
-							!refused && (strings.Contains(text, `"kind"`) || did != (changes || op == "prefetch")),
+							!refused && (strings.Contains(text, `"kind"`) || did != (changes || op == "prefetch" || op == "expire")),
 							u.shows && strings.Contains(text, `"/`+d) != reads:
 							t.Errorf("%s: %s (data %v, effects %v); to be refused: %v", q, text, data, did, refused)
 						case (len(lines) == 1) != (refused || changes),
@@ -219,6 +228,14 @@ func TestEveryOpByEveryCaller(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestExpireAboveTheGrants(t *testing.T) {
+	f := newBoundClient(t)
+	g, _ := serveSecured(t, f, security.Required, meAs("ann"))
+	if text, _ := say(t, g.dial(t), `{"op":"expire","path":"/","recursive":true}`); text != "{}" || f.effects.Load() != 1 {
+		t.Errorf("answered %s after expiring %d paths, want the one grant", text, f.effects.Load())
 	}
 }
 

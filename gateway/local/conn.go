@@ -143,7 +143,8 @@ func (c *conn) do(ctx context.Context, q *request) bool {
 		c.begin()
 		err := t.run()
 		t.end()
-		if errors.Is(err, errDisconnected) || !c.skipBody() {
+		// A shutdown is not the request's error: a client repeats a read that gets no answer.
+		if errors.Is(err, errDisconnected) || ctx.Err() != nil || !c.skipBody() {
 			c.discard()
 			return false
 		}

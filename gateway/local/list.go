@@ -37,10 +37,15 @@ func (t *task) list() error {
 	}
 	limit := int(t.q.limit)
 	b := t.c.a.json
-	b = append(b, `{"entries":[`...)
+	b = append(b, '{')
+	markers := t.q.markers && t.q.recursive
+	if markers {
+		b = append(b, `"markers":true,`...)
+	}
+	b = append(b, `"entries":[`...)
 	n, next := 0, ""
 	for e, err := range t.who.List(t.wait(), t.c.s.deps.Client, p, client.ListOptions{
-		Recursive: t.q.recursive, WithTickets: t.q.tickets, WithCached: t.q.cached,
+		Recursive: t.q.recursive, WithTickets: t.q.tickets, WithCached: t.q.cached, Markers: markers,
 		Ordered: true, Prefix: string(t.q.prefix), After: string(t.q.after), Limit: limit + 1,
 	}) {
 		if err != nil {

@@ -11,6 +11,7 @@ type metrics struct {
 	bytes       prometheus.Counter
 	written     prometheus.Counter
 	descriptors prometheus.Counter
+	openWrites  prometheus.Gauge
 	unregister  func()
 }
 
@@ -27,7 +28,10 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 		bytes:       counter("bytes_total", "Bytes of files that were answered at the local socket, without those that programs read by descriptors."),
 		written:     counter("written_bytes_total", "Bytes of files that programs wrote at the local socket."),
 		descriptors: counter("descriptors_total", "Descriptors of cached files that were passed at the local socket."),
-		unregister:  func() {},
+		openWrites: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: prefix + "open_writes", Help: "Files that programs have open for writing at the local socket.",
+		}),
+		unregister: func() {},
 	}
 	if reg == nil {
 		return m, nil
@@ -45,7 +49,7 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 			reg.Unregister(c)
 		}
 	}
-	for _, c := range []prometheus.Collector{m.requests, m.items, m.bytes, m.written, m.descriptors, connections} {
+	for _, c := range []prometheus.Collector{m.requests, m.items, m.bytes, m.written, m.descriptors, m.openWrites, connections} {
 		if err := reg.Register(c); err != nil {
 			m.unregister()
 			return nil, err

@@ -52,6 +52,7 @@ type request struct {
 	limit     int64
 	tickets   bool
 	cached    bool
+	markers   bool
 	files     []file
 	items     []item
 	paths     []name
@@ -100,6 +101,8 @@ func (r *request) field(s *scanner, key []byte) (err error) {
 		r.tickets, err = s.boolean()
 	case "cached":
 		r.cached, err = s.boolean()
+	case "markers":
+		r.markers, err = s.boolean()
 	case "prefix":
 		r.prefix, err = s.name()
 	case "after":

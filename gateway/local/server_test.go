@@ -96,3 +96,22 @@ func TestRefusedProgramTakesNothing(t *testing.T) {
 		}
 	})
 }
+
+// A read that a shutdown cuts off gets no answer, so that its client repeats it.
+func TestShutdownIsNoErrorOfARequest(t *testing.T) {
+	for range 50 { // the answer would race with the close of the connection
+		f := newFakeClient()
+		f.add(t, "/f", "1", []byte("x"), "")
+		f.hang = true
+		g := serve(t, f)
+		c := g.dial(t)
+		if err := c.Send([]byte(`{"op":"read","items":[{"path":"/f"}]}`)); err != nil {
+			t.Fatal(err)
+		}
+		<-f.hanged
+		g.stop()
+		if a, err := c.Receive(); err == nil {
+			t.Fatalf("answered %s", a.JSON)
+		}
+	}
+}

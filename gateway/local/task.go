@@ -48,6 +48,7 @@ func operations() map[string]operation {
 		"stat":         {do: (*task).stat},
 		"metadata":     {do: (*task).metadata},
 		"list":         {do: (*task).list},
+		"expire":       {do: (*task).expire},
 		"open":         {do: (*task).open},
 		"read":         {do: (*task).read},
 		"prefetch":     {do: (*task).prefetch},

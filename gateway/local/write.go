@@ -67,6 +67,7 @@ func (t *task) create() error {
 		return err
 	}
 	t.c.draft = &draft{w, p}
+	t.c.s.count.openWrites.Inc()
 	t.c.a.json = fmt.Appendf(t.c.a.json, `{"size":%d}`, w.Size())
 	return nil
 }
@@ -139,6 +140,7 @@ func (c *conn) dropDraft() {
 	if c.draft != nil {
 		c.draft.Abort()
 		c.draft = nil
+		c.s.count.openWrites.Dec()
 	}
 }
 

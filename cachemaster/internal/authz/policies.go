@@ -59,6 +59,7 @@ func policies() map[string]policy {
 		api.NamespaceService_List_FullMethodName:   {needs: seesPath},
 		api.NamespaceService_Locate_FullMethodName: {needs: seesPath},
 		api.NamespaceService_Usage_FullMethodName:  reading,
+		api.NamespaceService_Expire_FullMethodName: reading,
 		api.NamespaceService_Free_FullMethodName:   loading,
 
 		api.WriteService_Committed_FullMethodName:   workers,

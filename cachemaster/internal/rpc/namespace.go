@@ -236,6 +236,14 @@ func (s *namespaceService) Locate(ctx context.Context, r *api.LocateRequest) (*a
 	return reply, ctx.Err()
 }
 
+// Expire implements api.NamespaceServiceServer.
+func (s *namespaceService) Expire(ctx context.Context, r *api.ExpireRequest) (*api.ExpireReply, error) {
+	if err := s.Raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	return &api.ExpireReply{}, s.Namespace.Expire(string(r.GetPath()), r.GetRecursive())
+}
+
 // Free implements api.NamespaceServiceServer. It fails if a worker that may
 // be alive fails, since that may still have pages; what the others dropped
 // stays dropped.
