@@ -38,9 +38,12 @@ define no-python
 	@case ",$$MILLRACE_REQUIRE," in *,all,* | *,python,*) exit 1 ;; esac
 endef
 
+# What ruff checks, from sdk/python.
+PYTHON_SOURCES := . ../../bench/python ../../test/python
+
 # The package as pip installs it, with its entry points, for those who have bin/python in
-# PYTHONPATH.
-install-python = $(TOOLS)/python/bin/python -m pip install -q --no-deps --no-build-isolation --upgrade --target bin/python ./sdk/python
+# PYTHONPATH. It has no program: MILLRACE_BINARY names that.
+install-python = MILLRACE_WHEEL_PROGRAM= $(TOOLS)/python/bin/python -m pip install -q --no-deps --no-build-isolation --upgrade --target bin/python ./sdk/python
 
 # What is for PyTorch is tested by an interpreter that has it, such as that of Debian's
 # packages python3-torch, python3-pytest and python3-fsspec.
@@ -79,12 +82,16 @@ proto: $(TOOLS)/buf $(TOOLS)/protoc-gen-go ## generate the Go code of api/*.prot
 	cd api && $(TOOLS)/buf format -w && PATH="$(TOOLS):$$PATH" $(TOOLS)/buf generate
 	cd csi/registration && PATH="$(TOOLS):$$PATH" $(TOOLS)/buf generate --template ../../api/buf.gen.yaml
 
+# What wheels and packages are built for.
+ARCHS ?= amd64 arm64
+GO_ARCHS = $(subst x86_64,amd64,$(subst aarch64,arm64,$(ARCHS)))
+
 # Static programs need no more of a system than its kernel, so that the oldest tag will
 # do. The wheels' version is that of sdk/python/pyproject.toml.
 .PHONY: wheel
-wheel: $(PYTHON_ENV) ## the Python package with the program, for x86_64 and aarch64, into bin/wheels
+wheel: $(PYTHON_ENV) ## the Python package with the program, for x86_64 and aarch64, into bin/wheels (ARCHS=x86_64: for one)
 ifdef HAVE_PYTHON
-	for platform in amd64:x86_64 arm64:aarch64; do \
+	for platform in $(subst amd64,amd64:x86_64,$(subst arm64,arm64:aarch64,$(GO_ARCHS))); do \
 		program=bin/wheels/$${platform#*:}/millrace; \
 		GOOS=linux GOARCH=$${platform%:*} $(call program,$$program); \
 		MILLRACE_WHEEL_PROGRAM=$(CURDIR)/$$program MILLRACE_WHEEL_PLATFORM=manylinux2014_$${platform#*:} \
@@ -98,12 +105,11 @@ endif
 # Package managers need versions that grow, which the names of commits do not.
 PACKAGE_VERSION ?= 0.1.0~git$(shell TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=%cd.%h)
 CA_BUNDLE ?= $(firstword $(wildcard /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt))
-ARCHS ?= amd64 arm64
 
 .PHONY: package
 package: build $(TOOLS)/nfpm ## .deb, .rpm and static programs with checksums, for x86_64 and aarch64, into bin/packages
 	rm -rf bin/packages
-	for arch in $(ARCHS); do \
+	for arch in $(GO_ARCHS); do \
 		GOOS=linux GOARCH=$$arch $(call program,bin/packages/millrace-linux-$$arch); \
 		PATH="$(TOOLS):$$PATH" etc/package/build.sh bin/packages/millrace-linux-$$arch $$arch '$(PACKAGE_VERSION)' bin/packages; \
 	done
@@ -178,7 +184,7 @@ lint-proto: $(TOOLS)/buf $(TOOLS)/protoc-gen-go
 .PHONY: lint-python
 lint-python: $(PYTHON_ENV)
 ifdef HAVE_PYTHON
-	cd sdk/python && $(TOOLS)/python/bin/python -m ruff check . ../../bench/python && $(TOOLS)/python/bin/python -m ruff format --check . ../../bench/python
+	cd sdk/python && $(TOOLS)/python/bin/python -m ruff check $(PYTHON_SOURCES) && $(TOOLS)/python/bin/python -m ruff format --check $(PYTHON_SOURCES)
 	cd sdk/python && $(TOOLS)/python/bin/python -m mypy
 else
 	$(no-python)
@@ -197,7 +203,7 @@ fmt: $(TOOLS)/golangci-lint $(TOOLS)/buf $(PYTHON_ENV) $(NODE_TOOLS) ## format G
 	$(if $(HAVE_NODE),cd $(CONSOLE) && npm run --silent fmt)
 	$(TOOLS)/golangci-lint fmt
 	cd api && $(TOOLS)/buf format -w
-	$(if $(HAVE_PYTHON),cd sdk/python && $(TOOLS)/python/bin/python -m ruff check -q --fix . ../../bench/python; $(TOOLS)/python/bin/python -m ruff format . ../../bench/python)
+	$(if $(HAVE_PYTHON),cd sdk/python && $(TOOLS)/python/bin/python -m ruff check -q --fix $(PYTHON_SOURCES); $(TOOLS)/python/bin/python -m ruff format $(PYTHON_SOURCES))
 
 ##@ See
 

@@ -224,15 +224,7 @@ func (s *securedSite) refusesBySocket(t *testing.T, hidden *client.Entry) {
 }
 
 func (s *securedSite) refusesByPython(t *testing.T) {
-	python := os.Getenv("MILLRACE_PYTHON")
-	if python == "" {
-		const why = "MILLRACE_PYTHON names no Python with fsspec and boto3"
-		if strings.Contains(os.Getenv(testenv.RequireEnv), "all") {
-			t.Fatal("REQUIRED BUT MISSING: " + why)
-		}
-		t.Skip("SKIPPED, NOT TESTED: " + why)
-	}
-	cmd := exec.CommandContext(t.Context(), python, "-B", "testdata/refused.py", s.socket, "https://"+s.address)
+	cmd := exec.CommandContext(t.Context(), testenv.Python(t), "-B", "testdata/refused.py", s.socket, "https://"+s.address)
 	cmd.Env = []string{
 		"PYTHONPATH=../../sdk/python/src", "HOME=" + t.TempDir(), "AWS_EC2_METADATA_DISABLED=true", "AWS_CA_BUNDLE=" + s.dir + "/security/ca.crt",
 		"AWS_ACCESS_KEY_ID=" + s.keys["ann"].ID, "AWS_SECRET_ACCESS_KEY=" + s.keys["ann"].Secret,

@@ -19,25 +19,6 @@ import (
 	"millrace/internal/testenv"
 )
 
-// pythonEnv is the environment variable that names the interpreter, whose packages
-// must include boto3, awscli and pyarrow.
-const pythonEnv = "MILLRACE_PYTHON"
-
-// python returns the interpreter, or skips the test.
-func python(t *testing.T) string {
-	t.Helper()
-	p := os.Getenv(pythonEnv)
-	if p != "" {
-		return p
-	}
-	const why = pythonEnv + " names no Python with boto3, awscli and pyarrow"
-	if strings.Contains(os.Getenv(testenv.RequireEnv), "all") {
-		t.Fatal("REQUIRED BUT MISSING: " + why)
-	}
-	t.Skip("SKIPPED, NOT TESTED: " + why)
-	return ""
-}
-
 // objects writes what is in the bucket into a file, for the scripts.
 func (w *world) objects(t *testing.T) string {
 	t.Helper()
@@ -80,7 +61,7 @@ func clientEnv(w *world, home, objects string) []string {
 
 // TestPrograms runs programs that know nothing of Millrace.
 func TestPrograms(t *testing.T) {
-	interpreter := python(t)
+	interpreter := testenv.Python(t)
 	w := newWorld(t, func(b *testenv.Bucket) { fillCompared(b, t) })
 	home := t.TempDir()
 	env := clientEnv(w, home, w.objects(t))

@@ -31,7 +31,7 @@ func forServers(t *testing.T, test func(*testing.T, *world)) {
 			if name == "versitygw" {
 				testmode.Long(t)
 			}
-			python(t)
+			testenv.Python(t)
 			w, _ := newWritableWorldOn(t, start(t))
 			test(t, w)
 		})

@@ -59,7 +59,7 @@ func keysFile(t *testing.T) string {
 
 // TestWritingPrograms has boto3, the aws command and pyarrow write, and looks into the under-stores.
 func TestWritingPrograms(t *testing.T) {
-	python(t)
+	testenv.Python(t)
 	w, directory := newWritableWorld(t)
 	// Only over TLS does boto3 send chunks with a trailing checksum.
 	target, err := url.Parse(w.gateway)
@@ -76,7 +76,7 @@ func (w *world) pytest(t *testing.T, file string, env ...string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*patience)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, python(t), "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp", t.TempDir(), "testdata/"+file)
+	cmd := exec.CommandContext(ctx, testenv.Python(t), "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp", t.TempDir(), "testdata/"+file)
 	cmd.Env = append(clientEnv(w, t.TempDir(), ""), env...)
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)

@@ -119,3 +119,48 @@ def test_writing_is_refused(fs: Any) -> None:
         with pytest.raises(OSError, match="write=through") as raised:
             write("/fs/new")
         assert raised.value.errno == errno.EROFS
+
+
+@pytest.mark.parametrize(
+    "look_again",
+    [
+        lambda fs, top: fs.invalidate_cache(),
+        lambda fs, top: fs.invalidate_cache(top),
+        lambda fs, top: fs.ls(f"{top}/d", refresh=True),
+        lambda fs, top: fs.glob(f"{top}/*/*", refresh=True),
+        lambda fs, top: [fs.exists(f"{top}/d/{n}", refresh=True) for n in ("new", "gone", "other")],
+    ],
+)
+def test_looking_again(fs: Any, cluster: Cluster, look_again: Any) -> None:
+    s3, key = cluster.out_s3.client(), f"again-{random.getrandbits(64)}"
+    top = f"/out-s3/{key}"
+    for name in ("gone", "other"):
+        s3.put_object(Bucket="out", Key=f"{key}/d/{name}", Body=b"old")
+    assert len(fs.ls(f"{top}/d")) == 2 and not fs.exists(f"{top}/d/new")
+    assert fs.cat_file(f"{top}/d/gone") == fs.cat_file(f"{top}/d/other") == b"old"
+    s3.delete_object(Bucket="out", Key=f"{key}/d/gone")
+    for name in ("new", "other"):
+        s3.put_object(Bucket="out", Key=f"{key}/d/{name}", Body=b"new")
+    look_again(fs, top)
+    assert not fs.exists(f"{top}/d/gone")
+    assert fs.cat_file(f"{top}/d/new") == fs.cat_file(f"{top}/d/other") == b"new"
+    assert fs.ls(f"{top}/d", detail=False) == [f"{top}/d/new", f"{top}/d/other"]
+
+
+def test_a_deep_pattern_lists_once(fs: Any, cluster: Cluster) -> None:
+    s3, log = cluster.out_s3.client(), cluster.out_s3.access_log
+    keys = [f"deep/day={i:02}/h/part.parquet" for i in range(30)]
+    for key in [*keys, "deep/empty/inner/", "deep/day=00.txt"]:
+        s3.put_object(Bucket="out", Key=key, Body=b"")
+    fs.invalidate_cache("/out-s3/deep")
+    assert fs.glob("/out-s3/deep/**/*.parquet") == [f"/out-s3/{key}" for key in keys]
+    assert 1 <= log.read_text().count("prefix=deep") <= 3
+    assert "/out-s3/deep/empty/inner" in fs.glob("/out-s3/deep/**")
+    (cluster.out / "deep/empty").mkdir(parents=True)
+    fs.invalidate_cache("/out/deep")
+    for top in ("/out-s3/deep", "/out/deep", "/out-s3/deep/none", "/out-s3/deep/day=00.txt"):
+        walked = fsspec.AbstractFileSystem.find(fs, top, withdirs=True, detail=True)
+        found = fs.find(top, withdirs=True, detail=True)
+        assert [(p, i["type"]) for p, i in found.items()] == [
+            (p, i["type"]) for p, i in walked.items()
+        ]

@@ -5,7 +5,8 @@
 >>> client.read("/images/7.jpg")
 """
 
-from ._client import Client, connect
+from ._client import Client
+from ._discovery import connect
 from ._entry import Entry
 from ._errors import StaleFileError
 from ._file import File

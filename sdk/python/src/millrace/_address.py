@@ -30,6 +30,6 @@ def dial(path: str | None) -> socket.socket:
         else:
             return s
     raise ConnectionRefusedError(
-        "no Millrace gateway answers on this host: start `millrace up`, or name its socket by "
-        f"MILLRACE_GATEWAY ({'; '.join(reasons)})"
+        "no Millrace gateway answers on this host: start `millrace up`, call millrace.local, or "
+        f"name a socket by MILLRACE_GATEWAY ({'; '.join(reasons)})"
     )

@@ -10,12 +10,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Literal, TypeAlias, overload
 
 from . import _names
-from ._connection import request, request_one
+from ._connection import request
 from ._entry import Entry, entry_of
-from ._errors import error_of
 from ._file import File, Version
 from ._pool import Pool
-from ._read import Item, read_item, read_items
+from ._read import Item, open_item, read_item, read_items
 from ._recalls import Recalls
 from ._writer import Writer
 
@@ -82,9 +81,18 @@ class Client:
         """
         return list(self._list(path, recursive=False, cached=cached))
 
-    def find(self, path: Path = "/", *, cached: bool = False) -> Iterator[Entry]:
-        """Yield all files below a directory, in byte order, as they are listed."""
-        return self._list(path, recursive=True, cached=cached)
+    def find(
+        self, path: Path = "/", *, cached: bool = False, markers: bool = False
+    ) -> Iterator[Entry]:
+        """Yield all files below a directory, in byte order, as they are listed.
+
+        With markers, also the directories that an object marks in S3.
+        """
+        return self._list(path, recursive=True, cached=cached, markers=markers)
+
+    def expire(self, path: Path = "/", *, recursive: bool = True) -> None:
+        """Make the next lookup or listing of a path ask the under-store. Cached bytes stay."""
+        self._ask("expire", path=_name(path), recursive=recursive)
 
     def mounts(self) -> dict[str, str]:
         """Return the URIs of the under-stores by the path that each is bound to."""
@@ -96,6 +104,8 @@ class Client:
         after: dict[str, Any] = {}
         while True:
             answer = self._ask("list", path=name, tickets=True, **after, **options)
+            if options.get("markers") and not answer.get("markers"):
+                raise OSError(errno.EOPNOTSUPP, "upgrade the gateway to list markers", name)
             yield from map(entry_of, answer["entries"])
             if "next" not in answer:
                 return
@@ -105,16 +115,16 @@ class Client:
 
     def open(self, path: Path) -> File:
         """Open a file for reading, in binary mode."""
-        entry, descriptor = self.open_version(_item(path))
-        return File(Version(self, entry, descriptor), descriptor >= 0)
+        entry, cached = open_item(self.pool, _item(path))
+        return File(Version(self, entry, cached), cached is not None)
 
     def open_version(self, item: Item) -> tuple[Entry, int]:
         """Return what an item names, and its descriptor, or -1 if this host has not all of it."""
-        answer, descriptors = self.pool.call(request_one("open", "files", item))
-        found = answer["items"][0]
-        if "error" in found:
-            raise error_of(found["error"], item["path"])
-        return entry_of(found["entry"]), descriptors[0] if descriptors else -1
+        entry, cached = open_item(self.pool, item)
+        if not cached:
+            return entry, -1
+        with cached:
+            return entry, os.dup(cached.fileno())
 
     def read(self, path: Path) -> bytes:
         """Return the bytes of a file."""
@@ -294,16 +304,4 @@ def shared(socket: str | None, patience: float) -> Client:
     client = _shared.get((socket, patience))
     if client is None:
         client = _shared[socket, patience] = Client(socket, patience=patience)
-    return client
-
-
-def connect(socket: str | None = None, *, patience: float = 30.0) -> Client:
-    """Return a client of this host's gateway, or of the one at the path of a socket.
-
-    Without a path, that is the socket that MILLRACE_GATEWAY names, or else the one of
-    `millrace up` by this user or by a service. ConnectionError: there is none. When a gateway
-    ends later, requests wait ``patience`` seconds for the next one.
-    """
-    client = shared(socket, patience)
-    client.pool.check()
     return client

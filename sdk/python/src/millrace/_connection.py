@@ -2,26 +2,20 @@
 
 from __future__ import annotations
 
-import array
 import json
 import os
 import select
 import socket
 import struct
-from collections.abc import Iterable
-from typing import Any
+from typing import IO, Any
 
-from ._address import dial
+from ._descriptors import Descriptors
 from ._errors import error_of
 from ._names import to_wire
 
 _HEADER = struct.Struct("<II")
-_MOST_DESCRIPTORS = 253  # SCM_MAX_FD of Linux
-_ROOM = socket.CMSG_SPACE(4 * _MOST_DESCRIPTORS)
 _FIRST = 32 << 10  # of an answer, which is all of most
-# As plain integers, which are faster than the members of an enum.
-_WAITALL, _CLOEXEC = int(socket.MSG_WAITALL), int(socket.MSG_CMSG_CLOEXEC)
-_TRUNCATED = int(socket.MSG_CTRUNC)
+_WAITALL = int(socket.MSG_WAITALL)  # which is faster than the member of an enum
 # How long a gateway may say nothing while it works. It has deadlines of its own, which are
 # shorter, so this is for one that hangs.
 _SILENCE = struct.pack("ll", 300, 0)
@@ -60,21 +54,17 @@ def without_descriptors(frame: bytes) -> bytes:
     return _HEADER.pack(len(body), 0) + body
 
 
-def close_all(descriptors: Iterable[int]) -> None:
-    """Close descriptors that nobody will read."""
-    for fd in descriptors:
-        os.close(fd)
-
-
 class Connection:
     """A connection. It does one request at a time, and is of no use after an exception."""
 
-    def __init__(self, path: str | None) -> None:
-        self._socket = s = dial(path)
+    def __init__(self, s: socket.socket) -> None:
+        self._socket = s
+        self.lock: IO[bytes] | None = None
+        """A file lock that is held while this connection writes."""
         try:
             s.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _SILENCE)
             s.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, _SILENCE)
-            hello, _ = self.call(request("hello", client=f"python {os.getpid()}"))
+            hello = self.call(request("hello", client=f"python {os.getpid()}"))
             if "error" in hello:
                 raise error_of(hello["error"], None)
         except BaseException:
@@ -84,6 +74,8 @@ class Connection:
     def close(self) -> None:
         """Close the connection."""
         self._socket.close()
+        if self.lock:
+            self.lock.close()
 
     def is_open(self) -> bool:
         """Tell whether the gateway is still at the other end, while no answer is due."""
@@ -99,12 +91,10 @@ class Connection:
         """Send a request, whose answer must be received next."""
         self._socket.sendall(frame, socket.MSG_NOSIGNAL)  # not every program ignores SIGPIPE
 
-    def call(
-        self, frame: bytes, buffer: memoryview | None = None
-    ) -> tuple[dict[str, Any], list[int]]:
-        """Send a request and return its answer, and the descriptors that came with it."""
+    def call(self, frame: bytes) -> dict[str, Any]:
+        """Send a request and return its answer."""
         self.send(frame)
-        return self.receive(buffer)
+        return self.receive()
 
     def change(self, frame: bytes, about: str, body: memoryview | None = None) -> dict[str, Any]:
         """Send a request that writes, and return its answer or raise its error.
@@ -115,26 +105,25 @@ class Connection:
         if body is not None:
             self.send(_HEADER.pack(len(frame) - _HEADER.size, len(body)) + frame[_HEADER.size :])
         self.send(frame if body is None else body)
-        answer, _ = self.receive()
+        answer = self.receive()
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _SILENCE)
         if "error" in answer:
             raise error_of(answer["error"], about)
         return answer
 
-    def receive(self, buffer: memoryview | None = None) -> tuple[dict[str, Any], list[int]]:
-        """Return an answer, and the descriptors that came with it, which are the caller's.
+    def receive(
+        self, descriptors: Descriptors | None = None, buffer: memoryview | None = None
+    ) -> dict[str, Any]:
+        """Return an answer. Without a place for its descriptors, the kernel drops them.
 
         The bytes of an item that has no descriptor are its ``data``. Those of an answer with
         one item go into buffer instead, if that is given.
         """
-        descriptors: list[int] = []
         try:
-            first, ancillary, flags, _ = self._socket.recvmsg(_FIRST, _ROOM, _CLOEXEC)
-            if ancillary:
-                passed = array.array("i")
-                for _, _, data in ancillary:
-                    passed.frombytes(data)
-                descriptors = passed.tolist()
+            if descriptors is None:
+                first, lost = self._socket.recv(_FIRST), False
+            else:
+                first, lost = descriptors.receive(self._socket, _FIRST)
             while len(first) < _HEADER.size:
                 first += self._some(_HEADER.size)
             size, body = _HEADER.unpack_from(first)
@@ -144,15 +133,11 @@ class Connection:
             answer: dict[str, Any] = _decode(first[_HEADER.size : start].decode())[0]
             if body:
                 self._body(answer, memoryview(first)[start:], body, buffer)
-            if flags & _TRUNCATED:
-                raise DescriptorsLostError
         except BlockingIOError as e:
-            close_all(descriptors)
             raise TimeoutError(e.errno, "the Millrace gateway does not answer") from None
-        except BaseException:
-            close_all(descriptors)
-            raise
-        return answer, descriptors
+        if lost:
+            raise DescriptorsLostError
+        return answer
 
     def _body(
         self, answer: dict[str, Any], first: memoryview, size: int, buffer: memoryview | None

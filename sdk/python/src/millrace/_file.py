@@ -8,7 +8,7 @@ import os
 from typing import TYPE_CHECKING, Any, SupportsIndex
 
 from ._entry import Entry
-from ._read import pread_into, read_into
+from ._read import open_item, pread_into, read_into
 
 if TYPE_CHECKING:
     from _typeshed import WriteableBuffer
@@ -22,14 +22,18 @@ _REMOTE_BUFFER = 256 << 10  # a page of the cache
 class Version(io.RawIOBase):
     """One version of a file, read from a descriptor while there is one, or else by the gateway."""
 
-    def __init__(self, client: Client, entry: Entry, descriptor: int = -1) -> None:
+    # File objects own the descriptors, so that the collector closes them after an interrupt.
+    _cached: io.FileIO | None = None
+    _descriptor = -1  # of _cached
+    _own: io.FileIO | None = None  # see fileno
+
+    def __init__(self, client: Client, entry: Entry, cached: io.FileIO | None = None) -> None:
         self.client, self.entry = client, entry
         self.id, self.size = entry.id or "", entry.size
         self.position = 0
         self._item = {"path": entry.path, "ticket": entry.ticket}
-        self._descriptor = self._own = -1
-        if descriptor >= 0:
-            self.keep(descriptor)
+        if cached:
+            self.keep(cached)
 
     def readable(self) -> bool:
         return True
@@ -86,58 +90,56 @@ class Version(io.RawIOBase):
             read_into(self.client.pool, item, view[n:], self.keep)
         return len(view)
 
-    def keep(self, descriptor: int) -> None:
-        """Read from this descriptor from now on, until it is recalled."""
+    def keep(self, cached: io.FileIO) -> None:
+        """Read from this file from now on, until it is recalled."""
         with self.client.recalls.lock:
             if self.closed or self.client.recalls.holds(self._descriptor):
-                os.close(descriptor)  # another thread was faster
+                cached.close()  # another thread was faster
                 return
             if self._descriptor < 0:
-                self._descriptor = descriptor
+                self._cached, self._descriptor = cached, cached.fileno()
             else:  # the number stays, since other threads may be about to read from it
-                os.dup2(descriptor, self._descriptor, inheritable=False)
-                os.close(descriptor)
+                os.dup2(cached.fileno(), self._descriptor, inheritable=False)
+                cached.close()
         self.client.recalls.hold(self._descriptor, self)
 
     def forked(self) -> None:
         """Leave the descriptor that a child has of its parent, which follows no recalls here."""
-        if self._descriptor >= 0:  # else another thread was closing the file
-            os.close(self._descriptor)
-            self._descriptor = -1
+        self._descriptor = -1
+        if self._cached:
+            self._cached.close()
 
-    def fresh(self) -> int:
+    def fresh(self) -> io.FileIO:
         """Return a descriptor that no recall takes back, for the caller to close."""
         if self.closed:
             raise ValueError("the file is closed")
-        _, descriptor = self.client.open_version(self._item)
-        if descriptor < 0:
+        _, cached = open_item(self.client.pool, self._item)
+        if not cached:
             raise io.UnsupportedOperation(
                 f"{self.entry.path}: this host does not have the whole file in its cache, or does "
                 "not give it away to this user; load it, or read it"
             )
-        return descriptor
+        return cached
 
     def fileno(self) -> int:
-        if self._own < 0:
-            passed = self.fresh()
-            try:  # what the gateway passes shares its position with other processes
-                self._own = os.open(f"/proc/self/fd/{passed}", os.O_RDONLY)
-            except OSError as e:
-                raise io.UnsupportedOperation(f"{self.entry.path}: {e.strerror}") from e
-            finally:
-                os.close(passed)
-        return self._own
+        if not self._own:
+            with self.fresh() as passed:  # which shares its position with other processes
+                try:
+                    self._own = io.FileIO(f"/proc/self/fd/{passed.fileno()}")
+                except OSError as e:
+                    raise io.UnsupportedOperation(f"{self.entry.path}: {e.strerror}") from e
+        return self._own.fileno()
 
     def close(self) -> None:
         if self.closed:
             return
         super().close()
         passed, self._descriptor = self._descriptor, -1
-        if passed >= 0:
+        if self._cached:
             self.client.recalls.release(passed)
-            os.close(passed)
-        if self._own >= 0:
-            os.close(self._own)
+            self._cached.close()
+        if self._own:
+            self._own.close()
 
 
 class File(io.BufferedReader):
@@ -199,11 +201,8 @@ class File(io.BufferedReader):
         io.UnsupportedOperation: this host does not have the whole file in its cache. As long as
         the map is there, the cache cannot use the file's space for others.
         """
-        descriptor = self._version.fresh()
-        try:
-            return mmap.mmap(descriptor, self.size, access=mmap.ACCESS_READ)
-        finally:
-            os.close(descriptor)
+        with self._version.fresh() as cached:
+            return mmap.mmap(cached.fileno(), self.size, access=mmap.ACCESS_READ)
 
     def __reduce_ex__(self, protocol: SupportsIndex) -> tuple[Any, ...]:
         """Pickle the version and the position: the copy reads the same bytes, or fails."""

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import random
 import time
+from collections.abc import Sequence
 from typing import Any, TypeAlias
 
-from . import _fork
+from . import _address, _fork
 from ._connection import Connection, DescriptorsLostError, without_descriptors
+from ._descriptors import Descriptors
 from ._errors import error_of
 
-Answer: TypeAlias = "tuple[dict[str, Any], list[int]]"
+Answer: TypeAlias = "tuple[dict[str, Any], Sequence[int]]"
 
 _MOST_IDLE = 16
 _FIRST_PAUSE = 0.01
@@ -37,20 +40,29 @@ class Pool:
 
     def close(self) -> None:
         """Close the connections that are not in use."""
-        while self._idle:
-            self._idle.pop().close()
+        with contextlib.suppress(IndexError):  # another thread may take the last one
+            while True:
+                self._idle.pop().close()
 
     def check(self) -> None:
         """Fail at once if there is no gateway."""
         if not self._idle:
-            self._idle.append(self.dial())
+            self._idle.append(self._connect())
 
     def dial(self) -> Connection:
         """Make a connection that is in no pool."""
-        return Connection(self.path)
+        return Connection(_address.dial(self.path))
+
+    def _connect(self) -> Connection:
+        """Make a connection for a request. A subclass may start the gateway for it."""
+        return self.dial()
 
     def call(
-        self, frame: bytes, buffer: memoryview | None = None, about: str | None = None
+        self,
+        frame: bytes,
+        descriptors: Descriptors | None = None,
+        buffer: memoryview | None = None,
+        about: str | None = None,
     ) -> Answer:
         """Return the answer to a request and its descriptors; see Connection.receive.
 
@@ -59,7 +71,9 @@ class Pool:
         pauses = None
         while True:
             try:
-                return _checked(self._received(self._asked(frame), frame, buffer), about)
+                return _checked(
+                    self._received(self._asked(frame), frame, descriptors, buffer), about
+                )
             except _LostError as e:
                 reason = e.reason
             if pauses is None:  # the gateway may only have closed an idle connection
@@ -67,15 +81,15 @@ class Pool:
             else:
                 pauses.wait(reason)
 
-    def take(self) -> Connection:
-        """Return a connection whose gateway is there, for requests that must not be repeated."""
+    def take(self, path: str) -> Connection:
+        """Return a connection whose gateway is there, for changes, which are never repeated."""
         pauses = _Pauses(self.patience)
         while True:
             try:
                 try:
                     connection = self._idle.pop()
                 except IndexError:
-                    return self.dial()
+                    return self._connect()
                 if connection.is_open():
                     return connection
                 connection.close()
@@ -93,7 +107,7 @@ class Pool:
 
     def change(self, frame: bytes, about: str) -> dict[str, Any]:
         """Return the answer to a request that is sent only once."""
-        connection = self.take()
+        connection = self.take(about)
         try:
             answer = connection.change(frame, about)
         except BaseException:
@@ -109,21 +123,21 @@ class Pool:
         except _LostError:
             return None
 
-    def answer(self, asked: Connection | None, frame: bytes) -> Answer:
+    def answer(self, asked: Connection | None, frame: bytes, descriptors: Descriptors) -> Answer:
         """Return the answer to what ask has sent."""
         if asked is not None:
             try:
-                return _checked(self._received(asked, frame, None), None)
+                return _checked(self._received(asked, frame, descriptors, None), None)
             except _LostError:
                 pass
-        return self.call(frame)
+        return self.call(frame, descriptors)
 
     def _asked(self, frame: bytes) -> Connection:
         try:
             try:
                 connection = self._idle.pop()
             except IndexError:
-                connection = self.dial()
+                connection = self._connect()
             try:
                 connection.send(frame)
             except BaseException:
@@ -134,19 +148,26 @@ class Pool:
             raise
         return connection
 
-    def _received(self, connection: Connection, frame: bytes, buffer: memoryview | None) -> Answer:
+    def _received(
+        self,
+        connection: Connection,
+        frame: bytes,
+        descriptors: Descriptors | None,
+        buffer: memoryview | None,
+    ) -> Answer:
         try:
             try:
-                answer = connection.receive(buffer)
+                answer = connection.receive(descriptors, buffer)
             except DescriptorsLostError:
-                answer = connection.call(without_descriptors(frame), buffer)
+                connection.send(without_descriptors(frame))
+                answer = connection.receive(descriptors, buffer)
         except BaseException as e:
             connection.close()
             if isinstance(e, OSError):
                 self._raise_if_lost(e)
             raise
         self.give(connection)
-        return answer
+        return answer, descriptors.numbers() if descriptors else ()
 
     def _raise_if_lost(self, e: OSError) -> None:
         """Raise _LostError if the error of a connection means that another one may do better."""

@@ -7,19 +7,27 @@ them has been connected for a while, and its data stays for the next time.
 
 from __future__ import annotations
 
-import fcntl
-import hashlib
-import json
 import os
-import re
-import subprocess
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from . import _address, _program
+from ._caches import process
+from ._caches.client import PrivateClient, opened
+from ._caches.config import Config
+from ._caches.handle import Handle
 from .fs import MillraceFileSystem
+
+# fsspec would go on resolving millrace:/// URLs to the cache that it found first.
+opened.on_change = MillraceFileSystem.clear_instance_cache
+
+
+class _Default(str):
+    """A value that the caller has not named, and that leaves a running cache as it is."""
+
+
+_MEMORY, _IDLE_EXIT = _Default(process.DEFAULT_MEMORY), _Default(process.DEFAULT_IDLE_EXIT)
 
 
 @dataclass(frozen=True)
@@ -31,73 +39,41 @@ class PrivateCache:
     """Where the cache lies: by default below ``$XDG_CACHE_HOME`` or ``~/.cache``."""
     size: str | None = None
     """How large it may get, such as ``"200GiB"``: by default 80 % of what is free at first."""
-    memory: str = "0"
+    memory: str = _MEMORY
     """How much of it may be in memory, such as ``"8GiB"``."""
     options: Mapping[str, str] = field(default_factory=dict)
     """Options of the under-store, such as ``{"endpoint": "http://127.0.0.1:9000"}``."""
-    idle_exit: str = "15m"
+    idle_exit: str = _IDLE_EXIT
     """After what time without a user its process ends."""
 
     @property
     def data_dir(self) -> Path:
         """Where the cache and its log lie. It may be removed when no process uses it."""
-        if self.directory is not None:
-            return Path(self.directory).expanduser().absolute()
-        home = os.environ.get("XDG_CACHE_HOME") or "~/.cache"
-        store = self.uri + "".join(f" {k}={v}" for k, v in sorted(self.options.items()))
-        word = re.sub(r"[^A-Za-z0-9.-]+", "-", self.uri.partition("://")[2]).strip("-")[:40]
-        digest = hashlib.sha256(os.fsencode(store)).hexdigest()[:12]
-        return Path(home).expanduser() / "millrace" / f"{word}-{digest}"
+        return self._handle().directory.path
 
     def start(self) -> str:
-        """Start it, unless it runs, and return its socket."""
-        data_dir = self.data_dir
-        data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with (data_dir / "starting").open("w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)  # one process starts it, the others find it
-            if not _answers(data_dir):
-                self._run(data_dir)
-            return _socket(data_dir)
+        """Make it run with these settings and the present keys, and return its socket."""
+        return self._open().handle.directory.socket
 
-    def _run(self, data_dir: Path) -> None:
-        command = [_program.find(), "up", self.uri, "--background", "--random-ports"]
-        command += ["--data-dir", str(data_dir), "--memory", self.memory]
-        command += ["--idle-exit", self.idle_exit]
-        if self.size is not None:
-            command += ["--cache", f"{data_dir / 'cache'}:{self.size}"]
-        for key, value in self.options.items():
-            command += ["--ufs-opt", f"{key}={value}"]
-        # Settings of a cluster are not for this one.
-        environ = {k: v for k, v in os.environ.items() if not k.startswith("MILLRACE_")}
-        # Nor are its certificates. An empty variable would count as none.
-        environ["MILLRACE_SECURITY_DIR"] = str(data_dir / "security")
-        environ["MILLRACE_SECURITY_MODE"] = "auto"
-        environ["MILLRACE_SECURITY_PRIVATE"] = "true"  # its ports are closed to other users
-        done = subprocess.run(
-            command,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            env=environ,
-            check=False,
-        )
-        if done.returncode != 0:
-            said = done.stderr.decode(errors="replace").strip() or f"exit status {done.returncode}"
-            raise OSError(f"no private cache of {self.uri} could be started in {data_dir}: {said}")
+    def stop(self) -> None:
+        """Stop it, if it runs; see PrivateFileSystem.stop."""
+        _stop(self._handle())
 
+    def _open(self) -> PrivateClient:
+        handle = self._handle()
+        handle.apply()
+        client = opened.client(handle)
+        client.pool.handle = handle  # with the latest keys
+        client.close()  # its connections may be those of an earlier run
+        return client
 
-def _socket(data_dir: Path) -> str:
-    """Return the socket of the last start. It is elsewhere where its path would be too long."""
-    addresses = json.loads((data_dir / "addresses.json").read_text())
-    return str(addresses["gateway-0"]["unix"])
-
-
-def _answers(data_dir: Path) -> bool:
-    try:
-        _address.dial(_socket(data_dir)).close()
-    except (OSError, ValueError, KeyError):
-        return False
-    return True
+    def _handle(self) -> Handle:
+        limits = {"size": self.size, "memory": self.memory, "idle_exit": self.idle_exit}
+        named = {k: str(v) for k, v in limits.items() if not isinstance(v, _Default | None)}
+        directory = None if self.directory is None else os.fspath(self.directory)
+        if directory is not None and not directory.startswith("~"):
+            directory = str(Path(directory).absolute())
+        return Handle(Config.of(self.uri, self.options, named, os.environ), directory, os.environ)
 
 
 class PrivateFileSystem(MillraceFileSystem):
@@ -106,10 +82,29 @@ class PrivateFileSystem(MillraceFileSystem):
     Where it is unpickled, in a worker process or another day, the cache is started if need be.
     """
 
+    cachable = False  # the same arguments mean another cache in another environment
+    client: PrivateClient
+
     def __init__(self, uri: str, **options: Any) -> None:
-        cache = PrivateCache(uri, **options)
-        super().__init__(cache.start())
-        self.data_dir = cache.data_dir
+        self._set_up(PrivateCache(uri, **options)._open())
+        self.client.pool.check()
+
+    @property
+    def data_dir(self) -> Path:
+        """Where the cache and its log lie."""
+        return self.client.handle.directory.path
+
+    def stop(self) -> None:
+        """Stop the cache and keep its data. The next request of any program starts it again.
+
+        OSError with EBUSY: files were still open for writing after 30 seconds.
+        """
+        _stop(self.client.handle)
+
+
+def _stop(handle: Handle) -> None:
+    handle.stop()
+    opened.forget(handle.directory)
 
 
 def local(
@@ -117,8 +112,8 @@ def local(
     *,
     directory: str | None = None,
     size: str | None = None,
-    memory: str = "0",
-    idle_exit: str = "15m",
+    memory: str = _MEMORY,
+    idle_exit: str = _IDLE_EXIT,
     **options: str,
 ) -> PrivateFileSystem:
     """Return a file system of fsspec that reads an under-store through a cache of this user.
@@ -134,6 +129,9 @@ def local(
     made. ``directory`` is where it lies, by default below ``~/.cache/millrace``, and ``memory``
     how much of it may be in memory. Other options are those of the under-store, such as
     ``endpoint="http://127.0.0.1:9000"``. Keys come from where the AWS SDKs look for them.
+
+    A cache that runs with other keys or settings is restarted, and keeps its data. The file system
+    is read-only without ``write="through"``.
     """
     return PrivateFileSystem(
         uri, directory=directory, size=size, memory=memory, idle_exit=idle_exit, options=options

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import sysconfig
+from pathlib import Path
 
 _NAME = "millrace"
 
@@ -20,9 +21,13 @@ def find() -> str:
         shutil.which(_NAME),
     ]
     for place in places:
-        if place and os.access(place, os.X_OK):
+        if place and os.path.isfile(place) and os.access(place, os.X_OK):
             return place
+    note = Path(here, "no-program.txt")  # see hatch_build.py
+    why = f" It was not built with this package: {note.read_text('utf-8')}" if note.exists() else ""
     raise FileNotFoundError(
-        "the program millrace is neither in this Python environment nor on PATH: install the "
-        "wheel for this platform, or name the program by MILLRACE_BINARY"
+        "the program millrace is neither in this Python environment nor on PATH. Install Go 1.26 "
+        "or later (https://go.dev/dl/) and repeat `pip install` with --force-reinstall "
+        "--no-cache-dir; or install a wheel from `make wheel`; or name the program by "
+        f"MILLRACE_BINARY.{why}"
     )

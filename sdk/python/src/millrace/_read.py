@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import errno
 import functools
+import io
 import os
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
-from ._connection import Connection, close_all, request, request_one
+from ._connection import Connection, request, request_one
+from ._descriptors import Descriptors, with_descriptors
+from ._entry import Entry, entry_of
 from ._errors import error_of
 from ._pool import Pool
 
@@ -35,11 +38,12 @@ def _keep_memory() -> None:
 def read_item(pool: Pool, item: Item) -> bytes:
     """Return the bytes of one item."""
     _keep_memory()
-    answer, descriptors = pool.call(request_one("read", "items", item))
-    try:
-        data = _data(pool, item, answer["items"][0], descriptors, True)
-    finally:
-        close_all(descriptors)
+    return with_descriptors(_read_item, pool, item)
+
+
+def _read_item(descriptors: Descriptors, pool: Pool, item: Item) -> bytes:
+    answer, numbers = pool.call(request_one("read", "items", item), descriptors)
+    data = _data(pool, item, answer["items"][0], numbers, True)
     assert isinstance(data, bytes)
     return data
 
@@ -50,6 +54,12 @@ def read_items(pool: Pool, items: Sequence[Item], raising: bool) -> list[Any]:
     While the files of one answer are read, the gateway is busy with the next ones.
     """
     _keep_memory()
+    return with_descriptors(_read_items, pool, items, raising)
+
+
+def _read_items(
+    descriptors: Descriptors, pool: Pool, items: Sequence[Item], raising: bool
+) -> list[Any]:
     out: list[Any] = [None] * len(items)
     todo = [(i, items[i : i + _BATCH]) for i in range(0, len(items), _BATCH)][::-1]
     asked: deque[tuple[int, Sequence[Item], bytes, Connection | None]] = deque()
@@ -60,15 +70,13 @@ def read_items(pool: Pool, items: Sequence[Item], raising: bool) -> list[Any]:
                 frame = request("read", items=batch)
                 asked.append((start, batch, frame, pool.ask(frame)))
             start, batch, frame, connection = asked.popleft()
-            answer, descriptors = pool.answer(connection, frame)
+            answer, numbers = pool.answer(connection, frame, descriptors)
             parts = answer["items"]
             if len(parts) < len(batch):  # no more fitted into the answer
                 todo.append((start + len(parts), batch[len(parts) :]))
-            try:
-                for i, part in enumerate(parts):
-                    out[start + i] = _data(pool, batch[i], part, descriptors, raising)
-            finally:
-                close_all(descriptors)
+            for i, part in enumerate(parts):
+                out[start + i] = _data(pool, batch[i], part, numbers, raising)
+            descriptors.close()
     finally:
         for *_, connection in asked:
             if connection is not None:
@@ -77,7 +85,7 @@ def read_items(pool: Pool, items: Sequence[Item], raising: bool) -> list[Any]:
 
 
 def _data(
-    pool: Pool, item: Item, part: Item, descriptors: list[int], raising: bool
+    pool: Pool, item: Item, part: Item, descriptors: Sequence[int], raising: bool
 ) -> bytes | Exception:
     """Return the bytes that an answer has of an item, or names a descriptor for."""
     if "fd" in part:
@@ -94,11 +102,27 @@ def _data(
     return data if len(data) == wanted else _read_on(pool, item, part, data, wanted)
 
 
+def open_item(pool: Pool, item: Item) -> tuple[Entry, io.FileIO | None]:
+    """Return what an item names, and the cached file if this host has all of it."""
+    found, cached = with_descriptors(_ask_one, pool, request_one("open", "files", item), None)
+    if "error" in found:
+        raise error_of(found["error"], item["path"])
+    return entry_of(found["entry"]), cached
+
+
+def _ask_one(
+    descriptors: Descriptors, pool: Pool, frame: bytes, buffer: memoryview | None
+) -> tuple[Item, io.FileIO | None]:
+    """Return the only item of an answer, and its cached file."""
+    answer, _ = pool.call(frame, descriptors, buffer)
+    return answer["items"][0], descriptors.take()
+
+
 def read_into(
     pool: Pool,
     item: Item,
     buffer: memoryview,
-    keep: Callable[[int], None] | None = None,
+    keep: Callable[[io.FileIO], None] | None = None,
 ) -> None:
     """Fill buffer from item's path, ticket and offset on, where the file has as many bytes.
 
@@ -107,20 +131,17 @@ def read_into(
     done, options = 0, {} if keep else {"descriptors": False}
     while done < len(buffer):
         offset, rest = item["offset"] + done, buffer[done:]
-        answer, descriptors = pool.call(
-            request("read", items=[{**item, "offset": offset, "length": len(rest)}], **options),
-            rest,
-        )
-        part = answer["items"][0]
+        frame = request("read", items=[{**item, "offset": offset, "length": len(rest)}], **options)
+        part, cached = with_descriptors(_ask_one, pool, frame, rest)
         if "error" in part:
             raise error_of(part["error"], item["path"])
         n: int = part["size"]
-        if "fd" in part:
-            n = pread_into(descriptors[0], rest[:n], offset)
+        if cached:
+            n = pread_into(cached.fileno(), rest[:n], offset)
             if n and keep:
-                keep(descriptors[0])
+                keep(cached)
             else:  # the disk fails: others have the bytes
-                close_all(descriptors)
+                cached.close()
                 options = {"descriptors": False}
                 continue
         if not n:

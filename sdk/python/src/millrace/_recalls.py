@@ -87,7 +87,7 @@ class Recalls:
     def _subscribe(self) -> Connection:
         watch = self._pool.dial()
         try:
-            answer, _ = watch.call(request("watch"))  # the first one comes at once
+            answer = watch.call(request("watch"))  # the first one comes at once
             if "error" in answer:
                 raise error_of(answer["error"], None)
             watch.wait_for_ever()
@@ -101,7 +101,7 @@ class Recalls:
         while True:
             with contextlib.suppress(OSError):
                 while True:
-                    answer, _ = watch.receive()
+                    answer = watch.receive()
                     files = None if answer.get("all") else set(answer["files"])
                     self._note(files or {_ALL})
                     self._give_up(files)

@@ -46,7 +46,7 @@ class Writer(io.BufferedIOBase):
         self._failure: str | None = None
         self._gathered = bytearray()  # ends at the position
         _fork.follow(self)
-        self._connection = pool.take()
+        self._connection = pool.take(path)
         with self._working():
             answer = self._ask(
                 "create",

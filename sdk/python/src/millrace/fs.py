@@ -13,6 +13,7 @@ import io
 import os
 import posixpath
 import shutil
+import warnings
 from collections.abc import Sequence
 from typing import Any, TypeAlias
 
@@ -21,8 +22,10 @@ from fsspec.compression import compr
 from fsspec.core import get_compression
 from fsspec.spec import AbstractFileSystem
 
-from . import _trees
-from ._client import COPY_STEP, connect
+from . import _trees, _walk
+from ._caches.client import PrivateClient
+from ._client import COPY_STEP, Client
+from ._discovery import connect
 from ._entry import Entry
 from ._file import File
 from ._layers import Compressed, Text
@@ -45,11 +48,30 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
     transaction_type = Transaction
 
     def __init__(self, socket: str | None = None, patience: float = 30.0, **options: Any) -> None:
+        self._set_up(connect(socket, patience=patience), **options)
+
+    def _set_up(self, client: Client, **options: Any) -> None:
         super().__init__(**options)
-        self.client = connect(socket, patience=patience)  # which fails at once without a gateway
+        self.client = client
         # fsspec sends each path that it is given through this. That of the class knows no
         # cluster, which must be asked where a bucket is.
         self._strip_protocol = self._path_of  # type: ignore[method-assign]
+
+    @property
+    def _fs_token(self) -> Any:
+        # Equality and the keys of dask rest on this, and arguments alone identify no private cache.
+        if isinstance(self.client, PrivateClient):
+            return f"{self._fs_token_}-{self.client.handle.config.name}"
+        return self._fs_token_
+
+    def __hash__(self) -> int:
+        return hash(self._fs_token)
+
+    def __reduce__(self) -> Any:
+        if isinstance(self.client, PrivateClient):  # another process might find another cache
+            fresh = {"_intrans": False, "_transaction": None, "_strip_protocol": None}
+            return _restore, (type(self), vars(self) | fresh)
+        return super().__reduce__()
 
     @classmethod
     def _strip_protocol(cls, path: Any) -> Any:
@@ -81,11 +103,41 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
 
     # Names.
 
-    def info(self, path: str, **_: Any) -> Info:
-        return _info(self.client.stat(self._path_of(path)))
+    def invalidate_cache(self, path: str | None = None) -> None:
+        """Make the next lookups and listings at and below a path ask the under-store."""
+        self._resolve(path or "/", refresh=True, recursive=True)
 
-    def ls(self, path: str, detail: bool = True, **_: Any) -> list[Any]:
-        path = self._path_of(path)
+    def _resolve(self, path: str, refresh: bool, recursive: bool = False) -> str:
+        """Return the path in the namespace. With refresh, expire its cached metadata."""
+        path = str(self._path_of(path))
+        if refresh:
+            try:
+                self.client.expire(path, recursive=recursive)
+            except OSError as e:
+                if e.errno != errno.EOPNOTSUPP:
+                    raise
+                why = "cached metadata cannot be refreshed until gateway and masters are upgraded"
+                warnings.warn(why, RuntimeWarning, stacklevel=3)
+        return path
+
+    def info(self, path: str, refresh: bool = False, **_: Any) -> Info:
+        return _info(self.client.stat(self._resolve(path, refresh)))
+
+    def exists(self, path: str, **options: Any) -> bool:
+        try:
+            self.info(path, **options)
+        except Exception:  # that of fsspec swallows KeyboardInterrupt too
+            return False
+        return True
+
+    def isfile(self, path: str) -> bool:
+        try:
+            return bool(self.info(path)["type"] == "file")
+        except Exception:  # as in exists
+            return False
+
+    def ls(self, path: str, detail: bool = True, refresh: bool = False, **_: Any) -> list[Any]:
+        path = self._resolve(path, refresh)
         try:
             found = self.client.ls(path)
         except NotADirectoryError:
@@ -98,40 +150,42 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
         maxdepth: int | None = None,
         withdirs: bool = False,
         detail: bool = False,
+        refresh: bool = False,
         **options: Any,
     ) -> Any:
-        path = self._path_of(path)
-        if maxdepth is not None or withdirs or options.get("prefix"):
+        path = self._resolve(path, refresh, recursive=True)
+        if maxdepth is not None or options.get("prefix") or (withdirs and "on_error" in options):
             return super().find(path, maxdepth, withdirs, detail, **options)
         try:
-            found = {e.path: e for e in self.client.find(path)}
+            entries = _walk.tree(self.client, path) if withdirs else self.client.find(path)
+            found = {e.path: e for e in entries}
         except FileNotFoundError:
             found = {}
         except NotADirectoryError:
             found = {path: self.client.stat(path)}
         return {p: _info(e) for p, e in found.items()} if detail else list(found)
 
-    def modified(self, path: str) -> datetime.datetime:
-        seconds = self.client.stat(self._path_of(path)).mtime
+    def modified(self, path: str, refresh: bool = False) -> datetime.datetime:
+        seconds = self.client.stat(self._resolve(path, refresh)).mtime
         if seconds is None:
             raise ValueError(f"the under-store knows no time of {path}")
         return datetime.datetime.fromtimestamp(seconds, datetime.timezone.utc)
 
-    def checksum(self, path: str) -> str:
+    def checksum(self, path: str, refresh: bool = False) -> str:
         """Return the name of the version that is there now."""
-        entry = self.client.stat(self._path_of(path))
+        entry = self.client.stat(self._resolve(path, refresh))
         return entry.id or ""
 
     ukey = checksum
 
-    def metadata(self, path: str, **_: Any) -> dict[str, str]:
+    def metadata(self, path: str, refresh: bool = False, **_: Any) -> dict[str, str]:
         """Return the user metadata of an object, as s3fs does: without x-amz-meta-."""
-        headers, user = self.client.metadata(self._path_of(path)), "x-amz-meta-"
+        headers, user = self.client.metadata(self._resolve(path, refresh)), "x-amz-meta-"
         return {name[len(user) :]: headers[name] for name in headers if name.startswith(user)}
 
-    def getxattr(self, path: str, attr_name: str, **_: Any) -> str | None:
+    def getxattr(self, path: str, attr_name: str, **options: Any) -> str | None:
         """Return one value of metadata(), or None."""
-        return self.metadata(path).get(attr_name)
+        return self.metadata(path, **options).get(attr_name)
 
     # Bytes.
 
@@ -317,6 +371,13 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
             is_pattern = glob.has_magic(path) and not self.client.exists(path)
             found.update(self.expand_path(path) if is_pattern else [path])
         return sorted(found)
+
+
+def _restore(cls: type[MillraceFileSystem], state: dict[str, Any]) -> MillraceFileSystem:
+    """Make a file system of what a pickle has of it."""
+    fs = object.__new__(cls)
+    fs.__dict__.update(state, _strip_protocol=fs._path_of)
+    return fs
 
 
 def _info(entry: Entry) -> Info:

@@ -17,7 +17,8 @@ import torch.distributed
 import torch.utils.data
 
 from . import _order, tar
-from ._client import Client, Path, connect
+from ._client import Client, Path
+from ._discovery import connect
 
 _READ_TOGETHER = 64
 _JSON = dict[str, Any]
