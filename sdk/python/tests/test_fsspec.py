@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import pickle
 import random
+from types import SimpleNamespace
 from typing import Any
 
 import fsspec
@@ -13,6 +14,7 @@ from fsspec.implementations.local import LocalFileSystem
 from fsspec.tests.abstract import AbstractFixtures, AbstractGetTests
 
 from conftest import Cluster
+from millrace import Entry, _walk
 from millrace.fs import MillraceFileSystem
 
 
@@ -164,3 +166,12 @@ def test_a_deep_pattern_lists_once(fs: Any, cluster: Cluster) -> None:
         assert [(p, i["type"]) for p, i in found.items()] == [
             (p, i["type"]) for p, i in walked.items()
         ]
+
+
+def test_keys_below_the_name_of_a_file() -> None:
+    """The server of these tests cannot store them; see "Names in S3" in docs/ufs.md."""
+    sizes = {"/empty": 0, "/empty/d/f": 1, "/full": 1, "/full.txt": 1, "/full/d/f": 1}
+    keys = [Entry(path, "file", size, None, None) for path, size in sizes.items()]
+    found = _walk._list_flat(SimpleNamespace(find=lambda *_, **__: keys), "/")
+    assert [e.path for e in found if e.is_dir()] == ["/empty", "/empty/d"]
+    assert [e.path for e in found if e.is_file()] == ["/empty/d/f", "/full", "/full.txt"]

@@ -25,6 +25,11 @@ def interrupt(*_):
     fired = True
     raise KeyboardInterrupt
 
+def until_interrupted(read):
+    signal.setitimer(signal.ITIMER_REAL, random.uniform(1e-5, 2e-3))
+    while not fired:  # Python ignores an exception in a finalizer
+        assert read() == want
+
 by_file()
 before = files()
 signal.signal(signal.SIGALRM, interrupt)
@@ -36,9 +41,7 @@ for read in (
     for _ in range(400):
         fired = False
         try:
-            signal.setitimer(signal.ITIMER_REAL, random.uniform(1e-5, 2e-3))
-            while not fired:  # Python ignores an exception in a finalizer
-                assert read() == want
+            until_interrupted(read)
         except KeyboardInterrupt:
             pass
     assert read() == want

@@ -20,6 +20,7 @@ from typing import Any, TypeAlias
 from fsspec.callbacks import NoOpCallback
 from fsspec.compression import compr
 from fsspec.core import get_compression
+from fsspec.registry import known_implementations
 from fsspec.spec import AbstractFileSystem
 
 from . import _trees, _walk
@@ -35,6 +36,9 @@ from ._writer import Writer
 Info: TypeAlias = "dict[str, Any]"
 
 _URI = ("s3://", "s3a://")
+
+# The entry point does this too, but a package that is only on the path has none.
+known_implementations.setdefault("millrace", {"class": f"{__name__}.MillraceFileSystem"})
 
 
 class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
