@@ -2,7 +2,7 @@
 
 A leaked descriptor would keep its file's space in the cache for as long as the program runs.
 Python raises KeyboardInterrupt as a call returns, before its result is stored. So each change of
-ownership here happens inside one call of a built-in, which consumes a lazy ``map``. ``__del__``
+ownership here happens inside one call of a built-in, if need be by a lazy ``map``. ``__del__``
 is no alternative: it would swallow the interrupt.
 """
 
@@ -11,19 +11,23 @@ from __future__ import annotations
 import io
 import os
 import socket
-from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+import struct
+from collections.abc import Sequence
+from typing import Any
 
 _MOST = 253  # SCM_MAX_FD of Linux
 _ROOM = (socket.CMSG_SPACE(4 * _MOST),)
 # As plain integers, which are faster than the members of an enum.
 _CLOEXEC, _TRUNCATED = (int(socket.MSG_CMSG_CLOEXEC),), int(socket.MSG_CTRUNC)
-
-_T = TypeVar("_T")
+_unpack_one = struct.Struct("i").unpack
 
 
 class Descriptors(list[Any]):
-    """Holds the result of one recvmsg, or nothing."""
+    """Holds the result of one recvmsg, or nothing.
+
+    Its user calls close at the end of a ``try`` block, and again in ``except BaseException``: an
+    interrupt could skip the only call of a ``finally`` clause.
+    """
 
     __slots__ = ()
 
@@ -37,29 +41,24 @@ class Descriptors(list[Any]):
 
     def numbers(self) -> Sequence[int]:
         """Return the descriptors, which are valid until the next call of another method."""
-        ancillary = self and self[0][1]
-        return memoryview(ancillary[0][2]).cast("i") if ancillary else ()
+        if not self or not (ancillary := self[0][1]):
+            return ()
+        packed = ancillary[0][2]
+        return _unpack_one(packed) if len(packed) == 4 else memoryview(packed).cast("i")
 
     def take(self) -> io.FileIO | None:
         """Hand over the descriptor of an answer about one file, if it has one."""
-        owners = map(io.FileIO, self.numbers())
+        numbers = self.numbers()
         del self[:]
-        return next(owners, None)
+        return io.FileIO(numbers[0]) if numbers else None
 
     def close(self) -> None:
         """Close those that are left."""
-        closing = map(os.close, self.numbers())
-        del self[:]
-        list(closing)
-
-
-def with_descriptors(use: Callable[..., _T], *arguments: Any) -> _T:
-    """Return use(descriptors, *arguments), and close what it has left in them."""
-    descriptors = Descriptors()
-    try:
-        result = use(descriptors, *arguments)
-        descriptors.close()  # in a finally clause, an interrupt could skip it
-    except BaseException:
-        descriptors.close()
-        raise
-    return result
+        numbers = self.numbers()
+        if len(numbers) == 1:  # the usual case, which is faster so
+            del self[:]
+            os.close(numbers[0])
+        else:
+            closing = map(os.close, numbers)
+            del self[:]
+            list(closing)

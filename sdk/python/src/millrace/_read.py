@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
 from ._connection import Connection, request, request_one
-from ._descriptors import Descriptors, with_descriptors
+from ._descriptors import Descriptors
 from ._entry import Entry, entry_of
 from ._errors import error_of
 from ._pool import Pool
@@ -38,12 +38,14 @@ def _keep_memory() -> None:
 def read_item(pool: Pool, item: Item) -> bytes:
     """Return the bytes of one item."""
     _keep_memory()
-    return with_descriptors(_read_item, pool, item)
-
-
-def _read_item(descriptors: Descriptors, pool: Pool, item: Item) -> bytes:
-    answer, numbers = pool.call(request_one("read", "items", item), descriptors)
-    data = _data(pool, item, answer["items"][0], numbers, True)
+    descriptors = Descriptors()
+    try:
+        answer, numbers = pool.call(request_one("read", "items", item), descriptors)
+        data = _data(pool, item, answer["items"][0], numbers, True)
+        descriptors.close()
+    except BaseException:
+        descriptors.close()
+        raise
     assert isinstance(data, bytes)
     return data
 
@@ -54,12 +56,7 @@ def read_items(pool: Pool, items: Sequence[Item], raising: bool) -> list[Any]:
     While the files of one answer are read, the gateway is busy with the next ones.
     """
     _keep_memory()
-    return with_descriptors(_read_items, pool, items, raising)
-
-
-def _read_items(
-    descriptors: Descriptors, pool: Pool, items: Sequence[Item], raising: bool
-) -> list[Any]:
+    descriptors = Descriptors()
     out: list[Any] = [None] * len(items)
     todo = [(i, items[i : i + _BATCH]) for i in range(0, len(items), _BATCH)][::-1]
     asked: deque[tuple[int, Sequence[Item], bytes, Connection | None]] = deque()
@@ -77,10 +74,12 @@ def _read_items(
             for i, part in enumerate(parts):
                 out[start + i] = _data(pool, batch[i], part, numbers, raising)
             descriptors.close()
-    finally:
+    except BaseException:
+        descriptors.close()
         for *_, connection in asked:
             if connection is not None:
                 connection.close()
+        raise
     return out
 
 
@@ -104,18 +103,21 @@ def _data(
 
 def open_item(pool: Pool, item: Item) -> tuple[Entry, io.FileIO | None]:
     """Return what an item names, and the cached file if this host has all of it."""
-    found, cached = with_descriptors(_ask_one, pool, request_one("open", "files", item), None)
+    found, cached = _ask_one(pool, request_one("open", "files", item), None)
     if "error" in found:
         raise error_of(found["error"], item["path"])
     return entry_of(found["entry"]), cached
 
 
-def _ask_one(
-    descriptors: Descriptors, pool: Pool, frame: bytes, buffer: memoryview | None
-) -> tuple[Item, io.FileIO | None]:
+def _ask_one(pool: Pool, frame: bytes, buffer: memoryview | None) -> tuple[Item, io.FileIO | None]:
     """Return the only item of an answer, and its cached file."""
-    answer, _ = pool.call(frame, descriptors, buffer)
-    return answer["items"][0], descriptors.take()
+    descriptors = Descriptors()
+    try:
+        answer, _ = pool.call(frame, descriptors, buffer)
+        return answer["items"][0], descriptors.take()
+    except BaseException:
+        descriptors.close()
+        raise
 
 
 def read_into(
@@ -132,7 +134,7 @@ def read_into(
     while done < len(buffer):
         offset, rest = item["offset"] + done, buffer[done:]
         frame = request("read", items=[{**item, "offset": offset, "length": len(rest)}], **options)
-        part, cached = with_descriptors(_ask_one, pool, frame, rest)
+        part, cached = _ask_one(pool, frame, rest)
         if "error" in part:
             raise error_of(part["error"], item["path"])
         n: int = part["size"]
