@@ -6,6 +6,7 @@ import io
 import os
 import random
 import re
+import shutil
 import signal
 import tarfile
 import time
@@ -42,6 +43,7 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
                     member = tarfile.TarInfo(f"{shard}/{i}.{extension}")
                     member.size = len(data)
                     tar.addfile(member, io.BytesIO(data))
+    shutil.copytree(root / "files", root / "half-cached")
     torch.save({"weight": torch.arange(1_000_000)}, root / "model.pt")
     time.sleep(2.1)  # younger files are not kept in the cache
     return root
@@ -84,17 +86,19 @@ def test_each_file_once_an_epoch(client: millrace.Client, context: str | None) -
 
 
 def test_an_epoch_is_taken_up_again(client: millrace.Client) -> None:
-    files = FileDataset("/files", None, client)
-    whole = list(EpochSampler(files, 8, seed=1, spread=True))
+    files = FileDataset("/half-cached", None, client)
+    client.load(files.paths[::2])
     first = EpochSampler(files, 8, seed=1, spread=True)
     begun = iter(first)
     done = [next(begun) for _ in range(5)]
     state = first.state_dict(batches=3)  # two are still with the workers
     assert torch.load(saved(state)) == state
-    client.load("/files")  # what is cached by then makes no difference
+    whole = done + list(begun)
+    client.load("/half-cached")  # what is cached by then makes no difference
     second = EpochSampler(files, 8, seed=1, spread=True)
     second.load_state_dict(state)
     assert done[:3] + list(second) == whole
+    assert list(EpochSampler(files, 8, seed=1, spread=True)) != whole
     with pytest.raises(ValueError, match="saved with seed 1, and here it is 2"):
         EpochSampler(files, 8, seed=2).load_state_dict(state)
 
