@@ -147,7 +147,7 @@ func TestEveryMethodAndRole(t *testing.T) {
 		admins: "AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup " +
 			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
 		loaders: "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",
-		readers: "Stat List Locate Usage CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures",
+		readers: "Stat List Locate Usage Expire CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures",
 
 		readers + " worker admin:/b client": "Status Watch ReportClient Leader ListMasters ListUFS ListJobs ListSchedules ListRules Follow GetPass Activity ListReaders",
 	} {
