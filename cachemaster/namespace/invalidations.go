@@ -76,7 +76,7 @@ func (d *invalidated) within(o origin, rel string) bool { return d.outdates(o, r
 
 // retimed reports whether a write that gave the directory rel a new time followed o.
 func (d *invalidated) retimed(o origin, rel string) bool {
-	return o.wrote < d.touched.Last() && d.touched.At(Absolute(o.root, rel), o.wrote)
+	return overtakes(&d.touched, o.wrote, o.root, rel, ufs.Dir)
 }
 
 // outdates reports whether the answer that rel is of a type, which is 0 for nothing, must

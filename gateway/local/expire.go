@@ -41,6 +41,5 @@ func (t *task) expire() error {
 			return err
 		}
 	}
-	t.c.a.json = append(t.c.a.json, "{}"...)
-	return nil
+	return t.done(nil)
 }

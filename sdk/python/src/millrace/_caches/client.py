@@ -17,14 +17,14 @@ from .config import Config
 from .directory import Directory
 from .handle import Handle
 
-PATIENCE = 30.0
+_RECONNECT_TIMEOUT = 30.0
 
 
 class _PrivatePool(Pool):
     """Starts its cache when a request finds none, and refuses the changes of a reader."""
 
-    def __init__(self, handle: Handle, patience: float) -> None:
-        super().__init__(handle.directory.socket, patience)
+    def __init__(self, handle: Handle, timeout: float) -> None:
+        super().__init__(handle.directory.socket, timeout)
         self.handle = handle
 
     def dial(self) -> Connection:
@@ -63,8 +63,8 @@ class PrivateClient(Client):
 
     pool: _PrivatePool
 
-    def __init__(self, handle: Handle, patience: float = PATIENCE) -> None:
-        self.pool = _PrivatePool(handle, patience)
+    def __init__(self, handle: Handle, timeout: float) -> None:
+        self.pool = _PrivatePool(handle, timeout)
         self.recalls = Recalls(self.pool)
 
     @property
@@ -85,12 +85,12 @@ def handle_of(config: Config, named: str | None) -> Handle:
     return Handle(replace(config, access=config.in_environment(environ).access), named, environ)
 
 
-def _unpickle(config: Config, named: str | None, patience: float) -> PrivateClient:
+def _unpickle(config: Config, named: str | None, timeout: float) -> PrivateClient:
     handle = handle_of(config, named)
     here = config.in_environment(handle.environ)
     if here.has_source_of(config) and here.view != config.view:  # another profile or user
         handle = Handle(here, named, handle.environ)
-    return opened.client(handle, patience)
+    return opened.client(handle, timeout)
 
 
 class _Opened:
@@ -100,16 +100,16 @@ class _Opened:
         self._clients: dict[object, PrivateClient] = {}
         self.on_change: Callable[[], object] = lambda: None
 
-    def client(self, handle: Handle, patience: float = PATIENCE) -> PrivateClient:
+    def client(self, handle: Handle, timeout: float = _RECONNECT_TIMEOUT) -> PrivateClient:
         """Return the one client for a cache and a set of write options."""
         key = (
             handle.directory,
             handle.config.name,
             frozenset(handle.config.writing.items()),
-            patience,
+            timeout,
         )
         if not (client := self._clients.get(key)):
-            client = self._clients.setdefault(key, PrivateClient(handle, patience))
+            client = self._clients.setdefault(key, PrivateClient(handle, timeout))
             self.on_change()
         return client
 

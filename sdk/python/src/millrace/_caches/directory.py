@@ -64,7 +64,10 @@ class Directory:
         return _config(record) if run and record.get("run") == run else None
 
     def running(self) -> Config | None:
-        """Return how the cache runs; None if it does not, or if that cannot be known."""
+        """Return how the cache runs; None if it was stopped, or if that cannot be known.
+
+        One that was killed leaves its socket and its record: only pid tells that it is gone.
+        """
         if config := self.recorded():
             return config
         # An earlier release records nothing, so its process is asked.

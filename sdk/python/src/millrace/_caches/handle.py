@@ -102,8 +102,10 @@ class Handle:
 
     def _restart(self) -> None:
         last = self.directory.owner(self.environ)
-        same = last and last.serves(self.config)
-        self._start(self.config.after(last, overriding=False) if last and same else self.config)
+        if last and last.serves(self.config):
+            self._start(self.config.after(last, overriding=False))
+        else:
+            self._start(self.config)
 
     def _start(self, config: Config) -> None:
         now = config.in_environment(self.environ)  # files of AWS or Hadoop may have changed
