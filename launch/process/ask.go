@@ -18,13 +18,16 @@ import (
 	"millrace/internal/security"
 )
 
-// answer bounds the wait for an answer of an HTTP server: a process that is
-// paused gives none.
-const answer = 2 * time.Second
+// A paused process never answers. A probe is repeated, so it gives up soon; a measurement must
+// succeed on a busy host too.
+const (
+	probeTimeout  = 2 * time.Second
+	metricTimeout = 20 * time.Second
+)
 
 // ask returns what the HTTP server of a role says, HOST:PORT, about a path.
-func ask(ctx context.Context, through security.Transport, address, path string) (status int, text string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, answer)
+func ask(ctx context.Context, through security.Transport, address, path string, timeout time.Duration) (status int, text string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+path, http.NoBody)
 	if err != nil {
@@ -42,7 +45,7 @@ func ask(ctx context.Context, through security.Transport, address, path string) 
 // CheckReady returns nil when the role whose HTTP server listens at HOST:PORT says that
 // it is ready, else what it says. That is no secret in any mode of security.
 func CheckReady(ctx context.Context, address string) error {
-	status, text, err := ask(ctx, security.Transport{}, address, "/readyz")
+	status, text, err := ask(ctx, security.Transport{}, address, "/readyz", probeTimeout)
 	if err == nil && status != http.StatusOK {
 		err = errors.New(strings.TrimSpace(text))
 	}
@@ -51,7 +54,11 @@ func CheckReady(ctx context.Context, address string) error {
 
 // Get returns what its HTTP server has at a path.
 func (p *Role) Get(ctx context.Context, path string) (string, error) {
-	status, text, err := ask(ctx, p.Security, p.HTTP, path)
+	return p.get(ctx, path, probeTimeout)
+}
+
+func (p *Role) get(ctx context.Context, path string, timeout time.Duration) (string, error) {
+	status, text, err := ask(ctx, p.Security, p.HTTP, path, timeout)
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("%s of %s: status %d: %s", path, p.Name, status, strings.TrimSpace(text))
 	}
@@ -60,7 +67,7 @@ func (p *Role) Get(ctx context.Context, path string) (string, error) {
 
 // Metric returns the sum over all labels of one of its metrics.
 func (p *Role) Metric(ctx context.Context, name string) (float64, error) {
-	text, err := p.Get(ctx, "/metrics")
+	text, err := p.get(ctx, "/metrics", metricTimeout)
 	if err != nil {
 		return 0, err
 	}

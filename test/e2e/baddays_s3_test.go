@@ -129,6 +129,13 @@ func TestUnderStoreFailsUnderALiveMount(t *testing.T) {
 	s := newStore(t)
 	const size = 300 << 10
 	closed := make(chan struct{})
+	// A whole object is requested without a range, and Content-Range means nothing with status 200.
+	partial := func(contentRange string) testenv.Fault {
+		return testenv.Fault{
+			SetHeaders: map[string]string{"Content-Range": contentRange},
+			Modify:     func(resp *http.Response) { resp.StatusCode = http.StatusPartialContent },
+		}
+	}
 	cases := []struct {
 		name  string
 		fault testenv.Fault
@@ -142,8 +149,8 @@ func TestUnderStoreFailsUnderALiveMount(t *testing.T) {
 		{"disconnects", testenv.Fault{Disconnect: true}, unix.EIO, []string{"EOF"}},
 		{"black hole", testenv.Fault{Hold: closed}, unix.EIO, []string{"no answer within", "under-store"}},
 		{"body shorter than promised", testenv.Fault{Cut: 1000}, unix.EIO, []string{"EOF"}},
-		{"wrong Content-Range", testenv.Fault{SetHeaders: map[string]string{"Content-Range": "bytes 5-9/307200"}}, unix.EIO, []string{"Content-Range"}},
-		{"no Content-Range", testenv.Fault{SetHeaders: map[string]string{"Content-Range": ""}}, unix.EIO, []string{"Content-Range"}},
+		{"wrong Content-Range", partial("bytes 5-9/307200"), unix.EIO, []string{"Content-Range"}},
+		{"no Content-Range", partial(""), unix.EIO, []string{"Content-Range"}},
 		{"another version", testenv.Fault{SetHeaders: map[string]string{"Etag": `"0123456789abcdef0123456789abcdef"`}}, unix.ESTALE, []string{"version"}},
 	}
 	s.fill(t, "cached", size)
