@@ -46,11 +46,13 @@ PYTHON_SOURCES := . ../../bench/python ../../test/python
 install-python = MILLRACE_WHEEL_PROGRAM= $(TOOLS)/python/bin/python -m pip install -q --no-deps --no-build-isolation --upgrade --target bin/python ./sdk/python
 
 # What is for PyTorch is tested by an interpreter that has it, such as that of Debian's
-# packages python3-torch, python3-pytest and python3-fsspec.
+# packages python3-torch, python3-pytest and python3-fsspec. The full suite also uses one
+# with a current torch and torchdata. The arguments below are an interpreter and a module.
 TORCH_PYTHON ?= /usr/bin/python3
-HAVE_TORCH = $(shell $(TORCH_PYTHON) -c 'import fsspec, pytest, torch; print("yes")' 2>/dev/null)
+CURRENT_TORCH_PYTHON ?= $(TOOLS)/torch/bin/python
+have-torch = $(shell $(1) -c 'import fsspec, pytest, $(2); print("yes")' 2>/dev/null)
 define no-torch
-	@echo 'TESTS WITH PYTORCH SKIPPED: $(TORCH_PYTHON) has no torch, pytest and fsspec' >&2
+	@echo 'TESTS WITH PYTORCH SKIPPED: $(1) has no $(2), pytest and fsspec' >&2
 	@case ",$$MILLRACE_REQUIRE," in *,all,* | *,torch,*) exit 1 ;; esac
 endef
 
@@ -317,7 +319,7 @@ define conda-install
 	@touch $@
 endef
 
-include etc/tools/kubernetes.mk etc/tools/servers.mk
+include etc/tools/kubernetes.mk etc/tools/servers.mk etc/tools/torch.mk
 
 # What is there already stays, since worktrees may share the folder.
 $(TOOLS)/python/installed: sdk/python/requirements-dev.txt

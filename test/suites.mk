@@ -83,15 +83,19 @@ test-go: $(PROGRAM) $(TOOLS)/versitygw $(PYTHON_ENV)
 		bin/testsum $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_EXEC) -p $(TEST_JOBS) -parallel $(TEST_JOBS) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
 
 # $(call pytest,INTERPRETER,ARGUMENTS). Status 5 says that PYTEST_FLAGS selects nothing there.
-pytest = PYTHONPATH=$(CURDIR)/bin/python:$(CURDIR)/sdk/python/tests $(call in-suite,test-python) \
+pytest = PYTHONPATH=$(CURDIR)/bin/python:$(CURDIR)/sdk/python/tests $(call in-suite,test-python SUITE=$(SUITE)) \
 	$(1) -m pytest -p testmode --durations 5 $(PYTEST_FLAGS) $(2) $(if $(PYTEST_FLAGS),|| [ $$? = 5 ])
+
+# $(call torch-tests,INTERPRETER,MODULE,ARGUMENTS) runs them if the interpreter has the module.
+torch-tests = $(if $(have-torch),$(call pytest,$(1),-p no:cacheprovider -c /dev/null --rootdir sdk/python $(3) sdk/python/tests_torch),$(no-torch))
 
 .PHONY: test-python
 test-python: $(PROGRAM) $(TOOLS)/versitygw $(PYTHON_ENV) ## run the tests of the Python package (PYTEST_FLAGS='-k X' to narrow)
 ifdef HAVE_PYTHON
 	$(install-python)
 	$(call pytest,$(TOOLS)/python/bin/python,-c sdk/python/pyproject.toml sdk/python/tests)
-	$(if $(HAVE_TORCH),$(call pytest,$(TORCH_PYTHON),-p no:cacheprovider -c /dev/null --rootdir sdk/python sdk/python/tests_torch),$(no-torch))
+	$(call torch-tests,$(TORCH_PYTHON),torch,--ignore sdk/python/tests_torch/full)
+	$(if $(filter gate,$(SUITE)),,$(call torch-tests,$(CURRENT_TORCH_PYTHON),torchdata))
 else
 	$(no-python)
 endif

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import io
-import tarfile
-
 import pytest
 
 import millrace
+from archives import archive
 from conftest import Cluster
 from millrace import _order, tar
 
@@ -33,14 +31,9 @@ def test_spread_puts_the_missing_at_even_distances(missing: int) -> None:
 
 def test_members_of_a_tar_file(client: millrace.Client, cluster: Cluster) -> None:
     wanted = {f"{'long/' * 40}{i}": bytes([i]) * i * 1000 for i in range(20)}
-    file = io.BytesIO()
-    with tarfile.open(fileobj=file, mode="w") as t:
-        for name, data in wanted.items():
-            member = tarfile.TarInfo(name)
-            member.size = len(data)
-            t.addfile(member, io.BytesIO(data))
-    cluster.write("/a.tar", file.getvalue())
+    cluster.write("/a.tar", archive(wanted))
     cluster.write("/a.txt", b"no tar" * 1000)
+    client.expire()
     members = tar.members(client, "/a.tar")
     parts = client.read_parts((m.file, m.offset, m.size) for m in members)
     assert dict(zip((m.name for m in members), parts, strict=True)) == wanted

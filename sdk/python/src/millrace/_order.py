@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import base64
+import operator
 import random
+import warnings
 import zlib
 from collections.abc import Sequence
 from typing import Any
@@ -16,19 +18,33 @@ def shuffled(n: int, *key: object) -> list[int]:
     return order
 
 
-def share(order: Sequence[int], rank: int, world: int, drop_last: bool) -> list[int]:
-    """Return what one of world processes takes of an order: all take equally many.
+def plain(number: int) -> int:
+    """Convert an integer of numpy or torch, whose repr would give another order than an int's.
 
-    With drop_last the rest is left out, else the first ones come again at the end.
+    Release 50e7e1a did not, so the seed and the epoch of a loaded state keep their types.
     """
-    if not 0 <= rank < world:
-        raise ValueError(f"rank is {rank}: want 0 to {world - 1}")
-    rest = len(order) % world
-    mine = list(order[rank : len(order) - rest : world])
-    if rest and not drop_last:
-        last = [*order[len(order) - rest :], *order]
-        mine.append(last[rank])
-    return mine
+    return operator.index(number) if hasattr(number, "__index__") else number
+
+
+def positive(name: str, number: int) -> int:
+    """Return an argument as an int, if it is at least 1."""
+    if number < 1:
+        raise ValueError(f"{name} is {number}: want 1 or more")
+    return operator.index(number)
+
+
+def share_size(n: int, shares: int, drop_last: bool) -> int:
+    """Divide n, rounding down with drop_last and up without it."""
+    return n // shares if drop_last else -(-n // shares)
+
+
+def share(order: Sequence[int], rank: int, world: int, drop_last: bool, skip: int = 0) -> list[int]:
+    """Return a rank's share of what follows the first skip items. All shares have one size.
+
+    With drop_last the remainder is left out; otherwise the first items are repeated at the end.
+    """
+    size = share_size(len(order) - skip, world, drop_last)
+    return [order[i % len(order)] for i in range(skip + rank, skip + size * world, world)]
 
 
 def spread(order: Sequence[int], missing: Sequence[bool]) -> list[int]:
@@ -65,3 +81,24 @@ def checked(state: dict[str, Any], **expected: Any) -> dict[str, Any]:
                 "place in the epoch means nothing here"
             )
     return state
+
+
+def check_own(state: dict[str, Any], rank: int, world: int) -> None:
+    """Refuse another rank's state, in an epoch where it says nothing about the other ranks."""
+    if state["world"] > 1 and (state["rank"], state["world"]) != (rank, world):
+        raise ValueError(
+            f"the state has only the position of rank {state['rank']} of {state['world']}, and "
+            f"this is rank {rank} of {world}: load each rank's own state, or call "
+            f"set_epoch({state['epoch']}) instead to repeat the epoch"
+        )
+
+
+def warn_if_repeated(epoch: int, passes: int) -> None:
+    """Warn of a loop that always stops early, but not of a peek before a whole pass."""
+    if passes == 3:
+        warnings.warn(
+            f"epoch {epoch} begins for the third time in the same order, because no pass reached "
+            "its end; call set_epoch before each pass",
+            RuntimeWarning,
+            stacklevel=3,
+        )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import tarfile
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from typing import IO, TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from ._client import Client, Path
@@ -28,10 +28,10 @@ class Member(NamedTuple):
 def members(client: Client, path: Path) -> list[Member]:
     """List the regular files in a tar file that is not compressed, in its order.
 
-    Only the headers are read. ValueError: this is no such tar file.
+    Only the headers are read. ValueError: this is no such tar file, or it is damaged.
     """
     with client.open(path) as file:
-        return list(_members(file.entry, tarfile_of(file)))
+        return list(scan(file.entry, file))
 
 
 def tarfile_of(file: object) -> tarfile.TarFile:
@@ -43,6 +43,20 @@ def tarfile_of(file: object) -> tarfile.TarFile:
         raise ValueError(
             f"{name}: {e}; members can be read only of a tar file that is not compressed"
         ) from e
+
+
+def scan(entry: Entry, file: IO[bytes]) -> Iterator[Member]:
+    """Yield the regular files of an open tar file that is not compressed."""
+    file.seek(0)
+    tar = tarfile_of(file)
+    try:
+        yield from _members(entry, tar)
+        # tarfile takes a damaged header for the end of the archive.
+        file.seek(tar.offset)
+        if any(file.read(tarfile.BLOCKSIZE)):
+            raise tarfile.ReadError(f"invalid header at offset {tar.offset}")
+    except tarfile.ReadError as e:
+        raise ValueError(f"{entry.path}: {e}; the tar file is damaged, so replace it") from e
 
 
 def _members(entry: Entry, tar: tarfile.TarFile) -> Iterator[Member]:

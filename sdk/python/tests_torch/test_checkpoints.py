@@ -1,4 +1,4 @@
-"""Checkpoints of a real torch, written through a private cache of a directory."""
+"""Checkpoints of a real torch, saved and loaded through a private cache of a directory."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 import torch
 
 import millrace
-from millrace.torch import load, save
+from millrace.torch import load, local_path, save
 
 
 def test_save(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
@@ -27,3 +27,16 @@ def test_save(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
         assert torch.equal(torch.load(tmp_path / name)["weight"], weight)
         assert torch.equal(load(f"/{name}", fs.client)["weight"], weight)
     fs.client.close()
+
+
+def test_checkpoint(client: millrace.Client) -> None:
+    wanted = torch.arange(1_000_000)
+    assert torch.equal(load("/model.pt", client)["weight"], wanted)
+    assert torch.equal(load("/model.pt", client, mmap=True)["weight"], wanted)
+    client.load("/model.pt")
+    with client.open("/model.pt") as file:
+        assert torch.equal(torch.load(local_path(file))["weight"], wanted)
+        size = file.size // 8
+        # Tensors of a mapped file have its memory, and no copy.
+        storage = torch.LongStorage.from_file(local_path(file), False, size)
+        assert len(storage) == size
