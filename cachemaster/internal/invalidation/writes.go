@@ -17,8 +17,8 @@ import (
 const batchPause = 200 * time.Millisecond
 
 // pendingWrites gathers what was written, or found changed by listings, since the last
-// invalidation. It always fits into one: when it grows beyond that, directories take the place of their files. What is lost with a
-// leader is covered by edit.Editor.TakeOver of the next.
+// invalidation. It always fits into one: when it grows beyond that, directories take the place of
+// their files. What is lost with a leader is covered by edit.Editor.TakeOver of the next.
 type pendingWrites struct {
 	wake chan struct{}
 

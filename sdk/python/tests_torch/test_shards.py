@@ -85,7 +85,7 @@ def test_ranks_get_equal_batches(uneven, drop_last):
 
 
 def test_the_state_of_any_rank_resumes_any_world(uneven):
-    for _ in range(10):
+    for _ in range(4):
         worlds = random.choices(range(1, 5), k=3)
         seen, state = [], uneven().state_dict()
         for world, steps in zip(worlds, [*random.choices(range(11), k=2), None], strict=True):

@@ -7,6 +7,7 @@ import re
 import tarfile
 from collections.abc import Iterator, Sequence
 from itertools import groupby
+from operator import itemgetter
 from typing import IO, Any, NamedTuple, cast
 
 from .. import tar
@@ -14,14 +15,16 @@ from .._client import Client
 from .._file import File
 from .._temporary import temporary_copy
 
-# Hidden files, such as the ._NAME and .DS_Store of macOS, and webdataset's __NAME__.
-_METADATA = re.compile(r"(.*/)?\.[^/]*$|__[^/]*__(/|$)", re.S)
+_METADATA = re.compile(r"__[^/]*__(/|$)")
+
+_Part = tuple[str, str, tar.Member]
+"""A member, after its key and its extension."""
 
 
 class Location(NamedTuple):
     """Where the bytes of a sample are."""
 
-    members: list[tar.Member]
+    parts: list[_Part]
     unpacked: IO[bytes] | None
     """the file that the offsets refer to, if the shard is compressed"""
 
@@ -58,10 +61,8 @@ def index(client: Client, shard: str, all_members: bool = False) -> Iterator[lis
         with client.open(shard) as file:
             unpacked = _unpack(file)
             source = stack.enter_context(unpacked) if unpacked else file
-            members = list(tar.scan(file.entry, source))
-        if not all_members:
-            members = _without_metadata(members)
-        groups = groupby(members, lambda m: _split(m.name)[0])
+            parts = [_split(member) for member in tar.scan(file.entry, source)]
+        groups = groupby(parts if all_members else _without_metadata(parts), itemgetter(0))
         yield [Location(list(group), unpacked) for _, group in groups]
 
 
@@ -79,37 +80,35 @@ def _unpack(file: File) -> IO[bytes] | None:
         ) from e
 
 
-def _without_metadata(members: list[tar.Member]) -> list[tar.Member]:
-    members = [m for m in members if not _METADATA.match(m.name)]
+def _without_metadata(parts: list[_Part]) -> list[_Part]:
+    # The key of a hidden file, such as macOS's ._NAME, is only its directory.
+    parts = [p for p in parts if p[0][-1:] not in ("", "/") and not _METADATA.match(p[2].name)]
     # A file without an extension, such as README, is no sample, unless the shard is made of such.
-    names = [_split(m.name) for m in members]
-    keys = {key for key, extension in names if extension}
-    if not keys and len(members) > 1:
-        return members
-    return [m for m, (key, _) in zip(members, names, strict=True) if key in keys]
+    keys = {key for key, extension, _ in parts if extension}
+    return parts if not keys and len(parts) > 1 else [p for p in parts if p[0] in keys]
 
 
 def read(client: Client, locations: Sequence[Location]) -> Iterator[dict[str, Any]]:
     """Read samples; those of uncompressed shards by one request."""
-    in_cache = (m for members, unpacked in locations if not unpacked for m in members)
-    parts = iter(client.read_parts((m.file, m.offset, m.size) for m in in_cache))
-    for members, unpacked in locations:
-        sample: dict[str, Any] = {"__key__": _split(members[0].name)[0]}
-        for m in members:
+    in_cache = (m for parts, unpacked in locations if not unpacked for _, _, m in parts)
+    data = iter(client.read_parts((m.file, m.offset, m.size) for m in in_cache))
+    for parts, unpacked in locations:
+        sample: dict[str, Any] = {"__key__": parts[0][0]}
+        for _, extension, member in parts:
             if unpacked:
-                unpacked.seek(m.offset)
-            sample[_split(m.name)[1]] = unpacked.read(m.size) if unpacked else next(parts)
-        yield _lower_case(sample)
+                unpacked.seek(member.offset)
+            sample[extension] = unpacked.read(member.size) if unpacked else next(data)
+        yield sample if "".join(sample).islower() else _lower_case(sample)
 
 
 def _lower_case(sample: dict[str, Any]) -> dict[str, Any]:
     """Put the extensions in lower case, unless two of them differ only in case."""
-    lower = {extension.lower(): data for extension, data in sample.items()}
-    return sample if lower.keys() == sample.keys() or len(lower) < len(sample) else Sample(lower)
+    lower = Sample((extension.lower(), data) for extension, data in sample.items())
+    return lower if len(lower) == len(sample) else sample
 
 
-def _split(name: str) -> tuple[str, str]:
+def _split(member: tar.Member) -> _Part:
     """Split the name of a member at the first dot after the last slash."""
-    directory, slash, base = name.rpartition("/")
+    directory, slash, base = member.name.rpartition("/")
     stem, _, extension = base.partition(".")
-    return directory + slash + stem, extension
+    return directory + slash + stem, extension, member
