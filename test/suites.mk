@@ -89,14 +89,21 @@ pytest = PYTHONPATH=$(CURDIR)/bin/python:$(CURDIR)/sdk/python/tests $(call in-su
 # $(call torch-tests,INTERPRETER,MODULE,ARGUMENTS) runs them if the interpreter has the module.
 torch-tests = $(if $(have-torch),$(call pytest,$(1),-p no:cacheprovider -c /dev/null --rootdir sdk/python $(3) sdk/python/tests_torch),$(no-torch))
 
-.PHONY: test-python
-test-python: $(PROGRAM) $(TOOLS)/versitygw $(PYTHON_ENV) ## run the tests of the Python package (PYTEST_FLAGS='-k X' to narrow)
+.PHONY: test-python bin/python test-python-core test-python-torch
+test-python: test-python-core test-python-torch ## run the tests of the Python package (PYTEST_FLAGS='-k X' to narrow)
+
 ifdef HAVE_PYTHON
+bin/python: $(PYTHON_ENV)
 	$(install-python)
+
+test-python-core: $(PROGRAM) $(TOOLS)/versitygw bin/python
 	$(call pytest,$(TOOLS)/python/bin/python,-c sdk/python/pyproject.toml sdk/python/tests)
+
+test-python-torch: $(PROGRAM) bin/python
 	$(call torch-tests,$(TORCH_PYTHON),torch,--ignore sdk/python/tests_torch/full)
 	$(if $(filter gate,$(SUITE)),,$(call torch-tests,$(CURRENT_TORCH_PYTHON),torchdata))
 else
+test-python-core:
 	$(no-python)
 endif
 

@@ -2,7 +2,7 @@
 # set CURRENT_TORCH_PYTHON.
 
 ifneq ($(shell command -v micromamba),)
-test-python: $(if $(filter-out gate,$(SUITE)),$(TOOLS)/torch/installed)
+test-python-torch: $(if $(filter-out gate,$(SUITE)),$(TOOLS)/torch/installed)
 endif
 
 $(TOOLS)/torch/created: CONDA_PACKAGES := pytorch-cpu=2.14.1 python=3.13 pip
