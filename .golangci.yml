@@ -138,7 +138,7 @@ linters:
           list-mode: lax
           files: ["**/api/**"]
           deny: [{pkg: millrace, desc: api is messages and their translation}]
-          allow: [millrace/api$, millrace/api/wire$, millrace/internal/attr$, millrace/internal/s3call$]
+          allow: [millrace/api$, millrace/api/wire$, millrace/block$, millrace/internal/access$, millrace/internal/attr$, millrace/internal/s3call$, millrace/internal/session$]
         blockio:
           list-mode: lax
           files: ["**/blockio/**"]
@@ -173,12 +173,12 @@ linters:
           list-mode: lax
           files: ["**/cacheworker/**", "!$test"]
           deny: [{pkg: millrace, desc: master and worker meet in api and block}]
-          allow: [millrace/cacheworker, millrace/durable$, millrace/tier, millrace/ufs$, millrace/loadjob, millrace/blockio, millrace/api, millrace/rule$, millrace/block$, millrace/internal/]
+          allow: [millrace/cacheworker, millrace/durable, millrace/tier, millrace/ufs$, millrace/loadjob, millrace/blockio, millrace/api, millrace/rule$, millrace/block$, millrace/internal/]
         cacheworker-tests:
           list-mode: lax
           files: ["**/cacheworker/**/*_test.go", "**/cacheworker/*_test.go"]
           deny: [{pkg: millrace, desc: tests of whole clusters are in test}]
-          allow: [millrace/cacheworker, millrace/durable$, millrace/tier, millrace/ufs, millrace/loadjob, millrace/blockio, millrace/api, millrace/rule$, millrace/block$, millrace/internal/]
+          allow: [millrace/cacheworker, millrace/durable, millrace/tier, millrace/ufs, millrace/loadjob, millrace/blockio, millrace/api, millrace/rule$, millrace/block$, millrace/internal/]
         cachemaster:
           list-mode: lax
           files: ["**/cachemaster/**", "!$test"]

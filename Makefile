@@ -244,6 +244,11 @@ bench-writes: build $(TOOLS)/versitygw ## writing through a mount beside its tar
 	$(GO) build -o bin/bench-writes ./bench/writes
 	exec bin/bench-writes $(BENCH_FLAGS)
 
+.PHONY: bench-native
+bench-native: build $(TOOLS)/versitygw ## a native under-store beside its targets, the local disk, and JuiceFS with Redis if on PATH (BENCH_FLAGS='-scale 0.1 -runs 1' or '-only inodes')
+	$(GO) build -o bin/bench-native ./bench/native
+	exec bin/bench-native $(BENCH_FLAGS)
+
 .PHONY: bench-python
 bench-python: build $(TOOLS)/versitygw $(PYTHON_ENV) ## the Python package and boto3 beside local files and the origin, as root (BENCH_FLAGS)
 	$(if $(HAVE_PYTHON),$(install-python),$(no-python))

@@ -1187,6 +1187,7 @@ type Attr struct {
 	AtimeNs       int64                  `protobuf:"varint,4,opt,name=atime_ns,json=atimeNs,proto3" json:"atime_ns,omitempty"` // 0: unknown
 	CtimeNs       int64                  `protobuf:"varint,5,opt,name=ctime_ns,json=ctimeNs,proto3" json:"ctime_ns,omitempty"` // 0: unknown
 	Link          []byte                 `protobuf:"bytes,6,opt,name=link,proto3" json:"link,omitempty"`
+	Inode         *Inode                 `protobuf:"bytes,7,opt,name=inode,proto3" json:"inode,omitempty"` // in a native under-store
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1263,6 +1264,122 @@ func (x *Attr) GetLink() []byte {
 	return nil
 }
 
+func (x *Attr) GetInode() *Inode {
+	if x != nil {
+		return x.Inode
+	}
+	return nil
+}
+
+// Inode is what only a native under-store knows of a name; see internal/attr.
+type Inode struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Type          uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"`
+	Links         uint32                 `protobuf:"varint,3,opt,name=links,proto3" json:"links,omitempty"`
+	Device        uint32                 `protobuf:"varint,4,opt,name=device,proto3" json:"device,omitempty"`
+	Bytes         int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Content       uint64                 `protobuf:"varint,6,opt,name=content,proto3" json:"content,omitempty"`
+	Version       uint64                 `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
+	Since         uint64                 `protobuf:"varint,8,opt,name=since,proto3" json:"since,omitempty"`
+	Prior         uint64                 `protobuf:"varint,9,opt,name=prior,proto3" json:"prior,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Inode) Reset() {
+	*x = Inode{}
+	mi := &file_common_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Inode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Inode) ProtoMessage() {}
+
+func (x *Inode) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Inode.ProtoReflect.Descriptor instead.
+func (*Inode) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Inode) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Inode) GetType() uint32 {
+	if x != nil {
+		return x.Type
+	}
+	return 0
+}
+
+func (x *Inode) GetLinks() uint32 {
+	if x != nil {
+		return x.Links
+	}
+	return 0
+}
+
+func (x *Inode) GetDevice() uint32 {
+	if x != nil {
+		return x.Device
+	}
+	return 0
+}
+
+func (x *Inode) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Inode) GetContent() uint64 {
+	if x != nil {
+		return x.Content
+	}
+	return 0
+}
+
+func (x *Inode) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *Inode) GetSince() uint64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *Inode) GetPrior() uint64 {
+	if x != nil {
+		return x.Prior
+	}
+	return 0
+}
+
 // AttrChange says which attributes are to be set.
 type AttrChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1278,7 +1395,7 @@ type AttrChange struct {
 
 func (x *AttrChange) Reset() {
 	*x = AttrChange{}
-	mi := &file_common_proto_msgTypes[13]
+	mi := &file_common_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1290,7 +1407,7 @@ func (x *AttrChange) String() string {
 func (*AttrChange) ProtoMessage() {}
 
 func (x *AttrChange) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[13]
+	mi := &file_common_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1303,7 +1420,7 @@ func (x *AttrChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttrChange.ProtoReflect.Descriptor instead.
 func (*AttrChange) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{13}
+	return file_common_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AttrChange) GetMode() uint32 {
@@ -1359,7 +1476,7 @@ type Xattr struct {
 
 func (x *Xattr) Reset() {
 	*x = Xattr{}
-	mi := &file_common_proto_msgTypes[14]
+	mi := &file_common_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1371,7 +1488,7 @@ func (x *Xattr) String() string {
 func (*Xattr) ProtoMessage() {}
 
 func (x *Xattr) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[14]
+	mi := &file_common_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1384,7 +1501,7 @@ func (x *Xattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattr.ProtoReflect.Descriptor instead.
 func (*Xattr) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{14}
+	return file_common_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Xattr) GetName() []byte {
@@ -1416,7 +1533,7 @@ type S3Request struct {
 
 func (x *S3Request) Reset() {
 	*x = S3Request{}
-	mi := &file_common_proto_msgTypes[15]
+	mi := &file_common_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1428,7 +1545,7 @@ func (x *S3Request) String() string {
 func (*S3Request) ProtoMessage() {}
 
 func (x *S3Request) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[15]
+	mi := &file_common_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1441,7 +1558,7 @@ func (x *S3Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use S3Request.ProtoReflect.Descriptor instead.
 func (*S3Request) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{15}
+	return file_common_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *S3Request) GetOp() string {
@@ -1500,7 +1617,7 @@ type S3Reply struct {
 
 func (x *S3Reply) Reset() {
 	*x = S3Reply{}
-	mi := &file_common_proto_msgTypes[16]
+	mi := &file_common_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1512,7 +1629,7 @@ func (x *S3Reply) String() string {
 func (*S3Reply) ProtoMessage() {}
 
 func (x *S3Reply) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[16]
+	mi := &file_common_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1525,7 +1642,7 @@ func (x *S3Reply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use S3Reply.ProtoReflect.Descriptor instead.
 func (*S3Reply) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{16}
+	return file_common_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *S3Reply) GetStatus() uint32 {
@@ -1684,14 +1801,25 @@ const file_common_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\x12\x18\n" +
-	"\aoutside\x18\x1e \x01(\bR\aoutside\"\x88\x01\n" +
+	"\aoutside\x18\x1e \x01(\bR\aoutside\"\xb2\x01\n" +
 	"\x04Attr\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x03 \x01(\rR\x03gid\x12\x19\n" +
 	"\batime_ns\x18\x04 \x01(\x03R\aatimeNs\x12\x19\n" +
 	"\bctime_ns\x18\x05 \x01(\x03R\actimeNs\x12\x12\n" +
-	"\x04link\x18\x06 \x01(\fR\x04link\"\xf2\x01\n" +
+	"\x04link\x18\x06 \x01(\fR\x04link\x12(\n" +
+	"\x05inode\x18\a \x01(\v2\x12.millrace.v1.InodeR\x05inode\"\xd7\x01\n" +
+	"\x05Inode\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
+	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
+	"\x05links\x18\x03 \x01(\rR\x05links\x12\x16\n" +
+	"\x06device\x18\x04 \x01(\rR\x06device\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12\x18\n" +
+	"\acontent\x18\x06 \x01(\x04R\acontent\x12\x18\n" +
+	"\aversion\x18\a \x01(\x04R\aversion\x12\x14\n" +
+	"\x05since\x18\b \x01(\x04R\x05since\x12\x14\n" +
+	"\x05prior\x18\t \x01(\x04R\x05prior\"\xf2\x01\n" +
 	"\n" +
 	"AttrChange\x12\x17\n" +
 	"\x04mode\x18\x01 \x01(\rH\x00R\x04mode\x88\x01\x01\x12\x15\n" +
@@ -1750,7 +1878,7 @@ func file_common_proto_rawDescGZIP() []byte {
 }
 
 var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_common_proto_goTypes = []any{
 	(FileType)(0),           // 0: millrace.v1.FileType
 	(*Entry)(nil),           // 1: millrace.v1.Entry
@@ -1766,34 +1894,36 @@ var file_common_proto_goTypes = []any{
 	(*Counters)(nil),        // 11: millrace.v1.Counters
 	(*ErrorDetail)(nil),     // 12: millrace.v1.ErrorDetail
 	(*Attr)(nil),            // 13: millrace.v1.Attr
-	(*AttrChange)(nil),      // 14: millrace.v1.AttrChange
-	(*Xattr)(nil),           // 15: millrace.v1.Xattr
-	(*S3Request)(nil),       // 16: millrace.v1.S3Request
-	(*S3Reply)(nil),         // 17: millrace.v1.S3Reply
-	nil,                     // 18: millrace.v1.UFSMount.OptionsEntry
-	nil,                     // 19: millrace.v1.Counters.UfsRequestsEntry
-	nil,                     // 20: millrace.v1.S3Request.QueryEntry
-	nil,                     // 21: millrace.v1.S3Request.HeaderEntry
-	nil,                     // 22: millrace.v1.S3Reply.HeaderEntry
+	(*Inode)(nil),           // 14: millrace.v1.Inode
+	(*AttrChange)(nil),      // 15: millrace.v1.AttrChange
+	(*Xattr)(nil),           // 16: millrace.v1.Xattr
+	(*S3Request)(nil),       // 17: millrace.v1.S3Request
+	(*S3Reply)(nil),         // 18: millrace.v1.S3Reply
+	nil,                     // 19: millrace.v1.UFSMount.OptionsEntry
+	nil,                     // 20: millrace.v1.Counters.UfsRequestsEntry
+	nil,                     // 21: millrace.v1.S3Request.QueryEntry
+	nil,                     // 22: millrace.v1.S3Request.HeaderEntry
+	nil,                     // 23: millrace.v1.S3Reply.HeaderEntry
 }
 var file_common_proto_depIdxs = []int32{
 	0,  // 0: millrace.v1.Entry.type:type_name -> millrace.v1.FileType
 	13, // 1: millrace.v1.Entry.attr:type_name -> millrace.v1.Attr
-	18, // 2: millrace.v1.UFSMount.options:type_name -> millrace.v1.UFSMount.OptionsEntry
+	19, // 2: millrace.v1.UFSMount.options:type_name -> millrace.v1.UFSMount.OptionsEntry
 	2,  // 3: millrace.v1.Mounts.mounts:type_name -> millrace.v1.UFSMount
 	4,  // 4: millrace.v1.Placement.workers:type_name -> millrace.v1.PlacedWorker
 	8,  // 5: millrace.v1.WorkerInfo.addresses:type_name -> millrace.v1.WorkerAddresses
 	6,  // 6: millrace.v1.WorkerInfo.tiers:type_name -> millrace.v1.Tier
-	19, // 7: millrace.v1.Counters.ufs_requests:type_name -> millrace.v1.Counters.UfsRequestsEntry
-	15, // 8: millrace.v1.AttrChange.xattrs:type_name -> millrace.v1.Xattr
-	20, // 9: millrace.v1.S3Request.query:type_name -> millrace.v1.S3Request.QueryEntry
-	21, // 10: millrace.v1.S3Request.header:type_name -> millrace.v1.S3Request.HeaderEntry
-	22, // 11: millrace.v1.S3Reply.header:type_name -> millrace.v1.S3Reply.HeaderEntry
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	20, // 7: millrace.v1.Counters.ufs_requests:type_name -> millrace.v1.Counters.UfsRequestsEntry
+	14, // 8: millrace.v1.Attr.inode:type_name -> millrace.v1.Inode
+	16, // 9: millrace.v1.AttrChange.xattrs:type_name -> millrace.v1.Xattr
+	21, // 10: millrace.v1.S3Request.query:type_name -> millrace.v1.S3Request.QueryEntry
+	22, // 11: millrace.v1.S3Request.header:type_name -> millrace.v1.S3Request.HeaderEntry
+	23, // 12: millrace.v1.S3Reply.header:type_name -> millrace.v1.S3Reply.HeaderEntry
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_common_proto_init() }
@@ -1802,15 +1932,15 @@ func file_common_proto_init() {
 		return
 	}
 	file_common_proto_msgTypes[10].OneofWrappers = []any{}
-	file_common_proto_msgTypes[13].OneofWrappers = []any{}
 	file_common_proto_msgTypes[14].OneofWrappers = []any{}
+	file_common_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

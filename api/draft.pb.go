@@ -115,9 +115,12 @@ type DraftRequest struct {
 	Append     bool              `protobuf:"varint,15,opt,name=append,proto3" json:"append,omitempty"`   // the draft only appends to its base, and may append to a later version instead
 	// A read, commit or discard is about this file of the recovery directory. id then names
 	// the attempt, and a commit that is not strict replaces a later version too.
-	RecoveryId    string      `protobuf:"bytes,16,opt,name=recovery_id,json=recoveryId,proto3" json:"recovery_id,omitempty"`
-	Attr          *AttrChange `protobuf:"bytes,17,opt,name=attr,proto3" json:"attr,omitempty"`                             // with recover: that of the commit which is to come
-	SinglePut     bool        `protobuf:"varint,18,opt,name=single_put,json=singlePut,proto3" json:"single_put,omitempty"` // the file is to be sent in one request, unless space for drafts runs out
+	RecoveryId string      `protobuf:"bytes,16,opt,name=recovery_id,json=recoveryId,proto3" json:"recovery_id,omitempty"`
+	Attr       *AttrChange `protobuf:"bytes,17,opt,name=attr,proto3" json:"attr,omitempty"`                             // with recover: that of the commit which is to come
+	SinglePut  bool        `protobuf:"varint,18,opt,name=single_put,json=singlePut,proto3" json:"single_put,omitempty"` // the file is to be sent in one request, unless space for drafts runs out
+	// In a native under-store: the file, whatever its name is by now. The commit merges the
+	// draft with those of other writers, unless it is not strict and so replaces the content.
+	Inode         uint64 `protobuf:"varint,19,opt,name=inode,proto3" json:"inode,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -276,6 +279,13 @@ func (x *DraftRequest) GetSinglePut() bool {
 		return x.SinglePut
 	}
 	return false
+}
+
+func (x *DraftRequest) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
 }
 
 // DraftCommit is how a draft is to be committed.
@@ -571,7 +581,7 @@ var File_draft_proto protoreflect.FileDescriptor
 
 const file_draft_proto_rawDesc = "" +
 	"\n" +
-	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xe7\x04\n" +
+	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xfd\x04\n" +
 	"\fDraftRequest\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.millrace.v1.DraftOpR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x19\n" +
@@ -594,7 +604,8 @@ const file_draft_proto_rawDesc = "" +
 	"recoveryId\x12+\n" +
 	"\x04attr\x18\x11 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x1d\n" +
 	"\n" +
-	"single_put\x18\x12 \x01(\bR\tsinglePut\x1a:\n" +
+	"single_put\x18\x12 \x01(\bR\tsinglePut\x12\x14\n" +
+	"\x05inode\x18\x13 \x01(\x04R\x05inode\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xcd\x01\n" +

@@ -25,6 +25,8 @@ const (
 	WorkerService_Cached_FullMethodName       = "/millrace.v1.WorkerService/Cached"
 	WorkerService_CachedUsage_FullMethodName  = "/millrace.v1.WorkerService/CachedUsage"
 	WorkerService_CheckMounts_FullMethodName  = "/millrace.v1.WorkerService/CheckMounts"
+	WorkerService_ReadSegments_FullMethodName = "/millrace.v1.WorkerService/ReadSegments"
+	WorkerService_SegmentSpace_FullMethodName = "/millrace.v1.WorkerService/SegmentSpace"
 	WorkerService_Figures_FullMethodName      = "/millrace.v1.WorkerService/Figures"
 	WorkerService_ApplyRules_FullMethodName   = "/millrace.v1.WorkerService/ApplyRules"
 	WorkerService_RuleUsage_FullMethodName    = "/millrace.v1.WorkerService/RuleUsage"
@@ -52,6 +54,11 @@ type WorkerServiceClient interface {
 	CachedUsage(ctx context.Context, in *CachedUsageRequest, opts ...grpc.CallOption) (*CachedUsageReply, error)
 	// CheckMounts looks at under-stores with what this worker has to reach them.
 	CheckMounts(ctx context.Context, in *CheckMountsRequest, opts ...grpc.CallOption) (*CheckMountsReply, error)
+	// ReadSegments returns the bytes of extents whose segments are on this worker. Workers
+	// call it.
+	ReadSegments(ctx context.Context, in *ReadSegmentsRequest, opts ...grpc.CallOption) (*ReadSegmentsReply, error)
+	// SegmentSpace says how much more the worker's disk for segments takes.
+	SegmentSpace(ctx context.Context, in *SegmentSpaceRequest, opts ...grpc.CallOption) (*SegmentSpaceReply, error)
 	// Figures are those of a heartbeat, as they are now.
 	Figures(ctx context.Context, in *FiguresRequest, opts ...grpc.CallOption) (*FiguresReply, error)
 	// ApplyRules returns when the worker has these rules, or newer ones, on its disk and
@@ -145,6 +152,26 @@ func (c *workerServiceClient) CheckMounts(ctx context.Context, in *CheckMountsRe
 	return out, nil
 }
 
+func (c *workerServiceClient) ReadSegments(ctx context.Context, in *ReadSegmentsRequest, opts ...grpc.CallOption) (*ReadSegmentsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReadSegmentsReply)
+	err := c.cc.Invoke(ctx, WorkerService_ReadSegments_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *workerServiceClient) SegmentSpace(ctx context.Context, in *SegmentSpaceRequest, opts ...grpc.CallOption) (*SegmentSpaceReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SegmentSpaceReply)
+	err := c.cc.Invoke(ctx, WorkerService_SegmentSpace_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *workerServiceClient) Figures(ctx context.Context, in *FiguresRequest, opts ...grpc.CallOption) (*FiguresReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(FiguresReply)
@@ -224,6 +251,11 @@ type WorkerServiceServer interface {
 	CachedUsage(context.Context, *CachedUsageRequest) (*CachedUsageReply, error)
 	// CheckMounts looks at under-stores with what this worker has to reach them.
 	CheckMounts(context.Context, *CheckMountsRequest) (*CheckMountsReply, error)
+	// ReadSegments returns the bytes of extents whose segments are on this worker. Workers
+	// call it.
+	ReadSegments(context.Context, *ReadSegmentsRequest) (*ReadSegmentsReply, error)
+	// SegmentSpace says how much more the worker's disk for segments takes.
+	SegmentSpace(context.Context, *SegmentSpaceRequest) (*SegmentSpaceReply, error)
 	// Figures are those of a heartbeat, as they are now.
 	Figures(context.Context, *FiguresRequest) (*FiguresReply, error)
 	// ApplyRules returns when the worker has these rules, or newer ones, on its disk and
@@ -265,6 +297,12 @@ func (UnimplementedWorkerServiceServer) CachedUsage(context.Context, *CachedUsag
 }
 func (UnimplementedWorkerServiceServer) CheckMounts(context.Context, *CheckMountsRequest) (*CheckMountsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method CheckMounts not implemented")
+}
+func (UnimplementedWorkerServiceServer) ReadSegments(context.Context, *ReadSegmentsRequest) (*ReadSegmentsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadSegments not implemented")
+}
+func (UnimplementedWorkerServiceServer) SegmentSpace(context.Context, *SegmentSpaceRequest) (*SegmentSpaceReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method SegmentSpace not implemented")
 }
 func (UnimplementedWorkerServiceServer) Figures(context.Context, *FiguresRequest) (*FiguresReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Figures not implemented")
@@ -406,6 +444,42 @@ func _WorkerService_CheckMounts_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _WorkerService_ReadSegments_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadSegmentsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(WorkerServiceServer).ReadSegments(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: WorkerService_ReadSegments_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(WorkerServiceServer).ReadSegments(ctx, req.(*ReadSegmentsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _WorkerService_SegmentSpace_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SegmentSpaceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(WorkerServiceServer).SegmentSpace(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: WorkerService_SegmentSpace_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(WorkerServiceServer).SegmentSpace(ctx, req.(*SegmentSpaceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _WorkerService_Figures_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(FiguresRequest)
 	if err := dec(in); err != nil {
@@ -540,6 +614,14 @@ var WorkerService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CheckMounts",
 			Handler:    _WorkerService_CheckMounts_Handler,
+		},
+		{
+			MethodName: "ReadSegments",
+			Handler:    _WorkerService_ReadSegments_Handler,
+		},
+		{
+			MethodName: "SegmentSpace",
+			Handler:    _WorkerService_SegmentSpace_Handler,
 		},
 		{
 			MethodName: "Figures",

@@ -23,7 +23,7 @@ type Ticket struct {
 	Unsettled bool
 	KeyID     uint32 // of the key that signed it; 0 is unsigned
 	Identity  string // whom it was issued to; empty when security is off
-	Signature []byte // over AppendUnsigned; empty when security is off
+	Signature []byte // of a native under-store, that the path has had the version; else empty
 }
 
 // Bounds of a ticket's fields, in bytes.

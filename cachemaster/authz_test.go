@@ -139,17 +139,19 @@ func TestEveryMethodAndRole(t *testing.T) {
 	allowed := map[string][]string{}
 	for who, names := range map[string]string{
 		"master":                      "Found Announce WriteJobFile ReadJobFile AwaitFollowers PostEvents",
-		"worker":                      "Register Heartbeat ReportBlocks FindBlocks Committed",
+		"worker":                      "Register Heartbeat ReportBlocks FindBlocks Committed ChangeSegments Commit Extents StatFile",
 		"gateway":                     "SigningKey VerifySignature",
 		admins + " worker gateway":    "RightsOf",
 		admins + " admin:/a":          "ChangeRule",
 		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles",
 		admins: "AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup " +
 			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
-		loaders: "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",
-		readers: "Stat List Locate Usage Expire CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures",
+		loaders:                      "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",
+		readers:                      "Stat List Locate Usage Expire CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures",
+		readers + " worker admin:/b": "Acquire Renew Release",
 
-		readers + " worker admin:/b client": "Status Watch ReportClient Leader ListMasters ListUFS ListJobs ListSchedules ListRules Follow GetPass Activity ListReaders",
+		readers + " worker admin:/b client": "Status Watch ReportClient Leader ListMasters ListUFS ListJobs ListSchedules ListRules Follow GetPass Activity ListReaders " +
+			"Lookup ReadDir InodeXattrs Change Space", // which are authorized by their inodes
 	} {
 		for name := range strings.FieldsSeq(names) {
 			allowed[name] = strings.Fields(who)

@@ -45,7 +45,7 @@ type Config struct {
 	// it tells the followers how far the log is committed.
 	RaftCommitTimeout size.Duration `toml:"raft_commit_timeout"`
 	// RaftSnapshotEntries is the number of log entries after which a master
-	// takes a snapshot.
+	// takes a snapshot. With large native under-stores it waits for more.
 	RaftSnapshotEntries uint64 `toml:"raft_snapshot_entries"`
 	// RaftSnapshotInterval is how often a master checks whether a snapshot is
 	// due. Each pause is drawn anew between this time and its double. It
@@ -53,7 +53,7 @@ type Config struct {
 	RaftSnapshotInterval size.Duration `toml:"raft_snapshot_interval"`
 	// RaftTrailingEntries is how many log entries a master keeps behind a
 	// snapshot. Another one that was away for a while catches up from them,
-	// and needs no snapshot.
+	// and needs no snapshot. With large native under-stores it keeps more.
 	RaftTrailingEntries uint64 `toml:"raft_trailing_entries"`
 	// ApplyTimeout is how long a change may take to be committed.
 	ApplyTimeout size.Duration `toml:"apply_timeout"`

@@ -5,6 +5,7 @@
 // The parts, from the bottom up. Each package comment has its invariants.
 //
 //	fsm                    the replicated state machine and its file
+//	tree                   the tables and operations of native under-stores, within it
 //	internal/consensus     a Raft node for any state machine
 //	internal/replica       both joined; whether this master leads
 //	internal/members       what is heard of workers, clients and masters
@@ -19,6 +20,7 @@
 //	internal/invalidation  telling clients what changed; syncs and S3 events
 //	internal/scheduler     load jobs and schedules, with their files in jobfiles
 //	internal/authz         who may call what
+//	internal/native        native under-stores by paths and by inodes; sessions
 //	internal/rpc           the gRPC server
 //
 // What is replicated changes only through a committed command. Liveness, the block map, hot

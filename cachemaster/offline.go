@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"os"
 	"path/filepath"
@@ -100,14 +101,13 @@ func (o Offline) withDraft(work func(*newCluster) error) (err error) {
 	return errors.Join(work(r), r.draft.Close(), os.RemoveAll(draft))
 }
 
-// storedState returns what the directory's own state machine holds.
-func (r *newCluster) storedState() (*fsm.State, []fsm.Table, error) {
+// readStoredState gives read what the directory's own state machine holds.
+func (r *newCluster) readStoredState(read func(*fsm.State, []fsm.Table, iter.Seq[fsm.Table]) error) error {
 	store, err := fsm.Open(filepath.Join(r.DataDir, stateFile), nil)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
-	st, tables, err := store.Export()
-	return st, tables, errors.Join(err, store.Close())
+	return errors.Join(store.ExportInParts(read), store.Close())
 }
 
 // describe tells of the draft.

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 
 	"github.com/hashicorp/raft"
 
+	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/consensus"
 	"millrace/internal/errs"
 )
@@ -44,15 +46,23 @@ func nothingToRecover() error {
 
 // takeState fills the draft from the state machine's file, or from a snapshot that is newer,
 // and returns up to which index of the log that reaches.
-func (r *newCluster) takeState() (uint64, error) {
-	st, tables, err := r.storedState()
-	if err != nil {
-		return 0, err
-	}
-	if index, err := r.raft.RestoreAfter(st.Index, r.draft); index > 0 || err != nil {
-		return index, err
-	}
-	return st.Index, r.draft.Import(tables)
+func (r *newCluster) takeState() (index uint64, err error) {
+	err = r.readStoredState(func(st *fsm.State, tables []fsm.Table, trees iter.Seq[fsm.Table]) (err error) {
+		if index, err = r.raft.RestoreAfter(st.Index, r.draft); index > 0 || err != nil {
+			return err
+		}
+		index = st.Index
+		if err := r.draft.Import(tables); err != nil {
+			return err
+		}
+		for part := range trees {
+			if err := r.draft.Import([]fsm.Table{part}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return index, err
 }
 
 // takeLog applies the entries behind an index to the draft. A follower hears of a commit

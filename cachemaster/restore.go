@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"iter"
 	"os"
 
+	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/backup"
 	"millrace/internal/errs"
 )
@@ -33,7 +35,7 @@ func (o Offline) Restore(ctx context.Context, file string) (s Salvage, err error
 		if err := r.check(ctx); err != nil {
 			return err
 		}
-		if err := r.restoreJobFiles(ctx, rest); err != nil {
+		if err := r.restoreItems(ctx, rest); err != nil {
 			return err
 		}
 		s = r.describe(ctx)
@@ -53,23 +55,33 @@ func (r *newCluster) checkEmpty() error {
 		return err
 	}
 	if !used {
-		if st, _, err := r.storedState(); err != nil || st.Index == 0 {
-			return err
-		}
+		err = r.readStoredState(func(st *fsm.State, _ []fsm.Table, _ iter.Seq[fsm.Table]) error {
+			used = st.Index > 0
+			return nil
+		})
+	}
+	if err != nil || !used {
+		return err
 	}
 	return errs.E(errs.Exists, "", "", errors.New("it holds the state of a master")).
 		WithHint("move that away, or go on from it by `millrace masters recover`")
 }
 
-func (r *newCluster) restoreJobFiles(ctx context.Context, d *json.Decoder) error {
+func (r *newCluster) restoreItems(ctx context.Context, d *json.Decoder) error {
 	for ctx.Err() == nil {
-		var f backup.JobFile
+		var f backup.Item
 		if err := d.Decode(&f); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
 			return errs.E(errs.Corrupt, "read backup", "", err)
 		}
-		if err := r.files.Put(ctx, f.Name, f.Content); err != nil {
+		var err error
+		if f.Trees != nil {
+			err = r.draft.Import([]fsm.Table{*f.Trees})
+		} else {
+			err = r.files.Put(ctx, f.Name, f.Content)
+		}
+		if err != nil {
 			return err
 		}
 	}

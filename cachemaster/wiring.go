@@ -23,6 +23,7 @@ import (
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/internal/metrics"
 	"millrace/cachemaster/internal/mounts"
+	"millrace/cachemaster/internal/native"
 	"millrace/cachemaster/internal/replica"
 	"millrace/cachemaster/internal/rpc"
 	"millrace/cachemaster/internal/rules"
@@ -64,6 +65,7 @@ type parts struct {
 	invalidations *invalidation.Service
 	dirTimes      *dirtimes.Times
 	editor        *edit.Editor
+	native        *native.Service
 	mounts        *mounts.Service
 	rules         *rules.Service
 }
@@ -122,6 +124,7 @@ func (m *Master) wireServices() {
 	m.watch = ufs.NewWatch(m.openMount, false, m.log)
 	m.watch.SetMounts(mounts.Paths(m.store.State()))
 	m.stores = namespace.NewStores(m.deps.UFS, m.counters, m.watch, m.log)
+	m.stores.Native = func(mount uint64) ufs.Store { return native.Store{Trees: m.store, Volume: mount} }
 	m.ns = namespace.New(cfg.Config, m.clock.Now, m.store.State, m.stores)
 
 	m.jobs = scheduler.New(scheduler.Config{
@@ -143,6 +146,11 @@ func (m *Master) wireServices() {
 	m.ns.OnChange(m.invalidations.Listed)
 	m.editor = edit.New(m.ns, m.stores, m.clock.Now, m.invalidations.Written)
 	m.editor.OnTouch(m.dirTimes.Touch)
+	m.native = &native.Service{Deps: native.Deps{
+		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers,
+		Stored: m.editor.Stored, Changed: m.invalidations.Written, Clock: m.clock, Log: m.log,
+	}}
+	m.editor.UseTrees(m.native)
 	m.mounts = mounts.New(mounts.Config{
 		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,
 	}, mounts.Deps{
@@ -168,7 +176,7 @@ func (m *Master) serverDeps() rpc.Deps {
 	return rpc.Deps{
 		Raft: m.raft, Store: m.store, Namespace: m.ns, Editor: m.editor, DirTimes: m.dirTimes,
 		Members: m.members, Workers: m.workers, Blocks: m.blocks, Builds: m.builds, Features: m.features, Counters: m.counters,
-		Group: m.group, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations,
+		Group: m.group, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations, Native: m.native,
 		Access:         &authz.Service{Raft: m.raft, Features: m.features, Security: m.deps.Security, Now: m.clock.Now},
 		WholeFileLimit: int64(m.cfg.WholeFileLimit), Security: m.deps.Security, Now: m.clock.Now,
 	}

@@ -193,13 +193,14 @@ func (g *principal) writeRights(ctx context.Context) (*access.Rights, error) {
 	return new(g.peer.User.Rights()), nil
 }
 
-// mastersOnly makes a gRPC server refuse all callers but masters. The one exception is
-// another worker's load task, with which it has the new version of an expired file loaded
-// at its owner.
+// mastersOnly makes a gRPC server refuse all callers but masters. Other workers may read
+// segments, and send a load task, with which they have the new version of an expired file
+// loaded at its owner.
 func mastersOnly(t security.Transport) []grpc.ServerOption {
 	admit := func(ctx context.Context, method string) error {
 		c, _ := security.CallerIn(ctx)
-		if c.Identity.Role == security.Worker && method == api.WorkerService_RunLoadTask_FullMethodName {
+		ofWorkers := method == api.WorkerService_RunLoadTask_FullMethodName || method == api.WorkerService_ReadSegments_FullMethodName
+		if c.Identity.Role == security.Worker && ofWorkers {
 			return nil
 		}
 		if err := t.Admit(c, security.Master); err != nil {

@@ -80,6 +80,10 @@ type Config struct {
 	// over all files. 0 is a tenth of that cache directory's capacity, or
 	// elsewhere of the disk's free space.
 	DraftsCapacity size.Bytes `toml:"drafts_capacity"`
+	// DurableDir is where the bytes of native files lie, in a folder that is named
+	// after the worker. It is no cache: what is deleted there is lost. Empty is the
+	// folder segments in the data directory.
+	DurableDir string `toml:"durable_dir"`
 	// UploadStall is how long an upload may make no progress before the close
 	// or fsync that waits for it fails.
 	UploadStall size.Duration `toml:"upload_stall"`

@@ -11,6 +11,7 @@
 //	internal/report      registration, heartbeats and block reports for each master
 //	internal/mounttable  the under-store mounts and their open stores
 //	internal/placement   which worker owns a block
+//	internal/native      the segments of native under-stores: writes, reads and deletions
 //	writes               drafts, uploads and commits
 //
 // A read (read.go) goes over its extent piece by piece. It pins a piece in the tier, asks the
@@ -20,7 +21,7 @@
 // hosts read most is counted (heat.go), and small files among it are kept in memory
 // (hotfiles.go). While security is on, every request is authorized (authorize.go).
 //
-// A write (write.go) is authorized and passed to package writes.
+// A write (write.go) is authorized and passed to package writes, or to package native (native.go).
 //
 // Masters call the worker through rpc.go, and see it as member.go describes it. The worker saves
 // its identity (identity.go) and the cluster's rules (rules.go) in its data directory, frees or

@@ -42,7 +42,7 @@ func TestEveryMethodIsForMasters(t *testing.T) {
 					t.Fatal(err)
 				}
 				_ = s.SendMsg(&emptypb.Empty{}) // the answer tells
-				if err := s.RecvMsg(&emptypb.Empty{}); errors.Is(err, errs.Permission) == (allowed || who == "worker" && method == "RunLoadTask") {
+				if err := s.RecvMsg(&emptypb.Empty{}); errors.Is(err, errs.Permission) == (allowed || who == "worker" && (method == "RunLoadTask" || method == "ReadSegments")) {
 					t.Errorf("%s: %s calls %s: %v", mode, who, method, err)
 				}
 			}

@@ -21,6 +21,7 @@ import (
 	"millrace/cacheworker/internal/fetch"
 	"millrace/cacheworker/internal/loader"
 	"millrace/cacheworker/internal/mounttable"
+	"millrace/cacheworker/internal/native"
 	"millrace/cacheworker/internal/origin"
 	"millrace/cacheworker/internal/placement"
 	"millrace/cacheworker/internal/readahead"
@@ -98,6 +99,7 @@ type Worker struct {
 	writes  *writes.Service
 	written *writeHost
 	drafts  draftsPlace
+	native  *native.Service
 
 	isKnown   atomic.Bool           // to the cluster
 	refusal   atomic.Pointer[error] // why the last master that answered does not accept the worker
@@ -142,7 +144,7 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	}
 	w.watch = ufs.NewWatch(func(ctx context.Context, id uint64) (ufs.Store, func(), error) { return w.mounts.Store(ctx, id) }, true, log)
 	w.mounts, err = mounttable.Open(mounttable.Config{
-		DataDir: deps.DataDir, Registry: deps.UFS, Observer: w.counters, Watch: w.watch,
+		DataDir: deps.DataDir, Registry: deps.UFS, Native: w.nativeStore, Observer: w.counters, Watch: w.watch,
 		Throttled: func(id uint64) { w.writes.Throttled(id) },
 		Cache:     deps.Store, KeepUnbound: cfg.KeepUnbound.Std(), Log: log,
 	})
@@ -161,6 +163,7 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	if err != nil {
 		return nil, err
 	}
+	w.native = w.newNative()
 	w.localRights = access.NewCache(w.masters.RightsOf)
 	if err := w.openMissPath(reg); err != nil {
 		return nil, err
@@ -307,6 +310,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	var writing sync.WaitGroup
 	writing.Go(func() { w.writes.Run(gctx) })
 	writing.Go(func() { w.written.run(gctx) })
+	writing.Go(func() { w.native.Run(gctx) })
 	w.isServing.Store(true)
 	w.log.Info("worker serves", "id", string(w.ID()), "epoch", w.identity.current().StartEpoch,
 		"grpc", w.addresses.GetGrpc(), "data", w.addresses.GetData(), "unix", w.addresses.GetUnixSocket())

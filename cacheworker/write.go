@@ -74,10 +74,10 @@ func (w *Worker) openWrites(reg prometheus.Registerer) error {
 	return err
 }
 
-// setDraftsAside has the cache leave space for drafts while an under-store can be written.
+// setDraftsAside has the cache leave space for drafts while an under-store needs them.
 func (w *Worker) setDraftsAside() {
 	var space int64
-	if slices.ContainsFunc(w.mounts.Current().GetMounts(), func(m *api.UFSMount) bool { return ufs.Writable(m.GetOptions()) }) {
+	if slices.ContainsFunc(w.mounts.Current().GetMounts(), func(m *api.UFSMount) bool { return ufs.Writable(m.GetOptions()) && !isNative(m) }) {
 		space = w.drafts.setAside
 	}
 	if w.drafts.cacheDir != "" {
@@ -117,7 +117,12 @@ func (w *Worker) Write(ctx context.Context, from blockio.Guest, head, data []byt
 	if err != nil {
 		return proto.Marshal(writes.Failure(err))
 	}
-	reply, err := w.writes.Do(ctx, to, in, data)
+	var reply *api.DraftReply
+	if isNative(to.Mount) && in.GetRecoveryId() == "" {
+		reply, err = g.writeNative(ctx, to.Mount, in, data)
+	} else {
+		reply, err = w.writes.Do(ctx, to, in, data)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -24,6 +24,7 @@ type Client struct {
 	entries       *entryCache
 	invalidations *invalidations
 	writers       writers
+	trees         *Trees
 	reporter      *reporter
 
 	tasks      *tasks
@@ -46,13 +47,14 @@ func Dial(ctx context.Context, cfg Config, log *slog.Logger, reg prometheus.Regi
 	c.router = route.New(cfg.routeConfig(), route.Deps{Masters: c.masters, Stat: c.currentVersion, Background: c.tasks.try, Log: log})
 	c.local = shortcircuit.New(cfg.descriptorLimit(), shortcircuit.Deps{Workers: c.router, Background: c.tasks.try, Log: log})
 	c.invalidations = &invalidations{id: id, name: cfg.Name, masters: c.masters, entries: c.entries, log: log}
+	c.trees = newTrees(c)
 	c.reporter = &reporter{id: id, cfg: &c.cfg, masters: c.masters, bytesRead: c.local.BytesRead, log: log}
 	if c.unregister, err = c.register(reg); err != nil {
 		c.tasks.stop()
 		return nil, errs.E(errs.Exists, "client metrics", "", err)
 	}
 	if !cfg.Passive {
-		c.tasks.start(c.router.Run, c.local.Run, c.invalidations.run, c.writers.run, c.reporter.run, cfg.Security.Run)
+		c.tasks.start(c.router.Run, c.local.Run, c.invalidations.run, c.writers.run, c.trees.run, c.reporter.run, cfg.Security.Run)
 	}
 	return c, nil
 }

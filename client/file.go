@@ -60,7 +60,7 @@ func (c *Client) OpenEntry(ctx context.Context, e *Entry) (*File, error) {
 	if c.tasks.closed.Load() {
 		return nil, errs.E(errs.Invalid, "open", e.Path, fs.ErrClosed)
 	}
-	if e.Ticket == nil || route.Expired(e.Ticket, time.Now()) || c.entries.stale.Contains(e.Path) {
+	if e.Ticket == nil || route.Expired(e.Ticket, time.Now()) || e.Inode() == nil && c.entries.stale.Contains(e.Path) {
 		fresh, err := c.Stat(ctx, e.Path, StatOptions{WithTicket: true})
 		switch {
 		case err != nil:
@@ -73,6 +73,7 @@ func (c *Client) OpenEntry(ctx context.Context, e *Entry) (*File, error) {
 		e = fresh
 	}
 	f := &File{c: c, entry: e}
+	c.trees.hold(e, 1)
 	f.remote.Init(c.router, e.version())
 	f.local.Init(c.local, &f.remote)
 	return f, nil
@@ -103,6 +104,7 @@ func (f *File) Close() error {
 		return errs.E(errs.Invalid, "close", f.entry.Path, fs.ErrClosed)
 	}
 	f.local.Close()
+	f.c.trees.hold(f.entry, -1)
 	return nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"io"
 	"iter"
 	"path"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -393,6 +394,9 @@ func (c *Client) AddUFS(ctx context.Context, p, uri string, options map[string]s
 		if err == nil {
 			out = mountOf(reply.GetMount())
 			out.Warnings = reply.GetWarnings()
+		} else if uri == "native:" && strings.Contains(err.Error(), "want a URI like") { // as releases without it answer
+			return errs.E(errs.Unsupported, "", "", errors.New("the master that leads runs an earlier version that has no native under-stores")).
+				WithHint("upgrade all masters and workers; millrace status shows what they run")
 		}
 		return err
 	})

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"millrace/api"
+	"millrace/api/wire"
 	"millrace/internal/access"
 )
 
@@ -11,13 +12,13 @@ import (
 // programs use WhoAmI.
 func (c *Client) OwnRights(ctx context.Context) (access.Rights, error) {
 	reply, err := askAccess(ctx, c.masters, "ask for this client's grants", &api.GetPassRequest{}, api.AccessServiceClient.GetPass)
-	return grantedRights(reply.GetRights()), err
+	return wire.ToRights(reply.GetRights()), err
 }
 
 // RightsOf returns what a name may do, for a gateway that authorizes its callers.
 func (c *Client) RightsOf(ctx context.Context, name string) (access.Rights, error) {
 	reply, err := askAccess(ctx, c.masters, "ask for the grants of "+name, &api.RightsOfRequest{Name: name}, api.AccessServiceClient.RightsOf)
-	return grantedRights(reply), err
+	return wire.ToRights(reply), err
 }
 
 // SigningKey returns the key by which a key pair for S3 signs on one day, YYYYMMDD, in one
@@ -26,7 +27,7 @@ func (c *Client) RightsOf(ctx context.Context, name string) (access.Rights, erro
 func (c *Client) SigningKey(ctx context.Context, accessKey, day, region string) ([]byte, access.Rights, error) {
 	r := &api.SigningKeyRequest{AccessKey: accessKey, Day: day, Region: region}
 	reply, err := askAccess(ctx, c.masters, "ask for a signing key", r, api.AccessServiceClient.SigningKey)
-	return reply.GetKey(), grantedRights(reply.GetRights()), err
+	return reply.GetKey(), wire.ToRights(reply.GetRights()), err
 }
 
 // VerifySignature has the masters check a signature of version 2, and returns the rights of the
@@ -34,13 +35,5 @@ func (c *Client) SigningKey(ctx context.Context, accessKey, day, region string) 
 func (c *Client) VerifySignature(ctx context.Context, accessKey, text, signature string) (_ access.Rights, valid bool, _ error) {
 	r := &api.VerifySignatureRequest{AccessKey: accessKey, Text: []byte(text), Signature: []byte(signature)}
 	reply, err := askAccess(ctx, c.masters, "verify a signature", r, api.AccessServiceClient.VerifySignature)
-	return grantedRights(reply.GetRights()), reply.GetRights() != nil, err
-}
-
-func grantedRights(r *api.Rights) access.Rights {
-	out := access.Rights{Name: r.GetName()}
-	for _, g := range r.GetGrants() {
-		out.Grants = append(out.Grants, access.Grant{Level: access.Level(g.GetLevel()), Path: string(g.GetPath())})
-	}
-	return out
+	return wire.ToRights(reply.GetRights()), reply.GetRights() != nil, err
 }

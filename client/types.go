@@ -21,7 +21,7 @@ type Entry struct {
 	MountID uint64 `json:"-"`
 	// Writable says that the under-store has write=through, and that the caller may write here.
 	Writable bool `json:"-"`
-	// Attr is nil unless the under-store has write=through and keeps attributes. Without
+	// Attr is nil unless the under-store is native, or has write=through and keeps attributes. Without
 	// it, changes of mode, owner and times have no effect, or with StrictAttr are refused.
 	Attr       *Attr `json:"-"`
 	StrictAttr bool  `json:"-"`

@@ -24,6 +24,7 @@ import (
 type Writer struct {
 	c       *Client
 	mount   uint64
+	inode   uint64          // 0 unless it was opened by Trees.OpenWriter
 	life    context.Context //nolint:containedctx // io.Writer has no other place for it
 	cancel  context.CancelFunc
 	unwatch func() bool
@@ -46,6 +47,7 @@ type Writer struct {
 	edited     bool       // in any other way
 	nameless   bool
 	number     uint64     // of the last change that was sent
+	jumps      int        // to other offsets, since the last commit
 	filling    *chunk     // what is not sent yet; may be nil
 	sent       *chunk     // the one before it, until the worker has it; may be nil
 	sending    chan error // yields how that fared; nil if it is not under way
@@ -103,6 +105,9 @@ func (w *Writer) writeAt(p []byte, off int64) (int, error) {
 	if err := cmp.Or(w.err, w.checkBounds(off, len(p))); err != nil {
 		return 0, err
 	}
+	if k := w.filling; k == nil || off < k.off || off > k.end() {
+		w.jumps++
+	}
 	for rest := p; len(rest) > 0; {
 		if k := w.filling; k != nil && (off < k.off || off > k.end() || off == k.off+blockio.MaxWriteData) {
 			if err := w.send(); err != nil {
@@ -117,6 +122,9 @@ func (w *Writer) writeAt(p []byte, off int64) (int, error) {
 		k.data = k.data[:max(len(k.data), at+n)]
 		rest, off = rest[n:], off+int64(n)
 		w.resize(max(w.Size(), off))
+	}
+	if w.inode != 0 && w.jumps >= maxJumps {
+		return len(p), w.commit(nil)
 	}
 	return len(p), nil
 }

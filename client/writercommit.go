@@ -19,6 +19,9 @@ import (
 
 const (
 	maxPieces = 10_000
+	// maxJumps is after how many writes at other offsets a mount commits a native file by itself:
+	// workers take three times as many extents in one commit.
+	maxJumps = 1 << 16
 	// maxUnlinked is how much of its base a file keeps when it loses its name.
 	maxUnlinked = 1 << 30
 )
@@ -102,7 +105,7 @@ func (w *Writer) commit(pieces []int64) error {
 	w.entry.Store(e)
 	w.o.Exclusive, w.o.IfVersion, w.attr = false, "", AttrChange{}
 	w.number, w.baseLength, w.depends, w.changed = 0, e.Size, true, false
-	w.appended, w.edited = false, false
+	w.appended, w.edited, w.jumps = false, false, 0
 	w.size.Store(e.Size) // an append may have gone behind those of others
 	return nil
 }
@@ -127,6 +130,10 @@ func (w *Writer) SetAttr(c AttrChange) error {
 	if w.err != nil || w.changed || w.nameless {
 		w.attr = w.attr.Then(c)
 		return w.err
+	}
+	if w.inode != 0 {
+		_, err := w.c.trees.SetAttr(w.life, w.mount, w.inode, c, XattrsAny)
+		return err
 	}
 	return w.follow(w.c.SetAttr(w.life, w.path, w.Entry().Tag, c))
 }

@@ -50,7 +50,7 @@ func (w *Writer) request(op api.DraftOp) (*draft, *api.DraftRequest) {
 		w.draft.Store(d)
 	}
 	r := &api.DraftRequest{
-		Op: op, Id: d.id, MountId: w.mount, Path: []byte(w.path), Number: w.number, BaseLength: w.baseLength,
+		Op: op, Id: d.id, MountId: w.mount, Inode: w.inode, Path: []byte(w.path), Number: w.number, BaseLength: w.baseLength,
 		Hold: w.o.Pieces || w.nameless, SinglePut: w.o.SinglePut, Headers: make(map[string][]byte), Recover: w.o.Recover && !w.nameless,
 		Append: w.appended && !w.edited && w.depends && !w.o.Exclusive && w.o.IfVersion == "",
 	}

@@ -50,7 +50,7 @@ type WriteOptions struct {
 	Headers map[string]string
 	// Recover has the worker keep for a day what was written and is not stored in the end,
 	// unless the writer is aborted; see RecoveryFiles. It is for writers whose errors may
-	// reach nobody, as those of a mount.
+	// reach nobody, as those of a mount. Native under-stores keep nothing for it.
 	Recover bool
 }
 
@@ -79,11 +79,16 @@ func (c *Client) OpenWriter(ctx context.Context, path string, o WriteOptions) (*
 	if err := w.look(ctx); err != nil {
 		return nil, errs.WrapOnce(err, "write", path)
 	}
+	return w.begin(ctx)
+}
+
+// begin starts the life of a writer that knows its file.
+func (w *Writer) begin(ctx context.Context) (*Writer, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.life, w.cancel = context.WithCancel(ctx)
 	w.unwatch = context.AfterFunc(ctx, w.Abandon)
-	if err := c.enterWriter(w); err != nil {
+	if err := w.c.enterWriter(w); err != nil {
 		return nil, w.end(err)
 	}
 	return w, nil

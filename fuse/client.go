@@ -47,6 +47,9 @@ type Changer interface {
 
 var _ Changer = sdk{}
 
+// treeClient is a Client that can also use native under-stores by their inodes.
+type treeClient interface{ Trees() *client.Trees }
+
 // passedCounter is a Client that also counts the lengths of files that are passed through.
 type passedCounter interface{ CountPassed(length int64) }
 

@@ -21,7 +21,7 @@ func (w *writable) Flush(_ <-chan struct{}, in *gofuse.FlushIn) gofuse.Status {
 	}
 	d, status := o.draft, gofuse.OK
 	failed := d.writer.Err() != nil // waits for a commit that is under way
-	if written, onlyEmptied := d.owes(in.LockOwner); failed || written || onlyEmptied && w.isLastClose(o, in.Pid) {
+	if written, onlyEmptied := d.owes(in.LockOwner); failed || written || onlyEmptied && w.isLastClose(o, d.ino, in.Pid) {
 		status = w.sync(d)
 	}
 	d.closing.Store(d.holds.Load() == 1)

@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"cmp"
 	"context"
 	"path"
 	"sync"
@@ -34,6 +35,7 @@ const firstListed = 2
 // which listing they are of.
 type dirStream struct {
 	node  *node
+	inode uint64 // in a tree; then node has only a path
 	start func(anew bool) (chunks <-chan chunk, stop context.CancelFunc)
 
 	mu     sync.Mutex // held for a READDIR
@@ -50,6 +52,7 @@ type dirStream struct {
 type listed struct {
 	entry *client.Entry
 	asked time.Time
+	name  string // in a tree
 	draft *draft // if the file is being written; then the entry has only its path
 }
 
@@ -228,7 +231,7 @@ func (f *fsys) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofus
 			return false
 		}
 		if l.entry != nil { // "." and ".." refer to no node
-			if f.table.len() >= f.listedNodes || l.draft != nil || f.look.writes && f.entries.Outdated(l.entry.Path, l.entry.Dir, l.asked) {
+			if f.table.len() >= f.listedNodes || l.draft != nil || f.trees.serves(l.entry) || f.look.writes && f.entries.Outdated(l.entry.Path, l.entry.Dir, l.asked) {
 				return true // with no node either: it is looked up when it is used
 			}
 			n, v, _ := f.table.refer(l.entry, l.asked)
@@ -251,8 +254,12 @@ func (f *fsys) readDir(cancel <-chan struct{}, in *gofuse.ReadIn, add func(gofus
 		switch {
 		case l.draft != nil:
 			de.Name, de.Ino, de.Mode = path.Base(l.entry.Path), l.draft.ino, typeFile
+		case l.name != "" || l.entry != nil && f.trees.serves(l.entry):
+			de.Name, de.Ino, de.Mode = cmp.Or(l.name, path.Base(l.entry.Path)), l.entry.Inode().Number, l.entry.Inode().Type
 		case l.entry != nil:
 			de.Name, de.Ino, de.Mode = path.Base(l.entry.Path), f.numbers.of(inode(l.entry)), typeOf(l.entry)
+		case next == 1 && d.inode != 0:
+			de.Name, de.Ino = ".", d.inode
 		case next == 1:
 			v, _ := f.table.state(d.node)
 			de.Name, de.Ino = ".", f.numbers.of(v.ino)

@@ -30,6 +30,21 @@
 // when their file loses its name (source.go). The mount keeps flock(2) locks itself (flock.go),
 // and logs once what it cannot do (unsupported.go).
 //
+// # Trees
+//
+// Native under-stores are served by inodes, not by paths: treeFS (tree*.go) stands in front of all
+// the above, and takes the requests for its own nodes. Each change of a name is one call to the
+// leader, and so is each OPEN. Of the invariants below, those about nodes, paths and invalidations
+// do not apply to it. Instead:
+//
+//   - The kernel caches names and attributes for a second, and never that a name is missing. An OPEN
+//     or a lookup that finds a cached name outdated answers ESTALE, unseen by the program.
+//   - All nodes of a file have its inode number. While one is open it is either pinned to a version,
+//     or live: it then shows this mount's writes and the appends of others. Only a pinned one is
+//     passed through, and only a live one is written.
+//   - What is open is held by the client's session, and so outlasts its removal.
+//   - Nothing but a close or an fsync commits a change of bytes that were committed.
+//
 // # Invariants
 //
 //   - A node ID is bound for life to a kind, and to a path until this mount renames or removes

@@ -19,9 +19,11 @@ import (
 // life, also when its node goes on to another.
 type openFile struct {
 	node    *node
-	size    int64    // of the version
-	opening *opening // nil where the kernel tells of no opens
-	file    File     // nil if it is passed through beside others, or empty
+	tree    *treeNode // if the file is in a tree; then node has only a path
+	writes  bool      // it counts among the writers of tree
+	size    int64     // of the version
+	opening *opening  // nil where the kernel tells of no opens
+	file    File      // nil if it is passed through beside others, or empty
 	local   local
 	head    head
 	// dropPages says that the kernel may have other pages than the version's.
@@ -196,7 +198,11 @@ func (f *fsys) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 
 // release lets go of an open file.
 func (f *fsys) release(o *openFile) {
-	f.pass.leave(o.node, o.opening)
+	if o.tree != nil {
+		f.trees.leave(o)
+	} else {
+		f.pass.leave(o.node, o.opening)
+	}
 	f.closeFile(o)
 }
 

@@ -67,7 +67,9 @@ func (w *writable) lockOf(in *gofuse.LkIn) (*openFile, *fileLock) {
 		return nil, nil
 	}
 	o.knownOpen.Store(o.flushes)
-	defer w.steady(in.NodeId).Unlock()
+	if o.tree == nil {
+		defer w.steady(in.NodeId).Unlock()
+	}
 	return o, w.locks.join(o)
 }
 
@@ -82,6 +84,7 @@ func (w *writable) removeNodes(p string) {
 type lockKey struct {
 	path    string
 	removal uint32 // 0 while the file has that path; else which removal took it away
+	inode   uint64 // in place of both, in a tree
 }
 
 // lockTable holds the locks of the open files on which flock(2) was called, so the kernel's
@@ -100,7 +103,10 @@ func (t *lockTable) join(o *openFile) *fileLock {
 	if o.lock != nil {
 		return o.lock
 	}
-	key := lockKey{o.node.path(), o.node.removal}
+	key := lockKey{path: o.node.path(), removal: o.node.removal}
+	if o.tree != nil {
+		key = lockKey{inode: o.tree.inode}
+	}
 	if o.lock = t.byKey[key]; o.lock == nil {
 		if t.byKey == nil {
 			t.byKey = make(map[lockKey]*fileLock)
@@ -134,7 +140,7 @@ func (t *lockTable) remove(p string, nodes []*node) {
 	for _, n := range nodes {
 		n.removal = t.removals
 	}
-	t.rekey(lockKey{path: p}, lockKey{p, t.removals})
+	t.rekey(lockKey{path: p}, lockKey{path: p, removal: t.removals})
 }
 
 // rename has a lock follow its file to a path that is free.

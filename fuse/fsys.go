@@ -62,6 +62,8 @@ type fsys struct {
 	ahead    *openAhead
 	unopened *unopened // nil if the kernel tells of opens
 	overlays overlays
+	trees    *treeFS // nil if native under-stores are served by their paths
+	locks    lockTable
 
 	req     *requests
 	files   handles[*openFile]
@@ -160,6 +162,10 @@ func (f *fsys) Lookup(cancel <-chan struct{}, header *gofuse.InHeader, name stri
 // stand answers a lookup with the node that the name stands for. An overlay that
 // asks gets the node which it holds.
 func (f *fsys) stand(out *gofuse.EntryOut, e *client.Entry, asked time.Time, pid uint32, valid time.Duration) {
+	if f.trees.serves(e) {
+		f.trees.standRoot(out, e)
+		return
+	}
 	n, v, others := f.table.refer(e, asked)
 	if others && asksForOverlay(f.req.life, pid) {
 		held := f.overlays.held(f.table, e.Path, pid)

@@ -37,14 +37,14 @@ func processOf(thread uint32) uint32 {
 
 // isLastClose reports whether the thread that closes o is known to belong to the process
 // that emptied the file, and neither that nor its descendants have the file open any more.
-func (w *writable) isLastClose(o *openFile, pid uint32) bool {
+func (f *fsys) isLastClose(o *openFile, ino uint64, pid uint32) bool {
 	if pid == 0 || o.emptiedBy == 0 {
 		return false
 	}
 	last := make(chan bool, 1)
-	w.req.workers.Go(func() {
+	f.req.workers.Go(func() {
 		_, err := os.Stat(fmt.Sprintf("/proc/%d/task/%d", pid, o.emptiedBy))
-		s := descriptorSearch{name: path.Base(o.node.path()), ino: o.draft.ino, budget: procBudget}
+		s := descriptorSearch{name: path.Base(o.node.path()), ino: ino, budget: procBudget}
 		last <- err == nil && !s.mayFind(strconv.FormatUint(uint64(pid), 10))
 	})
 	timeout := time.NewTimer(procTimeout)

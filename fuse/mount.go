@@ -124,8 +124,13 @@ func (m *Mount) run(ctx context.Context) error {
 	if changer != nil {
 		answers = newWritable(fs, changer)
 	}
+	pathOf := fs.table.pathOf
+	if c, ok := m.client.(treeClient); ok && !m.cfg.NoOpen {
+		fs.trees = newTreeFS(answers, fs, c.Trees(), root)
+		answers, pathOf = fs.trees, fs.trees.pathOf
+	}
 	counts.watch(fs)
-	observed := optrace.New(answers, fs.table.pathOf, &req.spans, m.tracer)
+	observed := optrace.New(answers, pathOf, &req.spans, m.tracer)
 	counts.all = append(counts.all, observed.Collectors()...)
 	defer observed.Serve(serving, m.log)()
 	unregister, err := counts.register(m.reg)
@@ -144,6 +149,10 @@ func (m *Mount) run(ctx context.Context) error {
 	req.workers.Go(func() { fs.pass.run(serving) })
 	if fs.unopened != nil {
 		req.workers.Go(func() { fs.runUnopened(serving) })
+	}
+	if fs.trees != nil {
+		req.background(fs.trees.run)
+		req.background(fs.trees.cutOff)
 	}
 	served := make(chan struct{})
 	go func() {
@@ -174,7 +183,7 @@ func (m *Mount) run(ctx context.Context) error {
 	return nil
 }
 
-// fileSystem answers the kernel: fsys in a read-only mount, else writable.
+// fileSystem answers the kernel: fsys in a read-only mount, else writable, and treeFS in front of either.
 type fileSystem interface {
 	gofuse.RawFileSystem
 	end()

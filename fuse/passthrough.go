@@ -37,12 +37,13 @@ const (
 	notAlone     reason = "not_alone"     // the local file holds more than this version
 	openBefore   reason = "open_before"   // somebody has it open in the copy mode
 	empty        reason = "empty"
-	unasked      reason = "no_open" // by the option: the kernel tells of no opens
+	following    reason = "following" // a native file that is being written, or may be
+	unasked      reason = "no_open"   // by the option: the kernel tells of no opens
 )
 
 // reasons are those of opens in the copy mode.
 func reasons() []reason {
-	return []reason{switchedOff, notOffered, notCached, noDescriptor, notAlone, openBefore, empty, unasked}
+	return []reason{switchedOff, notOffered, notCached, noDescriptor, notAlone, openBefore, empty, following, unasked}
 }
 
 // backer is the kernel's side of passthrough.

@@ -22,7 +22,6 @@ type writable struct {
 
 	changer Changer
 	paths   pathlock.Table
-	locks   lockTable
 	// explained has the kinds of unsupported calls that were logged.
 	explained sync.Map
 }

@@ -16,7 +16,7 @@ import (
 // UnderStores is every kind of under-store that roles know, by the scheme of its
 // URIs.
 func UnderStores() ufs.Registry {
-	return ufs.Registry{"file": localfs.Open, "hdfs": hdfsfs.Open, "s3": s3fs.Open}
+	return ufs.Registry{"file": localfs.Open, "hdfs": hdfsfs.Open, ufs.NativeScheme: ufs.OpenNative, "s3": s3fs.Open}
 }
 
 // GatewayEndpoint returns the name of the environment variable that points S3 clients at the

@@ -17,6 +17,7 @@ import (
 	"millrace/launch/internal/memtier"
 	"millrace/launch/internal/up"
 	"millrace/tier"
+	"millrace/ufs"
 )
 
 // Plan describes the cluster that Up runs on this host.
@@ -118,7 +119,7 @@ func (c *localCluster) makePlan(ctx context.Context) (err error) {
 		return err
 	}
 	empty, err := c.plan.Probe(ctx, UnderStores())
-	if empty {
+	if empty && c.plan.URI != ufs.NativeURI {
 		c.log.WarnContext(ctx, "the under-store is empty: is its URI correct?", "uri", c.plan.URI)
 	}
 	return err

@@ -8,6 +8,8 @@
 // never NotFound or Stale, because those drop a file's cached bytes: a missing bucket makes its
 // files Unavailable.
 //
+// A native under-store (native.go) has no server: masters and workers open it by themselves.
+//
 // A store that can be changed is a Writer, and may be an Uploader or Attributes too. As
 // finds these behind wrappers.
 //

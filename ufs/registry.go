@@ -34,6 +34,9 @@ type Registry map[string]Opener
 // Open opens cfg.URI with the opener of its scheme.
 func (r Registry) Open(ctx context.Context, cfg Config) (Store, error) {
 	scheme, _, ok := strings.Cut(cfg.URI, "://")
+	if cfg.URI == NativeURI {
+		scheme, ok = NativeScheme, true
+	}
 	if !ok || scheme == "" {
 		return nil, errs.E(errs.Invalid, "open under-store", cfg.URI, errors.New("want a URI like s3://bucket/prefix"))
 	}

@@ -52,6 +52,8 @@ type Object struct {
 	Length int64
 	// Metadata, if not nil, is where Read puts the metadata that its response has.
 	Metadata *objmeta.Metadata
+	// Signature is that of the reader's ticket, which a native under-store wants. It may be empty.
+	Signature string
 }
 
 // ListOptions say what List yields.

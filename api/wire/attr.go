@@ -14,7 +14,14 @@ func FromAttr(a *attr.Attr) *api.Attr {
 	if a == nil {
 		return nil
 	}
-	return &api.Attr{Mode: a.Mode, Uid: a.UID, Gid: a.GID, AtimeNs: FromTime(a.ATime), CtimeNs: FromTime(a.CTime), Link: []byte(a.Link)}
+	m := &api.Attr{Mode: a.Mode, Uid: a.UID, Gid: a.GID, AtimeNs: FromTime(a.ATime), CtimeNs: FromTime(a.CTime), Link: []byte(a.Link)}
+	if i := a.Inode; i != nil {
+		m.Inode = &api.Inode{
+			Number: i.Number, Type: i.Type, Links: i.Links, Device: i.Device, Bytes: i.Bytes,
+			Content: i.Content, Version: i.Version, Since: i.Since, Prior: i.Prior,
+		}
+	}
+	return m
 }
 
 // ToAttr is the reverse of FromAttr.
@@ -22,10 +29,17 @@ func ToAttr(m *api.Attr) *attr.Attr {
 	if m == nil {
 		return nil
 	}
-	return &attr.Attr{
+	a := &attr.Attr{
 		Mode: m.GetMode(), UID: m.GetUid(), GID: m.GetGid(),
 		ATime: ToTime(m.GetAtimeNs()), CTime: ToTime(m.GetCtimeNs()), Link: string(m.GetLink()),
 	}
+	if i := m.GetInode(); i != nil {
+		a.Inode = &attr.Inode{
+			Number: i.GetNumber(), Type: i.GetType(), Links: i.GetLinks(), Device: i.GetDevice(), Bytes: i.GetBytes(),
+			Content: i.GetContent(), Version: i.GetVersion(), Since: i.GetSince(), Prior: i.GetPrior(),
+		}
+	}
+	return a
 }
 
 // FromTime returns Unix nanoseconds; 0 for the zero time.

@@ -26,18 +26,23 @@ func CPU(pid int) (time.Duration, error) {
 }
 
 // PeakRSS returns the most memory that a process held so far, in bytes.
-func PeakRSS(pid int) (int64, error) {
+func PeakRSS(pid int) (int64, error) { return statusBytes(pid, "VmHWM") }
+
+// AnonymousRSS returns the memory that a process holds now, without mapped files, in bytes.
+func AnonymousRSS(pid int) (int64, error) { return statusBytes(pid, "RssAnon") }
+
+func statusBytes(pid int, key string) (int64, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err
 	}
 	for line := range strings.Lines(string(b)) {
-		if kb, ok := strings.CutPrefix(line, "VmHWM:"); ok {
+		if kb, ok := strings.CutPrefix(line, key+":"); ok {
 			n, err := strconv.ParseInt(strings.Fields(kb)[0], 10, 64)
 			return n << 10, err
 		}
 	}
-	return 0, fmt.Errorf("no VmHWM in /proc/%d/status", pid)
+	return 0, fmt.Errorf("no %s in /proc/%d/status", key, pid)
 }
 
 // SelfCPU returns the CPU time that this process has used so far.

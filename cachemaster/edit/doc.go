@@ -10,6 +10,8 @@
 // Requests that S3 clients send through a gateway have no plan either (forward.go). They are sent
 // once, and it is for their client to repeat them.
 //
+// A native under-store needs none of this: each change is one operation of Raft (native.go).
+//
 // Invariants:
 //   - Changes of one path are made one after the other, in the order of their arrival. A
 //     removal or a rename excludes changes below its paths too (locks.go).

@@ -31,6 +31,7 @@ type Editor struct {
 	stores *namespace.Stores
 	tell   Listener
 	touch  func(dirs []string)
+	trees  Trees
 
 	locks    locks
 	reserved reservations

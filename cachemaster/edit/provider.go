@@ -25,7 +25,12 @@ type provider interface {
 }
 
 // providerOf returns what makes the changes in a mount.
-func (e *Editor) providerOf(fsm.Mount) provider { return ufsProvider{e} }
+func (e *Editor) providerOf(m fsm.Mount) provider {
+	if m.Native != nil {
+		return nativeProvider{e}
+	}
+	return ufsProvider{e}
+}
 
 // ufsProvider writes changes through to an under-store.
 type ufsProvider struct{ *Editor }

@@ -37,8 +37,7 @@ func (c *change) rename(ctx context.Context, from ufs.Info, destination func() (
 	}
 	dest, _ := c.e.ns.PlaceOf(c.To)
 	if dest.Mount.ID != c.at.Mount.ID {
-		return plan{}, cmp.Or[error](c.appliesTo(from),
-			refuse(errs.CrossStore, "%s is not in the same under-store", c.To).WithHint("`millrace mv` copies and removes"))
+		return plan{}, cmp.Or(c.appliesTo(from), crossStore(c.To))
 	}
 	to, err := destination()
 	if err != nil {
@@ -72,6 +71,10 @@ func (c *change) rename(ctx context.Context, from ufs.Info, destination func() (
 		}
 		return info, err
 	}}, nil
+}
+
+func crossStore(to string) error {
+	return refuse(errs.CrossStore, "%s is not in the same under-store", to).WithHint("`millrace mv` copies and removes")
 }
 
 // checkDestination refuses what rename(2) refuses of the new name.

@@ -3,6 +3,8 @@ package fsm
 import (
 	"go.etcd.io/bbolt"
 
+	"millrace/api"
+	"millrace/cachemaster/tree"
 	"millrace/internal/nspath"
 )
 
@@ -22,6 +24,8 @@ type Result struct {
 	Mount *Mount `json:"mount,omitempty"` // of AddUFS and SetUFS
 	JobID string `json:"job_id,omitempty"`
 	Index uint64 `json:"index,omitempty"` // of the entry, for PostNotice and ChangeRule
+
+	Tree *api.TreeResult `json:"-"` // of a change of the trees, also of one that was refused
 }
 
 // writer is where apply puts what it changes, beside the state itself.
@@ -30,6 +34,8 @@ type writer interface {
 	remove(table, key string)
 	// update is for tables that are in the file alone.
 	update(change func(*bbolt.Tx) error)
+	// changeTrees returns the error of change, which has changed nothing then.
+	changeTrees(change func(*tree.Tx) error) error
 }
 
 // table is one part of the state machine: its buckets, and the commands that change them. It

@@ -80,6 +80,8 @@ type AddUFS struct {
 	// ID is that of an earlier mount of the same under-store, whose cached pages the
 	// new one is to have; 0 for a new ID. Older builds stop on it.
 	ID uint64 `json:"id,omitempty"`
+	// Native makes an empty tree for it. Older builds stop on it.
+	Native *Native `json:"native,omitempty"`
 }
 
 // RemoveUFS unbinds the under-store at a path.

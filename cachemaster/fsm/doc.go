@@ -9,20 +9,23 @@
 // in a dump of a log; paths, which may hold any byte, are escaped as in URLs.
 //
 // The state is divided into tables, which apply their own commands (apply.go).
+// The trees of native under-stores have binary entries of their own (trees.go).
 //
 // Invariants:
 //   - The state depends on the sequence of applied commands alone: applying
 //     reads no clock and no randomness; both come in the command.
 //   - A batch's changes, the answers to its idempotency keys and its applied
 //     index are one bbolt transaction. What is not newer than the applied
-//     index is skipped, since the log is replayed after a crash.
+//     index is skipped, since the log is replayed after a crash. Batches
+//     that change only the trees share a later transaction, which comes before
+//     any snapshot, so that the log always covers what the file lacks.
 //   - A command that this release cannot read, or a failed write, stops the
 //     machine (see Store.Failed) instead of skipping an entry: a machine that
 //     went on would differ from its peers.
 //   - The file is opened as it is on the disk, without what the kernel may have in
 //     its memory alone.
 //   - State values are immutable: a batch makes a new one. The times of
-//     directories are not part of them, and are read from the file.
+//     directories and the trees are not part of them, and are read from the file.
 //   - Until a feature was used (see package feature), the file, its snapshots and
 //     the log are those of the first release, byte for byte. From then on their
 //     format says so, and a build that lacks one of the features refuses them.

@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
 	"millrace/internal/nspath"
@@ -39,20 +40,41 @@ func addUFS(s *State, w writer, index uint64, c *AddUFS) Result {
 	if c.ID != 0 && !s.Uses(feature.RebindUFS) {
 		return Result{Err: errs.E(errs.Internal, "add under-store", string(c.Path), fmt.Errorf("the feature %s was not announced", feature.RebindUFS))}
 	}
+	if err := checkNesting(s, c); err != nil {
+		return Result{Err: err}
+	}
 	id := c.ID
-	if _, bound := s.MountByID(id); id == 0 || id > s.LastMountID || bound {
+	if _, bound := s.MountByID(id); id == 0 || id > s.LastMountID || bound || c.Native != nil {
 		s.LastMountID++
 		id = s.LastMountID
 	}
 	m := Mount{
 		ID: id, Path: c.Path, URI: c.URI, Options: c.Options,
-		BlockSize: c.BlockSize, Freshness: c.Freshness, TTLMillis: c.TTLMillis, Changed: index,
+		BlockSize: c.BlockSize, Freshness: c.Freshness, TTLMillis: c.TTLMillis, Changed: index, Native: c.Native,
+	}
+	if n := c.Native; n != nil {
+		_ = w.changeTrees(func(t *tree.Tx) error { // which refuses nothing
+			t.AddVolume(id, n.TimeNanos, n.UID, n.GID)
+			return nil
+		})
 	}
 	s.Mounts = slices.Insert(s.Mounts, i, m)
 	s.MountsVersion++
 	s.InvalidatedIndex = index
 	w.put(tableMounts, string(m.Path), m)
 	return Result{Mount: &m}
+}
+
+// checkNesting keeps other under-stores out of native ones, whose directories can be renamed
+// and are not found by their paths.
+func checkNesting(s *State, c *AddUFS) error {
+	for _, m := range s.Mounts {
+		if m.Native != nil && nspath.Within(string(c.Path), string(m.Path)) || c.Native != nil && nspath.Within(string(m.Path), string(c.Path)) {
+			return errs.E(errs.Unsupported, "add under-store", string(c.Path), fmt.Errorf("%s is bound at %s, and nothing can be bound below a native under-store", m.URI, m.Path)).
+				WithHint("bind them side by side, or the native one below the other")
+		}
+	}
+	return nil
 }
 
 // takenError says that m's path is not free for uri.
@@ -73,6 +95,11 @@ func removeUFS(s *State, w writer, index uint64, c *RemoveUFS) Result {
 		if nspath.StrictlyWithin(string(m.Path), string(c.Path)) {
 			return Result{Err: errs.E(errs.NotEmpty, "remove under-store", string(c.Path), fmt.Errorf("%s is bound below it, at %s", m.URI, m.Path)).
 				WithHint("remove that first")}
+		}
+	}
+	if m := s.Mounts[i]; m.Native != nil {
+		if err := w.changeTrees(func(t *tree.Tx) error { return t.RemoveVolume(m.ID) }); err != nil {
+			return Result{Err: errs.Wrap(err, "remove under-store", string(c.Path))}
 		}
 	}
 	s.Mounts = slices.Delete(s.Mounts, i, i+1)

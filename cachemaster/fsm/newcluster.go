@@ -5,6 +5,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"millrace/cachemaster/tree"
 	"millrace/internal/feature"
 )
 
@@ -16,7 +17,13 @@ import (
 // version is the program's. Raft must not run.
 func (s *Store) Refound(generation uint64, version string) error {
 	return s.rewrite(func(tx *bbolt.Tx) error {
-		st, w := s.State().clone(), &txWriter{tx: tx}
+		st, w := s.State().clone(), &txWriter{tx: tx, store: s}
+		s.treesMu.Lock()
+		defer s.treesMu.Unlock()
+		_ = w.changeTrees(func(t *tree.Tx) error { // which refuses nothing
+			t.Leap(generation)
+			return nil
+		})
 		for _, n := range []*uint64{
 			&st.Index, &st.Term, &st.MountsVersion, &st.LastMountID, &st.InvalidatedIndex, &st.PlacementEpoch, &st.JobsIndex,
 		} {

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"go.etcd.io/bbolt"
+
+	"millrace/cachemaster/tree"
 )
 
 type discard struct{}
@@ -12,6 +14,8 @@ type discard struct{}
 func (discard) put(string, string, any)      {}
 func (discard) remove(string, string)        {}
 func (discard) update(func(*bbolt.Tx) error) {}
+
+func (discard) changeTrees(func(*tree.Tx) error) error { return nil }
 
 func TestOneUserLeavesPlacesToOthers(t *testing.T) {
 	t.Parallel()

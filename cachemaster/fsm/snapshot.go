@@ -22,9 +22,7 @@ type snapshot struct {
 
 // Snapshot begins a snapshot.
 func (s *Store) Snapshot() (raft.FSMSnapshot, error) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	tx, err := s.db.Begin(false)
+	tx, err := s.beginCopy()
 	if err != nil {
 		return nil, fmt.Errorf("begin snapshot: %w", err)
 	}
@@ -60,6 +58,8 @@ func (s *Store) Restore(r io.ReadCloser) error {
 	if err = errors.Join(err, db.Close()); err != nil {
 		return errors.Join(errs.Wrap(err, "restore snapshot", tmp), remove(tmp))
 	}
+	s.applying.Lock()
+	defer s.applying.Unlock()
 	old := s.State()
 	if err := s.replace(tmp); err != nil {
 		return s.fail(fmt.Errorf("restore snapshot: %w", err))
@@ -76,6 +76,8 @@ func (s *Store) Restore(r io.ReadCloser) error {
 func (s *Store) replace(tmp string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	_ = s.finishWrite() // the file is given up
+	s.dropOverlay()
 	if err := s.db.Close(); err != nil {
 		return err
 	}

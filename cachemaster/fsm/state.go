@@ -30,6 +30,8 @@ type Mount struct {
 	// Changed is the log index of the mount's last change: what was learned
 	// of the under-store before it does not hold.
 	Changed uint64 `json:"changed"`
+	// Native is nil unless the cluster itself keeps the files.
+	Native *Native `json:"native,omitempty"`
 }
 
 // Addresses say where a worker is reached.

@@ -5,13 +5,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 
+	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
 	"millrace/internal/vfs"
 )
@@ -35,9 +38,11 @@ const (
 	// openTimeout bounds the wait for another process's lock on the file.
 	openTimeout = 2 * time.Second
 	// mapSize is the address space that the file is mapped into, in bytes:
-	// more than the bounded state needs, since a file that outgrows it makes
+	// enough for 100 million inodes, since a file that outgrows it makes
 	// a write wait for the end of a snapshot that is being streamed.
-	mapSize = 256 << 20
+	// smallMapSize is for a process whose address space is limited.
+	mapSize      = 64 << 30
+	smallMapSize = 256 << 20
 )
 
 // meta is the part of the state that is no table.
@@ -68,9 +73,16 @@ type Store struct {
 	path     string
 	onChange func(old, next *State)
 
-	mu    sync.RWMutex // held for writing while db is replaced or closed
-	db    *bbolt.DB
-	state atomic.Pointer[State]
+	// The locks are taken in this order.
+	applying sync.Mutex   // held by whoever changes the state or the file
+	mu       sync.RWMutex // held for writing while db is replaced or closed
+	treesMu  sync.RWMutex // held for writing, with applying, to change overlay; taken before a read transaction
+
+	db      *bbolt.DB
+	overlay tree.Overlay
+	lagging bool             // the file lacks applied entries, if only their index; guarded by applying
+	writing *backgroundWrite // nil if there is none; guarded by applying
+	state   atomic.Pointer[State]
 
 	failOnce sync.Once
 	failed   chan struct{}
@@ -80,8 +92,8 @@ type Store struct {
 var _ raft.BatchingFSM = (*Store)(nil)
 
 // Open opens or creates the file at path. onChange is told, on Raft's
-// goroutine, of each new state after it is on disk; it must be fast and may
-// be nil.
+// goroutine, of each new state after it is on disk, unless only the trees have
+// changed; it must be fast and may be nil.
 func Open(path string, onChange func(old, next *State)) (*Store, error) {
 	s := &Store{path: path, onChange: onChange, failed: make(chan struct{})}
 	db, err := openFile(path)
@@ -98,10 +110,12 @@ func Open(path string, onChange func(old, next *State)) (*Store, error) {
 }
 
 func openFile(path string) (*bbolt.DB, error) {
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{
-		Timeout: openTimeout, FreelistType: bbolt.FreelistMapType, InitialMmapSize: mapSize,
-		OpenFile: vfs.OpenOnDisk,
-	})
+	options := &bbolt.Options{Timeout: openTimeout, FreelistType: bbolt.FreelistMapType, InitialMmapSize: mapSize, OpenFile: vfs.OpenOnDisk}
+	db, err := bbolt.Open(path, 0o600, options)
+	if errors.Is(err, syscall.ENOMEM) {
+		options.InitialMmapSize = smallMapSize
+		db, err = bbolt.Open(path, 0o600, options)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("open state machine %s: %w", path, err)
 	}
@@ -166,41 +180,54 @@ func (s *Store) Answered(c Command) (r Result, ok bool, err error) {
 
 // Close closes the file. Raft must have ended.
 func (s *Store) Close() error {
+	s.applying.Lock()
+	defer s.applying.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.db.Close()
+	var err error
+	if s.finishWrite() == nil {
+		err = s.flush()
+	}
+	return errors.Join(err, s.db.Close())
 }
 
 // Apply applies one entry.
 func (s *Store) Apply(l *raft.Log) any { return s.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch applies the entries in one transaction. Its answers are of type
-// Result, in the entries' order.
+// ApplyBatch applies the entries in one transaction, or to the overlay if they
+// change only the trees. Its answers are of type Result, in the entries' order.
 func (s *Store) ApplyBatch(logs []*raft.Log) []any {
 	answers := make([]any, len(logs))
 	if err := s.Err(); err != nil {
 		return fill(answers, err)
 	}
-	old := s.State()
-	next := old.clone()
+	s.applying.Lock()
+	defer s.applying.Unlock()
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	err := s.db.Update(func(tx *bbolt.Tx) error {
-		w := &txWriter{tx: tx}
+	old := s.State()
+	next := new(*old)
+	apply := func(w *txWriter) (err error) {
 		for i, l := range logs {
-			var err error
 			if answers[i], err = applyLog(next, w, l); err != nil {
-				return err
+				break
 			}
 		}
-		w.put(tableMeta, metaKey, metaOf(next))
-		return w.err
-	})
+		return err
+	}
+	var err error
+	others := slices.ContainsFunc(logs, func(l *raft.Log) bool { return !isTreeOp(l) })
+	if others {
+		next = old.clone()
+		err = s.update(next, apply)
+	} else {
+		err = s.updateOverlay(next, apply)
+	}
 	if err != nil {
 		return fill(answers, s.fail(fmt.Errorf("apply log entries %d to %d: %w", logs[0].Index, logs[len(logs)-1].Index, err)))
 	}
 	s.state.Store(next)
-	if s.onChange != nil {
+	if others && s.onChange != nil {
 		s.onChange(old, next)
 	}
 	return answers
@@ -218,9 +245,12 @@ func applyLog(next *State, w *txWriter, l *raft.Log) (Result, error) {
 	if l.Index <= next.Index {
 		return Result{}, nil // replayed: nobody waits for its answer
 	}
-	next.Index, next.Term = l.Index, l.Term
+	next.Index, next.Term, w.index = l.Index, l.Term, l.Index
 	if l.Type != raft.LogCommand {
 		return Result{}, nil
+	}
+	if isTreeOp(l) {
+		return applyTreeOp(w, l)
 	}
 	c, err := DecodeCommand(l.Data)
 	if err != nil {
@@ -251,8 +281,10 @@ func metaOf(s *State) meta {
 
 // txWriter writes records in one transaction and keeps the first error.
 type txWriter struct {
-	tx  *bbolt.Tx
-	err error
+	tx    *bbolt.Tx
+	store *Store // for the trees
+	index uint64 // of the entry that is being applied
+	err   error
 }
 
 func (w *txWriter) put(table, key string, v any) {

@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
 )
 
@@ -65,6 +66,9 @@ func forgetWorker(s *State, w writer, _ uint64, c *ForgetWorker) Result {
 	old, known := s.Workers[c.ID]
 	if !known {
 		return Result{Err: errs.E(errs.NotFound, "forget worker", c.ID, errors.New("no worker of this ID is registered"))}
+	}
+	if err := w.changeTrees(func(t *tree.Tx) error { return t.ForgetWorker(c.ID) }); err != nil {
+		return Result{Err: errs.Wrap(err, "forget worker", c.ID)}
 	}
 	delete(s.Workers, c.ID)
 	w.remove(tableWorkers, c.ID)

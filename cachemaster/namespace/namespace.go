@@ -217,8 +217,11 @@ func (n *Namespace) virtual(ctx context.Context, st *fsm.State, p string) File {
 	f := File{Path: p, Info: ufs.Info{Type: ufs.Dir}, Valid: n.cfg.FreshnessTTL.Std()}
 	if m, rel, ok := resolve(st, p); ok {
 		f.Mount, f.Info.Path = m, rel
-		expires, _ := n.freshness(m)
-		f.Valid = min(f.Valid, n.valid(expires))
+		// The root of a native under-store is always the same inode. Were it never valid,
+		// neither would the listing be that it is part of.
+		if expires, _ := n.freshness(m); m.Native == nil {
+			f.Valid = min(f.Valid, n.valid(expires))
+		}
 	}
 	return n.withAttr(ctx, st.Index, f)
 }
@@ -394,5 +397,8 @@ func (n *Namespace) Ticket(f *File) *block.Ticket {
 		Expiry: n.now().Add(n.cfg.TicketTTL.Std()).UTC().Truncate(time.Millisecond),
 	}
 	t.FileID = t.Derive()
+	if f.Mount.Native != nil { // an open file outlasts its path, by which a ticket would be renewed
+		t.Signature, t.Expiry = f.Mount.Native.Sign(t.Path, t.Tag, t.Length), time.Time{}
+	}
 	return t
 }

@@ -14,6 +14,9 @@ import (
 // whose mount was removed, or got other options, is closed when its last user is
 // done.
 type Stores struct {
+	// Native returns the store of a native mount. It is set before one is used.
+	Native func(mount uint64) ufs.Store
+
 	registry ufs.Registry
 	observer ufs.Observer
 	log      *slog.Logger
@@ -42,14 +45,21 @@ func (s *Stores) Open(ctx context.Context, uri string, options map[string]string
 	return s.registry.Open(ctx, ufs.Config{URI: uri, Options: options, Observer: s.observer})
 }
 
+func (s *Stores) openMount(ctx context.Context, m fsm.Mount) (ufs.Store, error) {
+	if m.Native != nil {
+		return s.Native(m.ID), nil
+	}
+	return s.Open(ctx, m.URI, m.Options)
+}
+
 // Adopt takes over a store of Open, as that of the mount that it
-// became. One that is not needed is closed.
+// became. One that is not needed is closed, and so is a native one, which must know its mount.
 func (s *Stores) Adopt(st func() *fsm.State, m fsm.Mount, store ufs.Store) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// A removal that comes later finds the store in the table.
 	now, bound := st().MountByID(m.ID)
-	if s.closed || !bound || now.Changed != m.Changed || s.open[m.ID] != nil {
+	if s.closed || !bound || m.Native != nil || now.Changed != m.Changed || s.open[m.ID] != nil {
 		s.closeIdle(&openStore{store: store, gone: true})
 		return
 	}
@@ -71,7 +81,7 @@ func (s *Stores) Use(ctx context.Context, m fsm.Mount) (_ ufs.Store, release fun
 	}
 	if o == nil {
 		// Opening asks nothing of the server, so nobody waits here for long.
-		store, err := s.Open(ctx, m.URI, m.Options)
+		store, err := s.openMount(ctx, m)
 		if err != nil {
 			s.watch.Failed(m.ID, err)
 			return nil, nil, err

@@ -22,7 +22,7 @@ func StrictAttr(m fsm.Mount) bool { return m.Options[ufs.OptionAttributes] == uf
 
 // IsFileSystem reports whether the directories of m have times and attributes.
 func IsFileSystem(m fsm.Mount) bool {
-	return strings.HasPrefix(m.URI, "file://") || strings.HasPrefix(m.URI, "hdfs://")
+	return m.Native != nil || strings.HasPrefix(m.URI, "file://") || strings.HasPrefix(m.URI, "hdfs://")
 }
 
 // LacksTime reports whether f is a directory of an object store, which keeps no times of them.
@@ -126,10 +126,10 @@ func (n *Namespace) MakeDir(at Place, mkdir func() (ufs.Info, error)) (ufs.Info,
 }
 
 // withAttr adds to a directory of the mount table the attributes that it has in a
-// writable file system.
+// writable file system, or in a native one.
 func (n *Namespace) withAttr(ctx context.Context, index uint64, f File) File {
 	m, rel := f.Mount, f.Info.Path
-	if !ufs.Writable(m.Options) || !IsFileSystem(m) {
+	if m.Native == nil && (!ufs.Writable(m.Options) || !IsFileSystem(m)) {
 		return f
 	}
 	answer, ok := n.known(m, rel)
@@ -143,7 +143,7 @@ func (n *Namespace) withAttr(ctx context.Context, index uint64, f File) File {
 	if a := answer.info.Attr; answer.info.Type == ufs.Dir && a != nil && a.Link == "" {
 		f.Info = answer.info
 	}
-	if !answer.expires.IsZero() {
+	if !answer.expires.IsZero() && m.Native == nil {
 		f.Valid = min(f.Valid, n.valid(answer.expires))
 	}
 	return f

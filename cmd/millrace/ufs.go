@@ -33,8 +33,9 @@ func newUFSAddCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "add PATH URI",
 		Short: "Bind an under-store, such as s3://bucket/prefix, to a path",
-		Long:  "Binds an under-store, such as s3://bucket/prefix, hdfs://namenode/dir or file:///dir, to a path.\n" + ufsOptionsHelp(),
-		Args:  cobra.ExactArgs(2),
+		Long: "Binds an under-store, such as s3://bucket/prefix, hdfs://namenode/dir or file:///dir, to a path.\n" +
+			"With native: the cluster keeps the files itself, with one copy on the workers' disks.\n" + ufsOptionsHelp(),
+		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			opts, err := parseUFSOptions(options)
 			if err != nil {
@@ -96,7 +97,7 @@ func newUFSRemoveCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "rm PATH",
 		Short: "Unbind an under-store; its data is not deleted",
-		Long: `Unbinds the under-store at a path. Its data is not deleted.
+		Long: `Unbinds the under-store at a path. Its data is not deleted. A native one must be empty.
 
 Its cached data is kept for a while (worker.keep_unbound, one hour by default), and is
 reused if the same URI is bound again. It is the first to be evicted; --free evicts it now.`,
@@ -181,11 +182,11 @@ func checkURI(uri string) (string, error) {
 	u, err := url.Parse(head)
 	switch {
 	case err != nil:
-		return "", usagef("the under-store's URI cannot be parsed, want one like s3://bucket/prefix, hdfs://namenode/dir or file:///dir")
+		return "", usagef("the under-store's URI cannot be parsed, want one like s3://bucket/prefix, hdfs://namenode/dir, file:///dir or native:")
 	case u.User != nil:
 		return "", usagef("%s: credentials do not belong in the URI", u.Redacted()+name)
 	case u.Scheme == "":
-		return "", usagef("%q is not an under-store URI, want one like s3://bucket/prefix, hdfs://namenode/dir or file:///dir", uri)
+		return "", usagef("%q is not an under-store URI, want one like s3://bucket/prefix, hdfs://namenode/dir, file:///dir or native:", uri)
 	}
 	if known := launch.UnderStores(); known[u.Scheme] == nil {
 		return "", errs.E(errs.Unsupported, "open under-store", uri,

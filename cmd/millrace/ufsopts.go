@@ -61,6 +61,14 @@ func ufsOptions() (all, s3, hdfs []ufsOption) {
 	return all, s3, hdfs
 }
 
+// nativeOptions are those that only a native under-store has.
+func nativeOptions() []ufsOption {
+	return []ufsOption{
+		{"quota_bytes", "SIZE", "how much its files may hold, without their holes (no limit)"},
+		{"quota_inodes", "NUMBER", "how many files and directories it may have (no limit)"},
+	}
+}
+
 // ufsOptionsHelp is the list of all options with their defaults.
 func ufsOptionsHelp() string {
 	var b strings.Builder
@@ -68,7 +76,12 @@ func ufsOptionsHelp() string {
 	for _, group := range []struct {
 		title string
 		list  []ufsOption
-	}{{"Options of all under-stores (defaults in parentheses):", all}, {"S3 options:", s3}, {"HDFS options:", hdfs}} {
+	}{
+		{"Options of all under-stores (defaults in parentheses):", all},
+		{"S3 options:", s3},
+		{"HDFS options:", hdfs},
+		{"Options of native:, which is writable by default, and has no freshness, ttl, sync_interval or rate limits:", nativeOptions()},
+	} {
 		fmt.Fprintf(&b, "\n%s\n", group.title)
 		for _, o := range group.list {
 			fmt.Fprintf(&b, "  %-31s %s\n", o.key+"="+o.value, o.text)

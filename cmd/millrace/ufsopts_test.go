@@ -17,7 +17,7 @@ import (
 // other.
 func TestUFSOptionsAreDocumented(t *testing.T) {
 	var known []string
-	for _, uri := range []string{"s3://bucket", "hdfs://namenode"} {
+	for _, uri := range []string{"s3://bucket", "hdfs://namenode", ufs.NativeURI} {
 		_, err := launch.UnderStores().Open(t.Context(), ufs.Config{URI: uri, Options: map[string]string{"nonsense": "1"}})
 		if err == nil {
 			t.Fatalf("%s: an unknown option was taken", uri)
@@ -33,7 +33,7 @@ func TestUFSOptionsAreDocumented(t *testing.T) {
 
 	var help []string
 	all, s3, hdfs := ufsOptions()
-	for _, o := range slices.Concat(all, s3, hdfs) {
+	for _, o := range slices.Concat(all, s3, hdfs, nativeOptions()) {
 		help = append(help, o.key)
 	}
 	slices.Sort(help)

@@ -92,8 +92,8 @@ func isDescription(name string) bool {
 	return objmeta.IsProperty(name) && (!strings.HasPrefix(name, amzPrefix) || strings.HasPrefix(name, metaPrefix))
 }
 
-// keptHeaders returns the headers that are stored with an object. Outside of S3 none are, and an
-// option such as encryption is refused.
+// keptHeaders returns the headers that are stored with an object. Outside of S3, an option such as
+// encryption is refused.
 func keptHeaders(h http.Header, inS3 bool) (map[string]string, error) {
 	kept, size := map[string]string{"content-type": defaultType}, 0
 	for name, value := range headersOf(h) {

@@ -17,10 +17,10 @@ const (
 	standardClass = "STANDARD"
 )
 
-// metadata returns the headers that are stored with an object. Only S3 has any, and workers of an
-// earlier release do not know them.
+// metadata returns the headers that are stored with an object. Only S3 and native
+// under-stores have any, and workers of an earlier release do not know them.
 func (f opened) metadata(ctx context.Context, o client.MetadataOptions) (map[string]string, error) {
-	if d, ok := f.File.(describer); ok && f.inS3 {
+	if d, ok := f.File.(describer); ok && (f.inS3 || f.Entry().Inode() != nil) {
 		if all, err := d.Metadata(ctx, o); !errors.Is(err, errs.Unsupported) {
 			return all, err
 		}

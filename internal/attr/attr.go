@@ -16,6 +16,27 @@ type Attr struct {
 	CTime    time.Time // zero if unknown
 	// Link is the target of a symbolic link, and else empty.
 	Link string
+	// Inode is nil outside of native under-stores.
+	Inode *Inode
+}
+
+// Inode is what a native under-store knows beside Attr. No number is used twice in a cluster.
+type Inode struct {
+	Number uint64
+	Type   uint32 // the S_IFMT bits of its mode
+	Links  uint32 // as st_nlink: 0 once it is removed
+	Device uint32 // of a device file
+	Bytes  int64  // its size without holes
+
+	Content uint64 // names its bytes until they are replaced as a whole; 0 if it never had any
+	Version uint64 // grows with each commit
+	Since   uint64 // the versions from this one on differ by appends alone
+	Prior   uint64 // in the result of a commit: the version that it was applied to
+}
+
+// Continues reports whether i has all bytes of old, at the same offsets.
+func (i *Inode) Continues(old *Inode) bool {
+	return i.Since <= old.Version && old.Version <= i.Version
 }
 
 // Change says what is to be set. What is nil stays as it is.

@@ -55,6 +55,8 @@ const (
 	// ClientUploads passes the multipart uploads of S3 clients through. It leaves nothing in the
 	// cluster's state, so that its use is not recorded.
 	ClientUploads = "client-uploads"
+	// Native keeps files in the cluster itself: trees on the masters, and segments on the workers.
+	Native = "native"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -92,6 +94,7 @@ func All() []Feature {
 		{Name: JobOwners, Does: "records who submitted a load job or a schedule"},
 		{Name: ReadAhead, Does: "turns read-ahead off for an under-store", Workers: true, Options: []string{"read_ahead"}},
 		{Name: ClientUploads, Does: "passes the multipart uploads of S3 clients through", Workers: true},
+		{Name: Native, Does: "keeps files in the cluster itself", Workers: true, Options: []string{"quota_bytes", "quota_inodes"}},
 	}
 }
 

@@ -22,10 +22,12 @@ var operations = flag.Int("operations", 1_000_000, "of each run of fsx")
 
 // onEachKind runs test in a mount of each kind of under-store.
 func onEachKind(t *testing.T, test func(t *testing.T, kind, dir string)) {
-	for _, kind := range []string{"local", "s3", "hdfs"} {
+	for _, kind := range []string{"native", "local", "s3", "hdfs"} {
 		t.Run(kind, func(t *testing.T) {
 			add := []string{"ufs", "add", "--ufs-opt", "write=through", "/"}
 			switch kind {
+			case "native":
+				add = append(add, "native:")
 			case "local":
 				add = append(add, "file://"+t.TempDir())
 			case "hdfs":
@@ -43,8 +45,11 @@ func onEachKind(t *testing.T, test func(t *testing.T, kind, dir string)) {
 }
 
 func mount(t *testing.T, add []string) string {
+	short, err := os.MkdirTemp("/var/tmp", "posix") //nolint:usetesting // the paths of sockets must fit, and segments need a disk
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, os.RemoveAll(short)) })
 	c, err := cluster.New(cluster.Config{
-		Binary: os.Getenv("MILLRACE_BINARY"), Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "2GiB", MountTOML: "allow_other = true",
+		Binary: os.Getenv("MILLRACE_BINARY"), Dir: short, Masters: 1, Workers: 1, Cache: "2GiB", MountTOML: "allow_other = true",
 	})
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, c.Close()) })
@@ -53,7 +58,7 @@ func mount(t *testing.T, add []string) string {
 	must.OK(t, err)
 	m, err := c.AddMount()
 	must.OK(t, err)
-	for dir, n := m.Dir, 0; n < 3; dir, n = filepath.Dir(dir), n+1 {
+	for dir := m.Dir; dir != filepath.Dir(short); dir = filepath.Dir(dir) {
 		must.OK(t, os.Chmod(dir, 0o755)) // for other users
 	}
 	must.OK(t, m.Start())

@@ -64,26 +64,7 @@ type Peer struct {
 // defaults and a cache on the disk where they have one.
 func Known() []Peer {
 	return []Peer{
-		{
-			Name:   "juicefs",
-			Copies: true,
-			Prepare: func(p Place) []string {
-				return []string{
-					"format", "--storage", "s3", "--bucket", p.Endpoint.URL + "/" + p.Bucket + "-juicefs",
-					"--access-key", p.Endpoint.AccessKey, "--secret-key", p.Endpoint.SecretKey, meta(p), "bench",
-				}
-			},
-			Mount: func(p Place) []string {
-				return []string{"mount", meta(p), p.Point, "--cache-dir", cacheDir(p), "--no-usage-report", "--max-fuse-io", "1M"}
-			},
-			Warm: func(p Place, names ...string) ([]string, error) {
-				args := []string{"warmup"}
-				for _, name := range names {
-					args = append(args, filepath.Join(p.Point, name))
-				}
-				return args, nil
-			},
-		},
+		JuiceFS(sqlite, "--max-fuse-io", "1M"),
 		{
 			Name: "geesefs",
 			Mount: func(p Place) []string {
@@ -103,7 +84,31 @@ func Known() []Peer {
 	}
 }
 
-func meta(p Place) string     { return "sqlite3://" + filepath.Join(p.Dir, "meta.db") }
+// JuiceFS keeps its metadata at the URL that meta returns, and is mounted with these options.
+func JuiceFS(meta func(Place) string, options ...string) Peer {
+	return Peer{
+		Name:   "juicefs",
+		Copies: true,
+		Prepare: func(p Place) []string {
+			return []string{
+				"format", "--storage", "s3", "--bucket", p.Endpoint.URL + "/" + p.Bucket + "-juicefs",
+				"--access-key", p.Endpoint.AccessKey, "--secret-key", p.Endpoint.SecretKey, meta(p), "bench",
+			}
+		},
+		Mount: func(p Place) []string {
+			return append([]string{"mount", meta(p), p.Point, "--cache-dir", cacheDir(p), "--no-usage-report"}, options...)
+		},
+		Warm: func(p Place, names ...string) ([]string, error) {
+			args := []string{"warmup"}
+			for _, name := range names {
+				args = append(args, filepath.Join(p.Point, name))
+			}
+			return args, nil
+		},
+	}
+}
+
+func sqlite(p Place) string   { return "sqlite3://" + filepath.Join(p.Dir, "meta.db") }
 func cacheDir(p Place) string { return filepath.Join(p.Dir, "cache") }
 
 // Found returns those of Known whose programs are on PATH, and the names of the

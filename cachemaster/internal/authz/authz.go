@@ -55,6 +55,14 @@ type Caller struct {
 	// Anonymous is true for a caller without an identity in a cluster that admits those.
 	// Rights are then those of Caller.User.
 	Anonymous bool
+	// Target is what the call is about, for the audit log. A handler sets it if the request does
+	// not say so itself.
+	Target string
+}
+
+// ActsAsWorker reports whether the caller may call what only workers may.
+func (c *Caller) ActsAsWorker() bool {
+	return c.Identity.Role == security.Worker || c.Anonymous && c.Rights.May(access.Admin, "/")
 }
 
 type callerKey struct{}
@@ -142,7 +150,7 @@ func (a *Authorizer) Record(c *Caller, method string, request any, err error) {
 	if !a.security.On() || !refused && (!a.table[method].audited || onlyAsks(request) || errors.Is(err, errs.NotLeader)) {
 		return
 	}
-	e := audit.Event{Who: c.Who(), For: c.For, From: c.From, Call: path.Base(method), Target: targetOf(request), Refused: refused}
+	e := audit.Event{Who: c.Who(), For: c.For, From: c.From, Call: path.Base(method), Target: cmp.Or(c.Target, targetOf(request)), Refused: refused}
 	if err != nil {
 		e.Error = err.Error()
 	}

@@ -1,6 +1,7 @@
 package authz
 
 import (
+	"maps"
 	"slices"
 
 	"millrace/api"
@@ -54,7 +55,7 @@ func policies() map[string]policy {
 		operating   = policy{needs: administers, audited: true}
 		granting    = policy{needs: administers, audited: true, secrets: true}
 	)
-	return map[string]policy{
+	all := map[string]policy{
 		api.NamespaceService_Stat_FullMethodName:   {needs: seesPath},
 		api.NamespaceService_List_FullMethodName:   {needs: seesPath},
 		api.NamespaceService_Locate_FullMethodName: {needs: seesPath},
@@ -136,6 +137,30 @@ func policies() map[string]policy {
 		api.AccessService_RevokeToken_FullMethodName:     granting,
 		api.AccessService_ListTokens_FullMethodName:      granting,
 	}
+	maps.Copy(all, treePolicies())
+	return all
+}
+
+// treePolicies are those of native under-stores.
+func treePolicies() map[string]policy {
+	anyone, workers := policy{}, policy{role: security.Worker}
+	return map[string]policy{
+		// Their handlers authorize by the paths of the inodes.
+		api.TreeService_Lookup_FullMethodName:      anyone,
+		api.TreeService_ReadDir_FullMethodName:     anyone,
+		api.TreeService_InodeXattrs_FullMethodName: anyone,
+		api.TreeService_Space_FullMethodName:       anyone,
+		api.TreeService_Change_FullMethodName:      {audited: true},
+
+		api.SessionService_Acquire_FullMethodName: {needs: usesTrees},
+		api.SessionService_Renew_FullMethodName:   {needs: usesTrees},
+		api.SessionService_Release_FullMethodName: {needs: usesTrees},
+
+		api.SegmentService_ChangeSegments_FullMethodName: workers,
+		api.SegmentService_Commit_FullMethodName:         workers,
+		api.SegmentService_Extents_FullMethodName:        workers,
+		api.SegmentService_StatFile_FullMethodName:       workers,
+	}
 }
 
 // What requests are about.
@@ -146,6 +171,13 @@ type (
 )
 
 func administers(c *Caller, _ any) error { return c.Rights.Check(access.Admin, "/") }
+
+func usesTrees(c *Caller, _ any) error {
+	if c.ActsAsWorker() || c.Rights.MaySomewhere(access.Read) {
+		return nil
+	}
+	return c.Rights.Check(access.Read, "anything")
+}
 
 func atPath(l access.Level) check {
 	return func(c *Caller, r any) error { return c.Rights.Check(l, string(r.(aboutPath).GetPath())) }

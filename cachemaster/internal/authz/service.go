@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"millrace/api"
+	"millrace/api/wire"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/namespace"
@@ -46,14 +47,6 @@ func newTokenID(r *api.CreateTokenRequest) string {
 	return tokenID(cmp.Or(r.GetHash(), security.HashToken(r.GetS3Secret())))
 }
 
-func rightsProto(r access.Rights) *api.Rights {
-	out := &api.Rights{Name: r.Name}
-	for _, g := range r.Grants {
-		out.Grants = append(out.Grants, &api.Grant{Level: uint32(g.Level), Path: []byte(g.Path)})
-	}
-	return out
-}
-
 func tokenProto(t fsm.Token) *api.Token {
 	return &api.Token{Id: t.ID, Name: t.Name, S3: t.S3Secret != "", CreatedMs: t.CreatedMillis, ExpiresMs: t.ExpiresMillis}
 }
@@ -65,14 +58,14 @@ func (s *Service) GetPass(ctx context.Context, _ *api.GetPassRequest) (*api.GetP
 	}
 	c := CallerOf(ctx)
 	if c.Anonymous { // an empty name tells clients so
-		return &api.GetPassReply{Rights: rightsProto(access.Rights{Grants: c.Rights.Grants})}, nil
+		return &api.GetPassReply{Rights: wire.FromRights(access.Rights{Grants: c.Rights.Grants})}, nil
 	}
 	now, life := s.Now(), security.PassLife
 	if c.until != 0 {
 		life = min(life, convert.Time(c.until).Sub(now))
 	}
 	token, err := s.Security.SignPass(security.Pass{Rights: c.Rights, Expiry: now.Add(life)})
-	return &api.GetPassReply{Pass: token, ValidMs: life.Milliseconds(), Rights: rightsProto(c.Rights), Role: string(c.Identity.Role)}, err
+	return &api.GetPassReply{Pass: token, ValidMs: life.Milliseconds(), Rights: wire.FromRights(c.Rights), Role: string(c.Identity.Role)}, err
 }
 
 // RightsOf implements api.AccessServiceServer.
@@ -80,7 +73,7 @@ func (s *Service) RightsOf(ctx context.Context, r *api.RightsOfRequest) (*api.Ri
 	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	return rightsProto(s.Raft.State().Access.RightsOf(r.GetName())), nil
+	return wire.FromRights(s.Raft.State().Access.RightsOf(r.GetName())), nil
 }
 
 // SigningKey implements api.AccessServiceServer.
@@ -120,7 +113,7 @@ func (s *Service) keyPair(accessKey string) (secret string, _ *api.Rights, _ err
 	if t.S3Secret == "" || t.ExpiredAt(s.Now().UnixMilli()) {
 		return "", nil, errs.E(errs.NotFound, "", "", errors.New("the access key is unknown, revoked or expired"))
 	}
-	return t.S3Secret, rightsProto(all.RightsOf(t.Name)), nil
+	return t.S3Secret, wire.FromRights(all.RightsOf(t.Name)), nil
 }
 
 // change commits a command about access.
@@ -155,7 +148,7 @@ func (s *Service) ListGrants(ctx context.Context, _ *api.ListGrantsRequest) (*ap
 	}
 	all, reply := s.Raft.State().Access.Grantees, &api.ListGrantsReply{}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		reply.Names = append(reply.Names, rightsProto(all[name].Rights()))
+		reply.Names = append(reply.Names, wire.FromRights(all[name].Rights()))
 	}
 	return reply, nil
 }

@@ -7,11 +7,15 @@ import (
 
 	"millrace/api"
 	"millrace/internal/access"
+	"millrace/internal/security"
 )
 
 // view takes from an answer the names that the caller may not see, or refuses it. Only the
 // answer's own fields are changed: what they held may be shared with other answers.
 func (c *Caller) view(request, reply any) error {
+	if c.Identity.Role == security.Worker && isOfSegments(request) {
+		return nil // it asks for its readers and writers
+	}
 	c.viewWritable(reply)
 	if c.Rights.May(access.Read, "/") {
 		return nil
@@ -49,6 +53,14 @@ func (c *Caller) view(request, reply any) error {
 		r.UfsTroubles = only(r.GetUfsTroubles(), func(t *api.UFSTrouble) bool { return reads(t.GetMount()) })
 	}
 	return nil
+}
+
+func isOfSegments(request any) bool {
+	switch request.(type) {
+	case *api.TreeCommitRequest, *api.StatFileRequest:
+		return true
+	}
+	return false
 }
 
 func only[T any](all []T, keep func(T) bool) []T {

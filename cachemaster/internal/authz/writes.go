@@ -78,7 +78,7 @@ func (c *Caller) viewWritable(reply any) {
 	switch r := reply.(type) {
 	case interface{ GetEntry() *api.Entry }:
 		entries = []*api.Entry{r.GetEntry()}
-	case *api.ListReply:
+	case interface{ GetEntries() []*api.Entry }:
 		entries = r.GetEntries()
 	}
 	for _, e := range entries {

@@ -1,6 +1,6 @@
 // Package backup is the file format of a backup of the masters: a line with its version, one
-// gzip stream, and the SHA-256 of both. The stream holds JSON values: a Head, and then a JobFile
-// for each file of the load jobs.
+// gzip stream, and the SHA-256 of both. The stream holds JSON values: a Head, and then an Item
+// for each file of the load jobs and for each part of the trees of native under-stores.
 package backup
 
 import (
@@ -28,10 +28,11 @@ type Head struct {
 	Tables []fsm.Table `json:"tables"`
 }
 
-// JobFile is one file of package jobfiles.
-type JobFile struct {
-	Name    string `json:"name"`
-	Content []byte `json:"content"`
+// Item is one file of package jobfiles, or else a part of the trees.
+type Item struct {
+	Name    string     `json:"name"`
+	Content []byte     `json:"content"`
+	Trees   *fsm.Table `json:"trees,omitempty"`
 }
 
 // Write writes a backup of the values that fill encodes, up to the checksum, which

@@ -5,7 +5,8 @@
 // Invariants:
 //   - After a write to the log was lost, nothing more is written and Node.Failed is closed.
 //     The next start reads what is on the disk. A full disk is not such a failure.
-//   - The log is bounded by SnapshotEntries, TrailingEntries and two snapshots.
+//   - The log is bounded by SnapshotEntries, TrailingEntries and two snapshots. Both
+//     numbers grow with a large state (snapshots.go).
 //   - Only nodes of one generation connect to each other (see Origin).
 //   - A "not leader" error is returned only for a change that will never be committed.
 package consensus

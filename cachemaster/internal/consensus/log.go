@@ -39,7 +39,8 @@ func openRaftLog(dir string) (*raftLog, error) {
 	var err error
 	l.BoltStore, err = raftboltdb.New(raftboltdb.Options{
 		Path:        l.path,
-		BoltOptions: &bbolt.Options{Timeout: boltTimeout, OpenFile: vfs.OpenOnDisk},
+		// The list of free pages is long after a long log was cut, and each append would write it.
+		BoltOptions: &bbolt.Options{Timeout: boltTimeout, OpenFile: vfs.OpenOnDisk, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open Raft log: %w", err)

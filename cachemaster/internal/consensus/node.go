@@ -169,10 +169,11 @@ func (n *Node) Start(voters []raft.Server) (err error) {
 // Address is where the other masters reach this one's Raft listener.
 func (n *Node) Address() string { return n.conns.Addr().String() }
 
-// Run detects a silent leader and keeps disk space in reserve, until ctx ends.
+// Run detects a silent leader, paces snapshots and keeps disk space in reserve, until ctx ends.
 func (n *Node) Run(ctx context.Context, c await.Clock) {
 	var wg sync.WaitGroup
 	wg.Go(func() { n.detectSilence(ctx, c) })
+	wg.Go(func() { n.paceSnapshots(ctx, c) })
 	n.reserveSpace(ctx, c)
 	wg.Wait()
 }

@@ -3,10 +3,12 @@ package mounts
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
+	"os"
 	"slices"
 	"time"
 
@@ -101,7 +103,7 @@ func (s *Service) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.AddUFS
 		}
 		return &api.AddUFSReply{Mount: convert.Mount(m)}, nil
 	}
-	features := s.featuresOf(c.Options)
+	features := s.featuresOf(c)
 	if err := s.Features.Check(ctx, features...); err != nil {
 		return nil, errs.Wrap(err, "add under-store", p)
 	}
@@ -113,7 +115,11 @@ func (s *Service) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.AddUFS
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
-	c.ID = s.earlierMount(ctx, c)
+	if c.URI == ufs.NativeURI {
+		c.Native = &fsm.Native{Key: []byte(rand.Text()), TimeNanos: s.Clock.Now().UnixNano(), UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}
+	} else {
+		c.ID = s.earlierMount(ctx, c)
+	}
 	var result fsm.Result
 	if err = s.Features.Use(ctx, features...); err == nil {
 		result, err = s.Raft.Apply(ctx, command)

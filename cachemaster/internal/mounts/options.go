@@ -32,6 +32,9 @@ func parseMount(cfg Config, op, p, uri string, options map[string]string) (*fsm.
 	bad := func(key string, err error) error {
 		return errs.E(errs.Invalid, op, p, fmt.Errorf("option %s=%s: %w", key, options[key], err))
 	}
+	if uri == ufs.NativeURI {
+		c.Options, c.Freshness = ufs.NativeOptions(options), fsm.FreshAlways // the trees are asked, and no cache
+	}
 	for key, value := range options {
 		if err := applyOption(c, key, value); err != nil {
 			return nil, bad(key, err)
@@ -87,15 +90,18 @@ func parseTTL(value string) (millis int64, err error) {
 	return d.Std().Milliseconds(), nil
 }
 
-// featuresOf returns those that options of an under-store came with.
-func (s *Service) featuresOf(options map[string]string) []string {
+// featuresOf returns those that the kind and the options of an under-store came with.
+func (s *Service) featuresOf(c *fsm.AddUFS) []string {
 	var names []string
-	for key := range options {
+	if c.URI == ufs.NativeURI {
+		names = append(names, feature.Native)
+	}
+	for key := range c.Options {
 		if name := s.FeatureOf(key); name != "" && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}
-	if ufs.Writable(options) {
+	if ufs.Writable(c.Options) {
 		names = append(names, feature.Notices)
 	}
 	slices.Sort(names)

@@ -66,7 +66,7 @@ func (s *Service) setUFS(ctx context.Context, p string, changes map[string]strin
 		if maps.Equal(next.Options, old.Options) {
 			return &old, nil, nil
 		}
-		features := append(s.featuresOf(next.Options), feature.SetUFS)
+		features := append(s.featuresOf(next), feature.SetUFS)
 		if err := s.Features.Check(ctx, features...); err != nil {
 			return nil, nil, errs.Wrap(err, opSetUFS, p)
 		}

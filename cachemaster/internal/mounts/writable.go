@@ -35,7 +35,7 @@ func WritablePaths(st *fsm.State) (paths []string) {
 // its users should know.
 func (s *Service) probeWrites(ctx context.Context, store ufs.Store, c *fsm.AddUFS) (warnings []string, err error) {
 	const op = "write to under-store"
-	if !ufs.Writable(c.Options) {
+	if !ufs.Writable(c.Options) || c.URI == ufs.NativeURI {
 		return nil, nil
 	}
 	w, ok := ufs.As[ufs.Writer](store)

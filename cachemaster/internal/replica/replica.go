@@ -19,6 +19,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/consensus"
@@ -70,6 +71,26 @@ func (r *Replica) Apply(ctx context.Context, c fsm.Command) (fsm.Result, error) 
 	if err != nil {
 		return fsm.Result{}, err
 	}
+	return r.commit(ctx, entry)
+}
+
+// ApplyTree commits a change of the trees. That they have refused it is a result, and no error.
+// While the disk is full, nothing may be added to them.
+func (r *Replica) ApplyTree(ctx context.Context, op *api.TreeOp) (*api.TreeResult, error) {
+	if op.GetMake() != nil || op.GetLink() != nil || len(op.GetCommit().GetExtents()) > 0 {
+		if err := r.Node.CheckSpace(); err != nil {
+			return nil, err
+		}
+	}
+	entry, err := fsm.EncodeTreeOp(op)
+	if err != nil {
+		return nil, err
+	}
+	result, err := r.commit(ctx, entry)
+	return result.Tree, err
+}
+
+func (r *Replica) commit(ctx context.Context, entry []byte) (fsm.Result, error) {
 	answer, err := r.Node.Apply(ctx, entry)
 	if err != nil {
 		return fsm.Result{}, err

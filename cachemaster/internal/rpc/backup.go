@@ -3,10 +3,12 @@ package rpc
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
@@ -25,7 +27,7 @@ import (
 )
 
 const (
-	// maxBackups bounds the backups under way: each has a copy of the state in memory.
+	// maxBackups bounds the backups under way: each has a copy of the state, without the trees, in memory.
 	maxBackups = 2
 	// backupChunk bounds the data of one message, in bytes.
 	backupChunk = 256 << 10
@@ -54,10 +56,13 @@ func (s *groupService) Backup(_ *api.BackupRequest, stream backupStream) error {
 		return errs.E(errs.Busy, "", "", fmt.Errorf("%d backups are under way, which is the bound", maxBackups)).WithHint("wait for them")
 	}
 	defer s.running.Release(1)
-	st, tables, err := s.store.Export()
-	if err != nil {
-		return err
-	}
+	return s.store.ExportInParts(func(st *fsm.State, tables []fsm.Table, trees iter.Seq[fsm.Table]) error {
+		return s.sendBackup(stream, st, tables, trees)
+	})
+}
+
+func (s *groupService) sendBackup(stream backupStream, st *fsm.State, tables []fsm.Table, trees iter.Seq[fsm.Table]) (err error) {
+	ctx := stream.Context()
 	if err := mayBackUp(ctx, st); err != nil {
 		return err
 	}
@@ -66,6 +71,11 @@ func (s *groupService) Backup(_ *api.BackupRequest, stream backupStream) error {
 	end.Sha256, err = backup.Write(w, func(e *json.Encoder) (err error) {
 		if err = e.Encode(backup.Head{Taken: s.now(), Tables: tables}); err == nil {
 			end.LostJobFiles, err = s.backUpJobFiles(ctx, st, e)
+		}
+		for part := range trees {
+			if err = cmp.Or(err, e.Encode(backup.Item{Trees: &part})); err != nil {
+				break
+			}
 		}
 		return err
 	})
@@ -101,7 +111,7 @@ func (s *groupService) backUpJobFiles(ctx context.Context, st *fsm.State, e *jso
 		content, err := s.files.Get(ctx, name)
 		switch {
 		case err == nil:
-			if err := e.Encode(backup.JobFile{Name: name, Content: content}); err != nil {
+			if err := e.Encode(backup.Item{Name: name, Content: content}); err != nil {
 				return 0, err
 			}
 		case !slices.Contains(slices.Collect(s.files.Needed(s.raft.State())), name):

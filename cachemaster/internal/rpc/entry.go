@@ -19,15 +19,15 @@ func (d *Deps) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
 		return nil, err
 	}
 	e.MtimeMs, e.MtimeRest = wire.MTime(mtime)
-	if ufs.Writable(f.Mount.Options) {
-		e.Writable, e.Attr, e.StrictAttr = true, wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
+	if writable := ufs.Writable(f.Mount.Options); writable || f.Mount.Native != nil {
+		e.Writable, e.Attr, e.StrictAttr = writable, wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
 	}
 	if f.Info.Type == ufs.Dir {
 		e.Path, e.Marker = []byte(f.Path), f.Info.Marker
 		return e, nil
 	}
 	t := d.Namespace.Ticket(f)
-	b := make([]byte, 0, len(f.Path)+2*len(t.Tag)+len(t.FileID)+ticketOverhead+len(t.Path))
+	b := make([]byte, 0, len(f.Path)+2*len(t.Tag)+len(t.FileID)+ticketOverhead+len(t.Path)+len(t.Signature))
 	b, e.Path = field(b, append(b, f.Path...))
 	b, e.Tag = field(b, append(b, f.Info.Tag...))
 	b, e.FileId = field(b, append(b, t.FileID[:]...))

@@ -21,6 +21,7 @@ import (
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/internal/metrics"
 	"millrace/cachemaster/internal/mounts"
+	"millrace/cachemaster/internal/native"
 	"millrace/cachemaster/internal/replica"
 	"millrace/cachemaster/internal/rules"
 	"millrace/cachemaster/internal/scheduler"
@@ -59,6 +60,7 @@ type Deps struct {
 	Rules         *rules.Service
 	Jobs          *scheduler.Scheduler
 	Invalidations *invalidation.Service
+	Native        *native.Service
 
 	WholeFileLimit int64 // as configured
 	Security       security.Transport
@@ -89,6 +91,10 @@ func NewServer(d Deps) *grpc.Server {
 	api.RegisterWorkersServiceServer(s, &workersService{Deps: &d})
 	api.RegisterLocationServiceServer(s, &locationService{Deps: &d})
 	api.RegisterOverviewServiceServer(s, &overviewService{Deps: &d})
+	trees := &native.Server{Service: d.Native, Entry: d.entry}
+	api.RegisterTreeServiceServer(s, trees)
+	api.RegisterSessionServiceServer(s, trees)
+	api.RegisterSegmentServiceServer(s, trees)
 	return s
 }
 

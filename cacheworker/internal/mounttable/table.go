@@ -36,6 +36,7 @@ const FileName = "mounts.json"
 type Config struct {
 	DataDir     string
 	Registry    ufs.Registry
+	Native      func(mount uint64) ufs.Store // opens a native under-store
 	Observer    ufs.Observer
 	Throttled   func(mount uint64) // is told when an under-store asks for fewer requests; needed with an Observer
 	Watch       *ufs.Watch         // is told of the under-stores' errors; may be nil
@@ -278,6 +279,9 @@ func (t *Table) Use(ctx context.Context, id uint64) (m *Mount, release func(), e
 	case <-ctx.Done(): // a store that is slow to open does not block a canceled caller
 		m.users.Done()
 		return nil, nil, ctx.Err()
+	}
+	if m.Store == nil && uri == ufs.NativeURI {
+		m.Store = t.cfg.Watch.Store(t.cfg.Native(id), id)
 	}
 	if m.Store == nil {
 		// The store outlives the request that opens it.

@@ -95,7 +95,7 @@ func (u *UnderStore) Describe(ctx context.Context, t *block.Ticket, q objmeta.Qu
 		return "", nil
 	}
 	fresh := reading{asked: time.Now()}
-	fresh.metadata, err = store.Describe(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length})
+	fresh.metadata, err = store.Describe(ctx, objectOf(t))
 	if errs.KindOf(err) == errs.Unavailable && held.metadata != "" && held.metadata.Modified() == q.Modified {
 		return held.metadata, nil
 	}

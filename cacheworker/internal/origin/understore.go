@@ -180,12 +180,18 @@ func (u *UnderStore) request(ctx context.Context, store ufs.Store, req Request, 
 	span := tracing.From(ctx).Child("under-store read", tracing.Client)
 	span.SetRange(t.Path, e.Offset, e.Length)
 	sent := time.Now()
-	body, err := store.Read(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length, Metadata: metadata}, e)
+	object := objectOf(t)
+	object.Metadata = metadata
+	body, err := store.Read(ctx, object, e)
 	if err != nil {
 		span.End(err)
 		return nil, err
 	}
 	return &timedBody{body: body, origin: u, sent: sent, span: span}, nil
+}
+
+func objectOf(t *block.Ticket) ufs.Object {
+	return ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length, Signature: string(t.Signature)}
 }
 
 // timedBody is a response whose first byte and end are measured.

@@ -3,14 +3,23 @@ package report
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
+	"time"
+
+	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/api/wire"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/wait"
 )
 
 // The calls that the worker makes on behalf of readers and writers.
+
+// leaderPause is the time between two rounds of asking the masters for their leader.
+const leaderPause = 100 * time.Millisecond
 
 // Refresh sends a heartbeat to every master at once, to learn what is new. It returns nil as soon
 // as found is true after an answer, or if a majority has answered.
@@ -49,7 +58,7 @@ func (m *Masters) Refresh(ctx context.Context, found func() bool) error {
 	return last
 }
 
-// Committed tells the leader of files that were written. Calls must not overlap.
+// Committed tells the leader of files that were written.
 func (m *Masters) Committed(ctx context.Context, paths []string) error {
 	in := &api.CommittedRequest{}
 	for _, p := range paths {
@@ -58,14 +67,40 @@ func (m *Masters) Committed(ctx context.Context, paths []string) error {
 	links, err := m.links(), errors.New("no master is known")
 	for range links {
 		within, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
-		_, err = api.NewWriteServiceClient(links[m.leader%len(links)].conn).Committed(within, in)
+		_, err = api.NewWriteServiceClient(links[int(m.leader.Load())%len(links)].conn).Committed(within, in)
 		cancel()
 		if err == nil {
 			break
 		}
-		m.leader++
+		m.leader.Add(1)
 	}
 	return err
+}
+
+// CallLeader repeats an attempt, at one master after the other, until the leader has answered it or
+// ctx ends.
+func (m *Masters) CallLeader(ctx context.Context, attempt func(context.Context, *grpc.ClientConn) error) error {
+	err := errors.New("no master is known")
+	for {
+		links := m.links()
+		for range links {
+			at := m.leader.Load()
+			within, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
+			last := attempt(within, links[int(at)%len(links)].conn)
+			cancel()
+			if kind := errs.KindOf(last); ctx.Err() != nil && last != nil {
+				break
+			} else if kind != errs.NotLeader && kind != errs.Unavailable && kind != errs.Timeout {
+				return last
+			}
+			err = last
+			m.leader.CompareAndSwap(at, at+1)
+		}
+		if wait.For(ctx, leaderPause) != nil {
+			return errs.E(errs.Unavailable, "", "", fmt.Errorf("no leader of the masters has answered: %s", err.Error())).
+				WithHint("`millrace masters ls` shows whether most of them run")
+		}
+	}
 }
 
 // RightsOf returns the grants of a name. It asks all masters at once, since only the
@@ -85,14 +120,9 @@ func (m *Masters) RightsOf(ctx context.Context, name string) (access.Rights, err
 	}
 	g.Wait()
 	for i, reply := range replies {
-		if failures[i] != nil {
-			continue
+		if failures[i] == nil {
+			return access.Rights{Name: name, Grants: wire.ToRights(reply).Grants}, nil
 		}
-		rights := access.Rights{Name: name}
-		for _, grant := range reply.GetGrants() {
-			rights.Grants = append(rights.Grants, access.Grant{Level: access.Level(grant.GetLevel()), Path: string(grant.GetPath())})
-		}
-		return rights, nil
 	}
 	return access.Rights{}, errs.E(errs.Unavailable, "ask the masters for the grants of", name, errors.Join(failures...))
 }

@@ -63,7 +63,7 @@ type Masters struct {
 	list atomic.Pointer[[]*link] // the configured ones first; replaced under mu
 	news chan struct{}           // one element: there is a new one
 
-	leader int // which link last accepted Committed
+	leader atomic.Uint32 // which link last answered as the leader
 
 	mu    sync.Mutex
 	name  string   // of the file

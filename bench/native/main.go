@@ -1,0 +1,107 @@
+// Command native measures a native under-store with one copy and one master against its
+// targets. Its mount, the local disk, and JuiceFS with Redis (if juicefs and redis-server are
+// on PATH) take turns at each row, each time on a new, empty file system. What they wrote is
+// verified after the clock has stopped.
+//
+// The row "inodes" runs only if -only names it. It fills a master with empty files, and
+// measures its operations, its memory, its restart, and a new master that catches up under load.
+//
+// It needs root (to mount, and to drop the kernel's caches) and /dev/fuse, and leaves
+// nothing behind but a JSON file.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"millrace/bench/rig"
+	"millrace/internal/daemon"
+)
+
+func main() { os.Exit(rig.Main("bench-native", run)) }
+
+// bench is one run of the whole.
+type bench struct {
+	binary, dir string
+	runs        int
+	results     results
+}
+
+func run(ctx context.Context, args []string) (err error) {
+	b, flags := &bench{}, flag.NewFlagSet("bench-native", flag.ContinueOnError)
+	flags.StringVar(&b.binary, "millrace", "bin/millrace", "the binary to measure")
+	flags.IntVar(&b.runs, "runs", 3, "interleaved runs")
+	only := flags.String("only", "", "rows, separated by commas: big, small, tiny, append, create, rename, unlink, read, inodes; empty for all but inodes")
+	scale := flags.Float64("scale", 1, "factor for the sizes and counts of all rows but inodes")
+	peers := flags.Bool("peers", true, "measure JuiceFS, if juicefs and redis-server are on PATH")
+	inodes := flags.Int("inodes", 10_000_000, "number of inodes in the row inodes")
+	offline := flags.Bool("offline", true, "make all but the last 100,000 inodes in the stopped master's state machine; false: all through the SDK")
+	window := flags.Duration("window", 20*time.Second, "length of one run of random operations in the row inodes")
+	dir := flags.String("dir", os.TempDir(), "directory on the disk to measure")
+	out := flags.String("json", "bench/out/native.json", "where the JSON goes; empty for nowhere")
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	switch {
+	case b.runs < 1 || *scale <= 0 || *window <= 0:
+		return errors.New("-runs, -scale and -window must be positive")
+	case *inodes < fewInodes:
+		return fmt.Errorf("-inodes must be at least %d", fewInodes)
+	case os.Geteuid() != 0:
+		return errors.New("it needs root, to mount and to drop the kernel's caches")
+	}
+	chosen, withInodes, err := choose(rows(*scale), *only)
+	if err != nil {
+		return err
+	}
+	if *dir, err = filepath.Abs(*dir); err != nil {
+		return err
+	}
+	if b.dir, err = os.MkdirTemp(*dir, "millrace-native-"); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(b.dir)) }()
+	if len(chosen) > 0 {
+		err = b.measureRows(ctx, chosen, sides(*peers))
+	}
+	if err == nil && withInodes {
+		err = b.measureInodes(ctx, *inodes, *window, *offline)
+	}
+	// What was measured before a failure is reported too.
+	return errors.Join(err, b.results.print(os.Stdout), b.results.save(*out))
+}
+
+// choose returns the rows that -only names, and whether it names the row inodes.
+func choose(all []row, only string) (chosen []row, inodes bool, _ error) {
+	if only == "" {
+		return all, false, nil
+	}
+	for name := range strings.SplitSeq(only, ",") {
+		switch i := slices.IndexFunc(all, func(r row) bool { return r.name == name }); {
+		case i >= 0:
+			chosen = append(chosen, all[i])
+		case name == inodesRow:
+			inodes = true
+		default:
+			return nil, false, fmt.Errorf("-only: there is no row %q", name)
+		}
+	}
+	return chosen, inodes, nil
+}
+
+// freeAddress returns a loopback address at which nobody listens.
+func freeAddress(ctx context.Context) (string, error) {
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", err
+	}
+	return l.Addr().String(), daemon.Release(ctx, l)
+}

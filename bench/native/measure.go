@@ -1,0 +1,197 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"millrace/bench/peers/peer"
+	"millrace/bench/rig"
+	"millrace/launch/process"
+)
+
+// The sides.
+const ours, localDisk, juiceFS = "millrace", "local disk", "juicefs"
+
+const (
+	turnTimeout = 15 * time.Minute
+	// workDir holds a turn's files. JuiceFS has files of its own at its top.
+	workDir = "work"
+)
+
+func sides(peers bool) []string {
+	all := []string{ours, localDisk}
+	if !peers {
+		return all
+	}
+	for _, program := range []string{juiceFS, "redis-server"} {
+		if _, err := exec.LookPath(program); err != nil {
+			fmt.Fprintf(os.Stderr, "%s is not on PATH: JuiceFS is left out\n", program)
+			return all
+		}
+	}
+	return append(all, juiceFS)
+}
+
+// measureRows gives each side its turns at each row. The failure of JuiceFS is only reported.
+func (b *bench) measureRows(ctx context.Context, rows []row, sides []string) error {
+	for _, r := range rows {
+		set := rig.Prepare(r.set)
+		for run := range b.runs {
+			for i := range sides {
+				who := sides[(i+run)%len(sides)] // another one begins each time
+				s, err := b.take(ctx, &turn{set: set, count: r.count}, r, who)
+				switch {
+				case err == nil:
+					b.results.add(r.name, who, r.count == 0, s)
+				case who == juiceFS && ctx.Err() == nil:
+					fmt.Printf("FAILED: %s, run %d, %s: %v\n", r.name, run+1, who, err)
+				default:
+					return fmt.Errorf("%s, %s: %w", r.name, who, err)
+				}
+			}
+		}
+		b.results.judge(r)
+	}
+	return nil
+}
+
+// turn is one side's work on a row, once.
+type turn struct {
+	set   rig.Prepared
+	count int
+	root  string
+
+	// What a side does not have is nil.
+	mounted *peer.Mounted
+	redis   *process.Role
+	server  *rig.Server
+}
+
+func (b *bench) take(ctx context.Context, t *turn, r row, who string) (s sample, err error) {
+	ctx, cancel := context.WithTimeout(ctx, turnTimeout)
+	defer cancel()
+	dir := filepath.Join(b.dir, "turn")
+	at := peer.Place{Bucket: "native", Dir: filepath.Join(dir, "state"), Point: filepath.Join(dir, "mount")}
+	t.root = filepath.Join(at.Point, workDir)
+	defer func() { err = errors.Join(err, t.stop(), os.RemoveAll(dir)) }()
+	switch who {
+	case ours:
+		t.mounted, err = millrace(b.binary).Start(ctx, at)
+	case juiceFS:
+		err = t.startJuiceFS(ctx, dir, at)
+	}
+	if err == nil {
+		err = os.MkdirAll(t.root, 0o755)
+	}
+	if err == nil && r.prepare != nil {
+		err = r.prepare(ctx, t)
+	}
+	if err != nil {
+		return s, err
+	}
+	unix.Sync()
+	s, err = measure(t.cpu, func() (float64, error) {
+		if r.count > 0 {
+			return float64(r.count), r.work(ctx, t)
+		}
+		return float64(r.set.Bytes()) / (1 << 20), r.work(ctx, t)
+	})
+	if err != nil {
+		return s, err
+	}
+	return s, r.verify(ctx, t)
+}
+
+// measure times work, which returns how much it did. cpu is the CPU clock of the file system.
+func measure(cpu func() (time.Duration, error), work func() (amount float64, err error)) (sample, error) {
+	before, err := cpu()
+	if err != nil {
+		return sample{}, err
+	}
+	own, start := rig.SelfCPU(), time.Now()
+	amount, err := work()
+	s := sample{Amount: amount, Seconds: time.Since(start).Seconds(), BenchCPU: (rig.SelfCPU() - own).Seconds()}
+	after, cpuErr := cpu()
+	s.CPU = (after - before).Seconds()
+	return s, errors.Join(err, cpuErr)
+}
+
+// millrace is `millrace up native:` without a memory tier, so that a cached file is on the disk.
+func millrace(binary string) peer.Peer {
+	p := peer.Millrace(ours, binary)
+	p.Mount = func(at peer.Place) []string {
+		return []string{"up", "native:", at.Point, "--data-dir", at.Dir, "--memory", "0", "--random-ports", "--log-level", "warn"}
+	}
+	return p
+}
+
+// startJuiceFS mounts JuiceFS with its defaults, over an S3 server and a Redis whose
+// append-only file is synced once a second.
+func (t *turn) startJuiceFS(ctx context.Context, dir string, at peer.Place) (err error) {
+	if t.server, err = rig.StartServer(ctx, filepath.Join(dir, "s3")); err != nil {
+		return err
+	}
+	at.Endpoint = t.server.Endpoint
+	address, err := freeAddress(ctx)
+	if err != nil {
+		return err
+	}
+	host, port, _ := net.SplitHostPort(address)
+	t.redis = &process.Role{Name: "redis-server"}
+	err = t.redis.Start(exec.CommandContext(context.WithoutCancel(ctx), t.redis.Name,
+		"--bind", host, "--port", port, "--dir", dir, "--appendonly", "yes", "--appendfsync", "everysec"))
+	if err != nil {
+		return err
+	}
+	err = t.redis.Until(ctx, func() error {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	})
+	if err != nil {
+		return err
+	}
+	p := peer.JuiceFS(func(peer.Place) string { return "redis://" + address + "/1" })
+	if err := p.Setup(ctx, at); err != nil {
+		return err
+	}
+	t.mounted, err = p.Start(ctx, at)
+	return err
+}
+
+// cpu returns the CPU time of all processes that make up the file system.
+func (t *turn) cpu() (time.Duration, error) {
+	if t.mounted == nil {
+		return 0, nil
+	}
+	mount, err := t.mounted.CPU()
+	if t.redis == nil {
+		return mount, err
+	}
+	redis, redisErr := rig.CPU(t.redis.PID())
+	server, serverErr := t.server.CPU()
+	return mount + redis + server, errors.Join(err, redisErr, serverErr)
+}
+
+func (t *turn) stop() (err error) {
+	if t.mounted != nil {
+		err = t.mounted.Stop()
+	}
+	if t.redis != nil {
+		t.redis.Kill()
+	}
+	if t.server != nil {
+		err = errors.Join(err, t.server.Stop())
+	}
+	return err
+}

@@ -1,0 +1,168 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"millrace/bench/rig"
+)
+
+const (
+	threads = 8
+	// passthroughSize is the size from which a file is passed through, however new it is.
+	passthroughSize = 64 << 20
+	renamedSuffix   = ".new"
+	logName         = "log"
+	logLine         = "step 000000, loss 0.000000, learning rate 0.000000, tokens 0000\n"
+)
+
+// step is what a row does to a file system.
+type step func(ctx context.Context, t *turn) error
+
+// row is one workload and its targets.
+type row struct {
+	name, title string
+	set         rig.Dataset
+	count       int // of operations; 0 if the rate is in MiB/s
+
+	prepare, work, verify step // work alone is timed; prepare may be nil
+
+	yardstick string  // the side whose rate ours is divided by
+	least     float64 // the target for that ratio
+	mostCPU   float64 // in seconds a GiB; 0 for no target
+}
+
+func rows(scale float64) []row {
+	scaled := func(n, least int) int { return max(int(float64(n)*scale), least) }
+	big, cached := rig.Big(1, int64(scaled(2048, 1))<<20), rig.Big(1, int64(scaled(2048, passthroughSize>>20))<<20)
+	small, tiny, lines := scaled(10000, threads), scaled(3000, 1), scaled(3000, 1)
+	each := scaled(2000, 1)
+	own := rig.Dataset{Name: "own"}
+	for i := range threads * each {
+		own.Objects = append(own.Objects, rig.Object{Key: fmt.Sprintf("%d/%05d", i/each, i%each)})
+	}
+	names := func(name string, prepare, work, verify step) row {
+		return row{
+			name: name, title: "8 threads in their own directories", set: own, count: len(own.Objects),
+			prepare: prepare, work: work, verify: verify, yardstick: juiceFS, least: 1,
+		}
+	}
+	return []row{
+		{
+			name: "big", title: fmt.Sprintf("%d MiB with fsync", big.Bytes()>>20), set: big,
+			work: write(1, true), verify: compare(""), yardstick: localDisk, least: 0.8, mostCPU: 1.5,
+		},
+		{
+			name: "small", title: "files of 100 KiB, 8 writers", set: rig.Small(small, 100<<10), count: small,
+			work: write(threads, false), verify: compare(""), yardstick: juiceFS, least: 3,
+		},
+		{
+			name: "tiny", title: "files of 4 KiB, one writer", set: rig.Small(tiny, 4<<10), count: tiny,
+			work: write(1, false), verify: compare(""), yardstick: juiceFS, least: 2,
+		},
+		{name: "append", title: "a line with fsync", count: lines, work: appendLines, verify: compareLines, yardstick: juiceFS, least: 2},
+		names("create", makeDirs, eachFile(create), countFiles(len(own.Objects))),
+		// os.Rename would look the new name up once more.
+		names("rename", write(threads, false), eachFile(func(path string) error { return unix.Rename(path, path+renamedSuffix) }), compare(renamedSuffix)),
+		names("unlink", write(threads, false), eachFile(unix.Unlink), countFiles(0)),
+		{
+			// The targets are those of a cached S3 object in bench/report.
+			name: "read", title: fmt.Sprintf("a cached file of %d MiB, in order", cached.Bytes()>>20), set: cached,
+			prepare: cache, work: read, verify: compare(""), yardstick: localDisk, least: 0.95, mostCPU: 0.02,
+		},
+	}
+}
+
+func write(writers int, fsync bool) step {
+	return func(ctx context.Context, t *turn) error { return t.set.Write(ctx, t.root, writers, fsync) }
+}
+
+// compare checks every byte of the set's files, whose names now end in suffix.
+func compare(suffix string) step {
+	return func(ctx context.Context, t *turn) error {
+		open := func(ctx context.Context, key string) (rig.File, error) { return rig.Dir(t.root)(ctx, key+suffix) }
+		return rig.ReadFiles(ctx, open, t.set.Dataset, threads, true)
+	}
+}
+
+// cache leaves the set in the file system's cache on the disk, and not in the kernel's.
+func cache(ctx context.Context, t *turn) error {
+	err := t.set.Write(ctx, t.root, 1, true)
+	if err == nil && t.mounted != nil {
+		_, err = t.mounted.WarmUp(ctx, filepath.Join(workDir, t.set.Name))
+	}
+	return errors.Join(err, rig.DropCaches())
+}
+
+func read(ctx context.Context, t *turn) error { return rig.Epoch(ctx, t.root, t.set.Dataset, 1, 1) }
+
+func appendLines(ctx context.Context, t *turn) error {
+	f, err := os.OpenFile(filepath.Join(t.root, logName), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	if err != nil {
+		return err
+	}
+	for i := 0; i < t.count && err == nil; i++ {
+		_, err = f.WriteString(logLine)
+		err = errors.Join(err, f.Sync(), context.Cause(ctx))
+	}
+	return errors.Join(err, f.Close())
+}
+
+func compareLines(_ context.Context, t *turn) error {
+	got, err := os.ReadFile(filepath.Join(t.root, logName))
+	if err == nil && !bytes.Equal(got, bytes.Repeat([]byte(logLine), t.count)) {
+		err = fmt.Errorf("the %d bytes of the file are not the %d lines that were appended", len(got), t.count)
+	}
+	return err
+}
+
+func makeDirs(_ context.Context, t *turn) (err error) {
+	for i := range threads {
+		err = errors.Join(err, os.Mkdir(filepath.Join(t.root, strconv.Itoa(i)), 0o755))
+	}
+	return err
+}
+
+func create(path string) error {
+	fd, err := unix.Open(path, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o644)
+	if err != nil {
+		return err
+	}
+	return unix.Close(fd)
+}
+
+// eachFile calls do for every file. Each thread has an equal share of the set, which is one directory.
+func eachFile(do func(path string) error) step {
+	return func(ctx context.Context, t *turn) error {
+		g, ctx := errgroup.WithContext(ctx)
+		for i := range threads {
+			g.Go(func() error {
+				for _, o := range t.set.Objects[i*t.count/threads : (i+1)*t.count/threads] {
+					if err := errors.Join(context.Cause(ctx), do(filepath.Join(t.root, o.Key))); err != nil {
+						return fmt.Errorf("%s: %w", o.Key, err)
+					}
+				}
+				return nil
+			})
+		}
+		return g.Wait()
+	}
+}
+
+func countFiles(want int) step {
+	return func(ctx context.Context, t *turn) error {
+		got, err := rig.StatTree(ctx, t.root)
+		if err == nil && got != want {
+			err = fmt.Errorf("there are %d files, want %d", got, want)
+		}
+		return err
+	}
+}

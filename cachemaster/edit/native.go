@@ -1,0 +1,56 @@
+package edit
+
+import (
+	"context"
+
+	"millrace/cachemaster/namespace"
+	"millrace/internal/errs"
+	"millrace/internal/s3call"
+	"millrace/ufs"
+)
+
+// Trees changes native under-stores by paths.
+type Trees interface {
+	// Edit makes a change once, however often it is asked to, and returns what is there
+	// afterwards; the zero value after a removal.
+	Edit(ctx context.Context, at namespace.Place, r Request) (ufs.Info, error)
+	Xattrs(at namespace.Place) (map[string][]byte, error)
+}
+
+// UseTrees is called before the editor is used for native under-stores.
+func (e *Editor) UseTrees(t Trees) { e.trees = t }
+
+// Stored ends the reservation of a name in a native under-store, which has a file now.
+func (e *Editor) Stored(p string) { e.reserved.end(p) }
+
+// nativeProvider needs no plan, no lock and no announcement: a tree checks and makes a change
+// in one step.
+type nativeProvider struct{ *Editor }
+
+func (e nativeProvider) change(ctx context.Context, at namespace.Place, r Request, _ func(Found) error) (*namespace.File, error) {
+	if r.Op == Remove || r.Op == Rename {
+		if err := (&change{Request: r, e: e.Editor}).checkUnbound(); err != nil {
+			return nil, err
+		}
+	}
+	if dest, _ := e.ns.PlaceOf(r.To); r.Op == Rename && dest.Mount.ID != at.Mount.ID {
+		return nil, crossStore(r.To)
+	}
+	info, err := e.trees.Edit(ctx, at, r)
+	if err != nil || !exists(info) {
+		return nil, err
+	}
+	return new(e.ns.Describe(at.Mount, info)), nil
+}
+
+func (nativeProvider) removeFiles(context.Context, namespace.Place, []string, []ufs.Object) ([]bool, error) {
+	return nil, refuse(errs.Unsupported, "this under-store removes files one by one")
+}
+
+func (e nativeProvider) xattrs(_ context.Context, at namespace.Place) (map[string][]byte, error) {
+	return e.trees.Xattrs(at)
+}
+
+func (nativeProvider) forward(context.Context, namespace.Place, s3call.Request) (s3call.Reply, error) {
+	return s3call.Reply{}, refuse(errs.Unsupported, "a native under-store has no S3 server")
+}

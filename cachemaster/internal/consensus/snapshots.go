@@ -1,0 +1,52 @@
+package consensus
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"millrace/cachemaster/internal/await"
+)
+
+// A snapshot copies the whole state. So the larger that is, the more entries lie between two
+// snapshots, and the more are kept behind one: a follower that has received it needs those
+// that were added during the transfer.
+const (
+	// stateBytesPerEntry is what snapshots may cost each entry.
+	stateBytesPerEntry = 8 << 10
+	// stateBytesPerTrailingEntry lets a follower catch up if it receives and restores that much
+	// of a snapshot for each new entry: 10 MiB a second at 10,000 entries a second.
+	stateBytesPerTrailingEntry = 1 << 10
+	// maxSnapshotEntries bounds the log that a master reads when it starts.
+	maxSnapshotEntries = 1 << 18
+)
+
+// snapshotPace returns how many entries lie between two snapshots, and how many are kept behind one.
+func (c Config) snapshotPace(stateBytes uint64) (between, trailing uint64) {
+	return max(c.SnapshotEntries, min(stateBytes/stateBytesPerEntry, maxSnapshotEntries)),
+		max(c.TrailingEntries, stateBytes/stateBytesPerTrailingEntry)
+}
+
+// paceSnapshots follows the size of the state until ctx ends.
+func (n *Node) paceSnapshots(ctx context.Context, c await.Clock) {
+	for {
+		var stateBytes uint64
+		for _, name := range n.deps.FSMFiles {
+			if info, err := os.Stat(filepath.Join(n.deps.Dir, name)); err == nil && info.Size() > 4*reservedBytes {
+				stateBytes += uint64(info.Size())
+			}
+		}
+		old := n.raft.ReloadableConfig()
+		next := old
+		next.SnapshotThreshold, next.TrailingLogs = n.cfg.snapshotPace(stateBytes)
+		if next != old {
+			if err := n.raft.ReloadConfig(next); err != nil {
+				n.deps.Log.LogAttrs(ctx, slog.LevelWarn, "snapshots keep their pace", slog.Any("error", err))
+			}
+		}
+		if await.Sleep(ctx, c, spaceInterval) != nil {
+			return
+		}
+	}
+}

@@ -1,0 +1,84 @@
+package native
+
+import (
+	"cmp"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/tree"
+	"millrace/internal/access"
+	"millrace/internal/errs"
+)
+
+var errOtherVolume error = refuse(errs.CrossStore, "it is not in the same under-store")
+
+// check authorizes one change by inodes.
+type check struct {
+	t      *tree.Tx
+	mount  fsm.Mount
+	rights access.Rights
+	verb   string
+	paths  []string // that the change is about, in the namespace
+}
+
+func (c *check) authorize(op *api.TreeOp) error {
+	var err error
+	switch rename := op.GetRename(); {
+	case op.GetMake() != nil:
+		c.verb, err = "make", c.name(op.GetMake().GetAt())
+	case op.GetUnlink() != nil:
+		c.verb, err = "remove", c.name(op.GetUnlink().GetAt())
+	case op.GetSetAttr() != nil:
+		c.verb, err = "set_attr", c.inode(op.GetSetAttr().GetInode())
+	case op.GetLink() != nil:
+		c.verb, err = "link", cmp.Or(c.inode(op.GetLink().GetInode()), c.name(op.GetLink().GetAt()))
+	case rename != nil:
+		c.verb, err = "rename", cmp.Or(c.name(rename.GetFrom()), c.name(rename.GetTo()))
+	default:
+		return refuse(errs.Unsupported, "this master knows no such change of a tree")
+	}
+	if err != nil {
+		return err
+	}
+	rights, first, last := c.rights, c.paths[0], c.paths[len(c.paths)-1]
+	if made := op.GetMake(); len(made.GetTarget()) > 0 {
+		made.Opaque = rights.Authorize(access.Change{Op: access.Symlink, Path: first, To: string(made.GetTarget()), Root: string(c.mount.Path)}) != nil
+	}
+	if op.GetRename().GetExchange() {
+		err = rights.Authorize(access.Change{Op: access.Rename, Path: last, To: first})
+	}
+	if len(c.paths) > 1 {
+		err = cmp.Or(err, rights.Authorize(access.Change{Op: access.Rename, Path: first, To: last}))
+	}
+	return err
+}
+
+func (c *check) name(at *api.TreeName) error {
+	if dir, err := c.t.Inode(at.GetDir()); err != nil {
+		return refuse(errs.NotFound, "its directory was removed")
+	} else if dir.GetVolume() != c.mount.ID {
+		return errOtherVolume
+	}
+	return c.add(c.t.Path(at.GetDir(), string(at.GetName())), at.GetDir())
+}
+
+func (c *check) inode(id uint64) error {
+	n, err := c.t.Inode(id)
+	if err != nil {
+		return err
+	} else if n.GetVolume() != c.mount.ID {
+		return errOtherVolume
+	}
+	p, _ := pathFor(c.t, c.mount, n, c.rights, access.Write) // add refuses it
+	return c.add(p, id)
+}
+
+func (c *check) add(p string, inode uint64) error {
+	p = absolute(c.mount, p)
+	c.paths = append(c.paths, p)
+	err := c.rights.Authorize(access.Change{Path: p})
+	if err != nil && !c.rights.May(access.Read, p) {
+		return hidden(c.rights, inode)
+	}
+	return err
+}

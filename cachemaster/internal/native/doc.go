@@ -1,0 +1,13 @@
+// Package native is the leader's service of native under-stores. Package tree has their state and
+// its operations; this one checks and completes operations before Raft gets them, and answers
+// from the trees: by paths (store.go, edit.go), by inodes for mounts (inodes.go), and about
+// segments for workers (segments.go). It keeps the leases of sessions (sessions.go), and frees
+// what was removed (upkeep.go).
+//
+// Invariants:
+//   - A call by inode is authorized by the present path of the inode.
+//   - Only the leader sets the time and the quota of an operation, and no field that this release
+//     does not know reaches the log.
+//   - A new leader grants every session a whole lease.
+//   - What was removed is freed only when each client's session has said since what it has open.
+package native

@@ -1,0 +1,167 @@
+package native
+
+import (
+	"context"
+	"strings"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/authz"
+	"millrace/cachemaster/tree"
+	"millrace/internal/access"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+// found is an inode that a caller sees, with a path below its mount.
+type found struct {
+	tree.Inode
+
+	mount fsm.Mount
+	path  string
+}
+
+// find returns an inode that the caller may read, or a directory on the way to such.
+func (s *Server) find(ctx context.Context, t *tree.Tx, id uint64) (f found, err error) {
+	if f.Inode, err = t.Inode(id); err != nil {
+		return f, err
+	}
+	if f.mount, err = s.mount(f.GetVolume()); err != nil {
+		return f, err
+	}
+	rights := authz.CallerOf(ctx).Rights
+	if f.path, err = pathFor(t, f.mount, f.Inode, rights, access.Read); err != nil && !rights.Sees(absolute(f.mount, f.path), f.IsDir()) {
+		return f, hidden(rights, id)
+	}
+	return f, nil
+}
+
+// hidden refuses a call about an inode without telling its path.
+func hidden(r access.Rights, inode uint64) error {
+	return refuse(errs.Permission, "%s has no grant for the inode %d", r.Name, inode).WithHint("`millrace grants` lists the grants")
+}
+
+// Lookup implements api.TreeServiceServer.
+func (s *Server) Lookup(ctx context.Context, r *api.TreeLookupRequest) (*api.TreeLookupReply, error) {
+	var f found
+	reply := &api.TreeLookupReply{}
+	err := s.read(ctx, func(t *tree.Tx) (err error) {
+		name := string(r.GetName())
+		if f, err = s.find(ctx, t, r.GetInode()); err != nil || name == "" {
+			return err
+		}
+		if strings.Contains(name, "/") {
+			return refuse(errs.Invalid, "%.300q is no name of a file", name)
+		}
+		if f.GetLinks() > 0 {
+			reply.Dir = []byte(absolute(f.mount, shortened(f.mount, f.Inode, f.path)))
+		}
+		f.Inode, f.path = t.Lookup(f.ID, name), ufs.Join(f.path, name)
+		if !authz.CallerOf(ctx).Rights.Sees(absolute(f.mount, f.path), f.IsDir()) {
+			f.Inode = tree.Inode{}
+		}
+		return nil
+	})
+	if err == nil && f.Exists() {
+		reply.Entry, err = s.entry(f.mount, f.Inode, f.path, true)
+	}
+	return reply, err
+}
+
+// ReadDir implements api.TreeServiceServer.
+func (s *Server) ReadDir(ctx context.Context, r *api.TreeReadDirRequest) (*api.TreeReadDirReply, error) {
+	var dir found
+	var children []tree.Inode
+	var keys []string
+	reply := &api.TreeReadDirReply{}
+	err := s.read(ctx, func(t *tree.Tx) (err error) {
+		if dir, err = s.find(ctx, t, r.GetInode()); err != nil {
+			return err
+		}
+		for key, n := range t.Children(dir.ID, string(r.GetAfter())+"\x00") {
+			if len(keys) == pageSize {
+				reply.Cursor = []byte(keys[pageSize-1])
+				break
+			}
+			keys, children = append(keys, key), append(children, n)
+		}
+		return nil
+	})
+	rights := authz.CallerOf(ctx).Rights
+	for i := 0; i < len(keys) && err == nil; i++ {
+		name := strings.TrimSuffix(keys[i], "/")
+		if p := ufs.Join(dir.path, name); rights.Sees(absolute(dir.mount, p), children[i].IsDir()) {
+			var e *api.Entry
+			e, err = s.entry(dir.mount, children[i], p, false)
+			reply.Entries, reply.Names = append(reply.Entries, e), append(reply.Names, []byte(name))
+		}
+	}
+	return reply, err
+}
+
+// InodeXattrs implements api.TreeServiceServer.
+func (s *Server) InodeXattrs(ctx context.Context, r *api.TreeLookupRequest) (*api.TreeXattrsReply, error) {
+	reply := &api.TreeXattrsReply{}
+	return reply, s.read(ctx, func(t *tree.Tx) error {
+		f, err := s.find(ctx, t, r.GetInode())
+		if err != nil || !authz.CallerOf(ctx).Rights.May(access.Read, absolute(f.mount, f.path)) {
+			return err
+		}
+		for name, value := range t.Xattrs(f.ID) {
+			reply.Xattrs = append(reply.Xattrs, &api.Xattr{Name: []byte(name), Value: value})
+		}
+		return nil
+	})
+}
+
+// Change implements api.TreeServiceServer.
+func (s *Server) Change(ctx context.Context, asked *api.TreeOp) (*api.TreeChangeReply, error) {
+	op, err := ownPart(asked)
+	if err != nil {
+		return nil, err
+	}
+	caller := authz.CallerOf(ctx)
+	c := &check{rights: caller.Rights}
+	var expired bool
+	err = s.prepare(ctx, func(t *tree.Tx) (err error) {
+		if c.mount, err = s.writableMount(op.GetVolume()); err != nil {
+			return err
+		}
+		if expired = isOthers(t, caller, op.GetStamp().GetSession()); expired {
+			return nil
+		}
+		c.t, c.paths = t, nil
+		return c.authorize(op)
+	})
+	if caller.Target = c.verb + " " + strings.Join(c.paths, " "); err != nil || expired {
+		return &api.TreeChangeReply{Expired: expired}, err
+	}
+	result, err := s.apply(ctx, c.mount, op)
+	if err != nil {
+		return nil, err
+	}
+	s.announce(inodeOf(result), c.paths...)
+	return s.changeReply(c.mount, result, c.rights)
+}
+
+func (s *Server) changeReply(m fsm.Mount, result *api.TreeResult, rights access.Rights) (*api.TreeChangeReply, error) {
+	if result.GetExpired() {
+		return &api.TreeChangeReply{Expired: true}, nil
+	}
+	var p string
+	err := s.Store.Trees(func(t *tree.Tx) error {
+		var hidden error
+		if p, hidden = pathFor(t, m, inodeOf(result), rights, access.Read); hidden != nil {
+			p = "" // it was moved meanwhile, or only others see its remaining names
+		}
+		return nil
+	})
+	if err != nil || p == "" && inodeOf(result).GetParent() != 0 {
+		return &api.TreeChangeReply{}, err
+	}
+	e, err := s.entry(m, inodeOf(result), p, true)
+	if err == nil {
+		e.Attr.Inode.Prior = result.GetPrior()
+	}
+	return &api.TreeChangeReply{Entry: e}, err
+}

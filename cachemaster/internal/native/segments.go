@@ -1,0 +1,170 @@
+package native
+
+import (
+	"context"
+	"crypto/hmac"
+	"errors"
+	"syscall"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/block"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/tree"
+	"millrace/internal/access"
+	"millrace/internal/errs"
+	"millrace/internal/nspath"
+	"millrace/ufs"
+)
+
+// maxExtents bounds those of one answer.
+const maxExtents = 4096
+
+// ChangeSegments implements api.SegmentServiceServer.
+func (s *Server) ChangeSegments(ctx context.Context, asked *api.TreeOp) (*api.TreeResult, error) {
+	op, err := ownPart(asked)
+	if err != nil || op.GetSegments() == nil {
+		return nil, refuse(errs.Invalid, "it is no change of segments")
+	}
+	return s.apply(ctx, fsm.Mount{ID: op.GetVolume()}, op)
+}
+
+// Commit implements api.SegmentServiceServer.
+func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.TreeChangeReply, error) {
+	op, err := ownPart(r.GetOp())
+	if err != nil || op.GetCommit() == nil {
+		return nil, refuse(errs.Invalid, "it is no commit")
+	}
+	c, commit := &check{rights: wire.ToRights(r.GetRights())}, op.GetCommit()
+	byName := commit.GetInode() == 0
+	err = s.prepare(ctx, func(t *tree.Tx) (err error) {
+		if c.mount, err = s.writableMount(op.GetVolume()); err != nil || byName {
+			return err
+		}
+		c.t, c.paths = t, nil
+		return c.inode(commit.GetInode())
+	})
+	if err == nil && byName {
+		c.paths = []string{string(r.GetPath())}
+		err = s.address(ctx, c.mount, c.paths[0], commit)
+	}
+	if err != nil {
+		return nil, err
+	}
+	result, err := s.apply(ctx, c.mount, op)
+	if err != nil {
+		return nil, err
+	}
+	if s.announce(inodeOf(result), c.paths...); !byName || result.GetExpired() {
+		return s.changeReply(c.mount, result, c.rights)
+	}
+	s.Stored(c.paths[0])
+	below, _ := nspath.Rel(c.paths[0], string(c.mount.Path))
+	e, err := s.entry(c.mount, inodeOf(result), below, true)
+	return &api.TreeChangeReply{Entry: e}, err
+}
+
+// address says in a commit which file a path stands for, and makes the directories above it. The
+// worker has authorized the path.
+func (s *Server) address(ctx context.Context, m fsm.Mount, p string, commit *api.TreeCommit) error {
+	below, _ := nspath.Rel(p, string(m.Path))
+	dirPath, name := ufs.Split(below)
+	dir, err := s.makeDirs(ctx, m, dirPath, nil)
+	if errors.Is(err, errs.Exists) {
+		return refuse(errs.NotDir, "%s is not a directory", absolute(m, dirPath))
+	} else if err != nil {
+		return err
+	}
+	commit.At = &api.TreeName{Dir: dir.ID, Name: []byte(name)}
+	return s.Store.Trees(func(t *tree.Tx) error {
+		if t.Lookup(dir.ID, name).Type() != syscall.S_IFLNK {
+			return nil
+		}
+		target, err := t.Walk(dir, name, true)
+		commit.Inode = target.ID
+		return errs.Wrap(err, "follow the symbolic link", p)
+	})
+}
+
+// StatFile implements api.SegmentServiceServer.
+func (s *Server) StatFile(ctx context.Context, r *api.StatFileRequest) (*api.TreeLookupReply, error) {
+	var n tree.Inode
+	var m fsm.Mount
+	err := s.read(ctx, func(t *tree.Tx) (err error) {
+		if m, err = s.mount(r.GetVolume()); err == nil {
+			n, err = t.Resolve(m.ID, string(r.GetPath()), true)
+		}
+		return err
+	})
+	if errors.Is(err, errs.NotDir) {
+		return nil, errs.NotFound
+	} else if err != nil {
+		return nil, err
+	}
+	e, err := s.entry(m, n, string(r.GetPath()), false)
+	return &api.TreeLookupReply{Entry: e}, err
+}
+
+// Extents implements api.SegmentServiceServer.
+func (s *Server) Extents(ctx context.Context, r *api.ExtentsRequest) (*api.ExtentsReply, error) {
+	wanted := block.Extent{Offset: r.GetOffset(), Length: r.GetLength()}
+	if min(wanted.Offset, wanted.Length, r.GetSize()) < 0 || wanted.Offset > r.GetSize()-wanted.Length {
+		return nil, refuse(errs.Invalid, "%v is not within the file", wanted)
+	}
+	reply := &api.ExtentsReply{End: wanted.End(), Places: make(map[uint64]*api.SegmentPlace)}
+	return reply, s.read(ctx, func(t *tree.Tx) error {
+		id, _ := tree.ParseTag(string(r.GetTag()))
+		if id == 0 && r.GetSize() == 0 {
+			return nil
+		}
+		content, err := t.Content(r.GetVolume(), string(r.GetTag()))
+		if err != nil {
+			return err
+		}
+		n, _ := t.Inode(content.GetInode()) // a replaced content may outlive it
+		if err := s.checkReader(t, r, n); err != nil {
+			return err
+		}
+		if r.GetWithHeaders() {
+			reply.Headers, reply.MtimeNs = content.GetHeaders(), n.GetMtimeNs()
+		}
+		s.addExtents(t, id, wanted, reply)
+		return nil
+	})
+}
+
+// checkReader refuses a version to a reader who has only guessed its tag.
+func (s *Server) checkReader(t *tree.Tx, r *api.ExtentsRequest, n tree.Inode) error {
+	m, err := s.mount(r.GetVolume())
+	p, tag := string(r.GetPath()), string(r.GetTag())
+	if err != nil || hmac.Equal(r.GetSignature(), m.Native.Sign(p, tag, r.GetSize())) {
+		return err
+	}
+	if r.GetRights() != nil && n.Exists() {
+		if _, err := pathFor(t, m, n, wire.ToRights(r.GetRights()), access.Read); err == nil {
+			return nil
+		}
+	}
+	if now, _ := t.Resolve(m.ID, p, true); now.Tag() != tag || now.GetSize() != r.GetSize() {
+		return refuse(errs.Stale, "the file was changed or removed")
+	}
+	return nil
+}
+
+func (s *Server) addExtents(t *tree.Tx, content uint64, wanted block.Extent, reply *api.ExtentsReply) {
+	if wanted.IsEmpty() {
+		return
+	}
+	workers := s.Raft.State().Workers
+	for span := range t.Spans(content, wanted) {
+		if len(reply.GetExtents()) == maxExtents {
+			reply.End = span.Offset
+			return
+		}
+		reply.Extents = append(reply.Extents, wire.FromSpan(span.Cut(wanted)))
+		if reply.GetPlaces()[span.Segment] == nil {
+			worker := t.Segment(span.Segment).GetWorkers()[0]
+			reply.Places[span.Segment] = &api.SegmentPlace{Worker: worker, Address: workers[worker].Addresses.GRPC}
+		}
+	}
+}

@@ -1,0 +1,141 @@
+package native
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+
+	"google.golang.org/protobuf/proto"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/internal/members"
+	"millrace/cachemaster/namespace"
+	"millrace/cachemaster/tree"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+// Raft is what this package needs of the group; see replica.Replica.
+type Raft interface {
+	State() *fsm.State
+	ApplyTree(context.Context, *api.TreeOp) (*api.TreeResult, error)
+	Confirm(context.Context) error
+}
+
+// Trees reads the trees; see fsm.Store.
+type Trees interface {
+	Trees(read func(*tree.Tx) error) error
+}
+
+// Deps is what a service is given.
+type Deps struct {
+	Raft    Raft
+	Store   Trees
+	Members *members.Table
+	Workers *members.Pool
+	// Stored is told the path of each file that was committed by its name.
+	Stored func(path string)
+	// Changed is told what has changed while the cluster has rules, which act on invalidations.
+	// Nobody else needs them: no answer about a tree is cached.
+	Changed func(paths, trees []string)
+	Clock   await.Clock
+	Log     *slog.Logger
+}
+
+// Service changes the trees. It is safe for concurrent use.
+type Service struct {
+	Deps
+
+	leases leases
+	disks  disks
+}
+
+// Server offers a Service by gRPC.
+type Server struct {
+	api.UnimplementedTreeServiceServer
+	api.UnimplementedSessionServiceServer
+	api.UnimplementedSegmentServiceServer
+	*Service
+
+	// Entry describes a file to clients.
+	Entry func(f *namespace.File, withTicket bool) (*api.Entry, error)
+}
+
+func refuse(kind errs.Kind, format string, a ...any) *errs.Error {
+	return errs.E(kind, "", "", fmt.Errorf(format, a...))
+}
+
+// read calls f with trees that have all changes which were confirmed before the call.
+func (s *Service) read(ctx context.Context, f func(*tree.Tx) error) error {
+	if err := s.Raft.Confirm(ctx); err != nil {
+		return err
+	}
+	return s.Store.Trees(f)
+}
+
+// prepare is read for the checks before a change. Its commit confirms the leader, so only a
+// refusal has to.
+func (s *Service) prepare(ctx context.Context, f func(*tree.Tx) error) error {
+	if s.Store.Trees(f) == nil {
+		return nil
+	}
+	return s.read(ctx, f)
+}
+
+// mount returns the native under-store of a volume.
+func (s *Service) mount(volume uint64) (fsm.Mount, error) {
+	m, _ := s.Raft.State().MountByID(volume)
+	if m.Native == nil {
+		return m, refuse(errs.Stale, "the native under-store is not bound any more")
+	}
+	return m, nil
+}
+
+func (s *Service) writableMount(volume uint64) (fsm.Mount, error) {
+	m, err := s.mount(volume)
+	if err == nil && !ufs.Writable(m.Options) {
+		err = refuse(errs.ReadOnly, "the under-store at %s is read-only", m.Path).WithHint("its option write=through allows writing")
+	}
+	return m, err
+}
+
+// apply commits an operation in a mount, or in none. A refusal by the trees is an error.
+func (s *Service) apply(ctx context.Context, m fsm.Mount, op *api.TreeOp) (*api.TreeResult, error) {
+	quota, _ := ufs.ParseQuota(m.Options) // it was checked when it was set
+	op.Volume, op.TimeNs, op.QuotaBytes, op.QuotaInodes = m.ID, s.Clock.Now().UnixNano(), quota.Bytes, quota.Inodes
+	result, err := s.Raft.ApplyTree(ctx, op)
+	if err != nil {
+		return nil, err
+	}
+	return result, tree.Failure(result)
+}
+
+// ownPart returns the part of a caller's operation that is the caller's to say.
+func ownPart(op *api.TreeOp) (*api.TreeOp, error) {
+	own := &api.TreeOp{}
+	b, err := proto.Marshal(&api.TreeOp{Volume: op.GetVolume(), Stamp: op.GetStamp(), Change: op.GetChange()})
+	if err == nil {
+		err = proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, own)
+	}
+	if err != nil || own.GetStamp() == nil {
+		return nil, refuse(errs.Invalid, "the change is not valid, or has no session")
+	}
+	return own, nil
+}
+
+// announce tells of the paths that have changed with an inode.
+func (s *Service) announce(n tree.Inode, paths ...string) {
+	switch {
+	case len(s.Raft.State().Rules.List) == 0:
+	case n.IsDir():
+		s.Changed(nil, paths)
+	default:
+		s.Changed(paths, nil)
+	}
+}
+
+func inodeOf(r *api.TreeResult) tree.Inode { return tree.Inode{ID: r.GetId(), TreeInode: r.GetInode()} }
+
+func absolute(m fsm.Mount, p string) string { return namespace.Absolute(string(m.Path), p) }

@@ -1,0 +1,128 @@
+package native
+
+import (
+	"context"
+	"slices"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/tree"
+	"millrace/internal/feature"
+	"millrace/internal/session"
+)
+
+const (
+	// leaseTicks is how many renewals a session may miss. Ticks are counted, not time, so that a
+	// leader that was paused blames nobody.
+	leaseTicks = int(session.Lease / session.RenewEvery)
+	// graceTicks is for how long every removal stays: a reader who has just opened it may have no
+	// session yet.
+	graceTicks = 4
+	// maxPurged bounds the removals of one operation.
+	maxPurged = 1024
+)
+
+// Run ends the sessions whose leases have run out, and frees what was removed, until ctx ends.
+// This master leads.
+func (s *Service) Run(ctx context.Context) {
+	defer s.leases.forget()
+	var counters [graceTicks + 1]uint64 // at the last ticks, the oldest first
+	for failing := false; await.Sleep(ctx, s.Clock, session.RenewEvery) == nil; {
+		if !s.Raft.State().Uses(feature.Native) {
+			continue
+		}
+		err := s.tick(ctx, counters[:])
+		if err != nil && !failing && ctx.Err() == nil {
+			s.Log.WarnContext(ctx, "removed native files are not freed; retrying", "error", err)
+		}
+		failing = err != nil
+	}
+}
+
+func (s *Service) tick(ctx context.Context, counters []uint64) error {
+	var c census
+	err := s.Store.Trees(func(t *tree.Tx) error {
+		counters[copy(counters, counters[1:])] = t.Counter()
+		c = s.leases.tick(t, counters[0])
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	for _, id := range c.expired {
+		if err := s.endSession(ctx, id); err != nil {
+			return err
+		}
+		s.Log.InfoContext(ctx, "a session has expired", "session", id)
+	}
+	return s.purge(ctx, c)
+}
+
+// census is what the leases say at one tick.
+type census struct {
+	expired []uint64
+	horizon uint64          // the last removal that all clients know of
+	open    map[uint64]bool // inodes and contents
+}
+
+// tick ages the leases of all sessions, and drops those of others.
+func (l *leases) tick(t *tree.Tx, horizon uint64) census {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c, ids := census{horizon: horizon, open: make(map[uint64]bool)}, t.Sessions()
+	for id := range l.all {
+		if _, exists := slices.BinarySearch(ids, id); !exists {
+			delete(l.all, id)
+		}
+	}
+	for _, id := range ids {
+		one := l.all[id]
+		if one == nil {
+			one = l.of(id, t.Session(id))
+		}
+		if one.missed++; one.missed > leaseTicks {
+			c.expired = append(c.expired, id)
+		} else if !one.worker {
+			c.horizon = min(c.horizon, one.knows)
+			for _, open := range one.open {
+				c.open[open] = true
+			}
+		}
+	}
+	return c
+}
+
+func (l *leases) forget() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.all = nil
+}
+
+// purge frees the removals up to the horizon that nobody has open.
+func (s *Service) purge(ctx context.Context, c census) error {
+	for from := uint64(0); ; {
+		op, due := &api.TreePurge{}, false
+		err := s.Store.Trees(func(t *tree.Tx) error {
+			for removal, id := range t.Removals(from) {
+				if removal > c.horizon || len(op.GetRemovals()) == maxPurged {
+					break
+				}
+				if !c.open[id] {
+					op.Removals = append(op.Removals, removal)
+				}
+			}
+			due = len(op.GetRemovals()) > 0 || t.HasOldRequests(s.Clock.Now().UnixNano())
+			return nil
+		})
+		if err != nil || !due {
+			return err
+		}
+		if _, err := s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_Purge{Purge: op}}); err != nil {
+			return err
+		}
+		if len(op.GetRemovals()) > 0 {
+			from = op.GetRemovals()[0] // one operation may not have freed all of them
+		}
+	}
+}

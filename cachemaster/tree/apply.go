@@ -1,0 +1,124 @@
+package tree
+
+import (
+	"errors"
+	"time"
+
+	"millrace/api"
+	"millrace/internal/errs"
+)
+
+const (
+	// requestPeriod is for how long the outcome of a change without a session is kept at least.
+	requestPeriod = 5 * time.Minute
+	// maxID bounds idempotency keys and the IDs of workers, in bytes. They become parts of keys,
+	// and a key that the file refuses would stop every master.
+	maxID = 1024
+)
+
+// change is an operation that is being applied.
+type change struct {
+	*Tx
+
+	op     *api.TreeOp
+	now    int64
+	volume *api.TreeVolume // nil for an operation on none
+	result *api.TreeResult
+}
+
+// Apply applies an operation. Whether the result counts is for Err to say.
+func (t *Tx) Apply(op *api.TreeOp) *api.TreeResult {
+	outcomeKey, result := t.earlierOutcome(op)
+	if result != nil {
+		return result
+	}
+	c := &change{Tx: t, op: op, now: op.GetTimeNs(), result: &api.TreeResult{}}
+	if err := t.atomically(c.apply); err != nil {
+		c.result = failed(err)
+	}
+	if ended := op.GetEndSession(); outcomeKey != "" && (ended == 0 || ended != op.GetStamp().GetSession()) {
+		t.save(outcomeKey, c.result)
+	}
+	return c.result
+}
+
+func failed(err error) *api.TreeResult {
+	return &api.TreeResult{Kind: uint32(errs.KindOf(err)), Failure: []byte(err.Error())}
+}
+
+// earlierOutcome returns the result of an operation that must not be applied now, or else the
+// key under which its outcome is to be kept, if any.
+func (t *Tx) earlierOutcome(op *api.TreeOp) (outcomeKey string, _ *api.TreeResult) {
+	if stamp := op.GetStamp(); stamp != nil {
+		return t.stampOutcome(stamp)
+	}
+	if len(op.GetRequest()) == 0 {
+		return "", nil
+	}
+	if len(op.GetRequest()) > maxID {
+		return "", failed(refuse(errs.Invalid, "an idempotency key may have up to %d bytes", maxID))
+	}
+	return key(requests, periodOf(op.GetTimeNs())) + string(op.GetRequest()), t.Answered(op.GetRequest(), op.GetTimeNs())
+}
+
+func periodOf(ns int64) uint64 { return uint64(max(ns/int64(requestPeriod), 1)) }
+
+// Answered returns the outcome of the change with an idempotency key; nil if none is known. The
+// next period counts too, since the last leader's clock may have been ahead.
+func (t *Tx) Answered(request []byte, nowNs int64) *api.TreeResult {
+	for period := periodOf(nowNs) - 1; period <= periodOf(nowNs)+1; period++ {
+		if result := load[api.TreeResult](t, key(requests, period)+string(request)); result != nil {
+			return result
+		}
+	}
+	return nil
+}
+
+func (c *change) apply() error {
+	switch op := c.op.GetChange().(type) {
+	case *api.TreeOp_OpenSession:
+		return c.openSession(op.OpenSession)
+	case *api.TreeOp_EndSession:
+		c.endSession(op.EndSession)
+		return nil
+	case *api.TreeOp_Segments:
+		return c.changeSegments(op.Segments)
+	case *api.TreeOp_Purge:
+		c.purge(op.Purge)
+		return nil
+	case nil:
+		c.check(errors.New("an operation is unknown to this release"))
+		return c.err
+	}
+	if c.volume = c.Volume(c.op.GetVolume()); c.volume == nil {
+		return errUnbound
+	}
+	bytes, count := c.volume.GetBytes(), c.volume.GetInodes()
+	if err := c.applyToVolume(); err != nil {
+		return err
+	}
+	return c.account(bytes, count)
+}
+
+func (c *change) applyToVolume() error {
+	switch op := c.op; {
+	case op.GetMake() != nil:
+		return c.answer(c.make(op.GetMake()))
+	case op.GetLink() != nil:
+		return c.answer(c.link(op.GetLink()))
+	case op.GetUnlink() != nil:
+		return c.answer(c.unlink(op.GetUnlink()))
+	case op.GetRename() != nil:
+		return c.answer(c.rename(op.GetRename()))
+	case op.GetSetAttr() != nil:
+		return c.answer(c.setAttr(op.GetSetAttr()))
+	default:
+		return c.answer(c.commit(op.GetCommit()))
+	}
+}
+
+// answer makes an inode the result.
+func (c *change) answer(n Inode, err error) error {
+	c.result.Id, c.result.Inode = n.ID, n.TreeInode
+	return err
+}

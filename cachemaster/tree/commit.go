@@ -1,0 +1,122 @@
+package tree
+
+import (
+	"cmp"
+	"syscall"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/block"
+	"millrace/internal/errs"
+)
+
+func (c *change) commit(op *api.TreeCommit) (Inode, error) {
+	n, found, err := c.fileToCommit(op)
+	switch {
+	case err != nil:
+		return n, err
+	case op.GetRepeated() && n.GetDraft() == op.GetDraft():
+		return n, nil
+	case op.GetRepeated() && found != string(op.GetBaseTag()):
+		return n, refuse(errs.Unknown, "the worker was restarted and the file has changed since, so this write may or may not have been made").
+			WithHint("check the file")
+	case op.GetConditional() && found != string(op.GetBaseTag()):
+		return n, refuse(errs.Stale, "somebody else has changed the file: its version is %q, not %q", found, op.GetBaseTag())
+	}
+	bytes := n.GetBytes()
+	c.result.Prior = n.GetVersion()
+	if err := c.write(n, op); err != nil {
+		return n, err
+	}
+	if n.GetLinks() > 0 {
+		c.volume.Bytes += n.GetBytes() - bytes
+	} else if quota := c.op.GetQuotaBytes(); quota > 0 && n.GetBytes() > max(quota-c.volume.GetBytes(), bytes) {
+		return n, refuse(errs.NoSpace, "the removed file would exceed what the under-store's quota_bytes leaves")
+	}
+	n.MtimeNs, n.Draft = c.now, op.GetDraft()
+	return n, c.saveWith(n, op.GetAttr())
+}
+
+// fileToCommit returns the file of a commit, which it may have made, and the tag that it found.
+func (c *change) fileToCommit(op *api.TreeCommit) (n Inode, found string, err error) {
+	if op.GetInode() != 0 {
+		n, err = c.inode(op.GetInode())
+	} else {
+		var at place
+		if at, err = c.place(op.GetAt()); err == nil && !at.there.Exists() {
+			if op.AppendFrom != nil && len(op.GetBaseTag()) > 0 {
+				return n, "", errFreed
+			}
+			return c.newInode(at, syscall.S_IFREG), "", nil
+		}
+		n = at.there
+	}
+	switch {
+	case err != nil:
+	case n.IsDir():
+		err = errs.IsDir
+	case n.Type() != syscall.S_IFREG:
+		err = refuse(errs.Invalid, "it is not a regular file")
+	}
+	return n, n.Tag(), err
+}
+
+// write makes the next version of a file.
+func (c *change) write(n Inode, op *api.TreeCommit) error {
+	var shift int64
+	if op.AppendFrom != nil {
+		shift = n.GetSize() - op.GetAppendFrom()
+	}
+	size := op.GetSize() + shift
+	if min(op.GetCut(), op.GetSize(), op.GetAppendFrom()) < 0 || max(op.GetSize(), size) > block.MaxWritten {
+		return refuse(errs.Invalid, "a file may have up to %d bytes", int64(block.MaxWritten))
+	}
+	n.Version = c.nextNumber()
+	if op.Cut != nil && op.GetCut() < n.GetSize() {
+		n.Since, n.Size = n.GetVersion(), op.GetCut()
+	}
+	content := c.contentToWrite(n, op)
+	if op.Cut != nil {
+		n.Bytes -= c.punch(n.GetContent(), block.Extent{Offset: n.GetSize(), Length: block.MaxWritten})
+	}
+	for _, e := range op.GetExtents() {
+		span := wire.ToSpan(e)
+		if span.Offset += shift; !span.Valid() || span.End() > size {
+			return refuse(errs.Invalid, "the extent %v is not valid", e)
+		}
+		if span.Offset < n.GetSize() {
+			n.Since = n.GetVersion()
+		}
+		n.Bytes += span.Length - c.punch(n.GetContent(), span.Extent)
+		if err := c.insert(n.GetContent(), span); err != nil {
+			return err
+		}
+	}
+	n.Size = max(n.GetSize(), size)
+	content.Version, content.Since = n.GetVersion(), n.GetSince()
+	c.save(key(contents, n.GetContent()), content)
+	return nil
+}
+
+// contentToWrite returns the content of a file, or gives it a new one if the commit replaces all
+// bytes. The old one stays for those who have it open.
+func (c *change) contentToWrite(n Inode, op *api.TreeCommit) *api.TreeContent {
+	if replaces := op.Cut != nil && op.GetCut() == 0; n.GetContent() != 0 && !replaces {
+		return need[api.TreeContent](c.Tx, key(contents, n.GetContent()))
+	}
+	if n.GetContent() != 0 {
+		c.discard(n.GetContent())
+	}
+	n.Content, n.Bytes = n.GetVersion(), 0
+	return &api.TreeContent{Volume: n.GetVolume(), Inode: n.ID, Headers: op.GetHeaders()}
+}
+
+// Content returns the content that a tag names, if it still has the bytes of that version.
+func (t *Tx) Content(volume uint64, tag string) (*api.TreeContent, error) {
+	id, version := ParseTag(tag)
+	content := load[api.TreeContent](t, key(contents, id))
+	if content.GetVolume() != volume || version < content.GetSince() || version > content.GetVersion() {
+		return nil, cmp.Or[error](t.err, refuse(errs.Stale, "the file was changed or removed"))
+	}
+	return content, nil
+}

@@ -1,0 +1,21 @@
+// Package tree owns the replicated state of native under-stores: inodes and their names, the
+// contents of files as extents in segments, and the sessions of those who use them. It is a set
+// of tables in one bbolt bucket (FORMAT.md) and the operations on them, and knows neither Raft
+// nor a clock nor the network. A volume is the tree of one native under-store.
+//
+// Changes collect in an Overlay in memory, whose owner writes it to the file now and then.
+//
+// Invariants:
+//   - The state depends on the sequence of operations alone. One that fails changes nothing but
+//     the record of its outcome.
+//   - One counter gives out the numbers of inodes, contents, versions, segments, sessions and
+//     removals, so none is used twice.
+//   - An operation with a stamp is applied at most once, and only while its session lasts.
+//   - Every directory but a root has exactly one name, and following names upward ends at a root.
+//   - A content and a version name the same bytes for ever. A version stays readable while only
+//     appends follow it.
+//   - Extents enter a segment only while its primary's session holds it. A segment that is not
+//     held and has no extents becomes a tombstone, which lasts until its worker confirms it.
+//   - A removed inode or a replaced content stops counting towards the quota at once, and is
+//     freed by a later purge.
+package tree

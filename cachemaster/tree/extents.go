@@ -1,0 +1,67 @@
+package tree
+
+import (
+	"iter"
+	"slices"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/block"
+	"millrace/internal/errs"
+)
+
+// Spans yields the extents of a content that overlap e, whole and in order.
+func (t *Tx) Spans(content uint64, e block.Extent) iter.Seq[block.Span] {
+	return func(yield func(block.Span) bool) {
+		for _, value := range t.scan(key(extents, content), string(encodeNumber(uint64(e.Offset)+1))) {
+			if span := wire.ToSpan(decode[api.TreeExtent](t, value)); span.Offset >= e.End() || !yield(span) {
+				return
+			}
+		}
+	}
+}
+
+// punch makes a hole, and returns how many bytes were there.
+func (t *Tx) punch(content uint64, hole block.Extent) (bytes int64) {
+	for _, span := range slices.Collect(t.Spans(content, hole)) {
+		t.deleteSpan(content, span)
+		before, behind := span.Without(hole)
+		t.putSpan(content, before)
+		t.putSpan(content, behind)
+		dropped := span.Length - before.Length - behind.Length
+		t.addLive(span.Segment, -dropped)
+		bytes += dropped
+	}
+	return bytes
+}
+
+// insert puts a span into a hole.
+func (c *change) insert(content uint64, span block.Span) error {
+	s := c.Segment(span.Segment)
+	if s.GetHolder() == 0 || s.GetHolder() != c.op.GetStamp().GetSession() || s.GetVolume() != c.op.GetVolume() {
+		return refuse(errs.Unknown, "the worker no longer holds segment %d, since it had lost contact with the masters", span.Segment).
+			WithHint("write the file again")
+	}
+	c.addLive(span.Segment, span.Length)
+	if value := c.get(key(extents, content, uint64(span.Offset))); value != nil {
+		before := wire.ToSpan(decode[api.TreeExtent](c.Tx, value))
+		if joined, ok := before.Join(span); ok {
+			c.deleteSpan(content, before)
+			span = joined
+		}
+	}
+	c.putSpan(content, span)
+	return nil
+}
+
+func (t *Tx) putSpan(content uint64, span block.Span) {
+	if !span.IsEmpty() {
+		t.save(key(extents, content, uint64(span.End())), wire.FromSpan(span))
+		t.put(key(bySegment, span.Segment, content, uint64(span.End())), nil)
+	}
+}
+
+func (t *Tx) deleteSpan(content uint64, span block.Span) {
+	t.delete(key(extents, content, uint64(span.End())))
+	t.delete(key(bySegment, span.Segment, content, uint64(span.End())))
+}

@@ -1,0 +1,151 @@
+package tree
+
+import (
+	"bytes"
+	"cmp"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"millrace/api"
+	"millrace/internal/errs"
+)
+
+const (
+	permissionBits = 0o7777
+	// maxXattrBytes bounds the names and values of one inode's extended attributes together.
+	maxXattrBytes = 128 << 10
+	maxXattrName  = 255
+)
+
+var errFreed error = refuse(errs.Stale, "the file was removed")
+
+// Inode is an inode with its number. The zero value stands for none.
+type Inode struct {
+	ID uint64
+	*api.TreeInode
+}
+
+// Exists is false for the zero value.
+func (n Inode) Exists() bool { return n.TreeInode != nil }
+
+// Type returns the S_IFMT bits of the mode.
+func (n Inode) Type() uint32 { return n.GetMode() & syscall.S_IFMT }
+
+// IsDir reports whether n is a directory.
+func (n Inode) IsDir() bool { return n.Type() == syscall.S_IFDIR }
+
+// HardLinks returns st_nlink. Of a directory it counts "." and the ".." of those in it.
+func (n Inode) HardLinks() uint32 {
+	if n.IsDir() && n.GetLinks() > 0 {
+		return 2 + n.GetSubdirs()
+	}
+	return n.GetLinks()
+}
+
+// Tag returns the version tag of what is no directory; "" if n does not exist.
+func (n Inode) Tag() string {
+	if !n.Exists() || n.IsDir() {
+		return ""
+	}
+	return strconv.FormatUint(n.GetContent(), 16) + "." + strconv.FormatUint(n.GetVersion(), 16) + "-1"
+}
+
+// ParseTag is the reverse of Inode.Tag. Another text gives zeros, which name nothing.
+func ParseTag(tag string) (content, version uint64) {
+	first, second, _ := strings.Cut(strings.TrimSuffix(tag, "-1"), ".")
+	content, _ = strconv.ParseUint(first, 16, 64)
+	version, _ = strconv.ParseUint(second, 16, 64)
+	return content, version
+}
+
+// checkTag refuses another version than the wanted one, unless none is wanted.
+func (n Inode) checkTag(want []byte) error {
+	if len(want) > 0 && string(want) != n.Tag() {
+		return refuse(errs.Stale, "it no longer has the version %q", want)
+	}
+	return nil
+}
+
+// Inode returns an inode, also a removed one until it is freed.
+func (t *Tx) Inode(id uint64) (Inode, error) {
+	if n := load[api.TreeInode](t, key(inodes, id)); n != nil {
+		return Inode{id, n}, nil
+	}
+	return Inode{}, errFreed
+}
+
+// needInode returns an inode that another record names.
+func (t *Tx) needInode(id uint64) Inode { return Inode{id, need[api.TreeInode](t, key(inodes, id))} }
+
+func (t *Tx) saveInode(n Inode) { t.save(key(inodes, n.ID), n.TreeInode) }
+
+// inode returns an inode of the operation's volume.
+func (c *change) inode(id uint64) (Inode, error) {
+	n, err := c.Inode(id)
+	if err == nil && n.GetVolume() != c.op.GetVolume() {
+		err = refuse(errs.CrossStore, "it is not in the same under-store")
+	}
+	return n, err
+}
+
+// Xattrs returns the extended attributes of an inode, by name.
+func (t *Tx) Xattrs(id uint64) map[string][]byte {
+	all := make(map[string][]byte)
+	for name, value := range t.scan(key(xattrs, id), "") {
+		all[name] = bytes.Clone(value)
+	}
+	return all
+}
+
+func (c *change) setAttr(op *api.TreeSetAttr) (Inode, error) {
+	n, err := c.inode(op.GetInode())
+	if err = cmp.Or(err, n.checkTag(op.GetIfTag())); err != nil {
+		return n, err
+	}
+	for _, x := range op.GetAttr().GetXattrs() {
+		switch has := c.get(key(xattrs, n.ID)+string(x.GetName())) != nil; {
+		case has && op.GetXattrsMissing():
+			return n, refuse(errs.Exists, "it has the extended attribute %q", x.GetName())
+		case !has && op.GetXattrsPresent():
+			return n, refuse(errs.NotFound, "it has no extended attribute %q", x.GetName())
+		}
+	}
+	return n, c.saveWith(n, op.GetAttr())
+}
+
+// saveWith saves an inode that has changed now, with other attributes.
+func (c *change) saveWith(n Inode, a *api.AttrChange) error {
+	if n.CtimeNs = c.now; a != nil {
+		n.Mode = n.Type() | *cmp.Or(a.Mode, &n.Mode)&permissionBits
+		n.Uid, n.Gid = *cmp.Or(a.Uid, &n.Uid), *cmp.Or(a.Gid, &n.Gid)
+		n.AtimeNs, n.MtimeNs = *cmp.Or(a.AtimeNs, &n.AtimeNs), *cmp.Or(a.MtimeNs, &n.MtimeNs)
+	}
+	for _, x := range a.GetXattrs() {
+		if err := c.setXattr(n, x); err != nil {
+			return err
+		}
+	}
+	c.saveInode(n)
+	return nil
+}
+
+func (c *change) setXattr(n Inode, x *api.Xattr) error {
+	name := string(x.GetName())
+	if !strings.HasPrefix(name, "user.") || len(name) > maxXattrName || strings.Contains(name, "\x00") {
+		return refuse(errs.Unsupported, `the name of an extended attribute begins with "user." and has up to %d bytes, unlike %.300q`, maxXattrName, name)
+	}
+	k := key(xattrs, n.ID) + name
+	if old := c.get(k); old != nil {
+		n.XattrBytes -= uint32(len(name) + len(old))
+	}
+	if x.Value == nil {
+		c.delete(k)
+		return nil
+	}
+	if n.XattrBytes += uint32(len(name) + len(x.GetValue())); n.GetXattrBytes() > maxXattrBytes {
+		return refuse(errs.NoSpace, "the extended attributes of a file may have %d bytes together", maxXattrBytes)
+	}
+	c.put(k, x.GetValue())
+	return nil
+}

@@ -1,0 +1,119 @@
+package tree
+
+import (
+	"iter"
+	"slices"
+	"strings"
+	"syscall"
+
+	"millrace/internal/errs"
+)
+
+// maxFollowed is how many symbolic links one path may lead through, as in Linux.
+const maxFollowed = 40
+
+// entryKey returns the key of a name for the inode n.
+func entryKey(dir uint64, name string, n Inode) string {
+	if n.IsDir() {
+		name += "/"
+	}
+	return key(entries, dir) + name
+}
+
+// Lookup returns what has a name in a directory; the zero value if nothing has.
+func (t *Tx) Lookup(dir uint64, name string) Inode {
+	k := key(entries, dir) + name
+	value := t.get(k)
+	if value == nil {
+		if value = t.get(k + "/"); value == nil {
+			return Inode{}
+		}
+	}
+	return t.needInode(number(value))
+}
+
+// Children yields what a directory has from a key on, with its keys: the names, with a slash
+// behind those of directories.
+func (t *Tx) Children(dir uint64, from string) iter.Seq2[string, Inode] {
+	return func(yield func(string, Inode) bool) {
+		for k, value := range t.scan(key(entries, dir), from) {
+			if !yield(k, t.needInode(number(value))) {
+				return
+			}
+		}
+	}
+}
+
+// Path returns the path of a name in a directory, below the root of its volume.
+func (t *Tx) Path(dir uint64, name string) string {
+	names := []string{name}
+	for n, _ := t.Inode(dir); n.GetParent() != 0; n, _ = t.Inode(n.GetParent()) {
+		names = append(names, string(n.GetName()))
+	}
+	slices.Reverse(names)
+	return strings.Join(names, "/")
+}
+
+// Paths yields the paths of an inode below the root of its volume; of a removed one, its last.
+func (t *Tx) Paths(n Inode) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		if !yield(t.Path(n.GetParent(), string(n.GetName()))) || n.GetLinks() < 2 {
+			return
+		}
+		for rest := range t.scan(key(links, n.ID), "") {
+			if !yield(t.Path(number(rest), rest[numberSize:])) {
+				return
+			}
+		}
+	}
+}
+
+// Resolve returns what is at a path below the root of a volume. It follows symbolic links, but
+// one at the end of the path only if told to.
+func (t *Tx) Resolve(volume uint64, path string, follow bool) (Inode, error) {
+	v := t.Volume(volume)
+	if v == nil {
+		return Inode{}, errUnbound
+	}
+	return t.Walk(t.needInode(v.GetRoot()), path, follow)
+}
+
+// Walk is Resolve from a directory. A link that is opaque or leads out of the volume leads to
+// nothing.
+func (t *Tx) Walk(at Inode, path string, follow bool) (Inode, error) {
+	for followed := 0; path != ""; {
+		name, rest, more := strings.Cut(path, "/")
+		if path = rest; more && rest == "" {
+			path = "." // a slash at the end asks for a directory
+		}
+		if !at.IsDir() {
+			return Inode{}, errs.NotDir
+		}
+		next := t.step(at, name)
+		switch target := string(next.GetTarget()); {
+		case !next.Exists():
+			return Inode{}, errs.NotFound
+		case next.Type() != syscall.S_IFLNK || !more && !follow:
+			at = next
+		case next.GetOpaque() || strings.HasPrefix(target, "/") || followed == maxFollowed:
+			return Inode{}, refuse(errs.NotFound, "the symbolic link %q is one that only mounts follow", name)
+		case more:
+			followed, path = followed+1, target+"/"+path
+		default:
+			followed, path = followed+1, target
+		}
+	}
+	return at, nil
+}
+
+func (t *Tx) step(dir Inode, name string) Inode {
+	switch name {
+	case "", ".":
+		return dir
+	case "..":
+		parent, _ := t.Inode(dir.GetParent()) // a root has none
+		return parent
+	default:
+		return t.Lookup(dir.ID, name)
+	}
+}

@@ -1,0 +1,86 @@
+package tree
+
+import (
+	"iter"
+
+	"millrace/api"
+	"millrace/block"
+)
+
+// purgeBudget bounds the extents, and the outcomes of requests, that one purge deletes.
+const purgeBudget = 4096
+
+// discard enters an inode or a content as removed.
+func (t *Tx) discard(id uint64) { t.put(key(removals, t.nextNumber()), encodeNumber(id)) }
+
+// Removals yields the numbers of the removals from one on, each with its inode or content.
+func (t *Tx) Removals(from uint64) iter.Seq2[uint64, uint64] {
+	return func(yield func(removal, id uint64) bool) {
+		for rest, value := range t.scan(key(removals), string(encodeNumber(from))) {
+			if !yield(number(rest), number(value)) {
+				return
+			}
+		}
+	}
+}
+
+// HasOldRequests reports whether a purge would forget idempotency keys.
+func (t *Tx) HasOldRequests(nowNs int64) bool { return len(t.oldRequests(nowNs, 1)) > 0 }
+
+func (t *Tx) oldRequests(nowNs int64, limit int) (old []string) {
+	for rest := range t.scan(key(requests), "") {
+		if len(old) == limit || number(rest) >= periodOf(nowNs)-1 {
+			break
+		}
+		old = append(old, rest)
+	}
+	return old
+}
+
+// purge frees removed inodes and contents, as far as its budget goes. What is left of them stays
+// among the removals.
+func (c *change) purge(op *api.TreePurge) {
+	for _, rest := range c.oldRequests(c.now, purgeBudget) {
+		c.delete(key(requests) + rest)
+	}
+	budget := purgeBudget
+	for _, removal := range op.GetRemovals() {
+		id := number(c.get(key(removals, removal)))
+		if n, err := c.Inode(id); err == nil {
+			c.freeInode(n)
+			id = n.GetContent()
+		}
+		if !c.freeContent(id, &budget) {
+			c.put(key(removals, removal), encodeNumber(id))
+			return
+		}
+		c.delete(key(removals, removal))
+	}
+}
+
+func (t *Tx) freeInode(n Inode) {
+	if n.GetXattrBytes() > 0 {
+		for _, name := range t.rests(key(xattrs, n.ID), unlimited) {
+			t.delete(key(xattrs, n.ID) + name)
+		}
+	}
+	t.delete(key(inodes, n.ID))
+}
+
+// freeContent reports whether the budget was enough. The record goes first, so that nobody takes
+// the missing extents for holes.
+func (t *Tx) freeContent(id uint64, budget *int) bool {
+	if id == 0 {
+		return true
+	}
+	t.delete(key(contents, id))
+	var end int64
+	for span := range t.Spans(id, block.Extent{Length: block.MaxWritten}) {
+		if *budget == 0 {
+			break
+		}
+		*budget, end = *budget-1, span.End()
+	}
+	t.punch(id, block.Extent{Length: end})
+	return *budget > 0
+}

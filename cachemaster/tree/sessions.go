@@ -1,0 +1,70 @@
+package tree
+
+import (
+	"strings"
+
+	"millrace/api"
+	"millrace/internal/errs"
+)
+
+// maxOutstanding bounds how far the numbers of a session's stamps may be above their floor.
+const maxOutstanding = 1 << 20
+
+// Session returns a session; nil if it has ended.
+func (t *Tx) Session(id uint64) *api.TreeSession { return load[api.TreeSession](t, key(sessions, id)) }
+
+// Sessions returns the IDs of all sessions.
+func (t *Tx) Sessions() (ids []uint64) {
+	for rest := range t.scan(key(sessions), "") {
+		ids = append(ids, number(rest))
+	}
+	return ids
+}
+
+func (c *change) openSession(s *api.TreeSession) error {
+	if worker := s.GetWorker(); len(worker) > maxID || strings.Contains(worker, "\x00") {
+		return refuse(errs.Invalid, "the ID of a worker has up to %d bytes, none of them NUL", maxID)
+	}
+	c.result.Id = c.nextNumber()
+	c.save(key(sessions, c.result.GetId()), s)
+	return nil
+}
+
+// endSession seals the segments of a session, and forgets it.
+func (t *Tx) endSession(id uint64) {
+	for _, rest := range t.rests(key(holds, id), unlimited) {
+		t.seal(id, number(rest))
+	}
+	for _, rest := range t.rests(key(outcomes, id), unlimited) {
+		t.delete(key(outcomes, id) + rest)
+	}
+	t.delete(key(sessions, id))
+}
+
+// stampOutcome is earlierOutcome for a change with a stamp. It forgets the outcomes below the
+// stamp's floor.
+func (t *Tx) stampOutcome(stamp *api.Stamp) (outcomeKey string, _ *api.TreeResult) {
+	id, s := stamp.GetSession(), t.Session(stamp.GetSession())
+	switch n := stamp.GetNumber(); {
+	case s == nil:
+		return "", &api.TreeResult{Expired: true}
+	case n < max(s.GetFloor(), stamp.GetFloor()) || n-stamp.GetFloor() > maxOutstanding:
+		return "", failed(refuse(errs.Busy, "change %d of session %d was given up, or is too far ahead of those that wait", n, id))
+	}
+	if stamp.GetFloor() > s.GetFloor() {
+		var old []uint64
+		for rest := range t.scan(key(outcomes, id), string(encodeNumber(s.GetFloor()))) {
+			if number(rest) >= stamp.GetFloor() {
+				break
+			}
+			old = append(old, number(rest))
+		}
+		for _, n := range old {
+			t.delete(key(outcomes, id, n))
+		}
+		s.Floor = stamp.GetFloor()
+		t.save(key(sessions, id), s)
+	}
+	outcomeKey = key(outcomes, id, stamp.GetNumber())
+	return outcomeKey, load[api.TreeResult](t, outcomeKey)
+}

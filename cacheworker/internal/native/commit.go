@@ -1,0 +1,160 @@
+package native
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/block"
+	"millrace/internal/errs"
+	"millrace/internal/session"
+)
+
+var errUncertain error = errs.E(errs.Unknown, "", "", errors.New("the worker was restarted during the commit, which may or may not have been made")).
+	WithHint("check the file")
+
+// outcome is how a draft has ended.
+type outcome struct {
+	entry *api.Entry
+	err   error
+}
+
+// commit begins the commit of a draft, unless it has begun, and waits a moment for its end.
+func (s *Service) commit(ctx context.Context, r Request, data []byte) outcome {
+	wanted := time.Until(time.UnixMilli(r.GetCommit().GetUntilMs()))
+	if wanted <= 0 {
+		return outcome{err: errPending} // a writer who is still there learns the time from the reply
+	}
+	d, err := s.find(r, r.GetNumber() == 0)
+	if err != nil {
+		if o, ok := s.outcomes.Get(r.GetId()); ok {
+			return o
+		} else if errors.Is(err, errLost) && r.GetCommit().GetRepeated() {
+			err = errUncertain
+		}
+		return outcome{err: err}
+	}
+	if err := d.beginCommit(ctx, r, data, wanted); err != nil {
+		return outcome{err: err}
+	}
+	moment := time.NewTimer(min(answerWithin, wanted/4))
+	defer moment.Stop()
+	select {
+	case <-d.done:
+		return d.outcome
+	case <-moment.C:
+	case <-ctx.Done():
+	}
+	return outcome{err: errPending}
+}
+
+// beginCommit has the commit go on for as long as its writer wants it. data is the whole file of a
+// draft without changes.
+//
+//nolint:contextcheck // the commit outlasts the request
+func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted time.Duration) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	switch {
+	case d.wanted != nil:
+		d.wanted.Reset(wanted)
+		return nil
+	case d.ending || r.GetNumber() != d.number:
+		return errLost
+	}
+	if err := d.write(ctx, r, 0, data); err != nil {
+		return err
+	}
+	commit, err := d.describe(r)
+	if err != nil {
+		return err
+	}
+	life, cancel := context.WithCancel(d.s.life)
+	timer := time.AfterFunc(wanted, cancel)
+	d.ending = d.s.start(func() {
+		defer cancel()
+		defer timer.Stop()
+		entry, err := d.store(life, r, commit)
+		d.end(outcome{entry, err})
+	})
+	if !d.ending {
+		timer.Stop()
+		return errStopping
+	}
+	d.wanted = timer
+	return nil
+}
+
+// describe returns what the draft changes. A writer by path wants its base to be the file's
+// version still, unless it only appends. One by inode is merged with others.
+func (d *draft) describe(r Request) (*api.TreeCommit, error) {
+	hash := fnv.New64a()
+	hash.Write([]byte(d.id))
+	c := &api.TreeCommit{
+		Inode: r.GetInode(), Cut: d.cut, Size: d.reach, BaseTag: r.GetTag(), Attr: r.GetCommit().GetAttr(), Headers: r.GetHeaders(),
+		Draft: hash.Sum64(), Repeated: r.GetCommit().GetRepeated() && d.number == 0,
+	}
+	strict := r.GetCommit().GetStrict()
+	if r.GetAppend() {
+		c.AppendFrom, c.Size = &r.BaseLength, max(d.reach, r.GetBaseLength())
+	} else if c.Conditional = strict && r.GetInode() == 0; !strict || c.GetConditional() && r.GetBaseLength() == 0 {
+		c.Cut = new(int64(0))
+	}
+	if pieces := r.GetCommit().GetPieces(); len(pieces) > 0 {
+		return c, d.arrange(c, pieces, r.GetBaseLength())
+	}
+	for span := range d.within(block.Extent{Length: block.MaxWritten}) {
+		c.Extents = append(c.Extents, wire.FromSpan(span))
+	}
+	return c, nil
+}
+
+// arrange makes a file of pieces of the draft, each an offset and a length. It copies no byte.
+func (d *draft) arrange(c *api.TreeCommit, pieces []int64, base int64) error {
+	if base > 0 {
+		return errs.E(errs.Unsupported, "", "", errors.New("a native file that keeps its bytes cannot be made of pieces"))
+	}
+	c.Cut, c.AppendFrom, c.Size = new(int64(0)), nil, 0
+	for ; len(pieces) >= 2; pieces = pieces[2:] {
+		piece := block.Extent{Offset: pieces[0], Length: pieces[1]}
+		if min(piece.Offset, piece.Length) < 0 || piece.Offset > d.reach-piece.Length || c.GetSize() > block.MaxWritten || len(c.GetExtents()) > maxSpans {
+			return errs.E(errs.Invalid, "", "", fmt.Errorf("the piece %v is not within what was written, or the file gets too large", piece))
+		}
+		for span := range d.within(piece) {
+			if span = span.Cut(piece); !span.IsEmpty() {
+				span.Offset += c.GetSize() - piece.Offset
+				c.Extents = append(c.Extents, wire.FromSpan(span))
+			}
+		}
+		c.Size += piece.Length
+	}
+	return nil
+}
+
+// store syncs the draft's bytes, and then has the leader enter them.
+func (d *draft) store(ctx context.Context, r Request, c *api.TreeCommit) (entry *api.Entry, _ error) {
+	synced := make(map[uint64]bool)
+	for _, e := range c.GetExtents() {
+		if id := e.GetSegment(); !synced[id] {
+			if err := d.segments[id].Sync(); err != nil {
+				return nil, err
+			}
+			synced[id] = true
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, d.s.Stall)
+	defer cancel()
+	err := d.s.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (bool, error) {
+		op := &api.TreeOp{Volume: d.volume, Stamp: wire.FromStamp(stamp), Change: &api.TreeOp_Commit{Commit: c}}
+		reply, err := api.NewSegmentServiceClient(cc).Commit(ctx, &api.TreeCommitRequest{Op: op, Path: r.GetPath(), Rights: wire.FromRights(r.Rights)})
+		entry = reply.GetEntry()
+		return reply.GetExpired(), err
+	})
+	return entry, err
+}

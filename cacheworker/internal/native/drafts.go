@@ -1,0 +1,137 @@
+package native
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/blockio"
+	"millrace/cacheworker/writes"
+	"millrace/durable"
+	"millrace/internal/access"
+	"millrace/internal/errs"
+)
+
+const (
+	maxDrafts   = 1 << 14
+	maxOutcomes = 1 << 14 // that are remembered for a writer who asks again
+	// answerWithin is how long a request waits before it is answered as pending.
+	answerWithin = time.Second
+	// idleDraft is for how long a draft outlasts the last word of its writer.
+	idleDraft = 2 * time.Minute
+)
+
+var (
+	errPending       = errors.New("not done yet")
+	errLost    error = errs.E(errs.Unavailable, "", "", errors.New("the worker has lost what was written since the last close or fsync: it was restarted, or had not heard of the writer for minutes")).
+			WithHint("write the file again")
+)
+
+// Request is what a writer asks.
+type Request struct {
+	*api.DraftRequest
+
+	Mount  *api.UFSMount
+	Rights access.Rights // of the writer
+}
+
+func (r Request) validate(data []byte) error {
+	inFile := func(n int64) bool { return n >= 0 && n <= block.MaxWritten }
+	switch {
+	case !durable.ValidID(r.GetId()):
+		return fmt.Errorf("%.80q is no ID of a draft", r.GetId())
+	case !inFile(r.GetOffset()) || !inFile(r.GetOffset()+int64(len(data))) || !inFile(r.GetBaseLength()):
+		return fmt.Errorf("%d bytes at %d, on a base of %d, are not within a file's bounds", len(data), r.GetOffset(), r.GetBaseLength())
+	case r.GetLength() < 0 || r.GetLength() > blockio.MaxWriteData:
+		return fmt.Errorf("a read of %d bytes", r.GetLength())
+	}
+	return nil
+}
+
+// Do answers a request whose sender may write to its path. A failure that is final is in the
+// reply; after an error the request may be repeated.
+func (s *Service) Do(ctx context.Context, r Request, data []byte) (*api.DraftReply, error) {
+	if err := r.validate(data); err != nil {
+		return nil, errs.E(errs.Invalid, "", "", err)
+	}
+	reply := &api.DraftReply{}
+	switch err := s.do(ctx, r, data, reply); {
+	case err == nil:
+	case errors.Is(err, errPending):
+		reply.Pending = true
+	case s.life.Err() != nil:
+		return nil, errStopping
+	case ctx.Err() != nil:
+		return nil, err
+	default:
+		return writes.Failure(err), nil
+	}
+	reply.NowMs = time.Now().UnixMilli()
+	return reply, nil
+}
+
+func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.DraftReply) (err error) {
+	var d *draft
+	switch r.GetOp() {
+	case api.DraftOp_DRAFT_OP_WRITE, api.DraftOp_DRAFT_OP_TRUNCATE:
+		if d, err = s.find(r, r.GetNumber() == 1); err == nil {
+			err = d.change(ctx, r, data)
+		}
+	case api.DraftOp_DRAFT_OP_READ:
+		reply.Data = make([]byte, r.GetLength())
+		if r.GetNumber() == 0 {
+			d = s.newDraft(r)
+		} else if d, err = s.find(r, false); err != nil {
+			return err
+		}
+		err = d.read(ctx, r, reply.GetData())
+	case api.DraftOp_DRAFT_OP_COMMIT:
+		o := s.commit(ctx, r, data)
+		reply.Entry, err = o.entry, o.err
+	case api.DraftOp_DRAFT_OP_KEEP:
+		_, err = s.find(r, false)
+	case api.DraftOp_DRAFT_OP_DISCARD:
+		if d, err = s.find(r, true); err == nil { // so that a request which it overtook finds it ended
+			d.discard()
+		}
+	default:
+		err = errs.E(errs.Unsupported, "", "", fmt.Errorf("a native under-store knows no %v", r.GetOp()))
+	}
+	return err
+}
+
+// find returns a draft that has not ended, and notes that its writer is there.
+func (s *Service) find(r Request, create bool) (*draft, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	d := s.drafts[r.GetId()]
+	switch {
+	case s.life.Err() != nil:
+		return nil, errStopping
+	case d != nil && d.volume == r.Mount.GetId():
+	case d != nil || !create || s.outcomes.Contains(r.GetId()):
+		return nil, errLost
+	case len(s.drafts) >= maxDrafts:
+		return nil, errs.E(errs.NoSpace, "", "", fmt.Errorf("the worker has %d files open for writing", maxDrafts)).WithHint("close some")
+	default:
+		d = s.newDraft(r)
+		s.drafts[d.id] = d
+	}
+	d.heard = time.Now()
+	return d, nil
+}
+
+// dropIdle discards the drafts whose writers have been silent for a time.
+func (s *Service) dropIdle(after time.Duration) {
+	s.mu.Lock()
+	idle := slices.DeleteFunc(slices.Collect(maps.Values(s.drafts)), func(d *draft) bool { return time.Since(d.heard) < after })
+	s.mu.Unlock()
+	for _, d := range idle {
+		d.discard()
+	}
+}

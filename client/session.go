@@ -1,0 +1,90 @@
+package client
+
+import (
+	"context"
+	"sync"
+
+	"google.golang.org/grpc"
+
+	"millrace/api"
+	"millrace/internal/session"
+	"millrace/internal/wait"
+)
+
+// A client has a session from when it changes a tree by inodes, or has had a native file open for
+// a moment. Its renewals keep what it has open from being freed.
+
+// openInodes counts the open Files of inodes and of contents.
+type openInodes struct {
+	mu     sync.Mutex
+	counts map[uint64]int
+}
+
+func newTrees(c *Client) *Trees {
+	call := func(ctx context.Context, attempt session.Attempt) error {
+		return c.masters.Call(ctx, "change", "", attempt)
+	}
+	acquire := func(ctx context.Context, cc *grpc.ClientConn) (uint64, error) {
+		reply, err := api.NewSessionServiceClient(cc).Acquire(ctx, &api.AcquireRequest{})
+		return reply.GetSession(), err
+	}
+	return &Trees{c: c, session: session.NewKeeper(call, acquire), open: openInodes{counts: make(map[uint64]int)}}
+}
+
+// hold counts a File that is opened, or with -1 closed.
+func (t *Trees) hold(e *Entry, delta int) {
+	inode := e.Inode()
+	if inode == nil {
+		return
+	}
+	t.open.mu.Lock()
+	defer t.open.mu.Unlock()
+	for _, id := range []uint64{inode.Number, inode.Content} {
+		if t.open.counts[id] += delta; t.open.counts[id] == 0 {
+			delete(t.open.counts, id)
+		}
+	}
+}
+
+func (o *openInodes) list() (ids []uint64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for id := range o.counts {
+		if len(ids) == session.MaxOpen {
+			break
+		}
+		ids = append(ids, id)
+	}
+	return ids
+}
+
+// run renews the session until ctx ends, and then releases it.
+func (t *Trees) run(ctx context.Context) {
+	for wait.For(ctx, session.RenewEvery) == nil {
+		if t.session.Current() != 0 || len(t.open.list()) > 0 {
+			_ = t.renew(ctx) // it is tried again, and readers learn of a loss by ErrStale
+		}
+	}
+	if id := t.session.Current(); id != 0 {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), session.RenewEvery)
+		defer cancel()
+		_ = t.c.masters.Call(ctx, "release session", "", func(ctx context.Context, cc *grpc.ClientConn) error { // or it expires
+			_, err := api.NewSessionServiceClient(cc).Release(ctx, &api.ReleaseRequest{Session: id})
+			return err
+		})
+	}
+}
+
+func (t *Trees) renew(ctx context.Context) error {
+	id, err := t.session.Ensure(ctx)
+	if err != nil {
+		return err
+	}
+	return t.c.masters.Call(ctx, "renew session", "", func(ctx context.Context, cc *grpc.ClientConn) error {
+		reply, err := api.NewSessionServiceClient(cc).Renew(ctx, &api.RenewRequest{Session: id, Open: t.open.list()})
+		if reply.GetExpired() {
+			t.session.Expired(id)
+		}
+		return err
+	})
+}

@@ -1,0 +1,219 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/internal/attr"
+	"millrace/internal/errs"
+	"millrace/internal/session"
+)
+
+// Inode is what only a native under-store knows of a file or directory.
+type Inode = attr.Inode
+
+// Inode returns nil unless the entry is of a native under-store.
+func (e *Entry) Inode() *Inode {
+	if e.Attr == nil {
+		return nil
+	}
+	return e.Attr.Inode
+}
+
+// Trees reads and changes native under-stores by inode numbers, as a mount does. Symbolic links are
+// not followed. An inode that was removed is ErrStale a few seconds after the last File of it was
+// closed. Entries of files have tickets, except in a DirPage. It is safe for concurrent use.
+type Trees struct {
+	c       *Client
+	session *session.Keeper
+	open    openInodes
+}
+
+// Trees returns the client's access to native under-stores by inodes.
+func (c *Client) Trees() *Trees { return c.trees }
+
+// Name is a name in a directory of a native under-store.
+type Name struct {
+	Mount, Dir uint64 // Entry.MountID and Inode.Number of the directory
+	Name       string
+}
+
+func (n Name) message() *api.TreeName { return &api.TreeName{Dir: n.Dir, Name: []byte(n.Name)} }
+
+func (t *Trees) ask(ctx context.Context, op string, f func(context.Context, api.TreeServiceClient) error) error {
+	return t.c.masters.Call(ctx, op, "", func(ctx context.Context, cc *grpc.ClientConn) error { return f(ctx, api.NewTreeServiceClient(cc)) })
+}
+
+// Lookup returns what has a name; nil if nothing has. dir is the present path of its directory, or
+// empty if that was removed.
+func (t *Trees) Lookup(ctx context.Context, at Name) (e *Entry, dir string, err error) {
+	err = t.ask(ctx, "look up", func(ctx context.Context, trees api.TreeServiceClient) error {
+		asked := time.Now()
+		reply, err := trees.Lookup(ctx, &api.TreeLookupRequest{Inode: at.Dir, Name: []byte(at.Name)})
+		if dir = string(reply.GetDir()); reply.GetEntry() != nil {
+			e, err = inodeEntryOf(reply.GetEntry(), asked)
+		}
+		return err
+	})
+	return e, dir, err
+}
+
+// Stat describes an inode, with one of its paths.
+func (t *Trees) Stat(ctx context.Context, inode uint64) (*Entry, error) {
+	e, _, err := t.Lookup(ctx, Name{Dir: inode})
+	if e == nil && err == nil {
+		err = errs.Stale
+	}
+	return e, err
+}
+
+func inodeEntryOf(m *api.Entry, asked time.Time) (*Entry, error) {
+	e, err := entryOf(m, 0, asked)
+	if err == nil && e.Inode() == nil {
+		return nil, errs.E(errs.Internal, "", e.Path, errors.New("a master's answer has no inode"))
+	}
+	return e, err
+}
+
+// DirPage is a part of a directory.
+type DirPage struct {
+	Names   []string
+	Entries []*Entry // of the names
+	Cursor  string   // for the next page; empty after the last one
+}
+
+// ReadDir returns the page of a directory that follows a cursor; the first one for "".
+func (t *Trees) ReadDir(ctx context.Context, inode uint64, cursor string) (page DirPage, err error) {
+	err = t.ask(ctx, "list", func(ctx context.Context, trees api.TreeServiceClient) error {
+		asked := time.Now()
+		reply, err := trees.ReadDir(ctx, &api.TreeReadDirRequest{Inode: inode, After: []byte(cursor)})
+		page = DirPage{Cursor: string(reply.GetCursor())}
+		for i := 0; i < min(len(reply.GetEntries()), len(reply.GetNames())) && err == nil; i++ {
+			var e *Entry
+			e, err = inodeEntryOf(reply.GetEntries()[i], asked)
+			page.Names, page.Entries = append(page.Names, string(reply.GetNames()[i])), append(page.Entries, e)
+		}
+		return err
+	})
+	return page, err
+}
+
+// Xattrs returns the extended attributes of an inode.
+func (t *Trees) Xattrs(ctx context.Context, inode uint64) (map[string][]byte, error) {
+	all := make(map[string][]byte)
+	return all, t.ask(ctx, "read attributes", func(ctx context.Context, trees api.TreeServiceClient) error {
+		reply, err := trees.InodeXattrs(ctx, &api.TreeLookupRequest{Inode: inode})
+		for _, x := range reply.GetXattrs() {
+			all[string(x.GetName())] = x.GetValue()
+		}
+		return err
+	})
+}
+
+// Space says how full a native under-store is. What is free is so within its quota and on the
+// workers' disks.
+type Space struct{ UsedBytes, FreeBytes, UsedInodes, FreeInodes int64 }
+
+// Space returns that of the under-store with an Entry.MountID.
+func (t *Trees) Space(ctx context.Context, mount uint64) (s Space, err error) {
+	err = t.ask(ctx, "ask for free space", func(ctx context.Context, trees api.TreeServiceClient) error {
+		reply, err := trees.Space(ctx, &api.TreeSpaceRequest{Volume: mount})
+		s = Space{reply.GetUsedBytes(), reply.GetFreeBytes(), reply.GetUsedInodes(), reply.GetFreeInodes()}
+		return err
+	})
+	return s, err
+}
+
+// change returns the entry of the inode that was changed; nil if the caller may not see it any more.
+func (t *Trees) change(ctx context.Context, op *api.TreeOp) (e *Entry, err error) {
+	err = t.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (bool, error) {
+		op.Stamp = wire.FromStamp(stamp)
+		reply, err := api.NewTreeServiceClient(cc).Change(ctx, op)
+		if reply.GetEntry() != nil {
+			e, err = inodeEntryOf(reply.GetEntry(), time.Now())
+		}
+		return reply.GetExpired(), err
+	})
+	return e, err
+}
+
+// seen is for the changes whose callers need the entry.
+func seen(e *Entry, err error) (*Entry, error) {
+	if e == nil && err == nil {
+		err = errs.E(errs.Permission, "", "", errors.New("it was changed, and then moved out of the caller's grants"))
+	}
+	return e, err
+}
+
+// NewInode is what Make makes.
+type NewInode struct {
+	Type   uint32 // the S_IFMT bits of a mode
+	Attr   AttrChange
+	Device uint32 // of a device file
+	Target string // of a symbolic link
+}
+
+// Make makes an inode at a name that is free.
+func (t *Trees) Make(ctx context.Context, at Name, n NewInode) (*Entry, error) {
+	made := &api.TreeMake{At: at.message(), Type: n.Type, Attr: wire.FromChange(n.Attr), Device: n.Device, Target: []byte(n.Target)}
+	return seen(t.change(ctx, &api.TreeOp{Volume: at.Mount, Change: &api.TreeOp_Make{Make: made}}))
+}
+
+// Link gives an inode another name.
+func (t *Trees) Link(ctx context.Context, inode uint64, at Name) (*Entry, error) {
+	return seen(t.change(ctx, &api.TreeOp{Volume: at.Mount, Change: &api.TreeOp_Link{Link: &api.TreeLink{Inode: inode, At: at.message()}}}))
+}
+
+// Unlink removes the name of a file, or with dir that of an empty directory. It returns what had
+// the name, unless the caller may not see that any more.
+func (t *Trees) Unlink(ctx context.Context, at Name, dir bool) (*Entry, error) {
+	return t.change(ctx, &api.TreeOp{Volume: at.Mount, Change: &api.TreeOp_Unlink{Unlink: &api.TreeUnlink{At: at.message(), Dir: dir}}})
+}
+
+// RenameMode says what a rename does to what has the new name.
+type RenameMode uint8
+
+// The modes of renameat2(2).
+const (
+	RenameReplace RenameMode = iota
+	RenameNoReplace
+	RenameExchange
+)
+
+// Rename moves a name. It returns what Unlink does.
+func (t *Trees) Rename(ctx context.Context, from, to Name, mode RenameMode) (*Entry, error) {
+	rename := &api.TreeRename{From: from.message(), To: to.message(), NoReplace: mode == RenameNoReplace, Exchange: mode == RenameExchange}
+	return t.change(ctx, &api.TreeOp{Volume: from.Mount, Change: &api.TreeOp_Rename{Rename: rename}})
+}
+
+// XattrCondition is what a change wants of the extended attributes that it names.
+type XattrCondition uint8
+
+// The conditions of setxattr(2).
+const (
+	XattrsAny     XattrCondition = iota
+	XattrsMissing                // else ErrExists
+	XattrsPresent                // else ErrNotFound
+)
+
+// SetAttr changes the attributes of an inode.
+func (t *Trees) SetAttr(ctx context.Context, mount, inode uint64, c AttrChange, want XattrCondition) (*Entry, error) {
+	set := &api.TreeSetAttr{Inode: inode, Attr: wire.FromChange(c), XattrsMissing: want == XattrsMissing, XattrsPresent: want == XattrsPresent}
+	return seen(t.change(ctx, &api.TreeOp{Volume: mount, Change: &api.TreeOp_SetAttr{SetAttr: set}}))
+}
+
+// OpenWriter opens the file of an entry for writing, with its bytes. Whatever its name is by then,
+// a commit merges the changes into its newest version, and appends go to its end; after a
+// truncation to nothing they replace it. The caller keeps a File of the inode open meanwhile. ctx
+// is as in Client.OpenWriter.
+func (t *Trees) OpenWriter(ctx context.Context, e *Entry) (*Writer, error) {
+	w := &Writer{c: t.c, path: e.Path, mount: e.MountID, inode: e.Inode().Number, baseLength: e.Size, depends: true}
+	w.size.Store(e.Size)
+	w.entry.Store(e)
+	return w.begin(ctx)
+}

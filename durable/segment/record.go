@@ -1,0 +1,63 @@
+package segment
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+
+	"millrace/block"
+	"millrace/internal/errs"
+)
+
+const (
+	magic      = "MILLSEG"
+	format     = 1
+	fileHeader = 16
+)
+
+func headerOf(id uint64) []byte {
+	return binary.LittleEndian.AppendUint64(append([]byte(magic), format), id)
+}
+
+// checkFormat refuses a segment of a later release. It is asked only about a record that does not
+// parse, so that damage to the header harms no record.
+func checkFormat(f io.ReaderAt) error {
+	header := make([]byte, fileHeader)
+	if _, err := f.ReadAt(header, 0); err != nil {
+		return err
+	}
+	if string(header[:len(magic)]) == magic && header[len(magic)] > format {
+		return errs.E(errs.Unsupported, "", "", fmt.Errorf("it has format %d, this release reads format %d", header[len(magic)], format)).
+			WithHint("use the release that wrote it")
+	}
+	return nil
+}
+
+func checksum(id uint64, header, data []byte) uint32 {
+	sum := block.Checksum(binary.LittleEndian.AppendUint64(make([]byte, 0, 8), id))
+	return block.UpdateChecksum(block.UpdateChecksum(sum, header[4:block.RecordHeader]), data)
+}
+
+// recordHeader returns what precedes data at a position.
+func recordHeader(id uint64, position int64, inode uint64, data []byte) []byte {
+	le, h := binary.LittleEndian, make([]byte, block.RecordHeader)
+	le.PutUint32(h[4:], uint32(len(data)))
+	le.PutUint64(h[8:], uint64(position))
+	le.PutUint64(h[16:], inode)
+	le.PutUint32(h, checksum(id, h, data))
+	return h
+}
+
+// parseRecord returns the data of the record that b begins with.
+func parseRecord(id uint64, position int64, b []byte) ([]byte, error) {
+	le := binary.LittleEndian
+	if len(b) < block.RecordHeader || int64(le.Uint32(b[4:])) > int64(len(b)-block.RecordHeader) {
+		return nil, errors.New("it is cut short")
+	}
+	data := b[block.RecordHeader:][:le.Uint32(b[4:])]
+	if le.Uint32(b) != checksum(id, b, data) || le.Uint64(b[8:]) != uint64(position) {
+		return nil, errors.New("its checksum does not match")
+	}
+	return data, nil
+}

@@ -1,0 +1,118 @@
+package segment
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"slices"
+	"sync"
+	"syscall"
+
+	"millrace/block"
+	"millrace/internal/vfs"
+)
+
+// ErrFull says that a segment has no space for an append.
+var ErrFull = errors.New("the segment is full")
+
+// Writer appends to one segment. It is safe for concurrent use.
+type Writer struct {
+	store *Store
+	id    uint64
+
+	syncing sync.Mutex // taken before mu
+	synced  int64      // guarded by syncing
+
+	mu     sync.Mutex
+	file   vfs.File
+	length int64 // of the file
+	data   int64 // bytes in its records
+	failed error // why it takes nothing more
+}
+
+// ID returns the segment's number.
+func (w *Writer) ID() uint64 { return w.id }
+
+// Append adds p, which is not empty, for the file with that inode. The span begins at offset 0.
+// After an error other appends may succeed.
+func (w *Writer) Append(inode uint64, p []byte) (block.Span, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	n := int64(len(p))
+	if w.failed != nil || w.data+n > block.MaxSegment {
+		return block.Span{}, cmp.Or(w.failed, ErrFull)
+	}
+	end, err := w.write(inode, p)
+	if err != nil {
+		return block.Span{}, diskError("write segment", w.store.name(w.id), err)
+	}
+	span := block.Span{Extent: block.Extent{Length: n}, Segment: w.id, Position: w.length, Stride: min(n, block.MaxRecord)}
+	w.length, w.data = end, w.data+n
+	return span, nil
+}
+
+func (w *Writer) write(inode uint64, p []byte) (end int64, err error) {
+	if free, err := w.store.Free(); err != nil || free < int64(len(p)) {
+		return 0, cmp.Or[error](err, syscall.ENOSPC)
+	}
+	end = w.length
+	for data := range slices.Chunk(p, int(block.MaxRecord)) {
+		if _, err := w.file.WriteAt(recordHeader(w.id, end, inode, data), end); err != nil {
+			return 0, err
+		}
+		if _, err := w.file.WriteAt(data, end+block.RecordHeader); err != nil {
+			return 0, err
+		}
+		end += block.RecordHeader + int64(len(data))
+	}
+	return end, nil
+}
+
+// Err returns why the segment takes nothing more, or nil.
+func (w *Writer) Err() error {
+	_, err := w.state()
+	return err
+}
+
+func (w *Writer) state() (length int64, failed error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.length, w.failed
+}
+
+// Sync makes durable what was appended before the call.
+func (w *Writer) Sync() error {
+	wanted, _ := w.state()
+	w.syncing.Lock()
+	defer w.syncing.Unlock()
+	if w.synced >= wanted {
+		return nil
+	}
+	length, err := w.state()
+	if err != nil {
+		return err
+	}
+	if err = w.file.Sync(); err == nil && w.synced == 0 {
+		err = w.store.fs.SyncDir(w.store.dir)
+	}
+	if err == nil {
+		w.synced = length
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.failed = diskError("sync segment", w.store.name(w.id), err)
+	return w.failed
+}
+
+// Close closes the file, without a sync. Later calls of Sync say whether all was synced before.
+func (w *Writer) Close() {
+	w.syncing.Lock()
+	defer w.syncing.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.file != nil {
+		_ = w.file.Close() // only a sync confirms bytes
+		w.file, w.failed = nil, cmp.Or(w.failed, diskError("write segment", w.store.name(w.id), fs.ErrClosed))
+	}
+}

@@ -1,0 +1,208 @@
+package fuse
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+	"millrace/internal/errs"
+)
+
+const (
+	// treeTimeout is for how long the kernel caches the names and attributes of a tree.
+	treeTimeout = time.Second
+	// spaceTimeout bounds a statfs(2), which also tells a mount that lives from one that is dead.
+	spaceTimeout = 500 * time.Millisecond
+)
+
+// treeFS answers the kernel's requests about native under-stores, and passes all others on.
+//
+// Changes are made with the context of the mount, not of the request, as in writable.
+type treeFS struct {
+	fileSystem // by paths
+
+	fs    *fsys
+	trees *client.Trees
+	nodes *treeNodes
+	sent  sentBack
+	// changed is when a change by this mount was last done.
+	changed atomic.Pointer[time.Time]
+	spaces  sync.Map // the last client.Space, by mount ID
+
+	// writing is the life of the writers, which outlasts that of the mount by a moment.
+	writing     context.Context //nolint:containedctx // as requests.life
+	stopWriting context.CancelFunc
+}
+
+func newTreeFS(paths fileSystem, f *fsys, trees *client.Trees, root *client.Entry) *treeFS {
+	t := &treeFS{fileSystem: paths, fs: f, trees: trees, nodes: newTreeNodes(root)}
+	t.writing, t.stopWriting = context.WithCancel(context.WithoutCancel(f.req.life))
+	t.changed.Store(new(time.Time))
+	return t
+}
+
+// serves reports whether an entry that was found by its path is a directory of a tree. t may be nil.
+func (t *treeFS) serves(e *client.Entry) bool { return t != nil && e.Dir && e.Inode() != nil }
+
+// standRoot answers the lookup of such a directory. Its attributes may be old.
+func (t *treeFS) standRoot(out *gofuse.EntryOut, e *client.Entry) {
+	old := *e
+	old.Asked = time.Time{}
+	t.stand(out, &old, false)
+	out.SetEntryTimeout(treeTimeout)
+}
+
+func (t *treeFS) pathOf(id uint64) string {
+	if n := t.nodes.get(id); n != nil {
+		return n.path()
+	}
+	return t.fs.table.pathOf(id)
+}
+
+// status translates the error of a call about a node.
+func (t *treeFS) status(op string, n *treeNode, err error) gofuse.Status {
+	if err == nil {
+		return gofuse.OK
+	}
+	if errs.KindOf(err) == errs.Stale && op != "read" {
+		t.fs.entries.Drop(n.path()) // the root of a tree is cached by its path, which may be bound anew
+		return again                // it was removed by another host
+	}
+	return t.fs.faults.status(op, n.path(), err)
+}
+
+func (t *treeFS) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name string, out *gofuse.EntryOut) gofuse.Status {
+	dir := t.nodes.get(in.NodeId)
+	if dir == nil {
+		return t.fileSystem.Lookup(cancel, in, name, out)
+	}
+	if len(name) > maxNewName {
+		return gofuse.Status(syscall.ENAMETOOLONG)
+	}
+	ctx := t.fs.req.context(cancel, in.Pid)
+	defer ctx.end()
+	e, dirPath, err := t.trees.Lookup(ctx, dir.child(name))
+	switch toWrite := t.sent.looksUp(in.Pid, name); {
+	case err != nil:
+		return t.status("lookup", dir, err)
+	case dir.mayBeMisnamed(dirPath) && t.sent.addOnce(in.Pid, dir.id):
+		t.sent.add(in.Pid, name, true) // as it may
+		return again
+	case e == nil:
+		return gofuse.ENOENT // which the kernel does not cache
+	default:
+		t.stand(out, e, toWrite)
+		return gofuse.OK
+	}
+}
+
+// stand answers with the node for an entry. The names of links are not cached: an OPEN could not
+// tell which of them led to it.
+func (t *treeFS) stand(out *gofuse.EntryOut, e *client.Entry, toWrite bool) *treeNode {
+	valid := validity(e)
+	named := valid
+	if e.IsLink() || !e.Dir && e.Inode().Links > 1 {
+		named = 0
+	}
+	n := t.nodes.refer(e, named, toWrite)
+	out.NodeId, out.Generation = n.id, 1
+	out.SetEntryTimeout(named)
+	out.SetAttrTimeout(valid)
+	t.fillAttr(&out.Attr, n, e)
+	return n
+}
+
+func validity(e *client.Entry) time.Duration { return max(time.Until(e.Asked.Add(treeTimeout)), 0) }
+
+func (t *treeFS) Forget(id, count uint64) {
+	if n := t.nodes.get(id); n != nil {
+		t.nodes.forget(n, count)
+	} else {
+		t.fileSystem.Forget(id, count)
+	}
+}
+
+// GetAttr asks the leader. For a directory or an open file a recent answer does, since the kernel
+// asks after each change in it. For an open file the last one does while there is no leader.
+func (t *treeFS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrOut) gofuse.Status {
+	n := t.nodes.get(in.NodeId)
+	if n == nil {
+		return t.fileSystem.GetAttr(cancel, in, out)
+	}
+	e := n.known()
+	if e == nil || validity(e) == 0 || !e.Dir && e.Asked.Before(*t.changed.Load()) {
+		ctx := t.fs.req.context(cancel, in.Pid)
+		defer ctx.end()
+		if fresh, err := t.trees.Stat(ctx, n.inode); err == nil {
+			e = fresh
+		} else if e == nil || e.Dir && n.id != rootID {
+			return t.status("getattr", n, err)
+		}
+	}
+	t.fillAttr(&out.Attr, n, e)
+	out.SetTimeout(validity(e))
+	return gofuse.OK
+}
+
+// fillAttr enters what the leader has said of a node, and shows the node.
+func (t *treeFS) fillAttr(a *gofuse.Attr, n *treeNode, e *client.Entry) {
+	v := n.show(e)
+	inode := v.Inode()
+	*a = gofuse.Attr{
+		Ino: inode.Number, Size: uint64(v.Size), Blocks: uint64(v.bytes+statBlock-1) / statBlock, Blksize: ioSize,
+		Mode: inode.Type | t.fs.look.mode(v.Dir, traitsOf(&v.Entry))&permissionBits, Nlink: inode.Links, Rdev: inode.Device, Owner: t.fs.look.owner(v.Attr),
+	}
+	switch {
+	case v.Dir:
+		a.Blksize = 4096
+	case v.IsLink():
+		a.Mode, a.Size = typeLink|0o777, uint64(len(v.Attr.Link))
+	}
+	atime, mtime, ctime := orEpoch(v.atime), orEpoch(v.MTime), orEpoch(v.ctime)
+	a.SetTimes(&atime, &mtime, &ctime)
+}
+
+// orEpoch undoes that entries have the zero time for 1970-01-01.
+func orEpoch(t time.Time) time.Time {
+	if t.IsZero() {
+		return time.Unix(0, 0)
+	}
+	return t
+}
+
+func (t *treeFS) Readlink(cancel <-chan struct{}, in *gofuse.InHeader) ([]byte, gofuse.Status) {
+	n := t.nodes.get(in.NodeId)
+	if n == nil {
+		return t.fileSystem.Readlink(cancel, in)
+	}
+	if e := n.known(); e != nil && e.IsLink() {
+		return []byte(e.Attr.Link), gofuse.OK
+	}
+	return nil, gofuse.EINVAL
+}
+
+// StatFs shows the under-store's use, and what its quota and the workers' disks leave. If the
+// leader is slow, it shows the last answer.
+func (t *treeFS) StatFs(cancel <-chan struct{}, in *gofuse.InHeader, out *gofuse.StatfsOut) gofuse.Status {
+	status, n := t.fileSystem.StatFs(cancel, in, out), t.nodes.get(in.NodeId)
+	if n == nil {
+		return status
+	}
+	ctx, end := context.WithTimeout(t.fs.req.life, spaceTimeout)
+	defer end()
+	if s, err := t.trees.Space(ctx, n.mount); err == nil {
+		t.spaces.Store(n.mount, s)
+	}
+	last, _ := t.spaces.Load(n.mount)
+	s, _ := last.(client.Space)
+	unit := int64(out.Frsize)
+	out.Bfree, out.Bavail = uint64(s.FreeBytes/unit), uint64(s.FreeBytes/unit)
+	out.Blocks = uint64(max((s.UsedBytes+s.FreeBytes+unit-1)/unit, 1))
+	out.Files, out.Ffree = uint64(s.UsedInodes+s.FreeInodes), uint64(s.FreeInodes)
+	return gofuse.OK
+}

@@ -1,0 +1,126 @@
+package fuse
+
+import (
+	"syscall"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"millrace/client"
+)
+
+// Changes of names in a tree. Each is one operation of the leader.
+
+// did enters a change of e, which may be nil, and of its names in some directories.
+func (t *treeFS) did(e *client.Entry, dirs ...*treeNode) {
+	t.changed.Store(new(time.Now()))
+	if e == nil {
+		return
+	}
+	for _, dir := range dirs {
+		dir.touch(e)
+	}
+	if n := t.nodes.of(e.Inode().Number); n != nil {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if n.learn(e); len(dirs) > 1 { // it was renamed
+			n.name = e.Path
+		}
+	}
+}
+
+func (t *treeFS) make(dir *treeNode, name string, owner gofuse.Owner, mode uint32, n client.NewInode) (*client.Entry, error) {
+	n.Type, n.Attr = mode&syscall.S_IFMT, client.AttrChange{Mode: new(mode & permissionBits), UID: &owner.Uid, GID: &owner.Gid}
+	e, err := t.trees.Make(t.fs.req.life, dir.child(name), n)
+	t.did(e, dir)
+	return e, err
+}
+
+func (t *treeFS) made(op string, dir *treeNode, e *client.Entry, err error, out *gofuse.EntryOut) gofuse.Status {
+	if err == nil {
+		t.stand(out, e, false)
+	}
+	return t.status(op, dir, err)
+}
+
+func (t *treeFS) Mknod(cancel <-chan struct{}, in *gofuse.MknodIn, name string, out *gofuse.EntryOut) gofuse.Status {
+	dir := t.nodes.get(in.NodeId)
+	if dir == nil {
+		return t.fileSystem.Mknod(cancel, in, name, out)
+	}
+	e, err := t.make(dir, name, in.Owner, in.Mode, client.NewInode{Device: in.Rdev})
+	return t.made("mknod", dir, e, err, out)
+}
+
+func (t *treeFS) Mkdir(cancel <-chan struct{}, in *gofuse.MkdirIn, name string, out *gofuse.EntryOut) gofuse.Status {
+	dir := t.nodes.get(in.NodeId)
+	if dir == nil {
+		return t.fileSystem.Mkdir(cancel, in, name, out)
+	}
+	e, err := t.make(dir, name, in.Owner, typeDir|in.Mode, client.NewInode{})
+	return t.made("mkdir", dir, e, err, out)
+}
+
+func (t *treeFS) Symlink(cancel <-chan struct{}, in *gofuse.InHeader, target, name string, out *gofuse.EntryOut) gofuse.Status {
+	dir := t.nodes.get(in.NodeId)
+	if dir == nil {
+		return t.fileSystem.Symlink(cancel, in, target, name, out)
+	}
+	e, err := t.make(dir, name, in.Owner, typeLink|0o777, client.NewInode{Target: target})
+	return t.made("symlink", dir, e, err, out)
+}
+
+func (t *treeFS) Link(cancel <-chan struct{}, in *gofuse.LinkIn, name string, out *gofuse.EntryOut) gofuse.Status {
+	dir, old := t.nodes.get(in.NodeId), t.nodes.get(in.Oldnodeid)
+	switch {
+	case dir == nil && old == nil:
+		return t.fileSystem.Link(cancel, in, name, out)
+	case dir == nil || old == nil:
+		return gofuse.EXDEV
+	}
+	e, err := t.trees.Link(t.fs.req.life, old.inode, dir.child(name))
+	t.did(e, dir)
+	return t.made("link", dir, e, err, out)
+}
+
+func (t *treeFS) Unlink(cancel <-chan struct{}, in *gofuse.InHeader, name string) gofuse.Status {
+	if dir := t.nodes.get(in.NodeId); dir != nil {
+		return t.unlink("unlink", dir, name, false)
+	}
+	return t.fileSystem.Unlink(cancel, in, name)
+}
+
+func (t *treeFS) Rmdir(cancel <-chan struct{}, in *gofuse.InHeader, name string) gofuse.Status {
+	if dir := t.nodes.get(in.NodeId); dir != nil {
+		return t.unlink("rmdir", dir, name, true)
+	}
+	return t.fileSystem.Rmdir(cancel, in, name)
+}
+
+func (t *treeFS) unlink(op string, dir *treeNode, name string, isDir bool) gofuse.Status {
+	e, err := t.trees.Unlink(t.fs.req.life, dir.child(name), isDir)
+	t.did(e, dir)
+	return t.status(op, dir, err)
+}
+
+func (t *treeFS) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, oldName, newName string) gofuse.Status {
+	from, to := t.nodes.get(in.NodeId), t.nodes.get(in.Newdir)
+	mode, known := map[uint32]client.RenameMode{
+		0: client.RenameReplace, unix.RENAME_NOREPLACE: client.RenameNoReplace, unix.RENAME_EXCHANGE: client.RenameExchange,
+	}[in.Flags]
+	switch {
+	case from == nil && to == nil:
+		return t.fileSystem.Rename(cancel, in, oldName, newName)
+	case from == nil || to == nil:
+		return gofuse.EXDEV
+	case !known:
+		return gofuse.EINVAL
+	}
+	e, err := t.trees.Rename(t.fs.req.life, from.child(oldName), to.child(newName), mode)
+	if t.did(e, from, to); mode == client.RenameExchange { // with what may be a directory
+		from.expire()
+		to.expire()
+	}
+	return t.status("rename", from, err)
+}

@@ -1,0 +1,274 @@
+package fuse
+
+import (
+	"cmp"
+	"sync"
+	"time"
+
+	"millrace/client"
+)
+
+// treeBit is set in the IDs of the nodes of trees, unless one is the root of the mount.
+const treeBit = 1 << 63
+
+// treeNode is what a node ID in a tree stands for: an inode, and while it is open, one version of
+// it. An open node is pinned to that version, or live: then it follows appends and this mount's
+// writes.
+type treeNode struct {
+	id, mount, inode uint64
+	lookups          uint64 // references that the kernel holds; guarded by the table's lock
+
+	// io is held to open, close or change the file, and shared by the reads of a live node. It is
+	// taken before all other locks.
+	io   sync.RWMutex
+	open *openInode // nil while nobody has it open
+
+	mu      sync.Mutex
+	name    string        // the path at which the kernel has it
+	named   time.Time     // until when the kernel may go by that name
+	latest  *client.Entry // nil for a file that is not open
+	version *client.Entry // nil unless it is open; changed with io held too, as are the next two
+	live    bool
+	unsaved *unsaved  // nil if all is committed
+	wanted  time.Time // until when a writer is on its way to it
+	told    uint64    // the version whose size the kernel was told last
+	paged   uint64    // the version that the kernel's pages are of; 0: of none
+}
+
+// unsaved is how a file looks with what is not committed.
+type unsaved struct {
+	size, written       int64
+	atime, mtime, ctime time.Time // atime may be zero
+	since               time.Time
+}
+
+func (n *treeNode) child(name string) client.Name {
+	return client.Name{Mount: n.mount, Dir: n.inode, Name: name}
+}
+
+func (n *treeNode) path() string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.name
+}
+
+// label stands in for n where code that is shared with paths wants a node for its messages.
+func (n *treeNode) label() *node { return &node{firstPath: n.path()} }
+
+func (n *treeNode) known() *client.Entry {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.latest
+}
+
+// mayBeMisnamed reports whether the kernel may have come to n by a cached name that it has lost. p
+// is its present path; "" if it has none.
+func (n *treeNode) mayBeMisnamed(p string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return p != n.name && time.Now().Before(n.named)
+}
+
+// learn enters an answer of the leader, unless a later one is known, and returns the latest. The
+// lock is held.
+func (n *treeNode) learn(e *client.Entry) *client.Entry {
+	if old := n.latest; old != nil && isNewer(old, e) {
+		return old
+	}
+	if n.version != nil || e.Dir || e.IsLink() {
+		n.latest = e
+	}
+	return e
+}
+
+// isNewer goes by the leader's time of the last change. Since that may be set back, it counts only
+// among recent answers.
+func isNewer(known, e *client.Entry) bool {
+	if known.Attr.CTime.Equal(e.Attr.CTime) || e.Asked.Sub(known.Asked) > treeTimeout {
+		return known.Asked.After(e.Asked)
+	}
+	return known.Attr.CTime.After(e.Attr.CTime)
+}
+
+// touch enters that this mount has changed the name of child in a directory.
+func (n *treeNode) touch(child *client.Entry) {
+	n.amend(func(e *client.Entry) {
+		if at := child.Attr.CTime; at.After(e.Attr.CTime) {
+			e.MTime, e.Attr.CTime = at, at
+		}
+	})
+	if child.Dir { // which counts among its links
+		n.expire()
+	}
+}
+
+// expire has the leader asked for the attributes of a directory.
+func (n *treeNode) expire() { n.amend(func(e *client.Entry) { e.Asked = time.Time{} }) }
+
+func (n *treeNode) amend(change func(*client.Entry)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.latest != nil {
+		e := *n.latest
+		e.Attr = new(*e.Attr)
+		change(&e)
+		n.latest = &e
+	}
+}
+
+// follows reports whether an open node can go on to the version of e. The lock is held.
+func (n *treeNode) follows(e *client.Entry) bool {
+	return n.live && e.Ticket != nil && e.Inode().Continues(n.version.Inode())
+}
+
+// isBehind reports whether n is open at a version that new opens are not to see. The lock is held.
+func (n *treeNode) isBehind(e *client.Entry) bool {
+	return n.version != nil && e.Inode().Version > n.version.Inode().Version && !n.follows(e)
+}
+
+// view is a node as programs see it.
+type view struct {
+	client.Entry
+
+	bytes        int64
+	atime, ctime time.Time
+}
+
+// show enters an answer of the leader, and returns what the kernel is to be told.
+func (n *treeNode) show(e *client.Entry) view {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	e = n.learn(e)
+	content := e
+	if n.isBehind(e) || n.version != nil && n.version.Inode().Version > e.Inode().Version {
+		content = n.version
+	}
+	v := view{Entry: *e, bytes: content.Inode().Bytes, atime: e.Attr.ATime, ctime: e.Attr.CTime}
+	v.Size, v.MTime, n.told = content.Size, content.MTime, content.Inode().Version
+	if u := n.unsaved; u != nil {
+		v.Size, v.bytes, v.MTime, v.atime = u.size, min(u.size, v.bytes+u.written), u.mtime, cmp.Or(u.atime, v.atime)
+		if u.ctime.After(v.ctime) {
+			v.ctime = u.ctime
+		}
+	}
+	return v
+}
+
+// treeNodes are the nodes that the kernel has of trees. It is safe for concurrent use.
+type treeNodes struct {
+	root *treeNode // nil unless the root of the mount is in a tree
+
+	mu      sync.RWMutex
+	last    uint64
+	byID    map[uint64]*treeNode
+	current map[uint64]*treeNode // what lookups find, by inode
+	writing map[*treeNode]struct{}
+}
+
+func newTreeNodes(root *client.Entry) *treeNodes {
+	t := &treeNodes{last: treeBit, byID: map[uint64]*treeNode{}, current: map[uint64]*treeNode{}, writing: map[*treeNode]struct{}{}}
+	if inode := root.Inode(); inode != nil {
+		t.root = &treeNode{id: rootID, mount: root.MountID, inode: inode.Number, name: root.Path, latest: root}
+	}
+	return t
+}
+
+// get returns nil for a node that is in no tree.
+func (t *treeNodes) get(id uint64) *treeNode {
+	switch {
+	case id == rootID:
+		return t.root
+	case id&treeBit == 0:
+		return nil
+	}
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.byID[id]
+}
+
+// of returns the node that lookups find of an inode; nil if the kernel has none.
+func (t *treeNodes) of(inode uint64) *treeNode {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.current[inode]
+}
+
+func (t *treeNodes) len() int {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return len(t.byID)
+}
+
+// refer counts a reference of the kernel to the node for an entry, whose name it caches for a time.
+// toWrite wants one that can be opened for writing.
+func (t *treeNodes) refer(e *client.Entry, named time.Duration, toWrite bool) *treeNode {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n := t.current[e.Inode().Number]
+	if n != nil {
+		n.mu.Lock()
+		if n.unsaved == nil && n.isBehind(e) || toWrite && n.version != nil && !n.live {
+			n.mu.Unlock()
+			n = nil
+		}
+	}
+	if n == nil {
+		t.last++
+		n = &treeNode{id: t.last, mount: e.MountID, inode: e.Inode().Number}
+		t.byID[n.id], t.current[n.inode] = n, n
+		n.mu.Lock()
+	}
+	defer n.mu.Unlock()
+	n.lookups++
+	if n.name, n.named = e.Path, (time.Time{}); named > 0 {
+		n.named = time.Now().Add(named + attrGrace)
+	}
+	if toWrite {
+		n.wanted = time.Now().Add(callerTimeout)
+	}
+	return n
+}
+
+// retire has lookups find another node.
+func (t *treeNodes) retire(n *treeNode) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.current[n.inode] == n {
+		delete(t.current, n.inode)
+	}
+}
+
+func (t *treeNodes) forget(n *treeNode, count uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if n.lookups -= min(count, n.lookups); n.lookups == 0 {
+		if delete(t.byID, n.id); t.current[n.inode] == n {
+			delete(t.current, n.inode)
+		}
+	}
+}
+
+// setWriting enters whether a node has a writer.
+func (t *treeNodes) setWriting(n *treeNode, writing bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if writing {
+		t.writing[n] = struct{}{}
+	} else {
+		delete(t.writing, n)
+	}
+}
+
+// unsavedBefore returns the nodes with changes from before a time that are not committed.
+func (t *treeNodes) unsavedBefore(limit time.Time) (all []*treeNode) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for n := range t.writing {
+		n.mu.Lock()
+		if n.unsaved != nil && !n.unsaved.since.After(limit) {
+			all = append(all, n)
+		}
+		n.mu.Unlock()
+	}
+	return all
+}

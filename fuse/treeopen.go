@@ -1,0 +1,355 @@
+package fuse
+
+import (
+	"context"
+	"io"
+	"syscall"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+	"millrace/internal/errs"
+)
+
+// A file that is shorter than tailingSize and was changed within tailingAge may be a log that is
+// still written, so its readers follow appends.
+const (
+	tailingSize = 64 << 20
+	tailingAge  = time.Minute
+)
+
+// openInode is a node of a tree while it is open. The node's io guards it.
+type openInode struct {
+	opening // its count; of a pinned node, also its backing file
+
+	file  File       // of a live node, at its version
+	draft *treeDraft // nil unless somebody has it open for writing
+}
+
+// Open asks the leader, so that it sees all that was closed before on any host.
+func (t *treeFS) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
+	n := t.nodes.get(in.NodeId)
+	if n == nil {
+		return t.fileSystem.Open(cancel, in, out)
+	}
+	ctx := t.fs.req.context(cancel, in.Pid)
+	defer ctx.end()
+	o, why, status := t.open(ctx, n, &in.Caller, in.Flags)
+	if status == gofuse.OK {
+		t.handOver(o, why, out)
+	}
+	return status
+}
+
+func writes(flags uint32) bool {
+	return flags&syscall.O_ACCMODE != syscall.O_RDONLY || flags&syscall.O_TRUNC != 0
+}
+
+// open opens a node at its newest version. If the node cannot show that, or has lost its name, the
+// thread is sent back to look the path up again. One that comes back takes what it finds.
+func (t *treeFS) open(ctx context.Context, n *treeNode, by *gofuse.Caller, flags uint32) (*openFile, reason, gofuse.Status) {
+	back := t.sent.arrived(by.Pid, n.path())
+	e, err := t.trees.Stat(ctx, n.inode)
+	if err == nil && !back && (n.mayBeMisnamed(e.Path) || e.Inode().Links == 0 && n.mayBeMisnamed("")) {
+		err = errs.Stale
+	}
+	var o *openFile
+	var why reason
+	if err == nil {
+		o, why, err = t.enter(ctx, n, e, by, flags, back)
+	}
+	if errs.KindOf(err) == errs.Stale {
+		t.sent.add(by.Pid, n.path(), writes(flags))
+	}
+	return o, why, t.status("open", n, err)
+}
+
+func (t *treeFS) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {
+	dir := t.nodes.get(in.NodeId)
+	if dir == nil {
+		return t.fileSystem.Create(cancel, in, name, out)
+	}
+	back, flags := t.sent.arrived(in.Pid, name), in.Flags&^syscall.O_TRUNC
+	e, err := t.make(dir, name, in.Owner, typeFile|in.Mode, client.NewInode{})
+	if errs.KindOf(err) == errs.Exists && in.Flags&syscall.O_EXCL == 0 { // another host was faster
+		if !back {
+			t.sent.add(in.Pid, name, writes(in.Flags))
+			return again // so that the kernel checks its mode
+		}
+		e, err = t.openable(dir, name, in.Owner)
+		flags = in.Flags
+	}
+	if err != nil {
+		return t.status("create", dir, err)
+	}
+	n := t.stand(&out.EntryOut, e, writes(flags))
+	o, why, err := t.enter(t.fs.req.life, n, e, &in.Caller, flags, true)
+	if err != nil {
+		t.nodes.forget(n, 1)
+		return t.status("create", dir, err)
+	}
+	t.fillAttr(&out.Attr, n, e)
+	t.handOver(o, why, &out.OpenOut)
+	return gofuse.OK
+}
+
+// openable returns the file at a name if a user may read and write it, whatever other groups the
+// user has.
+func (t *treeFS) openable(dir *treeNode, name string, user gofuse.Owner) (*client.Entry, error) {
+	e, _, err := t.trees.Lookup(t.fs.req.life, dir.child(name))
+	if err != nil || e == nil || e.Inode().Type != typeFile {
+		return nil, errs.E(errs.Busy, "", "", err).WithHint("others keep making and removing it")
+	}
+	mode, owner := t.fs.look.mode(false, traitsOf(e)), t.fs.look.owner(e.Attr)
+	if user.Uid == owner.Uid {
+		mode >>= 6
+	} else if user.Gid == owner.Gid {
+		mode >>= 3
+	}
+	if user.Uid != 0 && mode&0o6 != 0o6 {
+		return nil, errs.Permission
+	}
+	return e, nil
+}
+
+// enter counts an open of a node, whose newest version e has. It is errs.Stale if lookups have to
+// find another node for that, unless the caller insists.
+func (t *treeFS) enter(ctx context.Context, n *treeNode, e *client.Entry, by *gofuse.Caller, flags uint32, insist bool) (*openFile, reason, error) {
+	o := &openFile{node: n.label(), tree: n, writes: writes(flags)}
+	if o.writes && !e.Writable {
+		return nil, "", errs.ReadOnly
+	}
+	n.io.Lock()
+	defer n.io.Unlock()
+	if n.open == nil {
+		o.dropPages = n.begin(e, o.writes)
+	} else if fit := t.catchUp(n, e) && (n.live || !o.writes); !fit && !insist {
+		t.nodes.retire(n)
+		return nil, "", errs.Stale
+	}
+	o.opening, o.size = &n.open.opening, n.version.Size
+	n.open.count++
+	why := following
+	var err error
+	switch {
+	case n.live:
+		err = t.enterLive(o, by, flags)
+	case o.writes: // it is opened by a descriptor in /proc
+		err = errs.E(errs.Busy, "", "", nil).WithHint("open it by its name to write it")
+	default:
+		why, err = t.enterPinned(ctx, o)
+	}
+	if err != nil {
+		t.leaveLocked(o)
+		t.fs.closeFile(o)
+		return nil, "", err
+	}
+	if n.hasOldSize() {
+		t.dropAttr(n)
+	}
+	return o, why, nil
+}
+
+// begin opens a node that nobody has open, and reports whether the kernel's pages may be of another
+// version. io is held.
+func (n *treeNode) begin(e *client.Entry, toWrite bool) (otherPages bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.open, n.version, n.latest = &openInode{}, e, e
+	n.live = toWrite || time.Now().Before(n.wanted) || e.Size < tailingSize && time.Since(e.MTime) < tailingAge
+	otherPages = n.paged != e.Inode().Version
+	if n.paged = e.Inode().Version; toWrite {
+		n.wanted = time.Time{}
+	}
+	return otherPages
+}
+
+func (n *treeNode) hasOldSize() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.told != n.version.Inode().Version
+}
+
+// dropAttr has the kernel ask for a node's attributes, and by them find its pages outdated.
+func (t *treeFS) dropAttr(n *treeNode) {
+	if k := t.fs.pass.kernel; k != nil {
+		_ = k.InodeNotify(n.id, -1, 0) // fails if the kernel does not have the node yet
+	}
+}
+
+// catchUp brings an open node to the version of e, and reports whether it could. io is held.
+func (t *treeFS) catchUp(n *treeNode, e *client.Entry) bool {
+	d := n.open.draft
+	switch {
+	case d != nil && d.Err() != nil:
+		return false
+	case e.Inode().Version <= n.version.Inode().Version, d != nil && e.Inode().Version <= d.Entry().Inode().Version:
+		return true
+	case n.unsaved != nil:
+		return !d.rewrites && e.Inode().Continues(n.version.Inode()) && t.commit(n) == gofuse.OK
+	}
+	n.mu.Lock()
+	follows := n.follows(e)
+	n.mu.Unlock()
+	return follows && t.advance(n, e) == nil
+}
+
+// advance moves a live node, which has nothing unsaved, to a version. io is held.
+func (t *treeFS) advance(n *treeNode, e *client.Entry) error {
+	file, err := t.fs.client.OpenEntry(t.writing, e)
+	if err != nil {
+		return err
+	}
+	if d := n.open.draft; d != nil && d.Entry() != e {
+		w, err := t.trees.OpenWriter(t.writing, e)
+		if err != nil {
+			_ = file.Close() // it was not read
+			return err
+		}
+		d.Abort()
+		d.Writer = w
+	}
+	if n.open.file != nil {
+		_ = n.open.file.Close() // it was only read
+	}
+	n.open.file = file
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.version, n.unsaved = e, nil
+	n.learn(e)
+	return nil
+}
+
+// followAppends has a live node show the appends of others that the kernel was told of. io is held.
+func (t *treeFS) followAppends(n *treeNode) {
+	if e := n.appended(); e != nil {
+		t.catchUp(n, e)
+	}
+}
+
+// appended returns the version that the node is to go on to; nil if there is none.
+func (n *treeNode) appended() *client.Entry {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.unsaved == nil && n.latest.Inode().Version > n.version.Inode().Version && n.follows(n.latest) {
+		return n.latest
+	}
+	return nil
+}
+
+func (t *treeFS) enterPinned(ctx context.Context, o *openFile) (why reason, err error) {
+	n, pass := o.tree, t.fs.pass
+	if o.file, err = t.fs.client.OpenEntry(ctx, n.version); err != nil {
+		return "", err
+	}
+	switch off := pass.off.Load(); {
+	case n.open.backing != 0:
+		return passedOn, nil
+	case off != nil:
+		return *off, nil
+	case n.open.count > 1:
+		return openBefore, nil
+	}
+	d, why := pass.descriptor(ctx, o.node, n.version, o.file, true)
+	if d == nil {
+		o.local.later(t.fs.table, time.Now())
+	} else if n.open.backing = pass.register(d, &why); n.open.backing != 0 {
+		n.open.held = d
+	} else {
+		_ = d.Close() // nothing was written
+	}
+	return why, nil
+}
+
+func (t *treeFS) handOver(o *openFile, why reason, out *gofuse.OpenOut) {
+	if !o.writes {
+		t.fs.handOver(o, why, out)
+		return
+	}
+	o.flushes = true
+	out.Fh, out.OpenFlags = t.fs.files.add(o), gofuse.FOPEN_DIRECT_IO // so that each write arrives whole, and says who made it
+}
+
+// leave takes an open back. The last writer's commits what is left.
+func (t *treeFS) leave(o *openFile) {
+	o.tree.io.Lock()
+	defer o.tree.io.Unlock()
+	t.leaveLocked(o)
+}
+
+func (t *treeFS) leaveLocked(o *openFile) {
+	n := o.tree
+	open := n.open
+	if open.count--; o.writes && open.draft != nil {
+		t.leaveDraft(n)
+	}
+	if open.count > 0 {
+		return
+	}
+	if open.backing != 0 {
+		_ = t.fs.pass.kernel.UnregisterBackingFd(open.backing) // fails if the mount is gone
+		_ = open.held.Close()                                  // nothing was written
+	}
+	if open.file != nil {
+		_ = open.file.Close() // it was only read
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.paged != n.version.Inode().Version {
+		n.paged = 0
+	}
+	n.open, n.version, n.latest, n.live = nil, nil, nil, false
+}
+
+// fileOf returns the open file of a handle in a tree; nil for others.
+func (t *treeFS) fileOf(in *gofuse.InHeader, fh uint64) *openFile {
+	if in.NodeId&treeBit == 0 {
+		return nil
+	}
+	o, _ := t.fs.files.get(fh)
+	return o
+}
+
+func (t *treeFS) Release(cancel <-chan struct{}, in *gofuse.ReleaseIn) {
+	o := t.fileOf(&in.InHeader, in.Fh)
+	if o == nil {
+		t.fileSystem.Release(cancel, in)
+		return
+	}
+	t.fs.files.remove(in.Fh)
+	t.fs.locks.leave(o) // need not wait for the commit: the next holder finds the draft
+	t.fs.release(o)
+}
+
+func (t *treeFS) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
+	o := t.fileOf(&in.InHeader, in.Fh)
+	switch {
+	case o == nil:
+		return t.fileSystem.Read(cancel, in, buf)
+	case o.file != nil:
+		return t.fs.read(cancel, in, buf, o)
+	}
+	n := o.tree
+	if n.appended() != nil {
+		n.io.Lock()
+		t.followAppends(n)
+		n.io.Unlock()
+	}
+	ctx := t.fs.req.context(cancel, in.Pid)
+	defer ctx.end()
+	n.io.RLock()
+	defer n.io.RUnlock()
+	var got int
+	var err error
+	if buf, d := buf[:min(int(in.Size), len(buf))], n.open.draft; d != nil && d.wrote { // its versions are not worth caching
+		got, err = d.ReadAt(buf, int64(in.Offset))
+	} else {
+		got, err = n.open.file.ReadAtContext(ctx, buf, int64(in.Offset))
+	}
+	if err != nil && err != io.EOF { //nolint:errorlint // a wrapped one is a lost connection, not the file's end
+		return nil, t.status("read", n, err)
+	}
+	t.fs.metrics.readBytes.Add(float64(got))
+	return t.fs.replies.of(buf[:got]), gofuse.OK
+}

@@ -1,0 +1,96 @@
+package ufs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"millrace/block"
+	"millrace/internal/errs"
+	"millrace/internal/size"
+)
+
+// The URI of every native under-store, and its key in a Registry. The cluster itself keeps the
+// files of one: their names on the masters, and their bytes on the workers.
+const (
+	NativeURI    = "native:"
+	NativeScheme = "native"
+)
+
+// The options that only a native under-store has.
+const (
+	OptionQuotaBytes  = "quota_bytes"
+	OptionQuotaInodes = "quota_inodes"
+)
+
+// Quota bounds what a native under-store holds. 0 is no bound.
+type Quota struct{ Bytes, Inodes int64 }
+
+// ParseQuota reads the options of a native under-store.
+func ParseQuota(options map[string]string) (q Quota, _ error) {
+	if text, ok := options[OptionQuotaBytes]; ok {
+		n, err := size.ParseBytes(text)
+		if q.Bytes = int64(n); err != nil || n <= 0 {
+			return q, fmt.Errorf("option %s=%s: want a size such as 500GiB", OptionQuotaBytes, text)
+		}
+	}
+	if text, ok := options[OptionQuotaInodes]; ok {
+		n, err := strconv.ParseInt(text, 10, 64)
+		if q.Inodes = n; err != nil || n <= 0 {
+			return q, fmt.Errorf("option %s=%s: want a number of files and directories", OptionQuotaInodes, text)
+		}
+	}
+	return q, nil
+}
+
+// NativeOptions returns the options of a native under-store with their default: it is writable.
+func NativeOptions(given map[string]string) map[string]string {
+	all := map[string]string{OptionWrite: WriteThrough}
+	maps.Copy(all, given)
+	return all
+}
+
+// OpenNative checks a native under-store, and opens it as it is before it is bound: empty.
+// Once it is bound, masters and workers have stores of their own for it.
+func OpenNative(_ context.Context, cfg Config) (Store, error) {
+	known := []string{OptionBlockSize, OptionPlacement, OptionQuotaBytes, OptionQuotaInodes, OptionReadAhead, OptionVerify, OptionWrite}
+	_, err := ParseQuota(cfg.Options)
+	for _, key := range slices.Sorted(maps.Keys(cfg.Options)) {
+		if !slices.Contains(known, key) {
+			err = fmt.Errorf("option %q does not apply to it, known are %s", key, strings.Join(known, ", "))
+		}
+	}
+	if cfg.URI != NativeURI {
+		err = errors.New(`nothing follows "native:"`)
+	}
+	if err != nil {
+		return nil, errs.E(errs.Invalid, "open under-store", cfg.URI, err)
+	}
+	return unbound{}, nil
+}
+
+// unbound is a native under-store that has no tree yet.
+type unbound struct{}
+
+func (unbound) Stat(_ context.Context, path string) (Info, error) {
+	if path != "" {
+		return Info{}, errs.NotFound
+	}
+	return Info{Type: Dir}, nil
+}
+
+func (unbound) List(context.Context, string, ListOptions) iter.Seq2[Info, error] {
+	return func(func(Info, error) bool) {}
+}
+
+func (unbound) Read(context.Context, Object, block.Extent) (io.ReadCloser, error) {
+	return nil, errs.NotFound
+}
+
+func (unbound) Close() error { return nil }
