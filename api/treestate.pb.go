@@ -757,7 +757,7 @@ type TreeCommit struct {
 	Cut           *int64                 `protobuf:"varint,3,opt,name=cut,proto3,oneof" json:"cut,omitempty"`                                 // the old bytes from here on are dropped first; 0 replaces the content
 	Extents       []*TreeExtent          `protobuf:"bytes,4,rep,name=extents,proto3" json:"extents,omitempty"`                                // in order, without overlap
 	Size          int64                  `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`                                     // the file has at least this size afterwards
-	AppendFrom    *int64                 `protobuf:"varint,6,opt,name=append_from,json=appendFrom,proto3,oneof" json:"append_from,omitempty"` // this offset of the extents and of size stands for the file's end
+	AppendFrom    *int64                 `protobuf:"varint,6,opt,name=append_from,json=appendFrom,proto3,oneof" json:"append_from,omitempty"` // this offset stands for the file's end, in size and in the extents from it on
 	Conditional   bool                   `protobuf:"varint,7,opt,name=conditional,proto3" json:"conditional,omitempty"`                       // the file must have base_tag; if that is empty, it must be missing
 	BaseTag       []byte                 `protobuf:"bytes,8,opt,name=base_tag,json=baseTag,proto3" json:"base_tag,omitempty"`                 // the version that the writer began with
 	Attr          *AttrChange            `protobuf:"bytes,9,opt,name=attr,proto3" json:"attr,omitempty"`

@@ -44,7 +44,7 @@ type Writer struct {
 	depends    bool       // the next commit may replace no other version than the entry's
 	changed    bool       // since the last commit
 	appended   bool       // by Append, since the last commit
-	edited     bool       // in any other way
+	edited     bool       // in a way that binds those to their offsets
 	nameless   bool
 	number     uint64     // of the last change that was sent
 	jumps      int        // to other offsets, since the last commit
@@ -97,7 +97,7 @@ func (w *Writer) Append(p []byte) (int, error) {
 func (w *Writer) WriteAt(p []byte, off int64) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.edited = true
+	w.edited = w.edited || w.inode == 0 || off > w.baseLength-int64(len(p)) // a tree takes changes of the base beside appends
 	return w.writeAt(p, off)
 }
 

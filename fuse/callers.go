@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"maps"
 	"path"
 	"sync"
 	"time"
@@ -55,11 +56,11 @@ type sentBack struct {
 	all map[errand]sending
 }
 
-// errand is a thread, and either the last name of its path or the node of a directory on it.
+// errand is a thread, and either the last name of its path or a node on it.
 type errand struct {
 	pid  uint32
 	name string
-	dir  uint64
+	node uint64
 }
 
 type sending struct {
@@ -72,17 +73,20 @@ type sending struct {
 const openAfterLookup = 250 * time.Millisecond
 
 // put enters a thread. The lock is held.
-func (s *sentBack) put(e errand, toWrite bool) {
-	if s.all == nil || len(s.all) >= maxCallers {
-		s.all = make(map[errand]sending) // they have come back long ago, or never will
+func (s *sentBack) put(e errand, x sending) {
+	if now := time.Now(); len(s.all) >= maxCallers {
+		maps.DeleteFunc(s.all, func(_ errand, x sending) bool { return !now.Before(x.until) })
 	}
-	s.all[e] = sending{time.Now().Add(callerTimeout), toWrite}
+	if s.all == nil || len(s.all) >= maxCallers {
+		s.all = make(map[errand]sending)
+	}
+	s.all[e] = x
 }
 
 func (s *sentBack) add(pid uint32, p string, toWrite bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.put(errand{pid: pid, name: path.Base(p)}, toWrite)
+	s.put(errand{pid: pid, name: path.Base(p)}, sending{time.Now().Add(callerTimeout), toWrite})
 }
 
 // addOnce reports whether a thread is to be sent back from a directory. One that comes to it again
@@ -90,39 +94,47 @@ func (s *sentBack) add(pid uint32, p string, toWrite bool) {
 func (s *sentBack) addOnce(pid uint32, dir uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := errand{pid: pid, dir: dir}
+	e := errand{pid: pid, node: dir}
 	if time.Now().Before(s.all[e].until) {
 		return false
 	}
-	s.put(e, false)
+	s.put(e, sending{until: time.Now().Add(callerTimeout)})
 	return true
 }
 
-// looksUp notes a lookup that was just answered, and reports whether it is that of a thread which was
-// sent back from an open for writing.
-func (s *sentBack) looksUp(pid uint32, name string) (toWrite bool) {
+// wants reports whether a thread was sent back for a name, and whether it came to write.
+func (s *sentBack) wants(pid uint32, name string) (sent, toWrite bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e, now := errand{pid: pid, name: name}, time.Now()
-	x := s.all[e]
-	if !now.Before(x.until) {
-		return false
-	}
-	if soon := now.Add(openAfterLookup); soon.Before(x.until) {
-		s.all[e] = sending{soon, x.toWrite}
-	}
-	return x.toWrite
+	x := s.all[errand{pid: pid, name: name}]
+	sent = time.Now().Before(x.until)
+	return sent, sent && x.toWrite
 }
 
-// arrived reports whether a thread was sent back, and forgets that. Threads that this process
-// cannot see are all 0, and another of them may come back too.
-func (s *sentBack) arrived(pid uint32, p string) bool {
+// found notes the node that a thread which was sent back has looked up.
+func (s *sentBack) found(pid uint32, name string, node uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := errand{pid: pid, name: path.Base(p)}
-	sent := time.Now().Before(s.all[e].until)
+	soon := time.Now().Add(openAfterLookup)
+	if pid != 0 { // threads that this process cannot see are all 0, and another may come back too
+		// The kernel looks the name up once more if its node has changed.
+		if e := (errand{pid: pid, name: name}); soon.Before(s.all[e].until) {
+			s.put(e, sending{soon, s.all[e].toWrite})
+		}
+	}
+	s.put(errand{pid: pid, node: node}, sending{until: soon})
+}
+
+// arrived reports whether a thread that opens a node, or with 0 makes a name, was sent back. Only
+// one that is known may come back without a lookup, as by a descriptor in /proc.
+func (s *sentBack) arrived(pid uint32, p string, node uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	byName, byNode, now := errand{pid: pid, name: path.Base(p)}, errand{pid: pid, node: node}, time.Now()
+	sent := now.Before(s.all[byNode].until) || (pid != 0 || node == 0) && now.Before(s.all[byName].until)
 	if pid != 0 {
-		delete(s.all, e)
+		delete(s.all, byName)
+		delete(s.all, byNode)
 	}
 	return sent
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	lru "github.com/hashicorp/golang-lru/v2"
 
 	"millrace/client"
 	"millrace/internal/errs"
@@ -18,6 +19,7 @@ const (
 	treeTimeout = time.Second
 	// spaceTimeout bounds a statfs(2), which also tells a mount that lives from one that is dead.
 	spaceTimeout = 500 * time.Millisecond
+	maxCommitted = 8192
 )
 
 // treeFS answers the kernel's requests about native under-stores, and passes all others on.
@@ -30,6 +32,9 @@ type treeFS struct {
 	trees *client.Trees
 	nodes *treeNodes
 	sent  sentBack
+	moves moves
+	// committed has the last commits by their inodes, for the opens that they have overtaken.
+	committed *lru.Cache[uint64, *client.Entry]
 	// changed is when a change by this mount was last done.
 	changed atomic.Pointer[time.Time]
 	spaces  sync.Map // the last client.Space, by mount ID
@@ -43,6 +48,7 @@ func newTreeFS(paths fileSystem, f *fsys, trees *client.Trees, root *client.Entr
 	t := &treeFS{fileSystem: paths, fs: f, trees: trees, nodes: newTreeNodes(root)}
 	t.writing, t.stopWriting = context.WithCancel(context.WithoutCancel(f.req.life))
 	t.changed.Store(new(time.Time))
+	t.committed, _ = lru.New[uint64, *client.Entry](maxCommitted) // fails for a size below one only
 	return t
 }
 
@@ -53,8 +59,11 @@ func (t *treeFS) serves(e *client.Entry) bool { return t != nil && e.Dir && e.In
 func (t *treeFS) standRoot(out *gofuse.EntryOut, e *client.Entry) {
 	old := *e
 	old.Asked = time.Time{}
-	t.stand(out, &old, false)
+	n := t.stand(out, &old, false)
 	out.SetEntryTimeout(treeTimeout)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.rename(e.Path, treeTimeout)
 }
 
 func (t *treeFS) pathOf(id uint64) string {
@@ -86,17 +95,19 @@ func (t *treeFS) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name string
 	}
 	ctx := t.fs.req.context(cancel, in.Pid)
 	defer ctx.end()
+	sent, toWrite := t.sent.wants(in.Pid, name)
 	e, dirPath, err := t.trees.Lookup(ctx, dir.child(name))
-	switch toWrite := t.sent.looksUp(in.Pid, name); {
+	switch {
 	case err != nil:
 		return t.status("lookup", dir, err)
-	case dir.mayBeMisnamed(dirPath) && t.sent.addOnce(in.Pid, dir.id):
-		t.sent.add(in.Pid, name, true) // as it may
+	case t.mayBeMisnamed(dir, dirPath) && (e != nil || t.mayExist(ctx, dir, name)) && t.sendBack(in.Pid, dir, name):
 		return again
 	case e == nil:
 		return gofuse.ENOENT // which the kernel does not cache
 	default:
-		t.stand(out, e, toWrite)
+		if n := t.stand(out, e, toWrite); sent {
+			t.sent.found(in.Pid, name, n.id)
+		}
 		return gofuse.OK
 	}
 }
@@ -138,9 +149,14 @@ func (t *treeFS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofu
 	if e == nil || validity(e) == 0 || !e.Dir && e.Asked.Before(*t.changed.Load()) {
 		ctx := t.fs.req.context(cancel, in.Pid)
 		defer ctx.end()
-		if fresh, err := t.trees.Stat(ctx, n.inode); err == nil {
+		switch fresh, err := t.trees.Stat(ctx, n.inode); {
+		case err == nil:
 			e = fresh
-		} else if e == nil || e.Dir && n.id != rootID {
+		case e != nil && errs.KindOf(err) == errs.Stale && !t.mayBeMisnamed(n, ""): // an open pipe or directory
+			t.fillAttr(&out.Attr, n, e)
+			out.Nlink = 0
+			return gofuse.OK
+		case e == nil || e.Inode().Type != typeFile && n.id != rootID:
 			return t.status("getattr", n, err)
 		}
 	}

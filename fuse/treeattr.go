@@ -76,11 +76,28 @@ func (t *treeFS) resize(n *treeNode, in *gofuse.SetAttrIn) (status gofuse.Status
 	}
 	n.io.Lock()
 	defer n.io.Unlock()
-	t.followAppends(n)
+	if !byName {
+		if status := t.refresh(n); status != gofuse.OK {
+			return status
+		}
+	}
 	if err := t.truncate(n, int64(in.Size), in.LockOwner); err != nil || !byName {
 		return t.failed("truncate", n, err)
 	}
 	return t.commit(n)
+}
+
+// refresh brings a node that has a draft to the newest version, whose size may be another. io is held.
+func (t *treeFS) refresh(n *treeNode) gofuse.Status {
+	e, err := t.trees.Stat(t.fs.req.life, n.inode)
+	switch {
+	case err != nil || e.Inode().Version <= n.open.draft.Entry().Inode().Version:
+		return t.failed("truncate", n, err)
+	case n.unsaved != nil || n.open.draft.Err() != nil:
+		return t.commit(n)
+	}
+	t.dropPages(n)
+	return t.failed("truncate", n, t.advance(n, e))
 }
 
 func (t *treeFS) SetXAttr(cancel <-chan struct{}, in *gofuse.SetXAttrIn, name string, value []byte) gofuse.Status {

@@ -11,13 +11,13 @@ func (t *treeFS) OpenDir(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.
 	if n == nil {
 		return t.fileSystem.OpenDir(cancel, in, out)
 	}
-	if n.id != rootID && !t.sent.arrived(in.Pid, n.path()) { // as in open: another host may have given its name away
+	if n.id != rootID && !t.sent.arrived(in.Pid, n.path(), n.id) { // as in open: another host may have given its name away
 		ctx := t.fs.req.context(cancel, in.Pid)
 		defer ctx.end()
 		e, err := t.trees.Stat(ctx, n.inode)
 		if err != nil {
 			return t.status("opendir", n, err)
-		} else if n.mayBeMisnamed(e.Path) || e.Inode().Links == 0 && n.mayBeMisnamed("") {
+		} else if t.mayBeMisnamed(n, e.Path) || e.Inode().Links == 0 && t.mayBeMisnamed(n, "") {
 			t.sent.add(in.Pid, n.path(), false)
 			return again
 		}

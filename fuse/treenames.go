@@ -24,14 +24,21 @@ func (t *treeFS) did(e *client.Entry, dirs ...*treeNode) {
 	if n := t.nodes.of(e.Inode().Number); n != nil {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		if n.learn(e); len(dirs) > 1 { // it was renamed
-			n.name = e.Path
+		if n.learn(e); len(dirs) < 2 { // else it was renamed
+			return
 		}
+		if e.Dir {
+			t.moves.add(t.moves.follow(n.name, n.nameSince), e.Path)
+		}
+		n.name, n.nameSince = e.Path, time.Now()
 	}
 }
 
-func (t *treeFS) make(dir *treeNode, name string, owner gofuse.Owner, mode uint32, n client.NewInode) (*client.Entry, error) {
-	n.Type, n.Attr = mode&syscall.S_IFMT, client.AttrChange{Mode: new(mode & permissionBits), UID: &owner.Uid, GID: &owner.Gid}
+func (t *treeFS) make(dir *treeNode, name string, by *gofuse.Caller, mode uint32, n client.NewInode) (*client.Entry, error) {
+	if err := t.checkDir(by.Pid, dir, name); err != nil {
+		return nil, err
+	}
+	n.Type, n.Attr = mode&syscall.S_IFMT, client.AttrChange{Mode: new(mode & permissionBits), UID: &by.Uid, GID: &by.Gid}
 	e, err := t.trees.Make(t.fs.req.life, dir.child(name), n)
 	t.did(e, dir)
 	return e, err
@@ -49,7 +56,7 @@ func (t *treeFS) Mknod(cancel <-chan struct{}, in *gofuse.MknodIn, name string, 
 	if dir == nil {
 		return t.fileSystem.Mknod(cancel, in, name, out)
 	}
-	e, err := t.make(dir, name, in.Owner, in.Mode, client.NewInode{Device: in.Rdev})
+	e, err := t.make(dir, name, &in.Caller, in.Mode, client.NewInode{Device: in.Rdev})
 	return t.made("mknod", dir, e, err, out)
 }
 
@@ -58,7 +65,7 @@ func (t *treeFS) Mkdir(cancel <-chan struct{}, in *gofuse.MkdirIn, name string, 
 	if dir == nil {
 		return t.fileSystem.Mkdir(cancel, in, name, out)
 	}
-	e, err := t.make(dir, name, in.Owner, typeDir|in.Mode, client.NewInode{})
+	e, err := t.make(dir, name, &in.Caller, typeDir|in.Mode, client.NewInode{})
 	return t.made("mkdir", dir, e, err, out)
 }
 
@@ -67,7 +74,7 @@ func (t *treeFS) Symlink(cancel <-chan struct{}, in *gofuse.InHeader, target, na
 	if dir == nil {
 		return t.fileSystem.Symlink(cancel, in, target, name, out)
 	}
-	e, err := t.make(dir, name, in.Owner, typeLink|0o777, client.NewInode{Target: target})
+	e, err := t.make(dir, name, &in.Caller, typeLink|0o777, client.NewInode{Target: target})
 	return t.made("symlink", dir, e, err, out)
 }
 
@@ -78,6 +85,8 @@ func (t *treeFS) Link(cancel <-chan struct{}, in *gofuse.LinkIn, name string, ou
 		return t.fileSystem.Link(cancel, in, name, out)
 	case dir == nil || old == nil:
 		return gofuse.EXDEV
+	case t.checkDir(in.Pid, dir, name) != nil:
+		return again
 	}
 	e, err := t.trees.Link(t.fs.req.life, old.inode, dir.child(name))
 	t.did(e, dir)
@@ -116,6 +125,8 @@ func (t *treeFS) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, oldName, ne
 		return gofuse.EXDEV
 	case !known:
 		return gofuse.EINVAL
+	case t.checkDir(in.Pid, to, newName) != nil:
+		return again
 	}
 	e, err := t.trees.Rename(t.fs.req.life, from.child(oldName), to.child(newName), mode)
 	if t.did(e, from, to); mode == client.RenameExchange { // with what may be a directory

@@ -3,6 +3,7 @@ package fuse
 import (
 	"cmp"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"millrace/client"
@@ -22,17 +23,23 @@ type treeNode struct {
 	// taken before all other locks.
 	io   sync.RWMutex
 	open *openInode // nil while nobody has it open
+	// oldPages has every open drop the kernel's pages, until a read shows that one of them has. An
+	// open may overtake the one that was answered before it.
+	oldPages atomic.Bool
 
-	mu      sync.Mutex
-	name    string        // the path at which the kernel has it
-	named   time.Time     // until when the kernel may go by that name
-	latest  *client.Entry // nil for a file that is not open
-	version *client.Entry // nil unless it is open; changed with io held too, as are the next two
-	live    bool
-	unsaved *unsaved  // nil if all is committed
-	wanted  time.Time // until when a writer is on its way to it
-	told    uint64    // the version whose size the kernel was told last
-	paged   uint64    // the version that the kernel's pages are of; 0: of none
+	mu        sync.Mutex
+	name      string // the path at which the kernel has it
+	nameSince time.Time
+	named     time.Time     // until when the kernel may go by that name
+	misnamed  bool          // a lookup has shown that it has another
+	latest    *client.Entry // nil for a regular file that is not open
+	version   *client.Entry // nil unless it is open; changed with io held too, as are the next two
+	live      bool
+	unsaved   *unsaved  // nil if all is committed
+	wanted    time.Time // until when a writer is on its way to it
+	told      uint64    // the version whose size the kernel was told last
+	retold    bool      // it was told another one before, and may not have taken the later answer
+	paged     uint64    // the version that the kernel's pages are of; 0: of none
 }
 
 // unsaved is how a file looks with what is not committed.
@@ -61,21 +68,20 @@ func (n *treeNode) known() *client.Entry {
 	return n.latest
 }
 
-// mayBeMisnamed reports whether the kernel may have come to n by a cached name that it has lost. p
-// is its present path; "" if it has none.
-func (n *treeNode) mayBeMisnamed(p string) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return p != n.name && time.Now().Before(n.named)
+// rename enters the path at which the kernel has n, and for how long it caches that. The lock is held.
+func (n *treeNode) rename(p string, cached time.Duration) {
+	if n.name, n.nameSince, n.named, n.misnamed = p, time.Now(), (time.Time{}), false; cached > 0 {
+		n.named = n.nameSince.Add(cached + attrGrace)
+	}
 }
 
 // learn enters an answer of the leader, unless a later one is known, and returns the latest. The
 // lock is held.
 func (n *treeNode) learn(e *client.Entry) *client.Entry {
-	if old := n.latest; old != nil && isNewer(old, e) {
+	if old := n.latest; old != nil && (isNewer(old, e) || n.version != nil && e.Ticket == nil) { // as in a listing
 		return old
 	}
-	if n.version != nil || e.Dir || e.IsLink() {
+	if n.version != nil || e.Inode().Type != typeFile {
 		n.latest = e
 	}
 	return e
@@ -118,7 +124,7 @@ func (n *treeNode) amend(change func(*client.Entry)) {
 
 // follows reports whether an open node can go on to the version of e. The lock is held.
 func (n *treeNode) follows(e *client.Entry) bool {
-	return n.live && e.Ticket != nil && e.Inode().Continues(n.version.Inode())
+	return n.live && e.Inode().Continues(n.version.Inode())
 }
 
 // isBehind reports whether n is open at a version that new opens are not to see. The lock is held.
@@ -144,6 +150,7 @@ func (n *treeNode) show(e *client.Entry) view {
 		content = n.version
 	}
 	v := view{Entry: *e, bytes: content.Inode().Bytes, atime: e.Attr.ATime, ctime: e.Attr.CTime}
+	n.retold = n.retold || n.told != content.Inode().Version
 	v.Size, v.MTime, n.told = content.Size, content.MTime, content.Inode().Version
 	if u := n.unsaved; u != nil {
 		v.Size, v.bytes, v.MTime, v.atime = u.size, min(u.size, v.bytes+u.written), u.mtime, cmp.Or(u.atime, v.atime)
@@ -214,15 +221,13 @@ func (t *treeNodes) refer(e *client.Entry, named time.Duration, toWrite bool) *t
 	}
 	if n == nil {
 		t.last++
-		n = &treeNode{id: t.last, mount: e.MountID, inode: e.Inode().Number}
+		n = &treeNode{id: t.last, mount: e.MountID, inode: e.Inode().Number, told: e.Inode().Version}
 		t.byID[n.id], t.current[n.inode] = n, n
 		n.mu.Lock()
 	}
 	defer n.mu.Unlock()
 	n.lookups++
-	if n.name, n.named = e.Path, (time.Time{}); named > 0 {
-		n.named = time.Now().Add(named + attrGrace)
-	}
+	n.rename(e.Path, named)
 	if toWrite {
 		n.wanted = time.Now().Add(callerTimeout)
 	}

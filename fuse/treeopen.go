@@ -49,9 +49,9 @@ func writes(flags uint32) bool {
 // open opens a node at its newest version. If the node cannot show that, or has lost its name, the
 // thread is sent back to look the path up again. One that comes back takes what it finds.
 func (t *treeFS) open(ctx context.Context, n *treeNode, by *gofuse.Caller, flags uint32) (*openFile, reason, gofuse.Status) {
-	back := t.sent.arrived(by.Pid, n.path())
+	back := t.sent.arrived(by.Pid, n.path(), n.id)
 	e, err := t.trees.Stat(ctx, n.inode)
-	if err == nil && !back && (n.mayBeMisnamed(e.Path) || e.Inode().Links == 0 && n.mayBeMisnamed("")) {
+	if err == nil && !back && (t.mayBeMisnamed(n, e.Path) || e.Inode().Links == 0 && t.mayBeMisnamed(n, "")) {
 		err = errs.Stale
 	}
 	var o *openFile
@@ -70,8 +70,8 @@ func (t *treeFS) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name string
 	if dir == nil {
 		return t.fileSystem.Create(cancel, in, name, out)
 	}
-	back, flags := t.sent.arrived(in.Pid, name), in.Flags&^syscall.O_TRUNC
-	e, err := t.make(dir, name, in.Owner, typeFile|in.Mode, client.NewInode{})
+	back, flags := t.sent.arrived(in.Pid, name, 0), in.Flags&^syscall.O_TRUNC
+	e, err := t.make(dir, name, &in.Caller, typeFile|in.Mode, client.NewInode{})
 	if errs.KindOf(err) == errs.Exists && in.Flags&syscall.O_EXCL == 0 { // another host was faster
 		if !back {
 			t.sent.add(in.Pid, name, writes(in.Flags))
@@ -122,12 +122,17 @@ func (t *treeFS) enter(ctx context.Context, n *treeNode, e *client.Entry, by *go
 	}
 	n.io.Lock()
 	defer n.io.Unlock()
-	if n.open == nil {
-		o.dropPages = n.begin(e, o.writes)
-	} else if fit := t.catchUp(n, e) && (n.live || !o.writes); !fit && !insist {
+	if own, ok := t.committed.Peek(n.inode); ok && own.Asked.After(e.Asked) && own.Inode().Version > e.Inode().Version {
+		e = own
+	}
+	if !t.fits(n, e, o.writes) && !insist {
 		t.nodes.retire(n)
 		return nil, "", errs.Stale
 	}
+	if n.open == nil && n.begin(e, o.writes) {
+		n.oldPages.Store(true)
+	}
+	o.dropPages = n.oldPages.Load()
 	o.opening, o.size = &n.open.opening, n.version.Size
 	n.open.count++
 	why := following
@@ -151,6 +156,12 @@ func (t *treeFS) enter(ctx context.Context, n *treeNode, e *client.Entry, by *go
 	return o, why, nil
 }
 
+// fits reports whether a node can be opened at the version of e. One that lookups do not find any
+// more cannot: two nodes would have two drafts. io is held.
+func (t *treeFS) fits(n *treeNode, e *client.Entry, toWrite bool) bool {
+	return (n.open == nil || t.catchUp(n, e) && (n.live || !toWrite)) && t.nodes.of(n.inode) == n
+}
+
 // begin opens a node that nobody has open, and reports whether the kernel's pages may be of another
 // version. io is held.
 func (n *treeNode) begin(e *client.Entry, toWrite bool) (otherPages bool) {
@@ -158,17 +169,17 @@ func (n *treeNode) begin(e *client.Entry, toWrite bool) (otherPages bool) {
 	defer n.mu.Unlock()
 	n.open, n.version, n.latest = &openInode{}, e, e
 	n.live = toWrite || time.Now().Before(n.wanted) || e.Size < tailingSize && time.Since(e.MTime) < tailingAge
-	otherPages = n.paged != e.Inode().Version
-	if n.paged = e.Inode().Version; toWrite {
-		n.wanted = time.Time{}
-	}
+	otherPages, n.paged = n.paged != e.Inode().Version, e.Inode().Version
 	return otherPages
 }
 
+// hasOldSize reports whether the kernel may have the size of another version. The caller then drops it.
 func (n *treeNode) hasOldSize() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.told != n.version.Inode().Version
+	old := n.retold || n.told != n.version.Inode().Version
+	n.told, n.retold = n.version.Inode().Version, false
+	return old
 }
 
 // dropAttr has the kernel ask for a node's attributes, and by them find its pages outdated.
@@ -176,6 +187,13 @@ func (t *treeFS) dropAttr(n *treeNode) {
 	if k := t.fs.pass.kernel; k != nil {
 		_ = k.InodeNotify(n.id, -1, 0) // fails if the kernel does not have the node yet
 	}
+}
+
+// dropPages has the kernel drop all that it has of a node. It waits for the reads of those pages,
+// which wait for io.
+func (t *treeFS) dropPages(n *treeNode) {
+	t.dropAttr(n)
+	t.fs.req.workers.Go(func() { _ = t.fs.pass.kernel.InodeNotify(n.id, 0, 0) }) // fails if it has forgotten the node
 }
 
 // catchUp brings an open node to the version of e, and reports whether it could. io is held.
@@ -324,13 +342,13 @@ func (t *treeFS) Release(cancel <-chan struct{}, in *gofuse.ReleaseIn) {
 
 func (t *treeFS) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
 	o := t.fileOf(&in.InHeader, in.Fh)
-	switch {
-	case o == nil:
+	if o == nil {
 		return t.fileSystem.Read(cancel, in, buf)
-	case o.file != nil:
-		return t.fs.read(cancel, in, buf, o)
 	}
 	n := o.tree
+	if n.oldPages.Store(false); o.file != nil {
+		return t.fs.read(cancel, in, buf, o)
+	}
 	if n.appended() != nil {
 		n.io.Lock()
 		t.followAppends(n)

@@ -260,11 +260,14 @@ func (t *treeFS) commit(n *treeNode) gofuse.Status {
 	if err != nil {
 		return t.failed("commit", n, err)
 	}
+	own := *n.version
+	own.Asked = time.Now() // later answers count, also the older versions that a restore brings back
+	t.committed.Add(n.inode, &own)
 	clear(d.authors)
 	d.rewrites = false
 	t.changed.Store(new(time.Now()))
-	if n.version.Inode().Prior != base.Inode().Version { // it has the changes of others too
-		t.dropAttr(n)
+	if n.version != base && n.version.Inode().Prior != base.Inode().Version { // it has the changes of others too
+		t.dropPages(n)
 	}
 	return gofuse.OK
 }

@@ -81,7 +81,11 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 	}
 	for _, e := range op.GetExtents() {
 		span := wire.ToSpan(e)
-		if span.Offset += shift; !span.Valid() || span.End() > size {
+		beyond := span.End() > op.GetSize()
+		if span.Offset >= op.GetAppendFrom() {
+			span.Offset += shift
+		}
+		if size = max(size, span.End()); !span.Valid() || beyond {
 			return refuse(errs.Invalid, "the extent %v is not valid", e)
 		}
 		if span.Offset < n.GetSize() {

@@ -109,8 +109,10 @@ func (d *draft) describe(r Request) (*api.TreeCommit, error) {
 	if pieces := r.GetCommit().GetPieces(); len(pieces) > 0 {
 		return c, d.arrange(c, pieces, r.GetBaseLength())
 	}
-	for span := range d.within(block.Extent{Length: block.MaxWritten}) {
-		c.Extents = append(c.Extents, wire.FromSpan(span))
+	for _, part := range []block.Extent{{Length: c.GetAppendFrom()}, {Offset: c.GetAppendFrom(), Length: block.MaxWritten}} {
+		for span := range d.within(part) {
+			c.Extents = append(c.Extents, wire.FromSpan(span.Cut(part)))
+		}
 	}
 	return c, nil
 }

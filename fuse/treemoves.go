@@ -1,0 +1,87 @@
+package fuse
+
+import (
+	"context"
+	"path"
+	"sync"
+	"time"
+
+	"millrace/client"
+	"millrace/internal/errs"
+	"millrace/internal/nspath"
+)
+
+// The kernel caches the names of a tree for a moment, in which another host may move them. The
+// leader's answers have present paths, which tell.
+
+// mayBeMisnamed reports whether the kernel may have come to n by a cached name that it has lost. p
+// is its present path; "" if it has none.
+func (t *treeFS) mayBeMisnamed(n *treeNode, p string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return p != n.name && time.Now().Before(n.named) && p != t.moves.follow(n.name, n.nameSince)
+}
+
+// mayExist reports whether a name that a misnamed directory lacks may be at the path which the
+// kernel has in mind. If not, it is missing either way, and who makes it is sent back then: the
+// kernel repeats mkdir(2) and its like when they answer ESTALE, but not when their lookups do.
+func (t *treeFS) mayExist(ctx context.Context, dir *treeNode, name string) bool {
+	dir.mu.Lock()
+	p := t.moves.follow(dir.name, dir.nameSince)
+	dir.misnamed = true
+	dir.mu.Unlock()
+	_, err := t.fs.client.Stat(ctx, join(p, name), client.StatOptions{})
+	return errs.KindOf(err) != errs.NotFound
+}
+
+// sendBack reports whether a thread that wants a name in a misnamed directory is to look again.
+func (t *treeFS) sendBack(pid uint32, dir *treeNode, name string) bool {
+	first := t.sent.addOnce(pid, dir.id)
+	if first {
+		t.sent.add(pid, name, true) // as it may
+	}
+	return first
+}
+
+// checkDir is errs.Stale if a thread is to look again before it makes a name.
+func (t *treeFS) checkDir(pid uint32, dir *treeNode, name string) error {
+	dir.mu.Lock()
+	misnamed := dir.misnamed && time.Now().Before(dir.named)
+	if dir.mu.Unlock(); misnamed && t.sendBack(pid, dir, name) {
+		return errs.Stale
+	}
+	return nil
+}
+
+// maxMoves bounds the moves that are remembered. Without one, a path is looked up again in vain.
+const maxMoves = 256
+
+// moves are this mount's last renames of directories, which the kernel knows of. It is safe for
+// concurrent use.
+type moves struct {
+	mu   sync.Mutex
+	last []move
+}
+
+type move struct {
+	from, to string
+	at       time.Time
+}
+
+func (m *moves) add(from, to string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.last = append(m.last[max(len(m.last)+1-maxMoves, 0):], move{from, to, time.Now()})
+}
+
+// follow returns where the moves since a time have taken a path.
+func (m *moves) follow(p string, since time.Time) string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, one := range m.last {
+		if rest, below := nspath.Rel(p, one.from); below && one.at.After(since) {
+			p = path.Join(one.to, rest)
+		}
+	}
+	return p
+}
