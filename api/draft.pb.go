@@ -29,7 +29,7 @@ const (
 	DraftOp_DRAFT_OP_WRITE       DraftOp = 1 // the request's data, at offset
 	DraftOp_DRAFT_OP_TRUNCATE    DraftOp = 2 // to the size offset
 	DraftOp_DRAFT_OP_READ        DraftOp = 3 // length bytes at offset
-	DraftOp_DRAFT_OP_COMMIT      DraftOp = 4 // with number 0, the request's data is the whole file
+	DraftOp_DRAFT_OP_COMMIT      DraftOp = 4 // with number 0, the request's data is the whole file; for an inode, a last write at offset
 	DraftOp_DRAFT_OP_KEEP        DraftOp = 5 // the writer is still there
 	DraftOp_DRAFT_OP_DISCARD     DraftOp = 6 // with recover, the draft goes to the recovery directory; data is as in a commit
 	// The files of the recovery directory whose IDs sort after recovery_id, in up to length

@@ -51,13 +51,13 @@ func (w *Writer) CloseAsPart(part S3Request) (S3Reply, error) {
 	if w.err != nil || !w.o.Pieces {
 		return S3Reply{}, w.end(errs.E(errs.Invalid, "", "", errors.New("a part needs a writer that was opened with Pieces")))
 	}
-	whole, err := w.lastBytes(true)
+	last, err := w.lastBytes(true)
 	if err != nil {
 		return S3Reply{}, w.end(err)
 	}
 	d, r := w.request(api.DraftOp_DRAFT_OP_COMMIT_PART)
 	r.Commit = &api.DraftCommit{Part: wire.FromS3Request(part)}
-	reply, err := d.ask(w.life, r, whole)
+	reply, err := d.ask(w.life, r, last.data)
 	if err != nil {
 		return S3Reply{}, w.end(err)
 	}

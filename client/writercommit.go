@@ -78,16 +78,16 @@ func (w *Writer) commit(pieces []int64) error {
 	if w.err != nil || !w.changed || w.nameless {
 		return w.err
 	}
-	whole, err := w.lastBytes(pieces == nil)
+	last, err := w.lastBytes(pieces == nil)
 	if err != nil {
 		return w.end(err)
 	}
 	d, r := w.request(api.DraftOp_DRAFT_OP_COMMIT)
-	r.Commit = &api.DraftCommit{Strict: w.depends, Attr: wire.FromChange(w.attr), Pieces: pieces}
+	r.Offset, r.Commit = last.off, &api.DraftCommit{Strict: w.depends, Attr: wire.FromChange(w.attr), Pieces: pieces}
 	if w.o.Exclusive || w.o.IfVersion != "" {
 		r.Tag, r.Commit.Strict = []byte(w.o.IfVersion), true
 	}
-	reply, err := d.ask(w.life, r, whole)
+	reply, err := d.ask(w.life, r, last.data)
 	w.c.entries.invalidate(w.path)
 	if w.o.Exclusive && errors.Is(err, errs.Stale) {
 		err = errs.E(errs.Exists, "", "", errors.New("somebody else has made the file meanwhile, so this one was not stored"))
@@ -110,16 +110,16 @@ func (w *Writer) commit(pieces []int64) error {
 	return nil
 }
 
-// lastBytes returns the whole file if it may travel with its commit, and else sees to it
-// that the worker has a draft with all of it.
-func (w *Writer) lastBytes(may bool) ([]byte, error) {
-	if k := cmp.Or(w.filling, &chunk{}); may && w.number == 0 && k.off == 0 && k.end() == w.Size() {
-		return k.data, nil
+// lastBytes returns what travels with the commit, if anything may: a whole file, or for an inode any
+// chunk. It sees to it that the worker has a draft with the rest.
+func (w *Writer) lastBytes(may bool) (*chunk, error) {
+	if k := cmp.Or(w.filling, &chunk{}); may && (w.inode != 0 || w.number == 0 && k.off == 0 && k.end() == w.Size()) {
+		return k, w.await()
 	}
 	if err := w.flush(); err != nil || w.number > 0 {
-		return nil, err
+		return &chunk{}, err
 	}
-	return nil, w.changeNow(api.DraftOp_DRAFT_OP_TRUNCATE, w.Size(), nil)
+	return &chunk{}, w.changeNow(api.DraftOp_DRAFT_OP_TRUNCATE, w.Size(), nil)
 }
 
 // SetAttr changes attributes: with the next commit if one is due, and else at once. A

@@ -19,6 +19,12 @@ import (
 const MaxMessage = 16 << 20
 
 const (
+	// window is for flow control, in bytes. gRPC would otherwise estimate one, by a ping each way
+	// for each small call.
+	window = 4 << 20
+	// streamWorkers is how many goroutines a server keeps for calls, with their grown stacks.
+	streamWorkers = 32
+
 	// pingAfter is how long a connection may be silent while a call waits, and
 	// pingWait how long the answer to a ping may take. A server ends connections
 	// that ping more often than each leastPing.
@@ -42,6 +48,7 @@ func Dial(address string, through security.Transport) (*grpc.ClientConn, error) 
 		grpc.WithTransportCredentials(through.GRPC()),
 		grpc.WithPerRPCCredentials(through.GRPCToken()),
 		grpc.WithNoProxy(),
+		grpc.WithStaticStreamWindowSize(window), grpc.WithStaticConnWindowSize(window),
 		grpc.WithUnaryInterceptor(rpcerr.UnaryClientInterceptor),
 		grpc.WithStreamInterceptor(rpcerr.StreamClientInterceptor),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(MaxMessage), grpc.MaxCallSendMsgSize(MaxMessage)),
@@ -69,6 +76,8 @@ func ServerOptions(through security.Transport) []grpc.ServerOption {
 		grpc.ChainUnaryInterceptor(rpcerr.UnaryServerInterceptor),
 		grpc.ChainStreamInterceptor(rpcerr.StreamServerInterceptor),
 		grpc.ForceServerCodecV2(countingCodec{encoding.GetCodecV2(proto.Name)}),
+		grpc.StaticStreamWindowSize(window), grpc.StaticConnWindowSize(window),
+		grpc.NumStreamWorkers(streamWorkers),
 		grpc.MaxRecvMsgSize(MaxMessage),
 		grpc.MaxSendMsgSize(MaxMessage),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: leastPing, PermitWithoutStream: true}),

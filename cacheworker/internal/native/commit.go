@@ -54,8 +54,7 @@ func (s *Service) commit(ctx context.Context, r Request, data []byte) outcome {
 	return outcome{err: errPending}
 }
 
-// beginCommit has the commit go on for as long as its writer wants it. data is the whole file of a
-// draft without changes.
+// beginCommit has the commit go on for as long as its writer wants it. data is its last write.
 //
 //nolint:contextcheck // the commit outlasts the request
 func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted time.Duration) error {
@@ -68,7 +67,7 @@ func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted 
 	case d.ending || r.GetNumber() != d.number:
 		return errLost
 	}
-	if err := d.write(ctx, r, 0, data); err != nil {
+	if err := d.write(ctx, r, data); err != nil {
 		return err
 	}
 	commit, err := d.describe(r)

@@ -67,7 +67,7 @@ func (d *draft) change(ctx context.Context, r Request, data []byte) error {
 			d.cut = new(d.reach)
 		}
 	default:
-		if err := d.write(ctx, r, r.GetOffset(), data); err != nil {
+		if err := d.write(ctx, r, data); err != nil {
 			return err
 		}
 	}
@@ -76,7 +76,7 @@ func (d *draft) change(ctx context.Context, r Request, data []byte) error {
 }
 
 // write is errPending while the masters or the disk keep it waiting.
-func (d *draft) write(ctx context.Context, r Request, off int64, data []byte) error {
+func (d *draft) write(ctx context.Context, r Request, data []byte) error {
 	if len(data) == 0 {
 		return nil
 	}
@@ -92,12 +92,12 @@ func (d *draft) write(ctx context.Context, r Request, off int64, data []byte) er
 	if err != nil {
 		return err
 	}
-	span.Offset = off
+	span.Offset = r.GetOffset()
 	d.punch(span.Extent)
 	d.bytes, d.reach = d.bytes+span.Length, max(d.reach, span.End())
-	if before, ok := d.spans.Get(off); ok {
+	if before, ok := d.spans.Get(span.Offset); ok {
 		if joined, ok := before.Join(span); ok {
-			d.spans.Delete(off)
+			d.spans.Delete(span.Offset)
 			span = joined
 		}
 	}
