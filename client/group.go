@@ -43,13 +43,16 @@ func (c *Client) Masters(ctx context.Context) ([]GroupMember, error) {
 }
 
 // AddMaster makes a master that waits a voter of the group, and returns when
-// it has caught up.
+// it has caught up. With large native under-stores that takes minutes.
 func (c *Client) AddMaster(ctx context.Context, id string) error {
-	return c.group(ctx, "add master", id, func(ctx context.Context, g api.GroupServiceClient) error {
-		_, err := g.AddMaster(ctx, &api.AddMasterRequest{Id: id})
+	return c.masters.CallFor(ctx, catchUpTimeouts*c.cfg.CallTimeout.Std(), "add master", id, func(ctx context.Context, cc *grpc.ClientConn) error {
+		_, err := api.NewGroupServiceClient(cc).AddMaster(ctx, &api.AddMasterRequest{Id: id})
 		return err
 	})
 }
+
+// catchUpTimeouts is how many times Config.CallTimeout a new master may take to catch up.
+const catchUpTimeouts = 30
 
 // RemoveMaster takes a master out of the group.
 func (c *Client) RemoveMaster(ctx context.Context, id string) error {

@@ -51,7 +51,7 @@ func (m *Masters) watch(ctx, budget context.Context, how Repeat, addr string) er
 		}
 		leader, pause := cmp.Or(leads, named), maxLeaderPause
 		if alive {
-			silent, pause = time.Now(), m.cfg.Silence // it is working on the call
+			silent, pause = time.Now().Add(m.cfg.Silence), m.cfg.Silence // it is working on the call; silence begins with the next poll
 		}
 		moved := leader != "" && leader != addr
 		switch {
