@@ -38,7 +38,7 @@ func openRaftLog(dir string) (*raftLog, error) {
 	l := &raftLog{path: filepath.Join(dir, logFile), failed: make(chan struct{})}
 	var err error
 	l.BoltStore, err = raftboltdb.New(raftboltdb.Options{
-		Path:        l.path,
+		Path: l.path,
 		// The list of free pages is long after a long log was cut, and each append would write it.
 		BoltOptions: &bbolt.Options{Timeout: boltTimeout, OpenFile: vfs.OpenOnDisk, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType},
 	})

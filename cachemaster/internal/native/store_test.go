@@ -25,6 +25,7 @@ func (o oneTx) Trees(read func(*tree.Tx) error) error { return read(o.Tx) }
 // randomTree returns a store, and the keys of its files and of what is listed as a directory. Its
 // names sort on both sides of the slash, and its root has several pages.
 func randomTree(t *testing.T, random *rand.Rand) (_ Store, keys []string) {
+	t.Helper()
 	db, err := bbolt.Open(filepath.Join(t.TempDir(), "db"), 0o600, &bbolt.Options{NoSync: true})
 	must.OK(t, err)
 	file, err := db.Begin(false)
