@@ -27,6 +27,8 @@ type fakeMaster struct {
 
 	addr  string
 	calls atomic.Int64
+	// missIn counts down to a question who leads that is not answered.
+	missIn atomic.Int64
 
 	mu         sync.Mutex
 	leader     string        // the address of the leader; empty: this one
@@ -54,7 +56,11 @@ func (m *fakeMaster) serve(t *testing.T) (stop func()) {
 }
 
 // Leader implements api.GroupServiceServer.
-func (m *fakeMaster) Leader(context.Context, *api.LeaderRequest) (*api.LeaderReply, error) {
+func (m *fakeMaster) Leader(ctx context.Context, _ *api.LeaderRequest) (*api.LeaderReply, error) {
+	if m.missIn.Add(-1) == 0 {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	m.mu.Lock()
 	frozen := m.frozen
 	m.mu.Unlock()
@@ -163,7 +169,7 @@ func TestNeverHangs(t *testing.T) {
 }
 
 // TestWaitsForASlowLeader: one that works on a call for long, and says that it
-// is there, is not left, and is asked once.
+// is there, is not left, and is asked once. That holds if it misses one question.
 func TestWaitsForASlowLeader(t *testing.T) {
 	slow, other := newFakeMaster(), newFakeMaster()
 	slow.serve(t)
@@ -175,6 +181,7 @@ func TestWaitsForASlowLeader(t *testing.T) {
 	})
 	release := make(chan struct{})
 	slow.set(func() { slow.slow = release })
+	slow.missIn.Store(2)
 	done := make(chan error, 1)
 	go func() { done <- stat(t, c) }()
 	select {
