@@ -22,13 +22,13 @@ import (
 
 // How native under-stores get to package native.
 
-// SegmentsFolder is the name of the default durable_dir, in the data directory.
-const SegmentsFolder = "segments"
+// segmentsFolder is the name of the default durable_dir, in the data directory.
+const segmentsFolder = "segments"
 
 func isNative(m *api.UFSMount) bool { return m.GetUri() == ufs.NativeURI }
 
 func (w *Worker) durableDir() string {
-	return cmp.Or(w.cfg.DurableDir, filepath.Join(w.deps.DataDir, SegmentsFolder))
+	return cmp.Or(w.cfg.DurableDir, filepath.Join(w.deps.DataDir, segmentsFolder))
 }
 
 func (w *Worker) newNative() *native.Service {

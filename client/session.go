@@ -65,26 +65,15 @@ func (t *Trees) run(ctx context.Context) {
 			_ = t.renew(ctx) // it is tried again, and readers learn of a loss by ErrStale
 		}
 	}
-	if id := t.session.Current(); id != 0 {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), session.RenewEvery)
-		defer cancel()
-		_ = t.c.masters.Call(ctx, "release session", "", func(ctx context.Context, cc *grpc.ClientConn) error { // or it expires
-			_, err := api.NewSessionServiceClient(cc).Release(ctx, &api.ReleaseRequest{Session: id})
-			return err
-		})
-	}
+	t.session.Release(ctx, func(ctx context.Context, cc *grpc.ClientConn, id uint64) error {
+		_, err := api.NewSessionServiceClient(cc).Release(ctx, &api.ReleaseRequest{Session: id})
+		return err
+	})
 }
 
 func (t *Trees) renew(ctx context.Context) error {
-	id, err := t.session.Ensure(ctx)
-	if err != nil {
-		return err
-	}
-	return t.c.masters.Call(ctx, "renew session", "", func(ctx context.Context, cc *grpc.ClientConn) error {
+	return t.session.Renew(ctx, func(ctx context.Context, cc *grpc.ClientConn, id uint64) (bool, error) {
 		reply, err := api.NewSessionServiceClient(cc).Renew(ctx, &api.RenewRequest{Session: id, Open: t.open.list()})
-		if reply.GetExpired() {
-			t.session.Expired(id)
-		}
-		return err
+		return reply.GetExpired(), err
 	})
 }

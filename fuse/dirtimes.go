@@ -99,7 +99,7 @@ func (w *writable) touchDirOf(file *node) {
 	for _, n := range w.table.nodesAt(path.Dir(file.path())) {
 		if n.dir && !file.removed.Load() {
 			w.touch(n)
-			w.pass.dropAttr(n)
+			w.pass.dropAttr(n.id)
 		}
 	}
 }

@@ -316,7 +316,7 @@ func (p *passthrough) leave(n *node, o *opening) {
 	}
 	s.mu.Unlock()
 	if lasting {
-		p.dropAttr(n)
+		p.dropAttr(n.id)
 	}
 	o.readFrom(nil)
 	if o.held != nil {
@@ -368,9 +368,9 @@ func (p *passthrough) tellMoved(n *node, pages int64) {
 }
 
 // dropAttr has the kernel ask for a node's attributes when it needs them next.
-func (p *passthrough) dropAttr(n *node) {
+func (p *passthrough) dropAttr(id uint64) {
 	if p.kernel != nil {
-		_ = p.kernel.InodeNotify(n.id, -1, 0) // fails if the kernel has forgotten the node
+		_ = p.kernel.InodeNotify(id, -1, 0) // fails if the kernel has forgotten the node
 	}
 }
 

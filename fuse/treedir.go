@@ -17,7 +17,7 @@ func (t *treeFS) OpenDir(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.
 		e, err := t.trees.Stat(ctx, n.inode)
 		if err != nil {
 			return t.status("opendir", n, err)
-		} else if t.mayBeMisnamed(n, e.Path) || e.Inode().Links == 0 && t.mayBeMisnamed(n, "") {
+		} else if t.wasMovedOrRemoved(n, e) {
 			t.sent.add(in.Pid, n.path(), false)
 			return again
 		}

@@ -22,6 +22,12 @@ func (t *treeFS) mayBeMisnamed(n *treeNode, p string) bool {
 	return p != n.name && time.Now().Before(n.named) && p != t.moves.follow(n.name, n.nameSince)
 }
 
+// wasMovedOrRemoved is mayBeMisnamed for the leader's answer about n, which has the last path of
+// what was removed.
+func (t *treeFS) wasMovedOrRemoved(n *treeNode, e *client.Entry) bool {
+	return t.mayBeMisnamed(n, e.Path) || e.Inode().Links == 0 && t.mayBeMisnamed(n, "")
+}
+
 // mayExist reports whether a name that a misnamed directory lacks may be at the path which the
 // kernel has in mind. If not, it is missing either way, and who makes it is sent back then: the
 // kernel repeats mkdir(2) and its like when they answer ESTALE, but not when their lookups do.

@@ -51,7 +51,7 @@ func writes(flags uint32) bool {
 func (t *treeFS) open(ctx context.Context, n *treeNode, by *gofuse.Caller, flags uint32) (*openFile, reason, gofuse.Status) {
 	back := t.sent.arrived(by.Pid, n.path(), n.id)
 	e, err := t.trees.Stat(ctx, n.inode)
-	if err == nil && !back && (t.mayBeMisnamed(n, e.Path) || e.Inode().Links == 0 && t.mayBeMisnamed(n, "")) {
+	if err == nil && !back && t.wasMovedOrRemoved(n, e) {
 		err = errs.Stale
 	}
 	var o *openFile
@@ -183,11 +183,7 @@ func (n *treeNode) hasOldSize() bool {
 }
 
 // dropAttr has the kernel ask for a node's attributes, and by them find its pages outdated.
-func (t *treeFS) dropAttr(n *treeNode) {
-	if k := t.fs.pass.kernel; k != nil {
-		_ = k.InodeNotify(n.id, -1, 0) // fails if the kernel does not have the node yet
-	}
-}
+func (t *treeFS) dropAttr(n *treeNode) { t.fs.pass.dropAttr(n.id) }
 
 // dropPages has the kernel drop all that it has of a node. It waits for the reads of those pages,
 // which wait for io.

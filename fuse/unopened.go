@@ -246,7 +246,7 @@ func (f *fsys) openUntold(ctx context.Context, n *node) (*nodeFile, *opening, go
 		}
 		switch ok, shorter := f.table.turnInRead(n, e, asked); {
 		case shorter:
-			f.tellInRead(func() { f.pass.dropAttr(n) })
+			f.tellInRead(func() { f.pass.dropAttr(n.id) })
 			return nil, nil, f.replaced(n)
 		case ok:
 		case n.tried.Load() || !f.pass.awaitClose(ctx, n, firstTimeout):

@@ -144,7 +144,7 @@ func (w *writable) beginDraft(n *node, emptied bool) (*draft, error) {
 	}
 	d := newDraft(writer, versionOf(e), w.numbers.of(v.ino))
 	if w.table.attach(n, d) {
-		w.pass.dropAttr(n)
+		w.pass.dropAttr(n.id)
 	} else {
 		d.apart = true
 		w.table.attachNew(e, d)

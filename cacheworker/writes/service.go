@@ -95,7 +95,8 @@ type request struct {
 
 func (r request) base() *block.Ticket { return r.to.ticket(string(r.GetTag()), r.GetBaseLength()) }
 
-func (r request) validate(data []byte) error {
+// CheckBounds refuses a request whose ID or numbers are not valid, whatever its under-store is.
+func CheckBounds(r *api.DraftRequest, data []byte) error {
 	inFile := func(n int64) bool { return n >= 0 && n <= block.MaxWritten }
 	switch {
 	case !durable.ValidID(r.GetId()):
@@ -104,8 +105,13 @@ func (r request) validate(data []byte) error {
 		return fmt.Errorf("%d bytes at %d, on a base of %d, are not within a file's bounds", len(data), r.GetOffset(), r.GetBaseLength())
 	case r.GetLength() < 0 || r.GetLength() > blockio.MaxWriteData:
 		return fmt.Errorf("a read of %d bytes", r.GetLength())
-	case r.to.Mount == nil:
-		return nil
+	}
+	return nil
+}
+
+func (r request) validate(data []byte) error {
+	if err := CheckBounds(r.DraftRequest, data); err != nil || r.to.Mount == nil {
+		return err
 	}
 	return r.base().Validate()
 }

@@ -27,6 +27,8 @@ const (
 	RenewEvery = time.Second
 	// MaxOpen bounds the inodes and contents that one renewal names.
 	MaxOpen = 1 << 17
+
+	releaseTimeout = time.Second
 )
 
 // ErrUncertain is the error of a change whose session expired between two of its attempts.
@@ -64,8 +66,8 @@ func (k *Keeper) Current() uint64 {
 	return k.id
 }
 
-// Ensure returns the session, and acquires one if there is none.
-func (k *Keeper) Ensure(ctx context.Context) (id uint64, _ error) {
+// ensure returns the session, and acquires one if there is none.
+func (k *Keeper) ensure(ctx context.Context) (id uint64, _ error) {
 	if id = k.Current(); id != 0 {
 		return id, nil
 	}
@@ -88,8 +90,33 @@ func (k *Keeper) Ensure(ctx context.Context) (id uint64, _ error) {
 	return id, err
 }
 
-// Expired forgets a session of which the leader has said so.
-func (k *Keeper) Expired(id uint64) {
+// Renew renews the session, and acquires one first if there is none.
+func (k *Keeper) Renew(ctx context.Context, attempt func(_ context.Context, _ *grpc.ClientConn, id uint64) (expired bool, err error)) error {
+	id, err := k.ensure(ctx)
+	if err != nil {
+		return err
+	}
+	return k.call(ctx, func(ctx context.Context, cc *grpc.ClientConn) error {
+		expired, err := attempt(ctx, cc, id)
+		if expired {
+			k.forget(id)
+		}
+		return err
+	})
+}
+
+// Release gives up the session, if there is one, also after the end of ctx. If that fails, the
+// session expires.
+func (k *Keeper) Release(ctx context.Context, attempt func(_ context.Context, _ *grpc.ClientConn, id uint64) error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	defer cancel()
+	if id := k.Current(); id != 0 {
+		_ = k.call(ctx, func(ctx context.Context, cc *grpc.ClientConn) error { return attempt(ctx, cc, id) })
+	}
+}
+
+// forget drops a session that has expired.
+func (k *Keeper) forget(id uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.id == id {
@@ -101,7 +128,7 @@ func (k *Keeper) Expired(id uint64) {
 // expired before the first of them, it makes the change in a new one.
 func (k *Keeper) Change(ctx context.Context, attempt func(context.Context, *grpc.ClientConn, Stamp) (expired bool, err error)) error {
 	for range 2 {
-		id, err := k.Ensure(ctx)
+		id, err := k.ensure(ctx)
 		if err != nil {
 			return err
 		}
@@ -115,7 +142,7 @@ func (k *Keeper) Change(ctx context.Context, attempt func(context.Context, *grpc
 		if k.done(stamp); err != nil || !expired {
 			return err
 		}
-		if k.Expired(id); uncertain {
+		if k.forget(id); uncertain {
 			break
 		}
 	}

@@ -50,10 +50,11 @@ func (s *Service) Edit(ctx context.Context, at namespace.Place, r edit.Request) 
 	if s.announce(inodeOf(result), paths...); r.Op == edit.Remove {
 		return info, nil
 	}
-	return info, s.Store.Trees(func(t *tree.Tx) error {
+	err = s.Store.Trees(func(t *tree.Tx) error {
 		info = followed(t, inodeOf(result), after)
 		return nil
 	})
+	return info, err
 }
 
 // resolve puts into op the change by inodes that a request stands for. to is the new path of a

@@ -38,7 +38,7 @@ func (s *Server) find(ctx context.Context, t *tree.Tx, id uint64) (f found, err 
 
 // hidden refuses a call about an inode without telling its path.
 func hidden(r access.Rights, inode uint64) error {
-	return refuse(errs.Permission, "%s has no grant for the inode %d", r.Name, inode).WithHint("`millrace grants` lists the grants")
+	return refuse(errs.Permission, "%s has no grant for the inode %d", r.Name, inode).WithHint("`millrace access ls` lists the grants")
 }
 
 // Lookup implements api.TreeServiceServer.

@@ -9,10 +9,7 @@ import (
 	"time"
 
 	"millrace/api"
-	"millrace/block"
-	"millrace/blockio"
 	"millrace/cacheworker/writes"
-	"millrace/durable"
 	"millrace/internal/access"
 	"millrace/internal/errs"
 )
@@ -40,23 +37,10 @@ type Request struct {
 	Rights access.Rights // of the writer
 }
 
-func (r Request) validate(data []byte) error {
-	inFile := func(n int64) bool { return n >= 0 && n <= block.MaxWritten }
-	switch {
-	case !durable.ValidID(r.GetId()):
-		return fmt.Errorf("%.80q is no ID of a draft", r.GetId())
-	case !inFile(r.GetOffset()) || !inFile(r.GetOffset()+int64(len(data))) || !inFile(r.GetBaseLength()):
-		return fmt.Errorf("%d bytes at %d, on a base of %d, are not within a file's bounds", len(data), r.GetOffset(), r.GetBaseLength())
-	case r.GetLength() < 0 || r.GetLength() > blockio.MaxWriteData:
-		return fmt.Errorf("a read of %d bytes", r.GetLength())
-	}
-	return nil
-}
-
 // Do answers a request whose sender may write to its path. A failure that is final is in the
 // reply; after an error the request may be repeated.
 func (s *Service) Do(ctx context.Context, r Request, data []byte) (*api.DraftReply, error) {
-	if err := r.validate(data); err != nil {
+	if err := writes.CheckBounds(r.DraftRequest, data); err != nil {
 		return nil, errs.E(errs.Invalid, "", "", err)
 	}
 	reply := &api.DraftReply{}

@@ -20,11 +20,7 @@ import (
 	"millrace/internal/wait"
 )
 
-const (
-	idleGoroutines = 64
-	// releaseTimeout bounds the release of the session at a stop. Without it the session expires.
-	releaseTimeout = time.Second
-)
+const idleGoroutines = 64
 
 var errStopping error = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
 
@@ -108,36 +104,23 @@ func (s *Service) Run(ctx context.Context) {
 	s.running.Wait()
 	s.dropIdle(0)
 	s.holds.retireIdle(0)
-	s.release(ctx)
+	s.session.Release(ctx, func(ctx context.Context, cc *grpc.ClientConn, id uint64) error {
+		_, err := api.NewSessionServiceClient(cc).Release(ctx, &api.ReleaseRequest{Session: id})
+		return err
+	})
 	s.peers.close()
 }
 
 // renew renews the session, and returns the segments that are to be deleted.
-func (s *Service) renew(ctx context.Context) (tombstones []uint64, _ error) {
-	id, err := s.session.Ensure(ctx)
-	if err != nil {
-		return nil, err
-	}
-	err = s.CallLeader(ctx, func(ctx context.Context, cc *grpc.ClientConn) error {
+func (s *Service) renew(ctx context.Context) (tombstones []uint64, err error) {
+	err = s.session.Renew(ctx, func(ctx context.Context, cc *grpc.ClientConn, id uint64) (bool, error) {
 		reply, err := api.NewSessionServiceClient(cc).Renew(ctx, &api.RenewRequest{Session: id})
 		if tombstones = reply.GetTombstones(); reply.GetExpired() {
 			s.Log.WarnContext(ctx, "the session with the masters has expired; native files that are being written here will fail", "session", id)
-			s.session.Expired(id)
 		}
-		return err
+		return reply.GetExpired(), err
 	})
 	return tombstones, err
-}
-
-func (s *Service) release(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-	defer cancel()
-	if id := s.session.Current(); id != 0 {
-		_ = s.CallLeader(ctx, func(ctx context.Context, cc *grpc.ClientConn) error {
-			_, err := api.NewSessionServiceClient(cc).Release(ctx, &api.ReleaseRequest{Session: id})
-			return err
-		})
-	}
 }
 
 // tend, after each renewal, ends what is idle, deletes segments, and tells the leader.
