@@ -152,8 +152,8 @@ linters:
         durable:
           list-mode: lax
           files: ["**/durable/**"]
-          deny: [{pkg: millrace, desc: durable knows block alone}]
-          allow: [millrace/durable, millrace/block$, millrace/internal/, millrace/test/disk$]
+          deny: [{pkg: millrace, desc: durable knows block and the messages of api}]
+          allow: [millrace/durable, millrace/api, millrace/block$, millrace/internal/, millrace/test/disk$]
         tier:
           list-mode: lax
           files: ["**/tier/**", "!$test"]

@@ -715,8 +715,9 @@ type WorkerAddresses struct {
 	Grpc          string                 `protobuf:"bytes,1,opt,name=grpc,proto3" json:"grpc,omitempty"`
 	Data          string                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
 	Http          string                 `protobuf:"bytes,3,opt,name=http,proto3" json:"http,omitempty"`
-	UnixSocket    string                 `protobuf:"bytes,4,opt,name=unix_socket,json=unixSocket,proto3" json:"unix_socket,omitempty"` // path of the data plane's socket on its host
-	BootId        string                 `protobuf:"bytes,5,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`             // of its host: equal boot IDs share Unix sockets
+	UnixSocket    string                 `protobuf:"bytes,4,opt,name=unix_socket,json=unixSocket,proto3" json:"unix_socket,omitempty"`          // path of the data plane's socket on its host
+	BootId        string                 `protobuf:"bytes,5,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`                      // of its host: equal boot IDs share Unix sockets
+	FailureDomain string                 `protobuf:"bytes,6,opt,name=failure_domain,json=failureDomain,proto3" json:"failure_domain,omitempty"` // workers with the same one may be lost together; empty: boot_id
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -782,6 +783,13 @@ func (x *WorkerAddresses) GetUnixSocket() string {
 func (x *WorkerAddresses) GetBootId() string {
 	if x != nil {
 		return x.BootId
+	}
+	return ""
+}
+
+func (x *WorkerAddresses) GetFailureDomain() string {
+	if x != nil {
+		return x.FailureDomain
 	}
 	return ""
 }
@@ -1750,14 +1758,15 @@ const file_common_proto_rawDesc = "" +
 	"\x06worker\x18\x04 \x01(\bR\x06worker\x12\x12\n" +
 	"\x04kind\x18\x05 \x01(\rR\x04kind\x12\x16\n" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x19\n" +
-	"\bsince_ms\x18\a \x01(\x03R\asinceMs\"\x87\x01\n" +
+	"\bsince_ms\x18\a \x01(\x03R\asinceMs\"\xae\x01\n" +
 	"\x0fWorkerAddresses\x12\x12\n" +
 	"\x04grpc\x18\x01 \x01(\tR\x04grpc\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\tR\x04data\x12\x12\n" +
 	"\x04http\x18\x03 \x01(\tR\x04http\x12\x1f\n" +
 	"\vunix_socket\x18\x04 \x01(\tR\n" +
 	"unixSocket\x12\x17\n" +
-	"\aboot_id\x18\x05 \x01(\tR\x06bootId\"=\n" +
+	"\aboot_id\x18\x05 \x01(\tR\x06bootId\x12%\n" +
+	"\x0efailure_domain\x18\x06 \x01(\tR\rfailureDomain\"=\n" +
 	"\x05Build\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1a\n" +
 	"\bfeatures\x18\x02 \x03(\tR\bfeatures\"\xb1\x01\n" +

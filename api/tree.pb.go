@@ -537,6 +537,7 @@ type RenewRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
 	Open          []uint64               `protobuf:"varint,2,rep,packed,name=open,proto3" json:"open,omitempty"` // the inodes and contents that must outlive their removal
+	Disk          *DiskReport            `protobuf:"bytes,3,opt,name=disk,proto3" json:"disk,omitempty"`         // of a worker
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -585,10 +586,20 @@ func (x *RenewRequest) GetOpen() []uint64 {
 	return nil
 }
 
+func (x *RenewRequest) GetDisk() *DiskReport {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
 type RenewReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Expired       bool                   `protobuf:"varint,1,opt,name=expired,proto3" json:"expired,omitempty"`
-	Tombstones    []uint64               `protobuf:"varint,2,rep,packed,name=tombstones,proto3" json:"tombstones,omitempty"` // segments that the worker is to delete
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Expired bool                   `protobuf:"varint,1,opt,name=expired,proto3" json:"expired,omitempty"`
+	// The others are for workers.
+	Tombstones    []uint64 `protobuf:"varint,2,rep,packed,name=tombstones,proto3" json:"tombstones,omitempty"` // replicas that it is to delete
+	Silent        []string `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty"`                 // workers that it is not to wait for
+	Layout        uint64   `protobuf:"fixed64,4,opt,name=layout,proto3" json:"layout,omitempty"`               // changes when new segments would be placed differently
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -635,6 +646,20 @@ func (x *RenewReply) GetTombstones() []uint64 {
 		return x.Tombstones
 	}
 	return nil
+}
+
+func (x *RenewReply) GetSilent() []string {
+	if x != nil {
+		return x.Silent
+	}
+	return nil
+}
+
+func (x *RenewReply) GetLayout() uint64 {
+	if x != nil {
+		return x.Layout
+	}
+	return 0
 }
 
 type ReleaseRequest struct {
@@ -717,6 +742,118 @@ func (*ReleaseReply) Descriptor() ([]byte, []int) {
 	return file_tree_proto_rawDescGZIP(), []int{13}
 }
 
+type ChangeSegmentsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Op            *TreeOp                `protobuf:"bytes,1,opt,name=op,proto3" json:"op,omitempty"`
+	Avoid         []string               `protobuf:"bytes,2,rep,name=avoid,proto3" json:"avoid,omitempty"`            // workers that have failed the caller; they are used only for a quorum
+	Compaction    bool                   `protobuf:"varint,3,opt,name=compaction,proto3" json:"compaction,omitempty"` // the new segments are for that, and may use the reserve of a full disk
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeSegmentsRequest) Reset() {
+	*x = ChangeSegmentsRequest{}
+	mi := &file_tree_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeSegmentsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeSegmentsRequest) ProtoMessage() {}
+
+func (x *ChangeSegmentsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeSegmentsRequest.ProtoReflect.Descriptor instead.
+func (*ChangeSegmentsRequest) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ChangeSegmentsRequest) GetOp() *TreeOp {
+	if x != nil {
+		return x.Op
+	}
+	return nil
+}
+
+func (x *ChangeSegmentsRequest) GetAvoid() []string {
+	if x != nil {
+		return x.Avoid
+	}
+	return nil
+}
+
+func (x *ChangeSegmentsRequest) GetCompaction() bool {
+	if x != nil {
+		return x.Compaction
+	}
+	return false
+}
+
+type ChangeSegmentsReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Expired       bool                   `protobuf:"varint,1,opt,name=expired,proto3" json:"expired,omitempty"` // as in TreeResult
+	Allocated     []*SegmentPlaces       `protobuf:"bytes,2,rep,name=allocated,proto3" json:"allocated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeSegmentsReply) Reset() {
+	*x = ChangeSegmentsReply{}
+	mi := &file_tree_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeSegmentsReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeSegmentsReply) ProtoMessage() {}
+
+func (x *ChangeSegmentsReply) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeSegmentsReply.ProtoReflect.Descriptor instead.
+func (*ChangeSegmentsReply) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ChangeSegmentsReply) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
+func (x *ChangeSegmentsReply) GetAllocated() []*SegmentPlaces {
+	if x != nil {
+		return x.Allocated
+	}
+	return nil
+}
+
 type TreeCommitRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Op            *TreeOp                `protobuf:"bytes,1,opt,name=op,proto3" json:"op,omitempty"`         // without the name
@@ -728,7 +865,7 @@ type TreeCommitRequest struct {
 
 func (x *TreeCommitRequest) Reset() {
 	*x = TreeCommitRequest{}
-	mi := &file_tree_proto_msgTypes[14]
+	mi := &file_tree_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -740,7 +877,7 @@ func (x *TreeCommitRequest) String() string {
 func (*TreeCommitRequest) ProtoMessage() {}
 
 func (x *TreeCommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[14]
+	mi := &file_tree_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -753,7 +890,7 @@ func (x *TreeCommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeCommitRequest.ProtoReflect.Descriptor instead.
 func (*TreeCommitRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{14}
+	return file_tree_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TreeCommitRequest) GetOp() *TreeOp {
@@ -796,7 +933,7 @@ type ExtentsRequest struct {
 
 func (x *ExtentsRequest) Reset() {
 	*x = ExtentsRequest{}
-	mi := &file_tree_proto_msgTypes[15]
+	mi := &file_tree_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -808,7 +945,7 @@ func (x *ExtentsRequest) String() string {
 func (*ExtentsRequest) ProtoMessage() {}
 
 func (x *ExtentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[15]
+	mi := &file_tree_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -821,7 +958,7 @@ func (x *ExtentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentsRequest.ProtoReflect.Descriptor instead.
 func (*ExtentsRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{15}
+	return file_tree_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExtentsRequest) GetVolume() uint64 {
@@ -888,19 +1025,19 @@ func (x *ExtentsRequest) GetWithHeaders() bool {
 }
 
 type ExtentsReply struct {
-	state         protoimpl.MessageState   `protogen:"open.v1"`
-	Extents       []*TreeExtent            `protobuf:"bytes,1,rep,name=extents,proto3" json:"extents,omitempty"`                                                                          // cut to the range
-	End           int64                    `protobuf:"varint,2,opt,name=end,proto3" json:"end,omitempty"`                                                                                 // up to where they are complete
-	Places        map[uint64]*SegmentPlace `protobuf:"bytes,3,rep,name=places,proto3" json:"places,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by segment
-	Headers       map[string][]byte        `protobuf:"bytes,4,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	MtimeNs       int64                    `protobuf:"varint,5,opt,name=mtime_ns,json=mtimeNs,proto3" json:"mtime_ns,omitempty"` // with headers
+	state         protoimpl.MessageState    `protogen:"open.v1"`
+	Extents       []*TreeExtent             `protobuf:"bytes,1,rep,name=extents,proto3" json:"extents,omitempty"`                                                                          // cut to the range
+	End           int64                     `protobuf:"varint,2,opt,name=end,proto3" json:"end,omitempty"`                                                                                 // up to where they are complete
+	Places        map[uint64]*SegmentPlaces `protobuf:"bytes,3,rep,name=places,proto3" json:"places,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by segment
+	Headers       map[string][]byte         `protobuf:"bytes,4,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	MtimeNs       int64                     `protobuf:"varint,5,opt,name=mtime_ns,json=mtimeNs,proto3" json:"mtime_ns,omitempty"` // with headers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExtentsReply) Reset() {
 	*x = ExtentsReply{}
-	mi := &file_tree_proto_msgTypes[16]
+	mi := &file_tree_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -912,7 +1049,7 @@ func (x *ExtentsReply) String() string {
 func (*ExtentsReply) ProtoMessage() {}
 
 func (x *ExtentsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[16]
+	mi := &file_tree_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -925,7 +1062,7 @@ func (x *ExtentsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentsReply.ProtoReflect.Descriptor instead.
 func (*ExtentsReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{16}
+	return file_tree_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExtentsReply) GetExtents() []*TreeExtent {
@@ -942,7 +1079,7 @@ func (x *ExtentsReply) GetEnd() int64 {
 	return 0
 }
 
-func (x *ExtentsReply) GetPlaces() map[uint64]*SegmentPlace {
+func (x *ExtentsReply) GetPlaces() map[uint64]*SegmentPlaces {
 	if x != nil {
 		return x.Places
 	}
@@ -963,59 +1100,6 @@ func (x *ExtentsReply) GetMtimeNs() int64 {
 	return 0
 }
 
-// SegmentPlace is a worker that has a segment.
-type SegmentPlace struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
-	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // gRPC
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SegmentPlace) Reset() {
-	*x = SegmentPlace{}
-	mi := &file_tree_proto_msgTypes[17]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SegmentPlace) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SegmentPlace) ProtoMessage() {}
-
-func (x *SegmentPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[17]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SegmentPlace.ProtoReflect.Descriptor instead.
-func (*SegmentPlace) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{17}
-}
-
-func (x *SegmentPlace) GetWorker() string {
-	if x != nil {
-		return x.Worker
-	}
-	return ""
-}
-
-func (x *SegmentPlace) GetAddress() string {
-	if x != nil {
-		return x.Address
-	}
-	return ""
-}
-
 type StatFileRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
@@ -1026,7 +1110,7 @@ type StatFileRequest struct {
 
 func (x *StatFileRequest) Reset() {
 	*x = StatFileRequest{}
-	mi := &file_tree_proto_msgTypes[18]
+	mi := &file_tree_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1038,7 +1122,7 @@ func (x *StatFileRequest) String() string {
 func (*StatFileRequest) ProtoMessage() {}
 
 func (x *StatFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[18]
+	mi := &file_tree_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1051,7 +1135,7 @@ func (x *StatFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFileRequest.ProtoReflect.Descriptor instead.
 func (*StatFileRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{18}
+	return file_tree_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StatFileRequest) GetVolume() uint64 {
@@ -1073,7 +1157,7 @@ var File_tree_proto protoreflect.FileDescriptor
 const file_tree_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"tree.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\x0ftreestate.proto\"=\n" +
+	"tree.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\rreplica.proto\x1a\x0ftreestate.proto\"=\n" +
 	"\x11TreeLookupRequest\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\"M\n" +
@@ -1106,19 +1190,31 @@ const file_tree_proto_rawDesc = "" +
 	"\x0eAcquireRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\"(\n" +
 	"\fAcquireReply\x12\x18\n" +
-	"\asession\x18\x01 \x01(\x04R\asession\"<\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\"i\n" +
 	"\fRenewRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
-	"\x04open\x18\x02 \x03(\x04R\x04open\"F\n" +
+	"\x04open\x18\x02 \x03(\x04R\x04open\x12+\n" +
+	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\"v\n" +
 	"\n" +
 	"RenewReply\x12\x18\n" +
 	"\aexpired\x18\x01 \x01(\bR\aexpired\x12\x1e\n" +
 	"\n" +
 	"tombstones\x18\x02 \x03(\x04R\n" +
-	"tombstones\"*\n" +
+	"tombstones\x12\x16\n" +
+	"\x06silent\x18\x03 \x03(\tR\x06silent\x12\x16\n" +
+	"\x06layout\x18\x04 \x01(\x06R\x06layout\"*\n" +
 	"\x0eReleaseRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"\x0e\n" +
-	"\fReleaseReply\"y\n" +
+	"\fReleaseReply\"r\n" +
+	"\x15ChangeSegmentsRequest\x12#\n" +
+	"\x02op\x18\x01 \x01(\v2\x13.millrace.v1.TreeOpR\x02op\x12\x14\n" +
+	"\x05avoid\x18\x02 \x03(\tR\x05avoid\x12\x1e\n" +
+	"\n" +
+	"compaction\x18\x03 \x01(\bR\n" +
+	"compaction\"i\n" +
+	"\x13ChangeSegmentsReply\x12\x18\n" +
+	"\aexpired\x18\x01 \x01(\bR\aexpired\x128\n" +
+	"\tallocated\x18\x02 \x03(\v2\x1a.millrace.v1.SegmentPlacesR\tallocated\"y\n" +
 	"\x11TreeCommitRequest\x12#\n" +
 	"\x02op\x18\x01 \x01(\v2\x13.millrace.v1.TreeOpR\x02op\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12+\n" +
@@ -1132,22 +1228,19 @@ const file_tree_proto_rawDesc = "" +
 	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x1c\n" +
 	"\tsignature\x18\a \x01(\fR\tsignature\x12+\n" +
 	"\x06rights\x18\b \x01(\v2\x13.millrace.v1.RightsR\x06rights\x12!\n" +
-	"\fwith_headers\x18\t \x01(\bR\vwithHeaders\"\x81\x03\n" +
+	"\fwith_headers\x18\t \x01(\bR\vwithHeaders\"\x82\x03\n" +
 	"\fExtentsReply\x121\n" +
 	"\aextents\x18\x01 \x03(\v2\x17.millrace.v1.TreeExtentR\aextents\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x03R\x03end\x12=\n" +
 	"\x06places\x18\x03 \x03(\v2%.millrace.v1.ExtentsReply.PlacesEntryR\x06places\x12@\n" +
 	"\aheaders\x18\x04 \x03(\v2&.millrace.v1.ExtentsReply.HeadersEntryR\aheaders\x12\x19\n" +
-	"\bmtime_ns\x18\x05 \x01(\x03R\amtimeNs\x1aT\n" +
+	"\bmtime_ns\x18\x05 \x01(\x03R\amtimeNs\x1aU\n" +
 	"\vPlacesEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\x04R\x03key\x12/\n" +
-	"\x05value\x18\x02 \x01(\v2\x19.millrace.v1.SegmentPlaceR\x05value:\x028\x01\x1a:\n" +
+	"\x03key\x18\x01 \x01(\x04R\x03key\x120\n" +
+	"\x05value\x18\x02 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x05value:\x028\x01\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"@\n" +
-	"\fSegmentPlace\x12\x16\n" +
-	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\tR\aaddress\"=\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"=\n" +
 	"\x0fStatFileRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path2\xef\x02\n" +
@@ -1160,9 +1253,9 @@ const file_tree_proto_rawDesc = "" +
 	"\x0eSessionService\x12A\n" +
 	"\aAcquire\x12\x1b.millrace.v1.AcquireRequest\x1a\x19.millrace.v1.AcquireReply\x12;\n" +
 	"\x05Renew\x12\x19.millrace.v1.RenewRequest\x1a\x17.millrace.v1.RenewReply\x12A\n" +
-	"\aRelease\x12\x1b.millrace.v1.ReleaseRequest\x1a\x19.millrace.v1.ReleaseReply2\xa3\x02\n" +
-	"\x0eSegmentService\x12>\n" +
-	"\x0eChangeSegments\x12\x13.millrace.v1.TreeOp\x1a\x17.millrace.v1.TreeResult\x12F\n" +
+	"\aRelease\x12\x1b.millrace.v1.ReleaseRequest\x1a\x19.millrace.v1.ReleaseReply2\xbb\x02\n" +
+	"\x0eSegmentService\x12V\n" +
+	"\x0eChangeSegments\x12\".millrace.v1.ChangeSegmentsRequest\x1a .millrace.v1.ChangeSegmentsReply\x12F\n" +
 	"\x06Commit\x12\x1e.millrace.v1.TreeCommitRequest\x1a\x1c.millrace.v1.TreeChangeReply\x12A\n" +
 	"\aExtents\x12\x1b.millrace.v1.ExtentsRequest\x1a\x19.millrace.v1.ExtentsReply\x12F\n" +
 	"\bStatFile\x12\x1c.millrace.v1.StatFileRequest\x1a\x1c.millrace.v1.TreeLookupReplyB\x0eZ\fmillrace/apib\x06proto3"
@@ -1179,77 +1272,82 @@ func file_tree_proto_rawDescGZIP() []byte {
 	return file_tree_proto_rawDescData
 }
 
-var file_tree_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_tree_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_tree_proto_goTypes = []any{
-	(*TreeLookupRequest)(nil),  // 0: millrace.v1.TreeLookupRequest
-	(*TreeLookupReply)(nil),    // 1: millrace.v1.TreeLookupReply
-	(*TreeReadDirRequest)(nil), // 2: millrace.v1.TreeReadDirRequest
-	(*TreeReadDirReply)(nil),   // 3: millrace.v1.TreeReadDirReply
-	(*TreeXattrsReply)(nil),    // 4: millrace.v1.TreeXattrsReply
-	(*TreeChangeReply)(nil),    // 5: millrace.v1.TreeChangeReply
-	(*TreeSpaceRequest)(nil),   // 6: millrace.v1.TreeSpaceRequest
-	(*TreeSpaceReply)(nil),     // 7: millrace.v1.TreeSpaceReply
-	(*AcquireRequest)(nil),     // 8: millrace.v1.AcquireRequest
-	(*AcquireReply)(nil),       // 9: millrace.v1.AcquireReply
-	(*RenewRequest)(nil),       // 10: millrace.v1.RenewRequest
-	(*RenewReply)(nil),         // 11: millrace.v1.RenewReply
-	(*ReleaseRequest)(nil),     // 12: millrace.v1.ReleaseRequest
-	(*ReleaseReply)(nil),       // 13: millrace.v1.ReleaseReply
-	(*TreeCommitRequest)(nil),  // 14: millrace.v1.TreeCommitRequest
-	(*ExtentsRequest)(nil),     // 15: millrace.v1.ExtentsRequest
-	(*ExtentsReply)(nil),       // 16: millrace.v1.ExtentsReply
-	(*SegmentPlace)(nil),       // 17: millrace.v1.SegmentPlace
-	(*StatFileRequest)(nil),    // 18: millrace.v1.StatFileRequest
-	nil,                        // 19: millrace.v1.ExtentsReply.PlacesEntry
-	nil,                        // 20: millrace.v1.ExtentsReply.HeadersEntry
-	(*Entry)(nil),              // 21: millrace.v1.Entry
-	(*Xattr)(nil),              // 22: millrace.v1.Xattr
-	(*TreeOp)(nil),             // 23: millrace.v1.TreeOp
-	(*Rights)(nil),             // 24: millrace.v1.Rights
-	(*TreeExtent)(nil),         // 25: millrace.v1.TreeExtent
-	(*TreeResult)(nil),         // 26: millrace.v1.TreeResult
+	(*TreeLookupRequest)(nil),     // 0: millrace.v1.TreeLookupRequest
+	(*TreeLookupReply)(nil),       // 1: millrace.v1.TreeLookupReply
+	(*TreeReadDirRequest)(nil),    // 2: millrace.v1.TreeReadDirRequest
+	(*TreeReadDirReply)(nil),      // 3: millrace.v1.TreeReadDirReply
+	(*TreeXattrsReply)(nil),       // 4: millrace.v1.TreeXattrsReply
+	(*TreeChangeReply)(nil),       // 5: millrace.v1.TreeChangeReply
+	(*TreeSpaceRequest)(nil),      // 6: millrace.v1.TreeSpaceRequest
+	(*TreeSpaceReply)(nil),        // 7: millrace.v1.TreeSpaceReply
+	(*AcquireRequest)(nil),        // 8: millrace.v1.AcquireRequest
+	(*AcquireReply)(nil),          // 9: millrace.v1.AcquireReply
+	(*RenewRequest)(nil),          // 10: millrace.v1.RenewRequest
+	(*RenewReply)(nil),            // 11: millrace.v1.RenewReply
+	(*ReleaseRequest)(nil),        // 12: millrace.v1.ReleaseRequest
+	(*ReleaseReply)(nil),          // 13: millrace.v1.ReleaseReply
+	(*ChangeSegmentsRequest)(nil), // 14: millrace.v1.ChangeSegmentsRequest
+	(*ChangeSegmentsReply)(nil),   // 15: millrace.v1.ChangeSegmentsReply
+	(*TreeCommitRequest)(nil),     // 16: millrace.v1.TreeCommitRequest
+	(*ExtentsRequest)(nil),        // 17: millrace.v1.ExtentsRequest
+	(*ExtentsReply)(nil),          // 18: millrace.v1.ExtentsReply
+	(*StatFileRequest)(nil),       // 19: millrace.v1.StatFileRequest
+	nil,                           // 20: millrace.v1.ExtentsReply.PlacesEntry
+	nil,                           // 21: millrace.v1.ExtentsReply.HeadersEntry
+	(*Entry)(nil),                 // 22: millrace.v1.Entry
+	(*Xattr)(nil),                 // 23: millrace.v1.Xattr
+	(*DiskReport)(nil),            // 24: millrace.v1.DiskReport
+	(*TreeOp)(nil),                // 25: millrace.v1.TreeOp
+	(*SegmentPlaces)(nil),         // 26: millrace.v1.SegmentPlaces
+	(*Rights)(nil),                // 27: millrace.v1.Rights
+	(*TreeExtent)(nil),            // 28: millrace.v1.TreeExtent
 }
 var file_tree_proto_depIdxs = []int32{
-	21, // 0: millrace.v1.TreeLookupReply.entry:type_name -> millrace.v1.Entry
-	21, // 1: millrace.v1.TreeReadDirReply.entries:type_name -> millrace.v1.Entry
-	22, // 2: millrace.v1.TreeXattrsReply.xattrs:type_name -> millrace.v1.Xattr
-	21, // 3: millrace.v1.TreeChangeReply.entry:type_name -> millrace.v1.Entry
-	23, // 4: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp
-	24, // 5: millrace.v1.TreeCommitRequest.rights:type_name -> millrace.v1.Rights
-	24, // 6: millrace.v1.ExtentsRequest.rights:type_name -> millrace.v1.Rights
-	25, // 7: millrace.v1.ExtentsReply.extents:type_name -> millrace.v1.TreeExtent
-	19, // 8: millrace.v1.ExtentsReply.places:type_name -> millrace.v1.ExtentsReply.PlacesEntry
-	20, // 9: millrace.v1.ExtentsReply.headers:type_name -> millrace.v1.ExtentsReply.HeadersEntry
-	17, // 10: millrace.v1.ExtentsReply.PlacesEntry.value:type_name -> millrace.v1.SegmentPlace
-	0,  // 11: millrace.v1.TreeService.Lookup:input_type -> millrace.v1.TreeLookupRequest
-	2,  // 12: millrace.v1.TreeService.ReadDir:input_type -> millrace.v1.TreeReadDirRequest
-	0,  // 13: millrace.v1.TreeService.InodeXattrs:input_type -> millrace.v1.TreeLookupRequest
-	23, // 14: millrace.v1.TreeService.Change:input_type -> millrace.v1.TreeOp
-	6,  // 15: millrace.v1.TreeService.Space:input_type -> millrace.v1.TreeSpaceRequest
-	8,  // 16: millrace.v1.SessionService.Acquire:input_type -> millrace.v1.AcquireRequest
-	10, // 17: millrace.v1.SessionService.Renew:input_type -> millrace.v1.RenewRequest
-	12, // 18: millrace.v1.SessionService.Release:input_type -> millrace.v1.ReleaseRequest
-	23, // 19: millrace.v1.SegmentService.ChangeSegments:input_type -> millrace.v1.TreeOp
-	14, // 20: millrace.v1.SegmentService.Commit:input_type -> millrace.v1.TreeCommitRequest
-	15, // 21: millrace.v1.SegmentService.Extents:input_type -> millrace.v1.ExtentsRequest
-	18, // 22: millrace.v1.SegmentService.StatFile:input_type -> millrace.v1.StatFileRequest
-	1,  // 23: millrace.v1.TreeService.Lookup:output_type -> millrace.v1.TreeLookupReply
-	3,  // 24: millrace.v1.TreeService.ReadDir:output_type -> millrace.v1.TreeReadDirReply
-	4,  // 25: millrace.v1.TreeService.InodeXattrs:output_type -> millrace.v1.TreeXattrsReply
-	5,  // 26: millrace.v1.TreeService.Change:output_type -> millrace.v1.TreeChangeReply
-	7,  // 27: millrace.v1.TreeService.Space:output_type -> millrace.v1.TreeSpaceReply
-	9,  // 28: millrace.v1.SessionService.Acquire:output_type -> millrace.v1.AcquireReply
-	11, // 29: millrace.v1.SessionService.Renew:output_type -> millrace.v1.RenewReply
-	13, // 30: millrace.v1.SessionService.Release:output_type -> millrace.v1.ReleaseReply
-	26, // 31: millrace.v1.SegmentService.ChangeSegments:output_type -> millrace.v1.TreeResult
-	5,  // 32: millrace.v1.SegmentService.Commit:output_type -> millrace.v1.TreeChangeReply
-	16, // 33: millrace.v1.SegmentService.Extents:output_type -> millrace.v1.ExtentsReply
-	1,  // 34: millrace.v1.SegmentService.StatFile:output_type -> millrace.v1.TreeLookupReply
-	23, // [23:35] is the sub-list for method output_type
-	11, // [11:23] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	22, // 0: millrace.v1.TreeLookupReply.entry:type_name -> millrace.v1.Entry
+	22, // 1: millrace.v1.TreeReadDirReply.entries:type_name -> millrace.v1.Entry
+	23, // 2: millrace.v1.TreeXattrsReply.xattrs:type_name -> millrace.v1.Xattr
+	22, // 3: millrace.v1.TreeChangeReply.entry:type_name -> millrace.v1.Entry
+	24, // 4: millrace.v1.RenewRequest.disk:type_name -> millrace.v1.DiskReport
+	25, // 5: millrace.v1.ChangeSegmentsRequest.op:type_name -> millrace.v1.TreeOp
+	26, // 6: millrace.v1.ChangeSegmentsReply.allocated:type_name -> millrace.v1.SegmentPlaces
+	25, // 7: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp
+	27, // 8: millrace.v1.TreeCommitRequest.rights:type_name -> millrace.v1.Rights
+	27, // 9: millrace.v1.ExtentsRequest.rights:type_name -> millrace.v1.Rights
+	28, // 10: millrace.v1.ExtentsReply.extents:type_name -> millrace.v1.TreeExtent
+	20, // 11: millrace.v1.ExtentsReply.places:type_name -> millrace.v1.ExtentsReply.PlacesEntry
+	21, // 12: millrace.v1.ExtentsReply.headers:type_name -> millrace.v1.ExtentsReply.HeadersEntry
+	26, // 13: millrace.v1.ExtentsReply.PlacesEntry.value:type_name -> millrace.v1.SegmentPlaces
+	0,  // 14: millrace.v1.TreeService.Lookup:input_type -> millrace.v1.TreeLookupRequest
+	2,  // 15: millrace.v1.TreeService.ReadDir:input_type -> millrace.v1.TreeReadDirRequest
+	0,  // 16: millrace.v1.TreeService.InodeXattrs:input_type -> millrace.v1.TreeLookupRequest
+	25, // 17: millrace.v1.TreeService.Change:input_type -> millrace.v1.TreeOp
+	6,  // 18: millrace.v1.TreeService.Space:input_type -> millrace.v1.TreeSpaceRequest
+	8,  // 19: millrace.v1.SessionService.Acquire:input_type -> millrace.v1.AcquireRequest
+	10, // 20: millrace.v1.SessionService.Renew:input_type -> millrace.v1.RenewRequest
+	12, // 21: millrace.v1.SessionService.Release:input_type -> millrace.v1.ReleaseRequest
+	14, // 22: millrace.v1.SegmentService.ChangeSegments:input_type -> millrace.v1.ChangeSegmentsRequest
+	16, // 23: millrace.v1.SegmentService.Commit:input_type -> millrace.v1.TreeCommitRequest
+	17, // 24: millrace.v1.SegmentService.Extents:input_type -> millrace.v1.ExtentsRequest
+	19, // 25: millrace.v1.SegmentService.StatFile:input_type -> millrace.v1.StatFileRequest
+	1,  // 26: millrace.v1.TreeService.Lookup:output_type -> millrace.v1.TreeLookupReply
+	3,  // 27: millrace.v1.TreeService.ReadDir:output_type -> millrace.v1.TreeReadDirReply
+	4,  // 28: millrace.v1.TreeService.InodeXattrs:output_type -> millrace.v1.TreeXattrsReply
+	5,  // 29: millrace.v1.TreeService.Change:output_type -> millrace.v1.TreeChangeReply
+	7,  // 30: millrace.v1.TreeService.Space:output_type -> millrace.v1.TreeSpaceReply
+	9,  // 31: millrace.v1.SessionService.Acquire:output_type -> millrace.v1.AcquireReply
+	11, // 32: millrace.v1.SessionService.Renew:output_type -> millrace.v1.RenewReply
+	13, // 33: millrace.v1.SessionService.Release:output_type -> millrace.v1.ReleaseReply
+	15, // 34: millrace.v1.SegmentService.ChangeSegments:output_type -> millrace.v1.ChangeSegmentsReply
+	5,  // 35: millrace.v1.SegmentService.Commit:output_type -> millrace.v1.TreeChangeReply
+	18, // 36: millrace.v1.SegmentService.Extents:output_type -> millrace.v1.ExtentsReply
+	1,  // 37: millrace.v1.SegmentService.StatFile:output_type -> millrace.v1.TreeLookupReply
+	26, // [26:38] is the sub-list for method output_type
+	14, // [14:26] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_tree_proto_init() }
@@ -1259,6 +1357,7 @@ func file_tree_proto_init() {
 	}
 	file_access_proto_init()
 	file_common_proto_init()
+	file_replica_proto_init()
 	file_treestate_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1266,7 +1365,7 @@ func file_tree_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tree_proto_rawDesc), len(file_tree_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

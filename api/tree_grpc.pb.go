@@ -484,7 +484,7 @@ const (
 // SegmentService is what workers ask about native under-stores. The leader answers.
 type SegmentServiceClient interface {
 	// ChangeSegments applies a TreeOp with segments.
-	ChangeSegments(ctx context.Context, in *TreeOp, opts ...grpc.CallOption) (*TreeResult, error)
+	ChangeSegments(ctx context.Context, in *ChangeSegmentsRequest, opts ...grpc.CallOption) (*ChangeSegmentsReply, error)
 	// Commit changes the bytes of a file for a writer.
 	Commit(ctx context.Context, in *TreeCommitRequest, opts ...grpc.CallOption) (*TreeChangeReply, error)
 	// Extents says where the bytes of a version are.
@@ -501,9 +501,9 @@ func NewSegmentServiceClient(cc grpc.ClientConnInterface) SegmentServiceClient {
 	return &segmentServiceClient{cc}
 }
 
-func (c *segmentServiceClient) ChangeSegments(ctx context.Context, in *TreeOp, opts ...grpc.CallOption) (*TreeResult, error) {
+func (c *segmentServiceClient) ChangeSegments(ctx context.Context, in *ChangeSegmentsRequest, opts ...grpc.CallOption) (*ChangeSegmentsReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(TreeResult)
+	out := new(ChangeSegmentsReply)
 	err := c.cc.Invoke(ctx, SegmentService_ChangeSegments_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
@@ -548,7 +548,7 @@ func (c *segmentServiceClient) StatFile(ctx context.Context, in *StatFileRequest
 // SegmentService is what workers ask about native under-stores. The leader answers.
 type SegmentServiceServer interface {
 	// ChangeSegments applies a TreeOp with segments.
-	ChangeSegments(context.Context, *TreeOp) (*TreeResult, error)
+	ChangeSegments(context.Context, *ChangeSegmentsRequest) (*ChangeSegmentsReply, error)
 	// Commit changes the bytes of a file for a writer.
 	Commit(context.Context, *TreeCommitRequest) (*TreeChangeReply, error)
 	// Extents says where the bytes of a version are.
@@ -565,7 +565,7 @@ type SegmentServiceServer interface {
 // pointer dereference when methods are called.
 type UnimplementedSegmentServiceServer struct{}
 
-func (UnimplementedSegmentServiceServer) ChangeSegments(context.Context, *TreeOp) (*TreeResult, error) {
+func (UnimplementedSegmentServiceServer) ChangeSegments(context.Context, *ChangeSegmentsRequest) (*ChangeSegmentsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ChangeSegments not implemented")
 }
 func (UnimplementedSegmentServiceServer) Commit(context.Context, *TreeCommitRequest) (*TreeChangeReply, error) {
@@ -599,7 +599,7 @@ func RegisterSegmentServiceServer(s grpc.ServiceRegistrar, srv SegmentServiceSer
 }
 
 func _SegmentService_ChangeSegments_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(TreeOp)
+	in := new(ChangeSegmentsRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
@@ -611,7 +611,7 @@ func _SegmentService_ChangeSegments_Handler(srv interface{}, ctx context.Context
 		FullMethod: SegmentService_ChangeSegments_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(SegmentServiceServer).ChangeSegments(ctx, req.(*TreeOp))
+		return srv.(SegmentServiceServer).ChangeSegments(ctx, req.(*ChangeSegmentsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }

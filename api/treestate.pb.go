@@ -43,6 +43,8 @@ type TreeOp struct {
 	//	*TreeOp_EndSession
 	//	*TreeOp_Segments
 	//	*TreeOp_Purge
+	//	*TreeOp_Replicas
+	//	*TreeOp_Backup
 	Change        isTreeOp_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -217,6 +219,24 @@ func (x *TreeOp) GetPurge() *TreePurge {
 	return nil
 }
 
+func (x *TreeOp) GetReplicas() *TreeReplicas {
+	if x != nil {
+		if x, ok := x.Change.(*TreeOp_Replicas); ok {
+			return x.Replicas
+		}
+	}
+	return nil
+}
+
+func (x *TreeOp) GetBackup() *TreeBackup {
+	if x != nil {
+		if x, ok := x.Change.(*TreeOp_Backup); ok {
+			return x.Backup
+		}
+	}
+	return nil
+}
+
 type isTreeOp_Change interface {
 	isTreeOp_Change()
 }
@@ -261,6 +281,14 @@ type TreeOp_Purge struct {
 	Purge *TreePurge `protobuf:"bytes,19,opt,name=purge,proto3,oneof"`
 }
 
+type TreeOp_Replicas struct {
+	Replicas *TreeReplicas `protobuf:"bytes,20,opt,name=replicas,proto3,oneof"`
+}
+
+type TreeOp_Backup struct {
+	Backup *TreeBackup `protobuf:"bytes,21,opt,name=backup,proto3,oneof"`
+}
+
 func (*TreeOp_Make) isTreeOp_Change() {}
 
 func (*TreeOp_Link) isTreeOp_Change() {}
@@ -280,6 +308,10 @@ func (*TreeOp_EndSession) isTreeOp_Change() {}
 func (*TreeOp_Segments) isTreeOp_Change() {}
 
 func (*TreeOp_Purge) isTreeOp_Change() {}
+
+func (*TreeOp_Replicas) isTreeOp_Change() {}
+
+func (*TreeOp_Backup) isTreeOp_Change() {}
 
 // Stamp numbers a change within its session, so that a repeated one is applied once.
 type Stamp struct {
@@ -748,8 +780,8 @@ func (x *TreeSetAttr) GetXattrsPresent() bool {
 	return false
 }
 
-// TreeCommit changes the bytes of a file. Its segments are held by the stamp's session, and
-// are synced up to the end of its extents.
+// TreeCommit changes the bytes of a file. Its segments are held by the stamp's session, and a
+// quorum of their replicas is synced up to the end of its extents.
 type TreeCommit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"` // 0: the file at the name, which is made if it is missing
@@ -764,6 +796,7 @@ type TreeCommit struct {
 	Headers       map[string][]byte      `protobuf:"bytes,10,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of a new content, for S3 clients
 	Draft         uint64                 `protobuf:"fixed64,11,opt,name=draft,proto3" json:"draft,omitempty"`                                                                             // a hash of the draft's ID
 	Repeated      bool                   `protobuf:"varint,12,opt,name=repeated,proto3" json:"repeated,omitempty"`                                                                        // an earlier run of the worker may have committed the draft
+	Synced        []*TreeSynced          `protobuf:"bytes,13,rep,name=synced,proto3" json:"synced,omitempty"`                                                                             // of its segments
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -882,6 +915,13 @@ func (x *TreeCommit) GetRepeated() bool {
 	return false
 }
 
+func (x *TreeCommit) GetSynced() []*TreeSynced {
+	if x != nil {
+		return x.Synced
+	}
+	return nil
+}
+
 // TreeExtent says where a range of a file lies; see block.Span.
 type TreeExtent struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -969,10 +1009,15 @@ func (x *TreeExtent) GetStride() int64 {
 
 // TreeSegments changes the segments of the stamp's session, which is a worker's.
 type TreeSegments struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Allocate      uint32                 `protobuf:"varint,1,opt,name=allocate,proto3" json:"allocate,omitempty"`      // so many new ones for the volume
-	Seal          []uint64               `protobuf:"varint,2,rep,packed,name=seal,proto3" json:"seal,omitempty"`       // these are not held any more
-	Deleted       []uint64               `protobuf:"varint,3,rep,packed,name=deleted,proto3" json:"deleted,omitempty"` // these tombstones were carried out
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Allocate uint32                 `protobuf:"varint,1,opt,name=allocate,proto3" json:"allocate,omitempty"`      // so many new ones for the volume
+	Seal     []uint64               `protobuf:"varint,2,rep,packed,name=seal,proto3" json:"seal,omitempty"`       // these are not held any more
+	Deleted  []uint64               `protobuf:"varint,3,rep,packed,name=deleted,proto3" json:"deleted,omitempty"` // these tombstones were carried out
+	Synced   []*TreeSynced          `protobuf:"bytes,4,rep,name=synced,proto3" json:"synced,omitempty"`
+	Moves    []*TreeMove            `protobuf:"bytes,5,rep,name=moves,proto3" json:"moves,omitempty"`
+	// The leader sets these.
+	Quorum        uint32             `protobuf:"varint,6,opt,name=quorum,proto3" json:"quorum,omitempty"`          // of the new segments
+	Secondaries   []*TreeSecondaries `protobuf:"bytes,7,rep,name=secondaries,proto3" json:"secondaries,omitempty"` // of each of them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1028,17 +1073,352 @@ func (x *TreeSegments) GetDeleted() []uint64 {
 	return nil
 }
 
-// TreePurge frees what was removed and is not open anywhere, and forgets old idempotency keys.
-type TreePurge struct {
+func (x *TreeSegments) GetSynced() []*TreeSynced {
+	if x != nil {
+		return x.Synced
+	}
+	return nil
+}
+
+func (x *TreeSegments) GetMoves() []*TreeMove {
+	if x != nil {
+		return x.Moves
+	}
+	return nil
+}
+
+func (x *TreeSegments) GetQuorum() uint32 {
+	if x != nil {
+		return x.Quorum
+	}
+	return 0
+}
+
+func (x *TreeSegments) GetSecondaries() []*TreeSecondaries {
+	if x != nil {
+		return x.Secondaries
+	}
+	return nil
+}
+
+// TreeSecondaries are the workers to which a primary sends a segment.
+type TreeSecondaries struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Removals      []uint64               `protobuf:"varint,1,rep,packed,name=removals,proto3" json:"removals,omitempty"`
+	Workers       []string               `protobuf:"bytes,1,rep,name=workers,proto3" json:"workers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
+func (x *TreeSecondaries) Reset() {
+	*x = TreeSecondaries{}
+	mi := &file_treestate_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeSecondaries) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeSecondaries) ProtoMessage() {}
+
+func (x *TreeSecondaries) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeSecondaries.ProtoReflect.Descriptor instead.
+func (*TreeSecondaries) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *TreeSecondaries) GetWorkers() []string {
+	if x != nil {
+		return x.Workers
+	}
+	return nil
+}
+
+// TreeSynced is what a primary knows of the replicas that it writes.
+type TreeSynced struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Segment       uint64                 `protobuf:"varint,1,opt,name=segment,proto3" json:"segment,omitempty"`
+	Lengths       map[string]int64       `protobuf:"bytes,2,rep,name=lengths,proto3" json:"lengths,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // that are synced, by worker
+	Written       int64                  `protobuf:"varint,3,opt,name=written,proto3" json:"written,omitempty"`                                                                           // as in TreeSegment
+	Closed        bool                   `protobuf:"varint,4,opt,name=closed,proto3" json:"closed,omitempty"`                                                                             // these lengths are final
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeSynced) Reset() {
+	*x = TreeSynced{}
+	mi := &file_treestate_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeSynced) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeSynced) ProtoMessage() {}
+
+func (x *TreeSynced) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeSynced.ProtoReflect.Descriptor instead.
+func (*TreeSynced) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *TreeSynced) GetSegment() uint64 {
+	if x != nil {
+		return x.Segment
+	}
+	return 0
+}
+
+func (x *TreeSynced) GetLengths() map[string]int64 {
+	if x != nil {
+		return x.Lengths
+	}
+	return nil
+}
+
+func (x *TreeSynced) GetWritten() int64 {
+	if x != nil {
+		return x.Written
+	}
+	return 0
+}
+
+func (x *TreeSynced) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
+}
+
+// TreeMove says that bytes of a content were copied out of a sealed segment. It is applied to
+// those of them that still lie there.
+type TreeMove struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Content       uint64                 `protobuf:"varint,1,opt,name=content,proto3" json:"content,omitempty"`
+	From          uint64                 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"` // the segment
+	To            *TreeExtent            `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeMove) Reset() {
+	*x = TreeMove{}
+	mi := &file_treestate_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeMove) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeMove) ProtoMessage() {}
+
+func (x *TreeMove) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeMove.ProtoReflect.Descriptor instead.
+func (*TreeMove) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *TreeMove) GetContent() uint64 {
+	if x != nil {
+		return x.Content
+	}
+	return 0
+}
+
+func (x *TreeMove) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *TreeMove) GetTo() *TreeExtent {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
+// TreeReplicas changes the replicas of a segment, in the order of its fields.
+type TreeReplicas struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Segment       uint64                 `protobuf:"varint,1,opt,name=segment,proto3" json:"segment,omitempty"`
+	Add           string                 `protobuf:"bytes,2,opt,name=add,proto3" json:"add,omitempty"`           // an empty one on this worker; the result has its ID
+	Verified      *TreeReplica           `protobuf:"bytes,3,opt,name=verified,proto3" json:"verified,omitempty"` // it was read or written up to its length, and is damaged or not
+	Drop          []*TreeReplica         `protobuf:"bytes,4,rep,name=drop,proto3" json:"drop,omitempty"`         // by their workers and IDs
+	Keep          uint32                 `protobuf:"varint,5,opt,name=keep,proto3" json:"keep,omitempty"`        // the change is refused unless so many good ones remain
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeReplicas) Reset() {
+	*x = TreeReplicas{}
+	mi := &file_treestate_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeReplicas) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeReplicas) ProtoMessage() {}
+
+func (x *TreeReplicas) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeReplicas.ProtoReflect.Descriptor instead.
+func (*TreeReplicas) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *TreeReplicas) GetSegment() uint64 {
+	if x != nil {
+		return x.Segment
+	}
+	return 0
+}
+
+func (x *TreeReplicas) GetAdd() string {
+	if x != nil {
+		return x.Add
+	}
+	return ""
+}
+
+func (x *TreeReplicas) GetVerified() *TreeReplica {
+	if x != nil {
+		return x.Verified
+	}
+	return nil
+}
+
+func (x *TreeReplicas) GetDrop() []*TreeReplica {
+	if x != nil {
+		return x.Drop
+	}
+	return nil
+}
+
+func (x *TreeReplicas) GetKeep() uint32 {
+	if x != nil {
+		return x.Keep
+	}
+	return 0
+}
+
+// TreeBackup says that a backup names the replicas that exist now. As an operation it is empty.
+type TreeBackup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TimeNs        int64                  `protobuf:"fixed64,1,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // 0: it was restored, and the leader has not noted the time yet
+	Counter       uint64                 `protobuf:"varint,2,opt,name=counter,proto3" json:"counter,omitempty"`              // no replica of it has a higher ID
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeBackup) Reset() {
+	*x = TreeBackup{}
+	mi := &file_treestate_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeBackup) ProtoMessage() {}
+
+func (x *TreeBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeBackup.ProtoReflect.Descriptor instead.
+func (*TreeBackup) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *TreeBackup) GetTimeNs() int64 {
+	if x != nil {
+		return x.TimeNs
+	}
+	return 0
+}
+
+func (x *TreeBackup) GetCounter() uint64 {
+	if x != nil {
+		return x.Counter
+	}
+	return 0
+}
+
+// TreePurge frees what was removed and is not open anywhere, and forgets old idempotency keys.
+type TreePurge struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Removals        []uint64               `protobuf:"varint,1,rep,packed,name=removals,proto3" json:"removals,omitempty"`
+	BackupsBeforeNs int64                  `protobuf:"fixed64,2,opt,name=backups_before_ns,json=backupsBeforeNs,proto3" json:"backups_before_ns,omitempty"` // replicas that are kept for older backups get their tombstones
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
 func (x *TreePurge) Reset() {
 	*x = TreePurge{}
-	mi := &file_treestate_proto_msgTypes[11]
+	mi := &file_treestate_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1050,7 +1430,7 @@ func (x *TreePurge) String() string {
 func (*TreePurge) ProtoMessage() {}
 
 func (x *TreePurge) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[11]
+	mi := &file_treestate_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1063,7 +1443,7 @@ func (x *TreePurge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreePurge.ProtoReflect.Descriptor instead.
 func (*TreePurge) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{11}
+	return file_treestate_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TreePurge) GetRemovals() []uint64 {
@@ -1073,13 +1453,20 @@ func (x *TreePurge) GetRemovals() []uint64 {
 	return nil
 }
 
+func (x *TreePurge) GetBackupsBeforeNs() int64 {
+	if x != nil {
+		return x.BackupsBeforeNs
+	}
+	return 0
+}
+
 // TreeResult is the outcome of a TreeOp.
 type TreeResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`       // of the failure, see internal/errs
 	Failure       []byte                 `protobuf:"bytes,2,opt,name=failure,proto3" json:"failure,omitempty"`  // empty after a success
 	Expired       bool                   `protobuf:"varint,3,opt,name=expired,proto3" json:"expired,omitempty"` // the stamp's session has ended, and nothing was changed now
-	Id            uint64                 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"`           // of the inode, the session, or the first of the new segments
+	Id            uint64                 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"`           // of the inode, the session, the replica, or the first of the new segments
 	Inode         *TreeInode             `protobuf:"bytes,5,opt,name=inode,proto3" json:"inode,omitempty"`
 	Prior         uint64                 `protobuf:"varint,6,opt,name=prior,proto3" json:"prior,omitempty"` // of a commit: the version that it was applied to
 	unknownFields protoimpl.UnknownFields
@@ -1088,7 +1475,7 @@ type TreeResult struct {
 
 func (x *TreeResult) Reset() {
 	*x = TreeResult{}
-	mi := &file_treestate_proto_msgTypes[12]
+	mi := &file_treestate_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1100,7 +1487,7 @@ func (x *TreeResult) String() string {
 func (*TreeResult) ProtoMessage() {}
 
 func (x *TreeResult) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[12]
+	mi := &file_treestate_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1113,7 +1500,7 @@ func (x *TreeResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeResult.ProtoReflect.Descriptor instead.
 func (*TreeResult) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{12}
+	return file_treestate_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TreeResult) GetKind() uint32 {
@@ -1189,7 +1576,7 @@ type TreeInode struct {
 
 func (x *TreeInode) Reset() {
 	*x = TreeInode{}
-	mi := &file_treestate_proto_msgTypes[13]
+	mi := &file_treestate_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1201,7 +1588,7 @@ func (x *TreeInode) String() string {
 func (*TreeInode) ProtoMessage() {}
 
 func (x *TreeInode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[13]
+	mi := &file_treestate_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1214,7 +1601,7 @@ func (x *TreeInode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeInode.ProtoReflect.Descriptor instead.
 func (*TreeInode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{13}
+	return file_treestate_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TreeInode) GetVolume() uint64 {
@@ -1378,7 +1765,7 @@ type TreeContent struct {
 
 func (x *TreeContent) Reset() {
 	*x = TreeContent{}
-	mi := &file_treestate_proto_msgTypes[14]
+	mi := &file_treestate_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1777,7 @@ func (x *TreeContent) String() string {
 func (*TreeContent) ProtoMessage() {}
 
 func (x *TreeContent) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[14]
+	mi := &file_treestate_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1790,7 @@ func (x *TreeContent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContent.ProtoReflect.Descriptor instead.
 func (*TreeContent) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{14}
+	return file_treestate_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TreeContent) GetVolume() uint64 {
@@ -1453,7 +1840,7 @@ type TreeVolume struct {
 
 func (x *TreeVolume) Reset() {
 	*x = TreeVolume{}
-	mi := &file_treestate_proto_msgTypes[15]
+	mi := &file_treestate_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1465,7 +1852,7 @@ func (x *TreeVolume) String() string {
 func (*TreeVolume) ProtoMessage() {}
 
 func (x *TreeVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[15]
+	mi := &file_treestate_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1478,7 +1865,7 @@ func (x *TreeVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeVolume.ProtoReflect.Descriptor instead.
 func (*TreeVolume) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{15}
+	return file_treestate_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TreeVolume) GetRoot() uint64 {
@@ -1506,16 +1893,21 @@ func (x *TreeVolume) GetInodes() int64 {
 type TreeSegment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
-	Workers       []string               `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"` // the first is its primary
-	Holder        uint64                 `protobuf:"varint,3,opt,name=holder,proto3" json:"holder,omitempty"`  // the primary's session; 0: it is sealed
-	Live          int64                  `protobuf:"varint,4,opt,name=live,proto3" json:"live,omitempty"`      // bytes in extents
+	Workers       []string               `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`   // only in a record without replicas; see FORMAT.md
+	Holder        uint64                 `protobuf:"varint,3,opt,name=holder,proto3" json:"holder,omitempty"`    // the primary's session; 0: it is sealed
+	Live          int64                  `protobuf:"varint,4,opt,name=live,proto3" json:"live,omitempty"`        // bytes in extents
+	Replicas      []*TreeReplica         `protobuf:"bytes,5,rep,name=replicas,proto3" json:"replicas,omitempty"` // while it is open, the first is the primary's
+	Length        int64                  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`    // the records that begin before this position count
+	Written       int64                  `protobuf:"varint,7,opt,name=written,proto3" json:"written,omitempty"`  // the data of all its records, in bytes
+	Quorum        uint32                 `protobuf:"varint,8,opt,name=quorum,proto3" json:"quorum,omitempty"`    // so many replicas must have synced what a commit names
+	Open          bool                   `protobuf:"varint,9,opt,name=open,proto3" json:"open,omitempty"`        // its primary may still append to it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TreeSegment) Reset() {
 	*x = TreeSegment{}
-	mi := &file_treestate_proto_msgTypes[16]
+	mi := &file_treestate_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1527,7 +1919,7 @@ func (x *TreeSegment) String() string {
 func (*TreeSegment) ProtoMessage() {}
 
 func (x *TreeSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[16]
+	mi := &file_treestate_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1540,7 +1932,7 @@ func (x *TreeSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSegment.ProtoReflect.Descriptor instead.
 func (*TreeSegment) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{16}
+	return file_treestate_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TreeSegment) GetVolume() uint64 {
@@ -1571,6 +1963,110 @@ func (x *TreeSegment) GetLive() int64 {
 	return 0
 }
 
+func (x *TreeSegment) GetReplicas() []*TreeReplica {
+	if x != nil {
+		return x.Replicas
+	}
+	return nil
+}
+
+func (x *TreeSegment) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *TreeSegment) GetWritten() int64 {
+	if x != nil {
+		return x.Written
+	}
+	return 0
+}
+
+func (x *TreeSegment) GetQuorum() uint32 {
+	if x != nil {
+		return x.Quorum
+	}
+	return 0
+}
+
+func (x *TreeSegment) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
+}
+
+// TreeReplica is one copy of a segment. It is good if it is not damaged and has the segment's length.
+type TreeReplica struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
+	Id            uint64                 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`           // those that the primary writes have the segment's
+	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`   // that is synced
+	Damaged       bool                   `protobuf:"varint,4,opt,name=damaged,proto3" json:"damaged,omitempty"` // it is missing, or a record fails its checksum
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeReplica) Reset() {
+	*x = TreeReplica{}
+	mi := &file_treestate_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeReplica) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeReplica) ProtoMessage() {}
+
+func (x *TreeReplica) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeReplica.ProtoReflect.Descriptor instead.
+func (*TreeReplica) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *TreeReplica) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
+func (x *TreeReplica) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *TreeReplica) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *TreeReplica) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
 // TreeSession is the lease of a client or a worker.
 type TreeSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1583,7 +2079,7 @@ type TreeSession struct {
 
 func (x *TreeSession) Reset() {
 	*x = TreeSession{}
-	mi := &file_treestate_proto_msgTypes[17]
+	mi := &file_treestate_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1595,7 +2091,7 @@ func (x *TreeSession) String() string {
 func (*TreeSession) ProtoMessage() {}
 
 func (x *TreeSession) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[17]
+	mi := &file_treestate_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1608,7 +2104,7 @@ func (x *TreeSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSession.ProtoReflect.Descriptor instead.
 func (*TreeSession) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{17}
+	return file_treestate_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TreeSession) GetOwner() string {
@@ -1636,7 +2132,7 @@ var File_treestate_proto protoreflect.FileDescriptor
 
 const file_treestate_proto_rawDesc = "" +
 	"\n" +
-	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xc0\x05\n" +
+	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xac\x06\n" +
 	"\x06TreeOp\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12(\n" +
 	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v1.StampR\x05stamp\x12\x17\n" +
@@ -1656,7 +2152,9 @@ const file_treestate_proto_rawDesc = "" +
 	"\vend_session\x18\x11 \x01(\x04H\x00R\n" +
 	"endSession\x127\n" +
 	"\bsegments\x18\x12 \x01(\v2\x19.millrace.v1.TreeSegmentsH\x00R\bsegments\x12.\n" +
-	"\x05purge\x18\x13 \x01(\v2\x16.millrace.v1.TreePurgeH\x00R\x05purgeB\b\n" +
+	"\x05purge\x18\x13 \x01(\v2\x16.millrace.v1.TreePurgeH\x00R\x05purge\x127\n" +
+	"\breplicas\x18\x14 \x01(\v2\x19.millrace.v1.TreeReplicasH\x00R\breplicas\x121\n" +
+	"\x06backup\x18\x15 \x01(\v2\x17.millrace.v1.TreeBackupH\x00R\x06backupB\b\n" +
 	"\x06change\"O\n" +
 	"\x05Stamp\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
@@ -1693,7 +2191,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x04attr\x18\x02 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x15\n" +
 	"\x06if_tag\x18\x03 \x01(\fR\x05ifTag\x12%\n" +
 	"\x0exattrs_missing\x18\x04 \x01(\bR\rxattrsMissing\x12%\n" +
-	"\x0exattrs_present\x18\x05 \x01(\bR\rxattrsPresent\"\xfd\x03\n" +
+	"\x0exattrs_present\x18\x05 \x01(\bR\rxattrsPresent\"\xae\x04\n" +
 	"\n" +
 	"TreeCommit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12%\n" +
@@ -1709,7 +2207,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\aheaders\x18\n" +
 	" \x03(\v2$.millrace.v1.TreeCommit.HeadersEntryR\aheaders\x12\x14\n" +
 	"\x05draft\x18\v \x01(\x06R\x05draft\x12\x1a\n" +
-	"\brepeated\x18\f \x01(\bR\brepeated\x1a:\n" +
+	"\brepeated\x18\f \x01(\bR\brepeated\x12/\n" +
+	"\x06synced\x18\r \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\x06\n" +
@@ -1722,13 +2221,43 @@ const file_treestate_proto_rawDesc = "" +
 	"\asegment\x18\x03 \x01(\x04R\asegment\x12\x1a\n" +
 	"\bposition\x18\x04 \x01(\x03R\bposition\x12\x12\n" +
 	"\x04skip\x18\x05 \x01(\x03R\x04skip\x12\x16\n" +
-	"\x06stride\x18\x06 \x01(\x03R\x06stride\"X\n" +
+	"\x06stride\x18\x06 \x01(\x03R\x06stride\"\x8e\x02\n" +
 	"\fTreeSegments\x12\x1a\n" +
 	"\ballocate\x18\x01 \x01(\rR\ballocate\x12\x12\n" +
 	"\x04seal\x18\x02 \x03(\x04R\x04seal\x12\x18\n" +
-	"\adeleted\x18\x03 \x03(\x04R\adeleted\"'\n" +
+	"\adeleted\x18\x03 \x03(\x04R\adeleted\x12/\n" +
+	"\x06synced\x18\x04 \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\x12+\n" +
+	"\x05moves\x18\x05 \x03(\v2\x15.millrace.v1.TreeMoveR\x05moves\x12\x16\n" +
+	"\x06quorum\x18\x06 \x01(\rR\x06quorum\x12>\n" +
+	"\vsecondaries\x18\a \x03(\v2\x1c.millrace.v1.TreeSecondariesR\vsecondaries\"+\n" +
+	"\x0fTreeSecondaries\x12\x18\n" +
+	"\aworkers\x18\x01 \x03(\tR\aworkers\"\xd4\x01\n" +
+	"\n" +
+	"TreeSynced\x12\x18\n" +
+	"\asegment\x18\x01 \x01(\x04R\asegment\x12>\n" +
+	"\alengths\x18\x02 \x03(\v2$.millrace.v1.TreeSynced.LengthsEntryR\alengths\x12\x18\n" +
+	"\awritten\x18\x03 \x01(\x03R\awritten\x12\x16\n" +
+	"\x06closed\x18\x04 \x01(\bR\x06closed\x1a:\n" +
+	"\fLengthsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"a\n" +
+	"\bTreeMove\x12\x18\n" +
+	"\acontent\x18\x01 \x01(\x04R\acontent\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\x04R\x04from\x12'\n" +
+	"\x02to\x18\x03 \x01(\v2\x17.millrace.v1.TreeExtentR\x02to\"\xb2\x01\n" +
+	"\fTreeReplicas\x12\x18\n" +
+	"\asegment\x18\x01 \x01(\x04R\asegment\x12\x10\n" +
+	"\x03add\x18\x02 \x01(\tR\x03add\x124\n" +
+	"\bverified\x18\x03 \x01(\v2\x18.millrace.v1.TreeReplicaR\bverified\x12,\n" +
+	"\x04drop\x18\x04 \x03(\v2\x18.millrace.v1.TreeReplicaR\x04drop\x12\x12\n" +
+	"\x04keep\x18\x05 \x01(\rR\x04keep\"?\n" +
+	"\n" +
+	"TreeBackup\x12\x17\n" +
+	"\atime_ns\x18\x01 \x01(\x10R\x06timeNs\x12\x18\n" +
+	"\acounter\x18\x02 \x01(\x04R\acounter\"S\n" +
 	"\tTreePurge\x12\x1a\n" +
-	"\bremovals\x18\x01 \x03(\x04R\bremovals\"\xa8\x01\n" +
+	"\bremovals\x18\x01 \x03(\x04R\bremovals\x12*\n" +
+	"\x11backups_before_ns\x18\x02 \x01(\x10R\x0fbackupsBeforeNs\"\xa8\x01\n" +
 	"\n" +
 	"TreeResult\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x18\n" +
@@ -1774,12 +2303,22 @@ const file_treestate_proto_rawDesc = "" +
 	"TreeVolume\x12\x12\n" +
 	"\x04root\x18\x01 \x01(\x04R\x04root\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x16\n" +
-	"\x06inodes\x18\x03 \x01(\x03R\x06inodes\"k\n" +
+	"\x06inodes\x18\x03 \x01(\x03R\x06inodes\"\xff\x01\n" +
 	"\vTreeSegment\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x18\n" +
 	"\aworkers\x18\x02 \x03(\tR\aworkers\x12\x16\n" +
 	"\x06holder\x18\x03 \x01(\x04R\x06holder\x12\x12\n" +
-	"\x04live\x18\x04 \x01(\x03R\x04live\"Q\n" +
+	"\x04live\x18\x04 \x01(\x03R\x04live\x124\n" +
+	"\breplicas\x18\x05 \x03(\v2\x18.millrace.v1.TreeReplicaR\breplicas\x12\x16\n" +
+	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x18\n" +
+	"\awritten\x18\a \x01(\x03R\awritten\x12\x16\n" +
+	"\x06quorum\x18\b \x01(\rR\x06quorum\x12\x12\n" +
+	"\x04open\x18\t \x01(\bR\x04open\"g\n" +
+	"\vTreeReplica\x12\x16\n" +
+	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x16\n" +
+	"\x06length\x18\x03 \x01(\x03R\x06length\x12\x18\n" +
+	"\adamaged\x18\x04 \x01(\bR\adamaged\"Q\n" +
 	"\vTreeSession\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x14\n" +
@@ -1797,29 +2336,36 @@ func file_treestate_proto_rawDescGZIP() []byte {
 	return file_treestate_proto_rawDescData
 }
 
-var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_treestate_proto_goTypes = []any{
-	(*TreeOp)(nil),       // 0: millrace.v1.TreeOp
-	(*Stamp)(nil),        // 1: millrace.v1.Stamp
-	(*TreeName)(nil),     // 2: millrace.v1.TreeName
-	(*TreeMake)(nil),     // 3: millrace.v1.TreeMake
-	(*TreeLink)(nil),     // 4: millrace.v1.TreeLink
-	(*TreeUnlink)(nil),   // 5: millrace.v1.TreeUnlink
-	(*TreeRename)(nil),   // 6: millrace.v1.TreeRename
-	(*TreeSetAttr)(nil),  // 7: millrace.v1.TreeSetAttr
-	(*TreeCommit)(nil),   // 8: millrace.v1.TreeCommit
-	(*TreeExtent)(nil),   // 9: millrace.v1.TreeExtent
-	(*TreeSegments)(nil), // 10: millrace.v1.TreeSegments
-	(*TreePurge)(nil),    // 11: millrace.v1.TreePurge
-	(*TreeResult)(nil),   // 12: millrace.v1.TreeResult
-	(*TreeInode)(nil),    // 13: millrace.v1.TreeInode
-	(*TreeContent)(nil),  // 14: millrace.v1.TreeContent
-	(*TreeVolume)(nil),   // 15: millrace.v1.TreeVolume
-	(*TreeSegment)(nil),  // 16: millrace.v1.TreeSegment
-	(*TreeSession)(nil),  // 17: millrace.v1.TreeSession
-	nil,                  // 18: millrace.v1.TreeCommit.HeadersEntry
-	nil,                  // 19: millrace.v1.TreeContent.HeadersEntry
-	(*AttrChange)(nil),   // 20: millrace.v1.AttrChange
+	(*TreeOp)(nil),          // 0: millrace.v1.TreeOp
+	(*Stamp)(nil),           // 1: millrace.v1.Stamp
+	(*TreeName)(nil),        // 2: millrace.v1.TreeName
+	(*TreeMake)(nil),        // 3: millrace.v1.TreeMake
+	(*TreeLink)(nil),        // 4: millrace.v1.TreeLink
+	(*TreeUnlink)(nil),      // 5: millrace.v1.TreeUnlink
+	(*TreeRename)(nil),      // 6: millrace.v1.TreeRename
+	(*TreeSetAttr)(nil),     // 7: millrace.v1.TreeSetAttr
+	(*TreeCommit)(nil),      // 8: millrace.v1.TreeCommit
+	(*TreeExtent)(nil),      // 9: millrace.v1.TreeExtent
+	(*TreeSegments)(nil),    // 10: millrace.v1.TreeSegments
+	(*TreeSecondaries)(nil), // 11: millrace.v1.TreeSecondaries
+	(*TreeSynced)(nil),      // 12: millrace.v1.TreeSynced
+	(*TreeMove)(nil),        // 13: millrace.v1.TreeMove
+	(*TreeReplicas)(nil),    // 14: millrace.v1.TreeReplicas
+	(*TreeBackup)(nil),      // 15: millrace.v1.TreeBackup
+	(*TreePurge)(nil),       // 16: millrace.v1.TreePurge
+	(*TreeResult)(nil),      // 17: millrace.v1.TreeResult
+	(*TreeInode)(nil),       // 18: millrace.v1.TreeInode
+	(*TreeContent)(nil),     // 19: millrace.v1.TreeContent
+	(*TreeVolume)(nil),      // 20: millrace.v1.TreeVolume
+	(*TreeSegment)(nil),     // 21: millrace.v1.TreeSegment
+	(*TreeReplica)(nil),     // 22: millrace.v1.TreeReplica
+	(*TreeSession)(nil),     // 23: millrace.v1.TreeSession
+	nil,                     // 24: millrace.v1.TreeCommit.HeadersEntry
+	nil,                     // 25: millrace.v1.TreeSynced.LengthsEntry
+	nil,                     // 26: millrace.v1.TreeContent.HeadersEntry
+	(*AttrChange)(nil),      // 27: millrace.v1.AttrChange
 }
 var file_treestate_proto_depIdxs = []int32{
 	1,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
@@ -1829,27 +2375,38 @@ var file_treestate_proto_depIdxs = []int32{
 	6,  // 4: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
 	7,  // 5: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
 	8,  // 6: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
-	17, // 7: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
+	23, // 7: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
 	10, // 8: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
-	11, // 9: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
-	2,  // 10: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
-	20, // 11: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
-	2,  // 12: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
-	2,  // 13: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
-	2,  // 14: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
-	2,  // 15: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
-	20, // 16: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
-	2,  // 17: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
-	9,  // 18: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
-	20, // 19: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
-	18, // 20: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
-	13, // 21: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
-	19, // 22: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	23, // [23:23] is the sub-list for method output_type
-	23, // [23:23] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	16, // 9: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
+	14, // 10: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
+	15, // 11: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
+	2,  // 12: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
+	27, // 13: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
+	2,  // 14: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
+	2,  // 15: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
+	2,  // 16: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
+	2,  // 17: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
+	27, // 18: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
+	2,  // 19: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
+	9,  // 20: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
+	27, // 21: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
+	24, // 22: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
+	12, // 23: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
+	12, // 24: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
+	13, // 25: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
+	11, // 26: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
+	25, // 27: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
+	9,  // 28: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
+	22, // 29: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
+	22, // 30: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
+	18, // 31: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
+	26, // 32: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
+	22, // 33: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
+	34, // [34:34] is the sub-list for method output_type
+	34, // [34:34] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_treestate_proto_init() }
@@ -1869,6 +2426,8 @@ func file_treestate_proto_init() {
 		(*TreeOp_EndSession)(nil),
 		(*TreeOp_Segments)(nil),
 		(*TreeOp_Purge)(nil),
+		(*TreeOp_Replicas)(nil),
+		(*TreeOp_Backup)(nil),
 	}
 	file_treestate_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
@@ -1877,7 +2436,7 @@ func file_treestate_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_treestate_proto_rawDesc), len(file_treestate_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1784,102 +1784,6 @@ func (*MarkVersionsReply) Descriptor() ([]byte, []int) {
 	return file_worker_proto_rawDescGZIP(), []int{30}
 }
 
-type ReadSegmentsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Extents       []*TreeExtent          `protobuf:"bytes,1,rep,name=extents,proto3" json:"extents,omitempty"` // of at most 1 MiB together
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReadSegmentsRequest) Reset() {
-	*x = ReadSegmentsRequest{}
-	mi := &file_worker_proto_msgTypes[31]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReadSegmentsRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReadSegmentsRequest) ProtoMessage() {}
-
-func (x *ReadSegmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_worker_proto_msgTypes[31]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReadSegmentsRequest.ProtoReflect.Descriptor instead.
-func (*ReadSegmentsRequest) Descriptor() ([]byte, []int) {
-	return file_worker_proto_rawDescGZIP(), []int{31}
-}
-
-func (x *ReadSegmentsRequest) GetExtents() []*TreeExtent {
-	if x != nil {
-		return x.Extents
-	}
-	return nil
-}
-
-type ReadSegmentsReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`           // of all, one after the other
-	Checksum      uint32                 `protobuf:"fixed32,2,opt,name=checksum,proto3" json:"checksum,omitempty"` // CRC-32C
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReadSegmentsReply) Reset() {
-	*x = ReadSegmentsReply{}
-	mi := &file_worker_proto_msgTypes[32]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReadSegmentsReply) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReadSegmentsReply) ProtoMessage() {}
-
-func (x *ReadSegmentsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_worker_proto_msgTypes[32]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReadSegmentsReply.ProtoReflect.Descriptor instead.
-func (*ReadSegmentsReply) Descriptor() ([]byte, []int) {
-	return file_worker_proto_rawDescGZIP(), []int{32}
-}
-
-func (x *ReadSegmentsReply) GetData() []byte {
-	if x != nil {
-		return x.Data
-	}
-	return nil
-}
-
-func (x *ReadSegmentsReply) GetChecksum() uint32 {
-	if x != nil {
-		return x.Checksum
-	}
-	return 0
-}
-
 type SegmentSpaceRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1888,7 +1792,7 @@ type SegmentSpaceRequest struct {
 
 func (x *SegmentSpaceRequest) Reset() {
 	*x = SegmentSpaceRequest{}
-	mi := &file_worker_proto_msgTypes[33]
+	mi := &file_worker_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1900,7 +1804,7 @@ func (x *SegmentSpaceRequest) String() string {
 func (*SegmentSpaceRequest) ProtoMessage() {}
 
 func (x *SegmentSpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_worker_proto_msgTypes[33]
+	mi := &file_worker_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1913,7 +1817,7 @@ func (x *SegmentSpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentSpaceRequest.ProtoReflect.Descriptor instead.
 func (*SegmentSpaceRequest) Descriptor() ([]byte, []int) {
-	return file_worker_proto_rawDescGZIP(), []int{33}
+	return file_worker_proto_rawDescGZIP(), []int{31}
 }
 
 type SegmentSpaceReply struct {
@@ -1926,7 +1830,7 @@ type SegmentSpaceReply struct {
 
 func (x *SegmentSpaceReply) Reset() {
 	*x = SegmentSpaceReply{}
-	mi := &file_worker_proto_msgTypes[34]
+	mi := &file_worker_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1938,7 +1842,7 @@ func (x *SegmentSpaceReply) String() string {
 func (*SegmentSpaceReply) ProtoMessage() {}
 
 func (x *SegmentSpaceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_worker_proto_msgTypes[34]
+	mi := &file_worker_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1951,7 +1855,7 @@ func (x *SegmentSpaceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentSpaceReply.ProtoReflect.Descriptor instead.
 func (*SegmentSpaceReply) Descriptor() ([]byte, []int) {
-	return file_worker_proto_rawDescGZIP(), []int{34}
+	return file_worker_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SegmentSpaceReply) GetFreeBytes() int64 {
@@ -1972,7 +1876,7 @@ var File_worker_proto protoreflect.FileDescriptor
 
 const file_worker_proto_rawDesc = "" +
 	"\n" +
-	"\fworker.proto\x12\vmillrace.v1\x1a\fcommon.proto\x1a\vrules.proto\x1a\x0ftreestate.proto\"\x96\x01\n" +
+	"\fworker.proto\x12\vmillrace.v1\x1a\fcommon.proto\x1a\vrules.proto\"\x96\x01\n" +
 	"\bLoadItem\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06ticket\x18\x02 \x01(\fR\x06ticket\x12\x1f\n" +
@@ -2092,17 +1996,12 @@ const file_worker_proto_rawDesc = "" +
 	"\x13MarkVersionsRequest\x12\x18\n" +
 	"\acurrent\x18\x01 \x03(\fR\acurrent\x12\x1a\n" +
 	"\boutdated\x18\x02 \x03(\fR\boutdated\"\x13\n" +
-	"\x11MarkVersionsReply\"H\n" +
-	"\x13ReadSegmentsRequest\x121\n" +
-	"\aextents\x18\x01 \x03(\v2\x17.millrace.v1.TreeExtentR\aextents\"C\n" +
-	"\x11ReadSegmentsReply\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\x12\x1a\n" +
-	"\bchecksum\x18\x02 \x01(\aR\bchecksum\"\x15\n" +
+	"\x11MarkVersionsReply\"\x15\n" +
 	"\x13SegmentSpaceRequest\"F\n" +
 	"\x11SegmentSpaceReply\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x01 \x01(\x03R\tfreeBytes\x12\x12\n" +
-	"\x04disk\x18\x02 \x01(\tR\x04disk2\xa3\b\n" +
+	"\x04disk\x18\x02 \x01(\tR\x04disk2\xd1\a\n" +
 	"\rWorkerService\x12?\n" +
 	"\vRunLoadTask\x12\x15.millrace.v1.LoadTask\x1a\x17.millrace.v1.LoadResult0\x01\x12J\n" +
 	"\n" +
@@ -2111,7 +2010,6 @@ const file_worker_proto_rawDesc = "" +
 	"\x06Cached\x12\x1a.millrace.v1.CachedRequest\x1a\x18.millrace.v1.CachedReply\x12M\n" +
 	"\vCachedUsage\x12\x1f.millrace.v1.CachedUsageRequest\x1a\x1d.millrace.v1.CachedUsageReply\x12M\n" +
 	"\vCheckMounts\x12\x1f.millrace.v1.CheckMountsRequest\x1a\x1d.millrace.v1.CheckMountsReply\x12P\n" +
-	"\fReadSegments\x12 .millrace.v1.ReadSegmentsRequest\x1a\x1e.millrace.v1.ReadSegmentsReply\x12P\n" +
 	"\fSegmentSpace\x12 .millrace.v1.SegmentSpaceRequest\x1a\x1e.millrace.v1.SegmentSpaceReply\x12A\n" +
 	"\aFigures\x12\x1b.millrace.v1.FiguresRequest\x1a\x19.millrace.v1.FiguresReply\x12J\n" +
 	"\n" +
@@ -2133,7 +2031,7 @@ func file_worker_proto_rawDescGZIP() []byte {
 	return file_worker_proto_rawDescData
 }
 
-var file_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_worker_proto_goTypes = []any{
 	(*LoadItem)(nil),            // 0: millrace.v1.LoadItem
 	(*LoadTask)(nil),            // 1: millrace.v1.LoadTask
@@ -2166,16 +2064,13 @@ var file_worker_proto_goTypes = []any{
 	(*FileVersions)(nil),        // 28: millrace.v1.FileVersions
 	(*MarkVersionsRequest)(nil), // 29: millrace.v1.MarkVersionsRequest
 	(*MarkVersionsReply)(nil),   // 30: millrace.v1.MarkVersionsReply
-	(*ReadSegmentsRequest)(nil), // 31: millrace.v1.ReadSegmentsRequest
-	(*ReadSegmentsReply)(nil),   // 32: millrace.v1.ReadSegmentsReply
-	(*SegmentSpaceRequest)(nil), // 33: millrace.v1.SegmentSpaceRequest
-	(*SegmentSpaceReply)(nil),   // 34: millrace.v1.SegmentSpaceReply
-	(*UFSTrouble)(nil),          // 35: millrace.v1.UFSTrouble
-	(*Tier)(nil),                // 36: millrace.v1.Tier
-	(*Counters)(nil),            // 37: millrace.v1.Counters
-	(*Rules)(nil),               // 38: millrace.v1.Rules
-	(*RuleStatus)(nil),          // 39: millrace.v1.RuleStatus
-	(*TreeExtent)(nil),          // 40: millrace.v1.TreeExtent
+	(*SegmentSpaceRequest)(nil), // 31: millrace.v1.SegmentSpaceRequest
+	(*SegmentSpaceReply)(nil),   // 32: millrace.v1.SegmentSpaceReply
+	(*UFSTrouble)(nil),          // 33: millrace.v1.UFSTrouble
+	(*Tier)(nil),                // 34: millrace.v1.Tier
+	(*Counters)(nil),            // 35: millrace.v1.Counters
+	(*Rules)(nil),               // 36: millrace.v1.Rules
+	(*RuleStatus)(nil),          // 37: millrace.v1.RuleStatus
 }
 var file_worker_proto_depIdxs = []int32{
 	0,  // 0: millrace.v1.LoadTask.items:type_name -> millrace.v1.LoadItem
@@ -2185,47 +2080,44 @@ var file_worker_proto_depIdxs = []int32{
 	11, // 4: millrace.v1.CachedFile.blocks:type_name -> millrace.v1.CachedBlock
 	10, // 5: millrace.v1.CachedReply.files:type_name -> millrace.v1.CachedFile
 	16, // 6: millrace.v1.CheckMountsRequest.mounts:type_name -> millrace.v1.MountSample
-	35, // 7: millrace.v1.CheckMountsReply.troubles:type_name -> millrace.v1.UFSTrouble
-	36, // 8: millrace.v1.FiguresReply.tiers:type_name -> millrace.v1.Tier
-	37, // 9: millrace.v1.FiguresReply.counters:type_name -> millrace.v1.Counters
-	35, // 10: millrace.v1.FiguresReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	38, // 11: millrace.v1.ApplyRulesRequest.rules:type_name -> millrace.v1.Rules
-	39, // 12: millrace.v1.RuleUsageReply.rules:type_name -> millrace.v1.RuleStatus
+	33, // 7: millrace.v1.CheckMountsReply.troubles:type_name -> millrace.v1.UFSTrouble
+	34, // 8: millrace.v1.FiguresReply.tiers:type_name -> millrace.v1.Tier
+	35, // 9: millrace.v1.FiguresReply.counters:type_name -> millrace.v1.Counters
+	33, // 10: millrace.v1.FiguresReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	36, // 11: millrace.v1.ApplyRulesRequest.rules:type_name -> millrace.v1.Rules
+	37, // 12: millrace.v1.RuleUsageReply.rules:type_name -> millrace.v1.RuleStatus
 	28, // 13: millrace.v1.ListVersionsReply.files:type_name -> millrace.v1.FileVersions
-	40, // 14: millrace.v1.ReadSegmentsRequest.extents:type_name -> millrace.v1.TreeExtent
-	1,  // 15: millrace.v1.WorkerService.RunLoadTask:input_type -> millrace.v1.LoadTask
-	4,  // 16: millrace.v1.WorkerService.LoadLosses:input_type -> millrace.v1.LoadLossesRequest
-	7,  // 17: millrace.v1.WorkerService.Drop:input_type -> millrace.v1.DropRequest
-	9,  // 18: millrace.v1.WorkerService.Cached:input_type -> millrace.v1.CachedRequest
-	13, // 19: millrace.v1.WorkerService.CachedUsage:input_type -> millrace.v1.CachedUsageRequest
-	15, // 20: millrace.v1.WorkerService.CheckMounts:input_type -> millrace.v1.CheckMountsRequest
-	31, // 21: millrace.v1.WorkerService.ReadSegments:input_type -> millrace.v1.ReadSegmentsRequest
-	33, // 22: millrace.v1.WorkerService.SegmentSpace:input_type -> millrace.v1.SegmentSpaceRequest
-	18, // 23: millrace.v1.WorkerService.Figures:input_type -> millrace.v1.FiguresRequest
-	20, // 24: millrace.v1.WorkerService.ApplyRules:input_type -> millrace.v1.ApplyRulesRequest
-	22, // 25: millrace.v1.WorkerService.RuleUsage:input_type -> millrace.v1.RuleUsageRequest
-	24, // 26: millrace.v1.WorkerService.PinnedUsage:input_type -> millrace.v1.PinnedUsageRequest
-	26, // 27: millrace.v1.WorkerService.ListVersions:input_type -> millrace.v1.ListVersionsRequest
-	29, // 28: millrace.v1.WorkerService.MarkVersions:input_type -> millrace.v1.MarkVersionsRequest
-	3,  // 29: millrace.v1.WorkerService.RunLoadTask:output_type -> millrace.v1.LoadResult
-	5,  // 30: millrace.v1.WorkerService.LoadLosses:output_type -> millrace.v1.LoadLossesReply
-	8,  // 31: millrace.v1.WorkerService.Drop:output_type -> millrace.v1.DropReply
-	12, // 32: millrace.v1.WorkerService.Cached:output_type -> millrace.v1.CachedReply
-	14, // 33: millrace.v1.WorkerService.CachedUsage:output_type -> millrace.v1.CachedUsageReply
-	17, // 34: millrace.v1.WorkerService.CheckMounts:output_type -> millrace.v1.CheckMountsReply
-	32, // 35: millrace.v1.WorkerService.ReadSegments:output_type -> millrace.v1.ReadSegmentsReply
-	34, // 36: millrace.v1.WorkerService.SegmentSpace:output_type -> millrace.v1.SegmentSpaceReply
-	19, // 37: millrace.v1.WorkerService.Figures:output_type -> millrace.v1.FiguresReply
-	21, // 38: millrace.v1.WorkerService.ApplyRules:output_type -> millrace.v1.ApplyRulesReply
-	23, // 39: millrace.v1.WorkerService.RuleUsage:output_type -> millrace.v1.RuleUsageReply
-	25, // 40: millrace.v1.WorkerService.PinnedUsage:output_type -> millrace.v1.PinnedUsageReply
-	27, // 41: millrace.v1.WorkerService.ListVersions:output_type -> millrace.v1.ListVersionsReply
-	30, // 42: millrace.v1.WorkerService.MarkVersions:output_type -> millrace.v1.MarkVersionsReply
-	29, // [29:43] is the sub-list for method output_type
-	15, // [15:29] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	1,  // 14: millrace.v1.WorkerService.RunLoadTask:input_type -> millrace.v1.LoadTask
+	4,  // 15: millrace.v1.WorkerService.LoadLosses:input_type -> millrace.v1.LoadLossesRequest
+	7,  // 16: millrace.v1.WorkerService.Drop:input_type -> millrace.v1.DropRequest
+	9,  // 17: millrace.v1.WorkerService.Cached:input_type -> millrace.v1.CachedRequest
+	13, // 18: millrace.v1.WorkerService.CachedUsage:input_type -> millrace.v1.CachedUsageRequest
+	15, // 19: millrace.v1.WorkerService.CheckMounts:input_type -> millrace.v1.CheckMountsRequest
+	31, // 20: millrace.v1.WorkerService.SegmentSpace:input_type -> millrace.v1.SegmentSpaceRequest
+	18, // 21: millrace.v1.WorkerService.Figures:input_type -> millrace.v1.FiguresRequest
+	20, // 22: millrace.v1.WorkerService.ApplyRules:input_type -> millrace.v1.ApplyRulesRequest
+	22, // 23: millrace.v1.WorkerService.RuleUsage:input_type -> millrace.v1.RuleUsageRequest
+	24, // 24: millrace.v1.WorkerService.PinnedUsage:input_type -> millrace.v1.PinnedUsageRequest
+	26, // 25: millrace.v1.WorkerService.ListVersions:input_type -> millrace.v1.ListVersionsRequest
+	29, // 26: millrace.v1.WorkerService.MarkVersions:input_type -> millrace.v1.MarkVersionsRequest
+	3,  // 27: millrace.v1.WorkerService.RunLoadTask:output_type -> millrace.v1.LoadResult
+	5,  // 28: millrace.v1.WorkerService.LoadLosses:output_type -> millrace.v1.LoadLossesReply
+	8,  // 29: millrace.v1.WorkerService.Drop:output_type -> millrace.v1.DropReply
+	12, // 30: millrace.v1.WorkerService.Cached:output_type -> millrace.v1.CachedReply
+	14, // 31: millrace.v1.WorkerService.CachedUsage:output_type -> millrace.v1.CachedUsageReply
+	17, // 32: millrace.v1.WorkerService.CheckMounts:output_type -> millrace.v1.CheckMountsReply
+	32, // 33: millrace.v1.WorkerService.SegmentSpace:output_type -> millrace.v1.SegmentSpaceReply
+	19, // 34: millrace.v1.WorkerService.Figures:output_type -> millrace.v1.FiguresReply
+	21, // 35: millrace.v1.WorkerService.ApplyRules:output_type -> millrace.v1.ApplyRulesReply
+	23, // 36: millrace.v1.WorkerService.RuleUsage:output_type -> millrace.v1.RuleUsageReply
+	25, // 37: millrace.v1.WorkerService.PinnedUsage:output_type -> millrace.v1.PinnedUsageReply
+	27, // 38: millrace.v1.WorkerService.ListVersions:output_type -> millrace.v1.ListVersionsReply
+	30, // 39: millrace.v1.WorkerService.MarkVersions:output_type -> millrace.v1.MarkVersionsReply
+	27, // [27:40] is the sub-list for method output_type
+	14, // [14:27] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_worker_proto_init() }
@@ -2235,14 +2127,13 @@ func file_worker_proto_init() {
 	}
 	file_common_proto_init()
 	file_rules_proto_init()
-	file_treestate_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_worker_proto_rawDesc), len(file_worker_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   35,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

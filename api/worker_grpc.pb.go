@@ -25,7 +25,6 @@ const (
 	WorkerService_Cached_FullMethodName       = "/millrace.v1.WorkerService/Cached"
 	WorkerService_CachedUsage_FullMethodName  = "/millrace.v1.WorkerService/CachedUsage"
 	WorkerService_CheckMounts_FullMethodName  = "/millrace.v1.WorkerService/CheckMounts"
-	WorkerService_ReadSegments_FullMethodName = "/millrace.v1.WorkerService/ReadSegments"
 	WorkerService_SegmentSpace_FullMethodName = "/millrace.v1.WorkerService/SegmentSpace"
 	WorkerService_Figures_FullMethodName      = "/millrace.v1.WorkerService/Figures"
 	WorkerService_ApplyRules_FullMethodName   = "/millrace.v1.WorkerService/ApplyRules"
@@ -54,9 +53,6 @@ type WorkerServiceClient interface {
 	CachedUsage(ctx context.Context, in *CachedUsageRequest, opts ...grpc.CallOption) (*CachedUsageReply, error)
 	// CheckMounts looks at under-stores with what this worker has to reach them.
 	CheckMounts(ctx context.Context, in *CheckMountsRequest, opts ...grpc.CallOption) (*CheckMountsReply, error)
-	// ReadSegments returns the bytes of extents whose segments are on this worker. Workers
-	// call it.
-	ReadSegments(ctx context.Context, in *ReadSegmentsRequest, opts ...grpc.CallOption) (*ReadSegmentsReply, error)
 	// SegmentSpace says how much more the worker's disk for segments takes.
 	SegmentSpace(ctx context.Context, in *SegmentSpaceRequest, opts ...grpc.CallOption) (*SegmentSpaceReply, error)
 	// Figures are those of a heartbeat, as they are now.
@@ -152,16 +148,6 @@ func (c *workerServiceClient) CheckMounts(ctx context.Context, in *CheckMountsRe
 	return out, nil
 }
 
-func (c *workerServiceClient) ReadSegments(ctx context.Context, in *ReadSegmentsRequest, opts ...grpc.CallOption) (*ReadSegmentsReply, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ReadSegmentsReply)
-	err := c.cc.Invoke(ctx, WorkerService_ReadSegments_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 func (c *workerServiceClient) SegmentSpace(ctx context.Context, in *SegmentSpaceRequest, opts ...grpc.CallOption) (*SegmentSpaceReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SegmentSpaceReply)
@@ -251,9 +237,6 @@ type WorkerServiceServer interface {
 	CachedUsage(context.Context, *CachedUsageRequest) (*CachedUsageReply, error)
 	// CheckMounts looks at under-stores with what this worker has to reach them.
 	CheckMounts(context.Context, *CheckMountsRequest) (*CheckMountsReply, error)
-	// ReadSegments returns the bytes of extents whose segments are on this worker. Workers
-	// call it.
-	ReadSegments(context.Context, *ReadSegmentsRequest) (*ReadSegmentsReply, error)
 	// SegmentSpace says how much more the worker's disk for segments takes.
 	SegmentSpace(context.Context, *SegmentSpaceRequest) (*SegmentSpaceReply, error)
 	// Figures are those of a heartbeat, as they are now.
@@ -297,9 +280,6 @@ func (UnimplementedWorkerServiceServer) CachedUsage(context.Context, *CachedUsag
 }
 func (UnimplementedWorkerServiceServer) CheckMounts(context.Context, *CheckMountsRequest) (*CheckMountsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method CheckMounts not implemented")
-}
-func (UnimplementedWorkerServiceServer) ReadSegments(context.Context, *ReadSegmentsRequest) (*ReadSegmentsReply, error) {
-	return nil, status.Error(codes.Unimplemented, "method ReadSegments not implemented")
 }
 func (UnimplementedWorkerServiceServer) SegmentSpace(context.Context, *SegmentSpaceRequest) (*SegmentSpaceReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method SegmentSpace not implemented")
@@ -440,24 +420,6 @@ func _WorkerService_CheckMounts_Handler(srv interface{}, ctx context.Context, de
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(WorkerServiceServer).CheckMounts(ctx, req.(*CheckMountsRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _WorkerService_ReadSegments_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ReadSegmentsRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(WorkerServiceServer).ReadSegments(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: WorkerService_ReadSegments_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(WorkerServiceServer).ReadSegments(ctx, req.(*ReadSegmentsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -614,10 +576,6 @@ var WorkerService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CheckMounts",
 			Handler:    _WorkerService_CheckMounts_Handler,
-		},
-		{
-			MethodName: "ReadSegments",
-			Handler:    _WorkerService_ReadSegments_Handler,
 		},
 		{
 			MethodName: "SegmentSpace",

@@ -27,6 +27,12 @@ func (s Span) Valid() bool {
 		s.Position >= 0 && s.Position <= MaxWritten && s.Skip >= 0 && s.Skip < s.Stride && s.Stride <= MaxRecord
 }
 
+// Reach returns the position in the segment behind the last byte of s.
+func (s Span) Reach() int64 {
+	last := s.Cut(Extent{Offset: s.End() - 1, Length: 1})
+	return last.Position + RecordHeader + last.Skip + 1
+}
+
 // Cut returns the part of s that lies in e, which may be empty.
 func (s Span) Cut(e Extent) Span {
 	part := s.Intersect(e)

@@ -57,6 +57,10 @@ type Config struct {
 	RaftTrailingEntries uint64 `toml:"raft_trailing_entries"`
 	// ApplyTimeout is how long a change may take to be committed.
 	ApplyTimeout size.Duration `toml:"apply_timeout"`
+	// BackupKeep is for how long after a backup of the masters, or a restore, the
+	// workers keep the bytes of the native files that it names, also if these are
+	// removed or overwritten. 0 frees them at once.
+	BackupKeep size.Duration `toml:"backup_keep"`
 
 	// SuspectAfter is how long a worker may be silent. A worker that has been
 	// silent for longer is a last resort.
@@ -148,6 +152,7 @@ func DefaultConfig() Config {
 		RaftSnapshotInterval:   size.Duration(10 * time.Second),
 		RaftTrailingEntries:    8192,
 		ApplyTimeout:           size.Duration(10 * time.Second),
+		BackupKeep:             size.Duration(24 * time.Hour),
 		SuspectAfter:           size.Duration(3 * time.Second),
 		LostAfter:              size.Duration(30 * time.Second),
 		HotRate:                256 * size.MiB,
@@ -181,6 +186,7 @@ func (c Config) Validate() error {
 		bounds.AtLeast("raft_commit_timeout", c.RaftCommitTimeout, ms),
 		bounds.AtLeast("raft_snapshot_interval", c.RaftSnapshotInterval, ms),
 		bounds.AtLeast("apply_timeout", c.ApplyTimeout, ms),
+		bounds.Between("backup_keep", c.BackupKeep, 0, size.Duration(365*24*time.Hour)),
 		bounds.AtLeast("suspect_after", c.SuspectAfter, ms),
 		bounds.AtLeast("hot_hold", c.HotHold, ms),
 		bounds.AtLeast("probe_timeout", c.ProbeTimeout, ms),

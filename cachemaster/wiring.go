@@ -146,10 +146,10 @@ func (m *Master) wireServices() {
 	m.ns.OnChange(m.invalidations.Listed)
 	m.editor = edit.New(m.ns, m.stores, m.clock.Now, m.invalidations.Written)
 	m.editor.OnTouch(m.dirTimes.Touch)
-	m.native = &native.Service{Deps: native.Deps{
+	m.native = native.New(native.Deps{
 		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers,
-		Stored: m.editor.Stored, Changed: m.invalidations.Written, Clock: m.clock, Log: m.log,
-	}}
+		Stored: m.editor.Stored, Changed: m.invalidations.Written, BackupKeep: cfg.BackupKeep.Std(), Clock: m.clock, Log: m.log,
+	})
 	m.editor.UseTrees(m.native)
 	m.mounts = mounts.New(mounts.Config{
 		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,

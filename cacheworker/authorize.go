@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -193,14 +194,17 @@ func (g *principal) writeRights(ctx context.Context) (*access.Rights, error) {
 	return new(g.peer.User.Rights()), nil
 }
 
-// mastersOnly makes a gRPC server refuse all callers but masters. Other workers may read
-// segments, and send a load task, with which they have the new version of an expired file
+// mastersOnly makes a gRPC server refuse all callers but masters. Other workers may write and
+// read replicas, and send a load task, with which they have the new version of an expired file
 // loaded at its owner.
 func mastersOnly(t security.Transport) []grpc.ServerOption {
+	ofWorkers := []string{
+		api.WorkerService_RunLoadTask_FullMethodName, api.ReplicaService_Replicate_FullMethodName,
+		api.ReplicaService_ReadExtents_FullMethodName, api.ReplicaService_ReadRecords_FullMethodName,
+	}
 	admit := func(ctx context.Context, method string) error {
 		c, _ := security.CallerIn(ctx)
-		ofWorkers := method == api.WorkerService_RunLoadTask_FullMethodName || method == api.WorkerService_ReadSegments_FullMethodName
-		if c.Identity.Role == security.Worker && ofWorkers {
+		if c.Identity.Role == security.Worker && slices.Contains(ofWorkers, method) {
 			return nil
 		}
 		if err := t.Admit(c, security.Master); err != nil {

@@ -13,6 +13,9 @@ import (
 	"millrace/internal/size"
 )
 
+// maxFailureDomain bounds the name of one, in bytes.
+const maxFailureDomain = 256
+
 // Config is what an operator may set of a worker, beside its addresses,
 // directories and masters.
 type Config struct {
@@ -84,6 +87,9 @@ type Config struct {
 	// after the worker. It is no cache: what is deleted there is lost. Empty is the
 	// folder segments in the data directory.
 	DurableDir string `toml:"durable_dir"`
+	// FailureDomain names what this worker may be lost together with, such as a
+	// rack. The copies of a native file go to different ones. Empty is its host.
+	FailureDomain string `toml:"failure_domain"`
 	// UploadStall is how long an upload may make no progress before the close
 	// or fsync that waits for it fails.
 	UploadStall size.Duration `toml:"upload_stall"`
@@ -134,6 +140,7 @@ func (c Config) Validate() error {
 		bounds.Between("upload_stall", c.UploadStall, size.Duration(time.Second), size.Duration(time.Hour)),
 		blockio.ValidCongestionControl(c.CongestionControl),
 		c.validateUIDs(),
+		bounds.Between("the length of failure_domain", len(c.FailureDomain), 0, maxFailureDomain),
 	)
 }
 

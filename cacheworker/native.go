@@ -12,6 +12,7 @@ import (
 
 	"millrace/api"
 	"millrace/cacheworker/internal/native"
+	"millrace/durable/replica"
 	"millrace/durable/segment"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
@@ -32,11 +33,11 @@ func (w *Worker) durableDir() string {
 }
 
 func (w *Worker) newNative() *native.Service {
-	return native.New(native.Config{
-		Worker: string(w.ID()), Segments: segment.NewStore(vfs.OS(), filepath.Join(w.durableDir(), string(w.ID()))), CheckDisk: w.checkDurableDir,
-		CallLeader: w.masters.CallLeader, Peers: w.deps.Security.To(security.Worker), Stall: w.cfg.UploadStall.Std(), Log: w.log,
+	return native.New(native.Config{CallLeader: w.masters.CallLeader, Peers: w.deps.Security.To(security.Worker), Replicas: replica.Config{
+		Worker: string(w.ID()), Domain: cmp.Or(w.cfg.FailureDomain, w.deps.BootID), Stall: w.cfg.UploadStall.Std(), Log: w.log,
+		Store: segment.NewStore(vfs.OS(), filepath.Join(w.durableDir(), string(w.ID()))), CheckDisk: w.checkDurableDir,
 		Bound: func() bool { return slices.ContainsFunc(w.mounts.Current().GetMounts(), isNative) },
-	})
+	}})
 }
 
 func (w *Worker) nativeStore(mount uint64) ufs.Store { return w.native.Store(mount) }
@@ -79,17 +80,12 @@ func (g *principal) writeNative(ctx context.Context, m *api.UFSMount, in *api.Dr
 	return g.w.native.Do(ctx, native.Request{DraftRequest: in, Mount: m, Rights: *rights}, data)
 }
 
-// ReadSegments implements api.WorkerServiceServer.
-func (s rpc) ReadSegments(_ context.Context, in *api.ReadSegmentsRequest) (*api.ReadSegmentsReply, error) {
-	return s.w.native.ReadSegments(in)
-}
-
 // SegmentSpace implements api.WorkerServiceServer.
 func (s rpc) SegmentSpace(context.Context, *api.SegmentSpaceRequest) (*api.SegmentSpaceReply, error) {
 	var dir unix.Stat_t
 	if err := cmp.Or(s.w.checkDurableDir(), unix.Stat(nearest(s.w.durableDir()), &dir)); err != nil {
 		return nil, err
 	}
-	free, err := s.w.native.Segments.Free()
+	free, err := s.w.native.Node.Store.Free()
 	return &api.SegmentSpaceReply{FreeBytes: free, Disk: fmt.Sprint(s.w.deps.BootID, " ", dir.Dev)}, err
 }

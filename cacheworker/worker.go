@@ -142,6 +142,7 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	if w.addresses, err = addressesOf(deps); err != nil {
 		return nil, err
 	}
+	w.addresses.FailureDomain = cfg.FailureDomain
 	w.watch = ufs.NewWatch(func(ctx context.Context, id uint64) (ufs.Store, func(), error) { return w.mounts.Store(ctx, id) }, true, log)
 	w.mounts, err = mounttable.Open(mounttable.Config{
 		DataDir: deps.DataDir, Registry: deps.UFS, Native: w.nativeStore, Observer: w.counters, Watch: w.watch,
@@ -261,8 +262,9 @@ func (w *Worker) Ready() error {
 	return nil
 }
 
-// maxRPCConnections is the limit that the peers of the gRPC port share. Only masters need it.
-const maxRPCConnections = 1024
+// maxRPCConnections is the limit that the peers of the gRPC port share: masters, and the workers
+// with which this one has segments in common.
+const maxRPCConnections = 4096
 
 // Run serves until ctx ends or a listener fails, and returns when everything
 // it started has ended. The order of the stop is: admit no more requests and
@@ -273,6 +275,7 @@ const maxRPCConnections = 1024
 func (w *Worker) Run(ctx context.Context) error {
 	rpcs := grpc.NewServer(append(rpcconn.ServerOptions(w.deps.Security), mastersOnly(w.deps.Security)...)...) //nolint:contextcheck // each call has its own
 	api.RegisterWorkerServiceServer(rpcs, rpc{w: w})
+	api.RegisterReplicaServiceServer(rpcs, w.native.Node)
 
 	if err := w.hot.open(); err != nil {
 		w.log.Warn("small files are served from the cache directories alone", "err", err)

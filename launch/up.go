@@ -243,6 +243,9 @@ func (c *localCluster) bind(ctx context.Context, refresh func(context.Context) e
 	if err != nil {
 		return err
 	}
+	if c.plan.URI == ufs.NativeURI && len(c.plan.Layout.Of(roleWorker)) > 1 {
+		warnings = append(warnings, "each worker counts as a host, but all copies of a file are on this one")
+	}
 	c.warnings = append(c.warnings, warnings...)
 	for _, w := range warnings {
 		c.log.WarnContext(ctx, "the under-store can be written, with a limitation", "limitation", w)

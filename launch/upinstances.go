@@ -2,6 +2,7 @@ package launch
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"log/slog"
 	"math"
@@ -136,7 +137,7 @@ func configureInstance(s Settings, p *up.Plan, in up.Instance) (file string, err
 		}
 	case roleWorker:
 		w, share := &s.Worker, p.StorageOf(in)
-		w.DataDir, w.UnixSocket = dir, ""
+		w.DataDir, w.UnixSocket, w.FailureDomain = dir, "", cmp.Or(w.FailureDomain, in.Name)
 		w.Listen, w.DataListen, w.HTTPListen = in.Addresses["grpc"], in.Addresses["data"], in.Addresses["http"]
 		w.Tiers, w.Memory, w.MemoryDir = share.Caches, share.Memory, share.MemoryDir
 		for _, t := range w.Tiers {

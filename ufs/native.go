@@ -25,9 +25,29 @@ const (
 
 // The options that only a native under-store has.
 const (
+	OptionCopies      = "copies"
 	OptionQuotaBytes  = "quota_bytes"
 	OptionQuotaInodes = "quota_inodes"
 )
+
+// MaxCopies bounds OptionCopies.
+const MaxCopies = 3
+
+// ParseCopies returns how many copies a native under-store keeps of each byte.
+func ParseCopies(options map[string]string) (int, error) {
+	text, ok := options[OptionCopies]
+	if !ok {
+		return 1, nil
+	}
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 1 || n > MaxCopies {
+		return 1, fmt.Errorf("option %s=%s: want 1, 2 or 3", OptionCopies, text)
+	}
+	return n, nil
+}
+
+// Quorum returns how many of so many copies must be synced before a write is confirmed.
+func Quorum(copies int) int { return copies/2 + 1 }
 
 // Quota bounds what a native under-store holds. 0 is no bound.
 type Quota struct{ Bytes, Inodes int64 }
@@ -59,8 +79,10 @@ func NativeOptions(given map[string]string) map[string]string {
 // OpenNative checks a native under-store, and opens it as it is before it is bound: empty.
 // Once it is bound, masters and workers have stores of their own for it.
 func OpenNative(_ context.Context, cfg Config) (Store, error) {
-	known := []string{OptionBlockSize, OptionPlacement, OptionQuotaBytes, OptionQuotaInodes, OptionReadAhead, OptionVerify, OptionWrite}
-	_, err := ParseQuota(cfg.Options)
+	known := []string{OptionBlockSize, OptionCopies, OptionPlacement, OptionQuotaBytes, OptionQuotaInodes, OptionReadAhead, OptionVerify, OptionWrite}
+	_, badQuota := ParseQuota(cfg.Options)
+	_, err := ParseCopies(cfg.Options)
+	err = errors.Join(badQuota, err)
 	for _, key := range slices.Sorted(maps.Keys(cfg.Options)) {
 		if !slices.Contains(known, key) {
 			err = fmt.Errorf("option %q does not apply to it, known are %s", key, strings.Join(known, ", "))

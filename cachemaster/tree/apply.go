@@ -86,6 +86,11 @@ func (c *change) apply() error {
 	case *api.TreeOp_Purge:
 		c.purge(op.Purge)
 		return nil
+	case *api.TreeOp_Replicas:
+		return c.changeReplicas(op.Replicas)
+	case *api.TreeOp_Backup:
+		c.noteBackup()
+		return nil
 	case nil:
 		c.check(errors.New("an operation is unknown to this release"))
 		return c.err

@@ -42,7 +42,10 @@ func (c *change) insert(content uint64, span block.Span) error {
 		return refuse(errs.Unknown, "the worker no longer holds segment %d, since it had lost contact with the masters", span.Segment).
 			WithHint("write the file again")
 	}
-	c.addLive(span.Segment, span.Length)
+	if err := extend(s, span); err != nil {
+		return err
+	}
+	c.saveSegment(span.Segment, s)
 	if value := c.get(key(extents, content, uint64(span.Offset))); value != nil {
 		before := wire.ToSpan(decode[api.TreeExtent](c.Tx, value))
 		if joined, ok := before.Join(span); ok {
@@ -52,6 +55,36 @@ func (c *change) insert(content uint64, span block.Span) error {
 	}
 	c.putSpan(content, span)
 	return nil
+}
+
+// move puts a span where its content has bytes of the segment from. A sealed segment only loses
+// extents, so those are still the bytes that were copied.
+func (c *change) move(op *api.TreeMove) error {
+	to := wire.ToSpan(op.GetTo())
+	if !to.Valid() || c.Segment(op.GetFrom()).GetHolder() != 0 {
+		return refuse(errs.Invalid, "the move %v is not valid", op)
+	}
+	for _, old := range slices.Collect(c.Spans(op.GetContent(), to.Extent)) {
+		if part := to.Cut(old.Extent); old.Segment == op.GetFrom() {
+			c.punch(op.GetContent(), part.Extent)
+			if err := c.insert(op.GetContent(), part); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// SpansIn yields the extents that lie in a segment, each with its content, in the order of those.
+// It begins behind the extent of afterContent that ends at afterEnd.
+func (t *Tx) SpansIn(segment, afterContent uint64, afterEnd int64) iter.Seq2[uint64, block.Span] {
+	return func(yield func(uint64, block.Span) bool) {
+		for rest := range t.scan(key(bySegment, segment), key(bySegment, afterContent, uint64(afterEnd)+1)[1:]) {
+			if !yield(number(rest), wire.ToSpan(need[api.TreeExtent](t, key(extents)+rest))) {
+				return
+			}
+		}
+	}
 }
 
 func (t *Tx) putSpan(content uint64, span block.Span) {

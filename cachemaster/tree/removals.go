@@ -43,6 +43,7 @@ func (c *change) purge(op *api.TreePurge) {
 	for _, rest := range c.oldRequests(c.now, purgeBudget) {
 		c.delete(key(requests) + rest)
 	}
+	c.release(op.GetBackupsBeforeNs())
 	budget := purgeBudget
 	for _, removal := range op.GetRemovals() {
 		id := number(c.get(key(removals, removal)))

@@ -1,33 +1,67 @@
 package tree
 
 import (
-	"slices"
+	"cmp"
+	"iter"
 
 	"millrace/api"
+	"millrace/block"
 	"millrace/internal/errs"
-	"millrace/internal/size"
 )
 
-// maxAllocated bounds the segments that one operation makes.
-const maxAllocated = 64
+// MaxAllocated bounds the segments that one operation makes.
+const MaxAllocated = 64
 
 // Segment returns a segment; nil if there is none.
-func (t *Tx) Segment(id uint64) *api.TreeSegment { return load[api.TreeSegment](t, key(segments, id)) }
+func (t *Tx) Segment(id uint64) *api.TreeSegment {
+	return t.withReplicas(id, load[api.TreeSegment](t, key(segments, id)))
+}
+
+// Segments yields the segments from one on.
+func (t *Tx) Segments(from uint64) iter.Seq2[uint64, *api.TreeSegment] {
+	return func(yield func(uint64, *api.TreeSegment) bool) {
+		for rest, value := range t.scan(key(segments), string(encodeNumber(from))) {
+			if id := number(rest); !yield(id, t.withReplicas(id, decode[api.TreeSegment](t, value))) {
+				return
+			}
+		}
+	}
+}
+
+// withReplicas completes a record that only names its worker.
+func (t *Tx) withReplicas(id uint64, s *api.TreeSegment) *api.TreeSegment {
+	if len(s.GetWorkers()) > 0 {
+		for _, span := range t.SpansIn(id, 0, 0) {
+			s.Length = max(s.GetLength(), span.Reach())
+		}
+		s.Replicas = []*api.TreeReplica{{Worker: s.GetWorkers()[0], Id: id, Length: s.GetLength()}}
+		s.Workers, s.Written = nil, s.GetLength()
+	}
+	return s
+}
 
 func (c *change) changeSegments(op *api.TreeSegments) error {
 	session := c.op.GetStamp().GetSession()
 	worker := c.Session(session).GetWorker()
 	switch {
-	case worker == "" || op.GetAllocate() > maxAllocated:
-		return refuse(errs.Invalid, "only workers have segments, and get up to %d at a time", maxAllocated)
+	case worker == "" || op.GetAllocate() > MaxAllocated:
+		return refuse(errs.Invalid, "only workers have segments, and get up to %d at a time", MaxAllocated)
 	case op.GetAllocate() > 0 && c.Volume(c.op.GetVolume()) == nil:
 		return errUnbound
 	}
 	c.result.Id = c.Counter() + 1
-	for range op.GetAllocate() {
-		id := c.nextNumber()
-		c.save(key(segments, id), &api.TreeSegment{Volume: c.op.GetVolume(), Workers: []string{worker}, Holder: session})
-		c.put(key(holds, session, id), nil)
+	for i := range int(op.GetAllocate()) {
+		workers := []string{worker}
+		if i < len(op.GetSecondaries()) {
+			workers = append(workers, op.GetSecondaries()[i].GetWorkers()...)
+		}
+		c.allocate(session, workers, op.GetQuorum())
+	}
+	c.noteSynced(op.GetSynced())
+	for _, move := range op.GetMoves() {
+		if err := c.move(move); err != nil {
+			return err
+		}
 	}
 	for _, id := range op.GetSeal() {
 		c.seal(session, id)
@@ -38,66 +72,77 @@ func (c *change) changeSegments(op *api.TreeSegments) error {
 	return nil
 }
 
+func (c *change) allocate(session uint64, workers []string, quorum uint32) {
+	id, s := c.nextNumber(), &api.TreeSegment{Volume: c.op.GetVolume(), Holder: session, Quorum: quorum, Open: true}
+	for _, worker := range workers {
+		s.Replicas = append(s.Replicas, &api.TreeReplica{Worker: worker, Id: id})
+	}
+	c.save(key(segments, id), s)
+	c.put(key(holds, session, id), nil)
+}
+
+// noteSynced takes what a primary says of the segments that it holds. Its reports may overtake
+// each other, so nothing shrinks or opens again.
+func (c *change) noteSynced(reports []*api.TreeSynced) {
+	for _, report := range reports {
+		id, s := report.GetSegment(), c.Segment(report.GetSegment())
+		if s.GetHolder() == 0 || s.GetHolder() != c.op.GetStamp().GetSession() {
+			continue
+		}
+		for _, r := range s.GetReplicas() {
+			if r.GetId() == id {
+				r.Length = max(r.GetLength(), report.GetLengths()[r.GetWorker()])
+			}
+		}
+		s.Written, s.Open = max(s.GetWritten(), report.GetWritten()), s.GetOpen() && !report.GetClosed()
+		c.saveSegment(id, s)
+	}
+}
+
+// extend has a segment count the bytes of a span, if a quorum has synced them.
+func extend(s *api.TreeSegment, span block.Span) error {
+	reach, synced := span.Reach(), uint32(0)
+	for _, r := range s.GetReplicas() {
+		if s.GetQuorum() == 0 { // its commits say nothing of replicas; see FORMAT.md
+			r.Length = max(r.GetLength(), reach)
+		}
+		if r.GetId() == span.Segment && r.GetLength() >= reach {
+			synced++
+		}
+	}
+	if synced < s.GetQuorum() {
+		return refuse(errs.Unknown, "segment %d is synced on %d workers of the cluster, and needs %d", span.Segment, synced, s.GetQuorum()).
+			WithHint("write the file again")
+	}
+	s.Length, s.Live = max(s.GetLength(), reach), s.GetLive()+span.Length
+	return nil
+}
+
 // seal ends a session's hold on a segment, if it has one.
 func (t *Tx) seal(session, id uint64) {
 	if s := t.Segment(id); s.GetHolder() == session {
 		t.delete(key(holds, session, id))
-		s.Holder = 0
+		s.Holder, s.Open = 0, false
 		t.saveSegment(id, s)
 	}
 }
 
 func (t *Tx) addLive(id uint64, bytes int64) {
-	s := need[api.TreeSegment](t, key(segments, id))
-	s.Live += bytes
+	s := cmp.Or(t.Segment(id), &api.TreeSegment{})
+	if s.Live += bytes; s.GetLive() < 0 {
+		t.check(refuse(errs.Corrupt, "segment %d is missing, or has more extents than it counts", id))
+	}
 	t.saveSegment(id, s)
 }
 
-// saveSegment saves a segment, or its tombstones if nothing needs it any more.
+// saveSegment saves a segment, or buries its replicas if nothing needs it any more.
 func (t *Tx) saveSegment(id uint64, s *api.TreeSegment) {
 	if s.GetHolder() != 0 || s.GetLive() > 0 {
 		t.save(key(segments, id), s)
 		return
 	}
 	t.delete(key(segments, id))
-	for _, worker := range s.GetWorkers() {
-		t.put(tombstoneKey(worker, id), nil)
+	for _, r := range s.GetReplicas() {
+		t.bury(r)
 	}
-}
-
-func tombstonesKey(worker string) string { return key(tombstones) + worker + "\x00" }
-
-func tombstoneKey(worker string, id uint64) string {
-	return tombstonesKey(worker) + string(encodeNumber(id))
-}
-
-// Tombstones returns up to limit segments that a worker is to delete.
-func (t *Tx) Tombstones(worker string, limit int) (ids []uint64) {
-	for _, rest := range t.rests(tombstonesKey(worker), limit) {
-		ids = append(ids, number(rest))
-	}
-	return ids
-}
-
-// ForgetWorker ends the sessions and drops the tombstones of a worker that has no bytes of files.
-func (t *Tx) ForgetWorker(worker string) error {
-	var live int64
-	for _, value := range t.scan(key(segments), "") {
-		if s := decode[api.TreeSegment](t, value); slices.Contains(s.GetWorkers(), worker) {
-			live += s.GetLive()
-		}
-	}
-	if live > 0 {
-		return refuse(errs.Busy, "it has the only copy of %v of native files", size.Bytes(live)).
-			WithHint("start it again and drain it, then write those files anew or remove them")
-	}
-	for _, id := range t.Sessions() {
-		if t.Session(id).GetWorker() == worker {
-			t.endSession(id)
-		}
-	}
-	for _, id := range t.Tombstones(worker, unlimited) {
-		t.delete(tombstoneKey(worker, id))
-	}
-	return nil
 }

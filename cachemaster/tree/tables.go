@@ -15,6 +15,7 @@ import (
 // The tables; see FORMAT.md.
 const (
 	counterKey = "#"
+	backupKey  = "b"
 
 	volumes    = 'v'
 	inodes     = 'i'
@@ -27,6 +28,7 @@ const (
 	segments   = 'g'
 	holds      = 'h'
 	tombstones = 'd'
+	retained   = 'k'
 	sessions   = 's'
 	outcomes   = 'o'
 	requests   = 'q'
@@ -103,9 +105,11 @@ func need[M any, P message[M]](t *Tx, key string) P {
 // Counter returns the last number that was given out.
 func (t *Tx) Counter() uint64 { return number(t.get(counterKey)) }
 
-// Leap raises the counter, if there are trees.
+// Leap raises the counter, if there are trees, and has them count as a backup that was just taken:
+// the operator may yet want to go back to another one.
 func (t *Tx) Leap(to uint64) {
 	if n := t.Counter(); n > 0 {
+		t.save(backupKey, &api.TreeBackup{Counter: n})
 		t.put(counterKey, encodeNumber(max(n, to)))
 	}
 }

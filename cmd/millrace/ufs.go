@@ -34,7 +34,7 @@ func newUFSAddCommand(a *app) *cobra.Command {
 		Use:   "add PATH URI",
 		Short: "Bind an under-store, such as s3://bucket/prefix, to a path",
 		Long: "Binds an under-store, such as s3://bucket/prefix, hdfs://namenode/dir or file:///dir, to a path.\n" +
-			"With native: the cluster keeps the files itself, with one copy on the workers' disks.\n" + ufsOptionsHelp(),
+			"With native: the cluster keeps the files itself, with up to three copies on the workers' disks.\n" + ufsOptionsHelp(),
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			opts, err := parseUFSOptions(options)

@@ -64,6 +64,7 @@ func ufsOptions() (all, s3, hdfs []ufsOption) {
 // nativeOptions are those that only a native under-store has.
 func nativeOptions() []ufsOption {
 	return []ufsOption{
+		{"copies", "1|2|3", "how many workers keep each byte (3, or as many hosts as there are when it is bound)"},
 		{"quota_bytes", "SIZE", "how much its files may hold, without their holes (no limit)"},
 		{"quota_inodes", "NUMBER", "how many files and directories it may have (no limit)"},
 	}

@@ -75,7 +75,8 @@ endpoint or the keys keeps the cache.
 With --num-masters or --num-workers, masters and workers run as separate processes, and are
 restarted if they exit. Instance n of a role adds 100·n to its ports, and has its own directory
 in DATA_DIR. --cache and --memory are divided among the workers. You can add workers at a later
-start, but the masters and their addresses cannot change.`,
+start, but the masters and their addresses cannot change. For the copies of native files each
+worker counts as a host, although they share this one's disk.`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, loaded, err := a.settings(cmd, bindings{"memory": "worker.memory"})

@@ -11,9 +11,11 @@ import (
 )
 
 const (
-	magic      = "MILLSEG"
-	format     = 1
-	fileHeader = 16
+	magic  = "MILLSEG"
+	format = 1
+
+	// Start is the position of a segment's first record.
+	Start = 16
 )
 
 func headerOf(id uint64) []byte {
@@ -23,7 +25,7 @@ func headerOf(id uint64) []byte {
 // checkFormat refuses a segment of a later release. It is asked only about a record that does not
 // parse, so that damage to the header harms no record.
 func checkFormat(f io.ReaderAt) error {
-	header := make([]byte, fileHeader)
+	header := make([]byte, Start)
 	if _, err := f.ReadAt(header, 0); err != nil {
 		return err
 	}
@@ -60,4 +62,17 @@ func parseRecord(id uint64, position int64, b []byte) ([]byte, error) {
 		return nil, errors.New("its checksum does not match")
 	}
 	return data, nil
+}
+
+// scanRecords returns the length of the good records that b begins with and that begin before end,
+// the length of their data, and what is wrong with the next one.
+func scanRecords(id uint64, position, end int64, b []byte) (length int, data int64, _ error) {
+	for position+int64(length) < end {
+		p, err := parseRecord(id, position+int64(length), b[length:])
+		if err != nil {
+			return length, data, err
+		}
+		length, data = length+block.RecordHeader+len(p), data+int64(len(p))
+	}
+	return length, data, nil
 }

@@ -32,7 +32,7 @@ type written struct {
 
 func create(t *testing.T, s *segment.Store, id uint64) *segment.Writer {
 	t.Helper()
-	w, err := s.Create(id)
+	w, err := s.Create(id, id, false)
 	must.OK(t, err)
 	t.Cleanup(w.Close)
 	return w
@@ -56,7 +56,7 @@ func mustAppend(t *testing.T, w *segment.Writer, n int64, seed byte) written {
 func (a written) read(t *testing.T, s *segment.Store) error {
 	t.Helper()
 	got := make([]byte, a.span.Length)
-	err := s.Read(got, a.span)
+	err := s.Read(got, a.span.Segment, a.span)
 	if err == nil && !bytes.Equal(got, a.data[a.span.Offset:a.span.End()]) {
 		t.Errorf("wrong bytes for %#v", a.span)
 	}
@@ -90,10 +90,10 @@ func TestReadsAnyPart(t *testing.T) {
 		must.OK(t, written{part, data}.read(t, s))
 	}
 	whole.Length++
-	wantKind(t, "beyond the last record", s.Read(make([]byte, whole.Length), whole), errs.Corrupt)
+	wantKind(t, "beyond the last record", s.Read(make([]byte, whole.Length), 1, whole), errs.Corrupt)
 	whole.Stride++
-	wantKind(t, "a stride above the bound", s.Read(make([]byte, whole.Length), whole), errs.Invalid)
-	if _, err := s.Create(1); err == nil {
+	wantKind(t, "a stride above the bound", s.Read(make([]byte, whole.Length), 1, whole), errs.Invalid)
+	if _, err := s.Create(1, 1, false); err == nil {
 		t.Error("a segment was created twice")
 	}
 }
@@ -125,7 +125,7 @@ func TestCrashAtEveryPoint(t *testing.T) {
 
 func writeUntilError(s *segment.Store) (all []written, confirmed int) {
 	for id, sizes := range [][]int64{{1, 5000, 100, block.MaxRecord + 1}, {4056, 3, 9000, 1, 700}} {
-		w, err := s.Create(uint64(id))
+		w, err := s.Create(uint64(id), uint64(id), false)
 		if err != nil {
 			return all, confirmed
 		}
@@ -196,7 +196,7 @@ func TestGoesOnAfterFailedWrites(t *testing.T) {
 	disk := newDisk()
 	faulty := vfs.Faulty(disk, vfs.Rule{Ops: []string{"write"}, Nth: 1, Short: 3, Err: "ENOSPC"})
 	s := segment.NewStore(faulty, dir)
-	_, err := s.Create(1)
+	_, err := s.Create(1, 1, false)
 	wantKind(t, "create", err, errs.NoSpace)
 	w := create(t, s, 1)
 	for nth := range byte(4) {

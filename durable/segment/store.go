@@ -7,6 +7,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 
@@ -17,17 +20,23 @@ import (
 
 const (
 	// Appends leave free one part in reserveShare of the disk, and at most maxReserve bytes.
+	// Compaction, which needs space to free more, leaves half of that.
 	reserveShare = 20
 	maxReserve   = 1 << 30
+
+	suffix = ".seg"
+	// markerName is an empty file that warns people, and whose absence tells that the directory was lost.
+	markerName = "DO-NOT-DELETE"
 )
 
-// Store is a directory of segments. It is safe for concurrent use.
+// Store is a directory of replicas of segments. It is safe for concurrent use.
 type Store struct {
 	fs      vfs.FS
 	dir     string
 	buffers sync.Pool // *recordBuffer
 	prepare sync.Mutex
 	ready   bool // the directory exists, and so it does after a power cut
+	marked  bool // its marker was there when it was last made or looked for
 }
 
 type recordBuffer [block.RecordHeader + block.MaxRecord]byte
@@ -37,7 +46,9 @@ func NewStore(fsys vfs.FS, dir string) *Store {
 	return &Store{fs: fsys, dir: dir, buffers: sync.Pool{New: func() any { return new(recordBuffer) }}}
 }
 
-func (s *Store) name(id uint64) string { return filepath.Join(s.dir, fmt.Sprintf("%016x.seg", id)) }
+func (s *Store) name(id uint64) string {
+	return filepath.Join(s.dir, fmt.Sprintf("%016x%s", id, suffix))
+}
 
 // Used reports whether the store may have segments.
 func (s *Store) Used() bool {
@@ -46,17 +57,23 @@ func (s *Store) Used() bool {
 }
 
 // Free returns how many more bytes the store takes.
-func (s *Store) Free() (int64, error) {
+func (s *Store) Free() (int64, error) { return s.free(false) }
+
+func (s *Store) free(compaction bool) (int64, error) {
 	for dir := s.dir; ; dir = filepath.Dir(dir) {
 		space, err := s.fs.Statfs(dir)
 		if !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
-			return max(space.Free-min(space.Total/reserveShare, maxReserve), 0), err
+			reserve := min(space.Total/reserveShare, maxReserve)
+			if compaction {
+				reserve /= 2
+			}
+			return max(space.Free-reserve, 0), err
 		}
 	}
 }
 
-// Create begins a segment.
-func (s *Store) Create(id uint64) (*Writer, error) {
+// Create begins the replica id of a segment. One for compaction may use a part of the reserve.
+func (s *Store) Create(segment, id uint64, compaction bool) (*Writer, error) {
 	const op = "create segment"
 	if err := s.makeDir(); err != nil {
 		return nil, diskError(op, s.dir, err)
@@ -65,11 +82,11 @@ func (s *Store) Create(id uint64) (*Writer, error) {
 	if err != nil {
 		return nil, diskError(op, s.name(id), err)
 	}
-	if _, err := f.WriteAt(headerOf(id), 0); err != nil {
+	if _, err := f.WriteAt(headerOf(segment), 0); err != nil {
 		// Without the file another attempt can succeed.
 		return nil, errors.Join(diskError(op, s.name(id), err), f.Close(), s.Remove([]uint64{id}))
 	}
-	return &Writer{store: s, id: id, file: f, length: fileHeader}, nil
+	return &Writer{store: s, segment: segment, id: id, compaction: compaction, file: f, length: Start}, nil
 }
 
 func (s *Store) makeDir() error {
@@ -81,6 +98,11 @@ func (s *Store) makeDir() error {
 	if err := s.fs.MkdirAll(s.dir, 0o700); err != nil {
 		return err
 	}
+	marker, err := s.fs.OpenFile(filepath.Join(s.dir, markerName), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_ = marker.Close() // it is empty
 	for dir := s.dir; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		// A directory that may not be read was not made by this user.
 		if err := s.fs.SyncDir(filepath.Dir(dir)); errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EINVAL) {
@@ -89,48 +111,40 @@ func (s *Store) makeDir() error {
 			return err
 		}
 	}
-	s.ready = true
+	s.ready, s.marked = true, true
 	return nil
 }
 
-// Read fills p with the bytes of a span, which has as many.
-func (s *Store) Read(p []byte, span block.Span) error {
-	name := s.name(span.Segment)
-	if len(p) > 0 && (!span.Valid() || int64(len(p)) > span.Length) {
-		return errs.E(errs.Invalid, "read segment", name, fmt.Errorf("the extent %v is not valid for %d bytes", span, len(p)))
-	}
-	f, err := s.fs.OpenFile(name, os.O_RDONLY, 0)
-	if err != nil {
-		return diskError("read segment", name, err)
-	}
-	defer f.Close()
-	return diskError("read segment", name, s.read(f, p, span))
+// Swapped reports whether the directory has gone, or come back, since the last call: it was
+// deleted, or its disk was unmounted or mounted.
+func (s *Store) Swapped() bool {
+	s.prepare.Lock()
+	defer s.prepare.Unlock()
+	_, err := s.fs.Stat(filepath.Join(s.dir, markerName))
+	was := s.marked
+	s.marked = err == nil
+	s.ready = s.ready && s.marked
+	return was != s.marked
 }
 
-func (s *Store) read(f vfs.File, p []byte, span block.Span) error {
-	buf := s.buffers.Get().(*recordBuffer) //nolint:forcetypeassert // the pool holds nothing else
-	defer s.buffers.Put(buf)
-	for at, skip := span.Position, span.Skip; len(p) > 0; at, skip = at+block.RecordHeader+span.Stride, 0 {
-		n, err := f.ReadAt(buf[:block.RecordHeader+span.Stride], at)
-		if err != nil && !errors.Is(err, io.EOF) {
-			return err
-		}
-		data, err := parseRecord(span.Segment, at, buf[:n])
-		if err == nil && int64(len(data)) < min(skip+int64(len(p)), span.Stride) {
-			err = errors.New("it is shorter than its extent")
-		}
-		if err != nil {
-			if err := checkFormat(f); err != nil {
-				return err
+// List returns the IDs of all replicas, ascending.
+func (s *Store) List() (ids []uint64, _ error) {
+	entries, err := s.fs.ReadDir(s.dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, diskError("list segments in", s.dir, err)
+	}
+	for _, e := range entries {
+		if name, ok := strings.CutSuffix(e.Name(), suffix); ok {
+			if id, err := strconv.ParseUint(name, 16, 64); err == nil {
+				ids = append(ids, id)
 			}
-			return errs.E(errs.Corrupt, "", "", fmt.Errorf("the record at %d is damaged: %w", at, err)).WithHint("check the disk")
 		}
-		p = p[copy(p, data[skip:]):]
 	}
-	return nil
+	slices.Sort(ids)
+	return ids, nil
 }
 
-// Remove deletes segments for good. Those that are missing are no error.
+// Remove deletes replicas for good. Those that are missing are no error.
 func (s *Store) Remove(ids []uint64) error {
 	for _, id := range ids {
 		if err := s.fs.Remove(s.name(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {

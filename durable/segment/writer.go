@@ -3,22 +3,25 @@ package segment
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
 	"sync"
 	"syscall"
 
 	"millrace/block"
+	"millrace/internal/errs"
 	"millrace/internal/vfs"
 )
 
 // ErrFull says that a segment has no space for an append.
 var ErrFull = errors.New("the segment is full")
 
-// Writer appends to one segment. It is safe for concurrent use.
+// Writer appends to one replica. It is safe for concurrent use.
 type Writer struct {
-	store *Store
-	id    uint64
+	store       *Store
+	segment, id uint64
+	compaction  bool
 
 	syncing sync.Mutex // taken before mu
 	synced  int64      // guarded by syncing
@@ -30,8 +33,12 @@ type Writer struct {
 	failed error // why it takes nothing more
 }
 
-// ID returns the segment's number.
-func (w *Writer) ID() uint64 { return w.id }
+// Size returns the length of the replica, and that of the data in its records.
+func (w *Writer) Size() (length, data int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.length, w.data
+}
 
 // Append adds p, which is not empty, for the file with that inode. The span begins at offset 0.
 // After an error other appends may succeed.
@@ -46,18 +53,46 @@ func (w *Writer) Append(inode uint64, p []byte) (block.Span, error) {
 	if err != nil {
 		return block.Span{}, diskError("write segment", w.store.name(w.id), err)
 	}
-	span := block.Span{Extent: block.Extent{Length: n}, Segment: w.id, Position: w.length, Stride: min(n, block.MaxRecord)}
+	span := block.Span{Extent: block.Extent{Length: n}, Segment: w.segment, Position: w.length, Stride: min(n, block.MaxRecord)}
 	w.length, w.data = end, w.data+n
 	return span, nil
 }
 
+// AppendRecords adds whole records, which another replica has at the same position.
+func (w *Writer) AppendRecords(records []byte) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	end := w.length + int64(len(records))
+	_, data, err := scanRecords(w.segment, w.length, end, records)
+	switch {
+	case w.failed != nil || w.data+data > block.MaxSegment:
+		return cmp.Or(w.failed, ErrFull)
+	case err != nil:
+		return errs.E(errs.Corrupt, "write segment", w.store.name(w.id), fmt.Errorf("a record was damaged on its way: %w", err))
+	}
+	if err = w.checkSpace(records); err == nil {
+		_, err = w.file.WriteAt(records, w.length)
+	}
+	if err == nil {
+		w.length, w.data = end, w.data+data
+	}
+	return diskError("write segment", w.store.name(w.id), err)
+}
+
+func (w *Writer) checkSpace(p []byte) error {
+	if free, err := w.store.free(w.compaction); err != nil || free < int64(len(p)) {
+		return cmp.Or[error](err, syscall.ENOSPC)
+	}
+	return nil
+}
+
 func (w *Writer) write(inode uint64, p []byte) (end int64, err error) {
-	if free, err := w.store.Free(); err != nil || free < int64(len(p)) {
-		return 0, cmp.Or[error](err, syscall.ENOSPC)
+	if err := w.checkSpace(p); err != nil {
+		return 0, err
 	}
 	end = w.length
 	for data := range slices.Chunk(p, int(block.MaxRecord)) {
-		if _, err := w.file.WriteAt(recordHeader(w.id, end, inode, data), end); err != nil {
+		if _, err := w.file.WriteAt(recordHeader(w.segment, end, inode, data), end); err != nil {
 			return 0, err
 		}
 		if _, err := w.file.WriteAt(data, end+block.RecordHeader); err != nil {

@@ -94,7 +94,7 @@ func All() []Feature {
 		{Name: JobOwners, Does: "records who submitted a load job or a schedule"},
 		{Name: ReadAhead, Does: "turns read-ahead off for an under-store", Workers: true, Options: []string{"read_ahead"}},
 		{Name: ClientUploads, Does: "passes the multipart uploads of S3 clients through", Workers: true},
-		{Name: Native, Does: "keeps files in the cluster itself", Workers: true, Options: []string{"quota_bytes", "quota_inodes"}},
+		{Name: Native, Does: "keeps files in the cluster itself", Workers: true, Options: []string{"copies", "quota_bytes", "quota_inodes"}},
 	}
 }
 

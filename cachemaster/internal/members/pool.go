@@ -49,9 +49,18 @@ func NewPool(s security.Transport, timeout time.Duration, log *slog.Logger) *Poo
 	return &Pool{Timeout: timeout, security: s, log: log, conns: make(map[string]*workerConn)}
 }
 
-// Client returns a client of the worker. A connection to an address that the
-// worker has left is closed, which breaks off what still uses it.
+// Client returns a client of the worker.
 func (p *Pool) Client(w Worker) (api.WorkerServiceClient, error) {
+	conn, err := p.Conn(w)
+	if err != nil {
+		return nil, err
+	}
+	return api.NewWorkerServiceClient(conn), nil
+}
+
+// Conn returns the connection to the worker. One to an address that the worker has left is
+// closed, which breaks off what still uses it.
+func (p *Pool) Conn(w Worker) (*grpc.ClientConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -59,7 +68,7 @@ func (p *Pool) Client(w Worker) (api.WorkerServiceClient, error) {
 	}
 	c := p.conns[w.ID]
 	if c != nil && c.address == w.Address {
-		return api.NewWorkerServiceClient(c.conn), nil
+		return c.conn, nil
 	}
 	conn, err := rpcconn.Dial(w.Address, p.security)
 	if err != nil {
@@ -70,7 +79,7 @@ func (p *Pool) Client(w Worker) (api.WorkerServiceClient, error) {
 		_ = c.conn.Close()
 	}
 	p.conns[w.ID] = &workerConn{address: w.Address, conn: conn}
-	return api.NewWorkerServiceClient(conn), nil
+	return conn, nil
 }
 
 // Close closes all connections.

@@ -70,6 +70,18 @@ func (m *Table) describe(stateOf func(*member) string) []*api.WorkerInfo {
 	return infos
 }
 
+// DomainOf returns a worker's failure domain: the one that it names, or else its host.
+func DomainOf(w *api.WorkerInfo) string {
+	return cmp.Or(w.GetAddresses().GetFailureDomain(), w.GetAddresses().GetBootId(), w.GetId())
+}
+
+// Left reports whether a worker's last heartbeat has announced its stop.
+func (m *Table) Left(id string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.members[id] != nil && m.members[id].left
+}
+
 // Worker is a worker that can be asked.
 type Worker struct {
 	ID      string

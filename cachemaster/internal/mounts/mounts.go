@@ -90,6 +90,7 @@ func (s *Service) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.AddUFS
 	if err != nil {
 		return nil, err
 	}
+	ofCopies := s.chooseCopies(c)
 	command := fsm.Command{Key: r.GetIdempotencyKey(), AddUFS: c}
 	st := s.Raft.State()
 	if i := slices.IndexFunc(st.Mounts, func(m fsm.Mount) bool { return m.Path == c.Path }); i >= 0 {
@@ -128,7 +129,7 @@ func (s *Service) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.AddUFS
 		return nil, errors.Join(err, store.Close())
 	}
 	s.Stores.Adopt(s.Raft.State, *result.Mount, store)
-	return &api.AddUFSReply{Mount: convert.Mount(result.Mount), Warnings: warnings}, nil
+	return &api.AddUFSReply{Mount: convert.Mount(result.Mount), Warnings: append(warnings, ofCopies...)}, nil
 }
 
 // probe opens an under-store that is to be added, and checks that it can be listed. The caller

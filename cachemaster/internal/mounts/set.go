@@ -90,7 +90,7 @@ func (s *Service) setUFS(ctx context.Context, p string, changes map[string]strin
 			if ufs.Writable(old.Options) != ufs.Writable(next.Options) || namespace.StrictAttr(old) != namespace.StrictAttr(*result.Mount) {
 				s.Invalidate(ctx, p) // the entries that mounts keep say both
 			}
-			return result.Mount, warnings, nil
+			return result.Mount, append(warnings, s.warnOfCopies(next)...), nil
 		}
 		err = errors.Join(err, store.Close())
 		if !errors.Is(err, errs.Stale) || ctx.Err() != nil {
@@ -114,6 +114,7 @@ func changedOptions(cfg Config, old fsm.Mount, changes map[string]string) (*fsm.
 					"%s stays %s: the names of all cached pages are made with it", key, size.Bytes(old.BlockSize))).
 					WithHint("bind the under-store anew to change it, which begins with an empty cache: ufs rm, then ufs add")
 			}
+		case key == ufs.OptionCopies && value == "": // its default was chosen once, and nothing lowers it unasked
 		case value == "":
 			delete(options, key)
 		default:

@@ -21,12 +21,44 @@ import (
 const maxExtents = 4096
 
 // ChangeSegments implements api.SegmentServiceServer.
-func (s *Server) ChangeSegments(ctx context.Context, asked *api.TreeOp) (*api.TreeResult, error) {
-	op, err := ownPart(asked)
-	if err != nil || op.GetSegments() == nil {
-		return nil, refuse(errs.Invalid, "it is no change of segments")
+func (s *Server) ChangeSegments(ctx context.Context, r *api.ChangeSegmentsRequest) (_ *api.ChangeSegmentsReply, err error) {
+	r.Op, err = ownPart(r.GetOp())
+	change := r.GetOp().GetSegments()
+	if err != nil || change == nil || change.GetAllocate() > tree.MaxAllocated {
+		return nil, refuse(errs.Invalid, "it is no valid change of segments")
 	}
-	return s.apply(ctx, fsm.Mount{ID: op.GetVolume()}, op)
+	if change.GetAllocate() > 0 {
+		if err := s.place(ctx, r); err != nil {
+			return nil, err
+		}
+	}
+	result, err := s.apply(ctx, fsm.Mount{ID: r.GetOp().GetVolume()}, r.GetOp())
+	if err != nil || result.GetExpired() {
+		return &api.ChangeSegmentsReply{Expired: result.GetExpired()}, err
+	}
+	reply := &api.ChangeSegmentsReply{}
+	return reply, s.Store.Trees(func(t *tree.Tx) error {
+		for id := result.GetId(); id < result.GetId()+uint64(change.GetAllocate()); id++ {
+			if segment := t.Segment(id); segment.GetOpen() {
+				reply.Allocated = append(reply.Allocated, s.Upkeep.Places(id, segment))
+			}
+		}
+		return nil
+	})
+}
+
+// place says where the segments of a request go. The trees refuse one without a session.
+func (s *Server) place(ctx context.Context, r *api.ChangeSegmentsRequest) error {
+	var primary string
+	err := s.read(ctx, func(t *tree.Tx) error {
+		primary = t.Session(r.GetOp().GetStamp().GetSession()).GetWorker()
+		_, err := s.mount(r.GetOp().GetVolume())
+		return err
+	})
+	if err != nil || primary == "" {
+		return err
+	}
+	return s.Upkeep.Place(primary, r)
 }
 
 // Commit implements api.SegmentServiceServer.
@@ -111,7 +143,7 @@ func (s *Server) Extents(ctx context.Context, r *api.ExtentsRequest) (*api.Exten
 	if min(wanted.Offset, wanted.Length, r.GetSize()) < 0 || wanted.Offset > r.GetSize()-wanted.Length {
 		return nil, refuse(errs.Invalid, "%v is not within the file", wanted)
 	}
-	reply := &api.ExtentsReply{End: wanted.End(), Places: make(map[uint64]*api.SegmentPlace)}
+	reply := &api.ExtentsReply{End: wanted.End(), Places: make(map[uint64]*api.SegmentPlaces)}
 	return reply, s.read(ctx, func(t *tree.Tx) error {
 		id, _ := tree.ParseTag(string(r.GetTag()))
 		if id == 0 && r.GetSize() == 0 {
@@ -155,7 +187,6 @@ func (s *Server) addExtents(t *tree.Tx, content uint64, wanted block.Extent, rep
 	if wanted.IsEmpty() {
 		return
 	}
-	workers := s.Raft.State().Workers
 	for span := range t.Spans(content, wanted) {
 		if len(reply.GetExtents()) == maxExtents {
 			reply.End = span.Offset
@@ -163,8 +194,7 @@ func (s *Server) addExtents(t *tree.Tx, content uint64, wanted block.Extent, rep
 		}
 		reply.Extents = append(reply.Extents, wire.FromSpan(span.Cut(wanted)))
 		if reply.GetPlaces()[span.Segment] == nil {
-			worker := t.Segment(span.Segment).GetWorkers()[0]
-			reply.Places[span.Segment] = &api.SegmentPlace{Worker: worker, Address: workers[worker].Addresses.GRPC}
+			reply.Places[span.Segment] = s.Upkeep.Places(span.Segment, t.Segment(span.Segment))
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -13,6 +14,7 @@ import (
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
+	"millrace/cachemaster/upkeep"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -40,16 +42,28 @@ type Deps struct {
 	// Changed is told what has changed while the cluster has rules, which act on invalidations.
 	// Nobody else needs them: no answer about a tree is cached.
 	Changed func(paths, trees []string)
-	Clock   await.Clock
-	Log     *slog.Logger
+	// BackupKeep is for how long replicas that a backup names outlast their files.
+	BackupKeep time.Duration
+	Clock      await.Clock
+	Log        *slog.Logger
 }
 
 // Service changes the trees. It is safe for concurrent use.
 type Service struct {
 	Deps
 
+	// Upkeep has the copies of segments. The leader runs it beside Run.
+	Upkeep *upkeep.Keeper
+
 	leases leases
 	disks  disks
+}
+
+// New makes a service, and starts nothing.
+func New(d Deps) *Service {
+	s := &Service{Deps: d}
+	s.Upkeep = s.newKeeper()
+	return s
 }
 
 // Server offers a Service by gRPC.

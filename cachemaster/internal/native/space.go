@@ -30,20 +30,21 @@ type disks struct {
 
 // Space implements api.TreeServiceServer.
 func (s *Server) Space(ctx context.Context, r *api.TreeSpaceRequest) (*api.TreeSpaceReply, error) {
-	reply, quota := &api.TreeSpaceReply{FreeInodes: manyInodes}, ufs.Quota{}
+	reply, quota, copies := &api.TreeSpaceReply{FreeInodes: manyInodes}, ufs.Quota{}, 1
 	err := s.read(ctx, func(t *tree.Tx) error {
 		m, err := s.mount(r.GetVolume())
 		if rights := authz.CallerOf(ctx).Rights; err == nil && !rights.Sees(string(m.Path), true) {
 			return rights.Check(access.Read, "this under-store")
 		}
-		quota, _ = ufs.ParseQuota(m.Options) // it was checked when it was set
+		quota, _ = ufs.ParseQuota(m.Options) // they were checked when they were set
+		copies, _ = ufs.ParseCopies(m.Options)
 		reply.UsedBytes, reply.UsedInodes = t.Volume(m.ID).GetBytes(), t.Volume(m.ID).GetInodes()
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	if reply.FreeBytes = s.freeBytes(ctx); quota.Bytes > 0 {
+	if reply.FreeBytes = s.freeBytes(ctx) / int64(copies); quota.Bytes > 0 {
 		reply.FreeBytes = min(reply.GetFreeBytes(), max(quota.Bytes-reply.GetUsedBytes(), 0))
 	}
 	if quota.Inodes > 0 {

@@ -20,6 +20,7 @@ import (
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/backup"
 	"millrace/cachemaster/internal/group"
+	"millrace/cachemaster/internal/native"
 	"millrace/cachemaster/internal/replica"
 	"millrace/cachemaster/jobfiles"
 	"millrace/internal/errs"
@@ -42,6 +43,7 @@ type groupService struct {
 	raft    *replica.Replica
 	store   *fsm.Store
 	files   *jobfiles.Store
+	native  *native.Service
 	now     func() time.Time
 	running *semaphore.Weighted // backups
 }
@@ -56,9 +58,19 @@ func (s *groupService) Backup(_ *api.BackupRequest, stream backupStream) error {
 		return errs.E(errs.Busy, "", "", fmt.Errorf("%d backups are under way, which is the bound", maxBackups)).WithHint("wait for them")
 	}
 	defer s.running.Release(1)
-	return s.store.ExportInParts(func(st *fsm.State, tables []fsm.Table, trees iter.Seq[fsm.Table]) error {
+	if err := mayBackUp(ctx, s.raft.State()); err != nil {
+		return err
+	}
+	if err := s.native.NoteBackup(ctx); err != nil {
+		return err
+	}
+	err := s.store.ExportInParts(func(st *fsm.State, tables []fsm.Table, trees iter.Seq[fsm.Table]) error {
 		return s.sendBackup(stream, st, tables, trees)
 	})
+	if err == nil {
+		_ = s.native.NoteBackup(ctx) // for the few replicas that were made between the first note and the export
+	}
+	return err
 }
 
 func (s *groupService) sendBackup(stream backupStream, st *fsm.State, tables []fsm.Table, trees iter.Seq[fsm.Table]) (err error) {

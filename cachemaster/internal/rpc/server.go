@@ -82,7 +82,7 @@ func NewServer(d Deps) *grpc.Server {
 	api.RegisterJobServiceServer(s, d.Jobs)
 	api.RegisterJobFileServiceServer(s, &scheduler.FileService{Dir: d.Jobs.Files.Dir})
 	api.RegisterGroupServiceServer(s, &groupService{
-		Service: d.Group, raft: d.Raft, store: d.Store, files: d.Jobs.Files, now: d.Now, running: semaphore.NewWeighted(maxBackups),
+		Service: d.Group, raft: d.Raft, store: d.Store, files: d.Jobs.Files, native: d.Native, now: d.Now, running: semaphore.NewWeighted(maxBackups),
 	})
 	api.RegisterNamespaceServiceServer(s, NewNamespaceService(d))
 	api.RegisterWriteServiceServer(s, &writeService{Deps: &d, authorizer: authorizer})

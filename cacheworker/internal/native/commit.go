@@ -12,6 +12,7 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/block"
+	"millrace/durable/replica"
 	"millrace/internal/errs"
 	"millrace/internal/session"
 )
@@ -70,21 +71,17 @@ func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted 
 	if err := d.write(ctx, r, data); err != nil {
 		return err
 	}
-	commit, err := d.describe(r)
-	if err != nil {
-		return err
-	}
-	life, cancel := context.WithCancel(d.s.life)
+	life, cancel := context.WithCancel(d.s.commits.Life)
 	timer := time.AfterFunc(wanted, cancel)
-	d.ending = d.s.start(func() {
+	d.ending = d.s.commits.Start(func() {
 		defer cancel()
 		defer timer.Stop()
-		entry, err := d.store(life, r, commit)
+		entry, err := d.store(life, r)
 		d.end(outcome{entry, err})
 	})
 	if !d.ending {
 		timer.Stop()
-		return errStopping
+		return replica.ErrStopping
 	}
 	d.wanted = timer
 	return nil
@@ -109,7 +106,7 @@ func (d *draft) describe(r Request) (*api.TreeCommit, error) {
 		return c, d.arrange(c, pieces, r.GetBaseLength())
 	}
 	for _, part := range []block.Extent{{Length: c.GetAppendFrom()}, {Offset: c.GetAppendFrom(), Length: block.MaxWritten}} {
-		for span := range d.within(part) {
+		for span := range d.batch.Within(part) {
 			c.Extents = append(c.Extents, wire.FromSpan(span.Cut(part)))
 		}
 	}
@@ -127,7 +124,7 @@ func (d *draft) arrange(c *api.TreeCommit, pieces []int64, base int64) error {
 		if min(piece.Offset, piece.Length) < 0 || piece.Offset > d.reach-piece.Length || c.GetSize() > block.MaxWritten || len(c.GetExtents()) > maxSpans {
 			return errs.E(errs.Invalid, "", "", fmt.Errorf("the piece %v is not within what was written, or the file gets too large", piece))
 		}
-		for span := range d.within(piece) {
+		for span := range d.batch.Within(piece) {
 			if span = span.Cut(piece); !span.IsEmpty() {
 				span.Offset += c.GetSize() - piece.Offset
 				c.Extents = append(c.Extents, wire.FromSpan(span))
@@ -138,20 +135,20 @@ func (d *draft) arrange(c *api.TreeCommit, pieces []int64, base int64) error {
 	return nil
 }
 
-// store syncs the draft's bytes, and then has the leader enter them.
-func (d *draft) store(ctx context.Context, r Request, c *api.TreeCommit) (entry *api.Entry, _ error) {
-	synced := make(map[uint64]bool)
-	for _, e := range c.GetExtents() {
-		if id := e.GetSegment(); !synced[id] {
-			if err := d.segments[id].Sync(); err != nil {
-				return nil, err
-			}
-			synced[id] = true
-		}
+// store has a quorum sync the draft's bytes, and then the leader enter them.
+func (d *draft) store(ctx context.Context, r Request) (entry *api.Entry, _ error) {
+	synced, err := d.batch.Sync(ctx)
+	if err != nil {
+		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, d.s.Stall)
+	c, err := d.describe(r)
+	if err != nil {
+		return nil, err
+	}
+	c.Synced = synced
+	ctx, cancel := context.WithTimeout(ctx, d.s.Node.Stall)
 	defer cancel()
-	err := d.s.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (bool, error) {
+	err = d.s.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (bool, error) {
 		op := &api.TreeOp{Volume: d.volume, Stamp: wire.FromStamp(stamp), Change: &api.TreeOp_Commit{Commit: c}}
 		reply, err := api.NewSegmentServiceClient(cc).Commit(ctx, &api.TreeCommitRequest{Op: op, Path: r.GetPath(), Rights: wire.FromRights(r.Rights)})
 		entry = reply.GetEntry()

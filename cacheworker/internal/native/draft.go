@@ -5,17 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
-	"slices"
 	"sync"
 	"time"
-
-	"github.com/tidwall/btree"
 
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/block"
-	"millrace/durable/segment"
+	"millrace/durable/replica"
 	"millrace/internal/errs"
 	"millrace/internal/size"
 	"millrace/ufs"
@@ -32,15 +28,11 @@ type draft struct {
 	heard  time.Time // of its writer; guarded by Service.mu
 
 	mu      sync.Mutex
-	number  uint64                       // of its last change
-	spans   btree.Map[int64, block.Span] // by their ends
-	bytes   int64                        // in them
-	reach   int64                        // the size that its changes give the file at least
-	cut     *int64                       // where its base was cut off; nil: it is whole
-	waiting time.Time                    // since when a change is pending; zero if none is
-
-	segments  map[uint64]*held // that it has bytes in
-	own, full *held            // the one of its own, and the one before that; may be nil
+	number  uint64 // of its last change
+	batch   *replica.Batch
+	reach   int64     // the size that its changes give the file at least
+	cut     *int64    // where its base was cut off; nil: it is whole
+	waiting time.Time // since when a change is pending; zero if none is
 
 	ending bool        // it takes no more changes
 	wanted *time.Timer // gives the commit up; nil before that has begun
@@ -49,7 +41,7 @@ type draft struct {
 }
 
 func (s *Service) newDraft(r Request) *draft {
-	return &draft{s: s, id: r.GetId(), volume: r.Mount.GetId(), segments: make(map[uint64]*held), done: make(chan struct{})}
+	return &draft{s: s, id: r.GetId(), volume: r.Mount.GetId(), batch: s.Node.NewBatch(r.Mount.GetId()), done: make(chan struct{})}
 }
 
 // change does a write or a truncation, unless it is a repetition.
@@ -62,7 +54,7 @@ func (d *draft) change(ctx context.Context, r Request, data []byte) error {
 	case r.GetNumber() <= d.number:
 		return nil
 	case r.GetOp() == api.DraftOp_DRAFT_OP_TRUNCATE:
-		d.punch(block.Extent{Offset: r.GetOffset(), Length: block.MaxWritten})
+		d.batch.Punch(block.Extent{Offset: r.GetOffset(), Length: block.MaxWritten})
 		if d.reach = r.GetOffset(); d.reach < *cmp.Or(d.cut, &r.BaseLength) { // growing takes nothing from other writers
 			d.cut = new(d.reach)
 		}
@@ -75,103 +67,31 @@ func (d *draft) change(ctx context.Context, r Request, data []byte) error {
 	return nil
 }
 
-// write is errPending while the masters or the disk keep it waiting.
+// write is errPending while the masters, other workers or the disk keep it waiting.
 func (d *draft) write(ctx context.Context, r Request, data []byte) error {
 	if len(data) == 0 {
 		return nil
 	}
-	if d.spans.Len() >= maxSpans {
+	if d.batch.Len() >= maxSpans {
 		return errs.E(errs.NoSpace, "", "", fmt.Errorf("the file was written at %d separate places since its last sync", maxSpans)).WithHint("sync it more often")
 	}
-	span, err := d.append(ctx, r.GetInode(), data)
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	defer cancel()
+	err := d.batch.Write(ctx, r.GetInode(), r.GetOffset(), data)
 	if !errors.Is(err, errPending) {
 		d.waiting = time.Time{}
-	} else if d.waiting = cmp.Or(d.waiting, time.Now()); time.Since(d.waiting) > d.s.Stall {
-		err = errs.E(errs.Unavailable, "", "", fmt.Errorf("the worker has waited %v for a leader of the masters or for its disk", d.s.Stall)).WithHint("see `millrace doctor`")
+	} else if d.waiting = cmp.Or(d.waiting, time.Now()); time.Since(d.waiting) > d.s.Node.Stall {
+		err = errs.E(errs.Unavailable, "", "", fmt.Errorf("the worker has given up after %v: %s", d.s.Node.Stall, err.Error())).WithHint("see `millrace doctor`")
 	}
 	if err != nil {
 		return err
 	}
-	span.Offset = r.GetOffset()
-	d.punch(span.Extent)
-	d.bytes, d.reach = d.bytes+span.Length, max(d.reach, span.End())
-	if before, ok := d.spans.Get(span.Offset); ok {
-		if joined, ok := before.Join(span); ok {
-			d.spans.Delete(span.Offset)
-			span = joined
-		}
-	}
-	d.spans.Set(span.End(), span)
+	d.reach = max(d.reach, r.GetOffset()+int64(len(data)))
 	// The commit checks the quota. Until then one writer cannot fill the disk either.
-	if quota, _ := ufs.ParseQuota(r.Mount.GetOptions()); quota.Bytes > 0 && d.bytes > quota.Bytes {
+	if quota, _ := ufs.ParseQuota(r.Mount.GetOptions()); quota.Bytes > 0 && d.batch.Bytes() > quota.Bytes {
 		return errs.E(errs.NoSpace, "", "", fmt.Errorf("the file exceeds the under-store's quota_bytes of %v", size.Bytes(quota.Bytes)))
 	}
 	return nil
-}
-
-// append puts bytes into a segment. A file that is written in whole records gets segments of its
-// own, so that they are freed with it.
-func (d *draft) append(ctx context.Context, inode uint64, data []byte) (span block.Span, err error) {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
-	defer cancel()
-	for {
-		h := d.own
-		if h == nil {
-			if h, err = d.take(ctx, d.full != nil || int64(len(data)) >= block.MaxRecord); err != nil {
-				return span, err
-			}
-		}
-		usable := h.Err() == nil && h.session == d.s.session.Current()
-		if usable {
-			if span, err = h.append(inode, data); !errors.Is(err, segment.ErrFull) {
-				return span, err
-			}
-		}
-		if h == d.own && d.full != nil {
-			select { // a writer is at most two segments ahead of the disk
-			case <-d.full.closed:
-			case <-ctx.Done():
-				return span, errPending
-			}
-		}
-		if d.s.holds.retire(h); h == d.own {
-			d.own, d.full = nil, h
-		}
-	}
-}
-
-func (d *draft) take(ctx context.Context, own bool) (*held, error) {
-	h, err := d.s.holds.take(ctx, d.volume, own)
-	if err != nil {
-		return nil, err
-	}
-	if d.segments[h.ID()] != nil {
-		d.s.holds.put(h)
-	}
-	if d.segments[h.ID()] = h; own {
-		d.own = h
-	}
-	return h, nil
-}
-
-// within yields the spans that overlap e, whole.
-func (d *draft) within(e block.Extent) iter.Seq[block.Span] {
-	return func(yield func(block.Span) bool) {
-		d.spans.Ascend(e.Offset+1, func(_ int64, span block.Span) bool { return span.Offset < e.End() && yield(span) })
-	}
-}
-
-func (d *draft) punch(hole block.Extent) {
-	for _, span := range slices.Collect(d.within(hole)) {
-		d.spans.Delete(span.End())
-		d.bytes -= span.Intersect(hole).Length
-		before, behind := span.Without(hole)
-		for _, rest := range []block.Span{before, behind} {
-			if !rest.IsEmpty() {
-				d.spans.Set(rest.End(), rest)
-			}
-		}
-	}
 }
 
 // read fills p, which has zeros, with the file as the draft makes it.
@@ -184,7 +104,7 @@ func (d *draft) read(ctx context.Context, r Request, p []byte) error {
 	wanted := block.Extent{Offset: r.GetOffset(), Length: int64(len(p))}
 	base := wanted.Intersect(block.Extent{Length: *cmp.Or(d.cut, &r.BaseLength)})
 	var covered int64
-	for span := range d.within(base) {
+	for span := range d.batch.Within(base) {
 		covered += span.Intersect(base).Length
 	}
 	if covered < base.Length {
@@ -193,13 +113,7 @@ func (d *draft) read(ctx context.Context, r Request, p []byte) error {
 			return err
 		}
 	}
-	for span := range d.within(wanted) {
-		span = span.Cut(wanted)
-		if err := d.s.Segments.Read(p[span.Offset-wanted.Offset:][:span.Length], span); err != nil {
-			return err
-		}
-	}
-	return nil
+	return d.batch.Read(p, wanted.Offset)
 }
 
 // discard ends the draft, unless its commit has begun.
@@ -214,10 +128,7 @@ func (d *draft) discard() {
 
 // end is called once, by the one who has set ending.
 func (d *draft) end(o outcome) {
-	for _, h := range d.segments {
-		d.s.holds.put(h)
-	}
-	d.s.holds.retire(d.own)
+	d.batch.Release()
 	d.outcome = o
 	close(d.done)
 	d.s.mu.Lock()

@@ -10,6 +10,7 @@ import (
 
 	"millrace/api"
 	"millrace/cacheworker/writes"
+	"millrace/durable/replica"
 	"millrace/internal/access"
 	"millrace/internal/errs"
 )
@@ -24,7 +25,7 @@ const (
 )
 
 var (
-	errPending       = errors.New("not done yet")
+	errPending       = replica.ErrPending
 	errLost    error = errs.E(errs.Unavailable, "", "", errors.New("the worker has lost what was written since the last close or fsync: it was restarted, or had not heard of the writer for minutes")).
 			WithHint("write the file again")
 )
@@ -48,8 +49,8 @@ func (s *Service) Do(ctx context.Context, r Request, data []byte) (*api.DraftRep
 	case err == nil:
 	case errors.Is(err, errPending):
 		reply.Pending = true
-	case s.life.Err() != nil:
-		return nil, errStopping
+	case s.commits.Life.Err() != nil:
+		return nil, replica.ErrStopping
 	case ctx.Err() != nil:
 		return nil, err
 	default:
@@ -95,8 +96,8 @@ func (s *Service) find(r Request, create bool) (*draft, error) {
 	defer s.mu.Unlock()
 	d := s.drafts[r.GetId()]
 	switch {
-	case s.life.Err() != nil:
-		return nil, errStopping
+	case s.commits.Life.Err() != nil:
+		return nil, replica.ErrStopping
 	case d != nil && d.volume == r.Mount.GetId():
 	case d != nil || !create || s.outcomes.Contains(r.GetId()):
 		return nil, errLost

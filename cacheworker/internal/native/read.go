@@ -5,9 +5,11 @@ import (
 	"errors"
 	"io"
 	"iter"
+	"maps"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
 	"millrace/api/wire"
@@ -17,7 +19,7 @@ import (
 	"millrace/ufs"
 )
 
-// readTimeout bounds the wait of a read for a leader, or for another worker. Readers try again.
+// readTimeout bounds the wait of a read for a leader. Readers try again.
 const readTimeout = 10 * time.Second
 
 // Store returns a volume as the origin of the cache's misses.
@@ -31,7 +33,7 @@ type store struct {
 func (s *Service) ask(ctx context.Context, call func(context.Context, api.SegmentServiceClient) error) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	return s.CallLeader(ctx, func(ctx context.Context, cc *grpc.ClientConn) error {
+	return s.callLeader(ctx, func(ctx context.Context, cc *grpc.ClientConn) error {
 		return call(ctx, api.NewSegmentServiceClient(cc))
 	})
 }
@@ -125,48 +127,40 @@ func (r *reader) Read(p []byte) (int, error) {
 			return 0, err
 		}
 	}
-	p = p[:min(int64(len(p)), r.known.GetEnd()-r.at, block.MaxRecord)]
-	if err := r.fill(p); err != nil {
-		if gone := r.locate(); errors.Is(gone, errs.Stale) { // and so its segments are
-			return 0, gone
+	n, err := r.fill(p)
+	if err != nil { // the bytes may have been moved, or the version freed
+		before := r.known
+		if moved := r.locate(); errors.Is(moved, errs.Stale) {
+			return 0, moved
+		} else if moved != nil || maps.EqualFunc(before.GetPlaces(), r.known.GetPlaces(), func(a, b *api.SegmentPlaces) bool { return proto.Equal(a, b) }) {
+			return 0, err
 		}
-		return 0, err
+		if n, err = r.fill(p); err != nil {
+			return 0, err
+		}
 	}
-	r.at += int64(len(p))
+	r.at += int64(n)
 	for len(r.known.GetExtents()) > 0 && wire.ToSpan(r.known.GetExtents()[0]).End() <= r.at {
 		r.known.Extents = r.known.GetExtents()[1:]
 	}
-	return len(p), nil
+	return n, nil
 }
 
-// fill reads the next bytes, with one request to each other worker that has some of them.
-func (r *reader) fill(p []byte) error {
+// fill reads the next bytes, as far as their extents are known.
+func (r *reader) fill(p []byte) (int, error) {
+	p = p[:min(int64(len(p)), r.known.GetEnd()-r.at, block.MaxRecord)]
 	wanted, filled := block.Extent{Offset: r.at, Length: int64(len(p))}, int64(0)
-	remote := make(map[string][]block.Span)
+	var spans []block.Span
 	for _, e := range r.known.GetExtents() {
 		span := wire.ToSpan(e).Cut(wanted)
 		if span.IsEmpty() {
 			break
 		}
 		clear(p[filled : span.Offset-r.at])
-		filled = span.End() - r.at
-		if worker := r.known.GetPlaces()[span.Segment].GetWorker(); worker != r.s.Worker {
-			remote[worker] = append(remote[worker], span)
-		} else if err := r.s.Segments.Read(p[span.Offset-r.at:filled], span); err != nil {
-			return err
-		}
+		spans, filled = append(spans, span), span.End()-r.at
 	}
 	clear(p[filled:])
-	for _, spans := range remote {
-		data, err := r.s.readRemote(r.ctx, r.known.GetPlaces()[spans[0].Segment], spans)
-		if err != nil {
-			return err
-		}
-		for _, span := range spans {
-			data = data[copy(p[span.Offset-r.at:][:span.Length], data):]
-		}
-	}
-	return nil
+	return len(p), r.s.Node.Read(r.ctx, p, r.at, spans, r.known.GetPlaces())
 }
 
 // Close implements io.Closer.

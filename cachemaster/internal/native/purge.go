@@ -42,11 +42,15 @@ func (s *Service) Run(ctx context.Context) {
 
 func (s *Service) tick(ctx context.Context, counters []uint64) error {
 	var c census
+	var restored bool
 	err := s.Store.Trees(func(t *tree.Tx) error {
 		counters[copy(counters, counters[1:])] = t.Counter()
-		c = s.leases.tick(t, counters[0])
+		c, restored = s.leases.tick(t, counters[0]), t.Restored()
 		return nil
 	})
+	if err == nil && restored {
+		err = s.NoteBackup(ctx)
+	}
 	if err != nil {
 		return err
 	}
@@ -102,7 +106,7 @@ func (l *leases) forget() {
 // purge frees the removals up to the horizon that nobody has open.
 func (s *Service) purge(ctx context.Context, c census) error {
 	for from := uint64(0); ; {
-		op, due := &api.TreePurge{}, false
+		op, due := &api.TreePurge{BackupsBeforeNs: s.Clock.Now().Add(-s.BackupKeep).UnixNano()}, false
 		err := s.Store.Trees(func(t *tree.Tx) error {
 			for removal, id := range t.Removals(from) {
 				if removal > c.horizon || len(op.GetRemovals()) == maxPurged {
@@ -112,7 +116,7 @@ func (s *Service) purge(ctx context.Context, c census) error {
 					op.Removals = append(op.Removals, removal)
 				}
 			}
-			due = len(op.GetRemovals()) > 0 || t.HasOldRequests(s.Clock.Now().UnixNano())
+			due = len(op.GetRemovals()) > 0 || t.HasOldRequests(s.Clock.Now().UnixNano()) || t.RetainsFor(op.GetBackupsBeforeNs())
 			return nil
 		})
 		if err != nil || !due {

@@ -1,0 +1,68 @@
+package mounts
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/members"
+	"millrace/internal/text"
+	"millrace/ufs"
+)
+
+// domains counts the failure domains of the registered workers that do not drain.
+func (s *Service) domains() int {
+	all, registered := make(map[string]bool), s.Raft.State().Workers
+	for _, w := range s.Members.Workers() {
+		if !registered[w.GetId()].Draining {
+			all[members.DomainOf(w)] = true
+		}
+	}
+	return len(all)
+}
+
+// chooseCopies gives a native under-store whose copies nobody has set as many as the cluster has
+// failure domains for. One that is bound already keeps its number.
+func (s *Service) chooseCopies(c *fsm.AddUFS) (warnings []string) {
+	if _, given := c.Options[ufs.OptionCopies]; given || c.URI != ufs.NativeURI {
+		return s.warnOfCopies(c)
+	}
+	bound := s.Raft.State().Mounts
+	if i := slices.IndexFunc(bound, func(m fsm.Mount) bool { return m.Path == c.Path }); i >= 0 {
+		if copies, ok := bound[i].Options[ufs.OptionCopies]; ok {
+			c.Options[ufs.OptionCopies] = copies
+		}
+		return nil
+	}
+	n := s.domains()
+	if n == 0 || n >= ufs.MaxCopies {
+		c.Options[ufs.OptionCopies] = strconv.Itoa(ufs.MaxCopies)
+		return nil
+	}
+	c.Options[ufs.OptionCopies] = strconv.Itoa(n)
+	risk := "files are lost with their disk"
+	if n > 1 {
+		risk = "writes wait while one of them is down"
+	}
+	return []string{fmt.Sprintf("it has copies=%d, since the workers are in %s: %s; with more of them, run `millrace ufs set %s copies=3`",
+		n, domainsText(n), risk, c.Path)}
+}
+
+// warnOfCopies says if the cluster cannot keep as many copies as an under-store is to have.
+func (s *Service) warnOfCopies(c *fsm.AddUFS) []string {
+	copies, _ := ufs.ParseCopies(c.Options) // opening it checks that
+	n := s.domains()
+	if c.URI != ufs.NativeURI || n == 0 || n >= copies {
+		return nil
+	}
+	effect := fmt.Sprintf("files have %d copies", n)
+	if n < ufs.Quorum(copies) {
+		effect = "writes fail"
+	}
+	return []string{fmt.Sprintf("it has copies=%d, but the workers are in %s: %s until there are more", copies, domainsText(n), effect)}
+}
+
+func domainsText(n int) string {
+	return text.Plural(int64(n), "failure domain (host)", "failure domains (hosts)")
+}

@@ -1,0 +1,58 @@
+package native
+
+import (
+	"context"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/members"
+	"millrace/cachemaster/upkeep"
+	"millrace/internal/feature"
+	"millrace/ufs"
+)
+
+// How package upkeep gets to Raft and to the workers.
+
+func (s *Service) newKeeper() *upkeep.Keeper {
+	return upkeep.New(upkeep.Deps{
+		Trees: s.Store.Trees, Cluster: s.cluster, Log: s.Log,
+		Apply: func(ctx context.Context, op *api.TreeOp) (*api.TreeResult, error) {
+			return s.apply(ctx, fsm.Mount{}, op)
+		},
+		Dial: func(w upkeep.Worker) (api.ReplicaServiceClient, error) {
+			conn, err := s.Workers.Conn(members.Worker{ID: w.ID, Address: w.Address})
+			return api.NewReplicaServiceClient(conn), err
+		},
+	})
+}
+
+func (s *Service) cluster() upkeep.Cluster {
+	st := s.Raft.State()
+	c := upkeep.Cluster{Index: st.Index}
+	if !st.Uses(feature.Native) {
+		return c
+	}
+	for _, m := range st.Mounts {
+		if m.Native != nil {
+			copies, _ := ufs.ParseCopies(m.Options) // it was checked when it was set
+			c.Volumes = append(c.Volumes, upkeep.Volume{ID: m.ID, Path: string(m.Path), Copies: copies})
+		}
+	}
+	for _, w := range s.Members.Workers() {
+		id, state := w.GetId(), w.GetState()
+		c.Workers = append(c.Workers, upkeep.Worker{
+			ID: id, Address: w.GetAddresses().GetGrpc(), Domain: members.DomainOf(w),
+			Up: state == members.Live || state == members.Draining, Left: s.Members.Left(id), Draining: st.Workers[id].Draining,
+		})
+	}
+	return c
+}
+
+// NoteBackup has the replicas that exist now retained for backup_keep.
+func (s *Service) NoteBackup(ctx context.Context) error {
+	if !s.Raft.State().Uses(feature.Native) {
+		return nil
+	}
+	_, err := s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_Backup{Backup: &api.TreeBackup{}}})
+	return err
+}

@@ -1,0 +1,95 @@
+package tree
+
+import (
+	"slices"
+
+	"millrace/api"
+	"millrace/internal/errs"
+	"millrace/internal/size"
+)
+
+// Good reports whether a replica has all that counts of its segment, as far as anybody knows.
+func Good(s *api.TreeSegment, r *api.TreeReplica) bool {
+	return !r.GetDamaged() && r.GetLength() >= s.GetLength()
+}
+
+func countGood(s *api.TreeSegment) (n uint32) {
+	for _, r := range s.GetReplicas() {
+		if Good(s, r) {
+			n++
+		}
+	}
+	return n
+}
+
+func (c *change) changeReplicas(op *api.TreeReplicas) error {
+	id, s := op.GetSegment(), c.Segment(op.GetSegment())
+	switch {
+	case s == nil:
+		return refuse(errs.NotFound, "segment %d was freed", id)
+	case s.GetOpen() && len(op.GetDrop()) > 0, len(op.GetAdd()) > maxID:
+		return refuse(errs.Invalid, "segment %d is open, or the worker's ID is too long", id)
+	case op.GetAdd() != "":
+		c.result.Id = c.nextNumber()
+		s.Replicas = append(s.Replicas, &api.TreeReplica{Worker: op.GetAdd(), Id: c.result.GetId()})
+	}
+	if found := op.GetVerified(); found != nil {
+		i := slices.IndexFunc(s.GetReplicas(), func(r *api.TreeReplica) bool { return same(r, found) })
+		if i < 0 {
+			return refuse(errs.NotFound, "replica %d of segment %d was dropped", found.GetId(), id)
+		}
+		if r := s.GetReplicas()[i]; found.GetDamaged() {
+			r.Damaged = true
+		} else if found.GetLength() >= r.GetLength() {
+			r.Damaged, r.Length = false, found.GetLength()
+		}
+	}
+	before := countGood(s)
+	s.Replicas = slices.DeleteFunc(s.GetReplicas(), func(r *api.TreeReplica) bool {
+		dropped := slices.ContainsFunc(op.GetDrop(), func(d *api.TreeReplica) bool { return same(r, d) })
+		if dropped {
+			c.bury(r)
+		}
+		return dropped
+	})
+	if left := countGood(s); left < op.GetKeep() || left == 0 && before > 0 {
+		return refuse(errs.Busy, "segment %d would have %d good replicas left", id, left)
+	}
+	c.saveSegment(id, s)
+	return nil
+}
+
+func same(a, b *api.TreeReplica) bool {
+	return a.GetId() == b.GetId() && a.GetWorker() == b.GetWorker()
+}
+
+// ForgetWorker ends the sessions, and drops the replicas and tombstones, of a worker. It refuses
+// one that has a replica of a segment of which no other worker has a good one.
+func (t *Tx) ForgetWorker(worker string) error {
+	has := func(r *api.TreeReplica) bool { return r.GetWorker() == worker }
+	var ids []uint64
+	var only int64
+	for id, s := range t.Segments(0) {
+		if slices.ContainsFunc(s.GetReplicas(), has) {
+			if ids, s.Replicas = append(ids, id), slices.DeleteFunc(s.GetReplicas(), has); countGood(s) == 0 {
+				only += s.GetLive()
+			}
+		}
+	}
+	if only > 0 {
+		return refuse(errs.Busy, "it has the only copy of %v of native files", size.Bytes(only)).
+			WithHint("start it again and drain it; if its disk is lost, remove the files that `millrace fsck` names")
+	}
+	for _, id := range ids {
+		s := t.Segment(id)
+		s.Replicas = slices.DeleteFunc(s.GetReplicas(), has)
+		t.saveSegment(id, s)
+	}
+	for _, id := range t.Sessions() {
+		if t.Session(id).GetWorker() == worker {
+			t.endSession(id)
+		}
+	}
+	t.forgetTombstones(worker)
+	return nil
+}

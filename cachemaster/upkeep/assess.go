@@ -1,0 +1,82 @@
+package upkeep
+
+import (
+	"slices"
+
+	"millrace/api"
+	"millrace/cachemaster/tree"
+)
+
+// leastWaste is the dead data, in bytes, below which a segment is not worth compacting.
+const leastWaste = 64 << 10
+
+// needs is how a segment stands. Copies are counted by their failure domains.
+type needs struct {
+	wanted   int
+	readable int // good copies on workers that are up
+	// taken are the domains of the good copies that will stay: a new copy goes to another one.
+	taken []string
+	// source says that a worker that is up has something to copy from.
+	source bool
+	// surplus may be dropped as long as keep good replicas remain.
+	surplus []*api.TreeReplica
+	keep    int
+	sparse  bool // less than half of it is alive
+}
+
+// lacks reports whether another copy should be made now.
+func (n *needs) lacks() bool { return n.source && len(n.taken) < n.wanted }
+
+func (v *view) assess(id uint64, s *api.TreeSegment) needs {
+	n := needs{wanted: v.copies(s.GetVolume())}
+	// While its primary writes a segment, a replica that lags is about to catch up.
+	writing := s.GetOpen() && len(s.GetReplicas()) > 0 && v.members[s.GetReplicas()[0].GetWorker()].Up
+	var readable, away []string
+	var staying []*api.TreeReplica
+	absent := 0
+	for _, r := range s.GetReplicas() {
+		m, good := v.members[r.GetWorker()], tree.Good(s, r) || writing && r.GetId() == id && !r.GetDamaged()
+		n.source = n.source || m.Up && r.GetLength() > 0 && !writing
+		switch {
+		case !good:
+		case m.Up:
+			readable = appendNew(readable, m.Domain)
+			if !m.Draining && len(staying) < n.wanted && !slices.Contains(n.taken, m.Domain) {
+				n.taken, staying = append(n.taken, m.Domain), append(staying, r)
+			}
+		case m.expected() && !m.Draining:
+			if away = append(away, m.Domain); m.absent >= urgentTicks {
+				absent++
+			}
+		}
+	}
+	if n.readable = len(readable); n.readable > 1 || absent < 2 {
+		for _, domain := range away {
+			n.taken = appendNew(n.taken, domain)
+		}
+	}
+	if !s.GetOpen() {
+		n.surplus, n.keep = surplus(id, s, staying, n.wanted), len(staying)
+	}
+	n.sparse = s.GetHolder() == 0 && n.readable > 0 && 2*s.GetLive() < s.GetWritten() && s.GetWritten()-s.GetLive() >= leastWaste
+	return n
+}
+
+// surplus returns all replicas but those that stay, if these are enough. Else it returns only those
+// that cannot be of use: any other may yet have what the good ones lose.
+func surplus(id uint64, s *api.TreeSegment, staying []*api.TreeReplica, wanted int) (all []*api.TreeReplica) {
+	for _, r := range s.GetReplicas() {
+		replaced := slices.ContainsFunc(staying, func(good *api.TreeReplica) bool { return good.GetWorker() == r.GetWorker() })
+		if !slices.Contains(staying, r) && (len(staying) == wanted || replaced || unfinished(id, r)) {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+func appendNew(all []string, one string) []string {
+	if slices.Contains(all, one) {
+		return all
+	}
+	return append(all, one)
+}

@@ -1,0 +1,218 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"millrace/internal/errs"
+)
+
+type priority int
+
+const (
+	lastCopies priority = iota
+	repairs
+	checks
+	background // compaction, and after it scrubbing
+	priorities
+)
+
+const (
+	// For each worker that is up, tasksPerWorker tasks run at a time, of which one in
+	// backgroundShare may be of the background.
+	tasksPerWorker  = 3
+	backgroundShare = 6
+	maxRunning      = 256
+	taskTimeout     = 2 * time.Minute
+
+	// A segment whose task has failed waits for a time that doubles between these.
+	leastBackoff = time.Second
+	mostBackoff  = 10 * time.Minute
+)
+
+// task is what a survey found one segment to need. Repairs are decided anew when it runs.
+type task struct {
+	segment        uint64
+	check          []replicaID
+	compact, scrub bool
+}
+
+// checked is a replica that was read, and the epoch of its disk before that.
+type checked struct {
+	replicaID
+
+	epoch uint64
+}
+
+type backoff struct {
+	until time.Time
+	pause time.Duration
+}
+
+// queue runs tasks, at most one for each segment. It is safe for concurrent use.
+type queue struct {
+	keeper  *Keeper
+	running sync.WaitGroup
+
+	mu           sync.Mutex
+	waiting      [priorities][]task
+	scrubs       []uint64
+	active       map[uint64]bool
+	inBackground int
+	load         map[string]int // copies under way, by their targets
+	succeeded    bool           // a task since the last survey
+	checked      []checked
+	failed       map[uint64]backoff
+	errors       map[uint64]string // the last, by volume
+}
+
+func newQueue(k *Keeper) *queue {
+	return &queue{
+		keeper: k, active: make(map[uint64]bool), load: make(map[string]int), failed: make(map[uint64]backoff), errors: make(map[uint64]string),
+	}
+}
+
+// replace has the tasks of a survey take the place of those that wait, and reports whether there
+// is, or will be, something to do.
+func (q *queue) replace(ctx context.Context, tasks [priorities][]task) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.waiting, q.succeeded = tasks, false
+	maps.DeleteFunc(q.failed, func(_ uint64, b backoff) bool { return time.Since(b.until) > mostBackoff })
+	q.startMore(ctx)
+	return len(q.active)+len(q.failed) > 0
+}
+
+func (q *queue) addScrub(segment uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.scrubs) < maxTasks {
+		q.scrubs = append(q.scrubs, segment)
+	}
+}
+
+// accepts reports whether a segment does not wait after a failure.
+func (q *queue) accepts(segment uint64) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return !time.Now().Before(q.failed[segment].until)
+}
+
+// forgive has all that failed be tried again, since the cluster has changed.
+func (q *queue) forgive() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	clear(q.failed)
+}
+
+// finishedAll reports whether repairs have been made and none is left.
+func (q *queue) finishedAll() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.succeeded && len(q.active) == q.inBackground
+}
+
+// takeChecked returns the replicas that were checked since the last call.
+func (q *queue) takeChecked() []checked {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	all := q.checked
+	q.checked = nil
+	return all
+}
+
+func (q *queue) lastError(volume uint64, matters bool) string {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !matters {
+		delete(q.errors, volume)
+	}
+	return q.errors[volume]
+}
+
+// startMore needs the lock.
+func (q *queue) startMore(ctx context.Context) {
+	v := q.keeper.current()
+	limit := min(tasksPerWorker*(len(v.Workers)-len(v.silent)), maxRunning)
+	for len(q.active) < limit && ctx.Err() == nil {
+		t, p, ok := q.next(q.inBackground <= limit/backgroundShare)
+		if !ok {
+			return
+		}
+		if q.active[t.segment] {
+			continue
+		}
+		if q.active[t.segment] = true; p == background {
+			q.inBackground++
+		}
+		q.running.Go(func() { q.run(ctx, t, p) })
+	}
+}
+
+func (q *queue) next(withBackground bool) (task, priority, bool) {
+	for p, tasks := range q.waiting {
+		if len(tasks) > 0 && (priority(p) != background || withBackground) {
+			q.waiting[p] = tasks[1:]
+			return tasks[0], priority(p), true
+		}
+	}
+	if len(q.scrubs) == 0 || !withBackground {
+		return task{}, 0, false
+	}
+	t := task{segment: q.scrubs[0], scrub: true}
+	q.scrubs = q.scrubs[1:]
+	return t, background, true
+}
+
+func (q *queue) run(ctx context.Context, t task, p priority) {
+	within, cancel := context.WithTimeout(ctx, taskTimeout)
+	defer cancel()
+	w := &work{Keeper: q.keeper, task: t, queue: q}
+	err := w.do(within)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if delete(q.active, t.segment); p == background {
+		q.inBackground--
+	}
+	q.checked = append(q.checked, w.checked...)
+	if err == nil || errors.Is(err, errs.NotFound) { // it was freed meanwhile
+		delete(q.failed, t.segment)
+		q.succeeded = q.succeeded || p != background
+	} else if ctx.Err() == nil {
+		q.noteFailure(ctx, w, err)
+	}
+	q.startMore(ctx)
+}
+
+func (q *queue) noteFailure(ctx context.Context, w *work, err error) {
+	if len(q.failed) == 0 {
+		q.keeper.Log.WarnContext(ctx, "a segment could not be repaired or compacted; retrying", "segment", w.segment, "error", err)
+	}
+	q.errors[w.volume] = strings.ToValidUTF8(err.Error(), "?")
+	if last, known := q.failed[w.segment]; known || len(q.failed) < maxTasks {
+		pause := min(max(2*last.pause, leastBackoff), mostBackoff)
+		q.failed[w.segment] = backoff{time.Now().Add(pause), pause}
+	}
+}
+
+// reserve chooses the worker for a new copy. The caller calls release when that is made.
+func (q *queue) reserve(v *view, taken, tried []string) (_ member, release func(), ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	m, ok := v.choose(taken, func(m member) bool { return takesCopies(m) && !slices.Contains(tried, m.ID) }, q.load)
+	if ok {
+		q.load[m.ID]++
+	}
+	return m, func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if q.load[m.ID]--; q.load[m.ID] == 0 {
+			delete(q.load, m.ID)
+		}
+	}, ok
+}

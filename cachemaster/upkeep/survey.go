@@ -1,0 +1,293 @@
+package upkeep
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"time"
+
+	"millrace/api"
+	"millrace/cachemaster/tree"
+	"millrace/internal/errs"
+)
+
+const (
+	// page bounds the segments that are read in one go, during which no tree changes.
+	page = 256
+	// restShare is how many times as long as a survey took the next one waits.
+	restShare = 20
+	// maxTasks bounds those of each priority that one survey hands on.
+	maxTasks = 1 << 16
+
+	// A segment is scrubbed in one of scrubSlots minutes, about weekly. The number is prime, so that
+	// a cluster that runs only at some hours gets to all of them.
+	scrubSlots = 10_007
+	// settleFor is how long a segment stays sparse before it is compacted: its other files may be
+	// about to go too.
+	settleFor = 5 * time.Second
+
+	// maxAudits bounds the workers whose replicas one survey compares with the trees.
+	maxAudits   = 16
+	listTimeout = 5 * time.Second
+)
+
+// surveyor reads all segments now and then. One goroutine uses it.
+type surveyor struct {
+	*Keeper
+
+	work  *queue
+	views chan *view
+
+	last    *view
+	rest    time.Time // until when the next survey waits
+	busy    bool      // the last survey left something to do
+	minute  int64     // up to which scrubs were handed on
+	audited map[string]uint64
+	// toCheck are replicas that may be damaged. One stays until it was checked, or is gone.
+	toCheck map[replicaID]bool
+	sparse  map[uint64]time.Time // since when
+}
+
+func newSurveyor(k *Keeper, work *queue) *surveyor {
+	return &surveyor{
+		Keeper: k, work: work, views: make(chan *view, 1), last: &view{}, minute: time.Now().Unix() / 60,
+		audited: make(map[string]uint64), toCheck: make(map[replicaID]bool),
+	}
+}
+
+// offer tells of a tick, unless a survey is under way.
+func (s *surveyor) offer(v *view) {
+	select {
+	case s.views <- v:
+	default:
+	}
+}
+
+func (s *surveyor) run(ctx context.Context) {
+	for {
+		select {
+		case <-s.views:
+		case <-ctx.Done():
+			return
+		}
+		for id := range s.takeSuspects() {
+			s.toCheck[id] = true
+		}
+		if v := s.current(); s.due(v) {
+			if err := s.survey(ctx, v); err != nil && ctx.Err() == nil {
+				s.Log.WarnContext(ctx, "the copies of native files are not checked; retrying", "error", err)
+			}
+		}
+	}
+}
+
+func (s *surveyor) due(v *view) bool {
+	switch {
+	case len(v.Volumes) == 0:
+		s.health.Store(nil)
+		return false
+	case v.state != s.last.state, s.busy && s.work.finishedAll():
+		return true
+	default:
+		changed := s.busy || v.Index != s.last.Index || len(s.toCheck) > 0 || time.Now().Unix()/60 != s.minute
+		return changed && !time.Now().Before(s.rest)
+	}
+}
+
+// findings is one survey under way.
+type findings struct {
+	*view
+
+	minute  int64
+	listed  map[string][]uint64 // the replicas on the disks of the workers that are audited
+	toCheck map[replicaID]bool
+	sparse  map[uint64]time.Time
+	tasks   [priorities][]task
+	volumes map[uint64]*api.VolumeHealth
+	workers map[string]*api.WorkerReplicas
+}
+
+func (s *surveyor) survey(ctx context.Context, v *view) error {
+	f := newFindings(v)
+	unaudited := s.list(ctx, f)
+	for _, c := range s.work.takeChecked() {
+		if c.epoch == v.members[c.worker].disk.GetEpoch() {
+			delete(s.toCheck, c.replicaID)
+		}
+	}
+	if v.state != s.last.state {
+		s.work.forgive()
+	}
+	began := time.Now()
+	for from, more := uint64(0), true; more; {
+		err := s.Trees(func(t *tree.Tx) error {
+			read := 0
+			for id, segment := range t.Segments(from) {
+				if read++; read > page {
+					from = id
+					return ctx.Err()
+				}
+				s.look(f, id, segment)
+			}
+			more = false
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	for id := range f.listed {
+		s.audited[id] = v.members[id].disk.GetEpoch()
+	}
+	s.last, s.minute, s.toCheck, s.sparse = v, f.minute, f.toCheck, f.sparse
+	s.rest = time.Now().Add(restShare * time.Since(began))
+	s.busy = s.work.replace(ctx, f.tasks) || unaudited || len(f.sparse) > 0
+	s.health.Store(s.healthOf(f))
+	return nil
+}
+
+func newFindings(v *view) *findings {
+	f := &findings{
+		view: v, minute: time.Now().Unix() / 60, listed: make(map[string][]uint64), toCheck: make(map[replicaID]bool),
+		sparse: make(map[uint64]time.Time), volumes: make(map[uint64]*api.VolumeHealth), workers: make(map[string]*api.WorkerReplicas),
+	}
+	domains := uint32(v.domains())
+	for _, volume := range v.Volumes {
+		f.volumes[volume.ID] = &api.VolumeHealth{Path: []byte(volume.Path), Copies: uint32(volume.Copies), Domains: domains}
+	}
+	for id, m := range v.members {
+		f.workers[id] = &api.WorkerReplicas{Worker: id, Domain: m.Domain, FreeBytes: m.disk.GetFreeBytes(), Unfit: m.disk.GetUnfit()}
+	}
+	return f
+}
+
+// list asks the workers that have started, or whose disks have changed, which replicas they have.
+// It reports whether some are left for the next survey.
+func (s *surveyor) list(ctx context.Context, f *findings) (left bool) {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	for id, m := range f.members { // in an order that differs, so that one that hangs delays no other for long
+		if !m.Up || m.disk.GetEpoch() == s.audited[id] {
+			continue
+		}
+		if len(f.listed) == maxAudits {
+			return true
+		}
+		if ids, err := s.List(ctx, m.Worker); err == nil {
+			f.listed[id] = ids
+		} else {
+			left = true
+		}
+	}
+	return left
+}
+
+// List returns the IDs of the replicas on a worker's disk, ascending.
+func (k *Keeper) List(ctx context.Context, w Worker) (ids []uint64, _ error) {
+	client, err := k.Dial(w)
+	if err != nil {
+		return nil, err
+	}
+	stream, err := client.ListReplicas(ctx, &api.ListReplicasRequest{Worker: w.ID})
+	for err == nil {
+		var reply *api.ListReplicasReply
+		reply, err = stream.Recv()
+		ids = append(ids, reply.GetReplicas()...)
+	}
+	if errors.Is(err, io.EOF) {
+		return ids, nil
+	}
+	return nil, errs.Wrap(err, "list the replicas of worker", w.ID)
+}
+
+// look notes what one segment needs.
+func (s *surveyor) look(f *findings, id uint64, segment *api.TreeSegment) {
+	t := task{segment: id, check: s.suspectsOf(f, id, segment)}
+	if segment.GetLive() == 0 {
+		f.add(s.work, checks, t, len(t.check) > 0)
+		return
+	}
+	n := f.assess(id, segment)
+	f.count(segment, n)
+	if n.sparse && len(f.sparse) < maxTasks {
+		f.sparse[id] = cmp.Or(s.sparse[id], time.Now())
+		t.compact = time.Since(f.sparse[id]) >= settleFor
+	}
+	switch lacks := n.lacks() && f.hasTarget(n); {
+	case lacks && n.readable <= 1:
+		f.add(s.work, lastCopies, t, true)
+	case lacks || len(n.surplus) > 0:
+		f.add(s.work, repairs, t, true)
+	case len(t.check) > 0:
+		f.add(s.work, checks, t, true)
+	default:
+		f.add(s.work, background, t, t.compact)
+	}
+	if slot := int64(id % scrubSlots); (f.minute-slot)/scrubSlots > (s.minute-slot)/scrubSlots {
+		s.work.addScrub(id)
+	}
+}
+
+// suspectsOf returns the replicas of a segment that can be checked now, and may be damaged or whole again.
+func (s *surveyor) suspectsOf(f *findings, id uint64, segment *api.TreeSegment) (now []replicaID) {
+	for _, r := range segment.GetReplicas() {
+		listed, audited := f.listed[r.GetWorker()]
+		_, there := slices.BinarySearch(listed, r.GetId())
+		if !s.toCheck[idOf(r)] && (!audited || there != r.GetDamaged()) {
+			continue
+		}
+		// The length of a replica that is being written is not known yet.
+		writing := segment.GetOpen() || unfinished(id, r)
+		if writing || r.GetLength() > 0 {
+			f.toCheck[idOf(r)] = true
+		}
+		if r.GetLength() > 0 && (!writing || !f.members[segment.GetReplicas()[0].GetWorker()].Up) && f.members[r.GetWorker()].Up {
+			now = append(now, idOf(r))
+		}
+	}
+	return now
+}
+
+func (v *view) hasTarget(n needs) bool {
+	return slices.ContainsFunc(v.Workers, func(w Worker) bool { return takesCopies(v.members[w.ID]) && !slices.Contains(n.taken, w.Domain) })
+}
+
+func takesCopies(m member) bool { return m.fit() && !m.full() }
+
+func (f *findings) add(q *queue, p priority, t task, needed bool) {
+	if needed && len(f.tasks[p]) < maxTasks && q.accepts(t.segment) {
+		f.tasks[p] = append(f.tasks[p], t)
+	}
+}
+
+func (f *findings) count(s *api.TreeSegment, n needs) {
+	h := cmp.Or(f.volumes[s.GetVolume()], &api.VolumeHealth{})
+	h.Segments, h.LiveBytes = h.GetSegments()+1, h.GetLiveBytes()+s.GetLive()
+	if n.readable == 0 {
+		h.UnavailableSegments, h.UnavailableBytes = h.GetUnavailableSegments()+1, h.GetUnavailableBytes()+s.GetLive()
+	} else if n.readable < n.wanted {
+		h.DegradedSegments, h.DegradedBytes = h.GetDegradedSegments()+1, h.GetDegradedBytes()+s.GetLive()
+	}
+	for _, r := range s.GetReplicas() {
+		w := cmp.Or(f.workers[r.GetWorker()], &api.WorkerReplicas{})
+		w.Replicas, w.Bytes, h.StoredBytes = w.GetReplicas()+1, w.GetBytes()+r.GetLength(), h.GetStoredBytes()+r.GetLength()
+	}
+}
+
+func (s *surveyor) healthOf(f *findings) *api.NativeHealth {
+	all := &api.NativeHealth{
+		SurveyedMs: time.Now().UnixMilli(), RepairedBytes: s.repaired.Load(), CompactedBytes: s.compacted.Load(),
+		ScrubbedBytes: s.scrubbed.Load(), DamagedReplicas: s.damaged.Load(),
+	}
+	for _, volume := range f.Volumes {
+		h := f.volumes[volume.ID]
+		h.LastError = s.work.lastError(volume.ID, h.GetDegradedSegments()+h.GetUnavailableSegments() > 0)
+		all.Volumes = append(all.Volumes, h)
+	}
+	for _, w := range f.Workers {
+		all.Workers = append(all.Workers, f.workers[w.ID])
+	}
+	return all
+}

@@ -1,0 +1,134 @@
+package upkeep
+
+import (
+	"fmt"
+	"hash/fnv"
+	"slices"
+
+	"millrace/api"
+)
+
+// Absences are counted in ticks, not in time, so that a leader that was paused blames nobody. They
+// begin when a worker has been silent for 3 s.
+const (
+	// urgentTicks is how long a segment with one copy left waits for its other workers.
+	urgentTicks = 2
+	// silentTicks is how long any other segment waits for a worker.
+	silentTicks = 7
+	// restartTicks is that for a worker that has stopped in good order.
+	restartTicks = 300
+
+	// leastFree is the space below which a disk counts as full, in bytes.
+	leastFree = 2 << 20
+)
+
+// Worker is a registered worker.
+type Worker struct {
+	ID      string
+	Address string // gRPC
+	Domain  string // workers with the same one may be lost together
+	// Up says that its heartbeats arrive, and Left that the last one announced its stop.
+	Up, Left, Draining bool
+}
+
+// Volume is a native under-store.
+type Volume struct {
+	ID     uint64
+	Path   string
+	Copies int
+}
+
+// Cluster is what a keeper must know beside the trees.
+type Cluster struct {
+	Index   uint64   // of the last entry of the log that was applied
+	Workers []Worker // in a stable order
+	Volumes []Volume
+}
+
+// member is a worker with what the keeper has heard of it. The zero value is one that is not registered.
+type member struct {
+	Worker
+
+	absent int             // ticks
+	disk   *api.DiskReport // nil before its first report
+}
+
+// expected reports whether the worker is up, or may be back in a moment.
+func (m member) expected() bool {
+	return m.ID != "" && (m.Up || m.absent < silentTicks || m.Left && m.absent < restartTicks)
+}
+
+// fit reports whether the worker takes new replicas, space apart.
+func (m member) fit() bool { return m.Up && !m.Draining && m.disk.GetUnfit() == "" }
+
+func (m member) full() bool { return m.disk != nil && m.disk.GetFreeBytes() < leastFree }
+
+// view is the cluster at one moment. It never changes.
+type view struct {
+	Cluster
+
+	members map[string]member
+	silent  []string
+	// layout changes with all that decides where new segments go, and state with all that
+	// decides what the others need.
+	layout, state uint64
+}
+
+func newView(c Cluster, absent map[string]int, disks map[string]*api.DiskReport) *view {
+	v, layout, state := &view{Cluster: c, members: make(map[string]member, len(c.Workers))}, fnv.New64a(), fnv.New64a()
+	fmt.Fprint(layout, c.Volumes)
+	for _, w := range c.Workers {
+		m := member{Worker: w, absent: absent[w.ID], disk: disks[w.ID]}
+		if v.members[w.ID] = m; !w.Up {
+			v.silent = append(v.silent, w.ID)
+		}
+		fmt.Fprintln(layout, w, m.fit(), m.full(), m.disk.GetEpoch())
+		fmt.Fprint(state, m.expected(), m.absent >= urgentTicks)
+	}
+	v.layout = layout.Sum64()
+	v.state = v.layout ^ state.Sum64()
+	return v
+}
+
+// copies returns how many a volume should have; one for a volume that is not bound any more.
+func (v *view) copies(volume uint64) int {
+	if i := slices.IndexFunc(v.Volumes, func(x Volume) bool { return x.ID == volume }); i >= 0 {
+		return v.Volumes[i].Copies
+	}
+	return 1
+}
+
+// domains counts the failure domains of the workers that take new replicas.
+func (v *view) domains() int {
+	all := make(map[string]bool)
+	for _, m := range v.members {
+		if m.fit() && !m.full() {
+			all[m.Domain] = true
+		}
+	}
+	return len(all)
+}
+
+func (v *view) places(id uint64, s *api.TreeSegment) *api.SegmentPlaces {
+	all := &api.SegmentPlaces{Segment: id, Quorum: s.GetQuorum()}
+	for _, r := range s.GetReplicas() {
+		if m := v.members[r.GetWorker()]; !unfinished(id, r) {
+			all.Replicas = append(all.Replicas, &api.ReplicaPlace{
+				Worker: r.GetWorker(), Id: r.GetId(), Length: r.GetLength(), Address: m.Address, Domain: m.Domain, Doubtful: r.GetDamaged() || !m.Up,
+			})
+		}
+	}
+	return all
+}
+
+// sources is places without the workers that are silent.
+func (v *view) sources(id uint64, s *api.TreeSegment) *api.SegmentPlaces {
+	all := v.places(id, s)
+	all.Replicas = slices.DeleteFunc(all.GetReplicas(), func(r *api.ReplicaPlace) bool { return !v.members[r.GetWorker()].Up })
+	return all
+}
+
+// unfinished reports whether a replica is a copy that has not been made.
+func unfinished(segment uint64, r *api.TreeReplica) bool {
+	return r.GetId() != segment && r.GetLength() == 0
+}

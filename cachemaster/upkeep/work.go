@@ -1,0 +1,177 @@
+package upkeep
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/cachemaster/tree"
+	"millrace/internal/errs"
+)
+
+const (
+	// maxMoved bounds the extents of one step of a compaction.
+	maxMoved = 4096
+	// maxTargets bounds the workers that one task tries to copy to.
+	maxTargets = 4
+)
+
+// work is a task under way.
+type work struct {
+	*Keeper
+	task
+
+	queue   *queue
+	volume  uint64
+	checked []checked
+}
+
+// load returns the segment as it is now; errs.NotFound if it was freed.
+func (w *work) load() (*api.TreeSegment, error) {
+	s, err := w.read(w.segment)
+	if err == nil && s == nil {
+		return nil, errs.NotFound
+	}
+	w.volume = s.GetVolume()
+	return s, err
+}
+
+func (w *work) do(ctx context.Context) error {
+	s, err := w.load()
+	if err != nil {
+		return err
+	}
+	var failed error
+	for _, r := range s.GetReplicas() {
+		m := w.current().members[r.GetWorker()]
+		if w.scrub && r.GetLength() > 0 && m.Up || slices.Contains(w.check, idOf(r)) {
+			_, err := w.Check(ctx, w.segment, r)
+			if failed = cmp.Or(failed, err); err == nil {
+				w.checked = append(w.checked, checked{idOf(r), m.disk.GetEpoch()})
+			}
+		}
+	}
+	err = w.repair(ctx)
+	// If a record is damaged in all replicas, the others still get their copies.
+	if w.compact && err == nil || errors.Is(err, errs.Corrupt) {
+		err = cmp.Or(w.moveOut(ctx), err)
+	}
+	return cmp.Or(err, failed)
+}
+
+// Check has a worker read a replica, and records whether it is damaged. It returns the damage; ""
+// if there is none.
+func (k *Keeper) Check(ctx context.Context, segment uint64, r *api.TreeReplica) (damage string, _ error) {
+	client, err := k.Dial(k.current().members[r.GetWorker()].Worker)
+	if err != nil {
+		return "", err
+	}
+	reply, err := client.CheckReplica(ctx, &api.CheckReplicaRequest{Worker: r.GetWorker(), Segment: segment, Replica: r.GetId(), Length: r.GetLength()})
+	if err != nil {
+		return "", errs.Wrap(err, "check a replica on worker", r.GetWorker())
+	}
+	if damage = reply.GetDamage(); damage == "" {
+		k.scrubbed.Add(r.GetLength())
+	}
+	if damaged := damage != ""; damaged != r.GetDamaged() {
+		found := &api.TreeReplica{Worker: r.GetWorker(), Id: r.GetId(), Length: r.GetLength(), Damaged: damaged}
+		if _, err = k.change(ctx, &api.TreeReplicas{Segment: segment, Verified: found}); err == nil && damaged {
+			k.damaged.Add(1)
+			k.Log.WarnContext(ctx, "a replica is damaged", "worker", r.GetWorker(), "segment", segment, "damage", damage)
+		}
+	}
+	return damage, err
+}
+
+// repair makes the copies that the segment lacks, and drops those that it can spare.
+func (w *work) repair(ctx context.Context) (failed error) {
+	for tried := []string(nil); ; {
+		s, err := w.load()
+		if err != nil || s.GetLive() == 0 {
+			return err
+		}
+		v := w.current()
+		n := v.assess(w.segment, s)
+		if n.lacks() && len(tried) < maxTargets && !errors.Is(failed, errs.Corrupt) {
+			if to, release, ok := w.queue.reserve(v, n.taken, tried); ok {
+				failed, tried = w.copyTo(ctx, to.Worker, s, v), append(tried, to.ID)
+				release()
+				continue
+			}
+		}
+		if len(n.surplus) > 0 {
+			_, err = w.change(ctx, &api.TreeReplicas{Segment: w.segment, Drop: n.surplus, Keep: uint32(n.keep)})
+		}
+		return cmp.Or(failed, err)
+	}
+}
+
+func (w *work) copyTo(ctx context.Context, to Worker, s *api.TreeSegment, v *view) error {
+	client, err := w.Dial(to)
+	if err != nil {
+		return err
+	}
+	id, err := w.change(ctx, &api.TreeReplicas{Segment: w.segment, Add: to.ID})
+	if err != nil {
+		return err
+	}
+	reply, err := client.CopyReplica(ctx, &api.CopyReplicaRequest{Worker: to.ID, Replica: id, Length: s.GetLength(), From: v.sources(w.segment, s)})
+	if err != nil {
+		return errs.Wrap(err, "copy to worker", to.ID)
+	}
+	w.repaired.Add(reply.GetLength())
+	_, err = w.change(ctx, &api.TreeReplicas{Segment: w.segment, Verified: &api.TreeReplica{Worker: to.ID, Id: id, Length: reply.GetLength()}})
+	return err
+}
+
+// moveOut has a worker copy the extents of a sealed segment into a new one, which frees the old one.
+func (w *work) moveOut(ctx context.Context) error {
+	for last := (&api.ContentExtent{}); ; {
+		r, err := w.nextExtents(last)
+		if err != nil || len(r.GetExtents()) == 0 {
+			return err
+		}
+		client, err := w.Dial(w.current().members[r.GetWorker()].Worker)
+		if err != nil {
+			return err
+		}
+		reply, err := client.Compact(ctx, r)
+		if err != nil {
+			return errs.Wrap(err, "compact on worker", r.GetWorker())
+		}
+		w.compacted.Add(reply.GetMovedBytes())
+		last = r.GetExtents()[len(r.GetExtents())-1]
+	}
+}
+
+// nextExtents returns the order to move those behind last. It goes to a worker that has a
+// replica, if one of them takes new ones.
+func (w *work) nextExtents(last *api.ContentExtent) (*api.CompactRequest, error) {
+	v, id, r := w.current(), w.segment, &api.CompactRequest{}
+	err := w.Trees(func(t *tree.Tx) error {
+		s := t.Segment(id)
+		if s == nil || s.GetHolder() != 0 {
+			return nil
+		}
+		r.Volume, r.From = s.GetVolume(), v.sources(id, s)
+		for content, span := range t.SpansIn(id, last.GetContent(), wire.ToSpan(last.GetExtent()).End()) {
+			if r.Extents = append(r.Extents, &api.ContentExtent{Content: content, Extent: wire.FromSpan(span)}); len(r.GetExtents()) == maxMoved {
+				break
+			}
+		}
+		return nil
+	})
+	m, ok := v.choose(nil, func(m member) bool {
+		return m.fit() && slices.ContainsFunc(r.GetFrom().GetReplicas(), func(at *api.ReplicaPlace) bool { return at.GetWorker() == m.ID })
+	}, nil)
+	if !ok {
+		m, ok = v.choose(nil, member.fit, nil)
+	}
+	if r.Worker = m.ID; !ok && len(r.GetExtents()) > 0 {
+		return nil, errs.E(errs.Unavailable, "", "", errors.New("no worker takes new segments"))
+	}
+	return r, err
+}

@@ -1,0 +1,209 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/tidwall/btree"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/durable/segment"
+	"millrace/internal/errs"
+)
+
+// Batch is bytes at offsets of a file that lie in held segments until they are committed together.
+// It is not safe for concurrent use.
+type Batch struct {
+	node *Node
+	use  purpose
+
+	spans btree.Map[int64, block.Span] // by their ends
+	bytes int64                        // in them
+	inode uint64                       // of its last write
+
+	segments  map[uint64]*primary // that it has bytes in
+	own, full *primary            // the one of its own, and the one before that; may be nil
+}
+
+// NewBatch returns an empty batch in a native under-store. The caller calls Release.
+func (n *Node) NewBatch(volume uint64) *Batch {
+	return &Batch{node: n, use: purpose{volume: volume}, segments: make(map[uint64]*primary)}
+}
+
+// Len returns the number of its spans.
+func (b *Batch) Len() int { return b.spans.Len() }
+
+// Bytes returns the length of its spans together.
+func (b *Batch) Bytes() int64 { return b.bytes }
+
+// Write puts data, which is not empty, at an offset. If ctx ends first, it is ErrPending.
+func (b *Batch) Write(ctx context.Context, inode uint64, offset int64, data []byte) error {
+	b.inode = inode
+	span, err := b.append(ctx, data)
+	if err != nil {
+		return err
+	}
+	span.Offset = offset
+	b.Punch(span.Extent)
+	b.bytes += span.Length
+	if before, ok := b.spans.Get(span.Offset); ok {
+		if joined, ok := before.Join(span); ok {
+			b.spans.Delete(span.Offset)
+			span = joined
+		}
+	}
+	b.spans.Set(span.End(), span)
+	return nil
+}
+
+// append puts bytes into a segment. A file that is written in whole records gets segments of its
+// own, so that they are freed with it.
+func (b *Batch) append(ctx context.Context, data []byte) (span block.Span, err error) {
+	for {
+		p := b.own
+		if p == nil {
+			if p, err = b.take(ctx, b.use.compaction || b.full != nil || int64(len(data)) >= block.MaxRecord); err != nil {
+				return span, err
+			}
+		}
+		if span, err = p.append(b.inode, data); !errors.Is(err, segment.ErrFull) {
+			return span, err
+		}
+		if p == b.own && b.full != nil {
+			select { // a writer is at most two segments ahead of the disks
+			case <-b.full.closed:
+			case <-ctx.Done():
+				return span, pending("the disks")
+			}
+		}
+		if b.node.holds.retire(p); p == b.own {
+			b.own, b.full = nil, p
+		}
+	}
+}
+
+func (b *Batch) take(ctx context.Context, own bool) (*primary, error) {
+	p, err := b.node.holds.take(ctx, b.use, own)
+	if err != nil {
+		return nil, err
+	}
+	if b.segments[p.id] != nil {
+		b.node.holds.put(p)
+	}
+	if b.segments[p.id] = p; own {
+		b.own = p
+	}
+	return p, nil
+}
+
+// Within yields the spans that overlap e, whole and in order.
+func (b *Batch) Within(e block.Extent) iter.Seq[block.Span] {
+	return func(yield func(block.Span) bool) {
+		b.spans.Ascend(e.Offset+1, func(_ int64, span block.Span) bool { return span.Offset < e.End() && yield(span) })
+	}
+}
+
+// Punch drops the bytes in a range.
+func (b *Batch) Punch(hole block.Extent) {
+	for _, span := range slices.Collect(b.Within(hole)) {
+		b.spans.Delete(span.End())
+		b.bytes -= span.Intersect(hole).Length
+		before, behind := span.Without(hole)
+		for _, rest := range []block.Span{before, behind} {
+			if !rest.IsEmpty() {
+				b.spans.Set(rest.End(), rest)
+			}
+		}
+	}
+}
+
+// Read puts the batch's bytes into p, which stands for the file from an offset on.
+func (b *Batch) Read(p []byte, offset int64) error {
+	wanted := block.Extent{Offset: offset, Length: int64(len(p))}
+	for span := range b.Within(wanted) {
+		span = span.Cut(wanted)
+		if err := b.node.Store.Read(p[span.Offset-offset:][:span.Length], span.Segment, span); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Sync returns when a quorum has all bytes, and says what a commit must say of their segments.
+// The spans may be others afterwards.
+func (b *Batch) Sync(ctx context.Context) ([]*api.TreeSynced, error) {
+	rewriting := ctx
+	for {
+		synced, lost, why := b.syncOnce(ctx)
+		if len(lost) == 0 {
+			return synced, why
+		}
+		if rewriting == ctx {
+			var cancel context.CancelFunc
+			rewriting, cancel = context.WithTimeout(ctx, b.node.Stall) //nolint:fatcontext // once
+			defer cancel()
+		}
+		if err := b.rewrite(rewriting, lost); errors.Is(err, ErrPending) || rewriting.Err() != nil {
+			return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("no quorum of workers has taken the bytes within %v: %s", b.node.Stall, oneLine(why, err))).
+				WithHint("see `millrace doctor`")
+		} else if err != nil {
+			return nil, err
+		}
+	}
+}
+
+// syncOnce returns the segments that have lost their quorum, if any, and why.
+func (b *Batch) syncOnce(ctx context.Context) (synced []*api.TreeSynced, lost []uint64, why error) {
+	reach := make(map[uint64]int64)
+	for span := range b.Within(block.Extent{Length: block.MaxWritten}) {
+		reach[span.Segment] = max(reach[span.Segment], span.Reach())
+	}
+	for id, length := range reach {
+		b.segments[id].request(length)
+	}
+	for id, length := range reach {
+		if err := b.segments[id].await(ctx, length); errors.Is(err, errNoQuorum) {
+			lost, why = append(lost, id), err
+		} else if err != nil {
+			return nil, nil, err
+		}
+	}
+	for id := range reach {
+		synced = append(synced, b.segments[id].report())
+	}
+	return synced, lost, why
+}
+
+// rewrite copies the bytes in some segments to others, and lets go of them.
+func (b *Batch) rewrite(ctx context.Context, lost []uint64) error {
+	buf, release := b.node.buffer()
+	defer release()
+	for _, span := range slices.Collect(b.Within(block.Extent{Length: block.MaxWritten})) {
+		for at := span.Offset; at < span.End() && slices.Contains(lost, span.Segment); at += block.MaxRecord {
+			data := buf[:min(block.MaxRecord, span.End()-at)]
+			if err := b.Read(data, at); err != nil {
+				return err
+			}
+			if err := b.Write(ctx, b.inode, at, data); err != nil {
+				return err
+			}
+		}
+	}
+	for _, id := range lost {
+		b.node.holds.put(b.segments[id])
+		delete(b.segments, id)
+	}
+	return nil
+}
+
+// Release lets go of the segments, after the commit or in its place. It is called once.
+func (b *Batch) Release() {
+	for _, p := range b.segments {
+		b.node.holds.put(p)
+	}
+	b.node.holds.retire(b.own)
+}

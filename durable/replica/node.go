@@ -1,0 +1,196 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/durable/segment"
+	"millrace/internal/errs"
+	"millrace/internal/gopool"
+	"millrace/internal/session"
+	"millrace/internal/wait"
+)
+
+const (
+	idleGoroutines = 64
+	// maxUnreadable bounds the replicas that one report names.
+	maxUnreadable = 1000
+	// chunk bounds the records of one message, in bytes.
+	chunk = 4 * (block.RecordHeader + block.MaxRecord)
+)
+
+// ErrStopping is the error of a worker that stops.
+var ErrStopping error = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
+
+// Leader is the leader of the masters, as the worker's session reaches it.
+type Leader interface {
+	// Session returns the session; 0 if there is none.
+	Session() uint64
+	// Renew renews it, and acquires one first if there is none.
+	Renew(context.Context, *api.DiskReport) (*api.RenewReply, error)
+	// ChangeSegments stamps the operation, and returns the session that it was made in.
+	ChangeSegments(context.Context, *api.ChangeSegmentsRequest) (allocated []*api.SegmentPlaces, holder uint64, _ error)
+}
+
+// Config is what a node is given.
+type Config struct {
+	Worker string // its ID
+	Domain string // its failure domain
+	Store  *segment.Store
+	// CheckDisk refuses the place of Store if it is not fit for new replicas.
+	CheckDisk func() error
+	// Bound reports whether the cluster has a native under-store.
+	Bound  func() bool
+	Leader Leader
+	Dial   func(*api.ReplicaPlace) (api.ReplicaServiceClient, error)
+	// Stall is how long a write waits for the masters or for other workers before it fails.
+	Stall time.Duration
+	Log   *slog.Logger
+}
+
+// Node is safe for concurrent use.
+type Node struct {
+	api.UnimplementedReplicaServiceServer
+	Config
+
+	tasks  *gopool.Owner
+	holds  holds
+	peers  peers
+	chunks sync.Pool // *[chunk]byte
+
+	mu         sync.Mutex
+	disk       *api.DiskReport // never changed in place; nil before the disk was first looked at
+	unreadable map[uint64]bool
+}
+
+// New makes a node, and starts nothing.
+func New(cfg Config) *Node {
+	n := &Node{Config: cfg, tasks: gopool.NewOwner(idleGoroutines), unreadable: make(map[uint64]bool)}
+	n.chunks.New = func() any { return new([chunk]byte) }
+	n.holds.node, n.holds.pools = n, make(map[purpose]*pool)
+	n.peers.init()
+	return n
+}
+
+// buffer returns space for a chunk, and the function that gives it back.
+func (n *Node) buffer() (_ []byte, release func()) {
+	b := n.chunks.Get().(*[chunk]byte) //nolint:forcetypeassert // the pool holds nothing else
+	return b[:], func() { n.chunks.Put(b) }
+}
+
+// Run renews the worker's session and keeps its segments until ctx ends.
+func (n *Node) Run(ctx context.Context) {
+	defer n.tasks.Close()
+	tombstones := make(chan []uint64, 1)
+	n.tasks.Start(func() { n.tend(ctx, tombstones) }) // by itself, since a slow disk must not delay renewals
+	for used := n.Store.Used(); wait.For(ctx, session.RenewEvery) == nil; {
+		if used = used || n.Bound(); !used {
+			continue
+		}
+		reply, err := n.Leader.Renew(ctx, n.takeReport())
+		if err != nil || reply.GetExpired() {
+			continue
+		}
+		n.peers.adopt(reply.GetLayout(), reply.GetSilent())
+		select {
+		case tombstones <- reply.GetTombstones():
+		default: // a later renewal names them again
+		}
+	}
+}
+
+// tend, after each renewal, ends what is idle, deletes replicas, and tells the leader.
+func (n *Node) tend(ctx context.Context, tombstones <-chan []uint64) {
+	for failing := false; ; {
+		var doomed []uint64
+		select {
+		case doomed = <-tombstones:
+		case <-ctx.Done():
+			return
+		}
+		n.holds.retireStale()
+		err := n.settle(ctx, doomed)
+		if err != nil && !failing && ctx.Err() == nil {
+			n.Log.WarnContext(ctx, "segments are not freed; retrying", "err", err)
+		}
+		failing = err != nil
+		n.lookAtDisk(ctx)
+	}
+}
+
+func (n *Node) settle(ctx context.Context, doomed []uint64) (err error) {
+	change := n.holds.takeChange()
+	if len(doomed) > 0 {
+		if err = n.Store.Remove(doomed); err == nil {
+			change.Deleted = doomed
+		}
+	}
+	if len(change.GetSynced())+len(change.GetSeal())+len(change.GetDeleted()) == 0 {
+		return err
+	}
+	if _, _, refused := n.Leader.ChangeSegments(ctx, request(0, change)); refused != nil {
+		n.holds.putBack(change)
+		return refused
+	}
+	return err
+}
+
+func request(volume uint64, change *api.TreeSegments) *api.ChangeSegmentsRequest {
+	return &api.ChangeSegmentsRequest{Op: &api.TreeOp{Volume: volume, Change: &api.TreeOp_Segments{Segments: change}}}
+}
+
+func (n *Node) lookAtDisk(ctx context.Context) {
+	free, err := n.Store.Free()
+	disk, swapped := &api.DiskReport{FreeBytes: free}, n.Store.Swapped()
+	if err = errors.Join(err, n.CheckDisk()); err != nil {
+		disk.Unfit = oneLine(err)
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if disk.Epoch = n.disk.GetEpoch(); n.disk == nil || swapped {
+		disk.Epoch = rand.Uint64() | 1 //nolint:gosec // it only has to differ
+	}
+	if n.disk != nil && swapped {
+		n.Log.WarnContext(ctx, "the directory of segments has gone, or come back; the masters check what it has")
+	}
+	n.disk = disk
+}
+
+// takeReport returns what the next renewal says. If that is lost, the next read finds the damage again.
+func (n *Node) takeReport() *api.DiskReport {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	defer clear(n.unreadable)
+	return &api.DiskReport{
+		Epoch: n.disk.GetEpoch(), FreeBytes: n.disk.GetFreeBytes(), Unfit: n.disk.GetUnfit(), Unreadable: slices.Collect(maps.Keys(n.unreadable)),
+	}
+}
+
+// noteRead has the leader check a replica whose read has failed. It returns err.
+func (n *Node) noteRead(replica uint64, err error) error {
+	if err != nil {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if len(n.unreadable) < maxUnreadable {
+			n.unreadable[replica] = true
+		}
+	}
+	return err
+}
+
+// oneLine returns the texts of errors as a message can hold them.
+func oneLine(all ...error) string {
+	if err := errors.Join(all...); err != nil {
+		return strings.ToValidUTF8(strings.ReplaceAll(err.Error(), "\n", "; "), "?")
+	}
+	return ""
+}

@@ -1,0 +1,126 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/block"
+	"millrace/internal/errs"
+)
+
+const (
+	// A worker has failoverAfter to answer a read while another one can be asked, and else readTimeout.
+	failoverAfter = 2 * time.Second
+	readTimeout   = 10 * time.Second
+	// stripe is how much of a segment is read from one of several replicas that are equally near.
+	stripe = 4 << 20
+)
+
+// Read fills the parts of p that spans cover; p stands for the file from an offset on, and has at
+// most block.MaxRecord bytes.
+func (n *Node) Read(ctx context.Context, p []byte, offset int64, spans []block.Span, places map[uint64]*api.SegmentPlaces) error {
+	bySegment := make(map[uint64][]block.Span)
+	for _, span := range spans {
+		bySegment[span.Segment] = append(bySegment[span.Segment], span)
+	}
+	for id, spans := range bySegment {
+		last := slices.MaxFunc(spans, func(a, b block.Span) int { return cmp.Compare(a.Reach(), b.Reach()) })
+		err := n.fromAny(ctx, places[id], last.Reach(), func(ctx context.Context, at *api.ReplicaPlace) error {
+			return n.readSpans(ctx, at, p, offset, spans)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fromAny calls read with one replica after the other, the best first, until it succeeds. It
+// needs them up to a position.
+func (n *Node) fromAny(ctx context.Context, of *api.SegmentPlaces, reach int64, read func(context.Context, *api.ReplicaPlace) error) error {
+	var failures []error
+	order := n.ranked(of, reach)
+	for i, at := range order {
+		timeout := readTimeout
+		if i+1 < len(order) && !order[i+1].GetDoubtful() {
+			timeout = failoverAfter
+		}
+		within, cancel := context.WithTimeout(ctx, timeout)
+		err := read(within, at)
+		if cancel(); err == nil || ctx.Err() != nil {
+			return err
+		}
+		if err = errs.Wrap(err, "worker", at.GetWorker()); errors.Is(err, errs.Unavailable) || within.Err() == context.DeadlineExceeded { //nolint:errorlint // it is not wrapped
+			n.peers.markSlow(at.GetWorker())
+			failures = slices.Insert(failures, 0, err) // it may come back, so its kind counts
+		} else {
+			failures = append(failures, err)
+		}
+	}
+	if len(failures) == 0 {
+		return errs.E(errs.Corrupt, "", "", fmt.Errorf("segment %d has no replica", of.GetSegment()))
+	}
+	return errs.E(errs.KindOf(failures[0]), "", "", fmt.Errorf("no replica of segment %d can be read: %s", of.GetSegment(), oneLine(failures...))).
+		WithHint("`millrace fsck` names the files that are affected")
+}
+
+// ranked returns the replicas by their distance, and those last that will probably fail. Among
+// equals each stripe begins with another one, so that a large read uses all.
+func (n *Node) ranked(of *api.SegmentPlaces, reach int64) []*api.ReplicaPlace {
+	all := of.GetReplicas()
+	if len(all) < 2 {
+		return all
+	}
+	rank := func(at *api.ReplicaPlace) int {
+		switch {
+		case at.GetDoubtful() || at.GetLength() < reach:
+			return 4
+		case at.GetWorker() == n.Worker:
+			return 0
+		case n.peers.isSlow(at.GetWorker()):
+			return 3
+		case at.GetDomain() == n.Domain:
+			return 1
+		default:
+			return 2
+		}
+	}
+	first := (of.GetSegment() + uint64(reach/stripe)) % uint64(len(all))
+	order := slices.Concat(all[first:], all[:first])
+	slices.SortStableFunc(order, func(a, b *api.ReplicaPlace) int { return cmp.Compare(rank(a), rank(b)) })
+	return order
+}
+
+func (n *Node) readSpans(ctx context.Context, at *api.ReplicaPlace, p []byte, offset int64, spans []block.Span) error {
+	if at.GetWorker() == n.Worker {
+		for _, span := range spans {
+			if err := n.Store.Read(p[span.Offset-offset:][:span.Length], at.GetId(), span); err != nil {
+				return n.noteRead(at.GetId(), err)
+			}
+		}
+		return nil
+	}
+	r, length := &api.ReadExtentsRequest{Worker: at.GetWorker(), Replica: at.GetId()}, int64(0)
+	for _, span := range spans {
+		r.Extents, length = append(r.Extents, wire.FromSpan(span)), length+span.Length
+	}
+	client, err := n.Dial(at)
+	if err != nil {
+		return err
+	}
+	reply, err := client.ReadExtents(ctx, r)
+	data := reply.GetData()
+	if err != nil || int64(len(data)) != length || block.Checksum(data) != reply.GetChecksum() {
+		return cmp.Or[error](err, errs.E(errs.Unavailable, "", "", errors.New("its answer was damaged on the way")))
+	}
+	for _, span := range spans {
+		data = data[copy(p[span.Offset-offset:][:span.Length], data):]
+	}
+	return nil
+}

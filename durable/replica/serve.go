@@ -1,0 +1,120 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/block"
+	"millrace/durable/segment"
+	"millrace/internal/errs"
+)
+
+// maxListed bounds the replicas of one message.
+const maxListed = 1 << 16
+
+// admit refuses a request that is meant for another worker.
+func (n *Node) admit(worker string) error {
+	switch {
+	case worker != n.Worker:
+		return errs.E(errs.Unavailable, "", "", fmt.Errorf("its address belongs to the worker %s now", n.Worker))
+	case n.tasks.Life.Err() != nil:
+		return ErrStopping
+	}
+	return nil
+}
+
+func (n *Node) create(worker string, segmentID, id uint64, compaction bool) (*segment.Writer, error) {
+	if err := n.admit(worker); err != nil {
+		return nil, err
+	}
+	if err := n.CheckDisk(); err != nil {
+		return nil, err
+	}
+	return n.Store.Create(segmentID, id, compaction)
+}
+
+// Replicate implements api.ReplicaServiceServer. The replica ends with the stream, and no other
+// continues it.
+func (n *Node) Replicate(stream api.ReplicaService_ReplicateServer) error {
+	r, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	file, err := n.create(r.GetWorker(), r.GetSegment(), r.GetSegment(), r.GetCompaction())
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	for n.tasks.Life.Err() == nil {
+		if err := receive(file, r, stream); err != nil {
+			return err
+		}
+		if r, err = stream.Recv(); err != nil {
+			return err
+		}
+	}
+	return ErrStopping
+}
+
+func receive(file *segment.Writer, r *api.ReplicateRequest, stream api.ReplicaService_ReplicateServer) error {
+	if err := file.AppendRecords(r.GetRecords()); err != nil || !r.GetSync() {
+		return err
+	}
+	if err := file.Sync(); err != nil {
+		return err
+	}
+	length, _ := file.Size()
+	return stream.Send(&api.ReplicateReply{Synced: length})
+}
+
+// ReadExtents implements api.ReplicaServiceServer.
+func (n *Node) ReadExtents(_ context.Context, r *api.ReadExtentsRequest) (*api.ReadExtentsReply, error) {
+	if err := n.admit(r.GetWorker()); err != nil {
+		return nil, err
+	}
+	var length int64
+	for _, e := range r.GetExtents() {
+		if length += e.GetLength(); !wire.ToSpan(e).Valid() || length > block.MaxRecord {
+			return nil, errs.E(errs.Invalid, "read extents", "", fmt.Errorf("the extent %v is not valid, or one too many", e))
+		}
+	}
+	data := make([]byte, length)
+	rest := data
+	for _, e := range r.GetExtents() {
+		if err := n.Store.Read(rest[:e.GetLength()], r.GetReplica(), wire.ToSpan(e)); err != nil {
+			return nil, n.noteRead(r.GetReplica(), err)
+		}
+		rest = rest[e.GetLength():]
+	}
+	return &api.ReadExtentsReply{Data: data, Checksum: block.Checksum(data)}, nil
+}
+
+// ReadRecords implements api.ReplicaServiceServer.
+func (n *Node) ReadRecords(_ context.Context, r *api.ReadRecordsRequest) (*api.ReadRecordsReply, error) {
+	if err := n.admit(r.GetWorker()); err != nil {
+		return nil, err
+	}
+	if r.GetPosition() < segment.Start || r.GetPosition() >= r.GetEnd() {
+		return nil, errs.E(errs.Invalid, "read records", "", fmt.Errorf("there are none from %d to %d", r.GetPosition(), r.GetEnd()))
+	}
+	buf := make([]byte, min(r.GetEnd()-r.GetPosition(), chunk-chunk/4)+chunk/4) // the last record may end behind the end
+	records, err := n.Store.ReadRecords(buf, r.GetSegment(), r.GetReplica(), r.GetPosition(), r.GetEnd())
+	return &api.ReadRecordsReply{Records: records}, n.noteRead(r.GetReplica(), err)
+}
+
+// ListReplicas implements api.ReplicaServiceServer.
+func (n *Node) ListReplicas(r *api.ListReplicasRequest, stream api.ReplicaService_ListReplicasServer) error {
+	if err := n.admit(r.GetWorker()); err != nil {
+		return err
+	}
+	ids, err := n.Store.List()
+	for page := range slices.Chunk(ids, maxListed) {
+		if err := stream.Send(&api.ListReplicasReply{Replicas: page}); err != nil {
+			return err
+		}
+	}
+	return err
+}

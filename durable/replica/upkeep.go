@@ -1,0 +1,137 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/block"
+	"millrace/durable/segment"
+	"millrace/internal/errs"
+)
+
+// CopyReplica implements api.ReplicaServiceServer. Each record comes from any source that has it
+// undamaged.
+func (n *Node) CopyReplica(ctx context.Context, r *api.CopyReplicaRequest) (*api.CopyReplicaReply, error) {
+	file, err := n.create(r.GetWorker(), r.GetFrom().GetSegment(), r.GetReplica(), false)
+	if err != nil {
+		return nil, err
+	}
+	err = n.copyRecords(ctx, file, r)
+	length, _ := file.Size()
+	if file.Close(); err != nil { // the leader has not counted it
+		return nil, errors.Join(err, n.Store.Remove([]uint64{r.GetReplica()}))
+	}
+	return &api.CopyReplicaReply{Length: length}, nil
+}
+
+func (n *Node) copyRecords(ctx context.Context, file *segment.Writer, r *api.CopyReplicaRequest) error {
+	for at, _ := file.Size(); at < r.GetLength(); at, _ = file.Size() {
+		var records []byte
+		err := n.fromAny(ctx, r.GetFrom(), at+1, func(ctx context.Context, from *api.ReplicaPlace) (err error) {
+			records, err = n.recordsOf(ctx, from, &api.ReadRecordsRequest{
+				Worker: from.GetWorker(), Segment: r.GetFrom().GetSegment(), Replica: from.GetId(), Position: at, End: r.GetLength(),
+			})
+			return err
+		})
+		if err = cmp.Or(err, ctx.Err(), n.admit(n.Worker)); err != nil {
+			return err
+		}
+		if err := file.AppendRecords(records); err != nil {
+			return err
+		}
+	}
+	return file.Sync()
+}
+
+func (n *Node) recordsOf(ctx context.Context, from *api.ReplicaPlace, r *api.ReadRecordsRequest) ([]byte, error) {
+	if from.GetWorker() == n.Worker {
+		reply, err := n.ReadRecords(ctx, r)
+		return reply.GetRecords(), err
+	}
+	client, err := n.Dial(from)
+	if err != nil {
+		return nil, err
+	}
+	reply, err := client.ReadRecords(ctx, r)
+	if err == nil && len(reply.GetRecords()) == 0 {
+		err = errors.New("it has sent no record")
+	}
+	return reply.GetRecords(), err
+}
+
+// CheckReplica implements api.ReplicaServiceServer.
+func (n *Node) CheckReplica(_ context.Context, r *api.CheckReplicaRequest) (*api.CheckReplicaReply, error) {
+	if err := n.admit(r.GetWorker()); err != nil {
+		return nil, err
+	}
+	buf, release := n.buffer()
+	defer release()
+	err := n.Store.Verify(buf, r.GetSegment(), r.GetReplica(), r.GetLength())
+	if err == nil || errors.Is(err, errs.Unsupported) { // a later format is no damage
+		return &api.CheckReplicaReply{}, err
+	}
+	return &api.CheckReplicaReply{Damage: oneLine(err)}, nil
+}
+
+// Compact implements api.ReplicaServiceServer. The extents lie one after the other in a batch.
+func (n *Node) Compact(ctx context.Context, r *api.CompactRequest) (*api.CompactReply, error) {
+	if err := n.admit(r.GetWorker()); err != nil {
+		return nil, err
+	}
+	b := n.NewBatch(r.GetVolume())
+	b.use.compaction = true
+	defer b.Release()
+	var at int64
+	for _, e := range r.GetExtents() {
+		span := wire.ToSpan(e.GetExtent())
+		if !span.Valid() || span.Segment != r.GetFrom().GetSegment() {
+			return nil, errs.E(errs.Invalid, "compact", "", fmt.Errorf("the extent %v is not valid", e))
+		}
+		span.Offset, at = at, at+span.Length
+		if err := n.gather(ctx, b, span, r.GetFrom()); err != nil {
+			return nil, err
+		}
+	}
+	synced, err := b.Sync(ctx)
+	if err != nil || b.Bytes() == 0 {
+		return &api.CompactReply{}, err
+	}
+	_, _, err = n.Leader.ChangeSegments(ctx, request(r.GetVolume(), &api.TreeSegments{Synced: synced, Moves: movesOf(b, r)}))
+	return &api.CompactReply{MovedBytes: b.Bytes()}, err
+}
+
+// gather copies a span into a batch, but for the records that are damaged in all replicas.
+func (n *Node) gather(ctx context.Context, b *Batch, span block.Span, from *api.SegmentPlaces) error {
+	buf, release := n.buffer()
+	defer release()
+	places := map[uint64]*api.SegmentPlaces{span.Segment: from}
+	for at := span.Offset; at < span.End(); at += block.MaxRecord {
+		part := span.Cut(block.Extent{Offset: at, Length: block.MaxRecord})
+		err := n.Read(ctx, buf[:part.Length], at, []block.Span{part}, places)
+		if err == nil {
+			err = b.Write(ctx, 0, at, buf[:part.Length])
+		}
+		if err != nil && !errors.Is(err, errs.Corrupt) {
+			return err
+		}
+	}
+	return nil
+}
+
+func movesOf(b *Batch, r *api.CompactRequest) (moves []*api.TreeMove) {
+	var at int64
+	for _, e := range r.GetExtents() {
+		piece := block.Extent{Offset: at, Length: e.GetExtent().GetLength()}
+		for span := range b.Within(piece) {
+			span = span.Cut(piece)
+			span.Offset += e.GetExtent().GetOffset() - at
+			moves = append(moves, &api.TreeMove{Content: e.GetContent(), From: r.GetFrom().GetSegment(), To: wire.FromSpan(span)})
+		}
+		at = piece.End()
+	}
+	return moves
+}
