@@ -254,6 +254,7 @@ type AnnounceReply struct {
 	Builds        map[string]*Build `protobuf:"bytes,3,rep,name=builds,proto3" json:"builds,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	UfsTroubles   []*UFSTrouble     `protobuf:"bytes,30,rep,name=ufs_troubles,json=ufsTroubles,proto3" json:"ufs_troubles,omitempty"` // of the leader, which asks the under-stores
 	Security      []*MemberSecurity `protobuf:"bytes,90,rep,name=security,proto3" json:"security,omitempty"`                          // of all masters
+	Native        *NativeHealth     `protobuf:"bytes,100,opt,name=native,proto3" json:"native,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -319,6 +320,13 @@ func (x *AnnounceReply) GetUfsTroubles() []*UFSTrouble {
 func (x *AnnounceReply) GetSecurity() []*MemberSecurity {
 	if x != nil {
 		return x.Security
+	}
+	return nil
+}
+
+func (x *AnnounceReply) GetNative() *NativeHealth {
+	if x != nil {
+		return x.Native
 	}
 	return nil
 }
@@ -1005,7 +1013,7 @@ var File_group_proto protoreflect.FileDescriptor
 
 const file_group_proto_rawDesc = "" +
 	"\n" +
-	"\vgroup.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\"2\n" +
+	"\vgroup.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\fhealth.proto\"2\n" +
 	"\fFoundRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\tR\x04disk\"`\n" +
@@ -1023,13 +1031,14 @@ const file_group_proto_rawDesc = "" +
 	"\rapplied_index\x18\x05 \x01(\x04R\fappliedIndex\x12\x14\n" +
 	"\x05empty\x18\x06 \x01(\bR\x05empty\x12(\n" +
 	"\x05build\x18\a \x01(\v2\x12.millrace.v1.BuildR\x05build\x127\n" +
-	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"\xae\x03\n" +
+	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"\xe1\x03\n" +
 	"\rAnnounceReply\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\bR\x06member\x12D\n" +
 	"\bversions\x18\x02 \x03(\v2(.millrace.v1.AnnounceReply.VersionsEntryR\bversions\x12>\n" +
 	"\x06builds\x18\x03 \x03(\v2&.millrace.v1.AnnounceReply.BuildsEntryR\x06builds\x12:\n" +
 	"\fufs_troubles\x18\x1e \x03(\v2\x17.millrace.v1.UFSTroubleR\vufsTroubles\x127\n" +
-	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x1a;\n" +
+	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x121\n" +
+	"\x06native\x18d \x01(\v2\x19.millrace.v1.NativeHealthR\x06native\x1a;\n" +
 	"\rVersionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aM\n" +
@@ -1122,6 +1131,7 @@ var file_group_proto_goTypes = []any{
 	(*Build)(nil),                     // 20: millrace.v1.Build
 	(*MemberSecurity)(nil),            // 21: millrace.v1.MemberSecurity
 	(*UFSTrouble)(nil),                // 22: millrace.v1.UFSTrouble
+	(*NativeHealth)(nil),              // 23: millrace.v1.NativeHealth
 }
 var file_group_proto_depIdxs = []int32{
 	20, // 0: millrace.v1.AnnounceRequest.build:type_name -> millrace.v1.Build
@@ -1130,30 +1140,31 @@ var file_group_proto_depIdxs = []int32{
 	19, // 3: millrace.v1.AnnounceReply.builds:type_name -> millrace.v1.AnnounceReply.BuildsEntry
 	22, // 4: millrace.v1.AnnounceReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
 	21, // 5: millrace.v1.AnnounceReply.security:type_name -> millrace.v1.MemberSecurity
-	7,  // 6: millrace.v1.ListMastersReply.masters:type_name -> millrace.v1.GroupMember
-	17, // 7: millrace.v1.BackupReply.end:type_name -> millrace.v1.BackupEnd
-	20, // 8: millrace.v1.AnnounceReply.BuildsEntry.value:type_name -> millrace.v1.Build
-	0,  // 9: millrace.v1.GroupService.Found:input_type -> millrace.v1.FoundRequest
-	2,  // 10: millrace.v1.GroupService.Announce:input_type -> millrace.v1.AnnounceRequest
-	4,  // 11: millrace.v1.GroupService.Leader:input_type -> millrace.v1.LeaderRequest
-	6,  // 12: millrace.v1.GroupService.ListMasters:input_type -> millrace.v1.ListMastersRequest
-	9,  // 13: millrace.v1.GroupService.AddMaster:input_type -> millrace.v1.AddMasterRequest
-	11, // 14: millrace.v1.GroupService.RemoveMaster:input_type -> millrace.v1.RemoveMasterRequest
-	13, // 15: millrace.v1.GroupService.TransferLeadership:input_type -> millrace.v1.TransferLeadershipRequest
-	15, // 16: millrace.v1.GroupService.Backup:input_type -> millrace.v1.BackupRequest
-	1,  // 17: millrace.v1.GroupService.Found:output_type -> millrace.v1.FoundReply
-	3,  // 18: millrace.v1.GroupService.Announce:output_type -> millrace.v1.AnnounceReply
-	5,  // 19: millrace.v1.GroupService.Leader:output_type -> millrace.v1.LeaderReply
-	8,  // 20: millrace.v1.GroupService.ListMasters:output_type -> millrace.v1.ListMastersReply
-	10, // 21: millrace.v1.GroupService.AddMaster:output_type -> millrace.v1.AddMasterReply
-	12, // 22: millrace.v1.GroupService.RemoveMaster:output_type -> millrace.v1.RemoveMasterReply
-	14, // 23: millrace.v1.GroupService.TransferLeadership:output_type -> millrace.v1.TransferLeadershipReply
-	16, // 24: millrace.v1.GroupService.Backup:output_type -> millrace.v1.BackupReply
-	17, // [17:25] is the sub-list for method output_type
-	9,  // [9:17] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	23, // 6: millrace.v1.AnnounceReply.native:type_name -> millrace.v1.NativeHealth
+	7,  // 7: millrace.v1.ListMastersReply.masters:type_name -> millrace.v1.GroupMember
+	17, // 8: millrace.v1.BackupReply.end:type_name -> millrace.v1.BackupEnd
+	20, // 9: millrace.v1.AnnounceReply.BuildsEntry.value:type_name -> millrace.v1.Build
+	0,  // 10: millrace.v1.GroupService.Found:input_type -> millrace.v1.FoundRequest
+	2,  // 11: millrace.v1.GroupService.Announce:input_type -> millrace.v1.AnnounceRequest
+	4,  // 12: millrace.v1.GroupService.Leader:input_type -> millrace.v1.LeaderRequest
+	6,  // 13: millrace.v1.GroupService.ListMasters:input_type -> millrace.v1.ListMastersRequest
+	9,  // 14: millrace.v1.GroupService.AddMaster:input_type -> millrace.v1.AddMasterRequest
+	11, // 15: millrace.v1.GroupService.RemoveMaster:input_type -> millrace.v1.RemoveMasterRequest
+	13, // 16: millrace.v1.GroupService.TransferLeadership:input_type -> millrace.v1.TransferLeadershipRequest
+	15, // 17: millrace.v1.GroupService.Backup:input_type -> millrace.v1.BackupRequest
+	1,  // 18: millrace.v1.GroupService.Found:output_type -> millrace.v1.FoundReply
+	3,  // 19: millrace.v1.GroupService.Announce:output_type -> millrace.v1.AnnounceReply
+	5,  // 20: millrace.v1.GroupService.Leader:output_type -> millrace.v1.LeaderReply
+	8,  // 21: millrace.v1.GroupService.ListMasters:output_type -> millrace.v1.ListMastersReply
+	10, // 22: millrace.v1.GroupService.AddMaster:output_type -> millrace.v1.AddMasterReply
+	12, // 23: millrace.v1.GroupService.RemoveMaster:output_type -> millrace.v1.RemoveMasterReply
+	14, // 24: millrace.v1.GroupService.TransferLeadership:output_type -> millrace.v1.TransferLeadershipReply
+	16, // 25: millrace.v1.GroupService.Backup:output_type -> millrace.v1.BackupReply
+	18, // [18:26] is the sub-list for method output_type
+	10, // [10:18] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_group_proto_init() }
@@ -1163,6 +1174,7 @@ func file_group_proto_init() {
 	}
 	file_access_proto_init()
 	file_common_proto_init()
+	file_health_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

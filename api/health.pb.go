@@ -248,10 +248,12 @@ type WorkerReplicas struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
 	Domain        string                 `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`
-	Replicas      int64                  `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"` // a drain is done when this is 0
+	Replicas      int64                  `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	FreeBytes     int64                  `protobuf:"varint,5,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"` // as it last reported
 	Unfit         string                 `protobuf:"bytes,6,opt,name=unfit,proto3" json:"unfit,omitempty"`                           // why it takes no replicas, if it has said so
+	Full          bool                   `protobuf:"varint,7,opt,name=full,proto3" json:"full,omitempty"`                            // it has reported too little space for another replica
+	Draining      bool                   `protobuf:"varint,8,opt,name=draining,proto3" json:"draining,omitempty"`                    // when the survey began. A drain is done when this is set and replicas is 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -328,6 +330,20 @@ func (x *WorkerReplicas) GetUnfit() string {
 	return ""
 }
 
+func (x *WorkerReplicas) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
+func (x *WorkerReplicas) GetDraining() bool {
+	if x != nil {
+		return x.Draining
+	}
+	return false
+}
+
 var File_health_proto protoreflect.FileDescriptor
 
 const file_health_proto_rawDesc = "" +
@@ -356,7 +372,7 @@ const file_health_proto_rawDesc = "" +
 	"\x11unavailable_bytes\x18\n" +
 	" \x01(\x03R\x10unavailableBytes\x12\x1d\n" +
 	"\n" +
-	"last_error\x18\v \x01(\tR\tlastError\"\xa7\x01\n" +
+	"last_error\x18\v \x01(\tR\tlastError\"\xd7\x01\n" +
 	"\x0eWorkerReplicas\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x1a\n" +
@@ -364,7 +380,9 @@ const file_health_proto_rawDesc = "" +
 	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x05 \x01(\x03R\tfreeBytes\x12\x14\n" +
-	"\x05unfit\x18\x06 \x01(\tR\x05unfitB\x0eZ\fmillrace/apib\x06proto3"
+	"\x05unfit\x18\x06 \x01(\tR\x05unfit\x12\x12\n" +
+	"\x04full\x18\a \x01(\bR\x04full\x12\x1a\n" +
+	"\bdraining\x18\b \x01(\bR\bdrainingB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_health_proto_rawDescOnce sync.Once

@@ -1682,6 +1682,7 @@ type StatusReply struct {
 	Rules          []*RuleStatus        `protobuf:"bytes,80,rep,name=rules,proto3" json:"rules,omitempty"`
 	Security       []*MemberSecurity    `protobuf:"bytes,90,rep,name=security,proto3" json:"security,omitempty"`                                                                                                             // none where it is off for all members
 	WorkerCounters map[string]*Counters `protobuf:"bytes,45,rep,name=worker_counters,json=workerCounters,proto3" json:"worker_counters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // each worker's part of counters, by its ID
+	Native         *NativeHealth        `protobuf:"bytes,100,opt,name=native,proto3" json:"native,omitempty"`                                                                                                                // absent without a native under-store, a leader, or its first survey
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1817,6 +1818,13 @@ func (x *StatusReply) GetSecurity() []*MemberSecurity {
 func (x *StatusReply) GetWorkerCounters() map[string]*Counters {
 	if x != nil {
 		return x.WorkerCounters
+	}
+	return nil
+}
+
+func (x *StatusReply) GetNative() *NativeHealth {
+	if x != nil {
+		return x.Native
 	}
 	return nil
 }
@@ -3113,7 +3121,7 @@ var File_master_proto protoreflect.FileDescriptor
 
 const file_master_proto_rawDesc = "" +
 	"\n" +
-	"\fmaster.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\vrules.proto\"A\n" +
+	"\fmaster.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\fhealth.proto\x1a\vrules.proto\"A\n" +
 	"\rExpireRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\"\r\n" +
@@ -3241,7 +3249,7 @@ const file_master_proto_rawDesc = "" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\x12\n" +
-	"\x04http\x18( \x01(\tR\x04http\"\xc8\x06\n" +
+	"\x04http\x18( \x01(\tR\x04http\"\xfb\x06\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
@@ -3259,7 +3267,8 @@ const file_master_proto_rawDesc = "" +
 	"\bgateways\x18\x1f \x03(\v2\x14.millrace.v1.GatewayR\bgateways\x12-\n" +
 	"\x05rules\x18P \x03(\v2\x17.millrace.v1.RuleStatusR\x05rules\x127\n" +
 	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x12U\n" +
-	"\x0fworker_counters\x18- \x03(\v2,.millrace.v1.StatusReply.WorkerCountersEntryR\x0eworkerCounters\x1aX\n" +
+	"\x0fworker_counters\x18- \x03(\v2,.millrace.v1.StatusReply.WorkerCountersEntryR\x0eworkerCounters\x121\n" +
+	"\x06native\x18d \x01(\v2\x19.millrace.v1.NativeHealthR\x06native\x1aX\n" +
 	"\x13WorkerCountersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
 	"\x05value\x18\x02 \x01(\v2\x15.millrace.v1.CountersR\x05value:\x028\x01\"t\n" +
@@ -3467,11 +3476,12 @@ var file_master_proto_goTypes = []any{
 	(*Counters)(nil),            // 54: millrace.v1.Counters
 	(*RuleStatus)(nil),          // 55: millrace.v1.RuleStatus
 	(*MemberSecurity)(nil),      // 56: millrace.v1.MemberSecurity
-	(*Placement)(nil),           // 57: millrace.v1.Placement
-	(*Build)(nil),               // 58: millrace.v1.Build
-	(*WorkerAddresses)(nil),     // 59: millrace.v1.WorkerAddresses
-	(*Rules)(nil),               // 60: millrace.v1.Rules
-	(*Tier)(nil),                // 61: millrace.v1.Tier
+	(*NativeHealth)(nil),        // 57: millrace.v1.NativeHealth
+	(*Placement)(nil),           // 58: millrace.v1.Placement
+	(*Build)(nil),               // 59: millrace.v1.Build
+	(*WorkerAddresses)(nil),     // 60: millrace.v1.WorkerAddresses
+	(*Rules)(nil),               // 61: millrace.v1.Rules
+	(*Tier)(nil),                // 62: millrace.v1.Tier
 }
 var file_master_proto_depIdxs = []int32{
 	49, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
@@ -3499,70 +3509,71 @@ var file_master_proto_depIdxs = []int32{
 	55, // 22: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
 	56, // 23: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
 	48, // 24: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
-	7,  // 25: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
-	57, // 26: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
-	53, // 27: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
-	33, // 28: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
-	54, // 29: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
-	58, // 30: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
-	36, // 31: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
-	35, // 32: millrace.v1.ReportClientRequest.mount:type_name -> millrace.v1.MountPlace
-	59, // 33: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	58, // 34: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
-	57, // 35: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
-	51, // 36: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
-	60, // 37: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
-	59, // 38: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	61, // 39: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
-	54, // 40: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
-	41, // 41: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
-	58, // 42: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
-	52, // 43: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	56, // 44: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
-	51, // 45: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
-	57, // 46: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
-	43, // 47: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
-	60, // 48: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
-	54, // 49: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
-	2,  // 50: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
-	4,  // 51: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
-	8,  // 52: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
-	11, // 53: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
-	13, // 54: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
-	0,  // 55: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
-	15, // 56: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
-	17, // 57: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
-	19, // 58: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
-	21, // 59: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
-	25, // 60: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
-	31, // 61: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
-	23, // 62: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
-	34, // 63: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
-	38, // 64: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
-	40, // 65: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
-	44, // 66: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
-	3,  // 67: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
-	6,  // 68: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
-	10, // 69: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
-	12, // 70: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
-	14, // 71: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
-	1,  // 72: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
-	16, // 73: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
-	18, // 74: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
-	20, // 75: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
-	22, // 76: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
-	27, // 77: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
-	32, // 78: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
-	24, // 79: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
-	37, // 80: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
-	39, // 81: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
-	42, // 82: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
-	45, // 83: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
-	67, // [67:84] is the sub-list for method output_type
-	50, // [50:67] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	57, // 25: millrace.v1.StatusReply.native:type_name -> millrace.v1.NativeHealth
+	7,  // 26: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
+	58, // 27: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
+	53, // 28: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
+	33, // 29: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
+	54, // 30: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
+	59, // 31: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
+	36, // 32: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
+	35, // 33: millrace.v1.ReportClientRequest.mount:type_name -> millrace.v1.MountPlace
+	60, // 34: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	59, // 35: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
+	58, // 36: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
+	51, // 37: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
+	61, // 38: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
+	60, // 39: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	62, // 40: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
+	54, // 41: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
+	41, // 42: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
+	59, // 43: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
+	52, // 44: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	56, // 45: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
+	51, // 46: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
+	58, // 47: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
+	43, // 48: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
+	61, // 49: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
+	54, // 50: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
+	2,  // 51: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
+	4,  // 52: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
+	8,  // 53: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
+	11, // 54: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
+	13, // 55: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
+	0,  // 56: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
+	15, // 57: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
+	17, // 58: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
+	19, // 59: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
+	21, // 60: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
+	25, // 61: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
+	31, // 62: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
+	23, // 63: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
+	34, // 64: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
+	38, // 65: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
+	40, // 66: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
+	44, // 67: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
+	3,  // 68: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
+	6,  // 69: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
+	10, // 70: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
+	12, // 71: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
+	14, // 72: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
+	1,  // 73: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
+	16, // 74: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
+	18, // 75: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
+	20, // 76: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
+	22, // 77: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
+	27, // 78: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
+	32, // 79: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
+	24, // 80: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
+	37, // 81: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
+	39, // 82: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
+	42, // 83: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
+	45, // 84: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
+	68, // [68:85] is the sub-list for method output_type
+	51, // [51:68] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -3572,6 +3583,7 @@ func file_master_proto_init() {
 	}
 	file_access_proto_init()
 	file_common_proto_init()
+	file_health_proto_init()
 	file_rules_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -110,7 +110,8 @@ func (m *Master) wireCluster() {
 	m.group = group.New(group.Deps{
 		Raft: m.raft, Node: m.node, Peers: m.peers, Members: m.members, Announcements: m.announcements, Builds: m.builds, Features: m.features,
 		Voters: voters, Seeds: deps.Masters, DataDir: deps.DataDir, Version: deps.Version, Security: deps.Security, Clock: m.clock, Log: m.log,
-		// These two parts are made later.
+		// These parts are made later.
+		OwnHealth:       func() *api.NativeHealth { return m.native.Upkeep.Health() },
 		OwnErrors:       func() []*api.UFSTrouble { return m.mounts.OwnErrors() },
 		PrepareHandOver: func(ctx context.Context) { m.dirTimes.PrepareHandOver(ctx) },
 	})
@@ -185,5 +186,6 @@ func (m *Master) serverDeps() rpc.Deps {
 func (m *Master) registerMetrics(reg prometheus.Registerer) error {
 	return metrics.Register(reg, metrics.Sources{
 		State: m.store.State, Leading: m.raft.Leading, Members: m.members, Blocks: m.blocks, Namespace: m.ns, Watch: m.watch, Counters: m.counters,
+		Native: m.native.Upkeep.Health,
 	})
 }

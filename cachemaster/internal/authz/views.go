@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	"millrace/api"
 	"millrace/internal/access"
 	"millrace/internal/security"
@@ -51,6 +53,9 @@ func (c *Caller) view(request, reply any) error {
 		r.Mounts, r.Rules = mounts(r.GetMounts()), only(r.GetRules(), rule)
 		r.LeftOut = only(r.GetLeftOut(), func(o *api.MountLeftOut) bool { return reads(o.GetMount()) })
 		r.UfsTroubles = only(r.GetUfsTroubles(), func(t *api.UFSTrouble) bool { return reads(t.GetMount()) })
+		if r.Native = proto.CloneOf(r.GetNative()); r.GetNative() != nil {
+			r.Native.Volumes = only(r.GetNative().GetVolumes(), func(v *api.VolumeHealth) bool { return reads(v.GetPath()) })
+		}
 	}
 	return nil
 }

@@ -38,6 +38,8 @@ type Deps struct {
 	Features      *features.Gate
 	// OwnErrors returns the under-store errors of this master.
 	OwnErrors func() []*api.UFSTrouble
+	// OwnHealth returns this master's last survey of native under-stores, or nil.
+	OwnHealth func() *api.NativeHealth
 	// PrepareHandOver is called before this master gives up the lead.
 	PrepareHandOver func(context.Context)
 

@@ -118,6 +118,7 @@ func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.An
 	s.Builds.PutMaster(s.Node.ID(), s.build())
 	return &api.AnnounceReply{
 		Member: true, Versions: s.Versions(), Builds: s.Builds.Masters(), UfsTroubles: s.OwnErrors(), Security: s.mastersSecurity(),
+		Native: s.OwnHealth(),
 	}, nil
 }
 

@@ -117,3 +117,16 @@ func (s *Service) LeaderErrors() []*api.UFSTrouble {
 	}
 	return s.told.Load().GetUfsTroubles()
 }
+
+// NativeHealth returns the leader's last survey of native under-stores. It must not be changed.
+// Without a leader it is nil, since nobody keeps it current.
+func (s *Service) NativeHealth() *api.NativeHealth {
+	switch s.Node.LeaderID() {
+	case "":
+		return nil
+	case s.Node.ID():
+		return s.OwnHealth()
+	default:
+		return s.told.Load().GetNative()
+	}
+}

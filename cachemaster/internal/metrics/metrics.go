@@ -68,6 +68,7 @@ type Sources struct {
 	Namespace *namespace.Namespace
 	Watch     *ufs.Watch
 	Counters  *UFSCounters
+	Native    func() *api.NativeHealth // nil unless this master leads and has native under-stores
 }
 
 type collector struct{ Sources }
@@ -88,23 +89,28 @@ func Register(reg prometheus.Registerer, from Sources) error {
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeByCollect(c, ch) }
 
+// samples sends those of one scrape. Labels are names and values in turn.
+type samples chan<- prometheus.Metric
+
+func (ch samples) emit(kind prometheus.ValueType, v float64, name, help string, labels []string) {
+	var names, values []string
+	for pair := range slices.Chunk(labels, 2) {
+		names, values = append(names, pair[0]), append(values, pair[1])
+	}
+	ch <- prometheus.MustNewConstMetric(prometheus.NewDesc("millrace_master_"+name, help, names, nil), kind, v, values...)
+}
+
+func (ch samples) gauge(v float64, name, help string, labels ...string) {
+	ch.emit(prometheus.GaugeValue, v, name, help, labels)
+}
+
+func (ch samples) counter(v int64, name, help string, labels ...string) {
+	ch.emit(prometheus.CounterValue, float64(v), name, help, labels)
+}
+
 // Collect implements prometheus.Collector.
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
-	// emit sends one sample. labels are names and values in turn.
-	emit := func(kind prometheus.ValueType, v float64, name, help string, labels []string) {
-		var names, values []string
-		for pair := range slices.Chunk(labels, 2) {
-			names, values = append(names, pair[0]), append(values, pair[1])
-		}
-		ch <- prometheus.MustNewConstMetric(prometheus.NewDesc("millrace_master_"+name, help, names, nil), kind, v, values...)
-	}
-	gauge := func(v float64, name, help string, labels ...string) {
-		emit(prometheus.GaugeValue, v, name, help, labels)
-	}
-	counter := func(v int64, name, help string, labels ...string) {
-		emit(prometheus.CounterValue, float64(v), name, help, labels)
-	}
-
+	gauge, counter := samples(ch).gauge, samples(ch).counter
 	st := c.State()
 	leads := 0.0
 	if c.Leading() {
@@ -153,6 +159,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	for state, n := range states {
 		gauge(float64(n), "jobs", "Load jobs that are kept, by state.", "state", state)
 	}
+	samples(ch).native(c.Native())
 }
 
 // labelText returns a path as a label can hold it: quoted if it is no UTF-8.

@@ -52,6 +52,7 @@ func (s *clusterService) Status(ctx context.Context, _ *api.StatusRequest) (*api
 		Gateways:    s.Members.Gateways(),
 		Security:    s.Group.SecurityStatus(),
 		Rules:       s.Rules.Statuses(ctx, st, members.StatusTimeout),
+		Native:      s.Group.NativeHealth(),
 
 		WorkerCounters: s.Members.WorkerCounters(),
 	}, nil
