@@ -1,7 +1,8 @@
-// Command native measures a native under-store with one copy and one master against its
-// targets. Its mount, the local disk, and JuiceFS with Redis (if juicefs and redis-server are
-// on PATH) take turns at each row, each time on a new, empty file system. What they wrote is
-// verified after the clock has stopped.
+// Command native measures native under-stores against their targets. Four sides take turns at
+// each row, each time on a new, empty file system: a mount with one copy and one master, one
+// with three copies and three masters on the same disk, the local disk, and JuiceFS with Redis
+// (if juicefs and redis-server are on PATH). What they wrote is verified after the clock has
+// stopped.
 //
 // The row "inodes" runs only if -only names it. It fills a master with empty files, and
 // measures its operations, its memory, its restart, and a new master that catches up under load.
@@ -40,6 +41,7 @@ func run(ctx context.Context, args []string) (err error) {
 	flags.StringVar(&b.binary, "millrace", "bin/millrace", "the binary to measure")
 	flags.IntVar(&b.runs, "runs", 3, "interleaved runs")
 	only := flags.String("only", "", "rows, separated by commas: big, small, tiny, append, create, rename, unlink, read, inodes; empty for all but inodes")
+	who := flags.String("sides", strings.Join(allSides(), ","), "who takes turns at the rows, separated by commas")
 	scale := flags.Float64("scale", 1, "factor for the sizes and counts of all rows but inodes")
 	peers := flags.Bool("peers", true, "measure JuiceFS, if juicefs and redis-server are on PATH")
 	inodes := flags.Int("inodes", 10_000_000, "number of inodes in the row inodes")
@@ -62,6 +64,10 @@ func run(ctx context.Context, args []string) (err error) {
 	if err != nil {
 		return err
 	}
+	sides, err := chooseSides(*who, *peers)
+	if err != nil {
+		return err
+	}
 	if *dir, err = filepath.Abs(*dir); err != nil {
 		return err
 	}
@@ -70,7 +76,7 @@ func run(ctx context.Context, args []string) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(b.dir)) }()
 	if len(chosen) > 0 {
-		err = b.measureRows(ctx, chosen, sides(*peers))
+		err = b.measureRows(ctx, chosen, sides)
 	}
 	if err == nil && withInodes {
 		err = b.measureInodes(ctx, *inodes, *window, *offline)

@@ -8,6 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -18,7 +20,7 @@ import (
 )
 
 // The sides.
-const ours, localDisk, juiceFS = "millrace", "local disk", "juicefs"
+const oneCopy, threeCopies, localDisk, juiceFS = "one copy", "three copies", "local disk", "juicefs"
 
 const (
 	turnTimeout = 15 * time.Minute
@@ -26,18 +28,29 @@ const (
 	workDir = "work"
 )
 
-func sides(peers bool) []string {
-	all := []string{ours, localDisk}
-	if !peers {
-		return all
+func allSides() []string { return []string{oneCopy, threeCopies, localDisk, juiceFS} }
+
+// chooseSides returns those that -sides names, without JuiceFS if it cannot or shall not run.
+func chooseSides(names string, peers bool) (chosen []string, _ error) {
+	for name := range strings.SplitSeq(names, ",") {
+		if !slices.Contains(allSides(), name) {
+			return nil, fmt.Errorf("-sides: there is no side %q; want some of %s", name, strings.Join(allSides(), ", "))
+		}
+		if name != juiceFS || peers && haveJuiceFS() {
+			chosen = append(chosen, name)
+		}
 	}
+	return chosen, nil
+}
+
+func haveJuiceFS() bool {
 	for _, program := range []string{juiceFS, "redis-server"} {
 		if _, err := exec.LookPath(program); err != nil {
 			fmt.Fprintf(os.Stderr, "%s is not on PATH: JuiceFS is left out\n", program)
-			return all
+			return false
 		}
 	}
-	return append(all, juiceFS)
+	return true
 }
 
 // measureRows gives each side its turns at each row. The failure of JuiceFS is only reported.
@@ -58,7 +71,8 @@ func (b *bench) measureRows(ctx context.Context, rows []row, sides []string) err
 				}
 			}
 		}
-		b.results.judge(r)
+		b.results.judge(r, oneCopy, r.one)
+		b.results.judge(r, threeCopies, r.three)
 	}
 	return nil
 }
@@ -83,8 +97,10 @@ func (b *bench) take(ctx context.Context, t *turn, r row, who string) (s sample,
 	t.root = filepath.Join(at.Point, workDir)
 	defer func() { err = errors.Join(err, t.stop(), os.RemoveAll(dir)) }()
 	switch who {
-	case ours:
+	case oneCopy:
 		t.mounted, err = millrace(b.binary).Start(ctx, at)
+	case threeCopies:
+		t.mounted, err = millrace(b.binary, "--num-masters", "3", "--num-workers", "3", "--ufs-opt", "copies=3").Start(ctx, at)
 	case juiceFS:
 		err = t.startJuiceFS(ctx, dir, at)
 	}
@@ -125,10 +141,10 @@ func measure(cpu func() (time.Duration, error), work func() (amount float64, err
 }
 
 // millrace is `millrace up native:` without a memory tier, so that a cached file is on the disk.
-func millrace(binary string) peer.Peer {
-	p := peer.Millrace(ours, binary)
+func millrace(binary string, flags ...string) peer.Peer {
+	p := peer.Millrace("millrace", binary)
 	p.Mount = func(at peer.Place) []string {
-		return []string{"up", "native:", at.Point, "--data-dir", at.Dir, "--memory", "0", "--random-ports", "--log-level", "warn"}
+		return append([]string{"up", "native:", at.Point, "--data-dir", at.Dir, "--memory", "0", "--random-ports", "--log-level", "warn"}, flags...)
 	}
 	return p
 }

@@ -87,12 +87,16 @@ func (all *results) add(row, who string, inMiB bool, one sample) {
 	s.Samples = append(s.Samples, one)
 }
 
-// judge holds our samples of a row against its targets.
-func (all *results) judge(r row) {
-	all.ratio(r.name, r.title, ours, r.yardstick, r.least)
-	if r.mostCPU > 0 {
-		cpu, unit := all.find(r.name, ours).cost()
-		all.atMost(r.name, "CPU", cpu, r.mostCPU, unit)
+// judge holds the samples of one of our sides, if it has any, against its target in a row.
+func (all *results) judge(r row, who string, t target) {
+	s := all.find(r.name, who)
+	if s == nil {
+		return
+	}
+	all.ratio(r.name, who+": "+r.title, who, r.yardstick, t.least)
+	if t.mostCPU > 0 {
+		cpu, unit := s.cost()
+		all.atMost(r.name, who+": CPU", cpu, t.mostCPU, unit)
 	}
 }
 

@@ -35,9 +35,13 @@ type row struct {
 
 	prepare, work, verify step // work alone is timed; prepare may be nil
 
-	yardstick string  // the side whose rate ours is divided by
-	least     float64 // the target for that ratio
-	mostCPU   float64 // in seconds a GiB; 0 for no target
+	yardstick  string // the side whose rate ours are divided by
+	one, three target // by the number of copies
+}
+
+type target struct {
+	least   float64 // of the ratio to the yardstick
+	mostCPU float64 // in seconds a GiB; 0 for no target
 }
 
 func rows(scale float64) []row {
@@ -52,31 +56,34 @@ func rows(scale float64) []row {
 	names := func(name string, prepare, work, verify step) row {
 		return row{
 			name: name, title: "8 threads in their own directories", set: own, count: len(own.Objects),
-			prepare: prepare, work: work, verify: verify, yardstick: juiceFS, least: 1,
+			prepare: prepare, work: work, verify: verify, yardstick: juiceFS, one: target{least: 1}, three: target{least: 0.5},
 		}
 	}
+	likeS3 := target{least: 0.95, mostCPU: 0.02} // as for a cached S3 object in bench/report
 	return []row{
 		{
 			name: "big", title: fmt.Sprintf("%d MiB with fsync", big.Bytes()>>20), set: big,
-			work: write(1, true), verify: compare(""), yardstick: localDisk, least: 0.8, mostCPU: 1.5,
+			work: write(1, true), verify: compare(""), yardstick: localDisk, one: target{least: 0.8, mostCPU: 1.5}, three: target{least: 0.25},
 		},
 		{
 			name: "small", title: "files of 100 KiB, 8 writers", set: rig.Small(small, 100<<10), count: small,
-			work: write(threads, false), verify: compare(""), yardstick: juiceFS, least: 3,
+			work: write(threads, false), verify: compare(""), yardstick: juiceFS, one: target{least: 3}, three: target{least: 1.5},
 		},
 		{
 			name: "tiny", title: "files of 4 KiB, one writer", set: rig.Small(tiny, 4<<10), count: tiny,
-			work: write(1, false), verify: compare(""), yardstick: juiceFS, least: 2,
+			work: write(1, false), verify: compare(""), yardstick: juiceFS, one: target{least: 2}, three: target{least: 1},
 		},
-		{name: "append", title: "a line with fsync", count: lines, work: appendLines, verify: compareLines, yardstick: juiceFS, least: 2},
+		{
+			name: "append", title: "a line with fsync", count: lines,
+			work: appendLines, verify: compareLines, yardstick: juiceFS, one: target{least: 2}, three: target{least: 1},
+		},
 		names("create", makeDirs, eachFile(create), countFiles(len(own.Objects))),
 		// os.Rename would look the new name up once more.
 		names("rename", write(threads, false), eachFile(func(path string) error { return unix.Rename(path, path+renamedSuffix) }), compare(renamedSuffix)),
 		names("unlink", write(threads, false), eachFile(unix.Unlink), countFiles(0)),
 		{
-			// The targets are those of a cached S3 object in bench/report.
 			name: "read", title: fmt.Sprintf("a cached file of %d MiB, in order", cached.Bytes()>>20), set: cached,
-			prepare: cache, work: read, verify: compare(""), yardstick: localDisk, least: 0.95, mostCPU: 0.02,
+			prepare: cache, work: read, verify: compare(""), yardstick: localDisk, one: likeS3, three: likeS3,
 		},
 	}
 }
