@@ -11,6 +11,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
+	"millrace/ufs"
 )
 
 const (
@@ -101,6 +102,7 @@ type findings struct {
 	*view
 
 	minute  int64
+	spread  int                 // failure domains in which a compaction can write
 	listed  map[string][]uint64 // the replicas on the disks of the workers that are audited
 	toCheck map[replicaID]bool
 	sparse  map[uint64]time.Time
@@ -150,15 +152,17 @@ func (s *surveyor) survey(ctx context.Context, v *view) error {
 
 func newFindings(v *view) *findings {
 	f := &findings{
-		view: v, minute: time.Now().Unix() / 60, listed: make(map[string][]uint64), toCheck: make(map[replicaID]bool),
+		view: v, minute: time.Now().Unix() / 60, spread: v.domains(member.fit), listed: make(map[string][]uint64), toCheck: make(map[replicaID]bool),
 		sparse: make(map[uint64]time.Time), volumes: make(map[uint64]*api.VolumeHealth), workers: make(map[string]*api.WorkerReplicas),
 	}
-	domains := uint32(v.domains())
+	domains := uint32(v.domains(takesCopies))
 	for _, volume := range v.Volumes {
 		f.volumes[volume.ID] = &api.VolumeHealth{Path: []byte(volume.Path), Copies: uint32(volume.Copies), Domains: domains}
 	}
 	for id, m := range v.members {
-		f.workers[id] = &api.WorkerReplicas{Worker: id, Domain: m.Domain, FreeBytes: m.disk.GetFreeBytes(), Unfit: m.disk.GetUnfit()}
+		f.workers[id] = &api.WorkerReplicas{
+			Worker: id, Domain: m.Domain, FreeBytes: m.disk.GetFreeBytes(), Unfit: m.disk.GetUnfit(), Full: m.full(), Draining: m.Draining,
+		}
 	}
 	return f
 }
@@ -211,7 +215,7 @@ func (s *surveyor) look(f *findings, id uint64, segment *api.TreeSegment) {
 	}
 	n := f.assess(id, segment)
 	f.count(segment, n)
-	if n.sparse && len(f.sparse) < maxTasks {
+	if n.sparse && f.spread >= ufs.Quorum(n.wanted) && len(f.sparse) < maxTasks {
 		f.sparse[id] = cmp.Or(s.sparse[id], time.Now())
 		t.compact = time.Since(f.sparse[id]) >= settleFor
 	}

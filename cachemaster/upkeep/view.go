@@ -98,11 +98,11 @@ func (v *view) copies(volume uint64) int {
 	return 1
 }
 
-// domains counts the failure domains of the workers that take new replicas.
-func (v *view) domains() int {
+// domains counts the failure domains of some workers.
+func (v *view) domains(of func(member) bool) int {
 	all := make(map[string]bool)
 	for _, m := range v.members {
-		if m.fit() && !m.full() {
+		if of(m) {
 			all[m.Domain] = true
 		}
 	}
