@@ -2,6 +2,8 @@ package cacheworker
 
 import (
 	"errors"
+	"path"
+	"slices"
 	"strings"
 	"testing"
 
@@ -16,14 +18,16 @@ import (
 )
 
 func TestEveryMethodIsForMasters(t *testing.T) {
-	service := &api.WorkerService_ServiceDesc
 	var methods []string
-	for _, m := range service.Methods {
-		methods = append(methods, m.MethodName)
+	for _, service := range []*grpc.ServiceDesc{&api.WorkerService_ServiceDesc, &api.ReplicaService_ServiceDesc} {
+		for _, m := range service.Methods {
+			methods = append(methods, "/"+service.ServiceName+"/"+m.MethodName)
+		}
+		for _, s := range service.Streams {
+			methods = append(methods, "/"+service.ServiceName+"/"+s.StreamName)
+		}
 	}
-	for _, s := range service.Streams {
-		methods = append(methods, s.StreamName)
-	}
+	ofWorkers := []string{"RunLoadTask", "Replicate", "ReadExtents", "ReadRecords"}
 	for _, mode := range []string{security.Permissive, security.Required} {
 		r := newSecureRig(t, mode)
 		callers := map[string]security.Transport{"plain": {}, "nobody": r.ca.Transport(security.Client, "")}
@@ -37,12 +41,13 @@ func TestEveryMethodIsForMasters(t *testing.T) {
 			}
 			allowed := who == "master" || mode == security.Permissive && as.Identity().Role == ""
 			for _, method := range methods {
-				s, err := cc.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, "/"+service.ServiceName+"/"+method)
+				s, err := cc.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, method)
 				if err != nil {
 					t.Fatal(err)
 				}
 				_ = s.SendMsg(&emptypb.Empty{}) // the answer tells
-				if err := s.RecvMsg(&emptypb.Empty{}); errors.Is(err, errs.Permission) == (allowed || who == "worker" && (method == "RunLoadTask" || method == "ReadSegments")) {
+				err = s.RecvMsg(&emptypb.Empty{})
+				if errors.Is(err, errs.Permission) == (allowed || who == "worker" && slices.Contains(ofWorkers, path.Base(method))) {
 					t.Errorf("%s: %s calls %s: %v", mode, who, method, err)
 				}
 			}

@@ -51,12 +51,22 @@ func prepareNative(t *testing.T, masters, workers int, change func(*Config)) *na
 	return n
 }
 
-func (n *native) begin(t *testing.T) *native {
+// begin starts the cluster, and binds /scratch with these options.
+func (n *native) begin(t *testing.T, options ...string) *native {
 	t.Helper()
 	must.OK(t, n.Start(bounded(t)))
-	n.run(t, "ufs", "add", "/scratch", "native:")
-	n.run(t, "status", "--wait", patience.String())
+	n.bind(t, "/scratch", options...)
 	return n
+}
+
+func (n *native) bind(t *testing.T, at string, options ...string) {
+	t.Helper()
+	add := []string{"ufs", "add", at, "native:"}
+	for _, o := range options {
+		add = append(add, "--ufs-opt", o)
+	}
+	n.run(t, add...)
+	n.run(t, "status", "--wait", patience.String())
 }
 
 // mountOn starts a mount on the host of a worker.
@@ -161,7 +171,7 @@ func TestNativeOnTwoHosts(t *testing.T) {
 	for _, at := range []string{"/quota", "/options", "/removed"} {
 		n.run(t, "ufs", "add", at, "native:")
 	}
-	n.run(t, "status", "--wait", patience.String())
+	n.bind(t, "/single", "copies=1")
 	a, b := n.mountOn(t, 0).Point(), n.mountOn(t, 1).Point()
 	check := n.removeOpenFiles(t, a+"/removed/", b+"/removed/") // they are purged while the cases run
 	for name, test := range map[string]func(*testing.T, twoHosts){
@@ -321,6 +331,7 @@ func hostsAppendToOneLog(t *testing.T, h twoHosts) {
 func hostsWriteOneFile(t *testing.T, h twoHosts) {
 	const stripe = 300<<10 + 7
 	data := content("stripes", 20*stripe)
+	h.a, h.b = strings.Replace(h.a, h.dir, "/single/", 1), strings.Replace(h.b, h.dir, "/single/", 1)
 	files := []*os.File{openFile(t, h.a+"f", os.O_WRONLY|os.O_CREATE), openFile(t, h.b+"f", os.O_WRONLY|os.O_CREATE)}
 	for i := range 20 {
 		_, err := files[i%2].WriteAt(data[i*stripe:][:stripe], int64(i*stripe))
@@ -386,10 +397,10 @@ func quotasAreEnforced(t *testing.T, h twoHosts) {
 	}
 	putFile(t, dir+"first", data)
 	df(func(used, free uint64, s *unix.Statfs_t) bool {
-		var disk unix.Statfs_t // of each of the two hosts
+		var disk unix.Statfs_t // of each of the two hosts, which both keep a copy
 		must.OK(t, unix.Statfs(h.segments, &disk))
 		there := disk.Bavail * uint64(disk.Frsize)
-		return used>>20 == 3 && free > there*3/2 && free < there*5/2 && s.Files-s.Ffree == 2
+		return used>>20 == 3 && free > there*3/4 && free < there*5/4 && s.Files-s.Ffree == 2
 	})
 	h.run(t, "ufs", "set", "/quota", "quota_bytes=4MiB", "quota_inodes=3")
 	df(func(used, free uint64, s *unix.Statfs_t) bool {
@@ -420,8 +431,7 @@ func optionsGuardData(t *testing.T, h twoHosts) {
 	h.run(t, "ufs", "set", "/options", "write=")
 	must.OK(t, os.Remove(dir+"f"))
 	h.run(t, "ufs", "rm", "/options")
-	h.run(t, "ufs", "add", "/options", "native:")
-	h.run(t, "status", "--wait", patience.String())
+	h.bind(t, "/options")
 	putFile(t, dir+"again", data)
 	wantPath(t, h.on(t, 1), "/options/again", data)
 }

@@ -178,7 +178,7 @@ func TestNativeLosesAWorker(t *testing.T) {
 	n := prepareNative(t, 1, 2, func(cfg *Config) {
 		defaultTimers(cfg)
 		cfg.Env = append(cfg.Env, "MILLRACE_CLIENT_READ_RETRY_FOR=2s")
-	}).begin(t)
+	}).begin(t, "copies=1")
 	dir, lost := n.mountOn(t, 0).Point()+"/scratch/", n.Workers()[0]
 	id, err := n.Worker(t.Context(), lost)
 	must.OK(t, err)
@@ -218,7 +218,7 @@ func rewrite(t *testing.T, path string, data []byte) *os.File {
 func TestNativeFencesAPausedWorker(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
-	n := prepareNative(t, 1, 2, nil).begin(t)
+	n := prepareNative(t, 1, 2, nil).begin(t, "copies=1")
 	paused, near, far := n.Workers()[0], n.on(t, 0), n.on(t, 1)
 	late, theirs := content("late", ownSegment), content("theirs", onePut)
 	f := draft(t, near, "/scratch/f", client.WriteOptions{}, late)
