@@ -8,14 +8,17 @@
 // Invariants:
 //   - The state depends on the sequence of operations alone. One that fails changes nothing but
 //     the record of its outcome.
-//   - One counter gives out the numbers of inodes, contents, versions, segments, sessions and
-//     removals, so none is used twice.
+//   - One counter gives out the numbers of inodes, contents, versions, segments, replicas,
+//     sessions and removals, so none is used twice.
 //   - An operation with a stamp is applied at most once, and only while its session lasts.
 //   - Every directory but a root has exactly one name, and following names upward ends at a root.
 //   - A content and a version name the same bytes for ever. A version stays readable while only
 //     appends follow it.
-//   - Extents enter a segment only while its primary's session holds it. A segment that is not
-//     held and has no extents becomes a tombstone, which lasts until its worker confirms it.
+//   - Extents enter a segment only while its primary's session holds it, and only where a quorum
+//     of its replicas has synced them. Moving them changes no byte and no version.
+//   - The replicas of a segment that is not held and has no extents get tombstones, which last until
+//     their workers confirm them. Those that a backup names are retained first.
+//   - No operation takes the last good replica from a segment that has extents.
 //   - A removed inode or a replaced content stops counting towards the quota at once, and is
 //     freed by a later purge.
 package tree

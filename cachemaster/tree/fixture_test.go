@@ -37,13 +37,16 @@ type fixture struct {
 	now                            int64
 	root, session, stamps, segment uint64
 	disk                           map[uint64][]byte // the segments, with zeros for headers
+
+	quorum      uint32 // of new segments
+	secondaries []string
 }
 
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	db, err := bbolt.Open(filepath.Join(t.TempDir(), "db"), 0o600, &bbolt.Options{NoSync: true, NoGrowSync: true})
 	must.OK(t, err)
-	f := &fixture{t: t, db: db, disk: map[uint64][]byte{}, now: 100 * int64(requestPeriod)}
+	f := &fixture{t: t, db: db, quorum: 1, disk: map[uint64][]byte{}, now: 100 * int64(requestPeriod)}
 	f.begin(new(Overlay))
 	t.Cleanup(func() { must.OK(t, cmp.Or(f.Err(), f.file.Rollback(), db.Close())) })
 	f.AddVolume(volume, f.now, 0, 0)
@@ -70,7 +73,22 @@ func (f *fixture) storeCopy(earlier *Overlay) {
 
 func (f *fixture) startWorker() {
 	f.session = f.ok(opOf(&api.TreeSession{Worker: worker})).GetId()
-	f.segment = f.ok(f.stamped(opOf(&api.TreeSegments{Allocate: 1}))).GetId()
+	f.nextSegment()
+}
+
+// nextSegment seals some segments, and has the worker go on in a new one.
+func (f *fixture) nextSegment(seal ...uint64) {
+	op := &api.TreeSegments{Allocate: 1, Quorum: f.quorum, Secondaries: []*api.TreeSecondaries{{Workers: f.secondaries}}, Seal: seal}
+	f.segment = f.ok(f.stamped(opOf(op))).GetId()
+}
+
+// synced says that some workers have all of the worker's segment.
+func (f *fixture) synced(workers ...string) []*api.TreeSynced {
+	report := &api.TreeSynced{Segment: f.segment, Lengths: map[string]int64{}}
+	for _, w := range workers {
+		report.Lengths[w] = int64(len(f.disk[f.segment]))
+	}
+	return []*api.TreeSynced{report}
 }
 
 func opOf(change proto.Message) *api.TreeOp {
@@ -94,6 +112,10 @@ func opOf(change proto.Message) *api.TreeOp {
 		op.Change = &api.TreeOp_Segments{Segments: c}
 	case *api.TreePurge:
 		op.Change = &api.TreeOp_Purge{Purge: c}
+	case *api.TreeReplicas:
+		op.Change = &api.TreeOp_Replicas{Replicas: c}
+	case *api.TreeBackup:
+		op.Change = &api.TreeOp_Backup{Backup: c}
 	}
 	return op
 }
@@ -104,8 +126,11 @@ func endOf(session uint64) *api.TreeOp {
 
 func at(dir uint64, name string) *api.TreeName { return &api.TreeName{Dir: dir, Name: []byte(name)} }
 
-// stamped gives op the worker's next stamp.
+// stamped gives op the worker's next stamp. A commit is synced on all replicas, unless it says otherwise.
 func (f *fixture) stamped(op *api.TreeOp) *api.TreeOp {
+	if c := op.GetCommit(); c != nil && c.Synced == nil {
+		c.Synced = f.synced(append([]string{worker}, f.secondaries...)...)
+	}
 	f.stamps++
 	op.Stamp = &api.Stamp{Session: f.session, Number: f.stamps, Floor: f.stamps}
 	return op
@@ -193,12 +218,27 @@ func (f *fixture) read(n Inode) (string, error) {
 	}
 	data, whole := make([]byte, n.GetSize()), block.Extent{Length: n.GetSize()}
 	for s := range f.Spans(n.GetContent(), whole) {
-		s = s.Cut(whole)
-		for i := range s.Length {
-			data[s.Offset+i] = f.disk[s.Segment][s.Position+(s.Skip+i)/s.Stride*(block.RecordHeader+s.Stride)+block.RecordHeader+(s.Skip+i)%s.Stride]
-		}
+		copy(data[s.Offset:], f.bytesOf(s.Cut(whole)))
 	}
 	return string(data), nil
+}
+
+func (f *fixture) bytesOf(s block.Span) []byte {
+	data := make([]byte, s.Length)
+	for i := range s.Length {
+		data[i] = f.disk[s.Segment][s.Position+(s.Skip+i)/s.Stride*(block.RecordHeader+s.Stride)+block.RecordHeader+(s.Skip+i)%s.Stride]
+	}
+	return data
+}
+
+// compaction copies what lies in a segment now into the worker's, and returns the moves.
+func (f *fixture) compaction(from uint64) *api.TreeSegments {
+	op := &api.TreeSegments{}
+	for content, s := range f.SpansIn(from, 0, 0) {
+		op.Moves = append(op.Moves, &api.TreeMove{Content: content, From: from, To: f.extent(s.Offset, string(f.bytesOf(s)))})
+	}
+	op.Synced = f.synced(append([]string{worker}, f.secondaries...)...)
+	return op
 }
 
 // purge purges the removals whose inodes or contents are not kept.
@@ -264,6 +304,7 @@ func (f *fixture) checkExtents(d *derived) {
 		content, s := number(k), wire.ToSpan(decode[api.TreeExtent](f.Tx, value))
 		f.require(s.Valid() && s.Offset >= ends[content] && number(k[numberSize:]) == uint64(s.End()), "extent %q is %#v", k, s)
 		f.require(f.Segment(s.Segment) != nil, "segment %d is missing", s.Segment)
+		f.require(s.Reach() <= f.Segment(s.Segment).GetLength(), "extent %#v lies beyond the length of its segment", s)
 		ends[content] = s.End()
 		d.bytes[content] += s.Length
 		d.bytes[s.Segment] += s.Length

@@ -29,9 +29,10 @@ type model struct {
 
 	rng       *rand.Rand
 	dir       string
-	hasXattrs bool      // the local file system has them
-	writing   *Overlay  // on its way into the file
-	versions  []version // the latest ones
+	hasXattrs bool              // the local file system has them
+	writing   *Overlay          // on its way into the file
+	versions  []version         // the latest ones
+	moving    *api.TreeSegments // a compaction under way
 }
 
 // version is what a commit has left.
@@ -60,7 +61,7 @@ func TestAgainstLocalFileSystem(t *testing.T) {
 			m.hasXattrs = unix.Setxattr(path.Dir(m.dir), "user.probe", nil, 0) == nil
 			steps := []func(){
 				m.make, m.make, m.link, m.unlink, m.unlink, m.rename, m.rename, m.rename,
-				m.chmod, m.setXattr, m.commit, m.commit, m.commit, m.resolve, m.upkeep,
+				m.chmod, m.setXattr, m.commit, m.commit, m.commit, m.resolve, m.upkeep, m.compact,
 			}
 			for step := range testmode.Size(600, 1500) {
 				pick(m, steps...)()
@@ -268,13 +269,30 @@ func (m *model) resolve() {
 	}
 }
 
+// compact begins to move a sealed segment, or ends that. Files change in between.
+func (m *model) compact() {
+	if op := m.moving; op != nil {
+		if m.moving = nil; m.Segment(op.GetSynced()[0].GetSegment()).GetHolder() == m.session {
+			m.ok(m.stamped(opOf(op)))
+			m.require(m.Segment(op.GetMoves()[0].GetFrom()) == nil, "a segment outlasts its compaction")
+		}
+		return
+	}
+	for id, s := range m.Segments(0) {
+		if s.GetHolder() == 0 && m.rng.IntN(2) == 0 {
+			m.moving = m.compaction(id)
+			return
+		}
+	}
+}
+
 func (m *model) upkeep() {
 	switch m.rng.IntN(4) {
 	case 0:
 		m.ok(endOf(m.session))
 		m.startWorker()
 	case 1:
-		m.segment = m.ok(m.stamped(opOf(&api.TreeSegments{Allocate: 1, Seal: []uint64{m.segment}}))).GetId()
+		m.nextSegment(m.segment)
 	default:
 		m.purge(func(id uint64) bool {
 			keep := m.rng.IntN(2) == 0

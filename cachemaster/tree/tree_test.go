@@ -76,7 +76,7 @@ func TestCommitNeedsAHeldSegment(t *testing.T) {
 	sealed := f.segment
 	f.ok(f.write("f", 3, "d"))
 	f.AddVolume(volume+1, 0, 0, 0)
-	allocate := opOf(&api.TreeSegments{Allocate: 1, Seal: []uint64{sealed, foreign, 999}})
+	allocate := opOf(&api.TreeSegments{Allocate: 1, Quorum: 1, Seal: []uint64{sealed, foreign, 999}})
 	allocate.Volume++
 	otherVolume := f.ok(f.stamped(allocate)).GetId()
 	for _, f.segment = range []uint64{foreign, sealed, otherVolume, 999} {

@@ -6,6 +6,9 @@ import (
 	"maps"
 	"sync"
 	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
 
 	"millrace/api"
 	"millrace/cachemaster/tree"
@@ -35,6 +38,7 @@ type Keeper struct {
 	health atomic.Pointer[api.NativeHealth]
 
 	repaired, compacted, scrubbed, damaged atomic.Int64
+	damageLog                              rate.Sometimes // a lost disk has many replicas
 
 	mu       sync.Mutex
 	absent   map[string]int
@@ -52,7 +56,10 @@ func idOf(r *api.TreeReplica) replicaID { return replicaID{r.GetWorker(), r.GetI
 
 // New makes a keeper, and starts nothing.
 func New(d Deps) *Keeper {
-	return &Keeper{Deps: d, absent: make(map[string]int), disks: make(map[string]*api.DiskReport), suspects: make(map[replicaID]bool)}
+	return &Keeper{
+		Deps: d, damageLog: rate.Sometimes{First: 10, Interval: 10 * time.Second},
+		absent: make(map[string]int), disks: make(map[string]*api.DiskReport), suspects: make(map[replicaID]bool),
+	}
 }
 
 // Run keeps the segments until ctx ends. This master leads.

@@ -80,7 +80,9 @@ func (k *Keeper) Check(ctx context.Context, segment uint64, r *api.TreeReplica) 
 		found := &api.TreeReplica{Worker: r.GetWorker(), Id: r.GetId(), Length: r.GetLength(), Damaged: damaged}
 		if _, err = k.change(ctx, &api.TreeReplicas{Segment: segment, Verified: found}); err == nil && damaged {
 			k.damaged.Add(1)
-			k.Log.WarnContext(ctx, "a replica is damaged", "worker", r.GetWorker(), "segment", segment, "damage", damage)
+			k.damageLog.Do(func() {
+				k.Log.WarnContext(ctx, "a replica is damaged", "worker", r.GetWorker(), "segment", segment, "damage", damage, "so_far", k.damaged.Load())
+			})
 		}
 	}
 	return damage, err
