@@ -11,7 +11,7 @@
 //	internal/report      registration, heartbeats and block reports for each master
 //	internal/mounttable  the under-store mounts and their open stores
 //	internal/placement   which worker owns a block
-//	internal/native      the segments of native under-stores: writes, reads and deletions
+//	internal/native      native under-stores: drafts, commits and reads, on package replica
 //	writes               drafts, uploads and commits
 //
 // A read (read.go) goes over its extent piece by piece. It pins a piece in the tier, asks the

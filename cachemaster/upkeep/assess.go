@@ -31,35 +31,49 @@ func (v *view) assess(id uint64, s *api.TreeSegment) needs {
 	n := needs{wanted: v.copies(s.GetVolume())}
 	// While its primary writes a segment, a replica that lags is about to catch up.
 	writing := s.GetOpen() && len(s.GetReplicas()) > 0 && v.members[s.GetReplicas()[0].GetWorker()].Up
-	var readable, away []string
-	var staying []*api.TreeReplica
-	absent := 0
+	var up, away []*api.TreeReplica
 	for _, r := range s.GetReplicas() {
-		m, good := v.members[r.GetWorker()], tree.Good(s, r) || writing && r.GetId() == id && !r.GetDamaged()
+		m := v.members[r.GetWorker()]
 		n.source = n.source || m.Up && r.GetLength() > 0 && !writing
 		switch {
-		case !good:
+		case !tree.Good(s, r) && (!writing || r.GetId() != id || r.GetDamaged()):
 		case m.Up:
-			readable = appendNew(readable, m.Domain)
-			if !m.Draining && len(staying) < n.wanted && !slices.Contains(n.taken, m.Domain) {
-				n.taken, staying = append(n.taken, m.Domain), append(staying, r)
-			}
+			up = append(up, r)
 		case m.expected() && !m.Draining:
-			if away = append(away, m.Domain); m.absent >= urgentTicks {
-				absent++
-			}
+			away = append(away, r)
 		}
 	}
-	if n.readable = len(readable); n.readable > 1 || absent < 2 {
-		for _, domain := range away {
-			n.taken = appendNew(n.taken, domain)
-		}
-	}
+	staying := v.countCopies(&n, up, away)
 	if !s.GetOpen() {
 		n.surplus, n.keep = surplus(id, s, staying, n.wanted), len(staying)
 	}
-	n.sparse = s.GetHolder() == 0 && n.readable > 0 && 2*s.GetLive() < s.GetWritten() && s.GetWritten()-s.GetLive() >= leastWaste
+	n.sparse = n.readable > 0 && sparse(s)
 	return n
+}
+
+// countCopies enters the good replicas whose workers are up, and those whose workers may be back
+// soon. It returns those of the former that are to stay.
+func (v *view) countCopies(n *needs, up, away []*api.TreeReplica) (staying []*api.TreeReplica) {
+	var readable []string
+	for _, r := range up {
+		m := v.members[r.GetWorker()]
+		readable = appendNew(readable, m.Domain)
+		if !m.Draining && len(staying) < n.wanted && !slices.Contains(n.taken, m.Domain) {
+			n.taken, staying = append(n.taken, m.Domain), append(staying, r)
+		}
+	}
+	n.readable = len(readable)
+	absent := slices.DeleteFunc(slices.Clone(away), func(r *api.TreeReplica) bool { return v.members[r.GetWorker()].absent < urgentTicks })
+	if n.readable > 1 || len(absent) < 2 { // else the last copy waits for nobody
+		for _, r := range away {
+			n.taken = appendNew(n.taken, v.members[r.GetWorker()].Domain)
+		}
+	}
+	return staying
+}
+
+func sparse(s *api.TreeSegment) bool {
+	return s.GetHolder() == 0 && 2*s.GetLive() < s.GetWritten() && s.GetWritten()-s.GetLive() >= leastWaste
 }
 
 // surplus returns all replicas but those that stay, if these are enough. Else it returns only those

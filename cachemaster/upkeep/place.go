@@ -48,7 +48,7 @@ func (v *view) choose(taken []string, usable func(member) bool, load map[string]
 		if slices.Contains(taken, m.Domain) || !usable(m) {
 			continue
 		}
-		draw := rand.ExpFloat64() / float64(max(m.disk.GetFreeBytes(), 1)) //nolint:gosec // it only spreads load
+		draw := rand.ExpFloat64() / float64(max(m.disk.GetFreeBytes(), 1))
 		if !ok || cmp.Or(cmp.Compare(load[m.ID], load[best.ID]), cmp.Compare(draw, bestDraw)) < 0 {
 			best, bestDraw, ok = m, draw, true
 		}

@@ -136,17 +136,13 @@ func (b *Batch) Read(p []byte, offset int64) error {
 // Sync returns when a quorum has all bytes, and says what a commit must say of their segments.
 // The spans may be others afterwards.
 func (b *Batch) Sync(ctx context.Context) ([]*api.TreeSynced, error) {
-	rewriting := ctx
-	for {
-		synced, lost, why := b.syncOnce(ctx)
-		if len(lost) == 0 {
-			return synced, why
-		}
-		if rewriting == ctx {
-			var cancel context.CancelFunc
-			rewriting, cancel = context.WithTimeout(ctx, b.node.Stall) //nolint:fatcontext // once
-			defer cancel()
-		}
+	synced, lost, why := b.syncOnce(ctx)
+	if len(lost) == 0 {
+		return synced, why
+	}
+	rewriting, cancel := context.WithTimeout(ctx, b.node.Stall)
+	defer cancel()
+	for ; len(lost) > 0; synced, lost, why = b.syncOnce(ctx) {
 		if err := b.rewrite(rewriting, lost); errors.Is(err, ErrPending) || rewriting.Err() != nil {
 			return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("no quorum of workers has taken the bytes within %v: %s", b.node.Stall, oneLine(why, err))).
 				WithHint("see `millrace doctor`")
@@ -154,6 +150,7 @@ func (b *Batch) Sync(ctx context.Context) ([]*api.TreeSynced, error) {
 			return nil, err
 		}
 	}
+	return synced, why
 }
 
 // syncOnce returns the segments that have lost their quorum, if any, and why.

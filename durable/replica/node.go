@@ -157,7 +157,7 @@ func (n *Node) lookAtDisk(ctx context.Context) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if disk.Epoch = n.disk.GetEpoch(); n.disk == nil || swapped {
-		disk.Epoch = rand.Uint64() | 1 //nolint:gosec // it only has to differ
+		disk.Epoch = rand.Uint64() | 1
 	}
 	if n.disk != nil && swapped {
 		n.Log.WarnContext(ctx, "the directory of segments has gone, or come back; the masters check what it has")

@@ -56,7 +56,7 @@ func (n *Node) fromAny(ctx context.Context, of *api.SegmentPlaces, reach int64, 
 		if cancel(); err == nil || ctx.Err() != nil {
 			return err
 		}
-		if err = errs.Wrap(err, "worker", at.GetWorker()); errors.Is(err, errs.Unavailable) || within.Err() == context.DeadlineExceeded { //nolint:errorlint // it is not wrapped
+		if err = errs.Wrap(err, "worker", at.GetWorker()); errors.Is(err, errs.Unavailable) || errors.Is(within.Err(), context.DeadlineExceeded) {
 			n.peers.markSlow(at.GetWorker())
 			failures = slices.Insert(failures, 0, err) // it may come back, so its kind counts
 		} else {
