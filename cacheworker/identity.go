@@ -18,6 +18,7 @@ import (
 	"millrace/block"
 	"millrace/cacheworker/internal/statefile"
 	"millrace/internal/errs"
+	"millrace/internal/vfs"
 )
 
 // identityFile holds the identity in the worker's data directory.
@@ -90,7 +91,14 @@ func (i *identity) save(id Identity) error {
 	if err != nil {
 		return errs.Wrap(err, "encode worker identity", "")
 	}
-	return errs.Wrap(renameio.WriteFile(i.name, append(b, '\n'), 0o600), "write worker identity", i.name)
+	if err = renameio.WriteFile(i.name, append(b, '\n'), 0o600); err == nil {
+		// The ID names the folder of the segments, which may be on another disk: a power cut must not
+		// undo the rename. Some file systems cannot sync a directory.
+		if err = vfs.OS().SyncDir(filepath.Dir(i.name)); errors.Is(err, syscall.EINVAL) {
+			err = nil
+		}
+	}
+	return errs.Wrap(err, "write worker identity", i.name)
 }
 
 func (i *identity) current() Identity {
