@@ -15,7 +15,7 @@ head -c 20M /dev/urandom >/srv/data/shard
 printf '[Unit]\nRequiresMountsFor=/srv/data /srv/out\n[Service]\nReadWritePaths=/srv/out\n' >$dropins/out.conf
 
 life() {
-	local kind=$1 install=$2 remove=$3
+	local kind=$1 install=$2 remove=$3 durable=${4:-}
 	echo "=== $kind: the first release"
 	printf '[Service]\nType=exec\n' >$dropins/old.conf # it does not tell systemd that it is ready
 	run "$install /test/old/*.$kind"
@@ -48,16 +48,40 @@ life() {
 	run '. /usr/share/bash-completion/completions/millrace && complete -p millrace'
 	run 'systemd-analyze security millrace@worker | tail -n 1'
 
-	echo "=== $kind: the removal"
+	echo "=== $kind: native files"
+	run 'systemctl show --value -p RequiresMountsFor millrace@worker | grep -o /var/lib/millrace/worker/segments'
+	if [ -n "$durable" ]; then
+		run "install -d -o millrace '$durable' && sed -i '/^.worker.$/a durable_dir = \"$durable\"' /etc/millrace.toml"
+		run 'cp /etc/millrace.toml /test/kept.toml && systemctl restart millrace@worker'
+	fi
+	run 'millrace ufs add /scratch native: && millrace put /srv/data/shard /scratch/shard'
+	run "ls '${durable:-/var/lib/millrace/worker/segments}'/*/*.seg"
+
+	echo "=== $kind: segments prevent a removal, but no upgrade"
 	run 'systemctl disable --now mnt-data.mount && ! mountpoint /mnt/data'
-	run "$remove millrace"
+	run "$install /test/new/*.$kind"
+	run "if $remove millrace 2>/test/refusal; then exit 1; fi; cat /test/refusal"
+	run 'grep -o "drain $(millrace workers ls | sed -n "2s/ .*//p") " /test/refusal'
+	run 'systemctl is-active millrace@worker && systemctl is-enabled millrace@worker'
+
+	echo "=== $kind: the forced removal"
+	run "MILLRACE_FORCE_REMOVE=1 $remove millrace"
 	run "! systemctl is-active 'millrace@*'"
 	run "! find /usr /etc/systemd/system/*.wants -name '*millrace*' | grep ."
-	run 'ls /var/lib/millrace/master'
+	[ "$kind" = rpm ] || run '! find /var/cache/millrace/ssd -type f | grep .'
+
+	echo "=== $kind: a new installation has the native files, and without them it can be removed"
+	run "$install /test/new/*.$kind"
+	[ -z "$durable" ] || run 'cp /test/kept.toml /etc/millrace.toml'
+	run 'rm -rf /var/cache/millrace/ssd && systemctl start millrace@master millrace@worker'
+	run 'millrace cat /scratch/shard | cmp - /srv/data/shard'
+	run 'millrace rm /scratch/shard'
+	run "while find /var/{lib,cache}/millrace -name '*.seg' | grep -q .; do sleep 1; done"
+	run "$remove millrace"
 	rm -rf /var/lib/millrace /var/cache/millrace /srv/out/shard
 	userdel millrace
 }
 
-life deb 'dpkg --install' 'dpkg --purge'
-life rpm 'rpm --upgrade --nodeps' 'rpm --erase'
+life deb 'dpkg --install' 'dpkg --purge' '/var/cache/millrace/not a cache' # where a purge deletes
+life rpm 'rpm --upgrade --replacepkgs --nodeps' 'rpm --erase'
 touch /test/passed
