@@ -18,6 +18,7 @@ image:
 #     secretKeys: {credentials_file: credentials, sse_c_key_env: encryption-key}
 #     # For file:///DIR, the volume that masters and workers mount at DIR:
 #     volume: {nfs: {server: filer, path: /export}}
+#   scratch: {uri: "native:", options: {copies: 3}} # lies in worker.storage
 underStores: {}
 
 # Further keys of etc/millrace.toml for all roles, such as `cluster.log_level: debug`.
@@ -73,9 +74,12 @@ worker:
   # On a hostPath, free_share is 0.2 by default, which keeps the kubelet from evicting pods.
   tiers:
     - {medium: ssd, size: 100Gi, hostPath: /var/cache/millrace}
-  # For a StatefulSet. storage holds the worker's data directory.
+  # The worker's ID and the bytes of native files: below hostPath in a DaemonSet, and on a claim
+  # of size and className in a StatefulSet. It is not a cache. With another hostPath or kind,
+  # all workers start empty.
+  storage: {hostPath: /var/lib/millrace, size: 20Gi, className: ""}
+  # For a StatefulSet.
   replicas: 3
-  storage: {size: 20Gi, className: ""}
   antiAffinity: preferred
   minReadySeconds: 10
   priorityClassName: "" # see priority

@@ -2,6 +2,7 @@ package k8s_test
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"os/exec"
 	"slices"
@@ -93,8 +94,7 @@ func checkPods(t *testing.T, manifests string) {
 				t.Errorf("%s: %v", name, err)
 			}
 			for _, m := range list(c, "volumeMounts") {
-				named := func(v any) bool { return at(v, "name") == at(m, "name") || at(v, "metadata.name") == at(m, "name") }
-				if !slices.ContainsFunc(slices.Concat(list(pod, "volumes"), list(o, "spec.volumeClaimTemplates")), named) {
+				if named(slices.Concat(list(pod, "volumes"), list(o, "spec.volumeClaimTemplates")), at(m, "name")) == "" {
 					t.Errorf("%s has no volume for %v", name, m)
 				}
 			}
@@ -120,6 +120,7 @@ func TestDefaults(t *testing.T) {
 		{"-f values-stateful.yaml", "free_share", 0},
 		{`--set-json worker.tiers=[{"medium":"ssd","size":"1Gi","hostPath":"/c","options":{"free_share":0.05}}]`, "free_share = 0.05\n", 1},
 		{"", "DAC_OVERRIDE", 0},
+		{"-f values-native.yaml", `["ufs","apply","/scratch","native:","copies=3","quota_bytes=500GiB"]`, 1},
 		// All that a checkpoint passes through is stopped last: master, worker, gateway, plugin and mounter.
 		{"", "priorityClassName: system-node-critical", 5},
 		{"-s templates/worker.yaml -f values-stateful.yaml", "priorityClassName: system-node-critical", 1},
@@ -141,6 +142,53 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
+// TestWorkers checks what native files need of workers. The places are those of earlier releases:
+// an upgrade may neither move the data nor change the claims, which are immutable.
+func TestWorkers(t *testing.T) {
+	testmode.Long(t)
+	dir, _ := unpackPage(t)
+	const claim = "map[metadata:map[name:data] spec:map[accessModes:[ReadWriteOnce] resources:map[requests:map[storage:20Gi]]]]"
+	for flags, want := range map[string]string{
+		"":                                   "path:/var/lib/millrace/millrace.millrace/worker ",
+		"--set worker.storage.hostPath=null": "path:/var/lib/millrace/millrace.millrace/worker ", // as with --reuse-values
+		"-f values-native.yaml":              "path:/mnt/durable/millrace.millrace/worker ",
+		"-f values-stateful.yaml":            claim,
+	} {
+		manifests, err := helm(t, dir, "template millrace", "-s templates/worker.yaml "+flags)
+		must.OK(t, err)
+		var workers object // Helm puts them last
+		must.OK(t, yaml.Unmarshal([]byte(manifests[strings.LastIndex(manifests, "\n---\n"):]), &workers))
+		pod := at(workers, "spec.template.spec")
+		container := list(pod, "containers")[0]
+		for _, c := range [][2]string{
+			{manifests, `data_dir = "/var/lib/millrace/worker"`},
+			{named(list(container, "volumeMounts"), "data"), "mountPath:/var/lib/millrace "},
+			{named(slices.Concat(list(pod, "volumes"), list(workers, "spec.volumeClaimTemplates")), "data"), want},
+			{named(list(container, "env"), "MILLRACE_CLUSTER_HOST_ID"), "fieldPath:spec.nodeName"},
+		} {
+			if !strings.Contains(c[0], c[1]) {
+				t.Errorf("with %q, got %s, want %s", flags, c[0], c[1])
+			}
+		}
+		if s := at(workers, "spec.updateStrategy"); s != nil {
+			t.Errorf("with %q, the update strategy is %v, want the default: one at a time", flags, s)
+		}
+		if want == claim && !strings.Contains(manifests, "maxUnavailable: 1\n") {
+			t.Error("a StatefulSet of workers has no disruption budget of one")
+		}
+	}
+}
+
+// named prints the first item of that name; "" if there is none.
+func named(items []any, name any) string {
+	for _, v := range items {
+		if at(v, "name") == name || at(v, "metadata.name") == name {
+			return fmt.Sprint(v)
+		}
+	}
+	return ""
+}
+
 func TestWrongValues(t *testing.T) {
 	testmode.Long(t)
 	dir, _ := unpackPage(t)
@@ -150,7 +198,10 @@ func TestWrongValues(t *testing.T) {
 		"worker.disks=1":              "disks",
 		"worker.kind=StatefulSet":     "worker.tiers[0]",
 		"underStores.x.uri=file:///x": "needs a volume",
+		"underStores.x.uri=native:":   "needs options.copies",
+		"worker.storage.hostPath=mnt": "hostPath",
 
+		`config.worker\.durable_dir=/tmp/segments`:            "set worker.storage",
 		"security.secret=s,security.certManager.enabled=true": "not both",
 	} {
 		if _, err := helm(t, dir, "template", "--set "+values); err == nil || !strings.Contains(err.Error(), want) {

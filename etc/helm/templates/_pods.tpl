@@ -54,6 +54,7 @@ resources: {{ toJson $v.resources }}
 env:
   - {name: HOME, value: /tmp}
   - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+  {{- /* It is also a worker's failure domain, so two workers of one node count as one. */}}
   - {name: MILLRACE_CLUSTER_HOST_ID, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
   - {name: MILLRACE_MASTERS, value: {{ include "millrace.masters" $ | quote }}}
   {{- with include "millrace.security" $ }}

@@ -9,6 +9,9 @@ roots below which these may open files, and for each under-store the command tha
   {{- range $option, $value := .options }}
     {{- $command = append $command (print $option "=" (include "millrace.text" $value)) }}
   {{- end }}
+  {{- if and (eq .uri "native:") (not (.options | default dict).copies) }}
+    {{- fail (printf "underStores.%s: native: needs options.copies (1, 2 or 3), since the default would count only the workers that have started" $name) }}
+  {{- end }}
   {{- if .secret }}
     {{- $dir := print "/etc/millrace/ufs/" $name }}
     {{- $mounts = append $mounts (dict "name" (print "secret-" $name) "mountPath" $dir "readOnly" true) }}

@@ -26,6 +26,9 @@ capacity = "{{ .size }}B"
 {{- $v := ternary .Values.worker (omit .Values.worker "antiAffinity") $stateful }}
 {{- $config := include "millrace.workerConfig" . }}
 {{- $stores := include "millrace.underStores" . | fromJson }}
+{{- if index (.Values.config | default dict) "worker.durable_dir" }}
+{{- fail "config: worker.durable_dir might not outlive the pod: set worker.storage instead" }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "millrace.metadata" (list $ "worker") | nindent 2 }}
@@ -36,6 +39,7 @@ apiVersion: apps/v1
 kind: {{ $v.kind }}
 metadata: {{- include "millrace.metadata" (list $ "worker") | nindent 2 }}
 spec:
+  # The default strategy of both kinds restarts one worker at a time, which native files need.
   minReadySeconds: {{ $v.minReadySeconds }}
   selector:
     matchLabels: {{- include "millrace.labels" (list $ "worker") | nindent 6 }}
@@ -67,7 +71,7 @@ spec:
         - {name: config, configMap: {name: {{ $name }}-worker}}
         {{- include "millrace.hostDir" (list $ "worker" "/run/millrace" "worker") | nindent 8 }}
         {{- if not $stateful }}
-        {{- include "millrace.hostDir" (list $ "data" "/var/lib/millrace" "worker") | nindent 8 }}
+        {{- include "millrace.hostDir" (list $ "data" ($v.storage.hostPath | default "/var/lib/millrace") "worker") | nindent 8 }}
         {{- end }}
         {{- range $i, $tier := $v.tiers }}
         {{- if and (eq .medium "memory") (not .hostPath) }}

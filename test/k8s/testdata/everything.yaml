@@ -20,6 +20,7 @@ master:
   podLabels: {team: data}
   podAnnotations: {example.com/note: "yes"}
 worker:
+  storage: {hostPath: /disk2}
   nodeSelector: {topology.kubernetes.io/zone: a}
   env: [{name: AWS_REGION, value: eu-west-1}]
   tiers:
