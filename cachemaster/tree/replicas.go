@@ -27,8 +27,8 @@ func (c *change) changeReplicas(op *api.TreeReplicas) error {
 	switch {
 	case s == nil:
 		return refuse(errs.NotFound, "segment %d was freed", id)
-	case s.GetOpen() && len(op.GetDrop()) > 0, len(op.GetAdd()) > maxID:
-		return refuse(errs.Invalid, "segment %d is open, or the worker's ID is too long", id)
+	case s.GetHolder() != 0 && len(op.GetDrop()) > 0, len(op.GetAdd()) > maxID:
+		return refuse(errs.Invalid, "segment %d is held, or the worker's ID is too long", id)
 	case op.GetAdd() != "":
 		c.result.Id = c.nextNumber()
 		s.Replicas = append(s.Replicas, &api.TreeReplica{Worker: op.GetAdd(), Id: c.result.GetId()})

@@ -41,6 +41,11 @@ func (t *Tx) endSession(id uint64) {
 	t.delete(key(sessions, id))
 }
 
+// Applied reports whether the change with a stamp has an outcome.
+func (t *Tx) Applied(stamp *api.Stamp) bool {
+	return t.get(key(outcomes, stamp.GetSession(), stamp.GetNumber())) != nil
+}
+
 // stampOutcome is earlierOutcome for a change with a stamp. It forgets the outcomes below the
 // stamp's floor.
 func (t *Tx) stampOutcome(stamp *api.Stamp) (outcomeKey string, _ *api.TreeResult) {

@@ -44,7 +44,7 @@ func (v *view) assess(id uint64, s *api.TreeSegment) needs {
 		}
 	}
 	staying := v.countCopies(&n, up, away)
-	if !s.GetOpen() {
+	if s.GetHolder() == 0 { // else a commit may yet need the replicas that the primary wrote
 		n.surplus, n.keep = surplus(id, s, staying, n.wanted), len(staying)
 	}
 	n.sparse = n.readable > 0 && sparse(s)

@@ -9,6 +9,7 @@ import (
 
 	"millrace/api"
 	"millrace/internal/errs"
+	"millrace/internal/session"
 	"millrace/internal/wait"
 )
 
@@ -18,6 +19,9 @@ const (
 	// idlePool is after how long without a write the segments of a pool are sealed, so that they
 	// can be freed.
 	idlePool = 3 * time.Second
+	// unconfirmedPool is after how long without a word of the leader no more segments are begun.
+	// They are freed when the session expires, and nobody would delete files that are made later.
+	unconfirmedPool = session.Lease * 2 / 3
 )
 
 // ErrPending says that a write still waited when its context ended. It may be repeated.
@@ -39,6 +43,7 @@ type pool struct {
 	asking         *allocation
 	refused        error // why the last allocation was put off; may be nil
 	used           time.Time
+	confirmed      time.Time // its session, by an allocation or a renewal
 }
 
 type allocation struct {
@@ -114,7 +119,7 @@ func (o *holds) tryTake(use purpose, own bool) (_ *primary, await *allocation, _
 }
 
 func (o *holds) outdated(v *pool) bool {
-	return v.session != o.node.Leader.Session() || v.epoch != o.node.peers.currentEpoch()
+	return v.session != o.node.Leader.Session() || v.epoch != o.node.peers.currentEpoch() || time.Since(v.confirmed) >= unconfirmedPool
 }
 
 // begin makes the file of the next spare segment. The lock is held.
@@ -157,7 +162,7 @@ func (o *holds) allocate(use purpose, v *pool, asking *allocation) {
 		if v.session != holder || v.epoch != epoch {
 			o.empty(v)
 		}
-		v.session, v.epoch, v.spare = holder, epoch, append(v.spare, segments...)
+		v.session, v.epoch, v.confirmed, v.spare = holder, epoch, time.Now(), append(v.spare, segments...)
 	}
 }
 
@@ -203,12 +208,12 @@ func (o *holds) empty(v *pool) {
 	v.spare, v.shared = nil, nil
 }
 
-// retireStale gives up the segments that are idle, or would be placed differently now.
+// retireStale, after a renewal, gives up the segments that are idle, or would be placed differently now.
 func (o *holds) retireStale() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for use, v := range o.pools {
-		if v.asking == nil && (time.Since(v.used) >= idlePool || o.outdated(v)) {
+		if v.confirmed = time.Now(); v.asking == nil && (time.Since(v.used) >= idlePool || o.outdated(v)) {
 			o.empty(v)
 			delete(o.pools, use)
 		}

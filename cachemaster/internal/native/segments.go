@@ -51,7 +51,9 @@ func (s *Server) ChangeSegments(ctx context.Context, r *api.ChangeSegmentsReques
 func (s *Server) place(ctx context.Context, r *api.ChangeSegmentsRequest) error {
 	var primary string
 	err := s.read(ctx, func(t *tree.Tx) error {
-		primary = t.Session(r.GetOp().GetStamp().GetSession()).GetWorker()
+		if stamp := r.GetOp().GetStamp(); !t.Applied(stamp) { // else the worker must learn what it holds
+			primary = t.Session(stamp.GetSession()).GetWorker()
+		}
 		_, err := s.mount(r.GetOp().GetVolume())
 		return err
 	})
