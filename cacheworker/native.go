@@ -53,8 +53,9 @@ func nearest(dir string) string {
 	}
 }
 
-// checkDurableDir refuses a place where files would not last.
+// checkDurableDir refuses a place where files would not last, or cannot be made.
 func (w *Worker) checkDurableDir() error {
+	const op = "keep native files in"
 	dir := nearest(w.durableDir())
 	var why error
 	var disk unix.Statfs_t
@@ -66,10 +67,15 @@ func (w *Worker) checkDurableDir() error {
 			why = fmt.Errorf("it is in the cache directory %s, which people delete", cache.Dir)
 		}
 	}
-	if why == nil {
-		return nil
+	if why != nil {
+		return errs.E(errs.Unsupported, op, w.durableDir(), why).WithHint("set worker.durable_dir to a directory of its own on a disk")
 	}
-	return errs.E(errs.Unsupported, "keep native files in", w.durableDir(), why).WithHint("set worker.durable_dir to a directory of its own on a disk")
+	own := nearest(filepath.Join(w.durableDir(), string(w.ID())))
+	if err := unix.Faccessat(unix.AT_FDCWD, own, unix.W_OK, unix.AT_EACCESS); err != nil {
+		return errs.E(errs.Unsupported, op, w.durableDir(), fmt.Errorf("%s cannot be written: %s", own, err.Error())).
+			WithHint("check its owner and its disk, and under systemd the unit's ReadWritePaths")
+	}
+	return nil
 }
 
 func (g *principal) writeNative(ctx context.Context, m *api.UFSMount, in *api.DraftRequest, data []byte) (*api.DraftReply, error) {
