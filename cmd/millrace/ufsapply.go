@@ -20,7 +20,7 @@ func newUFSApplyCommand(a *app) *cobra.Command {
 		Short: "Bind an under-store, or replace its options if it is already bound",
 		Long: `Binds an under-store to a path. If it is already bound there, its options are replaced by
 exactly these, and its cache is kept. The command is idempotent, which suits Helm and other
-deployment tools.
+deployment tools. A native under-store keeps its number of copies unless that is given.
 ` + ufsOptionsHelp(),
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -36,7 +36,11 @@ deployment tools.
 			if err != nil {
 				return err
 			}
-			if err = applyUFS(cmd.Context(), cl, args[0], uri, options); err == nil {
+			warnings, err := applyUFS(cmd.Context(), cl, args[0], uri, options)
+			if err == nil {
+				if uri == ufs.NativeURI {
+					a.warnAll(warnings) // the masters may have chosen fewer copies than expected
+				}
 				warnUnserved(cmd.Context(), a.printer, cl, args[0])
 			}
 			return errors.Join(err, cl.Close())
@@ -44,19 +48,19 @@ deployment tools.
 	}
 }
 
-func applyUFS(ctx context.Context, cl *client.Client, p, uri string, options map[string]string) error {
+func applyUFS(ctx context.Context, cl *client.Client, p, uri string, options map[string]string) (warnings []string, _ error) {
 	all, err := cl.ListUFS(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	i := slices.IndexFunc(all, func(m client.UFSMount) bool { return m.Path == p })
 	if i < 0 {
-		_, err = cl.AddUFS(ctx, p, uri, options)
-		return err
+		added, err := cl.AddUFS(ctx, p, uri, options)
+		return added.Warnings, err
 	}
 	bound := all[i]
 	if bound.URI != uri {
-		return errs.E(errs.Exists, "bind under-store at", p, fmt.Errorf("%s is bound there", bound.URI)).
+		return nil, errs.E(errs.Exists, "bind under-store at", p, fmt.Errorf("%s is bound there", bound.URI)).
 			WithHint("unbind it first with millrace ufs rm")
 	}
 	changes := maps.Clone(options)
@@ -67,8 +71,9 @@ func applyUFS(ctx context.Context, cl *client.Client, p, uri string, options map
 			changes[key] = "" // which removes it
 		}
 	}
-	if len(changes) > 0 {
-		_, err = cl.SetUFS(ctx, p, changes)
+	if len(changes) == 0 {
+		return nil, nil
 	}
-	return err
+	changed, err := cl.SetUFS(ctx, p, changes)
+	return changed.Warnings, err
 }
