@@ -9,8 +9,9 @@ import (
 )
 
 // DrainWorker makes a worker own no blocks any more: new reads go to others,
-// which have from it what it has cached, and it can be stopped. It is
-// errs.Invalid for the last worker that owns blocks.
+// which have from it what it has cached, and it can be stopped. Its replicas
+// of native files are moved afterwards; DurableStatus.Drained says when that is done.
+// It is errs.Invalid for the last worker that owns blocks.
 func (c *Client) DrainWorker(ctx context.Context, id string) error {
 	return c.drain(ctx, "drain worker", &api.DrainWorkerRequest{WorkerId: id})
 }
@@ -28,7 +29,8 @@ func (c *Client) drain(ctx context.Context, op string, req *api.DrainWorkerReque
 }
 
 // ForgetWorker takes a worker that is gone off the registry. It is errs.Busy
-// for one that is alive.
+// for one that is alive, or has the only good copy of native data. Its other replicas
+// are replaced at once.
 func (c *Client) ForgetWorker(ctx context.Context, id string) error {
 	var r removal
 	return c.masters.Call(ctx, "forget worker", id, func(ctx context.Context, cc *grpc.ClientConn) error {

@@ -168,5 +168,6 @@ func statusOf(r *api.StatusReply) *Status {
 		}
 		out.Workers = append(out.Workers, ws)
 	}
+	out.addNative(r.GetNative())
 	return out
 }

@@ -279,6 +279,9 @@ type Status struct {
 	Rules []Rule `json:"rules,omitempty"`
 	// Security is empty where that is off for all members.
 	Security []MemberSecurity `json:"security,omitempty"`
+	// Native is nil without a native under-store, without a leader, and until a new leader has
+	// counted the copies.
+	Native *NativeStatus `json:"native,omitempty"`
 	// WorkerCounters has each worker's part of Counters, by its ID. It is nil if an older
 	// master answered.
 	WorkerCounters map[string]Counters `json:"-"`
@@ -342,6 +345,8 @@ type WorkerStatus struct {
 	State       string       `json:"state"` // "live", "suspect", "lost", "draining"
 	Tiers       []TierStatus `json:"tiers"`
 	Version     string       `json:"version"` // empty: unknown, or an older one
+	// Durable is nil where Status.Native is, and for a worker that has just joined.
+	Durable *DurableStatus `json:"durable,omitempty"`
 }
 
 // TierStatus is one cache directory of a worker.

@@ -116,6 +116,9 @@ func printStatus(out *printer, st *client.Status, hitRatio string) error {
 	if err := t.flush(); err != nil {
 		return err
 	}
+	if err := printNative(out, st); err != nil {
+		return err
+	}
 	if err := printUFSErrors(out, st.UFSTroubles); err != nil {
 		return err
 	}
@@ -153,6 +156,28 @@ func printGateways(out *printer, list []client.GatewayStatus) error {
 	t := out.section("GATEWAY", "S3", "LOCAL SOCKET")
 	for _, g := range list {
 		t.row(g.Host, cmp.Or(g.S3, "-"), g.Socket)
+	}
+	return t.flush()
+}
+
+// printNative shows the copies of native files, and what is wrong with them.
+func printNative(out *printer, st *client.Status) error {
+	if st.Native != nil && len(st.Native.UFS) > 0 {
+		t := out.section("NATIVE", "COPIES", "LIVE", "STORED", "DEGRADED", "UNAVAILABLE")
+		for _, u := range st.Native.UFS {
+			t.row(u.Path, countText(int64(u.Copies)), sizeText(u.LiveBytes), sizeText(u.StoredBytes), sizeText(u.DegradedBytes), sizeText(u.UnavailableBytes))
+		}
+		if err := t.flush(); err != nil {
+			return err
+		}
+	}
+	faults := health.NativeFaults(st)
+	if len(faults) == 0 {
+		return nil
+	}
+	t := out.section("NEEDS ATTENTION", "BECAUSE")
+	for _, f := range faults {
+		t.row(f.Check, f.Detail)
 	}
 	return t.flush()
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/gateway/health"
 )
 
 // topFrame is one report of `millrace top`.
@@ -120,6 +121,9 @@ func problemsOf(st *client.Status) (list []string) {
 	}
 	for _, u := range st.UFSTroubles {
 		list = append(list, fmt.Sprintf("under-store %s does not serve %s %s: %s", u.Path, u.Role, u.Member, u.Error))
+	}
+	for _, f := range health.NativeFaults(st) {
+		list = append(list, f.Check+": "+f.Detail)
 	}
 	return list
 }

@@ -108,6 +108,12 @@ func (c *components) schema(t reflect.Type) *jsonschema.Schema {
 	name := strings.ToUpper(t.Name()[:1]) + t.Name()[1:]
 	c.schemas[name] = c.infer(t, fields)
 	c.schemas[name].AdditionalProperties = nil // later releases may add fields
+	for _, f := range reflect.VisibleFields(t) {
+		key, optional := strings.CutSuffix(f.Tag.Get("json"), ",omitempty")
+		if optional && f.Type.Kind() == reflect.Pointer && f.Type.Elem().Kind() == reflect.Struct {
+			c.schemas[name].Properties[key] = c.schema(f.Type.Elem()) // it is left out, and never null
+		}
+	}
 	return &jsonschema.Schema{Ref: "#/components/schemas/" + name}
 }
 

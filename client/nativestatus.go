@@ -1,0 +1,81 @@
+package client
+
+import (
+	"slices"
+	"time"
+
+	"millrace/api"
+)
+
+// NativeStatus is what the leader found when it last counted the copies of native files.
+type NativeStatus struct {
+	Surveyed time.Time `json:"surveyed"`
+	// UFS are the native under-stores that the caller may read as a whole, by path.
+	UFS []NativeUFS `json:"ufs"`
+	// The rest are sums since the leader's process started.
+	RepairedBytes   int64 `json:"repaired_bytes"` // for drains too
+	CompactedBytes  int64 `json:"compacted_bytes"`
+	ScrubbedBytes   int64 `json:"scrubbed_bytes"`
+	DamagedReplicas int64 `json:"damaged_replicas"`
+}
+
+// NativeUFS says how well the bytes of one native under-store are kept. A copy counts if it is
+// complete and undamaged, its worker is up, and no other copy is in its failure domain.
+type NativeUFS struct {
+	Path   string `json:"path"`
+	Copies int    `json:"copies"` // that it should have
+	// FailureDomains take new copies now. Writes need a majority of Copies.
+	FailureDomains int   `json:"failure_domains"`
+	Segments       int64 `json:"segments"`
+	LiveBytes      int64 `json:"live_bytes"`   // of files, each once
+	StoredBytes    int64 `json:"stored_bytes"` // of all replicas
+	// What is degraded has a copy, but fewer than it should.
+	DegradedSegments int64 `json:"degraded_segments"`
+	DegradedBytes    int64 `json:"degraded_bytes"`
+	// What is unavailable has none.
+	UnavailableSegments int64 `json:"unavailable_segments"`
+	UnavailableBytes    int64 `json:"unavailable_bytes"`
+	// RepairError is the last one, while something is degraded or unavailable.
+	RepairError string `json:"repair_error,omitempty"`
+}
+
+// DurableStatus is what one worker keeps of native files, in its durable_dir.
+type DurableStatus struct {
+	FailureDomain string `json:"failure_domain"`
+	Replicas      int64  `json:"replicas"`
+	StoredBytes   int64  `json:"stored_bytes"`
+	// FreeBytes, Full and Error are as the worker last reported them.
+	FreeBytes int64  `json:"free_bytes"`
+	Full      bool   `json:"full"`
+	Error     string `json:"error,omitempty"` // why the directory cannot be used
+	// Drained says that the worker is draining, and has no replica left.
+	Drained bool `json:"drained"`
+}
+
+// addNative adds the leader's survey, if there is one, to a status that has its workers.
+func (s *Status) addNative(h *api.NativeHealth) {
+	if h == nil {
+		return
+	}
+	s.Native = &NativeStatus{
+		Surveyed: time.UnixMilli(h.GetSurveyedMs()).UTC(), UFS: make([]NativeUFS, 0, len(h.GetVolumes())),
+		RepairedBytes: h.GetRepairedBytes(), CompactedBytes: h.GetCompactedBytes(),
+		ScrubbedBytes: h.GetScrubbedBytes(), DamagedReplicas: h.GetDamagedReplicas(),
+	}
+	for _, v := range h.GetVolumes() {
+		s.Native.UFS = append(s.Native.UFS, NativeUFS{
+			Path: string(v.GetPath()), Copies: int(v.GetCopies()), FailureDomains: int(v.GetDomains()),
+			Segments: v.GetSegments(), LiveBytes: v.GetLiveBytes(), StoredBytes: v.GetStoredBytes(),
+			DegradedSegments: v.GetDegradedSegments(), DegradedBytes: v.GetDegradedBytes(),
+			UnavailableSegments: v.GetUnavailableSegments(), UnavailableBytes: v.GetUnavailableBytes(), RepairError: v.GetLastError(),
+		})
+	}
+	for _, w := range h.GetWorkers() {
+		if i := slices.IndexFunc(s.Workers, func(x WorkerStatus) bool { return x.ID == w.GetWorker() }); i >= 0 {
+			s.Workers[i].Durable = &DurableStatus{
+				FailureDomain: w.GetDomain(), Replicas: w.GetReplicas(), StoredBytes: w.GetBytes(),
+				FreeBytes: w.GetFreeBytes(), Full: w.GetFull(), Error: w.GetUnfit(), Drained: w.GetDraining() && w.GetReplicas() == 0,
+			}
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"millrace/client"
+	"millrace/gateway/health"
+	"millrace/internal/errs"
+	"millrace/internal/size"
+	"millrace/internal/text"
+	"millrace/internal/wait"
+)
+
+// drainPoll is the pause between two looks at a drain. The leader counts replicas about once a second.
+const drainPoll = 500 * time.Millisecond
+
+func newWorkersDrainCommand(a *app) *cobra.Command {
+	var limit size.Duration
+	c := &cobra.Command{
+		Use:   "drain ID...",
+		Short: "Move a worker's reads and native replicas to other workers, so that it can be removed",
+		Long: `Routes new reads and writes to other workers, and moves the worker's replicas of native files to
+them. That takes as many other failure domains as the files have copies. "workers ls" shows the
+replicas that are left. Without native files, the worker can be stopped at once.`,
+		Args: cobra.MinimumNArgs(1),
+		RunE: a.withClient(func(ctx context.Context, out *printer, cl *client.Client, ids []string) error {
+			if err := changeWorkers(ctx, cl, ids, (*client.Client).DrainWorker); err != nil || limit <= 0 {
+				return err
+			}
+			ctx, cancel := context.WithTimeout(ctx, limit.Std())
+			defer cancel()
+			return awaitDrained(ctx, out, cl.Status, ids)
+		}),
+	}
+	c.Flags().Var(&limit, "wait", "wait up to this long for the last replica to be moved, then fail")
+	return c
+}
+
+// awaitDrained returns when the workers have no replicas. It warns once of each thing that holds them up.
+func awaitDrained(ctx context.Context, out *printer, status func(context.Context) (*client.Status, error), ids []string) error {
+	var why error
+	warned := make(map[string]bool)
+	for {
+		st, err := status(ctx)
+		if err == nil {
+			if why = replicasLeft(st, ids); why == nil {
+				return nil
+			}
+			for _, obstacle := range drainObstacles(st) {
+				if !warned[obstacle] {
+					warned[obstacle] = true
+					out.warn(errors.New(obstacle))
+				}
+			}
+		} else if why == nil || ctx.Err() == nil {
+			why = err
+		}
+		if err := wait.For(ctx, drainPoll); errors.Is(err, context.Canceled) {
+			return err
+		} else if err != nil {
+			return errs.E(errs.Timeout, "wait for the drain", "", why).WithHint("the drain goes on; millrace doctor says what holds it up")
+		}
+	}
+}
+
+// replicasLeft returns nil if the workers are drained, or forgotten.
+func replicasLeft(st *client.Status, ids []string) (left error) {
+	if !health.HasNative(st) {
+		return nil
+	}
+	for _, w := range st.Workers {
+		switch d := w.Durable; {
+		case !slices.Contains(ids, w.ID) || d != nil && d.Drained:
+		case d == nil || d.Replicas == 0:
+			left = errors.Join(left, fmt.Errorf("no leader has counted the replicas of worker %s since its drain", w.ID))
+		default:
+			left = errors.Join(left, fmt.Errorf("worker %s still has %s (%s)", w.ID, text.Plural(d.Replicas, "replica", "replicas"), sizeText(d.StoredBytes)))
+		}
+	}
+	return left
+}
+
+func drainObstacles(st *client.Status) (all []string) {
+	if st.Native == nil {
+		return nil
+	}
+	for _, u := range st.Native.UFS {
+		if u.Segments > 0 && u.FailureDomains < u.Copies {
+			all = append(all, fmt.Sprintf("the replicas of %s cannot move: %s; add a worker, or lower copies with millrace ufs set", u.Path, health.DomainsText(u)))
+		}
+	}
+	return all
+}

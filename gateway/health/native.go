@@ -1,0 +1,97 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+
+	"millrace/client"
+	"millrace/internal/text"
+)
+
+// These repeat package ufs, which users of the SDK do not import.
+const (
+	nativeURI = "native:"
+	maxCopies = 3
+)
+
+// HasNative reports whether the caller sees a native under-store.
+func HasNative(st *client.Status) bool {
+	return slices.ContainsFunc(st.UFS, func(m client.UFSMount) bool { return m.URI == nativeURI })
+}
+
+// NativeFaults returns the problems and warnings about the copies of native files.
+func NativeFaults(st *client.Status) (f Findings) {
+	if st.Native == nil {
+		if HasNative(st) {
+			f.Warn("copies of native files", "they are not known: there is no leader, or it has not counted them yet", "ask again in a few seconds")
+		}
+		return f
+	}
+	for _, u := range st.Native.UFS {
+		f = append(f, faultsOf(u)...)
+	}
+	for _, w := range st.Workers {
+		switch check := "durable_dir of worker " + w.ID; {
+		case w.Durable == nil || w.State != "live": // it takes no replicas anyway
+		case w.Durable.Error != "":
+			f.Warn(check, "it takes no replicas: "+w.Durable.Error, "repair the disk, or set worker.durable_dir to another one and restart the worker")
+		case w.Durable.Full:
+			f.Warn(check, "it takes no replicas: its disk is full", "remove native files or other data from that disk, or add a worker")
+		}
+	}
+	return f
+}
+
+func copiesCheck(u client.NativeUFS) string { return "copies of " + text.Printable(u.Path) }
+
+func faultsOf(u client.NativeUFS) (f Findings) {
+	check, path := copiesCheck(u), text.Printable(u.Path)
+	repairs := ""
+	if u.RepairError != "" {
+		repairs = "; a repair failed: " + u.RepairError
+	}
+	if u.UnavailableSegments > 0 {
+		f.Problem(check, text.Size(u.UnavailableBytes)+" cannot be read: no worker that is up has a good copy"+repairs,
+			"start the workers that are down; millrace fsck "+path+" names the files, which you must restore or remove if the disks are lost")
+		repairs = ""
+	}
+	if u.DegradedSegments > 0 {
+		advice := "repairs begin by themselves, at the latest 5 minutes after a worker has stopped"
+		if u.FailureDomains < u.Copies {
+			advice = "repairs wait for another failure domain"
+		}
+		f.Warn(check, fmt.Sprintf("%s has fewer than %d copies%s", text.Size(u.DegradedBytes), u.Copies, repairs),
+			advice+"; millrace fsck "+path+" names the files")
+	}
+	advice := "start, undrain or add a worker in another failure domain, or free its disk"
+	if u.Copies > 1 {
+		advice += fmt.Sprintf("; or lower copies: millrace ufs set %s copies=%d", path, max(u.FailureDomains, 1))
+	}
+	if quorum := u.Copies/2 + 1; u.FailureDomains < quorum {
+		f.Problem(check, fmt.Sprintf("writes fail: %s, and a write needs %d", DomainsText(u), quorum), advice)
+	} else if u.FailureDomains < u.Copies {
+		f.Warn(check, DomainsText(u)+": new files get fewer, and repairs and drains wait", advice)
+	}
+	return f
+}
+
+// DomainsText compares the copies of an under-store with the failure domains that there are for them.
+func DomainsText(u client.NativeUFS) string {
+	return fmt.Sprintf("it has copies=%d, but %s copies", u.Copies, text.Plural(int64(u.FailureDomains), "failure domain takes", "failure domains take"))
+}
+
+// checkNative adds to the faults what is well, and what could be kept better.
+func (e *checker) checkNative(st *client.Status) {
+	e.Findings = append(e.Findings, NativeFaults(st)...)
+	if st.Native == nil {
+		return
+	}
+	for _, u := range st.Native.UFS {
+		if possible := min(u.FailureDomains, maxCopies); u.Copies < possible {
+			e.Warn(copiesCheck(u), fmt.Sprintf("it has copies=%d, although the workers are in %d failure domains", u.Copies, u.FailureDomains),
+				fmt.Sprintf("unless its files are easily made again: millrace ufs set %s copies=%d", text.Printable(u.Path), possible))
+		} else if len(faultsOf(u)) == 0 {
+			e.OK(copiesCheck(u), "all %s has %s", text.Size(u.LiveBytes), text.Plural(int64(u.Copies), "copy", "copies"))
+		}
+	}
+}
