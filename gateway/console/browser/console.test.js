@@ -218,11 +218,18 @@ describe("an open cluster", () => {
     await user.sees("There are no rules");
   });
 
-  it("shows under-stores and clients", async (t) => {
+  it("shows under-stores, their copies, and clients", async (t) => {
+    await cluster.run("ufs", "add", "/scratch", "native:", "--ufs-opt", "copies=3");
     const user = await visit(t, "/mounts");
     await user.sees(cluster.files, "Under-stores");
     await user.sees("gateway.sock", "Clients");
+    await user.find("row", /\/scratch writes fail 3 [01] 0\sB/).waitFor();
     await user.inspects("mounts");
+    await user.presses("link", "Health checks");
+    await user.sees("millrace ufs set /scratch copies=1", "Health");
+    await user.presses("link", "Workers");
+    await user.sees("0 replicas");
+    await cluster.run("ufs", "rm", "/scratch");
   });
 
   it("says what to do about a worker that is gone, as doctor does", async (t) => {

@@ -4,9 +4,9 @@
 
 import { get } from "../api.js";
 import { h } from "../dom.js";
-import { count, duration } from "../format.js";
+import { bytes, count, duration } from "../format.js";
 import { sortable } from "../sortable.js";
-import { badge, card, code, empty, heading, pathLink, settings, share, shown } from "../widgets.js";
+import { badge, card, code, empty, heading, notice, pathLink, settings, share, shown, table } from "../widgets.js";
 
 /** @type {import("../main.js").Page} */
 export function mounts({ scope, status }) {
@@ -24,6 +24,7 @@ export function mounts({ scope, status }) {
       shown(status, ({ ufs }) => (ufs.length ? stores.view(ufs) : noStores())),
       stores.filter(),
     ),
+    status.data && nativeCard(status.data),
     card(
       "Clients",
       shown(readers, (all) => (all.length ? clients.view(all) : noClients())),
@@ -47,6 +48,34 @@ const storeTable = (scope, fails) =>
     },
     { Path: (store) => store.path, Source: (store) => store.uri },
   );
+
+/** The copies of native under-stores, if there are any. @param {Types["Status"]} status */
+function nativeCard({ ufs, native }) {
+  const title = "Copies of native files";
+  if (native?.ufs.length) return card(title, nativeTable(native.ufs), h("a", { href: "#/" }, "Health checks"));
+  if (native || !ufs.some((store) => store.uri === "native:")) return undefined;
+  return card(title, notice("warning", "Not known", "There is no leader, or it has not counted them yet."));
+}
+
+/** @param {Types["NativeUFS"][]} stores */
+const nativeTable = (stores) =>
+  table(stores, (store) => store.path, {
+    Path: (store) => h("span.name", {}, pathLink(store), nativeBadge(store)),
+    Copies: (store) => count(store.copies),
+    "Failure domains": (store) => count(store.failure_domains),
+    Live: (store) => bytes(store.live_bytes),
+    Stored: (store) => bytes(store.stored_bytes),
+    Degraded: (store) => bytes(store.degraded_bytes),
+    Unavailable: (store) => bytes(store.unavailable_bytes),
+  });
+
+/** Names the worst that holds. @param {Types["NativeUFS"]} store */
+function nativeBadge(store) {
+  if (store.unavailable_segments > 0) return badge("unavailable", "problem");
+  if (2 * store.failure_domains <= store.copies) return badge("writes fail", "problem");
+  if (store.degraded_segments > 0) return badge("degraded", "warning");
+  return store.failure_domains < store.copies ? badge("too few domains", "warning") : badge("healthy", "ok");
+}
 
 /** @param {Types["ReaderStatus"]} reader */
 const opens = (reader) => reader.opens_copy + reader.opens_passthrough;

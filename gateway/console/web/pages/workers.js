@@ -5,7 +5,7 @@
 
 import { get } from "../api.js";
 import { h } from "../dom.js";
-import { bytes, count, duration, latency } from "../format.js";
+import { bytes, count, duration, latency, plural } from "../format.js";
 import { sortable } from "../sortable.js";
 import { badge, card, code, empty, gauge, heading, shown, table } from "../widgets.js";
 import { errorsOf } from "./activity.js";
@@ -94,7 +94,26 @@ function workerCard(worker) {
     code(worker.id),
     worker.version && h("span", {}, `Version ${worker.version}`),
   );
-  return card(worker.address, h("div.stack", {}, worker.tiers.map(tierRow), identity), badge(worker.state));
+  const replicas = worker.durable && durableRow(worker.durable);
+  return card(worker.address, h("div.stack", {}, worker.tiers.map(tierRow), replicas, identity), badge(worker.state));
+}
+
+/** @param {Types["DurableStatus"]} durable */
+function durableRow(durable) {
+  const label = h(
+    "strong.name",
+    {},
+    "Native files",
+    durable.error ? badge("unusable", "problem") : durable.full && badge("full", "warning"),
+    durable.drained && badge("drained"),
+  );
+  return h(
+    "div.gauge",
+    {},
+    gauge(label, durable.stored_bytes, durable.stored_bytes + durable.free_bytes),
+    h("p.note", {}, `${plural(durable.replicas, "replica")}, in the failure domain `, code(durable.failure_domain)),
+    durable.error && h("p.note", {}, durable.error),
+  );
 }
 
 /** @param {Types["TierStatus"]} tier */
