@@ -148,3 +148,45 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has little space left for files that are being written.'
           description: 'Large files are not cached whole, and those that are not written in sequence will fail with ENOSPC. Raise worker.drafts_capacity.'
+  # Only the leader has these metrics. "max by" keeps an alert going when another master takes over.
+  - name: millrace-native
+    rules:
+      - alert: MillraceNativeDataUnavailable
+        expr: max by (job, namespace, mount) (millrace_master_native_unavailable_bytes) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'Files in {{ $labels.mount }} have no good copy on a worker that is up.'
+          description: 'Start the workers that are down. "millrace fsck" names the files.'
+      - alert: MillraceNativeNoQuorum
+        expr: max by (job, namespace, mount) (millrace_master_native_quorum - millrace_master_native_failure_domains) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'Writes to {{ $labels.mount }} fail, because too few failure domains take copies.'
+          description: 'Start, undrain or add a worker, or free its disk. "millrace doctor" has the details.'
+      - alert: MillraceNativeDataDegraded
+        expr: max by (job, namespace, mount) (millrace_master_native_degraded_bytes) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Files in {{ $labels.mount }} have too few copies.'
+          description: '"millrace doctor" says what holds up their repair, and "millrace fsck" names them.'
+      - alert: MillraceDurableDirectoryFailed
+        expr: min by (job, namespace, worker) (millrace_master_native_directory_up) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The durable_dir of worker {{ $labels.worker }} is full or unusable.'
+          description: 'It takes no replicas of native files. "millrace doctor" gives the reason.'
+      - alert: MillraceDamagedReplicas
+        expr: sum by (job, namespace) (increase(millrace_master_native_damaged_replicas_total[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Replicas of native files were found damaged or missing.'
+          description: 'They are replaced from good copies. The log of the leader names the workers: check their disks.'

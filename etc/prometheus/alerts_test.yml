@@ -78,6 +78,24 @@ tests:
       - {series: 'millrace_worker_draft_capacity_bytes{job="millrace-healthy"}', values: 100+0x90}
       - {series: 'millrace_worker_draft_bytes{job="millrace-failing"}', values: 95+0x90}
       - {series: 'millrace_worker_draft_capacity_bytes{job="millrace-failing"}', values: 100+0x90}
+      # MillraceNativeDataUnavailable
+      - {series: 'millrace_master_native_unavailable_bytes{job="millrace-healthy",mount="/scratch"}', values: 0+0x90}
+      - {series: 'millrace_master_native_unavailable_bytes{job="millrace-failing",mount="/scratch"}', values: 1+0x90}
+      # MillraceNativeNoQuorum
+      - {series: 'millrace_master_native_quorum{job="millrace-healthy",mount="/scratch"}', values: 2+0x90}
+      - {series: 'millrace_master_native_quorum{job="millrace-failing",mount="/scratch"}', values: 2+0x90}
+      - {series: 'millrace_master_native_failure_domains{job="millrace-healthy",mount="/scratch"}', values: 2+0x90}
+      - {series: 'millrace_master_native_failure_domains{job="millrace-failing",mount="/scratch"}', values: 1+0x90}
+      # MillraceNativeDataDegraded: a repair of ten minutes is healthy, and a new leader does not restart the clock
+      - {series: 'millrace_master_native_degraded_bytes{job="millrace-healthy",mount="/scratch",pod="a"}', values: 0+0x70 1+0x20}
+      - {series: 'millrace_master_native_degraded_bytes{job="millrace-failing",mount="/scratch",pod="a"}', values: 1+0x74 stale}
+      - {series: 'millrace_master_native_degraded_bytes{job="millrace-failing",mount="/scratch",pod="b"}', values: _x75 1+0x15}
+      # MillraceDurableDirectoryFailed
+      - {series: 'millrace_master_native_directory_up{job="millrace-healthy",worker="w"}', values: 1+0x90}
+      - {series: 'millrace_master_native_directory_up{job="millrace-failing",worker="w"}', values: 0+0x90}
+      # MillraceDamagedReplicas
+      - {series: 'millrace_master_native_damaged_replicas_total{job="millrace-healthy"}', values: 3+0x90}
+      - {series: 'millrace_master_native_damaged_replicas_total{job="millrace-failing"}', values: 0+1x90}
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 80m
@@ -99,3 +117,8 @@ tests:
           - {labels: '{alertname="MillraceCommitsFail",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceFilesNotStored",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceDraftsNearlyFull",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceNativeDataUnavailable",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceNativeNoQuorum",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceNativeDataDegraded",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceDurableDirectoryFailed",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceDamagedReplicas",job="millrace-failing"}', value: 1}

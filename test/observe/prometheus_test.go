@@ -117,6 +117,7 @@ const selector = `\b((?:millrace|process)_\w+(?:\{[^}]*\})?|up\{[^}]*\})`
 func TestDashboardAndAlertsFindTheirMetrics(t *testing.T) {
 	t.Parallel()
 	h := up(t, nil, "--ufs-opt", "write=through")
+	h.run(t, "ufs", "add", "/scratch", "native:")
 	var targets []string
 	for _, role := range []string{"master", "worker", "mount", "gateway"} {
 		targets = append(targets, h.address(t, role, "http"))
