@@ -85,11 +85,7 @@ func (t *Tx) ForgetWorker(worker string) error {
 		s.Replicas = slices.DeleteFunc(s.GetReplicas(), has)
 		t.saveSegment(id, s)
 	}
-	for _, id := range t.Sessions() {
-		if t.Session(id).GetWorker() == worker {
-			t.endSession(id)
-		}
-	}
+	t.endSessionsOf(func(id string) bool { return id == worker })
 	t.forgetTombstones(worker)
 	return nil
 }

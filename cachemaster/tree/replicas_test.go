@@ -66,6 +66,13 @@ func TestCommitNeedsAQuorum(t *testing.T) {
 	f.wantGood(other[0].GetSegment(), worker, "w2")
 }
 
+func TestCommitNeedsAnUndamagedReplica(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.ok(opOf(&api.TreeReplicas{Segment: f.segment, Verified: &api.TreeReplica{Worker: worker, Id: f.segment, Damaged: true}}))
+	f.refused(errs.Unknown, f.write("f", 0, "abc"))
+}
+
 func TestReplicasAreReplacedBeforeTheyGo(t *testing.T) {
 	t.Parallel()
 	f := newReplicated(t)
@@ -120,7 +127,9 @@ func TestBackupsRetainReplicas(t *testing.T) {
 			f.ok(f.write("f", 0, "named by it"))
 			old := f.segment
 			backUp(f)
-			f.nextSegment(old)
+			f.require((f.Segment(old).GetHolder() == 0) == (name == "restore"), "the segment is %v", f.Segment(old))
+			f.ok(endOf(f.session))
+			f.startWorker()
 			f.ok(f.write("f", 0, "made after it", replacing))
 			later := f.segment
 			f.nextSegment(later)

@@ -101,14 +101,18 @@ func (c *change) noteSynced(reports []*api.TreeSynced) {
 
 // extend has a segment count the bytes of a span, if a quorum has synced them.
 func extend(s *api.TreeSegment, span block.Span) error {
-	reach, synced := span.Reach(), uint32(0)
+	reach, synced, intact := span.Reach(), uint32(0), false
 	for _, r := range s.GetReplicas() {
 		if s.GetQuorum() == 0 { // its commits say nothing of replicas; see FORMAT.md
 			r.Length = max(r.GetLength(), reach)
 		}
 		if r.GetId() == span.Segment && r.GetLength() >= reach {
-			synced++
+			synced, intact = synced+1, intact || !r.GetDamaged()
 		}
+	}
+	if synced > 0 && !intact {
+		return refuse(errs.Unknown, "all replicas of segment %d were damaged or lost since they were written", span.Segment).
+			WithHint("write the file again")
 	}
 	if synced < s.GetQuorum() {
 		return refuse(errs.Unknown, "segment %d is synced on %d workers of the cluster, and needs %d", span.Segment, synced, s.GetQuorum()).

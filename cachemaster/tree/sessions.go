@@ -46,6 +46,14 @@ func (t *Tx) Applied(stamp *api.Stamp) bool {
 	return t.get(key(outcomes, stamp.GetSession(), stamp.GetNumber())) != nil
 }
 
+func (t *Tx) endSessionsOf(workers func(id string) bool) {
+	for _, id := range t.Sessions() {
+		if workers(t.Session(id).GetWorker()) {
+			t.endSession(id)
+		}
+	}
+}
+
 // stampOutcome is earlierOutcome for a change with a stamp. It forgets the outcomes below the
 // stamp's floor.
 func (t *Tx) stampOutcome(stamp *api.Stamp) (outcomeKey string, _ *api.TreeResult) {

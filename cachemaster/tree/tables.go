@@ -106,11 +106,13 @@ func need[M any, P message[M]](t *Tx, key string) P {
 func (t *Tx) Counter() uint64 { return number(t.get(counterKey)) }
 
 // Leap raises the counter, if there are trees, and has them count as a backup that was just taken:
-// the operator may yet want to go back to another one.
+// the operator may yet want to go back to another one. It ends the sessions of workers, which
+// have long forgotten the segments that they held then.
 func (t *Tx) Leap(to uint64) {
 	if n := t.Counter(); n > 0 {
 		t.save(backupKey, &api.TreeBackup{Counter: n})
 		t.put(counterKey, encodeNumber(max(n, to)))
+		t.endSessionsOf(func(worker string) bool { return worker != "" })
 	}
 }
 

@@ -14,18 +14,17 @@ const leastWaste = 64 << 10
 type needs struct {
 	wanted   int
 	readable int // good copies on workers that are up
-	// taken are the domains of the good copies that will stay: a new copy goes to another one.
-	taken []string
+	// domains are those of the good copies that will stay: a new copy goes to another one.
+	domains []string
 	// source says that a worker that is up has something to copy from.
 	source bool
-	// surplus may be dropped as long as keep good replicas remain.
-	surplus []*api.TreeReplica
-	keep    int
-	sparse  bool // less than half of it is alive
+	// surplus may be dropped as long as as many good replicas remain as are staying.
+	staying, surplus []*api.TreeReplica
+	sparse           bool // less than half of it is alive
 }
 
 // lacks reports whether another copy should be made now.
-func (n *needs) lacks() bool { return n.source && len(n.taken) < n.wanted }
+func (n *needs) lacks() bool { return n.source && len(n.domains) < n.wanted }
 
 func (v *view) assess(id uint64, s *api.TreeSegment) needs {
 	n := needs{wanted: v.copies(s.GetVolume())}
@@ -43,33 +42,32 @@ func (v *view) assess(id uint64, s *api.TreeSegment) needs {
 			away = append(away, r)
 		}
 	}
-	staying := v.countCopies(&n, up, away)
+	v.countCopies(&n, up, away)
 	if s.GetHolder() == 0 { // else a commit may yet need the replicas that the primary wrote
-		n.surplus, n.keep = surplus(id, s, staying, n.wanted), len(staying)
+		n.surplus = surplus(id, s, n.staying, n.wanted)
 	}
 	n.sparse = n.readable > 0 && sparse(s)
 	return n
 }
 
 // countCopies enters the good replicas whose workers are up, and those whose workers may be back
-// soon. It returns those of the former that are to stay.
-func (v *view) countCopies(n *needs, up, away []*api.TreeReplica) (staying []*api.TreeReplica) {
+// soon.
+func (v *view) countCopies(n *needs, up, away []*api.TreeReplica) {
 	var readable []string
 	for _, r := range up {
 		m := v.members[r.GetWorker()]
 		readable = appendNew(readable, m.Domain)
-		if !m.Draining && len(staying) < n.wanted && !slices.Contains(n.taken, m.Domain) {
-			n.taken, staying = append(n.taken, m.Domain), append(staying, r)
+		if !m.Draining && len(n.staying) < n.wanted && !slices.Contains(n.domains, m.Domain) {
+			n.domains, n.staying = append(n.domains, m.Domain), append(n.staying, r)
 		}
 	}
 	n.readable = len(readable)
-	absent := slices.DeleteFunc(slices.Clone(away), func(r *api.TreeReplica) bool { return v.members[r.GetWorker()].absent < urgentTicks })
+	absent := slices.DeleteFunc(slices.Clone(away), func(r *api.TreeReplica) bool { return !v.members[r.GetWorker()].missed() })
 	if n.readable > 1 || len(absent) < 2 { // else the last copy waits for nobody
 		for _, r := range away {
-			n.taken = appendNew(n.taken, v.members[r.GetWorker()].Domain)
+			n.domains = appendNew(n.domains, v.members[r.GetWorker()].Domain)
 		}
 	}
-	return staying
 }
 
 func sparse(s *api.TreeSegment) bool {

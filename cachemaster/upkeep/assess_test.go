@@ -20,7 +20,7 @@ func keeperOf(copies int, workers string) *Keeper {
 	k := New(Deps{Cluster: func() Cluster { return c }})
 	for w := range strings.FieldsSeq(workers) {
 		id, state, _ := strings.Cut(w, ":")
-		k.absent[id] = map[string]int{"late": 1, "silent": urgentTicks, "gone": silentTicks, "restarts": restartTicks - 1, "stopped": restartTicks}[state]
+		k.absent[id] = map[string]int{"late": 1, "silent": urgentTicks, "gone": silentTicks, "restarts": restartTicks - 1, "boots": restartTicks - 1, "stopped": restartTicks}[state]
 		k.disks[id] = &api.DiskReport{FreeBytes: 1 << 30}
 		switch state {
 		case "full":
@@ -29,7 +29,8 @@ func keeperOf(copies int, workers string) *Keeper {
 			k.disks[id].Unfit = "it is in memory"
 		}
 		c.Workers = append(c.Workers, Worker{
-			ID: id, Domain: id[:1], Up: k.absent[id] == 0, Left: state == "restarts" || state == "stopped", Draining: state == "drains",
+			ID: id, Domain: id[:1], Up: k.absent[id] == 0, Left: state == "restarts" || state == "stopped", Unheard: state == "boots",
+			Draining: state == "drains",
 		})
 	}
 	return k
@@ -68,6 +69,7 @@ func TestAssess(t *testing.T) {
 		{3, "a1 b1 c1:stopped", "a1 b1 c1", "2 readable, lacks"},
 		{3, "a1 b1:late c1:late", "a1 b1 c1", "1 readable"},
 		{3, "a1 b1:silent c1:restarts", "a1 b1 c1", "1 readable, lacks"},
+		{3, "a1 b1:boots c1:boots", "a1 b1 c1", "1 readable"},
 		{2, "a1 b1:restarts", "a1 b1", "1 readable"},
 		{3, "a1:gone b1:gone", "a1 b1", "0 readable"},
 		{3, "a1 b1 c1", "a1 b1 c1:behind", "2 readable, lacks"},

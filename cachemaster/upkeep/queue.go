@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"millrace/api"
+	"millrace/cachemaster/internal/await"
 	"millrace/internal/errs"
 )
 
@@ -28,7 +30,8 @@ const (
 	tasksPerWorker  = 3
 	backgroundShare = 6
 	maxRunning      = 256
-	taskTimeout     = 2 * time.Minute
+	// maxLoad bounds the copies that one worker sends or receives at a time.
+	maxLoad = 2 * tasksPerWorker
 
 	// A segment whose task has failed waits for a time that doubles between these.
 	leastBackoff = time.Second
@@ -64,8 +67,8 @@ type queue struct {
 	scrubs       []uint64
 	active       map[uint64]bool
 	inBackground int
-	load         map[string]int // copies under way, by their targets
-	succeeded    bool           // a task since the last survey
+	load         map[string]int   // copies under way, by their targets and sources
+	released     *await.Broadcast // load has fallen
 	checked      []checked
 	failed       map[uint64]backoff
 	errors       map[uint64]string // the last, by volume
@@ -73,7 +76,8 @@ type queue struct {
 
 func newQueue(k *Keeper) *queue {
 	return &queue{
-		keeper: k, active: make(map[uint64]bool), load: make(map[string]int), failed: make(map[uint64]backoff), errors: make(map[uint64]string),
+		keeper: k, released: await.NewBroadcast(),
+		active: make(map[uint64]bool), load: make(map[string]int), failed: make(map[uint64]backoff), errors: make(map[uint64]string),
 	}
 }
 
@@ -82,7 +86,7 @@ func newQueue(k *Keeper) *queue {
 func (q *queue) replace(ctx context.Context, tasks [priorities][]task) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.waiting, q.succeeded = tasks, false
+	q.waiting = tasks
 	maps.DeleteFunc(q.failed, func(_ uint64, b backoff) bool { return time.Since(b.until) > mostBackoff })
 	q.startMore(ctx)
 	return len(q.active)+len(q.failed) > 0
@@ -110,11 +114,11 @@ func (q *queue) forgive() {
 	clear(q.failed)
 }
 
-// finishedAll reports whether repairs have been made and none is left.
+// finishedAll reports whether no repair or check is left.
 func (q *queue) finishedAll() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.succeeded && len(q.active) == q.inBackground
+	return len(q.active) == q.inBackground
 }
 
 // takeChecked returns the replicas that were checked since the last call.
@@ -170,10 +174,8 @@ func (q *queue) next(withBackground bool) (task, priority, bool) {
 }
 
 func (q *queue) run(ctx context.Context, t task, p priority) {
-	within, cancel := context.WithTimeout(ctx, taskTimeout)
-	defer cancel()
 	w := &work{Keeper: q.keeper, task: t, queue: q}
-	err := w.do(within)
+	err := w.do(ctx)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if delete(q.active, t.segment); p == background {
@@ -182,7 +184,6 @@ func (q *queue) run(ctx context.Context, t task, p priority) {
 	q.checked = append(q.checked, w.checked...)
 	if err == nil || errors.Is(err, errs.NotFound) { // it was freed meanwhile
 		delete(q.failed, t.segment)
-		q.succeeded = q.succeeded || p != background
 	} else if ctx.Err() == nil {
 		q.noteFailure(ctx, w, err)
 	}
@@ -200,19 +201,48 @@ func (q *queue) noteFailure(ctx context.Context, w *work, err error) {
 	}
 }
 
-// reserve chooses the worker for a new copy. The caller calls release when that is made.
-func (q *queue) reserve(v *view, taken, tried []string) (_ member, release func(), ok bool) {
+// reserve chooses the worker for a new copy, outside of some domains, and waits until it and one
+// of the sources can take more load. The caller calls release when the copy is made. Without such a
+// worker, release is nil.
+func (q *queue) reserve(ctx context.Context, from *api.SegmentPlaces, domains, tried []string) (to Worker, release func()) {
+	for {
+		released := q.released.Next()
+		to, source, busy := q.tryReserve(from, domains, tried)
+		if !busy && to.ID == "" {
+			return to, nil
+		} else if !busy {
+			return to, func() { q.release(to.ID, source) }
+		}
+		select {
+		case <-released:
+		case <-ctx.Done():
+			return Worker{}, nil
+		}
+	}
+}
+
+func (q *queue) tryReserve(from *api.SegmentPlaces, domains, tried []string) (to Worker, source string, busy bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	m, ok := v.choose(taken, func(m member) bool { return takesCopies(m) && !slices.Contains(tried, m.ID) }, q.load)
-	if ok {
-		q.load[m.ID]++
+	m, ok := q.keeper.current().choose(domains, func(m member) bool { return takesCopies(m) && !slices.Contains(tried, m.ID) }, q.load)
+	if !ok || len(from.GetReplicas()) == 0 {
+		return Worker{}, "", false
 	}
-	return m, func() {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		if q.load[m.ID]--; q.load[m.ID] == 0 {
-			delete(q.load, m.ID)
+	source = slices.MinFunc(from.GetReplicas(), func(a, b *api.ReplicaPlace) int { return q.load[a.GetWorker()] - q.load[b.GetWorker()] }).GetWorker()
+	if busy = max(q.load[m.ID], q.load[source]) >= maxLoad; !busy {
+		q.load[m.ID]++
+		q.load[source]++
+	}
+	return m.Worker, source, busy
+}
+
+func (q *queue) release(workers ...string) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, id := range workers {
+		if q.load[id]--; q.load[id] == 0 {
+			delete(q.load, id)
 		}
-	}, ok
+	}
+	q.released.Notify()
 }

@@ -44,6 +44,7 @@ type surveyor struct {
 	last    *view
 	rest    time.Time // until when the next survey waits
 	busy    bool      // the last survey left something to do
+	partial bool      // it has handed on only a part of that
 	minute  int64     // up to which scrubs were handed on
 	audited map[string]uint64
 	// toCheck are replicas that may be damaged. One stays until it was checked, or is gone.
@@ -89,7 +90,7 @@ func (s *surveyor) due(v *view) bool {
 	case len(v.Volumes) == 0:
 		s.health.Store(nil)
 		return false
-	case v.state != s.last.state, s.busy && s.work.finishedAll():
+	case v.state != s.last.state, s.partial && s.work.finishedAll():
 		return true
 	default:
 		changed := s.busy || v.Index != s.last.Index || len(s.toCheck) > 0 || time.Now().Unix()/60 != s.minute
@@ -101,14 +102,14 @@ func (s *surveyor) due(v *view) bool {
 type findings struct {
 	*view
 
-	minute  int64
-	spread  int                 // failure domains in which a compaction can write
-	listed  map[string][]uint64 // the replicas on the disks of the workers that are audited
-	toCheck map[replicaID]bool
-	sparse  map[uint64]time.Time
-	tasks   [priorities][]task
-	volumes map[uint64]*api.VolumeHealth
-	workers map[string]*api.WorkerReplicas
+	minute     int64
+	fitDomains int                 // in which a compaction can write
+	listed     map[string][]uint64 // the replicas on the disks of the workers that are audited
+	toCheck    map[replicaID]bool
+	sparse     map[uint64]time.Time
+	tasks      [priorities][]task
+	volumes    map[uint64]*api.VolumeHealth
+	workers    map[string]*api.WorkerReplicas
 }
 
 func (s *surveyor) survey(ctx context.Context, v *view) error {
@@ -145,6 +146,7 @@ func (s *surveyor) survey(ctx context.Context, v *view) error {
 	}
 	s.last, s.minute, s.toCheck, s.sparse = v, f.minute, f.toCheck, f.sparse
 	s.rest = time.Now().Add(restShare * time.Since(began))
+	s.partial = len(f.listed) == maxAudits || slices.ContainsFunc(f.tasks[:background], func(all []task) bool { return len(all) == maxTasks })
 	s.busy = s.work.replace(ctx, f.tasks) || unaudited || len(f.sparse) > 0
 	s.health.Store(s.healthOf(f))
 	return nil
@@ -152,7 +154,7 @@ func (s *surveyor) survey(ctx context.Context, v *view) error {
 
 func newFindings(v *view) *findings {
 	f := &findings{
-		view: v, minute: time.Now().Unix() / 60, spread: v.domains(member.fit), listed: make(map[string][]uint64), toCheck: make(map[replicaID]bool),
+		view: v, minute: time.Now().Unix() / 60, fitDomains: v.domains(member.fit), listed: make(map[string][]uint64), toCheck: make(map[replicaID]bool),
 		sparse: make(map[uint64]time.Time), volumes: make(map[uint64]*api.VolumeHealth), workers: make(map[string]*api.WorkerReplicas),
 	}
 	domains := uint32(v.domains(takesCopies))
@@ -210,12 +212,13 @@ func (k *Keeper) List(ctx context.Context, w Worker) (ids []uint64, _ error) {
 func (s *surveyor) look(f *findings, id uint64, segment *api.TreeSegment) {
 	t := task{segment: id, check: s.suspectsOf(f, id, segment)}
 	if segment.GetLive() == 0 {
+		f.countReplicas(segment)
 		f.add(s.work, checks, t, len(t.check) > 0)
 		return
 	}
 	n := f.assess(id, segment)
 	f.count(segment, n)
-	if n.sparse && f.spread >= ufs.Quorum(n.wanted) && len(f.sparse) < maxTasks {
+	if n.sparse && f.fitDomains >= neededToCompact(n) && len(f.sparse) < maxTasks {
 		f.sparse[id] = cmp.Or(s.sparse[id], time.Now())
 		t.compact = time.Since(f.sparse[id]) >= settleFor
 	}
@@ -254,8 +257,13 @@ func (s *surveyor) suspectsOf(f *findings, id uint64, segment *api.TreeSegment) 
 	return now
 }
 
+// neededToCompact returns the failure domains with which a compaction costs no copy.
+func neededToCompact(n needs) int {
+	return max(ufs.Quorum(n.wanted), min(n.wanted, max(len(n.domains), n.readable)))
+}
+
 func (v *view) hasTarget(n needs) bool {
-	return slices.ContainsFunc(v.Workers, func(w Worker) bool { return takesCopies(v.members[w.ID]) && !slices.Contains(n.taken, w.Domain) })
+	return slices.ContainsFunc(v.Workers, func(w Worker) bool { return takesCopies(v.members[w.ID]) && !slices.Contains(n.domains, w.Domain) })
 }
 
 func takesCopies(m member) bool { return m.fit() && !m.full() }
@@ -274,9 +282,16 @@ func (f *findings) count(s *api.TreeSegment, n needs) {
 	} else if n.readable < n.wanted {
 		h.DegradedSegments, h.DegradedBytes = h.GetDegradedSegments()+1, h.GetDegradedBytes()+s.GetLive()
 	}
+	f.countReplicas(s)
+}
+
+// countReplicas also counts those of a file that is not closed yet, which a drain has to wait for.
+func (f *findings) countReplicas(s *api.TreeSegment) {
+	h := cmp.Or(f.volumes[s.GetVolume()], &api.VolumeHealth{})
 	for _, r := range s.GetReplicas() {
-		w := cmp.Or(f.workers[r.GetWorker()], &api.WorkerReplicas{})
-		w.Replicas, w.Bytes, h.StoredBytes = w.GetReplicas()+1, w.GetBytes()+r.GetLength(), h.GetStoredBytes()+r.GetLength()
+		if w := cmp.Or(f.workers[r.GetWorker()], &api.WorkerReplicas{}); s.GetLive() > 0 || r.GetLength() > 0 {
+			w.Replicas, w.Bytes, h.StoredBytes = w.GetReplicas()+1, w.GetBytes()+r.GetLength(), h.GetStoredBytes()+r.GetLength()
+		}
 	}
 }
 

@@ -15,7 +15,8 @@ const (
 	urgentTicks = 2
 	// silentTicks is how long any other segment waits for a worker.
 	silentTicks = 7
-	// restartTicks is that for a worker that has stopped in good order.
+	// restartTicks is that for a worker that has stopped in good order, or whose host may be
+	// starting like this master's.
 	restartTicks = 300
 
 	// leastFree is the space below which a disk counts as full, in bytes.
@@ -27,8 +28,9 @@ type Worker struct {
 	ID      string
 	Address string // gRPC
 	Domain  string // workers with the same one may be lost together
-	// Up says that its heartbeats arrive, and Left that the last one announced its stop.
-	Up, Left, Draining bool
+	// Up says that its heartbeats arrive, Left that the last one announced its stop, and Unheard
+	// that none has come since this master started.
+	Up, Left, Unheard, Draining bool
 }
 
 // Volume is a native under-store.
@@ -55,8 +57,11 @@ type member struct {
 
 // expected reports whether the worker is up, or may be back in a moment.
 func (m member) expected() bool {
-	return m.ID != "" && (m.Up || m.absent < silentTicks || m.Left && m.absent < restartTicks)
+	return m.ID != "" && (m.Up || m.absent < silentTicks || (m.Left || m.Unheard) && m.absent < restartTicks)
 }
+
+// missed reports whether the worker has been away for longer than a segment with one copy waits.
+func (m member) missed() bool { return m.absent >= urgentTicks && !m.Unheard }
 
 // fit reports whether the worker takes new replicas, space apart.
 func (m member) fit() bool { return m.Up && !m.Draining && m.disk.GetUnfit() == "" }
@@ -83,7 +88,7 @@ func newView(c Cluster, absent map[string]int, disks map[string]*api.DiskReport)
 			v.silent = append(v.silent, w.ID)
 		}
 		fmt.Fprintln(layout, w, m.fit(), m.full(), m.disk.GetEpoch())
-		fmt.Fprint(state, m.expected(), m.absent >= urgentTicks)
+		fmt.Fprint(state, m.expected(), m.missed())
 	}
 	v.layout = layout.Sum64()
 	v.state = v.layout ^ state.Sum64()

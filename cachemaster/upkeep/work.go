@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"millrace/api"
 	"millrace/api/wire"
@@ -17,6 +18,8 @@ const (
 	maxMoved = 4096
 	// maxTargets bounds the workers that one task tries to copy to.
 	maxTargets = 4
+	// orderTimeout is how long a worker may take to copy, check or compact one segment.
+	orderTimeout = 2 * time.Minute
 )
 
 // work is a task under way.
@@ -65,6 +68,8 @@ func (w *work) do(ctx context.Context) error {
 // Check has a worker read a replica, and records whether it is damaged. It returns the damage; ""
 // if there is none.
 func (k *Keeper) Check(ctx context.Context, segment uint64, r *api.TreeReplica) (damage string, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
+	defer cancel()
 	client, err := k.Dial(k.current().members[r.GetWorker()].Worker)
 	if err != nil {
 		return "", err
@@ -98,20 +103,35 @@ func (w *work) repair(ctx context.Context) (failed error) {
 		v := w.current()
 		n := v.assess(w.segment, s)
 		if n.lacks() && len(tried) < maxTargets && !errors.Is(failed, errs.Corrupt) {
-			if to, release, ok := w.queue.reserve(v, n.taken, tried); ok {
-				failed, tried = w.copyTo(ctx, to.Worker, s, v), append(tried, to.ID)
+			if to, release := w.queue.reserve(ctx, v.sources(w.segment, s), n.domains, tried); release != nil {
+				failed, tried = w.copyTo(ctx, to, s), append(tried, to.ID)
 				release()
 				continue
 			}
 		}
-		if len(n.surplus) > 0 {
-			_, err = w.change(ctx, &api.TreeReplicas{Segment: w.segment, Drop: n.surplus, Keep: uint32(n.keep)})
-		}
-		return cmp.Or(failed, err)
+		return cmp.Or(failed, w.drop(ctx, s, n, len(tried) > 0 && failed == nil))
 	}
 }
 
-func (w *work) copyTo(ctx context.Context, to Worker, s *api.TreeSegment, v *view) error {
+// drop drops the surplus. Good replicas go only if one that stays was just made, or is read now.
+func (w *work) drop(ctx context.Context, s *api.TreeSegment, n needs, copied bool) error {
+	if len(n.surplus) == 0 {
+		return nil
+	}
+	if !copied && slices.ContainsFunc(n.surplus, func(r *api.TreeReplica) bool { return tree.Good(s, r) }) {
+		for _, r := range n.staying {
+			if damage, err := w.Check(ctx, w.segment, r); err != nil || damage != "" {
+				return err // the next survey chooses others
+			}
+		}
+	}
+	_, err := w.change(ctx, &api.TreeReplicas{Segment: w.segment, Drop: n.surplus, Keep: uint32(len(n.staying))})
+	return err
+}
+
+func (w *work) copyTo(ctx context.Context, to Worker, s *api.TreeSegment) error {
+	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
+	defer cancel()
 	client, err := w.Dial(to)
 	if err != nil {
 		return err
@@ -120,7 +140,7 @@ func (w *work) copyTo(ctx context.Context, to Worker, s *api.TreeSegment, v *vie
 	if err != nil {
 		return err
 	}
-	reply, err := client.CopyReplica(ctx, &api.CopyReplicaRequest{Worker: to.ID, Replica: id, Length: s.GetLength(), From: v.sources(w.segment, s)})
+	reply, err := client.CopyReplica(ctx, &api.CopyReplicaRequest{Worker: to.ID, Replica: id, Length: s.GetLength(), From: w.current().sources(w.segment, s)})
 	if err != nil {
 		return errs.Wrap(err, "copy to worker", to.ID)
 	}
@@ -140,8 +160,9 @@ func (w *work) moveOut(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		reply, err := client.Compact(ctx, r)
-		if err != nil {
+		within, cancel := context.WithTimeout(ctx, orderTimeout)
+		reply, err := client.Compact(within, r)
+		if cancel(); err != nil {
 			return errs.Wrap(err, "compact on worker", r.GetWorker())
 		}
 		w.compacted.Add(reply.GetMovedBytes())

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,9 @@ import (
 	"millrace/internal/errs"
 )
 
+var errExpired error = errs.E(errs.Unknown, "", "", errors.New("the worker no longer holds what was written, since it had lost contact with the masters")).
+	WithHint("write the file again")
+
 // Batch is bytes at offsets of a file that lie in held segments until they are committed together.
 // It is not safe for concurrent use.
 type Batch struct {
@@ -25,6 +29,7 @@ type Batch struct {
 	bytes int64                        // in them
 	inode uint64                       // of its last write
 
+	session   uint64              // that holds them all; 0 before the first
 	segments  map[uint64]*primary // that it has bytes in
 	own, full *primary            // the one of its own, and the one before that; may be nil
 }
@@ -90,6 +95,12 @@ func (b *Batch) take(ctx context.Context, own bool) (*primary, error) {
 	p, err := b.node.holds.take(ctx, b.use, own)
 	if err != nil {
 		return nil, err
+	}
+	if b.session = cmp.Or(b.session, p.session); b.session != p.session {
+		if b.node.holds.put(p); own {
+			b.node.holds.retire(p)
+		}
+		return nil, errExpired
 	}
 	if b.segments[p.id] != nil {
 		b.node.holds.put(p)

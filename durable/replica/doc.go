@@ -10,6 +10,7 @@
 //   - A length is reported for a replica only after its worker has synced that much.
 //   - Batch.Sync succeeds only when a quorum has all bytes of the batch. Those in a segment that
 //     has lost its quorum are written to another one.
+//   - A batch ends with the session in which it began.
 //   - A segment stays held while a batch has bytes in it, and until its final lengths are known.
 //   - Every record is verified when it is read, and again when another worker receives it.
 //   - A replica that may count is deleted only by a tombstone.

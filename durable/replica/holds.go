@@ -59,7 +59,7 @@ type holds struct {
 	pools map[purpose]*pool
 	// What the leader is to be told.
 	closed []*api.TreeSynced
-	unused []uint64
+	toSeal []uint64
 }
 
 // take returns a segment for a batch, which calls put: a new one of its own, or the shared one.
@@ -128,7 +128,7 @@ func (o *holds) begin(use purpose, v *pool, own bool) (*primary, error) {
 	v.spare = v.spare[1:]
 	p, err := o.node.startPrimary(next, v.session, use.compaction)
 	if err != nil {
-		o.unused = append(o.unused, next.GetSegment())
+		o.toSeal = append(o.toSeal, next.GetSegment())
 		return nil, err
 	}
 	if p.users = 1; !own {
@@ -171,7 +171,7 @@ func (o *holds) put(p *primary) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if p.users--; p.users == 0 && p.reported {
-		o.unused = append(o.unused, p.id)
+		o.toSeal = append(o.toSeal, p.id)
 	}
 }
 
@@ -195,7 +195,7 @@ func (o *holds) noteClosed(p *primary) {
 	defer o.mu.Unlock()
 	o.closed = append(o.closed, p.report())
 	if p.reported = true; p.users == 0 {
-		o.unused = append(o.unused, p.id)
+		o.toSeal = append(o.toSeal, p.id)
 	}
 }
 
@@ -203,7 +203,7 @@ func (o *holds) noteClosed(p *primary) {
 func (o *holds) empty(v *pool) {
 	o.retireLocked(v.shared)
 	for _, s := range v.spare {
-		o.unused = append(o.unused, s.GetSegment())
+		o.toSeal = append(o.toSeal, s.GetSegment())
 	}
 	v.spare, v.shared = nil, nil
 }
@@ -224,13 +224,13 @@ func (o *holds) retireStale() {
 func (o *holds) takeChange() *api.TreeSegments {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	change := &api.TreeSegments{Synced: o.closed, Seal: o.unused}
-	o.closed, o.unused = nil, nil
+	change := &api.TreeSegments{Synced: o.closed, Seal: o.toSeal}
+	o.closed, o.toSeal = nil, nil
 	return change
 }
 
 func (o *holds) putBack(change *api.TreeSegments) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.closed, o.unused = append(o.closed, change.GetSynced()...), append(o.unused, change.GetSeal()...)
+	o.closed, o.toSeal = append(o.closed, change.GetSynced()...), append(o.toSeal, change.GetSeal()...)
 }

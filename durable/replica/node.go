@@ -130,9 +130,7 @@ func (n *Node) tend(ctx context.Context, tombstones <-chan []uint64) {
 func (n *Node) settle(ctx context.Context, doomed []uint64) (err error) {
 	change := n.holds.takeChange()
 	if len(doomed) > 0 {
-		if err = n.Store.Remove(doomed); err == nil {
-			change.Deleted = doomed
-		}
+		change.Deleted, err = n.Store.Remove(doomed...)
 	}
 	if len(change.GetSynced())+len(change.GetSeal())+len(change.GetDeleted()) == 0 {
 		return err

@@ -84,6 +84,12 @@ func (p *peers) fail(worker string) (news bool) {
 	return !again
 }
 
+func (p *peers) hasFailed(worker string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !p.failed[worker].IsZero()
+}
+
 func (p *peers) currentEpoch() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()

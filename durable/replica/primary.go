@@ -15,7 +15,7 @@ import (
 	"millrace/internal/errs"
 )
 
-// maxLag is for how long a secondary may lack what a quorum has synced.
+// maxLag is for how long a secondary may lack what the others have synced.
 const maxLag = 3 * time.Second
 
 var (
@@ -39,7 +39,7 @@ type primary struct {
 	retired, reported bool
 
 	mu              sync.Mutex
-	replicas        []*follower // this worker's first
+	replicas        []*progress // this worker's first
 	length, written int64       // of the file, and of its data
 	wanted          int64       // the length that is to be synced
 	appending       int
@@ -48,10 +48,12 @@ type primary struct {
 	advanced        chan struct{} // closed and replaced when a replica has synced or ended
 }
 
-// follower is how far one replica has come.
-type follower struct {
+// progress is how far one replica has come.
+type progress struct {
 	place *api.ReplicaPlace
 	wake  chan struct{}
+	// lastResort says that its worker has failed before, and was chosen for lack of others.
+	lastResort bool
 
 	// primary.mu guards these.
 	synced   int64
@@ -74,7 +76,7 @@ func (n *Node) startPrimary(at *api.SegmentPlaces, session uint64, compaction bo
 		closed: make(chan struct{}), advanced: make(chan struct{}), length: segment.Start, running: len(at.GetReplicas()),
 	}
 	for _, place := range at.GetReplicas() {
-		p.replicas = append(p.replicas, &follower{place: place, wake: make(chan struct{}, 1)})
+		p.replicas = append(p.replicas, &progress{place: place, wake: make(chan struct{}, 1), lastResort: n.peers.hasFailed(place.GetWorker())})
 	}
 	if !n.tasks.Start(p.run) {
 		file.Close()
@@ -84,9 +86,9 @@ func (n *Node) startPrimary(at *api.SegmentPlaces, session uint64, compaction bo
 }
 
 func (p *primary) run() {
-	for _, f := range p.replicas[1:] {
-		if !p.node.tasks.Start(func() { p.finish(f, p.feed(f)) }) {
-			p.finish(f, ErrStopping)
+	for _, r := range p.replicas[1:] {
+		if !p.node.tasks.Start(func() { p.finish(r, p.feed(r)) }) {
+			p.finish(r, ErrStopping)
 		}
 	}
 	own := p.replicas[0]
@@ -99,40 +101,40 @@ func (p *primary) run() {
 }
 
 // feed writes a secondary's replica.
-func (p *primary) feed(f *follower) error {
+func (p *primary) feed(r *progress) error {
 	ctx, cancel := context.WithCancelCause(p.node.tasks.Life)
 	defer cancel(nil)
-	defer p.node.peers.watch(f.place.GetWorker(), cancel)()
+	defer p.node.peers.watch(r.place.GetWorker(), cancel)()
 	deadline := time.AfterFunc(p.node.Stall, func() { cancel(errLags) })
 	defer deadline.Stop()
 	p.mu.Lock()
-	f.deadline = deadline
+	r.deadline = deadline
 	p.mu.Unlock()
-	s := &sender{p: p, to: f.place, sent: segment.Start}
-	err := p.follow(ctx, f, func(length int64, sync bool) error { return s.advance(ctx, length, sync) })
+	s := &sender{p: p, to: r.place, sent: segment.Start}
+	err := p.follow(ctx, r, func(length int64, sync bool) error { return s.advance(ctx, length, sync) })
 	if err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
-	return errs.Wrap(err, "write to worker", f.place.GetWorker()+" at "+f.place.GetAddress())
+	return errs.Wrap(err, "write to worker", r.place.GetWorker()+" at "+r.place.GetAddress())
 }
 
 // follow advances a replica until the segment has ended.
-func (p *primary) follow(ctx context.Context, f *follower, advance advanceFunc) error {
+func (p *primary) follow(ctx context.Context, r *progress, advance advanceFunc) error {
 	for sent := int64(segment.Start); ; {
-		length, sync, last := p.next(f, sent)
+		length, sync, last := p.next(r, sent)
 		switch {
 		case length > 0:
 			if err := advance(length, sync); err != nil {
 				return err
 			}
 			if sent = length; sync {
-				p.confirm(f, length)
+				p.confirm(r, length)
 			}
 		case last:
 			return nil
 		default:
 			select {
-			case <-f.wake:
+			case <-r.wake:
 			case <-ctx.Done():
 				return ctx.Err()
 			}
@@ -141,39 +143,43 @@ func (p *primary) follow(ctx context.Context, f *follower, advance advanceFunc) 
 }
 
 // next returns up to where a replica is to advance now; 0 if it need not.
-func (p *primary) next(f *follower, sent int64) (length int64, sync, last bool) {
+func (p *primary) next(r *progress, sent int64) (length int64, sync, last bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if sync = p.wanted > f.synced; sync || !p.ended && p.length-sent >= block.MaxRecord {
+	if sync = p.wanted > r.synced; sync || !p.ended && p.length-sent >= block.MaxRecord {
 		length = p.length
 	}
 	switch {
-	case f.deadline == nil || f.due > 0:
+	case r.deadline == nil || r.due > 0:
 	case length > 0:
-		f.deadline.Reset(p.node.Stall)
+		r.deadline.Reset(p.node.Stall)
 	default:
-		f.deadline.Stop()
+		r.deadline.Stop()
 	}
 	return length, sync, p.ended && p.appending == 0
 }
 
 // confirm notes that a replica is synced, and starts the clock for those that are left behind.
-func (p *primary) confirm(f *follower, length int64) {
+func (p *primary) confirm(r *progress, length int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if f.synced = length; length >= f.due {
-		f.due = 0
+	if r.synced = length; length >= r.due {
+		r.due = 0
 	}
 	lengths := make([]int64, 0, 3)
-	for _, r := range p.replicas {
-		lengths = append(lengths, r.synced)
+	for _, each := range p.replicas {
+		lengths = append(lengths, each.synced)
 	}
 	slices.Sort(lengths)
-	due := min(lengths[len(lengths)-p.quorum], p.wanted)
-	for _, r := range p.replicas {
-		if r.deadline != nil && !r.done && r.due == 0 && r.synced < due {
-			r.due = due
-			r.deadline.Reset(maxLag)
+	secondaries := slices.DeleteFunc(slices.Clone(p.replicas[1:]), func(s *progress) bool { return s.done })
+	for _, s := range secondaries {
+		ahead := lengths[len(lengths)-p.quorum]
+		if len(secondaries) == 1 && !s.lastResort { // no quorum can get ahead of it
+			ahead = max(ahead, p.replicas[0].synced)
+		}
+		if due := min(ahead, p.wanted); s.deadline != nil && s.due == 0 && s.synced < due {
+			s.due = due
+			s.deadline.Reset(maxLag)
 		}
 	}
 	p.announce()
@@ -185,17 +191,17 @@ func (p *primary) announce() {
 }
 
 // finish ends a replica. If it has failed, writers move on to another segment.
-func (p *primary) finish(f *follower, err error) {
+func (p *primary) finish(r *progress, err error) {
 	if n := p.node; err != nil {
 		if n.tasks.Life.Err() != nil {
 			err = ErrStopping
-		} else if f == p.replicas[0] || n.peers.fail(f.place.GetWorker()) {
+		} else if r == p.replicas[0] || n.peers.fail(r.place.GetWorker()) {
 			n.Log.Warn("a replica has failed; writers go on in another segment", "segment", p.id, "err", err)
 		}
 		n.holds.retire(p)
 	}
 	p.mu.Lock()
-	f.done, f.err, p.running = true, err, p.running-1
+	r.done, r.err, p.running = true, err, p.running-1
 	last := p.running == 0
 	p.announce()
 	if p.mu.Unlock(); last {
@@ -242,9 +248,9 @@ func (p *primary) wakeAll() {
 	if p.flushed && p.written > 0 {
 		p.wanted = p.length
 	}
-	for _, f := range p.replicas {
+	for _, r := range p.replicas {
 		select {
-		case f.wake <- struct{}{}:
+		case r.wake <- struct{}{}:
 		default:
 		}
 	}
@@ -281,14 +287,14 @@ func (p *primary) check(length int64) (await <-chan struct{}, _ error) {
 	defer p.mu.Unlock()
 	var have, may int
 	var failure error
-	for _, f := range p.replicas {
+	for _, r := range p.replicas {
 		switch {
-		case f.synced >= length:
+		case r.synced >= length:
 			have++
-		case !f.done:
+		case !r.done:
 			may++
 		default:
-			failure = f.err
+			failure = r.err
 		}
 	}
 	switch {
@@ -304,9 +310,9 @@ func (p *primary) check(length int64) (await <-chan struct{}, _ error) {
 func (p *primary) report() *api.TreeSynced {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r := &api.TreeSynced{Segment: p.id, Written: p.written, Closed: p.running == 0, Lengths: make(map[string]int64, len(p.replicas))}
-	for _, f := range p.replicas {
-		r.Lengths[f.place.GetWorker()] = f.synced
+	all := &api.TreeSynced{Segment: p.id, Written: p.written, Closed: p.running == 0, Lengths: make(map[string]int64, len(p.replicas))}
+	for _, r := range p.replicas {
+		all.Lengths[r.place.GetWorker()] = r.synced
 	}
-	return r
+	return all
 }

@@ -23,7 +23,8 @@ func (n *Node) CopyReplica(ctx context.Context, r *api.CopyReplicaRequest) (*api
 	err = n.copyRecords(ctx, file, r)
 	length, _ := file.Size()
 	if file.Close(); err != nil { // the leader has not counted it
-		return nil, errors.Join(err, n.Store.Remove([]uint64{r.GetReplica()}))
+		_, left := n.Store.Remove(r.GetReplica())
+		return nil, errors.Join(err, left)
 	}
 	return &api.CopyReplicaReply{Length: length}, nil
 }

@@ -2,6 +2,7 @@ package segment_test
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"slices"
 	"testing"
@@ -83,8 +84,10 @@ func TestNoticesThatItsDirectoryIsSwapped(t *testing.T) {
 	want("after the first segment", false)
 	must.OK(t, os.Rename(at, at+".away"))
 	want("without the directory", true)
-	must.OK(t, os.Rename(at+".away", at))
-	want("with it again", true)
+	create(t, s, 3)
+	want("after a segment in a new one", false)
+	must.OK(t, errors.Join(os.Rename(at, at+".hidden"), os.Rename(at+".away", at)))
+	want("with the first one again", true)
 	must.OK(t, os.RemoveAll(at))
 	want("after its removal", true)
 	create(t, s, 2)
@@ -108,5 +111,22 @@ func TestCompactionUsesHalfOfTheReserve(t *testing.T) {
 	fill(1, false)
 	if n := fill(2, true); n < capacity/40-2*piece || n > capacity/40+piece {
 		t.Errorf("a compaction has written %d bytes to a full disk of %d", n, capacity)
+	}
+}
+
+func remove(t *testing.T, s *segment.Store, ids ...uint64) {
+	t.Helper()
+	if gone, err := s.Remove(ids...); err != nil || !slices.Equal(gone, ids) {
+		t.Fatalf("of %v, %v are gone: %v", ids, gone, err)
+	}
+}
+
+func TestRemoveGoesOnAfterAFailure(t *testing.T) {
+	t.Parallel()
+	s := segment.NewStore(vfs.Faulty(newDisk(), vfs.Rule{Ops: []string{"remove"}, Nth: 1, Err: "EIO"}), dir)
+	create(t, s, 1)
+	create(t, s, 2)
+	if gone, err := s.Remove(1, 2); err == nil || !slices.Equal(gone, []uint64{2}) {
+		t.Errorf("%v are gone: %v", gone, err)
 	}
 }

@@ -191,22 +191,27 @@ func TestSyncAfterClose(t *testing.T) {
 	}
 }
 
-func TestGoesOnAfterFailedWrites(t *testing.T) {
+func TestKeepsWhatCameBeforeAFailedWrite(t *testing.T) {
 	t.Parallel()
 	disk := newDisk()
 	faulty := vfs.Faulty(disk, vfs.Rule{Ops: []string{"write"}, Nth: 1, Short: 3, Err: "ENOSPC"})
 	s := segment.NewStore(faulty, dir)
 	_, err := s.Create(1, 1, false)
 	wantKind(t, "create", err, errs.NoSpace)
-	w := create(t, s, 1)
 	for nth := range byte(4) {
+		w := create(t, s, uint64(nth)+1)
+		a := mustAppend(t, w, 100, nth)
 		faulty.Set(vfs.Rule{Ops: []string{"write"}, Nth: int(nth) + 1, Short: 3, Err: "EDQUOT"})
 		_, err := tryAppend(w, block.MaxRecord+10, 9)
 		wantKind(t, "append", err, errs.NoSpace)
-		a := mustAppend(t, w, 100, nth)
+		if _, err := tryAppend(w, 100, 9); !errors.Is(err, segment.ErrFull) {
+			t.Errorf("an append over what a failed one has left: %v", err)
+		}
 		must.OK(t, w.Sync())
 		must.OK(t, a.read(t, segment.NewStore(disk.Crash(1), dir)))
 	}
+	w := create(t, s, 5)
+	mustAppend(t, w, 400, 0)
 	_, err = w.Append(7, make([]byte, block.MaxSegment-399))
 	if !errors.Is(err, segment.ErrFull) {
 		t.Errorf("one byte more than a segment takes: %v", err)
@@ -218,7 +223,7 @@ func TestFullDiskKeepsAReserveAndIsFreedByRemove(t *testing.T) {
 	const total = 2 << 20
 	disk := vfs.NewMem(total, 100)
 	s := segment.NewStore(disk, dir)
-	must.OK(t, s.Remove([]uint64{1}))
+	remove(t, s, 1)
 	w := create(t, s, 1)
 	first := mustAppend(t, w, 10, 1)
 	var err error
@@ -231,7 +236,7 @@ func TestFullDiskKeepsAReserveAndIsFreedByRemove(t *testing.T) {
 	}
 	must.OK(t, w.Sync())
 	w.Close()
-	must.OK(t, s.Remove([]uint64{1, 5}))
+	remove(t, s, 1, 5)
 	for seed := range uint64(8) {
 		wantKind(t, "a removed segment", first.read(t, segment.NewStore(disk.Crash(seed), dir)), errs.Corrupt)
 	}

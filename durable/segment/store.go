@@ -35,8 +35,15 @@ type Store struct {
 	dir     string
 	buffers sync.Pool // *recordBuffer
 	prepare sync.Mutex
-	ready   bool // the directory exists, and so it does after a power cut
-	marked  bool // its marker was there when it was last made or looked for
+	ready   bool     // the directory exists, and so it does after a power cut
+	marker  markerID // as it was when it was last made or looked at
+}
+
+// markerID tells one marker from another. The zero value is none.
+type markerID struct {
+	there bool
+	made  int64
+	inode uint64
 }
 
 type recordBuffer [block.RecordHeader + block.MaxRecord]byte
@@ -84,7 +91,8 @@ func (s *Store) Create(segment, id uint64, compaction bool) (*Writer, error) {
 	}
 	if _, err := f.WriteAt(headerOf(segment), 0); err != nil {
 		// Without the file another attempt can succeed.
-		return nil, errors.Join(diskError(op, s.name(id), err), f.Close(), s.Remove([]uint64{id}))
+		_, left := s.Remove(id)
+		return nil, errors.Join(diskError(op, s.name(id), err), f.Close(), left)
 	}
 	return &Writer{store: s, segment: segment, id: id, compaction: compaction, file: f, length: Start}, nil
 }
@@ -98,11 +106,14 @@ func (s *Store) makeDir() error {
 	if err := s.fs.MkdirAll(s.dir, 0o700); err != nil {
 		return err
 	}
-	marker, err := s.fs.OpenFile(filepath.Join(s.dir, markerName), os.O_WRONLY|os.O_CREATE, 0o600)
-	if err != nil {
+	if marker, err := s.fs.OpenFile(filepath.Join(s.dir, markerName), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err == nil {
+		_ = marker.Close() // it is empty
+		if !s.marker.there {
+			s.marker = s.readMarker()
+		}
+	} else if !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	_ = marker.Close() // it is empty
 	for dir := s.dir; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		// A directory that may not be read was not made by this user.
 		if err := s.fs.SyncDir(filepath.Dir(dir)); errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EINVAL) {
@@ -111,20 +122,31 @@ func (s *Store) makeDir() error {
 			return err
 		}
 	}
-	s.ready, s.marked = true, true
+	s.ready = true
 	return nil
 }
 
-// Swapped reports whether the directory has gone, or come back, since the last call: it was
-// deleted, or its disk was unmounted or mounted.
+// Swapped reports whether the directory is another one than at the last call: it was deleted, or a
+// disk was unmounted or mounted.
 func (s *Store) Swapped() bool {
 	s.prepare.Lock()
 	defer s.prepare.Unlock()
-	_, err := s.fs.Stat(filepath.Join(s.dir, markerName))
-	was := s.marked
-	s.marked = err == nil
-	s.ready = s.ready && s.marked
-	return was != s.marked
+	was := s.marker
+	s.marker = s.readMarker()
+	s.ready = s.ready && s.marker == was
+	return s.marker != was
+}
+
+func (s *Store) readMarker() markerID {
+	info, err := s.fs.Stat(filepath.Join(s.dir, markerName))
+	if err != nil {
+		return markerID{}
+	}
+	id := markerID{there: true, made: info.ModTime().UnixNano()}
+	if st, ok := info.Sys().(*syscall.Stat_t); ok {
+		id.inode = st.Ino
+	}
+	return id
 }
 
 // List returns the IDs of all replicas, ascending.
@@ -144,17 +166,20 @@ func (s *Store) List() (ids []uint64, _ error) {
 	return ids, nil
 }
 
-// Remove deletes replicas for good. Those that are missing are no error.
-func (s *Store) Remove(ids []uint64) error {
+// Remove deletes replicas for good, and returns those that are gone, also if it fails for others.
+// Those that are missing are no error.
+func (s *Store) Remove(ids ...uint64) (gone []uint64, failed error) {
 	for _, id := range ids {
-		if err := s.fs.Remove(s.name(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return diskError("remove segment", s.name(id), err)
+		if err := s.fs.Remove(s.name(id)); err == nil || errors.Is(err, fs.ErrNotExist) {
+			gone = append(gone, id)
+		} else {
+			failed = diskError("remove segment", s.name(id), err)
 		}
 	}
-	if err := s.fs.SyncDir(s.dir); !errors.Is(err, fs.ErrNotExist) {
-		return diskError("remove segments in", s.dir, err)
+	if err := s.fs.SyncDir(s.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, diskError("remove segments in", s.dir, err)
 	}
-	return nil
+	return gone, failed
 }
 
 // diskError classifies a failure of the disk. It is never errs.NotFound or errs.Permission,

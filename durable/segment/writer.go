@@ -30,7 +30,8 @@ type Writer struct {
 	file   vfs.File
 	length int64 // of the file
 	data   int64 // bytes in its records
-	failed error // why it takes nothing more
+	failed error // why it takes and confirms nothing more
+	torn   bool  // a write has failed, and may have left good records behind length
 }
 
 // Size returns the length of the replica, and that of the data in its records.
@@ -41,15 +42,19 @@ func (w *Writer) Size() (length, data int64) {
 }
 
 // Append adds p, which is not empty, for the file with that inode. The span begins at offset 0.
-// After an error other appends may succeed.
+// After a failed write the segment counts as full: no position ever has two different records.
 func (w *Writer) Append(inode uint64, p []byte) (block.Span, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := int64(len(p))
-	if w.failed != nil || w.data+n > block.MaxSegment {
+	if w.failed != nil || w.torn || w.data+n > block.MaxSegment {
 		return block.Span{}, cmp.Or(w.failed, ErrFull)
 	}
-	end, err := w.write(inode, p)
+	end, err := w.length, w.checkSpace(p)
+	if err == nil {
+		end, err = w.write(inode, p)
+		w.torn = err != nil
+	}
 	if err != nil {
 		return block.Span{}, diskError("write segment", w.store.name(w.id), err)
 	}
@@ -87,9 +92,6 @@ func (w *Writer) checkSpace(p []byte) error {
 }
 
 func (w *Writer) write(inode uint64, p []byte) (end int64, err error) {
-	if err := w.checkSpace(p); err != nil {
-		return 0, err
-	}
 	end = w.length
 	for data := range slices.Chunk(p, int(block.MaxRecord)) {
 		if _, err := w.file.WriteAt(recordHeader(w.segment, end, inode, data), end); err != nil {

@@ -75,11 +75,13 @@ func DomainOf(w *api.WorkerInfo) string {
 	return cmp.Or(w.GetAddresses().GetFailureDomain(), w.GetAddresses().GetBootId(), w.GetId())
 }
 
-// Left reports whether a worker's last heartbeat has announced its stop.
-func (m *Table) Left(id string) bool {
+// Absence reports whether a worker's last heartbeat has announced its stop, and whether none has
+// come since this master started.
+func (m *Table) Absence(id string) (left, unheard bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.members[id] != nil && m.members[id].left
+	w := m.of(id)
+	return w.left, w.epoch == 0
 }
 
 // Worker is a worker that can be asked.

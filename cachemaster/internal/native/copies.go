@@ -40,9 +40,10 @@ func (s *Service) cluster() upkeep.Cluster {
 	}
 	for _, w := range s.Members.Workers() {
 		id, state := w.GetId(), w.GetState()
+		left, unheard := s.Members.Absence(id)
 		c.Workers = append(c.Workers, upkeep.Worker{
 			ID: id, Address: w.GetAddresses().GetGrpc(), Domain: members.DomainOf(w),
-			Up: state == members.Live || state == members.Draining, Left: s.Members.Left(id), Draining: st.Workers[id].Draining,
+			Up: state == members.Live || state == members.Draining, Left: left, Unheard: unheard, Draining: st.Workers[id].Draining,
 		})
 	}
 	return c

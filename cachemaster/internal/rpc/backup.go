@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -64,13 +65,12 @@ func (s *groupService) Backup(_ *api.BackupRequest, stream backupStream) error {
 	if err := s.native.NoteBackup(ctx); err != nil {
 		return err
 	}
-	err := s.store.ExportInParts(func(st *fsm.State, tables []fsm.Table, trees iter.Seq[fsm.Table]) error {
+	var noting sync.WaitGroup
+	defer noting.Wait()
+	return s.store.ExportInParts(func(st *fsm.State, tables []fsm.Table, trees iter.Seq[fsm.Table]) error {
+		noting.Go(func() { _ = s.native.NoteBackup(ctx) }) // for the few replicas that were made since the first note
 		return s.sendBackup(stream, st, tables, trees)
 	})
-	if err == nil {
-		_ = s.native.NoteBackup(ctx) // for the few replicas that were made between the first note and the export
-	}
-	return err
 }
 
 func (s *groupService) sendBackup(stream backupStream, st *fsm.State, tables []fsm.Table, trees iter.Seq[fsm.Table]) (err error) {
