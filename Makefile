@@ -245,7 +245,7 @@ bench-writes: build $(TOOLS)/versitygw ## writing through a mount beside its tar
 	exec bin/bench-writes $(BENCH_FLAGS)
 
 .PHONY: bench-native
-bench-native: build $(TOOLS)/versitygw ## a native under-store beside its targets, the local disk, and JuiceFS with Redis if on PATH (BENCH_FLAGS='-scale 0.1 -runs 1' or '-only inodes')
+bench-native: build $(TOOLS)/versitygw ## native under-stores with one copy and three beside their targets, the local disk, and JuiceFS with Redis if on PATH (BENCH_FLAGS='-scale 0.1 -runs 1', '-only repair' or '-only inodes')
 	$(GO) build -o bin/bench-native ./bench/native
 	exec bin/bench-native $(BENCH_FLAGS)
 

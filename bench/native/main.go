@@ -4,6 +4,10 @@
 // (if juicefs and redis-server are on PATH). What they wrote is verified after the clock has
 // stopped.
 //
+// The row "repair" kills one of four workers for good, which has a copy of 1 GiB, while the
+// SDK appends through each of the others. It measures the time until the leader counts three
+// copies again, and the longest append with its fsync.
+//
 // The row "inodes" runs only if -only names it. It fills a master with empty files, and
 // measures its operations, its memory, its restart, and a new master that catches up under load.
 //
@@ -40,7 +44,7 @@ func run(ctx context.Context, args []string) (err error) {
 	b, flags := &bench{}, flag.NewFlagSet("bench-native", flag.ContinueOnError)
 	flags.StringVar(&b.binary, "millrace", "bin/millrace", "the binary to measure")
 	flags.IntVar(&b.runs, "runs", 3, "interleaved runs")
-	only := flags.String("only", "", "rows, separated by commas: big, small, tiny, append, create, rename, unlink, read, inodes; empty for all but inodes")
+	only := flags.String("only", "", "rows, separated by commas: big, small, tiny, append, create, rename, unlink, read, repair, inodes; empty for all but inodes")
 	who := flags.String("sides", strings.Join(allSides(), ","), "who takes turns at the rows, separated by commas")
 	scale := flags.Float64("scale", 1, "factor for the sizes and counts of all rows but inodes")
 	peers := flags.Bool("peers", true, "measure JuiceFS, if juicefs and redis-server are on PATH")
@@ -60,7 +64,7 @@ func run(ctx context.Context, args []string) (err error) {
 	case os.Geteuid() != 0:
 		return errors.New("it needs root, to mount and to drop the kernel's caches")
 	}
-	chosen, withInodes, err := choose(rows(*scale), *only)
+	chosen, others, err := choose(rows(*scale), *only)
 	if err != nil {
 		return err
 	}
@@ -78,29 +82,32 @@ func run(ctx context.Context, args []string) (err error) {
 	if len(chosen) > 0 {
 		err = b.measureRows(ctx, chosen, sides)
 	}
-	if err == nil && withInodes {
+	if err == nil && slices.Contains(others, repairRow) {
+		err = b.measureRepair(ctx, max(int64(1024**scale), 1)<<20)
+	}
+	if err == nil && slices.Contains(others, inodesRow) {
 		err = b.measureInodes(ctx, *inodes, *window, *offline)
 	}
 	// What was measured before a failure is reported too.
 	return errors.Join(err, b.results.print(os.Stdout), b.results.save(*out))
 }
 
-// choose returns the rows that -only names, and whether it names the row inodes.
-func choose(all []row, only string) (chosen []row, inodes bool, _ error) {
+// choose returns the rows that -only names, and the names of those at which no sides take turns.
+func choose(all []row, only string) (chosen []row, others []string, _ error) {
 	if only == "" {
-		return all, false, nil
+		return all, []string{repairRow}, nil
 	}
 	for name := range strings.SplitSeq(only, ",") {
 		switch i := slices.IndexFunc(all, func(r row) bool { return r.name == name }); {
 		case i >= 0:
 			chosen = append(chosen, all[i])
-		case name == inodesRow:
-			inodes = true
+		case name == repairRow || name == inodesRow:
+			others = append(others, name)
 		default:
-			return nil, false, fmt.Errorf("-only: there is no row %q", name)
+			return nil, nil, fmt.Errorf("-only: there is no row %q", name)
 		}
 	}
-	return chosen, inodes, nil
+	return chosen, others, nil
 }
 
 // freeAddress returns a loopback address at which nobody listens.
