@@ -45,6 +45,7 @@ type TreeOp struct {
 	//	*TreeOp_Purge
 	//	*TreeOp_Replicas
 	//	*TreeOp_Backup
+	//	*TreeOp_Bury
 	Change        isTreeOp_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -237,6 +238,15 @@ func (x *TreeOp) GetBackup() *TreeBackup {
 	return nil
 }
 
+func (x *TreeOp) GetBury() *TreeBury {
+	if x != nil {
+		if x, ok := x.Change.(*TreeOp_Bury); ok {
+			return x.Bury
+		}
+	}
+	return nil
+}
+
 type isTreeOp_Change interface {
 	isTreeOp_Change()
 }
@@ -289,6 +299,10 @@ type TreeOp_Backup struct {
 	Backup *TreeBackup `protobuf:"bytes,21,opt,name=backup,proto3,oneof"`
 }
 
+type TreeOp_Bury struct {
+	Bury *TreeBury `protobuf:"bytes,22,opt,name=bury,proto3,oneof"`
+}
+
 func (*TreeOp_Make) isTreeOp_Change() {}
 
 func (*TreeOp_Link) isTreeOp_Change() {}
@@ -312,6 +326,8 @@ func (*TreeOp_Purge) isTreeOp_Change() {}
 func (*TreeOp_Replicas) isTreeOp_Change() {}
 
 func (*TreeOp_Backup) isTreeOp_Change() {}
+
+func (*TreeOp_Bury) isTreeOp_Change() {}
 
 // Stamp numbers a change within its session, so that a repeated one is applied once.
 type Stamp struct {
@@ -1407,6 +1423,60 @@ func (x *TreeBackup) GetCounter() uint64 {
 	return 0
 }
 
+// TreeBury gives tombstones to replicas that were found on a worker's disk. It skips those that
+// the tables name or may yet name. The result's id counts the others.
+type TreeBury struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
+	Replicas      []uint64               `protobuf:"varint,2,rep,packed,name=replicas,proto3" json:"replicas,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeBury) Reset() {
+	*x = TreeBury{}
+	mi := &file_treestate_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeBury) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeBury) ProtoMessage() {}
+
+func (x *TreeBury) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeBury.ProtoReflect.Descriptor instead.
+func (*TreeBury) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *TreeBury) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
+func (x *TreeBury) GetReplicas() []uint64 {
+	if x != nil {
+		return x.Replicas
+	}
+	return nil
+}
+
 // TreePurge frees what was removed and is not open anywhere, and forgets old idempotency keys.
 type TreePurge struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -1418,7 +1488,7 @@ type TreePurge struct {
 
 func (x *TreePurge) Reset() {
 	*x = TreePurge{}
-	mi := &file_treestate_proto_msgTypes[16]
+	mi := &file_treestate_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1430,7 +1500,7 @@ func (x *TreePurge) String() string {
 func (*TreePurge) ProtoMessage() {}
 
 func (x *TreePurge) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[16]
+	mi := &file_treestate_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1443,7 +1513,7 @@ func (x *TreePurge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreePurge.ProtoReflect.Descriptor instead.
 func (*TreePurge) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{16}
+	return file_treestate_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TreePurge) GetRemovals() []uint64 {
@@ -1475,7 +1545,7 @@ type TreeResult struct {
 
 func (x *TreeResult) Reset() {
 	*x = TreeResult{}
-	mi := &file_treestate_proto_msgTypes[17]
+	mi := &file_treestate_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1487,7 +1557,7 @@ func (x *TreeResult) String() string {
 func (*TreeResult) ProtoMessage() {}
 
 func (x *TreeResult) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[17]
+	mi := &file_treestate_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1500,7 +1570,7 @@ func (x *TreeResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeResult.ProtoReflect.Descriptor instead.
 func (*TreeResult) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{17}
+	return file_treestate_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TreeResult) GetKind() uint32 {
@@ -1576,7 +1646,7 @@ type TreeInode struct {
 
 func (x *TreeInode) Reset() {
 	*x = TreeInode{}
-	mi := &file_treestate_proto_msgTypes[18]
+	mi := &file_treestate_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +1658,7 @@ func (x *TreeInode) String() string {
 func (*TreeInode) ProtoMessage() {}
 
 func (x *TreeInode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[18]
+	mi := &file_treestate_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,7 +1671,7 @@ func (x *TreeInode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeInode.ProtoReflect.Descriptor instead.
 func (*TreeInode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{18}
+	return file_treestate_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TreeInode) GetVolume() uint64 {
@@ -1765,7 +1835,7 @@ type TreeContent struct {
 
 func (x *TreeContent) Reset() {
 	*x = TreeContent{}
-	mi := &file_treestate_proto_msgTypes[19]
+	mi := &file_treestate_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1777,7 +1847,7 @@ func (x *TreeContent) String() string {
 func (*TreeContent) ProtoMessage() {}
 
 func (x *TreeContent) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[19]
+	mi := &file_treestate_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1790,7 +1860,7 @@ func (x *TreeContent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContent.ProtoReflect.Descriptor instead.
 func (*TreeContent) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{19}
+	return file_treestate_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TreeContent) GetVolume() uint64 {
@@ -1840,7 +1910,7 @@ type TreeVolume struct {
 
 func (x *TreeVolume) Reset() {
 	*x = TreeVolume{}
-	mi := &file_treestate_proto_msgTypes[20]
+	mi := &file_treestate_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1852,7 +1922,7 @@ func (x *TreeVolume) String() string {
 func (*TreeVolume) ProtoMessage() {}
 
 func (x *TreeVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[20]
+	mi := &file_treestate_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1865,7 +1935,7 @@ func (x *TreeVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeVolume.ProtoReflect.Descriptor instead.
 func (*TreeVolume) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{20}
+	return file_treestate_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TreeVolume) GetRoot() uint64 {
@@ -1907,7 +1977,7 @@ type TreeSegment struct {
 
 func (x *TreeSegment) Reset() {
 	*x = TreeSegment{}
-	mi := &file_treestate_proto_msgTypes[21]
+	mi := &file_treestate_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1919,7 +1989,7 @@ func (x *TreeSegment) String() string {
 func (*TreeSegment) ProtoMessage() {}
 
 func (x *TreeSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[21]
+	mi := &file_treestate_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1932,7 +2002,7 @@ func (x *TreeSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSegment.ProtoReflect.Descriptor instead.
 func (*TreeSegment) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{21}
+	return file_treestate_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TreeSegment) GetVolume() uint64 {
@@ -2011,7 +2081,7 @@ type TreeReplica struct {
 
 func (x *TreeReplica) Reset() {
 	*x = TreeReplica{}
-	mi := &file_treestate_proto_msgTypes[22]
+	mi := &file_treestate_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2023,7 +2093,7 @@ func (x *TreeReplica) String() string {
 func (*TreeReplica) ProtoMessage() {}
 
 func (x *TreeReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[22]
+	mi := &file_treestate_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2036,7 +2106,7 @@ func (x *TreeReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeReplica.ProtoReflect.Descriptor instead.
 func (*TreeReplica) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{22}
+	return file_treestate_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TreeReplica) GetWorker() string {
@@ -2079,7 +2149,7 @@ type TreeSession struct {
 
 func (x *TreeSession) Reset() {
 	*x = TreeSession{}
-	mi := &file_treestate_proto_msgTypes[23]
+	mi := &file_treestate_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2091,7 +2161,7 @@ func (x *TreeSession) String() string {
 func (*TreeSession) ProtoMessage() {}
 
 func (x *TreeSession) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[23]
+	mi := &file_treestate_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2104,7 +2174,7 @@ func (x *TreeSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSession.ProtoReflect.Descriptor instead.
 func (*TreeSession) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{23}
+	return file_treestate_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TreeSession) GetOwner() string {
@@ -2132,7 +2202,7 @@ var File_treestate_proto protoreflect.FileDescriptor
 
 const file_treestate_proto_rawDesc = "" +
 	"\n" +
-	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xac\x06\n" +
+	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xd9\x06\n" +
 	"\x06TreeOp\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12(\n" +
 	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v1.StampR\x05stamp\x12\x17\n" +
@@ -2154,7 +2224,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\bsegments\x18\x12 \x01(\v2\x19.millrace.v1.TreeSegmentsH\x00R\bsegments\x12.\n" +
 	"\x05purge\x18\x13 \x01(\v2\x16.millrace.v1.TreePurgeH\x00R\x05purge\x127\n" +
 	"\breplicas\x18\x14 \x01(\v2\x19.millrace.v1.TreeReplicasH\x00R\breplicas\x121\n" +
-	"\x06backup\x18\x15 \x01(\v2\x17.millrace.v1.TreeBackupH\x00R\x06backupB\b\n" +
+	"\x06backup\x18\x15 \x01(\v2\x17.millrace.v1.TreeBackupH\x00R\x06backup\x12+\n" +
+	"\x04bury\x18\x16 \x01(\v2\x15.millrace.v1.TreeBuryH\x00R\x04buryB\b\n" +
 	"\x06change\"O\n" +
 	"\x05Stamp\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
@@ -2254,7 +2325,10 @@ const file_treestate_proto_rawDesc = "" +
 	"\n" +
 	"TreeBackup\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x10R\x06timeNs\x12\x18\n" +
-	"\acounter\x18\x02 \x01(\x04R\acounter\"S\n" +
+	"\acounter\x18\x02 \x01(\x04R\acounter\">\n" +
+	"\bTreeBury\x12\x16\n" +
+	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x1a\n" +
+	"\breplicas\x18\x02 \x03(\x04R\breplicas\"S\n" +
 	"\tTreePurge\x12\x1a\n" +
 	"\bremovals\x18\x01 \x03(\x04R\bremovals\x12*\n" +
 	"\x11backups_before_ns\x18\x02 \x01(\x10R\x0fbackupsBeforeNs\"\xa8\x01\n" +
@@ -2336,7 +2410,7 @@ func file_treestate_proto_rawDescGZIP() []byte {
 	return file_treestate_proto_rawDescData
 }
 
-var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_treestate_proto_goTypes = []any{
 	(*TreeOp)(nil),          // 0: millrace.v1.TreeOp
 	(*Stamp)(nil),           // 1: millrace.v1.Stamp
@@ -2354,18 +2428,19 @@ var file_treestate_proto_goTypes = []any{
 	(*TreeMove)(nil),        // 13: millrace.v1.TreeMove
 	(*TreeReplicas)(nil),    // 14: millrace.v1.TreeReplicas
 	(*TreeBackup)(nil),      // 15: millrace.v1.TreeBackup
-	(*TreePurge)(nil),       // 16: millrace.v1.TreePurge
-	(*TreeResult)(nil),      // 17: millrace.v1.TreeResult
-	(*TreeInode)(nil),       // 18: millrace.v1.TreeInode
-	(*TreeContent)(nil),     // 19: millrace.v1.TreeContent
-	(*TreeVolume)(nil),      // 20: millrace.v1.TreeVolume
-	(*TreeSegment)(nil),     // 21: millrace.v1.TreeSegment
-	(*TreeReplica)(nil),     // 22: millrace.v1.TreeReplica
-	(*TreeSession)(nil),     // 23: millrace.v1.TreeSession
-	nil,                     // 24: millrace.v1.TreeCommit.HeadersEntry
-	nil,                     // 25: millrace.v1.TreeSynced.LengthsEntry
-	nil,                     // 26: millrace.v1.TreeContent.HeadersEntry
-	(*AttrChange)(nil),      // 27: millrace.v1.AttrChange
+	(*TreeBury)(nil),        // 16: millrace.v1.TreeBury
+	(*TreePurge)(nil),       // 17: millrace.v1.TreePurge
+	(*TreeResult)(nil),      // 18: millrace.v1.TreeResult
+	(*TreeInode)(nil),       // 19: millrace.v1.TreeInode
+	(*TreeContent)(nil),     // 20: millrace.v1.TreeContent
+	(*TreeVolume)(nil),      // 21: millrace.v1.TreeVolume
+	(*TreeSegment)(nil),     // 22: millrace.v1.TreeSegment
+	(*TreeReplica)(nil),     // 23: millrace.v1.TreeReplica
+	(*TreeSession)(nil),     // 24: millrace.v1.TreeSession
+	nil,                     // 25: millrace.v1.TreeCommit.HeadersEntry
+	nil,                     // 26: millrace.v1.TreeSynced.LengthsEntry
+	nil,                     // 27: millrace.v1.TreeContent.HeadersEntry
+	(*AttrChange)(nil),      // 28: millrace.v1.AttrChange
 }
 var file_treestate_proto_depIdxs = []int32{
 	1,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
@@ -2375,38 +2450,39 @@ var file_treestate_proto_depIdxs = []int32{
 	6,  // 4: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
 	7,  // 5: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
 	8,  // 6: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
-	23, // 7: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
+	24, // 7: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
 	10, // 8: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
-	16, // 9: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
+	17, // 9: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
 	14, // 10: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
 	15, // 11: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
-	2,  // 12: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
-	27, // 13: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
-	2,  // 14: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
-	2,  // 15: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
-	2,  // 16: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
-	2,  // 17: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
-	27, // 18: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
-	2,  // 19: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
-	9,  // 20: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
-	27, // 21: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
-	24, // 22: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
-	12, // 23: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
-	12, // 24: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
-	13, // 25: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
-	11, // 26: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
-	25, // 27: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
-	9,  // 28: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
-	22, // 29: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
-	22, // 30: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
-	18, // 31: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
-	26, // 32: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	22, // 33: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
-	34, // [34:34] is the sub-list for method output_type
-	34, // [34:34] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	16, // 12: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
+	2,  // 13: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
+	28, // 14: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
+	2,  // 15: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
+	2,  // 16: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
+	2,  // 17: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
+	2,  // 18: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
+	28, // 19: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
+	2,  // 20: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
+	9,  // 21: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
+	28, // 22: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
+	25, // 23: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
+	12, // 24: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
+	12, // 25: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
+	13, // 26: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
+	11, // 27: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
+	26, // 28: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
+	9,  // 29: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
+	23, // 30: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
+	23, // 31: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
+	19, // 32: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
+	27, // 33: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
+	23, // 34: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
+	35, // [35:35] is the sub-list for method output_type
+	35, // [35:35] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_treestate_proto_init() }
@@ -2428,6 +2504,7 @@ func file_treestate_proto_init() {
 		(*TreeOp_Purge)(nil),
 		(*TreeOp_Replicas)(nil),
 		(*TreeOp_Backup)(nil),
+		(*TreeOp_Bury)(nil),
 	}
 	file_treestate_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
@@ -2436,7 +2513,7 @@ func file_treestate_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_treestate_proto_rawDesc), len(file_treestate_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   27,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -91,6 +91,8 @@ func (c *change) apply() error {
 	case *api.TreeOp_Backup:
 		c.noteBackup()
 		return nil
+	case *api.TreeOp_Bury:
+		return c.buryUnreferenced(op.Bury)
 	case nil:
 		c.check(errors.New("an operation is unknown to this release"))
 		return c.err

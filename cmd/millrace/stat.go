@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -14,7 +15,7 @@ import (
 func newStatCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "stat PATH...",
-		Short: "Describe files or directories, and where their blocks are cached",
+		Short: "Describe files or directories, where their blocks are cached, and where their copies are",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			show := a.json // one document
@@ -32,9 +33,9 @@ func newStatCommand(a *app) *cobra.Command {
 					return show(doc)
 				}
 				if shown > 1 {
-					return printStat(a.section(), doc.FileInfo, doc.RulesInForce)
+					return printStat(a.section(), &doc)
 				}
-				return printStat(a.table(), doc.FileInfo, doc.RulesInForce)
+				return printStat(a.table(), &doc)
 			})
 		},
 	}
@@ -42,7 +43,8 @@ func newStatCommand(a *app) *cobra.Command {
 	return c
 }
 
-func printStat(t *table, i client.FileInfo, held client.RulesInForce) error {
+func printStat(t *table, doc *document.Stat) error {
+	i, held := doc.FileInfo, doc.RulesInForce
 	t.row("path", i.Path)
 	t.row("type", i.Type)
 	if i.Type == client.TypeDir {
@@ -60,8 +62,22 @@ func printStat(t *table, i client.FileInfo, held client.RulesInForce) error {
 	t.row("version", i.Version)
 	t.row("file ID", i.FileID)
 	t.row("block size", sizeText(i.BlockSize))
+	if doc.Copies != nil {
+		copyRows(t, doc.Copies)
+	}
 	for _, b := range i.Blocks {
 		t.row("block "+strconv.FormatUint(uint64(b.Index), 10), countText(b.CachedBytes)+" on "+strings.Join(b.Workers, ", "))
 	}
 	return t.flush()
+}
+
+func copyRows(t *table, c *client.Copies) {
+	usable := fmt.Sprintf("%d of %d usable", c.Usable, c.Wanted)
+	if c.Partial {
+		usable += " in its first " + sizeText(c.Bytes) + "; millrace fsck checks all"
+	}
+	t.row("copies", usable)
+	for _, w := range c.Workers {
+		t.row("copy", fmt.Sprintf("%s on %s in %s: %s", countText(w.Bytes), w.Worker, w.Domain, w.State))
+	}
 }

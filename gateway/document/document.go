@@ -62,6 +62,8 @@ type Stat struct {
 	client.RulesInForce
 
 	PathBase64 string `json:"path_base64,omitempty"`
+	// Copies is nil unless it is a native file, and the masters have said where its copies are.
+	Copies *client.Copies `json:"copies,omitempty"`
 }
 
 // Describe asks about one path. What is cached of a file is summed over its blocks.
@@ -80,6 +82,11 @@ func Describe(ctx context.Context, c *client.Client, path string) (Stat, error) 
 	}
 	for _, b := range blocks {
 		s.CachedBytes += b.CachedBytes
+	}
+	if !e.Dir && e.Attr != nil && e.Attr.Inode != nil {
+		if copies, err := c.Copies(ctx, path); err == nil {
+			s.Copies = &copies
+		}
 	}
 	s.RulesInForce, err = RulesAt(ctx, c, path)
 	return s, err

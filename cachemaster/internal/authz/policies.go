@@ -152,6 +152,9 @@ func treePolicies() map[string]policy {
 		api.TreeService_Space_FullMethodName:       anyone,
 		api.TreeService_Change_FullMethodName:      {audited: true},
 
+		api.FsckService_Copies_FullMethodName: {needs: atPath(access.Read)},
+		api.FsckService_Fsck_FullMethodName:   {needs: administers, audited: true},
+
 		api.SessionService_Acquire_FullMethodName: {needs: usesTrees},
 		api.SessionService_Renew_FullMethodName:   {needs: usesTrees},
 		api.SessionService_Release_FullMethodName: {needs: usesTrees},

@@ -16,6 +16,7 @@ import (
 	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/dirtimes"
 	"millrace/cachemaster/internal/features"
+	"millrace/cachemaster/internal/fsck"
 	"millrace/cachemaster/internal/group"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
@@ -95,6 +96,7 @@ func NewServer(d Deps) *grpc.Server {
 	api.RegisterTreeServiceServer(s, trees)
 	api.RegisterSessionServiceServer(s, trees)
 	api.RegisterSegmentServiceServer(s, trees)
+	api.RegisterFsckServiceServer(s, fsck.New(d.Raft, d.Native.Upkeep))
 	return s
 }
 

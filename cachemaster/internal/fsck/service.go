@@ -1,0 +1,100 @@
+package fsck
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"golang.org/x/sync/semaphore"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/namespace"
+	"millrace/cachemaster/tree"
+	"millrace/cachemaster/upkeep"
+	"millrace/internal/errs"
+	"millrace/internal/nspath"
+)
+
+// maxRuns bounds the checks under way.
+const maxRuns = 4
+
+// Raft is what this package needs of the group; see replica.Replica.
+type Raft interface {
+	State() *fsm.State
+	Confirm(context.Context) error
+	Leading() bool
+	NotLeader() error
+}
+
+// Service implements api.FsckServiceServer. It is safe for concurrent use.
+type Service struct {
+	api.UnimplementedFsckServiceServer
+
+	raft    Raft
+	keeper  *upkeep.Keeper
+	running *semaphore.Weighted
+}
+
+// New makes a service.
+func New(raft Raft, keeper *upkeep.Keeper) *Service {
+	return &Service{raft: raft, keeper: keeper, running: semaphore.NewWeighted(maxRuns)}
+}
+
+func refuse(kind errs.Kind, format string, a ...any) *errs.Error {
+	return errs.E(kind, "", "", fmt.Errorf(format, a...))
+}
+
+// Fsck implements api.FsckServiceServer.
+func (s *Service) Fsck(r *api.FsckRequest, stream api.FsckService_FsckServer) error {
+	ctx := stream.Context()
+	if err := s.raft.Confirm(ctx); err != nil {
+		return err
+	}
+	var tops []uint64
+	if len(r.GetPath()) > 0 {
+		found, err := s.resolve(string(r.GetPath()))
+		if err != nil {
+			return err
+		} else if r.GetRemoveUnreferenced() {
+			return refuse(errs.Invalid, "unreferenced replicas belong to no path")
+		}
+		for _, n := range found {
+			tops = append(tops, n.ID)
+		}
+	}
+	if !s.running.TryAcquire(1) {
+		return refuse(errs.Busy, "%d checks are under way", maxRuns).WithHint("wait for one to end")
+	}
+	defer s.running.Release(1)
+	return newRun(ctx, s, r, stream.Send).check(ctx, tops)
+}
+
+// resolve returns the inode at a path, or else the roots of the native under-stores below it.
+func (s *Service) resolve(p string) (found []tree.Inode, _ error) {
+	if err := namespace.CheckPath(p); err != nil {
+		return nil, err
+	}
+	mounts := s.raft.State().Mounts
+	err := s.keeper.Trees(func(t *tree.Tx) error {
+		for _, m := range mounts {
+			below, within := nspath.Rel(p, string(m.Path))
+			if !within {
+				below = ""
+			}
+			if m.Native == nil || !within && !nspath.Within(string(m.Path), p) {
+				continue
+			}
+			n, err := t.Resolve(m.ID, below, true)
+			if err != nil {
+				return err
+			}
+			found = append(found, n)
+		}
+		return nil
+	})
+	if err == nil && len(found) == 0 {
+		err = errs.E(errs.Invalid, "", "", errors.New("it is not in a native under-store")).WithHint("`millrace ufs ls` lists the under-stores")
+	}
+	return found, err
+}

@@ -1,0 +1,338 @@
+package tree
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"millrace/api"
+	"millrace/api/wire"
+)
+
+// maxUnnamed bounds the records that wait to be looked for among the removals.
+const maxUnnamed = 1 << 16
+
+// Problem is a place at which the tables contradict each other.
+type Problem struct {
+	Inode Inode // that it is about, if any
+	Text  string
+}
+
+// Verified is what Verify has seen.
+type Verified struct {
+	Inodes   int64    // that have a name
+	Segments []uint64 // ascending
+	// Totals says that what the volumes count towards their quotas was compared too. That needs
+	// all tables, and that no file changes meanwhile.
+	Totals bool
+}
+
+// verifier compares rows with those that they name within one page. A sum may take many pages, so
+// one that is wrong counts only if the record that states it has not changed meanwhile.
+type verifier struct {
+	*Pager
+
+	report   func(Problem)
+	used     map[uint64]bool // segments
+	totals   map[uint64]*api.TreeVolume
+	unnamed  map[string]bool // prefixes of rows that only a removal justifies
+	verified Verified
+}
+
+// Verify compares the tables with each other while they change: the records of what Inodes yields
+// for tops and of its segments, or for nil all records. It calls report during a page.
+func (p *Pager) Verify(tops []uint64, report func(Problem)) (Verified, error) {
+	v := &verifier{Pager: p, report: report, used: map[uint64]bool{}, totals: map[uint64]*api.TreeVolume{}, unnamed: map[string]bool{}}
+	counter := p.Tx().Counter()
+	for id := range p.Inodes(tops) {
+		v.inode(id)
+	}
+	if tops == nil {
+		v.volumes(counter)
+		v.leftovers()
+		for id := range p.owners(segments) {
+			v.used[id] = true
+		}
+	}
+	v.findRemovals()
+	v.verified.Segments = slices.Sorted(maps.Keys(v.used))
+	for _, id := range v.verified.Segments {
+		v.segment(id)
+		p.spend()
+	}
+	return v.verified, p.Pause()
+}
+
+func (v *verifier) problem(n Inode, format string, a ...any) {
+	if n.Exists() {
+		format, a = "inode %d "+format, append([]any{n.ID}, a...)
+	}
+	if v.err == nil {
+		v.report(Problem{n, fmt.Sprintf(format, a...)})
+	}
+}
+
+// record is load, and reports a value that is damaged.
+func record[M any, P message[M]](v *verifier, key string) P {
+	value, m := v.Tx().get(key), P(new(M))
+	if value == nil {
+		return nil
+	}
+	if proto.Unmarshal(value, m) != nil {
+		v.problem(Inode{}, "the record %d of table %c cannot be decoded", number(key[1:]), key[0])
+		return nil
+	}
+	return m
+}
+
+// peek returns an inode that another record names; the zero value if there is none.
+func (v *verifier) peek(id uint64) Inode {
+	n, _ := v.Tx().Inode(id)
+	return n
+}
+
+func (v *verifier) unchanged(n Inode) bool { return proto.Equal(v.peek(n.ID).TreeInode, n.TreeInode) }
+
+func (v *verifier) inode(id uint64) {
+	n := Inode{id, record[api.TreeInode](v, key(inodes, id))}
+	if !n.Exists() {
+		return
+	}
+	if max(id, n.GetVersion()) > v.Tx().Counter() {
+		v.problem(n, "has a number that was not given out yet")
+	}
+	v.content(n)
+	v.xattrs(n)
+	if n.GetLinks() == 0 {
+		v.needsRemoval(key(inodes, id))
+		return
+	}
+	if v.totals[n.GetVolume()] == nil {
+		v.totals[n.GetVolume()] = &api.TreeVolume{}
+	}
+	v.totals[n.GetVolume()].Inodes++
+	v.totals[n.GetVolume()].Bytes += n.GetBytes()
+	v.verified.Inodes++
+	if v.names(n); n.IsDir() {
+		v.entries(n)
+	} else {
+		v.extents(n)
+	}
+}
+
+func (v *verifier) content(n Inode) {
+	if n.GetContent() == 0 {
+		return
+	}
+	c := record[api.TreeContent](v, key(contents, n.GetContent()))
+	if c.GetInode() != n.ID || c.GetVolume() != n.GetVolume() || c.GetVersion() != n.GetVersion() || c.GetSince() != n.GetSince() {
+		v.problem(n, "has the content %d, which is missing or of another inode or version", n.GetContent())
+	}
+}
+
+func (v *verifier) xattrs(n Inode) {
+	if n.GetXattrBytes() == 0 {
+		return
+	}
+	var sum int
+	for name, value := range v.Tx().scan(key(xattrs, n.ID), "") {
+		sum += len(name) + len(value)
+	}
+	if sum != int(n.GetXattrBytes()) {
+		v.problem(n, "counts %d bytes of extended attributes, and has %d", n.GetXattrBytes(), sum)
+	}
+}
+
+func (v *verifier) names(n Inode) {
+	t := v.Tx()
+	if n.GetParent() == 0 {
+		if t.Volume(n.GetVolume()).GetRoot() != n.ID {
+			v.problem(n, "has no name, and is no root")
+		}
+		return
+	}
+	name := func(dir uint64, name string) {
+		if number(v.Tx().get(entryKey(dir, name, n))) != n.ID {
+			v.problem(n, "has the name %q in directory %d, which has no such entry for it", name, dir)
+		}
+	}
+	name(n.GetParent(), string(n.GetName()))
+	// Every cycle has a directory whose parent is not older.
+	if n.IsDir() && n.GetParent() >= n.ID && !t.rooted(n.ID) {
+		v.problem(n, "is a directory that no path leads to")
+	}
+	if n.GetLinks() == 1 {
+		return
+	}
+	count := uint32(1)
+	for rest := range v.rows(key(links, n.ID)) {
+		name(splitNumber(rest))
+		count++
+	}
+	if count != n.GetLinks() && v.unchanged(n) {
+		v.problem(n, "counts %d links, and has %d", n.GetLinks(), count)
+	}
+}
+
+func (v *verifier) entries(dir Inode) {
+	var subdirs uint32
+	for k, value := range v.rows(key(entries, dir.ID)) {
+		t, n := v.Tx(), v.peek(number(value))
+		name, isDir := strings.CutSuffix(k, "/")
+		named := n.GetParent() == dir.ID && string(n.GetName()) == name || t.get(key(links, n.ID, dir.ID)+name) != nil
+		switch {
+		case n.GetLinks() == 0:
+			v.problem(dir, "has the entry %q for inode %d, which is missing or removed", name, number(value))
+		case !named || isDir != n.IsDir() || n.GetVolume() != dir.GetVolume():
+			v.problem(dir, "has the entry %q for inode %d, which has another name, type or volume", name, n.ID)
+		case isDir && t.get(key(entries, dir.ID)+name) != nil:
+			v.problem(dir, "has the entry %q twice", name)
+		}
+		if isDir {
+			subdirs++
+		}
+	}
+	if subdirs != dir.GetSubdirs() && v.unchanged(dir) {
+		v.problem(dir, "counts %d subdirectories, and has %d", dir.GetSubdirs(), subdirs)
+	}
+}
+
+func (v *verifier) extents(n Inode) {
+	var sum, end int64
+	page := v.page
+	for rest, value := range v.rows(key(extents, n.GetContent())) {
+		span := wire.ToSpan(decode[api.TreeExtent](v.Tx(), value))
+		// Compaction may have joined it with the one before, if that was of another page.
+		if !span.Valid() || number(rest) != uint64(span.End()) || span.Offset < end && page == v.page {
+			v.problem(n, "has an extent that ends at %d and is not valid, or overlaps another", number(rest))
+			continue
+		}
+		switch s := v.Segment(span.Segment); {
+		case s.GetVolume() != n.GetVolume():
+			v.problem(n, "has an extent at %d in segment %d, which is missing or of another volume", span.Offset, span.Segment)
+		case span.Reach() > s.GetLength():
+			v.problem(n, "has an extent at %d that ends behind the length of segment %d", span.Offset, span.Segment)
+		case v.Tx().get(key(bySegment, span.Segment, n.GetContent())+rest) == nil:
+			v.problem(n, "has an extent at %d that the index of segment %d lacks", span.Offset, span.Segment)
+		}
+		sum, end, page, v.used[span.Segment] = sum+span.End()-max(span.Offset, end), span.End(), v.page, true
+	}
+	if (sum != n.GetBytes() || end > n.GetSize()) && v.unchanged(n) {
+		v.problem(n, "counts %d bytes up to %d, and its extents have %d up to %d", n.GetBytes(), n.GetSize(), sum, end)
+	}
+}
+
+func (v *verifier) segment(id uint64) {
+	if record[api.TreeSegment](v, key(segments, id)) == nil {
+		return // it was freed, or its extents were reported
+	}
+	s, page := v.Segment(id), v.page
+	v.holder(id, s)
+	var sum int64
+	for rest := range v.rows(key(bySegment, id)) {
+		if e := load[api.TreeExtent](v.Tx(), key(extents)+rest); e.GetSegment() == id {
+			sum += e.GetLength()
+		} else {
+			v.problem(Inode{}, "the index of segment %d names an extent of content %d that does not lie there", id, number(rest))
+		}
+	}
+	// A sealed segment only loses extents.
+	if sum != s.GetLive() && (page == v.page || s.GetHolder() == 0 && v.Segment(id).GetLive() == s.GetLive()) {
+		v.problem(Inode{}, "segment %d counts %d live bytes, and its extents have %d", id, s.GetLive(), sum)
+	}
+}
+
+// holder checks what keeps a segment.
+func (v *verifier) holder(id uint64, s *api.TreeSegment) {
+	t := v.Tx()
+	switch session := s.GetHolder(); {
+	case session == 0 && (s.GetLive() <= 0 || s.GetOpen()):
+		v.problem(Inode{}, "segment %d is empty or open, and no session holds it", id)
+	case session != 0 && (t.Session(session) == nil || t.get(key(holds, session, id)) == nil):
+		v.problem(Inode{}, "segment %d is held by session %d, which has ended or does not know it", id, session)
+	}
+	for _, r := range s.GetReplicas() {
+		if t.get(tombstoneKey(r.GetWorker(), r.GetId())) != nil {
+			v.problem(Inode{}, "segment %d has a replica on worker %q that has a tombstone", id, r.GetWorker())
+		}
+	}
+}
+
+// volumes follows the inodes, before which the counter was read. Each change of a total raises that.
+func (v *verifier) volumes(counter uint64) {
+	t := v.Tx()
+	v.verified.Totals = t.Counter() == counter
+	for _, rest := range t.rests(key(volumes), unlimited) {
+		id := number(rest)
+		volume, sum := record[api.TreeVolume](v, key(volumes, id)), v.totals[id]
+		if root := v.peek(volume.GetRoot()); !root.IsDir() || root.GetVolume() != id || root.GetLinks() == 0 {
+			v.problem(Inode{}, "volume %d has no root", id)
+		} else if v.verified.Totals && (sum.GetInodes() != volume.GetInodes() || sum.GetBytes() != volume.GetBytes()) {
+			v.problem(root, "is the root of a volume that counts %d bytes in %d inodes, and has %d in %d",
+				volume.GetBytes(), volume.GetInodes(), sum.GetBytes(), sum.GetInodes())
+		}
+	}
+}
+
+// leftovers finds the rows that no inode or segment leads to.
+func (v *verifier) leftovers() {
+	for _, table := range []struct {
+		letter byte
+		text   string
+		owned  func(id uint64) bool
+	}{
+		{entries, "inode %d is no directory, and has entries", func(id uint64) bool { n := v.peek(id); return n.IsDir() && n.GetLinks() > 0 }},
+		{links, "inode %d counts no further names, and has some", func(id uint64) bool { n := v.peek(id); return !n.IsDir() && n.GetLinks() > 1 }},
+		{xattrs, "inode %d counts no extended attributes, and has some", func(id uint64) bool { return v.peek(id).GetXattrBytes() > 0 }},
+		{bySegment, "segment %d is missing, and has an index", func(id uint64) bool { return v.Segment(id) != nil }},
+	} {
+		for id := range v.owners(table.letter) {
+			if !table.owned(id) {
+				v.problem(Inode{}, table.text, id)
+			}
+		}
+	}
+	for rest := range v.rows(key(holds)) {
+		if session, id := splitNumber(rest); v.Segment(number(id)).GetHolder() != session {
+			v.problem(Inode{}, "session %d holds segment %d, which is missing or has another holder", session, number(id))
+		}
+	}
+	for id := range v.owners(contents) {
+		if c := record[api.TreeContent](v, key(contents, id)); v.peek(c.GetInode()).GetContent() != id {
+			v.needsRemoval(key(contents, id))
+		}
+	}
+	for id := range v.owners(extents) {
+		if v.Tx().get(key(contents, id)) == nil {
+			v.needsRemoval(key(extents, id))
+		}
+	}
+}
+
+// needsRemoval notes rows that nothing names. Their removal lasts as long as they do.
+func (v *verifier) needsRemoval(prefix string) {
+	if v.unnamed[prefix] = true; len(v.unnamed) == maxUnnamed {
+		v.findRemovals()
+	}
+}
+
+func (v *verifier) findRemovals() {
+	if len(v.unnamed) == 0 {
+		return
+	}
+	for _, value := range v.rows(key(removals)) {
+		for _, table := range []byte{inodes, contents, extents} {
+			delete(v.unnamed, key(table, number(value)))
+		}
+	}
+	for _, prefix := range slices.Sorted(maps.Keys(v.unnamed)) {
+		if len(v.Tx().rests(prefix, 1)) > 0 {
+			v.problem(Inode{}, "nothing names %d of table %c, and it is not among the removals", number(prefix[1:]), prefix[0])
+		}
+		v.spend()
+	}
+	clear(v.unnamed)
+}

@@ -1,0 +1,51 @@
+package upkeep
+
+import (
+	"millrace/api"
+	"millrace/cachemaster/tree"
+)
+
+// The states of a Copy.
+const (
+	Good    = "good"
+	Behind  = "behind" // it lacks the end of its segment
+	Damaged = "damaged"
+	Silent  = "silent" // its worker is, whatever else is known of it
+)
+
+// Standing is how a segment is kept.
+type Standing struct {
+	// Wanted and Usable count copies as Health does.
+	Wanted, Usable int
+	Copies         []Copy // without those that are being made
+}
+
+// Copy is a replica with its worker.
+type Copy struct {
+	Replica *api.TreeReplica
+	Worker  Worker
+	State   string
+}
+
+// Standing says how a segment is kept. It reads no tree.
+func (k *Keeper) Standing(id uint64, s *api.TreeSegment) Standing {
+	v := k.current()
+	n := v.assess(id, s)
+	all := Standing{Wanted: n.wanted, Usable: n.readable}
+	for _, r := range s.GetReplicas() {
+		c := Copy{Replica: r, Worker: v.members[r.GetWorker()].Worker, State: Good}
+		writing := s.GetOpen() && r.GetId() == id && v.members[s.GetReplicas()[0].GetWorker()].Up
+		switch {
+		case unfinished(id, r):
+			continue
+		case !c.Worker.Up:
+			c.State = Silent
+		case r.GetDamaged():
+			c.State = Damaged
+		case !tree.Good(s, r) && !writing:
+			c.State = Behind
+		}
+		all.Copies = append(all.Copies, c)
+	}
+	return all
+}
