@@ -196,4 +196,6 @@ func (t *Tx) rooted(dir uint64) bool {
 }
 
 // splitNumber returns the number with which the rest of a key begins, and what follows it.
-func splitNumber(rest string) (uint64, string) { return number(rest), rest[min(numberSize, len(rest)):] }
+func splitNumber(rest string) (uint64, string) {
+	return number(rest), rest[min(numberSize, len(rest)):]
+}

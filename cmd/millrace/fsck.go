@@ -114,18 +114,20 @@ func fsckText(s *client.FsckSummary, o client.FsckOptions, listed map[string]int
 	if o.Path == "" && !s.TotalsChecked {
 		b.WriteString("the totals for quotas were not verified, since the trees changed meanwhile\n")
 	}
-	unreferenced := "--remove-unreferenced deletes them"
-	if o.RemoveUnreferenced {
+	unreferenced := "--remove-unreferenced frees the space"
+	if s.RemovedReplicas > 0 {
 		unreferenced = countText(s.RemovedReplicas) + " will be deleted, at the latest after master.backup_keep"
+	} else if o.RemoveUnreferenced {
+		unreferenced = "none was removed"
 	}
 	for _, line := range []struct{ kind, one, many, advice string }{
 		{client.FsckInconsistent, "inconsistency in the tree", "inconsistencies in the tree", "keep this output, and back up the masters"},
-		{client.FsckDamaged, "file is damaged", "files are damaged", "write them again, or remove them"},
-		{client.FsckUnavailable, "file is unavailable", "files are unavailable", "start their workers"},
+		{client.FsckDamaged, "file is damaged", "files are damaged", "write each again, or remove it"},
+		{client.FsckUnavailable, "file is unavailable", "files are unavailable", "start the workers that are down"},
 		{client.FsckSuspect, "file may be damaged", "files may be damaged", "run fsck without --quick"},
 		{client.FsckDegraded, "file has too few copies", "files have too few copies", "millrace status shows the repair"},
 		{client.FsckBadReplica, "replica is damaged or missing", "replicas are damaged or missing", "the masters replace those that have a good copy"},
-		{client.FsckUnchecked, "check got no answer from its worker", "checks got no answer from their workers", "millrace workers ls shows them"},
+		{client.FsckUnchecked, "check got no answer", "checks got no answer", "millrace workers ls shows who is down"},
 		{client.FsckUnreferenced, "replica belongs to no segment", "replicas belong to no segment", unreferenced},
 	} {
 		if n := s.Found[line.kind]; n > listed[line.kind] && line.kind != client.FsckUnreferenced {

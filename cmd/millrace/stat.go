@@ -78,6 +78,6 @@ func copyRows(t *table, c *client.Copies) {
 	}
 	t.row("copies", usable)
 	for _, w := range c.Workers {
-		t.row("copy", fmt.Sprintf("%s on %s in %s: %s", countText(w.Bytes), w.Worker, w.Domain, w.State))
+		t.row("copy", fmt.Sprintf("%s on %s (failure domain %s): %s", countText(w.Bytes), w.Worker, w.Domain, w.State))
 	}
 }

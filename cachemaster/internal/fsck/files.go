@@ -24,7 +24,7 @@ const (
 type namer struct {
 	*run
 
-	down  map[string]bool     // workers that have not answered a read
+	down map[string]bool // workers that have not answered a read
 	// disks are the replicas of some workers, and were listed after the counter was read.
 	disks   map[string][]uint64
 	counter uint64

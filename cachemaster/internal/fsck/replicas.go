@@ -44,10 +44,13 @@ func (r *run) checkSegment(ctx context.Context, id uint64) error {
 	if err != nil && !errors.Is(err, errs.Corrupt) { // which was reported
 		return err
 	}
+	if s.GetLive() == 0 { // it was freed, or is not written yet
+		return nil
+	}
 	standing := r.keeper.Standing(id, s)
-	lacking := standing.Usable < standing.Wanted && s.GetLive() > 0
+	lacking := standing.Usable < standing.Wanted
 	for _, c := range standing.Copies {
-		if c.Replica.GetLength() == 0 || s.GetLive() == 0 {
+		if c.Replica.GetLength() == 0 {
 			continue
 		}
 		kind, detail, err := r.checkReplica(ctx, id, c)
@@ -61,6 +64,7 @@ func (r *run) checkSegment(ctx context.Context, id uint64) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.summary.Segments++
 	r.lacking = r.lacking || lacking
 	return nil
 }

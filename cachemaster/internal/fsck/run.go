@@ -61,7 +61,7 @@ func (r *run) check(ctx context.Context, tops []uint64) error {
 	if err != nil {
 		return err
 	}
-	r.summary.Inodes, r.summary.Segments, r.summary.TotalsChecked = seen.Inodes, int64(len(seen.Segments)), seen.Totals
+	r.summary.Inodes, r.summary.TotalsChecked = seen.Inodes, seen.Totals
 	if err = r.checkSegments(ctx, seen.Segments); err == nil && (r.lacking || r.summary.GetFound()[inconsistent] > 0) {
 		err = r.nameFiles(ctx, tops)
 	}
