@@ -97,7 +97,7 @@ func masterMethods() map[string]protoreflect.MethodDescriptor {
 	protoregistry.GlobalFiles.RangeFilesByPackage("millrace.v1", func(f protoreflect.FileDescriptor) bool {
 		for i := range f.Services().Len() {
 			s := f.Services().Get(i)
-			for j := 0; j < s.Methods().Len() && s.Name() != "WorkerService" && s.Name() != "DraftService"; j++ {
+			for j := 0; j < s.Methods().Len() && s.Name() != "WorkerService" && s.Name() != "DraftService" && s.Name() != "ReplicaService"; j++ {
 				all[fmt.Sprintf("/%s/%s", s.FullName(), s.Methods().Get(j).Name())] = s.Methods().Get(j)
 			}
 		}
