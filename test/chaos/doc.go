@@ -6,16 +6,20 @@
 // Meanwhile readers read at random and compare every byte with the source,
 // writers write, append, change, rename and remove files by the SDK and on mounts,
 // also over objects of other programs, callers bind and unbind under-stores and start
-// load jobs, and load jobs run to their ends. At the first violation it exits 1 and
+// load jobs, and load jobs run to their ends. As many writers work on a native
+// under-store with three copies: they also append with fsync, and write files of
+// several segments. At the first violation it exits 1 and
 // prints the seed, with which it makes the same decisions again; when they fall is up
 // to the machine.
 //
 // # What goes wrong
 //
 //   - The leader, any master and any worker: kill -9, SIGSTOP for 10 s, restart.
-//   - Their machines: the power of a worker's and of a master's is cut, any
+//   - Their machines: the power of any one is cut, and of all at once; any
 //     master and any worker comes back with an empty disk; the disk of the leader
 //     and of any worker answers EIO, or ENOSPC, to reads and writes.
+//   - Native data: a bit of a replica flips. After that, and after a worker's disk was
+//     lost or has failed, no other worker's is touched until all has three copies again.
 //   - The network: the leader alone; the leader with half of the workers;
 //     clients lose a worker; links that lose packets.
 //   - The under-stores: S3 answers 500, 503, half bodies, slowly, or ends
@@ -29,7 +33,8 @@
 //
 // One of each of the four groups, masters, workers, under-stores and disks, goes
 // wrong at a time, so that a majority of the masters and two workers are well, and
-// most of the time all but two processes.
+// most of the time all but two processes. The power cut of all is the exception.
+// It, a lost disk and a flipped bit of a replica happen once more at the end.
 //
 // # What is checked
 //
@@ -40,6 +45,12 @@
 //     once, and again at the end, when the cluster must serve it too. A write may fail,
 //     since a draft is on one worker; it then leaves the old or the new version, whole.
 //     Most writes must succeed, and all of those at the end.
+//   - What was confirmed to a native writer is read back by another client: at once,
+//     later at random, and at the end, from emptied caches. A change that failed was done
+//     whole or not at all; on a mount, a file that only grew may have a part of it.
+//     At the end no copy is missing, and fsck finds nothing.
+//   - A file with a flipped bit in one replica is read right, and after an fsck that
+//     replica is replaced.
 //   - Changes of the mount table and load jobs are linearizable, and what was
 //     acknowledged is there at the end.
 //   - Median of the times from a kill of the leader to the next change of the

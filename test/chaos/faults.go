@@ -61,7 +61,7 @@ func (w *world) troubleMasters(ctx context.Context, rng *rand.Rand) error {
 		faults = append(faults, w.isolate(leader), w.isolate(random), w.splitWorkers)
 	}
 	if w.images != nil {
-		faults = append(faults, w.cutPower(w.cluster.Masters()[masters-1]))
+		faults = append(faults, w.cutPower(random), w.quietly(w.cutAllPower))
 	}
 	if w.traceable {
 		faults = append(faults, w.failLeadersDisk)
@@ -73,7 +73,7 @@ func (w *world) troubleWorkers(ctx context.Context, rng *rand.Rand) error {
 	random := choice{"a worker", func(_ context.Context, rng *rand.Rand) (*cluster.Process, error) {
 		return w.cluster.Workers()[rng.IntN(workers)], nil
 	}}
-	faults := []fault{w.kill(random), w.kill(random), w.pause(random), w.restart(random), w.wipeWorker}
+	faults := []fault{w.kill(random), w.kill(random), w.pause(random), w.restart(random), w.wipeWorker, w.flipReplica}
 	if w.net != nil {
 		faults = append(faults, w.isolate(random), w.hide)
 		if w.lossy {
@@ -81,12 +81,27 @@ func (w *world) troubleWorkers(ctx context.Context, rng *rand.Rand) error {
 		}
 	}
 	if w.images != nil {
-		faults = append(faults, w.cutPower(w.cluster.Workers()[1]))
+		faults = append(faults, w.cutPower(random))
 	}
 	if w.traceable {
 		faults = append(faults, w.failWorkersDisk)
 	}
 	return w.trouble(ctx, rng, faults)
+}
+
+// threatenCopies lets each fault that can cost native data happen once more, so that short runs
+// have them too.
+func (w *world) threatenCopies(ctx context.Context, rng *rand.Rand) error {
+	faults := []fault{w.flipReplica, w.wipeWorker}
+	if w.images != nil {
+		faults = append(faults, w.cutAllPower)
+	}
+	for _, f := range faults {
+		if err := w.troubleOnce(ctx, rng, f); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // choice chooses the process that something happens to.

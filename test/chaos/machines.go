@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"millrace/test/cluster"
@@ -28,19 +29,23 @@ func (w *world) wipeMaster(ctx context.Context, rng *rand.Rand) error {
 	return w.cluster.Rejoin(ctx, p)
 }
 
-// wipeWorker gives a worker an empty disk, which makes it another worker.
+// wipeWorker gives a worker an empty disk, which makes it another worker, and waits for
+// the repair.
 func (w *world) wipeWorker(ctx context.Context, rng *rand.Rand) error {
-	ctx, cancel := context.WithTimeout(ctx, settle)
+	bounded, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
 	p := w.cluster.Workers()[rng.IntN(workers)]
 	w.log.HappenTo(p.Name, "a worker loses its disk")
 	p.Kill()
-	return w.cluster.Replace(ctx, p)
+	if err := w.cluster.Replace(bounded, p); err != nil {
+		return err
+	}
+	return w.repaired(ctx)
 }
 
-// makeImage puts the disk of a process on a file system whose power can be cut.
-func (w *world) makeImage(ctx context.Context, p *cluster.Process) error {
-	m, err := disk.NewImage(ctx, filepath.Join(p.Dir, "image"), p.DiskDir(), imageSize)
+// makeImage puts a directory of a process on a file system whose power can be cut.
+func (w *world) makeImage(ctx context.Context, p *cluster.Process, dir string) error {
+	m, err := disk.NewImage(ctx, filepath.Join(p.Dir, "image"), dir, imageSize)
 	if err != nil {
 		return err
 	}
@@ -51,27 +56,43 @@ func (w *world) makeImage(ctx context.Context, p *cluster.Process) error {
 	return nil
 }
 
-// cutPower cuts the power of a machine: what its disk had not been told to keep
-// is lost.
-func (w *world) cutPower(p *cluster.Process) fault {
+func (w *world) cutPower(who choice) fault {
 	return func(ctx context.Context, rng *rand.Rand) error {
-		ctx, cancel := context.WithTimeout(ctx, settle)
-		defer cancel()
-		m := w.images[p.Name]
-		w.log.HappenTo(p.Name, "the power is cut")
-		if err := m.Cut(); err != nil {
+		p, err := who.pick(ctx, rng)
+		if err != nil {
 			return err
 		}
-		p.Kill()
-		if err := w.net.Reboot(p.Name); err != nil {
-			return err
-		}
-		trial.Sleep(ctx, trial.Between(rng, 0, 3*time.Second))
-		if err := m.Restore(ctx); err != nil {
-			return err
-		}
-		return w.begin(ctx, p)
+		w.log.HappenTo(p.Name, "the power of "+who.what+" is cut")
+		return w.cutPowerOf(ctx, rng, p)
 	}
+}
+
+func (w *world) cutAllPower(ctx context.Context, rng *rand.Rand) error {
+	w.log.Happen("the power of all masters and workers is cut")
+	return w.cutPowerOf(ctx, rng, slices.Concat(w.cluster.Masters(), w.cluster.Workers())...)
+}
+
+// cutPowerOf cuts the power of machines: what their disks had not been told to keep is lost.
+func (w *world) cutPowerOf(ctx context.Context, rng *rand.Rand, all ...*cluster.Process) error {
+	ctx, cancel := context.WithTimeout(ctx, settle)
+	defer cancel()
+	for _, step := range []func(*cluster.Process) error{
+		func(p *cluster.Process) error { return w.images[p.Name].Cut() },
+		func(p *cluster.Process) error { p.Kill(); return w.net.Reboot(p.Name) },
+		func(p *cluster.Process) error {
+			trial.Sleep(ctx, trial.Between(rng, 0, 3*time.Second/time.Duration(len(all))))
+			return w.images[p.Name].Restore(ctx)
+		},
+		(*cluster.Process).Start,
+		func(p *cluster.Process) error { return p.Ready(ctx) },
+	} {
+		for _, p := range all {
+			if err := step(p); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // failLeadersDisk lets the disk of the leader fail until it is replaced by one
@@ -93,7 +114,7 @@ func (w *world) failLeadersDisk(ctx context.Context, rng *rand.Rand) error {
 }
 
 // failWorkersDisk lets the disk of a worker fail, and waits until the worker
-// uses it again.
+// uses it again, and the replicas that it could not read or write are replaced.
 func (w *world) failWorkersDisk(ctx context.Context, rng *rand.Rand) error {
 	p := w.cluster.Workers()[rng.IntN(workers)]
 	heal, err := w.failDisk(ctx, rng, p, "a worker's disk: ")
@@ -103,9 +124,12 @@ func (w *world) failWorkersDisk(ctx context.Context, rng *rand.Rand) error {
 	if err := heal(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, settle)
+	bounded, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
-	return w.cluster.DisksServe(ctx, p)
+	if err := w.cluster.DisksServe(bounded, p); err != nil {
+		return err
+	}
+	return w.repaired(ctx)
 }
 
 // failDisk lets all disks of a process fail, and returns after a while.

@@ -23,6 +23,9 @@ import (
 const settle = 2 * time.Minute
 
 func main() {
+	if slices.Equal(os.Args[1:], []string{openerArg}) {
+		os.Exit(rig.Main(openerArg, func(context.Context, []string) error { return serveOpener(pipes{os.Stdin, os.Stdout}) }))
+	}
 	if !hosts.Inside() {
 		// This fetches Hadoop's jars while there is a network. startHDFS tells of a failure.
 		_ = testenv.HadoopFS.Missing()
@@ -51,7 +54,7 @@ func run(ctx context.Context, args []string) error {
 	f.Uint64Var(&o.seed, "seed", rand.Uint64(), "of all decisions")
 	f.StringVar(&o.binary, "binary", "bin/millrace", "the program")
 	f.IntVar(&o.readers, "readers", 4, "concurrent readers")
-	f.IntVar(&o.writers, "writers", 4, "concurrent writers, half of them on mounts")
+	f.IntVar(&o.writers, "writers", 4, "concurrent writers to S3, and as many to the native under-store; half of them on mounts")
 	f.IntVar(&o.kills, "kills", 10, "kills of the leader at least; what chance leaves out is done at the end")
 	f.StringVar(&o.only, "only", "", "masters, workers, store or disks: let only these go wrong")
 	f.BoolVar(&o.hdfs, "hdfs", true, "with an HDFS beside S3, where there is Java")
@@ -93,6 +96,9 @@ func runHere(ctx context.Context, o options) (err error) {
 	if err := w.checkWriters(ctx); err != nil {
 		return fmt.Errorf("after the chaos: %w", err)
 	}
+	if err := w.checkNative(ctx); err != nil {
+		return fmt.Errorf("the native under-store after the chaos: %w", err)
+	}
 	if err := w.rest(ctx); err != nil {
 		return fmt.Errorf("at rest after the chaos: %w", err)
 	}
@@ -120,6 +126,9 @@ func (w *world) chaos(ctx context.Context, o options) error {
 	for _, r := range w.writers {
 		start(func(ctx context.Context, rng *rand.Rand) error { return w.write(ctx, r, rng) })
 	}
+	for _, r := range w.nativeWriters {
+		start(func(ctx context.Context, rng *rand.Rand) error { return w.writeNative(ctx, r, rng) })
+	}
 	start(w.loadJobs)
 	start(w.tell)
 	var faults errgroup.Group
@@ -144,6 +153,11 @@ func (w *world) chaos(ctx context.Context, o options) error {
 		defer quit()
 		if err := faults.Wait(); err != nil {
 			return err
+		}
+		if o.only == "" {
+			if err := w.threatenCopies(gctx, rng); err != nil {
+				return err
+			}
 		}
 		return w.killLeaders(gctx, rng, o.kills)
 	})

@@ -18,6 +18,9 @@ func (w *world) demolish(keep bool) error {
 			list = append(list, c.Close())
 		}
 	}
+	if w.opener != nil {
+		list = append(list, w.opener.Close())
+	}
 	if w.cluster != nil {
 		list = append(list, w.cluster.Close())
 	}

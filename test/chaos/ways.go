@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/rpc"
 	"os"
 	"strings"
 
@@ -19,29 +20,36 @@ type way interface {
 	remove(ctx context.Context, path string) error
 }
 
-// startWriters makes n writers. Every second one has a mount of its own, where that can be.
-func (w *world) startWriters(ctx context.Context, n int, secure bool) error {
+// startWriters makes n pairs of writers, one to S3 and one to the native under-store. Every
+// second pair has a mount of its own, where that can be.
+func (w *world) startWriters(ctx context.Context, n int, secure bool) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
 	if _, err := w.s3.PutObject(ctx, bucket, written[1:]+"/first", strings.NewReader("a prefix is there by its objects")); err != nil {
 		return err
 	}
-	steps := [][]string{{"ufs", "add", written, "s3://" + bucket + written, "--ufs-opt", "write=through"}}
+	steps := [][]string{
+		{"ufs", "add", written, "s3://" + bucket + written, "--ufs-opt", "write=through"},
+		{"ufs", "add", native, "native:", "--ufs-opt", "copies=3"},
+	}
 	if secure {
-		steps = append(steps, []string{"access", "grant", "mounts", "write", written})
+		steps = append(steps, []string{"access", "grant", "mounts", "write", written}, []string{"access", "grant", "mounts", "write", native})
 	}
 	for _, args := range steps {
 		if _, err := w.cluster.Run(ctx, args...); err != nil {
 			return err
 		}
 	}
+	if w.opener, err = startOpener(ctx); err != nil {
+		return err
+	}
 	noFUSE := testenv.Fuse.Missing()
 	if noFUSE != nil {
 		w.log.Say("NO WRITERS ON MOUNTS: %v", noFUSE)
 	}
 	for i := range n {
-		r := &writer{name: fmt.Sprint("sdk-", i), way: bySDK{w.admin}, s3: w.s3, files: map[string][]version{}}
-		if i%2 == 1 && noFUSE == nil {
+		name, by, mounted := fmt.Sprint("sdk-", i), nativeWay(bySDK{w.admin}), i%2 == 1 && noFUSE == nil
+		if mounted {
 			m, err := w.cluster.AddMount()
 			if err != nil {
 				return err
@@ -50,9 +58,12 @@ func (w *world) startWriters(ctx context.Context, n int, secure bool) error {
 			if err := w.begin(ctx, m); err != nil {
 				return err
 			}
-			r.name, r.way = m.Name, byMount{m.Point()}
+			name, by = m.Name, byMount{m.Point(), w.opener}
 		}
-		w.writers = append(w.writers, r)
+		w.writers = append(w.writers, &writer{name: name, way: by, s3: w.s3, files: map[string][]version{}})
+		w.nativeWriters = append(w.nativeWriters, &nativeWriter{
+			name: "native-" + name, way: by, inSteps: mounted, read: w.readNative, files: map[string][]byte{},
+		})
 	}
 	return nil
 }
@@ -71,6 +82,10 @@ func (s bySDK) write(ctx context.Context, path string, data []byte, off int64, k
 	return f.Close()
 }
 
+func (s bySDK) openLog(ctx context.Context, path string) (logFile, error) {
+	return s.client.OpenWriter(ctx, path, client.WriteOptions{Keep: true})
+}
+
 func (s bySDK) rename(ctx context.Context, from, to string) error {
 	_, err := s.client.Rename(ctx, from, to, client.RenameOptions{})
 	return err
@@ -80,19 +95,26 @@ func (s bySDK) remove(ctx context.Context, path string) error {
 	return s.client.Remove(ctx, path, client.RemoveOptions{})
 }
 
-type byMount struct{ point string }
+type byMount struct {
+	point  string
+	opener *rpc.Client
+}
 
 func (m byMount) write(_ context.Context, path string, data []byte, off int64, keep bool) error {
 	flags := os.O_WRONLY
 	if !keep {
 		flags |= os.O_CREATE | os.O_TRUNC
 	}
-	f, err := os.OpenFile(m.point+path, flags, 0o600)
-	if err != nil {
+	f := openFile{m.opener, m.point + path}
+	if err := f.call("Open", FileCall{Flags: flags}); err != nil {
 		return err
 	}
-	_, err = f.WriteAt(data, off)
-	return errors.Join(err, f.Close())
+	return errors.Join(f.call("Write", FileCall{Data: data, Offset: off}), f.Close())
+}
+
+func (m byMount) openLog(_ context.Context, path string) (logFile, error) {
+	f := openFile{m.opener, m.point + path}
+	return f, f.call("Open", FileCall{Flags: os.O_WRONLY | os.O_APPEND})
 }
 
 func (m byMount) rename(_ context.Context, from, to string) error {

@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"net/rpc"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -31,8 +33,8 @@ const (
 	// cacheSize is that of each worker: all of them together hold about half of
 	// the objects.
 	cacheSize = 20 << 20
-	// imageSize is that of a disk whose power can be cut.
-	imageSize = 128 << 20
+	// imageSize is that of a disk whose power can be cut. Its file is sparse.
+	imageSize = 2 << 30
 	// checked is the under-store mount whose cached bytes are compared with their
 	// checksums at each read; another one is at /.
 	checked = "/checked"
@@ -65,7 +67,9 @@ type world struct {
 	history            *cluster.History
 	callers            [callers]*cluster.Caller
 	writers            []*writer
+	nativeWriters      []*nativeWriter
 	mounts             []*cluster.Process // of writers
+	opener             *rpc.Client        // of their files
 	tally              tally
 
 	// calm is held, for reading, while something is wrong, and for writing by
@@ -218,6 +222,11 @@ func (w *world) startCluster(ctx context.Context, binary string, secure bool) er
 	if w.cluster, err = cluster.New(cfg); err != nil {
 		return err
 	}
+	if w.net == nil { // they are all on one host
+		for _, p := range w.cluster.Workers() {
+			p.Setenv("MILLRACE_WORKER_FAILURE_DOMAIN=" + p.Name)
+		}
+	}
 	if err := w.makeDisks(ctx); err != nil {
 		return err
 	}
@@ -256,8 +265,8 @@ func (w *world) place(name string) hosts.Place {
 	return w.net.Place(name)
 }
 
-// makeDisks makes a disk for one worker that is little larger than its cache,
-// and such whose power can be cut for another worker and for a master.
+// makeDisks gives each master and worker a disk whose power can be cut. One worker has its
+// cache on another one, which is little larger than that.
 func (w *world) makeDisks(ctx context.Context) (err error) {
 	if w.net == nil {
 		return nil
@@ -270,7 +279,11 @@ func (w *world) makeDisks(ctx context.Context) (err error) {
 	if w.small, err = disk.NewSmall(all[0].CacheDir(), (cacheSize+draftsSize)*5/4); err != nil {
 		return err
 	}
-	return errors.Join(w.makeImage(ctx, all[1]), w.makeImage(ctx, w.cluster.Masters()[masters-1]))
+	err = w.makeImage(ctx, all[0], all[0].DataDir())
+	for _, p := range slices.Concat(all[1:], w.cluster.Masters()) {
+		err = errors.Join(err, w.makeImage(ctx, p, p.DiskDir()))
+	}
+	return err
 }
 
 // reader returns the client by which files are read. With security it is a user's, whom
