@@ -79,7 +79,8 @@ func TestReplicasAreReplacedBeforeTheyGo(t *testing.T) {
 	f.ok(f.write("f", 0, "abc"))
 	id, length := f.segment, f.Segment(f.segment).GetLength()
 	on := func(worker string) []*api.TreeReplica { return []*api.TreeReplica{{Worker: worker, Id: id}} }
-	f.refused(errs.Invalid, opOf(&api.TreeReplicas{Segment: id, Drop: on("w3")}))
+	f.ok(f.stamped(opOf(&api.TreeSegments{Synced: []*api.TreeSynced{{Segment: id, Closed: true}}})))
+	f.refused(errs.Invalid, opOf(&api.TreeReplicas{Segment: id, Drop: on("w3")})) // a commit may yet need it
 	f.nextSegment(id)
 
 	made := &api.TreeReplica{Worker: "w3", Id: f.ok(opOf(&api.TreeReplicas{Segment: id, Add: "w3"})).GetId(), Length: length}
