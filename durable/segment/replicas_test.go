@@ -91,6 +91,12 @@ func TestNoticesThatItsDirectoryIsSwapped(t *testing.T) {
 	must.OK(t, os.RemoveAll(at))
 	want("after its removal", true)
 	create(t, s, 2)
+
+	s = segment.NewStore(vfs.OS(), at)
+	create(t, s, 4)
+	must.OK(t, os.RemoveAll(at))
+	s.Swapped() // the first look of a worker that has just started
+	create(t, s, 5)
 }
 
 func TestCompactionUsesHalfOfTheReserve(t *testing.T) {

@@ -133,7 +133,7 @@ func (s *Store) Swapped() bool {
 	defer s.prepare.Unlock()
 	was := s.marker
 	s.marker = s.readMarker()
-	s.ready = s.ready && s.marker == was
+	s.ready = s.ready && s.marker.there && s.marker == was
 	return s.marker != was
 }
 
