@@ -57,3 +57,12 @@ func TestNative(t *testing.T) {
 		}
 	}
 }
+
+// A native under-store has no credentials that could be fixed.
+func TestAdviceForANativeUnderStoreThatFails(t *testing.T) {
+	e, st := &checker{}, &client.Status{UFS: []client.UFSMount{{Path: "/s", URI: nativeURI}}}
+	e.reportUnderStores(st, []client.UFSTrouble{{Path: "/s", Role: "worker"}}, probed)
+	if f := e.the(t, "under-store /s"); f.State != Problem || !strings.Contains(f.Advice, "fsck /s") {
+		t.Errorf("%+v", f)
+	}
+}

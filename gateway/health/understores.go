@@ -77,11 +77,14 @@ func (e *checker) reportUnderStores(st *client.Status, failures []client.UFSTrou
 		}
 		for _, t := range of {
 			detail := fmt.Sprintf("%s does not serve %s %s: %s", m.URI, t.Role, t.Member, t.Error)
+			state, advice := Problem, "fix the under-store, or the cluster's credentials or route to it; cached data is served meanwhile"
 			if t.Role == "worker" && unserved < live {
-				e.Warn(check, detail, "fix its credentials or its route to the under-store; until then other workers read for it")
-			} else {
-				e.Problem(check, detail, "fix the under-store, or the cluster's credentials or route to it; cached data is served meanwhile")
+				state, advice = Warning, "fix its credentials or its route to the under-store; until then other workers read for it"
 			}
+			if m.URI == nativeURI {
+				advice = "let the workers reach the masters and each other; millrace fsck " + text.Printable(m.Path) + " names damaged files"
+			}
+			e.Add(state, check, detail, advice)
 		}
 		switch {
 		case len(of) > 0:
