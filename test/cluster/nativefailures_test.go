@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
@@ -89,10 +90,10 @@ func (c *checkpointers) stop() error {
 	return errors.Join(c.errs[:]...)
 }
 
-// check reads all that was confirmed. The step that a failure interrupted may be there too.
-func (c *checkpointers) check(t *testing.T) {
+// files checks the log, and returns the files that it names. The step that a failure interrupted may be there too.
+func (c *checkpointers) files(t *testing.T) map[string][]byte {
 	t.Helper()
-	lines := linesOf(t, c.dir+"log")
+	lines, files := linesOf(t, c.dir+"log"), map[string][]byte{}
 	for writer, err := range c.errs {
 		steps := int(c.confirmed[writer].Load())
 		if got := lines[writer]; got != steps && (got != steps+1 || err == nil) {
@@ -100,9 +101,33 @@ func (c *checkpointers) check(t *testing.T) {
 		}
 		for step := range lines[writer] {
 			name, data := checkpoint(writer, step)
-			wantFile(t, c.dir+name, data)
+			files[name] = data
 		}
 	}
+	return files
+}
+
+// check reads all that was confirmed.
+func (c *checkpointers) check(t *testing.T) {
+	t.Helper()
+	wantFiles(t, c.files(t), func(name string) ([]byte, error) { return os.ReadFile(c.dir + name) })
+}
+
+// wantFiles reads several at a time.
+func wantFiles(t *testing.T, files map[string][]byte, read func(name string) ([]byte, error)) {
+	t.Helper()
+	var all errgroup.Group
+	all.SetLimit(8)
+	for name, want := range files {
+		all.Go(func() error {
+			got, err := read(name)
+			if err != nil || !bytes.Equal(got, want) {
+				return errors.Join(err, fmt.Errorf("%s: read %d bytes %.20q, want %d bytes %.20q", name, len(got), got, len(want), want))
+			}
+			return nil
+		})
+	}
+	must.OK(t, all.Wait())
 }
 
 // TestNativeSurvivesCrashes ends all processes under writers. The caches are lost too.

@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -11,6 +12,14 @@ import (
 	"millrace/test/cluster"
 )
 
+func durableDir(t *testing.T) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("/var/tmp", "millrace") //nolint:usetesting // t.TempDir may be a tmpfs, which is refused
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, os.RemoveAll(dir)) })
+	return dir
+}
+
 // TestNativeNeedsAllUpgraded: a native under-store is refused while a master or a worker of the
 // latest release runs. Afterwards that release's commands use it too.
 func TestNativeNeedsAllUpgraded(t *testing.T) {
@@ -19,9 +28,7 @@ func TestNativeNeedsAllUpgraded(t *testing.T) {
 	testenv.Require(t, testenv.Released)
 	released, err := testenv.LatestRelease.Binary(t.Context())
 	must.OK(t, err)
-	segments, err := os.MkdirTemp("/var/tmp", "millrace") //nolint:usetesting // t.TempDir may be a tmpfs, which is refused
-	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, os.RemoveAll(segments)) })
+	segments := durableDir(t)
 	c, err := cluster.New(cluster.Config{Binary: released, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "64MiB"})
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, c.Close()) })
@@ -47,4 +54,56 @@ func TestNativeNeedsAllUpgraded(t *testing.T) {
 			t.Errorf("%s reads %d bytes that are not the %d written", reader, len(got), len(want))
 		}
 	}
+}
+
+// TestThreeCopiesAfterAnUpgrade upgrades a cluster of the latest release under readers, and gives it
+// a third worker. That one alone then serves what was written, to clients of both builds.
+func TestThreeCopiesAfterAnUpgrade(t *testing.T) {
+	testmode.Long(t)
+	segments := durableDir(t)
+	u := begin(t, testenv.LatestRelease)
+	for _, p := range u.Masters() {
+		u.replaceMaster(p, u.now)
+	}
+	added, err := u.AddWorker()
+	must.OK(t, err)
+	for _, p := range u.Workers() {
+		p.Setenv("MILLRACE_WORKER_DURABLE_DIR="+filepath.Join(segments, p.Name), "MILLRACE_WORKER_FAILURE_DOMAIN="+p.Name)
+	}
+	added.Use(u.now)
+	must.OK(t, added.Start())
+	must.OK(t, added.Ready(bounded(t)))
+	for _, p := range u.Workers()[:2] {
+		u.replace(p, u.now)
+		u.readers.more()
+	}
+	u.run(u.now, "ufs", "add", "/scratch", "native:")
+	u.run(u.now, "status", "--wait", patience.String())
+
+	const size = 700 << 10
+	var paths []string
+	for i, writer := range []string{u.now, u.released} {
+		name := fmt.Sprintf("f%02d.bin", i)
+		paths = append(paths, "/scratch/"+name)
+		u.run(writer, "put", filepath.Join(u.source, name), paths[i])
+	}
+	leader, err := u.Leader(bounded(t))
+	must.OK(t, err)
+	must.OK(t, cluster.Until(bounded(t), func() error {
+		stored, err := leader.Metric(t.Context(), "millrace_master_native_stored_bytes")
+		if err == nil && stored < 3*2*size {
+			err = fmt.Errorf("the workers store %.0f bytes", stored)
+		}
+		return err
+	}))
+	u.run(u.now, "free", "/scratch")
+	for _, p := range u.Workers()[:2] {
+		must.OK(t, p.Terminate(patience))
+	}
+	for _, r := range u.readers.all { // the mount is the release's still
+		for _, path := range paths {
+			must.OK(t, r.check(bounded(t), path, size))
+		}
+	}
+	must.OK(t, u.readers.failure())
 }
