@@ -139,9 +139,10 @@ func (c *Client) Fsck(ctx context.Context, o FsckOptions, found func(FsckFinding
 		}
 	}
 	request := &api.FsckRequest{Path: []byte(o.Path), Quick: o.Quick, All: o.All, RemoveUnreferenced: o.RemoveUnreferenced}
-	var reply *api.FsckReply
+	var s *api.FsckSummary
 	var broken error // after a finding, which another attempt would repeat
 	err = c.masters.Retry(ctx, leader.Always, func(ctx context.Context, cc *grpc.ClientConn) error {
+		var reply *api.FsckReply
 		stream, err := api.NewFsckServiceClient(cc).Fsck(ctx, request)
 		if err == nil {
 			reply, err = stream.Recv()
@@ -149,24 +150,29 @@ func (c *Client) Fsck(ctx context.Context, o FsckOptions, found func(FsckFinding
 		if err != nil {
 			return leader.ExplainUnknown(ctx, cc, err)
 		}
-		for broken == nil && reply.GetSummary() == nil {
-			if broken = found(findingOf(reply.GetFinding())); broken != nil {
-				break
-			}
-			if reply, err = stream.Recv(); err != nil {
-				err = cmp.Or(context.Cause(ctx), err)
-				broken = errs.E(errs.KindOf(err), "", "", err).WithHint("the check is not complete; run it again")
-			}
-		}
+		s, broken = followFsck(ctx, stream, reply, found)
 		return nil
 	})
-	s := reply.GetSummary()
 	summary := FsckSummary{
 		Inodes: s.GetInodes(), Segments: s.GetSegments(), ReadReplicas: s.GetReadReplicas(), ReadBytes: s.GetReadBytes(),
 		TotalsChecked: s.GetTotalsChecked(), Found: map[string]int64{}, RemovedReplicas: s.GetRemovedReplicas(),
 	}
 	maps.Copy(summary.Found, s.GetFound())
 	return summary, errs.WrapOnce(cmp.Or(err, broken), op, o.Path)
+}
+
+// followFsck hands on the findings from the first reply on, and returns the summary.
+func followFsck(ctx context.Context, stream api.FsckService_FsckClient, reply *api.FsckReply, found func(FsckFinding) error) (_ *api.FsckSummary, err error) {
+	for reply.GetSummary() == nil {
+		if err := found(findingOf(reply.GetFinding())); err != nil {
+			return nil, err
+		}
+		if reply, err = stream.Recv(); err != nil {
+			err = cmp.Or(context.Cause(ctx), err)
+			return nil, errs.E(errs.KindOf(err), "", "", err).WithHint("the check is not complete; run it again")
+		}
+	}
+	return reply.GetSummary(), nil
 }
 
 func findingOf(f *api.FsckFinding) FsckFinding {

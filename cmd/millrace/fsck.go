@@ -108,7 +108,7 @@ func fsckText(s *client.FsckSummary, o client.FsckOptions, listed map[string]int
 	}
 	fmt.Fprintf(&b, "checked %s and %s", plural(s.Inodes, "inode", "inodes"), plural(s.Segments, "segment", "segments"))
 	if !o.Quick {
-		fmt.Fprintf(&b, "; read %s in %s", sizeText(s.ReadBytes), plural(s.ReadReplicas, "replica", "replicas"))
+		fmt.Fprintf(&b, "; read %s, the undamaged ones with %s", plural(s.ReadReplicas, "replica", "replicas"), sizeText(s.ReadBytes))
 	}
 	b.WriteString("\n")
 	if o.Path == "" && !s.TotalsChecked {
