@@ -76,8 +76,8 @@ func (l *loss) run(ctx context.Context, binary, dir string) (err error) {
 }
 
 func (l *loss) start(ctx context.Context, binary, dir string) (err error) {
-	l.cluster, err = cluster.New(cluster.Config{Binary: binary, Dir: dir, Masters: 3, Workers: repairWorkers, Cache: "256MiB", Hosts: true})
-	if err != nil {
+	cfg := cluster.Config{Binary: binary, Dir: dir, Masters: 3, Workers: repairWorkers, Cache: "256MiB", Hosts: true}
+	if l.cluster, err = cluster.New(cfg); err != nil { //nolint:contextcheck // it does not wait
 		return err
 	}
 	if err := l.cluster.Start(ctx); err != nil {
