@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"millrace/api"
 	"millrace/block"
 	"millrace/durable/segment"
@@ -24,6 +26,8 @@ const (
 	idleGoroutines = 64
 	// maxUnreadable bounds the replicas that one report names.
 	maxUnreadable = 1000
+	// maxBuried bounds the tombstones that are remembered.
+	maxBuried = 1 << 14
 	// chunk bounds the records of one message, in bytes.
 	chunk = 4 * (block.RecordHeader + block.MaxRecord)
 )
@@ -65,7 +69,8 @@ type Node struct {
 	tasks  *gopool.Owner
 	holds  holds
 	peers  peers
-	chunks sync.Pool // *[chunk]byte
+	chunks sync.Pool                    // *[chunk]byte
+	buried *lru.Cache[uint64, struct{}] // the replicas whose tombstones came last
 
 	mu         sync.Mutex
 	disk       *api.DiskReport // never changed in place; nil before the disk was first looked at
@@ -77,6 +82,7 @@ func New(cfg Config) *Node {
 	n := &Node{Config: cfg, tasks: gopool.NewOwner(idleGoroutines), unreadable: make(map[uint64]bool)}
 	n.chunks.New = func() any { return new([chunk]byte) }
 	n.holds.node, n.holds.pools = n, make(map[purpose]*pool)
+	n.buried, _ = lru.New[uint64, struct{}](maxBuried) // fails for a size below one only
 	n.peers.init()
 	return n
 }
@@ -129,6 +135,9 @@ func (n *Node) tend(ctx context.Context, tombstones <-chan []uint64) {
 
 func (n *Node) settle(ctx context.Context, doomed []uint64) (err error) {
 	change := n.holds.takeChange()
+	for _, id := range doomed {
+		n.buried.Add(id, struct{}{})
+	}
 	if len(doomed) > 0 {
 		change.Deleted, err = n.Store.Remove(doomed...)
 	}

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -26,6 +27,8 @@ func (n *Node) admit(worker string) error {
 	return nil
 }
 
+// create refuses a replica whose tombstone has overtaken the request, as after a pause: nobody
+// would delete it. A tombstone that comes after the check finds the file.
 func (n *Node) create(worker string, segmentID, id uint64, compaction bool) (*segment.Writer, error) {
 	if err := n.admit(worker); err != nil {
 		return nil, err
@@ -33,7 +36,13 @@ func (n *Node) create(worker string, segmentID, id uint64, compaction bool) (*se
 	if err := n.CheckDisk(); err != nil {
 		return nil, err
 	}
-	return n.Store.Create(segmentID, id, compaction)
+	file, err := n.Store.Create(segmentID, id, compaction)
+	if err != nil || !n.buried.Contains(id) {
+		return file, err
+	}
+	file.Close()
+	_, err = n.Store.Remove(id)
+	return nil, errors.Join(errs.E(errs.Stale, "", "", fmt.Errorf("replica %d was dropped", id)), err)
 }
 
 // Replicate implements api.ReplicaServiceServer. The replica ends with the stream, and no other
