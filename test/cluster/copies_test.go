@@ -42,6 +42,7 @@ func (r *replicated) loseAndRegain(t *testing.T) {
 	launch(t, lost)
 	r.adopt(t, c)
 	r.awaitCopies(t, 3)
+	r.checkReplicas(t)
 	for _, p := range r.Workers()[:2] {
 		must.OK(t, p.Terminate(patience))
 	}
@@ -63,6 +64,9 @@ func TestCopiesAreRaisedAndLowered(t *testing.T) {
 		must.OK(t, c.stop())
 		r.adopt(t, c)
 		r.awaitCopies(t, copies)
+		if got := r.statCopies(t, fmt.Sprint("/scratch/first/0-", ownSegment)); got.Wanted != copies || got.Usable != copies {
+			t.Errorf("stat shows %+v, want %d copies", got, copies)
+		}
 		r.verifyWithout(t, r.Workers()[:copies-1]...)
 	}
 	for _, wrong := range []string{"copies=0", "copies=4", "copies=two"} {
@@ -85,7 +89,7 @@ func TestCopiesLeaveADrainedWorker(t *testing.T) {
 			c.advance(t)
 			must.OK(t, c.stop())
 			r.adopt(t, c)
-			must.Eventually(t, "the drained worker has no replica", func() bool { return len(r.replicasOn(t, drained)) == 0 })
+			r.run(t, "workers", "drain", "--wait", patience.String(), r.id(t, drained))
 			r.fill(t, "after") // also on its host
 			r.awaitCopies(t, copies)
 			if left := r.replicasOn(t, drained); len(left) > 0 {
@@ -98,26 +102,19 @@ func TestCopiesLeaveADrainedWorker(t *testing.T) {
 	}
 }
 
-// TestCopiesWaitForACleanRestart stops a worker for longer than a silent one is waited for.
 func TestCopiesWaitForACleanRestart(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
 	r := startReplicated(t, 1, 4, nil)
 	r.fill(t, "d")
 	r.awaitCopies(t, 3)
-	all := func() (files []string) {
-		for _, p := range r.Workers() {
-			files = append(files, r.replicasOn(t, p)...)
-		}
-		return files
-	}
-	before, copied := all(), r.metric(t, "repaired_bytes_total")
+	before, copied := r.replicasOn(t, r.Workers()...), r.metric(t, "repaired_bytes_total")
 	must.OK(t, r.Workers()[0].Terminate(patience))
 	r.verify(t)
-	must.OK(t, wait.For(t.Context(), 15*time.Second))
+	must.OK(t, wait.For(t.Context(), 15*time.Second)) // a silent one is replaced after 10 s
 	launch(t, r.Workers()[0])
 	r.awaitCopies(t, 3)
-	if after, more := all(), r.metric(t, "repaired_bytes_total")-copied; !slices.Equal(before, after) || more > 0 {
+	if after, more := r.replicasOn(t, r.Workers()...), r.metric(t, "repaired_bytes_total")-copied; !slices.Equal(before, after) || more > 0 {
 		t.Errorf("%.0f bytes were copied; the replicas were\n%v\nand are\n%v", more, before, after)
 	}
 	r.verifyWithout(t, r.Workers()[1:3]...)
@@ -143,6 +140,9 @@ func TestCopiesCountFailureDomains(t *testing.T) {
 	r.run(t, "ufs", "set", "/scratch", "copies=3")
 	r.fill(t, "three")
 	r.awaitDisks(t, 2)
+	if got := r.statCopies(t, fmt.Sprint("/scratch/three/0-", ownSegment)); got.Wanted != 3 || got.Usable != 2 {
+		t.Errorf("stat shows %+v, want 2 copies of 3", got)
+	}
 	must.Eventually(t, "all bytes lack a copy", func() bool { return r.metric(t, "degraded_bytes") == r.metric(t, "live_bytes") })
 
 	for _, p := range r.Workers()[2:] {

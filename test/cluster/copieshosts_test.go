@@ -84,14 +84,14 @@ func TestCopiesOnFourHosts(t *testing.T) {
 	r, network, points := startOnFourHosts(t)
 	lost := r.Workers()[3]
 	for _, p := range r.Workers() {
-		r.id(t, p)
+		r.id(t, p) // now, since a process that starts later inherits the writers' files
 	}
 	var writers [2]shardWriter
-	var all errgroup.Group
+	all, ctx := errgroup.WithContext(t.Context())
 	var gone atomic.Bool
 	for i := range writers {
 		all.Go(func() error {
-			for w, last := &writers[i], false; !last && t.Context().Err() == nil; w.shards.Add(1) {
+			for w, last := &writers[i], false; !last && ctx.Err() == nil; w.shards.Add(1) {
 				last = gone.Load() // so one is begun after the loss
 				path, data := shard(i, w.shards.Load())
 				if err := w.write(points[i]+path, data); err != nil {
@@ -102,7 +102,7 @@ func TestCopiesOnFourHosts(t *testing.T) {
 		})
 	}
 	for step := range *lostMiB / 32 {
-		must.Eventually(t, "the disk fills", func() bool { return r.stored(t, lost) >= (step+1)*32<<20 })
+		must.Eventually(t, "the disk fills", func() bool { return ctx.Err() != nil || r.stored(t, lost) >= (step+1)*32<<20 })
 	}
 	_, err := network.Isolate(t.Context(), "host-3")
 	began := time.Now()
@@ -115,6 +115,7 @@ func TestCopiesOnFourHosts(t *testing.T) {
 	t.Logf("three copies are back %v after the loss; status:\n%s", time.Since(began), r.run(t, "status"))
 
 	r.forget(t, lost)
+	r.checkReplicas(t)
 	for _, p := range r.Workers()[:2] {
 		must.OK(t, p.Terminate(patience))
 	}

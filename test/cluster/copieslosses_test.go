@@ -68,7 +68,7 @@ func (r *replicated) loseWorker(t *testing.T, copies int, pause bool) {
 	cutOff.stopping.Store(true)
 	wantError(t, doomed.Close(), unix.EIO)
 	_ = cutOff.stop() // those that had nothing on the worker may have gone on
-	t.Logf("the others had their answers after %v: %v", time.Since(began), cutOff.errs)
+	t.Logf("the others had their answers after %v", time.Since(began))
 	for _, err := range cutOff.errs {
 		if err != nil {
 			wantError(t, err, unix.EIO)
@@ -190,6 +190,7 @@ func TestCopiesSurviveAPowerCut(t *testing.T) {
 		r.adopt(t, c)
 		r.verify(t)
 		r.awaitCopies(t, 3)
+		r.checkReplicas(t)
 	}
 }
 
@@ -225,6 +226,8 @@ func TestCopiesWithFlippedBits(t *testing.T) {
 	must.Eventually(t, "a damaged replica is deleted", func() bool {
 		return slices.ContainsFunc(damaged, func(file string) bool { return !anyExists([]string{file}) })
 	})
+	r.fsckNames(t, "") // which finds the others
+	awaitDeleted(t, damaged)
 
 	data = r.files["/scratch/ruined"]
 	for _, replica := range r.segmentsWith(t, data) {
@@ -233,13 +236,14 @@ func TestCopiesWithFlippedBits(t *testing.T) {
 	r.evict(t)
 	_, err := os.ReadFile(r.mountOn(t, 1).Point() + "/scratch/ruined")
 	wantError(t, err, unix.EIO)
+	r.fsckNames(t, "", "damaged /scratch/ruined")
 	r.run(t, "rm", "/scratch/ruined")
 	delete(r.files, "/scratch/ruined")
 	r.awaitCopies(t, 3)
-	r.verify(t)
+	r.verifyWithout(t, r.Workers()[:2]...)
 }
 
-// TestCopiesFenceAPausedPrimary has it return when its files were repaired and changed by others.
+// TestCopiesFenceAPausedPrimary has it return after its lease, when another host has written its file.
 func TestCopiesFenceAPausedPrimary(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
@@ -288,9 +292,8 @@ func TestCopiesWithoutAQuorum(t *testing.T) {
 	} {
 		all.Go(func() {
 			errs[i] = write()
-			took := time.Since(began)
-			if t.Logf("write %d after %v: %v", i, took, errs[i]); took < stall/2 {
-				t.Errorf("write %d did not wait", i)
+			if time.Since(began) < stall/2 {
+				t.Errorf("write %d did not wait: %v", i, errs[i])
 			}
 		})
 	}

@@ -73,22 +73,23 @@ func (r *replicated) running() []*Process {
 	return slices.DeleteFunc(r.Workers(), func(p *Process) bool { return !p.Running() })
 }
 
-// replicasOn returns the files of a worker's replicas.
-func (r *replicated) replicasOn(t *testing.T, p *Process) []string {
-	t.Helper()
-	files, err := filepath.Glob(r.dirOf(t, p) + "/*.seg")
-	must.OK(t, err)
-	return files
-}
-
-// stored returns the size of the replicas of some workers.
-func (r *replicated) stored(t *testing.T, workers ...*Process) (bytes int64) {
+// replicasOn returns the files of the replicas of some workers.
+func (r *replicated) replicasOn(t *testing.T, workers ...*Process) (all []string) {
 	t.Helper()
 	for _, p := range workers {
-		for _, file := range r.replicasOn(t, p) {
-			if info, err := os.Stat(file); err == nil { // others are deleted meanwhile
-				bytes += info.Size()
-			}
+		files, err := filepath.Glob(r.dirOf(t, p) + "/*.seg")
+		must.OK(t, err)
+		all = append(all, files...)
+	}
+	return all
+}
+
+// stored returns the size of a worker's replicas.
+func (r *replicated) stored(t *testing.T, p *Process) (bytes int64) {
+	t.Helper()
+	for _, file := range r.replicasOn(t, p) {
+		if info, err := os.Stat(file); err == nil { // others are deleted meanwhile
+			bytes += info.Size()
 		}
 	}
 	return bytes
@@ -235,9 +236,19 @@ func (r *replicated) verify(t *testing.T) {
 	must.OK(t, mount.Terminate(patience))
 }
 
-// verifyWithout verifies while some workers are stopped.
+// checkReplicas has fsck read all of them. None may be bad, or unknown to the masters.
+func (r *replicated) checkReplicas(t *testing.T) {
+	t.Helper()
+	found := r.fsckNames(t, "")
+	if wrong := slices.Concat(found[client.FsckBadReplica], found[client.FsckUnreferenced]); len(wrong) > 0 {
+		t.Errorf("fsck finds %+v", wrong)
+	}
+}
+
+// verifyWithout checks the replicas, and then verifies while some workers are stopped.
 func (r *replicated) verifyWithout(t *testing.T, workers ...*Process) {
 	t.Helper()
+	r.checkReplicas(t)
 	for _, p := range workers {
 		must.OK(t, p.Terminate(patience))
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -28,7 +29,8 @@ func (r *replicated) awaitSpace(t *testing.T, most int64) {
 	}))
 }
 
-// TestCopiesOnFullSecondaries fills their disks with small files, of which every second one is then removed.
+// TestCopiesOnFullSecondaries fills their disks with small files, and removes every second one. Those
+// are the larger ones, since a segment is compacted when less than half of it is alive.
 func TestCopiesOnFullSecondaries(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
@@ -112,6 +114,7 @@ func TestCopiesAreKeptForABackup(t *testing.T) {
 	r.put(t, cl, "/scratch/overwritten", ownSegment)
 	r.awaitCopies(t, 3)
 	r.run(t, "masters", "backup", backup)
+	named := r.replicasOn(t, r.Workers()...)
 
 	r.run(t, "rm", "-r", "/scratch/removed")
 	must.OK(t, writeWhole(bounded(t), cl, "/scratch/overwritten", nil))
@@ -121,16 +124,14 @@ func TestCopiesAreKeptForABackup(t *testing.T) {
 	must.OK(t, r.Workers()[1].Terminate(patience)) // it has no segment from before the backup then
 	launch(t, r.Workers()[1])
 	must.OK(t, writeWhole(bounded(t), r.on(t, 1), "/scratch/later", later))
-	segments := r.segmentsWith(t, later)
 	r.run(t, "rm", "/scratch/later", "/scratch/compacted")
-	awaitDeleted(t, segments)
+	must.Eventually(t, "the workers have just what the backup names", func() bool { return slices.Equal(r.replicasOn(t, r.Workers()...), named) })
 
 	master.Kill()
 	must.OK(t, master.Wipe())
 	r.run(t, "masters", "--config", master.ConfigFile(), "restore", backup)
 	launch(t, master)
 	r.run(t, "status", "--wait", patience.String())
-	r.verify(t)
 	r.verifyWithout(t, r.Workers()[:2]...)
 
 	r.run(t, "rm", "-r", "/scratch/removed", "/scratch/compacted", "/scratch/overwritten")

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -71,10 +70,7 @@ func (n *native) statCopies(t *testing.T, path string) client.Copies {
 func (n *native) flipBitOf(t *testing.T, data []byte) (replica string) {
 	t.Helper()
 	replica = n.segmentsWith(t, data)[0]
-	b, err := os.ReadFile(replica)
-	must.OK(t, err)
-	_, err = openFile(t, replica, os.O_WRONLY).WriteAt([]byte{data[0] ^ 1}, int64(bytes.Index(b, data[:64])))
-	must.OK(t, err)
+	flip(t, replica, data)
 	return replica
 }
 
