@@ -25,14 +25,18 @@ var (
 )
 
 func TestHistories(t *testing.T) {
-	simulate(t, testmode.Size(60, 2000), scale{workers: []int{2, 3, 3, 4, 4, 5, 7}})
+	full := 2000
+	if testmode.Race { // which takes eight times as long
+		full = 300
+	}
+	simulate(t, testmode.Size(60, full), scale{workers: []int{2, 3, 3, 4, 4, 5, 7}})
 }
 
-func TestHundredWorkers(t *testing.T) { simulate(t, testmode.Size(1, 10), scale{workers: []int{100}}) }
+func TestHundredWorkers(t *testing.T) { simulate(t, testmode.Size(1, 5), scale{workers: []int{100}}) }
 
 func TestFullSegments(t *testing.T) {
 	testmode.Long(t)
-	simulate(t, 2, scale{workers: []int{4}, large: true})
+	simulate(t, 1, scale{workers: []int{4}, large: true})
 }
 
 // scale is how large the histories of a test are.

@@ -33,9 +33,14 @@ func (w *world) work() (stop func()) {
 	w.running.Go(func() {
 		for wait.For(ctx, upTo(r, 2*every)) == nil {
 			u := user{rand: rand.New(rand.NewPCG(r.Uint64(), 0)), name: fmt.Sprint("f", r.IntN(files))}
-			job := oneOf(r, user.write, user.write, user.write, user.write, user.write, user.read, user.read, user.remove)
-			if r.IntN(5) == 0 { // nobody reads it before the end, so only upkeep finds its damage
-				u.name, job = fmt.Sprint("cold", r.Uint32()), user.write
+			job := user.write
+			switch r.IntN(10) {
+			case 0:
+				job = user.remove
+			case 1, 2:
+				job = user.read
+			case 3, 4: // nobody reads it before the end, so only upkeep finds its damage
+				u.name = fmt.Sprint("cold", r.Uint32())
 			}
 			w.mu.Lock()
 			// The first workers get more, so that writers share segments.
@@ -140,10 +145,9 @@ func (u user) drawDraft() *draft {
 
 // writeLarge begins to write a file of more than two segments.
 func (w *world) writeLarge() {
-	d, source := &draft{name: "large"}, rand.NewChaCha8([32]byte{})
-	for d.size <= 2*block.MaxSegment {
-		data := make([]byte, 12<<20)
-		_, _ = source.Read(data)
+	d, data := &draft{name: "large"}, make([]byte, 12<<20)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data)
+	for ; d.size <= 2*block.MaxSegment; data = data[1:] { // so that the writes differ
 		d.writes, d.size = append(d.writes, write{d.size, data}), d.size+int64(len(data))
 	}
 	user{w.workers[0].run, rand.New(rand.NewPCG(w.rand.Uint64(), 0)), d.name}.begin(func(u user) { u.store(d) })
