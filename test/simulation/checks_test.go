@@ -293,10 +293,10 @@ func (w *world) empty() (err error) {
 	return err
 }
 
-// orphans counts what is left after all files were removed: a replica whose first request came after
-// its tombstone, and allocations that were committed after their worker had given them up.
+// orphans counts what is left after all files were removed: replicas without a tombstone, and
+// segments whose allocation was committed after their worker had given it up.
 func (w *world) orphans() (n int) {
-	w.raft.with(func(t *tree.Tx) { n = min(len(maps.Collect(t.Segments(0))), 1) })
+	w.raft.with(func(t *tree.Tx) { n = len(maps.Collect(t.Segments(0))) })
 	for _, k := range w.workers {
 		if ids := w.onDisk(k); len(ids) > 0 {
 			w.note("%s has the orphans %v", k.id, ids)

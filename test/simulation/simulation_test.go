@@ -65,7 +65,9 @@ func simulate(t *testing.T, count int, s scale) {
 					synctest.Test(t, func(*testing.T) {
 						w = newWorld(seed, s, empty)
 						defer w.close()
-						orphans.Add(int64(w.live()))
+						if w.live() > 0 {
+							orphans.Add(1)
+						}
 					})
 					if commits.Add(int64(len(w.raft.drafts))); w.failed() {
 						next.Store(int64(count))
@@ -79,8 +81,8 @@ func simulate(t *testing.T, count int, s scale) {
 	if runners.Wait(); t.Failed() {
 		return
 	}
-	t.Logf("%d histories, %.0f a minute, with %d commits and %d orphans", count, float64(count)/time.Since(began).Minutes(), commits.Load(), orphans.Load())
-	if orphans.Load() > 20+commits.Load()/200 {
+	t.Logf("%d histories, %.0f a minute, with %d commits; %d have left orphans", count, float64(count)/time.Since(began).Minutes(), commits.Load(), orphans.Load())
+	if orphans.Load() > int64(2+count/200) {
 		t.Error("orphans are not rare")
 	}
 }
