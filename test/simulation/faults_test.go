@@ -236,7 +236,8 @@ func (w *world) fsck(k *worker) {
 	}
 }
 
-// mayHarm reports whether the history allows the loss of synced bytes now.
+// mayHarm reports whether the history allows the loss of synced bytes now. Repair copies only what
+// is committed, so that of a held segment is not complete before its files are closed.
 func (w *world) mayHarm() bool {
 	if w.Harm != oneDisk {
 		return w.Harm == anyDisks
@@ -244,8 +245,8 @@ func (w *world) mayHarm() bool {
 	for id, s := range w.segments() {
 		holders := map[string]bool{}
 		for _, r := range s.GetReplicas() {
-			mayCount := r.GetLength() > 0 || s.GetHolder() != 0 || r.GetId() != id
-			if w.harmed[idOf(r)] && !r.GetDamaged() && mayCount {
+			mayCount := s.GetHolder() != 0 || !r.GetDamaged() && (r.GetLength() > 0 || r.GetId() != id)
+			if w.harmed[idOf(r)] && mayCount {
 				return false
 			} else if tree.Good(s, r) {
 				holders[r.GetWorker()] = true
