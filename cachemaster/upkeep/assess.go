@@ -20,7 +20,7 @@ type needs struct {
 	source bool
 	// surplus may be dropped as long as as many good replicas remain as are staying.
 	staying, surplus []*api.TreeReplica
-	sparse           bool // less than half of it is alive
+	sparse           bool // it is worth compacting
 }
 
 // lacks reports whether another copy should be made now.
@@ -70,8 +70,10 @@ func (v *view) countCopies(n *needs, up, away []*api.TreeReplica) {
 	}
 }
 
+// sparse reports whether less than three fifths of a sealed segment are alive. With a half, removing
+// every second file would free nothing.
 func sparse(s *api.TreeSegment) bool {
-	return s.GetHolder() == 0 && 2*s.GetLive() < s.GetWritten() && s.GetWritten()-s.GetLive() >= leastWaste
+	return s.GetHolder() == 0 && 5*s.GetLive() < 3*s.GetWritten() && s.GetWritten()-s.GetLive() >= leastWaste
 }
 
 // surplus returns all replicas but those that stay, if these are enough. Else it returns only those

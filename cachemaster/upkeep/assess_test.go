@@ -145,3 +145,15 @@ func TestPlace(t *testing.T) {
 		}
 	}
 }
+
+func TestSparse(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		live, written int64
+		want          bool
+	}{{1 << 20, 2 << 20, true}, {2 << 20, 3 << 20, false}, {1, leastWaste, false}} {
+		if got := sparse(&api.TreeSegment{Live: c.live, Written: c.written}); got != c.want {
+			t.Errorf("%d of %d bytes alive: sparse is %v", c.live, c.written, got)
+		}
+	}
+}
