@@ -144,6 +144,9 @@ func decode(b []byte, m any) error { return proto.Unmarshal(b, m.(proto.Message)
 func (c conn) Invoke(ctx context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
 	name, methods, request := path.Base(method), api.ReplicaService_ServiceDesc.Methods, encode(args)
 	handler := methods[slices.IndexFunc(methods, func(m grpc.MethodDesc) bool { return m.MethodName == name })].Handler
+	if order, ok := args.(*api.CompactRequest); ok {
+		c.w.overwrite(order.GetExtents()[0], c.to)
+	}
 	answer, err := exchange(ctx, c.w.newCall(c.from, c.to.process), func(ctx context.Context) ([]byte, error) {
 		c.w.happens(name)
 		answer, err := handler(c.to.node, ctx, func(m any) error { return decode(request, m) }, nil)

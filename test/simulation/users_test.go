@@ -143,6 +143,24 @@ func (u user) drawDraft() *draft {
 	return d
 }
 
+// overwrite has a user race with the compaction of an extent, during a storm.
+func (w *world) overwrite(e *api.ContentExtent, on *run) {
+	at := e.GetExtent().GetOffset()
+	d := &draft{size: at + 4, writes: []write{{at, []byte("race")}}}
+	w.raft.with(func(t *tree.Tx) {
+		for name := range w.raft.files {
+			if t.Lookup(w.raft.root, name).GetContent() == e.GetContent() {
+				d.name = name
+			}
+		}
+	})
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.stormy && d.name != "" && on.serving.Err() == nil {
+		user{on, rand.New(rand.NewPCG(w.noise.Uint64(), 0)), d.name}.begin(func(u user) { u.store(d) })
+	}
+}
+
 // writeLarge begins to write a file of more than two segments.
 func (w *world) writeLarge() {
 	d, data := &draft{name: "large"}, make([]byte, 12<<20)
