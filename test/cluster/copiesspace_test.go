@@ -29,8 +29,7 @@ func (r *replicated) awaitSpace(t *testing.T, most int64) {
 	}))
 }
 
-// TestCopiesOnFullSecondaries fills their disks with small files, and removes every second one. Those
-// are the larger ones, since a segment is compacted when less than half of it is alive.
+// TestCopiesOnFullSecondaries fills their disks with small files, and removes every second one.
 func TestCopiesOnFullSecondaries(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
@@ -48,7 +47,7 @@ func TestCopiesOnFullSecondaries(t *testing.T) {
 	var removed []string
 	for i := 0; ; i++ {
 		path := fmt.Sprint("/scratch/", i)
-		data := content(path, int64(80+i%2*120)<<10)
+		data := content(path, 140<<10)
 		if err := os.WriteFile(point+path, data, 0o644); err != nil {
 			wantError(t, err, unix.ENOSPC)
 			break
