@@ -28,8 +28,9 @@ const (
 	maxUnreadable = 1000
 	// maxBuried bounds the tombstones that are remembered.
 	maxBuried = 1 << 14
-	// chunk bounds the records of one message, in bytes.
-	chunk = 4 * (block.RecordHeader + block.MaxRecord)
+	// chunk bounds the records of one message, in bytes. gRPC reuses buffers of up to 1 MiB.
+	chunk         = 3 * largestRecord
+	largestRecord = block.RecordHeader + block.MaxRecord
 )
 
 // ErrStopping is the error of a worker that stops.

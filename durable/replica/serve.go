@@ -57,6 +57,7 @@ func (n *Node) Replicate(stream api.ReplicaService_ReplicateServer) error {
 		return err
 	}
 	defer file.Close()
+	defer file.Uncache()
 	for n.tasks.Life.Err() == nil {
 		if err := receive(file, r, stream); err != nil {
 			return err
@@ -109,7 +110,7 @@ func (n *Node) ReadRecords(_ context.Context, r *api.ReadRecordsRequest) (*api.R
 	if r.GetPosition() < segment.Start || r.GetPosition() >= r.GetEnd() {
 		return nil, errs.E(errs.Invalid, "read records", "", fmt.Errorf("there are none from %d to %d", r.GetPosition(), r.GetEnd()))
 	}
-	buf := make([]byte, min(r.GetEnd()-r.GetPosition(), chunk-chunk/4)+chunk/4) // the last record may end behind the end
+	buf := make([]byte, min(r.GetEnd()-r.GetPosition(), chunk-largestRecord)+largestRecord) // the last record may end behind the end
 	records, err := n.Store.ReadRecords(buf, r.GetSegment(), r.GetReplica(), r.GetPosition(), r.GetEnd())
 	return &api.ReadRecordsReply{Records: records}, n.noteRead(r.GetReplica(), err)
 }

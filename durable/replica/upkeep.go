@@ -22,6 +22,7 @@ func (n *Node) CopyReplica(ctx context.Context, r *api.CopyReplicaRequest) (*api
 	}
 	err = n.copyRecords(ctx, file, r)
 	length, _ := file.Size()
+	file.Uncache()
 	if file.Close(); err != nil { // the leader has not counted it
 		_, left := n.Store.Remove(r.GetReplica())
 		return nil, errors.Join(err, left)

@@ -142,6 +142,14 @@ func (w *Writer) Sync() error {
 	return w.failed
 }
 
+// Uncache has the kernel drop what is synced from its cache, where a copy that nobody reads soon
+// would displace what is read.
+func (w *Writer) Uncache() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	uncache(w.file)
+}
+
 // Close closes the file, without a sync. Later calls of Sync say whether all was synced before.
 func (w *Writer) Close() {
 	w.syncing.Lock()
