@@ -283,8 +283,9 @@ func (x *TreeXattrsReply) GetXattrs() []*Xattr {
 
 type TreeChangeReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Entry         *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`      // of the inode that was changed, with its ticket; none if the caller cannot see it any more
-	Expired       bool                   `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"` // as in TreeResult
+	Entry         *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`             // of the inode that was changed, with its ticket; none if the caller cannot see it any more
+	Expired       bool                   `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"`        // as in TreeResult
+	Rewrite       []uint64               `protobuf:"varint,3,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"` // as in TreeResult; nothing was committed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -331,6 +332,13 @@ func (x *TreeChangeReply) GetExpired() bool {
 		return x.Expired
 	}
 	return false
+}
+
+func (x *TreeChangeReply) GetRewrite() []uint64 {
+	if x != nil {
+		return x.Rewrite
+	}
+	return nil
 }
 
 type TreeSpaceRequest struct {
@@ -1172,10 +1180,11 @@ const file_tree_proto_rawDesc = "" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x14\n" +
 	"\x05names\x18\x03 \x03(\fR\x05names\"=\n" +
 	"\x0fTreeXattrsReply\x12*\n" +
-	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\"U\n" +
+	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\"o\n" +
 	"\x0fTreeChangeReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x18\n" +
-	"\aexpired\x18\x02 \x01(\bR\aexpired\"*\n" +
+	"\aexpired\x18\x02 \x01(\bR\aexpired\x12\x18\n" +
+	"\arewrite\x18\x03 \x03(\x04R\arewrite\"*\n" +
 	"\x10TreeSpaceRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\"\x90\x01\n" +
 	"\x0eTreeSpaceReply\x12\x1d\n" +

@@ -1538,7 +1538,8 @@ type TreeResult struct {
 	Expired       bool                   `protobuf:"varint,3,opt,name=expired,proto3" json:"expired,omitempty"` // the stamp's session has ended, and nothing was changed now
 	Id            uint64                 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"`           // of the inode, the session, the replica, or the first of the new segments
 	Inode         *TreeInode             `protobuf:"bytes,5,opt,name=inode,proto3" json:"inode,omitempty"`
-	Prior         uint64                 `protobuf:"varint,6,opt,name=prior,proto3" json:"prior,omitempty"` // of a commit: the version that it was applied to
+	Prior         uint64                 `protobuf:"varint,6,opt,name=prior,proto3" json:"prior,omitempty"`            // of a commit: the version that it was applied to
+	Rewrite       []uint64               `protobuf:"varint,7,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"` // of a refused commit: the segments that lack their quorum
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1613,6 +1614,13 @@ func (x *TreeResult) GetPrior() uint64 {
 		return x.Prior
 	}
 	return 0
+}
+
+func (x *TreeResult) GetRewrite() []uint64 {
+	if x != nil {
+		return x.Rewrite
+	}
+	return nil
 }
 
 // TreeInode is a file, directory, symbolic link or special file.
@@ -2331,7 +2339,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\breplicas\x18\x02 \x03(\x04R\breplicas\"S\n" +
 	"\tTreePurge\x12\x1a\n" +
 	"\bremovals\x18\x01 \x03(\x04R\bremovals\x12*\n" +
-	"\x11backups_before_ns\x18\x02 \x01(\x10R\x0fbackupsBeforeNs\"\xa8\x01\n" +
+	"\x11backups_before_ns\x18\x02 \x01(\x10R\x0fbackupsBeforeNs\"\xc2\x01\n" +
 	"\n" +
 	"TreeResult\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x18\n" +
@@ -2339,7 +2347,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\aexpired\x18\x03 \x01(\bR\aexpired\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\x04R\x02id\x12,\n" +
 	"\x05inode\x18\x05 \x01(\v2\x16.millrace.v1.TreeInodeR\x05inode\x12\x14\n" +
-	"\x05prior\x18\x06 \x01(\x04R\x05prior\"\xfb\x03\n" +
+	"\x05prior\x18\x06 \x01(\x04R\x05prior\x12\x18\n" +
+	"\arewrite\x18\a \x03(\x04R\arewrite\"\xfb\x03\n" +
 	"\tTreeInode\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +

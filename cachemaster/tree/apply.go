@@ -34,7 +34,9 @@ func (t *Tx) Apply(op *api.TreeOp) *api.TreeResult {
 	}
 	c := &change{Tx: t, op: op, now: op.GetTimeNs(), result: &api.TreeResult{}}
 	if err := t.atomically(c.apply); err != nil {
+		rewrite := c.result.GetRewrite()
 		c.result = failed(err)
+		c.result.Rewrite = rewrite
 	}
 	if ended := op.GetEndSession(); outcomeKey != "" && (ended == 0 || ended != op.GetStamp().GetSession()) {
 		t.save(outcomeKey, c.result)

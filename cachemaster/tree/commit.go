@@ -26,6 +26,9 @@ func (c *change) commit(op *api.TreeCommit) (Inode, error) {
 	bytes := n.GetBytes()
 	c.result.Prior = n.GetVersion()
 	c.noteSynced(op.GetSynced())
+	if err := c.checkQuorums(op.GetExtents()); err != nil {
+		return n, err
+	}
 	if err := c.write(n, op); err != nil {
 		return n, err
 	}

@@ -38,13 +38,11 @@ func (t *Tx) punch(content uint64, hole block.Extent) (bytes int64) {
 // insert puts a span into a hole.
 func (c *change) insert(content uint64, span block.Span) error {
 	s := c.Segment(span.Segment)
-	if s.GetHolder() == 0 || s.GetHolder() != c.op.GetStamp().GetSession() || s.GetVolume() != c.op.GetVolume() {
+	if !c.isHolder(s) || s.GetVolume() != c.op.GetVolume() {
 		return refuse(errs.Unknown, "the worker no longer holds segment %d, since it had lost contact with the masters", span.Segment).
 			WithHint("write the file again")
 	}
-	if err := extend(s, span); err != nil {
-		return err
-	}
+	extend(s, span)
 	c.saveSegment(span.Segment, s)
 	if value := c.get(key(extents, content, uint64(span.Offset))); value != nil {
 		before := wire.ToSpan(decode[api.TreeExtent](c.Tx, value))
@@ -55,6 +53,18 @@ func (c *change) insert(content uint64, span block.Span) error {
 	}
 	c.putSpan(content, span)
 	return nil
+}
+
+func (c *change) moveAll(moves []*api.TreeMove) error {
+	var targets []*api.TreeExtent
+	for _, move := range moves {
+		targets = append(targets, move.GetTo())
+	}
+	err := c.checkQuorums(targets)
+	for i := 0; i < len(moves) && err == nil; i++ {
+		err = c.move(moves[i])
+	}
+	return err
 }
 
 // move puts a span where its content has bytes of the segment from. A sealed segment only loses

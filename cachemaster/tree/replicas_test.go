@@ -66,11 +66,14 @@ func TestCommitNeedsAQuorum(t *testing.T) {
 	f.wantGood(other[0].GetSegment(), worker, "w2")
 }
 
-func TestCommitNeedsAnUndamagedReplica(t *testing.T) {
+func TestDamagedReplicasMakeNoQuorum(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t)
-	f.ok(opOf(&api.TreeReplicas{Segment: f.segment, Verified: &api.TreeReplica{Worker: worker, Id: f.segment, Damaged: true}}))
-	f.refused(errs.Unknown, f.write("f", 0, "abc"))
+	f := newReplicated(t)
+	f.ok(opOf(&api.TreeReplicas{Segment: f.segment, Verified: &api.TreeReplica{Worker: "w2", Id: f.segment, Damaged: true}}))
+	op := f.write("f", 0, "abc", f.syncedOn(worker, "w2"))
+	f.refused(errs.Unknown, op)
+	f.require(slices.Equal(f.apply(op).GetRewrite(), []uint64{f.segment}), "its repetition is answered with %v", f.apply(op))
+	f.ok(f.write("f", 0, "abc"))
 }
 
 func TestReplicasAreReplacedBeforeTheyGo(t *testing.T) {

@@ -3,8 +3,11 @@ package tree
 import (
 	"cmp"
 	"iter"
+	"maps"
+	"slices"
 
 	"millrace/api"
+	"millrace/api/wire"
 	"millrace/block"
 	"millrace/internal/errs"
 )
@@ -58,10 +61,8 @@ func (c *change) changeSegments(op *api.TreeSegments) error {
 		c.allocate(session, workers, op.GetQuorum())
 	}
 	c.noteSynced(op.GetSynced())
-	for _, move := range op.GetMoves() {
-		if err := c.move(move); err != nil {
-			return err
-		}
+	if err := c.moveAll(op.GetMoves()); err != nil {
+		return err
 	}
 	for _, id := range op.GetSeal() {
 		c.seal(session, id)
@@ -86,7 +87,7 @@ func (c *change) allocate(session uint64, workers []string, quorum uint32) {
 func (c *change) noteSynced(reports []*api.TreeSynced) {
 	for _, report := range reports {
 		id, s := report.GetSegment(), c.Segment(report.GetSegment())
-		if s.GetHolder() == 0 || s.GetHolder() != c.op.GetStamp().GetSession() {
+		if !c.isHolder(s) {
 			continue
 		}
 		for _, r := range s.GetReplicas() {
@@ -99,27 +100,43 @@ func (c *change) noteSynced(reports []*api.TreeSynced) {
 	}
 }
 
-// extend has a segment count the bytes of a span, if a quorum has synced them.
-func extend(s *api.TreeSegment, span block.Span) error {
-	reach, synced, intact := span.Reach(), uint32(0), false
-	for _, r := range s.GetReplicas() {
-		if s.GetQuorum() == 0 { // its commits say nothing of replicas; see FORMAT.md
-			r.Length = max(r.GetLength(), reach)
-		}
-		if r.GetId() == span.Segment && r.GetLength() >= reach {
-			synced, intact = synced+1, intact || !r.GetDamaged()
+// checkQuorums refuses extents that too few undamaged replicas have synced. The result names their
+// segments, so that the primary can write them again. What else is wrong with them, insert finds.
+func (c *change) checkQuorums(extents []*api.TreeExtent) error {
+	reach := make(map[uint64]int64)
+	for _, e := range extents {
+		if span := wire.ToSpan(e); span.Valid() {
+			reach[span.Segment] = max(reach[span.Segment], span.Reach())
 		}
 	}
-	if synced > 0 && !intact {
-		return refuse(errs.Unknown, "all replicas of segment %d were damaged or lost since they were written", span.Segment).
-			WithHint("write the file again")
+	for _, id := range slices.Sorted(maps.Keys(reach)) {
+		s, synced := c.Segment(id), uint32(0)
+		for _, r := range s.GetReplicas() {
+			if r.GetId() == id && r.GetLength() >= reach[id] && !r.GetDamaged() {
+				synced++
+			}
+		}
+		if c.isHolder(s) && synced < s.GetQuorum() {
+			c.result.Rewrite = append(c.result.Rewrite, id)
+		}
 	}
-	if synced < s.GetQuorum() {
-		return refuse(errs.Unknown, "segment %d is synced on %d workers of the cluster, and needs %d", span.Segment, synced, s.GetQuorum()).
-			WithHint("write the file again")
+	if lost := c.result.GetRewrite(); len(lost) > 0 {
+		return refuse(errs.Unknown, "too few replicas of segment %d are synced and undamaged", lost[0])
 	}
-	s.Length, s.Live = max(s.GetLength(), reach), s.GetLive()+span.Length
 	return nil
+}
+
+// isHolder reports whether the operation's session holds a segment.
+func (c *change) isHolder(s *api.TreeSegment) bool {
+	return s.GetHolder() != 0 && s.GetHolder() == c.op.GetStamp().GetSession()
+}
+
+// extend has a segment count the bytes of a span.
+func extend(s *api.TreeSegment, span block.Span) {
+	s.Length, s.Live = max(s.GetLength(), span.Reach()), s.GetLive()+span.Length
+	if s.GetQuorum() == 0 && len(s.GetReplicas()) > 0 { // its commits say nothing of replicas; see FORMAT.md
+		s.Replicas[0].Length = max(s.GetReplicas()[0].GetLength(), s.GetLength())
+	}
 }
 
 // seal ends a session's hold on a segment, if it has one.

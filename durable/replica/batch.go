@@ -144,28 +144,32 @@ func (b *Batch) Read(p []byte, offset int64) error {
 	return nil
 }
 
-// Sync returns when a quorum has all bytes, and says what a commit must say of their segments.
-// The spans may be others afterwards.
-func (b *Batch) Sync(ctx context.Context) ([]*api.TreeSynced, error) {
-	synced, lost, why := b.syncOnce(ctx)
+// CommitFunc has the leader enter a batch's spans, as they are now. If that refuses some of their
+// segments, it returns those.
+type CommitFunc func(synced []*api.TreeSynced) (rewrite []uint64, _ error)
+
+// Commit calls commit when a quorum has all bytes. Those in a segment that has lost its quorum are
+// written again first.
+func (b *Batch) Commit(ctx context.Context, commit CommitFunc) error {
+	lost, why := b.tryCommit(ctx, commit)
 	if len(lost) == 0 {
-		return synced, why
+		return why
 	}
 	rewriting, cancel := context.WithTimeout(ctx, b.node.Stall)
 	defer cancel()
-	for ; len(lost) > 0; synced, lost, why = b.syncOnce(ctx) {
+	for ; len(lost) > 0; lost, why = b.tryCommit(ctx, commit) {
 		if err := b.rewrite(rewriting, lost); errors.Is(err, ErrPending) || rewriting.Err() != nil {
-			return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("no quorum of workers has taken the bytes within %v: %s", b.node.Stall, oneLine(why, err))).
+			return errs.E(errs.Unavailable, "", "", fmt.Errorf("no quorum of workers has taken the bytes within %v: %s", b.node.Stall, oneLine(why, err))).
 				WithHint("see `millrace doctor`")
 		} else if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return synced, why
+	return why
 }
 
-// syncOnce returns the segments that have lost their quorum, if any, and why.
-func (b *Batch) syncOnce(ctx context.Context) (synced []*api.TreeSynced, lost []uint64, why error) {
+// tryCommit returns the segments that have lost their quorum, if any, and why.
+func (b *Batch) tryCommit(ctx context.Context, commit CommitFunc) (lost []uint64, why error) {
 	reach := make(map[uint64]int64)
 	for span := range b.Within(block.Extent{Length: block.MaxWritten}) {
 		reach[span.Segment] = max(reach[span.Segment], span.Reach())
@@ -177,17 +181,27 @@ func (b *Batch) syncOnce(ctx context.Context) (synced []*api.TreeSynced, lost []
 		if err := b.segments[id].await(ctx, length); errors.Is(err, errNoQuorum) {
 			lost, why = append(lost, id), err
 		} else if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	}
+	if len(lost) > 0 {
+		return lost, why
+	}
+	var synced []*api.TreeSynced
 	for id := range reach {
 		synced = append(synced, b.segments[id].report())
 	}
-	return synced, lost, why
+	return commit(synced)
 }
 
 // rewrite copies the bytes in some segments to others, and lets go of them.
 func (b *Batch) rewrite(ctx context.Context, lost []uint64) error {
+	for _, id := range lost {
+		if b.segments[id] == nil {
+			return errs.E(errs.Internal, "", "", fmt.Errorf("the leader has refused segment %d, which the commit does not name", id))
+		}
+		b.node.holds.retire(b.segments[id])
+	}
 	buf, release := b.node.buffer()
 	defer release()
 	for _, span := range slices.Collect(b.Within(block.Extent{Length: block.MaxWritten})) {

@@ -8,7 +8,7 @@
 // Invariants:
 //   - One run of one worker appends to a segment, so each replica is a prefix of the same bytes.
 //   - A length is reported for a replica only after its worker has synced that much.
-//   - Batch.Sync succeeds only when a quorum has all bytes of the batch. Those in a segment that
+//   - A batch is committed only when a quorum has all bytes of the batch. Those in a segment that
 //     has lost its quorum are written to another one.
 //   - A batch ends with the session in which it began.
 //   - A segment stays held while a batch has bytes in it, and until its final lengths are known.

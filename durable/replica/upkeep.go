@@ -98,11 +98,13 @@ func (n *Node) Compact(ctx context.Context, r *api.CompactRequest) (*api.Compact
 			return nil, err
 		}
 	}
-	synced, err := b.Sync(ctx)
-	if err != nil || b.Bytes() == 0 {
-		return &api.CompactReply{}, err
+	if b.Bytes() == 0 {
+		return &api.CompactReply{}, nil
 	}
-	_, _, err = n.Leader.ChangeSegments(ctx, request(r.GetVolume(), &api.TreeSegments{Synced: synced, Moves: movesOf(b, r)}))
+	err := b.Commit(ctx, func(synced []*api.TreeSynced) ([]uint64, error) {
+		_, _, err := n.Leader.ChangeSegments(ctx, request(r.GetVolume(), &api.TreeSegments{Synced: synced, Moves: movesOf(b, r)}))
+		return nil, err
+	})
 	return &api.CompactReply{MovedBytes: b.Bytes()}, err
 }
 

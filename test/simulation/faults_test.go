@@ -236,8 +236,8 @@ func (w *world) fsck(k *worker) {
 	}
 }
 
-// mayHarm reports whether the history allows the loss of synced bytes now. Repair copies only what
-// is committed, so that of a held segment is not complete before its files are closed.
+// mayHarm reports whether the history allows the loss of synced bytes now. Harm must be known
+// before more comes: a held segment may yet count any replica that is not marked as damaged.
 func (w *world) mayHarm() bool {
 	if w.Harm != oneDisk {
 		return w.Harm == anyDisks
@@ -245,7 +245,7 @@ func (w *world) mayHarm() bool {
 	for id, s := range w.segments() {
 		holders := map[string]bool{}
 		for _, r := range s.GetReplicas() {
-			mayCount := s.GetHolder() != 0 || !r.GetDamaged() && (r.GetLength() > 0 || r.GetId() != id)
+			mayCount := !r.GetDamaged() && (s.GetHolder() != 0 || r.GetLength() > 0 || r.GetId() != id)
 			if w.harmed[idOf(r)] && mayCount {
 				return false
 			} else if tree.Good(s, r) {

@@ -195,10 +195,10 @@ func (u user) commit(ctx context.Context, d *draft, batch *replica.Batch) error 
 	for span := range batch.Within(block.Extent{Length: block.MaxWritten}) {
 		d.segments = append(d.segments, span.Segment)
 	}
-	synced, err := batch.Sync(ctx)
-	if err != nil {
-		return err
-	}
+	return batch.Commit(ctx, func(synced []*api.TreeSynced) ([]uint64, error) { return u.enter(ctx, d, batch, synced) })
+}
+
+func (u user) enter(ctx context.Context, d *draft, batch *replica.Batch, synced []*api.TreeSynced) (rewrite []uint64, err error) {
 	raft := &u.w.raft
 	c := &api.TreeCommit{At: &api.TreeName{Dir: raft.root, Name: []byte(d.name)}, Cut: d.cut, Size: d.size, Synced: synced}
 	for span := range batch.Within(block.Extent{Length: block.MaxWritten}) {
@@ -209,14 +209,15 @@ func (u user) commit(ctx context.Context, d *draft, batch *replica.Batch) error 
 	defer cancel()
 	err = u.session.Change(ctx, func(ctx context.Context, _ *grpc.ClientConn, stamp session.Stamp) (bool, error) {
 		result, err := u.propose(ctx, &api.TreeOp{Volume: volume, Stamp: wire.FromStamp(stamp), Change: &api.TreeOp_Commit{Commit: c}})
+		rewrite = result.GetRewrite()
 		return result.GetExpired(), err
 	})
 	raft.with(func(*tree.Tx) {
-		if err == nil && d.version == 0 {
+		if err == nil && len(rewrite) == 0 && d.version == 0 {
 			u.w.fail("draft %d is confirmed, and was not committed", c.GetDraft())
 		}
 	})
-	return err
+	return rewrite, err
 }
 
 func (u user) remove() {

@@ -133,7 +133,13 @@ func ask[R any](ctx context.Context, r *run, handle func(context.Context, *term)
 }
 
 func (r *run) propose(ctx context.Context, op *api.TreeOp) (*api.TreeResult, error) {
-	return ask(ctx, r, func(ctx context.Context, m *term) (*api.TreeResult, error) { return m.apply(ctx, op) })
+	return ask(ctx, r, func(ctx context.Context, m *term) (*api.TreeResult, error) {
+		result, err := m.apply(ctx, op)
+		if len(result.GetRewrite()) > 0 {
+			return result, nil
+		}
+		return result, err
+	})
 }
 
 func (r *run) Session() uint64 { return r.session.Current() }

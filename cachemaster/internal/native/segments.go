@@ -86,7 +86,9 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 		return nil, err
 	}
 	result, err := s.apply(ctx, c.mount, op)
-	if err != nil {
+	if len(result.GetRewrite()) > 0 {
+		return &api.TreeChangeReply{Rewrite: result.GetRewrite()}, nil
+	} else if err != nil {
 		return nil, err
 	}
 	if s.announce(inodeOf(result), c.paths...); !byName || result.GetExpired() {

@@ -136,23 +136,27 @@ func (d *draft) arrange(c *api.TreeCommit, pieces []int64, base int64) error {
 }
 
 // store has a quorum sync the draft's bytes, and then the leader enter them.
-func (d *draft) store(ctx context.Context, r Request) (entry *api.Entry, _ error) {
-	synced, err := d.batch.Sync(ctx)
-	if err != nil {
-		return nil, err
-	}
-	c, err := d.describe(r)
-	if err != nil {
-		return nil, err
-	}
-	c.Synced = synced
+func (d *draft) store(ctx context.Context, r Request) (*api.Entry, error) {
+	var reply *api.TreeChangeReply
+	err := d.batch.Commit(ctx, func(synced []*api.TreeSynced) ([]uint64, error) {
+		c, err := d.describe(r)
+		if err != nil {
+			return nil, err
+		}
+		c.Synced = synced
+		reply, err = d.propose(ctx, r, c)
+		return reply.GetRewrite(), err
+	})
+	return reply.GetEntry(), err
+}
+
+func (d *draft) propose(ctx context.Context, r Request, c *api.TreeCommit) (reply *api.TreeChangeReply, err error) {
 	ctx, cancel := context.WithTimeout(ctx, d.s.Node.Stall)
 	defer cancel()
-	err = d.s.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (bool, error) {
+	err = d.s.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (_ bool, err error) {
 		op := &api.TreeOp{Volume: d.volume, Stamp: wire.FromStamp(stamp), Change: &api.TreeOp_Commit{Commit: c}}
-		reply, err := api.NewSegmentServiceClient(cc).Commit(ctx, &api.TreeCommitRequest{Op: op, Path: r.GetPath(), Rights: wire.FromRights(r.Rights)})
-		entry = reply.GetEntry()
+		reply, err = api.NewSegmentServiceClient(cc).Commit(ctx, &api.TreeCommitRequest{Op: op, Path: r.GetPath(), Rights: wire.FromRights(r.Rights)})
 		return reply.GetExpired(), err
 	})
-	return entry, err
+	return reply, err
 }
