@@ -80,12 +80,16 @@ func TestNoticesThatItsDirectoryIsSwapped(t *testing.T) {
 		}
 	}
 	want("at first", false)
-	create(t, s, 1)
+	w := create(t, s, 1)
+	mustAppend(t, w, 10, 1)
+	must.OK(t, w.Sync())
 	want("after the first segment", false)
 	must.OK(t, os.Rename(at, at+".away"))
 	want("without the directory", true)
 	create(t, s, 3)
 	want("after a segment in a new one", false)
+	mustAppend(t, w, 10, 2)
+	wantKind(t, "a sync in the old one", w.Sync(), errs.Corrupt)
 	must.OK(t, errors.Join(os.Rename(at, at+".hidden"), os.Rename(at+".away", at)))
 	want("with the first one again", true)
 	must.OK(t, os.RemoveAll(at))

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"millrace/block"
@@ -35,8 +36,9 @@ type Store struct {
 	dir     string
 	buffers sync.Pool // *recordBuffer
 	prepare sync.Mutex
-	ready   bool     // the directory exists, and so it does after a power cut
-	marker  markerID // as it was when it was last made or looked at
+	ready   bool         // the directory exists, and so it does after a power cut
+	marker  markerID     // as it was when it was last made or looked at
+	losses  atomic.Int64 // how often a directory with a marker has gone
 }
 
 // markerID tells one marker from another. The zero value is none.
@@ -85,6 +87,7 @@ func (s *Store) Create(segment, id uint64, compaction bool) (*Writer, error) {
 	if err := s.makeDir(); err != nil {
 		return nil, diskError(op, s.dir, err)
 	}
+	losses := s.losses.Load()
 	f, err := s.fs.OpenFile(s.name(id), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, diskError(op, s.name(id), err)
@@ -94,7 +97,7 @@ func (s *Store) Create(segment, id uint64, compaction bool) (*Writer, error) {
 		_, left := s.Remove(id)
 		return nil, errors.Join(diskError(op, s.name(id), err), f.Close(), left)
 	}
-	return &Writer{store: s, segment: segment, id: id, compaction: compaction, file: f, length: Start}, nil
+	return &Writer{store: s, segment: segment, id: id, compaction: compaction, losses: losses, file: f, length: Start}, nil
 }
 
 func (s *Store) makeDir() error {
@@ -127,12 +130,14 @@ func (s *Store) makeDir() error {
 }
 
 // Swapped reports whether the directory is another one than at the last call: it was deleted, or a
-// disk was unmounted or mounted.
+// disk was unmounted or mounted. Writers in the old one confirm nothing more.
 func (s *Store) Swapped() bool {
 	s.prepare.Lock()
 	defer s.prepare.Unlock()
 	was := s.marker
-	s.marker = s.readMarker()
+	if s.marker = s.readMarker(); was.there && s.marker != was {
+		s.losses.Add(1)
+	}
 	s.ready = s.ready && s.marker.there && s.marker == was
 	return s.marker != was
 }

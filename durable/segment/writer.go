@@ -22,6 +22,7 @@ type Writer struct {
 	store       *Store
 	segment, id uint64
 	compaction  bool
+	losses      int64 // of the store, when the file was made
 
 	syncing sync.Mutex // taken before mu
 	synced  int64      // guarded by syncing
@@ -131,6 +132,9 @@ func (w *Writer) Sync() error {
 	}
 	if err = w.file.Sync(); err == nil && w.synced == 0 {
 		err = w.store.fs.SyncDir(w.store.dir)
+	}
+	if err == nil && w.losses != w.store.losses.Load() {
+		err = fs.ErrNotExist
 	}
 	if err == nil {
 		w.synced = length

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/block"
 	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
@@ -318,4 +319,22 @@ func TestCopiesWithoutAQuorum(t *testing.T) {
 	launch(t, r.Workers()[2])
 	r.awaitCopies(t, 3)
 	r.verifyWithout(t, r.Workers()[:2]...)
+}
+
+// TestCopiesOfAnOpenFileAreWrittenAgain: its only secondary loses what it has synced, and the primary
+// is lost right after the close, before any repair.
+func TestCopiesOfAnOpenFileAreWrittenAgain(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	r := startReplicated(t, 1, 2, noticesSilence, "copies=2")
+	r.put(t, r.on(t, 0), "/scratch/first", 1)
+	r.awaitCopies(t, 2)
+	data := content("open", block.MaxSegment+ownSegment)
+	open := draft(t, r.on(t, 0), "/scratch/open", client.WriteOptions{}, data)
+	must.Eventually(t, "the secondary has the first segment", func() bool { return r.stored(t, r.Workers()[1]) > block.MaxSegment })
+	must.OK(t, os.Rename(r.dirOf(t, r.Workers()[1]), r.segments+".lost"))
+	must.Eventually(t, "the loss is known", func() bool { return r.metric(t, "damaged_replicas_total") > 0 })
+	must.OK(t, open.Close())
+	r.Workers()[0].Kill()
+	wantPath(t, r.on(t, 1), "/scratch/open", data)
 }

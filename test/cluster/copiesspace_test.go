@@ -66,7 +66,7 @@ func TestCopiesOnFullSecondaries(t *testing.T) {
 		must.OK(t, os.Remove(point+path))
 		delete(r.files, path)
 	}
-	r.awaitSpace(t, full/2)
+	r.awaitSpace(t, full/2+1<<20) // headers, and an odd file
 	must.OK(t, Until(bounded(t), func() error { return os.WriteFile(point+"/scratch/small", []byte("fits"), 0o644) }))
 	r.put(t, r.on(t, 0), "/scratch/large", room/4)
 	r.awaitCopies(t, 3)
