@@ -60,6 +60,7 @@ func TestInstanceConfiguration(t *testing.T) {
 	want.Cluster.Instance, want.Cluster.Masters = "worker-2", []string{"127.0.0.1:7760", "127.0.0.1:7860", "127.0.0.1:7960"}
 	want.Worker.DataDir, want.Worker.Memory = filepath.Join(dir, "worker-2"), size.GiB
 	want.Worker.Listen, want.Worker.DataListen, want.Worker.HTTPListen = "127.0.0.1:7970", "127.0.0.1:7971", "127.0.0.1:7972"
+	want.Worker.FailureDomain = "worker-2"
 	want.Worker.Tiers = slices.Clone(s.Worker.Tiers)
 	want.Worker.Tiers[0].Dir, want.Worker.Tiers[0].Capacity = filepath.Join(dir, "c0", "worker-2"), 3*size.GiB
 	want.Worker.Tiers[1].Dir, want.Worker.Tiers[1].Capacity = filepath.Join(dir, "c1", "worker-2"), size.GiB

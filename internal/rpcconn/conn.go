@@ -22,8 +22,6 @@ const (
 	// window is for flow control, in bytes. gRPC would otherwise estimate one, by a ping each way
 	// for each small call.
 	window = 4 << 20
-	// buffer is the most that one system call sends, in bytes. A connection has one only while it sends.
-	buffer = 256 << 10
 	// streamWorkers is how many goroutines a server keeps for calls, with their grown stacks.
 	streamWorkers = 32
 
@@ -50,7 +48,6 @@ func Dial(address string, through security.Transport) (*grpc.ClientConn, error) 
 		grpc.WithTransportCredentials(through.GRPC()),
 		grpc.WithPerRPCCredentials(through.GRPCToken()),
 		grpc.WithNoProxy(),
-		grpc.WithWriteBufferSize(buffer),
 		grpc.WithStaticStreamWindowSize(window), grpc.WithStaticConnWindowSize(window),
 		grpc.WithUnaryInterceptor(rpcerr.UnaryClientInterceptor),
 		grpc.WithStreamInterceptor(rpcerr.StreamClientInterceptor),
@@ -81,7 +78,6 @@ func ServerOptions(through security.Transport) []grpc.ServerOption {
 		grpc.ForceServerCodecV2(countingCodec{encoding.GetCodecV2(proto.Name)}),
 		grpc.StaticStreamWindowSize(window), grpc.StaticConnWindowSize(window),
 		grpc.NumStreamWorkers(streamWorkers),
-		grpc.WriteBufferSize(buffer),
 		grpc.MaxRecvMsgSize(MaxMessage),
 		grpc.MaxSendMsgSize(MaxMessage),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: leastPing, PermitWithoutStream: true}),

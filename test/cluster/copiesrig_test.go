@@ -131,11 +131,13 @@ func (r *replicated) disksHave(t *testing.T, copies int) error {
 	return nil
 }
 
-// metric returns the sum of one of the leader's metrics about native files.
-func (r *replicated) metric(t *testing.T, name string) float64 {
+// metric returns the sum of one of the leader's metrics about native files. They come with its first survey.
+func (r *replicated) metric(t *testing.T, name string) (n float64) {
 	t.Helper()
-	n, err := r.leader(t).Metric(bounded(t), "millrace_master_native_"+name)
-	must.OK(t, err)
+	must.OK(t, Until(bounded(t), func() (err error) {
+		n, err = r.leader(t).Metric(bounded(t), "millrace_master_native_"+name)
+		return err
+	}))
 	return n
 }
 

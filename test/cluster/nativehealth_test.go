@@ -8,6 +8,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/must"
+	"millrace/internal/testmode"
 )
 
 // awaitOutput runs a command until what it prints matches, whether it fails or not.
@@ -24,6 +25,7 @@ func (n *native) awaitOutput(t *testing.T, pattern string, args ...string) {
 }
 
 func TestMissingCopiesAreShownUntilADrainHasReplacedThem(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	n := prepareNative(t, 3, 3, func(cfg *Config) { cfg.Env = append(cfg.Env, "MILLRACE_MASTER_SUSPECT_AFTER=3s") }).begin(t)
 	must.OK(t, writeWhole(bounded(t), n.on(t, 0), "/scratch/f", content("f", 4096)))

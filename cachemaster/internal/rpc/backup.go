@@ -69,12 +69,11 @@ func (s *groupService) Backup(_ *api.BackupRequest, stream backupStream) error {
 	defer noting.Wait()
 	return s.store.ExportInParts(func(st *fsm.State, tables []fsm.Table, trees iter.Seq[fsm.Table]) error {
 		noting.Go(func() { _ = s.native.NoteBackup(ctx) }) // for the few replicas that were made since the first note
-		return s.sendBackup(stream, st, tables, trees)
+		return s.sendBackup(ctx, stream, st, tables, trees)
 	})
 }
 
-func (s *groupService) sendBackup(stream backupStream, st *fsm.State, tables []fsm.Table, trees iter.Seq[fsm.Table]) (err error) {
-	ctx := stream.Context()
+func (s *groupService) sendBackup(ctx context.Context, stream backupStream, st *fsm.State, tables []fsm.Table, trees iter.Seq[fsm.Table]) (err error) {
 	if err := mayBackUp(ctx, st); err != nil {
 		return err
 	}
