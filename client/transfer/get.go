@@ -8,6 +8,7 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -34,6 +35,9 @@ type getter struct {
 
 	to          *atomicfile.Writer
 	ignoreTimes bool
+	// writing is held shared while a file is copied, and exclusively while a write error
+	// is examined.
+	writing sync.RWMutex
 }
 
 // Get copies the file or directory src to the local path dst, or into dst if that is an
@@ -127,22 +131,41 @@ func (g *getter) ifChanged(ctx context.Context, e *client.Entry, dst string) {
 	}
 }
 
-// file copies a file. It tries once more if the listed version has been replaced since.
+// file copies a file, and reports its failure.
+//
+// Files in progress can fill the disk together although each would fit, and those that
+// fail free their space again. So a write error counts only once no other file is in
+// progress, and the file is tried again if there is room for it then.
 func (g *getter) file(ctx context.Context, e *client.Entry, dst string) {
 	g.totalFiles.Add(1)
 	g.totalBytes.Add(e.Size)
-	err := g.version(ctx, e, dst)
-	if errors.Is(err, errs.Stale) {
-		now, again := g.client.Stat(ctx, e.Path, client.StatOptions{WithTicket: true}) // after a stale read, the client bypasses the cache
-		if again == nil && !now.Dir && now.FileID != e.FileID {
-			g.totalBytes.Add(now.Size - e.Size)
-			e = now
-			err = g.version(ctx, e, dst)
+	g.writing.RLock()
+	e, err := g.current(ctx, e, dst)
+	g.writing.RUnlock()
+	if diskFailed(err) {
+		g.writing.Lock()
+		defer g.writing.Unlock()
+		if g.totalFiles.Load() > 1 && ctx.Err() == nil && g.to.MayFit(e.Size) {
+			e, err = g.current(ctx, e, dst)
 		}
 	}
 	if err != nil {
 		g.failFile(ctx, e, err)
 	}
+}
+
+// current copies the listed version of a file, or the one that has replaced it since. It
+// returns the last version that it tried.
+func (g *getter) current(ctx context.Context, e *client.Entry, dst string) (*client.Entry, error) {
+	err := g.version(ctx, e, dst)
+	if errors.Is(err, errs.Stale) {
+		now, again := g.client.Stat(ctx, e.Path, client.StatOptions{WithTicket: true}) // after a stale read, the client bypasses the cache
+		if again == nil && !now.Dir && now.FileID != e.FileID {
+			g.totalBytes.Add(now.Size - e.Size)
+			return now, g.version(ctx, now, dst)
+		}
+	}
+	return e, err
 }
 
 // version copies one version of a file. It returns before the file is committed.

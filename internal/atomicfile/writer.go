@@ -141,6 +141,16 @@ func (w *Writer) UpToDate(path string, size int64, mtime time.Time) (bool, error
 	return same && fi.Mode().IsRegular() && fi.Size() == size, nil
 }
 
+// MayFit returns false if the file system reports less free space than size. A quota may
+// still refuse the file.
+func (w *Writer) MayFit(size int64) bool {
+	var st unix.Statfs_t
+	if unix.Fstatfs(int(w.root.Fd()), &st) != nil || st.Blocks == 0 {
+		return true // it does not tell
+	}
+	return float64(st.Bfree)*float64(st.Frsize) >= float64(size)
+}
+
 // CheckSpace tests whether the directory still takes a file of that size. It writes at
 // most 1 MiB.
 func (w *Writer) CheckSpace(size int64) error {

@@ -120,18 +120,33 @@ func TestGetOntoFailingDisk(t *testing.T) {
 
 // TestGetOntoFullDisk names one cause, and not every file.
 func TestGetOntoFullDisk(t *testing.T) {
-	const files, size = 300, 100 << 10
+	const files, size, fit = 300, 128 << 10, 16
 	u := newTree(t, files, size)
-	dir := mountFS(t, "tmpfs", "size=2m")
+	dir := mountFS(t, "tmpfs", fmt.Sprint("size=", fit*size+size/2))
 	_, err := u.try("get", "-r", "/", dir)
 	if err == nil || strings.Count(err.Error(), "no space left on device") != 1 {
 		t.Errorf("%v; want one word about the space", err)
 	}
-	if there := checkTree(t, dir, files, size); there == 0 || there == files {
-		t.Errorf("%d files are there", there)
+	if there := checkTree(t, dir, files, size); there != fit {
+		t.Errorf("%d files are there, want the %d that fit", there, fit)
 	}
 	if left := temporaries(t, dir); len(left) > 0 {
 		t.Errorf("left behind: %v", left)
+	}
+}
+
+// TestGetFilesThatDoNotFitTogether: the files in progress fill the disk before any of
+// them is complete. As many as fit are copied, and each of the others is named.
+func TestGetFilesThatDoNotFitTogether(t *testing.T) {
+	const files, size, fit = 8, 6 << 20, 2
+	u := newTree(t, files, size)
+	dir := mountFS(t, "tmpfs", fmt.Sprint("size=", fit*size+size/2))
+	_, err := u.try("get", "-r", "/", dir)
+	if err == nil || strings.Count(err.Error(), "no space left on device") != files-fit {
+		t.Errorf("%v; want %d files to be named", err, files-fit)
+	}
+	if there := checkTree(t, dir, files, size); there != fit {
+		t.Errorf("%d files are there, want the %d that fit", there, fit)
 	}
 }
 
