@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"millrace/api"
-	"millrace/cachemaster/tree"
 )
 
 // leastWaste is the dead data, in bytes, below which a segment is not worth compacting.
@@ -28,14 +27,13 @@ func (n *needs) lacks() bool { return n.source && len(n.domains) < n.wanted }
 
 func (v *view) assess(id uint64, s *api.TreeSegment) needs {
 	n := needs{wanted: v.copies(s.GetVolume())}
-	// While its primary writes a segment, a replica that lags is about to catch up.
-	writing := s.GetOpen() && len(s.GetReplicas()) > 0 && v.members[s.GetReplicas()[0].GetWorker()].Up
+	writing := v.writing(s)
 	var up, away []*api.TreeReplica
 	for _, r := range s.GetReplicas() {
 		m := v.members[r.GetWorker()]
 		n.source = n.source || m.Up && r.GetLength() > 0 && !writing
 		switch {
-		case !tree.Good(s, r) && (!writing || r.GetId() != id || r.GetDamaged()):
+		case !v.good(id, s, r):
 		case m.Up:
 			up = append(up, r)
 		case m.expected() && !m.Draining:

@@ -149,8 +149,8 @@ func (k *Keeper) takeSuspects() map[replicaID]bool {
 // It must not be changed.
 func (k *Keeper) Health() *api.NativeHealth { return k.health.Load() }
 
-// read returns a segment as it is now; nil if it was freed.
-func (k *Keeper) read(id uint64) (s *api.TreeSegment, err error) {
+// Segment returns a segment as it is now; nil if it was freed.
+func (k *Keeper) Segment(id uint64) (s *api.TreeSegment, err error) {
 	err = k.Trees(func(t *tree.Tx) error {
 		s = t.Segment(id)
 		return nil

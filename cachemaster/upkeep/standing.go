@@ -1,9 +1,6 @@
 package upkeep
 
-import (
-	"millrace/api"
-	"millrace/cachemaster/tree"
-)
+import "millrace/api"
 
 // The states of a Copy.
 const (
@@ -34,7 +31,6 @@ func (k *Keeper) Standing(id uint64, s *api.TreeSegment) Standing {
 	all := Standing{Wanted: n.wanted, Usable: n.readable}
 	for _, r := range s.GetReplicas() {
 		c := Copy{Replica: r, Worker: v.members[r.GetWorker()].Worker, State: Good}
-		writing := s.GetOpen() && r.GetId() == id && v.members[s.GetReplicas()[0].GetWorker()].Up
 		switch {
 		case unfinished(id, r):
 			continue
@@ -42,7 +38,7 @@ func (k *Keeper) Standing(id uint64, s *api.TreeSegment) Standing {
 			c.State = Silent
 		case r.GetDamaged():
 			c.State = Damaged
-		case !tree.Good(s, r) && !writing:
+		case !v.good(id, s, r):
 			c.State = Behind
 		}
 		all.Copies = append(all.Copies, c)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"millrace/api"
+	"millrace/cachemaster/tree"
 )
 
 // Absences are counted in ticks, not in time, so that a leader that was paused blames nobody. They
@@ -131,6 +132,19 @@ func (v *view) sources(id uint64, s *api.TreeSegment) *api.SegmentPlaces {
 	all := v.places(id, s)
 	all.Replicas = slices.DeleteFunc(all.GetReplicas(), func(r *api.ReplicaPlace) bool { return !v.members[r.GetWorker()].Up })
 	return all
+}
+
+// primaryUp reports whether the worker that was given a segment's first replica is up.
+func (v *view) primaryUp(s *api.TreeSegment) bool {
+	return len(s.GetReplicas()) > 0 && v.members[s.GetReplicas()[0].GetWorker()].Up
+}
+
+// writing reports whether a segment's primary still writes it.
+func (v *view) writing(s *api.TreeSegment) bool { return s.GetOpen() && v.primaryUp(s) }
+
+// good is tree.Good, and also true of a replica that lags only because it is being written.
+func (v *view) good(id uint64, s *api.TreeSegment, r *api.TreeReplica) bool {
+	return tree.Good(s, r) || !r.GetDamaged() && r.GetId() == id && v.writing(s)
 }
 
 // unfinished reports whether a replica is a copy that has not been made.

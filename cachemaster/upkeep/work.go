@@ -34,7 +34,7 @@ type work struct {
 
 // load returns the segment as it is now; errs.NotFound if it was freed.
 func (w *work) load() (*api.TreeSegment, error) {
-	s, err := w.read(w.segment)
+	s, err := w.Segment(w.segment)
 	if err == nil && s == nil {
 		return nil, errs.NotFound
 	}

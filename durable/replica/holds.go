@@ -141,9 +141,8 @@ func (o *holds) allocate(use purpose, v *pool, asking *allocation) {
 	defer close(asking.done)
 	ctx, cancel := context.WithTimeout(o.node.tasks.Life, o.node.Stall)
 	defer cancel()
-	_, _, pause := o.node.peers.forAllocation()
-	_ = wait.For(ctx, pause) // the call fails then
-	epoch, avoid, _ := o.node.peers.forAllocation()
+	_ = wait.For(ctx, o.node.peers.backoff()) // the call fails then
+	epoch, avoid := o.node.peers.forAllocation()
 	r := request(use.volume, &api.TreeSegments{Allocate: allocated})
 	r.Avoid, r.Compaction = avoid, use.compaction
 	segments, holder, err := o.node.Leader.ChangeSegments(ctx, r)

@@ -96,11 +96,18 @@ func (p *peers) currentEpoch() uint64 {
 	return p.epoch
 }
 
-// forAllocation returns the epoch, whom to avoid in it, and how long to wait first.
-func (p *peers) forAllocation() (epoch uint64, avoid []string, pause time.Duration) {
+// backoff returns how long the next allocation waits.
+func (p *peers) backoff() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.epoch, slices.Collect(maps.Keys(p.failed)), time.Until(p.notBefore)
+	return time.Until(p.notBefore)
+}
+
+// forAllocation returns the epoch, and whom to avoid in it.
+func (p *peers) forAllocation() (epoch uint64, avoid []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.epoch, slices.Collect(maps.Keys(p.failed))
 }
 
 func (p *peers) markSlow(worker string) {

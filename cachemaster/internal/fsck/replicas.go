@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/api"
-	"millrace/cachemaster/tree"
 	"millrace/cachemaster/upkeep"
 	"millrace/internal/errs"
 )
@@ -18,7 +17,7 @@ const (
 	// For each worker, checksPerWorker replicas are read at a time.
 	checksPerWorker = 2
 	maxChecks       = 128
-	// callTimeout bounds each call to a worker.
+	// callTimeout bounds a read or a listing by a worker. The keeper bounds its checks itself.
 	callTimeout = 2 * time.Minute
 )
 
@@ -36,11 +35,7 @@ func (r *run) checkSegments(ctx context.Context, ids []uint64) error {
 }
 
 func (r *run) checkSegment(ctx context.Context, id uint64) error {
-	var s *api.TreeSegment
-	err := r.keeper.Trees(func(t *tree.Tx) error {
-		s = t.Segment(id)
-		return nil
-	})
+	s, err := r.keeper.Segment(id)
 	if err != nil && !errors.Is(err, errs.Corrupt) { // which was reported
 		return err
 	}
@@ -79,9 +74,7 @@ func (r *run) checkReplica(ctx context.Context, segment uint64, c upkeep.Copy) (
 	case quick:
 		return "", "", nil
 	}
-	within, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	damage, err := r.keeper.Check(within, segment, c.Replica)
+	damage, err := r.keeper.Check(ctx, segment, c.Replica)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
