@@ -19,7 +19,7 @@ type Listed struct{ Name, Tag string }
 // under-store has no such request. See ufs.BatchRemover.
 func (e *Editor) RemoveFiles(ctx context.Context, dir string, files []Listed) ([]bool, error) {
 	if len(files) > ufs.MaxBatch {
-		return nil, refuse(errs.Invalid, "%d files, at most %d are allowed", len(files), ufs.MaxBatch)
+		return nil, errs.Errorf(errs.Invalid, "%d files, at most %d are allowed", len(files), ufs.MaxBatch)
 	}
 	at, err := e.writable(dir)
 	if err != nil {
@@ -30,9 +30,9 @@ func (e *Editor) RemoveFiles(ctx context.Context, dir string, files []Listed) ([
 		paths[i], objects[i] = path.Join(dir, f.Name), ufs.Object{Path: ufs.Join(at.Path, f.Name), Tag: f.Tag}
 		switch {
 		case f.Name == "" || strings.Contains(f.Name, "/") || !ufs.ValidPath(f.Name) || namespace.CheckPath(paths[i]) != nil:
-			return nil, refuse(errs.Invalid, "%q is no name of a file", f.Name)
+			return nil, errs.Errorf(errs.Invalid, "%q is no name of a file", f.Name)
 		case e.ns.HoldsMounts(paths[i]):
-			return nil, refuse(errs.Busy, "an under-store is bound at or below %s", paths[i])
+			return nil, errs.Errorf(errs.Busy, "an under-store is bound at or below %s", paths[i])
 		}
 	}
 	return e.providerOf(at.Mount).removeFiles(ctx, at, paths, objects)

@@ -151,7 +151,7 @@ func (c *change) run(ctx context.Context, announce func(Found) error) (ufs.Info,
 			return info, fromStore(err)
 		}
 	}
-	return ufs.Info{}, refuse(errs.Busy, "others keep replacing it").WithHint("try again")
+	return ufs.Info{}, errs.Errorf(errs.Busy, "others keep replacing it").WithHint("try again")
 }
 
 // touched tells that the request's paths may have changed. what was or is there.
@@ -181,9 +181,9 @@ func (e *Editor) writable(p string) (namespace.Place, error) {
 	at, bound := e.ns.PlaceOf(p)
 	switch {
 	case !bound:
-		return at, refuse(errs.ReadOnly, "no under-store is bound at %s or above it", p).WithHint("`millrace ufs ls` lists those that are bound")
+		return at, errs.Errorf(errs.ReadOnly, "no under-store is bound at %s or above it", p).WithHint("`millrace ufs ls` lists those that are bound")
 	case !ufs.Writable(at.Mount.Options):
-		return at, refuse(errs.ReadOnly, "the under-store at %s is read-only", at.Mount.Path).
+		return at, errs.Errorf(errs.ReadOnly, "the under-store at %s is read-only", at.Mount.Path).
 			WithHint("to allow writing: millrace ufs set " + string(at.Mount.Path) + " write=through")
 	}
 	return at, nil
@@ -206,7 +206,7 @@ func (e *Editor) mkdirReadOnly(ctx context.Context, r *Request, refusal error) (
 func (e *Editor) Xattrs(ctx context.Context, p string) (map[string][]byte, error) {
 	at, err := e.writable(p)
 	if errors.Is(err, errs.ReadOnly) {
-		return nil, refuse(errs.Unsupported, "only under-stores with write=through show extended attributes")
+		return nil, errs.Errorf(errs.Unsupported, "only under-stores with write=through show extended attributes")
 	}
 	if err != nil {
 		return nil, err

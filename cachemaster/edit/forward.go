@@ -49,7 +49,7 @@ func (e *Editor) placeFor(spec s3call.Spec, p string) (namespace.Place, error) {
 	if err := namespace.CheckPath(p); err != nil || bound {
 		return at, err
 	}
-	return at, refuse(errs.NotFound, "no under-store is bound at %s or above it", p)
+	return at, errs.Errorf(errs.NotFound, "no under-store is bound at %s or above it", p)
 }
 
 // checkName refuses a request that would give a file and a directory one name, or show what another
@@ -58,7 +58,7 @@ func (e *Editor) checkName(ctx context.Context, r s3call.Request) error {
 	switch spec := r.Op.Spec(); {
 	case spec.Target == s3call.Tree:
 		if nested := e.ns.MountBelow(r.Path, r.Query["prefix"]); nested != "" {
-			return refuse(errs.Unsupported, "another under-store is bound at %s", nested).WithHint("list a prefix that does not lead there")
+			return errs.Errorf(errs.Unsupported, "another under-store is bound at %s", nested).WithHint("list a prefix that does not lead there")
 		}
 	case spec.Target == s3call.Object && e.ns.HoldsMounts(r.Path), spec.Copies && e.ns.HoldsMounts(r.Source):
 		return errs.IsDir
@@ -79,7 +79,7 @@ func (e ufsProvider) forward(ctx context.Context, at namespace.Place, r s3call.R
 	defer release()
 	server, ok := ufs.As[ufs.Forwarder](store)
 	if !ok {
-		return s3call.Reply{}, refuse(errs.Unsupported, "%s is no S3 bucket", at.Mount.URI)
+		return s3call.Reply{}, errs.Errorf(errs.Unsupported, "%s is no S3 bucket", at.Mount.URI)
 	}
 	call := ufs.Forwarded{Request: r}
 	call.Path = at.Path

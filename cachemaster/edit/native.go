@@ -44,7 +44,7 @@ func (e nativeProvider) change(ctx context.Context, at namespace.Place, r Reques
 }
 
 func (nativeProvider) removeFiles(context.Context, namespace.Place, []string, []ufs.Object) ([]bool, error) {
-	return nil, refuse(errs.Unsupported, "this under-store removes files one by one")
+	return nil, errs.Errorf(errs.Unsupported, "this under-store removes files one by one")
 }
 
 func (e nativeProvider) xattrs(_ context.Context, at namespace.Place) (map[string][]byte, error) {
@@ -52,5 +52,5 @@ func (e nativeProvider) xattrs(_ context.Context, at namespace.Place) (map[strin
 }
 
 func (nativeProvider) forward(context.Context, namespace.Place, s3call.Request) (s3call.Reply, error) {
-	return s3call.Reply{}, refuse(errs.Unsupported, "a native under-store has no S3 server")
+	return s3call.Reply{}, errs.Errorf(errs.Unsupported, "a native under-store has no S3 server")
 }

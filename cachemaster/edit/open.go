@@ -106,9 +106,9 @@ func (e *Editor) checkAbove(ctx context.Context, p string, mayLack bool) error {
 			e.noteBase(p, dir)
 			return missing
 		case f.Info.Type == ufs.File || e.reserved.has(dir):
-			return refuse(errs.NotDir, "%s is not a directory", dir)
+			return errs.Errorf(errs.NotDir, "%s is not a directory", dir)
 		case !mayLack:
-			missing = refuse(errs.NotFound, "there is no directory %s", dir)
+			missing = errs.Errorf(errs.NotFound, "there is no directory %s", dir)
 		}
 	}
 	return missing

@@ -39,7 +39,7 @@ func (c *change) plan(ctx context.Context) (plan, error) {
 	case Symlink:
 		return c.symlink(ctx, f.Info)
 	default:
-		return plan{}, refuse(errs.Unsupported, "this master does not know the change number %d", c.Op)
+		return plan{}, errs.Errorf(errs.Unsupported, "this master does not know the change number %d", c.Op)
 	}
 }
 
@@ -47,7 +47,7 @@ func (c *change) plan(ctx context.Context) (plan, error) {
 func (c *change) checkUnbound() error {
 	for _, p := range c.paths() {
 		if c.e.ns.HoldsMounts(p) {
-			return refuse(errs.Busy, "an under-store is bound at or below %s", p).WithHint("`millrace ufs rm` unbinds it")
+			return errs.Errorf(errs.Busy, "an under-store is bound at or below %s", p).WithHint("`millrace ufs rm` unbinds it")
 		}
 	}
 	return nil
@@ -56,7 +56,7 @@ func (c *change) checkUnbound() error {
 func (c *change) remove(ctx context.Context, what ufs.Info) (plan, error) {
 	if c.Found != nil && !c.Found.is(what) {
 		if c.Found.Cached && exists(what) { // which may be older than the request
-			return plan{}, refuse(errs.Unknown, "the removal was interrupted and the path has another version now, which may be from before or after it").
+			return plan{}, errs.Errorf(errs.Unknown, "the removal was interrupted and the path has another version now, which may be from before or after it").
 				WithHint("check it, and remove it again if you still want to")
 		}
 		c.pruned(ctx)
@@ -125,7 +125,7 @@ func (c *change) symlink(ctx context.Context, there ufs.Info) (plan, error) {
 	case c.e.reserved.has(c.Path):
 		return plan{}, beingCreated()
 	case c.attrs == nil:
-		return plan{}, refuse(errs.Unsupported, "this under-store has no symbolic links")
+		return plan{}, errs.Errorf(errs.Unsupported, "this under-store has no symbolic links")
 	}
 	return plan{act: func() (ufs.Info, error) {
 		info, err := c.attrs.Symlink(ctx, c.at.Path, c.To, c.Attr)
@@ -160,9 +160,9 @@ func (c *change) ignoreAttr(ctx context.Context) (plan, error) {
 	switch err = cmp.Or(err, c.appliesTo(f.Info)); {
 	case err != nil:
 	case len(c.Attr.Xattrs) > 0:
-		err = refuse(errs.Unsupported, "this under-store keeps no extended attributes")
+		err = errs.Errorf(errs.Unsupported, "this under-store keeps no extended attributes")
 	case !c.Attr.IsZero() && namespace.StrictAttr(c.at.Mount):
-		err = refuse(errs.Unsupported, "this under-store keeps no modes, owners or times, and has attributes=strict")
+		err = errs.Errorf(errs.Unsupported, "this under-store keeps no modes, owners or times, and has attributes=strict")
 	}
 	return plan{found: f.Info}, err
 }

@@ -45,7 +45,7 @@ func (e ufsProvider) change(ctx context.Context, at namespace.Place, r Request, 
 	c.attrs, _ = ufs.As[ufs.Attributes](store)
 	c.unlinker, _ = ufs.As[ufs.BatchRemover](store)
 	if c.store, _ = ufs.As[ufs.Writer](store); c.store == nil {
-		return nil, refuse(errs.ReadOnly, "%s cannot be written", at.Mount.URI)
+		return nil, errs.Errorf(errs.ReadOnly, "%s cannot be written", at.Mount.URI)
 	}
 	unlock, err := e.locks.lock(ctx, r.Op == Remove || r.Op == Rename, r.paths()...)
 	if err != nil {
@@ -56,7 +56,7 @@ func (e ufsProvider) change(ctx context.Context, at namespace.Place, r Request, 
 	o := c.once(ctx, func(f Found) error {
 		silence := time.AfterFunc(callerTimeout, unlock)
 		if err := announce(f); !silence.Stop() || err != nil {
-			return refuse(errs.Unavailable, "the client did not confirm the change")
+			return errs.Errorf(errs.Unavailable, "the client did not confirm the change")
 		}
 		return nil
 	})
@@ -78,7 +78,7 @@ func (e ufsProvider) removeFiles(ctx context.Context, at namespace.Place, paths 
 	defer release()
 	remover, ok := ufs.As[ufs.BatchRemover](store)
 	if !ok {
-		return nil, refuse(errs.Unsupported, "this under-store removes files one by one")
+		return nil, errs.Errorf(errs.Unsupported, "this under-store removes files one by one")
 	}
 	unlock, err := e.locks.lock(ctx, true, namespace.Absolute(string(at.Mount.Path), at.Path))
 	if err != nil {
@@ -98,7 +98,7 @@ func (e ufsProvider) xattrs(ctx context.Context, at namespace.Place) (map[string
 	defer release()
 	keeper, ok := ufs.As[ufs.Attributes](store)
 	if !ok {
-		return nil, refuse(errs.Unsupported, "this under-store keeps no extended attributes")
+		return nil, errs.Errorf(errs.Unsupported, "this under-store keeps no extended attributes")
 	}
 	all, err := keeper.Xattrs(ctx, at.Path)
 	return all, fromStore(err)

@@ -52,7 +52,7 @@ func (c *change) rename(ctx context.Context, from ufs.Info, destination func() (
 		return plan{found: from}, err
 	}
 	if isDir(from) && c.attrs == nil && c.e.reserved.checkEmpty(c.Path) != nil {
-		return plan{}, refuse(errs.CrossStore, "files are being created in it, and only an empty directory of this under-store can be renamed")
+		return plan{}, errs.Errorf(errs.CrossStore, "files are being created in it, and only an empty directory of this under-store can be renamed")
 	}
 	over := to.Tag
 	if to.Type == ufs.Dir {
@@ -74,26 +74,26 @@ func (c *change) rename(ctx context.Context, from ufs.Info, destination func() (
 }
 
 func crossStore(to string) error {
-	return refuse(errs.CrossStore, "%s is not in the same under-store", to).WithHint("`millrace mv` copies and removes")
+	return errs.Errorf(errs.CrossStore, "%s is not in the same under-store", to).WithHint("`millrace mv` copies and removes")
 }
 
 // checkDestination refuses what rename(2) refuses of the new name.
 func (c *change) checkDestination(ctx context.Context, from, to ufs.Info) error {
 	switch {
 	case c.NoReplace && (exists(to) || c.e.reserved.has(c.To)):
-		return refuse(errs.Exists, "%s already exists", c.To)
+		return errs.Errorf(errs.Exists, "%s already exists", c.To)
 	case c.Path == c.To:
 		return nil
 	case isDir(from) && nspath.Within(c.To, c.Path):
-		return refuse(errs.Invalid, "a directory cannot be moved into itself")
+		return errs.Errorf(errs.Invalid, "a directory cannot be moved into itself")
 	case nspath.Within(c.Path, c.To):
-		return refuse(errs.NotEmpty, "%s is not empty", c.To)
+		return errs.Errorf(errs.NotEmpty, "%s is not empty", c.To)
 	case isDir(from) && isDir(to):
 		return c.e.reserved.checkEmpty(c.To)
 	case isDir(from) && (exists(to) || c.e.reserved.has(c.To)):
-		return refuse(errs.NotDir, "%s is not a directory", c.To)
+		return errs.Errorf(errs.NotDir, "%s is not a directory", c.To)
 	case isDir(to):
-		return refuse(errs.IsDir, "%s is a directory", c.To)
+		return errs.Errorf(errs.IsDir, "%s is a directory", c.To)
 	case exists(to):
 		return nil
 	}
@@ -124,6 +124,6 @@ func (c *change) resumeRename(ctx context.Context, from, to ufs.Info) (done bool
 	case madeBy == c.ID, c.attrs != nil && c.Found.resembles(to), c.Found.Dir && isDir(to):
 		return true, nil
 	}
-	return false, refuse(errs.Unknown, "the rename was interrupted and others have changed the names since, so it may or may not have been made").
+	return false, errs.Errorf(errs.Unknown, "the rename was interrupted and others have changed the names since, so it may or may not have been made").
 		WithHint("check both names")
 }

@@ -1,7 +1,6 @@
 package edit
 
 import (
-	"fmt"
 	"regexp"
 	"strings"
 
@@ -69,11 +68,11 @@ var validID = regexp.MustCompile(`^[A-Za-z0-9]{1,64}$`)
 func (r *Request) check() error {
 	switch {
 	case !validID.MatchString(r.ID):
-		return refuse(errs.Invalid, "a request needs an ID of 1 to 64 letters and digits")
+		return errs.Errorf(errs.Invalid, "a request needs an ID of 1 to 64 letters and digits")
 	case r.Op == Rename:
 		return namespace.CheckPath(r.To)
 	case r.Op == Symlink && (r.To == "" || len(r.To) > block.MaxPathLength || strings.Contains(r.To, "\x00")):
-		return refuse(errs.Invalid, "the target of a link needs 1 to %d bytes, none of them NUL", block.MaxPathLength)
+		return errs.Errorf(errs.Invalid, "the target of a link needs 1 to %d bytes, none of them NUL", block.MaxPathLength)
 	}
 	return nil
 }
@@ -92,7 +91,7 @@ func (r *Request) appliesTo(i ufs.Info) error {
 	case !exists(i):
 		return errs.NotFound
 	case r.IfVersion != "" && r.IfVersion != i.Tag:
-		return refuse(errs.Stale, "it no longer has the version %q", r.IfVersion)
+		return errs.Errorf(errs.Stale, "it no longer has the version %q", r.IfVersion)
 	}
 	return nil
 }
@@ -107,8 +106,4 @@ func linkOf(i ufs.Info) string {
 		return ""
 	}
 	return i.Attr.Link
-}
-
-func refuse(kind errs.Kind, format string, a ...any) *errs.Error {
-	return errs.E(kind, "", "", fmt.Errorf(format, a...))
 }

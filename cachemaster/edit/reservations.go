@@ -28,7 +28,7 @@ type reservation struct {
 }
 
 func beingCreated() error {
-	return refuse(errs.Exists, "another writer is creating a file of this name")
+	return errs.Errorf(errs.Exists, "another writer is creating a file of this name")
 }
 
 // take reserves p, or renews the holder's reservation.
@@ -43,7 +43,7 @@ func (r *reservations) take(p, holder string) error {
 	case old.holder != holder && now.Before(old.until):
 		return beingCreated()
 	case !known && len(r.names) >= maxReservations:
-		return refuse(errs.Busy, "%d files are being created exclusively, which is the limit", maxReservations).WithHint("close some of them")
+		return errs.Errorf(errs.Busy, "%d files are being created exclusively, which is the limit", maxReservations).WithHint("close some of them")
 	}
 	r.names[p] = reservation{holder: holder, until: now.Add(reservedFor)}
 	return nil
@@ -85,7 +85,7 @@ func (r *reservations) checkEmpty(dir string) error {
 	defer r.mu.Unlock()
 	for p, v := range r.names {
 		if nspath.Within(p, dir) && r.now().Before(v.until) {
-			return refuse(errs.NotEmpty, "%s is being created", p)
+			return errs.Errorf(errs.NotEmpty, "%s is being created", p)
 		}
 	}
 	return nil

@@ -58,7 +58,7 @@ func (t *Tx) earlierOutcome(op *api.TreeOp) (outcomeKey string, _ *api.TreeResul
 		return "", nil
 	}
 	if len(op.GetRequest()) > maxID {
-		return "", failed(refuse(errs.Invalid, "an idempotency key may have up to %d bytes", maxID))
+		return "", failed(errs.Errorf(errs.Invalid, "an idempotency key may have up to %d bytes", maxID))
 	}
 	return key(requests, periodOf(op.GetTimeNs())) + string(op.GetRequest()), t.Answered(op.GetRequest(), op.GetTimeNs())
 }

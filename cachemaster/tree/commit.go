@@ -18,10 +18,10 @@ func (c *change) commit(op *api.TreeCommit) (Inode, error) {
 	case op.GetRepeated() && n.GetDraft() == op.GetDraft():
 		return n, nil
 	case op.GetRepeated() && found != string(op.GetBaseTag()):
-		return n, refuse(errs.Unknown, "the worker was restarted and the file has changed since, so this write may or may not have been made").
+		return n, errs.Errorf(errs.Unknown, "the worker was restarted and the file has changed since, so this write may or may not have been made").
 			WithHint("check the file")
 	case op.GetConditional() && found != string(op.GetBaseTag()):
-		return n, refuse(errs.Stale, "somebody else has changed the file: its version is %q, not %q", found, op.GetBaseTag())
+		return n, errs.Errorf(errs.Stale, "somebody else has changed the file: its version is %q, not %q", found, op.GetBaseTag())
 	}
 	bytes := n.GetBytes()
 	c.result.Prior = n.GetVersion()
@@ -35,7 +35,7 @@ func (c *change) commit(op *api.TreeCommit) (Inode, error) {
 	if n.GetLinks() > 0 {
 		c.volume.Bytes += n.GetBytes() - bytes
 	} else if quota := c.op.GetQuotaBytes(); quota > 0 && n.GetBytes() > max(quota-c.volume.GetBytes(), bytes) {
-		return n, refuse(errs.NoSpace, "the removed file would exceed what the under-store's quota_bytes leaves")
+		return n, errs.Errorf(errs.NoSpace, "the removed file would exceed what the under-store's quota_bytes leaves")
 	}
 	n.MtimeNs, n.Draft = c.now, op.GetDraft()
 	return n, c.saveWith(n, op.GetAttr())
@@ -60,7 +60,7 @@ func (c *change) fileToCommit(op *api.TreeCommit) (n Inode, found string, err er
 	case n.IsDir():
 		err = errs.IsDir
 	case n.Type() != syscall.S_IFREG:
-		err = refuse(errs.Invalid, "it is not a regular file")
+		err = errs.Errorf(errs.Invalid, "it is not a regular file")
 	}
 	return n, n.Tag(), err
 }
@@ -73,7 +73,7 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 	}
 	size := op.GetSize() + shift
 	if min(op.GetCut(), op.GetSize(), op.GetAppendFrom()) < 0 || max(op.GetSize(), size) > block.MaxWritten {
-		return refuse(errs.Invalid, "a file may have up to %d bytes", int64(block.MaxWritten))
+		return errs.Errorf(errs.Invalid, "a file may have up to %d bytes", int64(block.MaxWritten))
 	}
 	n.Version = c.nextNumber()
 	if op.Cut != nil && op.GetCut() < n.GetSize() {
@@ -90,7 +90,7 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 			span.Offset += shift
 		}
 		if size = max(size, span.End()); !span.Valid() || beyond {
-			return refuse(errs.Invalid, "the extent %v is not valid", e)
+			return errs.Errorf(errs.Invalid, "the extent %v is not valid", e)
 		}
 		if span.Offset < n.GetSize() {
 			n.Since = n.GetVersion()
@@ -124,7 +124,7 @@ func (t *Tx) Content(volume uint64, tag string) (*api.TreeContent, error) {
 	id, version := ParseTag(tag)
 	content := load[api.TreeContent](t, key(contents, id))
 	if content.GetVolume() != volume || version < content.GetSince() || version > content.GetVersion() {
-		return nil, cmp.Or[error](t.err, refuse(errs.Stale, "the file was changed or removed"))
+		return nil, cmp.Or[error](t.err, errs.Errorf(errs.Stale, "the file was changed or removed"))
 	}
 	return content, nil
 }

@@ -39,7 +39,7 @@ func (t *Tx) punch(content uint64, hole block.Extent) (bytes int64) {
 func (c *change) insert(content uint64, span block.Span) error {
 	s := c.Segment(span.Segment)
 	if !c.isHolder(s) || s.GetVolume() != c.op.GetVolume() {
-		return refuse(errs.Unknown, "the worker no longer holds segment %d, since it had lost contact with the masters", span.Segment).
+		return errs.Errorf(errs.Unknown, "the worker no longer holds segment %d, since it had lost contact with the masters", span.Segment).
 			WithHint("write the file again")
 	}
 	extend(s, span)
@@ -72,7 +72,7 @@ func (c *change) moveAll(moves []*api.TreeMove) error {
 func (c *change) move(op *api.TreeMove) error {
 	to := wire.ToSpan(op.GetTo())
 	if !to.Valid() || c.Segment(op.GetFrom()).GetHolder() != 0 {
-		return refuse(errs.Invalid, "the move %v is not valid", op)
+		return errs.Errorf(errs.Invalid, "the move %v is not valid", op)
 	}
 	for _, old := range slices.Collect(c.Spans(op.GetContent(), to.Extent)) {
 		if part := to.Cut(old.Extent); old.Segment == op.GetFrom() {

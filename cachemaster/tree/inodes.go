@@ -18,7 +18,7 @@ const (
 	maxXattrName  = 255
 )
 
-var errFreed error = refuse(errs.Stale, "the file was removed")
+var errFreed error = errs.Errorf(errs.Stale, "the file was removed")
 
 // Inode is an inode with its number. The zero value stands for none.
 type Inode struct {
@@ -62,7 +62,7 @@ func ParseTag(tag string) (content, version uint64) {
 // checkTag refuses another version than the wanted one, unless none is wanted.
 func (n Inode) checkTag(want []byte) error {
 	if len(want) > 0 && string(want) != n.Tag() {
-		return refuse(errs.Stale, "it no longer has the version %q", want)
+		return errs.Errorf(errs.Stale, "it no longer has the version %q", want)
 	}
 	return nil
 }
@@ -84,7 +84,7 @@ func (t *Tx) saveInode(n Inode) { t.save(key(inodes, n.ID), n.TreeInode) }
 func (c *change) inode(id uint64) (Inode, error) {
 	n, err := c.Inode(id)
 	if err == nil && n.GetVolume() != c.op.GetVolume() {
-		err = refuse(errs.CrossStore, "it is not in the same under-store")
+		err = errs.Errorf(errs.CrossStore, "it is not in the same under-store")
 	}
 	return n, err
 }
@@ -106,9 +106,9 @@ func (c *change) setAttr(op *api.TreeSetAttr) (Inode, error) {
 	for _, x := range op.GetAttr().GetXattrs() {
 		switch has := c.get(key(xattrs, n.ID)+string(x.GetName())) != nil; {
 		case has && op.GetXattrsMissing():
-			return n, refuse(errs.Exists, "it has the extended attribute %q", x.GetName())
+			return n, errs.Errorf(errs.Exists, "it has the extended attribute %q", x.GetName())
 		case !has && op.GetXattrsPresent():
-			return n, refuse(errs.NotFound, "it has no extended attribute %q", x.GetName())
+			return n, errs.Errorf(errs.NotFound, "it has no extended attribute %q", x.GetName())
 		}
 	}
 	return n, c.saveWith(n, op.GetAttr())
@@ -133,7 +133,7 @@ func (c *change) saveWith(n Inode, a *api.AttrChange) error {
 func (c *change) setXattr(n Inode, x *api.Xattr) error {
 	name := string(x.GetName())
 	if !strings.HasPrefix(name, "user.") || len(name) > maxXattrName || strings.Contains(name, "\x00") {
-		return refuse(errs.Unsupported, `the name of an extended attribute begins with "user." and has up to %d bytes, unlike %.300q`, maxXattrName, name)
+		return errs.Errorf(errs.Unsupported, `the name of an extended attribute begins with "user." and has up to %d bytes, unlike %.300q`, maxXattrName, name)
 	}
 	k := key(xattrs, n.ID) + name
 	if old := c.get(k); old != nil {
@@ -144,7 +144,7 @@ func (c *change) setXattr(n Inode, x *api.Xattr) error {
 		return nil
 	}
 	if n.XattrBytes += uint32(len(name) + len(x.GetValue())); n.GetXattrBytes() > maxXattrBytes {
-		return refuse(errs.NoSpace, "the extended attributes of a file may have %d bytes together", maxXattrBytes)
+		return errs.Errorf(errs.NoSpace, "the extended attributes of a file may have %d bytes together", maxXattrBytes)
 	}
 	c.put(k, x.GetValue())
 	return nil

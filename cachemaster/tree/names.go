@@ -31,11 +31,11 @@ func (c *change) place(at *api.TreeName) (p place, err error) {
 	case !p.dir.IsDir():
 		return p, errs.NotDir
 	case p.dir.GetLinks() == 0:
-		return p, refuse(errs.NotFound, "its directory was removed")
+		return p, errs.Errorf(errs.NotFound, "its directory was removed")
 	case len(p.name) > maxName:
-		return p, refuse(errs.Invalid, "a name of %d bytes is too long: at most %d are allowed", len(p.name), maxName)
+		return p, errs.Errorf(errs.Invalid, "a name of %d bytes is too long: at most %d are allowed", len(p.name), maxName)
 	case p.name == "" || p.name == "." || p.name == ".." || strings.ContainsAny(p.name, "/\x00"):
-		return p, refuse(errs.Invalid, "%q is no name of a file", p.name)
+		return p, errs.Errorf(errs.Invalid, "%q is no name of a file", p.name)
 	}
 	p.there = c.Lookup(p.dir.ID, p.name)
 	return p, nil
@@ -121,9 +121,9 @@ func (c *change) make(op *api.TreeMake) (Inode, error) {
 	types := []uint32{syscall.S_IFREG, syscall.S_IFDIR, syscall.S_IFLNK, syscall.S_IFIFO, syscall.S_IFSOCK, syscall.S_IFCHR, syscall.S_IFBLK}
 	switch target := op.GetTarget(); {
 	case !slices.Contains(types, op.GetType()):
-		return Inode{}, refuse(errs.Invalid, "%#o is no type of file", op.GetType())
+		return Inode{}, errs.Errorf(errs.Invalid, "%#o is no type of file", op.GetType())
 	case (op.GetType() == syscall.S_IFLNK) != (len(target) > 0) || len(target) > maxTarget || slices.Contains(target, 0):
-		return Inode{}, refuse(errs.Invalid, "the target of a link needs 1 to %d bytes, none of them NUL", maxTarget)
+		return Inode{}, errs.Errorf(errs.Invalid, "the target of a link needs 1 to %d bytes, none of them NUL", maxTarget)
 	}
 	n := c.newInode(at, op.GetType())
 	n.Device, n.Target, n.Opaque = op.GetDevice(), op.GetTarget(), op.GetOpaque()
@@ -165,7 +165,7 @@ func (c *change) link(op *api.TreeLink) (Inode, error) {
 	case err != nil:
 		return n, err
 	case n.IsDir():
-		return n, refuse(errs.IsDir, "a directory has only one name")
+		return n, errs.Errorf(errs.IsDir, "a directory has only one name")
 	case n.GetLinks() == 0:
 		return n, errs.NotFound
 	}
@@ -218,11 +218,11 @@ func (c *change) rename(op *api.TreeRename) (Inode, error) {
 func (c *change) checkRename(op *api.TreeRename, from, to place) error {
 	switch {
 	case op.GetNoReplace() && to.there.Exists():
-		return refuse(errs.Exists, "the new name already exists")
+		return errs.Errorf(errs.Exists, "the new name already exists")
 	case op.GetExchange() && !to.there.Exists():
 		return errs.NotFound
 	case c.holds(from.there, to.dir), op.GetExchange() && c.holds(to.there, from.dir):
-		return refuse(errs.Invalid, "a directory cannot be moved into itself")
+		return errs.Errorf(errs.Invalid, "a directory cannot be moved into itself")
 	case op.GetExchange() || !to.there.Exists():
 		return nil
 	case c.holds(to.there, from.dir):

@@ -96,7 +96,7 @@ func (t *Tx) Walk(at Inode, path string, follow bool) (Inode, error) {
 		case next.Type() != syscall.S_IFLNK || !more && !follow:
 			at = next
 		case next.GetOpaque() || strings.HasPrefix(target, "/") || followed == maxFollowed:
-			return Inode{}, refuse(errs.NotFound, "the symbolic link %q is one that only mounts follow", name)
+			return Inode{}, errs.Errorf(errs.NotFound, "the symbolic link %q is one that only mounts follow", name)
 		case more:
 			followed, path = followed+1, target+"/"+path
 		default:

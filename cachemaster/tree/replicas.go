@@ -26,9 +26,9 @@ func (c *change) changeReplicas(op *api.TreeReplicas) error {
 	id, s := op.GetSegment(), c.Segment(op.GetSegment())
 	switch {
 	case s == nil:
-		return refuse(errs.NotFound, "segment %d was freed", id)
+		return errs.Errorf(errs.NotFound, "segment %d was freed", id)
 	case s.GetHolder() != 0 && len(op.GetDrop()) > 0, len(op.GetAdd()) > maxID:
-		return refuse(errs.Invalid, "segment %d is held, or the worker's ID is too long", id)
+		return errs.Errorf(errs.Invalid, "segment %d is held, or the worker's ID is too long", id)
 	case op.GetAdd() != "":
 		c.result.Id = c.nextNumber()
 		s.Replicas = append(s.Replicas, &api.TreeReplica{Worker: op.GetAdd(), Id: c.result.GetId()})
@@ -36,7 +36,7 @@ func (c *change) changeReplicas(op *api.TreeReplicas) error {
 	if found := op.GetVerified(); found != nil {
 		i := slices.IndexFunc(s.GetReplicas(), func(r *api.TreeReplica) bool { return same(r, found) })
 		if i < 0 {
-			return refuse(errs.NotFound, "replica %d of segment %d was dropped", found.GetId(), id)
+			return errs.Errorf(errs.NotFound, "replica %d of segment %d was dropped", found.GetId(), id)
 		}
 		if r := s.GetReplicas()[i]; found.GetDamaged() {
 			r.Damaged = true
@@ -53,7 +53,7 @@ func (c *change) changeReplicas(op *api.TreeReplicas) error {
 		return dropped
 	})
 	if left := countGood(s); left < op.GetKeep() || left == 0 && before > 0 {
-		return refuse(errs.Busy, "segment %d would have %d good replicas left", id, left)
+		return errs.Errorf(errs.Busy, "segment %d would have %d good replicas left", id, left)
 	}
 	c.saveSegment(id, s)
 	return nil
@@ -77,7 +77,7 @@ func (t *Tx) ForgetWorker(worker string) error {
 		}
 	}
 	if only > 0 {
-		return refuse(errs.Busy, "it has the only copy of %v of native files", size.Bytes(only)).
+		return errs.Errorf(errs.Busy, "it has the only copy of %v of native files", size.Bytes(only)).
 			WithHint("start it again and drain it; if its disk is lost, remove the files that `millrace fsck` names")
 	}
 	for _, id := range ids {

@@ -48,7 +48,7 @@ func (c *change) changeSegments(op *api.TreeSegments) error {
 	worker := c.Session(session).GetWorker()
 	switch {
 	case worker == "" || op.GetAllocate() > MaxAllocated:
-		return refuse(errs.Invalid, "only workers have segments, and get up to %d at a time", MaxAllocated)
+		return errs.Errorf(errs.Invalid, "only workers have segments, and get up to %d at a time", MaxAllocated)
 	case op.GetAllocate() > 0 && c.Volume(c.op.GetVolume()) == nil:
 		return errUnbound
 	}
@@ -121,7 +121,7 @@ func (c *change) checkQuorums(extents []*api.TreeExtent) error {
 		}
 	}
 	if lost := c.result.GetRewrite(); len(lost) > 0 {
-		return refuse(errs.Unknown, "too few replicas of segment %d are synced and undamaged", lost[0])
+		return errs.Errorf(errs.Unknown, "too few replicas of segment %d are synced and undamaged", lost[0])
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (t *Tx) seal(session, id uint64) {
 func (t *Tx) addLive(id uint64, bytes int64) {
 	s := cmp.Or(t.Segment(id), &api.TreeSegment{})
 	if s.Live += bytes; s.GetLive() < 0 {
-		t.check(refuse(errs.Corrupt, "segment %d is missing, or has more extents than it counts", id))
+		t.check(errs.Errorf(errs.Corrupt, "segment %d is missing, or has more extents than it counts", id))
 	}
 	t.saveSegment(id, s)
 }

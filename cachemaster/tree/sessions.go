@@ -23,7 +23,7 @@ func (t *Tx) Sessions() (ids []uint64) {
 
 func (c *change) openSession(s *api.TreeSession) error {
 	if worker := s.GetWorker(); len(worker) > maxID || strings.Contains(worker, "\x00") {
-		return refuse(errs.Invalid, "the ID of a worker has up to %d bytes, none of them NUL", maxID)
+		return errs.Errorf(errs.Invalid, "the ID of a worker has up to %d bytes, none of them NUL", maxID)
 	}
 	c.result.Id = c.nextNumber()
 	c.save(key(sessions, c.result.GetId()), s)
@@ -62,7 +62,7 @@ func (t *Tx) stampOutcome(stamp *api.Stamp) (outcomeKey string, _ *api.TreeResul
 	case s == nil:
 		return "", &api.TreeResult{Expired: true}
 	case n < max(s.GetFloor(), stamp.GetFloor()) || n-stamp.GetFloor() > maxOutstanding:
-		return "", failed(refuse(errs.Busy, "change %d of session %d was given up, or is too far ahead of those that wait", n, id))
+		return "", failed(errs.Errorf(errs.Busy, "change %d of session %d was given up, or is too far ahead of those that wait", n, id))
 	}
 	if stamp.GetFloor() > s.GetFloor() {
 		var old []uint64

@@ -125,14 +125,10 @@ func (t *Tx) nextNumber() uint64 {
 	return n
 }
 
-func refuse(kind errs.Kind, format string, a ...any) *errs.Error {
-	return errs.E(kind, "", "", fmt.Errorf(format, a...))
-}
-
 // Failure returns the error of a result; nil after a success.
 func Failure(r *api.TreeResult) error {
 	if len(r.GetFailure()) == 0 {
 		return nil
 	}
-	return refuse(errs.Kind(r.GetKind()), "%s", r.GetFailure())
+	return errs.Errorf(errs.Kind(r.GetKind()), "%s", r.GetFailure())
 }

@@ -47,7 +47,7 @@ func splitTombstone(rest string) (worker string, id uint64) {
 func (c *change) buryUnreferenced(op *api.TreeBury) error {
 	worker := op.GetWorker()
 	if len(worker) > maxID || strings.Contains(worker, "\x00") || len(op.GetReplicas()) > MaxBuried {
-		return refuse(errs.Invalid, "the worker's ID is not valid, or it has more than %d replicas to bury", MaxBuried)
+		return errs.Errorf(errs.Invalid, "the worker's ID is not valid, or it has more than %d replicas to bury", MaxBuried)
 	}
 	doomed := make(map[uint64]bool)
 	for _, id := range op.GetReplicas() {

@@ -8,7 +8,7 @@ import (
 	"millrace/internal/size"
 )
 
-var errUnbound error = refuse(errs.Stale, "the native under-store is not bound any more")
+var errUnbound error = errs.Errorf(errs.Stale, "the native under-store is not bound any more")
 
 // Volume returns the tree of a native under-store mount; nil if it has none.
 func (t *Tx) Volume(id uint64) *api.TreeVolume { return load[api.TreeVolume](t, key(volumes, id)) }
@@ -27,7 +27,7 @@ func (t *Tx) AddVolume(id uint64, nowNs int64, uid, gid uint32) {
 func (t *Tx) RemoveVolume(id uint64) error {
 	v := need[api.TreeVolume](t, key(volumes, id))
 	if v.GetInodes() > 1 {
-		return refuse(errs.NotEmpty, "it has the only copy of %d files and directories", v.GetInodes()-1).
+		return errs.Errorf(errs.NotEmpty, "it has the only copy of %d files and directories", v.GetInodes()-1).
 			WithHint("copy what you need elsewhere, and remove them first")
 	}
 	t.delete(key(volumes, id))
@@ -44,10 +44,10 @@ func (c *change) account(bytes, count int64) error {
 	const hint = "remove files, or raise it with `millrace ufs set`"
 	v := c.volume
 	if quota := c.op.GetQuotaBytes(); quota > 0 && v.GetBytes() > max(quota, bytes) {
-		return refuse(errs.NoSpace, "the under-store would exceed its quota_bytes of %v", size.Bytes(quota)).WithHint(hint)
+		return errs.Errorf(errs.NoSpace, "the under-store would exceed its quota_bytes of %v", size.Bytes(quota)).WithHint(hint)
 	}
 	if quota := c.op.GetQuotaInodes(); quota > 0 && v.GetInodes() > max(quota, count) {
-		return refuse(errs.NoSpace, "the under-store has reached its quota_inodes of %d", quota).WithHint(hint)
+		return errs.Errorf(errs.NoSpace, "the under-store has reached its quota_inodes of %d", quota).WithHint(hint)
 	}
 	if v.GetBytes() != bytes || v.GetInodes() != count {
 		c.save(key(volumes, c.op.GetVolume()), v)

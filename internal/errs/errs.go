@@ -3,6 +3,7 @@ package errs
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"strings"
 )
@@ -92,6 +93,11 @@ type Error struct {
 // E makes an *Error. A nil cause leaves the kind to speak for itself.
 func E(kind Kind, op, path string, cause error) *Error {
 	return &Error{Kind: kind, Op: op, Path: path, Err: cause}
+}
+
+// Errorf makes an *Error with a formatted cause, for a caller that adds op and path.
+func Errorf(kind Kind, format string, a ...any) *Error {
+	return E(kind, "", "", fmt.Errorf(format, a...))
 }
 
 // Wrap adds op and path to err and keeps its kind. Wrap(nil) is nil.

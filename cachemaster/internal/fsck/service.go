@@ -3,7 +3,6 @@ package fsck
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"golang.org/x/sync/semaphore"
 
@@ -41,10 +40,6 @@ func New(raft Raft, keeper *upkeep.Keeper) *Service {
 	return &Service{raft: raft, keeper: keeper, running: semaphore.NewWeighted(maxRuns)}
 }
 
-func refuse(kind errs.Kind, format string, a ...any) *errs.Error {
-	return errs.E(kind, "", "", fmt.Errorf(format, a...))
-}
-
 // Fsck implements api.FsckServiceServer.
 func (s *Service) Fsck(r *api.FsckRequest, stream api.FsckService_FsckServer) error {
 	ctx := stream.Context()
@@ -57,14 +52,14 @@ func (s *Service) Fsck(r *api.FsckRequest, stream api.FsckService_FsckServer) er
 		if err != nil {
 			return err
 		} else if r.GetRemoveUnreferenced() {
-			return refuse(errs.Invalid, "unreferenced replicas belong to no path")
+			return errs.Errorf(errs.Invalid, "unreferenced replicas belong to no path")
 		}
 		for _, n := range found {
 			tops = append(tops, n.ID)
 		}
 	}
 	if !s.running.TryAcquire(1) {
-		return refuse(errs.Busy, "%d checks are under way", maxRuns).WithHint("wait for one to end")
+		return errs.Errorf(errs.Busy, "%d checks are under way", maxRuns).WithHint("wait for one to end")
 	}
 	defer s.running.Release(1)
 	return newRun(ctx, s, r, stream.Send).check(ctx, tops)

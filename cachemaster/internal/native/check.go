@@ -10,7 +10,7 @@ import (
 	"millrace/internal/errs"
 )
 
-var errOtherVolume error = refuse(errs.CrossStore, "it is not in the same under-store")
+var errOtherVolume error = errs.Errorf(errs.CrossStore, "it is not in the same under-store")
 
 // check authorizes one change by inodes.
 type check struct {
@@ -35,7 +35,7 @@ func (c *check) authorize(op *api.TreeOp) error {
 	case rename != nil:
 		c.verb, err = "rename", cmp.Or(c.name(rename.GetFrom()), c.name(rename.GetTo()))
 	default:
-		return refuse(errs.Unsupported, "this master knows no such change of a tree")
+		return errs.Errorf(errs.Unsupported, "this master knows no such change of a tree")
 	}
 	if err != nil {
 		return err
@@ -55,7 +55,7 @@ func (c *check) authorize(op *api.TreeOp) error {
 
 func (c *check) name(at *api.TreeName) error {
 	if dir, err := c.t.Inode(at.GetDir()); err != nil {
-		return refuse(errs.NotFound, "its directory was removed")
+		return errs.Errorf(errs.NotFound, "its directory was removed")
 	} else if dir.GetVolume() != c.mount.ID {
 		return errOtherVolume
 	}

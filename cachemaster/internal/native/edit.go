@@ -77,7 +77,7 @@ func resolve(t *tree.Tx, at namespace.Place, to string, r *edit.Request, op *api
 	var ifTag []byte
 	if r.IfVersion != "" {
 		if ifTag = []byte(n.Tag()); followed(t, n, at.Path).Tag != r.IfVersion {
-			return refuse(errs.Stale, "it no longer has the version %q", r.IfVersion)
+			return errs.Errorf(errs.Stale, "it no longer has the version %q", r.IfVersion)
 		}
 	}
 	name, err := nameOf(t, volume, at.Path)
@@ -93,7 +93,7 @@ func resolve(t *tree.Tx, at namespace.Place, to string, r *edit.Request, op *api
 		op.Change = &api.TreeOp_Rename{Rename: &api.TreeRename{From: name, To: newName, NoReplace: r.NoReplace, IfTag: ifTag}}
 		return cmp.Or(err, newErr)
 	default:
-		return refuse(errs.Unsupported, "this master does not know the change number %d", r.Op)
+		return errs.Errorf(errs.Unsupported, "this master does not know the change number %d", r.Op)
 	}
 }
 
@@ -105,7 +105,7 @@ func nameOf(t *tree.Tx, volume uint64, p string) (*api.TreeName, error) {
 	dirPath, name := ufs.Split(p)
 	dir, err := t.Resolve(volume, dirPath, true)
 	if errors.Is(err, errs.NotFound) {
-		err = refuse(errs.NotFound, "there is no directory %s", dirPath)
+		err = errs.Errorf(errs.NotFound, "there is no directory %s", dirPath)
 	}
 	return &api.TreeName{Dir: dir.ID, Name: []byte(name)}, err
 }

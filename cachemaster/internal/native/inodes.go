@@ -38,7 +38,7 @@ func (s *Server) find(ctx context.Context, t *tree.Tx, id uint64) (f found, err 
 
 // hidden refuses a call about an inode without telling its path.
 func hidden(r access.Rights, inode uint64) error {
-	return refuse(errs.Permission, "%s has no grant for the inode %d", r.Name, inode).WithHint("`millrace access ls` lists the grants")
+	return errs.Errorf(errs.Permission, "%s has no grant for the inode %d", r.Name, inode).WithHint("`millrace access ls` lists the grants")
 }
 
 // Lookup implements api.TreeServiceServer.
@@ -51,7 +51,7 @@ func (s *Server) Lookup(ctx context.Context, r *api.TreeLookupRequest) (*api.Tre
 			return err
 		}
 		if strings.Contains(name, "/") {
-			return refuse(errs.Invalid, "%.300q is no name of a file", name)
+			return errs.Errorf(errs.Invalid, "%.300q is no name of a file", name)
 		}
 		if f.GetLinks() > 0 {
 			reply.Dir = []byte(absolute(f.mount, shortened(f.mount, f.Inode, f.path)))

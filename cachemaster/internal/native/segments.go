@@ -25,7 +25,7 @@ func (s *Server) ChangeSegments(ctx context.Context, r *api.ChangeSegmentsReques
 	r.Op, err = ownPart(r.GetOp())
 	change := r.GetOp().GetSegments()
 	if err != nil || change == nil || change.GetAllocate() > tree.MaxAllocated {
-		return nil, refuse(errs.Invalid, "it is no valid change of segments")
+		return nil, errs.Errorf(errs.Invalid, "it is no valid change of segments")
 	}
 	if change.GetAllocate() > 0 {
 		if err := s.place(ctx, r); err != nil {
@@ -67,7 +67,7 @@ func (s *Server) place(ctx context.Context, r *api.ChangeSegmentsRequest) error 
 func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.TreeChangeReply, error) {
 	op, err := ownPart(r.GetOp())
 	if err != nil || op.GetCommit() == nil {
-		return nil, refuse(errs.Invalid, "it is no commit")
+		return nil, errs.Errorf(errs.Invalid, "it is no commit")
 	}
 	c, commit := &check{rights: wire.ToRights(r.GetRights())}, op.GetCommit()
 	byName := commit.GetInode() == 0
@@ -107,7 +107,7 @@ func (s *Server) address(ctx context.Context, m fsm.Mount, p string, commit *api
 	dirPath, name := ufs.Split(below)
 	dir, err := s.makeDirs(ctx, m, dirPath, nil)
 	if errors.Is(err, errs.Exists) {
-		return refuse(errs.NotDir, "%s is not a directory", absolute(m, dirPath))
+		return errs.Errorf(errs.NotDir, "%s is not a directory", absolute(m, dirPath))
 	} else if err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (s *Server) StatFile(ctx context.Context, r *api.StatFileRequest) (*api.Tre
 func (s *Server) Extents(ctx context.Context, r *api.ExtentsRequest) (*api.ExtentsReply, error) {
 	wanted := block.Extent{Offset: r.GetOffset(), Length: r.GetLength()}
 	if min(wanted.Offset, wanted.Length, r.GetSize()) < 0 || wanted.Offset > r.GetSize()-wanted.Length {
-		return nil, refuse(errs.Invalid, "%v is not within the file", wanted)
+		return nil, errs.Errorf(errs.Invalid, "%v is not within the file", wanted)
 	}
 	reply := &api.ExtentsReply{End: wanted.End(), Places: make(map[uint64]*api.SegmentPlaces)}
 	return reply, s.read(ctx, func(t *tree.Tx) error {
@@ -182,7 +182,7 @@ func (s *Server) checkReader(t *tree.Tx, r *api.ExtentsRequest, n tree.Inode) er
 		}
 	}
 	if now, _ := t.Resolve(m.ID, p, true); now.Tag() != tag || now.GetSize() != r.GetSize() {
-		return refuse(errs.Stale, "the file was changed or removed")
+		return errs.Errorf(errs.Stale, "the file was changed or removed")
 	}
 	return nil
 }

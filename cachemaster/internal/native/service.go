@@ -2,7 +2,6 @@ package native
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -77,10 +76,6 @@ type Server struct {
 	Entry func(f *namespace.File, withTicket bool) (*api.Entry, error)
 }
 
-func refuse(kind errs.Kind, format string, a ...any) *errs.Error {
-	return errs.E(kind, "", "", fmt.Errorf(format, a...))
-}
-
 // read calls f with trees that have all changes which were confirmed before the call.
 func (s *Service) read(ctx context.Context, f func(*tree.Tx) error) error {
 	if err := s.Raft.Confirm(ctx); err != nil {
@@ -102,7 +97,7 @@ func (s *Service) prepare(ctx context.Context, f func(*tree.Tx) error) error {
 func (s *Service) mount(volume uint64) (fsm.Mount, error) {
 	m, _ := s.Raft.State().MountByID(volume)
 	if m.Native == nil {
-		return m, refuse(errs.Stale, "the native under-store is not bound any more")
+		return m, errs.Errorf(errs.Stale, "the native under-store is not bound any more")
 	}
 	return m, nil
 }
@@ -110,7 +105,7 @@ func (s *Service) mount(volume uint64) (fsm.Mount, error) {
 func (s *Service) writableMount(volume uint64) (fsm.Mount, error) {
 	m, err := s.mount(volume)
 	if err == nil && !ufs.Writable(m.Options) {
-		err = refuse(errs.ReadOnly, "the under-store at %s is read-only", m.Path).WithHint("its option write=through allows writing")
+		err = errs.Errorf(errs.ReadOnly, "the under-store at %s is read-only", m.Path).WithHint("its option write=through allows writing")
 	}
 	return m, err
 }
@@ -134,7 +129,7 @@ func ownPart(op *api.TreeOp) (*api.TreeOp, error) {
 		err = proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, own)
 	}
 	if err != nil || own.GetStamp() == nil {
-		return nil, refuse(errs.Invalid, "the change is not valid, or has no session")
+		return nil, errs.Errorf(errs.Invalid, "the change is not valid, or has no session")
 	}
 	return own, nil
 }

@@ -78,11 +78,11 @@ func (s *Server) Acquire(ctx context.Context, r *api.AcquireRequest) (*api.Acqui
 	c := authz.CallerOf(ctx)
 	switch worker := r.GetWorker(); {
 	case !s.Raft.State().Uses(feature.Native):
-		return nil, refuse(errs.Unsupported, "the cluster has no native under-store")
+		return nil, errs.Errorf(errs.Unsupported, "the cluster has no native under-store")
 	case worker != "" && (!c.ActsAsWorker() || len(worker) > convert.MaxIDLength):
-		return nil, refuse(errs.Permission, "%s is no worker", c.Rights.Name)
+		return nil, errs.Errorf(errs.Permission, "%s is no worker", c.Rights.Name)
 	case worker == "" && s.leases.count() >= maxClients:
-		return nil, refuse(errs.Busy, "the cluster has %d sessions", maxClients).WithHint("close some clients")
+		return nil, errs.Errorf(errs.Busy, "the cluster has %d sessions", maxClients).WithHint("close some clients")
 	}
 	opened := &api.TreeSession{Owner: c.Who(), Worker: r.GetWorker()}
 	result, err := s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_OpenSession{OpenSession: opened}})
@@ -98,7 +98,7 @@ func (s *Server) Acquire(ctx context.Context, r *api.AcquireRequest) (*api.Acqui
 // Renew implements api.SessionServiceServer.
 func (s *Server) Renew(ctx context.Context, r *api.RenewRequest) (*api.RenewReply, error) {
 	if len(r.GetOpen()) > session.MaxOpen {
-		return nil, refuse(errs.Invalid, "a session may name up to %d open inodes and contents", session.MaxOpen)
+		return nil, errs.Errorf(errs.Invalid, "a session may name up to %d open inodes and contents", session.MaxOpen)
 	}
 	id, reply := r.GetSession(), &api.RenewReply{}
 	return reply, s.read(ctx, func(t *tree.Tx) error {

@@ -38,7 +38,7 @@ func (s Store) Stat(_ context.Context, p string) (info ufs.Info, err error) {
 
 // Read implements ufs.Store.
 func (Store) Read(context.Context, ufs.Object, block.Extent) (io.ReadCloser, error) {
-	return nil, refuse(errs.Unsupported, "the bytes of native files are on the workers")
+	return nil, errs.Errorf(errs.Unsupported, "the bytes of native files are on the workers")
 }
 
 // Close implements ufs.Store.
@@ -88,7 +88,7 @@ type listing struct {
 
 func (l *listing) leaveOut(link string) {
 	if l.opts.LeftOut != nil {
-		l.opts.LeftOut(ufs.LeftOut{Path: link, Err: refuse(errs.Unsupported, "it is a symbolic link to a directory")})
+		l.opts.LeftOut(ufs.LeftOut{Path: link, Err: errs.Errorf(errs.Unsupported, "it is a symbolic link to a directory")})
 	}
 }
 
