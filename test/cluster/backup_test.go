@@ -52,7 +52,7 @@ func (d *doomed) bind(t *testing.T, at string) uint64 {
 	t.Helper()
 	m, err := d.cl.AddUFS(t.Context(), at, "file://"+d.stores+at, map[string]string{"freshness": "never"})
 	must.OK(t, err)
-	d.run(t, "status", "--wait", patience.String())
+	d.run(t, "status", "--wait", waitTimeout.String())
 	d.run(t, "load", at) // which waits until a new file may be cached
 	must.OK(t, readWhole(t.Context(), d.cl, at+"/f", salvagedSize))
 	return m.ID
@@ -80,7 +80,7 @@ func (d *doomed) refound(t *testing.T, p *Process, args ...string) {
 	must.OK(t, err)
 	must.OK(t, p.Start())
 	must.OK(t, p.Ready(bounded(t)))
-	d.run(t, "status", "--wait", patience.String())
+	d.run(t, "status", "--wait", waitTimeout.String())
 }
 
 // regrow adds the other masters with empty disks, and has one of them lead.
@@ -93,7 +93,7 @@ func (d *doomed) regrow(t *testing.T, first *Process) {
 	for _, p := range d.Followers(first) {
 		must.OK(t, d.Rejoin(bounded(t), p))
 	}
-	must.OK(t, first.Terminate(patience))
+	must.OK(t, first.Terminate(waitTimeout))
 	d.leader(t)
 }
 
@@ -200,7 +200,7 @@ func TestRestoreAfterAllMastersAreLost(t *testing.T) {
 	must.OK(t, err)
 	d.regrow(t, first)
 	worker := d.Workers()[0]
-	must.OK(t, worker.Terminate(patience))
+	must.OK(t, worker.Terminate(waitTimeout))
 	must.OK(t, worker.Start())
 	must.OK(t, worker.Ready(bounded(t)))
 	d.checkKept(t)
@@ -214,7 +214,7 @@ func TestRecoverFromOneSurvivor(t *testing.T) {
 	d := startDoomed(t)
 	survivor := d.leader(t)
 	d.refuses(t, "in use", survivor, "recover", "--yes")
-	must.OK(t, survivor.Terminate(patience))
+	must.OK(t, survivor.Terminate(waitTimeout))
 	lost := d.bind(t, "/lost")
 	d.refuses(t, "has a leader", survivor, "recover", "--yes")
 	for _, p := range d.Followers(survivor) {

@@ -77,7 +77,7 @@ func TestOffToOnAndBack(t *testing.T) {
 	}
 	restart := func(mode string) {
 		for _, p := range members {
-			must.OK(t, p.Terminate(patience))
+			must.OK(t, p.Terminate(waitTimeout))
 			p.Setenv("MILLRACE_SECURITY_MODE=" + mode)
 			must.OK(t, p.Start())
 			must.OK(t, p.Ready(bounded(t)))

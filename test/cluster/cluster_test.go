@@ -64,6 +64,6 @@ func TestCluster(t *testing.T) {
 		t.Errorf("status = %+v", st)
 	}
 	for _, p := range append(c.Workers(), c.Masters()...) {
-		must.OK(t, p.Terminate(patience))
+		must.OK(t, p.Terminate(waitTimeout))
 	}
 }

@@ -44,7 +44,7 @@ func (r *replicated) loseAndRegain(t *testing.T) {
 	r.awaitCopies(t, 3)
 	r.checkReplicas(t)
 	for _, p := range r.Workers()[:2] {
-		must.OK(t, p.Terminate(patience))
+		must.OK(t, p.Terminate(waitTimeout))
 	}
 	r.verify(t)
 }
@@ -89,13 +89,13 @@ func TestCopiesLeaveADrainedWorker(t *testing.T) {
 			c.advance(t)
 			must.OK(t, c.stop())
 			r.adopt(t, c)
-			r.run(t, "workers", "drain", "--wait", patience.String(), r.id(t, drained))
+			r.run(t, "workers", "drain", "--wait", waitTimeout.String(), r.id(t, drained))
 			r.fill(t, "after") // also on its host
 			r.awaitCopies(t, copies)
 			if left := r.replicasOn(t, drained); len(left) > 0 {
 				t.Errorf("the drained worker has %v", left)
 			}
-			must.OK(t, drained.Terminate(patience))
+			must.OK(t, drained.Terminate(waitTimeout))
 			r.run(t, "workers", "forget", r.id(t, drained))
 			r.verifyWithout(t, r.Workers()[1:copies]...)
 		})
@@ -109,7 +109,7 @@ func TestCopiesWaitForACleanRestart(t *testing.T) {
 	r.fill(t, "d")
 	r.awaitCopies(t, 3)
 	before, copied := r.replicasOn(t, r.Workers()...), r.metric(t, "repaired_bytes_total")
-	must.OK(t, r.Workers()[0].Terminate(patience))
+	must.OK(t, r.Workers()[0].Terminate(waitTimeout))
 	r.verify(t)
 	must.OK(t, wait.For(t.Context(), 15*time.Second)) // a silent one is replaced after 10 s
 	launch(t, r.Workers()[0])

@@ -117,7 +117,7 @@ func TestCopiesOnFourHosts(t *testing.T) {
 	r.forget(t, lost)
 	r.checkReplicas(t)
 	for _, p := range r.Workers()[:2] {
-		must.OK(t, p.Terminate(patience))
+		must.OK(t, p.Terminate(waitTimeout))
 	}
 	r.evict(t)
 	for i := range writers {

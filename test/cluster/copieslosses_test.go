@@ -116,7 +116,7 @@ func TestCopiesOutliveAllDisks(t *testing.T) {
 	t.Parallel()
 	r := startReplicated(t, 3, 4, func(cfg *Config) {
 		noticesSilence(cfg)
-		cfg.Env = append(cfg.Env, "MILLRACE_CLIENT_RETRY_FOR="+patience.String())
+		cfg.Env = append(cfg.Env, "MILLRACE_CLIENT_RETRY_FOR="+waitTimeout.String())
 	})
 	r.put(t, r.on(t, 0), "/scratch/two-segments", 65<<20)
 	for i, lose := range []func(p *Process, dir string){

@@ -235,7 +235,7 @@ func (r *replicated) verify(t *testing.T) {
 	r.evict(t)
 	mount := r.mountOn(t, slices.Index(r.Workers(), running[len(running)-1]))
 	wantFiles(t, r.files, func(path string) ([]byte, error) { return os.ReadFile(mount.Point() + path) })
-	must.OK(t, mount.Terminate(patience))
+	must.OK(t, mount.Terminate(waitTimeout))
 }
 
 // checkReplicas has fsck read all of them. None may be bad, or unknown to the masters.
@@ -252,7 +252,7 @@ func (r *replicated) verifyWithout(t *testing.T, workers ...*Process) {
 	t.Helper()
 	r.checkReplicas(t)
 	for _, p := range workers {
-		must.OK(t, p.Terminate(patience))
+		must.OK(t, p.Terminate(waitTimeout))
 	}
 	r.verify(t)
 	for _, p := range workers {

@@ -120,7 +120,7 @@ func TestCopiesAreKeptForABackup(t *testing.T) {
 	must.Eventually(t, "a segment is compacted", func() bool { return r.metric(t, "compacted_bytes_total") > 0 })
 	// The segment of a later file goes as usual, and would go after the others.
 	later := content("later", ownSegment)
-	must.OK(t, r.Workers()[1].Terminate(patience)) // it has no segment from before the backup then
+	must.OK(t, r.Workers()[1].Terminate(waitTimeout)) // it has no segment from before the backup then
 	launch(t, r.Workers()[1])
 	must.OK(t, writeWhole(bounded(t), r.on(t, 1), "/scratch/later", later))
 	r.run(t, "rm", "/scratch/later", "/scratch/compacted")
@@ -130,11 +130,11 @@ func TestCopiesAreKeptForABackup(t *testing.T) {
 	must.OK(t, master.Wipe())
 	r.run(t, "masters", "--config", master.ConfigFile(), "restore", backup)
 	launch(t, master)
-	r.run(t, "status", "--wait", patience.String())
+	r.run(t, "status", "--wait", waitTimeout.String())
 	r.verifyWithout(t, r.Workers()[:2]...)
 
 	r.run(t, "rm", "-r", "/scratch/removed", "/scratch/compacted", "/scratch/overwritten")
-	must.OK(t, master.Terminate(patience))
+	must.OK(t, master.Terminate(waitTimeout))
 	master.Setenv("MILLRACE_MASTER_BACKUP_KEEP=3s")
 	launch(t, master)
 	r.awaitSpace(t, 0)

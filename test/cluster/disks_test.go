@@ -163,7 +163,7 @@ func TestWorkersDiskFails(t *testing.T) {
 	}
 	r.stop(t)
 	c.readAll(t, files)
-	must.OK(t, w.Terminate(patience))
+	must.OK(t, w.Terminate(waitTimeout))
 }
 
 // TestLeadersDiskFails lets the disk of the leader fail under load: another

@@ -14,15 +14,15 @@ import (
 	"millrace/test/hosts"
 )
 
-// patience bounds every wait for something that must happen: it is generous,
+// waitTimeout bounds every wait for something that must happen: it is generous,
 // since it only decides how long a broken build takes to fail.
-const patience = 60 * time.Second
+const waitTimeout = 60 * time.Second
 
 // binary is the millrace that TestMain built.
 var binary string
 
 func TestMain(m *testing.M) {
-	os.Exit(hosts.Main(func() int { return buildAndRun(m) }, patience))
+	os.Exit(hosts.Main(func() int { return buildAndRun(m) }, waitTimeout))
 }
 
 func buildAndRun(m *testing.M) int {
@@ -32,10 +32,10 @@ func buildAndRun(m *testing.M) int {
 	})
 }
 
-// bounded returns a context that ends after patience.
+// bounded returns a context that ends after waitTimeout.
 func bounded(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -125,7 +125,7 @@ func (c *Cluster) source(t *testing.T, files int, size int64, options ...string)
 		add = append(add, "--ufs-opt", o)
 	}
 	c.run(t, add...)
-	c.run(t, "status", "--wait", patience.String())
+	c.run(t, "status", "--wait", waitTimeout.String())
 	return all
 }
 

@@ -109,13 +109,13 @@ func (h *History) Len() int {
 }
 
 // Check looks for an order of all calls that explains every answer, for each
-// path and each job at most as long as patience says. nil: there is one.
-func (h *History) Check(patience time.Duration) error {
+// path and each job at most as long as waitTimeout says. nil: there is one.
+func (h *History) Check(waitTimeout time.Duration) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var list []error
 	for _, part := range table().Partition(h.all) {
-		if got := porcupine.CheckOperationsTimeout(table(), part, patience); got != porcupine.Ok {
+		if got := porcupine.CheckOperationsTimeout(table(), part, waitTimeout); got != porcupine.Ok {
 			list = append(list, fmt.Errorf("the %d calls on %s are not linearizable: %s", len(part), part[0].Input.(call).key, got))
 		}
 	}

@@ -44,7 +44,7 @@ func TestLinearizable(t *testing.T) {
 	quit()
 	wg.Wait()
 	t.Logf("%d calls; %v", h.Len(), did)
-	if err := h.Check(patience); err != nil {
+	if err := h.Check(waitTimeout); err != nil {
 		t.Error(err)
 	}
 }
@@ -78,7 +78,7 @@ func (c *Cluster) trouble(t *testing.T, times int, rnd *rand.Rand) map[string]in
 			must.OK(t, victim.Resume())
 		default:
 			did["restarted"]++
-			must.OK(t, victim.Terminate(patience))
+			must.OK(t, victim.Terminate(waitTimeout))
 			must.OK(t, victim.Start())
 		}
 		must.OK(t, victim.Ready(bounded(t)))

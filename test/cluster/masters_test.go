@@ -103,7 +103,7 @@ func TestRollingRestart(t *testing.T) {
 	l := newLoad(t, c, c.source(t, 8, 300<<10), stores(t))
 	for _, m := range c.Masters() {
 		l.more(10, 3)
-		must.OK(t, m.Terminate(patience))
+		must.OK(t, m.Terminate(waitTimeout))
 		l.more(10, 3)
 		must.OK(t, m.Start())
 		must.OK(t, m.Ready(bounded(t)))

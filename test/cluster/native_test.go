@@ -66,7 +66,7 @@ func (n *native) bind(t *testing.T, at string, options ...string) {
 		add = append(add, "--ufs-opt", o)
 	}
 	n.run(t, add...)
-	n.run(t, "status", "--wait", patience.String())
+	n.run(t, "status", "--wait", waitTimeout.String())
 }
 
 // mountOn starts a mount on the host of a worker.

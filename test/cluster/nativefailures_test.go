@@ -179,7 +179,7 @@ func (n *native) segmentsOnImage(t *testing.T, size int64) *disk.Image {
 // TestNativeLosesItsLeader: writers and the callers of contendForNames see no error, and nothing is done twice.
 func TestNativeLosesItsLeader(t *testing.T) {
 	t.Parallel()
-	n := prepareNative(t, 3, 1, func(cfg *Config) { cfg.Env = []string{"MILLRACE_CLIENT_RETRY_FOR=" + patience.String()} }).begin(t)
+	n := prepareNative(t, 3, 1, func(cfg *Config) { cfg.Env = []string{"MILLRACE_CLIENT_RETRY_FOR=" + waitTimeout.String()} }).begin(t)
 	c := startCheckpointers(t, n.mountOn(t, 0).Point()+"/scratch/d")
 	checkNames := contendForNames(t, n.on(t, 0), n.on(t, 0), n.on(t, 0))
 	var killed *Process
@@ -311,7 +311,7 @@ func TestNativeWithoutAQuorum(t *testing.T) {
 	wantError(t, errs[1], unix.EIO)
 	wantError(t, errs[2], unix.EIO)
 	launch(t, gone[0])
-	n.run(t, "status", "--wait", patience.String())
+	n.run(t, "status", "--wait", waitTimeout.String())
 	got, err := os.ReadFile(dir + "f") // the old leader may have had the commit in its log
 	if err != nil || !bytes.Equal(got, old) && !bytes.Equal(got, next) {
 		t.Errorf("the file has %d bytes of neither version: %v", len(got), err)
@@ -368,7 +368,7 @@ func TestNativeIsRestored(t *testing.T) {
 	must.OK(t, master.Wipe())
 	n.run(t, "masters", "--config", master.ConfigFile(), "restore", backup)
 	launch(t, master)
-	n.run(t, "status", "--wait", patience.String())
+	n.run(t, "status", "--wait", waitTimeout.String())
 	_, err := os.ReadFile(dir + "f")
 	wantError(t, err, os.ErrNotExist)
 	before.check(t)

@@ -43,7 +43,7 @@ func TestMissingCopiesAreShownUntilADrainHasReplacedThem(t *testing.T) {
 	spare, err := n.AddWorker()
 	must.OK(t, err)
 	launch(t, spare)
-	n.run(t, "workers", "drain", victim.ID, "--wait", patience.String())
+	n.run(t, "workers", "drain", victim.ID, "--wait", waitTimeout.String())
 	n.awaitOutput(t, victim.ID+`.* 0 +0 B `, "workers", "ls")
 	must.Eventually(t, "the file has three copies", func() bool {
 		var st struct {

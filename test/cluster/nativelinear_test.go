@@ -60,7 +60,7 @@ func namesAreLinearizable(history []porcupine.Operation) bool {
 			next, refusal := state.(names).step(c)
 			return errors.Is(c.refusal, refusal) && (c.op != "lookup" || c.inode == next[c.name]), next
 		},
-	}, history, patience) == porcupine.Ok
+	}, history, waitTimeout) == porcupine.Ok
 }
 
 // do makes the call in a directory, and enters its outcome.

@@ -88,8 +88,8 @@ func (p *Process) Start() error {
 }
 
 // Terminate ends it by SIGTERM, which must be clean.
-func (p *Process) Terminate(patience time.Duration) error {
-	return p.explain(p.Role.Terminate(patience))
+func (p *Process) Terminate(waitTimeout time.Duration) error {
+	return p.explain(p.Role.Terminate(waitTimeout))
 }
 
 // Ready waits until it says that it is ready.

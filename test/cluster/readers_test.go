@@ -50,7 +50,7 @@ func TestReaderKeepsToHisGrants(t *testing.T) {
 	for name, host := range map[string]string{"unix": "", "tcp": "another host"} {
 		t.Run(name, func(t *testing.T) {
 			sdk, err := c.Client(t.Context(), func(cfg *client.Config) {
-				cfg.HostID, cfg.ReadRetryFor = host, client.Duration(2*patience) // a refusal is not waited out
+				cfg.HostID, cfg.ReadRetryFor = host, client.Duration(2*waitTimeout) // a refusal is not waited out
 				must.OK(t, cfg.Secure(user(t, name), slog.New(slog.DiscardHandler)))
 			})
 			must.OK(t, err)

@@ -51,7 +51,7 @@ func TestOptionsChangeUnderReaders(t *testing.T) {
 		add = append(add, "--ufs-opt", key+"="+options[key])
 	}
 	c.run(t, add...)
-	c.run(t, "status", "--wait", patience.String())
+	c.run(t, "status", "--wait", waitTimeout.String())
 	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })
 	must.OK(t, err)
 	t.Cleanup(func() { _ = cl.Close() })

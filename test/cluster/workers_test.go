@@ -132,7 +132,7 @@ func TestDrain(t *testing.T) {
 	if n := c.sum(t, "millrace_worker_peer_read_bytes_total"); n == 0 {
 		t.Error("no byte came from the worker that is drained")
 	}
-	must.OK(t, leaver.Terminate(patience))
+	must.OK(t, leaver.Terminate(waitTimeout))
 	c.readAll(t, files)
 	if n := c.sum(t, "millrace_worker_ufs_requests_total"); n > gets {
 		t.Errorf("%v requests to the under-store after the worker left", n-gets)
@@ -275,7 +275,7 @@ func TestWorkersComeAndGo(t *testing.T) {
 
 	c.run(t, "workers", "drain", c.worker(t, drains).ID)
 	r.progress(t, 200)
-	must.OK(t, drains.Terminate(patience))
+	must.OK(t, drains.Terminate(waitTimeout))
 	t.Logf("worst read: %v", r.progress(t, 200))
 	r.stop(t)
 }

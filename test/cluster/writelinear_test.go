@@ -128,7 +128,7 @@ func linearizable(history []porcupine.Operation) bool {
 		}
 		history[i].Input = c
 	}
-	return porcupine.CheckOperationsTimeout(oneName(), history, patience) == porcupine.Ok
+	return porcupine.CheckOperationsTimeout(oneName(), history, waitTimeout) == porcupine.Ok
 }
 
 func TestWritesAreLinearizable(t *testing.T) {
@@ -166,7 +166,7 @@ func TestWritesAreLinearizable(t *testing.T) {
 				return
 			}
 			slices.SortFunc(history, func(a, b porcupine.Operation) int { return int(a.Call - b.Call) })
-			_, info := porcupine.CheckOperationsVerbose(oneName(), history, patience)
+			_, info := porcupine.CheckOperationsVerbose(oneName(), history, waitTimeout)
 			explained := 0
 			for _, order := range info.PartialLinearizations()[0] {
 				explained = max(explained, len(order))

@@ -108,7 +108,7 @@ func TestOpenFilesOfAStoppedMountAreRecovered(t *testing.T) {
 		must.OK(t, err)
 	}
 	must.OK(t, os.Remove(filepath.Join(mount.Point(), "removed")))
-	must.OK(t, mount.Terminate(patience))
+	must.OK(t, mount.Terminate(waitTimeout))
 	w.unstored(t, "/large", "/small")
 	w.holds(t, "/small", nil)
 	w.run(t, "recovery", "store", "--all")
@@ -124,7 +124,7 @@ func TestRecoveryOutlastsTheBinding(t *testing.T) {
 	c, dir := start(t, 1, 1, roomForDrafts), t.TempDir()
 	bind := func(dir string) {
 		c.run(t, "ufs", "add", "/out", "file://"+dir, "--ufs-opt", "write=through")
-		c.run(t, "status", "--wait", patience.String())
+		c.run(t, "status", "--wait", waitTimeout.String())
 	}
 	bind(t.TempDir())
 	w := &writing{Cluster: c}

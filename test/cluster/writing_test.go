@@ -52,7 +52,7 @@ func (c *Cluster) bindBucket(t *testing.T) *writing {
 		add = append(add, "--ufs-opt", key+"="+value)
 	}
 	c.run(t, add...)
-	c.run(t, "status", "--wait", patience.String())
+	c.run(t, "status", "--wait", waitTimeout.String())
 	return w
 }
 
