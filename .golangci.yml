@@ -138,7 +138,7 @@ linters:
           list-mode: lax
           files: ["**/api/**"]
           deny: [{pkg: millrace, desc: api is messages and their translation}]
-          allow: [millrace/api$, millrace/api/wire$, millrace/block$, millrace/internal/access$, millrace/internal/attr$, millrace/internal/s3call$, millrace/internal/session$]
+          allow: [millrace/api$, millrace/api/wire$, millrace/block$, millrace/internal/access$, millrace/internal/attr$, millrace/internal/filelock$, millrace/internal/s3call$, millrace/internal/session$]
         blockio:
           list-mode: lax
           files: ["**/blockio/**"]

@@ -1291,6 +1291,8 @@ type Inode struct {
 	Version       uint64                 `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
 	Since         uint64                 `protobuf:"varint,8,opt,name=since,proto3" json:"since,omitempty"`
 	Prior         uint64                 `protobuf:"varint,9,opt,name=prior,proto3" json:"prior,omitempty"`
+	Flocked       bool                   `protobuf:"varint,10,opt,name=flocked,proto3" json:"flocked,omitempty"`
+	RangeLocked   bool                   `protobuf:"varint,11,opt,name=range_locked,json=rangeLocked,proto3" json:"range_locked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1386,6 +1388,20 @@ func (x *Inode) GetPrior() uint64 {
 		return x.Prior
 	}
 	return 0
+}
+
+func (x *Inode) GetFlocked() bool {
+	if x != nil {
+		return x.Flocked
+	}
+	return false
+}
+
+func (x *Inode) GetRangeLocked() bool {
+	if x != nil {
+		return x.RangeLocked
+	}
+	return false
 }
 
 // AttrChange says which attributes are to be set.
@@ -1818,7 +1834,7 @@ const file_common_proto_rawDesc = "" +
 	"\batime_ns\x18\x04 \x01(\x03R\aatimeNs\x12\x19\n" +
 	"\bctime_ns\x18\x05 \x01(\x03R\actimeNs\x12\x12\n" +
 	"\x04link\x18\x06 \x01(\fR\x04link\x12(\n" +
-	"\x05inode\x18\a \x01(\v2\x12.millrace.v1.InodeR\x05inode\"\xd7\x01\n" +
+	"\x05inode\x18\a \x01(\v2\x12.millrace.v1.InodeR\x05inode\"\x94\x02\n" +
 	"\x05Inode\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
@@ -1828,7 +1844,10 @@ const file_common_proto_rawDesc = "" +
 	"\acontent\x18\x06 \x01(\x04R\acontent\x12\x18\n" +
 	"\aversion\x18\a \x01(\x04R\aversion\x12\x14\n" +
 	"\x05since\x18\b \x01(\x04R\x05since\x12\x14\n" +
-	"\x05prior\x18\t \x01(\x04R\x05prior\"\xf2\x01\n" +
+	"\x05prior\x18\t \x01(\x04R\x05prior\x12\x18\n" +
+	"\aflocked\x18\n" +
+	" \x01(\bR\aflocked\x12!\n" +
+	"\frange_locked\x18\v \x01(\bR\vrangeLocked\"\xf2\x01\n" +
 	"\n" +
 	"AttrChange\x12\x17\n" +
 	"\x04mode\x18\x01 \x01(\rH\x00R\x04mode\x88\x01\x01\x12\x15\n" +

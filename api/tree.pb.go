@@ -456,6 +456,7 @@ func (x *TreeSpaceReply) GetFreeInodes() int64 {
 type AcquireRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"` // its ID, if the caller is one
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`     // of a client, for people
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -495,6 +496,13 @@ func (x *AcquireRequest) GetWorker() string {
 		return x.Worker
 	}
 	return ""
+}
+
+func (x *AcquireRequest) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
 }
 
 type AcquireReply struct {
@@ -1195,9 +1203,10 @@ const file_tree_proto_rawDesc = "" +
 	"\vused_inodes\x18\x03 \x01(\x03R\n" +
 	"usedInodes\x12\x1f\n" +
 	"\vfree_inodes\x18\x04 \x01(\x03R\n" +
-	"freeInodes\"(\n" +
+	"freeInodes\"<\n" +
 	"\x0eAcquireRequest\x12\x16\n" +
-	"\x06worker\x18\x01 \x01(\tR\x06worker\"(\n" +
+	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\"(\n" +
 	"\fAcquireReply\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"i\n" +
 	"\fRenewRequest\x12\x18\n" +

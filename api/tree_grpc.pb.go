@@ -298,7 +298,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// SessionService keeps the leases of those who use trees. The leader answers.
+// SessionService keeps the leases of those who use trees or locks. The leader answers.
 type SessionServiceClient interface {
 	Acquire(ctx context.Context, in *AcquireRequest, opts ...grpc.CallOption) (*AcquireReply, error)
 	Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*RenewReply, error)
@@ -347,7 +347,7 @@ func (c *sessionServiceClient) Release(ctx context.Context, in *ReleaseRequest, 
 // All implementations must embed UnimplementedSessionServiceServer
 // for forward compatibility.
 //
-// SessionService keeps the leases of those who use trees. The leader answers.
+// SessionService keeps the leases of those who use trees or locks. The leader answers.
 type SessionServiceServer interface {
 	Acquire(context.Context, *AcquireRequest) (*AcquireReply, error)
 	Renew(context.Context, *RenewRequest) (*RenewReply, error)

@@ -26,6 +26,7 @@ type TreeOp struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Volume uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"` // the ID of the native under-store mount; 0 for changes of none
 	Stamp  *Stamp                 `protobuf:"bytes,2,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	Fence  uint64                 `protobuf:"varint,7,opt,name=fence,proto3" json:"fence,omitempty"` // a session with locks: the change is refused if that has ended
 	// The leader sets these.
 	TimeNs      int64  `protobuf:"varint,3,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`
 	QuotaBytes  int64  `protobuf:"varint,4,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`    // 0: none
@@ -46,6 +47,8 @@ type TreeOp struct {
 	//	*TreeOp_Replicas
 	//	*TreeOp_Backup
 	//	*TreeOp_Bury
+	//	*TreeOp_Lock
+	//	*TreeOp_MoveLocks
 	Change        isTreeOp_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -93,6 +96,13 @@ func (x *TreeOp) GetStamp() *Stamp {
 		return x.Stamp
 	}
 	return nil
+}
+
+func (x *TreeOp) GetFence() uint64 {
+	if x != nil {
+		return x.Fence
+	}
+	return 0
 }
 
 func (x *TreeOp) GetTimeNs() int64 {
@@ -247,6 +257,24 @@ func (x *TreeOp) GetBury() *TreeBury {
 	return nil
 }
 
+func (x *TreeOp) GetLock() *TreeLock {
+	if x != nil {
+		if x, ok := x.Change.(*TreeOp_Lock); ok {
+			return x.Lock
+		}
+	}
+	return nil
+}
+
+func (x *TreeOp) GetMoveLocks() *TreeMoveLocks {
+	if x != nil {
+		if x, ok := x.Change.(*TreeOp_MoveLocks); ok {
+			return x.MoveLocks
+		}
+	}
+	return nil
+}
+
 type isTreeOp_Change interface {
 	isTreeOp_Change()
 }
@@ -303,6 +331,14 @@ type TreeOp_Bury struct {
 	Bury *TreeBury `protobuf:"bytes,22,opt,name=bury,proto3,oneof"`
 }
 
+type TreeOp_Lock struct {
+	Lock *TreeLock `protobuf:"bytes,23,opt,name=lock,proto3,oneof"`
+}
+
+type TreeOp_MoveLocks struct {
+	MoveLocks *TreeMoveLocks `protobuf:"bytes,24,opt,name=move_locks,json=moveLocks,proto3,oneof"`
+}
+
 func (*TreeOp_Make) isTreeOp_Change() {}
 
 func (*TreeOp_Link) isTreeOp_Change() {}
@@ -328,6 +364,10 @@ func (*TreeOp_Replicas) isTreeOp_Change() {}
 func (*TreeOp_Backup) isTreeOp_Change() {}
 
 func (*TreeOp_Bury) isTreeOp_Change() {}
+
+func (*TreeOp_Lock) isTreeOp_Change() {}
+
+func (*TreeOp_MoveLocks) isTreeOp_Change() {}
 
 // Stamp numbers a change within its session, so that a repeated one is applied once.
 type Stamp struct {
@@ -1530,6 +1570,239 @@ func (x *TreePurge) GetBackupsBeforeNs() int64 {
 	return 0
 }
 
+// TreeLock is all that one holder in a session has locked of one file. As an operation it replaces
+// the holder's ranges, unless those that it adds conflict with another's.
+type TreeLock struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Holder uint64                 `protobuf:"fixed64,1,opt,name=holder,proto3" json:"holder,omitempty"`
+	Ranges []*LockRange           `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"` // in order, without overlap
+	// These stay as the holder's first operation has them.
+	Group         uint64 `protobuf:"fixed64,3,opt,name=group,proto3" json:"group,omitempty"` // locks of one session and group do not conflict: their mount has decided
+	Inode         uint64 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"`
+	Path          []byte `protobuf:"bytes,5,opt,name=path,proto3" json:"path,omitempty"`    // in the namespace, of a file that is in no tree
+	Flock         bool   `protobuf:"varint,6,opt,name=flock,proto3" json:"flock,omitempty"` // of flock(2), not of fcntl(2); the two kinds do not conflict
+	Pid           uint32 `protobuf:"varint,7,opt,name=pid,proto3" json:"pid,omitempty"`
+	Uid           uint32 `protobuf:"varint,8,opt,name=uid,proto3" json:"uid,omitempty"`
+	Command       []byte `protobuf:"bytes,9,opt,name=command,proto3" json:"command,omitempty"`
+	SinceNs       int64  `protobuf:"fixed64,10,opt,name=since_ns,json=sinceNs,proto3" json:"since_ns,omitempty"` // the time of that operation
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeLock) Reset() {
+	*x = TreeLock{}
+	mi := &file_treestate_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeLock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeLock) ProtoMessage() {}
+
+func (x *TreeLock) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeLock.ProtoReflect.Descriptor instead.
+func (*TreeLock) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *TreeLock) GetHolder() uint64 {
+	if x != nil {
+		return x.Holder
+	}
+	return 0
+}
+
+func (x *TreeLock) GetRanges() []*LockRange {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
+func (x *TreeLock) GetGroup() uint64 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *TreeLock) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *TreeLock) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *TreeLock) GetFlock() bool {
+	if x != nil {
+		return x.Flock
+	}
+	return false
+}
+
+func (x *TreeLock) GetPid() uint32 {
+	if x != nil {
+		return x.Pid
+	}
+	return 0
+}
+
+func (x *TreeLock) GetUid() uint32 {
+	if x != nil {
+		return x.Uid
+	}
+	return 0
+}
+
+func (x *TreeLock) GetCommand() []byte {
+	if x != nil {
+		return x.Command
+	}
+	return nil
+}
+
+func (x *TreeLock) GetSinceNs() int64 {
+	if x != nil {
+		return x.SinceNs
+	}
+	return 0
+}
+
+// LockRange is the bytes from start to end, both included.
+type LockRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Start         uint64                 `protobuf:"varint,1,opt,name=start,proto3" json:"start,omitempty"`
+	End           uint64                 `protobuf:"varint,2,opt,name=end,proto3" json:"end,omitempty"`
+	Exclusive     bool                   `protobuf:"varint,3,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockRange) Reset() {
+	*x = LockRange{}
+	mi := &file_treestate_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockRange) ProtoMessage() {}
+
+func (x *LockRange) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockRange.ProtoReflect.Descriptor instead.
+func (*LockRange) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *LockRange) GetStart() uint64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *LockRange) GetEnd() uint64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *LockRange) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
+// TreeMoveLocks has the locks at and below a path follow a rename.
+type TreeMoveLocks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          []byte                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            []byte                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeMoveLocks) Reset() {
+	*x = TreeMoveLocks{}
+	mi := &file_treestate_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeMoveLocks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeMoveLocks) ProtoMessage() {}
+
+func (x *TreeMoveLocks) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeMoveLocks.ProtoReflect.Descriptor instead.
+func (*TreeMoveLocks) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *TreeMoveLocks) GetFrom() []byte {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *TreeMoveLocks) GetTo() []byte {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
 // TreeResult is the outcome of a TreeOp.
 type TreeResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1540,13 +1813,14 @@ type TreeResult struct {
 	Inode         *TreeInode             `protobuf:"bytes,5,opt,name=inode,proto3" json:"inode,omitempty"`
 	Prior         uint64                 `protobuf:"varint,6,opt,name=prior,proto3" json:"prior,omitempty"`            // of a commit: the version that it was applied to
 	Rewrite       []uint64               `protobuf:"varint,7,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"` // of a refused commit: the segments that lack their quorum
+	Conflict      *LockRange             `protobuf:"bytes,8,opt,name=conflict,proto3" json:"conflict,omitempty"`       // of a lock that was not set: what is in its way
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TreeResult) Reset() {
 	*x = TreeResult{}
-	mi := &file_treestate_proto_msgTypes[18]
+	mi := &file_treestate_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1558,7 +1832,7 @@ func (x *TreeResult) String() string {
 func (*TreeResult) ProtoMessage() {}
 
 func (x *TreeResult) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[18]
+	mi := &file_treestate_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1571,7 +1845,7 @@ func (x *TreeResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeResult.ProtoReflect.Descriptor instead.
 func (*TreeResult) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{18}
+	return file_treestate_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TreeResult) GetKind() uint32 {
@@ -1623,6 +1897,13 @@ func (x *TreeResult) GetRewrite() []uint64 {
 	return nil
 }
 
+func (x *TreeResult) GetConflict() *LockRange {
+	if x != nil {
+		return x.Conflict
+	}
+	return nil
+}
+
 // TreeInode is a file, directory, symbolic link or special file.
 type TreeInode struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1635,26 +1916,29 @@ type TreeInode struct {
 	MtimeNs int64                  `protobuf:"fixed64,7,opt,name=mtime_ns,json=mtimeNs,proto3" json:"mtime_ns,omitempty"`
 	CtimeNs int64                  `protobuf:"fixed64,8,opt,name=ctime_ns,json=ctimeNs,proto3" json:"ctime_ns,omitempty"`
 	// One of its names; none for a root. A removed inode has its last path below the root here.
-	Parent        uint64 `protobuf:"varint,9,opt,name=parent,proto3" json:"parent,omitempty"`
-	Name          []byte `protobuf:"bytes,10,opt,name=name,proto3" json:"name,omitempty"`
-	Size          int64  `protobuf:"varint,11,opt,name=size,proto3" json:"size,omitempty"`
-	Bytes         int64  `protobuf:"varint,12,opt,name=bytes,proto3" json:"bytes,omitempty"`     // in extents: the size without holes
-	Content       uint64 `protobuf:"varint,13,opt,name=content,proto3" json:"content,omitempty"` // 0: it never had bytes
-	Version       uint64 `protobuf:"varint,14,opt,name=version,proto3" json:"version,omitempty"`
-	Since         uint64 `protobuf:"varint,15,opt,name=since,proto3" json:"since,omitempty"`  // the oldest version of which this one is a continuation by appends
-	Draft         uint64 `protobuf:"fixed64,16,opt,name=draft,proto3" json:"draft,omitempty"` // of the last commit
-	Device        uint32 `protobuf:"varint,17,opt,name=device,proto3" json:"device,omitempty"`
-	Target        []byte `protobuf:"bytes,18,opt,name=target,proto3" json:"target,omitempty"`
-	Opaque        bool   `protobuf:"varint,19,opt,name=opaque,proto3" json:"opaque,omitempty"` // masters do not follow this link: it may lead out of its maker's grants
-	XattrBytes    uint32 `protobuf:"varint,20,opt,name=xattr_bytes,json=xattrBytes,proto3" json:"xattr_bytes,omitempty"`
-	Subdirs       uint32 `protobuf:"varint,21,opt,name=subdirs,proto3" json:"subdirs,omitempty"` // of a directory
+	Parent     uint64 `protobuf:"varint,9,opt,name=parent,proto3" json:"parent,omitempty"`
+	Name       []byte `protobuf:"bytes,10,opt,name=name,proto3" json:"name,omitempty"`
+	Size       int64  `protobuf:"varint,11,opt,name=size,proto3" json:"size,omitempty"`
+	Bytes      int64  `protobuf:"varint,12,opt,name=bytes,proto3" json:"bytes,omitempty"`     // in extents: the size without holes
+	Content    uint64 `protobuf:"varint,13,opt,name=content,proto3" json:"content,omitempty"` // 0: it never had bytes
+	Version    uint64 `protobuf:"varint,14,opt,name=version,proto3" json:"version,omitempty"`
+	Since      uint64 `protobuf:"varint,15,opt,name=since,proto3" json:"since,omitempty"`  // the oldest version of which this one is a continuation by appends
+	Draft      uint64 `protobuf:"fixed64,16,opt,name=draft,proto3" json:"draft,omitempty"` // of the last commit
+	Device     uint32 `protobuf:"varint,17,opt,name=device,proto3" json:"device,omitempty"`
+	Target     []byte `protobuf:"bytes,18,opt,name=target,proto3" json:"target,omitempty"`
+	Opaque     bool   `protobuf:"varint,19,opt,name=opaque,proto3" json:"opaque,omitempty"` // masters do not follow this link: it may lead out of its maker's grants
+	XattrBytes uint32 `protobuf:"varint,20,opt,name=xattr_bytes,json=xattrBytes,proto3" json:"xattr_bytes,omitempty"`
+	Subdirs    uint32 `protobuf:"varint,21,opt,name=subdirs,proto3" json:"subdirs,omitempty"` // of a directory
+	// It has ever had an exclusive lock of flock(2), and of fcntl(2).
+	Flocked       bool `protobuf:"varint,22,opt,name=flocked,proto3" json:"flocked,omitempty"`
+	RangeLocked   bool `protobuf:"varint,23,opt,name=range_locked,json=rangeLocked,proto3" json:"range_locked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TreeInode) Reset() {
 	*x = TreeInode{}
-	mi := &file_treestate_proto_msgTypes[19]
+	mi := &file_treestate_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1666,7 +1950,7 @@ func (x *TreeInode) String() string {
 func (*TreeInode) ProtoMessage() {}
 
 func (x *TreeInode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[19]
+	mi := &file_treestate_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1679,7 +1963,7 @@ func (x *TreeInode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeInode.ProtoReflect.Descriptor instead.
 func (*TreeInode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{19}
+	return file_treestate_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TreeInode) GetVolume() uint64 {
@@ -1829,6 +2113,20 @@ func (x *TreeInode) GetSubdirs() uint32 {
 	return 0
 }
 
+func (x *TreeInode) GetFlocked() bool {
+	if x != nil {
+		return x.Flocked
+	}
+	return false
+}
+
+func (x *TreeInode) GetRangeLocked() bool {
+	if x != nil {
+		return x.RangeLocked
+	}
+	return false
+}
+
 // TreeContent is the bytes of a file, which outlive their inode while they are open.
 type TreeContent struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1843,7 +2141,7 @@ type TreeContent struct {
 
 func (x *TreeContent) Reset() {
 	*x = TreeContent{}
-	mi := &file_treestate_proto_msgTypes[20]
+	mi := &file_treestate_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1855,7 +2153,7 @@ func (x *TreeContent) String() string {
 func (*TreeContent) ProtoMessage() {}
 
 func (x *TreeContent) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[20]
+	mi := &file_treestate_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1868,7 +2166,7 @@ func (x *TreeContent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContent.ProtoReflect.Descriptor instead.
 func (*TreeContent) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{20}
+	return file_treestate_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TreeContent) GetVolume() uint64 {
@@ -1918,7 +2216,7 @@ type TreeVolume struct {
 
 func (x *TreeVolume) Reset() {
 	*x = TreeVolume{}
-	mi := &file_treestate_proto_msgTypes[21]
+	mi := &file_treestate_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1930,7 +2228,7 @@ func (x *TreeVolume) String() string {
 func (*TreeVolume) ProtoMessage() {}
 
 func (x *TreeVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[21]
+	mi := &file_treestate_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1943,7 +2241,7 @@ func (x *TreeVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeVolume.ProtoReflect.Descriptor instead.
 func (*TreeVolume) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{21}
+	return file_treestate_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TreeVolume) GetRoot() uint64 {
@@ -1985,7 +2283,7 @@ type TreeSegment struct {
 
 func (x *TreeSegment) Reset() {
 	*x = TreeSegment{}
-	mi := &file_treestate_proto_msgTypes[22]
+	mi := &file_treestate_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1997,7 +2295,7 @@ func (x *TreeSegment) String() string {
 func (*TreeSegment) ProtoMessage() {}
 
 func (x *TreeSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[22]
+	mi := &file_treestate_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2010,7 +2308,7 @@ func (x *TreeSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSegment.ProtoReflect.Descriptor instead.
 func (*TreeSegment) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{22}
+	return file_treestate_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TreeSegment) GetVolume() uint64 {
@@ -2089,7 +2387,7 @@ type TreeReplica struct {
 
 func (x *TreeReplica) Reset() {
 	*x = TreeReplica{}
-	mi := &file_treestate_proto_msgTypes[23]
+	mi := &file_treestate_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2101,7 +2399,7 @@ func (x *TreeReplica) String() string {
 func (*TreeReplica) ProtoMessage() {}
 
 func (x *TreeReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[23]
+	mi := &file_treestate_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2114,7 +2412,7 @@ func (x *TreeReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeReplica.ProtoReflect.Descriptor instead.
 func (*TreeReplica) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{23}
+	return file_treestate_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TreeReplica) GetWorker() string {
@@ -2151,13 +2449,15 @@ type TreeSession struct {
 	Owner         string                 `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`   // who alone may use it
 	Worker        string                 `protobuf:"bytes,2,opt,name=worker,proto3" json:"worker,omitempty"` // its ID, if it is one
 	Floor         uint64                 `protobuf:"varint,3,opt,name=floor,proto3" json:"floor,omitempty"`  // the highest of its stamps
+	Name          []byte                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`     // of its client, for people
+	Locks         uint32                 `protobuf:"varint,5,opt,name=locks,proto3" json:"locks,omitempty"`  // how many it has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TreeSession) Reset() {
 	*x = TreeSession{}
-	mi := &file_treestate_proto_msgTypes[24]
+	mi := &file_treestate_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2169,7 +2469,7 @@ func (x *TreeSession) String() string {
 func (*TreeSession) ProtoMessage() {}
 
 func (x *TreeSession) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[24]
+	mi := &file_treestate_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2182,7 +2482,7 @@ func (x *TreeSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSession.ProtoReflect.Descriptor instead.
 func (*TreeSession) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{24}
+	return file_treestate_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TreeSession) GetOwner() string {
@@ -2206,14 +2506,29 @@ func (x *TreeSession) GetFloor() uint64 {
 	return 0
 }
 
+func (x *TreeSession) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *TreeSession) GetLocks() uint32 {
+	if x != nil {
+		return x.Locks
+	}
+	return 0
+}
+
 var File_treestate_proto protoreflect.FileDescriptor
 
 const file_treestate_proto_rawDesc = "" +
 	"\n" +
-	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xd9\x06\n" +
+	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xd9\a\n" +
 	"\x06TreeOp\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12(\n" +
-	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v1.StampR\x05stamp\x12\x17\n" +
+	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v1.StampR\x05stamp\x12\x14\n" +
+	"\x05fence\x18\a \x01(\x04R\x05fence\x12\x17\n" +
 	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\x12\x1f\n" +
 	"\vquota_bytes\x18\x04 \x01(\x03R\n" +
 	"quotaBytes\x12!\n" +
@@ -2233,7 +2548,10 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05purge\x18\x13 \x01(\v2\x16.millrace.v1.TreePurgeH\x00R\x05purge\x127\n" +
 	"\breplicas\x18\x14 \x01(\v2\x19.millrace.v1.TreeReplicasH\x00R\breplicas\x121\n" +
 	"\x06backup\x18\x15 \x01(\v2\x17.millrace.v1.TreeBackupH\x00R\x06backup\x12+\n" +
-	"\x04bury\x18\x16 \x01(\v2\x15.millrace.v1.TreeBuryH\x00R\x04buryB\b\n" +
+	"\x04bury\x18\x16 \x01(\v2\x15.millrace.v1.TreeBuryH\x00R\x04bury\x12+\n" +
+	"\x04lock\x18\x17 \x01(\v2\x15.millrace.v1.TreeLockH\x00R\x04lock\x12;\n" +
+	"\n" +
+	"move_locks\x18\x18 \x01(\v2\x1a.millrace.v1.TreeMoveLocksH\x00R\tmoveLocksB\b\n" +
 	"\x06change\"O\n" +
 	"\x05Stamp\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
@@ -2339,7 +2657,26 @@ const file_treestate_proto_rawDesc = "" +
 	"\breplicas\x18\x02 \x03(\x04R\breplicas\"S\n" +
 	"\tTreePurge\x12\x1a\n" +
 	"\bremovals\x18\x01 \x03(\x04R\bremovals\x12*\n" +
-	"\x11backups_before_ns\x18\x02 \x01(\x10R\x0fbackupsBeforeNs\"\xc2\x01\n" +
+	"\x11backups_before_ns\x18\x02 \x01(\x10R\x0fbackupsBeforeNs\"\x81\x02\n" +
+	"\bTreeLock\x12\x16\n" +
+	"\x06holder\x18\x01 \x01(\x06R\x06holder\x12.\n" +
+	"\x06ranges\x18\x02 \x03(\v2\x16.millrace.v1.LockRangeR\x06ranges\x12\x14\n" +
+	"\x05group\x18\x03 \x01(\x06R\x05group\x12\x14\n" +
+	"\x05inode\x18\x04 \x01(\x04R\x05inode\x12\x12\n" +
+	"\x04path\x18\x05 \x01(\fR\x04path\x12\x14\n" +
+	"\x05flock\x18\x06 \x01(\bR\x05flock\x12\x10\n" +
+	"\x03pid\x18\a \x01(\rR\x03pid\x12\x10\n" +
+	"\x03uid\x18\b \x01(\rR\x03uid\x12\x18\n" +
+	"\acommand\x18\t \x01(\fR\acommand\x12\x19\n" +
+	"\bsince_ns\x18\n" +
+	" \x01(\x10R\asinceNs\"Q\n" +
+	"\tLockRange\x12\x14\n" +
+	"\x05start\x18\x01 \x01(\x04R\x05start\x12\x10\n" +
+	"\x03end\x18\x02 \x01(\x04R\x03end\x12\x1c\n" +
+	"\texclusive\x18\x03 \x01(\bR\texclusive\"3\n" +
+	"\rTreeMoveLocks\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\fR\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\fR\x02to\"\xf6\x01\n" +
 	"\n" +
 	"TreeResult\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x18\n" +
@@ -2348,7 +2685,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x02id\x18\x04 \x01(\x04R\x02id\x12,\n" +
 	"\x05inode\x18\x05 \x01(\v2\x16.millrace.v1.TreeInodeR\x05inode\x12\x14\n" +
 	"\x05prior\x18\x06 \x01(\x04R\x05prior\x12\x18\n" +
-	"\arewrite\x18\a \x03(\x04R\arewrite\"\xfb\x03\n" +
+	"\arewrite\x18\a \x03(\x04R\arewrite\x122\n" +
+	"\bconflict\x18\b \x01(\v2\x16.millrace.v1.LockRangeR\bconflict\"\xb8\x04\n" +
 	"\tTreeInode\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -2372,7 +2710,9 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06opaque\x18\x13 \x01(\bR\x06opaque\x12\x1f\n" +
 	"\vxattr_bytes\x18\x14 \x01(\rR\n" +
 	"xattrBytes\x12\x18\n" +
-	"\asubdirs\x18\x15 \x01(\rR\asubdirs\"\xe8\x01\n" +
+	"\asubdirs\x18\x15 \x01(\rR\asubdirs\x12\x18\n" +
+	"\aflocked\x18\x16 \x01(\bR\aflocked\x12!\n" +
+	"\frange_locked\x18\x17 \x01(\bR\vrangeLocked\"\xe8\x01\n" +
 	"\vTreeContent\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
@@ -2401,11 +2741,13 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12\x18\n" +
-	"\adamaged\x18\x04 \x01(\bR\adamaged\"Q\n" +
+	"\adamaged\x18\x04 \x01(\bR\adamaged\"{\n" +
 	"\vTreeSession\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x14\n" +
-	"\x05floor\x18\x03 \x01(\x04R\x05floorB\x0eZ\fmillrace/apib\x06proto3"
+	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\fR\x04name\x12\x14\n" +
+	"\x05locks\x18\x05 \x01(\rR\x05locksB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_treestate_proto_rawDescOnce sync.Once
@@ -2419,7 +2761,7 @@ func file_treestate_proto_rawDescGZIP() []byte {
 	return file_treestate_proto_rawDescData
 }
 
-var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_treestate_proto_goTypes = []any{
 	(*TreeOp)(nil),          // 0: millrace.v1.TreeOp
 	(*Stamp)(nil),           // 1: millrace.v1.Stamp
@@ -2439,17 +2781,20 @@ var file_treestate_proto_goTypes = []any{
 	(*TreeBackup)(nil),      // 15: millrace.v1.TreeBackup
 	(*TreeBury)(nil),        // 16: millrace.v1.TreeBury
 	(*TreePurge)(nil),       // 17: millrace.v1.TreePurge
-	(*TreeResult)(nil),      // 18: millrace.v1.TreeResult
-	(*TreeInode)(nil),       // 19: millrace.v1.TreeInode
-	(*TreeContent)(nil),     // 20: millrace.v1.TreeContent
-	(*TreeVolume)(nil),      // 21: millrace.v1.TreeVolume
-	(*TreeSegment)(nil),     // 22: millrace.v1.TreeSegment
-	(*TreeReplica)(nil),     // 23: millrace.v1.TreeReplica
-	(*TreeSession)(nil),     // 24: millrace.v1.TreeSession
-	nil,                     // 25: millrace.v1.TreeCommit.HeadersEntry
-	nil,                     // 26: millrace.v1.TreeSynced.LengthsEntry
-	nil,                     // 27: millrace.v1.TreeContent.HeadersEntry
-	(*AttrChange)(nil),      // 28: millrace.v1.AttrChange
+	(*TreeLock)(nil),        // 18: millrace.v1.TreeLock
+	(*LockRange)(nil),       // 19: millrace.v1.LockRange
+	(*TreeMoveLocks)(nil),   // 20: millrace.v1.TreeMoveLocks
+	(*TreeResult)(nil),      // 21: millrace.v1.TreeResult
+	(*TreeInode)(nil),       // 22: millrace.v1.TreeInode
+	(*TreeContent)(nil),     // 23: millrace.v1.TreeContent
+	(*TreeVolume)(nil),      // 24: millrace.v1.TreeVolume
+	(*TreeSegment)(nil),     // 25: millrace.v1.TreeSegment
+	(*TreeReplica)(nil),     // 26: millrace.v1.TreeReplica
+	(*TreeSession)(nil),     // 27: millrace.v1.TreeSession
+	nil,                     // 28: millrace.v1.TreeCommit.HeadersEntry
+	nil,                     // 29: millrace.v1.TreeSynced.LengthsEntry
+	nil,                     // 30: millrace.v1.TreeContent.HeadersEntry
+	(*AttrChange)(nil),      // 31: millrace.v1.AttrChange
 }
 var file_treestate_proto_depIdxs = []int32{
 	1,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
@@ -2459,39 +2804,43 @@ var file_treestate_proto_depIdxs = []int32{
 	6,  // 4: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
 	7,  // 5: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
 	8,  // 6: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
-	24, // 7: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
+	27, // 7: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
 	10, // 8: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
 	17, // 9: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
 	14, // 10: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
 	15, // 11: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
 	16, // 12: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
-	2,  // 13: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
-	28, // 14: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
-	2,  // 15: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
-	2,  // 16: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
-	2,  // 17: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
-	2,  // 18: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
-	28, // 19: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
-	2,  // 20: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
-	9,  // 21: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
-	28, // 22: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
-	25, // 23: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
-	12, // 24: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
-	12, // 25: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
-	13, // 26: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
-	11, // 27: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
-	26, // 28: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
-	9,  // 29: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
-	23, // 30: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
-	23, // 31: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
-	19, // 32: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
-	27, // 33: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	23, // 34: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
-	35, // [35:35] is the sub-list for method output_type
-	35, // [35:35] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	18, // 13: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
+	20, // 14: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
+	2,  // 15: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
+	31, // 16: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
+	2,  // 17: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
+	2,  // 18: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
+	2,  // 19: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
+	2,  // 20: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
+	31, // 21: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
+	2,  // 22: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
+	9,  // 23: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
+	31, // 24: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
+	28, // 25: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
+	12, // 26: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
+	12, // 27: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
+	13, // 28: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
+	11, // 29: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
+	29, // 30: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
+	9,  // 31: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
+	26, // 32: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
+	26, // 33: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
+	19, // 34: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
+	22, // 35: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
+	19, // 36: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
+	30, // 37: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
+	26, // 38: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
+	39, // [39:39] is the sub-list for method output_type
+	39, // [39:39] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_treestate_proto_init() }
@@ -2514,6 +2863,8 @@ func file_treestate_proto_init() {
 		(*TreeOp_Replicas)(nil),
 		(*TreeOp_Backup)(nil),
 		(*TreeOp_Bury)(nil),
+		(*TreeOp_Lock)(nil),
+		(*TreeOp_MoveLocks)(nil),
 	}
 	file_treestate_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
@@ -2522,7 +2873,7 @@ func file_treestate_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_treestate_proto_rawDesc), len(file_treestate_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   28,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

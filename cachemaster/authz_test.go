@@ -147,8 +147,8 @@ func TestEveryMethodAndRole(t *testing.T) {
 		admins: "AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup Fsck " +
 			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
 		loaders:                      "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",
-		readers:                      "Stat List Locate Usage Expire CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures Copies",
-		readers + " worker admin:/b": "Acquire Renew Release",
+		readers:                      "Stat List Locate Usage Expire CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures Copies ListLocks",
+		readers + " worker admin:/b": "Acquire Renew Release SetLock TestLock",
 
 		readers + " worker admin:/b client": "Status Watch ReportClient Leader ListMasters ListUFS ListJobs ListSchedules ListRules Follow GetPass Activity ListReaders " +
 			"Lookup ReadDir InodeXattrs Change Space", // which are authorized by their inodes

@@ -148,7 +148,7 @@ func (m *Master) wireServices() {
 	m.editor = edit.New(m.ns, m.stores, m.clock.Now, m.invalidations.Written)
 	m.editor.OnTouch(m.dirTimes.Touch)
 	m.native = native.New(native.Deps{
-		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers,
+		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers, UseFeature: m.features.Use,
 		Stored: m.editor.Stored, Changed: m.invalidations.Written, BackupKeep: cfg.BackupKeep.Std(), Clock: m.clock, Log: m.log,
 	})
 	m.editor.UseTrees(m.native)

@@ -7,12 +7,13 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/leader"
 	"millrace/internal/session"
 	"millrace/internal/wait"
 )
 
-// A client has a session from when it changes a tree by inodes, or has had a native file open for
-// a moment. Its renewals keep what it has open from being freed.
+// A client has a session from when it changes a tree by inodes, locks a file, or has had a native
+// file open for a moment. Its renewals keep what it has open from being freed.
 
 // openInodes counts the open Files of inodes and of contents.
 type openInodes struct {
@@ -22,13 +23,15 @@ type openInodes struct {
 
 func newTrees(c *Client) *Trees {
 	call := func(ctx context.Context, attempt session.Attempt) error {
-		return c.masters.Call(ctx, "change", "", attempt)
+		return c.masters.Call(ctx, "change", "", func(ctx context.Context, cc *grpc.ClientConn) error {
+			return leader.ExplainUnknown(ctx, cc, attempt(ctx, cc))
+		})
 	}
 	acquire := func(ctx context.Context, cc *grpc.ClientConn) (uint64, error) {
-		reply, err := api.NewSessionServiceClient(cc).Acquire(ctx, &api.AcquireRequest{})
+		reply, err := api.NewSessionServiceClient(cc).Acquire(ctx, &api.AcquireRequest{Name: []byte(c.cfg.Name)})
 		return reply.GetSession(), err
 	}
-	return &Trees{c: c, session: session.NewKeeper(call, acquire), open: openInodes{counts: make(map[uint64]int)}}
+	return &Trees{c: c, session: session.NewKeeper(call, acquire), open: &openInodes{counts: make(map[uint64]int)}}
 }
 
 // hold counts a File that is opened, or with -1 closed.

@@ -31,7 +31,16 @@ func (e *Entry) Inode() *Inode {
 type Trees struct {
 	c       *Client
 	session *session.Keeper
-	open    openInodes
+	open    *openInodes
+	fence   uint64
+}
+
+// Fenced returns a view of t whose changes fail once a session has ended, and with it the locks that
+// a Locker has set in it. With 0 they do not.
+func (t *Trees) Fenced(session uint64) *Trees {
+	fenced := *t
+	fenced.fence = session
+	return &fenced
 }
 
 // Trees returns the client's access to native under-stores by inodes.
@@ -132,7 +141,7 @@ func (t *Trees) Space(ctx context.Context, mount uint64) (s Space, err error) {
 // change returns the entry of the inode that was changed; nil if the caller may not see it any more.
 func (t *Trees) change(ctx context.Context, op *api.TreeOp) (e *Entry, err error) {
 	err = t.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (bool, error) {
-		op.Stamp = wire.FromStamp(stamp)
+		op.Stamp, op.Fence = wire.FromStamp(stamp), t.fence
 		reply, err := api.NewTreeServiceClient(cc).Change(ctx, op)
 		if reply.GetEntry() != nil {
 			e, err = inodeEntryOf(reply.GetEntry(), time.Now())

@@ -46,6 +46,7 @@ type Writer struct {
 	appended   bool       // by Append, since the last commit
 	edited     bool       // in a way that binds those to their offsets
 	nameless   bool
+	fence      uint64     // of the next commit
 	number     uint64     // of the last change that was sent
 	jumps      int        // to other offsets, since the last commit
 	filling    *chunk     // what is not sent yet; may be nil

@@ -75,7 +75,8 @@ func (w *Writer) close(pieces []int64) error {
 }
 
 func (w *Writer) commit(pieces []int64) error {
-	if w.err != nil || !w.changed || w.nameless {
+	fence, blank := w.fence, pieces == nil && w.isBlank()
+	if w.fence = 0; w.err != nil || !w.changed || w.nameless {
 		return w.err
 	}
 	last, err := w.lastBytes(pieces == nil)
@@ -83,7 +84,7 @@ func (w *Writer) commit(pieces []int64) error {
 		return w.end(err)
 	}
 	d, r := w.request(api.DraftOp_DRAFT_OP_COMMIT)
-	r.Offset, r.Commit = last.off, &api.DraftCommit{Strict: w.depends, Attr: wire.FromChange(w.attr), Pieces: pieces}
+	r.Offset, r.Commit = last.off, &api.DraftCommit{Strict: w.depends, Attr: wire.FromChange(w.attr), Pieces: pieces, Fence: fence}
 	if w.o.Exclusive || w.o.IfVersion != "" {
 		r.Tag, r.Commit.Strict = []byte(w.o.IfVersion), true
 	}
@@ -92,13 +93,30 @@ func (w *Writer) commit(pieces []int64) error {
 	if w.o.Exclusive && errors.Is(err, errs.Stale) {
 		err = errs.E(errs.Exists, "", "", errors.New("somebody else has made the file meanwhile, so this one was not stored"))
 	}
+	var e *Entry
+	if err == nil {
+		e, err = entryOf(reply.GetEntry(), 0, time.Now())
+	} else if blank && errors.Is(err, errs.Stale) {
+		if e, _, _ = w.c.openWrite(w.life, w.path, "", true); e != nil && !e.IsLink() {
+			err = nil
+		}
+	}
 	if err != nil {
 		return w.end(err)
 	}
-	e, err := entryOf(reply.GetEntry(), 0, time.Now())
-	if err != nil {
-		return w.end(err)
-	}
+	w.rebase(e)
+	return nil
+}
+
+// isBlank reports whether the writer wants no more than that its file exists, as O_CREAT alone does.
+// The file that somebody else has made meanwhile then serves as well.
+func (w *Writer) isBlank() bool {
+	return w.Entry() == nil && w.depends && w.number == 0 && w.Size() == 0 && w.attr.MTime == nil && len(w.attr.Xattrs) == 0 &&
+		!w.o.Exclusive && w.o.IfVersion == ""
+}
+
+// rebase goes on from a version, without changes.
+func (w *Writer) rebase(e *Entry) {
 	w.dropChunk()
 	w.draft.Store(nil)
 	w.reserved.Store(nil)
@@ -107,7 +125,42 @@ func (w *Writer) commit(pieces []int64) error {
 	w.number, w.baseLength, w.depends, w.changed = 0, e.Size, true, false
 	w.appended, w.edited, w.jumps = false, false, 0
 	w.size.Store(e.Size) // an append may have gone behind those of others
+}
+
+// Refresh brings a writer by path to the newest version of its file, as is due when a lock was taken.
+// A new file is committed for that, and so are changes of an older version. A writer that replaces
+// the file stays as it is. So does one whose file was removed, for which Refresh is ErrNotFound.
+func (w *Writer) Refresh() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	base := w.Entry()
+	switch {
+	case w.err != nil || w.nameless || w.changed && !w.depends:
+		return w.err
+	case base == nil:
+		return w.commit(nil)
+	}
+	e, _, err := w.c.openWrite(w.life, w.path, "", false)
+	switch {
+	case err != nil:
+		return err
+	case e == nil || e.IsLink():
+		return errs.E(errs.NotFound, "write", w.path, nil)
+	case e.Tag == base.Tag && e.Size == base.Size:
+		return nil
+	case w.changed:
+		return w.commit(nil)
+	}
+	w.rebase(e)
 	return nil
+}
+
+// Fence has the next commit into a tree fail if a session has ended; see Trees.Fenced. The first one
+// since the last commit counts.
+func (w *Writer) Fence(session uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.fence = cmp.Or(w.fence, session)
 }
 
 // lastBytes returns what travels with the commit, if anything may: a whole file, or for an inode any
@@ -132,7 +185,7 @@ func (w *Writer) SetAttr(c AttrChange) error {
 		return w.err
 	}
 	if w.inode != 0 {
-		_, err := w.c.trees.SetAttr(w.life, w.mount, w.inode, c, XattrsAny)
+		_, err := w.c.trees.Fenced(w.fence).SetAttr(w.life, w.mount, w.inode, c, XattrsAny)
 		return err
 	}
 	return w.follow(w.c.SetAttr(w.life, w.path, w.Entry().Tag, c))

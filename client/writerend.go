@@ -25,8 +25,10 @@ func (w *Writer) Abort() {
 
 // Abandon ends the writer as the end of its context does: what is not committed goes to the
 // worker's recovery directory if WriteOptions.Recover is set, and is discarded otherwise.
-func (w *Writer) Abandon() {
-	why := cmp.Or(w.life.Err(), errWriterClosed)
+func (w *Writer) Abandon() { w.Fail(cmp.Or(w.life.Err(), errWriterClosed)) }
+
+// Fail is Abandon with the error of later calls.
+func (w *Writer) Fail(why error) {
 	w.cancel()
 	w.mu.Lock()
 	defer w.mu.Unlock()

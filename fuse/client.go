@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"millrace/client"
+	"millrace/fuse/internal/locktable"
 )
 
 // Client is what a mount needs of the cluster. Its methods are called
@@ -49,6 +50,14 @@ var _ Changer = sdk{}
 
 // treeClient is a Client that can also use native under-stores by their inodes.
 type treeClient interface{ Trees() *client.Trees }
+
+// lockerOf returns what keeps a mount's locks across hosts; nil if they are to stay in the mount.
+func lockerOf(cfg *Config, c Client) locktable.Cluster {
+	if c, ok := c.(interface{ NewLocker() *client.Locker }); ok && cfg.Locks != LocksLocal && !cfg.NoOpen {
+		return c.NewLocker()
+	}
+	return nil
+}
 
 // passedCounter is a Client that also counts the lengths of files that are passed through.
 type passedCounter interface{ CountPassed(length int64) }

@@ -12,11 +12,7 @@ import (
 // process: the writer may have been a child, whose exit drops the errors of its closes.
 func (w *writable) Flush(_ <-chan struct{}, in *gofuse.FlushIn) gofuse.Status {
 	o, ok := w.files.get(in.Fh)
-	if !ok {
-		return gofuse.OK
-	}
-	o.knownOpen.Store(false)
-	if o.draft == nil {
+	if !ok || o.draft == nil {
 		return gofuse.OK
 	}
 	d, status := o.draft, gofuse.OK
@@ -49,9 +45,6 @@ func (w *writable) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 	if !ok {
 		return
 	}
-	if in.ReleaseFlags&gofuse.FUSE_RELEASE_FLOCK_UNLOCK != 0 {
-		w.locks.leave(o) // need not wait for the commit: the next holder finds the draft
-	}
 	w.release(o)
 	if o.draft != nil {
 		defer w.lockPath(pathlock.Change, target{node: o.node}).Unlock()
@@ -72,19 +65,25 @@ func (w *writable) commit(d *draft) gofuse.Status {
 	if !dirty {
 		return gofuse.OK
 	}
-	err := d.writer.Sync()
-	if err == nil {
+	err := w.locks.Find(d.node.lockKey()).Confirm(w.req.life)
+	if err != nil {
+		d.writer.Fail(err)
+	} else if err = d.writer.Sync(); err == nil {
 		w.stored(d, changes)
 		w.touchDirOf(d.node)
 		return gofuse.OK
 	}
-	p := d.node.path()
 	d.failed.Store(true)
-	if !d.node.removed.Load() {
+	w.unname(d)
+	return w.refused("commit", d.node.path(), err)
+}
+
+// unname has lookups find what the under-store has in place of a draft. Its locks stay with the path.
+func (w *writable) unname(d *draft) {
+	if p := d.node.path(); !d.node.removed.Load() {
 		w.table.remove(p)
 		w.req.workers.Go(func() { w.dentries.dropName(p) }) // it needs the directory's lock, whose holder may wait for the path lock
 	}
-	return w.refused("commit", p, err)
 }
 
 // checkWriter follows a call of the writer that failed. If that has ended the writer, the

@@ -20,6 +20,10 @@ type Config struct {
 	// With on, also under-stores that get write=through later can be written.
 	// With off, or with NoOpen, the mount is read-only.
 	Write string `toml:"write"`
+	// Locks is cluster or local. With cluster, the locks of flock(2) and fcntl(2)
+	// on native and write=through paths hold across hosts, and need the masters.
+	// With local they hold within this mount.
+	Locks string `toml:"locks"`
 	// AllowOther lets users other than the one who mounts enter the mount.
 	// Without root it needs user_allow_other in /etc/fuse.conf.
 	AllowOther bool `toml:"allow_other"`
@@ -98,10 +102,17 @@ const (
 	WriteOff  = "off"
 )
 
+// What Config.Locks may be. Empty is LocksCluster.
+const (
+	LocksCluster = "cluster"
+	LocksLocal   = "local"
+)
+
 // DefaultConfig returns the defaults.
 func DefaultConfig() Config {
 	return Config{
 		Write:          WriteAuto,
+		Locks:          LocksCluster,
 		UID:            -1,
 		GID:            -1,
 		Umask:          "0022",
@@ -133,6 +144,9 @@ func (c *Config) Validate() error {
 	}
 	if c.Passthrough != PassthroughAuto && c.Passthrough != PassthroughOff {
 		bad("passthrough", c.Passthrough, "auto or off")
+	}
+	if c.Locks != "" && c.Locks != LocksCluster && c.Locks != LocksLocal {
+		bad("locks", c.Locks, "cluster or local")
 	}
 	list = append(list,
 		bounds.Between("fuse.read_ahead", c.ReadAhead, 4*size.KiB, size.GiB),
@@ -194,7 +208,7 @@ func (c *Config) apply(option string) error {
 		}
 		c.setFlag(name)
 		return nil
-	case "uid", "gid", "umask", "file_mode", "dir_mode", "passthrough", "read_ahead":
+	case "uid", "gid", "umask", "file_mode", "dir_mode", "passthrough", "read_ahead", "locks":
 		if value == "" {
 			return fmt.Errorf("mount option %s needs a value", name)
 		}
@@ -246,6 +260,11 @@ func (c *Config) set(name, value string) error {
 			return fmt.Errorf("mount option passthrough=%s: want auto or off", value)
 		}
 		c.Passthrough = value
+	case "locks":
+		if value != LocksCluster && value != LocksLocal {
+			return fmt.Errorf("mount option locks=%s: want cluster or local", value)
+		}
+		c.Locks = value
 	case "umask", "file_mode", "dir_mode":
 		return c.setMode(name, value)
 	}

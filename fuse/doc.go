@@ -27,8 +27,8 @@
 // for writing has a writing node with a draft (draft.go): one client.Writer for all its
 // descriptors (writeopen.go), which close and fsync commit (commit.go, lastclose.go). Requests
 // lock the paths that they use (lockpath.go), nodes follow renames (rename.go), and readers go on
-// when their file loses its name (source.go). The mount keeps flock(2) locks itself (flock.go),
-// and logs once what it cannot do (unsupported.go).
+// when their file loses its name (source.go). The mount logs once what it cannot do
+// (unsupported.go).
 //
 // # Trees
 //
@@ -44,6 +44,12 @@
 //     passed through, and only a live one is written.
 //   - What is open is held by the client's session, and so outlasts its removal.
 //   - Nothing but a close or an fsync commits a change of bytes that were committed.
+//
+// # Locks
+//
+// lockFS (locks.go) stands in front of everything, and answers flock(2) and fcntl(2) from
+// internal/locktable. A grant moves its descriptor to the newest version, an unlock commits, and a
+// program that has lost a lock changes no tree (lockedfiles.go).
 //
 // # Invariants
 //
@@ -81,8 +87,8 @@
 //   - A close by a process that wrote, and an fsync, succeed only if the under-store has the file.
 //     A draft that failed, or whose mount ended, is never committed. Once it has failed, so does
 //     every close and fsync of its writers' descriptors, in any process.
-//   - All nodes that are versions of one file share one flock(2) lock. It follows renames, and
-//     stays with a file that this mount removes or renames another over.
+//   - All nodes that are versions of one file share its locks. They follow renames, and
+//     stay with a file that this mount removes or renames another over.
 //   - The mount sees its own changes at once, without waiting for their invalidations. That
 //     includes the times of the directories that it changes (dirtimes.go).
 //   - The holder of a path lock never waits for the kernel's lock of a directory.

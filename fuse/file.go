@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
+	"millrace/fuse/internal/locktable"
 	"millrace/internal/errs"
 )
 
@@ -33,12 +34,8 @@ type openFile struct {
 	// emptiedBy is the process that made or emptied the file, by this open or one before it; else 0.
 	emptiedBy uint32
 
-	// lock is set by the first flock(2). The lock table guards it.
-	lock *fileLock
-	// flushes says that each close sends a FLUSH. Then knownOpen is set from an flock(2)
-	// until the next FLUSH.
-	flushes   bool
-	knownOpen atomic.Bool
+	locks   atomic.Pointer[locktable.File] // set by its first request for a lock
+	flushes bool                           // each close sends a FLUSH
 }
 
 // close lets go of what was opened.
@@ -94,7 +91,7 @@ func (f *fsys) handOver(o *openFile, why reason, out *gofuse.OpenOut) {
 	case !o.dropPages:
 		out.OpenFlags |= gofuse.FOPEN_KEEP_CACHE
 	}
-	if o.flushes = f.look.writes && o.size == 0; o.flushes { // it may well be a lock file
+	if o.flushes = o.flushes || f.look.writes && o.size == 0; o.flushes { // it may well be a lock file
 		out.OpenFlags &^= gofuse.FOPEN_NOFLUSH
 	}
 	out.Fh = f.files.add(o)

@@ -11,6 +11,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
+	"millrace/fuse/internal/locktable"
 	"millrace/fuse/internal/namecache"
 	"millrace/fuse/internal/packtime"
 	"millrace/internal/errs"
@@ -63,7 +64,7 @@ type fsys struct {
 	unopened *unopened // nil if the kernel tells of opens
 	overlays overlays
 	trees    *treeFS // nil if native under-stores are served by their paths
-	locks    lockTable
+	locks    *locktable.Table
 
 	req     *requests
 	files   handles[*openFile]
@@ -92,6 +93,7 @@ func newFsys(cfg *Config, l look, root *client.Entry, c Client, req *requests, m
 		touched:     newTouchedDirs(),
 		listedNodes: cfg.ListedNodes,
 		listXattrs:  cfg.ListXattrs,
+		locks:       locktable.New(req.life, lockerOf(cfg, c), log),
 		req:         req,
 		faults:      newFaultLog(log),
 		metrics:     m,

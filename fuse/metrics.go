@@ -62,6 +62,10 @@ func (m *metrics) watch(fs *fsys) {
 	gauge("millrace_fuse_open_files", "Open file descriptors.", fs.files.len)
 	gauge("millrace_fuse_writing_files", "Files that are open for writing.", fs.drafts.len)
 	gauge("millrace_fuse_open_dirs", "Open directories.", fs.dirs.len)
+	gauge("millrace_fuse_locks", "File locks that the mount holds across hosts.", fs.locks.Held)
+	m.all = append(m.all, prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "millrace_fuse_locks_lost_total", Help: "File locks that were lost, because the masters did not hear from the mount in time.",
+	}, func() float64 { return float64(fs.locks.Losses()) }))
 }
 
 // register adds all to reg, which may be nil, and returns how to undo it.

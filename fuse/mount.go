@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
+	"millrace/fuse/internal/locktable"
 	"millrace/fuse/internal/optrace"
 	"millrace/internal/errs"
 	"millrace/internal/mountinfo"
@@ -112,6 +114,7 @@ func (m *Mount) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	locks := m.forwardedLocks(ctx, root, changer != nil)
 
 	// Requests live as long as the mount, which is a little longer than ctx.
 	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -129,6 +132,9 @@ func (m *Mount) run(ctx context.Context) error {
 		fs.trees = newTreeFS(answers, fs, c.Trees(), root)
 		answers, pathOf = fs.trees, fs.trees.pathOf
 	}
+	if locks != 0 {
+		answers = &lockFS{answers, fs}
+	}
 	counts.watch(fs)
 	observed := optrace.New(answers, pathOf, &req.spans, m.tracer)
 	counts.all = append(counts.all, observed.Collectors()...)
@@ -140,13 +146,16 @@ func (m *Mount) run(ctx context.Context) error {
 	defer unregister()
 
 	defer makeReadersRoom()()
-	server, err := m.mount(ctx, observed, point, changer != nil)
+	server, err := m.mount(ctx, observed, point, changer != nil, locks)
 	if err != nil {
 		return err
 	}
 	defer fs.dentries.follow(serving, m.client)()
 	req.workers.Go(req.run)
 	req.workers.Go(func() { fs.pass.run(serving) })
+	if locks != 0 {
+		req.background(fs.locks.Run)
+	}
 	if fs.unopened != nil {
 		req.workers.Go(func() { fs.runUnopened(serving) })
 	}
@@ -183,9 +192,12 @@ func (m *Mount) run(ctx context.Context) error {
 	return nil
 }
 
-// fileSystem answers the kernel: fsys in a read-only mount, else writable, and treeFS in front of either.
+// fileSystem answers the kernel: fsys in a read-only mount, else writable, and treeFS and lockFS
+// in front of either.
 type fileSystem interface {
 	gofuse.RawFileSystem
+	joinLocks(o *openFile) *locktable.File
+	moveToNewest(o *openFile, flock bool) gofuse.Status
 	end()
 }
 
@@ -195,16 +207,45 @@ func (m *Mount) changer(ctx context.Context, root *client.Entry) (Changer, error
 	switch {
 	case !ok || m.cfg.Write == WriteOff || m.cfg.NoOpen:
 		return nil, nil
-	case m.cfg.Write == WriteOn || root.Writable:
+	case m.cfg.Write == WriteOn:
 		return c, nil
 	}
+	if writable, err := m.showsWritable(ctx, c, root); !writable {
+		return nil, err
+	}
+	return c, nil
+}
+
+// showsWritable reports whether the mount has an under-store that can be written.
+func (m *Mount) showsWritable(ctx context.Context, c Changer, root *client.Entry) (bool, error) {
+	if root.Writable {
+		return true, nil
+	}
 	stores, err := c.ListUFS(ctx)
-	for _, s := range stores {
-		if s.Options["write"] == "through" && (nspath.Within(s.Path, m.root) || nspath.Within(m.root, s.Path)) {
-			return c, nil
+	return slices.ContainsFunc(stores, func(s client.UFSMount) bool {
+		return s.Options["write"] == "through" && (nspath.Within(s.Path, m.root) || nspath.Within(m.root, s.Path))
+	}), err
+}
+
+// forwardedLocks returns the kinds of locks that the kernel is to ask the mount for, as capabilities.
+// It keeps the others itself, by node. That does for files that nobody writes, and within one mount
+// for fcntl(2): an exclusive lock of that kind needs a descriptor that writes, and those share a node.
+func (m *Mount) forwardedLocks(ctx context.Context, root *client.Entry, writes bool) uint64 {
+	shared := lockerOf(&m.cfg, m.client) != nil
+	if c, ok := m.client.(Changer); shared && !writes && ok {
+		if shared = false; m.cfg.Write == WriteOff {
+			writable, err := m.showsWritable(ctx, c, root)
+			shared = writable || err != nil
 		}
 	}
-	return nil, err
+	switch {
+	case shared:
+		return gofuse.CAP_FLOCK_LOCKS | gofuse.CAP_POSIX_LOCKS
+	case writes:
+		return gofuse.CAP_FLOCK_LOCKS
+	default:
+		return 0
+	}
 }
 
 // prepare makes sure that the mount point can be mounted on, and returns its
@@ -245,7 +286,7 @@ func (m *Mount) prepare(ctx context.Context) (string, error) {
 	return point, nil
 }
 
-func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string, writes bool) (*gofuse.Server, error) {
+func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string, writes bool, locks uint64) (*gofuse.Server, error) {
 	if err := checkDevice(m.device); err != nil {
 		return nil, err
 	}
@@ -261,7 +302,7 @@ func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string
 		IgnoreSecurityLabels: true,
 		// Without the second, NFS could export the mount, until the kernel forgets
 		// the first name: what it keeps of a file is a node ID.
-		ExtraCapabilities: gofuse.CAP_DIRECT_IO_ALLOW_MMAP | gofuse.CAP_NO_EXPORT_SUPPORT,
+		ExtraCapabilities: gofuse.CAP_DIRECT_IO_ALLOW_MMAP | gofuse.CAP_NO_EXPORT_SUPPORT | locks,
 		DirectMountStrict: root,
 		DirectMountFlags:  unix.MS_NOSUID | unix.MS_NODEV,
 		Logger:            slog.NewLogLogger(m.log.Handler(), slog.LevelWarn),
@@ -271,7 +312,6 @@ func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string
 		options.MaxWrite = maxWrite
 		options.Options = append(options.Options, "max_read="+strconv.Itoa(maxRequest))
 		options.ExtraCapabilities |= gofuse.CAP_ATOMIC_O_TRUNC // or O_TRUNC would look like truncate(2), which commits
-		options.ExtraCapabilities |= gofuse.CAP_FLOCK_LOCKS
 	case root:
 		options.DirectMountFlags |= unix.MS_RDONLY
 	default:

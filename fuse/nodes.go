@@ -37,8 +37,8 @@ type node struct {
 	moves, told atomic.Uint32
 	// tried is set when bytes of the version could be had.
 	tried atomic.Bool
-	// removal is part of the key of the file's lock. The lock table guards it.
-	removal uint32
+	// removal is part of the key of the file's locks.
+	removal atomic.Uint32
 
 	// Guarded by the shard's lock.
 	version

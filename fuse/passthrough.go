@@ -374,6 +374,11 @@ func (p *passthrough) dropAttr(id uint64) {
 	}
 }
 
+// dropPages has the kernel drop all that it has of a node. It waits for the reads of those pages.
+func (p *passthrough) dropPages(id uint64) {
+	_ = p.kernel.InodeNotify(id, 0, 0) // fails if the kernel has forgotten the node
+}
+
 // run tells the kernel of names that it should look up again, until ctx ends.
 // It has a goroutine of its own since the kernel takes the directory's lock
 // for it, which one that waits for our answer may hold.

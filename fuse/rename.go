@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
+	"millrace/fuse/internal/locktable"
 	"millrace/fuse/internal/pathlock"
 )
 
@@ -82,7 +83,7 @@ func (w *writable) renamed(from, to target) {
 // moveNodes gives nodes another path. They take their inode numbers along, so what comes
 // to the old path needs others.
 func (w *writable) moveNodes(from, to string) {
-	w.locks.rename(from, to)
+	w.locks.Rekey(locktable.Key{Path: from}, locktable.Key{Path: to})
 	for before, after := range w.table.rename(from, to) {
 		w.numbers.set(after, w.numbers.of(before))
 		w.numbers.set(before, newNumber())

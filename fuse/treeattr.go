@@ -34,7 +34,7 @@ func (t *treeFS) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out *gofu
 		e, err = t.trees.Stat(t.fs.req.life, n.inode)
 	case resized && change.IsZero(), later && e != nil && change.Mode == nil && change.UID == nil && change.GID == nil:
 	default:
-		e, err = t.trees.SetAttr(t.fs.req.life, n.mount, n.inode, change, client.XattrsAny)
+		e, err = t.changing(in.Pid).SetAttr(t.fs.req.life, n.mount, n.inode, change, client.XattrsAny)
 		t.did(e)
 	}
 	if err != nil {
@@ -77,27 +77,20 @@ func (t *treeFS) resize(n *treeNode, in *gofuse.SetAttrIn) (status gofuse.Status
 	n.io.Lock()
 	defer n.io.Unlock()
 	if !byName {
-		if status := t.refresh(n); status != gofuse.OK {
+		before := n.version
+		if status := t.refresh(n, "truncate"); status != gofuse.OK {
 			return status
+		} else if n.version != before {
+			t.dropPages(n)
 		}
+	}
+	if err := t.fence(n, in.Pid); err != nil {
+		return t.failed("truncate", n, err)
 	}
 	if err := t.truncate(n, int64(in.Size), in.LockOwner); err != nil || !byName {
 		return t.failed("truncate", n, err)
 	}
 	return t.commit(n)
-}
-
-// refresh brings a node that has a draft to the newest version, whose size may be another. io is held.
-func (t *treeFS) refresh(n *treeNode) gofuse.Status {
-	e, err := t.trees.Stat(t.fs.req.life, n.inode)
-	switch {
-	case err != nil || e.Inode().Version <= n.open.draft.Entry().Inode().Version:
-		return t.failed("truncate", n, err)
-	case n.unsaved != nil || n.open.draft.Err() != nil:
-		return t.commit(n)
-	}
-	t.dropPages(n)
-	return t.failed("truncate", n, t.advance(n, e))
 }
 
 func (t *treeFS) SetXAttr(cancel <-chan struct{}, in *gofuse.SetXAttrIn, name string, value []byte) gofuse.Status {
@@ -110,22 +103,22 @@ func (t *treeFS) SetXAttr(cancel <-chan struct{}, in *gofuse.SetXAttrIn, name st
 	case in.Flags&unix.XATTR_REPLACE != 0:
 		want = client.XattrsPresent
 	}
-	return t.setXattr(n, name, append([]byte{}, value...), want)
+	return t.setXattr(in.Pid, n, name, append([]byte{}, value...), want)
 }
 
 func (t *treeFS) RemoveXAttr(cancel <-chan struct{}, in *gofuse.InHeader, name string) gofuse.Status {
 	if n := t.nodes.get(in.NodeId); n != nil {
-		return t.setXattr(n, name, nil, client.XattrsPresent)
+		return t.setXattr(in.Pid, n, name, nil, client.XattrsPresent)
 	}
 	return t.fileSystem.RemoveXAttr(cancel, in, name)
 }
 
 // setXattr sets an extended attribute, or with a nil value removes it.
-func (t *treeFS) setXattr(n *treeNode, name string, value []byte, want client.XattrCondition) gofuse.Status {
+func (t *treeFS) setXattr(pid uint32, n *treeNode, name string, value []byte, want client.XattrCondition) gofuse.Status {
 	if !isKept(name) {
 		return gofuse.ENOTSUP
 	}
-	e, err := t.trees.SetAttr(t.fs.req.life, n.mount, n.inode, client.AttrChange{Xattrs: map[string][]byte{name: value}}, want)
+	e, err := t.changing(pid).SetAttr(t.fs.req.life, n.mount, n.inode, client.AttrChange{Xattrs: map[string][]byte{name: value}}, want)
 	if t.did(e); errs.KindOf(err) == errs.NotFound {
 		return gofuse.ENODATA
 	}

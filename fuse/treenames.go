@@ -39,7 +39,7 @@ func (t *treeFS) make(dir *treeNode, name string, by *gofuse.Caller, mode uint32
 		return nil, err
 	}
 	n.Type, n.Attr = mode&syscall.S_IFMT, client.AttrChange{Mode: new(mode & permissionBits), UID: &by.Uid, GID: &by.Gid}
-	e, err := t.trees.Make(t.fs.req.life, dir.child(name), n)
+	e, err := t.changing(by.Pid).Make(t.fs.req.life, dir.child(name), n)
 	t.did(e, dir)
 	return e, err
 }
@@ -88,27 +88,27 @@ func (t *treeFS) Link(cancel <-chan struct{}, in *gofuse.LinkIn, name string, ou
 	case t.checkDir(in.Pid, dir, name) != nil:
 		return again
 	}
-	e, err := t.trees.Link(t.fs.req.life, old.inode, dir.child(name))
+	e, err := t.changing(in.Pid).Link(t.fs.req.life, old.inode, dir.child(name))
 	t.did(e, dir)
 	return t.made("link", dir, e, err, out)
 }
 
 func (t *treeFS) Unlink(cancel <-chan struct{}, in *gofuse.InHeader, name string) gofuse.Status {
 	if dir := t.nodes.get(in.NodeId); dir != nil {
-		return t.unlink("unlink", dir, name, false)
+		return t.unlink("unlink", in.Pid, dir, name, false)
 	}
 	return t.fileSystem.Unlink(cancel, in, name)
 }
 
 func (t *treeFS) Rmdir(cancel <-chan struct{}, in *gofuse.InHeader, name string) gofuse.Status {
 	if dir := t.nodes.get(in.NodeId); dir != nil {
-		return t.unlink("rmdir", dir, name, true)
+		return t.unlink("rmdir", in.Pid, dir, name, true)
 	}
 	return t.fileSystem.Rmdir(cancel, in, name)
 }
 
-func (t *treeFS) unlink(op string, dir *treeNode, name string, isDir bool) gofuse.Status {
-	e, err := t.trees.Unlink(t.fs.req.life, dir.child(name), isDir)
+func (t *treeFS) unlink(op string, pid uint32, dir *treeNode, name string, isDir bool) gofuse.Status {
+	e, err := t.changing(pid).Unlink(t.fs.req.life, dir.child(name), isDir)
 	t.did(e, dir)
 	return t.status(op, dir, err)
 }
@@ -128,7 +128,7 @@ func (t *treeFS) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, oldName, ne
 	case t.checkDir(in.Pid, to, newName) != nil:
 		return again
 	}
-	e, err := t.trees.Rename(t.fs.req.life, from.child(oldName), to.child(newName), mode)
+	e, err := t.changing(in.Pid).Rename(t.fs.req.life, from.child(oldName), to.child(newName), mode)
 	if t.did(e, from, to); mode == client.RenameExchange { // with what may be a directory
 		from.expire()
 		to.expire()

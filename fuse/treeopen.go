@@ -13,7 +13,9 @@ import (
 )
 
 // A file that is shorter than tailingSize and was changed within tailingAge may be a log that is
-// still written, so its readers follow appends.
+// still written, so its readers follow appends. So do those of files that are changed under locks, which
+// move them to the newest version. But HDF5 takes flock(2) on all that it writes, so that kind counts
+// for short files alone.
 const (
 	tailingSize = 64 << 20
 	tailingAge  = time.Minute
@@ -116,7 +118,7 @@ func (t *treeFS) openable(dir *treeNode, name string, user gofuse.Owner) (*clien
 // enter counts an open of a node, whose newest version e has. It is errs.Stale if lookups have to
 // find another node for that, unless the caller insists.
 func (t *treeFS) enter(ctx context.Context, n *treeNode, e *client.Entry, by *gofuse.Caller, flags uint32, insist bool) (*openFile, reason, error) {
-	o := &openFile{node: n.label(), tree: n, writes: writes(flags)}
+	o := &openFile{node: n.label(), tree: n, writes: writes(flags), flushes: e.Inode().RangeLocked || e.Inode().Flocked}
 	if o.writes && !e.Writable {
 		return nil, "", errs.ReadOnly
 	}
@@ -168,9 +170,13 @@ func (n *treeNode) begin(e *client.Entry, toWrite bool) (otherPages bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.open, n.version, n.latest = &openInode{}, e, e
-	n.live = toWrite || time.Now().Before(n.wanted) || e.Size < tailingSize && time.Since(e.MTime) < tailingAge
+	n.live = toWrite || time.Now().Before(n.wanted) || isTailed(e)
 	otherPages, n.paged = n.paged != e.Inode().Version, e.Inode().Version
 	return otherPages
+}
+
+func isTailed(e *client.Entry) bool {
+	return e.Inode().RangeLocked || e.Size < tailingSize && (e.Inode().Flocked || time.Since(e.MTime) < tailingAge)
 }
 
 // hasOldSize reports whether the kernel may have the size of another version. The caller then drops it.
@@ -185,11 +191,10 @@ func (n *treeNode) hasOldSize() bool {
 // dropAttr has the kernel ask for a node's attributes, and by them find its pages outdated.
 func (t *treeFS) dropAttr(n *treeNode) { t.fs.pass.dropAttr(n.id) }
 
-// dropPages has the kernel drop all that it has of a node. It waits for the reads of those pages,
-// which wait for io.
+// dropPages is passthrough.dropPages for a caller that holds io, for which reads wait.
 func (t *treeFS) dropPages(n *treeNode) {
 	t.dropAttr(n)
-	t.fs.req.workers.Go(func() { _ = t.fs.pass.kernel.InodeNotify(n.id, 0, 0) }) // fails if it has forgotten the node
+	t.fs.req.workers.Go(func() { t.fs.pass.dropPages(n.id) })
 }
 
 // catchUp brings an open node to the version of e, and reports whether it could. io is held.
@@ -207,6 +212,25 @@ func (t *treeFS) catchUp(n *treeNode, e *client.Entry) bool {
 	follows := n.follows(e)
 	n.mu.Unlock()
 	return follows && t.advance(n, e) == nil
+}
+
+// refresh brings an open node to the newest version, whatever has changed in it. The caller has the
+// kernel drop the old one's pages. io is held.
+func (t *treeFS) refresh(n *treeNode, op string) gofuse.Status {
+	e, err := t.trees.Stat(t.fs.req.life, n.inode)
+	switch d := n.open.draft; {
+	case err != nil:
+	case d != nil && d.Err() != nil:
+		err = d.Err()
+	case e.Inode().Version <= n.version.Inode().Version:
+	case !n.live:
+		err = errOldVersion
+	case n.unsaved != nil:
+		return t.commit(n)
+	default:
+		err = t.advance(n, e)
+	}
+	return t.failed(op, n, err)
 }
 
 // advance moves a live node, which has nothing unsaved, to a version. io is held.
@@ -332,7 +356,6 @@ func (t *treeFS) Release(cancel <-chan struct{}, in *gofuse.ReleaseIn) {
 		return
 	}
 	t.fs.files.remove(in.Fh)
-	t.fs.locks.leave(o) // need not wait for the commit: the next holder finds the draft
 	t.fs.release(o)
 }
 

@@ -56,6 +56,9 @@ func (t *treeFS) enterLive(o *openFile, by *gofuse.Caller, flags uint32) error {
 	if n.open.draft.holders++; flags&syscall.O_TRUNC == 0 {
 		return nil
 	}
+	if err := t.fence(n, by.Pid); err != nil {
+		return err
+	}
 	if n.open.draft.Size() > 0 {
 		o.emptiedBy = processOf(by.Pid)
 	}
@@ -141,7 +144,10 @@ func (t *treeFS) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []byte) 
 	n := o.tree
 	n.io.Lock()
 	defer n.io.Unlock()
-	if t.followAppends(n); in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0 {
+	t.followAppends(n)
+	if err := t.fence(n, in.Pid); err != nil {
+		return 0, t.failed("write", n, err)
+	} else if in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0 {
 		t.dropPrivileges(n)
 	}
 	d, at := n.open.draft, int64(in.Offset)
@@ -186,6 +192,9 @@ func (t *treeFS) Fallocate(cancel <-chan struct{}, in *gofuse.FallocateIn) gofus
 	n := o.tree
 	n.io.Lock()
 	defer n.io.Unlock()
+	if err := t.fence(n, in.Pid); err != nil {
+		return t.failed("fallocate", n, err)
+	}
 	from := n.open.draft.Size()
 	if in.Mode&zeroingModes != 0 {
 		from = min(from, int64(in.Offset))
@@ -203,7 +212,7 @@ func (t *treeFS) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.Status
 	if o == nil {
 		return t.fileSystem.Flush(cancel, in)
 	}
-	if o.knownOpen.Store(false); !o.writes {
+	if !o.writes {
 		return gofuse.OK
 	}
 	n := o.tree

@@ -3,6 +3,7 @@ package fuse
 import (
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -20,8 +21,9 @@ import (
 type writable struct {
 	*fsys
 
-	changer Changer
-	paths   pathlock.Table
+	changer  Changer
+	paths    pathlock.Table
+	removals atomic.Uint32 // see locktable.Key
 	// explained has the kinds of unsupported calls that were logged.
 	explained sync.Map
 }

@@ -18,7 +18,7 @@ func FromAttr(a *attr.Attr) *api.Attr {
 	if i := a.Inode; i != nil {
 		m.Inode = &api.Inode{
 			Number: i.Number, Type: i.Type, Links: i.Links, Device: i.Device, Bytes: i.Bytes,
-			Content: i.Content, Version: i.Version, Since: i.Since, Prior: i.Prior,
+			Content: i.Content, Version: i.Version, Since: i.Since, Prior: i.Prior, Flocked: i.Flocked, RangeLocked: i.RangeLocked,
 		}
 	}
 	return m
@@ -37,6 +37,7 @@ func ToAttr(m *api.Attr) *attr.Attr {
 		a.Inode = &attr.Inode{
 			Number: i.GetNumber(), Type: i.GetType(), Links: i.GetLinks(), Device: i.GetDevice(), Bytes: i.GetBytes(),
 			Content: i.GetContent(), Version: i.GetVersion(), Since: i.GetSince(), Prior: i.GetPrior(),
+			Flocked: i.GetFlocked(), RangeLocked: i.GetRangeLocked(),
 		}
 	}
 	return a

@@ -77,6 +77,9 @@ func (t *Tx) Answered(request []byte, nowNs int64) *api.TreeResult {
 }
 
 func (c *change) apply() error {
+	if fence := c.op.GetFence(); fence != 0 && c.Session(fence) == nil {
+		return errFenced
+	}
 	switch op := c.op.GetChange().(type) {
 	case *api.TreeOp_OpenSession:
 		return c.openSession(op.OpenSession)
@@ -95,6 +98,11 @@ func (c *change) apply() error {
 		return nil
 	case *api.TreeOp_Bury:
 		return c.buryUnreferenced(op.Bury)
+	case *api.TreeOp_Lock:
+		return c.setLock(op.Lock)
+	case *api.TreeOp_MoveLocks:
+		c.moveLocks(op.MoveLocks)
+		return nil
 	case nil:
 		c.check(errors.New("an operation is unknown to this release"))
 		return c.err

@@ -1,7 +1,7 @@
 // Package tree owns the replicated state of native under-stores: inodes and their names, the
-// contents of files as extents in segments, and the sessions of those who use them. It is a set
-// of tables in one bbolt bucket (FORMAT.md) and the operations on them, and knows neither Raft
-// nor a clock nor the network. A volume is the tree of one native under-store.
+// contents of files as extents in segments, and the sessions of those who use them, with their
+// file locks. It is a set of tables in one bbolt bucket (FORMAT.md) and the operations on them, and
+// knows neither Raft nor a clock nor the network. A volume is the tree of one native under-store.
 //
 // Changes collect in an Overlay in memory, whose owner writes it to the file now and then.
 //
@@ -10,7 +10,9 @@
 //     the record of its outcome.
 //   - One counter gives out the numbers of inodes, contents, versions, segments, replicas,
 //     sessions and removals, so none is used twice.
-//   - An operation with a stamp is applied at most once, and only while its session lasts.
+//   - An operation with a stamp is applied at most once, and only while its session lasts. One
+//     with a fence is applied only while that session lasts, too.
+//   - No lock gains a range that conflicts with a lock of another group on its file.
 //   - Every directory but a root has exactly one name, and following names upward ends at a root.
 //   - A content and a version name the same bytes for ever. A version stays readable while only
 //     appends follow it.

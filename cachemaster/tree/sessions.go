@@ -30,8 +30,9 @@ func (c *change) openSession(s *api.TreeSession) error {
 	return nil
 }
 
-// endSession seals the segments of a session, and forgets it.
+// endSession seals the segments of a session, frees its locks, and forgets it.
 func (t *Tx) endSession(id uint64) {
+	t.dropLocksOf(id)
 	for _, rest := range t.rests(key(holds, id), unlimited) {
 		t.seal(id, number(rest))
 	}

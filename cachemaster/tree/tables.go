@@ -30,6 +30,8 @@ const (
 	tombstones = 'd'
 	retained   = 'k'
 	sessions   = 's'
+	locks      = 'w'
+	lockIndex  = 'f'
 	outcomes   = 'o'
 	requests   = 'q'
 	removals   = 't'
@@ -106,13 +108,13 @@ func need[M any, P message[M]](t *Tx, key string) P {
 func (t *Tx) Counter() uint64 { return number(t.get(counterKey)) }
 
 // Leap raises the counter, if there are trees, and has them count as a backup that was just taken:
-// the operator may yet want to go back to another one. It ends the sessions of workers, which
-// have long forgotten the segments that they held then.
+// the operator may yet want to go back to another one. It ends all sessions, whose holders
+// have long had other segments and locks.
 func (t *Tx) Leap(to uint64) {
 	if n := t.Counter(); n > 0 {
 		t.save(backupKey, &api.TreeBackup{Counter: n})
 		t.put(counterKey, encodeNumber(max(n, to)))
-		t.endSessionsOf(func(worker string) bool { return worker != "" })
+		t.endSessionsOf(func(string) bool { return true })
 	}
 }
 

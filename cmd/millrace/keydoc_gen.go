@@ -36,6 +36,7 @@ func keyDocs() map[string]string {
 		"fuse.http_listen":                 "http_listen is the address of /metrics, /healthz, /readyz and /debug/pprof.",
 		"fuse.list_xattrs":                 "list_xattrs shows the extended attributes user.millrace.* to programs that list them. cp -a and backups then copy them. They can be read by name in any case.",
 		"fuse.listed_nodes":                "listed_nodes is how many names the kernel may hold before listings give it no more: 1024 or more. Further names are handed over when they are used. Each takes about 250 bytes here and some 1500 in the kernel.",
+		"fuse.locks":                       "locks is cluster or local. With cluster, the locks of flock(2) and fcntl(2) on native and write=through paths hold across hosts, and need the masters. With local they hold within this mount.",
 		"fuse.max_background":              "max_background is how many read-ahead requests the kernel may have under way, for all readers together: 1 to 65535.",
 		"fuse.no_open":                     "no_open lets the kernel open and close files without asking, so that a small file costs a name and a read. It switches passthrough off. A program that has a file open while it is replaced gets ESTALE for what the kernel has not read of it yet.",
 		"fuse.noexec":                      "noexec keeps programs in the mount from being started, whatever their modes say.",

@@ -32,6 +32,9 @@ type Inode struct {
 	Version uint64 // grows with each commit
 	Since   uint64 // the versions from this one on differ by appends alone
 	Prior   uint64 // in the result of a commit: the version that it was applied to
+
+	// It has ever had an exclusive lock of flock(2), and of fcntl(2).
+	Flocked, RangeLocked bool
 }
 
 // Continues reports whether i has all bytes of old, at the same offsets.

@@ -57,6 +57,8 @@ const (
 	ClientUploads = "client-uploads"
 	// Native keeps files in the cluster itself: trees on the masters, and segments on the workers.
 	Native = "native"
+	// Locks keeps the file locks of mounts on the masters.
+	Locks = "locks"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -95,6 +97,7 @@ func All() []Feature {
 		{Name: ReadAhead, Does: "turns read-ahead off for an under-store", Workers: true, Options: []string{"read_ahead"}},
 		{Name: ClientUploads, Does: "passes the multipart uploads of S3 clients through", Workers: true},
 		{Name: Native, Does: "keeps files in the cluster itself", Workers: true, Options: []string{"copies", "quota_bytes", "quota_inodes"}},
+		{Name: Locks, Does: "keeps file locks across hosts"},
 	}
 }
 

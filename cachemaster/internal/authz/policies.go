@@ -152,6 +152,10 @@ func treePolicies() map[string]policy {
 		api.TreeService_Space_FullMethodName:       anyone,
 		api.TreeService_Change_FullMethodName:      {audited: true},
 
+		api.LockService_SetLock_FullMethodName:   {needs: usesTrees},
+		api.LockService_TestLock_FullMethodName:  {needs: usesTrees},
+		api.LockService_ListLocks_FullMethodName: {needs: seesPath},
+
 		api.FsckService_Copies_FullMethodName: {needs: atPath(access.Read)},
 		api.FsckService_Fsck_FullMethodName:   {needs: administers, audited: true},
 

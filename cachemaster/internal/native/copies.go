@@ -51,7 +51,7 @@ func (s *Service) cluster() upkeep.Cluster {
 
 // NoteBackup has the replicas that exist now retained for backup_keep.
 func (s *Service) NoteBackup(ctx context.Context) error {
-	if !s.Raft.State().Uses(feature.Native) {
+	if !s.hasSessions() {
 		return nil
 	}
 	_, err := s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_Backup{Backup: &api.TreeBackup{}}})

@@ -24,7 +24,7 @@ func infoOf(n tree.Inode, p string) ufs.Info {
 		ATime: time.Unix(0, n.GetAtimeNs()), CTime: time.Unix(0, n.GetCtimeNs()),
 		Inode: &attr.Inode{
 			Number: n.ID, Type: n.Type(), Links: n.HardLinks(), Device: n.GetDevice(), Bytes: n.GetBytes(),
-			Content: n.GetContent(), Version: n.GetVersion(), Since: n.GetSince(),
+			Content: n.GetContent(), Version: n.GetVersion(), Since: n.GetSince(), Flocked: n.GetFlocked(), RangeLocked: n.GetRangeLocked(),
 		},
 	}}
 	if n.IsDir() {

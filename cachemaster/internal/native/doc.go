@@ -1,8 +1,9 @@
 // Package native is the leader's service of native under-stores. Package tree has their state and
 // its operations; this one checks and completes operations before Raft gets them, and answers
 // from the trees: by paths (store.go, edit.go), by inodes for mounts (inodes.go), and about
-// segments for workers (segments.go). It keeps the leases of sessions (sessions.go), frees
-// what was removed (purge.go), and connects package upkeep, which keeps the copies (copies.go).
+// segments for workers (segments.go). It keeps the leases of sessions (sessions.go) and serves
+// their file locks, also those under write=through (locks.go). It frees what was removed
+// (purge.go), and connects package upkeep, which keeps the copies (copies.go).
 //
 // Invariants:
 //   - A call by inode is authorized by the present path of the inode.

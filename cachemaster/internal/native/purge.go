@@ -8,7 +8,6 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/tree"
-	"millrace/internal/feature"
 	"millrace/internal/session"
 )
 
@@ -29,7 +28,7 @@ func (s *Service) Run(ctx context.Context) {
 	defer s.leases.forget()
 	var counters [graceTicks + 1]uint64 // at the last ticks, the oldest first
 	for failing := false; await.Sleep(ctx, s.Clock, session.RenewEvery) == nil; {
-		if !s.Raft.State().Uses(feature.Native) {
+		if !s.hasSessions() {
 			continue
 		}
 		err := s.tick(ctx, counters[:])

@@ -36,6 +36,8 @@ type Deps struct {
 	Store   Trees
 	Members *members.Table
 	Workers *members.Pool
+	// UseFeature is features.Gate.Use.
+	UseFeature func(ctx context.Context, names ...string) error
 	// Stored is told the path of each file that was committed by its name.
 	Stored func(path string)
 	// Changed is told what has changed while the cluster has rules, which act on invalidations.
@@ -54,13 +56,14 @@ type Service struct {
 	// Upkeep has the copies of segments. The leader runs it beside Run.
 	Upkeep *upkeep.Keeper
 
-	leases leases
-	disks  disks
+	leases  leases
+	disks   disks
+	waiters lockWaiters
 }
 
 // New makes a service, and starts nothing.
 func New(d Deps) *Service {
-	s := &Service{Deps: d}
+	s := &Service{Deps: d, waiters: newLockWaiters()}
 	s.Upkeep = s.newKeeper()
 	return s
 }
@@ -70,6 +73,7 @@ type Server struct {
 	api.UnimplementedTreeServiceServer
 	api.UnimplementedSessionServiceServer
 	api.UnimplementedSegmentServiceServer
+	api.UnimplementedLockServiceServer
 	*Service
 
 	// Entry describes a file to clients.
@@ -124,7 +128,7 @@ func (s *Service) apply(ctx context.Context, m fsm.Mount, op *api.TreeOp) (*api.
 // ownPart returns the part of a caller's operation that is the caller's to say.
 func ownPart(op *api.TreeOp) (*api.TreeOp, error) {
 	own := &api.TreeOp{}
-	b, err := proto.Marshal(&api.TreeOp{Volume: op.GetVolume(), Stamp: op.GetStamp(), Change: op.GetChange()})
+	b, err := proto.Marshal(&api.TreeOp{Volume: op.GetVolume(), Stamp: op.GetStamp(), Fence: op.GetFence(), Change: op.GetChange()})
 	if err == nil {
 		err = proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, own)
 	}

@@ -2,6 +2,7 @@ package native
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"millrace/api"
@@ -12,6 +13,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/feature"
 	"millrace/internal/session"
+	"millrace/ufs"
 )
 
 const (
@@ -19,6 +21,8 @@ const (
 	maxClients = 1 << 14
 	// maxTombstones bounds those of one renewal.
 	maxTombstones = 1000
+	// maxName is where the name of a session is cut, in bytes.
+	maxName = 512
 )
 
 // lease is what the leader remembers of a session.
@@ -61,6 +65,12 @@ func (l *leases) count() int {
 	return len(l.all)
 }
 
+// hasSessions reports whether the cluster uses a feature that needs them.
+func (s *Service) hasSessions() bool {
+	st := s.Raft.State()
+	return st.Uses(feature.Native) || st.Uses(feature.Locks)
+}
+
 // isOthers reports whether a session exists and is not the caller's, for whom it counts as expired.
 func isOthers(t *tree.Tx, c *authz.Caller, id uint64) bool {
 	s := t.Session(id)
@@ -75,16 +85,21 @@ func (s *Server) Acquire(ctx context.Context, r *api.AcquireRequest) (*api.Acqui
 	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	c := authz.CallerOf(ctx)
+	c, st := authz.CallerOf(ctx), s.Raft.State()
+	if !s.hasSessions() && r.GetWorker() == "" && slices.ContainsFunc(st.Mounts, func(m fsm.Mount) bool { return ufs.Writable(m.Options) }) {
+		if err := s.useLocks(ctx); err != nil { // nothing else needs a session there
+			return nil, err
+		}
+	}
 	switch worker := r.GetWorker(); {
-	case !s.Raft.State().Uses(feature.Native):
+	case !s.hasSessions():
 		return nil, errs.Errorf(errs.Unsupported, "the cluster has no native under-store")
 	case worker != "" && (!c.ActsAsWorker() || len(worker) > convert.MaxIDLength):
 		return nil, errs.Errorf(errs.Permission, "%s is no worker", c.Rights.Name)
 	case worker == "" && s.leases.count() >= maxClients:
 		return nil, errs.Errorf(errs.Busy, "the cluster has %d sessions", maxClients).WithHint("close some clients")
 	}
-	opened := &api.TreeSession{Owner: c.Who(), Worker: r.GetWorker()}
+	opened := &api.TreeSession{Owner: c.Who(), Worker: r.GetWorker(), Name: r.GetName()[:min(len(r.GetName()), maxName)]}
 	result, err := s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_OpenSession{OpenSession: opened}})
 	if err != nil {
 		return nil, err
@@ -128,6 +143,7 @@ func (s *Server) Release(ctx context.Context, r *api.ReleaseRequest) (*api.Relea
 }
 
 func (s *Service) endSession(ctx context.Context, id uint64) error {
+	defer s.waiters.wakeAll()
 	_, err := s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_EndSession{EndSession: id}})
 	return err
 }

@@ -96,6 +96,7 @@ func NewServer(d Deps) *grpc.Server {
 	api.RegisterTreeServiceServer(s, trees)
 	api.RegisterSessionServiceServer(s, trees)
 	api.RegisterSegmentServiceServer(s, trees)
+	api.RegisterLockServiceServer(s, trees)
 	api.RegisterFsckServiceServer(s, fsck.New(d.Raft, d.Native.Upkeep))
 	return s
 }

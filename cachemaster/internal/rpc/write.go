@@ -144,6 +144,9 @@ func (s *writeService) edit(stream editStream, r edit.Request, deposed <-chan st
 	if err != nil && ctx.Err() != nil {
 		return nil, errs.E(errs.Unavailable, "", "", errors.New("this master stopped leading during the change"))
 	}
+	if err == nil && r.Op == edit.Rename {
+		err = s.Native.MoveLocks(ctx, r.Path, r.To)
+	}
 	return f, err
 }
 

@@ -154,7 +154,7 @@ func (d *draft) propose(ctx context.Context, r Request, c *api.TreeCommit) (repl
 	ctx, cancel := context.WithTimeout(ctx, d.s.Node.Stall)
 	defer cancel()
 	err = d.s.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (_ bool, err error) {
-		op := &api.TreeOp{Volume: d.volume, Stamp: wire.FromStamp(stamp), Change: &api.TreeOp_Commit{Commit: c}}
+		op := &api.TreeOp{Volume: d.volume, Stamp: wire.FromStamp(stamp), Fence: r.GetCommit().GetFence(), Change: &api.TreeOp_Commit{Commit: c}}
 		reply, err = api.NewSegmentServiceClient(cc).Commit(ctx, &api.TreeCommitRequest{Op: op, Path: r.GetPath(), Rights: wire.FromRights(r.Rights)})
 		return reply.GetExpired(), err
 	})

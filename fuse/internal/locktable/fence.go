@@ -1,0 +1,137 @@
+package locktable
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"log/slog"
+	"os"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// A program that has lost a lock does not know, and must not go on to change what the lock
+// protected, which may be any file. Which processes that concerns the kernel does not say: the one
+// that locked may be flock(1), and gone. So it is all those in its session (setsid(2)), and their
+// descendants. Other programs on the mount go on.
+
+// maxAncestors bounds those that are looked at.
+const maxAncestors = 256
+
+// process is who took a lock. One that the mount cannot see has only a uid.
+type process struct {
+	pid, uid uint32
+	sid      int
+	command  string
+}
+
+func processOf(pid, uid uint32) process {
+	command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
+	return process{pid: pid, uid: uid, sid: sidOf(pid), command: strings.TrimSuffix(string(command), "\n")}
+}
+
+// sidOf returns the session ID of a thread; 0 if it is not known.
+func sidOf(pid uint32) int {
+	if pid == 0 {
+		return 0
+	}
+	sid, _ := unix.Getsid(int(pid))
+	return max(sid, 0)
+}
+
+// mayBelongTo reports false if neither a thread nor its ancestors are in a session of processes.
+func mayBelongTo(pid uint32, sid int) bool {
+	for range maxAncestors {
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+		if err != nil || sid == 0 || sidOf(pid) == sid {
+			return true
+		}
+		_, rest, _ := strings.Cut(string(status), "\nPPid:\t")
+		number, _, _ := strings.Cut(rest, "\n")
+		parent, _ := strconv.ParseUint(number, 10, 32)
+		if pid = uint32(parent); pid <= 1 {
+			return sidOf(pid) == sid
+		}
+	}
+	return true
+}
+
+// lost yields the holders whose locks are lost. The table's lock is held.
+func (t *Table) lost() iter.Seq[*holder] {
+	return func(yield func(*holder) bool) {
+		for _, holders := range t.sessions {
+			for h := range holders {
+				if !h.isLost() {
+					break
+				} else if !yield(h) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// report logs a lost lock, once. The table's lock is held.
+func (t *Table) report(h *holder) {
+	if h.reported {
+		return
+	}
+	h.reported = true
+	t.losses.Add(1)
+	t.log.Error("a file lock was lost, because the masters did not hear from this mount in time; its program gets EIO until it closes the file",
+		slog.String("path", h.path), slog.Any("pid", h.process.pid), slog.String("command", h.process.command))
+}
+
+// Fence returns the session that a thread's changes of trees are to depend on; 0 for none. lost
+// says that it has ended already.
+func (t *Table) Fence(pid uint32) (session uint64, lost bool) {
+	if t.Empty() || t.cluster == nil {
+		return 0, false
+	}
+	current, losers := t.cluster.Session(), map[int]uint64{}
+	t.mu.Lock()
+	if t.sessions[current] != nil {
+		session = current
+	}
+	for h := range t.lost() {
+		losers[h.process.sid] = h.session
+	}
+	t.mu.Unlock()
+	for sid, ended := range losers {
+		if mayBelongTo(pid, sid) {
+			return ended, true
+		}
+	}
+	return session, false
+}
+
+// Lost reports whether a lock that was taken by an open file is known to be lost.
+func (f *File) Lost(handle uint64) bool {
+	f.t.mu.Lock()
+	defer f.t.mu.Unlock()
+	for _, h := range f.holders {
+		if h.handle == handle && h.isLost() {
+			return true
+		}
+	}
+	return false
+}
+
+// Confirm asks the leader whether the file's locks still hold: it is ErrLost if one does not. That
+// is all the fencing there is for a commit that the masters do not make. f may be nil.
+func (f *File) Confirm(ctx context.Context) error {
+	if f == nil {
+		return nil
+	}
+	held := f.matching(func(h *holder) bool { return h.session != 0 })
+	if len(held) == 0 {
+		return nil
+	}
+	_, err := f.t.cluster.Test(ctx, held[0].lock(nil), false)
+	if len(f.matching((*holder).isLost)) > 0 {
+		return ErrLost
+	}
+	return err
+}

@@ -1,0 +1,125 @@
+package locktable
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+
+	"millrace/client"
+	"millrace/internal/errs"
+	"millrace/internal/filelock"
+)
+
+// Owner is whose a lock is: the open file's for flock(2), and for fcntl(2) what the kernel says.
+type Owner struct {
+	Flock bool
+	ID    uint64
+}
+
+// holder is an owner with what it has locked of a file. Its fields change with both the file's turn
+// and the table's lock, and are read with either; those at the end with the table's lock alone.
+type holder struct {
+	file    *File
+	owner   Owner
+	id      uint64 // in the cluster
+	process process
+	path    string // for the log
+
+	ranges  filelock.Set
+	session uint64 // in which the masters have them; 0 if they do not
+
+	handle    uint64 // of the open file by which it locked last
+	knownOpen bool   // no RELEASE of that can be under way
+	reported  bool   // as lost
+}
+
+func (f *File) newHolder(r *Request) *holder {
+	h := &holder{file: f, owner: r.Owner, path: r.Path, process: process{pid: r.PID, uid: r.UID}}
+	if f.isShared() {
+		h.id, h.process = rand.Uint64(), processOf(r.PID, r.UID)
+	}
+	return h
+}
+
+// set enters what the holder has. The table's lock is held.
+func (h *holder) set(ranges filelock.Set, session uint64) {
+	f, t := h.file, h.file.t
+	if delete(t.sessions[h.session], h); len(t.sessions[h.session]) == 0 {
+		delete(t.sessions, h.session)
+	}
+	if f.changed != nil {
+		close(f.changed)
+		f.changed = nil
+	}
+	if h.ranges, h.session = ranges, session; len(ranges) == 0 {
+		if h.session = 0; f.holders[h.owner] == h {
+			delete(f.holders, h.owner)
+		}
+		return
+	}
+	if f.holders[h.owner] = h; session == 0 {
+		return
+	}
+	if t.sessions[session] == nil {
+		t.sessions[session] = map[*holder]struct{}{}
+	}
+	t.sessions[session][h] = struct{}{}
+}
+
+func (h *holder) isLost() bool { return h.session != 0 && h.session != h.file.t.cluster.Session() }
+
+// lock describes the holder to the masters, with other ranges.
+func (h *holder) lock(ranges filelock.Set) client.Lock {
+	h.file.t.mu.Lock()
+	defer h.file.t.mu.Unlock()
+	return client.Lock{
+		Holder: h.id, Inode: h.file.key.Inode, Path: h.file.key.Path, Flock: h.owner.Flock, Ranges: ranges,
+		PID: h.process.pid, UID: h.process.uid, Command: h.process.command,
+	}
+}
+
+// publish gives the holder other ranges, unless the masters know a conflict or do not answer. The
+// caller has the file's turn.
+func (h *holder) publish(ctx context.Context, ranges filelock.Set) (conflict *filelock.Range, err error) {
+	t, session := h.file.t, h.session
+	if h.id != 0 && !h.isLost() {
+		session, conflict, err = t.cluster.Set(ctx, h.lock(ranges), h.session)
+	}
+	if t.isTooOld(err) {
+		session, err = h.session, nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if kind := errs.KindOf(err); err == nil {
+		delete(t.unsure, h)
+	} else if kind != errs.Permission && kind != errs.NoSpace && kind != errs.Stale { // those are refusals
+		t.unsure[h] = struct{}{}
+	}
+	if err == nil && conflict == nil {
+		h.set(ranges, session)
+	}
+	return conflict, err
+}
+
+// shrink leaves the holder with less than it has, whatever the masters say. The caller has the
+// file's turn.
+func (h *holder) shrink(ranges filelock.Set) {
+	t := h.file.t
+	if _, err := h.publish(t.life, ranges); err != nil {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		h.set(ranges, h.session)
+	}
+}
+
+// isTooOld reports whether an error says that the cluster has no locks yet. They then hold within the
+// mount, as before its upgrade.
+func (t *Table) isTooOld(err error) bool {
+	if err == nil || errs.KindOf(err) != errs.Unsupported {
+		return false
+	}
+	t.tooOld.Do(func() {
+		t.log.Warn("file locks hold only within this mount until all masters are upgraded", slog.Any("error", err))
+	})
+	return true
+}

@@ -1,0 +1,142 @@
+package fuse
+
+import (
+	"errors"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+	"millrace/fuse/internal/locktable"
+	"millrace/fuse/internal/pathlock"
+	"millrace/internal/errs"
+)
+
+// What locks mean for the files of each kind: which file an open one is, and how it gets to see
+// what the last holder wrote.
+
+var errOldVersion error = errs.E(errs.Stale, "", "", errors.New("the descriptor reads an older version of the file than the lock is for")).
+	WithHint("open the file again, or for writing")
+
+func (o *openFile) lockKey() locktable.Key {
+	if o.tree != nil {
+		return locktable.Key{Inode: o.tree.inode}
+	}
+	return o.node.lockKey()
+}
+
+func (n *node) lockKey() locktable.Key {
+	return locktable.Key{Path: n.path(), Removal: n.removal.Load()}
+}
+
+// joinLocks returns the locks of an open file. They hold across mounts unless its path is read-only.
+func (f *fsys) joinLocks(o *openFile) *locktable.File {
+	if o.tree != nil {
+		return f.locks.Join(o.lockKey(), true)
+	}
+	v, _ := f.table.state(o.node)
+	return f.locks.Join(o.lockKey(), v.writable || v.draft != nil)
+}
+
+func (w *writable) joinLocks(o *openFile) *locktable.File {
+	if o.tree == nil {
+		defer w.lockPath(pathlock.Read, target{node: o.node}).Unlock()
+	}
+	return w.fsys.joinLocks(o)
+}
+
+// removeNodes takes the name from the nodes of a path and from their locks: what comes there
+// next is another file.
+func (w *writable) removeNodes(p string) {
+	removal := max(w.removals.Add(1), 1)
+	for _, n := range w.table.nodesAt(p) {
+		n.removal.Store(removal)
+	}
+	w.locks.Rekey(locktable.Key{Path: p}, locktable.Key{Path: p, Removal: removal})
+	w.table.remove(p)
+}
+
+// moveToNewest follows the grant of a lock. A reader cannot move. If it is behind, a lock of
+// fcntl(2) is refused, which protects databases; one of flock(2) is not, since `flock FILE command`
+// opens the file again.
+func (f *fsys) moveToNewest(o *openFile, flock bool) gofuse.Status {
+	if flock || o.node.removed.Load() {
+		return gofuse.OK
+	}
+	v, _ := f.table.state(o.node)
+	e, err := f.client.Stat(f.req.life, o.node.path(), client.StatOptions{})
+	if errs.KindOf(err) == errs.NotFound {
+		return gofuse.OK
+	} else if err == nil && e.Size+v.size > 0 && inode(e) != v.ino {
+		f.entries.Drop(e.Path)
+		err = errOldVersion
+	}
+	return f.faults.status("lock", o.node.path(), err)
+}
+
+func (w *writable) moveToNewest(o *openFile, flock bool) gofuse.Status {
+	lock := w.lockPath(pathlock.Change, target{node: o.node})
+	v, _ := w.table.state(o.node)
+	if v.draft == nil || o.node.removed.Load() {
+		defer lock.Unlock()
+		return w.fsys.moveToNewest(o, flock)
+	}
+	moved, status := w.refreshDraft(v.draft)
+	if lock.Unlock(); moved {
+		w.pass.dropPages(o.node.id)
+	}
+	return status
+}
+
+// refreshDraft reports whether the draft has another version now. If its file is gone it loses its
+// name, by which programs learn that they have locked a removed file. The caller holds the path lock.
+func (w *writable) refreshDraft(d *draft) (moved bool, _ gofuse.Status) {
+	changes, _ := d.progress()
+	before := d.writer.Entry()
+	switch err := d.writer.Refresh(); {
+	case errs.KindOf(err) == errs.NotFound && d.writer.Err() == nil:
+		w.invalidate(d.node.path())
+		w.unname(d)
+	case err != nil:
+		return false, w.draftStatus("lock", d, err)
+	case d.writer.Entry() != before:
+		w.stored(d, changes)
+		return true, gofuse.OK
+	}
+	return false, gofuse.OK
+}
+
+func (t *treeFS) moveToNewest(o *openFile, flock bool) gofuse.Status {
+	n := o.tree
+	if n == nil {
+		return t.fileSystem.moveToNewest(o, flock)
+	} else if o.file != nil && flock {
+		return gofuse.OK
+	}
+	n.io.Lock()
+	before := n.version
+	status := t.refresh(n, "lock")
+	moved := n.version != before
+	if n.io.Unlock(); moved {
+		t.fs.pass.dropPages(n.id)
+	}
+	return status
+}
+
+// changing returns the trees as a thread may change them: not after it has lost a lock.
+func (t *treeFS) changing(pid uint32) *client.Trees {
+	if session, _ := t.fs.locks.Fence(pid); session != 0 {
+		return t.trees.Fenced(session)
+	}
+	return t.trees
+}
+
+// fence is changing for the bytes of a node that has a draft. io is held.
+func (t *treeFS) fence(n *treeNode, pid uint32) error {
+	session, lost := t.fs.locks.Fence(pid)
+	if lost {
+		return locktable.ErrLost
+	} else if session != 0 {
+		n.open.draft.Fence(session)
+	}
+	return nil
+}
