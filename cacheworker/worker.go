@@ -319,8 +319,8 @@ func (w *Worker) Run(ctx context.Context) error {
 		"grpc", w.addresses.GetGrpc(), "data", w.addresses.GetData(), "unix", w.addresses.GetUnixSocket())
 
 	err := g.Wait()
-	if !waitFor(&writing, stopTimeout) {
-		w.log.Warn("uploads do not end and are left behind", "after", stopTimeout)
+	if !waitFor(&writing, 2*stopTimeout) { // native.Run may wait a second each for replicas, their report and its session
+		w.log.Warn("uploads do not end and are left behind", "after", 2*stopTimeout)
 	}
 	w.fetcher.Stop()
 	if !waitFor(w.fetcher, stopTimeout) {

@@ -250,7 +250,7 @@ func (s *surveyor) suspectsOf(f *findings, id uint64, segment *api.TreeSegment) 
 		if writing || r.GetLength() > 0 {
 			f.toCheck[idOf(r)] = true
 		}
-		if r.GetLength() > 0 && (!writing || !f.primaryUp(segment)) && f.members[r.GetWorker()].Up {
+		if r.GetLength() > 0 && (!writing || !f.primary(segment).Up) && f.members[r.GetWorker()].Up {
 			now = append(now, idOf(r))
 		}
 	}

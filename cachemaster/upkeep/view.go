@@ -134,13 +134,19 @@ func (v *view) sources(id uint64, s *api.TreeSegment) *api.SegmentPlaces {
 	return all
 }
 
-// primaryUp reports whether the worker that was given a segment's first replica is up.
-func (v *view) primaryUp(s *api.TreeSegment) bool {
-	return len(s.GetReplicas()) > 0 && v.members[s.GetReplicas()[0].GetWorker()].Up
+// primary returns the worker that was given a segment's first replica.
+func (v *view) primary(s *api.TreeSegment) member {
+	if len(s.GetReplicas()) == 0 {
+		return member{}
+	}
+	return v.members[s.GetReplicas()[0].GetWorker()]
 }
 
-// writing reports whether a segment's primary still writes it.
-func (v *view) writing(s *api.TreeSegment) bool { return s.GetOpen() && v.primaryUp(s) }
+// writing reports whether a segment's primary still writes it. One that has announced its stop is
+// about to report the final lengths; else the end of its session closes the segment.
+func (v *view) writing(s *api.TreeSegment) bool {
+	return s.GetOpen() && (v.primary(s).Up || v.primary(s).Left)
+}
 
 // good is tree.Good, and also true of a replica that lags only because it is being written.
 func (v *view) good(id uint64, s *api.TreeSegment, r *api.TreeReplica) bool {

@@ -57,6 +57,7 @@ type holds struct {
 
 	mu    sync.Mutex
 	pools map[purpose]*pool
+	open  map[*primary]bool // whose lengths are not final
 	// What the leader is to be told.
 	closed []*api.TreeSynced
 	toSeal []uint64
@@ -131,7 +132,7 @@ func (o *holds) begin(use purpose, v *pool, own bool) (*primary, error) {
 		o.toSeal = append(o.toSeal, next.GetSegment())
 		return nil, err
 	}
-	if p.users = 1; !own {
+	if p.users, o.open[p] = 1, true; !own {
 		v.shared = p
 	}
 	return p, nil
@@ -188,10 +189,22 @@ func (o *holds) retireLocked(p *primary) {
 	}
 }
 
+// retireAll retires the open segments, and returns them.
+func (o *holds) retireAll() (all []*primary) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for p := range o.open {
+		o.retireLocked(p)
+		all = append(all, p)
+	}
+	return all
+}
+
 // noteClosed is called once for each segment, when its lengths are final.
 func (o *holds) noteClosed(p *primary) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	delete(o.open, p)
 	o.closed = append(o.closed, p.report())
 	if p.reported = true; p.users == 0 {
 		o.toSeal = append(o.toSeal, p.id)

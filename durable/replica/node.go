@@ -31,6 +31,8 @@ const (
 	// chunk bounds the records of one message, in bytes. gRPC reuses buffers of up to 1 MiB.
 	chunk         = 3 * largestRecord
 	largestRecord = block.RecordHeader + block.MaxRecord
+	// stopTimeout bounds a stop's wait for the replicas, and then that for the leader.
+	stopTimeout = time.Second
 )
 
 // ErrStopping is the error of a worker that stops.
@@ -82,7 +84,7 @@ type Node struct {
 func New(cfg Config) *Node {
 	n := &Node{Config: cfg, tasks: gopool.NewOwner(idleGoroutines), unreadable: make(map[uint64]bool)}
 	n.chunks.New = func() any { return new([chunk]byte) }
-	n.holds.node, n.holds.pools = n, make(map[purpose]*pool)
+	n.holds.node, n.holds.pools, n.holds.open = n, make(map[purpose]*pool), make(map[*primary]bool)
 	n.buried, _ = lru.New[uint64, struct{}](maxBuried) // fails for a size below one only
 	n.peers.init()
 	return n
@@ -94,9 +96,10 @@ func (n *Node) buffer() (_ []byte, release func()) {
 	return b[:], func() { n.chunks.Put(b) }
 }
 
-// Run renews the worker's session and keeps its segments until ctx ends.
+// Run renews the worker's session and keeps its segments until ctx ends. The caller releases the
+// session afterwards.
 func (n *Node) Run(ctx context.Context) {
-	defer n.tasks.Close()
+	defer n.stop(context.WithoutCancel(ctx))
 	tombstones := make(chan []uint64, 1)
 	n.tasks.Start(func() { n.tend(ctx, tombstones) }) // by itself, since a slow disk must not delay renewals
 	for used := n.Store.Used(); wait.For(ctx, session.RenewEvery) == nil; {
@@ -112,6 +115,25 @@ func (n *Node) Run(ctx context.Context) {
 		case tombstones <- reply.GetTombstones():
 		default: // a later renewal names them again
 		}
+	}
+}
+
+// stop closes the open segments and reports their final lengths. A commit names only a quorum, so
+// the leader would replace the other replicas.
+func (n *Node) stop(ctx context.Context) {
+	flushing, cancel := context.WithTimeout(ctx, stopTimeout)
+	defer cancel()
+	for _, p := range n.holds.retireAll() {
+		select {
+		case <-p.closed:
+		case <-flushing.Done():
+		}
+	}
+	n.tasks.Close() // which closes the rest, at the lengths that are synced
+	reporting, cancel := context.WithTimeout(ctx, stopTimeout)
+	defer cancel()
+	if err := n.settle(reporting, nil); err != nil {
+		n.Log.InfoContext(ctx, "the masters were not told the lengths of the last segments, and may copy them", "err", err)
 	}
 }
 

@@ -108,7 +108,6 @@ func TestCopiesWaitForACleanRestart(t *testing.T) {
 	r := startReplicated(t, 1, 4, nil)
 	r.fill(t, "d")
 	r.awaitCopies(t, 3)
-	must.OK(t, Until(bounded(t), func() error { return r.leaderKnowsLengths(t, 3) }))
 	before, copied := r.replicasOn(t, r.Workers()...), r.metric(t, "repaired_bytes_total")
 	must.OK(t, r.Workers()[0].Terminate(waitTimeout))
 	r.verify(t)

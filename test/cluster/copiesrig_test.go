@@ -170,29 +170,6 @@ func (r *replicated) awaitCopies(t *testing.T, copies int) {
 	}))
 }
 
-// leaderKnowsLengths checks that the leader counts every replica as long as the longest of its
-// segment. A commit needs only a quorum, so it may learn of the others only when the segment closes.
-func (r *replicated) leaderKnowsLengths(t *testing.T, copies int) error {
-	t.Helper()
-	longest := make(map[[16]byte]int64)
-	for _, file := range r.replicasOn(t, r.Workers()...) {
-		segment, err := segmentOf(file)
-		info, gone := os.Stat(file)
-		if err = errors.Join(err, gone); err != nil {
-			return err
-		}
-		longest[segment] = max(longest[segment], info.Size())
-	}
-	var want int64
-	for _, length := range longest {
-		want += int64(copies) * length
-	}
-	if known := int64(r.metric(t, "stored_bytes")); known != want {
-		return fmt.Errorf("the leader knows of %d of %d stored bytes", known, want)
-	}
-	return nil
-}
-
 // put writes a file by the SDK.
 func (r *replicated) put(t *testing.T, cl *client.Client, path string, size int64) {
 	t.Helper()

@@ -41,8 +41,9 @@ func TestFullSegments(t *testing.T) {
 
 // scale is how large the histories of a test are.
 type scale struct {
-	workers []int // one of these
-	large   bool  // the first file fills several segments
+	workers []int  // one of these
+	large   bool   // the first file fills several segments
+	shape   *shape // in place of a drawn one; may be nil
 }
 
 // simulate runs so many histories on all processors, up to the first that fails.

@@ -88,6 +88,9 @@ func newWorld(seed uint64, s scale, empty *bbolt.Tx) *world {
 		shape: drawShape(r, oneOf(r, s.workers...)), large: s.large, rand: r, noise: rand.New(rand.NewPCG(seed, 1)), events: make(chan string),
 		buffer: make([]byte, 2*block.MaxRecord), harmed: map[replicaID]bool{}, cuts: map[link]int{}, calls: map[*call]bool{}, changed: make(chan struct{}),
 	}
+	if s.shape != nil {
+		w.shape = *s.shape
+	}
 	w.began, w.copies = time.Now(), oneOf(r, w.Copies...)
 	w.note("%+v, copies=%d", w.shape, w.copies)
 	w.raft.init(w, empty)
