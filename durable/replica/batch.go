@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"time"
 
 	"github.com/tidwall/btree"
 
@@ -149,16 +150,25 @@ func (b *Batch) Read(p []byte, offset int64) error {
 type CommitFunc func(synced []*api.TreeSynced) (rewrite []uint64, _ error)
 
 // Commit calls commit when a quorum has all bytes. Those in a segment that has lost its quorum are
-// written again first.
+// written again first. That fails when no further bytes have got a quorum for Config.Stall.
 func (b *Batch) Commit(ctx context.Context, commit CommitFunc) error {
 	lost, why := b.tryCommit(ctx, commit)
 	if len(lost) == 0 {
 		return why
 	}
-	rewriting, cancel := context.WithTimeout(ctx, b.node.Stall)
+	rewriting, cancel := context.WithCancel(ctx)
 	defer cancel()
+	stall := time.AfterFunc(b.node.Stall, cancel)
+	defer stall.Stop()
+	var most int64
+	noteProgress := func() { // a new segment alone is none: it may lose its quorum too
+		if synced := b.syncedBytes(lost); synced > most {
+			most = synced
+			stall.Reset(b.node.Stall)
+		}
+	}
 	for ; len(lost) > 0; lost, why = b.tryCommit(ctx, commit) {
-		if err := b.rewrite(rewriting, lost); errors.Is(err, ErrPending) || rewriting.Err() != nil {
+		if err := b.rewrite(rewriting, lost, noteProgress); errors.Is(err, ErrPending) || rewriting.Err() != nil {
 			return errs.E(errs.Unavailable, "", "", fmt.Errorf("no quorum of workers has taken the bytes within %v: %s", b.node.Stall, oneLine(why, err))).
 				WithHint("see `millrace doctor`")
 		} else if err != nil {
@@ -194,8 +204,19 @@ func (b *Batch) tryCommit(ctx context.Context, commit CommitFunc) (lost []uint64
 	return commit(synced)
 }
 
-// rewrite copies the bytes in some segments to others, and lets go of them.
-func (b *Batch) rewrite(ctx context.Context, lost []uint64) error {
+// syncedBytes counts the bytes that a quorum has, outside of some segments.
+func (b *Batch) syncedBytes(lost []uint64) (bytes int64) {
+	for span := range b.Within(block.Extent{Length: block.MaxWritten}) {
+		if waits, err := b.segments[span.Segment].check(span.Reach()); waits == nil && err == nil && !slices.Contains(lost, span.Segment) {
+			bytes += span.Length
+		}
+	}
+	return bytes
+}
+
+// rewrite copies the bytes in some segments to others, and lets go of them. It calls begun for
+// each segment that it begins.
+func (b *Batch) rewrite(ctx context.Context, lost []uint64, begun func()) error {
 	for _, id := range lost {
 		if b.segments[id] == nil {
 			return errs.E(errs.Internal, "", "", fmt.Errorf("the leader has refused segment %d, which the commit does not name", id))
@@ -210,8 +231,12 @@ func (b *Batch) rewrite(ctx context.Context, lost []uint64) error {
 			if err := b.Read(data, at); err != nil {
 				return err
 			}
+			before := len(b.segments)
 			if err := b.Write(ctx, b.inode, at, data); err != nil {
 				return err
+			}
+			if len(b.segments) > before {
+				begun()
 			}
 		}
 	}

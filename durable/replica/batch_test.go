@@ -1,0 +1,111 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/durable/segment"
+	"millrace/internal/errs"
+	"millrace/internal/must"
+	"millrace/internal/testmode"
+	"millrace/internal/vfs"
+	"millrace/internal/wait"
+)
+
+const (
+	testStall = 3 * time.Second
+	slowSync  = 2 * time.Second
+)
+
+// pair is the leader and the only secondary of a node. The secondary keeps nothing, and its syncs are slow.
+type pair struct {
+	Leader
+	api.ReplicaServiceClient
+
+	last  atomic.Uint64 // segment
+	fails atomic.Bool   // the syncs of new streams
+}
+
+func (*pair) Session() uint64 { return 1 }
+
+func (p *pair) ChangeSegments(_ context.Context, r *api.ChangeSegmentsRequest) (all []*api.SegmentPlaces, _ uint64, _ error) {
+	for range r.GetOp().GetSegments().GetAllocate() {
+		all = append(all, &api.SegmentPlaces{Segment: p.last.Add(1), Quorum: 2, Replicas: []*api.ReplicaPlace{{Worker: "w1"}, {Worker: "w2"}}})
+	}
+	return all, 1, nil
+}
+
+func (p *pair) Replicate(ctx context.Context, _ ...grpc.CallOption) (api.ReplicaService_ReplicateClient, error) {
+	return &slowStream{pause: func() error { return wait.For(ctx, slowSync) }, fails: p.fails.Load(), length: segment.Start}, nil
+}
+
+type slowStream struct {
+	grpc.ClientStream
+
+	pause  func() error
+	fails  bool
+	length int64
+}
+
+func (s *slowStream) Send(r *api.ReplicateRequest) error {
+	s.length += int64(len(r.GetRecords()))
+	return nil
+}
+
+func (s *slowStream) Recv() (*api.ReplicateReply, error) {
+	if err := s.pause(); err != nil || s.fails {
+		return nil, io.ErrUnexpectedEOF
+	}
+	return &api.ReplicateReply{Synced: s.length}, nil
+}
+
+// commitAfterLoss writes a batch while the secondary fails, and commits it.
+func commitAfterLoss(t *testing.T, size int64, recovers bool) error {
+	t.Helper()
+	others := &pair{}
+	n := New(Config{
+		Worker: "w1", Store: segment.NewStore(vfs.OS(), t.TempDir()), CheckDisk: func() error { return nil }, Leader: others, Stall: testStall,
+		Dial: func(*api.ReplicaPlace) (api.ReplicaServiceClient, error) { return others, nil }, Log: slog.New(slog.DiscardHandler),
+	})
+	defer n.tasks.Close()
+	b, data := n.NewBatch(1), make([]byte, block.MaxRecord)
+	defer b.Release()
+	others.fails.Store(true)
+	for b.Bytes() < size {
+		must.OK(t, b.Write(t.Context(), 1, b.Bytes(), data))
+	}
+	synctest.Wait()
+	others.fails.Store(!recovers)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*testStall)
+	defer cancel()
+	err := b.Commit(ctx, func([]*api.TreeSynced) ([]uint64, error) { return nil, nil })
+	must.OK(t, ctx.Err())
+	return err
+}
+
+func TestRewriteGoesOnWhileSegmentsGetTheirQuorum(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		must.OK(t, commitAfterLoss(t, 3*block.MaxSegment+1, true)) // the fourth segment waits for two syncs
+	})
+}
+
+func TestRewriteEndsIfNoSegmentGetsAQuorum(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		if err := commitAfterLoss(t, 1, false); !errors.Is(err, errs.Unavailable) {
+			t.Errorf("got %v, want %v", err, errs.Unavailable)
+		}
+	})
+}
