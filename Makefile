@@ -49,7 +49,7 @@ install-python = MILLRACE_WHEEL_PROGRAM= $(TOOLS)/python/bin/python -m pip insta
 # packages python3-torch, python3-pytest and python3-fsspec. The full suite also uses one
 # with a current torch and torchdata. The arguments below are an interpreter and a module.
 TORCH_PYTHON ?= /usr/bin/python3
-CURRENT_TORCH_PYTHON ?= $(TOOLS)/torch/bin/python
+export CURRENT_TORCH_PYTHON ?= $(TOOLS)/torch/bin/python
 have-torch = $(shell $(1) -c 'import fsspec, pytest, $(2); print("yes")' 2>/dev/null)
 define no-torch
 	@echo 'TESTS WITH PYTORCH SKIPPED: $(1) has no $(2), pytest and fsspec' >&2

@@ -43,11 +43,11 @@ func TestNative(t *testing.T) {
 		"changes": filesChange, "mapped": mappingsWrite, "appends": appendsStayWhole, "redirect": redirectionCommitsOnce,
 		"identity": filesStayThemselves, "attributes": attributesChange, "users": otherUsersWrite,
 		"lock-counter": lockedCounterLosesNothing, "cp": copiesTree("cp", `cp -a "$T/tree" .`),
-		"replace": long(replacedUnderReaders), "git": long(gitClones), "sqlite": long(sqliteWrites), "dd": long(ddWrites),
+		"replace": long(replacedUnderReaders), "git": long(nativeGit), "sqlite": long(sqliteWrites), "dd": long(ddWrites),
 
 		"renames": nativeRenames, "links": nativeLinks, "times": nativeTimes, "sparse": nativeHoles, "listing": nativeListing,
 		"locks": nativeLocks, "versions": nativeReadersKeepVersions, "tail": nativeReadersFollowAppends,
-		"passthrough": nativePassthrough, "ro": nativeReadOnlyMount, "venv": long(nativeVenv),
+		"passthrough": nativePassthrough, "ro": nativeReadOnlyMount, "venv": long(nativeVenv), "checkpoint": long(nativeDistributedCheckpoint),
 		"race": nativeOpensRaceWithCloses, "merged": nativeWritersAreMerged, "moved": nativeDescriptorsOfMovedDirectories,
 		"replaced-dir": nativeDirectoryIsReplaced, "pipe": long(nativeRemovedPipeStaysOpen),
 		"commands": nativeCommands, "cache": nativeLoadAndPin, "s3": nativeS3, "python": nativePython,
@@ -236,11 +236,4 @@ func nativeReadOnlyMount(s *site) {
 	ro.has("f", "text")
 	s.put("f", "a longer text")
 	ro.has("f", "a longer text")
-}
-
-func nativeVenv(s *site) {
-	testenv.RequireCommand(s.t, "python3", "-c", "import venv, ensurepip")
-	s.sh(`python3 -m venv env; env/bin/python -m pip --version; "$1/env/bin/python" -m pip list --disable-pip-version-check | grep pip`, s.elsewhere(""))
-	s.allStored()
-	s.sh(`rm -r "$1/env"; test -z "$(ls -A)"`, s.elsewhere(""))
 }
