@@ -1551,6 +1551,7 @@ type S3Request struct {
 	Query         map[string][]byte      `protobuf:"bytes,4,rep,name=query,proto3" json:"query,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Header        map[string][]byte      `protobuf:"bytes,5,rep,name=header,proto3" json:"header,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Body          []byte                 `protobuf:"bytes,6,opt,name=body,proto3" json:"body,omitempty"`
+	Subscriber    string                 `protobuf:"bytes,7,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1625,6 +1626,13 @@ func (x *S3Request) GetBody() []byte {
 		return x.Body
 	}
 	return nil
+}
+
+func (x *S3Request) GetSubscriber() string {
+	if x != nil {
+		return x.Subscriber
+	}
+	return ""
 }
 
 // S3Reply is the server's response to an S3Request.
@@ -1864,14 +1872,17 @@ const file_common_proto_rawDesc = "" +
 	"\x05Xattr\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +
-	"\x06_value\"\xc5\x02\n" +
+	"\x06_value\"\xe5\x02\n" +
 	"\tS3Request\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\tR\x02op\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x16\n" +
 	"\x06source\x18\x03 \x01(\fR\x06source\x127\n" +
 	"\x05query\x18\x04 \x03(\v2!.millrace.v1.S3Request.QueryEntryR\x05query\x12:\n" +
 	"\x06header\x18\x05 \x03(\v2\".millrace.v1.S3Request.HeaderEntryR\x06header\x12\x12\n" +
-	"\x04body\x18\x06 \x01(\fR\x04body\x1a8\n" +
+	"\x04body\x18\x06 \x01(\fR\x04body\x12\x1e\n" +
+	"\n" +
+	"subscriber\x18\a \x01(\tR\n" +
+	"subscriber\x1a8\n" +
 	"\n" +
 	"QueryEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +

@@ -300,6 +300,7 @@ type DraftCommit struct {
 	Repeated      bool        `protobuf:"varint,5,opt,name=repeated,proto3" json:"repeated,omitempty"`    // an earlier request may have arrived
 	Part          *S3Request  `protobuf:"bytes,6,opt,name=part,proto3" json:"part,omitempty"`             // of DRAFT_OP_COMMIT_PART; its path is not used
 	Fence         uint64      `protobuf:"varint,7,opt,name=fence,proto3" json:"fence,omitempty"`          // as in TreeOp
+	Subscriber    string      `protobuf:"bytes,8,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -381,6 +382,13 @@ func (x *DraftCommit) GetFence() uint64 {
 		return x.Fence
 	}
 	return 0
+}
+
+func (x *DraftCommit) GetSubscriber() string {
+	if x != nil {
+		return x.Subscriber
+	}
+	return ""
 }
 
 // DraftReply answers a DraftRequest.
@@ -616,7 +624,7 @@ const file_draft_proto_rawDesc = "" +
 	"\x05inode\x18\x13 \x01(\x04R\x05inode\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xe3\x01\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x83\x02\n" +
 	"\vDraftCommit\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12+\n" +
@@ -624,7 +632,10 @@ const file_draft_proto_rawDesc = "" +
 	"\x06pieces\x18\x04 \x03(\x03R\x06pieces\x12\x1a\n" +
 	"\brepeated\x18\x05 \x01(\bR\brepeated\x12*\n" +
 	"\x04part\x18\x06 \x01(\v2\x16.millrace.v1.S3RequestR\x04part\x12\x14\n" +
-	"\x05fence\x18\a \x01(\x04R\x05fence\"\x8a\x02\n" +
+	"\x05fence\x18\a \x01(\x04R\x05fence\x12\x1e\n" +
+	"\n" +
+	"subscriber\x18\b \x01(\tR\n" +
+	"subscriber\"\x8a\x02\n" +
 	"\n" +
 	"DraftReply\x12\x15\n" +
 	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x18\n" +

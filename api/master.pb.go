@@ -119,7 +119,8 @@ type StatRequest struct {
 	// of an earlier answer gone.
 	Look bool `protobuf:"varint,5,opt,name=look,proto3" json:"look,omitempty"`
 	// confirm_missing asks the under-store if only a cached listing says that nothing is there.
-	ConfirmMissing bool `protobuf:"varint,6,opt,name=confirm_missing,json=confirmMissing,proto3" json:"confirm_missing,omitempty"`
+	ConfirmMissing bool   `protobuf:"varint,6,opt,name=confirm_missing,json=confirmMissing,proto3" json:"confirm_missing,omitempty"`
+	Subscriber     string `protobuf:"bytes,7,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // FollowRequest.id of a caller that takes direct invalidations
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -194,6 +195,13 @@ func (x *StatRequest) GetConfirmMissing() bool {
 		return x.ConfirmMissing
 	}
 	return false
+}
+
+func (x *StatRequest) GetSubscriber() string {
+	if x != nil {
+		return x.Subscriber
+	}
+	return ""
 }
 
 type StatReply struct {
@@ -273,7 +281,8 @@ type ListRequest struct {
 	// markers asks for the objects that mark directories too, in a recursive list or a part.
 	Markers bool `protobuf:"varint,9,opt,name=markers,proto3" json:"markers,omitempty"`
 	// coherent holds entries back until mounts and gateways have dropped what they contradict.
-	Coherent      bool `protobuf:"varint,10,opt,name=coherent,proto3" json:"coherent,omitempty"`
+	Coherent      bool   `protobuf:"varint,10,opt,name=coherent,proto3" json:"coherent,omitempty"`
+	Subscriber    string `protobuf:"bytes,11,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -376,6 +385,13 @@ func (x *ListRequest) GetCoherent() bool {
 		return x.Coherent
 	}
 	return false
+}
+
+func (x *ListRequest) GetSubscriber() string {
+	if x != nil {
+		return x.Subscriber
+	}
+	return ""
 }
 
 // ListPart is a part of a list in byte order of the paths, where a directory among
@@ -3125,7 +3141,7 @@ const file_master_proto_rawDesc = "" +
 	"\rExpireRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\"\r\n" +
-	"\vExpireReply\"\xbf\x01\n" +
+	"\vExpireReply\"\xdf\x01\n" +
 	"\vStatRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1f\n" +
 	"\vwith_ticket\x18\x02 \x01(\bR\n" +
@@ -3135,11 +3151,14 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"seen_index\x18\x04 \x01(\x04R\tseenIndex\x12\x12\n" +
 	"\x04look\x18\x05 \x01(\bR\x04look\x12'\n" +
-	"\x0fconfirm_missing\x18\x06 \x01(\bR\x0econfirmMissing\"u\n" +
+	"\x0fconfirm_missing\x18\x06 \x01(\bR\x0econfirmMissing\x12\x1e\n" +
+	"\n" +
+	"subscriber\x18\a \x01(\tR\n" +
+	"subscriber\"u\n" +
 	"\tStatReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
 	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12#\n" +
-	"\rapplied_index\x18\x03 \x01(\x04R\fappliedIndex\"\xc8\x02\n" +
+	"\rapplied_index\x18\x03 \x01(\x04R\fappliedIndex\"\xe8\x02\n" +
 	"\vListRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x1f\n" +
@@ -3154,7 +3173,10 @@ const file_master_proto_rawDesc = "" +
 	"\x04part\x18\b \x01(\v2\x15.millrace.v1.ListPartR\x04part\x12\x18\n" +
 	"\amarkers\x18\t \x01(\bR\amarkers\x12\x1a\n" +
 	"\bcoherent\x18\n" +
-	" \x01(\bR\bcoherent\"N\n" +
+	" \x01(\bR\bcoherent\x12\x1e\n" +
+	"\n" +
+	"subscriber\x18\v \x01(\tR\n" +
+	"subscriber\"N\n" +
 	"\bListPart\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\fR\x05after\x12\x14\n" +

@@ -23,10 +23,14 @@ const (
 
 // FollowRequest opens the stream, and then confirms each reply that had changes.
 type FollowRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	HeardIndex    uint64                 `protobuf:"varint,1,opt,name=heard_index,json=heardIndex,proto3" json:"heard_index,omitempty"` // of the last invalidation that has taken effect; 0: none
-	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`                                    // of the client, in the first message
-	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`                                // in the first message; empty: no Sync waits for it
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	HeardIndex uint64                 `protobuf:"varint,1,opt,name=heard_index,json=heardIndex,proto3" json:"heard_index,omitempty"` // of the last invalidation that has taken effect; 0: none
+	Id         string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`                                    // of the client, in the first message
+	Name       string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`                                // in the first message; empty: no Sync waits for it
+	// In the first message: the client takes direct invalidations, and its other requests have
+	// its ID as subscriber.
+	TakesDirect   bool   `protobuf:"varint,4,opt,name=takes_direct,json=takesDirect,proto3" json:"takes_direct,omitempty"`
+	HeardDirect   uint64 `protobuf:"varint,5,opt,name=heard_direct,json=heardDirect,proto3" json:"heard_direct,omitempty"` // the number of the last direct invalidation that has taken effect
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -82,14 +86,32 @@ func (x *FollowRequest) GetName() string {
 	return ""
 }
 
+func (x *FollowRequest) GetTakesDirect() bool {
+	if x != nil {
+		return x.TakesDirect
+	}
+	return false
+}
+
+func (x *FollowRequest) GetHeardDirect() uint64 {
+	if x != nil {
+		return x.HeardDirect
+	}
+	return 0
+}
+
 // FollowReply has the invalidations since the reply before, or is empty.
 type FollowReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of the last of them
-	Paths         [][]byte               `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`
-	Trees         [][]byte               `protobuf:"bytes,3,rep,name=trees,proto3" json:"trees,omitempty"` // "/" if the log does not reach back far enough
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Index uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of the last of them
+	Paths [][]byte               `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`
+	Trees [][]byte               `protobuf:"bytes,3,rep,name=trees,proto3" json:"trees,omitempty"` // "/" if the log does not reach back far enough
+	// If not 0, this is the number of a direct invalidation: the leader sends it ahead of the
+	// log, and a writer waits for its confirmation. It has no index.
+	Direct          uint64 `protobuf:"varint,4,opt,name=direct,proto3" json:"direct,omitempty"`
+	LeaderElsewhere bool   `protobuf:"varint,5,opt,name=leader_elsewhere,json=leaderElsewhere,proto3" json:"leader_elsewhere,omitempty"` // another master leads, and only that one sends direct invalidations
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *FollowReply) Reset() {
@@ -141,6 +163,20 @@ func (x *FollowReply) GetTrees() [][]byte {
 		return x.Trees
 	}
 	return nil
+}
+
+func (x *FollowReply) GetDirect() uint64 {
+	if x != nil {
+		return x.Direct
+	}
+	return 0
+}
+
+func (x *FollowReply) GetLeaderElsewhere() bool {
+	if x != nil {
+		return x.LeaderElsewhere
+	}
+	return false
 }
 
 type SyncRequest struct {
@@ -709,16 +745,20 @@ var File_notice_proto protoreflect.FileDescriptor
 
 const file_notice_proto_rawDesc = "" +
 	"\n" +
-	"\fnotice.proto\x12\vmillrace.v1\"T\n" +
+	"\fnotice.proto\x12\vmillrace.v1\"\x9a\x01\n" +
 	"\rFollowRequest\x12\x1f\n" +
 	"\vheard_index\x18\x01 \x01(\x04R\n" +
 	"heardIndex\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"O\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12!\n" +
+	"\ftakes_direct\x18\x04 \x01(\bR\vtakesDirect\x12!\n" +
+	"\fheard_direct\x18\x05 \x01(\x04R\vheardDirect\"\x92\x01\n" +
 	"\vFollowReply\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05paths\x18\x02 \x03(\fR\x05paths\x12\x14\n" +
-	"\x05trees\x18\x03 \x03(\fR\x05trees\"!\n" +
+	"\x05trees\x18\x03 \x03(\fR\x05trees\x12\x16\n" +
+	"\x06direct\x18\x04 \x01(\x04R\x06direct\x12)\n" +
+	"\x10leader_elsewhere\x18\x05 \x01(\bR\x0fleaderElsewhere\"!\n" +
 	"\vSyncRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\"7\n" +
 	"\tSyncFiles\x12\x14\n" +

@@ -82,7 +82,8 @@ func (EditOp) EnumDescriptor() ([]byte, []int) {
 
 type CommittedRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Paths         [][]byte               `protobuf:"bytes,1,rep,name=paths,proto3" json:"paths,omitempty"` // in the namespace; at most 1,000
+	Paths         [][]byte               `protobuf:"bytes,1,rep,name=paths,proto3" json:"paths,omitempty"`             // in the namespace; at most 1,000
+	Subscribers   []string               `protobuf:"bytes,2,rep,name=subscribers,proto3" json:"subscribers,omitempty"` // for each path, DraftCommit.subscriber
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -124,8 +125,16 @@ func (x *CommittedRequest) GetPaths() [][]byte {
 	return nil
 }
 
+func (x *CommittedRequest) GetSubscribers() []string {
+	if x != nil {
+		return x.Subscribers
+	}
+	return nil
+}
+
 type CommittedReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Held          []bool                 `protobuf:"varint,1,rep,packed,name=held,proto3" json:"held,omitempty"` // for each path: others than its writer may have cached the name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -160,6 +169,101 @@ func (*CommittedReply) Descriptor() ([]byte, []int) {
 	return file_write_proto_rawDescGZIP(), []int{1}
 }
 
+func (x *CommittedReply) GetHeld() []bool {
+	if x != nil {
+		return x.Held
+	}
+	return nil
+}
+
+type AwaitHoldersRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Subscriber    string                 `protobuf:"bytes,2,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // the writer, which is not waited for
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitHoldersRequest) Reset() {
+	*x = AwaitHoldersRequest{}
+	mi := &file_write_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitHoldersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitHoldersRequest) ProtoMessage() {}
+
+func (x *AwaitHoldersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_write_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitHoldersRequest.ProtoReflect.Descriptor instead.
+func (*AwaitHoldersRequest) Descriptor() ([]byte, []int) {
+	return file_write_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *AwaitHoldersRequest) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *AwaitHoldersRequest) GetSubscriber() string {
+	if x != nil {
+		return x.Subscriber
+	}
+	return ""
+}
+
+type AwaitHoldersReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitHoldersReply) Reset() {
+	*x = AwaitHoldersReply{}
+	mi := &file_write_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitHoldersReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitHoldersReply) ProtoMessage() {}
+
+func (x *AwaitHoldersReply) ProtoReflect() protoreflect.Message {
+	mi := &file_write_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitHoldersReply.ProtoReflect.Descriptor instead.
+func (*AwaitHoldersReply) Descriptor() ([]byte, []int) {
+	return file_write_proto_rawDescGZIP(), []int{3}
+}
+
 type OpenWriteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -172,7 +276,7 @@ type OpenWriteRequest struct {
 
 func (x *OpenWriteRequest) Reset() {
 	*x = OpenWriteRequest{}
-	mi := &file_write_proto_msgTypes[2]
+	mi := &file_write_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -184,7 +288,7 @@ func (x *OpenWriteRequest) String() string {
 func (*OpenWriteRequest) ProtoMessage() {}
 
 func (x *OpenWriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[2]
+	mi := &file_write_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -197,7 +301,7 @@ func (x *OpenWriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenWriteRequest.ProtoReflect.Descriptor instead.
 func (*OpenWriteRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{2}
+	return file_write_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *OpenWriteRequest) GetPath() []byte {
@@ -239,7 +343,7 @@ type OpenWriteReply struct {
 
 func (x *OpenWriteReply) Reset() {
 	*x = OpenWriteReply{}
-	mi := &file_write_proto_msgTypes[3]
+	mi := &file_write_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -251,7 +355,7 @@ func (x *OpenWriteReply) String() string {
 func (*OpenWriteReply) ProtoMessage() {}
 
 func (x *OpenWriteReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[3]
+	mi := &file_write_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -264,7 +368,7 @@ func (x *OpenWriteReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenWriteReply.ProtoReflect.Descriptor instead.
 func (*OpenWriteReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{3}
+	return file_write_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *OpenWriteReply) GetEntry() *Entry {
@@ -298,7 +402,7 @@ type UnreserveRequest struct {
 
 func (x *UnreserveRequest) Reset() {
 	*x = UnreserveRequest{}
-	mi := &file_write_proto_msgTypes[4]
+	mi := &file_write_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -310,7 +414,7 @@ func (x *UnreserveRequest) String() string {
 func (*UnreserveRequest) ProtoMessage() {}
 
 func (x *UnreserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[4]
+	mi := &file_write_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -323,7 +427,7 @@ func (x *UnreserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnreserveRequest.ProtoReflect.Descriptor instead.
 func (*UnreserveRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{4}
+	return file_write_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *UnreserveRequest) GetPath() []byte {
@@ -348,7 +452,7 @@ type UnreserveReply struct {
 
 func (x *UnreserveReply) Reset() {
 	*x = UnreserveReply{}
-	mi := &file_write_proto_msgTypes[5]
+	mi := &file_write_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -360,7 +464,7 @@ func (x *UnreserveReply) String() string {
 func (*UnreserveReply) ProtoMessage() {}
 
 func (x *UnreserveReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[5]
+	mi := &file_write_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -373,7 +477,7 @@ func (x *UnreserveReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnreserveReply.ProtoReflect.Descriptor instead.
 func (*UnreserveReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{5}
+	return file_write_proto_rawDescGZIP(), []int{7}
 }
 
 // EditRequest has the arguments of the SDK's calls in client/change.go.
@@ -391,14 +495,15 @@ type EditRequest struct {
 	Attr          *AttrChange            `protobuf:"bytes,10,opt,name=attr,proto3" json:"attr,omitempty"`
 	Found         *EditFound             `protobuf:"bytes,11,opt,name=found,proto3" json:"found,omitempty"` // in a repetition: the last one that the client was sent
 	SeenIndex     uint64                 `protobuf:"varint,12,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
-	Cached        bool                   `protobuf:"varint,13,opt,name=cached,proto3" json:"cached,omitempty"` // a removal or rename may rely on the leader's cache; a removal takes any version
+	Cached        bool                   `protobuf:"varint,13,opt,name=cached,proto3" json:"cached,omitempty"`        // a removal or rename may rely on the leader's cache; a removal takes any version
+	Subscriber    string                 `protobuf:"bytes,14,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EditRequest) Reset() {
 	*x = EditRequest{}
-	mi := &file_write_proto_msgTypes[6]
+	mi := &file_write_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -410,7 +515,7 @@ func (x *EditRequest) String() string {
 func (*EditRequest) ProtoMessage() {}
 
 func (x *EditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[6]
+	mi := &file_write_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -423,7 +528,7 @@ func (x *EditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditRequest.ProtoReflect.Descriptor instead.
 func (*EditRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{6}
+	return file_write_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *EditRequest) GetId() string {
@@ -517,6 +622,13 @@ func (x *EditRequest) GetCached() bool {
 	return false
 }
 
+func (x *EditRequest) GetSubscriber() string {
+	if x != nil {
+		return x.Subscriber
+	}
+	return ""
+}
+
 // EditFound is what the path had before the change.
 type EditFound struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -531,7 +643,7 @@ type EditFound struct {
 
 func (x *EditFound) Reset() {
 	*x = EditFound{}
-	mi := &file_write_proto_msgTypes[7]
+	mi := &file_write_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -543,7 +655,7 @@ func (x *EditFound) String() string {
 func (*EditFound) ProtoMessage() {}
 
 func (x *EditFound) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[7]
+	mi := &file_write_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -556,7 +668,7 @@ func (x *EditFound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditFound.ProtoReflect.Descriptor instead.
 func (*EditFound) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{7}
+	return file_write_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *EditFound) GetDir() bool {
@@ -605,7 +717,7 @@ type EditReply struct {
 
 func (x *EditReply) Reset() {
 	*x = EditReply{}
-	mi := &file_write_proto_msgTypes[8]
+	mi := &file_write_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -617,7 +729,7 @@ func (x *EditReply) String() string {
 func (*EditReply) ProtoMessage() {}
 
 func (x *EditReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[8]
+	mi := &file_write_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -630,7 +742,7 @@ func (x *EditReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditReply.ProtoReflect.Descriptor instead.
 func (*EditReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{8}
+	return file_write_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *EditReply) GetFound() *EditFound {
@@ -659,13 +771,14 @@ type RemoveFilesRequest struct {
 	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`   // of the directory
 	Files         []*ListedFile          `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"` // at most 1,000
 	SeenIndex     uint64                 `protobuf:"varint,3,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
+	Subscriber    string                 `protobuf:"bytes,4,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RemoveFilesRequest) Reset() {
 	*x = RemoveFilesRequest{}
-	mi := &file_write_proto_msgTypes[9]
+	mi := &file_write_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -677,7 +790,7 @@ func (x *RemoveFilesRequest) String() string {
 func (*RemoveFilesRequest) ProtoMessage() {}
 
 func (x *RemoveFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[9]
+	mi := &file_write_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -690,7 +803,7 @@ func (x *RemoveFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFilesRequest.ProtoReflect.Descriptor instead.
 func (*RemoveFilesRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{9}
+	return file_write_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RemoveFilesRequest) GetPath() []byte {
@@ -714,6 +827,13 @@ func (x *RemoveFilesRequest) GetSeenIndex() uint64 {
 	return 0
 }
 
+func (x *RemoveFilesRequest) GetSubscriber() string {
+	if x != nil {
+		return x.Subscriber
+	}
+	return ""
+}
+
 // ListedFile is a file of a directory, as a listing has shown it.
 type ListedFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -725,7 +845,7 @@ type ListedFile struct {
 
 func (x *ListedFile) Reset() {
 	*x = ListedFile{}
-	mi := &file_write_proto_msgTypes[10]
+	mi := &file_write_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -737,7 +857,7 @@ func (x *ListedFile) String() string {
 func (*ListedFile) ProtoMessage() {}
 
 func (x *ListedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[10]
+	mi := &file_write_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -750,7 +870,7 @@ func (x *ListedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedFile.ProtoReflect.Descriptor instead.
 func (*ListedFile) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{10}
+	return file_write_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListedFile) GetName() []byte {
@@ -776,7 +896,7 @@ type RemoveFilesReply struct {
 
 func (x *RemoveFilesReply) Reset() {
 	*x = RemoveFilesReply{}
-	mi := &file_write_proto_msgTypes[11]
+	mi := &file_write_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -788,7 +908,7 @@ func (x *RemoveFilesReply) String() string {
 func (*RemoveFilesReply) ProtoMessage() {}
 
 func (x *RemoveFilesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[11]
+	mi := &file_write_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -801,7 +921,7 @@ func (x *RemoveFilesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFilesReply.ProtoReflect.Descriptor instead.
 func (*RemoveFilesReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{11}
+	return file_write_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RemoveFilesReply) GetRemoved() []bool {
@@ -820,7 +940,7 @@ type XattrsRequest struct {
 
 func (x *XattrsRequest) Reset() {
 	*x = XattrsRequest{}
-	mi := &file_write_proto_msgTypes[12]
+	mi := &file_write_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -832,7 +952,7 @@ func (x *XattrsRequest) String() string {
 func (*XattrsRequest) ProtoMessage() {}
 
 func (x *XattrsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[12]
+	mi := &file_write_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -845,7 +965,7 @@ func (x *XattrsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use XattrsRequest.ProtoReflect.Descriptor instead.
 func (*XattrsRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{12}
+	return file_write_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *XattrsRequest) GetPath() []byte {
@@ -864,7 +984,7 @@ type XattrsReply struct {
 
 func (x *XattrsReply) Reset() {
 	*x = XattrsReply{}
-	mi := &file_write_proto_msgTypes[13]
+	mi := &file_write_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -876,7 +996,7 @@ func (x *XattrsReply) String() string {
 func (*XattrsReply) ProtoMessage() {}
 
 func (x *XattrsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[13]
+	mi := &file_write_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -889,7 +1009,7 @@ func (x *XattrsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use XattrsReply.ProtoReflect.Descriptor instead.
 func (*XattrsReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{13}
+	return file_write_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *XattrsReply) GetXattrs() []*Xattr {
@@ -903,10 +1023,18 @@ var File_write_proto protoreflect.FileDescriptor
 
 const file_write_proto_rawDesc = "" +
 	"\n" +
-	"\vwrite.proto\x12\vmillrace.v1\x1a\fcommon.proto\"(\n" +
+	"\vwrite.proto\x12\vmillrace.v1\x1a\fcommon.proto\"J\n" +
 	"\x10CommittedRequest\x12\x14\n" +
-	"\x05paths\x18\x01 \x03(\fR\x05paths\"\x10\n" +
-	"\x0eCommittedReply\"s\n" +
+	"\x05paths\x18\x01 \x03(\fR\x05paths\x12 \n" +
+	"\vsubscribers\x18\x02 \x03(\tR\vsubscribers\"$\n" +
+	"\x0eCommittedReply\x12\x12\n" +
+	"\x04held\x18\x01 \x03(\bR\x04held\"I\n" +
+	"\x13AwaitHoldersRequest\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1e\n" +
+	"\n" +
+	"subscriber\x18\x02 \x01(\tR\n" +
+	"subscriber\"\x13\n" +
+	"\x11AwaitHoldersReply\"s\n" +
 	"\x10OpenWriteRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\x12\x14\n" +
@@ -920,7 +1048,7 @@ const file_write_proto_rawDesc = "" +
 	"\x10UnreserveRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\"\x10\n" +
-	"\x0eUnreserveReply\"\xf8\x02\n" +
+	"\x0eUnreserveReply\"\x98\x03\n" +
 	"\vEditRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12#\n" +
 	"\x02op\x18\x02 \x01(\x0e2\x13.millrace.v1.EditOpR\x02op\x12\x12\n" +
@@ -938,7 +1066,10 @@ const file_write_proto_rawDesc = "" +
 	"\x05found\x18\v \x01(\v2\x16.millrace.v1.EditFoundR\x05found\x12\x1d\n" +
 	"\n" +
 	"seen_index\x18\f \x01(\x04R\tseenIndex\x12\x16\n" +
-	"\x06cached\x18\r \x01(\bR\x06cached\"v\n" +
+	"\x06cached\x18\r \x01(\bR\x06cached\x12\x1e\n" +
+	"\n" +
+	"subscriber\x18\x0e \x01(\tR\n" +
+	"subscriber\"v\n" +
 	"\tEditFound\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\bR\x03dir\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x12\n" +
@@ -948,12 +1079,15 @@ const file_write_proto_rawDesc = "" +
 	"\tEditReply\x12,\n" +
 	"\x05found\x18\x01 \x01(\v2\x16.millrace.v1.EditFoundR\x05found\x12(\n" +
 	"\x05entry\x18\x02 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
-	"\bvalid_ms\x18\x03 \x01(\x03R\avalidMs\"v\n" +
+	"\bvalid_ms\x18\x03 \x01(\x03R\avalidMs\"\x96\x01\n" +
 	"\x12RemoveFilesRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12-\n" +
 	"\x05files\x18\x02 \x03(\v2\x17.millrace.v1.ListedFileR\x05files\x12\x1d\n" +
 	"\n" +
-	"seen_index\x18\x03 \x01(\x04R\tseenIndex\"2\n" +
+	"seen_index\x18\x03 \x01(\x04R\tseenIndex\x12\x1e\n" +
+	"\n" +
+	"subscriber\x18\x04 \x01(\tR\n" +
+	"subscriber\"2\n" +
 	"\n" +
 	"ListedFile\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x10\n" +
@@ -970,9 +1104,10 @@ const file_write_proto_rawDesc = "" +
 	"\x0eEDIT_OP_RENAME\x10\x02\x12\x11\n" +
 	"\rEDIT_OP_MKDIR\x10\x03\x12\x14\n" +
 	"\x10EDIT_OP_SET_ATTR\x10\x04\x12\x13\n" +
-	"\x0fEDIT_OP_SYMLINK\x10\x052\xef\x03\n" +
+	"\x0fEDIT_OP_SYMLINK\x10\x052\xc1\x04\n" +
 	"\fWriteService\x12G\n" +
-	"\tCommitted\x12\x1d.millrace.v1.CommittedRequest\x1a\x1b.millrace.v1.CommittedReply\x12G\n" +
+	"\tCommitted\x12\x1d.millrace.v1.CommittedRequest\x1a\x1b.millrace.v1.CommittedReply\x12P\n" +
+	"\fAwaitHolders\x12 .millrace.v1.AwaitHoldersRequest\x1a\x1e.millrace.v1.AwaitHoldersReply\x12G\n" +
 	"\tOpenWrite\x12\x1d.millrace.v1.OpenWriteRequest\x1a\x1b.millrace.v1.OpenWriteReply\x12G\n" +
 	"\tUnreserve\x12\x1d.millrace.v1.UnreserveRequest\x1a\x1b.millrace.v1.UnreserveReply\x12<\n" +
 	"\x04Edit\x12\x18.millrace.v1.EditRequest\x1a\x16.millrace.v1.EditReply(\x010\x01\x12M\n" +
@@ -993,54 +1128,58 @@ func file_write_proto_rawDescGZIP() []byte {
 }
 
 var file_write_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_write_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_write_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_write_proto_goTypes = []any{
-	(EditOp)(0),                // 0: millrace.v1.EditOp
-	(*CommittedRequest)(nil),   // 1: millrace.v1.CommittedRequest
-	(*CommittedReply)(nil),     // 2: millrace.v1.CommittedReply
-	(*OpenWriteRequest)(nil),   // 3: millrace.v1.OpenWriteRequest
-	(*OpenWriteReply)(nil),     // 4: millrace.v1.OpenWriteReply
-	(*UnreserveRequest)(nil),   // 5: millrace.v1.UnreserveRequest
-	(*UnreserveReply)(nil),     // 6: millrace.v1.UnreserveReply
-	(*EditRequest)(nil),        // 7: millrace.v1.EditRequest
-	(*EditFound)(nil),          // 8: millrace.v1.EditFound
-	(*EditReply)(nil),          // 9: millrace.v1.EditReply
-	(*RemoveFilesRequest)(nil), // 10: millrace.v1.RemoveFilesRequest
-	(*ListedFile)(nil),         // 11: millrace.v1.ListedFile
-	(*RemoveFilesReply)(nil),   // 12: millrace.v1.RemoveFilesReply
-	(*XattrsRequest)(nil),      // 13: millrace.v1.XattrsRequest
-	(*XattrsReply)(nil),        // 14: millrace.v1.XattrsReply
-	(*Entry)(nil),              // 15: millrace.v1.Entry
-	(*AttrChange)(nil),         // 16: millrace.v1.AttrChange
-	(*Xattr)(nil),              // 17: millrace.v1.Xattr
-	(*S3Request)(nil),          // 18: millrace.v1.S3Request
-	(*S3Reply)(nil),            // 19: millrace.v1.S3Reply
+	(EditOp)(0),                 // 0: millrace.v1.EditOp
+	(*CommittedRequest)(nil),    // 1: millrace.v1.CommittedRequest
+	(*CommittedReply)(nil),      // 2: millrace.v1.CommittedReply
+	(*AwaitHoldersRequest)(nil), // 3: millrace.v1.AwaitHoldersRequest
+	(*AwaitHoldersReply)(nil),   // 4: millrace.v1.AwaitHoldersReply
+	(*OpenWriteRequest)(nil),    // 5: millrace.v1.OpenWriteRequest
+	(*OpenWriteReply)(nil),      // 6: millrace.v1.OpenWriteReply
+	(*UnreserveRequest)(nil),    // 7: millrace.v1.UnreserveRequest
+	(*UnreserveReply)(nil),      // 8: millrace.v1.UnreserveReply
+	(*EditRequest)(nil),         // 9: millrace.v1.EditRequest
+	(*EditFound)(nil),           // 10: millrace.v1.EditFound
+	(*EditReply)(nil),           // 11: millrace.v1.EditReply
+	(*RemoveFilesRequest)(nil),  // 12: millrace.v1.RemoveFilesRequest
+	(*ListedFile)(nil),          // 13: millrace.v1.ListedFile
+	(*RemoveFilesReply)(nil),    // 14: millrace.v1.RemoveFilesReply
+	(*XattrsRequest)(nil),       // 15: millrace.v1.XattrsRequest
+	(*XattrsReply)(nil),         // 16: millrace.v1.XattrsReply
+	(*Entry)(nil),               // 17: millrace.v1.Entry
+	(*AttrChange)(nil),          // 18: millrace.v1.AttrChange
+	(*Xattr)(nil),               // 19: millrace.v1.Xattr
+	(*S3Request)(nil),           // 20: millrace.v1.S3Request
+	(*S3Reply)(nil),             // 21: millrace.v1.S3Reply
 }
 var file_write_proto_depIdxs = []int32{
-	15, // 0: millrace.v1.OpenWriteReply.entry:type_name -> millrace.v1.Entry
+	17, // 0: millrace.v1.OpenWriteReply.entry:type_name -> millrace.v1.Entry
 	0,  // 1: millrace.v1.EditRequest.op:type_name -> millrace.v1.EditOp
-	16, // 2: millrace.v1.EditRequest.attr:type_name -> millrace.v1.AttrChange
-	8,  // 3: millrace.v1.EditRequest.found:type_name -> millrace.v1.EditFound
-	8,  // 4: millrace.v1.EditReply.found:type_name -> millrace.v1.EditFound
-	15, // 5: millrace.v1.EditReply.entry:type_name -> millrace.v1.Entry
-	11, // 6: millrace.v1.RemoveFilesRequest.files:type_name -> millrace.v1.ListedFile
-	17, // 7: millrace.v1.XattrsReply.xattrs:type_name -> millrace.v1.Xattr
+	18, // 2: millrace.v1.EditRequest.attr:type_name -> millrace.v1.AttrChange
+	10, // 3: millrace.v1.EditRequest.found:type_name -> millrace.v1.EditFound
+	10, // 4: millrace.v1.EditReply.found:type_name -> millrace.v1.EditFound
+	17, // 5: millrace.v1.EditReply.entry:type_name -> millrace.v1.Entry
+	13, // 6: millrace.v1.RemoveFilesRequest.files:type_name -> millrace.v1.ListedFile
+	19, // 7: millrace.v1.XattrsReply.xattrs:type_name -> millrace.v1.Xattr
 	1,  // 8: millrace.v1.WriteService.Committed:input_type -> millrace.v1.CommittedRequest
-	3,  // 9: millrace.v1.WriteService.OpenWrite:input_type -> millrace.v1.OpenWriteRequest
-	5,  // 10: millrace.v1.WriteService.Unreserve:input_type -> millrace.v1.UnreserveRequest
-	7,  // 11: millrace.v1.WriteService.Edit:input_type -> millrace.v1.EditRequest
-	10, // 12: millrace.v1.WriteService.RemoveFiles:input_type -> millrace.v1.RemoveFilesRequest
-	13, // 13: millrace.v1.WriteService.Xattrs:input_type -> millrace.v1.XattrsRequest
-	18, // 14: millrace.v1.WriteService.Forward:input_type -> millrace.v1.S3Request
-	2,  // 15: millrace.v1.WriteService.Committed:output_type -> millrace.v1.CommittedReply
-	4,  // 16: millrace.v1.WriteService.OpenWrite:output_type -> millrace.v1.OpenWriteReply
-	6,  // 17: millrace.v1.WriteService.Unreserve:output_type -> millrace.v1.UnreserveReply
-	9,  // 18: millrace.v1.WriteService.Edit:output_type -> millrace.v1.EditReply
-	12, // 19: millrace.v1.WriteService.RemoveFiles:output_type -> millrace.v1.RemoveFilesReply
-	14, // 20: millrace.v1.WriteService.Xattrs:output_type -> millrace.v1.XattrsReply
-	19, // 21: millrace.v1.WriteService.Forward:output_type -> millrace.v1.S3Reply
-	15, // [15:22] is the sub-list for method output_type
-	8,  // [8:15] is the sub-list for method input_type
+	3,  // 9: millrace.v1.WriteService.AwaitHolders:input_type -> millrace.v1.AwaitHoldersRequest
+	5,  // 10: millrace.v1.WriteService.OpenWrite:input_type -> millrace.v1.OpenWriteRequest
+	7,  // 11: millrace.v1.WriteService.Unreserve:input_type -> millrace.v1.UnreserveRequest
+	9,  // 12: millrace.v1.WriteService.Edit:input_type -> millrace.v1.EditRequest
+	12, // 13: millrace.v1.WriteService.RemoveFiles:input_type -> millrace.v1.RemoveFilesRequest
+	15, // 14: millrace.v1.WriteService.Xattrs:input_type -> millrace.v1.XattrsRequest
+	20, // 15: millrace.v1.WriteService.Forward:input_type -> millrace.v1.S3Request
+	2,  // 16: millrace.v1.WriteService.Committed:output_type -> millrace.v1.CommittedReply
+	4,  // 17: millrace.v1.WriteService.AwaitHolders:output_type -> millrace.v1.AwaitHoldersReply
+	6,  // 18: millrace.v1.WriteService.OpenWrite:output_type -> millrace.v1.OpenWriteReply
+	8,  // 19: millrace.v1.WriteService.Unreserve:output_type -> millrace.v1.UnreserveReply
+	11, // 20: millrace.v1.WriteService.Edit:output_type -> millrace.v1.EditReply
+	14, // 21: millrace.v1.WriteService.RemoveFiles:output_type -> millrace.v1.RemoveFilesReply
+	16, // 22: millrace.v1.WriteService.Xattrs:output_type -> millrace.v1.XattrsReply
+	21, // 23: millrace.v1.WriteService.Forward:output_type -> millrace.v1.S3Reply
+	16, // [16:24] is the sub-list for method output_type
+	8,  // [8:16] is the sub-list for method input_type
 	8,  // [8:8] is the sub-list for extension type_name
 	8,  // [8:8] is the sub-list for extension extendee
 	0,  // [0:8] is the sub-list for field type_name
@@ -1058,7 +1197,7 @@ func file_write_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_write_proto_rawDesc), len(file_write_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

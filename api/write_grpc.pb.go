@@ -19,13 +19,14 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	WriteService_Committed_FullMethodName   = "/millrace.v1.WriteService/Committed"
-	WriteService_OpenWrite_FullMethodName   = "/millrace.v1.WriteService/OpenWrite"
-	WriteService_Unreserve_FullMethodName   = "/millrace.v1.WriteService/Unreserve"
-	WriteService_Edit_FullMethodName        = "/millrace.v1.WriteService/Edit"
-	WriteService_RemoveFiles_FullMethodName = "/millrace.v1.WriteService/RemoveFiles"
-	WriteService_Xattrs_FullMethodName      = "/millrace.v1.WriteService/Xattrs"
-	WriteService_Forward_FullMethodName     = "/millrace.v1.WriteService/Forward"
+	WriteService_Committed_FullMethodName    = "/millrace.v1.WriteService/Committed"
+	WriteService_AwaitHolders_FullMethodName = "/millrace.v1.WriteService/AwaitHolders"
+	WriteService_OpenWrite_FullMethodName    = "/millrace.v1.WriteService/OpenWrite"
+	WriteService_Unreserve_FullMethodName    = "/millrace.v1.WriteService/Unreserve"
+	WriteService_Edit_FullMethodName         = "/millrace.v1.WriteService/Edit"
+	WriteService_RemoveFiles_FullMethodName  = "/millrace.v1.WriteService/RemoveFiles"
+	WriteService_Xattrs_FullMethodName       = "/millrace.v1.WriteService/Xattrs"
+	WriteService_Forward_FullMethodName      = "/millrace.v1.WriteService/Forward"
 )
 
 // WriteServiceClient is the client API for WriteService service.
@@ -37,6 +38,9 @@ type WriteServiceClient interface {
 	// Committed is how a worker tells that it has written files. When it is answered, no
 	// master gives an earlier answer about them any more. The invalidation follows.
 	Committed(ctx context.Context, in *CommittedRequest, opts ...grpc.CallOption) (*CommittedReply, error)
+	// AwaitHolders follows Committed for a file that is held. It returns when the mounts and
+	// gateways that may have cached its name have dropped it, or have had their time to.
+	AwaitHolders(ctx context.Context, in *AwaitHoldersRequest, opts ...grpc.CallOption) (*AwaitHoldersReply, error)
 	// OpenWrite decides whether a file may be written at a path, and may reserve the name.
 	OpenWrite(ctx context.Context, in *OpenWriteRequest, opts ...grpc.CallOption) (*OpenWriteReply, error)
 	// Unreserve gives up a reservation.
@@ -67,6 +71,16 @@ func (c *writeServiceClient) Committed(ctx context.Context, in *CommittedRequest
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CommittedReply)
 	err := c.cc.Invoke(ctx, WriteService_Committed_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *writeServiceClient) AwaitHolders(ctx context.Context, in *AwaitHoldersRequest, opts ...grpc.CallOption) (*AwaitHoldersReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AwaitHoldersReply)
+	err := c.cc.Invoke(ctx, WriteService_AwaitHolders_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -145,6 +159,9 @@ type WriteServiceServer interface {
 	// Committed is how a worker tells that it has written files. When it is answered, no
 	// master gives an earlier answer about them any more. The invalidation follows.
 	Committed(context.Context, *CommittedRequest) (*CommittedReply, error)
+	// AwaitHolders follows Committed for a file that is held. It returns when the mounts and
+	// gateways that may have cached its name have dropped it, or have had their time to.
+	AwaitHolders(context.Context, *AwaitHoldersRequest) (*AwaitHoldersReply, error)
 	// OpenWrite decides whether a file may be written at a path, and may reserve the name.
 	OpenWrite(context.Context, *OpenWriteRequest) (*OpenWriteReply, error)
 	// Unreserve gives up a reservation.
@@ -173,6 +190,9 @@ type UnimplementedWriteServiceServer struct{}
 
 func (UnimplementedWriteServiceServer) Committed(context.Context, *CommittedRequest) (*CommittedReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Committed not implemented")
+}
+func (UnimplementedWriteServiceServer) AwaitHolders(context.Context, *AwaitHoldersRequest) (*AwaitHoldersReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method AwaitHolders not implemented")
 }
 func (UnimplementedWriteServiceServer) OpenWrite(context.Context, *OpenWriteRequest) (*OpenWriteReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method OpenWrite not implemented")
@@ -227,6 +247,24 @@ func _WriteService_Committed_Handler(srv interface{}, ctx context.Context, dec f
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(WriteServiceServer).Committed(ctx, req.(*CommittedRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _WriteService_AwaitHolders_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AwaitHoldersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(WriteServiceServer).AwaitHolders(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: WriteService_AwaitHolders_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(WriteServiceServer).AwaitHolders(ctx, req.(*AwaitHoldersRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -338,6 +376,10 @@ var WriteService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Committed",
 			Handler:    _WriteService_Committed_Handler,
+		},
+		{
+			MethodName: "AwaitHolders",
+			Handler:    _WriteService_AwaitHolders_Handler,
 		},
 		{
 			MethodName: "OpenWrite",

@@ -145,6 +145,7 @@ func (m *Master) runAsMember(ctx context.Context) {
 func (m *Master) prepareToLead() {
 	m.ns.Forget()
 	m.editor.TakeOver(mounts.WritablePaths(m.store.State()))
+	m.invalidations.TakeOver()
 	m.announcements.BeginTerm(m.clock.Now())
 	m.members.BeganToLead()
 }

@@ -147,6 +147,7 @@ func (m *Master) wireServices() {
 	m.ns.OnChange(m.invalidations.Listed)
 	m.editor = edit.New(m.ns, m.stores, m.clock.Now, m.invalidations.Written)
 	m.editor.OnTouch(m.dirTimes.Touch)
+	m.editor.OnNewDirs(m.invalidations.NewDirs)
 	m.native = native.New(native.Deps{
 		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers, UseFeature: m.features.Use,
 		Stored: m.editor.Stored, Changed: m.invalidations.Written, BackupKeep: cfg.BackupKeep.Std(), Clock: m.clock, Log: m.log,

@@ -6,6 +6,7 @@ import (
 	"io"
 	"time"
 
+	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
@@ -47,8 +48,13 @@ func (h *writeHost) Store(ctx context.Context, mount uint64) (ufs.Store, func(),
 }
 
 // Committed implements writes.Host.
-func (h *writeHost) Committed(ctx context.Context, paths []string) error {
-	return h.w.masters.Committed(ctx, paths)
+func (h *writeHost) Committed(ctx context.Context, r *api.CommittedRequest) (*api.CommittedReply, error) {
+	return h.w.masters.Committed(ctx, r)
+}
+
+// AwaitHolders implements writes.Host.
+func (h *writeHost) AwaitHolders(ctx context.Context, r *api.AwaitHoldersRequest) error {
+	return h.w.masters.AwaitHolders(ctx, r)
 }
 
 // file returns how a written version is kept: as a replica, unless this worker owns it.

@@ -79,7 +79,8 @@ func (c *Client) RemoveFiles(ctx context.Context, files []*Entry) (removed []boo
 		return removed, nil
 	}
 	dir := gopath.Dir(files[0].Path)
-	r, paths := &api.RemoveFilesRequest{Path: []byte(dir), SeenIndex: c.masters.SeenIndex()}, make([]string, len(files))
+	r := &api.RemoveFilesRequest{Path: []byte(dir), SeenIndex: c.masters.SeenIndex(), Subscriber: c.invalidations.subscriber}
+	paths := make([]string, len(files))
 	for i, e := range files {
 		if gopath.Dir(e.Path) != dir || e.Dir {
 			return removed, errs.E(errs.Invalid, op, dir, fmt.Errorf("%s is no file of this directory", e.Path))

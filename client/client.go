@@ -47,6 +47,9 @@ func Dial(ctx context.Context, cfg Config, log *slog.Logger, reg prometheus.Regi
 	c.router = route.New(cfg.routeConfig(), route.Deps{Masters: c.masters, Stat: c.currentVersion, Background: c.tasks.try, Log: log})
 	c.local = shortcircuit.New(cfg.descriptorLimit(), shortcircuit.Deps{Workers: c.router, Background: c.tasks.try, Log: log})
 	c.invalidations = &invalidations{id: id, name: cfg.Name, masters: c.masters, entries: c.entries, log: log}
+	if cfg.Name != "" && !cfg.Passive {
+		c.invalidations.subscriber = id
+	}
 	c.trees = newTrees(c)
 	c.reporter = &reporter{id: id, cfg: &c.cfg, masters: c.masters, bytesRead: c.local.BytesRead, log: log}
 	if c.unregister, err = c.register(reg); err != nil {

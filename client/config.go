@@ -33,8 +33,8 @@ type Config struct {
 	// Passive has the client ask the masters what it is told to, and nothing by itself.
 	// They do not count it as a member, and it cannot read files.
 	Passive bool `toml:"-"`
-	// Name makes syncs wait until this client has heard of them, and is what they call
-	// it if it has not. Mounts and gateways have one.
+	// Name makes syncs, and the changes of names that this client may have cached, wait until
+	// it has heard of them. Syncs call it so if it has not. Mounts and gateways have one.
 	Name string `toml:"-"`
 	// Security is how connections to masters and workers are made; see Secure.
 	Security security.Transport `toml:"-"`

@@ -30,6 +30,8 @@
 //   - A File never mixes the bytes of two versions. A version that is gone is [ErrStale].
 //   - Opening an Entry whose ticket is valid, and reading it, asks no master.
 //   - When Sync or Close of a Writer succeeds, the under-store has the file.
+//   - A change in a write=through under-store returns when the other connected clients with a
+//     [Config.Name] have dropped what they had cached of it, or have had 2 s to.
 //   - A call that changes something is repeated only if the master can recognize the
 //     repetition by its idempotency key, or certainly did not carry it out.
 //   - Every call ends: with its context, or when its retry budget is spent.

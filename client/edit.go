@@ -25,7 +25,7 @@ func (c *Client) edit(ctx context.Context, op, p string, r *api.EditRequest) (e 
 	if p, err = clean(op, p); err != nil {
 		return nil, err
 	}
-	r.Id, r.Path = rand.Text(), []byte(p)
+	r.Id, r.Path, r.Subscriber = rand.Text(), []byte(p), c.invalidations.subscriber
 	for range maxResumes {
 		var long bool
 		err = c.masters.Retry(ctx, leader.Always, func(ctx context.Context, cc *grpc.ClientConn) (err error) {

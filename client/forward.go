@@ -32,11 +32,13 @@ func (c *Client) Forward(ctx context.Context, r S3Request) (S3Reply, error) {
 	if spec.Changes {
 		defer c.entries.invalidate(gopath.Clean(r.Path))
 	}
+	request := wire.FromS3Request(r)
+	request.Subscriber = c.invalidations.subscriber
 	var reply *api.S3Reply
 	err := c.masters.Retry(ctx, repeat, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, subtreeTimeout) // a copy takes as long as its object is large
 		defer cancel()
-		reply, err = api.NewWriteServiceClient(cc).Forward(ctx, wire.FromS3Request(r))
+		reply, err = api.NewWriteServiceClient(cc).Forward(ctx, request)
 		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	return wire.ToS3Reply(reply), errs.WrapOnce(err, string(r.Op), r.Path)

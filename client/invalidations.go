@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -15,8 +16,13 @@ import (
 	"millrace/client/internal/retry"
 )
 
-// streamSilence is how long a master may be silent before the log is followed at another one.
-const streamSilence = 2 * time.Second
+const (
+	// streamSilence is how long a master may be silent before the log is followed at another one.
+	streamSilence = 2 * time.Second
+	// subscriberPause bounds the pause between two streams of a client that takes direct
+	// invalidations: a new leader waits only 2 s for it.
+	subscriberPause = 250 * time.Millisecond
+)
 
 // Notice is an invalidation: it says where the under-stores may have changed. Answers about
 // these paths that were requested before it arrived are outdated, and so are the lists of
@@ -31,7 +37,8 @@ type Notice struct {
 // OnNotice calls f with each invalidation, until stop is called. It is for programs that
 // cache entries or lists; Open and Known need no such help. f is called by one goroutine at
 // a time. It may use the client, except for OnNotice, stop and Close. An invalidation is
-// acknowledged, and the next one delivered, when f has returned.
+// acknowledged, and the next one delivered, when f has returned. If the client has a
+// Config.Name, the changes of other clients wait for that.
 func (c *Client) OnNotice(f func(Notice)) (stop func()) {
 	n := c.invalidations
 	n.notifying.Lock()
@@ -44,13 +51,15 @@ func (c *Client) OnNotice(f func(Notice)) (stop func()) {
 	}
 }
 
-// invalidations follows the masters' log of changes.
+// invalidations follows the masters' log of changes. A client with a name does so at the leader,
+// which also sends it direct invalidations.
 type invalidations struct {
-	id, name string // of the client
-	masters  *leader.Masters
-	entries  *entryCache
-	log      *slog.Logger
-	index    uint64 // of the last one that was handled; only run uses it
+	id, name   string // of the client
+	subscriber string // id if the client takes direct invalidations, else empty
+	masters    *leader.Masters
+	entries    *entryCache
+	log        *slog.Logger
+	index      uint64 // of the last one that was handled; only run uses it
 
 	notifying sync.Mutex
 	listeners []*func(Notice)
@@ -66,10 +75,16 @@ func (v *invalidations) apply(index uint64, n Notice) {
 // release refuse, and are asked again since they may be upgraded.
 func (v *invalidations) run(ctx context.Context) {
 	var backoff retry.Backoff
-	for addr := v.masters.After(""); ; addr = v.masters.After(addr) {
-		err := v.masters.At(ctx, addr, func(ctx context.Context, cc *grpc.ClientConn) error {
-			return v.followAt(ctx, addr, cc, backoff.Reset)
+	if v.subscriber != "" {
+		backoff.Max = subscriberPause
+	}
+	for addr := v.masters.After(""); ; {
+		var leads string
+		err := v.masters.At(ctx, addr, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+			leads, err = v.followAt(ctx, addr, cc, backoff.Reset)
+			return err
 		})
+		addr = cmp.Or(leads, v.masters.After(addr))
 		if !backoff.Wait(ctx, nil) {
 			return
 		}
@@ -77,8 +92,9 @@ func (v *invalidations) run(ctx context.Context) {
 	}
 }
 
-// followAt reads one stream to its end, and calls alive at each message.
-func (v *invalidations) followAt(ctx context.Context, addr string, cc *grpc.ClientConn, alive func()) error {
+// followAt reads one stream, and calls alive at each message. It returns when the stream ends, or
+// with the address of the leader if the client is to go there.
+func (v *invalidations) followAt(ctx context.Context, addr string, cc *grpc.ClientConn, alive func()) (leads string, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	silence := time.AfterFunc(streamSilence, func() {
@@ -89,9 +105,9 @@ func (v *invalidations) followAt(ctx context.Context, addr string, cc *grpc.Clie
 	defer silence.Stop()
 	stream, err := api.NewNoticeServiceClient(cc).Follow(ctx)
 	if err != nil {
-		return err
+		return "", err
 	}
-	err = stream.Send(&api.FollowRequest{HeardIndex: v.index, Id: v.id, Name: strings.ToValidUTF8(v.name, "?")})
+	err = stream.Send(&api.FollowRequest{HeardIndex: v.index, Id: v.id, Name: strings.ToValidUTF8(v.name, "?"), TakesDirect: v.subscriber != ""})
 	for err == nil {
 		var reply *api.FollowReply
 		if reply, err = stream.Recv(); err != nil {
@@ -99,13 +115,18 @@ func (v *invalidations) followAt(ctx context.Context, addr string, cc *grpc.Clie
 		}
 		silence.Stop()
 		alive()
-		if reply.GetIndex() > v.index {
+		if reply.GetIndex() > v.index || reply.GetDirect() > 0 {
 			v.receive(reply)
-			err = stream.Send(&api.FollowRequest{HeardIndex: v.index})
+			err = stream.Send(&api.FollowRequest{HeardIndex: v.index, HeardDirect: reply.GetDirect()})
+		}
+		if reply.GetLeaderElsewhere() && v.subscriber != "" {
+			if leads = v.masters.Leader(ctx); leads != "" && leads != addr {
+				return leads, nil
+			}
 		}
 		silence.Reset(streamSilence)
 	}
-	return err
+	return "", err
 }
 
 func (v *invalidations) receive(r *api.FollowReply) {
@@ -116,7 +137,7 @@ func (v *invalidations) receive(r *api.FollowReply) {
 	for _, f := range v.listeners {
 		(*f)(n)
 	}
-	v.index = r.GetIndex()
+	v.index = max(v.index, r.GetIndex()) // a direct one has none
 }
 
 func pathTexts(paths [][]byte) []string {

@@ -66,7 +66,7 @@ func (c *Client) Stat(ctx context.Context, p string, o StatOptions) (*Entry, err
 		asked := time.Now()
 		reply, err := api.NewNamespaceServiceClient(cc).Stat(ctx, &api.StatRequest{
 			Path: []byte(p), WithTicket: o.WithTicket, WithCached: o.WithCached, SeenIndex: c.masters.SeenIndex(), Look: look,
-			ConfirmMissing: o.ConfirmMissing,
+			ConfirmMissing: o.ConfirmMissing, Subscriber: c.invalidations.subscriber,
 		})
 		if err != nil {
 			return err
@@ -243,7 +243,7 @@ func (l *lister) open(ctx, attempt context.Context, cc *grpc.ClientConn) (*api.L
 	req := &api.ListRequest{
 		Path: []byte(l.path), Recursive: l.o.Recursive, WithTickets: l.o.WithTickets, WithCached: l.o.WithCached,
 		SeenIndex: l.c.masters.SeenIndex(), StartAfter: []byte(l.o.After), WithLeftOut: l.o.LeftOut != nil,
-		Markers: l.o.Markers, Coherent: l.o.Coherent,
+		Markers: l.o.Markers, Coherent: l.o.Coherent, Subscriber: l.c.invalidations.subscriber,
 	}
 	l.skipLeftOut = l.told
 	switch {

@@ -88,6 +88,8 @@ func (w *Writer) commit(pieces []int64) error {
 	if w.o.Exclusive || w.o.IfVersion != "" {
 		r.Tag, r.Commit.Strict = []byte(w.o.IfVersion), true
 	}
+	r.Commit.Subscriber = w.c.invalidations.subscriber
+	asked := time.Now()
 	reply, err := d.ask(w.life, r, last.data)
 	w.c.entries.invalidate(w.path)
 	if w.o.Exclusive && errors.Is(err, errs.Stale) {
@@ -95,7 +97,7 @@ func (w *Writer) commit(pieces []int64) error {
 	}
 	var e *Entry
 	if err == nil {
-		e, err = entryOf(reply.GetEntry(), 0, time.Now())
+		e, err = entryOf(reply.GetEntry(), 0, asked)
 	} else if blank && errors.Is(err, errs.Stale) {
 		if e, _, _ = w.c.openWrite(w.life, w.path, "", true); e != nil && !e.IsLink() {
 			err = nil

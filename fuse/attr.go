@@ -109,7 +109,7 @@ func (l *look) owner(a *client.Attr) gofuse.Owner {
 	return o
 }
 
-func (f *fsys) Readlink(_ <-chan struct{}, in *gofuse.InHeader) ([]byte, gofuse.Status) {
+func (f *fsys) Readlink(cancel <-chan struct{}, in *gofuse.InHeader) ([]byte, gofuse.Status) {
 	n := f.table.get(in.NodeId)
 	switch {
 	case n == nil:
@@ -117,8 +117,21 @@ func (f *fsys) Readlink(_ <-chan struct{}, in *gofuse.InHeader) ([]byte, gofuse.
 	case !n.link:
 		return nil, gofuse.EINVAL
 	}
-	v, _ := f.table.state(n)
-	return []byte(v.attr.Link), gofuse.OK
+	if n.removed.Load() || !f.entries.Outdated(n.path(), false, f.table.checkedAt(n)) {
+		v, _ := f.table.state(n)
+		return []byte(v.attr.Link), gofuse.OK
+	}
+	// The kernel may still have the name, and asks for nothing else when it follows a link.
+	ctx := f.req.context(cancel, in.Pid)
+	defer ctx.end()
+	switch e, _, status := f.present(ctx, n.path()); {
+	case status != gofuse.OK:
+		return nil, status
+	case e == nil || !e.IsLink():
+		return nil, again
+	default:
+		return []byte(e.Attr.Link), gofuse.OK
+	}
 }
 
 // timeless is shown for what has no time, so that it is the same on every host and after

@@ -49,6 +49,16 @@ func (c *callers) cameBack(pid uint32, path string) bool {
 	return false
 }
 
+// served ends the call for which a thread may have been sent back, so that its next one is not
+// taken for the same.
+func (c *callers) served(pid uint32, path string) {
+	if pid != 0 {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.sent, caller{pid, path})
+	}
+}
+
 // sentBack is callers for a tree, where a path may have changed, and where the lookup has to know
 // what the thread came for. It is safe for concurrent use.
 type sentBack struct {

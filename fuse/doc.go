@@ -69,7 +69,9 @@
 //   - The kernel caches names and attributes no longer than the master's answer is valid. Only
 //     the attributes of an open file stay until its last close.
 //   - An invalidation ends that time early, also for answers in flight. It is acknowledged to the
-//     masters after the kernel has been told.
+//     masters after the kernel has been told; while this mount makes a change, without waiting
+//     for the kernel to drop names. No open depends on that (invalidate.go).
+//   - The kernel caches no missing names in directories that this mount can change.
 //   - All concurrent opens of a node use one mode, passthrough or copy, and one backing file, as
 //     the kernel demands. The first open decides, and the last release ends it.
 //   - A local file is used only if it has the right length. One that cannot be read is read
@@ -91,7 +93,8 @@
 //     stay with a file that this mount removes or renames another over.
 //   - The mount sees its own changes at once, without waiting for their invalidations. That
 //     includes the times of the directories that it changes (dirtimes.go).
-//   - The holder of a path lock never waits for the kernel's lock of a directory.
+//   - The holder of a path lock never waits for the kernel's lock of a directory. A change that
+//     waits for other mounts holds a path lock, which is how invalidate.go knows of it.
 //   - In a read-only mount or under-store, every change is EROFS.
 //   - Run leaves no dead mount point behind.
 package fuse

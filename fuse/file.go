@@ -146,6 +146,7 @@ func (f *fsys) openNode(ctx context.Context, n *node, pid uint32, noatime bool) 
 		case err != nil:
 			return nil, "", f.faults.status("open", n.path(), err)
 		case o != nil:
+			f.callers.served(pid, n.path())
 			return o, why, gofuse.OK
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"path"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -192,12 +193,23 @@ func (f *fsys) nothing(out *gofuse.EntryOut, path string, pid uint32, asked time
 			return gofuse.OK
 		}
 	}
-	if valid <= 0 || !f.dentries.absences.add(path, valid) || f.entries.Outdated(path, false, asked) {
+	f.callers.served(pid, path)
+	if valid <= 0 || f.changesNamesBeside(path) || !f.dentries.absences.add(path, valid) || f.entries.Outdated(path, false, asked) {
 		return gofuse.ENOENT
 	}
 	out.NodeId = 0
 	out.SetEntryTimeout(valid)
 	return gofuse.OK
+}
+
+// changesNamesBeside reports whether this mount may change names in the directory of p. The kernel
+// must not cache missing names there: they cannot be dropped while such a change waits for other
+// mounts, which may be waiting for this one.
+func (f *fsys) changesNamesBeside(p string) bool {
+	return f.look.writes && slices.ContainsFunc(f.table.nodesAt(path.Dir(p)), func(dir *node) bool {
+		v, _ := f.table.state(dir)
+		return v.writable
+	})
 }
 
 // lookupFailed answers a lookup that the masters did not: a name that was

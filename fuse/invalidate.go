@@ -7,6 +7,7 @@ import (
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sync/errgroup"
 
 	"millrace/client"
 	"millrace/fuse/internal/namecache"
@@ -32,25 +33,55 @@ var _ Noticer = sdk{}
 // asks for them at the next use, and keeps the pages of unchanged files. Names are dropped
 // sparingly, and never that of a directory: programs that work there would lose their path, and
 // mounts below it would be detached.
+//
+// To drop a name the kernel needs the lock of its directory. A change by this mount may hold that
+// lock while it waits for another mount, whose own change waits for this one. So during a change,
+// invalidations are confirmed before their names are dropped. An open does not depend on that: the
+// kernel caches no missing names where the mount writes, and an OPEN checks its name again.
 type invalidator struct {
 	table    *table
 	entries  *namecache.Cache
 	pass     *passthrough // has the connection to the kernel
 	faults   *faultLog
 	absences absences
+	// changing is pathlock.Table.Changing; nil in a read-only mount.
+	changing func() <-chan struct{}
+	dropping errgroup.Group
+}
+
+// maxDropping bounds the invalidations whose names are being dropped.
+const maxDropping = 256
+
+// suspect is a node of a file whose name the kernel may have to drop.
+type suspect struct {
+	node *node
+	open bool // it stays at its version, and keeps its name if that is the current one
 }
 
 // follow applies the invalidations of c until stop is called.
 func (v *invalidator) follow(ctx context.Context, c Client) (stop func()) {
-	if c, ok := c.(Noticer); ok {
-		return c.OnNotice(func(n client.Notice) { v.apply(ctx, n) })
+	noticer, ok := c.(Noticer)
+	if !ok {
+		return func() {}
 	}
-	return func() {}
+	v.dropping.SetLimit(maxDropping)
+	unsubscribe := noticer.OnNotice(func(n client.Notice) { v.apply(ctx, n) })
+	return func() {
+		unsubscribe()
+		_ = v.dropping.Wait() // none fails
+	}
 }
 
-// apply returns when neither the mount nor the kernel caches what an invalidation covers.
+// apply returns when neither the mount nor the kernel caches what an invalidation covers, except
+// for names while the mount changes something.
 func (v *invalidator) apply(ctx context.Context, notice client.Notice) {
 	v.entries.Invalidate(notice.Paths, notice.Trees)
+	var suspects []suspect
+	for _, p := range notice.Paths {
+		for _, n := range v.table.nodesAt(p) {
+			suspects = v.recheck(suspects, n, true)
+		}
+	}
 	for _, p := range slices.Concat(notice.Paths, notice.Trees) {
 		for at := range changes.Upward(p) { // a new file may bring its directories
 			if v.absences.take(at) {
@@ -58,45 +89,76 @@ func (v *invalidator) apply(ctx context.Context, notice client.Notice) {
 			}
 		}
 	}
-	for _, p := range notice.Paths {
-		for _, n := range v.table.nodesAt(p) {
-			v.recheck(ctx, n, true)
-		}
+	if len(notice.Trees) > 0 {
+		suspects = v.recheckTrees(ctx, suspects, notice.Trees)
 	}
-	if len(notice.Trees) == 0 {
+	if len(suspects) == 0 {
 		return
 	}
+	dropped := make(chan struct{})
+	v.dropping.Go(func() error {
+		defer close(dropped)
+		v.dropSuspects(ctx, suspects)
+		return nil
+	})
+	var changing <-chan struct{}
+	if v.changing != nil {
+		changing = v.changing()
+	}
+	select {
+	case <-dropped:
+	case <-changing:
+	}
+}
+
+// recheckTrees is recheck for all nodes at or below the roots. It drops the missing names there.
+func (v *invalidator) recheckTrees(ctx context.Context, suspects []suspect, roots []string) []suspect {
 	var trees changes.Record
-	trees.Add(1, nil, notice.Trees)
+	trees.Add(1, nil, roots)
 	covered := func(p string) bool { return trees.At(p, 0) }
 	for _, p := range v.absences.takeAll(covered) {
 		v.dropName(p)
 	}
 	if root := v.table.root; covered(root.path()) {
-		v.recheck(ctx, root, false)
+		suspects = v.recheck(suspects, root, false)
 	}
 	for i := range v.table.shards {
 		for _, n := range v.table.shards[i].nodes() {
 			if ctx.Err() == nil && covered(n.path()) {
-				v.recheck(ctx, n, false)
+				suspects = v.recheck(suspects, n, false)
 			}
 		}
 	}
+	return suspects
 }
 
-// recheck makes the kernel ask about a node again. named says that this very path was
-// invalidated, so it has probably changed.
-func (v *invalidator) recheck(ctx context.Context, n *node, named bool) {
+// recheck makes the kernel ask about a node again, and appends it to suspects if that may not be
+// enough. named says that this very path was invalidated, so it has probably changed.
+func (v *invalidator) recheck(suspects []suspect, n *node, named bool) []suspect {
 	// This fails for a node that is on its way to the kernel, for which dropName waits.
 	told := v.pass.kernel.InodeNotify(n.id, -1, 0) == gofuse.OK
 	switch state, idle := v.table.state(n); {
 	case n.dir || state.draft != nil || n.removed.Load():
 	case v.table.fixed || !told || idle && named:
-		v.dropName(n.path())
-	case !idle: // it stays at its version, so another one needs another node
-		e, _, err := v.entries.Resolve(ctx, n.path())
-		if v.faults.status("open", n.path(), err) != gofuse.OK || e == nil || !v.table.stillIs(n, e) {
-			v.dropName(n.path())
+		return append(suspects, suspect{node: n})
+	case !idle:
+		return append(suspects, suspect{node: n, open: true})
+	}
+	return suspects
+}
+
+// dropSuspects drops their names, but not that of an open file which is still current.
+func (v *invalidator) dropSuspects(ctx context.Context, suspects []suspect) {
+	for _, s := range suspects {
+		p := s.node.path()
+		if s.open {
+			e, _, err := v.entries.Resolve(ctx, p)
+			if v.faults.status("open", p, err) == gofuse.OK && e != nil && v.table.stillIs(s.node, e) {
+				continue
+			}
+		}
+		if ctx.Err() == nil && !s.node.removed.Load() { // else the name may be a directory's by now
+			v.dropName(p)
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
-	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
@@ -30,7 +29,9 @@ type writable struct {
 
 func newWritable(f *fsys, c Changer) *writable {
 	f.look.writes = true
-	return &writable{fsys: f, changer: c}
+	w := &writable{fsys: f, changer: c}
+	f.dentries.changing = w.paths.Changing
+	return w
 }
 
 func (w *writable) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name string, out *gofuse.EntryOut) gofuse.Status {
@@ -62,7 +63,11 @@ func (w *writable) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *go
 		w.fillAttr(&out.Attr, n, v)
 		return gofuse.OK
 	}
-	return w.fsys.GetAttr(cancel, in, out)
+	status := w.fsys.GetAttr(cancel, in, out)
+	if status == gofuse.ENOENT && !n.dir && !w.callers.cameBack(in.Pid, n.path()) {
+		return again // the kernel may still have the name, and would fail an open with O_CREAT
+	}
+	return status
 }
 
 // steady keeps a node from being renamed until it is unlocked.
@@ -78,6 +83,11 @@ func (w *writable) ReadDir(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofus
 func (w *writable) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntryList) gofuse.Status {
 	defer w.steady(in.NodeId).Unlock()
 	return w.fsys.ReadDirPlus(cancel, in, out)
+}
+
+func (w *writable) Readlink(cancel <-chan struct{}, in *gofuse.InHeader) ([]byte, gofuse.Status) {
+	defer w.steady(in.NodeId).Unlock()
+	return w.fsys.Readlink(cancel, in)
 }
 
 func (w *writable) GetXAttr(cancel <-chan struct{}, in *gofuse.InHeader, name string, dest []byte) (uint32, gofuse.Status) {
@@ -109,11 +119,10 @@ func (w *writable) invalidate(paths ...string) { w.entries.Invalidate(paths, nil
 
 // learn enters what a change has left at its path.
 func (w *writable) learn(e *client.Entry) {
-	w.invalidate(e.Path)
 	if e.Attr != nil { // a directory's time may have been set
 		w.touched.Remove(e.Path)
 	}
-	w.entries.Put(e, time.Now())
+	w.entries.Learn(e)
 }
 
 // refused answers a change that failed. The path may be other than the mount believed.

@@ -29,6 +29,7 @@ func (e *Editor) changed(paths, trees []string) {
 		dirs = append(dirs, e.dirsAbove(p, func(string) bool { return true })...)
 	}
 	if len(paths)+len(trees) > 0 {
+		e.made(trees) // one of them may be where a directory was renamed to
 		e.ns.Wrote(paths, trees)
 		e.announce(paths, trees, dirs)
 	}
@@ -37,15 +38,21 @@ func (e *Editor) changed(paths, trees []string) {
 // dirsChangedBy returns the directories that were made or changed by making p. Where its
 // base is not known, a directory counts as new unless the namespace has seen it.
 func (e *Editor) dirsChangedBy(p string) []string {
+	isBase := e.ns.WasDir
 	if base, known := e.bases.Peek(p); known {
 		e.bases.Remove(p)
-		return e.dirsAbove(p, func(dir string) bool { return dir == base })
+		isBase = func(dir string) bool { return dir == base }
 	}
-	return e.dirsAbove(p, e.ns.WasDir)
+	dirs := e.dirsAbove(p, isBase)
+	e.made(dirs[:max(len(dirs)-1, 0)])
+	return dirs
 }
 
 // madeDir tells of a directory that the namespace knows to be new.
-func (e *Editor) madeDir(p string) { e.announce([]string{p}, nil, append(e.dirsChangedBy(p), p)) }
+func (e *Editor) madeDir(p string) {
+	e.made([]string{p})
+	e.announce([]string{p}, nil, append(e.dirsChangedBy(p), p))
+}
 
 // dirsAbove returns the directories above p in its under-store, up to the first that is last.
 func (e *Editor) dirsAbove(p string, last func(dir string) bool) (dirs []string) {

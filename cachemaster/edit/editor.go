@@ -31,6 +31,7 @@ type Editor struct {
 	stores *namespace.Stores
 	tell   Listener
 	touch  func(dirs []string)
+	made   func(dirs []string)
 	trees  Trees
 
 	locks    locks
@@ -53,7 +54,7 @@ func New(ns *namespace.Namespace, stores *namespace.Stores, now func() time.Time
 	outcomes, _ := lru.New[outcomeKey, outcome](maxOutcomes) // fails for a size below one only
 	bases, _ := lru.New[string, string](maxBases)
 	return &Editor{
-		ns: ns, stores: stores, tell: tell, touch: func([]string) {}, outcomes: outcomes, bases: bases,
+		ns: ns, stores: stores, tell: tell, touch: func([]string) {}, made: func([]string) {}, outcomes: outcomes, bases: bases,
 		reserved: reservations{now: now, names: make(map[string]reservation)},
 	}
 }
@@ -61,6 +62,10 @@ func New(ns *namespace.Namespace, stores *namespace.Stores, now func() time.Time
 // OnTouch has touch told of the directories that are made or changed. touch must not wait.
 // OnTouch is called before the editor is used.
 func (e *Editor) OnTouch(touch func(dirs []string)) { e.touch = touch }
+
+// OnNewDirs has made told of the directories that a change may have brought about. made must
+// not wait. OnNewDirs is called before the editor is used.
+func (e *Editor) OnNewDirs(made func(dirs []string)) { e.made = made }
 
 // TakeOver is for a new leader. The one before may have changed anything in the writable
 // under-stores, whose paths are given, without having told anybody.

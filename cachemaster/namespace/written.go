@@ -71,6 +71,12 @@ func (n *Namespace) Describe(m fsm.Mount, info ufs.Info) File {
 	return File{Path: Absolute(string(m.Path), info.Path), Mount: m, Info: info, Valid: n.valid(expires)}
 }
 
+// Lifetime returns for how long a client may use an answer about m at most.
+func (n *Namespace) Lifetime(m fsm.Mount) time.Duration {
+	expires, _ := n.freshness(m)
+	return n.valid(expires)
+}
+
 // Current asks the under-store about a path that is about to be changed. Unlike a lookup by
 // Stat it leaves the listings that are under way alone, since Wrote is going to follow.
 func (n *Namespace) Current(ctx context.Context, p string) (File, error) {

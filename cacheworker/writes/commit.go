@@ -111,7 +111,7 @@ func (d *draft) commit(ctx context.Context, r request, data []byte) (o outcome) 
 	}
 	x, err := d.replace(ctx, r, data)
 	// Also after a failure: a request may have arrived, or have met a version that is news.
-	told := d.s.notifier.notify(string(r.GetPath()))
+	told := d.s.notifier.notify(r.GetPath(), r.GetCommit().GetSubscriber())
 	if err != nil {
 		err = cmp.Or(context.Cause(ctx), err)
 		if errors.Is(err, errs.Stale) {

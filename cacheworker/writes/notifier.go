@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"millrace/api"
+	"millrace/internal/errs"
 	"millrace/internal/wait"
 )
 
@@ -19,11 +21,20 @@ const (
 	maxQueuedMessages = 64
 )
 
+// Leader is the master that leads.
+type Leader interface {
+	// Committed tells it that files were written.
+	Committed(context.Context, *api.CommittedRequest) (*api.CommittedReply, error)
+	// AwaitHolders returns when others have dropped what they had cached of a written file.
+	// It repeats the call until a leader has answered.
+	AwaitHolders(context.Context, *api.AwaitHoldersRequest) error
+}
+
 // notifier is the commit notifier: it tells the leader which files were written. Paths
 // that arrive during one call go with the next, and a call is repeated until it succeeds.
 type notifier struct {
-	send func(ctx context.Context, paths []string) error
-	news chan struct{}
+	leader Leader
+	news   chan struct{}
 
 	mu      sync.Mutex
 	waiting []*message
@@ -31,27 +42,31 @@ type notifier struct {
 }
 
 type message struct {
-	paths     []string
+	request   api.CommittedRequest
+	held      []bool // the leader's answer; an earlier release gives none
 	bytes     int
 	delivered chan struct{}
 }
 
-func newNotifier(send func(context.Context, []string) error) *notifier {
-	return &notifier{send: send, news: make(chan struct{}, 1)}
+func newNotifier(leader Leader) *notifier {
+	return &notifier{leader: leader, news: make(chan struct{}, 1)}
 }
 
-// notify queues a path, and returns a function that waits until the leader knows of it.
-func (t *notifier) notify(path string) (told func(context.Context) error) {
+// notify queues a path, and returns a function that waits until the leader knows of it, and
+// until those who had cached its name do, except for the subscriber that wrote it.
+func (t *notifier) notify(path []byte, subscriber string) (told func(context.Context) error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n := len(t.waiting); n == 0 || len(t.waiting[n-1].paths) == maxMessagePaths || t.waiting[n-1].bytes > maxMessageBytes {
+	if n := len(t.waiting); n == 0 || len(t.waiting[n-1].request.GetPaths()) == maxMessagePaths || t.waiting[n-1].bytes > maxMessageBytes {
 		if n == maxQueuedMessages {
 			t.waiting = t.waiting[1:] // its commits fail, and the ttl does the rest
 		}
 		t.waiting = append(t.waiting, &message{delivered: make(chan struct{})})
 	}
 	m := t.waiting[len(t.waiting)-1]
-	m.paths, m.bytes = append(m.paths, path), m.bytes+len(path)
+	i := len(m.request.GetPaths())
+	m.request.Paths, m.request.Subscribers = append(m.request.Paths, path), append(m.request.Subscribers, subscriber)
+	m.bytes += len(path) + len(subscriber)
 	select {
 	case t.news <- struct{}{}:
 	default:
@@ -59,6 +74,9 @@ func (t *notifier) notify(path string) (told func(context.Context) error) {
 	return func(ctx context.Context) error {
 		select {
 		case <-m.delivered:
+			if i < len(m.held) && m.held[i] {
+				return t.awaitHolders(ctx, path, subscriber)
+			}
 			return nil
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -68,6 +86,16 @@ func (t *notifier) notify(path string) (told func(context.Context) error) {
 			return errors.Join(fmt.Errorf("no leader was reached in %v", notifyTimeout), t.lastErr)
 		}
 	}
+}
+
+func (t *notifier) awaitHolders(ctx context.Context, path []byte, subscriber string) error {
+	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
+	defer cancel()
+	err := t.leader.AwaitHolders(ctx, &api.AwaitHoldersRequest{Path: path, Subscriber: subscriber})
+	if errors.Is(err, errs.Unsupported) { // a master of an earlier release leads by now
+		return nil
+	}
+	return err
 }
 
 func (t *notifier) run(ctx context.Context) {
@@ -90,11 +118,12 @@ func (t *notifier) run(ctx context.Context) {
 func (t *notifier) deliver(ctx context.Context, m *message) {
 	pauses := wait.Doubling(20*time.Millisecond, time.Second/2, 0.5)
 	for {
-		err := t.send(ctx, m.paths)
+		reply, err := t.leader.Committed(ctx, &m.request)
 		t.mu.Lock()
 		t.lastErr = err
 		t.mu.Unlock()
 		if err == nil {
+			m.held = reply.GetHeld()
 			close(m.delivered)
 		}
 		if err == nil || wait.For(ctx, pauses.NextBackOff()) != nil {

@@ -56,12 +56,12 @@ var (
 
 // Host is what writes need of their worker.
 type Host interface {
+	Leader
+
 	// Store opens the under-store of a mount, until release is called.
 	Store(ctx context.Context, mount uint64) (s ufs.Store, release func(), err error)
 	// Reader reads a version through the cache, or from the cache alone.
 	Reader(ctx context.Context, t *block.Ticket, cachedOnly bool) io.ReaderAt
-	// Committed tells the leader that files were written.
-	Committed(ctx context.Context, paths []string) error
 	// Adopt makes a local file, whose pages have crcs, the cached bytes of a version.
 	Adopt(ctx context.Context, t *block.Ticket, name string, crcs []uint32) error
 	// Fill caches the pages of a version that can be read from content.
@@ -155,7 +155,7 @@ type Service struct {
 // made no progress for stall.
 func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, reg prometheus.Registerer) (*Service, error) {
 	s := &Service{
-		host: host, stall: stall, log: log, notifier: newNotifier(host.Committed), running: gopool.New(idleGoroutines),
+		host: host, stall: stall, log: log, notifier: newNotifier(host), running: gopool.New(idleGoroutines),
 		buffers: sync.Pool{New: func() any { return new([blockio.MaxWriteData]byte) }},
 		drafts:  make(map[string]*draft), shares: make(map[uint64]*admit.Share), spareSpace: disk.Capacity / 2,
 		uploads:  admit.NewSemaphore(anyBytes, uploadsPerStore),

@@ -122,13 +122,15 @@ func (r *rig) Reader(ctx context.Context, t *block.Ticket, _ bool) io.ReaderAt {
 	})
 }
 
-func (r *rig) Committed(_ context.Context, paths []string) error {
+func (r *rig) Committed(_ context.Context, in *api.CommittedRequest) (*api.CommittedReply, error) {
 	if r.noLeader.Load() {
-		return errs.NotLeader
+		return nil, errs.NotLeader
 	}
-	r.told.Add(int32(len(paths)))
-	return nil
+	r.told.Add(int32(len(in.GetPaths())))
+	return &api.CommittedReply{}, nil
 }
+
+func (*rig) AwaitHolders(context.Context, *api.AwaitHoldersRequest) error { return nil }
 
 func (*rig) LoadLater(*block.Ticket) {}
 

@@ -37,6 +37,10 @@ func (s *Service) Follow(stream followStream) error {
 	if len(f.id) > convert.MaxIDLength || len(f.name) > maxSubscriberName {
 		return errs.E(errs.Invalid, "follow invalidations", "", fmt.Errorf("an ID may have %d bytes and a name %d", convert.MaxIDLength, maxSubscriberName))
 	}
+	if first.GetTakesDirect() {
+		f.direct = newDirectQueue(s.Clock)
+		defer f.direct.end()
+	}
 	if f.name != "" {
 		defer s.subscribers.join(f)()
 	}
@@ -48,14 +52,17 @@ func (s *Service) Follow(stream followStream) error {
 				return
 			}
 			s.subscribers.confirm(f, r.GetHeardIndex())
+			if f.direct != nil {
+				f.direct.confirm(r.GetHeardDirect())
+			}
 		}
 	})
-	return s.feed(stream, first.GetHeardIndex())
+	return s.feed(stream, first.GetHeardIndex(), f.direct)
 }
 
-// feed sends the invalidations behind an index. Nothing queues up for a slow subscriber: it gets
-// what the log has when it takes the next message.
-func (s *Service) feed(stream followStream, sent uint64) error {
+// feed sends the invalidations behind an index, and those of direct, which may be nil. Nothing
+// queues up for a slow subscriber: it gets what the log has when it takes the next message.
+func (s *Service) feed(stream followStream, sent uint64, direct *directQueue) error {
 	keepAlive := time.NewTicker(keepAliveInterval)
 	defer keepAlive.Stop()
 	for first := true; ; first = false {
@@ -69,15 +76,36 @@ func (s *Service) feed(stream followStream, sent uint64) error {
 			sent = log.Last()
 			reply = &api.FollowReply{Index: sent, Paths: convert.Paths[[]byte](paths), Trees: convert.Paths[[]byte](trees)}
 		}
+		leader := s.Raft.LeaderID()
+		reply.LeaderElsewhere = leader != "" && leader != s.Raft.ID()
 		// A master that is cut off falls silent, so that its subscribers go to another.
-		if reply.GetIndex() > 0 || s.Raft.LeaderID() != "" && !s.Raft.Apart() {
+		if reply.GetIndex() > 0 || leader != "" && !s.Raft.Apart() {
 			if err := stream.Send(reply); err != nil {
 				return err
 			}
 		}
+		if err := s.feedDirect(stream, direct, posted, keepAlive.C); err != nil {
+			return err
+		}
+	}
+}
+
+// feedDirect sends direct invalidations until the log has grown or a keep-alive is due.
+func (s *Service) feedDirect(stream followStream, direct *directQueue, posted <-chan struct{}, keepAlive <-chan time.Time) error {
+	var queued <-chan struct{}
+	if direct != nil {
+		queued = direct.names.wake
+	}
+	for {
 		select {
+		case <-queued:
+			if err := stream.Send(direct.take()); err != nil {
+				return err
+			}
 		case <-posted:
-		case <-keepAlive.C:
+			return nil
+		case <-keepAlive:
+			return nil
 		case <-s.Raft.Stopping():
 			return errs.E(errs.Unavailable, "follow invalidations", "", await.ErrStopping)
 		case <-stream.Context().Done():

@@ -60,11 +60,15 @@ type Service struct {
 	pending     *pendingWrites
 	posting     *semaphore.Weighted // held from taking what is pending until it is in the log
 	listed      listedChanges
+	holders     *holders
+	takeover    takeover
 }
 
 // New returns the service.
 func New(deps Deps) *Service {
-	return &Service{Deps: deps, subscribers: newSubscribers(), pending: newPendingWrites(), posting: semaphore.NewWeighted(1)}
+	return &Service{
+		Deps: deps, subscribers: newSubscribers(), pending: newPendingWrites(), posting: semaphore.NewWeighted(1), holders: newHolders(maxHolds),
+	}
 }
 
 // Run posts the invalidations of writes and runs the periodic syncs, until ctx ends. This

@@ -26,6 +26,7 @@ type subscribers struct {
 type subscriber struct {
 	id, name string
 	heard    atomic.Uint64 // index of the last invalidation that it confirmed
+	direct   *directQueue  // nil if it takes no direct invalidations
 }
 
 func newSubscribers() *subscribers {
@@ -42,6 +43,18 @@ func (s *subscribers) join(f *subscriber) (leave func()) {
 		defer s.mu.Unlock()
 		delete(s.all, f)
 	}
+}
+
+// matching returns the subscribers that take direct invalidations and match.
+func (s *subscribers) matching(match func(*subscriber) bool) (found []*subscriber) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for f := range s.all {
+		if f.direct != nil && match(f) {
+			found = append(found, f)
+		}
+	}
+	return found
 }
 
 func (s *subscribers) confirm(f *subscriber, index uint64) {

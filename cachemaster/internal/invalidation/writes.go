@@ -126,9 +126,11 @@ func (s *Service) postPending(ctx context.Context) error {
 		return nil
 	}
 	post := &fsm.PostNotice{Paths: statePaths(paths), Trees: statePaths(trees), Written: true}
-	_, err := s.Raft.Apply(ctx, fsm.Command{PostNotice: post})
+	result, err := s.Raft.Apply(ctx, fsm.Command{PostNotice: post})
 	if err != nil {
 		s.pending.add(paths, trees)
+		return err
 	}
-	return err
+	s.takeover.index.CompareAndSwap(unposted, result.Index)
+	return nil
 }

@@ -35,7 +35,11 @@ func (s *writeService) Forward(ctx context.Context, in *api.S3Request) (*api.S3R
 	leading, cancel := s.whileLeading(context.WithoutCancel(ctx), deposed)
 	defer cancel()
 	reply, failed := s.Editor.Forward(leading, r)
-	if err := cmp.Or(s.Raft.Confirm(ctx), s.DirTimes.Secure(ctx, r.Path)); err != nil {
+	err := cmp.Or(s.Raft.Confirm(ctx), s.DirTimes.Secure(ctx, r.Path))
+	if err == nil && failed == nil && reply.Status/100 == 2 {
+		err = s.Invalidations.AwaitHolders(ctx, in.GetSubscriber(), []string{r.Path}, nil)
+	}
+	if err != nil {
 		// Not errs.NotLeader, after which the client would send it again.
 		return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("the change may have been made: %s", err.Error()))
 	}

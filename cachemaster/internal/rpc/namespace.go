@@ -14,6 +14,7 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/internal/authz"
+	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/access"
@@ -45,6 +46,7 @@ func (s *namespaceService) Stat(ctx context.Context, r *api.StatRequest) (*api.S
 	if err != nil {
 		return nil, err
 	}
+	s.Invalidations.Hold(r.GetSubscriber(), string(r.GetPath()), invalidation.Name)
 	var f namespace.File
 	if r.GetConfirmMissing() && !r.GetLook() {
 		f, err = s.Namespace.StatConfirmed(ctx, string(r.GetPath()))
@@ -94,7 +96,11 @@ func (s *namespaceService) List(r *api.ListRequest, stream grpc.ServerStreamingS
 		return err
 	}
 	b := listBatcher{s: s, r: r, index: index, stream: stream}
-	p := string(r.GetPath())
+	p, scope := string(r.GetPath()), invalidation.Children
+	if r.GetRecursive() {
+		scope = invalidation.Tree
+	}
+	s.Invalidations.Hold(r.GetSubscriber(), p, scope)
 	var leftOut func(ufs.LeftOut)
 	if r.GetWithLeftOut() {
 		leftOut = b.leaveOut

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"sync"
 
 	"google.golang.org/grpc"
@@ -14,17 +15,19 @@ import (
 	"millrace/cachemaster/edit"
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/convert"
+	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
+	"millrace/ufs"
 )
 
 // maxCommitted bounds the paths of one call of Committed.
 const maxCommitted = 1000
 
-// writeService offers package edit. No call waits for its invalidation: it is enough
-// that this master still leads after a change, since a later leader begins without a
-// cache and invalidates everything (edit.Editor.TakeOver). Only the first change of a
-// directory in an hour waits for Raft's log (package dirtimes).
+// writeService offers package edit. A change waits for the subscribers that hold its name, but
+// not for the log of invalidations: it is enough that this master still leads after a change,
+// since a later leader begins without a cache and invalidates everything (edit.Editor.TakeOver).
+// Only the first change of a directory in an hour waits for Raft's log (package dirtimes).
 type writeService struct {
 	api.UnimplementedWriteServiceServer
 	*Deps
@@ -49,7 +52,22 @@ func (s *writeService) Committed(ctx context.Context, r *api.CommittedRequest) (
 		return nil, err
 	}
 	s.Editor.Committed(paths)
-	return &api.CommittedReply{}, s.DirTimes.Secure(ctx, paths...)
+	reply := &api.CommittedReply{}
+	for i, writer := range r.GetSubscribers()[:min(len(paths), len(r.GetSubscribers()))] {
+		s.Invalidations.Hold(writer, paths[i], invalidation.Name) // it has the new version's entry
+		reply.Held = append(reply.Held, s.Invalidations.Held(writer, paths[i]))
+	}
+	return reply, s.DirTimes.Secure(ctx, paths...)
+}
+
+// AwaitHolders implements api.WriteServiceServer. It is apart from Committed so that the other
+// files of that call do not wait.
+func (s *writeService) AwaitHolders(ctx context.Context, r *api.AwaitHoldersRequest) (*api.AwaitHoldersReply, error) {
+	p := string(r.GetPath())
+	if err := cmp.Or(namespace.CheckPath(p), s.Raft.Confirm(ctx)); err != nil {
+		return nil, err
+	}
+	return &api.AwaitHoldersReply{}, s.Invalidations.AwaitHolders(ctx, r.GetSubscriber(), []string{p}, nil)
 }
 
 // OpenWrite implements api.WriteServiceServer.
@@ -101,6 +119,7 @@ func (s *writeService) Edit(stream editStream) error {
 	if _, err := s.Raft.Begin(ctx, r.GetSeenIndex()); err != nil {
 		return err
 	}
+	s.Invalidations.Hold(r.GetSubscriber(), resultPath(r), invalidation.Name)
 	f, failed := s.edit(stream, editOf(r), deposed)
 	if err := s.Raft.Confirm(ctx); err != nil {
 		return err // the client's repetition tells the new leader of the change
@@ -115,6 +134,13 @@ func (s *writeService) Edit(stream editStream) error {
 	if err := s.DirTimes.Secure(ctx, changed...); err != nil {
 		return err
 	}
+	paths, trees := changed, []string(nil)
+	if r.GetOp() == api.EditOp_EDIT_OP_RENAME && f != nil && f.Info.Type == ufs.Dir || r.GetDir() {
+		paths, trees = nil, changed
+	}
+	if err := s.Invalidations.AwaitHolders(ctx, r.GetSubscriber(), paths, trees); err != nil {
+		return err
+	}
 	reply := &api.EditReply{}
 	if f != nil {
 		reply.ValidMs = f.Valid.Milliseconds()
@@ -123,6 +149,14 @@ func (s *writeService) Edit(stream editStream) error {
 		}
 	}
 	return stream.Send(reply)
+}
+
+// resultPath returns the path whose entry answers an edit.
+func resultPath(r *api.EditRequest) string {
+	if r.GetOp() == api.EditOp_EDIT_OP_RENAME {
+		return string(r.GetTo())
+	}
+	return string(r.GetPath())
 }
 
 // edit makes a change. Once begun it goes on without its caller, who may come back for
@@ -181,15 +215,20 @@ func (s *writeService) RemoveFiles(ctx context.Context, r *api.RemoveFilesReques
 	leading, cancel := s.whileLeading(context.WithoutCancel(ctx), deposed)
 	defer cancel()
 	removed, failed := s.Editor.RemoveFiles(leading, string(r.GetPath()), files)
+	var gone []string
 	for i, one := range authz.Removals(r) {
 		if failed == nil && removed[i] {
+			gone = append(gone, path.Join(string(r.GetPath()), files[i].Name))
 			s.authorizer.Record(authz.CallerOf(ctx), api.WriteService_Edit_FullMethodName, one, nil)
 		}
 	}
 	if err := cmp.Or(s.Raft.Confirm(ctx), failed); err != nil {
 		return nil, err
 	}
-	return &api.RemoveFilesReply{Removed: removed}, s.DirTimes.Secure(ctx, string(r.GetPath()))
+	if err := s.DirTimes.Secure(ctx, string(r.GetPath())); err != nil {
+		return nil, err
+	}
+	return &api.RemoveFilesReply{Removed: removed}, s.Invalidations.AwaitHolders(ctx, r.GetSubscriber(), gone, nil)
 }
 
 func editOf(r *api.EditRequest) edit.Request {

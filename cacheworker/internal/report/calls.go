@@ -59,22 +59,26 @@ func (m *Masters) Refresh(ctx context.Context, found func() bool) error {
 }
 
 // Committed tells the leader of files that were written.
-func (m *Masters) Committed(ctx context.Context, paths []string) error {
-	in := &api.CommittedRequest{}
-	for _, p := range paths {
-		in.Paths = append(in.Paths, []byte(p))
-	}
+func (m *Masters) Committed(ctx context.Context, in *api.CommittedRequest) (reply *api.CommittedReply, err error) {
 	links, err := m.links(), errors.New("no master is known")
 	for range links {
 		within, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
-		_, err = api.NewWriteServiceClient(links[int(m.leader.Load())%len(links)].conn).Committed(within, in)
+		reply, err = api.NewWriteServiceClient(links[int(m.leader.Load())%len(links)].conn).Committed(within, in)
 		cancel()
 		if err == nil {
 			break
 		}
 		m.leader.Add(1)
 	}
-	return err
+	return reply, err
+}
+
+// AwaitHolders has the leader wait for those who have cached the name of a written file.
+func (m *Masters) AwaitHolders(ctx context.Context, in *api.AwaitHoldersRequest) error {
+	return m.CallLeader(ctx, func(ctx context.Context, cc *grpc.ClientConn) error {
+		_, err := api.NewWriteServiceClient(cc).AwaitHolders(ctx, in)
+		return err
+	})
 }
 
 // CallLeader repeats an attempt, at one master after the other, until the leader has answered it or

@@ -14,6 +14,7 @@ import (
 
 	"millrace/api"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/rpcconn"
 	"millrace/internal/rpcerr"
 	"millrace/internal/security"
@@ -243,6 +244,15 @@ func TestFindsTheLeader(t *testing.T) {
 	if c.known() != all[2].addr {
 		t.Error("the leader is forgotten for the failure of another one")
 	}
+}
+
+func TestLeaderThatOnlyAFollowerKnows(t *testing.T) {
+	leader, follower := newFakeMaster(), newFakeMaster()
+	leader.serve(t)
+	follower.leader = leader.addr
+	follower.serve(t)
+	m := dial(t, []string{follower.addr})
+	must.Eventually(t, "the leader is found", func() bool { return m.Leader(t.Context()) == leader.addr })
 }
 
 // TestLeaderIsFoundForOneAttempt: what is not repeated does not fail for a master

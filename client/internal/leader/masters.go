@@ -154,15 +154,24 @@ func (m *Masters) moved(from, leader string) bool {
 		m.failed(from)
 		return false
 	}
+	m.learn(leader)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !slices.Contains(m.addrs, leader) {
-		if len(m.addrs) >= maxMasters {
-			return false
-		}
-		m.addrs = append(m.addrs, leader)
+		return false
 	}
 	m.leader = leader
+	return true
+}
+
+// learn adds the address of a master, and reports whether it is a new one.
+func (m *Masters) learn(addr string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if slices.Contains(m.addrs, addr) || len(m.addrs) >= maxMasters {
+		return false
+	}
+	m.addrs = append(m.addrs, addr)
 	return true
 }
 

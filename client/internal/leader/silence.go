@@ -104,6 +104,15 @@ func (m *Masters) find(ctx context.Context) {
 	close(search)
 }
 
+// Leader returns the address of the master that says it leads; "" if none does within a moment.
+func (m *Masters) Leader(ctx context.Context) string {
+	leads, named, _ := m.poll(ctx, "")
+	if leads == "" && named != "" && m.learn(named) {
+		leads, _, _ = m.poll(ctx, "")
+	}
+	return leads
+}
+
 // poll asks all masters who leads, with a short timeout. leads is a master that claims to
 // lead, named is a leader other than addr that a follower names, and alive says whether
 // the master at addr answered.

@@ -60,12 +60,13 @@ type Cache struct {
 	source     Source
 	background func(func(context.Context))
 
-	epoch       packtime.Epoch
-	shards      [cacheShards]cacheShard
-	whole       listings
-	invalidated *changes.Timeline
-	siblings    *siblings.Counter
-	silentUntil atomic.Int64 // the Moment until which the masters count as silent
+	epoch        packtime.Epoch
+	shards       [cacheShards]cacheShard
+	whole        listings
+	invalidated  *changes.Timeline
+	invalidating sync.Mutex // held to add to invalidated
+	siblings     *siblings.Counter
+	silentUntil  atomic.Int64 // the Moment until which the masters count as silent
 }
 
 // cacheShard holds the answers about the paths of one hash. New answers are
@@ -305,7 +306,26 @@ func (c *Cache) Len() int {
 
 // Invalidate outdates the answers that were requested until now about paths, and about all at or
 // below trees. Like expired ones, they stay in the cache.
-func (c *Cache) Invalidate(paths, trees []string) { c.invalidated.Add(paths, trees) }
+func (c *Cache) Invalidate(paths, trees []string) {
+	c.invalidating.Lock()
+	defer c.invalidating.Unlock()
+	c.invalidated.Add(paths, trees)
+}
+
+// Learn enters the result of a change that the mount has made, in place of all answers that were
+// requested until now. If the path was invalidated during the change, another host may have made a
+// later one: then the entry is outdated from the start.
+func (c *Cache) Learn(e *client.Entry) {
+	c.invalidating.Lock()
+	overtaken := c.Outdated(e.Path, e.Dir, e.Asked)
+	c.invalidated.Add([]string{e.Path}, nil)
+	asked := time.Now()
+	c.invalidating.Unlock()
+	if overtaken {
+		asked = e.Asked
+	}
+	c.Put(e, asked)
+}
 
 // Outdated reports whether a path was invalidated after it was asked about. dir says that the
 // answer was a directory, which stays one while its files come and go.

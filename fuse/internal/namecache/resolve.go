@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/fuse/internal/packtime"
 	"millrace/internal/errs"
 )
 
@@ -61,13 +62,14 @@ func (c *Cache) Stat(ctx context.Context, path string, now time.Time, o client.S
 
 // Confirm is Stat for a path whose expired entry, if any, is known. If that entry could serve,
 // the masters get only knownTimeout to answer, and after a timeout they are not asked for as
-// long again.
+// long again, except about paths that they have invalidated meanwhile.
 func (c *Cache) Confirm(ctx context.Context, path string, now time.Time, known *client.Entry) (*client.Entry, error) {
 	o := client.StatOptions{WithTicket: true}
 	if !ServesStale(errs.Unavailable, known) {
 		return c.Stat(ctx, path, now, o)
 	}
-	if int64(c.epoch.Moment(now)) < c.silentUntil.Load() {
+	until := c.epoch.Time(packtime.Moment(c.silentUntil.Load()))
+	if now.Before(until) && !c.Outdated(path, known.Dir, until.Add(-2*knownTimeout)) {
 		return nil, errs.E(errs.Unavailable, "stat", path, errors.New("the masters were silent a moment ago"))
 	}
 	bound, cancel := context.WithTimeout(ctx, knownTimeout)

@@ -27,8 +27,9 @@ const (
 
 // Table holds the locks of one mount. The zero value is ready for use.
 type Table struct {
-	mu    sync.Mutex
-	queue []*Lock
+	mu       sync.Mutex
+	queue    []*Lock
+	changing chan struct{} // made by Changing, and closed by the next lock that is not Read
 }
 
 // Lock is the lock of one request on one or two paths.
@@ -49,6 +50,10 @@ func (t *Table) Lock(mode Mode, path, second string) *Lock {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.queue = append(t.queue, l)
+	if mode != Read && t.changing != nil {
+		close(t.changing)
+		t.changing = nil
+	}
 	for i := 0; t.queue[i] != l; i++ {
 		if before := t.queue[i]; before.excludes(l) || l.excludes(before) {
 			t.await(before)
@@ -57,6 +62,21 @@ func (t *Table) Lock(mode Mode, path, second string) *Lock {
 	}
 	l.granted = true
 	return l
+}
+
+// Changing returns a channel that is closed as soon as any lock but Read is held or waited for.
+func (t *Table) Changing() <-chan struct{} {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if slices.ContainsFunc(t.queue, func(l *Lock) bool { return l.mode != Read }) {
+		now := make(chan struct{})
+		close(now)
+		return now
+	}
+	if t.changing == nil {
+		t.changing = make(chan struct{})
+	}
+	return t.changing
 }
 
 // AwaitMove waits for a rename or removal of p that has begun.

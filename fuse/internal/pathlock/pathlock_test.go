@@ -35,3 +35,27 @@ func TestClaimsWaitForWhatConcernsThem(t *testing.T) {
 		})
 	}
 }
+
+func TestChanging(t *testing.T) {
+	var q Table
+	closed := func(c <-chan struct{}) bool {
+		select {
+		case <-c:
+			return true
+		default:
+			return false
+		}
+	}
+	before := q.Changing()
+	defer q.Lock(Read, "/a", "").Unlock()
+	if closed(before) || closed(q.Changing()) {
+		t.Error("a read counts as a change")
+	}
+	l := q.Lock(Move, "/b", "")
+	if !closed(before) || !closed(q.Changing()) {
+		t.Error("a change is missed")
+	}
+	if l.Unlock(); closed(q.Changing()) {
+		t.Error("a change outlasts its lock")
+	}
+}
