@@ -110,8 +110,13 @@ func (f *File) holderOf(r *Request) *holder {
 	return h
 }
 
-// Test returns what is in the way of r; nil if nothing is.
+// Test returns what is in the way of r; nil if nothing is. It takes the turn, or it would miss a lock
+// of this mount that the masters have granted, and that other mounts have seen.
 func (f *File) Test(ctx context.Context, r *Request) (*Conflict, error) {
+	if err := f.begin(f.t.life); err != nil {
+		return nil, err
+	}
+	defer f.end()
 	f.t.mu.Lock()
 	other, at := f.blocker(r)
 	if f.t.mu.Unlock(); other != nil {
