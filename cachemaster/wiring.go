@@ -149,7 +149,7 @@ func (m *Master) wireServices() {
 	m.editor.OnTouch(m.dirTimes.Touch)
 	m.editor.OnNewDirs(m.invalidations.NewDirs)
 	m.native = native.New(native.Deps{
-		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers, UseFeature: m.features.Use,
+		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers, UseFeature: m.features.Use, CheckFeature: m.features.Check,
 		Stored: m.editor.Stored, Changed: m.invalidations.Written, BackupKeep: cfg.BackupKeep.Std(), Clock: m.clock, Log: m.log,
 	})
 	m.editor.UseTrees(m.native)

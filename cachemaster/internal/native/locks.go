@@ -138,7 +138,7 @@ func (s *Server) ListLocks(ctx context.Context, r *api.ListLocksRequest) (*api.L
 		return nil, err
 	}
 	reply := &api.ListLocksReply{}
-	return reply, s.read(ctx, func(t *tree.Tx) error {
+	err := s.read(ctx, func(t *tree.Tx) error {
 		rows, ranges := 0, 0
 		for cursor, l := range t.Locks(string(r.GetAfter())) {
 			if held := s.describeLock(t, l, string(r.GetPath()), authz.CallerOf(ctx).Rights); held != nil {
@@ -151,6 +151,10 @@ func (s *Server) ListLocks(ctx context.Context, r *api.ListLocksRequest) (*api.L
 		}
 		return nil
 	})
+	if err != nil {
+		return nil, err
+	}
+	return reply, s.CheckFeature(ctx, feature.Locks) // until then locks stay within mounts, and an empty list would mislead
 }
 
 // describeLock returns nil unless the file has a path within dir that the rights may read.

@@ -36,8 +36,8 @@ type Deps struct {
 	Store   Trees
 	Members *members.Table
 	Workers *members.Pool
-	// UseFeature is features.Gate.Use.
-	UseFeature func(ctx context.Context, names ...string) error
+	// UseFeature and CheckFeature are features.Gate.Use and Check.
+	UseFeature, CheckFeature func(ctx context.Context, names ...string) error
 	// Stored is told the path of each file that was committed by its name.
 	Stored func(path string)
 	// Changed is told what has changed while the cluster has rules, which act on invalidations.
