@@ -1,7 +1,9 @@
 package fuse
 
 import (
+	"cmp"
 	"errors"
+	"path"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
@@ -109,17 +111,42 @@ func (t *treeFS) moveToNewest(o *openFile, flock bool) gofuse.Status {
 	n := o.tree
 	if n == nil {
 		return t.fileSystem.moveToNewest(o, flock)
-	} else if o.file != nil && flock {
-		return gofuse.OK
 	}
+	e, err := t.trees.Stat(t.fs.req.life, n.inode)
+	if err != nil {
+		return t.failed("lock", n, err)
+	} else if named := cmp.Or(t.nodes.of(n.inode), n); t.wasMovedOrRemoved(named, e) {
+		t.dropName(named)
+	}
+	var status gofuse.Status
 	n.io.Lock()
 	before := n.version
-	status := t.refresh(n, "lock")
+	if n.live || !flock {
+		status = t.refresh(n, e, "lock")
+	}
 	moved := n.version != before
 	if n.io.Unlock(); moved {
 		t.fs.pass.dropPages(n.id)
+	} else if n.relearn(e) {
+		t.dropAttr(n)
 	}
 	return status
+}
+
+// dropName has the kernel look the name of a node up again. A program that removes its lock file
+// has the next holder compare that name with the file which it has locked.
+func (t *treeFS) dropName(n *treeNode) {
+	dir, err := t.fs.client.Stat(t.fs.req.life, path.Dir(n.path()), client.StatOptions{})
+	if err != nil || dir.Inode() == nil {
+		return
+	}
+	parent := t.nodes.of(dir.Inode().Number)
+	if root := t.nodes.root; root != nil && root.inode == dir.Inode().Number {
+		parent = root
+	}
+	if parent != nil {
+		_ = t.fs.pass.kernel.EntryNotify(parent.id, path.Base(n.path())) // fails if it has forgotten it already
+	}
 }
 
 // changing returns the trees as a thread may change them: not after it has lost a lock.

@@ -106,6 +106,7 @@ func TestParseOptions(t *testing.T) {
 		"noatime2,allow_other": {"noatime2"},
 		"no_open=yes":          {"no_open"},
 		"passthrough=on":       {"passthrough=on", "auto or off"},
+		"locks=off":            {"locks=off", "cluster or local"},
 		"rw,no_open":           {"rw", "read-only"},
 		"uid=":                 {"uid"},
 		"uid=root":             {"uid=root"},

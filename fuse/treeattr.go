@@ -76,9 +76,11 @@ func (t *treeFS) resize(n *treeNode, in *gofuse.SetAttrIn) (status gofuse.Status
 	}
 	n.io.Lock()
 	defer n.io.Unlock()
-	if !byName {
+	if !byName { // the newest version may have another size
 		before := n.version
-		if status := t.refresh(n, "truncate"); status != gofuse.OK {
+		if e, err := t.trees.Stat(t.fs.req.life, n.inode); err != nil {
+			return t.failed("truncate", n, err)
+		} else if status := t.refresh(n, e, "truncate"); status != gofuse.OK {
 			return status
 		} else if n.version != before {
 			t.dropPages(n)

@@ -214,12 +214,11 @@ func (t *treeFS) catchUp(n *treeNode, e *client.Entry) bool {
 	return follows && t.advance(n, e) == nil
 }
 
-// refresh brings an open node to the newest version, whatever has changed in it. The caller has the
+// refresh brings an open node to the version of e, whatever has changed in it. The caller has the
 // kernel drop the old one's pages. io is held.
-func (t *treeFS) refresh(n *treeNode, op string) gofuse.Status {
-	e, err := t.trees.Stat(t.fs.req.life, n.inode)
+func (t *treeFS) refresh(n *treeNode, e *client.Entry, op string) gofuse.Status {
+	var err error
 	switch d := n.open.draft; {
-	case err != nil:
 	case d != nil && d.Err() != nil:
 		err = d.Err()
 	case e.Inode().Version <= n.version.Inode().Version:

@@ -22,11 +22,12 @@ import (
 
 // site is a directory in a writable mount, and a way to the under-store past Millrace.
 type site struct {
-	t     *testing.T
-	up    *up
-	dir   string // below the mount point
-	s3    *store // nil if the under-store is a local directory
-	local string
+	t      *testing.T
+	up     *up
+	dir    string // below the mount point
+	s3     *store // nil if the under-store is a local directory
+	local  string
+	native bool
 }
 
 // newSite starts a cluster that writes through to an under-store of a kind: s3 or local.

@@ -1,0 +1,242 @@
+package e2e_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"millrace/internal/testenv"
+	"millrace/internal/testmode"
+)
+
+// TestLocksAcrossMounts runs each case in a directory of its own, which a and b show in two mounts.
+func TestLocksAcrossMounts(t *testing.T) {
+	t.Parallel()
+	slow := func(test func(a, b *site)) func(a, b *site) {
+		return func(a, b *site) { long(func(a *site) { test(a, b) })(a) }
+	}
+	cases := map[string]func(a, b *site){
+		"exclude": locksExclude, "ranges": rangesExclude, "handover": locksHandOver, "readers": lockingReaders, "new": newLockFiles,
+		"renamed": lockedFilesAreRenamed, "counters": slow(countersOfTwoMounts), "sqlite": slow(sqliteOfTwoMounts), "options": slow(lockOptions),
+	}
+	for _, kind := range []string{"native", "s3", "local"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			var first *site
+			if kind == "local" {
+				testmode.Long(t)
+			}
+			if kind == "native" {
+				first = newNativeSite(t)
+			} else {
+				first = newSite(t, kind)
+			}
+			second := first.mountAgain("")
+			for _, name := range slices.Sorted(maps.Keys(cases)) {
+				t.Run(name, func(t *testing.T) {
+					a, b := *first, *second
+					a.t, a.dir, b.t, b.dir = t, name, t, name
+					a.ok(os.Mkdir(a.path(""), 0o755))
+					cases[name](&a, &b)
+				})
+			}
+		})
+	}
+}
+
+// lockRange is F_OFD_SETLK, whose owner is the open file.
+func lockRange(f *os.File, kind int16, start, length int64) error {
+	return unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: kind, Start: start, Len: length})
+}
+
+// lists requires what `millrace locks` says of the directory: path, kind, mode and range of each.
+func (s *site) lists(want ...string) {
+	s.t.Helper()
+	out, err := s.up.try("locks", "-o", "json", s.path(""))
+	var all []struct {
+		Path, Kind, Mode, Client string
+		Start                    int64
+		End                      json.RawMessage
+		PID                      int
+	}
+	s.ok(errors.Join(err, json.Unmarshal([]byte(out), &all)))
+	var got []string
+	for _, l := range all {
+		got = append(got, fmt.Sprintf("%s %s %s %d-%s", strings.TrimPrefix(l.Path, "/"+s.dir+"/"), l.Kind, l.Mode, l.Start, l.End))
+		if l.PID != os.Getpid() || !strings.HasPrefix(l.Client, "mount /") {
+			s.t.Errorf("the holder is process %d of %q", l.PID, l.Client)
+		}
+	}
+	if !slices.Equal(got, want) {
+		s.t.Fatalf("the locks are %q, want %q", got, want)
+	}
+}
+
+func locksExclude(a, b *site) {
+	a.put("f", "text")
+	holder, other := a.locked("f"), b.open("f", os.O_RDONLY, "")
+	a.fails(tryLock(other, unix.LOCK_SH), unix.EWOULDBLOCK)
+	a.lists("f flock exclusive 0-null")
+	table, err := a.up.try("locks")
+	if a.ok(err); !strings.Contains(table, "mount "+a.up.mountPoint+" on ") {
+		a.t.Errorf("the holder's mount is not in\n%s", table)
+	}
+	a.ok(errors.Join(tryLock(holder, unix.LOCK_SH), tryLock(other, unix.LOCK_SH), tryLock(other, unix.LOCK_UN)))
+
+	killed, waiter := b.lockWaiter("f"), b.lockWaiter("f")
+	b.sh(`flock -w 0.01 -E 7 f true || test $? = 7`)
+	a.ok(killed.Process.Kill())
+	_ = killed.Wait() // it was killed
+	a.ok(errors.Join(holder.Close(), waiter.Wait(), unix.Flock(int(other.Fd()), unix.LOCK_EX), tryLock(other, unix.LOCK_UN)))
+	a.lists()
+}
+
+func rangesExclude(a, b *site) {
+	a.put("f", "text")
+	ours, theirs := a.open("f", os.O_RDWR, ""), b.open("f", os.O_RDWR, "")
+	a.ok(unix.FcntlFlock(ours.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_WRLCK, Len: 30}))
+	a.ok(unix.FcntlFlock(ours.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_RDLCK, Start: 10, Len: 20}))
+	a.fails(lockRange(theirs, unix.F_RDLCK, 9, 2), unix.EAGAIN)
+	a.ok(errors.Join(lockRange(theirs, unix.F_RDLCK, 10, 0), tryLock(theirs, unix.LOCK_EX), tryLock(theirs, unix.LOCK_UN)))
+	a.lists("f fcntl exclusive 0-9", "f fcntl shared 10-29", "f fcntl shared 10-null")
+	for f, call := range map[*os.File]int{ours: unix.F_OFD_GETLK, theirs: unix.F_GETLK} {
+		got := unix.Flock_t{Type: unix.F_RDLCK, Start: 5}
+		if a.ok(unix.FcntlFlock(f.Fd(), call, &got)); got.Type != unix.F_WRLCK || got.Start != 0 || got.Len != 10 || got.Pid > 0 {
+			a.t.Errorf("in %s, %+v is in the way", f.Name(), got)
+		}
+	}
+	a.ok(a.open("f", os.O_RDWR, "").Close()) // the close of any descriptor frees the locks of its process
+	a.ok(lockRange(theirs, unix.F_WRLCK, 0, 0))
+}
+
+// locksHandOver has two descriptors that stay open take turns.
+func locksHandOver(a, b *site) {
+	a.put("f", "first")
+	files, text := []*os.File{a.open("f", os.O_RDWR, ""), b.open("f", os.O_RDWR, "")}, "first"
+	for i, next := range []string{"a longer text", "short", "SHORT", "", "the last", "one"} {
+		f := files[i%2]
+		lock, unlock := func() error { return tryLock(f, unix.LOCK_EX) }, func() error { return tryLock(f, unix.LOCK_UN) }
+		if i >= 3 {
+			lock, unlock = func() error { return lockRange(f, unix.F_WRLCK, 0, 0) }, func() error { return lockRange(f, unix.F_UNLCK, 0, 0) }
+		}
+		a.ok(lock())
+		if end, err := f.Seek(0, io.SeekEnd); err != nil || end != int64(len(text)) {
+			a.t.Fatalf("%q ends at %d, %v", text, end, err)
+		}
+		a.reads(f, text)
+		_, err := f.WriteAt([]byte(next), 0)
+		a.ok(errors.Join(err, f.Truncate(int64(len(next))), unlock()))
+		text = next
+	}
+	a.ok(errors.Join(files[0].Close(), files[1].Close()))
+	a.has("f", text)
+}
+
+func lockingReaders(a, b *site) {
+	a.put("db", "old")
+	a.age("db")
+	rewrite := func(text string) {
+		f := a.open("db", os.O_RDWR, "")
+		a.ok(lockRange(f, unix.F_WRLCK, 0, 0))
+		a.write(f, text)
+		a.ok(errors.Join(lockRange(f, unix.F_UNLCK, 0, 0), f.Close()))
+		a.age("db")
+	}
+	early := b.open("db", os.O_RDONLY, "")
+	a.ok(errors.Join(lockRange(early, unix.F_RDLCK, 0, 0), lockRange(early, unix.F_UNLCK, 0, 0)))
+	b.reads(early, "old")
+	rewrite("new")
+	a.fails(lockRange(early, unix.F_RDLCK, 0, 0), unix.ESTALE)
+	a.lists()
+	a.ok(tryLock(early, unix.LOCK_SH))
+
+	later := b.open("db", os.O_RDONLY, "")
+	b.reads(later, "new")
+	rewrite("NEW")
+	if err := lockRange(later, unix.F_RDLCK, 0, 0); a.native {
+		a.ok(err)
+		b.reads(later, "NEW")
+	} else {
+		a.fails(err, unix.ESTALE)
+	}
+}
+
+// newLockFiles has both mounts make the same lock file at once.
+func newLockFiles(a, b *site) {
+	winner, loser := a.open("pid", os.O_RDWR|os.O_CREATE, ""), b.open("pid", os.O_RDWR|os.O_CREATE, "")
+	a.ok(tryLock(winner, unix.LOCK_EX))
+	a.write(winner, "42")
+	a.fails(tryLock(loser, unix.LOCK_EX), unix.EWOULDBLOCK)
+	a.ok(errors.Join(loser.Close(), winner.Close()))
+	a.has("pid", "42")
+
+	first, second := a.open("n", os.O_RDWR|os.O_CREATE, ""), b.open("n", os.O_RDWR|os.O_CREATE, "")
+	a.ok(tryLock(first, unix.LOCK_EX))
+	a.write(first, "1")
+	a.ok(errors.Join(first.Close(), unix.Flock(int(second.Fd()), unix.LOCK_EX)))
+	b.reads(second, "1")
+}
+
+func lockedFilesAreRenamed(a, b *site) {
+	a.put("f", "text")
+	holder := a.locked("f")
+	a.ok(os.Rename(b.path("f"), b.path("g")))
+	next := b.open("g", os.O_RDWR, "")
+	a.fails(tryLock(next, unix.LOCK_SH), unix.EWOULDBLOCK)
+	a.ok(tryLock(b.create("f", ""), unix.LOCK_EX))
+
+	// Who removes a lock file before unlocking it has the next holder check whether it still has its name.
+	a.ok(errors.Join(os.Remove(a.path("g")), holder.Close(), unix.Flock(int(next.Fd()), unix.LOCK_EX)))
+	_, err := os.Stat(b.path("g"))
+	a.fails(err, os.ErrNotExist)
+	a.ok(next.Close())
+}
+
+func countersOfTwoMounts(a, b *site) {
+	a.sh(`echo 0 | tee rewritten > renamed
+		raise() {
+			cd "$1"
+			for i in $(seq 10); do
+				flock rewritten sh -c 'v=$(cat rewritten); echo $((v + 1)) > rewritten'
+				(flock 9; echo $(($(cat renamed) + 1)) > tmp; mv tmp renamed) 9> lock
+				(flock 9; echo x >&9) 9>> log
+			done
+		}
+		for dir in . . "$1" "$1"; do raise "$dir" & pids+=($!); done
+		for pid in "${pids[@]}"; do wait $pid; done`, b.path(""))
+	a.has("rewritten", "40\n")
+	a.has("renamed", "40\n")
+	a.has("log", strings.Repeat("x\n", 40))
+}
+
+func sqliteOfTwoMounts(a, b *site) {
+	testenv.RequireCommand(a.t, "sqlite3", "--version")
+	a.sh(`for mode in delete truncate persist; do
+		sql() { sqlite3 -bail -cmd '.timeout 120000' -cmd "pragma journal_mode=$mode" "$1/$mode.db" | tail -n +2; }
+		sql . <<< 'create table t(n, b); insert into t select 0, randomblob(500) from generate_series(1, 100)'
+		pids=()
+		for dir in . . "$1" "$1"; do
+			for i in $(seq 10); do echo 'update t set n = n + 1; select count(distinct n) from t;'; done | sql "$dir" | sort -u | grep -cx 1 & pids+=($!)
+		done
+		for pid in "${pids[@]}"; do wait $pid; done
+		test "$(sql "$1" <<< 'vacuum; pragma integrity_check; select sum(n) from t' | xargs)" = 'ok 4000'
+	done`, b.path(""))
+}
+
+func lockOptions(a, _ *site) {
+	a.put("f", "text")
+	a.locked("f")
+	a.fails(tryLock(a.mountAgain("ro").open("f", os.O_RDONLY, ""), unix.LOCK_SH), unix.EWOULDBLOCK)
+	local := a.mountAgain("locks=local")
+	local.locked("f")
+	a.fails(tryLock(local.open("f", os.O_RDWR, ""), unix.LOCK_SH), unix.EWOULDBLOCK)
+	a.lists("f flock exclusive 0-null")
+}
