@@ -107,7 +107,7 @@ func (k *Locker) message(l Lock) *api.TreeLock {
 func (k *Locker) Session() uint64 { return k.session.Current() }
 
 // Set replaces what the holder has by the ranges of l, unless it returns a conflict. It says in which
-// session it did. fence is that of what the holder has, or 0: if this has ended, Set fails. After
+// session it did, or tried to. fence is that of what the holder has, or 0: if this has ended, Set fails. After
 // an error the ranges may be the old ones or the new.
 func (k *Locker) Set(ctx context.Context, l Lock, fence uint64) (in uint64, conflict *LockRange, err error) {
 	op := &api.TreeOp{Fence: fence, Change: &api.TreeOp_Lock{Lock: k.message(l)}}

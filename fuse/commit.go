@@ -65,10 +65,9 @@ func (w *writable) commit(d *draft) gofuse.Status {
 	if !dirty {
 		return gofuse.OK
 	}
-	err := w.locks.Find(d.node.lockKey()).Confirm(w.req.life)
-	if err != nil {
-		d.writer.Fail(err)
-	} else if err = d.writer.Sync(); err == nil {
+	w.confirmLocks(d)
+	err := d.writer.Sync()
+	if err == nil {
 		w.stored(d, changes)
 		w.touchDirOf(d.node)
 		return gofuse.OK

@@ -107,6 +107,13 @@ func (w *writable) refreshDraft(d *draft) (moved bool, _ gofuse.Status) {
 	return false, gofuse.OK
 }
 
+// confirmLocks comes before a commit. It fails the writer unless the file's locks still hold.
+func (w *writable) confirmLocks(d *draft) {
+	if err := w.locks.Find(d.node.lockKey()).Confirm(w.req.life); err != nil {
+		d.writer.Fail(err)
+	}
+}
+
 func (t *treeFS) moveToNewest(o *openFile, flock bool) gofuse.Status {
 	n := o.tree
 	if n == nil {

@@ -62,6 +62,9 @@ func (w *writable) renameDraft(d *draft, from, to target, o client.RenameOptions
 	before := d.writer.Entry()
 	all, done := w.readings(from.path())
 	defer done()
+	if dirty {
+		w.confirmLocks(d)
+	}
 	if err := d.writer.Rename(to.path(), o); err != nil {
 		w.checkWriter(d)
 		return err

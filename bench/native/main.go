@@ -44,7 +44,7 @@ func run(ctx context.Context, args []string) (err error) {
 	b, flags := &bench{}, flag.NewFlagSet("bench-native", flag.ContinueOnError)
 	flags.StringVar(&b.binary, "millrace", "bin/millrace", "the binary to measure")
 	flags.IntVar(&b.runs, "runs", 3, "interleaved runs")
-	only := flags.String("only", "", "rows, separated by commas: big, small, tiny, append, create, rename, unlink, read, repair, inodes; empty for all but inodes")
+	only := flags.String("only", "", "rows, separated by commas: big, small, tiny, append, create, rename, unlink, lock, read, repair, inodes; empty for all but inodes")
 	who := flags.String("sides", strings.Join(allSides(), ","), "who takes turns at the rows, separated by commas")
 	scale := flags.Float64("scale", 1, "factor for the sizes and counts of all rows but inodes")
 	peers := flags.Bool("peers", true, "measure JuiceFS, if juicefs and redis-server are on PATH")

@@ -90,7 +90,7 @@ func (all *results) add(row, who string, inMiB bool, one sample) {
 // judge holds the samples of one of our sides, if it has any, against its target in a row.
 func (all *results) judge(r row, who string, t target) {
 	s := all.find(r.name, who)
-	if s == nil {
+	if s == nil || t.least == 0 {
 		return
 	}
 	all.ratio(r.name, who+": "+r.title, who, r.yardstick, t.least)

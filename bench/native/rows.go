@@ -40,7 +40,7 @@ type row struct {
 }
 
 type target struct {
-	least   float64 // of the ratio to the yardstick
+	least   float64 // of the ratio to the yardstick; 0 for no target
 	mostCPU float64 // in seconds a GiB; 0 for no target
 }
 
@@ -81,6 +81,7 @@ func rows(scale float64) []row {
 		// os.Rename would look the new name up once more.
 		names("rename", write(threads, false), eachFile(func(path string) error { return unix.Rename(path, path+renamedSuffix) }), compare(renamedSuffix)),
 		names("unlink", write(threads, false), eachFile(unix.Unlink), countFiles(0)),
+		{name: "lock", title: "flock and unlock, one thread", count: lines, work: lockAndUnlock, verify: countFiles(1), yardstick: juiceFS},
 		{
 			name: "read", title: fmt.Sprintf("a cached file of %d MiB, in order", cached.Bytes()>>20), set: cached,
 			prepare: cache, work: read, verify: compare(""), yardstick: localDisk, one: likeS3, three: likeS3,
@@ -129,6 +130,17 @@ func compareLines(_ context.Context, t *turn) error {
 		err = fmt.Errorf("the %d bytes of the file are not the %d lines that were appended", len(got), t.count)
 	}
 	return err
+}
+
+func lockAndUnlock(ctx context.Context, t *turn) error {
+	f, err := os.Create(filepath.Join(t.root, "lock"))
+	if err != nil {
+		return err
+	}
+	for i := 0; i < t.count && err == nil; i++ {
+		err = errors.Join(unix.Flock(int(f.Fd()), unix.LOCK_EX), unix.Flock(int(f.Fd()), unix.LOCK_UN), context.Cause(ctx))
+	}
+	return errors.Join(err, f.Close())
 }
 
 func makeDirs(_ context.Context, t *turn) (err error) {

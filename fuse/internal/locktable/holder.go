@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 
 	"millrace/client"
 	"millrace/internal/errs"
@@ -90,15 +91,19 @@ func (h *holder) publish(ctx context.Context, ranges filelock.Set) (conflict *fi
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if kind := errs.KindOf(err); err == nil {
+	if err == nil {
 		delete(t.unsure, h)
-	} else if kind != errs.Permission && kind != errs.NoSpace && kind != errs.Stale { // those are refusals
+	} else if h.session != 0 || session != 0 && !isRefusal(err) {
 		t.unsure[h] = struct{}{}
 	}
 	if err == nil && conflict == nil {
 		h.set(ranges, session)
 	}
 	return conflict, err
+}
+
+func isRefusal(err error) bool {
+	return slices.Contains([]errs.Kind{errs.Permission, errs.NoSpace, errs.Stale, errs.Invalid}, errs.KindOf(err))
 }
 
 // shrink leaves the holder with less than it has, whatever the masters say. The caller has the

@@ -14,6 +14,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -147,43 +149,36 @@ func (t *Table) Run(ctx context.Context) {
 		for h := range t.lost() {
 			t.report(h)
 		}
+		unsure := slices.Collect(maps.Keys(t.unsure))
 		t.mu.Unlock()
-		t.resend(ctx)
+		inTurn(ctx, unsure, func(h *holder) { _, _ = h.publish(ctx, h.ranges) }) // after a failure it stays unsure
 	}
 }
 
-// resend tells the masters what the unsure holders have.
-func (t *Table) resend(ctx context.Context) {
-	var all errgroup.Group
-	all.SetLimit(maxResent)
+// Close frees the locks of programs that were cut off, as far as the masters answer before ctx ends.
+// The others end with the client's session.
+func (t *Table) Close(ctx context.Context) {
 	t.mu.Lock()
-	unsure := make([]*holder, 0, len(t.unsure))
-	for h := range t.unsure {
-		unsure = append(unsure, h)
+	all := slices.Collect(maps.Keys(t.unsure))
+	for _, holders := range t.sessions {
+		all = slices.AppendSeq(all, maps.Keys(holders))
 	}
 	t.mu.Unlock()
-	for _, h := range unsure {
+	inTurn(ctx, all, func(h *holder) { _, _ = h.publish(ctx, nil) })
+}
+
+// inTurn calls do for many holders at a time, each with its file's turn.
+func inTurn(ctx context.Context, holders []*holder, do func(*holder)) {
+	var all errgroup.Group
+	all.SetLimit(maxResent)
+	for _, h := range holders {
 		all.Go(func() error {
 			if h.file.begin(ctx) == nil {
 				defer h.file.end()
-				_, _ = h.publish(ctx, h.ranges) // it stays unsure
+				do(h)
 			}
 			return nil
 		})
 	}
 	_ = all.Wait() // none fails
-}
-
-// Close frees the locks of programs that were cut off, as far as the masters answer before ctx ends.
-// The others end with the client's session. No other call is under way.
-func (t *Table) Close(ctx context.Context) {
-	t.mu.Lock()
-	for _, holders := range t.sessions {
-		for h := range holders {
-			t.unsure[h] = struct{}{}
-			h.set(nil, 0)
-		}
-	}
-	t.mu.Unlock()
-	t.resend(ctx)
 }
