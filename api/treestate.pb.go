@@ -1577,14 +1577,16 @@ type TreeLock struct {
 	Holder uint64                 `protobuf:"fixed64,1,opt,name=holder,proto3" json:"holder,omitempty"`
 	Ranges []*LockRange           `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"` // in order, without overlap
 	// These stay as the holder's first operation has them.
-	Group         uint64 `protobuf:"fixed64,3,opt,name=group,proto3" json:"group,omitempty"` // locks of one session and group do not conflict: their mount has decided
-	Inode         uint64 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"`
-	Path          []byte `protobuf:"bytes,5,opt,name=path,proto3" json:"path,omitempty"`    // in the namespace, of a file that is in no tree
-	Flock         bool   `protobuf:"varint,6,opt,name=flock,proto3" json:"flock,omitempty"` // of flock(2), not of fcntl(2); the two kinds do not conflict
-	Pid           uint32 `protobuf:"varint,7,opt,name=pid,proto3" json:"pid,omitempty"`
-	Uid           uint32 `protobuf:"varint,8,opt,name=uid,proto3" json:"uid,omitempty"`
-	Command       []byte `protobuf:"bytes,9,opt,name=command,proto3" json:"command,omitempty"`
-	SinceNs       int64  `protobuf:"fixed64,10,opt,name=since_ns,json=sinceNs,proto3" json:"since_ns,omitempty"` // the time of that operation
+	Group   uint64 `protobuf:"fixed64,3,opt,name=group,proto3" json:"group,omitempty"` // locks of one session and group do not conflict: their mount has decided
+	Inode   uint64 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"`
+	Path    []byte `protobuf:"bytes,5,opt,name=path,proto3" json:"path,omitempty"`    // in the namespace, of a file that is in no tree
+	Flock   bool   `protobuf:"varint,6,opt,name=flock,proto3" json:"flock,omitempty"` // of flock(2), not of fcntl(2); the two kinds do not conflict
+	Pid     uint32 `protobuf:"varint,7,opt,name=pid,proto3" json:"pid,omitempty"`
+	Uid     uint32 `protobuf:"varint,8,opt,name=uid,proto3" json:"uid,omitempty"`
+	Command []byte `protobuf:"bytes,9,opt,name=command,proto3" json:"command,omitempty"`
+	SinceNs int64  `protobuf:"fixed64,10,opt,name=since_ns,json=sinceNs,proto3" json:"since_ns,omitempty"` // the time of that operation
+	// Another session has renamed its file. Its mount does not know, so it conflicts within its group too.
+	Moved         bool `protobuf:"varint,11,opt,name=moved,proto3" json:"moved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1689,6 +1691,13 @@ func (x *TreeLock) GetSinceNs() int64 {
 	return 0
 }
 
+func (x *TreeLock) GetMoved() bool {
+	if x != nil {
+		return x.Moved
+	}
+	return false
+}
+
 // LockRange is the bytes from start to end, both included.
 type LockRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1755,6 +1764,7 @@ type TreeMoveLocks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	From          []byte                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
 	To            []byte                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	Session       uint64                 `protobuf:"varint,3,opt,name=session,proto3" json:"session,omitempty"` // that has renamed it; 0 for none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1801,6 +1811,13 @@ func (x *TreeMoveLocks) GetTo() []byte {
 		return x.To
 	}
 	return nil
+}
+
+func (x *TreeMoveLocks) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
 }
 
 // TreeResult is the outcome of a TreeOp.
@@ -2446,11 +2463,11 @@ func (x *TreeReplica) GetDamaged() bool {
 // TreeSession is the lease of a client or a worker.
 type TreeSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Owner         string                 `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`   // who alone may use it
-	Worker        string                 `protobuf:"bytes,2,opt,name=worker,proto3" json:"worker,omitempty"` // its ID, if it is one
-	Floor         uint64                 `protobuf:"varint,3,opt,name=floor,proto3" json:"floor,omitempty"`  // the highest of its stamps
-	Name          []byte                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`     // of its client, for people
-	Locks         uint32                 `protobuf:"varint,5,opt,name=locks,proto3" json:"locks,omitempty"`  // how many it has
+	Owner         string                 `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`                                    // who alone may use it
+	Worker        string                 `protobuf:"bytes,2,opt,name=worker,proto3" json:"worker,omitempty"`                                  // its ID, if it is one
+	Floor         uint64                 `protobuf:"varint,3,opt,name=floor,proto3" json:"floor,omitempty"`                                   // the highest of its stamps
+	Name          []byte                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`                                      // of its client, for people
+	LockedRanges  uint32                 `protobuf:"varint,5,opt,name=locked_ranges,json=lockedRanges,proto3" json:"locked_ranges,omitempty"` // in all its locks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2513,9 +2530,9 @@ func (x *TreeSession) GetName() []byte {
 	return nil
 }
 
-func (x *TreeSession) GetLocks() uint32 {
+func (x *TreeSession) GetLockedRanges() uint32 {
 	if x != nil {
-		return x.Locks
+		return x.LockedRanges
 	}
 	return 0
 }
@@ -2657,7 +2674,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\breplicas\x18\x02 \x03(\x04R\breplicas\"S\n" +
 	"\tTreePurge\x12\x1a\n" +
 	"\bremovals\x18\x01 \x03(\x04R\bremovals\x12*\n" +
-	"\x11backups_before_ns\x18\x02 \x01(\x10R\x0fbackupsBeforeNs\"\x81\x02\n" +
+	"\x11backups_before_ns\x18\x02 \x01(\x10R\x0fbackupsBeforeNs\"\x97\x02\n" +
 	"\bTreeLock\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\x06R\x06holder\x12.\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x16.millrace.v1.LockRangeR\x06ranges\x12\x14\n" +
@@ -2669,14 +2686,16 @@ const file_treestate_proto_rawDesc = "" +
 	"\x03uid\x18\b \x01(\rR\x03uid\x12\x18\n" +
 	"\acommand\x18\t \x01(\fR\acommand\x12\x19\n" +
 	"\bsince_ns\x18\n" +
-	" \x01(\x10R\asinceNs\"Q\n" +
+	" \x01(\x10R\asinceNs\x12\x14\n" +
+	"\x05moved\x18\v \x01(\bR\x05moved\"Q\n" +
 	"\tLockRange\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x04R\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x04R\x03end\x12\x1c\n" +
-	"\texclusive\x18\x03 \x01(\bR\texclusive\"3\n" +
+	"\texclusive\x18\x03 \x01(\bR\texclusive\"M\n" +
 	"\rTreeMoveLocks\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\fR\x04from\x12\x0e\n" +
-	"\x02to\x18\x02 \x01(\fR\x02to\"\xf6\x01\n" +
+	"\x02to\x18\x02 \x01(\fR\x02to\x12\x18\n" +
+	"\asession\x18\x03 \x01(\x04R\asession\"\xf6\x01\n" +
 	"\n" +
 	"TreeResult\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x18\n" +
@@ -2741,13 +2760,13 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12\x18\n" +
-	"\adamaged\x18\x04 \x01(\bR\adamaged\"{\n" +
+	"\adamaged\x18\x04 \x01(\bR\adamaged\"\x8a\x01\n" +
 	"\vTreeSession\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x12\n" +
-	"\x04name\x18\x04 \x01(\fR\x04name\x12\x14\n" +
-	"\x05locks\x18\x05 \x01(\rR\x05locksB\x0eZ\fmillrace/apib\x06proto3"
+	"\x04name\x18\x04 \x01(\fR\x04name\x12#\n" +
+	"\rlocked_ranges\x18\x05 \x01(\rR\flockedRangesB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_treestate_proto_rawDescOnce sync.Once

@@ -497,6 +497,7 @@ type EditRequest struct {
 	SeenIndex     uint64                 `protobuf:"varint,12,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
 	Cached        bool                   `protobuf:"varint,13,opt,name=cached,proto3" json:"cached,omitempty"`        // a removal or rename may rely on the leader's cache; a removal takes any version
 	Subscriber    string                 `protobuf:"bytes,14,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
+	Session       uint64                 `protobuf:"varint,15,opt,name=session,proto3" json:"session,omitempty"`      // of the caller, if it has one; see TreeMoveLocks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -627,6 +628,13 @@ func (x *EditRequest) GetSubscriber() string {
 		return x.Subscriber
 	}
 	return ""
+}
+
+func (x *EditRequest) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
 }
 
 // EditFound is what the path had before the change.
@@ -1048,7 +1056,7 @@ const file_write_proto_rawDesc = "" +
 	"\x10UnreserveRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\"\x10\n" +
-	"\x0eUnreserveReply\"\x98\x03\n" +
+	"\x0eUnreserveReply\"\xb2\x03\n" +
 	"\vEditRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12#\n" +
 	"\x02op\x18\x02 \x01(\x0e2\x13.millrace.v1.EditOpR\x02op\x12\x12\n" +
@@ -1069,7 +1077,8 @@ const file_write_proto_rawDesc = "" +
 	"\x06cached\x18\r \x01(\bR\x06cached\x12\x1e\n" +
 	"\n" +
 	"subscriber\x18\x0e \x01(\tR\n" +
-	"subscriber\"v\n" +
+	"subscriber\x12\x18\n" +
+	"\asession\x18\x0f \x01(\x04R\asession\"v\n" +
 	"\tEditFound\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\bR\x03dir\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x12\n" +

@@ -108,7 +108,8 @@ func (c *Client) Rename(ctx context.Context, from, to string, o RenameOptions) (
 		return nil, err
 	}
 	return c.edit(ctx, "rename", from, &api.EditRequest{
-		Op: api.EditOp_EDIT_OP_RENAME, To: []byte(to), NoReplace: o.NoReplace, IfVersion: []byte(o.IfVersion), Cached: o.Cached,
+		Session: c.trees.session.Current(),
+		Op:      api.EditOp_EDIT_OP_RENAME, To: []byte(to), NoReplace: o.NoReplace, IfVersion: []byte(o.IfVersion), Cached: o.Cached,
 	})
 }
 

@@ -37,7 +37,8 @@
 // leader, and so is each OPEN. Of the invariants below, those about nodes, paths and invalidations
 // do not apply to it. Instead:
 //
-//   - The kernel caches names and attributes for a second, and never that a name is missing. An OPEN
+//   - The kernel caches names and attributes for a second or until the next lock is granted
+//     (treeanswers.go), and never that a name is missing. An OPEN, a GETATTR
 //     or a lookup that finds a cached name outdated answers ESTALE, unseen by the program.
 //   - All nodes of a file have its inode number. While one is open it is either pinned to a version,
 //     or live: it then shows this mount's writes and the appends of others. Only a pinned one is
@@ -84,8 +85,9 @@
 //   - A directory whose fresh listing is cached is read again without a master; a rewound one is
 //     listed anew. A name that a listing lacks counts as missing for a minute.
 //   - A path has at most one writing node, which all lookups find until the last writer's RELEASE.
-//     A node that is being read never becomes one: the writer is sent to a new node, and the
-//     reader keeps the old version.
+//     If another host commits while it has no changes, the next open has it move on or lose its name
+//     (revalidate.go). A node that is being read never becomes one: the writer is sent to a new node,
+//     and the reader keeps the old version.
 //   - A close by a process that wrote, and an fsync, succeed only if the under-store has the file.
 //     A draft that failed, or whose mount ended, is never committed. Once it has failed, so does
 //     every close and fsync of its writers' descriptors, in any process.

@@ -24,6 +24,9 @@ type draft struct {
 	apart  bool
 	ended  chan struct{}
 	failed atomic.Bool
+	// invalidations counts those of its path since its version was known to be the newest.
+	invalidations atomic.Uint64
+	superseded    atomic.Bool // it has lost its name to a newer version
 	// holds counts the descriptors that may write, and the expected ones. It changes
 	// under the path lock, which also guards expected and emptiedBy.
 	holds     atomic.Int32

@@ -34,6 +34,8 @@ type openFile struct {
 	// emptiedBy is the process that made or emptied the file, by this open or one before it; else 0.
 	emptiedBy uint32
 
+	hasRead atomic.Bool                    // in a writable mount
+	opener  uint32                         // the thread, in a tree
 	locks   atomic.Pointer[locktable.File] // set by its first request for a lock
 	flushes bool                           // each close sends a FLUSH
 }

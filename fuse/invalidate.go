@@ -135,6 +135,10 @@ func (v *invalidator) recheckTrees(ctx context.Context, suspects []suspect, root
 // recheck makes the kernel ask about a node again, and appends it to suspects if that may not be
 // enough. named says that this very path was invalidated, so it has probably changed.
 func (v *invalidator) recheck(suspects []suspect, n *node, named bool) []suspect {
+	if state, _ := v.table.state(n); state.draft != nil { // the kernel caches nothing, and would drop an answer in flight
+		state.draft.invalidations.Add(1)
+		return suspects
+	}
 	// This fails for a node that is on its way to the kernel, for which dropName waits.
 	told := v.pass.kernel.InodeNotify(n.id, -1, 0) == gofuse.OK
 	switch state, idle := v.table.state(n); {

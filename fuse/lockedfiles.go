@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"path"
+	"strings"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
@@ -30,20 +31,31 @@ func (n *node) lockKey() locktable.Key {
 	return locktable.Key{Path: n.path(), Removal: n.removal.Load()}
 }
 
+// sharedMemory ends the name of the file that SQLite's WAL mode maps, and locks several times for each
+// statement. That works within one mount only, whatever the locks do.
+const sharedMemory = "-shm"
+
 // joinLocks returns the locks of an open file. They hold across mounts unless its path is read-only.
 func (f *fsys) joinLocks(o *openFile) *locktable.File {
-	if o.tree != nil {
-		return f.locks.Join(o.lockKey(), true)
+	shared := o.tree != nil
+	if !shared {
+		v, _ := f.table.state(o.node)
+		shared = v.writable || v.draft != nil
 	}
-	v, _ := f.table.state(o.node)
-	return f.locks.Join(o.lockKey(), v.writable || v.draft != nil)
+	return f.locks.Join(o.lockKey(), shared && !strings.HasSuffix(o.node.path(), sharedMemory))
 }
 
 func (w *writable) joinLocks(o *openFile) *locktable.File {
 	if o.tree == nil {
 		defer w.lockPath(pathlock.Read, target{node: o.node}).Unlock()
+		w.locked.Add(o.node.path(), struct{}{})
 	}
 	return w.fsys.joinLocks(o)
+}
+
+// isLocked reports whether programs lock a file, or have done so lately.
+func (w *writable) isLocked(n *node) bool {
+	return w.locks.Find(n.lockKey()) != nil || w.locked.Contains(n.path())
 }
 
 // removeNodes takes the name from the nodes of a path and from their locks: what comes there
@@ -80,31 +92,16 @@ func (w *writable) moveToNewest(o *openFile, flock bool) gofuse.Status {
 	v, _ := w.table.state(o.node)
 	if v.draft == nil || o.node.removed.Load() {
 		defer lock.Unlock()
+		if v.draft != nil && v.draft.superseded.Load() && !flock {
+			return w.faults.status("lock", lock.Path, errOldVersion)
+		}
 		return w.fsys.moveToNewest(o, flock)
 	}
-	moved, status := w.refreshDraft(v.draft)
+	moved, err := w.refreshDraft(v.draft)
 	if lock.Unlock(); moved {
 		w.pass.dropPages(o.node.id)
 	}
-	return status
-}
-
-// refreshDraft reports whether the draft has another version now. If its file is gone it loses its
-// name, by which programs learn that they have locked a removed file. The caller holds the path lock.
-func (w *writable) refreshDraft(d *draft) (moved bool, _ gofuse.Status) {
-	changes, _ := d.progress()
-	before := d.writer.Entry()
-	switch err := d.writer.Refresh(); {
-	case errs.KindOf(err) == errs.NotFound && d.writer.Err() == nil:
-		w.invalidate(d.node.path())
-		w.unname(d)
-	case err != nil:
-		return false, w.draftStatus("lock", d, err)
-	case d.writer.Entry() != before:
-		w.stored(d, changes)
-		return true, gofuse.OK
-	}
-	return false, gofuse.OK
+	return w.faults.status("lock", lock.Path, err)
 }
 
 // confirmLocks comes before a commit. It fails the writer unless the file's locks still hold.
@@ -114,11 +111,17 @@ func (w *writable) confirmLocks(d *draft) {
 	}
 }
 
+// confirmLocksAt comes before the file at a path is renamed, replaced or removed.
+func (w *writable) confirmLocksAt(p string) error {
+	return w.locks.Find(locktable.Key{Path: p}).Confirm(w.req.life)
+}
+
 func (t *treeFS) moveToNewest(o *openFile, flock bool) gofuse.Status {
 	n := o.tree
 	if n == nil {
 		return t.fileSystem.moveToNewest(o, flock)
 	}
+	t.expireAnswers(n)
 	e, err := t.trees.Stat(t.fs.req.life, n.inode)
 	if err != nil {
 		return t.failed("lock", n, err)
@@ -127,6 +130,9 @@ func (t *treeFS) moveToNewest(o *openFile, flock bool) gofuse.Status {
 	}
 	var status gofuse.Status
 	n.io.Lock()
+	n.mu.Lock()
+	n.learn(e)
+	n.mu.Unlock()
 	before := n.version
 	if n.live || !flock {
 		status = t.refresh(n, e, "lock")
@@ -134,14 +140,12 @@ func (t *treeFS) moveToNewest(o *openFile, flock bool) gofuse.Status {
 	moved := n.version != before
 	if n.io.Unlock(); moved {
 		t.fs.pass.dropPages(n.id)
-	} else if n.relearn(e) {
-		t.dropAttr(n)
 	}
 	return status
 }
 
-// dropName has the kernel look the name of a node up again. A program that removes its lock file
-// has the next holder compare that name with the file which it has locked.
+// dropName has the kernel look the name of an open node up again. A program that removes its lock
+// file has the next holder compare that name with the file which it has locked.
 func (t *treeFS) dropName(n *treeNode) {
 	dir, err := t.fs.client.Stat(t.fs.req.life, path.Dir(n.path()), client.StatOptions{})
 	if err != nil || dir.Inode() == nil {
@@ -164,13 +168,12 @@ func (t *treeFS) changing(pid uint32) *client.Trees {
 	return t.trees
 }
 
-// fence is changing for the bytes of a node that has a draft. io is held.
-func (t *treeFS) fence(n *treeNode, pid uint32) error {
+// fence is changing for bytes: it returns what Writer.Fence is to get. It looks at /proc, which may
+// wait for a close, so the caller does not hold io.
+func (t *treeFS) fence(pid uint32) (session uint64, _ error) {
 	session, lost := t.fs.locks.Fence(pid)
 	if lost {
-		return locktable.ErrLost
-	} else if session != 0 {
-		n.open.draft.Fence(session)
+		return 0, locktable.ErrLost
 	}
-	return nil
+	return session, nil
 }

@@ -52,7 +52,9 @@ func errorOf(status gofuse.Status) error {
 
 // status translates an error of the lock table.
 func (l *lockFS) status(o *openFile, err error) gofuse.Status {
-	if errno, ok := err.(syscall.Errno); ok { //nolint:errorlint // a wrapped one is of the network
+	if err != nil && l.fs.req.life.Err() != nil {
+		return gofuse.Status(syscall.ENOTCONN)
+	} else if errno, ok := err.(syscall.Errno); ok { //nolint:errorlint // a wrapped one is of the network
 		return gofuse.Status(errno)
 	}
 	switch status := l.fs.faults.status("lock", o.node.path(), err); {
@@ -102,15 +104,13 @@ func (l *lockFS) SetLkw(interrupt <-chan struct{}, in *gofuse.LkIn) gofuse.Statu
 		case <-ctx.Done():
 		}
 	})
-	status := l.handle(in, func(f *locktable.File, r *locktable.Request) error { return f.Lock(ctx, r) })
-	if status == gofuse.EINTR && l.fs.req.life.Err() != nil {
-		return gofuse.Status(syscall.ENOTCONN)
-	}
-	return status
+	return l.handle(in, func(f *locktable.File, r *locktable.Request) error { return f.Lock(ctx, r) })
 }
 
-func (l *lockFS) SetLk(_ <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
-	return l.handle(in, (*locktable.File).TryLock)
+func (l *lockFS) SetLk(cancel <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
+	ctx := l.fs.req.context(cancel, in.Pid)
+	defer ctx.end()
+	return l.handle(in, func(f *locktable.File, r *locktable.Request) error { return f.TryLock(ctx, r) })
 }
 
 func (l *lockFS) GetLk(cancel <-chan struct{}, in *gofuse.LkIn, out *gofuse.LkOut) gofuse.Status {

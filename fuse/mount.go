@@ -162,6 +162,7 @@ func (m *Mount) run(ctx context.Context) error {
 	if fs.trees != nil {
 		req.background(fs.trees.run)
 		req.background(fs.trees.cutOff)
+		req.background(fs.trees.answers.run)
 	}
 	served := make(chan struct{})
 	go func() {

@@ -139,6 +139,9 @@ func (w *writable) Unlink(_ <-chan struct{}, in *gofuse.InHeader, name string) g
 	w.awaitRelease(at)
 	lock := w.lockPath(pathlock.Move, at)
 	defer lock.Unlock()
+	if err := w.confirmLocksAt(lock.Path); err != nil {
+		return w.refused("unlink", lock.Path, err)
+	}
 	d := w.table.draftAt(lock.Path, false)
 	onlyHere := d != nil && d.writer.Entry() == nil
 	err := w.unlinkKeepingOpen(lock.Path, func() error {

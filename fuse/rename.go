@@ -27,6 +27,9 @@ func (w *writable) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newNa
 	if len(w.drafts.below(lock.Second)) > 0 {
 		return gofuse.Status(syscall.ENOTEMPTY)
 	}
+	if err := cmp.Or(w.confirmLocksAt(lock.Path), w.confirmLocksAt(lock.Second)); err != nil {
+		return w.refused("rename", lock.Path, err)
+	}
 	o := client.RenameOptions{NoReplace: in.Flags != 0, Cached: true}
 	if err := w.unlinkKeepingOpen(lock.Second, func() error { return w.rename(from, to, o) }); err != nil {
 		w.invalidate(lock.Second)
@@ -62,9 +65,6 @@ func (w *writable) renameDraft(d *draft, from, to target, o client.RenameOptions
 	before := d.writer.Entry()
 	all, done := w.readings(from.path())
 	defer done()
-	if dirty {
-		w.confirmLocks(d)
-	}
 	if err := d.writer.Rename(to.path(), o); err != nil {
 		w.checkWriter(d)
 		return err

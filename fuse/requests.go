@@ -189,6 +189,17 @@ func (h *handles[T]) get(id uint64) (v T, ok bool) {
 	return v, ok
 }
 
+func (h *handles[T]) some(match func(T) bool) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, v := range h.open {
+		if match(v) {
+			return true
+		}
+	}
+	return false
+}
+
 func (h *handles[T]) remove(id uint64) (v T, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

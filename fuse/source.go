@@ -47,7 +47,7 @@ func (w *writable) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (
 	if !ok {
 		return nil, gofuse.EBADF
 	}
-	for {
+	for o.hasRead.Store(true); ; {
 		s := o.opening.source.Load()
 		if s == nil {
 			res, status = w.read(cancel, in, buf, o)

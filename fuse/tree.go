@@ -28,11 +28,13 @@ const (
 type treeFS struct {
 	fileSystem // by paths
 
-	fs    *fsys
-	trees *client.Trees
-	nodes *treeNodes
-	sent  sentBack
-	moves moves
+	fs       *fsys
+	trees    *client.Trees
+	nodes    *treeNodes
+	sent     sentBack
+	moves    moves
+	answers  cachedAnswers
+	expiring sync.Mutex
 	// committed has the last commits by their inodes, for the opens that they have overtaken.
 	committed *lru.Cache[uint64, *client.Entry]
 	// changed is when a change by this mount was last done.
@@ -115,20 +117,17 @@ func (t *treeFS) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name string
 // stand answers with the node for an entry. The names of links are not cached: an OPEN could not
 // tell which of them led to it.
 func (t *treeFS) stand(out *gofuse.EntryOut, e *client.Entry, toWrite bool) *treeNode {
-	valid := validity(e)
-	named := valid
+	named := t.answers.validity(e)
 	if e.IsLink() || !e.Dir && e.Inode().Links > 1 {
 		named = 0
 	}
 	n := t.nodes.refer(e, named, toWrite)
 	out.NodeId, out.Generation = n.id, 1
 	out.SetEntryTimeout(named)
-	out.SetAttrTimeout(valid)
+	out.SetAttrTimeout(t.answers.give(n, e))
 	t.fillAttr(&out.Attr, n, e)
 	return n
 }
-
-func validity(e *client.Entry) time.Duration { return max(time.Until(e.Asked.Add(treeTimeout)), 0) }
 
 func (t *treeFS) Forget(id, count uint64) {
 	if n := t.nodes.get(id); n != nil {
@@ -146,10 +145,12 @@ func (t *treeFS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofu
 		return t.fileSystem.GetAttr(cancel, in, out)
 	}
 	e := n.known()
-	if e == nil || validity(e) == 0 || !e.Dir && e.Asked.Before(*t.changed.Load()) {
+	if e == nil || t.answers.validity(e) == 0 || !e.Dir && e.Asked.Before(*t.changed.Load()) {
 		ctx := t.fs.req.context(cancel, in.Pid)
 		defer ctx.end()
 		switch fresh, err := t.trees.Stat(ctx, n.inode); {
+		case err == nil && t.isGone(n, e, fresh) && t.sendBack(in.Pid, n, n.path()):
+			return again
 		case err == nil:
 			e = fresh
 		case e != nil && errs.KindOf(err) == errs.Stale && !t.mayBeMisnamed(n, ""): // an open pipe or directory
@@ -161,7 +162,7 @@ func (t *treeFS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofu
 		}
 	}
 	t.fillAttr(&out.Attr, n, e)
-	out.SetTimeout(validity(e))
+	out.SetTimeout(t.answers.give(n, e))
 	return gofuse.OK
 }
 

@@ -41,7 +41,7 @@ func (t *treeFS) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out *gofu
 		return t.status("setattr", n, err)
 	}
 	t.fillAttr(&out.Attr, n, e)
-	out.SetTimeout(validity(e))
+	out.SetTimeout(t.answers.give(n, e))
 	return gofuse.OK
 }
 
@@ -66,6 +66,10 @@ func (n *treeNode) setLater(c client.AttrChange) bool {
 
 // resize sets the size. ftruncate(2) is a write; truncate(2) commits, since no close follows it.
 func (t *treeFS) resize(n *treeNode, in *gofuse.SetAttrIn) (status gofuse.Status) {
+	fence, err := t.fence(in.Pid)
+	if err != nil {
+		return t.failed("truncate", n, err)
+	}
 	o := t.fileOf(&in.InHeader, in.Fh)
 	byName := in.Valid&gofuse.FATTR_FH == 0 || o == nil || !o.writes
 	if byName {
@@ -86,9 +90,7 @@ func (t *treeFS) resize(n *treeNode, in *gofuse.SetAttrIn) (status gofuse.Status
 			t.dropPages(n)
 		}
 	}
-	if err := t.fence(n, in.Pid); err != nil {
-		return t.failed("truncate", n, err)
-	}
+	n.open.draft.Fence(fence)
 	if err := t.truncate(n, int64(in.Size), in.LockOwner); err != nil || !byName {
 		return t.failed("truncate", n, err)
 	}

@@ -57,7 +57,7 @@ func (t *treeFS) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gof
 	}
 	return t.fs.readDir(cancel, in, func(de gofuse.DirEntry, l listed) bool {
 		entry := out.AddDirLookupEntry(de)
-		if entry != nil && l.entry != nil && validity(l.entry) > 0 && l.entry.Asked.After(*t.changed.Load()) && t.nodes.len() < t.fs.listedNodes {
+		if entry != nil && l.entry != nil && t.answers.validity(l.entry) > 0 && l.entry.Asked.After(*t.changed.Load()) && t.nodes.len() < t.fs.listedNodes {
 			t.stand(entry, l.entry, false)
 		}
 		return entry != nil

@@ -28,6 +28,12 @@ func (t *treeFS) wasMovedOrRemoved(n *treeNode, e *client.Entry) bool {
 	return t.mayBeMisnamed(n, e.Path) || e.Inode().Links == 0 && t.mayBeMisnamed(n, "")
 }
 
+// isGone reports whether a GETATTR has come by a name that the node has lost. One of an open file, or
+// of a directory that was only moved, may have come by a descriptor, for which nothing is repeated.
+func (t *treeFS) isGone(n *treeNode, known, fresh *client.Entry) bool {
+	return (known == nil || known.Dir && fresh.Inode().Links == 0) && t.wasMovedOrRemoved(n, fresh)
+}
+
 // mayExist reports whether a name that a misnamed directory lacks may be at the path which the
 // kernel has in mind. If not, it is missing either way, and who makes it is sent back then: the
 // kernel repeats mkdir(2) and its like when they answer ESTALE, but not when their lookups do.
@@ -40,9 +46,10 @@ func (t *treeFS) mayExist(ctx context.Context, dir *treeNode, name string) bool 
 	return errs.KindOf(err) != errs.NotFound
 }
 
-// sendBack reports whether a thread that wants a name in a misnamed directory is to look again.
-func (t *treeFS) sendBack(pid uint32, dir *treeNode, name string) bool {
-	first := t.sent.addOnce(pid, dir.id)
+// sendBack reports whether a thread that has come to a misnamed node, on its way to a name, is to
+// look again.
+func (t *treeFS) sendBack(pid uint32, misnamed *treeNode, name string) bool {
+	first := t.sent.addOnce(pid, misnamed.id)
 	if first {
 		t.sent.add(pid, name, true) // as it may
 	}

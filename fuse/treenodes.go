@@ -87,14 +87,6 @@ func (n *treeNode) learn(e *client.Entry) *client.Entry {
 	return e
 }
 
-// relearn is learn for an open node. It reports whether its attributes have changed.
-func (n *treeNode) relearn(e *client.Entry) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	before := n.latest.Attr.CTime
-	return !n.learn(e).Attr.CTime.Equal(before)
-}
-
 // isNewer goes by the leader's time of the last change. Since that may be set back, it counts only
 // among recent answers.
 func isNewer(known, e *client.Entry) bool {

@@ -118,9 +118,13 @@ func (t *treeFS) openable(dir *treeNode, name string, user gofuse.Owner) (*clien
 // enter counts an open of a node, whose newest version e has. It is errs.Stale if lookups have to
 // find another node for that, unless the caller insists.
 func (t *treeFS) enter(ctx context.Context, n *treeNode, e *client.Entry, by *gofuse.Caller, flags uint32, insist bool) (*openFile, reason, error) {
-	o := &openFile{node: n.label(), tree: n, writes: writes(flags), flushes: e.Inode().RangeLocked || e.Inode().Flocked}
+	o := &openFile{node: n.label(), tree: n, opener: by.Pid, writes: writes(flags), flushes: e.Inode().RangeLocked || e.Inode().Flocked}
 	if o.writes && !e.Writable {
 		return nil, "", errs.ReadOnly
+	}
+	fence, err := t.fence(by.Pid)
+	if err != nil && flags&syscall.O_TRUNC != 0 {
+		return nil, "", err
 	}
 	n.io.Lock()
 	defer n.io.Unlock()
@@ -138,10 +142,9 @@ func (t *treeFS) enter(ctx context.Context, n *treeNode, e *client.Entry, by *go
 	o.opening, o.size = &n.open.opening, n.version.Size
 	n.open.count++
 	why := following
-	var err error
 	switch {
 	case n.live:
-		err = t.enterLive(o, by, flags)
+		err = t.enterLive(o, by, flags, fence)
 	case o.writes: // it is opened by a descriptor in /proc
 		err = errs.E(errs.Busy, "", "", nil).WithHint("open it by its name to write it")
 	default:

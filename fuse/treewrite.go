@@ -35,7 +35,7 @@ type treeDraft struct {
 }
 
 // enterLive opens a live node. io is held.
-func (t *treeFS) enterLive(o *openFile, by *gofuse.Caller, flags uint32) error {
+func (t *treeFS) enterLive(o *openFile, by *gofuse.Caller, flags uint32, fence uint64) error {
 	n := o.tree
 	if n.open.file == nil {
 		if err := t.advance(n, n.version); err != nil {
@@ -56,10 +56,7 @@ func (t *treeFS) enterLive(o *openFile, by *gofuse.Caller, flags uint32) error {
 	if n.open.draft.holders++; flags&syscall.O_TRUNC == 0 {
 		return nil
 	}
-	if err := t.fence(n, by.Pid); err != nil {
-		return err
-	}
-	if n.open.draft.Size() > 0 {
+	if n.open.draft.Fence(fence); n.open.draft.Size() > 0 {
 		o.emptiedBy = processOf(by.Pid)
 	}
 	if by.Uid != 0 {
@@ -141,19 +138,22 @@ func (t *treeFS) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []byte) 
 	case !o.writes:
 		return 0, gofuse.EBADF
 	}
-	n := o.tree
+	n, writer := o.tree, in.Pid
+	if in.WriteFlags&gofuse.WRITE_CACHE != 0 { // pages of a mapping, which a thread of the kernel may write
+		writer = o.opener
+	}
+	fence, err := t.fence(writer)
+	if err != nil {
+		return 0, t.failed("write", n, err)
+	}
 	n.io.Lock()
 	defer n.io.Unlock()
-	t.followAppends(n)
-	if err := t.fence(n, in.Pid); err != nil {
-		return 0, t.failed("write", n, err)
-	} else if in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0 {
+	if t.followAppends(n); in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0 {
 		t.dropPrivileges(n)
 	}
 	d, at := n.open.draft, int64(in.Offset)
 	flags, author := originOf(in)
-	var err error
-	if flags&syscall.O_APPEND != 0 { // the kernel may not know where the end is
+	if d.Fence(fence); flags&syscall.O_APPEND != 0 { // the kernel may not know where the end is
 		at = d.Size()
 		_, err = d.Append(data)
 	} else {
@@ -190,11 +190,13 @@ func (t *treeFS) Fallocate(cancel <-chan struct{}, in *gofuse.FallocateIn) gofus
 		return gofuse.ENOTSUP
 	}
 	n := o.tree
-	n.io.Lock()
-	defer n.io.Unlock()
-	if err := t.fence(n, in.Pid); err != nil {
+	fence, err := t.fence(in.Pid)
+	if err != nil {
 		return t.failed("fallocate", n, err)
 	}
+	n.io.Lock()
+	defer n.io.Unlock()
+	n.open.draft.Fence(fence)
 	from := n.open.draft.Size()
 	if in.Mode&zeroingModes != 0 {
 		from = min(from, int64(in.Offset))

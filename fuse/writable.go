@@ -7,10 +7,13 @@ import (
 	"syscall"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	lru "github.com/hashicorp/golang-lru/v2"
 
 	"millrace/client"
 	"millrace/fuse/internal/pathlock"
 )
+
+const maxLockedPaths = 1024
 
 // writable answers the kernel's requests in a mount that is not read-only. What concerns
 // files that nobody writes it leaves to fsys.
@@ -22,7 +25,8 @@ type writable struct {
 
 	changer  Changer
 	paths    pathlock.Table
-	removals atomic.Uint32 // see locktable.Key
+	removals atomic.Uint32                // see locktable.Key
+	locked   *lru.Cache[string, struct{}] // the paths that were locked last
 	// explained has the kinds of unsupported calls that were logged.
 	explained sync.Map
 }
@@ -30,6 +34,7 @@ type writable struct {
 func newWritable(f *fsys, c Changer) *writable {
 	f.look.writes = true
 	w := &writable{fsys: f, changer: c}
+	w.locked, _ = lru.New[string, struct{}](maxLockedPaths) // fails for a size below one only
 	f.dentries.changing = w.paths.Changing
 	return w
 }

@@ -19,7 +19,7 @@ const releaseTimeout = 10 * time.Millisecond
 
 func (w *writable) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
 	n := w.table.get(in.NodeId)
-	if n == nil {
+	if n == nil || !w.revalidate(n) {
 		return again
 	}
 	emptied := in.Flags&syscall.O_TRUNC != 0

@@ -1,6 +1,7 @@
 package tree
 
 import (
+	"cmp"
 	"iter"
 	"strings"
 
@@ -11,8 +12,8 @@ import (
 	"millrace/internal/filelock"
 )
 
-// MaxLocks bounds the locks of one session.
-const MaxLocks = 1 << 16
+// maxLocked bounds the ranges in all locks of one session.
+const maxLocked = 1 << 16
 
 var errFenced error = errs.Errorf(errs.Unknown, "a file lock was lost, because the masters did not hear from this client in time").
 	WithHint("start the program again; check this host, and its network to the masters")
@@ -29,6 +30,12 @@ func (l Lock) key() string { return key(locks, l.Session, l.GetHolder()) }
 func (l Lock) filePrefix() string { return key(lockIndex, l.GetInode()) + string(l.GetPath()) + "\x00" }
 
 func (l Lock) indexKey() string { return l.filePrefix() + l.key()[1:] }
+
+// isDecided reports whether two locks of one file need no check against each other.
+func (l Lock) isDecided(other Lock) bool {
+	return l.Session == other.Session &&
+		(l.GetHolder() == other.GetHolder() || l.GetGroup() == other.GetGroup() && !l.GetMoved() && !other.GetMoved())
+}
 
 // indexed returns the lock of an index key, or of its end.
 func (t *Tx) indexed(rest string) Lock {
@@ -91,7 +98,7 @@ func (t *Tx) Conflict(held Lock, ranges filelock.Set) *filelock.Range {
 			continue
 		}
 		other := t.indexed(rest)
-		if other.GetFlock() != held.GetFlock() || other.Session == held.Session && other.GetGroup() == held.GetGroup() {
+		if other.GetFlock() != held.GetFlock() || other.isDecided(held) {
 			continue
 		}
 		theirs := wire.ToRanges(other.GetRanges())
@@ -126,17 +133,14 @@ func (c *change) setLock(op *api.TreeLock) error {
 	if c.result.Conflict = wire.FromRange(c.Conflict(l, ranges)); c.result.GetConflict() != nil {
 		return nil
 	}
-	if len(l.GetRanges()) > 0 {
-		s.Locks--
-		c.deleteLock(l)
-	} else {
-		l.SinceNs = c.now
+	if s.LockedRanges += uint32(len(ranges) - len(l.GetRanges())); s.GetLockedRanges() > maxLocked {
+		return errs.Errorf(errs.NoSpace, "a client may have up to %d locked ranges", maxLocked)
 	}
-	if l.Ranges = op.GetRanges(); len(ranges) > 0 {
-		if s.Locks++; s.GetLocks() > MaxLocks {
-			return errs.Errorf(errs.NoSpace, "a client may hold up to %d locks", MaxLocks)
-		}
+	l.SinceNs, l.Ranges = cmp.Or(l.GetSinceNs(), c.now), op.GetRanges()
+	if len(ranges) > 0 {
 		c.saveLock(l)
+	} else {
+		c.deleteLock(l)
 	}
 	c.save(key(sessions, id), s)
 	if n, _ := c.Inode(l.GetInode()); n.Exists() && ranges.HasExclusive() {
@@ -171,7 +175,7 @@ func (t *Tx) moveLocks(op *api.TreeMoveLocks) {
 	for _, l := range t.LocksAt(string(op.GetFrom()), unlimited) {
 		if to := string(op.GetTo()) + strings.TrimPrefix(string(l.GetPath()), string(op.GetFrom())); len(to) <= block.MaxPathLength {
 			t.deleteLock(l)
-			l.Path = []byte(to)
+			l.Path, l.Moved = []byte(to), l.GetMoved() || l.Session != op.GetSession()
 			t.saveLock(l)
 		}
 	}

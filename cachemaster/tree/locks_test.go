@@ -94,7 +94,13 @@ func TestLocksFollowRenames(t *testing.T) {
 	f.require(slices.Equal(paths, []string{"/e", "/e/x", "/d.x", "/dx", "/e/x"}), "the locks are at %v", paths)
 	replaced.gets(shared(0, 4)) // giving up is never a conflict
 	replaced.meets(exclusive(0, 9), exclusive(0, 4))
-	f.locker(byPath("/d/x")).gets(exclusive(0, 9))
+	own, foreign := f.locker(byPath("/d/x")), f.locker(byPath("/d/y"))
+	own.gets(exclusive(0, 9))
+	foreign.gets(exclusive(0, 9))
+	f.ok(&api.TreeOp{Change: &api.TreeOp_MoveLocks{MoveLocks: &api.TreeMoveLocks{From: []byte("/d"), To: []byte("/g"), Session: own.session}}})
+	(&locker{f, own.session, &api.TreeLock{Path: []byte("/g/x"), Holder: 1}}).gets(shared(0, 0))
+	(&locker{f, foreign.session, &api.TreeLock{Path: []byte("/g/y"), Holder: 1}}).meets(exclusive(0, 9), shared(0, 0))
+	foreign.gets(exclusive(0, 19))
 }
 
 func TestExclusiveLocksMarkTheirInode(t *testing.T) {
@@ -148,10 +154,10 @@ func TestBadLocksAreRefused(t *testing.T) {
 	unstamped.Stamp = nil
 	f.refused(errs.Invalid, unstamped)
 
-	f.save(key(sessions, l.session), &api.TreeSession{Locks: MaxLocks - 1})
+	f.save(key(sessions, l.session), &api.TreeSession{LockedRanges: maxLocked - 2})
 	other := &locker{f, l.session, &api.TreeLock{Path: []byte("/g"), Holder: 1}}
 	l.gets(shared(0, 0))
-	l.gets(shared(0, 1))
+	l.gets(shared(0, 1), shared(5, 6))
 	f.refused(errs.NoSpace, other.op(shared(0, 0)))
 	l.gets()
 	other.gets(shared(0, 0))

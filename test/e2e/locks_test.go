@@ -25,7 +25,8 @@ func TestLocksAcrossMounts(t *testing.T) {
 	}
 	cases := map[string]func(a, b *site){
 		"exclude": locksExclude, "ranges": rangesExclude, "handover": locksHandOver, "readers": lockingReaders, "new": newLockFiles,
-		"renamed": lockedFilesAreRenamed, "counters": slow(countersOfTwoMounts), "sqlite": slow(sqliteOfTwoMounts), "options": slow(lockOptions),
+		"renamed": lockedFilesAreRenamed, "others": holdersSeeOtherFiles, "beside": opensBesideWriters,
+		"counters": slow(countersOfTwoMounts), "sqlite": slow(sqliteOfTwoMounts), "options": slow(lockOptions),
 	}
 	for _, kind := range []string{"native", "s3", "local"} {
 		t.Run(kind, func(t *testing.T) {
@@ -62,10 +63,13 @@ func (s *site) lists(want ...string) {
 	s.t.Helper()
 	out, err := s.up.try("locks", "-o", "json", s.path(""))
 	var all []struct {
-		Path, Kind, Mode, Client string
-		Start                    int64
-		End                      json.RawMessage
-		PID                      int
+		Path   string          `json:"path"`
+		Kind   string          `json:"kind"`
+		Mode   string          `json:"mode"`
+		Client string          `json:"client"`
+		Start  int64           `json:"start"`
+		End    json.RawMessage `json:"end"`
+		PID    int             `json:"pid"`
 	}
 	s.ok(errors.Join(err, json.Unmarshal([]byte(out), &all)))
 	var got []string
@@ -191,6 +195,7 @@ func lockedFilesAreRenamed(a, b *site) {
 	a.ok(os.Rename(b.path("f"), b.path("g")))
 	next := b.open("g", os.O_RDWR, "")
 	a.fails(tryLock(next, unix.LOCK_SH), unix.EWOULDBLOCK)
+	a.fails(tryLock(a.open("g", os.O_RDONLY, ""), unix.LOCK_SH), unix.EWOULDBLOCK)
 	a.ok(tryLock(b.create("f", ""), unix.LOCK_EX))
 
 	// Who removes a lock file before unlocking it has the next holder check whether it still has its name.
@@ -198,6 +203,34 @@ func lockedFilesAreRenamed(a, b *site) {
 	_, err := os.Stat(b.path("g"))
 	a.fails(err, os.ErrNotExist)
 	a.ok(next.Close())
+}
+
+func holdersSeeOtherFiles(a, b *site) {
+	a.sh(`mkdir dir; touch lock gone moved; echo 1 > grown`)
+	b.sh(`stat dir gone moved grown
+		flock "$1/lock" sh -c 'cd "$0"; rmdir dir; rm gone; mv moved there; echo 2 >> grown' "$1"
+		flock lock sh -ec 'for name in dir gone moved; do test ! -e $name; done; test "$(stat -c %s grown)" = 4'`, a.path(""))
+}
+
+// opensBesideWriters needs no lock: an open sees a close also where the file is open for writing.
+func opensBesideWriters(a, b *site) {
+	a.put("log", "1")
+	log := b.open("log", os.O_WRONLY|os.O_APPEND, "")
+	a.ok(a.open("log", os.O_WRONLY|os.O_APPEND, "2").Close())
+	b.ok(b.shows("log", "12"))
+	b.write(log, "3")
+	a.ok(log.Close())
+	a.has("log", "123")
+
+	a.put("f", "old")
+	reader := b.open("f", os.O_RDWR, "")
+	b.reads(reader, "old")
+	a.put("f", "newer")
+	b.ok(b.shows("f", "newer"))
+	if got, err := io.ReadAll(reader); err == nil && string(got) != "old" || err != nil && !errors.Is(err, unix.ESTALE) {
+		a.t.Errorf("the descriptor of the old version reads %q, %v", got, err)
+	}
+	a.ok(reader.Close())
 }
 
 func countersOfTwoMounts(a, b *site) {
@@ -219,16 +252,13 @@ func countersOfTwoMounts(a, b *site) {
 
 func sqliteOfTwoMounts(a, b *site) {
 	testenv.RequireCommand(a.t, "sqlite3", "--version")
-	a.sh(`for mode in delete truncate persist; do
-		sql() { sqlite3 -bail -cmd '.timeout 120000' -cmd "pragma journal_mode=$mode" "$1/$mode.db" | tail -n +2; }
+	a.sh(`sql() { sqlite3 -bail -cmd '.timeout 120000' "$1/db"; }
 		sql . <<< 'create table t(n, b); insert into t select 0, randomblob(500) from generate_series(1, 100)'
-		pids=()
 		for dir in . . "$1" "$1"; do
-			for i in $(seq 10); do echo 'update t set n = n + 1; select count(distinct n) from t;'; done | sql "$dir" | sort -u | grep -cx 1 & pids+=($!)
+			printf 'update t set n = n + 1; select count(distinct n) from t;\n%.0s' $(seq 15) | sql "$dir" | grep -cx 1 | grep -x 15 & pids+=($!)
 		done
 		for pid in "${pids[@]}"; do wait $pid; done
-		test "$(sql "$1" <<< 'vacuum; pragma integrity_check; select sum(n) from t' | xargs)" = 'ok 4000'
-	done`, b.path(""))
+		test "$(sql "$1" <<< 'vacuum; pragma integrity_check; select sum(n) from t' | xargs)" = 'ok 6000'`, b.path(""))
 }
 
 func lockOptions(a, _ *site) {

@@ -175,8 +175,8 @@ func (s *Server) describeLock(t *tree.Tx, l tree.Lock, dir string, rights access
 	return &api.HeldLock{Lock: l.TreeLock, Removed: n.Exists() && n.GetLinks() == 0, Client: session.GetName(), Owner: session.GetOwner()}
 }
 
-// MoveLocks has the locks by path follow a file or directory that was renamed.
-func (s *Service) MoveLocks(ctx context.Context, from, to string) error {
+// MoveLocks has the locks by path follow a file or directory that a session, or 0, has renamed.
+func (s *Service) MoveLocks(ctx context.Context, from, to string, session uint64) error {
 	if !s.Raft.State().Uses(feature.Locks) {
 		return nil
 	}
@@ -189,6 +189,7 @@ func (s *Service) MoveLocks(ctx context.Context, from, to string) error {
 		return err
 	}
 	defer s.waiters.wakeAll()
-	_, err = s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_MoveLocks{MoveLocks: &api.TreeMoveLocks{From: []byte(from), To: []byte(to)}}})
+	move := &api.TreeMoveLocks{From: []byte(from), To: []byte(to), Session: session}
+	_, err = s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_MoveLocks{MoveLocks: move}})
 	return err
 }

@@ -120,7 +120,7 @@ func (s *writeService) Edit(stream editStream) error {
 		return err
 	}
 	s.Invalidations.Hold(r.GetSubscriber(), resultPath(r), invalidation.Name)
-	f, failed := s.edit(stream, editOf(r), deposed)
+	f, failed := s.edit(stream, r, deposed)
 	if err := s.Raft.Confirm(ctx); err != nil {
 		return err // the client's repetition tells the new leader of the change
 	}
@@ -161,12 +161,12 @@ func resultPath(r *api.EditRequest) string {
 
 // edit makes a change. Once begun it goes on without its caller, who may come back for
 // the answer, but no longer than this master leads.
-func (s *writeService) edit(stream editStream, r edit.Request, deposed <-chan struct{}) (*namespace.File, error) {
+func (s *writeService) edit(stream editStream, r *api.EditRequest, deposed <-chan struct{}) (*namespace.File, error) {
 	ctx, cancel := s.whileLeading(context.WithoutCancel(stream.Context()), deposed)
 	defer cancel()
 	detach := context.AfterFunc(stream.Context(), cancel)
 	defer detach()
-	f, err := s.Editor.Do(ctx, r, func(f edit.Found) error {
+	f, err := s.Editor.Do(ctx, editOf(r), func(f edit.Found) error {
 		detach()
 		found := &api.EditFound{Dir: f.Dir, Tag: []byte(f.Tag), Size: f.Size, MtimeNs: f.MTime, Cached: f.Cached}
 		if err := stream.Send(&api.EditReply{Found: found}); err != nil {
@@ -178,8 +178,8 @@ func (s *writeService) edit(stream editStream, r edit.Request, deposed <-chan st
 	if err != nil && ctx.Err() != nil {
 		return nil, errs.E(errs.Unavailable, "", "", errors.New("this master stopped leading during the change"))
 	}
-	if err == nil && r.Op == edit.Rename {
-		err = s.Native.MoveLocks(ctx, r.Path, r.To)
+	if err == nil && r.GetOp() == api.EditOp_EDIT_OP_RENAME {
+		err = s.Native.MoveLocks(ctx, string(r.GetPath()), string(r.GetTo()), r.GetSession())
 	}
 	return f, err
 }

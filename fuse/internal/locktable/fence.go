@@ -6,6 +6,8 @@ import (
 	"iter"
 	"log/slog"
 	"os"
+	"path"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -14,8 +16,9 @@ import (
 
 // A program that has lost a lock does not know, and must not go on to change what the lock
 // protected, which may be any file. Which processes that concerns the kernel does not say: the one
-// that locked may be flock(1), and gone. So it is all those in its session (setsid(2)), and their
-// descendants. Other programs on the mount go on.
+// that locked may be flock(1), and gone. So it is all those in its session (setsid(2)), those
+// that have a file of that name open, as a daemon that has left the session, and their descendants.
+// Other programs on the mount go on.
 
 // maxAncestors bounds those that are looked at.
 const maxAncestors = 256
@@ -41,21 +44,37 @@ func sidOf(pid uint32) int {
 	return max(sid, 0)
 }
 
-// mayBelongTo reports false if neither a thread nor its ancestors are in a session of processes.
-func mayBelongTo(pid uint32, sid int) bool {
+// losers are the programs that have lost locks.
+type losers struct {
+	sids  map[int]bool
+	names map[string]bool // the last ones of the files' paths
+}
+
+// mayInclude reports false if neither a thread nor its ancestors are among them.
+func (l losers) mayInclude(pid uint32) bool {
 	for range maxAncestors {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-		if err != nil || sid == 0 || sidOf(pid) == sid {
+		if err != nil || l.sids[0] || l.sids[sidOf(pid)] || l.hasOpen(pid) {
 			return true
 		}
 		_, rest, _ := strings.Cut(string(status), "\nPPid:\t")
 		number, _, _ := strings.Cut(rest, "\n")
 		parent, _ := strconv.ParseUint(number, 10, 32)
 		if pid = uint32(parent); pid <= 1 {
-			return sidOf(pid) == sid
+			return l.sids[sidOf(pid)]
 		}
 	}
 	return true
+}
+
+// hasOpen reports whether a process is known to have one of the files open.
+func (l losers) hasOpen(pid uint32) bool {
+	dir := fmt.Sprintf("/proc/%d/fd/", pid)
+	descriptors, _ := os.ReadDir(dir)
+	return slices.ContainsFunc(descriptors, func(fd os.DirEntry) bool {
+		file, _ := os.Readlink(dir + fd.Name())
+		return l.names[path.Base(strings.TrimSuffix(file, " (deleted)"))]
+	})
 }
 
 // lost yields the holders whose locks are lost. The table's lock is held.
@@ -90,19 +109,17 @@ func (t *Table) Fence(pid uint32) (session uint64, lost bool) {
 	if t.Empty() || t.cluster == nil {
 		return 0, false
 	}
-	current, losers := t.cluster.Session(), map[int]uint64{}
+	var ended uint64
+	current, l := t.cluster.Session(), losers{map[int]bool{}, map[string]bool{}}
 	t.mu.Lock()
 	if t.sessions[current] != nil {
 		session = current
 	}
 	for h := range t.lost() {
-		losers[h.process.sid] = h.session
+		ended, l.sids[h.process.sid], l.names[path.Base(h.path)] = h.session, true, true
 	}
-	t.mu.Unlock()
-	for sid, ended := range losers {
-		if mayBelongTo(pid, sid) {
-			return ended, true
-		}
+	if t.mu.Unlock(); ended != 0 && l.mayInclude(pid) {
+		return ended, true
 	}
 	return session, false
 }

@@ -54,6 +54,11 @@ type File struct {
 	t    *Table
 	turn chan struct{} // holds an element while its locks change
 
+	// Guarded by the turn.
+	arrived time.Time // when the one who has it began to wait for it
+	failed  time.Time // when the masters last gave no answer
+	failure error
+
 	// Guarded by the table's lock.
 	key     Key
 	users   int
@@ -67,13 +72,20 @@ type waiter struct {
 	*Request
 }
 
+// begin takes the turn. It is EINTR if it has to wait, and ctx ends first.
 func (f *File) begin(ctx context.Context) error {
+	arrived := time.Now()
 	select {
 	case f.turn <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return syscall.ENOTCONN
+	default:
+		select {
+		case f.turn <- struct{}{}:
+		case <-ctx.Done():
+			return syscall.EINTR
+		}
 	}
+	f.arrived = arrived
+	return nil
 }
 
 func (f *File) end() { <-f.turn }
@@ -113,7 +125,7 @@ func (f *File) holderOf(r *Request) *holder {
 // Test returns what is in the way of r; nil if nothing is. It takes the turn, or it would miss a lock
 // of this mount that the masters have granted, and that other mounts have seen.
 func (f *File) Test(ctx context.Context, r *Request) (*Conflict, error) {
-	if err := f.begin(f.t.life); err != nil {
+	if err := f.begin(ctx); err != nil {
 		return nil, err
 	}
 	defer f.end()
@@ -152,7 +164,7 @@ func (f *File) Lock(ctx context.Context, r *Request) error {
 	w := &waiter{f, r}
 	defer f.t.stopWaiting(w)
 	for {
-		refused, err := f.try(r)
+		refused, err := f.try(ctx, r)
 		switch {
 		case refused == nil:
 			return err
@@ -168,9 +180,9 @@ func (f *File) Lock(ctx context.Context, r *Request) error {
 }
 
 // TryLock is EAGAIN where Lock would wait.
-func (f *File) TryLock(r *Request) error {
+func (f *File) TryLock(ctx context.Context, r *Request) error {
 	for began := time.Now(); ; {
-		refused, err := f.try(r)
+		refused, err := f.try(ctx, r)
 		if refused == nil {
 			return err
 		}
@@ -183,8 +195,8 @@ func (f *File) TryLock(r *Request) error {
 		if time.Since(began) >= grace {
 			return syscall.EAGAIN
 		}
-		ctx, cancel := context.WithDeadline(f.t.life, began.Add(grace))
-		err = f.await(ctx, r, refused)
+		brief, cancel := context.WithDeadline(ctx, began.Add(grace))
+		err = f.await(brief, r, refused)
 		if cancel(); err != nil {
 			return syscall.EAGAIN
 		}
@@ -235,8 +247,8 @@ func (t *Table) stopWaiting(w *waiter) {
 
 // try grants a lock, or fails, or returns a refusal. A refused flock(2) has lost what it held, as in
 // Linux: two that want to turn a shared lock into an exclusive one would wait for each other.
-func (f *File) try(r *Request) (*refusal, error) {
-	if err := f.begin(f.t.life); err != nil {
+func (f *File) try(ctx context.Context, r *Request) (*refusal, error) {
+	if err := f.begin(ctx); err != nil {
 		return nil, err
 	}
 	defer f.end()
@@ -290,8 +302,11 @@ func (f *File) grant(h *holder, r *Request) (bool, error) {
 	if !slices.Equal(before, after) {
 		if conflict, err := h.publish(f.t.life, after); h.isLost() {
 			return false, ErrLost
-		} else if conflict != nil || err != nil {
+		} else if err != nil {
+			h.reduce(common(before, after)) // the masters may have either
 			return false, err
+		} else if conflict != nil {
+			return false, nil
 		}
 	}
 	if h.session != 0 && !before.Covers(r.Range) {

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	"millrace/client"
 	"millrace/internal/errs"
@@ -35,7 +36,7 @@ type holder struct {
 }
 
 func (f *File) newHolder(r *Request) *holder {
-	h := &holder{file: f, owner: r.Owner, path: r.Path, process: process{pid: r.PID, uid: r.UID}}
+	h := &holder{file: f, owner: r.Owner, path: r.Path, handle: r.Handle, process: process{pid: r.PID, uid: r.UID}}
 	if f.isShared() {
 		h.id, h.process = rand.Uint64(), processOf(r.PID, r.UID)
 	}
@@ -84,7 +85,7 @@ func (h *holder) lock(ranges filelock.Set) client.Lock {
 func (h *holder) publish(ctx context.Context, ranges filelock.Set) (conflict *filelock.Range, err error) {
 	t, session := h.file.t, h.session
 	if h.id != 0 && !h.isLost() {
-		session, conflict, err = t.cluster.Set(ctx, h.lock(ranges), h.session)
+		session, conflict, err = h.send(ctx, ranges)
 	}
 	if t.isTooOld(err) {
 		session, err = h.session, nil
@@ -102,6 +103,19 @@ func (h *holder) publish(ctx context.Context, ranges filelock.Set) (conflict *fi
 	return conflict, err
 }
 
+// send calls the masters, unless they have failed to answer while the caller waited for its turn.
+func (h *holder) send(ctx context.Context, ranges filelock.Set) (session uint64, conflict *filelock.Range, err error) {
+	f := h.file
+	if f.failed.After(f.arrived) {
+		return 0, nil, f.failure
+	}
+	session, conflict, err = f.t.cluster.Set(ctx, h.lock(ranges), h.session)
+	if errs.KindOf(err) == errs.Unavailable {
+		f.failed, f.failure = time.Now(), err
+	}
+	return session, conflict, err
+}
+
 func isRefusal(err error) bool {
 	return slices.Contains([]errs.Kind{errs.Permission, errs.NoSpace, errs.Stale, errs.Invalid}, errs.KindOf(err))
 }
@@ -111,10 +125,15 @@ func isRefusal(err error) bool {
 func (h *holder) shrink(ranges filelock.Set) {
 	t := h.file.t
 	if _, err := h.publish(t.life, ranges); err != nil {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		h.set(ranges, h.session)
+		h.reduce(ranges)
 	}
+}
+
+// reduce is shrink in the table alone, for a holder that is unsure.
+func (h *holder) reduce(ranges filelock.Set) {
+	h.file.t.mu.Lock()
+	defer h.file.t.mu.Unlock()
+	h.set(ranges, h.session)
 }
 
 // isTooOld reports whether an error says that the cluster has no locks yet. They then hold within the

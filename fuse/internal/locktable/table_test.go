@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -30,8 +31,9 @@ type rig struct {
 	mu         sync.Mutex
 	session    uint64
 	rows       map[uint64]filelock.Set
-	others     filelock.Set // the locks of another mount
-	down       error        // of calls, which take effect all the same
+	others     filelock.Set  // the locks of another mount
+	down       error         // of calls, which take effect all the same
+	slow       time.Duration // what each Set takes
 	refreshing error
 	events     []string
 }
@@ -68,6 +70,7 @@ func (m masters) conflict(l client.Lock) *filelock.Range {
 }
 
 func (m masters) Set(_ context.Context, l client.Lock, fence uint64) (in uint64, at *filelock.Range, err error) {
+	time.Sleep(m.slow)
 	m.with(func() {
 		if in, at, err = m.session, m.conflict(l), m.down; fence != 0 && fence != in {
 			err = errs.Unknown
@@ -117,6 +120,8 @@ func (r *rig) fcntl(owner int, start, end uint64, exclusive bool) *Request {
 	return &Request{Owner: Owner{ID: id}, Range: filelock.Range{Start: start, End: end, Exclusive: exclusive}, Descriptor: r, Handle: id, Flushes: owner > 0}
 }
 
+func (r *rig) tryLock(q *Request) error { return r.TryLock(r.t.Context(), q) }
+
 func (r *rig) is(err, want error) {
 	r.t.Helper()
 	if !errors.Is(err, want) {
@@ -162,25 +167,20 @@ func (r *rig) lockWaits(q *Request) <-chan error {
 	return r.waits(func() error { return r.Lock(r.t.Context(), q) })
 }
 
-// bubble runs a test on a virtual clock.
-func bubble(t *testing.T, test func(*testing.T, *rig)) {
-	t.Helper()
-	synctest.Test(t, func(t *testing.T) { test(t, newRig(t)) })
-}
-
 func TestFlocksAreSharedAndConverted(t *testing.T) {
 	t.Parallel()
-	bubble(t, func(t *testing.T, r *rig) {
-		r.is(errors.Join(r.TryLock(r.flock(1, shared)), r.TryLock(r.flock(2, shared)), r.TryLock(r.fcntl(3, 0, 9, exclusive))), nil)
-		r.is(r.TryLock(r.flock(3, exclusive)), syscall.EAGAIN)
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.is(errors.Join(r.tryLock(r.flock(1, shared)), r.tryLock(r.flock(2, shared)), r.tryLock(r.fcntl(3, 0, 9, exclusive))), nil)
+		r.is(r.tryLock(r.flock(3, exclusive)), syscall.EAGAIN)
 
 		upgrade := r.lockWaits(r.flock(1, exclusive))
-		r.is(r.TryLock(r.flock(2, exclusive)), nil) // 1 has given up its share, or the two would deadlock
+		r.is(r.tryLock(r.flock(2, exclusive)), nil) // 1 has given up its share, or the two would deadlock
 		r.is(r.Unlock(r.flock(2, shared)), nil)
 		r.is(<-upgrade, nil)
 
 		first, second := r.lockWaits(r.flock(2, shared)), r.lockWaits(r.flock(3, shared))
-		r.is(errors.Join(r.TryLock(r.flock(1, shared)), <-first, <-second), nil)
+		r.is(errors.Join(r.tryLock(r.flock(1, shared)), <-first, <-second), nil)
 		r.is(errors.Join(r.Release(1, r), r.Release(2, r), r.Release(3, r)), nil)
 		r.mastersHave()
 		if r.Leave(); !r.File.t.Empty() || r.File.t.Held() > 0 || len(r.File.t.files) > 0 {
@@ -191,21 +191,22 @@ func TestFlocksAreSharedAndConverted(t *testing.T) {
 
 func TestTryLockWaitsOnlyForPossibleRelease(t *testing.T) {
 	t.Parallel()
-	bubble(t, func(t *testing.T, r *rig) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
 		refusedAfter := func(q *Request, want time.Duration) {
 			t.Helper()
 			began := time.Now()
-			if r.is(r.TryLock(q), syscall.EAGAIN); time.Since(began) != want {
+			if r.is(r.tryLock(q), syscall.EAGAIN); time.Since(began) != want {
 				t.Errorf("it was refused after %v, want %v", time.Since(began), want)
 			}
 		}
-		r.is(r.TryLock(r.flock(1, exclusive)), nil)
+		r.is(r.tryLock(r.flock(1, exclusive)), nil)
 		refusedAfter(r.flock(-2, shared), 0)
 		r.is(r.Flush(1, 1, r), nil)
 		refusedAfter(r.flock(-2, shared), localGrace) // that was a copy of the descriptor
-		answer := r.waits(func() error { return r.TryLock(r.flock(-2, shared)) })
+		answer := r.waits(func() error { return r.tryLock(r.flock(-2, shared)) })
 		r.is(errors.Join(r.Release(1, r), <-answer), nil)
-		answer = r.waits(func() error { return r.TryLock(r.flock(3, exclusive)) })
+		answer = r.waits(func() error { return r.tryLock(r.flock(3, exclusive)) })
 		r.is(errors.Join(r.Release(2, r), <-answer, r.Release(3, r)), nil)
 
 		r.others = filelock.Set{{End: filelock.EOF}}
@@ -216,30 +217,32 @@ func TestTryLockWaitsOnlyForPossibleRelease(t *testing.T) {
 
 func TestGrantsRefreshAndUnlocksCommit(t *testing.T) {
 	t.Parallel()
-	bubble(t, func(t *testing.T, r *rig) {
-		r.is(r.TryLock(r.fcntl(1, 0, 9, exclusive)), nil)
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.is(r.tryLock(r.fcntl(1, 0, 9, exclusive)), nil)
 		r.did("set 1, refresh")
-		r.is(errors.Join(r.TryLock(r.fcntl(1, 2, 3, exclusive)), r.Unlock(r.fcntl(1, 10, 19, shared)), r.Flush(2, 1, r)), nil)
+		r.is(errors.Join(r.tryLock(r.fcntl(1, 2, 3, exclusive)), r.Unlock(r.fcntl(1, 10, 19, shared)), r.Flush(2, 1, r)), nil)
 		r.did("")
-		r.is(r.TryLock(r.fcntl(1, 0, 4, shared)), nil)
+		r.is(r.tryLock(r.fcntl(1, 0, 4, shared)), nil)
 		r.did("commit, set 2")
 
 		r.refreshing = syscall.ESTALE
-		r.is(r.TryLock(r.fcntl(1, 7, 19, shared)), syscall.ESTALE)
+		r.is(r.tryLock(r.fcntl(1, 7, 19, shared)), syscall.ESTALE)
 		r.did("commit, set 3, refresh, set 3")
 		r.mastersHave(filelock.Range{End: 4}, filelock.Range{Start: 5, End: 6, Exclusive: true}, filelock.Range{Start: 7, End: 9})
 		r.is(r.Flush(1, 7, r), nil) // by any descriptor
 		r.did("commit, set 0")
 
 		r.File = r.File.t.Join(Key{Path: "/read-only"}, false)
-		r.is(errors.Join(r.TryLock(r.flock(1, exclusive)), r.Release(1, r)), nil)
+		r.is(errors.Join(r.tryLock(r.flock(1, exclusive)), r.Release(1, r)), nil)
 		r.did("")
 	})
 }
 
 func TestWaitingForAnotherMount(t *testing.T) {
 	t.Parallel()
-	bubble(t, func(t *testing.T, r *rig) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
 		r.others = filelock.Set{{Start: 5, End: 9, Exclusive: true}}
 		if got, err := r.Test(t.Context(), r.fcntl(1, 0, 5, shared)); err != nil || *got != (Conflict{Range: r.others[0]}) {
 			t.Fatalf("%v is in the way, %v", got, err)
@@ -258,9 +261,10 @@ func TestWaitingForAnotherMount(t *testing.T) {
 
 func TestDeadlocksAreFound(t *testing.T) {
 	t.Parallel()
-	bubble(t, func(t *testing.T, r *rig) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
 		byteOf := func(owner int, at uint64) *Request { return r.fcntl(owner, at, at, exclusive) }
-		r.is(errors.Join(r.TryLock(byteOf(1, 1)), r.TryLock(byteOf(2, 2)), r.TryLock(byteOf(3, 3))), nil)
+		r.is(errors.Join(r.tryLock(byteOf(1, 1)), r.tryLock(byteOf(2, 2)), r.tryLock(byteOf(3, 3))), nil)
 		first, second := r.lockWaits(byteOf(1, 2)), r.lockWaits(byteOf(2, 3))
 		r.is(r.Lock(t.Context(), byteOf(3, 1)), syscall.EDEADLK)
 		r.is(errors.Join(r.Flush(3, 3, r), <-second, r.Flush(2, 2, r), <-first), nil)
@@ -269,12 +273,13 @@ func TestDeadlocksAreFound(t *testing.T) {
 
 func TestUnknownOutcomesAreTakenBack(t *testing.T) {
 	t.Parallel()
-	bubble(t, func(t *testing.T, r *rig) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
 		go r.File.t.Run(r.t.Context())
-		r.is(r.TryLock(r.fcntl(1, 0, 0, exclusive)), nil)
+		r.is(r.tryLock(r.fcntl(1, 0, 0, exclusive)), nil)
 		r.with(func() { r.down = errs.Unavailable })
-		r.is(r.TryLock(r.fcntl(1, 1, 1, exclusive)), errs.Unavailable)
-		r.is(r.TryLock(r.fcntl(2, 2, 2, exclusive)), errs.Unavailable)
+		r.is(r.tryLock(r.fcntl(1, 1, 1, exclusive)), errs.Unavailable)
+		r.is(r.tryLock(r.fcntl(2, 2, 2, exclusive)), errs.Unavailable)
 		r.with(func() { r.down = nil })
 		time.Sleep(tendEvery + 1)
 		r.mastersHave(filelock.Range{Exclusive: true})
@@ -285,18 +290,40 @@ func TestUnknownOutcomesAreTakenBack(t *testing.T) {
 		time.Sleep(5 * tendEvery)
 		r.did("set 0")
 
-		r.is(r.TryLock(r.flock(1, shared)), nil)
+		r.is(r.tryLock(r.flock(1, shared)), nil)
 		r.File.t.Close(t.Context())
 		r.mastersHave()
 	})
 }
 
+func TestQueuedCallsShareOneTimeout(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.is(r.tryLock(r.fcntl(1, 0, 0, exclusive)), nil)
+		r.down, r.slow = errs.Unavailable, time.Minute
+		began := time.Now()
+		ctx, kill := context.WithCancel(t.Context())
+		downgrade, second := r.lockWaits(r.fcntl(1, 0, 0, shared)), r.lockWaits(r.flock(2, shared))
+		killed := r.waits(func() error { return r.TryLock(ctx, r.flock(3, shared)) })
+		kill()
+		r.is(<-killed, syscall.EINTR)
+		r.is(<-downgrade, errs.Unavailable)
+		if r.is(<-second, errs.Unavailable); time.Since(began) != time.Minute {
+			t.Errorf("the second call has failed after %v", time.Since(began))
+		}
+		r.down, r.slow = nil, 0
+		r.is(r.tryLock(r.fcntl(2, 0, 0, shared)), nil) // the masters may have taken the downgrade
+	})
+}
+
 func TestLocksStayInTheMountWithOldMasters(t *testing.T) {
 	t.Parallel()
-	bubble(t, func(t *testing.T, r *rig) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t)
 		r.down = errs.Unsupported
-		r.is(r.TryLock(r.flock(1, exclusive)), nil)
-		r.is(r.TryLock(r.flock(2, shared)), syscall.EAGAIN)
+		r.is(r.tryLock(r.flock(1, exclusive)), nil)
+		r.is(r.tryLock(r.flock(2, shared)), syscall.EAGAIN)
 		if got, err := r.Test(t.Context(), r.fcntl(2, 0, 0, shared)); got != nil || err != nil {
 			t.Errorf("%v is in the way, %v", got, err)
 		}
@@ -308,18 +335,19 @@ func TestLocksStayInTheMountWithOldMasters(t *testing.T) {
 func TestRangesAreBounded(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	r.is(r.TryLock(r.fcntl(1, 0, filelock.EOF, shared)), nil)
+	r.is(r.tryLock(r.fcntl(1, 0, filelock.EOF, shared)), nil)
 	for i := range uint64(filelock.MaxRanges - 1) {
 		r.is(r.Unlock(r.fcntl(1, 2*i+1, 2*i+1, shared)), nil)
 	}
 	r.is(r.Unlock(r.fcntl(1, 1<<20, 1<<20, shared)), syscall.ENOLCK)
-	r.is(r.TryLock(r.fcntl(1, 1, 1, exclusive)), syscall.ENOLCK)
+	r.is(r.tryLock(r.fcntl(1, 1, 1, exclusive)), syscall.ENOLCK)
 }
 
 // startSession starts a session of processes, and returns its leader and a child in another session.
-func startSession(t *testing.T) (leader, child uint32) {
+// They have a file of that name open.
+func startSession(t *testing.T, name string) (leader, child uint32) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), "sh", "-c", `setsid sh -c 'echo $$; read x'; :`)
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", `exec 9>"$0"; setsid sh -c 'echo $$; read x'; :`, filepath.Join(t.TempDir(), name))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	in, err := cmd.StdinPipe()
 	must.OK(t, err)
@@ -334,7 +362,8 @@ func startSession(t *testing.T) (leader, child uint32) {
 func TestLostLocksFenceTheirProgram(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	leader, child := startSession(t)
+	leader, child := startSession(t, "other")
+	daemon, _ := startSession(t, "job.pid")
 	self, table := uint32(os.Getpid()), r.File.t
 	fence := func(pid uint32, wantSession uint64, wantLost bool) {
 		t.Helper()
@@ -344,18 +373,18 @@ func TestLostLocksFenceTheirProgram(t *testing.T) {
 	}
 	fence(leader, 0, false)
 	held := r.flock(1, exclusive)
-	held.PID = leader
-	r.is(errors.Join(r.TryLock(held), r.Confirm(t.Context())), nil)
+	held.PID, held.Path = leader, "/run/job.pid"
+	r.is(errors.Join(r.tryLock(held), r.Confirm(t.Context())), nil)
 	fence(self, 1, false)
 
 	r.expire()
-	for _, pid := range []uint32{leader, child, 0} {
+	for _, pid := range []uint32{leader, child, daemon, 0} {
 		fence(pid, 1, true)
 	}
 	fence(self, 0, false)
 	r.is(r.Confirm(t.Context()), ErrLost)
-	r.is(r.TryLock(held), ErrLost)
-	r.is(r.TryLock(r.flock(2, shared)), syscall.EAGAIN)
+	r.is(r.tryLock(held), ErrLost)
+	r.is(r.tryLock(r.flock(2, shared)), syscall.EAGAIN)
 	if !r.Lost(1) || r.Lost(2) {
 		t.Errorf("the holder has lost: %v, another file: %v", r.Lost(1), r.Lost(2))
 	}
@@ -363,7 +392,7 @@ func TestLostLocksFenceTheirProgram(t *testing.T) {
 
 	r.is(r.Unlock(held), ErrLost)
 	fence(leader, 0, false)
-	r.is(r.TryLock(r.flock(1, shared)), nil) // by a process that the mount cannot see
+	r.is(r.tryLock(r.flock(1, shared)), nil) // by a process that the mount cannot see
 	r.expire()
 	fence(self, 2, true)
 	if table.Losses() != 1 {

@@ -1,0 +1,78 @@
+package fuse
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"millrace/client"
+	"millrace/internal/nspath"
+	"millrace/internal/wait"
+)
+
+// The kernel caches what it is told of a tree for a moment. Who gets a lock must see what the last
+// holder has done also in that moment, so a grant ends it.
+
+// cachedAnswers are the nodes whose attributes the kernel may have cached. It is safe for concurrent use.
+type cachedAnswers struct {
+	mu           sync.Mutex
+	newer, older []*treeNode
+	expired      time.Time // what was asked before is not to be cached
+}
+
+// validity returns for how long an answer of the leader may be used.
+func (a *cachedAnswers) validity(e *client.Entry) time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.validityLocked(e)
+}
+
+func (a *cachedAnswers) validityLocked(e *client.Entry) time.Duration {
+	if e.Asked.Before(a.expired) {
+		return 0
+	}
+	return max(time.Until(e.Asked.Add(treeTimeout)), 0)
+}
+
+// give is validity for an answer about n that the kernel is to get.
+func (a *cachedAnswers) give(n *treeNode, e *client.Entry) time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	valid := a.validityLocked(e)
+	if valid > 0 {
+		a.newer = append(a.newer, n)
+	}
+	return valid
+}
+
+// run forgets the answers that have expired by themselves, until ctx ends.
+func (a *cachedAnswers) run(ctx context.Context) {
+	for wait.For(ctx, treeTimeout) == nil {
+		a.mu.Lock()
+		a.newer, a.older = nil, a.newer
+		a.mu.Unlock()
+	}
+}
+
+// expire returns the nodes of all answers that may still be cached.
+func (a *cachedAnswers) expire() []*treeNode {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	all := slices.Concat(a.newer, a.older)
+	a.newer, a.older, a.expired = nil, nil, time.Now()
+	return all
+}
+
+// expireAnswers has the kernel ask again about all but the directories above a locked file. GetAttr
+// then finds the names that are outdated.
+func (t *treeFS) expireAnswers(locked *treeNode) {
+	t.expiring.Lock() // a grant beside this one waits until the kernel knows
+	defer t.expiring.Unlock()
+	p := locked.path()
+	for _, n := range t.answers.expire() {
+		if !nspath.StrictlyWithin(p, n.path()) {
+			t.dropAttr(n)
+		}
+	}
+}
