@@ -101,3 +101,14 @@ func TestOnly(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestWrongCountersAreFound(t *testing.T) {
+	for data, right := range map[string]bool{
+		"0 a 1\n": true, "0 a 1\n1 b 1\n": true,
+		"": false, "0 b 1\n": false, "0 a 1\n0 b 1\n": false, "0 a 1\n1 a 1\n": false, "0 a 1\n1 b": false, "0 b 1\n1 a 1\n": false,
+	} {
+		if _, err := valueOf([]byte(data), []string{"0 a 1\n"}); (err == nil) != right {
+			t.Errorf("%q: got %v", data, err)
+		}
+	}
+}

@@ -8,7 +8,8 @@
 // also over objects of other programs, callers bind and unbind under-stores and start
 // load jobs, and load jobs run to their ends. As many writers work on a native
 // under-store with three copies: they also append with fsync, and write files of
-// several segments. At the first violation it exits 1 and
+// several segments. Programs on the mounts raise two counters there, under flock and
+// under fcntl. At the first violation it exits 1 and
 // prints the seed, with which it makes the same decisions again; when they fall is up
 // to the machine.
 //
@@ -30,6 +31,7 @@
 //     it did (answers.go).
 //   - Disks: a worker's is full; a bit of a cached file flips; a DataNode is
 //     frozen.
+//   - Mounts, beside all else: SIGSTOP for 15 to 23 s, which ends the lease of their locks.
 //
 // One of each of the four groups, masters, workers, under-stores and disks, goes
 // wrong at a time, so that a majority of the masters and two workers are well, and
@@ -49,6 +51,8 @@
 //     later at random, and at the end, from emptied caches. A change that failed was done
 //     whole or not at all; on a mount, a file that only grew may have a part of it.
 //     At the end no copy is missing, and fsck finds nothing.
+//   - Each holder of a counter's lock finds all increments that were confirmed, none twice.
+//     EIO and ENOLCK leave an increment uncertain. At the end no lock is left.
 //   - A file with a flipped bit in one replica is read right, and after an fsck that
 //     replica is replaced.
 //   - Changes of the mount table and load jobs are linearizable, and what was

@@ -15,6 +15,7 @@ import (
 	"millrace/bench/rig"
 	"millrace/internal/testenv"
 	"millrace/test/hosts"
+	"millrace/test/opener"
 	"millrace/test/trial"
 )
 
@@ -23,9 +24,7 @@ import (
 const settle = 2 * time.Minute
 
 func main() {
-	if slices.Equal(os.Args[1:], []string{openerArg}) {
-		os.Exit(rig.Main(openerArg, func(context.Context, []string) error { return serveOpener(pipes{os.Stdin, os.Stdout}) }))
-	}
+	opener.Main()
 	if !hosts.Inside() {
 		// This fetches Hadoop's jars while there is a network. startHDFS tells of a failure.
 		_ = testenv.HadoopFS.Missing()
@@ -56,15 +55,15 @@ func run(ctx context.Context, args []string) error {
 	f.IntVar(&o.readers, "readers", 4, "concurrent readers")
 	f.IntVar(&o.writers, "writers", 4, "concurrent writers to S3, and as many to the native under-store; half of them on mounts")
 	f.IntVar(&o.kills, "kills", 10, "kills of the leader at least; what chance leaves out is done at the end")
-	f.StringVar(&o.only, "only", "", "masters, workers, store or disks: let only these go wrong")
+	f.StringVar(&o.only, "only", "", "masters, workers, store, disks or mounts: let only these go wrong")
 	f.BoolVar(&o.hdfs, "hdfs", true, "with an HDFS beside S3, where there is Java")
 	f.BoolVar(&o.secure, "secure", true, "with security required, and readers who have a token")
 	f.BoolVar(&o.keep, "keep", false, "keep the directory with the logs when it fails")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	if o.only != "" && !slices.Contains([]string{"masters", "workers", "store", "disks"}, o.only) {
-		return fmt.Errorf("-only %q: want masters, workers, store or disks", o.only)
+	if o.only != "" && !slices.Contains([]string{"masters", "workers", "store", "disks", "mounts"}, o.only) {
+		return fmt.Errorf("-only %q: want masters, workers, store, disks or mounts", o.only)
 	}
 	fmt.Printf("chaos for %v, seed %d, security required: %v\n", o.duration, o.seed, o.secure)
 	if err := runHere(ctx, o); err != nil {
@@ -95,6 +94,9 @@ func runHere(ctx context.Context, o options) (err error) {
 	}
 	if err := w.checkWriters(ctx); err != nil {
 		return fmt.Errorf("after the chaos: %w", err)
+	}
+	if err := w.checkLockers(ctx); err != nil {
+		return fmt.Errorf("the locks after the chaos: %w", err)
 	}
 	if err := w.checkNative(ctx); err != nil {
 		return fmt.Errorf("the native under-store after the chaos: %w", err)
@@ -129,13 +131,16 @@ func (w *world) chaos(ctx context.Context, o options) error {
 	for _, r := range w.nativeWriters {
 		start(func(ctx context.Context, rng *rand.Rand) error { return w.writeNative(ctx, r, rng) })
 	}
+	for _, l := range w.lockers {
+		start(func(ctx context.Context, rng *rand.Rand) error { return w.keepRaising(ctx, l, rng) })
+	}
 	start(w.loadJobs)
 	start(w.tell)
 	var faults errgroup.Group
 	for _, group := range []struct {
 		name    string
 		trouble func(context.Context, *rand.Rand) error
-	}{{"masters", w.troubleMasters}, {"workers", w.troubleWorkers}, {"store", w.troubleStore}, {"disks", w.troubleDisks}} {
+	}{{"masters", w.troubleMasters}, {"workers", w.troubleWorkers}, {"store", w.troubleStore}, {"disks", w.troubleDisks}, {"mounts", w.troubleMounts}} {
 		rng := random.Stream()
 		if o.only != "" && o.only != group.name {
 			continue

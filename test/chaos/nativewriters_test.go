@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 
 	"millrace/internal/must"
+	"millrace/test/opener"
 )
 
 // flawed is a local directory with one flaw.
@@ -81,10 +82,10 @@ func TestNativeFlawsAreFound(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			here, there := net.Pipe()
-			go func() { must.OK(t, serveOpener(there)) }()
-			opener := rpc.NewClient(here)
-			defer opener.Close()
-			f := flawed{byMount{t.TempDir(), opener}, flaw}
+			go opener.Serve(there)
+			files := opener.Process{Client: rpc.NewClient(here)}
+			defer files.Close()
+			f := flawed{byMount{t.TempDir(), files}, flaw}
 			must.OK(t, os.Mkdir(f.point+native, 0o700))
 			r := &nativeWriter{name: "w", way: f, inSteps: true, read: f.read, files: map[string][]byte{}}
 			rng := rand.New(rand.NewPCG(1, 0))

@@ -18,8 +18,11 @@ func (w *world) demolish(keep bool) error {
 			list = append(list, c.Close())
 		}
 	}
-	if w.opener != nil {
+	if w.opener.Client != nil {
 		list = append(list, w.opener.Close())
+	}
+	for _, l := range w.lockers {
+		list = append(list, l.process.Close())
 	}
 	if w.cluster != nil {
 		list = append(list, w.cluster.Close())

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/rpc"
 	"os"
 	"strings"
 
 	"millrace/client"
 	"millrace/internal/testenv"
+	"millrace/test/opener"
 )
 
 // way is how a writer reaches the cluster.
@@ -40,7 +40,7 @@ func (w *world) startWriters(ctx context.Context, n int, secure bool) (err error
 			return err
 		}
 	}
-	if w.opener, err = startOpener(ctx); err != nil {
+	if w.opener, err = opener.Start(ctx); err != nil {
 		return err
 	}
 	noFUSE := testenv.Fuse.Missing()
@@ -65,7 +65,7 @@ func (w *world) startWriters(ctx context.Context, n int, secure bool) (err error
 			name: "native-" + name, way: by, inSteps: mounted, read: w.readNative, files: map[string][]byte{},
 		})
 	}
-	return nil
+	return w.startLockers(ctx)
 }
 
 type bySDK struct{ client *client.Client }
@@ -97,7 +97,7 @@ func (s bySDK) remove(ctx context.Context, path string) error {
 
 type byMount struct {
 	point  string
-	opener *rpc.Client
+	opener opener.Process
 }
 
 func (m byMount) write(_ context.Context, path string, data []byte, off int64, keep bool) error {
@@ -105,16 +105,15 @@ func (m byMount) write(_ context.Context, path string, data []byte, off int64, k
 	if !keep {
 		flags |= os.O_CREATE | os.O_TRUNC
 	}
-	f := openFile{m.opener, m.point + path}
-	if err := f.call("Open", FileCall{Flags: flags}); err != nil {
+	f, err := m.opener.Open(m.point+path, flags)
+	if err != nil {
 		return err
 	}
-	return errors.Join(f.call("Write", FileCall{Data: data, Offset: off}), f.Close())
+	return errors.Join(f.Pwrite(data, off), f.Close())
 }
 
 func (m byMount) openLog(_ context.Context, path string) (logFile, error) {
-	f := openFile{m.opener, m.point + path}
-	return f, f.call("Open", FileCall{Flags: os.O_WRONLY | os.O_APPEND})
+	return m.opener.Open(m.point+path, os.O_WRONLY|os.O_APPEND)
 }
 
 func (m byMount) rename(_ context.Context, from, to string) error {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net/rpc"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,6 +22,7 @@ import (
 	"millrace/test/cluster"
 	"millrace/test/disk"
 	"millrace/test/hosts"
+	"millrace/test/opener"
 	"millrace/test/trial"
 )
 
@@ -68,8 +68,9 @@ type world struct {
 	callers            [callers]*cluster.Caller
 	writers            []*writer
 	nativeWriters      []*nativeWriter
+	lockers            []*locker
 	mounts             []*cluster.Process // of writers
-	opener             *rpc.Client        // of their files
+	opener             opener.Process     // of their files
 	tally              tally
 
 	// calm is held, for reading, while something is wrong, and for writing by
