@@ -2,7 +2,8 @@
 // and does to them what machines and networks do: kill -9, SIGSTOP, restarts,
 // empty disks; with packages hosts and disk also partitions, lost packets, power
 // cuts and disks that fail. Its tests prove what a cluster of three masters
-// promises, and what becomes of writes when processes, disks and the under-store fail.
+// promises, and what becomes of writes and locks when processes, disks and the
+// under-store fail.
 //
 // A Cluster gives each process a loopback address of its own (127.x.y.n), so
 // that all have the default ports, never collide, and keep their addresses over

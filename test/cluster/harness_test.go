@@ -12,6 +12,7 @@ import (
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/test/hosts"
+	"millrace/test/opener"
 )
 
 // waitTimeout bounds every wait for something that must happen: it is generous,
@@ -22,6 +23,7 @@ const waitTimeout = 60 * time.Second
 var binary string
 
 func TestMain(m *testing.M) {
+	opener.Main()
 	os.Exit(hosts.Main(func() int { return buildAndRun(m) }, waitTimeout))
 }
 

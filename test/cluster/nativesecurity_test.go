@@ -45,6 +45,7 @@ func TestNativeGrants(t *testing.T) {
 	t.Run("tickets", g.holdForTickets)
 	t.Run("links", g.holdForLinks)
 	t.Run("sessions", g.holdForSessions)
+	t.Run("locks", g.holdForLocks)
 }
 
 func (g granted) entry(t *testing.T, path string) *client.Entry {
@@ -165,14 +166,16 @@ func (g granted) holdForLinks(t *testing.T) {
 	wantPath(t, g.admin, "/scratch/secret/f", content("/scratch/secret/f", onePut))
 }
 
+func (g granted) dial(t *testing.T, way security.Transport) *grpc.ClientConn {
+	t.Helper()
+	cc, err := rpcconn.Dial(g.Addresses()[0], way.To(security.Master))
+	must.OK(t, err)
+	t.Cleanup(func() { _ = cc.Close() })
+	return cc
+}
+
 func (g granted) holdForSessions(t *testing.T) {
-	dial := func(way security.Transport) *grpc.ClientConn {
-		cc, err := rpcconn.Dial(g.Addresses()[0], way.To(security.Master))
-		must.OK(t, err)
-		t.Cleanup(func() { _ = cc.Close() })
-		return cc
-	}
-	ctx, admin, ann := bounded(t), api.NewSessionServiceClient(dial(g.Cluster.admin)), dial(g.annsWay)
+	ctx, admin, ann := bounded(t), api.NewSessionServiceClient(g.dial(t, g.Cluster.admin)), g.dial(t, g.annsWay)
 	theirs, err := admin.Acquire(ctx, &api.AcquireRequest{})
 	must.OK(t, err)
 	id, at, sessions := theirs.GetSession(), g.name(t, "ann", "new"), api.NewSessionServiceClient(ann)

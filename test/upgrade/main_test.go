@@ -10,6 +10,7 @@ import (
 
 	"millrace/internal/testenv"
 	"millrace/test/hosts"
+	"millrace/test/opener"
 )
 
 // patience bounds every wait for something that must happen: it is generous,
@@ -19,7 +20,10 @@ const patience = 90 * time.Second
 // binaryEnv names this build's millrace.
 const binaryEnv = "MILLRACE_BINARY"
 
-func TestMain(m *testing.M) { os.Exit(buildAndRun(m)) }
+func TestMain(m *testing.M) {
+	opener.Main()
+	os.Exit(buildAndRun(m))
+}
 
 // buildAndRun builds all programs before it enters namespaces of its own, where
 // no modules can be fetched.
