@@ -53,7 +53,7 @@ func (v version) with(c client.AttrChange, at time.Time) version {
 func (f *fsys) fillAttr(a *gofuse.Attr, n *node, v shown) {
 	if v.draft != nil {
 		v.version = v.draft.shows()
-	} else {
+	} else if !n.removed.Load() {
 		v.ino = f.numbers.of(v.ino)
 	}
 	if n.dir && v.writable {

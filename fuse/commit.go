@@ -80,7 +80,7 @@ func (w *writable) commit(d *draft) gofuse.Status {
 // unname has lookups find what the under-store has in place of a draft. Its locks stay with the path.
 func (w *writable) unname(d *draft) {
 	if p := d.node.path(); !d.node.removed.Load() {
-		w.table.remove(p)
+		w.removeNumbered(p)
 		w.req.workers.Go(func() { w.dentries.dropName(p) }) // it needs the directory's lock, whose holder may wait for the path lock
 	}
 }

@@ -66,7 +66,7 @@ func (w *writable) removeNodes(p string) {
 		n.removal.Store(removal)
 	}
 	w.locks.Rekey(locktable.Key{Path: p}, locktable.Key{Path: p, Removal: removal})
-	w.table.remove(p)
+	w.removeNumbered(p)
 }
 
 // moveToNewest follows the grant of a lock. A reader cannot move. If it is behind, a lock of
@@ -87,21 +87,37 @@ func (f *fsys) moveToNewest(o *openFile, flock bool) gofuse.Status {
 	return f.faults.status("lock", o.node.path(), err)
 }
 
-func (w *writable) moveToNewest(o *openFile, flock bool) gofuse.Status {
-	lock := w.lockPath(pathlock.Change, target{node: o.node})
-	v, _ := w.table.state(o.node)
-	if v.draft == nil || o.node.removed.Load() {
-		defer lock.Unlock()
-		if v.draft != nil && v.draft.superseded.Load() && !flock {
-			return w.faults.status("lock", lock.Path, errOldVersion)
-		}
-		return w.fsys.moveToNewest(o, flock)
+func (w *writable) moveToNewest(o *openFile, flock bool) (status gofuse.Status) {
+	n := o.node
+	lock := w.lockPath(pathlock.Change, target{node: n})
+	var moved bool
+	switch v, _ := w.table.state(n); {
+	case v.draft != nil && v.draft.superseded.Load() && !flock:
+		status = w.faults.status("lock", lock.Path, errOldVersion)
+	case v.draft == nil || n.removed.Load():
+		status = w.fsys.moveToNewest(o, flock)
+	default:
+		var err error
+		moved, err = w.refreshDraft(v.draft)
+		status = w.faults.status("lock", lock.Path, err)
 	}
-	moved, err := w.refreshDraft(v.draft)
 	if lock.Unlock(); moved {
-		w.pass.dropPages(o.node.id)
+		w.pass.dropPages(n.id)
+	} else if w.mayBeMisnamed(n) {
+		w.dentries.dropName(n.path())
 	}
-	return w.faults.status("lock", lock.Path, err)
+	return status
+}
+
+// mayBeMisnamed reports whether the kernel may still have a name for n that another host has taken
+// from it. A program that removes its lock file has the next holder compare that name with the file
+// which it has locked.
+func (w *writable) mayBeMisnamed(n *node) bool {
+	if v, _ := w.table.state(n); v.draft != nil || n.removed.Load() {
+		return n.removed.Load() && n.removal.Load() == 0
+	}
+	e, _, _ := w.entries.Resolve(w.req.life, n.path())
+	return e == nil || !w.table.stillIs(n, e)
 }
 
 // confirmLocks comes before a commit. It fails the writer unless the file's locks still hold.
@@ -144,8 +160,7 @@ func (t *treeFS) moveToNewest(o *openFile, flock bool) gofuse.Status {
 	return status
 }
 
-// dropName has the kernel look the name of an open node up again. A program that removes its lock
-// file has the next holder compare that name with the file which it has locked.
+// dropName has the kernel look the name of an open node up again; see writable.mayBeMisnamed.
 func (t *treeFS) dropName(n *treeNode) {
 	dir, err := t.fs.client.Stat(t.fs.req.life, path.Dir(n.path()), client.StatOptions{})
 	if err != nil || dir.Inode() == nil {

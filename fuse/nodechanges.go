@@ -99,6 +99,13 @@ func (t *table) relabel(n *node, e *client.Entry) {
 	}
 }
 
+// setNumber gives a node that is about to be removed its last inode number.
+func (t *table) setNumber(n *node, ino uint64) {
+	s := t.lock(n)
+	defer s.mu.Unlock()
+	n.ino = ino
+}
+
 // amend has a node show a change of attributes until a master is asked again.
 func (t *table) amend(n *node, c client.AttrChange) {
 	now := time.Now()

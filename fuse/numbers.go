@@ -55,3 +55,20 @@ func (m *inodeNumbers) put(derived, number uint64) {
 	}
 	m.young[derived] = number
 }
+
+// removeNumbered is table.remove, with which the nodes keep their numbers. The next file at p may have
+// the same bytes, and so the same derived number, as one that is still open. It gets another: programs
+// compare the two to learn that their lock file was removed.
+func (w *writable) removeNumbered(p string) {
+	for _, n := range w.table.nodesAt(p) {
+		v, idle := w.table.state(n)
+		w.table.setNumber(n, w.numbers.of(v.ino))
+		if d := v.draft; d != nil && d.writer.Entry() != nil {
+			v.ino = inode(d.writer.Entry())
+		}
+		if !idle {
+			w.numbers.set(v.ino, newNumber())
+		}
+	}
+	w.table.remove(p)
+}

@@ -203,6 +203,21 @@ func lockedFilesAreRenamed(a, b *site) {
 	_, err := os.Stat(b.path("g"))
 	a.fails(err, os.ErrNotExist)
 	a.ok(next.Close())
+
+	// An empty file that follows an empty one is another file, although a bucket has one ETag for both.
+	for _, flags := range []int{os.O_RDONLY, os.O_RDWR} {
+		a.put("empty", "")
+		removed := b.open("empty", flags, "")
+		a.ok(os.Remove(b.path("empty")))
+		a.put("empty", "")
+		ours, err := removed.Stat()
+		a.ok(err)
+		theirs, err := os.Stat(b.path("empty"))
+		if a.ok(err); os.SameFile(ours, theirs) {
+			a.t.Errorf("the file that was open with flags %d has the number of its successor", flags)
+		}
+		a.ok(errors.Join(removed.Close(), os.Remove(a.path("empty"))))
+	}
 }
 
 func holdersSeeOtherFiles(a, b *site) {
@@ -234,19 +249,24 @@ func opensBesideWriters(a, b *site) {
 }
 
 func countersOfTwoMounts(a, b *site) {
-	a.sh(`echo 0 | tee rewritten > renamed
+	a.sh(`echo 0 | tee rewritten guarded > renamed
 		raise() {
 			cd "$1"
 			for i in $(seq 10); do
 				flock rewritten sh -c 'v=$(cat rewritten); echo $((v + 1)) > rewritten'
 				(flock 9; echo $(($(cat renamed) + 1)) > tmp; mv tmp renamed) 9> lock
 				(flock 9; echo x >&9) 9>> log
+				for try in $(seq 1000); do
+					(flock 9; test "$(stat -Lc %i /dev/fd/9)" = "$(stat -c %i removed || :)" || exit 7
+						echo $(($(cat guarded) + 1)) > guarded; rm removed) 9<> removed && break || test $? = 7
+				done
 			done
 		}
 		for dir in . . "$1" "$1"; do raise "$dir" & pids+=($!); done
 		for pid in "${pids[@]}"; do wait $pid; done`, b.path(""))
 	a.has("rewritten", "40\n")
 	a.has("renamed", "40\n")
+	a.has("guarded", "40\n")
 	a.has("log", strings.Repeat("x\n", 40))
 }
 
