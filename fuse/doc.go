@@ -38,13 +38,13 @@
 // do not apply to it. Instead:
 //
 //   - The kernel caches names and attributes for a second or until the next lock is granted
-//     (treeanswers.go), and never that a name is missing. An OPEN, a GETATTR
-//     or a lookup that finds a cached name outdated answers ESTALE, unseen by the program.
+//     (treeanswers.go), and never that a name is missing. An OPEN, a GETATTR or a lookup that finds
+//     a cached name outdated answers ESTALE, unseen by the program.
 //   - All nodes of a file have its inode number. While one is open it is either pinned to a version,
 //     or live: it then shows this mount's writes and the appends of others. Only a pinned one is
 //     passed through, and only a live one is written.
 //   - What is open is held by the client's session, and so outlasts its removal.
-//   - Nothing but a close or an fsync commits a change of bytes that were committed.
+//   - Nothing but a close, an fsync or a change of locks commits a change of bytes that were committed.
 //
 // # Locks
 //
