@@ -335,10 +335,12 @@ func TestLocksStayInTheMountWithOldMasters(t *testing.T) {
 func TestRangesAreBounded(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	r.is(r.tryLock(r.fcntl(1, 0, filelock.EOF, shared)), nil)
-	for i := range uint64(filelock.MaxRanges - 1) {
-		r.is(r.Unlock(r.fcntl(1, 2*i+1, 2*i+1, shared)), nil)
+	r.is(r.tryLock(r.fcntl(1, 0, 0, shared)), nil)
+	h := r.holders[Owner{ID: 1}]
+	for i := uint64(1); i < filelock.MaxRanges-1; i++ { // by calls it would take seconds
+		h.ranges = append(h.ranges, filelock.Range{Start: 2 * i, End: 2 * i})
 	}
+	r.is(r.tryLock(r.fcntl(1, 1<<19, filelock.EOF, shared)), nil)
 	r.is(r.Unlock(r.fcntl(1, 1<<20, 1<<20, shared)), syscall.ENOLCK)
 	r.is(r.tryLock(r.fcntl(1, 1, 1, exclusive)), syscall.ENOLCK)
 }
