@@ -50,7 +50,7 @@
 //
 // lockFS (locks.go) stands in front of everything, and answers flock(2) and fcntl(2) from
 // internal/locktable. A grant moves its descriptor to the newest version, an unlock commits, and a
-// program that has lost a lock changes no tree (lockedfiles.go).
+// program that has lost a lock changes no tree (lockedfiles.go, treelocks.go).
 //
 // # Invariants
 //

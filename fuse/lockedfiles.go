@@ -1,9 +1,8 @@
 package fuse
 
 import (
-	"cmp"
 	"errors"
-	"path"
+	"slices"
 	"strings"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -14,8 +13,8 @@ import (
 	"millrace/internal/errs"
 )
 
-// What locks mean for the files of each kind: which file an open one is, and how it gets to see
-// what the last holder wrote.
+// What locks mean for an open file: which file it is, and how it gets to see what the last holder
+// wrote. treelocks.go has what is different in a tree.
 
 var errOldVersion error = errs.E(errs.Stale, "", "", errors.New("the descriptor reads an older version of the file than the lock is for")).
 	WithHint("open the file again, or for writing")
@@ -113,6 +112,9 @@ func (w *writable) moveToNewest(o *openFile, flock bool) (status gofuse.Status) 
 // from it. A program that removes its lock file has the next holder compare that name with the file
 // which it has locked.
 func (w *writable) mayBeMisnamed(n *node) bool {
+	if slices.ContainsFunc(w.table.nodesAt(n.path()), func(there *node) bool { return there.dir }) { // whose names are never dropped
+		return false
+	}
 	if v, _ := w.table.state(n); v.draft != nil || n.removed.Load() {
 		return n.removed.Load() && n.removal.Load() == 0
 	}
@@ -130,65 +132,4 @@ func (w *writable) confirmLocks(d *draft) {
 // confirmLocksAt comes before the file at a path is renamed, replaced or removed.
 func (w *writable) confirmLocksAt(p string) error {
 	return w.locks.Find(locktable.Key{Path: p}).Confirm(w.req.life)
-}
-
-func (t *treeFS) moveToNewest(o *openFile, flock bool) gofuse.Status {
-	n := o.tree
-	if n == nil {
-		return t.fileSystem.moveToNewest(o, flock)
-	}
-	t.expireAnswers(n)
-	e, err := t.trees.Stat(t.fs.req.life, n.inode)
-	if err != nil {
-		return t.failed("lock", n, err)
-	} else if named := cmp.Or(t.nodes.of(n.inode), n); t.wasMovedOrRemoved(named, e) {
-		t.dropName(named)
-	}
-	var status gofuse.Status
-	n.io.Lock()
-	n.mu.Lock()
-	n.learn(e)
-	n.mu.Unlock()
-	before := n.version
-	if n.live || !flock {
-		status = t.refresh(n, e, "lock")
-	}
-	moved := n.version != before
-	if n.io.Unlock(); moved {
-		t.fs.pass.dropPages(n.id)
-	}
-	return status
-}
-
-// dropName has the kernel look the name of an open node up again; see writable.mayBeMisnamed.
-func (t *treeFS) dropName(n *treeNode) {
-	dir, err := t.fs.client.Stat(t.fs.req.life, path.Dir(n.path()), client.StatOptions{})
-	if err != nil || dir.Inode() == nil {
-		return
-	}
-	parent := t.nodes.of(dir.Inode().Number)
-	if root := t.nodes.root; root != nil && root.inode == dir.Inode().Number {
-		parent = root
-	}
-	if parent != nil {
-		_ = t.fs.pass.kernel.EntryNotify(parent.id, path.Base(n.path())) // fails if it has forgotten it already
-	}
-}
-
-// changing returns the trees as a thread may change them: not after it has lost a lock.
-func (t *treeFS) changing(pid uint32) *client.Trees {
-	if session, _ := t.fs.locks.Fence(pid); session != 0 {
-		return t.trees.Fenced(session)
-	}
-	return t.trees
-}
-
-// fence is changing for bytes: it returns what Writer.Fence is to get. It looks at /proc, which may
-// wait for a close, so the caller does not hold io.
-func (t *treeFS) fence(pid uint32) (session uint64, _ error) {
-	session, lost := t.fs.locks.Fence(pid)
-	if lost {
-		return 0, locktable.ErrLost
-	}
-	return session, nil
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"millrace/client"
-	"millrace/internal/nspath"
 	"millrace/internal/wait"
 )
 
@@ -55,7 +54,7 @@ func (a *cachedAnswers) run(ctx context.Context) {
 	}
 }
 
-// expire returns the nodes of all answers that may still be cached.
+// expire returns the nodes of all answers that may still be cached, and forgets them.
 func (a *cachedAnswers) expire() []*treeNode {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -64,15 +63,11 @@ func (a *cachedAnswers) expire() []*treeNode {
 	return all
 }
 
-// expireAnswers has the kernel ask again about all but the directories above a locked file. GetAttr
-// then finds the names that are outdated.
-func (t *treeFS) expireAnswers(locked *treeNode) {
+// expireAnswers has the kernel ask again. GetAttr then finds the names that are outdated.
+func (t *treeFS) expireAnswers() {
 	t.expiring.Lock() // a grant beside this one waits until the kernel knows
 	defer t.expiring.Unlock()
-	p := locked.path()
 	for _, n := range t.answers.expire() {
-		if !nspath.StrictlyWithin(p, n.path()) {
-			t.dropAttr(n)
-		}
+		t.dropAttr(n)
 	}
 }
