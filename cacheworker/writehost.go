@@ -48,11 +48,23 @@ func (h *writeHost) Store(ctx context.Context, mount uint64) (ufs.Store, func(),
 }
 
 // Committed implements writes.Host.
-func (h *writeHost) Committed(ctx context.Context, r *api.CommittedRequest) (*api.CommittedReply, error) {
+func (h *writeHost) Committed(ctx context.Context, paths []string) error {
+	r := &api.CommittedRequest{}
+	for _, p := range paths {
+		r.Paths = append(r.Paths, []byte(p))
+	}
+	_, err := h.Announce(ctx, r)
+	return err
+}
+
+var _ writes.Leader = (*writeHost)(nil)
+
+// Announce implements writes.Leader.
+func (h *writeHost) Announce(ctx context.Context, r *api.CommittedRequest) (*api.CommittedReply, error) {
 	return h.w.masters.Committed(ctx, r)
 }
 
-// AwaitHolders implements writes.Host.
+// AwaitHolders implements writes.Leader.
 func (h *writeHost) AwaitHolders(ctx context.Context, r *api.AwaitHoldersRequest) error {
 	return h.w.masters.AwaitHolders(ctx, r)
 }

@@ -23,12 +23,32 @@ const (
 
 // Leader is the master that leads.
 type Leader interface {
-	// Committed tells it that files were written.
-	Committed(context.Context, *api.CommittedRequest) (*api.CommittedReply, error)
+	// Announce tells it that files were written, and learns which of them others have cached.
+	Announce(context.Context, *api.CommittedRequest) (*api.CommittedReply, error)
 	// AwaitHolders returns when others have dropped what they had cached of a written file.
 	// It repeats the call until a leader has answered.
 	AwaitHolders(context.Context, *api.AwaitHoldersRequest) error
 }
+
+func leaderOf(h Host) Leader {
+	if l, ok := h.(Leader); ok {
+		return l
+	}
+	return plainHost{h}
+}
+
+// plainHost is a Host as a Leader that knows of no holders.
+type plainHost struct{ Host }
+
+func (h plainHost) Announce(ctx context.Context, r *api.CommittedRequest) (*api.CommittedReply, error) {
+	paths := make([]string, len(r.GetPaths()))
+	for i, p := range r.GetPaths() {
+		paths[i] = string(p)
+	}
+	return &api.CommittedReply{}, h.Committed(ctx, paths)
+}
+
+func (plainHost) AwaitHolders(context.Context, *api.AwaitHoldersRequest) error { return nil }
 
 // notifier is the commit notifier: it tells the leader which files were written. Paths
 // that arrive during one call go with the next, and a call is repeated until it succeeds.
@@ -118,7 +138,7 @@ func (t *notifier) run(ctx context.Context) {
 func (t *notifier) deliver(ctx context.Context, m *message) {
 	pauses := wait.Doubling(20*time.Millisecond, time.Second/2, 0.5)
 	for {
-		reply, err := t.leader.Committed(ctx, &m.request)
+		reply, err := t.leader.Announce(ctx, &m.request)
 		t.mu.Lock()
 		t.lastErr = err
 		t.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 // holdingLeader finds the files of the subscriber "shares" held, until it has an answer.
 type holdingLeader struct{ answer chan error }
 
-func (holdingLeader) Committed(_ context.Context, r *api.CommittedRequest) (*api.CommittedReply, error) {
+func (holdingLeader) Announce(_ context.Context, r *api.CommittedRequest) (*api.CommittedReply, error) {
 	reply := &api.CommittedReply{}
 	for _, s := range r.GetSubscribers() {
 		reply.Held = append(reply.Held, s == "shares")

@@ -54,14 +54,14 @@ var (
 	errNoSpareSpace = errs.E(errs.NoSpace, "", "", errors.New("half of the space for drafts is taken"))
 )
 
-// Host is what writes need of their worker.
+// Host is what writes need of their worker. Commits wait for other mounts only if it is a Leader too.
 type Host interface {
-	Leader
-
 	// Store opens the under-store of a mount, until release is called.
 	Store(ctx context.Context, mount uint64) (s ufs.Store, release func(), err error)
 	// Reader reads a version through the cache, or from the cache alone.
 	Reader(ctx context.Context, t *block.Ticket, cachedOnly bool) io.ReaderAt
+	// Committed tells the leader that files were written. A Leader gets Announce instead.
+	Committed(ctx context.Context, paths []string) error
 	// Adopt makes a local file, whose pages have crcs, the cached bytes of a version.
 	Adopt(ctx context.Context, t *block.Ticket, name string, crcs []uint32) error
 	// Fill caches the pages of a version that can be read from content.
@@ -155,7 +155,7 @@ type Service struct {
 // made no progress for stall.
 func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, reg prometheus.Registerer) (*Service, error) {
 	s := &Service{
-		host: host, stall: stall, log: log, notifier: newNotifier(host), running: gopool.New(idleGoroutines),
+		host: host, stall: stall, log: log, notifier: newNotifier(leaderOf(host)), running: gopool.New(idleGoroutines),
 		buffers: sync.Pool{New: func() any { return new([blockio.MaxWriteData]byte) }},
 		drafts:  make(map[string]*draft), shares: make(map[uint64]*admit.Share), spareSpace: disk.Capacity / 2,
 		uploads:  admit.NewSemaphore(anyBytes, uploadsPerStore),

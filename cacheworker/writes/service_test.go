@@ -122,15 +122,13 @@ func (r *rig) Reader(ctx context.Context, t *block.Ticket, _ bool) io.ReaderAt {
 	})
 }
 
-func (r *rig) Committed(_ context.Context, in *api.CommittedRequest) (*api.CommittedReply, error) {
+func (r *rig) Committed(_ context.Context, paths []string) error {
 	if r.noLeader.Load() {
-		return nil, errs.NotLeader
+		return errs.NotLeader
 	}
-	r.told.Add(int32(len(in.GetPaths())))
-	return &api.CommittedReply{}, nil
+	r.told.Add(int32(len(paths)))
+	return nil
 }
-
-func (*rig) AwaitHolders(context.Context, *api.AwaitHoldersRequest) error { return nil }
 
 func (*rig) LoadLater(*block.Ticket) {}
 
