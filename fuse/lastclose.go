@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"millrace/fuse/internal/procstatus"
 )
 
 // A file that is left empty, such as a marker or a lock, must be in the under-store when
@@ -28,11 +30,8 @@ const (
 // processOf returns the process of a thread, which may end before its files are closed; 0 if
 // /proc does not tell.
 func processOf(thread uint32) uint32 {
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", thread))
-	_, rest, _ := strings.Cut(string(status), "\nTgid:\t")
-	number, _, _ := strings.Cut(rest, "\n")
-	pid, _ := strconv.ParseUint(number, 10, 32)
-	return uint32(pid)
+	pid, _ := procstatus.ID(thread, "Tgid")
+	return pid
 }
 
 // isLastClose reports whether the thread that closes o is known to belong to the process

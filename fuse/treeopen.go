@@ -122,9 +122,12 @@ func (t *treeFS) enter(ctx context.Context, n *treeNode, e *client.Entry, by *go
 	if o.writes && !e.Writable {
 		return nil, "", errs.ReadOnly
 	}
-	fence, err := t.fence(by.Pid)
-	if err != nil && flags&syscall.O_TRUNC != 0 {
-		return nil, "", err
+	var fence uint64
+	var err error
+	if flags&syscall.O_TRUNC != 0 { // no other open changes the file
+		if fence, err = t.fence(by.Pid); err != nil {
+			return nil, "", err
+		}
 	}
 	n.io.Lock()
 	defer n.io.Unlock()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"sync"
 
 	"google.golang.org/grpc"
@@ -218,7 +217,7 @@ func (s *writeService) RemoveFiles(ctx context.Context, r *api.RemoveFilesReques
 	var gone []string
 	for i, one := range authz.Removals(r) {
 		if failed == nil && removed[i] {
-			gone = append(gone, path.Join(string(r.GetPath()), files[i].Name))
+			gone = append(gone, string(one.GetPath()))
 			s.authorizer.Record(authz.CallerOf(ctx), api.WriteService_Edit_FullMethodName, one, nil)
 		}
 	}

@@ -8,10 +8,11 @@ import (
 	"os"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"millrace/fuse/internal/procstatus"
 )
 
 // A program that has lost a lock does not know, and must not go on to change what the lock
@@ -53,14 +54,11 @@ type losers struct {
 // mayInclude reports false if neither a thread nor its ancestors are among them.
 func (l losers) mayInclude(pid uint32) bool {
 	for range maxAncestors {
-		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+		parent, err := procstatus.ID(pid, "PPid")
 		if err != nil || l.sids[0] || l.sids[sidOf(pid)] || l.hasOpen(pid) {
 			return true
 		}
-		_, rest, _ := strings.Cut(string(status), "\nPPid:\t")
-		number, _, _ := strings.Cut(rest, "\n")
-		parent, _ := strconv.ParseUint(number, 10, 32)
-		if pid = uint32(parent); pid <= 1 {
+		if pid = parent; pid <= 1 {
 			return l.sids[sidOf(pid)]
 		}
 	}
