@@ -38,16 +38,16 @@ type lockModes [lockHolders][lockedBytes + 1]int
 
 // lockCall sets or tests the bytes from first to last, and has the outcome.
 type lockCall struct {
-	who, first, last, mode int
-	test, refused          bool
-	found                  *lockCall // the lock that a test reports, by nobody in particular
+	owner, first, last, mode int
+	test, refused            bool
+	found                    *lockCall // the lock that a test reports, by nobody in particular
 }
 
 // step reports whether a call has the right outcome, and returns the state after it.
 func (s lockModes) step(c lockCall) (bool, lockModes) {
 	conflict, found := false, c.found == nil
-	for who, modes := range s {
-		for i := c.first; i <= c.last && who != c.who; i++ {
+	for owner, modes := range s {
+		for i := c.first; i <= c.last && owner != c.owner; i++ {
 			if min(modes[i], c.mode) != unlocked && max(modes[i], c.mode) == exclusive {
 				first, last := i, i
 				for first > 0 && modes[first-1] == modes[i] {
@@ -61,7 +61,7 @@ func (s lockModes) step(c lockCall) (bool, lockModes) {
 		}
 	}
 	for i := c.first; i <= c.last && !c.test && !conflict; i++ {
-		s[c.who][i] = c.mode
+		s[c.owner][i] = c.mode
 	}
 	return conflict == c.refused && found, s
 }
@@ -119,26 +119,26 @@ func contendForLocks(t *testing.T, path string, mounts ...*Process) (advance, ch
 	var calls [lockHolders]atomic.Int64
 	var stopping atomic.Bool
 	callers, ctx := errgroup.WithContext(t.Context())
-	for who := range lockHolders {
-		f := openIn(t, program(t), mounts[who%len(mounts)].Point()+path, os.O_RDWR)
+	for owner := range lockHolders {
+		f := openIn(t, program(t), mounts[owner%len(mounts)].Point()+path, os.O_RDWR)
 		callers.Go(func() error {
-			for rnd, flocked := rand.New(rand.NewPCG(seed, uint64(who))), false; !stopping.Load(); calls[who].Add(1) {
+			for rnd, flocked := rand.New(rand.NewPCG(seed, uint64(owner))), false; !stopping.Load(); calls[owner].Add(1) {
 				c, from := randomLockCall(rnd, flocked), time.Since(began)
 				if err := c.do(f); err != nil {
 					return fmt.Errorf("%+v: %w", c, err)
-				} else if c.who = who; c.first == flockByte && !c.refused {
+				} else if c.owner = owner; c.first == flockByte && !c.refused {
 					flocked = !flocked
 				}
-				histories[who] = append(histories[who], porcupine.Operation{ClientId: who, Input: c, Call: int64(from), Return: int64(time.Since(began))})
+				histories[owner] = append(histories[owner], porcupine.Operation{ClientId: owner, Input: c, Call: int64(from), Return: int64(time.Since(began))})
 			}
 			return nil
 		})
 	}
 	advance = func() {
 		t.Helper()
-		for who := range calls {
-			goal := calls[who].Load() + 40
-			must.Eventually(t, "the programs advance", func() bool { return calls[who].Load() >= goal || ctx.Err() != nil })
+		for owner := range calls {
+			goal := calls[owner].Load() + 40
+			must.Eventually(t, "the programs advance", func() bool { return calls[owner].Load() >= goal || ctx.Err() != nil })
 		}
 	}
 	return advance, func() {
@@ -186,10 +186,10 @@ func TestLocksAreLinearizable(t *testing.T) {
 
 func TestLockModelFindsWrongAnswers(t *testing.T) {
 	for name, wrong := range map[string]lockCall{
-		"granted twice":   {who: 1, first: 1, last: 2, mode: shared},
-		"refused in vain": {who: 1, first: 2, last: 2, mode: exclusive, refused: true},
-		"not found":       {who: 1, mode: shared, test: true},
-		"found in part":   {who: 1, mode: shared, test: true, refused: true, found: &lockCall{mode: exclusive}},
+		"granted twice":   {owner: 1, first: 1, last: 2, mode: shared},
+		"refused in vain": {owner: 1, first: 2, last: 2, mode: exclusive, refused: true},
+		"not found":       {owner: 1, mode: shared, test: true},
+		"found in part":   {owner: 1, mode: shared, test: true, refused: true, found: &lockCall{mode: exclusive}},
 	} {
 		if checkLockCalls([]porcupine.Operation{{Input: lockCall{last: 1, mode: exclusive}, Return: 1}, {Input: wrong, Call: 2, Return: 3}}) != porcupine.Illegal {
 			t.Errorf("%s: the model accepts it", name)

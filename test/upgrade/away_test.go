@@ -41,7 +41,7 @@ func TestReleasedMasterReturns(t *testing.T) {
 		}))
 	}
 	is("follower")
-	must.OK(t, late.Terminate(patience))
+	must.OK(t, late.Terminate(waitTimeout))
 	is("silent")
 	u.run(now, "ufs", "set", "/data", "ttl=30s")
 

@@ -36,7 +36,7 @@ func TestLocksNeedAllMastersUpgraded(t *testing.T) {
 	must.OK(t, c.Start(bounded(t)))
 	u := &trip{Cluster: c, t: t, released: released, now: os.Getenv(binaryEnv)}
 	u.run(released, bindWritable(t.TempDir())...)
-	u.run(released, "status", "--wait", patience.String())
+	u.run(released, "status", "--wait", waitTimeout.String())
 	a, b, old := u.addMount(u.now), u.addMount(u.now), u.addMount(released)
 	local := func() {
 		t.Helper()

@@ -13,9 +13,9 @@ import (
 	"millrace/test/opener"
 )
 
-// patience bounds every wait for something that must happen: it is generous,
+// waitTimeout bounds every wait for something that must happen: it is generous,
 // since it only decides how long a broken build takes to fail.
-const patience = 90 * time.Second
+const waitTimeout = 90 * time.Second
 
 // binaryEnv names this build's millrace.
 const binaryEnv = "MILLRACE_BINARY"
@@ -47,14 +47,14 @@ func buildAndRun(m *testing.M) int {
 			fmt.Fprintln(os.Stderr, err)
 			return 1
 		}
-		return hosts.Main(m.Run, patience)
+		return hosts.Main(m.Run, waitTimeout)
 	})
 }
 
-// bounded returns a context that ends after patience.
+// bounded returns a context that ends after waitTimeout.
 func bounded(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }

@@ -42,7 +42,7 @@ func TestNativeNeedsAllUpgraded(t *testing.T) {
 	worker.Setenv("MILLRACE_WORKER_DURABLE_DIR=" + segments)
 	u.replace(worker, u.now)
 	u.run(u.now, add...)
-	u.run(u.now, "status", "--wait", patience.String())
+	u.run(u.now, "status", "--wait", waitTimeout.String())
 
 	file, want := filepath.Join(t.TempDir(), "f"), content("f", 700<<10)
 	must.OK(t, os.WriteFile(file, want, 0o600))
@@ -78,7 +78,7 @@ func TestThreeCopiesAfterAnUpgrade(t *testing.T) {
 		u.readers.more()
 	}
 	u.run(u.now, "ufs", "add", "/scratch", "native:")
-	u.run(u.now, "status", "--wait", patience.String())
+	u.run(u.now, "status", "--wait", waitTimeout.String())
 
 	const size = 700 << 10
 	var paths []string
@@ -98,7 +98,7 @@ func TestThreeCopiesAfterAnUpgrade(t *testing.T) {
 	}))
 	u.run(u.now, "free", "/scratch")
 	for _, p := range u.Workers()[:2] {
-		must.OK(t, p.Terminate(patience))
+		must.OK(t, p.Terminate(waitTimeout))
 	}
 	for _, r := range u.readers.all { // the mount is the release's still
 		for _, path := range paths {

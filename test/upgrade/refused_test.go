@@ -54,7 +54,7 @@ func TestReleasedWorkerIsRefused(t *testing.T) {
 	worker.Use(released)
 	must.OK(t, c.Start(bounded(t)))
 
-	must.OK(t, master.Terminate(patience))
+	must.OK(t, master.Terminate(waitTimeout))
 	useOfWorkers(t, master)
 	must.OK(t, master.Start())
 	must.OK(t, master.Ready(bounded(t)))
@@ -75,7 +75,7 @@ func TestReleasedWorkerIsRefused(t *testing.T) {
 		return nil
 	}))
 	is("suspect")
-	must.OK(t, worker.Terminate(patience))
+	must.OK(t, worker.Terminate(waitTimeout))
 	worker.Use(os.Getenv(binaryEnv))
 	must.OK(t, worker.Start())
 	must.OK(t, worker.Ready(bounded(t)))

@@ -37,7 +37,7 @@ func begin(t *testing.T, release testenv.Release) *trip {
 	must.OK(t, err)
 	c, err := cluster.New(cluster.Config{
 		Binary: released, Dir: t.TempDir(), Masters: 3, Workers: 2, Cache: "256MiB",
-		Env: []string{"MILLRACE_CLIENT_RETRY_FOR=" + patience.String()},
+		Env: []string{"MILLRACE_CLIENT_RETRY_FOR=" + waitTimeout.String()},
 	})
 	must.OK(t, err)
 	u := &trip{Cluster: c, t: t, released: released, now: os.Getenv(binaryEnv), source: t.TempDir()}
@@ -58,7 +58,7 @@ func begin(t *testing.T, release testenv.Release) *trip {
 		files["/data/"+name] = size
 	}
 	u.bind("/data", released)
-	u.run(released, "status", "--wait", patience.String())
+	u.run(released, "status", "--wait", waitTimeout.String())
 	u.fill(len(files))
 
 	u.readers = newReaders(t)
@@ -143,7 +143,7 @@ func (u *trip) fill(files int) {
 // replace ends a process and starts it again as another build.
 func (u *trip) replace(p *cluster.Process, binary string) {
 	u.t.Helper()
-	must.OK(u.t, p.Terminate(patience))
+	must.OK(u.t, p.Terminate(waitTimeout))
 	p.Use(binary)
 	must.OK(u.t, p.Start())
 	must.OK(u.t, p.Ready(bounded(u.t)))
@@ -365,7 +365,7 @@ func TestUpgrade(t *testing.T) {
 	leader, err = u.Leader(bounded(t))
 	must.OK(t, err)
 	late := u.Followers(leader)[0]
-	must.OK(t, late.Terminate(patience))
+	must.OK(t, late.Terminate(waitTimeout))
 	late.Use(u.released)
 	must.OK(t, late.Start())
 	if err := late.Ready(bounded(t)); err == nil || !strings.Contains(err.Error(), "it has format 2, this release reads format 1") {
