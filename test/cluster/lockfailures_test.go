@@ -81,10 +81,10 @@ type contender struct {
 func (c contender) lock(how int) error { return c.Lock(c.kind, how) }
 
 // tryLocks starts a contender for each file, whose first try has that outcome.
-func tryLocks(t *testing.T, mount *Process, files []lockFile, flags int, want error) (all []contender) {
+func tryLocks(t *testing.T, point string, files []lockFile, flags int, want error) (all []contender) {
 	t.Helper()
 	for _, f := range files {
-		c := contender{openIn(t, program(t), mount.Point()+f.path, flags), f}
+		c := contender{openIn(t, program(t), point+f.path, flags), f}
 		wantError(t, c.lock(tryLock), want)
 		all = append(all, c)
 	}
@@ -140,19 +140,19 @@ func TestLocksOfMountsThatFail(t *testing.T) {
 	paused, killed, next, cl := n.mount(t), n.mount(t), n.mount(t), n.on(t, 0)
 
 	files := n.lockFiles(t, "/scratch/ended/", "/ended-")
-	tryLocks(t, killed, files, os.O_RDWR, nil)
+	tryLocks(t, killed.Point(), files, os.O_RDWR, nil)
 	must.OK(t, killed.Terminate(waitTimeout))
-	tryLocks(t, next, files, os.O_RDWR, nil)
+	tryLocks(t, next.Point(), files, os.O_RDWR, nil)
 	launch(t, killed)
 
 	files = n.lockFiles(t, "/scratch/killed/", "/killed-")
-	tryLocks(t, killed, files, os.O_RDWR, nil)
-	heirs := tryLocks(t, next, files, os.O_RDWR, unix.EAGAIN)
+	tryLocks(t, killed.Point(), files, os.O_RDWR, nil)
+	heirs := tryLocks(t, next.Point(), files, os.O_RDWR, unix.EAGAIN)
 
 	// Without locks, the last close of a file that was opened with O_TRUNC would win.
 	files = n.lockFiles(t, "/scratch/early/", "/early-", "/scratch/late/", "/late-")
-	losers := tryLocks(t, paused, files, os.O_RDWR|os.O_TRUNC, nil)
-	heirs = append(heirs, tryLocks(t, next, files, os.O_RDWR, unix.EAGAIN)...)
+	losers := tryLocks(t, paused.Point(), files, os.O_RDWR|os.O_TRUNC, nil)
+	heirs = append(heirs, tryLocks(t, next.Point(), files, os.O_RDWR, unix.EAGAIN)...)
 	for _, l := range losers {
 		must.OK(t, errors.Join(l.Pwrite([]byte("the loser's"), 0), second(l.ReadAll()))) // the kernel has the page now
 	}
@@ -215,7 +215,35 @@ func TestLocksOfMountsThatFail(t *testing.T) {
 			t.Errorf("recovery lacks the loser's bytes of %s", path)
 		}
 	}
-	takeOver(t, tryLocks(t, paused, files, os.O_RDWR, nil), "next", "last")
+	takeOver(t, tryLocks(t, paused.Point(), files, os.O_RDWR, nil), "next", "last")
+}
+
+// TestLocksOfAHostThatIsCutOff takes the network from a host with a master, a worker and a mount, whose
+// programs go on running.
+func TestLocksOfAHostThatIsCutOff(t *testing.T) {
+	testmode.Long(t)
+	r, network, points := startOnFourHosts(t)
+	files := r.lockFiles(t, "/scratch/")
+	losers := tryLocks(t, points[0], files, os.O_RDWR, nil)
+	heirs := tryLocks(t, points[1], files, os.O_RDWR, unix.EAGAIN)
+	heal, err := network.Isolate(t.Context(), "host-0")
+	must.OK(t, err)
+	calls := map[string]func() error{}
+	for _, l := range losers {
+		calls["write and sync "+l.path] = later(t, func() error { return errors.Join(l.Pwrite([]byte("the loser's"), 0), l.Sync()) })
+	}
+	takeOver(t, heirs, "old", "next")
+
+	must.OK(t, heal(t.Context()))
+	wantFenced(t, calls)
+	for _, l := range losers {
+		wantError(t, l.Close(), unix.EIO)
+	}
+	var again []contender
+	for _, f := range files {
+		again = append(again, contender{openIn(t, program(t), points[0]+f.path, os.O_RDWR), f})
+	}
+	takeOver(t, again, "next", "last")
 }
 
 // changesBy returns calls of a program that change other files than those it has locked. Each has a
@@ -278,13 +306,13 @@ func TestLocksOutlastTheMasters(t *testing.T) {
 			hasty.Setenv("MILLRACE_CLIENT_RETRY_FOR=5s")
 			launch(t, hasty)
 			kept, freed := n.lockFiles(t, "/scratch/kept-", "/kept-"), n.lockFiles(t, "/scratch/freed-", "/freed-")
-			holders, leavers := tryLocks(t, first, kept, os.O_RDWR, nil), tryLocks(t, hasty, freed, os.O_RDWR, nil)
-			refused := tryLocks(t, hasty, kept, os.O_RDWR, unix.EAGAIN)
+			holders, leavers := tryLocks(t, first.Point(), kept, os.O_RDWR, nil), tryLocks(t, hasty.Point(), freed, os.O_RDWR, nil)
+			refused := tryLocks(t, hasty.Point(), kept, os.O_RDWR, unix.EAGAIN)
 
 			leader := n.leader(t)
 			leader.Kill()
-			heirs := tryLocks(t, next, kept, os.O_RDWR, unix.EAGAIN)
-			waiters := tryLocks(t, next, freed, os.O_RDWR, unix.EAGAIN)
+			heirs := tryLocks(t, next.Point(), kept, os.O_RDWR, unix.EAGAIN)
+			waiters := tryLocks(t, next.Point(), freed, os.O_RDWR, unix.EAGAIN)
 
 			for _, p := range n.Followers(leader) {
 				must.OK(t, outage.begin(p))
@@ -327,9 +355,9 @@ func TestRestoreEndsLocks(t *testing.T) {
 				n.bind(t, "/scratch")
 			}
 			files, master, backup := n.lockFiles(t, dir+"before-", dir+"after-"), n.Masters()[0], filepath.Join(t.TempDir(), "backup")
-			losers := tryLocks(t, n.mountOn(t, 0), files[:2], os.O_RDWR, nil)
+			losers := tryLocks(t, n.mountOn(t, 0).Point(), files[:2], os.O_RDWR, nil)
 			n.run(t, "masters", "backup", backup)
-			losers = append(losers, tryLocks(t, n.mountOn(t, 0), files[2:], os.O_RDWR, nil)...)
+			losers = append(losers, tryLocks(t, n.mountOn(t, 0).Point(), files[2:], os.O_RDWR, nil)...)
 			for _, l := range losers {
 				must.OK(t, l.Pwrite([]byte("lost"), 0))
 			}
@@ -342,7 +370,7 @@ func TestRestoreEndsLocks(t *testing.T) {
 				t.Errorf("the restore has left %+v", left)
 			}
 			n.run(t, "status", "--wait", waitTimeout.String())
-			heirs := tryLocks(t, n.mountOn(t, 0), files, os.O_RDWR, nil)
+			heirs := tryLocks(t, n.mountOn(t, 0).Point(), files, os.O_RDWR, nil)
 			for i, l := range losers {
 				wantError(t, l.Close(), unix.EIO)
 				if got, err := heirs[i].ReadAll(); string(got) != "old" {
