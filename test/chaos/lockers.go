@@ -127,9 +127,10 @@ func (l *locker) lockAndWrite(f opener.File) (line string, _ error) {
 // keepRaising has a locker raise its counter until ctx ends.
 func (w *world) keepRaising(ctx context.Context, l *locker, rng *rand.Rand) error {
 	for trial.Sleep(ctx, trial.Between(rng, 0, 100*time.Millisecond)) {
-		if err := l.raise(ctx, rng.IntN(2) == 0); errors.Is(err, unix.EIO) || errors.Is(err, unix.ENOLCK) {
+		switch err := l.raise(ctx, rng.IntN(2) == 0); {
+		case errors.Is(err, unix.EIO), errors.Is(err, unix.ENOLCK), errors.Is(err, unix.ENOSPC): // of the faults
 			w.log.Say("%s: an increment is uncertain: %v", l.name, err)
-		} else if err != nil {
+		case err != nil:
 			return fmt.Errorf("locker %s: %w", l.name, err)
 		}
 	}
