@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"millrace/api"
@@ -189,6 +190,29 @@ func TestOptionOfAFeature(t *testing.T) {
 	c.mount(t, "/n", "mem://a", map[string]string{"color": "red"})
 	if !c.m.store.State().Uses(feature.SetUFS) {
 		t.Error("the feature was not used")
+	}
+}
+
+// TestFeatureIsRecordedOnce: callers that come together do not each wait for an entry of their own.
+func TestFeatureIsRecordedOnce(t *testing.T) {
+	t.Parallel()
+	g := newGroup(t, 1, 1)
+	g.startAll(1)
+	_, l := g.leader()
+	must.OK(t, l.m.features.Use(t.Context(), feature.Rules)) // the leader is ready
+	const callers = 64
+	before, start := l.m.store.State().Index, make(chan struct{})
+	var all errgroup.Group
+	for range callers {
+		all.Go(func() error {
+			<-start
+			return l.m.features.Use(t.Context(), feature.Locks)
+		})
+	}
+	close(start)
+	must.OK(t, all.Wait())
+	if entries := l.m.store.State().Index - before; entries != 1 {
+		t.Errorf("%d callers have made %d entries", callers, entries)
 	}
 }
 

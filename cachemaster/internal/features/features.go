@@ -71,7 +71,7 @@ func (g *Gate) use(ctx context.Context, name string) error {
 	case <-ctx.Done():
 		return errs.Wrap(ctx.Err(), "use feature", name)
 	}
-	if err := g.check(ctx, name); err != nil {
+	if err := g.check(ctx, name); err != nil || g.Raft.State().Uses(name) { // another caller came first
 		return err
 	}
 	f, _ := feature.Find(name)
