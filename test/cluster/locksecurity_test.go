@@ -31,7 +31,9 @@ func (g granted) holdForLocks(t *testing.T) {
 	var all errgroup.Group
 	all.SetLimit(64)
 	for holder := range uint64(many) { // her first page is empty
-		all.Go(func() error { return set(theirs, client.Lock{Holder: holder, Inode: secret, Ranges: []client.LockRange{{}}}) })
+		all.Go(func() error {
+			return set(theirs, client.Lock{Holder: holder, Inode: secret, Ranges: []client.LockRange{{}}})
+		})
 	}
 	held := client.Lock{Holder: many, Inode: readable, Ranges: first}
 	must.OK(t, errors.Join(all.Wait(), set(theirs, held), set(theirs, client.Lock{Holder: many + 1, Path: "/elsewhere", Ranges: first})))
