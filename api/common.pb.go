@@ -94,6 +94,7 @@ type Entry struct {
 	StrictAttr    bool   `protobuf:"varint,92,opt,name=strict_attr,json=strictAttr,proto3" json:"strict_attr,omitempty"`      // changes of attributes that are not kept are refused
 	Marker        bool   `protobuf:"varint,93,opt,name=marker,proto3" json:"marker,omitempty"`                                // of a directory: it stands for the object that marks it
 	StorageClass  string `protobuf:"bytes,94,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"` // of an object, unless it is STANDARD
+	WriteBack     bool   `protobuf:"varint,95,opt,name=write_back,json=writeBack,proto3" json:"write_back,omitempty"`         // of directories too: a tree lies over its under-store
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -247,6 +248,13 @@ func (x *Entry) GetStorageClass() string {
 	return ""
 }
 
+func (x *Entry) GetWriteBack() bool {
+	if x != nil {
+		return x.WriteBack
+	}
+	return false
+}
+
 // UFSMount binds a path of the namespace to an under-store.
 type UFSMount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -257,6 +265,7 @@ type UFSMount struct {
 	BlockSize     int64                  `protobuf:"varint,5,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
 	Freshness     string                 `protobuf:"bytes,6,opt,name=freshness,proto3" json:"freshness,omitempty"` // "ttl", "never", "always"
 	TtlMs         int64                  `protobuf:"varint,7,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	WriteBack     bool                   `protobuf:"varint,8,opt,name=write_back,json=writeBack,proto3" json:"write_back,omitempty"` // a tree lies over it: it has write=back, or had it and the tree is not empty yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -338,6 +347,13 @@ func (x *UFSMount) GetTtlMs() int64 {
 		return x.TtlMs
 	}
 	return 0
+}
+
+func (x *UFSMount) GetWriteBack() bool {
+	if x != nil {
+		return x.WriteBack
+	}
+	return false
 }
 
 // Mounts is one version of the under-store mount table.
@@ -1293,6 +1309,7 @@ type Inode struct {
 	Prior         uint64                 `protobuf:"varint,9,opt,name=prior,proto3" json:"prior,omitempty"`
 	Flocked       bool                   `protobuf:"varint,10,opt,name=flocked,proto3" json:"flocked,omitempty"`
 	RangeLocked   bool                   `protobuf:"varint,11,opt,name=range_locked,json=rangeLocked,proto3" json:"range_locked,omitempty"`
+	Unset         uint32                 `protobuf:"varint,12,opt,name=unset,proto3" json:"unset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1402,6 +1419,13 @@ func (x *Inode) GetRangeLocked() bool {
 		return x.RangeLocked
 	}
 	return false
+}
+
+func (x *Inode) GetUnset() uint32 {
+	if x != nil {
+		return x.Unset
+	}
+	return 0
 }
 
 // AttrChange says which attributes are to be set.
@@ -1716,7 +1740,7 @@ var File_common_proto protoreflect.FileDescriptor
 
 const file_common_proto_rawDesc = "" +
 	"\n" +
-	"\fcommon.proto\x12\vmillrace.v1\"\xed\x03\n" +
+	"\fcommon.proto\x12\vmillrace.v1\"\x8c\x04\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12)\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x15.millrace.v1.FileTypeR\x04type\x12\x12\n" +
@@ -1738,7 +1762,9 @@ const file_common_proto_rawDesc = "" +
 	"\vstrict_attr\x18\\ \x01(\bR\n" +
 	"strictAttr\x12\x16\n" +
 	"\x06marker\x18] \x01(\bR\x06marker\x12#\n" +
-	"\rstorage_class\x18^ \x01(\tR\fstorageClass\"\x8e\x02\n" +
+	"\rstorage_class\x18^ \x01(\tR\fstorageClass\x12\x1d\n" +
+	"\n" +
+	"write_back\x18_ \x01(\bR\twriteBack\"\xad\x02\n" +
 	"\bUFSMount\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x10\n" +
@@ -1747,7 +1773,9 @@ const file_common_proto_rawDesc = "" +
 	"\n" +
 	"block_size\x18\x05 \x01(\x03R\tblockSize\x12\x1c\n" +
 	"\tfreshness\x18\x06 \x01(\tR\tfreshness\x12\x15\n" +
-	"\x06ttl_ms\x18\a \x01(\x03R\x05ttlMs\x1a:\n" +
+	"\x06ttl_ms\x18\a \x01(\x03R\x05ttlMs\x12\x1d\n" +
+	"\n" +
+	"write_back\x18\b \x01(\bR\twriteBack\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Q\n" +
@@ -1842,7 +1870,7 @@ const file_common_proto_rawDesc = "" +
 	"\batime_ns\x18\x04 \x01(\x03R\aatimeNs\x12\x19\n" +
 	"\bctime_ns\x18\x05 \x01(\x03R\actimeNs\x12\x12\n" +
 	"\x04link\x18\x06 \x01(\fR\x04link\x12(\n" +
-	"\x05inode\x18\a \x01(\v2\x12.millrace.v1.InodeR\x05inode\"\x94\x02\n" +
+	"\x05inode\x18\a \x01(\v2\x12.millrace.v1.InodeR\x05inode\"\xaa\x02\n" +
 	"\x05Inode\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
@@ -1855,7 +1883,8 @@ const file_common_proto_rawDesc = "" +
 	"\x05prior\x18\t \x01(\x04R\x05prior\x12\x18\n" +
 	"\aflocked\x18\n" +
 	" \x01(\bR\aflocked\x12!\n" +
-	"\frange_locked\x18\v \x01(\bR\vrangeLocked\"\xf2\x01\n" +
+	"\frange_locked\x18\v \x01(\bR\vrangeLocked\x12\x14\n" +
+	"\x05unset\x18\f \x01(\rR\x05unset\"\xf2\x01\n" +
 	"\n" +
 	"AttrChange\x12\x17\n" +
 	"\x04mode\x18\x01 \x01(\rH\x00R\x04mode\x88\x01\x01\x12\x15\n" +

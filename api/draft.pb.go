@@ -121,6 +121,7 @@ type DraftRequest struct {
 	// In a native under-store: the file, whatever its name is by now. The commit merges the
 	// draft with those of other writers, unless it is not strict and so replaces the content.
 	Inode         uint64 `protobuf:"varint,19,opt,name=inode,proto3" json:"inode,omitempty"`
+	Through       bool   `protobuf:"varint,20,opt,name=through,proto3" json:"through,omitempty"` // under write-back: the file goes straight to the under-store, and tag is the object's
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -288,6 +289,13 @@ func (x *DraftRequest) GetInode() uint64 {
 	return 0
 }
 
+func (x *DraftRequest) GetThrough() bool {
+	if x != nil {
+		return x.Through
+	}
+	return false
+}
+
 // DraftCommit is how a draft is to be committed.
 type DraftCommit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -301,6 +309,7 @@ type DraftCommit struct {
 	Part          *S3Request  `protobuf:"bytes,6,opt,name=part,proto3" json:"part,omitempty"`             // of DRAFT_OP_COMMIT_PART; its path is not used
 	Fence         uint64      `protobuf:"varint,7,opt,name=fence,proto3" json:"fence,omitempty"`          // as in TreeOp
 	Subscriber    string      `protobuf:"bytes,8,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
+	Open          bool        `protobuf:"varint,9,opt,name=open,proto3" json:"open,omitempty"`            // as in TreeCommit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -389,6 +398,13 @@ func (x *DraftCommit) GetSubscriber() string {
 		return x.Subscriber
 	}
 	return ""
+}
+
+func (x *DraftCommit) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
 }
 
 // DraftReply answers a DraftRequest.
@@ -597,7 +613,7 @@ var File_draft_proto protoreflect.FileDescriptor
 
 const file_draft_proto_rawDesc = "" +
 	"\n" +
-	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xfd\x04\n" +
+	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\x97\x05\n" +
 	"\fDraftRequest\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.millrace.v1.DraftOpR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x19\n" +
@@ -621,10 +637,11 @@ const file_draft_proto_rawDesc = "" +
 	"\x04attr\x18\x11 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x1d\n" +
 	"\n" +
 	"single_put\x18\x12 \x01(\bR\tsinglePut\x12\x14\n" +
-	"\x05inode\x18\x13 \x01(\x04R\x05inode\x1a:\n" +
+	"\x05inode\x18\x13 \x01(\x04R\x05inode\x12\x18\n" +
+	"\athrough\x18\x14 \x01(\bR\athrough\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x83\x02\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x97\x02\n" +
 	"\vDraftCommit\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12+\n" +
@@ -635,7 +652,8 @@ const file_draft_proto_rawDesc = "" +
 	"\x05fence\x18\a \x01(\x04R\x05fence\x12\x1e\n" +
 	"\n" +
 	"subscriber\x18\b \x01(\tR\n" +
-	"subscriber\"\x8a\x02\n" +
+	"subscriber\x12\x12\n" +
+	"\x04open\x18\t \x01(\bR\x04open\"\x8a\x02\n" +
 	"\n" +
 	"DraftReply\x12\x15\n" +
 	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x18\n" +

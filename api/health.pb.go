@@ -129,9 +129,10 @@ type VolumeHealth struct {
 	DegradedSegments int64 `protobuf:"varint,7,opt,name=degraded_segments,json=degradedSegments,proto3" json:"degraded_segments,omitempty"`
 	DegradedBytes    int64 `protobuf:"varint,8,opt,name=degraded_bytes,json=degradedBytes,proto3" json:"degraded_bytes,omitempty"`
 	// These have none.
-	UnavailableSegments int64  `protobuf:"varint,9,opt,name=unavailable_segments,json=unavailableSegments,proto3" json:"unavailable_segments,omitempty"`
-	UnavailableBytes    int64  `protobuf:"varint,10,opt,name=unavailable_bytes,json=unavailableBytes,proto3" json:"unavailable_bytes,omitempty"`
-	LastError           string `protobuf:"bytes,11,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"` // of a repair, while something is degraded or unavailable
+	UnavailableSegments int64    `protobuf:"varint,9,opt,name=unavailable_segments,json=unavailableSegments,proto3" json:"unavailable_segments,omitempty"`
+	UnavailableBytes    int64    `protobuf:"varint,10,opt,name=unavailable_bytes,json=unavailableBytes,proto3" json:"unavailable_bytes,omitempty"`
+	LastError           string   `protobuf:"bytes,11,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"` // of a repair, while something is degraded or unavailable
+	Backlog             *Backlog `protobuf:"bytes,12,opt,name=backlog,proto3" json:"backlog,omitempty"`                      // of an under-store with write-back; it is of this moment
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -243,6 +244,131 @@ func (x *VolumeHealth) GetLastError() string {
 	return ""
 }
 
+func (x *VolumeHealth) GetBacklog() *Backlog {
+	if x != nil {
+		return x.Backlog
+	}
+	return nil
+}
+
+// Backlog is what an under-store with write-back does not have yet.
+type Backlog struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Keys       int64                  `protobuf:"varint,1,opt,name=keys,proto3" json:"keys,omitempty"` // files, directories and deletes
+	Bytes      int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	OldestMs   int64                  `protobuf:"varint,3,opt,name=oldest_ms,json=oldestMs,proto3" json:"oldest_ms,omitempty"`       // when the oldest of them was changed; 0 without any. Files that are open do not count
+	Refused    int64                  `protobuf:"varint,4,opt,name=refused,proto3" json:"refused,omitempty"`                         // of the keys
+	Conflicts  int64                  `protobuf:"varint,5,opt,name=conflicts,proto3" json:"conflicts,omitempty"`                     // that nobody has resolved
+	Cause      string                 `protobuf:"bytes,6,opt,name=cause,proto3" json:"cause,omitempty"`                              // why uploads fail at present; empty if they do not
+	LimitBytes int64                  `protobuf:"varint,7,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"` // pending_limit; 0: none
+	// Sums since this master began to lead.
+	UploadedKeys   int64 `protobuf:"varint,8,opt,name=uploaded_keys,json=uploadedKeys,proto3" json:"uploaded_keys,omitempty"`
+	UploadedBytes  int64 `protobuf:"varint,9,opt,name=uploaded_bytes,json=uploadedBytes,proto3" json:"uploaded_bytes,omitempty"`
+	FailedAttempts int64 `protobuf:"varint,10,opt,name=failed_attempts,json=failedAttempts,proto3" json:"failed_attempts,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Backlog) Reset() {
+	*x = Backlog{}
+	mi := &file_health_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Backlog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Backlog) ProtoMessage() {}
+
+func (x *Backlog) ProtoReflect() protoreflect.Message {
+	mi := &file_health_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
+func (*Backlog) Descriptor() ([]byte, []int) {
+	return file_health_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Backlog) GetKeys() int64 {
+	if x != nil {
+		return x.Keys
+	}
+	return 0
+}
+
+func (x *Backlog) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Backlog) GetOldestMs() int64 {
+	if x != nil {
+		return x.OldestMs
+	}
+	return 0
+}
+
+func (x *Backlog) GetRefused() int64 {
+	if x != nil {
+		return x.Refused
+	}
+	return 0
+}
+
+func (x *Backlog) GetConflicts() int64 {
+	if x != nil {
+		return x.Conflicts
+	}
+	return 0
+}
+
+func (x *Backlog) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *Backlog) GetLimitBytes() int64 {
+	if x != nil {
+		return x.LimitBytes
+	}
+	return 0
+}
+
+func (x *Backlog) GetUploadedKeys() int64 {
+	if x != nil {
+		return x.UploadedKeys
+	}
+	return 0
+}
+
+func (x *Backlog) GetUploadedBytes() int64 {
+	if x != nil {
+		return x.UploadedBytes
+	}
+	return 0
+}
+
+func (x *Backlog) GetFailedAttempts() int64 {
+	if x != nil {
+		return x.FailedAttempts
+	}
+	return 0
+}
+
 // WorkerReplicas is what the masters know one worker to have.
 type WorkerReplicas struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -260,7 +386,7 @@ type WorkerReplicas struct {
 
 func (x *WorkerReplicas) Reset() {
 	*x = WorkerReplicas{}
-	mi := &file_health_proto_msgTypes[2]
+	mi := &file_health_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -272,7 +398,7 @@ func (x *WorkerReplicas) String() string {
 func (*WorkerReplicas) ProtoMessage() {}
 
 func (x *WorkerReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_health_proto_msgTypes[2]
+	mi := &file_health_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -285,7 +411,7 @@ func (x *WorkerReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerReplicas.ProtoReflect.Descriptor instead.
 func (*WorkerReplicas) Descriptor() ([]byte, []int) {
-	return file_health_proto_rawDescGZIP(), []int{2}
+	return file_health_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *WorkerReplicas) GetWorker() string {
@@ -357,7 +483,7 @@ const file_health_proto_rawDesc = "" +
 	"\x0erepaired_bytes\x18\x04 \x01(\x03R\rrepairedBytes\x12'\n" +
 	"\x0fcompacted_bytes\x18\x05 \x01(\x03R\x0ecompactedBytes\x12%\n" +
 	"\x0escrubbed_bytes\x18\x06 \x01(\x03R\rscrubbedBytes\x12)\n" +
-	"\x10damaged_replicas\x18\a \x01(\x03R\x0fdamagedReplicas\"\x85\x03\n" +
+	"\x10damaged_replicas\x18\a \x01(\x03R\x0fdamagedReplicas\"\xb5\x03\n" +
 	"\fVolumeHealth\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06copies\x18\x02 \x01(\rR\x06copies\x12\x18\n" +
@@ -372,7 +498,21 @@ const file_health_proto_rawDesc = "" +
 	"\x11unavailable_bytes\x18\n" +
 	" \x01(\x03R\x10unavailableBytes\x12\x1d\n" +
 	"\n" +
-	"last_error\x18\v \x01(\tR\tlastError\"\xd7\x01\n" +
+	"last_error\x18\v \x01(\tR\tlastError\x12.\n" +
+	"\abacklog\x18\f \x01(\v2\x14.millrace.v1.BacklogR\abacklog\"\xb4\x02\n" +
+	"\aBacklog\x12\x12\n" +
+	"\x04keys\x18\x01 \x01(\x03R\x04keys\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x1b\n" +
+	"\toldest_ms\x18\x03 \x01(\x03R\boldestMs\x12\x18\n" +
+	"\arefused\x18\x04 \x01(\x03R\arefused\x12\x1c\n" +
+	"\tconflicts\x18\x05 \x01(\x03R\tconflicts\x12\x14\n" +
+	"\x05cause\x18\x06 \x01(\tR\x05cause\x12\x1f\n" +
+	"\vlimit_bytes\x18\a \x01(\x03R\n" +
+	"limitBytes\x12#\n" +
+	"\ruploaded_keys\x18\b \x01(\x03R\fuploadedKeys\x12%\n" +
+	"\x0euploaded_bytes\x18\t \x01(\x03R\ruploadedBytes\x12'\n" +
+	"\x0ffailed_attempts\x18\n" +
+	" \x01(\x03R\x0efailedAttempts\"\xd7\x01\n" +
 	"\x0eWorkerReplicas\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x1a\n" +
@@ -396,20 +536,22 @@ func file_health_proto_rawDescGZIP() []byte {
 	return file_health_proto_rawDescData
 }
 
-var file_health_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_health_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_health_proto_goTypes = []any{
 	(*NativeHealth)(nil),   // 0: millrace.v1.NativeHealth
 	(*VolumeHealth)(nil),   // 1: millrace.v1.VolumeHealth
-	(*WorkerReplicas)(nil), // 2: millrace.v1.WorkerReplicas
+	(*Backlog)(nil),        // 2: millrace.v1.Backlog
+	(*WorkerReplicas)(nil), // 3: millrace.v1.WorkerReplicas
 }
 var file_health_proto_depIdxs = []int32{
 	1, // 0: millrace.v1.NativeHealth.volumes:type_name -> millrace.v1.VolumeHealth
-	2, // 1: millrace.v1.NativeHealth.workers:type_name -> millrace.v1.WorkerReplicas
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	3, // 1: millrace.v1.NativeHealth.workers:type_name -> millrace.v1.WorkerReplicas
+	2, // 2: millrace.v1.VolumeHealth.backlog:type_name -> millrace.v1.Backlog
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_health_proto_init() }
@@ -423,7 +565,7 @@ func file_health_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_health_proto_rawDesc), len(file_health_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

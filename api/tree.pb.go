@@ -282,10 +282,13 @@ func (x *TreeXattrsReply) GetXattrs() []*Xattr {
 }
 
 type TreeChangeReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Entry         *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`             // of the inode that was changed, with its ticket; none if the caller cannot see it any more
-	Expired       bool                   `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"`        // as in TreeResult
-	Rewrite       []uint64               `protobuf:"varint,3,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"` // as in TreeResult; nothing was committed
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Entry   *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`             // of the inode that was changed, with its ticket; none if the caller cannot see it any more
+	Expired bool                   `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"`        // as in TreeResult
+	Rewrite []uint64               `protobuf:"varint,3,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"` // as in TreeResult; nothing was committed
+	// Under write-back, of a commit that was not made:
+	CopyUp        *CopyUp `protobuf:"bytes,4,opt,name=copy_up,json=copyUp,proto3" json:"copy_up,omitempty"` // this comes first
+	Full          bool    `protobuf:"varint,5,opt,name=full,proto3" json:"full,omitempty"`                  // pending_limit is reached. The leader has waited a moment, and may be asked again
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -341,6 +344,73 @@ func (x *TreeChangeReply) GetRewrite() []uint64 {
 	return nil
 }
 
+func (x *TreeChangeReply) GetCopyUp() *CopyUp {
+	if x != nil {
+		return x.CopyUp
+	}
+	return nil
+}
+
+func (x *TreeChangeReply) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
+// CopyUp asks a worker to copy a version from its object into segments; see TreeCommit.copy_up.
+type CopyUp struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Version       *ExtentsRequest        `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"` // signed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyUp) Reset() {
+	*x = CopyUp{}
+	mi := &file_tree_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyUp) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyUp) ProtoMessage() {}
+
+func (x *CopyUp) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyUp.ProtoReflect.Descriptor instead.
+func (*CopyUp) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *CopyUp) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *CopyUp) GetVersion() *ExtentsRequest {
+	if x != nil {
+		return x.Version
+	}
+	return nil
+}
+
 type TreeSpaceRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
@@ -350,7 +420,7 @@ type TreeSpaceRequest struct {
 
 func (x *TreeSpaceRequest) Reset() {
 	*x = TreeSpaceRequest{}
-	mi := &file_tree_proto_msgTypes[6]
+	mi := &file_tree_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -362,7 +432,7 @@ func (x *TreeSpaceRequest) String() string {
 func (*TreeSpaceRequest) ProtoMessage() {}
 
 func (x *TreeSpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[6]
+	mi := &file_tree_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -375,7 +445,7 @@ func (x *TreeSpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSpaceRequest.ProtoReflect.Descriptor instead.
 func (*TreeSpaceRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{6}
+	return file_tree_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TreeSpaceRequest) GetVolume() uint64 {
@@ -397,7 +467,7 @@ type TreeSpaceReply struct {
 
 func (x *TreeSpaceReply) Reset() {
 	*x = TreeSpaceReply{}
-	mi := &file_tree_proto_msgTypes[7]
+	mi := &file_tree_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -409,7 +479,7 @@ func (x *TreeSpaceReply) String() string {
 func (*TreeSpaceReply) ProtoMessage() {}
 
 func (x *TreeSpaceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[7]
+	mi := &file_tree_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -422,7 +492,7 @@ func (x *TreeSpaceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSpaceReply.ProtoReflect.Descriptor instead.
 func (*TreeSpaceReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{7}
+	return file_tree_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TreeSpaceReply) GetUsedBytes() int64 {
@@ -463,7 +533,7 @@ type AcquireRequest struct {
 
 func (x *AcquireRequest) Reset() {
 	*x = AcquireRequest{}
-	mi := &file_tree_proto_msgTypes[8]
+	mi := &file_tree_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -475,7 +545,7 @@ func (x *AcquireRequest) String() string {
 func (*AcquireRequest) ProtoMessage() {}
 
 func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[8]
+	mi := &file_tree_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -488,7 +558,7 @@ func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireRequest.ProtoReflect.Descriptor instead.
 func (*AcquireRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{8}
+	return file_tree_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AcquireRequest) GetWorker() string {
@@ -514,7 +584,7 @@ type AcquireReply struct {
 
 func (x *AcquireReply) Reset() {
 	*x = AcquireReply{}
-	mi := &file_tree_proto_msgTypes[9]
+	mi := &file_tree_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -526,7 +596,7 @@ func (x *AcquireReply) String() string {
 func (*AcquireReply) ProtoMessage() {}
 
 func (x *AcquireReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[9]
+	mi := &file_tree_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -539,7 +609,7 @@ func (x *AcquireReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireReply.ProtoReflect.Descriptor instead.
 func (*AcquireReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{9}
+	return file_tree_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AcquireReply) GetSession() uint64 {
@@ -560,7 +630,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_tree_proto_msgTypes[10]
+	mi := &file_tree_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -572,7 +642,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[10]
+	mi := &file_tree_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -585,7 +655,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{10}
+	return file_tree_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RenewRequest) GetSession() uint64 {
@@ -622,7 +692,7 @@ type RenewReply struct {
 
 func (x *RenewReply) Reset() {
 	*x = RenewReply{}
-	mi := &file_tree_proto_msgTypes[11]
+	mi := &file_tree_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +704,7 @@ func (x *RenewReply) String() string {
 func (*RenewReply) ProtoMessage() {}
 
 func (x *RenewReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[11]
+	mi := &file_tree_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +717,7 @@ func (x *RenewReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewReply.ProtoReflect.Descriptor instead.
 func (*RenewReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{11}
+	return file_tree_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RenewReply) GetExpired() bool {
@@ -687,7 +757,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_tree_proto_msgTypes[12]
+	mi := &file_tree_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -699,7 +769,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[12]
+	mi := &file_tree_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -712,7 +782,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{12}
+	return file_tree_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReleaseRequest) GetSession() uint64 {
@@ -730,7 +800,7 @@ type ReleaseReply struct {
 
 func (x *ReleaseReply) Reset() {
 	*x = ReleaseReply{}
-	mi := &file_tree_proto_msgTypes[13]
+	mi := &file_tree_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -742,7 +812,7 @@ func (x *ReleaseReply) String() string {
 func (*ReleaseReply) ProtoMessage() {}
 
 func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[13]
+	mi := &file_tree_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -755,7 +825,7 @@ func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseReply.ProtoReflect.Descriptor instead.
 func (*ReleaseReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{13}
+	return file_tree_proto_rawDescGZIP(), []int{14}
 }
 
 type ChangeSegmentsRequest struct {
@@ -769,7 +839,7 @@ type ChangeSegmentsRequest struct {
 
 func (x *ChangeSegmentsRequest) Reset() {
 	*x = ChangeSegmentsRequest{}
-	mi := &file_tree_proto_msgTypes[14]
+	mi := &file_tree_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -781,7 +851,7 @@ func (x *ChangeSegmentsRequest) String() string {
 func (*ChangeSegmentsRequest) ProtoMessage() {}
 
 func (x *ChangeSegmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[14]
+	mi := &file_tree_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -794,7 +864,7 @@ func (x *ChangeSegmentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSegmentsRequest.ProtoReflect.Descriptor instead.
 func (*ChangeSegmentsRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{14}
+	return file_tree_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ChangeSegmentsRequest) GetOp() *TreeOp {
@@ -828,7 +898,7 @@ type ChangeSegmentsReply struct {
 
 func (x *ChangeSegmentsReply) Reset() {
 	*x = ChangeSegmentsReply{}
-	mi := &file_tree_proto_msgTypes[15]
+	mi := &file_tree_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +910,7 @@ func (x *ChangeSegmentsReply) String() string {
 func (*ChangeSegmentsReply) ProtoMessage() {}
 
 func (x *ChangeSegmentsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[15]
+	mi := &file_tree_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +923,7 @@ func (x *ChangeSegmentsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSegmentsReply.ProtoReflect.Descriptor instead.
 func (*ChangeSegmentsReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{15}
+	return file_tree_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ChangeSegmentsReply) GetExpired() bool {
@@ -872,16 +942,17 @@ func (x *ChangeSegmentsReply) GetAllocated() []*SegmentPlaces {
 
 type TreeCommitRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Op            *TreeOp                `protobuf:"bytes,1,opt,name=op,proto3" json:"op,omitempty"`         // without the name
-	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`     // in the namespace; it names the file unless op has an inode
-	Rights        *Rights                `protobuf:"bytes,3,opt,name=rights,proto3" json:"rights,omitempty"` // of the writer
+	Op            *TreeOp                `protobuf:"bytes,1,opt,name=op,proto3" json:"op,omitempty"`                 // without the name
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`             // in the namespace; it names the file unless op has an inode
+	Rights        *Rights                `protobuf:"bytes,3,opt,name=rights,proto3" json:"rights,omitempty"`         // of the writer; a copy-up needs none
+	Subscriber    string                 `protobuf:"bytes,4,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TreeCommitRequest) Reset() {
 	*x = TreeCommitRequest{}
-	mi := &file_tree_proto_msgTypes[16]
+	mi := &file_tree_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -893,7 +964,7 @@ func (x *TreeCommitRequest) String() string {
 func (*TreeCommitRequest) ProtoMessage() {}
 
 func (x *TreeCommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[16]
+	mi := &file_tree_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -906,7 +977,7 @@ func (x *TreeCommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeCommitRequest.ProtoReflect.Descriptor instead.
 func (*TreeCommitRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{16}
+	return file_tree_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TreeCommitRequest) GetOp() *TreeOp {
@@ -930,6 +1001,13 @@ func (x *TreeCommitRequest) GetRights() *Rights {
 	return nil
 }
 
+func (x *TreeCommitRequest) GetSubscriber() string {
+	if x != nil {
+		return x.Subscriber
+	}
+	return ""
+}
+
 type ExtentsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Volume uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
@@ -949,7 +1027,7 @@ type ExtentsRequest struct {
 
 func (x *ExtentsRequest) Reset() {
 	*x = ExtentsRequest{}
-	mi := &file_tree_proto_msgTypes[17]
+	mi := &file_tree_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -961,7 +1039,7 @@ func (x *ExtentsRequest) String() string {
 func (*ExtentsRequest) ProtoMessage() {}
 
 func (x *ExtentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[17]
+	mi := &file_tree_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -974,7 +1052,7 @@ func (x *ExtentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentsRequest.ProtoReflect.Descriptor instead.
 func (*ExtentsRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{17}
+	return file_tree_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExtentsRequest) GetVolume() uint64 {
@@ -1041,19 +1119,22 @@ func (x *ExtentsRequest) GetWithHeaders() bool {
 }
 
 type ExtentsReply struct {
-	state         protoimpl.MessageState    `protogen:"open.v1"`
-	Extents       []*TreeExtent             `protobuf:"bytes,1,rep,name=extents,proto3" json:"extents,omitempty"`                                                                          // cut to the range
-	End           int64                     `protobuf:"varint,2,opt,name=end,proto3" json:"end,omitempty"`                                                                                 // up to where they are complete
-	Places        map[uint64]*SegmentPlaces `protobuf:"bytes,3,rep,name=places,proto3" json:"places,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by segment
-	Headers       map[string][]byte         `protobuf:"bytes,4,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	MtimeNs       int64                     `protobuf:"varint,5,opt,name=mtime_ns,json=mtimeNs,proto3" json:"mtime_ns,omitempty"` // with headers
+	state   protoimpl.MessageState    `protogen:"open.v1"`
+	Extents []*TreeExtent             `protobuf:"bytes,1,rep,name=extents,proto3" json:"extents,omitempty"`                                                                          // cut to the range
+	End     int64                     `protobuf:"varint,2,opt,name=end,proto3" json:"end,omitempty"`                                                                                 // up to where they are complete
+	Places  map[uint64]*SegmentPlaces `protobuf:"bytes,3,rep,name=places,proto3" json:"places,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by segment
+	Headers map[string][]byte         `protobuf:"bytes,4,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	MtimeNs int64                     `protobuf:"varint,5,opt,name=mtime_ns,json=mtimeNs,proto3" json:"mtime_ns,omitempty"` // with headers
+	// Under write-back:
+	Object        *StoredObject `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`        // the version has no extents: its bytes are the first ones of this object
+	Rewriting     bool          `protobuf:"varint,7,opt,name=rewriting,proto3" json:"rewriting,omitempty"` // that is being stored anew with the same bytes, so its tag may be outdated
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExtentsReply) Reset() {
 	*x = ExtentsReply{}
-	mi := &file_tree_proto_msgTypes[18]
+	mi := &file_tree_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1065,7 +1146,7 @@ func (x *ExtentsReply) String() string {
 func (*ExtentsReply) ProtoMessage() {}
 
 func (x *ExtentsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[18]
+	mi := &file_tree_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1078,7 +1159,7 @@ func (x *ExtentsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentsReply.ProtoReflect.Descriptor instead.
 func (*ExtentsReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{18}
+	return file_tree_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ExtentsReply) GetExtents() []*TreeExtent {
@@ -1116,6 +1197,20 @@ func (x *ExtentsReply) GetMtimeNs() int64 {
 	return 0
 }
 
+func (x *ExtentsReply) GetObject() *StoredObject {
+	if x != nil {
+		return x.Object
+	}
+	return nil
+}
+
+func (x *ExtentsReply) GetRewriting() bool {
+	if x != nil {
+		return x.Rewriting
+	}
+	return false
+}
+
 type StatFileRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
@@ -1126,7 +1221,7 @@ type StatFileRequest struct {
 
 func (x *StatFileRequest) Reset() {
 	*x = StatFileRequest{}
-	mi := &file_tree_proto_msgTypes[19]
+	mi := &file_tree_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1138,7 +1233,7 @@ func (x *StatFileRequest) String() string {
 func (*StatFileRequest) ProtoMessage() {}
 
 func (x *StatFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[19]
+	mi := &file_tree_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1151,7 +1246,7 @@ func (x *StatFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFileRequest.ProtoReflect.Descriptor instead.
 func (*StatFileRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{19}
+	return file_tree_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *StatFileRequest) GetVolume() uint64 {
@@ -1188,11 +1283,16 @@ const file_tree_proto_rawDesc = "" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x14\n" +
 	"\x05names\x18\x03 \x03(\fR\x05names\"=\n" +
 	"\x0fTreeXattrsReply\x12*\n" +
-	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\"o\n" +
+	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\"\xb1\x01\n" +
 	"\x0fTreeChangeReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x18\n" +
 	"\aexpired\x18\x02 \x01(\bR\aexpired\x12\x18\n" +
-	"\arewrite\x18\x03 \x03(\x04R\arewrite\"*\n" +
+	"\arewrite\x18\x03 \x03(\x04R\arewrite\x12,\n" +
+	"\acopy_up\x18\x04 \x01(\v2\x13.millrace.v1.CopyUpR\x06copyUp\x12\x12\n" +
+	"\x04full\x18\x05 \x01(\bR\x04full\"U\n" +
+	"\x06CopyUp\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x125\n" +
+	"\aversion\x18\x02 \x01(\v2\x1b.millrace.v1.ExtentsRequestR\aversion\"*\n" +
 	"\x10TreeSpaceRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\"\x90\x01\n" +
 	"\x0eTreeSpaceReply\x12\x1d\n" +
@@ -1232,11 +1332,14 @@ const file_tree_proto_rawDesc = "" +
 	"compaction\"i\n" +
 	"\x13ChangeSegmentsReply\x12\x18\n" +
 	"\aexpired\x18\x01 \x01(\bR\aexpired\x128\n" +
-	"\tallocated\x18\x02 \x03(\v2\x1a.millrace.v1.SegmentPlacesR\tallocated\"y\n" +
+	"\tallocated\x18\x02 \x03(\v2\x1a.millrace.v1.SegmentPlacesR\tallocated\"\x99\x01\n" +
 	"\x11TreeCommitRequest\x12#\n" +
 	"\x02op\x18\x01 \x01(\v2\x13.millrace.v1.TreeOpR\x02op\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12+\n" +
-	"\x06rights\x18\x03 \x01(\v2\x13.millrace.v1.RightsR\x06rights\"\x80\x02\n" +
+	"\x06rights\x18\x03 \x01(\v2\x13.millrace.v1.RightsR\x06rights\x12\x1e\n" +
+	"\n" +
+	"subscriber\x18\x04 \x01(\tR\n" +
+	"subscriber\"\x80\x02\n" +
 	"\x0eExtentsRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x10\n" +
@@ -1246,13 +1349,15 @@ const file_tree_proto_rawDesc = "" +
 	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x1c\n" +
 	"\tsignature\x18\a \x01(\fR\tsignature\x12+\n" +
 	"\x06rights\x18\b \x01(\v2\x13.millrace.v1.RightsR\x06rights\x12!\n" +
-	"\fwith_headers\x18\t \x01(\bR\vwithHeaders\"\x82\x03\n" +
+	"\fwith_headers\x18\t \x01(\bR\vwithHeaders\"\xd3\x03\n" +
 	"\fExtentsReply\x121\n" +
 	"\aextents\x18\x01 \x03(\v2\x17.millrace.v1.TreeExtentR\aextents\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x03R\x03end\x12=\n" +
 	"\x06places\x18\x03 \x03(\v2%.millrace.v1.ExtentsReply.PlacesEntryR\x06places\x12@\n" +
 	"\aheaders\x18\x04 \x03(\v2&.millrace.v1.ExtentsReply.HeadersEntryR\aheaders\x12\x19\n" +
-	"\bmtime_ns\x18\x05 \x01(\x03R\amtimeNs\x1aU\n" +
+	"\bmtime_ns\x18\x05 \x01(\x03R\amtimeNs\x121\n" +
+	"\x06object\x18\x06 \x01(\v2\x19.millrace.v1.StoredObjectR\x06object\x12\x1c\n" +
+	"\trewriting\x18\a \x01(\bR\trewriting\x1aU\n" +
 	"\vPlacesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x120\n" +
 	"\x05value\x18\x02 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x05value:\x028\x01\x1a:\n" +
@@ -1290,7 +1395,7 @@ func file_tree_proto_rawDescGZIP() []byte {
 	return file_tree_proto_rawDescData
 }
 
-var file_tree_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_tree_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_tree_proto_goTypes = []any{
 	(*TreeLookupRequest)(nil),     // 0: millrace.v1.TreeLookupRequest
 	(*TreeLookupReply)(nil),       // 1: millrace.v1.TreeLookupReply
@@ -1298,74 +1403,79 @@ var file_tree_proto_goTypes = []any{
 	(*TreeReadDirReply)(nil),      // 3: millrace.v1.TreeReadDirReply
 	(*TreeXattrsReply)(nil),       // 4: millrace.v1.TreeXattrsReply
 	(*TreeChangeReply)(nil),       // 5: millrace.v1.TreeChangeReply
-	(*TreeSpaceRequest)(nil),      // 6: millrace.v1.TreeSpaceRequest
-	(*TreeSpaceReply)(nil),        // 7: millrace.v1.TreeSpaceReply
-	(*AcquireRequest)(nil),        // 8: millrace.v1.AcquireRequest
-	(*AcquireReply)(nil),          // 9: millrace.v1.AcquireReply
-	(*RenewRequest)(nil),          // 10: millrace.v1.RenewRequest
-	(*RenewReply)(nil),            // 11: millrace.v1.RenewReply
-	(*ReleaseRequest)(nil),        // 12: millrace.v1.ReleaseRequest
-	(*ReleaseReply)(nil),          // 13: millrace.v1.ReleaseReply
-	(*ChangeSegmentsRequest)(nil), // 14: millrace.v1.ChangeSegmentsRequest
-	(*ChangeSegmentsReply)(nil),   // 15: millrace.v1.ChangeSegmentsReply
-	(*TreeCommitRequest)(nil),     // 16: millrace.v1.TreeCommitRequest
-	(*ExtentsRequest)(nil),        // 17: millrace.v1.ExtentsRequest
-	(*ExtentsReply)(nil),          // 18: millrace.v1.ExtentsReply
-	(*StatFileRequest)(nil),       // 19: millrace.v1.StatFileRequest
-	nil,                           // 20: millrace.v1.ExtentsReply.PlacesEntry
-	nil,                           // 21: millrace.v1.ExtentsReply.HeadersEntry
-	(*Entry)(nil),                 // 22: millrace.v1.Entry
-	(*Xattr)(nil),                 // 23: millrace.v1.Xattr
-	(*DiskReport)(nil),            // 24: millrace.v1.DiskReport
-	(*TreeOp)(nil),                // 25: millrace.v1.TreeOp
-	(*SegmentPlaces)(nil),         // 26: millrace.v1.SegmentPlaces
-	(*Rights)(nil),                // 27: millrace.v1.Rights
-	(*TreeExtent)(nil),            // 28: millrace.v1.TreeExtent
+	(*CopyUp)(nil),                // 6: millrace.v1.CopyUp
+	(*TreeSpaceRequest)(nil),      // 7: millrace.v1.TreeSpaceRequest
+	(*TreeSpaceReply)(nil),        // 8: millrace.v1.TreeSpaceReply
+	(*AcquireRequest)(nil),        // 9: millrace.v1.AcquireRequest
+	(*AcquireReply)(nil),          // 10: millrace.v1.AcquireReply
+	(*RenewRequest)(nil),          // 11: millrace.v1.RenewRequest
+	(*RenewReply)(nil),            // 12: millrace.v1.RenewReply
+	(*ReleaseRequest)(nil),        // 13: millrace.v1.ReleaseRequest
+	(*ReleaseReply)(nil),          // 14: millrace.v1.ReleaseReply
+	(*ChangeSegmentsRequest)(nil), // 15: millrace.v1.ChangeSegmentsRequest
+	(*ChangeSegmentsReply)(nil),   // 16: millrace.v1.ChangeSegmentsReply
+	(*TreeCommitRequest)(nil),     // 17: millrace.v1.TreeCommitRequest
+	(*ExtentsRequest)(nil),        // 18: millrace.v1.ExtentsRequest
+	(*ExtentsReply)(nil),          // 19: millrace.v1.ExtentsReply
+	(*StatFileRequest)(nil),       // 20: millrace.v1.StatFileRequest
+	nil,                           // 21: millrace.v1.ExtentsReply.PlacesEntry
+	nil,                           // 22: millrace.v1.ExtentsReply.HeadersEntry
+	(*Entry)(nil),                 // 23: millrace.v1.Entry
+	(*Xattr)(nil),                 // 24: millrace.v1.Xattr
+	(*DiskReport)(nil),            // 25: millrace.v1.DiskReport
+	(*TreeOp)(nil),                // 26: millrace.v1.TreeOp
+	(*SegmentPlaces)(nil),         // 27: millrace.v1.SegmentPlaces
+	(*Rights)(nil),                // 28: millrace.v1.Rights
+	(*TreeExtent)(nil),            // 29: millrace.v1.TreeExtent
+	(*StoredObject)(nil),          // 30: millrace.v1.StoredObject
 }
 var file_tree_proto_depIdxs = []int32{
-	22, // 0: millrace.v1.TreeLookupReply.entry:type_name -> millrace.v1.Entry
-	22, // 1: millrace.v1.TreeReadDirReply.entries:type_name -> millrace.v1.Entry
-	23, // 2: millrace.v1.TreeXattrsReply.xattrs:type_name -> millrace.v1.Xattr
-	22, // 3: millrace.v1.TreeChangeReply.entry:type_name -> millrace.v1.Entry
-	24, // 4: millrace.v1.RenewRequest.disk:type_name -> millrace.v1.DiskReport
-	25, // 5: millrace.v1.ChangeSegmentsRequest.op:type_name -> millrace.v1.TreeOp
-	26, // 6: millrace.v1.ChangeSegmentsReply.allocated:type_name -> millrace.v1.SegmentPlaces
-	25, // 7: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp
-	27, // 8: millrace.v1.TreeCommitRequest.rights:type_name -> millrace.v1.Rights
-	27, // 9: millrace.v1.ExtentsRequest.rights:type_name -> millrace.v1.Rights
-	28, // 10: millrace.v1.ExtentsReply.extents:type_name -> millrace.v1.TreeExtent
-	20, // 11: millrace.v1.ExtentsReply.places:type_name -> millrace.v1.ExtentsReply.PlacesEntry
-	21, // 12: millrace.v1.ExtentsReply.headers:type_name -> millrace.v1.ExtentsReply.HeadersEntry
-	26, // 13: millrace.v1.ExtentsReply.PlacesEntry.value:type_name -> millrace.v1.SegmentPlaces
-	0,  // 14: millrace.v1.TreeService.Lookup:input_type -> millrace.v1.TreeLookupRequest
-	2,  // 15: millrace.v1.TreeService.ReadDir:input_type -> millrace.v1.TreeReadDirRequest
-	0,  // 16: millrace.v1.TreeService.InodeXattrs:input_type -> millrace.v1.TreeLookupRequest
-	25, // 17: millrace.v1.TreeService.Change:input_type -> millrace.v1.TreeOp
-	6,  // 18: millrace.v1.TreeService.Space:input_type -> millrace.v1.TreeSpaceRequest
-	8,  // 19: millrace.v1.SessionService.Acquire:input_type -> millrace.v1.AcquireRequest
-	10, // 20: millrace.v1.SessionService.Renew:input_type -> millrace.v1.RenewRequest
-	12, // 21: millrace.v1.SessionService.Release:input_type -> millrace.v1.ReleaseRequest
-	14, // 22: millrace.v1.SegmentService.ChangeSegments:input_type -> millrace.v1.ChangeSegmentsRequest
-	16, // 23: millrace.v1.SegmentService.Commit:input_type -> millrace.v1.TreeCommitRequest
-	17, // 24: millrace.v1.SegmentService.Extents:input_type -> millrace.v1.ExtentsRequest
-	19, // 25: millrace.v1.SegmentService.StatFile:input_type -> millrace.v1.StatFileRequest
-	1,  // 26: millrace.v1.TreeService.Lookup:output_type -> millrace.v1.TreeLookupReply
-	3,  // 27: millrace.v1.TreeService.ReadDir:output_type -> millrace.v1.TreeReadDirReply
-	4,  // 28: millrace.v1.TreeService.InodeXattrs:output_type -> millrace.v1.TreeXattrsReply
-	5,  // 29: millrace.v1.TreeService.Change:output_type -> millrace.v1.TreeChangeReply
-	7,  // 30: millrace.v1.TreeService.Space:output_type -> millrace.v1.TreeSpaceReply
-	9,  // 31: millrace.v1.SessionService.Acquire:output_type -> millrace.v1.AcquireReply
-	11, // 32: millrace.v1.SessionService.Renew:output_type -> millrace.v1.RenewReply
-	13, // 33: millrace.v1.SessionService.Release:output_type -> millrace.v1.ReleaseReply
-	15, // 34: millrace.v1.SegmentService.ChangeSegments:output_type -> millrace.v1.ChangeSegmentsReply
-	5,  // 35: millrace.v1.SegmentService.Commit:output_type -> millrace.v1.TreeChangeReply
-	18, // 36: millrace.v1.SegmentService.Extents:output_type -> millrace.v1.ExtentsReply
-	1,  // 37: millrace.v1.SegmentService.StatFile:output_type -> millrace.v1.TreeLookupReply
-	26, // [26:38] is the sub-list for method output_type
-	14, // [14:26] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	23, // 0: millrace.v1.TreeLookupReply.entry:type_name -> millrace.v1.Entry
+	23, // 1: millrace.v1.TreeReadDirReply.entries:type_name -> millrace.v1.Entry
+	24, // 2: millrace.v1.TreeXattrsReply.xattrs:type_name -> millrace.v1.Xattr
+	23, // 3: millrace.v1.TreeChangeReply.entry:type_name -> millrace.v1.Entry
+	6,  // 4: millrace.v1.TreeChangeReply.copy_up:type_name -> millrace.v1.CopyUp
+	18, // 5: millrace.v1.CopyUp.version:type_name -> millrace.v1.ExtentsRequest
+	25, // 6: millrace.v1.RenewRequest.disk:type_name -> millrace.v1.DiskReport
+	26, // 7: millrace.v1.ChangeSegmentsRequest.op:type_name -> millrace.v1.TreeOp
+	27, // 8: millrace.v1.ChangeSegmentsReply.allocated:type_name -> millrace.v1.SegmentPlaces
+	26, // 9: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp
+	28, // 10: millrace.v1.TreeCommitRequest.rights:type_name -> millrace.v1.Rights
+	28, // 11: millrace.v1.ExtentsRequest.rights:type_name -> millrace.v1.Rights
+	29, // 12: millrace.v1.ExtentsReply.extents:type_name -> millrace.v1.TreeExtent
+	21, // 13: millrace.v1.ExtentsReply.places:type_name -> millrace.v1.ExtentsReply.PlacesEntry
+	22, // 14: millrace.v1.ExtentsReply.headers:type_name -> millrace.v1.ExtentsReply.HeadersEntry
+	30, // 15: millrace.v1.ExtentsReply.object:type_name -> millrace.v1.StoredObject
+	27, // 16: millrace.v1.ExtentsReply.PlacesEntry.value:type_name -> millrace.v1.SegmentPlaces
+	0,  // 17: millrace.v1.TreeService.Lookup:input_type -> millrace.v1.TreeLookupRequest
+	2,  // 18: millrace.v1.TreeService.ReadDir:input_type -> millrace.v1.TreeReadDirRequest
+	0,  // 19: millrace.v1.TreeService.InodeXattrs:input_type -> millrace.v1.TreeLookupRequest
+	26, // 20: millrace.v1.TreeService.Change:input_type -> millrace.v1.TreeOp
+	7,  // 21: millrace.v1.TreeService.Space:input_type -> millrace.v1.TreeSpaceRequest
+	9,  // 22: millrace.v1.SessionService.Acquire:input_type -> millrace.v1.AcquireRequest
+	11, // 23: millrace.v1.SessionService.Renew:input_type -> millrace.v1.RenewRequest
+	13, // 24: millrace.v1.SessionService.Release:input_type -> millrace.v1.ReleaseRequest
+	15, // 25: millrace.v1.SegmentService.ChangeSegments:input_type -> millrace.v1.ChangeSegmentsRequest
+	17, // 26: millrace.v1.SegmentService.Commit:input_type -> millrace.v1.TreeCommitRequest
+	18, // 27: millrace.v1.SegmentService.Extents:input_type -> millrace.v1.ExtentsRequest
+	20, // 28: millrace.v1.SegmentService.StatFile:input_type -> millrace.v1.StatFileRequest
+	1,  // 29: millrace.v1.TreeService.Lookup:output_type -> millrace.v1.TreeLookupReply
+	3,  // 30: millrace.v1.TreeService.ReadDir:output_type -> millrace.v1.TreeReadDirReply
+	4,  // 31: millrace.v1.TreeService.InodeXattrs:output_type -> millrace.v1.TreeXattrsReply
+	5,  // 32: millrace.v1.TreeService.Change:output_type -> millrace.v1.TreeChangeReply
+	8,  // 33: millrace.v1.TreeService.Space:output_type -> millrace.v1.TreeSpaceReply
+	10, // 34: millrace.v1.SessionService.Acquire:output_type -> millrace.v1.AcquireReply
+	12, // 35: millrace.v1.SessionService.Renew:output_type -> millrace.v1.RenewReply
+	14, // 36: millrace.v1.SessionService.Release:output_type -> millrace.v1.ReleaseReply
+	16, // 37: millrace.v1.SegmentService.ChangeSegments:output_type -> millrace.v1.ChangeSegmentsReply
+	5,  // 38: millrace.v1.SegmentService.Commit:output_type -> millrace.v1.TreeChangeReply
+	19, // 39: millrace.v1.SegmentService.Extents:output_type -> millrace.v1.ExtentsReply
+	1,  // 40: millrace.v1.SegmentService.StatFile:output_type -> millrace.v1.TreeLookupReply
+	29, // [29:41] is the sub-list for method output_type
+	17, // [17:29] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_tree_proto_init() }
@@ -1383,7 +1493,7 @@ func file_tree_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tree_proto_rawDesc), len(file_tree_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -21,6 +21,82 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type TreeKeyStep_Kind int32
+
+const (
+	TreeKeyStep_KIND_UNSPECIFIED TreeKeyStep_Kind = 0
+	TreeKeyStep_KIND_BEGIN       TreeKeyStep_Kind = 1  // an attempt
+	TreeKeyStep_KIND_STORED      TreeKeyStep_Kind = 2  // the attempt has made object of state, which is none after a delete
+	TreeKeyStep_KIND_STALE       TreeKeyStep_Kind = 3  // the attempt has found object in place of the recorded version
+	TreeKeyStep_KIND_FAILED      TreeKeyStep_Kind = 4  // the attempt has changed nothing
+	TreeKeyStep_KIND_UNANSWERED  TreeKeyStep_Kind = 5  // the attempt may have changed something, or may yet
+	TreeKeyStep_KIND_REFUSED     TreeKeyStep_Kind = 6  // the attempt was refused
+	TreeKeyStep_KIND_CHECKED     TreeKeyStep_Kind = 7  // a key without an attempt was found to have object
+	TreeKeyStep_KIND_CLOSE       TreeKeyStep_Kind = 8  // the key is not to wait for its writer any more
+	TreeKeyStep_KIND_TIDY        TreeKeyStep_Kind = 9  // the key's time has come
+	TreeKeyStep_KIND_EVICT       TreeKeyStep_Kind = 10 // the key leaves the tree now, unless it is pending
+	TreeKeyStep_KIND_DISCARD     TreeKeyStep_Kind = 11 // what is pending of the key is given up, and its conflict forgotten
+)
+
+// Enum value maps for TreeKeyStep_Kind.
+var (
+	TreeKeyStep_Kind_name = map[int32]string{
+		0:  "KIND_UNSPECIFIED",
+		1:  "KIND_BEGIN",
+		2:  "KIND_STORED",
+		3:  "KIND_STALE",
+		4:  "KIND_FAILED",
+		5:  "KIND_UNANSWERED",
+		6:  "KIND_REFUSED",
+		7:  "KIND_CHECKED",
+		8:  "KIND_CLOSE",
+		9:  "KIND_TIDY",
+		10: "KIND_EVICT",
+		11: "KIND_DISCARD",
+	}
+	TreeKeyStep_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED": 0,
+		"KIND_BEGIN":       1,
+		"KIND_STORED":      2,
+		"KIND_STALE":       3,
+		"KIND_FAILED":      4,
+		"KIND_UNANSWERED":  5,
+		"KIND_REFUSED":     6,
+		"KIND_CHECKED":     7,
+		"KIND_CLOSE":       8,
+		"KIND_TIDY":        9,
+		"KIND_EVICT":       10,
+		"KIND_DISCARD":     11,
+	}
+)
+
+func (x TreeKeyStep_Kind) Enum() *TreeKeyStep_Kind {
+	p := new(TreeKeyStep_Kind)
+	*p = x
+	return p
+}
+
+func (x TreeKeyStep_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TreeKeyStep_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_treestate_proto_enumTypes[0].Descriptor()
+}
+
+func (TreeKeyStep_Kind) Type() protoreflect.EnumType {
+	return &file_treestate_proto_enumTypes[0]
+}
+
+func (x TreeKeyStep_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TreeKeyStep_Kind.Descriptor instead.
+func (TreeKeyStep_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{32, 0}
+}
+
 // TreeOp is one change of the trees, and one entry of the Raft log.
 type TreeOp struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -28,10 +104,12 @@ type TreeOp struct {
 	Stamp  *Stamp                 `protobuf:"bytes,2,opt,name=stamp,proto3" json:"stamp,omitempty"`
 	Fence  uint64                 `protobuf:"varint,7,opt,name=fence,proto3" json:"fence,omitempty"` // a session with locks: the change is refused if that has ended
 	// The leader sets these.
-	TimeNs      int64  `protobuf:"varint,3,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`
-	QuotaBytes  int64  `protobuf:"varint,4,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`    // 0: none
-	QuotaInodes int64  `protobuf:"varint,5,opt,name=quota_inodes,json=quotaInodes,proto3" json:"quota_inodes,omitempty"` // 0: none
-	Request     []byte `protobuf:"bytes,6,opt,name=request,proto3" json:"request,omitempty"`                             // the idempotency key of a change without a stamp
+	TimeNs      int64      `protobuf:"varint,3,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"`
+	QuotaBytes  int64      `protobuf:"varint,4,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`    // 0: none
+	QuotaInodes int64      `protobuf:"varint,5,opt,name=quota_inodes,json=quotaInodes,proto3" json:"quota_inodes,omitempty"` // 0: none
+	Request     []byte     `protobuf:"bytes,6,opt,name=request,proto3" json:"request,omitempty"`                             // the idempotency key of a change without a stamp
+	Below       *TreeBelow `protobuf:"bytes,8,opt,name=below,proto3" json:"below,omitempty"`                                 // under write-back
+	Subscriber  string     `protobuf:"bytes,9,opt,name=subscriber,proto3" json:"subscriber,omitempty"`                       // as in StatRequest; it does not reach the log
 	// Types that are valid to be assigned to Change:
 	//
 	//	*TreeOp_Make
@@ -49,6 +127,7 @@ type TreeOp struct {
 	//	*TreeOp_Bury
 	//	*TreeOp_Lock
 	//	*TreeOp_MoveLocks
+	//	*TreeOp_KeySteps
 	Change        isTreeOp_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -131,6 +210,20 @@ func (x *TreeOp) GetRequest() []byte {
 		return x.Request
 	}
 	return nil
+}
+
+func (x *TreeOp) GetBelow() *TreeBelow {
+	if x != nil {
+		return x.Below
+	}
+	return nil
+}
+
+func (x *TreeOp) GetSubscriber() string {
+	if x != nil {
+		return x.Subscriber
+	}
+	return ""
 }
 
 func (x *TreeOp) GetChange() isTreeOp_Change {
@@ -275,6 +368,15 @@ func (x *TreeOp) GetMoveLocks() *TreeMoveLocks {
 	return nil
 }
 
+func (x *TreeOp) GetKeySteps() *TreeKeySteps {
+	if x != nil {
+		if x, ok := x.Change.(*TreeOp_KeySteps); ok {
+			return x.KeySteps
+		}
+	}
+	return nil
+}
+
 type isTreeOp_Change interface {
 	isTreeOp_Change()
 }
@@ -339,6 +441,10 @@ type TreeOp_MoveLocks struct {
 	MoveLocks *TreeMoveLocks `protobuf:"bytes,24,opt,name=move_locks,json=moveLocks,proto3,oneof"`
 }
 
+type TreeOp_KeySteps struct {
+	KeySteps *TreeKeySteps `protobuf:"bytes,25,opt,name=key_steps,json=keySteps,proto3,oneof"`
+}
+
 func (*TreeOp_Make) isTreeOp_Change() {}
 
 func (*TreeOp_Link) isTreeOp_Change() {}
@@ -368,6 +474,8 @@ func (*TreeOp_Bury) isTreeOp_Change() {}
 func (*TreeOp_Lock) isTreeOp_Change() {}
 
 func (*TreeOp_MoveLocks) isTreeOp_Change() {}
+
+func (*TreeOp_KeySteps) isTreeOp_Change() {}
 
 // Stamp numbers a change within its session, so that a repeated one is applied once.
 type Stamp struct {
@@ -432,9 +540,12 @@ func (x *Stamp) GetFloor() uint64 {
 
 // TreeName is a name in a directory.
 type TreeName struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Dir           uint64                 `protobuf:"varint,1,opt,name=dir,proto3" json:"dir,omitempty"`
-	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Dir   uint64                 `protobuf:"varint,1,opt,name=dir,proto3" json:"dir,omitempty"`
+	Name  []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// Under write-back this takes the place of both. Callers give the path in the namespace. In the
+	// log it is below the mount, and leads through no symbolic link.
+	Path          []byte `protobuf:"bytes,3,opt,name=path,proto3,oneof" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -483,15 +594,25 @@ func (x *TreeName) GetName() []byte {
 	return nil
 }
 
+func (x *TreeName) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
 // TreeMake makes an inode.
 type TreeMake struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	At            *TreeName              `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
-	Type          uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"` // the S_IFMT bits of a mode
-	Attr          *AttrChange            `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`  // without an owner it gets that of its directory
-	Device        uint32                 `protobuf:"varint,4,opt,name=device,proto3" json:"device,omitempty"`
-	Target        []byte                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`  // of a symbolic link
-	Opaque        bool                   `protobuf:"varint,6,opt,name=opaque,proto3" json:"opaque,omitempty"` // see TreeInode
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	At     *TreeName              `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
+	Type   uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"` // the S_IFMT bits of a mode
+	Attr   *AttrChange            `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`  // without an owner it gets that of its directory
+	Device uint32                 `protobuf:"varint,4,opt,name=device,proto3" json:"device,omitempty"`
+	Target []byte                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`  // of a symbolic link
+	Opaque bool                   `protobuf:"varint,6,opt,name=opaque,proto3" json:"opaque,omitempty"` // see TreeInode
+	// Under write-back:
+	Open          bool `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"`   // a writer has the new file open; see TreeCommit.open
+	Plain         bool `protobuf:"varint,8,opt,name=plain,proto3" json:"plain,omitempty"` // the caller would show an object with this mode and owner, so they need not be kept
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -564,6 +685,20 @@ func (x *TreeMake) GetTarget() []byte {
 func (x *TreeMake) GetOpaque() bool {
 	if x != nil {
 		return x.Opaque
+	}
+	return false
+}
+
+func (x *TreeMake) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
+}
+
+func (x *TreeMake) GetPlain() bool {
+	if x != nil {
+		return x.Plain
 	}
 	return false
 }
@@ -767,6 +902,9 @@ type TreeSetAttr struct {
 	IfTag         []byte                 `protobuf:"bytes,3,opt,name=if_tag,json=ifTag,proto3" json:"if_tag,omitempty"`
 	XattrsMissing bool                   `protobuf:"varint,4,opt,name=xattrs_missing,json=xattrsMissing,proto3" json:"xattrs_missing,omitempty"` // the extended attributes of attr must not exist yet
 	XattrsPresent bool                   `protobuf:"varint,5,opt,name=xattrs_present,json=xattrsPresent,proto3" json:"xattrs_present,omitempty"` // they must exist
+	// Under write-back:
+	At            *TreeName `protobuf:"bytes,6,opt,name=at,proto3" json:"at,omitempty"`          // in place of inode. What has the name enters the tree, also without attr
+	Closed        bool      `protobuf:"varint,7,opt,name=closed,proto3" json:"closed,omitempty"` // the file's writer has closed it, with nothing left to commit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -836,23 +974,42 @@ func (x *TreeSetAttr) GetXattrsPresent() bool {
 	return false
 }
 
+func (x *TreeSetAttr) GetAt() *TreeName {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *TreeSetAttr) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
+}
+
 // TreeCommit changes the bytes of a file. Its segments are held by the stamp's session, and a
 // quorum of their replicas is synced up to the end of its extents.
 type TreeCommit struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"` // 0: the file at the name, which is made if it is missing
-	At            *TreeName              `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
-	Cut           *int64                 `protobuf:"varint,3,opt,name=cut,proto3,oneof" json:"cut,omitempty"`                                 // the old bytes from here on are dropped first; 0 replaces the content
-	Extents       []*TreeExtent          `protobuf:"bytes,4,rep,name=extents,proto3" json:"extents,omitempty"`                                // in order, without overlap
-	Size          int64                  `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`                                     // the file has at least this size afterwards
-	AppendFrom    *int64                 `protobuf:"varint,6,opt,name=append_from,json=appendFrom,proto3,oneof" json:"append_from,omitempty"` // this offset stands for the file's end, in size and in the extents from it on
-	Conditional   bool                   `protobuf:"varint,7,opt,name=conditional,proto3" json:"conditional,omitempty"`                       // the file must have base_tag; if that is empty, it must be missing
-	BaseTag       []byte                 `protobuf:"bytes,8,opt,name=base_tag,json=baseTag,proto3" json:"base_tag,omitempty"`                 // the version that the writer began with
-	Attr          *AttrChange            `protobuf:"bytes,9,opt,name=attr,proto3" json:"attr,omitempty"`
-	Headers       map[string][]byte      `protobuf:"bytes,10,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of a new content, for S3 clients
-	Draft         uint64                 `protobuf:"fixed64,11,opt,name=draft,proto3" json:"draft,omitempty"`                                                                             // a hash of the draft's ID
-	Repeated      bool                   `protobuf:"varint,12,opt,name=repeated,proto3" json:"repeated,omitempty"`                                                                        // an earlier run of the worker may have committed the draft
-	Synced        []*TreeSynced          `protobuf:"bytes,13,rep,name=synced,proto3" json:"synced,omitempty"`                                                                             // of its segments
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Inode       uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"` // 0: the file at the name, which is made if it is missing
+	At          *TreeName              `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
+	Cut         *int64                 `protobuf:"varint,3,opt,name=cut,proto3,oneof" json:"cut,omitempty"`                                 // the old bytes from here on are dropped first; 0 replaces the content
+	Extents     []*TreeExtent          `protobuf:"bytes,4,rep,name=extents,proto3" json:"extents,omitempty"`                                // in order, without overlap
+	Size        int64                  `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`                                     // the file has at least this size afterwards
+	AppendFrom  *int64                 `protobuf:"varint,6,opt,name=append_from,json=appendFrom,proto3,oneof" json:"append_from,omitempty"` // this offset stands for the file's end, in size and in the extents from it on
+	Conditional bool                   `protobuf:"varint,7,opt,name=conditional,proto3" json:"conditional,omitempty"`                       // the file must have base_tag; if that is empty, it must be missing
+	BaseTag     []byte                 `protobuf:"bytes,8,opt,name=base_tag,json=baseTag,proto3" json:"base_tag,omitempty"`                 // the version that the writer began with
+	Attr        *AttrChange            `protobuf:"bytes,9,opt,name=attr,proto3" json:"attr,omitempty"`
+	Headers     map[string][]byte      `protobuf:"bytes,10,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of a new content, for S3 clients
+	Draft       uint64                 `protobuf:"fixed64,11,opt,name=draft,proto3" json:"draft,omitempty"`                                                                             // a hash of the draft's ID
+	Repeated    bool                   `protobuf:"varint,12,opt,name=repeated,proto3" json:"repeated,omitempty"`                                                                        // an earlier run of the worker may have committed the draft
+	Synced      []*TreeSynced          `protobuf:"bytes,13,rep,name=synced,proto3" json:"synced,omitempty"`                                                                             // of its segments
+	// Under write-back:
+	Open bool `protobuf:"varint,14,opt,name=open,proto3" json:"open,omitempty"` // no close or fsync asked for it, so it is uploaded late and holds back nothing
+	// The extents have all bytes of the version base_tag, which so far were in an object alone. It
+	// makes no new version, and does nothing if the file has another one or needs no object.
+	CopyUp        bool `protobuf:"varint,15,opt,name=copy_up,json=copyUp,proto3" json:"copy_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -976,6 +1133,20 @@ func (x *TreeCommit) GetSynced() []*TreeSynced {
 		return x.Synced
 	}
 	return nil
+}
+
+func (x *TreeCommit) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
+}
+
+func (x *TreeCommit) GetCopyUp() bool {
+	if x != nil {
+		return x.CopyUp
+	}
+	return false
 }
 
 // TreeExtent says where a range of a file lies; see block.Span.
@@ -1828,9 +1999,12 @@ type TreeResult struct {
 	Expired       bool                   `protobuf:"varint,3,opt,name=expired,proto3" json:"expired,omitempty"` // the stamp's session has ended, and nothing was changed now
 	Id            uint64                 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"`           // of the inode, the session, the replica, or the first of the new segments
 	Inode         *TreeInode             `protobuf:"bytes,5,opt,name=inode,proto3" json:"inode,omitempty"`
-	Prior         uint64                 `protobuf:"varint,6,opt,name=prior,proto3" json:"prior,omitempty"`            // of a commit: the version that it was applied to
-	Rewrite       []uint64               `protobuf:"varint,7,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"` // of a refused commit: the segments that lack their quorum
-	Conflict      *LockRange             `protobuf:"bytes,8,opt,name=conflict,proto3" json:"conflict,omitempty"`       // of a lock that was not set: what is in its way
+	Prior         uint64                 `protobuf:"varint,6,opt,name=prior,proto3" json:"prior,omitempty"`                                   // of a commit: the version that it was applied to
+	Rewrite       []uint64               `protobuf:"varint,7,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"`                        // of a refused commit: the segments that lack their quorum
+	Conflict      *LockRange             `protobuf:"bytes,8,opt,name=conflict,proto3" json:"conflict,omitempty"`                              // of a lock that was not set: what is in its way
+	Outdated      bool                   `protobuf:"varint,9,opt,name=outdated,proto3" json:"outdated,omitempty"`                             // nothing was changed, and no outcome is kept: TreeOp.below is too old
+	NeedsCopyUp   bool                   `protobuf:"varint,10,opt,name=needs_copy_up,json=needsCopyUp,proto3" json:"needs_copy_up,omitempty"` // of a commit that was not made: it keeps bytes that are in an object alone
+	Attempts      []uint64               `protobuf:"varint,11,rep,packed,name=attempts,proto3" json:"attempts,omitempty"`                     // of key steps: for each the number of the attempt that it has begun, or 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1921,6 +2095,27 @@ func (x *TreeResult) GetConflict() *LockRange {
 	return nil
 }
 
+func (x *TreeResult) GetOutdated() bool {
+	if x != nil {
+		return x.Outdated
+	}
+	return false
+}
+
+func (x *TreeResult) GetNeedsCopyUp() bool {
+	if x != nil {
+		return x.NeedsCopyUp
+	}
+	return false
+}
+
+func (x *TreeResult) GetAttempts() []uint64 {
+	if x != nil {
+		return x.Attempts
+	}
+	return nil
+}
+
 // TreeInode is a file, directory, symbolic link or special file.
 type TreeInode struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1947,8 +2142,14 @@ type TreeInode struct {
 	XattrBytes uint32 `protobuf:"varint,20,opt,name=xattr_bytes,json=xattrBytes,proto3" json:"xattr_bytes,omitempty"`
 	Subdirs    uint32 `protobuf:"varint,21,opt,name=subdirs,proto3" json:"subdirs,omitempty"` // of a directory
 	// It has ever had an exclusive lock of flock(2), and of fcntl(2).
-	Flocked       bool `protobuf:"varint,22,opt,name=flocked,proto3" json:"flocked,omitempty"`
-	RangeLocked   bool `protobuf:"varint,23,opt,name=range_locked,json=rangeLocked,proto3" json:"range_locked,omitempty"`
+	Flocked     bool `protobuf:"varint,22,opt,name=flocked,proto3" json:"flocked,omitempty"`
+	RangeLocked bool `protobuf:"varint,23,opt,name=range_locked,json=rangeLocked,proto3" json:"range_locked,omitempty"`
+	// Under write-back:
+	Unset         uint32 `protobuf:"varint,24,opt,name=unset,proto3" json:"unset,omitempty"`                         // as in Inode
+	Plain         bool   `protobuf:"varint,25,opt,name=plain,proto3" json:"plain,omitempty"`                         // it has no attribute that must outlast its upload
+	Own           bool   `protobuf:"varint,26,opt,name=own,proto3" json:"own,omitempty"`                             // of a directory: it was made here, and the tree has all that was made below it
+	ObjectTag     []byte `protobuf:"bytes,27,opt,name=object_tag,json=objectTag,proto3" json:"object_tag,omitempty"` // that it had before it entered the tree, until its next commit
+	Dropped       bool   `protobuf:"varint,28,opt,name=dropped,proto3" json:"dropped,omitempty"`                     // it has left the tree without having been removed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2144,14 +2345,52 @@ func (x *TreeInode) GetRangeLocked() bool {
 	return false
 }
 
+func (x *TreeInode) GetUnset() uint32 {
+	if x != nil {
+		return x.Unset
+	}
+	return 0
+}
+
+func (x *TreeInode) GetPlain() bool {
+	if x != nil {
+		return x.Plain
+	}
+	return false
+}
+
+func (x *TreeInode) GetOwn() bool {
+	if x != nil {
+		return x.Own
+	}
+	return false
+}
+
+func (x *TreeInode) GetObjectTag() []byte {
+	if x != nil {
+		return x.ObjectTag
+	}
+	return nil
+}
+
+func (x *TreeInode) GetDropped() bool {
+	if x != nil {
+		return x.Dropped
+	}
+	return false
+}
+
 // TreeContent is the bytes of a file, which outlive their inode while they are open.
 type TreeContent struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
-	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	Since         uint64                 `protobuf:"varint,4,opt,name=since,proto3" json:"since,omitempty"`
-	Headers       map[string][]byte      `protobuf:"bytes,5,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Volume  uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	Inode   uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Version uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Since   uint64                 `protobuf:"varint,4,opt,name=since,proto3" json:"since,omitempty"`
+	Headers map[string][]byte      `protobuf:"bytes,5,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Under write-back:
+	Object        []byte `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`      // a key whose object has these bytes, if the key's record says so too
+	Released      bool   `protobuf:"varint,7,opt,name=released,proto3" json:"released,omitempty"` // it has no extents, and is read from that object
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2221,12 +2460,34 @@ func (x *TreeContent) GetHeaders() map[string][]byte {
 	return nil
 }
 
+func (x *TreeContent) GetObject() []byte {
+	if x != nil {
+		return x.Object
+	}
+	return nil
+}
+
+func (x *TreeContent) GetReleased() bool {
+	if x != nil {
+		return x.Released
+	}
+	return false
+}
+
 // TreeVolume is the tree of one native under-store, and what counts towards its quota.
 type TreeVolume struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Root          uint64                 `protobuf:"varint,1,opt,name=root,proto3" json:"root,omitempty"`
-	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Inodes        int64                  `protobuf:"varint,3,opt,name=inodes,proto3" json:"inodes,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Root   uint64                 `protobuf:"varint,1,opt,name=root,proto3" json:"root,omitempty"`
+	Bytes  int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Inodes int64                  `protobuf:"varint,3,opt,name=inodes,proto3" json:"inodes,omitempty"`
+	// Under write-back:
+	WriteBack     bool     `protobuf:"varint,4,opt,name=write_back,json=writeBack,proto3" json:"write_back,omitempty"`
+	Markers       [][]byte `protobuf:"bytes,5,rep,name=markers,proto3" json:"markers,omitempty"` // patterns of names
+	PendingKeys   int64    `protobuf:"varint,6,opt,name=pending_keys,json=pendingKeys,proto3" json:"pending_keys,omitempty"`
+	PendingBytes  int64    `protobuf:"varint,7,opt,name=pending_bytes,json=pendingBytes,proto3" json:"pending_bytes,omitempty"`
+	RefusedKeys   int64    `protobuf:"varint,8,opt,name=refused_keys,json=refusedKeys,proto3" json:"refused_keys,omitempty"` // of the pending ones
+	Conflicts     int64    `protobuf:"varint,9,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
+	Forgotten     uint64   `protobuf:"varint,10,opt,name=forgotten,proto3" json:"forgotten,omitempty"` // the highest TreeKey.settled of the records that were deleted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2282,6 +2543,696 @@ func (x *TreeVolume) GetInodes() int64 {
 	return 0
 }
 
+func (x *TreeVolume) GetWriteBack() bool {
+	if x != nil {
+		return x.WriteBack
+	}
+	return false
+}
+
+func (x *TreeVolume) GetMarkers() [][]byte {
+	if x != nil {
+		return x.Markers
+	}
+	return nil
+}
+
+func (x *TreeVolume) GetPendingKeys() int64 {
+	if x != nil {
+		return x.PendingKeys
+	}
+	return 0
+}
+
+func (x *TreeVolume) GetPendingBytes() int64 {
+	if x != nil {
+		return x.PendingBytes
+	}
+	return 0
+}
+
+func (x *TreeVolume) GetRefusedKeys() int64 {
+	if x != nil {
+		return x.RefusedKeys
+	}
+	return 0
+}
+
+func (x *TreeVolume) GetConflicts() int64 {
+	if x != nil {
+		return x.Conflicts
+	}
+	return 0
+}
+
+func (x *TreeVolume) GetForgotten() uint64 {
+	if x != nil {
+		return x.Forgotten
+	}
+	return 0
+}
+
+// StoredObject is one version of a file or directory in an under-store.
+type StoredObject struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // below the mount
+	Tag           []byte                 `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`   // as ufs.Info.Version has it; empty: there is nothing
+	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
+	Draft         string                 `protobuf:"bytes,4,opt,name=draft,proto3" json:"draft,omitempty"` // the ID of the attempt that has made it, if it bears one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoredObject) Reset() {
+	*x = StoredObject{}
+	mi := &file_treestate_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoredObject) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoredObject) ProtoMessage() {}
+
+func (x *StoredObject) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoredObject.ProtoReflect.Descriptor instead.
+func (*StoredObject) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *StoredObject) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *StoredObject) GetTag() []byte {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
+}
+
+func (x *StoredObject) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *StoredObject) GetDraft() string {
+	if x != nil {
+		return x.Draft
+	}
+	return ""
+}
+
+// TreeBelow is what the leader saw of the under-store at the names of an operation.
+type TreeBelow struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Seen          uint64                 `protobuf:"varint,1,opt,name=seen,proto3" json:"seen,omitempty"`  // the counter before it looked
+	Names         []*TreeAdopt           `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"` // directories before what is in them
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeBelow) Reset() {
+	*x = TreeBelow{}
+	mi := &file_treestate_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeBelow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeBelow) ProtoMessage() {}
+
+func (x *TreeBelow) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeBelow.ProtoReflect.Descriptor instead.
+func (*TreeBelow) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *TreeBelow) GetSeen() uint64 {
+	if x != nil {
+		return x.Seen
+	}
+	return 0
+}
+
+func (x *TreeBelow) GetNames() []*TreeAdopt {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+// TreeAdopt has a name of the under-store enter the tree, unless the tree knows better.
+type TreeAdopt struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Object        *StoredObject          `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
+	Type          uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"`    // the S_IFMT bits of a mode
+	Attr          *AttrChange            `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`     // those that the under-store keeps
+	Target        []byte                 `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"` // of a symbolic link
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeAdopt) Reset() {
+	*x = TreeAdopt{}
+	mi := &file_treestate_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeAdopt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeAdopt) ProtoMessage() {}
+
+func (x *TreeAdopt) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeAdopt.ProtoReflect.Descriptor instead.
+func (*TreeAdopt) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *TreeAdopt) GetObject() *StoredObject {
+	if x != nil {
+		return x.Object
+	}
+	return nil
+}
+
+func (x *TreeAdopt) GetType() uint32 {
+	if x != nil {
+		return x.Type
+	}
+	return 0
+}
+
+func (x *TreeAdopt) GetAttr() *AttrChange {
+	if x != nil {
+		return x.Attr
+	}
+	return nil
+}
+
+func (x *TreeAdopt) GetTarget() []byte {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+// TreeKey is what a tree under write-back knows of one key of its under-store.
+type TreeKey struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The recorded version. That of a directory is "/" if it may exist.
+	Tag           []byte       `protobuf:"bytes,1,opt,name=tag,proto3" json:"tag,omitempty"`
+	Size          int64        `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
+	Stored        *TreeState   `protobuf:"bytes,3,opt,name=stored,proto3" json:"stored,omitempty"`   // what it was made of; none if that is not known
+	Pending       *TreeBacklog `protobuf:"bytes,4,opt,name=pending,proto3" json:"pending,omitempty"` // none if the under-store has the key's present state
+	Next          *TreeBacklog `protobuf:"bytes,5,opt,name=next,proto3" json:"next,omitempty"`       // what has changed since the attempt began
+	Last          uint64       `protobuf:"varint,6,opt,name=last,proto3" json:"last,omitempty"`      // the number of the last change
+	ChangedNs     int64        `protobuf:"fixed64,7,opt,name=changed_ns,json=changedNs,proto3" json:"changed_ns,omitempty"`
+	Bytes         int64        `protobuf:"varint,8,opt,name=bytes,proto3" json:"bytes,omitempty"`                                     // that are pending
+	Queue         uint32       `protobuf:"varint,9,opt,name=queue,proto3" json:"queue,omitempty"`                                     // see FORMAT.md
+	Attempt       uint64       `protobuf:"varint,10,opt,name=attempt,proto3" json:"attempt,omitempty"`                                // that is under way
+	AttemptNs     int64        `protobuf:"fixed64,11,opt,name=attempt_ns,json=attemptNs,proto3" json:"attempt_ns,omitempty"`          // when the last one began
+	Unanswered    []uint64     `protobuf:"varint,12,rep,packed,name=unanswered,proto3" json:"unanswered,omitempty"`                   // attempts that may yet take effect
+	UnansweredNs  int64        `protobuf:"fixed64,13,opt,name=unanswered_ns,json=unansweredNs,proto3" json:"unanswered_ns,omitempty"` // when the last of them was given up
+	Refusal       []byte       `protobuf:"bytes,14,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Settled       uint64       `protobuf:"varint,15,opt,name=settled,proto3" json:"settled,omitempty"` // the number at which the under-store last took over from the tree
+	SettledNs     int64        `protobuf:"fixed64,16,opt,name=settled_ns,json=settledNs,proto3" json:"settled_ns,omitempty"`
+	DueNs         int64        `protobuf:"fixed64,17,opt,name=due_ns,json=dueNs,proto3" json:"due_ns,omitempty"` // when the record of a key that is not pending is looked at again; 0: never
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeKey) Reset() {
+	*x = TreeKey{}
+	mi := &file_treestate_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeKey) ProtoMessage() {}
+
+func (x *TreeKey) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeKey.ProtoReflect.Descriptor instead.
+func (*TreeKey) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *TreeKey) GetTag() []byte {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
+}
+
+func (x *TreeKey) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *TreeKey) GetStored() *TreeState {
+	if x != nil {
+		return x.Stored
+	}
+	return nil
+}
+
+func (x *TreeKey) GetPending() *TreeBacklog {
+	if x != nil {
+		return x.Pending
+	}
+	return nil
+}
+
+func (x *TreeKey) GetNext() *TreeBacklog {
+	if x != nil {
+		return x.Next
+	}
+	return nil
+}
+
+func (x *TreeKey) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *TreeKey) GetChangedNs() int64 {
+	if x != nil {
+		return x.ChangedNs
+	}
+	return 0
+}
+
+func (x *TreeKey) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *TreeKey) GetQueue() uint32 {
+	if x != nil {
+		return x.Queue
+	}
+	return 0
+}
+
+func (x *TreeKey) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *TreeKey) GetAttemptNs() int64 {
+	if x != nil {
+		return x.AttemptNs
+	}
+	return 0
+}
+
+func (x *TreeKey) GetUnanswered() []uint64 {
+	if x != nil {
+		return x.Unanswered
+	}
+	return nil
+}
+
+func (x *TreeKey) GetUnansweredNs() int64 {
+	if x != nil {
+		return x.UnansweredNs
+	}
+	return 0
+}
+
+func (x *TreeKey) GetRefusal() []byte {
+	if x != nil {
+		return x.Refusal
+	}
+	return nil
+}
+
+func (x *TreeKey) GetSettled() uint64 {
+	if x != nil {
+		return x.Settled
+	}
+	return 0
+}
+
+func (x *TreeKey) GetSettledNs() int64 {
+	if x != nil {
+		return x.SettledNs
+	}
+	return 0
+}
+
+func (x *TreeKey) GetDueNs() int64 {
+	if x != nil {
+		return x.DueNs
+	}
+	return 0
+}
+
+// TreeState tells apart the states of an inode that need different objects.
+type TreeState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Content       uint64                 `protobuf:"varint,1,opt,name=content,proto3" json:"content,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Attrs         uint64                 `protobuf:"fixed64,3,opt,name=attrs,proto3" json:"attrs,omitempty"` // a hash
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeState) Reset() {
+	*x = TreeState{}
+	mi := &file_treestate_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeState) ProtoMessage() {}
+
+func (x *TreeState) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeState.ProtoReflect.Descriptor instead.
+func (*TreeState) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *TreeState) GetContent() uint64 {
+	if x != nil {
+		return x.Content
+	}
+	return 0
+}
+
+func (x *TreeState) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *TreeState) GetAttrs() uint64 {
+	if x != nil {
+		return x.Attrs
+	}
+	return 0
+}
+
+// TreeBacklog describes the changes of a key that wait, by the oldest one.
+type TreeBacklog struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Order         uint64                 `protobuf:"varint,1,opt,name=order,proto3" json:"order,omitempty"`
+	SinceNs       int64                  `protobuf:"fixed64,2,opt,name=since_ns,json=sinceNs,proto3" json:"since_ns,omitempty"`
+	Closed        bool                   `protobuf:"varint,3,opt,name=closed,proto3" json:"closed,omitempty"` // not all were made by a writer that is still at work
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeBacklog) Reset() {
+	*x = TreeBacklog{}
+	mi := &file_treestate_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeBacklog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeBacklog) ProtoMessage() {}
+
+func (x *TreeBacklog) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeBacklog.ProtoReflect.Descriptor instead.
+func (*TreeBacklog) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *TreeBacklog) GetOrder() uint64 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
+func (x *TreeBacklog) GetSinceNs() int64 {
+	if x != nil {
+		return x.SinceNs
+	}
+	return 0
+}
+
+func (x *TreeBacklog) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
+}
+
+// TreeKeySteps are steps of the uploader. One that does not apply any more is skipped.
+type TreeKeySteps struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Steps         []*TreeKeyStep         `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeKeySteps) Reset() {
+	*x = TreeKeySteps{}
+	mi := &file_treestate_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeKeySteps) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeKeySteps) ProtoMessage() {}
+
+func (x *TreeKeySteps) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeKeySteps.ProtoReflect.Descriptor instead.
+func (*TreeKeySteps) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *TreeKeySteps) GetSteps() []*TreeKeyStep {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+// TreeKeyStep changes the record of one key.
+type TreeKeyStep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          TreeKeyStep_Kind       `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v1.TreeKeyStep_Kind" json:"kind,omitempty"`
+	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Attempt       uint64                 `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Last          uint64                 `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"` // TreeKey.last, as the attempt has read it. For KIND_CHECKED: the counter before the check
+	State         *TreeState             `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
+	Object        *StoredObject          `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`
+	Maker         uint64                 `protobuf:"varint,7,opt,name=maker,proto3" json:"maker,omitempty"` // the attempt whose ID object bears; else 0
+	Refusal       []byte                 `protobuf:"bytes,8,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	InUse         bool                   `protobuf:"varint,9,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // of KIND_TIDY: somebody has the file open
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeKeyStep) Reset() {
+	*x = TreeKeyStep{}
+	mi := &file_treestate_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeKeyStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeKeyStep) ProtoMessage() {}
+
+func (x *TreeKeyStep) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeKeyStep.ProtoReflect.Descriptor instead.
+func (*TreeKeyStep) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *TreeKeyStep) GetKind() TreeKeyStep_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return TreeKeyStep_KIND_UNSPECIFIED
+}
+
+func (x *TreeKeyStep) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *TreeKeyStep) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *TreeKeyStep) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *TreeKeyStep) GetState() *TreeState {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *TreeKeyStep) GetObject() *StoredObject {
+	if x != nil {
+		return x.Object
+	}
+	return nil
+}
+
+func (x *TreeKeyStep) GetMaker() uint64 {
+	if x != nil {
+		return x.Maker
+	}
+	return 0
+}
+
+func (x *TreeKeyStep) GetRefusal() []byte {
+	if x != nil {
+		return x.Refusal
+	}
+	return nil
+}
+
+func (x *TreeKeyStep) GetInUse() bool {
+	if x != nil {
+		return x.InUse
+	}
+	return false
+}
+
 // TreeSegment is an append-only file of records on workers' disks.
 type TreeSegment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2300,7 +3251,7 @@ type TreeSegment struct {
 
 func (x *TreeSegment) Reset() {
 	*x = TreeSegment{}
-	mi := &file_treestate_proto_msgTypes[25]
+	mi := &file_treestate_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2312,7 +3263,7 @@ func (x *TreeSegment) String() string {
 func (*TreeSegment) ProtoMessage() {}
 
 func (x *TreeSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[25]
+	mi := &file_treestate_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2325,7 +3276,7 @@ func (x *TreeSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSegment.ProtoReflect.Descriptor instead.
 func (*TreeSegment) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{25}
+	return file_treestate_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TreeSegment) GetVolume() uint64 {
@@ -2404,7 +3355,7 @@ type TreeReplica struct {
 
 func (x *TreeReplica) Reset() {
 	*x = TreeReplica{}
-	mi := &file_treestate_proto_msgTypes[26]
+	mi := &file_treestate_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2416,7 +3367,7 @@ func (x *TreeReplica) String() string {
 func (*TreeReplica) ProtoMessage() {}
 
 func (x *TreeReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[26]
+	mi := &file_treestate_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2429,7 +3380,7 @@ func (x *TreeReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeReplica.ProtoReflect.Descriptor instead.
 func (*TreeReplica) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{26}
+	return file_treestate_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TreeReplica) GetWorker() string {
@@ -2474,7 +3425,7 @@ type TreeSession struct {
 
 func (x *TreeSession) Reset() {
 	*x = TreeSession{}
-	mi := &file_treestate_proto_msgTypes[27]
+	mi := &file_treestate_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2486,7 +3437,7 @@ func (x *TreeSession) String() string {
 func (*TreeSession) ProtoMessage() {}
 
 func (x *TreeSession) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[27]
+	mi := &file_treestate_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2499,7 +3450,7 @@ func (x *TreeSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSession.ProtoReflect.Descriptor instead.
 func (*TreeSession) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{27}
+	return file_treestate_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TreeSession) GetOwner() string {
@@ -2541,7 +3492,7 @@ var File_treestate_proto protoreflect.FileDescriptor
 
 const file_treestate_proto_rawDesc = "" +
 	"\n" +
-	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xd9\a\n" +
+	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xe1\b\n" +
 	"\x06TreeOp\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12(\n" +
 	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v1.StampR\x05stamp\x12\x14\n" +
@@ -2550,7 +3501,11 @@ const file_treestate_proto_rawDesc = "" +
 	"\vquota_bytes\x18\x04 \x01(\x03R\n" +
 	"quotaBytes\x12!\n" +
 	"\fquota_inodes\x18\x05 \x01(\x03R\vquotaInodes\x12\x18\n" +
-	"\arequest\x18\x06 \x01(\fR\arequest\x12+\n" +
+	"\arequest\x18\x06 \x01(\fR\arequest\x12,\n" +
+	"\x05below\x18\b \x01(\v2\x16.millrace.v1.TreeBelowR\x05below\x12\x1e\n" +
+	"\n" +
+	"subscriber\x18\t \x01(\tR\n" +
+	"subscriber\x12+\n" +
 	"\x04make\x18\n" +
 	" \x01(\v2\x15.millrace.v1.TreeMakeH\x00R\x04make\x12+\n" +
 	"\x04link\x18\v \x01(\v2\x15.millrace.v1.TreeLinkH\x00R\x04link\x121\n" +
@@ -2568,22 +3523,27 @@ const file_treestate_proto_rawDesc = "" +
 	"\x04bury\x18\x16 \x01(\v2\x15.millrace.v1.TreeBuryH\x00R\x04bury\x12+\n" +
 	"\x04lock\x18\x17 \x01(\v2\x15.millrace.v1.TreeLockH\x00R\x04lock\x12;\n" +
 	"\n" +
-	"move_locks\x18\x18 \x01(\v2\x1a.millrace.v1.TreeMoveLocksH\x00R\tmoveLocksB\b\n" +
+	"move_locks\x18\x18 \x01(\v2\x1a.millrace.v1.TreeMoveLocksH\x00R\tmoveLocks\x128\n" +
+	"\tkey_steps\x18\x19 \x01(\v2\x19.millrace.v1.TreeKeyStepsH\x00R\bkeyStepsB\b\n" +
 	"\x06change\"O\n" +
 	"\x05Stamp\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x14\n" +
-	"\x05floor\x18\x03 \x01(\x04R\x05floor\"0\n" +
+	"\x05floor\x18\x03 \x01(\x04R\x05floor\"R\n" +
 	"\bTreeName\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\fR\x04name\"\xba\x01\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x17\n" +
+	"\x04path\x18\x03 \x01(\fH\x00R\x04path\x88\x01\x01B\a\n" +
+	"\x05_path\"\xe4\x01\n" +
 	"\bTreeMake\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12+\n" +
 	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x16\n" +
 	"\x06device\x18\x04 \x01(\rR\x06device\x12\x16\n" +
 	"\x06target\x18\x05 \x01(\fR\x06target\x12\x16\n" +
-	"\x06opaque\x18\x06 \x01(\bR\x06opaque\"G\n" +
+	"\x06opaque\x18\x06 \x01(\bR\x06opaque\x12\x12\n" +
+	"\x04open\x18\a \x01(\bR\x04open\x12\x14\n" +
+	"\x05plain\x18\b \x01(\bR\x05plain\"G\n" +
 	"\bTreeLink\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12%\n" +
 	"\x02at\x18\x02 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\"\\\n" +
@@ -2599,13 +3559,15 @@ const file_treestate_proto_rawDesc = "" +
 	"\n" +
 	"no_replace\x18\x03 \x01(\bR\tnoReplace\x12\x1a\n" +
 	"\bexchange\x18\x04 \x01(\bR\bexchange\x12\x15\n" +
-	"\x06if_tag\x18\x05 \x01(\fR\x05ifTag\"\xb5\x01\n" +
+	"\x06if_tag\x18\x05 \x01(\fR\x05ifTag\"\xf4\x01\n" +
 	"\vTreeSetAttr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12+\n" +
 	"\x04attr\x18\x02 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x15\n" +
 	"\x06if_tag\x18\x03 \x01(\fR\x05ifTag\x12%\n" +
 	"\x0exattrs_missing\x18\x04 \x01(\bR\rxattrsMissing\x12%\n" +
-	"\x0exattrs_present\x18\x05 \x01(\bR\rxattrsPresent\"\xae\x04\n" +
+	"\x0exattrs_present\x18\x05 \x01(\bR\rxattrsPresent\x12%\n" +
+	"\x02at\x18\x06 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x16\n" +
+	"\x06closed\x18\a \x01(\bR\x06closed\"\xdb\x04\n" +
 	"\n" +
 	"TreeCommit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12%\n" +
@@ -2622,7 +3584,9 @@ const file_treestate_proto_rawDesc = "" +
 	" \x03(\v2$.millrace.v1.TreeCommit.HeadersEntryR\aheaders\x12\x14\n" +
 	"\x05draft\x18\v \x01(\x06R\x05draft\x12\x1a\n" +
 	"\brepeated\x18\f \x01(\bR\brepeated\x12/\n" +
-	"\x06synced\x18\r \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\x1a:\n" +
+	"\x06synced\x18\r \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\x12\x12\n" +
+	"\x04open\x18\x0e \x01(\bR\x04open\x12\x17\n" +
+	"\acopy_up\x18\x0f \x01(\bR\x06copyUp\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\x06\n" +
@@ -2695,7 +3659,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\rTreeMoveLocks\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\fR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\fR\x02to\x12\x18\n" +
-	"\asession\x18\x03 \x01(\x04R\asession\"\xf6\x01\n" +
+	"\asession\x18\x03 \x01(\x04R\asession\"\xd2\x02\n" +
 	"\n" +
 	"TreeResult\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x18\n" +
@@ -2705,7 +3669,11 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05inode\x18\x05 \x01(\v2\x16.millrace.v1.TreeInodeR\x05inode\x12\x14\n" +
 	"\x05prior\x18\x06 \x01(\x04R\x05prior\x12\x18\n" +
 	"\arewrite\x18\a \x03(\x04R\arewrite\x122\n" +
-	"\bconflict\x18\b \x01(\v2\x16.millrace.v1.LockRangeR\bconflict\"\xb8\x04\n" +
+	"\bconflict\x18\b \x01(\v2\x16.millrace.v1.LockRangeR\bconflict\x12\x1a\n" +
+	"\boutdated\x18\t \x01(\bR\boutdated\x12\"\n" +
+	"\rneeds_copy_up\x18\n" +
+	" \x01(\bR\vneedsCopyUp\x12\x1a\n" +
+	"\battempts\x18\v \x03(\x04R\battempts\"\xaf\x05\n" +
 	"\tTreeInode\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -2731,21 +3699,113 @@ const file_treestate_proto_rawDesc = "" +
 	"xattrBytes\x12\x18\n" +
 	"\asubdirs\x18\x15 \x01(\rR\asubdirs\x12\x18\n" +
 	"\aflocked\x18\x16 \x01(\bR\aflocked\x12!\n" +
-	"\frange_locked\x18\x17 \x01(\bR\vrangeLocked\"\xe8\x01\n" +
+	"\frange_locked\x18\x17 \x01(\bR\vrangeLocked\x12\x14\n" +
+	"\x05unset\x18\x18 \x01(\rR\x05unset\x12\x14\n" +
+	"\x05plain\x18\x19 \x01(\bR\x05plain\x12\x10\n" +
+	"\x03own\x18\x1a \x01(\bR\x03own\x12\x1d\n" +
+	"\n" +
+	"object_tag\x18\x1b \x01(\fR\tobjectTag\x12\x18\n" +
+	"\adropped\x18\x1c \x01(\bR\adropped\"\x9c\x02\n" +
 	"\vTreeContent\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05since\x18\x04 \x01(\x04R\x05since\x12?\n" +
-	"\aheaders\x18\x05 \x03(\v2%.millrace.v1.TreeContent.HeadersEntryR\aheaders\x1a:\n" +
+	"\aheaders\x18\x05 \x03(\v2%.millrace.v1.TreeContent.HeadersEntryR\aheaders\x12\x16\n" +
+	"\x06object\x18\x06 \x01(\fR\x06object\x12\x1a\n" +
+	"\breleased\x18\a \x01(\bR\breleased\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"N\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xae\x02\n" +
 	"\n" +
 	"TreeVolume\x12\x12\n" +
 	"\x04root\x18\x01 \x01(\x04R\x04root\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x16\n" +
-	"\x06inodes\x18\x03 \x01(\x03R\x06inodes\"\xff\x01\n" +
+	"\x06inodes\x18\x03 \x01(\x03R\x06inodes\x12\x1d\n" +
+	"\n" +
+	"write_back\x18\x04 \x01(\bR\twriteBack\x12\x18\n" +
+	"\amarkers\x18\x05 \x03(\fR\amarkers\x12!\n" +
+	"\fpending_keys\x18\x06 \x01(\x03R\vpendingKeys\x12#\n" +
+	"\rpending_bytes\x18\a \x01(\x03R\fpendingBytes\x12!\n" +
+	"\frefused_keys\x18\b \x01(\x03R\vrefusedKeys\x12\x1c\n" +
+	"\tconflicts\x18\t \x01(\x03R\tconflicts\x12\x1c\n" +
+	"\tforgotten\x18\n" +
+	" \x01(\x04R\tforgotten\"^\n" +
+	"\fStoredObject\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12\x10\n" +
+	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x14\n" +
+	"\x05draft\x18\x04 \x01(\tR\x05draft\"M\n" +
+	"\tTreeBelow\x12\x12\n" +
+	"\x04seen\x18\x01 \x01(\x04R\x04seen\x12,\n" +
+	"\x05names\x18\x02 \x03(\v2\x16.millrace.v1.TreeAdoptR\x05names\"\x97\x01\n" +
+	"\tTreeAdopt\x121\n" +
+	"\x06object\x18\x01 \x01(\v2\x19.millrace.v1.StoredObjectR\x06object\x12\x12\n" +
+	"\x04type\x18\x02 \x01(\rR\x04type\x12+\n" +
+	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x16\n" +
+	"\x06target\x18\x04 \x01(\fR\x06target\"\x88\x04\n" +
+	"\aTreeKey\x12\x10\n" +
+	"\x03tag\x18\x01 \x01(\fR\x03tag\x12\x12\n" +
+	"\x04size\x18\x02 \x01(\x03R\x04size\x12.\n" +
+	"\x06stored\x18\x03 \x01(\v2\x16.millrace.v1.TreeStateR\x06stored\x122\n" +
+	"\apending\x18\x04 \x01(\v2\x18.millrace.v1.TreeBacklogR\apending\x12,\n" +
+	"\x04next\x18\x05 \x01(\v2\x18.millrace.v1.TreeBacklogR\x04next\x12\x12\n" +
+	"\x04last\x18\x06 \x01(\x04R\x04last\x12\x1d\n" +
+	"\n" +
+	"changed_ns\x18\a \x01(\x10R\tchangedNs\x12\x14\n" +
+	"\x05bytes\x18\b \x01(\x03R\x05bytes\x12\x14\n" +
+	"\x05queue\x18\t \x01(\rR\x05queue\x12\x18\n" +
+	"\aattempt\x18\n" +
+	" \x01(\x04R\aattempt\x12\x1d\n" +
+	"\n" +
+	"attempt_ns\x18\v \x01(\x10R\tattemptNs\x12\x1e\n" +
+	"\n" +
+	"unanswered\x18\f \x03(\x04R\n" +
+	"unanswered\x12#\n" +
+	"\runanswered_ns\x18\r \x01(\x10R\funansweredNs\x12\x18\n" +
+	"\arefusal\x18\x0e \x01(\fR\arefusal\x12\x18\n" +
+	"\asettled\x18\x0f \x01(\x04R\asettled\x12\x1d\n" +
+	"\n" +
+	"settled_ns\x18\x10 \x01(\x10R\tsettledNs\x12\x15\n" +
+	"\x06due_ns\x18\x11 \x01(\x10R\x05dueNs\"U\n" +
+	"\tTreeState\x12\x18\n" +
+	"\acontent\x18\x01 \x01(\x04R\acontent\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
+	"\x05attrs\x18\x03 \x01(\x06R\x05attrs\"V\n" +
+	"\vTreeBacklog\x12\x14\n" +
+	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x19\n" +
+	"\bsince_ns\x18\x02 \x01(\x10R\asinceNs\x12\x16\n" +
+	"\x06closed\x18\x03 \x01(\bR\x06closed\">\n" +
+	"\fTreeKeySteps\x12.\n" +
+	"\x05steps\x18\x01 \x03(\v2\x18.millrace.v1.TreeKeyStepR\x05steps\"\x83\x04\n" +
+	"\vTreeKeyStep\x121\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1d.millrace.v1.TreeKeyStep.KindR\x04kind\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
+	"\aattempt\x18\x03 \x01(\x04R\aattempt\x12\x12\n" +
+	"\x04last\x18\x04 \x01(\x04R\x04last\x12,\n" +
+	"\x05state\x18\x05 \x01(\v2\x16.millrace.v1.TreeStateR\x05state\x121\n" +
+	"\x06object\x18\x06 \x01(\v2\x19.millrace.v1.StoredObjectR\x06object\x12\x14\n" +
+	"\x05maker\x18\a \x01(\x04R\x05maker\x12\x18\n" +
+	"\arefusal\x18\b \x01(\fR\arefusal\x12\x15\n" +
+	"\x06in_use\x18\t \x01(\bR\x05inUse\"\xd8\x01\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
+	"\n" +
+	"KIND_BEGIN\x10\x01\x12\x0f\n" +
+	"\vKIND_STORED\x10\x02\x12\x0e\n" +
+	"\n" +
+	"KIND_STALE\x10\x03\x12\x0f\n" +
+	"\vKIND_FAILED\x10\x04\x12\x13\n" +
+	"\x0fKIND_UNANSWERED\x10\x05\x12\x10\n" +
+	"\fKIND_REFUSED\x10\x06\x12\x10\n" +
+	"\fKIND_CHECKED\x10\a\x12\x0e\n" +
+	"\n" +
+	"KIND_CLOSE\x10\b\x12\r\n" +
+	"\tKIND_TIDY\x10\t\x12\x0e\n" +
+	"\n" +
+	"KIND_EVICT\x10\n" +
+	"\x12\x10\n" +
+	"\fKIND_DISCARD\x10\v\"\xff\x01\n" +
 	"\vTreeSegment\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x18\n" +
 	"\aworkers\x18\x02 \x03(\tR\aworkers\x12\x16\n" +
@@ -2780,86 +3840,109 @@ func file_treestate_proto_rawDescGZIP() []byte {
 	return file_treestate_proto_rawDescData
 }
 
-var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_treestate_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_treestate_proto_goTypes = []any{
-	(*TreeOp)(nil),          // 0: millrace.v1.TreeOp
-	(*Stamp)(nil),           // 1: millrace.v1.Stamp
-	(*TreeName)(nil),        // 2: millrace.v1.TreeName
-	(*TreeMake)(nil),        // 3: millrace.v1.TreeMake
-	(*TreeLink)(nil),        // 4: millrace.v1.TreeLink
-	(*TreeUnlink)(nil),      // 5: millrace.v1.TreeUnlink
-	(*TreeRename)(nil),      // 6: millrace.v1.TreeRename
-	(*TreeSetAttr)(nil),     // 7: millrace.v1.TreeSetAttr
-	(*TreeCommit)(nil),      // 8: millrace.v1.TreeCommit
-	(*TreeExtent)(nil),      // 9: millrace.v1.TreeExtent
-	(*TreeSegments)(nil),    // 10: millrace.v1.TreeSegments
-	(*TreeSecondaries)(nil), // 11: millrace.v1.TreeSecondaries
-	(*TreeSynced)(nil),      // 12: millrace.v1.TreeSynced
-	(*TreeMove)(nil),        // 13: millrace.v1.TreeMove
-	(*TreeReplicas)(nil),    // 14: millrace.v1.TreeReplicas
-	(*TreeBackup)(nil),      // 15: millrace.v1.TreeBackup
-	(*TreeBury)(nil),        // 16: millrace.v1.TreeBury
-	(*TreePurge)(nil),       // 17: millrace.v1.TreePurge
-	(*TreeLock)(nil),        // 18: millrace.v1.TreeLock
-	(*LockRange)(nil),       // 19: millrace.v1.LockRange
-	(*TreeMoveLocks)(nil),   // 20: millrace.v1.TreeMoveLocks
-	(*TreeResult)(nil),      // 21: millrace.v1.TreeResult
-	(*TreeInode)(nil),       // 22: millrace.v1.TreeInode
-	(*TreeContent)(nil),     // 23: millrace.v1.TreeContent
-	(*TreeVolume)(nil),      // 24: millrace.v1.TreeVolume
-	(*TreeSegment)(nil),     // 25: millrace.v1.TreeSegment
-	(*TreeReplica)(nil),     // 26: millrace.v1.TreeReplica
-	(*TreeSession)(nil),     // 27: millrace.v1.TreeSession
-	nil,                     // 28: millrace.v1.TreeCommit.HeadersEntry
-	nil,                     // 29: millrace.v1.TreeSynced.LengthsEntry
-	nil,                     // 30: millrace.v1.TreeContent.HeadersEntry
-	(*AttrChange)(nil),      // 31: millrace.v1.AttrChange
+	(TreeKeyStep_Kind)(0),   // 0: millrace.v1.TreeKeyStep.Kind
+	(*TreeOp)(nil),          // 1: millrace.v1.TreeOp
+	(*Stamp)(nil),           // 2: millrace.v1.Stamp
+	(*TreeName)(nil),        // 3: millrace.v1.TreeName
+	(*TreeMake)(nil),        // 4: millrace.v1.TreeMake
+	(*TreeLink)(nil),        // 5: millrace.v1.TreeLink
+	(*TreeUnlink)(nil),      // 6: millrace.v1.TreeUnlink
+	(*TreeRename)(nil),      // 7: millrace.v1.TreeRename
+	(*TreeSetAttr)(nil),     // 8: millrace.v1.TreeSetAttr
+	(*TreeCommit)(nil),      // 9: millrace.v1.TreeCommit
+	(*TreeExtent)(nil),      // 10: millrace.v1.TreeExtent
+	(*TreeSegments)(nil),    // 11: millrace.v1.TreeSegments
+	(*TreeSecondaries)(nil), // 12: millrace.v1.TreeSecondaries
+	(*TreeSynced)(nil),      // 13: millrace.v1.TreeSynced
+	(*TreeMove)(nil),        // 14: millrace.v1.TreeMove
+	(*TreeReplicas)(nil),    // 15: millrace.v1.TreeReplicas
+	(*TreeBackup)(nil),      // 16: millrace.v1.TreeBackup
+	(*TreeBury)(nil),        // 17: millrace.v1.TreeBury
+	(*TreePurge)(nil),       // 18: millrace.v1.TreePurge
+	(*TreeLock)(nil),        // 19: millrace.v1.TreeLock
+	(*LockRange)(nil),       // 20: millrace.v1.LockRange
+	(*TreeMoveLocks)(nil),   // 21: millrace.v1.TreeMoveLocks
+	(*TreeResult)(nil),      // 22: millrace.v1.TreeResult
+	(*TreeInode)(nil),       // 23: millrace.v1.TreeInode
+	(*TreeContent)(nil),     // 24: millrace.v1.TreeContent
+	(*TreeVolume)(nil),      // 25: millrace.v1.TreeVolume
+	(*StoredObject)(nil),    // 26: millrace.v1.StoredObject
+	(*TreeBelow)(nil),       // 27: millrace.v1.TreeBelow
+	(*TreeAdopt)(nil),       // 28: millrace.v1.TreeAdopt
+	(*TreeKey)(nil),         // 29: millrace.v1.TreeKey
+	(*TreeState)(nil),       // 30: millrace.v1.TreeState
+	(*TreeBacklog)(nil),     // 31: millrace.v1.TreeBacklog
+	(*TreeKeySteps)(nil),    // 32: millrace.v1.TreeKeySteps
+	(*TreeKeyStep)(nil),     // 33: millrace.v1.TreeKeyStep
+	(*TreeSegment)(nil),     // 34: millrace.v1.TreeSegment
+	(*TreeReplica)(nil),     // 35: millrace.v1.TreeReplica
+	(*TreeSession)(nil),     // 36: millrace.v1.TreeSession
+	nil,                     // 37: millrace.v1.TreeCommit.HeadersEntry
+	nil,                     // 38: millrace.v1.TreeSynced.LengthsEntry
+	nil,                     // 39: millrace.v1.TreeContent.HeadersEntry
+	(*AttrChange)(nil),      // 40: millrace.v1.AttrChange
 }
 var file_treestate_proto_depIdxs = []int32{
-	1,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
-	3,  // 1: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
-	4,  // 2: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
-	5,  // 3: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
-	6,  // 4: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
-	7,  // 5: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
-	8,  // 6: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
-	27, // 7: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
-	10, // 8: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
-	17, // 9: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
-	14, // 10: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
-	15, // 11: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
-	16, // 12: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
-	18, // 13: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
-	20, // 14: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
-	2,  // 15: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
-	31, // 16: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
-	2,  // 17: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
-	2,  // 18: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
-	2,  // 19: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
-	2,  // 20: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
-	31, // 21: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
-	2,  // 22: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
-	9,  // 23: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
-	31, // 24: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
-	28, // 25: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
-	12, // 26: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
-	12, // 27: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
-	13, // 28: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
-	11, // 29: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
-	29, // 30: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
-	9,  // 31: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
-	26, // 32: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
-	26, // 33: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
-	19, // 34: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
-	22, // 35: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
-	19, // 36: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
-	30, // 37: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	26, // 38: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
-	39, // [39:39] is the sub-list for method output_type
-	39, // [39:39] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	2,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
+	27, // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
+	4,  // 2: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
+	5,  // 3: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
+	6,  // 4: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
+	7,  // 5: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
+	8,  // 6: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
+	9,  // 7: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
+	36, // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
+	11, // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
+	18, // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
+	15, // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
+	16, // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
+	17, // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
+	19, // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
+	21, // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
+	32, // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
+	3,  // 17: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
+	40, // 18: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
+	3,  // 19: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
+	3,  // 20: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
+	3,  // 21: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
+	3,  // 22: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
+	40, // 23: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
+	3,  // 24: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
+	3,  // 25: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
+	10, // 26: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
+	40, // 27: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
+	37, // 28: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
+	13, // 29: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
+	13, // 30: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
+	14, // 31: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
+	12, // 32: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
+	38, // 33: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
+	10, // 34: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
+	35, // 35: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
+	35, // 36: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
+	20, // 37: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
+	23, // 38: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
+	20, // 39: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
+	39, // 40: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
+	28, // 41: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
+	26, // 42: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
+	40, // 43: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
+	30, // 44: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
+	31, // 45: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
+	31, // 46: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
+	33, // 47: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
+	0,  // 48: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
+	30, // 49: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
+	26, // 50: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
+	35, // 51: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
+	52, // [52:52] is the sub-list for method output_type
+	52, // [52:52] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_treestate_proto_init() }
@@ -2884,20 +3967,23 @@ func file_treestate_proto_init() {
 		(*TreeOp_Bury)(nil),
 		(*TreeOp_Lock)(nil),
 		(*TreeOp_MoveLocks)(nil),
+		(*TreeOp_KeySteps)(nil),
 	}
+	file_treestate_proto_msgTypes[2].OneofWrappers = []any{}
 	file_treestate_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_treestate_proto_rawDesc), len(file_treestate_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   31,
+			NumEnums:      1,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_treestate_proto_goTypes,
 		DependencyIndexes: file_treestate_proto_depIdxs,
+		EnumInfos:         file_treestate_proto_enumTypes,
 		MessageInfos:      file_treestate_proto_msgTypes,
 	}.Build()
 	File_treestate_proto = out.File

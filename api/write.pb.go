@@ -265,11 +265,14 @@ func (*AwaitHoldersReply) Descriptor() ([]byte, []int) {
 }
 
 type OpenWriteRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Holder        string                 `protobuf:"bytes,2,opt,name=holder,proto3" json:"holder,omitempty"` // if not empty, the name must be free and is reserved for a minute
-	Fresh         bool                   `protobuf:"varint,3,opt,name=fresh,proto3" json:"fresh,omitempty"`  // the under-store is asked, whatever is cached
-	SeenIndex     uint64                 `protobuf:"varint,4,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Path      []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Holder    string                 `protobuf:"bytes,2,opt,name=holder,proto3" json:"holder,omitempty"` // if not empty, the name must be free and is reserved for a minute
+	Fresh     bool                   `protobuf:"varint,3,opt,name=fresh,proto3" json:"fresh,omitempty"`  // the under-store is asked, whatever is cached
+	SeenIndex uint64                 `protobuf:"varint,4,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
+	// Under write-back the file is going to be written through. The leader first waits for the
+	// uploads of all that was closed before, and then describes the under-store's own version.
+	Through       bool `protobuf:"varint,5,opt,name=through,proto3" json:"through,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -332,11 +335,19 @@ func (x *OpenWriteRequest) GetSeenIndex() uint64 {
 	return 0
 }
 
+func (x *OpenWriteRequest) GetThrough() bool {
+	if x != nil {
+		return x.Through
+	}
+	return false
+}
+
 type OpenWriteReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Entry         *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"` // with its ticket; none if the name is free
 	ValidMs       int64                  `protobuf:"varint,2,opt,name=valid_ms,json=validMs,proto3" json:"valid_ms,omitempty"`
 	MountId       uint64                 `protobuf:"varint,3,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"` // of the under-store that the path is in
+	TreeTag       []byte                 `protobuf:"bytes,4,opt,name=tree_tag,json=treeTag,proto3" json:"tree_tag,omitempty"`  // with through: the tag by which the cluster shows the version of entry, if it is another
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -390,6 +401,13 @@ func (x *OpenWriteReply) GetMountId() uint64 {
 		return x.MountId
 	}
 	return 0
+}
+
+func (x *OpenWriteReply) GetTreeTag() []byte {
+	if x != nil {
+		return x.TreeTag
+	}
+	return nil
 }
 
 type UnreserveRequest struct {
@@ -1042,17 +1060,19 @@ const file_write_proto_rawDesc = "" +
 	"\n" +
 	"subscriber\x18\x02 \x01(\tR\n" +
 	"subscriber\"\x13\n" +
-	"\x11AwaitHoldersReply\"s\n" +
+	"\x11AwaitHoldersReply\"\x8d\x01\n" +
 	"\x10OpenWriteRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\x12\x14\n" +
 	"\x05fresh\x18\x03 \x01(\bR\x05fresh\x12\x1d\n" +
 	"\n" +
-	"seen_index\x18\x04 \x01(\x04R\tseenIndex\"p\n" +
+	"seen_index\x18\x04 \x01(\x04R\tseenIndex\x12\x18\n" +
+	"\athrough\x18\x05 \x01(\bR\athrough\"\x8b\x01\n" +
 	"\x0eOpenWriteReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
 	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12\x19\n" +
-	"\bmount_id\x18\x03 \x01(\x04R\amountId\">\n" +
+	"\bmount_id\x18\x03 \x01(\x04R\amountId\x12\x19\n" +
+	"\btree_tag\x18\x04 \x01(\fR\atreeTag\">\n" +
 	"\x10UnreserveRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\"\x10\n" +

@@ -26,7 +26,7 @@ func entryOf(e *api.Entry, validMS int64, asked time.Time) (*Entry, error) {
 	out := &Entry{
 		Path: p, Dir: e.GetType() == api.FileType_FILE_TYPE_DIR, Size: e.GetSize(), CachedBytes: e.GetCachedBytes(),
 		ValidUntil: validUntil(asked, validMS), Asked: asked, MountID: e.GetMountId(),
-		Writable: e.GetWritable(), Attr: wire.ToAttr(e.GetAttr()), StrictAttr: e.GetStrictAttr(),
+		Writable: e.GetWritable(), Attr: wire.ToAttr(e.GetAttr()), StrictAttr: e.GetStrictAttr(), WriteBack: e.GetWriteBack(),
 		Marker: e.GetMarker(), StorageClass: e.GetStorageClass(),
 	}
 	if ms, rest := e.GetMtimeMs(), e.GetMtimeRest(); ms != 0 || rest != 0 {

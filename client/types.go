@@ -25,6 +25,9 @@ type Entry struct {
 	// it, changes of mode, owner and times have no effect, or with StrictAttr are refused.
 	Attr       *Attr `json:"-"`
 	StrictAttr bool  `json:"-"`
+	// WriteBack says that its under-store has write=back. Then it has an Inode while the cluster's
+	// tree holds it.
+	WriteBack bool `json:"-"`
 	// Marker says that the entry stands for the object that marks this directory in S3, and has
 	// its time; see ListOptions.Markers.
 	Marker bool `json:"-"`

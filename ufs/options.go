@@ -51,7 +51,7 @@ const (
 func GenericOptions() []string {
 	return []string{
 		OptionFreshness, OptionTTL, OptionSyncInterval, OptionPlacement, OptionBlockSize, OptionVerify,
-		OptionMaxBandwidth, OptionMaxRequests, OptionWrite, OptionReadAhead,
+		OptionMaxBandwidth, OptionMaxRequests, OptionWrite, OptionReadAhead, OptionCopies, OptionPendingLimit, OptionMarkers,
 	}
 }
 

@@ -11,15 +11,18 @@ import (
 )
 
 // OptionWrite says whether an under-store may be changed: WriteNever, which is the
-// default, or WriteThrough.
+// default, WriteThrough or WriteBack.
 const (
 	OptionWrite  = "write"
 	WriteNever   = "read-only"
 	WriteThrough = "through"
+	WriteBack    = "back"
 )
 
 // Writable reports whether the options of an under-store mount allow changes.
-func Writable(options map[string]string) bool { return options[OptionWrite] == WriteThrough }
+func Writable(options map[string]string) bool {
+	return options[OptionWrite] == WriteThrough || options[OptionWrite] == WriteBack
+}
 
 // As returns what a store, or one that it wraps, offers beside Store, such as Writer. A wrapper
 // that intercepts such calls has a method As; see Intercept.

@@ -35,7 +35,21 @@ type Inode struct {
 
 	// It has ever had an exclusive lock of flock(2), and of fcntl(2).
 	Flocked, RangeLocked bool
+
+	// Unset is 0 outside of write-back.
+	Unset Unset
 }
+
+// Unset names the attributes of an inode that nobody has set, and that its under-store does not
+// keep. A mount shows its own defaults for them, as for any object.
+type Unset uint32
+
+// The bits of Unset.
+const (
+	UnsetMode Unset = 1 << iota
+	UnsetUID
+	UnsetGID
+)
 
 // Continues reports whether i has all bytes of old, at the same offsets.
 func (i *Inode) Continues(old *Inode) bool {

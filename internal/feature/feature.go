@@ -59,6 +59,8 @@ const (
 	Native = "native"
 	// Locks keeps the file locks of mounts on the masters.
 	Locks = "locks"
+	// WriteBack lays trees over under-stores, and uploads what they hold.
+	WriteBack = "write-back"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -98,6 +100,7 @@ func All() []Feature {
 		{Name: ClientUploads, Does: "passes the multipart uploads of S3 clients through", Workers: true},
 		{Name: Native, Does: "keeps files in the cluster itself", Workers: true, Options: []string{"copies", "quota_bytes", "quota_inodes"}},
 		{Name: Locks, Does: "keeps file locks across hosts"},
+		{Name: WriteBack, Does: "uploads files after their close has returned", Workers: true, Options: []string{"pending_limit", "markers"}},
 	}
 }
 

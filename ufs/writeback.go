@@ -1,0 +1,85 @@
+package ufs
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"path"
+	"regexp"
+	"strings"
+
+	"millrace/internal/size"
+)
+
+// The options that count only with write=back. OptionCopies applies too.
+const (
+	OptionPendingLimit = "pending_limit"
+	OptionMarkers      = "markers"
+)
+
+// DefaultMarkers are the names by which Hadoop and Spark, PyTorch's distributed checkpoints and
+// orbax say that a directory is complete.
+const DefaultMarkers = "_SUCCESS,.metadata,commit_success.txt"
+
+// ConflictsDir is where, below the root of an under-store, write-back keeps the files whose
+// keys somebody else has written.
+const ConflictsDir = ".millrace-conflicts"
+
+// ParsePendingLimit returns at how many pending bytes writers wait; 0 if they never do.
+func ParsePendingLimit(options map[string]string) (int64, error) {
+	text, ok := options[OptionPendingLimit]
+	if !ok {
+		return 0, nil
+	}
+	n, err := size.ParseBytes(text)
+	if err != nil || n <= 0 {
+		return 0, fmt.Errorf("want a size such as 500GiB, not %q", text)
+	}
+	return int64(n), nil
+}
+
+// ParseMarkers returns the patterns, as for path.Match, of the names that are uploaded only after
+// all that was closed before them.
+func ParseMarkers(options map[string]string) ([]string, error) {
+	text, ok := options[OptionMarkers]
+	if !ok {
+		text = DefaultMarkers
+	}
+	patterns := strings.Split(text, ",")
+	for _, pattern := range patterns {
+		if _, err := path.Match(pattern, ""); err != nil || strings.Contains(pattern, "/") {
+			return nil, fmt.Errorf("want names or patterns without a slash, such as _SUCCESS,*.done, not %q", pattern)
+		}
+	}
+	return patterns, nil
+}
+
+// DirVersion is the Info.Version of every directory.
+const DirVersion = "/"
+
+// Version tells apart what write-back may replace or remove at a path. It is the tag of a regular
+// file, and Absent for the zero value. That of a symbolic link does not depend on what it leads to.
+func (i *Info) Version() string {
+	switch {
+	case i.Attr != nil && i.Attr.Link != "":
+		return LinkVersion(i.Attr.Link)
+	case i.Type == Dir:
+		return DirVersion
+	default:
+		return i.Tag
+	}
+}
+
+// LinkVersion returns the Info.Version of a symbolic link.
+func LinkVersion(target string) string {
+	return fmt.Sprintf("%s%.16x", linkVersion, sha256.Sum256([]byte(target)))
+}
+
+// IsLinkVersion reports whether an Info.Version is that of a symbolic link.
+func IsLinkVersion(version string) bool { return strings.HasPrefix(version, linkVersion) }
+
+const linkVersion = "link:"
+
+var treeTag = regexp.MustCompile(`^[0-9a-f]{1,16}\.[0-9a-f]{1,16}-1$`)
+
+// IsTreeTag reports whether a tag of an under-store with write-back names a version in its tree.
+func IsTreeTag(tag string) bool { return treeTag.MatchString(tag) }
