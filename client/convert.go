@@ -78,7 +78,7 @@ func mountOf(m *api.UFSMount) UFSMount {
 	}
 	return UFSMount{
 		ID: m.GetId(), Path: string(m.GetPath()), URI: m.GetUri(), Options: options,
-		BlockSize: m.GetBlockSize(), Freshness: m.GetFreshness(), TTLMillis: m.GetTtlMs(),
+		BlockSize: m.GetBlockSize(), Freshness: m.GetFreshness(), TTLMillis: m.GetTtlMs(), WriteBack: m.GetWriteBack(),
 	}
 }
 

@@ -41,7 +41,8 @@ type fakeMaster struct {
 	api.UnimplementedGroupServiceServer
 	api.UnimplementedWorkersServiceServer
 
-	addr string
+	addr    string
+	pending api.PendingServiceServer // nil: it does not know that service
 
 	mu         sync.Mutex
 	leader     string        // address of who leads; empty: this one
@@ -92,6 +93,9 @@ func (m *fakeMaster) serve(t *testing.T, addr string) (stop func()) {
 	api.RegisterClusterServiceServer(s, m)
 	api.RegisterGroupServiceServer(s, m)
 	api.RegisterWorkersServiceServer(s, m)
+	if m.pending != nil {
+		api.RegisterPendingServiceServer(s, m.pending)
+	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -7,10 +7,11 @@ import (
 	"millrace/api"
 )
 
-// NativeStatus is what the leader found when it last counted the copies of native files.
+// NativeStatus is what the leader found when it last counted the copies of the files that the
+// cluster keeps itself: native ones, and those of under-stores with write=back.
 type NativeStatus struct {
 	Surveyed time.Time `json:"surveyed"`
-	// UFS are the native under-stores that the caller may read as a whole, by path.
+	// UFS are the native and write-back under-stores that the caller may read as a whole, by path.
 	UFS []NativeUFS `json:"ufs"`
 	// The rest are sums since the leader's process started.
 	RepairedBytes   int64 `json:"repaired_bytes"` // for drains too
@@ -19,8 +20,8 @@ type NativeStatus struct {
 	DamagedReplicas int64 `json:"damaged_replicas"`
 }
 
-// NativeUFS says how well the bytes of one native under-store are kept. A copy counts if it is
-// complete and undamaged, its worker is up, and no other copy is in its failure domain.
+// NativeUFS says how well the bytes of one native or write-back under-store are kept. A copy
+// counts if it is complete and undamaged, its worker is up, and no other copy is in its failure domain.
 type NativeUFS struct {
 	Path   string `json:"path"`
 	Copies int    `json:"copies"` // that it should have
@@ -37,9 +38,41 @@ type NativeUFS struct {
 	UnavailableBytes    int64 `json:"unavailable_bytes"`
 	// RepairError is the last one, while something is degraded or unavailable.
 	RepairError string `json:"repair_error,omitempty"`
+	// Backlog is nil unless the under-store has write-back.
+	Backlog *Backlog `json:"backlog,omitempty"`
 }
 
-// DurableStatus is what one worker keeps of native files, in its durable_dir.
+// Backlog is what an under-store with write=back does not have yet.
+type Backlog struct {
+	Changes int64 `json:"changes"` // files, directories and deletes
+	Bytes   int64 `json:"bytes"`
+	// Oldest is when the oldest change was made. Files that are open do not count.
+	Oldest     time.Time `json:"oldest,omitzero"`
+	Refused    int64     `json:"refused"`         // of the changes
+	Conflicts  int64     `json:"conflicts"`       // that nobody has resolved
+	Cause      string    `json:"cause,omitempty"` // why uploads fail at present
+	LimitBytes int64     `json:"limit_bytes"`     // pending_limit; 0 without one
+	// The rest are sums since this master began to lead.
+	UploadedChanges int64 `json:"uploaded_changes"`
+	UploadedBytes   int64 `json:"uploaded_bytes"`
+	FailedAttempts  int64 `json:"failed_attempts"`
+}
+
+func backlogOf(b *api.Backlog) *Backlog {
+	if b == nil {
+		return nil
+	}
+	out := &Backlog{
+		Changes: b.GetKeys(), Bytes: b.GetBytes(), Refused: b.GetRefused(), Conflicts: b.GetConflicts(), Cause: b.GetCause(), LimitBytes: b.GetLimitBytes(),
+		UploadedChanges: b.GetUploadedKeys(), UploadedBytes: b.GetUploadedBytes(), FailedAttempts: b.GetFailedAttempts(),
+	}
+	if b.GetOldestMs() != 0 {
+		out.Oldest = time.UnixMilli(b.GetOldestMs()).UTC()
+	}
+	return out
+}
+
+// DurableStatus is what one worker keeps of native and write-back files, in its durable_dir.
 type DurableStatus struct {
 	FailureDomain string `json:"failure_domain"`
 	Replicas      int64  `json:"replicas"`
@@ -68,6 +101,7 @@ func (s *Status) addNative(h *api.NativeHealth) {
 			Segments: v.GetSegments(), LiveBytes: v.GetLiveBytes(), StoredBytes: v.GetStoredBytes(),
 			DegradedSegments: v.GetDegradedSegments(), DegradedBytes: v.GetDegradedBytes(),
 			UnavailableSegments: v.GetUnavailableSegments(), UnavailableBytes: v.GetUnavailableBytes(), RepairError: v.GetLastError(),
+			Backlog: backlogOf(v.GetBacklog()),
 		})
 	}
 	for _, w := range h.GetWorkers() {

@@ -241,6 +241,8 @@ type UFSMount struct {
 	BlockSize int64             `json:"block_size"`
 	Freshness string            `json:"freshness"` // "ttl", "never", "always"
 	TTLMillis int64             `json:"ttl_ms"`
+	// WriteBack says that changes may be pending: it has write=back, or had it until lately.
+	WriteBack bool `json:"write_back,omitempty"`
 	// Warnings are what AddUFS or SetUFS found when they tried write=through, such as a
 	// server that ignores conditions.
 	Warnings []string `json:"warnings,omitempty"`
@@ -282,8 +284,8 @@ type Status struct {
 	Rules []Rule `json:"rules,omitempty"`
 	// Security is empty where that is off for all members.
 	Security []MemberSecurity `json:"security,omitempty"`
-	// Native is nil without a native under-store, without a leader, and until a new leader has
-	// counted the copies.
+	// Native is nil without a native or write-back under-store, without a leader, and until a new
+	// leader has counted the copies.
 	Native *NativeStatus `json:"native,omitempty"`
 	// WorkerCounters has each worker's part of Counters, by its ID. It is nil if an older
 	// master answered.

@@ -84,7 +84,8 @@ func (c *Client) CheckUFS(ctx context.Context, p string, workers bool) ([]UFSTro
 
 // RemoveUFS ends the binding of a path to its under-store. The workers keep what
 // they cached of it for some time, for others to evict first: if the same
-// under-store is bound again, there or elsewhere, it finds that.
+// under-store is bound again, there or elsewhere, it finds that. With write=back it
+// fails unless what is pending can be uploaded within some seconds: call Flush first.
 func (c *Client) RemoveUFS(ctx context.Context, p string) error {
 	_, err := c.removeUFS(ctx, p, false)
 	return err
@@ -104,7 +105,7 @@ func (c *Client) removeUFS(ctx context.Context, p string, free bool) (Freed, err
 	}
 	out := Freed{Path: p}
 	req := &api.RemoveUFSRequest{Path: []byte(p), IdempotencyKey: rand.Text(), Free: free}
-	err = c.masters.Call(ctx, op, p, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.CallFor(ctx, c.lookTimeout(), op, p, func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewUFSServiceClient(cc).RemoveUFS(ctx, req)
 		out.Files, out.Bytes = reply.GetFreedFiles(), reply.GetFreedBytes()
 		return err

@@ -16,12 +16,12 @@ func newFsckCommand(a *app) *cobra.Command {
 	var o client.FsckOptions
 	c := &cobra.Command{
 		Use:   "fsck [PATH]",
-		Short: "Verify native under-stores, and name the files that cannot be read",
-		Long: `Verifies the tree of the native files at and below PATH, and has the workers read every copy of
-their segments from disk. Damaged copies are then replaced from good ones. Readers and writers
-go on meanwhile, and Ctrl-C stops it.
+		Short: "Verify native and write=back files, and name those that cannot be read",
+		Long: `Verifies the tree of the native and write=back files at and below PATH, and has the workers read
+every copy of their segments from disk. Damaged copies are then replaced from good ones. Readers
+and writers go on meanwhile, and Ctrl-C stops it. Objects in an under-store are not read.
 
-Without PATH it checks all native under-stores, and also finds records that no path leads to
+Without PATH it checks all such under-stores, and also finds records that no path leads to
 and replicas on the workers' disks that belong to no segment.
 
 It exits 1 if a file cannot be read whole, or the tree is inconsistent. With -o json it prints

@@ -20,7 +20,7 @@ func newLocksCommand(a *app) *cobra.Command {
 		Use:   "locks [PATH]",
 		Short: "Show who holds which file locks",
 		Long: `Lists the flock and fcntl locks that programs hold through mounts, at and below PATH, with the
-process and its mount. These are the locks on native and write=through paths that you may read.
+process and its mount. These are the locks on native and writable paths that you may read.
 
 To free a lock, end its process. The locks of a mount that has died or is cut off end after 15 s.`,
 		Args: cobra.MaximumNArgs(1),

@@ -14,6 +14,7 @@ import (
 	"millrace/client"
 	"millrace/gateway/health"
 	"millrace/internal/size"
+	"millrace/internal/text"
 	"millrace/launch"
 )
 
@@ -160,11 +161,50 @@ func printGateways(out *printer, list []client.GatewayStatus) error {
 	return t.flush()
 }
 
-// printNative shows the copies of native files, and what is wrong with them.
+// durableUFS returns the under-stores of whose files the workers keep copies, by their kind.
+func durableUFS(st *client.Status) (native, writeBack []client.NativeUFS) {
+	if st.Native == nil {
+		return nil, nil
+	}
+	for _, u := range st.Native.UFS {
+		if u.Backlog == nil {
+			native = append(native, u)
+		} else {
+			writeBack = append(writeBack, u)
+		}
+	}
+	return native, writeBack
+}
+
+func oldestText(b *client.Backlog) string {
+	if b.Oldest.IsZero() {
+		return "-"
+	}
+	return text.Age(time.Since(b.Oldest))
+}
+
+func printBacklogs(out *printer, list []client.NativeUFS) error {
+	if len(list) == 0 {
+		return nil
+	}
+	t := out.section("WRITE-BACK", "PENDING", "SIZE", "OLDEST", "REFUSED", "CONFLICTS", "COPIES", "STORED")
+	for _, u := range list {
+		b := u.Backlog
+		t.row(u.Path, countText(b.Changes), sizeText(b.Bytes), oldestText(b), countText(b.Refused), countText(b.Conflicts),
+			countText(int64(u.Copies)), sizeText(u.StoredBytes))
+	}
+	return t.flush()
+}
+
+// printNative shows the copies of native files, the backlogs of write-back, and what is wrong with them.
 func printNative(out *printer, st *client.Status) error {
-	if st.Native != nil && len(st.Native.UFS) > 0 {
+	native, writeBack := durableUFS(st)
+	if err := printBacklogs(out, writeBack); err != nil {
+		return err
+	}
+	if len(native) > 0 {
 		t := out.section("NATIVE", "COPIES", "LIVE", "STORED", "DEGRADED", "UNAVAILABLE")
-		for _, u := range st.Native.UFS {
+		for _, u := range native {
 			t.row(u.Path, countText(int64(u.Copies)), sizeText(u.LiveBytes), sizeText(u.StoredBytes), sizeText(u.DegradedBytes), sizeText(u.UnavailableBytes))
 		}
 		if err := t.flush(); err != nil {

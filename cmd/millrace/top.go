@@ -145,6 +145,13 @@ func (f *topFrame) tables(out *printer) error {
 		}
 		err = errors.Join(err, t.flush())
 	}
+	if len(f.WriteBack) > 0 {
+		t = out.section("WRITE-BACK", "PENDING", "SIZE", "OLDEST", "UPLOADED")
+		for _, b := range f.WriteBack {
+			t.row(b.Path, countText(b.Changes), sizeText(b.Bytes), oldestText(&b.Backlog), rate(b.Uploaded))
+		}
+		err = errors.Join(err, t.flush())
+	}
 	t = out.section("WORKER", "STATE", "SERVED", "HITS", "FETCHED", "USED", "CAPACITY")
 	for _, w := range f.Workers {
 		t.row(w.Address, w.State, rate(w.Served), w.hitText(), rate(w.Fetched), sizeText(w.Used), sizeText(w.Capacity))

@@ -21,6 +21,7 @@ type topFrame struct {
 	Copied      float64      `json:"copied_opens_per_second"`
 	Workers     []topWorker  `json:"workers,omitempty"` // the busiest first
 	Jobs        []client.Job `json:"jobs,omitempty"`    // that have not ended
+	WriteBack   []topBacklog `json:"write_back,omitempty"`
 
 	err error // why there are no figures
 }
@@ -32,6 +33,26 @@ type topWorker struct {
 	Used     int64  `json:"used_bytes"`
 	Capacity int64  `json:"capacity_bytes"`
 	topRates
+}
+
+type topBacklog struct {
+	client.Backlog
+
+	Path     string  `json:"path"`
+	Uploaded float64 `json:"uploaded_bytes_per_second"`
+}
+
+func backlogsBetween(before, now *client.Status, period time.Duration) (all []topBacklog) {
+	_, earlier := durableUFS(before)
+	_, current := durableUFS(now)
+	for _, u := range current {
+		row := topBacklog{Backlog: *u.Backlog, Path: u.Path}
+		if i := slices.IndexFunc(earlier, func(e client.NativeUFS) bool { return e.Path == u.Path }); i >= 0 {
+			row.Uploaded = growth(earlier[i].Backlog.UploadedBytes, row.UploadedBytes, period)
+		}
+		all = append(all, row)
+	}
+	return all
 }
 
 // topRates say how fast the counters of a worker or a cluster grew.
@@ -76,7 +97,7 @@ func hitRatioText(served, fetchedForReads float64) string {
 
 // newTopFrame reports what happened between two statuses.
 func newTopFrame(before, now *client.Status, period time.Duration) *topFrame {
-	f := &topFrame{Serving: now.Serving, Leader: now.Leader, Problems: problemsOf(now)}
+	f := &topFrame{Serving: now.Serving, Leader: now.Leader, Problems: problemsOf(now), WriteBack: backlogsBetween(before, now, period)}
 	// The cluster's sums jump when a worker comes or restarts, or another master takes over.
 	// Then the workers that are in both statuses stand for the cluster.
 	steady := before.Leader == now.Leader && len(before.WorkerCounters) == len(now.WorkerCounters)

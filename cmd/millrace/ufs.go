@@ -98,6 +98,8 @@ func newUFSRemoveCommand(a *app) *cobra.Command {
 		Use:   "rm PATH",
 		Short: "Unbind an under-store; its data is not deleted",
 		Long: `Unbinds the under-store at a path. Its data is not deleted. A native one must be empty.
+With write=back it first waits for all pending uploads, as flush does, and fails if one is
+refused; "pending --discard --all" gives them up.
 
 Its cached data is kept for a while (worker.keep_unbound, one hour by default), and is
 reused if the same URI is bound again. It is the first to be evicted; --free evicts it now.`,
@@ -106,6 +108,9 @@ reused if the same URI is bound again. It is the first to be evicted; --free evi
 			cl, err := a.connect(cmd, &args[0])
 			if err != nil {
 				return err
+			}
+			if err := flushBeforeLeaving(cmd.Context(), a.printer, cl, args[0]); err != nil {
+				return errors.Join(err, cl.Close())
 			}
 			if !free {
 				return errors.Join(cl.RemoveUFS(cmd.Context(), args[0]), cl.Close())

@@ -20,7 +20,8 @@ func newUFSApplyCommand(a *app) *cobra.Command {
 		Short: "Bind an under-store, or replace its options if it is already bound",
 		Long: `Binds an under-store to a path. If it is already bound there, its options are replaced by
 exactly these, and its cache is kept. The command is idempotent, which suits Helm and other
-deployment tools. A native under-store keeps its number of copies unless that is given.
+deployment tools. A native or write=back under-store keeps its number of copies unless that
+is given. A change from write=back first waits for all pending uploads, as flush does.
 ` + ufsOptionsHelp(),
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -36,9 +37,9 @@ deployment tools. A native under-store keeps its number of copies unless that is
 			if err != nil {
 				return err
 			}
-			warnings, err := applyUFS(cmd.Context(), cl, args[0], uri, options)
+			warnings, err := applyUFS(cmd.Context(), a.printer, cl, args[0], uri, options)
 			if err == nil {
-				if uri == ufs.NativeURI {
+				if uri == ufs.NativeURI || options[ufs.OptionWrite] == ufs.WriteBack {
 					a.warnAll(warnings) // the masters may have chosen fewer copies than expected
 				}
 				warnUnserved(cmd.Context(), a.printer, cl, args[0])
@@ -48,7 +49,7 @@ deployment tools. A native under-store keeps its number of copies unless that is
 	}
 }
 
-func applyUFS(ctx context.Context, cl *client.Client, p, uri string, options map[string]string) (warnings []string, _ error) {
+func applyUFS(ctx context.Context, out *printer, cl *client.Client, p, uri string, options map[string]string) (warnings []string, _ error) {
 	all, err := cl.ListUFS(ctx)
 	if err != nil {
 		return nil, err
@@ -64,16 +65,20 @@ func applyUFS(ctx context.Context, cl *client.Client, p, uri string, options map
 			WithHint("unbind it first with millrace ufs rm")
 	}
 	changes := maps.Clone(options)
+	kept := []string{ufs.OptionBlockSize}
+	if options[ufs.OptionWrite] == ufs.WriteBack {
+		kept = append(kept, ufs.OptionCopies)
+	}
 	for key, value := range bound.Options {
 		if wanted, ok := options[key]; wanted == value {
 			delete(changes, key)
-		} else if !ok && key != ufs.OptionBlockSize {
+		} else if !ok && !slices.Contains(kept, key) {
 			changes[key] = "" // which removes it
 		}
 	}
 	if len(changes) == 0 {
 		return nil, nil
 	}
-	changed, err := cl.SetUFS(ctx, p, changes)
+	changed, err := setUFS(ctx, out, cl, p, changes)
 	return changed.Warnings, err
 }

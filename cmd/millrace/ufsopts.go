@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"strings"
+
+	"millrace/ufs"
 )
 
 // ufsOption is one --ufs-opt, for the help. docs/ufs.md says more.
@@ -18,7 +20,7 @@ func ufsOptions() (all, s3, hdfs []ufsOption) {
 		{"block_size", "SIZE", "size of the blocks that files are divided into (64MiB)"},
 		{"placement", "local|spread", "local also keeps replicas on the reading hosts; spread does not (local)"},
 		{"verify", "once|always", "when to verify the checksum of a cached page (once)"},
-		{"write", "read-only|through", "whether files may be written, renamed and removed (read-only)"},
+		{"write", "read-only|through|back", "whether files may be changed, and whether a close waits for the under-store or only for the workers (read-only)"},
 		{"read_ahead", "on|off", "whether data and listings are fetched before readers ask for them (on)"},
 		{"max_bandwidth", "SIZE[/s]", "data rate limit for each process (no limit)"},
 		{"max_requests", "NUMBER[/s]", "request rate limit for each process (no limit)"},
@@ -61,7 +63,16 @@ func ufsOptions() (all, s3, hdfs []ufsOption) {
 	return all, s3, hdfs
 }
 
-// nativeOptions are those that only a native under-store has.
+// writeBackOptions are those that count only with write=back.
+func writeBackOptions() []ufsOption {
+	return []ufsOption{
+		{"copies", "1|2|3", "how many workers keep each byte until it is uploaded (3, or as many hosts as there are)"},
+		{"pending_limit", "SIZE", "pending data at which writers wait, and then fail (no limit)"},
+		{"markers", "PATTERN,...", "names that are uploaded after all that was closed before them (" + ufs.DefaultMarkers + ")"},
+	}
+}
+
+// nativeOptions are those of a native under-store.
 func nativeOptions() []ufsOption {
 	return []ufsOption{
 		{"copies", "1|2|3", "how many workers keep each byte (3, or as many hosts as there are when it is bound)"},
@@ -79,6 +90,7 @@ func ufsOptionsHelp() string {
 		list  []ufsOption
 	}{
 		{"Options of all under-stores (defaults in parentheses):", all},
+		{"Options of write=back:", writeBackOptions()},
 		{"S3 options:", s3},
 		{"HDFS options:", hdfs},
 		{"Options of native:, which is writable by default, and has no freshness, ttl, sync_interval or rate limits:", nativeOptions()},

@@ -33,11 +33,11 @@ func TestUFSOptionsAreDocumented(t *testing.T) {
 
 	var help []string
 	all, s3, hdfs := ufsOptions()
-	for _, o := range slices.Concat(all, s3, hdfs, nativeOptions()) {
+	for _, o := range slices.Concat(all, s3, hdfs, writeBackOptions(), nativeOptions()) {
 		help = append(help, o.key)
 	}
 	slices.Sort(help)
-	if d := cmp.Diff(want, help); d != "" {
+	if d := cmp.Diff(want, slices.Compact(help)); d != "" {
 		t.Errorf("the help (-known +there)\n%s", d)
 	}
 
@@ -50,7 +50,7 @@ func TestUFSOptionsAreDocumented(t *testing.T) {
 		documented = append(documented, string(m[1]))
 	}
 	slices.Sort(documented)
-	if d := cmp.Diff(want, documented); d != "" {
+	if d := cmp.Diff(want, slices.Compact(documented)); d != "" {
 		t.Errorf("docs/ufs.md (-known +there)\n%s", d)
 	}
 }

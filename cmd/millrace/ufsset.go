@@ -17,7 +17,7 @@ requests in progress finish with the old options. The new options are tested fir
 refused if the under-store does not answer with them.
 
 KEY= resets an option to its default. block_size cannot be changed, because all cached pages
-depend on it.
+depend on it. A change from write=back first waits for all pending uploads, as flush does.
 ` + ufsOptionsHelp(),
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -29,7 +29,7 @@ depend on it.
 			if err != nil {
 				return err
 			}
-			changed, err := cl.SetUFS(cmd.Context(), args[0], options)
+			changed, err := setUFS(cmd.Context(), a.printer, cl, args[0], options)
 			if err = errors.Join(err, cl.Close()); err != nil {
 				return err
 			}

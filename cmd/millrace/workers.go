@@ -13,8 +13,8 @@ import (
 func newWorkersCommand(a *app) *cobra.Command {
 	c := &cobra.Command{Use: "workers", Short: "Manage workers"}
 	forget := newWorkersChangeCommand(a, "forget", "Remove a permanently lost worker from the cluster", (*client.Client).ForgetWorker)
-	forget.Long = `Removes a permanently lost worker from the cluster. Its replicas of native files are replaced at
-once. A worker is refused if it is alive, or has the only good copy of a native file's bytes.`
+	forget.Long = `Removes a permanently lost worker from the cluster. Its replicas of native and write=back files
+are replaced at once. A worker is refused if it is alive, or has the only good copy of a file's bytes.`
 	c.AddCommand(
 		a.withOutput(&cobra.Command{Use: "ls", Short: "List the workers", RunE: a.withClient(listWorkers)}),
 		newWorkersDrainCommand(a),

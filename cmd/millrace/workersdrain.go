@@ -24,10 +24,10 @@ func newWorkersDrainCommand(a *app) *cobra.Command {
 	var limit size.Duration
 	c := &cobra.Command{
 		Use:   "drain ID...",
-		Short: "Move a worker's reads and native replicas to other workers, so that it can be removed",
-		Long: `Routes new reads and writes to other workers, and moves the worker's replicas of native files to
-them. That takes as many other failure domains as the files have copies. "workers ls" shows the
-replicas that are left. Without native files, the worker can be stopped at once.`,
+		Short: "Move a worker's reads and replicas to other workers, so that it can be removed",
+		Long: `Routes new reads and writes to other workers, and moves the worker's replicas of native and
+write=back files to them. That takes as many other failure domains as the files have copies.
+"workers ls" shows the replicas that are left. Without such files, the worker can be stopped at once.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: a.withClient(func(ctx context.Context, out *printer, cl *client.Client, ids []string) error {
 			if err := changeWorkers(ctx, cl, ids, (*client.Client).DrainWorker); err != nil || limit <= 0 {

@@ -14,21 +14,27 @@ const (
 	maxCopies = 3
 )
 
-// HasNative reports whether the caller sees a native under-store.
+// HasNative reports whether the caller sees an under-store of whose files the workers keep copies:
+// a native one, or one with write-back.
 func HasNative(st *client.Status) bool {
-	return slices.ContainsFunc(st.UFS, func(m client.UFSMount) bool { return m.URI == nativeURI })
+	return slices.ContainsFunc(st.UFS, func(m client.UFSMount) bool { return m.URI == nativeURI || m.WriteBack })
 }
 
-// NativeFaults returns the problems and warnings about the copies of native files.
+// NativeFaults returns the problems and warnings about the copies of native and write-back files,
+// and about uploads.
 func NativeFaults(st *client.Status) (f Findings) {
 	if st.Native == nil {
 		if HasNative(st) {
-			f.Warn("copies of native files", "they are not known: there is no leader, or it has not counted them yet", "ask again in a few seconds")
+			check := "copies of native files"
+			if !slices.ContainsFunc(st.UFS, func(m client.UFSMount) bool { return m.URI == nativeURI }) {
+				check = "pending changes"
+			}
+			f.Warn(check, "they are not known: there is no leader, or it has not counted them yet", "ask again in a few seconds")
 		}
 		return f
 	}
 	for _, u := range st.Native.UFS {
-		f = append(f, faultsOf(u)...)
+		f = slices.Concat(f, faultsOf(u), backlogFaults(u))
 	}
 	for _, w := range st.Workers {
 		switch check := "durable_dir of worker " + w.ID; {
@@ -36,7 +42,7 @@ func NativeFaults(st *client.Status) (f Findings) {
 		case w.Durable.Error != "":
 			f.Warn(check, "it takes no replicas: "+w.Durable.Error, "repair the disk, or set worker.durable_dir to another one and restart the worker")
 		case w.Durable.Full:
-			f.Warn(check, "it takes no replicas: its disk is full", "remove native files or other data from that disk, or add a worker")
+			f.Warn(check, "it takes no replicas: its disk is full", "remove files or other data from that disk, or add a worker")
 		}
 	}
 	return f
@@ -92,6 +98,9 @@ func (e *checker) checkNative(st *client.Status) {
 				fmt.Sprintf("unless its files are easily made again: millrace ufs set %s copies=%d", text.Printable(u.Path), possible))
 		} else if len(faultsOf(u)) == 0 {
 			e.OK(copiesCheck(u), "all %s has %s", text.Size(u.LiveBytes), text.Plural(int64(u.Copies), "copy", "copies"))
+		}
+		if u.Backlog != nil && len(backlogFaults(u)) == 0 {
+			e.OK(uploadsCheck(u), "%s", backlogText(u.Backlog))
 		}
 	}
 }
