@@ -147,20 +147,18 @@ func (c *Client) Symlink(ctx context.Context, path, target string, a AttrChange)
 }
 
 // openWrite asks the leader whether a file may be written at path, and returns the
-// one that is there, with its ticket; nil if there is none. With fresh the under-store is
-// asked. A holder that is not empty wants the name to be free and reserves it for a
-// minute, or renews that; a commit at the path ends the reservation.
-func (c *Client) openWrite(ctx context.Context, path, holder string, fresh bool) (e *Entry, mountID uint64, err error) {
-	err = c.askWrites(ctx, "write", path, func(ctx context.Context, writes api.WriteServiceClient, p []byte) error {
+// one that is there, with its ticket; nil if there is none. A commit at the path ends
+// the reservation of a holder.
+func (c *Client) openWrite(ctx context.Context, path string, r *api.OpenWriteRequest) (e *Entry, reply *api.OpenWriteReply, err error) {
+	err = c.askWrites(ctx, "write", path, func(ctx context.Context, writes api.WriteServiceClient, p []byte) (err error) {
 		asked := time.Now()
-		reply, err := writes.OpenWrite(ctx, &api.OpenWriteRequest{Path: p, Holder: holder, Fresh: fresh, SeenIndex: c.masters.SeenIndex()})
-		mountID = reply.GetMountId()
-		if reply.GetEntry() != nil {
+		r.Path, r.SeenIndex = p, c.masters.SeenIndex()
+		if reply, err = writes.OpenWrite(ctx, r); reply.GetEntry() != nil {
 			e, err = entryOf(reply.GetEntry(), reply.GetValidMs(), asked)
 		}
 		return err
 	})
-	return e, mountID, err
+	return e, reply, err
 }
 
 // unreserve gives up a reservation.

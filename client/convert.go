@@ -41,7 +41,9 @@ func entryOf(e *api.Entry, validMS int64, asked time.Time) (*Entry, error) {
 			e.GetType(), len(e.GetFileId()), out.Size))
 	}
 	out.Tag, out.BlockSize = string(e.GetTag()), e.GetBlockSize()
-	out.Spread = e.GetSpread()
+	if out.Spread = e.GetSpread(); out.WriteBack && out.Inode() != nil { // no invalidation tells of its commits
+		out.ValidUntil = time.Time{}
+	}
 	copy(out.FileID[:], e.GetFileId())
 	if len(e.GetTicket()) == 0 {
 		return out, nil

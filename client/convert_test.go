@@ -27,3 +27,23 @@ func TestTimesOfEntries(t *testing.T) {
 		}
 	}
 }
+
+// TestValidityUnderWriteBack: only the files of the tree change without an invalidation.
+func TestValidityUnderWriteBack(t *testing.T) {
+	t.Parallel()
+	inTree := &api.Attr{Inode: &api.Inode{Number: 7}}
+	for _, tc := range []struct {
+		kind  api.FileType
+		attr  *api.Attr
+		valid bool
+	}{
+		{api.FileType_FILE_TYPE_FILE, nil, true},
+		{api.FileType_FILE_TYPE_DIR, inTree, true},
+		{api.FileType_FILE_TYPE_FILE, inTree, false},
+	} {
+		e, err := entryOf(&api.Entry{Path: []byte("/d"), Type: tc.kind, FileId: make([]byte, 16), Attr: tc.attr, WriteBack: true}, 1000, time.Now())
+		if err != nil || e.ValidUntil.IsZero() == tc.valid {
+			t.Errorf("%v with %v: %+v, %v", tc.kind, tc.attr, e, err)
+		}
+	}
+}

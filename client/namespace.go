@@ -163,7 +163,9 @@ func (l *lister) next(ctx context.Context) (*Entry, error) {
 				return nil, err
 			}
 			l.c.entries.reconcile(e)
-			e.CompleteUntil = validUntil(l.asked, l.complete)
+			if e.CompleteUntil = validUntil(l.asked, l.complete); e.CompleteUntil.IsZero() && e.ValidUntil.IsZero() {
+				e.CompleteUntil = validUntil(l.asked, l.valid) // of a file in a write-back tree, the name is valid
+			}
 			if l.given == 0 {
 				l.filtered = l.c.router.Denies(ctx, l.path)
 			}

@@ -14,10 +14,10 @@ import (
 	"millrace/internal/session"
 )
 
-// Inode is what only a native under-store knows of a file or directory.
+// Inode is what only a tree knows of a file or directory.
 type Inode = attr.Inode
 
-// Inode returns nil unless the entry is of a native under-store.
+// Inode returns nil unless the entry is of a native under-store, or held by the tree of one with write-back.
 func (e *Entry) Inode() *Inode {
 	if e.Attr == nil {
 		return nil
@@ -25,9 +25,10 @@ func (e *Entry) Inode() *Inode {
 	return e.Attr.Inode
 }
 
-// Trees reads and changes native under-stores by inode numbers, as a mount does. Symbolic links are
-// not followed. An inode that was removed is ErrStale a few seconds after the last File of it was
-// closed. Entries of files have tickets, except in a DirPage. It is safe for concurrent use.
+// Trees reads and changes native under-stores, and those with write-back, by inode numbers, as a mount
+// does. Symbolic links are not followed. An inode that was removed is ErrStale a few seconds after the
+// last File of it was closed. Entries of files have tickets, except in a DirPage. It is safe for
+// concurrent use.
 type Trees struct {
 	c       *Client
 	session *session.Keeper
@@ -46,13 +47,21 @@ func (t *Trees) Fenced(session uint64) *Trees {
 // Trees returns the client's access to native under-stores by inodes.
 func (c *Client) Trees() *Trees { return c.trees }
 
-// Name is a name in a directory of a native under-store.
+// Name is a name in a directory of a tree.
 type Name struct {
 	Mount, Dir uint64 // Entry.MountID and Inode.Number of the directory
 	Name       string
+	// Path takes the place of Dir and Name in the changes of an under-store with write-back. It is
+	// in the namespace. What the under-store has there enters the tree.
+	Path string
 }
 
-func (n Name) message() *api.TreeName { return &api.TreeName{Dir: n.Dir, Name: []byte(n.Name)} }
+func (n Name) message() *api.TreeName {
+	if n.Path != "" {
+		return &api.TreeName{Path: []byte(n.Path)}
+	}
+	return &api.TreeName{Dir: n.Dir, Name: []byte(n.Name)}
+}
 
 func (t *Trees) ask(ctx context.Context, op string, f func(context.Context, api.TreeServiceClient) error) error {
 	return t.c.masters.Call(ctx, op, "", func(ctx context.Context, cc *grpc.ClientConn) error { return f(ctx, api.NewTreeServiceClient(cc)) })
@@ -151,6 +160,21 @@ func (t *Trees) change(ctx context.Context, op *api.TreeOp) (e *Entry, err error
 	return e, err
 }
 
+// changeAt is change for an operation on a name. The leader does not tell this client of one by path.
+func (t *Trees) changeAt(ctx context.Context, at Name, op *api.TreeOp) (*Entry, error) {
+	if op.Volume = at.Mount; at.Path == "" {
+		return t.change(ctx, op)
+	}
+	op.Subscriber = t.c.invalidations.subscriber
+	e, err := t.change(ctx, op)
+	if to := op.GetRename().GetTo(); to != nil {
+		t.c.entries.invalidateTrees(at.Path, string(to.GetPath()))
+	} else {
+		t.c.entries.invalidate(at.Path)
+	}
+	return e, err
+}
+
 // seen is for the changes whose callers need the entry.
 func seen(e *Entry, err error) (*Entry, error) {
 	if e == nil && err == nil {
@@ -165,23 +189,27 @@ type NewInode struct {
 	Attr   AttrChange
 	Device uint32 // of a device file
 	Target string // of a symbolic link
+
+	// Under write-back:
+	Open  bool // the caller is going to write it, and ends that by a commit or by Closed
+	Plain bool // an object would be shown with this mode and owner too, so they need not outlast the upload
 }
 
 // Make makes an inode at a name that is free.
 func (t *Trees) Make(ctx context.Context, at Name, n NewInode) (*Entry, error) {
-	made := &api.TreeMake{At: at.message(), Type: n.Type, Attr: wire.FromChange(n.Attr), Device: n.Device, Target: []byte(n.Target)}
-	return seen(t.change(ctx, &api.TreeOp{Volume: at.Mount, Change: &api.TreeOp_Make{Make: made}}))
+	made := &api.TreeMake{At: at.message(), Type: n.Type, Attr: wire.FromChange(n.Attr), Device: n.Device, Target: []byte(n.Target), Open: n.Open, Plain: n.Plain}
+	return seen(t.changeAt(ctx, at, &api.TreeOp{Change: &api.TreeOp_Make{Make: made}}))
 }
 
 // Link gives an inode another name.
 func (t *Trees) Link(ctx context.Context, inode uint64, at Name) (*Entry, error) {
-	return seen(t.change(ctx, &api.TreeOp{Volume: at.Mount, Change: &api.TreeOp_Link{Link: &api.TreeLink{Inode: inode, At: at.message()}}}))
+	return seen(t.changeAt(ctx, at, &api.TreeOp{Change: &api.TreeOp_Link{Link: &api.TreeLink{Inode: inode, At: at.message()}}}))
 }
 
 // Unlink removes the name of a file, or with dir that of an empty directory. It returns what had
 // the name, unless the caller may not see that any more.
 func (t *Trees) Unlink(ctx context.Context, at Name, dir bool) (*Entry, error) {
-	return t.change(ctx, &api.TreeOp{Volume: at.Mount, Change: &api.TreeOp_Unlink{Unlink: &api.TreeUnlink{At: at.message(), Dir: dir}}})
+	return t.changeAt(ctx, at, &api.TreeOp{Change: &api.TreeOp_Unlink{Unlink: &api.TreeUnlink{At: at.message(), Dir: dir}}})
 }
 
 // RenameMode says what a rename does to what has the new name.
@@ -197,7 +225,7 @@ const (
 // Rename moves a name. It returns what Unlink does.
 func (t *Trees) Rename(ctx context.Context, from, to Name, mode RenameMode) (*Entry, error) {
 	rename := &api.TreeRename{From: from.message(), To: to.message(), NoReplace: mode == RenameNoReplace, Exchange: mode == RenameExchange}
-	return t.change(ctx, &api.TreeOp{Volume: from.Mount, Change: &api.TreeOp_Rename{Rename: rename}})
+	return t.changeAt(ctx, from, &api.TreeOp{Change: &api.TreeOp_Rename{Rename: rename}})
 }
 
 // XattrCondition is what a change wants of the extended attributes that it names.
@@ -214,6 +242,22 @@ const (
 func (t *Trees) SetAttr(ctx context.Context, mount, inode uint64, c AttrChange, want XattrCondition) (*Entry, error) {
 	set := &api.TreeSetAttr{Inode: inode, Attr: wire.FromChange(c), XattrsMissing: want == XattrsMissing, XattrsPresent: want == XattrsPresent}
 	return seen(t.change(ctx, &api.TreeOp{Volume: mount, Change: &api.TreeOp_SetAttr{SetAttr: set}}))
+}
+
+// SetAttrAt is SetAttr for what has a Name.Path. That enters the tree, also if c changes nothing. If
+// ifVersion is not empty, the file must have the bytes of that Entry.Tag: else ErrStale.
+func (t *Trees) SetAttrAt(ctx context.Context, at Name, ifVersion string, c AttrChange, want XattrCondition) (*Entry, error) {
+	set := &api.TreeSetAttr{At: at.message(), IfTag: []byte(ifVersion), XattrsMissing: want == XattrsMissing, XattrsPresent: want == XattrsPresent}
+	if !c.IsZero() {
+		set.Attr = wire.FromChange(c)
+	}
+	return seen(t.changeAt(ctx, at, &api.TreeOp{Change: &api.TreeOp_SetAttr{SetAttr: set}}))
+}
+
+// Closed tells write-back that a file is finished as NewInode.Open or Writer.Save have left it.
+func (t *Trees) Closed(ctx context.Context, mount, inode uint64) error {
+	_, err := t.change(ctx, &api.TreeOp{Volume: mount, Change: &api.TreeOp_SetAttr{SetAttr: &api.TreeSetAttr{Inode: inode, Closed: true}}})
+	return err
 }
 
 // OpenWriter opens the file of an entry for writing, with its bytes. Whatever its name is by then,

@@ -39,6 +39,7 @@ type Writer struct {
 	err        error // why it has ended
 	path       string
 	o          WriteOptions
+	treeTag    string     // see OpenWriteReply
 	attr       AttrChange // for the next commit
 	baseLength int64      // of the entry if the draft begins with its bytes, else 0
 	depends    bool       // the next commit may replace no other version than the entry's
@@ -46,6 +47,7 @@ type Writer struct {
 	appended   bool       // by Append, since the last commit
 	edited     bool       // in a way that binds those to their offsets
 	nameless   bool
+	unasked    bool       // the commit that is under way is one of Save
 	fence      uint64     // of the next commit
 	number     uint64     // of the last change that was sent
 	jumps      int        // to other offsets, since the last commit
@@ -125,7 +127,7 @@ func (w *Writer) writeAt(p []byte, off int64) (int, error) {
 		w.resize(max(w.Size(), off))
 	}
 	if w.inode != 0 && w.jumps >= maxJumps {
-		return len(p), w.commit(nil)
+		return len(p), w.save()
 	}
 	return len(p), nil
 }

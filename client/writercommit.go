@@ -26,10 +26,25 @@ const (
 	maxUnlinked = 1 << 30
 )
 
-// Sync commits the file if it has changed: it returns when the under-store has it.
+// Sync commits the file if it has changed: it returns when the under-store has it, or under
+// write-back the cluster.
 func (w *Writer) Sync() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	return w.commit(nil)
+}
+
+// Save is Sync for a file that is not finished, where no program has asked for the commit. Under
+// write-back such a version is uploaded late, and holds back no marker.
+func (w *Writer) Save() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.save()
+}
+
+func (w *Writer) save() error {
+	w.unasked = true
+	defer func() { w.unasked = false }()
 	return w.commit(nil)
 }
 
@@ -86,9 +101,9 @@ func (w *Writer) commit(pieces []int64) error {
 	d, r := w.request(api.DraftOp_DRAFT_OP_COMMIT)
 	r.Offset, r.Commit = last.off, &api.DraftCommit{Strict: w.depends, Attr: wire.FromChange(w.attr), Pieces: pieces, Fence: fence}
 	if w.o.Exclusive || w.o.IfVersion != "" {
-		r.Tag, r.Commit.Strict = []byte(w.o.IfVersion), true
+		r.Tag, r.Commit.Strict = []byte(w.wantedTag()), true
 	}
-	r.Commit.Subscriber = w.c.invalidations.subscriber
+	r.Commit.Subscriber, r.Commit.Open = w.c.invalidations.subscriber, w.unasked
 	asked := time.Now()
 	reply, err := d.ask(w.life, r, last.data)
 	w.c.entries.invalidate(w.path)
@@ -99,7 +114,7 @@ func (w *Writer) commit(pieces []int64) error {
 	if err == nil {
 		e, err = entryOf(reply.GetEntry(), 0, asked)
 	} else if blank && errors.Is(err, errs.Stale) {
-		if e, _, _ = w.c.openWrite(w.life, w.path, "", true); e != nil && !e.IsLink() {
+		if e, _, _ = w.c.openWrite(w.life, w.path, &api.OpenWriteRequest{Fresh: true}); e != nil && !e.IsLink() {
 			err = nil
 		}
 	}
@@ -123,7 +138,7 @@ func (w *Writer) rebase(e *Entry) {
 	w.draft.Store(nil)
 	w.reserved.Store(nil)
 	w.entry.Store(e)
-	w.o.Exclusive, w.o.IfVersion, w.attr = false, "", AttrChange{}
+	w.o.Exclusive, w.o.IfVersion, w.treeTag, w.attr = false, "", "", AttrChange{}
 	w.number, w.baseLength, w.depends, w.changed = 0, e.Size, true, false
 	w.appended, w.edited, w.jumps = false, false, 0
 	w.size.Store(e.Size) // an append may have gone behind those of others
@@ -142,7 +157,7 @@ func (w *Writer) Refresh() error {
 	case base == nil:
 		return w.commit(nil)
 	}
-	e, _, err := w.c.openWrite(w.life, w.path, "", false)
+	e, _, err := w.c.openWrite(w.life, w.path, &api.OpenWriteRequest{})
 	switch {
 	case err != nil:
 		return err
@@ -283,7 +298,7 @@ func (w *Writer) keep(ctx context.Context) {
 	if r := w.reserved.Load(); r != nil {
 		ctx, cancel := context.WithTimeout(ctx, tellFor)
 		defer cancel()
-		_, _, err := w.c.openWrite(ctx, r.path, r.holder, false) // without it, the commit's condition decides
+		_, _, err := w.c.openWrite(ctx, r.path, &api.OpenWriteRequest{Holder: r.holder}) // without it, the commit's condition decides
 		if err == nil && w.reserved.Load() == nil {
 			w.giveUp(ctx, r)
 		}

@@ -52,7 +52,7 @@ func (w *Writer) request(op api.DraftOp) (*draft, *api.DraftRequest) {
 	r := &api.DraftRequest{
 		Op: op, Id: d.id, MountId: w.mount, Inode: w.inode, Path: []byte(w.path), Number: w.number, BaseLength: w.baseLength,
 		Hold: w.o.Pieces || w.nameless, SinglePut: w.o.SinglePut, Headers: make(map[string][]byte), Recover: w.o.Recover && !w.nameless,
-		Append: w.appended && !w.edited && w.depends && !w.o.Exclusive && w.o.IfVersion == "",
+		Append: w.appended && !w.edited && w.depends && !w.o.Exclusive && w.o.IfVersion == "", Through: w.o.Through,
 	}
 	if r.GetRecover() {
 		r.Attr = wire.FromChange(w.attr)

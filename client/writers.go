@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"millrace/api"
 	"millrace/internal/errs"
 	"millrace/internal/wait"
 )
@@ -52,6 +53,10 @@ type WriteOptions struct {
 	// unless the writer is aborted; see RecoveryFiles. It is for writers whose errors may
 	// reach nobody, as those of a mount. Native under-stores keep nothing for it.
 	Recover bool
+	// Through sends the file straight to an under-store with write-back, so that its conditions also
+	// exclude writers outside the cluster. The open first waits, as long as its context lasts, for the
+	// uploads of all that was closed before. In other under-stores it has no effect.
+	Through bool
 }
 
 // writers are the open writers of a client.
@@ -97,7 +102,7 @@ func (w *Writer) begin(ctx context.Context) (*Writer, error) {
 // look finds out what the path has, and reserves the name of an exclusive writer.
 func (w *Writer) look(ctx context.Context) error {
 	fresh := w.o.Keep || w.o.IfVersion != ""
-	if dir := w.o.MissingIn; dir != nil && dir.Writable && dir.MountID != 0 && !fresh && !w.o.Exclusive {
+	if dir := w.o.MissingIn; dir != nil && dir.Writable && dir.MountID != 0 && !fresh && !w.o.Exclusive && !w.o.Through {
 		w.mount = dir.MountID
 		return nil
 	}
@@ -109,19 +114,32 @@ func (w *Writer) look(ctx context.Context) error {
 		holder, fresh = rand.Text(), false
 		w.reserved.Store(&reservation{w.path, holder})
 	}
-	e, mount, err := w.c.openWrite(ctx, w.path, holder, fresh)
+	request := &api.OpenWriteRequest{Holder: holder, Fresh: fresh, Through: w.o.Through}
+	e, reply, err := w.c.openWrite(ctx, w.path, request)
+	for w.o.Through && errs.KindOf(err) == errs.Unavailable && ctx.Err() == nil { // the leader still waits for uploads
+		e, reply, err = w.c.openWrite(ctx, w.path, request)
+	}
+	w.entry.Store(e)
+	w.treeTag = string(reply.GetTreeTag())
 	switch {
 	case err != nil:
 		return err
-	case w.o.IfVersion != "" && (e == nil || e.Tag != w.o.IfVersion):
+	case w.o.IfVersion != "" && (e == nil || e.Tag != w.wantedTag()):
 		return errs.Stale
 	case w.o.Keep && e != nil:
 		w.baseLength, w.changed = e.Size, false
 		w.size.Store(e.Size)
 	}
-	w.mount = mount
-	w.entry.Store(e)
+	w.mount = reply.GetMountId()
 	return nil
+}
+
+// wantedTag returns the condition IfVersion as the target of the commit knows that version.
+func (w *Writer) wantedTag() string {
+	if e := w.Entry(); e != nil && w.treeTag != "" && w.o.IfVersion == w.treeTag {
+		return e.Tag
+	}
+	return w.o.IfVersion
 }
 
 // reservation is a name that the leader keeps for an exclusive writer.
