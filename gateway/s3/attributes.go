@@ -5,10 +5,13 @@ import (
 	"context"
 	"encoding/xml"
 	"errors"
+	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
+	"millrace/client"
 	"millrace/internal/s3call"
 )
 
@@ -35,15 +38,20 @@ func (s *Server) askAboutObject(ctx context.Context, c *call, op s3call.Op) erro
 		return errNotForwarded
 	}
 	err = s.relay(ctx, c, c.request(op, p))
-	if errors.Is(err, errNotForwarded) && op != s3call.HeadObject { // the cache would give a wrong answer
+	if !errors.Is(err, errNotForwarded) || op == s3call.HeadObject {
+		return err
+	}
+	// The leader does not forward what the cluster's tree knows better. Otherwise the cache would give
+	// a wrong answer.
+	if e, statErr := s.client.Stat(ctx, p, client.StatOptions{}); statErr == nil && !e.WriteBack {
 		return notImplemented("This needs masters of a later release. " + askDirectly)
 	}
 	return err
 }
 
 // describeObject answers a question about an object: by its server, or else with what local makes
-// of its version.
-func (s *Server) describeObject(ctx context.Context, c *call, op s3call.Op, local func(version) []byte) error {
+// of its file.
+func (s *Server) describeObject(ctx context.Context, c *call, op s3call.Op, local func(opened) ([]byte, error)) error {
 	if err := s.askAboutObject(ctx, c, op); !errors.Is(err, errNotForwarded) {
 		return err
 	}
@@ -55,28 +63,48 @@ func (s *Server) describeObject(ctx context.Context, c *call, op s3call.Op, loca
 	if err := checkVersion(ctx, f, c.query.Get("versionId")); err != nil {
 		return err
 	}
-	return c.document(local(versionOf(f.Entry())))
+	document, err := local(f)
+	if err != nil {
+		return err
+	}
+	return c.document(document)
 }
 
 // attributes answers GetObjectAttributes.
 func (s *Server) attributes(ctx context.Context, c *call) error {
-	return s.describeObject(ctx, c, s3call.GetAttributes, func(v version) []byte {
-		wanted := strings.Join(c.r.Header.Values("X-Amz-Object-Attributes"), ",")
+	return s.describeObject(ctx, c, s3call.GetAttributes, func(f opened) ([]byte, error) {
+		v, wanted := versionOf(f.Entry()), strings.Join(c.r.Header.Values("X-Amz-Object-Attributes"), ",")
 		fields := []detail{{"ETag", strings.Trim(v.etag, `"`)}, {"StorageClass", standardClass}, numbered("ObjectSize", v.size)}
 		c.w.Header().Set("Last-Modified", v.modified.UTC().Format(http.TimeFormat))
-		return result("GetObjectAttributesResponse", slices.DeleteFunc(fields, func(f detail) bool { return !strings.Contains(wanted, f.name) })...)
+		return result("GetObjectAttributesResponse", slices.DeleteFunc(fields, func(f detail) bool { return !strings.Contains(wanted, f.name) })...), nil
 	})
 }
 
 // getTagging answers GetObjectTagging.
 func (s *Server) getTagging(ctx context.Context, c *call) error {
-	return s.describeObject(ctx, c, s3call.GetTagging, func(version) []byte { return resultWith("Tagging", []byte("<TagSet></TagSet>")) })
+	return s.describeObject(ctx, c, s3call.GetTagging, func(f opened) ([]byte, error) {
+		stored, err := f.metadata(ctx, client.MetadataOptions{})
+		tags, _ := url.ParseQuery(stored[headerTagging]) // the server refuses the upload of others
+		b := bytes.NewBufferString("<TagSet>")
+		for _, key := range slices.Sorted(maps.Keys(tags)) {
+			b.WriteString("<Tag>")
+			element(b, "Key", key)
+			element(b, "Value", tags.Get(key))
+			b.WriteString("</Tag>")
+		}
+		b.WriteString("</TagSet>")
+		return resultWith("Tagging", b.Bytes()), err
+	})
 }
 
-// tagsOf returns the tags of an object in S3 as a header has them; "" if it has none, or none that
-// the server shows.
-func (s *Server) tagsOf(ctx context.Context, p string) (string, error) {
-	reply, err := s.forward(ctx, s3call.Request{Op: s3call.GetTagging, Path: p})
+// tagsOf returns the tags of a file as a header has them; "" if it has none, or none that the server
+// shows.
+func (s *Server) tagsOf(ctx context.Context, f opened) (string, error) {
+	if !f.inS3 {
+		stored, err := f.metadata(ctx, client.MetadataOptions{})
+		return stored[headerTagging], err
+	}
+	reply, err := s.forward(ctx, s3call.Request{Op: s3call.GetTagging, Path: f.Entry().Path})
 	if errors.Is(err, errNotForwarded) || reply.Status/100 == 4 || reply.Status == http.StatusNotImplemented {
 		return "", nil
 	}
@@ -104,6 +132,9 @@ func (s *Server) changeTagging(ctx context.Context, c *call) error {
 	}
 	if !at.inS3 || at.dir {
 		return notImplemented("Only files in an S3 under-store have tags.")
+	}
+	if at.writeBack {
+		return notImplemented("Under write=back, tags are set only by the request that writes the object.")
 	}
 	if c.op == opDeleteTagging {
 		return s.relay(ctx, c, c.request(s3call.DeleteTagging, at.path))

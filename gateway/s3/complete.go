@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"encoding/xml"
 	"fmt"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -93,7 +94,7 @@ func (s *Server) completeUpload(ctx context.Context, c *call) error {
 		return s.passCompletion(ctx, c, named.place, asked)
 	}
 	if stored, _ := s.uploads.state(u); stored != nil {
-		err = s.beginCompletion(ctx, c, u, asked, stored)
+		err = s.beginCompletion(ctx, c, named, asked, stored)
 	}
 	// A duplicate of this request may have begun the commit meanwhile, and so made the conditions
 	// fail.
@@ -114,7 +115,8 @@ func (s *Server) completeUpload(ctx context.Context, c *call) error {
 
 // beginCompletion validates the request and begins the commit. An error leaves the upload
 // unchanged.
-func (s *Server) beginCompletion(ctx context.Context, c *call, u *upload, named []namedPart, stored map[int]storedPart) error {
+func (s *Server) beginCompletion(ctx context.Context, c *call, to namedUpload, named []namedPart, stored map[int]storedPart) error {
+	u := to.staged
 	parts, err := chooseParts(named, stored)
 	if err != nil {
 		return err
@@ -133,17 +135,40 @@ func (s *Server) beginCompletion(ctx context.Context, c *call, u *upload, named 
 	if commit.sum, commit.sumType, err = u.checkSum(c.r.Header, parts); err != nil {
 		return err
 	}
-	o, err := s.writeConditions(ctx, c, u.at)
+	o, err := s.writeConditions(ctx, c, to.place)
 	if err != nil {
 		return err
 	}
 	s.uploads.complete(u, commit, func(w *client.Writer) {
 		defer w.Abort()
-		if commit.err = conditionError(w.CloseAs(pieces, o), o); commit.err == nil {
-			commit.etag = versionOf(w.Entry()).etag
+		e, err := u.commit(w, pieces, o)
+		if commit.err = conditionError(err, o); err == nil {
+			commit.etag = versionOf(e).etag
 		}
 	})
 	return nil
+}
+
+// commit makes pieces of the staged writer the object. That writer was opened before the conditions
+// were known, so they are copied to another one if the object must be written through.
+func (u *upload) commit(staged *client.Writer, pieces []block.Extent, o client.WriteOptions) (*client.Entry, error) {
+	if !o.Through {
+		err := staged.CloseAs(pieces, o)
+		return staged.Entry(), err
+	}
+	w, err := u.open(client.WriteOptions{Through: true, IfVersion: o.IfVersion}) // not Exclusive, as in Server.store
+	if err != nil {
+		return nil, err
+	}
+	defer w.Abort()
+	buf := make([]byte, chunk)
+	for _, p := range pieces {
+		if _, err := io.CopyBuffer(w, io.NewSectionReader(staged, p.Offset, p.Length), buf); err != nil {
+			return nil, err
+		}
+	}
+	err = w.CloseAs([]block.Extent{{Length: w.Size()}}, o)
+	return w.Entry(), err
 }
 
 // chooseParts returns the stored parts that are named, if they can make an object.

@@ -85,10 +85,10 @@ func (s *Server) headersOfCopy(ctx context.Context, c *call, f opened, to place,
 		return h, nil
 	}
 	delete(h, headerTagging)
-	if !f.inS3 || !to.inS3 || f.Entry().Dir {
+	if !to.inS3 || f.Entry().Dir {
 		return h, nil
 	}
-	tags, err := s.tagsOf(ctx, f.Entry().Path)
+	tags, err := s.tagsOf(ctx, f)
 	if tags != "" {
 		h[headerTagging] = tags
 	}
@@ -144,7 +144,7 @@ func (s *Server) copy(ctx context.Context, c *call, job copying) error {
 // copyAtServer forwards a copy. It is errNotForwarded too if the server refuses one that may work
 // through the cache: the target's keys may not read the source, or that is too large.
 func (s *Server) copyAtServer(ctx context.Context, c *call, job copying, source *call) ([]byte, error) {
-	if !job.to.inS3 || job.to.dir || strings.HasSuffix(source.key, "/") {
+	if !job.to.isServers() || job.to.dir || strings.HasSuffix(source.key, "/") {
 		return nil, errNotForwarded
 	}
 	b, err := s.buckets.find(ctx, &c.who, source.bucket, source.key)
@@ -155,7 +155,7 @@ func (s *Server) copyAtServer(ctx context.Context, c *call, job copying, source 
 	if r.Source, err = b.fileFor(&c.who, source.key); err != nil {
 		return nil, err
 	}
-	if !b.stores.inS3(r.Source) {
+	if !b.stores.isServers(r.Source) {
 		return nil, errNotForwarded
 	}
 	switch reply, err := s.forward(ctx, r); {

@@ -21,6 +21,9 @@
 // multipart upload is one writer, which this process holds (uploads.go) and commits as the ranges
 // of the parts that were named (complete.go).
 //
+// Under write-back no change is forwarded: all go into the cluster's tree, as on a native path. Only
+// conditional writes go straight to the under-store (put.go).
+//
 // While security is on, the port also speaks TLS, a request's key identifies the caller
 // (caller.go), and callers see only what their grants cover (view.go).
 //

@@ -18,8 +18,8 @@ import (
 
 // Clients make a directory by an empty object "dir/", its marker, and expect to find that again.
 // In S3 markers are objects: listings have them, and requests about them are forwarded. File
-// systems have only directories. So in a writable one, every directory answers to its marker's
-// key, and a list that finds no file shows markers.
+// systems and the cluster's tree have only directories. So in a writable one, every directory answers
+// to its marker's key, and a list that finds no file shows markers.
 
 // emptyETag is that of an object without bytes.
 const emptyETag = `"d41d8cd98f00b204e9800998ecf8427e"`
@@ -59,7 +59,7 @@ func (s *Server) openMarker(ctx context.Context, c *call, b *binding) (opened, e
 		return opened{}, err
 	case err != nil || !e.Dir:
 		return opened{}, noSuchKey(c.key)
-	case b.stores.inS3(p):
+	case b.stores.inS3(p) && e.Inode() == nil:
 		if m, err := s.headMarker(ctx, c, e); !errors.Is(err, errNotForwarded) {
 			return opened{m, true}, err
 		}
@@ -107,7 +107,7 @@ func (s *Server) storeMarker(ctx context.Context, c *call, at place, p *payload,
 	if err := s.transfer(io.Discard, p); err != nil || at.path == "" {
 		return stored, err
 	}
-	if at.inS3 {
+	if at.isServers() {
 		r := c.request(s3call.PutMarker, at.path)
 		maps.Copy(r.Header, headers)
 		maps.Copy(r.Header, p.sum.headers())
@@ -124,7 +124,7 @@ func (s *Server) storeMarker(ctx context.Context, c *call, at place, p *payload,
 
 // removeMarker deletes the marker of a directory in S3, whatever is in that. etag may be empty.
 func (s *Server) removeMarker(ctx context.Context, at place, etag string) error {
-	if !at.dir || !at.inS3 {
+	if !at.dir || !at.isServers() {
 		return errNotForwarded
 	}
 	if etag != "" && !matches(etag, emptyETag) {
@@ -139,7 +139,7 @@ func (s *Server) removeMarker(ctx context.Context, at place, etag string) error 
 
 // markers fills the empty first page of a directory's list with its marker and those below it.
 func (l *lister) markers(ctx context.Context) error {
-	if !l.b.stores.anyWritable() || len(l.names) > 0 || l.truncated || l.q.after != "" || l.dir == "" || l.b.stores.inS3(l.dir) ||
+	if !l.b.stores.anyWritable() || len(l.names) > 0 || l.truncated || l.q.after != "" || l.dir == "" || l.b.stores.isServers(l.dir) ||
 		l.b.key(l.dir, true) != l.q.prefix || !l.who.May(access.Read, l.dir) {
 		return nil
 	}
@@ -151,7 +151,7 @@ func (l *lister) markers(ctx context.Context) error {
 }
 
 func (l *lister) addMarkers(ctx context.Context, e *client.Entry) error {
-	if !e.Dir || !e.Writable || l.b.otherAt(e.Path) != "" || l.b.stores.inS3(e.Path) {
+	if !e.Dir || !e.Writable || l.b.otherAt(e.Path) != "" || l.b.stores.inS3(e.Path) && e.Inode() == nil {
 		return nil
 	}
 	if e.Path != l.b.path {

@@ -15,10 +15,12 @@ const (
 	// defaultType is what S3 says of an object that was put without a Content-Type.
 	defaultType   = "binary/octet-stream"
 	standardClass = "STANDARD"
+	// The tree keeps this and headerTagging for the upload. S3 does not return them.
+	headerSSEContext = "x-amz-server-side-encryption-context"
 )
 
-// metadata returns the headers that are stored with an object. Only S3 and native
-// under-stores have any, and workers of an earlier release do not know them.
+// metadata returns the headers that are stored with an object. Only objects in S3 and files
+// in the cluster's tree have any, and workers of an earlier release do not know them.
 func (f opened) metadata(ctx context.Context, o client.MetadataOptions) (map[string]string, error) {
 	if d, ok := f.File.(describer); ok && (f.inS3 || f.Entry().Inode() != nil) {
 		if all, err := d.Metadata(ctx, o); !errors.Is(err, errs.Unsupported) {
@@ -37,7 +39,7 @@ func (c *call) setMetadata(ctx context.Context, f opened, whole bool) error {
 		return err
 	}
 	for name := range all {
-		if !checksums && strings.HasPrefix(name, objmeta.ChecksumPrefix) {
+		if !checksums && strings.HasPrefix(name, objmeta.ChecksumPrefix) || name == headerTagging || name == headerSSEContext {
 			delete(all, name)
 		}
 	}

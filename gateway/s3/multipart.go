@@ -18,7 +18,7 @@ import (
 )
 
 // An upload to S3 is passed through (passthrough.go): its ID is the server's, and the gateway keeps
-// nothing of it. Any other is staged by this process (uploads.go).
+// nothing of it. Any other, and one under write-back, is staged by this process (uploads.go).
 
 // createUpload answers CreateMultipartUpload.
 func (s *Server) createUpload(ctx context.Context, c *call) error {
@@ -33,7 +33,7 @@ func (s *Server) createUpload(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	if at.inS3 {
+	if at.isServers() {
 		if err := s.relay(ctx, c, c.request(s3call.CreateUpload, at.path)); !errors.Is(err, errNotForwarded) {
 			return err
 		}
@@ -53,7 +53,11 @@ func (s *Server) stageUpload(ctx context.Context, c *call, at place, headers map
 	}
 	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	detach := context.AfterFunc(ctx, cancel)
-	u.w, err = s.changer.OpenWriter(life, at.path, client.WriteOptions{Pieces: true, Headers: headers})
+	u.open = func(o client.WriteOptions) (*client.Writer, error) {
+		o.Headers = headers
+		return s.changer.OpenWriter(life, at.path, o)
+	}
+	u.w, err = u.open(client.WriteOptions{Pieces: true})
 	detach()
 	if u.cancel = cancel; err == nil {
 		if err = s.uploads.add(u); err != nil {
@@ -105,7 +109,8 @@ func (s *Server) uploadOf(ctx context.Context, c *call) (namedUpload, error) {
 	}
 	id := c.query.Get("uploadId")
 	u := namedUpload{place: at, staged: s.uploads.find(id)}
-	if u.staged != nil && u.staged.at != at || u.staged == nil && (!at.inS3 || at.dir || id == "" || s.forwarder == nil) {
+	if at.dir || u.staged != nil && (u.staged.at.path != at.path || u.staged.at.mount != at.mount) ||
+		u.staged == nil && (!at.isServers() || id == "" || s.forwarder == nil) {
 		return u, noSuchUpload(id)
 	}
 	return u, nil

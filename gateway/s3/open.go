@@ -13,7 +13,7 @@ import (
 type opened struct {
 	File
 
-	inS3 bool
+	inS3 bool // it is an object of an S3 server, and no file of the cluster's tree
 }
 
 // open opens the file that the request names.
@@ -35,7 +35,7 @@ func (s *Server) open(ctx context.Context, c *call) (opened, error) {
 		if err == nil {
 			if b.holds(f.Entry()) {
 				s.lookAhead(c.op, p, known)
-				return opened{f, b.stores.inS3(p)}, nil
+				return opened{f, b.stores.inS3(p) && f.Entry().Inode() == nil}, nil
 			}
 			err = errors.Join(moved(p), f.Close())
 		}

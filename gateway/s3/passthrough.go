@@ -83,7 +83,7 @@ func (s *Server) passUploadListing(ctx context.Context, c *call, found *bucket, 
 		return err
 	}
 	t := b.treeOf(prefix)
-	if !b.stores.inS3(t.dir) || !isWritable(*b.stores.of(t.dir)) || b.otherAt(t.dir) != "" {
+	if !b.stores.isServers(t.dir) || !isWritable(*b.stores.of(t.dir)) || b.otherAt(t.dir) != "" {
 		return errNotForwarded
 	}
 	if err := c.who.Check(access.Write, t.dir); err != nil {

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 
 	"millrace/block"
 	"millrace/client"
@@ -48,7 +49,7 @@ func (s *Server) putObject(ctx context.Context, c *call) error {
 
 // writeOptions returns the conditions and the headers of a PUT or a copy.
 func (s *Server) writeOptions(ctx context.Context, c *call, at place) (o client.WriteOptions, err error) {
-	if !at.dir || at.path != "" && !at.inS3 { // only the server knows whether a directory has a marker
+	if !at.dir || at.path != "" && !at.isServers() { // only the server knows whether a directory has a marker
 		o, err = s.writeConditions(ctx, c, at)
 	}
 	if err == nil {
@@ -74,8 +75,10 @@ func (s *Server) store(ctx context.Context, c *call, at place, p *payload, o cli
 	// An exclusive open would reserve the name, and others would be told that it exists though
 	// this request may yet fail. In S3 the first to finish wins, so the condition comes last.
 	first := o
-	first.Exclusive, first.SinglePut = false, at.inS3 && p.size <= maxPayload
-	w, err := s.changer.OpenWriter(ctx, at.path, first)
+	first.Exclusive, first.SinglePut = false, (at.isServers() || at.inS3 && o.Through) && p.size <= maxPayload
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	w, err := s.openWriter(ctx, cancel, at.path, first)
 	if err != nil {
 		return version{}, conditionError(err, o)
 	}
@@ -90,8 +93,25 @@ func (s *Server) store(ctx context.Context, c *call, at place, p *payload, o cli
 	return versionOf(w.Entry()), nil
 }
 
+// openWriter bounds how long a writer that bypasses write-back waits for earlier uploads, by canceling
+// ctx. Nothing else would: that a client has left is noticed only once its body was read.
+func (s *Server) openWriter(ctx context.Context, cancel context.CancelFunc, path string, o client.WriteOptions) (*client.Writer, error) {
+	if !o.Through {
+		return s.changer.OpenWriter(ctx, path, o)
+	}
+	timer := time.AfterFunc(s.stall, cancel)
+	w, err := s.changer.OpenWriter(ctx, path, o)
+	if timer.Stop() {
+		return w, err
+	}
+	// The end of ctx ends a writer too.
+	return nil, errs.Errorf(errs.Unavailable, "a conditional write of %s waits for earlier uploads, which have not ended after %v", path, s.stall).
+		WithHint("try again; `millrace pending` shows them")
+}
+
 // writeConditions checks If-Match and If-None-Match, and returns them for the commit, which
-// checks them again.
+// checks them again. Under write-back such a write goes straight to the under-store, since its
+// condition must also exclude writers outside the cluster.
 func (s *Server) writeConditions(ctx context.Context, c *call, at place) (o client.WriteOptions, err error) {
 	switch match, none, formErr := c.conditions(); {
 	case formErr != nil:
@@ -112,6 +132,7 @@ func (s *Server) writeConditions(ctx context.Context, c *call, at place) (o clie
 			o.Exclusive = true
 		}
 	}
+	o.Through = at.writeBack && (o.Exclusive || o.IfVersion != "")
 	return o, err
 }
 

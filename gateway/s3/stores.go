@@ -31,6 +31,15 @@ func (all stores) inS3(p string) bool {
 	return m != nil && strings.HasPrefix(m.URI, "s3://")
 }
 
+// writesBack reports whether p is in an under-store whose changes go into the cluster's tree.
+func (all stores) writesBack(p string) bool {
+	m := all.of(p)
+	return m != nil && m.WriteBack
+}
+
+// isServers reports whether an S3 server has the current state of p, and takes its changes.
+func (all stores) isServers(p string) bool { return all.inS3(p) && !all.writesBack(p) }
+
 // originPrefix returns how the keys below a directory in S3 begin at its server.
 func (all stores) originPrefix(dir string) string {
 	m := all.of(dir)
@@ -45,7 +54,7 @@ func (all stores) originPrefix(dir string) string {
 	return prefix.String()
 }
 
-func isWritable(m client.UFSMount) bool { return m.Options["write"] == "through" }
+func isWritable(m client.UFSMount) bool { return m.WriteBack || m.Options["write"] == "through" }
 
-// anyWritable reports whether one of them has write=through.
+// anyWritable reports whether one of them has write=through or write-back.
 func (all stores) anyWritable() bool { return slices.ContainsFunc(all, isWritable) }

@@ -39,6 +39,8 @@ type upload struct {
 	algorithm       checksum // of all parts; empty if the client named none
 	sumType         string
 	cancel          context.CancelFunc // that of w
+	// open opens another writer of the key, which ends with w.
+	open func(client.WriteOptions) (*client.Writer, error)
 
 	// The rest is guarded by uploads.mu.
 	w          *client.Writer // nil once the upload takes no more parts

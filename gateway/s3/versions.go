@@ -14,7 +14,7 @@ const nullVersion = "null"
 
 // checkVersion refuses a version ID that is not that of an open file. Empty means any.
 func checkVersion(ctx context.Context, f opened, id string) error {
-	if id == "" {
+	if id == "" || id == nullVersion && f.Entry().WriteBack { // as listVersions names it
 		return nil
 	}
 	all, err := f.metadata(ctx, client.MetadataOptions{})
@@ -36,17 +36,21 @@ func (s *Server) versioning(ctx context.Context, c *call) error {
 	return c.document(result("VersioningConfiguration"))
 }
 
-// listVersions answers ListObjectVersions. Outside of S3, each object has one version.
+// listVersions answers ListObjectVersions. Outside of S3 each object has one version, and so it has
+// under write-back, where the server's listing would lack what is pending.
 func (s *Server) listVersions(ctx context.Context, c *call) error {
 	q, err := parseListQuery(c.query, false)
 	if err != nil {
+		return err
+	}
+	if _, err := s.buckets.fresh(ctx); err != nil { // write-back may have been switched on
 		return err
 	}
 	b, err := s.buckets.find(ctx, &c.who, c.bucket, q.prefix)
 	if err != nil {
 		return err
 	}
-	if t := b.treeOf(q.prefix); b.stores.inS3(t.dir) && b.otherAt(t.dir) == "" {
+	if t := b.treeOf(q.prefix); b.stores.isServers(t.dir) && b.otherAt(t.dir) == "" {
 		if err := c.who.Check(access.Read, t.dir); err != nil {
 			return err
 		}

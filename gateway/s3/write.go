@@ -77,7 +77,12 @@ type place struct {
 	dir   bool   // the key ends with a slash, and so marks a directory
 	root  bool   // that directory is the bound one
 	inS3  bool
+	// writeBack says that changes go into the cluster's tree. It may differ between two requests.
+	writeBack bool
 }
+
+// isServers reports whether changes at the place go straight to an S3 server.
+func (at place) isServers() bool { return at.inS3 && !at.writeBack }
 
 // placeOf returns the place of a key of the request's bucket, if the caller may write there.
 func (s *Server) placeOf(ctx context.Context, c *call, key string) (place, error) {
@@ -86,7 +91,8 @@ func (s *Server) placeOf(ctx context.Context, c *call, key string) (place, error
 		return place{}, err
 	}
 	name, dir := strings.CutSuffix(key, "/")
-	at := place{path: b.path, mount: b.mount, dir: dir, root: dir && key == b.prefix, inS3: b.stores.inS3(b.path)}
+	at := place{path: b.path, mount: b.mount, dir: dir, root: dir && key == b.prefix}
+	at.inS3, at.writeBack = b.stores.inS3(at.path), b.stores.writesBack(at.path)
 	rel, inside := strings.CutPrefix(name, b.prefix)
 	switch {
 	case at.root:
@@ -100,7 +106,7 @@ func (s *Server) placeOf(ctx context.Context, c *call, key string) (place, error
 		return at, err
 	}
 	at.path, err = b.file(name)
-	at.inS3 = b.stores.inS3(at.path)
+	at.inS3, at.writeBack = b.stores.inS3(at.path), b.stores.writesBack(at.path)
 	return at, err
 }
 
