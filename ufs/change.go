@@ -1,6 +1,7 @@
 package ufs
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -53,7 +54,7 @@ func (d Draft) TempName() (string, error) {
 // CheckChange reports why a store must not make, replace or remove these paths.
 func CheckChange(writable bool, paths ...string) error {
 	if !writable {
-		return errs.E(errs.ReadOnly, "", "", errors.New("the under-store is read-only")).WithHint("set its option write=through")
+		return errs.E(errs.ReadOnly, "", "", errors.New("the under-store is read-only")).WithHint("set its option write=through or write=back")
 	}
 	for _, path := range paths {
 		switch {
@@ -77,6 +78,14 @@ func CheckRename(writable bool, from Info, to string) error {
 		return errs.NotDir
 	}
 	return errs.E(errs.Invalid, "", "", errors.New("a directory cannot be moved into itself"))
+}
+
+// CheckInPlace is CheckChange for the Copier of a file system.
+func CheckInPlace(writable bool, from Object, to Draft, over string) error {
+	if from.Path != to.Path || from.Tag != over || over == Absent {
+		return errs.Errorf(errs.Unsupported, "the file system does not copy files")
+	}
+	return cmp.Or(CheckChange(writable, to.Path), CheckXattrs(to.Attr.Xattrs))
 }
 
 // NameTaken returns the error of a change over Absent that finds something there.

@@ -8,7 +8,7 @@ import (
 	"millrace/internal/attr"
 )
 
-// Call is a call of a Writer, an Uploader, a BatchRemover or Attributes.
+// Call is a call of a Writer, an Uploader, a Copier, a BatchRemover or Attributes.
 type Call struct {
 	Method string // its name in Go, such as "PutPart"
 	Path   string // of a rename, the new one
@@ -20,8 +20,8 @@ type Call struct {
 type Interceptor func(ctx context.Context, c *Call, do func() error) error
 
 // Intercept is for the As method of a store that wraps next. If target points to a Writer, an
-// Uploader, a BatchRemover or Attributes that next offers, it is set to one whose calls go
-// through around.
+// Uploader, a Copier, a BatchRemover or Attributes that next offers, it is set to one whose calls
+// go through around.
 func Intercept(next Store, target any, around Interceptor) bool {
 	switch target := target.(type) {
 	case *Writer:
@@ -32,6 +32,11 @@ func Intercept(next Store, target any, around Interceptor) bool {
 	case *Uploader:
 		if found, ok := As[Uploader](next); ok {
 			*target = interceptedUploader{found, around}
+			return true
+		}
+	case *Copier:
+		if found, ok := As[Copier](next); ok {
+			*target = interceptedCopier{found, around}
 			return true
 		}
 	case *BatchRemover:
@@ -135,6 +140,16 @@ func (i interceptedUploader) Abort(ctx context.Context, u Upload) error {
 // Sweep implements Uploader.
 func (i interceptedUploader) Sweep(ctx context.Context) (int, error) {
 	return callThrough(ctx, i.around, &Call{Method: "Sweep"}, func() (int, error) { return i.next.Sweep(ctx) })
+}
+
+type interceptedCopier struct {
+	next   Copier
+	around Interceptor
+}
+
+// Copy implements Copier.
+func (i interceptedCopier) Copy(ctx context.Context, from Object, to Draft, over string) (Info, error) {
+	return callThrough(ctx, i.around, &Call{Method: "Copy", Path: to.Path}, func() (Info, error) { return i.next.Copy(ctx, from, to, over) })
 }
 
 type interceptedBatchRemover struct {

@@ -40,7 +40,7 @@ type Info struct {
 	Marker bool
 	// Class is the storage class of an object, unless that is STANDARD.
 	Class string
-	// Attr is nil unless the store has write=through and keeps attributes. Of a symbolic
+	// Attr is nil unless the store is writable and keeps attributes. Of a symbolic
 	// link, the other fields describe what it leads to, or an empty file if that is nothing.
 	Attr *attr.Attr
 }

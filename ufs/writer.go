@@ -55,13 +55,16 @@ type Draft struct {
 	// Amends says that it is a change of the version that it replaces, whose headers it keeps.
 	// Otherwise it keeps only the content type and the encryption.
 	Amends bool
+	// Type, unless it is 0, has an object store keep Attr in the object's metadata. It is the
+	// S_IFMT bits of what the object stands for.
+	Type uint32
 }
 
 // Absent stands in place of a tag for the condition that there is no such file.
 const Absent = ""
 
-// Writer is a Store that can be changed. Without write=through every change is
-// errs.ReadOnly.
+// Writer is a Store that can be changed. Unless its options are Writable, every change
+// is errs.ReadOnly.
 //
 // Each change of a file names the version that it is meant for, by its tag or by Absent.
 // If the path has something else, nothing is changed and the error is errs.Stale; after
@@ -130,6 +133,14 @@ type Uploader interface {
 	// Sweep aborts Millrace's uploads below the store's root that are so old that they were
 	// left behind, and returns how many. It is to be called once an hour.
 	Sweep(ctx context.Context) (int, error)
+}
+
+// Copier is a Writer that can make a version of the bytes of another one without being sent them.
+type Copier interface {
+	// Copy is Writer.Put with the bytes and the properties of from, which may be the version over
+	// itself. It is errs.Stale or errs.NotFound too if from is gone. File systems take only that
+	// version, whose attributes they change in place; any other is errs.Unsupported.
+	Copy(ctx context.Context, from Object, to Draft, over string) (Info, error)
 }
 
 // Attributes is a Writer that keeps modes, owners, times and extended attributes.

@@ -16,6 +16,7 @@ import (
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 var _ ufs.Attributes = (*Store)(nil)
@@ -50,6 +51,27 @@ func (s *Store) SetAttr(ctx context.Context, path string, c attr.Change) (ufs.In
 	}
 	info, err := s.info(path, st)
 	return info, s.failChange(op, path, err)
+}
+
+var _ ufs.Copier = (*Store)(nil)
+
+// Copy implements ufs.Copier.
+func (s *Store) Copy(ctx context.Context, from ufs.Object, to ufs.Draft, over string) (info ufs.Info, err error) {
+	if err = ufs.CheckInPlace(s.writable, from, to, over); err == nil {
+		err = s.locked(ctx, []string{to.Path}, func(held func() error) error {
+			st, err := s.status(ctx, to.Path, extras{located: true})
+			if err := cmp.Or(err, ufs.CheckVersion(tagOf(st), over), held()); err != nil {
+				return err
+			}
+			s.stamp(ctx, inodePath(st), to.ID)
+			if st, err = s.apply(ctx, to.Path, wanted{Change: to.Attr, isNew: true}); err != nil {
+				return backend.Unconfirmed(err) // the time, which is in the tag, may be set
+			}
+			info, err = s.info(to.Path, st)
+			return err
+		})
+	}
+	return info, s.failChange("set attributes of", to.Path, err)
 }
 
 // wanted are attributes that are to be set.

@@ -14,6 +14,7 @@ import (
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 var _ ufs.Attributes = (*Store)(nil)
@@ -85,6 +86,46 @@ func (s *Store) SetAttr(ctx context.Context, path string, c attr.Change) (ufs.In
 		}
 		return info, nil
 	})
+}
+
+var _ ufs.Copier = (*Store)(nil)
+
+// Copy implements ufs.Copier.
+func (s *Store) Copy(ctx context.Context, from ufs.Object, to ufs.Draft, over string) (ufs.Info, error) {
+	return s.change(ctx, "set attributes of", ufs.OpPut, to.Path, ufs.CheckInPlace(s.writable, from, to, over), func(t *tree) (info ufs.Info, err error) {
+		p, err := t.destination(to, over, t.place)
+		if err != nil {
+			return info, err
+		}
+		defer p.close()
+		err = locked(ctx, func() error {
+			old, err := p.holds(over)
+			if err != nil {
+				return err
+			}
+			if err = p.with(func(n node) error { return n.restamp(old, to) }); err == nil {
+				info, err = s.describeAt(t, p, to.Path, fresh)
+			}
+			if _, changed := p.holds(over); err != nil && changed != nil {
+				return backend.Unconfirmed(err)
+			}
+			return err
+		}, p)
+		return info, err
+	})
+}
+
+// restamp gives a file, which had the attributes old, those of d and its ID.
+func (n node) restamp(old attributes, d ufs.Draft) error {
+	const ownerWrites = 0o200 // which extended attributes need
+	if old.mode&ownerWrites == 0 {
+		if err := n.chmod(old, new(old.mode|ownerWrites), false); err != nil {
+			return err
+		}
+		d.Attr.Mode = cmp.Or(d.Attr.Mode, &old.mode)
+	}
+	n.stamp(d.ID)
+	return cmp.Or(n.apply(d.Attr, true), n.flush())
 }
 
 // Xattrs implements ufs.Attributes.

@@ -19,7 +19,7 @@
 // therefore force a request to its server (statx.go). A list, which would need one for each
 // name, uses the cached attributes.
 //
-// With write=through, Stat and lists of one level show every symbolic link, and
+// In a writable store, Stat and lists of one level show every symbolic link, and
 // attributes (attr.go). A file is written under a hidden name, synced, and renamed
 // (write.go).
 //

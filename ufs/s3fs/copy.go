@@ -56,6 +56,16 @@ func (s *Store) wayWithoutGet(ctx context.Context, size int64, can abilities) (c
 	}
 }
 
+var _ ufs.Copier = (*Store)(nil)
+
+// Copy implements ufs.Copier.
+func (s *Store) Copy(ctx context.Context, from ufs.Object, to ufs.Draft, over string) (info ufs.Info, err error) {
+	if _, err = s.checkDraft(to, from.Length); err == nil {
+		info, err = s.copyFile(ctx, ufs.Info{Path: from.Path, Tag: from.Tag, Size: from.Length}, to, over)
+	}
+	return info, errs.Wrap(err, "copy", s.name(from.Path)+" to "+s.name(to.Path))
+}
+
 // copyFile copies one version of a file, with its headers.
 func (s *Store) copyFile(ctx context.Context, from ufs.Info, to ufs.Draft, over string) (ufs.Info, error) {
 	can, err := s.copies.get(ctx)

@@ -111,6 +111,9 @@ func (s *Store) properties(d ufs.Draft, inherited http.Header) (http.Header, err
 	for _, layer := range []http.Header{inherited, s.policy, own} {
 		overlay(h, layer)
 	}
+	if d.Type != 0 {
+		addAttr(h, d)
+	}
 	// Without the ID, a write whose answer is lost fails. With it, every write would.
 	if d.ID != "" && metadataSize(h)+len(draftHeader)+len(d.ID) <= maxMetadata {
 		h.Set(draftHeader, d.ID)

@@ -210,3 +210,42 @@ func testAttributes(t *testing.T, f Fixture) {
 	_, err = a.SetAttr(ctx, "nothing", attr.Change{MTime: &then})
 	wantKind(t, "SetAttr of nothing", err, errs.NotFound)
 }
+
+func testCopy(t *testing.T, f Fixture) {
+	w, ctx := f.Writing(t, nil), t.Context()
+	c, ok := ufs.As[ufs.Copier](w.Store)
+	if !ok {
+		t.Fatalf("%T is no ufs.Copier", w.Store)
+	}
+	_, fileSystem := ufs.As[ufs.Attributes](w.Store)
+	for name, data := range map[string]string{"empty": "", "small": "one", "large": Text(1, 300<<10)} {
+		first := NewDraft(name)
+		first.Attr.Mode = new(uint32(0o444))
+		old := w.Write(t, first, ufs.Absent, data)
+		from := ufs.Object{Path: name, Tag: old.Tag, Length: old.Size}
+		info, err := c.Copy(ctx, from, NewDraft(name+".copy"), ufs.Absent)
+		if fileSystem {
+			wantKind(t, "a copy in a file system", err, errs.Unsupported)
+		} else {
+			Must(t, err)
+			w.Want(t, info, data)
+			_, err = c.Copy(ctx, from, NewDraft(info.Path), ufs.Absent)
+			wantKind(t, "a copy to a name that is taken", err, errs.Stale)
+		}
+
+		then, d := time.Unix(1e9, 0), NewDraft(name)
+		d.Attr = attr.Change{MTime: &then, Xattrs: map[string][]byte{"user.a": {1}}}
+		info, err = c.Copy(ctx, from, d, old.Tag)
+		Must(t, err)
+		w.Want(t, info, data)
+		if _, id, err := w.Current(ctx, name); err != nil || id != d.ID || fileSystem && (!info.MTime.Equal(then) || info.Attr.Mode != 0o444) {
+			t.Errorf("a copy onto itself is %+v by %q (%v), want one by %q", info, id, err, d.ID)
+		}
+
+		later := w.Write(t, NewDraft(name), info.Tag, "later")
+		from.Tag = info.Tag
+		_, err = c.Copy(ctx, from, NewDraft(name), info.Tag)
+		wantKind(t, "a copy of a version that is gone", err, errs.Stale)
+		w.Want(t, later, "later")
+	}
+}

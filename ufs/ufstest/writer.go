@@ -44,6 +44,7 @@ func RunWriter(t *testing.T, empty func(t *testing.T) Fixture) {
 		{"RemoveTree", testRemoveTree},
 		{"Mkdir", testMkdir},
 		{"Attributes", testAttributes},
+		{"Copy", testCopy},
 	} {
 		t.Run(tc.name, func(t *testing.T) { tc.run(t, empty(t)) })
 	}

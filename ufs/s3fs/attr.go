@@ -1,0 +1,76 @@
+package s3fs
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"millrace/ufs"
+)
+
+// The metadata in which s3fs, geesefs and rclone keep attributes.
+const (
+	modeHeader  = metaPrefix + "Mode"
+	uidHeader   = metaPrefix + "Uid"
+	gidHeader   = metaPrefix + "Gid"
+	mtimeHeader = metaPrefix + "Mtime"
+	xattrHeader = metaPrefix + "Xattr"
+)
+
+// addAttr puts the attributes of d into h, as far as they fit beside its ID.
+func addAttr(h http.Header, d ufs.Draft) {
+	set := func(name, value string) bool {
+		before := h.Values(name)
+		h.Set(name, value)
+		if metadataSize(h)+len(draftHeader)+len(d.ID) <= maxMetadata {
+			return true
+		}
+		if h.Del(name); name == xattrHeader && before != nil {
+			h[name] = before
+		}
+		return false
+	}
+	h.Del(xattrHeader)
+	if mode := d.Attr.Mode; mode != nil {
+		// rclone reads octal digits. s3fs reads decimal ones, unless they begin with a zero.
+		set(modeHeader, fmt.Sprintf("0%o", d.Type|*mode&0o7777))
+	}
+	if t := d.Attr.MTime; t != nil {
+		set(mtimeHeader, unixSeconds(*t))
+	}
+	if uid := d.Attr.UID; uid != nil {
+		set(uidHeader, strconv.FormatUint(uint64(*uid), 10))
+	}
+	if gid := d.Attr.GID; gid != nil {
+		set(gidHeader, strconv.FormatUint(uint64(*gid), 10))
+	}
+	kept := make(map[string][]byte)
+	for _, name := range slices.Sorted(maps.Keys(d.Attr.Xattrs)) {
+		if kept[name] = d.Attr.Xattrs[name]; kept[name] == nil || !set(xattrHeader, encodeXattrs(kept)) {
+			delete(kept, name)
+		}
+	}
+}
+
+// unixSeconds returns a time as a decimal fraction.
+func unixSeconds(t time.Time) string {
+	sign, seconds, ns := "", t.Unix(), t.Nanosecond()
+	if ns == 0 {
+		return strconv.FormatInt(seconds, 10)
+	} else if seconds < 0 {
+		sign, seconds, ns = "-", -seconds-1, int(time.Second)-ns
+	}
+	return fmt.Sprintf("%s%d.%09d", sign, seconds, ns)
+}
+
+// encodeXattrs returns a JSON object with the values in base64, encoded as in a URL.
+func encodeXattrs(xattrs map[string][]byte) string {
+	text, _ := json.Marshal(xattrs) //nolint:errchkjson // it takes all strings and bytes
+	return strings.ReplaceAll(url.QueryEscape(string(text)), "+", "%20")
+}
