@@ -11,8 +11,9 @@
 //	internal/report      registration, heartbeats and block reports for each master
 //	internal/mounttable  the under-store mounts and their open stores
 //	internal/placement   which worker owns a block
-//	internal/native      native under-stores: drafts, commits and reads, on package replica
-//	writes               drafts, uploads and commits
+//	internal/native      trees (native, write-back): drafts, commits and reads, on package replica
+//	internal/upload      the leader's attempts to bring keys of an under-store to their state in a tree
+//	writes               write-through: drafts, uploads and commits
 //
 // A read (read.go) goes over its extent piece by piece. It pins a piece in the tier, asks the
 // fetcher for what is missing, and answers in order while pages arrive. Sequential readers get

@@ -123,6 +123,12 @@ func (w *Worker) stat(ctx context.Context, file tier.File) (ufs.Info, error) {
 	var info ufs.Info
 	done := make(chan error, 1)
 	go func() {
+		if w.mounts.InTree(file.MountID, file.Tag) {
+			var err error
+			info, err = w.native.Store(file.MountID).Stat(ctx, file.Path)
+			done <- err
+			return
+		}
 		m, release, err := w.mounts.Use(ctx, file.MountID)
 		if err != nil {
 			done <- errs.E(errs.Unavailable, "", "", errors.New(err.Error())) // its kind says nothing of the file

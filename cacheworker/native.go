@@ -7,11 +7,14 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"millrace/api"
 	"millrace/cacheworker/internal/native"
+	"millrace/cacheworker/internal/upload"
+	"millrace/cacheworker/writes"
 	"millrace/durable/replica"
 	"millrace/durable/segment"
 	"millrace/internal/errs"
@@ -21,12 +24,14 @@ import (
 	"millrace/ufs"
 )
 
-// How native under-stores get to package native.
+// How trees, of native under-stores and of those with write-back, get to packages native and upload.
 
 // segmentsFolder is the name of the default durable_dir, in the data directory.
 const segmentsFolder = "segments"
 
 func isNative(m *api.UFSMount) bool { return m.GetUri() == ufs.NativeURI }
+
+func hasTree(m *api.UFSMount) bool { return isNative(m) || m.GetWriteBack() }
 
 func (w *Worker) durableDir() string {
 	return cmp.Or(w.cfg.DurableDir, filepath.Join(w.deps.DataDir, segmentsFolder))
@@ -36,11 +41,20 @@ func (w *Worker) newNative() *native.Service {
 	return native.New(native.Config{CallLeader: w.masters.CallLeader, Peers: w.deps.Security.To(security.Worker), Replicas: replica.Config{
 		Worker: string(w.ID()), Domain: cmp.Or(w.cfg.FailureDomain, w.deps.BootID), Stall: w.cfg.UploadStall.Std(), Log: w.log,
 		Store: segment.NewStore(vfs.OS(), filepath.Join(w.durableDir(), string(w.ID()))), CheckDisk: w.checkDurableDir,
-		Bound: func() bool { return slices.ContainsFunc(w.mounts.Current().GetMounts(), isNative) },
-	}})
+		Bound: func() bool { return slices.ContainsFunc(w.mounts.Current().GetMounts(), hasTree) },
+	}, UnderStore: w.mounts.Store})
 }
 
 func (w *Worker) nativeStore(mount uint64) ufs.Store { return w.native.Store(mount) }
+
+// uploadTarget is upload.Config.Open.
+func (w *Worker) uploadTarget(ctx context.Context, volume uint64) (upload.Target, func(), error) {
+	if !w.switched(ctx, volume, true) {
+		return upload.Target{}, nil, errs.Errorf(errs.Unavailable, "the worker knows no under-store %d with write-back", volume)
+	}
+	store, release, err := w.mounts.Store(ctx, volume)
+	return upload.Target{Store: store, Links: strings.HasPrefix(w.mounts.Spec(volume).GetUri(), "file:")}, release, err
+}
 
 // nearest returns dir or the first directory above it that exists, without symbolic links.
 func nearest(dir string) string {
@@ -78,12 +92,50 @@ func (w *Worker) checkDurableDir() error {
 	return nil
 }
 
-func (g *principal) writeNative(ctx context.Context, m *api.UFSMount, in *api.DraftRequest, data []byte) (*api.DraftReply, error) {
+// goesToTree reports whether a request is for package native. A draft stays where it has begun,
+// also if its under-store is switched between write=through and write=back.
+func (w *Worker) goesToTree(ctx context.Context, m *api.UFSMount, in *api.DraftRequest) bool {
+	switch {
+	case m == nil || in.GetRecoveryId() != "":
+		return false
+	case isNative(m):
+		return true
+	case w.writes.Has(in.GetId()):
+		return false
+	case in.GetInode() != 0 || w.native.Has(in.GetId()):
+		return true
+	case in.GetThrough():
+		return false
+	default: // the writer may know of a switch before this worker does
+		return m.GetWriteBack() || in.GetNumber() <= 1 && ufs.IsTreeTag(string(in.GetTag())) && w.switched(ctx, m.GetId(), true)
+	}
+}
+
+// switched reports whether a mount has write-back, or has none, by now.
+func (w *Worker) switched(ctx context.Context, mount uint64, writeBack bool) bool {
+	is := func() bool { return w.mounts.Spec(mount).GetWriteBack() == writeBack }
+	if !is() {
+		_ = w.refresh(ctx, is) // without an answer the table stands
+	}
+	return is()
+}
+
+// writeToTree writes a file through after all if it has come whole with its commit, and the tree
+// has just been removed.
+func (g *principal) writeToTree(ctx context.Context, to writes.Target, in *api.DraftRequest, data []byte) (*api.DraftReply, error) {
 	rights, err := g.writeRights(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return g.w.native.Do(ctx, native.Request{DraftRequest: in, Mount: m, Rights: *rights}, data)
+	reply, err := g.w.native.Do(ctx, native.Request{DraftRequest: in, Mount: to.Mount, Below: to.Path, Rights: *rights}, data)
+	whole := in.GetOp() == api.DraftOp_DRAFT_OP_COMMIT && in.GetNumber() == 0 && in.GetInode() == 0 && in.GetOffset() == 0 && in.GetBaseLength() == 0
+	if errs.Kind(reply.GetKind()) != errs.Stale || !whole || isNative(to.Mount) || !g.w.switched(ctx, to.Mount.GetId(), false) {
+		return reply, err
+	}
+	if to, err = g.w.target(in.GetMountId(), string(in.GetPath())); err != nil {
+		return writes.Failure(err), nil
+	}
+	return g.w.writes.Do(ctx, to, in, data)
 }
 
 // SegmentSpace implements api.WorkerServiceServer.

@@ -26,6 +26,7 @@ import (
 	"millrace/cacheworker/internal/placement"
 	"millrace/cacheworker/internal/readahead"
 	"millrace/cacheworker/internal/report"
+	"millrace/cacheworker/internal/upload"
 	"millrace/cacheworker/writes"
 	"millrace/internal/access"
 	"millrace/internal/errs"
@@ -100,6 +101,7 @@ type Worker struct {
 	written *writeHost
 	drafts  draftsPlace
 	native  *native.Service
+	uploads *upload.Service
 
 	isKnown   atomic.Bool           // to the cluster
 	refusal   atomic.Pointer[error] // why the last master that answered does not accept the worker
@@ -165,6 +167,7 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 		return nil, err
 	}
 	w.native = w.newNative()
+	w.uploads = upload.New(upload.Config{Worker: string(w.ID()), Open: w.uploadTarget, Tree: w.native, Stall: cfg.UploadStall.Std()})
 	w.localRights = access.NewCache(w.masters.RightsOf)
 	if err := w.openMissPath(reg); err != nil {
 		return nil, err
@@ -186,7 +189,7 @@ func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
 		Timeout: w.cfg.PeerTimeout.Std(), Counters: &w.counters.origins, Log: w.log,
 	})
 	w.source, err = origin.NewUnderStore(origin.UnderStoreConfig{
-		Mounts: w.mounts, Semaphore: w.sem, Tier: w.tier, Security: w.deps.Security, Counters: &w.counters.origins,
+		Mounts: w.mounts, Trees: w.native, Refresh: w.refresh, Semaphore: w.sem, Tier: w.tier, Security: w.deps.Security, Counters: &w.counters.origins,
 	}, reg)
 	w.fetcher = fetch.New(fetch.Config{
 		Tier: w.tier, Origin: origin.Chain{w.peers, w.source}, Placement: w.owners,
@@ -276,6 +279,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	rpcs := grpc.NewServer(append(rpcconn.ServerOptions(w.deps.Security), mastersOnly(w.deps.Security)...)...) //nolint:contextcheck // each call has its own
 	api.RegisterWorkerServiceServer(rpcs, rpc{w: w})
 	api.RegisterReplicaServiceServer(rpcs, w.native.Node)
+	api.RegisterUploadServiceServer(rpcs, w.uploads)
 
 	if err := w.hot.open(); err != nil {
 		w.log.Warn("small files are served from the cache directories alone", "err", err)
@@ -314,6 +318,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	writing.Go(func() { w.writes.Run(gctx) })
 	writing.Go(func() { w.written.run(gctx) })
 	writing.Go(func() { w.native.Run(gctx) })
+	writing.Go(func() { w.uploads.Run(gctx) })
 	w.isServing.Store(true)
 	w.log.Info("worker serves", "id", string(w.ID()), "epoch", w.identity.current().StartEpoch,
 		"grpc", w.addresses.GetGrpc(), "data", w.addresses.GetData(), "unix", w.addresses.GetUnixSocket())

@@ -74,10 +74,11 @@ func (w *Worker) openWrites(reg prometheus.Registerer) error {
 	return err
 }
 
-// setDraftsAside has the cache leave space for drafts while an under-store needs them.
+// setDraftsAside has the cache leave space for drafts while an under-store has write=through. Under
+// write=back only conditional PUTs need any, and not for long.
 func (w *Worker) setDraftsAside() {
 	var space int64
-	if slices.ContainsFunc(w.mounts.Current().GetMounts(), func(m *api.UFSMount) bool { return ufs.Writable(m.GetOptions()) && !isNative(m) }) {
+	if slices.ContainsFunc(w.mounts.Current().GetMounts(), func(m *api.UFSMount) bool { return m.GetOptions()[ufs.OptionWrite] == ufs.WriteThrough && !isNative(m) }) {
 		space = w.drafts.setAside
 	}
 	if w.drafts.cacheDir != "" {
@@ -118,8 +119,8 @@ func (w *Worker) Write(ctx context.Context, from blockio.Guest, head, data []byt
 		return proto.Marshal(writes.Failure(err))
 	}
 	var reply *api.DraftReply
-	if isNative(to.Mount) && in.GetRecoveryId() == "" {
-		reply, err = g.writeNative(ctx, to.Mount, in, data)
+	if w.goesToTree(ctx, to.Mount, in) {
+		reply, err = g.writeToTree(ctx, to, in, data)
 	} else {
 		reply, err = w.writes.Do(ctx, to, in, data)
 	}
@@ -169,7 +170,7 @@ func (w *Worker) target(mountID uint64, p string) (writes.Target, error) {
 	case to.Mount == nil || to.Mount.GetId() != mountID:
 		return to, errs.E(errs.Stale, "", "", errors.New("the under-store is not bound there any more"))
 	case !ufs.Writable(to.Mount.GetOptions()):
-		return to, errs.E(errs.ReadOnly, "", "", errors.New("the under-store is read-only")).WithHint("its option write=through allows writing")
+		return to, errs.E(errs.ReadOnly, "", "", errors.New("the under-store is read-only")).WithHint("its option write=through or write=back allows writing")
 	}
 	return to, nil
 }

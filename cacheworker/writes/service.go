@@ -281,6 +281,13 @@ func (s *Service) do(ctx context.Context, r request, data []byte, reply *api.Dra
 	}
 }
 
+// Has reports whether a draft is here, or has ended here.
+func (s *Service) Has(id string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.drafts[id] != nil || s.outcomes.Contains(id)
+}
+
 // find returns a draft that has not ended, and notes that its writer is there.
 func (s *Service) find(id string, create bool) (*draft, error) {
 	s.mu.Lock()

@@ -35,7 +35,7 @@ type Batch struct {
 	own, full *primary            // the one of its own, and the one before that; may be nil
 }
 
-// NewBatch returns an empty batch in a native under-store. The caller calls Release.
+// NewBatch returns an empty batch in a volume. The caller calls Release.
 func (n *Node) NewBatch(volume uint64) *Batch {
 	return &Batch{node: n, use: purpose{volume: volume}, segments: make(map[uint64]*primary)}
 }

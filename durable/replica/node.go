@@ -55,7 +55,7 @@ type Config struct {
 	Store  *segment.Store
 	// CheckDisk refuses the place of Store if it is not fit for new replicas.
 	CheckDisk func() error
-	// Bound reports whether the cluster has a native under-store.
+	// Bound reports whether the cluster has an under-store that is native or has write-back.
 	Bound  func() bool
 	Leader Leader
 	Dial   func(*api.ReplicaPlace) (api.ReplicaServiceClient, error)

@@ -155,6 +155,11 @@ func (t *Table) ReadsAhead(id uint64) bool {
 	return t.Spec(id).GetOptions()[ufs.OptionReadAhead] != ufs.ReadAheadOff
 }
 
+// InTree reports whether a tag names a version in the tree that lies over a mount with write-back.
+func (t *Table) InTree(id uint64, tag string) bool {
+	return t.Spec(id).GetWriteBack() && ufs.IsTreeTag(tag)
+}
+
 // Window returns the window of a mount's requests; an empty one if the mount is not known.
 func (t *Table) Window(id uint64) *admit.Window {
 	t.mu.Lock()

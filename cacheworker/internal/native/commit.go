@@ -1,6 +1,7 @@
 package native
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,10 +16,22 @@ import (
 	"millrace/durable/replica"
 	"millrace/internal/errs"
 	"millrace/internal/session"
+	"millrace/internal/wait"
+	"millrace/ufs"
 )
 
 var errUncertain error = errs.E(errs.Unknown, "", "", errors.New("the worker was restarted during the commit, which may or may not have been made")).
 	WithHint("check the file")
+
+var errAlwaysUploaded error = errs.Errorf(errs.Busy, "the file was replaced %d times while its bytes were copied from the under-store", maxCopyUps).
+	WithHint("repeat the change")
+
+const (
+	// maxCopyUps bounds those of one commit.
+	maxCopyUps = 3
+	// fullPause adds to the leader's own wait at pending_limit.
+	fullPause = 50 * time.Millisecond
+)
 
 // outcome is how a draft has ended.
 type outcome struct {
@@ -94,7 +107,7 @@ func (d *draft) describe(r Request) (*api.TreeCommit, error) {
 	hash.Write([]byte(d.id))
 	c := &api.TreeCommit{
 		Inode: r.GetInode(), Cut: d.cut, Size: d.reach, BaseTag: r.GetTag(), Attr: r.GetCommit().GetAttr(), Headers: r.GetHeaders(),
-		Draft: hash.Sum64(), Repeated: r.GetCommit().GetRepeated() && d.number == 0,
+		Draft: hash.Sum64(), Repeated: r.GetCommit().GetRepeated() && d.number == 0, Open: r.GetCommit().GetOpen(),
 	}
 	strict := r.GetCommit().GetStrict()
 	if r.GetAppend() {
@@ -116,7 +129,7 @@ func (d *draft) describe(r Request) (*api.TreeCommit, error) {
 // arrange makes a file of pieces of the draft, each an offset and a length. It copies no byte.
 func (d *draft) arrange(c *api.TreeCommit, pieces []int64, base int64) error {
 	if base > 0 {
-		return errs.E(errs.Unsupported, "", "", errors.New("a native file that keeps its bytes cannot be made of pieces"))
+		return errs.E(errs.Unsupported, "", "", errors.New("a file of a tree that keeps its bytes cannot be made of pieces"))
 	}
 	c.Cut, c.AppendFrom, c.Size = new(int64(0)), nil, 0
 	for ; len(pieces) >= 2; pieces = pieces[2:] {
@@ -135,27 +148,62 @@ func (d *draft) arrange(c *api.TreeCommit, pieces []int64, base int64) error {
 	return nil
 }
 
-// store has a quorum sync the draft's bytes, and then the leader enter them.
+// store enters the draft's bytes. Under write-back the leader may want a copy-up first, or have the
+// writer wait for uploads.
 func (d *draft) store(ctx context.Context, r Request) (*api.Entry, error) {
-	var reply *api.TreeChangeReply
-	err := d.batch.Commit(ctx, func(synced []*api.TreeSynced) ([]uint64, error) {
-		c, err := d.describe(r)
+	var fullSince time.Time
+	var gone error // why the last copy-up has found nothing to copy
+	for copyUps := 0; ; {
+		reply, err := d.s.commitBatch(ctx, d.batch, func() (*api.TreeCommitRequest, error) {
+			c, err := d.describe(r)
+			op := &api.TreeOp{Volume: d.volume, Fence: r.GetCommit().GetFence(), Change: &api.TreeOp_Commit{Commit: c}}
+			return &api.TreeCommitRequest{Op: op, Path: r.GetPath(), Rights: wire.FromRights(r.Rights), Subscriber: r.GetCommit().GetSubscriber()}, err
+		})
+		switch {
+		case err != nil:
+		case reply.GetFull():
+			if fullSince = cmp.Or(fullSince, time.Now()); time.Since(fullSince) >= d.s.Node.Stall {
+				return nil, errs.Errorf(errs.NoSpace, "the under-store's %s is reached, and uploads have made no room within %v", ufs.OptionPendingLimit, d.s.Node.Stall).
+					WithHint("see `millrace pending`")
+			}
+			err = wait.For(ctx, fullPause)
+		case reply.GetCopyUp() == nil:
+			return reply.GetEntry(), nil
+		case copyUps == maxCopyUps:
+			err = cmp.Or(gone, errAlwaysUploaded)
+		default:
+			copyUps++
+			// A version that is gone may have been replaced through the cluster, which the commit tells.
+			if err, gone = d.s.CopyUp(ctx, reply.GetCopyUp()), nil; errors.Is(err, errs.Stale) {
+				err, gone = nil, err
+			}
+		}
 		if err != nil {
 			return nil, err
 		}
-		c.Synced = synced
-		reply, err = d.propose(ctx, r, c)
-		return reply.GetRewrite(), err
-	})
-	return reply.GetEntry(), err
+	}
 }
 
-func (d *draft) propose(ctx context.Context, r Request, c *api.TreeCommit) (reply *api.TreeChangeReply, err error) {
-	ctx, cancel := context.WithTimeout(ctx, d.s.Node.Stall)
+// commitBatch has a quorum sync a batch, and then the leader enter it.
+func (s *Service) commitBatch(ctx context.Context, b *replica.Batch, describe func() (*api.TreeCommitRequest, error)) (reply *api.TreeChangeReply, _ error) {
+	err := b.Commit(ctx, func(synced []*api.TreeSynced) ([]uint64, error) {
+		r, err := describe()
+		if err != nil {
+			return nil, err
+		}
+		r.GetOp().GetCommit().Synced = synced
+		reply, err = s.propose(ctx, r)
+		return reply.GetRewrite(), err
+	})
+	return reply, err
+}
+
+func (s *Service) propose(ctx context.Context, r *api.TreeCommitRequest) (reply *api.TreeChangeReply, err error) {
+	ctx, cancel := context.WithTimeout(ctx, s.Node.Stall)
 	defer cancel()
-	err = d.s.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (_ bool, err error) {
-		op := &api.TreeOp{Volume: d.volume, Stamp: wire.FromStamp(stamp), Fence: r.GetCommit().GetFence(), Change: &api.TreeOp_Commit{Commit: c}}
-		reply, err = api.NewSegmentServiceClient(cc).Commit(ctx, &api.TreeCommitRequest{Op: op, Path: r.GetPath(), Rights: wire.FromRights(r.Rights)})
+	err = s.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (_ bool, err error) {
+		r.Op.Stamp = wire.FromStamp(stamp)
+		reply, err = api.NewSegmentServiceClient(cc).Commit(ctx, r)
 		return reply.GetExpired(), err
 	})
 	return reply, err

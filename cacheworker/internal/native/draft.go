@@ -81,7 +81,7 @@ func (d *draft) write(ctx context.Context, r Request, data []byte) error {
 	if !errors.Is(err, errPending) {
 		d.waiting = time.Time{}
 	} else if d.waiting = cmp.Or(d.waiting, time.Now()); time.Since(d.waiting) > d.s.Node.Stall {
-		err = errs.E(errs.Unavailable, "", "", fmt.Errorf("the worker has given up after %v: %s", d.s.Node.Stall, err.Error())).WithHint("see `millrace doctor`")
+		err = d.s.gaveUp(err)
 	}
 	if err != nil {
 		return err
@@ -92,6 +92,11 @@ func (d *draft) write(ctx context.Context, r Request, data []byte) error {
 		return errs.E(errs.NoSpace, "", "", fmt.Errorf("the file exceeds the under-store's quota_bytes of %v", size.Bytes(quota.Bytes)))
 	}
 	return nil
+}
+
+// gaveUp makes an errPending final.
+func (s *Service) gaveUp(err error) error {
+	return errs.Errorf(errs.Unavailable, "the worker has given up after %v: %s", s.Node.Stall, err.Error()).WithHint("see `millrace doctor`")
 }
 
 // read fills p, which has zeros, with the file as the draft makes it.
@@ -108,12 +113,22 @@ func (d *draft) read(ctx context.Context, r Request, p []byte) error {
 		covered += span.Intersect(base).Length
 	}
 	if covered < base.Length {
-		version := &api.ExtentsRequest{Volume: d.volume, Tag: r.GetTag(), Size: r.GetBaseLength(), Rights: wire.FromRights(r.Rights)}
-		if err := d.s.newReader(ctx, version, base).readFull(p[:base.Length]); err != nil {
+		if err := d.readBase(ctx, r, p[:base.Length], base); err != nil {
 			return err
 		}
 	}
 	return d.batch.Read(p, wanted.Offset)
+}
+
+// readBase reads the version that the draft began with. Under write-back that may be an object.
+func (d *draft) readBase(ctx context.Context, r Request, p []byte, e block.Extent) error {
+	version := &api.ExtentsRequest{Volume: d.volume, Tag: r.GetTag(), Size: r.GetBaseLength(), Rights: wire.FromRights(r.Rights)}
+	base := d.s.newReader(ctx, version, nil, e)
+	if r.Mount.GetUri() != ufs.NativeURI && !ufs.IsTreeTag(string(r.GetTag())) {
+		base.fixed = true
+		base.known = &api.ExtentsReply{End: e.End(), Object: &api.StoredObject{Path: []byte(r.Below), Tag: r.GetTag(), Size: r.GetBaseLength()}}
+	}
+	return base.readAll(p)
 }
 
 // discard ends the draft, unless its commit has begun.

@@ -35,6 +35,7 @@ type Request struct {
 	*api.DraftRequest
 
 	Mount  *api.UFSMount
+	Below  string        // the path below the mount
 	Rights access.Rights // of the writer
 }
 
@@ -85,9 +86,16 @@ func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.Dra
 			d.discard()
 		}
 	default:
-		err = errs.E(errs.Unsupported, "", "", fmt.Errorf("a native under-store knows no %v", r.GetOp()))
+		err = errs.E(errs.Unsupported, "", "", fmt.Errorf("an under-store that is native or has write=back knows no %v", r.GetOp()))
 	}
 	return err
+}
+
+// Has reports whether a draft is here, or has ended here.
+func (s *Service) Has(id string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.drafts[id] != nil || s.outcomes.Contains(id)
 }
 
 // find returns a draft that has not ended, and notes that its writer is there.

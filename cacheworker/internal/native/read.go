@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"io"
-	"iter"
 	"maps"
+	"sort"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -14,21 +15,23 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/block"
+	"millrace/cacheworker/internal/origin"
 	"millrace/internal/errs"
 	"millrace/internal/objmeta"
+	"millrace/internal/wait"
 	"millrace/ufs"
 )
 
-// readTimeout bounds the wait of a read for a leader. Readers try again.
-const readTimeout = 10 * time.Second
+const (
+	// readTimeout bounds the wait of a read for a leader. Readers try again.
+	readTimeout = 10 * time.Second
+	// maxMoves bounds how often one read follows its bytes to another place, or waits for
+	// rewritePause until the leader knows the new tag of their object.
+	maxMoves     = 8
+	rewritePause = 100 * time.Millisecond
+)
 
-// Store returns a volume as the origin of the cache's misses.
-func (s *Service) Store(volume uint64) ufs.Store { return store{s, volume} }
-
-type store struct {
-	s      *Service
-	volume uint64
-}
+var errRewriting error = errs.Errorf(errs.Unavailable, "the file's object is being stored anew").WithHint("try again")
 
 func (s *Service) ask(ctx context.Context, call func(context.Context, api.SegmentServiceClient) error) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
@@ -38,120 +41,124 @@ func (s *Service) ask(ctx context.Context, call func(context.Context, api.Segmen
 	})
 }
 
-// Stat implements ufs.Store.
-func (v store) Stat(ctx context.Context, path string) (ufs.Info, error) {
-	info := ufs.Info{Path: path, Type: ufs.File}
-	err := v.s.ask(ctx, func(ctx context.Context, c api.SegmentServiceClient) error {
-		reply, err := c.StatFile(ctx, &api.StatFileRequest{Volume: v.volume, Path: []byte(path)})
-		e := reply.GetEntry()
-		if info.Size, info.Tag, info.MTime = e.GetSize(), string(e.GetTag()), time.UnixMilli(e.GetMtimeMs()); e.GetType() == api.FileType_FILE_TYPE_DIR {
-			info.Type = ufs.Dir
-		}
-		return err
-	})
-	return info, err
+// Open returns the bytes e of a version. The leader is asked only for those beyond known, which
+// may be nil, and after an error. A version that is gone, or whose object is, is errs.Stale.
+func (s *Service) Open(ctx context.Context, version *api.ExtentsRequest, known *api.ExtentsReply, e block.Extent) io.ReadCloser {
+	return s.newReader(ctx, version, known, e)
 }
 
-// List implements ufs.Store for the probes of a worker, which need no names.
-func (v store) List(ctx context.Context, dir string, _ ufs.ListOptions) iter.Seq2[ufs.Info, error] {
-	return func(yield func(ufs.Info, error) bool) {
-		if _, err := v.Stat(ctx, dir); err != nil {
-			yield(ufs.Info{}, err)
-		}
-	}
-}
-
-// Read implements ufs.Store.
-func (v store) Read(ctx context.Context, obj ufs.Object, e block.Extent) (io.ReadCloser, error) {
-	return v.open(ctx, obj, e)
-}
-
-// Describe implements ufs.Describer.
-func (v store) Describe(ctx context.Context, obj ufs.Object) (m objmeta.Metadata, _ error) {
-	obj.Metadata = &m
-	_, err := v.open(ctx, obj, block.Extent{})
-	return m, err
-}
-
-func (v store) open(ctx context.Context, obj ufs.Object, e block.Extent) (*reader, error) {
-	r := v.s.newReader(ctx, &api.ExtentsRequest{
-		Volume: v.volume, Path: []byte(obj.Path), Tag: []byte(obj.Tag), Size: obj.Length, Signature: []byte(obj.Signature), WithHeaders: obj.Metadata != nil,
-	}, e)
-	if err := r.locate(); err != nil || obj.Metadata == nil {
-		return r, err
-	}
-	headers := make(map[string]string)
-	for name, value := range r.known.GetHeaders() {
-		headers[name] = string(value)
-	}
-	*obj.Metadata = objmeta.New(headers, time.Unix(0, r.known.GetMtimeNs()), objmeta.HasChecksums)
-	return r, nil
-}
-
-// Close implements ufs.Store.
-func (store) Close() error { return nil }
-
-// reader reads a range of one version.
+// reader reads a range of one version, from its segments or from the object that has its bytes.
 type reader struct {
 	s       *Service
 	ctx     context.Context //nolint:containedctx // io.Reader has no other place for it
 	version *api.ExtentsRequest
 	at, end int64
-	known   *api.ExtentsReply // its extents are those that are not read to their ends
+	known   *api.ExtentsReply // it may be shared with other readers
+	fixed   bool              // the tree does not have the version, so known is all there is
+
+	body    io.ReadCloser    // the rest of the range in the object; nil unless that is being read
+	release func()           // of the under-store, while there is a body
+	object  objmeta.Metadata // that came with it
 }
 
-func (s *Service) newReader(ctx context.Context, version *api.ExtentsRequest, e block.Extent) *reader {
-	return &reader{s: s, ctx: ctx, version: version, at: e.Offset, end: e.End()}
+func (s *Service) newReader(ctx context.Context, version *api.ExtentsRequest, known *api.ExtentsReply, e block.Extent) *reader {
+	return &reader{s: s, ctx: ctx, version: proto.CloneOf(version), known: known, at: e.Offset, end: e.End()}
 }
 
 // locate asks where the next bytes are.
 func (r *reader) locate() error {
 	r.version.Offset, r.version.Length = r.at, r.end-r.at
-	return r.s.ask(r.ctx, func(ctx context.Context, c api.SegmentServiceClient) (err error) {
-		r.known, err = c.Extents(ctx, r.version)
+	return r.s.ask(r.ctx, func(ctx context.Context, c api.SegmentServiceClient) error {
+		reply, err := c.Extents(ctx, r.version)
+		if err == nil {
+			r.known = reply
+		}
 		return err
 	})
 }
 
-func (r *reader) readFull(p []byte) error {
+// readAll fills p with the whole range, and closes the reader.
+func (r *reader) readAll(p []byte) error {
+	defer r.Close()
 	_, err := io.ReadFull(r, p)
 	return err
 }
 
-func (r *reader) Read(p []byte) (int, error) {
+// begin finds the bytes, and requests those of an object, so that the metadata is known.
+func (r *reader) begin() error {
+	return r.following(func() error {
+		if r.known.GetObject() == nil {
+			return nil
+		}
+		return r.request()
+	})
+}
+
+func (r *reader) Read(p []byte) (n int, _ error) {
 	if r.at == r.end {
 		return 0, io.EOF
 	}
-	if r.at >= r.known.GetEnd() {
-		if err := r.locate(); err != nil {
-			return 0, err
+	err := r.following(func() (err error) {
+		if r.known.GetObject() != nil {
+			n, err = r.receive(p)
+		} else {
+			n, err = r.fill(p)
 		}
-	}
-	n, err := r.fill(p)
-	if err != nil { // the bytes may have been moved, or the version freed
-		before := r.known
-		if moved := r.locate(); errors.Is(moved, errs.Stale) {
-			return 0, moved
-		} else if moved != nil || maps.EqualFunc(before.GetPlaces(), r.known.GetPlaces(), func(a, b *api.SegmentPlaces) bool { return proto.Equal(a, b) }) {
-			return 0, err
-		}
-		if n, err = r.fill(p); err != nil {
-			return 0, err
-		}
+		return err
+	})
+	if err != nil {
+		return 0, err
 	}
 	r.at += int64(n)
-	for len(r.known.GetExtents()) > 0 && wire.ToSpan(r.known.GetExtents()[0]).End() <= r.at {
-		r.known.Extents = r.known.GetExtents()[1:]
-	}
 	return n, nil
+}
+
+// located reports whether it is known where the next bytes are.
+func (r *reader) located() bool {
+	return r.known != nil && (r.known.GetObject() != nil || r.at < r.known.GetEnd() || r.at == r.end)
+}
+
+// following calls read until it succeeds, or fails although the bytes have not moved.
+func (r *reader) following(read func() error) error {
+	if !r.located() {
+		if err := r.locate(); err != nil {
+			return err
+		}
+	}
+	for moves := 0; ; moves++ {
+		before, err := r.known, read()
+		if err == nil || r.fixed || before.GetObject() != nil && !errors.Is(err, errs.Stale) {
+			return err
+		}
+		switch moved := r.locate(); {
+		case moved != nil && (before.GetObject() != nil || errors.Is(moved, errs.Stale)):
+			return moved
+		case moved != nil:
+			return err
+		case !samePlaces(before, r.known):
+		case !r.known.GetRewriting():
+			return err
+		default:
+			_ = wait.For(r.ctx, rewritePause) // the next read tells
+		}
+		if moves == maxMoves {
+			return errRewriting
+		}
+	}
+}
+
+func samePlaces(a, b *api.ExtentsReply) bool {
+	return proto.Equal(a.GetObject(), b.GetObject()) &&
+		maps.EqualFunc(a.GetPlaces(), b.GetPlaces(), func(a, b *api.SegmentPlaces) bool { return proto.Equal(a, b) })
 }
 
 // fill reads the next bytes, as far as their extents are known.
 func (r *reader) fill(p []byte) (int, error) {
-	p = p[:min(int64(len(p)), r.known.GetEnd()-r.at, block.MaxRecord)]
+	p = p[:min(int64(len(p)), r.known.GetEnd()-r.at, r.end-r.at, block.MaxRecord)]
 	wanted, filled := block.Extent{Offset: r.at, Length: int64(len(p))}, int64(0)
+	all := r.known.GetExtents()
 	var spans []block.Span
-	for _, e := range r.known.GetExtents() {
+	for _, e := range all[sort.Search(len(all), func(i int) bool { return wire.ToSpan(all[i]).End() > r.at }):] {
 		span := wire.ToSpan(e).Cut(wanted)
 		if span.IsEmpty() {
 			break
@@ -163,5 +170,74 @@ func (r *reader) fill(p []byte) (int, error) {
 	return len(p), r.s.Node.Read(r.ctx, p, r.at, spans, r.known.GetPlaces())
 }
 
+// request asks the under-store for the rest of the range; without one, for the metadata.
+func (r *reader) request() error {
+	below, release, err := r.s.underStore(r.ctx, r.version.GetVolume())
+	if err != nil { // its kind says nothing of the file
+		return errs.Errorf(errs.Unavailable, "%s", err.Error())
+	}
+	o := r.known.GetObject()
+	obj := ufs.Object{Path: string(o.GetPath()), Tag: string(o.GetTag()), Length: o.GetSize(), Metadata: &r.object}
+	if r.at < r.end {
+		if r.body, err = below.Read(r.ctx, obj, block.Extent{Offset: r.at, Length: r.end - r.at}); err == nil {
+			r.release = release
+			return nil
+		}
+		r.body = nil
+	} else if described, ok := ufs.As[ufs.Describer](below); ok {
+		r.object, err = described.Describe(r.ctx, obj)
+	}
+	release()
+	return goneIsStale(err)
+}
+
+// receive reads the next bytes of the object.
+func (r *reader) receive(p []byte) (int, error) {
+	if r.body == nil {
+		if err := r.request(); err != nil {
+			return 0, err
+		}
+	}
+	p = p[:min(int64(len(p)), r.end-r.at)]
+	err := origin.ReadFull(r.body, p, r.at+int64(len(p)) == r.end)
+	if err != nil {
+		_ = r.Close()
+	}
+	return len(p), goneIsStale(err)
+}
+
+// goneIsStale is for the errors of an object, whose name is not that of the file.
+func goneIsStale(err error) error {
+	if errors.Is(err, errs.NotFound) || errors.Is(err, errs.IsDir) || errors.Is(err, errs.NotDir) {
+		return errs.Errorf(errs.Stale, "somebody else has removed the object that had the file's bytes: %s", err.Error())
+	}
+	return err
+}
+
+// metadata returns the version's headers on top of those of its object. Its time is the tree's.
+func (r *reader) metadata() objmeta.Metadata {
+	headers, flags := make(map[string]string), objmeta.HasChecksums
+	if o := r.known.GetObject(); o != nil && r.object != "" {
+		maps.Insert(headers, r.object.Headers())
+		if o.GetSize() != r.version.GetSize() {
+			maps.DeleteFunc(headers, func(name, _ string) bool { return strings.HasPrefix(name, objmeta.ChecksumPrefix) })
+		} else if !r.object.Is(objmeta.HasChecksums) {
+			flags = 0
+		}
+	}
+	for name, value := range r.known.GetHeaders() {
+		headers[name] = string(value)
+	}
+	return objmeta.New(headers, time.Unix(0, r.known.GetMtimeNs()), flags)
+}
+
 // Close implements io.Closer.
-func (*reader) Close() error { return nil }
+func (r *reader) Close() error {
+	if r.body == nil {
+		return nil
+	}
+	defer r.release()
+	body := r.body
+	r.body = nil
+	return body.Close()
+}

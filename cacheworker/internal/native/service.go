@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 
 	"millrace/api"
@@ -15,6 +16,7 @@ import (
 	"millrace/internal/security"
 	"millrace/internal/session"
 	"millrace/internal/wait"
+	"millrace/ufs"
 )
 
 const idleGoroutines = 64
@@ -25,6 +27,8 @@ type Config struct {
 	Replicas   replica.Config
 	CallLeader func(context.Context, session.Attempt) error
 	Peers      security.Transport
+	// UnderStore opens what a volume with write-back lies over, until release is called.
+	UnderStore func(ctx context.Context, volume uint64) (_ ufs.Store, release func(), _ error)
 }
 
 // Service is safe for concurrent use.
@@ -33,6 +37,8 @@ type Service struct {
 	Node *replica.Node
 
 	callLeader func(context.Context, session.Attempt) error
+	underStore func(context.Context, uint64) (ufs.Store, func(), error)
+	copying    *semaphore.Weighted // the buffers of copy-ups
 	session    *session.Keeper
 	peers      peers
 	commits    *gopool.Owner
@@ -45,7 +51,7 @@ type Service struct {
 // New makes a service, and starts nothing.
 func New(cfg Config) *Service {
 	s := &Service{callLeader: cfg.CallLeader, commits: gopool.NewOwner(idleGoroutines), drafts: make(map[string]*draft)}
-	s.peers.through = cfg.Peers
+	s.peers.through, s.underStore, s.copying = cfg.Peers, cfg.UnderStore, semaphore.NewWeighted(maxCopyChunks)
 	s.outcomes, _ = lru.New[string, outcome](maxOutcomes) // fails for a size below one only
 	s.session = session.NewKeeper(cfg.CallLeader, func(ctx context.Context, cc *grpc.ClientConn) (uint64, error) {
 		reply, err := api.NewSessionServiceClient(cc).Acquire(ctx, &api.AcquireRequest{Worker: cfg.Replicas.Worker})

@@ -85,17 +85,13 @@ func (u *UnderStore) Describe(ctx context.Context, t *block.Ticket, q objmeta.Qu
 	if q.Accepts(held.metadata, time.Since(held.asked)) {
 		return held.metadata, nil
 	}
-	m, release, err := u.cfg.Mounts.Use(ctx, t.MountID)
-	if err != nil {
-		return "", err
-	}
-	defer release()
-	store, ok := ufs.As[ufs.Describer](m.Store)
-	if !ok {
-		return "", nil
-	}
 	fresh := reading{asked: time.Now()}
-	fresh.metadata, err = store.Describe(ctx, objectOf(t))
+	err := u.from(ctx, t, block.Extent{}, func(s source) (err error) {
+		if store, ok := ufs.As[ufs.Describer](s.store); ok {
+			fresh.metadata, err = store.Describe(ctx, objectOf(t))
+		}
+		return err
+	})
 	if errs.KindOf(err) == errs.Unavailable && held.metadata != "" && held.metadata.Modified() == q.Modified {
 		return held.metadata, nil
 	}

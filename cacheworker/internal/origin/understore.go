@@ -34,7 +34,10 @@ const (
 
 // UnderStoreConfig is what an UnderStore needs.
 type UnderStoreConfig struct {
-	Mounts    *mounttable.Table
+	Mounts *mounttable.Table
+	Trees  Trees
+	// Refresh asks the masters for their mount table, until found holds.
+	Refresh   func(ctx context.Context, found func() bool) error
 	Semaphore *admit.Semaphore
 	Tier      *tier.Store // is asked which versions it has, and keeps their metadata
 	Security  security.Transport
@@ -42,11 +45,12 @@ type UnderStoreConfig struct {
 }
 
 // UnderStore is the origin that reads a ticket's file from its under-store, with one ranged
-// request that is bound to the ticket's version.
+// request that is bound to the ticket's version. Under write-back that may be a version of the tree.
 type UnderStore struct {
 	cfg      UnderStoreConfig
 	settled  *lru.Cache[block.FileID, struct{}]
 	metadata *metadataCache
+	segments admit.Share // of the trees with write-back, which an under-store that hangs must not fill
 
 	// These tell an operator whether the under-store or the worker's limits make misses slow.
 	queued, firstByte prometheus.Histogram
@@ -72,13 +76,17 @@ func NewUnderStore(cfg UnderStoreConfig, reg prometheus.Registerer) (*UnderStore
 
 // Read implements Origin. It delivers the whole extent or returns an error.
 func (u *UnderStore) Read(ctx context.Context, req Request, sink Sink) (n int64, err error) {
-	m, release, err := u.cfg.Mounts.Use(ctx, req.Ticket.MountID)
-	if err != nil {
-		return 0, err
-	}
-	defer release()
+	err = u.from(ctx, req.Ticket, req.Extent, func(s source) error {
+		got, err := u.read(ctx, s, req.Skip(n), sink)
+		n += got
+		return err
+	})
+	return n, err
+}
+
+func (u *UnderStore) read(ctx context.Context, s source, req Request, sink Sink) (n int64, err error) {
 	began, readerWaits := time.Now(), req.Priority.Current() == admit.Read
-	permit, err := u.cfg.Semaphore.Acquire(ctx, &m.Share, req.Extent.Length, req.Priority)
+	permit, err := u.cfg.Semaphore.Acquire(ctx, s.share, req.Extent.Length, req.Priority)
 	if err != nil {
 		return 0, err
 	}
@@ -86,8 +94,8 @@ func (u *UnderStore) Read(ctx context.Context, req Request, sink Sink) (n int64,
 	if readerWaits {
 		u.queued.Observe(time.Since(began).Seconds())
 	}
-	if req.Untrusted {
-		if err := u.checkSettled(ctx, m.Store, req.Ticket); err != nil {
+	if req.Untrusted && !s.checked {
+		if err := u.checkSettled(ctx, s.store, req.Ticket); err != nil {
 			return 0, err
 		}
 	}
@@ -102,7 +110,7 @@ func (u *UnderStore) Read(ctx context.Context, req Request, sink Sink) (n int64,
 
 	pauses := wait.Doubling(firstCutPause, maxCutPause, 0.5)
 	for cuts := 0; ; cuts++ {
-		got, cut, err := u.receive(ctx, m.Store, req.Skip(n), permit, w)
+		got, cut, err := u.receive(ctx, s.store, req.Skip(n), permit, w)
 		n += got
 		if err == nil || !cut || errs.KindOf(err) != errs.Unavailable || cuts == maxCuts {
 			return n, err

@@ -1,0 +1,178 @@
+package upload
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sync/errgroup"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/internal/attr"
+	"millrace/internal/errs"
+	"millrace/internal/objmeta"
+	"millrace/ufs"
+)
+
+const (
+	// A file of more than partSize is sent in parts of that size, or of a multiple if there would
+	// be more than maxParts. The store wants one number for itself.
+	partSize = 16 << 20
+	maxParts = 9999
+	// Up to maxResent, a PUT takes less time than the round trips of a copy.
+	maxResent = 1 << 20
+)
+
+// putFile stores a regular file, or the object that stands for a link, a pipe, a socket or a device.
+func (a *attempt) putFile(ctx context.Context) (info ufs.Info, err error) {
+	if a.over == ufs.DirVersion || ufs.IsLinkVersion(a.over) {
+		if err := a.clear(ctx); err != nil {
+			return info, err
+		}
+	}
+	d := a.draft()
+	if a.attrs == nil {
+		return a.put(ctx, d)
+	}
+	if a.over != ufs.Absent {
+		if err := a.compare(ctx); err != nil { // Put would follow a link to a file of that version
+			return info, err
+		}
+		if d.Attr, err = a.replacingXattrs(ctx, d.Attr); err != nil {
+			return info, err
+		}
+	}
+	err = withoutXattrs(d.Attr, func(c attr.Change) (err error) {
+		d.Attr = c
+		info, err = a.put(ctx, d)
+		return err
+	})
+	return info, err
+}
+
+func (a *attempt) regular() bool { return cmp.Or(a.r.GetType(), syscall.S_IFREG) == syscall.S_IFREG }
+
+func (a *attempt) draft() ufs.Draft {
+	d := ufs.Draft{Path: a.key, ID: a.r.GetId(), Attr: a.attr(0o400), Headers: make(map[string]string)}
+	if d.Attr.MTime != nil || !a.regular() {
+		d.Type = cmp.Or(a.r.GetType(), syscall.S_IFREG)
+	}
+	if a.r.GetType() == syscall.S_IFLNK && a.attrs == nil {
+		d.Attr.Mode = new(uint32(0o777))
+	} else if !a.regular() { // only the mode tells what it is
+		d.Attr.Mode = cmp.Or(d.Attr.Mode, new(uint32(0o644)))
+	}
+	for name, value := range a.r.GetExtents().GetHeaders() {
+		if !strings.HasPrefix(name, objmeta.ChecksumPrefix) { // the file may have been changed since
+			d.Headers[name] = string(value)
+		}
+	}
+	return d
+}
+
+func (a *attempt) put(ctx context.Context, d ufs.Draft) (ufs.Info, error) {
+	if !a.regular() {
+		defer a.watch(0).Stop()
+		info, err := a.writer.Put(ctx, d, a.over, bytes.NewReader(a.r.GetTarget()), int64(len(a.r.GetTarget())))
+		return info, a.note(ctx, err)
+	}
+	if info, err := a.copy(ctx, d); !errors.Is(err, errNoCopy) {
+		return info, err
+	}
+	size := a.r.GetVersion().GetSize()
+	if parts, ok := ufs.As[ufs.Uploader](a.Store); ok && size > partSize {
+		return a.putInParts(ctx, parts, d, size)
+	}
+	body := a.newBody(ctx, block.Extent{Length: size})
+	defer body.close()
+	info, err := a.writer.Put(ctx, d, a.over, body, size)
+	return info, a.note(ctx, err)
+}
+
+// sourceOnly reports whether the file's bytes are in no segment.
+func (a *attempt) sourceOnly() bool {
+	known := a.r.GetExtents()
+	return a.r.GetSource() != nil && (known == nil || known.GetObject() != nil || known.GetEnd() == 0 && a.r.GetVersion().GetSize() > 0)
+}
+
+var errNoCopy = errors.New("the bytes must be sent")
+
+// copy has the under-store make the file of its source. It is errNoCopy if that is not the way.
+func (a *attempt) copy(ctx context.Context, d ufs.Draft) (ufs.Info, error) {
+	source, size := a.r.GetSource(), a.r.GetVersion().GetSize()
+	copier, ok := ufs.As[ufs.Copier](a.Store)
+	if !ok || len(source.GetTag()) == 0 || source.GetSize() != size || a.attrs == nil && size <= maxResent && !a.sourceOnly() {
+		return ufs.Info{}, errNoCopy
+	}
+	stall := a.watch(size)
+	info, err := copier.Copy(ctx, ufs.Object{Path: string(source.GetPath()), Tag: string(source.GetTag()), Length: size}, d, a.over)
+	stall.Stop()
+	// What is stale may be the key or the source. Sending the bytes tells which.
+	if kind := errs.KindOf(a.note(ctx, err)); kind == errs.Unsupported || kind == errs.Stale || kind == errs.NotFound {
+		return info, cmp.Or(a.compare(ctx), errNoCopy)
+	}
+	return info, err
+}
+
+// compare is errs.Stale if the key is seen not to have the recorded version.
+func (a *attempt) compare(ctx context.Context) error {
+	found, err := a.look(ctx)
+	if err != nil {
+		return nil //nolint:nilerr // some credentials may not ask for what is missing; the change itself is conditional
+	}
+	return ufs.CheckVersion(string(found.GetTag()), a.over)
+}
+
+func (a *attempt) putInParts(ctx context.Context, store ufs.Uploader, d ufs.Draft, size int64) (info ufs.Info, err error) {
+	if err := a.compare(ctx); err != nil { // before all the bytes are sent
+		return info, err
+	}
+	stall := a.watch(0)
+	u, err := store.Begin(ctx, d)
+	if stall.Stop(); err != nil {
+		return info, err
+	}
+	receipts, err := a.sendParts(ctx, store, u, size)
+	if err == nil {
+		stall = a.watch(size)
+		info, err = store.Complete(ctx, u, a.over, receipts, size)
+		stall.Stop()
+		err = a.note(ctx, err)
+	}
+	if err != nil {
+		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		defer cancel()
+		_ = store.Abort(cleanup, u) // the leader's sweep finds what is left
+	}
+	return info, err
+}
+
+func (a *attempt) sendParts(ctx context.Context, store ufs.Uploader, u ufs.Upload, size int64) ([]string, error) {
+	const most = maxParts * partSize
+	step := (size + most - 1) / most * partSize
+	receipts, inFlight := make([]string, (size+step-1)/step), a.s.partsOf(a.r.GetVolume())
+	g, failed := errgroup.WithContext(ctx) // no part is cut off for another: it could arrive after the abort
+	for i := 0; i < len(receipts) && inFlight.Acquire(failed, 1) == nil; i++ {
+		g.Go(func() (err error) {
+			defer inFlight.Release(1)
+			e := block.Extent{Offset: int64(i) * step, Length: min(step, size-int64(i)*step)}
+			body := a.newBody(ctx, e)
+			defer body.close()
+			receipts[i], err = store.PutPart(ctx, u, i+1, body, e.Length)
+			return err
+		})
+	}
+	return receipts, cmp.Or(g.Wait(), ctx.Err())
+}
+
+// known says where the file's bytes are looked for first.
+func (a *attempt) known() *api.ExtentsReply {
+	if a.sourceOnly() {
+		return &api.ExtentsReply{Object: a.r.GetSource(), End: a.r.GetVersion().GetSize()}
+	}
+	return a.r.GetExtents()
+}
