@@ -114,11 +114,7 @@ func (w *Writer) look(ctx context.Context) error {
 		holder, fresh = rand.Text(), false
 		w.reserved.Store(&reservation{w.path, holder})
 	}
-	request := &api.OpenWriteRequest{Holder: holder, Fresh: fresh, Through: w.o.Through}
-	e, reply, err := w.c.openWrite(ctx, w.path, request)
-	for w.o.Through && errs.KindOf(err) == errs.Unavailable && ctx.Err() == nil { // the leader still waits for uploads
-		e, reply, err = w.c.openWrite(ctx, w.path, request)
-	}
+	e, reply, err := w.c.openWrite(ctx, w.path, &api.OpenWriteRequest{Holder: holder, Fresh: fresh, Through: w.o.Through})
 	w.entry.Store(e)
 	w.treeTag = string(reply.GetTreeTag())
 	switch {

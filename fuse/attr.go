@@ -8,17 +8,32 @@ import (
 
 	"millrace/client"
 	"millrace/fuse/internal/packtime"
+	"millrace/internal/attr"
 )
 
-// traits are what an under-store with write=through says of a name.
+// traits are what a writable under-store says of a name.
 type traits struct {
 	attr     *client.Attr // nil if it keeps none; never changed in place
 	writable bool
 	strict   bool // attributes that it cannot keep are refused
+	back     bool // it has write-back
+}
+
+// inode returns nil unless a tree holds the name.
+func (t traits) inode() *client.Inode {
+	if t.attr == nil {
+		return nil
+	}
+	return t.attr.Inode
+}
+
+// keeps reports whether an attribute of a, which may be nil, is to be shown in place of the default.
+func keeps(a *client.Attr, which attr.Unset) bool {
+	return a != nil && (a.Inode == nil || a.Inode.Unset&which == 0)
 }
 
 func traitsOf(e *client.Entry) traits {
-	return traits{attr: e.Attr, writable: e.Writable, strict: e.StrictAttr}
+	return traits{attr: e.Attr, writable: e.Writable, strict: e.StrictAttr, back: e.WriteBack}
 }
 
 // permissionBits are those of a mode that chmod(2) sets.
@@ -44,7 +59,7 @@ func (v version) with(c client.AttrChange, at time.Time) version {
 	if a := v.attr; a != nil {
 		v.attr = &client.Attr{
 			Mode: *cmp.Or(c.Mode, &a.Mode), UID: *cmp.Or(c.UID, &a.UID), GID: *cmp.Or(c.GID, &a.GID),
-			ATime: *cmp.Or(c.ATime, &a.ATime), CTime: at, Link: a.Link,
+			ATime: *cmp.Or(c.ATime, &a.ATime), CTime: at, Link: a.Link, Inode: a.Inode,
 		}
 	}
 	return v
@@ -70,6 +85,9 @@ func (f *fsys) fillAttr(a *gofuse.Attr, n *node, v shown) {
 	case n.link:
 		a.Mode, a.Size = typeLink|0o777, uint64(len(v.attr.Link))
 	}
+	if inode := v.inode(); inode != nil && v.back && !n.dir && v.draft == nil && f.trees != nil { // as its tree node
+		a.Ino, a.Nlink = f.numbers.of(inode.Number), inode.Links
+	}
 	if n.removed.Load() {
 		a.Nlink = 0
 	}
@@ -89,7 +107,7 @@ func (l *look) mode(dir bool, t traits) uint32 {
 	}
 	switch {
 	case set:
-	case t.attr != nil:
+	case keeps(t.attr, attr.UnsetMode):
 		mode = mode&^permissionBits | t.attr.Mode&permissionBits
 	case t.writable && l.writes:
 		mode |= l.writeBits
@@ -97,13 +115,19 @@ func (l *look) mode(dir bool, t traits) uint32 {
 	return mode
 }
 
+// isPlain reports whether a mode, with its type bits, and an owner are as good as those shown for objects.
+func (l *look) isPlain(mode uint32, owner gofuse.Owner) bool {
+	writable := traits{writable: true}
+	return owner == l.owner(nil) && (mode == typeFile|0o644 || mode == typeDir|0o755 || mode == l.mode(false, writable) || mode == l.mode(true, writable))
+}
+
 // owner returns who a name belongs to. a may be nil.
 func (l *look) owner(a *client.Attr) gofuse.Owner {
 	o := gofuse.Owner{Uid: l.uid, Gid: l.gid}
-	if a != nil && !l.uidSet {
+	if keeps(a, attr.UnsetUID) && !l.uidSet {
 		o.Uid = a.UID
 	}
-	if a != nil && !l.gidSet {
+	if keeps(a, attr.UnsetGID) && !l.gidSet {
 		o.Gid = a.GID
 	}
 	return o

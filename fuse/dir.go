@@ -231,7 +231,11 @@ func (f *fsys) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofus
 			return false
 		}
 		if l.entry != nil { // "." and ".." refer to no node
-			if f.table.len() >= f.listedNodes || l.draft != nil || f.trees.serves(l.entry) || f.look.writes && f.entries.Outdated(l.entry.Path, l.entry.Dir, l.asked) {
+			if f.trees.serves(l.entry) {
+				f.trees.standListed(entry, l)
+				return true
+			}
+			if f.table.len() >= f.listedNodes || l.draft != nil || f.look.writes && f.entries.Outdated(l.entry.Path, l.entry.Dir, l.asked) {
 				return true // with no node either: it is looked up when it is used
 			}
 			n, v, _ := f.table.refer(l.entry, l.asked)
@@ -256,6 +260,9 @@ func (f *fsys) readDir(cancel <-chan struct{}, in *gofuse.ReadIn, add func(gofus
 			de.Name, de.Ino, de.Mode = path.Base(l.entry.Path), l.draft.ino, typeFile
 		case l.name != "" || l.entry != nil && f.trees.serves(l.entry):
 			de.Name, de.Ino, de.Mode = cmp.Or(l.name, path.Base(l.entry.Path)), l.entry.Inode().Number, l.entry.Inode().Type
+			if l.entry.WriteBack {
+				de.Ino = f.numbers.of(de.Ino)
+			}
 		case l.entry != nil:
 			de.Name, de.Ino, de.Mode = path.Base(l.entry.Path), f.numbers.of(inode(l.entry)), typeOf(l.entry)
 		case next == 1 && d.inode != 0:

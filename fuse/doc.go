@@ -46,6 +46,19 @@
 //   - What is open is held by the client's session, and so outlasts its removal.
 //   - Nothing but a close, an fsync or a change of locks commits a change of bytes that were committed.
 //
+// # Write-back
+//
+// Under write-back, directories and the files that only the under-store has are nodes by path, so they
+// cost what they cost elsewhere. The other files are tree nodes, which lookups and listings by path find
+// (backnodes.go). backFS (back.go, backnames.go) turns the changes that come by path nodes into
+// operations of the tree.
+//
+//   - An object enters the tree before it is written, linked, locked or given attributes. Its path node
+//     stays for those who hold it, shows the same inode number, and sends opens to the tree node.
+//   - Of a file in the tree, the name cache knows only that it exists.
+//   - A file that a mount has made or committed by itself counts as open until a close or an fsync
+//     commits it, or says that nothing is left to commit (treewrite.go).
+//
 // # Locks
 //
 // lockFS (locks.go) stands in front of everything, and answers flock(2) and fcntl(2) from

@@ -19,14 +19,15 @@ import (
 // openFile is an open descriptor of the kernel. It is of one version for its
 // life, also when its node goes on to another.
 type openFile struct {
-	node    *node
-	tree    *treeNode // if the file is in a tree; then node has only a path
-	writes  bool      // it counts among the writers of tree
-	size    int64     // of the version
-	opening *opening  // nil where the kernel tells of no opens
-	file    File      // nil if it is passed through beside others, or empty
-	local   local
-	head    head
+	node     *node
+	tree     *treeNode // if the file is in a tree; then node has only a path
+	writes   bool      // it counts among the writers of tree
+	borrowed bool      // the kernel has opened a path node for it; see backFS.borrow
+	size     int64     // of the version
+	opening  *opening  // nil where the kernel tells of no opens
+	file     File      // nil if it is passed through beside others, or empty
+	local    local
+	head     head
 	// dropPages says that the kernel may have other pages than the version's.
 	dropPages bool
 	// draft is what the descriptor holds, if it may write or has made the file.
@@ -120,10 +121,13 @@ func (f *fsys) openNode(ctx context.Context, n *node, pid uint32, noatime bool) 
 			return nil, "", status
 		}
 		there := e != nil && !e.Dir && !e.IsLink()
+		if there && f.trees.serves(e) && !f.cameBack(ctx, &back, n, pid, noatime) { // the object has entered a tree
+			f.trees.sent.add(pid, n.path(), false)
+			return nil, "", again
+		}
 		if !there || !f.table.turn(n, e, asked) {
-			back = back || noatime && opensForOverlay(ctx, pid) || f.callers.cameBack(pid, n.path())
 			switch {
-			case !back:
+			case !f.cameBack(ctx, &back, n, pid, noatime):
 				return nil, "", again
 			case !there:
 				return nil, "", gofuse.ENOENT
@@ -132,11 +136,7 @@ func (f *fsys) openNode(ctx context.Context, n *node, pid uint32, noatime bool) 
 				continue
 			}
 			if o := f.openBeside(ctx, n); o != nil {
-				why := openBefore
-				if o.opening.backing != 0 {
-					why = passedOn
-				}
-				return o, why, gofuse.OK
+				return o, o.opening.joined(), gofuse.OK
 			}
 			f.pass.oust(n, e, asked)
 		}
@@ -153,6 +153,12 @@ func (f *fsys) openNode(ctx context.Context, n *node, pid uint32, noatime bool) 
 		}
 	}
 	return nil, "", again
+}
+
+// cameBack reports whether a thread that opens n cannot be sent back, and notes that in known.
+func (f *fsys) cameBack(ctx context.Context, known *bool, n *node, pid uint32, noatime bool) bool {
+	*known = *known || noatime && opensForOverlay(ctx, pid) || f.callers.cameBack(pid, n.path())
+	return *known
 }
 
 // openVersion opens a node at the version of e. It returns nil if the node shows

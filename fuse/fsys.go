@@ -64,7 +64,7 @@ type fsys struct {
 	ahead    *openAhead
 	unopened *unopened // nil if the kernel tells of opens
 	overlays overlays
-	trees    *treeFS // nil if native under-stores are served by their paths
+	trees    *treeFS // nil if trees are served by their paths
 	locks    *locktable.Table
 
 	req     *requests
@@ -151,7 +151,9 @@ func (f *fsys) Lookup(cancel <-chan struct{}, header *gofuse.InHeader, name stri
 			return f.nothing(out, path, header.Pid, now, until.Sub(now))
 		}
 	}
-	f.entries.CountMiss(parent.path(), now)
+	if !namecache.IsTreeFile(a.Entry) { // for which no listing answers
+		f.entries.CountMiss(parent.path(), now)
+	}
 	ctx := f.req.context(cancel, header.Pid)
 	defer ctx.end()
 	e, err := f.entries.Confirm(ctx, path, now, a.Entry)
@@ -165,8 +167,11 @@ func (f *fsys) Lookup(cancel <-chan struct{}, header *gofuse.InHeader, name stri
 // stand answers a lookup with the node that the name stands for. An overlay that
 // asks gets the node which it holds.
 func (f *fsys) stand(out *gofuse.EntryOut, e *client.Entry, asked time.Time, pid uint32, valid time.Duration) {
-	if f.trees.serves(e) {
+	if f.trees.serves(e) && e.Dir {
 		f.trees.standRoot(out, e)
+		return
+	} else if f.trees.serves(e) {
+		f.trees.standFile(out, e, asked, pid)
 		return
 	}
 	n, v, others := f.table.refer(e, asked)

@@ -46,7 +46,9 @@ type invalidator struct {
 	absences absences
 	// changing is pathlock.Table.Changing; nil in a read-only mount.
 	changing func() <-chan struct{}
-	dropping errgroup.Group
+	// expireFiles is treeFS.expireFiles; nil without that.
+	expireFiles func(client.Notice)
+	dropping    errgroup.Group
 }
 
 // maxDropping bounds the invalidations whose names are being dropped.
@@ -76,6 +78,9 @@ func (v *invalidator) follow(ctx context.Context, c Client) (stop func()) {
 // for names while the mount changes something.
 func (v *invalidator) apply(ctx context.Context, notice client.Notice) {
 	v.entries.Invalidate(notice.Paths, notice.Trees)
+	if v.expireFiles != nil {
+		v.expireFiles(notice)
+	}
 	var suspects []suspect
 	for _, p := range notice.Paths {
 		for _, n := range v.table.nodesAt(p) {

@@ -2,7 +2,6 @@ package fuse
 
 import (
 	"errors"
-	"slices"
 	"strings"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -23,6 +22,9 @@ func (o *openFile) lockKey() locktable.Key {
 	if o.tree != nil {
 		return locktable.Key{Inode: o.tree.inode}
 	}
+	if inode := o.opening.inode.Load(); inode != 0 {
+		return locktable.Key{Inode: inode}
+	}
 	return o.node.lockKey()
 }
 
@@ -34,17 +36,19 @@ func (n *node) lockKey() locktable.Key {
 // statement. That works within one mount only, whatever the locks do.
 const sharedMemory = "-shm"
 
+func isShared(p string) bool { return !strings.HasSuffix(p, sharedMemory) }
+
 // joinLocks returns the locks of an open file. They hold across mounts unless its path is read-only.
-func (f *fsys) joinLocks(o *openFile) *locktable.File {
+func (f *fsys) joinLocks(o *openFile) (*locktable.File, error) {
 	shared := o.tree != nil
 	if !shared {
 		v, _ := f.table.state(o.node)
 		shared = v.writable || v.draft != nil
 	}
-	return f.locks.Join(o.lockKey(), shared && !strings.HasSuffix(o.node.path(), sharedMemory))
+	return f.locks.Join(o.lockKey(), shared && isShared(o.node.path())), nil
 }
 
-func (w *writable) joinLocks(o *openFile) *locktable.File {
+func (w *writable) joinLocks(o *openFile) (*locktable.File, error) {
 	if o.tree == nil {
 		defer w.lockPath(pathlock.Read, target{node: o.node}).Unlock()
 		w.locked.Add(o.node.path(), struct{}{})
@@ -112,7 +116,7 @@ func (w *writable) moveToNewest(o *openFile, flock bool) (status gofuse.Status) 
 // from it. A program that removes its lock file has the next holder compare that name with the file
 // which it has locked.
 func (w *writable) mayBeMisnamed(n *node) bool {
-	if slices.ContainsFunc(w.table.nodesAt(n.path()), func(there *node) bool { return there.dir }) { // whose names are never dropped
+	if w.table.hasDir(n.path()) { // whose names are never dropped
 		return false
 	}
 	if v, _ := w.table.state(n); v.draft != nil || n.removed.Load() {

@@ -72,7 +72,9 @@ func (l *lockFS) handle(in *gofuse.LkIn, answer func(*locktable.File, *locktable
 		return gofuse.EBADF
 	}
 	if o.locks.Load() == nil {
-		if f := l.joinLocks(o); !o.locks.CompareAndSwap(nil, f) {
+		if f, err := l.joinLocks(o); err != nil {
+			return l.status(o, err)
+		} else if !o.locks.CompareAndSwap(nil, f) {
 			f.Leave()
 		}
 	}

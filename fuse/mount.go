@@ -123,14 +123,9 @@ func (m *Mount) run(ctx context.Context) error {
 	counts := newMetrics()
 	fs := newFsys(&m.cfg, m.look, root, m.client, req, counts, m.log)
 	fs.spliced, fs.backer = m.spliced, m.backer
-	var answers fileSystem = fs
-	if changer != nil {
-		answers = newWritable(fs, changer)
-	}
-	pathOf := fs.table.pathOf
-	if c, ok := m.client.(treeClient); ok && !m.cfg.NoOpen {
-		fs.trees = newTreeFS(answers, fs, c.Trees(), root)
-		answers, pathOf = fs.trees, fs.trees.pathOf
+	answers, pathOf := m.layers(fs, changer, root), fs.table.pathOf
+	if fs.trees != nil {
+		pathOf = fs.trees.pathOf
 	}
 	if locks != 0 {
 		answers = &lockFS{answers, fs}
@@ -193,11 +188,28 @@ func (m *Mount) run(ctx context.Context) error {
 	return nil
 }
 
-// fileSystem answers the kernel: fsys in a read-only mount, else writable, and treeFS and lockFS
-// in front of either.
+// layers puts in front of fs what changes under-stores, unless changer is nil, and what serves trees.
+func (m *Mount) layers(fs *fsys, changer Changer, root *client.Entry) fileSystem {
+	var paths fileSystem = fs
+	var w *writable
+	if changer != nil {
+		w = newWritable(fs, changer)
+		paths = w
+	}
+	c, ok := m.client.(treeClient)
+	if !ok || m.cfg.NoOpen {
+		return paths
+	}
+	if fs.trees = newTreeFS(paths, fs, c.Trees(), root); w == nil {
+		return fs.trees
+	}
+	return &backFS{fs.trees, w, fs.trees}
+}
+
+// fileSystem answers the kernel: fsys, and in front of it writable, treeFS, backFS and lockFS.
 type fileSystem interface {
 	gofuse.RawFileSystem
-	joinLocks(o *openFile) *locktable.File
+	joinLocks(o *openFile) (*locktable.File, error)
 	moveToNewest(o *openFile, flock bool) gofuse.Status
 	end()
 }
@@ -224,7 +236,7 @@ func (m *Mount) showsWritable(ctx context.Context, c Changer, root *client.Entry
 	}
 	stores, err := c.ListUFS(ctx)
 	return slices.ContainsFunc(stores, func(s client.UFSMount) bool {
-		return s.Options["write"] == "through" && (nspath.Within(s.Path, m.root) || nspath.Within(m.root, s.Path))
+		return (s.Options["write"] == "through" || s.Options["write"] == "back") && (nspath.Within(s.Path, m.root) || nspath.Within(m.root, s.Path))
 	}), err
 }
 

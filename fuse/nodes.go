@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"path"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -478,6 +479,11 @@ func (t *table) nodesAt(p string) (all []*node) {
 		all = append(all, n)
 	}
 	return all
+}
+
+// hasDir reports whether the kernel has a directory at a path.
+func (t *table) hasDir(p string) bool {
+	return slices.ContainsFunc(t.nodesAt(p), func(n *node) bool { return n.dir })
 }
 
 // nodes returns those of the shard.

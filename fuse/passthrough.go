@@ -122,6 +122,8 @@ type opening struct {
 	draft *draft
 	// source, if set, answers the READs in place of the files that were opened.
 	source atomic.Pointer[source]
+	// inode is what the object has become in a write-back tree; 0 if that is not known.
+	inode atomic.Uint64
 
 	// When the node had to go on to another version (oust), those who have it open
 	// at the one before read no more, and those who open it now share no pages with
@@ -129,6 +131,14 @@ type opening struct {
 	gone   atomic.Bool // the node went on
 	lost   int         // opens of versions before
 	direct bool        // there were such when this one began; constant
+}
+
+// joined returns the reason of an open beside those that o has.
+func (o *opening) joined() reason {
+	if o.backing != 0 {
+		return passedOn
+	}
+	return openBefore
 }
 
 // enter counts an open of a node at the version of e and says how it is served:
@@ -230,9 +240,7 @@ func (p *passthrough) decide(n *node, e *client.Entry, d Descriptor, why *reason
 	}
 	if o := n.opening; o != nil { // another was faster
 		o.count++
-		if *why = passedOn; o.backing == 0 {
-			*why = openBefore
-		}
+		*why = o.joined()
 		return o, false
 	}
 	o = &opening{entry: e, count: 1, asked: time.Now()}

@@ -33,7 +33,7 @@ func (w *writable) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newNa
 	o := client.RenameOptions{NoReplace: in.Flags != 0, Cached: true}
 	if err := w.unlinkKeepingOpen(lock.Second, func() error { return w.rename(from, to, o) }); err != nil {
 		w.invalidate(lock.Second)
-		if nodes := w.table.nodesAt(lock.Path); len(nodes) > 0 && nodes[0].dir {
+		if w.table.hasDir(lock.Path) {
 			return w.refused("rename directory", lock.Path, err)
 		}
 		return w.refused("rename", lock.Path, err)

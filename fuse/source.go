@@ -36,8 +36,8 @@ func (o *opening) readFrom(s *source) {
 }
 
 // readVersion makes e the source. If it cannot be opened, the readers keep what they have.
-func (w *writable) readVersion(o *opening, e *client.Entry) {
-	if file, err := w.client.OpenEntry(w.req.life, e); err == nil {
+func (f *fsys) readVersion(o *opening, e *client.Entry) {
+	if file, err := f.client.OpenEntry(f.req.life, e); err == nil {
 		o.readFrom(fileSource(file))
 	}
 }
@@ -86,15 +86,15 @@ type reading struct {
 }
 
 // readings returns those of a path, the newest first. They stay open until done.
-func (w *writable) readings(p string) (all []reading, done func()) {
-	for _, n := range w.table.nodesAt(p) {
-		if o, e := w.pass.current(n); o != nil && w.pass.share(n, o) {
+func (f *fsys) readings(p string) (all []reading, done func()) {
+	for _, n := range f.table.nodesAt(p) {
+		if o, e := f.pass.current(n); o != nil && f.pass.share(n, o) {
 			all = append(all, reading{n, o, e})
 		}
 	}
 	return all, func() {
 		for _, r := range all {
-			w.pass.leave(r.node, r.opening)
+			f.pass.leave(r.node, r.opening)
 		}
 	}
 }

@@ -22,7 +22,8 @@ const (
 	maxCommitted = 8192
 )
 
-// treeFS answers the kernel's requests about native under-stores, and passes all others on.
+// treeFS answers the kernel's requests about native under-stores and about the files in the trees of
+// those with write-back, and passes all others on.
 //
 // Changes are made with the context of the mount, not of the request, as in writable.
 type treeFS struct {
@@ -40,6 +41,8 @@ type treeFS struct {
 	// changed is when a change by this mount was last done.
 	changed atomic.Pointer[time.Time]
 	spaces  sync.Map // the last client.Space, by mount ID
+	// borrowed counts the open files whose requests come by path nodes; see backFS.borrow.
+	borrowed atomic.Int64
 
 	// writing is the life of the writers, which outlasts that of the mount by a moment.
 	writing     context.Context //nolint:containedctx // as requests.life
@@ -50,14 +53,18 @@ func newTreeFS(paths fileSystem, f *fsys, trees *client.Trees, root *client.Entr
 	t := &treeFS{fileSystem: paths, fs: f, trees: trees, nodes: newTreeNodes(root)}
 	t.writing, t.stopWriting = context.WithCancel(context.WithoutCancel(f.req.life))
 	t.changed.Store(new(time.Time))
+	f.dentries.expireFiles = t.expireFiles
 	t.committed, _ = lru.New[uint64, *client.Entry](maxCommitted) // fails for a size below one only
 	return t
 }
 
-// serves reports whether an entry that was found by its path is a directory of a tree. t may be nil.
-func (t *treeFS) serves(e *client.Entry) bool { return t != nil && e.Dir && e.Inode() != nil }
+// serves reports whether an entry that was found by its path gets a tree node: a native directory,
+// or under write-back all but directories. t may be nil.
+func (t *treeFS) serves(e *client.Entry) bool {
+	return t != nil && e.Inode() != nil && e.Dir != e.WriteBack
+}
 
-// standRoot answers the lookup of such a directory. Its attributes may be old.
+// standRoot answers the lookup of a native directory. Its attributes may be old.
 func (t *treeFS) standRoot(out *gofuse.EntryOut, e *client.Entry) {
 	old := *e
 	old.Asked = time.Time{}
@@ -81,8 +88,10 @@ func (t *treeFS) status(op string, n *treeNode, err error) gofuse.Status {
 		return gofuse.OK
 	}
 	if errs.KindOf(err) == errs.Stale && op != "read" {
-		t.fs.entries.Drop(n.path()) // the root of a tree is cached by its path, which may be bound anew
-		return again                // it was removed by another host
+		if !n.back {
+			t.fs.entries.Drop(n.path()) // the root of a tree is cached by its path, which may be bound anew
+		}
+		return again // it was removed by another host
 	}
 	return t.fs.faults.status(op, n.path(), err)
 }
@@ -171,7 +180,7 @@ func (t *treeFS) fillAttr(a *gofuse.Attr, n *treeNode, e *client.Entry) {
 	v := n.show(e)
 	inode := v.Inode()
 	*a = gofuse.Attr{
-		Ino: inode.Number, Size: uint64(v.Size), Blocks: uint64(v.bytes+statBlock-1) / statBlock, Blksize: ioSize,
+		Ino: t.number(n), Size: uint64(v.Size), Blocks: uint64(v.bytes+statBlock-1) / statBlock, Blksize: ioSize,
 		Mode: inode.Type | t.fs.look.mode(v.Dir, traitsOf(&v.Entry))&permissionBits, Nlink: inode.Links, Rdev: inode.Device, Owner: t.fs.look.owner(v.Attr),
 	}
 	switch {
@@ -182,6 +191,14 @@ func (t *treeFS) fillAttr(a *gofuse.Attr, n *treeNode, e *client.Entry) {
 	}
 	atime, mtime, ctime := orEpoch(v.atime), orEpoch(v.MTime), orEpoch(v.ctime)
 	a.SetTimes(&atime, &mtime, &ctime)
+}
+
+// number returns the inode number that programs see. An object keeps its own when it enters the tree.
+func (t *treeFS) number(n *treeNode) uint64 {
+	if n.back {
+		return t.fs.numbers.of(n.inode)
+	}
+	return n.inode
 }
 
 // orEpoch undoes that entries have the zero time for 1970-01-01.
@@ -207,7 +224,7 @@ func (t *treeFS) Readlink(cancel <-chan struct{}, in *gofuse.InHeader) ([]byte, 
 // leader is slow, it shows the last answer.
 func (t *treeFS) StatFs(cancel <-chan struct{}, in *gofuse.InHeader, out *gofuse.StatfsOut) gofuse.Status {
 	status, n := t.fileSystem.StatFs(cancel, in, out), t.nodes.get(in.NodeId)
-	if n == nil {
+	if n == nil || n.back {
 		return status
 	}
 	ctx, end := context.WithTimeout(t.fs.req.life, spaceTimeout)

@@ -2,11 +2,13 @@ package fuse
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"millrace/client"
+	"millrace/internal/changes"
 	"millrace/internal/wait"
 )
 
@@ -18,6 +20,8 @@ type cachedAnswers struct {
 	mu           sync.Mutex
 	newer, older []*treeNode
 	expired      time.Time // what was asked before is not to be cached
+	// Those under write-back, which invalidations name by their paths.
+	newerFiles, olderFiles map[string]*treeNode
 }
 
 // validity returns for how long an answer of the leader may be used.
@@ -42,7 +46,34 @@ func (a *cachedAnswers) give(n *treeNode, e *client.Entry) time.Duration {
 	if valid > 0 {
 		a.newer = append(a.newer, n)
 	}
+	if valid > 0 && n.back {
+		if a.newerFiles == nil {
+			a.newerFiles = make(map[string]*treeNode)
+		}
+		a.newerFiles[e.Path] = n
+	}
 	return valid
+}
+
+// covered returns the nodes under write-back whose cached answers an invalidation covers, and forgets them.
+func (a *cachedAnswers) covered(notice client.Notice) (all []*treeNode) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, files := range []map[string]*treeNode{a.newerFiles, a.olderFiles} {
+		paths := notice.Paths
+		if len(notice.Trees) > 0 && len(files) > 0 {
+			var record changes.Record
+			record.Add(1, notice.Paths, notice.Trees)
+			paths = slices.DeleteFunc(slices.Collect(maps.Keys(files)), func(p string) bool { return !record.At(p, 0) })
+		}
+		for _, p := range paths {
+			if n := files[p]; n != nil {
+				all = append(all, n)
+				delete(files, p)
+			}
+		}
+	}
+	return all
 }
 
 // run forgets the answers that have expired by themselves, until ctx ends.
@@ -50,6 +81,7 @@ func (a *cachedAnswers) run(ctx context.Context) {
 	for wait.For(ctx, treeTimeout) == nil {
 		a.mu.Lock()
 		a.newer, a.older = nil, a.newer
+		a.newerFiles, a.olderFiles = nil, a.newerFiles
 		a.mu.Unlock()
 	}
 }

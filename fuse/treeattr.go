@@ -98,16 +98,21 @@ func (t *treeFS) resize(n *treeNode, in *gofuse.SetAttrIn) (status gofuse.Status
 }
 
 func (t *treeFS) SetXAttr(cancel <-chan struct{}, in *gofuse.SetXAttrIn, name string, value []byte) gofuse.Status {
-	n, want := t.nodes.get(in.NodeId), client.XattrsAny
-	switch {
-	case n == nil:
-		return t.fileSystem.SetXAttr(cancel, in, name, value)
-	case in.Flags&unix.XATTR_CREATE != 0:
-		want = client.XattrsMissing
-	case in.Flags&unix.XATTR_REPLACE != 0:
-		want = client.XattrsPresent
+	if n := t.nodes.get(in.NodeId); n != nil {
+		return t.setXattr(in.Pid, n, name, append([]byte{}, value...), xattrCondition(in.Flags))
 	}
-	return t.setXattr(in.Pid, n, name, append([]byte{}, value...), want)
+	return t.fileSystem.SetXAttr(cancel, in, name, value)
+}
+
+func xattrCondition(flags uint32) client.XattrCondition {
+	switch {
+	case flags&unix.XATTR_CREATE != 0:
+		return client.XattrsMissing
+	case flags&unix.XATTR_REPLACE != 0:
+		return client.XattrsPresent
+	default:
+		return client.XattrsAny
+	}
 }
 
 func (t *treeFS) RemoveXAttr(cancel <-chan struct{}, in *gofuse.InHeader, name string) gofuse.Status {

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
 )
 
 func (t *treeFS) OpenDir(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
@@ -50,16 +52,20 @@ func (t *treeFS) ReadDir(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.
 	return t.fs.ReadDir(cancel, in, out)
 }
 
-// ReadDirPlus gives no nodes for a page that a change by this mount has overtaken.
 func (t *treeFS) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntryList) gofuse.Status {
 	if t.nodes.get(in.NodeId) == nil {
 		return t.fileSystem.ReadDirPlus(cancel, in, out)
 	}
 	return t.fs.readDir(cancel, in, func(de gofuse.DirEntry, l listed) bool {
 		entry := out.AddDirLookupEntry(de)
-		if entry != nil && l.entry != nil && t.answers.validity(l.entry) > 0 && l.entry.Asked.After(*t.changed.Load()) && t.nodes.len() < t.fs.listedNodes {
+		if entry != nil && l.entry != nil && t.mayList(l.entry) {
 			t.stand(entry, l.entry, false)
 		}
 		return entry != nil
 	})
+}
+
+// mayList reports whether a listed entry gets a node: not if a change by this mount has overtaken it.
+func (t *treeFS) mayList(e *client.Entry) bool {
+	return t.answers.validity(e) > 0 && e.Asked.After(*t.changed.Load()) && t.nodes.len() < t.fs.listedNodes
 }

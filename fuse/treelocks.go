@@ -14,10 +14,12 @@ import (
 
 func (t *treeFS) moveToNewest(o *openFile, flock bool) gofuse.Status {
 	n := o.tree
+	if n != nil || o.opening.inode.Load() != 0 {
+		t.expireAnswers()
+	}
 	if n == nil {
 		return t.fileSystem.moveToNewest(o, flock)
 	}
-	t.expireAnswers()
 	e, err := t.trees.Stat(t.fs.req.life, n.inode)
 	if err != nil {
 		return t.failed("lock", n, err)
@@ -42,6 +44,12 @@ func (t *treeFS) moveToNewest(o *openFile, flock bool) gofuse.Status {
 
 // dropName has the kernel look the name of an open node up again; see writable.mayBeMisnamed.
 func (t *treeFS) dropName(n *treeNode) {
+	if p := n.path(); n.back {
+		if !t.fs.table.hasDir(p) { // whose names are never dropped
+			t.fs.dentries.dropName(p)
+		}
+		return
+	}
 	dir, err := t.fs.client.Stat(t.fs.req.life, path.Dir(n.path()), client.StatOptions{})
 	if err != nil || dir.Inode() == nil {
 		return

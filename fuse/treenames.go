@@ -24,9 +24,18 @@ func (t *treeFS) did(e *client.Entry, dirs ...*treeNode) {
 	if n := t.nodes.of(e.Inode().Number); n != nil {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		if n.learn(e); len(dirs) < 2 { // else it was renamed
-			return
-		}
+		n.learn(e)
+	}
+}
+
+// moved enters that this mount has renamed e, which may be nil.
+func (t *treeFS) moved(e *client.Entry) {
+	if e == nil {
+		return
+	}
+	if n := t.nodes.of(e.Inode().Number); n != nil {
+		n.mu.Lock()
+		defer n.mu.Unlock()
 		if e.Dir {
 			t.moves.add(t.moves.follow(n.name, n.nameSince), e.Path)
 		}
@@ -34,11 +43,15 @@ func (t *treeFS) did(e *client.Entry, dirs ...*treeNode) {
 	}
 }
 
+func firstAttrOf(by *gofuse.Caller, mode uint32) client.AttrChange {
+	return client.AttrChange{Mode: new(mode & permissionBits), UID: &by.Uid, GID: &by.Gid}
+}
+
 func (t *treeFS) make(dir *treeNode, name string, by *gofuse.Caller, mode uint32, n client.NewInode) (*client.Entry, error) {
 	if err := t.checkDir(by.Pid, dir, name); err != nil {
 		return nil, err
 	}
-	n.Type, n.Attr = mode&syscall.S_IFMT, client.AttrChange{Mode: new(mode & permissionBits), UID: &by.Uid, GID: &by.Gid}
+	n.Type, n.Attr = mode&syscall.S_IFMT, firstAttrOf(by, mode)
 	e, err := t.changing(by.Pid).Make(t.fs.req.life, dir.child(name), n)
 	t.did(e, dir)
 	return e, err
@@ -113,11 +126,16 @@ func (t *treeFS) unlink(op string, pid uint32, dir *treeNode, name string, isDir
 	return t.status(op, dir, err)
 }
 
+func renameMode(flags uint32) (mode client.RenameMode, known bool) {
+	mode, known = map[uint32]client.RenameMode{
+		0: client.RenameReplace, unix.RENAME_NOREPLACE: client.RenameNoReplace, unix.RENAME_EXCHANGE: client.RenameExchange,
+	}[flags]
+	return mode, known
+}
+
 func (t *treeFS) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, oldName, newName string) gofuse.Status {
 	from, to := t.nodes.get(in.NodeId), t.nodes.get(in.Newdir)
-	mode, known := map[uint32]client.RenameMode{
-		0: client.RenameReplace, unix.RENAME_NOREPLACE: client.RenameNoReplace, unix.RENAME_EXCHANGE: client.RenameExchange,
-	}[in.Flags]
+	mode, known := renameMode(in.Flags)
 	switch {
 	case from == nil && to == nil:
 		return t.fileSystem.Rename(cancel, in, oldName, newName)
@@ -129,7 +147,8 @@ func (t *treeFS) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, oldName, ne
 		return again
 	}
 	e, err := t.changing(in.Pid).Rename(t.fs.req.life, from.child(oldName), to.child(newName), mode)
-	if t.did(e, from, to); mode == client.RenameExchange { // with what may be a directory
+	t.did(e, from, to)
+	if t.moved(e); mode == client.RenameExchange { // with what may be a directory
 		from.expire()
 		to.expire()
 	}

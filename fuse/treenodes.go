@@ -17,6 +17,7 @@ const treeBit = 1 << 63
 // writes.
 type treeNode struct {
 	id, mount, inode uint64
+	back             bool   // under write-back
 	lookups          uint64 // references that the kernel holds; guarded by the table's lock
 
 	// io is held to open, close or change the file, and shared by the reads of a live node. It is
@@ -174,7 +175,7 @@ type treeNodes struct {
 
 func newTreeNodes(root *client.Entry) *treeNodes {
 	t := &treeNodes{last: treeBit, byID: map[uint64]*treeNode{}, current: map[uint64]*treeNode{}, writing: map[*treeNode]struct{}{}}
-	if inode := root.Inode(); inode != nil {
+	if inode := root.Inode(); inode != nil && !root.WriteBack {
 		t.root = &treeNode{id: rootID, mount: root.MountID, inode: inode.Number, name: root.Path, latest: root}
 	}
 	return t
@@ -221,7 +222,7 @@ func (t *treeNodes) refer(e *client.Entry, named time.Duration, toWrite bool) *t
 	}
 	if n == nil {
 		t.last++
-		n = &treeNode{id: t.last, mount: e.MountID, inode: e.Inode().Number, told: e.Inode().Version}
+		n = &treeNode{id: t.last, mount: e.MountID, inode: e.Inode().Number, back: e.WriteBack, told: e.Inode().Version}
 		t.byID[n.id], t.current[n.inode] = n, n
 		n.mu.Lock()
 	}

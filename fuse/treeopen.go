@@ -53,7 +53,7 @@ func writes(flags uint32) bool {
 func (t *treeFS) open(ctx context.Context, n *treeNode, by *gofuse.Caller, flags uint32) (*openFile, reason, gofuse.Status) {
 	back := t.sent.arrived(by.Pid, n.path(), n.id)
 	e, err := t.trees.Stat(ctx, n.inode)
-	if err == nil && !back && t.wasMovedOrRemoved(n, e) {
+	if err == nil && !back && (t.wasMovedOrRemoved(n, e) || n.back && e.Inode().Links == 0) { // it may have left the tree for its object
 		err = errs.Stale
 	}
 	var o *openFile
@@ -72,34 +72,56 @@ func (t *treeFS) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name string
 	if dir == nil {
 		return t.fileSystem.Create(cancel, in, name, out)
 	}
+	create := func(bool) (*client.Entry, gofuse.Status) {
+		e, err := t.make(dir, name, &in.Caller, typeFile|in.Mode, client.NewInode{})
+		return e, t.status("create", dir, err)
+	}
+	return t.create(in, name, out, create, func() (*client.Entry, error) {
+		e, _, err := t.trees.Lookup(t.fs.req.life, dir.child(name))
+		return e, err
+	})
+}
+
+// create opens the file that makeFile makes, which is told whether it will be written, or else the one
+// that find returns.
+func (t *treeFS) create(in *gofuse.CreateIn, name string, out *gofuse.CreateOut,
+	makeFile func(open bool) (*client.Entry, gofuse.Status), find func() (*client.Entry, error),
+) gofuse.Status {
 	back, flags := t.sent.arrived(in.Pid, name, 0), in.Flags&^syscall.O_TRUNC
-	e, err := t.make(dir, name, &in.Caller, typeFile|in.Mode, client.NewInode{})
-	if errs.KindOf(err) == errs.Exists && in.Flags&syscall.O_EXCL == 0 { // another host was faster
+	e, status := makeFile(writes(flags))
+	made := status == gofuse.OK
+	if status == gofuse.Status(syscall.EEXIST) && in.Flags&syscall.O_EXCL == 0 { // another host was faster
 		if !back {
 			t.sent.add(in.Pid, name, writes(in.Flags))
 			return again // so that the kernel checks its mode
 		}
-		e, err = t.openable(dir, name, in.Owner)
-		flags = in.Flags
+		var err error
+		e, err = t.openable(find, in.Owner)
+		flags, status = in.Flags, t.fs.faults.status("create", join(t.pathOf(in.NodeId), name), err)
 	}
-	if err != nil {
-		return t.status("create", dir, err)
+	if status != gofuse.OK {
+		return status
 	}
 	n := t.stand(&out.EntryOut, e, writes(flags))
 	o, why, err := t.enter(t.fs.req.life, n, e, &in.Caller, flags, true)
 	if err != nil {
 		t.nodes.forget(n, 1)
-		return t.status("create", dir, err)
+		return t.status("create", n, err)
+	}
+	if made && n.back && o.writes {
+		n.io.Lock()
+		n.open.draft.unfinished = true
+		n.io.Unlock()
 	}
 	t.fillAttr(&out.Attr, n, e)
 	t.handOver(o, why, &out.OpenOut)
 	return gofuse.OK
 }
 
-// openable returns the file at a name if a user may read and write it, whatever other groups the
+// openable returns the file that find does if a user may read and write it, whatever other groups the
 // user has.
-func (t *treeFS) openable(dir *treeNode, name string, user gofuse.Owner) (*client.Entry, error) {
-	e, _, err := t.trees.Lookup(t.fs.req.life, dir.child(name))
+func (t *treeFS) openable(find func() (*client.Entry, error), user gofuse.Owner) (*client.Entry, error) {
+	e, err := find()
 	if err != nil || e == nil || e.Inode().Type != typeFile {
 		return nil, errs.E(errs.Busy, "", "", err).WithHint("others keep making and removing it")
 	}
@@ -212,7 +234,7 @@ func (t *treeFS) catchUp(n *treeNode, e *client.Entry) bool {
 	case e.Inode().Version <= n.version.Inode().Version, d != nil && e.Inode().Version <= d.Entry().Inode().Version:
 		return true
 	case n.unsaved != nil:
-		return !d.rewrites && e.Inode().Continues(n.version.Inode()) && t.commit(n) == gofuse.OK
+		return !d.rewrites && e.Inode().Continues(n.version.Inode()) && t.commitUnasked(n) == gofuse.OK
 	}
 	n.mu.Lock()
 	follows := n.follows(e)
@@ -318,7 +340,10 @@ func (t *treeFS) handOver(o *openFile, why reason, out *gofuse.OpenOut) {
 func (t *treeFS) leave(o *openFile) {
 	o.tree.io.Lock()
 	defer o.tree.io.Unlock()
-	t.leaveLocked(o)
+	if t.leaveLocked(o); o.borrowed {
+		t.borrowed.Add(-1)
+		t.nodes.forget(o.tree, 1)
+	}
 }
 
 func (t *treeFS) leaveLocked(o *openFile) {
@@ -347,11 +372,13 @@ func (t *treeFS) leaveLocked(o *openFile) {
 
 // fileOf returns the open file of a handle in a tree; nil for others.
 func (t *treeFS) fileOf(in *gofuse.InHeader, fh uint64) *openFile {
-	if in.NodeId&treeBit == 0 {
+	if in.NodeId&treeBit == 0 && t.borrowed.Load() == 0 {
 		return nil
 	}
-	o, _ := t.fs.files.get(fh)
-	return o
+	if o, ok := t.fs.files.get(fh); ok && o.tree != nil {
+		return o
+	}
+	return nil
 }
 
 func (t *treeFS) Release(cancel <-chan struct{}, in *gofuse.ReleaseIn) {

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/client"
+	"millrace/internal/errs"
 	"millrace/internal/wait"
 )
 
@@ -29,7 +30,9 @@ type treeDraft struct {
 
 	holders int
 	wrote   bool // ever
-	// Since the last commit:
+	// unfinished says that write-back waits for a close: the file was made, or last committed, without one.
+	unfinished bool
+	// Since the last commit that has left it finished:
 	authors  map[uint64]struct{} // the lock owners that have written
 	rewrites bool                // committed bytes were changed, so that only a close or an fsync commits
 }
@@ -223,10 +226,10 @@ func (t *treeFS) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.Status
 	d := n.open.draft
 	_, own := d.authors[in.LockOwner]
 	_, unknown := d.authors[anybody]
-	if err := d.Err(); err != nil || n.unsaved == nil || n.isRemoved() {
+	if err := d.Err(); err != nil || n.isRemoved() {
 		return t.failed("commit", n, err)
 	}
-	if own || unknown || len(d.authors) == 0 && (!d.rewrites || t.fs.isLastClose(o, n.inode, in.Pid)) {
+	if own || unknown || n.unsaved != nil && len(d.authors) == 0 && (!d.rewrites || t.fs.isLastClose(o, t.number(n), in.Pid)) {
 		return t.commit(n)
 	}
 	return gofuse.OK
@@ -250,8 +253,33 @@ func (t *treeFS) Fsync(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status
 	return t.commit(n)
 }
 
-// commit returns when the tree has what was written to a node with a draft. io is held.
+// commit returns when the tree has what was written to a node with a draft, and takes it for finished.
+// io is held.
 func (t *treeFS) commit(n *treeNode) gofuse.Status {
+	d := n.open.draft
+	status := t.store(n, false)
+	if status != gofuse.OK {
+		return status
+	}
+	if clear(d.authors); !d.unfinished || n.isRemoved() {
+		return gofuse.OK
+	}
+	err := t.trees.Closed(t.writing, n.mount, n.inode)
+	if d.unfinished = err != nil; errs.KindOf(err) == errs.Stale { // it was removed
+		return gofuse.OK
+	}
+	return t.failed("commit", n, err)
+}
+
+// commitUnasked is commit where the writer has neither closed nor synced.
+func (t *treeFS) commitUnasked(n *treeNode) gofuse.Status {
+	if !n.back {
+		return t.commit(n)
+	}
+	return t.store(n, true)
+}
+
+func (t *treeFS) store(n *treeNode, unasked bool) gofuse.Status {
 	d, u := n.open.draft, n.unsaved
 	if u == nil {
 		return t.failed("commit", n, d.Err())
@@ -260,10 +288,16 @@ func (t *treeFS) commit(n *treeNode) gofuse.Status {
 	if !u.atime.IsZero() {
 		times.ATime = new(u.atime)
 	}
-	base := d.Entry()
+	base, commit := d.Entry(), d.Sync
+	if unasked {
+		commit = d.Save
+	}
 	err := d.SetAttr(times)
 	if err == nil {
-		err = d.Sync()
+		err = commit()
+	}
+	if n.back && d.Entry() != n.version { // else there was nothing to commit
+		d.unfinished = unasked || d.Entry() == base // a writer that jumps a lot saves by itself
 	}
 	if err == nil {
 		err = t.advance(n, d.Entry())
@@ -274,7 +308,6 @@ func (t *treeFS) commit(n *treeNode) gofuse.Status {
 	own := *n.version
 	own.Asked = time.Now() // later answers count, also the older versions that a restore brings back
 	t.committed.Add(n.inode, &own)
-	clear(d.authors)
 	d.rewrites = false
 	t.changed.Store(new(time.Now()))
 	if n.version != base && n.version.Inode().Prior != base.Inode().Version { // it has the changes of others too
@@ -309,7 +342,7 @@ func (t *treeFS) save(limit time.Time) {
 			n.io.Lock()
 			defer n.io.Unlock()
 			if n.unsaved != nil && !n.open.draft.rewrites && !n.isRemoved() && n.open.draft.Err() == nil {
-				t.commit(n) // a failure is logged, and told by the next call
+				t.commitUnasked(n) // a failure is logged, and told by the next call
 			}
 			return nil
 		})

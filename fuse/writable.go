@@ -45,7 +45,7 @@ func (w *writable) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name stri
 		return again
 	}
 	if len(name) > maxNewName {
-		if v, _ := w.table.state(parent); v.attr != nil { // only object stores have such names
+		if v, _ := w.table.state(parent); v.attr != nil && !v.back { // only object stores have such names
 			return gofuse.Status(syscall.ENAMETOOLONG)
 		}
 	}

@@ -37,6 +37,8 @@ const (
 	// more than once, so that a listing of a million names, and a look at each
 	// of them, does not drive out what programs work with.
 	hotShare = 0.8
+	// ownValidity bounds OwnUntil.
+	ownValidity = time.Second
 )
 
 // Answer is what the masters said about a path.
@@ -315,16 +317,32 @@ func (c *Cache) Invalidate(paths, trees []string) {
 // Learn enters the result of a change that the mount has made, in place of all answers that were
 // requested until now. If the path was invalidated during the change, another host may have made a
 // later one: then the entry is outdated from the start.
-func (c *Cache) Learn(e *client.Entry) {
+func (c *Cache) Learn(e *client.Entry) { c.Put(e, c.supersede(e.Path, e.Dir, e.Asked)) }
+
+// LearnAbsent is Learn for a name that a change of a tree has removed, which began at a time.
+func (c *Cache) LearnAbsent(p string, began time.Time) {
+	c.PutAbsent(p, c.supersede(p, false, began), c.OwnUntil(p))
+}
+
+// supersede outdates the answers about p, and returns when the result of a change counts as requested.
+func (c *Cache) supersede(p string, dir bool, began time.Time) time.Time {
 	c.invalidating.Lock()
-	overtaken := c.Outdated(e.Path, e.Dir, e.Asked)
-	c.invalidated.Add([]string{e.Path}, nil)
-	asked := time.Now()
-	c.invalidating.Unlock()
-	if overtaken {
-		asked = e.Asked
+	defer c.invalidating.Unlock()
+	overtaken := c.Outdated(p, dir, began)
+	if c.invalidated.Add([]string{p}, nil); overtaken {
+		return began
 	}
-	c.Put(e, asked)
+	return time.Now()
+}
+
+// OwnUntil returns the validity of what a change of a tree has left at p, which the masters do not
+// say. It is brief, since the change's own invalidation follows, and no longer than its directory's.
+func (c *Cache) OwnUntil(p string) time.Time {
+	dir, _ := c.Peek(path.Dir(p))
+	if soon := time.Now().Add(ownValidity); soon.Before(dir.Until) {
+		return soon
+	}
+	return dir.Until
 }
 
 // Outdated reports whether a path was invalidated after it was asked about. dir says that the

@@ -91,8 +91,8 @@ func (c *Cache) listMasters(ctx context.Context, dir string, add ListFunc) (end 
 		if err = cmp.Or(failure, err); err != nil {
 			return false, err
 		}
-		if first || e.ValidUntil.Before(until) {
-			first, until = false, e.ValidUntil
+		if first || listedUntil(e).Before(until) {
+			first, until = false, listedUntil(e)
 		}
 		if whole.relist.IsZero() {
 			whole.relist = e.CompleteUntil
@@ -112,6 +112,14 @@ func (c *Cache) listMasters(ctx context.Context, dir string, add ListFunc) (end 
 	return true, nil
 }
 
+// listedUntil returns how long a listing is right about the name of an entry.
+func listedUntil(e *client.Entry) time.Time {
+	if IsTreeFile(e) {
+		return e.CompleteUntil
+	}
+	return e.ValidUntil
+}
+
 // CountMiss counts a lookup in dir that needs a master. After a few of them the directory is
 // listed in the background, which answers for its other names.
 func (c *Cache) CountMiss(dir string, now time.Time) {
@@ -122,7 +130,7 @@ func (c *Cache) CountMiss(dir string, now time.Time) {
 	c.background(func(ctx context.Context) {
 		kept := true
 		_, err := c.listMasters(ctx, dir, func(e *client.Entry, _ time.Time) bool {
-			kept = time.Now().Before(e.ValidUntil)
+			kept = time.Now().Before(listedUntil(e))
 			names--
 			return names > 0 && kept
 		})

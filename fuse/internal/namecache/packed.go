@@ -30,6 +30,7 @@ type packed struct {
 	unsettled        bool // of that ticket
 	spread           bool
 	writable, strict bool
+	writeBack        bool
 }
 
 type packedKind uint8
@@ -53,7 +54,7 @@ func (c *Cache) pack(p string, a *Answer) packed {
 		x.kind = packedFile
 	}
 	x.path, x.tag, x.fileID, x.size, x.blockSize, x.mountID = e.Path, e.Tag, e.FileID, e.Size, e.BlockSize, e.MountID
-	x.spread, x.attr, x.writable, x.strict = e.Spread, e.Attr, e.Writable, e.StrictAttr
+	x.spread, x.attr, x.writable, x.strict, x.writeBack = e.Spread, e.Attr, e.Writable, e.StrictAttr, e.WriteBack
 	x.mtime = packtime.StampOf(e.MTime)
 	if t := e.Ticket; t != nil {
 		x.packTicket(t)
@@ -118,7 +119,7 @@ func (c *Cache) entry(x *packed) client.Entry {
 	return client.Entry{
 		Path: x.path, Dir: x.kind == packedDir, Size: x.size, MTime: x.mtime.Time(), Tag: x.tag, FileID: x.fileID,
 		BlockSize: x.blockSize, MountID: x.mountID, Ticket: x.ticket, Spread: x.spread, ValidUntil: c.epoch.Time(x.until),
-		Attr: x.attr, Writable: x.writable, StrictAttr: x.strict,
+		Attr: x.attr, Writable: x.writable, StrictAttr: x.strict, WriteBack: x.writeBack,
 	}
 }
 
@@ -130,11 +131,14 @@ func (x *packed) texts() int {
 	}
 	if x.attr != nil {
 		n += attrOverhead + len(x.attr.Link)
+		if x.attr.Inode != nil {
+			n += attrOverhead
+		}
 	}
 	return n
 }
 
-// attrOverhead is what attributes take beside their text, in bytes.
+// attrOverhead is what attributes take beside their text, in bytes, and so does an inode.
 const attrOverhead = 80
 
 // ticketOverhead is what a ticket takes beside its texts, in bytes.

@@ -26,12 +26,16 @@ func ValidName(name string) bool {
 	return name != "" && name != "." && name != ".." && len(name) <= MaxName
 }
 
+// IsTreeFile reports whether a write-back tree holds an entry that is no directory. No invalidation
+// tells of its commits, so the cache knows no more than its name. e may be nil.
+func IsTreeFile(e *client.Entry) bool { return e != nil && e.WriteBack && !e.Dir && e.Inode() != nil }
+
 // Resolve returns what is at a path now, and when the masters were asked that. It is nil if nothing
 // is there; a file has a valid ticket. While no master answers, an expired entry may serve.
 func (c *Cache) Resolve(ctx context.Context, p string) (e *client.Entry, asked time.Time, err error) {
 	now := time.Now()
 	a, known := c.Get(p)
-	usable := known && (a.Fresh(now) || now.Sub(a.Asked) < openGrace) && !c.Overtaken(p, &a)
+	usable := known && (a.Fresh(now) || now.Sub(a.Asked) < openGrace && !IsTreeFile(a.Entry)) && !c.Overtaken(p, &a)
 	if usable && (a.Entry == nil || a.Entry.Dir || ticketValid(a.Entry, now)) {
 		return a.Entry, a.Asked, nil
 	}
