@@ -1,9 +1,9 @@
 package launch
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -13,7 +13,6 @@ import (
 	"millrace/fuse"
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
-	"millrace/internal/security"
 	"millrace/launch/internal/memtier"
 	"millrace/launch/internal/up"
 	"millrace/tier"
@@ -53,7 +52,8 @@ type Running struct {
 }
 
 // Up runs a cluster until ctx ends or a role does. It calls ready once, when reads
-// work, and stops if that fails. It enters what it decides in the settings.
+// work, and stops if that fails. It enters what it decides in the settings. Before it stops,
+// it waits for the uploads of write-back, and fails if changes stay pending.
 func Up(ctx context.Context, s *Settings, d Deps, wanted Plan, ready func(Running) error) error {
 	s.Master.DataDir, s.Worker.DataDir = filepath.Join(wanted.DataDir, roleMaster), filepath.Join(wanted.DataDir, roleWorker)
 	s.Gateway.DataDir = wanted.DataDir
@@ -136,7 +136,7 @@ func (c *localCluster) start(ctx context.Context, ready func(Running) error) err
 	if len(c.plan.Layout.Instances) > 0 {
 		startServers = c.startInstances
 	}
-	for _, step := range []func(context.Context) error{c.prepareMountPoint, startServers, c.startClients} {
+	for _, step := range []func(context.Context) error{c.prepareMountPoint, startServers, c.flushAtEnd, c.startClients} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -224,40 +224,42 @@ func (c *localCluster) listenClients(ctx context.Context) (err error) {
 
 // bind mounts the under-store at /, and waits until a stat through the cluster works. refresh
 // makes the worker fetch the new mount table at once.
-func (c *localCluster) bind(ctx context.Context, refresh func(context.Context) error) (err error) {
+func (c *localCluster) bind(ctx context.Context, refresh func(context.Context) error) error {
 	ctx, release := c.group.Bound(ctx)
 	defer release()
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
-	defer cancel()
-	quiet := slog.New(slog.DiscardHandler)
-	through, err := security.Open(c.settings.Security, security.Master, quiet)
-	if err != nil {
+	return c.withAdmin(ctx, func(cl *client.Client) error {
+		if err := c.plan.LeaveWriteBack(ctx, cl, c.uploads(ctx)); err != nil { // which takes as long as the uploads do
+			return err
+		}
+		ctx, cancel := context.WithTimeout(ctx, startTimeout)
+		defer cancel()
+		warnings, err := c.plan.Bind(ctx, cl)
+		if err != nil {
+			return err
+		}
+		c.warnOfLimitations(ctx, warnings)
+		if err := refresh(ctx); err != nil {
+			return err
+		}
+		if _, err := WaitServing(ctx, cl); err != nil {
+			return err
+		}
+		_, err = cl.Stat(ctx, "/", client.StatOptions{})
 		return err
-	}
-	cl, err := client.Dial(ctx, c.settings.ClientConfig(c.masters, c.deps.Version, through), quiet, nil)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, cl.Close()) }()
-	warnings, err := c.plan.Bind(ctx, cl)
-	if err != nil {
-		return err
-	}
-	if c.plan.URI == ufs.NativeURI && len(c.plan.Layout.Of(roleWorker)) > 1 {
+	})
+}
+
+// warnOfLimitations reports the masters' warnings about the under-store, and where its copies are.
+func (c *localCluster) warnOfLimitations(ctx context.Context, warnings []string) {
+	if several := len(c.plan.Layout.Of(roleWorker)) > 1; several && (c.plan.URI == ufs.NativeURI || c.plan.WritesBack()) {
 		warnings = append(warnings, "each worker counts as a host, but all copies of a file are on this one")
+	} else if c.plan.WritesBack() {
+		warnings = append(warnings, "until it is uploaded, a file has one copy, in "+cmp.Or(c.settings.Worker.DurableDir, c.plan.DataDir))
 	}
 	c.warnings = append(c.warnings, warnings...)
 	for _, w := range warnings {
 		c.log.WarnContext(ctx, "the under-store can be written, with a limitation", "limitation", w)
 	}
-	if err := refresh(ctx); err != nil {
-		return err
-	}
-	if _, err := WaitServing(ctx, cl); err != nil {
-		return err
-	}
-	_, err = cl.Stat(ctx, "/", client.StatOptions{})
-	return err
 }
 
 // startClients starts the gateway and the mount, as far as they are wanted.

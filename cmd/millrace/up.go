@@ -72,6 +72,9 @@ SIGTERM or Ctrl-C stops it cleanly, and a second one stops it at once. A restart
 URI finds its cache warm. --ufs-opt replaces all options of the last start; changing the
 endpoint or the keys keeps the cache.
 
+With write=back it uploads what is pending before it stops. If changes are refused, or uploads
+fail for 20 s, it exits 1; they stay in DATA_DIR, and the next start uploads them.
+
 With --num-masters or --num-workers, masters and workers run as separate processes, and are
 restarted if they exit. Instance n of a role adds 100·n to its ports, and has its own directory
 in DATA_DIR. --cache and --memory are divided among the workers. You can add workers at a later

@@ -16,6 +16,8 @@ type State string
 const (
 	Ready    State = "READY=1"
 	Stopping State = "STOPPING=1"
+	// Busy extends the timeout of a start or a stop to a minute from now.
+	Busy State = "EXTEND_TIMEOUT_USEC=60000000"
 )
 
 // Manager is the datagram socket at which the service manager listens, of

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -29,6 +30,19 @@ func OutliveHangup() {
 // debounce is for how long signals count as one.
 const debounce = 200 * time.Millisecond
 
+type secondSignalKey struct{}
+
+// OnSecondSignal has f called before a second signal ends the process, until the returned function
+// is called. ctx stems from Signals. There is one f at a time, and it must not block.
+func OnSecondSignal(ctx context.Context, f func()) (remove func()) {
+	last, ok := ctx.Value(secondSignalKey{}).(*atomic.Pointer[func()])
+	if !ok {
+		return func() {}
+	}
+	last.Store(&f)
+	return func() { last.Store(nil) }
+}
+
 // Signals returns a context that ends at the first SIGTERM, SIGINT or SIGHUP, with a
 // SignalError as its cause. A second one calls exit with 128 plus the
 // signal's number: whoever sends two does not want to wait. Those that come at the
@@ -36,7 +50,8 @@ const debounce = 200 * time.Millisecond
 // to the group that it is in. The returned function ends the watching and must be
 // called.
 func Signals(ctx context.Context, exit func(int)) (context.Context, func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
+	var last atomic.Pointer[func()]
+	ctx, cancel := context.WithCancelCause(context.WithValue(ctx, secondSignalKey{}, &last))
 	ch := make(chan os.Signal, 2)
 	signal.Notify(ch, syscall.SIGTERM, syscall.SIGINT)
 	if !signal.Ignored(syscall.SIGHUP) { // as under nohup
@@ -59,6 +74,9 @@ func Signals(ctx context.Context, exit func(int)) (context.Context, func()) {
 				code := 1
 				if s, ok := s.(syscall.Signal); ok {
 					code = 128 + int(s)
+				}
+				if f := last.Load(); f != nil {
+					(*f)()
 				}
 				exit(code)
 				return

@@ -115,7 +115,35 @@ func (p *Plan) changes(bound map[string]string) map[string]string {
 		}
 	}
 	delete(changes, ufs.OptionBlockSize)
+	if p.WritesBack() && changes[ufs.OptionCopies] == "" {
+		delete(changes, ufs.OptionCopies) // the masters have chosen it
+	}
 	return changes
+}
+
+// WritesBack reports whether the under-store at / is to have write=back.
+func (p *Plan) WritesBack() bool { return p.Options()[ufs.OptionWrite] == ufs.WriteBack }
+
+// LeaveWriteBack uploads what the last start has left pending, if this one ends write=back. It
+// does so with the new endpoint and keys.
+func (p *Plan) LeaveWriteBack(ctx context.Context, c *client.Client, u *Uploads) error {
+	if p.previous == nil || p.previous.Options[ufs.OptionWrite] != ufs.WriteBack || p.WritesBack() {
+		return nil
+	}
+	changes := p.changes(p.previous.Options)
+	for _, key := range []string{ufs.OptionWrite, ufs.OptionCopies, ufs.OptionPendingLimit, ufs.OptionMarkers} {
+		delete(changes, key)
+	}
+	if len(changes) > 0 {
+		if _, err := c.SetUFS(ctx, "/", changes); err != nil {
+			return err
+		}
+	}
+	if err := u.Flush(ctx, c); err != nil {
+		return errs.E(errs.KindOf(err), "end write=back of", p.URI, err).
+			WithHint("start with write=back again; millrace pending then lists what is left, and can discard it")
+	}
+	return nil
 }
 
 // Bind mounts the under-store at / in the running cluster, or updates its options, and
@@ -154,6 +182,16 @@ func (p *Plan) rebind(ctx context.Context, c *client.Client, bound client.UFSMou
 // boundMount returns the mount at / from the workers' copies of the mount table, or nil if they
 // have none. `ufs set` may have changed its options since up.json was written.
 func boundMount(dataDir, uri string) (*api.UFSMount, error) {
+	mounts, err := newestMounts(dataDir)
+	i := slices.IndexFunc(mounts, func(m *api.UFSMount) bool { return string(m.GetPath()) == "/" && m.GetUri() == uri })
+	if i < 0 {
+		return nil, err // the caller falls back on up.json
+	}
+	return mounts[i], nil
+}
+
+// newestMounts returns the newest of the workers' copies of the mount table.
+func newestMounts(dataDir string) ([]*api.UFSMount, error) {
 	workers, err := filepath.Glob(filepath.Join(dataDir, "worker*")) // one, or one an instance
 	if err != nil {
 		return nil, err
@@ -168,9 +206,5 @@ func boundMount(dataDir, uri string) (*api.UFSMount, error) {
 			newest = table
 		}
 	}
-	i := slices.IndexFunc(newest.GetMounts(), func(m *api.UFSMount) bool { return string(m.GetPath()) == "/" && m.GetUri() == uri })
-	if i < 0 {
-		return nil, nil //nolint:nilnil // the caller falls back on up.json
-	}
-	return newest.GetMounts()[i], nil
+	return newest.GetMounts(), nil
 }

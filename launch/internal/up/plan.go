@@ -1,7 +1,7 @@
 // Package up owns the data directory of `millrace up`. It combines what the user asks for
 // with what earlier starts recorded there into a Plan: the under-store and its options, the
 // sizes of the caches, and the instances with their addresses. It starts no role; package
-// launch does that.
+// launch does that. Uploads is the wait for what write-back has pending there.
 //
 // Invariants:
 //   - A data directory belongs to one under-store (up.json), and keeps the masters and the
@@ -10,6 +10,8 @@
 //     the next start choose less.
 //   - NewPlan only reads. A first start that fails leaves nothing behind, and removes
 //     nothing that was there before (Rollback).
+//   - With write=back at /, the file "unflushed" exists from the start until a stop has uploaded
+//     everything.
 package up
 
 import (
