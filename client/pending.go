@@ -52,10 +52,12 @@ func pendingChangesOf(keys []*api.PendingKey) []PendingChange {
 	return all
 }
 
-// FlushOptions say how Flush reports.
+// FlushOptions say how Flush works.
 type FlushOptions struct {
 	// Progress, if not nil, is called about once a second while Flush waits.
 	Progress func(FlushProgress)
+	// Mark continues an earlier flush of the path, and so leaves out what was committed since that began.
+	Mark uint64
 }
 
 // FlushProgress is what is pending in the under-stores of a flushed path. It also counts changes
@@ -64,6 +66,7 @@ type FlushProgress struct {
 	Changes int64  `json:"changes"`
 	Bytes   int64  `json:"bytes"`
 	Cause   string `json:"cause,omitempty"` // why uploads fail at present
+	Mark    uint64 `json:"-"`               // for FlushOptions
 }
 
 // String says how much is pending, and why.
@@ -125,11 +128,10 @@ func (c *Client) Flush(ctx context.Context, p string, o FlushOptions) error {
 	if err != nil {
 		return err
 	}
-	var left FlushProgress
-	for mark := uint64(0); ; {
+	for left := (FlushProgress{Mark: o.Mark}); ; {
 		reply := &api.FlushReply{Done: true}
 		err := c.callPending(ctx, op, p, func(ctx context.Context, s api.PendingServiceClient) error {
-			return keepReply(&reply)(s.Flush(ctx, &api.FlushRequest{Path: []byte(p), Mark: mark}))
+			return keepReply(&reply)(s.Flush(ctx, &api.FlushRequest{Path: []byte(p), Mark: left.Mark}))
 		})
 		switch {
 		case err != nil && ctx.Err() != nil && left.Changes > 0:
@@ -142,7 +144,7 @@ func (c *Client) Flush(ctx context.Context, p string, o FlushOptions) error {
 		case reply.GetDone():
 			return nil
 		}
-		mark, left = reply.GetMark(), FlushProgress{Changes: reply.GetKeys(), Bytes: reply.GetBytes(), Cause: reply.GetCause()}
+		left = FlushProgress{Changes: reply.GetKeys(), Bytes: reply.GetBytes(), Cause: reply.GetCause(), Mark: reply.GetMark()}
 		if o.Progress != nil {
 			o.Progress(left)
 		}
@@ -152,25 +154,37 @@ func (c *Client) Flush(ctx context.Context, p string, o FlushOptions) error {
 // Pending yields the pending changes and the conflicts at and below a path. It ends with the
 // first error.
 func (c *Client) Pending(ctx context.Context, p string) iter.Seq2[PendingChange, error] {
-	const op = "list pending changes of"
 	return func(yield func(PendingChange, error) bool) {
-		p, err := clean(op, p)
-		for cursor := []byte(nil); err == nil; {
-			var reply *api.ListPendingReply
-			err = c.callPending(ctx, op, p, func(ctx context.Context, s api.PendingServiceClient) error {
-				return keepReply(&reply)(s.ListPending(ctx, &api.ListPendingRequest{Path: []byte(p), After: cursor}))
-			})
-			for _, change := range pendingChangesOf(reply.GetKeys()) {
+		for cursor := []byte(nil); ; {
+			changes, next, err := c.PendingPage(ctx, p, cursor)
+			if err != nil {
+				yield(PendingChange{}, err)
+				return
+			}
+			for _, change := range changes {
 				if !yield(change, nil) {
 					return
 				}
 			}
-			if cursor = reply.GetCursor(); err == nil && len(cursor) == 0 {
+			if cursor = next; len(cursor) == 0 {
 				return
 			}
 		}
-		yield(PendingChange{}, err)
 	}
+}
+
+// PendingPage is a part of Pending, for servers that hand out pages. after is empty, or the next
+// of the page before. Only the last page has no next; any may have no changes.
+func (c *Client) PendingPage(ctx context.Context, p string, after []byte) (_ []PendingChange, next []byte, err error) {
+	const op = "list pending changes of"
+	if p, err = clean(op, p); err != nil {
+		return nil, nil, err
+	}
+	var reply *api.ListPendingReply
+	err = c.callPending(ctx, op, p, func(ctx context.Context, s api.PendingServiceClient) error {
+		return keepReply(&reply)(s.ListPending(ctx, &api.ListPendingRequest{Path: []byte(p), After: after}))
+	})
+	return pendingChangesOf(reply.GetKeys()), reply.GetCursor(), err
 }
 
 // DiscardOptions say what DiscardPending gives up.

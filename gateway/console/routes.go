@@ -30,6 +30,8 @@ func (s *Server) routes() []route {
 		probe     = param{name: "probe", kind: "boolean", about: "Masters and workers try each under-store now, if an administrator asks."}
 		minutes   = param{name: "minutes", kind: "integer", least: 1, most: 24 * 60, about: "The length of the period, which ends now; 15 by default."}
 		workers   = param{name: "workers", kind: "boolean", about: "With the traffic and uptime of each live worker."}
+		failed    = param{name: "failed", kind: "boolean", about: "Only changes that are refused, held or conflicts."}
+		all       = param{name: "all", kind: "boolean", about: "Also the changes that were not refused."}
 
 		events = endpoint{handle: s.jobEvents, answer: reflect.TypeFor[client.Job](), status: http.StatusOK, contentType: eventsType}
 	)
@@ -48,6 +50,10 @@ func (s *Server) routes() []route {
 		{get, "/du", "getUsage", "Sums of all below a path, for which the under-store is listed", answers(s.du), []param{path, maxFiles}},
 		{get, "/cached", "getCached", "What each worker holds at and below a path, with copies and outdated versions", byPath(c.CachedAt), []param{path}},
 		{post, "/free", "free", "Drop what is cached at and below a path", byPath(c.Free), []param{path}},
+
+		{post, "/flush", "flush", "Wait until under-stores with write=back have all that was written at and below a path", byPath(s.flush), []param{path}},
+		{get, "/pending", "listPending", "One page of the changes that they do not have yet, and of the conflicts", answers(s.pending), []param{path, after, failed}},
+		{http.MethodDelete, "/pending", "discardPending", "Give up refused changes, whose data is lost, and forget conflicts", answers(s.discardPending), []param{path, all}},
 
 		{get, "/rules", "listRules", "The rules for what stays in the cache", list(c.Rules), nil},
 		{http.MethodPatch, "/rules", "setRule", "Change settings of a path's rule", takes(http.StatusOK, s.setRule), []param{path}},

@@ -1,9 +1,13 @@
 package document
 
 import (
+	"context"
+	"encoding/base64"
 	"errors"
+	"slices"
 
 	"millrace/client"
+	"millrace/internal/errs"
 )
 
 // Pending is a change that an under-store with write=back does not have yet, or a conflict.
@@ -44,4 +48,62 @@ func FlushOf(path string, last client.FlushProgress, err error) Flush {
 		f.Waiting = &last
 	}
 	return f
+}
+
+// pendingPage is how many changes a document has, about.
+const pendingPage = 1000
+
+// PendingClient is the part of the SDK that is about pending changes.
+type PendingClient interface {
+	Flush(ctx context.Context, path string, o client.FlushOptions) error
+	PendingPage(ctx context.Context, path string, after []byte) ([]client.PendingChange, []byte, error)
+	DiscardPending(ctx context.Context, path string, o client.DiscardOptions) (int64, error)
+}
+
+// PendingPage is a part of the pending changes and conflicts at and below a path.
+type PendingPage struct {
+	Changes []Pending `json:"changes"`
+	Next    string    `json:"next,omitempty" jsonschema:"The parameter after for the next page. The last page has none."`
+}
+
+// ListPending returns the page that follows the one whose Next is after; with failed, only the
+// changes that are refused, held or conflicts.
+func ListPending(ctx context.Context, c PendingClient, path, after string, failed bool) (PendingPage, error) {
+	page := PendingPage{Changes: []Pending{}}
+	cursor, err := base64.RawURLEncoding.DecodeString(after)
+	if err != nil {
+		return page, errs.Errorf(errs.Invalid, "after must be the field next of the page before")
+	}
+	for {
+		var changes []client.PendingChange
+		if changes, cursor, err = c.PendingPage(ctx, path, cursor); err != nil {
+			return page, err
+		}
+		for _, change := range changes {
+			if !failed || slices.Contains([]string{client.PendingRefused, client.PendingHeld, client.PendingConflict}, change.State) {
+				page.Changes = append(page.Changes, PendingOf(change))
+			}
+		}
+		if len(cursor) == 0 || len(page.Changes) >= pendingPage {
+			page.Next = base64.RawURLEncoding.EncodeToString(cursor)
+			return page, nil
+		}
+	}
+}
+
+// Discarded is what a discard has given up.
+type Discarded struct {
+	Count   int64     `json:"count"`
+	Changes []Pending `json:"changes" jsonschema:"The first 1000."`
+}
+
+// Discard gives up the refused changes at and below a path, or all, and forgets conflicts.
+func Discard(ctx context.Context, c PendingClient, path string, all bool) (d Discarded, err error) {
+	d.Changes = []Pending{}
+	d.Count, err = c.DiscardPending(ctx, path, client.DiscardOptions{All: all, Discarded: func(change client.PendingChange) {
+		if len(d.Changes) < pendingPage {
+			d.Changes = append(d.Changes, PendingOf(change))
+		}
+	}})
+	return d, err
 }

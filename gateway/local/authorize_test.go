@@ -168,6 +168,8 @@ func TestEveryOpByEveryCaller(t *testing.T) {
 		"list":     {{`,"path":"@"`, access.Read, false}, {`,"path":"/"`, 0, true}, {`,"path":"/","recursive":true`, 0, true}},
 		"metadata": {{`,"path":"@/f"`, access.Read, false}, {`,"path":"/a/..@/f"`, access.Read, false}},
 		"expire":   {{`,"path":"@"`, access.Read, false}, {`,"path":"/a/..@/f"`, access.Read, false}},
+		"flush":    {{`,"path":"@"`, access.Read, false}, {`,"path":"/a/..@"`, access.Read, false}},
+		"pending":  {{`,"path":"@"`, access.Read, false}, {`,"path":"/a/..@"`, access.Read, false}},
 		"load":     {{`,"paths":["@"]`, access.Load, false}},
 		"job":      {{`,"id":"@"`, access.Load, false}, {`,"id":"@","wait":10000`, access.Load, false}},
 		"cancel":   {{`,"id":"@"`, access.Load, false}},

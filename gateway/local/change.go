@@ -15,6 +15,8 @@ type change struct {
 	ifVersion                     string
 	offset, size                  *int64 // nil: absent
 	keep, exclusive, dir, parents bool
+	all                           bool
+	mark                          string
 	removals                      []removal
 }
 
@@ -59,6 +61,12 @@ func (r *request) changeField(s *scanner, key []byte) (err error) {
 		r.dir, err = s.boolean()
 	case "parents":
 		r.parents, err = s.boolean()
+	case "mark":
+		var text []byte
+		text, err = s.text()
+		r.mark = string(text)
+	case "all":
+		r.all, err = s.boolean()
 	case "entries":
 		r.removals, err = listOf(s, func(e *removal) error { return s.object(func(key []byte) error { return e.field(s, key) }) })
 	default:

@@ -5,8 +5,8 @@
 // versions, routing and descriptors are left to the SDK.
 //
 // A request goes through conn.go (frames), request.go (parsing) and a file for each group of ops
-// (read.go, open.go, list.go, jobs.go, watch.go, write.go, change.go), which append the answer's
-// JSON to the connection's buffer (encode.go).
+// (read.go, open.go, list.go, jobs.go, watch.go, write.go, change.go, pending.go), which append the
+// answer's JSON to the connection's buffer (encode.go).
 //
 // Invariants:
 //   - Each request is authorized anew, for the user that the kernel reports (authorize.go). A

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/gateway/judge"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 )
 
@@ -67,6 +68,10 @@ func operations() map[string]operation {
 		"remove_files": {do: (*task).removeFiles},
 		"rename":       {do: (*task).rename},
 		"mkdir":        {do: (*task).mkdir},
+
+		"flush":           {do: onPending(access.Read, (*task).flush)},
+		"pending":         {do: onPending(access.Read, (*task).pending)},
+		"discard_pending": {do: onPending(access.Write, (*task).discardPending), audited: true},
 	}
 }
 

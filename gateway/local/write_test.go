@@ -25,7 +25,8 @@ import (
 // any work on a file that create has allowed.
 var writeOps = map[string][]string{
 	"create": {`"path":"@/f"`, `"path":"/a/..@/f"`}, "remove": {`"path":"@/f"`}, "mkdir": {`"path":"@/d"`},
-	"rename": {`"path":"@/f","to":"/a/g"`, `"path":"/a/f","to":"@/g"`},
+	"discard_pending": {`"path":"@","all":true`, `"path":"/a/..@"`},
+	"rename":          {`"path":"@/f","to":"/a/g"`, `"path":"/a/f","to":"@/g"`},
 	"remove_files": {
 		`"entries":[{"path":"@/f","version":"1"},{"path":"/a/g","version":"1"}]`,
 		`"path":"/a","entries":[{"path":"/a/g","version":"1"},{"path":"/a/..@/f","version":"1"}]`,
@@ -35,6 +36,16 @@ var writeOps = map[string][]string{
 
 // fullClient has no space for any change, which shows that one was attempted.
 type fullClient struct{ *fakeClient }
+
+func (*fakeClient) Flush(context.Context, string, client.FlushOptions) error { return nil }
+
+func (*fakeClient) PendingPage(context.Context, string, []byte) ([]client.PendingChange, []byte, error) {
+	return nil, nil, nil
+}
+
+func (*fakeClient) DiscardPending(context.Context, string, client.DiscardOptions) (int64, error) {
+	return 0, errs.NoSpace
+}
 
 func (fullClient) OpenWriter(context.Context, string, client.WriteOptions) (*client.Writer, error) {
 	return nil, errs.NoSpace

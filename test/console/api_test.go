@@ -23,6 +23,10 @@ func TestEveryRoute(t *testing.T) {
 	c.call("GET /health?probe=true", 200, "serves the masters and 1 worker")
 	c.call("GET /jobs", 200, "[]")
 	c.call("GET /rules", 200, "[]")
+	c.call("POST /flush?path=/a", 200, `"flushed":true`)
+	c.call("GET /pending?path=/&failed=true", 200, `{"changes":[]}`)
+	c.call("GET /pending?path=/&after=!", 400, "the page before")
+	c.call("DELETE /pending?path=/a&all=true", 200, `"count":0`)
 
 	next := ""
 	for _, want := range []string{`"/a/1"`, `"/a/2"`, `"/a/3 %`, `"path_base64":"L2EvNP8="`} {

@@ -70,7 +70,7 @@ func testRights(t *testing.T, mode string) {
 	}
 	complete := strings.NewReplacer("PATCH /jobs/{id}", "PATCH "+job+` {"bandwidth":0}`, "/jobs/{id}", job,
 		"POST /jobs\n", `POST /jobs {"paths":["/a"]}`, "PATCH /rules", "PATCH /rules?path=/a {}", "\n", "")
-	wantsPath := regexp.MustCompile(`(/(ls|stat|du|cached|free|pin|unpin)|DELETE /rules)$`)
+	wantsPath := regexp.MustCompile(`(/(ls|stat|du|cached|free|pin|unpin|flush|pending)|DELETE /rules)$`)
 	for _, stranger := range strangers {
 		for _, route := range plain.spec.routes() {
 			stranger.call(wantsPath.ReplaceAllString(complete.Replace(route+"\n"), "$0?path=/a"), 401)

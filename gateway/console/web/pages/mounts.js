@@ -7,12 +7,14 @@ import { h } from "../dom.js";
 import { bytes, count, duration } from "../format.js";
 import { sortable } from "../sortable.js";
 import { badge, card, code, empty, heading, notice, pathLink, settings, share, shown, table } from "../widgets.js";
+import { writeBackCards } from "./writeback.js";
 
 /** @type {import("../main.js").Page} */
 export function mounts({ scope, status }) {
   const readers = scope.poll(3, (signal) => get("/mounts", { signal }));
   const stores = storeTable(scope, (path) => !!status.data?.ufs_troubles.some((trouble) => trouble.path === path));
   const clients = clientTable(scope);
+  const writeBack = writeBackCards(scope);
   const noStores = () =>
     empty("dir", "No under-store is bound", "Bind one with ", code("millrace ufs add /data s3://bucket"), ".");
   const noClients = () =>
@@ -24,6 +26,7 @@ export function mounts({ scope, status }) {
       shown(status, ({ ufs }) => (ufs.length ? stores.view(ufs) : noStores())),
       stores.filter(),
     ),
+    ...(status.data ? writeBack(status.data) : []),
     status.data && nativeCard(status.data),
     card(
       "Clients",
@@ -49,11 +52,11 @@ const storeTable = (scope, fails) =>
     { Path: (store) => store.path, Source: (store) => store.uri },
   );
 
-/** The copies of native under-stores, if there are any. @param {Types["Status"]} status */
+/** The copies of native and write-back files, if there are any. @param {Types["Status"]} status */
 function nativeCard({ ufs, native }) {
-  const title = "Copies of native files";
+  const title = "Copies on the workers";
   if (native?.ufs.length) return card(title, nativeTable(native.ufs), h("a", { href: "#/" }, "Health checks"));
-  if (native || !ufs.some((store) => store.uri === "native:")) return undefined;
+  if (native || !ufs.some((store) => store.uri === "native:" || store.write_back)) return undefined;
   return card(title, notice("warning", "Not known", "There is no leader, or it has not counted them yet."));
 }
 

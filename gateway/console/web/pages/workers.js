@@ -103,7 +103,7 @@ function durableRow(durable) {
   const label = h(
     "strong.name",
     {},
-    "Native files",
+    "Durable storage",
     durable.error ? badge("unusable", "problem") : durable.full && badge("full", "warning"),
     durable.drained && badge("drained"),
   );
