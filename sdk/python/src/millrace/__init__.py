@@ -10,6 +10,7 @@ from ._discovery import connect
 from ._entry import Entry
 from ._errors import StaleFileError
 from ._file import File
+from ._pending import FlushError, PendingChange
 from ._private import PrivateCache, local
 from ._writer import Writer
 
@@ -17,6 +18,8 @@ __all__ = [
     "Client",
     "Entry",
     "File",
+    "FlushError",
+    "PendingChange",
     "PrivateCache",
     "StaleFileError",
     "Writer",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import shutil
+import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Literal, TypeAlias, overload
@@ -13,6 +14,7 @@ from . import _names
 from ._connection import request
 from ._entry import Entry, entry_of
 from ._file import File, Version
+from ._pending import FlushError, PendingChange, change_of
 from ._pool import Pool
 from ._read import Item, open_item, read_item, read_items
 from ._recalls import Recalls
@@ -185,8 +187,8 @@ class Client:
         items = [{**_item(p), "offset": o, **_length(n)} for p, o, n in parts]
         return read_items(self.pool, items, errors != "return")
 
-    # Writing, where the under-store has write=through. An entry in place of a path is a
-    # condition: StaleFileError if the file is no longer of that version.
+    # Writing, where the under-store has write=through or write=back. An entry in place of a path
+    # is a condition: StaleFileError if the file is no longer of that version.
 
     def create(self, path: Path, mode: str = "wb", *, autocommit: bool = True) -> Writer:
         """Open a file to replace it (wb), to append to it (ab), or if the name is free (xb).
@@ -196,7 +198,7 @@ class Client:
         return Writer(self.pool, _name(path), mode, _version(path), autocommit)
 
     def write(self, path: Path, data: bytes | bytearray | memoryview, mode: str = "wb") -> Entry:
-        """Write a file in a mode of create, and return when the under-store has it."""
+        """Write a file in a mode of create, and return when it is committed."""
         with self.create(path, mode) as file:
             file.write(data)
             return file.commit()
@@ -230,6 +232,44 @@ class Client:
     def _change(self, op: str, path: Path, **fields: Any) -> dict[str, Any]:
         name = _name(path)
         return self.pool.change(request(op, path=name, if_version=_version(path), **fields), name)
+
+    # What under-stores with write=back do not have yet. Elsewhere nothing is pending.
+
+    def flush(self, path: Path = "/", *, timeout: float | None = None) -> None:
+        """Return when the under-store has all that was committed at and below a path.
+
+        It also retries refused changes. FlushError: some are refused, or somebody else has written
+        their objects. While the under-store is away it waits, until TimeoutError after timeout
+        seconds; the uploads go on.
+        """
+        name, began = _name(path), time.monotonic()
+        answer = self._ask("flush", path=name)
+        while "waiting" in answer:
+            if timeout is not None and time.monotonic() - began >= timeout:
+                raise TimeoutError(errno.ETIMEDOUT, answer["message"], name)
+            answer = self._ask("flush", path=name, mark=answer.get("mark"))
+        if not answer["flushed"]:
+            error = FlushError(errno.EIO, answer["message"])
+            error.failed = [change_of(c) for c in answer["failed"]]
+            raise error
+
+    def pending(self, path: Path = "/") -> Iterator[PendingChange]:
+        """Yield the pending changes and the conflicts at and below a path."""
+        after = ""
+        while True:
+            answer = self._ask("pending", path=_name(path), after=after)
+            yield from map(change_of, answer["changes"])
+            if not (after := answer.get("next", "")):
+                return
+
+    def discard_pending(self, path: Path, *, everything: bool = False) -> int:
+        """Give up the refused changes at and below a path, or all; return their number.
+
+        Their data is lost. Conflicts are forgotten, and count too; their saved files stay.
+        """
+        name = _name(path)
+        frame = request("discard_pending", path=name, all=everything)
+        return int(self.pool.change(frame, name)["count"])
 
     # The cache.
 

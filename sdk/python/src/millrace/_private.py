@@ -97,7 +97,8 @@ class PrivateFileSystem(MillraceFileSystem):
     def stop(self) -> None:
         """Stop the cache and keep its data. The next request of any program starts it again.
 
-        OSError with EBUSY: files were still open for writing after 30 seconds.
+        OSError with EBUSY: files were still open for writing after 30 seconds. With write=back it
+        waits for the uploads; OSError with EIO: it has stopped, but changes stay pending.
         """
         _stop(self.client.handle)
 
@@ -131,7 +132,7 @@ def local(
     ``endpoint="http://127.0.0.1:9000"``. Keys come from where the AWS SDKs look for them.
 
     A cache that runs with other keys or settings is restarted, and keeps its data. The file system
-    is read-only without ``write="through"``.
+    is read-only without ``write="through"`` or ``write="back"``.
     """
     return PrivateFileSystem(
         uri, directory=directory, size=size, memory=memory, idle_exit=idle_exit, options=options

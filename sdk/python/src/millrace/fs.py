@@ -30,6 +30,7 @@ from ._discovery import connect
 from ._entry import Entry
 from ._file import File
 from ._layers import Compressed, Text
+from ._pending import PendingChange
 from ._transaction import Transaction
 from ._writer import Writer
 
@@ -110,6 +111,18 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
     def invalidate_cache(self, path: str | None = None) -> None:
         """Make the next lookups and listings at and below a path ask the under-store."""
         self._resolve(path or "/", refresh=True, recursive=True)
+
+    def flush(self, path: str = "/", *, timeout: float | None = None) -> None:
+        """Wait until under-stores with write=back have all that was written; see Client.flush."""
+        self.client.flush(self._path_of(path), timeout=timeout)
+
+    def pending(self, path: str = "/") -> list[PendingChange]:
+        """Return the changes that they do not have yet, and the conflicts."""
+        return list(self.client.pending(self._path_of(path)))
+
+    def discard_pending(self, path: str, *, everything: bool = False) -> int:
+        """Give up the refused changes, or all; see Client.discard_pending."""
+        return self.client.discard_pending(self._path_of(path), everything=everything)
 
     def _resolve(self, path: str, refresh: bool, recursive: bool = False) -> str:
         """Return the path in the namespace. With refresh, expire its cached metadata."""

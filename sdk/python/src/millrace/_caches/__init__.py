@@ -12,6 +12,6 @@ Invariants:
   - Every new connection is checked against the identity of the running cache.
   - Only millrace.local and PrivateCache.start change the settings of a running cache, except
     that a writer restores its own write options and keys before it writes.
-  - A cache is not stopped while a file is being written through it.
+  - A cache is not stopped while a file is being written through it, nor killed while it uploads.
   - Keys reach the program by its environment. Files have only a digest, and pickles nothing.
 """

@@ -21,7 +21,7 @@ _IDENTIFYING = frozenset(
 )
 _WRITING = frozenset(
     {"write", "sse", "sse_kms_key", "storage_class", "acl", "tags"}
-    | {"attributes", "abort_uploads_after"}
+    | {"attributes", "abort_uploads_after", "pending_limit", "markers"}
 )
 _PATHS = frozenset({"credentials_file", "sse_c_key_file", "conf_dir", "keytab", "krb5_conf"})
 
@@ -64,12 +64,13 @@ class Config:
         uri = uri.rstrip("/") if "://" in uri.rstrip("/") else uri
         given = {k: _text(k, v) for k, v in options.items() if v not in ("", None)}
         writes = given.get("write", "read-only") != "read-only"
+        writing = _WRITING | {"copies"} if given.get("write") == "back" else _WRITING
         return cls(
             uri,
             server_of(uri, given, environ),
             _view(uri, given, environ),
-            {k: v for k, v in given.items() if k not in _WRITING},
-            {k: v for k, v in given.items() if k in _WRITING and writes},
+            {k: v for k, v in given.items() if k not in writing},
+            {k: v for k, v in given.items() if k in writing and writes},
             dict(limits),
             _access(uri, given, environ),
         )

@@ -41,6 +41,11 @@ class Directory:
         """The gateway's socket. It is elsewhere if its path would be too long."""
         return self.address("gateway", "unix") or str(self.path / "gateway.sock")
 
+    @property
+    def unflushed(self) -> bool:
+        """Whether it may hold changes that the under-store does not have, as `up` has noted."""
+        return (self.path / "unflushed").exists()
+
     def pid(self) -> int | None:
         """Return the process that listens on the socket; 0 for one in another container."""
         with contextlib.suppress(ConnectionError), _address.dial(self.socket) as s:

@@ -65,6 +65,13 @@ class Handle:
         if self.directory.path.exists():
             with self._exclusive() as directory:
                 process.stop(directory)
+                if directory.unflushed:
+                    raise OSError(
+                        errno.EIO,
+                        "the private cache has stopped with changes that the under-store may not "
+                        "have: keep its directory, open it again with write=back, and call flush()",
+                        str(directory.path),
+                    )
 
     @contextlib.contextmanager
     def _exclusive(self) -> Iterator[Directory]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import fcntl
+import math
 import os
 import re
 import signal
@@ -28,7 +29,8 @@ _POLL = 0.02
 
 def start(directory: Directory, config: Config, environ: Mapping[str, str]) -> None:
     """Start the cache. One that runs is replaced, unless the new settings do not work."""
-    _wait(lambda: directory.pid() is not None or _unlocked(directory, "lock"), _EXIT_TIMEOUT)
+    _wait(lambda: _settled(directory) or not directory.unflushed, math.inf)
+    _wait(lambda: _settled(directory), _EXIT_TIMEOUT)
     # `up` checks its flags and lists the under-store before it locks the directory.
     failure = _up(directory, config, environ)
     if failure and "lock data directory" in failure:
@@ -47,6 +49,7 @@ def start(directory: Directory, config: Config, environ: Mapping[str, str]) -> N
 
 def stop(directory: Directory) -> None:
     """Stop the cache as soon as nothing is being written, and wait until it has exited."""
+    _wait(lambda: _settled(directory) or not directory.unflushed, math.inf)
     if directory.pid() is None:
         return
     if not _wait(
@@ -66,6 +69,8 @@ def stop(directory: Directory) -> None:
     for how in (signal.SIGTERM, signal.SIGKILL):
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, how)
+        # Uploads take their time, and the program gives up by itself if they fail.
+        _wait(lambda: not directory.unflushed or _unlocked(directory, "lock"), math.inf)
         if _wait(lambda: _unlocked(directory, "lock"), _EXIT_TIMEOUT):
             return
     raise TimeoutError(errno.ETIMEDOUT, f"process {pid} does not exit", str(directory.path))
@@ -131,6 +136,11 @@ def _gauge(directory: Directory, role: str, name: str) -> float | None:
         if found := re.search(rf"^millrace_{role}_{name}\b.* (\S+)$", answer.read(), re.MULTILINE):
             return float(found[1])
     return None
+
+
+def _settled(directory: Directory) -> bool:
+    """Tell whether the cache serves or has exited. In between it may be uploading."""
+    return directory.pid() is not None or _unlocked(directory, "lock")
 
 
 def _unlocked(directory: Directory, name: str) -> bool:
