@@ -74,7 +74,7 @@ worker:
   # On a hostPath, free_share is 0.2 by default, which keeps the kubelet from evicting pods.
   tiers:
     - {medium: ssd, size: 100Gi, hostPath: /var/cache/millrace}
-  # The worker's ID and the bytes of native files: below hostPath in a DaemonSet, and on a claim
+  # The worker's ID and the bytes of native and write-back files: below hostPath in a DaemonSet, and on a claim
   # of size and className in a StatefulSet. It is not a cache. With another hostPath or kind,
   # all workers start empty.
   storage: {hostPath: /var/lib/millrace, size: 20Gi, className: ""}

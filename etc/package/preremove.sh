@@ -16,7 +16,7 @@ directories() {
 		[ -e "$segment" ] || continue
 		folder=${segment%/*}
 		cat >&2 <<-END
-			millrace is not removed: $folder holds bytes of native files.
+			millrace is not removed: $folder holds bytes of native or write-back files.
 			Move them to other workers first, and wait until it has no *.seg files:
 			  millrace workers drain ${folder##*/} --config /etc/millrace.toml
 			Or set MILLRACE_FORCE_REMOVE=1. They then stay on the disk, but files that have no

@@ -201,8 +201,9 @@ func TestWrongValues(t *testing.T) {
 		"underStores.x.uri=native:":   "needs options.copies",
 		"worker.storage.hostPath=mnt": "hostPath",
 
-		`config.worker\.durable_dir=/tmp/segments`:            "set worker.storage",
-		"security.secret=s,security.certManager.enabled=true": "not both",
+		"underStores.x.uri=s3://b,underStores.x.options.write=back": "needs options.copies",
+		`config.worker\.durable_dir=/tmp/segments`:                  "set worker.storage",
+		"security.secret=s,security.certManager.enabled=true":       "not both",
 	} {
 		if _, err := helm(t, dir, "template", "--set "+values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want a refusal with %q", values, err, want)

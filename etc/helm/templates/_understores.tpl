@@ -12,6 +12,9 @@ roots below which these may open files, and for each under-store the command tha
   {{- if and (eq .uri "native:") (not (.options | default dict).copies) }}
     {{- fail (printf "underStores.%s: native: needs options.copies (1, 2 or 3), since the default would count only the workers that have started" $name) }}
   {{- end }}
+  {{- if and (eq ((.options | default dict).write | toString) "back") (not .options.copies) }}
+    {{- fail (printf "underStores.%s: write: back needs options.copies (1, 2 or 3), since the default would count only the workers that have started" $name) }}
+  {{- end }}
   {{- if .secret }}
     {{- $dir := print "/etc/millrace/ufs/" $name }}
     {{- $mounts = append $mounts (dict "name" (print "secret-" $name) "mountPath" $dir "readOnly" true) }}
