@@ -1,6 +1,7 @@
 package native
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"millrace/cacheworker/internal/bufpool"
 	"millrace/durable/replica"
 	"millrace/internal/errs"
+	"millrace/internal/objmeta"
 	"millrace/internal/wait"
 )
 
@@ -34,11 +36,12 @@ func (s *Service) CopyUp(ctx context.Context, c *api.CopyUp) error {
 	}
 	batch := s.Node.NewBatch(version.GetVolume())
 	defer batch.Release()
-	if err := s.copyInto(ctx, batch, c, found.known); err != nil {
+	metadata, err := s.copyInto(ctx, batch, c, found.known)
+	if err != nil {
 		return errs.Wrap(err, "copy the file's bytes from the under-store", "")
 	}
-	_, err := s.commitBatch(ctx, batch, func() (*api.TreeCommitRequest, error) {
-		commit := &api.TreeCommit{Inode: c.GetInode(), CopyUp: true, BaseTag: version.GetTag(), Size: whole.Length}
+	_, err = s.commitBatch(ctx, batch, func() (*api.TreeCommitRequest, error) {
+		commit := &api.TreeCommit{Inode: c.GetInode(), CopyUp: true, BaseTag: version.GetTag(), Size: whole.Length, Headers: lastingHeaders(metadata)}
 		for span := range batch.Within(whole) {
 			commit.Extents = append(commit.Extents, wire.FromSpan(span))
 		}
@@ -47,8 +50,21 @@ func (s *Service) CopyUp(ctx context.Context, c *api.CopyUp) error {
 	return err
 }
 
+// lastingHeaders returns the properties of an object that hold for its later versions too. The
+// bucket's default encryption is left to the bucket.
+func lastingHeaders(m objmeta.Metadata) map[string][]byte {
+	headers := make(map[string][]byte)
+	for name, value := range m.Headers() {
+		outdated := name == "x-amz-meta-mtime" || name == "x-amz-meta-md5chksum"
+		if objmeta.IsProperty(name) && !outdated && (name != "x-amz-server-side-encryption" || value != "AES256") {
+			headers[name] = []byte(value)
+		}
+	}
+	return headers
+}
+
 // copyInto reads chunks in parallel, and writes them in order, so that they join to long extents.
-func (s *Service) copyInto(ctx context.Context, batch *replica.Batch, c *api.CopyUp, known *api.ExtentsReply) error {
+func (s *Service) copyInto(ctx context.Context, batch *replica.Batch, c *api.CopyUp, known *api.ExtentsReply) (metadata objmeta.Metadata, _ error) {
 	g, failed := errgroup.WithContext(ctx)
 	g.SetLimit(copyChunks)
 	turn := make(chan struct{})
@@ -61,7 +77,8 @@ func (s *Service) copyInto(ctx context.Context, batch *replica.Batch, c *api.Cop
 			buf := bufpool.Chunks.Get()
 			defer bufpool.Chunks.Put(buf)
 			data := buf[:min(bufpool.ChunkSize, size-off)]
-			if err := s.readChunk(failed, c.GetVersion(), known, data, off); err != nil {
+			got, err := s.readChunk(failed, c.GetVersion(), known, data, off)
+			if err != nil {
 				return err
 			}
 			select {
@@ -69,27 +86,26 @@ func (s *Service) copyInto(ctx context.Context, batch *replica.Batch, c *api.Cop
 			case <-failed.Done():
 				return failed.Err()
 			}
-			err := s.writeChunk(failed, batch, c.GetInode(), data, off)
-			if err == nil {
+			if err = s.writeChunk(failed, batch, c.GetInode(), data, off); err == nil {
+				metadata = got
 				close(next)
 			}
 			return err
 		})
 	}
-	if err := g.Wait(); err != nil {
-		return err
-	}
-	return ctx.Err()
+	err := cmp.Or(g.Wait(), ctx.Err())
+	return metadata, err
 }
 
 // readChunk waits for an under-store that is away, for as long as a write waits for the cluster.
-func (s *Service) readChunk(ctx context.Context, version *api.ExtentsRequest, known *api.ExtentsReply, p []byte, off int64) error {
+func (s *Service) readChunk(ctx context.Context, version *api.ExtentsRequest, known *api.ExtentsReply, p []byte, off int64) (objmeta.Metadata, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.Node.Stall)
 	defer cancel()
 	for pauses := wait.Doubling(100*time.Millisecond, 2*time.Second, 0.5); ; {
-		err := s.newReader(ctx, version, known, block.Extent{Offset: off, Length: int64(len(p))}).readAll(p)
+		r := s.newReader(ctx, version, known, block.Extent{Offset: off, Length: int64(len(p))})
+		err := r.readAll(p)
 		if !errors.Is(err, errs.Unavailable) && !errors.Is(err, errs.Throttled) || wait.For(ctx, pauses.NextBackOff()) != nil {
-			return err
+			return r.object, err
 		}
 	}
 }

@@ -70,20 +70,32 @@ func (a *attempt) prepare(ctx context.Context) (release func(), err error) {
 	var writable bool
 	a.attrs, _ = ufs.As[ufs.Attributes](a.Store)
 	if a.writer, writable = ufs.As[ufs.Writer](a.Store); !writable {
-		err = errors.New("this kind of under-store cannot be written")
-	} else if c := a.r.GetCopyUp(); c != nil {
-		if err = a.s.cfg.Tree.CopyUp(ctx, c); errors.Is(err, errs.Stale) {
-			err = nil
-		}
-	}
-	if err != nil {
 		release()
+		return nil, errors.New("this kind of under-store cannot be written")
 	}
-	return release, err
+	return release, nil
+}
+
+// copyUp saves the bytes of the recorded version, which a file with another name is read from.
+func (a *attempt) copyUp(ctx context.Context) error {
+	if a.r.GetCopyUp() == nil {
+		return nil
+	}
+	// If the object is gone, a read would wait for the outcome of this very attempt.
+	if err := a.compare(ctx); err != nil {
+		return err
+	}
+	if err := a.s.cfg.Tree.CopyUp(ctx, a.r.GetCopyUp()); err != nil && !errors.Is(err, errs.Stale) {
+		return readFailure(err, true)
+	}
+	return nil
 }
 
 // change returns what the key has afterwards.
 func (a *attempt) change(ctx context.Context) (*api.StoredObject, error) {
+	if err := a.copyUp(ctx); err != nil {
+		return nil, err
+	}
 	switch linked, err := a.belowLink(ctx); {
 	case err != nil:
 		return nil, err

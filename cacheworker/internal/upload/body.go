@@ -71,16 +71,23 @@ func (b *body) load(off int64) error {
 	return err
 }
 
-// failed notes why the attempt fails. Only an object that may not be read is a refusal.
+// failed notes why the attempt fails, which the store may not pass on as it is.
 func (b *body) failed(err error) error {
-	switch kind := errs.KindOf(err); {
-	case b.a.sourceOnly() && kind == errs.Stale:
-		err = errSourceGone
-	case !b.a.sourceOnly() || kind != errs.Permission && kind != errs.Unsupported:
-		err = errs.Errorf(errs.Unavailable, "read the file's bytes: %s", err.Error())
-	}
+	err = readFailure(err, b.a.sourceOnly())
 	b.a.unreadable.CompareAndSwap(nil, &err)
 	return err
+}
+
+// readFailure is a refusal only for an object that may not be read, or is archived.
+func readFailure(err error, ofObject bool) error {
+	switch kind := errs.KindOf(err); {
+	case ofObject && kind == errs.Stale:
+		return errSourceGone
+	case ofObject && (kind == errs.Permission || kind == errs.Unsupported):
+		return err
+	default:
+		return errs.Errorf(errs.Unavailable, "read the file's bytes: %s", err.Error())
+	}
 }
 
 func (b *body) closeStream() {

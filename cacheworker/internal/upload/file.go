@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
 	"syscall"
 
 	"golang.org/x/sync/errgroup"
@@ -14,7 +13,6 @@ import (
 	"millrace/block"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
-	"millrace/internal/objmeta"
 	"millrace/ufs"
 )
 
@@ -67,9 +65,7 @@ func (a *attempt) draft() ufs.Draft {
 		d.Attr.Mode = cmp.Or(d.Attr.Mode, new(uint32(0o644)))
 	}
 	for name, value := range a.r.GetExtents().GetHeaders() {
-		if !strings.HasPrefix(name, objmeta.ChecksumPrefix) { // the file may have been changed since
-			d.Headers[name] = string(value)
-		}
+		d.Headers[name] = string(value)
 	}
 	return d
 }

@@ -217,7 +217,9 @@ func TestFailures(t *testing.T) {
 	r.fails(t, request, errs.Unavailable, false)
 	r.WantNames(t, "")
 	r.copyUp = func() error { return errs.Stale }
-	r.stores(t, request)
+	stored := r.stores(t, request)
+	r.copyUp = func() error { return errs.Unavailable } // as while the leader waits for this attempt
+	r.finds(t, request, stored.Tag)
 
 	request.Id = ""
 	if _, err := r.service.Upload(t.Context(), request); !errors.Is(err, errs.Invalid) {
@@ -271,7 +273,7 @@ func TestMetadata(t *testing.T) {
 	want(r.stores(t, link("link", ufs.Absent, "f")), map[string]string{"mode": "0120777"})
 
 	request := file("f", ufs.Absent, "x")
-	request.Extents.Headers = map[string][]byte{"x-amz-meta-own": []byte("1"), "x-amz-checksum-crc32": []byte("AAAAAA==")}
+	request.Extents.Headers = map[string][]byte{"x-amz-meta-own": []byte("1")}
 	request.Attr = wire.FromChange(attr.Change{
 		Mode: new(uint32(0o750)), UID: new(uint32(12)), GID: new(uint32(34)), MTime: &then,
 		Xattrs: map[string][]byte{"user.a b": {0, 255}, "user.large": make([]byte, 1400), "user.z": {}},
