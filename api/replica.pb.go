@@ -1006,6 +1006,7 @@ type DiskReport struct {
 	FreeBytes     int64    `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	Unfit         string   `protobuf:"bytes,3,opt,name=unfit,proto3" json:"unfit,omitempty"`                   // why it takes no replicas; empty if it does
 	Unreadable    []uint64 `protobuf:"varint,4,rep,packed,name=unreadable,proto3" json:"unreadable,omitempty"` // replicas that have failed a read since the last report
+	Writing       []uint64 `protobuf:"varint,5,rep,packed,name=writing,proto3" json:"writing,omitempty"`       // the volumes of which it has drafts
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1064,6 +1065,13 @@ func (x *DiskReport) GetUnfit() string {
 func (x *DiskReport) GetUnreadable() []uint64 {
 	if x != nil {
 		return x.Unreadable
+	}
+	return nil
+}
+
+func (x *DiskReport) GetWriting() []uint64 {
+	if x != nil {
+		return x.Writing
 	}
 	return nil
 }
@@ -1137,7 +1145,7 @@ const file_replica_proto_rawDesc = "" +
 	"\x06extent\x18\x02 \x01(\v2\x17.millrace.v1.TreeExtentR\x06extent\"/\n" +
 	"\fCompactReply\x12\x1f\n" +
 	"\vmoved_bytes\x18\x01 \x01(\x03R\n" +
-	"movedBytes\"w\n" +
+	"movedBytes\"\x91\x01\n" +
 	"\n" +
 	"DiskReport\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x06R\x05epoch\x12\x1d\n" +
@@ -1146,7 +1154,8 @@ const file_replica_proto_rawDesc = "" +
 	"\x05unfit\x18\x03 \x01(\tR\x05unfit\x12\x1e\n" +
 	"\n" +
 	"unreadable\x18\x04 \x03(\x04R\n" +
-	"unreadable2\xb3\x04\n" +
+	"unreadable\x12\x18\n" +
+	"\awriting\x18\x05 \x03(\x04R\awriting2\xb3\x04\n" +
 	"\x0eReplicaService\x12K\n" +
 	"\tReplicate\x12\x1d.millrace.v1.ReplicateRequest\x1a\x1b.millrace.v1.ReplicateReply(\x010\x01\x12M\n" +
 	"\vReadExtents\x12\x1f.millrace.v1.ReadExtentsRequest\x1a\x1d.millrace.v1.ReadExtentsReply\x12M\n" +

@@ -35,7 +35,8 @@ const (
 	TreeKeyStep_KIND_CLOSE       TreeKeyStep_Kind = 8  // the key is not to wait for its writer any more
 	TreeKeyStep_KIND_TIDY        TreeKeyStep_Kind = 9  // the key's time has come
 	TreeKeyStep_KIND_EVICT       TreeKeyStep_Kind = 10 // the key leaves the tree now, unless it is pending
-	TreeKeyStep_KIND_DISCARD     TreeKeyStep_Kind = 11 // what is pending of the key is given up, and its conflict forgotten
+	TreeKeyStep_KIND_DISCARD     TreeKeyStep_Kind = 11 // what is pending of the key is given up
+	TreeKeyStep_KIND_FORGET      TreeKeyStep_Kind = 12 // the conflict whose file has the key is not reported any more
 )
 
 // Enum value maps for TreeKeyStep_Kind.
@@ -53,6 +54,7 @@ var (
 		9:  "KIND_TIDY",
 		10: "KIND_EVICT",
 		11: "KIND_DISCARD",
+		12: "KIND_FORGET",
 	}
 	TreeKeyStep_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -67,6 +69,7 @@ var (
 		"KIND_TIDY":        9,
 		"KIND_EVICT":       10,
 		"KIND_DISCARD":     11,
+		"KIND_FORGET":      12,
 	}
 )
 
@@ -2488,6 +2491,7 @@ type TreeVolume struct {
 	RefusedKeys   int64    `protobuf:"varint,8,opt,name=refused_keys,json=refusedKeys,proto3" json:"refused_keys,omitempty"` // of the pending ones
 	Conflicts     int64    `protobuf:"varint,9,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
 	Forgotten     uint64   `protobuf:"varint,10,opt,name=forgotten,proto3" json:"forgotten,omitempty"` // the highest TreeKey.settled of the records that were deleted
+	Unbound       bool     `protobuf:"varint,11,opt,name=unbound,proto3" json:"unbound,omitempty"`     // its under-store is gone, and its keys are being evicted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2590,6 +2594,13 @@ func (x *TreeVolume) GetForgotten() uint64 {
 		return x.Forgotten
 	}
 	return 0
+}
+
+func (x *TreeVolume) GetUnbound() bool {
+	if x != nil {
+		return x.Unbound
+	}
+	return false
 }
 
 // StoredObject is one version of a file or directory in an under-store.
@@ -2718,9 +2729,10 @@ func (x *TreeBelow) GetNames() []*TreeAdopt {
 type TreeAdopt struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Object        *StoredObject          `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
-	Type          uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"`    // the S_IFMT bits of a mode
-	Attr          *AttrChange            `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`     // those that the under-store keeps
-	Target        []byte                 `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"` // of a symbolic link
+	Type          uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"`       // the S_IFMT bits of a mode
+	Attr          *AttrChange            `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`        // those that the under-store keeps
+	Target        []byte                 `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"`    // of a symbolic link
+	Implied       bool                   `protobuf:"varint,5,opt,name=implied,proto3" json:"implied,omitempty"` // a directory that the under-store lacks, and gets with what is made in it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2783,6 +2795,13 @@ func (x *TreeAdopt) GetTarget() []byte {
 	return nil
 }
 
+func (x *TreeAdopt) GetImplied() bool {
+	if x != nil {
+		return x.Implied
+	}
+	return false
+}
+
 // TreeKey is what a tree under write-back knows of one key of its under-store.
 type TreeKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2804,6 +2823,7 @@ type TreeKey struct {
 	Settled       uint64       `protobuf:"varint,15,opt,name=settled,proto3" json:"settled,omitempty"` // the number at which the under-store last took over from the tree
 	SettledNs     int64        `protobuf:"fixed64,16,opt,name=settled_ns,json=settledNs,proto3" json:"settled_ns,omitempty"`
 	DueNs         int64        `protobuf:"fixed64,17,opt,name=due_ns,json=dueNs,proto3" json:"due_ns,omitempty"` // when the record of a key that is not pending is looked at again; 0: never
+	Evicted       bool         `protobuf:"varint,18,opt,name=evicted,proto3" json:"evicted,omitempty"`           // its inode has left the tree, and the under-store shows what it has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2955,6 +2975,13 @@ func (x *TreeKey) GetDueNs() int64 {
 		return x.DueNs
 	}
 	return 0
+}
+
+func (x *TreeKey) GetEvicted() bool {
+	if x != nil {
+		return x.Evicted
+	}
+	return false
 }
 
 // TreeState tells apart the states of an inode that need different objects.
@@ -3716,7 +3743,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\breleased\x18\a \x01(\bR\breleased\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xae\x02\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xc8\x02\n" +
 	"\n" +
 	"TreeVolume\x12\x12\n" +
 	"\x04root\x18\x01 \x01(\x04R\x04root\x12\x14\n" +
@@ -3730,7 +3757,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\frefused_keys\x18\b \x01(\x03R\vrefusedKeys\x12\x1c\n" +
 	"\tconflicts\x18\t \x01(\x03R\tconflicts\x12\x1c\n" +
 	"\tforgotten\x18\n" +
-	" \x01(\x04R\tforgotten\"^\n" +
+	" \x01(\x04R\tforgotten\x12\x18\n" +
+	"\aunbound\x18\v \x01(\bR\aunbound\"^\n" +
 	"\fStoredObject\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x12\n" +
@@ -3738,12 +3766,13 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05draft\x18\x04 \x01(\tR\x05draft\"M\n" +
 	"\tTreeBelow\x12\x12\n" +
 	"\x04seen\x18\x01 \x01(\x04R\x04seen\x12,\n" +
-	"\x05names\x18\x02 \x03(\v2\x16.millrace.v1.TreeAdoptR\x05names\"\x97\x01\n" +
+	"\x05names\x18\x02 \x03(\v2\x16.millrace.v1.TreeAdoptR\x05names\"\xb1\x01\n" +
 	"\tTreeAdopt\x121\n" +
 	"\x06object\x18\x01 \x01(\v2\x19.millrace.v1.StoredObjectR\x06object\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12+\n" +
 	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x16\n" +
-	"\x06target\x18\x04 \x01(\fR\x06target\"\x88\x04\n" +
+	"\x06target\x18\x04 \x01(\fR\x06target\x12\x18\n" +
+	"\aimplied\x18\x05 \x01(\bR\aimplied\"\xa2\x04\n" +
 	"\aTreeKey\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\fR\x03tag\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12.\n" +
@@ -3767,7 +3796,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\asettled\x18\x0f \x01(\x04R\asettled\x12\x1d\n" +
 	"\n" +
 	"settled_ns\x18\x10 \x01(\x10R\tsettledNs\x12\x15\n" +
-	"\x06due_ns\x18\x11 \x01(\x10R\x05dueNs\"U\n" +
+	"\x06due_ns\x18\x11 \x01(\x10R\x05dueNs\x12\x18\n" +
+	"\aevicted\x18\x12 \x01(\bR\aevicted\"U\n" +
 	"\tTreeState\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\x04R\acontent\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
@@ -3777,7 +3807,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\bsince_ns\x18\x02 \x01(\x10R\asinceNs\x12\x16\n" +
 	"\x06closed\x18\x03 \x01(\bR\x06closed\">\n" +
 	"\fTreeKeySteps\x12.\n" +
-	"\x05steps\x18\x01 \x03(\v2\x18.millrace.v1.TreeKeyStepR\x05steps\"\x83\x04\n" +
+	"\x05steps\x18\x01 \x03(\v2\x18.millrace.v1.TreeKeyStepR\x05steps\"\x94\x04\n" +
 	"\vTreeKeyStep\x121\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1d.millrace.v1.TreeKeyStep.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
@@ -3787,7 +3817,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06object\x18\x06 \x01(\v2\x19.millrace.v1.StoredObjectR\x06object\x12\x14\n" +
 	"\x05maker\x18\a \x01(\x04R\x05maker\x12\x18\n" +
 	"\arefusal\x18\b \x01(\fR\arefusal\x12\x15\n" +
-	"\x06in_use\x18\t \x01(\bR\x05inUse\"\xd8\x01\n" +
+	"\x06in_use\x18\t \x01(\bR\x05inUse\"\xe9\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -3805,7 +3835,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\n" +
 	"KIND_EVICT\x10\n" +
 	"\x12\x10\n" +
-	"\fKIND_DISCARD\x10\v\"\xff\x01\n" +
+	"\fKIND_DISCARD\x10\v\x12\x0f\n" +
+	"\vKIND_FORGET\x10\f\"\xff\x01\n" +
 	"\vTreeSegment\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x18\n" +
 	"\aworkers\x18\x02 \x03(\tR\aworkers\x12\x16\n" +

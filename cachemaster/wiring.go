@@ -111,7 +111,7 @@ func (m *Master) wireCluster() {
 		Raft: m.raft, Node: m.node, Peers: m.peers, Members: m.members, Announcements: m.announcements, Builds: m.builds, Features: m.features,
 		Voters: voters, Seeds: deps.Masters, DataDir: deps.DataDir, Version: deps.Version, Security: deps.Security, Clock: m.clock, Log: m.log,
 		// These parts are made later.
-		OwnHealth:       func() *api.NativeHealth { return m.native.Upkeep.Health() },
+		OwnHealth:       func() *api.NativeHealth { return m.native.Health() },
 		OwnErrors:       func() []*api.UFSTrouble { return m.mounts.OwnErrors() },
 		PrepareHandOver: func(ctx context.Context) { m.dirTimes.PrepareHandOver(ctx) },
 	})
@@ -150,14 +150,18 @@ func (m *Master) wireServices() {
 	m.editor.OnNewDirs(m.invalidations.NewDirs)
 	m.native = native.New(native.Deps{
 		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers, UseFeature: m.features.Use, CheckFeature: m.features.Check,
-		Stored: m.editor.Stored, Changed: m.invalidations.Written, BackupKeep: cfg.BackupKeep.Std(), Clock: m.clock, Log: m.log,
+		Stored: m.editor.Stored, Invalidations: m.invalidations, BackupKeep: cfg.BackupKeep.Std(), Clock: m.clock, Log: m.log,
+		Namespace: m.ns, Stores: m.stores, DirTime: m.dirTimes.ModTime,
+		Uncover: func(ctx context.Context, mount fsm.Mount) error { return m.mounts.Uncover(ctx, mount) }, // which is made later
 	})
 	m.editor.UseTrees(m.native)
+	m.ns.UseOverlay(native.Overlay{Service: m.native})
 	m.mounts = mounts.New(mounts.Config{
 		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,
 	}, mounts.Deps{
 		Raft: m.raft, Store: m.store, Features: m.features, FeatureOf: feature.OfOption, Stores: m.stores, Watch: m.watch,
-		Members: m.members, Workers: m.workers, Invalidate: m.invalidations.PostIfUsed, MountsChanged: m.mountsChanged, Clock: m.clock, Log: m.log,
+		Members: m.members, Workers: m.workers, Invalidate: m.invalidations.PostIfUsed, Flush: m.native.FlushAll,
+		MountsChanged: m.mountsChanged, Clock: m.clock, Log: m.log,
 	})
 	m.rules = &rules.Service{
 		Raft: m.raft, Answered: m.store.Answered, Features: m.features, Namespace: m.ns, Members: m.members, Workers: m.workers,
@@ -187,6 +191,6 @@ func (m *Master) serverDeps() rpc.Deps {
 func (m *Master) registerMetrics(reg prometheus.Registerer) error {
 	return metrics.Register(reg, metrics.Sources{
 		State: m.store.State, Leading: m.raft.Leading, Members: m.members, Blocks: m.blocks, Namespace: m.ns, Watch: m.watch, Counters: m.counters,
-		Native: m.native.Upkeep.Health,
+		Native: m.native.Health,
 	})
 }

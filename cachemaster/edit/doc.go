@@ -10,7 +10,7 @@
 // Requests that S3 clients send through a gateway have no plan either (forward.go). They are sent
 // once, and it is for their client to repeat them.
 //
-// A native under-store needs none of this: each change is one operation of Raft (native.go).
+// A native under-store, or one with write-back, needs none of this: each change is one operation of Raft (native.go).
 //
 // Invariants:
 //   - Changes of one path are made one after the other, in the order of their arrival. A

@@ -91,6 +91,9 @@ func (e ufsProvider) forward(ctx context.Context, at namespace.Place, r s3call.R
 		if err != nil {
 			return s3call.Reply{}, err
 		}
+		if e.ns.Covers(from) {
+			return s3call.Reply{}, errWriteBack
+		}
 		source, releaseSource, err := e.stores.Use(ctx, from.Mount)
 		if err != nil {
 			return s3call.Reply{}, err

@@ -9,12 +9,12 @@ import (
 	"millrace/ufs"
 )
 
-// Trees changes native under-stores by paths.
+// Trees changes native under-stores, and those with write-back, by paths.
 type Trees interface {
 	// Edit makes a change once, however often it is asked to, and returns what is there
 	// afterwards; the zero value after a removal.
 	Edit(ctx context.Context, at namespace.Place, r Request) (ufs.Info, error)
-	Xattrs(at namespace.Place) (map[string][]byte, error)
+	Xattrs(ctx context.Context, at namespace.Place) (map[string][]byte, error)
 }
 
 // UseTrees is called before the editor is used for native under-stores.
@@ -22,6 +22,8 @@ func (e *Editor) UseTrees(t Trees) { e.trees = t }
 
 // Stored ends the reservation of a name in a native under-store, which has a file now.
 func (e *Editor) Stored(p string) { e.reserved.end(p) }
+
+var errWriteBack error = errs.Errorf(errs.Unsupported, "with write=back the cluster, not the S3 server, answers for this object")
 
 // nativeProvider needs no plan, no lock and no announcement: a tree checks and makes a change
 // in one step.
@@ -40,17 +42,30 @@ func (e nativeProvider) change(ctx context.Context, at namespace.Place, r Reques
 	if err != nil || !exists(info) {
 		return nil, err
 	}
-	return new(e.ns.Describe(at.Mount, info)), nil
+	f := e.ns.Describe(at.Mount, info)
+	if at.Mount.Back != nil {
+		if f.Path = r.paths()[len(r.paths())-1]; info.Type != ufs.Dir { // as in a lookup
+			f.Valid = 0
+		}
+	}
+	return &f, nil
 }
 
 func (nativeProvider) removeFiles(context.Context, namespace.Place, []string, []ufs.Object) ([]bool, error) {
 	return nil, errs.Errorf(errs.Unsupported, "this under-store removes files one by one")
 }
 
-func (e nativeProvider) xattrs(_ context.Context, at namespace.Place) (map[string][]byte, error) {
-	return e.trees.Xattrs(at)
+func (e nativeProvider) xattrs(ctx context.Context, at namespace.Place) (map[string][]byte, error) {
+	return e.trees.Xattrs(ctx, at)
 }
 
-func (nativeProvider) forward(context.Context, namespace.Place, s3call.Request) (s3call.Reply, error) {
-	return s3call.Reply{}, errs.Errorf(errs.Unsupported, "a native under-store has no S3 server")
+// forward passes on, under write-back, what only asks about an object that the tree does not hold.
+func (e nativeProvider) forward(ctx context.Context, at namespace.Place, r s3call.Request) (s3call.Reply, error) {
+	if at.Mount.Back == nil {
+		return s3call.Reply{}, errs.Errorf(errs.Unsupported, "a native under-store has no S3 server")
+	}
+	if spec := r.Op.Spec(); spec.Writes || spec.Target == s3call.Object && e.ns.Covers(at) {
+		return s3call.Reply{}, errWriteBack
+	}
+	return ufsProvider(e).forward(ctx, at, r)
 }

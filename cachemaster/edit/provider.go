@@ -26,7 +26,7 @@ type provider interface {
 
 // providerOf returns what makes the changes in a mount.
 func (e *Editor) providerOf(m fsm.Mount) provider {
-	if m.Native != nil {
+	if m.Tree() != nil {
 		return nativeProvider{e}
 	}
 	return ufsProvider{e}

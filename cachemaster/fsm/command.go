@@ -82,6 +82,8 @@ type AddUFS struct {
 	ID uint64 `json:"id,omitempty"`
 	// Native makes an empty tree for it. Older builds stop on it.
 	Native *Native `json:"native,omitempty"`
+	// Back does the same for write=back.
+	Back *Native `json:"back,omitempty"`
 }
 
 // RemoveUFS unbinds the under-store at a path.
@@ -98,6 +100,9 @@ type SetUFS struct {
 	Options   map[string]string `json:"options,omitempty"` // all of them
 	Freshness Freshness         `json:"freshness"`
 	TTLMillis int64             `json:"ttl_ms"`
+	// Back is set with write=back, and makes a tree if the mount has none. Without it, a tree that is
+	// empty is removed.
+	Back *Native `json:"back,omitempty"`
 }
 
 // RegisterWorker enters a worker in the registry, or updates it.

@@ -44,7 +44,7 @@ func addUFS(s *State, w writer, index uint64, c *AddUFS) Result {
 		return Result{Err: err}
 	}
 	id := c.ID
-	if _, bound := s.MountByID(id); id == 0 || id > s.LastMountID || bound || c.Native != nil {
+	if _, bound := s.MountByID(id); id == 0 || id > s.LastMountID || bound || c.Native != nil || hasVolume(s, w, id) {
 		s.LastMountID++
 		id = s.LastMountID
 	}
@@ -57,6 +57,9 @@ func addUFS(s *State, w writer, index uint64, c *AddUFS) Result {
 			t.AddVolume(id, n.TimeNanos, n.UID, n.GID)
 			return nil
 		})
+	}
+	if c.Back != nil {
+		layOver(w, &m, c.Back)
 	}
 	s.Mounts = slices.Insert(s.Mounts, i, m)
 	s.MountsVersion++
@@ -97,8 +100,12 @@ func removeUFS(s *State, w writer, index uint64, c *RemoveUFS) Result {
 				WithHint("remove that first")}
 		}
 	}
-	if m := s.Mounts[i]; m.Native != nil {
-		if err := w.changeTrees(func(t *tree.Tx) error { return t.RemoveVolume(m.ID) }); err != nil {
+	if m := s.Mounts[i]; m.Tree() != nil {
+		remove := (*tree.Tx).RemoveVolume
+		if m.Back != nil {
+			remove = (*tree.Tx).Unbind
+		}
+		if err := w.changeTrees(func(t *tree.Tx) error { return remove(t, m.ID) }); err != nil {
 			return Result{Err: errs.Wrap(err, "remove under-store", string(c.Path))}
 		}
 	}
@@ -124,6 +131,11 @@ func setUFS(s *State, w writer, index uint64, c *SetUFS) Result {
 	}
 	m := s.Mounts[i]
 	m.Options, m.Freshness, m.TTLMillis, m.Changed = c.Options, c.Freshness, c.TTLMillis, index
+	if c.Back != nil {
+		layOver(w, &m, c.Back)
+	} else if err := uncover(w, &m); err != nil {
+		return Result{Err: errs.Wrap(err, op, string(c.Path))}
+	}
 	s.Mounts[i] = m
 	s.MountsVersion++
 	s.InvalidatedIndex = index

@@ -32,7 +32,13 @@ type Mount struct {
 	Changed uint64 `json:"changed"`
 	// Native is nil unless the cluster itself keeps the files.
 	Native *Native `json:"native,omitempty"`
+	// Back is nil unless a tree lies over the under-store: from when it gets write=back until it has
+	// lost that, and the tree is empty.
+	Back *Native `json:"back,omitempty"`
 }
+
+// Tree returns Native or Back; nil if the mount has no tree.
+func (m *Mount) Tree() *Native { return cmp.Or(m.Native, m.Back) }
 
 // Addresses say where a worker is reached.
 type Addresses struct {

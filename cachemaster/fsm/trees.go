@@ -30,7 +30,7 @@ const (
 	signatureSize = 16
 )
 
-// Native is what a native under-store mount has beside the others.
+// Native is what an under-store mount with a tree has beside the others.
 type Native struct {
 	// Key signs its tickets.
 	Key []byte `json:"key"`

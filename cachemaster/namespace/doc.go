@@ -18,6 +18,9 @@
 //	refresh.go, relist.go         renewing what is in use before it expires
 //	invalidations.go, written.go  expiring answers after changes by others and by this cluster
 //
+// Under write-back another provider merges a tree over that one (overlay.go, overlaylist.go). It
+// alone answers from an expired cache, and only while the under-store is away (outage.go).
+//
 // A sync compares a tree (compare.go) with what was known (earlier.go), which is at best what
 // the last sync found (baseline.go).
 //

@@ -175,6 +175,24 @@ func (n *Namespace) Removing(ctx context.Context, p string) {
 	}
 }
 
+// Writing enters that names are made in a directory under write-back. It is listed in the background,
+// so that new names need no lookups, also during an outage.
+func (n *Namespace) Writing(ctx context.Context, dir Place) {
+	m := dir.Mount
+	expires, keep := n.freshness(m)
+	if !keep || n.cfg.ListAheadLooks == 0 || n.isAway(m) || n.cache.tellsOfOthers(versionOf(m), dir.Path) {
+		return
+	}
+	key := statKey{mount: m.ID, changed: m.Changed, path: dir.Path}
+	n.siblings.mu.Lock()
+	defer n.siblings.mu.Unlock()
+	if d := n.siblings.of(key, n.now(), n.valid(expires)); !d.futile && d.scan == nil && n.siblings.scans < maxScans {
+		if d.scan = n.listAhead(ctx, n.state().Index, m, key, false); d.scan != nil {
+			n.siblings.scans++
+		}
+	}
+}
+
 // worthListing reports whether a directory is to be listed now for the lookups' sake, and
 // whether beyond list_ahead_entries. The lock of the siblings is held.
 func (n *Namespace) worthListing(d *dirLookups, m fsm.Mount, dir string) (worth, long bool) {

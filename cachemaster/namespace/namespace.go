@@ -37,6 +37,9 @@ type Namespace struct {
 	// changed is told of the paths at which a listing has contradicted the cache.
 	changed func(paths []string)
 
+	overlay Overlay
+	outages sync.Map // has the IDs of the mounts with write-back whose under-stores do not answer
+
 	omissions *omissions
 	baseline  *baseline
 
@@ -95,7 +98,12 @@ func New(cfg Config, now func() time.Time, state func() *fsm.State, st *Stores) 
 		renewals: newRenewals(cfg, now), lists: make(map[listKey]*listing), changed: func([]string) {},
 	}
 	n.state = func() *fsm.State { return n.cache.invalidated.catchUp(state()) }
-	n.providerOf = func(fsm.Mount) provider { return ufsProvider{n} }
+	n.providerOf = func(m fsm.Mount) provider {
+		if m.Back != nil {
+			return overlayProvider{ufsProvider{n}}
+		}
+		return ufsProvider{n}
+	}
 	n.stats.detached = &n.detached
 	return n
 }
@@ -397,8 +405,8 @@ func (n *Namespace) Ticket(f *File) *block.Ticket {
 		Expiry: n.now().Add(n.cfg.TicketTTL.Std()).UTC().Truncate(time.Millisecond),
 	}
 	t.FileID = t.Derive()
-	if f.Mount.Native != nil { // an open file outlasts its path, by which a ticket would be renewed
-		t.Signature, t.Expiry = f.Mount.Native.Sign(t.Path, t.Tag, t.Length), time.Time{}
+	if f.Mount.Native != nil || f.Mount.Back != nil && ufs.IsTreeTag(t.Tag) { // an open file outlasts its path, by which a ticket would be renewed
+		t.Signature, t.Expiry = f.Mount.Tree().Sign(t.Path, t.Tag, t.Length), time.Time{}
 	}
 	return t
 }

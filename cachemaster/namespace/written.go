@@ -27,7 +27,7 @@ func IsFileSystem(m fsm.Mount) bool {
 
 // LacksTime reports whether f is a directory of an object store, which keeps no times of them.
 func (f *File) LacksTime() bool {
-	return f.Info.Type == ufs.Dir && !f.Info.Marker && f.Mount.ID != 0 && !IsFileSystem(f.Mount)
+	return f.Info.Type == ufs.Dir && !f.Info.Marker && f.Mount.ID != 0 && f.Info.Attr == nil && !IsFileSystem(f.Mount)
 }
 
 // IsDir reports whether the cache has a fresh answer that p is a directory.
@@ -135,6 +135,12 @@ func (n *Namespace) MakeDir(at Place, mkdir func() (ufs.Info, error)) (ufs.Info,
 // writable file system, or in a native one.
 func (n *Namespace) withAttr(ctx context.Context, index uint64, f File) File {
 	m, rel := f.Mount, f.Info.Path
+	if m.Back != nil {
+		if h, _ := n.overlay.Find(m, rel); h.Info.Type == ufs.Dir && h.Path == rel {
+			f.Info = h.Info
+			return f
+		}
+	}
 	if m.Native == nil && (!ufs.Writable(m.Options) || !IsFileSystem(m)) {
 		return f
 	}

@@ -34,6 +34,9 @@ func (t *Tx) Apply(op *api.TreeOp) *api.TreeResult {
 	}
 	c := &change{Tx: t, op: op, now: op.GetTimeNs(), result: &api.TreeResult{}}
 	if err := t.atomically(c.apply); err != nil {
+		if errors.Is(err, errOutdated) {
+			return &api.TreeResult{Outdated: true}
+		}
 		rewrite := c.result.GetRewrite()
 		c.result = failed(err)
 		c.result.Rewrite = rewrite
@@ -107,14 +110,20 @@ func (c *change) apply() error {
 		c.check(errors.New("an operation is unknown to this release"))
 		return c.err
 	}
-	if c.volume = c.Volume(c.op.GetVolume()); c.volume == nil {
+	if c.volume = c.Volume(c.op.GetVolume()); c.volume == nil || c.volume.GetUnbound() && c.op.GetKeySteps() == nil {
 		return errUnbound
 	}
 	bytes, count := c.volume.GetBytes(), c.volume.GetInodes()
+	if err := c.adoptAll(); err != nil {
+		return err
+	}
 	if err := c.applyToVolume(); err != nil {
 		return err
 	}
-	return c.account(bytes, count)
+	if err := c.account(bytes, count); err != nil || !c.volume.GetUnbound() || c.HasKeys(c.op.GetVolume(), "") {
+		return err
+	}
+	return c.RemoveVolume(c.op.GetVolume())
 }
 
 func (c *change) applyToVolume() error {
@@ -129,6 +138,9 @@ func (c *change) applyToVolume() error {
 		return c.answer(c.rename(op.GetRename()))
 	case op.GetSetAttr() != nil:
 		return c.answer(c.setAttr(op.GetSetAttr()))
+	case op.GetKeySteps() != nil:
+		c.stepAll(op.GetKeySteps().GetSteps())
+		return nil
 	default:
 		return c.answer(c.commit(op.GetCommit()))
 	}

@@ -2,12 +2,15 @@ package tree
 
 import (
 	"cmp"
+	"maps"
+	"strings"
 	"syscall"
 
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/objmeta"
 )
 
 func (c *change) commit(op *api.TreeCommit) (Inode, error) {
@@ -15,6 +18,8 @@ func (c *change) commit(op *api.TreeCommit) (Inode, error) {
 	switch {
 	case err != nil:
 		return n, err
+	case op.GetCopyUp():
+		return n, c.copyUp(n, op)
 	case op.GetRepeated() && n.GetDraft() == op.GetDraft():
 		return n, nil
 	case op.GetRepeated() && found != string(op.GetBaseTag()):
@@ -22,23 +27,38 @@ func (c *change) commit(op *api.TreeCommit) (Inode, error) {
 			WithHint("check the file")
 	case op.GetConditional() && found != string(op.GetBaseTag()):
 		return n, errs.Errorf(errs.Stale, "somebody else has changed the file: its version is %q, not %q", found, op.GetBaseTag())
+	case c.isReleased(n) && !replacesAll(op):
+		return n, c.askForCopyUp(n)
+	case n.GetDropped():
+		c.saveDropped(n)
 	}
+	return n, c.commitTo(n, op)
+}
+
+func replacesAll(op *api.TreeCommit) bool { return op.Cut != nil && op.GetCut() == 0 }
+
+func (c *change) commitTo(n Inode, op *api.TreeCommit) error {
 	bytes := n.GetBytes()
 	c.result.Prior = n.GetVersion()
 	c.noteSynced(op.GetSynced())
 	if err := c.checkQuorums(op.GetExtents()); err != nil {
-		return n, err
+		return err
 	}
 	if err := c.write(n, op); err != nil {
-		return n, err
+		return err
 	}
 	if n.GetLinks() > 0 {
 		c.volume.Bytes += n.GetBytes() - bytes
 	} else if quota := c.op.GetQuotaBytes(); quota > 0 && n.GetBytes() > max(quota-c.volume.GetBytes(), bytes) {
-		return n, errs.Errorf(errs.NoSpace, "the removed file would exceed what the under-store's quota_bytes leaves")
+		return errs.Errorf(errs.NoSpace, "the removed file would exceed what the under-store's quota_bytes leaves")
 	}
-	n.MtimeNs, n.Draft = c.now, op.GetDraft()
-	return n, c.saveWith(n, op.GetAttr())
+	n.MtimeNs, n.Draft, n.ObjectTag = c.now, op.GetDraft(), nil
+	n.Plain = n.GetPlain() && !n.isChangedBy(op.GetAttr(), c.now)
+	if err := c.saveWith(n, op.GetAttr()); err != nil {
+		return err
+	}
+	c.noteChanged(n, closedUnless(op.GetOpen()))
+	return nil
 }
 
 // fileToCommit returns the file of a commit, which it may have made, and the tag that it found.
@@ -62,7 +82,7 @@ func (c *change) fileToCommit(op *api.TreeCommit) (n Inode, found string, err er
 	case n.Type() != syscall.S_IFREG:
 		err = errs.Errorf(errs.Invalid, "it is not a regular file")
 	}
-	return n, n.Tag(), err
+	return n, n.TagFor(op.GetBaseTag()), err
 }
 
 // write makes the next version of a file.
@@ -109,8 +129,10 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 // contentToWrite returns the content of a file, or gives it a new one if the commit replaces all
 // bytes. The old one stays for those who have it open.
 func (c *change) contentToWrite(n Inode, op *api.TreeCommit) *api.TreeContent {
-	if replaces := op.Cut != nil && op.GetCut() == 0; n.GetContent() != 0 && !replaces {
-		return need[api.TreeContent](c.Tx, key(contents, n.GetContent()))
+	if n.GetContent() != 0 && !replacesAll(op) {
+		content := need[api.TreeContent](c.Tx, key(contents, n.GetContent()))
+		maps.DeleteFunc(content.GetHeaders(), func(name string, _ []byte) bool { return strings.HasPrefix(name, objmeta.ChecksumPrefix) })
+		return content
 	}
 	if n.GetContent() != 0 {
 		c.discard(n.GetContent())

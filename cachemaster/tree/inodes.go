@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 
+	"google.golang.org/protobuf/proto"
+
 	"millrace/api"
 	"millrace/internal/errs"
 )
@@ -51,6 +53,14 @@ func (n Inode) Tag() string {
 	return strconv.FormatUint(n.GetContent(), 16) + "." + strconv.FormatUint(n.GetVersion(), 16) + "-1"
 }
 
+// TagFor is Tag for a comparison with want. The tag that a file had as an object counts too.
+func (n Inode) TagFor(want []byte) string {
+	if len(want) > 0 && bytes.Equal(want, n.GetObjectTag()) {
+		return string(want)
+	}
+	return n.Tag()
+}
+
 // ParseTag is the reverse of Inode.Tag. Another text gives zeros, which name nothing.
 func ParseTag(tag string) (content, version uint64) {
 	first, second, _ := strings.Cut(strings.TrimSuffix(tag, "-1"), ".")
@@ -61,7 +71,7 @@ func ParseTag(tag string) (content, version uint64) {
 
 // checkTag refuses another version than the wanted one, unless none is wanted.
 func (n Inode) checkTag(want []byte) error {
-	if len(want) > 0 && string(want) != n.Tag() {
+	if len(want) > 0 && string(want) != n.TagFor(want) {
 		return errs.Errorf(errs.Stale, "it no longer has the version %q", want)
 	}
 	return nil
@@ -99,9 +109,15 @@ func (t *Tx) Xattrs(id uint64) map[string][]byte {
 }
 
 func (c *change) setAttr(op *api.TreeSetAttr) (Inode, error) {
-	n, err := c.inode(op.GetInode())
+	n, err := c.inodeToSet(op)
 	if err = cmp.Or(err, n.checkTag(op.GetIfTag())); err != nil {
 		return n, err
+	}
+	if c.volume.GetWriteBack() && proto.Size(op.GetAttr()) == 0 {
+		if op.GetClosed() {
+			c.noteChanged(n, closed)
+		}
+		return n, nil
 	}
 	for _, x := range op.GetAttr().GetXattrs() {
 		switch has := c.get(key(xattrs, n.ID)+string(x.GetName())) != nil; {
@@ -111,7 +127,24 @@ func (c *change) setAttr(op *api.TreeSetAttr) (Inode, error) {
 			return n, errs.Errorf(errs.NotFound, "it has no extended attribute %q", x.GetName())
 		}
 	}
-	return n, c.saveWith(n, op.GetAttr())
+	n.Plain = n.GetPlain() && !n.isChangedBy(op.GetAttr(), c.now)
+	if err := c.saveWith(n, op.GetAttr()); err != nil {
+		return n, err
+	}
+	c.noteChanged(n, asBefore)
+	return n, nil
+}
+
+func (c *change) inodeToSet(op *api.TreeSetAttr) (Inode, error) {
+	switch at := op.GetAt(); {
+	case at == nil || !c.volume.GetWriteBack():
+		return c.inode(op.GetInode())
+	case len(at.GetPath()) == 0:
+		return c.inode(c.volume.GetRoot())
+	default:
+		p, err := c.takenPlace(at, nil)
+		return p.there, err
+	}
 }
 
 // saveWith saves an inode that has changed now, with other attributes.
@@ -119,6 +152,7 @@ func (c *change) saveWith(n Inode, a *api.AttrChange) error {
 	if n.CtimeNs = c.now; a != nil {
 		n.Mode = n.Type() | *cmp.Or(a.Mode, &n.Mode)&permissionBits
 		n.Uid, n.Gid = *cmp.Or(a.Uid, &n.Uid), *cmp.Or(a.Gid, &n.Gid)
+		n.Unset &^= uint32(setBy(a))
 		n.AtimeNs, n.MtimeNs = *cmp.Or(a.AtimeNs, &n.AtimeNs), *cmp.Or(a.MtimeNs, &n.MtimeNs)
 	}
 	for _, x := range a.GetXattrs() {

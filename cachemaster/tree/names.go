@@ -7,6 +7,7 @@ import (
 	"syscall"
 
 	"millrace/api"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 )
 
@@ -21,11 +22,17 @@ type place struct {
 	dir   Inode
 	name  string
 	there Inode
+	path  string // under write-back
 }
 
 func (c *change) place(at *api.TreeName) (p place, err error) {
-	p.name = string(at.GetName())
-	switch p.dir, err = c.inode(at.GetDir()); {
+	if c.volume.GetWriteBack() {
+		p, err = c.placeByPath(at)
+	} else {
+		p.name = string(at.GetName())
+		p.dir, err = c.inode(at.GetDir())
+	}
+	switch {
 	case err != nil:
 		return p, err
 	case !p.dir.IsDir():
@@ -100,7 +107,7 @@ func (c *change) touch(n, dir Inode) {
 // remove takes a name away for good. An inode that has no other one stays for those who have it open.
 func (c *change) remove(at place) error {
 	n := at.there
-	if n.IsDir() && len(c.rests(key(entries, n.ID), 1)) > 0 {
+	if c.HasChildren(n) {
 		return errs.NotEmpty
 	}
 	if c.detach(at); n.GetLinks() == 0 {
@@ -131,11 +138,12 @@ func (c *change) make(op *api.TreeMake) (Inode, error) {
 		return n, err
 	}
 	if at.dir.GetMode()&syscall.S_ISGID != 0 {
-		if n.Gid = at.dir.GetGid(); n.IsDir() {
+		if n.Gid, n.Unset = at.dir.GetGid(), n.GetUnset()&^uint32(attr.UnsetGID); n.IsDir() {
 			n.Mode |= syscall.S_ISGID
 		}
 		c.saveInode(n)
 	}
+	c.noteMade(n, at, op)
 	return n, nil
 }
 
@@ -153,6 +161,9 @@ func (c *change) newInode(at place, kind uint32) Inode {
 		Volume: c.op.GetVolume(), Mode: kind | mode, Uid: at.dir.GetUid(), Gid: at.dir.GetGid(),
 		AtimeNs: c.now, MtimeNs: c.now, Version: id, Since: id,
 	}}
+	if c.volume.GetWriteBack() {
+		n.Unset, n.Plain = at.dir.GetUnset()|uint32(attr.UnsetMode), true
+	}
 	c.attach(n, at)
 	c.volume.Inodes++
 	return n
@@ -170,6 +181,7 @@ func (c *change) link(op *api.TreeLink) (Inode, error) {
 		return n, errs.NotFound
 	}
 	c.attach(n, at)
+	c.noteLinked(n, at)
 	return n, nil
 }
 
@@ -182,7 +194,11 @@ func (c *change) unlink(op *api.TreeUnlink) (Inode, error) {
 	case !at.there.IsDir() && op.GetDir():
 		return Inode{}, errs.NotDir
 	default:
-		return at.there, c.remove(at)
+		if err := c.remove(at); err != nil {
+			return Inode{}, err
+		}
+		c.noteRemoved(at)
+		return at.there, nil
 	}
 }
 
@@ -194,6 +210,10 @@ func (c *change) rename(op *api.TreeRename) (Inode, error) {
 	}
 	if err := c.checkRename(op, from, to); err != nil || from.there.ID == to.there.ID {
 		return from.there, err
+	}
+	moved, err := c.movedKeys(from, to, op.GetExchange())
+	if err != nil {
+		return Inode{}, err
 	}
 	if to.dir.ID == from.dir.ID {
 		to.dir = from.dir
@@ -211,6 +231,7 @@ func (c *change) rename(op *api.TreeRename) (Inode, error) {
 	if op.GetExchange() {
 		c.attach(to.there, from)
 	}
+	c.noteMoved(moved, from)
 	return from.there, nil
 }
 

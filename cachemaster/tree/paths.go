@@ -68,6 +68,18 @@ func (t *Tx) Paths(n Inode) iter.Seq[string] {
 	}
 }
 
+// At returns what is at a path below the root of a volume, without following links; the zero
+// value if nothing is.
+func (t *Tx) At(volume uint64, path string) Inode {
+	n, _ := t.Inode(t.Volume(volume).GetRoot())
+	for name := range strings.SplitSeq(path, "/") {
+		if name != "" && n.Exists() {
+			n = t.Lookup(n.ID, name)
+		}
+	}
+	return n
+}
+
 // Resolve returns what is at a path below the root of a volume. It follows symbolic links, but
 // one at the end of the path only if told to.
 func (t *Tx) Resolve(volume uint64, path string, follow bool) (Inode, error) {

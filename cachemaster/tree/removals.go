@@ -47,7 +47,9 @@ func (c *change) purge(op *api.TreePurge) {
 	budget := purgeBudget
 	for _, removal := range op.GetRemovals() {
 		id := number(c.get(key(removals, removal)))
-		if n, err := c.Inode(id); err == nil {
+		if n, _ := c.Inode(id); n.GetLinks() > 0 { // a commit has brought it back; see saveDropped
+			id = 0
+		} else if n.Exists() {
 			c.freeInode(n)
 			id = n.GetContent()
 		}

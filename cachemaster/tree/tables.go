@@ -35,6 +35,12 @@ const (
 	outcomes   = 'o'
 	requests   = 'q'
 	removals   = 't'
+
+	// Of write-back.
+	keys        = 'K'
+	queues      = 'Q'
+	pendingKeys = 'P'
+	conflicts   = 'C'
 )
 
 const (

@@ -53,6 +53,7 @@ func (p *Pager) Verify(tops []uint64, report func(Problem)) (Verified, error) {
 	if tops == nil {
 		v.volumes(counter)
 		v.leftovers()
+		v.keys()
 		for id := range p.owners(segments) {
 			v.used[id] = true
 		}
@@ -158,6 +159,7 @@ func (v *verifier) names(n Inode) {
 		if number(v.Tx().get(entryKey(dir, name, n))) != n.ID {
 			v.problem(n, "has the name %q in directory %d, which has no such entry for it", name, dir)
 		}
+		v.hasKey(n, dir, name)
 	}
 	name(n.GetParent(), string(n.GetName()))
 	// Every cycle has a directory whose parent is not older.
@@ -219,6 +221,9 @@ func (v *verifier) extents(n Inode) {
 			v.problem(n, "has an extent at %d that the index of segment %d lacks", span.Offset, span.Segment)
 		}
 		sum, end, page, v.used[span.Segment] = sum+span.End()-max(span.Offset, end), span.End(), v.page, true
+	}
+	if v.Tx().isReleased(n) {
+		sum += n.GetSize()
 	}
 	if (sum != n.GetBytes() || end > n.GetSize()) && v.unchanged(n) {
 		v.problem(n, "counts %d bytes up to %d, and its extents have %d up to %d", n.GetBytes(), n.GetSize(), sum, end)

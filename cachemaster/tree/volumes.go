@@ -23,6 +23,53 @@ func (t *Tx) AddVolume(id uint64, nowNs int64, uid, gid uint32) {
 	t.save(key(volumes, id), &api.TreeVolume{Root: root.ID, Inodes: 1})
 }
 
+// LayOver makes a volume one that lies over an under-store, or gives it other markers.
+func (t *Tx) LayOver(id uint64, markers []string) {
+	v := need[api.TreeVolume](t, key(volumes, id))
+	if !v.GetWriteBack() {
+		root := t.needInode(v.GetRoot())
+		root.Mode, root.Unset = syscall.S_IFDIR|0o755, uint32(unsetAll)
+		t.saveInode(root)
+	}
+	v.WriteBack, v.Markers = true, nil
+	for _, pattern := range markers {
+		v.Markers = append(v.Markers, []byte(pattern))
+	}
+	t.save(key(volumes, id), v)
+}
+
+// CheckUploaded refuses a volume with write-back that has what its under-store lacks.
+func (t *Tx) CheckUploaded(id uint64) error {
+	if v := t.Volume(id); v.GetPendingKeys() > 0 {
+		return errs.Errorf(errs.NotEmpty, "%d changes with %v are not uploaded yet", v.GetPendingKeys(), size.Bytes(v.GetPendingBytes())).
+			WithHint("stop the writers and run `millrace flush`; `millrace pending` lists the changes, and can discard them")
+	}
+	return nil
+}
+
+// Unbind ends a volume with write-back that has nothing pending. It is removed with its last key.
+func (t *Tx) Unbind(id uint64) error {
+	if err := t.CheckUploaded(id); err != nil {
+		return err
+	} else if !t.HasKeys(id, "") {
+		return t.RemoveVolume(id)
+	}
+	v := t.Volume(id)
+	v.Unbound = true
+	t.save(key(volumes, id), v)
+	return nil
+}
+
+// WriteBackVolumes returns the IDs of the volumes with write-back, also of unbound ones.
+func (t *Tx) WriteBackVolumes() (ids []uint64) {
+	for rest, value := range t.scan(key(volumes), "") {
+		if decode[api.TreeVolume](t, value).GetWriteBack() {
+			ids = append(ids, number(rest))
+		}
+	}
+	return ids
+}
+
 // RemoveVolume removes a tree that is empty.
 func (t *Tx) RemoveVolume(id uint64) error {
 	v := need[api.TreeVolume](t, key(volumes, id))
@@ -49,7 +96,7 @@ func (c *change) account(bytes, count int64) error {
 	if quota := c.op.GetQuotaInodes(); quota > 0 && v.GetInodes() > max(quota, count) {
 		return errs.Errorf(errs.NoSpace, "the under-store has reached its quota_inodes of %d", quota).WithHint(hint)
 	}
-	if v.GetBytes() != bytes || v.GetInodes() != count {
+	if v.GetBytes() != bytes || v.GetInodes() != count || v.GetWriteBack() {
 		c.save(key(volumes, c.op.GetVolume()), v)
 	}
 	return nil

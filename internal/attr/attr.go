@@ -38,6 +38,8 @@ type Inode struct {
 
 	// Unset is 0 outside of write-back.
 	Unset Unset
+	// Opaque says that masters do not follow this link. Only they know it.
+	Opaque bool
 }
 
 // Unset names the attributes of an inode that nobody has set, and that its under-store does not

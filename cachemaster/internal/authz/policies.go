@@ -157,6 +157,10 @@ func treePolicies() map[string]policy {
 		api.LockService_TestLock_FullMethodName:  {needs: usesTrees},
 		api.LockService_ListLocks_FullMethodName: {needs: seesPath},
 
+		api.PendingService_Flush_FullMethodName:          {needs: seesPath},
+		api.PendingService_ListPending_FullMethodName:    {needs: seesPath},
+		api.PendingService_DiscardPending_FullMethodName: {needs: writes, audited: true},
+
 		api.FsckService_Copies_FullMethodName: {needs: atPath(access.Read)},
 		api.FsckService_Fsck_FullMethodName:   {needs: administers, audited: true},
 

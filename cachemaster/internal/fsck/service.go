@@ -77,7 +77,7 @@ func (s *Service) resolve(p string) (found []tree.Inode, _ error) {
 			if !within {
 				below = ""
 			}
-			if m.Native == nil || !within && !nspath.Within(string(m.Path), p) {
+			if m.Tree() == nil || !within && !nspath.Within(string(m.Path), p) {
 				continue
 			}
 			n, err := t.Resolve(m.ID, below, true)
@@ -89,7 +89,7 @@ func (s *Service) resolve(p string) (found []tree.Inode, _ error) {
 		return nil
 	})
 	if err == nil && len(found) == 0 {
-		err = errs.E(errs.Invalid, "", "", errors.New("it is not in a native under-store")).WithHint("`millrace ufs ls` lists the under-stores")
+		err = errs.E(errs.Invalid, "", "", errors.New("it is not in a native under-store, or one with write=back")).WithHint("`millrace ufs ls` lists the under-stores")
 	}
 	return found, err
 }

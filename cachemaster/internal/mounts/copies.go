@@ -22,10 +22,12 @@ func (s *Service) domains() int {
 	return len(all)
 }
 
-// chooseCopies gives a native under-store whose copies nobody has set as many as the cluster has
+func hasCopies(c *fsm.AddUFS) bool { return c.URI == ufs.NativeURI || writesBack(c.Options) }
+
+// chooseCopies gives an under-store with a tree whose copies nobody has set as many as the cluster has
 // failure domains for. One that is bound already keeps its number.
 func (s *Service) chooseCopies(c *fsm.AddUFS) (warnings []string) {
-	if _, given := c.Options[ufs.OptionCopies]; given || c.URI != ufs.NativeURI {
+	if _, given := c.Options[ufs.OptionCopies]; given || !hasCopies(c) {
 		return s.warnOfCopies(c)
 	}
 	bound := s.Raft.State().Mounts
@@ -33,7 +35,9 @@ func (s *Service) chooseCopies(c *fsm.AddUFS) (warnings []string) {
 		if copies, ok := bound[i].Options[ufs.OptionCopies]; ok {
 			c.Options[ufs.OptionCopies] = copies
 		}
-		return nil
+		if bound[i].Native != nil || writesBack(bound[i].Options) || c.Options[ufs.OptionCopies] != "" {
+			return nil
+		}
 	}
 	n := s.domains()
 	if n == 0 || n >= ufs.MaxCopies {
@@ -42,6 +46,9 @@ func (s *Service) chooseCopies(c *fsm.AddUFS) (warnings []string) {
 	}
 	c.Options[ufs.OptionCopies] = strconv.Itoa(n)
 	risk := "files are lost with their disk"
+	if writesBack(c.Options) {
+		risk = "what is not uploaded yet is lost with its disk"
+	}
 	if n > 1 {
 		risk = "writes wait while one of them is down"
 	}
@@ -53,7 +60,7 @@ func (s *Service) chooseCopies(c *fsm.AddUFS) (warnings []string) {
 func (s *Service) warnOfCopies(c *fsm.AddUFS) []string {
 	copies, _ := ufs.ParseCopies(c.Options) // opening it checks that
 	n := s.domains()
-	if c.URI != ufs.NativeURI || n == 0 || n >= copies {
+	if !hasCopies(c) || n == 0 || n >= copies {
 		return nil
 	}
 	effect := fmt.Sprintf("files have %d copies", n)

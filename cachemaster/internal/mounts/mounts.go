@@ -3,12 +3,10 @@ package mounts
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
-	"os"
 	"slices"
 	"time"
 
@@ -59,6 +57,8 @@ type Deps struct {
 	Workers   *members.Pool
 	// Invalidate tells clients to drop what they know of a tree.
 	Invalidate func(ctx context.Context, tree string)
+	// Flush returns when an under-store with write-back has all that was committed, or says why not.
+	Flush func(context.Context, fsm.Mount) error
 	// MountsChanged is notified when the mount table changes.
 	MountsChanged *await.Broadcast
 	Clock         await.Clock
@@ -117,9 +117,9 @@ func (s *Service) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.AddUFS
 		return nil, errors.Join(err, store.Close())
 	}
 	if c.URI == ufs.NativeURI {
-		c.Native = &fsm.Native{Key: []byte(rand.Text()), TimeNanos: s.Clock.Now().UnixNano(), UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}
+		c.Native = s.newTree()
 	} else {
-		c.ID = s.earlierMount(ctx, c)
+		c.ID, c.Back = s.earlierMount(ctx, c), s.treeOver(c.Options)
 	}
 	var result fsm.Result
 	if err = s.Features.Use(ctx, features...); err == nil {
@@ -193,11 +193,16 @@ func (s *Service) RemoveUFS(ctx context.Context, r *api.RemoveUFSRequest) (*api.
 	}
 	mounts := s.Raft.State().Mounts
 	c := fsm.Command{Key: r.GetIdempotencyKey(), RemoveUFS: &fsm.RemoveUFS{Path: fsm.Path(p)}}
+	i := slices.IndexFunc(mounts, func(m fsm.Mount) bool { return string(m.Path) == p })
+	if i >= 0 && mounts[i].Back != nil {
+		if err := s.Flush(ctx, mounts[i]); err != nil {
+			return nil, errs.Wrap(err, "remove under-store", p)
+		}
+	}
 	if _, err := s.Raft.Apply(ctx, c); err != nil {
 		return nil, err
 	}
 	reply := &api.RemoveUFSReply{}
-	i := slices.IndexFunc(mounts, func(m fsm.Mount) bool { return string(m.Path) == p })
 	if !r.GetFree() || i < 0 {
 		return reply, nil
 	}

@@ -43,7 +43,7 @@ func parseMount(cfg Config, op, p, uri string, options map[string]string) (*fsm.
 	if c.Freshness != fsm.FreshTTL && options[ufs.OptionTTL] != "" {
 		return nil, bad(ufs.OptionTTL, fmt.Errorf("it is of freshness %s alone, not of %s", fsm.FreshTTL, c.Freshness))
 	}
-	return c, nil
+	return c, errs.Wrap(checkWriteBack(c), op, p)
 }
 
 // applyOption checks a generic option, and enters it into c if that has a field for it.
@@ -67,7 +67,11 @@ func applyOption(c *fsm.AddUFS, key, value string) (err error) {
 	case ufs.OptionPlacement:
 		return oneOf(value, ufs.PlacementLocal, ufs.PlacementSpread)
 	case ufs.OptionWrite:
-		return oneOf(value, ufs.WriteNever, ufs.WriteThrough)
+		return oneOf(value, ufs.WriteNever, ufs.WriteThrough, ufs.WriteBack)
+	case ufs.OptionPendingLimit:
+		_, err = ufs.ParsePendingLimit(c.Options)
+	case ufs.OptionMarkers:
+		_, err = ufs.ParseMarkers(c.Options)
 	}
 	return err
 }
@@ -93,8 +97,11 @@ func parseTTL(value string) (millis int64, err error) {
 // featuresOf returns those that the kind and the options of an under-store came with.
 func (s *Service) featuresOf(c *fsm.AddUFS) []string {
 	var names []string
-	if c.URI == ufs.NativeURI {
+	if hasCopies(c) {
 		names = append(names, feature.Native)
+	}
+	if writesBack(c.Options) {
+		names = append(names, feature.WriteBack)
 	}
 	for key := range c.Options {
 		if name := s.FeatureOf(key); name != "" && !slices.Contains(names, name) {
@@ -105,7 +112,7 @@ func (s *Service) featuresOf(c *fsm.AddUFS) []string {
 		names = append(names, feature.Notices)
 	}
 	slices.Sort(names)
-	return names
+	return slices.Compact(names)
 }
 
 // ParseSyncInterval reads the value of ufs.OptionSyncInterval.

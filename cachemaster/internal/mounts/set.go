@@ -63,6 +63,7 @@ func (s *Service) setUFS(ctx context.Context, p string, changes map[string]strin
 		if err != nil {
 			return nil, nil, err
 		}
+		ofCopies := s.chooseCopies(next)
 		if maps.Equal(next.Options, old.Options) {
 			return &old, nil, nil
 		}
@@ -80,22 +81,31 @@ func (s *Service) setUFS(ctx context.Context, p string, changes map[string]strin
 			}
 		}
 		var result fsm.Result
-		if err = s.Features.Use(ctx, features...); err == nil {
+		if err = s.leaveWriteBack(ctx, old, next); err == nil {
+			err = s.Features.Use(ctx, features...)
+		}
+		if err == nil {
 			result, err = s.Raft.Apply(ctx, fsm.Command{Key: key, SetUFS: &fsm.SetUFS{
 				Path: old.Path, Was: old.Changed, Options: next.Options, Freshness: next.Freshness, TTLMillis: next.TTLMillis,
+				Back: s.treeOver(next.Options),
 			}})
 		}
 		if err == nil {
 			s.Stores.Adopt(s.Raft.State, *result.Mount, store)
-			if ufs.Writable(old.Options) != ufs.Writable(next.Options) || namespace.StrictAttr(old) != namespace.StrictAttr(*result.Mount) {
-				s.Invalidate(ctx, p) // the entries that mounts keep say both
-			}
-			return result.Mount, append(warnings, s.warnOfCopies(next)...), nil
+			s.invalidateTraits(ctx, old, *result.Mount)
+			return result.Mount, slices.Concat(warnings, ofCopies, warnOfLeaving(old, next)), nil
 		}
 		err = errors.Join(err, store.Close())
 		if !errors.Is(err, errs.Stale) || ctx.Err() != nil {
 			return nil, nil, err
 		}
+	}
+}
+
+// invalidateTraits follows a change of what the entries that mounts keep say of their under-store.
+func (s *Service) invalidateTraits(ctx context.Context, old, now fsm.Mount) {
+	if ufs.Writable(old.Options) != ufs.Writable(now.Options) || namespace.StrictAttr(old) != namespace.StrictAttr(now) || (old.Back == nil) != (now.Back == nil) {
+		s.Invalidate(ctx, string(now.Path))
 	}
 }
 

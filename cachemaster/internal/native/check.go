@@ -5,9 +5,11 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 )
 
 var errOtherVolume error = errs.Errorf(errs.CrossStore, "it is not in the same under-store")
@@ -28,6 +30,8 @@ func (c *check) authorize(op *api.TreeOp) error {
 		c.verb, err = "make", c.name(op.GetMake().GetAt())
 	case op.GetUnlink() != nil:
 		c.verb, err = "remove", c.name(op.GetUnlink().GetAt())
+	case op.GetSetAttr().GetAt() != nil && c.mount.Back != nil:
+		c.verb, err = "set_attr", c.name(op.GetSetAttr().GetAt())
 	case op.GetSetAttr() != nil:
 		c.verb, err = "set_attr", c.inode(op.GetSetAttr().GetInode())
 	case op.GetLink() != nil:
@@ -54,12 +58,28 @@ func (c *check) authorize(op *api.TreeOp) error {
 }
 
 func (c *check) name(at *api.TreeName) error {
+	if c.mount.Back != nil {
+		return c.byPath(at)
+	}
 	if dir, err := c.t.Inode(at.GetDir()); err != nil {
 		return errs.Errorf(errs.NotFound, "its directory was removed")
 	} else if dir.GetVolume() != c.mount.ID {
 		return errOtherVolume
 	}
 	return c.add(c.t.Path(at.GetDir(), string(at.GetName())), at.GetDir())
+}
+
+// byPath is name under write-back.
+func (c *check) byPath(at *api.TreeName) error {
+	p := string(at.GetPath())
+	if err := namespace.CheckPath(p); err != nil {
+		return err
+	}
+	if !nspath.Within(p, string(c.mount.Path)) {
+		return errOtherVolume
+	}
+	c.paths = append(c.paths, p)
+	return c.rights.Authorize(access.Change{Path: p})
 }
 
 func (c *check) inode(id uint64) error {

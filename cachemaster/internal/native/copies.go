@@ -33,7 +33,7 @@ func (s *Service) cluster() upkeep.Cluster {
 		return c
 	}
 	for _, m := range st.Mounts {
-		if m.Native != nil {
+		if m.Tree() != nil {
 			copies, _ := ufs.ParseCopies(m.Options) // it was checked when it was set
 			c.Volumes = append(c.Volumes, upkeep.Volume{ID: m.ID, Path: string(m.Path), Copies: copies})
 		}

@@ -5,6 +5,10 @@
 // their file locks, also those under write=through (locks.go). It frees what was removed
 // (purge.go), and connects package upkeep, which keeps the copies (copies.go).
 //
+// The trees of write-back lie over under-stores. This package shows them to the namespace
+// (overlay.go), tells each change what the under-store has at its names (below.go, over.go), and
+// connects package writeback (uploads.go, pending.go, use.go).
+//
 // Invariants:
 //   - A call by inode is authorized by the present path of the inode.
 //   - Only the leader sets the time and the quota of an operation, and no field that this release

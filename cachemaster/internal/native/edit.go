@@ -23,12 +23,14 @@ const requestSize = 16
 
 // Edit implements edit.Trees.
 func (s *Service) Edit(ctx context.Context, at namespace.Place, r edit.Request) (info ufs.Info, err error) {
+	if at.Mount.Back != nil {
+		return s.editOver(ctx, at, &r)
+	}
 	if r.Op == edit.Mkdir && r.Parents {
 		n, err := s.makeDirs(ctx, at.Mount, at.Path, wire.FromChange(r.Attr))
 		return infoOf(n, at.Path), err
 	}
-	key := sha256.Sum256([]byte(r.ID + "\x00" + r.Path + "\x00" + r.To))
-	op, paths := &api.TreeOp{Request: key[:requestSize]}, []string{r.Path}
+	op, paths := &api.TreeOp{Request: requestKey(&r)}, []string{r.Path}
 	after := at.Path
 	if r.Op == edit.Rename {
 		after, _ = nspath.Rel(r.To, string(at.Mount.Path))
@@ -47,7 +49,7 @@ func (s *Service) Edit(ctx context.Context, at namespace.Place, r edit.Request) 
 	if err != nil {
 		return info, err
 	}
-	if s.announce(inodeOf(result), paths...); r.Op == edit.Remove {
+	if s.announce(at.Mount, inodeOf(result), paths...); r.Op == edit.Remove {
 		return info, nil
 	}
 	err = s.Store.Trees(func(t *tree.Tx) error {
@@ -55,6 +57,11 @@ func (s *Service) Edit(ctx context.Context, at namespace.Place, r edit.Request) 
 		return nil
 	})
 	return info, err
+}
+
+func requestKey(r *edit.Request) []byte {
+	key := sha256.Sum256([]byte(r.ID + "\x00" + r.Path + "\x00" + r.To))
+	return key[:requestSize]
 }
 
 // resolve puts into op the change by inodes that a request stands for. to is the new path of a
@@ -135,7 +142,10 @@ func (s *Service) makeDirs(ctx context.Context, m fsm.Mount, p string, a *api.At
 }
 
 // Xattrs implements edit.Trees.
-func (s *Service) Xattrs(at namespace.Place) (all map[string][]byte, err error) {
+func (s *Service) Xattrs(ctx context.Context, at namespace.Place) (all map[string][]byte, err error) {
+	if at.Mount.Back != nil {
+		return s.xattrsOver(ctx, at)
+	}
 	err = s.Store.Trees(func(t *tree.Tx) error {
 		n, err := t.Resolve(at.Mount.ID, at.Path, false)
 		all = t.Xattrs(n.ID)

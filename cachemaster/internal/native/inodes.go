@@ -63,6 +63,7 @@ func (s *Server) Lookup(ctx context.Context, r *api.TreeLookupRequest) (*api.Tre
 		return nil
 	})
 	if err == nil && f.Exists() {
+		s.use.note(f.mount, f.Inode, s.Clock.Now())
 		reply.Entry, err = s.entry(f.mount, f.Inode, f.path, true)
 	}
 	return reply, err
@@ -136,11 +137,15 @@ func (s *Server) Change(ctx context.Context, asked *api.TreeOp) (*api.TreeChange
 	if caller.Target = c.verb + " " + strings.Join(c.paths, " "); err != nil || expired {
 		return &api.TreeChangeReply{Expired: expired}, err
 	}
-	result, err := s.apply(ctx, c.mount, op)
+	var result *api.TreeResult
+	if c.mount.Back != nil {
+		result, err = s.changeOver(ctx, over{mount: c.mount, op: op, subscriber: asked.GetSubscriber(), paths: c.paths})
+	} else if result, err = s.apply(ctx, c.mount, op); err == nil {
+		s.announce(c.mount, inodeOf(result), c.paths...)
+	}
 	if err != nil {
 		return nil, err
 	}
-	s.announce(inodeOf(result), c.paths...)
 	return s.changeReply(c.mount, result, c.rights)
 }
 
@@ -149,6 +154,7 @@ func (s *Server) changeReply(m fsm.Mount, result *api.TreeResult, rights access.
 		return &api.TreeChangeReply{Expired: true}, nil
 	}
 	var p string
+	s.use.note(m, inodeOf(result), s.Clock.Now())
 	err := s.Store.Trees(func(t *tree.Tx) error {
 		var hidden error
 		if p, hidden = pathFor(t, m, inodeOf(result), rights, access.Read); hidden != nil {

@@ -26,6 +26,7 @@ const (
 // This master leads.
 func (s *Service) Run(ctx context.Context) {
 	defer s.leases.forget()
+	defer s.use.setCensus(nil)
 	var counters [graceTicks + 1]uint64 // at the last ticks, the oldest first
 	for failing := false; await.Sleep(ctx, s.Clock, session.RenewEvery) == nil; {
 		if !s.hasSessions() {
@@ -53,6 +54,7 @@ func (s *Service) tick(ctx context.Context, counters []uint64) error {
 	if err != nil {
 		return err
 	}
+	s.use.setCensus(&c)
 	for _, id := range c.expired {
 		if err := s.endSession(ctx, id); err != nil {
 			return err

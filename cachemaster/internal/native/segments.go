@@ -72,12 +72,15 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 	c, commit := &check{rights: wire.ToRights(r.GetRights())}, op.GetCommit()
 	byName := commit.GetInode() == 0
 	err = s.prepare(ctx, func(t *tree.Tx) (err error) {
-		if c.mount, err = s.writableMount(op.GetVolume()); err != nil || byName {
+		if c.mount, err = s.writableMount(op.GetVolume()); err != nil || byName || commit.GetCopyUp() {
 			return err
 		}
 		c.t, c.paths = t, nil
 		return c.inode(commit.GetInode())
 	})
+	if err == nil && c.mount.Back != nil {
+		return s.commitOver(ctx, r, op, c)
+	}
 	if err == nil && byName {
 		c.paths = []string{string(r.GetPath())}
 		err = s.address(ctx, c.mount, c.paths[0], commit)
@@ -91,7 +94,7 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 	} else if err != nil {
 		return nil, err
 	}
-	if s.announce(inodeOf(result), c.paths...); !byName || result.GetExpired() {
+	if s.announce(c.mount, inodeOf(result), c.paths...); !byName || result.GetExpired() {
 		return s.changeReply(c.mount, result, c.rights)
 	}
 	s.Stored(c.paths[0])
@@ -164,8 +167,7 @@ func (s *Server) Extents(ctx context.Context, r *api.ExtentsRequest) (*api.Exten
 		if r.GetWithHeaders() {
 			reply.Headers, reply.MtimeNs = content.GetHeaders(), n.GetMtimeNs()
 		}
-		s.addExtents(t, id, wanted, reply)
-		return nil
+		return s.addPlaces(t, id, wanted, reply)
 	})
 }
 
@@ -173,7 +175,7 @@ func (s *Server) Extents(ctx context.Context, r *api.ExtentsRequest) (*api.Exten
 func (s *Server) checkReader(t *tree.Tx, r *api.ExtentsRequest, n tree.Inode) error {
 	m, err := s.mount(r.GetVolume())
 	p, tag := string(r.GetPath()), string(r.GetTag())
-	if err != nil || hmac.Equal(r.GetSignature(), m.Native.Sign(p, tag, r.GetSize())) {
+	if err != nil || hmac.Equal(r.GetSignature(), m.Tree().Sign(p, tag, r.GetSize())) {
 		return err
 	}
 	if r.GetRights() != nil && n.Exists() {
@@ -187,7 +189,20 @@ func (s *Server) checkReader(t *tree.Tx, r *api.ExtentsRequest, n tree.Inode) er
 	return nil
 }
 
-func (s *Server) addExtents(t *tree.Tx, content uint64, wanted block.Extent, reply *api.ExtentsReply) {
+// addPlaces says where a range of a content is: in segments, or under write-back in an object.
+func (s *Service) addPlaces(t *tree.Tx, content uint64, wanted block.Extent, reply *api.ExtentsReply) error {
+	switch k, released := t.ObjectOf(content); {
+	case !released:
+		s.addExtents(t, content, wanted, reply)
+	case k == nil:
+		return errs.Errorf(errs.Stale, "the object that had the file's bytes was replaced or removed")
+	default:
+		reply.Object, reply.Rewriting = k.Object(), k.GetAttempt() != 0 || len(k.GetUnanswered()) > 0
+	}
+	return nil
+}
+
+func (s *Service) addExtents(t *tree.Tx, content uint64, wanted block.Extent, reply *api.ExtentsReply) {
 	if wanted.IsEmpty() {
 		return
 	}

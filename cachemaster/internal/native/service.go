@@ -10,10 +10,12 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/cachemaster/upkeep"
+	"millrace/cachemaster/writeback"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -23,11 +25,20 @@ type Raft interface {
 	State() *fsm.State
 	ApplyTree(context.Context, *api.TreeOp) (*api.TreeResult, error)
 	Confirm(context.Context) error
+	Leading() bool
 }
 
 // Trees reads the trees; see fsm.Store.
 type Trees interface {
 	Trees(read func(*tree.Tx) error) error
+}
+
+// Invalidations is what this package needs of invalidation.Service.
+type Invalidations interface {
+	Written(paths, trees []string)
+	NewDirs(dirs []string)
+	Hold(subscriber, p string, scope invalidation.Scope)
+	AwaitHolders(ctx context.Context, writer string, paths, trees []string) error
 }
 
 // Deps is what a service is given.
@@ -40,9 +51,14 @@ type Deps struct {
 	UseFeature, CheckFeature func(ctx context.Context, names ...string) error
 	// Stored is told the path of each file that was committed by its name.
 	Stored func(path string)
-	// Changed is told what has changed while the cluster has rules, which act on invalidations.
-	// Nobody else needs them: no answer about a tree is cached.
-	Changed func(paths, trees []string)
+	// Invalidations is told what has changed under write-back, and in native under-stores while the
+	// cluster has rules, which act on that. No answer about those is cached.
+	Invalidations Invalidations
+	// These are for write-back.
+	Namespace *namespace.Namespace
+	Stores    *namespace.Stores
+	DirTime   func(*namespace.File) (time.Time, error)
+	Uncover   func(context.Context, fsm.Mount) error
 	// BackupKeep is for how long replicas that a backup names outlast their files.
 	BackupKeep time.Duration
 	Clock      await.Clock
@@ -55,16 +71,19 @@ type Service struct {
 
 	// Upkeep has the copies of segments. The leader runs it beside Run.
 	Upkeep *upkeep.Keeper
+	// Uploader empties the trees of write-back into their under-stores. The leader runs it too.
+	Uploader *writeback.Uploader
 
 	leases  leases
 	disks   disks
+	use     use
 	waiters lockWaiters
 }
 
 // New makes a service, and starts nothing.
 func New(d Deps) *Service {
 	s := &Service{Deps: d, waiters: newLockWaiters()}
-	s.Upkeep = s.newKeeper()
+	s.Upkeep, s.Uploader = s.newKeeper(), s.newUploader()
 	return s
 }
 
@@ -74,6 +93,7 @@ type Server struct {
 	api.UnimplementedSessionServiceServer
 	api.UnimplementedSegmentServiceServer
 	api.UnimplementedLockServiceServer
+	api.UnimplementedPendingServiceServer
 	*Service
 
 	// Entry describes a file to clients.
@@ -97,11 +117,11 @@ func (s *Service) prepare(ctx context.Context, f func(*tree.Tx) error) error {
 	return s.read(ctx, f)
 }
 
-// mount returns the native under-store of a volume.
+// mount returns the under-store of a volume.
 func (s *Service) mount(volume uint64) (fsm.Mount, error) {
 	m, _ := s.Raft.State().MountByID(volume)
-	if m.Native == nil {
-		return m, errs.Errorf(errs.Stale, "the native under-store is not bound any more")
+	if m.Tree() == nil {
+		return m, errs.Errorf(errs.Stale, "the under-store is not bound any more, or has no tree any more")
 	}
 	return m, nil
 }
@@ -139,13 +159,13 @@ func ownPart(op *api.TreeOp) (*api.TreeOp, error) {
 }
 
 // announce tells of the paths that have changed with an inode.
-func (s *Service) announce(n tree.Inode, paths ...string) {
+func (s *Service) announce(m fsm.Mount, n tree.Inode, paths ...string) {
 	switch {
-	case len(s.Raft.State().Rules.List) == 0:
+	case m.Back == nil && len(s.Raft.State().Rules.List) == 0:
 	case n.IsDir():
-		s.Changed(nil, paths)
+		s.Invalidations.Written(nil, paths)
 	default:
-		s.Changed(paths, nil)
+		s.Invalidations.Written(paths, nil)
 	}
 }
 

@@ -123,6 +123,7 @@ func (s *Server) Renew(ctx context.Context, r *api.RenewRequest) (*api.RenewRepl
 		s.leases.renew(t, id, r.GetOpen())
 		if worker := t.Session(id).GetWorker(); worker != "" {
 			reply.Tombstones = t.Tombstones(worker, maxTombstones)
+			s.use.noteDrafts(r.GetDisk().GetWriting(), s.Clock.Now())
 			s.Upkeep.Hear(worker, r.GetDisk(), reply)
 		}
 		return nil

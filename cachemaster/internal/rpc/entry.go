@@ -19,7 +19,8 @@ func (d *Deps) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
 		return nil, err
 	}
 	e.MtimeMs, e.MtimeRest = wire.MTime(mtime)
-	if writable := ufs.Writable(f.Mount.Options); writable || f.Mount.Native != nil {
+	if writable := ufs.Writable(f.Mount.Options); writable || f.Mount.Tree() != nil {
+		e.WriteBack = f.Mount.Back != nil
 		e.Writable, e.Attr, e.StrictAttr = writable, wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
 	}
 	if f.Info.Type == ufs.Dir {

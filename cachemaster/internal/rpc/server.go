@@ -97,6 +97,7 @@ func NewServer(d Deps) *grpc.Server {
 	api.RegisterSessionServiceServer(s, trees)
 	api.RegisterSegmentServiceServer(s, trees)
 	api.RegisterLockServiceServer(s, trees)
+	api.RegisterPendingServiceServer(s, trees)
 	api.RegisterFsckServiceServer(s, fsck.New(d.Raft, d.Native.Upkeep))
 	return s
 }

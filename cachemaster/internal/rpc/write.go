@@ -77,6 +77,9 @@ func (s *writeService) OpenWrite(ctx context.Context, r *api.OpenWriteRequest) (
 	if _, err := s.Raft.Begin(ctx, r.GetSeenIndex()); err != nil {
 		return nil, err
 	}
+	if at, _ := s.Namespace.PlaceOf(string(r.GetPath())); r.GetThrough() && at.Mount.Back != nil {
+		return s.openThrough(ctx, at)
+	}
 	f, err := s.Editor.Open(ctx, string(r.GetPath()), r.GetHolder(), r.GetFresh())
 	at, _ := s.Namespace.PlaceOf(string(r.GetPath()))
 	if f == nil {
@@ -84,6 +87,18 @@ func (s *writeService) OpenWrite(ctx context.Context, r *api.OpenWriteRequest) (
 	}
 	e, err := s.entry(f, true)
 	return &api.OpenWriteReply{Entry: e, ValidMs: f.Valid.Milliseconds(), MountId: f.Mount.ID}, err
+}
+
+// openThrough is OpenWrite for a file that bypasses write-back.
+func (s *writeService) openThrough(ctx context.Context, at namespace.Place) (*api.OpenWriteReply, error) {
+	reply := &api.OpenWriteReply{MountId: at.Mount.ID}
+	info, treeTag, err := s.Native.SettleFor(ctx, at)
+	if err != nil || info.Type == 0 {
+		return reply, err
+	}
+	reply.TreeTag = []byte(treeTag)
+	reply.Entry, err = s.entry(new(s.Namespace.Describe(at.Mount, info)), true)
+	return reply, err
 }
 
 // Unreserve implements api.WriteServiceServer.

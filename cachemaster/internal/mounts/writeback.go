@@ -1,0 +1,62 @@
+package mounts
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+
+	"millrace/cachemaster/fsm"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+func writesBack(options map[string]string) bool { return options[ufs.OptionWrite] == ufs.WriteBack }
+
+// checkWriteBack checks the options of write-back. They may stay when it is turned off.
+func checkWriteBack(c *fsm.AddUFS) error {
+	if c.URI == ufs.NativeURI && writesBack(c.Options) {
+		return errs.Errorf(errs.Invalid, "option write=back: a native under-store has nothing to write back to")
+	} else if _, err := ufs.ParseCopies(c.Options); err != nil && c.URI != ufs.NativeURI { // opening a native one checks it
+		return errs.E(errs.Invalid, "", "", err)
+	}
+	return nil
+}
+
+func (s *Service) newTree() *fsm.Native {
+	return &fsm.Native{Key: []byte(rand.Text()), TimeNanos: s.Clock.Now().UnixNano(), UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}
+}
+
+// treeOver returns nil without write=back.
+func (s *Service) treeOver(options map[string]string) *fsm.Native {
+	if !writesBack(options) {
+		return nil
+	}
+	return s.newTree()
+}
+
+// leaveWriteBack comes before other options take effect.
+func (s *Service) leaveWriteBack(ctx context.Context, old fsm.Mount, next *fsm.AddUFS) error {
+	if old.Back == nil || writesBack(next.Options) || old.Options[ufs.OptionWrite] == next.Options[ufs.OptionWrite] {
+		return nil
+	}
+	return errs.Wrap(s.Flush(ctx, old), opSetUFS, string(old.Path))
+}
+
+func warnOfLeaving(old fsm.Mount, next *fsm.AddUFS) []string {
+	if !writesBack(old.Options) || writesBack(next.Options) {
+		return nil
+	}
+	return []string{fmt.Sprintf("without write=back, %s shows only the modes, owners, times and links that its under-store keeps", old.Path)}
+}
+
+// Uncover takes its tree from a mount that has write=back no more, if that is empty.
+func (s *Service) Uncover(ctx context.Context, m fsm.Mount) error {
+	result, err := s.Raft.Apply(ctx, fsm.Command{SetUFS: &fsm.SetUFS{
+		Path: m.Path, Was: m.Changed, Options: m.Options, Freshness: m.Freshness, TTLMillis: m.TTLMillis,
+	}})
+	if err == nil {
+		s.invalidateTraits(ctx, m, *result.Mount)
+	}
+	return err
+}

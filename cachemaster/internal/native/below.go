@@ -1,0 +1,213 @@
+package native
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"syscall"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/namespace"
+	"millrace/cachemaster/tree"
+	"millrace/internal/attr"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+// maxObjectKey is the length of the longest key in S3, in bytes.
+const maxObjectKey = 1024
+
+// survey finds out what an under-store has at the names of one change of its tree.
+type survey struct {
+	*Service
+
+	mount   fsm.Mount
+	below   *api.TreeBelow
+	implied []string // the directories that the change brings about, in the namespace
+}
+
+// name looks at a path and the directories above it, and returns it without the links on the way.
+// With imply, missing directories come about.
+func (s *survey) name(ctx context.Context, p string, imply bool) (string, error) {
+	for range maxFollowed {
+		h, err := Overlay{s.Service}.Find(s.mount, p)
+		if err == nil && h.Info.Type != 0 && !h.Pending {
+			if _, err = s.stat(ctx, h.Path); err == nil { // which drops what somebody else has replaced
+				h, err = Overlay{s.Service}.Find(s.mount, p)
+			}
+		}
+		if err != nil || h.Info.Type != 0 {
+			return h.Path, err
+		}
+		next, err := s.beyond(ctx, h.Nearest, h.Path, imply)
+		if err != nil || next == h.Path {
+			return h.Path, err
+		}
+		p = next
+	}
+	return "", errs.Errorf(errs.NotFound, "it leads through too many symbolic links")
+}
+
+// beyond looks at the names of p below dir, which the tree lacks. It returns p, or where a link of
+// the under-store takes that.
+func (s *survey) beyond(ctx context.Context, dir, p string, imply bool) (string, error) {
+	for missing, rest := false, strings.TrimPrefix(p[len(dir):], "/"); rest != ""; {
+		var name string
+		name, rest, _ = strings.Cut(rest, "/")
+		dir = ufs.Join(dir, name)
+		var f namespace.File
+		var err error
+		if !missing {
+			f, err = s.stat(ctx, dir)
+		}
+		if errors.Is(err, errs.Permission) && rest != "" { // keys may be good for a prefix alone
+			f, err = namespace.File{Mount: s.mount, Info: ufs.Info{Path: dir, Type: ufs.Dir}}, nil
+		}
+		switch missing = f.Info.Type == 0; {
+		case err != nil:
+			return p, err
+		case missing && imply && rest != "":
+			s.below.Names = append(s.below.Names, &api.TreeAdopt{Object: &api.StoredObject{Path: []byte(dir)}, Type: syscall.S_IFDIR, Implied: true})
+			s.implied = append(s.implied, absolute(s.mount, dir))
+		case missing:
+			return p, nil
+		case rest != "" && f.Info.Attr != nil && f.Info.Attr.Link != "" && f.Info.Type == ufs.Dir:
+			if to, inside := namespace.LinkTarget(dir, f.Info.Attr.Link); inside {
+				return ufs.Join(to, rest), nil
+			}
+			return p, errs.Errorf(errs.Unsupported, "%s is a link that only mounts follow", absolute(s.mount, dir))
+		case rest != "" && f.Info.Type != ufs.Dir:
+			return p, errs.Errorf(errs.NotDir, "%s is not a directory", absolute(s.mount, dir))
+		default:
+			if err := s.adopt(ctx, dir, &f); err != nil {
+				return p, err
+			}
+		}
+	}
+	return p, nil
+}
+
+// stat returns the zero value if nothing is there.
+func (s *survey) stat(ctx context.Context, p string) (namespace.File, error) {
+	f, err := s.Namespace.Stat(ctx, absolute(s.mount, p), false)
+	if errors.Is(err, errs.NotFound) || errors.Is(err, errs.NotDir) {
+		return namespace.File{}, nil
+	}
+	return f, err
+}
+
+func (s *survey) adopt(ctx context.Context, p string, f *namespace.File) error {
+	info := &f.Info
+	if info.Attr != nil && info.Attr.Inode != nil { // it has entered the tree meanwhile
+		return nil
+	} else if info.Open {
+		return errs.Errorf(errs.Busy, "another program is writing it in the under-store")
+	}
+	mtime, err := s.DirTime(f)
+	a := &api.TreeAdopt{Object: &api.StoredObject{Path: []byte(p), Tag: []byte(info.Version()), Size: info.Size}, Type: syscall.S_IFREG}
+	change := attr.Change{}
+	if !mtime.IsZero() {
+		change.MTime, change.ATime = &mtime, &mtime
+	}
+	if kept := info.Attr; kept != nil && err == nil {
+		change.Mode, change.UID, change.GID, a.Target = &kept.Mode, &kept.UID, &kept.GID, []byte(kept.Link)
+		change.Xattrs, err = s.keptXattrs(ctx, namespace.Place{Mount: s.mount, Path: p})
+	}
+	if a.Attr = wire.FromChange(change); len(a.GetTarget()) > 0 {
+		a.Type = syscall.S_IFLNK
+	} else if info.Type == ufs.Dir {
+		a.Type = syscall.S_IFDIR
+	}
+	s.below.Names = append(s.below.Names, a)
+	return err
+}
+
+// keptXattrs returns the extended attributes that an under-store itself has at a path.
+func (s *Service) keptXattrs(ctx context.Context, at namespace.Place) (map[string][]byte, error) {
+	store, release, err := s.Stores.Use(ctx, at.Mount)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	keeper, ok := ufs.As[ufs.Attributes](store)
+	if !ok {
+		return nil, nil //nolint:nilnil // it has none
+	}
+	all, err := keeper.Xattrs(ctx, at.Path)
+	if err != nil && !namespace.Passing(err) { // the change itself meets what is wrong with the name
+		return nil, nil //nolint:nilnil // see above
+	} else if err != nil {
+		return nil, &namespace.UFSError{Err: err}
+	}
+	return all, nil
+}
+
+// checkNew refuses a name that the under-store would.
+func (s *survey) checkNew(p string) error {
+	if rest, isS3 := strings.CutPrefix(s.mount.URI, "s3://"); isS3 {
+		if _, prefix, _ := strings.Cut(rest, "/"); len(ufs.Join(strings.Trim(prefix, "/"), p)) > maxObjectKey {
+			return errs.Errorf(errs.Invalid, "its key is too long: S3 takes up to %d bytes", maxObjectKey)
+		}
+	}
+	if p == "" {
+		return errs.Exists
+	}
+	return ufs.CheckChange(true, p)
+}
+
+// checkEmpty refuses a directory in which only the under-store has something. The tree checks the rest.
+func (s *survey) checkEmpty(ctx context.Context, p string) error {
+	if f, err := s.stat(ctx, p); err != nil || f.Info.Version() != ufs.DirVersion {
+		return err
+	}
+	for _, err := range s.Namespace.Ordered(ctx, absolute(s.mount, p), namespace.Part{Want: 1}, func(ufs.LeftOut) {}) {
+		if err == nil {
+			err = errs.NotEmpty
+		}
+		return err
+	}
+	var stale []string // the under-store has lost them
+	err := s.Store.Trees(func(t *tree.Tx) error {
+		for name := range t.Children(t.At(s.mount.ID, p).ID, "") {
+			if stale = append(stale, ufs.Join(p, name)); len(stale) == pageSize {
+				break
+			}
+		}
+		return nil
+	})
+	for i := 0; i < len(stale) && err == nil; i++ {
+		err = s.Uploader.Check(ctx, s.mount, stale[i])
+	}
+	return err
+}
+
+// checkHeld refuses to rename a directory below which the under-store has what the tree lacks.
+func (s *survey) checkHeld(ctx context.Context, p string) error {
+	if f, err := s.stat(ctx, p); err != nil || f.Info.Version() != ufs.DirVersion {
+		return err
+	}
+	refusal := errs.Errorf(errs.CrossStore, "the under-store cannot rename a directory, and has files in it that were not written lately through the cluster").
+		WithHint("move the files one by one, as mv and `millrace mv` do")
+	seen := 0
+	for dirs := []string{absolute(s.mount, p)}; len(dirs) > 0; dirs = dirs[1:] {
+		list := s.Namespace.Files(ctx, dirs[0], namespace.Part{Markers: true}, func(ufs.LeftOut) {})
+		if namespace.IsFileSystem(s.mount) { // whose recursive lists lack empty directories
+			list = s.Namespace.Children(ctx, dirs[0], func(ufs.LeftOut) {})
+		}
+		for f, err := range list {
+			switch held := f.Info.Attr != nil && f.Info.Attr.Inode != nil; {
+			case err != nil:
+				return err
+			case f.Path == dirs[0]:
+			case !held || seen == tree.MaxMoved:
+				return refusal
+			case f.Info.Type == ufs.Dir && !f.Info.Marker:
+				dirs = append(dirs, f.Path)
+			}
+			seen++
+		}
+	}
+	return nil
+}

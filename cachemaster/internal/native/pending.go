@@ -1,0 +1,184 @@
+package native
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/authz"
+	"millrace/cachemaster/namespace"
+	"millrace/cachemaster/tree"
+	"millrace/cachemaster/writeback"
+	"millrace/internal/access"
+	"millrace/internal/errs"
+	"millrace/internal/nspath"
+	"millrace/internal/rpcerr"
+	"millrace/internal/size"
+	"millrace/ufs"
+)
+
+// flushTimeout bounds the flush that comes before a change of an under-store's options, or its removal.
+const flushTimeout = 20 * time.Second
+
+// places returns the parts of under-stores with write-back at and below a path, by their IDs.
+func (s *Service) places(ctx context.Context, p string) (all []namespace.Place, _ error) {
+	if err := cmp.Or(namespace.CheckPath(p), s.Raft.Confirm(ctx)); err != nil {
+		return nil, err
+	}
+	for _, at := range namespace.Covering(s.Raft.State(), p) {
+		if at.Mount.Back != nil {
+			all = append(all, at)
+		}
+	}
+	slices.SortFunc(all, func(a, b namespace.Place) int { return cmp.Compare(a.Mount.ID, b.Mount.ID) })
+	return all, nil
+}
+
+func (s *Service) counter() (n uint64, _ error) {
+	err := s.Store.Trees(func(t *tree.Tx) error {
+		n = t.Counter()
+		return nil
+	})
+	return n, err
+}
+
+// readable keeps what the caller may know of.
+func readable(ctx context.Context, keys []*api.PendingKey) []*api.PendingKey {
+	rights := authz.CallerOf(ctx).Rights
+	return slices.DeleteFunc(keys, func(k *api.PendingKey) bool { return !rights.May(access.Read, string(k.GetPath())) })
+}
+
+// Flush implements api.PendingServiceServer.
+func (s *Server) Flush(ctx context.Context, r *api.FlushRequest) (*api.FlushReply, error) {
+	places, err := s.places(ctx, string(r.GetPath()))
+	if err != nil {
+		return nil, err
+	}
+	now, err := s.counter()
+	reply := &api.FlushReply{Mark: min(cmp.Or(r.GetMark(), now), now), Done: true}
+	for i := 0; i < len(places) && err == nil; i++ {
+		at := places[i]
+		if reply.GetDone() { // the others wait for their turn
+			var failed []*api.PendingKey
+			if h, _ := (Overlay{s.Service}).Find(at.Mount, at.Path); h.Path != at.Path {
+				at.Path = h.Path
+			}
+			reply.Done, failed, err = s.Uploader.Flush(ctx, at.Mount, at.Path, reply.GetMark())
+			reply.Failed = append(reply.Failed, readable(ctx, failed)...)
+		}
+		b := s.Uploader.Backlog(at.Mount)
+		reply.Keys, reply.Bytes, reply.Cause = reply.GetKeys()+b.GetKeys(), reply.GetBytes()+b.GetBytes(), cmp.Or(reply.GetCause(), b.GetCause())
+	}
+	if reply.MoreFailed = len(reply.GetFailed()) > writeback.MaxFailed; reply.GetMoreFailed() {
+		reply.Failed = reply.GetFailed()[:writeback.MaxFailed]
+	}
+	return reply, err
+}
+
+// ListPending implements api.PendingServiceServer. A cursor is a mount's ID, and that of its uploader.
+func (s *Server) ListPending(ctx context.Context, r *api.ListPendingRequest) (*api.ListPendingReply, error) {
+	places, err := s.places(ctx, string(r.GetPath()))
+	var from uint64
+	var cursor string
+	if after := r.GetAfter(); len(after) >= 8 {
+		from, cursor = binary.BigEndian.Uint64(after), string(after[8:])
+	}
+	reply := &api.ListPendingReply{}
+	i := slices.IndexFunc(places, func(at namespace.Place) bool { return at.Mount.ID >= from })
+	if err != nil || i < 0 {
+		return reply, err
+	} else if places[i].Mount.ID != from {
+		cursor = ""
+	}
+	keys, next, err := s.Uploader.List(places[i].Mount, places[i].Path, cursor)
+	if reply.Keys = readable(ctx, keys); next != "" {
+		reply.Cursor = append(binary.BigEndian.AppendUint64(nil, places[i].Mount.ID), next...)
+	} else if i+1 < len(places) {
+		reply.Cursor = binary.BigEndian.AppendUint64(nil, places[i+1].Mount.ID)
+	}
+	return reply, err
+}
+
+// DiscardPending implements api.PendingServiceServer.
+func (s *Server) DiscardPending(ctx context.Context, r *api.DiscardPendingRequest) (*api.DiscardPendingReply, error) {
+	places, err := s.places(ctx, string(r.GetPath()))
+	for _, at := range places {
+		given, err := s.Uploader.Discard(ctx, at.Mount, at.Path, r.GetAll())
+		if err != nil || len(given) > 0 {
+			var paths []string
+			for _, k := range given {
+				paths = append(paths, string(k.GetPath()))
+			}
+			return &api.DiscardPendingReply{Discarded: given}, cmp.Or(err, s.Invalidations.AwaitHolders(ctx, "", paths, nil))
+		}
+	}
+	return &api.DiscardPendingReply{Done: true}, err
+}
+
+// flush waits until the under-store has what is committed at and below a path, or fails with the
+// first key that it does not get. counts says which of those matter.
+func (s *Service) flush(ctx context.Context, m fsm.Mount, p string, counts func(*api.PendingKey) bool) error {
+	mark, err := s.counter()
+	var failed []*api.PendingKey
+	for done := false; !done && err == nil; {
+		done, failed, err = s.Uploader.Flush(ctx, m, p, mark)
+	}
+	if i := slices.IndexFunc(failed, counts); i >= 0 && err == nil {
+		return &rpcerr.Outside{Err: errs.Errorf(errs.Busy, "%s has not reached the under-store: %s", failed[i].GetPath(), failed[i].GetReason()).
+			WithHint("`millrace pending` lists what waits, `millrace flush` tries again, and `millrace pending --discard` gives up")}
+	}
+	return err
+}
+
+// FlushAll is flush for a whole under-store, and for a limited time.
+func (s *Service) FlushAll(ctx context.Context, m fsm.Mount) error {
+	soon, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	err := s.flush(soon, m, "", func(*api.PendingKey) bool { return true })
+	if b := s.Uploader.Backlog(m); err != nil && soon.Err() != nil && ctx.Err() == nil {
+		return errs.Errorf(errs.NotEmpty, "%d changes with %v are not uploaded yet: %s", b.GetKeys(), size.Bytes(b.GetBytes()), cmp.Or(b.GetCause(), "that takes longer")).
+			WithHint("`millrace flush` waits for them, and `millrace pending --discard --all` gives them up")
+	}
+	return err
+}
+
+// writeThrough follows a change in a tree whose under-store has write=through by now.
+func (s *Service) writeThrough(ctx context.Context, m fsm.Mount, paths []string) error {
+	for _, p := range slices.Compact(paths) {
+		below, _ := nspath.Rel(p, string(m.Path))
+		if err := s.flush(ctx, m, below, func(k *api.PendingKey) bool { return string(k.GetPath()) == p }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// SettleFor comes before a file is written past the tree, as a marker that is conditional. It waits for
+// the uploads in the whole under-store, and returns what that has at the path, and the tag by which
+// the tree shows the same version.
+func (s *Service) SettleFor(ctx context.Context, at namespace.Place) (info ufs.Info, treeTag string, _ error) {
+	if _, err := s.writableMount(at.Mount.ID); err != nil {
+		return info, "", err
+	}
+	dir, _ := ufs.Split(at.Path)
+	err := s.flush(ctx, at.Mount, "", func(k *api.PendingKey) bool {
+		return k.GetState() != api.PendingKey_STATE_CONFLICT && nspath.Within(string(k.GetPath()), absolute(at.Mount, dir))
+	})
+	if err == nil {
+		info, err = s.Namespace.Below(ctx, at)
+	}
+	switch h, _ := (Overlay{s}).Find(at.Mount, at.Path); {
+	case err != nil:
+	case info.Type == ufs.Dir || h.Info.Type == ufs.Dir:
+		err = errs.IsDir
+	case h.Pending:
+		err = errs.Errorf(errs.Unavailable, "it was changed meanwhile")
+	case h.Version == info.Version():
+		treeTag = h.Info.Tag
+	}
+	return info, treeTag, err
+}

@@ -1,0 +1,132 @@
+package native
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/members"
+	"millrace/cachemaster/namespace"
+	"millrace/cachemaster/tree"
+	"millrace/cachemaster/writeback"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+// uploads is how package writeback gets to Raft, to the workers and to the under-stores.
+type uploads struct{ s *Service }
+
+func (s *Service) newUploader() *writeback.Uploader {
+	return writeback.New(writeback.Deps{Trees: uploads{s}, Workers: uploads{s}, Stores: uploads{s}, Log: s.Log})
+}
+
+func (u uploads) Mount(volume uint64) fsm.Mount {
+	m, _ := u.s.Raft.State().MountByID(volume)
+	return m
+}
+
+func (u uploads) Read(read func(*tree.Tx) error) error { return u.s.Store.Trees(read) }
+
+func (u uploads) Apply(ctx context.Context, volume uint64, op *api.TreeOp) (*api.TreeResult, error) {
+	return u.s.apply(ctx, fsm.Mount{ID: volume}, op)
+}
+
+func (u uploads) Locate(t *tree.Tx, m fsm.Mount, n tree.Inode) (*api.ExtentsRequest, *api.ExtentsReply) {
+	reply := &api.ExtentsReply{End: n.GetSize(), Places: make(map[uint64]*api.SegmentPlaces), MtimeNs: n.GetMtimeNs()}
+	if content, err := t.Content(m.ID, n.Tag()); err == nil {
+		reply.Headers = content.GetHeaders()
+		u.s.addExtents(t, n.GetContent(), block.Extent{Length: n.GetSize()}, reply)
+	}
+	return versionOf(t, m, n), reply
+}
+
+// versionOf returns a signed request for all of a file's version.
+func versionOf(t *tree.Tx, m fsm.Mount, n tree.Inode) *api.ExtentsRequest {
+	p := t.Path(n.GetParent(), string(n.GetName()))
+	return &api.ExtentsRequest{
+		Volume: m.ID, Path: []byte(p), Tag: []byte(n.Tag()), Size: n.GetSize(), Length: n.GetSize(), Signature: m.Back.Sign(p, n.Tag(), n.GetSize()),
+	}
+}
+
+func (u uploads) InUse(n tree.Inode) bool { return u.s.use.isOpen(n, u.s.Clock.Now()) }
+
+func (u uploads) Uncover(ctx context.Context, m fsm.Mount) error {
+	if u.s.use.isWritten(m.ID, u.s.Clock.Now()) {
+		return nil
+	}
+	return u.s.Uncover(ctx, m)
+}
+
+func (u uploads) Live() (ids []string) {
+	for _, w := range u.s.Members.Live() {
+		ids = append(ids, w.ID)
+	}
+	return ids
+}
+
+func (u uploads) Upload(ctx context.Context, r *api.UploadRequest) (*api.UploadReply, error) {
+	live := u.s.Members.Live()
+	i := slices.IndexFunc(live, func(w members.Worker) bool { return w.ID == r.GetWorker() })
+	if i < 0 {
+		return nil, errs.Errorf(errs.Invalid, "worker %s is down", r.GetWorker())
+	}
+	conn, err := u.s.Workers.Conn(live[i])
+	if err != nil {
+		return nil, errs.E(errs.Invalid, "", "", err)
+	}
+	return api.NewUploadServiceClient(conn).Upload(ctx, r)
+}
+
+func (u uploads) Look(ctx context.Context, m fsm.Mount, p string, withDraft bool) (*api.StoredObject, error) {
+	var draft string
+	info, err := u.s.Namespace.Below(ctx, namespace.Place{Mount: m, Path: p})
+	if err == nil && withDraft && info.Type == ufs.File && info.Version() == info.Tag {
+		info, draft, err = u.current(ctx, m, p)
+	}
+	return &api.StoredObject{Tag: []byte(info.Version()), Size: info.Size, Draft: draft}, err
+}
+
+func (u uploads) current(ctx context.Context, m fsm.Mount, p string) (ufs.Info, string, error) {
+	store, release, err := u.s.Stores.Use(ctx, m)
+	if err != nil {
+		return ufs.Info{}, "", err
+	}
+	defer release()
+	w, ok := ufs.As[ufs.Writer](store)
+	if !ok {
+		return ufs.Info{}, "", errs.ReadOnly
+	}
+	info, draft, err := w.Current(ctx, p)
+	if errors.Is(err, errs.NotFound) {
+		return ufs.Info{}, "", nil
+	}
+	return info, draft, err
+}
+
+func (u uploads) Uploaded(m fsm.Mount, object *api.StoredObject) {
+	u.s.Namespace.Uploaded(namespace.Place{Mount: m, Path: string(object.GetPath())}, string(object.GetTag()), object.GetSize())
+}
+
+func (u uploads) Changed(m fsm.Mount, paths []string) {
+	for i, p := range paths {
+		paths[i] = absolute(m, p)
+	}
+	u.s.Invalidations.Written(paths, nil)
+}
+
+// Health is Upkeep.Health with the backlogs of write-back.
+func (s *Service) Health() *api.NativeHealth {
+	health := s.Upkeep.Health()
+	for _, m := range s.Raft.State().Mounts {
+		if i := slices.IndexFunc(health.GetVolumes(), func(v *api.VolumeHealth) bool { return string(v.GetPath()) == string(m.Path) }); i >= 0 && m.Back != nil {
+			health = proto.CloneOf(health)
+			health.GetVolumes()[i].Backlog = s.Uploader.Backlog(m)
+		}
+	}
+	return health
+}

@@ -1,0 +1,167 @@
+package tree
+
+import (
+	"slices"
+
+	"millrace/api"
+	"millrace/ufs"
+)
+
+// maxUnanswered bounds the unanswered attempts that a key remembers. The object of an older one
+// would be taken for that of somebody else.
+const maxUnanswered = 64
+
+func (c *change) stepAll(steps []*api.TreeKeyStep) {
+	c.result.Attempts = make([]uint64, len(steps))
+	for i, step := range steps {
+		if c.get(key(keys, c.op.GetVolume())+string(step.GetKey())) == nil {
+			continue
+		}
+		k := c.key(string(step.GetKey()))
+		switch n := c.InodeOf(k); step.GetKind() {
+		case api.TreeKeyStep_KIND_BEGIN:
+			c.result.Attempts[i] = c.begin(k, n)
+		case api.TreeKeyStep_KIND_CHECKED:
+			c.checked(k, n, step)
+		case api.TreeKeyStep_KIND_CLOSE:
+			c.closeKey(k, n)
+		case api.TreeKeyStep_KIND_TIDY:
+			c.tidy(k, n, step.GetInUse())
+		case api.TreeKeyStep_KIND_EVICT:
+			c.evict(k, n)
+		case api.TreeKeyStep_KIND_DISCARD:
+			c.discardKey(k, n)
+		case api.TreeKeyStep_KIND_FORGET:
+			c.forgetConflict(k.Name)
+		default:
+			c.end(k, n, step)
+		}
+	}
+}
+
+// begin returns the number of a new attempt; 0 if none is needed. One that is still under way was
+// begun by an earlier leader, or its end was not recorded.
+func (c *change) begin(k *Key, n Inode) uint64 {
+	if !k.IsPending() {
+		return 0
+	}
+	if k.GetAttempt() != 0 {
+		c.giveUp(k)
+	}
+	k.Attempt, k.AttemptNs, k.Next = c.nextNumber(), c.now, nil
+	c.saveKey(k, n)
+	for dir, _ := ufs.Split(k.Path()); dir != "" && n.Exists(); dir, _ = ufs.Split(dir) { // it brings them about
+		above := c.key(dir + "/")
+		if len(above.GetTag()) > 0 {
+			break
+		}
+		above.Tag = []byte(ufs.DirVersion)
+		c.saveKey(above, c.InodeOf(above))
+	}
+	return k.GetAttempt()
+}
+
+func (c *change) giveUp(k *Key) {
+	k.Unanswered, k.UnansweredNs = append(k.Unanswered[max(len(k.GetUnanswered())+1-maxUnanswered, 0):], k.GetAttempt()), c.now
+}
+
+func (c *change) closeKey(k *Key, n Inode) {
+	for _, b := range []*api.TreeBacklog{k.GetPending(), k.GetNext()} {
+		if b != nil {
+			b.Closed = true
+		}
+	}
+	c.saveKey(k, n)
+}
+
+// end enters the outcome of an attempt.
+func (c *change) end(k *Key, n Inode, step *api.TreeKeyStep) {
+	if k.GetAttempt() == 0 || k.GetAttempt() != step.GetAttempt() {
+		return
+	}
+	kind, next, changed := step.GetKind(), k.GetNext(), k.GetLast() != step.GetLast()
+	if kind == api.TreeKeyStep_KIND_UNANSWERED || kind == api.TreeKeyStep_KIND_STALE && step.GetMaker() == k.GetAttempt() {
+		c.giveUp(k)
+	}
+	k.Attempt, k.Next = 0, nil
+	switch {
+	case kind == api.TreeKeyStep_KIND_STALE:
+		k.Refusal = nil
+		c.found(k, n, step)
+	case kind == api.TreeKeyStep_KIND_STORED:
+		k.Tag, k.Size, k.Stored, k.Refusal = step.GetObject().GetTag(), step.GetObject().GetSize(), step.GetState(), nil
+		c.stored(k, n, next, changed)
+	case kind == api.TreeKeyStep_KIND_REFUSED && !changed:
+		k.Refusal = step.GetRefusal()
+		c.saveKey(k, n)
+	default:
+		c.review(k, n)
+	}
+}
+
+// stored follows a success. next is what has changed since the attempt began.
+func (c *change) stored(k *Key, n Inode, next *api.TreeBacklog, changed bool) {
+	if n.Exists() {
+		c.pointAt(n, k)
+	}
+	if !changed {
+		c.settle(k, n)
+		return
+	}
+	if k.Pending = next; k.IsDir() {
+		k.Tag = []byte(ufs.DirVersion) // an upload below it may have overtaken its delete
+	}
+	c.review(k, n)
+}
+
+// takeOwn records the object of an unanswered attempt, and reports whether step has found one.
+func (c *change) takeOwn(k *Key, step *api.TreeKeyStep) bool {
+	i := slices.Index(k.GetUnanswered(), step.GetMaker())
+	if i < 0 {
+		return false
+	}
+	k.Unanswered, k.Tag, k.Size = slices.Delete(k.GetUnanswered(), i, i+1), step.GetObject().GetTag(), step.GetObject().GetSize()
+	if c.Reader(k).Exists() { // then no attempt has had other bytes
+		k.Stored.Attrs = 0
+	} else {
+		k.Stored = nil
+	}
+	return true
+}
+
+// found follows an attempt that has met another version than the recorded one.
+func (c *change) found(k *Key, n Inode, step *api.TreeKeyStep) {
+	gone := len(step.GetObject().GetTag()) == 0
+	hadBytes := k.GetStored() != nil && k.GetStored().GetVersion() == n.GetVersion()
+	switch {
+	case c.takeOwn(k, step):
+		c.saveKey(k, n)
+	case !n.Exists():
+		k.Tag, k.Stored = nil, nil
+		c.settle(k, n)
+	case n.IsDir(): // a file is in its way, as the next check finds
+		k.Tag, k.Stored = []byte(ufs.DirVersion), c.StateOf(n)
+		c.settle(k, n)
+	case hadBytes: // only attributes were pending
+		c.drop(k, n)
+	case gone:
+		k.Tag, k.Stored = nil, nil
+		c.saveKey(k, n)
+	default:
+		c.moveAside(k, n)
+	}
+}
+
+// checked follows a lookup in the under-store that began when the counter was at step.last.
+func (c *change) checked(k *Key, n Inode, step *api.TreeKeyStep) {
+	switch {
+	case k.GetAttempt() != 0 || k.GetSettled() > step.GetLast() || c.volume.GetUnbound():
+	case c.takeOwn(k, step):
+		c.touchKey(k, n, &api.TreeBacklog{Closed: true})
+	case k.IsPending() || !n.Exists() || string(step.GetObject().GetTag()) == k.Version():
+	case n.IsDir():
+		c.dropBelow(k, step.GetLast())
+	default:
+		c.drop(k, n)
+	}
+}

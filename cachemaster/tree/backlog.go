@@ -1,0 +1,248 @@
+package tree
+
+import (
+	"cmp"
+	"encoding/binary"
+	"maps"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/proto"
+
+	"millrace/api"
+	"millrace/internal/attr"
+	"millrace/internal/errs"
+)
+
+// How changes of a tree with write-back make keys pending. In other trees these do nothing.
+
+const (
+	// MaxKey bounds the length of a path under write-back, in bytes.
+	MaxKey = 4096
+	// MaxMoved bounds the names below a directory that is renamed: each costs the operation two keys.
+	MaxMoved = 100_000
+	// setTime is how far from the present a time of modification must be to count as one that was set.
+	setTime = time.Minute
+
+	unsetAll = attr.UnsetMode | attr.UnsetUID | attr.UnsetGID
+)
+
+// closing says whether a change is one that its writer is done with.
+type closing uint8
+
+const (
+	closed closing = iota
+	stillOpen
+	asBefore // the file is open if it was
+)
+
+func closedUnless(open bool) closing {
+	if open {
+		return stillOpen
+	}
+	return closed
+}
+
+func (k *Key) isOpen() bool { return k.IsPending() && !k.GetPending().GetClosed() }
+
+// StateOf returns what an object of n depends on; nil if n does not exist.
+func (t *Tx) StateOf(n Inode) *api.TreeState {
+	if !n.Exists() {
+		return nil
+	}
+	state, b := &api.TreeState{}, make([]byte, 0, 64)
+	for _, v := range []uint32{n.GetMode(), n.GetUid(), n.GetGid(), n.GetUnset()} {
+		b = binary.BigEndian.AppendUint32(b, v)
+	}
+	if !n.IsDir() {
+		state.Content, state.Version, b = n.GetContent(), n.GetVersion(), binary.BigEndian.AppendUint64(b, uint64(n.GetMtimeNs()))
+	}
+	if n.GetXattrBytes() > 0 {
+		all := t.Xattrs(n.ID)
+		for _, name := range slices.Sorted(maps.Keys(all)) {
+			b = append(binary.BigEndian.AppendUint32(append(b, name+"\x00"...), uint32(len(all[name]))), all[name]...)
+		}
+	}
+	state.Attrs = xxhash.Sum64(b)
+	return state
+}
+
+func setBy(a *api.AttrChange) (set attr.Unset) {
+	for i, value := range []*uint32{a.Mode, a.Uid, a.Gid} { // in the order of the bits
+		if value != nil {
+			set |= 1 << i
+		}
+	}
+	return set
+}
+
+// isChangedBy reports whether a gives n an attribute that a listing of its under-store would not tell.
+func (n Inode) isChangedBy(a *api.AttrChange, nowNs int64) bool {
+	if a == nil {
+		return false
+	}
+	differs := func(to *uint32, from uint32) bool { return to != nil && *to != from }
+	return attr.Unset(n.GetUnset())&setBy(a) != 0 || len(a.GetXattrs()) > 0 ||
+		differs(a.Mode, n.GetMode()&permissionBits) || differs(a.Uid, n.GetUid()) || differs(a.Gid, n.GetGid()) ||
+		a.MtimeNs != nil && time.Unix(0, nowNs).Sub(time.Unix(0, a.GetMtimeNs())).Abs() > setTime
+}
+
+func (c *change) noteMade(n Inode, at place, op *api.TreeMake) {
+	if !c.volume.GetWriteBack() {
+		return
+	}
+	n.Own = n.IsDir()
+	n.Plain = (n.IsDir() || n.Type() == syscall.S_IFREG) && (op.GetPlain() || proto.Size(op.GetAttr()) == 0)
+	c.saveInode(n)
+	k := c.key(KeyName(at.path, n))
+	for _, b := range []*api.TreeBacklog{k.GetPending(), k.GetNext()} {
+		if b != nil { // of a delete, which this file's upload replaces
+			b.Closed = false
+		}
+	}
+	c.touchKey(k, n, &api.TreeBacklog{Closed: !op.GetOpen() || n.Type() != syscall.S_IFREG})
+}
+
+func (c *change) noteLinked(n Inode, at place) {
+	if c.volume.GetWriteBack() {
+		first := c.key(c.Path(n.GetParent(), string(n.GetName())))
+		c.touchKey(c.key(at.path), n, &api.TreeBacklog{
+			Order: first.GetPending().GetOrder(), SinceNs: first.GetPending().GetSinceNs(), Closed: !first.isOpen(),
+		})
+	}
+}
+
+func (c *change) noteRemoved(at place) {
+	if c.volume.GetWriteBack() {
+		c.forgetConflict(at.path)
+		c.touchKey(c.key(KeyName(at.path, at.there)), Inode{}, &api.TreeBacklog{Closed: true})
+		c.watchIfEmpty(at)
+	}
+}
+
+// noteChanged follows a change of an inode's bytes or attributes.
+func (c *change) noteChanged(n Inode, how closing) {
+	if !c.volume.GetWriteBack() || n.GetLinks() == 0 || n.GetParent() == 0 {
+		return
+	}
+	for _, p := range slices.Collect(c.Paths(n)) {
+		k := c.key(KeyName(p, n))
+		c.touchKey(k, n, &api.TreeBacklog{Closed: how == closed || how == asBefore && !k.isOpen()})
+	}
+}
+
+// movedKey is an inode on its way from one key to another.
+type movedKey struct {
+	n        Inode
+	from, to string
+	backlog  *api.TreeBacklog // which it takes along, so that no flush or marker overtakes it
+}
+
+// movedKeys comes before a rename, and returns the keys that it moves.
+func (c *change) movedKeys(from, to place, exchange bool) (moved []movedKey, err error) {
+	if !c.volume.GetWriteBack() {
+		return nil, nil
+	}
+	if moved, err = c.keysBelow(from, to.path); exchange && err == nil {
+		back, err := c.keysBelow(to, from.path)
+		return append(moved, back...), err
+	}
+	return moved, err
+}
+
+func (c *change) keysBelow(from place, to string) ([]movedKey, error) {
+	moved := []movedKey{{n: from.there, from: KeyName(from.path, from.there), to: KeyName(to, from.there)}}
+	for i := 0; i < len(moved); i++ {
+		m := moved[i]
+		if len(m.to) > MaxKey {
+			return nil, errKeyTooLong
+		}
+		k := c.key(m.from)
+		moved[i].backlog = &api.TreeBacklog{Order: k.GetPending().GetOrder(), SinceNs: k.GetPending().GetSinceNs(), Closed: !k.isOpen()}
+		for name, n := range c.Children(m.n.ID, "") {
+			if moved = append(moved, movedKey{n: n, from: m.from + name, to: m.to + name}); len(moved) > MaxMoved {
+				return nil, errs.Errorf(errs.CrossStore, "it has more than %d files and directories", MaxMoved).WithHint("move them one by one, as mv does")
+			}
+		}
+	}
+	if from.there.IsDir() {
+		for k := range c.Keys(c.op.GetVolume(), moved[0].from, "") {
+			if k.GetEvicted() && k.GetSettled() > c.op.GetBelow().GetSeen() { // it would stay behind
+				return nil, errOutdated
+			}
+		}
+	}
+	return moved, nil
+}
+
+// noteMoved follows a rename. The new keys come first, of them the markers last and as they were
+// committed. Then the old ones, each directory after what was in it.
+func (c *change) noteMoved(moved []movedKey, from place) {
+	if !c.volume.GetWriteBack() {
+		return
+	}
+	defer c.watchIfEmpty(from)
+	rank := func(m movedKey) uint64 {
+		if c.isMarker(m.to) {
+			return m.n.GetVersion()
+		}
+		return 0
+	}
+	arriving, taken := slices.Clone(moved), make(map[string]bool, len(moved))
+	slices.SortStableFunc(arriving, func(a, b movedKey) int { return cmp.Compare(rank(a), rank(b)) })
+	for _, m := range arriving {
+		taken[m.to] = true
+		c.forgetConflict(m.to)
+		c.touchKey(c.key(m.to), m.n, m.backlog)
+	}
+	for _, m := range slices.Backward(moved) {
+		if c.forgetConflict(strings.TrimSuffix(m.from, "/")); !taken[m.from] {
+			c.touchKey(c.key(m.from), Inode{}, &api.TreeBacklog{Closed: true})
+		}
+	}
+}
+
+// touchKey enters a change of a key, which has n now. The change counts from now on, unless it
+// says since when.
+func (c *change) touchKey(k *Key, n Inode, change *api.TreeBacklog) {
+	k.Last, k.ChangedNs, k.Refusal, k.Evicted = c.nextNumber(), c.now, nil, false
+	change.Order, change.SinceNs = cmp.Or(change.GetOrder(), k.GetLast()), cmp.Or(change.GetSinceNs(), c.now)
+	if k.Pending = joined(k.GetPending(), change); k.GetAttempt() != 0 {
+		k.Next = joined(k.GetNext(), change)
+	}
+	c.review(k, n)
+}
+
+func joined(a, b *api.TreeBacklog) *api.TreeBacklog {
+	if a == nil {
+		a = b
+	}
+	return &api.TreeBacklog{Order: min(a.GetOrder(), b.GetOrder()), SinceNs: min(a.GetSinceNs(), b.GetSinceNs()), Closed: a.GetClosed() || b.GetClosed()}
+}
+
+// review saves a pending key that has n. It stops being pending if the under-store has that already.
+func (c *change) review(k *Key, n Inode) {
+	if reader := c.Reader(k); reader.Exists() && reader.ID != n.ID {
+		c.readElsewhere(reader, k)
+	}
+	certain := k.GetAttempt() == 0 && len(k.GetUnanswered()) == 0
+	switch {
+	case certain && !n.Exists() && len(k.GetTag()) == 0 && k.GetSettled() == 0 && k.GetAttemptNs() == 0:
+		c.deleteKey(k)
+	case certain && !n.Exists() && len(k.GetTag()) == 0, certain && len(k.GetTag()) > 0 && k.GetStored() != nil && proto.Equal(k.GetStored(), c.StateOf(n)):
+		c.settle(k, n)
+	default:
+		c.saveKey(k, n)
+	}
+}
+
+// settle saves a key whose present state the under-store has.
+func (c *change) settle(k *Key, n Inode) {
+	if k.Pending, k.Next, k.Refusal, k.Settled, k.SettledNs = nil, nil, nil, c.nextNumber(), c.now; !n.Exists() {
+		k.Stored = nil
+	}
+	c.setTimer(k, n)
+}

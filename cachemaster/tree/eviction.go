@@ -1,0 +1,172 @@
+package tree
+
+import (
+	"slices"
+	"time"
+
+	"millrace/api"
+	"millrace/ufs"
+)
+
+// What becomes of keys that are not pending: their segments are released, their inodes leave the
+// tree, and their records are deleted.
+
+const (
+	// A file keeps its segments for a while after its upload, so that the next append needs no copy-up.
+	// A large one needs the space back sooner.
+	keepSegments      = 2 * time.Minute
+	keepLargeSegments = 10 * time.Second
+	largeFile         = 64 << 20
+	// keepInode is for how long the tree keeps what has no attributes of its own.
+	keepInode = 24 * time.Hour
+	// keepRecord is for how long a key without an inode stays, for the listings that are under way.
+	keepRecord = 10 * time.Minute
+
+	// A key with unanswered attempts is checked for their objects, at growing intervals.
+	watchUpload, watchDelete = 15 * time.Minute, 24 * time.Hour
+	firstCheck, lastCheck    = 10 * time.Second, time.Hour
+
+	// maxDropped bounds the inodes that leave the tree with their directory in one step.
+	maxDropped = 4096
+)
+
+// setTimer saves a key that is not pending, with the time of its next step.
+func (c *change) setTimer(k *Key, n Inode) {
+	hasSegments := n.GetSize() > 0 && !c.isReleased(n)
+	switch {
+	case len(k.GetUnanswered()) > 0:
+		k.DueNs = c.now + min(max(c.now-k.GetUnansweredNs(), int64(firstCheck)), int64(lastCheck))
+	case !n.Exists():
+		k.DueNs = c.now + int64(keepRecord)
+	case hasSegments && n.GetSize() >= largeFile:
+		k.DueNs = c.now + int64(keepLargeSegments)
+	case hasSegments:
+		k.DueNs = c.now + int64(keepSegments)
+	case n.GetPlain():
+		k.DueNs = max(k.GetSettledNs()+int64(keepInode), c.now+int64(keepSegments))
+	default:
+		k.DueNs = 0
+	}
+	c.saveKey(k, n)
+}
+
+// HasChildren reports whether n is a directory that is not empty.
+func (t *Tx) HasChildren(n Inode) bool { return n.IsDir() && len(t.rests(key(entries, n.ID), 1)) > 0 }
+
+func (c *change) tidy(k *Key, n Inode, inUse bool) {
+	if !k.In(Timers) || k.GetDueNs() > c.now {
+		return
+	}
+	switch age := time.Duration(c.now - k.GetUnansweredNs()); {
+	case len(k.GetUnanswered()) > 0:
+		if age > watchDelete || age > watchUpload && n.Exists() {
+			k.Unanswered = nil
+		}
+	case !n.Exists():
+		c.deleteKey(k)
+		return
+	case inUse:
+	case n.GetSize() > 0 && !c.isReleased(n):
+		c.releaseSegments(n, k)
+	case c.HasChildren(n): // the last one to leave sets its timer again
+		k.DueNs = 0
+		c.saveKey(k, n)
+		return
+	case n.GetPlain() && (n.IsDir() || n.GetLinks() == 1) && c.now >= k.GetSettledNs()+int64(keepInode):
+		c.drop(k, n)
+		return
+	case n.GetLinks() > 1:
+		k.SettledNs = c.now
+	}
+	c.setTimer(k, n)
+}
+
+// drop takes a name out of the tree, so that the under-store shows what it has there. n has no children.
+func (c *change) drop(k *Key, n Inode) {
+	if c.Reader(k).Exists() {
+		c.readElsewhere(c.Reader(k), k)
+	}
+	if n.Exists() {
+		c.takeName(k, n)
+	}
+	k.Tag, k.Size, k.Stored, k.Evicted = nil, 0, nil, true
+	c.settle(k, Inode{})
+}
+
+func (c *change) takeName(k *Key, n Inode) {
+	dirPath, name := ufs.Split(k.Path())
+	at := place{dir: c.At(k.Volume, dirPath), name: name, there: n, path: k.Path()}
+	mtime, ctime := at.dir.GetMtimeNs(), at.dir.GetCtimeNs()
+	n.Dropped = n.GetLinks() == 1
+	c.check(c.remove(at))
+	c.forgetConflict(k.Name)
+	at.dir.MtimeNs, at.dir.CtimeNs = mtime, ctime
+	c.saveInode(at.dir)
+	c.disown(at.dir)
+	c.watchIfEmpty(at)
+}
+
+// watchIfEmpty sets the timer of a directory if the name that it has lost was its last.
+func (c *change) watchIfEmpty(at place) {
+	if p, _ := ufs.Split(at.path); p != "" && at.dir.GetPlain() {
+		if k := c.key(p + "/"); k.In(noQueue) && !c.HasChildren(at.dir) {
+			c.setTimer(k, at.dir)
+		}
+	}
+}
+
+// dropBelow drops a directory that the under-store lacked when the counter was at seen, with what
+// it should have had below it by then.
+func (c *change) dropBelow(dir *Key, seen uint64) {
+	var gone []string
+	for k := range c.Keys(dir.Volume, dir.Name, "") {
+		if !k.IsPending() && k.GetSettled() <= seen && k.GetStored() != nil {
+			if gone = append(gone, k.Name); len(gone) == maxDropped {
+				break
+			}
+		}
+	}
+	for _, name := range slices.Backward(gone) {
+		k := c.key(name)
+		if n := c.InodeOf(k); !c.HasChildren(n) {
+			c.drop(k, n)
+		}
+	}
+}
+
+func (c *change) evict(k *Key, n Inode) {
+	if k.IsPending() || c.HasChildren(n) {
+		return
+	}
+	if n.Exists() {
+		c.drop(k, n)
+	}
+	c.deleteKey(k)
+}
+
+// MayDiscard reports whether k is pending, and nothing that is pending depends on it.
+func (t *Tx) MayDiscard(k *Key) bool {
+	reader := t.Reader(k)
+	return k.IsPending() && (!reader.Exists() || reader.ID == t.InodeOf(k).ID) && !(k.IsDir() && t.HasPendingBelow(k))
+}
+
+// discardKey gives up what is pending of a key. If that is a rename, the old name stays too.
+func (c *change) discardKey(k *Key, n Inode) {
+	if !c.MayDiscard(k) {
+		return
+	}
+	if source, _ := c.ObjectOf(n.GetContent()); source != nil && source.Name != k.Name && n.GetLinks() == 1 {
+		defer func() {
+			if source = c.key(source.Name); source.GetAttempt() == 0 && !c.InodeOf(source).Exists() {
+				c.discardKey(source, Inode{})
+			}
+		}()
+	}
+	k.Attempt, k.Unanswered = 0, nil
+	if c.HasChildren(n) {
+		k.Tag, k.Stored = []byte(ufs.DirVersion), &api.TreeState{}
+		c.settle(k, n)
+		return
+	}
+	c.drop(k, n)
+}

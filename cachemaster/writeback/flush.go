@@ -1,0 +1,212 @@
+package writeback
+
+import (
+	"context"
+	"iter"
+	"maps"
+	"slices"
+	"time"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/tree"
+	"millrace/internal/errs"
+)
+
+const (
+	// flushPoll bounds one call of Flush, and flushLife is how long a flush outlasts its last call.
+	flushPoll, flushLife = time.Second, 5 * time.Second
+	maxFlushes           = 4096
+	// MaxFailed bounds the keys that a flush names.
+	MaxFailed = 100
+)
+
+// flushID says what a flush waits for: the changes at and below a path up to a number.
+type flushID struct {
+	path string
+	mark uint64
+}
+
+// flush is a pass that hurries the keys of a flushID. It is done when it has found none twice in a
+// row: a rename may take one to where the pass has been.
+type flush struct {
+	flushID
+
+	began time.Time
+	pass  *pass
+	done  chan struct{}
+
+	// These are the scheduler's until done is closed.
+	waits       bool
+	emptyPasses int
+	failed      []*api.PendingKey
+
+	// These are guarded by the volume's lock.
+	asked time.Time
+	needs uint64 // the last barrier that it waits for, and so for all uploads before that
+}
+
+// Flush starts the uploads of what was committed at and below a path when the trees' counter was at
+// mark, and waits a moment. When it is done, failed has what has not reached its key, or more than
+// MaxFailed of that.
+func (u *Uploader) Flush(ctx context.Context, m fsm.Mount, path string, mark uint64) (done bool, failed []*api.PendingKey, _ error) {
+	v, err := u.volume(m.ID)
+	if err != nil {
+		return false, nil, err
+	}
+	f, err := v.join(flushID{path, mark})
+	if err != nil {
+		return false, nil, err
+	}
+	poll := time.NewTimer(flushPoll)
+	defer poll.Stop()
+	select {
+	case <-f.done:
+	case <-poll.C:
+		return false, nil, nil
+	case <-ctx.Done():
+		return false, nil, ctx.Err()
+	}
+	failed = slices.Clone(f.failed)
+	err = u.Trees.Read(func(t *tree.Tx) error {
+		for c := range conflictsAt(t, m, path, "") {
+			if len(failed) > MaxFailed {
+				break
+			}
+			failed = append(failed, describeConflict(t, m, c))
+		}
+		return nil
+	})
+	return true, failed, err
+}
+
+func (v *volume) join(id flushID) (*flush, error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	f := v.flushes[id]
+	if f == nil && len(v.flushes) == maxFlushes {
+		return nil, errs.Errorf(errs.Unavailable, "%d flushes are under way", maxFlushes)
+	} else if f == nil {
+		f = &flush{flushID: id, began: time.Now(), done: make(chan struct{})}
+		f.pass = &pass{
+			keys:  func(t *tree.Tx, after string) iter.Seq2[string, *tree.Key] { return pendingAt(t, v.id, id.path, after) },
+			visit: func(t *tree.Tx, k *tree.Key, b *batch) bool { return v.visitFlushed(t, k, b, f) },
+			end:   func() { v.endPass(f) },
+		}
+		v.flushes[id] = f
+		await.Poke(v.wake)
+	}
+	f.asked = time.Now()
+	return f, nil
+}
+
+// flushPasses returns those of the flushes that somebody still waits for.
+func (v *volume) flushPasses() (passes []*pass) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	maps.DeleteFunc(v.flushes, func(_ flushID, f *flush) bool { return time.Since(f.asked) > flushLife })
+	for _, f := range v.flushes {
+		passes = append(passes, f.pass)
+	}
+	return passes
+}
+
+// urgentUpTo returns the number up to which changes anywhere in the volume have no time to wait.
+func (v *volume) urgentUpTo() (n uint64) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, f := range v.flushes {
+		n = max(n, f.needs)
+	}
+	return n
+}
+
+func (v *volume) visitFlushed(t *tree.Tx, k *tree.Key, b *batch, f *flush) bool {
+	if k.GetPending().GetOrder() > f.mark {
+		return true
+	}
+	refused := heldBy(t, k)
+	if k.In(tree.Refused) && refused == nil {
+		refused = k
+	}
+	switch {
+	case refused != nil && !v.isRunning(refused.Name) && !at(refused.GetAttemptNs()).Before(f.began), refused != nil && heldBy(t, refused) != nil:
+		if len(f.failed) <= MaxFailed {
+			f.failed = append(f.failed, v.describe(t, v.Trees.Mount(v.id), k))
+		}
+		return true
+	case refused != nil:
+		v.want(t, refused, b)
+	case k.In(tree.Open):
+		b.close = append(b.close, k)
+	case k.In(tree.Barriers):
+		v.mu.Lock()
+		f.needs = max(f.needs, k.GetLast())
+		v.mu.Unlock()
+	default:
+		v.want(t, k, b)
+	}
+	f.waits = true
+	return true
+}
+
+func (v *volume) endPass(f *flush) {
+	if f.emptyPasses++; f.waits {
+		f.emptyPasses = 0
+	} else {
+		await.Poke(v.wake)
+	}
+	if f.waits = false; f.emptyPasses < 2 {
+		f.failed = nil
+		return
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	delete(v.flushes, f.flushID)
+	close(f.done)
+}
+
+// AwaitRoom reports whether fewer than limit bytes are pending, not counting own of them. If not,
+// it hurries the uploads, and waits a moment for that.
+func (u *Uploader) AwaitRoom(ctx context.Context, m fsm.Mount, limit, own int64) (bool, error) {
+	v, err := u.volume(m.ID)
+	if err != nil {
+		return false, err
+	}
+	poll := time.NewTimer(flushPoll)
+	defer poll.Stop()
+	for hurried := false; ; hurried = true {
+		var pending int64
+		var mark uint64
+		ended := v.ended.Next()
+		err := u.Trees.Read(func(t *tree.Tx) error {
+			pending, mark = t.Volume(m.ID).GetPendingBytes(), t.Counter()
+			return nil
+		})
+		if err != nil || pending-own < limit {
+			return true, err
+		} else if !hurried {
+			v.hurryAll(mark)
+		}
+		select {
+		case <-ended:
+		case <-poll.C:
+			return false, nil
+		case <-ctx.Done():
+			return false, ctx.Err()
+		}
+	}
+}
+
+// hurryAll has a flush of the whole volume under way.
+func (v *volume) hurryAll(mark uint64) {
+	v.mu.Lock()
+	for id := range v.flushes {
+		if id.path == "" {
+			mark = id.mark
+		}
+	}
+	v.mu.Unlock()
+	_, _ = v.join(flushID{mark: mark}) // with so many others it is not needed
+}

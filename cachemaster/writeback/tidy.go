@@ -1,0 +1,149 @@
+package writeback
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"millrace/api"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/tree"
+	"millrace/internal/wait"
+	"millrace/ufs"
+)
+
+// The keys that are not pending: their checks and timers, and their eviction from a tree that has to go.
+
+// evictAfter is for how long a tree that has to go keeps a key, so that its writer can go on.
+const evictAfter = 10 * time.Second
+
+// Check looks a key up in the under-store, and has the tree follow what it finds.
+func (u *Uploader) Check(ctx context.Context, m fsm.Mount, key string) error {
+	v, err := u.volume(m.ID)
+	if err != nil {
+		return err
+	}
+	return v.check(ctx, key)
+}
+
+// Suspect is Check in the background, unless too many keys wait for that.
+func (u *Uploader) Suspect(m fsm.Mount, key string) {
+	if v, err := u.volume(m.ID); err == nil {
+		select {
+		case v.suspects <- key:
+		default:
+		}
+	}
+}
+
+func (v *volume) check(ctx context.Context, name string) error {
+	var k *tree.Key
+	var exists bool
+	m, step := v.Trees.Mount(v.id), &api.TreeKeyStep{Kind: api.TreeKeyStep_KIND_CHECKED, Key: []byte(name)}
+	err := v.Trees.Read(func(t *tree.Tx) error {
+		k, step.Last = t.Key(v.id, name), t.Counter()
+		exists = t.InodeOf(k).Exists()
+		return nil
+	})
+	watched := len(k.GetUnanswered()) > 0
+	if err != nil || m.Back == nil || !watched && (!exists || k.IsPending()) {
+		return err
+	}
+	found, err := v.Stores.Look(ctx, m, k.Path(), watched && !k.IsDir())
+	if err != nil {
+		return err
+	}
+	step.Object, step.Maker = &api.StoredObject{Tag: found.GetTag(), Size: found.GetSize()}, makerOf(m, found)
+	if slices.Contains(k.GetUnanswered(), step.GetMaker()) || exists && string(found.GetTag()) != k.Version() {
+		_, err = v.step(ctx, step)
+	}
+	return err
+}
+
+// tidy looks after the keys that are not pending until ctx ends.
+func (v *volume) tidy(ctx context.Context) {
+	for failing := false; wait.For(ctx, time.Second) == nil; {
+		var err error
+		for i := len(v.suspects); i > 0 && err == nil; i-- {
+			err = v.check(ctx, <-v.suspects)
+		}
+		if m := v.Trees.Mount(v.id); m.Back == nil || m.Options[ufs.OptionWrite] != ufs.WriteBack {
+			err = v.evictAll(ctx, m)
+		} else if timers := v.runTimers(ctx); timers != nil {
+			err = timers
+		}
+		if err != nil && !failing && ctx.Err() == nil {
+			v.Log.DebugContext(ctx, "keys that were uploaded are not tidied; retrying", "error", err)
+		}
+		failing = err != nil
+	}
+}
+
+// runTimers takes the steps that are due. A watched key is checked first, so it waits during an outage.
+func (v *volume) runTimers(ctx context.Context) (away error) {
+	for after, more := "", true; more; {
+		var due []*tree.Key
+		var steps []*api.TreeKeyStep
+		err := v.Trees.Read(func(t *tree.Tx) error {
+			for k := range t.Queued(v.id, tree.Timers, after) {
+				if len(due) == pageKeys || time.Now().Before(at(k.GetDueNs())) {
+					break
+				}
+				n := t.InodeOf(k)
+				step := &api.TreeKeyStep{Kind: api.TreeKeyStep_KIND_TIDY, Key: []byte(k.Name), InUse: n.Exists() && v.Trees.InUse(n)}
+				due, steps, after = append(due, k), append(steps, step), k.Position()
+			}
+			return nil
+		})
+		var ready []*api.TreeKeyStep
+		for i, k := range due {
+			watched := len(k.GetUnanswered()) > 0
+			if watched && away == nil {
+				away = v.check(ctx, k.Name)
+			}
+			if !watched || away == nil {
+				ready = append(ready, steps[i])
+			}
+		}
+		if more = len(due) == pageKeys; err == nil && len(ready) > 0 {
+			_, err = v.step(ctx, ready...)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return away
+}
+
+// evictAll empties the tree of an under-store that has write=back no more, or is unbound, as far as
+// nobody uses it. Then it has the tree removed.
+func (v *volume) evictAll(ctx context.Context, m fsm.Mount) error {
+	empty := true
+	for from, more := "", true; more; {
+		var idle []*tree.Key
+		seen := 0
+		err := v.Trees.Read(func(t *tree.Tx) error {
+			for k := range t.Keys(v.id, "", from) {
+				n := t.InodeOf(k)
+				if !k.IsPending() && (m.Back == nil || time.Since(at(k.GetSettledNs())) >= evictAfter && !(n.Exists() && v.Trees.InUse(n))) {
+					idle = append(idle, k)
+				}
+				if from, empty, seen = k.Name+"\x00", false, seen+1; seen == pageKeys {
+					break
+				}
+			}
+			return nil
+		})
+		if more = seen == pageKeys; err == nil && len(idle) > 0 {
+			slices.Reverse(idle) // directories after what is in them
+			_, err = v.step(ctx, stepsOf(api.TreeKeyStep_KIND_EVICT, idle)...)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if empty && m.Back != nil {
+		return v.Trees.Uncover(ctx, m)
+	}
+	return nil
+}
