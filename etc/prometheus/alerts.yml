@@ -182,11 +182,44 @@ groups:
           severity: warning
         annotations:
           summary: 'The durable_dir of worker {{ $labels.worker }} is full or unusable.'
-          description: 'It takes no replicas of native files. "millrace doctor" gives the reason.'
+          description: 'It takes no replicas of native and write-back files. "millrace doctor" gives the reason.'
       - alert: MillraceDamagedReplicas
         expr: sum by (job, namespace) (increase(millrace_master_native_damaged_replicas_total[1h])) > 0
         labels:
           severity: warning
         annotations:
-          summary: 'Replicas of native files were found damaged or missing.'
+          summary: 'Replicas of native or write-back files were found damaged or missing.'
           description: 'They are replaced from good copies. The log of the leader names the workers: check their disks.'
+  - name: millrace-write-back
+    rules:
+      - alert: MillraceBacklogOld
+        expr: max by (job, namespace, mount) (millrace_master_writeback_oldest_age_seconds) > 900
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A change in {{ $labels.mount }} has waited {{ $value | humanizeDuration }} for its upload.'
+          description: 'Only the workers have it. "millrace doctor" says why, and "millrace pending" names what waits.'
+      - alert: MillraceBacklogNearLimit
+        expr: max by (job, namespace, mount) (millrace_master_writeback_pending_bytes / (millrace_master_writeback_limit_bytes > 0)) > 0.9
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Pending data in {{ $labels.mount }} is near pending_limit.'
+          description: 'At the limit, writers wait and then get ENOSPC. "millrace doctor" says whether uploads fail.'
+      - alert: MillraceUploadsRefused
+        expr: max by (job, namespace, mount) (millrace_master_writeback_refused_changes) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The under-store of {{ $labels.mount }} refuses changes.'
+          description: '"millrace pending" names them with their reasons. Remove the cause and run "millrace flush", or give them up with "millrace pending --discard".'
+      - alert: MillraceWriteConflicts
+        expr: max by (job, namespace, mount) (millrace_master_writeback_conflicts) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Somebody else has written objects that were pending in {{ $labels.mount }}.'
+          description: 'Both versions are kept. "millrace pending" says where ours are: move or remove them.'

@@ -96,6 +96,20 @@ tests:
       # MillraceDamagedReplicas
       - {series: 'millrace_master_native_damaged_replicas_total{job="millrace-healthy"}', values: 3+0x90}
       - {series: 'millrace_master_native_damaged_replicas_total{job="millrace-failing"}', values: 0+1x90}
+      # MillraceBacklogOld: an outage of ten minutes is healthy
+      - {series: 'millrace_master_writeback_oldest_age_seconds{job="millrace-healthy",mount="/runs"}', values: 0+0x70 0+60x20}
+      - {series: 'millrace_master_writeback_oldest_age_seconds{job="millrace-failing",mount="/runs"}', values: 0+60x90}
+      # MillraceBacklogNearLimit: 0 is no limit
+      - {series: 'millrace_master_writeback_pending_bytes{job="millrace-healthy",mount="/runs"}', values: 95+0x90}
+      - {series: 'millrace_master_writeback_pending_bytes{job="millrace-failing",mount="/runs"}', values: 95+0x90}
+      - {series: 'millrace_master_writeback_limit_bytes{job="millrace-healthy",mount="/runs"}', values: 0+0x90}
+      - {series: 'millrace_master_writeback_limit_bytes{job="millrace-failing",mount="/runs"}', values: 100+0x90}
+      # MillraceUploadsRefused
+      - {series: 'millrace_master_writeback_refused_changes{job="millrace-healthy",mount="/runs"}', values: 0+0x90}
+      - {series: 'millrace_master_writeback_refused_changes{job="millrace-failing",mount="/runs"}', values: 1+0x90}
+      # MillraceWriteConflicts
+      - {series: 'millrace_master_writeback_conflicts{job="millrace-healthy",mount="/runs"}', values: 0+0x90}
+      - {series: 'millrace_master_writeback_conflicts{job="millrace-failing",mount="/runs"}', values: 1+0x90}
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 80m
@@ -122,3 +136,7 @@ tests:
           - {labels: '{alertname="MillraceNativeDataDegraded",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceDurableDirectoryFailed",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceDamagedReplicas",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceBacklogOld",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceBacklogNearLimit",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceUploadsRefused",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceWriteConflicts",job="millrace-failing"}', value: 1}

@@ -118,6 +118,7 @@ func TestDashboardAndAlertsFindTheirMetrics(t *testing.T) {
 	t.Parallel()
 	h := up(t, nil, "--ufs-opt", "write=through")
 	h.run(t, "ufs", "add", "/scratch", "native:")
+	h.run(t, "ufs", "add", "/back", "file://"+t.TempDir(), "--ufs-opt", "write=back")
 	var targets []string
 	for _, role := range []string{"master", "worker", "mount", "gateway"} {
 		targets = append(targets, h.address(t, role, "http"))

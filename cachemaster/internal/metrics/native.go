@@ -5,12 +5,12 @@ import (
 	"millrace/ufs"
 )
 
-// native sends the last survey of native under-stores, if there is one.
+// native sends the last survey of native and write-back under-stores, if there is one.
 func (ch samples) native(h *api.NativeHealth) {
 	if h == nil {
 		return
 	}
-	ch.gauge(float64(h.GetSurveyedMs())/1000, "native_survey_timestamp_seconds", "When the leader last counted the copies of native files.")
+	ch.gauge(float64(h.GetSurveyedMs())/1000, "native_survey_timestamp_seconds", "When the leader last counted the copies of native and write-back files.")
 	ch.counter(h.GetRepairedBytes(), "native_repaired_bytes_total", "Bytes that were copied for repairs and drains.")
 	ch.counter(h.GetCompactedBytes(), "native_compacted_bytes_total", "Bytes that compaction has rewritten.")
 	ch.counter(h.GetScrubbedBytes(), "native_scrubbed_bytes_total", "Bytes of replicas whose checksums were verified.")
@@ -19,7 +19,7 @@ func (ch samples) native(h *api.NativeHealth) {
 		gauge := func(n int64, name, help string) {
 			ch.gauge(float64(n), name, help, "mount", labelText(string(v.GetPath())))
 		}
-		gauge(int64(v.GetCopies()), "native_copies", "Copies that a native under-store should have of each byte.")
+		gauge(int64(v.GetCopies()), "native_copies", "Copies that a native or write-back under-store should have of each byte.")
 		gauge(int64(ufs.Quorum(int(v.GetCopies()))), "native_quorum", "Copies that a write needs, each in a failure domain of its own.")
 		gauge(int64(v.GetDomains()), "native_failure_domains", "Failure domains that take new copies now.")
 		gauge(v.GetSegments(), "native_segments", "Segments with bytes of files.")
@@ -27,6 +27,7 @@ func (ch samples) native(h *api.NativeHealth) {
 		gauge(v.GetStoredBytes(), "native_stored_bytes", "Bytes of all replicas.")
 		gauge(v.GetDegradedBytes(), "native_degraded_bytes", "Bytes of files that can be read, but have too few copies.")
 		gauge(v.GetUnavailableBytes(), "native_unavailable_bytes", "Bytes of files without a good copy on a worker that is up.")
+		ch.backlog(labelText(string(v.GetPath())), v.GetBacklog())
 	}
 	for _, w := range h.GetWorkers() {
 		id, up := labelText(w.GetWorker()), 1.0
