@@ -56,7 +56,9 @@ type Config struct {
 	// CheckDisk refuses the place of Store if it is not fit for new replicas.
 	CheckDisk func() error
 	// Bound reports whether the cluster has an under-store that is native or has write-back.
-	Bound  func() bool
+	Bound func() bool
+	// Writing returns the volumes of which the worker has drafts. It may be nil.
+	Writing func() []uint64
 	Leader Leader
 	Dial   func(*api.ReplicaPlace) (api.ReplicaServiceClient, error)
 	// Stall is how long a write waits for the masters or for other workers before it fails.
@@ -106,7 +108,11 @@ func (n *Node) Run(ctx context.Context) {
 		if used = used || n.Bound(); !used {
 			continue
 		}
-		reply, err := n.Leader.Renew(ctx, n.takeReport())
+		report := n.takeReport()
+		if n.Writing != nil {
+			report.Writing = n.Writing()
+		}
+		reply, err := n.Leader.Renew(ctx, report)
 		if err != nil || reply.GetExpired() {
 			continue
 		}

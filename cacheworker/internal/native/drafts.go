@@ -98,6 +98,18 @@ func (s *Service) Has(id string) bool {
 	return s.drafts[id] != nil || s.outcomes.Contains(id)
 }
 
+// writing returns the volumes that have drafts. The leader does not remove their trees.
+func (s *Service) writing() (volumes []uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, d := range s.drafts {
+		if !slices.Contains(volumes, d.volume) {
+			volumes = append(volumes, d.volume)
+		}
+	}
+	return volumes
+}
+
 // find returns a draft that has not ended, and notes that its writer is there.
 func (s *Service) find(r Request, create bool) (*draft, error) {
 	s.mu.Lock()

@@ -23,7 +23,7 @@ const idleGoroutines = 64
 
 // Config is what a service is given.
 type Config struct {
-	// Replicas needs no Leader and no Dial.
+	// Replicas needs no Leader, Dial or Writing.
 	Replicas   replica.Config
 	CallLeader func(context.Context, session.Attempt) error
 	Peers      security.Transport
@@ -57,7 +57,7 @@ func New(cfg Config) *Service {
 		reply, err := api.NewSessionServiceClient(cc).Acquire(ctx, &api.AcquireRequest{Worker: cfg.Replicas.Worker})
 		return reply.GetSession(), err
 	})
-	cfg.Replicas.Leader, cfg.Replicas.Dial = leader{s.session, cfg.Replicas.Log}, s.peers.client
+	cfg.Replicas.Leader, cfg.Replicas.Dial, cfg.Replicas.Writing = leader{s.session, cfg.Replicas.Log}, s.peers.client, s.writing
 	s.Node = replica.New(cfg.Replicas)
 	return s
 }
