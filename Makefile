@@ -240,7 +240,7 @@ bench-peers: $(TOOLS)/versitygw ## the same work on JuiceFS, geesefs and rclone,
 	exec bin/bench-peers $(BENCH_FLAGS)
 
 .PHONY: bench-writes
-bench-writes: build $(TOOLS)/versitygw ## writing through a mount beside its targets, and beside the peers that are on PATH (BENCH_FLAGS='-only small -runs 1')
+bench-writes: build $(TOOLS)/versitygw ## write=through and write=back beside their targets, and beside the peers that are on PATH (BENCH_FLAGS='-only small -runs 1', '-write back -scale 0.1 -pending 100000')
 	$(GO) build -o bin/bench-writes ./bench/writes
 	exec bin/bench-writes $(BENCH_FLAGS)
 

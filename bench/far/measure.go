@@ -146,7 +146,7 @@ func (t *turn) measure(ctx context.Context, do work) (sample, error) {
 // usage returns the CPU times and the peak memory so far, and the traffic since the last call.
 func (t *turn) usage() (sample, error) {
 	server, err := rig.CPU(t.site.server.PID())
-	s := sample{BenchCPU: rig.SelfCPU().Seconds(), ServerCPU: server.Seconds(), Traffic: t.site.relay.take()}
+	s := sample{BenchCPU: rig.SelfCPU().Seconds(), ServerCPU: server.Seconds(), Traffic: t.site.relay.Take()}
 	if t.mounted == nil {
 		return s, err
 	}

@@ -9,16 +9,18 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
+
+	"millrace/bench/relay"
 )
 
 // sample is one measurement. Times are in seconds.
 type sample struct {
-	Seconds   float64 `json:"seconds"`
-	CPU       float64 `json:"cpu"`       // of the file system's processes
-	BenchCPU  float64 `json:"bench_cpu"` // of this one: relay, readers, bare client
-	ServerCPU float64 `json:"server_cpu"`
-	Peak      int64   `json:"peak_rss_bytes"` // of the file system's processes
-	Traffic   traffic `json:"traffic"`
+	Seconds   float64       `json:"seconds"`
+	CPU       float64       `json:"cpu"`       // of the file system's processes
+	BenchCPU  float64       `json:"bench_cpu"` // of this one: relay, readers, bare client
+	ServerCPU float64       `json:"server_cpu"`
+	Peak      int64         `json:"peak_rss_bytes"` // of the file system's processes
+	Traffic   relay.Traffic `json:"traffic"`
 }
 
 // series is the samples of one side in one row.
@@ -91,7 +93,7 @@ func (r *result) best(k kind) (rate float64) {
 }
 
 func printResults(to io.Writer, all []*result) error {
-	fmt.Fprintf(to, "\nFar: %v before each answer, %d MiB/s for each connection; medians.\n", latency, rate>>20)
+	fmt.Fprintf(to, "\nFar: %v before each answer, %d MiB/s for each connection; medians.\n", relay.Latency, relay.Rate>>20)
 	fmt.Fprintln(to, "CPU and peak memory are those of all of a file system; bench is the relay, the readers and the bare client.")
 	t := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "\nrow\twho\trate\trange\twall s\tCPU s\tCPU\tbench s\tserver s\tGET\tLIST\tother\tnew conns\tfetched MiB\tsent MiB\tused MiB\tpeak MiB")

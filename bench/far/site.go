@@ -6,32 +6,22 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
-	"time"
 
 	"millrace/bench/peers/peer"
+	"millrace/bench/relay"
 	"millrace/bench/rig"
-	"millrace/internal/testenv"
 )
 
 const (
 	bucket      = "far"
-	latency     = 30 * time.Millisecond
-	rate        = 20 << 20 // bytes a second
-	connections = 32       // of the bare client
+	connections = 32 // of the bare client
 )
-
-// server is the process of an S3 server.
-type server interface {
-	PID() int
-	Stop() error
-}
 
 // site is an S3 server with the objects of one row, and the relay in front of it.
 type site struct {
 	dir      string
-	server   server
-	relay    *relay
+	server   *rig.Server
+	relay    *relay.Relay
 	far      rig.Endpoint // of the relay
 	near     *rig.Bare    // bypasses the relay
 	prepared map[int]bool // the sides that were set up here
@@ -46,32 +36,20 @@ func openSite(ctx context.Context, dir string, r row) (*site, error) {
 	return s, nil
 }
 
-// startServer starts the S3 server that the row names.
-func startServer(ctx context.Context, dir string, r row) (server, rig.Endpoint, error) {
-	if !r.minio {
-		s, err := rig.StartServer(ctx, dir)
-		if err != nil {
-			return nil, rig.Endpoint{}, err
-		}
-		return s, s.Endpoint, nil
-	}
-	s, err := testenv.LaunchMinIO(context.WithoutCancel(ctx), dir)
-	if err != nil {
-		return nil, rig.Endpoint{}, err
-	}
-	return s, rig.Endpoint{URL: s.Endpoint, Region: s.Region, AccessKey: s.AccessKey, SecretKey: s.SecretKey}, nil
-}
-
 func (s *site) start(ctx context.Context, r row) (err error) {
-	var at rig.Endpoint
-	if s.server, at, err = startServer(ctx, filepath.Join(s.dir, "s3"), r); err != nil {
+	startServer := rig.StartServer
+	if r.minio {
+		startServer = rig.StartMinIO
+	}
+	if s.server, err = startServer(ctx, filepath.Join(s.dir, "s3")); err != nil {
 		return err
 	}
-	if s.relay, err = startRelay(ctx, strings.TrimPrefix(at.URL, "http://"), latency, rate); err != nil {
+	at := s.server.Endpoint
+	if s.relay, err = relay.Far(ctx, at.URL); err != nil {
 		return err
 	}
 	s.near, s.far = rig.NewBare(at, bucket, connections), at
-	s.far.URL = s.relay.url()
+	s.far.URL = s.relay.URL()
 	if err := s.near.CreateBucket(ctx); err != nil {
 		return err
 	}
@@ -97,7 +75,7 @@ func (s *site) close() (err error) {
 		return nil
 	}
 	if s.relay != nil {
-		err = s.relay.stop()
+		err = s.relay.Stop()
 	}
 	if s.server != nil {
 		err = errors.Join(err, s.server.Stop())

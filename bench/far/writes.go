@@ -3,10 +3,8 @@ package main
 import (
 	"context"
 	"errors"
-	"os"
 	"path/filepath"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"millrace/bench/rig"
@@ -43,7 +41,7 @@ func rename(ctx context.Context, t *turn) (func() error, error) {
 		return errors.Join(err, wantFiles(n, len(t.set.Objects)), rig.ReadFiles(ctx, renamed, t.set, threads, true))
 	}
 	// os.Rename would look the new name up once more.
-	return verify, eachFile(ctx, t, "rename", func(path string) error { return unix.Rename(path, path+suffix) })
+	return verify, rig.EachFile(ctx, t.root, t.set, func(path string) error { return unix.Rename(path, path+suffix) })
 }
 
 func unlink(ctx context.Context, t *turn) (func() error, error) {
@@ -51,26 +49,5 @@ func unlink(ctx context.Context, t *turn) (func() error, error) {
 		n, err := rig.StatTree(ctx, t.root)
 		return errors.Join(err, wantFiles(n, 0))
 	}
-	return verify, eachFile(ctx, t, "unlink", unix.Unlink)
-}
-
-// eachFile calls do for every file, with one thread for each directory.
-func eachFile(ctx context.Context, t *turn, op string, do func(path string) error) error {
-	dirs := map[string][]string{}
-	for _, o := range t.set.Objects {
-		dir := filepath.Dir(o.Key)
-		dirs[dir] = append(dirs[dir], t.path(o))
-	}
-	g, ctx := errgroup.WithContext(ctx)
-	for _, paths := range dirs {
-		g.Go(func() error {
-			for _, path := range paths {
-				if err := errors.Join(context.Cause(ctx), do(path)); err != nil {
-					return &os.PathError{Op: op, Path: path, Err: err}
-				}
-			}
-			return nil
-		})
-	}
-	return g.Wait()
+	return verify, rig.EachFile(ctx, t.root, t.set, unix.Unlink)
 }

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/bench/rig"
+	"millrace/bench/score"
 	"millrace/client"
 	"millrace/internal/wait"
 )
@@ -39,7 +40,7 @@ func (b *bench) measureInodes(ctx context.Context, n int, window time.Duration, 
 		}
 	}
 	defer func() {
-		b.results.atMost(inodesRow, "peak anonymous memory", float64(many.master.peak.Load()>>20), 2048, "MiB")
+		b.results.AtMost(inodesRow, "peak anonymous memory", float64(many.master.peak.Load()>>20), 2048, "MiB")
 	}()
 	for run := range b.runs {
 		for i := range volumes {
@@ -49,15 +50,15 @@ func (b *bench) measureInodes(ctx context.Context, n int, window time.Duration, 
 			if err != nil {
 				return fmt.Errorf("operations on %s: %w", v, err)
 			}
-			b.results.add(inodesRow, v.String(), false, s)
+			b.results.Add(inodesRow, v.String(), false, s)
 		}
 	}
-	b.results.ratio(inodesRow, "random lookup, rename, unlink, create", many.String(), few.String(), 0.7)
+	b.results.Ratio(inodesRow, "random lookup, rename, unlink, create", many.String(), few.String(), 0.7)
 	state, err := os.Stat(many.master.stateFile())
 	if err != nil {
 		return err
 	}
-	b.results.note(inodesRow, "state file", float64(state.Size()>>20), "MiB")
+	b.results.Note(inodesRow, "state file", float64(state.Size()>>20), "MiB")
 	if err := errors.Join(few.stop(), b.restart(ctx, many, true)); err != nil {
 		return err
 	}
@@ -77,11 +78,11 @@ func (b *bench) fill(ctx context.Context, v *volume, offline bool) error {
 			return err
 		}
 	}
-	s, err := measure(v.master.cpu, func() (float64, error) {
+	s, err := score.Measure(v.master.cpu, func() (float64, error) {
 		return float64(v.files - first), forEach(ctx, v.files-first, func(ctx context.Context, i int) error { return v.create(ctx, v.file(first+i)) })
 	})
 	if err == nil {
-		b.results.add("fill by SDK", "up to "+v.String(), false, s)
+		b.results.Add("fill by SDK", "up to "+v.String(), false, s)
 	}
 	return err
 }
@@ -107,7 +108,7 @@ func (b *bench) restart(ctx context.Context, v *volume, kill bool) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
-	b.results.atMost(inodesRow, what, time.Since(start).Seconds(), 10, "s")
+	b.results.AtMost(inodesRow, what, time.Since(start).Seconds(), 10, "s")
 	return nil
 }
 
@@ -129,8 +130,8 @@ func (b *bench) addMaster(ctx context.Context, v *volume) error {
 	if err := errors.Join(err, v.disconnect()); err != nil {
 		return fmt.Errorf("add a master: %w", err)
 	}
-	b.results.add(inodesRow, "while a master joins", false, s)
-	b.results.atMost(inodesRow, "a new master catches up under load", s.Seconds, 300, "s")
-	b.results.atMost(inodesRow, "its peak anonymous memory", float64(m.peak.Load()>>20), 2048, "MiB")
+	b.results.Add(inodesRow, "while a master joins", false, s)
+	b.results.AtMost(inodesRow, "a new master catches up under load", s.Seconds, 300, "s")
+	b.results.AtMost(inodesRow, "its peak anonymous memory", float64(m.peak.Load()>>20), 2048, "MiB")
 	return nil
 }

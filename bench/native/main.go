@@ -20,7 +20,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -28,7 +27,7 @@ import (
 	"time"
 
 	"millrace/bench/rig"
-	"millrace/internal/daemon"
+	"millrace/bench/score"
 )
 
 func main() { os.Exit(rig.Main("bench-native", run)) }
@@ -37,7 +36,7 @@ func main() { os.Exit(rig.Main("bench-native", run)) }
 type bench struct {
 	binary, dir string
 	runs        int
-	results     results
+	results     score.Results
 }
 
 func run(ctx context.Context, args []string) (err error) {
@@ -88,8 +87,9 @@ func run(ctx context.Context, args []string) (err error) {
 	if err == nil && slices.Contains(others, inodesRow) {
 		err = b.measureInodes(ctx, *inodes, *window, *offline)
 	}
+	fmt.Println("\nMedians. CPU is that of all processes of a file system: for JuiceFS with Redis and the S3 server.")
 	// What was measured before a failure is reported too.
-	return errors.Join(err, b.results.print(os.Stdout), b.results.save(*out))
+	return errors.Join(err, b.results.Print(os.Stdout), b.results.Save(*out))
 }
 
 // choose returns the rows that -only names, and the names of those at which no sides take turns.
@@ -108,13 +108,4 @@ func choose(all []row, only string) (chosen []row, others []string, _ error) {
 		}
 	}
 	return chosen, others, nil
-}
-
-// freeAddress returns a loopback address at which nobody listens.
-func freeAddress(ctx context.Context) (string, error) {
-	l, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	return l.Addr().String(), daemon.Release(ctx, l)
 }

@@ -43,7 +43,7 @@ func (b *bench) newMaster(ctx context.Context, id string, first *master) (_ *mas
 	m := &master{dir: filepath.Join(b.dir, id)}
 	m.Name = id
 	for _, address := range []*string{&m.grpc, &m.raft, &m.HTTP} {
-		if *address, err = freeAddress(ctx); err != nil {
+		if *address, err = rig.FreeAddress(ctx); err != nil {
 			return nil, err
 		}
 	}

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,7 +14,7 @@ import (
 
 	"millrace/bench/peers/peer"
 	"millrace/bench/rig"
-	"millrace/launch/process"
+	"millrace/bench/score"
 )
 
 // The sides.
@@ -36,21 +34,11 @@ func chooseSides(names string, peers bool) (chosen []string, _ error) {
 		if !slices.Contains(allSides(), name) {
 			return nil, fmt.Errorf("-sides: there is no side %q; want some of %s", name, strings.Join(allSides(), ", "))
 		}
-		if name != juiceFS || peers && haveJuiceFS() {
+		if name != juiceFS || peers && peer.HaveJuiceFSWithRedis() {
 			chosen = append(chosen, name)
 		}
 	}
 	return chosen, nil
-}
-
-func haveJuiceFS() bool {
-	for _, program := range []string{juiceFS, "redis-server"} {
-		if _, err := exec.LookPath(program); err != nil {
-			fmt.Fprintf(os.Stderr, "%s is not on PATH: JuiceFS is left out\n", program)
-			return false
-		}
-	}
-	return true
 }
 
 // measureRows gives each side its turns at each row. The failure of JuiceFS is only reported.
@@ -63,7 +51,7 @@ func (b *bench) measureRows(ctx context.Context, rows []row, sides []string) err
 				s, err := b.take(ctx, &turn{set: set, count: r.count}, r, who)
 				switch {
 				case err == nil:
-					b.results.add(r.name, who, r.count == 0, s)
+					b.results.Add(r.name, who, r.count == 0, s)
 				case who == juiceFS && ctx.Err() == nil:
 					fmt.Printf("FAILED: %s, run %d, %s: %v\n", r.name, run+1, who, err)
 				default:
@@ -71,8 +59,8 @@ func (b *bench) measureRows(ctx context.Context, rows []row, sides []string) err
 				}
 			}
 		}
-		b.results.judge(r, oneCopy, r.one)
-		b.results.judge(r, threeCopies, r.three)
+		judge(&b.results, r, oneCopy, r.one)
+		judge(&b.results, r, threeCopies, r.three)
 	}
 	return nil
 }
@@ -85,11 +73,11 @@ type turn struct {
 
 	// What a side does not have is nil.
 	mounted *peer.Mounted
-	redis   *process.Role
+	redis   *peer.Redis
 	server  *rig.Server
 }
 
-func (b *bench) take(ctx context.Context, t *turn, r row, who string) (s sample, err error) {
+func (b *bench) take(ctx context.Context, t *turn, r row, who string) (s score.Sample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, turnTimeout)
 	defer cancel()
 	dir := filepath.Join(b.dir, "turn")
@@ -114,7 +102,7 @@ func (b *bench) take(ctx context.Context, t *turn, r row, who string) (s sample,
 		return s, err
 	}
 	unix.Sync()
-	s, err = measure(t.cpu, func() (float64, error) {
+	s, err = score.Measure(t.cpu, func() (float64, error) {
 		if r.count > 0 {
 			return float64(r.count), r.work(ctx, t)
 		}
@@ -126,20 +114,6 @@ func (b *bench) take(ctx context.Context, t *turn, r row, who string) (s sample,
 	return s, r.verify(ctx, t)
 }
 
-// measure times work, which returns how much it did. cpu is the CPU clock of the file system.
-func measure(cpu func() (time.Duration, error), work func() (amount float64, err error)) (sample, error) {
-	before, err := cpu()
-	if err != nil {
-		return sample{}, err
-	}
-	own, start := rig.SelfCPU(), time.Now()
-	amount, err := work()
-	s := sample{Amount: amount, Seconds: time.Since(start).Seconds(), BenchCPU: (rig.SelfCPU() - own).Seconds()}
-	after, cpuErr := cpu()
-	s.CPU = (after - before).Seconds()
-	return s, errors.Join(err, cpuErr)
-}
-
 // millrace is `millrace up native:` without a memory tier, so that a cached file is on the disk.
 func millrace(binary string, flags ...string) peer.Peer {
 	p := peer.Millrace("millrace", binary)
@@ -149,35 +123,16 @@ func millrace(binary string, flags ...string) peer.Peer {
 	return p
 }
 
-// startJuiceFS mounts JuiceFS with its defaults, over an S3 server and a Redis whose
-// append-only file is synced once a second.
+// startJuiceFS mounts JuiceFS with its defaults, over an S3 server and Redis.
 func (t *turn) startJuiceFS(ctx context.Context, dir string, at peer.Place) (err error) {
 	if t.server, err = rig.StartServer(ctx, filepath.Join(dir, "s3")); err != nil {
 		return err
 	}
 	at.Endpoint = t.server.Endpoint
-	address, err := freeAddress(ctx)
-	if err != nil {
+	if t.redis, err = peer.StartRedis(ctx, dir); err != nil {
 		return err
 	}
-	host, port, _ := net.SplitHostPort(address)
-	t.redis = &process.Role{Name: "redis-server"}
-	err = t.redis.Start(exec.CommandContext(context.WithoutCancel(ctx), t.redis.Name,
-		"--bind", host, "--port", port, "--dir", dir, "--appendonly", "yes", "--appendfsync", "everysec"))
-	if err != nil {
-		return err
-	}
-	err = t.redis.Until(ctx, func() error {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
-		if err != nil {
-			return err
-		}
-		return conn.Close()
-	})
-	if err != nil {
-		return err
-	}
-	p := peer.JuiceFS(func(peer.Place) string { return "redis://" + address + "/1" })
+	p := peer.JuiceFS(t.redis.URL)
 	if err := p.Setup(ctx, at); err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/bench/rig"
+	"millrace/bench/score"
 	"millrace/client"
 	"millrace/internal/wait"
 	"millrace/test/cluster"
@@ -30,7 +31,7 @@ const (
 
 // measureRepair kills a worker that has size bytes of a file, in a new cluster for each run.
 func (b *bench) measureRepair(ctx context.Context, size int64) error {
-	var repairs series
+	var repairs score.Series
 	var longest time.Duration
 	for range b.runs {
 		l := &loss{set: rig.Big(1, size)}
@@ -39,11 +40,11 @@ func (b *bench) measureRepair(ctx context.Context, size int64) error {
 		}
 		stall := slices.Max(l.stalls[:])
 		fmt.Fprintf(os.Stderr, "%s: %.2f s, longest stall %.2f s\n", repairRow, l.took.Seconds(), stall.Seconds())
-		repairs.Samples, longest = append(repairs.Samples, sample{Seconds: l.took.Seconds()}), max(longest, stall)
+		repairs.Samples, longest = append(repairs.Samples, score.Sample{Seconds: l.took.Seconds()}), max(longest, stall)
 	}
 	what := fmt.Sprintf("from the kill of a worker with %d MiB to three copies", size>>20)
-	b.results.atMost(repairRow, what, repairs.median(func(s sample) float64 { return s.Seconds }), 20, "s")
-	b.results.atMost(repairRow, "longest stall of a writer whose primary lives", longest.Seconds(), 5, "s")
+	b.results.AtMost(repairRow, what, repairs.Median(func(s score.Sample) float64 { return s.Seconds }), 20, "s")
+	b.results.AtMost(repairRow, "longest stall of a writer whose primary lives", longest.Seconds(), 5, "s")
 	return nil
 }
 
@@ -157,7 +158,7 @@ func (l *loss) killUnderWriters(ctx context.Context) error {
 
 // appendUntil is the writer on the host of worker i. It closes its file when writing ends.
 func (l *loss) appendUntil(ctx, writing context.Context, i int) error {
-	f, err := l.clients[i].OpenWriter(ctx, fmt.Sprint("/", logName, i), client.WriteOptions{})
+	f, err := l.clients[i].OpenWriter(ctx, fmt.Sprint("/", "log", i), client.WriteOptions{})
 	if err != nil {
 		return err
 	}

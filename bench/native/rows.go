@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,10 +8,10 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"millrace/bench/rig"
+	"millrace/bench/score"
 )
 
 const (
@@ -20,8 +19,6 @@ const (
 	// passthroughSize is the size from which a file is passed through, however new it is.
 	passthroughSize = 64 << 20
 	renamedSuffix   = ".new"
-	logName         = "log"
-	logLine         = "step 000000, loss 0.000000, learning rate 0.000000, tokens 0000\n"
 )
 
 // step is what a row does to a file system.
@@ -112,25 +109,8 @@ func cache(ctx context.Context, t *turn) error {
 
 func read(ctx context.Context, t *turn) error { return rig.Epoch(ctx, t.root, t.set.Dataset, 1, 1) }
 
-func appendLines(ctx context.Context, t *turn) error {
-	f, err := os.OpenFile(filepath.Join(t.root, logName), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
-	if err != nil {
-		return err
-	}
-	for i := 0; i < t.count && err == nil; i++ {
-		_, err = f.WriteString(logLine)
-		err = errors.Join(err, f.Sync(), context.Cause(ctx))
-	}
-	return errors.Join(err, f.Close())
-}
-
-func compareLines(_ context.Context, t *turn) error {
-	got, err := os.ReadFile(filepath.Join(t.root, logName))
-	if err == nil && !bytes.Equal(got, bytes.Repeat([]byte(logLine), t.count)) {
-		err = fmt.Errorf("the %d bytes of the file are not the %d lines that were appended", len(got), t.count)
-	}
-	return err
-}
+func appendLines(ctx context.Context, t *turn) error { return rig.AppendLines(ctx, t.root, t.count) }
+func compareLines(_ context.Context, t *turn) error  { return rig.CheckLines(t.root, t.count) }
 
 func lockAndUnlock(ctx context.Context, t *turn) error {
 	f, err := os.Create(filepath.Join(t.root, "lock"))
@@ -158,22 +138,8 @@ func create(path string) error {
 	return unix.Close(fd)
 }
 
-// eachFile calls do for every file. Each thread has an equal share of the set, which is one directory.
 func eachFile(do func(path string) error) step {
-	return func(ctx context.Context, t *turn) error {
-		g, ctx := errgroup.WithContext(ctx)
-		for i := range threads {
-			g.Go(func() error {
-				for _, o := range t.set.Objects[i*t.count/threads : (i+1)*t.count/threads] {
-					if err := errors.Join(context.Cause(ctx), do(filepath.Join(t.root, o.Key))); err != nil {
-						return fmt.Errorf("%s: %w", o.Key, err)
-					}
-				}
-				return nil
-			})
-		}
-		return g.Wait()
-	}
+	return func(ctx context.Context, t *turn) error { return rig.EachFile(ctx, t.root, t.set.Dataset, do) }
 }
 
 func countFiles(want int) step {
@@ -183,5 +149,18 @@ func countFiles(want int) step {
 			err = fmt.Errorf("there are %d files, want %d", got, want)
 		}
 		return err
+	}
+}
+
+// judge holds the samples of one of our sides, if it has any, against its target in a row.
+func judge(all *score.Results, r row, who string, t target) {
+	s := all.Find(r.name, who)
+	if s == nil || t.least == 0 {
+		return
+	}
+	all.Ratio(r.name, who+": "+r.title, who, r.yardstick, t.least)
+	if t.mostCPU > 0 {
+		cpu, unit := s.Cost()
+		all.AtMost(r.name, who+": CPU", cpu, t.mostCPU, unit)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/api"
+	"millrace/bench/score"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/tree"
 	"millrace/client"
@@ -160,8 +161,8 @@ func forEach(ctx context.Context, n int, do func(ctx context.Context, i int) err
 }
 
 // load measures random operations for as long as meanwhile runs.
-func (v *volume) load(ctx context.Context, meanwhile func(context.Context) error) (sample, error) {
-	return measure(v.master.cpu, func() (float64, error) {
+func (v *volume) load(ctx context.Context, meanwhile func(context.Context) error) (score.Sample, error) {
+	return score.Measure(v.master.cpu, func() (float64, error) {
 		var operations atomic.Int64
 		var done atomic.Bool
 		g, ctx := errgroup.WithContext(ctx)

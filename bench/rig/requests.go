@@ -24,7 +24,7 @@ func (r Requests) Sub(o Requests) Requests {
 
 // CountRequests sums up versitygw's access log to its present end.
 func CountRequests(path string) (Requests, error) {
-	all, err := countOperations(path)
+	all, err := countOperations(path, "")
 	r := Requests{Gets: all["GetObject"], Heads: all["HeadObject"]}
 	for _, n := range all {
 		r.Others += n
@@ -35,7 +35,8 @@ func CountRequests(path string) (Requests, error) {
 
 // countOperations reads the access log: a line a request, in the layout of Amazon's
 // server access logs, with operations named "s3_GetObject" and the key behind them.
-func countOperations(path string) (map[string]int64, error) {
+// It counts the lines that have a text there.
+func countOperations(path, text string) (map[string]int64, error) {
 	all := map[string]int64{}
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -47,7 +48,7 @@ func countOperations(path string) (map[string]int64, error) {
 	lines := bufio.NewScanner(f)
 	for lines.Scan() {
 		_, rest, found := strings.Cut(lines.Text(), " s3_")
-		if !found {
+		if !found || !strings.Contains(rest, text) {
 			continue
 		}
 		operation, rest, _ := strings.Cut(rest, " ")

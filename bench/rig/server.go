@@ -29,10 +29,24 @@ func StartServer(ctx context.Context, dir string) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	return serverOf(proc, dir), nil
+}
+
+// StartMinIO is StartServer with MinIO, which completes a large upload without copying it. It has
+// neither a log of requests nor a BucketDir.
+func StartMinIO(ctx context.Context, dir string) (*Server, error) {
+	proc, err := testenv.LaunchMinIO(context.WithoutCancel(ctx), dir)
+	if err != nil {
+		return nil, err
+	}
+	return serverOf(proc, dir), nil
+}
+
+func serverOf(proc *testenv.S3Process, dir string) *Server {
 	return &Server{
 		Endpoint: Endpoint{URL: proc.Endpoint, Region: proc.Region, AccessKey: proc.AccessKey, SecretKey: proc.SecretKey},
 		proc:     proc, dir: dir,
-	}, nil
+	}
 }
 
 func accessLog(dir string) string { return filepath.Join(dir, "access.log") }
@@ -55,7 +69,12 @@ func (s *Server) Requests() (Requests, error) { return CountRequests(accessLog(s
 // Operations returns the same by S3's names of operations, such as "UploadPart". The PUT
 // of a directory's marker counts as "PutDirectory", and the requests by which Millrace
 // tries out the server, once in each process, as "Probe".
-func (s *Server) Operations() (map[string]int64, error) { return countOperations(accessLog(s.dir)) }
+func (s *Server) Operations() (map[string]int64, error) { return s.OperationsOn("") }
+
+// OperationsOn is Operations for the requests whose key or URL contains a text.
+func (s *Server) OperationsOn(text string) (map[string]int64, error) {
+	return countOperations(accessLog(s.dir), text)
+}
 
 // Stop ends the server.
 func (s *Server) Stop() error { return s.proc.Stop() }

@@ -1,6 +1,7 @@
 package rig
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -63,6 +64,54 @@ func (p Prepared) Write(ctx context.Context, root string, writers int, fsync boo
 		})
 	}
 	return g.Wait()
+}
+
+// EachFile calls do for every file of a set below root, with one thread for each directory.
+func EachFile(ctx context.Context, root string, d Dataset, do func(path string) error) error {
+	dirs := map[string][]string{}
+	for _, o := range d.Objects {
+		dir := filepath.Dir(o.Key)
+		dirs[dir] = append(dirs[dir], filepath.Join(root, o.Key))
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	for _, paths := range dirs {
+		g.Go(func() error {
+			for _, path := range paths {
+				if err := errors.Join(context.Cause(ctx), do(path)); err != nil {
+					return fmt.Errorf("%s: %w", path, err)
+				}
+			}
+			return nil
+		})
+	}
+	return g.Wait()
+}
+
+const (
+	logName = "log"
+	logLine = "step 000000, loss 0.000000, learning rate 0.000000, tokens 0000\n"
+)
+
+// AppendLines appends n lines to a log in dir, each with an fsync.
+func AppendLines(ctx context.Context, dir string, n int) error {
+	f, err := os.OpenFile(filepath.Join(dir, logName), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	if err != nil {
+		return err
+	}
+	for i := 0; i < n && err == nil; i++ {
+		_, err = f.WriteString(logLine)
+		err = errors.Join(err, f.Sync(), context.Cause(ctx))
+	}
+	return errors.Join(err, f.Close())
+}
+
+// CheckLines compares the log in dir with what AppendLines writes.
+func CheckLines(dir string, n int) error {
+	got, err := os.ReadFile(filepath.Join(dir, logName))
+	if err == nil && !bytes.Equal(got, bytes.Repeat([]byte(logLine), n)) {
+		err = fmt.Errorf("the %d bytes of the file are not the %d lines that were appended", len(got), n)
+	}
+	return err
 }
 
 // Upload stores the objects with that many requests at once for small objects, and as

@@ -1,4 +1,4 @@
-package main
+package relay
 
 import (
 	"bytes"
@@ -15,19 +15,19 @@ import (
 // The tests assert lower bounds on time, which hold on a busy machine too.
 
 // echo starts a relay to a server that answers with the request's Host and body.
-func echo(t *testing.T, latency time.Duration, rate int64) (*relay, *http.Client) {
+func echo(t *testing.T, latency time.Duration, rate int64) (*Relay, *http.Client) {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		_, _ = w.Write(append([]byte(r.Host), body...))
 	}))
 	t.Cleanup(server.Close)
-	r, err := startRelay(t.Context(), server.Listener.Addr().String(), latency, rate)
+	r, err := start(t.Context(), server.Listener.Addr().String(), latency, rate)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { // with the client's connection still open
-		if err := r.stop(); err != nil {
+		if err := r.Stop(); err != nil {
 			t.Error(err)
 		}
 	})
@@ -35,9 +35,9 @@ func echo(t *testing.T, latency time.Duration, rate int64) (*relay, *http.Client
 }
 
 // ask makes one request, checks the answer, and returns how long it took.
-func ask(t *testing.T, r *relay, c *http.Client, method, path string, body []byte, header http.Header) time.Duration {
+func ask(t *testing.T, r *Relay, c *http.Client, method, path string, body []byte, header http.Header) time.Duration {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), method, r.url()+path, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(t.Context(), method, r.URL()+path, bytes.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func ask(t *testing.T, r *relay, c *http.Client, method, path string, body []byt
 	}
 	defer resp.Body.Close()
 	got, err := io.ReadAll(resp.Body)
-	if want := strings.TrimPrefix(r.url(), "http://") + string(body); err != nil || string(got) != want {
+	if want := strings.TrimPrefix(r.URL(), "http://") + string(body); err != nil || string(got) != want {
 		t.Fatalf("%s %s: %d bytes, %v; want the relay's address and the body, %d bytes", method, path, len(got), err, len(want))
 	}
 	return time.Since(began)
@@ -66,11 +66,11 @@ func TestRelayDelaysAndCountsEachRequest(t *testing.T) {
 	if took := ask(t, r, c, http.MethodPut, "/bucket/key", []byte("body"), http.Header{"Expect": {"100-continue"}}); took < 2*latency {
 		t.Errorf("a PUT that waits for 100 Continue took %v, want at least %v", took, 2*latency)
 	}
-	got := r.take()
-	if want := (traffic{Gets: 1, Lists: 2, Others: 1, Connections: 1, Fetched: got.Fetched, Sent: got.Sent}); got != want {
+	got := r.Take()
+	if want := (Traffic{Gets: 1, Lists: 2, Others: 1, Connections: 1, Fetched: got.Fetched, Sent: got.Sent}); got != want {
 		t.Errorf("counted %+v, want %+v", got, want)
 	}
-	if again := r.take(); again != (traffic{}) {
+	if again := r.Take(); again != (Traffic{}) {
 		t.Errorf("counted again: %+v", again)
 	}
 }
@@ -84,7 +84,7 @@ func TestRelayLimitsBothDirections(t *testing.T) {
 	if took := ask(t, r, c, http.MethodPut, "/bucket/key", body, nil); took < want {
 		t.Errorf("there and back took %v, want at least %v", took, want)
 	}
-	if got := r.take(); min(got.Sent, got.Fetched) < n || max(got.Sent, got.Fetched) > n+1024 {
+	if got := r.Take(); min(got.Sent, got.Fetched) < n || max(got.Sent, got.Fetched) > n+1024 {
 		t.Errorf("counted %+v, want %d bytes and headers each way", got, n)
 	}
 }

@@ -1,35 +1,55 @@
-package main
+// Package score collects the samples of a benchmark, holds them against targets, and prints and
+// saves both.
+package score
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"text/tabwriter"
+	"time"
+
+	"millrace/bench/rig"
 )
 
-// sample is one measurement. Times are in seconds.
-type sample struct {
+// Sample is one measurement. Times are in seconds.
+type Sample struct {
 	Amount   float64 `json:"amount"` // MiB or operations
 	Seconds  float64 `json:"seconds"`
 	CPU      float64 `json:"cpu"`       // of the file system's processes
 	BenchCPU float64 `json:"bench_cpu"` // of this one, with its system calls
 }
 
-func rate(s sample) float64 { return s.Amount / s.Seconds }
+// Measure times work, which returns how much it did. cpu is the CPU clock of the file system.
+func Measure(cpu func() (time.Duration, error), work func() (amount float64, err error)) (Sample, error) {
+	before, err := cpu()
+	if err != nil {
+		return Sample{}, err
+	}
+	own, start := rig.SelfCPU(), time.Now()
+	amount, err := work()
+	s := Sample{Amount: amount, Seconds: time.Since(start).Seconds(), BenchCPU: (rig.SelfCPU() - own).Seconds()}
+	after, cpuErr := cpu()
+	s.CPU = (after - before).Seconds()
+	return s, errors.Join(err, cpuErr)
+}
 
-// series is the samples of one side in one row.
-type series struct {
+func rate(s Sample) float64 { return s.Amount / s.Seconds }
+
+// Series is the samples of one side in one row.
+type Series struct {
 	Row     string   `json:"row"`
 	Who     string   `json:"by"`
 	InMiB   bool     `json:"in_mib"`
-	Samples []sample `json:"runs"`
+	Samples []Sample `json:"runs"`
 }
 
 // spread returns the lowest, the median and the highest of a figure.
-func (s *series) spread(of func(sample) float64) (low, median, high float64) {
+func (s *Series) spread(of func(Sample) float64) (low, median, high float64) {
 	all := make([]float64, 0, len(s.Samples))
 	for _, one := range s.Samples {
 		all = append(all, of(one))
@@ -39,14 +59,15 @@ func (s *series) spread(of func(sample) float64) (low, median, high float64) {
 	return all[0], (all[(n-1)/2] + all[n/2]) / 2, all[n-1]
 }
 
-func (s *series) median(of func(sample) float64) float64 {
+// Median returns the median of a figure.
+func (s *Series) Median(of func(Sample) float64) float64 {
 	_, median, _ := s.spread(of)
 	return median
 }
 
-// cost returns the median CPU time for a GiB or for an operation, and its unit.
-func (s *series) cost() (float64, string) {
-	each := s.median(func(s sample) float64 { return s.CPU / s.Amount })
+// Cost returns the median CPU time for a GiB or for an operation, and its unit.
+func (s *Series) Cost() (float64, string) {
+	each := s.Median(func(s Sample) float64 { return s.CPU / s.Amount })
 	if s.InMiB {
 		return each * 1024, "s/GiB"
 	}
@@ -62,13 +83,14 @@ type finding struct {
 	Verdict  string `json:"verdict,omitempty"`
 }
 
-type results struct {
-	Series   []*series `json:"series"`
+// Results are the series and the findings of one benchmark.
+type Results struct {
+	Series   []*Series `json:"series"`
 	Findings []finding `json:"findings"`
 }
 
-// find returns nil if the side has no sample in the row.
-func (all *results) find(row, who string) *series {
+// Find returns nil if the side has no sample in the row.
+func (all *Results) Find(row, who string) *Series {
 	for _, s := range all.Series {
 		if s.Row == row && s.Who == who {
 			return s
@@ -77,45 +99,34 @@ func (all *results) find(row, who string) *series {
 	return nil
 }
 
-func (all *results) add(row, who string, inMiB bool, one sample) {
+// Add records a sample, and tells of it on standard error.
+func (all *Results) Add(row, who string, inMiB bool, one Sample) {
 	fmt.Fprintf(os.Stderr, "%s, %s: %.2f s, %.0f a second\n", row, who, one.Seconds, rate(one))
-	s := all.find(row, who)
+	s := all.Find(row, who)
 	if s == nil {
-		s = &series{Row: row, Who: who, InMiB: inMiB}
+		s = &Series{Row: row, Who: who, InMiB: inMiB}
 		all.Series = append(all.Series, s)
 	}
 	s.Samples = append(s.Samples, one)
 }
 
-// judge holds the samples of one of our sides, if it has any, against its target in a row.
-func (all *results) judge(r row, who string, t target) {
-	s := all.find(r.name, who)
-	if s == nil || t.least == 0 {
-		return
-	}
-	all.ratio(r.name, who+": "+r.title, who, r.yardstick, t.least)
-	if t.mostCPU > 0 {
-		cpu, unit := s.cost()
-		all.atMost(r.name, who+": CPU", cpu, t.mostCPU, unit)
-	}
-}
-
-// ratio compares the median rates of two sides. The yardstick may be missing.
-func (all *results) ratio(row, what, who, yardstick string, least float64) {
+// Ratio compares the median rates of two sides. The yardstick may be missing.
+func (all *Results) Ratio(row, what, who, yardstick string, least float64) {
 	f := finding{row, what, "-", fmt.Sprintf("at least %g x %s", least, yardstick), "not measured"}
-	if other := all.find(row, yardstick); other != nil {
-		ratio := all.find(row, who).median(rate) / other.median(rate)
+	if other := all.Find(row, yardstick); other != nil {
+		ratio := all.Find(row, who).Median(rate) / other.Median(rate)
 		f.Measured, f.Verdict = fmt.Sprintf("%.2f x", ratio), verdict(ratio >= least)
 	}
 	all.Findings = append(all.Findings, f)
 }
 
-func (all *results) atMost(row, what string, got, most float64, unit string) {
+// AtMost holds a figure against its upper bound.
+func (all *Results) AtMost(row, what string, got, most float64, unit string) {
 	all.Findings = append(all.Findings, finding{row, what, figure(got, unit), fmt.Sprintf("at most %g %s", most, unit), verdict(got <= most)})
 }
 
-// note records a figure that has no target.
-func (all *results) note(row, what string, got float64, unit string) {
+// Note records a figure that has no target.
+func (all *Results) Note(row, what string, got float64, unit string) {
 	all.Findings = append(all.Findings, finding{Row: row, What: what, Measured: figure(got, unit)})
 }
 
@@ -134,8 +145,8 @@ func figure(v float64, unit string) string {
 	return fmt.Sprintf("%.3g %s", v, unit)
 }
 
-func (all *results) print(w io.Writer) error {
-	fmt.Fprintln(w, "\nMedians. CPU is that of all processes of a file system: for JuiceFS with Redis and the S3 server.")
+// Print writes the medians and the findings as tables.
+func (all *Results) Print(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "\nrow\twho\trate\trange\twall s\tCPU s\tCPU\tbench CPU s")
 	for _, s := range all.Series {
@@ -145,8 +156,8 @@ func (all *results) print(w io.Writer) error {
 		}
 		low, median, high := s.spread(rate)
 		fmt.Fprintf(t, "%s\t%s\t%s\t%.0f to %.0f\t%.2f\t%.2f\t%s\t%.2f\n", s.Row, s.Who, figure(median, unit), low, high,
-			s.median(func(s sample) float64 { return s.Seconds }), s.median(func(s sample) float64 { return s.CPU }),
-			figure(s.cost()), s.median(func(s sample) float64 { return s.BenchCPU }))
+			s.Median(func(s Sample) float64 { return s.Seconds }), s.Median(func(s Sample) float64 { return s.CPU }),
+			figure(s.Cost()), s.Median(func(s Sample) float64 { return s.BenchCPU }))
 	}
 	fmt.Fprintln(t, "\nrow\twhat\tmeasured\ttarget\tverdict")
 	for _, f := range all.Findings {
@@ -155,8 +166,8 @@ func (all *results) print(w io.Writer) error {
 	return t.Flush()
 }
 
-// save writes everything as JSON, unless path is empty.
-func (all *results) save(path string) error {
+// Save writes everything as JSON, unless path is empty.
+func (all *Results) Save(path string) error {
 	if path == "" {
 		return nil
 	}

@@ -1,4 +1,5 @@
-package main
+// Package relay makes an S3 server on this host look distant, for benchmarks.
+package relay
 
 import (
 	"bytes"
@@ -6,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +15,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/wait"
+)
+
+// What "far" means.
+const (
+	Latency = 30 * time.Millisecond
+	Rate    = 20 << 20 // bytes a second, for each connection and direction
 )
 
 const (
@@ -23,13 +31,13 @@ const (
 	catchUp = 25 * time.Millisecond
 )
 
-// relay makes a nearby HTTP/1.1 server look distant. It splices TCP and changes no byte,
+// Relay makes a nearby HTTP/1.1 server look distant. It splices TCP and changes no byte,
 // so signatures over the Host header stay valid.
 //
 // Clients do not pipeline, so the first bytes from the server after any from the client
 // begin an answer. "100 Continue" is one too, and costs a round trip as it does in a real
 // network. Opening a connection costs nothing.
-type relay struct {
+type Relay struct {
 	server  string // host:port
 	latency time.Duration
 	rate    int64 // bytes a second, for each connection and direction
@@ -39,11 +47,11 @@ type relay struct {
 	running  sync.WaitGroup
 
 	mu      sync.Mutex
-	traffic traffic
+	traffic Traffic
 }
 
-// traffic is what went through a relay.
-type traffic struct {
+// Traffic is what went through a relay.
+type Traffic struct {
 	Gets        int64 `json:"gets"` // of objects
 	Lists       int64 `json:"lists"`
 	Others      int64 `json:"other_requests"`
@@ -52,15 +60,19 @@ type traffic struct {
 	Connections int64 `json:"new_connections"`
 }
 
-// startRelay listens on loopback. The relay outlives ctx, until stop: a mount that is
-// ending may still need its bucket.
-func startRelay(ctx context.Context, server string, latency time.Duration, rate int64) (*relay, error) {
+// Far starts a relay with Latency and Rate on loopback, in front of the server at a URL. It outlives
+// ctx, until Stop: a mount that is ending may still need its bucket.
+func Far(ctx context.Context, url string) (*Relay, error) {
+	return start(ctx, strings.TrimPrefix(url, "http://"), Latency, Rate)
+}
+
+func start(ctx context.Context, server string, latency time.Duration, rate int64) (*Relay, error) {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	r := &relay{server: server, latency: latency, rate: rate, listener: l, cancel: cancel}
+	r := &Relay{server: server, latency: latency, rate: rate, listener: l, cancel: cancel}
 	r.running.Go(func() {
 		for {
 			client, err := l.Accept()
@@ -73,44 +85,45 @@ func startRelay(ctx context.Context, server string, latency time.Duration, rate 
 	return r, nil
 }
 
-func (r *relay) url() string { return "http://" + r.listener.Addr().String() }
+// URL is the endpoint that clients use.
+func (r *Relay) URL() string { return "http://" + r.listener.Addr().String() }
 
-// stop closes all connections and waits for their goroutines.
-func (r *relay) stop() error {
+// Stop closes all connections and waits for their goroutines.
+func (r *Relay) Stop() error {
 	err := r.listener.Close()
 	r.cancel()
 	r.running.Wait()
 	return err
 }
 
-// take returns the traffic since the last call.
-func (r *relay) take() (t traffic) {
-	r.count(func(now *traffic) { t, *now = *now, traffic{} })
+// Take returns the traffic since the last call.
+func (r *Relay) Take() (t Traffic) {
+	r.count(func(now *Traffic) { t, *now = *now, Traffic{} })
 	return t
 }
 
-func (r *relay) count(change func(*traffic)) {
+func (r *Relay) count(change func(*Traffic)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	change(&r.traffic)
 }
 
 // serve relays one connection until either end closes it.
-func (r *relay) serve(ctx context.Context, client net.Conn) {
+func (r *Relay) serve(ctx context.Context, client net.Conn) {
 	defer client.Close()
 	server, err := new(net.Dialer).DialContext(ctx, "tcp", r.server)
 	if err != nil {
 		return
 	}
 	defer server.Close()
-	r.count(func(t *traffic) { t.Connections++ })
+	r.count(func(t *Traffic) { t.Connections++ })
 	ctx, cancel := context.WithCancel(ctx)
 	var asked atomic.Bool // the client spoke last
 	r.running.Go(func() {
 		defer cancel()
 		r.forward(ctx, server, client, 0, func(head []byte, n int64) bool {
 			first := !asked.Swap(true)
-			r.count(func(t *traffic) {
+			r.count(func(t *Traffic) {
 				t.Sent += n
 				if first {
 					t.addRequest(head)
@@ -122,7 +135,7 @@ func (r *relay) serve(ctx context.Context, client net.Conn) {
 	r.running.Go(func() {
 		defer cancel()
 		r.forward(ctx, client, server, r.latency, func(_ []byte, n int64) bool {
-			r.count(func(t *traffic) { t.Fetched += n })
+			r.count(func(t *Traffic) { t.Fetched += n })
 			return asked.Swap(false)
 		})
 	})
@@ -132,7 +145,7 @@ func (r *relay) serve(ctx context.Context, client net.Conn) {
 // forward copies one direction until it fails. Each burst is held back until its last byte
 // would have arrived. see is shown each burst's first bytes and length, and reports whether
 // it begins a message; such a burst is delayed by latency too.
-func (r *relay) forward(ctx context.Context, to, from net.Conn, latency time.Duration, see func(head []byte, n int64) bool) {
+func (r *Relay) forward(ctx context.Context, to, from net.Conn, latency time.Duration, see func(head []byte, n int64) bool) {
 	buf := make([]byte, 512)
 	var due time.Time
 	for {
@@ -182,7 +195,7 @@ func peek(c net.Conn, buf []byte) (head []byte, n int64, err error) {
 
 // addRequest counts the path-style S3 request that begins with head. A body that follows
 // "100 Continue" is not counted.
-func (t *traffic) addRequest(head []byte) {
+func (t *Traffic) addRequest(head []byte) {
 	method, rest, _ := bytes.Cut(head, []byte(" /"))
 	switch string(method) {
 	case "GET":
