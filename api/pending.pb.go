@@ -186,7 +186,8 @@ func (x *PendingKey) GetSavedAs() []byte {
 type FlushRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Mark          uint64                 `protobuf:"varint,2,opt,name=mark,proto3" json:"mark,omitempty"` // of the last reply; 0 in the first call
+	Mark          uint64                 `protobuf:"varint,2,opt,name=mark,proto3" json:"mark,omitempty"`     // of the last reply; 0 in the first call
+	Resume        bool                   `protobuf:"varint,3,opt,name=resume,proto3" json:"resume,omitempty"` // for administrators: uploads go on that a restore or recovery of the masters has suspended
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -233,6 +234,13 @@ func (x *FlushRequest) GetMark() uint64 {
 		return x.Mark
 	}
 	return 0
+}
+
+func (x *FlushRequest) GetResume() bool {
+	if x != nil {
+		return x.Resume
+	}
+	return false
 }
 
 type FlushReply struct {
@@ -561,10 +569,11 @@ const file_pending_proto_rawDesc = "" +
 	"\n" +
 	"STATE_HELD\x10\x04\x12\x11\n" +
 	"\rSTATE_REFUSED\x10\x05\x12\x12\n" +
-	"\x0eSTATE_CONFLICT\x10\x06\"6\n" +
+	"\x0eSTATE_CONFLICT\x10\x06\"N\n" +
 	"\fFlushRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x12\n" +
-	"\x04mark\x18\x02 \x01(\x04R\x04mark\"\xc6\x01\n" +
+	"\x04mark\x18\x02 \x01(\x04R\x04mark\x12\x16\n" +
+	"\x06resume\x18\x03 \x01(\bR\x06resume\"\xc6\x01\n" +
 	"\n" +
 	"FlushReply\x12\x12\n" +
 	"\x04mark\x18\x01 \x01(\x04R\x04mark\x12\x12\n" +

@@ -828,6 +828,7 @@ type TreeRename struct {
 	NoReplace     bool                   `protobuf:"varint,3,opt,name=no_replace,json=noReplace,proto3" json:"no_replace,omitempty"`
 	Exchange      bool                   `protobuf:"varint,4,opt,name=exchange,proto3" json:"exchange,omitempty"`
 	IfTag         []byte                 `protobuf:"bytes,5,opt,name=if_tag,json=ifTag,proto3" json:"if_tag,omitempty"`
+	MadeBelow     bool                   `protobuf:"varint,6,opt,name=made_below,json=madeBelow,proto3" json:"made_below,omitempty"` // the leader sets it: under write-back, the under-store has renamed the directory itself
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -895,6 +896,13 @@ func (x *TreeRename) GetIfTag() []byte {
 		return x.IfTag
 	}
 	return nil
+}
+
+func (x *TreeRename) GetMadeBelow() bool {
+	if x != nil {
+		return x.MadeBelow
+	}
+	return false
 }
 
 // TreeSetAttr changes attributes.
@@ -2492,6 +2500,7 @@ type TreeVolume struct {
 	Conflicts     int64    `protobuf:"varint,9,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
 	Forgotten     uint64   `protobuf:"varint,10,opt,name=forgotten,proto3" json:"forgotten,omitempty"` // the highest TreeKey.settled of the records that were deleted
 	Unbound       bool     `protobuf:"varint,11,opt,name=unbound,proto3" json:"unbound,omitempty"`     // its under-store is gone, and its keys are being evicted
+	Suspended     bool     `protobuf:"varint,12,opt,name=suspended,proto3" json:"suspended,omitempty"` // it comes from a restore, and nothing is uploaded or deleted until an operator says so
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2599,6 +2608,13 @@ func (x *TreeVolume) GetForgotten() uint64 {
 func (x *TreeVolume) GetUnbound() bool {
 	if x != nil {
 		return x.Unbound
+	}
+	return false
+}
+
+func (x *TreeVolume) GetSuspended() bool {
+	if x != nil {
+		return x.Suspended
 	}
 	return false
 }
@@ -3110,6 +3126,7 @@ func (x *TreeBacklog) GetClosed() bool {
 type TreeKeySteps struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Steps         []*TreeKeyStep         `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
+	Resume        bool                   `protobuf:"varint,2,opt,name=resume,proto3" json:"resume,omitempty"` // ends TreeVolume.suspended
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3149,6 +3166,13 @@ func (x *TreeKeySteps) GetSteps() []*TreeKeyStep {
 		return x.Steps
 	}
 	return nil
+}
+
+func (x *TreeKeySteps) GetResume() bool {
+	if x != nil {
+		return x.Resume
+	}
+	return false
 }
 
 // TreeKeyStep changes the record of one key.
@@ -3578,7 +3602,7 @@ const file_treestate_proto_rawDesc = "" +
 	"TreeUnlink\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x10\n" +
 	"\x03dir\x18\x02 \x01(\bR\x03dir\x12\x15\n" +
-	"\x06if_tag\x18\x03 \x01(\fR\x05ifTag\"\xb0\x01\n" +
+	"\x06if_tag\x18\x03 \x01(\fR\x05ifTag\"\xcf\x01\n" +
 	"\n" +
 	"TreeRename\x12)\n" +
 	"\x04from\x18\x01 \x01(\v2\x15.millrace.v1.TreeNameR\x04from\x12%\n" +
@@ -3586,7 +3610,9 @@ const file_treestate_proto_rawDesc = "" +
 	"\n" +
 	"no_replace\x18\x03 \x01(\bR\tnoReplace\x12\x1a\n" +
 	"\bexchange\x18\x04 \x01(\bR\bexchange\x12\x15\n" +
-	"\x06if_tag\x18\x05 \x01(\fR\x05ifTag\"\xf4\x01\n" +
+	"\x06if_tag\x18\x05 \x01(\fR\x05ifTag\x12\x1d\n" +
+	"\n" +
+	"made_below\x18\x06 \x01(\bR\tmadeBelow\"\xf4\x01\n" +
 	"\vTreeSetAttr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12+\n" +
 	"\x04attr\x18\x02 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x15\n" +
@@ -3743,7 +3769,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\breleased\x18\a \x01(\bR\breleased\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xc8\x02\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xe6\x02\n" +
 	"\n" +
 	"TreeVolume\x12\x12\n" +
 	"\x04root\x18\x01 \x01(\x04R\x04root\x12\x14\n" +
@@ -3758,7 +3784,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\tconflicts\x18\t \x01(\x03R\tconflicts\x12\x1c\n" +
 	"\tforgotten\x18\n" +
 	" \x01(\x04R\tforgotten\x12\x18\n" +
-	"\aunbound\x18\v \x01(\bR\aunbound\"^\n" +
+	"\aunbound\x18\v \x01(\bR\aunbound\x12\x1c\n" +
+	"\tsuspended\x18\f \x01(\bR\tsuspended\"^\n" +
 	"\fStoredObject\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x12\n" +
@@ -3805,9 +3832,10 @@ const file_treestate_proto_rawDesc = "" +
 	"\vTreeBacklog\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x10R\asinceNs\x12\x16\n" +
-	"\x06closed\x18\x03 \x01(\bR\x06closed\">\n" +
+	"\x06closed\x18\x03 \x01(\bR\x06closed\"V\n" +
 	"\fTreeKeySteps\x12.\n" +
-	"\x05steps\x18\x01 \x03(\v2\x18.millrace.v1.TreeKeyStepR\x05steps\"\x94\x04\n" +
+	"\x05steps\x18\x01 \x03(\v2\x18.millrace.v1.TreeKeyStepR\x05steps\x12\x16\n" +
+	"\x06resume\x18\x02 \x01(\bR\x06resume\"\x94\x04\n" +
 	"\vTreeKeyStep\x121\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1d.millrace.v1.TreeKeyStep.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +

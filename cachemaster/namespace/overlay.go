@@ -56,6 +56,9 @@ type Held struct {
 
 func (h *Held) exists() bool { return h.Info.Type != 0 }
 
+// rules reports whether the under-store need not be asked.
+func (h *Held) rules() bool { return h.Pending || !h.exists() && h.New }
+
 // UseOverlay is called before the namespace is used for under-stores with write-back.
 func (n *Namespace) UseOverlay(o Overlay) { n.overlay = o }
 
@@ -87,22 +90,25 @@ func (o overlayProvider) lstat(ctx context.Context, index uint64, at Place, fres
 		switch {
 		case err != nil:
 			return statAnswer{}, err
-		case h.Pending || h.exists() && checked || !h.exists() && h.New:
+		case h.rules() || h.exists() && checked:
 			return n.fromTree(m, &h), nil
 		}
 		answer, away, err := o.statBelow(ctx, index, m, &h, fresh && !checked)
-		switch found := answer.err == nil; {
-		case err != nil && !h.exists():
+		switch {
+		case !h.exists() && (err != nil || answer.err != nil || !h.Watched || checked):
 			return answer, err
-		case !h.exists() && (!h.Watched || !found || checked):
-			return answer, nil
-		case h.exists() && (err != nil || away || !found && !errors.Is(answer.err, errs.NotFound) || answer.info.Version() == h.Version):
+		case h.exists() && (away || !lacksVersion(&answer, err, h.Version)):
 			return n.fromTree(m, &h), nil
 		}
 		if err := n.overlay.Check(ctx, m, h.Key); err != nil {
 			return statAnswer{}, err
 		}
 	}
+}
+
+// lacksVersion reports whether the under-store has said that it lacks a version.
+func lacksVersion(answer *statAnswer, err error, version string) bool {
+	return err == nil && (answer.err == nil || errors.Is(answer.err, errs.NotFound)) && answer.info.Version() != version
 }
 
 // fromTree answers by what the tree holds. Commits change its files without waiting for anybody, so

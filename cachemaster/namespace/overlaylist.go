@@ -54,7 +54,7 @@ func (o overlayProvider) findDir(ctx context.Context, index uint64, at Place) (H
 		return h, err
 	case h.Info.Type == ufs.File:
 		return h, errs.NotDir
-	case !h.exists() && (h.Pending || h.New):
+	case !h.exists() && h.rules():
 		return h, errs.NotFound
 	}
 	return h, nil
@@ -80,17 +80,13 @@ type mergedList struct {
 }
 
 func (l *mergedList) run(below iter.Seq2[File, error]) {
-	ownMarker := l.opts.Markers && l.dir.Pending && l.dir.Path != "" && l.opts.Prefix == "" && l.opts.After == "" && !IsFileSystem(l.mount)
-	if ownMarker && !l.give(marker(l.dir.Info), l.dir.Path) {
-		return
-	}
 	for f, err := range below {
 		switch {
 		case err != nil:
 			l.yield(File{}, err)
 			return
 		case f.Info.Marker && f.Info.Path == l.dir.Path:
-			if !ownMarker && !l.give(f.Info, f.Info.Path) {
+			if !l.give(f.Info, f.Info.Path) {
 				return
 			}
 			continue
@@ -100,11 +96,6 @@ func (l *mergedList) run(below iter.Seq2[File, error]) {
 		}
 	}
 	l.upTo("")
-}
-
-func marker(dir ufs.Info) ufs.Info {
-	dir.Marker = true
-	return dir
 }
 
 // upTo gives the keys that come before one; all for "". It returns false if the list is over.
@@ -153,7 +144,7 @@ func (l *mergedList) decide(h *Held, info *ufs.Info) bool {
 	listed, overtaken := info.Type != 0, l.away || h.Settled > l.dir.Now
 	switch {
 	case l.opts.Recursive && h.Info.Type == ufs.Dir:
-		return !l.opts.Markers || IsFileSystem(l.mount) || !listed && !(h.Empty && (h.Pending || overtaken)) || l.give(marker(h.Info), h.Path)
+		return l.giveMarker(h, listed, overtaken)
 	case isTreeLink(&h.Info):
 		return l.giveLink(h)
 	case h.exists() && (h.Pending || overtaken || info.Version() == h.Version):
@@ -166,6 +157,13 @@ func (l *mergedList) decide(h *Held, info *ufs.Info) bool {
 		l.o.below.n.overlay.Suspect(l.mount, h.Key)
 	}
 	return !listed || l.give(*info, info.Path)
+}
+
+// giveMarker gives that of a directory which has one, or is empty and is going to get one.
+func (l *mergedList) giveMarker(h *Held, listed, overtaken bool) bool {
+	wanted := l.opts.Markers && !IsFileSystem(l.mount) && (listed || h.Empty && (h.Pending || overtaken))
+	h.Info.Marker = true
+	return !wanted || l.give(h.Info, h.Path)
 }
 
 // giveLink shows one that leads to a directory as an empty file, which keeps its place in the order.

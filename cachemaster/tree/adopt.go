@@ -77,11 +77,12 @@ func (c *change) adopt(a *api.TreeAdopt) error {
 	object := a.GetObject()
 	at, err := c.place(&api.TreeName{Path: object.GetPath()})
 	k := c.key(KeyName(at.path, Inode{TreeInode: &api.TreeInode{Mode: a.GetType()}}))
-	if errors.Is(err, errs.Invalid) {
+	switch {
+	case errors.Is(err, errs.Invalid):
 		return err
-	} else if err != nil || at.there.Exists() || k.IsPending() && !a.GetImplied() {
+	case err != nil || at.there.Exists() || k.IsPending() && !a.GetImplied():
 		return nil //nolint:nilerr // the tree knows better
-	} else if a.GetImplied() {
+	case a.GetImplied():
 		c.imply(at, k)
 		return nil
 	}

@@ -109,7 +109,12 @@ func (c *change) apply() error {
 	case nil:
 		c.check(errors.New("an operation is unknown to this release"))
 		return c.err
+	default:
+		return c.changeVolume()
 	}
+}
+
+func (c *change) changeVolume() error {
 	if c.volume = c.Volume(c.op.GetVolume()); c.volume == nil || c.volume.GetUnbound() && c.op.GetKeySteps() == nil {
 		return errUnbound
 	}
@@ -139,6 +144,7 @@ func (c *change) applyToVolume() error {
 	case op.GetSetAttr() != nil:
 		return c.answer(c.setAttr(op.GetSetAttr()))
 	case op.GetKeySteps() != nil:
+		c.volume.Suspended = c.volume.GetSuspended() && !op.GetKeySteps().GetResume()
 		c.stepAll(op.GetKeySteps().GetSteps())
 		return nil
 	default:

@@ -42,7 +42,7 @@ func (c *change) stepAll(steps []*api.TreeKeyStep) {
 // begin returns the number of a new attempt; 0 if none is needed. One that is still under way was
 // begun by an earlier leader, or its end was not recorded.
 func (c *change) begin(k *Key, n Inode) uint64 {
-	if !k.IsPending() {
+	if !k.IsPending() || c.volume.GetSuspended() {
 		return 0
 	}
 	if k.GetAttempt() != 0 {

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -14,7 +13,6 @@ import (
 
 	"millrace/api"
 	"millrace/internal/attr"
-	"millrace/internal/errs"
 )
 
 // How changes of a tree with write-back make keys pending. In other trees these do nothing.
@@ -22,8 +20,6 @@ import (
 const (
 	// MaxKey bounds the length of a path under write-back, in bytes.
 	MaxKey = 4096
-	// MaxMoved bounds the names below a directory that is renamed: each costs the operation two keys.
-	MaxMoved = 100_000
 	// setTime is how far from the present a time of modification must be to count as one that was set.
 	setTime = time.Minute
 
@@ -131,77 +127,6 @@ func (c *change) noteChanged(n Inode, how closing) {
 	for _, p := range slices.Collect(c.Paths(n)) {
 		k := c.key(KeyName(p, n))
 		c.touchKey(k, n, &api.TreeBacklog{Closed: how == closed || how == asBefore && !k.isOpen()})
-	}
-}
-
-// movedKey is an inode on its way from one key to another.
-type movedKey struct {
-	n        Inode
-	from, to string
-	backlog  *api.TreeBacklog // which it takes along, so that no flush or marker overtakes it
-}
-
-// movedKeys comes before a rename, and returns the keys that it moves.
-func (c *change) movedKeys(from, to place, exchange bool) (moved []movedKey, err error) {
-	if !c.volume.GetWriteBack() {
-		return nil, nil
-	}
-	if moved, err = c.keysBelow(from, to.path); exchange && err == nil {
-		back, err := c.keysBelow(to, from.path)
-		return append(moved, back...), err
-	}
-	return moved, err
-}
-
-func (c *change) keysBelow(from place, to string) ([]movedKey, error) {
-	moved := []movedKey{{n: from.there, from: KeyName(from.path, from.there), to: KeyName(to, from.there)}}
-	for i := 0; i < len(moved); i++ {
-		m := moved[i]
-		if len(m.to) > MaxKey {
-			return nil, errKeyTooLong
-		}
-		k := c.key(m.from)
-		moved[i].backlog = &api.TreeBacklog{Order: k.GetPending().GetOrder(), SinceNs: k.GetPending().GetSinceNs(), Closed: !k.isOpen()}
-		for name, n := range c.Children(m.n.ID, "") {
-			if moved = append(moved, movedKey{n: n, from: m.from + name, to: m.to + name}); len(moved) > MaxMoved {
-				return nil, errs.Errorf(errs.CrossStore, "it has more than %d files and directories", MaxMoved).WithHint("move them one by one, as mv does")
-			}
-		}
-	}
-	if from.there.IsDir() {
-		for k := range c.Keys(c.op.GetVolume(), moved[0].from, "") {
-			if k.GetEvicted() && k.GetSettled() > c.op.GetBelow().GetSeen() { // it would stay behind
-				return nil, errOutdated
-			}
-		}
-	}
-	return moved, nil
-}
-
-// noteMoved follows a rename. The new keys come first, of them the markers last and as they were
-// committed. Then the old ones, each directory after what was in it.
-func (c *change) noteMoved(moved []movedKey, from place) {
-	if !c.volume.GetWriteBack() {
-		return
-	}
-	defer c.watchIfEmpty(from)
-	rank := func(m movedKey) uint64 {
-		if c.isMarker(m.to) {
-			return m.n.GetVersion()
-		}
-		return 0
-	}
-	arriving, taken := slices.Clone(moved), make(map[string]bool, len(moved))
-	slices.SortStableFunc(arriving, func(a, b movedKey) int { return cmp.Compare(rank(a), rank(b)) })
-	for _, m := range arriving {
-		taken[m.to] = true
-		c.forgetConflict(m.to)
-		c.touchKey(c.key(m.to), m.n, m.backlog)
-	}
-	for _, m := range slices.Backward(moved) {
-		if c.forgetConflict(strings.TrimSuffix(m.from, "/")); !taken[m.from] {
-			c.touchKey(c.key(m.from), Inode{}, &api.TreeBacklog{Closed: true})
-		}
 	}
 }
 

@@ -211,7 +211,7 @@ func (c *change) rename(op *api.TreeRename) (Inode, error) {
 	if err := c.checkRename(op, from, to); err != nil || from.there.ID == to.there.ID {
 		return from.there, err
 	}
-	moved, err := c.movedKeys(from, to, op.GetExchange())
+	moved, err := c.movedKeys(from, to, op)
 	if err != nil {
 		return Inode{}, err
 	}
@@ -231,7 +231,9 @@ func (c *change) rename(op *api.TreeRename) (Inode, error) {
 	if op.GetExchange() {
 		c.attach(to.there, from)
 	}
-	c.noteMoved(moved, from)
+	if c.noteMoved(moved, from); op.GetMadeBelow() && c.volume.GetWriteBack() {
+		c.carryKeys(from.path+"/", to.path+"/")
+	}
 	return from.there, nil
 }
 

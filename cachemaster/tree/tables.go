@@ -121,6 +121,7 @@ func (t *Tx) Leap(to uint64) {
 		t.save(backupKey, &api.TreeBackup{Counter: n})
 		t.put(counterKey, encodeNumber(max(n, to)))
 		t.endSessionsOf(func(string) bool { return true })
+		t.suspendUploads()
 	}
 }
 

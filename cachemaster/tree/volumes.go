@@ -70,6 +70,15 @@ func (t *Tx) WriteBackVolumes() (ids []uint64) {
 	return ids
 }
 
+// suspendUploads keeps changes that may be outdated from the under-stores.
+func (t *Tx) suspendUploads() {
+	for _, id := range t.WriteBackVolumes() {
+		v := t.Volume(id)
+		v.Suspended = true
+		t.save(key(volumes, id), v)
+	}
+}
+
 // RemoveVolume removes a tree that is empty.
 func (t *Tx) RemoveVolume(id uint64) error {
 	v := need[api.TreeVolume](t, key(volumes, id))

@@ -1,6 +1,7 @@
 package writeback
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -27,6 +28,8 @@ const maxReason = 1024
 var errLost error = errs.Errorf(errs.NotFound, "its bytes were in another object alone, which somebody else has replaced or removed").
 	WithHint("write the file again, or remove it")
 
+func idOf(m fsm.Mount, attempt uint64) string { return idPrefix(m) + strconv.FormatUint(attempt, 36) }
+
 // idPrefix begins the IDs of a tree's attempts. Their numbers follow it.
 func idPrefix(m fsm.Mount) string {
 	sum := sha256.Sum256(m.Back.Key)
@@ -51,6 +54,7 @@ type attempt struct {
 	end     *api.TreeKeyStep
 	request *api.UploadRequest // nil if the key is not to be touched after all
 	size    int64
+	cutOff  uint64 // the last attempt that was not answered, if there is one
 }
 
 // run makes an attempt that has begun, and records its end. If that fails, the next one counts it as
@@ -99,7 +103,7 @@ func (a *attempt) prepare(t *tree.Tx) error {
 		return nil
 	}
 	r := &api.UploadRequest{
-		Volume: a.id, Id: idPrefix(a.mount) + strconv.FormatUint(k.GetAttempt(), 36), Over: k.Object(),
+		Volume: a.id, Id: idOf(a.mount, k.GetAttempt()), Over: k.Object(),
 		Type: cmp.Or(n.Type(), syscall.S_IFREG), Remove: !n.Exists(), Target: n.GetTarget(), Attr: attrOf(t, a.mount, n),
 	}
 	if reader := t.Reader(k); reader.Exists() && reader.ID != n.ID {
@@ -113,7 +117,9 @@ func (a *attempt) prepare(t *tree.Tx) error {
 			return err
 		}
 	}
-	a.request = r
+	if a.request = r; len(k.GetUnanswered()) > 0 && !k.IsDir() {
+		a.cutOff = slices.Max(k.GetUnanswered())
+	}
 	return nil
 }
 
@@ -179,6 +185,9 @@ func (a *attempt) send(ctx context.Context) error {
 	if a.request.Worker = a.chooseWorker(); a.request.GetWorker() == "" {
 		return errNoWorker
 	}
+	if a.cutOff != 0 {
+		_ = a.Stores.Abandon(ctx, a.mount, a.picked.Name, idOf(a.mount, a.cutOff)) // what stays is hidden, and harms nobody
+	}
 	reply, err := a.Workers.Upload(ctx, a.request)
 	switch {
 	case errs.KindOf(err) == errs.Invalid: // another worker has its address
@@ -216,7 +225,7 @@ func (a *attempt) findSource(ctx context.Context) error {
 	was := a.request.GetSource()
 	if string(was.GetPath()) == a.picked.Name {
 		found, err := a.Stores.Look(ctx, a.mount, a.picked.Name, true)
-		if err == nil && string(found.GetTag()) != string(was.GetTag()) {
+		if err == nil && !bytes.Equal(found.GetTag(), was.GetTag()) {
 			a.learn(api.TreeKeyStep_KIND_STALE, found)
 			return nil
 		}
@@ -227,7 +236,7 @@ func (a *attempt) findSource(ctx context.Context) error {
 	}
 	return a.Trees.Read(func(t *tree.Tx) error {
 		source, released := t.ObjectOf(a.end.GetState().GetContent())
-		if released && (source == nil || source.GetAttempt() == 0 && source.Name == string(was.GetPath()) && string(source.GetTag()) == string(was.GetTag())) {
+		if released && (source == nil || source.GetAttempt() == 0 && source.Name == string(was.GetPath()) && bytes.Equal(source.GetTag(), was.GetTag())) {
 			return errLost
 		}
 		return nil

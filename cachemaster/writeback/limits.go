@@ -78,7 +78,7 @@ func (v *volume) admit(keys []*tree.Key) (admitted, rest []*tree.Key) {
 		v.probeAt, keys = time.Now().Add(probePause), keys[:1]
 	}
 	for ; len(keys) > 0 && len(v.attempts) < room; keys = keys[1:] {
-		if k := keys[0]; !v.attempts[k.Name] {
+		if k := keys[0]; !v.attempts[k.Name] && !v.isPaused(k.Name) {
 			v.attempts[k.Name], admitted = true, append(admitted, k)
 		}
 	}

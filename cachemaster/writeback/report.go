@@ -86,7 +86,7 @@ func (v *volume) tellOfConflict(ctx context.Context, a *attempt) {
 	})
 	if saved {
 		v.Stores.Changed(a.mount, []string{ufs.ConflictsDir})
-		v.Log.WarnContext(ctx, "somebody else has written a file too; theirs stays, and ours moves to "+ufs.ConflictsDir, "path", a.path())
+		v.Log.WarnContext(ctx, "somebody else has written a file too; theirs stays, and ours moves aside", "path", a.path(), "to", ufs.ConflictsDir)
 	}
 }
 
@@ -182,6 +182,9 @@ func (u *Uploader) Backlog(m fsm.Mount) *api.Backlog {
 	_ = u.Trees.Read(func(t *tree.Tx) error {          // damage stops the master
 		volume := t.Volume(m.ID)
 		b.Keys, b.Bytes, b.Refused, b.Conflicts = volume.GetPendingKeys(), volume.GetPendingBytes(), volume.GetRefusedKeys(), volume.GetConflicts()
+		if volume.GetSuspended() {
+			b.Cause = causeSuspended
+		}
 		for _, q := range []tree.Queue{tree.Uploads, tree.Barriers, tree.Refused} {
 			for k := range t.Queued(m.ID, q, "") {
 				if since := at(k.GetPending().GetSinceNs()).UnixMilli(); b.GetOldestMs() == 0 || since < b.GetOldestMs() {
@@ -192,7 +195,7 @@ func (u *Uploader) Backlog(m fsm.Mount) *api.Backlog {
 		}
 		return nil
 	})
-	if b.GetKeys() > b.GetRefused() {
+	if b.GetKeys() > b.GetRefused() && b.GetCause() == "" {
 		b.Cause = v.lastCause()
 	}
 	return b

@@ -103,6 +103,9 @@ func (v *volume) turn(ctx context.Context, p *pass) (more bool) {
 			}
 			p.after, seen = position, seen+1
 		}
+		if t.Volume(v.id).GetSuspended() {
+			b.start = nil
+		}
 		return nil
 	})
 	p.spent += time.Since(b.now)

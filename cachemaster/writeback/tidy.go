@@ -50,7 +50,9 @@ func (v *volume) check(ctx context.Context, name string) error {
 		return err
 	}
 	found, err := v.Stores.Look(ctx, m, k.Path(), watched && !k.IsDir())
-	if err != nil {
+	v.mu.Lock()
+	paused := v.isPaused(name)
+	if v.mu.Unlock(); err != nil || paused {
 		return err
 	}
 	step.Object, step.Maker = &api.StoredObject{Tag: found.GetTag(), Size: found.GetSize()}, makerOf(m, found)

@@ -54,6 +54,8 @@ type Workers interface {
 type Stores interface {
 	// Look asks what a path has now; only if told to, also for the attempt that has made it.
 	Look(ctx context.Context, m fsm.Mount, path string, withDraft bool) (*api.StoredObject, error)
+	// Abandon removes what an attempt that was cut off may have left beside its path.
+	Abandon(ctx context.Context, m fsm.Mount, path, id string) error
 	// Uploaded is told what a path has now, before the tree knows.
 	Uploaded(m fsm.Mount, object *api.StoredObject)
 	// Changed is told of paths that show something else now.
@@ -73,7 +75,7 @@ type Uploader struct {
 	Deps
 
 	mu      sync.Mutex
-	term    context.Context //nolint:containedctx // of Run; nil while this master does not lead
+	launch  func(*volume) // starts its goroutines; nil while this master does not lead
 	volumes map[uint64]*volume
 	running sync.WaitGroup
 }
@@ -84,7 +86,13 @@ func New(d Deps) *Uploader { return &Uploader{Deps: d} }
 // Run uploads until ctx ends. This master leads.
 func (u *Uploader) Run(ctx context.Context) {
 	u.mu.Lock()
-	u.term, u.volumes = ctx, make(map[uint64]*volume)
+	u.volumes = make(map[uint64]*volume)
+	u.launch = func(v *volume) {
+		ctx, stop := context.WithCancel(ctx)
+		v.stop = stop
+		u.running.Go(func() { v.schedule(ctx) })
+		u.running.Go(func() { v.tidy(ctx) })
+	}
 	u.mu.Unlock()
 	for more := true; more; more = wait.For(ctx, time.Second) == nil {
 		var ids []uint64
@@ -94,11 +102,11 @@ func (u *Uploader) Run(ctx context.Context) {
 		})
 		u.keepOnly(ids)
 		for _, id := range ids {
-			_, _ = u.volume(id) // it fails when ctx has ended
+			_, _ = u.volume(id) // which fails only outside of Run
 		}
 	}
 	u.mu.Lock()
-	u.term, u.volumes = nil, nil
+	u.launch, u.volumes = nil, nil
 	u.mu.Unlock()
 	u.running.Wait()
 }
@@ -118,7 +126,7 @@ func (u *Uploader) keepOnly(ids []uint64) {
 func (u *Uploader) volume(id uint64) (*volume, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.term == nil || u.term.Err() != nil {
+	if u.launch == nil {
 		return nil, errs.Errorf(errs.Unavailable, "this master does not lead, or has only just begun to")
 	}
 	if v := u.volumes[id]; v != nil {
@@ -129,10 +137,8 @@ func (u *Uploader) volume(id uint64) (*volume, error) {
 		attempts: make(map[string]bool), flushes: make(map[flushID]*flush),
 	}
 	v.retries, _ = lru.New[string, retry](maxHints) // fails for a size below one only
-	ctx, stop := context.WithCancel(u.term)
-	v.stop, u.volumes[id] = stop, v
-	u.running.Go(func() { v.schedule(ctx) })
-	u.running.Go(func() { v.tidy(ctx) })
+	u.volumes[id] = v
+	u.launch(v)
 	return v, nil
 }
 
@@ -152,8 +158,9 @@ type volume struct {
 	mu       sync.Mutex
 	attempts map[string]bool // the keys of those under way
 	flushes  map[flushID]*flush
-	failures int    // in a row
-	cause    string // of the last one
+	paused   []string // paths at and below which nothing begins
+	failures int      // in a row
+	cause    string   // of the last one
 	probeAt  time.Time
 }
 

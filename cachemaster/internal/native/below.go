@@ -19,6 +19,9 @@ import (
 // maxObjectKey is the length of the longest key in S3, in bytes.
 const maxObjectKey = 1024
 
+var errNotHeld error = errs.Errorf(errs.CrossStore, "the under-store cannot rename a directory, and has files in it that were not written lately through the cluster").
+	WithHint("move the files one by one, as mv and `millrace mv` do")
+
 // survey finds out what an under-store has at the names of one change of its tree.
 type survey struct {
 	*Service
@@ -60,10 +63,7 @@ func (s *survey) beyond(ctx context.Context, dir, p string, imply bool) (string,
 		var f namespace.File
 		var err error
 		if !missing {
-			f, err = s.stat(ctx, dir)
-		}
-		if errors.Is(err, errs.Permission) && rest != "" { // keys may be good for a prefix alone
-			f, err = namespace.File{Mount: s.mount, Info: ufs.Info{Path: dir, Type: ufs.Dir}}, nil
+			f, err = s.statOnWay(ctx, dir, rest == "")
 		}
 		switch missing = f.Info.Type == 0; {
 		case err != nil:
@@ -94,6 +94,16 @@ func (s *survey) stat(ctx context.Context, p string) (namespace.File, error) {
 	f, err := s.Namespace.Stat(ctx, absolute(s.mount, p), false)
 	if errors.Is(err, errs.NotFound) || errors.Is(err, errs.NotDir) {
 		return namespace.File{}, nil
+	}
+	return f, err
+}
+
+// statOnWay is stat that takes what it may not see for a directory, unless it is the last name of its
+// path: keys may be good for a prefix alone.
+func (s *survey) statOnWay(ctx context.Context, p string, last bool) (namespace.File, error) {
+	f, err := s.stat(ctx, p)
+	if errors.Is(err, errs.Permission) && !last {
+		return namespace.File{Mount: s.mount, Info: ufs.Info{Path: p, Type: ufs.Dir}}, nil
 	}
 	return f, err
 }
@@ -188,8 +198,6 @@ func (s *survey) checkHeld(ctx context.Context, p string) error {
 	if f, err := s.stat(ctx, p); err != nil || f.Info.Version() != ufs.DirVersion {
 		return err
 	}
-	refusal := errs.Errorf(errs.CrossStore, "the under-store cannot rename a directory, and has files in it that were not written lately through the cluster").
-		WithHint("move the files one by one, as mv and `millrace mv` do")
 	seen := 0
 	for dirs := []string{absolute(s.mount, p)}; len(dirs) > 0; dirs = dirs[1:] {
 		list := s.Namespace.Files(ctx, dirs[0], namespace.Part{Markers: true}, func(ufs.LeftOut) {})
@@ -202,7 +210,7 @@ func (s *survey) checkHeld(ctx context.Context, p string) error {
 				return err
 			case f.Path == dirs[0]:
 			case !held || seen == tree.MaxMoved:
-				return refusal
+				return errNotHeld
 			case f.Info.Type == ufs.Dir && !f.Info.Marker:
 				dirs = append(dirs, f.Path)
 			}

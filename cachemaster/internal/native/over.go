@@ -38,17 +38,25 @@ func (s *Service) changeOver(ctx context.Context, o over) (*api.TreeResult, erro
 			return nil, err
 		}
 	}
-	names, asked := tree.Names(o.op), []string(nil)
-	for _, at := range names {
+	if rename := o.op.GetRename(); rename != nil {
+		rename.MadeBelow = false
+	}
+	var asked []string
+	for _, at := range tree.Names(o.op) {
 		asked = append(asked, string(at.GetPath()))
 		s.Invalidations.Hold(o.subscriber, string(at.GetPath()), scopeOf(o.op))
 	}
 	for {
+		var result *api.TreeResult
 		implied, err := s.look(ctx, &o, asked)
-		if err != nil {
+		switch {
+		case err == errNotHeld && namespace.IsFileSystem(o.mount) && !o.op.GetRename().GetExchange(): //nolint:errorlint // not any of its kind
+			result, err = s.renameBelow(ctx, &o, asked)
+		case err != nil:
 			return nil, cmp.Or(s.Raft.Confirm(ctx), err)
+		default:
+			result, err = s.apply(ctx, o.mount, o.op)
 		}
-		result, err := s.apply(ctx, o.mount, o.op)
 		if err != nil || result.GetExpired() {
 			return result, err
 		} else if !result.GetOutdated() {

@@ -58,6 +58,13 @@ func (s *Server) Flush(ctx context.Context, r *api.FlushRequest) (*api.FlushRepl
 	if err != nil {
 		return nil, err
 	}
+	for i := 0; i < len(places) && r.GetResume(); i++ {
+		if err := authz.CallerOf(ctx).Rights.Check(access.Admin, "/"); err != nil {
+			return nil, err
+		} else if err := s.Uploader.Resume(ctx, places[i].Mount); err != nil {
+			return nil, err
+		}
+	}
 	now, err := s.counter()
 	reply := &api.FlushReply{Mark: min(cmp.Or(r.GetMark(), now), now), Done: true}
 	for i := 0; i < len(places) && err == nil; i++ {

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
@@ -74,15 +75,17 @@ type Service struct {
 	// Uploader empties the trees of write-back into their under-stores. The leader runs it too.
 	Uploader *writeback.Uploader
 
-	leases  leases
-	disks   disks
-	use     use
-	waiters lockWaiters
+	leases leases
+	disks  disks
+	use    use
+	// renaming is held while an under-store renames a directory below its tree.
+	renaming *semaphore.Weighted
+	waiters  lockWaiters
 }
 
 // New makes a service, and starts nothing.
 func New(d Deps) *Service {
-	s := &Service{Deps: d, waiters: newLockWaiters()}
+	s := &Service{Deps: d, waiters: newLockWaiters(), renaming: semaphore.NewWeighted(1)}
 	s.Upkeep, s.Uploader = s.newKeeper(), s.newUploader()
 	return s
 }

@@ -56,7 +56,7 @@ func versionOf(t *tree.Tx, m fsm.Mount, n tree.Inode) *api.ExtentsRequest {
 func (u uploads) InUse(n tree.Inode) bool { return u.s.use.isOpen(n, u.s.Clock.Now()) }
 
 func (u uploads) Uncover(ctx context.Context, m fsm.Mount) error {
-	if u.s.use.isWritten(m.ID, u.s.Clock.Now()) {
+	if u.s.use.isWritten(m, u.s.Clock.Now()) {
 		return nil
 	}
 	return u.s.Uncover(ctx, m)
@@ -91,21 +91,33 @@ func (u uploads) Look(ctx context.Context, m fsm.Mount, p string, withDraft bool
 	return &api.StoredObject{Tag: []byte(info.Version()), Size: info.Size, Draft: draft}, err
 }
 
-func (u uploads) current(ctx context.Context, m fsm.Mount, p string) (ufs.Info, string, error) {
-	store, release, err := u.s.Stores.Use(ctx, m)
-	if err != nil {
-		return ufs.Info{}, "", err
-	}
-	defer release()
-	w, ok := ufs.As[ufs.Writer](store)
-	if !ok {
-		return ufs.Info{}, "", errs.ReadOnly
-	}
-	info, draft, err := w.Current(ctx, p)
+func (u uploads) current(ctx context.Context, m fsm.Mount, p string) (info ufs.Info, draft string, _ error) {
+	err := u.s.withWriter(ctx, m, func(w ufs.Writer) (err error) {
+		info, draft, err = w.Current(ctx, p)
+		return err
+	})
 	if errors.Is(err, errs.NotFound) {
 		return ufs.Info{}, "", nil
 	}
 	return info, draft, err
+}
+
+func (u uploads) Abandon(ctx context.Context, m fsm.Mount, p, id string) error {
+	return u.s.withWriter(ctx, m, func(w ufs.Writer) error { return w.Abandon(ctx, ufs.Draft{Path: p, ID: id}) })
+}
+
+// withWriter calls do with the under-store of a mount.
+func (s *Service) withWriter(ctx context.Context, m fsm.Mount, do func(ufs.Writer) error) error {
+	store, release, err := s.Stores.Use(ctx, m)
+	if err != nil {
+		return err
+	}
+	defer release()
+	w, ok := ufs.As[ufs.Writer](store)
+	if !ok {
+		return errs.ReadOnly
+	}
+	return do(w)
 }
 
 func (u uploads) Uploaded(m fsm.Mount, object *api.StoredObject) {

@@ -24,6 +24,9 @@ type use struct {
 	census   *census // nil before the first of this term
 	lookedUp *simplelru.LRU[uint64, time.Time]
 	drafts   map[uint64]time.Time // by volume
+
+	changed   uint64 // the last fsm.Mount.Changed that isWritten has seen
+	changedAt time.Time
 }
 
 func (u *use) setCensus(c *census) {
@@ -70,8 +73,12 @@ func (u *use) isOpen(n tree.Inode, now time.Time) bool {
 	return u.unknown() || u.census.open[n.ID]
 }
 
-func (u *use) isWritten(volume uint64, now time.Time) bool {
+// isWritten reports whether a worker may have a draft in a mount that has just lost write=back.
+func (u *use) isWritten(m fsm.Mount, now time.Time) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.unknown() || now.Sub(u.drafts[volume]) < useGrace
+	if m.Changed > u.changed { // one that has begun with that change is not reported yet
+		u.changed, u.changedAt = m.Changed, now
+	}
+	return u.unknown() || now.Sub(u.drafts[m.ID]) < useGrace || now.Sub(u.changedAt) < useGrace
 }
