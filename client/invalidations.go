@@ -32,6 +32,9 @@ type Notice struct {
 	Paths []string
 	// Trees are paths with all that is below them; "/" after invalidations were missed.
 	Trees []string
+	// Direct says that a change by another client waits for this invalidation. Others may also
+	// be about this client's own changes.
+	Direct bool
 }
 
 // OnNotice calls f with each invalidation, until stop is called. It is for programs that
@@ -130,7 +133,7 @@ func (v *invalidations) followAt(ctx context.Context, addr string, cc *grpc.Clie
 }
 
 func (v *invalidations) receive(r *api.FollowReply) {
-	n := Notice{Paths: pathTexts(r.GetPaths()), Trees: pathTexts(r.GetTrees())}
+	n := Notice{Paths: pathTexts(r.GetPaths()), Trees: pathTexts(r.GetTrees()), Direct: r.GetDirect() > 0}
 	v.apply(r.GetIndex(), n)
 	v.notifying.Lock()
 	defer v.notifying.Unlock()

@@ -45,12 +45,16 @@ func (t *treeFS) standListed(out *gofuse.EntryOut, l listed) {
 	}
 }
 
-// expireFiles has the kernel ask about the files that an invalidation covers. GetAttr then finds the
-// names that are outdated.
-func (t *treeFS) expireFiles(notice client.Notice) {
-	for _, n := range t.answers.covered(notice) {
-		t.dropAttr(n)
+// recheckFiles has the kernel ask about the files that an invalidation covers; GetAttr then finds the
+// names that are outdated. Those that another client has changed are suspects, since the kernel does
+// not ask before it refuses a file as a directory.
+func (t *treeFS) recheckFiles(notice client.Notice) (suspects []suspect) {
+	for p, n := range t.answers.covered(notice) {
+		if t.dropAttr(n); notice.Direct {
+			suspects = append(suspects, suspect{node: &node{firstPath: p}, inTree: true})
+		}
 	}
+	return suspects
 }
 
 // nameOf returns the tree's name for a target.

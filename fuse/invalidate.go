@@ -46,9 +46,9 @@ type invalidator struct {
 	absences absences
 	// changing is pathlock.Table.Changing; nil in a read-only mount.
 	changing func() <-chan struct{}
-	// expireFiles is treeFS.expireFiles; nil without that.
-	expireFiles func(client.Notice)
-	dropping    errgroup.Group
+	// recheckFiles is that of treeFS; nil without one.
+	recheckFiles func(client.Notice) []suspect
+	dropping     errgroup.Group
 }
 
 // maxDropping bounds the invalidations whose names are being dropped.
@@ -56,8 +56,9 @@ const maxDropping = 256
 
 // suspect is a node of a file whose name the kernel may have to drop.
 type suspect struct {
-	node *node
-	open bool // it stays at its version, and keeps its name if that is the current one
+	node   *node
+	open   bool // it stays at its version, and keeps its name if that is the current one
+	inTree bool // then node has only a path
 }
 
 // follow applies the invalidations of c until stop is called.
@@ -78,10 +79,10 @@ func (v *invalidator) follow(ctx context.Context, c Client) (stop func()) {
 // for names while the mount changes something.
 func (v *invalidator) apply(ctx context.Context, notice client.Notice) {
 	v.entries.Invalidate(notice.Paths, notice.Trees)
-	if v.expireFiles != nil {
-		v.expireFiles(notice)
-	}
 	var suspects []suspect
+	if v.recheckFiles != nil {
+		suspects = v.recheckFiles(notice)
+	}
 	for _, p := range notice.Paths {
 		for _, n := range v.table.nodesAt(p) {
 			suspects = v.recheck(suspects, n, true)
@@ -166,7 +167,7 @@ func (v *invalidator) dropSuspects(ctx context.Context, suspects []suspect) {
 				continue
 			}
 		}
-		if ctx.Err() == nil && !s.node.removed.Load() { // else the name may be a directory's by now
+		if ctx.Err() == nil && !s.node.removed.Load() && (!s.inTree || !v.table.hasDir(p)) { // else the name may be a directory's by now
 			v.dropName(p)
 		}
 	}

@@ -53,7 +53,7 @@ func newTreeFS(paths fileSystem, f *fsys, trees *client.Trees, root *client.Entr
 	t := &treeFS{fileSystem: paths, fs: f, trees: trees, nodes: newTreeNodes(root)}
 	t.writing, t.stopWriting = context.WithCancel(context.WithoutCancel(f.req.life))
 	t.changed.Store(new(time.Time))
-	f.dentries.expireFiles = t.expireFiles
+	f.dentries.recheckFiles = t.recheckFiles
 	t.committed, _ = lru.New[uint64, *client.Entry](maxCommitted) // fails for a size below one only
 	return t
 }

@@ -55,11 +55,12 @@ func (a *cachedAnswers) give(n *treeNode, e *client.Entry) time.Duration {
 	return valid
 }
 
-// covered returns the nodes under write-back whose cached answers an invalidation covers, and forgets them.
-func (a *cachedAnswers) covered(notice client.Notice) (all []*treeNode) {
+// covered returns the nodes under write-back whose cached answers an invalidation covers, by their paths.
+func (a *cachedAnswers) covered(notice client.Notice) map[string]*treeNode {
+	all := make(map[string]*treeNode)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, files := range []map[string]*treeNode{a.newerFiles, a.olderFiles} {
+	for _, files := range []map[string]*treeNode{a.olderFiles, a.newerFiles} {
 		paths := notice.Paths
 		if len(notice.Trees) > 0 && len(files) > 0 {
 			var record changes.Record
@@ -68,8 +69,7 @@ func (a *cachedAnswers) covered(notice client.Notice) (all []*treeNode) {
 		}
 		for _, p := range paths {
 			if n := files[p]; n != nil {
-				all = append(all, n)
-				delete(files, p)
+				all[p] = n
 			}
 		}
 	}
