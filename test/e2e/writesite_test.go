@@ -69,12 +69,12 @@ func onEachStore(t *testing.T, cases map[string]func(*site), args ...string) {
 }
 
 // mountAgain returns the same directory in another mount of the cluster.
-func (s *site) mountAgain(options string) *site {
+func (s *site) mountAgain(options string, args ...string) *site {
 	s.t.Helper()
 	point, data := s.t.TempDir(), s.t.TempDir()
 	program := process.Program{Binary: binary, Env: s.up.env, Masters: []string{s.up.masters}}
-	role, err := program.Start(s.t.Context(), "mount", process.MountDir(data, point), s.t.Output(), point,
-		"--data-dir", data, "--http-listen", "127.0.0.1:0", "-o", options)
+	role, err := program.Start(s.t.Context(), "mount", process.MountDir(data, point), s.t.Output(),
+		append([]string{point, "--data-dir", data, "--http-listen", "127.0.0.1:0", "-o", options}, args...)...)
 	s.ok(err)
 	s.t.Cleanup(func() {
 		if err := role.Terminate(patience); err != nil {

@@ -11,10 +11,13 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/internal/wait"
 	"millrace/test/cluster"
 )
 
@@ -22,9 +25,13 @@ var operations = flag.Int("operations", 1_000_000, "of each run of fsx")
 
 // onEachKind runs test in a mount of each kind of under-store.
 func onEachKind(t *testing.T, test func(t *testing.T, kind, dir string)) {
-	for _, kind := range []string{"native", "local", "s3", "hdfs"} {
+	for _, kind := range []string{"native", "back", "local", "s3", "hdfs"} {
 		t.Run(kind, func(t *testing.T) {
-			add := []string{"ufs", "add", "--ufs-opt", "write=through", "/"}
+			write := "write=through"
+			if kind == "back" { // over S3
+				write = "write=back"
+			}
+			add := []string{"ufs", "add", "--ufs-opt", write, "/"}
 			switch kind {
 			case "native":
 				add = append(add, "native:")
@@ -39,12 +46,13 @@ func onEachKind(t *testing.T, test func(t *testing.T, kind, dir string)) {
 					add = append(add, "--ufs-opt", key+"="+value)
 				}
 			}
-			test(t, kind, mount(t, add))
+			test(t, kind, mount(t, add, kind == "back"))
 		})
 	}
 }
 
-func mount(t *testing.T, add []string) string {
+// mount returns a mount point. With flushing, uploads run beside the test.
+func mount(t *testing.T, add []string, flushing bool) string {
 	short, err := os.MkdirTemp("/var/tmp", "posix") //nolint:usetesting // the paths of sockets must fit, and segments need a disk
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, os.RemoveAll(short)) })
@@ -63,7 +71,22 @@ func mount(t *testing.T, add []string) string {
 	}
 	must.OK(t, m.Start())
 	must.OK(t, m.Ready(t.Context()))
+	if flushing {
+		keepFlushing(t, c)
+	}
 	return m.Point()
+}
+
+func keepFlushing(t *testing.T, c *cluster.Cluster) {
+	var flusher sync.WaitGroup
+	t.Cleanup(flusher.Wait)
+	flusher.Go(func() {
+		for ctx := t.Context(); wait.For(ctx, time.Second) == nil; {
+			if _, err := c.Run(ctx, "flush", "/"); err != nil && ctx.Err() == nil {
+				t.Logf("flush: %v", err) // the bucket refuses some names that the suites make
+			}
+		}
+	})
 }
 
 func configFile(t *testing.T, text string) string {

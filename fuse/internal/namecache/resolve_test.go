@@ -2,6 +2,7 @@ package namecache
 
 import (
 	"context"
+	"iter"
 	"testing"
 	"time"
 
@@ -56,4 +57,39 @@ func TestInvalidationEndsAnOutage(t *testing.T) {
 	m.tag = "new"
 	c.Invalidate([]string{"/f"}, nil)
 	wantTag(t, c, "/f", "new")
+}
+
+// List answers with one file of a write-back tree.
+func (m *masters) List(_ context.Context, dir string, _ client.ListOptions) iter.Seq2[*client.Entry, error] {
+	e := answered(dir+"/pending", "listed")
+	e.WriteBack, e.Attr = true, &client.Attr{Inode: &client.Inode{Number: 7}}
+	e.ValidUntil, e.CompleteUntil = time.Time{}, e.ValidUntil
+	return func(yield func(*client.Entry, error) bool) { yield(e, nil) }
+}
+
+func TestTreeFilesAreKnownByNameAlone(t *testing.T) {
+	c := New(1<<20, &masters{tag: "committed"}, nil)
+	if _, err := c.List(t.Context(), "/d", false, func(*client.Entry, time.Time) bool { return true }); err != nil {
+		t.Fatal(err)
+	}
+	if _, absent := c.Absent("/d/other", time.Now()); !absent {
+		t.Error("the listing does not tell what is missing")
+	}
+	if a, _ := c.Peek("/d/pending"); !IsTreeFile(a.Entry) {
+		t.Errorf("the cache has %+v", a.Entry)
+	}
+	wantTag(t, c, "/d/pending", "committed")
+}
+
+func TestOwnRemovalDoesNotHideALaterFile(t *testing.T) {
+	c := New(1<<20, nil, nil)
+	c.Put(&client.Entry{Path: "/d", Dir: true, ValidUntil: time.Now().Add(time.Hour)}, time.Now())
+	began := time.Now()
+	c.Invalidate([]string{"/d/again"}, nil)
+	for p, want := range map[string]bool{"/d/gone": true, "/d/again": false, "/uncached/gone": false} {
+		c.LearnAbsent(p, began)
+		if _, _, _, absent, _ := c.Glance(p, began); absent != want {
+			t.Errorf("%s counts as missing: %v", p, absent)
+		}
+	}
 }
