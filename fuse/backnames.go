@@ -13,6 +13,9 @@ import (
 
 // Changes of names under write-back.
 
+// maxKey is the length of the longest key in S3, in bytes.
+const maxKey = 1024
+
 // add gives a name to what do returns.
 func (b *backFS) add(op string, dir *node, name string, do func(client.Name) (*client.Entry, error)) (*client.Entry, gofuse.Status) {
 	at, status := b.w.newName(dir.id, name)
@@ -22,7 +25,9 @@ func (b *backFS) add(op string, dir *node, name string, do func(client.Name) (*c
 	lock := b.w.lockPath(pathlock.Change, at)
 	defer lock.Unlock()
 	e, status := b.change(op, at, do)
-	if status == gofuse.OK {
+	if status == gofuse.EINVAL && len(lock.Path) > maxKey {
+		status = gofuse.Status(syscall.ENAMETOOLONG)
+	} else if status == gofuse.OK {
 		e.Path = lock.Path // of a file's names, this one
 		b.w.vacate(at)
 		b.learn(lock.Path, e)
