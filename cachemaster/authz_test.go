@@ -94,10 +94,11 @@ func (g *secured) user(name string, l access.Level, p string) *cluster {
 // masterMethods returns all methods of the API that are not the workers', by their full names.
 func masterMethods() map[string]protoreflect.MethodDescriptor {
 	all := map[string]protoreflect.MethodDescriptor{}
+	ofWorkers := []protoreflect.Name{"WorkerService", "DraftService", "ReplicaService", "UploadService"}
 	protoregistry.GlobalFiles.RangeFilesByPackage("millrace.v1", func(f protoreflect.FileDescriptor) bool {
 		for i := range f.Services().Len() {
 			s := f.Services().Get(i)
-			for j := 0; j < s.Methods().Len() && s.Name() != "WorkerService" && s.Name() != "DraftService" && s.Name() != "ReplicaService"; j++ {
+			for j := 0; j < s.Methods().Len() && !slices.Contains(ofWorkers, s.Name()); j++ {
 				all[fmt.Sprintf("/%s/%s", s.FullName(), s.Methods().Get(j).Name())] = s.Methods().Get(j)
 			}
 		}
@@ -143,11 +144,11 @@ func TestEveryMethodAndRole(t *testing.T) {
 		"gateway":                     "SigningKey VerifySignature",
 		admins + " worker gateway":    "RightsOf",
 		admins + " admin:/a":          "ChangeRule",
-		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles",
+		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles DiscardPending",
 		admins: "AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup Fsck " +
 			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
 		loaders:                      "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",
-		readers:                      "Stat List Locate Usage Expire CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures Copies ListLocks",
+		readers:                      "Stat List Locate Usage Expire CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures Copies ListLocks Flush ListPending",
 		readers + " worker admin:/b": "Acquire Renew Release SetLock TestLock",
 
 		readers + " worker admin:/b client": "Status Watch ReportClient Leader ListMasters ListUFS ListJobs ListSchedules ListRules Follow GetPass Activity ListReaders " +

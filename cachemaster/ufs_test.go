@@ -118,7 +118,7 @@ func TestGenericOptions(t *testing.T) {
 	values := map[string]string{
 		ufs.OptionReadAhead: ufs.ReadAheadOff,
 		ufs.OptionFreshness: "never", ufs.OptionTTL: "5s", ufs.OptionSyncInterval: "1h", ufs.OptionVerify: ufs.VerifyAlways, ufs.OptionPlacement: ufs.PlacementSpread,
-		ufs.OptionWrite: ufs.WriteNever,
+		ufs.OptionWrite: ufs.WriteNever, ufs.OptionCopies: "2",
 	}
 	for _, key := range ufs.GenericOptions() {
 		value, ok := values[key]

@@ -181,7 +181,7 @@ func (s *Service) isNew(m fsm.Mount, dir string) bool {
 
 // editOver is Edit under write-back.
 func (s *Service) editOver(ctx context.Context, at namespace.Place, r *edit.Request) (ufs.Info, error) {
-	o := over{mount: at.Mount, op: &api.TreeOp{Request: requestKey(r)}, paths: []string{r.Path}, awaited: true}
+	o := over{mount: at.Mount, op: &api.TreeOp{Volume: at.Mount.ID, Request: requestKey(r)}, paths: []string{r.Path}, awaited: true}
 	name, ifTag, after := &api.TreeName{Path: []byte(r.Path)}, s.ownTag(ctx, r), r.Path
 	switch r.Op {
 	case edit.Mkdir:
