@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -106,9 +107,20 @@ func (w *Worker) goesToTree(ctx context.Context, m *api.UFSMount, in *api.DraftR
 		return true
 	case in.GetThrough():
 		return false
+	case m.GetWriteBack() && m.GetOptions()[ufs.OptionWrite] != ufs.WriteBack && in.GetNumber() == 1:
+		return w.keepTree(ctx, m.GetId())
 	default: // the writer may know of a switch before this worker does
 		return m.GetWriteBack() || in.GetNumber() <= 1 && ufs.IsTreeTag(string(in.GetTag())) && w.switched(ctx, m.GetId(), true)
 	}
+}
+
+// keepTree asks the leader not to remove a tree that is being emptied, since a draft begins in it.
+// It reports whether the tree is still there.
+func (w *Worker) keepTree(ctx context.Context, mount uint64) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_, _ = w.native.Node.Renew(ctx, mount) // without a leader nobody removes it
+	return !w.switched(ctx, mount, false)
 }
 
 // switched reports whether a mount has write-back, or has none, by now.

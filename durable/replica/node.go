@@ -59,8 +59,8 @@ type Config struct {
 	Bound func() bool
 	// Writing returns the volumes of which the worker has drafts. It may be nil.
 	Writing func() []uint64
-	Leader Leader
-	Dial   func(*api.ReplicaPlace) (api.ReplicaServiceClient, error)
+	Leader  Leader
+	Dial    func(*api.ReplicaPlace) (api.ReplicaServiceClient, error)
 	// Stall is how long a write waits for the masters or for other workers before it fails.
 	Stall time.Duration
 	Log   *slog.Logger
@@ -108,11 +108,7 @@ func (n *Node) Run(ctx context.Context) {
 		if used = used || n.Bound(); !used {
 			continue
 		}
-		report := n.takeReport()
-		if n.Writing != nil {
-			report.Writing = n.Writing()
-		}
-		reply, err := n.Leader.Renew(ctx, report)
+		reply, err := n.Renew(ctx)
 		if err != nil || reply.GetExpired() {
 			continue
 		}
@@ -122,6 +118,15 @@ func (n *Node) Run(ctx context.Context) {
 		default: // a later renewal names them again
 		}
 	}
+}
+
+// Renew renews the session now. Its report also names the volumes in which a draft is about to begin.
+func (n *Node) Renew(ctx context.Context, beginning ...uint64) (*api.RenewReply, error) {
+	report := n.takeReport()
+	if report.Writing = beginning; n.Writing != nil {
+		report.Writing = append(n.Writing(), beginning...)
+	}
+	return n.Leader.Renew(ctx, report)
 }
 
 // stop closes the open segments and reports their final lengths. A commit names only a quorum, so
