@@ -53,7 +53,7 @@ func run(ctx context.Context, args []string) error {
 	f.Uint64Var(&o.seed, "seed", rand.Uint64(), "of all decisions")
 	f.StringVar(&o.binary, "binary", "bin/millrace", "the program")
 	f.IntVar(&o.readers, "readers", 4, "concurrent readers")
-	f.IntVar(&o.writers, "writers", 4, "concurrent writers to S3, and as many to the native under-store; half of them on mounts")
+	f.IntVar(&o.writers, "writers", 4, "concurrent writers with write=through, and as many with write=back and to the native under-store; half of them on mounts")
 	f.IntVar(&o.kills, "kills", 10, "kills of the leader at least; what chance leaves out is done at the end")
 	f.StringVar(&o.only, "only", "", "masters, workers, store, disks or mounts: let only these go wrong")
 	f.BoolVar(&o.hdfs, "hdfs", true, "with an HDFS beside S3, where there is Java")
@@ -98,6 +98,9 @@ func runHere(ctx context.Context, o options) (err error) {
 	if err := w.checkLockers(ctx); err != nil {
 		return fmt.Errorf("the locks after the chaos: %w", err)
 	}
+	if err := w.checkBack(ctx); err != nil {
+		return fmt.Errorf("write=back after the chaos: %w", err)
+	}
 	if err := w.checkNative(ctx); err != nil {
 		return fmt.Errorf("the native under-store after the chaos: %w", err)
 	}
@@ -130,6 +133,9 @@ func (w *world) chaos(ctx context.Context, o options) error {
 	}
 	for _, r := range w.nativeWriters {
 		start(func(ctx context.Context, rng *rand.Rand) error { return w.writeNative(ctx, r, rng) })
+	}
+	for _, r := range w.backWriters {
+		start(func(ctx context.Context, rng *rand.Rand) error { return w.writeBack(ctx, r, rng) })
 	}
 	for _, l := range w.lockers {
 		start(func(ctx context.Context, rng *rand.Rand) error { return w.keepRaising(ctx, l, rng) })

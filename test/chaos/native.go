@@ -68,12 +68,15 @@ func (w *world) repaired(ctx context.Context) error {
 		switch {
 		case err != nil:
 			return err
-		case st.Native == nil || !st.Native.Surveyed.After(since) || len(st.Native.UFS) != 1:
+		case st.Native == nil || !st.Native.Surveyed.After(since) || len(st.Native.UFS) != 2:
 			return fmt.Errorf("the leader has not counted the copies since %v: %+v", since, st.Native)
-		case st.Native.UFS[0].DegradedSegments+st.Native.UFS[0].UnavailableSegments > 0:
-			return fmt.Errorf("copies are missing: %+v", st.Native.UFS[0])
 		}
-		w.log.Say("after %v, all native files have three copies", time.Since(since).Round(time.Millisecond))
+		for _, u := range st.Native.UFS {
+			if u.DegradedSegments+u.UnavailableSegments > 0 {
+				return fmt.Errorf("copies are missing: %+v", u)
+			}
+		}
+		w.log.Say("after %v, all segments have three copies", time.Since(since).Round(time.Millisecond))
 		return nil
 	})
 }

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// nativeFiles bounds the files of a native writer. One of them may be larger than a segment.
+	// nativeFiles bounds the files of a native writer. One of them may be large.
 	nativeFiles = 24
 	segmentSize = 64 << 20
 )
@@ -32,19 +32,23 @@ type logFile interface {
 	Close() error
 }
 
-// nativeWriter changes files of its own in the native under-store, and reads each change back
+// nativeWriter changes files of its own in the cluster's tree, and reads each change back
 // by another client. A change that failed may have been done or may yet be: its files are
 // checked once and removed, and their names are not used again.
 type nativeWriter struct {
-	name string
-	way  nativeWay
+	name  string
+	dir   string // of its files
+	large int    // bytes, which its one large file exceeds
+	way   nativeWay
 	// inSteps says that a file that only grows may be committed before it is closed, as in a mount.
 	inSteps bool
 	read    func(ctx context.Context, path string) ([]byte, error) // nil: there is no such file
 	// files has what was confirmed.
 	files map[string][]byte
 	// gone are the latest paths whose removal was confirmed.
-	gone                      []string
+	gone []string
+	// abandoned are the paths of the changes that failed.
+	abandoned                 []string
 	pieces, confirmed, failed int
 }
 
@@ -67,17 +71,17 @@ func (r *nativeWriter) piece(rng *rand.Rand, least, most int) []byte {
 
 // pick returns one of the files at random, and a path that was never used.
 func (r *nativeWriter) pick(rng *rand.Rand) (path, fresh string) {
-	fresh = fmt.Sprintf("%s/%s-%d", native, r.name, r.confirmed+r.failed)
+	fresh = fmt.Sprintf("%s/%s-%d", r.dir, r.name, r.confirmed+r.failed)
 	if len(r.files) == 0 {
 		return fresh, fresh
 	}
 	return slices.Sorted(maps.Keys(r.files))[rng.IntN(len(r.files))], fresh
 }
 
-// largeFile returns the path of the file that is larger than a segment, or else the other path.
+// largeFile returns the path of the large file, or else the other path.
 func (r *nativeWriter) largeFile(other string) string {
 	for path, data := range r.files {
-		if len(data) > segmentSize {
+		if len(data) > r.large {
 			return path
 		}
 	}
@@ -90,7 +94,7 @@ func (r *nativeWriter) attempt(ctx context.Context, rng *rand.Rand, large bool) 
 	old, piece := r.files[path], r.piece(rng, 1, 4<<rng.IntN(19))
 	switch choice := rng.IntN(10); {
 	case large:
-		path, piece = r.largeFile(fresh), r.piece(rng, segmentSize+1, segmentSize*5/4)
+		path, piece = r.largeFile(fresh), r.piece(rng, r.large+1, r.large*5/4)
 		return []edit{{path, r.files[path], piece}}, r.way.write(ctx, path, piece, 0, false)
 	case old == nil || choice < 3 && len(r.files) < nativeFiles:
 		return []edit{{fresh, nil, piece}}, r.way.write(ctx, fresh, piece, 0, false)
@@ -160,9 +164,13 @@ func (r *nativeWriter) change(ctx context.Context, rng *rand.Rand, large bool) e
 
 // check compares a path with what was confirmed.
 func (r *nativeWriter) check(ctx context.Context, path string) error {
+	return r.expect(ctx, path, r.files[path])
+}
+
+func (r *nativeWriter) expect(ctx context.Context, path string, want []byte) error {
 	got, err := r.read(ctx, path)
-	if err == nil && !same(got, r.files[path]) {
-		err = fmt.Errorf("%w: %s has %s, but %s was confirmed", errWrong, path, describe(got), describe(r.files[path]))
+	if err == nil && !same(got, want) {
+		err = fmt.Errorf("%w: %s has %s, but %s was confirmed", errWrong, path, describe(got), describe(want))
 	}
 	return err
 }
@@ -183,6 +191,7 @@ func (r *nativeWriter) checkFailed(ctx context.Context, edits []edit) error {
 	}
 	for _, e := range edits {
 		delete(r.files, e.path)
+		r.abandoned = append(r.abandoned, e.path)
 		_ = r.way.remove(ctx, e.path) // it only frees the disks
 	}
 	return nil

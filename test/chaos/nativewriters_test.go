@@ -87,7 +87,7 @@ func TestNativeFlawsAreFound(t *testing.T) {
 			defer files.Close()
 			f := flawed{byMount{t.TempDir(), files}, flaw}
 			must.OK(t, os.Mkdir(f.point+native, 0o700))
-			r := &nativeWriter{name: "w", way: f, inSteps: true, read: f.read, files: map[string][]byte{}}
+			r := &nativeWriter{name: "w", dir: native, way: f, inSteps: true, read: f.read, files: map[string][]byte{}}
 			rng := rand.New(rand.NewPCG(1, 0))
 			var found error
 			for n := 0; n < 60 && (found == nil || errors.Is(found, errFailed)); n++ {

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -50,9 +51,20 @@ func (w *world) troubleStore(ctx context.Context, rng *rand.Rand) error {
 			return err
 		}
 	}
-	w.answers.Inject(w.cutter.decide)
-	defer w.answers.Inject(nil)
+	w.cutting.Store(true)
+	defer w.cutting.Store(false)
 	return w.trouble(ctx, rng, faults)
+}
+
+// beforeServer is the hook of the last proxy.
+func (w *world) beforeServer(r *http.Request, kind string) testenv.Fault {
+	if name := changeName(r); name == "PutObject" || name == "CopyObject" {
+		w.markers.arrives(context.WithoutCancel(r.Context()), strings.TrimPrefix(r.URL.Path, "/"+bucket))
+	}
+	if !w.cutting.Load() {
+		return testenv.Fault{}
+	}
+	return w.cutter.decide(r, kind)
 }
 
 func unavailable(*http.Request, string) testenv.Fault {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"syscall"
 
 	"millrace/client"
 	"millrace/internal/testenv"
@@ -20,25 +21,13 @@ type way interface {
 	remove(ctx context.Context, path string) error
 }
 
-// startWriters makes n pairs of writers, one to S3 and one to the native under-store. Every
-// second pair has a mount of its own, where that can be.
+// startWriters makes n teams of writers, with one for write=through, one for write=back and one for
+// the native under-store. Every second team has a mount of its own, where that can be.
 func (w *world) startWriters(ctx context.Context, n int, secure bool) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
-	if _, err := w.s3.PutObject(ctx, bucket, written[1:]+"/first", strings.NewReader("a prefix is there by its objects")); err != nil {
+	if err := w.bindWritable(ctx, secure); err != nil {
 		return err
-	}
-	steps := [][]string{
-		{"ufs", "add", written, "s3://" + bucket + written, "--ufs-opt", "write=through"},
-		{"ufs", "add", native, "native:", "--ufs-opt", "copies=3"},
-	}
-	if secure {
-		steps = append(steps, []string{"access", "grant", "mounts", "write", written}, []string{"access", "grant", "mounts", "write", native})
-	}
-	for _, args := range steps {
-		if _, err := w.cluster.Run(ctx, args...); err != nil {
-			return err
-		}
 	}
 	if w.opener, err = opener.Start(ctx); err != nil {
 		return err
@@ -48,7 +37,7 @@ func (w *world) startWriters(ctx context.Context, n int, secure bool) (err error
 		w.log.Say("NO WRITERS ON MOUNTS: %v", noFUSE)
 	}
 	for i := range n {
-		name, by, mounted := fmt.Sprint("sdk-", i), nativeWay(bySDK{w.admin}), i%2 == 1 && noFUSE == nil
+		name, by, mounted := fmt.Sprint("sdk-", i), backWay(bySDK{w.admin}), i%2 == 1 && noFUSE == nil
 		if mounted {
 			m, err := w.cluster.AddMount()
 			if err != nil {
@@ -62,10 +51,38 @@ func (w *world) startWriters(ctx context.Context, n int, secure bool) (err error
 		}
 		w.writers = append(w.writers, &writer{name: name, way: by, s3: w.s3, files: map[string][]version{}})
 		w.nativeWriters = append(w.nativeWriters, &nativeWriter{
-			name: "native-" + name, way: by, inSteps: mounted, read: w.readNative, files: map[string][]byte{},
+			name: "native-" + name, dir: native, large: segmentSize, way: by, inSteps: mounted, read: w.readNative, files: map[string][]byte{},
 		})
+		if err := w.addBackWriter(ctx, "back-"+name, by, mounted, i%4 >= 2); err != nil {
+			return err
+		}
 	}
 	return w.startLockers(ctx)
+}
+
+// bindWritable binds the under-stores of the writers.
+func (w *world) bindWritable(ctx context.Context, secure bool) error {
+	for _, path := range []string{written, back} {
+		if _, err := w.s3.PutObject(ctx, bucket, path[1:]+"/first", strings.NewReader("a prefix is there by its objects")); err != nil {
+			return err
+		}
+	}
+	steps := [][]string{
+		{"ufs", "add", written, "s3://" + bucket + written, "--ufs-opt", "write=through"},
+		{"ufs", "add", back, "s3://" + bucket + back, "--ufs-opt", "write=back", "--ufs-opt", "copies=3"},
+		{"ufs", "add", native, "native:", "--ufs-opt", "copies=3"},
+	}
+	if secure {
+		for _, path := range []string{written, back, native} {
+			steps = append(steps, []string{"access", "grant", "mounts", "write", path})
+		}
+	}
+	for _, args := range steps {
+		if _, err := w.cluster.Run(ctx, args...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 type bySDK struct{ client *client.Client }
@@ -95,6 +112,15 @@ func (s bySDK) remove(ctx context.Context, path string) error {
 	return s.client.Remove(ctx, path, client.RemoveOptions{})
 }
 
+func (s bySDK) mkdir(ctx context.Context, path string) error {
+	_, err := s.client.Mkdir(ctx, path, client.MkdirOptions{})
+	return err
+}
+
+func (s bySDK) rmdir(ctx context.Context, path string) error {
+	return s.client.Remove(ctx, path, client.RemoveOptions{Dir: true})
+}
+
 type byMount struct {
 	point  string
 	opener opener.Process
@@ -121,3 +147,7 @@ func (m byMount) rename(_ context.Context, from, to string) error {
 }
 
 func (m byMount) remove(_ context.Context, path string) error { return os.Remove(m.point + path) }
+
+func (m byMount) mkdir(_ context.Context, path string) error { return os.Mkdir(m.point+path, 0o755) }
+
+func (m byMount) rmdir(_ context.Context, path string) error { return syscall.Rmdir(m.point + path) }

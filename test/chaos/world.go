@@ -48,8 +48,9 @@ type world struct {
 	frozen             time.Duration // how long a process is paused
 	s3                 *testenv.S3Process
 	proxy              *testenv.CountingProxy
-	answers            *testenv.CountingProxy // between proxy and the server, for cutter
+	answers            *testenv.CountingProxy // between proxy and the server, for cutter and markers
 	cutter             *cutter
+	cutting            atomic.Bool
 	link               *link          // from the workers to the proxy
 	hdfs               *testenv.HDFS  // nil: there is none
 	net                *hosts.Network // nil: the cluster is on loopback
@@ -68,6 +69,8 @@ type world struct {
 	callers            [callers]*cluster.Caller
 	writers            []*writer
 	nativeWriters      []*nativeWriter
+	backWriters        []*backWriter
+	markers            markerWatch
 	lockers            []*locker
 	mounts             []*cluster.Process // of writers
 	opener             opener.Process     // of their files
@@ -162,6 +165,8 @@ func (w *world) startStore(ctx context.Context) (err error) {
 	if w.answers, err = testenv.LaunchProxy(ctx, w.s3.Endpoint); err != nil {
 		return err
 	}
+	w.markers.has = w.hasObject
+	w.answers.Inject(w.beforeServer)
 	if w.proxy, err = testenv.LaunchProxy(ctx, w.answers.Endpoint); err != nil {
 		return err
 	}
