@@ -100,9 +100,10 @@ type SetUFS struct {
 	Options   map[string]string `json:"options,omitempty"` // all of them
 	Freshness Freshness         `json:"freshness"`
 	TTLMillis int64             `json:"ttl_ms"`
-	// Back is set with write=back, and makes a tree if the mount has none. Without it, a tree that is
-	// empty is removed.
+	// Back is set with write=back, and makes a tree if the mount has none.
 	Back *Native `json:"back,omitempty"`
+	// Uncover removes the tree of a mount without write=back, if it is empty.
+	Uncover bool `json:"uncover,omitempty"`
 }
 
 // RegisterWorker enters a worker in the registry, or updates it.

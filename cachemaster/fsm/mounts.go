@@ -133,7 +133,7 @@ func setUFS(s *State, w writer, index uint64, c *SetUFS) Result {
 	m.Options, m.Freshness, m.TTLMillis, m.Changed = c.Options, c.Freshness, c.TTLMillis, index
 	if c.Back != nil {
 		layOver(w, &m, c.Back)
-	} else if err := uncover(w, &m); err != nil {
+	} else if err := leaveWriteBack(w, &m, c.Uncover); err != nil {
 		return Result{Err: errs.Wrap(err, op, string(c.Path))}
 	}
 	s.Mounts[i] = m

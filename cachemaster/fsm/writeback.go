@@ -19,15 +19,15 @@ func layOver(w writer, m *Mount, fresh *Native) {
 	})
 }
 
-// uncover takes the tree from a mount without write=back, if that is empty. It refuses to leave
-// pending changes to an under-store that cannot be written.
-func uncover(w writer, m *Mount) error {
+// leaveWriteBack is for a mount without write=back. It refuses to leave pending changes to an
+// under-store that cannot be written.
+func leaveWriteBack(w writer, m *Mount, uncover bool) error {
 	if m.Back == nil {
 		return nil
 	}
 	return w.changeTrees(func(t *tree.Tx) error {
 		switch {
-		case !t.HasKeys(m.ID, ""):
+		case uncover && !t.HasKeys(m.ID, ""):
 			m.Back = nil
 			return t.RemoveVolume(m.ID)
 		case ufs.Writable(m.Options):

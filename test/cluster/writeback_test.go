@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -151,7 +152,11 @@ func TestFileSystemsRenameDirectoriesBelowWriteBack(t *testing.T) {
 func TestWriteBackGrants(t *testing.T) {
 	t.Parallel()
 	testmode.Long(t)
-	u := prepareNative(t, 1, 1, func(cfg *Config) { cfg.Secure = true }).overBucket(t, "1")
+	n := prepareNative(t, 1, 1, func(cfg *Config) { cfg.Secure = true })
+	for _, p := range slices.Concat(n.Masters(), n.Workers()) {
+		p.Setenv("MILLRACE_SECURITY_LOCAL_ROOTS=" + filepath.Dir(t.TempDir())) // for the bucket's keys
+	}
+	u := n.overBucket(t, "1")
 	secret := u.objects(t, 100, "secret/object")[0]
 	u.write(t, "ann/f", client.WriteOptions{}, []byte("ann"))
 	u.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {

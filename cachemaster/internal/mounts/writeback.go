@@ -53,7 +53,7 @@ func warnOfLeaving(old fsm.Mount, next *fsm.AddUFS) []string {
 // Uncover takes its tree from a mount that has write=back no more, if that is empty.
 func (s *Service) Uncover(ctx context.Context, m fsm.Mount) error {
 	result, err := s.Raft.Apply(ctx, fsm.Command{SetUFS: &fsm.SetUFS{
-		Path: m.Path, Was: m.Changed, Options: m.Options, Freshness: m.Freshness, TTLMillis: m.TTLMillis,
+		Path: m.Path, Was: m.Changed, Options: m.Options, Freshness: m.Freshness, TTLMillis: m.TTLMillis, Uncover: true,
 	}})
 	if err == nil {
 		s.invalidateTraits(ctx, m, *result.Mount)

@@ -46,7 +46,10 @@ func (c *check) authorize(op *api.TreeOp) error {
 	}
 	rights, first, last := c.rights, c.paths[0], c.paths[len(c.paths)-1]
 	if made := op.GetMake(); len(made.GetTarget()) > 0 {
-		made.Opaque = rights.Authorize(access.Change{Op: access.Symlink, Path: first, To: string(made.GetTarget()), Root: string(c.mount.Path)}) != nil
+		leadsOut := rights.Authorize(access.Change{Op: access.Symlink, Path: first, To: string(made.GetTarget()), Root: string(c.mount.Path)})
+		if made.Opaque = leadsOut != nil; c.mount.Back != nil && namespace.IsFileSystem(c.mount) { // which gets a real link, and follows it
+			err = leadsOut
+		}
 	}
 	if op.GetRename().GetExchange() {
 		err = rights.Authorize(access.Change{Op: access.Rename, Path: last, To: first})

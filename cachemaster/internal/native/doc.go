@@ -6,8 +6,9 @@
 // (purge.go), and connects package upkeep, which keeps the copies (copies.go).
 //
 // The trees of write-back lie over under-stores. This package shows them to the namespace
-// (overlay.go), tells each change what the under-store has at its names (below.go, over.go), and
-// connects package writeback (uploads.go, pending.go, use.go).
+// (overlay.go), tells each change what the under-store has at its names (below.go, over*.go), and
+// connects package writeback (uploads.go, pending.go, use.go). Only two changes reach the under-store
+// first: renamebelow.go and bypass.go.
 //
 // Invariants:
 //   - A call by inode is authorized by the present path of the inode.

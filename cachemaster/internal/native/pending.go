@@ -38,6 +38,19 @@ func (s *Service) places(ctx context.Context, p string) (all []namespace.Place, 
 	return all, nil
 }
 
+// throughLinks returns a place without the tree's links on the way. If it is a link itself, the places
+// that it leads to follow.
+func (s *Service) throughLinks(at namespace.Place) (all []namespace.Place) {
+	for p, inside := at.Path, true; inside && len(all) < maxFollowed; {
+		h, _ := Overlay{s}.Find(at.Mount, p) // damage fails the next read too
+		if all = append(all, namespace.Place{Mount: at.Mount, Path: h.Path}); !ufs.IsLinkVersion(h.Info.Version()) || h.Info.Attr.Inode.Opaque {
+			break
+		}
+		p, inside = namespace.LinkTarget(h.Path, h.Info.Attr.Link)
+	}
+	return all
+}
+
 func (s *Service) counter() (n uint64, _ error) {
 	err := s.Store.Trees(func(t *tree.Tx) error {
 		n = t.Counter()
@@ -46,44 +59,61 @@ func (s *Service) counter() (n uint64, _ error) {
 	return n, err
 }
 
-// readable keeps what the caller may know of.
-func readable(ctx context.Context, keys []*api.PendingKey) []*api.PendingKey {
+// readable keeps what the caller may know of in an under-store.
+func readable(ctx context.Context, m fsm.Mount, keys []*api.PendingKey) []*api.PendingKey {
 	rights := authz.CallerOf(ctx).Rights
+	for _, k := range keys {
+		if k.GetState() != api.PendingKey_STATE_REFUSED && k.GetState() != api.PendingKey_STATE_CONFLICT {
+			k.Reason = []byte(aboutOthers(ctx, m, string(k.GetReason())))
+		}
+	}
 	return slices.DeleteFunc(keys, func(k *api.PendingKey) bool { return !rights.May(access.Read, string(k.GetPath())) })
 }
 
-// Flush implements api.PendingServiceServer.
+// aboutOthers returns a reason that may name any path of an under-store, as far as the caller may know it.
+func aboutOthers(ctx context.Context, m fsm.Mount, reason string) string {
+	if reason == "" || authz.CallerOf(ctx).Rights.May(access.Read, string(m.Path)) {
+		return reason
+	}
+	return "other changes fail; an administrator can see why"
+}
+
+// Flush implements api.PendingServiceServer. The under-stores take turns.
 func (s *Server) Flush(ctx context.Context, r *api.FlushRequest) (*api.FlushReply, error) {
 	places, err := s.places(ctx, string(r.GetPath()))
+	if err == nil && r.GetResume() {
+		err = s.resume(ctx, places)
+	}
 	if err != nil {
 		return nil, err
 	}
-	for i := 0; i < len(places) && r.GetResume(); i++ {
-		if err := authz.CallerOf(ctx).Rights.Check(access.Admin, "/"); err != nil {
-			return nil, err
-		} else if err := s.Uploader.Resume(ctx, places[i].Mount); err != nil {
-			return nil, err
-		}
-	}
 	now, err := s.counter()
 	reply := &api.FlushReply{Mark: min(cmp.Or(r.GetMark(), now), now), Done: true}
-	for i := 0; i < len(places) && err == nil; i++ {
-		at := places[i]
-		if reply.GetDone() { // the others wait for their turn
-			var failed []*api.PendingKey
-			if h, _ := (Overlay{s.Service}).Find(at.Mount, at.Path); h.Path != at.Path {
-				at.Path = h.Path
+	for _, asked := range places {
+		for _, at := range s.throughLinks(asked) {
+			if reply.GetDone() && err == nil {
+				var failed []*api.PendingKey
+				reply.Done, failed, err = s.Uploader.Flush(ctx, at.Mount, at.Path, reply.GetMark())
+				reply.MoreFailed = reply.GetMoreFailed() || len(failed) > writeback.MaxFailed // also the caller's may be among the others
+				reply.Failed = append(reply.Failed, readable(ctx, at.Mount, failed)...)
 			}
-			reply.Done, failed, err = s.Uploader.Flush(ctx, at.Mount, at.Path, reply.GetMark())
-			reply.Failed = append(reply.Failed, readable(ctx, failed)...)
 		}
-		b := s.Uploader.Backlog(at.Mount)
-		reply.Keys, reply.Bytes, reply.Cause = reply.GetKeys()+b.GetKeys(), reply.GetBytes()+b.GetBytes(), cmp.Or(reply.GetCause(), b.GetCause())
+		b := s.Uploader.Backlog(asked.Mount)
+		reply.Keys, reply.Bytes = reply.GetKeys()+b.GetKeys(), reply.GetBytes()+b.GetBytes()
+		reply.Cause = cmp.Or(reply.GetCause(), aboutOthers(ctx, asked.Mount, b.GetCause()))
 	}
-	if reply.MoreFailed = len(reply.GetFailed()) > writeback.MaxFailed; reply.GetMoreFailed() {
-		reply.Failed = reply.GetFailed()[:writeback.MaxFailed]
+	if len(reply.GetFailed()) > writeback.MaxFailed {
+		reply.Failed, reply.MoreFailed = reply.GetFailed()[:writeback.MaxFailed], true
 	}
 	return reply, err
+}
+
+func (s *Service) resume(ctx context.Context, places []namespace.Place) error {
+	err := authz.CallerOf(ctx).Rights.Check(access.Admin, "/")
+	for i := 0; i < len(places) && err == nil; i++ {
+		err = s.Uploader.Resume(ctx, places[i].Mount)
+	}
+	return err
 }
 
 // ListPending implements api.PendingServiceServer. A cursor is a mount's ID, and that of its uploader.
@@ -101,8 +131,9 @@ func (s *Server) ListPending(ctx context.Context, r *api.ListPendingRequest) (*a
 	} else if places[i].Mount.ID != from {
 		cursor = ""
 	}
-	keys, next, err := s.Uploader.List(places[i].Mount, places[i].Path, cursor)
-	if reply.Keys = readable(ctx, keys); next != "" {
+	at := s.throughLinks(places[i])[0]
+	keys, next, err := s.Uploader.List(at.Mount, at.Path, cursor)
+	if reply.Keys = readable(ctx, at.Mount, keys); next != "" {
 		reply.Cursor = append(binary.BigEndian.AppendUint64(nil, places[i].Mount.ID), next...)
 	} else if i+1 < len(places) {
 		reply.Cursor = binary.BigEndian.AppendUint64(nil, places[i+1].Mount.ID)
@@ -162,30 +193,4 @@ func (s *Service) writeThrough(ctx context.Context, m fsm.Mount, paths []string)
 		}
 	}
 	return nil
-}
-
-// SettleFor comes before a file is written past the tree, as a marker that is conditional. It waits for
-// the uploads in the whole under-store, and returns what that has at the path, and the tag by which
-// the tree shows the same version.
-func (s *Service) SettleFor(ctx context.Context, at namespace.Place) (info ufs.Info, treeTag string, _ error) {
-	if _, err := s.writableMount(at.Mount.ID); err != nil {
-		return info, "", err
-	}
-	dir, _ := ufs.Split(at.Path)
-	err := s.flush(ctx, at.Mount, "", func(k *api.PendingKey) bool {
-		return k.GetState() != api.PendingKey_STATE_CONFLICT && nspath.Within(string(k.GetPath()), absolute(at.Mount, dir))
-	})
-	if err == nil {
-		info, err = s.Namespace.Below(ctx, at)
-	}
-	switch h, _ := (Overlay{s}).Find(at.Mount, at.Path); {
-	case err != nil:
-	case info.Type == ufs.Dir || h.Info.Type == ufs.Dir:
-		err = errs.IsDir
-	case h.Pending:
-		err = errs.Errorf(errs.Unavailable, "it was changed meanwhile")
-	case h.Version == info.Version():
-		treeTag = h.Info.Tag
-	}
-	return info, treeTag, err
 }
