@@ -12,6 +12,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -267,3 +268,35 @@ def processes_in(folder: Path) -> list[Path]:
         with contextlib.suppress(OSError):
             found += [entry] if bytes(folder) in (entry / "cmdline").read_bytes() else []
     return found
+
+
+def test_write_back_is_flushed_and_its_conflicts_are_raised(cluster, uri) -> None:
+    s3, bucket = cluster.out_s3.client(), uri.removeprefix("s3://")
+    fs = millrace.local(uri, write="back", size="1GiB")
+    fs.pipe_file("/new", b"new")
+    fs.pipe_file("/f", b"ours")
+    s3.put_object(Bucket=bucket, Key="f", Body=b"theirs")
+    [change] = fs.pending("/new")
+    assert (change.path, change.state, change.size) == ("/new", "waiting", 3)
+    assert abs(change.since.timestamp() - time.time()) < 60
+    with pytest.raises(millrace.FlushError, match="/f was changed by somebody else") as raised:
+        fs.flush()
+    assert s3.get_object(Bucket=bucket, Key="new")["Body"].read() == b"new"
+    [conflict] = raised.value.failed
+    assert fs.cat_file(conflict.saved_as) == b"ours"
+    assert fs.discard_pending("/f") == 1
+
+    fs.pipe_file("/last", b"last")
+    fs.stop()
+    assert s3.get_object(Bucket=bucket, Key="last")["Body"].read() == b"last"
+
+
+def test_stop_says_that_changes_stay_pending(cluster, uri) -> None:
+    fs = millrace.local(uri, write="back", size="1GiB")
+    refused = "/" + "/".join(["n" * 200] * 6)  # a key has at most 1,024 bytes
+    fs.pipe_file(refused, b"kept")
+    with pytest.raises(OSError, match="keep its directory"):
+        fs.stop()
+    assert fs.cat_file(refused) == b"kept"
+    assert fs.discard_pending("/", everything=True) >= 1
+    fs.stop()
