@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"millrace/client"
@@ -253,7 +254,7 @@ func (c *localCluster) bind(ctx context.Context, refresh func(context.Context) e
 func (c *localCluster) warnOfLimitations(ctx context.Context, warnings []string) {
 	if several := len(c.plan.Layout.Of(roleWorker)) > 1; several && (c.plan.URI == ufs.NativeURI || c.plan.WritesBack()) {
 		warnings = append(warnings, "each worker counts as a host, but all copies of a file are on this one")
-	} else if c.plan.WritesBack() {
+	} else if said := strings.Contains(strings.Join(warnings, " "), "copies=1"); c.plan.WritesBack() && c.plan.Copies() == "1" && !said {
 		warnings = append(warnings, "until it is uploaded, a file has one copy, in "+cmp.Or(c.settings.Worker.DurableDir, c.plan.DataDir))
 	}
 	c.warnings = append(c.warnings, warnings...)

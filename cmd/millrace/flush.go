@@ -56,10 +56,23 @@ func (a *app) withOptionalPath(do func(ctx context.Context, cl *client.Client, p
 
 func flushAndReport(ctx context.Context, out *printer, cl *client.Client, p string) error {
 	left, err := flush(ctx, out, cl, p)
+	if err == nil {
+		warnIfMissing(ctx, out, cl, p)
+	}
 	if out.output == "json" {
 		return errors.Join(err, out.json(document.FlushOf(p, left, err)))
 	}
 	return explainFlush(out, p, err)
+}
+
+// warnIfMissing keeps a mistyped path from passing for a flushed one. It is no failure, since the
+// flush may have been for its removal.
+func warnIfMissing(ctx context.Context, out *printer, cl *client.Client, p string) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if _, err := cl.Stat(ctx, p, client.StatOptions{}); errors.Is(err, client.ErrNotFound) {
+		out.warn(fmt.Errorf("%s does not exist; nothing is pending there", printable(p)))
+	}
 }
 
 // flush flushes a path and shows how much is left, which it also returns.
@@ -84,7 +97,7 @@ func explainFlush(out *printer, p string, err error) error {
 	if failure.More {
 		count = "over " + count
 	}
-	return errors.Join(list.end(), fmt.Errorf("flush %s: %s not reached the under-store%s", printable(p), count, list.advice(p)))
+	return errors.Join(list.end(), fmt.Errorf("flush %s: %s not been stored as written%s", printable(p), count, list.advice(p)))
 }
 
 // flushDisplay is the progress of a flush: one line that is redrawn on a terminal, and otherwise a
@@ -128,8 +141,11 @@ func flushBeforeLeaving(ctx context.Context, out *printer, cl *client.Client, p 
 	if err != nil || !slices.ContainsFunc(all, func(m client.UFSMount) bool { return m.Path == p && m.WriteBack }) {
 		return nil //nolint:nilerr // the change itself says what is wrong
 	}
-	if _, err = flush(ctx, out, cl, p); err == nil {
+	switch _, err = flush(ctx, out, cl, p); {
+	case err == nil:
 		return nil
+	case errors.Is(err, client.ErrStale): // conflicts alone
+		return fmt.Errorf("%w\nthe under-store at %s is unchanged; resolve the conflicts first", explainFlush(out, p, err), printable(p))
 	}
 	return fmt.Errorf("%w\nthe under-store at %s is unchanged; to go on without its pending changes, and lose them, run millrace pending --discard --all %[2]s first",
 		explainFlush(out, p, err), printable(p))

@@ -160,7 +160,7 @@ func (l *pendingList) advice(p string) (lines string) {
 		lines += "\nrefused: " + health.RefusedAdvice(p)
 	}
 	if l.conflicts > 0 {
-		lines += "\nconflict: " + health.ConflictAdvice(p)
+		lines += "\nconflict: " + health.ConflictAdvice
 	}
 	return lines
 }

@@ -16,10 +16,9 @@ func RefusedAdvice(path string) string {
 	return fmt.Sprintf("remove the cause or rename the file, then run millrace flush %[1]s; millrace pending --discard %[1]s gives them up", text.Printable(path))
 }
 
-// ConflictAdvice says what to do about the conflicts at and below a path.
-func ConflictAdvice(path string) string {
-	return fmt.Sprintf("move our version where you want it, or remove it; millrace pending --discard %s keeps both and forgets the conflict", text.Printable(path))
-}
+// ConflictAdvice says what to do about conflicts. It names no directory, where a discard would
+// also give up refused changes.
+const ConflictAdvice = "move our version where you want it, or remove it; millrace pending --discard FILE keeps both and forgets the conflict"
 
 func uploadsCheck(u client.NativeUFS) string { return "uploads of " + text.Printable(u.Path) }
 
@@ -55,7 +54,7 @@ func backlogFaults(u client.NativeUFS) (f Findings) {
 		f.Problem(check, "the under-store has refused "+text.Plural(b.Refused, "change", "changes"), named+RefusedAdvice(u.Path))
 	}
 	if b.Conflicts > 0 {
-		f.Warn(check, text.Plural(b.Conflicts, "conflict", "conflicts")+": somebody else has written the same object, and ours has another name", named+ConflictAdvice(u.Path))
+		f.Warn(check, text.Plural(b.Conflicts, "conflict", "conflicts")+": somebody else has written the same object, and ours has another name", named+ConflictAdvice)
 	}
 	return f
 }

@@ -27,7 +27,8 @@ type backlogged struct {
 func startBacklogged(t *testing.T, mounted bool, args ...string) backlogged {
 	t.Helper()
 	s := newStore(t)
-	b := backlogged{newUp(t, s, mounted, append(args, "--ufs-opt=write=back")...), s}
+	env := append(s.env(), "MILLRACE_FUSE_UNMOUNT_TIMEOUT=100ms") // for files that stay open
+	b := backlogged{newUpOf(t, s.URI(""), env, mounted, append(args, "--ufs-opt=write=back")...), s}
 	b.start()
 	return b
 }
@@ -110,7 +111,7 @@ func TestUpUploadsAnOpenLogBeforeItStops(t *testing.T) {
 	b.stop()
 	b.has("closed", "a")
 	b.has("job.log", "step 1\n")
-	if b.contains(b.stderr.String(), "one copy", "nothing is pending"); b.isMarked() {
+	if b.contains(b.stderr.String(), "copies=1", "nothing is pending"); b.isMarked() {
 		t.Error("the data directory is still marked")
 	}
 }
@@ -126,7 +127,7 @@ func TestRefusedChangesAreNamedRetriedAndDiscarded(t *testing.T) {
 	b.put("/e/good", "good")
 	b.says("flush /e", false)
 	b.has("e/good", "good")
-	b.says("flush", true, "refused 3 B", "/d/1.bad: ", "AccessDenied", "held 4 B", "3 changes have not reached", "pending --discard")
+	b.says("flush", true, "refused 3 B", "/d/1.bad: ", "AccessDenied", "held 4 B", "3 changes have not been stored", "pending --discard")
 	b.says("pending /d -o json", false, `"path":"/d/2.bad","state":"refused"`)
 	b.says("status", false, "WRITE-BACK", "has refused 2 changes")
 	b.says("top -n 1 --interval 100ms", false, "WRITE-BACK", "has refused 2 changes")
@@ -134,6 +135,7 @@ func TestRefusedChangesAreNamedRetriedAndDiscarded(t *testing.T) {
 	b.says("ufs set / write=through", true, "is unchanged")
 	b.has("d/_SUCCESS", "")
 
+	b.says("ufs apply / "+b.uri+" write=back", false)
 	b.says("pending --discard /d/1.bad", false, "/d/1.bad")
 	b.says("cat /d/1.bad", true, "not found")
 	b.fail("", testenv.Fault{})
@@ -185,7 +187,9 @@ func TestWhatUpCannotUploadWaitsForItsNextStart(t *testing.T) {
 	b.contains(b.stderr.String(), "/f is refused", "stays in "+b.dataDir)
 
 	b.fail("/f", testenv.Fault{Hold: t.Context().Done()})
+	b.args = []string{"--ufs-opt=write=back", "--ufs-opt=ttl=5s"}
 	b.start()
+	b.says("ufs ls", false, "copies=2,ttl=5s,write=back")
 	for _, next := range []string{"waiting for uploads", "stopped before the uploads have ended"} {
 		if err := syscall.Kill(b.child.PID(), syscall.SIGINT); err != nil {
 			t.Fatal(err)

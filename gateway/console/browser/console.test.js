@@ -232,6 +232,22 @@ describe("an open cluster", () => {
     await cluster.run("ufs", "rm", "/scratch");
   });
 
+  it("shows the backlog of write-back, and conflicts with names as text", async (t) => {
+    const [dir, name] = [fs.mkdtempSync(`${cluster.dir}/back-`), "<img src=x>"];
+    fs.writeFileSync(`${cluster.dir}/ours`, "ours");
+    await cluster.run("ufs", "add", "/back", `file://${dir}`, "--ufs-opt", "write=back");
+    const user = await visit(t, "/mounts");
+    await user.find("row", /\/back up to date 0 0\sB/).waitFor();
+    await cluster.run("put", `${cluster.dir}/ours`, `/back/${name}`);
+    fs.writeFileSync(`${dir}/${name}`, "theirs"); // Uploads begin 5 s after the close.
+    await assert.rejects(cluster.run("flush", "/back"));
+    await user.find("row", /\/back\/<img src=x> conflict 4\sB .* Ours is at \/back\/.millrace-conflicts/).waitFor();
+    await user.inspects("write-back");
+    await cluster.run("pending", "--discard", "/back");
+    await user.find("row", /\/back up to date/).waitFor();
+    await cluster.run("ufs", "rm", "/back");
+  });
+
   it("says what to do about a worker that is gone, as doctor does", async (t) => {
     const worker = cluster.startWorker();
     const user = await visit(t, "/workers");

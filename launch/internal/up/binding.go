@@ -124,6 +124,9 @@ func (p *Plan) changes(bound map[string]string) map[string]string {
 // WritesBack reports whether the under-store at / is to have write=back.
 func (p *Plan) WritesBack() bool { return p.Options()[ufs.OptionWrite] == ufs.WriteBack }
 
+// Copies returns that option of the under-store, as the masters have it after Bind.
+func (p *Plan) Copies() string { return p.binding.Options[ufs.OptionCopies] }
+
 // LeaveWriteBack uploads what the last start has left pending, if this one ends write=back. It
 // does so with the new endpoint and keys.
 func (p *Plan) LeaveWriteBack(ctx context.Context, c *client.Client, u *Uploads) error {

@@ -291,12 +291,12 @@ def test_write_back_is_flushed_and_its_conflicts_are_raised(cluster, uri) -> Non
     assert s3.get_object(Bucket=bucket, Key="last")["Body"].read() == b"last"
 
 
-def test_stop_says_that_changes_stay_pending(cluster, uri) -> None:
+def test_stop_says_that_changes_stay_pending(uri) -> None:
     fs = millrace.local(uri, write="back", size="1GiB")
-    refused = "/" + "/".join(["n" * 200] * 6)  # a key has at most 1,024 bytes
-    fs.pipe_file(refused, b"kept")
+    fs.pipe_file("/kept", b"kept")
+    os.kill(pid(fs), signal.SIGKILL)
+    wait(lambda: pid(fs) is None, "the end of the cache")
     with pytest.raises(OSError, match="keep its directory"):
         fs.stop()
-    assert fs.cat_file(refused) == b"kept"
-    assert fs.discard_pending("/", everything=True) >= 1
+    assert fs.cat_file("/kept") == b"kept"
     fs.stop()
