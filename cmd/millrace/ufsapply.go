@@ -65,14 +65,10 @@ func applyUFS(ctx context.Context, out *printer, cl *client.Client, p, uri strin
 			WithHint("unbind it first with millrace ufs rm")
 	}
 	changes := maps.Clone(options)
-	kept := []string{ufs.OptionBlockSize}
-	if options[ufs.OptionWrite] == ufs.WriteBack {
-		kept = append(kept, ufs.OptionCopies)
-	}
 	for key, value := range bound.Options {
 		if wanted, ok := options[key]; wanted == value {
 			delete(changes, key)
-		} else if !ok && !slices.Contains(kept, key) {
+		} else if !ok && key != ufs.OptionBlockSize && key != ufs.OptionCopies {
 			changes[key] = "" // which removes it
 		}
 	}

@@ -115,7 +115,7 @@ func (p *Plan) changes(bound map[string]string) map[string]string {
 		}
 	}
 	delete(changes, ufs.OptionBlockSize)
-	if p.WritesBack() && changes[ufs.OptionCopies] == "" {
+	if changes[ufs.OptionCopies] == "" {
 		delete(changes, ufs.OptionCopies) // the masters have chosen it
 	}
 	return changes
