@@ -58,6 +58,9 @@ type FlushOptions struct {
 	Progress func(FlushProgress)
 	// Mark continues an earlier flush of the path, and so leaves out what was committed since that began.
 	Mark uint64
+	// Resume ends the suspension of uploads that follows a restore or recovery of the masters, in
+	// all under-stores of the path. It is for administrators.
+	Resume bool
 }
 
 // FlushProgress is what is pending in the under-stores of a flushed path. It also counts changes
@@ -102,7 +105,9 @@ func (e *FlushError) Error() string {
 		}
 		parts = append(parts, part)
 	}
-	if rest := len(e.Failed) - len(parts); e.More {
+	if rest := len(e.Failed) - len(parts); len(parts) == 0 {
+		return "changes are refused or in conflict: flush a narrower path to see which"
+	} else if e.More {
 		parts = append(parts, fmt.Sprintf("and over %d more", rest))
 	} else if rest > 0 {
 		parts = append(parts, fmt.Sprintf("and %d more", rest))
@@ -112,7 +117,7 @@ func (e *FlushError) Error() string {
 
 // Unwrap returns the error's kind.
 func (e *FlushError) Unwrap() error {
-	if slices.ContainsFunc(e.Failed, func(c PendingChange) bool { return c.State != PendingConflict }) {
+	if len(e.Failed) == 0 || slices.ContainsFunc(e.Failed, func(c PendingChange) bool { return c.State != PendingConflict }) {
 		return errs.Permission
 	}
 	return errs.Stale
@@ -131,7 +136,7 @@ func (c *Client) Flush(ctx context.Context, p string, o FlushOptions) error {
 	for left := (FlushProgress{Mark: o.Mark}); ; {
 		reply := &api.FlushReply{Done: true}
 		err := c.callPending(ctx, op, p, func(ctx context.Context, s api.PendingServiceClient) error {
-			return keepReply(&reply)(s.Flush(ctx, &api.FlushRequest{Path: []byte(p), Mark: left.Mark}))
+			return keepReply(&reply)(s.Flush(ctx, &api.FlushRequest{Path: []byte(p), Mark: left.Mark, Resume: o.Resume}))
 		})
 		switch {
 		case err != nil && ctx.Err() != nil && left.Changes > 0:
@@ -139,11 +144,12 @@ func (c *Client) Flush(ctx context.Context, p string, o FlushOptions) error {
 			return errs.E(kind, op, p, fmt.Errorf("%w with %v", kind, left)).WithHint("the cluster keeps them, and goes on uploading")
 		case err != nil:
 			return err
-		case len(reply.GetFailed()) > 0:
+		case len(reply.GetFailed()) > 0 || reply.GetMoreFailed():
 			return errs.Wrap(&FlushError{Failed: pendingChangesOf(reply.GetFailed()), More: reply.GetMoreFailed()}, op, p)
 		case reply.GetDone():
 			return nil
 		}
+		o.Resume = false
 		left = FlushProgress{Changes: reply.GetKeys(), Bytes: reply.GetBytes(), Cause: reply.GetCause(), Mark: reply.GetMark()}
 		if o.Progress != nil {
 			o.Progress(left)

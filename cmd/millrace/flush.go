@@ -20,6 +20,7 @@ import (
 
 func newFlushCommand(a *app) *cobra.Command {
 	var timeout size.Duration
+	var resume bool
 	c := &cobra.Command{
 		Use:   "flush [PATH]",
 		Short: "Wait until under-stores with write=back have all that was written",
@@ -28,7 +29,11 @@ has it. It also retries the changes that the under-store has refused. While the 
 away, it says why and waits; Ctrl-C and --timeout end the wait, not the uploads.
 
 It exits 1 if a change is refused, or if somebody else has written the same object, and lists
-these. On paths without write=back there is nothing to wait for.`,
+these. On paths without write=back there is nothing to wait for.
+
+After a restore or recovery of the masters, uploads are suspended, since outdated changes could
+replace or delete newer objects. Check "millrace pending", discard what you do not want, and then
+use --resume. It covers the whole of each under-store that PATH is in or above.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: a.withOptionalPath(func(ctx context.Context, cl *client.Client, p string) error {
 			if timeout > 0 {
@@ -36,10 +41,11 @@ these. On paths without write=back there is nothing to wait for.`,
 				ctx, cancel = context.WithTimeout(ctx, timeout.Std())
 				defer cancel()
 			}
-			return flushAndReport(ctx, a.printer, cl, p)
+			return flushAndReport(ctx, a.printer, cl, p, resume)
 		}),
 	}
 	c.Flags().Var(&timeout, "timeout", "wait up to this long, then fail (default: no limit)")
+	c.Flags().BoolVar(&resume, "resume", false, "resume the uploads that a restore or recovery of the masters has suspended")
 	return a.withOutput(c)
 }
 
@@ -54,8 +60,8 @@ func (a *app) withOptionalPath(do func(ctx context.Context, cl *client.Client, p
 	}
 }
 
-func flushAndReport(ctx context.Context, out *printer, cl *client.Client, p string) error {
-	left, err := flush(ctx, out, cl, p)
+func flushAndReport(ctx context.Context, out *printer, cl *client.Client, p string, resume bool) error {
+	left, err := flush(ctx, out, cl, p, resume)
 	if err == nil {
 		warnIfMissing(ctx, out, cl, p)
 	}
@@ -76,17 +82,17 @@ func warnIfMissing(ctx context.Context, out *printer, cl *client.Client, p strin
 }
 
 // flush flushes a path and shows how much is left, which it also returns.
-func flush(ctx context.Context, out *printer, cl *client.Client, p string) (client.FlushProgress, error) {
+func flush(ctx context.Context, out *printer, cl *client.Client, p string, resume bool) (client.FlushProgress, error) {
 	display := &flushDisplay{w: out.stderr, path: p, terminal: isTerminal(out.stderr), shown: time.Now()}
 	defer display.clear()
-	err := cl.Flush(ctx, p, client.FlushOptions{Progress: display.update})
+	err := cl.Flush(ctx, p, client.FlushOptions{Progress: display.update, Resume: resume})
 	return display.last, err
 }
 
 // explainFlush lists the changes that a flush has failed for, and returns an error with the remedies.
 func explainFlush(out *printer, p string, err error) error {
 	failure, ok := errors.AsType[*client.FlushError](err)
-	if !ok {
+	if !ok || len(failure.Failed) == 0 {
 		return err
 	}
 	list := newPendingList(&printer{stdout: out.stderr})
@@ -122,7 +128,7 @@ func (d *flushDisplay) update(p client.FlushProgress) {
 	if d.last = p; d.terminal {
 		state := ""
 		if p.Cause != "" {
-			p.Cause, state = "", ", waiting for the under-store"
+			p.Cause, state = "", ", uploads fail"
 		}
 		_, _ = fmt.Fprintf(d.w, "%v%s", p, state)
 	}
@@ -141,7 +147,7 @@ func flushBeforeLeaving(ctx context.Context, out *printer, cl *client.Client, p 
 	if err != nil || !slices.ContainsFunc(all, func(m client.UFSMount) bool { return m.Path == p && m.WriteBack }) {
 		return nil //nolint:nilerr // the change itself says what is wrong
 	}
-	switch _, err = flush(ctx, out, cl, p); {
+	switch _, err = flush(ctx, out, cl, p, false); {
 	case err == nil:
 		return nil
 	case errors.Is(err, client.ErrStale): // conflicts alone

@@ -1,0 +1,41 @@
+package cluster
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"millrace/internal/must"
+	"millrace/internal/testmode"
+)
+
+// TestUploadsWaitForAnOperatorAfterARestore: a change that was pending at the backup may be outdated.
+func TestUploadsWaitForAnOperatorAfterARestore(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	n := prepareNative(t, 1, 1, nil).begin(t)
+	store, local, master := t.TempDir(), t.TempDir(), n.Masters()[0]
+	file, backup := filepath.Join(local, "f"), filepath.Join(local, "backup")
+	putFile(t, file, []byte("pending"))
+	n.run(t, "ufs", "add", "/back", "file://"+store, "--ufs-opt", "write=back")
+	n.run(t, "put", file, "/back/f")
+	n.Workers()[0].Kill() // before the upload is due
+	n.run(t, "masters", "backup", backup)
+
+	master.Kill()
+	must.OK(t, master.Wipe())
+	n.run(t, "masters", "--config", master.ConfigFile(), "restore", backup)
+	launch(t, master)
+	launch(t, n.Workers()[0])
+	n.run(t, "status", "--wait", waitTimeout.String())
+	must.Eventually(t, "the status says how to go on", func() bool { return strings.Contains(n.run(t, "status"), "flush --resume") })
+	_, err := n.Run(bounded(t), "flush", "--timeout", "3s")
+	if err == nil || !strings.Contains(err.Error(), "flush --resume") {
+		t.Errorf("a flush without --resume: %v", err)
+	}
+	_, err = os.Stat(store + "/f")
+	wantError(t, err, os.ErrNotExist)
+	n.run(t, "flush", "--resume", "--timeout", waitTimeout.String(), "/back")
+	wantFile(t, store+"/f", []byte("pending"))
+}
