@@ -285,7 +285,6 @@ func TestDraftsOutlastSwitches(t *testing.T) {
 	open := func(key string) *client.Writer {
 		return draft(t, u.cl, "/back/"+key, client.WriteOptions{}, files[key])
 	}
-	u.write(t, "first", client.WriteOptions{}, nil)
 	large, small := open("to-through"), open("small")
 	u.run(t, "ufs", "set", "/back", "write=through")
 	must.OK(t, large.Close())
