@@ -2840,6 +2840,7 @@ type TreeKey struct {
 	SettledNs     int64        `protobuf:"fixed64,16,opt,name=settled_ns,json=settledNs,proto3" json:"settled_ns,omitempty"`
 	DueNs         int64        `protobuf:"fixed64,17,opt,name=due_ns,json=dueNs,proto3" json:"due_ns,omitempty"` // when the record of a key that is not pending is looked at again; 0: never
 	Evicted       bool         `protobuf:"varint,18,opt,name=evicted,proto3" json:"evicted,omitempty"`           // its inode has left the tree, and the under-store shows what it has
+	Links         [][]byte     `protobuf:"bytes,19,rep,name=links,proto3" json:"links,omitempty"`                // the versions of the symbolic links that attempts may have made, which bear no ID
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2998,6 +2999,13 @@ func (x *TreeKey) GetEvicted() bool {
 		return x.Evicted
 	}
 	return false
+}
+
+func (x *TreeKey) GetLinks() [][]byte {
+	if x != nil {
+		return x.Links
+	}
+	return nil
 }
 
 // TreeState tells apart the states of an inode that need different objects.
@@ -3799,7 +3807,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12+\n" +
 	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x16\n" +
 	"\x06target\x18\x04 \x01(\fR\x06target\x12\x18\n" +
-	"\aimplied\x18\x05 \x01(\bR\aimplied\"\xa2\x04\n" +
+	"\aimplied\x18\x05 \x01(\bR\aimplied\"\xb8\x04\n" +
 	"\aTreeKey\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\fR\x03tag\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12.\n" +
@@ -3824,7 +3832,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\n" +
 	"settled_ns\x18\x10 \x01(\x10R\tsettledNs\x12\x15\n" +
 	"\x06due_ns\x18\x11 \x01(\x10R\x05dueNs\x12\x18\n" +
-	"\aevicted\x18\x12 \x01(\bR\aevicted\"U\n" +
+	"\aevicted\x18\x12 \x01(\bR\aevicted\x12\x14\n" +
+	"\x05links\x18\x13 \x03(\fR\x05links\"U\n" +
 	"\tTreeState\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\x04R\acontent\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
