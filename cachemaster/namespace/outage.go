@@ -19,6 +19,8 @@ const (
 	outageTimeout = 2 * time.Second
 	// outageValid is for how long such an answer may be used, and the pause between two probes.
 	outageValid = time.Second
+	// outageAge bounds the age of such an answer. What was uploaded since must still be in the tree.
+	outageAge = 20 * time.Hour
 )
 
 func (n *Namespace) isAway(m fsm.Mount) bool {
@@ -74,19 +76,19 @@ func (o overlayProvider) statBelow(ctx context.Context, index uint64, m fsm.Moun
 	return fallback, true, nil
 }
 
-// lastAnswer returns that p was a directory or was missing, however long ago.
+// lastAnswer returns that p was a directory or was missing, also if that has expired.
 func (c *metaCache) lastAnswer(mount mountVersion, p string) (_ statAnswer, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e, ok := c.lru.Peek(metaKey{mount: mount, path: p}); ok {
+	if e := c.lastEntry(metaKey{mount: mount, path: p}, p); e != nil {
 		if !e.found {
 			return statAnswer{err: notThere(p)}, true
 		}
 		return statAnswer{info: e.info}, e.info.Type == ufs.Dir
 	}
 	dir, _ := splitPath(p)
-	e, ok := c.lru.Peek(metaKey{mount: mount, path: dir, list: true})
-	if !ok {
+	e := c.lastEntry(metaKey{mount: mount, path: dir, list: true}, p)
+	if e == nil {
 		return statAnswer{}, false
 	}
 	if child := e.child(p); child != nil {
@@ -96,14 +98,30 @@ func (c *metaCache) lastAnswer(mount mountVersion, p string) (_ statAnswer, ok b
 	return statAnswer{err: notThere(p)}, !e.part && !wrong && !e.leavesOut(p)
 }
 
-// lastListing returns a whole listing of a directory, however old.
+// lastListing returns a whole listing of a directory, also one that has expired.
 func (c *metaCache) lastListing(mount mountVersion, dir string) *metaEntry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e, ok := c.lru.Peek(metaKey{mount: mount, path: dir, list: true}); ok && !e.part {
+	if e := c.lastEntry(metaKey{mount: mount, path: dir, list: true}, dir); e != nil && !e.part {
 		return e
 	}
 	return nil
+}
+
+// lastEntry returns an entry that may have expired, unless p itself was changed since. The lock is held.
+func (c *metaCache) lastEntry(k metaKey, p string) *metaEntry {
+	if e, ok := c.lru.Peek(k); ok && c.now().Sub(e.origin.at) < outageAge && !c.invalidated.announced(e.origin, p, ufs.Dir) {
+		return e
+	}
+	return nil
+}
+
+// wasRemoved reports whether the last answer about p is that it is missing.
+func (c *metaCache) wasRemoved(mount mountVersion, p string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.lastEntry(metaKey{mount: mount, path: p}, p)
+	return e != nil && !e.found
 }
 
 // listBelow lists a directory of the under-store. It sets *away before it yields anything that is not
@@ -127,7 +145,8 @@ func (o overlayProvider) listBelow(ctx context.Context, index uint64, m fsm.Moun
 		}
 		if *away = true; last != nil {
 			old := &metaEntry{expires: n.now().Add(outageValid), children: last.children, byKey: last.byKey, leftOut: last.leftOut, marker: last.marker}
-			(&orderedList{n: n, mount: m, dir: h.Path, opts: q.opts, leftOut: q.leftOut, yield: yield}).cached(old)
+			give := func(f File, err error) bool { return n.cache.wasRemoved(versionOf(m), f.Info.Path) || yield(f, err) }
+			(&orderedList{n: n, mount: m, dir: h.Path, opts: q.opts, leftOut: q.leftOut, yield: give}).cached(old)
 		}
 	}
 }

@@ -186,10 +186,10 @@ func (n *Namespace) Uploaded(at Place, tag string, size int64) {
 	n.Wrote([]string{Absolute(string(m.Path), at.Path)}, nil)
 	expires, keep := n.freshness(m)
 	switch from := n.origin(m, n.state().Index); {
-	case !keep || tag == ufs.DirVersion || !ufs.SettledByTag(m.URI, tag):
+	case !keep:
 	case tag == ufs.Absent:
 		n.cache.putStat(versionOf(m), from, at.Path, ufs.Info{}, false, n.absence(expires))
-	default:
+	case tag != ufs.DirVersion && ufs.SettledByTag(m.URI, tag):
 		info := ufs.Info{Path: at.Path, Type: ufs.File, Size: size, Tag: tag, MTime: n.now().Truncate(time.Second)}
 		n.cache.putStat(versionOf(m), from, at.Path, info, true, expires)
 	}

@@ -152,7 +152,7 @@ func (l *mergedList) decide(h *Held, info *ufs.Info) bool {
 	case h.Pending || !h.exists() && (!listed || l.away):
 		return true
 	case h.Watched || overtaken:
-		return l.giveAnew(h.Path, info.Marker)
+		return l.giveAnew(h, info.Marker)
 	case h.exists():
 		l.o.below.n.overlay.Suspect(l.mount, h.Key)
 	}
@@ -180,9 +180,9 @@ func (l *mergedList) giveLink(h *Held) bool {
 }
 
 // giveAnew looks up a name about which the list may be wrong.
-func (l *mergedList) giveAnew(p string, isMarker bool) bool {
-	answer, err := l.o.lstat(l.ctx, l.index, Place{l.mount, p}, false)
-	if err == nil && errs.KindOf(answer.err) == errs.NotFound {
+func (l *mergedList) giveAnew(h *Held, isMarker bool) bool {
+	answer, err := l.o.lstat(l.ctx, l.index, Place{l.mount, h.Path}, false)
+	if err == nil && (errs.KindOf(answer.err) == errs.NotFound || answer.err == nil && answer.info.Key() != h.Key) {
 		return true
 	} else if err == nil && answer.err != nil {
 		err = &UFSError{Err: answer.err}
@@ -192,7 +192,7 @@ func (l *mergedList) giveAnew(p string, isMarker bool) bool {
 		return false
 	}
 	answer.info.Marker = isMarker && answer.info.Type == ufs.Dir
-	return l.opts.Recursive && answer.info.Type == ufs.Dir && !isMarker || l.give(answer.info, p)
+	return l.opts.Recursive && answer.info.Type == ufs.Dir && !isMarker || l.give(answer.info, h.Path)
 }
 
 func (l *mergedList) give(info ufs.Info, p string) bool {

@@ -105,7 +105,8 @@ func (c *change) adopt(a *api.TreeAdopt) error {
 	return nil
 }
 
-// imply makes a directory that needs no upload of its own, unless its delete has to be taken back.
+// imply makes a directory that needs no upload of its own, unless its delete has to be taken back
+// or it becomes empty; see noteLeft.
 func (c *change) imply(at place, k *Key) {
 	n := c.newInode(at, syscall.S_IFDIR)
 	n.Own = true
@@ -113,7 +114,7 @@ func (c *change) imply(at place, k *Key) {
 		c.touchKey(k, n, &api.TreeBacklog{Closed: true})
 		return
 	}
-	k.Stored, k.Evicted = c.StateOf(n), false
+	k.Stored, k.Evicted = nil, false
 	c.settle(k, n)
 }
 

@@ -1,6 +1,7 @@
 package tree
 
 import (
+	"bytes"
 	"slices"
 
 	"millrace/api"
@@ -50,19 +51,55 @@ func (c *change) begin(k *Key, n Inode) uint64 {
 	}
 	k.Attempt, k.AttemptNs, k.Next = c.nextNumber(), c.now, nil
 	c.saveKey(k, n)
-	for dir, _ := ufs.Split(k.Path()); dir != "" && n.Exists(); dir, _ = ufs.Split(dir) { // it brings them about
-		above := c.key(dir + "/")
-		if len(above.GetTag()) > 0 {
-			break
-		}
-		above.Tag = []byte(ufs.DirVersion)
-		c.saveKey(above, c.InodeOf(above))
+	if n.Exists() {
+		c.bringAbout(k)
 	}
 	return k.GetAttempt()
 }
 
+// bringAbout notes that the directories above k may exist in the under-store, as they do with its
+// object. Those that were removed are deleted again.
+func (c *change) bringAbout(k *Key) {
+	for dir, _ := ufs.Split(k.Path()); dir != ""; dir, _ = ufs.Split(dir) {
+		above := c.key(dir + "/")
+		if len(above.GetTag()) > 0 || above.GetEvicted() {
+			return
+		}
+		above.Tag = []byte(ufs.DirVersion)
+		if n := c.InodeOf(above); n.Exists() {
+			c.saveKey(above, n)
+		} else {
+			c.touchKey(above, n, &api.TreeBacklog{Closed: true})
+		}
+	}
+}
+
 func (c *change) giveUp(k *Key) {
 	k.Unanswered, k.UnansweredNs = append(k.Unanswered[max(len(k.GetUnanswered())+1-maxUnanswered, 0):], k.GetAttempt()), c.now
+	if k.IsDir() {
+		k.Tag = []byte(ufs.DirVersion)
+	}
+}
+
+// noteLink keeps the version of a symbolic link while an attempt may make it.
+func (k *Key) noteLink(n Inode) {
+	if k.GetAttempt() == 0 && len(k.GetUnanswered()) == 0 {
+		k.Links = nil
+	} else if k.GetAttempt() != 0 && len(n.GetTarget()) > 0 {
+		if version := []byte(ufs.LinkVersion(string(n.GetTarget()))); !k.hasLink(version) {
+			k.Links = append(k.Links[max(len(k.GetLinks())+1-maxUnanswered, 0):], version)
+		}
+	}
+}
+
+func (k *Key) hasLink(version []byte) bool {
+	return slices.ContainsFunc(k.GetLinks(), func(link []byte) bool { return bytes.Equal(link, version) })
+}
+
+// IsOwn reports whether an unanswered attempt has made a version that was found in place of the recorded
+// one. maker is the attempt whose ID it bears.
+func (k *Key) IsOwn(version []byte, maker uint64) bool {
+	return slices.Contains(k.GetUnanswered(), maker) || len(k.GetUnanswered()) > 0 && k.hasLink(version) && !bytes.Equal(version, k.GetTag())
 }
 
 func (c *change) closeKey(k *Key, n Inode) {
@@ -114,14 +151,18 @@ func (c *change) stored(k *Key, n Inode, next *api.TreeBacklog, changed bool) {
 	c.review(k, n)
 }
 
-// takeOwn records the object of an unanswered attempt, and reports whether step has found one.
+// takeOwn records what an unanswered attempt has left at k, and reports whether step has found such.
+// A delete leaves no ID, so an object that is missing counts too, unless a file needs its bytes.
 func (c *change) takeOwn(k *Key, step *api.TreeKeyStep) bool {
-	i := slices.Index(k.GetUnanswered(), step.GetMaker())
-	if i < 0 {
+	object, isRead := step.GetObject(), c.Reader(k).Exists()
+	switch {
+	case k.IsOwn(object.GetTag(), step.GetMaker()):
+		k.Unanswered = slices.DeleteFunc(k.GetUnanswered(), func(attempt uint64) bool { return attempt == step.GetMaker() })
+		c.bringAbout(k)
+	case len(k.GetUnanswered()) == 0 || len(object.GetTag()) > 0 || len(k.GetTag()) == 0 || isRead:
 		return false
 	}
-	k.Unanswered, k.Tag, k.Size = slices.Delete(k.GetUnanswered(), i, i+1), step.GetObject().GetTag(), step.GetObject().GetSize()
-	if c.Reader(k).Exists() { // then no attempt has had other bytes
+	if k.Tag, k.Size = object.GetTag(), object.GetSize(); isRead { // then no attempt has had other bytes
 		k.Stored.Attrs = 0
 	} else {
 		k.Stored = nil

@@ -13,6 +13,7 @@ import (
 
 	"millrace/api"
 	"millrace/internal/attr"
+	"millrace/ufs"
 )
 
 // How changes of a tree with write-back make keys pending. In other trees these do nothing.
@@ -115,8 +116,18 @@ func (c *change) noteRemoved(at place) {
 	if c.volume.GetWriteBack() {
 		c.forgetConflict(at.path)
 		c.touchKey(c.key(KeyName(at.path, at.there)), Inode{}, &api.TreeBacklog{Closed: true})
-		c.watchIfEmpty(at)
+		c.noteLeft(at)
 	}
+}
+
+// noteLeft follows a name that was removed or renamed. If that was the last one of an implied
+// directory, no upload may have brought the directory about.
+func (c *change) noteLeft(at place) {
+	p, _ := ufs.Split(at.path)
+	if k := c.key(p + "/"); p != "" && k.GetStored() == nil && !k.IsPending() && !c.HasChildren(at.dir) {
+		c.touchKey(k, at.dir, &api.TreeBacklog{Closed: true})
+	}
+	c.watchIfEmpty(at)
 }
 
 // noteChanged follows a change of an inode's bytes or attributes.

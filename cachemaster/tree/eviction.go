@@ -54,17 +54,24 @@ func (c *change) setTimer(k *Key, n Inode) {
 func (t *Tx) HasChildren(n Inode) bool { return n.IsDir() && len(t.rests(key(entries, n.ID), 1)) > 0 }
 
 func (c *change) tidy(k *Key, n Inode, inUse bool) {
-	if !k.In(Timers) || k.GetDueNs() > c.now {
-		return
-	}
 	switch age := time.Duration(c.now - k.GetUnansweredNs()); {
+	case !k.In(Timers) || k.GetDueNs() > c.now:
 	case len(k.GetUnanswered()) > 0:
 		if age > watchDelete || age > watchUpload && n.Exists() {
 			k.Unanswered = nil
 		}
-	case !n.Exists():
+		c.setTimer(k, n)
+	case n.Exists():
+		c.tidyInode(k, n, inUse)
+	case k.IsDir() && c.HasKeys(k.Volume, k.Name): // an object that comes late would bring it back
+		c.setTimer(k, n)
+	default:
 		c.deleteKey(k)
-		return
+	}
+}
+
+func (c *change) tidyInode(k *Key, n Inode, inUse bool) {
+	switch {
 	case inUse:
 	case n.GetSize() > 0 && !c.isReleased(n):
 		c.releaseSegments(n, k)
@@ -120,7 +127,7 @@ func (c *change) watchIfEmpty(at place) {
 func (c *change) dropBelow(dir *Key, seen uint64) {
 	var gone []string
 	for k := range c.Keys(dir.Volume, dir.Name, "") {
-		if !k.IsPending() && k.GetSettled() <= seen && k.GetStored() != nil {
+		if !k.IsPending() && k.GetSettled() <= seen && c.InodeOf(k).Exists() {
 			if gone = append(gone, k.Name); len(gone) == maxDropped {
 				break
 			}
@@ -135,7 +142,10 @@ func (c *change) dropBelow(dir *Key, seen uint64) {
 }
 
 func (c *change) evict(k *Key, n Inode) {
-	if k.IsPending() || c.HasChildren(n) {
+	if n.GetLinks() > 1 && c.Reader(k).Exists() {
+		c.readElsewhere(n, k)
+	}
+	if k.IsPending() || c.HasChildren(n) || n.GetLinks() > 1 && c.Reader(k).Exists() { // its other names go first
 		return
 	}
 	if n.Exists() {

@@ -196,6 +196,7 @@ func (c *change) saveKey(k *Key, n Inode) {
 	if k.IsPending() {
 		k.Bytes = n.GetSize()
 	}
+	k.noteLink(n)
 	c.save(key(keys, k.Volume)+k.Name, k.TreeKey)
 	c.reindex(k, k.index())
 }

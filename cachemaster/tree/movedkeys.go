@@ -70,7 +70,7 @@ func (c *change) noteMoved(moved []movedKey, from place) {
 	if !c.volume.GetWriteBack() {
 		return
 	}
-	defer c.watchIfEmpty(from)
+	defer c.noteLeft(from)
 	rank := func(m movedKey) uint64 {
 		if c.isMarker(m.to) {
 			return m.n.GetVersion()

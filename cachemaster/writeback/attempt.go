@@ -198,6 +198,11 @@ func (a *attempt) send(ctx context.Context) error {
 	case reply.GetStored() != nil:
 		a.learn(api.TreeKeyStep_KIND_STORED, reply.GetStored())
 	case reply.GetFound() != nil:
+		if own, err := a.isOwnObstacle(ctx, a.picked, reply.GetFound()); err != nil {
+			return errs.E(errs.Unavailable, "", "", err)
+		} else if own {
+			return nil
+		}
 		a.learn(api.TreeKeyStep_KIND_STALE, reply.GetFound())
 	case reply.GetSourceGone():
 		return a.findSource(ctx)

@@ -12,6 +12,7 @@
 //   - No object is replaced or removed while a file with another name is read from it: that file is
 //     uploaded first, or the attempt begins by copying it into segments.
 //   - A delete or a marker begins when all uploads that are older have ended, unless it is in the
-//     way of one. A key that was refused holds back only those in its directory and above it.
+//     way of one. The old name of a file is deleted after the upload of its new one. A key that was
+//     refused holds back only those in its directory and above it.
 //   - All that waits is in the trees. Memory holds attempts under way, and bounded hints.
 package writeback

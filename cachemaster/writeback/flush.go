@@ -1,9 +1,11 @@
 package writeback
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
+	"millrace/ufs"
 )
 
 const (
@@ -34,7 +37,6 @@ type flush struct {
 	flushID
 
 	began time.Time
-	pass  *pass
 	done  chan struct{}
 
 	// These are the scheduler's until done is closed.
@@ -43,6 +45,7 @@ type flush struct {
 	failed      []*api.PendingKey
 
 	// These are guarded by the volume's lock.
+	pass  *pass // nil when it is done
 	asked time.Time
 	needs uint64 // the last barrier that it waits for, and so for all uploads before that
 }
@@ -84,6 +87,9 @@ func (u *Uploader) Flush(ctx context.Context, m fsm.Mount, path string, mark uin
 func (v *volume) join(id flushID) (*flush, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	if len(v.flushes) == maxFlushes {
+		maps.DeleteFunc(v.flushes, func(_ flushID, f *flush) bool { return f.pass == nil })
+	}
 	f := v.flushes[id]
 	if f == nil && len(v.flushes) == maxFlushes {
 		return nil, errs.Errorf(errs.Unavailable, "%d flushes are under way", maxFlushes)
@@ -107,13 +113,18 @@ func (v *volume) flushPasses() (passes []*pass) {
 	defer v.mu.Unlock()
 	maps.DeleteFunc(v.flushes, func(_ flushID, f *flush) bool { return time.Since(f.asked) > flushLife })
 	for _, f := range v.flushes {
-		passes = append(passes, f.pass)
+		if f.pass != nil {
+			passes = append(passes, f.pass)
+		}
 	}
 	return passes
 }
 
 // urgentUpTo returns the number up to which changes anywhere in the volume have no time to wait.
 func (v *volume) urgentUpTo() (n uint64) {
+	if v.Trees.Mount(v.id).Options[ufs.OptionWrite] != ufs.WriteBack {
+		return math.MaxUint64
+	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, f := range v.flushes {
@@ -141,8 +152,9 @@ func (v *volume) visitFlushed(t *tree.Tx, k *tree.Key, b *batch, f *flush) bool 
 	case k.In(tree.Open):
 		b.close = append(b.close, k)
 	case k.In(tree.Barriers):
+		needs := cmp.Or(heirKey(t, k, t.InodeOf(k)), k).GetLast()
 		v.mu.Lock()
-		f.needs = max(f.needs, k.GetLast())
+		f.needs = max(f.needs, needs, k.GetLast())
 		v.mu.Unlock()
 	default:
 		v.want(t, k, b)
@@ -163,7 +175,7 @@ func (v *volume) endPass(f *flush) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	delete(v.flushes, f.flushID)
+	f.pass, f.needs = nil, 0
 	close(f.done)
 }
 
@@ -202,8 +214,8 @@ func (u *Uploader) AwaitRoom(ctx context.Context, m fsm.Mount, limit, own int64)
 // hurryAll has a flush of the whole volume under way.
 func (v *volume) hurryAll(mark uint64) {
 	v.mu.Lock()
-	for id := range v.flushes {
-		if id.path == "" {
+	for id, f := range v.flushes {
+		if id.path == "" && f.pass != nil {
 			mark = id.mark
 		}
 	}

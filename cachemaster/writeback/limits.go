@@ -1,7 +1,9 @@
 package writeback
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"millrace/api"
@@ -14,7 +16,8 @@ import (
 
 const (
 	firstRetry, lastRetry = 250 * time.Millisecond, 8 * time.Second
-	// After so many failures in a row the circuit breaker opens: then one attempt begins each probePause.
+	// After so many failures in a row the circuit breaker opens: then each pass begins one attempt
+	// per probePause.
 	breakAfter = 3
 	probePause = 2 * time.Second
 )
@@ -40,8 +43,16 @@ func (v *volume) isRunning(name string) bool {
 	return v.attempts[name]
 }
 
+// isStalled reports whether the circuit breaker is open, or no worker is up.
+func (v *volume) isStalled() bool {
+	live := v.Workers.Live()
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.failures >= breakAfter || len(live) == 0
+}
+
 // start begins attempts for keys, and waits for room for them. While the circuit breaker is open it
-// leaves them to a later pass.
+// leaves all but one to a later pass.
 func (v *volume) start(ctx context.Context, keys []*tree.Key) error {
 	for len(keys) > 0 {
 		ended := v.ended.Next()
@@ -71,11 +82,8 @@ func (v *volume) admit(keys []*tree.Key) (admitted, rest []*tree.Key) {
 		v.cause = errNoWorker.Error()
 		return nil, nil
 	}
-	if v.failures >= breakAfter {
-		if len(v.attempts) >= room || time.Now().Before(v.probeAt) {
-			return nil, nil
-		}
-		v.probeAt, keys = time.Now().Add(probePause), keys[:1]
+	if v.failures >= breakAfter { // it may be the keys that fail, and not the under-store, so they take turns
+		keys = []*tree.Key{slices.MinFunc(keys, func(a, b *tree.Key) int { return cmp.Compare(a.GetAttemptNs(), b.GetAttemptNs()) })}
 	}
 	for ; len(keys) > 0 && len(v.attempts) < room; keys = keys[1:] {
 		if k := keys[0]; !v.attempts[k.Name] && !v.isPaused(k.Name) {

@@ -1,6 +1,8 @@
 package writeback
 
 import (
+	"math"
+	"slices"
 	"strings"
 
 	"millrace/cachemaster/tree"
@@ -15,10 +17,20 @@ const maxChain = 16
 
 // obstacles returns the pending deletes that k waits for, or some of them: those of a name of the
 // other kind at its path or above it, or for a directory that is deleted, those below it.
-func obstacles(t *tree.Tx, k *tree.Key, n tree.Inode) (all []*tree.Key) {
+func obstacles(t *tree.Tx, k *tree.Key, n tree.Inode) []*tree.Key {
 	if !n.Exists() {
 		return leavesBelow(t, k)
 	}
+	for _, other := range rivals(t, k) {
+		if other.IsPending() {
+			return []*tree.Key{other}
+		}
+	}
+	return nil
+}
+
+// rivals returns the keys of the other kind at the path of k and above it.
+func rivals(t *tree.Tx, k *tree.Key) (all []*tree.Key) {
 	if !k.IsDir() {
 		all = append(all, t.Key(k.Volume, k.Name+"/"))
 	}
@@ -26,12 +38,18 @@ func obstacles(t *tree.Tx, k *tree.Key, n tree.Inode) (all []*tree.Key) {
 		p, _ = ufs.Split(p)
 		all = append(all, t.Key(k.Volume, p))
 	}
-	for _, other := range all {
-		if other.IsPending() {
-			return []*tree.Key{other}
+	return all
+}
+
+// watchedAround returns removed keys with unanswered attempts, whose objects would be in the way of k.
+func watchedAround(t *tree.Tx, k *tree.Key) []*tree.Key {
+	all := rivals(t, k)
+	for below := range t.Keys(k.Volume, k.Path()+"/", "\x00") {
+		if all = append(all, below); len(all) >= 4*pageKeys {
+			break
 		}
 	}
-	return nil
+	return slices.DeleteFunc(all, func(other *tree.Key) bool { return len(other.GetUnanswered()) == 0 || t.InodeOf(other).Exists() })
 }
 
 // leavesBelow returns some of the pending keys below a directory that have none below them.
@@ -49,14 +67,18 @@ func leavesBelow(t *tree.Tx, dir *tree.Key) (leaves []*tree.Key) {
 	return leaves
 }
 
-// heirKey returns the key of the file that has taken the bytes of k's object to another name; nil
-// if there is none.
+// heirKey returns the key of the file that has taken the bytes of k's object to another name, if
+// that waits for its first upload of them; else nil.
 func heirKey(t *tree.Tx, k *tree.Key, n tree.Inode) *tree.Key {
 	heir := t.Heir(k)
 	if !heir.Exists() || heir.ID == n.ID {
 		return nil
 	}
-	return t.Key(k.Volume, t.Path(heir.GetParent(), string(heir.GetName())))
+	other := t.Key(k.Volume, t.Path(heir.GetParent(), string(heir.GetName())))
+	if !other.IsPending() || other.In(tree.Open) || other.GetStored().GetContent() == heir.GetContent() {
+		return nil
+	}
+	return other
 }
 
 // firstSteps returns the keys whose attempts can begin for the sake of k; k itself if nothing
@@ -86,14 +108,23 @@ func heldBy(t *tree.Tx, k *tree.Key) *tree.Key {
 	if t.Volume(k.Volume).GetRefusedKeys() == 0 {
 		return nil
 	}
+	n := t.InodeOf(k)
+	var before []*tree.Key
+	if heir := heirKey(t, k, n); !n.Exists() && heir != nil {
+		before = append(before, heir)
+	}
 	for _, first := range firstSteps(t, k, 0) {
-		if first.In(tree.Refused) && first.Name != k.Name {
+		switch {
+		case first.Name == k.Name:
+		case first.In(tree.Refused):
 			return first
+		case k.IsDir() && !n.Exists():
+			before = append(before, first)
 		}
-		if first.In(tree.Barriers) && first.Name != k.Name && strings.HasPrefix(first.Name, k.Name) {
-			if refused := refusedBeside(t, first); refused != nil {
-				return refused
-			}
+	}
+	for _, other := range before {
+		if refused := heldBy(t, other); refused != nil {
+			return refused
 		}
 	}
 	if !k.In(tree.Barriers) {
@@ -115,13 +146,13 @@ func refusedBeside(t *tree.Tx, barrier *tree.Key) *tree.Key {
 	return nil
 }
 
-// oldestUpload returns the upload that barriers wait for first; nil if there is none.
-func oldestUpload(t *tree.Tx, volume uint64) *tree.Key {
+// oldestUpload returns the order of the upload that barriers wait for first; the highest if there is none.
+func oldestUpload(t *tree.Tx, volume uint64) uint64 {
 	seen := 0
 	for k := range t.Queued(volume, tree.Uploads, "") {
 		if seen++; seen == pageKeys || heldBy(t, k) == nil {
-			return k
+			return k.GetPending().GetOrder()
 		}
 	}
-	return nil
+	return math.MaxUint64
 }

@@ -33,6 +33,8 @@ type pass struct {
 	visit func(t *tree.Tx, k *tree.Key, b *batch) bool
 	// end, if there is one, follows each pass.
 	end func()
+	// minRest, if there is one, takes the place of the constant.
+	minRest time.Duration
 
 	after string
 	spent time.Duration
@@ -42,7 +44,9 @@ type pass struct {
 // batch is what a page has found to do.
 type batch struct {
 	now          time.Time
+	urgent       uint64 // see urgentUpTo
 	start, close []*tree.Key
+	oldestUpload uint64 // once it is needed
 }
 
 func (v *volume) queue(q tree.Queue) func(*tree.Tx, string) iter.Seq2[string, *tree.Key] {
@@ -64,7 +68,7 @@ func (v *volume) schedule(ctx context.Context) {
 		{keys: v.queue(tree.Open), visit: visitOpen},
 		{keys: v.queue(tree.Uploads), visit: v.visitUpload},
 		{keys: v.queue(tree.Barriers), visit: func(t *tree.Tx, k *tree.Key, b *batch) bool { return v.visitBarrier(t, k, b, &barrierWaits) }},
-		{keys: v.queue(tree.Refused), visit: v.visitRefused},
+		{keys: v.queue(tree.Refused), visit: v.visitRefused, minRest: retryRefused / 10},
 	}
 	own[2].end = func() { barrierWaits = false }
 	for ctx.Err() == nil {
@@ -94,8 +98,18 @@ func (v *volume) sleep(ctx context.Context, d time.Duration) {
 }
 
 // turn does the next page of a pass, and reports whether more follows.
-func (v *volume) turn(ctx context.Context, p *pass) (more bool) {
-	b, seen := &batch{now: time.Now()}, 0
+func (v *volume) turn(ctx context.Context, p *pass) bool {
+	more, err := v.page(ctx, p)
+	if !more && err == nil {
+		if p.after, p.spent = "", 0; p.end != nil {
+			p.end()
+		}
+	}
+	return more && err == nil
+}
+
+func (v *volume) page(ctx context.Context, p *pass) (more bool, _ error) {
+	b, seen, suspended := &batch{now: time.Now(), urgent: v.urgentUpTo()}, 0, false
 	err := v.Trees.Read(func(t *tree.Tx) error {
 		for position, k := range p.keys(t, p.after) {
 			if more = seen == pageKeys; more || !p.visit(t, k, b) {
@@ -103,9 +117,7 @@ func (v *volume) turn(ctx context.Context, p *pass) (more bool) {
 			}
 			p.after, seen = position, seen+1
 		}
-		if t.Volume(v.id).GetSuspended() {
-			b.start = nil
-		}
+		suspended = t.Volume(v.id).GetSuspended()
 		return nil
 	})
 	p.spent += time.Since(b.now)
@@ -113,22 +125,19 @@ func (v *volume) turn(ctx context.Context, p *pass) (more bool) {
 		_, err = v.step(ctx, stepsOf(api.TreeKeyStep_KIND_CLOSE, b.close)...)
 		more = more || err == nil
 	}
-	if err == nil {
+	if err == nil && !suspended {
 		err = v.start(ctx, b.start)
 	}
-	if err != nil && ctx.Err() == nil {
+	switch {
+	case err != nil && ctx.Err() == nil:
 		v.Log.WarnContext(ctx, "uploads were not started; retrying", "error", err)
 		p.rest = time.Now().Add(time.Second)
+	case len(b.start) > 0 && (suspended || v.isStalled()):
+		p.rest = time.Now().Add(probePause)
+	case !more && seen > 0:
+		p.rest = time.Now().Add(max(3*p.spent, p.minRest, minRest))
 	}
-	if !more && err == nil {
-		if seen > 0 {
-			p.rest = time.Now().Add(max(3*p.spent, minRest))
-		}
-		if p.after, p.spent = "", 0; p.end != nil {
-			p.end()
-		}
-	}
-	return more && err == nil
+	return more, err
 }
 
 // want has the batch start what comes first for the sake of k.
@@ -155,7 +164,7 @@ func visitOpen(_ *tree.Tx, k *tree.Key, b *batch) bool {
 }
 
 func (v *volume) visitUpload(t *tree.Tx, k *tree.Key, b *batch) bool {
-	urgent, waited := k.GetPending().GetOrder() <= v.urgentUpTo(), b.now.Sub(at(k.GetPending().GetSinceNs()))
+	urgent, waited := k.GetPending().GetOrder() <= b.urgent, b.now.Sub(at(k.GetPending().GetSinceNs()))
 	if !urgent && waited < quiet {
 		return false
 	}
@@ -167,21 +176,26 @@ func (v *volume) visitUpload(t *tree.Tx, k *tree.Key, b *batch) bool {
 }
 
 // visitBarrier lets deletes go in parallel, and markers one by one. waits says that an older
-// barrier is still pending.
+// barrier is under way.
 func (v *volume) visitBarrier(t *tree.Tx, k *tree.Key, b *batch, waits *bool) bool {
-	if k.GetLast() > v.urgentUpTo() && b.now.Sub(at(k.GetChangedNs())) < quiet {
-		return false
-	} else if upload := oldestUpload(t, v.id); upload != nil && upload.GetPending().GetOrder() < k.GetLast() {
-		return false
-	} else if heldBy(t, k) != nil {
-		return true
+	if b.oldestUpload == 0 {
+		b.oldestUpload = oldestUpload(t, v.id)
 	}
-	isMarker := t.InodeOf(k).Exists()
-	if isMarker && !*waits || !isMarker && !(k.IsDir() && t.HasPendingBelow(k)) {
+	if k.GetLast() > b.oldestUpload || k.GetLast() > b.urgent && b.now.Sub(at(k.GetChangedNs())) < quiet {
+		return false
+	}
+	switch n := t.InodeOf(k); {
+	case heldBy(t, k) != nil:
+	case n.Exists():
+		if !*waits {
+			v.want(t, k, b)
+		}
+		return false
+	case heirKey(t, k, n) == nil && !(k.IsDir() && t.HasPendingBelow(k)): // else it waits for keys that may be younger
 		v.want(t, k, b)
+		*waits = true
 	}
-	*waits = true
-	return !isMarker
+	return true
 }
 
 func (v *volume) visitRefused(t *tree.Tx, k *tree.Key, b *batch) bool {

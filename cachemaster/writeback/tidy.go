@@ -2,7 +2,6 @@ package writeback
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"millrace/api"
@@ -56,10 +55,43 @@ func (v *volume) check(ctx context.Context, name string) error {
 		return err
 	}
 	step.Object, step.Maker = &api.StoredObject{Tag: found.GetTag(), Size: found.GetSize()}, makerOf(m, found)
-	if slices.Contains(k.GetUnanswered(), step.GetMaker()) || exists && string(found.GetTag()) != k.Version() {
-		_, err = v.step(ctx, step)
+	switch {
+	case !exists && k.IsDir() && len(found.GetTag()) > 0: // a directory bears no ID, and is deleted only if it is empty
+		step.Object.Tag, step.Maker = []byte(ufs.DirVersion), k.GetUnanswered()[0]
+	case k.IsOwn(found.GetTag(), step.GetMaker()):
+	case !exists || string(found.GetTag()) == k.Version():
+		return nil
+	default:
+		if own, err := v.isOwnObstacle(ctx, k, found); own || err != nil {
+			return err
+		}
 	}
+	_, err = v.step(ctx, step)
 	return err
+}
+
+// isOwnObstacle reports whether what was found in the way of a key was left by an unanswered attempt for
+// another one. Its delete is pending then.
+func (v *volume) isOwnObstacle(ctx context.Context, k *tree.Key, found *api.StoredObject) (own bool, err error) {
+	if tag := string(found.GetTag()); tag == ufs.Absent || !k.IsDir() && tag != ufs.DirVersion {
+		return false, nil
+	}
+	var watched []*tree.Key
+	err = v.Trees.Read(func(t *tree.Tx) error {
+		watched = watchedAround(t, k)
+		return nil
+	})
+	for i := 0; i < len(watched) && err == nil; i++ {
+		err = v.check(ctx, watched[i].Name)
+	}
+	if err != nil {
+		return false, err
+	}
+	err = v.Trees.Read(func(t *tree.Tx) error {
+		own = len(obstacles(t, k, t.InodeOf(k))) > 0
+		return nil
+	})
+	return own, err
 }
 
 // tidy looks after the keys that are not pending until ctx ends.
@@ -127,7 +159,7 @@ func (v *volume) evictAll(ctx context.Context, m fsm.Mount) error {
 		err := v.Trees.Read(func(t *tree.Tx) error {
 			for k := range t.Keys(v.id, "", from) {
 				n := t.InodeOf(k)
-				if !k.IsPending() && (m.Back == nil || time.Since(at(k.GetSettledNs())) >= evictAfter && !(n.Exists() && v.Trees.InUse(n))) {
+				if !k.IsPending() && !t.HasChildren(n) && (m.Back == nil || time.Since(at(k.GetSettledNs())) >= evictAfter && !(n.Exists() && v.Trees.InUse(n))) {
 					idle = append(idle, k)
 				}
 				if from, empty, seen = k.Name+"\x00", false, seen+1; seen == pageKeys {
@@ -137,7 +169,6 @@ func (v *volume) evictAll(ctx context.Context, m fsm.Mount) error {
 			return nil
 		})
 		if more = seen == pageKeys; err == nil && len(idle) > 0 {
-			slices.Reverse(idle) // directories after what is in them
 			_, err = v.step(ctx, stepsOf(api.TreeKeyStep_KIND_EVICT, idle)...)
 		}
 		if err != nil {

@@ -161,7 +161,6 @@ type volume struct {
 	paused   []string // paths at and below which nothing begins
 	failures int      // in a row
 	cause    string   // of the last one
-	probeAt  time.Time
 }
 
 // step commits steps. It tells of the keys whose inodes have left the tree by them.
