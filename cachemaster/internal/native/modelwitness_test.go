@@ -1,0 +1,192 @@
+package native
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"millrace/api"
+	"millrace/cachemaster/tree"
+	"millrace/ufs"
+)
+
+// event is the request for a marker, or the delete of the last object with some bytes.
+type event struct {
+	at        time.Time
+	key, data string
+	objects   objects
+	arrived   []string
+	refusedAt time.Time
+}
+
+// witness watches the bucket and the log, between the model's steps too. The rig's lock guards it.
+type witness struct {
+	r *rig
+
+	versions  map[string]string // the bytes of the tree's tags
+	adopted   map[string]bool   // tags of objects that a client has changed, or moved
+	destroyed map[string]bool   // bytes of which somebody else has replaced or removed an object
+	disturbed map[string]bool   // keys that a delayed request has changed
+	wasMarker map[*node]bool
+
+	refusedAt        time.Time // when a key was last among the refused ones
+	markers, deletes []event
+	dropped          []tree.Inode // by the uploader, with their last names
+}
+
+func newWitness(r *rig) *witness {
+	w := &witness{
+		r: r, versions: map[string]string{}, adopted: map[string]bool{}, destroyed: map[string]bool{}, disturbed: map[string]bool{},
+		wasMarker: map[*node]bool{},
+	}
+	r.applying.Lock()
+	defer r.applying.Unlock()
+	r.watch = w.watchOp
+	r.locked(func() { r.bucket.onRequest, r.bucket.onChange = w.onRequest, w.onChange })
+	return w
+}
+
+func isMarker(p string) bool { return strings.HasSuffix(p, "_SUCCESS") }
+
+func (w *witness) onRequest(r *api.UploadRequest) {
+	b := w.r.bucket
+	if p := string(r.GetOver().GetPath()); isMarker(p) && !r.GetRemove() && r.GetType() != syscall.S_IFDIR {
+		w.markers = append(w.markers, event{
+			at: time.Now(), key: p, objects: maps.Clone(b.objects), arrived: slices.Collect(maps.Values(b.byTag)), refusedAt: w.refusedAt,
+		})
+	}
+}
+
+func (w *witness) onChange(key string, old object) {
+	if old.foreign && !w.adopted[old.tag] {
+		w.r.t.Errorf("%q of somebody else was replaced or removed", key)
+	}
+	if _, replaced := w.r.bucket.objects[key]; !replaced && old.data != "" && !w.r.bucket.objects.has(old.data) {
+		w.deletes = append(w.deletes, event{at: time.Now(), key: key, data: old.data})
+	}
+}
+
+// files returns the regular files of the tree, by their paths.
+func (r *rig) files() map[string]tree.Inode {
+	all := map[string]tree.Inode{}
+	r.read(func(t *tree.Tx) {
+		for k := range t.Keys(volume, "", "") {
+			if n := t.InodeOf(k); n.Type() == syscall.S_IFREG {
+				all[k.Name] = n
+			}
+		}
+	})
+	return all
+}
+
+func (w *witness) watchOp(op *api.TreeOp) func(*api.TreeResult) {
+	var before map[string]tree.Inode
+	var refusing bool
+	w.r.read(func(t *tree.Tx) { refusing = t.Volume(volume).GetRefusedKeys() > 0 })
+	for _, step := range op.GetKeySteps().GetSteps() {
+		kind := step.GetKind()
+		if before == nil && kind != api.TreeKeyStep_KIND_BEGIN && kind != api.TreeKeyStep_KIND_STORED && kind != api.TreeKeyStep_KIND_DISCARD {
+			before = w.r.files()
+		}
+	}
+	return func(result *api.TreeResult) {
+		adopts := len(op.GetBelow().GetNames()) > 0 && tree.Failure(result) == nil && !result.GetOutdated()
+		var after map[string]tree.Inode
+		if before != nil || adopts {
+			after = w.r.files()
+		}
+		w.r.mu.Lock()
+		defer w.r.mu.Unlock()
+		if refusing {
+			w.refusedAt = time.Now()
+		}
+		for _, step := range op.GetKeySteps().GetSteps() {
+			w.r.note("  step %s %q %s", step.GetKind().String()[5:], step.GetKey(), step.GetObject().GetTag())
+		}
+		for _, a := range op.GetBelow().GetNames() {
+			w.r.note("  adopt %q %s: %v", a.GetObject().GetPath(), a.GetObject().GetTag(), adopts)
+			tag := string(a.GetObject().GetTag())
+			w.adopted[tag] = w.adopted[tag] || adopts
+		}
+		stays := map[uint64]bool{}
+		for _, n := range after {
+			if stays[n.ID] = true; n.GetObjectTag() != nil && n.GetContent() != 0 {
+				w.versions[n.Tag()] = w.r.bucket.byTag[string(n.GetObjectTag())]
+			}
+		}
+		for p, n := range before {
+			if n.Name = []byte(p); !stays[n.ID] {
+				w.dropped = append(w.dropped, n)
+			}
+		}
+	}
+}
+
+func (w *witness) takeEvents() (markers, deletes []event) {
+	w.r.locked(func() { markers, deletes, w.markers, w.deletes = w.markers, w.deletes, nil, nil })
+	return markers, deletes
+}
+
+// checkLosses wants no file to have left the tree before its bytes had reached the bucket.
+func (w *witness) checkLosses() {
+	w.r.mu.Lock()
+	defer w.r.mu.Unlock()
+	for _, n := range w.dropped {
+		if data := w.versions[n.Tag()]; data != "" && !slices.Contains(slices.Collect(maps.Values(w.r.bucket.byTag)), data) {
+			w.r.t.Errorf("%q has left the tree, and the bucket never had its %q", n.GetName(), data)
+		}
+	}
+	w.dropped = nil
+}
+
+func (w *witness) bytesOfTag(tag string) (data string, known bool) {
+	w.r.locked(func() { data, known = w.versions[tag] })
+	return data, known
+}
+
+func (w *witness) wasDestroyed(data string) (was bool) {
+	w.r.locked(func() { was = w.destroyed[data] })
+	return was
+}
+
+// isDisturbed reports whether a delayed request has changed p or something below it.
+func (w *witness) isDisturbed(p string) (is bool) {
+	w.r.locked(func() {
+		for key := range w.disturbed {
+			is = is || isWithin(key, p)
+		}
+	})
+	return is
+}
+
+// arrived returns all bytes that the bucket has ever had.
+func (w *witness) arrived() (all []string) {
+	w.r.locked(func() { all = slices.Collect(maps.Values(w.r.bucket.byTag)) })
+	return all
+}
+
+// arrive has the bucket get the requests that were delayed for at least an age, up to the first one
+// that changes it. It returns the key of that; "" if there is none.
+func (w *witness) arrive(age time.Duration) string {
+	w.r.mu.Lock()
+	defer w.r.mu.Unlock()
+	for b := w.r.bucket; len(b.delayed) > 0 && time.Since(b.delayed[0].sent) >= age; {
+		i := 0
+		if age == 0 {
+			i = w.r.dice(fmt.Sprint(len(b.delayed))).IntN(len(b.delayed))
+		}
+		late, before, deletes := b.delayed[i], maps.Clone(b.objects), w.deletes
+		b.delayed = slices.Delete(b.delayed, i, i+1)
+		w.r.note("a delayed request arrives")
+		b.late = true
+		late.apply()
+		if b.late, w.deletes = false, deletes; !maps.Equal(before, b.objects) {
+			w.disturbed[late.key] = true
+			return late.key
+		}
+	}
+	return ufs.Absent
+}
