@@ -38,6 +38,9 @@ type Inode struct {
 
 	// Unset is 0 outside of write-back.
 	Unset Unset
+	// Dropped says that it has left a write-back tree without having been removed. It has no links
+	// then, but a commit keeps it as a conflict.
+	Dropped bool
 	// Opaque says that masters do not follow this link. Only they know it.
 	Opaque bool
 }

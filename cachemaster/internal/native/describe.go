@@ -25,7 +25,7 @@ func infoOf(n tree.Inode, p string) ufs.Info {
 		Inode: &attr.Inode{
 			Number: n.ID, Type: n.Type(), Links: n.HardLinks(), Device: n.GetDevice(), Bytes: n.GetBytes(),
 			Content: n.GetContent(), Version: n.GetVersion(), Since: n.GetSince(), Flocked: n.GetFlocked(), RangeLocked: n.GetRangeLocked(),
-			Unset: attr.Unset(n.GetUnset()), Opaque: n.GetOpaque(),
+			Unset: attr.Unset(n.GetUnset()), Dropped: n.GetDropped(), Opaque: n.GetOpaque(),
 		},
 	}}
 	if n.IsDir() {
