@@ -150,17 +150,21 @@ func (c *Client) Symlink(ctx context.Context, path, target string, a AttrChange)
 // one that is there, with its ticket; nil if there is none. A commit at the path ends
 // the reservation of a holder.
 func (c *Client) openWrite(ctx context.Context, path string, r *api.OpenWriteRequest) (e *Entry, reply *api.OpenWriteReply, err error) {
-	ask := func(ctx context.Context, writes api.WriteServiceClient, p []byte) (err error) {
+	err = c.askWrites(ctx, "write", path, func(ctx context.Context, writes api.WriteServiceClient, p []byte) (err error) {
 		asked := time.Now()
 		r.Path, r.SeenIndex = p, c.masters.SeenIndex()
 		if reply, err = writes.OpenWrite(ctx, r); reply.GetEntry() != nil {
 			e, err = entryOf(reply.GetEntry(), reply.GetValidMs(), asked)
 		}
 		return err
-	}
+	})
+	return e, reply, err
+}
+
+// awaitOpenWrite repeats openWrite while the leader waits for uploads, as it does for WriteOptions.Through.
+func (c *Client) awaitOpenWrite(ctx context.Context, path string, r *api.OpenWriteRequest) (*Entry, *api.OpenWriteReply, error) {
 	for {
-		err = c.askWrites(ctx, "write", path, ask)
-		if !r.GetThrough() || errs.KindOf(err) != errs.Unavailable || ctx.Err() != nil { // else the leader still waits for uploads
+		if e, reply, err := c.openWrite(ctx, path, r); !r.GetThrough() || errs.KindOf(err) != errs.Unavailable || ctx.Err() != nil {
 			return e, reply, err
 		}
 	}

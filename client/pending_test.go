@@ -149,3 +149,10 @@ func TestNothingIsPendingUnderAnOlderLeader(t *testing.T) {
 		t.Errorf("through an older follower: %v", err)
 	}
 }
+
+func TestFlushFailsIfOthersFailuresFillTheReply(t *testing.T) {
+	f := &fakePending{flushes: []*api.FlushReply{{Done: true, MoreFailed: true}}}
+	if err := dial(t, f.serve(t)).Flush(t.Context(), "/", FlushOptions{}); err == nil {
+		t.Error("the flush has succeeded")
+	}
+}

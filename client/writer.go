@@ -39,6 +39,7 @@ type Writer struct {
 	err        error // why it has ended
 	path       string
 	o          WriteOptions
+	held       *Entry     // by the session; may be nil
 	treeTag    string     // see OpenWriteReply
 	attr       AttrChange // for the next commit
 	baseLength int64      // of the entry if the draft begins with its bytes, else 0

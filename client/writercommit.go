@@ -95,6 +95,9 @@ func (w *Writer) commit(pieces []int64) error {
 		return w.err
 	}
 	last, err := w.lastBytes(pieces == nil)
+	if err == nil {
+		err = w.settle()
+	}
 	if err != nil {
 		return w.end(err)
 	}
@@ -125,6 +128,14 @@ func (w *Writer) commit(pieces []int64) error {
 	return nil
 }
 
+// settle has write-back upload what was closed since the open, if the under-store is to evaluate a condition.
+func (w *Writer) settle() (err error) {
+	if w.o.Through && (w.o.Exclusive || w.o.IfVersion != "" || w.depends) {
+		_, _, err = w.c.openWrite(w.life, w.path, &api.OpenWriteRequest{Through: true})
+	}
+	return err
+}
+
 // isBlank reports whether the writer wants no more than that its file exists, as O_CREAT alone does.
 // The file that somebody else has made meanwhile then serves as well.
 func (w *Writer) isBlank() bool {
@@ -137,7 +148,7 @@ func (w *Writer) rebase(e *Entry) {
 	w.dropChunk()
 	w.draft.Store(nil)
 	w.reserved.Store(nil)
-	w.entry.Store(e)
+	w.setEntry(e)
 	w.o.Exclusive, w.o.IfVersion, w.treeTag, w.attr = false, "", "", AttrChange{}
 	w.number, w.baseLength, w.depends, w.changed = 0, e.Size, true, false
 	w.appended, w.edited, w.jumps = false, false, 0
@@ -226,7 +237,7 @@ func (w *Writer) Rename(to string, o RenameOptions) error {
 func (w *Writer) follow(e *Entry, err error) error {
 	if err == nil {
 		w.path, w.o.IfVersion = e.Path, ""
-		w.entry.Store(e)
+		w.setEntry(e)
 	}
 	return err
 }
@@ -239,7 +250,7 @@ func (w *Writer) Moved(to string, there *Entry) {
 	defer w.mu.Unlock()
 	w.path = to
 	if e := w.Entry(); e != nil && there != nil && there.Tag == e.Tag {
-		w.entry.Store(there)
+		w.setEntry(there)
 	}
 	w.unreserve()
 }

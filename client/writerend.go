@@ -53,6 +53,7 @@ func (w *Writer) end(why error) error {
 	w.dropChunk()
 	w.sent = nil
 	w.unreserve()
+	w.setEntry(w.Entry()) // which is held no longer
 	w.c.writers.leave(w)
 	return w.err
 }

@@ -55,7 +55,8 @@ type WriteOptions struct {
 	Recover bool
 	// Through sends the file straight to an under-store with write-back, so that its conditions also
 	// exclude writers outside the cluster. The open first waits, as long as its context lasts, for the
-	// uploads of all that was closed before. In other under-stores it has no effect.
+	// uploads of all that was closed before; a conditional commit does so again, for Config.RetryFor. In
+	// other under-stores it has no effect.
 	Through bool
 }
 
@@ -96,7 +97,24 @@ func (w *Writer) begin(ctx context.Context) (*Writer, error) {
 	if err := w.c.enterWriter(w); err != nil {
 		return nil, w.end(err)
 	}
+	w.setEntry(w.Entry())
 	return w, nil
+}
+
+// setEntry enters the version that the writer goes on from. The session holds one of a write-back tree,
+// whose tag would mean nothing once it has left that.
+func (w *Writer) setEntry(e *Entry) {
+	w.entry.Store(e)
+	if e != nil && (!e.WriteBack || w.inode != 0 || w.err != nil) {
+		e = nil
+	}
+	if e != nil {
+		w.c.trees.hold(e, 1)
+	}
+	if w.held != nil {
+		w.c.trees.hold(w.held, -1)
+	}
+	w.held = e
 }
 
 // look finds out what the path has, and reserves the name of an exclusive writer.
@@ -114,7 +132,7 @@ func (w *Writer) look(ctx context.Context) error {
 		holder, fresh = rand.Text(), false
 		w.reserved.Store(&reservation{w.path, holder})
 	}
-	e, reply, err := w.c.openWrite(ctx, w.path, &api.OpenWriteRequest{Holder: holder, Fresh: fresh, Through: w.o.Through})
+	e, reply, err := w.c.awaitOpenWrite(ctx, w.path, &api.OpenWriteRequest{Holder: holder, Fresh: fresh, Through: w.o.Through})
 	w.entry.Store(e)
 	w.treeTag = string(reply.GetTreeTag())
 	switch {

@@ -88,7 +88,11 @@ func (t *treeFS) leaveDraft(n *treeNode) {
 	}
 }
 
-func (n *treeNode) isRemoved() bool { return n.known().Inode().Links == 0 }
+// isRemoved reports whether what is written to an open node needs no commit.
+func (n *treeNode) isRemoved() bool {
+	inode := n.known().Inode()
+	return inode.Links == 0 && !inode.Dropped
+}
 
 // edited enters a change of a node's bytes from an offset on, which has written so many. io is held.
 func (n *treeNode) edited(from, written int64, author uint64) {

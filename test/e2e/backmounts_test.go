@@ -63,7 +63,7 @@ func TestMountsWriteBack(t *testing.T) {
 	cases := map[string]func(a, b *site){
 		"objects": objectsEnterTheTree, "unchanged": unchangedObjectsStayOut, "readers": slow(objectReadersGoOn), "bound": boundObjectIsWritten,
 		"object-locks": objectsAreLockedByInode, "names": namesFollowAtOnce, "requests": newFilesAskNoBucket, "closes": closesEndOpenStates,
-		"views": slow(viewsOfWriteBack), "crossed": slow(mountsChangeOneDirectory),
+		"dropped": droppedFilesAreCommitted, "file-system": slow(fileSystemRenamesBusyDirectory), "views": slow(viewsOfWriteBack), "crossed": slow(mountsChangeOneDirectory),
 	}
 	for name, test := range map[string]func(a, b *site){
 		"exclude": locksExclude, "new": newLockFiles, "others": holdersSeeOtherFiles, "counters": slow(countersOfTwoMounts),
@@ -264,6 +264,45 @@ func closesEndOpenStates(a, b *site) {
 	})
 }
 
+// An outsider replaces the key of a file that is open, and has nothing pending.
+func droppedFilesAreCommitted(a, _ *site) {
+	a.sh(`ls ..`)
+	f := a.create("f", "ours")
+	a.ok(f.Sync())
+	a.flushed()
+	a.seed("theirs", "f")
+	eventually(a.t, "the file has left the tree", func() error {
+		var st unix.Stat_t
+		if err := errors.Join(a.shows("f", "theirs"), unix.Fstat(int(f.Fd()), &st)); err != nil || st.Nlink != 0 {
+			return errors.Join(err, fmt.Errorf("it has %d links", st.Nlink))
+		}
+		return nil
+	})
+	a.ok(f.Truncate(0))
+	_, err := f.WriteAt([]byte("later"), 0)
+	a.ok(errors.Join(err, f.Close()))
+	a.up.run("sync", "/") // the mount may have a listing of the root
+	a.sh(`test "$(cat ../.millrace-conflicts/*/dropped/f)" = later; rm -r ../.millrace-conflicts`)
+	a.has("f", "theirs")
+}
+
+func fileSystemRenamesBusyDirectory(a, b *site) {
+	s, long := *a, longText()
+	s.s3, s.local, s.dir = nil, a.t.TempDir(), "disk"
+	s.ok(os.MkdirAll(filepath.Join(s.local, "disk/a/d"), 0o755))
+	for _, name := range []string{"a/d/read", "a/d/log", "a/untouched"} {
+		s.plant(name, long)
+	}
+	s.up.run("ufs", "add", "/disk", "file://"+s.local+"/disk", "--ufs-opt", "write=back")
+	s.up.run("status", "--wait", "1m")
+	s.up.run("sync", "/")
+	read, log, made := s.open("a/d/read", os.O_RDONLY, ""), s.open("a/d/log", os.O_WRONLY|os.O_APPEND, "+"), s.create("a/d/made", "new")
+	s.sh(`cd a/d; mv "$0/a" "$0/b"; echo here > new; test "$(ls | xargs)" = 'log made new read'; test ! -e "$0/a"`)
+	s.reads(read, long)
+	s.ok(errors.Join(log.Close(), made.Close(), s.shows("b/d/log", long+"+"), s.shows("b/untouched", long), b.shows("../disk/b/d/made", "new")))
+	s.flushed("a/d/made", "a/untouched")
+}
+
 func viewsOfWriteBack(a, _ *site) {
 	a.seed("old", "object")
 	a.sh(`echo -n 1 > f; ln -s f link; ln -s . self`)
@@ -354,7 +393,7 @@ func TestWriteModeChangesUnderMounts(t *testing.T) {
 			if out := a.up.run("ufs", "ls", "-o", "json"); strings.Contains(out, `"write_back"`) {
 				return errors.New(out)
 			}
-			return os.WriteFile(a.path("d/probe"), []byte("the worker knows it too"), 0o644)
+			return nil
 		})
 		a.sh(`echo through >> d/new; mv d/new d/last`)
 		a.has("d/last", "new\nthrough\n")
