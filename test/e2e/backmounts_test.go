@@ -73,6 +73,7 @@ func TestMountsWriteBack(t *testing.T) {
 	for name, test := range map[string]func(*site){
 		"changes": filesChange, "attributes": attributesChange, "users": otherUsersWrite, "links": nativeLinks, "times": nativeTimes,
 		"cp": long(copiesTree("cp", `cp -a "$T/tree" .`)), "replaced-dir": long(nativeDirectoryIsReplaced), "replace": long(replacedUnderReaders),
+		"checkpoint": long(nativeDistributedCheckpoint), "git": long(nativeGit),
 	} {
 		cases[name] = asNative(test)
 	}
