@@ -120,6 +120,10 @@ func (c *localCluster) makePlan(ctx context.Context) (err error) {
 		return err
 	}
 	empty, err := c.plan.Probe(ctx, UnderStores())
+	if c.plan.StartsWithout(err) {
+		c.log.WarnContext(ctx, "the under-store is away; starting all the same, since changes may be pending", "error", err)
+		return nil
+	}
 	if empty && c.plan.URI != ufs.NativeURI {
 		c.log.WarnContext(ctx, "the under-store is empty: is its URI correct?", "uri", c.plan.URI)
 	}

@@ -175,6 +175,25 @@ func TestOutageAndConflictAreExplained(t *testing.T) {
 	b.stop()
 }
 
+func TestUpStartsWithPendingChangesWhileTheBucketIsAway(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	b := startBacklogged(t, true)
+	b.refuse("/f")
+	b.put("/f", "kept")
+	if err := b.terminate(); err == nil {
+		t.Fatal("up exited 0 with a refused file")
+	}
+	b.bucket.proxy.Inject(func(*http.Request, string) testenv.Fault { return testenv.Fault{Disconnect: true} })
+	b.start()
+	if got, err := os.ReadFile(filepath.Join(b.mountPoint, "f")); string(got) != "kept" {
+		t.Errorf("the pending file is %q: %v", got, err)
+	}
+	b.fail("", testenv.Fault{})
+	b.run("flush")
+	b.has("f", "kept")
+}
+
 func TestWhatUpCannotUploadWaitsForItsNextStart(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()

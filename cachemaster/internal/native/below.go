@@ -28,6 +28,7 @@ type survey struct {
 
 	mount   fsm.Mount
 	below   *api.TreeBelow
+	held    []namespace.Held // what the tree has at each name
 	implied []string // the directories that the change brings about, in the namespace
 }
 
@@ -41,14 +42,13 @@ func (s *survey) name(ctx context.Context, p string, imply bool) (string, error)
 				h, err = Overlay{s.Service}.Find(s.mount, p)
 			}
 		}
-		if err != nil || h.Info.Type != 0 {
+		if p = h.Path; err == nil && h.Info.Type == 0 && (!h.New || imply) {
+			p, err = s.beyond(ctx, h.Nearest, h.Path, imply)
+		}
+		if err != nil || p == h.Path {
+			s.held = append(s.held, h)
 			return h.Path, err
 		}
-		next, err := s.beyond(ctx, h.Nearest, h.Path, imply)
-		if err != nil || next == h.Path {
-			return h.Path, err
-		}
-		p = next
 	}
 	return "", errs.Errorf(errs.NotFound, "it leads through too many symbolic links")
 }

@@ -92,6 +92,11 @@ func (s *Service) look(ctx context.Context, o *over, asked []string) (implied []
 	if err != nil || answered {
 		return nil, err
 	}
+	for _, h := range v.held {
+		if dir, _ := ufs.Split(h.Path); h.Info.Type == 0 && !h.New && op.GetSetAttr() == nil {
+			s.Namespace.Writing(ctx, namespace.Place{Mount: o.mount, Path: dir})
+		}
+	}
 	return v.implied, v.check(ctx, op)
 }
 
@@ -129,16 +134,23 @@ func (s *survey) check(ctx context.Context, op *api.TreeOp) error {
 	case string(rename.GetFrom().GetPath()) == last:
 		return nil
 	}
-	target := s.checkEmpty
-	if op.GetRename().GetExchange() {
-		target = s.checkHeld
-	} else if from, _ := s.stat(ctx, string(names[0].GetPath())); from.Info.Version() != ufs.DirVersion || op.GetRename().GetNoReplace() {
-		target = func(context.Context, string) error { return nil } // the tree refuses a directory in the way
+	return s.checkRename(ctx, op.GetRename(), string(names[0].GetPath()), last)
+}
+
+func (s *survey) checkRename(ctx context.Context, op *api.TreeRename, from, to string) error {
+	if err := s.checkNew(to); err != nil || s.held[0].Info.Type == ufs.File && !op.GetExchange() {
+		return err // the tree refuses a directory in the way of a file
 	}
-	if err := cmp.Or(s.checkNew(last), target(ctx, last)); err != nil {
+	var err error
+	if op.GetExchange() {
+		err = s.checkHeld(ctx, to)
+	} else if moved, _ := s.stat(ctx, from); moved.Info.Version() == ufs.DirVersion && !op.GetNoReplace() {
+		err = s.checkEmpty(ctx, to)
+	}
+	if err != nil {
 		return err
 	}
-	return s.checkHeld(ctx, string(names[0].GetPath()))
+	return s.checkHeld(ctx, from)
 }
 
 // publish tells of a change that was made.
@@ -147,9 +159,6 @@ func (s *Service) publish(ctx context.Context, o *over, result *api.TreeResult, 
 	for _, at := range tree.Names(o.op) {
 		p := absolute(o.mount, string(at.GetPath()))
 		paths, dirs = append(paths, p), append(dirs, path.Dir(p))
-		if dir, _ := ufs.Split(string(at.GetPath())); o.op.GetSetAttr() == nil && !s.isNew(o.mount, dir) {
-			s.Namespace.Writing(ctx, namespace.Place{Mount: o.mount, Path: dir})
-		}
 	}
 	named := len(paths) > 0 || inodeOf(result).IsDir()
 	if !slices.Equal(paths, o.paths) {
@@ -171,7 +180,3 @@ func (s *Service) publish(ctx context.Context, o *over, result *api.TreeResult, 
 	return s.writeThrough(ctx, o.mount, slices.Concat(paths, trees))
 }
 
-func (s *Service) isNew(m fsm.Mount, dir string) bool {
-	h, _ := Overlay{s}.Find(m, dir)
-	return h.New
-}

@@ -35,8 +35,10 @@ func find(t *tree.Tx, volume uint64, p string) namespace.Held {
 	if n.IsDir() {
 		dir, h.Nearest = n, h.Path
 	}
-	h.Own, h.HasKeys = dir.GetOwn(), t.HasKeys(volume, ufs.Join(h.Nearest, ""))
-	h.New = h.Own && len(t.Key(volume, h.Nearest+"/").GetTag()) == 0
+	if n.IsDir() || !n.Exists() { // nobody asks this of a file
+		h.Own, h.HasKeys = dir.GetOwn(), t.HasKeys(volume, ufs.Join(h.Nearest, ""))
+		h.New = h.Own && len(t.Key(volume, h.Nearest+"/").GetTag()) == 0
+	}
 	k := t.Key(volume, tree.KeyName(h.Path, n))
 	describeKey(t, &h, k, n)
 	h.Pending = h.Pending || hidden || !n.Exists() && t.Key(volume, h.Path+"/").IsPending()

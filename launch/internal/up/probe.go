@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"maps"
 	"slices"
 	"strings"
@@ -23,6 +25,14 @@ func (p *Plan) Probe(ctx context.Context, stores ufs.Registry) (empty bool, err 
 		return false, p.explainOptions(err)
 	}
 	return empty, nil
+}
+
+// StartsWithout reports whether up is to start although the probe has failed: the under-store is only
+// away, and the data directory may have the only copy of a change.
+func (p *Plan) StartsWithout(probed error) bool {
+	kind := errs.KindOf(probed)
+	_, err := os.Stat(filepath.Join(p.DataDir, unflushedFile))
+	return err == nil && (kind == errs.Unavailable || kind == errs.Timeout || kind == errs.Throttled)
 }
 
 func probe(ctx context.Context, stores ufs.Registry, uri string, options map[string]string) (empty bool, err error) {
