@@ -282,7 +282,6 @@ func droppedFilesAreCommitted(a, _ *site) {
 	a.ok(f.Truncate(0))
 	_, err := f.WriteAt([]byte("later"), 0)
 	a.ok(errors.Join(err, f.Close()))
-	a.up.run("sync", "/") // the mount may have a listing of the root
 	a.sh(`test "$(cat ../.millrace-conflicts/*/dropped/f)" = later; rm -r ../.millrace-conflicts`)
 	a.has("f", "theirs")
 }

@@ -29,7 +29,7 @@ type survey struct {
 	mount   fsm.Mount
 	below   *api.TreeBelow
 	held    []namespace.Held // what the tree has at each name
-	implied []string // the directories that the change brings about, in the namespace
+	implied []string         // the directories that the change brings about, in the namespace
 }
 
 // name looks at a path and the directories above it, and returns it without the links on the way.

@@ -21,6 +21,8 @@ type check struct {
 	rights access.Rights
 	verb   string
 	paths  []string // that the change is about, in the namespace
+	// dropped says that its inode has left the tree. A commit brings it back as a conflict.
+	dropped bool
 }
 
 func (c *check) authorize(op *api.TreeOp) error {
@@ -92,6 +94,7 @@ func (c *check) inode(id uint64) error {
 	} else if n.GetVolume() != c.mount.ID {
 		return errOtherVolume
 	}
+	c.dropped = n.GetDropped()
 	p, _ := pathFor(c.t, c.mount, n, c.rights, access.Write) // add refuses it
 	return c.add(p, id)
 }

@@ -160,7 +160,7 @@ func (s *Service) publish(ctx context.Context, o *over, result *api.TreeResult, 
 		p := absolute(o.mount, string(at.GetPath()))
 		paths, dirs = append(paths, p), append(dirs, path.Dir(p))
 	}
-	named := len(paths) > 0 || inodeOf(result).IsDir()
+	named := len(paths) > 0 || len(o.paths) > 1 || inodeOf(result).IsDir() // else a file has changed, by its inode
 	if !slices.Equal(paths, o.paths) {
 		paths = append(paths, o.paths...)
 	}
@@ -179,4 +179,3 @@ func (s *Service) publish(ctx context.Context, o *over, result *api.TreeResult, 
 	}
 	return s.writeThrough(ctx, o.mount, slices.Concat(paths, trees))
 }
-
