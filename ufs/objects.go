@@ -14,6 +14,13 @@ type Describer interface { //nolint:iface // s3fs implements it
 	Describe(ctx context.Context, obj Object) (objmeta.Metadata, error)
 }
 
+// Amender is a Store whose files have properties that outlast a change of their bytes.
+type Amender interface { //nolint:iface // s3fs implements it
+	// Properties returns the Draft.Headers that a draft which Amends this version would take over,
+	// tags included. Errors are those of Read.
+	Properties(ctx context.Context, obj Object) (map[string]string, error)
+}
+
 // Forwarder is a Store on an S3 server.
 type Forwarder interface { //nolint:iface // s3fs implements it
 	// Forward sends a request once. That the server has refused it is a reply, and no error. It

@@ -204,6 +204,7 @@ func TestUploadsKeepProperties(t *testing.T) {
 	plain := u.bucket.S3.Client()
 	_, err := plain.PutObject(t.Context(), &s3.PutObjectInput{
 		Bucket: &u.bucket.Name, Key: new("old"), Body: strings.NewReader("one"), ContentType: new("text/x-own"), Metadata: map[string]string{"own": "1"},
+		Tagging: new("keep=1"),
 	})
 	must.OK(t, err)
 	want := func(key, data string) {
@@ -212,6 +213,10 @@ func TestUploadsKeepProperties(t *testing.T) {
 		head, err := plain.HeadObject(t.Context(), &s3.HeadObjectInput{Bucket: &u.bucket.Name, Key: &key})
 		if must.OK(t, err); *head.ContentType != "text/x-own" || head.Metadata["own"] != "1" {
 			t.Errorf("%s has the type %s and the metadata %v", key, *head.ContentType, head.Metadata)
+		}
+		tags, err := plain.GetObjectTagging(t.Context(), &s3.GetObjectTaggingInput{Bucket: &u.bucket.Name, Key: &key})
+		if must.OK(t, err); len(tags.TagSet) != 1 || *tags.TagSet[0].Key != "keep" {
+			t.Errorf("%s has %d tags", key, len(tags.TagSet))
 		}
 	}
 	u.rename(t, "old", "new")

@@ -1,6 +1,7 @@
 package s3fs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -185,6 +186,24 @@ func (s *Store) inherit(ctx context.Context, path string, h http.Header, whole b
 		h.Set(tagsHeader, encodeTags(tags))
 	}
 	return h, nil
+}
+
+var _ ufs.Amender = (*Store)(nil)
+
+// Properties implements ufs.Amender.
+func (s *Store) Properties(ctx context.Context, obj ufs.Object) (map[string]string, error) {
+	can, err := s.puts.get(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found, h, err := s.describeFile(ctx, obj.Path)
+	if err := cmp.Or(err, ufs.CheckVersion(found.Tag, obj.Tag)); err != nil {
+		return nil, err
+	}
+	if h, err = s.inherit(ctx, obj.Path, h, true, can); err != nil {
+		return nil, err
+	}
+	return shownHeaders(h, s3call.IsWriteOption), nil
 }
 
 // propertiesOver returns the headers of the object that d makes in place of what its path has.

@@ -14,8 +14,8 @@ import (
 	"millrace/cacheworker/internal/bufpool"
 	"millrace/durable/replica"
 	"millrace/internal/errs"
-	"millrace/internal/objmeta"
 	"millrace/internal/wait"
+	"millrace/ufs"
 )
 
 const (
@@ -36,12 +36,15 @@ func (s *Service) CopyUp(ctx context.Context, c *api.CopyUp) error {
 	}
 	batch := s.Node.NewBatch(version.GetVolume())
 	defer batch.Release()
-	metadata, err := s.copyInto(ctx, batch, c, found.known)
-	if err != nil {
+	if err := s.copyInto(ctx, batch, c, found.known); err != nil {
 		return errs.Wrap(err, "copy the file's bytes from the under-store", "")
 	}
+	headers, err := s.headersOf(ctx, version.GetVolume(), found.known.GetObject())
+	if err != nil {
+		return err
+	}
 	_, err = s.commitBatch(ctx, batch, func() (*api.TreeCommitRequest, error) {
-		commit := &api.TreeCommit{Inode: c.GetInode(), CopyUp: true, BaseTag: version.GetTag(), Size: whole.Length, Headers: lastingHeaders(metadata)}
+		commit := &api.TreeCommit{Inode: c.GetInode(), CopyUp: true, BaseTag: version.GetTag(), Size: whole.Length, Headers: headers}
 		for span := range batch.Within(whole) {
 			commit.Extents = append(commit.Extents, wire.FromSpan(span))
 		}
@@ -50,21 +53,35 @@ func (s *Service) CopyUp(ctx context.Context, c *api.CopyUp) error {
 	return err
 }
 
-// lastingHeaders returns the properties of an object that hold for its later versions too. The
-// bucket's default encryption is left to the bucket.
-func lastingHeaders(m objmeta.Metadata) map[string][]byte {
+// headersOf returns the properties of an object that hold for its later versions too. Bytes that
+// were copied are kept without them if the object has gone since.
+func (s *Service) headersOf(ctx context.Context, volume uint64, o *api.StoredObject) (map[string][]byte, error) {
+	below, release, err := s.underStore(ctx, volume)
+	if err != nil { // its kind says nothing of the file
+		return nil, errs.Errorf(errs.Unavailable, "%s", err.Error())
+	}
+	defer release()
 	headers := make(map[string][]byte)
-	for name, value := range m.Headers() {
-		outdated := name == "x-amz-meta-mtime" || name == "x-amz-meta-md5chksum"
-		if objmeta.IsProperty(name) && !outdated && (name != "x-amz-server-side-encryption" || value != "AES256") {
+	store, ok := ufs.As[ufs.Amender](below)
+	if !ok || o == nil {
+		return headers, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.Node.Stall)
+	defer cancel()
+	all, err := store.Properties(ctx, ufs.Object{Path: string(o.GetPath()), Tag: string(o.GetTag()), Length: o.GetSize()})
+	if errors.Is(goneIsStale(err), errs.Stale) {
+		return headers, nil
+	}
+	for name, value := range all {
+		if name != "x-amz-meta-mtime" && name != "x-amz-meta-md5chksum" && name != "x-amz-version-id" {
 			headers[name] = []byte(value)
 		}
 	}
-	return headers
+	return headers, err
 }
 
 // copyInto reads chunks in parallel, and writes them in order, so that they join to long extents.
-func (s *Service) copyInto(ctx context.Context, batch *replica.Batch, c *api.CopyUp, known *api.ExtentsReply) (metadata objmeta.Metadata, _ error) {
+func (s *Service) copyInto(ctx context.Context, batch *replica.Batch, c *api.CopyUp, known *api.ExtentsReply) error {
 	g, failed := errgroup.WithContext(ctx)
 	g.SetLimit(copyChunks)
 	turn := make(chan struct{})
@@ -77,8 +94,7 @@ func (s *Service) copyInto(ctx context.Context, batch *replica.Batch, c *api.Cop
 			buf := bufpool.Chunks.Get()
 			defer bufpool.Chunks.Put(buf)
 			data := buf[:min(bufpool.ChunkSize, size-off)]
-			got, err := s.readChunk(failed, c.GetVersion(), known, data, off)
-			if err != nil {
+			if err := s.readChunk(failed, c.GetVersion(), known, data, off); err != nil {
 				return err
 			}
 			select {
@@ -86,26 +102,24 @@ func (s *Service) copyInto(ctx context.Context, batch *replica.Batch, c *api.Cop
 			case <-failed.Done():
 				return failed.Err()
 			}
-			if err = s.writeChunk(failed, batch, c.GetInode(), data, off); err == nil {
-				metadata = got
+			err := s.writeChunk(failed, batch, c.GetInode(), data, off)
+			if err == nil {
 				close(next)
 			}
 			return err
 		})
 	}
-	err := cmp.Or(g.Wait(), ctx.Err())
-	return metadata, err
+	return cmp.Or(g.Wait(), ctx.Err())
 }
 
 // readChunk waits for an under-store that is away, for as long as a write waits for the cluster.
-func (s *Service) readChunk(ctx context.Context, version *api.ExtentsRequest, known *api.ExtentsReply, p []byte, off int64) (objmeta.Metadata, error) {
+func (s *Service) readChunk(ctx context.Context, version *api.ExtentsRequest, known *api.ExtentsReply, p []byte, off int64) error {
 	ctx, cancel := context.WithTimeout(ctx, s.Node.Stall)
 	defer cancel()
 	for pauses := wait.Doubling(100*time.Millisecond, 2*time.Second, 0.5); ; {
-		r := s.newReader(ctx, version, known, block.Extent{Offset: off, Length: int64(len(p))})
-		err := r.readAll(p)
+		err := s.newReader(ctx, version, known, block.Extent{Offset: off, Length: int64(len(p))}).readAll(p)
 		if !errors.Is(err, errs.Unavailable) && !errors.Is(err, errs.Throttled) || wait.For(ctx, pauses.NextBackOff()) != nil {
-			return r.object, err
+			return err
 		}
 	}
 }
