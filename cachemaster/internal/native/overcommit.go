@@ -23,8 +23,8 @@ func (s *Server) commitOver(ctx context.Context, r *api.TreeCommitRequest, op *a
 	} else if byName {
 		o.paths, commit.At = []string{string(r.GetPath())}, &api.TreeName{Path: []byte(s.target(ctx, m, string(r.GetPath())))}
 	}
-	if c.dropped {
-		o.paths = append(o.paths, absolute(m, ufs.ConflictsDir))
+	if c.dropped { // which is news to the writer too
+		o.paths, o.subscriber = append(o.paths, absolute(m, ufs.ConflictsDir)), ""
 	}
 	if room, err := s.awaitRoom(ctx, m, op); err != nil || !room {
 		return &api.TreeChangeReply{Full: true}, err
