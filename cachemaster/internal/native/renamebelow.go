@@ -22,7 +22,11 @@ func (s *Service) renameBelow(ctx context.Context, o *over, asked []string) (*ap
 	m, rename := o.mount, o.op.GetRename()
 	from, to := string(rename.GetFrom().GetPath()), string(rename.GetTo().GetPath())
 	isRefusal := func(k *api.PendingKey) bool { return k.GetState() != api.PendingKey_STATE_CONFLICT }
-	if err := cmp.Or(s.flush(ctx, m, from, isRefusal), s.flush(ctx, m, to, isRefusal)); err != nil {
+	target := to
+	if h, _ := (Overlay{s}).Find(m, to); h.New { // the file system may still have a file in place of its directory
+		target = h.Nearest
+	}
+	if err := cmp.Or(s.flush(ctx, m, from, isRefusal), s.flush(ctx, m, target, isRefusal)); err != nil {
 		return nil, err
 	} else if err := s.renaming.Acquire(ctx, 1); err != nil {
 		return nil, err
