@@ -57,7 +57,7 @@ func (o overlayProvider) statBelow(ctx context.Context, index uint64, m fsm.Moun
 		n.Writing(ctx, Place{m, dir})
 	}
 	fallback, ok := n.cache.lastAnswer(versionOf(m), h.Path)
-	if !ok && !h.exists() && !h.Own {
+	if !ok && !h.exists() && (!h.Own || fallback.info.Type == ufs.File) {
 		answer, err := o.below.stat(ctx, index, at, fresh)
 		return answer, false, err
 	}
@@ -116,14 +116,6 @@ func (c *metaCache) lastEntry(k metaKey, p string) *metaEntry {
 	return nil
 }
 
-// wasRemoved reports whether the last answer about p is that it is missing.
-func (c *metaCache) wasRemoved(mount mountVersion, p string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	e := c.lastEntry(metaKey{mount: mount, path: p}, p)
-	return e != nil && !e.found
-}
-
 // listBelow lists a directory of the under-store. It sets *away before it yields anything that is not
 // from there. A directory that the tree has may be missing.
 func (o overlayProvider) listBelow(ctx context.Context, index uint64, m fsm.Mount, h *Held, q listQuery, away *bool) iter.Seq2[File, error] {
@@ -145,7 +137,9 @@ func (o overlayProvider) listBelow(ctx context.Context, index uint64, m fsm.Moun
 		}
 		if *away = true; last != nil {
 			old := &metaEntry{expires: n.now().Add(outageValid), children: last.children, byKey: last.byKey, leftOut: last.leftOut, marker: last.marker}
-			give := func(f File, err error) bool { return n.cache.wasRemoved(versionOf(m), f.Info.Path) || yield(f, err) }
+			give := func(f File, err error) bool { // what was written since is in the tree, or is gone
+				return err == nil && overtakes(&n.cache.invalidated.written, last.origin.wrote, last.origin.root, f.Info.Path, ufs.Dir) || yield(f, err)
+			}
 			(&orderedList{n: n, mount: m, dir: h.Path, opts: q.opts, leftOut: q.leftOut, yield: give}).cached(old)
 		}
 	}

@@ -151,7 +151,7 @@ func (l *mergedList) decide(h *Held, info *ufs.Info) bool {
 		return l.give(h.Info, h.Path)
 	case h.Pending || !h.exists() && (!listed || l.away):
 		return true
-	case h.Watched || overtaken:
+	case h.Watched || overtaken || h.Info.Type == ufs.Dir: // an upload below it may have overtaken the list
 		return l.giveAnew(h, info.Marker)
 	case h.exists():
 		l.o.below.n.overlay.Suspect(l.mount, h.Key)

@@ -132,6 +132,7 @@ func (c *change) end(k *Key, n Inode, step *api.TreeKeyStep) {
 		k.Refusal = step.GetRefusal()
 		c.saveKey(k, n)
 	default:
+		k.Refusal = nil
 		c.review(k, n)
 	}
 }
@@ -178,7 +179,7 @@ func (c *change) found(k *Key, n Inode, step *api.TreeKeyStep) {
 	case c.takeOwn(k, step):
 		c.saveKey(k, n)
 	case !n.Exists():
-		k.Tag, k.Stored = nil, nil
+		c.forgetObject(k, n)
 		c.settle(k, n)
 	case n.IsDir(): // a file is in its way, as the next check finds
 		k.Tag, k.Stored = []byte(ufs.DirVersion), c.StateOf(n)
@@ -186,7 +187,7 @@ func (c *change) found(k *Key, n Inode, step *api.TreeKeyStep) {
 	case hadBytes: // only attributes were pending
 		c.drop(k, n)
 	case gone:
-		k.Tag, k.Stored = nil, nil
+		c.forgetObject(k, n)
 		c.saveKey(k, n)
 	default:
 		c.moveAside(k, n)

@@ -170,6 +170,7 @@ func (c *change) review(k *Key, n Inode) {
 		c.deleteKey(k)
 	case certain && !n.Exists() && len(k.GetTag()) == 0, certain && len(k.GetTag()) > 0 && k.GetStored() != nil && proto.Equal(k.GetStored(), c.StateOf(n)):
 		c.settle(k, n)
+		c.pointAt(n, k)
 	default:
 		c.saveKey(k, n)
 	}

@@ -90,13 +90,10 @@ func (c *change) tidyInode(k *Key, n Inode, inUse bool) {
 
 // drop takes a name out of the tree, so that the under-store shows what it has there. n has no children.
 func (c *change) drop(k *Key, n Inode) {
-	if c.Reader(k).Exists() {
-		c.readElsewhere(c.Reader(k), k)
-	}
-	if n.Exists() {
+	if c.forgetObject(k, n); n.Exists() {
 		c.takeName(k, n)
 	}
-	k.Tag, k.Size, k.Stored, k.Evicted = nil, 0, nil, true
+	k.Evicted = true
 	c.settle(k, Inode{})
 }
 
@@ -156,8 +153,12 @@ func (c *change) evict(k *Key, n Inode) {
 
 // MayDiscard reports whether k is pending, and nothing that is pending depends on it.
 func (t *Tx) MayDiscard(k *Key) bool {
-	reader := t.Reader(k)
-	return k.IsPending() && (!reader.Exists() || reader.ID == t.InodeOf(k).ID) && !(k.IsDir() && t.HasPendingBelow(k))
+	if reader := t.Reader(k); reader.Exists() && reader.ID != t.InodeOf(k).ID {
+		if own := t.Key(k.Volume, t.Path(reader.GetParent(), string(reader.GetName()))); own.IsPending() {
+			return false
+		}
+	}
+	return k.IsPending() && !(k.IsDir() && t.HasPendingBelow(k))
 }
 
 // discardKey gives up what is pending of a key. If that is a rename, the old name stays too.

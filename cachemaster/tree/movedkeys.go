@@ -128,4 +128,6 @@ func (c *change) carryKeys(from, to string) {
 		c.forgetConflict(old.Name)
 		c.settle(old, Inode{})
 	}
+	c.bringAbout(c.key(to))
+	c.disown(c.At(c.op.GetVolume(), to))
 }

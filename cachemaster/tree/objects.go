@@ -68,13 +68,21 @@ func (c *change) readFromObject(n Inode, object *api.StoredObject) {
 	})
 }
 
-// pointAt makes k the key of n's content, if its object has those bytes and will keep them.
+// hasBytes reports whether the recorded version of k has those of a file.
+func (k *Key) hasBytes(n Inode) bool {
+	return n.GetContent() != 0 && k.GetStored().GetContent() == n.GetContent() && k.GetStored().GetVersion() == n.GetVersion()
+}
+
+// pointAt makes k the key of n's content, if its object has those bytes and will keep them. For a
+// content that is lost otherwise, attempts that were not answered are no reason to doubt that.
 func (c *change) pointAt(n Inode, k *Key) bool {
-	content := c.contentOf(n)
-	if content == nil || k.GetStored().GetContent() != n.GetContent() || k.GetStored().GetVersion() != n.GetVersion() ||
-		content.GetReleased() && (k.GetAttempt() != 0 || len(k.GetUnanswered()) > 0) {
+	if !k.hasBytes(n) {
 		return false
 	}
+	if source, released := c.ObjectOf(n.GetContent()); released && (k.GetAttempt() != 0 || len(k.GetUnanswered()) > 0 && source != nil) {
+		return false
+	}
+	content := c.contentOf(n)
 	content.Object = []byte(k.Name)
 	c.save(key(contents, n.GetContent()), content)
 	return true
@@ -86,6 +94,15 @@ func (c *change) readElsewhere(n Inode, k *Key) {
 		if p != k.Name && c.pointAt(n, c.key(p)) {
 			return
 		}
+	}
+}
+
+// forgetObject takes the recorded version from k, which has n.
+func (c *change) forgetObject(k *Key, n Inode) {
+	reader := c.Reader(k)
+	if k.Tag, k.Size, k.Stored = nil, 0, nil; reader.Exists() {
+		c.saveKey(k, n)
+		c.readElsewhere(reader, k)
 	}
 }
 

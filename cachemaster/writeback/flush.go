@@ -130,7 +130,7 @@ func (v *volume) urgentUpTo() (n uint64) {
 	for _, f := range v.flushes {
 		n = max(n, f.needs)
 	}
-	return n
+	return max(n, v.hurried)
 }
 
 func (v *volume) visitFlushed(t *tree.Tx, k *tree.Key, b *batch, f *flush) bool {

@@ -110,7 +110,7 @@ func heldBy(t *tree.Tx, k *tree.Key) *tree.Key {
 	}
 	n := t.InodeOf(k)
 	var before []*tree.Key
-	if heir := heirKey(t, k, n); !n.Exists() && heir != nil {
+	if heir := heirKey(t, k, n); !n.Exists() && heir != nil && !k.In(tree.Refused) {
 		before = append(before, heir)
 	}
 	for _, first := range firstSteps(t, k, 0) {

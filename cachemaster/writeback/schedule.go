@@ -36,9 +36,10 @@ type pass struct {
 	// minRest, if there is one, takes the place of the constant.
 	minRest time.Duration
 
-	after string
-	spent time.Duration
-	rest  time.Time
+	after        string
+	spent        time.Duration
+	due          bool // it goes on when it has rested
+	turned, rest time.Time
 }
 
 // batch is what a page has found to do.
@@ -47,6 +48,7 @@ type batch struct {
 	urgent       uint64 // see urgentUpTo
 	start, close []*tree.Key
 	oldestUpload uint64 // once it is needed
+	blocked      int    // barriers that wait for it
 }
 
 func (v *volume) queue(q tree.Queue) func(*tree.Tx, string) iter.Seq2[string, *tree.Key] {
@@ -71,30 +73,36 @@ func (v *volume) schedule(ctx context.Context) {
 		{keys: v.queue(tree.Refused), visit: v.visitRefused, minRest: retryRefused / 10},
 	}
 	own[2].end = func() { barrierWaits = false }
-	for ctx.Err() == nil {
+	for poked := true; ctx.Err() == nil; {
 		pause := tick
 		for _, p := range slices.Concat(v.flushPasses(), own) {
-			if rest := time.Until(p.rest); rest > 0 {
+			p.due = p.due || poked || time.Since(p.turned) >= tick
+			if rest := time.Until(p.rest); p.due && rest > 0 {
 				pause = min(pause, rest)
-			} else if v.turn(ctx, p) {
-				pause = 0
+			} else if p.due {
+				if p.turned, p.due = time.Now(), v.turn(ctx, p); p.due {
+					pause = 0
+				}
 			}
 		}
-		v.sleep(ctx, pause)
+		poked = v.sleep(ctx, pause)
 	}
 }
 
-func (v *volume) sleep(ctx context.Context, d time.Duration) {
+// sleep reports whether it was woken, or has not slept at all.
+func (v *volume) sleep(ctx context.Context, d time.Duration) bool {
 	if d == 0 {
-		return
+		return true
 	}
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-v.wake:
+		return true
 	case <-timer.C:
 	case <-ctx.Done():
 	}
+	return false
 }
 
 // turn does the next page of a pass, and reports whether more follows.
@@ -181,10 +189,16 @@ func (v *volume) visitBarrier(t *tree.Tx, k *tree.Key, b *batch, waits *bool) bo
 	if b.oldestUpload == 0 {
 		b.oldestUpload = oldestUpload(t, v.id)
 	}
-	if k.GetLast() > b.oldestUpload || k.GetLast() > b.urgent && b.now.Sub(at(k.GetChangedNs())) < quiet {
-		return false
-	}
 	switch n := t.InodeOf(k); {
+	case k.GetLast() > b.urgent && b.now.Sub(at(k.GetChangedNs())) < quiet:
+		return false
+	case k.GetLast() > b.oldestUpload && n.Exists(): // readers wait for it, so those uploads do not sit out their interval
+		v.hurried = max(v.hurried, k.GetLast())
+		return false
+	case k.GetLast() > b.oldestUpload: // a marker may follow
+		b.blocked++
+		*waits = true
+		return b.blocked < pageKeys
 	case heldBy(t, k) != nil:
 	case n.Exists():
 		if !*waits {

@@ -56,8 +56,8 @@ func (v *volume) check(ctx context.Context, name string) error {
 	}
 	step.Object, step.Maker = &api.StoredObject{Tag: found.GetTag(), Size: found.GetSize()}, makerOf(m, found)
 	switch {
-	case !exists && k.IsDir() && len(found.GetTag()) > 0: // a directory bears no ID, and is deleted only if it is empty
-		step.Object.Tag, step.Maker = []byte(ufs.DirVersion), k.GetUnanswered()[0]
+	case !exists && k.IsDir() && string(found.GetTag()) == ufs.DirVersion: // it bears no ID, and is deleted only if it is empty
+		step.Maker = k.GetUnanswered()[0]
 	case k.IsOwn(found.GetTag(), step.GetMaker()):
 	case !exists || string(found.GetTag()) == k.Version():
 		return nil

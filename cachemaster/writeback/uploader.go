@@ -153,6 +153,8 @@ type volume struct {
 	suspects chan string
 	retries  *lru.Cache[string, retry]
 
+	hurried uint64 // the last marker that has waited for uploads. It is the scheduler's
+
 	uploadedKeys, uploadedBytes, failedAttempts atomic.Int64
 
 	mu       sync.Mutex

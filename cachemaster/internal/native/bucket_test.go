@@ -191,11 +191,12 @@ func (b *bucket) Abandon(ctx context.Context, d ufs.Draft) error {
 // Rename is for the directories of a file system.
 func (b *bucket) Rename(ctx context.Context, from ufs.Info, to ufs.Draft, _ string) (ufs.Info, error) {
 	return ufs.Info{}, b.ask(ctx, to.Path, func() error {
-		if dir, _ := ufs.Split(to.Path); !b.objects.isDir(dir) {
-			return errs.NotFound
-		} else if isWithin(to.Path, from.Path) {
+		switch {
+		case b.belowFile(to.Path):
+			return errs.NotDir
+		case isWithin(to.Path, from.Path):
 			return errs.Invalid
-		} else if len(b.listing(to.Path, ufs.ListOptions{})) > 0 {
+		case len(b.listing(to.Path, ufs.ListOptions{})) > 0:
 			return errs.NotEmpty
 		}
 		for key, o := range maps.Clone(b.objects) {
@@ -204,6 +205,7 @@ func (b *bucket) Rename(ctx context.Context, from ufs.Info, to ufs.Draft, _ stri
 				b.objects[to.Path+"/"+rest] = o
 			}
 		}
+		b.set(to.Path+"/", b.objects[to.Path+"/"])
 		b.renames++
 		b.rig.note("  bucket: rename %q to %q", from.Path, to.Path)
 		return nil
@@ -278,7 +280,7 @@ func (b *bucket) change(r *api.UploadRequest, data string) *api.UploadReply {
 	case b.fileSystem && b.belowFile(p):
 		return inTheWay
 	case isDir && !r.GetRemove() && !isFile:
-		if b.fileSystem || !b.objects.isDir(p) {
+		if b.fileSystem && !b.late || !b.objects.isDir(p) {
 			b.set(p+"/", made)
 		}
 		return &api.UploadReply{Stored: inTheWay.GetFound()}

@@ -44,11 +44,12 @@ func TestWriteBackModel(t *testing.T) {
 
 // node is a file, directory or symbolic link of the model.
 type node struct {
-	kind    uint32
-	data    string // or the target
-	mode    uint32 // 0: nobody has set one
-	inode   uint64 // while a writer has it open
-	history []version
+	kind      uint32
+	data      string // or the target
+	mode      uint32 // 0: nobody has set one
+	inode     uint64 // while a writer has it open
+	history   []version
+	wasMarker bool // its upload may have waited for others
 }
 
 type version struct {
@@ -69,6 +70,7 @@ type model struct {
 	kinds    map[string]int       // by bit, whether a path has been a directory and whether something else
 	repeated map[string]bool      // bytes that several files have had
 	writers  []*node
+	wasBlind bool
 	blind    bool
 	serial   int
 }
@@ -313,7 +315,7 @@ func (m *model) checkArrived(before time.Time, arrived []string, why string) {
 	for _, p := range m.paths("", syscall.S_IFREG) {
 		history := m.names[p].history
 		for i, v := range history {
-			if !v.closed.IsZero() && v.closed.Before(before) && !m.wasMarker[m.names[p]] {
+			if !v.closed.IsZero() && v.closed.Before(before) && !m.names[p].wasMarker {
 				ok := slices.ContainsFunc(history[i:], func(v version) bool { return v.data == "" || slices.Contains(arrived, v.data) })
 				m.require(ok, "%s has overtaken %q, which is at %q now", why, v.data, p)
 			}
@@ -408,8 +410,11 @@ func (m *model) reconcile() {
 	m.require(len(m.settle()) == 0, "a flush fails")
 	m.takeOver()
 	m.judge()
-	m.blind = false
+	m.blind, m.wasBlind = false, true
 	m.checkAll()
+	for _, p := range slices.Backward(m.paths(ufs.ConflictsDir)) { // what the uploader has taken for the work of a late delete
+		m.remove(p)
+	}
 }
 
 // checkConflicts wants each of our versions to be in the bucket and reported, if it has not kept its path.

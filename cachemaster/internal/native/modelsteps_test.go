@@ -84,6 +84,9 @@ func (m *model) somePath(kinds ...uint32) string {
 func (m *model) put(p string, n *node) {
 	if m.changed[p] = time.Now(); n == nil {
 		delete(m.names, p)
+		for dir, _ := ufs.Split(p); dir != ""; dir, _ = ufs.Split(dir) {
+			m.changed[dir] = time.Now() // one that was implied may need an upload of its own now
+		}
 		return
 	}
 	if m.names[p] = n; n.isDir() {
@@ -91,7 +94,7 @@ func (m *model) put(p string, n *node) {
 	} else {
 		m.kinds[p] |= 2
 	}
-	m.wasMarker[n] = m.wasMarker[n] || isMarker(p)
+	n.wasMarker = n.wasMarker || isMarker(p)
 }
 
 // touch follows a change of a node.
@@ -366,6 +369,9 @@ func (m *model) move(from, to string, exchange bool) {
 		})
 	case errors.Is(err, errs.Busy): // the file system would rename it, but has refused what comes first
 		m.locked(func() { possible = possible && len(m.bucket.refused) == 0 })
+	case errors.Is(err, errs.NotDir) && m.bucket.fileSystem && m.names[from].isDir(): // the delete of a file above it is pending
+		dir, _ := ufs.Split(to)
+		possible = possible && !m.wasInTheWay(dir)
 	case errors.Is(err, errs.CrossStore):
 		m.read(func(t *tree.Tx) {
 			possible = possible && !slices.ContainsFunc(slices.Concat(there, back), func(p string) bool { return p != from && p != to && !t.At(volume, p).Exists() })
@@ -467,7 +473,11 @@ func (m *model) newLeader() {
 	m.restart(time.Duration(m.random.Int64N(int64(3 * time.Second))))
 }
 
+// outage hides what others have written into directories that the cluster has made.
 func (m *model) outage() {
+	if m.wasBlind && !m.blind {
+		return
+	}
 	d := time.Duration(m.random.Int64N(int64(time.Minute)))
 	m.logf("outage of %v", d)
 	m.locked(func() { m.bucket.awayUntil = time.Now().Add(d) })

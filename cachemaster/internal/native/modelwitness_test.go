@@ -26,11 +26,12 @@ type event struct {
 type witness struct {
 	r *rig
 
-	versions  map[string]string // the bytes of the tree's tags
-	adopted   map[string]bool   // tags of objects that a client has changed, or moved
-	destroyed map[string]bool   // bytes of which somebody else has replaced or removed an object
-	disturbed map[string]bool   // keys that a delayed request has changed
-	wasMarker map[*node]bool
+	versions  map[string]string    // the bytes of the tree's tags
+	adopted   map[string]bool      // tags of objects that a client has changed, or moved
+	destroyed map[string]bool      // bytes of which somebody else has replaced or removed an object
+	retried   map[string]bool      // keys that were refused: their deletes no longer wait for later renames
+	disturbed map[string]bool      // keys that a delayed request has changed
+	begun     map[string]time.Time // the last attempt of each key
 
 	refusedAt        time.Time // when a key was last among the refused ones
 	markers, deletes []event
@@ -40,7 +41,7 @@ type witness struct {
 func newWitness(r *rig) *witness {
 	w := &witness{
 		r: r, versions: map[string]string{}, adopted: map[string]bool{}, destroyed: map[string]bool{}, disturbed: map[string]bool{},
-		wasMarker: map[*node]bool{},
+		begun: map[string]time.Time{}, retried: map[string]bool{},
 	}
 	r.applying.Lock()
 	defer r.applying.Unlock()
@@ -55,7 +56,7 @@ func (w *witness) onRequest(r *api.UploadRequest) {
 	b := w.r.bucket
 	if p := string(r.GetOver().GetPath()); isMarker(p) && !r.GetRemove() && r.GetType() != syscall.S_IFDIR {
 		w.markers = append(w.markers, event{
-			at: time.Now(), key: p, objects: maps.Clone(b.objects), arrived: slices.Collect(maps.Values(b.byTag)), refusedAt: w.refusedAt,
+			at: w.begun[p], key: p, objects: maps.Clone(b.objects), arrived: slices.Collect(maps.Values(b.byTag)), refusedAt: w.refusedAt,
 		})
 	}
 }
@@ -64,7 +65,7 @@ func (w *witness) onChange(key string, old object) {
 	if old.foreign && !w.adopted[old.tag] {
 		w.r.t.Errorf("%q of somebody else was replaced or removed", key)
 	}
-	if _, replaced := w.r.bucket.objects[key]; !replaced && old.data != "" && !w.r.bucket.objects.has(old.data) {
+	if _, replaced := w.r.bucket.objects[key]; !replaced && old.data != "" && !w.retried[key] && !w.r.bucket.objects.has(old.data) {
 		w.deletes = append(w.deletes, event{at: time.Now(), key: key, data: old.data})
 	}
 }
@@ -104,6 +105,11 @@ func (w *witness) watchOp(op *api.TreeOp) func(*api.TreeResult) {
 			w.refusedAt = time.Now()
 		}
 		for _, step := range op.GetKeySteps().GetSteps() {
+			if step.GetKind() == api.TreeKeyStep_KIND_BEGIN {
+				w.begun[string(step.GetKey())] = time.Now()
+			} else if step.GetKind() == api.TreeKeyStep_KIND_REFUSED {
+				w.retried[string(step.GetKey())] = true
+			}
 			w.r.note("  step %s %q %s", step.GetKind().String()[5:], step.GetKey(), step.GetObject().GetTag())
 		}
 		for _, a := range op.GetBelow().GetNames() {
@@ -181,12 +187,30 @@ func (w *witness) arrive(age time.Duration) string {
 		late, before, deletes := b.delayed[i], maps.Clone(b.objects), w.deletes
 		b.delayed = slices.Delete(b.delayed, i, i+1)
 		w.r.note("a delayed request arrives")
+		if dir, _ := ufs.Split(late.key); b.fileSystem && !b.objects.isDir(dir) { // one system call makes no parents
+			continue
+		}
 		b.late = true
 		late.apply()
+		if b.isHidden(late.key, before) {
+			b.objects = before
+		}
 		if b.late, w.deletes = false, deletes; !maps.Equal(before, b.objects) {
 			w.disturbed[late.key] = true
 			return late.key
 		}
 	}
 	return ufs.Absent
+}
+
+// isHidden reports whether a delayed request for p has made what no lookup in S3 can find: an empty
+// object beside a directory, which counts as its marker, or a marker beside a file.
+func (b *bucket) isHidden(p string, before objects) bool {
+	for key, o := range b.objects {
+		if o.data == "" && b.objects.isDir(key) {
+			return true
+		}
+	}
+	_, isFile := b.objects[p]
+	return isFile && before[p+"/"] != b.objects[p+"/"]
 }

@@ -134,6 +134,21 @@ func TestOpenFileHoldsBackNoMarker(t *testing.T) {
 	})
 }
 
+func TestMarkerHurriesAFileThatKeepsChanging(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.save("log", "1")
+		r.save("old", "1")
+		r.sleep(10 * time.Second)
+		r.save("log", "2")
+		must.OK(r.t, r.edit(edit.Request{Op: edit.Remove, Path: "/old"}))
+		r.sleep(10 * time.Second)
+		r.wantObjects("log=1", "old=1")
+		r.save("_SUCCESS", "")
+		r.sleep(10 * time.Second)
+		r.wantObjects("_SUCCESS=", "log=2")
+	})
+}
+
 func TestWritersWaitAtPendingLimit(t *testing.T) {
 	withRig(t, map[string]string{ufs.OptionPendingLimit: "10B"}, func(r *rig) {
 		isFull := func(p string, inode uint64) bool {
@@ -300,6 +315,21 @@ func TestLinksOfTheTreeAreFollowed(t *testing.T) {
 		}
 		r.wantFailed()
 		r.wantObjects("latest=v1", "loop=loop", "v1/new=22", "v1/old=1")
+	})
+}
+
+func TestListShowsADirectoryThatComesAboutMeanwhile(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		var want []string
+		for i := range 20 {
+			dir := fmt.Sprintf("d%02d/", i)
+			r.save(dir+"f", "1")
+			r.sleep(4900 * time.Millisecond)
+			for want = append(want, dir); r.current().Uploader.Backlog(r.mount()).GetKeys() > 0; {
+				must.OK(r.t, r.current().Namespace.Expire("/", false))
+				r.wantChildren("", want...)
+			}
+		}
 	})
 }
 
