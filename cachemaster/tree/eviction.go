@@ -72,7 +72,7 @@ func (c *change) tidy(k *Key, n Inode, inUse bool) {
 
 func (c *change) tidyInode(k *Key, n Inode, inUse bool) {
 	switch {
-	case inUse:
+	case inUse, n.IsDir() && !c.HasChildren(n) && c.HasPendingBelow(k): // lists hide a deleted name only in a directory of the tree
 	case n.GetSize() > 0 && !c.isReleased(n):
 		c.releaseSegments(n, k)
 	case c.HasChildren(n): // the last one to leave sets its timer again
@@ -142,7 +142,7 @@ func (c *change) evict(k *Key, n Inode) {
 	if n.GetLinks() > 1 && c.Reader(k).Exists() {
 		c.readElsewhere(n, k)
 	}
-	if k.IsPending() || c.HasChildren(n) || n.GetLinks() > 1 && c.Reader(k).Exists() { // its other names go first
+	if k.IsPending() || c.HasChildren(n) || k.IsDir() && c.HasPendingBelow(k) || n.GetLinks() > 1 && c.Reader(k).Exists() { // the others go first
 		return
 	}
 	if n.Exists() {

@@ -2,6 +2,7 @@ package writeback
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"millrace/api"
@@ -71,7 +72,7 @@ func (v *volume) check(ctx context.Context, name string) error {
 }
 
 // isOwnObstacle reports whether what was found in the way of a key was left by an unanswered attempt for
-// another one. Its delete is pending then.
+// another one. Its delete is pending then, or done.
 func (v *volume) isOwnObstacle(ctx context.Context, k *tree.Key, found *api.StoredObject) (own bool, err error) {
 	if tag := string(found.GetTag()); tag == ufs.Absent || !k.IsDir() && tag != ufs.DirVersion {
 		return false, nil
@@ -88,7 +89,8 @@ func (v *volume) isOwnObstacle(ctx context.Context, k *tree.Key, found *api.Stor
 		return false, err
 	}
 	err = v.Trees.Read(func(t *tree.Tx) error {
-		own = len(obstacles(t, k, t.InodeOf(k))) > 0
+		own = len(obstacles(t, k, t.InodeOf(k))) > 0 ||
+			slices.ContainsFunc(watched, func(was *tree.Key) bool { return t.Key(v.id, was.Name).GetLast() > was.GetLast() })
 		return nil
 	})
 	return own, err

@@ -318,6 +318,17 @@ func TestLinksOfTheTreeAreFollowed(t *testing.T) {
 	})
 }
 
+func TestDirectoryOutlastsTheDeletesInIt(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.setForeign("d/f", "1")
+		r.locked(func() { r.bucket.failing["d/f"] = true })
+		must.OK(r.t, r.edit(edit.Request{Op: edit.Remove, Path: "/d/f"}))
+		r.skip(25 * time.Hour)
+		r.sleep(5 * time.Second)
+		r.wantChildren("d")
+	})
+}
+
 func TestListShowsADirectoryThatComesAboutMeanwhile(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		var want []string
