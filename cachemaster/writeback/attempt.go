@@ -236,7 +236,7 @@ func (a *attempt) findSource(ctx context.Context) error {
 		}
 		return errs.E(errs.Unavailable, "", "", cmp.Or[error](err, errs.Stale))
 	}
-	if err := a.check(ctx, string(was.GetPath())); err != nil {
+	if err := cmp.Or(a.endOrphan(ctx, string(was.GetPath())), a.check(ctx, string(was.GetPath()))); err != nil {
 		return errs.E(errs.Unavailable, "", "", err)
 	}
 	return a.Trees.Read(func(t *tree.Tx) error {
@@ -246,4 +246,18 @@ func (a *attempt) findSource(ctx context.Context) error {
 		}
 		return nil
 	})
+}
+
+// endOrphan gives up the attempt of a key if nobody is going to record its end. The next one would, but
+// that of a source waits for the copy.
+func (v *volume) endOrphan(ctx context.Context, name string) error {
+	step := &api.TreeKeyStep{Kind: api.TreeKeyStep_KIND_UNANSWERED, Key: []byte(name)}
+	err := v.Trees.Read(func(t *tree.Tx) error {
+		step.Attempt = t.Key(v.id, name).GetAttempt()
+		return nil
+	})
+	if err == nil && step.GetAttempt() != 0 && !v.isRunning(name) {
+		_, err = v.step(ctx, step)
+	}
+	return err
 }

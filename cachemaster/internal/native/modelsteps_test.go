@@ -369,9 +369,6 @@ func (m *model) move(from, to string, exchange bool) {
 		})
 	case errors.Is(err, errs.Busy): // the file system would rename it, but has refused what comes first
 		m.locked(func() { possible = possible && len(m.bucket.refused) == 0 })
-	case errors.Is(err, errs.NotDir) && m.bucket.fileSystem && m.names[from].isDir(): // the delete of a file above it is pending
-		dir, _ := ufs.Split(to)
-		possible = possible && !m.wasInTheWay(dir)
 	case errors.Is(err, errs.CrossStore):
 		m.read(func(t *tree.Tx) {
 			possible = possible && !slices.ContainsFunc(slices.Concat(there, back), func(p string) bool { return p != from && p != to && !t.At(volume, p).Exists() })

@@ -212,5 +212,6 @@ func (b *bucket) isHidden(p string, before objects) bool {
 		}
 	}
 	_, isFile := b.objects[p]
+	b.rig.read(func(t *tree.Tx) { isFile = isFile || t.InodeOf(t.Key(volume, p)).Exists() && !b.fileSystem }) // it is about to be uploaded
 	return isFile && before[p+"/"] != b.objects[p+"/"]
 }
