@@ -146,9 +146,6 @@ func (c *Client) Flush(ctx context.Context, p string, o FlushOptions) error {
 			return err
 		case len(reply.GetFailed()) > 0 || reply.GetMoreFailed():
 			return errs.Wrap(&FlushError{Failed: pendingChangesOf(reply.GetFailed()), More: reply.GetMoreFailed()}, op, p)
-		case reply.GetMoreFailed():
-			return errs.E(errs.Unknown, op, p, errors.New("so many uploads of others have failed that the leader cannot tell about the caller's")).
-				WithHint("flush a path within your grants; `millrace pending` shows its changes")
 		case reply.GetDone():
 			return nil
 		}

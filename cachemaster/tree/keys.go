@@ -141,7 +141,11 @@ func (t *Tx) Keys(volume uint64, prefix, from string) iter.Seq[*Key] {
 
 // HasKeys reports whether a key begins with prefix, and is longer.
 func (t *Tx) HasKeys(volume uint64, prefix string) bool {
-	for range t.scan(key(keys, volume)+prefix, "\x00") {
+	return t.hasLonger(key(keys, volume) + prefix)
+}
+
+func (t *Tx) hasLonger(prefix string) bool {
+	for range t.scan(prefix, "\x00") {
 		return true
 	}
 	return false
@@ -160,10 +164,7 @@ func (t *Tx) Pending(volume uint64, prefix, from string) iter.Seq[*Key] {
 
 // HasPendingBelow reports whether a key below that of a directory is pending.
 func (t *Tx) HasPendingBelow(dir *Key) bool {
-	for range t.scan(key(pendingKeys, dir.Volume)+dir.Name, "\x00") {
-		return true
-	}
-	return false
+	return t.hasLonger(key(pendingKeys, dir.Volume) + dir.Name)
 }
 
 // Queued yields the keys of a queue that follow a position; all for "".

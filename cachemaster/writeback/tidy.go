@@ -96,7 +96,7 @@ func (v *volume) isOwnObstacle(ctx context.Context, k *tree.Key, found *api.Stor
 	return own, err
 }
 
-// tidy looks after the keys that are not pending until ctx ends.
+// tidy manages the keys that are not pending until ctx ends.
 func (v *volume) tidy(ctx context.Context) {
 	for failing := false; wait.For(ctx, time.Second) == nil; {
 		var err error
