@@ -1,6 +1,6 @@
 // Package writeback is the leader's uploader: it brings the keys of under-stores with write-back to
 // the state that their trees have. Package tree has the records of the keys, and decides what an
-// outcome means. This package decides when (schedule.go) and in which order (order.go) attempts are
+// outcome means. This package decides when (schedule.go, burst.go) and in which order (order.go) attempts are
 // made, has workers make them (attempt.go), and manages the keys that are not pending (tidy.go).
 // It also answers flushes (flush.go), and says what is pending (report.go). It knows neither Raft
 // nor gRPC.

@@ -11,8 +11,6 @@ import (
 )
 
 const (
-	// quiet is for how long a key must not have changed, so that most temporary files never travel.
-	quiet = 5 * time.Second
 	// interval is how often a file that keeps changing is uploaded.
 	interval = time.Minute
 	// largeFile is from which size on a file that is open is uploaded only when it has been quiet for
@@ -45,7 +43,8 @@ type pass struct {
 // batch is what a page has found to do.
 type batch struct {
 	now          time.Time
-	urgent       uint64 // see urgentUpTo
+	delay        time.Duration // for which a key must have been quiet
+	urgent       uint64        // see urgentUpTo
 	start, close []*tree.Key
 	oldestUpload uint64 // once it is needed
 	blocked      int    // barriers that wait for it
@@ -119,13 +118,14 @@ func (v *volume) turn(ctx context.Context, p *pass) bool {
 func (v *volume) page(ctx context.Context, p *pass) (more bool, _ error) {
 	b, seen, suspended := &batch{now: time.Now(), urgent: v.urgentUpTo()}, 0, false
 	err := v.Trees.Read(func(t *tree.Tx) error {
+		record := t.Volume(v.id)
+		b.delay, suspended = v.burst.delay(b.now, record.GetPendingKeys()+v.uploadedKeys.Load()), record.GetSuspended()
 		for position, k := range p.keys(t, p.after) {
 			if more = seen == pageKeys; more || !p.visit(t, k, b) {
 				break
 			}
 			p.after, seen = position, seen+1
 		}
-		suspended = t.Volume(v.id).GetSuspended()
 		return nil
 	})
 	p.spent += time.Since(b.now)
@@ -173,11 +173,11 @@ func visitOpen(_ *tree.Tx, k *tree.Key, b *batch) bool {
 
 func (v *volume) visitUpload(t *tree.Tx, k *tree.Key, b *batch) bool {
 	urgent, waited := k.GetPending().GetOrder() <= b.urgent, b.now.Sub(at(k.GetPending().GetSinceNs()))
-	if !urgent && waited < quiet {
+	if !urgent && waited < b.delay {
 		return false
 	}
 	recent := k.GetStored() != nil && !k.IsDir() && b.now.Sub(at(k.GetAttemptNs())) < interval && !v.retries.Contains(k.Name)
-	if urgent || !recent && (waited >= interval || b.now.Sub(at(k.GetChangedNs())) >= quiet) {
+	if urgent || !recent && (waited >= interval || b.now.Sub(at(k.GetChangedNs())) >= b.delay) {
 		v.want(t, k, b)
 	}
 	return true
@@ -190,7 +190,7 @@ func (v *volume) visitBarrier(t *tree.Tx, k *tree.Key, b *batch, waits *bool) bo
 		b.oldestUpload = oldestUpload(t, v.id)
 	}
 	switch n := t.InodeOf(k); {
-	case k.GetLast() > b.urgent && b.now.Sub(at(k.GetChangedNs())) < quiet:
+	case k.GetLast() > b.urgent && b.now.Sub(at(k.GetChangedNs())) < b.delay:
 		return false
 	case k.GetLast() > b.oldestUpload && n.Exists(): // readers wait for it, so those uploads do not sit out their interval
 		v.hurried = max(v.hurried, k.GetLast())

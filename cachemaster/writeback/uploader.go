@@ -153,7 +153,9 @@ type volume struct {
 	suspects chan string
 	retries  *lru.Cache[string, retry]
 
-	hurried uint64 // the last marker that has waited for uploads. It is the scheduler's
+	// These are the scheduler's.
+	hurried uint64 // the last marker that has waited for uploads
+	burst   burst
 
 	uploadedKeys, uploadedBytes, failedAttempts atomic.Int64
 

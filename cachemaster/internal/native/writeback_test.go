@@ -6,6 +6,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -99,6 +100,34 @@ func TestUploadBeginsFiveSecondsAfterTheLastChange(t *testing.T) {
 		r.wantObjects()
 		r.sleep(3 * time.Second)
 		r.wantObjects("f=2")
+	})
+}
+
+func TestUploadsLetABurstPassForHalfAMinute(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		saved := 0
+		burst := func(d time.Duration) {
+			for end := time.Now().Add(d); time.Now().Before(end); r.sleep(250 * time.Millisecond) {
+				var writers sync.WaitGroup
+				for range 60 {
+					saved++
+					name := fmt.Sprint("f", saved)
+					writers.Go(func() { r.save(name, "") })
+				}
+				writers.Wait()
+			}
+		}
+		if burst(8 * time.Second); r.attempts("f") > 0 {
+			t.Fatalf("%d uploads have begun in the burst", r.attempts("f"))
+		}
+		if r.sleep(9 * time.Second); r.attempts("f") != saved {
+			t.Fatalf("%d of %d uploads have begun after the burst", r.attempts("f"), saved)
+		}
+		if before := saved; testmode.Size(false, true) {
+			if burst(32 * time.Second); r.attempts("f") == before {
+				t.Fatal("writing that lasts holds back all uploads")
+			}
+		}
 	})
 }
 
