@@ -71,13 +71,18 @@ func (t *Tx) Paths(n Inode) iter.Seq[string] {
 // At returns what is at a path below the root of a volume, without following links; the zero
 // value if nothing is.
 func (t *Tx) At(volume uint64, path string) Inode {
-	n, _ := t.Inode(t.Volume(volume).GetRoot())
-	for name := range strings.SplitSeq(path, "/") {
-		if name != "" && n.Exists() {
-			n = t.Lookup(n.ID, name)
+	dir, name := t.Volume(volume).GetRoot(), ""
+	for next := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
+		if name != "" { // the entry says that it is a directory, so its inode is not read
+			dir = number(t.get(key(entries, dir) + name + "/"))
 		}
+		name = next
 	}
-	return n
+	if name != "" {
+		return t.Lookup(dir, name)
+	}
+	root, _ := t.Inode(dir)
+	return root
 }
 
 // Resolve returns what is at a path below the root of a volume. It follows symbolic links, but

@@ -35,10 +35,11 @@ type survey struct {
 // name looks at a path and the directories above it, and returns it without the links on the way.
 // With imply, missing directories come about.
 func (s *survey) name(ctx context.Context, p string, imply bool) (string, error) {
-	for range maxFollowed {
+	for range namespace.MaxFollowed {
 		h, err := Overlay{s.Service}.Find(s.mount, p)
 		if err == nil && h.Info.Type != 0 && !h.Pending {
-			if _, err = s.stat(ctx, h.Path); err == nil { // which drops what somebody else has replaced
+			var f namespace.File // the lookup drops from the tree what somebody else has replaced
+			if f, err = s.stat(ctx, h.Path); err == nil && !sameInode(&f.Info, &h.Info) {
 				h, err = Overlay{s.Service}.Find(s.mount, p)
 			}
 		}
@@ -51,6 +52,11 @@ func (s *survey) name(ctx context.Context, p string, imply bool) (string, error)
 		}
 	}
 	return "", errs.Errorf(errs.NotFound, "it leads through too many symbolic links")
+}
+
+// sameInode reports whether found is the inode of held.
+func sameInode(found, held *ufs.Info) bool {
+	return found.Attr != nil && found.Attr.Inode != nil && found.Attr.Inode.Number == held.Attr.Inode.Number
 }
 
 // beyond looks at the names of p below dir, which the tree lacks. It returns p, or where a link of

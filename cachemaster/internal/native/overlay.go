@@ -12,9 +12,6 @@ import (
 	"millrace/ufs"
 )
 
-// maxFollowed is how many symbolic links one path may lead through, as in Linux.
-const maxFollowed = 40
-
 // Overlay shows the trees of write-back to the namespace.
 type Overlay struct{ *Service }
 
@@ -61,7 +58,7 @@ func trace(t *tree.Tx, volume uint64, p string) (h namespace.Held, n, dir tree.I
 			dir, h.Nearest = n, at
 		case !n.Exists():
 			return h, n, dir, t.Key(volume, at+"/").IsPending()
-		case n.Type() != syscall.S_IFLNK || n.GetOpaque() || !inside || followed == maxFollowed:
+		case n.Type() != syscall.S_IFLNK || n.GetOpaque() || !inside || followed == namespace.MaxFollowed:
 			return h, tree.Inode{}, dir, true
 		default:
 			rest, followed = ufs.Join(to, rest), followed+1

@@ -133,10 +133,9 @@ func (u uploads) Changed(m fsm.Mount, paths []string) {
 
 // Health is Upkeep.Health with the backlogs of write-back.
 func (s *Service) Health() *api.NativeHealth {
-	health := s.Upkeep.Health()
+	health := proto.CloneOf(s.Upkeep.Health())
 	for _, m := range s.Raft.State().Mounts {
 		if i := slices.IndexFunc(health.GetVolumes(), func(v *api.VolumeHealth) bool { return string(v.GetPath()) == string(m.Path) }); i >= 0 && m.Back != nil {
-			health = proto.CloneOf(health)
 			health.GetVolumes()[i].Backlog = s.Uploader.Backlog(m)
 		}
 	}
