@@ -32,6 +32,7 @@ const (
 type keys struct {
 	read   func(context.Context) (origin, error)
 	now    func() time.Time
+	grace  time.Duration   // refreshWait
 	ctx    context.Context //nolint:containedctx // the life of the refreshes, which serve all requests
 	cancel context.CancelFunc
 
@@ -64,7 +65,7 @@ type refresh struct {
 
 func newKeys(ctx context.Context, read func(context.Context) (origin, error)) *keys {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	return &keys{read: read, now: time.Now, ctx: ctx, cancel: cancel}
+	return &keys{read: read, now: time.Now, grace: refreshWait, ctx: ctx, cancel: cancel}
 }
 
 // take returns the keys to sign with.
@@ -174,7 +175,7 @@ func (k *keys) startRefresh(refused bool) *refresh {
 	if k.running != nil {
 		return k.running
 	}
-	soon, cancel := context.WithTimeout(k.ctx, refreshWait)
+	soon, cancel := context.WithTimeout(k.ctx, k.grace)
 	r := &refresh{done: make(chan struct{}), soon: soon}
 	if k.closed {
 		r.err = &credentialsError{text: "the under-store is closed"}

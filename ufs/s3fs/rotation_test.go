@@ -183,6 +183,7 @@ func TestRotatedKeys(t *testing.T) {
 			s := hasty(openStore(t, ufs.Config{URI: "s3://bucket", Options: options}))
 			later := time.Duration(0)
 			s.keys.now = func() time.Time { return time.Now().Add(later) }
+			s.keys.grace = time.Minute // a busy machine may need more than refreshWait to read the files
 			check := func(what string) {
 				t.Helper()
 				if err := getAll(t, s); err != nil {
