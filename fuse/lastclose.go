@@ -23,7 +23,8 @@ const (
 	// procTimeout bounds the look at /proc, which may wait for a process that is in
 	// execve(2) and waits for this very FLUSH.
 	procTimeout = time.Second
-	// procBudget bounds the descriptors and threads that are looked at.
+	// procBudget bounds the descriptors and threads that are looked at. Beyond it the close commits: a
+	// marker that is late breaks a promise, and an empty file that is early only shows for a while.
 	procBudget = 4096
 )
 
@@ -64,7 +65,7 @@ type descriptorSearch struct {
 	budget int
 }
 
-// mayFind reports false if neither a process nor its descendants have the file open.
+// mayFind reports false if neither a process nor its descendants have the file open, as far as the budget goes.
 func (s *descriptorSearch) mayFind(pid string) bool {
 	dir := "/proc/" + pid
 	return s.some(dir+"/fd", func(fd string) bool {
@@ -100,12 +101,12 @@ func (s *descriptorSearch) mayWrite(fdinfo string) bool {
 	return true
 }
 
-// some reports whether an entry of a directory matches, or not all can be looked at.
+// some reports whether an entry of a directory matches within the budget, or the directory cannot be read.
 func (s *descriptorSearch) some(dir string, match func(string) bool) bool {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return !errors.Is(err, os.ErrNotExist)
 	}
 	s.budget -= len(entries)
-	return s.budget < 0 || slices.ContainsFunc(entries, func(e os.DirEntry) bool { return match(dir + "/" + e.Name()) })
+	return s.budget >= 0 && slices.ContainsFunc(entries, func(e os.DirEntry) bool { return match(dir + "/" + e.Name()) })
 }

@@ -205,11 +205,15 @@ func lockedFilesAreRenamed(a, b *site) {
 	a.ok(next.Close())
 
 	// An empty file that follows an empty one is another file, although a bucket has one ETag for both.
+	putEmpty := func() { // the close is not the last one while a parallel test forks
+		f := a.create("empty", "")
+		a.ok(errors.Join(f.Sync(), f.Close()))
+	}
 	for _, flags := range []int{os.O_RDONLY, os.O_RDWR} {
-		a.put("empty", "")
+		putEmpty()
 		removed := b.open("empty", flags, "")
 		a.ok(os.Remove(b.path("empty")))
-		a.put("empty", "")
+		putEmpty()
 		ours, err := removed.Stat()
 		a.ok(err)
 		theirs, err := os.Stat(b.path("empty"))
