@@ -1,9 +1,9 @@
 // Package writeback is the leader's uploader: it brings the keys of under-stores with write-back to
 // the state that their trees have. Package tree has the records of the keys, and decides what an
-// outcome means. This package decides when (schedule.go, burst.go) and in which order (order.go) attempts are
-// made, has workers make them (attempt.go), and manages the keys that are not pending (tidy.go).
-// It also answers flushes (flush.go), and says what is pending (report.go). It knows neither Raft
-// nor gRPC.
+// outcome means. This package decides when (schedule.go, burst.go) and in which order (order.go)
+// attempts are made, has workers make them (attempt.go), and manages the keys that are not pending
+// (tidy.go). It also answers flushes (flush.go), and says what is pending (report.go). It knows
+// neither Raft nor gRPC.
 //
 // Invariants:
 //   - An attempt is in Raft before it is sent, and a key has one at a time. It is made from the
