@@ -29,13 +29,9 @@ func TestCanceledReadLeavesBufferAlone(t *testing.T) {
 			h := mustOpen(t, c, "f", len(data))
 			p, zeros := make([]byte, len(data)), make([]byte, len(data))
 			for range 10 {
-				ctx, cancel := context.WithCancel(t.Context())
-				go func() {
-					<-started
-					cancel()
-				}()
+				ctx, stop := canceledBy(t, started)
 				n, err := c.ReadAt(ctx, h, p, 0, ReadOptions{})
-				cancel()
+				stop()
 				if err != nil && !errors.Is(err, errs.Canceled) {
 					t.Fatalf("ReadAt: %d, %v", n, err)
 				}
@@ -54,6 +50,24 @@ func TestCanceledReadLeavesBufferAlone(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// canceledBy returns a context that a signal cancels. After stop, no signal is taken any more.
+func canceledBy(t *testing.T, signal <-chan struct{}) (_ context.Context, stop func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	var canceler sync.WaitGroup
+	canceler.Go(func() {
+		select {
+		case <-signal:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return ctx, func() {
+		cancel()
+		canceler.Wait()
 	}
 }
 

@@ -201,13 +201,9 @@ func TestCanceledReadV(t *testing.T) {
 				for i := range rs {
 					rs[i] = Range{Off: int64(i * n), Buf: bufs[i*n : (i+1)*n]}
 				}
-				ctx, cancel := context.WithCancel(t.Context())
-				go func() {
-					<-started
-					cancel()
-				}()
+				ctx, stop := canceledBy(t, started)
 				_, err := c.ReadV(ctx, h, rs, ReadOptions{})
-				cancel()
+				stop()
 				if err != nil && !errors.Is(err, errs.Canceled) {
 					t.Fatal(err)
 				}
