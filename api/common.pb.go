@@ -1311,6 +1311,8 @@ type Inode struct {
 	RangeLocked   bool                   `protobuf:"varint,11,opt,name=range_locked,json=rangeLocked,proto3" json:"range_locked,omitempty"`
 	Unset         uint32                 `protobuf:"varint,12,opt,name=unset,proto3" json:"unset,omitempty"`
 	Dropped       bool                   `protobuf:"varint,13,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	ReadOnly      bool                   `protobuf:"varint,14,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	ObjectTag     []byte                 `protobuf:"bytes,15,opt,name=object_tag,json=objectTag,proto3" json:"object_tag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1434,6 +1436,20 @@ func (x *Inode) GetDropped() bool {
 		return x.Dropped
 	}
 	return false
+}
+
+func (x *Inode) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *Inode) GetObjectTag() []byte {
+	if x != nil {
+		return x.ObjectTag
+	}
+	return nil
 }
 
 // AttrChange says which attributes are to be set.
@@ -1878,7 +1894,7 @@ const file_common_proto_rawDesc = "" +
 	"\batime_ns\x18\x04 \x01(\x03R\aatimeNs\x12\x19\n" +
 	"\bctime_ns\x18\x05 \x01(\x03R\actimeNs\x12\x12\n" +
 	"\x04link\x18\x06 \x01(\fR\x04link\x12(\n" +
-	"\x05inode\x18\a \x01(\v2\x12.millrace.v1.InodeR\x05inode\"\xc4\x02\n" +
+	"\x05inode\x18\a \x01(\v2\x12.millrace.v1.InodeR\x05inode\"\x80\x03\n" +
 	"\x05Inode\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
@@ -1893,7 +1909,10 @@ const file_common_proto_rawDesc = "" +
 	" \x01(\bR\aflocked\x12!\n" +
 	"\frange_locked\x18\v \x01(\bR\vrangeLocked\x12\x14\n" +
 	"\x05unset\x18\f \x01(\rR\x05unset\x12\x18\n" +
-	"\adropped\x18\r \x01(\bR\adropped\"\xf2\x01\n" +
+	"\adropped\x18\r \x01(\bR\adropped\x12\x1b\n" +
+	"\tread_only\x18\x0e \x01(\bR\breadOnly\x12\x1d\n" +
+	"\n" +
+	"object_tag\x18\x0f \x01(\fR\tobjectTag\"\xf2\x01\n" +
 	"\n" +
 	"AttrChange\x12\x17\n" +
 	"\x04mode\x18\x01 \x01(\rH\x00R\x04mode\x88\x01\x01\x12\x15\n" +

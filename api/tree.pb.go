@@ -286,7 +286,7 @@ type TreeChangeReply struct {
 	Entry   *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`             // of the inode that was changed, with its ticket; none if the caller cannot see it any more
 	Expired bool                   `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"`        // as in TreeResult
 	Rewrite []uint64               `protobuf:"varint,3,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"` // as in TreeResult; nothing was committed
-	// Under write-back, of a commit that was not made:
+	// Of a commit that was not made:
 	CopyUp        *CopyUp `protobuf:"bytes,4,opt,name=copy_up,json=copyUp,proto3" json:"copy_up,omitempty"` // this comes first
 	Full          bool    `protobuf:"varint,5,opt,name=full,proto3" json:"full,omitempty"`                  // pending_limit is reached. The leader has waited a moment, and may be asked again
 	unknownFields protoimpl.UnknownFields
@@ -1021,6 +1021,7 @@ type ExtentsRequest struct {
 	Signature     []byte  `protobuf:"bytes,7,opt,name=signature,proto3" json:"signature,omitempty"`
 	Rights        *Rights `protobuf:"bytes,8,opt,name=rights,proto3" json:"rights,omitempty"`
 	WithHeaders   bool    `protobuf:"varint,9,opt,name=with_headers,json=withHeaders,proto3" json:"with_headers,omitempty"`
+	Inode         uint64  `protobuf:"varint,10,opt,name=inode,proto3" json:"inode,omitempty"` // that the writer has open, if it is one by inode
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1118,6 +1119,13 @@ func (x *ExtentsRequest) GetWithHeaders() bool {
 	return false
 }
 
+func (x *ExtentsRequest) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
 type ExtentsReply struct {
 	state   protoimpl.MessageState    `protogen:"open.v1"`
 	Extents []*TreeExtent             `protobuf:"bytes,1,rep,name=extents,proto3" json:"extents,omitempty"`                                                                          // cut to the range
@@ -1125,7 +1133,7 @@ type ExtentsReply struct {
 	Places  map[uint64]*SegmentPlaces `protobuf:"bytes,3,rep,name=places,proto3" json:"places,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by segment
 	Headers map[string][]byte         `protobuf:"bytes,4,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	MtimeNs int64                     `protobuf:"varint,5,opt,name=mtime_ns,json=mtimeNs,proto3" json:"mtime_ns,omitempty"` // with headers
-	// Under write-back:
+	// Under write-back, and in snapshots of objects:
 	Object        *StoredObject `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`        // the version has no extents: its bytes are the first ones of this object
 	Rewriting     bool          `protobuf:"varint,7,opt,name=rewriting,proto3" json:"rewriting,omitempty"` // that is being stored anew with the same bytes, so its tag may be outdated
 	unknownFields protoimpl.UnknownFields
@@ -1339,7 +1347,7 @@ const file_tree_proto_rawDesc = "" +
 	"\x06rights\x18\x03 \x01(\v2\x13.millrace.v1.RightsR\x06rights\x12\x1e\n" +
 	"\n" +
 	"subscriber\x18\x04 \x01(\tR\n" +
-	"subscriber\"\x80\x02\n" +
+	"subscriber\"\x96\x02\n" +
 	"\x0eExtentsRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x10\n" +
@@ -1349,7 +1357,9 @@ const file_tree_proto_rawDesc = "" +
 	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x1c\n" +
 	"\tsignature\x18\a \x01(\fR\tsignature\x12+\n" +
 	"\x06rights\x18\b \x01(\v2\x13.millrace.v1.RightsR\x06rights\x12!\n" +
-	"\fwith_headers\x18\t \x01(\bR\vwithHeaders\"\xd3\x03\n" +
+	"\fwith_headers\x18\t \x01(\bR\vwithHeaders\x12\x14\n" +
+	"\x05inode\x18\n" +
+	" \x01(\x04R\x05inode\"\xd3\x03\n" +
 	"\fExtentsReply\x121\n" +
 	"\aextents\x18\x01 \x03(\v2\x17.millrace.v1.TreeExtentR\aextents\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x03R\x03end\x12=\n" +

@@ -21,6 +21,62 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// SnapshotMethod says how a snapshot or clone gets its bytes.
+type SnapshotMethod int32
+
+const (
+	SnapshotMethod_SNAPSHOT_METHOD_UNSPECIFIED SnapshotMethod = 0
+	SnapshotMethod_SNAPSHOT_METHOD_SHARE       SnapshotMethod = 1 // it shares the contents of a native tree
+	SnapshotMethod_SNAPSHOT_METHOD_VERSIONS    SnapshotMethod = 2 // it names objects by their version IDs
+	SnapshotMethod_SNAPSHOT_METHOD_COPY        SnapshotMethod = 3 // it copies them into segments
+	SnapshotMethod_SNAPSHOT_METHOD_REFERENCE   SnapshotMethod = 4 // it names them by key and tag, and loses those that are replaced
+)
+
+// Enum value maps for SnapshotMethod.
+var (
+	SnapshotMethod_name = map[int32]string{
+		0: "SNAPSHOT_METHOD_UNSPECIFIED",
+		1: "SNAPSHOT_METHOD_SHARE",
+		2: "SNAPSHOT_METHOD_VERSIONS",
+		3: "SNAPSHOT_METHOD_COPY",
+		4: "SNAPSHOT_METHOD_REFERENCE",
+	}
+	SnapshotMethod_value = map[string]int32{
+		"SNAPSHOT_METHOD_UNSPECIFIED": 0,
+		"SNAPSHOT_METHOD_SHARE":       1,
+		"SNAPSHOT_METHOD_VERSIONS":    2,
+		"SNAPSHOT_METHOD_COPY":        3,
+		"SNAPSHOT_METHOD_REFERENCE":   4,
+	}
+)
+
+func (x SnapshotMethod) Enum() *SnapshotMethod {
+	p := new(SnapshotMethod)
+	*p = x
+	return p
+}
+
+func (x SnapshotMethod) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SnapshotMethod) Descriptor() protoreflect.EnumDescriptor {
+	return file_treestate_proto_enumTypes[0].Descriptor()
+}
+
+func (SnapshotMethod) Type() protoreflect.EnumType {
+	return &file_treestate_proto_enumTypes[0]
+}
+
+func (x SnapshotMethod) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SnapshotMethod.Descriptor instead.
+func (SnapshotMethod) EnumDescriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{0}
+}
+
 type TreeKeyStep_Kind int32
 
 const (
@@ -84,11 +140,11 @@ func (x TreeKeyStep_Kind) String() string {
 }
 
 func (TreeKeyStep_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_treestate_proto_enumTypes[0].Descriptor()
+	return file_treestate_proto_enumTypes[1].Descriptor()
 }
 
 func (TreeKeyStep_Kind) Type() protoreflect.EnumType {
-	return &file_treestate_proto_enumTypes[0]
+	return &file_treestate_proto_enumTypes[1]
 }
 
 func (x TreeKeyStep_Kind) Number() protoreflect.EnumNumber {
@@ -131,6 +187,7 @@ type TreeOp struct {
 	//	*TreeOp_Lock
 	//	*TreeOp_MoveLocks
 	//	*TreeOp_KeySteps
+	//	*TreeOp_Snapshot
 	Change        isTreeOp_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -380,6 +437,15 @@ func (x *TreeOp) GetKeySteps() *TreeKeySteps {
 	return nil
 }
 
+func (x *TreeOp) GetSnapshot() *TreeSnapshotStep {
+	if x != nil {
+		if x, ok := x.Change.(*TreeOp_Snapshot); ok {
+			return x.Snapshot
+		}
+	}
+	return nil
+}
+
 type isTreeOp_Change interface {
 	isTreeOp_Change()
 }
@@ -448,6 +514,10 @@ type TreeOp_KeySteps struct {
 	KeySteps *TreeKeySteps `protobuf:"bytes,25,opt,name=key_steps,json=keySteps,proto3,oneof"`
 }
 
+type TreeOp_Snapshot struct {
+	Snapshot *TreeSnapshotStep `protobuf:"bytes,26,opt,name=snapshot,proto3,oneof"`
+}
+
 func (*TreeOp_Make) isTreeOp_Change() {}
 
 func (*TreeOp_Link) isTreeOp_Change() {}
@@ -479,6 +549,8 @@ func (*TreeOp_Lock) isTreeOp_Change() {}
 func (*TreeOp_MoveLocks) isTreeOp_Change() {}
 
 func (*TreeOp_KeySteps) isTreeOp_Change() {}
+
+func (*TreeOp_Snapshot) isTreeOp_Change() {}
 
 // Stamp numbers a change within its session, so that a repeated one is applied once.
 type Stamp struct {
@@ -2156,11 +2228,15 @@ type TreeInode struct {
 	Flocked     bool `protobuf:"varint,22,opt,name=flocked,proto3" json:"flocked,omitempty"`
 	RangeLocked bool `protobuf:"varint,23,opt,name=range_locked,json=rangeLocked,proto3" json:"range_locked,omitempty"`
 	// Under write-back:
-	Unset         uint32 `protobuf:"varint,24,opt,name=unset,proto3" json:"unset,omitempty"`                         // as in Inode
-	Plain         bool   `protobuf:"varint,25,opt,name=plain,proto3" json:"plain,omitempty"`                         // it has no attribute that must outlast its upload
-	Own           bool   `protobuf:"varint,26,opt,name=own,proto3" json:"own,omitempty"`                             // of a directory: it was made here, and the tree has all that was made below it
-	ObjectTag     []byte `protobuf:"bytes,27,opt,name=object_tag,json=objectTag,proto3" json:"object_tag,omitempty"` // that it had before it entered the tree, until its next commit
-	Dropped       bool   `protobuf:"varint,28,opt,name=dropped,proto3" json:"dropped,omitempty"`                     // it has left the tree without having been removed
+	Unset     uint32 `protobuf:"varint,24,opt,name=unset,proto3" json:"unset,omitempty"`                         // as in Inode
+	Plain     bool   `protobuf:"varint,25,opt,name=plain,proto3" json:"plain,omitempty"`                         // it has no attribute that must outlast its upload
+	Own       bool   `protobuf:"varint,26,opt,name=own,proto3" json:"own,omitempty"`                             // of a directory: it was made here, and the tree has all that was made below it
+	ObjectTag []byte `protobuf:"bytes,27,opt,name=object_tag,json=objectTag,proto3" json:"object_tag,omitempty"` // that it had before it entered the tree, until its next commit
+	Dropped   bool   `protobuf:"varint,28,opt,name=dropped,proto3" json:"dropped,omitempty"`                     // it has left the tree without having been removed
+	// Of snapshots and clones, which also have object_tag:
+	Snapshot      uint64 `protobuf:"varint,29,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                             // the job that has made it
+	FirstContent  uint64 `protobuf:"varint,30,opt,name=first_content,json=firstContent,proto3" json:"first_content,omitempty"` // that it was made with
+	ReadOnly      bool   `protobuf:"varint,31,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2391,6 +2467,27 @@ func (x *TreeInode) GetDropped() bool {
 	return false
 }
 
+func (x *TreeInode) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
+	}
+	return 0
+}
+
+func (x *TreeInode) GetFirstContent() uint64 {
+	if x != nil {
+		return x.FirstContent
+	}
+	return 0
+}
+
+func (x *TreeInode) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
 // TreeContent is the bytes of a file, which outlive their inode while they are open.
 type TreeContent struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -2400,8 +2497,12 @@ type TreeContent struct {
 	Since   uint64                 `protobuf:"varint,4,opt,name=since,proto3" json:"since,omitempty"`
 	Headers map[string][]byte      `protobuf:"bytes,5,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Under write-back:
-	Object        []byte `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`      // a key whose object has these bytes, if the key's record says so too
-	Released      bool   `protobuf:"varint,7,opt,name=released,proto3" json:"released,omitempty"` // it has no extents, and is read from that object
+	Object   []byte `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`      // a key whose object has these bytes, if the key's record says so too
+	Released bool   `protobuf:"varint,7,opt,name=released,proto3" json:"released,omitempty"` // it has no extents, and is read from that object, or from origin
+	// Of a shared content, whose bytes do not change:
+	Users         uint32        `protobuf:"varint,8,opt,name=users,proto3" json:"users,omitempty"`     // the inodes and removals that name it; 0: it is not shared
+	Charged       int64         `protobuf:"varint,9,opt,name=charged,proto3" json:"charged,omitempty"` // what its volume counts for it, in place of the bytes of its inodes
+	Origin        *StoredObject `protobuf:"bytes,10,opt,name=origin,proto3" json:"origin,omitempty"`   // while it is released
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2485,6 +2586,27 @@ func (x *TreeContent) GetReleased() bool {
 	return false
 }
 
+func (x *TreeContent) GetUsers() uint32 {
+	if x != nil {
+		return x.Users
+	}
+	return 0
+}
+
+func (x *TreeContent) GetCharged() int64 {
+	if x != nil {
+		return x.Charged
+	}
+	return 0
+}
+
+func (x *TreeContent) GetOrigin() *StoredObject {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
+}
+
 // TreeVolume is the tree of one native under-store, and what counts towards its quota.
 type TreeVolume struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -2501,6 +2623,7 @@ type TreeVolume struct {
 	Forgotten     uint64   `protobuf:"varint,10,opt,name=forgotten,proto3" json:"forgotten,omitempty"` // the highest TreeKey.settled of the records that were deleted
 	Unbound       bool     `protobuf:"varint,11,opt,name=unbound,proto3" json:"unbound,omitempty"`     // its under-store is gone, and its keys are being evicted
 	Suspended     bool     `protobuf:"varint,12,opt,name=suspended,proto3" json:"suspended,omitempty"` // it comes from a restore, and nothing is uploaded or deleted until an operator says so
+	Frozen        uint64   `protobuf:"varint,13,opt,name=frozen,proto3" json:"frozen,omitempty"`       // the highest TreeSnapshot.frozen of its jobs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2619,13 +2742,23 @@ func (x *TreeVolume) GetSuspended() bool {
 	return false
 }
 
+func (x *TreeVolume) GetFrozen() uint64 {
+	if x != nil {
+		return x.Frozen
+	}
+	return 0
+}
+
 // StoredObject is one version of a file or directory in an under-store.
 type StoredObject struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // below the mount
-	Tag           []byte                 `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`   // as ufs.Info.Version has it; empty: there is nothing
-	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
-	Draft         string                 `protobuf:"bytes,4,opt,name=draft,proto3" json:"draft,omitempty"` // the ID of the attempt that has made it, if it bears one
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Path  []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // below the mount
+	Tag   []byte                 `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`   // as ufs.Info.Version has it; empty: there is nothing
+	Size  int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
+	Draft string                 `protobuf:"bytes,4,opt,name=draft,proto3" json:"draft,omitempty"` // the ID of the attempt that has made it, if it bears one
+	// Of the origin of a content:
+	Mount         uint64 `protobuf:"varint,5,opt,name=mount,proto3" json:"mount,omitempty"`                         // the under-store mount that has it
+	VersionId     string `protobuf:"bytes,6,opt,name=version_id,json=versionId,proto3" json:"version_id,omitempty"` // of S3; empty: it is read by its key
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2684,6 +2817,20 @@ func (x *StoredObject) GetSize() int64 {
 func (x *StoredObject) GetDraft() string {
 	if x != nil {
 		return x.Draft
+	}
+	return ""
+}
+
+func (x *StoredObject) GetMount() uint64 {
+	if x != nil {
+		return x.Mount
+	}
+	return 0
+}
+
+func (x *StoredObject) GetVersionId() string {
+	if x != nil {
+		return x.VersionId
 	}
 	return ""
 }
@@ -3547,11 +3694,791 @@ func (x *TreeSession) GetLockedRanges() uint32 {
 	return 0
 }
 
+// TreeSnapshot is a snapshot, or the job that makes or removes a snapshot or clone.
+type TreeSnapshot struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	Source        []byte                 `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"` // in the namespace
+	SourceMount   uint64                 `protobuf:"varint,3,opt,name=source_mount,json=sourceMount,proto3" json:"source_mount,omitempty"`
+	Target        []byte                 `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"` // below the mount, as it was asked for
+	At            *TreeName              `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`         // the same by its directory
+	Clone         bool                   `protobuf:"varint,6,opt,name=clone,proto3" json:"clone,omitempty"`
+	Method        SnapshotMethod         `protobuf:"varint,7,opt,name=method,proto3,enum=millrace.v1.SnapshotMethod" json:"method,omitempty"`
+	Schedule      uint64                 `protobuf:"varint,8,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	Confined      bool                   `protobuf:"varint,9,opt,name=confined,proto3" json:"confined,omitempty"`             // its maker may not write the whole volume, so links that lead upwards are opaque
+	TimeNs        int64                  `protobuf:"fixed64,10,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // when its last attempt began
+	Attempt       uint64                 `protobuf:"varint,11,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Held          uint64                 `protobuf:"varint,12,opt,name=held,proto3" json:"held,omitempty"`                       // the removals behind this one are not purged while frozen is set
+	Frozen        uint64                 `protobuf:"varint,13,opt,name=frozen,proto3" json:"frozen,omitempty"`                   // the contents up to this one do not change in place
+	Root          uint64                 `protobuf:"varint,14,opt,name=root,proto3" json:"root,omitempty"`                       // the first of the numbers for its inodes; 0: it has none
+	Numbers       uint64                 `protobuf:"varint,15,opt,name=numbers,proto3" json:"numbers,omitempty"`                 // how many these are
+	Totals        *SnapshotTotals        `protobuf:"bytes,16,opt,name=totals,proto3" json:"totals,omitempty"`                    // once it is published
+	Failure       []byte                 `protobuf:"bytes,17,opt,name=failure,proto3" json:"failure,omitempty"`                  // its inodes are being removed, or were
+	Kind          uint32                 `protobuf:"varint,18,opt,name=kind,proto3" json:"kind,omitempty"`                       // of the failure, see internal/errs
+	Removal       bool                   `protobuf:"varint,19,opt,name=removal,proto3" json:"removal,omitempty"`                 // it was published before
+	EndedNs       int64                  `protobuf:"fixed64,20,opt,name=ended_ns,json=endedNs,proto3" json:"ended_ns,omitempty"` // of a job that has nothing left to do
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeSnapshot) Reset() {
+	*x = TreeSnapshot{}
+	mi := &file_treestate_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeSnapshot) ProtoMessage() {}
+
+func (x *TreeSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeSnapshot.ProtoReflect.Descriptor instead.
+func (*TreeSnapshot) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *TreeSnapshot) GetVolume() uint64 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+func (x *TreeSnapshot) GetSource() []byte {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *TreeSnapshot) GetSourceMount() uint64 {
+	if x != nil {
+		return x.SourceMount
+	}
+	return 0
+}
+
+func (x *TreeSnapshot) GetTarget() []byte {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *TreeSnapshot) GetAt() *TreeName {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *TreeSnapshot) GetClone() bool {
+	if x != nil {
+		return x.Clone
+	}
+	return false
+}
+
+func (x *TreeSnapshot) GetMethod() SnapshotMethod {
+	if x != nil {
+		return x.Method
+	}
+	return SnapshotMethod_SNAPSHOT_METHOD_UNSPECIFIED
+}
+
+func (x *TreeSnapshot) GetSchedule() uint64 {
+	if x != nil {
+		return x.Schedule
+	}
+	return 0
+}
+
+func (x *TreeSnapshot) GetConfined() bool {
+	if x != nil {
+		return x.Confined
+	}
+	return false
+}
+
+func (x *TreeSnapshot) GetTimeNs() int64 {
+	if x != nil {
+		return x.TimeNs
+	}
+	return 0
+}
+
+func (x *TreeSnapshot) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *TreeSnapshot) GetHeld() uint64 {
+	if x != nil {
+		return x.Held
+	}
+	return 0
+}
+
+func (x *TreeSnapshot) GetFrozen() uint64 {
+	if x != nil {
+		return x.Frozen
+	}
+	return 0
+}
+
+func (x *TreeSnapshot) GetRoot() uint64 {
+	if x != nil {
+		return x.Root
+	}
+	return 0
+}
+
+func (x *TreeSnapshot) GetNumbers() uint64 {
+	if x != nil {
+		return x.Numbers
+	}
+	return 0
+}
+
+func (x *TreeSnapshot) GetTotals() *SnapshotTotals {
+	if x != nil {
+		return x.Totals
+	}
+	return nil
+}
+
+func (x *TreeSnapshot) GetFailure() []byte {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+func (x *TreeSnapshot) GetKind() uint32 {
+	if x != nil {
+		return x.Kind
+	}
+	return 0
+}
+
+func (x *TreeSnapshot) GetRemoval() bool {
+	if x != nil {
+		return x.Removal
+	}
+	return false
+}
+
+func (x *TreeSnapshot) GetEndedNs() int64 {
+	if x != nil {
+		return x.EndedNs
+	}
+	return 0
+}
+
+// SnapshotTotals is what a snapshot has.
+type SnapshotTotals struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         int64                  `protobuf:"varint,1,opt,name=files,proto3" json:"files,omitempty"` // names of what is no directory
+	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	LeftOut       int64                  `protobuf:"varint,3,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"` // names of the source that have no place in a tree
+	Reasons       [][]byte               `protobuf:"bytes,4,rep,name=reasons,proto3" json:"reasons,omitempty"`                 // for the first of those, with their paths
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotTotals) Reset() {
+	*x = SnapshotTotals{}
+	mi := &file_treestate_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotTotals) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotTotals) ProtoMessage() {}
+
+func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotTotals.ProtoReflect.Descriptor instead.
+func (*SnapshotTotals) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *SnapshotTotals) GetFiles() int64 {
+	if x != nil {
+		return x.Files
+	}
+	return 0
+}
+
+func (x *SnapshotTotals) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *SnapshotTotals) GetLeftOut() int64 {
+	if x != nil {
+		return x.LeftOut
+	}
+	return 0
+}
+
+func (x *SnapshotTotals) GetReasons() [][]byte {
+	if x != nil {
+		return x.Reasons
+	}
+	return nil
+}
+
+// TreeSchedule makes snapshots again and again, each named by its time.
+type TreeSchedule struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	Source        []byte                 `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`                                  // in the namespace
+	Dir           []byte                 `protobuf:"bytes,3,opt,name=dir,proto3" json:"dir,omitempty"`                                        // below the mount
+	Method        SnapshotMethod         `protobuf:"varint,4,opt,name=method,proto3,enum=millrace.v1.SnapshotMethod" json:"method,omitempty"` // as it was asked for
+	Every         string                 `protobuf:"bytes,5,opt,name=every,proto3" json:"every,omitempty"`                                    // a cron expression
+	Keep          uint32                 `protobuf:"varint,6,opt,name=keep,proto3" json:"keep,omitempty"`                                     // 0: all
+	Owner         string                 `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
+	Confined      bool                   `protobuf:"varint,8,opt,name=confined,proto3" json:"confined,omitempty"`            // as in TreeSnapshot
+	LastNs        int64                  `protobuf:"fixed64,9,opt,name=last_ns,json=lastNs,proto3" json:"last_ns,omitempty"` // when it was last due
+	Failure       []byte                 `protobuf:"bytes,10,opt,name=failure,proto3" json:"failure,omitempty"`              // of its last snapshot
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeSchedule) Reset() {
+	*x = TreeSchedule{}
+	mi := &file_treestate_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeSchedule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeSchedule) ProtoMessage() {}
+
+func (x *TreeSchedule) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeSchedule.ProtoReflect.Descriptor instead.
+func (*TreeSchedule) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *TreeSchedule) GetVolume() uint64 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+func (x *TreeSchedule) GetSource() []byte {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *TreeSchedule) GetDir() []byte {
+	if x != nil {
+		return x.Dir
+	}
+	return nil
+}
+
+func (x *TreeSchedule) GetMethod() SnapshotMethod {
+	if x != nil {
+		return x.Method
+	}
+	return SnapshotMethod_SNAPSHOT_METHOD_UNSPECIFIED
+}
+
+func (x *TreeSchedule) GetEvery() string {
+	if x != nil {
+		return x.Every
+	}
+	return ""
+}
+
+func (x *TreeSchedule) GetKeep() uint32 {
+	if x != nil {
+		return x.Keep
+	}
+	return 0
+}
+
+func (x *TreeSchedule) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *TreeSchedule) GetConfined() bool {
+	if x != nil {
+		return x.Confined
+	}
+	return false
+}
+
+func (x *TreeSchedule) GetLastNs() int64 {
+	if x != nil {
+		return x.LastNs
+	}
+	return 0
+}
+
+func (x *TreeSchedule) GetFailure() []byte {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+// TreeSnapshotStep changes a job, a snapshot or a schedule. Only the leader proposes it.
+type TreeSnapshotStep struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Id       uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Attempt  uint64                 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`  // of the steps from seen to publish, which are refused once another has begun
+	Schedule *TreeSchedule          `protobuf:"bytes,3,opt,name=schedule,proto3" json:"schedule,omitempty"` // with submit: it is made, or replaces the one of its directory
+	// Types that are valid to be assigned to Step:
+	//
+	//	*TreeSnapshotStep_Submit
+	//	*TreeSnapshotStep_Begin
+	//	*TreeSnapshotStep_Seen
+	//	*TreeSnapshotStep_Reserve
+	//	*TreeSnapshotStep_Add
+	//	*TreeSnapshotStep_Replace
+	//	*TreeSnapshotStep_Publish
+	//	*TreeSnapshotStep_Fail
+	//	*TreeSnapshotStep_Wipe
+	//	*TreeSnapshotStep_Remove
+	//	*TreeSnapshotStep_Skip
+	//	*TreeSnapshotStep_Unschedule
+	Step          isTreeSnapshotStep_Step `protobuf_oneof:"step"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeSnapshotStep) Reset() {
+	*x = TreeSnapshotStep{}
+	mi := &file_treestate_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeSnapshotStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeSnapshotStep) ProtoMessage() {}
+
+func (x *TreeSnapshotStep) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeSnapshotStep.ProtoReflect.Descriptor instead.
+func (*TreeSnapshotStep) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *TreeSnapshotStep) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *TreeSnapshotStep) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *TreeSnapshotStep) GetSchedule() *TreeSchedule {
+	if x != nil {
+		return x.Schedule
+	}
+	return nil
+}
+
+func (x *TreeSnapshotStep) GetStep() isTreeSnapshotStep_Step {
+	if x != nil {
+		return x.Step
+	}
+	return nil
+}
+
+func (x *TreeSnapshotStep) GetSubmit() *TreeSnapshot {
+	if x != nil {
+		if x, ok := x.Step.(*TreeSnapshotStep_Submit); ok {
+			return x.Submit
+		}
+	}
+	return nil
+}
+
+func (x *TreeSnapshotStep) GetBegin() bool {
+	if x != nil {
+		if x, ok := x.Step.(*TreeSnapshotStep_Begin); ok {
+			return x.Begin
+		}
+	}
+	return false
+}
+
+func (x *TreeSnapshotStep) GetSeen() uint64 {
+	if x != nil {
+		if x, ok := x.Step.(*TreeSnapshotStep_Seen); ok {
+			return x.Seen
+		}
+	}
+	return 0
+}
+
+func (x *TreeSnapshotStep) GetReserve() uint64 {
+	if x != nil {
+		if x, ok := x.Step.(*TreeSnapshotStep_Reserve); ok {
+			return x.Reserve
+		}
+	}
+	return 0
+}
+
+func (x *TreeSnapshotStep) GetAdd() *TreeNodes {
+	if x != nil {
+		if x, ok := x.Step.(*TreeSnapshotStep_Add); ok {
+			return x.Add
+		}
+	}
+	return nil
+}
+
+func (x *TreeSnapshotStep) GetReplace() *TreeNode {
+	if x != nil {
+		if x, ok := x.Step.(*TreeSnapshotStep_Replace); ok {
+			return x.Replace
+		}
+	}
+	return nil
+}
+
+func (x *TreeSnapshotStep) GetPublish() *SnapshotTotals {
+	if x != nil {
+		if x, ok := x.Step.(*TreeSnapshotStep_Publish); ok {
+			return x.Publish
+		}
+	}
+	return nil
+}
+
+func (x *TreeSnapshotStep) GetFail() *TreeResult {
+	if x != nil {
+		if x, ok := x.Step.(*TreeSnapshotStep_Fail); ok {
+			return x.Fail
+		}
+	}
+	return nil
+}
+
+func (x *TreeSnapshotStep) GetWipe() bool {
+	if x != nil {
+		if x, ok := x.Step.(*TreeSnapshotStep_Wipe); ok {
+			return x.Wipe
+		}
+	}
+	return false
+}
+
+func (x *TreeSnapshotStep) GetRemove() bool {
+	if x != nil {
+		if x, ok := x.Step.(*TreeSnapshotStep_Remove); ok {
+			return x.Remove
+		}
+	}
+	return false
+}
+
+func (x *TreeSnapshotStep) GetSkip() *TreeResult {
+	if x != nil {
+		if x, ok := x.Step.(*TreeSnapshotStep_Skip); ok {
+			return x.Skip
+		}
+	}
+	return nil
+}
+
+func (x *TreeSnapshotStep) GetUnschedule() bool {
+	if x != nil {
+		if x, ok := x.Step.(*TreeSnapshotStep_Unschedule); ok {
+			return x.Unschedule
+		}
+	}
+	return false
+}
+
+type isTreeSnapshotStep_Step interface {
+	isTreeSnapshotStep_Step()
+}
+
+type TreeSnapshotStep_Submit struct {
+	Submit *TreeSnapshot `protobuf:"bytes,4,opt,name=submit,proto3,oneof"` // the result has the job's ID
+}
+
+type TreeSnapshotStep_Begin struct {
+	Begin bool `protobuf:"varint,5,opt,name=begin,proto3,oneof"` // an attempt, whose number the result has. It freezes the contents that it will share
+}
+
+type TreeSnapshotStep_Seen struct {
+	Seen uint64 `protobuf:"varint,6,opt,name=seen,proto3,oneof"` // the counter of the instant that it shows: later contents are not frozen
+}
+
+type TreeSnapshotStep_Reserve struct {
+	Reserve uint64 `protobuf:"varint,7,opt,name=reserve,proto3,oneof"` // so many inode numbers, of which the result has the first
+}
+
+type TreeSnapshotStep_Add struct {
+	Add *TreeNodes `protobuf:"bytes,8,opt,name=add,proto3,oneof"`
+}
+
+type TreeSnapshotStep_Replace struct {
+	Replace *TreeNode `protobuf:"bytes,9,opt,name=replace,proto3,oneof"` // a file gets another origin, or without an inode is removed
+}
+
+type TreeSnapshotStep_Publish struct {
+	Publish *SnapshotTotals `protobuf:"bytes,10,opt,name=publish,proto3,oneof"`
+}
+
+type TreeSnapshotStep_Fail struct {
+	Fail *TreeResult `protobuf:"bytes,11,opt,name=fail,proto3,oneof"` // a job that has not ended, for this reason
+}
+
+type TreeSnapshotStep_Wipe struct {
+	Wipe bool `protobuf:"varint,12,opt,name=wipe,proto3,oneof"` // removes some of a job's inodes. The result's id is 0 when none is left
+}
+
+type TreeSnapshotStep_Remove struct {
+	Remove bool `protobuf:"varint,13,opt,name=remove,proto3,oneof"` // a snapshot loses its name, and becomes a job again
+}
+
+type TreeSnapshotStep_Skip struct {
+	Skip *TreeResult `protobuf:"bytes,14,opt,name=skip,proto3,oneof"` // a schedule was due, and has made no job for this reason
+}
+
+type TreeSnapshotStep_Unschedule struct {
+	Unschedule bool `protobuf:"varint,15,opt,name=unschedule,proto3,oneof"`
+}
+
+func (*TreeSnapshotStep_Submit) isTreeSnapshotStep_Step() {}
+
+func (*TreeSnapshotStep_Begin) isTreeSnapshotStep_Step() {}
+
+func (*TreeSnapshotStep_Seen) isTreeSnapshotStep_Step() {}
+
+func (*TreeSnapshotStep_Reserve) isTreeSnapshotStep_Step() {}
+
+func (*TreeSnapshotStep_Add) isTreeSnapshotStep_Step() {}
+
+func (*TreeSnapshotStep_Replace) isTreeSnapshotStep_Step() {}
+
+func (*TreeSnapshotStep_Publish) isTreeSnapshotStep_Step() {}
+
+func (*TreeSnapshotStep_Fail) isTreeSnapshotStep_Step() {}
+
+func (*TreeSnapshotStep_Wipe) isTreeSnapshotStep_Step() {}
+
+func (*TreeSnapshotStep_Remove) isTreeSnapshotStep_Step() {}
+
+func (*TreeSnapshotStep_Skip) isTreeSnapshotStep_Step() {}
+
+func (*TreeSnapshotStep_Unschedule) isTreeSnapshotStep_Step() {}
+
+// TreeNodes are names for a hidden tree, directories before what is in them.
+type TreeNodes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Nodes         []*TreeNode            `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeNodes) Reset() {
+	*x = TreeNodes{}
+	mi := &file_treestate_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeNodes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeNodes) ProtoMessage() {}
+
+func (x *TreeNodes) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeNodes.ProtoReflect.Descriptor instead.
+func (*TreeNodes) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *TreeNodes) GetNodes() []*TreeNode {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+// TreeNode is a name in a hidden tree. Inodes are counted from its root, which is 0.
+type TreeNode struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	Dir           uint64                 `protobuf:"varint,2,opt,name=dir,proto3" json:"dir,omitempty"`
+	Name          []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Inode         *TreeInode             `protobuf:"bytes,4,opt,name=inode,proto3" json:"inode,omitempty"` // none for a further name of an earlier one
+	Xattrs        []*Xattr               `protobuf:"bytes,5,rep,name=xattrs,proto3" json:"xattrs,omitempty"`
+	Origin        *StoredObject          `protobuf:"bytes,6,opt,name=origin,proto3" json:"origin,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeNode) Reset() {
+	*x = TreeNode{}
+	mi := &file_treestate_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeNode) ProtoMessage() {}
+
+func (x *TreeNode) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeNode.ProtoReflect.Descriptor instead.
+func (*TreeNode) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *TreeNode) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *TreeNode) GetDir() uint64 {
+	if x != nil {
+		return x.Dir
+	}
+	return 0
+}
+
+func (x *TreeNode) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *TreeNode) GetInode() *TreeInode {
+	if x != nil {
+		return x.Inode
+	}
+	return nil
+}
+
+func (x *TreeNode) GetXattrs() []*Xattr {
+	if x != nil {
+		return x.Xattrs
+	}
+	return nil
+}
+
+func (x *TreeNode) GetOrigin() *StoredObject {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
+}
+
 var File_treestate_proto protoreflect.FileDescriptor
 
 const file_treestate_proto_rawDesc = "" +
 	"\n" +
-	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xe1\b\n" +
+	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\x9e\t\n" +
 	"\x06TreeOp\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12(\n" +
 	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v1.StampR\x05stamp\x12\x14\n" +
@@ -3583,7 +4510,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x04lock\x18\x17 \x01(\v2\x15.millrace.v1.TreeLockH\x00R\x04lock\x12;\n" +
 	"\n" +
 	"move_locks\x18\x18 \x01(\v2\x1a.millrace.v1.TreeMoveLocksH\x00R\tmoveLocks\x128\n" +
-	"\tkey_steps\x18\x19 \x01(\v2\x19.millrace.v1.TreeKeyStepsH\x00R\bkeyStepsB\b\n" +
+	"\tkey_steps\x18\x19 \x01(\v2\x19.millrace.v1.TreeKeyStepsH\x00R\bkeySteps\x12;\n" +
+	"\bsnapshot\x18\x1a \x01(\v2\x1d.millrace.v1.TreeSnapshotStepH\x00R\bsnapshotB\b\n" +
 	"\x06change\"O\n" +
 	"\x05Stamp\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
@@ -3734,7 +4662,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\boutdated\x18\t \x01(\bR\boutdated\x12\"\n" +
 	"\rneeds_copy_up\x18\n" +
 	" \x01(\bR\vneedsCopyUp\x12\x1a\n" +
-	"\battempts\x18\v \x03(\x04R\battempts\"\xaf\x05\n" +
+	"\battempts\x18\v \x03(\x04R\battempts\"\x8d\x06\n" +
 	"\tTreeInode\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -3766,7 +4694,10 @@ const file_treestate_proto_rawDesc = "" +
 	"\x03own\x18\x1a \x01(\bR\x03own\x12\x1d\n" +
 	"\n" +
 	"object_tag\x18\x1b \x01(\fR\tobjectTag\x12\x18\n" +
-	"\adropped\x18\x1c \x01(\bR\adropped\"\x9c\x02\n" +
+	"\adropped\x18\x1c \x01(\bR\adropped\x12\x1a\n" +
+	"\bsnapshot\x18\x1d \x01(\x04R\bsnapshot\x12#\n" +
+	"\rfirst_content\x18\x1e \x01(\x04R\ffirstContent\x12\x1b\n" +
+	"\tread_only\x18\x1f \x01(\bR\breadOnly\"\xff\x02\n" +
 	"\vTreeContent\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
@@ -3774,10 +4705,14 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05since\x18\x04 \x01(\x04R\x05since\x12?\n" +
 	"\aheaders\x18\x05 \x03(\v2%.millrace.v1.TreeContent.HeadersEntryR\aheaders\x12\x16\n" +
 	"\x06object\x18\x06 \x01(\fR\x06object\x12\x1a\n" +
-	"\breleased\x18\a \x01(\bR\breleased\x1a:\n" +
+	"\breleased\x18\a \x01(\bR\breleased\x12\x14\n" +
+	"\x05users\x18\b \x01(\rR\x05users\x12\x18\n" +
+	"\acharged\x18\t \x01(\x03R\acharged\x121\n" +
+	"\x06origin\x18\n" +
+	" \x01(\v2\x19.millrace.v1.StoredObjectR\x06origin\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xe6\x02\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xfe\x02\n" +
 	"\n" +
 	"TreeVolume\x12\x12\n" +
 	"\x04root\x18\x01 \x01(\x04R\x04root\x12\x14\n" +
@@ -3793,12 +4728,16 @@ const file_treestate_proto_rawDesc = "" +
 	"\tforgotten\x18\n" +
 	" \x01(\x04R\tforgotten\x12\x18\n" +
 	"\aunbound\x18\v \x01(\bR\aunbound\x12\x1c\n" +
-	"\tsuspended\x18\f \x01(\bR\tsuspended\"^\n" +
+	"\tsuspended\x18\f \x01(\bR\tsuspended\x12\x16\n" +
+	"\x06frozen\x18\r \x01(\x04R\x06frozen\"\x93\x01\n" +
 	"\fStoredObject\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05draft\x18\x04 \x01(\tR\x05draft\"M\n" +
+	"\x05draft\x18\x04 \x01(\tR\x05draft\x12\x14\n" +
+	"\x05mount\x18\x05 \x01(\x04R\x05mount\x12\x1d\n" +
+	"\n" +
+	"version_id\x18\x06 \x01(\tR\tversionId\"M\n" +
 	"\tTreeBelow\x12\x12\n" +
 	"\x04seen\x18\x01 \x01(\x04R\x04seen\x12,\n" +
 	"\x05names\x18\x02 \x03(\v2\x16.millrace.v1.TreeAdoptR\x05names\"\xb1\x01\n" +
@@ -3894,7 +4833,81 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\fR\x04name\x12#\n" +
-	"\rlocked_ranges\x18\x05 \x01(\rR\flockedRangesB\x0eZ\fmillrace/apib\x06proto3"
+	"\rlocked_ranges\x18\x05 \x01(\rR\flockedRanges\"\xc8\x04\n" +
+	"\fTreeSnapshot\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x16\n" +
+	"\x06source\x18\x02 \x01(\fR\x06source\x12!\n" +
+	"\fsource_mount\x18\x03 \x01(\x04R\vsourceMount\x12\x16\n" +
+	"\x06target\x18\x04 \x01(\fR\x06target\x12%\n" +
+	"\x02at\x18\x05 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x14\n" +
+	"\x05clone\x18\x06 \x01(\bR\x05clone\x123\n" +
+	"\x06method\x18\a \x01(\x0e2\x1b.millrace.v1.SnapshotMethodR\x06method\x12\x1a\n" +
+	"\bschedule\x18\b \x01(\x04R\bschedule\x12\x1a\n" +
+	"\bconfined\x18\t \x01(\bR\bconfined\x12\x17\n" +
+	"\atime_ns\x18\n" +
+	" \x01(\x10R\x06timeNs\x12\x18\n" +
+	"\aattempt\x18\v \x01(\x04R\aattempt\x12\x12\n" +
+	"\x04held\x18\f \x01(\x04R\x04held\x12\x16\n" +
+	"\x06frozen\x18\r \x01(\x04R\x06frozen\x12\x12\n" +
+	"\x04root\x18\x0e \x01(\x04R\x04root\x12\x18\n" +
+	"\anumbers\x18\x0f \x01(\x04R\anumbers\x123\n" +
+	"\x06totals\x18\x10 \x01(\v2\x1b.millrace.v1.SnapshotTotalsR\x06totals\x12\x18\n" +
+	"\afailure\x18\x11 \x01(\fR\afailure\x12\x12\n" +
+	"\x04kind\x18\x12 \x01(\rR\x04kind\x12\x18\n" +
+	"\aremoval\x18\x13 \x01(\bR\aremoval\x12\x19\n" +
+	"\bended_ns\x18\x14 \x01(\x10R\aendedNs\"q\n" +
+	"\x0eSnapshotTotals\x12\x14\n" +
+	"\x05files\x18\x01 \x01(\x03R\x05files\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x19\n" +
+	"\bleft_out\x18\x03 \x01(\x03R\aleftOut\x12\x18\n" +
+	"\areasons\x18\x04 \x03(\fR\areasons\"\x94\x02\n" +
+	"\fTreeSchedule\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x16\n" +
+	"\x06source\x18\x02 \x01(\fR\x06source\x12\x10\n" +
+	"\x03dir\x18\x03 \x01(\fR\x03dir\x123\n" +
+	"\x06method\x18\x04 \x01(\x0e2\x1b.millrace.v1.SnapshotMethodR\x06method\x12\x14\n" +
+	"\x05every\x18\x05 \x01(\tR\x05every\x12\x12\n" +
+	"\x04keep\x18\x06 \x01(\rR\x04keep\x12\x14\n" +
+	"\x05owner\x18\a \x01(\tR\x05owner\x12\x1a\n" +
+	"\bconfined\x18\b \x01(\bR\bconfined\x12\x17\n" +
+	"\alast_ns\x18\t \x01(\x10R\x06lastNs\x12\x18\n" +
+	"\afailure\x18\n" +
+	" \x01(\fR\afailure\"\xc2\x04\n" +
+	"\x10TreeSnapshotStep\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
+	"\aattempt\x18\x02 \x01(\x04R\aattempt\x125\n" +
+	"\bschedule\x18\x03 \x01(\v2\x19.millrace.v1.TreeScheduleR\bschedule\x123\n" +
+	"\x06submit\x18\x04 \x01(\v2\x19.millrace.v1.TreeSnapshotH\x00R\x06submit\x12\x16\n" +
+	"\x05begin\x18\x05 \x01(\bH\x00R\x05begin\x12\x14\n" +
+	"\x04seen\x18\x06 \x01(\x04H\x00R\x04seen\x12\x1a\n" +
+	"\areserve\x18\a \x01(\x04H\x00R\areserve\x12*\n" +
+	"\x03add\x18\b \x01(\v2\x16.millrace.v1.TreeNodesH\x00R\x03add\x121\n" +
+	"\areplace\x18\t \x01(\v2\x15.millrace.v1.TreeNodeH\x00R\areplace\x127\n" +
+	"\apublish\x18\n" +
+	" \x01(\v2\x1b.millrace.v1.SnapshotTotalsH\x00R\apublish\x12-\n" +
+	"\x04fail\x18\v \x01(\v2\x17.millrace.v1.TreeResultH\x00R\x04fail\x12\x14\n" +
+	"\x04wipe\x18\f \x01(\bH\x00R\x04wipe\x12\x18\n" +
+	"\x06remove\x18\r \x01(\bH\x00R\x06remove\x12-\n" +
+	"\x04skip\x18\x0e \x01(\v2\x17.millrace.v1.TreeResultH\x00R\x04skip\x12 \n" +
+	"\n" +
+	"unschedule\x18\x0f \x01(\bH\x00R\n" +
+	"unscheduleB\x06\n" +
+	"\x04step\"8\n" +
+	"\tTreeNodes\x12+\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x15.millrace.v1.TreeNodeR\x05nodes\"\xd3\x01\n" +
+	"\bTreeNode\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x10\n" +
+	"\x03dir\x18\x02 \x01(\x04R\x03dir\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\fR\x04name\x12,\n" +
+	"\x05inode\x18\x04 \x01(\v2\x16.millrace.v1.TreeInodeR\x05inode\x12*\n" +
+	"\x06xattrs\x18\x05 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\x121\n" +
+	"\x06origin\x18\x06 \x01(\v2\x19.millrace.v1.StoredObjectR\x06origin*\xa3\x01\n" +
+	"\x0eSnapshotMethod\x12\x1f\n" +
+	"\x1bSNAPSHOT_METHOD_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15SNAPSHOT_METHOD_SHARE\x10\x01\x12\x1c\n" +
+	"\x18SNAPSHOT_METHOD_VERSIONS\x10\x02\x12\x18\n" +
+	"\x14SNAPSHOT_METHOD_COPY\x10\x03\x12\x1d\n" +
+	"\x19SNAPSHOT_METHOD_REFERENCE\x10\x04B\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_treestate_proto_rawDescOnce sync.Once
@@ -3908,109 +4921,134 @@ func file_treestate_proto_rawDescGZIP() []byte {
 	return file_treestate_proto_rawDescData
 }
 
-var file_treestate_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_treestate_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_treestate_proto_goTypes = []any{
-	(TreeKeyStep_Kind)(0),   // 0: millrace.v1.TreeKeyStep.Kind
-	(*TreeOp)(nil),          // 1: millrace.v1.TreeOp
-	(*Stamp)(nil),           // 2: millrace.v1.Stamp
-	(*TreeName)(nil),        // 3: millrace.v1.TreeName
-	(*TreeMake)(nil),        // 4: millrace.v1.TreeMake
-	(*TreeLink)(nil),        // 5: millrace.v1.TreeLink
-	(*TreeUnlink)(nil),      // 6: millrace.v1.TreeUnlink
-	(*TreeRename)(nil),      // 7: millrace.v1.TreeRename
-	(*TreeSetAttr)(nil),     // 8: millrace.v1.TreeSetAttr
-	(*TreeCommit)(nil),      // 9: millrace.v1.TreeCommit
-	(*TreeExtent)(nil),      // 10: millrace.v1.TreeExtent
-	(*TreeSegments)(nil),    // 11: millrace.v1.TreeSegments
-	(*TreeSecondaries)(nil), // 12: millrace.v1.TreeSecondaries
-	(*TreeSynced)(nil),      // 13: millrace.v1.TreeSynced
-	(*TreeMove)(nil),        // 14: millrace.v1.TreeMove
-	(*TreeReplicas)(nil),    // 15: millrace.v1.TreeReplicas
-	(*TreeBackup)(nil),      // 16: millrace.v1.TreeBackup
-	(*TreeBury)(nil),        // 17: millrace.v1.TreeBury
-	(*TreePurge)(nil),       // 18: millrace.v1.TreePurge
-	(*TreeLock)(nil),        // 19: millrace.v1.TreeLock
-	(*LockRange)(nil),       // 20: millrace.v1.LockRange
-	(*TreeMoveLocks)(nil),   // 21: millrace.v1.TreeMoveLocks
-	(*TreeResult)(nil),      // 22: millrace.v1.TreeResult
-	(*TreeInode)(nil),       // 23: millrace.v1.TreeInode
-	(*TreeContent)(nil),     // 24: millrace.v1.TreeContent
-	(*TreeVolume)(nil),      // 25: millrace.v1.TreeVolume
-	(*StoredObject)(nil),    // 26: millrace.v1.StoredObject
-	(*TreeBelow)(nil),       // 27: millrace.v1.TreeBelow
-	(*TreeAdopt)(nil),       // 28: millrace.v1.TreeAdopt
-	(*TreeKey)(nil),         // 29: millrace.v1.TreeKey
-	(*TreeState)(nil),       // 30: millrace.v1.TreeState
-	(*TreeBacklog)(nil),     // 31: millrace.v1.TreeBacklog
-	(*TreeKeySteps)(nil),    // 32: millrace.v1.TreeKeySteps
-	(*TreeKeyStep)(nil),     // 33: millrace.v1.TreeKeyStep
-	(*TreeSegment)(nil),     // 34: millrace.v1.TreeSegment
-	(*TreeReplica)(nil),     // 35: millrace.v1.TreeReplica
-	(*TreeSession)(nil),     // 36: millrace.v1.TreeSession
-	nil,                     // 37: millrace.v1.TreeCommit.HeadersEntry
-	nil,                     // 38: millrace.v1.TreeSynced.LengthsEntry
-	nil,                     // 39: millrace.v1.TreeContent.HeadersEntry
-	(*AttrChange)(nil),      // 40: millrace.v1.AttrChange
+	(SnapshotMethod)(0),      // 0: millrace.v1.SnapshotMethod
+	(TreeKeyStep_Kind)(0),    // 1: millrace.v1.TreeKeyStep.Kind
+	(*TreeOp)(nil),           // 2: millrace.v1.TreeOp
+	(*Stamp)(nil),            // 3: millrace.v1.Stamp
+	(*TreeName)(nil),         // 4: millrace.v1.TreeName
+	(*TreeMake)(nil),         // 5: millrace.v1.TreeMake
+	(*TreeLink)(nil),         // 6: millrace.v1.TreeLink
+	(*TreeUnlink)(nil),       // 7: millrace.v1.TreeUnlink
+	(*TreeRename)(nil),       // 8: millrace.v1.TreeRename
+	(*TreeSetAttr)(nil),      // 9: millrace.v1.TreeSetAttr
+	(*TreeCommit)(nil),       // 10: millrace.v1.TreeCommit
+	(*TreeExtent)(nil),       // 11: millrace.v1.TreeExtent
+	(*TreeSegments)(nil),     // 12: millrace.v1.TreeSegments
+	(*TreeSecondaries)(nil),  // 13: millrace.v1.TreeSecondaries
+	(*TreeSynced)(nil),       // 14: millrace.v1.TreeSynced
+	(*TreeMove)(nil),         // 15: millrace.v1.TreeMove
+	(*TreeReplicas)(nil),     // 16: millrace.v1.TreeReplicas
+	(*TreeBackup)(nil),       // 17: millrace.v1.TreeBackup
+	(*TreeBury)(nil),         // 18: millrace.v1.TreeBury
+	(*TreePurge)(nil),        // 19: millrace.v1.TreePurge
+	(*TreeLock)(nil),         // 20: millrace.v1.TreeLock
+	(*LockRange)(nil),        // 21: millrace.v1.LockRange
+	(*TreeMoveLocks)(nil),    // 22: millrace.v1.TreeMoveLocks
+	(*TreeResult)(nil),       // 23: millrace.v1.TreeResult
+	(*TreeInode)(nil),        // 24: millrace.v1.TreeInode
+	(*TreeContent)(nil),      // 25: millrace.v1.TreeContent
+	(*TreeVolume)(nil),       // 26: millrace.v1.TreeVolume
+	(*StoredObject)(nil),     // 27: millrace.v1.StoredObject
+	(*TreeBelow)(nil),        // 28: millrace.v1.TreeBelow
+	(*TreeAdopt)(nil),        // 29: millrace.v1.TreeAdopt
+	(*TreeKey)(nil),          // 30: millrace.v1.TreeKey
+	(*TreeState)(nil),        // 31: millrace.v1.TreeState
+	(*TreeBacklog)(nil),      // 32: millrace.v1.TreeBacklog
+	(*TreeKeySteps)(nil),     // 33: millrace.v1.TreeKeySteps
+	(*TreeKeyStep)(nil),      // 34: millrace.v1.TreeKeyStep
+	(*TreeSegment)(nil),      // 35: millrace.v1.TreeSegment
+	(*TreeReplica)(nil),      // 36: millrace.v1.TreeReplica
+	(*TreeSession)(nil),      // 37: millrace.v1.TreeSession
+	(*TreeSnapshot)(nil),     // 38: millrace.v1.TreeSnapshot
+	(*SnapshotTotals)(nil),   // 39: millrace.v1.SnapshotTotals
+	(*TreeSchedule)(nil),     // 40: millrace.v1.TreeSchedule
+	(*TreeSnapshotStep)(nil), // 41: millrace.v1.TreeSnapshotStep
+	(*TreeNodes)(nil),        // 42: millrace.v1.TreeNodes
+	(*TreeNode)(nil),         // 43: millrace.v1.TreeNode
+	nil,                      // 44: millrace.v1.TreeCommit.HeadersEntry
+	nil,                      // 45: millrace.v1.TreeSynced.LengthsEntry
+	nil,                      // 46: millrace.v1.TreeContent.HeadersEntry
+	(*AttrChange)(nil),       // 47: millrace.v1.AttrChange
+	(*Xattr)(nil),            // 48: millrace.v1.Xattr
 }
 var file_treestate_proto_depIdxs = []int32{
-	2,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
-	27, // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
-	4,  // 2: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
-	5,  // 3: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
-	6,  // 4: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
-	7,  // 5: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
-	8,  // 6: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
-	9,  // 7: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
-	36, // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
-	11, // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
-	18, // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
-	15, // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
-	16, // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
-	17, // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
-	19, // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
-	21, // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
-	32, // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
-	3,  // 17: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
-	40, // 18: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
-	3,  // 19: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
-	3,  // 20: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
-	3,  // 21: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
-	3,  // 22: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
-	40, // 23: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
-	3,  // 24: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
-	3,  // 25: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
-	10, // 26: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
-	40, // 27: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
-	37, // 28: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
-	13, // 29: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
-	13, // 30: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
-	14, // 31: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
-	12, // 32: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
-	38, // 33: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
-	10, // 34: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
-	35, // 35: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
-	35, // 36: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
-	20, // 37: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
-	23, // 38: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
-	20, // 39: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
-	39, // 40: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	28, // 41: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
-	26, // 42: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
-	40, // 43: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
-	30, // 44: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
-	31, // 45: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
-	31, // 46: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
-	33, // 47: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
-	0,  // 48: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
-	30, // 49: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
-	26, // 50: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
-	35, // 51: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
-	52, // [52:52] is the sub-list for method output_type
-	52, // [52:52] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	3,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
+	28, // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
+	5,  // 2: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
+	6,  // 3: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
+	7,  // 4: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
+	8,  // 5: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
+	9,  // 6: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
+	10, // 7: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
+	37, // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
+	12, // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
+	19, // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
+	16, // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
+	17, // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
+	18, // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
+	20, // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
+	22, // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
+	33, // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
+	41, // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
+	4,  // 18: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
+	47, // 19: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
+	4,  // 20: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
+	4,  // 21: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
+	4,  // 22: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
+	4,  // 23: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
+	47, // 24: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
+	4,  // 25: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
+	4,  // 26: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
+	11, // 27: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
+	47, // 28: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
+	44, // 29: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
+	14, // 30: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
+	14, // 31: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
+	15, // 32: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
+	13, // 33: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
+	45, // 34: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
+	11, // 35: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
+	36, // 36: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
+	36, // 37: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
+	21, // 38: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
+	24, // 39: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
+	21, // 40: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
+	46, // 41: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
+	27, // 42: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
+	29, // 43: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
+	27, // 44: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
+	47, // 45: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
+	31, // 46: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
+	32, // 47: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
+	32, // 48: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
+	34, // 49: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
+	1,  // 50: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
+	31, // 51: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
+	27, // 52: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
+	36, // 53: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
+	4,  // 54: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
+	0,  // 55: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
+	39, // 56: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
+	0,  // 57: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
+	40, // 58: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
+	38, // 59: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
+	42, // 60: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
+	43, // 61: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
+	39, // 62: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
+	23, // 63: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
+	23, // 64: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
+	43, // 65: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
+	24, // 66: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
+	48, // 67: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
+	27, // 68: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
+	69, // [69:69] is the sub-list for method output_type
+	69, // [69:69] is the sub-list for method input_type
+	69, // [69:69] is the sub-list for extension type_name
+	69, // [69:69] is the sub-list for extension extendee
+	0,  // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_treestate_proto_init() }
@@ -4036,16 +5074,31 @@ func file_treestate_proto_init() {
 		(*TreeOp_Lock)(nil),
 		(*TreeOp_MoveLocks)(nil),
 		(*TreeOp_KeySteps)(nil),
+		(*TreeOp_Snapshot)(nil),
 	}
 	file_treestate_proto_msgTypes[2].OneofWrappers = []any{}
 	file_treestate_proto_msgTypes[8].OneofWrappers = []any{}
+	file_treestate_proto_msgTypes[39].OneofWrappers = []any{
+		(*TreeSnapshotStep_Submit)(nil),
+		(*TreeSnapshotStep_Begin)(nil),
+		(*TreeSnapshotStep_Seen)(nil),
+		(*TreeSnapshotStep_Reserve)(nil),
+		(*TreeSnapshotStep_Add)(nil),
+		(*TreeSnapshotStep_Replace)(nil),
+		(*TreeSnapshotStep_Publish)(nil),
+		(*TreeSnapshotStep_Fail)(nil),
+		(*TreeSnapshotStep_Wipe)(nil),
+		(*TreeSnapshotStep_Remove)(nil),
+		(*TreeSnapshotStep_Skip)(nil),
+		(*TreeSnapshotStep_Unschedule)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_treestate_proto_rawDesc), len(file_treestate_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   39,
+			NumEnums:      2,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -21,6 +21,86 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type CopyOriginRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	File          *CopyUp                `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyOriginRequest) Reset() {
+	*x = CopyOriginRequest{}
+	mi := &file_upload_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyOriginRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyOriginRequest) ProtoMessage() {}
+
+func (x *CopyOriginRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_upload_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyOriginRequest.ProtoReflect.Descriptor instead.
+func (*CopyOriginRequest) Descriptor() ([]byte, []int) {
+	return file_upload_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *CopyOriginRequest) GetFile() *CopyUp {
+	if x != nil {
+		return x.File
+	}
+	return nil
+}
+
+type CopyOriginReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyOriginReply) Reset() {
+	*x = CopyOriginReply{}
+	mi := &file_upload_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyOriginReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyOriginReply) ProtoMessage() {}
+
+func (x *CopyOriginReply) ProtoReflect() protoreflect.Message {
+	mi := &file_upload_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyOriginReply.ProtoReflect.Descriptor instead.
+func (*CopyOriginReply) Descriptor() ([]byte, []int) {
+	return file_upload_proto_rawDescGZIP(), []int{1}
+}
+
 type UploadRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Worker string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"` // for which it is meant
@@ -42,7 +122,7 @@ type UploadRequest struct {
 
 func (x *UploadRequest) Reset() {
 	*x = UploadRequest{}
-	mi := &file_upload_proto_msgTypes[0]
+	mi := &file_upload_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -54,7 +134,7 @@ func (x *UploadRequest) String() string {
 func (*UploadRequest) ProtoMessage() {}
 
 func (x *UploadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_upload_proto_msgTypes[0]
+	mi := &file_upload_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -67,7 +147,7 @@ func (x *UploadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadRequest.ProtoReflect.Descriptor instead.
 func (*UploadRequest) Descriptor() ([]byte, []int) {
-	return file_upload_proto_rawDescGZIP(), []int{0}
+	return file_upload_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *UploadRequest) GetWorker() string {
@@ -169,7 +249,7 @@ type UploadReply struct {
 
 func (x *UploadReply) Reset() {
 	*x = UploadReply{}
-	mi := &file_upload_proto_msgTypes[1]
+	mi := &file_upload_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -181,7 +261,7 @@ func (x *UploadReply) String() string {
 func (*UploadReply) ProtoMessage() {}
 
 func (x *UploadReply) ProtoReflect() protoreflect.Message {
-	mi := &file_upload_proto_msgTypes[1]
+	mi := &file_upload_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -194,7 +274,7 @@ func (x *UploadReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadReply.ProtoReflect.Descriptor instead.
 func (*UploadReply) Descriptor() ([]byte, []int) {
-	return file_upload_proto_rawDescGZIP(), []int{1}
+	return file_upload_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *UploadReply) GetStored() *StoredObject {
@@ -244,7 +324,10 @@ var File_upload_proto protoreflect.FileDescriptor
 const file_upload_proto_rawDesc = "" +
 	"\n" +
 	"\fupload.proto\x12\vmillrace.v1\x1a\fcommon.proto\x1a\n" +
-	"tree.proto\x1a\x0ftreestate.proto\"\xbc\x03\n" +
+	"tree.proto\x1a\x0ftreestate.proto\"<\n" +
+	"\x11CopyOriginRequest\x12'\n" +
+	"\x04file\x18\x01 \x01(\v2\x13.millrace.v1.CopyUpR\x04file\"\x11\n" +
+	"\x0fCopyOriginReply\"\xbc\x03\n" +
 	"\rUploadRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12\x0e\n" +
@@ -266,9 +349,11 @@ const file_upload_proto_rawDesc = "" +
 	"sourceGone\x12\x18\n" +
 	"\afailure\x18\x04 \x01(\fR\afailure\x12\x12\n" +
 	"\x04kind\x18\x05 \x01(\rR\x04kind\x12 \n" +
-	"\vunconfirmed\x18\x06 \x01(\bR\vunconfirmed2O\n" +
+	"\vunconfirmed\x18\x06 \x01(\bR\vunconfirmed2\x9b\x01\n" +
 	"\rUploadService\x12>\n" +
-	"\x06Upload\x12\x1a.millrace.v1.UploadRequest\x1a\x18.millrace.v1.UploadReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\x06Upload\x12\x1a.millrace.v1.UploadRequest\x1a\x18.millrace.v1.UploadReply\x12J\n" +
+	"\n" +
+	"CopyOrigin\x12\x1e.millrace.v1.CopyOriginRequest\x1a\x1c.millrace.v1.CopyOriginReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_upload_proto_rawDescOnce sync.Once
@@ -282,32 +367,37 @@ func file_upload_proto_rawDescGZIP() []byte {
 	return file_upload_proto_rawDescData
 }
 
-var file_upload_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_upload_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_upload_proto_goTypes = []any{
-	(*UploadRequest)(nil),  // 0: millrace.v1.UploadRequest
-	(*UploadReply)(nil),    // 1: millrace.v1.UploadReply
-	(*StoredObject)(nil),   // 2: millrace.v1.StoredObject
-	(*CopyUp)(nil),         // 3: millrace.v1.CopyUp
-	(*AttrChange)(nil),     // 4: millrace.v1.AttrChange
-	(*ExtentsRequest)(nil), // 5: millrace.v1.ExtentsRequest
-	(*ExtentsReply)(nil),   // 6: millrace.v1.ExtentsReply
+	(*CopyOriginRequest)(nil), // 0: millrace.v1.CopyOriginRequest
+	(*CopyOriginReply)(nil),   // 1: millrace.v1.CopyOriginReply
+	(*UploadRequest)(nil),     // 2: millrace.v1.UploadRequest
+	(*UploadReply)(nil),       // 3: millrace.v1.UploadReply
+	(*CopyUp)(nil),            // 4: millrace.v1.CopyUp
+	(*StoredObject)(nil),      // 5: millrace.v1.StoredObject
+	(*AttrChange)(nil),        // 6: millrace.v1.AttrChange
+	(*ExtentsRequest)(nil),    // 7: millrace.v1.ExtentsRequest
+	(*ExtentsReply)(nil),      // 8: millrace.v1.ExtentsReply
 }
 var file_upload_proto_depIdxs = []int32{
-	2, // 0: millrace.v1.UploadRequest.over:type_name -> millrace.v1.StoredObject
-	3, // 1: millrace.v1.UploadRequest.copy_up:type_name -> millrace.v1.CopyUp
-	4, // 2: millrace.v1.UploadRequest.attr:type_name -> millrace.v1.AttrChange
-	5, // 3: millrace.v1.UploadRequest.version:type_name -> millrace.v1.ExtentsRequest
-	6, // 4: millrace.v1.UploadRequest.extents:type_name -> millrace.v1.ExtentsReply
-	2, // 5: millrace.v1.UploadRequest.source:type_name -> millrace.v1.StoredObject
-	2, // 6: millrace.v1.UploadReply.stored:type_name -> millrace.v1.StoredObject
-	2, // 7: millrace.v1.UploadReply.found:type_name -> millrace.v1.StoredObject
-	0, // 8: millrace.v1.UploadService.Upload:input_type -> millrace.v1.UploadRequest
-	1, // 9: millrace.v1.UploadService.Upload:output_type -> millrace.v1.UploadReply
-	9, // [9:10] is the sub-list for method output_type
-	8, // [8:9] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	4,  // 0: millrace.v1.CopyOriginRequest.file:type_name -> millrace.v1.CopyUp
+	5,  // 1: millrace.v1.UploadRequest.over:type_name -> millrace.v1.StoredObject
+	4,  // 2: millrace.v1.UploadRequest.copy_up:type_name -> millrace.v1.CopyUp
+	6,  // 3: millrace.v1.UploadRequest.attr:type_name -> millrace.v1.AttrChange
+	7,  // 4: millrace.v1.UploadRequest.version:type_name -> millrace.v1.ExtentsRequest
+	8,  // 5: millrace.v1.UploadRequest.extents:type_name -> millrace.v1.ExtentsReply
+	5,  // 6: millrace.v1.UploadRequest.source:type_name -> millrace.v1.StoredObject
+	5,  // 7: millrace.v1.UploadReply.stored:type_name -> millrace.v1.StoredObject
+	5,  // 8: millrace.v1.UploadReply.found:type_name -> millrace.v1.StoredObject
+	2,  // 9: millrace.v1.UploadService.Upload:input_type -> millrace.v1.UploadRequest
+	0,  // 10: millrace.v1.UploadService.CopyOrigin:input_type -> millrace.v1.CopyOriginRequest
+	3,  // 11: millrace.v1.UploadService.Upload:output_type -> millrace.v1.UploadReply
+	1,  // 12: millrace.v1.UploadService.CopyOrigin:output_type -> millrace.v1.CopyOriginReply
+	11, // [11:13] is the sub-list for method output_type
+	9,  // [9:11] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_upload_proto_init() }
@@ -324,7 +414,7 @@ func file_upload_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_upload_proto_rawDesc), len(file_upload_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

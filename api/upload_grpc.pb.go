@@ -19,18 +19,21 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	UploadService_Upload_FullMethodName = "/millrace.v1.UploadService/Upload"
+	UploadService_Upload_FullMethodName     = "/millrace.v1.UploadService/Upload"
+	UploadService_CopyOrigin_FullMethodName = "/millrace.v1.UploadService/CopyOrigin"
 )
 
 // UploadServiceClient is the client API for UploadService service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// UploadService is a worker's part of write-back. The leader calls it.
+// UploadService moves the bytes of trees to and from under-stores. The leader calls it on workers.
 type UploadServiceClient interface {
 	// Upload makes one attempt to bring a key to a state. After an error of the call it is not known
 	// whether the under-store was changed, unless that is errs.Invalid.
 	Upload(ctx context.Context, in *UploadRequest, opts ...grpc.CallOption) (*UploadReply, error)
+	// CopyOrigin copies a file of a snapshot from its object into segments.
+	CopyOrigin(ctx context.Context, in *CopyOriginRequest, opts ...grpc.CallOption) (*CopyOriginReply, error)
 }
 
 type uploadServiceClient struct {
@@ -51,15 +54,27 @@ func (c *uploadServiceClient) Upload(ctx context.Context, in *UploadRequest, opt
 	return out, nil
 }
 
+func (c *uploadServiceClient) CopyOrigin(ctx context.Context, in *CopyOriginRequest, opts ...grpc.CallOption) (*CopyOriginReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CopyOriginReply)
+	err := c.cc.Invoke(ctx, UploadService_CopyOrigin_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // UploadServiceServer is the server API for UploadService service.
 // All implementations must embed UnimplementedUploadServiceServer
 // for forward compatibility.
 //
-// UploadService is a worker's part of write-back. The leader calls it.
+// UploadService moves the bytes of trees to and from under-stores. The leader calls it on workers.
 type UploadServiceServer interface {
 	// Upload makes one attempt to bring a key to a state. After an error of the call it is not known
 	// whether the under-store was changed, unless that is errs.Invalid.
 	Upload(context.Context, *UploadRequest) (*UploadReply, error)
+	// CopyOrigin copies a file of a snapshot from its object into segments.
+	CopyOrigin(context.Context, *CopyOriginRequest) (*CopyOriginReply, error)
 	mustEmbedUnimplementedUploadServiceServer()
 }
 
@@ -72,6 +87,9 @@ type UnimplementedUploadServiceServer struct{}
 
 func (UnimplementedUploadServiceServer) Upload(context.Context, *UploadRequest) (*UploadReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Upload not implemented")
+}
+func (UnimplementedUploadServiceServer) CopyOrigin(context.Context, *CopyOriginRequest) (*CopyOriginReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method CopyOrigin not implemented")
 }
 func (UnimplementedUploadServiceServer) mustEmbedUnimplementedUploadServiceServer() {}
 func (UnimplementedUploadServiceServer) testEmbeddedByValue()                       {}
@@ -112,6 +130,24 @@ func _UploadService_Upload_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _UploadService_CopyOrigin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CopyOriginRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(UploadServiceServer).CopyOrigin(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: UploadService_CopyOrigin_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(UploadServiceServer).CopyOrigin(ctx, req.(*CopyOriginRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // UploadService_ServiceDesc is the grpc.ServiceDesc for UploadService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -122,6 +158,10 @@ var UploadService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Upload",
 			Handler:    _UploadService_Upload_Handler,
+		},
+		{
+			MethodName: "CopyOrigin",
+			Handler:    _UploadService_CopyOrigin_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -157,7 +157,7 @@ func (m *Master) runAsLeader(ctx context.Context) {
 	runAll(ctx,
 		func(ctx context.Context) { m.ns.Refresh(ctx, m.clock.After) },
 		m.invalidations.Run, m.dirTimes.Run, m.rules.CheckVersions, m.mounts.SweepUploads, m.jobs.Run, m.native.Run, m.native.Upkeep.Run,
-		m.native.Uploader.Run,
+		m.native.Uploader.Run, m.snapshots.Run,
 	)
 }
 

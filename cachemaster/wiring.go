@@ -28,6 +28,7 @@ import (
 	"millrace/cachemaster/internal/rpc"
 	"millrace/cachemaster/internal/rules"
 	"millrace/cachemaster/internal/scheduler"
+	"millrace/cachemaster/internal/snapshots"
 	"millrace/cachemaster/jobfiles"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
@@ -66,6 +67,7 @@ type parts struct {
 	dirTimes      *dirtimes.Times
 	editor        *edit.Editor
 	native        *native.Service
+	snapshots     *snapshots.Service
 	mounts        *mounts.Service
 	rules         *rules.Service
 }
@@ -154,6 +156,10 @@ func (m *Master) wireServices() {
 		Namespace: m.ns, Stores: m.stores, DirTime: m.dirTimes.ModTime,
 		Uncover: func(ctx context.Context, mount fsm.Mount) error { return m.mounts.Uncover(ctx, mount) }, // which is made later
 	})
+	m.snapshots = snapshots.New(snapshots.Deps{
+		Raft: m.raft, Store: m.store, Volumes: native.Volumes{Service: m.native}, Namespace: m.ns, Stores: m.stores,
+		Workers: m.members.Live, UseFeature: m.features.Use, Secure: m.deps.Security.On, SpoolDir: m.deps.DataDir, Clock: m.clock, Log: m.log,
+	})
 	m.editor.UseTrees(m.native)
 	m.ns.UseOverlay(native.Overlay{Service: m.native})
 	m.mounts = mounts.New(mounts.Config{
@@ -182,7 +188,7 @@ func (m *Master) serverDeps() rpc.Deps {
 	return rpc.Deps{
 		Raft: m.raft, Store: m.store, Namespace: m.ns, Editor: m.editor, DirTimes: m.dirTimes,
 		Members: m.members, Workers: m.workers, Blocks: m.blocks, Builds: m.builds, Features: m.features, Counters: m.counters,
-		Group: m.group, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations, Native: m.native,
+		Group: m.group, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations, Native: m.native, Snapshots: m.snapshots,
 		Access:         &authz.Service{Raft: m.raft, Features: m.features, Security: m.deps.Security, Now: m.clock.Now},
 		WholeFileLimit: int64(m.cfg.WholeFileLimit), Security: m.deps.Security, Now: m.clock.Now,
 	}

@@ -19,7 +19,8 @@ type Entry struct {
 	MTime time.Time `json:"mtime"` // zero if unknown
 	// MountID is that of the under-store mount; 0 for a directory that is in none.
 	MountID uint64 `json:"-"`
-	// Writable says that the under-store has write=through, and that the caller may write here.
+	// Writable says that the under-store can be written, that the caller may write here, and that
+	// this is no snapshot.
 	Writable bool `json:"-"`
 	// Attr is nil unless the under-store is native, or has write=through and keeps attributes. Without
 	// it, changes of mode, owner and times have no effect, or with StrictAttr are refused.

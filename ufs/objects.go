@@ -21,6 +21,17 @@ type Amender interface { //nolint:iface // s3fs implements it
 	Properties(ctx context.Context, obj Object) (map[string]string, error)
 }
 
+// Versioner is a Store that may keep the versions which are replaced or removed.
+type Versioner interface { //nolint:iface // s3fs implements it
+	// CheckVersions says why it does not keep them, or does not show them. That is errs.Unsupported
+	// or errs.Permission, unless the server has not answered.
+	CheckVersions(ctx context.Context) error
+	// VersionIDs returns what gives the files at and below a path their version IDs. It is fast if they
+	// come in the order of a recursive list. A file that has changed since may get its next version,
+	// or is errs.NotFound.
+	VersionIDs(ctx context.Context, path string) func(Info) (Object, error)
+}
+
 // Forwarder is a Store on an S3 server.
 type Forwarder interface { //nolint:iface // s3fs implements it
 	// Forward sends a request once. That the server has refused it is a reply, and no error. It

@@ -54,6 +54,8 @@ type Object struct {
 	Metadata *objmeta.Metadata
 	// Signature is that of the reader's ticket, which a native under-store wants. It may be empty.
 	Signature string
+	// VersionID, if set, selects the object whatever has its name now; see Versioner.
+	VersionID string
 }
 
 // ListOptions say what List yields.

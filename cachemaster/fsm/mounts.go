@@ -100,6 +100,9 @@ func removeUFS(s *State, w writer, index uint64, c *RemoveUFS) Result {
 				WithHint("remove that first")}
 		}
 	}
+	if err := w.changeTrees(func(t *tree.Tx) error { return t.CheckNoOrigin(s.Mounts[i].ID) }); err != nil {
+		return Result{Err: errs.Wrap(err, "remove under-store", string(c.Path))}
+	}
 	if m := s.Mounts[i]; m.Tree() != nil {
 		remove := (*tree.Tx).RemoveVolume
 		if m.Back != nil {

@@ -103,6 +103,23 @@ func (s *Store) Trees(read func(*tree.Tx) error) error {
 	})
 }
 
+// TreesAtOnce calls read with the trees of this instant, while they go on changing. Until it returns,
+// the file reuses no pages and cannot be mapped anew, so read waits for nothing but a disk.
+func (s *Store) TreesAtOnce(read func(*tree.Tx) error) error {
+	s.mu.RLock()
+	s.treesMu.Lock()
+	rows := s.overlay.Copy()
+	tx, err := s.db.Begin(false)
+	s.treesMu.Unlock()
+	s.mu.RUnlock()
+	if err != nil {
+		return err
+	}
+	t := rows.Begin(tx)
+	err = read(t)
+	return cmp.Or(tx.Rollback(), t.Err(), err, s.Err())
+}
+
 // updateOverlay makes changes to the trees alone, which leave the state next. The caller holds
 // applying and mu.
 func (s *Store) updateOverlay(next *State, change func(*txWriter) error) error {

@@ -8,12 +8,11 @@ import (
 	"time"
 
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
-// MaxFollowed is how many symbolic links one path may lead through, as in Linux.
-const MaxFollowed = 40
 
 // Overlay is the trees that lie over the under-stores with write-back.
 type Overlay interface {
@@ -138,7 +137,7 @@ func LinkTarget(p, target string) (string, bool) {
 // follow describes a link of the tree as ufs.Info wants it. Path is that of its target.
 func (o overlayProvider) follow(ctx context.Context, index uint64, m fsm.Mount, link ufs.Info) (ufs.Info, error) {
 	at := link
-	for range MaxFollowed {
+	for range tree.MaxFollowed {
 		to, inside := LinkTarget(at.Path, at.Attr.Link)
 		if !inside || at.Attr.Inode.Opaque {
 			break

@@ -143,6 +143,8 @@ func (c *change) applyToVolume() error {
 		return c.answer(c.rename(op.GetRename()))
 	case op.GetSetAttr() != nil:
 		return c.answer(c.setAttr(op.GetSetAttr()))
+	case op.GetSnapshot() != nil:
+		return c.stepSnapshot(op.GetSnapshot())
 	case op.GetKeySteps() != nil:
 		c.volume.Suspended = c.volume.GetSuspended() && !op.GetKeySteps().GetResume()
 		c.stepAll(op.GetKeySteps().GetSteps())

@@ -20,6 +20,8 @@ func (c *change) commit(op *api.TreeCommit) (Inode, error) {
 		return n, err
 	case op.GetCopyUp():
 		return n, c.copyUp(n, op)
+	case c.CheckWritable(n) != nil:
+		return n, c.CheckWritable(n)
 	case op.GetRepeated() && n.GetDraft() == op.GetDraft():
 		return n, nil
 	case op.GetRepeated() && found != string(op.GetBaseTag()):
@@ -38,7 +40,8 @@ func (c *change) commit(op *api.TreeCommit) (Inode, error) {
 func replacesAll(op *api.TreeCommit) bool { return op.Cut != nil && op.GetCut() == 0 }
 
 func (c *change) commitTo(n Inode, op *api.TreeCommit) error {
-	bytes := n.GetBytes()
+	c.unshare(n)
+	bytes := c.ownBytes(n)
 	c.result.Prior = n.GetVersion()
 	c.noteSynced(op.GetSynced())
 	if err := c.checkQuorums(op.GetExtents()); err != nil {
@@ -70,6 +73,8 @@ func (c *change) fileToCommit(op *api.TreeCommit) (n Inode, found string, err er
 		if at, err = c.place(op.GetAt()); err == nil && !at.there.Exists() {
 			if op.AppendFrom != nil && len(op.GetBaseTag()) > 0 {
 				return n, "", errFreed
+			} else if err := c.CheckWritable(at.dir); err != nil {
+				return n, "", err
 			}
 			return c.newInode(at, syscall.S_IFREG), "", nil
 		}
@@ -126,19 +131,24 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 	return nil
 }
 
-// contentToWrite returns the content of a file, or gives it a new one if the commit replaces all
-// bytes. The old one stays for those who have it open.
+// contentToWrite returns the content of a file. It gives the file a new one if the commit replaces
+// all bytes, or the old one must not change. That stays for those who have it open.
 func (c *change) contentToWrite(n Inode, op *api.TreeCommit) *api.TreeContent {
-	if n.GetContent() != 0 && !replacesAll(op) {
-		content := need[api.TreeContent](c.Tx, key(contents, n.GetContent()))
+	old, content := n.GetContent(), &api.TreeContent{Headers: op.GetHeaders()}
+	if old == 0 || replacesAll(op) {
+		n.Bytes = 0
+	} else {
+		content = need[api.TreeContent](c.Tx, key(contents, old))
 		maps.DeleteFunc(content.GetHeaders(), func(name string, _ []byte) bool { return strings.HasPrefix(name, objmeta.ChecksumPrefix) })
-		return content
+		if content.GetUsers() == 0 && old > c.volume.GetFrozen() {
+			return content
+		}
+		c.copyExtents(old, n.GetVersion())
 	}
-	if n.GetContent() != 0 {
-		c.discard(n.GetContent())
+	if n.Content = n.GetVersion(); old != 0 {
+		c.discard(old)
 	}
-	n.Content, n.Bytes = n.GetVersion(), 0
-	return &api.TreeContent{Volume: n.GetVolume(), Inode: n.ID, Headers: op.GetHeaders()}
+	return &api.TreeContent{Volume: n.GetVolume(), Inode: n.ID, Headers: content.GetHeaders()}
 }
 
 // Content returns the content that a tag names, if it still has the bytes of that version.

@@ -67,8 +67,8 @@ func (c *change) moveAll(moves []*api.TreeMove) error {
 	return err
 }
 
-// move puts a span where its content has bytes of the segment from. A sealed segment only loses
-// extents, so those are still the bytes that were copied.
+// move puts a span where its content has bytes of the segment from. A content only loses
+// extents in a sealed segment, so those are still the bytes that were copied.
 func (c *change) move(op *api.TreeMove) error {
 	to := wire.ToSpan(op.GetTo())
 	if !to.Valid() || c.Segment(op.GetFrom()).GetHolder() != 0 {

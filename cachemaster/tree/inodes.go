@@ -110,7 +110,7 @@ func (t *Tx) Xattrs(id uint64) map[string][]byte {
 
 func (c *change) setAttr(op *api.TreeSetAttr) (Inode, error) {
 	n, err := c.inodeToSet(op)
-	if err = cmp.Or(err, n.checkTag(op.GetIfTag())); err != nil {
+	if err = cmp.Or(err, c.CheckWritable(n), n.checkTag(op.GetIfTag())); err != nil {
 		return n, err
 	}
 	if c.volume.GetWriteBack() && proto.Size(op.GetAttr()) == 0 {

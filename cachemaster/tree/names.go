@@ -53,7 +53,7 @@ func (c *change) freePlace(at *api.TreeName) (place, error) {
 	if err == nil && p.there.Exists() {
 		err = errs.Exists
 	}
-	return p, err
+	return p, cmp.Or(err, c.CheckWritable(p.dir))
 }
 
 func (c *change) takenPlace(at *api.TreeName, ifTag []byte) (place, error) {
@@ -61,11 +61,17 @@ func (c *change) takenPlace(at *api.TreeName, ifTag []byte) (place, error) {
 	if err == nil && !p.there.Exists() {
 		err = errs.NotFound
 	}
-	return p, cmp.Or(err, p.there.checkTag(ifTag))
+	return p, cmp.Or(err, c.CheckWritable(p.there), p.there.checkTag(ifTag))
 }
 
 // attach gives n a name, and saves it.
 func (c *change) attach(n Inode, at place) {
+	c.enter(n, at)
+	c.touch(n, at.dir)
+}
+
+// enter gives n a name, and saves neither it nor the directory.
+func (c *change) enter(n Inode, at place) {
 	c.put(entryKey(at.dir.ID, at.name, n), encodeNumber(n.ID))
 	if n.GetLinks() == 0 {
 		n.Parent, n.Name = at.dir.ID, []byte(at.name)
@@ -75,7 +81,6 @@ func (c *change) attach(n Inode, at place) {
 	if n.Links++; n.IsDir() {
 		at.dir.Subdirs++
 	}
-	c.touch(n, at.dir)
 }
 
 // detach takes the name from what has it, and saves that.
@@ -110,14 +115,20 @@ func (c *change) remove(at place) error {
 	if c.HasChildren(n) {
 		return errs.NotEmpty
 	}
+	c.unshare(n)
 	if c.detach(at); n.GetLinks() == 0 {
 		n.Parent, n.Name = c.volume.GetRoot(), []byte(c.Path(at.dir.ID, at.name))
-		c.saveInode(n)
-		c.discard(n.ID)
-		c.volume.Inodes--
-		c.volume.Bytes -= n.GetBytes()
+		c.retire(n)
 	}
 	return nil
+}
+
+// retire saves an inode that has lost its last name.
+func (c *change) retire(n Inode) {
+	c.saveInode(n)
+	c.discard(n.ID)
+	c.volume.Inodes--
+	c.volume.Bytes -= c.ownBytes(n)
 }
 
 func (c *change) make(op *api.TreeMake) (Inode, error) {
@@ -175,6 +186,8 @@ func (c *change) link(op *api.TreeLink) (Inode, error) {
 	switch err = cmp.Or(err, taken); {
 	case err != nil:
 		return n, err
+	case c.CheckWritable(n) != nil: // as between file systems, so that programs copy it instead
+		return n, errs.Errorf(errs.CrossStore, "it belongs to a snapshot")
 	case n.IsDir():
 		return n, errs.Errorf(errs.IsDir, "a directory has only one name")
 	case n.GetLinks() == 0:
@@ -205,7 +218,7 @@ func (c *change) unlink(op *api.TreeUnlink) (Inode, error) {
 func (c *change) rename(op *api.TreeRename) (Inode, error) {
 	from, err := c.takenPlace(op.GetFrom(), op.GetIfTag())
 	to, toErr := c.place(op.GetTo())
-	if err = cmp.Or(err, toErr); err != nil {
+	if err = cmp.Or(err, toErr, c.CheckWritable(to.dir), c.CheckWritable(to.there)); err != nil {
 		return Inode{}, err
 	}
 	if err := c.checkRename(op, from, to); err != nil || from.there.ID == to.there.ID {

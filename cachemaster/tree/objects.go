@@ -122,7 +122,7 @@ func (c *change) releaseSegments(n Inode, k *Key) {
 
 // askForCopyUp answers a commit that keeps bytes of a released content.
 func (c *change) askForCopyUp(n Inode) error {
-	if k, _ := c.ObjectOf(n.GetContent()); k == nil {
+	if k, _ := c.ObjectOf(n.GetContent()); k == nil && c.contentOf(n).GetOrigin() == nil {
 		return errs.Errorf(errs.Stale, "the object that had the file's other bytes was replaced or removed")
 	}
 	c.result.NeedsCopyUp = true
@@ -154,6 +154,10 @@ func (c *change) copyUp(n Inode, op *api.TreeCommit) error {
 	}
 	if content.Released = false; len(content.GetHeaders()) == 0 {
 		content.Headers = op.GetHeaders() // those of its object
+	}
+	if content.GetOrigin() != nil {
+		c.leaveOrigin(n, content)
+		return nil
 	}
 	c.save(key(contents, n.GetContent()), content)
 	if k := c.key(string(content.GetObject())); !k.IsPending() && c.InodeOf(k).ID == n.ID {

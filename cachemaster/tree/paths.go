@@ -9,8 +9,8 @@ import (
 	"millrace/internal/errs"
 )
 
-// maxFollowed is how many symbolic links one path may lead through, as in Linux.
-const maxFollowed = 40
+// MaxFollowed is how many symbolic links one path may lead through, as in Linux.
+const MaxFollowed = 40
 
 // entryKey returns the key of a name for the inode n.
 func entryKey(dir uint64, name string, n Inode) string {
@@ -112,7 +112,7 @@ func (t *Tx) Walk(at Inode, path string, follow bool) (Inode, error) {
 			return Inode{}, errs.NotFound
 		case next.Type() != syscall.S_IFLNK || !more && !follow:
 			at = next
-		case next.GetOpaque() || strings.HasPrefix(target, "/") || followed == maxFollowed:
+		case next.GetOpaque() || strings.HasPrefix(target, "/") || followed == MaxFollowed:
 			return Inode{}, errs.Errorf(errs.NotFound, "the symbolic link %q is one that only mounts follow", name)
 		case more:
 			followed, path = followed+1, target+"/"+path

@@ -44,8 +44,11 @@ func (c *change) purge(op *api.TreePurge) {
 		c.delete(key(requests) + rest)
 	}
 	c.release(op.GetBackupsBeforeNs())
-	budget := purgeBudget
+	budget, last := purgeBudget, c.LastPurgeable()
 	for _, removal := range op.GetRemovals() {
+		if removal > last {
+			continue
+		}
 		id := number(c.get(key(removals, removal)))
 		if n, _ := c.Inode(id); n.GetLinks() > 0 { // a commit has brought it back; see saveDropped
 			id = 0
@@ -73,7 +76,7 @@ func (t *Tx) freeInode(n Inode) {
 // freeContent reports whether the budget was enough. The record goes first, so that nobody takes
 // the missing extents for holes.
 func (t *Tx) freeContent(id uint64, budget *int) bool {
-	if id == 0 {
+	if id == 0 || t.leave(id) {
 		return true
 	}
 	t.delete(key(contents, id))

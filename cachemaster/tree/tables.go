@@ -41,6 +41,12 @@ const (
 	queues      = 'Q'
 	pendingKeys = 'P'
 	conflicts   = 'C'
+
+	// Of snapshots.
+	snapshots = 'S'
+	jobs      = 'J'
+	schedules = 'E'
+	origins   = 'O'
 )
 
 const (

@@ -216,7 +216,7 @@ func TestResolveThroughLinks(t *testing.T) {
 	for name, target := range map[string]string{"0": "d/sub", "out": "../d", "absolute": "/d", "opaque": "d", "loop": "loop", "slash": "f/"} {
 		symlink(name, target)
 	}
-	for i := range maxFollowed {
+	for i := range MaxFollowed {
 		symlink(strconv.Itoa(i+1), strconv.Itoa(i))
 	}
 	f.ok(f.write("f", 0, "x"))

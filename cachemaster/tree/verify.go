@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
@@ -39,6 +40,8 @@ type verifier struct {
 	used     map[uint64]bool // segments
 	totals   map[uint64]*api.TreeVolume
 	unnamed  map[string]bool // prefixes of rows that only a removal justifies
+	// uses adds a term for each user of a shared content, and subtracts those that the contents count.
+	uses     uint64
 	verified Verified
 }
 
@@ -51,6 +54,7 @@ func (p *Pager) Verify(tops []uint64, report func(Problem)) (Verified, error) {
 		v.inode(id)
 	}
 	if tops == nil {
+		v.sharing()
 		v.volumes(counter)
 		v.leftovers()
 		v.keys()
@@ -115,7 +119,7 @@ func (v *verifier) inode(id uint64) {
 		v.totals[n.GetVolume()] = &api.TreeVolume{}
 	}
 	v.totals[n.GetVolume()].Inodes++
-	v.totals[n.GetVolume()].Bytes += n.GetBytes()
+	v.totals[n.GetVolume()].Bytes += v.Tx().ownBytes(n)
 	v.verified.Inodes++
 	if v.names(n); n.IsDir() {
 		v.entries(n)
@@ -129,7 +133,10 @@ func (v *verifier) content(n Inode) {
 		return
 	}
 	c := record[api.TreeContent](v, key(contents, n.GetContent()))
-	if c.GetInode() != n.ID || c.GetVolume() != n.GetVolume() || c.GetVersion() != n.GetVersion() || c.GetSince() != n.GetSince() {
+	if c.GetUsers() > 0 {
+		v.uses += term(n.GetContent())
+	}
+	if c.GetInode() != n.ID && c.GetUsers() == 0 || c.GetVolume() != n.GetVolume() || c.GetVersion() != n.GetVersion() || c.GetSince() != n.GetSince() {
 		v.problem(n, "has the content %d, which is missing or of another inode or version", n.GetContent())
 	}
 }
@@ -149,6 +156,9 @@ func (v *verifier) xattrs(n Inode) {
 
 func (v *verifier) names(n Inode) {
 	t := v.Tx()
+	if n.GetSnapshot() != 0 && t.Job(n.GetSnapshot()).HiddenRoot() == n.ID {
+		return
+	}
 	if n.GetParent() == 0 {
 		if t.Volume(n.GetVolume()).GetRoot() != n.ID {
 			v.problem(n, "has no name, and is no root")
@@ -234,20 +244,24 @@ func (v *verifier) segment(id uint64) {
 	if record[api.TreeSegment](v, key(segments, id)) == nil {
 		return // it was freed, or its extents were reported
 	}
+	v.holder(id, v.Segment(id))
+	if _, _, differ := v.countLive(id, true); differ { // a content may have been copied, and another one freed meanwhile
+		if counted, sum, differ := v.countLive(id, false); differ {
+			v.problem(Inode{}, "segment %d counts %d live bytes, and its extents have %d", id, counted, sum)
+		}
+	}
+}
+
+func (v *verifier) countLive(id uint64, report bool) (counted, sum int64, differ bool) {
 	s, page := v.Segment(id), v.page
-	v.holder(id, s)
-	var sum int64
 	for rest := range v.rows(key(bySegment, id)) {
 		if e := load[api.TreeExtent](v.Tx(), key(extents)+rest); e.GetSegment() == id {
 			sum += e.GetLength()
-		} else {
+		} else if report {
 			v.problem(Inode{}, "the index of segment %d names an extent of content %d that does not lie there", id, number(rest))
 		}
 	}
-	// A sealed segment only loses extents.
-	if sum != s.GetLive() && (page == v.page || s.GetHolder() == 0 && v.Segment(id).GetLive() == s.GetLive()) {
-		v.problem(Inode{}, "segment %d counts %d live bytes, and its extents have %d", id, s.GetLive(), sum)
-	}
+	return s.GetLive(), sum, sum != s.GetLive() && (page == v.page || s.GetHolder() == 0 && v.Segment(id).GetLive() == s.GetLive())
 }
 
 // holder checks what keeps a segment.
@@ -266,10 +280,30 @@ func (v *verifier) holder(id uint64, s *api.TreeSegment) {
 	}
 }
 
+// term stands for a user of a content in verifier.uses.
+func term(content uint64) uint64 { return xxhash.Sum64(encodeNumber(content)) }
+
+// sharing adds the shared contents to the sums of the inodes.
+func (v *verifier) sharing() {
+	for rest, value := range v.rows(key(contents)) {
+		c := decode[api.TreeContent](v.Tx(), value)
+		if v.uses -= uint64(c.GetUsers()) * term(number(rest)); v.totals[c.GetVolume()] != nil {
+			v.totals[c.GetVolume()].Bytes += c.GetCharged()
+		}
+	}
+	for _, value := range v.rows(key(removals)) {
+		if load[api.TreeContent](v.Tx(), key(contents, number(value))).GetUsers() > 0 {
+			v.uses += term(number(value))
+		}
+	}
+}
+
 // volumes follows the inodes, before which the counter was read. Each change of a total raises that.
 func (v *verifier) volumes(counter uint64) {
 	t := v.Tx()
-	v.verified.Totals = t.Counter() == counter
+	if v.verified.Totals = t.Counter() == counter; v.verified.Totals && v.uses != 0 {
+		v.problem(Inode{}, "a shared content counts more or fewer users than it has")
+	}
 	for _, rest := range t.rests(key(volumes), unlimited) {
 		id := number(rest)
 		volume, sum := record[api.TreeVolume](v, key(volumes, id)), v.totals[id]
@@ -307,7 +341,7 @@ func (v *verifier) leftovers() {
 		}
 	}
 	for id := range v.owners(contents) {
-		if c := record[api.TreeContent](v, key(contents, id)); v.peek(c.GetInode()).GetContent() != id {
+		if c := record[api.TreeContent](v, key(contents, id)); c.GetUsers() == 0 && v.peek(c.GetInode()).GetContent() != id {
 			v.needsRemoval(key(contents, id))
 		}
 	}

@@ -87,6 +87,7 @@ func (t *Tx) RemoveVolume(id uint64) error {
 			WithHint("copy what you need elsewhere, and remove them first")
 	}
 	t.delete(key(volumes, id))
+	t.dropJobsOf(id)
 	root := t.needInode(v.GetRoot())
 	root.Links = 0
 	t.saveInode(root)
@@ -105,7 +106,7 @@ func (c *change) account(bytes, count int64) error {
 	if quota := c.op.GetQuotaInodes(); quota > 0 && v.GetInodes() > max(quota, count) {
 		return errs.Errorf(errs.NoSpace, "the under-store has reached its quota_inodes of %d", quota).WithHint(hint)
 	}
-	if v.GetBytes() != bytes || v.GetInodes() != count || v.GetWriteBack() {
+	if v.GetBytes() != bytes || v.GetInodes() != count || v.GetWriteBack() || c.op.GetSnapshot() != nil {
 		c.save(key(volumes, c.op.GetVolume()), v)
 	}
 	return nil

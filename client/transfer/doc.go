@@ -2,7 +2,7 @@
 // namespace. It is the engine of the commands get, put, mv and rm.
 //
 // [Get] downloads, [Put] and [PutStream] upload, [Move] renames or moves, and [Remove]
-// deletes. Paths of the namespace are absolute. All but Get need an under-store with
+// deletes. [Diff] compares two trees. Paths of the namespace are absolute. All but Get and Diff need an under-store with
 // write=through.
 //
 // # Failures

@@ -50,7 +50,7 @@ func (r Rights) Authorize(c Change) error {
 		return r.Check(Write, path.Dir(c.To))
 	case Symlink:
 		reach := path.Dir(c.Path)
-		if path.IsAbs(c.To) || slices.Contains(strings.Split(c.To, "/"), "..") {
+		if LeadsAnywhere(c.To) {
 			reach = path.Join("/", c.Root)
 		}
 		if !r.May(Write, reach) {
@@ -61,4 +61,9 @@ func (r Rights) Authorize(c Change) error {
 	case Modify:
 	}
 	return nil
+}
+
+// LeadsAnywhere reports whether a symbolic link with a target may lead out of its directory.
+func LeadsAnywhere(target string) bool {
+	return path.IsAbs(target) || slices.Contains(strings.Split(target, "/"), "..")
 }

@@ -43,6 +43,10 @@ type Inode struct {
 	Dropped bool
 	// Opaque says that masters do not follow this link. Only they know it.
 	Opaque bool
+	// ReadOnly says that it belongs to a snapshot.
+	ReadOnly bool
+	// ObjectTag is the version tag of the object that it was made of, until its bytes change.
+	ObjectTag string
 }
 
 // Unset names the attributes of an inode that nobody has set, and that its under-store does not

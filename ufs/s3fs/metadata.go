@@ -21,7 +21,7 @@ func (s *Store) Describe(ctx context.Context, obj ufs.Object) (objmeta.Metadata,
 	if err := s.checkPath(op, obj.Path); err != nil {
 		return "", err
 	}
-	info, headers, err := s.describeWith(ctx, obj.Path, types.ChecksumModeEnabled)
+	info, headers, err := s.describeWith(ctx, obj.Path, versionID(obj), types.ChecksumModeEnabled)
 	if err != nil {
 		return "", err
 	}

@@ -61,6 +61,7 @@ func (s *Store) getChecked(ctx context.Context, gzip bool, obj ufs.Object, e blo
 // it, which goes on from there.
 func (s *Store) get(ctx context.Context, obj ufs.Object, e block.Extent) (answer, io.ReadCloser, error) {
 	in := &s3.GetObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(obj.Path)), Range: aws.String(byteRange(e)), RequestPayer: s.payer}
+	in.VersionId = versionID(obj)
 	if modified, ok := tagModified(obj.Tag); ok {
 		// A server that keeps fractions of a second has it modified after the
 		// whole second that it tells. What the answer says is compared exactly.
@@ -70,7 +71,7 @@ func (s *Store) get(ctx context.Context, obj ufs.Object, e block.Extent) (answer
 	}
 	in.SSECustomerAlgorithm, in.SSECustomerKey, in.SSECustomerKeyMD5 = s.customerKey.fields()
 	var first *outcome
-	if g := s.getter; g != nil && !g.off.Load() {
+	if g := s.getter; g != nil && !g.off.Load() && in.VersionId == nil {
 		var err error
 		whole := obj.Metadata != nil && e.Length == obj.Length
 		if first, err = g.get(ctx, in, whole, s.limiter); err != nil {

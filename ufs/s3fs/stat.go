@@ -131,11 +131,11 @@ func (s *Store) statObject(ctx context.Context, path string) (ufs.Info, error) {
 
 // describe is statObject that returns the headers of the answer too.
 func (s *Store) describe(ctx context.Context, path string) (ufs.Info, http.Header, error) {
-	return s.describeWith(ctx, path, "")
+	return s.describeWith(ctx, path, nil, "")
 }
 
-func (s *Store) describeWith(ctx context.Context, path string, checksums types.ChecksumMode) (ufs.Info, http.Header, error) {
-	in := &s3.HeadObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(path)), RequestPayer: s.payer, ChecksumMode: checksums}
+func (s *Store) describeWith(ctx context.Context, path string, id *string, checksums types.ChecksumMode) (ufs.Info, http.Header, error) {
+	in := &s3.HeadObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(path)), VersionId: id, RequestPayer: s.payer, ChecksumMode: checksums}
 	in.SSECustomerAlgorithm, in.SSECustomerKey, in.SSECustomerKeyMD5 = s.customerKey.fields()
 	out, err := s.head(ctx, in)
 	if err != nil {

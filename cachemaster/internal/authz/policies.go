@@ -1,6 +1,7 @@
 package authz
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -161,6 +162,11 @@ func treePolicies() map[string]policy {
 		api.PendingService_ListPending_FullMethodName:    {needs: seesPath},
 		api.PendingService_DiscardPending_FullMethodName: {needs: writes, audited: true},
 
+		api.SnapshotService_CreateSnapshot_FullMethodName: {needs: copiesTree, audited: true},
+		api.SnapshotService_RemoveSnapshot_FullMethodName: {needs: atPath(access.Write), audited: true},
+		api.SnapshotService_ListSnapshots_FullMethodName:  {needs: seesPath},
+		api.SnapshotService_WaitSnapshot_FullMethodName:   {needs: usesTrees}, // and read at the job's target
+
 		api.FsckService_Copies_FullMethodName: {needs: atPath(access.Read)},
 		api.FsckService_Fsck_FullMethodName:   {needs: administers, audited: true},
 
@@ -189,6 +195,12 @@ func usesTrees(c *Caller, _ any) error {
 		return nil
 	}
 	return c.Rights.Check(access.Read, "anything")
+}
+
+func copiesTree(c *Caller, request any) error {
+	r := request.(*api.CreateSnapshotRequest)
+	c.Target = string(r.GetSource()) + " " + string(r.GetPath())
+	return cmp.Or(c.Rights.Check(access.Read, string(r.GetSource())), c.Rights.Check(access.Write, string(r.GetPath())))
 }
 
 func atPath(l access.Level) check {

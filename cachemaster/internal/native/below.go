@@ -35,7 +35,7 @@ type survey struct {
 // name looks at a path and the directories above it, and returns it without the links on the way.
 // With imply, missing directories come about.
 func (s *survey) name(ctx context.Context, p string, imply bool) (string, error) {
-	for range namespace.MaxFollowed {
+	for range tree.MaxFollowed {
 		h, err := Overlay{s.Service}.Find(s.mount, p)
 		if err == nil && h.Info.Type != 0 && !h.Pending {
 			var f namespace.File // the lookup drops from the tree what somebody else has replaced

@@ -3,7 +3,8 @@
 // from the trees: by paths (store.go, edit.go), by inodes for mounts (inodes.go), and about
 // segments for workers (segments.go). It keeps the leases of sessions (sessions.go) and serves
 // their file locks, also those under write=through (locks.go). It frees what was removed
-// (purge.go), and connects package upkeep, which keeps the copies (copies.go).
+// (purge.go), and connects package upkeep, which keeps the copies (copies.go), and package
+// snapshots (volumes.go).
 //
 // The trees of write-back lie over under-stores. This package shows them to the namespace
 // (overlay.go), tells each change what the under-store has at its names (below.go, over*.go), and

@@ -14,13 +14,7 @@ import (
 func (s *Server) commitOver(ctx context.Context, r *api.TreeCommitRequest, op *api.TreeOp, c *check) (*api.TreeChangeReply, error) {
 	commit, m := op.GetCommit(), c.mount
 	o, byName := over{mount: m, op: op, paths: c.paths, imply: true, subscriber: r.GetSubscriber()}, commit.GetInode() == 0
-	if commit.At = nil; commit.GetCopyUp() {
-		result, err := s.apply(ctx, m, op)
-		if len(result.GetRewrite()) > 0 {
-			err = nil
-		}
-		return &api.TreeChangeReply{Expired: result.GetExpired(), Rewrite: result.GetRewrite()}, err
-	} else if byName {
+	if commit.At = nil; byName {
 		o.paths, commit.At = []string{string(r.GetPath())}, &api.TreeName{Path: []byte(s.target(ctx, m, string(r.GetPath())))}
 	}
 	if c.dropped { // which is news to the writer too
@@ -36,11 +30,7 @@ func (s *Server) commitOver(ctx context.Context, r *api.TreeCommitRequest, op *a
 	case err != nil:
 		return nil, err
 	case result.GetNeedsCopyUp():
-		reply := &api.TreeChangeReply{CopyUp: &api.CopyUp{Inode: result.GetId()}}
-		return reply, s.Store.Trees(func(t *tree.Tx) error {
-			reply.CopyUp.Version = versionOf(t, m, inodeOf(result))
-			return nil
-		})
+		return s.askForCopyUp(m, result)
 	case !byName || result.GetExpired():
 		return s.changeReply(m, result, c.rights)
 	}

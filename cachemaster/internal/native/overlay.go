@@ -58,7 +58,7 @@ func trace(t *tree.Tx, volume uint64, p string) (h namespace.Held, n, dir tree.I
 			dir, h.Nearest = n, at
 		case !n.Exists():
 			return h, n, dir, t.Key(volume, at+"/").IsPending()
-		case n.Type() != syscall.S_IFLNK || n.GetOpaque() || !inside || followed == namespace.MaxFollowed:
+		case n.Type() != syscall.S_IFLNK || n.GetOpaque() || !inside || followed == tree.MaxFollowed:
 			return h, tree.Inode{}, dir, true
 		default:
 			rest, followed = ufs.Join(to, rest), followed+1

@@ -41,7 +41,7 @@ func (s *Service) places(ctx context.Context, p string) (all []namespace.Place, 
 // throughLinks returns a place without the tree's links on the way. If it is a link itself, the places
 // that it leads to follow.
 func (s *Service) throughLinks(at namespace.Place) (all []namespace.Place) {
-	for p, inside := at.Path, true; inside && len(all) < namespace.MaxFollowed; {
+	for p, inside := at.Path, true; inside && len(all) < tree.MaxFollowed; {
 		h, _ := Overlay{s}.Find(at.Mount, p) // damage fails the next read too
 		if all = append(all, namespace.Place{Mount: at.Mount, Path: h.Path}); !ufs.IsLinkVersion(h.Info.Version()) || h.Info.Attr.Inode.Opaque {
 			break

@@ -109,8 +109,9 @@ func (s *Service) purge(ctx context.Context, c census) error {
 	for from := uint64(0); ; {
 		op, due := &api.TreePurge{BackupsBeforeNs: s.Clock.Now().Add(-s.BackupKeep).UnixNano()}, false
 		err := s.Store.Trees(func(t *tree.Tx) error {
+			last := min(c.horizon, t.LastPurgeable())
 			for removal, id := range t.Removals(from) {
-				if removal > c.horizon || len(op.GetRemovals()) == maxPurged {
+				if removal > last || len(op.GetRemovals()) == maxPurged {
 					break
 				}
 				if !c.open[id] {

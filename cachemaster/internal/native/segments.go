@@ -78,10 +78,10 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 		c.t, c.paths = t, nil
 		return c.inode(commit.GetInode())
 	})
-	if err == nil && c.mount.Back != nil {
+	if err == nil && c.mount.Back != nil && !commit.GetCopyUp() {
 		return s.commitOver(ctx, r, op, c)
 	}
-	if err == nil && byName {
+	if err == nil && byName && !commit.GetCopyUp() {
 		c.paths = []string{string(r.GetPath())}
 		err = s.address(ctx, c.mount, c.paths[0], commit)
 	}
@@ -89,10 +89,13 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 		return nil, err
 	}
 	result, err := s.apply(ctx, c.mount, op)
-	if len(result.GetRewrite()) > 0 {
+	switch {
+	case len(result.GetRewrite()) > 0:
 		return &api.TreeChangeReply{Rewrite: result.GetRewrite()}, nil
-	} else if err != nil {
-		return nil, err
+	case err != nil || commit.GetCopyUp():
+		return &api.TreeChangeReply{Expired: result.GetExpired()}, err
+	case result.GetNeedsCopyUp():
+		return s.askForCopyUp(c.mount, result)
 	}
 	if s.announce(c.mount, inodeOf(result), c.paths...); !byName || result.GetExpired() {
 		return s.changeReply(c.mount, result, c.rights)
@@ -101,6 +104,15 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 	below, _ := nspath.Rel(c.paths[0], string(c.mount.Path))
 	e, err := s.entry(c.mount, inodeOf(result), below, true)
 	return &api.TreeChangeReply{Entry: e}, err
+}
+
+// askForCopyUp answers a commit that keeps bytes which are in an object alone.
+func (s *Service) askForCopyUp(m fsm.Mount, result *api.TreeResult) (*api.TreeChangeReply, error) {
+	reply := &api.TreeChangeReply{CopyUp: &api.CopyUp{Inode: result.GetId()}}
+	return reply, s.Store.Trees(func(t *tree.Tx) error {
+		reply.CopyUp.Version = versionOf(t, m, inodeOf(result))
+		return nil
+	})
 }
 
 // address says in a commit which file a path stands for, and makes the directories above it. The
@@ -160,15 +172,33 @@ func (s *Server) Extents(ctx context.Context, r *api.ExtentsRequest) (*api.Exten
 		if err != nil {
 			return err
 		}
-		n, _ := t.Inode(content.GetInode()) // a replaced content may outlive it
+		n := readInode(t, r, id, content)
 		if err := s.checkReader(t, r, n); err != nil {
 			return err
 		}
 		if r.GetWithHeaders() {
 			reply.Headers, reply.MtimeNs = content.GetHeaders(), n.GetMtimeNs()
 		}
+		if reply.Object = content.GetOrigin(); reply.GetObject() != nil {
+			return nil
+		}
 		return s.addPlaces(t, id, wanted, reply)
 	})
+}
+
+// readInode returns the file through which a content is read. That may be none: a content outlives
+// its file, and a shared one has many.
+func readInode(t *tree.Tx, r *api.ExtentsRequest, id uint64, content *api.TreeContent) tree.Inode {
+	var n tree.Inode
+	if r.GetInode() != 0 {
+		n, _ = t.Inode(r.GetInode())
+	} else if content.GetUsers() > 0 {
+		n, _ = t.Resolve(r.GetVolume(), string(r.GetPath()), true)
+	}
+	if n.GetContent() != id && n.GetFirstContent() != id {
+		n, _ = t.Inode(content.GetInode())
+	}
+	return n
 }
 
 // checkReader refuses a version to a reader who has only guessed its tag.

@@ -49,7 +49,7 @@ func (u uploads) Locate(t *tree.Tx, m fsm.Mount, n tree.Inode) (*api.ExtentsRequ
 func versionOf(t *tree.Tx, m fsm.Mount, n tree.Inode) *api.ExtentsRequest {
 	p := t.Path(n.GetParent(), string(n.GetName()))
 	return &api.ExtentsRequest{
-		Volume: m.ID, Path: []byte(p), Tag: []byte(n.Tag()), Size: n.GetSize(), Length: n.GetSize(), Signature: m.Back.Sign(p, n.Tag(), n.GetSize()),
+		Volume: m.ID, Path: []byte(p), Tag: []byte(n.Tag()), Size: n.GetSize(), Length: n.GetSize(), Signature: m.Tree().Sign(p, n.Tag(), n.GetSize()),
 	}
 }
 
@@ -133,8 +133,11 @@ func (u uploads) Changed(m fsm.Mount, paths []string) {
 
 // Health is Upkeep.Health with the backlogs of write-back.
 func (s *Service) Health() *api.NativeHealth {
-	health := proto.CloneOf(s.Upkeep.Health())
-	for _, m := range s.Raft.State().Mounts {
+	health, mounts := s.Upkeep.Health(), s.Raft.State().Mounts
+	if slices.ContainsFunc(mounts, func(m fsm.Mount) bool { return m.Back != nil }) {
+		health = proto.CloneOf(health) // which others read too
+	}
+	for _, m := range mounts {
 		if i := slices.IndexFunc(health.GetVolumes(), func(v *api.VolumeHealth) bool { return string(v.GetPath()) == string(m.Path) }); i >= 0 && m.Back != nil {
 			health.GetVolumes()[i].Backlog = s.Uploader.Backlog(m)
 		}

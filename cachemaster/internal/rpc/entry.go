@@ -21,7 +21,8 @@ func (d *Deps) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
 	e.MtimeMs, e.MtimeRest = wire.MTime(mtime)
 	if writable := ufs.Writable(f.Mount.Options); writable || f.Mount.Tree() != nil {
 		e.WriteBack = f.Mount.Back != nil
-		e.Writable, e.Attr, e.StrictAttr = writable, wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
+		e.Attr, e.StrictAttr = wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
+		e.Writable = writable && !e.GetAttr().GetInode().GetReadOnly()
 	}
 	if f.Info.Type == ufs.Dir {
 		e.Path, e.Marker = []byte(f.Path), f.Info.Marker

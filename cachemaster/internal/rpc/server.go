@@ -26,6 +26,7 @@ import (
 	"millrace/cachemaster/internal/replica"
 	"millrace/cachemaster/internal/rules"
 	"millrace/cachemaster/internal/scheduler"
+	"millrace/cachemaster/internal/snapshots"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/internal/rpcconn"
@@ -62,6 +63,7 @@ type Deps struct {
 	Jobs          *scheduler.Scheduler
 	Invalidations *invalidation.Service
 	Native        *native.Service
+	Snapshots     *snapshots.Service
 
 	WholeFileLimit int64 // as configured
 	Security       security.Transport
@@ -98,6 +100,7 @@ func NewServer(d Deps) *grpc.Server {
 	api.RegisterSegmentServiceServer(s, trees)
 	api.RegisterLockServiceServer(s, trees)
 	api.RegisterPendingServiceServer(s, trees)
+	api.RegisterSnapshotServiceServer(s, d.Snapshots)
 	api.RegisterFsckServiceServer(s, fsck.New(d.Raft, d.Native.Upkeep))
 	return s
 }

@@ -155,9 +155,10 @@ func (t *Table) ReadsAhead(id uint64) bool {
 	return t.Spec(id).GetOptions()[ufs.OptionReadAhead] != ufs.ReadAheadOff
 }
 
-// InTree reports whether a tag names a version in the tree that lies over a mount with write-back.
+// InTree reports whether a tag names a version in the tree of a mount.
 func (t *Table) InTree(id uint64, tag string) bool {
-	return t.Spec(id).GetWriteBack() && ufs.IsTreeTag(tag)
+	spec := t.Spec(id)
+	return spec.GetUri() == ufs.NativeURI || spec.GetWriteBack() && ufs.IsTreeTag(tag)
 }
 
 // Window returns the window of a mount's requests; an empty one if the mount is not known.

@@ -148,7 +148,7 @@ func (d *draft) arrange(c *api.TreeCommit, pieces []int64, base int64) error {
 	return nil
 }
 
-// store enters the draft's bytes. Under write-back the leader may want a copy-up first, or have the
+// store enters the draft's bytes. The leader may want a copy-up first, or under write-back have the
 // writer wait for uploads.
 func (d *draft) store(ctx context.Context, r Request) (*api.Entry, error) {
 	var fullSince time.Time

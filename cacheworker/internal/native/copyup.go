@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -14,6 +15,7 @@ import (
 	"millrace/cacheworker/internal/bufpool"
 	"millrace/durable/replica"
 	"millrace/internal/errs"
+	"millrace/internal/objmeta"
 	"millrace/internal/wait"
 	"millrace/ufs"
 )
@@ -56,19 +58,21 @@ func (s *Service) CopyUp(ctx context.Context, c *api.CopyUp) error {
 // headersOf returns the properties of an object that hold for its later versions too. Bytes that
 // were copied are kept without them if the object has gone since.
 func (s *Service) headersOf(ctx context.Context, volume uint64, o *api.StoredObject) (map[string][]byte, error) {
-	below, release, err := s.underStore(ctx, volume)
-	if err != nil { // its kind says nothing of the file
-		return nil, errs.Errorf(errs.Unavailable, "%s", err.Error())
+	below, obj, release, err := s.openObject(ctx, volume, o)
+	if err != nil {
+		return nil, err
 	}
 	defer release()
-	headers := make(map[string][]byte)
-	store, ok := ufs.As[ufs.Amender](below)
-	if !ok || o == nil {
-		return headers, nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, s.Node.Stall)
 	defer cancel()
-	all, err := store.Properties(ctx, ufs.Object{Path: string(o.GetPath()), Tag: string(o.GetTag()), Length: o.GetSize()})
+	headers, all := make(map[string][]byte), map[string]string(nil)
+	if store, ok := ufs.As[ufs.Describer](below); ok && o.GetMount() != 0 { // what readers of the snapshot got so far
+		var m objmeta.Metadata
+		m, err = store.Describe(ctx, obj)
+		all = maps.Collect(m.Headers())
+	} else if store, ok := ufs.As[ufs.Amender](below); ok && o != nil {
+		all, err = store.Properties(ctx, obj)
+	}
 	if errors.Is(goneIsStale(err), errs.Stale) {
 		return headers, nil
 	}
@@ -116,6 +120,10 @@ func (s *Service) copyInto(ctx context.Context, batch *replica.Batch, c *api.Cop
 func (s *Service) readChunk(ctx context.Context, version *api.ExtentsRequest, known *api.ExtentsReply, p []byte, off int64) error {
 	ctx, cancel := context.WithTimeout(ctx, s.Node.Stall)
 	defer cancel()
+	if o := known.GetObject(); o.GetMount() != 0 {
+		n := s.readCached(ctx, o, p, off)
+		p, off = p[n:], off+n
+	}
 	for pauses := wait.Doubling(100*time.Millisecond, 2*time.Second, 0.5); ; {
 		err := s.newReader(ctx, version, known, block.Extent{Offset: off, Length: int64(len(p))}).readAll(p)
 		if !errors.Is(err, errs.Unavailable) && !errors.Is(err, errs.Throttled) || wait.For(ctx, pauses.NextBackOff()) != nil {

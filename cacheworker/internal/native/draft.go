@@ -122,7 +122,9 @@ func (d *draft) read(ctx context.Context, r Request, p []byte) error {
 
 // readBase reads the version that the draft began with. Under write-back that may be an object.
 func (d *draft) readBase(ctx context.Context, r Request, p []byte, e block.Extent) error {
-	version := &api.ExtentsRequest{Volume: d.volume, Tag: r.GetTag(), Size: r.GetBaseLength(), Rights: wire.FromRights(r.Rights)}
+	version := &api.ExtentsRequest{
+		Volume: d.volume, Path: []byte(r.Below), Inode: r.GetInode(), Tag: r.GetTag(), Size: r.GetBaseLength(), Rights: wire.FromRights(r.Rights),
+	}
 	base := d.s.newReader(ctx, version, nil, e)
 	if r.Mount.GetUri() != ufs.NativeURI && !ufs.IsTreeTag(string(r.GetTag())) {
 		base.fixed = true

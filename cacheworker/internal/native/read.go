@@ -1,6 +1,7 @@
 package native
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -136,6 +137,8 @@ func (r *reader) following(read func() error) error {
 		case moved != nil:
 			return err
 		case !samePlaces(before, r.known):
+		case r.known.GetObject().GetMount() != 0 && errors.Is(err, errs.Stale):
+			return errs.Errorf(errs.Stale, "the snapshot has no copy of the file, and its object was replaced or deleted: %s", err.Error())
 		case !r.known.GetRewriting():
 			return err
 		default:
@@ -170,15 +173,23 @@ func (r *reader) fill(p []byte) (int, error) {
 	return len(p), r.s.Node.Read(r.ctx, p, r.at, spans, r.known.GetPlaces())
 }
 
+// openObject returns the under-store that has an object, until release is called: that of its volume,
+// unless it is the origin of a snapshot's file.
+func (s *Service) openObject(ctx context.Context, volume uint64, o *api.StoredObject) (_ ufs.Store, _ ufs.Object, release func(), _ error) {
+	below, release, err := s.underStore(ctx, cmp.Or(o.GetMount(), volume))
+	if err != nil { // its kind says nothing of the file
+		err = errs.Errorf(errs.Unavailable, "%s", err.Error())
+	}
+	return below, ufs.Object{Path: string(o.GetPath()), Tag: string(o.GetTag()), Length: o.GetSize(), VersionID: o.GetVersionId()}, release, err
+}
+
 // request asks the under-store for the rest of the range; without one, for the metadata.
 func (r *reader) request() error {
-	below, release, err := r.s.underStore(r.ctx, r.version.GetVolume())
-	if err != nil { // its kind says nothing of the file
-		return errs.Errorf(errs.Unavailable, "%s", err.Error())
+	below, obj, release, err := r.s.openObject(r.ctx, r.version.GetVolume(), r.known.GetObject())
+	if err != nil {
+		return err
 	}
-	o := r.known.GetObject()
-	obj := ufs.Object{Path: string(o.GetPath()), Tag: string(o.GetTag()), Length: o.GetSize(), Metadata: &r.object}
-	if r.at < r.end {
+	if obj.Metadata = &r.object; r.at < r.end {
 		if r.body, err = below.Read(r.ctx, obj, block.Extent{Offset: r.at, Length: r.end - r.at}); err == nil {
 			r.release = release
 			return nil
@@ -218,7 +229,9 @@ func goneIsStale(err error) error {
 func (r *reader) metadata() objmeta.Metadata {
 	headers, flags := make(map[string]string), objmeta.HasChecksums
 	if o := r.known.GetObject(); o != nil && r.object != "" {
-		maps.Insert(headers, r.object.Headers())
+		if maps.Insert(headers, r.object.Headers()); o.GetMount() != 0 {
+			delete(headers, "x-amz-version-id") // of another bucket and key
+		}
 		if o.GetSize() != r.version.GetSize() {
 			maps.DeleteFunc(headers, func(name, _ string) bool { return strings.HasPrefix(name, objmeta.ChecksumPrefix) })
 		} else if !r.object.Is(objmeta.HasChecksums) {

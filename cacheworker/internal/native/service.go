@@ -27,8 +27,10 @@ type Config struct {
 	Replicas   replica.Config
 	CallLeader func(context.Context, session.Attempt) error
 	Peers      security.Transport
-	// UnderStore opens what a volume with write-back lies over, until release is called.
-	UnderStore func(ctx context.Context, volume uint64) (_ ufs.Store, release func(), _ error)
+	// UnderStore opens that of a mount, until release is called.
+	UnderStore func(ctx context.Context, mount uint64) (_ ufs.Store, release func(), _ error)
+	// ReadCached fills the beginning of p with what workers have cached of an origin, and returns its length.
+	ReadCached func(ctx context.Context, origin *api.StoredObject, p []byte, off int64) int64
 }
 
 // Service is safe for concurrent use.
@@ -38,6 +40,7 @@ type Service struct {
 
 	callLeader func(context.Context, session.Attempt) error
 	underStore func(context.Context, uint64) (ufs.Store, func(), error)
+	readCached func(context.Context, *api.StoredObject, []byte, int64) int64
 	copying    *semaphore.Weighted // the buffers of copy-ups
 	session    *session.Keeper
 	peers      peers
@@ -50,7 +53,7 @@ type Service struct {
 
 // New makes a service, and starts nothing.
 func New(cfg Config) *Service {
-	s := &Service{callLeader: cfg.CallLeader, commits: gopool.NewOwner(idleGoroutines), drafts: make(map[string]*draft)}
+	s := &Service{callLeader: cfg.CallLeader, readCached: cfg.ReadCached, commits: gopool.NewOwner(idleGoroutines), drafts: make(map[string]*draft)}
 	s.peers.through, s.underStore, s.copying = cfg.Peers, cfg.UnderStore, semaphore.NewWeighted(maxCopyChunks)
 	s.outcomes, _ = lru.New[string, outcome](maxOutcomes) // fails for a size below one only
 	s.session = session.NewKeeper(cfg.CallLeader, func(ctx context.Context, cc *grpc.ClientConn) (uint64, error) {

@@ -16,14 +16,15 @@ import (
 func (s *Service) Store(volume uint64) ufs.Store { return store{s: s, volume: volume} }
 
 // Locate asks where the bytes e of a version are, which also checks the reader's right to it. The
-// store is for reading these, and does not ask again unless they have moved.
-func (s *Service) Locate(ctx context.Context, volume uint64, obj ufs.Object, e block.Extent) (_ ufs.Store, inObject bool, _ error) {
+// store is for reading these, and does not ask again unless they have moved. The object is nil if
+// they are in segments.
+func (s *Service) Locate(ctx context.Context, volume uint64, obj ufs.Object, e block.Extent) (ufs.Store, *api.StoredObject, error) {
 	v := store{s: s, volume: volume}
 	obj.Metadata = new(objmeta.Metadata)
 	r := v.reader(ctx, obj, e)
 	err := r.locate()
 	v.known = r.known
-	return v, r.known.GetObject() != nil, err
+	return v, r.known.GetObject(), err
 }
 
 type store struct {

@@ -27,10 +27,6 @@ func (u *UnderStore) checkSettled(ctx context.Context, store ufs.Store, t *block
 	if !u.cfg.Security.On() || u.settled.Contains(t.FileID) || u.readSuffices(t) {
 		return nil
 	}
-	if native, ok := ufs.As[ufs.Describer](store); ok && u.cfg.Mounts.Spec(t.MountID).GetUri() == ufs.NativeURI {
-		_, err := native.Describe(ctx, objectOf(t)) // which checks the signature; the path may have another version by now
-		return err
-	}
 	info, err := store.Stat(ctx, t.Path)
 	switch {
 	case err != nil:

@@ -4,17 +4,18 @@ import (
 	"context"
 	"errors"
 
+	"millrace/api"
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
-// Trees are those that lie over under-stores with write-back.
+// Trees are those of native under-stores, and those that lie over under-stores with write-back.
 type Trees interface {
 	// Locate checks the reader's right to a version, and returns a store for its bytes e.
-	// inObject says that these will come from the under-store.
-	Locate(ctx context.Context, volume uint64, obj ufs.Object, e block.Extent) (_ ufs.Store, inObject bool, _ error)
+	// These will come from the object, unless that is nil.
+	Locate(ctx context.Context, volume uint64, obj ufs.Object, e block.Extent) (ufs.Store, *api.StoredObject, error)
 }
 
 // source is what has a version at first hand.
@@ -22,6 +23,8 @@ type source struct {
 	store   ufs.Store
 	share   *admit.Share
 	checked bool // the leader has confirmed the version
+	// origin is the object that a file of a snapshot stands for; else nil.
+	origin *api.StoredObject
 }
 
 // from calls use with the source of a ticket's bytes e. It calls it again if the ticket turns out
@@ -31,8 +34,8 @@ func (u *UnderStore) from(ctx context.Context, t *block.Ticket, e block.Extent, 
 	if inTree() {
 		return u.fromTree(ctx, t, e, use)
 	}
-	err := u.fromUnderStore(ctx, t, use)
-	if err == nil || !ufs.IsTreeTag(t.Tag) || u.cfg.Mounts.Spec(t.MountID).GetUri() == ufs.NativeURI {
+	err := u.fromUnderStore(ctx, t.MountID, use)
+	if err == nil || !ufs.IsTreeTag(t.Tag) {
 		return err
 	}
 	if errors.Is(err, errs.Stale) || errors.Is(err, errs.NotFound) {
@@ -44,8 +47,8 @@ func (u *UnderStore) from(ctx context.Context, t *block.Ticket, e block.Extent, 
 	return err
 }
 
-func (u *UnderStore) fromUnderStore(ctx context.Context, t *block.Ticket, use func(source) error) error {
-	m, release, err := u.cfg.Mounts.Use(ctx, t.MountID)
+func (u *UnderStore) fromUnderStore(ctx context.Context, mount uint64, use func(source) error) error {
+	m, release, err := u.cfg.Mounts.Use(ctx, mount)
 	if err != nil {
 		return err
 	}
@@ -55,13 +58,15 @@ func (u *UnderStore) fromUnderStore(ctx context.Context, t *block.Ticket, use fu
 
 // fromTree needs nothing of the under-store for bytes that are in segments.
 func (u *UnderStore) fromTree(ctx context.Context, t *block.Ticket, e block.Extent, use func(source) error) error {
-	tree, inObject, err := u.cfg.Trees.Locate(ctx, t.MountID, objectOf(t), e)
+	tree, object, err := u.cfg.Trees.Locate(ctx, t.MountID, objectOf(t), e)
 	switch {
 	case err != nil:
 		return err
-	case inObject:
-		return u.fromUnderStore(ctx, t, func(below source) error { return use(source{tree, below.share, true}) })
+	case object.GetMount() != 0:
+		return u.fromUnderStore(ctx, object.GetMount(), func(below source) error { return use(source{tree, below.share, true, object}) })
+	case object != nil, u.cfg.Mounts.Spec(t.MountID).GetUri() == ufs.NativeURI:
+		return u.fromUnderStore(ctx, t.MountID, func(below source) error { return use(source{tree, below.share, true, nil}) })
 	default:
-		return use(source{tree, &u.segments, true})
+		return use(source{tree, &u.segments, true, nil})
 	}
 }

@@ -36,6 +36,7 @@ const (
 type UnderStoreConfig struct {
 	Mounts *mounttable.Table
 	Trees  Trees
+	Peers  Origin // is asked for the objects that files of snapshots stand for
 	// Refresh asks the masters for their mount table, until found holds.
 	Refresh   func(ctx context.Context, found func() bool) error
 	Semaphore *admit.Semaphore
@@ -77,6 +78,11 @@ func NewUnderStore(cfg UnderStoreConfig, reg prometheus.Registerer) (*UnderStore
 // Read implements Origin. It delivers the whole extent or returns an error.
 func (u *UnderStore) Read(ctx context.Context, req Request, sink Sink) (n int64, err error) {
 	err = u.from(ctx, req.Ticket, req.Extent, func(s source) error {
+		if s.origin != nil {
+			if n += u.fromCaches(ctx, s.origin, req.Skip(n), sink); n == req.Extent.Length {
+				return nil
+			}
+		}
 		got, err := u.read(ctx, s, req.Skip(n), sink)
 		n += got
 		return err

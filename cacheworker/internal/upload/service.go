@@ -111,6 +111,11 @@ func (s *Service) Upload(ctx context.Context, r *api.UploadRequest) (*api.Upload
 	}
 }
 
+// CopyOrigin implements api.UploadServiceServer.
+func (s *Service) CopyOrigin(ctx context.Context, r *api.CopyOriginRequest) (*api.CopyOriginReply, error) {
+	return &api.CopyOriginReply{}, s.cfg.Tree.CopyUp(ctx, r.GetFile())
+}
+
 func (s *Service) start(ctx context.Context, a *attempt) (<-chan *api.UploadReply, error) {
 	if s.running.Add(1) > maxAttempts {
 		s.running.Add(-1)

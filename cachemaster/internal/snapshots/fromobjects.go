@@ -1,0 +1,192 @@
+package snapshots
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+
+	"millrace/api"
+	"millrace/cachemaster/internal/convert"
+	"millrace/cachemaster/namespace"
+	"millrace/cachemaster/tree"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+// maxReasons bounds the names that a snapshot remembers as left out.
+const maxReasons = 5
+
+// listObjects spools what an under-store has at and below the source. It asks the under-store
+// itself: the namespace may answer from its cache.
+func (a *attempt) listObjects(ctx context.Context) error {
+	if a.source.Mount.Back != nil {
+		if err := a.s.Volumes.Flush(ctx, a.source); err != nil {
+			return err
+		}
+	}
+	store, release, err := a.s.Stores.Use(ctx, a.source.Mount)
+	if err != nil {
+		return err
+	}
+	defer release()
+	w := &objectWalk{attempt: a, object: a.byKey}
+	if v, ok := ufs.As[ufs.Versioner](store); ok && a.job.GetMethod() == versions {
+		w.object = probed(ctx, store, v.VersionIDs(ctx, a.source.Path))
+	}
+	err = a.s.Store.Trees(func(t *tree.Tx) (err error) {
+		w.parent, err = t.Inode(a.job.GetAt().GetDir())
+		return err
+	})
+	if err != nil {
+		return errs.Errorf(errs.NotFound, "the directory for the snapshot was removed")
+	}
+	top, err := store.Stat(ctx, a.source.Path)
+	switch {
+	case err != nil:
+		return err
+	case top.Type == ufs.File:
+		return w.addFile(0, "", top)
+	}
+	return w.walk(ctx, store, top)
+}
+
+func (a *attempt) byKey(file ufs.Info) (ufs.Object, error) {
+	if file.Unsettled && a.job.GetMethod() == reference {
+		return ufs.Object{}, errs.Errorf(errs.Busy, "it was changed a moment ago, and may change again unseen").WithHint("try again, or copy it")
+	}
+	return ufs.Object{Path: file.Path, Tag: file.Tag, Length: file.Size}, nil
+}
+
+// probed has the first version read, for which S3 wants a permission of its own.
+func probed(ctx context.Context, store ufs.Store, object func(ufs.Info) (ufs.Object, error)) func(ufs.Info) (ufs.Object, error) {
+	describer, unproven := ufs.As[ufs.Describer](store)
+	return func(file ufs.Info) (ufs.Object, error) {
+		obj, err := object(file)
+		if err == nil && unproven {
+			if _, err = describer.Describe(ctx, obj); errors.Is(err, errs.Permission) {
+				return obj, errs.Errorf(errs.Permission, "the credentials may not read versions").WithHint("allow s3:GetObjectVersion, or use --copy")
+			}
+			unproven = false
+		}
+		return obj, err
+	}
+}
+
+// objectWalk makes a tree of a recursive listing.
+type objectWalk struct {
+	*attempt
+
+	object func(ufs.Info) (ufs.Object, error)
+	parent tree.Inode // of the snapshot, whose owner its files get
+	open   []openDir  // from the top down to the last name
+}
+
+type openDir struct {
+	name  string
+	index uint64
+	// files are those of its files with whose names its last one begins. In byte order, only they
+	// can have the name of a directory that comes next.
+	files []string
+}
+
+func (w *objectWalk) walk(ctx context.Context, store ufs.Store, top ufs.Info) error {
+	if err := w.openDir("", top); err != nil {
+		return err
+	}
+	var failed error
+	options := ufs.ListOptions{Recursive: true, Markers: true, LeftOut: func(o ufs.LeftOut) {
+		if errors.Is(o.Err, errs.Unsupported) {
+			w.leaveOut(o)
+		} else {
+			failed = cmp.Or(failed, errs.WrapOnce(o.Err, "list", w.pathOf(o.Path)))
+		}
+	}}
+	for info, err := range store.List(ctx, top.Path, options) {
+		if err = cmp.Or(failed, err); err != nil {
+			return err
+		}
+		if rest, below := strings.CutPrefix(info.Path, ufs.Join(top.Path, "")); below && rest != "" {
+			failed = errs.WrapOnce(w.add(strings.Split(rest, "/"), info), "add", w.pathOf(info.Path))
+		}
+	}
+	return failed
+}
+
+func (a *attempt) pathOf(p string) string { return namespace.Absolute(string(a.source.Mount.Path), p) }
+
+func (w *objectWalk) leaveOut(o ufs.LeftOut) {
+	if w.leftOut.LeftOut++; len(w.leftOut.GetReasons()) < maxReasons {
+		w.leftOut.Reasons = append(w.leftOut.Reasons, []byte(convert.Reason(fmt.Sprintf("%s: %v", w.pathOf(o.Path), o.Err))))
+	}
+}
+
+// add spools a file or a directory's marker, and the directories above it that are new.
+func (w *objectWalk) add(names []string, info ufs.Info) error {
+	dirs := names
+	if info.Type == ufs.File {
+		dirs = names[:len(names)-1]
+	}
+	for i, name := range dirs {
+		if i+1 < len(w.open) && w.open[i+1].name == name {
+			continue
+		}
+		if w.open = w.open[:i+1]; slices.Contains(w.open[i].files, name) {
+			w.leaveOut(ufs.LeftOut{Path: info.Path, Err: errors.New("a file has the name of a directory above it")})
+			return nil
+		}
+		if err := w.openDir(name, ufs.Info{}); err != nil {
+			return err
+		}
+	}
+	if info.Type != ufs.File {
+		return nil
+	}
+	w.open = w.open[:len(dirs)+1]
+	dir, name := &w.open[len(dirs)], names[len(dirs)]
+	dir.files = append(slices.DeleteFunc(dir.files, func(f string) bool { return !strings.HasPrefix(name, f) }), name)
+	if err := w.addFile(dir.index, name, info); !errors.Is(err, errs.NotFound) { // else it was removed meanwhile
+		return err
+	}
+	return nil
+}
+
+func (w *objectWalk) openDir(name string, info ufs.Info) error {
+	node := &api.TreeNode{Name: []byte(name), Inode: w.inodeOf(syscall.S_IFDIR|0o755, info)}
+	if len(w.open) > 0 {
+		node.Dir = w.open[len(w.open)-1].index
+	}
+	err := w.note(node, 0)
+	w.open = append(w.open, openDir{name: name, index: node.GetIndex()})
+	return err
+}
+
+func (w *objectWalk) addFile(dir uint64, name string, info ufs.Info) error {
+	obj, err := w.object(info)
+	if err != nil {
+		return err
+	}
+	n := w.inodeOf(syscall.S_IFREG|0o644, info)
+	n.Size = obj.Length
+	return w.note(&api.TreeNode{Dir: dir, Name: []byte(name), Inode: n, Origin: w.originOf(obj)}, obj.Length)
+}
+
+func (a *attempt) originOf(obj ufs.Object) *api.StoredObject {
+	return &api.StoredObject{Mount: a.source.Mount.ID, Path: []byte(obj.Path), Tag: []byte(obj.Tag), Size: obj.Length, VersionId: obj.VersionID}
+}
+
+// inodeOf returns an inode with a mode and the parent's owner, unless the under-store keeps its own.
+func (w *objectWalk) inodeOf(mode uint32, info ufs.Info) *api.TreeInode {
+	n := &api.TreeInode{Mode: mode, Uid: w.parent.GetUid(), Gid: w.parent.GetGid(), CtimeNs: w.job.GetTimeNs(), MtimeNs: w.job.GetTimeNs()}
+	if !info.MTime.IsZero() {
+		n.MtimeNs = info.MTime.UnixNano()
+	}
+	if a := info.Attr; a != nil && a.Link == "" {
+		n.Mode, n.Uid, n.Gid = mode&syscall.S_IFMT|a.Mode, a.UID, a.GID
+	}
+	n.AtimeNs = n.GetMtimeNs()
+	return n
+}

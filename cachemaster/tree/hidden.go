@@ -1,0 +1,133 @@
+package tree
+
+import (
+	"cmp"
+	"strings"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/internal/errs"
+)
+
+// wipeBudget bounds the names that one step removes.
+const wipeBudget = 512
+
+// hide saves the root of a job's tree without an entry. Calls by inode are authorized by path, so
+// it has that of the job's target, as a removed inode has its last one.
+func (c *change) hide(root Inode, job Snapshot) {
+	root.Parent, root.Name, root.Links = c.volume.GetRoot(), job.GetTarget(), 1
+	c.saveInode(root)
+}
+
+func (c *change) addNodes(job Snapshot, nodes []*api.TreeNode) error {
+	for _, node := range nodes {
+		if err := c.addNode(job, node); err != nil {
+			return errs.Wrap(err, "add", string(node.GetName()))
+		}
+	}
+	return nil
+}
+
+func (c *change) addNode(job Snapshot, node *api.TreeNode) error {
+	n, _ := c.Inode(job.GetRoot() + node.GetIndex())
+	if max(node.GetIndex(), node.GetDir()) >= job.GetNumbers() || n.Exists() == (node.GetInode() != nil) || n.IsDir() {
+		return errs.Errorf(errs.Invalid, "its number was not reserved, or is taken")
+	}
+	if !n.Exists() {
+		n = Inode{job.GetRoot() + node.GetIndex(), node.GetInode()}
+		if err := c.fillNode(job, n, node); err != nil {
+			return err
+		}
+	}
+	if node.GetIndex() == 0 {
+		c.hide(n, job)
+		return nil
+	}
+	at, err := c.place(&api.TreeName{Dir: job.GetRoot() + node.GetDir(), Name: node.GetName()})
+	if err != nil || at.there.Exists() {
+		return cmp.Or[error](err, errs.Exists)
+	}
+	c.enter(n, at)
+	if c.saveInode(n); n.IsDir() {
+		c.saveInode(at.dir)
+	}
+	return nil
+}
+
+// fillNode completes an inode that has no name yet.
+func (c *change) fillNode(job Snapshot, n Inode, node *api.TreeNode) error {
+	n.Volume, n.Snapshot, n.ReadOnly = job.GetVolume(), job.ID, !job.GetClone()
+	n.Links, n.Subdirs, n.XattrBytes, n.Flocked, n.RangeLocked = 0, 0, 0, false, false
+	n.Version, n.Since = cmp.Or(n.GetVersion(), n.ID), cmp.Or(n.GetSince(), n.ID)
+	c.volume.Inodes++
+	for _, x := range node.GetXattrs() {
+		if err := c.setXattr(n, x); err != nil {
+			return err
+		}
+	}
+	return c.giveBytes(n, node.GetOrigin())
+}
+
+// giveBytes makes an inode a user of its content, or of a new one with an origin.
+func (c *change) giveBytes(n Inode, origin *api.StoredObject) (err error) {
+	switch {
+	case origin.GetSize() < 0 || origin.GetSize() > block.MaxWritten:
+		return errs.Errorf(errs.Invalid, "a file may have up to %d bytes", int64(block.MaxWritten))
+	case origin != nil:
+		c.readFromOrigin(n, origin)
+	case n.GetContent() != 0:
+		err = c.share(n)
+	}
+	n.FirstContent = n.GetContent()
+	return err
+}
+
+// replaceNode is for a file whose object was replaced or removed before it was copied.
+func (c *change) replaceNode(job Snapshot, node *api.TreeNode) error {
+	n, err := c.inode(job.GetRoot() + node.GetIndex())
+	switch {
+	case err != nil || n.GetSnapshot() != job.ID || n.GetContent() == 0 || n.GetLinks() != 1:
+		return cmp.Or[error](err, errs.Invalid)
+	case node.GetOrigin() == nil && node.GetIndex() == 0:
+		return errs.NotFound
+	case node.GetOrigin() == nil:
+		return c.remove(place{dir: c.needInode(n.GetParent()), name: string(n.GetName()), there: n})
+	}
+	c.discard(n.GetContent())
+	n.MtimeNs = node.GetInode().GetMtimeNs()
+	err = c.giveBytes(n, node.GetOrigin())
+	c.saveInode(n)
+	return err
+}
+
+// wipe removes a part of a job's tree, and ends the attempt that has built it.
+func (c *change) wipe(job Snapshot) error {
+	job.Attempt, job.Frozen = 0, 0
+	if root, _ := c.Inode(job.GetRoot()); root.Exists() {
+		if budget := wipeBudget; !c.empty(root, &budget) {
+			c.result.Id = root.ID
+			return nil
+		}
+		c.unshare(root)
+		root.Links = 0
+		c.retire(root)
+	}
+	if job.Root, job.Numbers = 0, 0; !job.Creating() {
+		job.EndedNs = cmp.Or(c.now, 1)
+	}
+	return nil
+}
+
+// empty removes what is below a directory, and reports whether the budget was enough.
+func (c *change) empty(dir Inode, budget *int) bool {
+	for _, k := range c.rests(key(entries, dir.ID), *budget) {
+		at := place{dir: dir, name: strings.TrimSuffix(k, "/"), there: c.needInode(number(c.get(key(entries, dir.ID) + k)))}
+		if at.there.IsDir() && !c.empty(at.there, budget) || c.remove(at) != nil {
+			return false
+		}
+		if *budget--; *budget == 0 {
+			return false
+		}
+	}
+	return true
+}
