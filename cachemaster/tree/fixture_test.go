@@ -114,6 +114,8 @@ func opOf(change proto.Message) *api.TreeOp {
 		op.Change = &api.TreeOp_Purge{Purge: c}
 	case *api.TreeReplicas:
 		op.Change = &api.TreeOp_Replicas{Replicas: c}
+	case *api.TreeSnapshotStep:
+		op.Change = &api.TreeOp_Snapshot{Snapshot: c}
 	case *api.TreeBackup:
 		op.Change = &api.TreeOp_Backup{Backup: c}
 	}
@@ -258,6 +260,7 @@ type derived struct {
 	keys         map[string]bool  // of the tables without values of their own
 	bytes        map[uint64]int64 // by content or segment
 	needed       map[uint64]bool  // inodes and contents that something names
+	users        map[uint64]uint32 // inodes and removals, by what they name
 	quota, count int64
 }
 
@@ -270,14 +273,20 @@ func (f *fixture) require(holds bool, format string, a ...any) {
 
 // checkInvariants compares the tables with each other.
 func (f *fixture) checkInvariants() {
-	d := &derived{keys: map[string]bool{}, bytes: map[uint64]int64{}, needed: map[uint64]bool{}}
+	d := &derived{keys: map[string]bool{}, bytes: map[uint64]int64{}, needed: map[uint64]bool{}, users: map[uint64]uint32{}}
 	for _, id := range f.Removals(0) {
-		f.require(!d.needed[id], "%d was removed twice", id)
 		d.needed[id] = true
+		d.users[id]++
 	}
 	f.checkExtents(d)
 	f.checkSegments(d)
 	f.checkInodes(d)
+	for id, users := range d.users {
+		c := load[api.TreeContent](f.Tx, key(contents, id))
+		f.require(users == max(c.GetUsers(), 1), "%d has %d users, and is %v", id, users, c)
+		f.require(c.GetUsers() == 0 || c.GetCharged() == d.bytes[id], "content %d has %d bytes, and is %v", id, d.bytes[id], c)
+		d.quota += c.GetCharged()
+	}
 	for k := range f.scan("", "") {
 		switch id := number(k[1:]); k[0] {
 		case bySegment, holds, entries, xattrs:
@@ -329,11 +338,12 @@ func (f *fixture) checkInodes(d *derived) {
 	for k := range f.scan(key(inodes), "") {
 		n := f.needInode(number(k))
 		f.require(d.needed[n.ID] == (n.GetLinks() == 0), "inode %v: among the removals is %v", n, d.needed[n.ID])
-		f.require(n.GetBytes() == d.bytes[n.GetContent()], "inode %v has %d bytes in extents", n, d.bytes[n.GetContent()])
+		f.require(n.GetBytes() == d.bytes[n.GetContent()] || f.isReleased(n), "inode %v has %d bytes in extents", n, d.bytes[n.GetContent()])
 		if id := n.GetContent(); id != 0 {
 			c := need[api.TreeContent](f.Tx, key(contents, id))
-			f.require(!d.needed[id] && c.GetInode() == n.ID && c.GetVersion() == n.GetVersion(), "inode %v has the content %v", n, c)
+			f.require((c.GetUsers() > 0 || c.GetInode() == n.ID) && c.GetVersion() == n.GetVersion(), "inode %v has the content %v", n, c)
 			d.needed[id] = true
+			d.users[id]++
 		}
 		var xattrBytes int
 		for name, value := range f.Xattrs(n.ID) {
@@ -342,7 +352,7 @@ func (f *fixture) checkInodes(d *derived) {
 		}
 		f.require(int(n.GetXattrBytes()) == xattrBytes, "inode %v has %d bytes of extended attributes", n, xattrBytes)
 		if n.GetLinks() > 0 {
-			d.quota, d.count = d.quota+n.GetBytes(), d.count+1
+			d.quota, d.count = d.quota+f.ownBytes(n), d.count+1
 			f.checkNames(d, n)
 		}
 	}
@@ -351,11 +361,18 @@ func (f *fixture) checkInodes(d *derived) {
 func (f *fixture) checkNames(d *derived, n Inode) {
 	paths := slices.Collect(f.Paths(n))
 	f.require(len(paths) == int(n.GetLinks()), "inode %v has the paths %q", n, paths)
+	top, hidden := f.needInode(f.root), f.Job(n.GetSnapshot())
+	if hidden.HiddenRoot() != 0 {
+		top = f.needInode(hidden.GetRoot())
+	}
 	for _, path := range paths {
-		found, err := f.Resolve(volume, path, false)
+		if hidden.HiddenRoot() != 0 {
+			path = strings.TrimPrefix(strings.TrimPrefix(path, string(hidden.GetTarget())), "/")
+		}
+		found, err := f.Walk(top, path, false)
 		f.require(found.ID == n.ID, "%q of inode %d leads to %d, %v", path, n.ID, found.ID, err)
 		if cut := strings.LastIndex(path, "/") + 1; path != "" {
-			dir, _ := f.Resolve(volume, path[:cut], false)
+			dir, _ := f.Walk(top, path[:cut], false)
 			d.keys[entryKey(dir.ID, path[cut:], n)] = true
 		}
 	}

@@ -2,6 +2,7 @@ package tree
 
 import (
 	"cmp"
+	"iter"
 	"strings"
 
 	"millrace/api"
@@ -11,6 +12,50 @@ import (
 
 // wipeBudget bounds the names that one step removes.
 const wipeBudget = 512
+
+// Nodes yields the names that a copy of a tree has, each with its inode. It leaves out the snapshots in
+// there, or each one of a schedule would have all earlier ones.
+func (t *Tx) Nodes(top Inode) iter.Seq2[*api.TreeNode, Inode] {
+	return func(yield func(*api.TreeNode, Inode) bool) {
+		w := &nodeWalk{Tx: t, yield: yield, linked: make(map[uint64]uint64)}
+		w.visit(0, "", top)
+	}
+}
+
+type nodeWalk struct {
+	*Tx
+
+	yield  func(*api.TreeNode, Inode) bool
+	next   uint64            // index
+	linked map[uint64]uint64 // the indexes of inodes with several names
+}
+
+// visit yields a name in the directory with an index, and all below it.
+func (w *nodeWalk) visit(dir uint64, name string, n Inode) (more bool) {
+	index, again := w.linked[n.ID]
+	node := &api.TreeNode{Index: index, Dir: dir, Name: []byte(name)}
+	if !again {
+		index, w.next = w.next, w.next+1
+		node.Index, node.Inode, n.Parent, n.Name = index, n.TreeInode, 0, nil
+		if n.GetXattrBytes() > 0 {
+			for name, value := range w.scan(key(xattrs, n.ID), "") {
+				node.Xattrs = append(node.Xattrs, &api.Xattr{Name: []byte(name), Value: append([]byte{}, value...)})
+			}
+		}
+		if n.GetLinks() > 1 {
+			w.linked[n.ID] = index
+		}
+	}
+	if more = w.yield(node, n); !more || !n.IsDir() {
+		return more
+	}
+	for k, child := range w.Children(n.ID, "") {
+		if (n.GetReadOnly() || !child.GetReadOnly()) && !w.visit(index, strings.TrimSuffix(k, "/"), child) {
+			return false
+		}
+	}
+	return true
+}
 
 // hide saves the root of a job's tree without an entry. Calls by inode are authorized by path, so
 // it has that of the job's target, as a removed inode has its last one.

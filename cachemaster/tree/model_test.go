@@ -33,6 +33,8 @@ type model struct {
 	writing   *Overlay          // on its way into the file
 	versions  []version         // the latest ones
 	moving    *api.TreeSegments // a compaction under way
+	copies    []*copyJob        // under way
+	copied    int
 }
 
 // version is what a commit has left.
@@ -62,6 +64,7 @@ func TestAgainstLocalFileSystem(t *testing.T) {
 			steps := []func(){
 				m.make, m.make, m.link, m.unlink, m.unlink, m.rename, m.rename, m.rename,
 				m.chmod, m.setXattr, m.commit, m.commit, m.commit, m.resolve, m.upkeep, m.compact,
+				m.advanceCopy, m.advanceCopy, m.advanceCopy, m.advanceCopy, m.touchSnapshot,
 			}
 			for step := range testmode.Size(600, 1500) {
 				pick(m, steps...)()
@@ -105,7 +108,7 @@ func (m *model) all() []node { return m.nodes(node{m.needInode(m.root), m.dir}) 
 
 // some returns the root or a node of one of the types.
 func (m *model) some(types ...uint32) node {
-	return pick(m, slices.DeleteFunc(m.all(), func(n node) bool { return n.ID != m.root && !slices.Contains(types, n.Type()) })...)
+	return pick(m, slices.DeleteFunc(m.all(), func(n node) bool { return n.GetReadOnly() || n.ID != m.root && !slices.Contains(types, n.Type()) })...)
 }
 
 // place returns a name, mostly in a directory, and its local path.
@@ -274,7 +277,9 @@ func (m *model) compact() {
 	if op := m.moving; op != nil {
 		if m.moving = nil; m.Segment(op.GetSynced()[0].GetSegment()).GetHolder() == m.session {
 			m.ok(m.stamped(opOf(op)))
-			m.require(m.Segment(op.GetMoves()[0].GetFrom()) == nil, "a segment outlasts its compaction")
+			for content := range m.SpansIn(op.GetMoves()[0].GetFrom(), 0, 0) { // others were copied meanwhile
+				m.require(!slices.ContainsFunc(op.GetMoves(), func(v *api.TreeMove) bool { return v.GetContent() == content }), "an extent outlasts its compaction")
+			}
 		}
 		return
 	}
@@ -313,6 +318,8 @@ type description struct {
 
 func (m *model) compare() {
 	m.checkInvariants()
+	seen, problems := m.verify(m.pager(pageRows, idle))
+	m.require(seen.Totals && problems == "", "%s", problems)
 	got, want := map[string]description{}, map[string]description{}
 	for _, n := range m.all() {
 		data, err := m.read(n.Inode)
@@ -360,6 +367,7 @@ func (m *model) describe(local string) description {
 
 // removeAll wants nothing to be left of a removed volume but the tombstones of its segments.
 func (m *model) removeAll() {
+	m.removeCopies()
 	for _, n := range slices.Backward(m.all()[1:]) {
 		dir, err := m.Resolve(volume, strings.TrimPrefix(path.Dir(n.path), m.dir), false)
 		must.OK(m.t, err)

@@ -143,7 +143,7 @@ func (c *change) stepJob(job Snapshot, op *api.TreeSnapshotStep) error {
 		return nil
 	case op.GetBegin():
 		return c.beginAttempt(job)
-	case op.GetAttempt() != job.GetAttempt():
+	case op.GetAttempt() != job.GetAttempt() || op.GetAttempt() == 0:
 		return errOvertaken
 	case op.GetSeen() != 0:
 		job.Frozen = min(job.GetFrozen(), op.GetSeen())

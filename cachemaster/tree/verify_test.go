@@ -110,6 +110,12 @@ func TestVerifyFindsDamage(t *testing.T) {
 		"has a tombstone":                   func(s *sample) { s.put(tombstoneKey(worker, s.sealed), nil) },
 
 		"*counts 1 bytes in 4 inodes": func(s *sample) { s.save(key(volumes, volume), &api.TreeVolume{Root: s.root, Bytes: 1, Inodes: 4}) },
+		"*more or fewer users": func(s *sample) {
+			s.copy(s.file.ID, "copy", false)
+			content := s.contentOf(s.file)
+			content.Users++
+			s.save(key(contents, s.file.GetContent()), content)
+		},
 		"*volume 2 has no root":       func(s *sample) { s.save(key(volumes, 2), &api.TreeVolume{Root: s.root}) },
 		"*is no directory":            func(s *sample) { s.put(key(entries, none)+"x", encodeNumber(s.file.ID)) },
 		"*counts no further names":    func(s *sample) { s.put(key(links, s.b.ID, s.root)+"x", nil) },

@@ -9,7 +9,7 @@
 // load jobs, and load jobs run to their ends. As many writers work on a native
 // under-store with three copies: they also append with fsync, and write files of
 // several segments. Programs on the mounts raise two counters there, under flock and
-// under fcntl. As many writers again do what the native ones do with write=back and three
+// under fcntl. Snapshots and clones are made of a directory that a writer keeps changing. As many writers again do what the native ones do with write=back and three
 // copies, half of them beginning with objects of other programs. They also save, rename
 // and remove checkpoint directories with a marker, and flush now and then. At the first
 // violation it exits 1 and prints the seed, with which it makes the same decisions again;
@@ -53,6 +53,8 @@
 //     later at random, and at the end, from emptied caches. A change that failed was done
 //     whole or not at all; on a mount, a file that only grew may have a part of it.
 //     At the end no copy is missing, and fsck finds nothing.
+//   - A snapshot or clone shows one instant between its call and its return, also when it is read
+//     again later. One that has failed is not there.
 //   - The same for write=back, where a read may wait for S3. After each flush, a plain client
 //     finds exactly what was confirmed, and at the end also what the cluster shows of the
 //     changes that failed. There is no conflict. When a marker reaches the server, that has

@@ -141,6 +141,7 @@ func (w *world) chaos(ctx context.Context, o options) error {
 		start(func(ctx context.Context, rng *rand.Rand) error { return w.keepRaising(ctx, l, rng) })
 	}
 	start(w.loadJobs)
+	start(w.takeSnapshots)
 	start(w.tell)
 	var faults errgroup.Group
 	for _, group := range []struct {

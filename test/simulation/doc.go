@@ -3,7 +3,7 @@
 //
 // The trees, the upkeep.Keeper, the replica.Nodes, their segment stores and their session keepers
 // are the real ones. The disks are vfs.MemFS. The network, Raft (a lock and a delay), the leases,
-// purging and the users are small stand-ins, which follow cachemaster/internal/native and
+// purging, the jobs of snapshots and the users are small stand-ins, which follow cachemaster/internal/native and
 // cacheworker/internal/native.
 //
 // A seed draws one history: a cluster, a workload, and a storm of faults or the death of one worker.

@@ -137,9 +137,10 @@ func (m *term) run() {
 					ops = append(ops, endOf(id))
 				}
 			}
+			ops = append(ops, cleanUp(t)...)
 			purge := &api.TreePurge{BackupsBeforeNs: time.Now().Add(-backupKeep).UnixNano()}
 			for removal := range t.Removals(0) {
-				if removal <= counters[0] {
+				if removal <= min(counters[0], t.LastPurgeable()) {
 					purge.Removals = append(purge.Removals, removal)
 				}
 			}

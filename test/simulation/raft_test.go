@@ -30,6 +30,7 @@ type raft struct {
 
 	files    map[string][]byte // by name; never changed in place
 	drafts   []*draft
+	copies   map[uint64][]byte // what each job has seen
 	holders  map[uint64]uint64 // the session that each segment was allocated to
 	received map[uint64]bool   // segments whose workers have learned of them
 	ended    map[uint64]bool   // sessions
@@ -37,7 +38,7 @@ type raft struct {
 
 func (r *raft) init(w *world, empty *bbolt.Tx) {
 	r.w, r.empty, r.files, r.holders, r.ended = w, empty, map[string][]byte{}, map[uint64]uint64{}, map[uint64]bool{}
-	r.received = map[uint64]bool{}
+	r.received, r.copies = map[uint64]bool{}, map[uint64][]byte{}
 	r.with(func(t *tree.Tx) {
 		t.AddVolume(volume, 0, 0, 0)
 		r.root = t.Volume(volume).GetRoot()
@@ -76,6 +77,8 @@ func (r *raft) apply(t *tree.Tx, op *api.TreeOp) *api.TreeResult {
 		for i := range uint64(change.Segments.GetAllocate()) {
 			r.holders[result.GetId()+i] = session
 		}
+	case *api.TreeOp_Snapshot:
+		r.noteStep(t, change.Snapshot)
 	case *api.TreeOp_Commit:
 		r.noteCommit(change.Commit, session, result.GetInode().GetVersion())
 	}

@@ -39,6 +39,8 @@ func (w *world) work() (stop func()) {
 				job = user.remove
 			case 1, 2:
 				job = user.read
+			case 5:
+				job = user.copy
 			case 3, 4: // nobody reads it before the end, so only upkeep finds its damage
 				u.name = fmt.Sprint("cold", r.Uint32())
 			}
@@ -149,7 +151,7 @@ func (w *world) overwrite(e *api.ContentExtent, on *run) {
 	d := &draft{size: at + 4, writes: []write{{at, []byte("race")}}}
 	w.raft.with(func(t *tree.Tx) {
 		for name := range w.raft.files {
-			if t.Lookup(w.raft.root, name).GetContent() == e.GetContent() {
+			if n := t.Lookup(w.raft.root, name); n.GetContent() == e.GetContent() && !n.GetReadOnly() {
 				d.name = name
 			}
 		}
@@ -221,7 +223,13 @@ func (u user) enter(ctx context.Context, d *draft, batch *replica.Batch, synced 
 }
 
 func (u user) remove() {
-	_, _ = u.propose(u.serving, u.w.unlink(u.name)) // the model follows the log
+	op := u.w.unlink(u.name)
+	u.w.raft.with(func(t *tree.Tx) {
+		if n := t.Lookup(u.w.raft.root, u.name); n.GetReadOnly() {
+			op = stepOf(&api.TreeSnapshotStep{Id: n.GetSnapshot(), Step: &api.TreeSnapshotStep_Remove{Remove: true}})
+		}
+	})
+	_, _ = u.propose(u.serving, op) // the model follows the log
 }
 
 func (w *world) unlink(name string) *api.TreeOp {

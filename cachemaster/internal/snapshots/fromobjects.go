@@ -155,7 +155,7 @@ func (w *objectWalk) add(names []string, info ufs.Info) error {
 }
 
 func (w *objectWalk) openDir(name string, info ufs.Info) error {
-	node := &api.TreeNode{Name: []byte(name), Inode: w.inodeOf(syscall.S_IFDIR|0o755, info)}
+	node := &api.TreeNode{Index: w.spool.inodes, Name: []byte(name), Inode: w.inodeOf(syscall.S_IFDIR|0o755, info)}
 	if len(w.open) > 0 {
 		node.Dir = w.open[len(w.open)-1].index
 	}
@@ -171,7 +171,7 @@ func (w *objectWalk) addFile(dir uint64, name string, info ufs.Info) error {
 	}
 	n := w.inodeOf(syscall.S_IFREG|0o644, info)
 	n.Size = obj.Length
-	return w.note(&api.TreeNode{Dir: dir, Name: []byte(name), Inode: n, Origin: w.originOf(obj)}, obj.Length)
+	return w.note(&api.TreeNode{Index: w.spool.inodes, Dir: dir, Name: []byte(name), Inode: n, Origin: w.originOf(obj)}, obj.Length)
 }
 
 func (a *attempt) originOf(obj ufs.Object) *api.StoredObject {

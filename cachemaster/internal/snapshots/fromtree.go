@@ -3,9 +3,6 @@ package snapshots
 import (
 	"cmp"
 	"context"
-	"maps"
-	"slices"
-	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -27,52 +24,13 @@ func (a *attempt) listTree(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		w := &treeWalk{attempt: a, t: t, linked: make(map[uint64]uint64)}
-		return w.visit(ctx, 0, "", top)
+		for node, n := range t.Nodes(top) {
+			n.Opaque = n.GetOpaque() || a.job.GetConfined() && access.LeadsAnywhere(string(n.GetTarget()))
+			if err := cmp.Or(a.note(node, n.GetSize()), ctx.Err()); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 	return cmp.Or(seen.Wait(), err)
-}
-
-type treeWalk struct {
-	*attempt
-
-	t      *tree.Tx
-	linked map[uint64]uint64 // the indexes of inodes with several names
-}
-
-// visit spools a name in the directory with an index, and all below it. It leaves out the
-// snapshots in there, or each of a schedule would have all earlier ones.
-func (w *treeWalk) visit(ctx context.Context, dir uint64, name string, n tree.Inode) error {
-	node := &api.TreeNode{Dir: dir, Name: []byte(name)}
-	var again bool
-	if node.Index, again = w.linked[n.ID]; !again {
-		w.fill(node, n)
-	}
-	if err := cmp.Or(w.note(node, n.GetSize()), ctx.Err()); err != nil || !n.IsDir() {
-		if n.GetLinks() > 1 {
-			w.linked[n.ID] = node.GetIndex()
-		}
-		return err
-	}
-	for key, child := range w.t.Children(n.ID, "") {
-		if child.GetReadOnly() && !n.GetReadOnly() {
-			continue
-		}
-		if err := w.visit(ctx, node.GetIndex(), strings.TrimSuffix(key, "/"), child); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (w *treeWalk) fill(node *api.TreeNode, n tree.Inode) {
-	node.Inode, n.Parent, n.Name = n.TreeInode, 0, nil
-	n.Opaque = n.GetOpaque() || w.job.GetConfined() && access.LeadsAnywhere(string(n.GetTarget()))
-	if n.GetXattrBytes() == 0 {
-		return
-	}
-	all := w.t.Xattrs(n.ID)
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		node.Xattrs = append(node.Xattrs, &api.Xattr{Name: []byte(name), Value: all[name]})
-	}
 }

@@ -24,7 +24,7 @@ const (
 type spool struct {
 	file   *os.File
 	w      *bufio.Writer
-	inodes uint64 // that have an index
+	inodes uint64 // so far, which is the index of the next one
 }
 
 func newSpool(dir string) (*spool, error) {
@@ -40,10 +40,8 @@ func newSpool(dir string) (*spool, error) {
 
 func (s *spool) close() { _ = s.file.Close() } // nothing of it is needed any more
 
-// add gives a node with an inode the next index.
 func (s *spool) add(node *api.TreeNode) error {
 	if node.GetInode() != nil {
-		node.Index = s.inodes
 		s.inodes++
 	}
 	_, err := protodelim.MarshalTo(s.w, node)
