@@ -3712,6 +3712,7 @@ type TreeSnapshot struct {
 	Frozen        uint64                 `protobuf:"varint,13,opt,name=frozen,proto3" json:"frozen,omitempty"`                   // the contents up to this one do not change in place
 	Root          uint64                 `protobuf:"varint,14,opt,name=root,proto3" json:"root,omitempty"`                       // the first of the numbers for its inodes; 0: it has none
 	Numbers       uint64                 `protobuf:"varint,15,opt,name=numbers,proto3" json:"numbers,omitempty"`                 // how many these are
+	Added         uint64                 `protobuf:"varint,21,opt,name=added,proto3" json:"added,omitempty"`                     // how many of them it has used
 	Totals        *SnapshotTotals        `protobuf:"bytes,16,opt,name=totals,proto3" json:"totals,omitempty"`                    // once it is published
 	Failure       []byte                 `protobuf:"bytes,17,opt,name=failure,proto3" json:"failure,omitempty"`                  // its inodes are being removed, or were
 	Kind          uint32                 `protobuf:"varint,18,opt,name=kind,proto3" json:"kind,omitempty"`                       // of the failure, see internal/errs
@@ -3852,6 +3853,13 @@ func (x *TreeSnapshot) GetRoot() uint64 {
 func (x *TreeSnapshot) GetNumbers() uint64 {
 	if x != nil {
 		return x.Numbers
+	}
+	return 0
+}
+
+func (x *TreeSnapshot) GetAdded() uint64 {
+	if x != nil {
+		return x.Added
 	}
 	return 0
 }
@@ -4833,7 +4841,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\fR\x04name\x12#\n" +
-	"\rlocked_ranges\x18\x05 \x01(\rR\flockedRanges\"\xc8\x04\n" +
+	"\rlocked_ranges\x18\x05 \x01(\rR\flockedRanges\"\xde\x04\n" +
 	"\fTreeSnapshot\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\fR\x06source\x12!\n" +
@@ -4850,7 +4858,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x04held\x18\f \x01(\x04R\x04held\x12\x16\n" +
 	"\x06frozen\x18\r \x01(\x04R\x06frozen\x12\x12\n" +
 	"\x04root\x18\x0e \x01(\x04R\x04root\x12\x18\n" +
-	"\anumbers\x18\x0f \x01(\x04R\anumbers\x123\n" +
+	"\anumbers\x18\x0f \x01(\x04R\anumbers\x12\x14\n" +
+	"\x05added\x18\x15 \x01(\x04R\x05added\x123\n" +
 	"\x06totals\x18\x10 \x01(\v2\x1b.millrace.v1.SnapshotTotalsR\x06totals\x12\x18\n" +
 	"\afailure\x18\x11 \x01(\fR\afailure\x12\x12\n" +
 	"\x04kind\x18\x12 \x01(\rR\x04kind\x12\x18\n" +

@@ -22,6 +22,7 @@
 //	internal/scheduler     load jobs and schedules, with their files in jobfiles
 //	internal/authz         who may call what
 //	internal/native        native under-stores by paths and by inodes; sessions
+//	internal/snapshots     the jobs and schedules of snapshots and clones
 //	internal/rpc           the gRPC server
 //
 // What is replicated changes only through a committed command. Liveness, the block map, hot

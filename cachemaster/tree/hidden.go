@@ -36,7 +36,7 @@ func (w *nodeWalk) visit(dir uint64, name string, n Inode) (more bool) {
 	node := &api.TreeNode{Index: index, Dir: dir, Name: []byte(name)}
 	if !again {
 		index, w.next = w.next, w.next+1
-		node.Index, node.Inode, n.Parent, n.Name = index, n.TreeInode, 0, nil
+		node.Index, node.Inode, n.Parent, n.Name, n.Draft = index, n.TreeInode, 0, nil, 0
 		if n.GetXattrBytes() > 0 {
 			for name, value := range w.scan(key(xattrs, n.ID), "") {
 				node.Xattrs = append(node.Xattrs, &api.Xattr{Name: []byte(name), Value: append([]byte{}, value...)})
@@ -64,33 +64,51 @@ func (c *change) hide(root Inode, job Snapshot) {
 	c.saveInode(root)
 }
 
+// addNodes reads little, since writers wait meanwhile: new inodes come in the order of their
+// indexes, and names in that of their directories.
 func (c *change) addNodes(job Snapshot, nodes []*api.TreeNode) error {
+	var dir Inode
 	for _, node := range nodes {
-		if err := c.addNode(job, node); err != nil {
+		n, err := c.nodeInode(job, node)
+		if id := job.GetRoot() + node.GetDir(); err == nil && dir.ID != id && n.ID != job.GetRoot() {
+			dir, err = c.Inode(id)
+		}
+		if err == nil {
+			err = c.nameNode(job, n, place{dir: dir, name: string(node.GetName())})
+		}
+		if err != nil {
 			return errs.Wrap(err, "add", string(node.GetName()))
 		}
 	}
 	return nil
 }
 
-func (c *change) addNode(job Snapshot, node *api.TreeNode) error {
-	n, _ := c.Inode(job.GetRoot() + node.GetIndex())
-	if max(node.GetIndex(), node.GetDir()) >= job.GetNumbers() || n.Exists() == (node.GetInode() != nil) || n.IsDir() {
-		return errs.Errorf(errs.Invalid, "its number was not reserved, or is taken")
-	}
-	if !n.Exists() {
-		n = Inode{job.GetRoot() + node.GetIndex(), node.GetInode()}
-		if err := c.fillNode(job, n, node); err != nil {
-			return err
+// nodeInode returns the inode that a node makes, or gives a further name.
+func (c *change) nodeInode(job Snapshot, node *api.TreeNode) (Inode, error) {
+	n := Inode{job.GetRoot() + node.GetIndex(), node.GetInode()}
+	switch {
+	case !n.Exists() && node.GetIndex() < job.GetAdded():
+		if n, _ = c.Inode(n.ID); n.Exists() && !n.IsDir() {
+			return n, nil
 		}
+	case n.Exists() && node.GetIndex() == job.GetAdded() && job.GetAdded() < job.GetNumbers():
+		job.Added++
+		return n, c.fillNode(job, n, node)
 	}
-	if node.GetIndex() == 0 {
+	return n, errs.Errorf(errs.Invalid, "its number is not the next one, or that of a file")
+}
+
+func (c *change) nameNode(job Snapshot, n Inode, at place) error {
+	if n.ID == job.GetRoot() {
 		c.hide(n, job)
 		return nil
 	}
-	at, err := c.place(&api.TreeName{Dir: job.GetRoot() + node.GetDir(), Name: node.GetName()})
-	if err != nil || at.there.Exists() {
-		return cmp.Or[error](err, errs.Exists)
+	if err := at.check(); err != nil || at.dir.GetSnapshot() != job.ID {
+		return cmp.Or[error](err, errs.Invalid)
+	}
+	// The names of another tree cannot collide.
+	if job.GetMethod() != api.SnapshotMethod_SNAPSHOT_METHOD_SHARE && c.Lookup(at.dir.ID, at.name).Exists() {
+		return errs.Exists
 	}
 	c.enter(n, at)
 	if c.saveInode(n); n.IsDir() {
@@ -157,7 +175,7 @@ func (c *change) wipe(job Snapshot) error {
 		root.Links = 0
 		c.retire(root)
 	}
-	if job.Root, job.Numbers = 0, 0; !job.Creating() {
+	if job.Root, job.Numbers, job.Added = 0, 0, 0; !job.Creating() {
 		job.EndedNs = cmp.Or(c.now, 1)
 	}
 	return nil

@@ -32,20 +32,28 @@ func (c *change) place(at *api.TreeName) (p place, err error) {
 		p.name = string(at.GetName())
 		p.dir, err = c.inode(at.GetDir())
 	}
-	switch {
-	case err != nil:
-		return p, err
-	case !p.dir.IsDir():
-		return p, errs.NotDir
-	case p.dir.GetLinks() == 0:
-		return p, errs.Errorf(errs.NotFound, "its directory was removed")
-	case len(p.name) > maxName:
-		return p, errs.Errorf(errs.Invalid, "a name of %d bytes is too long: at most %d are allowed", len(p.name), maxName)
-	case p.name == "" || p.name == "." || p.name == ".." || strings.ContainsAny(p.name, "/\x00"):
-		return p, errs.Errorf(errs.Invalid, "%q is no name of a file", p.name)
+	if err == nil {
+		err = p.check()
 	}
-	p.there = c.Lookup(p.dir.ID, p.name)
-	return p, nil
+	if err == nil {
+		p.there = c.Lookup(p.dir.ID, p.name)
+	}
+	return p, err
+}
+
+// check refuses a name that nothing can have.
+func (p place) check() error {
+	switch {
+	case !p.dir.IsDir():
+		return errs.NotDir
+	case p.dir.GetLinks() == 0:
+		return errs.Errorf(errs.NotFound, "its directory was removed")
+	case len(p.name) > maxName:
+		return errs.Errorf(errs.Invalid, "a name of %d bytes is too long: at most %d are allowed", len(p.name), maxName)
+	case p.name == "" || p.name == "." || p.name == ".." || strings.ContainsAny(p.name, "/\x00"):
+		return errs.Errorf(errs.Invalid, "%q is no name of a file", p.name)
+	}
+	return nil
 }
 
 func (c *change) freePlace(at *api.TreeName) (place, error) {

@@ -205,7 +205,7 @@ func lockedFilesAreRenamed(a, b *site) {
 	a.ok(next.Close())
 
 	// An empty file that follows an empty one is another file, although a bucket has one ETag for both.
-	putEmpty := func() { // the close is not the last one while a parallel test forks
+	putEmpty := func() { // the close commits later if the mount's search of /proc takes too long
 		f := a.create("empty", "")
 		a.ok(errors.Join(f.Sync(), f.Close()))
 	}

@@ -180,13 +180,13 @@ func (s *Service) wipe(ctx context.Context, j tree.Snapshot) error {
 	}
 }
 
-// batch is step for one of many. The state machine applies one operation at a time, so a pause
-// of the same length leaves at least half of its time to writers.
+// batch is step for one of many. The state machine applies one operation at a time, and writers
+// wait for it. With a pause of two thirds of the step's time they keep about half of their rate.
 func (s *Service) batch(ctx context.Context, volume uint64, step *api.TreeSnapshotStep) (*api.TreeResult, error) {
 	began := s.Clock.Now()
 	result, err := s.step(ctx, volume, step, nil)
 	if err != nil {
 		return nil, err
 	}
-	return result, await.Sleep(ctx, s.Clock, s.Clock.Now().Sub(began))
+	return result, await.Sleep(ctx, s.Clock, s.Clock.Now().Sub(began)*2/3)
 }
