@@ -1313,6 +1313,7 @@ type Inode struct {
 	Dropped       bool                   `protobuf:"varint,13,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	ReadOnly      bool                   `protobuf:"varint,14,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	ObjectTag     []byte                 `protobuf:"bytes,15,opt,name=object_tag,json=objectTag,proto3" json:"object_tag,omitempty"`
+	HasXattrs     bool                   `protobuf:"varint,16,opt,name=has_xattrs,json=hasXattrs,proto3" json:"has_xattrs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1450,6 +1451,13 @@ func (x *Inode) GetObjectTag() []byte {
 		return x.ObjectTag
 	}
 	return nil
+}
+
+func (x *Inode) GetHasXattrs() bool {
+	if x != nil {
+		return x.HasXattrs
+	}
+	return false
 }
 
 // AttrChange says which attributes are to be set.
@@ -1894,7 +1902,7 @@ const file_common_proto_rawDesc = "" +
 	"\batime_ns\x18\x04 \x01(\x03R\aatimeNs\x12\x19\n" +
 	"\bctime_ns\x18\x05 \x01(\x03R\actimeNs\x12\x12\n" +
 	"\x04link\x18\x06 \x01(\fR\x04link\x12(\n" +
-	"\x05inode\x18\a \x01(\v2\x12.millrace.v1.InodeR\x05inode\"\x80\x03\n" +
+	"\x05inode\x18\a \x01(\v2\x12.millrace.v1.InodeR\x05inode\"\x9f\x03\n" +
 	"\x05Inode\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
@@ -1912,7 +1920,9 @@ const file_common_proto_rawDesc = "" +
 	"\adropped\x18\r \x01(\bR\adropped\x12\x1b\n" +
 	"\tread_only\x18\x0e \x01(\bR\breadOnly\x12\x1d\n" +
 	"\n" +
-	"object_tag\x18\x0f \x01(\fR\tobjectTag\"\xf2\x01\n" +
+	"object_tag\x18\x0f \x01(\fR\tobjectTag\x12\x1d\n" +
+	"\n" +
+	"has_xattrs\x18\x10 \x01(\bR\thasXattrs\"\xf2\x01\n" +
 	"\n" +
 	"AttrChange\x12\x17\n" +
 	"\x04mode\x18\x01 \x01(\rH\x00R\x04mode\x88\x01\x01\x12\x15\n" +

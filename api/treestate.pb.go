@@ -2501,7 +2501,7 @@ type TreeContent struct {
 	Released bool   `protobuf:"varint,7,opt,name=released,proto3" json:"released,omitempty"` // it has no extents, and is read from that object, or from origin
 	// Of a shared content, whose bytes do not change:
 	Users         uint32        `protobuf:"varint,8,opt,name=users,proto3" json:"users,omitempty"`     // the inodes and removals that name it; 0: it is not shared
-	Charged       int64         `protobuf:"varint,9,opt,name=charged,proto3" json:"charged,omitempty"` // what its volume counts for it, in place of the bytes of its inodes
+	Charged       int64         `protobuf:"varint,9,opt,name=charged,proto3" json:"charged,omitempty"` // what its volume counts for it, in place of the bytes of its inodes, until it has a family
 	Origin        *StoredObject `protobuf:"bytes,10,opt,name=origin,proto3" json:"origin,omitempty"`   // while it is released
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -13,7 +13,6 @@ import (
 	"millrace/ufs"
 )
 
-
 // Overlay is the trees that lie over the under-stores with write-back.
 type Overlay interface {
 	// Find says what the tree knows of a path. It follows the links on the way there.

@@ -40,8 +40,7 @@ func (c *change) commit(op *api.TreeCommit) (Inode, error) {
 func replacesAll(op *api.TreeCommit) bool { return op.Cut != nil && op.GetCut() == 0 }
 
 func (c *change) commitTo(n Inode, op *api.TreeCommit) error {
-	c.unshare(n)
-	bytes := c.ownBytes(n)
+	bytes := c.ownBytes(n) // the volume stops counting these, and counts what the file owns afterwards
 	c.result.Prior = n.GetVersion()
 	c.noteSynced(op.GetSynced())
 	if err := c.checkQuorums(op.GetExtents()); err != nil {
@@ -51,8 +50,8 @@ func (c *change) commitTo(n Inode, op *api.TreeCommit) error {
 		return err
 	}
 	if n.GetLinks() > 0 {
-		c.volume.Bytes += n.GetBytes() - bytes
-	} else if quota := c.op.GetQuotaBytes(); quota > 0 && n.GetBytes() > max(quota-c.volume.GetBytes(), bytes) {
+		c.volume.Bytes += c.ownBytes(n) - bytes
+	} else if quota := c.op.GetQuotaBytes(); quota > 0 && c.ownBytes(n) > max(quota-c.volume.GetBytes(), bytes) {
 		return errs.Errorf(errs.NoSpace, "the removed file would exceed what the under-store's quota_bytes leaves")
 	}
 	n.MtimeNs, n.Draft, n.ObjectTag = c.now, op.GetDraft(), nil
@@ -105,8 +104,13 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 		n.Since, n.Size = n.GetVersion(), op.GetCut()
 	}
 	content := c.contentToWrite(n, op)
+	var grown int64 // what the segments have more
+	replace := func(e block.Extent, bytes int64) {
+		dropped, freed := c.punch(n.GetContent(), e)
+		n.Bytes, grown = n.GetBytes()+bytes-dropped, grown+bytes-freed
+	}
 	if op.Cut != nil {
-		n.Bytes -= c.punch(n.GetContent(), block.Extent{Offset: n.GetSize(), Length: block.MaxWritten})
+		replace(block.Extent{Offset: n.GetSize(), Length: block.MaxWritten}, 0)
 	}
 	for _, e := range op.GetExtents() {
 		span := wire.ToSpan(e)
@@ -120,12 +124,14 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 		if span.Offset < n.GetSize() {
 			n.Since = n.GetVersion()
 		}
-		n.Bytes += span.Length - c.punch(n.GetContent(), span.Extent)
+		replace(span.Extent, span.Length)
 		if err := c.insert(n.GetContent(), span); err != nil {
 			return err
 		}
 	}
-	n.Size = max(n.GetSize(), size)
+	if n.Size = max(n.GetSize(), size); c.familyOf(n.GetContent()) != 0 {
+		c.volume.Bytes += grown
+	}
 	content.Version, content.Since = n.GetVersion(), n.GetSince()
 	c.save(key(contents, n.GetContent()), content)
 	return nil
@@ -143,7 +149,7 @@ func (c *change) contentToWrite(n Inode, op *api.TreeCommit) *api.TreeContent {
 		if content.GetUsers() == 0 && old > c.volume.GetFrozen() {
 			return content
 		}
-		c.copyExtents(old, n.GetVersion())
+		c.copyContent(n, content, n.GetVersion())
 	}
 	if n.Content = n.GetVersion(); old != 0 {
 		c.discard(old)

@@ -2,7 +2,8 @@
 // contents of files as extents in segments, and the sessions of those who use them, with their
 // file locks. It is a set of tables in one bbolt bucket (FORMAT.md) and the operations on them, and
 // knows neither Raft nor a clock nor the network. A volume is the tree of one native under-store.
-// Snapshots and clones are directories in it (snapshots.go), whose files share contents (sharing.go).
+// Snapshots and clones are directories in it (snapshots.go), whose files share contents (sharing.go)
+// or parts of them (families.go).
 //
 // Changes collect in an Overlay in memory, whose owner writes it to the file now and then.
 //
@@ -23,7 +24,7 @@
 //     their workers confirm them. Those that a backup names are retained first.
 //   - No operation takes the last good replica from a segment that has extents.
 //   - A removed inode or a replaced content stops counting towards the quota at once, and is
-//     freed by a later purge. A shared content counts once, until its last user is purged.
+//     freed by a later purge. Shared bytes count once, until their last user is purged.
 //   - A content that is shared, or that a job has frozen, is copied before its bytes change.
 //   - Only its job changes a hidden tree, and nothing changes a snapshot.
 package tree

@@ -21,18 +21,30 @@ func (t *Tx) Spans(content uint64, e block.Extent) iter.Seq[block.Span] {
 	}
 }
 
-// punch makes a hole, and returns how many bytes were there.
-func (t *Tx) punch(content uint64, hole block.Extent) (bytes int64) {
-	for _, span := range slices.Collect(t.Spans(content, hole)) {
-		t.deleteSpan(content, span)
-		before, behind := span.Without(hole)
-		t.putSpan(content, before)
-		t.putSpan(content, behind)
-		dropped := span.Length - before.Length - behind.Length
-		t.addLive(span.Segment, -dropped)
-		bytes += dropped
+// punch makes a hole. It returns how many bytes were there, and how many of them no relative has.
+func (t *Tx) punch(content uint64, hole block.Extent) (dropped, freed int64) {
+	spans := slices.Collect(t.Spans(content, hole))
+	if len(spans) == 0 {
+		return 0, 0
 	}
-	return bytes
+	relatives := t.relatives(content)
+	for _, span := range spans {
+		gone := t.cutOut(content, span, hole)
+		last := lengthOf(t.except(relatives, gone))
+		if dropped, freed = dropped+gone.Length, freed+last; last > 0 {
+			t.addLive(span.Segment, -last)
+		}
+	}
+	return dropped, freed
+}
+
+// cutOut takes a hole out of one extent, and returns what was there. Its segment is not told.
+func (t *Tx) cutOut(content uint64, span block.Span, hole block.Extent) block.Span {
+	t.deleteSpan(content, span)
+	before, behind := span.Without(hole)
+	t.putSpan(content, before)
+	t.putSpan(content, behind)
+	return span.Cut(hole)
 }
 
 // insert puts a span into a hole.
@@ -44,6 +56,12 @@ func (c *change) insert(content uint64, span block.Span) error {
 	}
 	extend(s, span)
 	c.saveSegment(span.Segment, s)
+	c.putJoined(content, span)
+	return nil
+}
+
+// putJoined is putSpan, and makes one extent of it and the one before if it can.
+func (c *change) putJoined(content uint64, span block.Span) {
 	if value := c.get(key(extents, content, uint64(span.Offset))); value != nil {
 		before := wire.ToSpan(decode[api.TreeExtent](c.Tx, value))
 		if joined, ok := before.Join(span); ok {
@@ -52,7 +70,6 @@ func (c *change) insert(content uint64, span block.Span) error {
 		}
 	}
 	c.putSpan(content, span)
-	return nil
 }
 
 func (c *change) moveAll(moves []*api.TreeMove) error {
@@ -67,8 +84,8 @@ func (c *change) moveAll(moves []*api.TreeMove) error {
 	return err
 }
 
-// move puts a span where its content has bytes of the segment from. A content only loses
-// extents in a sealed segment, so those are still the bytes that were copied.
+// move puts a span where its content has bytes of the segment from, and where its relatives have those. A
+// content only loses extents in a sealed segment, so those are still the bytes that were copied.
 func (c *change) move(op *api.TreeMove) error {
 	to := wire.ToSpan(op.GetTo())
 	if !to.Valid() || c.Segment(op.GetFrom()).GetHolder() != 0 {
@@ -76,6 +93,7 @@ func (c *change) move(op *api.TreeMove) error {
 	}
 	for _, old := range slices.Collect(c.Spans(op.GetContent(), to.Extent)) {
 		if part := to.Cut(old.Extent); old.Segment == op.GetFrom() {
+			c.moveRelatives(op.GetContent(), old.Cut(part.Extent), part)
 			c.punch(op.GetContent(), part.Extent)
 			if err := c.insert(op.GetContent(), part); err != nil {
 				return err
@@ -85,14 +103,13 @@ func (c *change) move(op *api.TreeMove) error {
 	return nil
 }
 
-// SpansIn yields the extents that lie in a segment, each with its content, in the order of those.
-// It begins behind the extent of afterContent that ends at afterEnd.
-func (t *Tx) SpansIn(segment, afterContent uint64, afterEnd int64) iter.Seq2[uint64, block.Span] {
-	return func(yield func(uint64, block.Span) bool) {
-		for rest := range t.scan(key(bySegment, segment), key(bySegment, afterContent, uint64(afterEnd)+1)[1:]) {
-			if !yield(number(rest), wire.ToSpan(need[api.TreeExtent](t, key(extents)+rest))) {
-				return
+func (c *change) moveRelatives(content uint64, from, to block.Span) {
+	for _, relative := range c.relatives(content) {
+		for _, part := range c.common(relative, from) {
+			for _, span := range slices.Collect(c.Spans(relative, part.Extent)) {
+				c.cutOut(relative, span, part.Extent)
 			}
+			c.putJoined(relative, to.Cut(part.Extent))
 		}
 	}
 }

@@ -257,9 +257,9 @@ func (f *fixture) purge(keep func(id uint64) bool) {
 
 // derived is what follows from the tables that were seen so far about the others.
 type derived struct {
-	keys         map[string]bool  // of the tables without values of their own
-	bytes        map[uint64]int64 // by content or segment
-	needed       map[uint64]bool  // inodes and contents that something names
+	keys         map[string]bool   // of the tables without values of their own
+	bytes        map[uint64]int64  // by content or segment
+	needed       map[uint64]bool   // inodes and contents that something names
 	users        map[uint64]uint32 // inodes and removals, by what they name
 	quota, count int64
 }
@@ -284,7 +284,7 @@ func (f *fixture) checkInvariants() {
 	for id, users := range d.users {
 		c := load[api.TreeContent](f.Tx, key(contents, id))
 		f.require(users == max(c.GetUsers(), 1), "%d has %d users, and is %v", id, users, c)
-		f.require(c.GetUsers() == 0 || c.GetCharged() == d.bytes[id], "content %d has %d bytes, and is %v", id, d.bytes[id], c)
+		f.require(c.GetUsers() == 0 || f.familyOf(id) != 0 || c.GetCharged() == d.bytes[id], "content %d has %d bytes, and is %v", id, d.bytes[id], c)
 		d.quota += c.GetCharged()
 	}
 	for k := range f.scan("", "") {
@@ -292,7 +292,7 @@ func (f *fixture) checkInvariants() {
 		case bySegment, holds, entries, xattrs:
 			f.require(d.keys[k], "the row %q is left over", k)
 			delete(d.keys, k)
-		case contents, extents:
+		case contents, extents, families:
 			f.require(d.needed[id], "nothing names the content %d", id)
 		case links:
 			f.require(f.needInode(id).GetLinks() > 1, "the further name %q is left over", k)
@@ -308,7 +308,7 @@ func (f *fixture) checkInvariants() {
 }
 
 func (f *fixture) checkExtents(d *derived) {
-	ends := map[uint64]int64{}
+	ends, seen := map[uint64]int64{}, map[[4]int64]bool{}
 	for k, value := range f.scan(key(extents), "") {
 		content, s := number(k), wire.ToSpan(decode[api.TreeExtent](f.Tx, value))
 		f.require(s.Valid() && s.Offset >= ends[content] && number(k[numberSize:]) == uint64(s.End()), "extent %q is %#v", k, s)
@@ -316,7 +316,18 @@ func (f *fixture) checkExtents(d *derived) {
 		f.require(s.Reach() <= f.Segment(s.Segment).GetLength(), "extent %#v lies beyond the length of its segment", s)
 		ends[content] = s.End()
 		d.bytes[content] += s.Length
-		d.bytes[s.Segment] += s.Length
+		live := s.Length
+		if family := f.familyOf(content); family != 0 {
+			live = 0
+			for at := s.Offset; at < s.End(); at++ {
+				b := s.Cut(block.Extent{Offset: at, Length: 1})
+				if place := [4]int64{int64(family), at, int64(b.Segment), b.Position + b.Skip}; !seen[place] {
+					seen[place], live = true, live+1
+				}
+			}
+			d.quota += live
+		}
+		d.bytes[s.Segment] += live
 		d.keys[key(bySegment, s.Segment, content, uint64(s.End()))] = true
 	}
 }

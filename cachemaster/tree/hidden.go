@@ -22,6 +22,17 @@ func (t *Tx) Nodes(top Inode) iter.Seq2[*api.TreeNode, Inode] {
 	}
 }
 
+// Node returns a node without a name that has n, which loses its own, and its extended attributes.
+func (t *Tx) Node(n Inode) *api.TreeNode {
+	node := &api.TreeNode{Inode: n.TreeInode}
+	if n.Parent, n.Name, n.Draft = 0, nil, 0; n.GetXattrBytes() > 0 {
+		for name, value := range t.scan(key(xattrs, n.ID), "") {
+			node.Xattrs = append(node.Xattrs, &api.Xattr{Name: []byte(name), Value: append([]byte{}, value...)})
+		}
+	}
+	return node
+}
+
 type nodeWalk struct {
 	*Tx
 
@@ -33,19 +44,14 @@ type nodeWalk struct {
 // visit yields a name in the directory with an index, and all below it.
 func (w *nodeWalk) visit(dir uint64, name string, n Inode) (more bool) {
 	index, again := w.linked[n.ID]
-	node := &api.TreeNode{Index: index, Dir: dir, Name: []byte(name)}
+	node := &api.TreeNode{}
 	if !again {
-		index, w.next = w.next, w.next+1
-		node.Index, node.Inode, n.Parent, n.Name, n.Draft = index, n.TreeInode, 0, nil, 0
-		if n.GetXattrBytes() > 0 {
-			for name, value := range w.scan(key(xattrs, n.ID), "") {
-				node.Xattrs = append(node.Xattrs, &api.Xattr{Name: []byte(name), Value: append([]byte{}, value...)})
-			}
-		}
-		if n.GetLinks() > 1 {
+		node, index = w.Node(n), w.next
+		if w.next++; n.GetLinks() > 1 {
 			w.linked[n.ID] = index
 		}
 	}
+	node.Index, node.Dir, node.Name = index, dir, []byte(name)
 	if more = w.yield(node, n); !more || !n.IsDir() {
 		return more
 	}
@@ -171,7 +177,6 @@ func (c *change) wipe(job Snapshot) error {
 			c.result.Id = root.ID
 			return nil
 		}
-		c.unshare(root)
 		root.Links = 0
 		c.retire(root)
 	}

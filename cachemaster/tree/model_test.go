@@ -277,8 +277,8 @@ func (m *model) compact() {
 	if op := m.moving; op != nil {
 		if m.moving = nil; m.Segment(op.GetSynced()[0].GetSegment()).GetHolder() == m.session {
 			m.ok(m.stamped(opOf(op)))
-			for content := range m.SpansIn(op.GetMoves()[0].GetFrom(), 0, 0) { // others were copied meanwhile
-				m.require(!slices.ContainsFunc(op.GetMoves(), func(v *api.TreeMove) bool { return v.GetContent() == content }), "an extent outlasts its compaction")
+			for content := range m.SpansIn(op.GetMoves()[0].GetFrom(), 0, 0) { // a relative may keep what was dropped meanwhile
+				m.require(m.familyOf(content) != 0, "an extent outlasts its compaction")
 			}
 		}
 		return

@@ -123,7 +123,6 @@ func (c *change) remove(at place) error {
 	if c.HasChildren(n) {
 		return errs.NotEmpty
 	}
-	c.unshare(n)
 	if c.detach(at); n.GetLinks() == 0 {
 		n.Parent, n.Name = c.volume.GetRoot(), []byte(c.Path(at.dir.ID, at.name))
 		c.retire(n)

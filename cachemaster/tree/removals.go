@@ -81,12 +81,20 @@ func (t *Tx) freeContent(id uint64, budget *int) bool {
 	}
 	t.delete(key(contents, id))
 	var end int64
+	var volume uint64
 	for span := range t.Spans(id, block.Extent{Length: block.MaxWritten}) {
 		if *budget == 0 {
 			break
 		}
-		*budget, end = *budget-1, span.End()
+		if *budget, end = *budget-1, span.End(); volume == 0 && t.familyOf(id) != 0 {
+			volume = t.Segment(span.Segment).GetVolume()
+		}
 	}
-	t.punch(id, block.Extent{Length: end})
+	if _, freed := t.punch(id, block.Extent{Length: end}); volume != 0 {
+		t.uncount(volume, freed)
+	}
+	if *budget > 0 {
+		t.leaveFamily(id)
+	}
 	return *budget > 0
 }

@@ -2,20 +2,19 @@ package tree
 
 import (
 	"math"
-	"slices"
 
 	"millrace/api"
-	"millrace/block"
 	"millrace/internal/errs"
 )
 
-// A shared content counts the inodes and removals that name it. It has extents, or is read from its
-// origin: an object of another under-store. Whatever changes these counts or what the volume is
+// A shared content never changes again, and counts the inodes and removals that name it. It has
+// extents, or is read from its origin: an object of another under-store. Whatever changes these counts or what the volume is
 // charged also takes a number, by which Verify knows that its sums are not of one moment.
 
-// ownBytes returns what the volume counts for a file that has a name.
+// ownBytes returns what the volume counts for a file that has a name. The bytes of a content that is
+// shared or has a family count apart from its files, until it is freed.
 func (t *Tx) ownBytes(n Inode) int64 {
-	if n.GetContent() != 0 && t.contentOf(n).GetUsers() > 0 {
+	if n.GetContent() != 0 && (t.contentOf(n).GetUsers() > 0 || t.familyOf(n.GetContent()) != 0) {
 		return 0
 	}
 	return n.GetBytes()
@@ -27,32 +26,27 @@ func (c *change) share(n Inode) error {
 	if content.GetVolume() != n.GetVolume() || content.GetVersion() != n.GetVersion() || content.GetUsers() == math.MaxUint32 {
 		return errs.Errorf(errs.Stale, "the content %d was changed or freed", n.GetContent())
 	}
-	if content.GetUsers() == 0 {
-		content.Users, content.Charged = 1, n.GetBytes()
+	if content.GetUsers() == 0 && c.familyOf(n.GetContent()) == 0 {
+		content.Charged = n.GetBytes()
 		if owner, _ := c.Inode(content.GetInode()); owner.GetLinks() == 0 || owner.GetContent() != n.GetContent() {
 			c.volume.Bytes += n.GetBytes() // which had stopped counting
 		}
 	}
-	content.Users++
+	content.Users = max(content.GetUsers(), 1) + 1
 	c.save(key(contents, n.GetContent()), content)
 	return nil
 }
 
-// unshare gives a content that has extents back to its last user, who is about to change.
-func (c *change) unshare(n Inode) {
-	if n.GetContent() == 0 {
-		return
+// copyContent gives a file, whose content must not change, a copy of that with a new ID.
+func (c *change) copyContent(n Inode, old *api.TreeContent, id uint64) {
+	if old.GetCharged() > 0 { // the family counts the same bytes
+		unchanged := c.contentOf(n)
+		unchanged.Charged = 0
+		c.save(key(contents, n.GetContent()), unchanged)
+	} else {
+		c.volume.Bytes += c.ownBytes(n) // see commitTo
 	}
-	content := c.contentOf(n)
-	if content.GetUsers() != 1 || content.GetReleased() {
-		return
-	}
-	if n.GetLinks() == 0 {
-		c.volume.Bytes -= content.GetCharged()
-	}
-	content.Users, content.Charged, content.Inode = 0, 0, n.ID
-	c.save(key(contents, n.GetContent()), content)
-	c.nextNumber()
+	c.copyExtents(n.GetContent(), id)
 }
 
 // leave takes a user from a content, and reports whether it has others.
@@ -67,18 +61,16 @@ func (t *Tx) leave(id uint64) bool {
 		return true
 	}
 	t.countOrigin(content.GetOrigin(), -1)
-	if v := t.Volume(content.GetVolume()); v != nil {
-		v.Bytes -= content.GetCharged()
-		t.save(key(volumes, content.GetVolume()), v)
-	}
+	t.uncount(content.GetVolume(), content.GetCharged())
 	return false
 }
 
-// copyExtents gives a new content the extents of another one. Their segments count both.
-func (t *Tx) copyExtents(from, to uint64) {
-	for _, span := range slices.Collect(t.Spans(from, block.Extent{Length: block.MaxWritten})) {
-		t.putSpan(to, span)
-		t.addLive(span.Segment, span.Length)
+// uncount takes bytes that were freed from a volume, if that is still there.
+func (t *Tx) uncount(volume uint64, bytes int64) {
+	if v := t.Volume(volume); v != nil && bytes > 0 {
+		v.Bytes -= bytes
+		t.save(key(volumes, volume), v)
+		t.nextNumber()
 	}
 }
 

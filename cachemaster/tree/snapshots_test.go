@@ -199,7 +199,7 @@ func TestLastUserFreesSharedBytes(t *testing.T) {
 	snapshot, clone := f.copy(file, "snapshot", false), f.copy(file, "clone", true)
 	f.wantUsed(10)
 	f.ok(f.write("clone", 0, "!", appending))
-	f.wantUsed(21)
+	f.wantUsed(11)
 	f.ok(opOf(&api.TreeUnlink{At: at(f.root, "f")}))
 	f.ok(opOf(&api.TreeUnlink{At: at(f.root, "clone")}))
 	f.purge(nil)
@@ -207,9 +207,46 @@ func TestLastUserFreesSharedBytes(t *testing.T) {
 	f.require(data == "0123456789" && snapshot.Tag() == clone.Tag(), "the snapshot has %q, %v", data, err)
 	f.wantUsed(10)
 	f.removeSnapshot(snapshot)
-	f.wantUsed(0)
 	f.purge(nil)
+	f.wantUsed(0)
 	f.require(f.Segment(first) == nil, "the segment outlasts its last user")
+}
+
+// A log that has a snapshot of each length counts once, and is compacted once.
+func TestBytesOfAFamilyCountOnce(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	var kept []Inode
+	for i := range 10 {
+		op := f.write("log", 0, "12345678", appending)
+		op.QuotaBytes = 80
+		kept = append(kept, f.copy(f.ok(op).GetId(), fmt.Sprint(i), false))
+	}
+	f.wantUsed(80)
+	old := f.segment
+	f.nextSegment(old)
+	f.ok(f.stamped(opOf(f.compaction(old))))
+	f.wantUsed(80)
+	f.require(f.Segment(old) == nil && f.Segment(f.segment).GetLive() == 80 && len(f.disk[f.segment]) == len(f.disk[old]), "it is in %v", f.Segment(f.segment))
+	f.ok(f.stamped(opOf(&api.TreeCommit{At: at(f.root, "log"), Cut: new(int64(4))})))
+	for i, n := range slices.Backward(kept) {
+		data, err := f.read(n)
+		f.require(data == strings.Repeat("12345678", i+1), "snapshot %d has %q, %v", i, data, err)
+		f.removeSnapshot(n)
+		f.purge(nil)
+		f.wantUsed(max(8*int64(i), 4))
+	}
+}
+
+// A clone's writer may read the content that it was made with, so that must not get later bytes.
+func TestContentThatWasSharedNeverChanges(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	file := inodeOf(f.ok(f.write("f", 0, "public")))
+	f.copy(file.ID, "clone", true)
+	f.ok(f.write("clone", 0, "other", replacing))
+	f.purge(nil)
+	f.require(inodeOf(f.ok(f.write("f", 0, "secret", appending))).GetContent() != file.GetContent(), "it was changed in place")
 }
 
 func TestLargeTreeIsWipedInSteps(t *testing.T) {

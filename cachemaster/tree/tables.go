@@ -47,6 +47,8 @@ const (
 	jobs      = 'J'
 	schedules = 'E'
 	origins   = 'O'
+	families  = 'F'
+	members   = 'M'
 )
 
 const (

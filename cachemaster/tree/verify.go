@@ -36,10 +36,10 @@ type Verified struct {
 type verifier struct {
 	*Pager
 
-	report   func(Problem)
-	used     map[uint64]bool // segments
-	totals   map[uint64]*api.TreeVolume
-	unnamed  map[string]bool // prefixes of rows that only a removal justifies
+	report  func(Problem)
+	used    map[uint64]bool // segments
+	totals  map[uint64]*api.TreeVolume
+	unnamed map[string]bool // prefixes of rows that only a removal justifies
 	// uses adds a term for each user of a shared content, and subtracts those that the contents count.
 	uses     uint64
 	verified Verified
@@ -256,7 +256,7 @@ func (v *verifier) countLive(id uint64, report bool) (counted, sum int64, differ
 	s, page := v.Segment(id), v.page
 	for rest := range v.rows(key(bySegment, id)) {
 		if e := load[api.TreeExtent](v.Tx(), key(extents)+rest); e.GetSegment() == id {
-			sum += e.GetLength()
+			sum += lengthOf(v.Tx().counted(number(rest), wire.ToSpan(e)))
 		} else if report {
 			v.problem(Inode{}, "the index of segment %d names an extent of content %d that does not lie there", id, number(rest))
 		}
@@ -283,12 +283,19 @@ func (v *verifier) holder(id uint64, s *api.TreeSegment) {
 // term stands for a user of a content in verifier.uses.
 func term(content uint64) uint64 { return xxhash.Sum64(encodeNumber(content)) }
 
-// sharing adds the shared contents to the sums of the inodes.
+// sharing adds the shared contents and the families to the sums of the inodes.
 func (v *verifier) sharing() {
 	for rest, value := range v.rows(key(contents)) {
 		c := decode[api.TreeContent](v.Tx(), value)
 		if v.uses -= uint64(c.GetUsers()) * term(number(rest)); v.totals[c.GetVolume()] != nil {
 			v.totals[c.GetVolume()].Bytes += c.GetCharged()
+		}
+	}
+	for id := range v.owners(families) {
+		for span := range v.Spans(id) {
+			if total := v.totals[v.Segment(span.Segment).GetVolume()]; total != nil {
+				total.Bytes += lengthOf(v.Tx().counted(id, span))
+			}
 		}
 	}
 	for _, value := range v.rows(key(removals)) {

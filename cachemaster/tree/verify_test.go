@@ -116,16 +116,16 @@ func TestVerifyFindsDamage(t *testing.T) {
 			content.Users++
 			s.save(key(contents, s.file.GetContent()), content)
 		},
-		"*volume 2 has no root":       func(s *sample) { s.save(key(volumes, 2), &api.TreeVolume{Root: s.root}) },
-		"*is no directory":            func(s *sample) { s.put(key(entries, none)+"x", encodeNumber(s.file.ID)) },
-		"*counts no further names":    func(s *sample) { s.put(key(links, s.b.ID, s.root)+"x", nil) },
-		"*counts no extended":         func(s *sample) { s.put(key(xattrs, s.b.ID)+"user.x", nil) },
-		"*and has an index":           func(s *sample) { s.put(key(bySegment, none, none, 1), nil) },
-		"*has ended, and has locks":   func(s *sample) { s.saveLock(Lock{none, byPath("/f")}) },
-		"*has another holder":         func(s *sample) { s.put(key(holds, s.session, s.sealed), nil) },
-		"*of table c, and it is not":  func(s *sample) { s.save(key(contents, none), &api.TreeContent{Inode: s.file.ID}) },
-		"*of table x, and it is not":  func(s *sample) { s.put(key(extents, none, 110), s.get(s.extentKey(110))) },
-		"*of table i, and it is not":  func(s *sample) { s.removed.ID = none; s.saveInode(s.removed) },
+		"*volume 2 has no root":      func(s *sample) { s.save(key(volumes, 2), &api.TreeVolume{Root: s.root}) },
+		"*is no directory":           func(s *sample) { s.put(key(entries, none)+"x", encodeNumber(s.file.ID)) },
+		"*counts no further names":   func(s *sample) { s.put(key(links, s.b.ID, s.root)+"x", nil) },
+		"*counts no extended":        func(s *sample) { s.put(key(xattrs, s.b.ID)+"user.x", nil) },
+		"*and has an index":          func(s *sample) { s.put(key(bySegment, none, none, 1), nil) },
+		"*has ended, and has locks":  func(s *sample) { s.saveLock(Lock{none, byPath("/f")}) },
+		"*has another holder":        func(s *sample) { s.put(key(holds, s.session, s.sealed), nil) },
+		"*of table c, and it is not": func(s *sample) { s.save(key(contents, none), &api.TreeContent{Inode: s.file.ID}) },
+		"*of table x, and it is not": func(s *sample) { s.put(key(extents, none, 110), s.get(s.extentKey(110))) },
+		"*of table i, and it is not": func(s *sample) { s.removed.ID = none; s.saveInode(s.removed) },
 	} {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()

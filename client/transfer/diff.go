@@ -30,11 +30,11 @@ type Difference struct {
 // It compares versions and reads no bytes, so a file that was written anew counts as modified. It
 // leaves out the snapshots within a tree, as a snapshot does.
 func Diff(ctx context.Context, c *client.Client, a, b string, tell func(Difference) error) error {
-	from, err := c.Stat(ctx, a, client.StatOptions{Fresh: true})
+	from, err := statAnew(ctx, c, a)
 	if err != nil {
 		return err
 	}
-	to, err := c.Stat(ctx, b, client.StatOptions{Fresh: true})
+	to, err := statAnew(ctx, c, b)
 	if err != nil {
 		return err
 	}
@@ -43,6 +43,15 @@ func Diff(ctx context.Context, c *client.Client, a, b string, tell func(Differen
 		return d.children(ctx, ".", from, to)
 	}
 	return d.compare(ctx, ".", from, to)
+}
+
+// statAnew also has the listings below a path come from its under-store.
+func statAnew(ctx context.Context, c *client.Client, p string) (*client.Entry, error) {
+	e, err := c.Stat(ctx, p, client.StatOptions{Fresh: true})
+	if err == nil && (e.Inode() == nil || e.WriteBack) {
+		err = c.Expire(ctx, p, client.ExpireOptions{Recursive: true})
+	}
+	return e, err
 }
 
 type differ struct {
@@ -110,7 +119,7 @@ func (d differ) change(ctx context.Context, a, b *client.Entry) (string, error) 
 		return "", nil
 	case a.Attr.Mode != b.Attr.Mode, a.Attr.UID != b.Attr.UID, a.Attr.GID != b.Attr.GID, !a.Dir && !a.IsLink() && !a.MTime.Equal(b.MTime):
 		return Attributes, nil
-	case a.Attr.CTime.Equal(b.Attr.CTime): // which each change of the others sets
+	case a.IsLink(), !mayHaveXattrs(a) && !mayHaveXattrs(b), a.Attr.CTime.Equal(b.Attr.CTime): // which their change sets
 		return "", nil
 	}
 	before, err := d.c.Xattrs(ctx, a.Path)
@@ -123,6 +132,8 @@ func (d differ) change(ctx context.Context, a, b *client.Entry) (string, error) 
 	}
 	return Attributes, nil
 }
+
+func mayHaveXattrs(e *client.Entry) bool { return e.Inode() == nil || e.Inode().HasXattrs }
 
 func sameBytes(a, b *client.Entry) bool {
 	if a.IsLink() || b.IsLink() {

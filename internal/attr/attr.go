@@ -45,6 +45,8 @@ type Inode struct {
 	Opaque bool
 	// ReadOnly says that it belongs to a snapshot.
 	ReadOnly bool
+	// HasXattrs says that it has extended attributes.
+	HasXattrs bool
 	// ObjectTag is the version tag of the object that it was made of, until its bytes change.
 	ObjectTag string
 }

@@ -130,8 +130,14 @@ func TestVersionOfADataSetByCopies(t *testing.T) {
 	if made := d.snapshot(t, d.cl, "/data/train", "/scratch/december", client.SnapshotOptions{}); made.Method != client.MethodCopy {
 		t.Errorf("it is %+v", made)
 	}
+	if got := d.run(t, "snapshot", "diff", "/scratch/december", "/data/train"); got != "" {
+		t.Errorf("it differs from its source: %s", got)
+	}
 	d.replaceAll(t)
 	d.has(t, "/scratch/december")
+	if got := d.run(t, "snapshot", "diff", "/scratch/december", "/data/train"); !strings.HasPrefix(got, "- a/1\nM a/b/") {
+		t.Errorf("the difference from its source is %q", got)
+	}
 	f, err := d.cl.Open(bounded(t), "/scratch/december/a.txt")
 	must.OK(t, err)
 	defer f.Close()
@@ -159,7 +165,9 @@ func TestCopyOfADataSetThatChanges(t *testing.T) {
 	}
 	d.files["pending"] = []byte("not uploaded yet")
 	must.OK(t, writeWhole(bounded(t), d.cl, "/data/train/pending", d.files["pending"]))
-	d.files["a0"] = content("next", 5)
+	must.OK(t, second(d.cl.SetAttr(bounded(t), "/data/train/pending", "", client.AttrChange{Mode: new(uint32(0o700)), Xattrs: map[string][]byte{"user.x": {1}}})))
+	must.OK(t, second(d.cl.Symlink(bounded(t), "/data/train/latest", "a.txt", client.AttrChange{})))
+	d.files["latest"], d.files["a0"] = d.files["a.txt"], content("next", 5)
 	delete(d.files, "a/1")
 	atRead(func() {
 		d.bucket.Put(t, "train/a0", d.files["a0"])
@@ -169,8 +177,13 @@ func TestCopyOfADataSetThatChanges(t *testing.T) {
 	for name, data := range d.files {
 		wantPath(t, d.cl, "/scratch/december/"+name, data)
 	}
-	if u, err := d.cl.Usage(bounded(t), made.Path); u.Files != int64(len(d.files)) || made.Files != u.Files || made.Bytes != u.Bytes {
+	if u, err := d.cl.Usage(bounded(t), made.Path); u.Files != int64(len(d.files)) || made.Files != u.Files {
 		t.Errorf("it is %+v, and has %+v, %v", made, u, err)
+	}
+	e, err := d.cl.Stat(bounded(t), made.Path+"/pending", client.StatOptions{})
+	must.OK(t, err)
+	if xattrs, err := d.cl.Xattrs(bounded(t), e.Path); e.Attr.Mode != 0o700 || len(xattrs) != 1 {
+		t.Errorf("%s has the mode %o and %q, %v", e.Path, e.Attr.Mode, xattrs, err)
 	}
 
 	atRead(func() { d.Masters()[0].Kill(); launch(t, d.Masters()[0]) })

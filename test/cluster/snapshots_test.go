@@ -81,7 +81,9 @@ func TestSnapshotsShowOneInstant(t *testing.T) {
 	for round := range 4 {
 		path, least := fmt.Sprint("/scratch/work/.snapshots/", round), confirmed.Load()
 		var job errgroup.Group
-		job.Go(func() error { return second(cl.Snapshots().Create(bounded(t), "/scratch/work", path, client.SnapshotOptions{})) })
+		job.Go(func() error {
+			return second(cl.Snapshots().Create(bounded(t), "/scratch/work", path, client.SnapshotOptions{}))
+		})
 		if round%2 == 1 {
 			n.killLeaderDuring(t, cl, path)
 		}
@@ -219,8 +221,15 @@ func TestSchedulesOfSnapshots(t *testing.T) {
 	await("it goes on after a restart", func(_ []client.Snapshot, schedules []client.SnapshotSchedule) bool {
 		return len(schedules) == 1 && schedules[0].Failure == ""
 	})
+	n.run(t, "mv", history, "/scratch/ann/archive")
+	await("it has made two more", func(all []client.Snapshot, _ []client.SnapshotSchedule) bool {
+		return len(all) >= 2 && all[1].State == client.SnapshotReady
+	})
 	n.run(t, "snapshot", "rm", "--schedule", history)
 	await("its snapshots outlast it", func(all []client.Snapshot, schedules []client.SnapshotSchedule) bool {
-		return len(all) >= 3 && len(schedules) == 0
+		return len(all) >= 2 && len(schedules) == 0
 	})
+	if archived := strings.Fields(n.run(t, "ls", "/scratch/ann/archive")); len(archived) < 3 {
+		t.Errorf("of those that were moved away, %q are left", archived)
+	}
 }

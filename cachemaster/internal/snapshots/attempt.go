@@ -6,6 +6,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 )
@@ -63,8 +64,12 @@ func (a *attempt) step(ctx context.Context, step *api.TreeSnapshotStep) (uint64,
 
 // note spools a name. size is that of its file.
 func (a *attempt) note(node *api.TreeNode, size int64) error {
-	if !(tree.Inode{TreeInode: node.GetInode()}).IsDir() {
+	n := tree.Inode{TreeInode: node.GetInode()}
+	if !n.IsDir() {
 		a.run.found.add(1, size)
+	}
+	if a.job.GetConfined() && access.LeadsAnywhere(string(n.GetTarget())) {
+		n.Opaque = true
 	}
 	return a.spool.add(node)
 }

@@ -10,6 +10,7 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/internal/wait"
 	"millrace/ufs"
@@ -38,7 +39,9 @@ func (a *attempt) copyAll(ctx context.Context) error {
 	err := a.spool.read(func(nodes []*api.TreeNode) error {
 		for _, node := range nodes {
 			if a.copies(node) && ctx.Err() == nil {
-				g.Go(func() error { return errs.Wrap(a.copyFile(ctx, node), "copy", a.pathOf(string(node.GetOrigin().GetPath()))) })
+				g.Go(func() error {
+					return errs.Wrap(a.copyFile(ctx, node), "copy", a.pathOf(string(node.GetOrigin().GetPath())))
+				})
 			}
 		}
 		return ctx.Err()
@@ -58,11 +61,11 @@ func (a *attempt) copyFile(ctx context.Context, node *api.TreeNode) error {
 		case try == maxTries, kind == errs.Permission, kind == errs.NoSpace, kind == errs.Unsupported, kind == errs.Invalid, kind == errs.ReadOnly:
 			return err
 		case kind == errs.Stale:
-			err = a.follow(ctx, node)
-		default:
-			err = nil
+			if err := a.follow(ctx, node); err != nil {
+				return err
+			}
 		}
-		if err = cmp.Or(err, await.Sleep(ctx, a.s.Clock, pauses.NextBackOff())); err != nil {
+		if err := await.Sleep(ctx, a.s.Clock, pauses.NextBackOff()); err != nil {
 			return err
 		}
 	}
@@ -95,6 +98,8 @@ func (a *attempt) follow(ctx context.Context, node *api.TreeNode) error {
 	case errors.Is(err, errs.NotFound), err == nil && now.Type != ufs.File:
 		node.Origin = nil
 		a.run.found.add(-1, -old.GetSize())
+	case namespace.Passing(err): // the next try comes here again
+		return nil
 	case err != nil:
 		return err
 	default:

@@ -13,6 +13,7 @@ import (
 	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -138,7 +139,7 @@ func (w *objectWalk) add(names []string, info ufs.Info) error {
 			w.leaveOut(ufs.LeftOut{Path: info.Path, Err: errors.New("a file has the name of a directory above it")})
 			return nil
 		}
-		if err := w.openDir(name, ufs.Info{}); err != nil {
+		if err := w.openDir(name, ufs.Info{Path: ufs.Join(w.source.Path, strings.Join(dirs[:i+1], "/"))}); err != nil {
 			return err
 		}
 	}
@@ -159,7 +160,7 @@ func (w *objectWalk) openDir(name string, info ufs.Info) error {
 	if len(w.open) > 0 {
 		node.Dir = w.open[len(w.open)-1].index
 	}
-	err := w.note(node, 0)
+	err := w.noteAt(info.Path, node)
 	w.open = append(w.open, openDir{name: name, index: node.GetIndex()})
 	return err
 }
@@ -171,7 +172,39 @@ func (w *objectWalk) addFile(dir uint64, name string, info ufs.Info) error {
 	}
 	n := w.inodeOf(syscall.S_IFREG|0o644, info)
 	n.Size = obj.Length
-	return w.note(&api.TreeNode{Index: w.spool.inodes, Dir: dir, Name: []byte(name), Inode: n, Origin: w.originOf(obj)}, obj.Length)
+	return w.noteAt(info.Path, &api.TreeNode{Index: w.spool.inodes, Dir: dir, Name: []byte(name), Inode: n, Origin: w.originOf(obj)})
+}
+
+// noteAt spools the node of a path. Under write-back the tree knows what a listing does not tell: that
+// an object stands for a link, and its attributes.
+func (w *objectWalk) noteAt(p string, node *api.TreeNode) (err error) {
+	if w.source.Mount.Back != nil {
+		err = w.s.Store.Trees(func(t *tree.Tx) error {
+			if n := t.At(w.source.Mount.ID, p); n.Exists() && n.IsDir() == (node.GetOrigin() == nil) {
+				w.takeAttributes(node, t.Node(n))
+			}
+			return nil
+		})
+	}
+	return cmp.Or(err, w.note(node, node.GetOrigin().GetSize()))
+}
+
+func (w *objectWalk) takeAttributes(node, held *api.TreeNode) {
+	n, from := node.GetInode(), held.GetInode()
+	unset := attr.Unset(from.GetUnset())
+	if n.Mode = from.GetMode()&syscall.S_IFMT | n.GetMode()&^syscall.S_IFMT; unset&attr.UnsetMode == 0 {
+		n.Mode = from.GetMode()
+	}
+	if unset&attr.UnsetUID == 0 {
+		n.Uid = from.GetUid()
+	}
+	if unset&attr.UnsetGID == 0 {
+		n.Gid = from.GetGid()
+	}
+	n.MtimeNs, n.Device, n.Target, n.Opaque, node.Xattrs = from.GetMtimeNs(), from.GetDevice(), from.GetTarget(), from.GetOpaque(), held.GetXattrs()
+	if n.GetMode()&syscall.S_IFMT != syscall.S_IFREG {
+		n.Size, node.Origin = from.GetSize(), nil
+	}
 }
 
 func (a *attempt) originOf(obj ufs.Object) *api.StoredObject {

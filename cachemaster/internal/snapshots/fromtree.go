@@ -8,7 +8,6 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/tree"
-	"millrace/internal/access"
 )
 
 // listTree spools a native tree as it is at one instant.
@@ -25,7 +24,6 @@ func (a *attempt) listTree(ctx context.Context) error {
 			return err
 		}
 		for node, n := range t.Nodes(top) {
-			n.Opaque = n.GetOpaque() || a.job.GetConfined() && access.LeadsAnywhere(string(n.GetTarget()))
 			if err := cmp.Or(a.note(node, n.GetSize()), ctx.Err()); err != nil {
 				return err
 			}

@@ -86,17 +86,13 @@ func (s *Service) serveSchedules(ctx context.Context) (pause time.Duration, fail
 		return pause, nil
 	}
 	var idle []tree.Schedule
-	made := make(map[uint64][]uint64) // by schedule
+	var made map[uint64][]uint64
 	err := s.Store.Trees(func(t *tree.Tx) error {
 		idle = t.Schedules()
 		for j := range t.Jobs() {
 			idle = slices.DeleteFunc(idle, func(sc tree.Schedule) bool { return j.Creating() && j.GetSchedule() == sc.ID })
 		}
-		if len(idle) > 0 {
-			for j := range t.Snapshots(0) {
-				made[j.GetSchedule()] = append(made[j.GetSchedule()], j.ID)
-			}
-		}
+		made = madeBy(t, idle)
 		return nil
 	})
 	for _, sc := range idle {
@@ -110,9 +106,28 @@ func (s *Service) serveSchedules(ctx context.Context) (pause time.Duration, fail
 	return pause, cmp.Or(err, failed)
 }
 
+// madeBy returns the snapshots of each schedule, the oldest first. Those whose directory was moved
+// away are not its own any more.
+func madeBy(t *tree.Tx, all []tree.Schedule) map[uint64][]uint64 {
+	made, dirs := make(map[uint64][]uint64), make(map[uint64]uint64)
+	for _, sc := range all {
+		if dir, err := t.Resolve(sc.GetVolume(), string(sc.GetDir()), true); err == nil && sc.GetKeep() > 0 {
+			dirs[sc.ID] = dir.ID
+		}
+	}
+	for j := range t.Snapshots(0) {
+		if len(dirs) == 0 {
+			break
+		} else if dirs[j.GetSchedule()] == j.GetAt().GetDir() {
+			made[j.GetSchedule()] = append(made[j.GetSchedule()], j.ID)
+		}
+	}
+	return made
+}
+
 // prune removes the oldest of a schedule's snapshots.
 func (s *Service) prune(ctx context.Context, sc tree.Schedule, made []uint64) error {
-	for ; sc.GetKeep() > 0 && len(made) > int(sc.GetKeep()) && s.checkOwner(sc) == nil; made = made[1:] {
+	for ; len(made) > int(sc.GetKeep()) && s.checkOwner(sc) == nil; made = made[1:] {
 		_, err := s.step(ctx, sc.GetVolume(), &api.TreeSnapshotStep{Id: made[0], Step: &api.TreeSnapshotStep_Remove{Remove: true}}, nil)
 		if await.Poke(s.changed); err != nil && !errors.Is(err, errs.NotFound) {
 			return err
