@@ -73,13 +73,15 @@ func (j *copyJob) advance() bool {
 }
 
 func (j *copyJob) finish() Inode {
-	for j.advance() {
+	for len(j.steps) > 0 {
+		j.advance()
 	}
 	return j.f.Lookup(j.f.root, j.name)
 }
 
 func (j *copyJob) wipe() {
-	for j.f.ok(j.op(&api.TreeSnapshotStep{Step: &api.TreeSnapshotStep_Wipe{Wipe: true}})).GetId() != 0 {
+	for more := true; more; {
+		more = j.f.ok(j.op(&api.TreeSnapshotStep{Step: &api.TreeSnapshotStep_Wipe{Wipe: true}})).GetId() != 0
 	}
 }
 

@@ -51,7 +51,7 @@ func TestNative(t *testing.T) {
 		"race": nativeOpensRaceWithCloses, "merged": nativeWritersAreMerged, "moved": nativeDescriptorsOfMovedDirectories,
 		"replaced-dir": nativeDirectoryIsReplaced, "pipe": long(nativeRemovedPipeStaysOpen),
 		"commands": nativeCommands, "cache": nativeLoadAndPin, "s3": nativeS3, "python": nativePython,
-		"snapshots": nativeSnapshots, "data-set": long(nativeSnapshotAsDataSet),
+		"snapshots": nativeSnapshots, "snapshots-by-s3": nativeSnapshotsByS3, "data-set": long(nativeSnapshotAsDataSet),
 	}
 	top := newNativeSite(t)
 	for _, name := range slices.Sorted(maps.Keys(cases)) {

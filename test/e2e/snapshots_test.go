@@ -2,8 +2,12 @@ package e2e_test
 
 import (
 	"cmp"
+	"io"
 	"os"
 	"path/filepath"
+	"strings"
+
+	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"millrace/internal/testenv"
 )
@@ -39,6 +43,28 @@ func nativeSnapshots(s *site) {
 		$m snapshot create $d $d/all; test -d all/kept; test ! -e all/kept/one
 		exec 3< kept/one/gone; $m snapshot rm $d/kept/one $d/all; test "$(cat <&3)" = gone; test -z "$(ls kept)"
 		$m snapshot ls -o json $d | grep '"snapshots": \[\]'; cmp work/twin work/link`, binary, s.up.masters)
+}
+
+func nativeSnapshotsByS3(s *site) {
+	gateway := &testenv.S3{Endpoint: "http://" + s.up.address("gateway", "s3"), AccessKey: nativeKey, SecretKey: nativeKey, Region: "us-east-1"}
+	c, ctx, bucket, key := gateway.Client(), s.t.Context(), new("native"), new("snapshot/f")
+	s.put("f", "before")
+	s.up.run("snapshot", "create", "/snapshots-by-s3", "/s3/snapshot")
+	s.put("f", "afterwards")
+	_, put := c.PutObject(ctx, &awss3.PutObjectInput{Bucket: bucket, Key: key, Body: strings.NewReader("put")})
+	_, removed := c.DeleteObject(ctx, &awss3.DeleteObjectInput{Bucket: bucket, Key: key})
+	_, copied := c.CopyObject(ctx, &awss3.CopyObjectInput{Bucket: bucket, Key: new("snapshot/g"), CopySource: new("native/snapshot/f")})
+	for _, err := range []error{put, removed, copied} {
+		if err == nil || !strings.Contains(err.Error(), "AccessDenied") {
+			s.t.Errorf("a change of a snapshot: %v", err)
+		}
+	}
+	object, err := c.GetObject(ctx, &awss3.GetObjectInput{Bucket: bucket, Key: key})
+	s.ok(err)
+	defer object.Body.Close()
+	got, err := io.ReadAll(object.Body)
+	s.ok(cmp.Or(err, sameText("the object", got, "before")))
+	s.up.run("snapshot", "rm", "/s3/snapshot")
 }
 
 func nativeSnapshotAsDataSet(s *site) {

@@ -70,7 +70,7 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 		return nil, errs.Errorf(errs.Invalid, "it is no commit")
 	}
 	c, commit := &check{rights: wire.ToRights(r.GetRights())}, op.GetCommit()
-	byName := commit.GetInode() == 0
+	byName := commit.GetInode() == 0 && !commit.GetCopyUp()
 	err = s.prepare(ctx, func(t *tree.Tx) (err error) {
 		if c.mount, err = s.writableMount(op.GetVolume()); err != nil || byName || commit.GetCopyUp() {
 			return err
@@ -81,7 +81,7 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 	if err == nil && c.mount.Back != nil && !commit.GetCopyUp() {
 		return s.commitOver(ctx, r, op, c)
 	}
-	if err == nil && byName && !commit.GetCopyUp() {
+	if err == nil && byName {
 		c.paths = []string{string(r.GetPath())}
 		err = s.address(ctx, c.mount, c.paths[0], commit)
 	}

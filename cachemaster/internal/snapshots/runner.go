@@ -157,7 +157,7 @@ func (s *Service) advance(ctx, creating context.Context, id uint64, r *run, atte
 		s.Volumes.Changed(s.absolute(j.GetVolume(), string(j.GetTarget())))
 		return true, nil
 	case creating.Err() != nil:
-		return false, nil
+		return false, ctx.Err() // a job that was canceled is wiped next
 	case errors.Is(err, errs.NotLeader), namespace.Passing(err) && *attempts < maxAttempts:
 		return false, err
 	}
