@@ -112,8 +112,10 @@ func callAbout(ctx context.Context, c *cluster, name string, m protoreflect.Meth
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r, fields := dynamicpb.NewMessage(m.Input()), m.Input().Fields()
-	if f := fields.ByName("path"); f != nil {
-		r.Set(f, protoreflect.ValueOfBytes([]byte("/a")))
+	for _, name := range []protoreflect.Name{"path", "source"} {
+		if f := fields.ByName(name); f != nil && f.Kind() == protoreflect.BytesKind {
+			r.Set(f, protoreflect.ValueOfBytes([]byte("/a")))
+		}
 	}
 	if f := fields.ByName("paths"); f != nil {
 		r.Mutable(f).List().Append(protoreflect.ValueOfBytes([]byte("/a")))
@@ -144,12 +146,12 @@ func TestEveryMethodAndRole(t *testing.T) {
 		"gateway":                     "SigningKey VerifySignature",
 		admins + " worker gateway":    "RightsOf",
 		admins + " admin:/a":          "ChangeRule",
-		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles DiscardPending",
+		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles DiscardPending CreateSnapshot RemoveSnapshot",
 		admins: "AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup Fsck " +
 			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
 		loaders:                      "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",
-		readers:                      "Stat List Locate Usage Expire CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures Copies ListLocks Flush ListPending",
-		readers + " worker admin:/b": "Acquire Renew Release SetLock TestLock",
+		readers:                      "Stat List Locate Usage Expire CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures Copies ListLocks Flush ListPending ListSnapshots",
+		readers + " worker admin:/b": "Acquire Renew Release SetLock TestLock WaitSnapshot",
 
 		readers + " worker admin:/b client": "Status Watch ReportClient Leader ListMasters ListUFS ListJobs ListSchedules ListRules Follow GetPass Activity ListReaders " +
 			"Lookup ReadDir InodeXattrs Change Space", // which are authorized by their inodes

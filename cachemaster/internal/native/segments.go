@@ -70,7 +70,7 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 		return nil, errs.Errorf(errs.Invalid, "it is no commit")
 	}
 	c, commit := &check{rights: wire.ToRights(r.GetRights())}, op.GetCommit()
-	byName := commit.GetInode() == 0 && !commit.GetCopyUp()
+	byName := commit.GetInode() == 0
 	err = s.prepare(ctx, func(t *tree.Tx) (err error) {
 		if c.mount, err = s.writableMount(op.GetVolume()); err != nil || byName || commit.GetCopyUp() {
 			return err
@@ -78,21 +78,27 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 		c.t, c.paths = t, nil
 		return c.inode(commit.GetInode())
 	})
-	if err == nil && c.mount.Back != nil && !commit.GetCopyUp() {
+	switch {
+	case err != nil, commit.GetCopyUp():
+	case c.mount.Back != nil:
 		return s.commitOver(ctx, r, op, c)
-	}
-	if err == nil && byName {
+	case byName:
 		c.paths = []string{string(r.GetPath())}
 		err = s.address(ctx, c.mount, c.paths[0], commit)
 	}
 	if err != nil {
 		return nil, err
 	}
+	return s.commitChecked(ctx, op, c, byName)
+}
+
+// commitChecked applies a commit to a native file, or a copy-up in any tree.
+func (s *Server) commitChecked(ctx context.Context, op *api.TreeOp, c *check, byName bool) (*api.TreeChangeReply, error) {
 	result, err := s.apply(ctx, c.mount, op)
 	switch {
 	case len(result.GetRewrite()) > 0:
 		return &api.TreeChangeReply{Rewrite: result.GetRewrite()}, nil
-	case err != nil || commit.GetCopyUp():
+	case err != nil || op.GetCommit().GetCopyUp():
 		return &api.TreeChangeReply{Expired: result.GetExpired()}, err
 	case result.GetNeedsCopyUp():
 		return s.askForCopyUp(c.mount, result)
