@@ -44,12 +44,17 @@ func (w *world) writeNative(ctx context.Context, r *nativeWriter, rng *rand.Rand
 	return nil
 }
 
-// readNative returns the bytes of a file; nil if there is none.
+// readNative returns the bytes of a file; nil if there is none. It asks the leader: Open may use the cached
+// entry of an object until the next batch of invalidations.
 func (w *world) readNative(ctx context.Context, path string) ([]byte, error) {
-	f, err := w.client.Open(ctx, path)
+	e, err := w.client.Stat(ctx, path, client.StatOptions{WithTicket: true})
 	if errors.Is(err, client.ErrNotFound) {
 		return nil, nil
 	} else if err != nil {
+		return nil, err
+	}
+	f, err := w.client.OpenEntry(ctx, e)
+	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
