@@ -578,6 +578,135 @@ func (x *StartLoadRequest) GetIdempotencyKey() string {
 	return ""
 }
 
+// CopySpec is what makes a job a copy.
+type CopySpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Source        []byte                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Target        []byte                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	Delete        bool                   `protobuf:"varint,3,opt,name=delete,proto3" json:"delete,omitempty"` // what the source lacks is removed from the target
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopySpec) Reset() {
+	*x = CopySpec{}
+	mi := &file_job_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopySpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopySpec) ProtoMessage() {}
+
+func (x *CopySpec) ProtoReflect() protoreflect.Message {
+	mi := &file_job_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopySpec.ProtoReflect.Descriptor instead.
+func (*CopySpec) Descriptor() ([]byte, []int) {
+	return file_job_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CopySpec) GetSource() []byte {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *CopySpec) GetTarget() []byte {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *CopySpec) GetDelete() bool {
+	if x != nil {
+		return x.Delete
+	}
+	return false
+}
+
+type StartCopyRequest struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Copy           *CopySpec              `protobuf:"bytes,1,opt,name=copy,proto3" json:"copy,omitempty"`
+	Options        *LoadOptions           `protobuf:"bytes,2,opt,name=options,proto3" json:"options,omitempty"` // filters, limits and verify
+	Every          string                 `protobuf:"bytes,3,opt,name=every,proto3" json:"every,omitempty"`     // as in StartLoadRequest
+	IdempotencyKey string                 `protobuf:"bytes,4,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *StartCopyRequest) Reset() {
+	*x = StartCopyRequest{}
+	mi := &file_job_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StartCopyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StartCopyRequest) ProtoMessage() {}
+
+func (x *StartCopyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_job_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StartCopyRequest.ProtoReflect.Descriptor instead.
+func (*StartCopyRequest) Descriptor() ([]byte, []int) {
+	return file_job_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *StartCopyRequest) GetCopy() *CopySpec {
+	if x != nil {
+		return x.Copy
+	}
+	return nil
+}
+
+func (x *StartCopyRequest) GetOptions() *LoadOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+func (x *StartCopyRequest) GetEvery() string {
+	if x != nil {
+		return x.Every
+	}
+	return ""
+}
+
+func (x *StartCopyRequest) GetIdempotencyKey() string {
+	if x != nil {
+		return x.IdempotencyKey
+	}
+	return ""
+}
+
 type RetryJobRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -588,7 +717,7 @@ type RetryJobRequest struct {
 
 func (x *RetryJobRequest) Reset() {
 	*x = RetryJobRequest{}
-	mi := &file_job_proto_msgTypes[8]
+	mi := &file_job_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -600,7 +729,7 @@ func (x *RetryJobRequest) String() string {
 func (*RetryJobRequest) ProtoMessage() {}
 
 func (x *RetryJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[8]
+	mi := &file_job_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -613,7 +742,7 @@ func (x *RetryJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryJobRequest.ProtoReflect.Descriptor instead.
 func (*RetryJobRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{8}
+	return file_job_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RetryJobRequest) GetId() string {
@@ -641,7 +770,7 @@ type SetJobRequest struct {
 
 func (x *SetJobRequest) Reset() {
 	*x = SetJobRequest{}
-	mi := &file_job_proto_msgTypes[9]
+	mi := &file_job_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -653,7 +782,7 @@ func (x *SetJobRequest) String() string {
 func (*SetJobRequest) ProtoMessage() {}
 
 func (x *SetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[9]
+	mi := &file_job_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -666,7 +795,7 @@ func (x *SetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetJobRequest.ProtoReflect.Descriptor instead.
 func (*SetJobRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{9}
+	return file_job_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SetJobRequest) GetId() string {
@@ -698,7 +827,7 @@ type SetJobReply struct {
 
 func (x *SetJobReply) Reset() {
 	*x = SetJobReply{}
-	mi := &file_job_proto_msgTypes[10]
+	mi := &file_job_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -710,7 +839,7 @@ func (x *SetJobReply) String() string {
 func (*SetJobReply) ProtoMessage() {}
 
 func (x *SetJobReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[10]
+	mi := &file_job_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -723,7 +852,7 @@ func (x *SetJobReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetJobReply.ProtoReflect.Descriptor instead.
 func (*SetJobReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{10}
+	return file_job_proto_rawDescGZIP(), []int{12}
 }
 
 type ListSchedulesRequest struct {
@@ -734,7 +863,7 @@ type ListSchedulesRequest struct {
 
 func (x *ListSchedulesRequest) Reset() {
 	*x = ListSchedulesRequest{}
-	mi := &file_job_proto_msgTypes[11]
+	mi := &file_job_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -746,7 +875,7 @@ func (x *ListSchedulesRequest) String() string {
 func (*ListSchedulesRequest) ProtoMessage() {}
 
 func (x *ListSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[11]
+	mi := &file_job_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -759,7 +888,7 @@ func (x *ListSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{11}
+	return file_job_proto_rawDescGZIP(), []int{13}
 }
 
 type ListSchedulesReply struct {
@@ -771,7 +900,7 @@ type ListSchedulesReply struct {
 
 func (x *ListSchedulesReply) Reset() {
 	*x = ListSchedulesReply{}
-	mi := &file_job_proto_msgTypes[12]
+	mi := &file_job_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -783,7 +912,7 @@ func (x *ListSchedulesReply) String() string {
 func (*ListSchedulesReply) ProtoMessage() {}
 
 func (x *ListSchedulesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[12]
+	mi := &file_job_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -796,7 +925,7 @@ func (x *ListSchedulesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSchedulesReply.ProtoReflect.Descriptor instead.
 func (*ListSchedulesReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{12}
+	return file_job_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListSchedulesReply) GetSchedules() []*Schedule {
@@ -819,13 +948,14 @@ type Schedule struct {
 	LastJob       string                 `protobuf:"bytes,8,opt,name=last_job,json=lastJob,proto3" json:"last_job,omitempty"`
 	Owner         string                 `protobuf:"bytes,9,opt,name=owner,proto3" json:"owner,omitempty"`      // as in Job
 	Stopped       string                 `protobuf:"bytes,10,opt,name=stopped,proto3" json:"stopped,omitempty"` // why it starts no jobs; empty if it does
+	Copy          *CopySpec              `protobuf:"bytes,11,opt,name=copy,proto3" json:"copy,omitempty"`       // absent for a load
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_job_proto_msgTypes[13]
+	mi := &file_job_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -837,7 +967,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[13]
+	mi := &file_job_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -850,7 +980,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{13}
+	return file_job_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Schedule) GetId() string {
@@ -923,6 +1053,13 @@ func (x *Schedule) GetStopped() string {
 	return ""
 }
 
+func (x *Schedule) GetCopy() *CopySpec {
+	if x != nil {
+		return x.Copy
+	}
+	return nil
+}
+
 type RemoveScheduleRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -933,7 +1070,7 @@ type RemoveScheduleRequest struct {
 
 func (x *RemoveScheduleRequest) Reset() {
 	*x = RemoveScheduleRequest{}
-	mi := &file_job_proto_msgTypes[14]
+	mi := &file_job_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -945,7 +1082,7 @@ func (x *RemoveScheduleRequest) String() string {
 func (*RemoveScheduleRequest) ProtoMessage() {}
 
 func (x *RemoveScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[14]
+	mi := &file_job_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -958,7 +1095,7 @@ func (x *RemoveScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveScheduleRequest.ProtoReflect.Descriptor instead.
 func (*RemoveScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{14}
+	return file_job_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RemoveScheduleRequest) GetId() string {
@@ -984,7 +1121,7 @@ type RemoveScheduleReply struct {
 
 func (x *RemoveScheduleReply) Reset() {
 	*x = RemoveScheduleReply{}
-	mi := &file_job_proto_msgTypes[15]
+	mi := &file_job_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -996,7 +1133,7 @@ func (x *RemoveScheduleReply) String() string {
 func (*RemoveScheduleReply) ProtoMessage() {}
 
 func (x *RemoveScheduleReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[15]
+	mi := &file_job_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1009,7 +1146,7 @@ func (x *RemoveScheduleReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveScheduleReply.ProtoReflect.Descriptor instead.
 func (*RemoveScheduleReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{15}
+	return file_job_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RemoveScheduleReply) GetLastJob() string {
@@ -1029,7 +1166,7 @@ type SubmitLoadRequest struct {
 
 func (x *SubmitLoadRequest) Reset() {
 	*x = SubmitLoadRequest{}
-	mi := &file_job_proto_msgTypes[16]
+	mi := &file_job_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1041,7 +1178,7 @@ func (x *SubmitLoadRequest) String() string {
 func (*SubmitLoadRequest) ProtoMessage() {}
 
 func (x *SubmitLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[16]
+	mi := &file_job_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1054,7 +1191,7 @@ func (x *SubmitLoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitLoadRequest.ProtoReflect.Descriptor instead.
 func (*SubmitLoadRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{16}
+	return file_job_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SubmitLoadRequest) GetPaths() [][]byte {
@@ -1080,7 +1217,7 @@ type SubmitLoadReply struct {
 
 func (x *SubmitLoadReply) Reset() {
 	*x = SubmitLoadReply{}
-	mi := &file_job_proto_msgTypes[17]
+	mi := &file_job_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1092,7 +1229,7 @@ func (x *SubmitLoadReply) String() string {
 func (*SubmitLoadReply) ProtoMessage() {}
 
 func (x *SubmitLoadReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[17]
+	mi := &file_job_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1105,7 +1242,7 @@ func (x *SubmitLoadReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitLoadReply.ProtoReflect.Descriptor instead.
 func (*SubmitLoadReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{17}
+	return file_job_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SubmitLoadReply) GetId() string {
@@ -1124,7 +1261,7 @@ type GetJobRequest struct {
 
 func (x *GetJobRequest) Reset() {
 	*x = GetJobRequest{}
-	mi := &file_job_proto_msgTypes[18]
+	mi := &file_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1136,7 +1273,7 @@ func (x *GetJobRequest) String() string {
 func (*GetJobRequest) ProtoMessage() {}
 
 func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[18]
+	mi := &file_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1149,7 +1286,7 @@ func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobRequest.ProtoReflect.Descriptor instead.
 func (*GetJobRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{18}
+	return file_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetJobRequest) GetId() string {
@@ -1167,7 +1304,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_job_proto_msgTypes[19]
+	mi := &file_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1179,7 +1316,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[19]
+	mi := &file_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1192,7 +1329,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{19}
+	return file_job_proto_rawDescGZIP(), []int{21}
 }
 
 type ListJobsReply struct {
@@ -1204,7 +1341,7 @@ type ListJobsReply struct {
 
 func (x *ListJobsReply) Reset() {
 	*x = ListJobsReply{}
-	mi := &file_job_proto_msgTypes[20]
+	mi := &file_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1216,7 +1353,7 @@ func (x *ListJobsReply) String() string {
 func (*ListJobsReply) ProtoMessage() {}
 
 func (x *ListJobsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[20]
+	mi := &file_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1229,7 +1366,7 @@ func (x *ListJobsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsReply.ProtoReflect.Descriptor instead.
 func (*ListJobsReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{20}
+	return file_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListJobsReply) GetJobs() []*Job {
@@ -1248,7 +1385,7 @@ type WatchJobRequest struct {
 
 func (x *WatchJobRequest) Reset() {
 	*x = WatchJobRequest{}
-	mi := &file_job_proto_msgTypes[21]
+	mi := &file_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1260,7 +1397,7 @@ func (x *WatchJobRequest) String() string {
 func (*WatchJobRequest) ProtoMessage() {}
 
 func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[21]
+	mi := &file_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1273,7 +1410,7 @@ func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobRequest.ProtoReflect.Descriptor instead.
 func (*WatchJobRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{21}
+	return file_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WatchJobRequest) GetId() string {
@@ -1292,7 +1429,7 @@ type CancelJobRequest struct {
 
 func (x *CancelJobRequest) Reset() {
 	*x = CancelJobRequest{}
-	mi := &file_job_proto_msgTypes[22]
+	mi := &file_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1304,7 +1441,7 @@ func (x *CancelJobRequest) String() string {
 func (*CancelJobRequest) ProtoMessage() {}
 
 func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[22]
+	mi := &file_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1317,7 +1454,7 @@ func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobRequest.ProtoReflect.Descriptor instead.
 func (*CancelJobRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{22}
+	return file_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CancelJobRequest) GetId() string {
@@ -1338,7 +1475,7 @@ type JobFailuresRequest struct {
 
 func (x *JobFailuresRequest) Reset() {
 	*x = JobFailuresRequest{}
-	mi := &file_job_proto_msgTypes[23]
+	mi := &file_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1350,7 +1487,7 @@ func (x *JobFailuresRequest) String() string {
 func (*JobFailuresRequest) ProtoMessage() {}
 
 func (x *JobFailuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[23]
+	mi := &file_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1363,7 +1500,7 @@ func (x *JobFailuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailuresRequest.ProtoReflect.Descriptor instead.
 func (*JobFailuresRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{23}
+	return file_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *JobFailuresRequest) GetId() string {
@@ -1400,7 +1537,7 @@ type JobFailuresReply struct {
 
 func (x *JobFailuresReply) Reset() {
 	*x = JobFailuresReply{}
-	mi := &file_job_proto_msgTypes[24]
+	mi := &file_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1412,7 +1549,7 @@ func (x *JobFailuresReply) String() string {
 func (*JobFailuresReply) ProtoMessage() {}
 
 func (x *JobFailuresReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[24]
+	mi := &file_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1425,7 +1562,7 @@ func (x *JobFailuresReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailuresReply.ProtoReflect.Descriptor instead.
 func (*JobFailuresReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{24}
+	return file_job_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *JobFailuresReply) GetList() string {
@@ -1463,7 +1600,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_job_proto_msgTypes[25]
+	mi := &file_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1475,7 +1612,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[25]
+	mi := &file_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1488,7 +1625,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{25}
+	return file_job_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *JobFailure) GetPath() []byte {
@@ -1522,13 +1659,14 @@ type JobSums struct {
 	Failed        int64                  `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
 	Gone          int64                  `protobuf:"varint,5,opt,name=gone,proto3" json:"gone,omitempty"`
 	NoRoom        int64                  `protobuf:"varint,6,opt,name=no_room,json=noRoom,proto3" json:"no_room,omitempty"` // of jobs that fill the cache; in others it has failed
+	Removed       int64                  `protobuf:"varint,7,opt,name=removed,proto3" json:"removed,omitempty"`             // from the target of a copy; not among the listed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobSums) Reset() {
 	*x = JobSums{}
-	mi := &file_job_proto_msgTypes[26]
+	mi := &file_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1540,7 +1678,7 @@ func (x *JobSums) String() string {
 func (*JobSums) ProtoMessage() {}
 
 func (x *JobSums) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[26]
+	mi := &file_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1553,7 +1691,7 @@ func (x *JobSums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobSums.ProtoReflect.Descriptor instead.
 func (*JobSums) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{26}
+	return file_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *JobSums) GetListed() int64 {
@@ -1598,6 +1736,13 @@ func (x *JobSums) GetNoRoom() int64 {
 	return 0
 }
 
+func (x *JobSums) GetRemoved() int64 {
+	if x != nil {
+		return x.Removed
+	}
+	return 0
+}
+
 type Job struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1615,13 +1760,14 @@ type Job struct {
 	RoomBytes     int64                  `protobuf:"varint,13,opt,name=room_bytes,json=roomBytes,proto3" json:"room_bytes,omitempty"` // what the cache has space for now, on the job's medium
 	Owner         string                 `protobuf:"bytes,14,opt,name=owner,proto3" json:"owner,omitempty"`                           // who submitted it, or its schedule; empty if that is not known
 	Waiting       string                 `protobuf:"bytes,15,opt,name=waiting,proto3" json:"waiting,omitempty"`                       // what it waits for, to follow "waiting for"; empty if it does not
+	Copy          *CopySpec              `protobuf:"bytes,16,opt,name=copy,proto3" json:"copy,omitempty"`                             // absent for a load
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_job_proto_msgTypes[27]
+	mi := &file_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1633,7 +1779,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[27]
+	mi := &file_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1646,7 +1792,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{27}
+	return file_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Job) GetId() string {
@@ -1754,6 +1900,13 @@ func (x *Job) GetWaiting() string {
 	return ""
 }
 
+func (x *Job) GetCopy() *CopySpec {
+	if x != nil {
+		return x.Copy
+	}
+	return nil
+}
+
 var File_job_proto protoreflect.FileDescriptor
 
 const file_job_proto_rawDesc = "" +
@@ -1793,7 +1946,16 @@ const file_job_proto_rawDesc = "" +
 	"\aoptions\x18\x04 \x01(\v2\x18.millrace.v1.LoadOptionsR\aoptions\x12\x14\n" +
 	"\x05every\x18\x05 \x01(\tR\x05every\x12\x1b\n" +
 	"\ton_change\x18\x06 \x01(\bR\bonChange\x12'\n" +
-	"\x0fidempotency_key\x18\a \x01(\tR\x0eidempotencyKey\"J\n" +
+	"\x0fidempotency_key\x18\a \x01(\tR\x0eidempotencyKey\"R\n" +
+	"\bCopySpec\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\fR\x06source\x12\x16\n" +
+	"\x06target\x18\x02 \x01(\fR\x06target\x12\x16\n" +
+	"\x06delete\x18\x03 \x01(\bR\x06delete\"\xb0\x01\n" +
+	"\x10StartCopyRequest\x12)\n" +
+	"\x04copy\x18\x01 \x01(\v2\x15.millrace.v1.CopySpecR\x04copy\x122\n" +
+	"\aoptions\x18\x02 \x01(\v2\x18.millrace.v1.LoadOptionsR\aoptions\x12\x14\n" +
+	"\x05every\x18\x03 \x01(\tR\x05every\x12'\n" +
+	"\x0fidempotency_key\x18\x04 \x01(\tR\x0eidempotencyKey\"J\n" +
 	"\x0fRetryJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"\x87\x01\n" +
@@ -1807,7 +1969,7 @@ const file_job_proto_rawDesc = "" +
 	"\vSetJobReply\"\x16\n" +
 	"\x14ListSchedulesRequest\"I\n" +
 	"\x12ListSchedulesReply\x123\n" +
-	"\tschedules\x18\x01 \x03(\v2\x15.millrace.v1.ScheduleR\tschedules\"\x9a\x02\n" +
+	"\tschedules\x18\x01 \x03(\v2\x15.millrace.v1.ScheduleR\tschedules\"\xc5\x02\n" +
 	"\bSchedule\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05paths\x18\x02 \x03(\fR\x05paths\x12\x1d\n" +
@@ -1820,7 +1982,8 @@ const file_job_proto_rawDesc = "" +
 	"\blast_job\x18\b \x01(\tR\alastJob\x12\x14\n" +
 	"\x05owner\x18\t \x01(\tR\x05owner\x12\x18\n" +
 	"\astopped\x18\n" +
-	" \x01(\tR\astopped\"P\n" +
+	" \x01(\tR\astopped\x12)\n" +
+	"\x04copy\x18\v \x01(\v2\x15.millrace.v1.CopySpecR\x04copy\"P\n" +
 	"\x15RemoveScheduleRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"0\n" +
@@ -1852,14 +2015,15 @@ const file_job_proto_rawDesc = "" +
 	"JobFailure\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x19\n" +
-	"\bleft_out\x18\x03 \x01(\bR\aleftOut\"\xa5\x01\n" +
+	"\bleft_out\x18\x03 \x01(\bR\aleftOut\"\xbf\x01\n" +
 	"\aJobSums\x12\x16\n" +
 	"\x06listed\x18\x01 \x01(\x03R\x06listed\x12\x16\n" +
 	"\x06loaded\x18\x02 \x01(\x03R\x06loaded\x12%\n" +
 	"\x0ealready_cached\x18\x03 \x01(\x03R\ralreadyCached\x12\x16\n" +
 	"\x06failed\x18\x04 \x01(\x03R\x06failed\x12\x12\n" +
 	"\x04gone\x18\x05 \x01(\x03R\x04gone\x12\x17\n" +
-	"\ano_room\x18\x06 \x01(\x03R\x06noRoom\"\xdf\x03\n" +
+	"\ano_room\x18\x06 \x01(\x03R\x06noRoom\x12\x18\n" +
+	"\aremoved\x18\a \x01(\x03R\aremoved\"\x8a\x04\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.millrace.v1.JobStateR\x05state\x12\x14\n" +
@@ -1880,20 +2044,22 @@ const file_job_proto_rawDesc = "" +
 	"\n" +
 	"room_bytes\x18\r \x01(\x03R\troomBytes\x12\x14\n" +
 	"\x05owner\x18\x0e \x01(\tR\x05owner\x12\x18\n" +
-	"\awaiting\x18\x0f \x01(\tR\awaiting*\x9b\x01\n" +
+	"\awaiting\x18\x0f \x01(\tR\awaiting\x12)\n" +
+	"\x04copy\x18\x10 \x01(\v2\x15.millrace.v1.CopySpecR\x04copy*\x9b\x01\n" +
 	"\bJobState\x12\x19\n" +
 	"\x15JOB_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12JOB_STATE_PLANNING\x10\x01\x12\x15\n" +
 	"\x11JOB_STATE_RUNNING\x10\x02\x12\x17\n" +
 	"\x13JOB_STATE_SUCCEEDED\x10\x03\x12\x14\n" +
 	"\x10JOB_STATE_FAILED\x10\x04\x12\x16\n" +
-	"\x12JOB_STATE_CANCELED\x10\x052\xe3\x06\n" +
+	"\x12JOB_STATE_CANCELED\x10\x052\xad\a\n" +
 	"\n" +
 	"JobService\x12J\n" +
 	"\n" +
 	"SubmitLoad\x12\x1e.millrace.v1.SubmitLoadRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12A\n" +
 	"\aPutList\x12\x1b.millrace.v1.PutListRequest\x1a\x19.millrace.v1.PutListReply\x12H\n" +
-	"\tStartLoad\x12\x1d.millrace.v1.StartLoadRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12F\n" +
+	"\tStartLoad\x12\x1d.millrace.v1.StartLoadRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12H\n" +
+	"\tStartCopy\x12\x1d.millrace.v1.StartCopyRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12F\n" +
 	"\bRetryJob\x12\x1c.millrace.v1.RetryJobRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12>\n" +
 	"\x06SetJob\x12\x1a.millrace.v1.SetJobRequest\x1a\x18.millrace.v1.SetJobReply\x12S\n" +
 	"\rListSchedules\x12!.millrace.v1.ListSchedulesRequest\x1a\x1f.millrace.v1.ListSchedulesReply\x12V\n" +
@@ -1920,7 +2086,7 @@ func file_job_proto_rawDescGZIP() []byte {
 }
 
 var file_job_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_job_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_job_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_job_proto_goTypes = []any{
 	(JobState)(0),                 // 0: millrace.v1.JobState
 	(*WriteJobFileRequest)(nil),   // 1: millrace.v1.WriteJobFileRequest
@@ -1931,70 +2097,78 @@ var file_job_proto_goTypes = []any{
 	(*PutListReply)(nil),          // 6: millrace.v1.PutListReply
 	(*LoadOptions)(nil),           // 7: millrace.v1.LoadOptions
 	(*StartLoadRequest)(nil),      // 8: millrace.v1.StartLoadRequest
-	(*RetryJobRequest)(nil),       // 9: millrace.v1.RetryJobRequest
-	(*SetJobRequest)(nil),         // 10: millrace.v1.SetJobRequest
-	(*SetJobReply)(nil),           // 11: millrace.v1.SetJobReply
-	(*ListSchedulesRequest)(nil),  // 12: millrace.v1.ListSchedulesRequest
-	(*ListSchedulesReply)(nil),    // 13: millrace.v1.ListSchedulesReply
-	(*Schedule)(nil),              // 14: millrace.v1.Schedule
-	(*RemoveScheduleRequest)(nil), // 15: millrace.v1.RemoveScheduleRequest
-	(*RemoveScheduleReply)(nil),   // 16: millrace.v1.RemoveScheduleReply
-	(*SubmitLoadRequest)(nil),     // 17: millrace.v1.SubmitLoadRequest
-	(*SubmitLoadReply)(nil),       // 18: millrace.v1.SubmitLoadReply
-	(*GetJobRequest)(nil),         // 19: millrace.v1.GetJobRequest
-	(*ListJobsRequest)(nil),       // 20: millrace.v1.ListJobsRequest
-	(*ListJobsReply)(nil),         // 21: millrace.v1.ListJobsReply
-	(*WatchJobRequest)(nil),       // 22: millrace.v1.WatchJobRequest
-	(*CancelJobRequest)(nil),      // 23: millrace.v1.CancelJobRequest
-	(*JobFailuresRequest)(nil),    // 24: millrace.v1.JobFailuresRequest
-	(*JobFailuresReply)(nil),      // 25: millrace.v1.JobFailuresReply
-	(*JobFailure)(nil),            // 26: millrace.v1.JobFailure
-	(*JobSums)(nil),               // 27: millrace.v1.JobSums
-	(*Job)(nil),                   // 28: millrace.v1.Job
+	(*CopySpec)(nil),              // 9: millrace.v1.CopySpec
+	(*StartCopyRequest)(nil),      // 10: millrace.v1.StartCopyRequest
+	(*RetryJobRequest)(nil),       // 11: millrace.v1.RetryJobRequest
+	(*SetJobRequest)(nil),         // 12: millrace.v1.SetJobRequest
+	(*SetJobReply)(nil),           // 13: millrace.v1.SetJobReply
+	(*ListSchedulesRequest)(nil),  // 14: millrace.v1.ListSchedulesRequest
+	(*ListSchedulesReply)(nil),    // 15: millrace.v1.ListSchedulesReply
+	(*Schedule)(nil),              // 16: millrace.v1.Schedule
+	(*RemoveScheduleRequest)(nil), // 17: millrace.v1.RemoveScheduleRequest
+	(*RemoveScheduleReply)(nil),   // 18: millrace.v1.RemoveScheduleReply
+	(*SubmitLoadRequest)(nil),     // 19: millrace.v1.SubmitLoadRequest
+	(*SubmitLoadReply)(nil),       // 20: millrace.v1.SubmitLoadReply
+	(*GetJobRequest)(nil),         // 21: millrace.v1.GetJobRequest
+	(*ListJobsRequest)(nil),       // 22: millrace.v1.ListJobsRequest
+	(*ListJobsReply)(nil),         // 23: millrace.v1.ListJobsReply
+	(*WatchJobRequest)(nil),       // 24: millrace.v1.WatchJobRequest
+	(*CancelJobRequest)(nil),      // 25: millrace.v1.CancelJobRequest
+	(*JobFailuresRequest)(nil),    // 26: millrace.v1.JobFailuresRequest
+	(*JobFailuresReply)(nil),      // 27: millrace.v1.JobFailuresReply
+	(*JobFailure)(nil),            // 28: millrace.v1.JobFailure
+	(*JobSums)(nil),               // 29: millrace.v1.JobSums
+	(*Job)(nil),                   // 30: millrace.v1.Job
 }
 var file_job_proto_depIdxs = []int32{
 	7,  // 0: millrace.v1.StartLoadRequest.options:type_name -> millrace.v1.LoadOptions
-	14, // 1: millrace.v1.ListSchedulesReply.schedules:type_name -> millrace.v1.Schedule
-	7,  // 2: millrace.v1.Schedule.options:type_name -> millrace.v1.LoadOptions
-	28, // 3: millrace.v1.ListJobsReply.jobs:type_name -> millrace.v1.Job
-	26, // 4: millrace.v1.JobFailuresReply.failures:type_name -> millrace.v1.JobFailure
-	0,  // 5: millrace.v1.Job.state:type_name -> millrace.v1.JobState
-	27, // 6: millrace.v1.Job.files:type_name -> millrace.v1.JobSums
-	27, // 7: millrace.v1.Job.bytes:type_name -> millrace.v1.JobSums
-	7,  // 8: millrace.v1.Job.options:type_name -> millrace.v1.LoadOptions
-	17, // 9: millrace.v1.JobService.SubmitLoad:input_type -> millrace.v1.SubmitLoadRequest
-	5,  // 10: millrace.v1.JobService.PutList:input_type -> millrace.v1.PutListRequest
-	8,  // 11: millrace.v1.JobService.StartLoad:input_type -> millrace.v1.StartLoadRequest
-	9,  // 12: millrace.v1.JobService.RetryJob:input_type -> millrace.v1.RetryJobRequest
-	10, // 13: millrace.v1.JobService.SetJob:input_type -> millrace.v1.SetJobRequest
-	12, // 14: millrace.v1.JobService.ListSchedules:input_type -> millrace.v1.ListSchedulesRequest
-	15, // 15: millrace.v1.JobService.RemoveSchedule:input_type -> millrace.v1.RemoveScheduleRequest
-	19, // 16: millrace.v1.JobService.GetJob:input_type -> millrace.v1.GetJobRequest
-	20, // 17: millrace.v1.JobService.ListJobs:input_type -> millrace.v1.ListJobsRequest
-	22, // 18: millrace.v1.JobService.WatchJob:input_type -> millrace.v1.WatchJobRequest
-	23, // 19: millrace.v1.JobService.CancelJob:input_type -> millrace.v1.CancelJobRequest
-	24, // 20: millrace.v1.JobService.JobFailures:input_type -> millrace.v1.JobFailuresRequest
-	1,  // 21: millrace.v1.JobFileService.WriteJobFile:input_type -> millrace.v1.WriteJobFileRequest
-	3,  // 22: millrace.v1.JobFileService.ReadJobFile:input_type -> millrace.v1.ReadJobFileRequest
-	18, // 23: millrace.v1.JobService.SubmitLoad:output_type -> millrace.v1.SubmitLoadReply
-	6,  // 24: millrace.v1.JobService.PutList:output_type -> millrace.v1.PutListReply
-	18, // 25: millrace.v1.JobService.StartLoad:output_type -> millrace.v1.SubmitLoadReply
-	18, // 26: millrace.v1.JobService.RetryJob:output_type -> millrace.v1.SubmitLoadReply
-	11, // 27: millrace.v1.JobService.SetJob:output_type -> millrace.v1.SetJobReply
-	13, // 28: millrace.v1.JobService.ListSchedules:output_type -> millrace.v1.ListSchedulesReply
-	16, // 29: millrace.v1.JobService.RemoveSchedule:output_type -> millrace.v1.RemoveScheduleReply
-	28, // 30: millrace.v1.JobService.GetJob:output_type -> millrace.v1.Job
-	21, // 31: millrace.v1.JobService.ListJobs:output_type -> millrace.v1.ListJobsReply
-	28, // 32: millrace.v1.JobService.WatchJob:output_type -> millrace.v1.Job
-	28, // 33: millrace.v1.JobService.CancelJob:output_type -> millrace.v1.Job
-	25, // 34: millrace.v1.JobService.JobFailures:output_type -> millrace.v1.JobFailuresReply
-	2,  // 35: millrace.v1.JobFileService.WriteJobFile:output_type -> millrace.v1.WriteJobFileReply
-	4,  // 36: millrace.v1.JobFileService.ReadJobFile:output_type -> millrace.v1.ReadJobFileReply
-	23, // [23:37] is the sub-list for method output_type
-	9,  // [9:23] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	9,  // 1: millrace.v1.StartCopyRequest.copy:type_name -> millrace.v1.CopySpec
+	7,  // 2: millrace.v1.StartCopyRequest.options:type_name -> millrace.v1.LoadOptions
+	16, // 3: millrace.v1.ListSchedulesReply.schedules:type_name -> millrace.v1.Schedule
+	7,  // 4: millrace.v1.Schedule.options:type_name -> millrace.v1.LoadOptions
+	9,  // 5: millrace.v1.Schedule.copy:type_name -> millrace.v1.CopySpec
+	30, // 6: millrace.v1.ListJobsReply.jobs:type_name -> millrace.v1.Job
+	28, // 7: millrace.v1.JobFailuresReply.failures:type_name -> millrace.v1.JobFailure
+	0,  // 8: millrace.v1.Job.state:type_name -> millrace.v1.JobState
+	29, // 9: millrace.v1.Job.files:type_name -> millrace.v1.JobSums
+	29, // 10: millrace.v1.Job.bytes:type_name -> millrace.v1.JobSums
+	7,  // 11: millrace.v1.Job.options:type_name -> millrace.v1.LoadOptions
+	9,  // 12: millrace.v1.Job.copy:type_name -> millrace.v1.CopySpec
+	19, // 13: millrace.v1.JobService.SubmitLoad:input_type -> millrace.v1.SubmitLoadRequest
+	5,  // 14: millrace.v1.JobService.PutList:input_type -> millrace.v1.PutListRequest
+	8,  // 15: millrace.v1.JobService.StartLoad:input_type -> millrace.v1.StartLoadRequest
+	10, // 16: millrace.v1.JobService.StartCopy:input_type -> millrace.v1.StartCopyRequest
+	11, // 17: millrace.v1.JobService.RetryJob:input_type -> millrace.v1.RetryJobRequest
+	12, // 18: millrace.v1.JobService.SetJob:input_type -> millrace.v1.SetJobRequest
+	14, // 19: millrace.v1.JobService.ListSchedules:input_type -> millrace.v1.ListSchedulesRequest
+	17, // 20: millrace.v1.JobService.RemoveSchedule:input_type -> millrace.v1.RemoveScheduleRequest
+	21, // 21: millrace.v1.JobService.GetJob:input_type -> millrace.v1.GetJobRequest
+	22, // 22: millrace.v1.JobService.ListJobs:input_type -> millrace.v1.ListJobsRequest
+	24, // 23: millrace.v1.JobService.WatchJob:input_type -> millrace.v1.WatchJobRequest
+	25, // 24: millrace.v1.JobService.CancelJob:input_type -> millrace.v1.CancelJobRequest
+	26, // 25: millrace.v1.JobService.JobFailures:input_type -> millrace.v1.JobFailuresRequest
+	1,  // 26: millrace.v1.JobFileService.WriteJobFile:input_type -> millrace.v1.WriteJobFileRequest
+	3,  // 27: millrace.v1.JobFileService.ReadJobFile:input_type -> millrace.v1.ReadJobFileRequest
+	20, // 28: millrace.v1.JobService.SubmitLoad:output_type -> millrace.v1.SubmitLoadReply
+	6,  // 29: millrace.v1.JobService.PutList:output_type -> millrace.v1.PutListReply
+	20, // 30: millrace.v1.JobService.StartLoad:output_type -> millrace.v1.SubmitLoadReply
+	20, // 31: millrace.v1.JobService.StartCopy:output_type -> millrace.v1.SubmitLoadReply
+	20, // 32: millrace.v1.JobService.RetryJob:output_type -> millrace.v1.SubmitLoadReply
+	13, // 33: millrace.v1.JobService.SetJob:output_type -> millrace.v1.SetJobReply
+	15, // 34: millrace.v1.JobService.ListSchedules:output_type -> millrace.v1.ListSchedulesReply
+	18, // 35: millrace.v1.JobService.RemoveSchedule:output_type -> millrace.v1.RemoveScheduleReply
+	30, // 36: millrace.v1.JobService.GetJob:output_type -> millrace.v1.Job
+	23, // 37: millrace.v1.JobService.ListJobs:output_type -> millrace.v1.ListJobsReply
+	30, // 38: millrace.v1.JobService.WatchJob:output_type -> millrace.v1.Job
+	30, // 39: millrace.v1.JobService.CancelJob:output_type -> millrace.v1.Job
+	27, // 40: millrace.v1.JobService.JobFailures:output_type -> millrace.v1.JobFailuresReply
+	2,  // 41: millrace.v1.JobFileService.WriteJobFile:output_type -> millrace.v1.WriteJobFileReply
+	4,  // 42: millrace.v1.JobFileService.ReadJobFile:output_type -> millrace.v1.ReadJobFileReply
+	28, // [28:43] is the sub-list for method output_type
+	13, // [13:28] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_job_proto_init() }
@@ -2002,14 +2176,14 @@ func file_job_proto_init() {
 	if File_job_proto != nil {
 		return
 	}
-	file_job_proto_msgTypes[9].OneofWrappers = []any{}
+	file_job_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_job_proto_rawDesc), len(file_job_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   28,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -22,6 +22,7 @@ const (
 	JobService_SubmitLoad_FullMethodName     = "/millrace.v1.JobService/SubmitLoad"
 	JobService_PutList_FullMethodName        = "/millrace.v1.JobService/PutList"
 	JobService_StartLoad_FullMethodName      = "/millrace.v1.JobService/StartLoad"
+	JobService_StartCopy_FullMethodName      = "/millrace.v1.JobService/StartCopy"
 	JobService_RetryJob_FullMethodName       = "/millrace.v1.JobService/RetryJob"
 	JobService_SetJob_FullMethodName         = "/millrace.v1.JobService/SetJob"
 	JobService_ListSchedules_FullMethodName  = "/millrace.v1.JobService/ListSchedules"
@@ -37,7 +38,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// JobService runs load jobs. Only the leader answers.
+// JobService runs load and copy jobs. Only the leader answers.
 type JobServiceClient interface {
 	SubmitLoad(ctx context.Context, in *SubmitLoadRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
 	// PutList keeps paths on a majority of the masters, for a StartLoad within the hour.
@@ -45,6 +46,8 @@ type JobServiceClient interface {
 	// StartLoad is SubmitLoad with more to say. An older master refuses it, where it
 	// would ignore further fields of SubmitLoad.
 	StartLoad(ctx context.Context, in *StartLoadRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
+	// StartCopy starts a copy job.
+	StartCopy(ctx context.Context, in *StartCopyRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
 	// RetryJob starts a job over what has failed in one that has ended.
 	RetryJob(ctx context.Context, in *RetryJobRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
 	// SetJob changes the limits of a job that is under way, or of a schedule and its job.
@@ -94,6 +97,16 @@ func (c *jobServiceClient) StartLoad(ctx context.Context, in *StartLoadRequest, 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SubmitLoadReply)
 	err := c.cc.Invoke(ctx, JobService_StartLoad_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *jobServiceClient) StartCopy(ctx context.Context, in *StartCopyRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SubmitLoadReply)
+	err := c.cc.Invoke(ctx, JobService_StartCopy_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -203,7 +216,7 @@ func (c *jobServiceClient) JobFailures(ctx context.Context, in *JobFailuresReque
 // All implementations must embed UnimplementedJobServiceServer
 // for forward compatibility.
 //
-// JobService runs load jobs. Only the leader answers.
+// JobService runs load and copy jobs. Only the leader answers.
 type JobServiceServer interface {
 	SubmitLoad(context.Context, *SubmitLoadRequest) (*SubmitLoadReply, error)
 	// PutList keeps paths on a majority of the masters, for a StartLoad within the hour.
@@ -211,6 +224,8 @@ type JobServiceServer interface {
 	// StartLoad is SubmitLoad with more to say. An older master refuses it, where it
 	// would ignore further fields of SubmitLoad.
 	StartLoad(context.Context, *StartLoadRequest) (*SubmitLoadReply, error)
+	// StartCopy starts a copy job.
+	StartCopy(context.Context, *StartCopyRequest) (*SubmitLoadReply, error)
 	// RetryJob starts a job over what has failed in one that has ended.
 	RetryJob(context.Context, *RetryJobRequest) (*SubmitLoadReply, error)
 	// SetJob changes the limits of a job that is under way, or of a schedule and its job.
@@ -244,6 +259,9 @@ func (UnimplementedJobServiceServer) PutList(context.Context, *PutListRequest) (
 }
 func (UnimplementedJobServiceServer) StartLoad(context.Context, *StartLoadRequest) (*SubmitLoadReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method StartLoad not implemented")
+}
+func (UnimplementedJobServiceServer) StartCopy(context.Context, *StartCopyRequest) (*SubmitLoadReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method StartCopy not implemented")
 }
 func (UnimplementedJobServiceServer) RetryJob(context.Context, *RetryJobRequest) (*SubmitLoadReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method RetryJob not implemented")
@@ -343,6 +361,24 @@ func _JobService_StartLoad_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(JobServiceServer).StartLoad(ctx, req.(*StartLoadRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _JobService_StartCopy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StartCopyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobServiceServer).StartCopy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: JobService_StartCopy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobServiceServer).StartCopy(ctx, req.(*StartCopyRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -520,6 +556,10 @@ var JobService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "StartLoad",
 			Handler:    _JobService_StartLoad_Handler,
+		},
+		{
+			MethodName: "StartCopy",
+			Handler:    _JobService_StartCopy_Handler,
 		},
 		{
 			MethodName: "RetryJob",

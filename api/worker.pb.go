@@ -296,13 +296,16 @@ func (x *LoadPlace) GetPath() []byte {
 
 // LoadResult is the end of one item.
 type LoadResult struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	LoadedBytes   int64                  `protobuf:"varint,2,opt,name=loaded_bytes,json=loadedBytes,proto3" json:"loaded_bytes,omitempty"` // fetched by this task
-	CachedBytes   int64                  `protobuf:"varint,3,opt,name=cached_bytes,json=cachedBytes,proto3" json:"cached_bytes,omitempty"` // found in the cache
-	ErrorKind     uint32                 `protobuf:"varint,4,opt,name=error_kind,json=errorKind,proto3" json:"error_kind,omitempty"`       // of internal/errs; 0: none
-	Error         string                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	ByRule        bool                   `protobuf:"varint,80,opt,name=by_rule,json=byRule,proto3" json:"by_rule,omitempty"` // a rule refused the item; the error names it and the remedy
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Number      uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	LoadedBytes int64                  `protobuf:"varint,2,opt,name=loaded_bytes,json=loadedBytes,proto3" json:"loaded_bytes,omitempty"` // fetched by this task
+	CachedBytes int64                  `protobuf:"varint,3,opt,name=cached_bytes,json=cachedBytes,proto3" json:"cached_bytes,omitempty"` // found in the cache
+	ErrorKind   uint32                 `protobuf:"varint,4,opt,name=error_kind,json=errorKind,proto3" json:"error_kind,omitempty"`       // of internal/errs; 0: none
+	Error       string                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	ByRule      bool                   `protobuf:"varint,80,opt,name=by_rule,json=byRule,proto3" json:"by_rule,omitempty"` // a rule refused the item; the error names it and the remedy
+	// In a copy task, loaded_bytes were copied and cached_bytes were found unchanged.
+	Written       bool `protobuf:"varint,90,opt,name=written,proto3" json:"written,omitempty"` // the job has written the target, even if the item has failed afterwards
+	Partial       bool `protobuf:"varint,91,opt,name=partial,proto3" json:"partial,omitempty"` // the item goes on, and has copied loaded_bytes more
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -375,6 +378,20 @@ func (x *LoadResult) GetError() string {
 func (x *LoadResult) GetByRule() bool {
 	if x != nil {
 		return x.ByRule
+	}
+	return false
+}
+
+func (x *LoadResult) GetWritten() bool {
+	if x != nil {
+		return x.Written
+	}
+	return false
+}
+
+func (x *LoadResult) GetPartial() bool {
+	if x != nil {
+		return x.Partial
 	}
 	return false
 }
@@ -1900,7 +1917,7 @@ const file_worker_proto_rawDesc = "" +
 	"\tbandwidth\x18H \x01(\x03R\tbandwidth\":\n" +
 	"\tLoadPlace\x12\x19\n" +
 	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path\"\xb8\x01\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\"\xec\x01\n" +
 	"\n" +
 	"LoadResult\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12!\n" +
@@ -1909,7 +1926,9 @@ const file_worker_proto_rawDesc = "" +
 	"\n" +
 	"error_kind\x18\x04 \x01(\rR\terrorKind\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12\x17\n" +
-	"\aby_rule\x18P \x01(\bR\x06byRule\"\x87\x01\n" +
+	"\aby_rule\x18P \x01(\bR\x06byRule\x12\x18\n" +
+	"\awritten\x18Z \x01(\bR\awritten\x12\x18\n" +
+	"\apartial\x18[ \x01(\bR\apartial\"\x87\x01\n" +
 	"\x11LoadLossesRequest\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x1f\n" +
 	"\vlacked_room\x18\x02 \x01(\bR\n" +

@@ -16,6 +16,7 @@ import (
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/consensus"
+	"millrace/cachemaster/internal/copyjob"
 	"millrace/cachemaster/internal/dirtimes"
 	"millrace/cachemaster/internal/features"
 	"millrace/cachemaster/internal/group"
@@ -155,6 +156,7 @@ func (m *Master) wireServices() {
 		Uncover: func(ctx context.Context, mount fsm.Mount) error { return m.mounts.Uncover(ctx, mount) }, // which is made later
 	})
 	m.editor.UseTrees(m.native)
+	m.jobs.Writing = copyjob.Writing{Editor: m.editor, Trees: m.native, AwaitHolders: m.invalidations.AwaitHolders}
 	m.ns.UseOverlay(native.Overlay{Service: m.native})
 	m.mounts = mounts.New(mounts.Config{
 		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,

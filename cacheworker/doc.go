@@ -8,6 +8,7 @@
 //	internal/origin      where the bytes of a miss come from: peers, then the under-store
 //	internal/admit       when a request or an item of a load may start
 //	internal/loader      the tasks of load jobs
+//	internal/copier      the tasks of copy jobs (copy.go connects it)
 //	internal/report      registration, heartbeats and block reports for each master
 //	internal/mounttable  the under-store mounts and their open stores
 //	internal/placement   which worker owns a block

@@ -280,6 +280,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	api.RegisterWorkerServiceServer(rpcs, rpc{w: w})
 	api.RegisterReplicaServiceServer(rpcs, w.native.Node)
 	api.RegisterUploadServiceServer(rpcs, w.uploads)
+	api.RegisterCopyServiceServer(rpcs, w.newCopier())
 
 	if err := w.hot.open(); err != nil {
 		w.log.Warn("small files are served from the cache directories alone", "err", err)

@@ -16,9 +16,12 @@ type JobSums struct {
 	Gone          int64 `json:"gone"`
 	// NoRoom is what did not fit in a job with LoadOptions.Fill. In others that has failed.
 	NoRoom int64 `json:"no_room,omitempty"`
+	// Removed is what a copy with Delete has removed from its target. It is not among the listed.
+	Removed int64 `json:"removed,omitempty"`
 }
 
-// Job is the state of a load job.
+// Job is the state of a load or copy job. In the sums of a copy, Loaded are the copied files, and
+// AlreadyCached the unchanged ones.
 type Job struct {
 	ID       string     `json:"id"`
 	State    string     `json:"state"` // JobPlanning ... JobCanceled
@@ -42,6 +45,8 @@ type Job struct {
 	Owner string `json:"owner,omitempty"`
 	// Waiting says what the job waits for, such as "a worker: none is live". Empty: nothing.
 	Waiting string `json:"waiting,omitempty"`
+	// Copy is nil for a load.
+	Copy *CopySpec `json:"copy,omitempty"`
 }
 
 // JobFailure is a name that a load job did not bring into the cache.
@@ -77,7 +82,7 @@ func stateOf(s api.JobState) string {
 func sumsOf(s *api.JobSums) JobSums {
 	return JobSums{
 		Listed: s.GetListed(), Loaded: s.GetLoaded(), AlreadyCached: s.GetAlreadyCached(),
-		Failed: s.GetFailed(), Gone: s.GetGone(), NoRoom: s.GetNoRoom(),
+		Failed: s.GetFailed(), Gone: s.GetGone(), NoRoom: s.GetNoRoom(), Removed: s.GetRemoved(),
 	}
 }
 
@@ -87,7 +92,7 @@ func jobOf(j *api.Job) Job {
 		Files: sumsOf(j.GetFiles()), Bytes: sumsOf(j.GetBytes()),
 		Started: time.UnixMilli(j.GetStartedMs()).UTC(), Error: j.GetError(), LeftOut: j.GetLeftOut(),
 		ListPaths: j.GetListPaths(), Options: loadOptionsOf(j.GetOptions()), Schedule: j.GetSchedule(), RoomBytes: j.GetRoomBytes(),
-		Owner: j.GetOwner(), Waiting: j.GetWaiting(),
+		Owner: j.GetOwner(), Waiting: j.GetWaiting(), Copy: copySpecOf(j.GetCopy()),
 	}
 	for _, p := range j.GetPaths() {
 		out.Paths = append(out.Paths, string(p))

@@ -24,6 +24,8 @@ type Schedule struct {
 	Owner     string      `json:"owner,omitempty"` // as in Job
 	// Stopped says why it starts no jobs: its owner has lost a grant. Empty: it does.
 	Stopped string `json:"stopped,omitempty"`
+	// Copy is nil for a load.
+	Copy *CopySpec `json:"copy,omitempty"`
 }
 
 // Schedules returns the loads that are done again and again, oldest first.
@@ -35,7 +37,7 @@ func (c *Client) Schedules(ctx context.Context) ([]Schedule, error) {
 			s := Schedule{
 				ID: in.GetId(), Paths: []string{}, ListPaths: in.GetListPaths(), Options: loadOptionsOf(in.GetOptions()),
 				Every: in.GetEvery(), OnChange: in.GetOnChange(), LastJob: in.GetLastJob(), Next: timeOrZero(in.GetNextMs()),
-				Owner: in.GetOwner(), Stopped: in.GetStopped(),
+				Owner: in.GetOwner(), Stopped: in.GetStopped(), Copy: copySpecOf(in.GetCopy()),
 			}
 			for _, p := range in.GetPaths() {
 				s.Paths = append(s.Paths, string(p))

@@ -16,6 +16,9 @@
 // When all items are done, a Recheck lists the job again and has replaced files
 // loaded in their new version, a bounded number of times.
 //
+// A copy job uses the same planner and tracker, with one item for each file and no Recheck. Its
+// Loaded are the copied files, and its AlreadyCached the unchanged ones.
+//
 // One bad name does not stop the rest: a directory that cannot be listed, or a whole path of
 // the job, counts as one file that failed. Names that have no place in a tree of files are
 // reported and not counted. Every Failure is reported as it occurs.

@@ -56,6 +56,7 @@ type Sums struct {
 	Failed        int64 // could not be listed, fetched or kept, or did not stay
 	Gone          int64 // removed after they were listed; until a Recheck, replaced ones too
 	NoRoom        int64 // did not fit or stay, in a job with Options.Fill
+	Removed       int64 // from the target of a copy; not among the listed
 }
 
 // Add returns the sums of s and o.
@@ -67,6 +68,7 @@ func (s Sums) Add(o Sums) Sums {
 		Failed:        s.Failed + o.Failed,
 		Gone:          s.Gone + o.Gone,
 		NoRoom:        s.NoRoom + o.NoRoom,
+		Removed:       s.Removed + o.Removed,
 	}
 }
 
@@ -87,6 +89,8 @@ type Job struct {
 	Patterns []string // absolute; see glob.Covers
 	// MayBeGone says that a path at which nothing is, is no failure: news of changes may be late.
 	MayBeGone bool
+	// WholeFiles makes one item of each file, whatever its size.
+	WholeFiles bool
 	// Within are patterns of which one must cover each file, if there are any. They keep
 	// a job that does a part of another one to what that one meant.
 	Within   []string

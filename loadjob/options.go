@@ -64,20 +64,24 @@ func (o *Options) Validate() error {
 	return nil
 }
 
-// takes reports whether an entry passes the filters of a job that started at a time.
+// Takes reports whether an entry passes the filters of a job that started at a time.
 // What may be a directory passes unless it is excluded.
-func (o *Options) takes(e *FileEntry, started time.Time) bool {
-	matches := func(pattern string) bool { return glob.Match(pattern, e.Path) }
+func (o *Options) Takes(e *FileEntry, started time.Time) bool {
 	switch {
-	case slices.ContainsFunc(o.Exclude, matches):
-		return false
 	case e.Ticket == nil:
-		return true
-	case len(o.Include) > 0 && !slices.ContainsFunc(o.Include, matches):
-		return false
-	case e.Ticket.Length < o.MinSize, o.MaxSize > 0 && e.Ticket.Length > o.MaxSize:
+		return !matchesAny(o.Exclude, e.Path)
+	case !o.TakesName(e.Path), e.Ticket.Length < o.MinSize, o.MaxSize > 0 && e.Ticket.Length > o.MaxSize:
 		return false
 	}
 	age := started.Sub(e.Modified)
 	return (o.NewerThan == 0 || age < o.NewerThan) && (o.OlderThan == 0 || age > o.OlderThan)
+}
+
+// TakesName reports whether a path passes Include and Exclude.
+func (o *Options) TakesName(p string) bool {
+	return !matchesAny(o.Exclude, p) && (len(o.Include) == 0 || matchesAny(o.Include, p))
+}
+
+func matchesAny(patterns []string, p string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool { return glob.Match(pattern, p) })
 }

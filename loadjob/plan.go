@@ -24,6 +24,8 @@ type FileEntry struct {
 	// the list goes on. The entry is at its place in the order, has a ticket only
 	// if it is known to be a file, and its path need not be a valid one.
 	Err error
+	// Data is the source's own, and is passed on with the file's items.
+	Data any
 }
 
 // Source lists the namespace.
@@ -67,6 +69,7 @@ type Item struct {
 	Ticket     *block.Ticket
 	FirstBlock uint32
 	BlockCount uint32 // 0 for an empty file
+	Data       any    // that of its FileEntry
 	file       *file  // what the items of one file share; nil on a worker
 }
 
@@ -196,7 +199,7 @@ func (p *planner) list(ctx context.Context, root string, c Cursor, entries iter.
 			}
 			p.fail(Failure{Path: root, Err: err})
 			return nil
-		case len(p.job.Within) > 0 && !slices.ContainsFunc(p.job.Within, e.meantBy), !p.job.Options.takes(&e, p.job.Started):
+		case len(p.job.Within) > 0 && !slices.ContainsFunc(p.job.Within, e.meantBy), !p.job.Options.Takes(&e, p.job.Started):
 			continue
 		case e.Err != nil:
 			p.fail(Failure{Path: e.Path, Err: e.Err})
@@ -213,7 +216,7 @@ func (p *planner) list(ctx context.Context, root string, c Cursor, entries iter.
 		if e.Ticket, err = p.settled(ctx, e); err != nil {
 			return err
 		}
-		if err := p.file(c, e.Ticket); err != nil {
+		if err := p.file(c, &e); err != nil {
 			return err
 		}
 	}
@@ -248,7 +251,8 @@ func (p *planner) settled(ctx context.Context, e FileEntry) (*block.Ticket, erro
 }
 
 // file emits the items of one file.
-func (p *planner) file(c Cursor, t *block.Ticket) error {
+func (p *planner) file(c Cursor, e *FileEntry) error {
+	t := e.Ticket
 	if p.job.Options.MetadataOnly {
 		p.number++
 		return p.emit(&Item{Number: p.number, Ticket: t, file: &file{cursor: c, left: 1, bare: true}})
@@ -258,14 +262,14 @@ func (p *planner) file(c Cursor, t *block.Ticket) error {
 	if blocks > math.MaxUint32 {
 		return errs.E(errs.Invalid, "plan", c.After, fmt.Errorf("%d blocks are too many", blocks))
 	}
-	items := max(blocks, 1)
+	items, count := max(blocks, 1), min(blocks, 1)
+	if p.job.WholeFiles {
+		items, count = 1, blocks
+	}
 	f := &file{cursor: c, id: t.FileID, length: t.Length, left: items}
 	for i := range items {
 		p.number++
-		item := &Item{Number: p.number, Ticket: t, FirstBlock: uint32(i), BlockCount: 1, file: f}
-		if blocks == 0 {
-			item.BlockCount = 0
-		}
+		item := &Item{Number: p.number, Ticket: t, FirstBlock: uint32(i), BlockCount: uint32(count), Data: e.Data, file: f}
 		if err := p.emit(item); err != nil {
 			return err
 		}

@@ -15,6 +15,8 @@ type Result struct {
 	Loaded int64 // bytes fetched for the item
 	Cached int64 // bytes found in the cache; without an error, Loaded + Cached is the item's length
 	Err    error // kinds NotFound and Stale mean that the file is gone
+	// Written says that the file counts as loaded even if it is empty.
+	Written bool
 }
 
 // file is what the items of one file share. After Plan made it, it belongs to
@@ -29,7 +31,7 @@ type file struct {
 	failed bool
 	gone   bool
 	noRoom bool
-	bare   bool   // its metadata is all that is wanted
+	bare   bool   // it counts as loaded without a byte
 	place  uint64 // see Failure.Place; 0 until it is added
 	before int64  // names that failed to be listed between the file before and this one
 }
@@ -175,6 +177,7 @@ func (t *Tracker) Done(r Result) bool {
 		r.Loaded, r.Cached = 0, 0
 	}
 	f.left--
+	f.bare = f.bare || r.Written
 	f.loaded += r.Loaded
 	f.cached += r.Cached
 	t.ahead[1].Loaded += r.Loaded
@@ -195,6 +198,23 @@ func (t *Tracker) Done(r Result) bool {
 	close(t.freed)
 	t.freed = make(chan struct{})
 	return true
+}
+
+// Replace makes an item that is a whole file, and that no worker has, stand for another version.
+func (t *Tracker) Replace(item *Item, version *block.Ticket) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.ahead[1].Listed += version.Length - item.file.length
+	item.file.id, item.file.length = version.FileID, version.Length
+	item.Ticket, item.BlockCount = version, uint32(version.Geometry().Blocks())
+}
+
+// Removed enters files that a copy removes from its target; negative numbers take some back.
+func (t *Tracker) Removed(files, bytes int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.files.Removed += files
+	t.bytes.Removed += bytes
 }
 
 // fileDone counts a file whose items are all done, and passes the cursor over
@@ -220,7 +240,7 @@ func (t *Tracker) fileDone(f *file) {
 func unlisted(n int64) Sums { return Sums{Listed: n, Failed: n} }
 
 func (s Sums) sub(o Sums) Sums {
-	return s.Add(Sums{-o.Listed, -o.Loaded, -o.AlreadyCached, -o.Failed, -o.Gone, -o.NoRoom})
+	return s.Add(Sums{-o.Listed, -o.Loaded, -o.AlreadyCached, -o.Failed, -o.Gone, -o.NoRoom, -o.Removed})
 }
 
 // Planned says that the listing has ended, by err or, if that is nil, at its

@@ -22,6 +22,7 @@ type Sums struct {
 	Failed        int64 `json:"failed"`
 	Gone          int64 `json:"gone"`
 	NoRoom        int64 `json:"no_room,omitempty"` // only with Options.Fill
+	Removed       int64 `json:"removed,omitempty"` // only with Copy.Delete
 }
 
 // Cursor is a place in the listing of a load job.
@@ -62,6 +63,16 @@ type Spec struct {
 	ListRoots []Path `json:"list_roots,omitempty"`
 	// Owner needs feature.JobOwners, and no other feature.
 	Owner Owner `json:"owner,omitempty"`
+	// Copy makes the job a copy, and needs feature.CopyJobs. Its paths then say which part of the
+	// source is copied.
+	Copy *Copy `json:"copy,omitempty"`
+}
+
+// Copy says what a copy job copies.
+type Copy struct {
+	Source Path `json:"source"`
+	Target Path `json:"target"`
+	Delete bool `json:"delete,omitempty"` // what the source lacks is removed from the target
 }
 
 // Job is what is committed of a load job.

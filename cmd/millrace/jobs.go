@@ -14,16 +14,16 @@ import (
 )
 
 func newJobsCommand(a *app) *cobra.Command {
-	c := &cobra.Command{Use: "jobs", Short: "Manage load jobs"}
+	c := &cobra.Command{Use: "jobs", Short: "Manage load and copy jobs"}
 	c.AddCommand(
 		a.withOutput(&cobra.Command{Use: "ls", Short: "List the jobs, newest first", RunE: a.withClient(listJobs)}),
 		newJobsShowCommand(a),
 		newJobsWatchCommand(a),
 		newJobsSetCommand(a),
 		newJobsRetryCommand(a),
-		a.withOutput(&cobra.Command{Use: "schedules", Short: "List recurring loads", RunE: a.withClient(listSchedules)}),
-		newJobCommand(a, "failures ID", "List the files that a job could not load, with the reasons; -o json prints JSON Lines", listFailures),
-		newJobCommand(a, "cancel ID", "Cancel a job or a recurring load; loaded data stays cached", cancelJob),
+		a.withOutput(&cobra.Command{Use: "schedules", Short: "List recurring loads and copies", RunE: a.withClient(listSchedules)}),
+		newJobCommand(a, "failures ID", "List the files that a job could not load or copy, with the reasons; -o json prints JSON Lines", listFailures),
+		newJobCommand(a, "cancel ID", "Cancel a job or a schedule; what was loaded or copied stays", cancelJob),
 	)
 	return c
 }
@@ -40,14 +40,14 @@ func listJobs(ctx context.Context, out *printer, cl *client.Client, _ []string) 
 	for _, j := range list {
 		t.row(j.ID, jobStateText(&j), countText(sumDone(j.Files))+"/"+countText(j.Files.Listed),
 			sizeText(sumDone(j.Bytes))+"/"+sizeText(j.Bytes.Listed), countText(j.Files.Failed),
-			timeText(j.Started), cmp.Or(j.Owner, "-"), pathsText(j.Paths, j.ListPaths))
+			timeText(j.Started), cmp.Or(j.Owner, "-"), subjectText(j.Copy, j.Paths, j.ListPaths))
 	}
 	return t.flush()
 }
 
 func newJobsShowCommand(a *app) *cobra.Command {
 	var failedOnly bool
-	c := newJobCommand(a, "show ID", "Show a job and the files that it could not load", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
+	c := newJobCommand(a, "show ID", "Show a job and the files that it could not load or copy", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
 		return showJob(ctx, out, cl, id, failedOnly)
 	})
 	c.Flags().BoolVar(&failedOnly, "failed", false, "print only the paths that failed, one per line")
@@ -76,7 +76,7 @@ func newJobsRetryCommand(a *app) *cobra.Command {
 func newJobsSetCommand(a *app) *cobra.Command {
 	var o client.LoadOptions
 	var limits client.JobLimits
-	c := newJobCommand(a, "set ID", "Change the limits of a running job or a recurring load", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
+	c := newJobCommand(a, "set ID", "Change the limits of a running job or a schedule", func(ctx context.Context, out *printer, cl *client.Client, id string) error {
 		if err := cl.SetJob(ctx, id, limits); err != nil || out.output != "json" {
 			return err
 		}
@@ -141,15 +141,15 @@ func printJob(out *printer, j *client.Job) error {
 	if j.Owner != "" {
 		t.row("owner", j.Owner)
 	}
-	t.row("paths", pathsText(j.Paths, j.ListPaths))
+	t.row("paths", subjectText(j.Copy, j.Paths, j.ListPaths))
 	if options := loadOptionsText(j.Options); options != "" {
 		t.row("options", options)
 	}
 	if j.Schedule != "" {
 		t.row("schedule", j.Schedule)
 	}
-	t.row("files", sumsText(j.Files, countText))
-	t.row("bytes", sumsText(j.Bytes, sizeText))
+	t.row("files", sumsText(j, j.Files, countText))
+	t.row("bytes", sumsText(j, j.Bytes, sizeText))
 	if tooLarge(j) || j.Files.NoRoom > 0 {
 		t.row("room", sizeText(j.RoomBytes)+" in the cache, "+sizeText(roomNeeded(j))+" needed")
 	}
@@ -166,8 +166,11 @@ func printJob(out *printer, j *client.Job) error {
 	return t.flush()
 }
 
-func sumsText(s client.JobSums, text func(int64) string) string {
+func sumsText(j *client.Job, s client.JobSums, text func(int64) string) string {
 	parts := []string{text(s.Listed) + " listed", text(s.Loaded) + " loaded", text(s.AlreadyCached) + " already cached"}
+	if j.Copy != nil {
+		parts[1], parts[2] = text(s.Loaded)+" copied", text(s.AlreadyCached)+" unchanged"
+	}
 	if s.Failed > 0 {
 		parts = append(parts, text(s.Failed)+" failed")
 	}
@@ -177,7 +180,18 @@ func sumsText(s client.JobSums, text func(int64) string) string {
 	if s.NoRoom > 0 {
 		parts = append(parts, text(s.NoRoom)+" did not fit")
 	}
+	if s.Removed > 0 {
+		parts = append(parts, text(s.Removed)+" removed")
+	}
 	return strings.Join(parts, ", ")
+}
+
+// subjectText says what a job or schedule is about. c is nil for a load.
+func subjectText(c *client.CopySpec, paths []string, listed int64) string {
+	if c != nil {
+		return copyText(c)
+	}
+	return pathsText(paths, listed)
 }
 
 // pathsText names the first paths of a load, which has listed more of them in a list.

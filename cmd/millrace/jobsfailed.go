@@ -103,7 +103,11 @@ func showJob(ctx context.Context, out *printer, cl *client.Client, id string, fa
 		return err
 	}
 	if len(names.known) > 0 {
-		t := out.section("NOT LOADED", "REASON")
+		title := "NOT LOADED"
+		if j.Copy != nil {
+			title = "NOT COPIED"
+		}
+		t := out.section(title, "REASON")
 		for _, f := range names.known {
 			t.row(f.Path, f.Error)
 		}

@@ -28,7 +28,7 @@ func listSchedules(ctx context.Context, out *printer, cl *client.Client, _ []str
 			repeated = "stopped: " + sc.Stopped
 		}
 		t.row(sc.ID, repeated, sc.LastJob, cmp.Or(sc.Owner, "-"),
-			strings.TrimSpace(pathsText(sc.Paths, sc.ListPaths)+" "+loadOptionsText(sc.Options)))
+			strings.TrimSpace(subjectText(sc.Copy, sc.Paths, sc.ListPaths)+" "+loadOptionsText(sc.Options)))
 	}
 	return t.flush()
 }

@@ -14,13 +14,18 @@ func detachFlag(f *pflag.FlagSet, detach *bool) {
 	f.BoolVar(detach, "detach", false, "print the job ID and return without waiting")
 }
 
-func loadOptionFlags(f *pflag.FlagSet, o *client.LoadOptions) {
+// filterFlags adds the options that say which files a job takes.
+func filterFlags(f *pflag.FlagSet, o *client.LoadOptions) {
 	f.StringArrayVar(&o.Include, "include", nil, "only files that match this `PATTERN`; may be repeated")
 	f.StringArrayVar(&o.Exclude, "exclude", nil, "skip files that match this `PATTERN`, such as '*.tmp' or '_temporary/**'")
 	f.Var((*size.Bytes)(&o.MinSize), "min-size", "only files of at least this `SIZE`")
 	f.Var((*size.Bytes)(&o.MaxSize), "max-size", "only files of at most this `SIZE`")
 	f.Var((*ageFlag)(&o.NewerThan), "newer-than", "only files modified less than this `AGE` ago, such as 7d or 12h")
 	f.Var((*ageFlag)(&o.OlderThan), "older-than", "only files modified more than this `AGE` ago")
+}
+
+func loadOptionFlags(f *pflag.FlagSet, o *client.LoadOptions) {
+	filterFlags(f, o)
 	f.BoolVar(&o.MetadataOnly, "metadata-only", false, "only warm the masters' metadata cache; fetch no data")
 	f.IntVar(&o.Replicas, "replicas", 0, "cache the data on `N` workers (default 1)")
 	f.StringVar(&o.Medium, "medium", "", "cache the data on this `MEDIUM`: memory, ssd or hdd")

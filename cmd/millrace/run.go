@@ -77,6 +77,7 @@ func newRootCommand(a *app) *cobra.Command {
 	root.AddCommand(
 		newUpCommand(a), newMasterCommand(a), newWorkerCommand(a), newMountCommand(a), newUmountCommand(), newGatewayCommand(a),
 		newUFSCommand(a), newLoadCommand(a), newJobsCommand(a),
+		newCopyCommand(a),
 		newLsCommand(a), newStatCommand(a), newCatCommand(a), newGetCommand(a), newDuCommand(a), newFreeCommand(a), newSyncCommand(a),
 		newPutCommand(a), newRmCommand(a), newMkdirCommand(a), newMvCommand(a), newRecoveryCommand(a), newFsckCommand(a), newLocksCommand(a),
 		newFlushCommand(a), newPendingCommand(a),

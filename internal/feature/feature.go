@@ -61,6 +61,8 @@ const (
 	Locks = "locks"
 	// WriteBack lays trees over under-stores, and uploads what they hold.
 	WriteBack = "write-back"
+	// CopyJobs has the workers copy trees between under-stores.
+	CopyJobs = "copy-jobs"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -101,6 +103,7 @@ func All() []Feature {
 		{Name: Native, Does: "keeps files in the cluster itself", Workers: true, Options: []string{"copies", "quota_bytes", "quota_inodes"}},
 		{Name: Locks, Does: "keeps file locks across hosts"},
 		{Name: WriteBack, Does: "uploads files after their close has returned", Workers: true, Options: []string{"pending_limit", "markers"}},
+		{Name: CopyJobs, Does: "copies trees between under-stores", Workers: true},
 	}
 }
 

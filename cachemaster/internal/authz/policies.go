@@ -1,6 +1,7 @@
 package authz
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -81,6 +82,7 @@ func policies() map[string]policy {
 		api.JobService_SubmitLoad_FullMethodName:     submitting,
 		api.JobService_PutList_FullMethodName:        submitting,
 		api.JobService_StartLoad_FullMethodName:      submitting,
+		api.JobService_StartCopy_FullMethodName:      {needs: copies, audited: true},
 		api.JobService_GetJob_FullMethodName:         watchingJob,
 		api.JobService_WatchJob_FullMethodName:       watchingJob,
 		api.JobService_JobFailures_FullMethodName:    watchingJob,
@@ -240,6 +242,9 @@ func JobRoots(paths []fsm.Path, spec fsm.Spec) []string {
 // one counts as "/".
 func (c *Caller) mayJob(l access.Level, id string) bool {
 	j, sc := c.state.Jobs[id], c.state.Schedules[id]
+	if spec := cmp.Or(j.Spec.Copy, sc.Spec.Copy); spec != nil {
+		return c.mayCopyJob(l, spec)
+	}
 	roots := slices.Concat(JobRoots(j.Paths, j.Spec), JobRoots(sc.Paths, sc.Spec))
 	return c.Rights.May(l, "/") || len(roots) > 0 && c.checkAll(l, roots) == nil
 }

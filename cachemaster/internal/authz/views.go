@@ -112,6 +112,8 @@ func targetOf(request any) string {
 		return strings.TrimSuffix(fmt.Sprintf("%s %s %s", op, r.GetPath(), r.GetTo()), " ")
 	case *api.S3Request:
 		return strings.TrimSuffix(fmt.Sprintf("%.64s %s %s", r.GetOp(), r.GetPath(), r.GetSource()), " ")
+	case *api.StartCopyRequest:
+		return fmt.Sprintf("%s %s", r.GetCopy().GetSource(), r.GetCopy().GetTarget())
 	case *api.RightsOfRequest:
 		return r.GetName()
 	case aboutPath:

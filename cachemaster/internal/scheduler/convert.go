@@ -31,7 +31,7 @@ func progressCommand(id string, p loadjob.Progress) fsm.Command {
 }
 
 func sumsProto(s fsm.Sums) *api.JobSums {
-	return &api.JobSums{Listed: s.Listed, Loaded: s.Loaded, AlreadyCached: s.AlreadyCached, Failed: s.Failed, Gone: s.Gone, NoRoom: s.NoRoom}
+	return &api.JobSums{Listed: s.Listed, Loaded: s.Loaded, AlreadyCached: s.AlreadyCached, Failed: s.Failed, Gone: s.Gone, NoRoom: s.NoRoom, Removed: s.Removed}
 }
 
 func stateProto(s loadjob.State) api.JobState {

@@ -63,6 +63,12 @@ func (s *Scheduler) stopped(st *fsm.State, sc *fsm.Schedule) string {
 		return ""
 	}
 	rights := st.Access.RightsOf(name)
+	if c := sc.Spec.Copy; c != nil {
+		if authz.MayCopy(rights, string(c.Source), string(c.Target)) != nil {
+			return name + " may no longer read " + string(c.Source) + " or write " + string(c.Target)
+		}
+		return ""
+	}
 	for _, p := range authz.JobRoots(sc.Paths, sc.Spec) {
 		if !rights.May(access.Load, p) {
 			return name + " may no longer load " + p

@@ -10,6 +10,7 @@ import (
 
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/internal/copyjob"
 	"millrace/cachemaster/jobfiles"
 	"millrace/internal/errs"
 	"millrace/loadjob"
@@ -38,6 +39,8 @@ type jobRun struct {
 	full     atomic.Bool      // something found no space, or was evicted
 	underWay atomic.Int64     // items that workers have
 	waitsFor atomic.Value     // a string; see waitFor
+	copy     *copyjob.Copy    // nil for a load; set before the first round
+	partial  atomic.Int64     // bytes that were copied of files that are under way
 
 	mu      sync.Mutex
 	round   *loadjob.Tracker
@@ -58,6 +61,7 @@ const (
 	waitList       = "a master that has its list of paths"
 	waitLiveWorker = "a worker: none is live"
 	waitAudit      = "workers to confirm what is cached"
+	waitFinish     = "the last steps: removals, attributes and the manifest"
 )
 
 // waitFor tells watchers what the job waits for; "" that it does not.
@@ -76,6 +80,7 @@ type work struct {
 	last      string    // the worker of the last one
 	refused   bool      // the under-store refused the file to a worker
 	holders   []string  // the workers that have it, if it is to have replicas
+	partial   int64     // bytes that this attempt has copied so far
 }
 
 // jobWorker is what a run has on one worker.
@@ -125,7 +130,9 @@ func (r *jobRun) begin(job loadjob.Job, names *jobfiles.Collector) {
 	defer r.mu.Unlock()
 	r.names = names
 	r.round = loadjob.NewTracker(job, r.s.cfg.Job, func(f loadjob.Failure) { names.Add(failureRecord(f)) })
-	r.recheck = loadjob.NewRecheck(job, r.round)
+	if r.job.Spec.Copy == nil {
+		r.recheck = loadjob.NewRecheck(job, r.round)
+	}
 	for _, w := range r.workers {
 		w.served = false
 	}
@@ -160,7 +167,9 @@ func (r *jobRun) live() loadjob.Progress {
 	if before != nil {
 		return *before
 	}
-	return round.Live()
+	p := round.Live()
+	p.Bytes.Loaded += r.partial.Load()
+	return p
 }
 
 // run moves the job on until it is final or the run is canceled.
@@ -168,6 +177,10 @@ func (r *jobRun) run(ctx context.Context) {
 	defer r.wg.Wait()
 	defer r.cancel()
 	err := r.prepare(ctx)
+	if r.job.Spec.Copy != nil {
+		r.runCopy(ctx, err)
+		return
+	}
 	job := r.plan
 	for round := 1; ; round++ {
 		if !r.load(ctx, job, err) {

@@ -13,6 +13,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/internal/copyjob"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/jobfiles"
 	"millrace/cachemaster/namespace"
@@ -55,6 +56,7 @@ type Deps struct {
 	Namespace *namespace.Namespace
 	Members   *members.Table
 	Workers   *members.Pool
+	Writing   copyjob.Writing
 	// Files holds the lists of jobs, and the names of what they could not load.
 	Files *jobfiles.Store
 	// Secure reports whether security is on, so that a schedule needs its owner's grants.

@@ -55,7 +55,10 @@ func (s *Scheduler) describe(j fsm.Job, r *jobRun) *api.Job {
 		Id: j.ID, StartedMs: j.StartedMillis, FinishedMs: j.FinishedMillis, LeftOut: s.leftOut(&j, r),
 		Paths: convert.Paths[[]byte](slices.Concat(j.Paths, j.Spec.Patterns)), ListPaths: int64(j.Spec.ListPaths),
 		Options: loadOptionsProto(j.Spec.Options), Schedule: j.Spec.Schedule, RoomBytes: s.Members.Capacity(j.Spec.Options.Medium),
-		Owner: string(s.owners.of(j.ID, &j.Spec)),
+		Owner: string(s.owners.of(j.ID, &j.Spec)), Copy: copyProto(j.Spec.Copy),
+	}
+	if j.Spec.Copy != nil { // which needs no space in the cache
+		out.RoomBytes = 0
 	}
 	files, bytes := j.Files, j.Bytes
 	var state loadjob.State
@@ -264,7 +267,7 @@ func (s *Scheduler) ListSchedules(ctx context.Context, _ *api.ListSchedulesReque
 		out := &api.Schedule{
 			Id: id, Paths: convert.Paths[[]byte](slices.Concat(sc.Paths, sc.Spec.Patterns)), ListPaths: int64(sc.Spec.ListPaths),
 			Options: loadOptionsProto(sc.Spec.Options), Every: sc.Repeat.Every, OnChange: sc.Repeat.OnChange,
-			NextMs: convert.Millis(nextRun(&sc)), LastJob: sc.LastJob, Owner: string(s.owners.of(id, &sc.Spec)),
+			NextMs: convert.Millis(nextRun(&sc)), LastJob: sc.LastJob, Owner: string(s.owners.of(id, &sc.Spec)), Copy: copyProto(sc.Spec.Copy),
 		}
 		if out.Stopped = s.stopped(st, &sc); out.Stopped != "" {
 			out.NextMs = 0

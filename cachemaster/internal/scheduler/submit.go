@@ -181,7 +181,7 @@ func (s *Scheduler) RetryJob(ctx context.Context, r *api.RetryJobRequest) (*api.
 	if err != nil {
 		return nil, errs.Wrap(err, "retry load job", j.ID)
 	}
-	c := &fsm.SubmitJob{Spec: fsm.Spec{Patterns: patterns, Within: within(j.Paths, j.Spec), Options: j.Spec.Options}}
+	c := &fsm.SubmitJob{Spec: fsm.Spec{Patterns: patterns, Within: within(j.Paths, j.Spec), Options: j.Spec.Options, Copy: j.Spec.Copy}}
 	// The same files match the filters, though they have grown older.
 	for _, age := range []*time.Duration{&c.Spec.Options.NewerThan, &c.Spec.Options.OlderThan} {
 		if *age > 0 {
@@ -201,7 +201,10 @@ func (s *Scheduler) RetryJob(ctx context.Context, r *api.RetryJobRequest) (*api.
 
 // failedOf returns all paths and patterns that failed in a job that has ended.
 func (s *Scheduler) failedOf(ctx context.Context, j *fsm.Job) (paths []string, patterns []fsm.Path, err error) {
-	const again = "load the same paths again: that fetches only what is missing"
+	again := "load the same paths again: that fetches only what is missing"
+	if j.Spec.Copy != nil {
+		again = "run the same copy again: that copies only what is missing"
+	}
 	switch {
 	case !j.Final():
 		return nil, nil, errs.E(errs.Invalid, "", "", errors.New("it has not ended")).WithHint("wait for it: millrace jobs watch " + j.ID)

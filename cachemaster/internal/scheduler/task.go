@@ -7,6 +7,8 @@ import (
 	"io"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"millrace/api"
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/members"
@@ -59,6 +61,12 @@ func (r *jobRun) runTask(ctx context.Context, to members.Worker, number, epoch u
 	}
 	err := r.follow(ctx, to, task, left)
 	r.underWay.Add(-int64(len(left)))
+	for _, w := range left {
+		if r.copy != nil {
+			r.advance(w, -w.partial)
+			r.copy.Wrote(fileOf(w))
+		}
+	}
 	if err == nil && len(left) > 0 {
 		err = errs.E(errs.Unavailable, "", "", fmt.Errorf("the task ended with %d items open", len(left)))
 	}
@@ -78,8 +86,10 @@ func (r *jobRun) runTask(ctx context.Context, to members.Worker, number, epoch u
 // newTask returns a task without items.
 func (r *jobRun) newTask() *api.LoadTask {
 	task := &api.LoadTask{JobId: r.job.ID, Medium: r.plan.Options.Medium, Verify: r.plan.Options.Verify}
-	task.OpenJobs, task.JobsIndex = r.s.open()
-	task.Places, task.Expected = r.places()
+	if r.copy == nil {
+		task.OpenJobs, task.JobsIndex = r.s.open()
+		task.Places, task.Expected = r.places()
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	task.Bandwidth = r.share
@@ -111,13 +121,21 @@ func (r *jobRun) places() (all, expected []*api.LoadPlace) {
 	return all, expected
 }
 
-// follow runs a task to its end and takes off left what has its result.
-func (r *jobRun) follow(ctx context.Context, to members.Worker, task *api.LoadTask, left map[uint64]*work) error {
+// send gives a worker a task with these items.
+func (r *jobRun) send(ctx context.Context, to members.Worker, task *api.LoadTask, items map[uint64]*work) (grpc.ServerStreamingClient[api.LoadResult], error) {
+	if r.copy != nil {
+		return r.sendCopyTask(ctx, to, task, items)
+	}
 	client, err := r.s.Workers.Client(to)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	stream, err := client.RunLoadTask(ctx, task)
+	return client.RunLoadTask(ctx, task)
+}
+
+// follow runs a task to its end and takes off left what has its result.
+func (r *jobRun) follow(ctx context.Context, to members.Worker, task *api.LoadTask, left map[uint64]*work) error {
+	stream, err := r.send(ctx, to, task, left)
 	if err != nil {
 		return err
 	}
@@ -133,28 +151,45 @@ func (r *jobRun) follow(ctx context.Context, to members.Worker, task *api.LoadTa
 		if w == nil {
 			continue
 		}
+		if res.GetPartial() {
+			r.advance(w, res.GetLoadedBytes())
+			continue
+		}
 		delete(left, res.GetNumber())
 		r.underWay.Add(-1)
-		result := loadjob.Result{Loaded: res.GetLoadedBytes(), Cached: res.GetCachedBytes()}
-		if res.GetErrorKind() != 0 || res.GetError() != "" {
-			kind := errs.Kind(min(res.GetErrorKind(), 1<<16-1))
-			result.Err = errs.E(kind, "", "", errors.New(res.GetError()))
-			if kind == errs.NoSpace && !res.GetByRule() {
-				result.Err = errs.E(kind, "", "", &noSpaceError{worker: to.ID, err: errors.New(res.GetError())})
-			}
+		if r.copy != nil {
+			r.copied(ctx, to.ID, w, res)
+		} else {
+			r.loaded(to.ID, w, res)
 		}
-		if result.Loaded+result.Cached > 0 {
-			r.serves(to.ID)
-		}
-		switch {
-		case result.Err == nil:
-			r.loadedOn(to.ID, w, result)
-		case namespace.Passing(result.Err) || r.maybeAlone(w, result.Err):
-			w.last = to.ID
-			r.failed(w, result)
-		default:
-			r.done(w, result)
-		}
+	}
+}
+
+// errorOf returns why an item has failed; nil if it has not.
+func errorOf(res *api.LoadResult) error {
+	if res.GetErrorKind() == 0 && res.GetError() == "" {
+		return nil
+	}
+	return errs.E(errs.Kind(min(res.GetErrorKind(), 1<<16-1)), "", "", errors.New(res.GetError()))
+}
+
+// loaded takes the result of an attempt to load an item.
+func (r *jobRun) loaded(worker string, w *work, res *api.LoadResult) {
+	result := loadjob.Result{Loaded: res.GetLoadedBytes(), Cached: res.GetCachedBytes(), Err: errorOf(res)}
+	if errs.KindOf(result.Err) == errs.NoSpace && !res.GetByRule() {
+		result.Err = errs.E(errs.NoSpace, "", "", &noSpaceError{worker: worker, err: errors.New(res.GetError())})
+	}
+	if result.Loaded+result.Cached > 0 {
+		r.serves(worker)
+	}
+	switch {
+	case result.Err == nil:
+		r.loadedOn(worker, w, result)
+	case namespace.Passing(result.Err) || r.maybeAlone(w, result.Err):
+		w.last = worker
+		r.failed(w, result)
+	default:
+		r.done(w, result)
 	}
 }
 

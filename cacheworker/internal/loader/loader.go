@@ -63,6 +63,9 @@ func (l *Loader) Load(ctx context.Context, t *block.Ticket, e block.Extent) (loa
 	return (&task{Config: &l.cfg, job: job}).Load(ctx, t, e)
 }
 
+// Join is admit.Loads.Join, for the tasks of copy jobs.
+func (l *Loader) Join(job string, bandwidth int64) *admit.Job { return l.loads.Join(job, bandwidth) }
+
 // RunTask runs the items of a task, and calls send with the result of each.
 func (l *Loader) RunTask(ctx context.Context, in *api.LoadTask, send func(*api.LoadResult) error) error {
 	job := l.loads.Join(in.GetJobId(), in.GetBandwidth())

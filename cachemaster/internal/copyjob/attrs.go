@@ -1,0 +1,87 @@
+package copyjob
+
+import (
+	"bytes"
+	"context"
+	"errors"
+
+	"millrace/cachemaster/edit"
+	"millrace/internal/attr"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+// setAttr begins to change the attributes in which the target differs. The time of a regular file
+// stays: it says which version the target has.
+func (f *finisher) setAttr(ctx context.Context, p pair, retimed bool) {
+	src, has := p.a, p.b.stored.attr
+	want := f.attrFor(&src.record)
+	change := attr.Change{Mode: ifOther(want.Mode, has.Mode), UID: ifOther(want.UID, has.UID), GID: ifOther(want.GID, has.GID)}
+	if !src.isRegular() && (retimed || !sameTime(want.MTime, has.MTime)) {
+		change.MTime = want.MTime
+	}
+	f.changes.Go(func() (err error) {
+		if src.attr.Xattrs != nil && src.link == "" {
+			change.Xattrs, err = f.xattrChanges(ctx, src)
+		}
+		if err == nil && !change.IsZero() {
+			err = f.edit(ctx, src.key, edit.Request{Op: edit.SetAttr, Attr: change})
+		}
+		// What a file system refuses to the leader's user, the manifest has.
+		if kind := errs.KindOf(err); f.to.Tree() == nil && (kind == errs.Permission || kind == errs.Unsupported) {
+			err = f.edit(ctx, src.key, edit.Request{Op: edit.SetAttr, Attr: attr.Change{Mode: change.Mode, MTime: change.MTime}})
+		}
+		return f.failure(src, err)
+	})
+}
+
+func ifOther(want, has *uint32) *uint32 {
+	if want != nil && has != nil && *want == *has {
+		return nil
+	}
+	return want
+}
+
+func (f *finisher) xattrChanges(ctx context.Context, src *node) (map[string][]byte, error) {
+	has, err := f.target.xattrs(ctx, src.key)
+	changes := make(map[string][]byte)
+	for name := range has {
+		if _, wanted := src.attr.Xattrs[name]; !wanted {
+			changes[name] = nil
+		}
+	}
+	for name, value := range src.attr.Xattrs {
+		if old, ok := has[name]; !ok || !bytes.Equal(old, value) {
+			changes[name] = value
+		}
+	}
+	return changes, err
+}
+
+// addXattrs reads those of a name whose under-store shows them, unless a manifest knows better.
+func (s side) addXattrs(ctx context.Context, n *node) (err error) {
+	if n.stored != nil && n.stored.hasAttr && n.link == "" && (n.manifest == nil || n.stored.inode.Number != 0) {
+		n.attr.Xattrs, err = s.xattrs(ctx, n.key)
+	}
+	return err
+}
+
+// xattrs is never nil.
+func (s side) xattrs(ctx context.Context, key string) (map[string][]byte, error) {
+	var found map[string][]byte
+	err := s.retry(ctx, func() (err error) {
+		if at, _ := s.Namespace.PlaceOf(s.path(key)); at.Mount.Tree() != nil { // which may be read-only
+			found, err = s.Trees.Xattrs(ctx, at)
+		} else if found, err = s.Editor.Xattrs(ctx, s.path(key)); errors.Is(err, errs.Unsupported) {
+			return nil
+		}
+		return err
+	})
+	all := make(map[string][]byte, len(found))
+	for name, value := range found {
+		if ufs.IsUserXattr(name) {
+			all[name] = append([]byte{}, value...) // nil would remove it
+		}
+	}
+	return all, err
+}

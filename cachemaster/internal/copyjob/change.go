@@ -1,0 +1,84 @@
+package copyjob
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"syscall"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/cachemaster/edit"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/access"
+	"millrace/internal/attr"
+	"millrace/internal/errs"
+	"millrace/internal/nspath"
+)
+
+// The changes of the target that need no worker.
+
+// changesAtOnce bounds those that are under way.
+const changesAtOnce = 32
+
+// edit makes a change at a key.
+func (c *Copy) edit(ctx context.Context, key string, r edit.Request) error {
+	r.ID, r.Path = rand.Text(), c.target.path(key)
+	return c.retry(ctx, func() error {
+		_, err := c.Editor.Do(ctx, r, func(edit.Found) error { return nil })
+		return err
+	})
+}
+
+func (c *Copy) place(key string) namespace.Place {
+	below, _ := nspath.Rel(c.target.path(key), string(c.to.Path))
+	return namespace.Place{Mount: c.to, Path: below}
+}
+
+// attrFor returns the attributes that the target is to have itself. A file system that is no tree
+// must let the workers go on using what they have made, and keeps no setuid or setgid of files.
+func (c *Copy) attrFor(r *record) attr.Change {
+	a := r.attr
+	switch a.Xattrs = nil; {
+	case a.Mode == nil || c.to.Tree() != nil || !keepsAttr(c.to):
+	case r.isDir():
+		a.Mode = new(*a.Mode | 0o700)
+	default:
+		a.Mode = new(*a.Mode&^(syscall.S_ISUID|syscall.S_ISGID) | 0o400)
+	}
+	return a
+}
+
+func (c *Copy) mkdir(ctx context.Context, r *record) error {
+	return c.edit(ctx, r.key, edit.Request{Op: edit.Mkdir, Parents: true, Attr: attr.Change{Mode: c.attrFor(r).Mode}})
+}
+
+// holds reports whether the target has names of this kind, which is neither file nor directory.
+func (c *Copy) holds(kind uint32) bool {
+	return c.to.Native != nil || kind == syscall.S_IFLNK && (c.to.Back != nil || isLocalDir(c.to))
+}
+
+// makeSpecial makes a symbolic link, a pipe, a socket or a device file, as its owner could in a mount.
+func (c *Copy) makeSpecial(ctx context.Context, r *record) error {
+	var leadsOut error
+	if r.link != "" {
+		leadsOut = c.job.Rights.Authorize(access.Change{Op: access.Symlink, Path: c.target.path(r.key), To: r.link, Root: string(c.to.Path)})
+	}
+	switch {
+	case c.to.Native != nil:
+		made := &api.TreeMake{Type: r.kind, Attr: wire.FromChange(c.attrFor(r)), Device: r.device, Target: []byte(r.link), Opaque: leadsOut != nil}
+		return c.Trees.Make(ctx, c.place(r.key), made)
+	case leadsOut != nil:
+		return leadsOut
+	}
+	return c.edit(ctx, r.key, edit.Request{Op: edit.Symlink, To: r.link})
+}
+
+// remove removes what was listed, unless that is gone. A directory must be empty.
+func (c *Copy) remove(ctx context.Context, n *node) error {
+	r := edit.Request{Op: edit.Remove, Dir: n.stored.isDir(), Prune: !keepsAttr(c.to)}
+	if err := c.edit(ctx, n.key, r); !errors.Is(err, errs.NotFound) {
+		return err
+	}
+	return nil
+}

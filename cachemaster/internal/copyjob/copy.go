@@ -1,0 +1,131 @@
+// Package copyjob is the leader's part of a copy job, but for what it shares with loads: package
+// loadjob counts its files, and package scheduler gives them to workers.
+//
+// Source and target are walked in the same order (walk.go), each completed by its manifest
+// (view.go, manifest.go), and joined by name. A job goes over them up to three times:
+//
+//  1. plan.go makes directories and links, and yields the regular files for the workers (file.go).
+//  2. prune.go removes what the source lacks, if the job is to and there is any.
+//  3. finish.go makes hard links, sets attributes, and writes the target's manifest.
+//
+// Each pass only does what is missing, so a new leader begins again with the first.
+//
+// Invariants:
+//   - What the source lacks is removed only after two complete listings of it.
+//   - Nothing is written through a symbolic link that a listing has shown.
+//   - A manifest names only files that the target had when it was written.
+//   - Memory does not grow with the files, but for those with several names.
+package copyjob
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"millrace/api"
+	"millrace/cachemaster/edit"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/access"
+	"millrace/loadjob"
+)
+
+// Editor changes names; see edit.Editor.
+type Editor interface {
+	Do(ctx context.Context, r edit.Request, announce func(edit.Found) error) (*namespace.File, error)
+	Committed(paths []string)
+	Xattrs(ctx context.Context, p string) (map[string][]byte, error)
+}
+
+// Trees does what an Editor cannot; see native.Service.
+type Trees interface {
+	Make(ctx context.Context, at namespace.Place, made *api.TreeMake) error
+	Link(ctx context.Context, at namespace.Place, existing string) error
+	Xattrs(ctx context.Context, at namespace.Place) (map[string][]byte, error)
+}
+
+// Writing is what copies need beside what loads do.
+type Writing struct {
+	Editor Editor
+	Trees  Trees
+	// AwaitHolders returns when mounts have dropped what they had cached of these names.
+	AwaitHolders func(ctx context.Context, writer string, paths, trees []string) error
+}
+
+// Deps is what a copy is given.
+type Deps struct {
+	Writing
+
+	Namespace *namespace.Namespace
+	State     func() *fsm.State
+	// Worker returns any live one, and waits until there is one.
+	Worker func(context.Context) (api.CopyServiceClient, error)
+	// Pause waits after so many attempts have failed.
+	Pause func(ctx context.Context, attempts int) error
+}
+
+// Job says what is to be copied.
+type Job struct {
+	fsm.Copy
+
+	Options loadjob.Options
+	Started time.Time
+	Scope   loadjob.Scope // the part of the source whose files are copied
+	Rights  access.Rights // of its owner
+}
+
+// Copy is one run of a job. List and Finish are called one after the other. The methods for its
+// files are safe for concurrent use, each file by one caller at a time.
+type Copy struct {
+	Deps
+
+	job            Job
+	source, target side
+	to             fsm.Mount // of the target
+
+	// What the first pass has found.
+	planned    bool  // it came to its end
+	incomplete error // why the listing of the source was
+	extra      bool  // the target has something that the source lacks
+	stored     bool  // the source is in an under-store, and not in a manifest alone
+	described  bool  // the source has attributes or times of its own
+
+	pruned bool
+}
+
+// New checks a job, and starts nothing.
+func New(ctx context.Context, d Deps, job Job) (*Copy, error) {
+	c := &Copy{Deps: d, job: job}
+	c.source, c.target = side{&c.Deps, string(job.Source)}, side{&c.Deps, string(job.Target)}
+	err := d.retry(ctx, func() (err error) {
+		c.to, err = Check(ctx, d.Namespace, d.State(), job.Copy)
+		return err
+	})
+	return c, err
+}
+
+// attempts is how often the leader tries what fails for a transient reason.
+const attempts = 6
+
+func (d *Deps) retry(ctx context.Context, try func() error) error {
+	for n := 1; ; n++ {
+		if err := try(); !namespace.Passing(err) || n == attempts || d.Pause(ctx, n) != nil {
+			return err
+		}
+	}
+}
+
+// takes reports whether a name of the source passes the filters. A directory that does not is
+// made all the same when something in it does.
+func (c *Copy) takes(n *node) bool {
+	o := &c.job.Options
+	if n.ticket != nil {
+		return o.Takes(new(c.entryOf(n)), c.job.Started)
+	}
+	return o.TakesName(c.source.path(n.key)) && (!n.isDir() || o.MinSize+o.MaxSize == 0 && o.NewerThan+o.OlderThan == 0)
+}
+
+// keepsAttr reports whether the files of a mount have modes, owners and times that can be set.
+func keepsAttr(m fsm.Mount) bool { return m.Back != nil || namespace.IsFileSystem(m) }
+
+func isLocalDir(m fsm.Mount) bool { return strings.HasPrefix(m.URI, "file://") }

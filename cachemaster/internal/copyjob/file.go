@@ -1,0 +1,81 @@
+package copyjob
+
+import (
+	"context"
+
+	"millrace/api"
+	"millrace/api/wire"
+	"millrace/block"
+	"millrace/internal/errs"
+	"millrace/loadjob"
+)
+
+// File is a regular file on its way. It is the Data of its loadjob.Item.
+type File struct {
+	source *node
+	old    *node // what the target has; nil if nothing
+	redo   bool  // an attempt has written the target, and failed afterwards
+}
+
+func (c *Copy) entryOf(n *node) loadjob.FileEntry {
+	e := loadjob.FileEntry{Path: c.source.path(n.key), Ticket: n.ticket}
+	if n.attr.MTime != nil {
+		e.Modified = *n.attr.MTime
+	}
+	return e
+}
+
+// Item returns what a worker is told of a file, without its number and ticket.
+func (c *Copy) Item(f *File) *api.CopyItem {
+	target := c.targetOf(f.source.key, f.old)
+	target.Attr = wire.FromChange(c.attrFor(&f.source.record))
+	target.Differs = f.redo || f.old != nil && keepsAttr(c.to) && !sameTime(f.source.attr.MTime, f.old.stored.attr.MTime)
+	return &api.CopyItem{ModifiedNs: f.source.stored.modified.UnixNano(), Recorded: f.source.recorded, Target: target}
+}
+
+func (c *Copy) targetOf(key string, old *node) *api.CopyTarget {
+	target := &api.CopyTarget{MountId: c.to.ID, Tree: c.to.Tree() != nil, Path: []byte(c.place(key).Path)}
+	if old != nil && old.ticket != nil {
+		target.Old, _ = old.ticket.AppendBinary(nil) // without one, the write finds the name taken
+	}
+	return target
+}
+
+// Wrote tells the namespace that a worker has written a file, or may have.
+func (c *Copy) Wrote(f *File) { c.wrote(f.source.key) }
+
+func (c *Copy) wrote(key string) {
+	if c.to.Tree() == nil { // the leader itself has committed those of trees
+		c.Editor.Committed([]string{c.target.path(key)})
+	}
+}
+
+// Distrust is told that a file was written and not confirmed. If it is known to be wrong, it is
+// removed, since a later job would take it for unchanged.
+func (c *Copy) Distrust(ctx context.Context, f *File, wrong bool) error {
+	if f.redo = true; !wrong {
+		return nil
+	}
+	return c.remove(ctx, f.source)
+}
+
+// Refresh looks both sides of a file up again, and returns the version that is to be copied now.
+// It is errs.NotFound if the source is no regular file any more.
+func (c *Copy) Refresh(ctx context.Context, f *File) (*block.Ticket, error) {
+	source, err := c.source.stat(ctx, f.source.key)
+	if err != nil {
+		return nil, err
+	}
+	if source == nil || source.ticket == nil {
+		return nil, errs.NotFound
+	}
+	old, err := c.target.stat(ctx, f.source.key)
+	switch {
+	case err != nil:
+		return nil, err
+	case old != nil && old.ticket == nil:
+		return nil, errs.Errorf(errs.Exists, "somebody has made %s, and it is no regular file", c.target.path(old.key)).WithHint("run the copy again")
+	}
+	f.source, f.old = merge(source, f.source.manifest), old
+	return f.source.ticket, nil
+}

@@ -1,0 +1,260 @@
+package copyjob
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"strings"
+
+	"millrace/cachemaster/namespace"
+	"millrace/internal/errs"
+	"millrace/loadjob"
+)
+
+// maxGroups bounds the files with several names that a pass remembers. Further ones become a file
+// for each name.
+const maxGroups = 1 << 20
+
+var errMissing = errs.Errorf(errs.Corrupt, "the copy's manifest names this file, and it is not there").
+	WithHint("it was removed from the copy: leave it out with --exclude")
+
+// List implements loadjob.Source for a job whose one path is the source. It lists that from its
+// beginning, and changes and yields only what comes behind after.
+func (c *Copy) List(ctx context.Context, _, _, after string) iter.Seq2[loadjob.FileEntry, error] {
+	return func(yield func(loadjob.FileEntry, error) bool) {
+		p := planner{Copy: c, after: after, groups: make(map[string]bool), shared: make(map[uint64]bool)}
+		p.yield = func(e loadjob.FileEntry) { p.over = p.over || !yield(e, nil) }
+		err := p.run(ctx)
+		if c.planned = err == nil && !p.over; err != nil && !p.over {
+			yield(loadjob.FileEntry{}, err)
+		}
+	}
+}
+
+// planner is the first pass.
+type planner struct {
+	*Copy
+
+	yield func(loadjob.FileEntry)
+	over  bool   // the caller wants no more
+	after string // the cursor of an earlier leader; empty once the pass is behind it
+
+	dirs   []*dir // that the pass is in, the innermost last
+	extras passed // of the target
+	groups map[string]bool
+	shared map[uint64]bool // the inodes of the target that have several names, and were met
+}
+
+// dir is a directory of the source.
+type dir struct {
+	*node
+
+	exists   bool
+	inTheWay *node // the target's file of the same name
+	wanted   bool  // even if it stays empty
+	failed   bool  // nothing is copied below it
+}
+
+func (p *planner) run(ctx context.Context) error {
+	found := false
+	for both, err := range join(p.source.view(ctx), p.target.walk(ctx, "")) {
+		if err == nil {
+			found = found || both.a != nil
+			err = p.visit(ctx, both)
+		}
+		if err != nil || p.over {
+			return err
+		}
+	}
+	if !found {
+		return errs.E(errs.NotFound, "copy", p.source.root, nil)
+	}
+	return p.leave(ctx, "\x00")
+}
+
+func (p *planner) visit(ctx context.Context, both pair) error {
+	src, dst := both.a, both.b
+	switch {
+	case src == nil:
+		if dst.err == nil && !dst.isDir() {
+			p.extras.add(dst)
+		}
+		p.extra = p.extra || dst.err == nil
+		return nil // what cannot be listed there fails when it is written
+	case src.err != nil:
+		if p.incomplete = cmp.Or(p.incomplete, gap(src)); !errors.Is(src.err, errVanished) {
+			p.fail(src.path, src.err)
+		}
+		return nil
+	}
+	p.stored = p.stored || src.stored != nil
+	p.described = p.described || src.manifest != nil || src.stored != nil && !src.stored.isObject
+	if err := p.leave(ctx, src.key); err != nil {
+		return err
+	}
+	name := p.source.path(src.key)
+	if p.after != "" && name+src.key[len(strings.TrimSuffix(src.key, "/")):] > p.after {
+		p.after = ""
+	}
+	taken := p.takes(src)
+	later := taken && p.isLaterName(src)
+	shared := p.isShared(src, dst, later)
+	taken = taken && p.after == "" && p.job.Scope.Covers(name)
+	var err error
+	switch {
+	case src.isDir():
+		p.dirs = append(p.dirs, &dir{node: src, exists: dst != nil, inTheWay: p.extras.at(src.key), wanted: taken})
+		if taken && keepsAttr(p.to) {
+			_, err = p.enter(ctx)
+		}
+	case taken:
+		var ready bool
+		if ready, err = p.enter(ctx); ready {
+			err = p.failure(name, p.copy(ctx, both, later, shared))
+		}
+	case p.after == name:
+		p.after = ""
+	}
+	return err
+}
+
+// gap returns why a node with an error makes a listing incomplete; nil for a name that no tree of
+// files can hold.
+func gap(n *node) error {
+	if (loadjob.Failure{Err: n.err}).LeftOut() {
+		return nil
+	}
+	return fmt.Errorf("%s", loadjob.Failure{Path: n.path, Err: n.err})
+}
+
+// fail yields a failure, unless an earlier leader has counted it.
+func (p *planner) fail(name string, err error) {
+	if p.after == "" {
+		p.yield(loadjob.FileEntry{Path: name, Err: err})
+	}
+}
+
+// failure makes an error that of one name, unless the under-store is away.
+func (p *planner) failure(name string, err error) error {
+	if err == nil || namespace.Passing(err) {
+		return err
+	}
+	p.fail(name, asFailure(err))
+	return nil
+}
+
+// asFailure keeps an error from being taken for a name that is only left out.
+func asFailure(err error) error {
+	if errs.KindOf(err) == errs.Unsupported {
+		return errors.New(err.Error())
+	}
+	return err
+}
+
+// isLaterName reports whether a file becomes a hard link in the last pass.
+func (p *planner) isLaterName(src *node) bool {
+	if p.to.Native == nil || src.group == "" || src.ticket == nil {
+		return false
+	}
+	met := p.groups[src.group]
+	if len(p.groups) < maxGroups {
+		p.groups[src.group] = true
+	}
+	return met
+}
+
+// isShared reports whether to write the target's file would change a name that has other bytes in
+// the source.
+func (p *planner) isShared(src, dst *node, later bool) bool {
+	if dst == nil || dst.ticket == nil || dst.stored.inode.Links < 2 || later {
+		return false
+	}
+	met := p.shared[dst.stored.inode.Number]
+	if len(p.shared) < maxGroups {
+		p.shared[dst.stored.inode.Number] = true
+	}
+	return met || src.group == ""
+}
+
+// leave ends the directories that a key is not in. One of an object store that has stayed empty
+// gets a marker.
+func (p *planner) leave(ctx context.Context, key string) error {
+	for len(p.dirs) > 0 && (key == "\x00" || !strings.HasPrefix(key, p.dirs[len(p.dirs)-1].key)) {
+		if d := p.dirs[len(p.dirs)-1]; d.wanted && !d.exists {
+			ready, err := p.enter(ctx)
+			if ready {
+				err = p.failure(p.source.path(d.key), p.mkdir(ctx, &d.record))
+			}
+			if err != nil {
+				return err
+			}
+		}
+		p.dirs = p.dirs[:len(p.dirs)-1]
+	}
+	return nil
+}
+
+// enter makes the directories that the pass is in, and reports whether they are there.
+func (p *planner) enter(ctx context.Context) (bool, error) {
+	for _, d := range p.dirs {
+		var err error
+		if !d.exists && !d.failed {
+			if d.inTheWay != nil {
+				err = p.remove(ctx, d.inTheWay)
+			}
+			if err == nil && keepsAttr(p.to) {
+				err = p.mkdir(ctx, &d.record)
+			}
+			d.exists, d.failed = err == nil, err != nil
+		}
+		if d.failed {
+			return false, p.failure(p.source.path(d.key), err)
+		}
+	}
+	return true, nil
+}
+
+// copy makes room for a name that is no directory, and makes it or yields it.
+func (p *planner) copy(ctx context.Context, both pair, later, shared bool) error {
+	src, dst := both.a, both.b
+	switch {
+	case src.isRegular() && src.ticket == nil:
+		return errMissing
+	case dst == nil && mayBeDir(src.key, both.nextB):
+		if err := p.clearDir(ctx, src.key); err != nil {
+			return err
+		}
+	case dst == nil:
+	case shared || dst.kind != src.kind || dst.link != src.link || dst.device != src.device:
+		if err := p.remove(ctx, dst); err != nil {
+			return err
+		}
+		dst = nil
+	}
+	switch {
+	case later:
+	case src.isRegular():
+		e := p.entryOf(src)
+		e.Data = &File{source: src, old: dst}
+		p.yield(e)
+	case dst == nil && p.holds(src.kind):
+		return p.makeSpecial(ctx, &src.record)
+	}
+	return nil
+}
+
+// clearDir removes the target's directory that has the name of a file, if there is one.
+func (p *planner) clearDir(ctx context.Context, key string) error {
+	there, err := p.target.stat(ctx, key)
+	switch {
+	case err != nil || there == nil || !there.isDir():
+		return err
+	case !p.job.Delete || p.incomplete != nil:
+		return errs.Errorf(errs.IsDir, "the target has the directory %s in its place", p.target.path(key)).WithHint("remove that, or copy with --delete")
+	}
+	var refused error
+	_, err = p.removeAll(ctx, func() nodes { return p.target.walk(ctx, there.key) }, nil, func(f loadjob.Failure) { refused = cmp.Or(refused, f.Err) })
+	return cmp.Or(err, refused)
+}

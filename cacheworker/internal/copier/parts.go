@@ -1,0 +1,177 @@
+package copier
+
+import (
+	"context"
+	"crypto/md5" //nolint:gosec // ETags are made of it
+	"fmt"
+	"io"
+	"sync"
+
+	"millrace/internal/errs"
+)
+
+const (
+	// A file is read in parts of partSize, or of a multiple if there would be more than maxParts.
+	// These are also the parts of an upload.
+	partSize = 8 << 20
+	maxParts = 9999
+	// partsAhead bounds the parts of one file that are being read, or wait for their turn.
+	partsAhead = 32
+)
+
+// part is a range of the source, in memory until free is called.
+type part struct {
+	offset int64
+	data   []byte
+	md5    []byte // nil unless the target has ETags
+	err    error
+	read   chan struct{}
+	free   func()
+}
+
+// parts reads a file with several requests at a time, and gives out its bytes in order.
+type parts struct {
+	f      *file
+	count  int
+	want   *checksum // of the source; nil if it has none
+	queue  chan *part
+	err    error // why queue was closed early
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+
+	head *part // has left the queue, and was not given out
+	// Of the parts that were given out:
+	given int
+	crc   uint32
+	md5s  []byte
+}
+
+// readParts begins to read. close must follow.
+func (f *file) readParts(ctx context.Context) *parts {
+	const most = maxParts * partSize
+	step := max((f.size+most-1)/most, 1) * partSize
+	r := &parts{f: f, count: int(max((f.size+step-1)/step, 1)), queue: make(chan *part, partsAhead)}
+	ctx, r.cancel = context.WithCancel(ctx)
+	r.wg.Go(func() {
+		defer close(r.queue)
+		for i := int64(0); i < int64(r.count) && r.err == nil; i++ {
+			r.err = r.start(ctx, i*step, min(step, f.size-i*step))
+		}
+	})
+	return r
+}
+
+// start begins to read a part. Memory is taken in the order in which it is freed, so that files do
+// not wait for each other in a circle.
+func (r *parts) start(ctx context.Context, offset, length int64) error {
+	f := r.f
+	memory, weight := f.s.memoryOf(f.to.GetId()), min(length, f.s.cfg.Memory)
+	if err := f.pace.Pay(ctx, length); err != nil {
+		return err
+	}
+	if err := memory.Acquire(ctx, weight); err != nil {
+		return err
+	}
+	data, release := f.s.buffer(length)
+	p := &part{offset: offset, data: data, read: make(chan struct{}), free: func() { release(); memory.Release(weight) }}
+	r.wg.Go(func() {
+		defer close(p.read)
+		if p.err = f.read(ctx, p.data, offset); p.err == nil && isBucket(f.to) && !f.target.GetTree() {
+			p.md5 = new(md5.Sum(p.data))[:] //nolint:gosec // see the import
+		}
+	})
+	r.queue <- p // close empties it
+	return nil
+}
+
+func (s *Service) buffer(length int64) (_ []byte, release func()) {
+	if length != partSize {
+		return make([]byte, length), func() {}
+	}
+	buf, ok := s.buffers.Get().(*[partSize]byte)
+	if !ok {
+		buf = new([partSize]byte)
+	}
+	return buf[:], func() { s.buffers.Put(buf) }
+}
+
+// peek waits for the next part, and keeps it.
+func (r *parts) peek() (*part, error) {
+	if r.head == nil {
+		if r.head = <-r.queue; r.head == nil {
+			if r.err == nil {
+				return nil, io.EOF
+			}
+			return nil, r.err
+		}
+	}
+	<-r.head.read
+	return r.head, r.head.err
+}
+
+// next gives out the next part, which the caller frees. It keeps the last one back if the file does
+// not match its checksum.
+func (r *parts) next() (*part, error) {
+	p, err := r.peek()
+	if err != nil {
+		return nil, err
+	}
+	r.crc, r.md5s = crcUpdate(r.crc, p.data), append(r.md5s, p.md5...)
+	if r.given++; r.want != nil {
+		if p.err = r.want.add(p, r.given == r.count); p.err != nil {
+			return nil, p.err
+		}
+	}
+	r.head = nil
+	return p, nil
+}
+
+// sent frees a part that the target has.
+func (r *parts) sent(p *part) {
+	if p.free(); r.count > 1 {
+		r.f.progress(int64(len(p.data)))
+	}
+}
+
+// close ends the reads, and frees the parts that were not given out.
+func (r *parts) close() {
+	r.cancel()
+	for p, _ := r.peek(); p != nil; p, _ = r.peek() {
+		p.free()
+		r.head = nil
+	}
+	r.wg.Wait()
+}
+
+// etag returns what S3 calls an object that was sent in these parts.
+func (r *parts) etag() string {
+	if r.count == 1 {
+		return fmt.Sprintf("%x", r.md5s)
+	}
+	return fmt.Sprintf("%x-%d", md5.Sum(r.md5s), r.count) //nolint:gosec // see the import
+}
+
+// body is parts as ufs.Writer.Put wants them. It can go back only within a part.
+type body struct {
+	parts *parts
+	held  *part
+	err   error // of the source, which the store may not pass on as it is
+}
+
+// ReadAt implements io.ReaderAt.
+func (b *body) ReadAt(p []byte, off int64) (n int, _ error) {
+	for n < len(p) && b.err == nil {
+		switch at := off + int64(n); {
+		case at >= b.parts.f.size:
+			return n, io.EOF
+		case at < b.held.offset:
+			b.err = errs.Errorf(errs.Unavailable, "the target's under-store has failed in the middle of the file")
+		case at < b.held.offset+int64(len(b.held.data)):
+			n += copy(p[n:], b.held.data[at-b.held.offset:])
+		default:
+			b.parts.sent(b.held)
+			b.held, b.err = b.parts.next()
+		}
+	}
+	return n, b.err
+}
