@@ -14,6 +14,7 @@ package copier
 import (
 	"cmp"
 	"context"
+	"strings"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -111,7 +112,8 @@ func (f *file) result(number uint64, err error) *api.LoadResult {
 	r := &api.LoadResult{Number: number, Written: f.written}
 	switch {
 	case err != nil:
-		r.Error, r.ErrorKind = err.Error(), uint32(cmp.Or(errs.KindOf(err), errs.Internal)) // 0 says that there is none
+		r.Error = strings.ToValidUTF8(err.Error(), "\uFFFD")
+		r.ErrorKind = uint32(cmp.Or(errs.KindOf(err), errs.Internal)) // 0 says that there is none
 	case f.written:
 		r.LoadedBytes = f.size
 	default:
