@@ -244,6 +244,11 @@ bench-writes: build $(TOOLS)/versitygw ## write=through and write=back beside th
 	$(GO) build -o bin/bench-writes ./bench/writes
 	exec bin/bench-writes $(BENCH_FLAGS)
 
+.PHONY: bench-copies
+bench-copies: build $(TOOLS)/minio/installed $(TOOLS)/rclone/installed ## `millrace copy` beside rclone between two distant servers (BENCH_FLAGS='-scale 0.1 -runs 1')
+	$(GO) build -o bin/bench-copies ./bench/copies
+	exec bin/bench-copies $(BENCH_FLAGS)
+
 .PHONY: bench-native
 bench-native: build $(TOOLS)/versitygw ## native under-stores with one copy and three beside their targets, the local disk, and JuiceFS with Redis if on PATH (BENCH_FLAGS='-scale 0.1 -runs 1', '-only repair' or '-only inodes')
 	$(GO) build -o bin/bench-native ./bench/native

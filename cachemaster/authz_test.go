@@ -118,6 +118,9 @@ func callAbout(ctx context.Context, c *cluster, name string, m protoreflect.Meth
 	if f := fields.ByName("paths"); f != nil {
 		r.Mutable(f).List().Append(protoreflect.ValueOfBytes([]byte("/a")))
 	}
+	if f := fields.ByName("copy"); f != nil {
+		r.Set(f, protoreflect.ValueOfMessage((&api.CopySpec{Source: []byte("/a/from"), Target: []byte("/a/to")}).ProtoReflect()))
+	}
 	if f := fields.ByName("id"); f != nil && m.Parent().Name() == "JobService" {
 		r.Set(f, protoreflect.ValueOfString(job))
 	}
@@ -144,7 +147,7 @@ func TestEveryMethodAndRole(t *testing.T) {
 		"gateway":                     "SigningKey VerifySignature",
 		admins + " worker gateway":    "RightsOf",
 		admins + " admin:/a":          "ChangeRule",
-		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles DiscardPending",
+		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles DiscardPending StartCopy",
 		admins: "AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup Fsck " +
 			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
 		loaders:                      "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",

@@ -20,6 +20,7 @@
 //	internal/rules         pins, quotas and other cache rules
 //	internal/invalidation  telling clients what changed; syncs and S3 events
 //	internal/scheduler     load jobs and schedules, with their files in jobfiles
+//	internal/copyjob       what a copy job does beside that: listings, links, removals, manifests
 //	internal/authz         who may call what
 //	internal/native        native under-stores by paths and by inodes; sessions
 //	internal/rpc           the gRPC server

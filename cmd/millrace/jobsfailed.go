@@ -54,7 +54,7 @@ func (n *failedNames) unnamed(j *client.Job) int64 {
 
 // unnamedText says what to do about names that are lost.
 func unnamedText(n int64) string {
-	return fmt.Sprintf("%s cannot be listed: there were too many, or no reachable master has their names; load the same paths again to fetch what is missing and list what fails",
+	return fmt.Sprintf("%s cannot be listed: there were too many, or no reachable master has their names; load or copy the same paths again to do what is missing and list what fails",
 		plural(n, "more failure", "more failures"))
 }
 

@@ -64,7 +64,7 @@ func cancelJob(ctx context.Context, out *printer, cl *client.Client, id string) 
 	last, err := cl.RemoveSchedule(ctx, id)
 	switch kind := errs.KindOf(err); {
 	case err == nil:
-		_, _ = fmt.Fprintf(out.stderr, "load %s is not repeated any more\n", id)
+		_, _ = fmt.Fprintf(out.stderr, "job %s is not repeated any more\n", id)
 		id = last
 	case kind != errs.NotFound && kind != errs.Unsupported:
 		return err

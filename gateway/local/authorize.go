@@ -144,8 +144,8 @@ func (m mountTable) leadsTo(p, mount string, id uint64) bool {
 
 func (m mountTable) has(id uint64) bool { return slices.Contains(slices.Collect(maps.Values(m)), id) }
 
-// authorizeJob refuses a job unless the caller may load all its paths. A job that does not exist
-// gets the same error.
+// authorizeJob refuses a job unless the caller may load all its paths, and write the target of a
+// copy. A job that does not exist gets the same error.
 func (t *task) authorizeJob() error {
 	if t.who.Unbounded(access.Load) {
 		return nil
@@ -162,6 +162,9 @@ func (t *task) authorizeJob() error {
 			}
 			roots = append(roots, p)
 		}
+	}
+	if j.Copy != nil && !t.who.May(access.Write, j.Copy.Target) {
+		roots = nil
 	}
 	if err != nil || len(roots) == 0 || slices.ContainsFunc(roots, func(p string) bool { return !t.who.May(access.Load, p) }) {
 		return errs.E(errs.Permission, "look up load job", t.q.id, errors.New("there is no such job, or this user may not load all its paths"))

@@ -78,6 +78,8 @@ func (f *boundClient) Job(_ context.Context, id string) (client.Job, error) {
 		return client.Job{}, errs.Permission
 	case id == "none":
 		return client.Job{}, errs.NotFound
+	case id == "copy":
+		return client.Job{ID: id, Paths: []string{"/a/from"}, Copy: &client.CopySpec{Source: "/a/from", Target: "/a/to"}}, nil
 	case len(paths) > 2:
 		return client.Job{ID: id, Paths: paths[:1], ListPaths: int64(len(paths) - 1)}, nil
 	default:
@@ -299,7 +301,7 @@ func TestJobsWithinTheGrants(t *testing.T) {
 	g, _ := serveSecured(t, newBoundClient(t), security.Required, meAs("loader"))
 	c := g.dial(t)
 	call(t, c, m{"op": "load", "paths": []string{"/a/1", "/a/2", "/a/3"}}, nil)
-	for id, refused := range map[string]bool{"/a/1,/a/2,/a/3": false, "/a/*": false, "/a/1,/a/2,/b": true, "/a,/b": true, "/a*": true, "none": true} {
+	for id, refused := range map[string]bool{"/a/1,/a/2,/a/3": false, "/a/*": false, "/a/1,/a/2,/b": true, "/a,/b": true, "/a*": true, "none": true, "copy": true} {
 		if text, _ := say(t, c, `{"op":"job","id":"`+id+`"}`); strings.Contains(text, "permission") != refused {
 			t.Errorf("%s: %s", id, text)
 		}

@@ -32,9 +32,9 @@ type manifestHead struct {
 // line is a record in a manifest.
 type line struct {
 	Path   fsm.Path            `json:"path"`
-	Mode   *uint32             `json:"mode,omitempty"`
 	Type   string              `json:"type"`
 	Size   int64               `json:"size,omitempty"`
+	Mode   *uint32             `json:"mode,omitempty"`
 	UID    *uint32             `json:"uid,omitempty"`
 	GID    *uint32             `json:"gid,omitempty"`
 	MTime  *int64              `json:"mtime_ns,omitempty"`

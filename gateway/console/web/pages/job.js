@@ -31,7 +31,7 @@ export function job({ scope, names: [id = ""], may }) {
       now &&
         now.files.failed + now.left_out > 0 &&
         card(
-          "Not loaded",
+          now.copy ? "Not copied" : "Not loaded",
           shown(failures, (page) => failureTable(id, page)),
         ),
     ];
@@ -73,7 +73,7 @@ function follow(scope, id, ended) {
 function action(now) {
   const { id } = now;
   const cancel = () =>
-    ask("Cancel this job?", [h("p", {}, "What it has loaded stays in the cache.")], "Cancel job", async () => {
+    ask("Cancel this job?", [h("p", {}, "What it has loaded or copied stays.")], "Cancel job", async () => {
       await post("/jobs/{id}/cancel", { id });
       return "The job has ended.";
     });
@@ -106,6 +106,7 @@ function summary(now) {
     speed > 0 && now.state === "running" && `about ${duration(left / speed)} left`,
     now.files.gone && `${plural(now.files.gone, "file")} gone`,
     now.files.no_room && `${plural(now.files.no_room, "file")} did not fit`,
+    now.files.removed && `${plural(now.files.removed, "file")} removed`,
   ];
   const about = h(
     "div.spread.note",
@@ -121,8 +122,8 @@ function summary(now) {
     card("Progress", h("div.stack.large", {}, progress(now), about), h("span", { role: "status" }, badge(now.state))),
     figures(
       figure("Files listed", "listed"),
-      figure("Loaded", "loaded"),
-      figure("Already cached", "already_cached"),
+      figure(now.copy ? "Copied" : "Loaded", "loaded"),
+      figure(now.copy ? "Unchanged" : "Already cached", "already_cached"),
       figure("Failed", "failed"),
     ),
   ];

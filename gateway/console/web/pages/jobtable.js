@@ -15,8 +15,9 @@ export const isActive = (job) => job.state === "planning" || job.state === "runn
 /** @param {Types["JobSums"]} sums */
 export const cached = (sums) => sums.loaded + sums.already_cached;
 
-/** @param {{paths: string[], list_paths?: number}} load A job or a schedule. */
-export function titleOf({ paths: [first, ...others], list_paths: listed = 0 }) {
+/** @param {Pick<Job, "paths" | "list_paths" | "copy">} load A job or a schedule. */
+export function titleOf({ paths: [first, ...others], list_paths: listed = 0, copy }) {
+  if (copy) return `Copy of ${copy.source} to ${copy.target}`;
   const more = others.length + listed;
   if (!first) return `A list of ${plural(more, "path")}`;
   return more ? `${first} and ${count(more)} more` : first;

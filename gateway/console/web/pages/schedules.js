@@ -49,8 +49,8 @@ export function schedules({ scope, may }) {
 }
 
 /** Reports whether the dialog can show the paths as they are. @param {Schedule} schedule */
-const fitsDialog = ({ paths, list_paths: listed }) =>
-  !listed && !paths.some((path) => /[\p{Cc}\ufffd]|\s$/u.test(path));
+const fitsDialog = ({ paths, list_paths: listed, copy }) =>
+  !copy && !listed && !paths.some((path) => /[\p{Cc}\ufffd]|\s$/u.test(path));
 
 /**
  * The masters change only the limits of a schedule. For any other change it is replaced.
@@ -140,7 +140,7 @@ async function withdraw(id) {
 
 /** @param {() => unknown} refresh @param {Schedule} schedule */
 function askRemove(refresh, schedule) {
-  const about = h("p", {}, code(titleOf(schedule)), " is not loaded again. A job that is under way keeps running.");
+  const about = h("p", {}, code(titleOf(schedule)), " is not repeated. A job that is under way keeps running.");
   ask("Remove the schedule?", [about], "Remove", async () => {
     await remove("/schedules/{id}", { id: schedule.id });
     refresh();
