@@ -3,7 +3,7 @@
 // 20 MiB/s. The two take turns. Each has a new target and has just been started, copies twice, and
 // what it has copied is verified after the clock stops.
 //
-//	go run ./bench/copies [-runs 3] [-scale 1] [-rclone PROGRAM]
+//	go run ./bench/copies [-runs 3] [-scale 1] [-only small,large] [-rclone PROGRAM]
 //
 // It leaves nothing behind but a JSON file.
 package main
@@ -14,6 +14,8 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"millrace/bench/rig"
 	"millrace/bench/score"
@@ -28,6 +30,7 @@ func run(ctx context.Context, args []string) (err error) {
 	flags := flag.NewFlagSet("bench-copies", flag.ContinueOnError)
 	runs := flags.Int("runs", 3, "interleaved runs")
 	scale := flags.Float64("scale", 1, "of the data: 10,000 objects of 100 KiB, 200 of 10 MiB, and 4 of 512 MiB")
+	only := flags.String("only", "small,medium,large", "`ROWS` to measure")
 	flags.StringVar(&b.millrace, "millrace", "bin/millrace", "the `PROGRAM` to measure")
 	flags.StringVar(&b.rclone, "rclone", ".tools/rclone/bin/rclone", "the `PROGRAM` to compare it with")
 	dir := flags.String("dir", os.TempDir(), "directory for the servers; it takes 6 GiB")
@@ -51,6 +54,9 @@ func run(ctx context.Context, args []string) (err error) {
 		{"medium", rig.Big(int(200**scale), 10<<20)},
 		{"large", rig.Big(4, int64((512<<20)**scale))},
 	} {
+		if !slices.Contains(strings.Split(*only, ","), r.name) {
+			continue
+		}
 		if err := b.measureRow(ctx, r, *runs, &all); err != nil {
 			return err
 		}

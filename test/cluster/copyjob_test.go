@@ -85,7 +85,10 @@ func TestCopyThereAndBack(t *testing.T) {
 		"s3":     bucket(testenv.StartS3, "through"),
 		"minio":  bucket(testenv.StartMinIO, "through"),
 		"back":   bucket(testenv.StartS3, "back"),
-		"file":   func(t *testing.T, c *copying) { t.Helper(); c.bindURI(t, "/there", "file://"+t.TempDir(), "through", nil) },
+		"file": func(t *testing.T, c *copying) {
+			t.Helper()
+			c.bindURI(t, "/there", "file://"+t.TempDir(), "through", nil)
+		},
 		"hdfs": func(t *testing.T, c *copying) {
 			t.Helper()
 			c.bindURI(t, "/there", testenv.StartHDFS(t, 1).URL+"/", "through", nil)
@@ -279,7 +282,9 @@ func copyFilters(t *testing.T, b between) {
 
 func copyRetry(t *testing.T, b between) {
 	b.from.fill(t, "a", "d/refused", "z")
-	mend := b.to.refuse(func(r *http.Request, op string) bool { return op == testenv.OpPut && strings.HasSuffix(r.URL.Path, "refused") })
+	mend := b.to.refuse(func(r *http.Request, op string) bool {
+		return op == testenv.OpPut && strings.HasSuffix(r.URL.Path, "refused")
+	})
 	j, failed := b.try(t, copyOf(b.src, b.dst))
 	wantFailed(t, j, failed, "AccessDenied", b.src+"/d/refused")
 	wantSums(t, j.Files, client.JobSums{Loaded: 2, Failed: 1})
@@ -289,7 +294,9 @@ func copyRetry(t *testing.T, b between) {
 	}
 	b.wantNames(t, b.dst, "a", "d/refused", "z")
 
-	b.to.refuse(func(r *http.Request, op string) bool { return op == testenv.OpPut && strings.Contains(r.URL.Path, "\xff") })
+	b.to.refuse(func(r *http.Request, op string) bool {
+		return op == testenv.OpPut && strings.Contains(r.URL.Path, "\xff")
+	})
 	b.put(t, "/scratch/keys/no \xff key", "/scratch/keys/ok")
 	j, failed = b.try(t, copyOf("/scratch/keys", b.dst+"/keys"))
 	wantFailed(t, j, failed, "1 of 2 files", "/scratch/keys/no \xff key")
@@ -341,7 +348,7 @@ func (b cloud) damage() (mend func()) {
 func copyDamage(t *testing.T, b between) {
 	// On the way from the source. The large object is in parts, so only its label has a checksum.
 	b.put(t, "/scratch/damage/good", "/scratch/damage/small-bad")
-	must.OK(t, writeWhole(bounded(t), b.cl, "/scratch/damage/large-bad", content("large", twoParts)))
+	must.OK(t, writeWhole(bounded(t), b.cl, "/scratch/damage/large-bad", content("large", inParts)))
 	b.copy(t, copyOf("/scratch/damage", b.dst))
 	mend := b.to.damage()
 	j, failed := b.try(t, copyOf(b.dst, "/scratch/undamaged"))

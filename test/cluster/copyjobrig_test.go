@@ -20,10 +20,7 @@ import (
 	"millrace/internal/testenv"
 )
 
-const (
-	manifestName = ".millrace-manifest.jsonl.gz"
-	twoParts     = 8<<20 + 1 // of a copy
-)
+const manifestName = ".millrace-manifest.jsonl.gz"
 
 // copying is a cluster with a native under-store at /scratch.
 type copying struct {
@@ -134,7 +131,7 @@ func richTree(t *testing.T, root string) {
 		must.OK(t, os.MkdirAll(at(dir), 0o755))
 	}
 	for name, size := range map[string]int64{
-		"a/deep/er/large": twoParts, "a/small": 1000, "a.txt": 10, "nothing": 0, "odd ü%41": 5, "private/key": 64, "run.sh": 20, "sparse": 1,
+		"a/deep/er/large": inParts, "a/small": 1000, "a.txt": 10, "nothing": 0, "odd ü%41": 5, "private/key": 64, "run.sh": 20, "sparse": 1,
 	} {
 		putFile(t, at(name), content(name, size))
 	}

@@ -144,26 +144,28 @@ func (f *finisher) run(ctx context.Context) error {
 }
 
 // visit returns what the manifest says of a key; nil if nothing.
-func (f *finisher) visit(ctx context.Context, p pair) (*record, error) {
-	src, dst := p.a, p.b
-	if n := cmp.Or(src, dst); n.err != nil {
-		if n == src && gap(n) != nil {
-			if f.pruned = false; f.incomplete == nil && !errors.Is(n.err, errVanished) {
-				f.fail(n.path, n.err)
-			}
+func (f *finisher) visit(ctx context.Context, p pair) (r *record, err error) {
+	src, stored := p.a, p.b != nil && p.b.stored != nil
+	switch {
+	case src != nil && src.err != nil:
+		if f.pruned = f.pruned && gap(src) == nil; gap(src) != nil && f.incomplete == nil && !errors.Is(src.err, errVanished) {
+			f.fail(src.path, src.err)
 		}
-		return nil, nil //nolint:nilnil // it has no key
+	case src == nil, src.isRegular() && src.ticket == nil, !f.takes(src) && (!src.isDir() || !stored):
+		r = f.kept(p)
+	default:
+		r, err = f.complete(ctx, p, stored)
 	}
-	stored := dst != nil && dst.stored != nil
-	if src == nil || src.isRegular() && src.ticket == nil || !f.takes(src) && (!src.isDir() || !stored) {
-		return f.kept(p), nil
-	}
+	return r, err
+}
+
+// complete is visit for a name that the job copies. stored says that the target has it.
+func (f *finisher) complete(ctx context.Context, p pair, stored bool) (*record, error) {
+	src, dst := p.a, p.b
 	f.leave(ctx, src.key)
-	if later, err := f.link(ctx, p); later || err != nil {
+	later, err := f.link(ctx, p)
+	if later || src.isRegular() && (!stored || !dst.stored.isRegular()) { // it is new, or has failed
 		return nil, f.failure(src, err)
-	}
-	if src.isRegular() && (!stored || !dst.stored.isRegular()) { // it is new, or has failed
-		return nil, nil //nolint:nilnil // see above
 	}
 	if err := f.source.addXattrs(ctx, src); err != nil {
 		return f.kept(p), f.failure(src, err)

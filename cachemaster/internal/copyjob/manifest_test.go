@@ -71,18 +71,18 @@ func TestManifestFormat(t *testing.T) {
 func TestBadManifests(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"":                        "first line",
-		`{"millrace_manifest":2}`: "later release",
-		head + `{"path":"../x","type":"file"}`:                                    "no path",
-		head + `{"path":"/x","type":"file"}`:                                      "no path",
-		head + `{"path":"/","type":"dir"}`:                                        "no path",
-		head + `{"path":"x","type":"dir"}`:                                        "cannot have the type",
-		head + `{"path":"","type":"symlink","link":"x"}`:                          "cannot have the type",
-		head + `{"path":"x","type":"symlink"}`:                                    "cannot have the type",
-		head + `{"path":"x","type":"door"}`:                                       "cannot have the type",
-		head + `{"path":"x","type":"file","xattrs":{"trusted.x":""}}`:             "does not begin",
+		"":                                                            "first line",
+		`{"millrace_manifest":2}`:                                     "later release",
+		head + `{"path":"../x","type":"file"}`:                        "no path",
+		head + `{"path":"/x","type":"file"}`:                          "no path",
+		head + `{"path":"/","type":"dir"}`:                            "no path",
+		head + `{"path":"x","type":"dir"}`:                            "cannot have the type",
+		head + `{"path":"","type":"symlink","link":"x"}`:              "cannot have the type",
+		head + `{"path":"x","type":"symlink"}`:                        "cannot have the type",
+		head + `{"path":"x","type":"door"}`:                           "cannot have the type",
+		head + `{"path":"x","type":"file","xattrs":{"trusted.x":""}}`: "does not begin",
 		head + `{"path":"b","type":"file"}` + "\n" + `{"path":"a","type":"file"}`: "out of order",
-		head + `{"path":`:                                                         "unexpected end",
+		head + `{"path":`: "unexpected end",
 	} {
 		if _, err := scanAll(zipped(t, text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)

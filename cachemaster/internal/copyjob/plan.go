@@ -17,6 +17,9 @@ import (
 // for each name.
 const maxGroups = 1 << 20
 
+// end stands for a key that is in no directory, not even the root.
+const end = "\x00"
+
 var errMissing = errs.Errorf(errs.Corrupt, "the copy's manifest names this file, and it is not there").
 	WithHint("it was removed from the copy: leave it out with --exclude")
 
@@ -71,38 +74,37 @@ func (p *planner) run(ctx context.Context) error {
 	if !found {
 		return errs.E(errs.NotFound, "copy", p.source.root, nil)
 	}
-	return p.leave(ctx, "\x00")
+	return p.leave(ctx, end)
 }
 
 func (p *planner) visit(ctx context.Context, both pair) error {
-	src, dst := both.a, both.b
-	switch {
-	case src == nil:
-		if dst.err == nil && !dst.isDir() {
-			p.extras.add(dst)
+	switch src, dst := both.a, both.b; {
+	case src != nil && src.err == nil:
+		p.stored = p.stored || src.stored != nil
+		p.described = p.described || src.manifest != nil || src.stored != nil && !src.stored.isObject
+		if err := p.leave(ctx, src.key); err != nil {
+			return err
 		}
-		p.extra = p.extra || dst.err == nil
-		return nil // what cannot be listed there fails when it is written
-	case src.err != nil:
+		return p.plan(ctx, both)
+	case src != nil:
 		if p.incomplete = cmp.Or(p.incomplete, gap(src)); !errors.Is(src.err, errVanished) {
 			p.fail(src.path, src.err)
 		}
-		return nil
+	case dst.err == nil: // what cannot be listed there fails when it is written
+		if p.extra = true; !dst.isDir() {
+			p.extras.add(dst)
+		}
 	}
-	p.stored = p.stored || src.stored != nil
-	p.described = p.described || src.manifest != nil || src.stored != nil && !src.stored.isObject
-	if err := p.leave(ctx, src.key); err != nil {
-		return err
-	}
-	name := p.source.path(src.key)
-	if p.after != "" && name+src.key[len(strings.TrimSuffix(src.key, "/")):] > p.after {
-		p.after = ""
-	}
-	taken := p.takes(src)
+	return nil
+}
+
+// plan deals with a name of the source.
+func (p *planner) plan(ctx context.Context, both pair) (err error) {
+	src, dst := both.a, both.b
+	name, taken := p.source.path(src.key), p.takes(src)
 	later := taken && p.isLaterName(src)
 	shared := p.isShared(src, dst, later)
-	taken = taken && p.after == "" && p.job.Scope.Covers(name)
-	var err error
+	taken = p.isAhead(src) && taken && p.job.Scope.Covers(name)
 	switch {
 	case src.isDir():
 		p.dirs = append(p.dirs, &dir{node: src, exists: dst != nil, inTheWay: p.extras.at(src.key), wanted: taken})
@@ -114,10 +116,17 @@ func (p *planner) visit(ctx context.Context, both pair) error {
 		if ready, err = p.enter(ctx); ready {
 			err = p.failure(name, p.copy(ctx, both, later, shared))
 		}
-	case p.after == name:
-		p.after = ""
 	}
 	return err
+}
+
+// isAhead reports whether a name comes behind the cursor of an earlier leader.
+func (p *planner) isAhead(n *node) bool {
+	at, cursor := namespace.Absolute(p.source.root, n.key), p.after
+	if at >= cursor {
+		p.after = ""
+	}
+	return at > cursor
 }
 
 // gap returns why a node with an error makes a listing incomplete; nil for a name that no tree of
@@ -181,7 +190,7 @@ func (p *planner) isShared(src, dst *node, later bool) bool {
 // leave ends the directories that a key is not in. One of an object store that has stayed empty
 // gets a marker.
 func (p *planner) leave(ctx context.Context, key string) error {
-	for len(p.dirs) > 0 && (key == "\x00" || !strings.HasPrefix(key, p.dirs[len(p.dirs)-1].key)) {
+	for len(p.dirs) > 0 && (key == end || !strings.HasPrefix(key, p.dirs[len(p.dirs)-1].key)) {
 		if d := p.dirs[len(p.dirs)-1]; d.wanted && !d.exists {
 			ready, err := p.enter(ctx)
 			if ready {

@@ -60,7 +60,7 @@ func (v *viewer) choose(ctx context.Context, p pair) (*node, error) {
 	n := p.a
 	switch {
 	case n != nil && n.err != nil:
-		return n, nil
+		return n, nil //nolint:nilerr // it is the node's, and the walk goes on
 	case n == nil && !p.b.isDir() && !v.follows && mayBeDir(p.b.key, p.nextA):
 		if there, err := v.stat(ctx, p.b.key); err != nil || there != nil {
 			return nil, err // a directory has taken its place

@@ -102,7 +102,7 @@ func (r *jobRun) anyWorker(ctx context.Context) (api.CopyServiceClient, error) {
 	for {
 		changed := r.s.Members.Changed.Next()
 		if live := r.s.Members.Live(); len(live) > 0 {
-			conn, err := r.s.Workers.Conn(live[rand.N(len(live))]) //nolint:gosec // any will do
+			conn, err := r.s.Workers.Conn(live[rand.N(len(live))])
 			return api.NewCopyServiceClient(conn), err
 		}
 		if err := await.Receive(ctx, r.s.Raft.Stopping(), changed); err != nil {

@@ -117,7 +117,7 @@ func (s *Service) labelOf(ctx context.Context, t *block.Ticket, tree bool) (labe
 // write copies the bytes in place of the version over.
 func (f *file) write(ctx context.Context, over string) error {
 	// A restore checks the bytes by the label. Reading twice is cheap only on this side.
-	if f.size > partSize && isLocal(f.from) && f.to.GetUri() != ufs.NativeURI {
+	if f.size > maxWhole && isLocal(f.from) && f.to.GetUri() != ufs.NativeURI {
 		crc, err := f.s.crcOf(ctx, f.ticket, nil)
 		if f.label.crc = &crc; err != nil {
 			return err
@@ -133,7 +133,7 @@ func (f *file) write(ctx context.Context, over string) error {
 	if err != nil {
 		return err
 	}
-	if f.size <= partSize {
+	if parts.count == 1 {
 		f.label.crc = new(crcUpdate(0, first.data))
 	}
 	d := ufs.Draft{Path: string(f.target.GetPath()), ID: f.label.draftID(), Attr: wire.ToChange(f.target.GetAttr()), Headers: headers}
@@ -157,7 +157,7 @@ func (f *file) describe(ctx context.Context, parts *parts) (map[string]string, e
 	if f.ticket == nil {
 		return map[string]string{}, nil
 	}
-	large, recorded := f.size > partSize, f.item.GetRecorded()
+	large, recorded := f.size > maxWhole, f.item.GetRecorded()
 	m, err := f.s.cfg.Origin.Describe(ctx, f.ticket, objmeta.Query{Modified: f.item.GetModifiedNs() / int64(time.Second), Age: time.Minute, Checksums: large && !recorded})
 	if err != nil {
 		return nil, err

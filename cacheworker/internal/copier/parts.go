@@ -3,16 +3,19 @@ package copier
 import (
 	"context"
 	"crypto/md5" //nolint:gosec // ETags are made of it
+	"encoding/hex"
 	"fmt"
 	"io"
 	"sync"
 
+	"millrace/block"
 	"millrace/internal/errs"
 )
 
 const (
-	// A file is read in parts of partSize, or of a multiple if there would be more than maxParts.
-	// These are also the parts of an upload.
+	// A file of up to maxWhole is one part. A larger one is read in parts of partSize, or of a
+	// multiple if there would be more than maxParts. These are also the parts of an upload.
+	maxWhole = 16 << 20
 	partSize = 8 << 20
 	maxParts = 9999
 	// partsAhead bounds the parts of one file that are being read, or wait for their turn.
@@ -50,6 +53,9 @@ type parts struct {
 func (f *file) readParts(ctx context.Context) *parts {
 	const most = maxParts * partSize
 	step := max((f.size+most-1)/most, 1) * partSize
+	if f.size <= maxWhole {
+		step = maxWhole
+	}
 	r := &parts{f: f, count: int(max((f.size+step-1)/step, 1)), queue: make(chan *part, partsAhead)}
 	ctx, r.cancel = context.WithCancel(ctx)
 	r.wg.Go(func() {
@@ -84,15 +90,18 @@ func (r *parts) start(ctx context.Context, offset, length int64) error {
 	return nil
 }
 
+// buffer lends one of whole pages, unless that would be far too large or is rarely needed.
 func (s *Service) buffer(length int64) (_ []byte, release func()) {
-	if length != partSize {
+	if length < block.PageSize/8 || length > maxWhole {
 		return make([]byte, length), func() {}
 	}
-	buf, ok := s.buffers.Get().(*[partSize]byte)
+	pages := (length + block.PageSize - 1) / block.PageSize
+	pool := &s.buffers[pages-1]
+	buf, ok := pool.Get().(*[]byte)
 	if !ok {
-		buf = new([partSize]byte)
+		buf = new(make([]byte, pages*block.PageSize))
 	}
-	return buf[:], func() { s.buffers.Put(buf) }
+	return (*buf)[:length], func() { pool.Put(buf) }
 }
 
 // peek waits for the next part, and keeps it.
@@ -146,7 +155,7 @@ func (r *parts) close() {
 // etag returns what S3 calls an object that was sent in these parts.
 func (r *parts) etag() string {
 	if r.count == 1 {
-		return fmt.Sprintf("%x", r.md5s)
+		return hex.EncodeToString(r.md5s)
 	}
 	return fmt.Sprintf("%x-%d", md5.Sum(r.md5s), r.count) //nolint:gosec // see the import
 }

@@ -68,8 +68,8 @@ type Service struct {
 	api.UnimplementedCopyServiceServer
 
 	cfg     Config
-	memory  sync.Map // *semaphore.Weighted, by the target's mount
-	buffers sync.Pool
+	memory  sync.Map                             // *semaphore.Weighted, by the target's mount
+	buffers [maxWhole / block.PageSize]sync.Pool // by their pages
 }
 
 // New makes a service, and starts nothing.
