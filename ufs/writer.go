@@ -58,6 +58,8 @@ type Draft struct {
 	// Type, unless it is 0, has an object store keep Attr in the object's metadata. It is the
 	// S_IFMT bits of what the object stands for.
 	Type uint32
+	// MD5, if not nil, is that of the bytes of a Put. An object store refuses others.
+	MD5 []byte
 }
 
 // Absent stands in place of a tag for the condition that there is no such file.

@@ -1,9 +1,11 @@
 package cluster
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"os"
@@ -13,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
@@ -114,6 +117,35 @@ func TestCopyThereAndBack(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestCopyBetweenServers passes objects from each server to the next, with their headers.
+func TestCopyBetweenServers(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	c, sizes := startCopying(t, 1, 1, nil), map[string]int64{"empty": 0, "small": 1000, "md5": 1000, "large": inParts, "large-md5": inParts}
+	for i, start := range []func(testing.TB) *testenv.S3{testenv.StartS3, testenv.StartMinIO, testenv.StartSeaweedFS, testenv.StartS3} {
+		b, at := newCloud(t, start(t), "data"), fmt.Sprint("/", i)
+		c.bindCloud(t, at, b, "through")
+		b.damage()
+		if i > 0 {
+			job := mirrorOf(fmt.Sprint("/", i-1), at)
+			wantSums(t, c.copy(t, job), client.JobSums{Loaded: 5})
+			wantSums(t, c.copy(t, job), client.JobSums{AlreadyCached: 5})
+		}
+		for key, size := range sizes {
+			if i == 0 {
+				must.OK(t, second(b.S3.Client().PutObject(bounded(t), &s3.PutObjectInput{
+					Bucket: &b.Name, Key: &key, Body: bytes.NewReader(content(key, size)), ContentType: new("text/x-own"), Metadata: map[string]string{"by": "ann"},
+				})))
+			}
+			wantPath(t, c.cl, at+"/"+key, content(key, size))
+			head, err := b.S3.Client().HeadObject(bounded(t), &s3.HeadObjectInput{Bucket: &b.Name, Key: &key})
+			if err != nil || *head.ContentType != "text/x-own" || head.Metadata["by"] != "ann" {
+				t.Errorf("%s/%s is %+v: %v", at, key, head, err)
+			}
+		}
 	}
 }
 
@@ -334,13 +366,18 @@ func (f *flipped) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// damage changes what is read of the objects whose keys end in "bad".
+// damage changes what is read of the objects whose keys end in "bad". Those with "md5" in their
+// keys have no checksum but their ETag.
 func (b cloud) damage() (mend func()) {
-	b.proxy.Inject(func(r *http.Request, op string) (f testenv.Fault) {
-		if strings.HasSuffix(r.URL.Path, "bad") && op == testenv.OpGet {
-			f.Modify = func(resp *http.Response) { resp.Body = &flipped{ReadCloser: resp.Body} }
-		}
-		return f
+	b.proxy.Inject(func(r *http.Request, op string) testenv.Fault {
+		return testenv.Fault{Modify: func(resp *http.Response) {
+			if strings.Contains(r.URL.Path, "md5") {
+				maps.DeleteFunc(resp.Header, func(name string, _ []string) bool { return strings.HasPrefix(name, "X-Amz-Checksum-") })
+			}
+			if strings.HasSuffix(r.URL.Path, "bad") && op == testenv.OpGet {
+				resp.Body = &flipped{ReadCloser: resp.Body}
+			}
+		}}
 	})
 	return func() { b.proxy.Inject(nil) }
 }
@@ -354,6 +391,17 @@ func copyDamage(t *testing.T, b between) {
 	j, failed := b.try(t, copyOf(b.dst, "/scratch/undamaged"))
 	wantFailed(t, j, failed, "do not match", b.dst+"/large-bad", b.dst+"/small-bad")
 	b.wantNames(t, "/scratch/undamaged", "good")
+
+	// Between buckets, the target's server compares the MD5. What it has stays.
+	b.from.fill(t, "md5-bad")
+	b.to.Put(t, "other/md5-bad", []byte("earlier"))
+	b.from.damage()
+	j, failed = b.try(t, copyOf(b.src, b.dst+"/other"))
+	wantFailed(t, j, failed, "do not match the MD5", b.src+"/md5-bad")
+	if e, err := b.cl.Stat(bounded(t), b.dst+"/other/md5-bad", client.StatOptions{Fresh: true}); err != nil || e.Size != int64(len("earlier")) {
+		t.Errorf("the earlier object is %+v: %v", e, err)
+	}
+	b.to.Delete(t, "other/md5-bad")
 
 	// In the target. What is known to be wrong does not stay there.
 	job := copyOf("/scratch/damage", b.dst)

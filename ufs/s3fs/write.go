@@ -2,6 +2,7 @@ package s3fs
 
 import (
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -40,7 +41,9 @@ func (s *Store) putDraft(ctx context.Context, d ufs.Draft, over string, body io.
 		}
 	}
 	if size <= s.wholeLimit {
-		keepChecksum(headers, d.Headers)
+		if keepChecksum(headers, d.Headers); d.MD5 != nil {
+			headers.Set("Content-Md5", base64.StdEncoding.EncodeToString(d.MD5))
+		}
 	}
 	return s.put(ctx, d, over, headers, body, size)
 }

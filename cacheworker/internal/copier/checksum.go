@@ -37,6 +37,8 @@ var md5Text = regexp.MustCompile(`^[0-9a-f]{32}$`)
 
 func isMD5(tag string) bool { return md5Text.MatchString(tag) }
 
+func md5Of(p []byte) []byte { return new(md5.Sum(p))[:] } //nolint:gosec // see the import
+
 func newCRC32C() hash.Hash { return crc32.New(crc32.MakeTable(crc32.Castagnoli)) }
 
 func crcUpdate(crc uint32, p []byte) uint32 {
@@ -80,11 +82,8 @@ func hidesMD5(headers map[string]string, m *api.UFSMount) bool {
 
 // add takes the parts in order. With the last one it compares.
 func (c *checksum) add(p *part, last bool) error {
-	got := p.md5
-	if known := last && p.offset == 0 && c.name == etagName && got != nil; !known {
-		c.hash.Write(p.data)
-		got = c.hash.Sum(nil)
-	}
+	c.hash.Write(p.data)
+	got := c.hash.Sum(nil)
 	if !last || bytes.Equal(got, c.want) {
 		return nil
 	}

@@ -46,6 +46,9 @@ func isLocal(m *api.UFSMount) bool {
 	return m.GetUri() == ufs.NativeURI || strings.HasPrefix(m.GetUri(), "file://")
 }
 
+// toBucket reports whether the target is written to S3 at once.
+func (f *file) toBucket() bool { return isBucket(f.to) && !f.target.GetTree() }
+
 func (f *file) copyItem(ctx context.Context, item *api.CopyItem) error {
 	t, err := block.ParseTicket(item.GetTicket())
 	switch {
@@ -89,7 +92,7 @@ func (f *file) unchanged(ctx context.Context, old *block.Ticket) (bool, error) {
 	found, err := f.s.labelOf(ctx, old, f.target.GetTree())
 	same := found.version == f.label.version
 	if found.version == "" && f.ticket != nil { // somebody else has put it there
-		same = f.target.GetTree() || !isBucket(f.to) || isBucket(f.from) && old.Tag == f.ticket.Tag && isMD5(old.Tag)
+		same = !f.toBucket() || isBucket(f.from) && old.Tag == f.ticket.Tag && isMD5(old.Tag)
 	}
 	if same && err == nil && f.verify {
 		same, err = f.sameBytes(ctx, old)
@@ -134,7 +137,7 @@ func (f *file) write(ctx context.Context, over string) error {
 		return err
 	}
 	if parts.count == 1 {
-		f.label.crc = new(crcUpdate(0, first.data))
+		f.label.crc = new(first.crc)
 	}
 	d := ufs.Draft{Path: string(f.target.GetPath()), ID: f.label.draftID(), Attr: wire.ToChange(f.target.GetAttr()), Headers: headers}
 	if d.Attr.MTime != nil && !isBucket(f.from) || d.Attr.Mode != nil {
@@ -146,7 +149,7 @@ func (f *file) write(ctx context.Context, over string) error {
 	} else {
 		made, err = f.writeToStore(ctx, d, over, parts)
 	}
-	if f.written = err == nil; err != nil {
+	if f.written = f.written || err == nil; err != nil {
 		return err
 	}
 	return f.confirm(ctx, made, parts)

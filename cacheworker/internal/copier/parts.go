@@ -2,7 +2,6 @@ package copier
 
 import (
 	"context"
-	"crypto/md5" //nolint:gosec // ETags are made of it
 	"encoding/hex"
 	"fmt"
 	"io"
@@ -26,7 +25,8 @@ const (
 type part struct {
 	offset int64
 	data   []byte
-	md5    []byte // nil unless the target has ETags
+	md5    []byte // nil unless it is a part of an upload
+	crc    uint32 // of the first part alone
 	err    error
 	read   chan struct{}
 	free   func()
@@ -82,8 +82,12 @@ func (r *parts) start(ctx context.Context, offset, length int64) error {
 	p := &part{offset: offset, data: data, read: make(chan struct{}), free: func() { release(); memory.Release(weight) }}
 	r.wg.Go(func() {
 		defer close(p.read)
-		if p.err = f.read(ctx, p.data, offset); p.err == nil && isBucket(f.to) && !f.target.GetTree() {
-			p.md5 = new(md5.Sum(p.data))[:] //nolint:gosec // see the import
+		p.err = f.read(ctx, p.data, offset)
+		if offset == 0 {
+			p.crc = crcUpdate(0, p.data)
+		}
+		if p.err == nil && r.count > 1 && f.toBucket() {
+			p.md5 = md5Of(p.data)
 		}
 	})
 	r.queue <- p // close empties it
@@ -125,7 +129,11 @@ func (r *parts) next() (*part, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.crc, r.md5s = crcUpdate(r.crc, p.data), append(r.md5s, p.md5...)
+	if r.md5s = append(r.md5s, p.md5...); p.offset == 0 {
+		r.crc = p.crc
+	} else {
+		r.crc = crcUpdate(r.crc, p.data)
+	}
 	if r.given++; r.want != nil {
 		if p.err = r.want.add(p, r.given == r.count); p.err != nil {
 			return nil, p.err
@@ -157,7 +165,7 @@ func (r *parts) etag() string {
 	if r.count == 1 {
 		return hex.EncodeToString(r.md5s)
 	}
-	return fmt.Sprintf("%x-%d", md5.Sum(r.md5s), r.count) //nolint:gosec // see the import
+	return fmt.Sprintf("%x-%d", md5Of(r.md5s), r.count)
 }
 
 // body is parts as ufs.Writer.Put wants them. It can go back only within a part.

@@ -34,18 +34,15 @@ func (s *Service) withWriter(ctx context.Context, mount uint64, use func(ufs.Wri
 func (f *file) writeToStore(ctx context.Context, d ufs.Draft, over string, parts *parts) (*block.Ticket, error) {
 	var info ufs.Info
 	err := f.s.withWriter(ctx, f.to.GetId(), func(w ufs.Writer, store ufs.Store) (err error) {
-		if uploader, ok := ufs.As[ufs.Uploader](store); ok && parts.count > 1 {
+		switch uploader, takesParts := ufs.As[ufs.Uploader](store); {
+		case !takesParts:
+			info, err = putStream(ctx, w, d, over, parts)
+		case parts.count == 1:
+			info, err = putObject(ctx, w, d, over, parts)
+		default:
 			info, err = upload(ctx, uploader, d, over, parts)
-			return err
 		}
-		b := &body{parts: parts}
-		if b.held, err = parts.next(); err != nil {
-			return err
-		}
-		if info, err = w.Put(ctx, d, over, b, f.size); b.held != nil {
-			parts.sent(b.held)
-		}
-		return cmp.Or(b.err, err)
+		return err
 	})
 	if errors.Is(err, ufs.ErrUploadLost) {
 		err = errs.Errorf(errs.Unavailable, "%s", err.Error())
@@ -53,6 +50,40 @@ func (f *file) writeToStore(ctx context.Context, d ufs.Draft, over string, parts
 	t := &block.Ticket{MountID: f.to.GetId(), Path: d.Path, Tag: info.Tag, Length: f.size, BlockSize: f.to.GetBlockSize()}
 	t.FileID = t.Derive()
 	return t, err
+}
+
+func putStream(ctx context.Context, w ufs.Writer, d ufs.Draft, over string, parts *parts) (info ufs.Info, err error) {
+	b := &body{parts: parts}
+	if b.held, err = parts.next(); err != nil {
+		return info, err
+	}
+	if info, err = w.Put(ctx, d, over, b, parts.f.size); b.held != nil {
+		parts.sent(b.held)
+	}
+	return info, cmp.Or(b.err, err)
+}
+
+// putObject sends a file of one part. If the source has an MD5, it is the server that compares it,
+// which computes one anyway.
+func putObject(ctx context.Context, w ufs.Writer, d ufs.Draft, over string, parts *parts) (ufs.Info, error) {
+	source := parts.want
+	if source != nil && source.name == etagName {
+		d.MD5, parts.want = source.want, nil
+	}
+	p, err := parts.next()
+	if err != nil {
+		return ufs.Info{}, err
+	}
+	defer parts.sent(p)
+	if parts.md5s = d.MD5; d.MD5 == nil {
+		parts.md5s = md5Of(p.data)
+	}
+	info, err := w.Put(ctx, d, over, bytes.NewReader(p.data), int64(len(p.data)))
+	if d.MD5 != nil && info.Tag != parts.etag() { // it has refused the bytes, or may not have compared them
+		parts.f.written = err == nil
+		err = cmp.Or(source.add(p, true), err)
+	}
+	return info, err
 }
 
 func upload(ctx context.Context, store ufs.Uploader, d ufs.Draft, over string, parts *parts) (info ufs.Info, _ error) {
