@@ -94,7 +94,7 @@ func (g *secured) user(name string, l access.Level, p string) *cluster {
 // masterMethods returns all methods of the API that are not the workers', by their full names.
 func masterMethods() map[string]protoreflect.MethodDescriptor {
 	all := map[string]protoreflect.MethodDescriptor{}
-	ofWorkers := []protoreflect.Name{"WorkerService", "DraftService", "ReplicaService", "UploadService"}
+	ofWorkers := []protoreflect.Name{"WorkerService", "DraftService", "ReplicaService", "UploadService", "CopyService"}
 	protoregistry.GlobalFiles.RangeFilesByPackage("millrace.v1", func(f protoreflect.FileDescriptor) bool {
 		for i := range f.Services().Len() {
 			s := f.Services().Get(i)

@@ -129,17 +129,19 @@ func TestCopyBetweenServers(t *testing.T) {
 		b, at := newCloud(t, start(t), "data"), fmt.Sprint("/", i)
 		c.bindCloud(t, at, b, "through")
 		b.damage()
-		if i > 0 {
+		if i == 0 {
+			for key, size := range sizes {
+				must.OK(t, second(b.S3.Client().PutObject(bounded(t), &s3.PutObjectInput{
+					Bucket: &b.Name, Key: &key, Body: bytes.NewReader(content(key, size)), ContentType: new("text/x-own"), Metadata: map[string]string{"by": "ann"},
+				})))
+			}
+			c.run(t, "sync", at)
+		} else {
 			job := mirrorOf(fmt.Sprint("/", i-1), at)
 			wantSums(t, c.copy(t, job), client.JobSums{Loaded: 5})
 			wantSums(t, c.copy(t, job), client.JobSums{AlreadyCached: 5})
 		}
 		for key, size := range sizes {
-			if i == 0 {
-				must.OK(t, second(b.S3.Client().PutObject(bounded(t), &s3.PutObjectInput{
-					Bucket: &b.Name, Key: &key, Body: bytes.NewReader(content(key, size)), ContentType: new("text/x-own"), Metadata: map[string]string{"by": "ann"},
-				})))
-			}
 			wantPath(t, c.cl, at+"/"+key, content(key, size))
 			head, err := b.S3.Client().HeadObject(bounded(t), &s3.HeadObjectInput{Bucket: &b.Name, Key: &key})
 			if err != nil || *head.ContentType != "text/x-own" || head.Metadata["by"] != "ann" {
@@ -213,7 +215,7 @@ func TestCopyJobs(t *testing.T) {
 	c, server := startCopying(t, 1, 1, func(cfg *Config) { cfg.MasterTOML = "item_attempts = 3\n" }), testenv.StartS3(t)
 	for name, test := range map[string]func(*testing.T, between){
 		"refusals": copyRefusals, "filters": copyFilters, "retry": copyRetry, "incomplete": copyIncomplete,
-		"damage": copyDamage, "replaced": copyReplaced, "manifest": copyManifest,
+		"damage": copyDamage, "digest": copyWrongMD5, "replaced": copyReplaced, "manifest": copyManifest,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -392,17 +394,6 @@ func copyDamage(t *testing.T, b between) {
 	wantFailed(t, j, failed, "do not match", b.dst+"/large-bad", b.dst+"/small-bad")
 	b.wantNames(t, "/scratch/undamaged", "good")
 
-	// Between buckets, the target's server compares the MD5. What it has stays.
-	b.from.fill(t, "md5-bad")
-	b.to.Put(t, "other/md5-bad", []byte("earlier"))
-	b.from.damage()
-	j, failed = b.try(t, copyOf(b.src, b.dst+"/other"))
-	wantFailed(t, j, failed, "do not match the MD5", b.src+"/md5-bad")
-	if e, err := b.cl.Stat(bounded(t), b.dst+"/other/md5-bad", client.StatOptions{Fresh: true}); err != nil || e.Size != int64(len("earlier")) {
-		t.Errorf("the earlier object is %+v: %v", e, err)
-	}
-	b.to.Delete(t, "other/md5-bad")
-
 	// In the target. What is known to be wrong does not stay there.
 	job := copyOf("/scratch/damage", b.dst)
 	job.Options.Verify, job.Options.MaxSize = true, 1000
@@ -411,6 +402,19 @@ func copyDamage(t *testing.T, b between) {
 	b.wantNames(t, b.dst, "good", "large-bad")
 	mend()
 	wantSums(t, b.copy(t, job), client.JobSums{Loaded: 1, AlreadyCached: 1})
+}
+
+// copyWrongMD5 has the target's server refuse the bytes. What it has stays.
+func copyWrongMD5(t *testing.T, b between) {
+	testmode.Long(t) // the store repeats such a request
+	b.from.fill(t, "md5-bad")
+	b.to.Put(t, "md5-bad", []byte("earlier"))
+	b.from.damage()
+	j, failed := b.try(t, copyOf(b.src, b.dst))
+	wantFailed(t, j, failed, "do not match the MD5", b.src+"/md5-bad")
+	if e, err := b.cl.Stat(bounded(t), b.dst+"/md5-bad", client.StatOptions{Fresh: true}); err != nil || e.Size != int64(len("earlier")) {
+		t.Errorf("the earlier object is %+v: %v", e, err)
+	}
 }
 
 // copyReplaced changes both sides between the listing and the copy.
