@@ -94,7 +94,7 @@ func (g *secured) user(name string, l access.Level, p string) *cluster {
 // masterMethods returns all methods of the API that are not the workers', by their full names.
 func masterMethods() map[string]protoreflect.MethodDescriptor {
 	all := map[string]protoreflect.MethodDescriptor{}
-	ofWorkers := []protoreflect.Name{"WorkerService", "DraftService", "ReplicaService", "UploadService"}
+	ofWorkers := []protoreflect.Name{"WorkerService", "DraftService", "ReplicaService", "UploadService", "CopyService"}
 	protoregistry.GlobalFiles.RangeFilesByPackage("millrace.v1", func(f protoreflect.FileDescriptor) bool {
 		for i := range f.Services().Len() {
 			s := f.Services().Get(i)
@@ -119,6 +119,9 @@ func callAbout(ctx context.Context, c *cluster, name string, m protoreflect.Meth
 	}
 	if f := fields.ByName("paths"); f != nil {
 		r.Mutable(f).List().Append(protoreflect.ValueOfBytes([]byte("/a")))
+	}
+	if f := fields.ByName("copy"); f != nil {
+		r.Set(f, protoreflect.ValueOfMessage((&api.CopySpec{Source: []byte("/a/from"), Target: []byte("/a/to")}).ProtoReflect()))
 	}
 	if f := fields.ByName("id"); f != nil && m.Parent().Name() == "JobService" {
 		r.Set(f, protoreflect.ValueOfString(job))
@@ -146,7 +149,7 @@ func TestEveryMethodAndRole(t *testing.T) {
 		"gateway":                     "SigningKey VerifySignature",
 		admins + " worker gateway":    "RightsOf",
 		admins + " admin:/a":          "ChangeRule",
-		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles DiscardPending CreateSnapshot RemoveSnapshot",
+		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles DiscardPending CreateSnapshot RemoveSnapshot StartCopy",
 		admins: "AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup Fsck " +
 			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
 		loaders:                      "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",

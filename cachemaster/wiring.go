@@ -16,6 +16,7 @@ import (
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/consensus"
+	"millrace/cachemaster/internal/copyjob"
 	"millrace/cachemaster/internal/dirtimes"
 	"millrace/cachemaster/internal/features"
 	"millrace/cachemaster/internal/group"
@@ -161,6 +162,7 @@ func (m *Master) wireServices() {
 		Workers: m.members.Live, UseFeature: m.features.Use, Secure: m.deps.Security.On, SpoolDir: m.deps.DataDir, Clock: m.clock, Log: m.log,
 	})
 	m.editor.UseTrees(m.native)
+	m.jobs.Writing = copyjob.Writing{Editor: m.editor, Trees: m.native, AwaitHolders: m.invalidations.AwaitHolders}
 	m.ns.UseOverlay(native.Overlay{Service: m.native})
 	m.mounts = mounts.New(mounts.Config{
 		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,

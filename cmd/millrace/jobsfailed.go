@@ -54,7 +54,7 @@ func (n *failedNames) unnamed(j *client.Job) int64 {
 
 // unnamedText says what to do about names that are lost.
 func unnamedText(n int64) string {
-	return fmt.Sprintf("%s cannot be listed: there were too many, or no reachable master has their names; load the same paths again to fetch what is missing and list what fails",
+	return fmt.Sprintf("%s cannot be listed: there were too many, or no reachable master has their names; load or copy the same paths again to do what is missing and list what fails",
 		plural(n, "more failure", "more failures"))
 }
 
@@ -103,7 +103,11 @@ func showJob(ctx context.Context, out *printer, cl *client.Client, id string, fa
 		return err
 	}
 	if len(names.known) > 0 {
-		t := out.section("NOT LOADED", "REASON")
+		title := "NOT LOADED"
+		if j.Copy != nil {
+			title = "NOT COPIED"
+		}
+		t := out.section(title, "REASON")
 		for _, f := range names.known {
 			t.row(f.Path, f.Error)
 		}

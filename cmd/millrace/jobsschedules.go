@@ -28,7 +28,7 @@ func listSchedules(ctx context.Context, out *printer, cl *client.Client, _ []str
 			repeated = "stopped: " + sc.Stopped
 		}
 		t.row(sc.ID, repeated, sc.LastJob, cmp.Or(sc.Owner, "-"),
-			strings.TrimSpace(pathsText(sc.Paths, sc.ListPaths)+" "+loadOptionsText(sc.Options)))
+			strings.TrimSpace(subjectText(sc.Copy, sc.Paths, sc.ListPaths)+" "+loadOptionsText(sc.Options)))
 	}
 	return t.flush()
 }
@@ -64,7 +64,7 @@ func cancelJob(ctx context.Context, out *printer, cl *client.Client, id string) 
 	last, err := cl.RemoveSchedule(ctx, id)
 	switch kind := errs.KindOf(err); {
 	case err == nil:
-		_, _ = fmt.Fprintf(out.stderr, "load %s is not repeated any more\n", id)
+		_, _ = fmt.Fprintf(out.stderr, "job %s is not repeated any more\n", id)
 		id = last
 	case kind != errs.NotFound && kind != errs.Unsupported:
 		return err
