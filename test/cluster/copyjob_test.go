@@ -583,3 +583,19 @@ func TestCopyGrants(t *testing.T) {
 		grant()
 	}
 }
+
+func TestCopyAndSnapshots(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	c := startCopying(t, 1, 1, nil)
+	c.put(t, "/scratch/from/a", "/scratch/to/old")
+	c.run(t, "snapshot", "create", "/scratch/from", "/scratch/from/.snapshots/1")
+	c.run(t, "snapshot", "create", "/scratch/to", "/scratch/to/kept/1")
+	c.put(t, "/scratch/from/b")
+	wantSums(t, c.copy(t, mirrorOf("/scratch/from", "/scratch/to")), client.JobSums{Loaded: 2, Removed: 1})
+	c.wantNames(t, "/scratch/to", "a", "b", "kept/1/old")
+
+	// The files of a snapshot have the versions of its source.
+	wantSums(t, c.copy(t, mirrorOf("/scratch/from/.snapshots/1", "/scratch/to")), client.JobSums{AlreadyCached: 1, Removed: 1})
+	c.wantNames(t, "/scratch/to", "a", "kept/1/old")
+}

@@ -49,8 +49,8 @@ func (s side) stat(ctx context.Context, key string) (n *node, err error) {
 	return n, err
 }
 
-// walk yields what the under-stores have now at and below a key, without the root's manifest. It
-// follows no link that they show.
+// walk yields what the under-stores have now at and below a key, without the root's manifest and
+// the snapshots in there. It follows no link that they show.
 func (s side) walk(ctx context.Context, key string) nodes {
 	return func(yield func(*node, error) bool) {
 		w := walker{side: s, yield: yield}
@@ -58,6 +58,7 @@ func (s side) walk(ctx context.Context, key string) nodes {
 		if top, err := s.stat(ctx, key); err != nil {
 			yield(nil, err)
 		} else if top != nil && yield(top, nil) && top.isDir() {
+			w.inSnapshot = top.stored.inode.ReadOnly
 			w.below(ctx, top.key)
 		}
 	}
@@ -67,7 +68,8 @@ func (s side) walk(ctx context.Context, key string) nodes {
 type walker struct {
 	side
 
-	yield func(*node, error) bool
+	yield      func(*node, error) bool
+	inSnapshot bool
 }
 
 // below yields what is in a directory.
@@ -114,7 +116,10 @@ func (w walker) children(ctx context.Context, dir string) bool {
 }
 
 func (w walker) give(ctx context.Context, n *node) bool {
-	return n.key == ManifestName || w.yield(n, nil) && (!n.isDir() || w.below(ctx, n.key))
+	if n.key == ManifestName || n.stored != nil && n.stored.inode.ReadOnly && !w.inSnapshot {
+		return true
+	}
+	return w.yield(n, nil) && (!n.isDir() || w.below(ctx, n.key))
 }
 
 // objects yields a directory of an object store by one recursive listing, and the directories that

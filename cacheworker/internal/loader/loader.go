@@ -13,6 +13,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 
 	"millrace/api"
 	"millrace/block"
@@ -93,7 +94,7 @@ func (l *Loader) RunTask(ctx context.Context, in *api.LoadTask, send func(*api.L
 func resultProto(r loadjob.Result) *api.LoadResult {
 	out := &api.LoadResult{Number: r.Number, LoadedBytes: r.Loaded, CachedBytes: r.Cached}
 	if r.Err != nil {
-		out.Error = r.Err.Error()
+		out.Error = strings.ToValidUTF8(r.Err.Error(), "\uFFFD") // it may name a file
 		_, out.ByRule = errors.AsType[*tier.RuleError](r.Err)
 		out.ErrorKind = uint32(cmp.Or(errs.KindOf(r.Err), errs.Internal)) // 0 says that there is none
 	}
