@@ -68,10 +68,12 @@ func (x *CopiesRequest) GetPath() []byte {
 type CopiesReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Wanted        uint32                 `protobuf:"varint,1,opt,name=wanted,proto3" json:"wanted,omitempty"`
-	Usable        uint32                 `protobuf:"varint,2,opt,name=usable,proto3" json:"usable,omitempty"`   // the fewest that any byte has, counted as in VolumeHealth; wanted if there is none
-	Workers       []*WorkerCopy          `protobuf:"bytes,3,rep,name=workers,proto3" json:"workers,omitempty"`  // by worker and state
-	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`     // that were looked at; holes do not count
-	Partial       bool                   `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"` // the file has more extents
+	Usable        uint32                 `protobuf:"varint,2,opt,name=usable,proto3" json:"usable,omitempty"`                                 // the fewest that any byte has, counted as in VolumeHealth; wanted if there is none
+	Workers       []*WorkerCopy          `protobuf:"bytes,3,rep,name=workers,proto3" json:"workers,omitempty"`                                // by worker and state
+	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`                                   // that were looked at; holes do not count
+	Partial       bool                   `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`                               // the file has more extents
+	EncodedBytes  int64                  `protobuf:"varint,6,opt,name=encoded_bytes,json=encodedBytes,proto3" json:"encoded_bytes,omitempty"` // of bytes
+	SavedBytes    int64                  `protobuf:"varint,7,opt,name=saved_bytes,json=savedBytes,proto3" json:"saved_bytes,omitempty"`       // its share of what its segments save
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -141,6 +143,20 @@ func (x *CopiesReply) GetPartial() bool {
 	return false
 }
 
+func (x *CopiesReply) GetEncodedBytes() int64 {
+	if x != nil {
+		return x.EncodedBytes
+	}
+	return 0
+}
+
+func (x *CopiesReply) GetSavedBytes() int64 {
+	if x != nil {
+		return x.SavedBytes
+	}
+	return 0
+}
+
 // WorkerCopy is the part of a file that lies in one worker's replicas of one state.
 type WorkerCopy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -148,6 +164,7 @@ type WorkerCopy struct {
 	Domain        string                 `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`
 	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"` // good, behind, damaged or silent
 	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Shards        bool                   `protobuf:"varint,5,opt,name=shards,proto3" json:"shards,omitempty"` // the bytes are its share of shards
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -208,6 +225,13 @@ func (x *WorkerCopy) GetBytes() int64 {
 		return x.Bytes
 	}
 	return 0
+}
+
+func (x *WorkerCopy) GetShards() bool {
+	if x != nil {
+		return x.Shards
+	}
+	return false
 }
 
 type FsckRequest struct {
@@ -486,6 +510,8 @@ type FsckSummary struct {
 	TotalsChecked   bool                   `protobuf:"varint,5,opt,name=totals_checked,json=totalsChecked,proto3" json:"totals_checked,omitempty"`
 	Found           map[string]int64       `protobuf:"bytes,6,rep,name=found,proto3" json:"found,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by the kind of finding
 	RemovedReplicas int64                  `protobuf:"varint,7,opt,name=removed_replicas,json=removedReplicas,proto3" json:"removed_replicas,omitempty"`
+	EncodedSegments int64                  `protobuf:"varint,8,opt,name=encoded_segments,json=encodedSegments,proto3" json:"encoded_segments,omitempty"`
+	SavedBytes      int64                  `protobuf:"varint,9,opt,name=saved_bytes,json=savedBytes,proto3" json:"saved_bytes,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -569,6 +595,149 @@ func (x *FsckSummary) GetRemovedReplicas() int64 {
 	return 0
 }
 
+func (x *FsckSummary) GetEncodedSegments() int64 {
+	if x != nil {
+		return x.EncodedSegments
+	}
+	return 0
+}
+
+func (x *FsckSummary) GetSavedBytes() int64 {
+	if x != nil {
+		return x.SavedBytes
+	}
+	return 0
+}
+
+type EncodeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EncodeRequest) Reset() {
+	*x = EncodeRequest{}
+	mi := &file_fsck_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EncodeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EncodeRequest) ProtoMessage() {}
+
+func (x *EncodeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fsck_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EncodeRequest.ProtoReflect.Descriptor instead.
+func (*EncodeRequest) Descriptor() ([]byte, []int) {
+	return file_fsck_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *EncodeRequest) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+// EncodeReply counts the bytes of files; see client.EncodeProgress.
+type EncodeReply struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	EncodedBytes    int64                  `protobuf:"varint,1,opt,name=encoded_bytes,json=encodedBytes,proto3" json:"encoded_bytes,omitempty"`
+	PendingBytes    int64                  `protobuf:"varint,2,opt,name=pending_bytes,json=pendingBytes,proto3" json:"pending_bytes,omitempty"`
+	WritingBytes    int64                  `protobuf:"varint,3,opt,name=writing_bytes,json=writingBytes,proto3" json:"writing_bytes,omitempty"`
+	UnreadableBytes int64                  `protobuf:"varint,4,opt,name=unreadable_bytes,json=unreadableBytes,proto3" json:"unreadable_bytes,omitempty"`
+	OtherBytes      int64                  `protobuf:"varint,5,opt,name=other_bytes,json=otherBytes,proto3" json:"other_bytes,omitempty"`
+	Done            bool                   `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *EncodeReply) Reset() {
+	*x = EncodeReply{}
+	mi := &file_fsck_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EncodeReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EncodeReply) ProtoMessage() {}
+
+func (x *EncodeReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fsck_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EncodeReply.ProtoReflect.Descriptor instead.
+func (*EncodeReply) Descriptor() ([]byte, []int) {
+	return file_fsck_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *EncodeReply) GetEncodedBytes() int64 {
+	if x != nil {
+		return x.EncodedBytes
+	}
+	return 0
+}
+
+func (x *EncodeReply) GetPendingBytes() int64 {
+	if x != nil {
+		return x.PendingBytes
+	}
+	return 0
+}
+
+func (x *EncodeReply) GetWritingBytes() int64 {
+	if x != nil {
+		return x.WritingBytes
+	}
+	return 0
+}
+
+func (x *EncodeReply) GetUnreadableBytes() int64 {
+	if x != nil {
+		return x.UnreadableBytes
+	}
+	return 0
+}
+
+func (x *EncodeReply) GetOtherBytes() int64 {
+	if x != nil {
+		return x.OtherBytes
+	}
+	return 0
+}
+
+func (x *EncodeReply) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
 var File_fsck_proto protoreflect.FileDescriptor
 
 const file_fsck_proto_rawDesc = "" +
@@ -576,19 +745,23 @@ const file_fsck_proto_rawDesc = "" +
 	"\n" +
 	"fsck.proto\x12\vmillrace.v1\"#\n" +
 	"\rCopiesRequest\x12\x12\n" +
-	"\x04path\x18\x01 \x01(\fR\x04path\"\xa0\x01\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\"\xe6\x01\n" +
 	"\vCopiesReply\x12\x16\n" +
 	"\x06wanted\x18\x01 \x01(\rR\x06wanted\x12\x16\n" +
 	"\x06usable\x18\x02 \x01(\rR\x06usable\x121\n" +
 	"\aworkers\x18\x03 \x03(\v2\x17.millrace.v1.WorkerCopyR\aworkers\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x12\x18\n" +
-	"\apartial\x18\x05 \x01(\bR\apartial\"h\n" +
+	"\apartial\x18\x05 \x01(\bR\apartial\x12#\n" +
+	"\rencoded_bytes\x18\x06 \x01(\x03R\fencodedBytes\x12\x1f\n" +
+	"\vsaved_bytes\x18\a \x01(\x03R\n" +
+	"savedBytes\"\x80\x01\n" +
 	"\n" +
 	"WorkerCopy\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12\x14\n" +
-	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"z\n" +
+	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x12\x16\n" +
+	"\x06shards\x18\x05 \x01(\bR\x06shards\"z\n" +
 	"\vFsckRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x14\n" +
 	"\x05quick\x18\x02 \x01(\bR\x05quick\x12\x10\n" +
@@ -607,7 +780,7 @@ const file_fsck_proto_rawDesc = "" +
 	"\asegment\x18\a \x01(\x04R\asegment\";\n" +
 	"\tFsckRange\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
-	"\x06length\x18\x02 \x01(\x03R\x06length\"\xcc\x02\n" +
+	"\x06length\x18\x02 \x01(\x03R\x06length\"\x98\x03\n" +
 	"\vFsckSummary\x12\x16\n" +
 	"\x06inodes\x18\x01 \x01(\x03R\x06inodes\x12\x1a\n" +
 	"\bsegments\x18\x02 \x01(\x03R\bsegments\x12#\n" +
@@ -616,14 +789,28 @@ const file_fsck_proto_rawDesc = "" +
 	"read_bytes\x18\x04 \x01(\x03R\treadBytes\x12%\n" +
 	"\x0etotals_checked\x18\x05 \x01(\bR\rtotalsChecked\x129\n" +
 	"\x05found\x18\x06 \x03(\v2#.millrace.v1.FsckSummary.FoundEntryR\x05found\x12)\n" +
-	"\x10removed_replicas\x18\a \x01(\x03R\x0fremovedReplicas\x1a8\n" +
+	"\x10removed_replicas\x18\a \x01(\x03R\x0fremovedReplicas\x12)\n" +
+	"\x10encoded_segments\x18\b \x01(\x03R\x0fencodedSegments\x12\x1f\n" +
+	"\vsaved_bytes\x18\t \x01(\x03R\n" +
+	"savedBytes\x1a8\n" +
 	"\n" +
 	"FoundEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\x89\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"#\n" +
+	"\rEncodeRequest\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\"\xdc\x01\n" +
+	"\vEncodeReply\x12#\n" +
+	"\rencoded_bytes\x18\x01 \x01(\x03R\fencodedBytes\x12#\n" +
+	"\rpending_bytes\x18\x02 \x01(\x03R\fpendingBytes\x12#\n" +
+	"\rwriting_bytes\x18\x03 \x01(\x03R\fwritingBytes\x12)\n" +
+	"\x10unreadable_bytes\x18\x04 \x01(\x03R\x0funreadableBytes\x12\x1f\n" +
+	"\vother_bytes\x18\x05 \x01(\x03R\n" +
+	"otherBytes\x12\x12\n" +
+	"\x04done\x18\x06 \x01(\bR\x04done2\xcb\x01\n" +
 	"\vFsckService\x12>\n" +
 	"\x06Copies\x12\x1a.millrace.v1.CopiesRequest\x1a\x18.millrace.v1.CopiesReply\x12:\n" +
-	"\x04Fsck\x12\x18.millrace.v1.FsckRequest\x1a\x16.millrace.v1.FsckReply0\x01B\x0eZ\fmillrace/apib\x06proto3"
+	"\x04Fsck\x12\x18.millrace.v1.FsckRequest\x1a\x16.millrace.v1.FsckReply0\x01\x12@\n" +
+	"\x06Encode\x12\x1a.millrace.v1.EncodeRequest\x1a\x18.millrace.v1.EncodeReply0\x01B\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_fsck_proto_rawDescOnce sync.Once
@@ -637,7 +824,7 @@ func file_fsck_proto_rawDescGZIP() []byte {
 	return file_fsck_proto_rawDescData
 }
 
-var file_fsck_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_fsck_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_fsck_proto_goTypes = []any{
 	(*CopiesRequest)(nil), // 0: millrace.v1.CopiesRequest
 	(*CopiesReply)(nil),   // 1: millrace.v1.CopiesReply
@@ -647,23 +834,27 @@ var file_fsck_proto_goTypes = []any{
 	(*FsckFinding)(nil),   // 5: millrace.v1.FsckFinding
 	(*FsckRange)(nil),     // 6: millrace.v1.FsckRange
 	(*FsckSummary)(nil),   // 7: millrace.v1.FsckSummary
-	nil,                   // 8: millrace.v1.FsckSummary.FoundEntry
+	(*EncodeRequest)(nil), // 8: millrace.v1.EncodeRequest
+	(*EncodeReply)(nil),   // 9: millrace.v1.EncodeReply
+	nil,                   // 10: millrace.v1.FsckSummary.FoundEntry
 }
 var file_fsck_proto_depIdxs = []int32{
-	2, // 0: millrace.v1.CopiesReply.workers:type_name -> millrace.v1.WorkerCopy
-	5, // 1: millrace.v1.FsckReply.finding:type_name -> millrace.v1.FsckFinding
-	7, // 2: millrace.v1.FsckReply.summary:type_name -> millrace.v1.FsckSummary
-	6, // 3: millrace.v1.FsckFinding.ranges:type_name -> millrace.v1.FsckRange
-	8, // 4: millrace.v1.FsckSummary.found:type_name -> millrace.v1.FsckSummary.FoundEntry
-	0, // 5: millrace.v1.FsckService.Copies:input_type -> millrace.v1.CopiesRequest
-	3, // 6: millrace.v1.FsckService.Fsck:input_type -> millrace.v1.FsckRequest
-	1, // 7: millrace.v1.FsckService.Copies:output_type -> millrace.v1.CopiesReply
-	4, // 8: millrace.v1.FsckService.Fsck:output_type -> millrace.v1.FsckReply
-	7, // [7:9] is the sub-list for method output_type
-	5, // [5:7] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	2,  // 0: millrace.v1.CopiesReply.workers:type_name -> millrace.v1.WorkerCopy
+	5,  // 1: millrace.v1.FsckReply.finding:type_name -> millrace.v1.FsckFinding
+	7,  // 2: millrace.v1.FsckReply.summary:type_name -> millrace.v1.FsckSummary
+	6,  // 3: millrace.v1.FsckFinding.ranges:type_name -> millrace.v1.FsckRange
+	10, // 4: millrace.v1.FsckSummary.found:type_name -> millrace.v1.FsckSummary.FoundEntry
+	0,  // 5: millrace.v1.FsckService.Copies:input_type -> millrace.v1.CopiesRequest
+	3,  // 6: millrace.v1.FsckService.Fsck:input_type -> millrace.v1.FsckRequest
+	8,  // 7: millrace.v1.FsckService.Encode:input_type -> millrace.v1.EncodeRequest
+	1,  // 8: millrace.v1.FsckService.Copies:output_type -> millrace.v1.CopiesReply
+	4,  // 9: millrace.v1.FsckService.Fsck:output_type -> millrace.v1.FsckReply
+	9,  // 10: millrace.v1.FsckService.Encode:output_type -> millrace.v1.EncodeReply
+	8,  // [8:11] is the sub-list for method output_type
+	5,  // [5:8] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_fsck_proto_init() }
@@ -677,7 +868,7 @@ func file_fsck_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsck_proto_rawDesc), len(file_fsck_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

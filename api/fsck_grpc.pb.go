@@ -21,6 +21,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	FsckService_Copies_FullMethodName = "/millrace.v1.FsckService/Copies"
 	FsckService_Fsck_FullMethodName   = "/millrace.v1.FsckService/Fsck"
+	FsckService_Encode_FullMethodName = "/millrace.v1.FsckService/Encode"
 )
 
 // FsckServiceClient is the client API for FsckService service.
@@ -33,6 +34,8 @@ type FsckServiceClient interface {
 	Copies(ctx context.Context, in *CopiesRequest, opts ...grpc.CallOption) (*CopiesReply, error)
 	// Fsck verifies trees and segments. Its last reply has the summary.
 	Fsck(ctx context.Context, in *FsckRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FsckReply], error)
+	// Encode has files erasure-coded, and tells how far that is until it is done.
+	Encode(ctx context.Context, in *EncodeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[EncodeReply], error)
 }
 
 type fsckServiceClient struct {
@@ -72,6 +75,25 @@ func (c *fsckServiceClient) Fsck(ctx context.Context, in *FsckRequest, opts ...g
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type FsckService_FsckClient = grpc.ServerStreamingClient[FsckReply]
 
+func (c *fsckServiceClient) Encode(ctx context.Context, in *EncodeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[EncodeReply], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &FsckService_ServiceDesc.Streams[1], FsckService_Encode_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[EncodeRequest, EncodeReply]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type FsckService_EncodeClient = grpc.ServerStreamingClient[EncodeReply]
+
 // FsckServiceServer is the server API for FsckService service.
 // All implementations must embed UnimplementedFsckServiceServer
 // for forward compatibility.
@@ -82,6 +104,8 @@ type FsckServiceServer interface {
 	Copies(context.Context, *CopiesRequest) (*CopiesReply, error)
 	// Fsck verifies trees and segments. Its last reply has the summary.
 	Fsck(*FsckRequest, grpc.ServerStreamingServer[FsckReply]) error
+	// Encode has files erasure-coded, and tells how far that is until it is done.
+	Encode(*EncodeRequest, grpc.ServerStreamingServer[EncodeReply]) error
 	mustEmbedUnimplementedFsckServiceServer()
 }
 
@@ -97,6 +121,9 @@ func (UnimplementedFsckServiceServer) Copies(context.Context, *CopiesRequest) (*
 }
 func (UnimplementedFsckServiceServer) Fsck(*FsckRequest, grpc.ServerStreamingServer[FsckReply]) error {
 	return status.Error(codes.Unimplemented, "method Fsck not implemented")
+}
+func (UnimplementedFsckServiceServer) Encode(*EncodeRequest, grpc.ServerStreamingServer[EncodeReply]) error {
+	return status.Error(codes.Unimplemented, "method Encode not implemented")
 }
 func (UnimplementedFsckServiceServer) mustEmbedUnimplementedFsckServiceServer() {}
 func (UnimplementedFsckServiceServer) testEmbeddedByValue()                     {}
@@ -148,6 +175,17 @@ func _FsckService_Fsck_Handler(srv interface{}, stream grpc.ServerStream) error 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type FsckService_FsckServer = grpc.ServerStreamingServer[FsckReply]
 
+func _FsckService_Encode_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(EncodeRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(FsckServiceServer).Encode(m, &grpc.GenericServerStream[EncodeRequest, EncodeReply]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type FsckService_EncodeServer = grpc.ServerStreamingServer[EncodeReply]
+
 // FsckService_ServiceDesc is the grpc.ServiceDesc for FsckService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -164,6 +202,11 @@ var FsckService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Fsck",
 			Handler:       _FsckService_Fsck_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "Encode",
+			Handler:       _FsckService_Encode_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -32,6 +32,7 @@ type NativeHealth struct {
 	CompactedBytes  int64 `protobuf:"varint,5,opt,name=compacted_bytes,json=compactedBytes,proto3" json:"compacted_bytes,omitempty"`
 	ScrubbedBytes   int64 `protobuf:"varint,6,opt,name=scrubbed_bytes,json=scrubbedBytes,proto3" json:"scrubbed_bytes,omitempty"`
 	DamagedReplicas int64 `protobuf:"varint,7,opt,name=damaged_replicas,json=damagedReplicas,proto3" json:"damaged_replicas,omitempty"` // that were found
+	EncodedBytes    int64 `protobuf:"varint,8,opt,name=encoded_bytes,json=encodedBytes,proto3" json:"encoded_bytes,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -115,8 +116,16 @@ func (x *NativeHealth) GetDamagedReplicas() int64 {
 	return 0
 }
 
+func (x *NativeHealth) GetEncodedBytes() int64 {
+	if x != nil {
+		return x.EncodedBytes
+	}
+	return 0
+}
+
 // VolumeHealth says how well the bytes of one native under-store are kept. A copy counts if it
-// is complete and undamaged, its worker is up, and no other copy is in its failure domain.
+// is complete and undamaged, its worker is up, and no other copy is in its failure domain. Six
+// such shards count as three copies, five as two, and four as one.
 type VolumeHealth struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Path        []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -133,8 +142,12 @@ type VolumeHealth struct {
 	UnavailableBytes    int64    `protobuf:"varint,10,opt,name=unavailable_bytes,json=unavailableBytes,proto3" json:"unavailable_bytes,omitempty"`
 	LastError           string   `protobuf:"bytes,11,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"` // of a repair, while something is degraded or unavailable
 	Backlog             *Backlog `protobuf:"bytes,12,opt,name=backlog,proto3" json:"backlog,omitempty"`                      // of an under-store with write-back; it is of this moment
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// These are kept as shards.
+	EncodedSegments int64 `protobuf:"varint,13,opt,name=encoded_segments,json=encodedSegments,proto3" json:"encoded_segments,omitempty"`
+	EncodedBytes    int64 `protobuf:"varint,14,opt,name=encoded_bytes,json=encodedBytes,proto3" json:"encoded_bytes,omitempty"` // of live_bytes
+	SavedBytes      int64 `protobuf:"varint,15,opt,name=saved_bytes,json=savedBytes,proto3" json:"saved_bytes,omitempty"`       // that their copies would take more
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *VolumeHealth) Reset() {
@@ -249,6 +262,27 @@ func (x *VolumeHealth) GetBacklog() *Backlog {
 		return x.Backlog
 	}
 	return nil
+}
+
+func (x *VolumeHealth) GetEncodedSegments() int64 {
+	if x != nil {
+		return x.EncodedSegments
+	}
+	return 0
+}
+
+func (x *VolumeHealth) GetEncodedBytes() int64 {
+	if x != nil {
+		return x.EncodedBytes
+	}
+	return 0
+}
+
+func (x *VolumeHealth) GetSavedBytes() int64 {
+	if x != nil {
+		return x.SavedBytes
+	}
+	return 0
 }
 
 // Backlog is what an under-store with write-back does not have yet.
@@ -474,7 +508,7 @@ var File_health_proto protoreflect.FileDescriptor
 
 const file_health_proto_rawDesc = "" +
 	"\n" +
-	"\fhealth.proto\x12\vmillrace.v1\"\xbd\x02\n" +
+	"\fhealth.proto\x12\vmillrace.v1\"\xe2\x02\n" +
 	"\fNativeHealth\x12\x1f\n" +
 	"\vsurveyed_ms\x18\x01 \x01(\x03R\n" +
 	"surveyedMs\x123\n" +
@@ -483,7 +517,8 @@ const file_health_proto_rawDesc = "" +
 	"\x0erepaired_bytes\x18\x04 \x01(\x03R\rrepairedBytes\x12'\n" +
 	"\x0fcompacted_bytes\x18\x05 \x01(\x03R\x0ecompactedBytes\x12%\n" +
 	"\x0escrubbed_bytes\x18\x06 \x01(\x03R\rscrubbedBytes\x12)\n" +
-	"\x10damaged_replicas\x18\a \x01(\x03R\x0fdamagedReplicas\"\xb5\x03\n" +
+	"\x10damaged_replicas\x18\a \x01(\x03R\x0fdamagedReplicas\x12#\n" +
+	"\rencoded_bytes\x18\b \x01(\x03R\fencodedBytes\"\xa6\x04\n" +
 	"\fVolumeHealth\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06copies\x18\x02 \x01(\rR\x06copies\x12\x18\n" +
@@ -499,7 +534,11 @@ const file_health_proto_rawDesc = "" +
 	" \x01(\x03R\x10unavailableBytes\x12\x1d\n" +
 	"\n" +
 	"last_error\x18\v \x01(\tR\tlastError\x12.\n" +
-	"\abacklog\x18\f \x01(\v2\x14.millrace.v1.BacklogR\abacklog\"\xb4\x02\n" +
+	"\abacklog\x18\f \x01(\v2\x14.millrace.v1.BacklogR\abacklog\x12)\n" +
+	"\x10encoded_segments\x18\r \x01(\x03R\x0fencodedSegments\x12#\n" +
+	"\rencoded_bytes\x18\x0e \x01(\x03R\fencodedBytes\x12\x1f\n" +
+	"\vsaved_bytes\x18\x0f \x01(\x03R\n" +
+	"savedBytes\"\xb4\x02\n" +
 	"\aBacklog\x12\x12\n" +
 	"\x04keys\x18\x01 \x01(\x03R\x04keys\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x1b\n" +

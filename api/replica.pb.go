@@ -27,6 +27,7 @@ type SegmentPlaces struct {
 	Segment       uint64                 `protobuf:"varint,1,opt,name=segment,proto3" json:"segment,omitempty"`
 	Replicas      []*ReplicaPlace        `protobuf:"bytes,2,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	Quorum        uint32                 `protobuf:"varint,3,opt,name=quorum,proto3" json:"quorum,omitempty"`
+	Encoding      *SegmentEncoding       `protobuf:"bytes,4,opt,name=encoding,proto3" json:"encoding,omitempty"` // the replicas are shards
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -82,6 +83,13 @@ func (x *SegmentPlaces) GetQuorum() uint32 {
 	return 0
 }
 
+func (x *SegmentPlaces) GetEncoding() *SegmentEncoding {
+	if x != nil {
+		return x.Encoding
+	}
+	return nil
+}
+
 // ReplicaPlace is a replica, and how its worker is reached.
 type ReplicaPlace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -91,6 +99,7 @@ type ReplicaPlace struct {
 	Address       string                 `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`    // gRPC
 	Domain        string                 `protobuf:"bytes,5,opt,name=domain,proto3" json:"domain,omitempty"`      // the worker's failure domain
 	Doubtful      bool                   `protobuf:"varint,6,opt,name=doubtful,proto3" json:"doubtful,omitempty"` // it is damaged, or its worker is silent
+	Shard         uint32                 `protobuf:"varint,7,opt,name=shard,proto3" json:"shard,omitempty"`       // as in TreeReplica
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -165,6 +174,13 @@ func (x *ReplicaPlace) GetDoubtful() bool {
 		return x.Doubtful
 	}
 	return false
+}
+
+func (x *ReplicaPlace) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
 }
 
 type ReplicateRequest struct {
@@ -405,8 +421,9 @@ type ReadRecordsRequest struct {
 	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
 	Segment       uint64                 `protobuf:"varint,2,opt,name=segment,proto3" json:"segment,omitempty"`
 	Replica       uint64                 `protobuf:"varint,3,opt,name=replica,proto3" json:"replica,omitempty"`
-	Position      int64                  `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"` // of the first
-	End           int64                  `protobuf:"varint,5,opt,name=end,proto3" json:"end,omitempty"`           // records that begin here or later are not wanted
+	Position      int64                  `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`                    // of the first
+	End           int64                  `protobuf:"varint,5,opt,name=end,proto3" json:"end,omitempty"`                              // records that begin here or later are not wanted
+	MaxRecord     int64                  `protobuf:"varint,6,opt,name=max_record,json=maxRecord,proto3" json:"max_record,omitempty"` // none has more data, so less is read beyond the end; 0: it is not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -476,6 +493,13 @@ func (x *ReadRecordsRequest) GetEnd() int64 {
 	return 0
 }
 
+func (x *ReadRecordsRequest) GetMaxRecord() int64 {
+	if x != nil {
+		return x.MaxRecord
+	}
+	return 0
+}
+
 type ReadRecordsReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Records       []byte                 `protobuf:"bytes,1,opt,name=records,proto3" json:"records,omitempty"` // at least one
@@ -526,6 +550,7 @@ type CopyReplicaRequest struct {
 	Replica       uint64                 `protobuf:"varint,2,opt,name=replica,proto3" json:"replica,omitempty"` // the new one
 	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`   // the segment's
 	From          *SegmentPlaces         `protobuf:"bytes,4,opt,name=from,proto3" json:"from,omitempty"`
+	Shard         uint32                 `protobuf:"varint,5,opt,name=shard,proto3" json:"shard,omitempty"` // the one to rebuild, if the segment is encoded
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -586,6 +611,13 @@ func (x *CopyReplicaRequest) GetFrom() *SegmentPlaces {
 		return x.From
 	}
 	return nil
+}
+
+func (x *CopyReplicaRequest) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
 }
 
 type CopyReplicaReply struct {
@@ -997,6 +1029,74 @@ func (x *CompactReply) GetMovedBytes() int64 {
 	return 0
 }
 
+type EncodeSegmentRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
+	From          *SegmentPlaces         `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
+	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"` // the segment's
+	To            []*ReplicaPlace        `protobuf:"bytes,4,rep,name=to,proto3" json:"to,omitempty"`          // the new shards, in their order
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EncodeSegmentRequest) Reset() {
+	*x = EncodeSegmentRequest{}
+	mi := &file_replica_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EncodeSegmentRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EncodeSegmentRequest) ProtoMessage() {}
+
+func (x *EncodeSegmentRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_replica_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EncodeSegmentRequest.ProtoReflect.Descriptor instead.
+func (*EncodeSegmentRequest) Descriptor() ([]byte, []int) {
+	return file_replica_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *EncodeSegmentRequest) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
+func (x *EncodeSegmentRequest) GetFrom() *SegmentPlaces {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *EncodeSegmentRequest) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *EncodeSegmentRequest) GetTo() []*ReplicaPlace {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
 // DiskReport is what a worker tells the leader of its disk for segments, each second.
 type DiskReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1013,7 +1113,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_replica_proto_msgTypes[17]
+	mi := &file_replica_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1025,7 +1125,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_replica_proto_msgTypes[17]
+	mi := &file_replica_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1038,7 +1138,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_replica_proto_rawDescGZIP(), []int{17}
+	return file_replica_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DiskReport) GetEpoch() uint64 {
@@ -1080,18 +1180,20 @@ var File_replica_proto protoreflect.FileDescriptor
 
 const file_replica_proto_rawDesc = "" +
 	"\n" +
-	"\rreplica.proto\x12\vmillrace.v1\x1a\x0ftreestate.proto\"x\n" +
+	"\rreplica.proto\x12\vmillrace.v1\x1a\x0ftreestate.proto\"\xb2\x01\n" +
 	"\rSegmentPlaces\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\x04R\asegment\x125\n" +
 	"\breplicas\x18\x02 \x03(\v2\x19.millrace.v1.ReplicaPlaceR\breplicas\x12\x16\n" +
-	"\x06quorum\x18\x03 \x01(\rR\x06quorum\"\x9c\x01\n" +
+	"\x06quorum\x18\x03 \x01(\rR\x06quorum\x128\n" +
+	"\bencoding\x18\x04 \x01(\v2\x1c.millrace.v1.SegmentEncodingR\bencoding\"\xb2\x01\n" +
 	"\fReplicaPlace\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12\x18\n" +
 	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06domain\x18\x05 \x01(\tR\x06domain\x12\x1a\n" +
-	"\bdoubtful\x18\x06 \x01(\bR\bdoubtful\"\x92\x01\n" +
+	"\bdoubtful\x18\x06 \x01(\bR\bdoubtful\x12\x14\n" +
+	"\x05shard\x18\a \x01(\rR\x05shard\"\x92\x01\n" +
 	"\x10ReplicateRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\asegment\x18\x02 \x01(\x04R\asegment\x12\x1e\n" +
@@ -1108,20 +1210,23 @@ const file_replica_proto_rawDesc = "" +
 	"\aextents\x18\x03 \x03(\v2\x17.millrace.v1.TreeExtentR\aextents\"B\n" +
 	"\x10ReadExtentsReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x1a\n" +
-	"\bchecksum\x18\x02 \x01(\aR\bchecksum\"\x8e\x01\n" +
+	"\bchecksum\x18\x02 \x01(\aR\bchecksum\"\xad\x01\n" +
 	"\x12ReadRecordsRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\asegment\x18\x02 \x01(\x04R\asegment\x12\x18\n" +
 	"\areplica\x18\x03 \x01(\x04R\areplica\x12\x1a\n" +
 	"\bposition\x18\x04 \x01(\x03R\bposition\x12\x10\n" +
-	"\x03end\x18\x05 \x01(\x03R\x03end\",\n" +
+	"\x03end\x18\x05 \x01(\x03R\x03end\x12\x1d\n" +
+	"\n" +
+	"max_record\x18\x06 \x01(\x03R\tmaxRecord\",\n" +
 	"\x10ReadRecordsReply\x12\x18\n" +
-	"\arecords\x18\x01 \x01(\fR\arecords\"\x8e\x01\n" +
+	"\arecords\x18\x01 \x01(\fR\arecords\"\xa4\x01\n" +
 	"\x12CopyReplicaRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12.\n" +
-	"\x04from\x18\x04 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x04from\"*\n" +
+	"\x04from\x18\x04 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x04from\x12\x14\n" +
+	"\x05shard\x18\x05 \x01(\rR\x05shard\"*\n" +
 	"\x10CopyReplicaReply\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\"y\n" +
 	"\x13CheckReplicaRequest\x12\x16\n" +
@@ -1145,7 +1250,12 @@ const file_replica_proto_rawDesc = "" +
 	"\x06extent\x18\x02 \x01(\v2\x17.millrace.v1.TreeExtentR\x06extent\"/\n" +
 	"\fCompactReply\x12\x1f\n" +
 	"\vmoved_bytes\x18\x01 \x01(\x03R\n" +
-	"movedBytes\"\x91\x01\n" +
+	"movedBytes\"\xa1\x01\n" +
+	"\x14EncodeSegmentRequest\x12\x16\n" +
+	"\x06worker\x18\x01 \x01(\tR\x06worker\x12.\n" +
+	"\x04from\x18\x02 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x04from\x12\x16\n" +
+	"\x06length\x18\x03 \x01(\x03R\x06length\x12)\n" +
+	"\x02to\x18\x04 \x03(\v2\x19.millrace.v1.ReplicaPlaceR\x02to\"\x91\x01\n" +
 	"\n" +
 	"DiskReport\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x06R\x05epoch\x12\x1d\n" +
@@ -1155,7 +1265,7 @@ const file_replica_proto_rawDesc = "" +
 	"\n" +
 	"unreadable\x18\x04 \x03(\x04R\n" +
 	"unreadable\x12\x18\n" +
-	"\awriting\x18\x05 \x03(\x04R\awriting2\xb3\x04\n" +
+	"\awriting\x18\x05 \x03(\x04R\awriting2\x85\x05\n" +
 	"\x0eReplicaService\x12K\n" +
 	"\tReplicate\x12\x1d.millrace.v1.ReplicateRequest\x1a\x1b.millrace.v1.ReplicateReply(\x010\x01\x12M\n" +
 	"\vReadExtents\x12\x1f.millrace.v1.ReadExtentsRequest\x1a\x1d.millrace.v1.ReadExtentsReply\x12M\n" +
@@ -1163,7 +1273,8 @@ const file_replica_proto_rawDesc = "" +
 	"\vCopyReplica\x12\x1f.millrace.v1.CopyReplicaRequest\x1a\x1d.millrace.v1.CopyReplicaReply\x12P\n" +
 	"\fCheckReplica\x12 .millrace.v1.CheckReplicaRequest\x1a\x1e.millrace.v1.CheckReplicaReply\x12R\n" +
 	"\fListReplicas\x12 .millrace.v1.ListReplicasRequest\x1a\x1e.millrace.v1.ListReplicasReply0\x01\x12A\n" +
-	"\aCompact\x12\x1b.millrace.v1.CompactRequest\x1a\x19.millrace.v1.CompactReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\aCompact\x12\x1b.millrace.v1.CompactRequest\x1a\x19.millrace.v1.CompactReply\x12P\n" +
+	"\rEncodeSegment\x12!.millrace.v1.EncodeSegmentRequest\x1a\x1c.millrace.v1.SegmentEncodingB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_replica_proto_rawDescOnce sync.Once
@@ -1177,54 +1288,61 @@ func file_replica_proto_rawDescGZIP() []byte {
 	return file_replica_proto_rawDescData
 }
 
-var file_replica_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_replica_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_replica_proto_goTypes = []any{
-	(*SegmentPlaces)(nil),       // 0: millrace.v1.SegmentPlaces
-	(*ReplicaPlace)(nil),        // 1: millrace.v1.ReplicaPlace
-	(*ReplicateRequest)(nil),    // 2: millrace.v1.ReplicateRequest
-	(*ReplicateReply)(nil),      // 3: millrace.v1.ReplicateReply
-	(*ReadExtentsRequest)(nil),  // 4: millrace.v1.ReadExtentsRequest
-	(*ReadExtentsReply)(nil),    // 5: millrace.v1.ReadExtentsReply
-	(*ReadRecordsRequest)(nil),  // 6: millrace.v1.ReadRecordsRequest
-	(*ReadRecordsReply)(nil),    // 7: millrace.v1.ReadRecordsReply
-	(*CopyReplicaRequest)(nil),  // 8: millrace.v1.CopyReplicaRequest
-	(*CopyReplicaReply)(nil),    // 9: millrace.v1.CopyReplicaReply
-	(*CheckReplicaRequest)(nil), // 10: millrace.v1.CheckReplicaRequest
-	(*CheckReplicaReply)(nil),   // 11: millrace.v1.CheckReplicaReply
-	(*ListReplicasRequest)(nil), // 12: millrace.v1.ListReplicasRequest
-	(*ListReplicasReply)(nil),   // 13: millrace.v1.ListReplicasReply
-	(*CompactRequest)(nil),      // 14: millrace.v1.CompactRequest
-	(*ContentExtent)(nil),       // 15: millrace.v1.ContentExtent
-	(*CompactReply)(nil),        // 16: millrace.v1.CompactReply
-	(*DiskReport)(nil),          // 17: millrace.v1.DiskReport
-	(*TreeExtent)(nil),          // 18: millrace.v1.TreeExtent
+	(*SegmentPlaces)(nil),        // 0: millrace.v1.SegmentPlaces
+	(*ReplicaPlace)(nil),         // 1: millrace.v1.ReplicaPlace
+	(*ReplicateRequest)(nil),     // 2: millrace.v1.ReplicateRequest
+	(*ReplicateReply)(nil),       // 3: millrace.v1.ReplicateReply
+	(*ReadExtentsRequest)(nil),   // 4: millrace.v1.ReadExtentsRequest
+	(*ReadExtentsReply)(nil),     // 5: millrace.v1.ReadExtentsReply
+	(*ReadRecordsRequest)(nil),   // 6: millrace.v1.ReadRecordsRequest
+	(*ReadRecordsReply)(nil),     // 7: millrace.v1.ReadRecordsReply
+	(*CopyReplicaRequest)(nil),   // 8: millrace.v1.CopyReplicaRequest
+	(*CopyReplicaReply)(nil),     // 9: millrace.v1.CopyReplicaReply
+	(*CheckReplicaRequest)(nil),  // 10: millrace.v1.CheckReplicaRequest
+	(*CheckReplicaReply)(nil),    // 11: millrace.v1.CheckReplicaReply
+	(*ListReplicasRequest)(nil),  // 12: millrace.v1.ListReplicasRequest
+	(*ListReplicasReply)(nil),    // 13: millrace.v1.ListReplicasReply
+	(*CompactRequest)(nil),       // 14: millrace.v1.CompactRequest
+	(*ContentExtent)(nil),        // 15: millrace.v1.ContentExtent
+	(*CompactReply)(nil),         // 16: millrace.v1.CompactReply
+	(*EncodeSegmentRequest)(nil), // 17: millrace.v1.EncodeSegmentRequest
+	(*DiskReport)(nil),           // 18: millrace.v1.DiskReport
+	(*SegmentEncoding)(nil),      // 19: millrace.v1.SegmentEncoding
+	(*TreeExtent)(nil),           // 20: millrace.v1.TreeExtent
 }
 var file_replica_proto_depIdxs = []int32{
 	1,  // 0: millrace.v1.SegmentPlaces.replicas:type_name -> millrace.v1.ReplicaPlace
-	18, // 1: millrace.v1.ReadExtentsRequest.extents:type_name -> millrace.v1.TreeExtent
-	0,  // 2: millrace.v1.CopyReplicaRequest.from:type_name -> millrace.v1.SegmentPlaces
-	0,  // 3: millrace.v1.CompactRequest.from:type_name -> millrace.v1.SegmentPlaces
-	15, // 4: millrace.v1.CompactRequest.extents:type_name -> millrace.v1.ContentExtent
-	18, // 5: millrace.v1.ContentExtent.extent:type_name -> millrace.v1.TreeExtent
-	2,  // 6: millrace.v1.ReplicaService.Replicate:input_type -> millrace.v1.ReplicateRequest
-	4,  // 7: millrace.v1.ReplicaService.ReadExtents:input_type -> millrace.v1.ReadExtentsRequest
-	6,  // 8: millrace.v1.ReplicaService.ReadRecords:input_type -> millrace.v1.ReadRecordsRequest
-	8,  // 9: millrace.v1.ReplicaService.CopyReplica:input_type -> millrace.v1.CopyReplicaRequest
-	10, // 10: millrace.v1.ReplicaService.CheckReplica:input_type -> millrace.v1.CheckReplicaRequest
-	12, // 11: millrace.v1.ReplicaService.ListReplicas:input_type -> millrace.v1.ListReplicasRequest
-	14, // 12: millrace.v1.ReplicaService.Compact:input_type -> millrace.v1.CompactRequest
-	3,  // 13: millrace.v1.ReplicaService.Replicate:output_type -> millrace.v1.ReplicateReply
-	5,  // 14: millrace.v1.ReplicaService.ReadExtents:output_type -> millrace.v1.ReadExtentsReply
-	7,  // 15: millrace.v1.ReplicaService.ReadRecords:output_type -> millrace.v1.ReadRecordsReply
-	9,  // 16: millrace.v1.ReplicaService.CopyReplica:output_type -> millrace.v1.CopyReplicaReply
-	11, // 17: millrace.v1.ReplicaService.CheckReplica:output_type -> millrace.v1.CheckReplicaReply
-	13, // 18: millrace.v1.ReplicaService.ListReplicas:output_type -> millrace.v1.ListReplicasReply
-	16, // 19: millrace.v1.ReplicaService.Compact:output_type -> millrace.v1.CompactReply
-	13, // [13:20] is the sub-list for method output_type
-	6,  // [6:13] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	19, // 1: millrace.v1.SegmentPlaces.encoding:type_name -> millrace.v1.SegmentEncoding
+	20, // 2: millrace.v1.ReadExtentsRequest.extents:type_name -> millrace.v1.TreeExtent
+	0,  // 3: millrace.v1.CopyReplicaRequest.from:type_name -> millrace.v1.SegmentPlaces
+	0,  // 4: millrace.v1.CompactRequest.from:type_name -> millrace.v1.SegmentPlaces
+	15, // 5: millrace.v1.CompactRequest.extents:type_name -> millrace.v1.ContentExtent
+	20, // 6: millrace.v1.ContentExtent.extent:type_name -> millrace.v1.TreeExtent
+	0,  // 7: millrace.v1.EncodeSegmentRequest.from:type_name -> millrace.v1.SegmentPlaces
+	1,  // 8: millrace.v1.EncodeSegmentRequest.to:type_name -> millrace.v1.ReplicaPlace
+	2,  // 9: millrace.v1.ReplicaService.Replicate:input_type -> millrace.v1.ReplicateRequest
+	4,  // 10: millrace.v1.ReplicaService.ReadExtents:input_type -> millrace.v1.ReadExtentsRequest
+	6,  // 11: millrace.v1.ReplicaService.ReadRecords:input_type -> millrace.v1.ReadRecordsRequest
+	8,  // 12: millrace.v1.ReplicaService.CopyReplica:input_type -> millrace.v1.CopyReplicaRequest
+	10, // 13: millrace.v1.ReplicaService.CheckReplica:input_type -> millrace.v1.CheckReplicaRequest
+	12, // 14: millrace.v1.ReplicaService.ListReplicas:input_type -> millrace.v1.ListReplicasRequest
+	14, // 15: millrace.v1.ReplicaService.Compact:input_type -> millrace.v1.CompactRequest
+	17, // 16: millrace.v1.ReplicaService.EncodeSegment:input_type -> millrace.v1.EncodeSegmentRequest
+	3,  // 17: millrace.v1.ReplicaService.Replicate:output_type -> millrace.v1.ReplicateReply
+	5,  // 18: millrace.v1.ReplicaService.ReadExtents:output_type -> millrace.v1.ReadExtentsReply
+	7,  // 19: millrace.v1.ReplicaService.ReadRecords:output_type -> millrace.v1.ReadRecordsReply
+	9,  // 20: millrace.v1.ReplicaService.CopyReplica:output_type -> millrace.v1.CopyReplicaReply
+	11, // 21: millrace.v1.ReplicaService.CheckReplica:output_type -> millrace.v1.CheckReplicaReply
+	13, // 22: millrace.v1.ReplicaService.ListReplicas:output_type -> millrace.v1.ListReplicasReply
+	16, // 23: millrace.v1.ReplicaService.Compact:output_type -> millrace.v1.CompactReply
+	19, // 24: millrace.v1.ReplicaService.EncodeSegment:output_type -> millrace.v1.SegmentEncoding
+	17, // [17:25] is the sub-list for method output_type
+	9,  // [9:17] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_replica_proto_init() }
@@ -1239,7 +1357,7 @@ func file_replica_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_replica_proto_rawDesc), len(file_replica_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,13 +19,14 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	ReplicaService_Replicate_FullMethodName    = "/millrace.v1.ReplicaService/Replicate"
-	ReplicaService_ReadExtents_FullMethodName  = "/millrace.v1.ReplicaService/ReadExtents"
-	ReplicaService_ReadRecords_FullMethodName  = "/millrace.v1.ReplicaService/ReadRecords"
-	ReplicaService_CopyReplica_FullMethodName  = "/millrace.v1.ReplicaService/CopyReplica"
-	ReplicaService_CheckReplica_FullMethodName = "/millrace.v1.ReplicaService/CheckReplica"
-	ReplicaService_ListReplicas_FullMethodName = "/millrace.v1.ReplicaService/ListReplicas"
-	ReplicaService_Compact_FullMethodName      = "/millrace.v1.ReplicaService/Compact"
+	ReplicaService_Replicate_FullMethodName     = "/millrace.v1.ReplicaService/Replicate"
+	ReplicaService_ReadExtents_FullMethodName   = "/millrace.v1.ReplicaService/ReadExtents"
+	ReplicaService_ReadRecords_FullMethodName   = "/millrace.v1.ReplicaService/ReadRecords"
+	ReplicaService_CopyReplica_FullMethodName   = "/millrace.v1.ReplicaService/CopyReplica"
+	ReplicaService_CheckReplica_FullMethodName  = "/millrace.v1.ReplicaService/CheckReplica"
+	ReplicaService_ListReplicas_FullMethodName  = "/millrace.v1.ReplicaService/ListReplicas"
+	ReplicaService_Compact_FullMethodName       = "/millrace.v1.ReplicaService/Compact"
+	ReplicaService_EncodeSegment_FullMethodName = "/millrace.v1.ReplicaService/EncodeSegment"
 )
 
 // ReplicaServiceClient is the client API for ReplicaService service.
@@ -49,6 +50,8 @@ type ReplicaServiceClient interface {
 	ListReplicas(ctx context.Context, in *ListReplicasRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListReplicasReply], error)
 	// Compact copies extents of a sealed segment into a new one, and commits the move.
 	Compact(ctx context.Context, in *CompactRequest, opts ...grpc.CallOption) (*CompactReply, error)
+	// EncodeSegment writes the shards of a sealed segment to their workers, and proves them.
+	EncodeSegment(ctx context.Context, in *EncodeSegmentRequest, opts ...grpc.CallOption) (*SegmentEncoding, error)
 }
 
 type replicaServiceClient struct {
@@ -141,6 +144,16 @@ func (c *replicaServiceClient) Compact(ctx context.Context, in *CompactRequest, 
 	return out, nil
 }
 
+func (c *replicaServiceClient) EncodeSegment(ctx context.Context, in *EncodeSegmentRequest, opts ...grpc.CallOption) (*SegmentEncoding, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SegmentEncoding)
+	err := c.cc.Invoke(ctx, ReplicaService_EncodeSegment_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ReplicaServiceServer is the server API for ReplicaService service.
 // All implementations must embed UnimplementedReplicaServiceServer
 // for forward compatibility.
@@ -162,6 +175,8 @@ type ReplicaServiceServer interface {
 	ListReplicas(*ListReplicasRequest, grpc.ServerStreamingServer[ListReplicasReply]) error
 	// Compact copies extents of a sealed segment into a new one, and commits the move.
 	Compact(context.Context, *CompactRequest) (*CompactReply, error)
+	// EncodeSegment writes the shards of a sealed segment to their workers, and proves them.
+	EncodeSegment(context.Context, *EncodeSegmentRequest) (*SegmentEncoding, error)
 	mustEmbedUnimplementedReplicaServiceServer()
 }
 
@@ -192,6 +207,9 @@ func (UnimplementedReplicaServiceServer) ListReplicas(*ListReplicasRequest, grpc
 }
 func (UnimplementedReplicaServiceServer) Compact(context.Context, *CompactRequest) (*CompactReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Compact not implemented")
+}
+func (UnimplementedReplicaServiceServer) EncodeSegment(context.Context, *EncodeSegmentRequest) (*SegmentEncoding, error) {
+	return nil, status.Error(codes.Unimplemented, "method EncodeSegment not implemented")
 }
 func (UnimplementedReplicaServiceServer) mustEmbedUnimplementedReplicaServiceServer() {}
 func (UnimplementedReplicaServiceServer) testEmbeddedByValue()                        {}
@@ -322,6 +340,24 @@ func _ReplicaService_Compact_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ReplicaService_EncodeSegment_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EncodeSegmentRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ReplicaServiceServer).EncodeSegment(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ReplicaService_EncodeSegment_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ReplicaServiceServer).EncodeSegment(ctx, req.(*EncodeSegmentRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ReplicaService_ServiceDesc is the grpc.ServiceDesc for ReplicaService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -348,6 +384,10 @@ var ReplicaService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Compact",
 			Handler:    _ReplicaService_Compact_Handler,
+		},
+		{
+			MethodName: "EncodeSegment",
+			Handler:    _ReplicaService_EncodeSegment_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -153,7 +153,7 @@ func (x TreeKeyStep_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TreeKeyStep_Kind.Descriptor instead.
 func (TreeKeyStep_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{32, 0}
+	return file_treestate_proto_rawDescGZIP(), []int{34, 0}
 }
 
 // TreeOp is one change of the trees, and one entry of the Raft log.
@@ -188,6 +188,7 @@ type TreeOp struct {
 	//	*TreeOp_MoveLocks
 	//	*TreeOp_KeySteps
 	//	*TreeOp_Snapshot
+	//	*TreeOp_Encode
 	Change        isTreeOp_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -446,6 +447,15 @@ func (x *TreeOp) GetSnapshot() *TreeSnapshotStep {
 	return nil
 }
 
+func (x *TreeOp) GetEncode() *TreeEncode {
+	if x != nil {
+		if x, ok := x.Change.(*TreeOp_Encode); ok {
+			return x.Encode
+		}
+	}
+	return nil
+}
+
 type isTreeOp_Change interface {
 	isTreeOp_Change()
 }
@@ -518,6 +528,10 @@ type TreeOp_Snapshot struct {
 	Snapshot *TreeSnapshotStep `protobuf:"bytes,26,opt,name=snapshot,proto3,oneof"`
 }
 
+type TreeOp_Encode struct {
+	Encode *TreeEncode `protobuf:"bytes,27,opt,name=encode,proto3,oneof"`
+}
+
 func (*TreeOp_Make) isTreeOp_Change() {}
 
 func (*TreeOp_Link) isTreeOp_Change() {}
@@ -551,6 +565,8 @@ func (*TreeOp_MoveLocks) isTreeOp_Change() {}
 func (*TreeOp_KeySteps) isTreeOp_Change() {}
 
 func (*TreeOp_Snapshot) isTreeOp_Change() {}
+
+func (*TreeOp_Encode) isTreeOp_Change() {}
 
 // Stamp numbers a change within its session, so that a repeated one is applied once.
 type Stamp struct {
@@ -1595,6 +1611,7 @@ type TreeReplicas struct {
 	Verified      *TreeReplica           `protobuf:"bytes,3,opt,name=verified,proto3" json:"verified,omitempty"` // it was read or written up to its length, and is damaged or not
 	Drop          []*TreeReplica         `protobuf:"bytes,4,rep,name=drop,proto3" json:"drop,omitempty"`         // by their workers and IDs
 	Keep          uint32                 `protobuf:"varint,5,opt,name=keep,proto3" json:"keep,omitempty"`        // the change is refused unless so many good ones remain
+	Shard         uint32                 `protobuf:"varint,6,opt,name=shard,proto3" json:"shard,omitempty"`      // the number of the one that is added to an encoded segment
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1664,6 +1681,144 @@ func (x *TreeReplicas) GetKeep() uint32 {
 	return 0
 }
 
+func (x *TreeReplicas) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+// TreeEncode is one step towards keeping segments as shards. Only the leader proposes it.
+type TreeEncode struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Ask     []uint64               `protobuf:"varint,1,rep,packed,name=ask,proto3" json:"ask,omitempty"` // without segment: these are to be encoded, whatever their age
+	Segment uint64                 `protobuf:"varint,2,opt,name=segment,proto3" json:"segment,omitempty"`
+	Workers []string               `protobuf:"bytes,3,rep,name=workers,proto3" json:"workers,omitempty"` // an attempt begins with an empty shard on each; the result has the first one's ID
+	// The shards from this ID on are synced and proven, and replace all other replicas.
+	Attempt       uint64           `protobuf:"varint,4,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Encoding      *SegmentEncoding `protobuf:"bytes,5,opt,name=encoding,proto3" json:"encoding,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeEncode) Reset() {
+	*x = TreeEncode{}
+	mi := &file_treestate_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeEncode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeEncode) ProtoMessage() {}
+
+func (x *TreeEncode) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeEncode.ProtoReflect.Descriptor instead.
+func (*TreeEncode) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *TreeEncode) GetAsk() []uint64 {
+	if x != nil {
+		return x.Ask
+	}
+	return nil
+}
+
+func (x *TreeEncode) GetSegment() uint64 {
+	if x != nil {
+		return x.Segment
+	}
+	return 0
+}
+
+func (x *TreeEncode) GetWorkers() []string {
+	if x != nil {
+		return x.Workers
+	}
+	return nil
+}
+
+func (x *TreeEncode) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *TreeEncode) GetEncoding() *SegmentEncoding {
+	if x != nil {
+		return x.Encoding
+	}
+	return nil
+}
+
+// SegmentEncoding says what the shards of a segment have; see durable/erasure/FORMAT.md.
+type SegmentEncoding struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Length        int64                  `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"`               // of the segment's file, up to the end of the last record that counts
+	Checksums     []uint32               `protobuf:"fixed32,2,rep,packed,name=checksums,proto3" json:"checksums,omitempty"` // CRC-32C of each shard
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SegmentEncoding) Reset() {
+	*x = SegmentEncoding{}
+	mi := &file_treestate_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SegmentEncoding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SegmentEncoding) ProtoMessage() {}
+
+func (x *SegmentEncoding) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SegmentEncoding.ProtoReflect.Descriptor instead.
+func (*SegmentEncoding) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *SegmentEncoding) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *SegmentEncoding) GetChecksums() []uint32 {
+	if x != nil {
+		return x.Checksums
+	}
+	return nil
+}
+
 // TreeBackup says that a backup names the replicas that exist now. As an operation it is empty.
 type TreeBackup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1675,7 +1830,7 @@ type TreeBackup struct {
 
 func (x *TreeBackup) Reset() {
 	*x = TreeBackup{}
-	mi := &file_treestate_proto_msgTypes[15]
+	mi := &file_treestate_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1687,7 +1842,7 @@ func (x *TreeBackup) String() string {
 func (*TreeBackup) ProtoMessage() {}
 
 func (x *TreeBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[15]
+	mi := &file_treestate_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1700,7 +1855,7 @@ func (x *TreeBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBackup.ProtoReflect.Descriptor instead.
 func (*TreeBackup) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{15}
+	return file_treestate_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TreeBackup) GetTimeNs() int64 {
@@ -1729,7 +1884,7 @@ type TreeBury struct {
 
 func (x *TreeBury) Reset() {
 	*x = TreeBury{}
-	mi := &file_treestate_proto_msgTypes[16]
+	mi := &file_treestate_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1741,7 +1896,7 @@ func (x *TreeBury) String() string {
 func (*TreeBury) ProtoMessage() {}
 
 func (x *TreeBury) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[16]
+	mi := &file_treestate_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1754,7 +1909,7 @@ func (x *TreeBury) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBury.ProtoReflect.Descriptor instead.
 func (*TreeBury) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{16}
+	return file_treestate_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TreeBury) GetWorker() string {
@@ -1782,7 +1937,7 @@ type TreePurge struct {
 
 func (x *TreePurge) Reset() {
 	*x = TreePurge{}
-	mi := &file_treestate_proto_msgTypes[17]
+	mi := &file_treestate_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1794,7 +1949,7 @@ func (x *TreePurge) String() string {
 func (*TreePurge) ProtoMessage() {}
 
 func (x *TreePurge) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[17]
+	mi := &file_treestate_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1807,7 +1962,7 @@ func (x *TreePurge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreePurge.ProtoReflect.Descriptor instead.
 func (*TreePurge) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{17}
+	return file_treestate_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TreePurge) GetRemovals() []uint64 {
@@ -1847,7 +2002,7 @@ type TreeLock struct {
 
 func (x *TreeLock) Reset() {
 	*x = TreeLock{}
-	mi := &file_treestate_proto_msgTypes[18]
+	mi := &file_treestate_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1859,7 +2014,7 @@ func (x *TreeLock) String() string {
 func (*TreeLock) ProtoMessage() {}
 
 func (x *TreeLock) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[18]
+	mi := &file_treestate_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1872,7 +2027,7 @@ func (x *TreeLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeLock.ProtoReflect.Descriptor instead.
 func (*TreeLock) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{18}
+	return file_treestate_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TreeLock) GetHolder() uint64 {
@@ -1964,7 +2119,7 @@ type LockRange struct {
 
 func (x *LockRange) Reset() {
 	*x = LockRange{}
-	mi := &file_treestate_proto_msgTypes[19]
+	mi := &file_treestate_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1976,7 +2131,7 @@ func (x *LockRange) String() string {
 func (*LockRange) ProtoMessage() {}
 
 func (x *LockRange) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[19]
+	mi := &file_treestate_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1989,7 +2144,7 @@ func (x *LockRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockRange.ProtoReflect.Descriptor instead.
 func (*LockRange) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{19}
+	return file_treestate_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LockRange) GetStart() uint64 {
@@ -2025,7 +2180,7 @@ type TreeMoveLocks struct {
 
 func (x *TreeMoveLocks) Reset() {
 	*x = TreeMoveLocks{}
-	mi := &file_treestate_proto_msgTypes[20]
+	mi := &file_treestate_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2037,7 +2192,7 @@ func (x *TreeMoveLocks) String() string {
 func (*TreeMoveLocks) ProtoMessage() {}
 
 func (x *TreeMoveLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[20]
+	mi := &file_treestate_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2050,7 +2205,7 @@ func (x *TreeMoveLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeMoveLocks.ProtoReflect.Descriptor instead.
 func (*TreeMoveLocks) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{20}
+	return file_treestate_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TreeMoveLocks) GetFrom() []byte {
@@ -2094,7 +2249,7 @@ type TreeResult struct {
 
 func (x *TreeResult) Reset() {
 	*x = TreeResult{}
-	mi := &file_treestate_proto_msgTypes[21]
+	mi := &file_treestate_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2106,7 +2261,7 @@ func (x *TreeResult) String() string {
 func (*TreeResult) ProtoMessage() {}
 
 func (x *TreeResult) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[21]
+	mi := &file_treestate_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2119,7 +2274,7 @@ func (x *TreeResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeResult.ProtoReflect.Descriptor instead.
 func (*TreeResult) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{21}
+	return file_treestate_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TreeResult) GetKind() uint32 {
@@ -2243,7 +2398,7 @@ type TreeInode struct {
 
 func (x *TreeInode) Reset() {
 	*x = TreeInode{}
-	mi := &file_treestate_proto_msgTypes[22]
+	mi := &file_treestate_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2255,7 +2410,7 @@ func (x *TreeInode) String() string {
 func (*TreeInode) ProtoMessage() {}
 
 func (x *TreeInode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[22]
+	mi := &file_treestate_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2268,7 +2423,7 @@ func (x *TreeInode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeInode.ProtoReflect.Descriptor instead.
 func (*TreeInode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{22}
+	return file_treestate_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TreeInode) GetVolume() uint64 {
@@ -2509,7 +2664,7 @@ type TreeContent struct {
 
 func (x *TreeContent) Reset() {
 	*x = TreeContent{}
-	mi := &file_treestate_proto_msgTypes[23]
+	mi := &file_treestate_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2521,7 +2676,7 @@ func (x *TreeContent) String() string {
 func (*TreeContent) ProtoMessage() {}
 
 func (x *TreeContent) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[23]
+	mi := &file_treestate_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2534,7 +2689,7 @@ func (x *TreeContent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContent.ProtoReflect.Descriptor instead.
 func (*TreeContent) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{23}
+	return file_treestate_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TreeContent) GetVolume() uint64 {
@@ -2630,7 +2785,7 @@ type TreeVolume struct {
 
 func (x *TreeVolume) Reset() {
 	*x = TreeVolume{}
-	mi := &file_treestate_proto_msgTypes[24]
+	mi := &file_treestate_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2642,7 +2797,7 @@ func (x *TreeVolume) String() string {
 func (*TreeVolume) ProtoMessage() {}
 
 func (x *TreeVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[24]
+	mi := &file_treestate_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2655,7 +2810,7 @@ func (x *TreeVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeVolume.ProtoReflect.Descriptor instead.
 func (*TreeVolume) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{24}
+	return file_treestate_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TreeVolume) GetRoot() uint64 {
@@ -2765,7 +2920,7 @@ type StoredObject struct {
 
 func (x *StoredObject) Reset() {
 	*x = StoredObject{}
-	mi := &file_treestate_proto_msgTypes[25]
+	mi := &file_treestate_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2777,7 +2932,7 @@ func (x *StoredObject) String() string {
 func (*StoredObject) ProtoMessage() {}
 
 func (x *StoredObject) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[25]
+	mi := &file_treestate_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2790,7 +2945,7 @@ func (x *StoredObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredObject.ProtoReflect.Descriptor instead.
 func (*StoredObject) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{25}
+	return file_treestate_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StoredObject) GetPath() []byte {
@@ -2846,7 +3001,7 @@ type TreeBelow struct {
 
 func (x *TreeBelow) Reset() {
 	*x = TreeBelow{}
-	mi := &file_treestate_proto_msgTypes[26]
+	mi := &file_treestate_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2858,7 +3013,7 @@ func (x *TreeBelow) String() string {
 func (*TreeBelow) ProtoMessage() {}
 
 func (x *TreeBelow) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[26]
+	mi := &file_treestate_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2871,7 +3026,7 @@ func (x *TreeBelow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBelow.ProtoReflect.Descriptor instead.
 func (*TreeBelow) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{26}
+	return file_treestate_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TreeBelow) GetSeen() uint64 {
@@ -2902,7 +3057,7 @@ type TreeAdopt struct {
 
 func (x *TreeAdopt) Reset() {
 	*x = TreeAdopt{}
-	mi := &file_treestate_proto_msgTypes[27]
+	mi := &file_treestate_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2914,7 +3069,7 @@ func (x *TreeAdopt) String() string {
 func (*TreeAdopt) ProtoMessage() {}
 
 func (x *TreeAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[27]
+	mi := &file_treestate_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2927,7 +3082,7 @@ func (x *TreeAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeAdopt.ProtoReflect.Descriptor instead.
 func (*TreeAdopt) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{27}
+	return file_treestate_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TreeAdopt) GetObject() *StoredObject {
@@ -2994,7 +3149,7 @@ type TreeKey struct {
 
 func (x *TreeKey) Reset() {
 	*x = TreeKey{}
-	mi := &file_treestate_proto_msgTypes[28]
+	mi := &file_treestate_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3006,7 +3161,7 @@ func (x *TreeKey) String() string {
 func (*TreeKey) ProtoMessage() {}
 
 func (x *TreeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[28]
+	mi := &file_treestate_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3019,7 +3174,7 @@ func (x *TreeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKey.ProtoReflect.Descriptor instead.
 func (*TreeKey) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{28}
+	return file_treestate_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TreeKey) GetTag() []byte {
@@ -3167,7 +3322,7 @@ type TreeState struct {
 
 func (x *TreeState) Reset() {
 	*x = TreeState{}
-	mi := &file_treestate_proto_msgTypes[29]
+	mi := &file_treestate_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3179,7 +3334,7 @@ func (x *TreeState) String() string {
 func (*TreeState) ProtoMessage() {}
 
 func (x *TreeState) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[29]
+	mi := &file_treestate_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3192,7 +3347,7 @@ func (x *TreeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeState.ProtoReflect.Descriptor instead.
 func (*TreeState) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{29}
+	return file_treestate_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TreeState) GetContent() uint64 {
@@ -3228,7 +3383,7 @@ type TreeBacklog struct {
 
 func (x *TreeBacklog) Reset() {
 	*x = TreeBacklog{}
-	mi := &file_treestate_proto_msgTypes[30]
+	mi := &file_treestate_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3240,7 +3395,7 @@ func (x *TreeBacklog) String() string {
 func (*TreeBacklog) ProtoMessage() {}
 
 func (x *TreeBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[30]
+	mi := &file_treestate_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3253,7 +3408,7 @@ func (x *TreeBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBacklog.ProtoReflect.Descriptor instead.
 func (*TreeBacklog) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{30}
+	return file_treestate_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *TreeBacklog) GetOrder() uint64 {
@@ -3288,7 +3443,7 @@ type TreeKeySteps struct {
 
 func (x *TreeKeySteps) Reset() {
 	*x = TreeKeySteps{}
-	mi := &file_treestate_proto_msgTypes[31]
+	mi := &file_treestate_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3300,7 +3455,7 @@ func (x *TreeKeySteps) String() string {
 func (*TreeKeySteps) ProtoMessage() {}
 
 func (x *TreeKeySteps) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[31]
+	mi := &file_treestate_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3313,7 +3468,7 @@ func (x *TreeKeySteps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKeySteps.ProtoReflect.Descriptor instead.
 func (*TreeKeySteps) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{31}
+	return file_treestate_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TreeKeySteps) GetSteps() []*TreeKeyStep {
@@ -3348,7 +3503,7 @@ type TreeKeyStep struct {
 
 func (x *TreeKeyStep) Reset() {
 	*x = TreeKeyStep{}
-	mi := &file_treestate_proto_msgTypes[32]
+	mi := &file_treestate_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3360,7 +3515,7 @@ func (x *TreeKeyStep) String() string {
 func (*TreeKeyStep) ProtoMessage() {}
 
 func (x *TreeKeyStep) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[32]
+	mi := &file_treestate_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3373,7 +3528,7 @@ func (x *TreeKeyStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKeyStep.ProtoReflect.Descriptor instead.
 func (*TreeKeyStep) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{32}
+	return file_treestate_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TreeKeyStep) GetKind() TreeKeyStep_Kind {
@@ -3443,21 +3598,25 @@ func (x *TreeKeyStep) GetInUse() bool {
 type TreeSegment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
-	Workers       []string               `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`   // only in a record without replicas; see FORMAT.md
-	Holder        uint64                 `protobuf:"varint,3,opt,name=holder,proto3" json:"holder,omitempty"`    // the primary's session; 0: it is sealed
-	Live          int64                  `protobuf:"varint,4,opt,name=live,proto3" json:"live,omitempty"`        // bytes in extents
-	Replicas      []*TreeReplica         `protobuf:"bytes,5,rep,name=replicas,proto3" json:"replicas,omitempty"` // while it is open, the first is the primary's
-	Length        int64                  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`    // the records that begin before this position count
-	Written       int64                  `protobuf:"varint,7,opt,name=written,proto3" json:"written,omitempty"`  // the data of all its records, in bytes
-	Quorum        uint32                 `protobuf:"varint,8,opt,name=quorum,proto3" json:"quorum,omitempty"`    // so many replicas must have synced what a commit names
-	Open          bool                   `protobuf:"varint,9,opt,name=open,proto3" json:"open,omitempty"`        // its primary may still append to it
+	Workers       []string               `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`                         // only in a record without replicas; see FORMAT.md
+	Holder        uint64                 `protobuf:"varint,3,opt,name=holder,proto3" json:"holder,omitempty"`                          // the primary's session; 0: it is sealed
+	Live          int64                  `protobuf:"varint,4,opt,name=live,proto3" json:"live,omitempty"`                              // bytes in extents
+	Replicas      []*TreeReplica         `protobuf:"bytes,5,rep,name=replicas,proto3" json:"replicas,omitempty"`                       // while it is open, the first is the primary's
+	Length        int64                  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`                          // the records that begin before this position count
+	Written       int64                  `protobuf:"varint,7,opt,name=written,proto3" json:"written,omitempty"`                        // the data of all its records, in bytes
+	Quorum        uint32                 `protobuf:"varint,8,opt,name=quorum,proto3" json:"quorum,omitempty"`                          // so many replicas must have synced what a commit names
+	Open          bool                   `protobuf:"varint,9,opt,name=open,proto3" json:"open,omitempty"`                              // its primary may still append to it
+	ChangedNs     int64                  `protobuf:"fixed64,10,opt,name=changed_ns,json=changedNs,proto3" json:"changed_ns,omitempty"` // when bytes were last written to it, or lost an extent; 0: it is not known
+	Compacted     bool                   `protobuf:"varint,11,opt,name=compacted,proto3" json:"compacted,omitempty"`                   // compaction has filled it
+	Asked         bool                   `protobuf:"varint,12,opt,name=asked,proto3" json:"asked,omitempty"`                           // it is to be encoded, whatever its age
+	Encoding      *SegmentEncoding       `protobuf:"bytes,13,opt,name=encoding,proto3" json:"encoding,omitempty"`                      // its replicas are shards
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TreeSegment) Reset() {
 	*x = TreeSegment{}
-	mi := &file_treestate_proto_msgTypes[33]
+	mi := &file_treestate_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3469,7 +3628,7 @@ func (x *TreeSegment) String() string {
 func (*TreeSegment) ProtoMessage() {}
 
 func (x *TreeSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[33]
+	mi := &file_treestate_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3482,7 +3641,7 @@ func (x *TreeSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSegment.ProtoReflect.Descriptor instead.
 func (*TreeSegment) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{33}
+	return file_treestate_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TreeSegment) GetVolume() uint64 {
@@ -3548,6 +3707,34 @@ func (x *TreeSegment) GetOpen() bool {
 	return false
 }
 
+func (x *TreeSegment) GetChangedNs() int64 {
+	if x != nil {
+		return x.ChangedNs
+	}
+	return 0
+}
+
+func (x *TreeSegment) GetCompacted() bool {
+	if x != nil {
+		return x.Compacted
+	}
+	return false
+}
+
+func (x *TreeSegment) GetAsked() bool {
+	if x != nil {
+		return x.Asked
+	}
+	return false
+}
+
+func (x *TreeSegment) GetEncoding() *SegmentEncoding {
+	if x != nil {
+		return x.Encoding
+	}
+	return nil
+}
+
 // TreeReplica is one copy of a segment. It is good if it is not damaged and has the segment's length.
 type TreeReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3555,13 +3742,14 @@ type TreeReplica struct {
 	Id            uint64                 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`           // those that the primary writes have the segment's
 	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`   // that is synced
 	Damaged       bool                   `protobuf:"varint,4,opt,name=damaged,proto3" json:"damaged,omitempty"` // it is missing, or a record fails its checksum
+	Shard         uint32                 `protobuf:"varint,5,opt,name=shard,proto3" json:"shard,omitempty"`     // 1 to 6: it is that shard, and good if it is not damaged and has any length
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TreeReplica) Reset() {
 	*x = TreeReplica{}
-	mi := &file_treestate_proto_msgTypes[34]
+	mi := &file_treestate_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3573,7 +3761,7 @@ func (x *TreeReplica) String() string {
 func (*TreeReplica) ProtoMessage() {}
 
 func (x *TreeReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[34]
+	mi := &file_treestate_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3586,7 +3774,7 @@ func (x *TreeReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeReplica.ProtoReflect.Descriptor instead.
 func (*TreeReplica) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{34}
+	return file_treestate_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TreeReplica) GetWorker() string {
@@ -3617,6 +3805,13 @@ func (x *TreeReplica) GetDamaged() bool {
 	return false
 }
 
+func (x *TreeReplica) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
 // TreeSession is the lease of a client or a worker.
 type TreeSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3631,7 +3826,7 @@ type TreeSession struct {
 
 func (x *TreeSession) Reset() {
 	*x = TreeSession{}
-	mi := &file_treestate_proto_msgTypes[35]
+	mi := &file_treestate_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3643,7 +3838,7 @@ func (x *TreeSession) String() string {
 func (*TreeSession) ProtoMessage() {}
 
 func (x *TreeSession) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[35]
+	mi := &file_treestate_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3656,7 +3851,7 @@ func (x *TreeSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSession.ProtoReflect.Descriptor instead.
 func (*TreeSession) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{35}
+	return file_treestate_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TreeSession) GetOwner() string {
@@ -3724,7 +3919,7 @@ type TreeSnapshot struct {
 
 func (x *TreeSnapshot) Reset() {
 	*x = TreeSnapshot{}
-	mi := &file_treestate_proto_msgTypes[36]
+	mi := &file_treestate_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3736,7 +3931,7 @@ func (x *TreeSnapshot) String() string {
 func (*TreeSnapshot) ProtoMessage() {}
 
 func (x *TreeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[36]
+	mi := &file_treestate_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3749,7 +3944,7 @@ func (x *TreeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSnapshot.ProtoReflect.Descriptor instead.
 func (*TreeSnapshot) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{36}
+	return file_treestate_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TreeSnapshot) GetVolume() uint64 {
@@ -3912,7 +4107,7 @@ type SnapshotTotals struct {
 
 func (x *SnapshotTotals) Reset() {
 	*x = SnapshotTotals{}
-	mi := &file_treestate_proto_msgTypes[37]
+	mi := &file_treestate_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3924,7 +4119,7 @@ func (x *SnapshotTotals) String() string {
 func (*SnapshotTotals) ProtoMessage() {}
 
 func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[37]
+	mi := &file_treestate_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3937,7 +4132,7 @@ func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTotals.ProtoReflect.Descriptor instead.
 func (*SnapshotTotals) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{37}
+	return file_treestate_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SnapshotTotals) GetFiles() int64 {
@@ -3987,7 +4182,7 @@ type TreeSchedule struct {
 
 func (x *TreeSchedule) Reset() {
 	*x = TreeSchedule{}
-	mi := &file_treestate_proto_msgTypes[38]
+	mi := &file_treestate_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3999,7 +4194,7 @@ func (x *TreeSchedule) String() string {
 func (*TreeSchedule) ProtoMessage() {}
 
 func (x *TreeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[38]
+	mi := &file_treestate_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4012,7 +4207,7 @@ func (x *TreeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSchedule.ProtoReflect.Descriptor instead.
 func (*TreeSchedule) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{38}
+	return file_treestate_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TreeSchedule) GetVolume() uint64 {
@@ -4112,7 +4307,7 @@ type TreeSnapshotStep struct {
 
 func (x *TreeSnapshotStep) Reset() {
 	*x = TreeSnapshotStep{}
-	mi := &file_treestate_proto_msgTypes[39]
+	mi := &file_treestate_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4124,7 +4319,7 @@ func (x *TreeSnapshotStep) String() string {
 func (*TreeSnapshotStep) ProtoMessage() {}
 
 func (x *TreeSnapshotStep) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[39]
+	mi := &file_treestate_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4137,7 +4332,7 @@ func (x *TreeSnapshotStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSnapshotStep.ProtoReflect.Descriptor instead.
 func (*TreeSnapshotStep) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{39}
+	return file_treestate_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TreeSnapshotStep) GetId() uint64 {
@@ -4362,7 +4557,7 @@ type TreeNodes struct {
 
 func (x *TreeNodes) Reset() {
 	*x = TreeNodes{}
-	mi := &file_treestate_proto_msgTypes[40]
+	mi := &file_treestate_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4374,7 +4569,7 @@ func (x *TreeNodes) String() string {
 func (*TreeNodes) ProtoMessage() {}
 
 func (x *TreeNodes) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[40]
+	mi := &file_treestate_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4387,7 +4582,7 @@ func (x *TreeNodes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeNodes.ProtoReflect.Descriptor instead.
 func (*TreeNodes) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{40}
+	return file_treestate_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TreeNodes) GetNodes() []*TreeNode {
@@ -4412,7 +4607,7 @@ type TreeNode struct {
 
 func (x *TreeNode) Reset() {
 	*x = TreeNode{}
-	mi := &file_treestate_proto_msgTypes[41]
+	mi := &file_treestate_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4424,7 +4619,7 @@ func (x *TreeNode) String() string {
 func (*TreeNode) ProtoMessage() {}
 
 func (x *TreeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[41]
+	mi := &file_treestate_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4437,7 +4632,7 @@ func (x *TreeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeNode.ProtoReflect.Descriptor instead.
 func (*TreeNode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{41}
+	return file_treestate_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *TreeNode) GetIndex() uint64 {
@@ -4486,7 +4681,7 @@ var File_treestate_proto protoreflect.FileDescriptor
 
 const file_treestate_proto_rawDesc = "" +
 	"\n" +
-	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\x9e\t\n" +
+	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xd1\t\n" +
 	"\x06TreeOp\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12(\n" +
 	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v1.StampR\x05stamp\x12\x14\n" +
@@ -4519,7 +4714,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\n" +
 	"move_locks\x18\x18 \x01(\v2\x1a.millrace.v1.TreeMoveLocksH\x00R\tmoveLocks\x128\n" +
 	"\tkey_steps\x18\x19 \x01(\v2\x19.millrace.v1.TreeKeyStepsH\x00R\bkeySteps\x12;\n" +
-	"\bsnapshot\x18\x1a \x01(\v2\x1d.millrace.v1.TreeSnapshotStepH\x00R\bsnapshotB\b\n" +
+	"\bsnapshot\x18\x1a \x01(\v2\x1d.millrace.v1.TreeSnapshotStepH\x00R\bsnapshot\x121\n" +
+	"\x06encode\x18\x1b \x01(\v2\x17.millrace.v1.TreeEncodeH\x00R\x06encodeB\b\n" +
 	"\x06change\"O\n" +
 	"\x05Stamp\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
@@ -4619,13 +4815,24 @@ const file_treestate_proto_rawDesc = "" +
 	"\bTreeMove\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\x04R\acontent\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12'\n" +
-	"\x02to\x18\x03 \x01(\v2\x17.millrace.v1.TreeExtentR\x02to\"\xb2\x01\n" +
+	"\x02to\x18\x03 \x01(\v2\x17.millrace.v1.TreeExtentR\x02to\"\xc8\x01\n" +
 	"\fTreeReplicas\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\x04R\asegment\x12\x10\n" +
 	"\x03add\x18\x02 \x01(\tR\x03add\x124\n" +
 	"\bverified\x18\x03 \x01(\v2\x18.millrace.v1.TreeReplicaR\bverified\x12,\n" +
 	"\x04drop\x18\x04 \x03(\v2\x18.millrace.v1.TreeReplicaR\x04drop\x12\x12\n" +
-	"\x04keep\x18\x05 \x01(\rR\x04keep\"?\n" +
+	"\x04keep\x18\x05 \x01(\rR\x04keep\x12\x14\n" +
+	"\x05shard\x18\x06 \x01(\rR\x05shard\"\xa6\x01\n" +
+	"\n" +
+	"TreeEncode\x12\x10\n" +
+	"\x03ask\x18\x01 \x03(\x04R\x03ask\x12\x18\n" +
+	"\asegment\x18\x02 \x01(\x04R\asegment\x12\x18\n" +
+	"\aworkers\x18\x03 \x03(\tR\aworkers\x12\x18\n" +
+	"\aattempt\x18\x04 \x01(\x04R\aattempt\x128\n" +
+	"\bencoding\x18\x05 \x01(\v2\x1c.millrace.v1.SegmentEncodingR\bencoding\"G\n" +
+	"\x0fSegmentEncoding\x12\x16\n" +
+	"\x06length\x18\x01 \x01(\x03R\x06length\x12\x1c\n" +
+	"\tchecksums\x18\x02 \x03(\aR\tchecksums\"?\n" +
 	"\n" +
 	"TreeBackup\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x10R\x06timeNs\x12\x18\n" +
@@ -4820,7 +5027,7 @@ const file_treestate_proto_rawDesc = "" +
 	"KIND_EVICT\x10\n" +
 	"\x12\x10\n" +
 	"\fKIND_DISCARD\x10\v\x12\x0f\n" +
-	"\vKIND_FORGET\x10\f\"\xff\x01\n" +
+	"\vKIND_FORGET\x10\f\"\x8c\x03\n" +
 	"\vTreeSegment\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x18\n" +
 	"\aworkers\x18\x02 \x03(\tR\aworkers\x12\x16\n" +
@@ -4830,12 +5037,19 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x18\n" +
 	"\awritten\x18\a \x01(\x03R\awritten\x12\x16\n" +
 	"\x06quorum\x18\b \x01(\rR\x06quorum\x12\x12\n" +
-	"\x04open\x18\t \x01(\bR\x04open\"g\n" +
+	"\x04open\x18\t \x01(\bR\x04open\x12\x1d\n" +
+	"\n" +
+	"changed_ns\x18\n" +
+	" \x01(\x10R\tchangedNs\x12\x1c\n" +
+	"\tcompacted\x18\v \x01(\bR\tcompacted\x12\x14\n" +
+	"\x05asked\x18\f \x01(\bR\x05asked\x128\n" +
+	"\bencoding\x18\r \x01(\v2\x1c.millrace.v1.SegmentEncodingR\bencoding\"}\n" +
 	"\vTreeReplica\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12\x18\n" +
-	"\adamaged\x18\x04 \x01(\bR\adamaged\"\x8a\x01\n" +
+	"\adamaged\x18\x04 \x01(\bR\adamaged\x12\x14\n" +
+	"\x05shard\x18\x05 \x01(\rR\x05shard\"\x8a\x01\n" +
 	"\vTreeSession\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x14\n" +
@@ -4931,7 +5145,7 @@ func file_treestate_proto_rawDescGZIP() []byte {
 }
 
 var file_treestate_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
+var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_treestate_proto_goTypes = []any{
 	(SnapshotMethod)(0),      // 0: millrace.v1.SnapshotMethod
 	(TreeKeyStep_Kind)(0),    // 1: millrace.v1.TreeKeyStep.Kind
@@ -4950,114 +5164,119 @@ var file_treestate_proto_goTypes = []any{
 	(*TreeSynced)(nil),       // 14: millrace.v1.TreeSynced
 	(*TreeMove)(nil),         // 15: millrace.v1.TreeMove
 	(*TreeReplicas)(nil),     // 16: millrace.v1.TreeReplicas
-	(*TreeBackup)(nil),       // 17: millrace.v1.TreeBackup
-	(*TreeBury)(nil),         // 18: millrace.v1.TreeBury
-	(*TreePurge)(nil),        // 19: millrace.v1.TreePurge
-	(*TreeLock)(nil),         // 20: millrace.v1.TreeLock
-	(*LockRange)(nil),        // 21: millrace.v1.LockRange
-	(*TreeMoveLocks)(nil),    // 22: millrace.v1.TreeMoveLocks
-	(*TreeResult)(nil),       // 23: millrace.v1.TreeResult
-	(*TreeInode)(nil),        // 24: millrace.v1.TreeInode
-	(*TreeContent)(nil),      // 25: millrace.v1.TreeContent
-	(*TreeVolume)(nil),       // 26: millrace.v1.TreeVolume
-	(*StoredObject)(nil),     // 27: millrace.v1.StoredObject
-	(*TreeBelow)(nil),        // 28: millrace.v1.TreeBelow
-	(*TreeAdopt)(nil),        // 29: millrace.v1.TreeAdopt
-	(*TreeKey)(nil),          // 30: millrace.v1.TreeKey
-	(*TreeState)(nil),        // 31: millrace.v1.TreeState
-	(*TreeBacklog)(nil),      // 32: millrace.v1.TreeBacklog
-	(*TreeKeySteps)(nil),     // 33: millrace.v1.TreeKeySteps
-	(*TreeKeyStep)(nil),      // 34: millrace.v1.TreeKeyStep
-	(*TreeSegment)(nil),      // 35: millrace.v1.TreeSegment
-	(*TreeReplica)(nil),      // 36: millrace.v1.TreeReplica
-	(*TreeSession)(nil),      // 37: millrace.v1.TreeSession
-	(*TreeSnapshot)(nil),     // 38: millrace.v1.TreeSnapshot
-	(*SnapshotTotals)(nil),   // 39: millrace.v1.SnapshotTotals
-	(*TreeSchedule)(nil),     // 40: millrace.v1.TreeSchedule
-	(*TreeSnapshotStep)(nil), // 41: millrace.v1.TreeSnapshotStep
-	(*TreeNodes)(nil),        // 42: millrace.v1.TreeNodes
-	(*TreeNode)(nil),         // 43: millrace.v1.TreeNode
-	nil,                      // 44: millrace.v1.TreeCommit.HeadersEntry
-	nil,                      // 45: millrace.v1.TreeSynced.LengthsEntry
-	nil,                      // 46: millrace.v1.TreeContent.HeadersEntry
-	(*AttrChange)(nil),       // 47: millrace.v1.AttrChange
-	(*Xattr)(nil),            // 48: millrace.v1.Xattr
+	(*TreeEncode)(nil),       // 17: millrace.v1.TreeEncode
+	(*SegmentEncoding)(nil),  // 18: millrace.v1.SegmentEncoding
+	(*TreeBackup)(nil),       // 19: millrace.v1.TreeBackup
+	(*TreeBury)(nil),         // 20: millrace.v1.TreeBury
+	(*TreePurge)(nil),        // 21: millrace.v1.TreePurge
+	(*TreeLock)(nil),         // 22: millrace.v1.TreeLock
+	(*LockRange)(nil),        // 23: millrace.v1.LockRange
+	(*TreeMoveLocks)(nil),    // 24: millrace.v1.TreeMoveLocks
+	(*TreeResult)(nil),       // 25: millrace.v1.TreeResult
+	(*TreeInode)(nil),        // 26: millrace.v1.TreeInode
+	(*TreeContent)(nil),      // 27: millrace.v1.TreeContent
+	(*TreeVolume)(nil),       // 28: millrace.v1.TreeVolume
+	(*StoredObject)(nil),     // 29: millrace.v1.StoredObject
+	(*TreeBelow)(nil),        // 30: millrace.v1.TreeBelow
+	(*TreeAdopt)(nil),        // 31: millrace.v1.TreeAdopt
+	(*TreeKey)(nil),          // 32: millrace.v1.TreeKey
+	(*TreeState)(nil),        // 33: millrace.v1.TreeState
+	(*TreeBacklog)(nil),      // 34: millrace.v1.TreeBacklog
+	(*TreeKeySteps)(nil),     // 35: millrace.v1.TreeKeySteps
+	(*TreeKeyStep)(nil),      // 36: millrace.v1.TreeKeyStep
+	(*TreeSegment)(nil),      // 37: millrace.v1.TreeSegment
+	(*TreeReplica)(nil),      // 38: millrace.v1.TreeReplica
+	(*TreeSession)(nil),      // 39: millrace.v1.TreeSession
+	(*TreeSnapshot)(nil),     // 40: millrace.v1.TreeSnapshot
+	(*SnapshotTotals)(nil),   // 41: millrace.v1.SnapshotTotals
+	(*TreeSchedule)(nil),     // 42: millrace.v1.TreeSchedule
+	(*TreeSnapshotStep)(nil), // 43: millrace.v1.TreeSnapshotStep
+	(*TreeNodes)(nil),        // 44: millrace.v1.TreeNodes
+	(*TreeNode)(nil),         // 45: millrace.v1.TreeNode
+	nil,                      // 46: millrace.v1.TreeCommit.HeadersEntry
+	nil,                      // 47: millrace.v1.TreeSynced.LengthsEntry
+	nil,                      // 48: millrace.v1.TreeContent.HeadersEntry
+	(*AttrChange)(nil),       // 49: millrace.v1.AttrChange
+	(*Xattr)(nil),            // 50: millrace.v1.Xattr
 }
 var file_treestate_proto_depIdxs = []int32{
 	3,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
-	28, // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
+	30, // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
 	5,  // 2: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
 	6,  // 3: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
 	7,  // 4: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
 	8,  // 5: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
 	9,  // 6: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
 	10, // 7: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
-	37, // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
+	39, // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
 	12, // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
-	19, // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
+	21, // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
 	16, // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
-	17, // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
-	18, // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
-	20, // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
-	22, // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
-	33, // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
-	41, // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
-	4,  // 18: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
-	47, // 19: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
-	4,  // 20: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
-	4,  // 21: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
-	4,  // 22: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
-	4,  // 23: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
-	47, // 24: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
-	4,  // 25: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
-	4,  // 26: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
-	11, // 27: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
-	47, // 28: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
-	44, // 29: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
-	14, // 30: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
-	14, // 31: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
-	15, // 32: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
-	13, // 33: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
-	45, // 34: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
-	11, // 35: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
-	36, // 36: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
-	36, // 37: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
-	21, // 38: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
-	24, // 39: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
-	21, // 40: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
-	46, // 41: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	27, // 42: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
-	29, // 43: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
-	27, // 44: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
-	47, // 45: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
-	31, // 46: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
-	32, // 47: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
-	32, // 48: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
-	34, // 49: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
-	1,  // 50: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
-	31, // 51: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
-	27, // 52: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
-	36, // 53: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
-	4,  // 54: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
-	0,  // 55: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
-	39, // 56: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
-	0,  // 57: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
-	40, // 58: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
-	38, // 59: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
-	42, // 60: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
-	43, // 61: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
-	39, // 62: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
-	23, // 63: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
-	23, // 64: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
-	43, // 65: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
-	24, // 66: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
-	48, // 67: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
-	27, // 68: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
-	69, // [69:69] is the sub-list for method output_type
-	69, // [69:69] is the sub-list for method input_type
-	69, // [69:69] is the sub-list for extension type_name
-	69, // [69:69] is the sub-list for extension extendee
-	0,  // [0:69] is the sub-list for field type_name
+	19, // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
+	20, // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
+	22, // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
+	24, // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
+	35, // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
+	43, // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
+	17, // 18: millrace.v1.TreeOp.encode:type_name -> millrace.v1.TreeEncode
+	4,  // 19: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
+	49, // 20: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
+	4,  // 21: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
+	4,  // 22: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
+	4,  // 23: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
+	4,  // 24: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
+	49, // 25: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
+	4,  // 26: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
+	4,  // 27: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
+	11, // 28: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
+	49, // 29: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
+	46, // 30: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
+	14, // 31: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
+	14, // 32: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
+	15, // 33: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
+	13, // 34: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
+	47, // 35: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
+	11, // 36: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
+	38, // 37: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
+	38, // 38: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
+	18, // 39: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
+	23, // 40: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
+	26, // 41: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
+	23, // 42: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
+	48, // 43: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
+	29, // 44: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
+	31, // 45: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
+	29, // 46: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
+	49, // 47: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
+	33, // 48: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
+	34, // 49: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
+	34, // 50: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
+	36, // 51: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
+	1,  // 52: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
+	33, // 53: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
+	29, // 54: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
+	38, // 55: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
+	18, // 56: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
+	4,  // 57: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
+	0,  // 58: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
+	41, // 59: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
+	0,  // 60: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
+	42, // 61: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
+	40, // 62: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
+	44, // 63: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
+	45, // 64: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
+	41, // 65: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
+	25, // 66: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
+	25, // 67: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
+	45, // 68: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
+	26, // 69: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
+	50, // 70: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
+	29, // 71: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
+	72, // [72:72] is the sub-list for method output_type
+	72, // [72:72] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_treestate_proto_init() }
@@ -5084,10 +5303,11 @@ func file_treestate_proto_init() {
 		(*TreeOp_MoveLocks)(nil),
 		(*TreeOp_KeySteps)(nil),
 		(*TreeOp_Snapshot)(nil),
+		(*TreeOp_Encode)(nil),
 	}
 	file_treestate_proto_msgTypes[2].OneofWrappers = []any{}
 	file_treestate_proto_msgTypes[8].OneofWrappers = []any{}
-	file_treestate_proto_msgTypes[39].OneofWrappers = []any{
+	file_treestate_proto_msgTypes[41].OneofWrappers = []any{
 		(*TreeSnapshotStep_Submit)(nil),
 		(*TreeSnapshotStep_Begin)(nil),
 		(*TreeSnapshotStep_Seen)(nil),
@@ -5107,7 +5327,7 @@ func file_treestate_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_treestate_proto_rawDesc), len(file_treestate_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   45,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -23,6 +23,10 @@ type Copies struct {
 	// so that these are only its first.
 	Bytes   int64 `json:"bytes"`
 	Partial bool  `json:"partial"`
+	// EncodedBytes of Bytes are erasure-coded, which saves SavedBytes on the workers' disks. Six
+	// good shards count as three copies, five as two, and four as one.
+	EncodedBytes int64 `json:"encoded_bytes"`
+	SavedBytes   int64 `json:"saved_bytes"`
 }
 
 // WorkerCopy is the part of a file that lies in one worker's replicas of one state.
@@ -32,6 +36,8 @@ type WorkerCopy struct {
 	// State is "good", "behind" (the replica lacks its end), "damaged", or "silent" (the worker is).
 	State string `json:"state"`
 	Bytes int64  `json:"bytes"`
+	// Shards says that they are shards, of which each has a quarter of the size of its data.
+	Shards bool `json:"shards,omitempty"`
 }
 
 // Copies says where the copies of a native file are. It is ErrUnsupported while an earlier release
@@ -48,8 +54,9 @@ func (c *Client) Copies(ctx context.Context, p string) (Copies, error) {
 		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	all := Copies{Wanted: int(r.GetWanted()), Usable: int(r.GetUsable()), Workers: []WorkerCopy{}, Bytes: r.GetBytes(), Partial: r.GetPartial()}
+	all.EncodedBytes, all.SavedBytes = r.GetEncodedBytes(), r.GetSavedBytes()
 	for _, w := range r.GetWorkers() {
-		all.Workers = append(all.Workers, WorkerCopy{w.GetWorker(), w.GetDomain(), w.GetState(), w.GetBytes()})
+		all.Workers = append(all.Workers, WorkerCopy{w.GetWorker(), w.GetDomain(), w.GetState(), w.GetBytes(), w.GetShards()})
 	}
 	return all, err
 }
@@ -121,6 +128,9 @@ type FsckSummary struct {
 	// that were not reported. A kind that did not occur is missing.
 	Found           map[string]int64 `json:"found"`
 	RemovedReplicas int64            `json:"removed_replicas"`
+	// EncodedSegments of Segments are erasure-coded, which saves SavedBytes on the workers' disks.
+	EncodedSegments int64 `json:"encoded_segments"`
+	SavedBytes      int64 `json:"saved_bytes"`
 }
 
 // Sound reports whether the trees are consistent, and all files can be read.
@@ -156,6 +166,7 @@ func (c *Client) Fsck(ctx context.Context, o FsckOptions, found func(FsckFinding
 	summary := FsckSummary{
 		Inodes: s.GetInodes(), Segments: s.GetSegments(), ReadReplicas: s.GetReadReplicas(), ReadBytes: s.GetReadBytes(),
 		TotalsChecked: s.GetTotalsChecked(), Found: map[string]int64{}, RemovedReplicas: s.GetRemovedReplicas(),
+		EncodedSegments: s.GetEncodedSegments(), SavedBytes: s.GetSavedBytes(),
 	}
 	maps.Copy(summary.Found, s.GetFound())
 	return summary, errs.WrapOnce(cmp.Or(err, broken), op, o.Path)

@@ -29,7 +29,12 @@ type NativeUFS struct {
 	FailureDomains int   `json:"failure_domains"`
 	Segments       int64 `json:"segments"`
 	LiveBytes      int64 `json:"live_bytes"`   // of files, each once
-	StoredBytes    int64 `json:"stored_bytes"` // of all replicas
+	StoredBytes    int64 `json:"stored_bytes"` // of all replicas and shards
+	// These are erasure-coded, which saves SavedBytes on the workers' disks. Six good shards count
+	// as three copies, five as two, and four as one.
+	EncodedSegments int64 `json:"encoded_segments"`
+	EncodedBytes    int64 `json:"encoded_bytes"` // of LiveBytes
+	SavedBytes      int64 `json:"saved_bytes"`
 	// What is degraded has a copy, but fewer than it should.
 	DegradedSegments int64 `json:"degraded_segments"`
 	DegradedBytes    int64 `json:"degraded_bytes"`
@@ -101,6 +106,7 @@ func (s *Status) addNative(h *api.NativeHealth) {
 			Segments: v.GetSegments(), LiveBytes: v.GetLiveBytes(), StoredBytes: v.GetStoredBytes(),
 			DegradedSegments: v.GetDegradedSegments(), DegradedBytes: v.GetDegradedBytes(),
 			UnavailableSegments: v.GetUnavailableSegments(), UnavailableBytes: v.GetUnavailableBytes(), RepairError: v.GetLastError(),
+			EncodedSegments: v.GetEncodedSegments(), EncodedBytes: v.GetEncodedBytes(), SavedBytes: v.GetSavedBytes(),
 			Backlog: backlogOf(v.GetBacklog()),
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"millrace/block"
 	"millrace/internal/errs"
@@ -26,6 +27,7 @@ const (
 // The options that only a native under-store has.
 const (
 	OptionCopies      = "copies"
+	OptionEncodeAfter = "encode_after"
 	OptionQuotaBytes  = "quota_bytes"
 	OptionQuotaInodes = "quota_inodes"
 )
@@ -48,6 +50,21 @@ func ParseCopies(options map[string]string) (int, error) {
 
 // Quorum returns how many of so many copies must be synced before a write is confirmed.
 func Quorum(copies int) int { return copies/2 + 1 }
+
+// ParseEncodeAfter returns for how long a segment must be unchanged to be erasure-coded; 0 for never.
+func ParseEncodeAfter(options map[string]string) (time.Duration, error) {
+	text, ok := options[OptionEncodeAfter]
+	if !ok {
+		return 7 * 24 * time.Hour, nil
+	} else if text == "never" {
+		return 0, nil
+	}
+	d, err := size.ParseDuration(text)
+	if err != nil || d.Std() < time.Second {
+		return 0, fmt.Errorf("option %s=%s: want a time of at least 1s, such as 168h, or never", OptionEncodeAfter, text)
+	}
+	return d.Std(), nil
+}
 
 // Quota bounds what a native under-store holds. 0 is no bound.
 type Quota struct{ Bytes, Inodes int64 }
@@ -79,10 +96,11 @@ func NativeOptions(given map[string]string) map[string]string {
 // OpenNative checks a native under-store, and opens it as it is before it is bound: empty.
 // Once it is bound, masters and workers have stores of their own for it.
 func OpenNative(_ context.Context, cfg Config) (Store, error) {
-	known := []string{OptionBlockSize, OptionCopies, OptionPlacement, OptionQuotaBytes, OptionQuotaInodes, OptionReadAhead, OptionVerify, OptionWrite}
+	known := []string{OptionBlockSize, OptionCopies, OptionEncodeAfter, OptionPlacement, OptionQuotaBytes, OptionQuotaInodes, OptionReadAhead, OptionVerify, OptionWrite}
 	_, badQuota := ParseQuota(cfg.Options)
 	_, err := ParseCopies(cfg.Options)
-	err = errors.Join(badQuota, err)
+	_, badAge := ParseEncodeAfter(cfg.Options)
+	err = errors.Join(badQuota, badAge, err)
 	for _, key := range slices.Sorted(maps.Keys(cfg.Options)) {
 		if !slices.Contains(known, key) {
 			err = fmt.Errorf("option %q does not apply to it, known are %s", key, strings.Join(known, ", "))

@@ -32,6 +32,7 @@ func (t *Tx) Apply(op *api.TreeOp) *api.TreeResult {
 	if result != nil {
 		return result
 	}
+	t.changedNs = op.GetTimeNs()
 	c := &change{Tx: t, op: op, now: op.GetTimeNs(), result: &api.TreeResult{}}
 	if err := t.atomically(c.apply); err != nil {
 		if errors.Is(err, errOutdated) {
@@ -96,6 +97,8 @@ func (c *change) apply() error {
 		return nil
 	case *api.TreeOp_Replicas:
 		return c.changeReplicas(op.Replicas)
+	case *api.TreeOp_Encode:
+		return c.encode(op.Encode)
 	case *api.TreeOp_Backup:
 		c.noteBackup()
 		return nil

@@ -22,7 +22,8 @@
 //     of its replicas has synced them. Moving them changes no byte and no version.
 //   - The replicas of a segment that is not held and has no extents get tombstones, which last until
 //     their workers confirm them. Those that a backup names are retained first.
-//   - No operation takes the last good replica from a segment that has extents.
+//   - No operation takes the last good replica from a segment that has extents, nor the last
+//     good shard of a number. One operation replaces all replicas by the six shards of one attempt.
 //   - A removed inode or a replaced content stops counting towards the quota at once, and is
 //     freed by a later purge. Shared bytes count once, until their last user is purged.
 //   - A content that is shared, or that a job has frozen, is copied before its bytes change.

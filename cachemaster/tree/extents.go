@@ -55,6 +55,7 @@ func (c *change) insert(content uint64, span block.Span) error {
 			WithHint("write the file again")
 	}
 	extend(s, span)
+	c.noteChange(s)
 	c.saveSegment(span.Segment, s)
 	c.putJoined(content, span)
 	return nil
@@ -86,11 +87,17 @@ func (c *change) moveAll(moves []*api.TreeMove) error {
 
 // move puts a span where its content has bytes of the segment from, and where its relatives have those. A
 // content only loses extents in a sealed segment, so those are still the bytes that were copied.
+// They keep their age.
 func (c *change) move(op *api.TreeMove) error {
-	to := wire.ToSpan(op.GetTo())
-	if !to.Valid() || c.Segment(op.GetFrom()).GetHolder() != 0 {
+	to, from := wire.ToSpan(op.GetTo()), c.Segment(op.GetFrom())
+	if !to.Valid() || from.GetHolder() != 0 {
 		return errs.Errorf(errs.Invalid, "the move %v is not valid", op)
 	}
+	if target := c.Segment(to.Segment); c.isHolder(target) {
+		target.Compacted, target.Asked = true, target.GetAsked() || from.GetAsked()
+		c.saveSegment(to.Segment, target)
+	}
+	c.changedNs = from.GetChangedNs()
 	for _, old := range slices.Collect(c.Spans(op.GetContent(), to.Extent)) {
 		if part := to.Cut(old.Extent); old.Segment == op.GetFrom() {
 			c.moveRelatives(op.GetContent(), old.Cut(part.Extent), part)

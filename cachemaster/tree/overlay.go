@@ -82,6 +82,7 @@ type Tx struct {
 	err     error
 
 	countFrom uint64
+	changedNs int64 // the time that a segment gets when its extents change
 }
 
 // undoRow is what the overlay had before a change.

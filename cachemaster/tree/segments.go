@@ -153,8 +153,14 @@ func (t *Tx) addLive(id uint64, bytes int64) {
 	if s.Live += bytes; s.GetLive() < 0 {
 		t.check(errs.Errorf(errs.Corrupt, "segment %d is missing, or has more extents than it counts", id))
 	}
+	if bytes < 0 {
+		t.noteChange(s)
+	}
 	t.saveSegment(id, s)
 }
+
+// noteChange puts off the encoding of a segment.
+func (t *Tx) noteChange(s *api.TreeSegment) { s.ChangedNs = max(s.GetChangedNs(), t.changedNs) }
 
 // saveSegment saves a segment, or buries its replicas if nothing needs it any more.
 func (t *Tx) saveSegment(id uint64, s *api.TreeSegment) {

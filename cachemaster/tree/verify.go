@@ -11,6 +11,7 @@ import (
 
 	"millrace/api"
 	"millrace/api/wire"
+	"millrace/block"
 )
 
 // maxUnnamed bounds the records that wait to be looked for among the removals.
@@ -273,7 +274,13 @@ func (v *verifier) holder(id uint64, s *api.TreeSegment) {
 	case session != 0 && (t.Session(session) == nil || t.get(key(holds, session, id)) == nil):
 		v.problem(Inode{}, "segment %d is held by session %d, which has ended or does not know it", id, session)
 	}
+	if e := s.GetEncoding(); e != nil && (s.GetHolder() != 0 || e.GetLength() < s.GetLength() || len(e.GetChecksums()) != block.Shards) {
+		v.problem(Inode{}, "segment %d is encoded, and is held or longer than its shards", id)
+	}
 	for _, r := range s.GetReplicas() {
+		if r.GetShard() > block.Shards || r.GetLength() > 0 && Encoded(s) != (r.GetShard() != 0) {
+			v.problem(Inode{}, "segment %d has a replica on worker %q that does not fit its layout", id, r.GetWorker())
+		}
 		if t.get(tombstoneKey(r.GetWorker(), r.GetId())) != nil {
 			v.problem(Inode{}, "segment %d has a replica on worker %q that has a tombstone", id, r.GetWorker())
 		}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"millrace/api"
+	"millrace/cachemaster/tree"
 )
 
 // leastWaste is the dead data, in bytes, below which a segment is not worth compacting.
@@ -19,13 +20,17 @@ type needs struct {
 	source bool
 	// surplus may be dropped as long as as many good replicas remain as are staying.
 	staying, surplus []*api.TreeReplica
-	sparse           bool // it is worth compacting
+	sparse           bool   // it is worth compacting
+	shard            uint32 // the number of the one that an encoded segment lacks most; else 0
 }
 
 // lacks reports whether another copy should be made now.
-func (n *needs) lacks() bool { return n.source && len(n.domains) < n.wanted }
+func (n *needs) lacks() bool { return n.source && (len(n.domains) < n.wanted || n.shard != 0) }
 
 func (v *view) assess(id uint64, s *api.TreeSegment) needs {
+	if tree.Encoded(s) {
+		return v.assessShards(id, s)
+	}
 	n := needs{wanted: v.copies(s.GetVolume())}
 	writing := v.writing(s)
 	var up, away []*api.TreeReplica
@@ -60,12 +65,18 @@ func (v *view) countCopies(n *needs, up, away []*api.TreeReplica) {
 		}
 	}
 	n.readable = len(readable)
-	absent := slices.DeleteFunc(slices.Clone(away), func(r *api.TreeReplica) bool { return !v.members[r.GetWorker()].missed() })
-	if n.readable > 1 || len(absent) < 2 { // else the last copy waits for nobody
+	if v.waitsFor(away, n.readable) {
 		for _, r := range away {
 			n.domains = appendNew(n.domains, v.members[r.GetWorker()].Domain)
 		}
 	}
+}
+
+// waitsFor reports whether replicas whose workers may be back soon still count. The last copy waits
+// for nobody.
+func (v *view) waitsFor(away []*api.TreeReplica, readable int) bool {
+	absent := slices.DeleteFunc(slices.Clone(away), func(r *api.TreeReplica) bool { return !v.members[r.GetWorker()].missed() })
+	return readable > 1 || len(absent) < 2
 }
 
 // sparse reports whether less than three fifths of a sealed segment are alive. With a half, removing
@@ -86,7 +97,7 @@ func surplus(id uint64, s *api.TreeSegment, staying []*api.TreeReplica, wanted i
 	return all
 }
 
-func appendNew(all []string, one string) []string {
+func appendNew[T comparable](all []T, one T) []T {
 	if slices.Contains(all, one) {
 		return all
 	}

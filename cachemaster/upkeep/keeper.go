@@ -27,7 +27,9 @@ type Deps struct {
 	Apply   func(context.Context, *api.TreeOp) (*api.TreeResult, error)
 	Cluster func() Cluster
 	Dial    func(Worker) (api.ReplicaServiceClient, error)
-	Log     *slog.Logger
+	// UseErasure returns nil if shards may be made, which earlier releases cannot read.
+	UseErasure func(context.Context) error
+	Log        *slog.Logger
 }
 
 // Keeper is safe for concurrent use.
@@ -37,8 +39,8 @@ type Keeper struct {
 	view   atomic.Pointer[view]
 	health atomic.Pointer[api.NativeHealth]
 
-	repaired, compacted, scrubbed, damaged atomic.Int64
-	damageLog                              rate.Sometimes // a lost disk has many replicas
+	repaired, compacted, encoded, scrubbed, damaged atomic.Int64
+	damageLog                                       rate.Sometimes // a lost disk has many replicas
 
 	mu       sync.Mutex
 	absent   map[string]int

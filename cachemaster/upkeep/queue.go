@@ -20,7 +20,8 @@ const (
 	lastCopies priority = iota
 	repairs
 	checks
-	background // compaction, and after it scrubbing
+	background // compaction, and encoding that was asked for
+	cold       // encoding by age, and after it scrubbing
 	priorities
 )
 
@@ -40,9 +41,9 @@ const (
 
 // task is what a survey found one segment to need. Repairs are decided anew when it runs.
 type task struct {
-	segment        uint64
-	check          []replicaID
-	compact, scrub bool
+	segment                uint64
+	check                  []replicaID
+	compact, encode, scrub bool
 }
 
 // checked is a replica that was read, and the epoch of its disk before that.
@@ -151,7 +152,7 @@ func (q *queue) startMore(ctx context.Context) {
 		if q.active[t.segment] {
 			continue
 		}
-		if q.active[t.segment] = true; p == background {
+		if q.active[t.segment] = true; p >= background {
 			q.inBackground++
 		}
 		q.running.Go(func() { q.run(ctx, t, p) })
@@ -160,7 +161,7 @@ func (q *queue) startMore(ctx context.Context) {
 
 func (q *queue) next(withBackground bool) (task, priority, bool) {
 	for p, tasks := range q.waiting {
-		if len(tasks) > 0 && (priority(p) != background || withBackground) {
+		if len(tasks) > 0 && (priority(p) < background || withBackground) {
 			q.waiting[p] = tasks[1:]
 			return tasks[0], priority(p), true
 		}
@@ -170,7 +171,7 @@ func (q *queue) next(withBackground bool) (task, priority, bool) {
 	}
 	t := task{segment: q.scrubs[0], scrub: true}
 	q.scrubs = q.scrubs[1:]
-	return t, background, true
+	return t, cold, true
 }
 
 func (q *queue) run(ctx context.Context, t task, p priority) {
@@ -178,7 +179,7 @@ func (q *queue) run(ctx context.Context, t task, p priority) {
 	err := w.do(ctx)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if delete(q.active, t.segment); p == background {
+	if delete(q.active, t.segment); p >= background {
 		q.inBackground--
 	}
 	q.checked = append(q.checked, w.checked...)
@@ -192,7 +193,7 @@ func (q *queue) run(ctx context.Context, t task, p priority) {
 
 func (q *queue) noteFailure(ctx context.Context, w *work, err error) {
 	if len(q.failed) == 0 {
-		q.keeper.Log.WarnContext(ctx, "a segment could not be repaired or compacted; retrying", "segment", w.segment, "error", err)
+		q.keeper.Log.WarnContext(ctx, "a segment could not be repaired, compacted or encoded; retrying", "segment", w.segment, "error", err)
 	}
 	q.errors[w.volume] = strings.ToValidUTF8(err.Error(), "?")
 	if last, known := q.failed[w.segment]; known || len(q.failed) < maxTasks {

@@ -15,6 +15,8 @@ type Standing struct {
 	// Wanted and Usable count copies as Health does.
 	Wanted, Usable int
 	Copies         []Copy // without those that are being made
+	// Of an encoded segment, whose copies are shards: its length, and what these save.
+	EncodedLength, Saved int64
 }
 
 // Copy is a replica with its worker.
@@ -28,7 +30,7 @@ type Copy struct {
 func (k *Keeper) Standing(id uint64, s *api.TreeSegment) Standing {
 	v := k.current()
 	n := v.assess(id, s)
-	all := Standing{Wanted: n.wanted, Usable: n.readable}
+	all := Standing{Wanted: n.wanted, Usable: n.readable, EncodedLength: s.GetEncoding().GetLength(), Saved: v.saved(s)}
 	for _, r := range s.GetReplicas() {
 		c := Copy{Replica: r, Worker: v.members[r.GetWorker()].Worker, State: Good}
 		switch {

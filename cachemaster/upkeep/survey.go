@@ -40,6 +40,7 @@ type surveyor struct {
 
 	work  *queue
 	views chan *view
+	began time.Time
 
 	last    *view
 	rest    time.Time // until when the next survey waits
@@ -54,7 +55,7 @@ type surveyor struct {
 
 func newSurveyor(k *Keeper, work *queue) *surveyor {
 	return &surveyor{
-		Keeper: k, work: work, views: make(chan *view, 1), last: &view{}, minute: time.Now().Unix() / 60,
+		Keeper: k, work: work, views: make(chan *view, 1), began: time.Now(), last: &view{}, minute: time.Now().Unix() / 60,
 		audited: make(map[string]uint64), toCheck: make(map[replicaID]bool),
 	}
 }
@@ -102,14 +103,17 @@ func (s *surveyor) due(v *view) bool {
 type findings struct {
 	*view
 
-	minute     int64
-	fitDomains int                 // in which a compaction can write
-	listed     map[string][]uint64 // the replicas on the disks of the workers that are audited
-	toCheck    map[replicaID]bool
-	sparse     map[uint64]time.Time
-	tasks      [priorities][]task
-	volumes    map[uint64]*api.VolumeHealth
-	workers    map[string]*api.WorkerReplicas
+	minute        int64
+	fitDomains    int                 // in which a compaction can write
+	takingDomains int                 // that take new copies
+	tight         bool                // no segment is encoded for its age
+	cooling       bool                // one will be within a minute
+	listed        map[string][]uint64 // the replicas on the disks of the workers that are audited
+	toCheck       map[replicaID]bool
+	sparse        map[uint64]time.Time
+	tasks         [priorities][]task
+	volumes       map[uint64]*api.VolumeHealth
+	workers       map[string]*api.WorkerReplicas
 }
 
 func (s *surveyor) survey(ctx context.Context, v *view) error {
@@ -127,6 +131,9 @@ func (s *surveyor) survey(ctx context.Context, v *view) error {
 	for from, more := uint64(0), true; more; {
 		err := s.Trees(func(t *tree.Tx) error {
 			read := 0
+			if from == 0 {
+				f.tight = s.tight(t)
+			}
 			for id, segment := range t.Segments(from) {
 				if read++; read > page {
 					from = id
@@ -147,7 +154,7 @@ func (s *surveyor) survey(ctx context.Context, v *view) error {
 	s.last, s.minute, s.toCheck, s.sparse = v, f.minute, f.toCheck, f.sparse
 	s.rest = time.Now().Add(restShare * time.Since(began))
 	s.partial = len(f.listed) == maxAudits || slices.ContainsFunc(f.tasks[:background], func(all []task) bool { return len(all) == maxTasks })
-	s.busy = s.work.replace(ctx, f.tasks) || unaudited || len(f.sparse) > 0
+	s.busy = s.work.replace(ctx, f.tasks) || unaudited || len(f.sparse) > 0 || f.cooling
 	s.health.Store(s.healthOf(f))
 	return nil
 }
@@ -157,9 +164,9 @@ func newFindings(v *view) *findings {
 		view: v, minute: time.Now().Unix() / 60, fitDomains: v.domains(member.fit), listed: make(map[string][]uint64), toCheck: make(map[replicaID]bool),
 		sparse: make(map[uint64]time.Time), volumes: make(map[uint64]*api.VolumeHealth), workers: make(map[string]*api.WorkerReplicas),
 	}
-	domains := uint32(v.domains(takesCopies))
+	f.takingDomains = v.domains(takesCopies)
 	for _, volume := range v.Volumes {
-		f.volumes[volume.ID] = &api.VolumeHealth{Path: []byte(volume.Path), Copies: uint32(volume.Copies), Domains: domains}
+		f.volumes[volume.ID] = &api.VolumeHealth{Path: []byte(volume.Path), Copies: uint32(volume.Copies), Domains: uint32(f.takingDomains)}
 	}
 	for id, m := range v.members {
 		f.workers[id] = &api.WorkerReplicas{
@@ -218,7 +225,7 @@ func (s *surveyor) look(f *findings, id uint64, segment *api.TreeSegment) {
 	}
 	n := f.assess(id, segment)
 	f.count(segment, n)
-	if n.sparse && f.fitDomains >= neededToCompact(n) && len(f.sparse) < maxTasks {
+	if n.sparse && f.fitDomains >= neededToCompact(f.copies(segment.GetVolume()), n) && len(f.sparse) < maxTasks {
 		f.sparse[id] = cmp.Or(s.sparse[id], time.Now())
 		t.compact = time.Since(f.sparse[id]) >= settleFor
 	}
@@ -229,8 +236,10 @@ func (s *surveyor) look(f *findings, id uint64, segment *api.TreeSegment) {
 		f.add(s.work, repairs, t, true)
 	case len(t.check) > 0:
 		f.add(s.work, checks, t, true)
-	default:
-		f.add(s.work, background, t, t.compact)
+	case t.compact:
+		f.add(s.work, background, t, true)
+	case n.readable > 0:
+		s.lookCold(f, t, segment)
 	}
 	if slot := int64(id % scrubSlots); (f.minute-slot)/scrubSlots > (s.minute-slot)/scrubSlots {
 		s.work.addScrub(id)
@@ -258,8 +267,8 @@ func (s *surveyor) suspectsOf(f *findings, id uint64, segment *api.TreeSegment) 
 }
 
 // neededToCompact returns the failure domains with which a compaction costs no copy.
-func neededToCompact(n needs) int {
-	return max(ufs.Quorum(n.wanted), min(n.wanted, max(len(n.domains), n.readable)))
+func neededToCompact(copies int, n needs) int {
+	return max(ufs.Quorum(copies), min(copies, max(len(n.domains), n.readable)))
 }
 
 func (v *view) hasTarget(n needs) bool {
@@ -277,6 +286,9 @@ func (f *findings) add(q *queue, p priority, t task, needed bool) {
 func (f *findings) count(s *api.TreeSegment, n needs) {
 	h := cmp.Or(f.volumes[s.GetVolume()], &api.VolumeHealth{})
 	h.Segments, h.LiveBytes = h.GetSegments()+1, h.GetLiveBytes()+s.GetLive()
+	if tree.Encoded(s) {
+		h.EncodedSegments, h.EncodedBytes, h.SavedBytes = h.GetEncodedSegments()+1, h.GetEncodedBytes()+s.GetLive(), h.GetSavedBytes()+f.saved(s)
+	}
 	if n.readable == 0 {
 		h.UnavailableSegments, h.UnavailableBytes = h.GetUnavailableSegments()+1, h.GetUnavailableBytes()+s.GetLive()
 	} else if n.readable < n.wanted {
@@ -298,7 +310,7 @@ func (f *findings) countReplicas(s *api.TreeSegment) {
 func (s *surveyor) healthOf(f *findings) *api.NativeHealth {
 	all := &api.NativeHealth{
 		SurveyedMs: time.Now().UnixMilli(), RepairedBytes: s.repaired.Load(), CompactedBytes: s.compacted.Load(),
-		ScrubbedBytes: s.scrubbed.Load(), DamagedReplicas: s.damaged.Load(),
+		ScrubbedBytes: s.scrubbed.Load(), DamagedReplicas: s.damaged.Load(), EncodedBytes: s.encoded.Load(),
 	}
 	for _, volume := range f.Volumes {
 		h := f.volumes[volume.ID]

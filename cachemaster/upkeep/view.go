@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"slices"
+	"time"
 
 	"millrace/api"
 	"millrace/cachemaster/tree"
@@ -39,6 +40,8 @@ type Volume struct {
 	ID     uint64
 	Path   string
 	Copies int
+	// EncodeAfter is when a segment that has not changed is encoded; 0: never.
+	EncodeAfter time.Duration
 }
 
 // Cluster is what a keeper must know beside the trees.
@@ -75,6 +78,7 @@ type view struct {
 
 	members map[string]member
 	silent  []string
+	lasting int // the failure domains of the workers that do not drain, up or not
 	// layout changes with all that decides where new segments go, and state with all that
 	// decides what the others need.
 	layout, state uint64
@@ -91,18 +95,22 @@ func newView(c Cluster, absent map[string]int, disks map[string]*api.DiskReport)
 		fmt.Fprintln(layout, w, m.fit(), m.full(), m.disk.GetEpoch())
 		fmt.Fprint(state, m.expected(), m.missed())
 	}
+	v.lasting = v.domains(func(m member) bool { return !m.Draining })
 	v.layout = layout.Sum64()
 	v.state = v.layout ^ state.Sum64()
 	return v
 }
 
-// copies returns how many a volume should have; one for a volume that is not bound any more.
-func (v *view) copies(volume uint64) int {
-	if i := slices.IndexFunc(v.Volumes, func(x Volume) bool { return x.ID == volume }); i >= 0 {
-		return v.Volumes[i].Copies
+// volume gives one copy to a volume that is not bound any more.
+func (v *view) volume(id uint64) Volume {
+	if i := slices.IndexFunc(v.Volumes, func(x Volume) bool { return x.ID == id }); i >= 0 {
+		return v.Volumes[i]
 	}
-	return 1
+	return Volume{Copies: 1}
 }
+
+// copies returns how many a volume should have.
+func (v *view) copies(volume uint64) int { return v.volume(volume).Copies }
 
 // domains counts the failure domains of some workers.
 func (v *view) domains(of func(member) bool) int {
@@ -116,15 +124,20 @@ func (v *view) domains(of func(member) bool) int {
 }
 
 func (v *view) places(id uint64, s *api.TreeSegment) *api.SegmentPlaces {
-	all := &api.SegmentPlaces{Segment: id, Quorum: s.GetQuorum()}
+	all := &api.SegmentPlaces{Segment: id, Quorum: s.GetQuorum(), Encoding: s.GetEncoding()}
 	for _, r := range s.GetReplicas() {
-		if m := v.members[r.GetWorker()]; !unfinished(id, r) {
-			all.Replicas = append(all.Replicas, &api.ReplicaPlace{
-				Worker: r.GetWorker(), Id: r.GetId(), Length: r.GetLength(), Address: m.Address, Domain: m.Domain, Doubtful: r.GetDamaged() || !m.Up,
-			})
+		if !unfinished(id, r) {
+			all.Replicas = append(all.Replicas, v.place(r))
 		}
 	}
 	return all
+}
+
+func (v *view) place(r *api.TreeReplica) *api.ReplicaPlace {
+	m := v.members[r.GetWorker()]
+	return &api.ReplicaPlace{
+		Worker: r.GetWorker(), Id: r.GetId(), Length: r.GetLength(), Shard: r.GetShard(), Address: m.Address, Domain: m.Domain, Doubtful: r.GetDamaged() || !m.Up,
+	}
 }
 
 // sources is places without the workers that are silent.

@@ -61,6 +61,8 @@ func (w *work) do(ctx context.Context) error {
 	// If a record is damaged in all replicas, the others still get their copies.
 	if w.compact && err == nil || errors.Is(err, errs.Corrupt) {
 		err = cmp.Or(w.moveOut(ctx), err)
+	} else if w.encode && err == nil {
+		err = w.encodeCold(ctx)
 	}
 	return cmp.Or(err, failed)
 }
@@ -74,7 +76,11 @@ func (k *Keeper) Check(ctx context.Context, segment uint64, r *api.TreeReplica) 
 	if err != nil {
 		return "", err
 	}
-	reply, err := client.CheckReplica(ctx, &api.CheckReplicaRequest{Worker: r.GetWorker(), Segment: segment, Replica: r.GetId(), Length: r.GetLength()})
+	request := &api.CheckReplicaRequest{Worker: r.GetWorker(), Segment: segment, Replica: r.GetId(), Length: r.GetLength()}
+	if r.GetShard() != 0 { // its file is a segment of its own
+		request.Segment = r.GetId()
+	}
+	reply, err := client.CheckReplica(ctx, request)
 	if err != nil {
 		return "", errs.Wrap(err, "check a replica on worker", r.GetWorker())
 	}
@@ -104,7 +110,7 @@ func (w *work) repair(ctx context.Context) (failed error) {
 		n := v.assess(w.segment, s)
 		if n.lacks() && len(tried) < maxTargets && !errors.Is(failed, errs.Corrupt) {
 			if to, release := w.queue.reserve(ctx, v.sources(w.segment, s), n.domains, tried); release != nil {
-				failed, tried = w.copyTo(ctx, to, s), append(tried, to.ID)
+				failed, tried = w.copyTo(ctx, to, s, n.shard), append(tried, to.ID)
 				release()
 				continue
 			}
@@ -113,13 +119,15 @@ func (w *work) repair(ctx context.Context) (failed error) {
 	}
 }
 
-// drop drops the surplus. Good replicas go only if one that stays was just made, or is read now.
+// drop drops the surplus. Good replicas go only if one that stays was just made, or is read now. A
+// good shard goes only if the one that stays with its number is read now.
 func (w *work) drop(ctx context.Context, s *api.TreeSegment, n needs, copied bool) error {
 	if len(n.surplus) == 0 {
 		return nil
 	}
-	if !copied && slices.ContainsFunc(n.surplus, func(r *api.TreeReplica) bool { return tree.Good(s, r) }) {
-		for _, r := range n.staying {
+	good := slices.DeleteFunc(slices.Clone(n.surplus), func(r *api.TreeReplica) bool { return !tree.Good(s, r) })
+	for _, r := range n.staying {
+		if hasShard(good, r.GetShard()) && (!copied || tree.Encoded(s)) {
 			if damage, err := w.Check(ctx, w.segment, r); err != nil || damage != "" {
 				return err // the next survey chooses others
 			}
@@ -129,18 +137,20 @@ func (w *work) drop(ctx context.Context, s *api.TreeSegment, n needs, copied boo
 	return err
 }
 
-func (w *work) copyTo(ctx context.Context, to Worker, s *api.TreeSegment) error {
+func (w *work) copyTo(ctx context.Context, to Worker, s *api.TreeSegment, shard uint32) error {
 	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 	defer cancel()
 	client, err := w.Dial(to)
 	if err != nil {
 		return err
 	}
-	id, err := w.change(ctx, &api.TreeReplicas{Segment: w.segment, Add: to.ID})
+	id, err := w.change(ctx, &api.TreeReplicas{Segment: w.segment, Add: to.ID, Shard: shard})
 	if err != nil {
 		return err
 	}
-	reply, err := client.CopyReplica(ctx, &api.CopyReplicaRequest{Worker: to.ID, Replica: id, Length: s.GetLength(), From: w.current().sources(w.segment, s)})
+	reply, err := client.CopyReplica(ctx, &api.CopyReplicaRequest{
+		Worker: to.ID, Replica: id, Length: s.GetLength(), Shard: shard, From: w.current().sources(w.segment, s),
+	})
 	if err != nil {
 		return errs.Wrap(err, "copy to worker", to.ID)
 	}

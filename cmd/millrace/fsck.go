@@ -111,6 +111,9 @@ func fsckText(s *client.FsckSummary, o client.FsckOptions, listed map[string]int
 		fmt.Fprintf(&b, "; read %s, the undamaged ones with %s", plural(s.ReadReplicas, "replica", "replicas"), sizeText(s.ReadBytes))
 	}
 	b.WriteString("\n")
+	if s.EncodedSegments > 0 {
+		fmt.Fprintf(&b, "%s encoded as Reed-Solomon 4+2, which saves %s\n", plural(s.EncodedSegments, "segment is", "segments are"), sizeText(s.SavedBytes))
+	}
 	if o.Path == "" && !s.TotalsChecked {
 		b.WriteString("the totals for quotas were not verified, since the trees changed meanwhile\n")
 	}

@@ -79,6 +79,7 @@ func newRootCommand(a *app) *cobra.Command {
 		newUFSCommand(a), newLoadCommand(a), newJobsCommand(a),
 		newLsCommand(a), newStatCommand(a), newCatCommand(a), newGetCommand(a), newDuCommand(a), newFreeCommand(a), newSyncCommand(a),
 		newPutCommand(a), newRmCommand(a), newMkdirCommand(a), newMvCommand(a), newRecoveryCommand(a), newFsckCommand(a), newLocksCommand(a),
+		newEncodeCommand(a),
 		newFlushCommand(a), newPendingCommand(a), newSnapshotCommand(a), newCloneCommand(a),
 		newStatusCommand(a), newMastersCommand(a), newWorkersCommand(a), newDoctorCommand(a), newConfigCommand(a), newVersionCommand(a),
 		newCertsCommand(a), newAccessCommand(a), newTokensCommand(a),

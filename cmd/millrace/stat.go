@@ -77,7 +77,14 @@ func copyRows(t *table, c *client.Copies) {
 		usable += " in its first " + sizeText(c.Bytes) + "; millrace fsck checks all"
 	}
 	t.row("copies", usable)
+	if c.EncodedBytes > 0 {
+		t.row("encoded", fmt.Sprintf("%s (%s) as Reed-Solomon 4+2, which saves %s", countText(c.EncodedBytes), sizeText(c.EncodedBytes), sizeText(c.SavedBytes)))
+	}
 	for _, w := range c.Workers {
-		t.row("copy", fmt.Sprintf("%s on %s (failure domain %s): %s", countText(w.Bytes), w.Worker, w.Domain, w.State))
+		kind := "copy"
+		if w.Shards {
+			kind = "shards"
+		}
+		t.row(kind, fmt.Sprintf("%s on %s (failure domain %s): %s", countText(w.Bytes), w.Worker, w.Domain, w.State))
 	}
 }

@@ -203,9 +203,10 @@ func printNative(out *printer, st *client.Status) error {
 		return err
 	}
 	if len(native) > 0 {
-		t := out.section("NATIVE", "COPIES", "LIVE", "STORED", "DEGRADED", "UNAVAILABLE")
+		t := out.section("NATIVE", "COPIES", "LIVE", "STORED", "DEGRADED", "UNAVAILABLE", "ENCODED", "SAVED")
 		for _, u := range native {
-			t.row(u.Path, countText(int64(u.Copies)), sizeText(u.LiveBytes), sizeText(u.StoredBytes), sizeText(u.DegradedBytes), sizeText(u.UnavailableBytes))
+			t.row(u.Path, countText(int64(u.Copies)), sizeText(u.LiveBytes), sizeText(u.StoredBytes), sizeText(u.DegradedBytes), sizeText(u.UnavailableBytes),
+				sizeText(u.EncodedBytes), sizeText(u.SavedBytes))
 		}
 		if err := t.flush(); err != nil {
 			return err

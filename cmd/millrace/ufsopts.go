@@ -76,6 +76,7 @@ func writeBackOptions() []ufsOption {
 func nativeOptions() []ufsOption {
 	return []ufsOption{
 		{"copies", "1|2|3", "how many workers keep each byte (3, or as many hosts as there are when it is bound)"},
+		{"encode_after", "DURATION|never", "when unchanged data is erasure-coded, if there are six hosts (168h)"},
 		{"quota_bytes", "SIZE", "how much its files may hold, without their holes (no limit)"},
 		{"quota_inodes", "NUMBER", "how many files and directories it may have (no limit)"},
 	}

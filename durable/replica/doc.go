@@ -2,6 +2,7 @@
 // appends batches of bytes to the segments that its session holds (batch.go, holds.go) and sends
 // them to the secondaries (primary.go). It receives those of other primaries (serve.go), reads
 // from the nearest replica (read.go), and copies, checks and compacts for the leader (upkeep.go).
+// It turns cold segments into shards and rebuilds those (encode.go), and reads from them (shards.go).
 // Package segment has the files. The leader and the other workers are interfaces, so that a
 // simulation can run whole clusters.
 //
@@ -13,6 +14,8 @@
 //   - A batch ends with the session in which it began.
 //   - A segment stays held while a batch has bytes in it, and until its final lengths are known.
 //   - Every record is verified when it is read, and again when another worker receives it.
+//   - New shards are reported only after they were read back and decoded, and a rebuilt one only
+//     if it has the checksum of the first.
 //   - A replica that may count is deleted only by a tombstone.
 //   - Without native under-stores and without segments, it calls nobody.
 package replica

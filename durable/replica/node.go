@@ -12,9 +12,11 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/sync/semaphore"
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/durable/erasure"
 	"millrace/durable/segment"
 	"millrace/internal/errs"
 	"millrace/internal/gopool"
@@ -77,6 +79,9 @@ type Node struct {
 	chunks sync.Pool                    // *[chunk]byte
 	buried *lru.Cache[uint64, struct{}] // the replicas whose tombstones came last
 
+	code     erasure.Code
+	encoding *semaphore.Weighted // held while a segment is in memory
+
 	mu         sync.Mutex
 	disk       *api.DiskReport // never changed in place; nil before the disk was first looked at
 	unreadable map[uint64]bool
@@ -88,6 +93,7 @@ func New(cfg Config) *Node {
 	n.chunks.New = func() any { return new([chunk]byte) }
 	n.holds.node, n.holds.pools, n.holds.open = n, make(map[purpose]*pool), make(map[*primary]bool)
 	n.buried, _ = lru.New[uint64, struct{}](maxBuried) // fails for a size below one only
+	n.code, n.encoding = erasure.New(), semaphore.NewWeighted(1)
 	n.peers.init()
 	return n
 }

@@ -20,6 +20,17 @@ const (
 	readTimeout   = 10 * time.Second
 	// stripe is how much of a segment is read from one of several replicas that are equally near.
 	stripe = 4 << 20
+
+	fsckHint = "`millrace fsck` names the files that are affected"
+)
+
+// The ranks of replicas, the best first.
+const (
+	rankOwn = iota
+	rankNear
+	rankFar
+	rankSlow
+	rankDoubtful
 )
 
 // Read fills the parts of p that spans cover; p stands for the file from an offset on, and has at
@@ -30,15 +41,22 @@ func (n *Node) Read(ctx context.Context, p []byte, offset int64, spans []block.S
 		bySegment[span.Segment] = append(bySegment[span.Segment], span)
 	}
 	for id, spans := range bySegment {
-		last := slices.MaxFunc(spans, func(a, b block.Span) int { return cmp.Compare(a.Reach(), b.Reach()) })
-		err := n.fromAny(ctx, places[id], last.Reach(), func(ctx context.Context, at *api.ReplicaPlace) error {
-			return n.readSpans(ctx, at, p, offset, spans)
-		})
-		if err != nil {
+		read := n.readReplicated
+		if places[id].GetEncoding() != nil {
+			read = n.readEncoded
+		}
+		if err := read(ctx, places[id], p, offset, spans); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (n *Node) readReplicated(ctx context.Context, of *api.SegmentPlaces, p []byte, offset int64, spans []block.Span) error {
+	last := slices.MaxFunc(spans, func(a, b block.Span) int { return cmp.Compare(a.Reach(), b.Reach()) })
+	return n.fromAny(ctx, of, last.Reach(), func(ctx context.Context, at *api.ReplicaPlace) error {
+		return n.readSpans(ctx, at, p, offset, spans)
+	})
 }
 
 // fromAny calls read with one replica after the other, the best first, until it succeeds. It
@@ -51,23 +69,30 @@ func (n *Node) fromAny(ctx context.Context, of *api.SegmentPlaces, reach int64, 
 		if i+1 < len(order) && !order[i+1].GetDoubtful() {
 			timeout = failoverAfter
 		}
-		within, cancel := context.WithTimeout(ctx, timeout)
-		err := read(within, at)
-		if cancel(); err == nil || ctx.Err() != nil {
+		err := n.try(ctx, at, timeout, read)
+		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		if err = errs.Wrap(err, "worker", at.GetWorker()); errors.Is(err, errs.Unavailable) || errors.Is(within.Err(), context.DeadlineExceeded) {
-			n.peers.markSlow(at.GetWorker())
-			failures = slices.Insert(failures, 0, err) // it may come back, so its kind counts
-		} else {
-			failures = append(failures, err)
-		}
+		failures = addFailure(failures, err)
 	}
 	if len(failures) == 0 {
 		return errs.E(errs.Corrupt, "", "", fmt.Errorf("segment %d has no replica", of.GetSegment()))
 	}
 	return errs.E(errs.KindOf(failures[0]), "", "", fmt.Errorf("no replica of segment %d can be read: %s", of.GetSegment(), oneLine(failures...))).
-		WithHint("`millrace fsck` names the files that are affected")
+		WithHint(fsckHint)
+}
+
+// try calls read with one replica, and notes a worker that does not answer.
+func (n *Node) try(ctx context.Context, at *api.ReplicaPlace, timeout time.Duration, read func(context.Context, *api.ReplicaPlace) error) error {
+	within, cancel := context.WithTimeout(ctx, timeout)
+	err := read(within, at)
+	if cancel(); err == nil || ctx.Err() != nil {
+		return err
+	}
+	if err = errs.Wrap(err, "worker", at.GetWorker()); errors.Is(err, errs.Unavailable) || errors.Is(within.Err(), context.DeadlineExceeded) {
+		n.peers.markSlow(at.GetWorker())
+	}
+	return err
 }
 
 // ranked returns the replicas by their distance, and those last that will probably fail. Among
@@ -77,24 +102,25 @@ func (n *Node) ranked(of *api.SegmentPlaces, reach int64) []*api.ReplicaPlace {
 	if len(all) < 2 {
 		return all
 	}
-	rank := func(at *api.ReplicaPlace) int {
-		switch {
-		case at.GetDoubtful() || at.GetLength() < reach:
-			return 4
-		case at.GetWorker() == n.Worker:
-			return 0
-		case n.peers.isSlow(at.GetWorker()):
-			return 3
-		case at.GetDomain() == n.Domain:
-			return 1
-		default:
-			return 2
-		}
-	}
 	first := (of.GetSegment() + uint64(reach/stripe)) % uint64(len(all))
 	order := slices.Concat(all[first:], all[:first])
-	slices.SortStableFunc(order, func(a, b *api.ReplicaPlace) int { return cmp.Compare(rank(a), rank(b)) })
+	slices.SortStableFunc(order, func(a, b *api.ReplicaPlace) int { return cmp.Compare(n.rank(a, reach), n.rank(b, reach)) })
 	return order
+}
+
+func (n *Node) rank(at *api.ReplicaPlace, reach int64) int {
+	switch {
+	case at.GetDoubtful() || at.GetLength() < reach:
+		return rankDoubtful
+	case at.GetWorker() == n.Worker:
+		return rankOwn
+	case n.peers.isSlow(at.GetWorker()):
+		return rankSlow
+	case at.GetDomain() == n.Domain:
+		return rankNear
+	default:
+		return rankFar
+	}
 }
 
 func (n *Node) readSpans(ctx context.Context, at *api.ReplicaPlace, p []byte, offset int64, spans []block.Span) error {

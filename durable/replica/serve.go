@@ -110,9 +110,22 @@ func (n *Node) ReadRecords(_ context.Context, r *api.ReadRecordsRequest) (*api.R
 	if r.GetPosition() < segment.Start || r.GetPosition() >= r.GetEnd() {
 		return nil, errs.E(errs.Invalid, "read records", "", fmt.Errorf("there are none from %d to %d", r.GetPosition(), r.GetEnd()))
 	}
-	buf := make([]byte, min(r.GetEnd()-r.GetPosition(), chunk-largestRecord)+largestRecord) // the last record may end behind the end
-	records, err := n.Store.ReadRecords(buf, r.GetSegment(), r.GetReplica(), r.GetPosition(), r.GetEnd())
-	return &api.ReadRecordsReply{Records: records}, n.noteRead(r.GetReplica(), err)
+	records, err := n.readRecords(make([]byte, spaceFor(r)), r)
+	return &api.ReadRecordsReply{Records: records}, err
+}
+
+// spaceFor returns how many bytes are read for a request. The last record may end behind its end.
+func spaceFor(r *api.ReadRecordsRequest) int64 {
+	beyond := largestRecord
+	if most := r.GetMaxRecord(); most > 0 && most < block.MaxRecord {
+		beyond = block.RecordHeader + most
+	}
+	return min(r.GetEnd()-r.GetPosition(), chunk-beyond) + beyond
+}
+
+func (n *Node) readRecords(buf []byte, r *api.ReadRecordsRequest) ([]byte, error) {
+	records, err := n.Store.ReadRecords(buf[:spaceFor(r)], r.GetSegment(), r.GetReplica(), r.GetPosition(), r.GetEnd())
+	return records, n.noteRead(r.GetReplica(), err)
 }
 
 // ListReplicas implements api.ReplicaServiceServer.

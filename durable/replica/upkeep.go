@@ -14,13 +14,17 @@ import (
 )
 
 // CopyReplica implements api.ReplicaServiceServer. Each record comes from any source that has it
-// undamaged.
+// undamaged. A shard is copied, or decoded from others.
 func (n *Node) CopyReplica(ctx context.Context, r *api.CopyReplicaRequest) (*api.CopyReplicaReply, error) {
-	file, err := n.create(r.GetWorker(), r.GetFrom().GetSegment(), r.GetReplica(), false)
+	id, fill := r.GetFrom().GetSegment(), n.copyRecords
+	if r.GetShard() != 0 {
+		id, fill = r.GetReplica(), n.rebuildShard
+	}
+	file, err := n.create(r.GetWorker(), id, r.GetReplica(), false)
 	if err != nil {
 		return nil, err
 	}
-	err = n.copyRecords(ctx, file, r)
+	err = fill(ctx, file, r)
 	length, _ := file.Size()
 	file.Uncache()
 	if file.Close(); err != nil { // the leader has not counted it
@@ -31,22 +35,31 @@ func (n *Node) CopyReplica(ctx context.Context, r *api.CopyReplicaRequest) (*api
 }
 
 func (n *Node) copyRecords(ctx context.Context, file *segment.Writer, r *api.CopyReplicaRequest) error {
-	for at, _ := file.Size(); at < r.GetLength(); at, _ = file.Size() {
+	if err := n.eachRecords(ctx, r.GetFrom(), r.GetLength(), file.AppendRecords); err != nil {
+		return err
+	}
+	return file.Sync()
+}
+
+// eachRecords calls take with all records of a segment that begin before end, some at a time.
+func (n *Node) eachRecords(ctx context.Context, of *api.SegmentPlaces, end int64, take func([]byte) error) error {
+	for at := int64(segment.Start); at < end; {
 		var records []byte
-		err := n.fromAny(ctx, r.GetFrom(), at+1, func(ctx context.Context, from *api.ReplicaPlace) (err error) {
+		err := n.fromAny(ctx, of, at+1, func(ctx context.Context, from *api.ReplicaPlace) (err error) {
 			records, err = n.recordsOf(ctx, from, &api.ReadRecordsRequest{
-				Worker: from.GetWorker(), Segment: r.GetFrom().GetSegment(), Replica: from.GetId(), Position: at, End: r.GetLength(),
+				Worker: from.GetWorker(), Segment: of.GetSegment(), Replica: from.GetId(), Position: at, End: end,
 			})
 			return err
 		})
 		if err = cmp.Or(err, ctx.Err(), n.admit(n.Worker)); err != nil {
 			return err
 		}
-		if err := file.AppendRecords(records); err != nil {
+		if err := take(records); err != nil {
 			return err
 		}
+		at += int64(len(records))
 	}
-	return file.Sync()
+	return nil
 }
 
 func (n *Node) recordsOf(ctx context.Context, from *api.ReplicaPlace, r *api.ReadRecordsRequest) ([]byte, error) {

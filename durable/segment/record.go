@@ -15,10 +15,11 @@ const (
 	format = 1
 
 	// Start is the position of a segment's first record.
-	Start = 16
+	Start = block.SegmentHeader
 )
 
-func headerOf(id uint64) []byte {
+// Header returns what precedes the records of a segment.
+func Header(id uint64) []byte {
 	return binary.LittleEndian.AppendUint64(append([]byte(magic), format), id)
 }
 
@@ -62,6 +63,14 @@ func parseRecord(id uint64, position int64, b []byte) ([]byte, error) {
 		return nil, errors.New("its checksum does not match")
 	}
 	return data, nil
+}
+
+// CheckRecords verifies whole records that another worker has sent.
+func CheckRecords(id uint64, position int64, records []byte) error {
+	if _, _, err := scanRecords(id, position, position+int64(len(records)), records); err != nil {
+		return errs.E(errs.Unavailable, "", "", fmt.Errorf("a record was damaged on its way: %w", err))
+	}
+	return nil
 }
 
 // scanRecords returns the length of the good records that b begins with and that begin before end,

@@ -92,7 +92,7 @@ func (s *Store) Create(segment, id uint64, compaction bool) (*Writer, error) {
 	if err != nil {
 		return nil, diskError(op, s.name(id), err)
 	}
-	if _, err := f.WriteAt(headerOf(segment), 0); err != nil {
+	if _, err := f.WriteAt(Header(segment), 0); err != nil {
 		// Without the file another attempt can succeed.
 		_, left := s.Remove(id)
 		return nil, errors.Join(diskError(op, s.name(id), err), f.Close(), left)

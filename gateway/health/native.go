@@ -8,10 +8,11 @@ import (
 	"millrace/internal/text"
 )
 
-// These repeat package ufs, which users of the SDK do not import.
+// These repeat the packages ufs and block, which users of the SDK do not import.
 const (
 	nativeURI = "native:"
 	maxCopies = 3
+	shards    = 6
 )
 
 // HasNative reports whether the caller sees an under-store of whose files the workers keep copies:
@@ -62,11 +63,14 @@ func faultsOf(u client.NativeUFS) (f Findings) {
 		repairs = ""
 	}
 	if u.DegradedSegments > 0 {
-		advice := "repairs begin by themselves, at the latest 5 minutes after a worker has stopped"
-		if u.FailureDomains < u.Copies {
+		lacks, advice := fmt.Sprintf("%d copies", u.Copies), "repairs begin by themselves, at the latest 5 minutes after a worker has stopped"
+		if u.EncodedSegments > 0 {
+			lacks += fmt.Sprintf(" or %d shards", shards)
+		}
+		if u.FailureDomains < u.Copies || u.EncodedSegments > 0 && u.FailureDomains < shards {
 			advice = "repairs wait for another failure domain"
 		}
-		f.Warn(check, fmt.Sprintf("%s has fewer than %d copies%s", text.Size(u.DegradedBytes), u.Copies, repairs),
+		f.Warn(check, fmt.Sprintf("%s has fewer than %s%s", text.Size(u.DegradedBytes), lacks, repairs),
 			advice+"; millrace fsck "+path+" names the files")
 	}
 	advice := "start, undrain or add a worker in another failure domain, or free its disk"
@@ -96,6 +100,9 @@ func (e *checker) checkNative(st *client.Status) {
 		if possible := min(u.FailureDomains, maxCopies); u.Copies < possible {
 			e.Warn(copiesCheck(u), fmt.Sprintf("it has copies=%d, although the workers are in %d failure domains", u.Copies, u.FailureDomains),
 				fmt.Sprintf("unless its files are easily made again: millrace ufs set %s copies=%d", text.Printable(u.Path), possible))
+		} else if len(faultsOf(u)) == 0 && u.EncodedSegments > 0 {
+			e.OK(copiesCheck(u), "%s has %d shards, and the other %s has %s", text.Size(u.EncodedBytes), shards,
+				text.Size(u.LiveBytes-u.EncodedBytes), text.Plural(int64(u.Copies), "copy", "copies"))
 		} else if len(faultsOf(u)) == 0 {
 			e.OK(copiesCheck(u), "all %s has %s", text.Size(u.LiveBytes), text.Plural(int64(u.Copies), "copy", "copies"))
 		}

@@ -40,7 +40,7 @@ func rules() []rule {
 		{folder: "cacheworker", imports: []string{"tier", "durable/...", "ufs", "loadjob", "blockio", "api/...", "rule", "block"}, tests: []string{"ufs/..."}},
 		{folder: "loadjob", imports: []string{"ufs", "block"}},
 		{folder: "durable", imports: []string{"block"}, tests: []string{disks}},
-		{folder: "durable/replica", imports: []string{"durable/segment", "api/...", "block"}, tests: []string{disks}},
+		{folder: "durable/replica", imports: []string{"durable/erasure", "durable/segment", "api/...", "block"}, tests: []string{disks}},
 		{folder: "tier", imports: []string{"rule", "block"}, tests: []string{disks}},
 		{folder: "ufs", imports: []string{"block"}},
 		{folder: "blockio", imports: []string{"block"}},

@@ -63,6 +63,8 @@ const (
 	WriteBack = "write-back"
 	// Snapshots lets files of trees share their bytes, or read them from objects of other under-stores.
 	Snapshots = "snapshots"
+	// Erasure keeps cold segments as Reed-Solomon shards.
+	Erasure = "erasure"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -104,6 +106,7 @@ func All() []Feature {
 		{Name: Locks, Does: "keeps file locks across hosts"},
 		{Name: WriteBack, Does: "uploads files after their close has returned", Workers: true, Options: []string{"pending_limit", "markers"}},
 		{Name: Snapshots, Does: "keeps snapshots and clones", Workers: true},
+		{Name: Erasure, Does: "keeps cold native files erasure-coded", Workers: true, Options: []string{"encode_after"}},
 	}
 }
 

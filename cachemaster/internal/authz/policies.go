@@ -169,6 +169,7 @@ func treePolicies() map[string]policy {
 
 		api.FsckService_Copies_FullMethodName: {needs: atPath(access.Read)},
 		api.FsckService_Fsck_FullMethodName:   {needs: administers, audited: true},
+		api.FsckService_Encode_FullMethodName: {needs: administers, audited: true},
 
 		api.SessionService_Acquire_FullMethodName: {needs: usesTrees},
 		api.SessionService_Renew_FullMethodName:   {needs: usesTrees},

@@ -73,6 +73,8 @@ func (n *namer) judge(ctx context.Context, file tree.Inode) {
 		detail := fmt.Sprintf("%d of %d copies are usable", worst.Usable, worst.Wanted)
 		if worst.Usable == 0 {
 			detail = "it is intact, but shares a segment that has no good copy"
+		} else if worst.EncodedLength > 0 {
+			detail = fmt.Sprintf("%d of %d shards are usable", block.DataShards+worst.Usable-1, block.Shards)
 		}
 		n.found(1, &api.FsckFinding{Kind: degraded, Path: n.paths(now, 1)[0], Bytes: short, Detail: detail})
 	default:
@@ -119,9 +121,19 @@ func (n *namer) standing(span block.Span) upkeep.Standing {
 
 // vouched reports whether a replica is known to have a span, so that nothing needs to be read.
 func (n *namer) vouched(span block.Span, standing upkeep.Standing) bool {
-	return slices.ContainsFunc(standing.Copies, func(c upkeep.Copy) bool {
-		return c.Worker.Up && !n.failed[c.Worker.ID] && !c.Replica.GetDamaged() && c.Replica.GetLength() >= span.Reach()
-	})
+	sound := func(c upkeep.Copy) bool { return c.Worker.Up && !n.failed[c.Worker.ID] && !c.Replica.GetDamaged() }
+	if standing.EncodedLength > 0 {
+		return enoughShards(standing.Copies, sound)
+	}
+	return slices.ContainsFunc(standing.Copies, func(c upkeep.Copy) bool { return sound(c) && c.Replica.GetLength() >= span.Reach() })
+}
+
+// readable reports whether the workers give a span within one record.
+func (n *namer) readable(ctx context.Context, standing upkeep.Standing, record block.Span) bool {
+	if standing.EncodedLength > 0 {
+		return n.readShards(ctx, standing, record)
+	}
+	return slices.ContainsFunc(standing.Copies, func(c upkeep.Copy) bool { return n.read(ctx, c, record) })
 }
 
 // losses returns the parts of an extent that cannot be read. If its segment has no good replica,
@@ -141,7 +153,7 @@ func (n *namer) losses(ctx context.Context, content uint64, span block.Span, sta
 	for at := span.Offset; at < span.End() && ctx.Err() == nil; {
 		record := span.Cut(block.Extent{Offset: at, Length: span.End() - at})
 		record.Length = min(record.Length, record.Stride-record.Skip)
-		if at = record.End(); !slices.ContainsFunc(standing.Copies, func(c upkeep.Copy) bool { return n.read(ctx, c, record) }) {
+		if at = record.End(); !n.readable(ctx, standing, record) {
 			unread = append(unread, n.lossOf(record, standing))
 		}
 	}
@@ -160,8 +172,8 @@ func (n *namer) losses(ctx context.Context, content uint64, span block.Span, sta
 func (n *namer) lossOf(span block.Span, standing upkeep.Standing) loss {
 	var down, all []string
 	for _, c := range standing.Copies {
-		worker := c.Replica.GetWorker()
-		if all = append(all, worker); (!c.Worker.Up || n.down[worker]) && c.Replica.GetLength() > span.Position {
+		worker, has := c.Replica.GetWorker(), c.Replica.GetLength() > span.Position || c.Replica.GetShard() != 0
+		if all = append(all, worker); (!c.Worker.Up || n.down[worker]) && has {
 			down = append(down, worker)
 		}
 	}

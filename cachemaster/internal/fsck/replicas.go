@@ -60,6 +60,9 @@ func (r *run) checkSegment(ctx context.Context, id uint64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.summary.Segments++
+	if standing.EncodedLength > 0 {
+		r.summary.EncodedSegments, r.summary.SavedBytes = r.summary.GetEncodedSegments()+1, r.summary.GetSavedBytes()+standing.Saved
+	}
 	r.lacking = r.lacking || lacking
 	return nil
 }

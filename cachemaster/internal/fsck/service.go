@@ -18,6 +18,8 @@ import (
 // maxRuns bounds the checks under way.
 const maxRuns = 4
 
+var errBusy error = errs.Errorf(errs.Busy, "%d checks or encodings are under way", maxRuns).WithHint("wait for one to end")
+
 // Raft is what this package needs of the group; see replica.Replica.
 type Raft interface {
 	State() *fsm.State
@@ -59,7 +61,7 @@ func (s *Service) Fsck(r *api.FsckRequest, stream api.FsckService_FsckServer) er
 		}
 	}
 	if !s.running.TryAcquire(1) {
-		return errs.Errorf(errs.Busy, "%d checks are under way", maxRuns).WithHint("wait for one to end")
+		return errBusy
 	}
 	defer s.running.Release(1)
 	return newRun(ctx, s, r, stream.Send).check(ctx, tops)

@@ -13,6 +13,7 @@ func (ch samples) native(h *api.NativeHealth) {
 	ch.gauge(float64(h.GetSurveyedMs())/1000, "native_survey_timestamp_seconds", "When the leader last counted the copies of native and write-back files.")
 	ch.counter(h.GetRepairedBytes(), "native_repaired_bytes_total", "Bytes that were copied for repairs and drains.")
 	ch.counter(h.GetCompactedBytes(), "native_compacted_bytes_total", "Bytes that compaction has rewritten.")
+	ch.counter(h.GetEncodedBytes(), "native_encoding_bytes_total", "Bytes of segments that were turned into shards.")
 	ch.counter(h.GetScrubbedBytes(), "native_scrubbed_bytes_total", "Bytes of replicas whose checksums were verified.")
 	ch.counter(h.GetDamagedReplicas(), "native_damaged_replicas_total", "Replicas that were found damaged or missing.")
 	for _, v := range h.GetVolumes() {
@@ -24,7 +25,9 @@ func (ch samples) native(h *api.NativeHealth) {
 		gauge(int64(v.GetDomains()), "native_failure_domains", "Failure domains that take new copies now.")
 		gauge(v.GetSegments(), "native_segments", "Segments with bytes of files.")
 		gauge(v.GetLiveBytes(), "native_live_bytes", "Bytes of files, each counted once.")
-		gauge(v.GetStoredBytes(), "native_stored_bytes", "Bytes of all replicas.")
+		gauge(v.GetStoredBytes(), "native_stored_bytes", "Bytes of all replicas and shards.")
+		gauge(v.GetEncodedBytes(), "native_encoded_bytes", "Bytes of files that are erasure-coded.")
+		gauge(v.GetSavedBytes(), "native_saved_bytes", "Bytes that copies would take more than the shards do.")
 		gauge(v.GetDegradedBytes(), "native_degraded_bytes", "Bytes of files that can be read, but have too few copies.")
 		gauge(v.GetUnavailableBytes(), "native_unavailable_bytes", "Bytes of files without a good copy on a worker that is up.")
 		ch.backlog(labelText(string(v.GetPath())), v.GetBacklog())

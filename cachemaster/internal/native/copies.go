@@ -16,6 +16,7 @@ import (
 func (s *Service) newKeeper() *upkeep.Keeper {
 	return upkeep.New(upkeep.Deps{
 		Trees: s.Store.Trees, Cluster: s.cluster, Log: s.Log,
+		UseErasure: func(ctx context.Context) error { return s.UseIfKnown(ctx, feature.Erasure) },
 		Apply: func(ctx context.Context, op *api.TreeOp) (*api.TreeResult, error) {
 			return s.apply(ctx, fsm.Mount{}, op)
 		},
@@ -35,7 +36,11 @@ func (s *Service) cluster() upkeep.Cluster {
 	for _, m := range st.Mounts {
 		if m.Tree() != nil {
 			copies, _ := ufs.ParseCopies(m.Options) // it was checked when it was set
-			c.Volumes = append(c.Volumes, upkeep.Volume{ID: m.ID, Path: string(m.Path), Copies: copies})
+			v := upkeep.Volume{ID: m.ID, Path: string(m.Path), Copies: copies}
+			if m.Native != nil {
+				v.EncodeAfter, _ = ufs.ParseEncodeAfter(m.Options) // likewise
+			}
+			c.Volumes = append(c.Volumes, v)
 		}
 	}
 	for _, w := range s.Members.Workers() {

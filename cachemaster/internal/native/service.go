@@ -50,6 +50,8 @@ type Deps struct {
 	Workers *members.Pool
 	// UseFeature and CheckFeature are features.Gate.Use and Check.
 	UseFeature, CheckFeature func(ctx context.Context, names ...string) error
+	// UseIfKnown is features.Gate.UseIfKnown.
+	UseIfKnown func(ctx context.Context, name string) error
 	// Stored is told the path of each file that was committed by its name.
 	Stored func(path string)
 	// Invalidations is told what has changed under write-back, and in native under-stores while the

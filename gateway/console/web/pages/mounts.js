@@ -68,6 +68,8 @@ const nativeTable = (stores) =>
     "Failure domains": (store) => count(store.failure_domains),
     Live: (store) => bytes(store.live_bytes),
     Stored: (store) => bytes(store.stored_bytes),
+    "Encoded 4+2": (store) => bytes(store.encoded_bytes),
+    Saved: (store) => bytes(store.saved_bytes),
     Degraded: (store) => bytes(store.degraded_bytes),
     Unavailable: (store) => bytes(store.unavailable_bytes),
   });
