@@ -148,7 +148,7 @@ soak: build $(TOOLS)/versitygw ## everything at once for DURATION (10m): readers
 	exec bin/soak -duration $(DURATION) $(if $(SEED),-seed $(SEED))
 
 .PHONY: chaos
-chaos: build $(TOOLS)/versitygw ## a cluster of 3 masters and 4 workers to which everything happens for DURATION (10m), under checks (SEED; SECURE=false: without security)
+chaos: build $(TOOLS)/versitygw ## a cluster of 3 masters and 7 workers to which everything happens for DURATION (10m), under checks (SEED; SECURE=false: without security)
 	$(GO) build -o bin/chaos ./test/chaos
 	exec bin/chaos -duration $(DURATION) $(if $(SECURE),-secure=$(SECURE)) $(if $(SEED),-seed $(SEED))
 

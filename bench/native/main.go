@@ -11,6 +11,9 @@
 // The row "snapshot" makes and removes snapshots of 100,000 small files, while writers append to
 // files among them. It measures the time, and the writers' rate beside theirs alone.
 //
+// The row "erasure" reads 1 GiB that no cache has from six workers: from three replicas, from six
+// shards, and from four while two of the workers are stopped.
+//
 // The row "inodes" runs only if -only names it. It fills a master with empty files, and
 // measures its operations, its memory, its restart, and a new master that catches up under load.
 //
@@ -46,7 +49,7 @@ func run(ctx context.Context, args []string) (err error) {
 	b, flags := &bench{}, flag.NewFlagSet("bench-native", flag.ContinueOnError)
 	flags.StringVar(&b.binary, "millrace", "bin/millrace", "the binary to measure")
 	flags.IntVar(&b.runs, "runs", 3, "interleaved runs")
-	only := flags.String("only", "", "rows, separated by commas: big, small, tiny, append, create, rename, unlink, lock, read, repair, snapshot, inodes; empty for all but inodes")
+	only := flags.String("only", "", "rows, separated by commas: big, small, tiny, append, create, rename, unlink, lock, read, repair, snapshot, erasure, inodes; empty for all but inodes")
 	who := flags.String("sides", strings.Join(allSides(), ","), "who takes turns at the rows, separated by commas")
 	scale := flags.Float64("scale", 1, "factor for the sizes and counts of all rows but inodes")
 	peers := flags.Bool("peers", true, "measure JuiceFS, if juicefs and redis-server are on PATH")
@@ -90,6 +93,9 @@ func run(ctx context.Context, args []string) (err error) {
 	if err == nil && slices.Contains(others, snapshotRow) {
 		err = b.measureSnapshots(ctx, max(int(100_000**scale), dirFiles))
 	}
+	if err == nil && slices.Contains(others, erasureRow) {
+		err = b.measureErasure(ctx, max(int64(1024**scale), 1)<<20)
+	}
 	if err == nil && slices.Contains(others, inodesRow) {
 		err = b.measureInodes(ctx, *inodes, *window, *offline)
 	}
@@ -101,13 +107,13 @@ func run(ctx context.Context, args []string) (err error) {
 // choose returns the rows that -only names, and the names of those at which no sides take turns.
 func choose(all []row, only string) (chosen []row, others []string, _ error) {
 	if only == "" {
-		return all, []string{repairRow, snapshotRow}, nil
+		return all, []string{repairRow, snapshotRow, erasureRow}, nil
 	}
 	for name := range strings.SplitSeq(only, ",") {
 		switch i := slices.IndexFunc(all, func(r row) bool { return r.name == name }); {
 		case i >= 0:
 			chosen = append(chosen, all[i])
-		case name == repairRow || name == snapshotRow || name == inodesRow:
+		case name == repairRow || name == snapshotRow || name == erasureRow || name == inodesRow:
 			others = append(others, name)
 		default:
 			return nil, nil, fmt.Errorf("-only: there is no row %q", name)

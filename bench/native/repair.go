@@ -109,11 +109,17 @@ func (l *loss) stop() (err error) {
 
 // fill writes the file through the last worker, which so has a copy of all of it.
 func (l *loss) fill(ctx context.Context) error {
-	o, c := l.set.Objects[0], l.clients[repairWorkers-1]
-	if _, err := c.Mkdir(ctx, "/"+filepath.Dir(o.Key), client.MkdirOptions{}); err != nil {
+	if err := writeObject(ctx, l.clients[repairWorkers-1], "", l.set.Objects[0]); err != nil {
 		return err
 	}
-	f, err := c.OpenWriter(ctx, "/"+o.Key, client.WriteOptions{})
+	return l.await(ctx, func(h health) bool { return h.live == l.set.Bytes() && h.lacking == 0 })
+}
+
+func writeObject(ctx context.Context, c *client.Client, dir string, o rig.Object) error {
+	if _, err := c.Mkdir(ctx, dir+"/"+filepath.Dir(o.Key), client.MkdirOptions{}); err != nil {
+		return err
+	}
+	f, err := c.OpenWriter(ctx, dir+"/"+o.Key, client.WriteOptions{})
 	if err != nil {
 		return err
 	}
@@ -125,10 +131,7 @@ func (l *loss) fill(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := f.Close(); err != nil {
-		return err
-	}
-	return l.await(ctx, func(h health) bool { return h.live == o.Size && h.lacking == 0 })
+	return f.Close()
 }
 
 func (l *loss) killUnderWriters(ctx context.Context) error {

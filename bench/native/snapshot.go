@@ -135,8 +135,11 @@ func (s *snapshotSite) writeDuring(ctx context.Context, meanwhile func(context.C
 	})
 }
 
-func (s *snapshotSite) cpu() (sum time.Duration, _ error) {
-	for _, p := range slices.Concat(s.cluster.Masters(), s.cluster.Workers()) {
+func (s *snapshotSite) cpu() (time.Duration, error) { return cpuOf(s.cluster) }
+
+// cpuOf returns the CPU time of the masters and workers that run.
+func cpuOf(c *cluster.Cluster) (sum time.Duration, _ error) {
+	for _, p := range slices.DeleteFunc(slices.Concat(c.Masters(), c.Workers()), func(p *cluster.Process) bool { return !p.Running() }) {
 		one, err := rig.CPU(p.PID())
 		if err != nil {
 			return 0, err

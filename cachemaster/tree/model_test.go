@@ -35,6 +35,7 @@ type model struct {
 	moving    *api.TreeSegments // a compaction under way
 	copies    []*copyJob        // under way
 	copied    int
+	shards    []uint64 // all that were begun
 }
 
 // version is what a commit has left.
@@ -64,7 +65,7 @@ func TestAgainstLocalFileSystem(t *testing.T) {
 			steps := []func(){
 				m.make, m.make, m.link, m.unlink, m.unlink, m.rename, m.rename, m.rename,
 				m.chmod, m.setXattr, m.commit, m.commit, m.commit, m.resolve, m.upkeep, m.compact,
-				m.advanceCopy, m.advanceCopy, m.advanceCopy, m.advanceCopy, m.touchSnapshot,
+				m.advanceCopy, m.advanceCopy, m.advanceCopy, m.advanceCopy, m.touchSnapshot, m.encode,
 			}
 			for step := range testmode.Size(600, 1500) {
 				pick(m, steps...)()
@@ -376,6 +377,7 @@ func (m *model) removeAll() {
 	must.OK(m.t, m.RemoveVolume(volume))
 	m.purge(nil)
 	m.ok(endOf(m.session))
+	m.forgetShards()
 	m.store()
 	m.require(m.overlay.Empty(), "the overlay keeps rows that are stored")
 	dead := m.Tombstones(worker, unlimited)

@@ -1,4 +1,4 @@
-// Command chaos runs a Millrace cluster of three masters and four workers as
+// Command chaos runs a Millrace cluster of three masters and seven workers as
 // real processes before a real S3 server and, where there is Java, a real HDFS,
 // does to it at random whatever machines, disks and networks do, and checks all
 // the time that nobody notices.
@@ -9,7 +9,8 @@
 // load jobs, and load jobs run to their ends. As many writers work on a native
 // under-store with three copies: they also append with fsync, and write files of
 // several segments. Programs on the mounts raise two counters there, under flock and
-// under fcntl. Snapshots and clones are made of a directory that a writer keeps changing. As many writers again do what the native ones do with write=back and three
+// under fcntl. Snapshots and clones are made of a directory that a writer keeps changing.
+// Native files are erasure-coded after 20 s, and some at once. As many writers again do what the native ones do with write=back and three
 // copies, half of them beginning with objects of other programs. They also save, rename
 // and remove checkpoint directories with a marker, and flush now and then. At the first
 // violation it exits 1 and prints the seed, with which it makes the same decisions again;
@@ -55,6 +56,7 @@
 //     At the end no copy is missing, and fsck finds nothing.
 //   - A snapshot or clone shows one instant between its call and its return, also when it is read
 //     again later. One that has failed is not there.
+//   - Encoded files are read from their shards all the time, and at the end without two workers.
 //   - The same for write=back, where a read may wait for S3. After each flush, a plain client
 //     finds exactly what was confirmed, and at the end also what the cluster shows of the
 //     changes that failed. There is no conflict. When a marker reaches the server, that has

@@ -142,6 +142,7 @@ func (w *world) chaos(ctx context.Context, o options) error {
 	}
 	start(w.loadJobs)
 	start(w.takeSnapshots)
+	start(w.keepEncoding)
 	start(w.tell)
 	var faults errgroup.Group
 	for _, group := range []struct {

@@ -81,7 +81,7 @@ func (w *world) repaired(ctx context.Context) error {
 				return fmt.Errorf("copies are missing: %+v", u)
 			}
 		}
-		w.log.Say("after %v, all segments have three copies", time.Since(since).Round(time.Millisecond))
+		w.log.Say("after %v, all segments have three copies or six shards", time.Since(since).Round(time.Millisecond))
 		return nil
 	})
 }
@@ -103,6 +103,9 @@ func (w *world) checkNative(ctx context.Context) error {
 		}
 	}
 	if err := w.repaired(ctx); err != nil {
+		return err
+	}
+	if err := w.checkShards(ctx); err != nil {
 		return err
 	}
 	if _, err := w.admin.Free(ctx, native); err != nil {

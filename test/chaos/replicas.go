@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"millrace/bench/rig"
 	"millrace/client"
 	"millrace/test/cluster"
 	"millrace/test/trial"
@@ -31,12 +30,8 @@ func (w *world) flipReplica(ctx context.Context, rng *rand.Rand) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*settle)
 	defer cancel()
 	began := time.Now()
-	o := &object{path: fmt.Sprint(native, "/flipped-", began.UnixNano()), size: markSize + rng.Int64N(32<<rng.IntN(19))}
-	o.content = rig.NewContent(o.path, o.size)
-	data := make([]byte, o.size)
-	o.content.ReadAt(data, 0)
-	if err := (bySDK{w.admin}).write(ctx, o.path, data, 0, false); err != nil {
-		w.log.Say("no bit of a replica flips: %v", err)
+	o, data := w.writeNew(ctx, "flipped", markSize+rng.Int64N(32<<rng.IntN(19)))
+	if o == nil {
 		return nil
 	}
 	p, name, end, err := w.findReplica(rng, data[:markSize], began.Add(-time.Second))

@@ -70,7 +70,7 @@ func (w *world) bindWritable(ctx context.Context, secure bool) error {
 	steps := [][]string{
 		{"ufs", "add", written, "s3://" + bucket + written, "--ufs-opt", "write=through"},
 		{"ufs", "add", back, "s3://" + bucket + back, "--ufs-opt", "write=back", "--ufs-opt", "copies=3"},
-		{"ufs", "add", native, "native:", "--ufs-opt", "copies=3"},
+		{"ufs", "add", native, "native:", "--ufs-opt", "copies=3", "--ufs-opt", "encode_after=" + encodeAfter},
 	}
 	if secure {
 		for _, path := range []string{written, back, native} {

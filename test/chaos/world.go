@@ -27,12 +27,12 @@ import (
 )
 
 const (
-	masters, workers = 3, 4
+	masters, workers = 3, 7
 	bucket           = "chaos"
 	objects          = 60
 	// cacheSize is that of each worker: all of them together hold about half of
 	// the objects.
-	cacheSize = 20 << 20
+	cacheSize = 12 << 20
 	// imageSize is that of a disk whose power can be cut. Its file is sparse.
 	imageSize = 2 << 30
 	// checked is the under-store mount whose cached bytes are compared with their
@@ -69,6 +69,7 @@ type world struct {
 	callers            [callers]*cluster.Caller
 	writers            []*writer
 	nativeWriters      []*nativeWriter
+	cold               []*object // native files that are encoded
 	backWriters        []*backWriter
 	markers            markerWatch
 	lockers            []*locker

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
+	"millrace/block"
 	"millrace/cachemaster/tree"
 	"millrace/durable/segment"
 	"millrace/ufs"
@@ -32,6 +33,14 @@ type replicaID struct {
 }
 
 func idOf(r *api.TreeReplica) replicaID { return replicaID{r.GetWorker(), r.GetId()} }
+
+// segmentIn returns the ID that the file of a segment's replica bears.
+func segmentIn(id uint64, r *api.TreeReplica) uint64 {
+	if r.GetShard() != 0 {
+		return r.GetId()
+	}
+	return id
+}
 
 func (w *world) must(err error) {
 	if err != nil {
@@ -82,10 +91,10 @@ func (w *world) audit() {
 				if stores[k.id] == nil {
 					stores[k.id] = segment.NewStore(k.disk.Crash(rand.Uint64()), dir)
 				}
-				if err := stores[k.id].Verify(w.buffer[:min(r.GetLength(), int64(len(w.buffer)))], id, r.GetId(), r.GetLength()); err != nil {
+				if err := stores[k.id].Verify(w.buffer[:min(r.GetLength(), int64(len(w.buffer)))], segmentIn(id, r), r.GetId(), r.GetLength()); err != nil {
 					w.fail("replica %v of segment %d (of a backup: %v) is not synced: %v", r, id, i > 0, err)
 				}
-				if r.GetLength() >= s.GetLength() {
+				if r.GetLength() >= s.GetLength() && !tree.Encoded(s) || tree.Encoded(s) && w.intactShards(s) {
 					whole++
 				}
 			}
@@ -138,8 +147,12 @@ func (w *world) death() {
 	w.pass(2 * promptly)
 	w.audit()
 	for id, s := range w.segments() {
-		have := w.goodDomains(s, func(other *worker) bool { return other != k })
-		if before[id] != nil && s.GetLive() > 0 && have < min(w.copies, w.domains(k)) {
+		lives := func(other *worker) bool { return other != k }
+		have, want := w.goodDomains(s, lives), w.copies
+		if tree.Encoded(s) {
+			have, want = w.goodShards(s, lives), block.Shards
+		}
+		if before[id] != nil && s.GetLive() > 0 && have < min(want, w.domains(k)) {
 			w.fail("%v after the death of %s, segment %d has %d copies: %v", repairWithin, k.id, id, have, s)
 		}
 	}
@@ -223,6 +236,9 @@ func (w *world) wholeSegment(s *api.TreeSegment) error {
 		}
 		intact = intact || !w.harmed[idOf(r)] && r.GetLength() >= s.GetLength()
 	}
+	if tree.Encoded(s) {
+		return w.wholeShards(s)
+	}
 	domains := w.domains(nil)
 	// A compaction waits while it would cost a copy.
 	mayCompact := domains >= max(ufs.Quorum(w.copies), min(w.copies, w.goodDomains(s, func(*worker) bool { return true })))
@@ -235,6 +251,8 @@ func (w *world) wholeSegment(s *api.TreeSegment) error {
 		return errors.New("has too many replicas, or one on a worker that drains")
 	case mayCompact && 2*s.GetLive() < s.GetWritten() && s.GetWritten()-s.GetLive() >= leastWaste:
 		return errors.New("is not compacted")
+	case w.encodes():
+		return errors.New("is not encoded")
 	}
 	return nil
 }
@@ -249,9 +267,13 @@ func (w *world) health(segments map[uint64]*api.TreeSegment) *api.NativeHealth {
 	}
 	for _, s := range segments {
 		v.LiveBytes += s.GetLive()
-		if n := w.goodDomains(s, func(*worker) bool { return true }); n == 0 {
+		if length := s.GetEncoding().GetLength(); length > 0 {
+			v.EncodedSegments, v.EncodedBytes = v.GetEncodedSegments()+1, v.GetEncodedBytes()+s.GetLive()
+			v.SavedBytes += max(int64(w.copies)*length-block.Shards*block.ShardFile(length), 0)
+		}
+		if n, want := w.copiesOf(s); n == 0 {
 			v.UnavailableSegments, v.UnavailableBytes = v.GetUnavailableSegments()+1, v.GetUnavailableBytes()+s.GetLive()
-		} else if n < w.copies {
+		} else if n < want {
 			v.DegradedSegments, v.DegradedBytes = v.GetDegradedSegments()+1, v.GetDegradedBytes()+s.GetLive()
 		}
 		for _, r := range s.GetReplicas() {

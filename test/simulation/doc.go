@@ -1,4 +1,4 @@
-// Package simulation tests the replication, sealing and repair of segments in whole clusters, on
+// Package simulation tests the replication, sealing, repair and encoding of segments in whole clusters, on
 // the virtual clock of testing/synctest.
 //
 // The trees, the upkeep.Keeper, the replica.Nodes, their segment stores and their session keepers

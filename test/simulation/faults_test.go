@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"millrace/api"
+	"millrace/block"
 	"millrace/cachemaster/tree"
 	"millrace/durable/segment"
 )
@@ -51,15 +52,24 @@ func (w *world) remedyOne() {
 
 // aim waits a while for something to happen that a fault should interrupt.
 func (w *world) aim() {
-	wanted, timeout := oneOf(w.rand, "", "fsync", "replicas", "CopyReplica", "Compact"), time.After(2*time.Second)
-	for event := ""; event != wanted; {
+	events := []string{"", "fsync", "replicas", "CopyReplica", "Compact"}
+	if w.EncodeAfter > 0 {
+		events = append(events, "encode", "EncodeSegment", "ReadRecords")
+	}
+	w.awaitEvent(oneOf(w.rand, events...), 2*time.Second)
+	w.pass(upTo(w.rand, w.Fsync+w.Latency))
+}
+
+// awaitEvent reports whether it has happened in time.
+func (w *world) awaitEvent(wanted string, within time.Duration) bool {
+	for event, timeout := "", time.After(within); event != wanted; {
 		select {
 		case event = <-w.events:
 		case <-timeout:
-			event = wanted
+			return false
 		}
 	}
-	w.pass(upTo(w.rand, w.Fsync+w.Latency))
+	return true
 }
 
 // storm has faults overlap for some time, and then ends all that can be ended.
@@ -252,7 +262,7 @@ func (w *world) mayHarm() bool {
 				holders[r.GetWorker()] = true
 			}
 		}
-		if s.GetLive() > 0 && len(holders) < 2 {
+		if s.GetLive() > 0 && len(holders) < 2 || tree.Encoded(s) && w.goodShards(s, func(*worker) bool { return true }) <= block.DataShards {
 			return false
 		}
 	}
@@ -265,10 +275,14 @@ func (w *world) harmAll(k *worker, how string) bool {
 		return false
 	}
 	w.note("FAULT: %s %s", k.id, how)
+	w.harmAllOf(k)
+	return true
+}
+
+func (w *world) harmAllOf(k *worker) {
 	for _, id := range w.onDisk(k) {
 		w.harmed[replicaID{k.id, id}] = true
 	}
-	return true
 }
 
 func (w *world) loseDisk(k *worker) {

@@ -43,7 +43,7 @@ type term struct {
 func (w *world) elect() {
 	m := &term{process: newProcess(masters), w: w, missed: map[uint64]int{}}
 	m.keeper = upkeep.New(upkeep.Deps{
-		Trees: m.trees, Apply: m.apply, Cluster: m.cluster, Log: w.logger(masters),
+		Trees: m.trees, Apply: m.apply, Cluster: m.cluster, Log: w.logger(masters), UseErasure: func(context.Context) error { return nil },
 		Dial: func(k upkeep.Worker) (api.ReplicaServiceClient, error) { return w.dial(m.process, k.Address) },
 	})
 	w.change(func() { w.term = m })
@@ -96,6 +96,8 @@ func (m *term) apply(ctx context.Context, op *api.TreeOp) (result *api.TreeResul
 	}
 	if op.GetReplicas() != nil {
 		m.w.happens("replicas")
+	} else if op.GetEncode() != nil {
+		m.w.happens("encode")
 	}
 	op.TimeNs = time.Now().UnixNano()
 	d, lost := m.w.delay(m.w.Fsync)
@@ -116,7 +118,7 @@ func (m *term) cluster() upkeep.Cluster {
 	_ = w.awake(m.process)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	c := upkeep.Cluster{Index: w.raft.index.Load(), Volumes: []upkeep.Volume{{ID: volume, Path: "/", Copies: w.copies}}}
+	c := upkeep.Cluster{Index: w.raft.index.Load(), Volumes: []upkeep.Volume{{ID: volume, Path: "/", Copies: w.copies, EncodeAfter: w.EncodeAfter}}}
 	for _, k := range w.workers {
 		c.Workers = append(c.Workers, upkeep.Worker{
 			ID: k.id, Address: k.id, Domain: k.domain, Up: k.up(), Left: k.left, Unheard: k.unheard, Draining: k.draining,

@@ -43,6 +43,7 @@ func TestFullSegments(t *testing.T) {
 type scale struct {
 	workers []int  // one of these
 	large   bool   // the first file fills several segments
+	encodes bool   // segments are encoded within seconds
 	shape   *shape // in place of a drawn one; may be nil
 }
 

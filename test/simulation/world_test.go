@@ -56,6 +56,7 @@ type shape struct {
 	Storm, Death     bool
 	Latency, Fsync   time.Duration // at most, in good weather
 	Loss             float64       // of messages, in a storm
+	EncodeAfter      time.Duration // 0: never
 }
 
 // harm is what may happen to the bytes that disks have synced.
@@ -87,6 +88,9 @@ func newWorld(seed uint64, s scale, empty *bbolt.Tx) *world {
 	w := &world{
 		shape: drawShape(r, oneOf(r, s.workers...)), large: s.large, rand: r, noise: rand.New(rand.NewPCG(seed, 1)), events: make(chan string),
 		buffer: make([]byte, 2*block.MaxRecord), harmed: map[replicaID]bool{}, cuts: map[link]int{}, calls: map[*call]bool{}, changed: make(chan struct{}),
+	}
+	if s.encodes {
+		w.EncodeAfter, w.Domains = oneOf(r, time.Second, 4*time.Second), max(w.Domains, block.Shards)
 	}
 	if s.shape != nil {
 		w.shape = *s.shape
