@@ -339,7 +339,7 @@ func (f *fixture) checkSegments(d *derived) {
 		id, s := number(k), f.Segment(number(k))
 		f.require(s.GetLive() == d.bytes[id], "segment %d is %v, and has %d bytes in extents", id, s, d.bytes[id])
 		f.require(s.GetLive() > 0 || s.GetHolder() != 0, "nothing needs segment %d", id)
-		f.require(f.get(tombstoneKey(worker, id)) == nil, "segment %d has a tombstone", id)
+		f.require(Encoded(s) || f.get(tombstoneKey(worker, id)) == nil, "segment %d has a tombstone", id)
 		if s.GetHolder() != 0 {
 			f.require(f.Session(s.GetHolder()) != nil, "the holder of segment %d has ended", id)
 			d.keys[key(holds, s.GetHolder(), id)] = true

@@ -56,6 +56,11 @@ func (n *Node) EncodeSegment(ctx context.Context, r *api.EncodeSegmentRequest) (
 	return encoding, err
 }
 
+// packed returns the length of the records with the first piece of a shard.
+func packed(shardSize int64) int64 {
+	return block.ShardSpan(0, block.Extent{Length: min(piece, shardSize)}).Reach() - segment.Start
+}
+
 // sendShard returns when a worker, which may be this one, has synced a shard.
 func (n *Node) sendShard(ctx context.Context, to *api.ReplicaPlace, shard []byte) error {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -69,7 +74,7 @@ func (n *Node) sendShard(ctx context.Context, to *api.ReplicaPlace, shard []byte
 	if err != nil {
 		return err
 	}
-	buf, release := n.buffer()
+	buf, release := n.space(packed(int64(len(shard))))
 	defer release()
 	length := int64(segment.Start)
 	for at, size := int64(0), int64(len(shard)); at < size && err == nil; at += piece {
@@ -120,12 +125,13 @@ func (n *Node) rebuildShard(ctx context.Context, file *segment.Writer, r *api.Co
 	if shard > block.Shards || len(encoding.GetChecksums()) != block.Shards {
 		return errs.Errorf(errs.Invalid, "segment %d has no shard %d", r.GetFrom().GetSegment(), shard)
 	}
-	buf, release := n.buffer()
+	size := block.ShardSize(encoding.GetLength())
+	buf, release := n.space(min(piece, size))
 	defer release()
-	records, releaseRecords := n.buffer()
+	records, releaseRecords := n.space(packed(size))
 	defer releaseRecords()
 	var sum uint32
-	for at, size := int64(0), block.ShardSize(encoding.GetLength()); at < size; at += piece {
+	for at := int64(0); at < size; at += piece {
 		p := buf[:min(piece, size-at)]
 		if err := cmp.Or(n.readShard(ctx, r.GetFrom(), shard, p, at), n.admit(n.Worker)); err != nil {
 			return err

@@ -104,6 +104,15 @@ func (n *Node) buffer() (_ []byte, release func()) {
 	return b[:], func() { n.chunks.Put(b) }
 }
 
+// space is buffer for so many bytes, of at most a chunk. A few take no chunk.
+func (n *Node) space(bytes int64) (_ []byte, release func()) {
+	if bytes <= chunk/8 {
+		return make([]byte, bytes), func() {}
+	}
+	buf, release := n.buffer()
+	return buf[:bytes], release
+}
+
 // Run renews the worker's session and keeps its segments until ctx ends. The caller releases the
 // session afterwards.
 func (n *Node) Run(ctx context.Context) {

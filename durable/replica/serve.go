@@ -124,7 +124,7 @@ func spaceFor(r *api.ReadRecordsRequest) int64 {
 }
 
 func (n *Node) readRecords(buf []byte, r *api.ReadRecordsRequest) ([]byte, error) {
-	records, err := n.Store.ReadRecords(buf[:spaceFor(r)], r.GetSegment(), r.GetReplica(), r.GetPosition(), r.GetEnd())
+	records, err := n.Store.ReadRecords(buf, r.GetSegment(), r.GetReplica(), r.GetPosition(), r.GetEnd())
 	return records, n.noteRead(r.GetReplica(), err)
 }
 

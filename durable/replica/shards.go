@@ -65,9 +65,9 @@ func (n *Node) readRuns(ctx context.Context, of *api.SegmentPlaces, runs []run, 
 	if len(runs) == 1 {
 		return n.readRange(ctx, of, runs[0].into, start)
 	}
-	buf, release := n.buffer()
+	buf, release := n.space(end - start)
 	defer release()
-	if err := n.readRange(ctx, of, buf[:end-start], start); err != nil {
+	if err := n.readRange(ctx, of, buf, start); err != nil {
 		return err
 	}
 	for _, r := range runs {
@@ -106,9 +106,9 @@ func (n *Node) readShard(ctx context.Context, of *api.SegmentPlaces, shard uint3
 		into := make([][]byte, len(next))
 		for i, at := range next {
 			if into[i] = p; at.GetShard() != shard {
-				buf, release := n.buffer()
+				buf, release := n.space(int64(len(p)))
 				defer release() //nolint:gocritic // they are needed until the decode, and a segment has few shards
-				into[i] = buf[:len(p)]
+				into[i] = buf
 			}
 		}
 		for i, err := range n.fetchAll(ctx, next, into, offset, timeout) {
@@ -200,30 +200,33 @@ func (n *Node) fetchAll(ctx context.Context, from []*api.ReplicaPlace, into [][]
 
 // fetch fills p from the file of one shard.
 func (n *Node) fetch(ctx context.Context, at *api.ReplicaPlace, p []byte, offset int64) error {
-	buf, release := n.buffer()
-	defer release()
 	for len(p) > 0 {
-		span := block.ShardSpan(at.GetId(), block.Extent{Offset: offset, Length: int64(len(p))})
-		r := &api.ReadRecordsRequest{
-			Worker: at.GetWorker(), Segment: at.GetId(), Replica: at.GetId(), Position: span.Position, End: span.Reach(), MaxRecord: block.ShardRecord,
-		}
-		var records []byte
-		var err error
-		if at.GetWorker() == n.Worker {
-			records, err = n.readRecords(buf, r)
-		} else {
-			records, err = n.recordsOf(ctx, at, r)
-		}
-		if err != nil {
-			return err
-		}
-		got, err := segment.Unpack(p, records, span)
+		got, err := n.fetchSome(ctx, at, p, block.ShardSpan(at.GetId(), block.Extent{Offset: offset, Length: int64(len(p))}))
 		if err != nil {
 			return err
 		}
 		p, offset = p[got:], offset+int64(got)
 	}
 	return nil
+}
+
+// fetchSome fills p up to the first damaged record.
+func (n *Node) fetchSome(ctx context.Context, at *api.ReplicaPlace, p []byte, span block.Span) (_ int, err error) {
+	r := &api.ReadRecordsRequest{
+		Worker: at.GetWorker(), Segment: at.GetId(), Replica: at.GetId(), Position: span.Position, End: span.Reach(), MaxRecord: block.ShardRecord,
+	}
+	var records []byte
+	if at.GetWorker() == n.Worker {
+		buf, release := n.space(spaceFor(r))
+		defer release()
+		records, err = n.readRecords(buf, r)
+	} else {
+		records, err = n.recordsOf(ctx, at, r)
+	}
+	if err != nil {
+		return 0, err
+	}
+	return segment.Unpack(p, records, span)
 }
 
 // addFailure puts first the error of a worker that may come back, since the first one's kind counts.

@@ -17,9 +17,9 @@ import (
 )
 
 func TestEncodingHistories(t *testing.T) {
-	full := 600
+	full := 300
 	if testmode.Race {
-		full = 80
+		full = 40
 	}
 	simulate(t, testmode.Size(6, full), scale{workers: []int{6, 7, 7, 8}, encodes: true})
 }

@@ -51,7 +51,8 @@ type scale struct {
 func simulate(t *testing.T, count int, s scale) {
 	t.Helper()
 	if !s.large {
-		defer debug.SetGCPercent(debug.SetGCPercent(400)) // the heap is small, and most of it is garbage
+		defer debug.SetGCPercent(debug.SetGCPercent(400))         // the heap is small, and most of it is garbage
+		defer debug.SetMemoryLimit(debug.SetMemoryLimit(2 << 30)) // the pools of ended worlds count as live for two cycles
 	}
 	empty := emptyFile(t)
 	count = cmp.Or(*histories, count)
