@@ -149,7 +149,7 @@ func TestShardsWaitForNewWorkers(t *testing.T) {
 	}
 	rounds()
 	stop()
-	r.awaitOutput(t, `has fewer than 3 copies or 6 shards(?s:.*)repairs wait for another failure domain`, "status")
+	r.awaitOutput(t, `has fewer than 3 copies or 6 shards(?s:.*)repairs wait for another failure domain`, "doctor")
 	r.fsckSays(t, "/scratch/two-segments: 4 of 6 shards are usable", "/scratch/two-segments")
 	r.refuses(t, "shards need 6 failure domains, and 4 take them", "encode", "/scratch")
 

@@ -16,7 +16,12 @@ import (
 func (s *Service) newKeeper() *upkeep.Keeper {
 	return upkeep.New(upkeep.Deps{
 		Trees: s.Store.Trees, Cluster: s.cluster, Log: s.Log,
-		UseErasure: func(ctx context.Context) error { return s.UseIfKnown(ctx, feature.Erasure) },
+		UseErasure: func(ctx context.Context, asked bool) error {
+			if asked {
+				return s.UseFeature(ctx, feature.Erasure)
+			}
+			return s.UseIfKnown(ctx, feature.Erasure)
+		},
 		Apply: func(ctx context.Context, op *api.TreeOp) (*api.TreeResult, error) {
 			return s.apply(ctx, fsm.Mount{}, op)
 		},
