@@ -127,9 +127,12 @@ func (s *erasureSite) read(ctx context.Context, results *score.Results, who, at 
 	sample, err := score.Measure(s.cpu, func() (float64, error) {
 		return float64(s.set.Bytes() >> 20), rig.ReadFiles(ctx, open, s.set, 1, false)
 	})
+	if err != nil {
+		return fmt.Errorf("%s: %w", who, err)
+	}
 	results.Add(erasureRow, who, true, sample)
 	_, _ = s.client.Free(ctx, at) // as above
-	return err
+	return nil
 }
 
 // await waits until the leader's survey of /shards satisfies a condition.

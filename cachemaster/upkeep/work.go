@@ -62,7 +62,9 @@ func (w *work) do(ctx context.Context) error {
 	if w.compact && err == nil || errors.Is(err, errs.Corrupt) {
 		err = cmp.Or(w.moveOut(ctx), err)
 	} else if w.encode && err == nil {
-		err = w.encodeCold(ctx)
+		if err = w.encodeCold(ctx); err != nil {
+			_ = w.repair(ctx) // drops the attempt's shards. A task of its own would succeed, and end the backoff
+		}
 	}
 	return cmp.Or(err, failed)
 }
