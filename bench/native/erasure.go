@@ -19,13 +19,15 @@ import (
 
 const (
 	erasureRow = "erasure"
+	// erasureFiles are so many that each worker caches some, whether or not it has their bytes on its disk.
+	erasureFiles = 32
 
 	fromReplicas = "replicas"
 	fromSix      = "six shards"
 	fromFour     = "four shards"
 )
 
-// erasureSite is six workers that have the same file twice: in /replicas and in /shards.
+// erasureSite is six workers that have the same files twice: in /replicas and in /shards.
 type erasureSite struct {
 	set     rig.Dataset
 	cluster *cluster.Cluster
@@ -33,7 +35,7 @@ type erasureSite struct {
 }
 
 func (b *bench) measureErasure(ctx context.Context, size int64) (err error) {
-	s, dir := &erasureSite{set: rig.Big(1, size)}, filepath.Join(b.dir, erasureRow)
+	s, dir := &erasureSite{set: rig.Big(erasureFiles, size/erasureFiles)}, filepath.Join(b.dir, erasureRow)
 	cfg := cluster.Config{Binary: b.binary, Dir: dir, Masters: 1, Workers: block.Shards, Cache: "1GiB", Hosts: true}
 	if s.cluster, err = cluster.New(cfg); err != nil { //nolint:contextcheck // it does not wait
 		return err
@@ -66,7 +68,12 @@ func (s *erasureSite) fill(ctx context.Context, at string) error {
 	if _, err := s.client.AddUFS(ctx, at, ufs.NativeURI, map[string]string{ufs.OptionCopies: "3"}); err != nil {
 		return err
 	}
-	return writeObject(ctx, s.client, at, s.set.Objects[0])
+	for _, o := range s.set.Objects {
+		if err := writeObject(ctx, s.client, at, o); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (s *erasureSite) encode(ctx context.Context, results *score.Results) error {

@@ -116,9 +116,6 @@ func (l *loss) fill(ctx context.Context) error {
 }
 
 func writeObject(ctx context.Context, c *client.Client, dir string, o rig.Object) error {
-	if _, err := c.Mkdir(ctx, dir+"/"+filepath.Dir(o.Key), client.MkdirOptions{}); err != nil {
-		return err
-	}
 	f, err := c.OpenWriter(ctx, dir+"/"+o.Key, client.WriteOptions{})
 	if err != nil {
 		return err
