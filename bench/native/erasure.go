@@ -106,7 +106,7 @@ func (s *erasureSite) takeTurns(ctx context.Context, results *score.Results) err
 	if err == nil {
 		err = s.read(ctx, results, fromFour, "/shards")
 	}
-	if err = errors.Join(err, gone[0].Start(), gone[1].Start()); err != nil {
+	if err = errors.Join(err, gone[0].Start(), gone[1].Start()); err != nil { //nolint:contextcheck // it does not wait
 		return err
 	}
 	return s.await(ctx, func(u client.NativeUFS) bool { return u.FailureDomains == block.Shards })
