@@ -203,10 +203,16 @@ func printNative(out *printer, st *client.Status) error {
 		return err
 	}
 	if len(native) > 0 {
-		t := out.section("NATIVE", "COPIES", "LIVE", "STORED", "DEGRADED", "UNAVAILABLE", "ENCODED", "SAVED")
+		head := []string{"NATIVE", "COPIES", "LIVE", "STORED", "DEGRADED", "UNAVAILABLE"}
+		if slices.ContainsFunc(native, func(u client.NativeUFS) bool { return u.EncodedSegments > 0 }) {
+			head = append(head, "ENCODED", "SAVED")
+		}
+		t := out.section(head...)
 		for _, u := range native {
-			t.row(u.Path, countText(int64(u.Copies)), sizeText(u.LiveBytes), sizeText(u.StoredBytes), sizeText(u.DegradedBytes), sizeText(u.UnavailableBytes),
-				sizeText(u.EncodedBytes), sizeText(u.SavedBytes))
+			t.row([]string{
+				u.Path, countText(int64(u.Copies)), sizeText(u.LiveBytes), sizeText(u.StoredBytes), sizeText(u.DegradedBytes), sizeText(u.UnavailableBytes),
+				sizeText(u.EncodedBytes), sizeText(u.SavedBytes),
+			}[:len(head)]...)
 		}
 		if err := t.flush(); err != nil {
 			return err

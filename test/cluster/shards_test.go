@@ -156,18 +156,18 @@ func TestShardsWaitForNewWorkers(t *testing.T) {
 	id := r.id(t, third)
 	must.OK(t, third.Terminate(waitTimeout))
 	r.fsckNames(t, "/scratch/two-segments", "unavailable /scratch/two-segments")
+	for _, p := range lost {
+		r.forget(t, p)
+	}
 	r.refuses(t, "a shard that they cannot spare", "workers", "forget", id)
-	launch(t, third)
 
 	for range lost {
 		p, err := r.AddWorker()
 		must.OK(t, err)
 		launch(t, p)
 	}
+	launch(t, third)
 	r.awaitShards(t)
-	for _, p := range lost {
-		r.forget(t, p)
-	}
 	r.verifyWithout(t, r.Workers()[:2]...)
 }
 
