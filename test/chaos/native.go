@@ -108,7 +108,11 @@ func (w *world) checkNative(ctx context.Context) error {
 	if err := w.checkShards(ctx); err != nil {
 		return err
 	}
-	if _, err := w.admin.Free(ctx, native); err != nil {
+	err := cluster.Until(ctx, func() error { // the leader may not have connected to the restarted workers yet
+		_, err := w.admin.Free(ctx, native)
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	for _, r := range w.nativeWriters {
@@ -119,7 +123,7 @@ func (w *world) checkNative(ctx context.Context) error {
 		}
 		w.log.Say("%s: all %d confirmed changes were read back; %d failed and left whole files", r.name, r.confirmed, r.failed)
 	}
-	_, err := w.admin.Fsck(ctx, client.FsckOptions{}, func(f client.FsckFinding) error { return fmt.Errorf("it finds %+v", f) })
+	_, err = w.admin.Fsck(ctx, client.FsckOptions{}, func(f client.FsckFinding) error { return fmt.Errorf("it finds %+v", f) })
 	if err != nil {
 		return err
 	}
