@@ -147,7 +147,7 @@ func TestEveryMethodAndRole(t *testing.T) {
 		admins + " worker gateway":    "RightsOf",
 		admins + " admin:/a":          "ChangeRule",
 		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles DiscardPending CreateSnapshot RemoveSnapshot",
-		admins: "AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup Fsck " +
+		admins: "AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup Fsck Encode " +
 			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
 		loaders:                      "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",
 		readers:                      "Stat List Locate Usage Expire CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures Copies ListLocks Flush ListPending ListSnapshots",
