@@ -12,9 +12,11 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/sync/semaphore"
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/durable/erasure"
 	"millrace/durable/segment"
 	"millrace/internal/errs"
 	"millrace/internal/gopool"
@@ -77,6 +79,9 @@ type Node struct {
 	chunks sync.Pool                    // *[chunk]byte
 	buried *lru.Cache[uint64, struct{}] // the replicas whose tombstones came last
 
+	code     erasure.Code
+	encoding *semaphore.Weighted // held while a segment is in memory
+
 	mu         sync.Mutex
 	disk       *api.DiskReport // never changed in place; nil before the disk was first looked at
 	unreadable map[uint64]bool
@@ -88,6 +93,7 @@ func New(cfg Config) *Node {
 	n.chunks.New = func() any { return new([chunk]byte) }
 	n.holds.node, n.holds.pools, n.holds.open = n, make(map[purpose]*pool), make(map[*primary]bool)
 	n.buried, _ = lru.New[uint64, struct{}](maxBuried) // fails for a size below one only
+	n.code, n.encoding = erasure.New(), semaphore.NewWeighted(1)
 	n.peers.init()
 	return n
 }
@@ -96,6 +102,15 @@ func New(cfg Config) *Node {
 func (n *Node) buffer() (_ []byte, release func()) {
 	b := n.chunks.Get().(*[chunk]byte) //nolint:forcetypeassert // the pool holds nothing else
 	return b[:], func() { n.chunks.Put(b) }
+}
+
+// space is buffer for so many bytes, of at most a chunk. A few take no chunk.
+func (n *Node) space(bytes int64) (_ []byte, release func()) {
+	if bytes <= chunk/8 {
+		return make([]byte, bytes), func() {}
+	}
+	buf, release := n.buffer()
+	return buf[:bytes], release
 }
 
 // Run renews the worker's session and keeps its segments until ctx ends. The caller releases the

@@ -65,6 +65,8 @@ const (
 	Snapshots = "snapshots"
 	// CopyJobs has the workers copy trees between under-stores.
 	CopyJobs = "copy-jobs"
+	// Erasure keeps cold segments as Reed-Solomon shards.
+	Erasure = "erasure"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -107,6 +109,7 @@ func All() []Feature {
 		{Name: WriteBack, Does: "uploads files after their close has returned", Workers: true, Options: []string{"pending_limit", "markers"}},
 		{Name: Snapshots, Does: "keeps snapshots and clones", Workers: true},
 		{Name: CopyJobs, Does: "copies trees between under-stores", Workers: true},
+		{Name: Erasure, Does: "keeps cold native files erasure-coded", Workers: true, Options: []string{"encode_after"}},
 	}
 }
 
