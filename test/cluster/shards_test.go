@@ -275,6 +275,10 @@ func TestShardsAndBackups(t *testing.T) {
 	restore(after)
 	restore(before)
 
+	must.Eventually(t, "all workers are back", func() bool {
+		_, summary := r.fsck(t, "--quick")
+		return summary.Found[client.FsckUnchecked] == 0
+	})
 	if _, summary := r.fsck(t, "--remove-unreferenced"); summary.RemovedReplicas < block.Shards {
 		t.Errorf("the shards are not removed: %+v", summary)
 	}
