@@ -20,6 +20,7 @@ import (
 	"millrace/durable/segment"
 	"millrace/internal/errs"
 	"millrace/internal/gopool"
+	"millrace/internal/rpcconn"
 	"millrace/internal/session"
 	"millrace/internal/wait"
 )
@@ -76,7 +77,7 @@ type Node struct {
 	tasks  *gopool.Owner
 	holds  holds
 	peers  peers
-	chunks sync.Pool                    // *[chunk]byte
+	chunks sync.Pool                    // *chunkBuffer
 	buried *lru.Cache[uint64, struct{}] // the replicas whose tombstones came last
 
 	code     erasure.Code
@@ -90,7 +91,7 @@ type Node struct {
 // New makes a node, and starts nothing.
 func New(cfg Config) *Node {
 	n := &Node{Config: cfg, tasks: gopool.NewOwner(idleGoroutines), unreadable: make(map[uint64]bool)}
-	n.chunks.New = func() any { return new([chunk]byte) }
+	n.chunks.New = func() any { return new(chunkBuffer) }
 	n.holds.node, n.holds.pools, n.holds.open = n, make(map[purpose]*pool), make(map[*primary]bool)
 	n.buried, _ = lru.New[uint64, struct{}](maxBuried) // fails for a size below one only
 	n.code, n.encoding = erasure.New(), semaphore.NewWeighted(1)
@@ -98,16 +99,19 @@ func New(cfg Config) *Node {
 	return n
 }
 
-// buffer returns space for a chunk, and the function that gives it back.
+type chunkBuffer [chunk + rpcconn.BulkOverhead]byte
+
+// buffer returns space for a chunk, and the function that gives it back. Its capacity holds a
+// message with these bytes.
 func (n *Node) buffer() (_ []byte, release func()) {
-	b := n.chunks.Get().(*[chunk]byte) //nolint:forcetypeassert // the pool holds nothing else
-	return b[:], func() { n.chunks.Put(b) }
+	b := n.chunks.Get().(*chunkBuffer) //nolint:forcetypeassert // the pool holds nothing else
+	return b[:chunk], func() { n.chunks.Put(b) }
 }
 
 // space is buffer for so many bytes, of at most a chunk. A few take no chunk.
 func (n *Node) space(bytes int64) (_ []byte, release func()) {
 	if bytes <= chunk/8 {
-		return make([]byte, bytes), func() {}
+		return make([]byte, bytes, bytes+rpcconn.BulkOverhead), func() {}
 	}
 	buf, release := n.buffer()
 	return buf[:bytes], release

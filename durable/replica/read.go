@@ -12,6 +12,7 @@ import (
 	"millrace/api/wire"
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/rpcconn"
 )
 
 const (
@@ -140,7 +141,9 @@ func (n *Node) readSpans(ctx context.Context, at *api.ReplicaPlace, p []byte, of
 	if err != nil {
 		return err
 	}
-	reply, err := client.ReadExtents(ctx, r)
+	buf, release := n.space(length)
+	defer release()
+	reply, err := client.ReadExtents(ctx, r, rpcconn.Into(buf[:cap(buf)]))
 	data := reply.GetData()
 	if err != nil || int64(len(data)) != length || block.Checksum(data) != reply.GetChecksum() {
 		return cmp.Or[error](err, errs.E(errs.Unavailable, "", "", errors.New("its answer was damaged on the way")))

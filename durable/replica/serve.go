@@ -11,6 +11,7 @@ import (
 	"millrace/block"
 	"millrace/durable/segment"
 	"millrace/internal/errs"
+	"millrace/internal/rpcconn"
 )
 
 // maxListed bounds the replicas of one message.
@@ -91,7 +92,7 @@ func (n *Node) ReadExtents(_ context.Context, r *api.ReadExtentsRequest) (*api.R
 			return nil, errs.E(errs.Invalid, "read extents", "", fmt.Errorf("the extent %v is not valid, or one too many", e))
 		}
 	}
-	data := make([]byte, length)
+	data := rpcconn.NewPayload(length)
 	rest := data
 	for _, e := range r.GetExtents() {
 		if err := n.Store.Read(rest[:e.GetLength()], r.GetReplica(), wire.ToSpan(e)); err != nil {
@@ -110,7 +111,7 @@ func (n *Node) ReadRecords(_ context.Context, r *api.ReadRecordsRequest) (*api.R
 	if r.GetPosition() < segment.Start || r.GetPosition() >= r.GetEnd() {
 		return nil, errs.E(errs.Invalid, "read records", "", fmt.Errorf("there are none from %d to %d", r.GetPosition(), r.GetEnd()))
 	}
-	records, err := n.readRecords(make([]byte, spaceFor(r)), r)
+	records, err := n.readRecords(rpcconn.NewPayload(spaceFor(r)), r)
 	return &api.ReadRecordsReply{Records: records}, err
 }
 

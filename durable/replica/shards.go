@@ -211,18 +211,13 @@ func (n *Node) fetch(ctx context.Context, at *api.ReplicaPlace, p []byte, offset
 }
 
 // fetchSome fills p up to the first damaged record.
-func (n *Node) fetchSome(ctx context.Context, at *api.ReplicaPlace, p []byte, span block.Span) (_ int, err error) {
+func (n *Node) fetchSome(ctx context.Context, at *api.ReplicaPlace, p []byte, span block.Span) (int, error) {
 	r := &api.ReadRecordsRequest{
 		Worker: at.GetWorker(), Segment: at.GetId(), Replica: at.GetId(), Position: span.Position, End: span.Reach(), MaxRecord: block.ShardRecord,
 	}
-	var records []byte
-	if at.GetWorker() == n.Worker {
-		buf, release := n.space(spaceFor(r))
-		defer release()
-		records, err = n.readRecords(buf, r)
-	} else {
-		records, err = n.recordsOf(ctx, at, r)
-	}
+	buf, release := n.space(spaceFor(r))
+	defer release()
+	records, err := n.recordsOf(ctx, at, buf, r)
 	if err != nil {
 		return 0, err
 	}

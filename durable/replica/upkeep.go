@@ -11,6 +11,7 @@ import (
 	"millrace/block"
 	"millrace/durable/segment"
 	"millrace/internal/errs"
+	"millrace/internal/rpcconn"
 )
 
 // CopyReplica implements api.ReplicaServiceServer. Each record comes from any source that has it
@@ -42,11 +43,14 @@ func (n *Node) copyRecords(ctx context.Context, file *segment.Writer, r *api.Cop
 }
 
 // eachRecords calls take with all records of a segment that begin before end, some at a time.
+// take must not keep them.
 func (n *Node) eachRecords(ctx context.Context, of *api.SegmentPlaces, end int64, take func([]byte) error) error {
+	buf, release := n.buffer()
+	defer release()
 	for at := int64(segment.Start); at < end; {
 		var records []byte
 		err := n.fromAny(ctx, of, at+1, func(ctx context.Context, from *api.ReplicaPlace) (err error) {
-			records, err = n.recordsOf(ctx, from, &api.ReadRecordsRequest{
+			records, err = n.recordsOf(ctx, from, buf, &api.ReadRecordsRequest{
 				Worker: from.GetWorker(), Segment: of.GetSegment(), Replica: from.GetId(), Position: at, End: end,
 			})
 			return err
@@ -62,16 +66,16 @@ func (n *Node) eachRecords(ctx context.Context, of *api.SegmentPlaces, end int64
 	return nil
 }
 
-func (n *Node) recordsOf(ctx context.Context, from *api.ReplicaPlace, r *api.ReadRecordsRequest) ([]byte, error) {
+// recordsOf returns records in buf, which comes from Node.space.
+func (n *Node) recordsOf(ctx context.Context, from *api.ReplicaPlace, buf []byte, r *api.ReadRecordsRequest) ([]byte, error) {
 	if from.GetWorker() == n.Worker {
-		reply, err := n.ReadRecords(ctx, r)
-		return reply.GetRecords(), err
+		return n.readRecords(buf[:spaceFor(r)], r)
 	}
 	client, err := n.Dial(from)
 	if err != nil {
 		return nil, err
 	}
-	reply, err := client.ReadRecords(ctx, r)
+	reply, err := client.ReadRecords(ctx, r, rpcconn.Into(buf[:cap(buf)]))
 	if err == nil && len(reply.GetRecords()) == 0 {
 		err = errors.New("it has sent no record")
 	}

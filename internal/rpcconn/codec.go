@@ -17,12 +17,20 @@ const (
 	maxMessages = 1 << 18 // nested ones, entries of maps included
 )
 
-// countingCodec is the codec for protobuf, but counts the content of a large request before it
-// decodes any of it.
-type countingCodec struct{ encoding.CodecV2 }
+// serverCodec is the codec for protobuf, but counts the content of a large request before it
+// decodes any of it, and does not copy a Bulk.
+type serverCodec struct{ encoding.CodecV2 }
+
+// Marshal implements encoding.CodecV2.
+func (c serverCodec) Marshal(v any) (mem.BufferSlice, error) {
+	if m, ok := v.(Bulk); ok {
+		return marshalBulk(m)
+	}
+	return c.CodecV2.Marshal(v)
+}
 
 // Unmarshal implements encoding.CodecV2.
-func (c countingCodec) Unmarshal(data mem.BufferSlice, into any) error {
+func (c serverCodec) Unmarshal(data mem.BufferSlice, into any) error {
 	m, ok := into.(proto.Message)
 	if !ok || data.Len() <= maxMessages {
 		return c.CodecV2.Unmarshal(data, into)

@@ -75,7 +75,7 @@ func ServerOptions(through security.Transport) []grpc.ServerOption {
 		grpc.Creds(through.GRPC()),
 		grpc.ChainUnaryInterceptor(rpcerr.UnaryServerInterceptor),
 		grpc.ChainStreamInterceptor(rpcerr.StreamServerInterceptor),
-		grpc.ForceServerCodecV2(countingCodec{encoding.GetCodecV2(proto.Name)}),
+		grpc.ForceServerCodecV2(serverCodec{encoding.GetCodecV2(proto.Name)}),
 		grpc.StaticStreamWindowSize(window), grpc.StaticConnWindowSize(window),
 		grpc.NumStreamWorkers(streamWorkers),
 		grpc.MaxRecvMsgSize(MaxMessage),
