@@ -189,7 +189,8 @@ func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
 		Timeout: w.cfg.PeerTimeout.Std(), Counters: &w.counters.origins, Log: w.log,
 	})
 	w.source, err = origin.NewUnderStore(origin.UnderStoreConfig{
-		Mounts: w.mounts, Trees: w.native, Peers: w.peers, Refresh: w.refresh, Semaphore: w.sem, Tier: w.tier, Security: w.deps.Security, Counters: &w.counters.origins,
+		Mounts: w.mounts, Trees: w.native, Watch: w.watch, Peers: w.peers, Refresh: w.refresh,
+		Semaphore: w.sem, Tier: w.tier, Security: w.deps.Security, Counters: &w.counters.origins,
 	}, reg)
 	w.fetcher = fetch.New(fetch.Config{
 		Tier: w.tier, Origin: origin.Chain{w.peers, w.source}, Placement: w.owners,

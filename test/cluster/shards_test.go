@@ -224,7 +224,9 @@ func TestShardsComeWithAge(t *testing.T) {
 func TestShardsWithFlippedBits(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
-	r := startReplicated(t, 1, block.Shards, nil, "encode_after=never")
+	r := startReplicated(t, 1, block.Shards, func(cfg *Config) {
+		cfg.Env = append(cfg.Env, "MILLRACE_CLIENT_READ_RETRY_FOR=10s")
+	}, "encode_after=never")
 	r.put(t, r.on(t, 0), "/scratch/f", 8<<20)
 	flipIn := func(shard string, at int64) {
 		all, err := os.ReadFile(shard)
@@ -248,6 +250,11 @@ func TestShardsWithFlippedBits(t *testing.T) {
 	found := r.fsckNames(t, "", "damaged /scratch/f")
 	if lost := found[client.FsckDamaged][0].Bytes; lost > 6*block.MaxRecord {
 		t.Errorf("three flipped bits cost %d bytes", lost)
+	}
+	r.run(t, "free", "/scratch/f")
+	r.refuses(t, "fewer than 4 shards", "cat", "/scratch/f")
+	if r.sum(t, "millrace_worker_ufs_errors_total") == 0 {
+		t.Error("no worker counts the read as an error of the under-store")
 	}
 }
 

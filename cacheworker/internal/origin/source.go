@@ -64,7 +64,10 @@ func (u *UnderStore) fromTree(ctx context.Context, t *block.Ticket, e block.Exte
 		return err
 	case object.GetMount() != 0:
 		return u.fromUnderStore(ctx, object.GetMount(), func(below source) error { return use(source{tree, below.share, true, object}) })
-	case object != nil, u.cfg.Mounts.Spec(t.MountID).GetUri() == ufs.NativeURI:
+	case u.cfg.Mounts.Spec(t.MountID).GetUri() == ufs.NativeURI:
+		tree = u.cfg.Watch.Store(tree, t.MountID) // the segments are this under-store
+		fallthrough
+	case object != nil:
 		return u.fromUnderStore(ctx, t.MountID, func(below source) error { return use(source{tree, below.share, true, nil}) })
 	default:
 		return use(source{tree, &u.segments, true, nil})

@@ -36,7 +36,8 @@ const (
 type UnderStoreConfig struct {
 	Mounts *mounttable.Table
 	Trees  Trees
-	Peers  Origin // is asked for the objects that files of snapshots stand for
+	Watch  *ufs.Watch // is told how the reads of native files end; may be nil
+	Peers  Origin     // is asked for the objects that files of snapshots stand for
 	// Refresh asks the masters for their mount table, until found holds.
 	Refresh   func(ctx context.Context, found func() bool) error
 	Semaphore *admit.Semaphore
