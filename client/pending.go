@@ -44,7 +44,7 @@ func pendingChangesOf(keys []*api.PendingKey) []PendingChange {
 	all := make([]PendingChange, 0, len(keys))
 	for _, k := range keys {
 		all = append(all, PendingChange{
-			Path: string(k.GetPath()), State: strings.ToLower(strings.TrimPrefix(k.GetState().String(), "STATE_")),
+			Path: string(k.GetPath()), State: lowered(k.GetState(), "STATE_"),
 			Dir: k.GetDir(), Delete: k.GetDelete(), Size: k.GetSize(), Since: time.UnixMilli(k.GetSinceMs()).UTC(),
 			Reason: string(k.GetReason()), SavedAs: string(k.GetSavedAs()),
 		})

@@ -1,6 +1,10 @@
 package fsm
 
-import "strings"
+import (
+	"strings"
+
+	"millrace/internal/access"
+)
 
 // Owner is who submitted a job: ROLE/NAME for a caller with a certificate or a token, as in
 // the audit log, and any name without a slash for other callers. It is empty if not known.
@@ -14,6 +18,14 @@ func (o Owner) Authenticated() bool { return strings.Contains(string(o), "/") }
 func (o Owner) Grantee() (name string, ok bool) {
 	role, name, ok := strings.Cut(string(o), "/")
 	return name, ok && role != "admin" && role != "master"
+}
+
+// Rights returns what the owner may do now. Without security that is everything.
+func (o Owner) Rights(st *State, secure bool) access.Rights {
+	if name, ok := o.Grantee(); ok && secure {
+		return st.Access.RightsOf(name)
+	}
+	return access.All(string(o))
 }
 
 // overShare reports whether an owner that has own of the total entries in a table must

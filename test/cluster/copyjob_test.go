@@ -289,7 +289,7 @@ func copyRefusals(t *testing.T, b between) {
 	wantFailed(t, j, failed, "the source is empty", "/scratch/refused")
 	b.wantNames(t, "/scratch/refused", "d/f")
 
-	// A directory gives way to a file only with --delete.
+	// A file replaces a directory only with --delete.
 	b.put(t, "/scratch/flat/d")
 	j, failed = b.try(t, copyOf("/scratch/flat", "/scratch/refused"))
 	wantFailed(t, j, failed, "copy with --delete", "/scratch/flat/d")

@@ -15,7 +15,6 @@ import (
 	"millrace/cachemaster/internal/copyjob"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
-	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
 	"millrace/loadjob"
@@ -62,10 +61,7 @@ func copyProto(c *fsm.Copy) *api.CopySpec {
 // runCopy is run for a copy. The error is why nothing can be planned.
 func (r *jobRun) runCopy(ctx context.Context, err error) {
 	spec, s, tracker := r.job.Spec.Copy, r.s, r.tracker()
-	rights := access.All("")
-	if name, ok := s.owners.of(r.job.ID, &r.job.Spec).Grantee(); ok && s.Secure() {
-		rights = s.Raft.State().Access.RightsOf(name)
-	}
+	rights := s.owners.of(r.job.ID, &r.job.Spec).Rights(s.Raft.State(), s.Secure())
 	var refused error
 	r.copy, refused = copyjob.New(ctx, copyjob.Deps{
 		Writing: s.Writing, Namespace: s.Namespace, State: s.Raft.State, Worker: r.anyWorker,

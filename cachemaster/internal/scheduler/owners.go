@@ -58,11 +58,8 @@ func (s *Scheduler) setOwner(ctx context.Context, c *fsm.SubmitJob) {
 // paths. It is "" otherwise. It follows from the current grants, so a new grant resumes
 // the schedule.
 func (s *Scheduler) stopped(st *fsm.State, sc *fsm.Schedule) string {
-	name, ok := s.owners.of(sc.ID, &sc.Spec).Grantee()
-	if !ok || !s.Secure() {
-		return ""
-	}
-	rights := st.Access.RightsOf(name)
+	rights := s.owners.of(sc.ID, &sc.Spec).Rights(st, s.Secure())
+	name := rights.Name
 	if c := sc.Spec.Copy; c != nil {
 		if authz.MayCopy(rights, string(c.Source), string(c.Target)) != nil {
 			return name + " may no longer read " + string(c.Source) + " or write " + string(c.Target)

@@ -161,10 +161,7 @@ func (s *Service) runDue(ctx context.Context, sc tree.Schedule) error {
 
 // rightsOf returns what the owner of a schedule may do now.
 func (s *Service) rightsOf(sc tree.Schedule) access.Rights {
-	if name, ok := fsm.Owner(sc.GetOwner()).Grantee(); ok && s.Secure() {
-		return s.Raft.State().Access.RightsOf(name)
-	}
-	return access.All(sc.GetOwner())
+	return fsm.Owner(sc.GetOwner()).Rights(s.Raft.State(), s.Secure())
 }
 
 func (s *Service) checkOwner(sc tree.Schedule) error {
