@@ -293,6 +293,11 @@ func copyRefusals(t *testing.T, b between) {
 	b.put(t, "/scratch/flat/d")
 	j, failed = b.try(t, copyOf("/scratch/flat", "/scratch/refused"))
 	wantFailed(t, j, failed, "copy with --delete", "/scratch/flat/d")
+
+	// A directory replaces a file, also if it has further directories.
+	b.put(t, "/scratch/deep/d/e/f")
+	b.copy(t, copyOf("/scratch/deep", "/scratch/flat"))
+	b.wantNames(t, "/scratch/flat", "d/e/f")
 }
 
 func copyFilters(t *testing.T, b between) {

@@ -107,7 +107,11 @@ func (p *planner) plan(ctx context.Context, both pair) (err error) {
 	taken = p.isAhead(src) && taken && p.job.Scope.Covers(name)
 	switch {
 	case src.isDir():
-		p.dirs = append(p.dirs, &dir{node: src, exists: dst != nil, inTheWay: p.extras.at(src.key), wanted: taken})
+		d := &dir{node: src, exists: dst != nil, wanted: taken}
+		if file := p.extras.at(src.key); file != nil && file.key+"/" == src.key { // and not in the way of one above
+			d.inTheWay = file
+		}
+		p.dirs = append(p.dirs, d)
 		if taken && keepsAttr(p.to) {
 			_, err = p.enter(ctx)
 		}
