@@ -44,8 +44,7 @@ func (s *Service) renameBelow(ctx context.Context, o *over, asked []string) (*ap
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), renameTimeout)
 	defer cancel()
-	err = s.renameInStore(ctx, namespace.Place{Mount: m, Path: from}, to, rename.GetNoReplace())
-	if s.Namespace.Wrote(nil, []string{absolute(m, from), absolute(m, to)}); err != nil {
+	if err := s.renameInStore(ctx, namespace.Place{Mount: m, Path: from}, to, rename.GetNoReplace()); err != nil {
 		return nil, &namespace.UFSError{Err: err}
 	}
 	rename.MadeBelow = true
@@ -78,6 +77,10 @@ func (s *Service) renameInStore(ctx context.Context, from namespace.Place, to st
 	}
 	return s.withWriter(ctx, from.Mount, func(w ufs.Writer) error {
 		_, err := w.Rename(ctx, dir, ufs.Draft{Path: to, ID: rand.Text()}, over)
+		// After a refusal the last listing stays right. During an outage it is all that shows these names.
+		if kind := errs.KindOf(err); kind != errs.NotEmpty && kind != errs.Permission && kind != errs.ReadOnly {
+			s.Namespace.Wrote(nil, []string{absolute(from.Mount, from.Path), absolute(from.Mount, to)})
+		}
 		return err
 	})
 }

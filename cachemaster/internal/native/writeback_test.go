@@ -232,6 +232,23 @@ func TestWorkGoesOnDuringAnOutage(t *testing.T) {
 	})
 }
 
+func TestRefusedRenameHidesNothingDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, "file:///dir", nil)
+		r.setForeign("dir/", "")
+		r.setForeign("dir/f", "1")
+		r.setForeign("file", "2")
+		r.wantChildren("", "dir/", "file of 1")
+		if err := r.edit(edit.Request{Op: edit.Rename, Path: "/dir", To: "/file"}); !errors.Is(err, errs.NotDir) {
+			t.Fatalf("the rename: %v", err)
+		}
+		r.skip(time.Hour)
+		r.setAway(time.Minute)
+		r.wantChildren("", "dir/", "file of 1")
+	})
+}
+
 // TestOutageCostsLittle wants the requests and the scheduler's work not to grow with the backlog.
 func TestOutageCostsLittle(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
