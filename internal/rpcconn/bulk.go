@@ -31,7 +31,7 @@ const (
 // payloadPool is a mem.BufferPool that does not clear its buffers, as gRPC's do.
 type payloadPool struct{ free sync.Pool }
 
-var payloads = &payloadPool{sync.Pool{New: func() any { return new([mostPooled]byte) }}}
+var payloads = &payloadPool{sync.Pool{New: func() any { return new([mostPooled]byte) }}} //nolint:gochecknoglobals // shared by all servers, as gRPC's pool is
 
 func (p *payloadPool) Get(length int) *[]byte {
 	if length < leastPooled || length > mostPooled {
