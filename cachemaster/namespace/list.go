@@ -116,7 +116,7 @@ func (n *Namespace) listUFS(ctx context.Context, index uint64, m fsm.Mount, rel 
 			}
 		}
 		n.misses.Add(1)
-		r, err := n.joinListing(ctx, index, m, rel, false, 0)
+		r, err := n.listUncached(ctx, index, m, rel, 0, true)
 		if err != nil {
 			yield(File{}, err)
 			return
@@ -152,20 +152,52 @@ func (n *Namespace) joinable(l *listing, rel string) bool {
 // joinable, or starts one. It is in the order of the keys if ordered. The caller
 // wants most items, or all for 0.
 func (n *Namespace) joinListing(ctx context.Context, index uint64, m fsm.Mount, rel string, ordered bool, most int) (*listingReader, error) {
-	return n.shareListing(ctx, index, m, rel, ufs.ListOptions{Ordered: ordered, Want: most}, true)
+	return n.shareListing(ctx, index, m, rel, ufs.ListOptions{Ordered: ordered, Want: most})
 }
 
-// shareListing is joinListing. A listing that it starts is renewed only if inUse.
-func (n *Namespace) shareListing(ctx context.Context, index uint64, m fsm.Mount, rel string, opts ufs.ListOptions, inUse bool) (*listingReader, error) {
-	key := listKey{statKey{mount: m.ID, changed: m.Changed, path: rel}, opts.Ordered}
-	shared := m.Freshness != fsm.FreshAlways
+// shareListing is joinListing with all options.
+func (n *Namespace) shareListing(ctx context.Context, index uint64, m fsm.Mount, rel string, opts ufs.ListOptions) (*listingReader, error) {
 	n.listMu.Lock()
 	defer n.listMu.Unlock()
-	if l := n.lists[key]; l != nil && shared && n.joinable(l, rel) {
-		if r, ok := l.joinWith(opts); ok {
-			return r, nil
-		}
+	if r := n.joinRunning(m, rel, opts); r != nil {
+		return r, nil
 	}
+	return n.startListing(ctx, index, m, rel, opts, true)
+}
+
+// listUncached is joinListing for a caller that has just had a cache miss. A listing that has
+// ended since is not made again: it enters the cache before it leaves n.lists.
+func (n *Namespace) listUncached(ctx context.Context, index uint64, m fsm.Mount, rel string, most int, inUse bool) (*listingReader, error) {
+	opts := ufs.ListOptions{Want: most}
+	n.listMu.Lock()
+	defer n.listMu.Unlock()
+	if r := n.joinRunning(m, rel, opts); r != nil {
+		return r, nil
+	}
+	if e, ok := n.cache.listing(versionOf(m), rel); ok && m.Freshness != fsm.FreshAlways && !e.due(n.now()) {
+		return replay(e), nil
+	}
+	return n.startListing(ctx, index, m, rel, opts, inUse)
+}
+
+func listKeyOf(m fsm.Mount, rel string, ordered bool) listKey {
+	return listKey{statKey{mount: m.ID, changed: m.Changed, path: rel}, ordered}
+}
+
+// joinRunning joins the listing that is under way; nil if there is none, or if it is too late for
+// that. listMu is held.
+func (n *Namespace) joinRunning(m fsm.Mount, rel string, opts ufs.ListOptions) *listingReader {
+	l := n.lists[listKeyOf(m, rel, opts.Ordered)]
+	if l == nil || m.Freshness == fsm.FreshAlways || !n.joinable(l, rel) {
+		return nil
+	}
+	r, _ := l.joinWith(opts)
+	return r
+}
+
+// startListing starts a listing, which is renewed only if inUse. listMu is held.
+func (n *Namespace) startListing(ctx context.Context, index uint64, m fsm.Mount, rel string, opts ufs.ListOptions, inUse bool) (*listingReader, error) {
+	key := listKeyOf(m, rel, opts.Ordered)
 	expires, keep := n.freshness(m)
 	// A client whose list was cut counts on the order that it has had, and HDFS has
 	// its own.
@@ -199,7 +231,7 @@ func (n *Namespace) shareListing(ctx context.Context, index uint64, m fsm.Mount,
 	l.mu.Lock()
 	l.cancel = cancel
 	l.mu.Unlock()
-	if shared {
+	if m.Freshness != fsm.FreshAlways {
 		n.lists[key] = l
 	}
 	return r, nil

@@ -74,6 +74,14 @@ func newListing(bound int, o origin, expires, absence time.Time) *listing {
 	return &listing{bound: bound, origin: o, expires: expires, absence: absence, readers: make(map[*listingReader]struct{}), wake: make(chan struct{})}
 }
 
+// replay returns a reader of a cached listing.
+func replay(e *metaEntry) *listingReader {
+	l := newListing(0, e.origin, e.expires, e.relist)
+	l.items.items, l.leftOut.items, l.marker, l.done = e.children, e.leftOut, e.marker, true
+	r, _ := l.join(0)
+	return r
+}
+
 // join admits a caller that wants so many items, or all for 0; false if it
 // comes too late to see all.
 func (l *listing) join(most int) (*listingReader, bool) {

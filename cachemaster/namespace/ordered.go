@@ -266,7 +266,7 @@ func (l *orderedList) join(whole bool) (*listingReader, error) {
 	case l.opts.After != "":
 		return l.underWay(), nil
 	case !whole:
-		return l.n.shareListing(l.ctx, l.index, l.mount, l.dir, l.opts, true)
+		return l.n.shareListing(l.ctx, l.index, l.mount, l.dir, l.opts)
 	}
 	r, err := l.n.joinListing(l.ctx, l.index, l.mount, l.dir, true, 0)
 	if err != nil {
@@ -290,12 +290,7 @@ func (l *orderedList) join(whole bool) (*listingReader, error) {
 func (l *orderedList) underWay() *listingReader {
 	l.n.listMu.Lock()
 	defer l.n.listMu.Unlock()
-	running := l.n.lists[listKey{statKey{mount: l.mount.ID, changed: l.mount.Changed, path: l.dir}, true}]
-	if running == nil || !l.n.joinable(running, l.dir) {
-		return nil
-	}
-	r, _ := running.join(0)
-	return r
+	return l.n.joinRunning(l.mount, l.dir, ufs.ListOptions{Ordered: true})
 }
 
 // cached lists what the cache has of the whole directory.

@@ -212,7 +212,7 @@ func (n *Namespace) walkAhead(ctx context.Context, m fsm.Mount, w *treeWalk) {
 // walks is held.
 func (n *Namespace) listForWalk(ctx context.Context, index uint64, m fsm.Mount, d *walkedDir) error {
 	t, w, pages := n.walks, d.walk, d.walk.pages
-	r, err := n.shareListing(ctx, index, m, d.key.path, ufs.ListOptions{Want: pages * namesPerList}, false)
+	r, err := n.listUncached(ctx, index, m, d.key.path, pages*namesPerList, false)
 	if err != nil {
 		return err
 	}

@@ -198,6 +198,25 @@ func TestWalkAheadIsNotSeen(t *testing.T) {
 	})
 }
 
+// TestListingEndsAfterMiss: a listing that ends between a caller's cache miss and its join is not made again.
+func TestListingEndsAfterMiss(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n, s := farTree(t, nil, 3)
+		list(t, n, "/")
+		synctest.Wait()
+		r, err := n.listUncached(t.Context(), n.state().Index, n.state().Mounts[0], "", 0, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.leave()
+		whole := keeps(t.Context(), r)
+		if pages := s.pagesAtRest(); !whole || r.pos != 3 || pages != 1 {
+			t.Errorf("%d names (whole: %v) for %d requests, want 3 for one", r.pos, whole, pages)
+		}
+	})
+}
+
 // TestJoinEndingListing: a program that comes just after a listing ahead was cut gets its own.
 func TestJoinEndingListing(t *testing.T) {
 	t.Parallel()
