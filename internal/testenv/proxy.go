@@ -241,6 +241,10 @@ func (p *CountingProxy) rewrite(r *httputil.ProxyRequest) {
 	r.Out.URL.Scheme, r.Out.URL.Host = p.upstream.Scheme, p.upstream.Host
 	r.Out.URL.RawQuery = r.In.URL.RawQuery
 	r.Out.Host = r.In.Host
+	// MinIO closes the connection without notice after a failed condition, and net/http would
+	// repeat only a read that meets this.
+	r.Out.Close = r.In.Method != http.MethodGet && r.In.Method != http.MethodHead &&
+		(r.In.Header.Get("If-Match") != "" || r.In.Header.Get("If-None-Match") != "")
 	if body := r.Out.Body; r.Out.ContentLength > 0 {
 		// The transport reads once more behind the end. The server has closed the body if
 		// the answer has begun by then, and that error would cut the answer off.

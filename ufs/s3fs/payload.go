@@ -229,10 +229,18 @@ func (s *sender) RoundTrip(req *http.Request) (*http.Response, error) {
 		req = req.WithContext(ctx)
 		req.Body = s.limiter.Body(ctx, &payloadReader{payload: p}, "")
 	}
+	next := s.next
 	if req.Header.Get(copySourceHeader) != "" || req.Method == http.MethodPost && req.URL.Query().Has("uploadId") {
-		return s.slow.RoundTrip(req)
+		next = s.slow
 	}
-	return s.next.RoundTrip(req)
+	resp, err := next.RoundTrip(req)
+	if err == nil && resp.StatusCode == http.StatusPreconditionFailed && req.Method != http.MethodGet && req.Method != http.MethodHead {
+		// MinIO now closes the connection without notice, and the outcome of the next change on it
+		// would be unknown. A connection whose answer is not read is not used again.
+		_ = resp.Body.Close() // the status says it all
+		resp.Body, resp.ContentLength = http.NoBody, 0
+	}
+	return resp, err
 }
 
 // bulkConn is a connection that writes bodies by frames, where net/http would allocate

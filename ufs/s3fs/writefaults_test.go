@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -200,6 +201,24 @@ func TestWriteRefusedEarly(t *testing.T) {
 			if err := p.Try(t.Context(), "f", old.Tag, data[:len(data)>>(i%4)]); !errors.Is(err, errs.Stale) {
 				t.Fatalf("with the options %v: %v", options, err)
 			}
+		}
+	}
+}
+
+// MinIO closes a connection without notice after a failed condition. No other change is sent on it.
+func TestWriteAfterFailedCondition(t *testing.T) {
+	var refusedOn sync.Map
+	s := fakeStore(t, nil, func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		if _, again := refusedOn.LoadOrStore(r.RemoteAddr, true); again {
+			panic(http.ErrAbortHandler)
+		}
+		answerError(w, http.StatusPreconditionFailed, "PreconditionFailed", "it exists")
+	})
+	for i := range 3 {
+		_, raw := s.putObject(t.Context(), "f", content{body: strings.NewReader("x"), size: 1}, http.Header{}, http.Header{"If-None-Match": {"*"}})
+		if err := s.failChange(t.Context(), raw); !errors.Is(err, errs.Stale) {
+			t.Errorf("write %d: %v", i, err)
 		}
 	}
 }
