@@ -63,10 +63,11 @@ func (r *replicated) awaitShards(t *testing.T) {
 	}))
 }
 
-// keepReading reads all files from their segments again and again. rounds waits for two more passes.
+// keepReading reads all files from their segments again and again. rounds waits for two more passes,
+// with a timeout for each file: a pass takes most of one under the race detector on a busy machine.
 func (r *replicated) keepReading(t *testing.T, cl *client.Client) (rounds, stop func()) {
 	t.Helper()
-	var passes atomic.Int64
+	var passes, reads atomic.Int64
 	ctx, cancel := context.WithCancel(t.Context())
 	g, failed := errgroup.WithContext(context.WithoutCancel(ctx))
 	g.Go(func() error {
@@ -81,6 +82,7 @@ func (r *replicated) keepReading(t *testing.T, cl *client.Client) (rounds, stop 
 				if err = errors.Join(err, f.Close()); err != nil || !slices.Equal(got, want) {
 					return errors.Join(err, fmt.Errorf("%s is not read right", path))
 				}
+				reads.Add(1)
 			}
 		}
 		return nil
@@ -91,13 +93,15 @@ func (r *replicated) keepReading(t *testing.T, cl *client.Client) (rounds, stop 
 	}
 	t.Cleanup(stop)
 	return func() {
-		from := passes.Load()
-		must.OK(t, Until(bounded(t), func() error {
-			if failed.Err() == nil && passes.Load() < from+2 {
-				return errors.New("the reader does not get on")
-			}
-			return nil
-		}))
+		for end := passes.Load() + 2; failed.Err() == nil && passes.Load() < end; {
+			before := reads.Load()
+			must.OK(t, Until(bounded(t), func() error {
+				if failed.Err() == nil && reads.Load() == before {
+					return errors.New("the reader does not get on")
+				}
+				return nil
+			}))
+		}
 		must.OK(t, context.Cause(failed))
 	}, stop
 }
