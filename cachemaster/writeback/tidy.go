@@ -77,6 +77,9 @@ func (v *volume) isOwnObstacle(ctx context.Context, k *tree.Key, found *api.Stor
 	if tag := string(found.GetTag()); tag == ufs.Absent || !k.IsDir() && tag != ufs.DirVersion {
 		return false, nil
 	}
+	if !k.IsDir() && !k.IsPending() && k.GetSize() > 0 {
+		return false, nil // the file is gone: a directory of its name hides only an empty one
+	}
 	var watched []*tree.Key
 	err = v.Trees.Read(func(t *tree.Tx) error {
 		watched = watchedAround(t, k)

@@ -375,6 +375,27 @@ func TestDirectoryOutlastsTheDeletesInIt(t *testing.T) {
 	})
 }
 
+// A directory whose delete had no answer does not keep a file in its place from being found gone.
+func TestRemovedFileUncoversADirectory(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		must.OK(r.t, r.edit(edit.Request{Op: edit.Mkdir, Path: "/d"}))
+		r.wantFailed()
+		must.OK(r.t, r.edit(edit.Request{Op: edit.Remove, Path: "/d", Dir: true}))
+		r.save("d", "ours")
+		r.setForeign("d/x", "theirs")
+		r.locked(func() { r.faults.request = 1 })
+		r.sleep(time.Minute)
+		r.locked(func() { r.faults.request = 0 })
+		r.wantFailed()
+		r.wantObjects("d/x=theirs", "d=ours")
+
+		r.locked(func() { delete(r.bucket.objects, "d") })
+		if f, err := r.stat("d", true); err != nil || describe(&f) != "d/" {
+			r.t.Errorf("it is %s, %v", describe(&f), err)
+		}
+	})
+}
+
 func TestListShowsADirectoryThatComesAboutMeanwhile(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		var want []string
