@@ -235,7 +235,7 @@ func (s *sender) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	resp, err := next.RoundTrip(req)
 	if err == nil && resp.StatusCode == http.StatusPreconditionFailed && req.Method != http.MethodGet && req.Method != http.MethodHead {
-		// MinIO now closes the connection without notice, and the outcome of the next change on it
+		// After this answer MinIO closes the connection without notice, and the outcome of the next change on it
 		// would be unknown. A connection whose answer is not read is not used again.
 		_ = resp.Body.Close() // the status says it all
 		resp.Body, resp.ContentLength = http.NoBody, 0
