@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"millrace/gateway/internal/httpd"
 	"millrace/gateway/judge"
 	"millrace/internal/access"
 	"millrace/internal/errs"
@@ -29,7 +30,7 @@ func (s *Server) wantsSignatures() bool { return s.keys != nil || s.authorizer.R
 // authenticate identifies the caller, or refuses the request.
 func (s *Server) authenticate(ctx context.Context, c *call) (err error) {
 	if s.authorizer.On() {
-		peer := peerOf(ctx)
+		peer := httpd.PeerOf(ctx)
 		if peer.Refused != nil && peer.TLS {
 			return peer.Refused
 		}
@@ -91,10 +92,10 @@ func (s *Server) verifyByMasters(ctx context.Context, c *call, sig *signature) (
 		return access.Rights{}, invalid("AuthorizationHeaderMalformed", "The region of the signature must be at most 64 characters of ASCII.")
 	}
 	peer := fairshare.PeerIn(ctx)
-	if err := enter(ctx, s.slots, peer); err != nil {
+	if err := s.enter(ctx, peer, false); err != nil {
 		return access.Rights{}, err
 	}
-	defer s.slots.Release(peer)
+	defer s.http.Leave(peer, false)
 	if sig.v2 != nil {
 		holder, valid, err := s.authorizer.Verify(ctx, sig.accessKey, sig.v2.text, sig.value)
 		if err == nil && !valid {

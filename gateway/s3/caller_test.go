@@ -25,6 +25,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"millrace/client"
+	"millrace/gateway/internal/httpd"
 	"millrace/gateway/judge"
 	"millrace/gateway/judge/judgetest"
 	"millrace/internal/access"
@@ -285,7 +286,7 @@ func TestListAboveGrantsAgainstModel(t *testing.T) {
 }
 
 func TestBothKindsOfConnection(t *testing.T) {
-	c, data := newFakeCluster(t), pattern(chunk+lendWorth)
+	c, data := newFakeCluster(t), pattern(httpd.Chunk+httpd.LendWorth)
 	c.lends = true
 	c.put("/m/o", data)
 	g := serveSecured(t, c, someMasters(), security.Permissive, false)

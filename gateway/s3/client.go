@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"millrace/client"
+	"millrace/gateway/internal/httpd"
 )
 
 // Client is what the gateway needs of the cluster. Its methods are called
@@ -47,7 +48,7 @@ type describer interface {
 var (
 	_ Changer   = sdk{}
 	_ forwarder = sdk{}
-	_ describer = sdkFile{}
+	_ describer = httpd.SDKFile{}
 )
 
 // File is one version of an open file.
@@ -66,11 +67,7 @@ type File interface {
 }
 
 // Loan locates the bytes of one read in a local file. It is valid until Release.
-type Loan interface {
-	FD() int
-	Offset() int64
-	Release()
-}
+type Loan = httpd.Loan
 
 // ClientOf adapts the SDK to Client.
 func ClientOf(c *client.Client) Client { return sdk{c} }
@@ -82,21 +79,5 @@ func (s sdk) Open(ctx context.Context, path string) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return sdkFile{f}, nil
-}
-
-type sdkFile struct{ *client.File }
-
-func (f sdkFile) SeekLocal(ctx context.Context) {
-	if d, err := f.Descriptor(ctx); err == nil { // else the worker serves
-		f.UseDescriptor(d)
-	}
-}
-
-func (f sdkFile) ReadOrLend(ctx context.Context, p []byte, off int64) (int, Loan, error) {
-	n, l, err := f.File.ReadOrLend(ctx, p, off)
-	if l == nil {
-		return n, nil, err
-	}
-	return n, l, err
+	return httpd.SDKFile{File: f}, nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"millrace/block"
 	"millrace/client"
+	"millrace/gateway/internal/httpd"
 )
 
 // completion is the commit of an upload.
@@ -161,7 +162,7 @@ func (u *upload) commit(staged *client.Writer, pieces []block.Extent, o client.W
 		return nil, err
 	}
 	defer w.Abort()
-	buf := make([]byte, chunk)
+	buf := make([]byte, httpd.Chunk)
 	for _, p := range pieces {
 		if _, err := io.CopyBuffer(w, io.NewSectionReader(staged, p.Offset, p.Length), buf); err != nil {
 			return nil, err

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/netip"
 	"path"
 	"strings"
 	"time"
 
+	"millrace/gateway/internal/httpd"
 	"millrace/gateway/judge"
 	"millrace/internal/bounds"
 	"millrace/internal/size"
@@ -76,7 +76,7 @@ func (c *Config) Validate() error {
 		seen[name] = true
 	}
 	for _, h := range c.HostNames {
-		if _, err := netip.ParseAddr(h); err == nil || h == "" || strings.ContainsAny(h, ":/ ") {
+		if !httpd.IsHostName(h) {
 			bad("host_names", fmt.Sprintf("%q", h), "a name without a port, such as cache.example.com")
 		}
 	}

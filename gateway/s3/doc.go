@@ -9,7 +9,7 @@
 // parsed in one place (operation.go) and, if keys are configured, their signatures are verified
 // (signature.go). Objects (open.go, object.go) are opened by the SDK. The first bytes are read before the
 // answer begins, so that a failure gets a status and a replaced object is opened again. Bytes in
-// a local file are sent with sendfile (conn.go). Files that are likely to be read next are
+// a local file are sent with sendfile (package httpd). Files that are likely to be read next are
 // prepared in the background (ahead.go). Each page of a listing (list.go) is made from one page
 // of the SDK's.
 //
@@ -42,6 +42,5 @@
 //   - A request takes bounded memory, whatever the size of objects and buckets. XML is counted
 //     while it is parsed (document.go).
 //   - Connections, requests and uploads are shared among users (package fairshare).
-//   - The position of a shared descriptor is never moved.
 //   - Run waits for all its goroutines.
 package s3

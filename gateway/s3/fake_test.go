@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/gateway/internal/httpd"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 )
@@ -230,7 +231,7 @@ func (f *fakeFile) ReadAtContext(ctx context.Context, p []byte, off int64) (int,
 }
 
 func (f *fakeFile) ReadOrLend(ctx context.Context, p []byte, off int64) (int, Loan, error) {
-	if f.shared == nil || len(p) < lendWorth {
+	if f.shared == nil || len(p) < httpd.LendWorth {
 		n, err := f.ReadAtContext(ctx, p, off)
 		return n, nil, err
 	}
@@ -275,7 +276,7 @@ func run(t testing.TB, s *Server) string {
 			t.Error(err)
 		}
 	})
-	return "http://" + s.l.Addr().String()
+	return "http://" + s.http.Addr().String()
 }
 
 // anyAddress is a listener that says that everybody reaches it, and is on loopback.

@@ -64,6 +64,6 @@ func plainHosts(hosts func() []string) prometheus.Collector {
 func (m *metrics) count(c *call) {
 	m.requests.WithLabelValues(string(c.op), strconv.Itoa(c.status)).Inc()
 	m.received.Add(float64(c.received))
-	m.lent.Add(float64(c.lent))
-	m.copied.Add(float64(c.copied))
+	m.lent.Add(float64(c.sent.Lent))
+	m.copied.Add(float64(c.sent.Copied))
 }

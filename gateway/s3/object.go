@@ -4,26 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"strconv"
 	"strings"
 	"time"
 
+	"millrace/block"
 	"millrace/client"
+	"millrace/gateway/internal/httpd"
 	"millrace/internal/errs"
 	"millrace/internal/s3call"
-	"millrace/internal/sendfile"
 )
 
 const (
-	// chunk is how much of an object is read, or sent from a local file, at once.
-	chunk = 1 << 20
-	// lendWorth is the size from which bytes are sent from a local file.
-	lendWorth = 64 << 10
-	// seekTimeout bounds the search for a local file: a worker that hangs is no reason to
-	// wait while others can serve.
-	seekTimeout = 100 * time.Millisecond
 	// openTries limits the attempts to open an object that is replaced before its first bytes are
 	// read.
 	openTries = 3
@@ -99,7 +92,8 @@ func (s *Server) serve(ctx context.Context, c *call, f opened) error {
 	if c.op == opHeadObject || part.length == 0 {
 		return c.beginObject(ctx, f, v, part)
 	}
-	return s.send(ctx, c, f, v, part)
+	to := httpd.Response{W: c.w, Sent: &c.sent, Begin: func() error { return c.beginObject(ctx, f, v, part) }}
+	return s.http.Send(ctx, to, f, block.Extent{Offset: part.off, Length: part.length})
 }
 
 // beginObject sends the status and the headers of an answer with a part of an object.
@@ -143,102 +137,4 @@ func (c *call) override() {
 			}
 		}
 	}
-}
-
-// buffer returns a buffer of one chunk, which the caller puts back into s.chunks.
-func (s *Server) buffer() *[]byte {
-	if buf, ok := s.chunks.Get().(*[]byte); ok {
-		return buf
-	}
-	return new(make([]byte, chunk))
-}
-
-// send sends a part of a file. It reads the first bytes before it sends the headers: if
-// they are not cached, their fetch brings the metadata too.
-func (s *Server) send(ctx context.Context, c *call, f opened, v version, part part) error {
-	buf := s.buffer()
-	defer s.chunks.Put(buf)
-	mayLend := part.length >= lendWorth && sendfile.Keeps(f.Entry().BlockSize)
-	if mayLend {
-		soon, cancel := context.WithTimeout(ctx, seekTimeout)
-		f.SeekLocal(soon)
-		cancel()
-	}
-	for part.length > 0 {
-		p := (*buf)[:min(part.length, chunk)]
-		var n int
-		var loan Loan
-		var err error
-		if mayLend && !c.encrypted {
-			n, loan, err = f.ReadOrLend(ctx, p, part.off)
-		} else {
-			n, err = f.ReadAtContext(ctx, p, part.off)
-		}
-		if err = filled(n, len(p), err); err == nil && c.status == 0 {
-			err = c.beginObject(ctx, f, v, part)
-		}
-		if err != nil {
-			if loan != nil {
-				loan.Release()
-			}
-			return err
-		}
-		if loan != nil {
-			err = c.sendLent(ctx, f, loan, p, part.off)
-		} else {
-			err = c.write(p)
-		}
-		if err != nil {
-			return err
-		}
-		part.off += int64(len(p))
-		part.length -= int64(len(p))
-	}
-	return nil
-}
-
-// filled returns why a read was short, or nil if it was not: any error then only means that the
-// file ends there. An error that wraps io.EOF may come from a connection.
-func filled(n, want int, err error) error {
-	switch {
-	case n == want:
-		return nil
-	case err == nil || err == io.EOF: //nolint:errorlint // see above
-		return io.ErrUnexpectedEOF
-	default:
-		return err
-	}
-}
-
-func (c *call) write(p []byte) error {
-	n, err := c.w.Write(p)
-	c.copied += int64(n)
-	return err
-}
-
-// sendLent sends the len(p) bytes at off of f from loan. If that fails, it reads the rest into p.
-func (c *call) sendLent(ctx context.Context, f File, loan Loan, p []byte, off int64) error {
-	from := lent{fd: loan.FD(), off: loan.Offset(), left: int64(len(p))}
-	to := socketOf(ctx)
-	if to != nil {
-		to.more = true
-	}
-	n, err := io.Copy(c.w, &from)
-	if to != nil {
-		to.more = false
-	}
-	loan.Release() // what waits in the socket's queue stays as it is, see sendfile.Keeps
-	c.lent += n
-	if n == int64(len(p)) {
-		return nil
-	}
-	if err != nil && !from.failed {
-		return err
-	}
-	p = p[n:]
-	read, err := f.ReadAtContext(ctx, p, off+n)
-	if err := filled(read, len(p), err); err != nil {
-		return err
-	}
-	return c.write(p)
 }

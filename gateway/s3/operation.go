@@ -2,7 +2,6 @@ package s3
 
 import (
 	"cmp"
-	"net"
 	"net/http"
 	"net/url"
 	"slices"
@@ -189,37 +188,4 @@ func readOperation(method string, t *target) operation {
 	default:
 		return opList
 	}
-}
-
-// hosts knows the names under which the gateway is reached.
-type hosts []string // lower-case, with a dot in front
-
-func newHosts(names []string) hosts {
-	list := hosts{".s3.localhost", ".localhost"}
-	for _, n := range names {
-		list = append(list, "."+strings.ToLower(strings.TrimSuffix(n, ".")))
-	}
-	return list
-}
-
-// find returns the bucket of a virtual-hosted-style Host header. ours reports whether the header
-// has one of the gateway's names, or an IP address.
-func (h hosts) find(host string) (bucket string, ours bool) {
-	if name, _, err := net.SplitHostPort(host); err == nil {
-		host = name
-	}
-	host = strings.TrimSuffix(host, ".")
-	if host == "" || net.ParseIP(strings.Trim(host, "[]")) != nil {
-		return "", true
-	}
-	lower := strings.ToLower(host)
-	for _, name := range h {
-		if lower == name[1:] {
-			return "", true
-		}
-		if strings.HasSuffix(lower, name) {
-			return host[:len(host)-len(name)], true
-		}
-	}
-	return "", false
 }

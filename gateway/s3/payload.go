@@ -13,7 +13,8 @@ import (
 	"os"
 	"strconv"
 	"strings"
-	"time"
+
+	"millrace/gateway/internal/httpd"
 )
 
 // maxPayload is the most that one request may bring, as with S3.
@@ -32,7 +33,7 @@ type payload struct {
 
 // payloadOf prepares to read the body of a signed request.
 func (s *Server) payloadOf(c *call) (*payload, error) {
-	p := &payload{from: stallingBody{c, s.stall}, size: c.r.ContentLength}
+	p := &payload{from: requestBody{c, s.http.Body(c.w, c.r)}, size: c.r.ContentLength}
 	h := c.r.Header
 	trailing, err := p.expect(h, c.op)
 	if err != nil {
@@ -110,11 +111,11 @@ func (p *payload) calculate(a checksum) {
 
 // transfer writes at most p.size bytes. It returns nil if these were all, and all digests hold.
 func (s *Server) transfer(to io.Writer, p *payload) error {
-	buf := s.buffer()
-	defer s.chunks.Put(buf)
+	buf := s.http.Buffer()
+	defer s.http.Reuse(buf)
 	p.calculate(p.sum.algorithm)
-	for left := p.size; left > 0; left -= chunk {
-		b := (*buf)[:min(left, chunk)]
+	for left := p.size; left > 0; left -= httpd.Chunk {
+		b := (*buf)[:min(left, httpd.Chunk)]
 		if _, err := io.ReadFull(p.from, b); isEnd(err) {
 			return wrongLength()
 		} else if err != nil {
@@ -157,22 +158,18 @@ func (p *payload) verify() error {
 	return nil
 }
 
-// stallingBody is the body of a request, which fails if the client sends nothing for a while.
-type stallingBody struct {
-	c     *call
-	stall time.Duration
+// requestBody counts the body of a request, and has the errors that S3 clients know.
+type requestBody struct {
+	c    *call
+	from io.Reader
 }
 
 // Read implements io.Reader.
-func (b stallingBody) Read(p []byte) (int, error) {
-	control := http.NewResponseController(b.c.w)
-	_ = control.SetReadDeadline(time.Now().Add(b.stall)) // on a closed connection the read fails too
-	n, err := b.c.r.Body.Read(p)
+func (b requestBody) Read(p []byte) (int, error) {
+	n, err := b.from.Read(p)
 	b.c.received += int64(n)
 	switch {
-	case err == nil:
-	case errors.Is(err, io.EOF):
-		_ = control.SetReadDeadline(time.Time{}) // or it would end the request during its commit
+	case err == nil, errors.Is(err, io.EOF):
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return 0, invalid("RequestTimeout", "Your socket connection to the server was not read from or written to within the timeout period.")
 	default:

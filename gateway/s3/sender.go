@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+
+	"millrace/gateway/internal/httpd"
 )
 
 // checkListener refuses to serve unsigned requests on an address other than loopback.
@@ -29,11 +31,10 @@ func (s *Server) checkSender(r *http.Request) (bucket string, err error) {
 				"Start it without that variable, or give the under-store the option endpoint.",
 		}
 	}
-	// Browsers say on whose behalf they ask; "none" is the user.
-	if site := r.Header.Get("Sec-Fetch-Site"); r.Header.Get("Origin") != "" || site != "" && site != "none" {
+	if httpd.FromWebPage(r) {
 		return "", denied("A web page sent this request from a browser. The gateway is for programs, and answers no pages.")
 	}
-	bucket, ours := s.hosts.find(r.Host)
+	bucket, ours := s.hosts.Find(r.Host)
 	if !ours && !s.wantsSignatures() {
 		return "", denied("The gateway does not know the name " + headerText(r.Host) + " as its own. It may belong to a web page " +
 			"that points it here (DNS rebinding). Use an IP address or localhost, or add the name to gateway.s3.host_names.")

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"millrace/gateway/internal/httpd"
 )
 
 // TestCheckSender: which requests are answered without keys.
@@ -46,7 +48,7 @@ func TestCheckSender(t *testing.T) {
 			t.Errorf("%s: %d %s, want %q", tc.header, got.status, got.body, tc.want)
 		}
 	}
-	if got := ask(t, http.MethodGet, base+"/b/o", "X-Long: "+strings.Repeat("x", maxHeader+8<<10)); got.status != http.StatusRequestHeaderFieldsTooLarge {
+	if got := ask(t, http.MethodGet, base+"/b/o", "X-Long: "+strings.Repeat("x", httpd.MaxHeader+8<<10)); got.status != http.StatusRequestHeaderFieldsTooLarge {
 		t.Errorf("a header of any length is taken: %d", got.status)
 	}
 	for _, method := range []string{http.MethodPut, http.MethodDelete, http.MethodPost} {

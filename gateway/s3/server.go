@@ -12,30 +12,20 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"millrace/gateway/internal/httpd"
 	"millrace/gateway/judge"
 	"millrace/internal/fairshare"
 )
 
-// Bounds of connections and requests.
+// The default and the least of Config.StallTimeout.
 const (
-	defaultStall  = time.Minute
-	leastStall    = time.Second
-	headerTimeout = 10 * time.Second // for a request's head, from its first byte on
-	idleTimeout   = 2 * time.Minute  // how long an unused connection is kept
-	maxHeader     = 32 << 10         // S3 takes 8 KiB; tokens in presigned URLs are long
-	slotTimeout   = 10 * time.Second // how long a request waits for others to end
-	grace         = 5 * time.Second  // for running requests at shutdown
-	// One in answersShare request slots is reserved for requests that move no object bytes, since
-	// slow clients can hold the others for any time.
-	answersShare = 8
-	// idleConnections is how many connections the peers share beside those of Config.MaxRequests.
-	idleConnections = 8192
+	defaultStall = time.Minute
+	leastStall   = time.Second
 )
 
 // Server is the gateway. It is made by New and runs in Run.
@@ -46,17 +36,14 @@ type Server struct {
 	uploads    *uploads
 	parts      *partCache
 	stall      time.Duration
-	l          net.Listener
+	http       *httpd.Server
 	log        *slog.Logger
 	metrics    *metrics
 	buckets    buckets
 	ahead      *ahead
-	hosts      hosts
+	hosts      httpd.Hosts
 	keys       *keys // nil: there is no file of keys
 	authorizer judge.Judge
-	slots      *fairshare.Slots // taken by each request that is answered
-	bodies     *fairshare.Slots // taken first by requests that move object bytes
-	chunks     sync.Pool        // of *[]byte, each chunk long
 	ids        atomic.Uint64
 }
 
@@ -71,17 +58,15 @@ func New(cfg Config, c Client, l net.Listener, log *slog.Logger, reg prometheus.
 	if err := checkListener(l, cfg.CredentialsFile != "" || cfg.Judge.Required()); err != nil {
 		return nil, err
 	}
-	l = fairshare.Listener(l, cfg.MaxRequests+idleConnections)
 	s := &Server{
-		client: c, l: listener{l, cfg.StallTimeout.Std(), cfg.Judge.Transport}, log: log, authorizer: cfg.Judge,
+		client: c, log: log, authorizer: cfg.Judge,
+		http:    httpd.New(l, httpd.Limits{MaxRequests: cfg.MaxRequests, Stall: cfg.StallTimeout.Std()}, cfg.Judge.Transport),
 		buckets: buckets{client: c, configured: cfg.Buckets},
 		ahead:   newAhead(c),
 		uploads: newUploads(cmp.Or(cfg.MaxUploads, defaultUploads), cmp.Or(cfg.UploadTimeout.Std(), defaultUploadTimeout)),
 		parts:   newPartCache(),
 		stall:   cfg.StallTimeout.Std(),
-		hosts:   newHosts(cfg.HostNames),
-		slots:   fairshare.New(cfg.MaxRequests),
-		bodies:  fairshare.New(max(cfg.MaxRequests-max(cfg.MaxRequests/answersShare, 1), 1)),
+		hosts:   httpd.NewHosts(cfg.HostNames),
 	}
 	s.changer, _ = c.(Changer)
 	s.forwarder, _ = c.(forwarder)
@@ -102,53 +87,9 @@ func New(cfg Config, c Client, l net.Listener, log *slog.Logger, reg prometheus.
 
 // Run serves until ctx ends, then gives requests under way a moment to end.
 func (s *Server) Run(ctx context.Context) error {
-	requests, stop := context.WithCancel(context.WithoutCancel(ctx))
-	defer stop()
-	var connections sync.WaitGroup
-	srv := &http.Server{
-		Handler:     s,
-		BaseContext: func(net.Listener) context.Context { return requests },
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return context.WithValue(fairshare.WithPeer(ctx, c), connKey{}, c)
-		},
-		ConnState: func(_ net.Conn, state http.ConnState) {
-			switch state {
-			case http.StateNew: // before Serve can return
-				connections.Add(1)
-			case http.StateClosed: // when its last request has ended
-				connections.Done()
-			case http.StateActive, http.StateIdle, http.StateHijacked:
-			}
-		},
-		ReadHeaderTimeout: headerTimeout,
-		IdleTimeout:       idleTimeout,
-		MaxHeaderBytes:    maxHeader,
-		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
-	}
-	var beside sync.WaitGroup
-	beside.Go(func() { s.buckets.renew(requests) })
-	beside.Go(func() { s.ahead.Run(requests) })
-	beside.Go(func() { s.uploads.expire(requests) })
-	ended := make(chan error, 1)
-	go func() { ended <- srv.Serve(s.l) }()
-	var err error
-	select {
-	case err = <-ended:
-	case <-ctx.Done():
-		soon, cancel := context.WithTimeout(requests, grace)
-		if srv.Shutdown(soon) != nil {
-			_ = srv.Close() // the requests that did not end in time
-		}
-		cancel()
-		err = <-ended
-	}
-	stop()
-	_ = srv.Close() // connections of a server that failed
-	connections.Wait()
-	beside.Wait()
-	s.uploads.close()
-	if !errors.Is(err, http.ErrServerClosed) {
-		return fmt.Errorf("serve S3 on %s: %w", s.l.Addr(), err)
+	defer s.uploads.close()
+	if err := s.http.Run(ctx, s, s.log, s.buckets.renew, s.ahead.Run, s.uploads.expire); err != nil {
+		return fmt.Errorf("serve S3 on %s: %w", s.http.Addr(), err)
 	}
 	return nil
 }
@@ -160,8 +101,7 @@ type call struct {
 	r        *http.Request
 	id       string
 	status   int // 0: nothing was sent yet
-	lent     int64
-	copied   int64
+	sent     httpd.Sent
 	received int64
 	// late are headers that a slow operation has found. They are sent unless the answer has begun.
 	late map[string]string
@@ -207,7 +147,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if s.log.Enabled(r.Context(), slog.LevelDebug) {
 		attrs := []slog.Attr{
 			slog.String("id", c.id), slog.String("operation", string(c.op)), slog.String("bucket", c.bucket), slog.String("key", c.key),
-			slog.Int("status", c.status), slog.Int64("bytes", c.lent+c.copied+c.received), slog.Duration("took", time.Since(began)),
+			slog.Int("status", c.status), slog.Int64("bytes", c.sent.Lent+c.sent.Copied+c.received), slog.Duration("took", time.Since(began)),
 		}
 		if err != nil {
 			attrs = append(attrs, slog.Any("error", err))
@@ -233,16 +173,10 @@ func (s *Server) answer(ctx context.Context, c *call) error {
 	}
 	c.authenticated = true
 	user := c.user(ctx)
-	if c.op.movesBytes() {
-		if err := enter(ctx, s.bodies, user); err != nil {
-			return err
-		}
-		defer s.bodies.Release(user)
-	}
-	if err := enter(ctx, s.slots, user); err != nil {
+	if err := s.enter(ctx, user, c.op.movesBytes()); err != nil {
 		return err
 	}
-	defer s.slots.Release(user)
+	defer s.http.Leave(user, c.op.movesBytes())
 	switch c.op {
 	case opGetObject, opHeadObject:
 		return s.object(ctx, c)
@@ -267,10 +201,11 @@ func (s *Server) answer(ctx context.Context, c *call) error {
 	}
 }
 
-// enter waits until a user can have one of the slots.
-func enter(ctx context.Context, slots *fairshare.Slots, user string) error {
-	if slots.AcquireWithin(ctx, user, slotTimeout) {
-		return nil
+// enter is httpd.Server.Enter with the error that S3 clients know.
+func (s *Server) enter(ctx context.Context, user string, movesBytes bool) error {
+	err := s.http.Enter(ctx, user, movesBytes)
+	if errors.Is(err, httpd.ErrOverloaded) {
+		return &apiError{status: http.StatusServiceUnavailable, code: "SlowDown", message: "Please reduce your request rate."}
 	}
-	return cmp.Or[error](ctx.Err(), &apiError{status: http.StatusServiceUnavailable, code: "SlowDown", message: "Please reduce your request rate."})
+	return err
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/gateway/internal/httpd"
 	"millrace/gateway/judge/judgetest"
 	"millrace/internal/access"
 	"millrace/internal/errs"
@@ -120,7 +121,7 @@ func TestChunks(t *testing.T) {
 			by+"2ca2aba2005185cf7159c6277faf83795951dd77a3a99e6e65d5c9f85863f992",
 			crc+"x-amz-trailer-signature:d81f82fc3505edab99d459891051a732e8730629a2e4a59689829ca17fe2e435\r\n")},
 	} {
-		s := new(Server)
+		s := &Server{http: new(httpd.Server)}
 		receive := func(body, length string) error {
 			r := httptest.NewRequest(http.MethodPut, "/b/k", iotest.HalfReader(strings.NewReader(body)))
 			r.Header.Set("X-Amz-Decoded-Content-Length", length)

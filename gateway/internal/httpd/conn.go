@@ -1,4 +1,4 @@
-package s3
+package httpd
 
 import (
 	"cmp"
@@ -6,11 +6,13 @@ import (
 	"errors"
 	"io"
 	"net"
+	"sync"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"millrace/internal/peercred"
 	"millrace/internal/security"
 )
 
@@ -41,6 +43,7 @@ func (l listener) Accept() (net.Conn, error) {
 		return nil, errors.Join(err, c.Close())
 	}
 	plain := &conn{TCPConn: tcp, raw: raw, deadline: stallDeadline{stall: l.stall}}
+	plain.user = sync.OnceValues(func() (int, bool) { return peercred.Local(tcp) })
 	if !l.through.On() {
 		return plain, nil
 	}
@@ -83,8 +86,8 @@ func (c *eitherConn) ReadFrom(r io.Reader) (int64, error) {
 // CloseWrite lets net/http get a refusal to a client that is still sending its body.
 func (c *eitherConn) CloseWrite() error { return c.plain.CloseWrite() }
 
-// peerOf returns the peer of a request's connection.
-func peerOf(ctx context.Context) security.Caller {
+// PeerOf returns the peer of a request's connection.
+func PeerOf(ctx context.Context) security.Caller {
 	switch c := ctx.Value(connKey{}).(type) {
 	case *eitherConn:
 		return security.CallerOf(c.Conn)
@@ -93,6 +96,14 @@ func peerOf(ctx context.Context) security.Caller {
 	default:
 		return security.Caller{}
 	}
+}
+
+// UserOf returns the user of this host who has made a request's connection, as peercred.Local does.
+func UserOf(ctx context.Context) (uid int, local bool) {
+	if c := socketOf(ctx); c != nil {
+		return c.user()
+	}
+	return peercred.Unknown, false
 }
 
 // socketOf returns the TCP connection of a request; nil if it has none.
@@ -155,6 +166,7 @@ type conn struct {
 	// more says that lent bytes follow what is written, so that the kernel waits for them
 	// before it sends a packet that is not full.
 	more bool
+	user func() (uid int, local bool) // asks the kernel once
 }
 
 // connKey is the context key of a request's connection.
