@@ -491,6 +491,50 @@ func (x *VerifySignatureReply) GetRights() *Rights {
 	return nil
 }
 
+type VerifyTokenRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          string                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"` // as in CreateTokenRequest
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyTokenRequest) Reset() {
+	*x = VerifyTokenRequest{}
+	mi := &file_access_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyTokenRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyTokenRequest) ProtoMessage() {}
+
+func (x *VerifyTokenRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_access_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyTokenRequest.ProtoReflect.Descriptor instead.
+func (*VerifyTokenRequest) Descriptor() ([]byte, []int) {
+	return file_access_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *VerifyTokenRequest) GetHash() string {
+	if x != nil {
+		return x.Hash
+	}
+	return ""
+}
+
 type SetGrantRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Name           string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -502,7 +546,7 @@ type SetGrantRequest struct {
 
 func (x *SetGrantRequest) Reset() {
 	*x = SetGrantRequest{}
-	mi := &file_access_proto_msgTypes[9]
+	mi := &file_access_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -514,7 +558,7 @@ func (x *SetGrantRequest) String() string {
 func (*SetGrantRequest) ProtoMessage() {}
 
 func (x *SetGrantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_access_proto_msgTypes[9]
+	mi := &file_access_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -527,7 +571,7 @@ func (x *SetGrantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGrantRequest.ProtoReflect.Descriptor instead.
 func (*SetGrantRequest) Descriptor() ([]byte, []int) {
-	return file_access_proto_rawDescGZIP(), []int{9}
+	return file_access_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SetGrantRequest) GetName() string {
@@ -559,7 +603,7 @@ type SetGrantReply struct {
 
 func (x *SetGrantReply) Reset() {
 	*x = SetGrantReply{}
-	mi := &file_access_proto_msgTypes[10]
+	mi := &file_access_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -571,7 +615,7 @@ func (x *SetGrantReply) String() string {
 func (*SetGrantReply) ProtoMessage() {}
 
 func (x *SetGrantReply) ProtoReflect() protoreflect.Message {
-	mi := &file_access_proto_msgTypes[10]
+	mi := &file_access_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -584,7 +628,7 @@ func (x *SetGrantReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGrantReply.ProtoReflect.Descriptor instead.
 func (*SetGrantReply) Descriptor() ([]byte, []int) {
-	return file_access_proto_rawDescGZIP(), []int{10}
+	return file_access_proto_rawDescGZIP(), []int{11}
 }
 
 type ListGrantsRequest struct {
@@ -595,7 +639,7 @@ type ListGrantsRequest struct {
 
 func (x *ListGrantsRequest) Reset() {
 	*x = ListGrantsRequest{}
-	mi := &file_access_proto_msgTypes[11]
+	mi := &file_access_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -607,7 +651,7 @@ func (x *ListGrantsRequest) String() string {
 func (*ListGrantsRequest) ProtoMessage() {}
 
 func (x *ListGrantsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_access_proto_msgTypes[11]
+	mi := &file_access_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -620,7 +664,7 @@ func (x *ListGrantsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGrantsRequest.ProtoReflect.Descriptor instead.
 func (*ListGrantsRequest) Descriptor() ([]byte, []int) {
-	return file_access_proto_rawDescGZIP(), []int{11}
+	return file_access_proto_rawDescGZIP(), []int{12}
 }
 
 type ListGrantsReply struct {
@@ -632,7 +676,7 @@ type ListGrantsReply struct {
 
 func (x *ListGrantsReply) Reset() {
 	*x = ListGrantsReply{}
-	mi := &file_access_proto_msgTypes[12]
+	mi := &file_access_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -644,7 +688,7 @@ func (x *ListGrantsReply) String() string {
 func (*ListGrantsReply) ProtoMessage() {}
 
 func (x *ListGrantsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_access_proto_msgTypes[12]
+	mi := &file_access_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -657,7 +701,7 @@ func (x *ListGrantsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGrantsReply.ProtoReflect.Descriptor instead.
 func (*ListGrantsReply) Descriptor() ([]byte, []int) {
-	return file_access_proto_rawDescGZIP(), []int{12}
+	return file_access_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListGrantsReply) GetNames() []*Rights {
@@ -680,7 +724,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_access_proto_msgTypes[13]
+	mi := &file_access_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -692,7 +736,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_access_proto_msgTypes[13]
+	mi := &file_access_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -705,7 +749,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_access_proto_rawDescGZIP(), []int{13}
+	return file_access_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CreateTokenRequest) GetName() string {
@@ -750,7 +794,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_access_proto_msgTypes[14]
+	mi := &file_access_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -762,7 +806,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_access_proto_msgTypes[14]
+	mi := &file_access_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -775,7 +819,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_access_proto_rawDescGZIP(), []int{14}
+	return file_access_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Token) GetId() string {
@@ -823,7 +867,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_access_proto_msgTypes[15]
+	mi := &file_access_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -835,7 +879,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_access_proto_msgTypes[15]
+	mi := &file_access_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -848,7 +892,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_access_proto_rawDescGZIP(), []int{15}
+	return file_access_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RevokeTokenRequest) GetId() string {
@@ -873,7 +917,7 @@ type RevokeTokenReply struct {
 
 func (x *RevokeTokenReply) Reset() {
 	*x = RevokeTokenReply{}
-	mi := &file_access_proto_msgTypes[16]
+	mi := &file_access_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -885,7 +929,7 @@ func (x *RevokeTokenReply) String() string {
 func (*RevokeTokenReply) ProtoMessage() {}
 
 func (x *RevokeTokenReply) ProtoReflect() protoreflect.Message {
-	mi := &file_access_proto_msgTypes[16]
+	mi := &file_access_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -898,7 +942,7 @@ func (x *RevokeTokenReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenReply.ProtoReflect.Descriptor instead.
 func (*RevokeTokenReply) Descriptor() ([]byte, []int) {
-	return file_access_proto_rawDescGZIP(), []int{16}
+	return file_access_proto_rawDescGZIP(), []int{17}
 }
 
 type ListTokensRequest struct {
@@ -909,7 +953,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_access_proto_msgTypes[17]
+	mi := &file_access_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -921,7 +965,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_access_proto_msgTypes[17]
+	mi := &file_access_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -934,7 +978,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_access_proto_rawDescGZIP(), []int{17}
+	return file_access_proto_rawDescGZIP(), []int{18}
 }
 
 type ListTokensReply struct {
@@ -946,7 +990,7 @@ type ListTokensReply struct {
 
 func (x *ListTokensReply) Reset() {
 	*x = ListTokensReply{}
-	mi := &file_access_proto_msgTypes[18]
+	mi := &file_access_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -958,7 +1002,7 @@ func (x *ListTokensReply) String() string {
 func (*ListTokensReply) ProtoMessage() {}
 
 func (x *ListTokensReply) ProtoReflect() protoreflect.Message {
-	mi := &file_access_proto_msgTypes[18]
+	mi := &file_access_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -971,7 +1015,7 @@ func (x *ListTokensReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensReply.ProtoReflect.Descriptor instead.
 func (*ListTokensReply) Descriptor() ([]byte, []int) {
-	return file_access_proto_rawDescGZIP(), []int{18}
+	return file_access_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListTokensReply) GetTokens() []*Token {
@@ -994,7 +1038,7 @@ type MemberSecurity struct {
 
 func (x *MemberSecurity) Reset() {
 	*x = MemberSecurity{}
-	mi := &file_access_proto_msgTypes[19]
+	mi := &file_access_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1006,7 +1050,7 @@ func (x *MemberSecurity) String() string {
 func (*MemberSecurity) ProtoMessage() {}
 
 func (x *MemberSecurity) ProtoReflect() protoreflect.Message {
-	mi := &file_access_proto_msgTypes[19]
+	mi := &file_access_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1019,7 +1063,7 @@ func (x *MemberSecurity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberSecurity.ProtoReflect.Descriptor instead.
 func (*MemberSecurity) Descriptor() ([]byte, []int) {
-	return file_access_proto_rawDescGZIP(), []int{19}
+	return file_access_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MemberSecurity) GetMode() string {
@@ -1083,7 +1127,9 @@ const file_access_proto_rawDesc = "" +
 	"\x04text\x18\x02 \x01(\fR\x04text\x12\x1c\n" +
 	"\tsignature\x18\x03 \x01(\fR\tsignature\"C\n" +
 	"\x14VerifySignatureReply\x12+\n" +
-	"\x06rights\x18\x01 \x01(\v2\x13.millrace.v1.RightsR\x06rights\"x\n" +
+	"\x06rights\x18\x01 \x01(\v2\x13.millrace.v1.RightsR\x06rights\"(\n" +
+	"\x12VerifyTokenRequest\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\tR\x04hash\"x\n" +
 	"\x0fSetGrantRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12(\n" +
 	"\x05grant\x18\x02 \x01(\v2\x12.millrace.v1.GrantR\x05grant\x12'\n" +
@@ -1117,13 +1163,14 @@ const file_access_proto_rawDesc = "" +
 	"\n" +
 	"expires_ms\x18\x02 \x01(\x03R\texpiresMs\x12\x14\n" +
 	"\x05plain\x18\x03 \x03(\tR\x05plain\x12\x16\n" +
-	"\x06member\x18\x04 \x01(\tR\x06member2\xa9\x05\n" +
+	"\x06member\x18\x04 \x01(\tR\x06member2\xee\x05\n" +
 	"\rAccessService\x12A\n" +
 	"\aGetPass\x12\x1b.millrace.v1.GetPassRequest\x1a\x19.millrace.v1.GetPassReply\x12=\n" +
 	"\bRightsOf\x12\x1c.millrace.v1.RightsOfRequest\x1a\x13.millrace.v1.Rights\x12J\n" +
 	"\n" +
 	"SigningKey\x12\x1e.millrace.v1.SigningKeyRequest\x1a\x1c.millrace.v1.SigningKeyReply\x12Y\n" +
-	"\x0fVerifySignature\x12#.millrace.v1.VerifySignatureRequest\x1a!.millrace.v1.VerifySignatureReply\x12D\n" +
+	"\x0fVerifySignature\x12#.millrace.v1.VerifySignatureRequest\x1a!.millrace.v1.VerifySignatureReply\x12C\n" +
+	"\vVerifyToken\x12\x1f.millrace.v1.VerifyTokenRequest\x1a\x13.millrace.v1.Rights\x12D\n" +
 	"\bSetGrant\x12\x1c.millrace.v1.SetGrantRequest\x1a\x1a.millrace.v1.SetGrantReply\x12J\n" +
 	"\n" +
 	"ListGrants\x12\x1e.millrace.v1.ListGrantsRequest\x1a\x1c.millrace.v1.ListGrantsReply\x12B\n" +
@@ -1144,7 +1191,7 @@ func file_access_proto_rawDescGZIP() []byte {
 	return file_access_proto_rawDescData
 }
 
-var file_access_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_access_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_access_proto_goTypes = []any{
 	(*Grant)(nil),                  // 0: millrace.v1.Grant
 	(*Rights)(nil),                 // 1: millrace.v1.Rights
@@ -1155,17 +1202,18 @@ var file_access_proto_goTypes = []any{
 	(*SigningKeyReply)(nil),        // 6: millrace.v1.SigningKeyReply
 	(*VerifySignatureRequest)(nil), // 7: millrace.v1.VerifySignatureRequest
 	(*VerifySignatureReply)(nil),   // 8: millrace.v1.VerifySignatureReply
-	(*SetGrantRequest)(nil),        // 9: millrace.v1.SetGrantRequest
-	(*SetGrantReply)(nil),          // 10: millrace.v1.SetGrantReply
-	(*ListGrantsRequest)(nil),      // 11: millrace.v1.ListGrantsRequest
-	(*ListGrantsReply)(nil),        // 12: millrace.v1.ListGrantsReply
-	(*CreateTokenRequest)(nil),     // 13: millrace.v1.CreateTokenRequest
-	(*Token)(nil),                  // 14: millrace.v1.Token
-	(*RevokeTokenRequest)(nil),     // 15: millrace.v1.RevokeTokenRequest
-	(*RevokeTokenReply)(nil),       // 16: millrace.v1.RevokeTokenReply
-	(*ListTokensRequest)(nil),      // 17: millrace.v1.ListTokensRequest
-	(*ListTokensReply)(nil),        // 18: millrace.v1.ListTokensReply
-	(*MemberSecurity)(nil),         // 19: millrace.v1.MemberSecurity
+	(*VerifyTokenRequest)(nil),     // 9: millrace.v1.VerifyTokenRequest
+	(*SetGrantRequest)(nil),        // 10: millrace.v1.SetGrantRequest
+	(*SetGrantReply)(nil),          // 11: millrace.v1.SetGrantReply
+	(*ListGrantsRequest)(nil),      // 12: millrace.v1.ListGrantsRequest
+	(*ListGrantsReply)(nil),        // 13: millrace.v1.ListGrantsReply
+	(*CreateTokenRequest)(nil),     // 14: millrace.v1.CreateTokenRequest
+	(*Token)(nil),                  // 15: millrace.v1.Token
+	(*RevokeTokenRequest)(nil),     // 16: millrace.v1.RevokeTokenRequest
+	(*RevokeTokenReply)(nil),       // 17: millrace.v1.RevokeTokenReply
+	(*ListTokensRequest)(nil),      // 18: millrace.v1.ListTokensRequest
+	(*ListTokensReply)(nil),        // 19: millrace.v1.ListTokensReply
+	(*MemberSecurity)(nil),         // 20: millrace.v1.MemberSecurity
 }
 var file_access_proto_depIdxs = []int32{
 	0,  // 0: millrace.v1.Rights.grants:type_name -> millrace.v1.Grant
@@ -1174,27 +1222,29 @@ var file_access_proto_depIdxs = []int32{
 	1,  // 3: millrace.v1.VerifySignatureReply.rights:type_name -> millrace.v1.Rights
 	0,  // 4: millrace.v1.SetGrantRequest.grant:type_name -> millrace.v1.Grant
 	1,  // 5: millrace.v1.ListGrantsReply.names:type_name -> millrace.v1.Rights
-	14, // 6: millrace.v1.ListTokensReply.tokens:type_name -> millrace.v1.Token
+	15, // 6: millrace.v1.ListTokensReply.tokens:type_name -> millrace.v1.Token
 	2,  // 7: millrace.v1.AccessService.GetPass:input_type -> millrace.v1.GetPassRequest
 	4,  // 8: millrace.v1.AccessService.RightsOf:input_type -> millrace.v1.RightsOfRequest
 	5,  // 9: millrace.v1.AccessService.SigningKey:input_type -> millrace.v1.SigningKeyRequest
 	7,  // 10: millrace.v1.AccessService.VerifySignature:input_type -> millrace.v1.VerifySignatureRequest
-	9,  // 11: millrace.v1.AccessService.SetGrant:input_type -> millrace.v1.SetGrantRequest
-	11, // 12: millrace.v1.AccessService.ListGrants:input_type -> millrace.v1.ListGrantsRequest
-	13, // 13: millrace.v1.AccessService.CreateToken:input_type -> millrace.v1.CreateTokenRequest
-	15, // 14: millrace.v1.AccessService.RevokeToken:input_type -> millrace.v1.RevokeTokenRequest
-	17, // 15: millrace.v1.AccessService.ListTokens:input_type -> millrace.v1.ListTokensRequest
-	3,  // 16: millrace.v1.AccessService.GetPass:output_type -> millrace.v1.GetPassReply
-	1,  // 17: millrace.v1.AccessService.RightsOf:output_type -> millrace.v1.Rights
-	6,  // 18: millrace.v1.AccessService.SigningKey:output_type -> millrace.v1.SigningKeyReply
-	8,  // 19: millrace.v1.AccessService.VerifySignature:output_type -> millrace.v1.VerifySignatureReply
-	10, // 20: millrace.v1.AccessService.SetGrant:output_type -> millrace.v1.SetGrantReply
-	12, // 21: millrace.v1.AccessService.ListGrants:output_type -> millrace.v1.ListGrantsReply
-	14, // 22: millrace.v1.AccessService.CreateToken:output_type -> millrace.v1.Token
-	16, // 23: millrace.v1.AccessService.RevokeToken:output_type -> millrace.v1.RevokeTokenReply
-	18, // 24: millrace.v1.AccessService.ListTokens:output_type -> millrace.v1.ListTokensReply
-	16, // [16:25] is the sub-list for method output_type
-	7,  // [7:16] is the sub-list for method input_type
+	9,  // 11: millrace.v1.AccessService.VerifyToken:input_type -> millrace.v1.VerifyTokenRequest
+	10, // 12: millrace.v1.AccessService.SetGrant:input_type -> millrace.v1.SetGrantRequest
+	12, // 13: millrace.v1.AccessService.ListGrants:input_type -> millrace.v1.ListGrantsRequest
+	14, // 14: millrace.v1.AccessService.CreateToken:input_type -> millrace.v1.CreateTokenRequest
+	16, // 15: millrace.v1.AccessService.RevokeToken:input_type -> millrace.v1.RevokeTokenRequest
+	18, // 16: millrace.v1.AccessService.ListTokens:input_type -> millrace.v1.ListTokensRequest
+	3,  // 17: millrace.v1.AccessService.GetPass:output_type -> millrace.v1.GetPassReply
+	1,  // 18: millrace.v1.AccessService.RightsOf:output_type -> millrace.v1.Rights
+	6,  // 19: millrace.v1.AccessService.SigningKey:output_type -> millrace.v1.SigningKeyReply
+	8,  // 20: millrace.v1.AccessService.VerifySignature:output_type -> millrace.v1.VerifySignatureReply
+	1,  // 21: millrace.v1.AccessService.VerifyToken:output_type -> millrace.v1.Rights
+	11, // 22: millrace.v1.AccessService.SetGrant:output_type -> millrace.v1.SetGrantReply
+	13, // 23: millrace.v1.AccessService.ListGrants:output_type -> millrace.v1.ListGrantsReply
+	15, // 24: millrace.v1.AccessService.CreateToken:output_type -> millrace.v1.Token
+	17, // 25: millrace.v1.AccessService.RevokeToken:output_type -> millrace.v1.RevokeTokenReply
+	19, // 26: millrace.v1.AccessService.ListTokens:output_type -> millrace.v1.ListTokensReply
+	17, // [17:27] is the sub-list for method output_type
+	7,  // [7:17] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
 	7,  // [7:7] is the sub-list for extension extendee
 	0,  // [0:7] is the sub-list for field type_name
@@ -1211,7 +1261,7 @@ func file_access_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_access_proto_rawDesc), len(file_access_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,6 +23,7 @@ const (
 	AccessService_RightsOf_FullMethodName        = "/millrace.v1.AccessService/RightsOf"
 	AccessService_SigningKey_FullMethodName      = "/millrace.v1.AccessService/SigningKey"
 	AccessService_VerifySignature_FullMethodName = "/millrace.v1.AccessService/VerifySignature"
+	AccessService_VerifyToken_FullMethodName     = "/millrace.v1.AccessService/VerifyToken"
 	AccessService_SetGrant_FullMethodName        = "/millrace.v1.AccessService/SetGrant"
 	AccessService_ListGrants_FullMethodName      = "/millrace.v1.AccessService/ListGrants"
 	AccessService_CreateToken_FullMethodName     = "/millrace.v1.AccessService/CreateToken"
@@ -47,6 +48,9 @@ type AccessServiceClient interface {
 	// VerifySignature checks a signature of version 2 for a gateway, since that takes the secret
 	// itself. A key is not found as for SigningKey.
 	VerifySignature(ctx context.Context, in *VerifySignatureRequest, opts ...grpc.CallOption) (*VerifySignatureReply, error)
+	// VerifyToken tells a gateway what the holder of a token may do. A token that is unknown, revoked
+	// or expired is not found.
+	VerifyToken(ctx context.Context, in *VerifyTokenRequest, opts ...grpc.CallOption) (*Rights, error)
 	SetGrant(ctx context.Context, in *SetGrantRequest, opts ...grpc.CallOption) (*SetGrantReply, error)
 	ListGrants(ctx context.Context, in *ListGrantsRequest, opts ...grpc.CallOption) (*ListGrantsReply, error)
 	CreateToken(ctx context.Context, in *CreateTokenRequest, opts ...grpc.CallOption) (*Token, error)
@@ -96,6 +100,16 @@ func (c *accessServiceClient) VerifySignature(ctx context.Context, in *VerifySig
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(VerifySignatureReply)
 	err := c.cc.Invoke(ctx, AccessService_VerifySignature_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *accessServiceClient) VerifyToken(ctx context.Context, in *VerifyTokenRequest, opts ...grpc.CallOption) (*Rights, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Rights)
+	err := c.cc.Invoke(ctx, AccessService_VerifyToken_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -169,6 +183,9 @@ type AccessServiceServer interface {
 	// VerifySignature checks a signature of version 2 for a gateway, since that takes the secret
 	// itself. A key is not found as for SigningKey.
 	VerifySignature(context.Context, *VerifySignatureRequest) (*VerifySignatureReply, error)
+	// VerifyToken tells a gateway what the holder of a token may do. A token that is unknown, revoked
+	// or expired is not found.
+	VerifyToken(context.Context, *VerifyTokenRequest) (*Rights, error)
 	SetGrant(context.Context, *SetGrantRequest) (*SetGrantReply, error)
 	ListGrants(context.Context, *ListGrantsRequest) (*ListGrantsReply, error)
 	CreateToken(context.Context, *CreateTokenRequest) (*Token, error)
@@ -195,6 +212,9 @@ func (UnimplementedAccessServiceServer) SigningKey(context.Context, *SigningKeyR
 }
 func (UnimplementedAccessServiceServer) VerifySignature(context.Context, *VerifySignatureRequest) (*VerifySignatureReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method VerifySignature not implemented")
+}
+func (UnimplementedAccessServiceServer) VerifyToken(context.Context, *VerifyTokenRequest) (*Rights, error) {
+	return nil, status.Error(codes.Unimplemented, "method VerifyToken not implemented")
 }
 func (UnimplementedAccessServiceServer) SetGrant(context.Context, *SetGrantRequest) (*SetGrantReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetGrant not implemented")
@@ -300,6 +320,24 @@ func _AccessService_VerifySignature_Handler(srv interface{}, ctx context.Context
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AccessServiceServer).VerifySignature(ctx, req.(*VerifySignatureRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AccessService_VerifyToken_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VerifyTokenRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServiceServer).VerifyToken(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AccessService_VerifyToken_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServiceServer).VerifyToken(ctx, req.(*VerifyTokenRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -416,6 +454,10 @@ var AccessService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "VerifySignature",
 			Handler:    _AccessService_VerifySignature_Handler,
+		},
+		{
+			MethodName: "VerifyToken",
+			Handler:    _AccessService_VerifyToken_Handler,
 		},
 		{
 			MethodName: "SetGrant",

@@ -2374,13 +2374,17 @@ func (x *MountPlace) GetPath() []byte {
 
 // Gateway is where programs of a host read that know nothing of Millrace.
 type Gateway struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`       // its name; in a report empty: that from which it came
-	S3            string                 `protobuf:"bytes,2,opt,name=s3,proto3" json:"s3,omitempty"`           // HOST:PORT; empty: none
-	Socket        string                 `protobuf:"bytes,3,opt,name=socket,proto3" json:"socket,omitempty"`   // path
-	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"` // of its program; not in a report
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Host    string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`       // its name; in a report empty: that from which it came
+	S3      string                 `protobuf:"bytes,2,opt,name=s3,proto3" json:"s3,omitempty"`           // HOST:PORT; empty: none
+	Socket  string                 `protobuf:"bytes,3,opt,name=socket,proto3" json:"socket,omitempty"`   // path
+	Version string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"` // of its program; not in a report
+	Webhdfs string                 `protobuf:"bytes,5,opt,name=webhdfs,proto3" json:"webhdfs,omitempty"` // HOST:PORT; empty: none
+	// In a report: where other hosts reach its WebHDFS, if they do, and its WorkerAddresses.boot_id.
+	WebhdfsAdvertised string `protobuf:"bytes,6,opt,name=webhdfs_advertised,json=webhdfsAdvertised,proto3" json:"webhdfs_advertised,omitempty"`
+	HostId            string `protobuf:"bytes,7,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Gateway) Reset() {
@@ -2437,6 +2441,27 @@ func (x *Gateway) GetSocket() string {
 func (x *Gateway) GetVersion() string {
 	if x != nil {
 		return x.Version
+	}
+	return ""
+}
+
+func (x *Gateway) GetWebhdfs() string {
+	if x != nil {
+		return x.Webhdfs
+	}
+	return ""
+}
+
+func (x *Gateway) GetWebhdfsAdvertised() string {
+	if x != nil {
+		return x.WebhdfsAdvertised
+	}
+	return ""
+}
+
+func (x *Gateway) GetHostId() string {
+	if x != nil {
+		return x.HostId
 	}
 	return ""
 }
@@ -3335,12 +3360,15 @@ const file_master_proto_rawDesc = "" +
 	"MountPlace\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
 	"\x05point\x18\x02 \x01(\fR\x05point\x12\x12\n" +
-	"\x04path\x18\x03 \x01(\fR\x04path\"_\n" +
+	"\x04path\x18\x03 \x01(\fR\x04path\"\xc1\x01\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x0e\n" +
 	"\x02s3\x18\x02 \x01(\tR\x02s3\x12\x16\n" +
 	"\x06socket\x18\x03 \x01(\tR\x06socket\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\tR\aversion\"\x13\n" +
+	"\aversion\x18\x04 \x01(\tR\aversion\x12\x18\n" +
+	"\awebhdfs\x18\x05 \x01(\tR\awebhdfs\x12-\n" +
+	"\x12webhdfs_advertised\x18\x06 \x01(\tR\x11webhdfsAdvertised\x12\x17\n" +
+	"\ahost_id\x18\a \x01(\tR\x06hostId\"\x13\n" +
 	"\x11ReportClientReply\"\x88\x02\n" +
 	"\x0fRegisterRequest\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1d\n" +

@@ -459,6 +459,7 @@ func (x *WorkerActivity) GetRecentMs() int64 {
 
 type ListReadersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	OnlyWebhdfs   bool                   `protobuf:"varint,1,opt,name=only_webhdfs,json=onlyWebhdfs,proto3" json:"only_webhdfs,omitempty"` // those with a Reader.webhdfs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -491,6 +492,13 @@ func (x *ListReadersRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ListReadersRequest.ProtoReflect.Descriptor instead.
 func (*ListReadersRequest) Descriptor() ([]byte, []int) {
 	return file_overview_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ListReadersRequest) GetOnlyWebhdfs() bool {
+	if x != nil {
+		return x.OnlyWebhdfs
+	}
+	return false
 }
 
 type ListReadersReply struct {
@@ -557,8 +565,11 @@ type Reader struct {
 	OpensPassthrough int64                  `protobuf:"varint,7,opt,name=opens_passthrough,json=opensPassthrough,proto3" json:"opens_passthrough,omitempty"`
 	OpensCopy        int64                  `protobuf:"varint,8,opt,name=opens_copy,json=opensCopy,proto3" json:"opens_copy,omitempty"`
 	SilentMs         int64                  `protobuf:"varint,9,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"` // since its last report
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Of a gateway: Gateway.webhdfs_advertised, and Gateway.host_id.
+	Webhdfs       string `protobuf:"bytes,10,opt,name=webhdfs,proto3" json:"webhdfs,omitempty"`
+	HostId        string `protobuf:"bytes,11,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Reader) Reset() {
@@ -652,6 +663,20 @@ func (x *Reader) GetSilentMs() int64 {
 		return x.SilentMs
 	}
 	return 0
+}
+
+func (x *Reader) GetWebhdfs() string {
+	if x != nil {
+		return x.Webhdfs
+	}
+	return ""
+}
+
+func (x *Reader) GetHostId() string {
+	if x != nil {
+		return x.HostId
+	}
+	return ""
 }
 
 type CachedAtRequest struct {
@@ -856,11 +881,12 @@ const file_overview_proto_rawDesc = "" +
 	"\tuptime_ms\x18\x02 \x01(\x03R\buptimeMs\x12/\n" +
 	"\x05total\x18\x03 \x01(\v2\x19.millrace.v1.ActivityStepR\x05total\x121\n" +
 	"\x06recent\x18\x04 \x01(\v2\x19.millrace.v1.ActivityStepR\x06recent\x12\x1b\n" +
-	"\trecent_ms\x18\x05 \x01(\x03R\brecentMs\"\x14\n" +
-	"\x12ListReadersRequest\"f\n" +
+	"\trecent_ms\x18\x05 \x01(\x03R\brecentMs\"7\n" +
+	"\x12ListReadersRequest\x12!\n" +
+	"\fonly_webhdfs\x18\x01 \x01(\bR\vonlyWebhdfs\"f\n" +
 	"\x10ListReadersReply\x12-\n" +
 	"\areaders\x18\x01 \x03(\v2\x13.millrace.v1.ReaderR\areaders\x12#\n" +
-	"\rother_masters\x18\x02 \x03(\tR\fotherMasters\"\xe7\x01\n" +
+	"\rother_masters\x18\x02 \x03(\tR\fotherMasters\"\x9a\x02\n" +
 	"\x06Reader\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
@@ -871,7 +897,10 @@ const file_overview_proto_rawDesc = "" +
 	"\x11opens_passthrough\x18\a \x01(\x03R\x10opensPassthrough\x12\x1d\n" +
 	"\n" +
 	"opens_copy\x18\b \x01(\x03R\topensCopy\x12\x1b\n" +
-	"\tsilent_ms\x18\t \x01(\x03R\bsilentMs\"%\n" +
+	"\tsilent_ms\x18\t \x01(\x03R\bsilentMs\x12\x18\n" +
+	"\awebhdfs\x18\n" +
+	" \x01(\tR\awebhdfs\x12\x17\n" +
+	"\ahost_id\x18\v \x01(\tR\x06hostId\"%\n" +
 	"\x0fCachedAtRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\"]\n" +
 	"\rCachedAtReply\x122\n" +

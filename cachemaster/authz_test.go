@@ -146,7 +146,7 @@ func TestEveryMethodAndRole(t *testing.T) {
 	for who, names := range map[string]string{
 		"master":                      "Found Announce WriteJobFile ReadJobFile AwaitFollowers PostEvents",
 		"worker":                      "Register Heartbeat ReportBlocks FindBlocks Committed AwaitHolders ChangeSegments Commit Extents StatFile",
-		"gateway":                     "SigningKey VerifySignature",
+		"gateway":                     "SigningKey VerifySignature VerifyToken",
 		admins + " worker gateway":    "RightsOf",
 		admins + " admin:/a":          "ChangeRule",
 		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles DiscardPending CreateSnapshot RemoveSnapshot StartCopy",
@@ -228,6 +228,19 @@ func TestVerifySignature(t *testing.T) {
 	}
 	_, err = gateway.VerifySignature(ctx, &api.VerifySignatureRequest{AccessKey: "MR00000000000000000B"})
 	wantKind(t, "an unknown key", err, errs.NotFound)
+}
+
+// Readers are redirected to these addresses, with their tokens.
+func TestOnlyGatewaysAdvertiseWebHDFS(t *testing.T) {
+	t.Parallel()
+	g, ctx := startSecured(t, security.Required), t.Context()
+	for name, c := range map[string]*cluster{"ann": g.user("ann", access.Write, "/"), "gw": g.as(g.authority.Transport(security.Gateway, "gw"))} {
+		g.ok(api.NewClusterServiceClient(c.conn).ReportClient(ctx, &api.ReportClientRequest{ClientId: name, Gateway: &api.Gateway{WebhdfsAdvertised: name + ":1"}}))
+	}
+	reply, err := api.NewOverviewServiceClient(g.conn).ListReaders(ctx, &api.ListReadersRequest{OnlyWebhdfs: true})
+	if all := reply.GetReaders(); err != nil || len(all) != 1 || all[0].GetWebhdfs() != "gw:1" {
+		t.Errorf("%v, %v", all, err)
+	}
 }
 
 func TestUsersSeeOnlyTheirOwn(t *testing.T) {

@@ -144,7 +144,7 @@ func statusOf(r *api.StatusReply) *Status {
 		out.LeftOut = append(out.LeftOut, told)
 	}
 	for _, g := range r.GetGateways() {
-		out.Gateways = append(out.Gateways, GatewayStatus{Host: g.GetHost(), S3: g.GetS3(), Socket: g.GetSocket(), Version: g.GetVersion()})
+		out.Gateways = append(out.Gateways, GatewayStatus{Host: g.GetHost(), S3: g.GetS3(), WebHDFS: g.GetWebhdfs(), Socket: g.GetSocket(), Version: g.GetVersion()})
 	}
 	for _, m := range r.GetMasters() {
 		out.Masters = append(out.Masters, MasterStatus{ID: m.GetId(), Address: m.GetAddress(), State: m.GetState(), Version: m.GetVersion(), HTTPAddress: m.GetHttp()})

@@ -138,9 +138,17 @@ type ReaderStatus struct {
 // Readers returns the mounts, gateways and programs that were heard of in the last 30 s,
 // by host. Each reports to one master, so all are asked; one that is silent is left out.
 func (c *Client) Readers(ctx context.Context) ([]ReaderStatus, error) {
+	all, err := c.listReaders(ctx, &api.ListReadersRequest{})
+	if err != nil {
+		return nil, err
+	}
+	return readersOf(all), nil
+}
+
+func (c *Client) listReaders(ctx context.Context, r *api.ListReadersRequest) ([]*api.Reader, error) {
 	var first *api.ListReadersReply
 	err := c.masters.Call(ctx, "list readers", "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
-		first, err = api.NewOverviewServiceClient(cc).ListReaders(ctx, &api.ListReadersRequest{})
+		first, err = api.NewOverviewServiceClient(cc).ListReaders(ctx, r)
 		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	if err != nil {
@@ -153,14 +161,14 @@ func (c *Client) Readers(ctx context.Context) ([]ReaderStatus, error) {
 	for i, addr := range first.GetOtherMasters() {
 		asking.Go(func() {
 			_ = c.masters.At(ctx, addr, func(ctx context.Context, cc *grpc.ClientConn) error { // its readers turn to another
-				reply, err := api.NewOverviewServiceClient(cc).ListReaders(ctx, &api.ListReadersRequest{})
+				reply, err := api.NewOverviewServiceClient(cc).ListReaders(ctx, r)
 				others[i] = reply.GetReaders()
 				return err
 			})
 		})
 	}
 	asking.Wait()
-	return readersOf(append(slices.Concat(others...), first.GetReaders()...)), nil
+	return append(slices.Concat(others...), first.GetReaders()...), nil
 }
 
 // readersOf converts the latest report of each reader.

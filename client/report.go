@@ -104,7 +104,7 @@ func (r *reporter) sendReport(ctx context.Context, counts *api.Counters, age tim
 		req.Mount = &api.MountPlace{Host: strings.ToValidUTF8(m.Host, "?"), Point: []byte(m.Point), Path: []byte(m.Path)}
 	}
 	if g := r.cfg.Gateway; g != nil {
-		req.Gateway = &api.Gateway{Host: g.Host, S3: g.S3, Socket: g.Socket}
+		req.Gateway = &api.Gateway{Host: g.Host, S3: g.S3, Socket: g.Socket, Webhdfs: g.WebHDFS, WebhdfsAdvertised: g.Advertised, HostId: r.cfg.hostID()}
 	}
 	return r.masters.Call(ctx, "report", "", func(ctx context.Context, cc *grpc.ClientConn) error {
 		_, err := api.NewClusterServiceClient(cc).ReportClient(ctx, req)

@@ -37,3 +37,10 @@ func (c *Client) VerifySignature(ctx context.Context, accessKey, text, signature
 	reply, err := askAccess(ctx, c.masters, "verify a signature", r, api.AccessServiceClient.VerifySignature)
 	return wire.ToRights(reply.GetRights()), reply.GetRights() != nil, err
 }
+
+// VerifyToken returns what the holder of a token may do, by the SHA-256 that the masters keep of it.
+// Only a gateway may ask. A token that is unknown, revoked or expired is ErrNotFound.
+func (c *Client) VerifyToken(ctx context.Context, hash string) (access.Rights, error) {
+	reply, err := askAccess(ctx, c.masters, "verify a token", &api.VerifyTokenRequest{Hash: hash}, api.AccessServiceClient.VerifyToken)
+	return wire.ToRights(reply), err
+}

@@ -299,6 +299,10 @@ type GatewayStatus struct {
 	S3      string `json:"s3"`      // HOST:PORT, mostly on loopback; empty: it does not speak S3
 	Socket  string `json:"socket"`  // path of the local socket
 	Version string `json:"version"` // of its program
+	// WebHDFS is like S3.
+	WebHDFS string `json:"webhdfs,omitempty"`
+	// Advertised is where other hosts reach WebHDFS, if they do. It is only for Config.Gateway.
+	Advertised string `json:"-"`
 }
 
 // UFSTrouble says that an under-store does not serve a master or a worker.

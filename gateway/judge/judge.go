@@ -33,6 +33,11 @@ type verifier interface {
 	VerifySignature(ctx context.Context, accessKey, text, signature string) (_ access.Rights, valid bool, _ error)
 }
 
+// tokenVerifier is Masters that know the holders of tokens, as the SDK does.
+type tokenVerifier interface {
+	VerifyToken(ctx context.Context, hash string) (access.Rights, error)
+}
+
 // Judge is a gateway's authorizer: it knows the rights of the gateway and of its callers. The
 // zero value is for a gateway without security. It is safe for concurrent use, and copies share
 // their state.
@@ -43,6 +48,7 @@ type Judge struct {
 	masters Masters
 	rights  *access.Cache[string, access.Rights]
 	keys    *access.Cache[Scope, Key]
+	tokens  *access.Cache[string, access.Rights] // by their hashes
 }
 
 // itself is the key of the gateway's own rights in Judge.rights.
@@ -76,11 +82,22 @@ func New(t security.Transport, m Masters) Judge {
 			k.Signing, k.Holder, err = m.SigningKey(ctx, s.AccessKey, s.Day, s.Region)
 			return k, err
 		}),
+		tokens: access.NewCache(func(ctx context.Context, hash string) (access.Rights, error) {
+			if v, ok := m.(tokenVerifier); ok {
+				return v.VerifyToken(ctx, hash)
+			}
+			return access.Rights{}, errs.Unsupported
+		}),
 	}
 }
 
 // Key returns the signing key of a key pair that the masters keep, or errs.NotFound.
 func (j Judge) Key(ctx context.Context, s Scope) (Key, error) { return j.keys.Get(ctx, s) }
+
+// Token returns the rights of a token's holder, or errs.NotFound.
+func (j Judge) Token(ctx context.Context, token string) (access.Rights, error) {
+	return j.tokens.Get(ctx, security.HashToken(token))
+}
 
 // Verify has the masters check a signature of version 2 by a key pair that they keep, and returns
 // the rights of its holder. Nothing is cached. An unknown key is errs.NotFound.

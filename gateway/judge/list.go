@@ -18,6 +18,21 @@ type Names interface {
 	List(ctx context.Context, path string, o client.ListOptions) iter.Seq2[*client.Entry, error]
 }
 
+// Stat describes a clean path that the caller may read, or a directory above the caller's grants.
+// Any other path is refused, whether or not it exists.
+func (c *Caller) Stat(ctx context.Context, n Names, p string) (*client.Entry, error) {
+	if c.May(access.Read, p) {
+		return n.Stat(ctx, p, client.StatOptions{})
+	}
+	if c.Sees(p, true) {
+		e, err := n.Stat(ctx, p, client.StatOptions{})
+		if err == nil && e.Dir || err != nil && !isMissing(err) && !errors.Is(err, errs.Permission) {
+			return e, err
+		}
+	}
+	return nil, c.Check(access.Read, p)
+}
+
 // List lists a clean path, and yields only what the caller may see.
 //
 // The listing of a directory above the caller's grants is built from the grants, not filtered.

@@ -80,16 +80,10 @@ func (t *task) auditItems(all []found, at func(i int) *file) {
 	t.who.Refused(t.q.op, target, all[first].err)
 }
 
-// statAncestor describes a path that the caller may not read, if it is a directory above the
-// caller's grants. Any other path is refused, whether or not it exists.
+// statAncestor describes a path that the caller may not read, as judge.Caller.Stat does.
 func (t *task) statAncestor(p string) found {
-	if t.who.Sees(p, true) {
-		e, err := t.c.s.deps.Client.Stat(t.wait(), p, client.StatOptions{})
-		if err == nil && e.Dir || err != nil && !errors.Is(err, errs.NotFound) && !errors.Is(err, errs.NotDir) && !errors.Is(err, errs.Permission) {
-			return found{e: e, err: err}
-		}
-	}
-	return found{err: t.who.Check(access.Read, p)}
+	e, err := t.who.Stat(t.wait(), t.c.s.deps.Client, p)
+	return found{e: e, err: err}
 }
 
 // verifyTicket checks that a caller's ticket belongs to the path that was authorized. Tickets are

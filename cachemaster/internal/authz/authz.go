@@ -92,9 +92,8 @@ func (a *Authorizer) identify(ctx context.Context) (*Caller, error) {
 		return c, c.Refused
 	}
 	if token != "" && c.Identity.Role == "" {
-		hash := security.HashToken(token)
-		t := c.state.Access.Tokens[tokenID(hash)]
-		if subtle.ConstantTimeCompare([]byte(t.Hash), []byte(hash)) == 0 || t.ExpiredAt(a.now().UnixMilli()) {
+		t, valid := findToken(c.state, security.HashToken(token), a.now())
+		if !valid {
 			return c, a.byState(forbidden("the token is unknown, revoked or expired").WithHint("`millrace tokens create` makes a new one"))
 		}
 		c.Identity, c.until = security.Identity{Role: security.Client, Name: t.Name}, t.ExpiresMillis
@@ -113,6 +112,12 @@ func (a *Authorizer) identify(ctx context.Context) (*Caller, error) {
 		c.Anonymous, c.Rights = true, c.User.Rights()
 	}
 	return c, nil
+}
+
+// findToken returns the token whose secret has a hash.
+func findToken(st *fsm.State, hash string, now time.Time) (_ fsm.Token, valid bool) {
+	t := st.Access.Tokens[tokenID(hash)]
+	return t, hash != "" && subtle.ConstantTimeCompare([]byte(t.Hash), []byte(hash)) == 1 && !t.ExpiredAt(now.UnixMilli())
 }
 
 // byState returns a refusal that rests on grants or tokens. A follower may not have the

@@ -134,6 +134,7 @@ func policies() map[string]policy {
 		api.AccessService_RightsOf_FullMethodName:        {needs: mayAskRights},
 		api.AccessService_SigningKey_FullMethodName:      {role: security.Gateway, secrets: true},
 		api.AccessService_VerifySignature_FullMethodName: {role: security.Gateway, secrets: true},
+		api.AccessService_VerifyToken_FullMethodName:     {role: security.Gateway, secrets: true},
 		api.AccessService_SetGrant_FullMethodName:        granting,
 		api.AccessService_ListGrants_FullMethodName:      granting,
 		api.AccessService_CreateToken_FullMethodName:     granting,

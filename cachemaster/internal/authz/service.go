@@ -106,6 +106,19 @@ func (s *Service) VerifySignature(ctx context.Context, r *api.VerifySignatureReq
 	return &api.VerifySignatureReply{Rights: rights}, nil
 }
 
+// VerifyToken implements api.AccessServiceServer.
+func (s *Service) VerifyToken(ctx context.Context, r *api.VerifyTokenRequest) (*api.Rights, error) {
+	if err := s.Raft.Confirm(ctx); err != nil {
+		return nil, err
+	}
+	st := s.Raft.State()
+	t, valid := findToken(st, r.GetHash(), s.Now())
+	if !valid {
+		return nil, errs.E(errs.NotFound, "", "", errors.New("the token is unknown, revoked or expired"))
+	}
+	return wire.FromRights(st.Access.RightsOf(t.Name)), nil
+}
+
 // keyPair returns the secret of an S3 access key, and the rights of its holder.
 func (s *Service) keyPair(accessKey string) (secret string, _ *api.Rights, _ error) {
 	all := s.Raft.State().Access

@@ -49,7 +49,7 @@ func (m *Table) Gateways() []*api.Gateway {
 	for _, c := range m.Clients() {
 		if g := c.Gateway; g != nil {
 			all = append(all, &api.Gateway{
-				Host: cmp.Or(g.GetHost(), c.Host), S3: g.GetS3(), Socket: g.GetSocket(), Version: c.Build.GetVersion(),
+				Host: cmp.Or(g.GetHost(), c.Host), S3: g.GetS3(), Webhdfs: g.GetWebhdfs(), Socket: g.GetSocket(), Version: c.Build.GetVersion(),
 			})
 		}
 	}
@@ -61,7 +61,7 @@ func (m *Table) Gateways() []*api.Gateway {
 
 // checkGateway refuses what no gateway says, since it is kept.
 func checkGateway(id string, g *api.Gateway) error {
-	for _, text := range []string{g.GetHost(), g.GetS3(), g.GetSocket()} {
+	for _, text := range []string{g.GetHost(), g.GetS3(), g.GetSocket(), g.GetWebhdfs(), g.GetWebhdfsAdvertised(), g.GetHostId()} {
 		if len(text) > convert.MaxIDLength {
 			return errs.E(errs.Invalid, "report client", id, fmt.Errorf("a gateway with a name of %d bytes, at most %d are allowed", len(text), convert.MaxIDLength))
 		}

@@ -14,12 +14,15 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/internal/replica"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
+	"millrace/internal/security"
 )
 
 // clusterService says who is there. Every master answers, from what it knows.
@@ -94,6 +97,9 @@ func (s *clusterService) ReportClient(ctx context.Context, r *api.ReportClientRe
 	}
 	if c := r.GetCounters(); c != nil {
 		c.UfsRequests = nil // clients make none
+	}
+	if c, g := authz.CallerOf(ctx), r.GetGateway(); g != nil && c.Identity.Role != security.Gateway && !c.Rights.May(access.Admin, "/") {
+		g.WebhdfsAdvertised = "" // readers are sent there, with their tokens
 	}
 	host := ""
 	if p, ok := grpcpeer.FromContext(ctx); ok {

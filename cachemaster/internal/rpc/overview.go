@@ -28,7 +28,7 @@ func (s *overviewService) Activity(ctx context.Context, r *api.ActivityRequest) 
 
 // ListReaders implements api.OverviewServiceServer. It leaves out mounts of paths that the
 // caller may not see.
-func (s *overviewService) ListReaders(ctx context.Context, _ *api.ListReadersRequest) (*api.ListReadersReply, error) {
+func (s *overviewService) ListReaders(ctx context.Context, req *api.ListReadersRequest) (*api.ListReadersReply, error) {
 	reply := &api.ListReadersReply{}
 	for id, m := range s.Raft.State().Masters {
 		if id != s.Raft.ID() && m.GRPC != "" {
@@ -36,6 +36,9 @@ func (s *overviewService) ListReaders(ctx context.Context, _ *api.ListReadersReq
 		}
 	}
 	for _, c := range s.Members.Clients() {
+		if req.GetOnlyWebhdfs() && c.Gateway.GetWebhdfsAdvertised() == "" {
+			continue
+		}
 		r := &api.Reader{
 			Id: c.ID, Kind: "program", Host: cmp.Or(c.Mount.GetHost(), c.Gateway.GetHost(), c.Host), Version: c.Build.GetVersion(),
 			OpensPassthrough: c.Counters.GetOpensPassthrough(), OpensCopy: c.Counters.GetOpensCopy(),
@@ -44,6 +47,7 @@ func (s *overviewService) ListReaders(ctx context.Context, _ *api.ListReadersReq
 		switch {
 		case c.Gateway != nil:
 			r.Kind, r.At = "gateway", []byte(c.Gateway.GetSocket())
+			r.Webhdfs, r.HostId = c.Gateway.GetWebhdfsAdvertised(), c.Gateway.GetHostId()
 		case c.Mount == nil:
 		case authz.CallerOf(ctx).Rights.Sees(string(c.Mount.GetPath()), true):
 			r.Kind, r.At, r.Path = "mount", c.Mount.GetPoint(), c.Mount.GetPath()

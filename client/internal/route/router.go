@@ -132,6 +132,25 @@ func (r *Router) WorkerIDs(ctx context.Context) ([]block.WorkerID, error) {
 	return slices.Sorted(maps.Keys(m.members)), nil
 }
 
+// Place is where a worker runs.
+type Place struct {
+	ID              block.WorkerID
+	Address, HostID string
+	Here            bool
+}
+
+// Places returns those of all workers.
+func (r *Router) Places(ctx context.Context) (all []Place, _ error) {
+	m, _, err := r.members.wait(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for id, w := range m.members {
+		all = append(all, Place{ID: id, Address: w.data, HostID: w.bootID, Here: w.bootID != "" && w.bootID == r.cfg.HostID})
+	}
+	return all, nil
+}
+
 // Worker returns the worker that has an ID.
 func (r *Router) Worker(ctx context.Context, id block.WorkerID) (*Worker, error) {
 	m, _, err := r.members.wait(ctx)
