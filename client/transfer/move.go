@@ -19,6 +19,8 @@ type MoveOptions struct {
 
 	// NoClobber makes a source fail if its new name is taken.
 	NoClobber bool
+	// Exact makes dst the new name even if a directory has it, as `mv -T` does.
+	Exact bool
 	// OnFileByFile is called when a directory cannot be renamed and is about to be moved
 	// file by file. resumed says that an interrupted move continues. It may be nil.
 	OnFileByFile func(src, dst string, resumed bool)
@@ -35,7 +37,7 @@ func Move(ctx context.Context, c *client.Client, sources []string, dst string, o
 		return Stats{}, err
 	}
 	return execute(ctx, c, o.Options, "mv", "", func(ctx context.Context, r *run) error {
-		m := &mover{run: r, rename: client.RenameOptions{NoReplace: o.NoClobber}, onFileByFile: o.OnFileByFile}
+		m := &mover{run: r, rename: client.RenameOptions{NoReplace: o.NoClobber}, exact: o.Exact, onFileByFile: o.OnFileByFile}
 		return m.move(ctx, sources, path.Clean(dst), strings.HasSuffix(dst, "/"))
 	})
 }
@@ -45,6 +47,7 @@ type mover struct {
 	*run
 
 	rename       client.RenameOptions // for the sources themselves, not for what is in them
+	exact        bool
 	onFileByFile func(src, dst string, resumed bool)
 	mounts       []client.UFSMount
 }
@@ -55,6 +58,7 @@ func (m *mover) move(ctx context.Context, sources []string, dst string, slash bo
 	if err != nil {
 		return err
 	}
+	into = into && !m.exact
 	if m.mounts, err = m.client.ListUFS(ctx); err != nil {
 		return err
 	}
