@@ -16,6 +16,7 @@ import (
 	"millrace/gateway/judge"
 	"millrace/gateway/local"
 	"millrace/gateway/s3"
+	"millrace/gateway/webhdfs"
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
 	"millrace/internal/security"
@@ -34,11 +35,12 @@ const (
 	ownRuntime = "~/.millrace"
 )
 
-// gatewayListeners are the sockets of a gateway. In `up`, one whose port was in use is nil.
-type gatewayListeners struct{ s3, unix, http net.Listener }
+// gatewayListeners are the sockets of a gateway. One whose default port was in use may be nil.
+type gatewayListeners struct{ s3, webhdfs, unix, http net.Listener }
 
 // listenGateway opens the sockets of a gateway. With lenient, a default port that is in use is
-// skipped with a warning.
+// skipped with a warning. That of WebHDFS always is, since gateways that were set up without it
+// may share a host.
 func (n *node) listenGateway(ctx context.Context, lenient bool) (l gatewayListeners, err error) {
 	c := &n.settings.Gateway
 	for _, s := range []struct {
@@ -49,12 +51,16 @@ func (n *node) listenGateway(ctx context.Context, lenient bool) (l gatewayListen
 	}{
 		{&l.s3, "s3", tcp("the gateway's S3", c.S3.Listen, "--s3-port", "gateway.s3.listen"), PortS3},
 		{&l.http, "http", tcp("the gateway's HTTP", c.HTTPListen, "--gateway-http-port", "gateway.http_listen"), PortGatewayHTTP},
+		{&l.webhdfs, "webhdfs", tcp("the gateway's WebHDFS", c.WebHDFS.Listen, "--webhdfs-port", "gateway.webhdfs.listen"), PortWebHDFS},
 	} {
+		if s.e.Address == "" {
+			continue
+		}
 		listener, err := n.listen(ctx, gatewayRole, s.name, s.e)
 		switch {
 		case err == nil:
 			*s.to = listener
-		case errors.Is(err, errs.Busy) && lenient && strings.HasSuffix(s.e.Address, ":"+strconv.Itoa(s.normal)):
+		case errors.Is(err, errs.Busy) && (lenient || s.e.Address == onLoopback(PortWebHDFS)) && strings.HasSuffix(s.e.Address, ":"+strconv.Itoa(s.normal)):
 			n.log.WarnContext(ctx, "an address of the gateway is in use; running without it", "role", "gateway", "error", err)
 		default:
 			return l, err
@@ -156,6 +162,9 @@ func (n *node) startGateway(ctx context.Context, l gatewayListeners, masters []s
 	if l.s3 != nil {
 		conf.Gateway.S3 = l.s3.Addr().String()
 	}
+	if l.webhdfs != nil {
+		conf.Gateway.WebHDFS, conf.Gateway.Advertised = l.webhdfs.Addr().String(), c.WebHDFS.Advertised(l.webhdfs.Addr())
+	}
 	if host, err := os.Hostname(); err == nil {
 		conf.Gateway.Host = host
 	}
@@ -172,10 +181,10 @@ func (n *node) startGateway(ctx context.Context, l gatewayListeners, masters []s
 		servers.Fail(err)
 		return nil, servers.Wait(ctx)
 	}
-	callers := judge.New(through, cl)
+	callers, writers := judge.New(through, cl), slices.Concat(c.WriteUIDs, n.settings.Security.AdminUIDs)
 	loc, err := local.New(c.Config, local.Deps{
 		Client: local.ClientOf(cl), Listener: l.unix, DescriptorUIDs: n.settings.Worker.DescriptorUIDs, Version: n.deps.Version,
-		Judge: callers, WriteUIDs: slices.Concat(c.WriteUIDs, n.settings.Security.AdminUIDs),
+		Judge: callers, WriteUIDs: writers,
 	}, log, reg)
 	if err != nil {
 		return fail(err)
@@ -189,6 +198,15 @@ func (n *node) startGateway(ctx context.Context, l gatewayListeners, masters []s
 			return fail(err)
 		}
 		servers.Start(ctx, "S3", srv.Run)
+	}
+	if l.webhdfs != nil {
+		srv, err := webhdfs.New(c.WebHDFS.Config, webhdfs.Deps{
+			Client: cl, Listener: l.webhdfs, Judge: callers, WriteUIDs: writers, MaxRequests: c.S3.MaxRequests,
+		}, log, reg)
+		if err != nil {
+			return fail(err)
+		}
+		servers.Start(ctx, "WebHDFS", srv.Run)
 	}
 	if l.http != nil {
 		servers.Start(ctx, "gateway HTTP", n.opsServer("gateway", l.http, through, reg, func() error { return nil }).Run)

@@ -111,7 +111,7 @@ func (n *node) listen(ctx context.Context, role, name string, e daemon.Endpoint)
 		return nil
 	})
 	n.addresses.Set(role, name, l.Addr().String())
-	if name != "s3" { // which refuses to serve other hosts without keys
+	if name != "s3" && name != "webhdfs" { // which limit what other hosts may do
 		n.warnExposed(ctx, l.Addr().String())
 	}
 	return n.settings.Security.Restrict(l), nil

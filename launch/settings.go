@@ -16,6 +16,7 @@ import (
 	"millrace/gateway/console"
 	"millrace/gateway/local"
 	"millrace/gateway/s3"
+	"millrace/gateway/webhdfs"
 	"millrace/internal/config"
 	"millrace/internal/logging"
 	"millrace/internal/security"
@@ -157,7 +158,7 @@ type Gateway struct {
 	// others; or gateway.sock in the data directory, if the port of S3 is 0.
 	UnixSocket string `toml:"unix_socket"`
 	// WriteUIDs are the numeric IDs of local users who may write without a certificate,
-	// whether through the gateway's socket, commands, SDKs or their own mounts. Root, the
+	// whether through the gateway's socket, WebHDFS, commands, SDKs or their own mounts. Root, the
 	// server's own user and security.admin_uids always may. -1 stands for all users. Grants
 	// decide instead if security is required, and on the socket for users in
 	// security.local_users.
@@ -167,6 +168,19 @@ type Gateway struct {
 
 	// The gateway's S3 endpoint.
 	S3 S3 `toml:"s3"`
+	// The gateway's WebHDFS endpoint, for Hadoop and Spark. gateway.s3.max_requests limits it
+	// too.
+	WebHDFS WebHDFS `toml:"webhdfs"`
+}
+
+// WebHDFS is the section [gateway.webhdfs].
+type WebHDFS struct {
+	// Listen is the address to which WebHDFS clients connect. Empty: none. If the default is in
+	// use, the gateway runs without WebHDFS. Unless security is required, everybody who reaches it
+	// may read.
+	Listen string `toml:"listen"`
+
+	webhdfs.Config
 }
 
 // S3 is the section [gateway.s3].
@@ -188,6 +202,7 @@ const (
 	PortMountHTTP  = 7782
 
 	PortS3          = 7790
+	PortWebHDFS     = 7791
 	PortGatewayHTTP = 7792
 
 	// Loopback is the default address of all listeners.
@@ -233,6 +248,7 @@ func DefaultSettings() *Settings {
 			WriteUIDs:  []int{},
 			Config:     local.DefaultConfig(),
 			S3:         S3{Listen: onLoopback(PortS3), Config: s3.DefaultConfig()},
+			WebHDFS:    WebHDFS{Listen: onLoopback(PortWebHDFS), Config: webhdfs.DefaultConfig()},
 		},
 	}
 }
@@ -309,7 +325,11 @@ func (s *Settings) Validate() error {
 		atPath("fuse", s.FUSE.Config.Validate()),
 		atPath("gateway", s.Gateway.Config.Validate()),
 		security.CheckUIDs("gateway.write_uids", s.Gateway.WriteUIDs),
-		atPath("gateway.s3", s.Gateway.S3.Config.Validate()))
+		atPath("gateway.s3", s.Gateway.S3.Config.Validate()),
+		atPath("gateway.webhdfs", s.Gateway.WebHDFS.Config.Validate()))
+	if address := s.Gateway.WebHDFS.Listen; address != "" {
+		list = append(list, checkAddress("gateway.webhdfs.listen", address))
+	}
 	if d := s.Worker.MemoryDir; d != "" && !strings.HasPrefix(d, "~/") && !filepath.IsAbs(d) {
 		list = append(list, fmt.Errorf("worker.memory_dir: %q is not an absolute path", d))
 	}

@@ -122,7 +122,7 @@ func commonKeys() []string {
 		worker.tier worker.tier.dir worker.tier.medium worker.tier.capacity worker.memory
 		worker.data_dir worker.listen worker.data_listen worker.http_listen worker.advertise_host worker.descriptor_uids
 		fuse.data_dir fuse.allow_other fuse.write
-		gateway.data_dir gateway.unix_socket gateway.write_uids gateway.s3.listen gateway.s3.credentials_file
+		gateway.data_dir gateway.unix_socket gateway.write_uids gateway.s3.listen gateway.s3.credentials_file gateway.webhdfs.listen
 		security.mode security.dir security.token_file`)
 }
 

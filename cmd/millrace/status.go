@@ -154,9 +154,9 @@ func printGateways(out *printer, list []client.GatewayStatus) error {
 	if len(list) == 0 {
 		return nil
 	}
-	t := out.section("GATEWAY", "S3", "LOCAL SOCKET")
+	t := out.section("GATEWAY", "S3", "LOCAL SOCKET", "WEBHDFS")
 	for _, g := range list {
-		t.row(g.Host, cmp.Or(g.S3, "-"), g.Socket)
+		t.row(g.Host, cmp.Or(g.S3, "-"), g.Socket, cmp.Or(g.WebHDFS, "-"))
 	}
 	return t.flush()
 }

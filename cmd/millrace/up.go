@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"slices"
@@ -50,6 +51,7 @@ func portFlags() []portFlag {
 		{"worker-http-port", "worker.http_listen", "the worker's HTTP server", launch.PortWorkerHTTP},
 		{"mount-http-port", "fuse.http_listen", "the mount's HTTP server", launch.PortMountHTTP},
 		{"s3-port", "gateway.s3.listen", "the gateway's S3 endpoint, on loopback", launch.PortS3},
+		{"webhdfs-port", "gateway.webhdfs.listen", "the gateway's WebHDFS endpoint, on loopback", launch.PortWebHDFS},
 		{"gateway-http-port", "gateway.http_listen", "the gateway's HTTP server", launch.PortGatewayHTTP},
 	}
 }
@@ -189,12 +191,15 @@ func (u *upFlags) ports(cmd *cobra.Command, s *launch.Settings, loaded *config.L
 		return err
 	}
 	for _, a := range listensOf(s) {
-		host, port, err := net.SplitHostPort(*a.address)
+		if *a.address == "" && !cmd.Flags().Changed(a.flag) { // it is turned off
+			continue
+		}
+		host, port, err := net.SplitHostPort(cmp.Or(*a.address, launch.Loopback+":0"))
 		if err != nil {
 			return err
 		}
 		switch {
-		case a.address == &s.Gateway.S3.Listen: // on others it wants keys, so that --listen is not for it
+		case a.address == &s.Gateway.S3.Listen, a.address == &s.Gateway.WebHDFS.Listen: // --listen is for the cluster's own protocols
 		case cmd.Flags().Changed("listen") || loaded.Origin(a.key) == "":
 			host = u.listen
 		}
@@ -223,7 +228,7 @@ func listensOf(s *launch.Settings) []listenKey {
 	addresses := []*string{
 		&s.Master.Listen, &s.Master.RaftListen, &s.Master.HTTPListen,
 		&s.Worker.Listen, &s.Worker.DataListen, &s.Worker.HTTPListen, &s.FUSE.HTTPListen,
-		&s.Gateway.S3.Listen, &s.Gateway.HTTPListen,
+		&s.Gateway.S3.Listen, &s.Gateway.WebHDFS.Listen, &s.Gateway.HTTPListen,
 	}
 	var list []listenKey
 	for i, p := range portFlags() {

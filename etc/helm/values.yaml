@@ -94,6 +94,9 @@ gateway:
   # A Secret whose key `credentials` has the keys of S3 clients, as ~/.aws/credentials does.
   # S3 is offered only with it, or where security is required.
   credentialsSecret: ""
+  # Offers WebHDFS, through which every pod that reaches it may read. Where security is required,
+  # it is offered anyway, to the holders of tokens.
+  webhdfs: false
   # A gateway that restarts cuts its connections, so by default no upgrade restarts it.
   updateStrategy: OnDelete
   priorityClassName: "" # see priority

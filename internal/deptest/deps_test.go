@@ -34,7 +34,7 @@ func rules() []rule {
 		{folder: "launch", imports: []string{"csi/...", "fuse", "gateway/...", "client", "cachemaster", "cacheworker", "tier", "ufs/...", "api", "block"}},
 		{folder: "csi", imports: []string{"fuse", "client"}},
 		{folder: "fuse", imports: []string{"client", "block"}},
-		{folder: "gateway", imports: []string{"client", "block"}},
+		{folder: "gateway", imports: []string{"client", "client/transfer", "block"}},
 		{folder: "client", imports: []string{"api/...", "blockio", "block"}},
 		{folder: "cachemaster", imports: []string{"loadjob", "ufs", "api/...", "rule", "block"}, tests: []string{"ufs/...", disks}},
 		{folder: "cacheworker", imports: []string{"tier", "durable/...", "ufs", "loadjob", "blockio", "api/...", "rule", "block"}, tests: []string{"ufs/..."}},

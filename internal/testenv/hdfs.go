@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"math/rand/v2"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path"
@@ -197,6 +198,12 @@ func (h *HDFS) Stop() error {
 // Address returns where the NameNode listens.
 func (h *HDFS) Address() string { return strings.TrimPrefix(h.URL, "hdfs://") }
 
+// WebURI returns that of the first NameNode's WebHDFS, which has the next port.
+func (h *HDFS) WebURI() string {
+	rpc := netip.MustParseAddrPort(h.Address())
+	return "webhdfs://" + netip.AddrPortFrom(rpc.Addr(), rpc.Port()+1).String()
+}
+
 // DataDir returns the directory of a daemon's data: "dn1" is the first
 // DataNode.
 func (h *HDFS) DataDir(daemon string) string { return filepath.Join(h.dir, daemon) }
@@ -204,7 +211,7 @@ func (h *HDFS) DataDir(daemon string) string { return filepath.Join(h.dir, daemo
 // Signal sends a signal to a daemon: "nn" is the NameNode, "dn1" the first
 // DataNode. After SIGSTOP it returns when the daemon has stopped.
 func (h *HDFS) Signal(daemon string, sig syscall.Signal) error {
-	pid, err := h.pid(daemon)
+	pid, err := h.PID(daemon)
 	if err != nil {
 		return err
 	}
@@ -214,7 +221,8 @@ func (h *HDFS) Signal(daemon string, sig syscall.Signal) error {
 	return syscall.Kill(pid, sig)
 }
 
-func (h *HDFS) pid(daemon string) (int, error) {
+// PID returns that of a daemon.
+func (h *HDFS) PID(daemon string) (int, error) {
 	b, err := os.ReadFile(filepath.Join(h.dir, daemon+".pid"))
 	if err != nil {
 		return 0, err
@@ -235,7 +243,7 @@ func (h *HDFS) Revive(ctx context.Context) error {
 
 // Kill ends a daemon as kill -9 does, and returns when it is gone.
 func (h *HDFS) Kill(ctx context.Context, daemon string) error {
-	pid, err := h.pid(daemon)
+	pid, err := h.PID(daemon)
 	if err != nil {
 		return err
 	}

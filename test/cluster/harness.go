@@ -67,11 +67,12 @@ type Cluster struct {
 	claim net.Listener // of the address 127.x.y.1, which keeps others off 127.x.y; nil with Config.Host
 	net   string       // "127.x.y."
 
-	mu      sync.Mutex
-	hosts   int // that were given out
-	masters []*Process
-	workers []*Process
-	mounts  []*Process
+	mu       sync.Mutex
+	hosts    int // that were given out
+	masters  []*Process
+	workers  []*Process
+	mounts   []*Process
+	gateways []*Process
 }
 
 // The first host number that is given out; 1 is the claim's.
@@ -231,6 +232,25 @@ func (c *Cluster) AddMount() (*Process, error) {
 	return p, nil
 }
 
+// AddGateway makes a gateway on the host of a worker, which is not started. It advertises its WebHDFS.
+// toml are further lines of the section [gateway].
+func (c *Cluster) AddGateway(beside *Process, toml string) (*Process, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p := c.newProcess("gateway", len(c.gateways), map[string]int{"s3": 7790, "webhdfs": 7791, "http": 7792})
+	p.host, p.program.Enter = beside.host, beside.program.Enter
+	p.HTTP = p.Address("http")
+	var b strings.Builder
+	c.common(&b)
+	if c.cfg.Hosts {
+		fmt.Fprintf(&b, "host_id = %q\n", beside.Name)
+	}
+	fmt.Fprintf(&b, "\n[gateway]\ndata_dir = %q\nunix_socket = %q\nhttp_listen = %q\n%s\n", p.DataDir(), filepath.Join(p.Dir, "sock"), p.HTTP, toml)
+	fmt.Fprintf(&b, "\n[gateway.s3]\nlisten = %q\n\n[gateway.webhdfs]\nlisten = %[2]q\nadvertise = %[2]q\n", p.Address("s3"), p.Address("webhdfs"))
+	c.gateways = append(c.gateways, p)
+	return p, c.configure(p, b.String())
+}
+
 // Start starts every master and worker and waits until all are ready.
 func (c *Cluster) Start(ctx context.Context) error {
 	all := append(c.Masters(), c.Workers()...)
@@ -253,6 +273,9 @@ func (c *Cluster) Start(ctx context.Context) error {
 
 // Close kills every process.
 func (c *Cluster) Close() error {
+	for _, p := range c.gateways {
+		p.Kill()
+	}
 	for _, p := range c.mounts {
 		p.Kill()
 		_ = unix.Unmount(p.Point(), unix.MNT_DETACH) // what a killed mount left

@@ -22,7 +22,7 @@ type Process struct {
 	// Dir holds its configuration, its log, and what is its own.
 	Dir string
 
-	kind    string         // "master", "worker" or "mount"
+	kind    string         // "master", "worker", "mount" or "gateway"
 	host    string         // the address at which it listens
 	ports   map[string]int // by the names of addresses.json
 	args    []string       // further ones of the command

@@ -31,7 +31,7 @@ func (p *Process) Certify(a *security.Authority) error {
 	if p.kind == "mount" {
 		return a.Issue(p.SecurityDir(), security.Client, mountName, securitytest.Life)
 	}
-	return a.Issue(p.SecurityDir(), security.Role(p.kind), p.Name, securitytest.Life)
+	return a.Issue(p.SecurityDir(), security.Role(p.kind), p.Name, securitytest.Life, p.host)
 }
 
 // secure makes the authority and the administrator of a cluster with Config.Secure.

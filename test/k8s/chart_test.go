@@ -46,6 +46,7 @@ func TestChart(t *testing.T) {
 		"",
 		strings.Join(whole, " "),
 		"-f testdata/everything.yaml -f values-monitoring.yaml",
+		"--set gateway.webhdfs=true",
 		"--set master.replicas=1,csi.enabled=false,gateway.enabled=false,underStores=null",
 		"--set security.certManager.enabled=true,security.certManager.issuerRef.name=vault,security.mode=permissive",
 	} {

@@ -3,7 +3,6 @@ package s3clients_test
 import (
 	"context"
 	"fmt"
-	"hash/crc32"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,32 +14,14 @@ import (
 	"millrace/internal/testmode"
 )
 
-// s3aJars returns the directory with the jars of Hadoop's S3A. Maven brings them the first
-// time, and they are kept beside those of HDFS.
+// s3aJars returns the directory with the jars of Hadoop's S3A.
 func s3aJars(t *testing.T) string {
 	t.Helper()
 	testenv.Require(t, testenv.HadoopFS) // Java and Maven
 	pom, err := os.ReadFile("s3a/pom.xml")
 	must.OK(t, err)
-	cache, err := os.UserCacheDir()
+	dir, err := testenv.Jars(t.Context(), "s3a", pom)
 	must.OK(t, err)
-	root := filepath.Join(cache, "s3a-jars")
-	dir := filepath.Join(root, fmt.Sprint(crc32.ChecksumIEEE(pom)))
-	if _, err := os.Stat(dir); err == nil {
-		return dir
-	}
-	must.OK(t, os.MkdirAll(root, 0o700))
-	made, err := os.MkdirTemp(root, "tmp.") //nolint:usetesting // it is renamed to where it stays
-	must.OK(t, err)
-	defer os.RemoveAll(made)
-	mvn := exec.CommandContext(t.Context(), "mvn", "-q", "-B", "-f", "s3a/pom.xml", "dependency:copy-dependencies",
-		"-DincludeScope=runtime", "-DoutputDirectory="+made)
-	if out, err := mvn.CombinedOutput(); err != nil {
-		t.Fatalf("the jars of S3A: %v\n%s", err, out)
-	}
-	if err := os.Rename(made, dir); err != nil && !os.IsExist(err) { // another test was faster
-		t.Fatal(err)
-	}
 	return dir
 }
 
