@@ -39,7 +39,7 @@ define no-python
 endef
 
 # What ruff checks, from sdk/python.
-PYTHON_SOURCES := . ../../bench/python ../../test/python
+PYTHON_SOURCES := . ../../bench/python ../../test/python ../../test/hadoop
 
 # The package as pip installs it, with its entry points, for those who have bin/python in
 # PYTHONPATH. It has no program: MILLRACE_BINARY names that.
@@ -248,6 +248,11 @@ bench-writes: build $(TOOLS)/versitygw ## write=through and write=back beside th
 bench-copies: build $(TOOLS)/minio/installed $(TOOLS)/rclone/installed ## `millrace copy` beside rclone between two distant servers (BENCH_FLAGS='-scale 0.1 -runs 1')
 	$(GO) build -o bin/bench-copies ./bench/copies
 	exec bin/bench-copies $(BENCH_FLAGS)
+
+.PHONY: bench-hadoop
+bench-hadoop: build $(TOOLS)/versitygw ## `hadoop fs` and Spark through WebHDFS beside HDFS and S3A (BENCH_FLAGS='-scale 0.1 -runs 1')
+	$(GO) build -o bin/bench-hadoop ./bench/hadoop
+	exec bin/bench-hadoop $(BENCH_FLAGS)
 
 .PHONY: bench-native
 bench-native: build $(TOOLS)/versitygw ## native under-stores with one copy and three beside their targets, the local disk, and JuiceFS with Redis if on PATH (BENCH_FLAGS='-scale 0.1 -runs 1', '-only repair' or '-only inodes')
