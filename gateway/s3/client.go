@@ -48,7 +48,7 @@ type describer interface {
 var (
 	_ Changer   = sdk{}
 	_ forwarder = sdk{}
-	_ describer = httpd.SDKFile{}
+	_ describer = sdkFile{}
 )
 
 // File is one version of an open file.
@@ -67,7 +67,7 @@ type File interface {
 }
 
 // Loan locates the bytes of one read in a local file. It is valid until Release.
-type Loan = httpd.Loan
+type Loan httpd.Loan
 
 // ClientOf adapts the SDK to Client.
 func ClientOf(c *client.Client) Client { return sdk{c} }
@@ -79,5 +79,19 @@ func (s sdk) Open(ctx context.Context, path string) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return httpd.SDKFile{File: f}, nil
+	return sdkFile{httpd.SDKFile{File: f}}, nil
+}
+
+// sdkFile and sendable convert between File and httpd.File, since Loan is a released type of this package.
+type (
+	sdkFile  struct{ httpd.SDKFile }
+	sendable struct{ File }
+)
+
+func (f sdkFile) ReadOrLend(ctx context.Context, p []byte, off int64) (int, Loan, error) {
+	return f.SDKFile.ReadOrLend(ctx, p, off)
+}
+
+func (f sendable) ReadOrLend(ctx context.Context, p []byte, off int64) (int, httpd.Loan, error) {
+	return f.File.ReadOrLend(ctx, p, off)
 }

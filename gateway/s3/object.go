@@ -93,7 +93,7 @@ func (s *Server) serve(ctx context.Context, c *call, f opened) error {
 		return c.beginObject(ctx, f, v, part)
 	}
 	to := httpd.Response{W: c.w, Sent: &c.sent, Begin: func() error { return c.beginObject(ctx, f, v, part) }}
-	return s.http.Send(ctx, to, f, block.Extent{Offset: part.off, Length: part.length})
+	return s.http.Send(ctx, to, sendable{f}, block.Extent{Offset: part.off, Length: part.length})
 }
 
 // beginObject sends the status and the headers of an answer with a part of an object.
