@@ -267,7 +267,7 @@ func (f *fsys) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse
 	v, _ := f.table.state(n)
 	f.fillAttr(&out.Attr, n, v)
 	if v.draft == nil {
-		out.SetTimeout(valid)
+		out.SetTimeout(f.table.attrTimeout(n, valid))
 	}
 	return gofuse.OK
 }
@@ -330,7 +330,7 @@ func (f *fsys) fillEntry(out *gofuse.EntryOut, n *node, v shown, valid time.Dura
 	case n.dir && v.mtime == packtime.NoStamp:
 		out.SetAttrTimeout(dirTimeout)
 	case !v.shared:
-		out.SetAttrTimeout(valid + attrGrace)
+		out.SetAttrTimeout(f.table.attrTimeout(n, valid+attrGrace))
 	}
 }
 

@@ -23,8 +23,8 @@ type node struct {
 	id        uint64
 	firstPath string
 	renamed   atomic.Pointer[location] // nil while it has its first path
-	dir       bool
-	link      bool // a symbolic link
+	// resizing is until when the kernel may have the size of another version; see resize.go.
+	resizing atomic.Int64
 	// removed is set when this mount has taken the node's name away.
 	removed atomic.Bool
 	// superseded is set while the path is known to have another version than
@@ -40,14 +40,16 @@ type node struct {
 	tried atomic.Bool
 	// removal is part of the key of the file's locks.
 	removal atomic.Uint32
+	dir     bool
+	link    bool // a symbolic link
 
 	// Guarded by the shard's lock.
+	retired bool // lookups find another node until nobody has this one open
+	held    bool // an overlay has opened it
 	version
 	lookups uint64          // references that the kernel holds
 	checked packtime.Moment // when the master was asked about this version last
 	opening *opening
-	retired bool  // lookups find another node until nobody has this one open
-	held    bool  // an overlay has opened it
 	older   *node // that the kernel has of the same path
 }
 

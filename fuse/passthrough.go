@@ -371,6 +371,7 @@ func (p *passthrough) tellMoved(n *node, pages int64) {
 	if n.told.Load() == moves || p.kernel == nil {
 		return
 	}
+	n.resizing.Store(resizeUnsent)
 	_ = p.kernel.InodeNotify(n.id, pages, 0) // fails if the kernel has forgotten the node
 	n.told.Store(moves)
 }

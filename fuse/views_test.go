@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -247,12 +246,8 @@ func TestReopenedDescriptor(t *testing.T) {
 
 // TestViewsWhileReplaced reads an object in all ways while it is replaced again and again:
 // no open fails, and each has the size and all the bytes of one version.
-//
-// Linux marks new attributes as valid before it stores their size (fuse_change_attributes), and
-// fstat takes no lock. So at about one replacement in 10,000 a reader sees the old size, while
-// another thread is between the two. That passes if the size is right afterwards, and if it is rare.
 func TestViewsWhileReplaced(t *testing.T) {
-	const times, maxTorn = 80, 3
+	const times = 80
 	for _, mode := range viewModes()[:2] { // the versions can be had for as long as they are open
 		for _, valid := range []time.Duration{0, 5 * time.Millisecond} {
 			t.Run(fmt.Sprintf("%s %v", mode.name, valid), func(t *testing.T) {
@@ -262,17 +257,16 @@ func TestViewsWhileReplaced(t *testing.T) {
 				known := map[[32]byte]bool{sha256.Sum256(c.bytesOf("/x")): true}
 				read, done := make(chan struct{}), make(chan struct{})
 				var all sync.WaitGroup
-				var torn atomic.Int32
 				for way, name := range v.all() {
 					for range 2 {
 						all.Go(func() {
 							for {
-								b, before, after, err := readWhole(name)
+								b, size, err := readWhole(name)
 								mu.Lock()
 								whole := known[sha256.Sum256(b)]
 								mu.Unlock()
-								if err != nil || !whole || after != int64(len(b)) || before != after && torn.Add(1) > maxTorn {
-									t.Errorf("by %s: %d bytes, sizes %d and %d, of one version: %v, %v", way, len(b), before, after, whole, err)
+								if err != nil || !whole || size != int64(len(b)) {
+									t.Errorf("by %s: %d of %d bytes, of one version: %v, %v", way, len(b), size, whole, err)
 								}
 								select {
 								case read <- struct{}{}:
@@ -300,18 +294,19 @@ func TestViewsWhileReplaced(t *testing.T) {
 	}
 }
 
-// readWhole opens a file and returns its bytes, and its size before and after they were read.
-func readWhole(name string) (b []byte, before, after int64, err error) {
+// readWhole opens a file and returns its bytes, and which size it had before.
+func readWhole(name string) (b []byte, size int64, err error) {
 	f, err := os.Open(name)
 	if err != nil {
-		return nil, 0, 0, err
+		return nil, 0, err
 	}
 	defer f.Close()
-	var first, last unix.Stat_t
-	errFirst := unix.Fstat(int(f.Fd()), &first)
+	info, err := f.Stat()
+	if err != nil {
+		return nil, 0, err
+	}
 	b, err = io.ReadAll(f)
-	errLast := unix.Fstat(int(f.Fd()), &last)
-	return b, first.Size, last.Size, errors.Join(errFirst, err, errLast)
+	return b, info.Size(), err
 }
 
 // TestCompleteUnderAnOverlay has a program hold a file open through an overlay while it
