@@ -46,24 +46,25 @@ func (p *pair) ChangeSegments(_ context.Context, r *api.ChangeSegmentsRequest) (
 }
 
 func (p *pair) Replicate(ctx context.Context, _ ...grpc.CallOption) (api.ReplicaService_ReplicateClient, error) {
-	return &slowStream{pause: func() error { return wait.For(ctx, slowSync) }, fails: p.fails.Load(), length: segment.Start}, nil
+	return &slowStream{pause: func(d time.Duration) error { return wait.For(ctx, d) }, sync: slowSync, fails: p.fails.Load(), length: segment.Start}, nil
 }
 
 type slowStream struct {
 	grpc.ClientStream
 
-	pause  func() error
-	fails  bool
-	length int64
+	pause      func(time.Duration) error
+	send, sync time.Duration
+	fails      bool
+	length     int64
 }
 
 func (s *slowStream) Send(r *api.ReplicateRequest) error {
 	s.length += int64(len(r.GetRecords()))
-	return nil
+	return s.pause(s.send)
 }
 
 func (s *slowStream) Recv() (*api.ReplicateReply, error) {
-	if err := s.pause(); err != nil || s.fails {
+	if err := s.pause(s.sync); err != nil || s.fails {
 		return nil, io.ErrUnexpectedEOF
 	}
 	return &api.ReplicateReply{Synced: s.length}, nil

@@ -15,7 +15,8 @@ import (
 	"millrace/internal/errs"
 )
 
-// maxLag is for how long a secondary may lack what the others have synced.
+// maxLag is for how long a secondary may lack what a quorum has synced. One without which there is
+// no quorum is given up only when it has made no progress for so long.
 const maxLag = 3 * time.Second
 
 var (
@@ -110,7 +111,7 @@ func (p *primary) feed(r *progress) error {
 	p.mu.Lock()
 	r.deadline = deadline
 	p.mu.Unlock()
-	s := &sender{p: p, to: r.place, sent: segment.Start}
+	s := &sender{p: p, to: r, sent: segment.Start}
 	err := p.follow(ctx, r, func(length int64, sync bool) error { return s.advance(ctx, length, sync) })
 	if err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
@@ -166,14 +167,9 @@ func (p *primary) confirm(r *progress, length int64) {
 	if r.synced = length; length >= r.due {
 		r.due = 0
 	}
-	lengths := make([]int64, 0, 3)
-	for _, each := range p.replicas {
-		lengths = append(lengths, each.synced)
-	}
-	slices.Sort(lengths)
 	secondaries := slices.DeleteFunc(slices.Clone(p.replicas[1:]), func(s *progress) bool { return s.done })
 	for _, s := range secondaries {
-		ahead := lengths[len(lengths)-p.quorum]
+		ahead := p.quorumLength()
 		if len(secondaries) == 1 && !s.lastResort { // no quorum can get ahead of it
 			ahead = max(ahead, p.replicas[0].synced)
 		}
@@ -183,6 +179,29 @@ func (p *primary) confirm(r *progress, length int64) {
 		}
 	}
 	p.announce()
+}
+
+// quorumLength returns how much a quorum has synced. It needs the lock.
+func (p *primary) quorumLength() int64 {
+	lengths := make([]int64, 0, 3)
+	for _, r := range p.replicas {
+		lengths = append(lengths, r.synced)
+	}
+	slices.Sort(lengths)
+	return lengths[len(lengths)-p.quorum]
+}
+
+// noteSent restarts the timeout of a secondary that has taken more records, unless a quorum has
+// left it behind. That a link is slower than this worker's disk is no failure.
+func (p *primary) noteSent(r *progress) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case r.due == 0:
+		r.deadline.Reset(p.node.Stall)
+	case r.due > p.quorumLength():
+		r.deadline.Reset(maxLag)
+	}
 }
 
 func (p *primary) announce() {

@@ -13,7 +13,7 @@ import (
 // file, so nothing queues in memory for a secondary that is slow.
 type sender struct {
 	p      *primary
-	to     *api.ReplicaPlace
+	to     *progress
 	stream api.ReplicaService_ReplicateClient // nil before the first records
 	sent   int64
 }
@@ -44,20 +44,21 @@ func (s *sender) sendUpTo(ctx context.Context, length int64, sync bool) (err err
 		if err := s.send(ctx, r); err != nil {
 			return err
 		}
+		s.p.noteSent(s.to)
 	}
 	return nil
 }
 
 func (s *sender) send(ctx context.Context, r *api.ReplicateRequest) error {
 	if s.stream == nil {
-		client, err := s.p.node.Dial(s.to)
+		client, err := s.p.node.Dial(s.to.place)
 		if err != nil {
 			return err
 		}
 		if s.stream, err = client.Replicate(ctx); err != nil {
 			return err
 		}
-		r.Worker, r.Segment, r.Compaction = s.to.GetWorker(), s.p.id, s.p.compaction
+		r.Worker, r.Segment, r.Compaction = s.to.place.GetWorker(), s.p.id, s.p.compaction
 	}
 	err := s.stream.Send(r)
 	if errors.Is(err, io.EOF) { // the answer says why

@@ -328,19 +328,7 @@ func TestCopiesOfAnOpenFileAreWrittenAgain(t *testing.T) {
 	t.Parallel()
 	r := startReplicated(t, 1, 2, noticesSilence, "copies=2")
 	data := content("open", block.MaxSegment+ownSegment)
-	// A secondary that is still behind when the segment is full is given up, and never syncs it.
-	const first = block.MaxSegment - 1<<20
-	open := draft(t, r.on(t, 0), "/scratch/open", client.WriteOptions{}, data[:first])
-	must.Eventually(t, "the secondary has caught up", func() bool {
-		return slices.ContainsFunc(r.replicasOn(t, r.Workers()[1]), func(file string) bool {
-			info, err := os.Stat(file)
-			return err == nil && info.Size() > first-2*block.MaxRecord
-		})
-	})
-	_, err := open.Write(data[first:])
-	must.OK(t, err)
-	_, err = open.ReadAt(make([]byte, 1), 0) // which sends the rest
-	must.OK(t, err)
+	open := draft(t, r.on(t, 0), "/scratch/open", client.WriteOptions{}, data)
 	must.Eventually(t, "both have synced the first segment", func() bool { return r.metric(t, "stored_bytes") > 2*block.MaxSegment })
 	must.OK(t, os.Rename(r.dirOf(t, r.Workers()[1]), r.segments+".lost"))
 	must.Eventually(t, "the loss is known", func() bool { return r.metric(t, "damaged_replicas_total") > 0 })
