@@ -122,20 +122,34 @@ func (c *change) watchIfEmpty(at place) {
 // dropBelow drops a directory that the under-store lacked when the counter was at seen, with what
 // it should have had below it by then.
 func (c *change) dropBelow(dir *Key, seen uint64) {
-	var gone []string
-	for k := range c.Keys(dir.Volume, dir.Name, "") {
-		if !k.IsPending() && k.GetSettled() <= seen && c.InodeOf(k).Exists() {
-			if gone = append(gone, k.Name); len(gone) == maxDropped {
-				break
-			}
-		}
-	}
-	for _, name := range slices.Backward(gone) {
+	for _, name := range slices.Backward(c.droppedWith(dir, seen)) {
 		k := c.key(name)
 		if n := c.InodeOf(k); !c.HasChildren(n) {
 			c.drop(k, n)
 		}
 	}
+}
+
+// droppedWith returns the keys that one step of dropBelow is about.
+func (t *Tx) droppedWith(dir *Key, seen uint64) (gone []string) {
+	for k := range t.Keys(dir.Volume, dir.Name, "") {
+		if !k.IsPending() && k.GetSettled() <= seen && t.InodeOf(k).Exists() {
+			if gone = append(gone, k.Name); len(gone) == maxDropped {
+				break
+			}
+		}
+	}
+	return gone
+}
+
+// BacksPendingLink reports whether dropping a directory would forget an object that has the only copy
+// of the bytes of a hard link which waits for its upload.
+func (t *Tx) BacksPendingLink(dir *Key, seen uint64) bool {
+	isPending := func(p string) bool { return t.Key(dir.Volume, p).IsPending() }
+	return slices.ContainsFunc(t.droppedWith(dir, seen), func(name string) bool {
+		n := t.Reader(t.Key(dir.Volume, name))
+		return n.GetLinks() > 1 && slices.ContainsFunc(slices.Collect(t.Paths(n)), isPending)
+	})
 }
 
 func (c *change) evict(k *Key, n Inode) {

@@ -95,7 +95,7 @@ func firstSteps(t *tree.Tx, k *tree.Key, chain int) (first []*tree.Key) {
 	case heir == nil:
 	case heir.In(tree.Refused) && !n.Exists(): // the under-store is to keep one of the two
 		return []*tree.Key{heir}
-	case heir.In(tree.Uploads) && chain < maxChain && t.Reader(k).Exists():
+	case heir.In(tree.Uploads) && chain < maxChain:
 		if before := firstSteps(t, heir, chain+1); !before[0].In(tree.Refused) {
 			return before
 		}

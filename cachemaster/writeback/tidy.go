@@ -66,9 +66,24 @@ func (v *volume) check(ctx context.Context, name string) error {
 		if own, err := v.isOwnObstacle(ctx, k, found); own || err != nil {
 			return err
 		}
+		if needed, err := v.isHiddenSource(k, step); needed || err != nil {
+			return err
+		}
 	}
 	_, err = v.step(ctx, step)
 	return err
+}
+
+// isHiddenSource reports whether a check has found a file in place of a directory that must stay for
+// now. In an object store the file only hides what is below, and an upload still has to copy from there.
+func (v *volume) isHiddenSource(k *tree.Key, check *api.TreeKeyStep) (needed bool, err error) {
+	if k.IsDir() && string(check.GetObject().GetTag()) != ufs.Absent {
+		err = v.Trees.Read(func(t *tree.Tx) error {
+			needed = t.BacksPendingLink(k, check.GetLast())
+			return nil
+		})
+	}
+	return needed, err
 }
 
 // isOwnObstacle reports whether what was found in the way of a key was left by an unanswered attempt for

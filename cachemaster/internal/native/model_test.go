@@ -3,6 +3,7 @@ package native
 import (
 	"cmp"
 	"errors"
+	"flag"
 	"fmt"
 	"iter"
 	"maps"
@@ -23,12 +24,14 @@ import (
 	"millrace/ufs"
 )
 
+var modelSeeds = flag.Uint64("seeds", 300, "how many seeds TestWriteBackModel tries without -short")
+
 // TestWriteBackModel makes random changes under write-back while requests are lost and delayed, leaders
 // change, the bucket refuses or is away, and others write to it. A failure is repeated by the name of
 // its subtest.
 func TestWriteBackModel(t *testing.T) {
 	first := testmode.Seed(t) * 100_000
-	for seed := first; seed < first+testmode.Size[uint64](14, 300); seed++ {
+	for seed := first; seed < first+testmode.Size(14, *modelSeeds); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -340,7 +343,7 @@ func (m *model) judge() {
 			m.checkArrived(at, e.arrived, fmt.Sprintf("at %v the marker %q", e.at.Sub(m.began), e.key))
 		}
 		for _, p := range m.paths(dir, syscall.S_IFREG, syscall.S_IFLNK) {
-			if changed := m.changed[p]; m.names[p].inode == 0 && m.names[p] != m.names[e.key] && !m.isDisturbed(p) && (changed.Before(at) || changed.Equal(at) && !isMarker(p)) {
+			if changed := m.changed[p]; m.names[p].inode == 0 && m.names[p] != m.names[e.key] && !e.disturbed[p] && (changed.Before(at) || changed.Equal(at) && !isMarker(p)) {
 				o, ok := e.objects[p]
 				m.require(ok && o.data == m.names[p].data, "at %v the marker %q has overtaken %q", e.at.Sub(m.began), e.key, p)
 			}
@@ -349,6 +352,9 @@ func (m *model) judge() {
 	for _, e := range deletes {
 		for _, p := range m.paths("", syscall.S_IFREG) {
 			n := m.names[p]
+			if e.unconfirmed && n.wasMarker { // a limit in docs/writeback.md
+				continue
+			}
 			if n.data == e.data && !m.repeated[e.data] && n.inode == 0 && !m.wasInTheWay(e.key) && (len(n.history) == 0 || n.history[len(n.history)-1].closed.Before(e.at)) {
 				m.require(false, "at %v the delete of %q has left the bucket without %q, which is at %q now", e.at.Sub(m.began), e.key, e.data, p)
 			}
@@ -385,7 +391,10 @@ func (m *model) settle() []*api.PendingKey {
 	m.flush("", 0)
 	m.skip(61 * time.Minute)
 	m.sleep(30 * time.Second)
-	m.locked(func() { clear(m.disturbed) })
+	defer m.locked(func() {
+		clear(m.disturbed)
+		clear(m.undone)
+	})
 	return m.flush("", 0)
 }
 

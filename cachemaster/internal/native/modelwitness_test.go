@@ -20,18 +20,24 @@ type event struct {
 	objects   objects
 	arrived   []string
 	refusedAt time.Time
+	disturbed map[string]bool
+	// unconfirmed says that the leader never got the answer to the upload of the object that was deleted.
+	unconfirmed bool
 }
 
 // witness watches the bucket and the log, between the model's steps too. The rig's lock guards it.
 type witness struct {
 	r *rig
 
-	versions  map[string]string    // the bytes of the tree's tags
-	adopted   map[string]bool      // tags of objects that a client has changed, or moved
-	destroyed map[string]bool      // bytes of which somebody else has replaced or removed an object
-	retried   map[string]bool      // keys that were refused: their deletes no longer wait for later renames
-	disturbed map[string]bool      // keys that a delayed request has changed
-	begun     map[string]time.Time // the last attempt of each key
+	versions    map[string]string    // the bytes of the tree's tags
+	adopted     map[string]bool      // tags of objects that a client has changed, or moved
+	destroyed   map[string]bool      // bytes of which somebody else has replaced or removed an object
+	retried     map[string]bool      // keys that were refused: their deletes no longer wait for later renames
+	disturbed   map[string]bool      // keys that a delayed request has changed
+	begun       map[string]time.Time // the last attempt of each key
+	unconfirmed map[string]bool      // keys whose object the leader has only found, since its upload had no answer
+	replaced    map[string]time.Time // when an object with some bytes was last replaced by other bytes
+	undone      map[string]bool      // bytes whose object a delayed request has taken away, until the next check
 
 	refusedAt        time.Time // when a key was last among the refused ones
 	markers, deletes []event
@@ -42,6 +48,7 @@ func newWitness(r *rig) *witness {
 	w := &witness{
 		r: r, versions: map[string]string{}, adopted: map[string]bool{}, destroyed: map[string]bool{}, disturbed: map[string]bool{},
 		begun: map[string]time.Time{}, retried: map[string]bool{},
+		unconfirmed: map[string]bool{}, replaced: map[string]time.Time{}, undone: map[string]bool{},
 	}
 	r.applying.Lock()
 	defer r.applying.Unlock()
@@ -57,6 +64,7 @@ func (w *witness) onRequest(r *api.UploadRequest) {
 	if p := string(r.GetOver().GetPath()); isMarker(p) && !r.GetRemove() && r.GetType() != syscall.S_IFDIR {
 		w.markers = append(w.markers, event{
 			at: w.begun[p], key: p, objects: maps.Clone(b.objects), arrived: slices.Collect(maps.Values(b.byTag)), refusedAt: w.refusedAt,
+			disturbed: maps.Clone(w.disturbed),
 		})
 	}
 }
@@ -65,8 +73,17 @@ func (w *witness) onChange(key string, old object) {
 	if old.foreign && !w.adopted[old.tag] {
 		w.r.t.Errorf("%q of somebody else was replaced or removed", key)
 	}
-	if _, replaced := w.r.bucket.objects[key]; !replaced && old.data != "" && !w.retried[key] && !w.r.bucket.objects.has(old.data) {
-		w.deletes = append(w.deletes, event{at: time.Now(), key: key, data: old.data})
+	b := w.r.bucket
+	switch now, stays := b.objects[key]; {
+	case now.data == old.data:
+	case b.late:
+		w.undone[old.data] = true
+	case stays:
+		w.replaced[old.data] = time.Now()
+	case w.retried[key] || b.objects.has(old.data):
+	case w.undone[old.data] || w.replaced[old.data].After(w.begun[key]): // the leader had seen them arrive under another name
+	default:
+		w.deletes = append(w.deletes, event{at: time.Now(), key: key, data: old.data, unconfirmed: w.unconfirmed[key]})
 	}
 }
 
@@ -105,12 +122,7 @@ func (w *witness) watchOp(op *api.TreeOp) func(*api.TreeResult) {
 			w.refusedAt = time.Now()
 		}
 		for _, step := range op.GetKeySteps().GetSteps() {
-			if step.GetKind() == api.TreeKeyStep_KIND_BEGIN {
-				w.begun[string(step.GetKey())] = time.Now()
-			} else if step.GetKind() == api.TreeKeyStep_KIND_REFUSED {
-				w.retried[string(step.GetKey())] = true
-			}
-			w.r.note("  step %s %q %s", step.GetKind().String()[5:], step.GetKey(), step.GetObject().GetTag())
+			w.onStep(step)
 		}
 		for _, a := range op.GetBelow().GetNames() {
 			w.r.note("  adopt %q %s: %v", a.GetObject().GetPath(), a.GetObject().GetTag(), adopts)
@@ -129,6 +141,21 @@ func (w *witness) watchOp(op *api.TreeOp) func(*api.TreeResult) {
 			}
 		}
 	}
+}
+
+func (w *witness) onStep(step *api.TreeKeyStep) {
+	key, kind := string(step.GetKey()), step.GetKind()
+	switch {
+	case kind == api.TreeKeyStep_KIND_BEGIN:
+		w.begun[key] = time.Now()
+	case kind == api.TreeKeyStep_KIND_REFUSED:
+		w.retried[key] = true
+	case kind == api.TreeKeyStep_KIND_STORED:
+		delete(w.unconfirmed, key)
+	case step.GetMaker() != 0:
+		w.unconfirmed[key] = true
+	}
+	w.r.note("  step %s %q %s", kind.String()[5:], key, step.GetObject().GetTag())
 }
 
 func (w *witness) takeEvents() (markers, deletes []event) {
@@ -184,7 +211,7 @@ func (w *witness) arrive(age time.Duration) string {
 		if age == 0 {
 			i = w.r.dice(fmt.Sprint(len(b.delayed))).IntN(len(b.delayed))
 		}
-		late, before, deletes := b.delayed[i], maps.Clone(b.objects), w.deletes
+		late, before := b.delayed[i], maps.Clone(b.objects)
 		b.delayed = slices.Delete(b.delayed, i, i+1)
 		w.r.note("a delayed request arrives")
 		if dir, _ := ufs.Split(late.key); b.fileSystem && !b.objects.isDir(dir) { // one system call makes no parents
@@ -195,7 +222,7 @@ func (w *witness) arrive(age time.Duration) string {
 		if b.isHidden(late.key, before) {
 			b.objects = before
 		}
-		if b.late, w.deletes = false, deletes; !maps.Equal(before, b.objects) {
+		if b.late = false; !maps.Equal(before, b.objects) {
 			w.disturbed[late.key] = true
 			return late.key
 		}

@@ -375,6 +375,40 @@ func TestDirectoryOutlastsTheDeletesInIt(t *testing.T) {
 	})
 }
 
+// Checkpoints are rotated so, also while the workers still have the older one.
+func TestRenamedFileArrivesBeforeItsOldNameIsReplaced(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.save("last", "1")
+		r.wantFailed()
+		r.locked(func() { r.bucket.failing["previous"] = true })
+		must.OK(r.t, r.edit(edit.Request{Op: edit.Rename, Path: "/last", To: "/previous"}))
+		r.save("last", "2")
+		r.sleep(90 * time.Second)
+		r.wantObjects("last=1")
+		r.locked(func() { clear(r.bucket.failing) })
+		r.wantFailed()
+		r.wantObjects("last=2", "previous=1")
+	})
+}
+
+func TestLinkKeepsItsBytesWhenAFileHidesTheirDirectory(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.setForeign("d/f", "1")
+		inode, err := r.change(&api.TreeSetAttr{At: named("d/f")})
+		must.OK(r.t, err)
+		_, err = r.change(&api.TreeLink{Inode: inode, At: named("link")})
+		must.OK(r.t, err)
+		r.setForeign("d", "theirs")
+		_, err = r.stat("d", true)
+		must.OK(r.t, err)
+		r.wantFailed()
+		r.wantObjects("d/f=1", "d=theirs", "link=1")
+		if f, err := r.stat("d", true); err != nil || describe(&f) != "d of 6" {
+			r.t.Errorf("afterwards it is %s, %v", describe(&f), err)
+		}
+	})
+}
+
 // A directory whose delete had no answer does not keep a file in its place from being found gone.
 func TestRemovedFileUncoversADirectory(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
