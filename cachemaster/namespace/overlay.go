@@ -38,6 +38,8 @@ type Held struct {
 	Version string
 	// Watched says that an object there may come from a request that was given up.
 	Watched bool
+	// Evicted says that its inode has left the tree, and was not removed.
+	Evicted bool
 	// Settled is when the under-store took over from the tree, by the count that is at Now.
 	Settled, Now uint64
 

@@ -149,6 +149,7 @@ func (l *mergedList) decide(h *Held, info *ufs.Info) bool {
 		return l.giveLink(h)
 	case h.exists() && (h.Pending || overtaken || info.Version() == h.Version):
 		return l.give(h.Info, h.Path)
+	case h.Evicted && listed && l.away:
 	case h.Pending || !h.exists() && (!listed || l.away):
 		return true
 	case h.Watched || overtaken || h.Info.Type == ufs.Dir: // an upload below it may have overtaken the list

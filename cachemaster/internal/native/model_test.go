@@ -50,6 +50,7 @@ type node struct {
 	kind      uint32
 	data      string // or the target
 	mode      uint32 // 0: nobody has set one
+	staleMode uint32 // of a directory: the tree still has it, though somebody else has made the directory again
 	inode     uint64 // while a writer has it open
 	history   []version
 	wasMarker bool // its upload may have waited for others
@@ -290,7 +291,7 @@ func (m *model) checkStored(all objects, p, why string) {
 	}
 	m.require(all.isDir(p) == n.isDir() && isFile == (n != nil && !n.isDir()), "%s: at %q the bucket should have %s", why, p, n.describe(p))
 	if n != nil {
-		keepsMode := n.mode != 0 && (m.bucket.fileSystem || !n.isDir())
+		keepsMode := n.mode != 0 && n.mode != n.staleMode && (m.bucket.fileSystem || !n.isDir())
 		m.require(o.data == n.data && (!keepsMode || o.mode == n.mode), "%s: the bucket has %+v at %q, want %+v", why, o, p, n)
 	}
 }
@@ -418,6 +419,11 @@ func (m *model) reconcile() {
 	})
 	m.require(len(m.settle()) == 0, "a flush fails")
 	m.takeOver()
+	for _, p := range slices.Backward(m.paths("")) {
+		if strings.Contains(p, "nowhere") || strings.Contains(p, "elsewhere") { // a blind write through a link has made its target
+			m.remove(p)
+		}
+	}
 	m.judge()
 	m.blind, m.wasBlind = false, true
 	m.checkAll()
@@ -455,6 +461,9 @@ func (m *model) takeOver() {
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		for dir, _ := ufs.Split(key); dir != ""; dir, _ = ufs.Split(dir) {
 			m.put(dir, &node{kind: syscall.S_IFDIR})
+			if all[dir+"/"].mode == 0 {
+				m.read(func(t *tree.Tx) { m.names[dir].staleMode = t.At(volume, dir).GetMode() & 0o777 })
+			}
 		}
 		if strings.HasSuffix(key, "/") {
 			continue

@@ -70,7 +70,7 @@ func trace(t *tree.Tx, volume uint64, p string) (h namespace.Held, n, dir tree.I
 
 func describeKey(t *tree.Tx, h *namespace.Held, k *tree.Key, n tree.Inode) {
 	h.Key, h.Version, h.Settled, h.Watched = k.Name, k.Version(), k.GetSettled(), len(k.GetUnanswered()) > 0
-	h.Pending = k.IsPending() || n.IsDir() && t.HasPendingBelow(k)
+	h.Pending, h.Evicted = k.IsPending() || n.IsDir() && t.HasPendingBelow(k), k.GetEvicted()
 	if n.Exists() {
 		h.Info = infoOf(n, h.Path)
 	}

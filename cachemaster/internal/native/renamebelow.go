@@ -22,11 +22,7 @@ func (s *Service) renameBelow(ctx context.Context, o *over, asked []string) (*ap
 	m, rename := o.mount, o.op.GetRename()
 	from, to := string(rename.GetFrom().GetPath()), string(rename.GetTo().GetPath())
 	isRefusal := func(k *api.PendingKey) bool { return k.GetState() != api.PendingKey_STATE_CONFLICT }
-	target := to
-	if h, _ := (Overlay{s}).Find(m, to); h.New { // the file system may still have a file in place of its directory
-		target = h.Nearest
-	}
-	if err := cmp.Or(s.flush(ctx, m, from, isRefusal), s.flush(ctx, m, target, isRefusal)); err != nil {
+	if err := cmp.Or(s.flush(ctx, m, from, isRefusal), s.flush(ctx, m, s.firstMissing(m.ID, to), isRefusal)); err != nil {
 		return nil, err
 	} else if err := s.renaming.Acquire(ctx, 1); err != nil {
 		return nil, err
@@ -54,6 +50,20 @@ func (s *Service) renameBelow(ctx context.Context, o *over, asked []string) (*ap
 		return nil, errs.Errorf(errs.Unknown, "the under-store has renamed it, but it was changed through the cluster at the same time").WithHint("check both names")
 	}
 	return result, err
+}
+
+// firstMissing returns the topmost directory above p that the file system lacks, or in whose place it
+// still has a file; p if there is none.
+func (s *Service) firstMissing(volume uint64, p string) string {
+	_ = s.Store.Trees(func(t *tree.Tx) error { // damage fails the operation too
+		for dir, _ := ufs.Split(p); dir != ""; dir, _ = ufs.Split(dir) {
+			if t.Key(volume, dir).IsPending() || t.At(volume, dir).Exists() && len(t.Key(volume, dir+"/").GetTag()) == 0 {
+				p = dir
+			}
+		}
+		return nil
+	})
+	return p
 }
 
 func (s *Service) renameInStore(ctx context.Context, from namespace.Place, to string, noReplace bool) error {

@@ -232,6 +232,36 @@ func TestWorkGoesOnDuringAnOutage(t *testing.T) {
 	})
 }
 
+func TestForgottenFileIsListedDuringAnOutage(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.save("f", "1")
+		r.wantFailed()
+		for len(r.files()) > 0 { // it loses its segments, and then its inode
+			r.skip(25 * time.Hour)
+			r.sleep(5 * time.Second)
+		}
+		r.wantChildren("", "f of 1")
+		r.skip(2 * time.Minute) // the listing expires, and the key's record stays
+		r.setAway(time.Minute)
+		r.wantChildren("", "f of 1")
+	})
+}
+
+func TestDirectoryMovesIntoOneThatHasReplacedAFile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, "file:///dir", nil)
+		r.setForeign("moved/f", "1")
+		r.setForeign("empty/", "")
+		r.setForeign("target", "2")
+		must.OK(t, r.edit(edit.Request{Op: edit.Remove, Path: "/target"}))
+		must.OK(t, r.edit(edit.Request{Op: edit.Rename, Path: "/empty", To: "/target"}))
+		must.OK(t, r.edit(edit.Request{Op: edit.Rename, Path: "/moved", To: "/target/moved"}))
+		r.wantFailed()
+		r.wantObjects("target/moved/f=1")
+	})
+}
+
 func TestRefusedRenameHidesNothingDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
