@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"millrace/internal/earlyanswer"
+	"millrace/ufs"
 )
 
 // The operations that a CountingProxy tells apart.
@@ -45,6 +46,7 @@ type Request struct {
 
 // Counts are sums over the requests that a CountingProxy saw. Requests that a
 // fault answered are counted too; their bytes are those of the server alone.
+// The requests of the leader's sweep are neither counted nor remembered.
 type Counts struct {
 	Get, Head, List, Put, Delete int64 // requests
 	GetBytes                     int64 // body bytes of object reads, read from the server
@@ -208,7 +210,24 @@ func (p *CountingProxy) begin(r *http.Request) *exchange {
 	}}
 	p.mu.Lock()
 	hook := p.hook
-	switch op {
+	if !isSweep(r, op) {
+		p.count(x.record)
+	}
+	p.mu.Unlock()
+	if hook != nil {
+		x.fault = hook(r, op)
+	}
+	return x
+}
+
+// isSweep reports whether a request lists what crashed writers have left. A leader does that by a timer.
+func isSweep(r *http.Request, op string) bool {
+	return op == OpList && (r.URL.Query().Has("uploads") || strings.HasSuffix(r.URL.Query().Get("prefix"), ufs.TempPrefix))
+}
+
+// count needs the lock.
+func (p *CountingProxy) count(r *Request) {
+	switch r.Op {
 	case OpGet:
 		p.counts.Get++
 	case OpHead:
@@ -221,13 +240,8 @@ func (p *CountingProxy) begin(r *http.Request) *exchange {
 		p.counts.Put++
 	}
 	if len(p.requests) < maxRequests {
-		p.requests = append(p.requests, x.record)
+		p.requests = append(p.requests, r)
 	}
-	p.mu.Unlock()
-	if hook != nil {
-		x.fault = hook(r, op)
-	}
-	return x
 }
 
 // badGateway answers for a server that does not.

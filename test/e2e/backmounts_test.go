@@ -234,9 +234,9 @@ func newFilesAskNoBucket(a, _ *site) {
 	a.seed("old", "listed/f")
 	a.sh(`ls listed; mkdir made; touch listed/first made/first`)
 	a.s3.proxy.Reset()
-	a.sh(`for i in {1..10}; do for d in listed made; do echo $i > $d/tmp$i; mv $d/tmp$i $d/$i; done; done`)
+	a.sh(`for i in {1..10}; do for d in listed made; do echo $i > $d/unsaved$i; mv $d/unsaved$i $d/$i; done; done`)
 	for _, r := range a.s3.proxy.Requests() {
-		if strings.Contains(r.Path+r.Query, "tmp") && (r.Op == testenv.OpHead || r.Op == testenv.OpList) {
+		if strings.Contains(r.Path+r.Query, "unsaved") && (r.Op == testenv.OpHead || r.Op == testenv.OpList) {
 			a.t.Errorf("the bucket was asked: %+v", r)
 		}
 	}
