@@ -2,6 +2,7 @@ package rules
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -94,22 +95,22 @@ func TestVersionCheckOfATree(t *testing.T) {
 		versionChecks: versionChecks{state: func() *fsm.State { return st }, ns: ns, conns: pool, log: slog.New(slog.DiscardHandler)},
 		worker:        members.Worker{ID: "w", Address: l.Addr().String()}, lookups: make(chan struct{}, 1),
 	}
-	round := func(want errs.Kind, outdated int) {
+	round := func(want error, outdated int) {
 		t.Helper()
 		if err := check.checkNews(ctx); err != nil {
 			t.Fatal(err)
 		}
-		if err := check.checkTrees(ctx); errs.KindOf(err) != want || len(w.outdated) != outdated {
+		if err := check.checkTrees(ctx); !errors.Is(err, want) || len(w.outdated) != outdated {
 			t.Fatalf("%d versions are outdated, want %d: %v", len(w.outdated), outdated, err)
 		}
 	}
-	round(0, 0)
+	round(nil, 0)
 	st.Rules = fsm.Rules{Version: 1, List: []fsm.Rule{{Path: "/d", Settings: map[string]string{"pin": "yes"}}}}
 	store.Fail(fmt.Errorf("away: %w", errs.Unavailable))
 	round(errs.Unavailable, 0)
 	store.Fail(nil)
-	round(0, 1)
-	round(0, 1)
+	round(nil, 1)
+	round(nil, 1)
 	if id := <-w.outdated; !slices.Equal(id, w.files[1].GetFileIds()[0]) {
 		t.Errorf("%x is outdated", id)
 	}
