@@ -3,7 +3,7 @@
 # Exempt are the packages in internal, bench and test, and methods that were added to the
 # generated interfaces of gRPC. `make test-api` runs it.
 set -euo pipefail
-release=$(sed -n 's/.*LatestRelease Release = "\(.*\)"/\1/p' internal/testenv/released.go)
+release=$(sed -n 's/.* Release = "\(.*\)"/\1/p' internal/testenv/released.go | tail -n 1)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 

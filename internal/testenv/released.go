@@ -13,11 +13,15 @@ import (
 // to this build, and back.
 type Release string
 
-// The releases.
+// The releases. test/apidiff.sh reads the last one.
 const (
 	FirstRelease  Release = "d5c03a6c2f954458c5d9268c5594478643d6bbdf"
-	LatestRelease Release = "50e7e1a8df017f5406b9122389f34641525dcb83"
+	SecondRelease Release = "50e7e1a8df017f5406b9122389f34641525dcb83"
+	ThirdRelease  Release = "3e567cdb52a6e7479940e3d552cb39c39d9ad279"
 )
+
+// Releases returns all of them, the oldest first.
+func Releases() []Release { return []Release{FirstRelease, SecondRelease, ThirdRelease} }
 
 // repository returns the folder of the working tree that this program runs in.
 func repository() (string, error) {

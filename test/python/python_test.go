@@ -34,7 +34,11 @@ func TestCachesOfTheReleaseAreTakenOver(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
 	testenv.Require(t, testenv.Released)
-	released, err := testenv.LatestRelease.Binary(t.Context())
-	must.OK(t, err)
-	run(t, "takeover.py", string(testenv.LatestRelease), released)
+	for _, release := range testenv.Releases()[1:] { // the first had no Python package
+		t.Run(string(release[:7]), func(t *testing.T) {
+			released, err := release.Binary(t.Context())
+			must.OK(t, err)
+			run(t, "takeover.py", string(release), released)
+		})
+	}
 }

@@ -19,14 +19,14 @@ import (
 	"millrace/test/opener"
 )
 
-// TestLocksNeedAllMastersUpgraded upgrades the masters of the latest release under two mounts of this
+// TestLocksNeedAllMastersUpgraded upgrades the masters of the second release under two mounts of this
 // build and one of the release. Calls are retried for an hour, so one that waits for that fails the test.
 func TestLocksNeedAllMastersUpgraded(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
 	testenv.Require(t, testenv.Released)
 	testenv.Require(t, testenv.Fuse)
-	released, err := testenv.LatestRelease.Binary(t.Context())
+	released, err := testenv.SecondRelease.Binary(t.Context())
 	must.OK(t, err)
 	c, err := cluster.New(cluster.Config{
 		Binary: released, Dir: t.TempDir(), Masters: 3, Workers: 1, Cache: "256MiB", Env: []string{"MILLRACE_CLIENT_RETRY_FOR=1h"},

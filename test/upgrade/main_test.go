@@ -35,7 +35,7 @@ func buildAndRun(m *testing.M) int {
 		return m.Run()
 	}
 	if testenv.Released.Missing() == nil {
-		for _, release := range []testenv.Release{testenv.FirstRelease, testenv.LatestRelease} {
+		for _, release := range testenv.Releases() {
 			if _, err := release.Binary(context.Background()); err != nil {
 				fmt.Fprintln(os.Stderr, err)
 				return 1

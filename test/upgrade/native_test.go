@@ -21,12 +21,12 @@ func durableDir(t *testing.T) string {
 }
 
 // TestNativeNeedsAllUpgraded: a native under-store is refused while a master or a worker of the
-// latest release runs. Afterwards that release's commands use it too.
+// second release runs. Afterwards that release's commands use it too.
 func TestNativeNeedsAllUpgraded(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
 	testenv.Require(t, testenv.Released)
-	released, err := testenv.LatestRelease.Binary(t.Context())
+	released, err := testenv.SecondRelease.Binary(t.Context())
 	must.OK(t, err)
 	segments := durableDir(t)
 	c, err := cluster.New(cluster.Config{Binary: released, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "64MiB"})
@@ -56,12 +56,12 @@ func TestNativeNeedsAllUpgraded(t *testing.T) {
 	}
 }
 
-// TestThreeCopiesAfterAnUpgrade upgrades a cluster of the latest release under readers, and gives it
+// TestThreeCopiesAfterAnUpgrade upgrades a cluster of the second release under readers, and gives it
 // a third worker. That one alone then serves what was written, to clients of both builds.
 func TestThreeCopiesAfterAnUpgrade(t *testing.T) {
 	testmode.Long(t)
 	segments := durableDir(t)
-	u := begin(t, testenv.LatestRelease)
+	u := begin(t, testenv.SecondRelease)
 	for _, p := range u.Masters() {
 		u.replaceMaster(p, u.now)
 	}

@@ -29,16 +29,15 @@ type trip struct {
 	paths, jobs   []string // that were bound and submitted
 }
 
-// begin starts a cluster of the release, fills its cache, and has it read.
-func begin(t *testing.T, release testenv.Release) *trip {
+// start starts a cluster of the release with three masters.
+func start(t *testing.T, release testenv.Release, cfg cluster.Config) *trip {
 	t.Helper()
 	testenv.Require(t, testenv.Released)
 	released, err := release.Binary(t.Context())
 	must.OK(t, err)
-	c, err := cluster.New(cluster.Config{
-		Binary: released, Dir: t.TempDir(), Masters: 3, Workers: 2, Cache: "256MiB",
-		Env: []string{"MILLRACE_CLIENT_RETRY_FOR=" + waitTimeout.String()},
-	})
+	cfg.Binary, cfg.Dir, cfg.Masters, cfg.Cache = released, t.TempDir(), 3, "256MiB"
+	cfg.Env = []string{"MILLRACE_CLIENT_RETRY_FOR=" + waitTimeout.String()}
+	c, err := cluster.New(cfg)
 	must.OK(t, err)
 	u := &trip{Cluster: c, t: t, released: released, now: os.Getenv(binaryEnv), source: t.TempDir()}
 	t.Cleanup(func() {
@@ -50,7 +49,14 @@ func begin(t *testing.T, release testenv.Release) *trip {
 		}
 	})
 	must.OK(t, c.Start(bounded(t)))
+	return u
+}
 
+// begin starts a cluster of the release, fills its cache, and has it read.
+func begin(t *testing.T, release testenv.Release) *trip {
+	t.Helper()
+	u := start(t, release, cluster.Config{Workers: 2})
+	c, released := u.Cluster, u.released
 	files := make(map[string]int64)
 	for i := range 12 {
 		name, size := fmt.Sprintf("f%02d.bin", i), int64(700<<10)
@@ -64,10 +70,7 @@ func begin(t *testing.T, release testenv.Release) *trip {
 	u.readers = newReaders(t)
 	u.readers.all = []*reader{bySDK(t, c), byCat(c, "the release", released)}
 	if testenv.Fuse.Missing() == nil {
-		u.mount, err = c.AddMount()
-		must.OK(t, err)
-		must.OK(t, u.mount.Start())
-		must.OK(t, u.mount.Ready(bounded(t)))
+		u.mount = u.addMount(released)
 		u.readers.all = append(u.readers.all, byMount(u.mount))
 	}
 	u.readers.start(files)
@@ -154,13 +157,7 @@ func (u *trip) replaceMaster(p *cluster.Process, binary string) {
 	u.t.Helper()
 	before := u.fetched()
 	u.replace(p, binary)
-	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
-		states, err := u.Members(u.t.Context())
-		if s := states[p.Name]; err == nil && s != "follower" && s != "leader" {
-			err = fmt.Errorf("%s is %q", p.Name, s)
-		}
-		return err
-	}))
+	u.awaitMember(p)
 	if binary == u.released {
 		// Until a master of the release has heard all workers, it sends readers to those that it
 		// has heard, which fetch what they lack.
@@ -172,6 +169,18 @@ func (u *trip) replaceMaster(p *cluster.Process, binary string) {
 	if after := u.fetched(); after != before {
 		u.t.Errorf("workers fetched %v bytes again while %s was replaced", after-before, p.Name)
 	}
+}
+
+// awaitMember waits until a master follows or leads.
+func (u *trip) awaitMember(p *cluster.Process) {
+	u.t.Helper()
+	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
+		states, err := u.Members(u.t.Context())
+		if s := states[p.Name]; err == nil && s != "follower" && s != "leader" {
+			err = fmt.Errorf("%s is %q", p.Name, s)
+		}
+		return err
+	}))
 }
 
 // awaitHeartbeats waits until all workers are live to a master.
@@ -288,10 +297,15 @@ func (u *trip) lead(p *cluster.Process) {
 	}))
 }
 
-// TestUpgradeFromLatest takes a cluster of the latest release to this build and back.
-func TestUpgradeFromLatest(t *testing.T) {
+// TestUpgradeFromLaterReleases takes a cluster of each release after the first to this build and back.
+func TestUpgradeFromLaterReleases(t *testing.T) {
 	testmode.Long(t)
-	u := begin(t, testenv.LatestRelease)
+	for _, release := range testenv.Releases()[1:] {
+		t.Run(string(release[:7]), func(t *testing.T) { begin(t, release).thereAndBack() })
+	}
+}
+
+func (u *trip) thereAndBack() {
 	for _, binary := range []string{u.now, u.released} {
 		for _, p := range u.Masters() {
 			u.replaceMaster(p, binary)
@@ -301,7 +315,7 @@ func TestUpgradeFromLatest(t *testing.T) {
 		}
 		u.replaceMount(binary)
 	}
-	must.OK(t, u.readers.failure())
+	must.OK(u.t, u.readers.failure())
 }
 
 // TestUpgrade takes a cluster of the first release to this build, back, and here

@@ -44,13 +44,14 @@ def check_taken_over(fs, data_dir):
     assert fs.data_dir == data_dir
     assert fs.client.ls("/", cached=True)[0].cached == 5
     assert fs.cat_file("/f") == b"bytes"
-    fs.client.expire()  # which the release does not know
+    fs.client.expire()  # which release 50e7e1a does not know
 
 
 with old_program("running", uri, {}, after="fs.cat_file('/f')") as (data_dir, socket, pickled):
     of_release = millrace.fs.MillraceFileSystem(socket)
     assert of_release.glob("/**/f") == ["/f"]
-    with pytest.warns(RuntimeWarning, match="upgraded"):
+    warns = pytest.warns(RuntimeWarning, match="upgraded")
+    with warns if release.startswith("50e7e1a") else contextlib.nullcontext():
         of_release.invalidate_cache()
     assert millrace.PrivateCache(uri, options={"endpoint": "http://other"}).data_dir != data_dir
     check_taken_over(millrace.local(uri), data_dir)
