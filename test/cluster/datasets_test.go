@@ -25,7 +25,7 @@ type dataSet struct {
 
 func startDataSet(t *testing.T, server *testenv.S3, options ...string) *dataSet {
 	t.Helper()
-	d := &dataSet{native: prepareNative(t, 1, 2, nil).begin(t), files: map[string][]byte{"empty": {}}}
+	d := &dataSet{native: prepareNative(t, 1, 2, noHedges).begin(t), files: map[string][]byte{"empty": {}}}
 	d.bucket, d.proxy, d.cl = server.Bucket(t, "data"), testenv.Proxy(t, server.Endpoint), d.on(t, 0)
 	for name, size := range map[string]int64{"cached": 9<<20 + 1, "a/1": onePut, "a/b/50% of ü+": 7, "a.txt": 1, "a0": 300 << 10} {
 		d.files[name] = content(name, size)

@@ -25,6 +25,7 @@ func TestHotBlocks(t *testing.T) {
 			const workers, size = 3, 1 << 20
 			c := start(t, 1, workers, func(cfg *Config) {
 				ofOwnHosts(cfg)
+				noHedges(cfg)
 				cfg.MasterTOML = placing + "hot_rate = \"256KiB\"\nhot_replicas = 2\nhot_hold = \"2s\""
 			})
 			files := c.source(t, 1, size, "ttl=100ms")

@@ -49,7 +49,7 @@ func onHost(p *Process) func(*client.Config) {
 func TestReplicas(t *testing.T) {
 	t.Parallel()
 	const count, size = 30, 300 << 10
-	c := start(t, 1, 3, ofOwnHosts)
+	c := start(t, 1, 3, func(cfg *Config) { ofOwnHosts(cfg); noHedges(cfg) })
 	files := c.source(t, count, size, "ttl=100ms")
 	c.settled(t, files)
 	readOn := func(p *Process) {
@@ -174,7 +174,7 @@ func TestReplicasWithoutOwners(t *testing.T) {
 func TestReplicasFollowTheirObjects(t *testing.T) {
 	t.Parallel()
 	const count, size = 20, 300 << 10
-	c := start(t, 1, 2, ofOwnHosts)
+	c := start(t, 1, 2, func(cfg *Config) { ofOwnHosts(cfg); noHedges(cfg) })
 	files := c.source(t, count, size, "ttl=100ms")
 	c.settled(t, files)
 	readAll := func() {
@@ -211,7 +211,7 @@ func TestReplicasFollowTheirObjects(t *testing.T) {
 func TestSpread(t *testing.T) {
 	t.Parallel()
 	const count, size = 30, 100 << 10
-	c := start(t, 1, 3, ofOwnHosts)
+	c := start(t, 1, 3, func(cfg *Config) { ofOwnHosts(cfg); noHedges(cfg) })
 	files := c.source(t, count, size, "placement=spread", "ttl=100ms")
 	c.settled(t, files)
 	for _, p := range c.Workers() {

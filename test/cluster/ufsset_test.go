@@ -44,7 +44,7 @@ func TestOptionsChangeUnderReaders(t *testing.T) {
 	moved := filepath.Join(t.TempDir(), "keys")
 	must.OK(t, os.WriteFile(moved, keys, 0o600))
 
-	c := start(t, 3, 2, nil)
+	c := start(t, 3, 2, noHedges)
 	add := []string{"ufs", "add", "/", bucket.URI("")}
 	options["endpoint"] = was.Endpoint
 	for _, key := range slices.Sorted(maps.Keys(options)) {

@@ -87,7 +87,7 @@ func (c *Cluster) readAll(t *testing.T, files map[string]int64) {
 func TestJoin(t *testing.T) {
 	t.Parallel()
 	const count, size = 120, 300 << 10
-	c := start(t, 1, 3, nil)
+	c := start(t, 1, 3, noHedges)
 	files := c.loaded(t, count, size)
 	gets := c.sum(t, "millrace_worker_ufs_requests_total")
 	fresh, err := c.AddWorker()
@@ -115,7 +115,7 @@ func TestJoin(t *testing.T) {
 // comes from it while it is there.
 func TestDrain(t *testing.T) {
 	t.Parallel()
-	c := start(t, 1, 3, nil)
+	c := start(t, 1, 3, noHedges)
 	files := c.loaded(t, 60, 300<<10)
 	gets := c.sum(t, "millrace_worker_ufs_requests_total")
 	leaver := c.Workers()[0]

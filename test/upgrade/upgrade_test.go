@@ -36,7 +36,7 @@ func start(t *testing.T, release testenv.Release, cfg cluster.Config) *trip {
 	released, err := release.Binary(t.Context())
 	must.OK(t, err)
 	cfg.Binary, cfg.Dir, cfg.Masters, cfg.Cache = released, t.TempDir(), 3, "256MiB"
-	cfg.Env = []string{"MILLRACE_CLIENT_RETRY_FOR=" + waitTimeout.String()}
+	cfg.Env = append(cfg.Env, "MILLRACE_CLIENT_RETRY_FOR="+waitTimeout.String())
 	c, err := cluster.New(cfg)
 	must.OK(t, err)
 	u := &trip{Cluster: c, t: t, released: released, now: os.Getenv(binaryEnv), source: t.TempDir()}
@@ -55,7 +55,8 @@ func start(t *testing.T, release testenv.Release, cfg cluster.Config) *trip {
 // begin starts a cluster of the release, fills its cache, and has it read.
 func begin(t *testing.T, release testenv.Release) *trip {
 	t.Helper()
-	u := start(t, release, cluster.Config{Workers: 2})
+	// A hedged read may have a second worker fetch what is cached, and those bytes are counted.
+	u := start(t, release, cluster.Config{Workers: 2, Env: []string{"MILLRACE_CLIENT_HEDGE_SHARE=0"}})
 	c, released := u.Cluster, u.released
 	files := make(map[string]int64)
 	for i := range 12 {
