@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -14,16 +13,17 @@ import (
 func TestUploadsWaitForAnOperatorAfterARestore(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
-	n := prepareNative(t, 1, 1, nil).begin(t)
-	store, local, master := t.TempDir(), t.TempDir(), n.Masters()[0]
+	n := prepareNative(t, 1, 1, nil).overBucket(t, "1")
+	local, master := t.TempDir(), n.Masters()[0]
 	file, backup := filepath.Join(local, "f"), filepath.Join(local, "backup")
 	putFile(t, file, []byte("pending"))
-	n.run(t, "ufs", "add", "/back", "file://"+store, "--ufs-opt", "write=back")
+	n.keepPending()
 	n.run(t, "put", file, "/back/f")
-	n.Workers()[0].Kill() // before the upload is due
+	n.Workers()[0].Kill()
 	n.run(t, "masters", "backup", backup)
 
 	master.Kill()
+	n.proxy.Inject(nil)
 	must.OK(t, master.Wipe())
 	n.run(t, "masters", "--config", master.ConfigFile(), "restore", backup)
 	launch(t, master)
@@ -34,8 +34,7 @@ func TestUploadsWaitForAnOperatorAfterARestore(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "flush --resume") {
 		t.Errorf("a flush without --resume: %v", err)
 	}
-	_, err = os.Stat(store + "/f")
-	wantError(t, err, os.ErrNotExist)
+	n.holds(t, "f", nil)
 	n.run(t, "flush", "--resume", "--timeout", waitTimeout.String(), "/back")
-	wantFile(t, store+"/f", []byte("pending"))
+	n.holds(t, "f", []byte("pending"))
 }

@@ -144,6 +144,13 @@ func (u *uploading) rename(t *testing.T, from, to string) {
 	must.OK(t, err)
 }
 
+// keepPending fails the uploads to the bucket, until the proxy gets another hook.
+func (u *uploading) keepPending() {
+	u.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
+		return testenv.Fault{Disconnect: isPart(r) || isCommit(r)}
+	})
+}
+
 func TestUploads(t *testing.T) {
 	t.Parallel()
 	for name, over := range map[string]func(*native, *testing.T) *uploading{
@@ -230,6 +237,7 @@ func TestReadsOutlastSegments(t *testing.T) {
 	testmode.Long(t)
 	u := prepareNative(t, 1, 1, func(cfg *Config) { cfg.Secure, cfg.LocalRoots = true, []string{filepath.Dir(t.TempDir())} }).overBucket(t, "1")
 	files := map[string][]byte{"d/f": content("released", 64<<20)} // smaller files keep their segments for minutes
+	u.keepPending()
 	u.write(t, "d/f", client.WriteOptions{}, files["d/f"])
 	segments := u.segmentsWith(t, files["d/f"])
 	u.proxy.Inject(func(*http.Request, string) testenv.Fault { return testenv.Fault{Disconnect: true} })
@@ -274,10 +282,12 @@ func TestAnotherHostUploads(t *testing.T) {
 	testmode.Long(t)
 	u := prepareNative(t, 1, 3, noticesSilence).overBucket(t, "3")
 	files := map[string][]byte{"ckpt/small": []byte(rand.Text()), "ckpt/large": content("lost host", inParts)}
+	u.keepPending()
 	for key, data := range files {
 		u.write(t, key, client.WriteOptions{}, data)
 	}
 	u.Workers()[0].Kill()
+	u.proxy.Inject(nil)
 	u.cl = u.on(t, 1)
 	u.arrives(t, files)
 }

@@ -105,7 +105,6 @@ func TestPendingChangesOutlastAllProcesses(t *testing.T) {
 	u.rename(t, "d/moved", "d/there")
 	must.OK(t, u.cl.Remove(bounded(t), "/back/d/removed", client.RemoveOptions{}))
 	u.write(t, "d/new", client.WriteOptions{}, files["d/new"])
-	u.write(t, "d/small", client.WriteOptions{}, files["d/small"])
 
 	var unanswered atomic.Int64
 	u.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
@@ -115,6 +114,7 @@ func TestPendingChangesOutlastAllProcesses(t *testing.T) {
 		unanswered.Add(1)
 		return testenv.Fault{Modify: func(*http.Response) { <-r.Context().Done() }}
 	})
+	u.write(t, "d/small", client.WriteOptions{}, files["d/small"])
 	must.Eventually(t, "an object is stored whose upload has no answer", func() bool { return unanswered.Load() > 0 && u.get(t, "d/small") != nil })
 	all := slices.Concat(u.Masters(), u.Workers())
 	for _, p := range all {
@@ -235,10 +235,11 @@ func TestOperationsOnWriteBack(t *testing.T) {
 	if err := u.cl.RemoveUFS(bounded(t), "/back"); err == nil || !strings.Contains(err.Error(), "/back/d/pending") {
 		t.Fatalf("the leader's own check: %v", err)
 	}
+	segments := u.segmentsWith(t, files["d/pending"])
 	u.proxy.Inject(nil)
 	must.OK(t, u.cl.RemoveUFS(bounded(t), "/back"))
 	for key, data := range files {
 		u.holds(t, key, data)
 	}
-	awaitDeleted(t, u.segmentsWith(t, files["d/pending"]))
+	awaitDeleted(t, segments)
 }

@@ -234,12 +234,16 @@ describe("an open cluster", () => {
 
   it("shows the backlog of write-back, and conflicts with names as text", async (t) => {
     const [dir, name] = [fs.mkdtempSync(`${cluster.dir}/back-`), "<img src=x>"];
+    fs.writeFileSync(`${cluster.dir}/first`, "first");
     fs.writeFileSync(`${cluster.dir}/ours`, "ours");
     await cluster.run("ufs", "add", "/back", `file://${dir}`, "--ufs-opt", "write=back");
     const user = await visit(t, "/mounts");
     await user.find("row", /\/back up to date 0 0\sB/).waitFor();
+    // A first upload begins after 5 s, and the next one of the same file a minute later.
+    await cluster.run("put", `${cluster.dir}/first`, `/back/${name}`);
+    await cluster.run("flush", "/back");
     await cluster.run("put", `${cluster.dir}/ours`, `/back/${name}`);
-    fs.writeFileSync(`${dir}/${name}`, "theirs"); // Uploads begin 5 s after the close.
+    fs.writeFileSync(`${dir}/${name}`, "theirs");
     await assert.rejects(cluster.run("flush", "/back"));
     await user.find("row", /\/back\/<img src=x> conflict 4\sB .* Ours is at \/back\/.millrace-conflicts/).waitFor();
     await user.inspects("write-back");

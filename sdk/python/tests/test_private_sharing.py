@@ -273,6 +273,10 @@ def processes_in(folder: Path) -> list[Path]:
 def test_write_back_is_flushed_and_its_conflicts_are_raised(cluster, uri) -> None:
     s3, bucket = cluster.out_s3.client(), uri.removeprefix("s3://")
     fs = millrace.local(uri, write="back", size="1GiB")
+    # A first upload begins after 5 s, and the next one of the same file a minute later.
+    fs.pipe_file("/new", b"first")
+    fs.pipe_file("/f", b"first")
+    fs.flush()
     fs.pipe_file("/new", b"new")
     fs.pipe_file("/f", b"ours")
     s3.put_object(Bucket=bucket, Key="f", Body=b"theirs")
