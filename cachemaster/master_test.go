@@ -31,6 +31,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type testClock struct {
 	mu     sync.Mutex
 	ahead  time.Duration
+	frozen time.Time // zero while it runs
 	timers map[*testTimer]struct{}
 }
 
@@ -44,13 +45,28 @@ type testTimer struct {
 func (c *testClock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return time.Now().Add(c.ahead)
+	return c.now()
+}
+
+// now is Now with the lock held.
+func (c *testClock) now() time.Time {
+	if c.frozen.IsZero() {
+		return time.Now().Add(c.ahead)
+	}
+	return c.frozen.Add(c.ahead)
+}
+
+// freeze has Now change only when the test moves the clock. Timers still fire by themselves.
+func (c *testClock) freeze() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.frozen = time.Now()
 }
 
 func (c *testClock) After(d time.Duration) (passed <-chan time.Time, stop func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	t := &testTimer{at: time.Now().Add(c.ahead + d), passed: make(chan time.Time, 1)}
+	t := &testTimer{at: c.now().Add(d), passed: make(chan time.Time, 1)}
 	t.fire = sync.OnceFunc(func() { t.passed <- t.at })
 	alone := time.AfterFunc(d, t.fire)
 	if c.timers == nil {
@@ -70,7 +86,7 @@ func (c *testClock) advance(d time.Duration) {
 	defer c.mu.Unlock()
 	c.ahead += d
 	for t := range c.timers {
-		if !t.at.After(time.Now().Add(c.ahead)) {
+		if !t.at.After(c.now()) {
 			t.fire()
 		}
 	}
@@ -81,7 +97,7 @@ func (c *testClock) skip() {
 	c.mu.Lock()
 	var next time.Duration
 	for t := range c.timers {
-		if d := t.at.Sub(time.Now().Add(c.ahead)); d > 0 && (next == 0 || d < next) {
+		if d := t.at.Sub(c.now()); d > 0 && (next == 0 || d < next) {
 			next = d
 		}
 	}

@@ -100,6 +100,7 @@ func TestFreshness(t *testing.T) {
 	files := func() map[string]string { return map[string]string{"d/a": "1", "d/b": "2"} }
 	ttl, never, always := memufs.New(files()), memufs.New(files()), memufs.New(files())
 	c := start(t, t.TempDir(), map[string]*memufs.Store{"ttl": ttl, "never": never, "always": always}, testConfig())
+	c.clock.freeze()
 	c.mount(t, "/ttl", "mem://ttl", map[string]string{"ttl": "10s"})
 	c.mount(t, "/never", "mem://never", map[string]string{"freshness": "never"})
 	c.mount(t, "/always", "mem://always", map[string]string{"freshness": "always"})
@@ -216,6 +217,7 @@ func TestMissing(t *testing.T) {
 	s := memufs.New(map[string]string{"d/a": "1"})
 	stores := map[string]*memufs.Store{"ttl": s, "never": memufs.New(nil), "always": memufs.New(nil)}
 	c := start(t, t.TempDir(), stores, testConfig())
+	c.clock.freeze()
 	c.mount(t, "/ttl", "mem://ttl", map[string]string{"ttl": "10s"})
 	c.mount(t, "/never", "mem://never", map[string]string{"freshness": "never"})
 	c.mount(t, "/always", "mem://always", map[string]string{"freshness": "always"})
@@ -262,6 +264,7 @@ func TestMissingIsBounded(t *testing.T) {
 	} {
 		s := memufs.New(map[string]string{"d/old": "1"})
 		c := start(t, t.TempDir(), map[string]*memufs.Store{"s": s}, testConfig())
+		c.clock.freeze()
 		c.mount(t, "/", "mem://s", map[string]string{"freshness": "never"})
 		if err := learn(c); err != nil {
 			t.Fatal(err)
@@ -341,6 +344,7 @@ func TestNamesInUseStayFresh(t *testing.T) {
 	t.Parallel()
 	s := memufs.New(map[string]string{"d/a": "1"})
 	c := start(t, t.TempDir(), map[string]*memufs.Store{"s": s}, testConfig())
+	c.clock.freeze()
 	c.mount(t, "/s", "mem://s", map[string]string{"ttl": "100s"})
 	if _, err := c.list(t, &api.ListRequest{Path: []byte("/s/d")}); err != nil {
 		t.Fatal(err)
