@@ -398,7 +398,7 @@ func TestOneWorkerIsRefused(t *testing.T) {
 		t.Run(fmt.Sprint(tc.kind, tc.expiry.IsZero()), func(t *testing.T) {
 			c := newCluster(t, 3)
 			tk := c.master.addFile("/x", "1", 1000, 1<<20, tc.expiry)
-			f := open(t, c.dial(t), "/x")
+			f := open(t, c.dial(t, func(c *Config) { c.HedgeShare = 0 }), "/x") // a hedge would ask a worker once more
 			defer f.Close()
 			refuse := func(*block.Ticket, block.Extent) error {
 				return errs.E(tc.kind, "", "", errors.New("the key is unknown"))
@@ -454,6 +454,8 @@ func TestMessages(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
+	patient := open(t, cl.dial(t), "/dir/a")
+	defer patient.Close()
 	p := make([]byte, 100)
 	for kind, want := range map[errs.Kind]string{
 		errs.NotFound:    "read /dir/a: get s3://b/a: the store says so (do that) (it has changed or was deleted since it was opened: open it again)",
@@ -463,7 +465,11 @@ func TestMessages(t *testing.T) {
 		w.FailWith(func(*block.Ticket, block.Extent) error {
 			return errs.E(kind, "get", "s3://b/a", errors.New("the store says so")).WithHint("do that")
 		})
-		if _, err := f.ReadAt(p, 0); err == nil || err.Error() != want {
+		from := patient
+		if kind == errs.Unavailable { // only this one is repeated until the time is up
+			from = f
+		}
+		if _, err := from.ReadAt(p, 0); err == nil || err.Error() != want {
 			t.Errorf("%v:\n%v, want\n%s", kind, err, want)
 		}
 	}

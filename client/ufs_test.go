@@ -87,7 +87,11 @@ func TestStatusOfOlderMaster(t *testing.T) {
 	stop := leader.serve(t, "127.0.0.1:0")
 	older.set(func() { older.leader = leader.addr })
 	for _, builds := range []int{1, 0} {
-		st, err := dial(t, []string{older.addr}, func(c *Config) { c.RetryFor = size.Duration(time.Second) }).Status(t.Context())
+		st, err := dial(t, []string{older.addr}, func(c *Config) {
+			if builds == 0 { // only a leader that is gone is given up
+				c.RetryFor = size.Duration(time.Second)
+			}
+		}).Status(t.Context())
 		if err != nil || len(st.Builds) != builds {
 			t.Errorf("got %+v, %v, want %d builds", st, err, builds)
 		}
