@@ -374,6 +374,7 @@ func TestUnopenedIsBounded(t *testing.T) {
 	for i := range files { // a listing ahead is to find all of them
 		c.put("/"+fmt.Sprint(i), 1, "v1")
 	}
+	began := time.Now()
 	for i := range files {
 		x, _ := f.lookup(t, rootID, fmt.Sprint(i))
 		if st := f.readNode(t, x.NodeId, 1); st != gofuse.OK {
@@ -386,7 +387,7 @@ func TestUnopenedIsBounded(t *testing.T) {
 	if n := f.unopened.len(); n > maxUnopened || n < maxUnopened/2 {
 		t.Errorf("%d files are kept", n)
 	}
-	if all := f.unopened.idle(time.Now().Add(-unopenedIdle)); len(all) != 0 {
+	if all := f.unopened.idle(began); len(all) != 0 {
 		t.Errorf("%d files are closed that were read a moment ago", len(all))
 	}
 	kept := c.descriptors.Load()

@@ -23,7 +23,7 @@ func stores(t *testing.T) [2]string {
 func TestReadsNeedNoMaster(t *testing.T) {
 	t.Parallel()
 	c := start(t, 3, 2, nil)
-	files := c.source(t, 8, 300<<10)
+	files := c.source(t, 8, 300<<10, "ttl=1h")
 	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })
 	must.OK(t, err)
 	t.Cleanup(func() { _ = cl.Close() })

@@ -55,6 +55,7 @@ func TestMasterRestartsUnderReaders(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	mixedObjects(t, s)
+	s.options = []string{"--ufs-opt", "ttl=1h"} // what is known stays so
 	c := newCluster(t, s, "1GiB")
 	c.readAll(s) // all files are known
 	r := readInBackground(t, c.point(), s.objects, nil)
@@ -151,8 +152,14 @@ func TestKillRolesInAnyOrder(t *testing.T) {
 func TestWorkerDrains(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	s.fill(t, "f", 4000) // one request of the kernel
-	c := newCluster(t, s, "1GiB", "MILLRACE_CLIENT_READ_RETRY_FOR=10s")
+	s.fill(t, "f", 4000) // one request
+	c := newCluster(t, s, "1GiB", "MILLRACE_WORKER_DRAIN_TIMEOUT=1m")
+	// Not through the mount, whose open gives up its request within a second.
+	f, err := c.dialSDK(false).Open(t.Context(), "/f/0000.bin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
 	hold := make(chan struct{})
 	s.proxy.Inject(func(_ *http.Request, op string) testenv.Fault {
 		if op == testenv.OpGet {
@@ -162,7 +169,11 @@ func TestWorkerDrains(t *testing.T) {
 	})
 	s.proxy.Reset()
 	var reader, stop errgroup.Group
-	reader.Go(func() error { return compareFile(filepath.Join(c.point(), "f/0000.bin"), "f/0000.bin", 4000) })
+	reader.Go(func() error {
+		got := make([]byte, 4000)
+		_, err := f.ReadAt(got, 0)
+		return errors.Join(err, sameText("the file", got, string(content("f/0000.bin", 4000))))
+	})
 	eventually(t, "the request is at S3", func() error {
 		if s.proxy.Snapshot().Get == 0 {
 			return errors.New("no GET yet")

@@ -275,7 +275,7 @@ func TestAnswersOfTheOrigin(t *testing.T) {
 func TestListCost(t *testing.T) {
 	w := newWorld(t, func(b *testenv.Bucket) {
 		b.PutMany(t, 3500, func(i int) (string, []byte) { return fmt.Sprintf("many/%05d", i), []byte("x") })
-	})
+	}, "--ufs-opt", "ttl=1h") // no listing is renewed while they are counted
 	for _, query := range []string{"prefix=many/", "prefix=many/&delimiter=/"} {
 		next := ""
 		for page := range 4 {

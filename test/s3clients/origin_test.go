@@ -64,7 +64,7 @@ func TestTools(t *testing.T) {
 
 // TestMetadataIsCached: the fetch of an object brings its metadata, also that of a load job.
 func TestMetadataIsCached(t *testing.T) {
-	w := newWorld(t, nil)
+	w := newWorld(t, nil, "--ufs-opt", "ttl=1h") // no listing ends or is renewed while requests are counted
 	sizes := map[string]int{"cold/small": 10, "cold/large": 9 << 20, "loaded/small": 10, "loaded/large": 9 << 20}
 	for key, size := range sizes {
 		_, err := w.S3.Client().PutObject(t.Context(), &awss3.PutObjectInput{
