@@ -142,7 +142,7 @@ func (v *volume) visitFlushed(t *tree.Tx, k *tree.Key, b *batch, f *flush) bool 
 		refused = k
 	}
 	switch {
-	case refused != nil && !v.isRunning(refused.Name) && !at(refused.GetAttemptNs()).Before(f.began), refused != nil && heldBy(t, refused) != nil:
+	case refused != nil && (v.wasRetried(refused, f) || heldBy(t, refused) != nil):
 		if len(f.failed) <= MaxFailed {
 			f.failed = append(f.failed, v.describe(t, v.Trees.Mount(v.id), k))
 		}
@@ -161,6 +161,12 @@ func (v *volume) visitFlushed(t *tree.Tx, k *tree.Key, b *batch, f *flush) bool 
 	}
 	f.waits = true
 	return true
+}
+
+// wasRetried reports whether a key was refused again during a flush. An attempt without an end does
+// not count: it may never have been sent.
+func (v *volume) wasRetried(k *tree.Key, f *flush) bool {
+	return k.GetAttempt() == 0 && !v.isRunning(k.Name) && !at(k.GetAttemptNs()).Before(f.began)
 }
 
 func (v *volume) endPass(f *flush) {

@@ -2,6 +2,7 @@ package writeback
 
 import (
 	"context"
+	"fmt"
 	"iter"
 	"strings"
 
@@ -58,6 +59,9 @@ func (v *volume) describe(t *tree.Tx, m fsm.Mount, k *tree.Key) *api.PendingKey 
 		SinceMs: at(k.GetPending().GetSinceNs()).UnixMilli(), State: api.PendingKey_STATE_WAITING,
 	}
 	switch refused := heldBy(t, k); {
+	case k.In(tree.Refused) && refused != nil:
+		p.State = api.PendingKey_STATE_REFUSED
+		p.Reason = fmt.Appendf(nil, "%s; its next attempt waits for %s, which was refused", k.GetRefusal(), absolute(m, refused.Path()))
 	case k.In(tree.Refused):
 		p.State, p.Reason = api.PendingKey_STATE_REFUSED, k.GetRefusal()
 	case refused != nil:

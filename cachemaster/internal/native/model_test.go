@@ -389,9 +389,17 @@ func (m *model) settle() []*api.PendingKey {
 	for more := true; more; {
 		more = m.arrive(0) != ""
 	}
-	m.flush("", 0)
-	m.skip(61 * time.Minute)
-	m.sleep(30 * time.Second)
+	checks, all := 1, m.snapshot()
+	for key := range all {
+		if all.isDir(key) && m.isDisturbed(key) { // the first check finds the file, which hides the directory
+			checks = 2
+		}
+	}
+	for range checks {
+		m.flush("", 0)
+		m.skip(61 * time.Minute)
+		m.sleep(30 * time.Second)
+	}
 	defer m.locked(func() {
 		clear(m.disturbed)
 		clear(m.undone)
@@ -432,12 +440,17 @@ func (m *model) reconcile() {
 	}
 }
 
+// isHeld reports whether a change is said to wait for another one that was refused.
+func isHeld(k *api.PendingKey) bool {
+	return strings.HasSuffix(string(k.GetReason()), ", which was refused")
+}
+
 // checkConflicts wants each of our versions to be in the bucket and reported, if it has not kept its path.
 func (m *model) checkConflicts(failed []*api.PendingKey) {
 	all, reported := m.snapshot(), map[string]bool{}
 	for _, k := range failed {
 		reported[strings.TrimPrefix(string(k.GetSavedAs()), "/")] = true
-		m.require(k.GetState() != api.PendingKey_STATE_REFUSED || strings.Contains(string(k.GetReason()), "its bytes were in another object"), "a flush names %v", k)
+		m.require(k.GetState() != api.PendingKey_STATE_REFUSED || isHeld(k) || strings.Contains(string(k.GetReason()), "its bytes were in another object"), "a flush names %v", k)
 	}
 	for p, f := range m.files() {
 		want, known := m.bytesOfTag(f.Tag())

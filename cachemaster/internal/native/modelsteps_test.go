@@ -435,7 +435,7 @@ func (m *model) someFlush() {
 	var refused map[string]bool
 	m.locked(func() { refused = maps.Clone(m.bucket.refused) })
 	for _, k := range failed {
-		m.require(k.GetState() == api.PendingKey_STATE_HELD && len(refused) > 0 || refused[string(k.GetPath()[1:])], "a flush names %v", k)
+		m.require(isHeld(k) && len(refused) > 0 || refused[string(k.GetPath()[1:])], "a flush names %v", k)
 	}
 }
 

@@ -262,6 +262,21 @@ func TestDirectoryMovesIntoOneThatHasReplacedAFile(t *testing.T) {
 	})
 }
 
+// Raft has committed the beginning of the flush's attempt, and has lost its answer.
+func TestFlushRetriesARefusalWhoseAttemptWasNeverSent(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.locked(func() { r.bucket.refused["f"] = true })
+		r.save("f", "1")
+		r.wantFailed("/f REFUSED")
+		r.locked(func() { clear(r.bucket.refused) })
+		r.sleep(time.Minute)
+		begin := &api.TreeKeySteps{Steps: []*api.TreeKeyStep{{Kind: api.TreeKeyStep_KIND_BEGIN, Key: []byte("f")}}}
+		r.commit(&api.TreeOp{Volume: volume, TimeNs: time.Now().UnixNano(), Change: &api.TreeOp_KeySteps{KeySteps: begin}})
+		r.wantFailed()
+		r.wantObjects("f=1")
+	})
+}
+
 func TestRefusedRenameHidesNothingDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
