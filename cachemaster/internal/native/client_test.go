@@ -1,6 +1,7 @@
 package native
 
 import (
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -60,8 +61,9 @@ func (r *rig) edit(request edit.Request) error {
 }
 
 // write commits to a path, or to the inode of the commit, and makes the copy-up that this may need.
+// As a worker does, it commits again after one that has found its version gone.
 func (r *rig) write(p string, commit *api.TreeCommit) (reply *api.TreeChangeReply, err error) {
-	for again := true; again && err == nil; again = reply.GetCopyUp() != nil {
+	for tries := 0; tries == 0 || reply.GetCopyUp() != nil && (err == nil || errors.Is(err, errs.Stale) && tries < 3); tries++ {
 		op := r.stamped(r.worker, &api.TreeOp{Change: &api.TreeOp_Commit{Commit: commit}})
 		err = r.call(func(l *leader) (err error) {
 			reply, err = l.Commit(l.ctx, &api.TreeCommitRequest{Op: op, Path: []byte("/" + p), Rights: wire.FromRights(caller().Rights)})

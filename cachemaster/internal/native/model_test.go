@@ -415,7 +415,9 @@ func (m *model) reconcile() {
 	m.checkConflicts(failed)
 	for i := 0; len(failed) > 0; i++ {
 		m.require(i < 10, "a flush still fails after discards: %v", failed)
-		m.discard("", false)
+		if len(m.discard("", false)) == 0 {
+			m.discardDependents()
+		}
 		failed = m.flush("", 0)
 	}
 	m.locked(func() {
@@ -437,6 +439,22 @@ func (m *model) reconcile() {
 	m.checkAll()
 	for _, p := range slices.Backward(m.paths(ufs.ConflictsDir)) { // what the uploader has taken for the work of a late delete
 		m.remove(p)
+	}
+}
+
+// discardDependents gives up the renames that still need the object of a refused key, and so keep that
+// from being discarded.
+func (m *model) discardDependents() {
+	var paths []string
+	m.read(func(t *tree.Tx) {
+		for k := range t.RefusedBelow(volume, "") {
+			if n := t.Reader(k); n.Exists() {
+				paths = append(paths, t.Path(n.GetParent(), string(n.GetName())))
+			}
+		}
+	})
+	for _, p := range paths {
+		m.discard(p, true)
 	}
 }
 
