@@ -106,6 +106,9 @@ func (k *Keeper) tick() *view {
 	return v
 }
 
+// Refresh has Standing and Check know the workers as they are now, and not as at the last tick.
+func (k *Keeper) Refresh() { k.refresh() }
+
 // refresh returns the view of this moment.
 func (k *Keeper) refresh() *view {
 	c := k.Cluster()

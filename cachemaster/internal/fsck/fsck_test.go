@@ -148,3 +148,14 @@ func TestFindings(t *testing.T) {
 		})
 	}
 }
+
+func TestWorkerThatHasJustReturnedIsChecked(t *testing.T) {
+	s := twoFiles(t, worker{down: true}, worker{})
+	for _, want := range []int64{1, 2} {
+		r := newRun(t.Context(), s, &api.FsckRequest{}, func(*api.FsckReply) error { return nil })
+		if must.OK(t, r.check(t.Context(), nil)); r.summary.GetReadReplicas() != want {
+			t.Errorf("it has done %v, want %d replicas read", r.summary, want)
+		}
+		s.keeper.Cluster().Workers[0].Up = true
+	}
+}

@@ -51,6 +51,7 @@ func newRun(ctx context.Context, s *Service, request *api.FsckRequest, send func
 
 // check checks what is at and below some inodes; for nil, everything.
 func (r *run) check(ctx context.Context, tops []uint64) error {
+	r.keeper.Refresh()
 	seen, err := r.pager.Verify(tops, func(p tree.Problem) {
 		f := &api.FsckFinding{Kind: inconsistent, Detail: p.Text}
 		if p.Inode.Exists() {
