@@ -149,9 +149,10 @@ func (l *mergedList) decide(h *Held, info *ufs.Info) bool {
 		return l.giveLink(h)
 	case h.exists() && (h.Pending || overtaken || info.Version() == h.Version):
 		return l.give(h.Info, h.Path)
-	case h.Evicted && listed && l.away:
-	case h.Pending || !h.exists() && (!listed || l.away):
+	case h.Pending || !h.exists() && !listed:
 		return true
+	case l.away: // the last listing may have what was deleted since
+		listed = h.Evicted
 	case h.Watched || overtaken || h.Info.Type == ufs.Dir: // an upload below it may have overtaken the list
 		return l.giveAnew(h, info.Marker)
 	case h.exists():

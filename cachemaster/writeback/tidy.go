@@ -63,10 +63,7 @@ func (v *volume) check(ctx context.Context, name string) error {
 	case !exists || string(found.GetTag()) == k.Version():
 		return nil
 	default:
-		if own, err := v.isOwnObstacle(ctx, k, found); own || err != nil {
-			return err
-		}
-		if needed, err := v.isHiddenSource(k, step); needed || err != nil {
+		if stays, err := v.mustStay(ctx, k, step); stays || err != nil {
 			return err
 		}
 	}
@@ -74,16 +71,17 @@ func (v *volume) check(ctx context.Context, name string) error {
 	return err
 }
 
-// isHiddenSource reports whether a check has found a file in place of a directory that must stay for
-// now. In an object store the file only hides what is below, and an upload still has to copy from there.
-func (v *volume) isHiddenSource(k *tree.Key, check *api.TreeKeyStep) (needed bool, err error) {
-	if k.IsDir() && string(check.GetObject().GetTag()) != ufs.Absent {
-		err = v.Trees.Read(func(t *tree.Tx) error {
-			needed = t.BacksPendingLink(k, check.GetLast())
-			return nil
-		})
+// mustStay reports whether a key stays in the tree for now, though a check has found something else there.
+func (v *volume) mustStay(ctx context.Context, k *tree.Key, check *api.TreeKeyStep) (stays bool, err error) {
+	stays, err = v.isOwnObstacle(ctx, k, check.GetObject())
+	if stays || err != nil || !k.IsDir() || string(check.GetObject().GetTag()) == ufs.Absent {
+		return stays, err
 	}
-	return needed, err
+	err = v.Trees.Read(func(t *tree.Tx) error { // in an object store, a file only hides the directory of its name
+		stays = t.BacksPendingLink(k, check.GetLast())
+		return nil
+	})
+	return stays, err
 }
 
 // isOwnObstacle reports whether what was found in the way of a key was left by an unanswered attempt for
