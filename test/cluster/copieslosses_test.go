@@ -156,10 +156,9 @@ func TestCopiesOutliveAllDisks(t *testing.T) {
 
 // TestCopiesSurviveAPowerCut cuts the power of all under writers. One disk does not come back.
 func TestCopiesSurviveAPowerCut(t *testing.T) {
-	testmode.Long(t)
 	t.Parallel()
 	testenv.Require(t, testenv.Mounts)
-	r := prepareNative(t, 3, 3, nil).replicated()
+	r := prepareNative(t, testmode.Size(1, 3), 3, nil).replicated()
 	var images []*disk.Image
 	for _, p := range r.Masters() {
 		images = append(images, cuttable(t, p))
@@ -169,7 +168,7 @@ func TestCopiesSurviveAPowerCut(t *testing.T) {
 		images = append(images, r.ownDisk(t, p, 1<<30))
 	}
 	mount := r.mountOn(t, 0)
-	for round, lost := range r.Workers() {
+	for round, lost := range r.Workers()[:testmode.Size(1, 3)] {
 		r.fill(t, fmt.Sprint("files", round))
 		c := startCheckpointers(t, fmt.Sprint(mount.Point(), "/scratch/", round))
 		c.advance(t)
@@ -209,7 +208,6 @@ func flip(t *testing.T, replica string, data []byte) {
 }
 
 func TestCopiesWithFlippedBits(t *testing.T) {
-	testmode.Long(t)
 	t.Parallel()
 	r := startReplicated(t, 1, 3, func(cfg *Config) { cfg.Env = []string{"MILLRACE_CLIENT_READ_RETRY_FOR=10s"} })
 	cl := r.on(t, 0)
@@ -234,9 +232,11 @@ func TestCopiesWithFlippedBits(t *testing.T) {
 	for _, replica := range r.segmentsWith(t, data) {
 		flip(t, replica, data[1<<20:])
 	}
-	r.evict(t)
-	_, err := os.ReadFile(r.mountOn(t, 1).Point() + "/scratch/ruined")
-	wantError(t, err, unix.EIO)
+	t.Run("read", func(t *testing.T) {
+		testmode.Long(t) // it is retried until its timeout
+		r.evict(t)
+		wantError(t, second(os.ReadFile(r.mountOn(t, 1).Point()+"/scratch/ruined")), unix.EIO)
+	})
 	r.fsckNames(t, "", "damaged /scratch/ruined")
 	r.run(t, "rm", "/scratch/ruined")
 	delete(r.files, "/scratch/ruined")
@@ -324,7 +324,6 @@ func TestCopiesWithoutAQuorum(t *testing.T) {
 // TestCopiesOfAnOpenFileAreWrittenAgain: its only secondary loses what it has synced, and the primary
 // is lost right after the close, before any repair.
 func TestCopiesOfAnOpenFileAreWrittenAgain(t *testing.T) {
-	testmode.Long(t)
 	t.Parallel()
 	r := startReplicated(t, 1, 2, noticesSilence, "copies=2")
 	data := content("open", block.MaxSegment+ownSegment)

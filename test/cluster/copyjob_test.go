@@ -26,7 +26,6 @@ import (
 
 // TestCopyAndLoseTheCluster carries out the recipe of docs/copies.md.
 func TestCopyAndLoseTheCluster(t *testing.T) {
-	testmode.Long(t)
 	t.Parallel()
 	second, old := newCloud(t, testenv.StartS3(t), "second"), startCopying(t, 1, 1, nil)
 	root := old.mountOn(t, 0).Point() + "/scratch"

@@ -108,7 +108,6 @@ func (r *replicated) keepReading(t *testing.T, cl *client.Client) (rounds, stop 
 
 // TestShardsOutliveTwoOfSixDisks removes them under a reader, while their workers run.
 func TestShardsOutliveTwoOfSixDisks(t *testing.T) {
-	testmode.Long(t)
 	t.Parallel()
 	r := startReplicated(t, 1, block.Shards, nil)
 	cl := r.on(t, 0)

@@ -40,9 +40,8 @@ func readPath(ctx context.Context, cl *client.Client, path string) ([]byte, erro
 // snapshot that is not of one instant finds the last one ahead.
 func TestSnapshotsShowOneInstant(t *testing.T) {
 	t.Parallel()
-	testmode.Long(t)
-	const files = 20_000
-	n := prepareNative(t, 3, 3, nil).begin(t)
+	files, hosts := testmode.Size[int64](1500, 20_000), testmode.Size(1, 3)
+	n := prepareNative(t, hosts, hosts, nil).begin(t)
 	cl := n.on(t, 0)
 	dir, err := cl.Mkdir(bounded(t), "/scratch/work", client.MkdirOptions{})
 	must.OK(t, err)
@@ -78,7 +77,7 @@ func TestSnapshotsShowOneInstant(t *testing.T) {
 	})
 	defer func() { done.Store(true); must.OK(t, writer.Wait()) }()
 
-	for round := range 4 {
+	for round := range testmode.Size(2, 4) {
 		path, least := fmt.Sprint("/scratch/work/.snapshots/", round), confirmed.Load()
 		var job errgroup.Group
 		job.Go(func() error {
@@ -99,6 +98,7 @@ func TestSnapshotsShowOneInstant(t *testing.T) {
 			t.Fatalf("%s has the counters %d and %d after %d, and %d files (%v)", path, a, z, least, u.Files, err)
 		}
 	}
+	n.run(t, "status", "--wait", waitTimeout.String()) // a master that has just started has heard of no worker
 	n.run(t, "fsck")
 }
 
@@ -116,7 +116,6 @@ func (n *native) killLeaderDuring(t *testing.T, cl *client.Client, path string) 
 
 func TestRemovingTheLastUserFreesTheDisk(t *testing.T) {
 	t.Parallel()
-	testmode.Long(t)
 	n := prepareNative(t, 1, 1, nil).begin(t)
 	cl, data := n.on(t, 0), content("large", ownSegment)
 	must.OK(t, writeWhole(bounded(t), cl, "/scratch/work/large", data))
@@ -141,7 +140,6 @@ func TestRemovingTheLastUserFreesTheDisk(t *testing.T) {
 // A log that two hosts have open goes on across a snapshot, which gives it a new content.
 func TestOpenFilesOutlastASnapshot(t *testing.T) {
 	t.Parallel()
-	testmode.Long(t)
 	n := prepareNative(t, 1, 2, nil).begin(t)
 	a, b := n.mountOn(t, 0).Point()+"/scratch/", n.mountOn(t, 1).Point()+"/scratch/"
 	log := openFile(t, a+"log", os.O_RDWR|os.O_CREATE|os.O_APPEND)
@@ -158,7 +156,6 @@ func TestOpenFilesOutlastASnapshot(t *testing.T) {
 
 func TestSchedulesOfSnapshots(t *testing.T) {
 	t.Parallel()
-	testmode.Long(t)
 	n := prepareNative(t, 1, 1, func(cfg *Config) { cfg.Secure = true }).begin(t)
 	admin := n.on(t, 0)
 	for _, path := range []string{"/scratch/shared/d/f", "/scratch/secret/f", "/scratch/ann/f"} {

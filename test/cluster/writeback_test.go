@@ -39,8 +39,7 @@ func saveByRename(t *testing.T, m *Process, dir string) map[string][]byte {
 // one host and loaded on another. Then its writer's host and the leader are lost.
 func TestCheckpointsOutlastAnOutage(t *testing.T) {
 	t.Parallel()
-	testmode.Long(t)
-	for _, kind := range []string{"closed", "silent"} {
+	for _, kind := range []string{"closed", "silent"}[:testmode.Size(1, 2)] {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			u := prepareNative(t, 3, 3, noticesSilence).overBucket(t, "3")
@@ -98,7 +97,6 @@ func TestCheckpointsOutlastAnOutage(t *testing.T) {
 // Nothing that was confirmed is lost when all processes are killed, also in the midst of uploads.
 func TestPendingChangesOutlastAllProcesses(t *testing.T) {
 	t.Parallel()
-	testmode.Long(t)
 	u := prepareNative(t, 1, 1, nil).overBucket(t, "1")
 	old := u.objects(t, onePut, "d/moved", "d/removed")
 	files := map[string][]byte{"d/moved": nil, "d/removed": nil, "d/there": old[0], "d/new": content("new", inParts), "d/small": []byte("small")}
@@ -131,7 +129,6 @@ func TestPendingChangesOutlastAllProcesses(t *testing.T) {
 // A file system renames a directory itself if the tree holds only a part of it.
 func TestFileSystemsRenameDirectoriesBelowWriteBack(t *testing.T) {
 	t.Parallel()
-	testmode.Long(t)
 	u := prepareNative(t, 1, 1, nil).overDirectory(t)
 	old := u.objects(t, 100, "a/untouched", "a/sub/removed", "a/sub/changed")
 	must.OK(t, u.cl.Remove(bounded(t), "/back/a/sub/removed", client.RemoveOptions{}))
@@ -151,7 +148,6 @@ func TestFileSystemsRenameDirectoriesBelowWriteBack(t *testing.T) {
 
 func TestWriteBackGrants(t *testing.T) {
 	t.Parallel()
-	testmode.Long(t)
 	n := prepareNative(t, 1, 1, func(cfg *Config) { cfg.Secure = true })
 	for _, p := range slices.Concat(n.Masters(), n.Workers()) {
 		p.Setenv("MILLRACE_SECURITY_LOCAL_ROOTS=" + filepath.Dir(t.TempDir())) // for the bucket's keys
@@ -210,7 +206,6 @@ func TestWriteBackGrants(t *testing.T) {
 // Jobs, pins and removals of the under-store see the files that only the tree has.
 func TestOperationsOnWriteBack(t *testing.T) {
 	t.Parallel()
-	testmode.Long(t)
 	u := prepareNative(t, 1, 1, nil).overBucket(t, "1")
 	files := map[string][]byte{"d/object": u.objects(t, onePut, "d/object", "d/removed")[0], "d/removed": nil, "d/pending": content("p", ownSegment)}
 	u.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {

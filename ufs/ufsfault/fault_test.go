@@ -56,7 +56,7 @@ func TestFaults(t *testing.T) {
 	}
 	check := func(what string, got int, err error, want int, kind errs.Kind) {
 		t.Helper()
-		if got != want || errs.KindOf(err) != kind {
+		if got != want || errs.KindOf(err) != kind || kind == errs.Unknown && err != nil {
 			t.Errorf("%s: %d, %v; want %d, %v", what, got, err, want, kind)
 		}
 	}
