@@ -122,7 +122,7 @@ func (c *change) watchIfEmpty(at place) {
 // dropBelow drops a directory that the under-store lacked when the counter was at seen, with what
 // it should have had below it by then.
 func (c *change) dropBelow(dir *Key, seen uint64) {
-	for _, name := range slices.Backward(c.droppedWith(dir, seen)) {
+	for _, name := range slices.Backward(c.DroppedWith(dir, seen)) {
 		k := c.key(name)
 		if n := c.InodeOf(k); !c.HasChildren(n) {
 			c.drop(k, n)
@@ -130,8 +130,8 @@ func (c *change) dropBelow(dir *Key, seen uint64) {
 	}
 }
 
-// droppedWith returns the keys that one step of dropBelow is about.
-func (t *Tx) droppedWith(dir *Key, seen uint64) (gone []string) {
+// DroppedWith returns the keys that leave the tree when a check, begun at seen, finds a directory gone.
+func (t *Tx) DroppedWith(dir *Key, seen uint64) (gone []string) {
 	for k := range t.Keys(dir.Volume, dir.Name, "") {
 		if !k.IsPending() && k.GetSettled() <= seen && t.InodeOf(k).Exists() {
 			if gone = append(gone, k.Name); len(gone) == maxDropped {
@@ -142,13 +142,12 @@ func (t *Tx) droppedWith(dir *Key, seen uint64) (gone []string) {
 	return gone
 }
 
-// BacksPendingLink reports whether dropping a directory would forget an object that has the only copy
-// of the bytes of a hard link which waits for its upload.
-func (t *Tx) BacksPendingLink(dir *Key, seen uint64) bool {
-	isPending := func(p string) bool { return t.Key(dir.Volume, p).IsPending() }
-	return slices.ContainsFunc(t.droppedWith(dir, seen), func(name string) bool {
-		n := t.Reader(t.Key(dir.Volume, name))
-		return n.GetLinks() > 1 && slices.ContainsFunc(slices.Collect(t.Paths(n)), isPending)
+// BacksPendingLink reports whether the object of k has the only copy of the bytes of a hard link
+// that waits for its upload.
+func (t *Tx) BacksPendingLink(k *Key) bool {
+	n := t.Reader(k)
+	return n.GetLinks() > 1 && slices.ContainsFunc(slices.Collect(t.Paths(n)), func(p string) bool {
+		return p != k.Name && t.Key(k.Volume, p).IsPending()
 	})
 }
 

@@ -168,7 +168,7 @@ func (v *volume) toDiscard(t *tree.Tx, m fsm.Mount, path string, all bool) (keys
 	for k := range candidates {
 		if len(keys) == pageKeys {
 			break
-		} else if isWithin(k.Name, path) && t.MayDiscard(k) {
+		} else if isWithin(k.Name, path) && t.MayDiscard(k) && !t.BacksPendingLink(k) {
 			keys, described = append(keys, k), append(described, v.describe(t, m, k))
 		}
 	}

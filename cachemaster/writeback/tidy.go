@@ -78,7 +78,7 @@ func (v *volume) mustStay(ctx context.Context, k *tree.Key, check *api.TreeKeySt
 		return stays, err
 	}
 	err = v.Trees.Read(func(t *tree.Tx) error { // in an object store, a file only hides the directory of its name
-		stays = t.BacksPendingLink(k, check.GetLast())
+		stays = slices.ContainsFunc(t.DroppedWith(k, check.GetLast()), func(name string) bool { return t.BacksPendingLink(t.Key(v.id, name)) })
 		return nil
 	})
 	return stays, err

@@ -413,13 +413,7 @@ func (m *model) reconcile() {
 	failed := m.settle()
 	m.checkLosses()
 	m.checkConflicts(failed)
-	for i := 0; len(failed) > 0; i++ {
-		m.require(i < 10, "a flush still fails after discards: %v", failed)
-		if len(m.discard("", false)) == 0 {
-			m.discardDependents()
-		}
-		failed = m.flush("", 0)
-	}
+	m.discardFailed(failed)
 	m.locked(func() {
 		maps.DeleteFunc(m.bucket.objects, func(key string, o object) bool {
 			gone := strings.HasPrefix(key, ufs.ConflictsDir) || m.bucket.objects.isDir(key)
@@ -427,7 +421,11 @@ func (m *model) reconcile() {
 			return gone
 		})
 	})
-	m.require(len(m.settle()) == 0, "a flush fails")
+	failed = m.settle()
+	for _, k := range failed { // that removal may have taken the bytes of a hard link
+		m.require(m.wasDestroyedAt(string(k.GetPath()[1:])) || isHeld(k), "a flush names %v", k)
+	}
+	m.discardFailed(failed)
 	m.takeOver()
 	for _, p := range slices.Backward(m.paths("")) {
 		if strings.Contains(p, "nowhere") || strings.Contains(p, "elsewhere") { // a blind write through a link has made its target
@@ -442,20 +440,37 @@ func (m *model) reconcile() {
 	}
 }
 
-// discardDependents gives up the renames that still need the object of a refused key, and so keep that
+// discardFailed gives up what a flush has named, until one succeeds.
+func (m *model) discardFailed(failed []*api.PendingKey) {
+	for i := 0; len(failed) > 0; i++ {
+		m.require(i < 10, "a flush still fails after discards: %v", failed)
+		if len(m.discard("", false)) == 0 {
+			m.discardDependents()
+		}
+		failed = m.flush("", 0)
+	}
+}
+
+// discardDependents gives up the renames and links that still need the object of a refused key, and so keep that
 // from being discarded.
 func (m *model) discardDependents() {
 	var paths []string
 	m.read(func(t *tree.Tx) {
 		for k := range t.RefusedBelow(volume, "") {
 			if n := t.Reader(k); n.Exists() {
-				paths = append(paths, t.Path(n.GetParent(), string(n.GetName())))
+				paths = slices.AppendSeq(paths, t.Paths(n))
 			}
 		}
 	})
 	for _, p := range paths {
 		m.discard(p, true)
 	}
+}
+
+// wasDestroyedAt reports whether somebody else has removed an object with the bytes of a file of the tree.
+func (m *model) wasDestroyedAt(p string) bool {
+	data, known := m.bytesOfTag(m.files()[p].Tag())
+	return known && m.wasDestroyed(data) || strings.HasPrefix(p, ufs.ConflictsDir)
 }
 
 // isHeld reports whether a change is said to wait for another one that was refused.
@@ -538,7 +553,11 @@ func (m *model) finish() {
 
 // age lets all timers run out. Only what has attributes of its own stays.
 func (m *model) age() {
-	for range 8 {
+	depth := 0
+	for _, k := range m.records() {
+		depth = max(depth, strings.Count(k.Name, "/"))
+	}
+	for range max(8, depth+5) { // a directory leaves after what was in it
 		m.skip(25 * time.Hour)
 		m.sleep(8 * time.Second)
 	}

@@ -436,6 +436,19 @@ func TestRenamedFileArrivesBeforeItsOldNameIsReplaced(t *testing.T) {
 	})
 }
 
+func TestDiscardLeavesAnotherLinkItsBytes(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.setForeign("f", "1")
+		inode, err := r.change(&api.TreeSetAttr{At: named("f"), Attr: &api.AttrChange{Mode: new(uint32(0o600))}})
+		must.OK(r.t, err)
+		_, err = r.change(&api.TreeLink{Inode: inode, At: named("link")})
+		must.OK(r.t, err)
+		r.discard("f", true)
+		r.wantFailed()
+		r.wantObjects("f=1", "link=1")
+	})
+}
+
 func TestLinkKeepsItsBytesWhenAFileHidesTheirDirectory(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		r.setForeign("d/f", "1")
