@@ -13,6 +13,7 @@
 //     uploaded first, or the attempt begins by copying it into segments.
 //   - A delete or a marker begins when all uploads that are older have ended, unless it is in the
 //     way of one. The old name of a file is deleted after the upload of its new one. A key that was
-//     refused holds back only those in its directory and above it.
+//     refused holds back only those in its directory and above it, and the markers of uploads that
+//     wait for it.
 //   - All that waits is in the trees. Memory holds attempts under way, and bounded hints.
 package writeback

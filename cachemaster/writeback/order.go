@@ -143,6 +143,26 @@ func refusedBeside(t *tree.Tx, barrier *tree.Key) *tree.Key {
 			return k
 		}
 	}
+	if isMarker {
+		return refusalBehindUploads(t, barrier, dir)
+	}
+	return nil
+}
+
+// refusalBehindUploads returns a refused key that holds back an upload in or below dir which is older
+// than a marker. That key may be anywhere, and younger. It looks as far as oldestUpload does.
+func refusalBehindUploads(t *tree.Tx, marker *tree.Key, dir string) *tree.Key {
+	seen := 0
+	for k := range t.Queued(marker.Volume, tree.Uploads, "") {
+		if seen++; seen == pageKeys || k.GetPending().GetOrder() >= marker.GetLast() {
+			break
+		} else if !isWithin(k.Name, dir) {
+			continue
+		}
+		if refused := heldBy(t, k); refused != nil {
+			return refused
+		}
+	}
 	return nil
 }
 

@@ -353,7 +353,7 @@ func (m *model) judge() {
 	for _, e := range deletes {
 		for _, p := range m.paths("", syscall.S_IFREG) {
 			n := m.names[p]
-			if e.unconfirmed && n.wasMarker { // a limit in docs/writeback.md
+			if e.unconfirmed && n.wasMarker || m.wasInTheWay(e.newest) { // limits in docs/writeback.md
 				continue
 			}
 			if n.data == e.data && !m.repeated[e.data] && n.inode == 0 && !m.wasInTheWay(e.key) && (len(n.history) == 0 || n.history[len(n.history)-1].closed.Before(e.at)) {

@@ -23,6 +23,8 @@ type event struct {
 	disturbed map[string]bool
 	// unconfirmed says that the leader never got the answer to the upload of the object that was deleted.
 	unconfirmed bool
+	// newest is the key of the last upload of its bytes. If that is another one, it was deleted first.
+	newest string
 }
 
 // witness watches the bucket and the log, between the model's steps too. The rig's lock guards it.
@@ -38,6 +40,7 @@ type witness struct {
 	unconfirmed map[string]bool      // keys whose object the leader has only found, since its upload had no answer
 	replaced    map[string]time.Time // when an object with some bytes was last replaced by other bytes
 	undone      map[string]bool      // bytes whose object a delayed request has taken away, until the next check
+	uploadedTo  map[string]string    // the key of the last upload of some bytes
 
 	refusedAt        time.Time // when a key was last among the refused ones
 	markers, deletes []event
@@ -48,7 +51,7 @@ func newWitness(r *rig) *witness {
 	w := &witness{
 		r: r, versions: map[string]string{}, adopted: map[string]bool{}, destroyed: map[string]bool{}, disturbed: map[string]bool{},
 		begun: map[string]time.Time{}, retried: map[string]bool{},
-		unconfirmed: map[string]bool{}, replaced: map[string]time.Time{}, undone: map[string]bool{},
+		unconfirmed: map[string]bool{}, replaced: map[string]time.Time{}, undone: map[string]bool{}, uploadedTo: map[string]string{},
 	}
 	r.applying.Lock()
 	defer r.applying.Unlock()
@@ -74,7 +77,8 @@ func (w *witness) onChange(key string, old object) {
 		w.r.t.Errorf("%q of somebody else was replaced or removed", key)
 	}
 	b := w.r.bucket
-	switch now, stays := b.objects[key]; {
+	now, stays := b.objects[key]
+	switch w.uploadedTo[now.data] = key; {
 	case now.data == old.data:
 	case b.late:
 		w.undone[old.data] = true
@@ -83,7 +87,7 @@ func (w *witness) onChange(key string, old object) {
 	case w.retried[key] || b.objects.has(old.data):
 	case w.undone[old.data] || w.replaced[old.data].After(w.begun[key]): // the leader had seen them arrive under another name
 	default:
-		w.deletes = append(w.deletes, event{at: time.Now(), key: key, data: old.data, unconfirmed: w.unconfirmed[key]})
+		w.deletes = append(w.deletes, event{at: time.Now(), key: key, data: old.data, unconfirmed: w.unconfirmed[key], newest: w.uploadedTo[old.data]})
 	}
 }
 

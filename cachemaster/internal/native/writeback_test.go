@@ -436,6 +436,23 @@ func TestRenamedFileArrivesBeforeItsOldNameIsReplaced(t *testing.T) {
 	})
 }
 
+// The refused key is outside of the marker's directory.
+func TestMarkerWaitsForAnUploadThatARefusalHoldsBack(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.setForeign("run/part", "old")
+		r.locked(func() { r.bucket.refused["elsewhere"] = true })
+		must.OK(r.t, r.edit(edit.Request{Op: edit.Rename, Path: "/run/part", To: "/elsewhere"}))
+		r.wantFailed("/elsewhere REFUSED", "/run/part HELD")
+		r.save("run/part/0", "new")
+		r.save("run/_SUCCESS", "done")
+		r.sleep(time.Minute)
+		r.wantObjects("run/part=old")
+		r.locked(func() { clear(r.bucket.refused) })
+		r.wantFailed()
+		r.wantObjects("elsewhere=old", "run/_SUCCESS=done", "run/part/0=new")
+	})
+}
+
 func TestDiscardLeavesAnotherLinkItsBytes(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		r.setForeign("f", "1")
