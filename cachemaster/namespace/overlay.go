@@ -93,17 +93,29 @@ func (o overlayProvider) lstat(ctx context.Context, index uint64, at Place, fres
 		case h.rules() || h.exists() && checked:
 			return n.fromTree(m, &h), nil
 		}
+		cached := o.isCached(m, &h, fresh)
 		answer, away, err := o.statBelow(ctx, index, m, &h, fresh && !checked)
 		switch {
 		case !h.exists() && (err != nil || answer.err != nil || !h.Watched || checked):
 			return answer, err
 		case h.exists() && (away || !lacksVersion(&answer, err, h.Version)):
-			return n.fromTree(m, &h), nil
+			if cached {
+				return n.fromTree(m, &h), nil
+			}
+			continue // its inode may have left the tree while the under-store was asked
 		}
 		if err := n.overlay.Check(ctx, m, h.Key); err != nil {
 			return statAnswer{}, err
 		}
 	}
+}
+
+// isCached reports whether a name of the tree is compared without a request to the under-store.
+func (o overlayProvider) isCached(m fsm.Mount, h *Held, fresh bool) (cached bool) {
+	if h.exists() && !fresh {
+		_, cached = o.below.n.known(m, h.Path)
+	}
+	return cached
 }
 
 // lacksVersion reports whether the under-store has said that it lacks a version.

@@ -453,6 +453,21 @@ func TestMarkerWaitsForAnUploadThatARefusalHoldsBack(t *testing.T) {
 	})
 }
 
+func TestFileLeavesTheTreeDuringItsLookup(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.setForeign("f", "1")
+		_, err := r.change(&api.TreeSetAttr{At: named("f")})
+		must.OK(r.t, err)
+		evict := &api.TreeKeySteps{Steps: []*api.TreeKeyStep{{Kind: api.TreeKeyStep_KIND_EVICT, Key: []byte("f")}}}
+		time.AfterFunc(time.Nanosecond, func() { r.commit(&api.TreeOp{Volume: volume, Change: &api.TreeOp_KeySteps{KeySteps: evict}}) })
+		f, err := r.stat("f", true)
+		must.OK(r.t, err)
+		if data, err := r.readFile(&f.Info); data != "1" {
+			r.t.Errorf("it reads %q, %v", data, err)
+		}
+	})
+}
+
 func TestDiscardLeavesAnotherLinkItsBytes(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		r.setForeign("f", "1")
