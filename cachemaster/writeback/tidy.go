@@ -45,7 +45,7 @@ func (v *volume) check(ctx context.Context, name string) error {
 		exists = t.InodeOf(k).Exists()
 		return nil
 	})
-	watched := len(k.GetUnanswered()) > 0
+	watched := mayFindOwn(k)
 	if err != nil || m.Back == nil || !watched && (!exists || k.IsPending()) {
 		return err
 	}
@@ -69,6 +69,12 @@ func (v *volume) check(ctx context.Context, name string) error {
 	}
 	_, err = v.step(ctx, step)
 	return err
+}
+
+// mayFindOwn reports whether a check can tell that an unanswered attempt has arrived. A directory
+// that may exist anyway tells nothing while its change is pending: the attempt may still be on its way.
+func mayFindOwn(k *tree.Key) bool {
+	return len(k.GetUnanswered()) > 0 && !(k.IsDir() && k.IsPending() && len(k.GetTag()) > 0)
 }
 
 // mustStay reports whether a key stays in the tree for now, though a check has found something else there.

@@ -35,6 +35,12 @@ func (r *rig) save(p, data string) {
 	must.OK(r.t, err)
 }
 
+// keyStep commits a step of which the uploader knows nothing.
+func (r *rig) keyStep(kind api.TreeKeyStep_Kind, key string) {
+	steps := &api.TreeKeySteps{Steps: []*api.TreeKeyStep{{Kind: kind, Key: []byte(key)}}}
+	r.commit(&api.TreeOp{Volume: volume, TimeNs: time.Now().UnixNano(), Change: &api.TreeOp_KeySteps{KeySteps: steps}})
+}
+
 // attempts counts those for the paths that begin with a prefix.
 func (r *rig) attempts(prefix string) (n int) {
 	r.locked(func() {
@@ -270,8 +276,7 @@ func TestFlushRetriesARefusalWhoseAttemptWasNeverSent(t *testing.T) {
 		r.wantFailed("/f REFUSED")
 		r.locked(func() { clear(r.bucket.refused) })
 		r.sleep(time.Minute)
-		begin := &api.TreeKeySteps{Steps: []*api.TreeKeyStep{{Kind: api.TreeKeyStep_KIND_BEGIN, Key: []byte("f")}}}
-		r.commit(&api.TreeOp{Volume: volume, TimeNs: time.Now().UnixNano(), Change: &api.TreeOp_KeySteps{KeySteps: begin}})
+		r.keyStep(api.TreeKeyStep_KIND_BEGIN, "f")
 		r.wantFailed()
 		r.wantObjects("f=1")
 	})
@@ -458,12 +463,26 @@ func TestFileLeavesTheTreeDuringItsLookup(t *testing.T) {
 		r.setForeign("f", "1")
 		_, err := r.change(&api.TreeSetAttr{At: named("f")})
 		must.OK(r.t, err)
-		evict := &api.TreeKeySteps{Steps: []*api.TreeKeyStep{{Kind: api.TreeKeyStep_KIND_EVICT, Key: []byte("f")}}}
-		time.AfterFunc(time.Nanosecond, func() { r.commit(&api.TreeOp{Volume: volume, Change: &api.TreeOp_KeySteps{KeySteps: evict}}) })
+		time.AfterFunc(time.Nanosecond, func() { r.keyStep(api.TreeKeyStep_KIND_EVICT, "f") })
 		f, err := r.stat("f", true)
 		must.OK(r.t, err)
 		if data, err := r.readFile(&f.Info); data != "1" {
 			r.t.Errorf("it reads %q, %v", data, err)
+		}
+	})
+}
+
+func TestLateDirectoryIsRemovedAfterACheck(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		must.OK(r.t, r.edit(edit.Request{Op: edit.Mkdir, Path: "/d"}))
+		r.keyStep(api.TreeKeyStep_KIND_BEGIN, "d/") // which gets no answer
+		r.wantFailed()
+		must.OK(r.t, r.edit(edit.Request{Op: edit.Remove, Path: "/d", Dir: true}))
+		must.OK(r.t, r.current().Uploader.Check(r.t.Context(), r.mount(), "d/"))
+		r.wantFailed()
+		r.locked(func() { r.bucket.set("d/", object{}) })
+		if r.sleep(time.Minute); r.snapshot().isDir("d") {
+			r.t.Error("the directory stays")
 		}
 	})
 }
