@@ -229,8 +229,11 @@ func TestReadersGoWhereTheBytesAre(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
 	dir := localTree(t, map[string][]byte{"f": []byte("bytes")})
-	s := newSite(t, func(cfg *cluster.Config) { cfg.Workers, cfg.Hosts = 2, true })
-	s.run(t, "ufs", "add", "/", "file://"+dir)
+	// An OPEN reads one byte. A local copy or a hedge would then give the other host the file too.
+	s := newSite(t, func(cfg *cluster.Config) {
+		cfg.Workers, cfg.Hosts, cfg.Env = 2, true, append(cfg.Env, "MILLRACE_CLIENT_HEDGE_SHARE=0")
+	})
+	s.run(t, "ufs", "add", "/", "file://"+dir, "--ufs-opt", "placement=spread")
 	s.play(t, `GET /f?op=GETFILEBLOCKLOCATIONS => "hosts":[]`)
 	s.run(t, "load", "/f")
 	var answer struct {
