@@ -353,7 +353,8 @@ func (m *model) judge() {
 	for _, e := range deletes {
 		for _, p := range m.paths("", syscall.S_IFREG) {
 			n := m.names[p]
-			if e.unconfirmed && n.wasMarker || m.wasInTheWay(e.newest) { // limits in docs/writeback.md
+			heldBack := n.wasMarker || e.refusedAt.After(m.changed[p])
+			if e.unconfirmed && heldBack || m.wasInTheWay(e.newest) { // limits in docs/writeback.md
 				continue
 			}
 			if n.data == e.data && !m.repeated[e.data] && n.inode == 0 && !m.wasInTheWay(e.key) && (len(n.history) == 0 || n.history[len(n.history)-1].closed.Before(e.at)) {

@@ -87,7 +87,9 @@ func (w *witness) onChange(key string, old object) {
 	case w.retried[key] || b.objects.has(old.data):
 	case w.undone[old.data] || w.replaced[old.data].After(w.begun[key]): // the leader had seen them arrive under another name
 	default:
-		w.deletes = append(w.deletes, event{at: time.Now(), key: key, data: old.data, unconfirmed: w.unconfirmed[key], newest: w.uploadedTo[old.data]})
+		w.deletes = append(w.deletes, event{
+			at: time.Now(), key: key, data: old.data, unconfirmed: w.unconfirmed[key], newest: w.uploadedTo[old.data], refusedAt: w.refusedAt,
+		})
 	}
 }
 
