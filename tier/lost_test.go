@@ -181,25 +181,30 @@ func (r *reader) holds() bool {
 	return err == nil && bytes.Equal(got, r.want)
 }
 
-// lockInMemory keeps the kernel from reclaiming the file's pages, which it takes for clean
-// once it has failed to write them. The store cannot write them again before unlock.
-func (r *reader) lockInMemory() (unlock func()) {
-	r.t.Helper()
-	mapped, err := unix.Mmap(int(r.open.Fd()), 0, int(r.f.Length), unix.PROT_READ, unix.MAP_SHARED|unix.MAP_LOCKED)
-	if err != nil {
-		r.t.Fatal(err)
+// lockInMemory keeps the kernel from reclaiming the only copy of a file's pages. Each is unlocked
+// just while the store overwrites it, which drops it first. The store does not run yet.
+func lockInMemory(t *testing.T, s *Store, f File) (unlock func()) {
+	t.Helper()
+	mustRead(t, s, f, int(f.Geometry().Pages()))
+	own, _ := vfs.OSFile(s.lookup(f.ID).file.File) // another descriptor would deny the store its lease
+	locks := map[int64]func(){}
+	for off := int64(0); off < f.Length; off += page {
+		locks[off] = testenv.LockPages(t, own, off, page)
 	}
-	unlock = sync.OnceFunc(func() {
-		if err := unix.Munmap(mapped); err != nil {
-			r.t.Error(err)
+	s.overwrite = func(to *openFile, data []byte, off int64) error {
+		locks[off]()
+		err := overwrite(to, data, off)
+		locks[off] = testenv.LockPages(t, own, off, page) // the disk may lose it again
+		return err
+	}
+	return func() {
+		for _, unlock := range locks {
+			unlock()
 		}
-	})
-	r.t.Cleanup(unlock)
-	return unlock
+	}
 }
 
-// ageSuspects spares a test the wait of holdersTimeout, in which the kernel might take the
-// only copy of a page for its memory.
+// ageSuspects spares a test the wait of holdersTimeout.
 func ageSuspects(s *Store) {
 	u := &s.dirs[0].unproven
 	u.mu.Lock()
@@ -222,13 +227,13 @@ func TestLostWrites(t *testing.T) {
 			heal := loseWrites(t, m, s, f)
 			fill(t, s, f)
 			r := newReader(t, s, f, read)
-			unlock := r.lockInMemory()
+			unlock := lockInMemory(t, s, f)
 			run(t, s)
 			must.Eventually(t, "a sync that fails", func() bool { r.check(); return s.Stats().IOErrors > 0 })
 			r.check()
 			heal()
-			unlock()
 			must.Eventually(t, "no suspect pages", func() bool { r.check(); ageSuspects(s); return !s.dirs[0].unproven.any() })
+			unlock()
 			forget(t, s, f)
 			if !r.holds() {
 				t.Error("whoever has the file open reads other bytes")
@@ -369,12 +374,15 @@ func TestLostWritesOfADeadRun(t *testing.T) {
 	}
 	heal := loseWrites(t, m, s, f)
 	fill(t, s, f)
+	unlockFirst := lockInMemory(t, s, f)
 	if err := s.dirs[0].checkpoint(0); !errors.Is(err, unix.ENOSPC) {
 		t.Fatalf("a sync of what was lost: %v", err)
 	}
 	abandon(t, s)
 	heal()
 	s = openStore(t, dir, 32*mib)
+	unlock := lockInMemory(t, s, f)
+	unlockFirst()
 	mustRead(t, s, f, 32)
 	mustRead(t, s, before, 4)
 	if verified(s, f, 0) || !verified(s, before, 0) {
@@ -382,6 +390,7 @@ func TestLostWritesOfADeadRun(t *testing.T) {
 	}
 	run(t, s)
 	must.Eventually(t, "no suspect pages", func() bool { return s.Stats().DoubtedPages == 0 })
+	unlock()
 	if n := s.Stats().IOErrors; n > 0 {
 		t.Errorf("a disk that is well again counts %d errors", n)
 	}

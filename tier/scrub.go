@@ -296,7 +296,7 @@ func (h *Handle) rewriteLocked(page int64, data []byte) error {
 	syncFailures := d.unproven.syncFailures.Load()
 	f, err := h.open()
 	if err == nil {
-		err = overwrite(f, data, p.geometry().Page(page).Offset)
+		err = h.s.overwrite(f, data, p.geometry().Page(page).Offset)
 	}
 	if err == nil && p.has(partLogged) {
 		// Behind the last checkpoint the next start treats it as suspect, until it is synced.

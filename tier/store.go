@@ -35,6 +35,8 @@ type Store struct {
 	opts Options
 	log  *slog.Logger
 
+	overwrite func(f *openFile, data []byte, off int64) error // tests wrap it
+
 	dirsMu   sync.RWMutex
 	dirs     []*dir           // fastest medium first, those that failed as well; see current
 	numbers  [maxNumbers]bool // that are or were a directory's
@@ -115,7 +117,7 @@ func Open(cfgs []Config, opts Options, log *slog.Logger, reg prometheus.Register
 
 func newStore(opts Options, log *slog.Logger) *Store {
 	s := &Store{
-		opts: opts, log: log, paths: newPathIndex(), kick: make(chan struct{}, 1),
+		opts: opts, log: log, overwrite: overwrite, paths: newPathIndex(), kick: make(chan struct{}, 1),
 		scratch: sync.Pool{New: func() any { b := make([]byte, block.PageSize); return &b }},
 		frames:  sync.Pool{New: func() any { return new([]byte) }},
 	}

@@ -20,6 +20,9 @@ func TestReadCached(t *testing.T) {
 	if _, err := f.WriteAt(text, 5000); err != nil {
 		t.Fatal(err)
 	}
+	whole := int64(5000 + len(text))
+	file, _ := OSFile(f)
+	unlock := testenv.LockPages(t, file, 0, whole)
 	if err := f.Sync(); err != nil {
 		t.Fatal(err)
 	}
@@ -40,8 +43,7 @@ func TestReadCached(t *testing.T) {
 	if !Cached(f, 5000, 1) {
 		t.Error("it is said not to be in memory")
 	}
-	whole := int64(5000 + len(text))
-	file, _ := OSFile(f)
+	unlock()
 	if err := unix.Fadvise(int(file.Fd()), 0, whole, unix.FADV_DONTNEED); err != nil {
 		t.Fatal(err)
 	}
@@ -56,9 +58,7 @@ func TestReadCached(t *testing.T) {
 	if ReadCached(f, b, 5000) && !bytes.Equal(b, text) {
 		t.Errorf("what is not in memory reads as %q", b)
 	}
-	if _, err := f.ReadAt(b, 5000); err != nil {
-		t.Fatal(err)
-	}
+	testenv.LockPages(t, file, 0, whole) // reads it
 	if !ReadCached(f, b, 5000) || !Cached(f, 5000, int64(len(text))) {
 		t.Error("it is said not to be in memory")
 	}

@@ -109,6 +109,7 @@ func TestLoseWrites(t *testing.T) {
 	heal, err := m.LoseWrites()
 	must.OK(t, err)
 	lost := write("lost")
+	unlock := testenv.LockPages(t, lost, 0, 4096)
 	if err := unix.Syncfs(int(before.Fd())); !errors.Is(err, unix.ENOSPC) {
 		t.Fatalf("a sync of what cannot be written: %v", err)
 	}
@@ -117,6 +118,7 @@ func TestLoseWrites(t *testing.T) {
 	if got := read(lost); got != "lost" {
 		t.Errorf("in memory there is %q", got)
 	}
+	unlock()
 	after := write("after")
 	must.OK(t, after.Sync())
 	for f, want := range map[*os.File]string{before: "before", lost: gone, after: "after"} {

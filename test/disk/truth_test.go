@@ -48,6 +48,8 @@ func TestTruth(t *testing.T) {
 	heal, err := m.LoseWrites()
 	must.OK(t, err)
 	write(lost)
+	raw, _ := vfs.OSFile(lost)
+	unlock := testenv.LockPages(t, raw, 0, 4096)
 	if err := vfs.LostWrite(lost); err != nil {
 		t.Errorf("nothing is lost yet: %v", err)
 	}
@@ -64,6 +66,7 @@ func TestTruth(t *testing.T) {
 	}
 	must.OK(t, heal())
 	check("lost", lost, "text", gone)
+	unlock()
 	again, err := vfs.OpenOnDisk(filepath.Join(m.Dir, "lost"), os.O_RDWR, 0)
 	must.OK(t, err)
 	must.OK(t, again.Close())
