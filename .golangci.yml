@@ -201,7 +201,7 @@ linters:
           allow: [millrace/cachemaster, millrace/loadjob, millrace/ufs, millrace/api, millrace/rule$, millrace/block$, millrace/internal/, millrace/test/disk$]
         client:
           list-mode: lax
-          files: ["**/client/**"]
+          files: ["**/client/**", "!**/client/outside_test.go"] # that starts a cluster for the examples
           deny: [{pkg: millrace, desc: "the SDK depends on no Raft, AWS SDK or HDFS"}]
           allow: [millrace/client, millrace/api, millrace/blockio, millrace/block$, millrace/internal/]
         gateway:

@@ -144,8 +144,8 @@ fuzz: ## all fuzz targets, DURATION (10m) for them together (KEEP=1: keep in tes
 
 .PHONY: soak
 soak: build $(TOOLS)/versitygw ## everything at once for DURATION (10m): readers, changes, full disks, failures, kills
-	$(GO) build -o bin/soak ./test/soak
-	exec bin/soak -duration $(DURATION) $(if $(SEED),-seed $(SEED))
+	$(GO) build -o bin/chaos ./test/chaos
+	exec bin/chaos -profile soak -duration $(DURATION) $(if $(SEED),-seed $(SEED))
 
 .PHONY: chaos
 chaos: build $(TOOLS)/versitygw ## a cluster of 3 masters and 7 workers to which everything happens for DURATION (10m), under checks (SEED; SECURE=false: without security)

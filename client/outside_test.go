@@ -1,20 +1,17 @@
 package client_test
 
 import (
-	"bufio"
-	"encoding/json"
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
-	"strings"
-	"syscall"
 	"time"
 
-	"millrace/internal/child"
 	"millrace/internal/testmode"
+	"millrace/launch/process"
+	"millrace/test/harness"
 )
 
 // cluster is a real one of this test's own: a master and a worker in one process,
@@ -23,7 +20,7 @@ type cluster struct {
 	masters []string // for Config.Masters
 	source  string   // the directory that it shows at /
 	dir     string   // of all that it made
-	proc    *child.Process
+	up      *harness.Up
 }
 
 // startCluster starts a cluster that shows these files, by their paths. It is
@@ -56,29 +53,11 @@ func launch(files map[string]string) (c *cluster, err error) {
 	if err != nil {
 		return nil, err
 	}
-	data := filepath.Join(c.dir, "data")
-	cmd := exec.Command(binary, "up", "file://"+c.source, "--data-dir", data, "--memory", "0", "--random-ports", "--log-level", "warn")
-	cmd.Env = slices.Concat(os.Environ(), testmode.Env(), []string{"AWS_EC2_METADATA_DISABLED=true"})
-	said := child.NewTail(4 << 10)
-	stdout, w, err := os.Pipe()
-	if err != nil {
-		return nil, err
-	}
-	defer stdout.Close()
-	cmd.Stdout, cmd.Stderr = w, said
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
-	c.proc, err = child.Start(cmd)
-	w.Close()
-	if err != nil {
-		return nil, err
-	}
-	if err := stdout.SetReadDeadline(time.Now().Add(patience)); err != nil {
-		return nil, err
-	}
-	if line, err := bufio.NewReader(stdout).ReadString('\n'); !strings.HasPrefix(line, "ready ") {
-		return nil, fmt.Errorf("millrace up printed %q (%w): %s", line, err, said)
-	}
-	c.masters, err = mastersOf(data)
+	c.up = harness.NewUp(process.Program{Binary: binary, Env: testmode.Env()}, c.dir, "file://"+c.source, "")
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	err = c.up.Launch(ctx)
+	c.masters = []string{c.up.Masters}
 	return c, err
 }
 
@@ -95,25 +74,6 @@ func millrace(dir string) (string, error) {
 		return "", fmt.Errorf("build millrace: %w: %s", err, out)
 	}
 	return binary, nil
-}
-
-func mastersOf(data string) ([]string, error) {
-	b, err := os.ReadFile(filepath.Join(data, "addresses.json"))
-	if err != nil {
-		return nil, err
-	}
-	var roles map[string]struct {
-		GRPC string `json:"grpc"`
-	}
-	if err := json.Unmarshal(b, &roles); err != nil {
-		return nil, err
-	}
-	for role, at := range roles {
-		if strings.HasPrefix(role, "master") {
-			return []string{at.GRPC}, nil
-		}
-	}
-	return nil, fmt.Errorf("there is no master in %s", b)
 }
 
 // write makes or replaces a file behind the cluster's back, as other programs
@@ -141,8 +101,8 @@ func (c *cluster) stop() {
 }
 
 func (c *cluster) end() (err error) {
-	if c.proc != nil {
-		err = c.proc.Terminate(patience)
+	if c.up != nil {
+		err = c.up.Terminate(patience)
 	}
 	return errors.Join(err, os.RemoveAll(c.dir))
 }

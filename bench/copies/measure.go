@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"millrace/bench/relay"
 	"millrace/bench/rig"
 	"millrace/bench/score"
+	"millrace/test/relay"
 )
 
 const (
@@ -105,7 +105,7 @@ func measure(r row, who string, p program, all *score.Results) error {
 
 func (b *bench) withMillrace(ctx context.Context, from, to *cloud, use func(program) error) (err error) {
 	c, err := rig.StartCluster(ctx, rig.ClusterConfig{
-		Binary: b.millrace, URI: "s3://" + bucket, DataDir: filepath.Join(to.dir, "millrace"), Stderr: os.Stderr,
+		Binary: b.millrace, URI: "s3://" + bucket, Dir: filepath.Join(to.dir, "millrace"), Stderr: os.Stderr,
 		Env: append(from.Env(), "AWS_ENDPOINT_URL="+from.relay.URL(), "TO_KEY="+to.AccessKey, "TO_SECRET="+to.SecretKey),
 	})
 	if err != nil {

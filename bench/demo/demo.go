@@ -90,7 +90,7 @@ func (d *demo) show(ctx context.Context, binary string) (err error) {
 	}
 	cluster, err := rig.StartCluster(ctx, rig.ClusterConfig{
 		Binary: binary, URI: "s3://" + bucket, MountPoint: mountPoint,
-		DataDir: filepath.Join(d.dir, "data"), CacheSize: "4GiB",
+		Dir: filepath.Join(d.dir, "data"), CacheSize: "4GiB",
 		Env: d.server.Env(), Stderr: os.Stderr,
 	})
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"millrace/bench/relay"
+	"millrace/test/relay"
 )
 
 // sample is one measurement. Times are in seconds.

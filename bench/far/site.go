@@ -8,8 +8,8 @@ import (
 	"strconv"
 
 	"millrace/bench/peers/peer"
-	"millrace/bench/relay"
 	"millrace/bench/rig"
+	"millrace/test/relay"
 )
 
 const (

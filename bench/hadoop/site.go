@@ -8,10 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"millrace/bench/relay"
 	"millrace/bench/rig"
 	"millrace/internal/testenv"
-	"millrace/launch/process"
+	"millrace/test/relay"
 )
 
 const bucket = "bench"
@@ -46,9 +45,8 @@ func (b *bench) start(ctx context.Context) (err error) {
 	if err := rig.NewBare(b.s3.Endpoint, bucket, 1).CreateBucket(ctx); err != nil {
 		return err
 	}
-	data := filepath.Join(b.dir, "millrace")
 	if b.cluster, err = rig.StartCluster(ctx, rig.ClusterConfig{
-		Binary: b.millrace, URI: "s3://" + bucket, DataDir: data, Stderr: os.Stderr, Env: append(b.s3.Env(), "AWS_ENDPOINT_URL="+b.relay.URL()),
+		Binary: b.millrace, URI: "s3://" + bucket, Dir: filepath.Join(b.dir, "millrace"), Stderr: os.Stderr, Env: append(b.s3.Env(), "AWS_ENDPOINT_URL="+b.relay.URL()),
 	}); err != nil {
 		return err
 	}
@@ -57,8 +55,8 @@ func (b *bench) start(ctx context.Context) (err error) {
 		return err
 	}
 	b.stops = append(b.stops, b.hdfs.Stop)
-	gateway, err := process.Addresses(data, "gateway")
-	b.uris = map[string]string{ours: ours + gateway["webhdfs"], theirs: b.hdfs.URL, web: b.hdfs.WebURI(), far: far + bucket}
+	gateway, err := b.cluster.Lookup("gateway", "webhdfs")
+	b.uris = map[string]string{ours: ours + gateway, theirs: b.hdfs.URL, web: b.hdfs.WebURI(), far: far + bucket}
 	return err
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"millrace/bench/rig"
 	"millrace/internal/size"
+	"millrace/test/relay"
 )
 
 const bucket = "loads"
@@ -55,11 +56,11 @@ func run(ctx context.Context, args []string) (err error) {
 	if err := errors.Join(bare.CreateBucket(ctx), bare.Fill(ctx, loaded, read)); err != nil {
 		return err
 	}
-	link, err := startLink(server.URL, int64(bandwidth), *latency) //nolint:contextcheck // each request has its own
+	link, err := relay.Start(ctx, "127.0.0.1", server.URL, relay.Link{Latency: *latency, Bandwidth: int64(bandwidth), Watch: "/big/"})
 	if err != nil {
 		return err
 	}
-	defer link.Close()
+	defer func() { err = errors.Join(err, link.Stop()) }()
 	var builds []*build
 	defer func() {
 		for _, b := range builds {
@@ -69,8 +70,8 @@ func run(ctx context.Context, args []string) (err error) {
 	var cases []*scenario
 	for i, binary := range flags.Args() {
 		b, err := startBuild(ctx, rig.ClusterConfig{
-			Binary: binary, URI: "s3://" + bucket, DataDir: filepath.Join(dir, strconv.Itoa(i)), CacheSize: "8GiB", Stderr: os.Stderr,
-			Env: append(server.Env(), "AWS_ENDPOINT_URL="+link.URL, "AWS_ENDPOINT_URL_S3="+link.URL),
+			Binary: binary, URI: "s3://" + bucket, Dir: filepath.Join(dir, strconv.Itoa(i)), CacheSize: "8GiB", Stderr: os.Stderr,
+			Env: append(server.Env(), "AWS_ENDPOINT_URL="+link.URL(), "AWS_ENDPOINT_URL_S3="+link.URL()),
 		})
 		if err != nil {
 			return err
@@ -82,7 +83,7 @@ func run(ctx context.Context, args []string) (err error) {
 	for range *runs {
 		for _, c := range cases {
 			if err := c.measure(ctx, link, *length); err != nil {
-				return fmt.Errorf("%s, %s: %w", c.Binary, c.name, err)
+				return fmt.Errorf("%s, %s: %w", c.Program.Binary, c.name, err)
 			}
 		}
 	}
@@ -95,7 +96,7 @@ func report(cases []*scenario) error {
 	fmt.Fprintln(w, "build\tcase\tcold p50\tp99\treads\twarm p50\tp99\treads\tload MiB/s\tcores: cluster\treaders and link")
 	for _, c := range cases {
 		seconds := c.wall.Seconds()
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.0f\t%.2f\t%.2f\n", c.Binary, c.name, percentiles(c.cold), percentiles(c.warm),
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%.0f\t%.2f\t%.2f\n", c.Program.Binary, c.name, percentiles(c.cold), percentiles(c.warm),
 			float64(c.loaded)/float64(size.MiB)/seconds, c.clusterCPU.Seconds()/seconds, c.ownCPU.Seconds()/seconds)
 	}
 	return w.Flush()

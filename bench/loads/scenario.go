@@ -13,6 +13,7 @@ import (
 	"millrace/bench/rig"
 	"millrace/client"
 	"millrace/internal/wait"
+	"millrace/test/relay"
 )
 
 const (
@@ -60,8 +61,8 @@ type scenario struct {
 }
 
 // measure adds one run.
-func (s *scenario) measure(ctx context.Context, l *link, length time.Duration) (err error) {
-	if err := errors.Join(l.drain(ctx), s.Run(ctx, io.Discard, io.Discard, "free", "/big", "/cold")); err != nil {
+func (s *scenario) measure(ctx context.Context, l *relay.Relay, length time.Duration) (err error) {
+	if err := errors.Join(drain(ctx, l), s.Run(ctx, io.Discard, io.Discard, "free", "/big", "/cold")); err != nil {
 		return err
 	}
 	if s.loads {
@@ -81,7 +82,8 @@ func (s *scenario) measure(ctx context.Context, l *link, length time.Duration) (
 	if err != nil {
 		return err
 	}
-	own, loaded, began := rig.SelfCPU(), l.loaded.Load(), time.Now()
+	l.Take()
+	own, began := rig.SelfCPU(), time.Now()
 	var g errgroup.Group
 	g.Go(func() error { return wait.For(ctx, length) })
 	if s.reads {
@@ -95,8 +97,18 @@ func (s *scenario) measure(ctx context.Context, l *link, length time.Duration) (
 	s.wall += time.Since(began)
 	s.clusterCPU += after - before
 	s.ownCPU += rig.SelfCPU() - own
-	s.loaded += l.loaded.Load() - loaded
+	s.loaded += l.Take().Watched
 	return err
+}
+
+// drain waits until the link is idle: the requests of a canceled load go on to their end.
+func drain(ctx context.Context, l *relay.Relay) error {
+	for {
+		l.Take()
+		if err := wait.For(ctx, headStart); err != nil || l.Take().Watched == 0 {
+			return err
+		}
+	}
 }
 
 // read reads pages of a file in a random order, none twice before all were read.

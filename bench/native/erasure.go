@@ -13,7 +13,7 @@ import (
 	"millrace/bench/score"
 	"millrace/block"
 	"millrace/client"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 	"millrace/ufs"
 )
 
@@ -30,14 +30,14 @@ const (
 // erasureSite is six workers that have the same files twice: in /replicas and in /shards.
 type erasureSite struct {
 	set     rig.Dataset
-	cluster *cluster.Cluster
+	cluster *harness.Cluster
 	client  *client.Client
 }
 
 func (b *bench) measureErasure(ctx context.Context, size int64) (err error) {
 	s, dir := &erasureSite{set: rig.Big(erasureFiles, size/erasureFiles)}, filepath.Join(b.dir, erasureRow)
-	cfg := cluster.Config{Binary: b.binary, Dir: dir, Masters: 1, Workers: block.Shards, Cache: "1GiB", Hosts: true}
-	if s.cluster, err = cluster.New(cfg); err != nil { //nolint:contextcheck // it does not wait
+	cfg := harness.Config{Binary: b.binary, Dir: dir, Masters: 1, Workers: block.Shards, Cache: "1GiB", Hosts: true}
+	if s.cluster, err = harness.New(cfg); err != nil { //nolint:contextcheck // it does not wait
 		return err
 	}
 	defer func() { err = errors.Join(err, s.cluster.Close(), os.RemoveAll(dir)) }()
@@ -115,7 +115,7 @@ func (s *erasureSite) takeTurns(ctx context.Context, results *score.Results) err
 // read measures a read that no cache has, of the workers or the kernel. An earlier one verifies the bytes.
 func (s *erasureSite) read(ctx context.Context, results *score.Results, who, at string) error {
 	open := func(ctx context.Context, key string) (rig.File, error) { return s.client.Open(ctx, at+"/"+key) }
-	err := cluster.Until(ctx, func() error { // a replica whose worker has just come back may be replaced
+	err := harness.Until(ctx, func() error { // a replica whose worker has just come back may be replaced
 		st, err := s.client.Status(ctx)
 		if err == nil && who != fromFour && slices.ContainsFunc(st.Native.UFS, func(u client.NativeUFS) bool { return u.DegradedBytes > 0 || u.StoredBytes > 31*u.LiveBytes/10 }) {
 			return errors.New("repairs are under way")
@@ -146,7 +146,7 @@ func (s *erasureSite) read(ctx context.Context, results *score.Results, who, at 
 func (s *erasureSite) await(ctx context.Context, holds func(client.NativeUFS) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, turnTimeout)
 	defer cancel()
-	return cluster.Until(ctx, func() error {
+	return harness.Until(ctx, func() error {
 		st, err := s.client.Status(ctx)
 		if err == nil && (st.Native == nil || len(st.Native.UFS) < 2 || !holds(st.Native.UFS[1])) {
 			return fmt.Errorf("the survey is %+v", st.Native)

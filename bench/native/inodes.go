@@ -29,7 +29,7 @@ func (b *bench) measureInodes(ctx context.Context, n int, window time.Duration, 
 	defer func() { err = errors.Join(err, few.stop(), many.stop()) }()
 	volumes := []*volume{few, many}
 	for _, v := range volumes {
-		if v.master, err = b.newMaster(ctx, v.name, nil); err != nil {
+		if v.master, err = b.newMaster(v.name); err != nil { //nolint:contextcheck // it does not wait
 			return err
 		}
 		if err := v.start(ctx); err != nil {
@@ -115,11 +115,11 @@ func (b *bench) restart(ctx context.Context, v *volume, kill bool) error {
 func (b *bench) addMaster(ctx context.Context, v *volume) error {
 	ctx, cancel := context.WithTimeout(ctx, phaseTimeout)
 	defer cancel()
-	m, err := b.newMaster(ctx, "new", v.master)
+	m, err := v.master.newPeer()
 	if err != nil {
 		return err
 	}
-	if err := m.start(ctx); err != nil {
+	if err := m.start(); err != nil {
 		return err
 	}
 	defer m.Kill()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -12,54 +11,39 @@ import (
 
 	"millrace/bench/rig"
 	"millrace/client"
-	"millrace/launch/process"
+	"millrace/test/harness"
 )
 
 const stopTimeout = time.Minute
 
-const masterConfig = `[master]
-id = %q
-data_dir = %q
-listen = %q
-raft_listen = %q
-http_listen = %q
-[[master.voter]]
-id = %q
-raft = %q
-`
-
 // master is a process with the default configuration, whose addresses outlast its restarts.
 type master struct {
-	process.Role
+	*harness.Process
 
-	program    process.Program
-	dir        string
-	grpc, raft string
-	peak       atomic.Int64 // of anonymous memory in bytes, over all its processes
+	group *harness.Cluster
+	peak  atomic.Int64 // of anonymous memory in bytes, over all its processes
 }
 
-// newMaster configures the only voter of a new group, or a master that waits to be added to first's.
-func (b *bench) newMaster(ctx context.Context, id string, first *master) (_ *master, err error) {
-	m := &master{dir: filepath.Join(b.dir, id)}
-	m.Name = id
-	for _, address := range []*string{&m.grpc, &m.raft, &m.HTTP} {
-		if *address, err = rig.FreeAddress(ctx); err != nil {
-			return nil, err
-		}
+// newMaster configures the only voter of a new group.
+func (b *bench) newMaster(name string) (*master, error) {
+	group, err := harness.New(harness.Config{
+		Binary: b.binary, Dir: filepath.Join(b.dir, name), Masters: 1, Env: []string{"MILLRACE_CLUSTER_LOG_LEVEL=warn"}, Stderr: os.Stderr,
+	})
+	if err != nil {
+		return nil, err
 	}
-	if first == nil {
-		first = m
-	}
-	file := m.dir + ".toml"
-	m.program = process.Program{Binary: b.binary, Masters: []string{first.grpc}, Env: []string{"MILLRACE_CONFIG=" + file}}
-	return m, os.WriteFile(file, fmt.Appendf(nil, masterConfig, id, m.dir, m.grpc, m.raft, m.HTTP, first.Name, first.raft), 0o600)
+	return &master{Process: group.Masters()[0], group: group}, nil
+}
+
+// newPeer configures a master that waits to be added to this one's group.
+func (m *master) newPeer() (*master, error) {
+	p, err := m.group.AddMaster()
+	return &master{Process: p, group: m.group}, err
 }
 
 // start does not wait for the master. It watches its memory until it ends.
-func (m *master) start(ctx context.Context) error {
-	cmd := m.program.Command(context.WithoutCancel(ctx), "master", "--log-level", "warn")
-	cmd.Stderr = os.Stderr
-	if err := m.Start(cmd); err != nil {
+func (m *master) start() error {
+	if err := m.Start(); err != nil {
 		return err
 	}
 	go func(pid int) {
@@ -76,18 +60,16 @@ func (m *master) start(ctx context.Context) error {
 
 // serve starts the master and returns a new client of it.
 func (m *master) serve(ctx context.Context) (*client.Client, error) {
-	if err := m.start(ctx); err != nil {
+	if err := m.start(); err != nil {
 		return nil, err
 	}
 	if err := m.Ready(ctx); err != nil {
 		return nil, err
 	}
-	cfg := client.DefaultConfig()
-	cfg.Masters = []string{m.grpc}
-	return client.Dial(ctx, cfg, slog.New(slog.DiscardHandler), nil)
+	return m.group.Client(ctx, nil)
 }
 
-func (m *master) stateFile() string { return filepath.Join(m.dir, "state.db") }
+func (m *master) stateFile() string { return filepath.Join(m.DataDir(), "state.db") }
 
 func (m *master) cpu() (time.Duration, error) { return rig.CPU(m.PID()) }
 
@@ -113,7 +95,7 @@ func (m *master) await(ctx context.Context, c *client.Client, holds func(client.
 // join runs `millrace masters add` for a waiting master, and returns when that has applied
 // what the leader had when the command ended.
 func (m *master) join(ctx context.Context, c *client.Client) error {
-	if err := m.program.Run(ctx, os.Stderr, os.Stderr, "masters", "add", m.Name); err != nil {
+	if err := m.group.Tool().Run(ctx, os.Stderr, os.Stderr, "masters", "add", m.Name); err != nil {
 		return err
 	}
 	leader, err := m.await(ctx, c, func(g client.GroupMember) bool { return g.State == "follower" })

@@ -16,7 +16,7 @@ import (
 	"millrace/bench/score"
 	"millrace/client"
 	"millrace/internal/wait"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 	"millrace/ufs"
 )
 
@@ -51,7 +51,7 @@ func (b *bench) measureRepair(ctx context.Context, size int64) error {
 // loss is one run of the row. The last worker is the one that is killed.
 type loss struct {
 	set     rig.Dataset // one file
-	cluster *cluster.Cluster
+	cluster *harness.Cluster
 	clients [repairWorkers]*client.Client // one on the host of each worker, which is its primary
 
 	took   time.Duration
@@ -77,8 +77,8 @@ func (l *loss) run(ctx context.Context, binary, dir string) (err error) {
 }
 
 func (l *loss) start(ctx context.Context, binary, dir string) (err error) {
-	cfg := cluster.Config{Binary: binary, Dir: dir, Masters: 3, Workers: repairWorkers, Cache: "256MiB", Hosts: true}
-	if l.cluster, err = cluster.New(cfg); err != nil { //nolint:contextcheck // it does not wait
+	cfg := harness.Config{Binary: binary, Dir: dir, Masters: 3, Workers: repairWorkers, Cache: "256MiB", Hosts: true}
+	if l.cluster, err = harness.New(cfg); err != nil { //nolint:contextcheck // it does not wait
 		return err
 	}
 	if err := l.cluster.Start(ctx); err != nil {

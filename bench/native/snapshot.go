@@ -16,7 +16,7 @@ import (
 	"millrace/bench/score"
 	"millrace/client"
 	"millrace/internal/wait"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 	"millrace/ufs"
 )
 
@@ -29,14 +29,14 @@ const (
 
 // snapshotSite is three masters and three workers with three copies of a tree at /work.
 type snapshotSite struct {
-	cluster *cluster.Cluster
+	cluster *harness.Cluster
 	client  *client.Client
 }
 
 func (b *bench) measureSnapshots(ctx context.Context, files int) (err error) {
 	s, dir := &snapshotSite{}, filepath.Join(b.dir, snapshotRow)
-	cfg := cluster.Config{Binary: b.binary, Dir: dir, Masters: 3, Workers: 3, Cache: "1GiB", Hosts: true}
-	if s.cluster, err = cluster.New(cfg); err != nil { //nolint:contextcheck // it does not wait
+	cfg := harness.Config{Binary: b.binary, Dir: dir, Masters: 3, Workers: 3, Cache: "1GiB", Hosts: true}
+	if s.cluster, err = harness.New(cfg); err != nil { //nolint:contextcheck // it does not wait
 		return err
 	}
 	defer func() { err = errors.Join(err, s.cluster.Close(), os.RemoveAll(dir)) }()
@@ -138,8 +138,8 @@ func (s *snapshotSite) writeDuring(ctx context.Context, meanwhile func(context.C
 func (s *snapshotSite) cpu() (time.Duration, error) { return cpuOf(s.cluster) }
 
 // cpuOf returns the CPU time of the masters and workers that run.
-func cpuOf(c *cluster.Cluster) (sum time.Duration, _ error) {
-	for _, p := range slices.DeleteFunc(slices.Concat(c.Masters(), c.Workers()), func(p *cluster.Process) bool { return !p.Running() }) {
+func cpuOf(c *harness.Cluster) (sum time.Duration, _ error) {
+	for _, p := range slices.DeleteFunc(slices.Concat(c.Masters(), c.Workers()), func(p *harness.Process) bool { return !p.Running() }) {
 		one, err := rig.CPU(p.PID())
 		if err != nil {
 			return 0, err

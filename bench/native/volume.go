@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"os"
 	"sync/atomic"
@@ -71,7 +70,7 @@ func (v *volume) disconnect() (err error) {
 func (v *volume) stop() error {
 	err := v.disconnect()
 	if v.master != nil {
-		v.master.Kill()
+		err = errors.Join(err, v.master.group.Close())
 	}
 	return err
 }
@@ -116,7 +115,7 @@ func (v *volume) fillOffline(ctx context.Context, n int) error {
 		return err
 	}
 	fmt.Fprintf(os.Stderr, "%d files applied offline after %.0f s\n", n, time.Since(start).Seconds())
-	if err := v.master.program.Run(ctx, io.Discard, os.Stderr, "masters", "recover", "--yes"); err != nil {
+	if _, err := v.master.group.Run(ctx, "masters", "recover", "--yes", "--config", v.master.ConfigFile()); err != nil {
 		return err
 	}
 	fmt.Fprintf(os.Stderr, "recovered after %.0f s\n", time.Since(start).Seconds())

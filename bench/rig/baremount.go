@@ -50,4 +50,4 @@ func StartBareMount(ctx context.Context, binary, mode, dir, point string) (*Bare
 func (m *BareMount) PID() int { return m.proc.PID() }
 
 // Stop unmounts and ends the process.
-func (m *BareMount) Stop() error { return m.proc.Terminate(stopPatience) }
+func (m *BareMount) Stop() error { return m.proc.Terminate(stopTimeout) }

@@ -4,15 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"runtime"
 	"strings"
 
 	"golang.org/x/sys/unix"
-
-	"millrace/internal/daemon"
 )
 
 // Network is a network namespace and the one wire that joins it to this host's
@@ -113,12 +110,3 @@ func ip(ctx context.Context, commands ...string) error {
 
 // wireName is the name of this host's end of the wire, at most 15 bytes.
 func wireName(pid int) string { return fmt.Sprintf("mrbench%d", pid) }
-
-// FreeAddress returns a loopback address at which nobody listens.
-func FreeAddress(ctx context.Context) (string, error) {
-	l, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	return l.Addr().String(), daemon.Release(ctx, l)
-}

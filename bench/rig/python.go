@@ -98,8 +98,8 @@ func (p *Python) Stop() error {
 	select {
 	case <-p.proc.Done():
 		err = errors.Join(err, p.proc.Err())
-	case <-time.After(stopPatience):
-		err = errors.Join(err, p.proc.Terminate(stopPatience))
+	case <-time.After(stopTimeout):
+		err = errors.Join(err, p.proc.Terminate(stopTimeout))
 	}
 	return errors.Join(err, p.pipe.Close())
 }

@@ -10,16 +10,17 @@ import (
 	"slices"
 	"time"
 
-	"millrace/launch/process"
+	"millrace/test/harness"
 )
 
-// readyPatience is how long a role may take until it is ready.
-const readyPatience = 60 * time.Second
+// readyTimeout is how long a role may take until it is ready.
+const readyTimeout = 60 * time.Second
 
 // Roles is a cluster of one master, one worker and any number of mounts, each
 // a process of its own, so that each one's CPU time is known by itself.
 type Roles struct {
 	cfg    RolesConfig
+	all    *harness.Cluster
 	Master *Role
 	Worker *Role
 	mounts []*Role
@@ -40,29 +41,36 @@ type RolesConfig struct {
 }
 
 // Role is one process of a cluster.
-type Role = process.Role
+type Role = harness.Process
 
 // StartRoles runs a master and a worker, and returns when reads work.
 func StartRoles(ctx context.Context, cfg RolesConfig) (*Roles, error) {
-	c := &Roles{cfg: cfg}
+	all, err := harness.New(harness.Config{ //nolint:contextcheck // it does not wait
+		Binary: cfg.Binary, Dir: cfg.Dir, Masters: 1, Workers: 1, Cache: "1GiB", Stderr: cfg.Stderr,
+		Env: append(slices.Clone(cfg.Env), "MILLRACE_CLUSTER_LOG_LEVEL=warn"),
+	})
+	if err != nil {
+		return nil, err
+	}
+	c := &Roles{cfg: cfg, all: all, Master: all.Masters()[0], Worker: all.Workers()[0]}
 	if err := c.start(ctx); err != nil {
-		return nil, errors.Join(err, c.Stop())
+		return nil, errors.Join(err, all.Close())
 	}
 	return c, nil
 }
 
-func (c *Roles) start(ctx context.Context) (err error) {
-	const anyPort = "127.0.0.1:0"
-	dir := filepath.Join(c.cfg.Dir, "master")
-	if c.Master, err = c.launch(ctx, "master", dir, "--data-dir", dir, "--listen", anyPort, "--raft-listen", anyPort, "--http-listen", anyPort); err != nil {
-		return err
-	}
-	data := anyPort
+func (c *Roles) start(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	c.Worker.Args = append(c.Worker.Args, "--cache", c.cfg.Cache)
 	if c.cfg.Host != "" {
-		data = net.JoinHostPort(c.cfg.Host, "0")
+		data, err := harness.FreeAddress(ctx, net.JoinHostPort(c.cfg.Host, "0"))
+		if err != nil {
+			return err
+		}
+		c.Worker.Rebind("data", data)
 	}
-	dir = filepath.Join(c.cfg.Dir, "worker")
-	if c.Worker, err = c.launch(ctx, "worker", dir, "--data-dir", dir, "--cache", c.cfg.Cache, "--listen", anyPort, "--data-listen", data, "--http-listen", anyPort); err != nil {
+	if err := c.all.Start(ctx); err != nil {
 		return err
 	}
 	args := []string{"ufs", "add", "/", c.cfg.URI}
@@ -72,7 +80,7 @@ func (c *Roles) start(ctx context.Context) (err error) {
 	if err := c.Run(ctx, io.Discard, c.cfg.Stderr, args...); err != nil {
 		return err
 	}
-	return c.Run(ctx, io.Discard, c.cfg.Stderr, "status", "--wait", readyPatience.String())
+	return c.Run(ctx, io.Discard, c.cfg.Stderr, "status", "--wait", readyTimeout.String())
 }
 
 // Mount mounts the cluster at point, which is made, with options as -o has
@@ -81,15 +89,17 @@ func (c *Roles) Mount(ctx context.Context, point, options string) (*Role, error)
 	if err := os.MkdirAll(point, 0o755); err != nil {
 		return nil, err
 	}
-	base := filepath.Join(c.cfg.Dir, "mounts")
-	dir := process.MountDir(base, point)
-	args := []string{point, "--data-dir", base, "--http-listen", "127.0.0.1:0"}
-	if options != "" {
-		args = append(args, "-o", options)
-	}
-	r, err := c.launch(ctx, "mount", dir, args...)
+	r, err := harness.NewMount(ctx, c.all.Tool(), filepath.Join(c.cfg.Dir, "mounts"), point)
 	if err != nil {
 		return nil, err
+	}
+	if r.Stderr = c.cfg.Stderr; options != "" {
+		r.Args = append(r.Args, "-o", options)
+	}
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	if err := r.Launch(ctx); err != nil {
+		return nil, errors.Join(err, r.Close())
 	}
 	c.mounts = append(c.mounts, r)
 	return r, nil
@@ -97,50 +107,21 @@ func (c *Roles) Mount(ctx context.Context, point, options string) (*Role, error)
 
 // Unmount ends a mount.
 func (c *Roles) Unmount(r *Role) error {
-	for i, m := range c.mounts {
-		if m == r {
-			c.mounts = append(c.mounts[:i], c.mounts[i+1:]...)
-			break
-		}
-	}
-	return stop(r)
+	c.mounts = slices.DeleteFunc(c.mounts, func(m *Role) bool { return m == r })
+	return r.Terminate(stopTimeout)
 }
 
 // Stop ends all processes cleanly, mounts first.
-func (c *Roles) Stop() error {
-	var err error
-	for _, m := range c.mounts {
-		err = errors.Join(err, stop(m))
+func (c *Roles) Stop() (err error) {
+	for _, r := range append(c.mounts, c.Worker, c.Master) {
+		err = errors.Join(err, r.Terminate(stopTimeout))
 	}
 	c.mounts = nil
-	return errors.Join(err, stop(c.Worker), stop(c.Master))
-}
-
-// stop ends a role, nil is none.
-func stop(r *Role) error {
-	if r == nil {
-		return nil
-	}
-	return r.Terminate(stopPatience)
+	return errors.Join(err, c.all.Close())
 }
 
 // Run runs `millrace ARGS...` against the cluster, its output going to the
 // given writers.
 func (c *Roles) Run(ctx context.Context, stdout, stderr io.Writer, args ...string) error {
-	return c.program().Run(ctx, stdout, stderr, args...)
-}
-
-func (c *Roles) program() process.Program {
-	p := process.Program{Binary: c.cfg.Binary, Env: append(slices.Clone(c.cfg.Env), "MILLRACE_CLUSTER_LOG_LEVEL=warn")}
-	if c.Master != nil {
-		p.Masters = []string{c.Master.Address("grpc")}
-	}
-	return p
-}
-
-// launch starts a role and waits until it says that it is ready.
-func (c *Roles) launch(ctx context.Context, role, dir string, args ...string) (*Role, error) {
-	ctx, cancel := context.WithTimeout(ctx, readyPatience)
-	defer cancel()
-	return c.program().Start(ctx, role, dir, c.cfg.Stderr, args...)
+	return c.all.Tool().Run(ctx, stdout, stderr, args...)
 }

@@ -110,7 +110,7 @@ func start(ctx context.Context, binary, source, dir, cache, options string) (*bu
 	}
 	c, err := rig.StartCluster(ctx, rig.ClusterConfig{
 		Binary: binary, URI: "file://" + source, MountPoint: mountPoint, MountOptions: options,
-		DataDir: filepath.Join(dir, "data"), CacheDir: cache, CacheSize: "6GiB", Stderr: os.Stderr,
+		Dir: filepath.Join(dir, "data"), CacheDir: cache, CacheSize: "6GiB", Stderr: os.Stderr,
 	})
 	if err != nil {
 		return nil, err

@@ -35,7 +35,7 @@ func rules() []rule {
 		{folder: "csi", imports: []string{"fuse", "client"}},
 		{folder: "fuse", imports: []string{"client", "block"}},
 		{folder: "gateway", imports: []string{"client", "client/transfer", "block"}},
-		{folder: "client", imports: []string{"api/...", "blockio", "block"}},
+		{folder: "client", imports: []string{"api/...", "blockio", "block"}, tests: []string{"test/harness", "launch/process"}},
 		{folder: "cachemaster", imports: []string{"loadjob", "ufs", "api/...", "rule", "block"}, tests: []string{"ufs/...", disks}},
 		{folder: "cacheworker", imports: []string{"tier", "durable/...", "ufs", "loadjob", "blockio", "api/...", "rule", "block"}, tests: []string{"ufs/..."}},
 		{folder: "loadjob", imports: []string{"ufs", "block"}},

@@ -63,6 +63,9 @@ func (p *Role) Running() bool {
 	return c != nil && c.Running()
 }
 
+// Wait waits for the end of the latest process, and returns what exec.Cmd.Wait does. It was started.
+func (p *Role) Wait() error { return p.process().Err() }
+
 // Kill ends it as kill -9 does and waits until it is gone.
 func (p *Role) Kill() {
 	if c := p.process(); c != nil {

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"millrace/test/cluster"
+	"millrace/test/harness"
 	"millrace/test/trial"
 )
 
@@ -44,7 +44,7 @@ func (w *world) fillDisk(ctx context.Context, rng *rand.Rand) error {
 // copyOfOne is a cached file that one worker alone has, whole.
 type copyOfOne struct {
 	*object
-	worker *cluster.Process
+	worker *harness.Process
 	name   string // of the backing file
 }
 
@@ -72,7 +72,7 @@ func (w *world) flip(ctx context.Context, rng *rand.Rand) error {
 	w.tally.flips.Add(1)
 	bounded, cancel := context.WithTimeout(ctx, found)
 	defer cancel()
-	return cluster.Until(bounded, func() error {
+	return harness.Until(bounded, func() error {
 		if err := w.readWhole(ctx, victim.object); err != nil {
 			return err
 		}

@@ -83,6 +83,14 @@
 // it to, and its disk must be in use again soon after it is well. A change that failed for want of a leader, or in time, may have been done: it
 // counts as either. Slow reads are told, and are no violation.
 //
+// # The profile soak
+//
+// With -profile soak there is one host instead: a master, a worker and a mount, which are killed,
+// stopped and started again. Objects are replaced and deleted under readers through the mount and
+// by the command line, each of whom must get one version that may be current. The cache holds a
+// quarter of the data on a disk and an eighth in memory. Others fill both up, the disk loses what
+// was written to it, and S3 fails as above. It needs root.
+//
 // # Where
 //
 // As root it has mounts and a network of its own, and each process a network

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"millrace/test/cluster"
+	"millrace/test/harness"
 	"millrace/test/trial"
 )
 
@@ -49,8 +49,8 @@ func (w *world) quietly(f fault) fault {
 }
 
 func (w *world) troubleMasters(ctx context.Context, rng *rand.Rand) error {
-	leader := choice{"the leader", func(ctx context.Context, _ *rand.Rand) (*cluster.Process, error) { return w.leader(ctx) }}
-	random := choice{"a master", func(_ context.Context, rng *rand.Rand) (*cluster.Process, error) {
+	leader := choice{"the leader", func(ctx context.Context, _ *rand.Rand) (*harness.Process, error) { return w.leader(ctx) }}
+	random := choice{"a master", func(_ context.Context, rng *rand.Rand) (*harness.Process, error) {
 		return w.cluster.Masters()[rng.IntN(masters)], nil
 	}}
 	faults := []fault{
@@ -70,7 +70,7 @@ func (w *world) troubleMasters(ctx context.Context, rng *rand.Rand) error {
 }
 
 func (w *world) troubleWorkers(ctx context.Context, rng *rand.Rand) error {
-	random := choice{"a worker", func(_ context.Context, rng *rand.Rand) (*cluster.Process, error) {
+	random := choice{"a worker", func(_ context.Context, rng *rand.Rand) (*harness.Process, error) {
 		return w.cluster.Workers()[rng.IntN(workers)], nil
 	}}
 	faults := []fault{w.kill(random), w.kill(random), w.pause(random), w.restart(random), w.wipeWorker, w.flipReplica}
@@ -107,22 +107,21 @@ func (w *world) threatenCopies(ctx context.Context, rng *rand.Rand) error {
 // choice chooses the process that something happens to.
 type choice struct {
 	what string
-	pick func(ctx context.Context, rng *rand.Rand) (*cluster.Process, error)
+	pick func(ctx context.Context, rng *rand.Rand) (*harness.Process, error)
 }
 
 // leader waits for the one that leads.
-func (w *world) leader(ctx context.Context) (*cluster.Process, error) {
+func (w *world) leader(ctx context.Context) (*harness.Process, error) {
 	ctx, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
 	return w.cluster.Leader(ctx)
 }
 
 // begin starts a process and waits until it is ready.
-func (w *world) begin(ctx context.Context, p *cluster.Process) error {
-	if err := p.Start(); err != nil {
-		return err
-	}
-	return w.ready(ctx, p)
+func (w *world) begin(ctx context.Context, p *harness.Process) error {
+	ctx, cancel := context.WithTimeout(ctx, settle)
+	defer cancel()
+	return p.Launch(ctx)
 }
 
 func (w *world) kill(who choice) fault {
@@ -171,7 +170,7 @@ func (w *world) pause(who choice) fault {
 }
 
 // ready waits until a process that was away is back.
-func (w *world) ready(ctx context.Context, p *cluster.Process) error {
+func (w *world) ready(ctx context.Context, p *harness.Process) error {
 	ctx, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
 	return p.Ready(ctx)
@@ -212,9 +211,9 @@ func (w *world) killLeaders(ctx context.Context, rng *rand.Rand, times int) erro
 }
 
 // workerAt returns the worker whose gRPC service is at an address.
-func (w *world) workerAt(address string) (*cluster.Process, error) {
+func (w *world) workerAt(address string) (*harness.Process, error) {
 	all := w.cluster.Workers()
-	i := slices.IndexFunc(all, func(p *cluster.Process) bool { return p.Address("grpc") == address })
+	i := slices.IndexFunc(all, func(p *harness.Process) bool { return p.Address("grpc") == address })
 	if i < 0 {
 		return nil, errors.New("no worker is at " + address)
 	}

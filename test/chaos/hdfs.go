@@ -12,7 +12,7 @@ import (
 
 	"millrace/bench/rig"
 	"millrace/internal/testenv"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 	"millrace/test/hosts"
 	"millrace/test/trial"
 )
@@ -98,7 +98,7 @@ func (w *world) endDaemon(ctx context.Context, rng *rand.Rand, daemon string) er
 func (w *world) freeHDFS(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
-	err := cluster.Until(ctx, func() error {
+	err := harness.Until(ctx, func() error {
 		_, err := w.admin.Free(ctx, inHDFS)
 		return err
 	})

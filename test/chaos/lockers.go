@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/session"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 	"millrace/test/opener"
 	"millrace/test/trial"
 )
@@ -173,7 +173,7 @@ func (w *world) checkLockers(ctx context.Context) error {
 		}
 		w.log.Say("%s: all %d confirmed increments of its counter are there, none twice; %d were uncertain", l.name, len(l.confirmed)-1, l.uncertain)
 	}
-	return cluster.Until(ctx, func() error {
+	return harness.Until(ctx, func() error {
 		left, err := w.admin.Locks(ctx, "/")
 		if len(left) > 0 {
 			err = fmt.Errorf("locks are left: %+v", left)

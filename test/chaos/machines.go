@@ -4,12 +4,11 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"path/filepath"
 	"slices"
 	"time"
 
-	"millrace/test/cluster"
 	"millrace/test/disk"
+	"millrace/test/harness"
 	"millrace/test/trial"
 )
 
@@ -44,8 +43,8 @@ func (w *world) wipeWorker(ctx context.Context, rng *rand.Rand) error {
 }
 
 // makeImage puts a directory of a process on a file system whose power can be cut.
-func (w *world) makeImage(ctx context.Context, p *cluster.Process, dir string) error {
-	m, err := disk.NewImage(ctx, filepath.Join(p.Dir, "image"), dir, imageSize)
+func (w *world) makeImage(ctx context.Context, p *harness.Process, dir string) error {
+	m, err := p.AddDisk(ctx, dir, imageSize)
 	if err != nil {
 		return err
 	}
@@ -73,18 +72,18 @@ func (w *world) cutAllPower(ctx context.Context, rng *rand.Rand) error {
 }
 
 // cutPowerOf cuts the power of machines: what their disks had not been told to keep is lost.
-func (w *world) cutPowerOf(ctx context.Context, rng *rand.Rand, all ...*cluster.Process) error {
+func (w *world) cutPowerOf(ctx context.Context, rng *rand.Rand, all ...*harness.Process) error {
 	ctx, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
-	for _, step := range []func(*cluster.Process) error{
-		func(p *cluster.Process) error { return w.images[p.Name].Cut() },
-		func(p *cluster.Process) error { p.Kill(); return w.net.Reboot(p.Name) },
-		func(p *cluster.Process) error {
+	for _, step := range []func(*harness.Process) error{
+		func(p *harness.Process) error { return w.images[p.Name].Cut() },
+		func(p *harness.Process) error { p.Kill(); return w.net.Reboot(p.Name) },
+		func(p *harness.Process) error {
 			trial.Sleep(ctx, trial.Between(rng, 0, 3*time.Second/time.Duration(len(all))))
 			return w.images[p.Name].Restore(ctx)
 		},
-		(*cluster.Process).Start,
-		func(p *cluster.Process) error { return p.Ready(ctx) },
+		(*harness.Process).Start,
+		func(p *harness.Process) error { return p.Ready(ctx) },
 	} {
 		for _, p := range all {
 			if err := step(p); err != nil {
@@ -133,7 +132,7 @@ func (w *world) failWorkersDisk(ctx context.Context, rng *rand.Rand) error {
 }
 
 // failDisk lets all disks of a process fail, and returns after a while.
-func (w *world) failDisk(ctx context.Context, rng *rand.Rand, p *cluster.Process, what string) (heal func() error, err error) {
+func (w *world) failDisk(ctx context.Context, rng *rand.Rand, p *harness.Process, what string) (heal func() error, err error) {
 	all := disk.Failures()
 	f := all[rng.IntN(len(all))]
 	if heal, err = disk.Fail(ctx, p.PID(), f); err != nil {

@@ -7,16 +7,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"millrace/bench/rig"
 	"millrace/internal/testenv"
 	"millrace/test/hosts"
 	"millrace/test/opener"
-	"millrace/test/trial"
 )
 
 // settle bounds the return to rest at the end, and how long a process takes to
@@ -25,7 +23,7 @@ const settle = 2 * time.Minute
 
 func main() {
 	opener.Main()
-	if !hosts.Inside() {
+	if !hosts.Inside() && !slices.Contains(os.Args, "soak") {
 		// This fetches Hadoop's jars while there is a network. startHDFS tells of a failure.
 		_ = testenv.HadoopFS.Missing()
 	}
@@ -34,6 +32,7 @@ func main() {
 
 // options are the program's flags.
 type options struct {
+	profile  string
 	duration time.Duration
 	seed     uint64
 	binary   string
@@ -46,9 +45,10 @@ type options struct {
 	keep     bool
 }
 
-func run(ctx context.Context, args []string) error {
+func run(ctx context.Context, args []string) (err error) {
 	var o options
 	f := flag.NewFlagSet("chaos", flag.ContinueOnError)
+	f.StringVar(&o.profile, "profile", "chaos", "chaos, or soak: one host whose objects change")
 	f.DurationVar(&o.duration, "duration", 10*time.Minute, "how long, without start and end")
 	f.Uint64Var(&o.seed, "seed", rand.Uint64(), "of all decisions")
 	f.StringVar(&o.binary, "binary", "bin/millrace", "the program")
@@ -62,18 +62,21 @@ func run(ctx context.Context, args []string) error {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	if o.only != "" && !slices.Contains([]string{"masters", "workers", "store", "disks", "mounts"}, o.only) {
-		return fmt.Errorf("-only %q: want masters, workers, store, disks or mounts", o.only)
+	if o.profile != "chaos" && o.profile != "soak" {
+		return fmt.Errorf("-profile %q: want chaos or soak", o.profile)
 	}
-	fmt.Printf("chaos for %v, seed %d, security required: %v\n", o.duration, o.seed, o.secure)
+	if o.binary, err = filepath.Abs(o.binary); err != nil {
+		return err
+	}
+	fmt.Printf("%s for %v, seed %d, security required: %v\n", o.profile, o.duration, o.seed, o.secure && o.profile == "chaos")
 	if err := runHere(ctx, o); err != nil {
-		return fmt.Errorf("%w\nrepeat with: make chaos DURATION=%v SEED=%d", err, o.duration, o.seed)
+		return fmt.Errorf("%w\nrepeat with: make %s DURATION=%v SEED=%d", err, o.profile, o.duration, o.seed)
 	}
 	return nil
 }
 
 func runHere(ctx context.Context, o options) (err error) {
-	w, err := build(ctx, o)
+	w, err := newWorld(o)
 	if err != nil {
 		return err
 	}
@@ -81,106 +84,25 @@ func runHere(ctx context.Context, o options) (err error) {
 		if err != nil {
 			w.showLogs()
 		}
-		w.log.Sum()
-		w.cutter.print(os.Stdout)
-		w.tally.print()
 		err = errors.Join(err, w.demolish(err != nil && o.keep))
 	}()
-	if err := w.chaos(ctx, o); err != nil {
+	var p profile = clusterProfile{w}
+	if o.profile == "soak" {
+		p = &soak{world: w}
+	}
+	if err := p.start(ctx, o); err != nil {
+		return err
+	}
+	defer p.report()
+	defer w.log.Sum()
+	if err := w.play(ctx, p.plan(o), o); err != nil {
 		return err
 	}
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if err := w.checkWriters(ctx); err != nil {
-		return fmt.Errorf("after the chaos: %w", err)
-	}
-	if err := w.checkLockers(ctx); err != nil {
-		return fmt.Errorf("the locks after the chaos: %w", err)
-	}
-	if err := w.checkBack(ctx); err != nil {
-		return fmt.Errorf("write=back after the chaos: %w", err)
-	}
-	if err := w.checkNative(ctx); err != nil {
-		return fmt.Errorf("the native under-store after the chaos: %w", err)
-	}
-	if err := w.rest(ctx); err != nil {
-		return fmt.Errorf("at rest after the chaos: %w", err)
-	}
-	return nil
-}
-
-// chaos lets everything happen until the time is over or something fails.
-func (w *world) chaos(ctx context.Context, o options) error {
-	g, gctx := errgroup.WithContext(ctx)
-	load, quit := context.WithCancel(gctx) // ends after the faults
-	defer quit()
-	timed, cancel := context.WithTimeout(gctx, o.duration)
-	defer cancel()
-	random := trial.NewRandom(o.seed)
-	start := func(do func(context.Context, *rand.Rand) error) {
-		rng := random.Stream()
-		g.Go(func() error { return do(load, rng) })
-	}
-	for range o.readers {
-		start(w.read)
-	}
-	for i := range callers {
-		start(func(ctx context.Context, rng *rand.Rand) error { return w.call(ctx, i, rng) })
-	}
-	for _, r := range w.writers {
-		start(func(ctx context.Context, rng *rand.Rand) error { return w.write(ctx, r, rng) })
-	}
-	for _, r := range w.nativeWriters {
-		start(func(ctx context.Context, rng *rand.Rand) error { return w.writeNative(ctx, r, rng) })
-	}
-	for _, r := range w.backWriters {
-		start(func(ctx context.Context, rng *rand.Rand) error { return w.writeBack(ctx, r, rng) })
-	}
-	for _, l := range w.lockers {
-		start(func(ctx context.Context, rng *rand.Rand) error { return w.keepRaising(ctx, l, rng) })
-	}
-	start(w.loadJobs)
-	start(w.takeSnapshots)
-	start(w.keepEncoding)
-	start(w.tell)
-	var faults errgroup.Group
-	for _, group := range []struct {
-		name    string
-		trouble func(context.Context, *rand.Rand) error
-	}{{"masters", w.troubleMasters}, {"workers", w.troubleWorkers}, {"store", w.troubleStore}, {"disks", w.troubleDisks}, {"mounts", w.troubleMounts}} {
-		rng := random.Stream()
-		if o.only != "" && o.only != group.name {
-			continue
-		}
-		faults.Go(func() error {
-			err := group.trouble(timed, rng)
-			if err != nil {
-				cancel()
-			}
-			return err
-		})
-	}
-	rng := random.Stream()
-	g.Go(func() error {
-		defer quit()
-		if err := faults.Wait(); err != nil {
-			return err
-		}
-		if o.only == "" {
-			if err := w.threatenCopies(gctx, rng); err != nil {
-				return err
-			}
-		}
-		return w.killLeaders(gctx, rng, o.kills)
-	})
-	return g.Wait()
-}
-
-// tell prints how far it is.
-func (w *world) tell(ctx context.Context, _ *rand.Rand) error {
-	for trial.Sleep(ctx, 30*time.Second) {
-		w.log.Say("%d reads, %d MiB compared, %d calls", w.tally.reads.Load(), w.tally.bytes.Load()>>20, w.history.Len())
+	if err := p.check(ctx); err != nil {
+		return fmt.Errorf("after the faults: %w", err)
 	}
 	return nil
 }

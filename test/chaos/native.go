@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"millrace/client"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 	"millrace/test/trial"
 )
 
@@ -68,7 +68,7 @@ func (w *world) repaired(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
 	since := time.Now()
-	return cluster.Until(ctx, func() error {
+	return harness.Until(ctx, func() error {
 		st, err := w.admin.Status(ctx)
 		switch {
 		case err != nil:
@@ -108,7 +108,7 @@ func (w *world) checkNative(ctx context.Context) error {
 	if err := w.checkShards(ctx); err != nil {
 		return err
 	}
-	err := cluster.Until(ctx, func() error { // the leader may not have connected to the restarted workers yet
+	err := harness.Until(ctx, func() error { // the leader may not have connected to the restarted workers yet
 		_, err := w.admin.Free(ctx, native)
 		return err
 	})

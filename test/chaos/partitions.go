@@ -4,13 +4,13 @@ import (
 	"context"
 	"math/rand/v2"
 
-	"millrace/test/cluster"
+	"millrace/test/harness"
 	"millrace/test/hosts"
 	"millrace/test/trial"
 )
 
 // apart says what was lost, waits, and repairs it.
-func (w *world) apart(ctx context.Context, what string, p *cluster.Process, lost hosts.Heal, err error) error {
+func (w *world) apart(ctx context.Context, what string, p *harness.Process, lost hosts.Heal, err error) error {
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"millrace/client"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 	"millrace/test/trial"
 )
 
@@ -55,7 +55,7 @@ func (w *world) flipReplica(ctx context.Context, rng *rand.Rand) error {
 }
 
 // findReplica returns one of the replicas that were changed since some time and have the mark, and where that ends.
-func (w *world) findReplica(rng *rand.Rand, mark []byte, since time.Time) (_ *cluster.Process, name string, end int64, _ error) {
+func (w *world) findReplica(rng *rand.Rand, mark []byte, since time.Time) (_ *harness.Process, name string, end int64, _ error) {
 	for _, i := range rng.Perm(workers) {
 		p := w.cluster.Workers()[i]
 		names, _ := filepath.Glob(filepath.Join(p.DataDir(), "segments", "*", "*.seg")) // the pattern is valid

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 
 	"millrace/client"
 )
@@ -30,17 +29,14 @@ func (w *world) demolish(keep bool) error {
 	if w.net != nil {
 		list = append(list, w.net.Close())
 	}
-	if w.small != nil {
-		list = append(list, w.small.Close())
-	}
-	for _, m := range w.images {
-		list = append(list, m.Close())
+	for _, d := range w.disks {
+		list = append(list, d.Close())
 	}
 	if w.hdfs != nil {
 		list = append(list, w.hdfs.Stop())
 	}
 	if w.link != nil {
-		list = append(list, w.link.close())
+		list = append(list, w.link.Stop())
 	}
 	if w.proxy != nil {
 		list = append(list, w.proxy.Close())
@@ -64,7 +60,7 @@ func (w *world) showLogs() {
 	if w.cluster == nil {
 		return
 	}
-	for _, p := range slices.Concat(w.cluster.Masters(), w.cluster.Workers(), w.mounts) {
+	for _, p := range w.cluster.Processes() {
 		fmt.Fprintf(os.Stderr, "the log of %s ends with:\n%s\n", p.Name, p.LogTail())
 	}
 }
@@ -102,7 +98,12 @@ func (w *world) rest(ctx context.Context) error {
 	if err := errors.Join(w.tally.checkFailOvers(), w.tally.checkSwitches()); err != nil {
 		return err
 	}
-	for _, p := range slices.Concat(w.mounts, w.cluster.Workers(), w.cluster.Masters()) {
+	return w.stopAll()
+}
+
+// stopAll requires that every process ends cleanly.
+func (w *world) stopAll() error {
+	for _, p := range w.cluster.Processes() {
 		if err := p.Terminate(settle); err != nil {
 			return err
 		}

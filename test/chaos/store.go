@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"millrace/internal/testenv"
+	"millrace/test/relay"
 	"millrace/test/trial"
 )
 
@@ -23,25 +24,22 @@ func (s *store) inTrouble() bool { return s.trouble.Load()%2 == 1 }
 // kind, so that short runs have them too. From then on answers to changes are cut all the time.
 func (w *world) troubleStore(ctx context.Context, rng *rand.Rand) error {
 	ways := []struct {
-		what  string
-		mode  mode
-		delay time.Duration
-	}{{"slow", pass, 20 * time.Millisecond}, {"held up", hold, 0}, {"cut", cut, 0}, {"a black hole", blackHole, 0}}
+		what string
+		link relay.Link
+	}{
+		{"slow", relay.Link{Latency: 40 * time.Millisecond, Rate: 3 << 20}},
+		{"held up", relay.Link{Fault: relay.Hold}},
+		{"cut", relay.Link{Fault: relay.Cut}},
+		{"a black hole", relay.Link{Fault: relay.BlackHole}},
+	}
+	repair := func() { w.link.Set(relay.Link{}) }
 	outages := []fault{
-		w.outage("connections are reset", func() { w.link.set(cut, 0) }, func() { w.link.set(pass, 0) }),
+		w.outage("connections are reset", func() { w.link.Set(relay.Link{Fault: relay.Cut}) }, repair),
 		w.outage("503 to every request", func() { w.proxy.Inject(unavailable) }, func() { w.proxy.Inject(nil) }),
 	}
-	failing := func(what string, begin, end func()) fault {
-		return w.failS3(what, time.Second, 5*time.Second, begin, end)
-	}
-	faults := slices.Clone(outages)
-	for _, a := range trial.Answers() {
-		share := 1 + rng.IntN(3) // one in so many requests
-		faults = append(faults, failing("S3: "+a.What, func() { a.Inject(w.proxy, share) }, func() { w.proxy.Inject(nil) }))
-	}
+	faults := slices.Concat(outages, w.wrongAnswers(rng))
 	for _, way := range ways {
-		faults = append(faults, failing("the way to S3: "+way.what,
-			func() { w.link.set(way.mode, way.delay) }, func() { w.link.set(pass, 0) }))
+		faults = append(faults, w.failS3("the way to S3: "+way.what, time.Second, 5*time.Second, func() { w.link.Set(way.link) }, repair))
 	}
 	if w.hdfs != nil {
 		faults = append(faults, w.killDataNode, w.killNameNode)
@@ -54,6 +52,15 @@ func (w *world) troubleStore(ctx context.Context, rng *rand.Rand) error {
 	w.cutting.Store(true)
 	defer w.cutting.Store(false)
 	return w.trouble(ctx, rng, faults)
+}
+
+// wrongAnswers returns a fault for each way in which S3 fails a share of the requests.
+func (w *world) wrongAnswers(rng *rand.Rand) (faults []fault) {
+	for _, a := range trial.Answers() {
+		share := 1 + rng.IntN(3) // one in so many requests
+		faults = append(faults, w.failS3("S3: "+a.What, time.Second, 5*time.Second, func() { a.Inject(w.proxy, share) }, func() { w.proxy.Inject(nil) }))
+	}
+	return faults
 }
 
 // beforeServer is the hook of the last proxy.

@@ -77,12 +77,7 @@ func (w *world) bindWritable(ctx context.Context, secure bool) error {
 			steps = append(steps, []string{"access", "grant", "mounts", "write", path})
 		}
 	}
-	for _, args := range steps {
-		if _, err := w.cluster.Run(ctx, args...); err != nil {
-			return err
-		}
-	}
-	return nil
+	return w.runAll(ctx, steps...)
 }
 
 type bySDK struct{ client *client.Client }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"math/rand/v2"
 	"os"
@@ -21,8 +22,10 @@ import (
 	"millrace/internal/testenv"
 	"millrace/test/cluster"
 	"millrace/test/disk"
+	"millrace/test/harness"
 	"millrace/test/hosts"
 	"millrace/test/opener"
+	"millrace/test/relay"
 	"millrace/test/trial"
 )
 
@@ -51,14 +54,15 @@ type world struct {
 	answers            *testenv.CountingProxy // between proxy and the server, for cutter and markers
 	cutter             *cutter
 	cutting            atomic.Bool
-	link               *link          // from the workers to the proxy
+	link               *relay.Relay   // from the workers to the proxy
 	hdfs               *testenv.HDFS  // nil: there is none
 	net                *hosts.Network // nil: the cluster is on loopback
 	small              *disk.Small    // the file system below one worker's cache; nil: none
 	images             map[string]*disk.Image
-	lossy              bool // links can be made so
-	traceable          bool // disks can be made to fail
-	cluster            *cluster.Cluster
+	disks              []io.Closer // beside the images, which the cluster closes
+	lossy              bool        // links can be made so
+	traceable          bool        // disks can be made to fail
+	cluster            *harness.Cluster
 	client             *client.Client // of the readers
 	admin              *client.Client // of all others
 	objects            []*object
@@ -73,7 +77,7 @@ type world struct {
 	backWriters        []*backWriter
 	markers            markerWatch
 	lockers            []*locker
-	mounts             []*cluster.Process // of writers
+	mounts             []*harness.Process // of writers
 	opener             opener.Process     // of their files
 	tally              tally
 
@@ -90,37 +94,27 @@ type object struct {
 	store   *store
 }
 
-// build makes the server, fills it, and starts the cluster.
-func build(ctx context.Context, o options) (w *world, err error) {
-	binary, err := filepath.Abs(o.binary)
+// newWorld makes the directory of a run, and starts nothing.
+func newWorld(o options) (*world, error) {
+	dir, err := os.MkdirTemp("", "millrace-"+o.profile+"-")
 	if err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp("", "millrace-chaos-")
-	if err != nil {
-		return nil, err
-	}
-	w = &world{dir: dir, log: trial.NewLog(os.Stdout), frozen: min(10*time.Second, o.duration/5), history: cluster.NewHistory(), cutter: newCutter()}
-	defer func() {
-		if err != nil {
-			w.showLogs()
-			err = errors.Join(err, w.demolish(false))
-		}
-	}()
-	if err := w.findOut(ctx); err != nil {
-		return w, err
-	}
-	if err := w.startStore(ctx); err != nil {
-		return w, err
-	}
-	if err := w.fill(ctx, o); err != nil {
-		return w, err
-	}
-	if err := w.startCluster(ctx, binary, o.secure); err != nil {
-		return w, err
-	}
-	return w, w.startWriters(ctx, o.writers, o.secure)
+	return &world{dir: dir, log: trial.NewLog(os.Stdout), frozen: min(10*time.Second, o.duration/5), history: cluster.NewHistory(), cutter: newCutter()}, nil
 }
+
+// runAll runs commands, which must succeed.
+func (w *world) runAll(ctx context.Context, commands ...[]string) error {
+	for _, args := range commands {
+		if _, err := w.cluster.Run(ctx, args...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// storeEnv leads a process to S3 by way of the link.
+func (w *world) storeEnv() []string { return append(w.s3.Env(), "AWS_ENDPOINT_URL="+w.link.URL()) }
 
 // findOut says what cannot be done here, and makes the network.
 func (w *world) findOut(ctx context.Context) (err error) {
@@ -171,7 +165,7 @@ func (w *world) startStore(ctx context.Context) (err error) {
 	if w.proxy, err = testenv.LaunchProxy(ctx, w.answers.Endpoint); err != nil {
 		return err
 	}
-	if w.link, err = newLink(ctx, host+":0", strings.TrimPrefix(w.proxy.Endpoint, "http://")); err != nil {
+	if w.link, err = relay.Start(ctx, host, w.proxy.Endpoint, relay.Link{}); err != nil {
 		return err
 	}
 	return w.s3.CreateBucket(ctx, bucket)
@@ -217,16 +211,16 @@ func (w *world) fill(ctx context.Context, o options) error {
 func (w *world) startCluster(ctx context.Context, binary string, secure bool) error {
 	ctx, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
-	cfg := cluster.Config{
+	cfg := harness.Config{
 		Binary: binary, Dir: w.dir, Masters: masters, Workers: workers, Cache: strconv.Itoa(cacheSize + draftsSize),
 		WorkerTOML: fmt.Sprintf(`drafts_capacity = "%d"`, draftsSize), TierTOML: `probe_interval = "1s"`, Secure: secure,
-		Env: append(w.s3.Env(), "AWS_ENDPOINT_URL=http://"+w.link.address()),
+		Env: w.storeEnv(),
 	}
 	if w.net != nil {
 		cfg.Host = w.place
 	}
 	var err error
-	if w.cluster, err = cluster.New(cfg); err != nil {
+	if w.cluster, err = harness.New(cfg); err != nil {
 		return err
 	}
 	if w.net == nil { // they are all on one host
@@ -248,10 +242,8 @@ func (w *world) startCluster(ctx context.Context, binary string, secure bool) er
 	if w.hdfs != nil {
 		steps = append(steps, []string{"ufs", "add", inHDFS, w.hdfs.URL + hdfsDir, "--ufs-opt", "user=" + hdfsUser})
 	}
-	for _, args := range steps {
-		if _, err := w.cluster.Run(ctx, args...); err != nil {
-			return err
-		}
+	if err := w.runAll(ctx, steps...); err != nil {
+		return err
 	}
 	if w.client, err = w.reader(ctx, secure); err != nil {
 		return err
@@ -286,6 +278,7 @@ func (w *world) makeDisks(ctx context.Context) (err error) {
 	if w.small, err = disk.NewSmall(all[0].CacheDir(), (cacheSize+draftsSize)*5/4); err != nil {
 		return err
 	}
+	w.disks = append(w.disks, w.small)
 	err = w.makeImage(ctx, all[0], all[0].DataDir())
 	for _, p := range slices.Concat(all[1:], w.cluster.Masters()) {
 		err = errors.Join(err, w.makeImage(ctx, p, p.DiskDir()))

@@ -14,6 +14,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
 const salvagedSize = 300 << 10
@@ -115,7 +116,7 @@ func (d *doomed) checkKept(t *testing.T) {
 // awaitRule waits until the worker has a rule for /lost, or none.
 func (d *doomed) awaitRule(t *testing.T, want bool) {
 	t.Helper()
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		b, err := os.ReadFile(filepath.Join(d.Workers()[0].DataDir(), "rules.json"))
 		if err == nil && strings.Contains(string(b), "pin") != want {
 			err = fmt.Errorf("the worker's rules are %s", b)
@@ -187,7 +188,7 @@ func TestRestoreAfterAllMastersAreLost(t *testing.T) {
 		t.Errorf("the schedule's list is %v", lists)
 	}
 	d.awaitRule(t, false)
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		if _, err := os.Stat(mount.Point() + "/lost/f"); !errors.Is(err, fs.ErrNotExist) {
 			return errors.Join(errors.New("the mount still knows an under-store that was lost"), err)
 		}
@@ -230,7 +231,7 @@ func TestRecoverFromOneSurvivor(t *testing.T) {
 		must.OK(t, p.Start())
 	}
 	for _, p := range d.Followers(survivor) {
-		must.OK(t, Until(bounded(t), func() error {
+		must.OK(t, harness.Until(bounded(t), func() error {
 			if p.Running() || !strings.Contains(p.LogTail(), "its group was replaced") {
 				return fmt.Errorf("%s has not ended as one of the old group", p.Name)
 			}

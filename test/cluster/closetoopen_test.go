@@ -19,15 +19,18 @@ import (
 	"millrace/internal/s3call"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
-func (p *Process) in(name string) string { return filepath.Join(p.Point(), name) }
+func in(p *Process, name string) string { return filepath.Join(p.Point(), name) }
 
-func (p *Process) put(name, text string) error { return os.WriteFile(p.in(name), []byte(text), 0o644) }
+func putText(p *Process, name, text string) error {
+	return os.WriteFile(in(p, name), []byte(text), 0o644)
+}
 
 // shows says whether a file of a mount has a text. The empty one stands for a missing file.
-func (p *Process) shows(name, want string) error {
-	got, err := os.ReadFile(p.in(name))
+func shows(p *Process, name, want string) error {
+	got, err := os.ReadFile(in(p, name))
 	if missing := errors.Is(err, os.ErrNotExist); string(got) != want || missing != (want == "") {
 		return errors.Join(fmt.Errorf("%s shows %q in %s, want %q", p.Name, got, name, want), err)
 	}
@@ -52,8 +55,8 @@ func (c *Cluster) wantTimeouts(t *testing.T, want int) {
 func passes(t *testing.T, writer, reader *Process, name, text string) {
 	t.Helper()
 	for i := range 10 {
-		must.OK(t, writer.put(name, fmt.Sprint(text, i)))
-		must.OK(t, reader.shows(name, fmt.Sprint(text, i)))
+		must.OK(t, putText(writer, name, fmt.Sprint(text, i)))
+		must.OK(t, shows(reader, name, fmt.Sprint(text, i)))
 	}
 }
 
@@ -87,27 +90,27 @@ func TestMountsThatChangeOneDirectory(t *testing.T) {
 	w := startWriting(t, 1)
 	a, b := w.mount(t), w.mount(t)
 	for _, name := range []string{"a", "b", "a.tmp", "b.tmp", "open", "removed"} {
-		must.OK(t, errors.Join(a.put(name, name), a.shows(name, name), b.shows(name, name)))
+		must.OK(t, errors.Join(putText(a, name, name), shows(a, name, name), shows(b, name, name)))
 	}
-	must.OK(t, b.shows("new", ""))
-	reader, err := os.Open(b.in("open"))
+	must.OK(t, shows(b, "new", ""))
+	reader, err := os.Open(in(b, "open"))
 	must.OK(t, err)
 	defer reader.Close()
 
 	awaitCopy, release := w.holdCopies(t, "a", "b")
 	var renames errgroup.Group
-	renames.Go(func() error { return os.Rename(b.in("b.tmp"), b.in("b")) })
+	renames.Go(func() error { return os.Rename(in(b, "b.tmp"), in(b, "b")) })
 	awaitCopy()
-	must.OK(t, errors.Join(a.put("new", "made"), a.put("open", "replaced"), os.Remove(a.in("removed"))))
-	renames.Go(func() error { return os.Rename(a.in("a.tmp"), a.in("a")) })
+	must.OK(t, errors.Join(putText(a, "new", "made"), putText(a, "open", "replaced"), os.Remove(in(a, "removed"))))
+	renames.Go(func() error { return os.Rename(in(a, "a.tmp"), in(a, "a")) })
 	awaitCopy()
 	var opens errgroup.Group // they begin with the names that the kernel has
-	opens.Go(func() error { return b.shows("new", "made") })
-	opens.Go(func() error { return b.shows("open", "replaced") })
-	opens.Go(func() error { return b.put("removed", "again") })
+	opens.Go(func() error { return shows(b, "new", "made") })
+	opens.Go(func() error { return shows(b, "open", "replaced") })
+	opens.Go(func() error { return putText(b, "removed", "again") })
 	release()
 	must.OK(t, errors.Join(renames.Wait(), opens.Wait()))
-	must.OK(t, errors.Join(a.shows("b", "b.tmp"), b.shows("a", "a.tmp"), a.shows("b.tmp", ""), a.shows("removed", "again")))
+	must.OK(t, errors.Join(shows(a, "b", "b.tmp"), shows(b, "a", "a.tmp"), shows(a, "b.tmp", ""), shows(a, "removed", "again")))
 
 	var both errgroup.Group
 	for here, there := range map[*Process]*Process{a: b, b: a} {
@@ -115,9 +118,9 @@ func TestMountsThatChangeOneDirectory(t *testing.T) {
 			name, tmp := here.Name, here.Name+".tmp"
 			for i := 0; i < testmode.Size(4, 50) && err == nil; i++ {
 				text := fmt.Sprint(i)
-				err = errors.Join(here.put(tmp, text), there.shows(tmp, text), os.Rename(here.in(tmp), here.in(name)), there.shows(tmp, ""), there.shows(name, text))
+				err = errors.Join(putText(here, tmp, text), shows(there, tmp, text), os.Rename(in(here, tmp), in(here, name)), shows(there, tmp, ""), shows(there, name, text))
 				if i%2 == 1 {
-					err = errors.Join(err, os.Remove(here.in(name)), there.shows(name, ""))
+					err = errors.Join(err, os.Remove(in(here, name)), shows(there, name, ""))
 				}
 			}
 			return err
@@ -127,7 +130,7 @@ func TestMountsThatChangeOneDirectory(t *testing.T) {
 
 	gateway := w.on(t, 0)
 	_, err = gateway.Forward(bounded(t), client.S3Request{Op: s3call.CopyObject, Source: "/new", Path: "/a"})
-	must.OK(t, errors.Join(err, b.shows("a", "made")))
+	must.OK(t, errors.Join(err, shows(b, "a", "made")))
 	w.wantTimeouts(t, 0)
 }
 
@@ -136,7 +139,7 @@ func TestPausedMountDelaysWritersOnce(t *testing.T) {
 	t.Parallel()
 	w := startWriting(t, 1)
 	a, b := w.mount(t), w.mount(t)
-	must.OK(t, errors.Join(os.Mkdir(a.in("own"), 0o755), os.Mkdir(a.in("shared"), 0o755)))
+	must.OK(t, errors.Join(os.Mkdir(in(a, "own"), 0o755), os.Mkdir(in(a, "shared"), 0o755)))
 	passes(t, a, b, "shared/f", "before")
 	must.OK(t, b.Pause())
 	defer func() { _ = b.Resume() }() // after a failure
@@ -146,7 +149,7 @@ func TestPausedMountDelaysWritersOnce(t *testing.T) {
 	w.wantTimeouts(t, 1)
 
 	must.OK(t, b.Resume())
-	must.OK(t, Until(bounded(t), func() error { return b.shows("shared/f", "paused9") }))
+	must.OK(t, harness.Until(bounded(t), func() error { return shows(b, "shared/f", "paused9") }))
 	w.run(t, "sync", "/") // which it has confirmed after all that it had missed
 	passes(t, a, b, "shared/f", "resumed")
 

@@ -16,6 +16,7 @@ import (
 	"millrace/internal/security/securitytest"
 	"millrace/internal/size"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
 // TestOffToOnAndBack closes a cluster, replaces its authority and opens it again, one
@@ -61,7 +62,7 @@ func TestOffToOnAndBack(t *testing.T) {
 		for _, p := range members {
 			before := changes(p)
 			must.OK(t, change(p))
-			must.OK(t, Until(bounded(t), func() error {
+			must.OK(t, harness.Until(bounded(t), func() error {
 				if changes(p) == before {
 					return fmt.Errorf("%s has not taken over its files", p.Name)
 				}
@@ -85,7 +86,7 @@ func TestOffToOnAndBack(t *testing.T) {
 		}
 	}
 	shows := func(mode string, count int, plain bool) {
-		must.OK(t, Until(bounded(t), func() error {
+		must.OK(t, harness.Until(bounded(t), func() error {
 			st, err := cl.Status(t.Context())
 			must.OK(t, err)
 			n, served := 0, false
@@ -105,7 +106,7 @@ func TestOffToOnAndBack(t *testing.T) {
 	changeMembers(func(p *Process) error { return p.Certify(first.Authority) })
 	shows(security.Permissive, len(members), true)
 	admin := first.Config(security.Admin, "root").Dir
-	must.OK(t, Until(bounded(t), func() error { _, err := c.RunAs(t.Context(), admin, "access", "grant", "ann", "read", "/"); return err }))
+	must.OK(t, harness.Until(bounded(t), func() error { _, err := c.RunAs(t.Context(), admin, "access", "grant", "ann", "read", "/"); return err }))
 	changeUser(first.Issue(cfg.Dir, security.Client, "ann", securitytest.Life))
 	shows(security.Permissive, len(members), false)
 	restart(security.Required)

@@ -13,6 +13,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testmode"
 	"millrace/internal/wait"
+	"millrace/test/harness"
 )
 
 // TestCopiesComeBack: a worker loses its disk under writers, and in the end serves all files alone.
@@ -25,7 +26,7 @@ func TestCopiesWithSecurity(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
 	r := startReplicated(t, 1, 3, func(cfg *Config) { cfg.Secure = true })
-	r.run(t, "access", "grant", mountName, "write", "/scratch")
+	r.run(t, "access", "grant", harness.MountName, "write", "/scratch")
 	r.loseAndRegain(t)
 }
 

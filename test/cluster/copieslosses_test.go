@@ -20,6 +20,7 @@ import (
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/test/disk"
+	"millrace/test/harness"
 )
 
 // stall is how long the writes of an impatient cluster wait for a quorum.
@@ -183,9 +184,9 @@ func TestCopiesSurviveAPowerCut(t *testing.T) {
 			must.OK(t, image.Restore(bounded(t)))
 		}
 		for _, p := range r.Workers() {
-			must.OK(t, empty(p.CacheDir()))
+			must.OK(t, harness.Empty(p.CacheDir()))
 		}
-		must.OK(t, errors.Join(empty(r.dirOf(t, lost)), r.Start(bounded(t))))
+		must.OK(t, errors.Join(harness.Empty(r.dirOf(t, lost)), r.Start(bounded(t))))
 		launch(t, mount)
 		r.adopt(t, c)
 		r.verify(t)

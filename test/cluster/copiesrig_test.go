@@ -15,6 +15,7 @@ import (
 	"millrace/client"
 	"millrace/internal/must"
 	"millrace/test/disk"
+	"millrace/test/harness"
 )
 
 // replicated is a native cluster that remembers what its files must contain.
@@ -60,12 +61,8 @@ func (r *replicated) dirOf(t *testing.T, p *Process) string {
 // ownDisk gives a worker that has no replica yet a file system for them.
 func (r *replicated) ownDisk(t *testing.T, p *Process, size int64) *disk.Image {
 	t.Helper()
-	image, err := disk.NewImage(t.Context(), filepath.Join(t.TempDir(), "image"), r.dirOf(t, p), size)
+	image, err := p.AddDisk(t.Context(), r.dirOf(t, p), size)
 	must.OK(t, err)
-	t.Cleanup(func() {
-		p.Kill()
-		must.OK(t, image.Close())
-	})
 	return image
 }
 
@@ -134,7 +131,7 @@ func (r *replicated) disksHave(t *testing.T, copies int) error {
 // metric returns the sum of one of the leader's metrics about native files. They come with its first survey.
 func (r *replicated) metric(t *testing.T, name string) (n float64) {
 	t.Helper()
-	must.OK(t, Until(bounded(t), func() (err error) {
+	must.OK(t, harness.Until(bounded(t), func() (err error) {
 		n, err = r.leader(t).Metric(bounded(t), "millrace_master_native_"+name)
 		return err
 	}))
@@ -144,14 +141,14 @@ func (r *replicated) metric(t *testing.T, name string) (n float64) {
 // awaitDisks waits until disksHave.
 func (r *replicated) awaitDisks(t *testing.T, copies int) {
 	t.Helper()
-	must.OK(t, Until(bounded(t), func() error { return r.disksHave(t, copies) }))
+	must.OK(t, harness.Until(bounded(t), func() error { return r.disksHave(t, copies) }))
 }
 
 // awaitCopies waits until the disks have so many copies, and a later survey of the leader misses none.
 func (r *replicated) awaitCopies(t *testing.T, copies int) {
 	t.Helper()
 	var since time.Time
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		if err := r.disksHave(t, copies); err != nil {
 			since = time.Time{}
 			return err
@@ -207,7 +204,7 @@ func (r *replicated) adopt(t *testing.T, c *checkpointers) {
 // evict empties the caches of the running workers, so that reads go to segments.
 func (r *replicated) evict(t *testing.T) {
 	t.Helper()
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		_, err := r.Run(t.Context(), "free", "/scratch")
 		if err != nil && strings.Contains(err.Error(), "ask worker") &&
 			!slices.ContainsFunc(r.running(), func(p *Process) bool { return strings.Contains(err.Error(), p.Address("grpc")) }) {
@@ -263,5 +260,5 @@ func (r *replicated) verifyWithout(t *testing.T, workers ...*Process) {
 // forget has the masters forget a worker that has ended, as soon as they miss it.
 func (r *replicated) forget(t *testing.T, p *Process) {
 	t.Helper()
-	must.OK(t, Until(bounded(t), func() error { return second(r.Run(t.Context(), "workers", "forget", r.id(t, p))) }))
+	must.OK(t, harness.Until(bounded(t), func() error { return second(r.Run(t.Context(), "workers", "forget", r.id(t, p))) }))
 }

@@ -14,12 +14,13 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
 // awaitSpace waits until no worker stores more than so many bytes.
 func (r *replicated) awaitSpace(t *testing.T, most int64) {
 	t.Helper()
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		for _, p := range r.Workers() {
 			if has := r.stored(t, p); has > most {
 				return fmt.Errorf("%s stores %d bytes, want at most %d", p.Name, has, most)
@@ -67,7 +68,7 @@ func TestCopiesOnFullSecondaries(t *testing.T) {
 		delete(r.files, path)
 	}
 	r.awaitSpace(t, full/2+1<<20) // headers, and an odd file
-	must.OK(t, Until(bounded(t), func() error { return os.WriteFile(point+"/scratch/small", []byte("fits"), 0o644) }))
+	must.OK(t, harness.Until(bounded(t), func() error { return os.WriteFile(point+"/scratch/small", []byte("fits"), 0o644) }))
 	r.put(t, r.on(t, 0), "/scratch/large", room/4)
 	r.awaitCopies(t, 3)
 	r.verifyWithout(t, r.Workers()[:2]...)

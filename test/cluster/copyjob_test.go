@@ -22,6 +22,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
 // TestCopyAndLoseTheCluster carries out the recipe of docs/copies.md.
@@ -502,7 +503,7 @@ func TestCopyAcrossFailures(t *testing.T) {
 	must.OK(t, err)
 	reach := func(what string, reached func(client.JobSums) bool) {
 		t.Helper()
-		must.OK(t, Until(bounded(t), func() error {
+		must.OK(t, harness.Until(bounded(t), func() error {
 			if j, err := c.cl.Job(t.Context(), id); err != nil || !reached(j.Files) {
 				return errors.Join(err, fmt.Errorf("%s: %+v", what, j))
 			}

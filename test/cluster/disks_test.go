@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"sync"
 	"testing"
 
@@ -18,9 +17,8 @@ import (
 func cuttable(t *testing.T, p *Process) *disk.Image {
 	t.Helper()
 	testenv.Require(t, testenv.Mounts)
-	m, err := disk.NewImage(t.Context(), filepath.Join(t.TempDir(), "image"), p.DiskDir(), 128<<20)
+	m, err := p.AddDisk(t.Context(), p.DiskDir(), 128<<20)
 	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, m.Close()) })
 	return m
 }
 

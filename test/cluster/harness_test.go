@@ -11,6 +11,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 	"millrace/test/hosts"
 	"millrace/test/opener"
 )
@@ -21,6 +22,14 @@ const waitTimeout = 60 * time.Second
 
 // binary is the millrace that TestMain built.
 var binary string
+
+type (
+	Config  = harness.Config
+	Process = harness.Process
+
+	// Cluster adds what fails a test instead of returning an error.
+	Cluster struct{ *harness.Cluster }
+)
 
 func TestMain(m *testing.M) {
 	opener.Main()
@@ -64,19 +73,10 @@ func prepare(t *testing.T, masters, workers int, change func(*Config)) *Cluster 
 	if change != nil {
 		change(&cfg)
 	}
-	c, err := New(cfg)
+	c, err := harness.New(cfg)
 	must.OK(t, err)
-	t.Cleanup(func() {
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-		if t.Failed() {
-			for _, p := range append(c.Masters(), c.Workers()...) {
-				t.Logf("the log of %s ends with:\n%s", p.Name, p.LogTail())
-			}
-		}
-	})
-	return c
+	c.EndWith(t)
+	return &Cluster{c}
 }
 
 // prepareOnHosts is prepare with a host for each process. There is one network:
@@ -133,11 +133,4 @@ func (c *Cluster) source(t *testing.T, files int, size int64, options ...string)
 	c.run(t, add...)
 	c.run(t, "status", "--wait", waitTimeout.String())
 	return all
-}
-
-// readyNow asks whether it is ready.
-func (p *Process) readyNow(t *testing.T) error {
-	t.Helper()
-	_, err := p.Get(t.Context(), "/readyz")
-	return err
 }

@@ -10,6 +10,7 @@ import (
 	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
 // TestHotBlocks reads one file from many other hosts: further workers come to
@@ -40,7 +41,7 @@ func TestHotBlocks(t *testing.T) {
 				all = append(all, c.readers(t, cl, 1, files))
 			}
 			const hot = "millrace_master_hot_blocks"
-			must.OK(t, Until(bounded(t), func() error {
+			must.OK(t, harness.Until(bounded(t), func() error {
 				if n, err := c.Masters()[0].Metric(t.Context(), hot); err != nil || n != 1 {
 					return fmt.Errorf("%v blocks are hot: %w", n, err)
 				}
@@ -53,7 +54,7 @@ func TestHotBlocks(t *testing.T) {
 				t.Errorf("%v bytes came from the under-store, want %d", n, size)
 			}
 
-			must.OK(t, Until(bounded(t), func() error {
+			must.OK(t, harness.Until(bounded(t), func() error {
 				n, err := c.Masters()[0].Metric(t.Context(), hot)
 				if err == nil && n != 0 {
 					err = fmt.Errorf("%v blocks are hot that nobody reads", n)

@@ -7,6 +7,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/must"
+	"millrace/test/harness"
 )
 
 // await follows a load job to its end, and returns it with the names that
@@ -101,7 +102,7 @@ func TestLoadJobAndRestart(t *testing.T) {
 	if job.State != client.JobSucceeded || job.Files.Listed != files || len(failed) > 0 {
 		t.Errorf("job %+v failed for %v", job, failed)
 	}
-	must.OK(t, Until(bounded(t), func() error { // the worker may be heard of only now
+	must.OK(t, harness.Until(bounded(t), func() error { // the worker may be heard of only now
 		if has := cached(t, cl); has != files*size {
 			return fmt.Errorf("%d bytes of %d are cached", has, files*size)
 		}
@@ -119,7 +120,7 @@ func TestLoadReplicas(t *testing.T) {
 	must.OK(t, err)
 	defer cl.Close()
 	c.run(t, "load", "/", "--replicas", "2", "--medium", "memory", "--verify")
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		s, err := cl.Status(t.Context())
 		must.OK(t, err)
 		var memory int64

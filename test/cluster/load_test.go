@@ -13,6 +13,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/must"
+	"millrace/test/harness"
 )
 
 // load is work in the background that must not see any error: readers of open
@@ -125,7 +126,7 @@ func (l *load) more(reads, changes int64) {
 	l.t.Helper()
 	reads += l.reads.Load()
 	changes += l.changes.Load()
-	must.OK(l.t, Until(bounded(l.t), func() error {
+	must.OK(l.t, harness.Until(bounded(l.t), func() error {
 		if r, c := l.reads.Load(), l.changes.Load(); r < reads || c < changes {
 			return fmt.Errorf("%d reads of %d, %d changes of %d, %w", r, reads, c, changes, l.error())
 		}

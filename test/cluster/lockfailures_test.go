@@ -17,6 +17,7 @@ import (
 	"millrace/internal/session"
 	"millrace/internal/testmode"
 	"millrace/internal/wait"
+	"millrace/test/harness"
 	"millrace/test/opener"
 )
 
@@ -196,7 +197,7 @@ func TestLocksOfMountsThatFail(t *testing.T) {
 	// Others go on at once, and the loser when it has closed. What it wrote before stays refused.
 	must.OK(t, program(t).Shell("printf new >"+dir+"bystander"))
 	wantError(t, losers[0].Close(), unix.EIO)
-	must.OK(t, Until(bounded(t), func() error { return loser.Shell("printf new >" + dir + "again") })) // the last close is asynchronous
+	must.OK(t, harness.Until(bounded(t), func() error { return loser.Shell("printf new >" + dir + "again") })) // the last close is asynchronous
 	wantError(t, log.Close(), unix.EIO)
 	for _, l := range losers[1:4] {
 		_ = l.Close() // its unlock has reported the loss

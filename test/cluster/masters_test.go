@@ -10,6 +10,7 @@ import (
 	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
 // stores makes two directories that can be bound.
@@ -114,7 +115,7 @@ func TestRollingRestart(t *testing.T) {
 
 func (c *Cluster) awaitMember(t *testing.T, id, want string) {
 	t.Helper()
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		states, err := c.Members(t.Context())
 		if got := states[id]; err == nil && got != want {
 			err = fmt.Errorf("%s is %q, want %q", id, got, want)
@@ -136,12 +137,12 @@ func TestMasterLosesItsDisk(t *testing.T) {
 	must.OK(t, lost.Wipe())
 	must.OK(t, lost.Start())
 	c.awaitMember(t, lost.Name, "empty")
-	if err := lost.readyNow(t); err == nil {
+	if _, err := lost.Get(t.Context(), "/readyz"); err == nil {
 		t.Error("a master that lost its disk says that it is ready")
 	}
 	must.OK(t, c.Rejoin(bounded(t), lost))
 	c.run(t, "masters", "transfer", lost.Name)
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		if got := c.leader(t); got != lost {
 			return errors.New(got.Name + " leads")
 		}

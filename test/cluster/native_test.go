@@ -23,6 +23,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
 // ownSegment is the size of a file that gets a segment of its own, and is not cached by its commit.
@@ -387,7 +388,7 @@ func quotasAreEnforced(t *testing.T, h twoHosts) {
 	// A mount shows its last answer while the leader is slow.
 	df := func(holds func(used, free uint64, s *unix.Statfs_t) bool) {
 		t.Helper()
-		must.OK(t, Until(bounded(t), func() error {
+		must.OK(t, harness.Until(bounded(t), func() error {
 			var s unix.Statfs_t
 			if err := unix.Statfs(dir, &s); err != nil || !holds((s.Blocks-s.Bfree)*uint64(s.Frsize), s.Bavail*uint64(s.Frsize), &s) {
 				return errors.Join(err, fmt.Errorf("df shows %+v", s))

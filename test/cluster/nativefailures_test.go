@@ -22,6 +22,7 @@ import (
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/test/disk"
+	"millrace/test/harness"
 )
 
 // checkpointers write into a directory of a mount until they fail or are stopped. In each step,
@@ -153,7 +154,7 @@ func TestNativeSurvivesCrashes(t *testing.T) {
 		if powerCut {
 			must.OK(t, errors.Join(images[0].Restore(bounded(t)), images[1].Restore(bounded(t))))
 		}
-		must.OK(t, errors.Join(empty(worker.CacheDir()), n.Start(bounded(t))))
+		must.OK(t, errors.Join(harness.Empty(worker.CacheDir()), n.Start(bounded(t))))
 		launch(t, mount)
 		all = append(all, c)
 		for _, c := range all {
@@ -214,9 +215,9 @@ func TestNativeLosesAWorker(t *testing.T) {
 	lost.Kill()
 	_, err = os.ReadFile(dir + "closed")
 	wantError(t, err, unix.EIO)
-	must.OK(t, Until(bounded(t), func() error { return os.WriteFile(dir+"other", next, 0o644) }))
+	must.OK(t, harness.Until(bounded(t), func() error { return os.WriteFile(dir+"other", next, 0o644) }))
 	wantFile(t, dir+"other", next)
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		w, err := n.Worker(t.Context(), lost)
 		if err == nil && w.State == "live" {
 			err = errors.New("the killed worker is live still")
@@ -373,7 +374,7 @@ func TestNativeIsRestored(t *testing.T) {
 	wantError(t, err, os.ErrNotExist)
 	before.check(t)
 	// The worker's first write may go to a segment of the lost session.
-	must.OK(t, Until(bounded(t), func() error { return os.WriteFile(dir+"f", content("new", onePut), 0o644) }))
+	must.OK(t, harness.Until(bounded(t), func() error { return os.WriteFile(dir+"f", content("new", onePut), 0o644) }))
 	wantFile(t, dir+"f", content("new", onePut))
 	must.OK(t, appendLine(dir+"link", logLine(9, 0)))
 	before.check(t)

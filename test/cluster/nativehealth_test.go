@@ -9,13 +9,14 @@ import (
 	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
 // awaitOutput runs a command until what it prints matches, whether it fails or not.
 func (n *native) awaitOutput(t *testing.T, pattern string, args ...string) {
 	t.Helper()
 	want := regexp.MustCompile(pattern)
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		out, err := n.Run(bounded(t), args...)
 		if all := fmt.Sprintln(out, err); !want.MatchString(all) {
 			return fmt.Errorf("%v does not print %s:\n%s", args, pattern, all)

@@ -175,7 +175,7 @@ func (g granted) dial(t *testing.T, way security.Transport) *grpc.ClientConn {
 }
 
 func (g granted) holdForSessions(t *testing.T) {
-	ctx, admin, ann := bounded(t), api.NewSessionServiceClient(g.dial(t, g.Cluster.admin)), g.dial(t, g.annsWay)
+	ctx, admin, ann := bounded(t), api.NewSessionServiceClient(g.dial(t, g.Admin)), g.dial(t, g.annsWay)
 	theirs, err := admin.Acquire(ctx, &api.AcquireRequest{})
 	must.OK(t, err)
 	id, at, sessions := theirs.GetSession(), g.name(t, "ann", "new"), api.NewSessionServiceClient(ann)

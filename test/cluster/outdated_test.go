@@ -7,6 +7,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/must"
+	"millrace/test/harness"
 )
 
 // TestGoneFilesLeavePinsAndQuotas has a copy of each file on both workers.
@@ -18,14 +19,14 @@ func TestGoneFilesLeavePinsAndQuotas(t *testing.T) {
 	for _, name := range []string{"removed", "renamed", "replaced", "batch", "synced", "changed", "missed", "stays"} {
 		w.bucket.Put(t, "d/"+name, content(name, size))
 	}
-	must.OK(t, Until(ctx, func() error { // the first rule needs a word from every member
+	must.OK(t, harness.Until(ctx, func() error { // the first rule needs a word from every member
 		_, err := cl.SetRule(ctx, "/d", map[string]string{"pin": "yes", "quota": "1MiB"})
 		return err
 	}))
 	w.run(t, "load", "/d", "--replicas", "2")
 	counted := func(files int64) {
 		t.Helper()
-		must.OK(t, Until(ctx, func() error {
+		must.OK(t, harness.Until(ctx, func() error {
 			rules, err := cl.Rules(ctx)
 			if want := 2 * files * size; err == nil && (rules[0].CachedBytes != want || rules[0].PinnedBytes != want) {
 				err = fmt.Errorf("the rule counts %+v, want %d bytes", rules[0], want)
@@ -56,7 +57,7 @@ func TestGoneFilesLeavePinsAndQuotas(t *testing.T) {
 	w.bucket.Put(t, "d/changed", content("other", size))
 	w.bucket.Put(t, "d/removed", content("removed", size)) // the same version again
 	w.run(t, "sync", "/")
-	must.OK(t, Until(ctx, func() error {
+	must.OK(t, harness.Until(ctx, func() error {
 		u, err := cl.RulesAt(ctx, "/d/removed")
 		if err == nil && u.PinnedBytes != 2*size {
 			err = fmt.Errorf("the file that is back has %+v", u)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"millrace/internal/must"
+	"millrace/test/harness"
 	"millrace/test/hosts"
 )
 
@@ -39,7 +40,7 @@ func TestPartitions(t *testing.T) {
 			heal, err := tc.lose(t.Context(), leader.Name)
 			must.OK(t, err)
 			if tc.deposed {
-				must.OK(t, Until(bounded(t), func() error {
+				must.OK(t, harness.Until(bounded(t), func() error {
 					for _, m := range c.Followers(leader) {
 						if m.Leads(t.Context()) {
 							return nil

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"millrace/internal/must"
+	"millrace/test/harness"
 )
 
 // TestListenOnAllAddresses: masters and workers that listen on 0.0.0.0 tell others
@@ -28,7 +29,7 @@ func TestListenOnAllAddresses(t *testing.T) {
 		}
 	}
 	for _, m := range c.Masters() { // a vote counts, and a new leader is found, if it is reached
-		must.OK(t, Until(bounded(t), func() error {
+		must.OK(t, harness.Until(bounded(t), func() error {
 			_, err := c.Run(t.Context(), "masters", "transfer", m.Name)
 			if m.Leads(t.Context()) {
 				return nil

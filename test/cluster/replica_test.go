@@ -8,6 +8,7 @@ import (
 	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
 // ofOwnHosts makes each worker one of a host of its own.
@@ -25,7 +26,7 @@ func (c *Cluster) settled(t *testing.T, files map[string]int64) {
 	must.OK(t, err)
 	defer cl.Close()
 	for name := range files {
-		must.OK(t, Until(bounded(t), func() error {
+		must.OK(t, harness.Until(bounded(t), func() error {
 			e, err := cl.Stat(t.Context(), name, client.StatOptions{WithTicket: true})
 			if err == nil && e.Ticket.Unsettled {
 				err = fmt.Errorf("%s may still change", name)
@@ -199,7 +200,7 @@ func TestReplicasFollowTheirObjects(t *testing.T) {
 	}
 	readAll()
 	c.run(t, "ufs", "rm", "--free", "/")
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		if n, r := c.sum(t, cached), c.sum(t, replicas); n != 0 || r != 0 {
 			return fmt.Errorf("%v bytes are cached of a mount that is gone, %v of replicas", n, r)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/must"
+	"millrace/test/harness"
 )
 
 // TestPinsOutlastScansAndMasters scans more than twice what the cache holds, also after the
@@ -37,7 +38,7 @@ func TestPinsOutlastScansAndMasters(t *testing.T) {
 	var files []*client.File
 	for _, name := range names {
 		var e *client.Entry
-		must.OK(t, Until(bounded(t), func() (err error) { // a file that was written a moment ago is not kept
+		must.OK(t, harness.Until(bounded(t), func() (err error) { // a file that was written a moment ago is not kept
 			if e, err = cl.Stat(t.Context(), name, client.StatOptions{WithTicket: true}); err == nil && e.Ticket.Unsettled {
 				err = fmt.Errorf("%s may still change", name)
 			}
@@ -90,7 +91,7 @@ func TestPinsOutlastScansAndMasters(t *testing.T) {
 		t.Fatalf("unpin below a pin: %+v, %v", changed, err)
 	}
 	must.OK(t, worker.Start())
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		held, err := cl.RulesAt(t.Context(), "/hot")
 		if err == nil && held.PinnedBytes != (hot-1)*size {
 			err = fmt.Errorf("%d bytes are pinned", held.PinnedBytes)
@@ -109,7 +110,7 @@ func TestRulesSetAtOnceOutlastTheLeader(t *testing.T) {
 	must.OK(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 	// The first rule needs a word from every member.
-	must.OK(t, Until(bounded(t), func() error { _, err := cl.Pin(t.Context(), "/", ""); return err }))
+	must.OK(t, harness.Until(bounded(t), func() error { _, err := cl.Pin(t.Context(), "/", ""); return err }))
 	var g sync.WaitGroup
 	for key, value := range map[string]string{"expire": "7d", "quota": "1GiB", "skip": "*.tmp"} {
 		g.Go(func() {

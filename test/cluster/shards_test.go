@@ -21,6 +21,7 @@ import (
 	"millrace/internal/feature"
 	"millrace/internal/must"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
 func (r *replicated) size() (bytes int64) {
@@ -44,7 +45,7 @@ func (r *replicated) encode(t *testing.T) {
 // nothing else: their disks' blocks are from 1.5 to 1.6 times the files.
 func (r *replicated) awaitShards(t *testing.T) {
 	t.Helper()
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		var used int64
 		for _, file := range r.replicasOn(t, r.running()...) {
 			var st syscall.Stat_t
@@ -95,7 +96,7 @@ func (r *replicated) keepReading(t *testing.T, cl *client.Client) (rounds, stop 
 	return func() {
 		for end := passes.Load() + 2; failed.Err() == nil && passes.Load() < end; {
 			before := reads.Load()
-			must.OK(t, Until(bounded(t), func() error {
+			must.OK(t, harness.Until(bounded(t), func() error {
 				if failed.Err() == nil && reads.Load() == before {
 					return errors.New("the reader does not get on")
 				}
@@ -139,7 +140,7 @@ func TestShardsWaitForNewWorkers(t *testing.T) {
 		noticesSilence(cfg)
 		cfg.Secure = true
 	})
-	r.run(t, "access", "grant", mountName, "write", "/scratch")
+	r.run(t, "access", "grant", harness.MountName, "write", "/scratch")
 	r.fill(t, "d")
 	r.put(t, r.on(t, 0), "/scratch/two-segments", 65<<20)
 	rounds, stop := r.keepReading(t, r.on(t, 0))

@@ -18,6 +18,7 @@ import (
 	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
 func (n *native) snapshot(t *testing.T, cl *client.Client, source, path string, o client.SnapshotOptions) client.Snapshot {
@@ -59,7 +60,7 @@ func TestSnapshotsShowOneInstant(t *testing.T) {
 	raise := func() error {
 		text := []byte(strconv.FormatInt(confirmed.Load()+1, 10))
 		for _, name := range []string{"a", "z"} {
-			if err := Until(bounded(t), func() error { return writeWhole(bounded(t), cl, "/scratch/work/"+name, text) }); err != nil {
+			if err := harness.Until(bounded(t), func() error { return writeWhole(bounded(t), cl, "/scratch/work/"+name, text) }); err != nil {
 				return err
 			}
 		}
@@ -197,7 +198,7 @@ func TestSchedulesOfSnapshots(t *testing.T) {
 	n.snapshot(t, ann, "/scratch/shared", history+"/by-hand", client.SnapshotOptions{})
 	await := func(what string, holds func(all []client.Snapshot, schedules []client.SnapshotSchedule) bool) {
 		t.Helper()
-		must.OK(t, Until(bounded(t), func() error {
+		must.OK(t, harness.Until(bounded(t), func() error {
 			if all, schedules, err := admin.Snapshots().List(t.Context(), history); err != nil || !holds(all, schedules) {
 				return fmt.Errorf("want that %s: %+v, %+v, %w", what, all, schedules, err)
 			}

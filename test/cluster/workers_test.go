@@ -13,6 +13,7 @@ import (
 	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
 // sum adds a metric of all workers that run.
@@ -30,7 +31,7 @@ func (c *Cluster) sum(t *testing.T, metric string) (sum float64) {
 }
 
 // worker returns what `workers ls` shows of a process.
-func (c *Cluster) worker(t *testing.T, p *Process) WorkerState {
+func (c *Cluster) worker(t *testing.T, p *Process) harness.WorkerState {
 	t.Helper()
 	w, err := c.Worker(t.Context(), p)
 	must.OK(t, err)
@@ -41,7 +42,7 @@ func (c *Cluster) worker(t *testing.T, p *Process) WorkerState {
 // registered.
 func (c *Cluster) inState(t *testing.T, p *Process, state string) {
 	t.Helper()
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		if w := c.worker(t, p); w.State != state {
 			return fmt.Errorf("%s is %q, not yet %q", p.Name, w.State, state)
 		}
@@ -56,7 +57,7 @@ func (c *Cluster) loaded(t *testing.T, files int, size int64) map[string]int64 {
 	all := c.source(t, files, size)
 	c.run(t, "load", "/")
 	for _, m := range c.Masters() {
-		must.OK(t, Until(bounded(t), func() error {
+		must.OK(t, harness.Until(bounded(t), func() error {
 			n, err := m.Metric(t.Context(), "millrace_master_block_locations")
 			if err == nil && int(n) < files {
 				err = fmt.Errorf("%s knows of %v blocks of %d", m.Name, n, files)
@@ -137,7 +138,7 @@ func TestDrain(t *testing.T) {
 	if n := c.sum(t, "millrace_worker_ufs_requests_total"); n > gets {
 		t.Errorf("%v requests to the under-store after the worker left", n-gets)
 	}
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		_, err := c.Run(t.Context(), "workers", "forget", id)
 		return err
 	}))
@@ -194,7 +195,7 @@ func (r *readers) progress(t *testing.T, n int) time.Duration {
 	done := r.reads
 	r.mu.Unlock()
 	for i := range n {
-		must.OK(t, Until(bounded(t), func() error {
+		must.OK(t, harness.Until(bounded(t), func() error {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			if r.err == nil && r.reads <= done+i {
@@ -286,23 +287,22 @@ func TestAddedMasterKnowsTheWorkers(t *testing.T) {
 	t.Parallel()
 	c := start(t, 1, 2, nil)
 	files := c.loaded(t, 10, 300<<10)
-	added := c.newMaster()
-	c.masters = append(c.masters, added)
-	must.OK(t, c.configureMaster(added, c.masters[:1]))
+	added, err := c.AddMaster()
+	must.OK(t, err)
 	must.OK(t, added.Start())
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		_, err := c.Run(t.Context(), "masters", "add", added.Name)
 		return err
 	}))
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		_, err := c.Run(t.Context(), "masters", "transfer", added.Name)
 		return err
 	}))
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		if !added.Leads(t.Context()) {
 			return fmt.Errorf("%s does not lead yet", added.Name)
 		}
-		var all []WorkerState
+		var all []harness.WorkerState
 		out, err := c.Run(t.Context(), "--masters", added.Address("grpc"), "workers", "ls", "-o", "json")
 		if err == nil {
 			err = json.Unmarshal([]byte(out), &all)

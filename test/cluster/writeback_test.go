@@ -23,15 +23,15 @@ import (
 func saveByRename(t *testing.T, m *Process, dir string) map[string][]byte {
 	t.Helper()
 	files := make(map[string][]byte)
-	must.OK(t, os.MkdirAll(m.in("back/"+dir+".tmp/state"), 0o755))
+	must.OK(t, os.MkdirAll(in(m, "back/"+dir+".tmp/state"), 0o755))
 	for _, f := range []struct {
 		name string
 		size int64
 	}{{"state/0", inParts}, {"state/1", onePut}, {"meta", 100}, {"_SUCCESS", 64}} {
 		files[dir+"/"+f.name], files[dir+".tmp/"+f.name] = content(dir+f.name, f.size), nil
-		putFile(t, m.in("back/"+dir+".tmp/"+f.name), files[dir+"/"+f.name])
+		putFile(t, in(m, "back/"+dir+".tmp/"+f.name), files[dir+"/"+f.name])
 	}
-	must.OK(t, os.Rename(m.in("back/"+dir+".tmp"), m.in("back/"+dir)))
+	must.OK(t, os.Rename(in(m, "back/"+dir+".tmp"), in(m, "back/"+dir)))
 	return files
 }
 
@@ -44,7 +44,7 @@ func TestCheckpointsOutlastAnOutage(t *testing.T) {
 			t.Parallel()
 			u := prepareNative(t, 3, 3, noticesSilence).overBucket(t, "3")
 			writer, reader := u.mountOn(t, 0), u.mountOn(t, 1)
-			must.OK(t, os.Mkdir(writer.in("back/run"), 0o755))
+			must.OK(t, os.Mkdir(in(writer, "back/run"), 0o755))
 			files := saveByRename(t, writer, "run/1")
 			u.arrives(t, files)
 
@@ -68,17 +68,17 @@ func TestCheckpointsOutlastAnOutage(t *testing.T) {
 				return testenv.Fault{}
 			})
 			saved := saveByRename(t, writer, "run/2")
-			must.OK(t, os.RemoveAll(writer.in("back/run/1")))
+			must.OK(t, os.RemoveAll(in(writer, "back/run/1")))
 			for key := range files {
 				files[key] = nil
 			}
 			maps.Copy(files, saved)
 			for key, data := range saved {
 				if data != nil {
-					wantFile(t, reader.in("back/"+key), data)
+					wantFile(t, in(reader, "back/"+key), data)
 				}
 			}
-			if listed, err := os.ReadDir(reader.in("back/run")); err != nil || len(listed) != 1 || listed[0].Name() != "2" {
+			if listed, err := os.ReadDir(in(reader, "back/run")); err != nil || len(listed) != 1 || listed[0].Name() != "2" {
 				t.Fatalf("the other host lists %v, %v", listed, err)
 			}
 

@@ -17,6 +17,7 @@ import (
 	"millrace/internal/size"
 	"millrace/internal/testenv"
 	"millrace/test/disk"
+	"millrace/test/harness"
 )
 
 func TestWritesOutlastEveryProcess(t *testing.T) {
@@ -176,7 +177,7 @@ func TestWriteWithoutRoom(t *testing.T) {
 
 	err = writeWhole(bounded(t), cl, "/model", content("too large", 17<<20))
 	wantFailure(t, err, client.ErrNoSpace, "/model")
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		n, err := w.Workers()[0].Metric(t.Context(), "millrace_worker_drafts")
 		if err == nil && n > 0 {
 			err = errors.New("the refused draft still has its room")

@@ -14,6 +14,7 @@ import (
 	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/test/harness"
 )
 
 func TestWritesOfTwoHosts(t *testing.T) {
@@ -28,7 +29,7 @@ func TestWritesOfTwoHosts(t *testing.T) {
 		must.OK(t, a.Close())
 		w.holds(t, "/model", late) // the last close wins
 		must.OK(t, readWhole(bounded(t), here, "/model", size))
-		must.OK(t, Until(bounded(t), func() error { return readWhole(t.Context(), there, "/model", size) }))
+		must.OK(t, harness.Until(bounded(t), func() error { return readWhole(t.Context(), there, "/model", size) }))
 	}
 	must.OK(t, writeWhole(bounded(t), here, "/log", []byte("1")))
 	keep := client.WriteOptions{Keep: true}
@@ -110,7 +111,7 @@ func TestWriteUnderOpenReaders(t *testing.T) {
 			t.Fatalf("%s is stale before it is written", name)
 		}
 		must.OK(t, os.WriteFile(byMount.Name(), content(name, size), 0o600))
-		must.OK(t, Until(bounded(t), func() error { return readWhole(t.Context(), cl, "/"+name, size) }))
+		must.OK(t, harness.Until(bounded(t), func() error { return readWhole(t.Context(), cl, "/"+name, size) }))
 		for off := int64(0); off < size; off += piece {
 			read(off)
 		}

@@ -18,6 +18,7 @@ import (
 	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/test/harness"
 )
 
 // refuse answers the requests that would make an object with 403.
@@ -34,7 +35,7 @@ func (w *writing) refuse() {
 func (w *writing) unstored(t *testing.T, paths ...string) map[string]string {
 	t.Helper()
 	ids := make(map[string]string)
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		var files []client.RecoveryFile
 		out, err := w.Run(t.Context(), "recovery", "ls", "-o", "json")
 		if err := errors.Join(err, json.Unmarshal([]byte(out), &files)); err != nil {

@@ -17,6 +17,7 @@ import (
 	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/test/harness"
 	"millrace/ufs"
 )
 
@@ -81,8 +82,7 @@ func (w *writing) mount(t *testing.T) *Process {
 
 func launch(t *testing.T, p *Process) {
 	t.Helper()
-	must.OK(t, p.Start())
-	must.OK(t, p.Ready(bounded(t)))
+	must.OK(t, p.Launch(bounded(t)))
 }
 
 // object reads the bucket by a plain client. A missing object is nil.
@@ -111,7 +111,7 @@ func (w *writing) holds(t *testing.T, path string, want []byte) {
 // leavesNoUpload waits until the bucket has no unfinished multipart upload.
 func (w *writing) leavesNoUpload(t *testing.T) {
 	t.Helper()
-	must.OK(t, Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		out, err := w.bucket.S3.Client().ListMultipartUploads(t.Context(), &s3.ListMultipartUploadsInput{Bucket: &w.bucket.Name})
 		if err == nil && len(out.Uploads) > 0 {
 			err = fmt.Errorf("the bucket has an unfinished upload of %s", *out.Uploads[0].Key)

@@ -173,7 +173,7 @@ func TestRegistration(t *testing.T) {
 	}
 	_, err = kubelet.NotifyRegistrationStatus(t.Context(), &registration.Status{Error: "the name is taken"})
 	n.must(err)
-	if n.plugin.Err() == nil || !strings.Contains(n.log.String(), "the name is taken") {
+	if n.plugin.Wait() == nil || !strings.Contains(n.plugin.Log(), "the name is taken") {
 		t.Error("a plugin that is refused must fail with the reason")
 	}
 }

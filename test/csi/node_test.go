@@ -1,12 +1,11 @@
 package csi_test
 
 import (
-	"encoding/json"
+	"context"
 	"errors"
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -20,10 +19,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"millrace/internal/child"
-	"millrace/internal/daemon"
 	"millrace/internal/testenv"
-	"millrace/internal/testmode"
+	"millrace/launch/process"
+	"millrace/test/harness"
 )
 
 const patience = time.Minute
@@ -44,35 +42,27 @@ type node struct {
 	spec.ControllerClient
 	t               *testing.T
 	dir, masters    string
-	log             *child.Tail
-	plugin, mounter *child.Process
+	plugin, mounter *harness.Process
 }
 
 func startNode(t *testing.T) *node {
 	t.Helper()
 	testenv.Require(t, testenv.Fuse, testenv.Mounts)
-	n := &node{t: t, dir: t.TempDir(), log: child.NewTail(16 << 10)}
+	n := &node{t: t, dir: t.TempDir()}
 	// One unmount at the end takes along whatever a failed test left.
 	n.must(unix.Mount("tmpfs", n.dir, "tmpfs", 0, ""))
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Log(n.log)
-		}
-		n.must(unix.Unmount(n.dir, unix.MNT_DETACH))
-	})
+	t.Cleanup(func() { n.must(unix.Unmount(n.dir, unix.MNT_DETACH)) })
 	n.must(unix.Mount("", n.dir, "", unix.MS_SHARED, ""))
 	n.must(os.Mkdir(n.path("pods"), 0o755))
 	for _, name := range []string{"a", "b", "c"} {
 		n.put("store/data/"+name, name)
 	}
-	n.start("up", "file://"+n.path("store"), "--ufs-opt", "write=through", "--random-ports",
-		"--data-dir", n.path("up"), "--cache", n.path("cache:256MiB"), "--memory", "0")
-	n.await("the cluster", func() bool { return strings.Contains(n.log.String(), "ready file://") })
-	text, err := os.ReadFile(n.path("up/addresses.json"))
-	n.must(err)
-	var addresses daemon.Addresses
-	n.must(json.Unmarshal(text, &addresses))
-	n.masters = addresses["master-0"]["grpc"]
+	up := harness.NewUp(n.program(), n.path("up"), "file://"+n.path("store"), "", "--ufs-opt", "write=through", "--cache", n.path("cache:256MiB"))
+	up.EndWith(t)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	n.must(up.Launch(ctx))
+	n.masters = up.Masters
 	n.startMounter()
 	n.startPlugin()
 	return n
@@ -116,15 +106,17 @@ func (n *node) has(name, want string) error {
 	return nil
 }
 
-func (n *node) start(args ...string) *child.Process {
-	n.t.Helper()
-	cmd := exec.Command(binary, args...)
+// program finds no other programs, as in the driver's image.
+func (n *node) program() process.Program {
 	// Other tests make mount namespaces, whose copies of a mount its process waits for.
-	cmd.Env = append(testmode.Env(), "HOME="+n.dir, "MILLRACE_FUSE_UNMOUNT_TIMEOUT=100ms")
-	cmd.Stdout, cmd.Stderr = n.log, n.log
-	p, err := child.Start(cmd)
-	n.must(err)
-	n.t.Cleanup(p.Kill)
+	return process.Program{Binary: binary, Env: []string{"PATH=", "HOME=" + n.dir, "MILLRACE_FUSE_UNMOUNT_TIMEOUT=100ms"}}
+}
+
+func (n *node) start(args ...string) *harness.Process {
+	n.t.Helper()
+	p := harness.NewProcess(strings.Join(args[:2], " "), n.t.TempDir(), n.program(), args...)
+	p.EndWith(n.t)
+	n.must(p.Start())
 	return p
 }
 

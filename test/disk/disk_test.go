@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -13,32 +14,69 @@ import (
 	"millrace/test/disk"
 )
 
-func TestFill(t *testing.T) {
+func newImage(t *testing.T) *disk.Image {
+	t.Helper()
 	testenv.Require(t, testenv.Mounts)
+	dir := t.TempDir()
+	m, err := disk.NewImage(t.Context(), filepath.Join(dir, "image"), filepath.Join(dir, "disk"), 16<<20)
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, m.Close()) })
+	return m
+}
+
+func TestFill(t *testing.T) {
+	m := newImage(t)
 	s, err := disk.NewSmall(filepath.Join(t.TempDir(), "small"), 1<<20)
 	must.OK(t, err)
 	defer func() { must.OK(t, s.Close()) }()
-	name := filepath.Join(s.Dir, "mine")
-	for range 2 {
-		free, err := s.Fill()
-		must.OK(t, err)
-		if err := os.WriteFile(name, []byte("x"), 0o600); !errors.Is(err, unix.ENOSPC) {
-			t.Errorf("a write to a full file system: %v", err)
+	for dir, fill := range map[string]func() (func() error, error){s.Dir: s.Fill, m.Dir: m.Fill} {
+		name, data := filepath.Join(dir, "mine"), make([]byte, map[string]int{s.Dir: 1, m.Dir: 1 << 20}[dir])
+		for range 2 {
+			free, err := fill()
+			must.OK(t, err)
+			if err := os.WriteFile(name, data, 0o600); !errors.Is(err, unix.ENOSPC) {
+				t.Errorf("a write to the full %s: %v", dir, err)
+			}
+			must.OK(t, free())
+			must.OK(t, os.WriteFile(name, data, 0o600))
+			must.OK(t, os.Remove(name))
 		}
-		must.OK(t, free())
-		must.OK(t, os.WriteFile(name, []byte("x"), 0o600))
-		must.OK(t, os.Remove(name))
+	}
+}
+
+func TestHang(t *testing.T) {
+	m := newImage(t)
+	must.OK(t, m.Hang(t.Context()))
+	written := make(chan error, 1)
+	go func() { written <- os.WriteFile(filepath.Join(m.Dir, "f"), nil, 0o600) }()
+	select {
+	case err := <-written:
+		t.Fatalf("a write to a disk that hangs returned %v", err)
+	case <-time.After(100 * time.Millisecond):
+	}
+	must.OK(t, m.Resume())
+	must.OK(t, <-written)
+}
+
+// TestRollback: a snapshot has what was not synced too, and serves several disks.
+func TestRollback(t *testing.T) {
+	m, clone, snapshot := newImage(t), newImage(t), filepath.Join(t.TempDir(), "snapshot")
+	must.OK(t, os.WriteFile(filepath.Join(m.Dir, "f"), []byte("old"), 0o600))
+	must.OK(t, m.Snapshot(t.Context(), snapshot))
+	for _, d := range []*disk.Image{m, clone, m} {
+		name := filepath.Join(d.Dir, "f")
+		must.OK(t, os.WriteFile(name, []byte("new"), 0o600))
+		must.OK(t, d.Rollback(t.Context(), snapshot))
+		if got, err := os.ReadFile(name); string(got) != "old" {
+			t.Errorf("%s has %q, %v", name, got, err)
+		}
 	}
 }
 
 // TestCut: what was synced survives, what was not is lost, and nothing more can
 // be written without the power.
 func TestCut(t *testing.T) {
-	testenv.Require(t, testenv.Mounts)
-	dir := t.TempDir()
-	m, err := disk.NewImage(t.Context(), filepath.Join(dir, "image"), filepath.Join(dir, "disk"), 16<<20)
-	must.OK(t, err)
-	defer func() { must.OK(t, m.Close()) }()
+	m := newImage(t)
 	write := func(name string, sync bool) error {
 		f, err := os.Create(filepath.Join(m.Dir, name))
 		if err != nil {

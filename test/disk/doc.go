@@ -1,5 +1,6 @@
 // Package disk makes file systems to which everything happens that happens to
-// disks: full ones and such that lose power. It needs root, and is for tests.
+// disks: they fill up, hang, lose power, and go back to a snapshot. It needs root,
+// and is for tests.
 //
 // A Small one is a tmpfs of a few MiB. An Image is an ext4 file system in a file;
 // its power is cut by ext4's own shutdown call, after which nothing more reaches

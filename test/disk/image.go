@@ -19,6 +19,8 @@ type Image struct {
 	// Dir is where it is mounted.
 	Dir  string
 	file string
+
+	resume func() error // ends the last hang
 }
 
 // NewImage makes a file system of so many bytes in a new file, and mounts it at
@@ -92,8 +94,11 @@ func Unmount(ctx context.Context, dir string) error {
 	return nil
 }
 
+// Fill takes all that is left of the file system. free gives it back.
+func (m *Image) Fill() (free func() error, err error) { return fill(m.Dir) }
+
 // Close unmounts it, as soon as nobody uses it.
-func (m *Image) Close() error { return unix.Unmount(m.Dir, unix.MNT_DETACH) }
+func (m *Image) Close() error { return errors.Join(m.Resume(), unix.Unmount(m.Dir, unix.MNT_DETACH)) }
 
 func command(ctx context.Context, name string, args ...string) error {
 	out, err := exec.CommandContext(ctx, name, args...).CombinedOutput()

@@ -63,9 +63,6 @@ func reserve(name string, size int64) error {
 	return errors.Join(err, f.Close())
 }
 
-// Fill takes all that is left of the file system. free gives it back.
-func (t *Thin) Fill() (free func() error, err error) { return fill(t.Dir) }
-
 // Broken reports whether the file system takes nothing more until it is mounted
 // anew: it lost something of its own.
 func (t *Thin) Broken() bool {

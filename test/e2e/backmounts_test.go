@@ -333,7 +333,7 @@ func mountsChangeOneDirectory(a, b *site) {
 	a.seed("old", names...)
 	a.sh(`change() { for i in {0..19}; do cat "$1"/$3$i || :; mv "$1"/$2$i "$1"/$2$i.moved; echo $i > "$1"/$2$i; done; }
 		ls -l . "$1"; change . a b & one=$!; change "$1" b a; wait $one; test "$(ls | wc -l)" = 80; diff -r . "$1"`, b.path(""))
-	if log := a.up.stderr.String(); strings.Contains(log, "does not confirm invalidations") {
+	if log := a.up.Log(); strings.Contains(log, "does not confirm invalidations") {
 		a.t.Errorf("a change has waited in vain:\n%s", log)
 	}
 }
@@ -347,7 +347,7 @@ func TestUntouchedReadsUnderWriteBack(t *testing.T) {
 	}
 	a, b := newBackMounts(t, "back", keys...)
 	a.up.run("ufs", "add", "/ro", a.s3.URI("data"))
-	master := &role{c: &cluster{cli: a.up.cli}, chosen: map[string]string{"--http-listen": a.up.address("master", "http")}}
+	master := a.up.role("master")
 	calls := func(dir string) (n int64) {
 		for _, sign := range []int64{-1, 1} {
 			n += sign * (master.metric("millrace_master_metadata_cache_hits_total") + master.metric("millrace_master_metadata_cache_misses_total"))

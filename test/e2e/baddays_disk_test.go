@@ -256,7 +256,7 @@ func TestCacheDirectoryFails(t *testing.T) {
 			if got := u.cached().CachedBytes; got < cached {
 				t.Errorf("%d bytes are cached in the end, there were %d", got, cached)
 			}
-			log := u.stderr.String()
+			log := u.Log()
 			if strings.Count(log, "cache directory is out of service") != 1 || !strings.Contains(log, cache) {
 				t.Errorf("the log tells of it not once, or not of what:\n%s", log)
 			}
@@ -399,7 +399,7 @@ func TestWorkerOfAnotherCluster(t *testing.T) {
 	s.fill(t, "f", 10)
 	c := newCluster(t, s, "8MiB")
 	c.worker.stop()
-	name := filepath.Join(c.dir, "worker", "id")
+	name := filepath.Join(c.worker.DataDir(), "id")
 	b, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
@@ -418,14 +418,16 @@ func TestWorkerOfAnotherCluster(t *testing.T) {
 	}
 	// Its cache directory belongs to the cluster, which is what it says first.
 	c.worker.start()
-	<-c.worker.child.Done()
-	says(t, errors.New(c.worker.stderr.String()), "01ARZ3NDEKTSV4RRFFQ69G5FAV", mine.(string), "name another directory") //nolint:forcetypeassert // it is a string
-	c.worker.args[len(c.worker.args)-1] = filepath.Join(c.dir, "cache2") + ":8MiB"
+	if c.worker.Wait() == nil {
+		t.Error("its exit status is 0")
+	}
+	says(t, errors.New(c.worker.Log()), "01ARZ3NDEKTSV4RRFFQ69G5FAV", mine.(string), "name another directory") //nolint:forcetypeassert // it is a string
+	c.worker.Args = append(c.worker.Args, "--cache", c.worker.CacheDir()+"2:8MiB")
 	c.worker.start()
 	eventually(t, "it says why it does not join", func() error {
 		for _, part := range []string{"belongs to cluster 01ARZ3NDEKTSV4RRFFQ69G5FAV", "data directory of its own"} {
-			if !c.worker.running() || !contains(c.worker.stderr.String(), part) {
-				return errors.New(c.worker.stderr.String())
+			if !c.worker.Running() || !contains(c.worker.Log(), part) {
+				return errors.New(c.worker.Log())
 			}
 		}
 		return nil

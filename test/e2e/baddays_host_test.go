@@ -46,7 +46,7 @@ func TestDataDirectoryInUse(t *testing.T) {
 	u := newUp(t, s, false)
 	u.start()
 	_, err := u.try("up", u.uri, "--data-dir", u.dataDir, "--random-ports")
-	says(t, err, u.dataDir, fmt.Sprintf("in use by process %d (", u.child.PID()), "--data-dir")
+	says(t, err, u.dataDir, fmt.Sprintf("in use by process %d (", u.PID()), "--data-dir")
 	u.run("status")
 }
 
@@ -136,7 +136,7 @@ func TestFewFileDescriptors(t *testing.T) {
 	u.start()
 	u.readAll(s)
 	readConcurrently(t, u.mountPoint, s.objects, 40)
-	says(t, errors.New(u.stderr.String()), "the limit of open files is low", "ulimit -n")
+	says(t, errors.New(u.Log()), "the limit of open files is low", "ulimit -n")
 	u.stop()
 	if _, err := os.ReadDir(u.mountPoint); err != nil {
 		t.Errorf("the mount point after SIGTERM: %v", err)

@@ -383,14 +383,10 @@ func TestFiveTiBObject(t *testing.T) {
 	const size = 5 << 40
 	server := httptest.NewServer(fakeS3{key: "huge.bin", size: size})
 	defer server.Close()
-	u := &up{cli: cli{t: t, env: []string{
+	u := newUpOf(t, "s3://bucket", []string{
 		"AWS_ACCESS_KEY_ID=key", "AWS_SECRET_ACCESS_KEY=secret", "AWS_REGION=us-east-1", "AWS_EC2_METADATA_DISABLED=true",
 		"AWS_PROFILE=", "AWS_CONFIG_FILE=/dev/null", "AWS_SHARED_CREDENTIALS_FILE=/dev/null", "AWS_ENDPOINT_URL=" + server.URL,
-	}}, uri: "s3://bucket", dataDir: filepath.Join(t.TempDir(), "data"), mountPoint: filepath.Join(t.TempDir(), "mnt")}
-	if err := os.Mkdir(u.mountPoint, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(u.cleanup)
+	}, true)
 	u.start()
 
 	f, err := os.Open(filepath.Join(u.mountPoint, "huge.bin"))

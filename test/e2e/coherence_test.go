@@ -17,13 +17,10 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"millrace/client"
 	"millrace/gateway/local/localtest"
 	"millrace/internal/daemon"
 	"millrace/internal/security"
-	"millrace/launch/process"
 )
 
 const eventsWord = "only-the-bucket-knows-this"
@@ -101,7 +98,7 @@ func TestEightMountsSeeAReplacedObject(t *testing.T) {
 	}
 	s.Put(t, "d/f", c.versions[3])
 	eventually(t, "the ttl ends", func() error { return c.allRead(3) })
-	if strings.Contains(c.stderr.String(), eventsWord) {
+	if strings.Contains(c.Log(), eventsWord) {
 		t.Error("the secret is in the log")
 	}
 }
@@ -109,21 +106,8 @@ func TestEightMountsSeeAReplacedObject(t *testing.T) {
 // mountMore adds mounts of all three modes, each a process, to that of up.
 func (c *coherent) mountMore(n int) {
 	c.points = []string{c.mountPoint}
-	program := process.Program{Binary: binary, Env: c.env, Masters: []string{c.masters}}
 	for i := range n {
-		point, data := c.t.TempDir(), c.t.TempDir()
-		role, err := program.Start(c.t.Context(), "mount", process.MountDir(data, point), c.t.Output(), point, "--data-dir", data,
-			"--http-listen", "127.0.0.1:0", "-o", []string{"passthrough=off", "no_open", "passthrough=auto"}[i%3])
-		if err != nil {
-			c.t.Fatal(err)
-		}
-		c.t.Cleanup(func() {
-			if err := role.Terminate(patience); err != nil {
-				c.t.Error(err)
-				_ = unix.Unmount(point, unix.MNT_DETACH) // what a killed process left
-			}
-		})
-		c.points = append(c.points, point)
+		c.points = append(c.points, c.addMount(c.t, "-o", []string{"passthrough=off", "no_open", "passthrough=auto"}[i%3]))
 	}
 }
 

@@ -3,11 +3,8 @@ package e2e_test
 import (
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -46,33 +43,9 @@ func checkSums(t *testing.T, j job, files, bytes int64) {
 // that much.
 func (u *up) worker(metric string, atLeast float64) error {
 	u.t.Helper()
-	req, err := http.NewRequestWithContext(u.t.Context(), http.MethodGet, "http://"+u.address("worker", "http")+"/metrics", http.NoBody)
-	if err != nil {
-		return err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		return err
-	}
-	sum, found := 0.0, false
-	for line := range strings.Lines(string(text)) {
-		name, value, ok := strings.Cut(trim(line), " ")
-		if !ok || (name != metric && !strings.HasPrefix(name, metric+"{")) {
-			continue
-		}
-		v, err := strconv.ParseFloat(value, 64)
-		if err != nil {
-			return err
-		}
-		sum, found = sum+v, true
-	}
-	if !found || sum < atLeast {
-		return fmt.Errorf("metric %s is %v (there: %t), want at least %v", metric, sum, found, atLeast)
+	sum, err := u.role("worker").Metric(u.t.Context(), metric)
+	if err != nil || sum < atLeast {
+		return errors.Join(err, fmt.Errorf("metric %s is %v, want at least %v", metric, sum, atLeast))
 	}
 	return nil
 }

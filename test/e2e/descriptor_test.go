@@ -8,7 +8,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -108,7 +107,7 @@ func TestDescriptorsOutliveTheirCause(t *testing.T) {
 		return nil
 	})
 
-	c.worker.kill()
+	c.worker.Kill()
 	held("without a worker")
 	same("without a worker")
 	c.worker.start()
@@ -203,7 +202,7 @@ func (c *cluster) openHere() (n int) {
 		c.t.Fatal(err)
 	}
 	for _, fd := range all {
-		if to, err := os.Readlink("/proc/self/fd/" + fd.Name()); err == nil && strings.HasPrefix(to, filepath.Join(c.dir, "cache")) {
+		if to, err := os.Readlink("/proc/self/fd/" + fd.Name()); err == nil && strings.HasPrefix(to, c.worker.CacheDir()) {
 			n++
 		}
 	}

@@ -8,13 +8,10 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -109,64 +106,14 @@ func newFsx(t *testing.T, rng *rand.Rand) *fsx {
 		total += size
 	}
 	f.c = newCluster(t, f.s, strconv.FormatInt(total/3, 10), "MILLRACE_CLIENT_READ_RETRY_FOR=1m")
-	f.copying = f.c.addMount("copying", "-o", "passthrough=off")
-	f.points = []string{f.c.point(), f.copying.args[0]}
+	f.copying = f.c.startMount("-o", "passthrough=off")
+	f.points = []string{f.c.point(), f.copying.Point()}
 	return f
-}
-
-// addMount starts another mount of the cluster.
-func (c *cluster) addMount(name string, args ...string) *role {
-	c.t.Helper()
-	point, dataDir := filepath.Join(c.dir, name), filepath.Join(c.dir, name+"-data")
-	if err := os.Mkdir(point, 0o700); err != nil {
-		c.t.Fatal(err)
-	}
-	r := &role{
-		c: c, name: "mount", dataDir: filepath.Join(dataDir, url.PathEscape(strings.TrimPrefix(point, "/"))),
-		args:    append([]string{point, "--data-dir", dataDir}, args...),
-		listens: map[string]string{"--http-listen": "http"},
-	}
-	c.t.Cleanup(func() {
-		r.kill()
-		_ = unix.Unmount(point, unix.MNT_DETACH) // what a killed mount left
-	})
-	r.start()
-	r.ready()
-	return r
 }
 
 // opens returns how many files a mount opened in a mode for a reason.
 func (r *role) opens(mode, reason string) int64 {
 	return r.metric(fmt.Sprintf("millrace_fuse_opens_total{mode=%q,reason=%q}", mode, reason))
-}
-
-// metric returns the value of a series of the process; 0 if it has none.
-func (r *role) metric(series string) int64 {
-	t := r.c.t
-	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+r.chosen["--http-listen"]+"/metrics", http.NoBody)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(text)) {
-		if value, ok := strings.CutPrefix(line, series+" "); ok {
-			v, err := strconv.ParseFloat(strings.TrimSpace(value), 64)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return int64(v)
-		}
-	}
-	return 0
 }
 
 // put stores the next version of an object.
@@ -199,7 +146,7 @@ func (f *fsx) trouble(steps int, rng *rand.Rand) {
 			if n == 19 {
 				f.c.worker.stop()
 			} else {
-				f.c.worker.kill()
+				f.c.worker.Kill()
 			}
 			f.c.worker.start()
 			f.c.worker.ready()

@@ -1,16 +1,13 @@
 package e2e_test
 
 import (
-	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,7 +15,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/bench/rig"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/launch/process"
+	"millrace/test/harness"
 )
 
 // patience bounds every wait for something that must happen: it is generous,
@@ -101,10 +101,11 @@ type cli struct {
 	masters string // empty: the default
 }
 
-// up is one `millrace up`, which may be killed and started again.
+// up is one `millrace up`, which may be killed and started again. Changes of its fields take
+// effect at the next start.
 type up struct {
 	cli
-	proc
+	*harness.Up
 
 	uri        string
 	dataDir    string
@@ -123,15 +124,15 @@ func newUp(t *testing.T, s *store, mounted bool, args ...string) *up {
 // newUpOf is newUp for any under-store.
 func newUpOf(t *testing.T, uri string, env []string, mounted bool, args ...string) *up {
 	t.Helper()
-	u := &up{cli: cli{t: t, env: env}, uri: uri, dataDir: filepath.Join(t.TempDir(), "data"), args: args}
+	u := &up{cli: cli{t: t, env: env}, uri: uri, args: args}
 	if mounted {
 		testenv.Require(t, testenv.Fuse, testenv.Root)
 		u.mountPoint = filepath.Join(t.TempDir(), "mnt")
-		if err := os.Mkdir(u.mountPoint, 0o700); err != nil {
-			t.Fatal(err)
-		}
+		must.OK(t, os.Mkdir(u.mountPoint, 0o700))
 	}
-	t.Cleanup(u.cleanup)
+	u.dataDir = filepath.Join(t.TempDir(), "data")
+	u.Up = harness.NewUp(process.Program{}, t.TempDir(), uri, "")
+	u.EndWith(t)
 	return u
 }
 
@@ -143,79 +144,59 @@ func (u *up) cacheOption(size string) string {
 
 func (u *up) start() {
 	u.t.Helper()
-	args := []string{"up", u.uri}
-	if u.mountPoint != "" {
-		args = append(args, u.mountPoint)
-	}
-	args = append(args, "--data-dir", u.dataDir, "--random-ports")
-	args = append(append(append(slices.Clone(u.wrap), binary), args...), u.args...)
-	stdout, w, err := os.Pipe()
-	if err != nil {
-		u.t.Fatal(err)
-	}
-	defer stdout.Close()
-	err = u.launch(args, u.env, w)
-	w.Close()
-	if err != nil {
-		u.t.Fatal(err)
-	}
-	if err := stdout.SetReadDeadline(time.Now().Add(patience)); err != nil {
-		u.t.Fatal(err)
-	}
-	var line [4096]byte
-	n, err := stdout.Read(line[:])
-	if err != nil || !strings.HasPrefix(string(line[:n]), "ready "+u.uri+" ") {
-		u.kill()
-		u.t.Fatalf("up printed %q (%v); its stderr:\n%s", line[:n], err, u.stderr)
-	}
-	u.masters = u.address("master", "grpc")
+	u.Program = process.Program{Binary: binary, Enter: u.wrap, Env: u.env}
+	u.URI, u.Data, u.MountPoint, u.Args = u.uri, u.dataDir, u.mountPoint, u.args
+	must.OK(u.t, u.Launch(bounded(u.t)))
+	u.masters = u.Masters
 }
 
 // address returns one address of addresses.json.
 func (u *up) address(role, name string) string {
 	u.t.Helper()
-	addr, err := addressOf(u.dataDir, role, name)
-	if err != nil {
-		u.t.Fatal(err)
-	}
-	u.ports = append(u.ports, addr)
-	return addr
+	address, err := u.Lookup(role, name)
+	must.OK(u.t, err)
+	return address
 }
 
-// addressOf reads one address from the addresses.json of a data directory.
-func addressOf(dataDir, role, name string) (string, error) {
-	b, err := os.ReadFile(filepath.Join(dataDir, "addresses.json"))
-	if err != nil {
-		return "", err
-	}
-	var roles map[string]map[string]string
-	if err := json.Unmarshal(b, &roles); err != nil {
-		return "", err
-	}
-	for r, names := range roles {
-		if strings.HasPrefix(r, role) && names[name] != "" {
-			return names[name], nil
-		}
-	}
-	return "", fmt.Errorf("addresses.json has no %s address of a %s: %s", name, role, b)
+// role returns one of its roles, for its metrics.
+func (u *up) role(name string) *role {
+	u.t.Helper()
+	r := &role{&harness.Process{}, u.t}
+	r.Name, r.HTTP = name, u.address(name, "http")
+	return r
 }
 
 // stop ends the process as Ctrl-C does, and requires that it ends cleanly.
 func (u *up) stop() {
 	u.t.Helper()
-	if err := u.terminate(); err != nil {
-		u.t.Fatalf("up: %v", err)
-	}
+	must.OK(u.t, u.Terminate(patience))
+	u.ReservePorts(u.t.Context())
 }
 
-func (u *up) cleanup() {
-	u.kill()
-	if u.mountPoint != "" {
-		_ = unix.Unmount(u.mountPoint, unix.MNT_DETACH) // what a killed process left
+// kill ends the process as kill -9 does, and waits until it is gone.
+func (u *up) kill() {
+	u.Kill()
+	u.ReservePorts(u.t.Context())
+}
+
+// tool returns the program that runs commands against the cluster.
+func (u *cli) tool() process.Program {
+	tool := process.Program{Binary: binary, Env: u.env}
+	if u.masters != "" {
+		tool.Masters = []string{u.masters}
 	}
-	if u.t.Failed() && u.stderr != nil {
-		u.t.Logf("stderr of the last up:\n%s", u.stderr)
-	}
+	return tool
+}
+
+// addMount starts another mount of the cluster, which must stop cleanly when the test ends.
+func (u *cli) addMount(t *testing.T, flags ...string) (point string) {
+	t.Helper()
+	p, err := harness.NewMount(bounded(t), u.tool(), t.TempDir(), t.TempDir(), flags...)
+	must.OK(t, err)
+	p.EndWith(t)
+	must.OK(t, p.Launch(bounded(t)))
+	t.Cleanup(func() { must.OK(t, p.Terminate(patience)) })
+	return p.Point()
 }
 
 // try runs `millrace args...` against the cluster.
@@ -223,18 +204,9 @@ func (u *cli) try(args ...string) (stdout string, err error) { return u.tryAs(ni
 
 // tryAs is try by a command that runs the program.
 func (u *cli) tryAs(wrap []string, args ...string) (stdout string, err error) {
-	line := slices.Concat(wrap, []string{binary}, args)
-	cmd := exec.CommandContext(u.t.Context(), line[0], line[1:]...)
-	cmd.Env = append(os.Environ(), u.env...)
-	if u.masters != "" {
-		cmd.Env = append(cmd.Env, "MILLRACE_MASTERS="+u.masters)
-	}
-	var out, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &stderr
-	if err := cmd.Run(); err != nil {
-		return out.String(), fmt.Errorf("millrace %s: %w\n%s", strings.Join(args, " "), err, &stderr)
-	}
-	return out.String(), nil
+	tool := u.tool()
+	tool.Enter = wrap
+	return harness.Run(u.t.Context(), tool, args...)
 }
 
 // run is try for commands that must succeed.
@@ -319,25 +291,20 @@ func (u *cli) cachedBelow(path string) usage {
 	return d
 }
 
+// bounded returns a context that ends after patience.
+func bounded(t *testing.T) context.Context {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	t.Cleanup(cancel)
+	return ctx
+}
+
 // eventually waits until the condition holds; it fails the test with what the
 // condition last said.
 func eventually(t *testing.T, what string, condition func() error) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
-	for {
-		err := condition()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: %v", what, err)
-		}
-		runtime.Gosched()
-		select {
-		case <-t.Context().Done():
-			t.Fatal(t.Context().Err())
-		case <-time.After(20 * time.Millisecond):
-		}
+	if err := harness.Until(bounded(t), condition); err != nil {
+		t.Fatalf("%s: %v", what, err)
 	}
 }
 

@@ -20,21 +20,21 @@ func TestColdReadsInPlace(t *testing.T) {
 	}
 	s.fill(t, "cold", sizes...)
 	c := newCluster(t, s, "32MiB", "MILLRACE_CLIENT_READ_RETRY_FOR=1m")
-	copying := c.addMount("copying", "-o", "passthrough=off")
+	copying := c.startMount("-o", "passthrough=off")
 	inPlace := int64(0)
 	for _, trouble := range []func(){
 		func() {},
 		func() { c.run("free", "/") },
 		func() {
 			inPlace += c.worker.metric("millrace_worker_in_place_bytes_total")
-			c.worker.kill()
+			c.worker.Kill()
 			c.worker.start()
 			c.worker.ready()
 		},
 	} {
 		c.run("free", "/")
 		var g sync.WaitGroup
-		for _, point := range []string{c.point(), copying.args[0]} {
+		for _, point := range []string{c.point(), copying.Point()} {
 			g.Go(func() {
 				for key, size := range s.objects {
 					got, err := os.ReadFile(filepath.Join(point, key))

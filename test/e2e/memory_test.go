@@ -177,7 +177,7 @@ func TestSmallSharedMemory(t *testing.T) {
 			u.wrap = []string{"unshare", "-m", "sh", "-c", mount, c.size}
 			u.env = append(u.env, "MILLRACE_WORKER_MEMORY=") // the default
 			u.start()
-			says(t, errors.New(u.stderr.String()), append(c.says, "/dev/shm/millrace-")...)
+			says(t, errors.New(u.Log()), append(c.says, "/dev/shm/millrace-")...)
 			if got := u.status().Workers[0].Tiers; len(got) != c.tiers {
 				t.Errorf("the tiers are %+v, want %d", got, c.tiers)
 			}

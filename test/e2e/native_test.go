@@ -213,7 +213,7 @@ func nativePassthrough(s *site) {
 	testenv.Require(s.t, testenv.Passthrough)
 	s.ok(os.WriteFile(s.elsewhere("f"), []byte(longText()), 0o644))
 	s.age("f")
-	mount := &role{c: &cluster{cli: s.up.cli}, chosen: map[string]string{"--http-listen": s.up.address("mount", "http")}}
+	mount := s.up.role("mount")
 	before := mount.opens("passthrough", "complete")
 	eventually(s.t, "the cached file is opened by passthrough", func() error {
 		s.ok(s.shows("f", longText()))

@@ -111,7 +111,7 @@ func TestUpUploadsAnOpenLogBeforeItStops(t *testing.T) {
 	b.stop()
 	b.has("closed", "a")
 	b.has("job.log", "step 1\n")
-	if b.contains(b.stderr.String(), "copies=1", "nothing is pending"); b.isMarked() {
+	if b.contains(b.Log(), "copies=1", "nothing is pending"); b.isMarked() {
 		t.Error("the data directory is still marked")
 	}
 }
@@ -181,7 +181,7 @@ func TestUpStartsWithPendingChangesWhileTheBucketIsAway(t *testing.T) {
 	b := startBacklogged(t, true)
 	b.refuse("/f")
 	b.put("/f", "kept")
-	if err := b.terminate(); err == nil {
+	if err := b.Terminate(patience); err == nil {
 		t.Fatal("up exited 0 with a refused file")
 	}
 	b.bucket.proxy.Inject(func(*http.Request, string) testenv.Fault { return testenv.Fault{Disconnect: true} })
@@ -200,30 +200,30 @@ func TestWhatUpCannotUploadWaitsForItsNextStart(t *testing.T) {
 	b := startBacklogged(t, false, "--num-workers=2")
 	b.refuse("/f")
 	b.put("/f", "kept")
-	if err := b.terminate(); err == nil || !b.isMarked() {
+	if err := b.Terminate(patience); err == nil || !b.isMarked() {
 		t.Fatalf("up ended with %v; marked: %v", err, b.isMarked())
 	}
-	b.contains(b.stderr.String(), "/f is refused", "stays in "+b.dataDir)
+	b.contains(b.Log(), "/f is refused", "stays in "+b.dataDir)
 
 	b.fail("/f", testenv.Fault{Hold: t.Context().Done()})
 	b.args = []string{"--ufs-opt=write=back", "--ufs-opt=ttl=5s"}
 	b.start()
 	b.says("ufs ls", false, "copies=2,ttl=5s,write=back")
 	for _, next := range []string{"waiting for uploads", "stopped before the uploads have ended"} {
-		if err := syscall.Kill(b.child.PID(), syscall.SIGINT); err != nil {
+		if err := syscall.Kill(b.PID(), syscall.SIGINT); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, next, func() error {
-			if !strings.Contains(b.stderr.String(), next) {
+			if !strings.Contains(b.Log(), next) {
 				return errors.New("it has not said so")
 			}
 			return nil
 		})
 	}
-	if <-b.child.Done(); b.child.Err() == nil {
+	if b.Wait() == nil {
 		t.Error("up exited 0 after a second signal")
 	}
-	b.contains(b.stderr.String(), "1 change (4 B) pending", "stays in "+b.dataDir)
+	b.contains(b.Log(), "1 change (4 B) pending", "stays in "+b.dataDir)
 	eventually(t, "the instances have ended", func() error {
 		for _, dir := range []string{"master-0", "worker-0", "worker-1"} {
 			lock, err := daemon.LockDir(filepath.Join(b.dataDir, dir), "")

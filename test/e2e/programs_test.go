@@ -146,7 +146,7 @@ func TestForbiddenFileIsLogged(t *testing.T) {
 		}
 	}
 	u.stop()
-	if log := u.stderr.String(); strings.Count(log, "errno=EACCES") != 1 || !strings.Contains(log, "path=/outside") {
+	if log := u.Log(); strings.Count(log, "errno=EACCES") != 1 || !strings.Contains(log, "path=/outside") {
 		t.Error("the log has not one line about it")
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/testenv"
+	"millrace/launch/process"
 )
 
 // mixedObjects is some large and some small files, more than a small cache
@@ -36,10 +37,12 @@ func TestWorkerRestartsUnderReaders(t *testing.T) {
 	c := newCluster(t, s, "8MiB") // less than the data: fills and evictions go on
 	r := readInBackground(t, c.point(), s.objects, nil)
 	for _, keepPorts := range []bool{true, false} {
-		for _, end := range []func(){c.worker.stop, c.worker.kill} {
+		for _, end := range []func(){c.worker.stop, c.worker.Kill} {
 			r.more(50)
 			end()
-			c.worker.keepPorts = keepPorts
+			if !keepPorts {
+				c.worker.movePorts()
+			}
 			c.worker.start()
 			c.worker.ready()
 		}
@@ -60,7 +63,7 @@ func TestMasterRestartsUnderReaders(t *testing.T) {
 	c.readAll(s) // all files are known
 	r := readInBackground(t, c.point(), s.objects, nil)
 	s.fill(t, "late", 1<<20) // and one is not; the readers have the map as it was
-	for i, end := range []func(){c.master.stop, c.master.kill} {
+	for i, end := range []func(){c.master.stop, c.master.Kill} {
 		r.more(50)
 		end()
 		r.more(200)
@@ -106,7 +109,7 @@ func TestMountStopsUnderReaders(t *testing.T) {
 	c.mount.ready()
 	r = readInBackground(t, c.point(), s.objects, isIOError)
 	r.more(50)
-	c.mount.kill()
+	c.mount.Kill()
 	r.stop()
 	if _, err := os.ReadDir(c.point()); !errors.Is(err, unix.ENOTCONN) {
 		t.Errorf("the mount point after kill -9: %v, want it dead", err)
@@ -129,7 +132,7 @@ func TestKillRolesInAnyOrder(t *testing.T) {
 	s.proxy.Reset()
 	for _, order := range [][]*role{{m, w, f}, {m, f, w}, {w, m, f}, {w, f, m}, {f, m, w}, {f, w, m}} {
 		for _, r := range order {
-			r.kill()
+			r.Kill()
 		}
 		for _, r := range order {
 			r.start()
@@ -180,17 +183,15 @@ func TestWorkerDrains(t *testing.T) {
 		}
 		return nil
 	})
-	stop.Go(c.worker.terminate)
+	stop.Go(func() error { return c.worker.Terminate(patience) })
 	eventually(t, "the worker stops", func() error {
-		if err := c.worker.readyz(t.Context()); err == nil {
+		if err := process.CheckReady(t.Context(), c.worker.HTTP); err == nil {
 			return errors.New("it says that it is ready")
 		}
 		return nil
 	})
-	select {
-	case <-c.worker.child.Done():
+	if time.Sleep(200 * time.Millisecond); !c.worker.Running() {
 		t.Error("the worker ended with a request under way")
-	case <-time.After(200 * time.Millisecond):
 	}
 	close(hold)
 	if err := reader.Wait(); err != nil {

@@ -1,173 +1,101 @@
 package e2e_test
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"net/http"
-	"net/url"
-	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/test/harness"
 )
 
 // cluster is a master, a worker and a mount, each a process of its own.
 type cluster struct {
 	cli
 
-	dir                   string
+	all                   *harness.Cluster
 	master, worker, mount *role
 }
 
-// role is one process of a cluster.
+// role is one process of a cluster, whose errors fail the test.
 type role struct {
-	proc
+	*harness.Process
 
-	c         *cluster
-	name      string
-	dataDir   string            // of its addresses.json
-	args      []string          // beside addresses
-	listens   map[string]string // flag -> name in addresses.json
-	keepPorts bool              // after the first start
-	chosen    map[string]string // flag -> address of the last start
+	t *testing.T
 }
 
-// newCluster describes a cluster with directories of its own, and starts it
-// with the store bound at /.
+// newCluster starts one, with the store bound at /.
 func newCluster(t *testing.T, s *store, cacheSize string, env ...string) *cluster {
 	t.Helper()
 	testenv.Require(t, testenv.Fuse, testenv.Root)
-	dir := t.TempDir()
-	c := &cluster{cli: cli{t: t, env: append(s.env(), env...)}, dir: dir}
-	point := filepath.Join(dir, "mnt")
-	if err := os.Mkdir(point, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	in := func(name string) string { return filepath.Join(dir, name) }
-	c.master = &role{
-		c: c, name: "master", dataDir: in("master"), keepPorts: true,
-		args:    []string{"--data-dir", in("master")},
-		listens: map[string]string{"--listen": "grpc", "--raft-listen": "raft", "--http-listen": "http"},
-	}
-	c.worker = &role{
-		c: c, name: "worker", dataDir: in("worker"), keepPorts: true,
-		args:    []string{"--data-dir", in("worker"), "--cache", in("cache") + ":" + cacheSize},
-		listens: map[string]string{"--listen": "grpc", "--data-listen": "data", "--http-listen": "http"},
-	}
-	c.mount = &role{
-		c: c, name: "mount", dataDir: filepath.Join(in("mount"), url.PathEscape(strings.TrimPrefix(point, "/"))),
-		args:    []string{point, "--data-dir", in("mount")},
-		listens: map[string]string{"--http-listen": "http"},
-	}
-	t.Cleanup(c.cleanup)
-	c.master.start()
-	c.master.ready()
-	c.masters = c.master.chosen["--listen"]
-	c.worker.start()
-	c.worker.ready()
+	env = append(s.env(), env...)
+	all, err := harness.New(harness.Config{Binary: binary, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: cacheSize, Env: env})
+	must.OK(t, err)
+	all.EndWith(t)
+	c := &cluster{cli: cli{t, env, all.Addresses()[0]}, all: all, master: &role{all.Masters()[0], t}, worker: &role{all.Workers()[0], t}}
+	must.OK(t, all.Start(bounded(t)))
 	c.run(append([]string{"ufs", "add", "/", s.URI("")}, s.options...)...)
 	c.run("status", "--wait", patience.String())
-	c.mount.start()
-	c.mount.ready()
+	c.mount = c.startMount()
 	return c
 }
 
-func (c *cluster) point() string { return c.mount.args[0] }
+// startMount starts another mount of the cluster.
+func (c *cluster) startMount(flags ...string) *role {
+	c.t.Helper()
+	p, err := c.all.AddMount(flags...)
+	must.OK(c.t, err)
+	must.OK(c.t, p.Launch(bounded(c.t)))
+	return &role{p, c.t}
+}
+
+func (c *cluster) point() string { return c.mount.Point() }
 
 func (c *cluster) roles() []*role { return []*role{c.master, c.worker, c.mount} }
 
-func (c *cluster) cleanup() {
-	for _, r := range slices.Backward(c.roles()) {
-		r.kill()
-	}
-	_ = unix.Unmount(c.point(), unix.MNT_DETACH) // what a killed mount left
-	if !c.t.Failed() {
-		return
-	}
-	for _, r := range c.roles() {
-		if r.stderr != nil {
-			c.t.Logf("stderr of the last %s:\n%s", r.name, r.stderr)
-		}
-	}
-}
-
 // start starts the process and does not wait for it.
 func (r *role) start() {
-	r.c.t.Helper()
-	args := append([]string{binary, r.name}, r.args...)
-	for flag := range r.listens {
-		addr := "127.0.0.1:0"
-		if r.keepPorts && r.chosen != nil {
-			addr = r.chosen[flag]
-		}
-		args = append(args, flag, addr)
-	}
-	if err := os.Remove(filepath.Join(r.dataDir, "addresses.json")); err != nil && !errors.Is(err, os.ErrNotExist) {
-		r.c.t.Fatal(err)
-	}
-	env := r.c.env
-	if r.c.masters != "" {
-		env = append(slices.Clone(env), "MILLRACE_MASTERS="+r.c.masters)
-	}
-	if err := r.launch(args, env, nil); err != nil {
-		r.c.t.Fatal(err)
-	}
+	r.t.Helper()
+	must.OK(r.t, r.Start())
 }
 
 // ready waits until the process says so.
 func (r *role) ready() {
-	r.c.t.Helper()
-	eventually(r.c.t, r.name+" is ready", func() error {
-		if !r.running() {
-			return fmt.Errorf("%w; its stderr:\n%s", r.child.Ended(), r.stderr)
-		}
-		chosen := map[string]string{}
-		for flag, name := range r.listens {
-			addr, err := addressOf(r.dataDir, r.name, name)
-			if err != nil {
-				return err
-			}
-			chosen[flag] = addr
-		}
-		r.chosen, r.ports = chosen, slices.Collect(maps.Values(chosen))
-		return r.readyz(r.c.t.Context())
-	})
-}
-
-func (r *role) readyz(ctx context.Context) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+r.chosen["--http-listen"]+"/readyz", http.NoBody)
-	if err != nil {
-		return err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err == nil && resp.StatusCode != http.StatusOK {
-		err = errors.New(trim(string(text)))
-	}
-	return err
+	r.t.Helper()
+	must.OK(r.t, r.Ready(bounded(r.t)))
 }
 
 // stop ends the process by SIGTERM and requires that it ends cleanly.
 func (r *role) stop() {
-	r.c.t.Helper()
-	if err := r.terminate(); err != nil {
-		r.c.t.Fatalf("%s %v", r.name, err)
+	r.t.Helper()
+	must.OK(r.t, r.Terminate(patience))
+}
+
+// movePorts gives a worker other ports from its next start on.
+func (r *role) movePorts() {
+	r.t.Helper()
+	for _, name := range []string{"grpc", "data", "http"} {
+		address, err := harness.FreeAddress(r.t.Context(), "127.0.0.1:0")
+		must.OK(r.t, err)
+		r.Rebind(name, address)
 	}
+}
+
+// metric returns the value of a series of the process; 0 if it has none.
+func (r *role) metric(series string) int64 {
+	r.t.Helper()
+	n, err := r.Metric(r.t.Context(), series)
+	if err != nil && !strings.Contains(err.Error(), "there is no metric") {
+		r.t.Fatal(err)
+	}
+	return int64(n)
 }
 
 // readAll reads every object through the mount and compares it.

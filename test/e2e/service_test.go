@@ -130,7 +130,7 @@ func TestRolesAsServices(t *testing.T) {
 		m.hears("READY=1")
 	}
 	for _, r := range c.roles() {
-		if err := syscall.Kill(r.child.PID(), syscall.SIGHUP); err != nil {
+		if err := syscall.Kill(r.PID(), syscall.SIGHUP); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -139,8 +139,8 @@ func TestRolesAsServices(t *testing.T) {
 	for _, r := range slices.Backward(c.roles()) {
 		r.stop() // which is no clean end of one that SIGHUP has ended
 		m.hears("STOPPING=1")
-		if strings.Contains(r.stderr.String(), "hangup") {
-			t.Errorf("%s: %s", r.name, r.stderr)
+		if strings.Contains(r.Log(), "hangup") {
+			t.Errorf("%s: %s", r.Name, r.Log())
 		}
 	}
 }

@@ -23,7 +23,7 @@ func TestUnmountedByHand(t *testing.T) {
 	}
 	var again []string
 	eventually(t, "up says how to mount again", func() error {
-		found := regexp.MustCompile(`mount_again="millrace (.*?)"`).FindStringSubmatch(u.stderr.String())
+		found := regexp.MustCompile(`mount_again="millrace (.*?)"`).FindStringSubmatch(u.Log())
 		if found == nil {
 			return os.ErrNotExist
 		}

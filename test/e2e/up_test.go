@@ -67,8 +67,8 @@ func TestUpWithDefaults(t *testing.T) {
 					t.Errorf("%d memory tiers for %d workers", n, c.workers)
 				}
 				u.stop()
-				if strings.Contains(u.stderr.String(), "level=WARN") {
-					t.Errorf("it warns:\n%s", u.stderr)
+				if strings.Contains(u.Log(), "level=WARN") {
+					t.Errorf("it warns:\n%s", u.Log())
 				}
 				u.args = append(u.args, "--master-port="+portOf(t, u.masters)) // where its worker looks for it
 			}
@@ -86,8 +86,8 @@ func TestNothingBelow(t *testing.T) {
 		u.args = []string{u.cacheOption("64MiB")}
 		u.start()
 		u.stop()
-		if strings.Contains(u.stderr.String(), "the under-store is empty") != warns {
-			t.Errorf("of %s it says:\n%s", u.uri, u.stderr)
+		if strings.Contains(u.Log(), "the under-store is empty") != warns {
+			t.Errorf("of %s it says:\n%s", u.uri, u.Log())
 		}
 	}
 	_, err := (&cli{t: t, env: s.env()}).try("up", "s3://My_Bucket", "--data-dir", filepath.Join(t.TempDir(), "d"), "--random-ports")

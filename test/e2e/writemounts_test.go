@@ -60,7 +60,7 @@ func TestMountEndsUnderWriters(t *testing.T) {
 	}
 	s.fails(f.Close(), unix.ENOTCONN)
 	s.ok(s.stores("stopped", "old"))
-	if !strings.Contains(s.up.stderr.String(), "path=/stopped") {
+	if !strings.Contains(s.up.Log(), "path=/stopped") {
 		t.Error("the log does not name the file")
 	}
 }

@@ -15,9 +15,6 @@ import (
 
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
-	"golang.org/x/sys/unix"
-
-	"millrace/launch/process"
 )
 
 // site is a directory in a writable mount, and a way to the under-store past Millrace.
@@ -71,17 +68,7 @@ func onEachStore(t *testing.T, cases map[string]func(*site), args ...string) {
 // mountAgain returns the same directory in another mount of the cluster.
 func (s *site) mountAgain(options string, args ...string) *site {
 	s.t.Helper()
-	point, data := s.t.TempDir(), s.t.TempDir()
-	program := process.Program{Binary: binary, Env: s.up.env, Masters: []string{s.up.masters}}
-	role, err := program.Start(s.t.Context(), "mount", process.MountDir(data, point), s.t.Output(),
-		append([]string{point, "--data-dir", data, "--http-listen", "127.0.0.1:0", "-o", options}, args...)...)
-	s.ok(err)
-	s.t.Cleanup(func() {
-		if err := role.Terminate(patience); err != nil {
-			s.t.Error(err)
-			_ = unix.Unmount(point, unix.MNT_DETACH) // what a killed process left
-		}
-	})
+	point := s.up.addMount(s.t, append([]string{"-o", options}, args...)...)
 	other := *s
 	other.up = &up{cli: s.up.cli, mountPoint: point}
 	return &other

@@ -23,7 +23,7 @@ func TestLogExplainsWhatIsUnsupported(t *testing.T) {
 		s.fails(os.Rename(s.path(d), s.path("moved")), unix.EXDEV)
 	}
 	s.up.stop()
-	log := strings.Split(s.up.stderr.String(), "\n")
+	log := strings.Split(s.up.Log(), "\n")
 	for op, want := range map[string][]string{
 		"chmod":              {"path=/first/f", "keeps no modes", "without effect"},
 		"chown":              {"path=/first/f", "keeps no owners", "without effect"},

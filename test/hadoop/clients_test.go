@@ -18,8 +18,8 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
-	"millrace/test/cluster"
 	"millrace/test/hadoop"
+	"millrace/test/harness"
 )
 
 // TestPut is the gate's run of the real client, which makes directories, writes, and renames.
@@ -76,7 +76,7 @@ func TestSlowOperationsOutlastTheReadTimeout(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
 	const timeout = 20 * time.Second
-	s := newSite(t, func(cfg *cluster.Config) { cfg.Env = append(cfg.Env, testmode.DefaultTimers()...) })
+	s := newSite(t, func(cfg *harness.Config) { cfg.Env = append(cfg.Env, testmode.DefaultTimers()...) })
 	s.run(t, "ufs", "add", "/", "file://"+localTree(t, map[string][]byte{"f": random(1000)}))
 	j := newJava(t, hadoop.Shell, map[string]string{"dfs.webhdfs.socket.read-timeout": timeout.String()})
 	must.OK(t, s.Workers()[0].Pause())

@@ -15,8 +15,8 @@ import (
 
 	"millrace/internal/must"
 	"millrace/internal/testenv"
-	"millrace/test/cluster"
 	"millrace/test/hadoop"
+	"millrace/test/harness"
 )
 
 const waitTimeout = 2 * time.Minute
@@ -40,23 +40,23 @@ func bounded(t *testing.T) context.Context {
 
 // site is a cluster with a gateway beside each worker. It is the caller of the first one.
 type site struct {
-	*cluster.Cluster
+	*harness.Cluster
 	caller
 
-	gateways []*cluster.Process
+	gateways []*harness.Process
 }
 
 // newSite starts one with gateway.write_uids = [4001]. change may be nil.
-func newSite(t *testing.T, change func(*cluster.Config)) *site {
+func newSite(t *testing.T, change func(*harness.Config)) *site {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "hadoop") //nolint:usetesting // the paths of sockets must be short
 	must.OK(t, err)
-	cfg := cluster.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Cache: "512MiB", Env: []string{"AWS_EC2_METADATA_DISABLED=true"}}
+	cfg := harness.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Cache: "512MiB", Env: []string{"AWS_EC2_METADATA_DISABLED=true"}}
 	if change != nil {
 		change(&cfg)
 	}
 	s := &site{}
-	s.Cluster, err = cluster.New(cfg)
+	s.Cluster, err = harness.New(cfg)
 	must.OK(t, err)
 	t.Cleanup(func() {
 		must.OK(t, s.Close())
@@ -79,7 +79,7 @@ func newSite(t *testing.T, change func(*cluster.Config)) *site {
 }
 
 // newNativeSite has a native under-store at the root.
-func newNativeSite(t *testing.T, change func(*cluster.Config)) *site {
+func newNativeSite(t *testing.T, change func(*harness.Config)) *site {
 	t.Helper()
 	s := newSite(t, change)
 	s.run(t, "ufs", "add", "/", "native:", "--ufs-opt", "copies=1")
@@ -90,7 +90,7 @@ func newNativeSite(t *testing.T, change func(*cluster.Config)) *site {
 func newBucketSite(t *testing.T) (*site, *testenv.Bucket) {
 	t.Helper()
 	b := testenv.StartS3(t).Bucket(t, "bucket")
-	s := newSite(t, func(cfg *cluster.Config) { cfg.Env = append(cfg.Env, b.S3.Env()...) })
+	s := newSite(t, func(cfg *harness.Config) { cfg.Env = append(cfg.Env, b.S3.Env()...) })
 	b.Put(t, "readonly/f", []byte("old"))
 	s.run(t, "ufs", "add", "/readonly", b.URI("readonly"))
 	s.run(t, "ufs", "add", "/through", b.URI("through"), "--ufs-opt", "write=through")

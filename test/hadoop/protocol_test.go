@@ -16,7 +16,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 // everywhere holds on each kind of writable under-store, whose path replaces @.
@@ -230,7 +230,7 @@ func TestReadersGoWhereTheBytesAre(t *testing.T) {
 	t.Parallel()
 	dir := localTree(t, map[string][]byte{"f": []byte("bytes")})
 	// An OPEN reads one byte. A local copy or a hedge would then give the other host the file too.
-	s := newSite(t, func(cfg *cluster.Config) {
+	s := newSite(t, func(cfg *harness.Config) {
 		cfg.Workers, cfg.Hosts, cfg.Env = 2, true, append(cfg.Env, "MILLRACE_CLIENT_HEDGE_SHARE=0")
 	})
 	s.run(t, "ufs", "add", "/", "file://"+dir, "--ufs-opt", "placement=spread")
@@ -245,7 +245,7 @@ func TestReadersGoWhereTheBytesAre(t *testing.T) {
 		hosts = answer.BlockLocations.BlockLocation[0].Hosts
 		return len(hosts) > 0
 	})
-	i := slices.IndexFunc(s.gateways, func(g *cluster.Process) bool { return len(hosts) == 1 && g.Address("webhdfs") == hosts[0]+":7791" })
+	i := slices.IndexFunc(s.gateways, func(g *harness.Process) bool { return len(hosts) == 1 && g.Address("webhdfs") == hosts[0]+":7791" })
 	if i < 0 {
 		t.Fatalf("the hosts are %v", hosts)
 	}

@@ -18,8 +18,8 @@ import (
 	"millrace/internal/security"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
-	"millrace/test/cluster"
 	"millrace/test/hadoop"
+	"millrace/test/harness"
 )
 
 func TestCallersWithoutSecurity(t *testing.T) {
@@ -61,7 +61,7 @@ type secureSite struct {
 
 func newSecureSite(t *testing.T) (s secureSite) {
 	t.Helper()
-	s.site = newNativeSite(t, func(cfg *cluster.Config) { cfg.Secure = true })
+	s.site = newNativeSite(t, func(cfg *harness.Config) { cfg.Secure = true })
 	s.authority = filepath.Join(s.AdminDir(), security.AuthorityFile)
 	s.run(t, "mkdir", "-p", "/home/ann", "/home/bob")
 	s.run(t, "access", "grant", "ann", "write", "/home/ann")

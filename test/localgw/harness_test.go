@@ -15,7 +15,7 @@ import (
 	"millrace/gateway/local/localtest"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 // patience bounds every wait for something that must happen.
@@ -35,7 +35,7 @@ func buildAndRun(m *testing.M) int {
 
 // site is a cluster with a gateway.
 type site struct {
-	*cluster.Cluster
+	*harness.Cluster
 
 	sdk    *client.Client
 	source string // the directory that is bound at /
@@ -46,9 +46,9 @@ type site struct {
 // worker's configuration.
 func newSite(tb testing.TB, cache string, options ...string) *site {
 	tb.Helper()
-	c, err := cluster.New(cluster.Config{Binary: binary, Dir: tb.TempDir(), Masters: 1, Workers: 1, Cache: cache})
+	c, err := harness.New(harness.Config{Binary: binary, Dir: tb.TempDir(), Masters: 1, Workers: 1, Cache: cache})
 	must.OK(tb, err)
-	tb.Cleanup(func() { must.OK(tb, c.Close()) })
+	c.EndWith(tb)
 	ctx, cancel := context.WithTimeout(tb.Context(), patience)
 	defer cancel()
 	must.OK(tb, c.Start(ctx))

@@ -23,7 +23,7 @@ import (
 	"millrace/internal/access"
 	"millrace/internal/rpcerr"
 	"millrace/internal/testenv"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 // localUser is a user of this host who tries a cluster without security.
@@ -53,7 +53,7 @@ func (u localUser) command(ctx context.Context, line string) error {
 	return nil
 }
 
-func (u localUser) request(ctx context.Context, p *cluster.Process, method, page string) error {
+func (u localUser) request(ctx context.Context, p *harness.Process, method, page string) error {
 	r, err := http.NewRequestWithContext(ctx, method, "http://"+p.Address("http")+page, nil)
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func (u localUser) request(ctx context.Context, p *cluster.Process, method, page
 	return err
 }
 
-func (u localUser) call(ctx context.Context, p *cluster.Process, method string) error {
+func (u localUser) call(ctx context.Context, p *harness.Process, method string) error {
 	cc, err := grpc.NewClient(p.Address("grpc"), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return u.dial(ctx, "tcp", address) }))
 	if err != nil {

@@ -61,7 +61,7 @@ func TestEveryChangeByEveryWayIn(t *testing.T) {
 	defer cancel()
 	s := newSecuredSite(ctx, t, "--ufs-opt", "write=through")
 	names := []string{"sdk", "command", "mount", "socket", "s3"}
-	must.OK(t, s.sdk.Grant(ctx, client.Grant{Name: "gw", Level: "write", Path: "/"}))
+	must.OK(t, s.sdk.Grant(ctx, client.Grant{Name: "gateway-0", Level: "write", Path: "/"}))
 	for _, name := range names {
 		for _, f := range []string{"own/f", "own/1", "own/2", "own/3", "own/4", "other/f", "own/other/f"} {
 			s.write(t, name+"/"+f, f, 10)
@@ -81,8 +81,8 @@ func TestEveryChangeByEveryWayIn(t *testing.T) {
 	audit, err := os.ReadFile(filepath.Join(s.Masters()[0].DataDir(), "audit.log"))
 	must.OK(t, err)
 	for removed, who := range map[string]string{
-		"/sdk/own/1": `"client/ann","from"`, "/socket/own/1": `"gateway/gw","for":"ann"`,
-		"/s3/own/1": `"gateway/gw","for":"ann"`, "/s3/own/2": `"gateway/gw","for":"ann"`,
+		"/sdk/own/1": `"client/ann","from"`, "/socket/own/1": `"gateway/gateway-0","for":"ann"`,
+		"/s3/own/1": `"gateway/gateway-0","for":"ann"`, "/s3/own/2": `"gateway/gateway-0","for":"ann"`,
 	} {
 		before, _, _ := strings.Cut(string(audit), `"target":"remove `+removed+`"`)
 		says(t, before[strings.LastIndex(before, "\n")+1:], `"who":`+who)

@@ -23,11 +23,8 @@ import (
 
 	"millrace/client"
 	"millrace/internal/must"
-	"millrace/internal/security"
-	"millrace/internal/security/securitytest"
 	"millrace/internal/testenv"
-	"millrace/launch/process"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 const securedSize = 200_000
@@ -45,19 +42,19 @@ type securedSite struct {
 
 func newSecuredSite(ctx context.Context, t *testing.T, ufsFlags ...string) *securedSite {
 	t.Helper()
-	s := &securedSite{site: site{source: t.TempDir()}, dir: t.TempDir(), keys: map[string]client.Token{}}
+	s := &securedSite{site: site{source: t.TempDir()}, keys: map[string]client.Token{}}
 	for _, name := range []string{"a/f", "b/f"} {
 		s.write(t, name, name, securedSize)
 	}
 	var err error
-	s.Cluster, err = cluster.New(cluster.Config{Binary: binary, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "256MiB", Secure: true, LocalRoots: []string{s.source}})
+	s.Cluster, err = harness.New(harness.Config{Binary: binary, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "256MiB", Secure: true, LocalRoots: []string{s.source}})
 	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, s.Close()) })
+	s.EndWith(t)
 	must.OK(t, s.Start(ctx))
 	// New files are cached once they have settled.
 	s.run(t, append([]string{"ufs", "add", "/", "file://" + s.source, "--ufs-opt", "ttl=100ms"}, ufsFlags...)...)
 	s.run(t, "status", "--wait", patience.String())
-	for _, grant := range []string{"gw load /a", "gw load /b", "ann read /a", "ann load /a/f", "bob read /b"} {
+	for _, grant := range []string{"gateway-0 load /a", "gateway-0 load /b", "ann read /a", "ann load /a/f", "bob read /b"} {
 		s.run(t, strings.Fields("access grant "+grant)...)
 	}
 	for _, name := range []string{"ann", "bob"} {
@@ -69,20 +66,12 @@ func newSecuredSite(ctx context.Context, t *testing.T, ufsFlags ...string) *secu
 	must.OK(t, err)
 	t.Cleanup(func() { s.sdk.Close() })
 
-	certificates := filepath.Join(s.dir, "security")
-	must.OK(t, s.Authority.Issue(certificates, security.Gateway, "gw", securitytest.Life))
-	log, err := os.Create(filepath.Join(s.dir, "log"))
+	g, err := s.AddGateway(s.Workers()[0], "")
 	must.OK(t, err)
-	defer log.Close()
-	g, err := process.Program{Binary: binary, Masters: s.Addresses(), Env: []string{
-		"MILLRACE_SECURITY_MODE=required", "MILLRACE_SECURITY_DIR=" + certificates, "MILLRACE_CLUSTER_LOG_LEVEL=debug",
-		fmt.Sprintf("MILLRACE_SECURITY_LOCAL_USERS=%d=ann", os.Geteuid()), "MILLRACE_GATEWAY_S3_BUCKETS=all=/",
-	}}.Start(ctx, "gateway", s.dir, log, "--data-dir", s.dir, "--s3-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err, s.file(t, "log"))
-	}
+	g.Setenv("MILLRACE_CLUSTER_LOG_LEVEL=debug", fmt.Sprintf("MILLRACE_SECURITY_LOCAL_USERS=%d=ann", os.Geteuid()), "MILLRACE_GATEWAY_S3_BUCKETS=all=/")
+	must.OK(t, g.Launch(ctx))
 	t.Cleanup(func() { must.OK(t, g.Terminate(patience)) })
-	s.socket, s.address = g.Address("unix"), g.Address("s3")
+	s.dir, s.socket, s.address = g.Dir, filepath.Join(g.Dir, "sock"), g.Address("s3")
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(s.file(t, "security/ca.crt")))
 	s.web = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}}
@@ -133,7 +122,7 @@ func TestWhoMayReadAIsRefusedB(t *testing.T) {
 	s := newSecuredSite(ctx, t)
 	// The gateway has the entry and the descriptor of /b/f before ann asks.
 	var hidden *client.Entry
-	must.OK(t, cluster.Until(ctx, func() (err error) {
+	must.OK(t, harness.Until(ctx, func() (err error) {
 		must.OK(t, getObject(ctx, s.s3As("bob", "https"), "b/f"))
 		if hidden, err = s.sdk.Stat(ctx, "/b/f", client.StatOptions{WithTicket: true, WithCached: true}); err == nil && hidden.CachedBytes < securedSize {
 			err = client.ErrNotCached
@@ -147,7 +136,7 @@ func TestWhoMayReadAIsRefusedB(t *testing.T) {
 	t.Run("socket", func(t *testing.T) { s.refusesBySocket(t, hidden) })
 	t.Run("Python", s.refusesByPython)
 
-	must.OK(t, cluster.Until(ctx, func() error {
+	must.OK(t, harness.Until(ctx, func() error {
 		if got := fmt.Sprint(getObject(ctx, s.s3As("bob", "https"), "b/f")); !strings.Contains(got, "InvalidAccessKeyId") {
 			return fmt.Errorf("with a revoked key: %s", got)
 		}

@@ -81,7 +81,7 @@ func TestDebugCollectsEverythingButSecrets(t *testing.T) {
 	h.run(t, "ufs", "add", "/"+token, "s3://other", "--ufs-opt", "endpoint="+other.Endpoint,
 		"--ufs-opt", "access_key_env=PLAIN_NAME", "--ufs-opt", "secret_key_env=PLAIN_NAME")
 	h.run(t, "load", "/small")
-	must.OK(t, os.WriteFile(h.data+"/log", []byte("panic: https://ann:"+inURL+"@host/ "+ofFile+"\n"), 0o600))
+	must.OK(t, os.WriteFile(h.Data+"/log", []byte("panic: https://ann:"+inURL+"@host/ "+ofFile+"\n"), 0o600))
 	metrics, err := fetch(h.address(t, "worker", "http"), "/metrics")
 	must.OK(t, err)
 	for _, secret := range []string{ofDaemon, ofFile, ofOption, token} {
@@ -91,7 +91,7 @@ func TestDebugCollectsEverythingButSecrets(t *testing.T) {
 	}
 
 	file := filepath.Join(dir, "report.tar.gz")
-	h.run(t, "debug", file, "--data-dir", h.data, "--cpu-profile", "1s")
+	h.run(t, "debug", file, "--data-dir", h.Data, "--cpu-profile", "1s")
 	files := unpack(t, read(t, file))
 	for name, content := range files {
 		for _, secret := range []string{ofDaemon, ofFile, ofOption, inURL, token, h.bucket.S3.SecretKey} {
@@ -119,7 +119,7 @@ func TestDebugCollectsEverythingButSecrets(t *testing.T) {
 
 	must.OK(t, h.Terminate(patience))
 	h.tool.Env = append(h.tool.Env, "MILLRACE_CLIENT_RETRY_FOR=100ms")
-	files = unpack(t, h.run(t, "debug", "-", "--data-dir", h.data))
+	files = unpack(t, h.run(t, "debug", "-", "--data-dir", h.Data))
 	files.has(t, "missing.txt", "the cluster: ")
-	files.has(t, "host/logs"+h.data+"/log.txt", "panic: https://REDACTED@host/ REDACTED")
+	files.has(t, "host/logs"+h.Data+"/log.txt", "panic: https://REDACTED@host/ REDACTED")
 }

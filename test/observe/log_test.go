@@ -12,7 +12,7 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 	t.Parallel()
 	h := up(t, nil, "--num-workers", "1", "--log-format", "json")
 	h.run(t, "log-level", "debug", "--only", "worker", "--for", "1h")
-	out := h.run(t, "log-level", "--data-dir", h.data)
+	out := h.run(t, "log-level", "--data-dir", h.Data)
 	if !regexp.MustCompile(`^ROLE.*\ngateway .* info +-\nmaster .* info +-\nmount .* info +-\nworker .* debug +2.*\n$`).MatchString(out) {
 		t.Errorf("want only the worker at debug, for a time:\n%s", out)
 	}
@@ -29,8 +29,8 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 	}
 
 	must.OK(t, h.Terminate(patience))
-	awaitObject(t, h.stderr, "instance", "worker-0", "level", "DEBUG", "msg", "role stops")
-	for _, line := range objects(t, h.stderr) {
+	awaitObject(t, h.LogFile(), "instance", "worker-0", "level", "DEBUG", "msg", "role stops")
+	for _, line := range objects(t, h.LogFile()) {
 		if line["level"] == "DEBUG" && line["instance"] != "worker-0" {
 			t.Errorf("another process logs at debug: %v", line)
 		}

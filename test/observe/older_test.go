@@ -7,7 +7,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 func TestWorkerOfTheFirstRelease(t *testing.T) {
@@ -17,7 +17,7 @@ func TestWorkerOfTheFirstRelease(t *testing.T) {
 	released, err := testenv.FirstRelease.Binary(t.Context())
 	must.OK(t, err)
 	bucket := newBucket(t)
-	c, err := cluster.New(cluster.Config{
+	c, err := harness.New(harness.Config{
 		Binary: binary, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "256MiB",
 		Env: slices.Concat(bucket.S3.Env(), []string{"HOME=" + t.TempDir()}),
 	})
@@ -36,7 +36,7 @@ func TestWorkerOfTheFirstRelease(t *testing.T) {
 
 	events := follow(t, mount.Point(), "-o", "json")
 	read(t, mount.Point()+"/big")
-	awaitObject(t, events.stdout, "path", "/big", "result", "ok", "source", "worker")
+	awaitObject(t, events.StdoutFile(), "path", "/big", "result", "ok", "source", "worker")
 	spans.await(t, "> millrace-mount: request read$")
 
 	out, err := c.Run(bounded(t), "debug", "-", "--only", "worker", "--cpu-profile", "0s")

@@ -17,6 +17,7 @@ import (
 
 	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/launch/process"
 )
 
 const (
@@ -81,9 +82,9 @@ func startPrometheus(t *testing.T, targets []string) (p prometheus) {
 	dir := t.TempDir()
 	config := fmt.Sprintf("scrape_configs: [{job_name: millrace, scrape_interval: 1s, static_configs: [{targets: ['%s']}]}]", strings.Join(targets, "', '"))
 	must.OK(t, os.WriteFile(filepath.Join(dir, "config.yml"), []byte(config), 0o600))
-	r := start(t, tool(t, "prometheus", "--config.file="+dir+"/config.yml", "--storage.tsdb.path="+dir+"/data", "--web.listen-address=127.0.0.1:0"))
+	r := start(t, process.Program{Binary: testenv.Tool(t, "prometheus")}, "--config.file="+dir+"/config.yml", "--storage.tsdb.path="+dir+"/data", "--web.listen-address=127.0.0.1:0")
 	must.OK(t, r.Until(bounded(t), func() error {
-		found := matches(`address=(127\.0\.0\.1:[1-9]\d*)\s`, read(t, r.stderr))
+		found := matches(`address=(127\.0\.0\.1:[1-9]\d*)\s`, read(t, r.LogFile()))
 		if len(found) == 0 {
 			return errors.New("the server does not listen")
 		}

@@ -1,7 +1,6 @@
 package observe
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -18,7 +17,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/launch/process"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 	"millrace/test/hosts"
 )
 
@@ -57,7 +56,7 @@ func bounded(t *testing.T) context.Context {
 
 func eventually(t *testing.T, condition func() error) {
 	t.Helper()
-	must.OK(t, cluster.Until(bounded(t), condition))
+	must.OK(t, harness.Until(bounded(t), condition))
 }
 
 func read(t *testing.T, name string) string {
@@ -112,46 +111,34 @@ func awaitObject(t *testing.T, name string, pairs ...any) (found map[string]any)
 	return found
 }
 
-// running is a process whose output goes to files. It ends with the test.
-type running struct {
-	process.Role
-
-	stdout, stderr string
-}
-
-func start(t *testing.T, cmd *exec.Cmd) *running {
+// endCleanly requires that a process which still runs when the test ends stops cleanly.
+func endCleanly(t *testing.T, p *harness.Process) {
 	t.Helper()
-	dir := t.TempDir()
-	r := &running{stdout: filepath.Join(dir, "stdout"), stderr: filepath.Join(dir, "stderr")}
-	stdout, err := os.Create(r.stdout)
-	must.OK(t, err)
-	defer stdout.Close()
-	stderr, err := os.Create(r.stderr)
-	must.OK(t, err)
-	defer stderr.Close()
-	cmd.Stdout, cmd.Stderr = stdout, stderr
-	must.OK(t, r.Start(cmd))
+	p.EndWith(t)
 	t.Cleanup(func() {
-		if r.Running() {
-			if err := r.Terminate(patience); err != nil {
-				t.Errorf("%v: %v", cmd, err)
-			}
-		}
-		if t.Failed() {
-			t.Logf("%v:\n%s", cmd, read(t, r.stderr))
+		if p.Running() {
+			must.OK(t, p.Terminate(patience))
 		}
 	})
-	return r
+}
+
+// start starts a command, which ends with the test.
+func start(t *testing.T, program process.Program, args ...string) *harness.Process {
+	t.Helper()
+	p := harness.NewProcess(filepath.Base(program.Binary), t.TempDir(), program, args...)
+	endCleanly(t, p)
+	must.OK(t, p.Start())
+	return p
 }
 
 // host is a `millrace up` with a mount of a bucket, which has the objects big and small.
 type host struct {
-	*running
+	*harness.Up
 
-	tool        process.Program // has none of the environment of `up`
-	data, point string
-	bucket      *testenv.Bucket
-	proxy       *testenv.CountingProxy
+	tool   process.Program // has none of the environment of `up`
+	point  string
+	bucket *testenv.Bucket
+	proxy  *testenv.CountingProxy
 }
 
 const bigSize = 3 << 20
@@ -168,45 +155,30 @@ func newBucket(t *testing.T) *testenv.Bucket {
 func up(t *testing.T, env []string, flags ...string) *host {
 	t.Helper()
 	dir := t.TempDir()
-	h := &host{data: filepath.Join(dir, "data"), point: filepath.Join(dir, "mnt"), bucket: newBucket(t)}
+	h := &host{point: filepath.Join(dir, "mnt"), bucket: newBucket(t)}
 	h.proxy = testenv.Proxy(t, h.bucket.S3.Endpoint)
 	h.tool = process.Program{Binary: binary, Env: []string{"HOME=" + dir}}
-	cmd := h.command(t, append([]string{
-		"up", h.bucket.URI(""), h.point, "--data-dir", h.data, "--random-ports", "--memory", "0",
-		"--ufs-opt", "endpoint=" + h.proxy.Endpoint,
-	}, flags...)...)
-	cmd.Env = slices.Concat(cmd.Env, h.bucket.S3.Env(), env)
-	h.running = start(t, cmd)
-	must.OK(t, h.Until(bounded(t), func() error {
-		if !strings.HasPrefix(read(t, h.stdout), "ready") {
-			return fmt.Errorf("%s is not ready", h.point)
-		}
-		return nil
-	}))
-	h.tool.Masters = []string{h.address(t, "master", "grpc")}
+	program := process.Program{Binary: binary, Env: slices.Concat(h.tool.Env, h.bucket.S3.Env(), env)}
+	h.Up = harness.NewUp(program, dir, h.bucket.URI(""), h.point, append([]string{"--ufs-opt", "endpoint=" + h.proxy.Endpoint}, flags...)...)
+	endCleanly(t, h.Process)
+	must.OK(t, h.Launch(bounded(t)))
+	h.tool.Masters = []string{h.Masters}
 	return h
-}
-
-func (h *host) command(t *testing.T, args ...string) *exec.Cmd {
-	t.Helper()
-	return h.tool.Command(context.WithoutCancel(t.Context()), args...)
 }
 
 func (h *host) address(t *testing.T, role, name string) string {
 	t.Helper()
-	addresses, err := process.Addresses(h.data, role)
+	address, err := h.Lookup(role, name)
 	must.OK(t, err)
-	return addresses[name]
+	return address
 }
 
 // run returns the output of a command that must succeed.
 func (h *host) run(t *testing.T, args ...string) string {
 	t.Helper()
-	var stdout, stderr bytes.Buffer
-	if err := h.tool.Run(bounded(t), &stdout, &stderr, args...); err != nil {
-		t.Fatalf("%v\n%s", err, &stderr)
-	}
-	return stdout.String()
+	out, err := harness.Run(bounded(t), h.tool, args...)
+	must.OK(t, err)
+	return out
 }
 
 // shell runs a script in the mount.
@@ -226,9 +198,9 @@ func (h *host) refuses(t *testing.T, text string, args ...string) {
 }
 
 // follow starts `millrace trace`, and returns when that is attached.
-func follow(t *testing.T, args ...string) *running {
+func follow(t *testing.T, args ...string) *harness.Process {
 	t.Helper()
-	r := start(t, exec.Command(binary, append([]string{"trace"}, args...)...))
-	awaitText(t, r.stderr, "tracing ")
+	r := start(t, process.Program{Binary: binary}, append([]string{"trace"}, args...)...)
+	awaitText(t, r.LogFile(), "tracing ")
 	return r
 }

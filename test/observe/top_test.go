@@ -17,18 +17,18 @@ func TestTop(t *testing.T) {
 	t.Parallel()
 	h := up(t, nil)
 	h.tool.Env = append(h.tool.Env, "TERM=xterm")
-	top := start(t, h.command(t, "top", "-o", "json", "--interval", "200ms"))
-	awaitObject(t, top.stdout, "serving", true, "served_bytes_per_second", 0.0)
+	top := start(t, h.tool, "top", "-o", "json", "--interval", "200ms")
+	awaitObject(t, top.StdoutFile(), "serving", true, "served_bytes_per_second", 0.0)
 	h.run(t, "cat", "/big")
 	for _, rate := range []string{"served_bytes_per_second", "fetched_bytes_per_second", "page_misses_per_second"} {
 		eventually(t, func() error {
 			var cluster, worker float64
-			for _, frame := range objects(t, top.stdout) {
+			for _, frame := range objects(t, top.StdoutFile()) {
 				cluster += frame[rate].(float64)
 				worker += frame["workers"].([]any)[0].(map[string]any)[rate].(float64)
 			}
 			if cluster == 0 || worker == 0 {
-				return fmt.Errorf("no %s in:\n%s", rate, read(t, top.stdout))
+				return fmt.Errorf("no %s in:\n%s", rate, read(t, top.StdoutFile()))
 			}
 			return nil
 		})

@@ -20,7 +20,7 @@ import (
 
 	"millrace/internal/must"
 	"millrace/internal/testenv"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 func TestTraceNamesOperationsAndSources(t *testing.T) {
@@ -31,13 +31,13 @@ func TestTraceNamesOperationsAndSources(t *testing.T) {
 
 	read(t, h.point+"/small")
 	read(t, h.point+"/big")
-	miss := awaitObject(t, all.stdout, "op", "read", "path", "/big", "result", "ok", "source", "under-store")
+	miss := awaitObject(t, all.StdoutFile(), "op", "read", "path", "/big", "result", "ok", "source", "under-store")
 	if miss["seconds"].(float64) <= 0 || miss["length"].(float64) <= 0 || miss["worker"] == nil || miss["trace_id"] != nil {
 		t.Errorf("a miss: %v", miss)
 	}
-	awaitObject(t, all.stdout, "op", "release", "path", "/big")
-	awaitText(t, reads.stdout, "under-store")
-	if text := read(t, reads.stdout); regexp.MustCompile(`small|open|lookup`).MatchString(text) {
+	awaitObject(t, all.StdoutFile(), "op", "release", "path", "/big")
+	awaitText(t, reads.StdoutFile(), "under-store")
+	if text := read(t, reads.StdoutFile()); regexp.MustCompile(`small|open|lookup`).MatchString(text) {
 		t.Errorf("want only reads of big:\n%s", text)
 	}
 
@@ -50,21 +50,21 @@ func TestTraceNamesOperationsAndSources(t *testing.T) {
 		defer f.Close()
 		_, err = f.Read(make([]byte, 4096))
 		must.OK(t, err)
-		if !regexp.MustCompile(`local-file\S* +/warm`).MatchString(read(t, table.stdout)) {
+		if !regexp.MustCompile(`local-file\S* +/warm`).MatchString(read(t, table.StdoutFile())) {
 			return errors.New("no read of warm came from a local file")
 		}
 		return nil
 	})
 
 	_, _ = os.Stat(h.point + "/odd\n\x1b")
-	awaitObject(t, all.stdout, "op", "lookup", "path", "/odd\n\x1b", "result", "ENOENT")
-	awaitText(t, table.stdout, `"/odd\n\x1b"`)
+	awaitObject(t, all.StdoutFile(), "op", "lookup", "path", "/odd\n\x1b", "result", "ENOENT")
+	awaitText(t, table.StdoutFile(), `"/odd\n\x1b"`)
 	_, _ = os.Stat(h.point + "/\xff")
-	awaitObject(t, all.stdout, "path_base64", "L/8=")
+	awaitObject(t, all.StdoutFile(), "path_base64", "L/8=")
 
-	h.refuses(t, "not in a mount", "trace", h.data)
+	h.refuses(t, "not in a mount", "trace", h.Data)
 	h.refuses(t, "want one of", "trace", h.point, "--op", "raed")
-	t.Log(read(t, table.stdout))
+	t.Log(read(t, table.StdoutFile()))
 	must.OK(t, h.Terminate(patience)) // a trace does not keep the mount busy, and ends with it
 	eventually(t, func() error {
 		if slow.Running() || all.Running() || reads.Running() || table.Running() {
@@ -72,7 +72,7 @@ func TestTraceNamesOperationsAndSources(t *testing.T) {
 		}
 		return nil
 	})
-	if text := read(t, slow.stdout); text != "" {
+	if text := read(t, slow.StdoutFile()); text != "" {
 		t.Errorf("slower than an hour: %s", text)
 	}
 }
@@ -83,10 +83,10 @@ func TestTraceShowsWrites(t *testing.T) {
 	events := follow(t, h.point, "-o", "json")
 	h.shell(t, "mkdir d; (echo hello; echo hi) > d/a; mv d/a d/b; rm d/b")
 	for op, path := range map[string]string{"mkdir": "/d", "create": "/d/a", "flush": "/d/a", "unlink": "/d/b"} {
-		awaitObject(t, events.stdout, "op", op, "path", path, "result", "ok")
+		awaitObject(t, events.StdoutFile(), "op", op, "path", path, "result", "ok")
 	}
-	awaitObject(t, events.stdout, "op", "write", "path", "/d/a", "offset", 6.0, "length", 3.0)
-	awaitObject(t, events.stdout, "op", "rename", "path", "/d/a", "to", "/d/b", "result", "ok")
+	awaitObject(t, events.StdoutFile(), "op", "write", "path", "/d/a", "offset", 6.0, "length", 3.0)
+	awaitObject(t, events.StdoutFile(), "op", "rename", "path", "/d/a", "to", "/d/b", "result", "ok")
 }
 
 // collector receives spans by OTLP over HTTP.
@@ -162,7 +162,7 @@ func TestOneTraceFromMountToUnderStore(t *testing.T) {
 	read(t, h.point+"/big")
 	id := c.await(t, "^millrace-mount: mount read > millrace-mount: request read > "+
 		"millrace-worker: serve read > millrace-worker: fetch > millrace-worker: under-store read$")
-	awaitObject(t, events.stdout, "trace_id", id, "path", "/big", "source", "under-store")
+	awaitObject(t, events.StdoutFile(), "trace_id", id, "path", "/big", "source", "under-store")
 
 	h.proxy.Inject(func(r *http.Request, op string) testenv.Fault {
 		if op == testenv.OpGet && strings.HasSuffix(r.URL.Path, "/small") {
@@ -181,7 +181,7 @@ func TestSecureCluster(t *testing.T) {
 	t.Parallel()
 	bucket := newBucket(t)
 	spans, env := startCollector(t)
-	c, err := cluster.New(cluster.Config{
+	c, err := harness.New(harness.Config{
 		Binary: binary, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "256MiB", Hosts: true, Secure: true,
 		Env: slices.Concat(env, bucket.S3.Env(), []string{"HOME=" + t.TempDir()}),
 	})
@@ -193,7 +193,7 @@ func TestSecureCluster(t *testing.T) {
 		must.OK(t, err)
 		return out
 	}
-	add := func(p *cluster.Process, err error) *cluster.Process {
+	add := func(p *harness.Process, err error) *harness.Process {
 		must.OK(t, err)
 		must.OK(t, p.Start())
 		must.OK(t, p.Ready(bounded(t)))
@@ -210,8 +210,8 @@ func TestSecureCluster(t *testing.T) {
 	events := follow(t, mount.Point(), "-o", "json")
 	read(t, mount.Point()+"/small")
 	read(t, mount.Point()+"/big")
-	awaitObject(t, events.stdout, "path", "/small", "source", "cache")
-	awaitObject(t, events.stdout, "path", "/big", "source", "peer")
+	awaitObject(t, events.StdoutFile(), "path", "/small", "source", "cache")
+	awaitObject(t, events.StdoutFile(), "path", "/big", "source", "peer")
 	spans.await(t, `^millrace-mount: .* > millrace-worker: request \w+ > millrace-worker: serve \w+$`)
 
 	user, err := c.User(bounded(t), "ann")

@@ -18,7 +18,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/wait"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 var operations = flag.Int("operations", 1_000_000, "of each run of fsx")
@@ -56,7 +56,7 @@ func mount(t *testing.T, add []string, flushing bool) string {
 	short, err := os.MkdirTemp("/var/tmp", "posix") //nolint:usetesting // the paths of sockets must fit, and segments need a disk
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, os.RemoveAll(short)) })
-	c, err := cluster.New(cluster.Config{
+	c, err := harness.New(harness.Config{
 		Binary: os.Getenv("MILLRACE_BINARY"), Dir: short, Masters: 1, Workers: 1, Cache: "2GiB", MountTOML: "allow_other = true",
 	})
 	must.OK(t, err)
@@ -77,7 +77,7 @@ func mount(t *testing.T, add []string, flushing bool) string {
 	return m.Point()
 }
 
-func keepFlushing(t *testing.T, c *cluster.Cluster) {
+func keepFlushing(t *testing.T, c *harness.Cluster) {
 	var flusher sync.WaitGroup
 	t.Cleanup(flusher.Wait)
 	flusher.Go(func() {

@@ -21,7 +21,6 @@ import (
 
 	"millrace/internal/must"
 	"millrace/internal/testenv"
-	"millrace/launch/process"
 )
 
 // loadEnv makes this program send requests instead of running tests, so that what is
@@ -116,15 +115,15 @@ func BenchmarkFirst(b *testing.B) {
 		must.OK(b, err)
 		_ = job
 	}
-	addresses, err := process.Addresses(w.cluster.data, "gateway")
+	address, err := w.cluster.up.Lookup("gateway", "s3")
 	must.OK(b, err)
 	for _, pass := range []string{"first", "second"} {
 		cmd := exec.CommandContext(b.Context(), os.Args[0])
-		cmd.Env = append(os.Environ(), loadEnv+"="+fmt.Sprintln("http://"+addresses["s3"]+"/bucket/small/%05d", objects, 4, 0))
+		cmd.Env = append(os.Environ(), loadEnv+"="+fmt.Sprintln("http://"+address+"/bucket/small/%05d", objects, 4, 0))
 		cmd.Stderr = os.Stderr
-		before := cpuTimeOf(b, w.cluster.pid)
+		before := cpuTimeOf(b, w.cluster.up.PID())
 		must.OK(b, cmd.Run())
-		b.ReportMetric(float64((cpuTimeOf(b, w.cluster.pid)-before).Microseconds())/objects, pass+"-cpu-us/request")
+		b.ReportMetric(float64((cpuTimeOf(b, w.cluster.up.PID())-before).Microseconds())/objects, pass+"-cpu-us/request")
 	}
 }
 

@@ -14,11 +14,11 @@ import (
 
 	"millrace/client"
 	"millrace/gateway/s3"
-	"millrace/internal/child"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/launch/process"
+	"millrace/test/harness"
 )
 
 const patience = 60 * time.Second
@@ -56,8 +56,7 @@ type world struct {
 // cluster is a running `millrace up`.
 type cluster struct {
 	*client.Client
-	pid  int
-	data string // its data directory
+	up *harness.Up
 }
 
 // newWorld starts everything once the bucket has what fill puts into it.
@@ -82,40 +81,20 @@ func newWorldOn(t testing.TB, server *testenv.S3, fill func(*testenv.Bucket), up
 // startCluster runs `millrace up` until the test ends.
 func startCluster(t testing.TB, uri string, env []string, args ...string) cluster {
 	t.Helper()
-	dir := t.TempDir()
-	data := filepath.Join(dir, "data")
-	args = append([]string{"up", uri, "--data-dir", data, "--random-ports", "--memory", "0"}, args...)
-	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), binary, args...)
-	cmd.Env = append(os.Environ(), env...)
-	log := child.NewTail(16 << 10)
-	cmd.Stderr = log
-	stdout, w, err := os.Pipe()
-	must.OK(t, err)
-	defer stdout.Close()
-	cmd.Stdout = w
-	up, err := child.Start(cmd)
-	w.Close()
-	must.OK(t, err)
-	t.Cleanup(func() {
-		if err := up.Terminate(patience); err != nil {
-			t.Errorf("end the cluster: %v\n%s", err, log)
-		}
-	})
-	must.OK(t, stdout.SetReadDeadline(time.Now().Add(patience)))
-	var line [4096]byte
-	if n, err := stdout.Read(line[:]); err != nil || !strings.HasPrefix(string(line[:n]), "ready ") {
-		t.Fatalf("up printed %q (%v)\n%s", line[:n], err, log)
-	}
-	return cluster{dial(t, data), up.PID(), data}
+	up := harness.NewUp(process.Program{Binary: binary, Env: env}, t.TempDir(), uri, "", args...)
+	up.EndWith(t)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	must.OK(t, up.Launch(ctx))
+	t.Cleanup(func() { must.OK(t, up.Terminate(patience)) })
+	return cluster{dial(t, up), up}
 }
 
 // dial returns a client with caches of its own, as that of a gateway on another host has.
-func dial(t testing.TB, data string) *client.Client {
+func dial(t testing.TB, up *harness.Up) *client.Client {
 	t.Helper()
-	master, err := process.Addresses(data, "master")
-	must.OK(t, err)
 	cfg := testmode.WithTimers("client", client.DefaultConfig())
-	cfg.Masters, cfg.Name = []string{master["grpc"]}, t.Name()
+	cfg.Masters, cfg.Name = []string{up.Masters}, t.Name()
 	c, err := client.Dial(t.Context(), cfg, slog.New(slog.DiscardHandler), nil)
 	must.OK(t, err)
 	t.Cleanup(func() {

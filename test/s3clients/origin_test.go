@@ -51,7 +51,7 @@ func TestLikeTheOrigin(t *testing.T) {
 		must.OK(t, err)
 		configure := func(c *s3.Config) { c.CredentialsFile, c.Buckets = keysFile(t), []string{"alias=/second/aliased"} }
 		w.gateway = startGateway(t, w.client, configure)
-		w.pytest(t, "origin.py", "OTHER_HOST="+startGateway(t, dial(t, w.cluster.data), configure))
+		w.pytest(t, "origin.py", "OTHER_HOST="+startGateway(t, dial(t, w.cluster.up), configure))
 	})
 }
 
@@ -102,7 +102,7 @@ func TestMetadataIsCached(t *testing.T) {
 		t.Errorf("the first reads cost %+v", got)
 	}
 	w.proxy.Reset()
-	other := startGateway(t, dial(t, w.cluster.data), nil)
+	other := startGateway(t, dial(t, w.cluster.up), nil)
 	ask(other, http.MethodHead)
 	ask(other, http.MethodGet)
 	if got := w.proxy.Snapshot(); got.Requests() > 0 {

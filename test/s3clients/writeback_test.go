@@ -40,7 +40,7 @@ func newBackWorld(t *testing.T) backWorld {
 	t.Helper()
 	w := newWorldOn(t, testenv.StartMinIO(t), nil, "--ufs-opt", "write=back")
 	through := func(c *client.Client) view { return view{w.writerOn(t, s3.ClientOf(c), func(*s3.Config) {})} }
-	return backWorld{w, through(w.client), through(dial(t, w.cluster.data)), view{writer{Client: w.S3.Client(), bucket: &w.Name}}}
+	return backWorld{w, through(w.client), through(dial(t, w.cluster.up)), view{writer{Client: w.S3.Client(), bucket: &w.Name}}}
 }
 
 func (w backWorld) flush(t *testing.T) {

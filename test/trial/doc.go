@@ -1,7 +1,5 @@
-// Package trial is what the programs share that let everything happen to a
-// cluster at once and check that nobody notices: a log that tells what happens
+// Package trial has the parts of command chaos that know no
+// cluster: a log that tells what happens
 // and counts it, randomness that a seed repeats, and the ways of an S3 server to
 // fail.
-//
-// What happens, and what must hold, is with each program.
 package trial

@@ -9,7 +9,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 // TestReleasedMasterReturns: a feature is used while a master is away. It comes back as a
@@ -21,7 +21,7 @@ func TestReleasedMasterReturns(t *testing.T) {
 	released, err := testenv.FirstRelease.Binary(t.Context())
 	must.OK(t, err)
 	now := os.Getenv(binaryEnv)
-	c, err := cluster.New(cluster.Config{Binary: now, Dir: t.TempDir(), Masters: 3, Workers: 1, Cache: "64MiB"})
+	c, err := harness.New(harness.Config{Binary: now, Dir: t.TempDir(), Masters: 3, Workers: 1, Cache: "64MiB"})
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, c.Close()) })
 	must.OK(t, c.Start(bounded(t)))
@@ -32,7 +32,7 @@ func TestReleasedMasterReturns(t *testing.T) {
 	late := c.Followers(leader)[0]
 	is := func(want string) {
 		t.Helper()
-		must.OK(t, cluster.Until(bounded(t), func() error {
+		must.OK(t, harness.Until(bounded(t), func() error {
 			states, err := c.Members(t.Context())
 			if err == nil && states[late.Name] != want {
 				err = errors.New(late.Name + " is " + states[late.Name])
@@ -47,7 +47,7 @@ func TestReleasedMasterReturns(t *testing.T) {
 
 	late.Use(released)
 	must.OK(t, late.Start())
-	must.OK(t, cluster.Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		if late.Running() {
 			return errors.New("the release goes on")
 		}

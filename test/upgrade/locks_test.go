@@ -15,7 +15,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 	"millrace/test/opener"
 )
 
@@ -28,7 +28,7 @@ func TestLocksNeedAllMastersUpgraded(t *testing.T) {
 	testenv.Require(t, testenv.Fuse)
 	released, err := testenv.SecondRelease.Binary(t.Context())
 	must.OK(t, err)
-	c, err := cluster.New(cluster.Config{
+	c, err := harness.New(harness.Config{
 		Binary: released, Dir: t.TempDir(), Masters: 3, Workers: 1, Cache: "256MiB", Env: []string{"MILLRACE_CLIENT_RETRY_FOR=1h"},
 	})
 	must.OK(t, err)
@@ -70,7 +70,7 @@ func TestLocksNeedAllMastersUpgraded(t *testing.T) {
 	u.excludes(a, old, false)
 }
 
-func (u *trip) addMount(binary string) *cluster.Process {
+func (u *trip) addMount(binary string) *harness.Process {
 	u.t.Helper()
 	m, err := u.AddMount()
 	must.OK(u.t, err)
@@ -92,7 +92,7 @@ func (u *trip) usesLocks() bool {
 
 // excludes checks whether locks of both kinds in one mount keep out a program in the other. The holder
 // of a lock writes, and the next one reads that.
-func (u *trip) excludes(one, other *cluster.Process, want bool) {
+func (u *trip) excludes(one, other *harness.Process, want bool) {
 	u.t.Helper()
 	for _, kind := range opener.Kinds() {
 		name := "/out/" + rand.Text()

@@ -9,7 +9,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 func durableDir(t *testing.T) string {
@@ -29,7 +29,7 @@ func TestNativeNeedsAllUpgraded(t *testing.T) {
 	released, err := testenv.SecondRelease.Binary(t.Context())
 	must.OK(t, err)
 	segments := durableDir(t)
-	c, err := cluster.New(cluster.Config{Binary: released, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "64MiB"})
+	c, err := harness.New(harness.Config{Binary: released, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "64MiB"})
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, c.Close()) })
 	must.OK(t, c.Start(bounded(t)))
@@ -89,7 +89,7 @@ func TestThreeCopiesAfterAnUpgrade(t *testing.T) {
 	}
 	leader, err := u.Leader(bounded(t))
 	must.OK(t, err)
-	must.OK(t, cluster.Until(bounded(t), func() error {
+	must.OK(t, harness.Until(bounded(t), func() error {
 		stored, err := leader.Metric(t.Context(), "millrace_master_native_stored_bytes")
 		if err == nil && stored < 3*2*size {
 			err = fmt.Errorf("the workers store %.0f bytes", stored)

@@ -16,7 +16,7 @@ import (
 	"millrace/bench/rig"
 	"millrace/client"
 	"millrace/internal/must"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 // reader reads whole files over and over, in one of the ways there are, and
@@ -90,7 +90,7 @@ func (r *readers) more() {
 	const files = 3
 	for _, one := range r.all {
 		want := one.reads.Load() + files
-		must.OK(r.t, cluster.Until(bounded(r.t), func() error {
+		must.OK(r.t, harness.Until(bounded(r.t), func() error {
 			must.OK(r.t, r.failure())
 			if n := one.reads.Load(); n < want {
 				return fmt.Errorf("%s has read %d files, want %d", one.name, n, want)
@@ -118,7 +118,7 @@ func content(name string, size int64) []byte {
 }
 
 // bySDK reads by a client of this build, in this process.
-func bySDK(t *testing.T, c *cluster.Cluster) *reader {
+func bySDK(t *testing.T, c *harness.Cluster) *reader {
 	t.Helper()
 	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })
 	must.OK(t, err)
@@ -134,7 +134,7 @@ func bySDK(t *testing.T, c *cluster.Cluster) *reader {
 }
 
 // byCat reads by `millrace cat`, a new client each time.
-func byCat(c *cluster.Cluster, name, binary string) *reader {
+func byCat(c *harness.Cluster, name, binary string) *reader {
 	return &reader{name: "cat of " + name, read: func(ctx context.Context, name string) ([]byte, error) {
 		out, err := c.RunBy(ctx, binary, "cat", name)
 		return []byte(out), err
@@ -142,7 +142,7 @@ func byCat(c *cluster.Cluster, name, binary string) *reader {
 }
 
 // byMount reads through a FUSE mount.
-func byMount(mount *cluster.Process) *reader {
+func byMount(mount *harness.Process) *reader {
 	return &reader{name: mount.Name, read: func(_ context.Context, name string) ([]byte, error) {
 		return os.ReadFile(filepath.Join(mount.Point(), name))
 	}}

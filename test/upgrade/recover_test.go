@@ -9,7 +9,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 // TestRecoverReleasedMaster recovers a directory of the released build. The two other masters
@@ -21,7 +21,7 @@ func TestRecoverReleasedMaster(t *testing.T) {
 	ctx := bounded(t)
 	released, err := testenv.FirstRelease.Binary(ctx)
 	must.OK(t, err)
-	c, err := cluster.New(cluster.Config{Binary: released, Dir: t.TempDir(), Masters: 3})
+	c, err := harness.New(harness.Config{Binary: released, Dir: t.TempDir(), Masters: 3})
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, c.Close()) })
 	must.OK(t, c.Start(ctx))

@@ -15,12 +15,12 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 // useOfWorkers makes the state of a master that was stopped one in which a feature
 // was used that every worker must know.
-func useOfWorkers(t *testing.T, master *cluster.Process) {
+func useOfWorkers(t *testing.T, master *harness.Process) {
 	t.Helper()
 	db, err := bbolt.Open(filepath.Join(master.DataDir(), "state.db"), 0o600, &bbolt.Options{Timeout: time.Second})
 	must.OK(t, err)
@@ -47,7 +47,7 @@ func TestReleasedWorkerIsRefused(t *testing.T) {
 	testenv.Require(t, testenv.Released)
 	released, err := testenv.FirstRelease.Binary(t.Context())
 	must.OK(t, err)
-	c, err := cluster.New(cluster.Config{Binary: os.Getenv(binaryEnv), Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "64MiB"})
+	c, err := harness.New(harness.Config{Binary: os.Getenv(binaryEnv), Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "64MiB"})
 	must.OK(t, err)
 	t.Cleanup(func() { must.OK(t, c.Close()) })
 	master, worker := c.Masters()[0], c.Workers()[0]

@@ -14,7 +14,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 // stored is a cluster that keeps data of each kind, and has a mount of each build.
@@ -22,7 +22,7 @@ type stored struct {
 	*trip
 
 	proxy    *testenv.CountingProxy // before the bucket of /back
-	old, new *cluster.Process
+	old, new *harness.Process
 	trees    map[string]string // what describe must say of some directories
 }
 
@@ -69,7 +69,7 @@ func storeAllKinds(t *testing.T, release testenv.Release) *stored {
 	t.Helper()
 	server := testenv.StartS3(t)
 	s := &stored{proxy: testenv.Proxy(t, server.Endpoint), trees: map[string]string{}}
-	s.trip = start(t, release, cluster.Config{Workers: block.Shards, Hosts: true, WorkerTOML: fmt.Sprintf("durable_dir = %q", durableDir(t))})
+	s.trip = start(t, release, harness.Config{Workers: block.Shards, Hosts: true, WorkerTOML: fmt.Sprintf("durable_dir = %q", durableDir(t))})
 	bind := func(path string, bucket *testenv.Bucket, endpoint, write string) {
 		add, options := []string{"ufs", "add", path, bucket.URI("")}, server.Options(t)
 		options["endpoint"], options["write"] = endpoint, write
@@ -106,7 +106,7 @@ func storeAllKinds(t *testing.T, release testenv.Release) *stored {
 }
 
 // sh runs a script in a directory of a mount.
-func (s *stored) sh(mount *cluster.Process, dir, script string) string {
+func (s *stored) sh(mount *harness.Process, dir, script string) string {
 	s.t.Helper()
 	out, err := exec.CommandContext(bounded(s.t), "bash", "-euo", "pipefail", "-c", `cd "$0"; `+script, mount.Point()+"/"+dir).CombinedOutput()
 	if err != nil {
@@ -122,13 +122,13 @@ const (
 )
 
 // change runs a script in a directory, and remembers the result.
-func (s *stored) change(mount *cluster.Process, dir, script string) {
+func (s *stored) change(mount *harness.Process, dir, script string) {
 	s.t.Helper()
 	s.sh(mount, dir, script)
 	s.trees[dir] = s.sh(mount, dir, describe)
 }
 
-func (s *stored) writeTree(mount *cluster.Process, dir string) {
+func (s *stored) writeTree(mount *harness.Process, dir string) {
 	s.t.Helper()
 	s.sh(mount, "", "mkdir "+dir)
 	s.change(mount, dir, `mkdir -m 750 d empty; head -c 1100K /dev/urandom > d/large; pwd > small; echo odd > '50% of ü'
@@ -143,7 +143,7 @@ func (s *stored) encode(binary, path string) {
 	}
 }
 
-func (s *stored) switchTo(binary string, masters, workers []*cluster.Process) {
+func (s *stored) switchTo(binary string, masters, workers []*harness.Process) {
 	s.t.Helper()
 	for _, p := range slices.Concat(masters, workers) {
 		if s.replace(p, binary); slices.Contains(masters, p) {
@@ -156,7 +156,7 @@ func (s *stored) switchTo(binary string, masters, workers []*cluster.Process) {
 // verify reads all trees from segments, through a mount of each build that has cached nothing.
 func (s *stored) verify() {
 	s.t.Helper()
-	for mount, binary := range map[*cluster.Process]string{s.old: s.released, s.new: s.now} {
+	for mount, binary := range map[*harness.Process]string{s.old: s.released, s.new: s.now} {
 		s.replace(mount, binary)
 		if _, err := s.RunBy(bounded(s.t), binary, "free", "/"); s.Workers()[0].Running() { // else it fails after the others have done it
 			must.OK(s.t, err)

@@ -14,30 +14,30 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 // trip is a cluster on its way between two builds.
 type trip struct {
-	*cluster.Cluster
+	*harness.Cluster
 
 	t             *testing.T
 	released, now string // the programs
 	readers       *readers
-	mount         *cluster.Process // nil where nothing can be mounted
+	mount         *harness.Process // nil where nothing can be mounted
 	source        string
 	paths, jobs   []string // that were bound and submitted
 }
 
 // start starts a cluster of the release with three masters.
-func start(t *testing.T, release testenv.Release, cfg cluster.Config) *trip {
+func start(t *testing.T, release testenv.Release, cfg harness.Config) *trip {
 	t.Helper()
 	testenv.Require(t, testenv.Released)
 	released, err := release.Binary(t.Context())
 	must.OK(t, err)
 	cfg.Binary, cfg.Dir, cfg.Masters, cfg.Cache = released, t.TempDir(), 3, "256MiB"
 	cfg.Env = append(cfg.Env, "MILLRACE_CLIENT_RETRY_FOR="+waitTimeout.String())
-	c, err := cluster.New(cfg)
+	c, err := harness.New(cfg)
 	must.OK(t, err)
 	u := &trip{Cluster: c, t: t, released: released, now: os.Getenv(binaryEnv), source: t.TempDir()}
 	t.Cleanup(func() {
@@ -56,7 +56,7 @@ func start(t *testing.T, release testenv.Release, cfg cluster.Config) *trip {
 func begin(t *testing.T, release testenv.Release) *trip {
 	t.Helper()
 	// A hedged read may have a second worker fetch what is cached, and those bytes are counted.
-	u := start(t, release, cluster.Config{Workers: 2, Env: []string{"MILLRACE_CLIENT_HEDGE_SHARE=0"}})
+	u := start(t, release, harness.Config{Workers: 2, Env: []string{"MILLRACE_CLIENT_HEDGE_SHARE=0"}})
 	c, released := u.Cluster, u.released
 	files := make(map[string]int64)
 	for i := range 12 {
@@ -90,7 +90,7 @@ func (u *trip) run(binary string, args ...string) string {
 // this machine kept from saying something counts as silent for a moment.
 func (u *trip) refused(binary string, args []string, parts ...string) {
 	u.t.Helper()
-	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, harness.Until(bounded(u.t), func() error {
 		_, err := u.RunBy(u.t.Context(), binary, args...)
 		if err == nil {
 			u.t.Fatalf("%q succeeded", args)
@@ -126,7 +126,7 @@ func (u *trip) bind(path, binary string) {
 // not kept.
 func (u *trip) fill(files int) {
 	u.t.Helper()
-	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, harness.Until(bounded(u.t), func() error {
 		id := strings.TrimSpace(u.run(u.released, "load", "--detach", "/data"))
 		var job struct {
 			State string `json:"state"`
@@ -145,7 +145,7 @@ func (u *trip) fill(files int) {
 }
 
 // replace ends a process and starts it again as another build.
-func (u *trip) replace(p *cluster.Process, binary string) {
+func (u *trip) replace(p *harness.Process, binary string) {
 	u.t.Helper()
 	must.OK(u.t, p.Terminate(waitTimeout))
 	p.Use(binary)
@@ -154,7 +154,7 @@ func (u *trip) replace(p *cluster.Process, binary string) {
 }
 
 // replaceMaster does so with a master, and waits until the leader counts on it.
-func (u *trip) replaceMaster(p *cluster.Process, binary string) {
+func (u *trip) replaceMaster(p *harness.Process, binary string) {
 	u.t.Helper()
 	before := u.fetched()
 	u.replace(p, binary)
@@ -173,9 +173,9 @@ func (u *trip) replaceMaster(p *cluster.Process, binary string) {
 }
 
 // awaitMember waits until a master follows or leads.
-func (u *trip) awaitMember(p *cluster.Process) {
+func (u *trip) awaitMember(p *harness.Process) {
 	u.t.Helper()
-	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, harness.Until(bounded(u.t), func() error {
 		states, err := u.Members(u.t.Context())
 		if s := states[p.Name]; err == nil && s != "follower" && s != "leader" {
 			err = fmt.Errorf("%s is %q", p.Name, s)
@@ -185,9 +185,9 @@ func (u *trip) awaitMember(p *cluster.Process) {
 }
 
 // awaitHeartbeats waits until all workers are live to a master.
-func (u *trip) awaitHeartbeats(p *cluster.Process) {
+func (u *trip) awaitHeartbeats(p *harness.Process) {
 	u.t.Helper()
-	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, harness.Until(bounded(u.t), func() error {
 		n, err := p.Metric(u.t.Context(), `millrace_master_workers{state="live"}`)
 		if err == nil && int(n) != len(u.Workers()) {
 			err = fmt.Errorf("%s has heard %v workers", p.Name, n)
@@ -197,11 +197,11 @@ func (u *trip) awaitHeartbeats(p *cluster.Process) {
 }
 
 // replaceWorker does so with a worker, which must still have all that it cached.
-func (u *trip) replaceWorker(p *cluster.Process, binary string) {
+func (u *trip) replaceWorker(p *harness.Process, binary string) {
 	u.t.Helper()
 	before := u.cached(p)
 	u.replace(p, binary)
-	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, harness.Until(bounded(u.t), func() error {
 		w, err := u.Worker(u.t.Context(), p)
 		if err == nil && w.State != "live" {
 			err = fmt.Errorf("%s is %s", p.Name, w.State)
@@ -215,7 +215,7 @@ func (u *trip) replaceWorker(p *cluster.Process, binary string) {
 }
 
 // cached returns how much a worker has.
-func (u *trip) cached(p *cluster.Process) float64 {
+func (u *trip) cached(p *harness.Process) float64 {
 	u.t.Helper()
 	n, err := p.Metric(bounded(u.t), "millrace_tier_used_bytes")
 	must.OK(u.t, err)
@@ -254,7 +254,7 @@ func (u *trip) works(binary string) {
 	if !slices.Equal(bound, u.paths) {
 		u.t.Errorf("bound are %v, want %v", bound, u.paths)
 	}
-	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, harness.Until(bounded(u.t), func() error {
 		var jobs []struct {
 			ID    string `json:"id"`
 			State string `json:"state"`
@@ -287,10 +287,10 @@ func (u *trip) replaceMount(binary string) {
 }
 
 // lead makes a master lead.
-func (u *trip) lead(p *cluster.Process) {
+func (u *trip) lead(p *harness.Process) {
 	u.t.Helper()
 	u.run(u.now, "masters", "transfer", p.Name)
-	must.OK(u.t, cluster.Until(bounded(u.t), func() error {
+	must.OK(u.t, harness.Until(bounded(u.t), func() error {
 		if !p.Leads(u.t.Context()) {
 			return errors.New(p.Name + " does not lead")
 		}

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"millrace/internal/must"
-	"millrace/test/cluster"
+	"millrace/test/harness"
 )
 
 // bindWritable is the command that binds a directory for writing.
@@ -33,6 +33,6 @@ func (u *trip) writes() {
 		u.t.Errorf("the under-store has %d bytes that are not the %d written: %v", len(got), len(want), err)
 	}
 	for _, r := range u.readers.all {
-		must.OK(u.t, cluster.Until(bounded(u.t), func() error { return r.check(u.t.Context(), "/out/f00.bin", int64(len(want))) }))
+		must.OK(u.t, harness.Until(bounded(u.t), func() error { return r.check(u.t.Context(), "/out/f00.bin", int64(len(want))) }))
 	}
 }

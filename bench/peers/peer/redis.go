@@ -7,8 +7,8 @@ import (
 	"os"
 	"os/exec"
 
-	"millrace/bench/rig"
 	"millrace/launch/process"
+	"millrace/test/harness"
 )
 
 const redisServer = "redis-server"
@@ -33,7 +33,7 @@ func HaveJuiceFSWithRedis() bool {
 
 // StartRedis runs a server on loopback whose append-only file in dir is synced once a second.
 func StartRedis(ctx context.Context, dir string) (*Redis, error) {
-	address, err := rig.FreeAddress(ctx)
+	address, err := harness.FreeAddress(ctx, "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}

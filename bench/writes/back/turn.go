@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/bench/peers/peer"
-	"millrace/bench/relay"
 	"millrace/bench/rig"
 	"millrace/bench/score"
 	"millrace/client"
 	"millrace/launch/process"
+	"millrace/test/relay"
 )
 
 const (

@@ -19,20 +19,20 @@ import (
 	"millrace/internal/testenv"
 )
 
-// object is one object through its versions, all of one length, so that
+// changingObject is one object through its versions, all of one length, so that
 // nothing but the bytes tells them apart.
-type object struct {
+type changingObject struct {
 	key  string
 	size int64
 
 	change sync.Mutex // held by who changes it
 
 	mu       sync.Mutex
-	versions []*version
+	versions []*objectVersion
 }
 
-// version is what the object was for a time.
-type version struct {
+// objectVersion is what the object was for a time.
+type objectVersion struct {
 	number  int
 	absent  bool // deleted
 	content *rig.Content
@@ -41,23 +41,23 @@ type version struct {
 }
 
 // begin enters the next version, which S3 may have from now on.
-func (o *object) begin(absent bool) *version {
+func (o *changingObject) begin(absent bool) *objectVersion {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	v := &version{number: len(o.versions), absent: absent, begins: time.Now()}
+	v := &objectVersion{number: len(o.versions), absent: absent, begins: time.Now()}
 	v.content = rig.NewContent(fmt.Sprintf("%s@%d", o.key, v.number), o.size)
 	o.versions = append(o.versions, v)
 	return v
 }
 
-func (o *object) done(v *version) {
+func (o *changingObject) done(v *objectVersion) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	v.sure = time.Now()
 }
 
 // put stores a new version.
-func (o *object) put(ctx context.Context, server *testenv.S3Process) error {
+func (o *changingObject) put(ctx context.Context, server *testenv.S3Process) error {
 	o.change.Lock()
 	defer o.change.Unlock()
 	v := o.begin(false)
@@ -71,7 +71,7 @@ func (o *object) put(ctx context.Context, server *testenv.S3Process) error {
 }
 
 // remove deletes the object.
-func (o *object) remove(ctx context.Context, server *testenv.S3Process) error {
+func (o *changingObject) remove(ctx context.Context, server *testenv.S3Process) error {
 	o.change.Lock()
 	defer o.change.Unlock()
 	v := o.begin(true)
@@ -86,14 +86,14 @@ func (o *object) remove(ctx context.Context, server *testenv.S3Process) error {
 // possible returns the versions that may be seen by who opened the object at
 // that time and has just been answered: those that were not surely replaced
 // for longer than an answer may be used.
-func (o *object) possible(opened time.Time) []*version {
+func (o *changingObject) possible(opened time.Time) []*objectVersion {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	var list []*version
+	var list []*objectVersion
 	for i, v := range o.versions {
 		if i+1 < len(o.versions) {
 			next := o.versions[i+1]
-			if !next.sure.IsZero() && opened.Sub(next.sure) > ttl+outage {
+			if !next.sure.IsZero() && opened.Sub(next.sure) > ttl+staleFor {
 				continue
 			}
 		}
@@ -103,15 +103,15 @@ func (o *object) possible(opened time.Time) []*version {
 }
 
 // changed reports whether the object may have changed for who opened it then.
-func (o *object) changed(opened time.Time) bool { return len(o.possible(opened)) > 1 }
+func (o *changingObject) changed(opened time.Time) bool { return len(o.possible(opened)) > 1 }
 
-func (o *object) mayBeAbsent(opened time.Time) bool {
-	return slices.ContainsFunc(o.possible(opened), func(v *version) bool { return v.absent })
+func (o *changingObject) mayBeAbsent(opened time.Time) bool {
+	return slices.ContainsFunc(o.possible(opened), func(v *objectVersion) bool { return v.absent })
 }
 
 // narrow returns those of the versions whose bytes at off are p.
-func narrow(list []*version, p []byte, off int64) []*version {
-	var left []*version
+func narrow(list []*objectVersion, p []byte, off int64) []*objectVersion {
+	var left []*objectVersion
 	scratch := make([]byte, len(p))
 	for _, v := range list {
 		if !v.absent && v.content.Check(p, off, scratch) == nil {
@@ -121,7 +121,7 @@ func narrow(list []*version, p []byte, off int64) []*version {
 	return left
 }
 
-func numbers(list []*version) (n []int) {
+func numbers(list []*objectVersion) (n []int) {
 	for _, v := range list {
 		n = append(n, v.number)
 	}
@@ -130,7 +130,7 @@ func numbers(list []*version) (n []int) {
 
 // isCurrent reads the whole object below the mount and holds it against the
 // last version.
-func (o *object) isCurrent(point string) error {
+func (o *changingObject) isCurrent(point string) error {
 	o.mu.Lock()
 	all := slices.Clone(o.versions)
 	o.mu.Unlock()
@@ -152,7 +152,7 @@ func (o *object) isCurrent(point string) error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("%s: %w", o.key, err)
 	}
-	if int64(len(data)) != o.size || len(narrow([]*version{last}, data, 0)) == 0 {
+	if int64(len(data)) != o.size || len(narrow([]*objectVersion{last}, data, 0)) == 0 {
 		return fmt.Errorf("%s: %d bytes, which are of the versions %v, not %d", o.key, len(data), numbers(narrow(all, data, 0)), last.number)
 	}
 	return nil

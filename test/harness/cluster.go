@@ -1,25 +1,23 @@
-package cluster
+package harness
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
-
-	"golang.org/x/sys/unix"
 
 	"millrace/client"
 	"millrace/internal/config"
 	"millrace/internal/security"
-	"millrace/internal/wait"
 	"millrace/launch/process"
 	"millrace/test/hosts"
 )
@@ -28,7 +26,7 @@ import (
 type Config struct {
 	// Binary is the millrace that runs.
 	Binary string
-	// Dir holds everything; it must be there and empty.
+	// Dir holds everything. It is made if it is missing; no other cluster has used it.
 	Dir string
 	// Masters and Workers are how many there are at the start.
 	Masters, Workers int
@@ -50,18 +48,20 @@ type Config struct {
 	LocalRoots []string
 	// Env is added to the environment of every process.
 	Env []string
+	// Stderr is that of every process; see Process.
+	Stderr io.Writer
 	// Host says where the process of that name lives; nil: each at a loopback
 	// address of its own.
 	Host func(name string) hosts.Place
 }
 
 // Cluster is a group of processes. Its methods may be called from any
-// goroutine, except that those that change what there is (New, AddWorker,
-// AddMount, Close) are for one at a time.
+// goroutine, except that those that change what there is (New, those that
+// add a process, Close) are for one at a time.
 type Cluster struct {
-	// Authority is that of a cluster with Config.Secure.
+	// Authority and Admin, the administrator's transport, are those of a cluster with Config.Secure.
 	Authority *security.Authority
-	admin     security.Transport
+	Admin     security.Transport
 
 	cfg   Config
 	claim net.Listener // of the address 127.x.y.1, which keeps others off 127.x.y; nil with Config.Host
@@ -149,22 +149,61 @@ func (c *Cluster) Addresses() []string {
 	return list
 }
 
-func (c *Cluster) newProcess(kind string, number int, ports map[string]int) *Process {
+// Processes returns all of them: gateways, mounts, workers, and then masters.
+func (c *Cluster) Processes() []*Process {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Concat(c.gateways, c.mounts, c.workers, c.masters)
+}
+
+// newProcess makes the next process of a kind, on the host of another one or, for nil, on its own.
+func (c *Cluster) newProcess(kind string, number int, beside *Process, ports map[string]int) *Process {
 	name := fmt.Sprintf("%s-%d", kind, number)
-	p := &Process{Dir: filepath.Join(c.cfg.Dir, name), kind: kind, ports: ports, program: process.Program{Binary: c.cfg.Binary, Env: c.cfg.Env}}
-	if c.cfg.Host != nil {
+	p := NewProcess(name, filepath.Join(c.cfg.Dir, name), process.Program{Binary: c.cfg.Binary, Env: c.cfg.Env})
+	p.kind, p.Args, p.Stderr = kind, []string{kind, "--config", p.ConfigFile()}, c.cfg.Stderr
+	switch {
+	case beside != nil:
+		p.host, p.Program.Enter = beside.host, beside.Program.Enter
+	case c.cfg.Host != nil:
 		host := c.cfg.Host(name)
-		p.host, p.program.Enter = host.Address, host.Enter
-	} else {
+		p.host, p.Program.Enter = host.Address, host.Enter
+	default:
 		p.host = fmt.Sprint(c.net, c.hosts)
 		c.hosts++
 	}
-	p.Name, p.HTTP = name, p.Address("http")
+	p.addresses = map[string]string{}
+	for name, port := range ports {
+		p.addresses[name] = net.JoinHostPort(p.host, strconv.Itoa(port))
+	}
+	p.HTTP = p.Address("http")
 	return p
 }
 
+func (c *Cluster) configure(p *Process, toml string) error {
+	if err := os.MkdirAll(p.Dir, 0o700); err != nil {
+		return err
+	}
+	if c.cfg.Secure {
+		p.Security = c.Admin
+		p.Setenv("MILLRACE_SECURITY_DIR=" + p.SecurityDir())
+		if err := p.Certify(c.Authority); err != nil {
+			return err
+		}
+	}
+	return os.WriteFile(p.ConfigFile(), []byte(toml), 0o600)
+}
+
+// AddMaster makes one more master, which is not started. It waits for `masters add`.
+func (c *Cluster) AddMaster() (*Process, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p := c.newMaster()
+	c.masters = append(c.masters, p)
+	return p, c.configureMaster(p, c.masters[:1])
+}
+
 func (c *Cluster) newMaster() *Process {
-	return c.newProcess("master", len(c.masters), map[string]int{"grpc": 7760, "raft": 7761, "http": 7762})
+	return c.newProcess("master", len(c.masters), nil, map[string]int{"grpc": 7760, "raft": 7761, "http": 7762})
 }
 
 // configureMaster writes a master's configuration: voters are the masters of
@@ -192,7 +231,7 @@ func (c *Cluster) common(b *strings.Builder) {
 func (c *Cluster) AddWorker() (*Process, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p := c.newProcess("worker", len(c.workers), map[string]int{"grpc": 7770, "data": 7771, "http": 7772})
+	p := c.newProcess("worker", len(c.workers), nil, map[string]int{"grpc": 7770, "data": 7771, "http": 7772})
 	var b strings.Builder
 	c.common(&b)
 	if c.cfg.Hosts {
@@ -213,12 +252,13 @@ func (c *Cluster) AddWorker() (*Process, error) {
 }
 
 // AddMount makes a FUSE mount of the whole namespace, which is not started, and
-// its mount point.
-func (c *Cluster) AddMount() (*Process, error) {
+// its mount point. flags are further ones of the command.
+func (c *Cluster) AddMount(flags ...string) (*Process, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p := c.newProcess("mount", len(c.mounts), map[string]int{"http": 7782})
-	p.args = []string{p.Point()}
+	p := c.newProcess("mount", len(c.mounts), nil, map[string]int{"http": 7782})
+	p.MountPoint = filepath.Join(p.Dir, "mnt")
+	p.Args = slices.Concat(p.Args, []string{p.MountPoint}, flags)
 	var b strings.Builder
 	c.common(&b)
 	fmt.Fprintf(&b, "\n[fuse]\ndata_dir = %q\nhttp_listen = %q\n%s\n", p.DataDir(), p.Address("http"), c.cfg.MountTOML)
@@ -237,9 +277,7 @@ func (c *Cluster) AddMount() (*Process, error) {
 func (c *Cluster) AddGateway(beside *Process, toml string) (*Process, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p := c.newProcess("gateway", len(c.gateways), map[string]int{"s3": 7790, "webhdfs": 7791, "http": 7792})
-	p.host, p.program.Enter = beside.host, beside.program.Enter
-	p.HTTP = p.Address("http")
+	p := c.newProcess("gateway", len(c.gateways), beside, map[string]int{"s3": 7790, "webhdfs": 7791, "http": 7792})
 	var b strings.Builder
 	c.common(&b)
 	if c.cfg.Hosts {
@@ -265,40 +303,33 @@ func (c *Cluster) Start(ctx context.Context) error {
 		}
 	}
 	if c.cfg.Secure {
-		_, err := c.Run(ctx, "access", "grant", mountName, "read", "/")
+		_, err := c.Run(ctx, "access", "grant", MountName, "read", "/")
 		return err
 	}
 	return nil
 }
 
-// Close kills every process.
-func (c *Cluster) Close() error {
-	for _, p := range c.gateways {
-		p.Kill()
+// Close closes every process.
+func (c *Cluster) Close() (err error) {
+	for _, p := range c.Processes() {
+		err = errors.Join(err, p.Close())
 	}
-	for _, p := range c.mounts {
-		p.Kill()
-		_ = unix.Unmount(p.Point(), unix.MNT_DETACH) // what a killed mount left
-	}
-	for _, p := range append(c.Workers(), c.Masters()...) {
-		p.Kill()
-	}
-	return c.unclaim()
+	return errors.Join(err, c.unclaim())
 }
 
 // Leader waits for the master that says it leads. One that was paused while it
 // led says nothing.
-func (c *Cluster) Leader(ctx context.Context) (*Process, error) {
-	for {
+func (c *Cluster) Leader(ctx context.Context) (leader *Process, err error) {
+	err = Until(ctx, func() error {
 		for _, m := range c.Masters() {
 			if m.Leads(ctx) {
-				return m, nil
+				leader = m
+				return nil
 			}
 		}
-		if err := wait.For(ctx, process.Poll); err != nil {
-			return nil, fmt.Errorf("no master leads: %w", err)
-		}
-	}
+		return errors.New("no master leads")
+	})
+	return leader, err
 }
 
 // Followers returns the masters besides one.
@@ -313,42 +344,9 @@ func (c *Cluster) Client(ctx context.Context, change func(*client.Config)) (*cli
 	if _, err := config.Load(&cfg, config.Sources{Prefix: "MILLRACE_CLIENT", Environ: append(os.Environ(), c.cfg.Env...)}); err != nil {
 		return nil, err
 	}
-	cfg.Masters, cfg.Security = c.Addresses(), c.admin
+	cfg.Masters, cfg.Security = c.Addresses(), c.Admin
 	if change != nil {
 		change(&cfg)
 	}
 	return client.Dial(ctx, cfg, slog.New(slog.DiscardHandler), nil)
-}
-
-// Run runs `millrace args...` against the cluster and returns what it wrote to
-// its standard output.
-func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
-	return c.RunBy(ctx, c.cfg.Binary, args...)
-}
-
-// RunBy is Run by another build of millrace.
-func (c *Cluster) RunBy(ctx context.Context, binary string, args ...string) (string, error) {
-	return c.runWith(ctx, binary, c.cfg.Env, args)
-}
-
-func (c *Cluster) runWith(ctx context.Context, binary string, env, args []string) (string, error) {
-	p := process.Program{Binary: binary, Env: env, Masters: c.Addresses()}
-	var out, stderr bytes.Buffer
-	if err := p.Run(ctx, &out, &stderr, args...); err != nil {
-		return out.String(), fmt.Errorf("%w\n%s", err, &stderr)
-	}
-	return out.String(), nil
-}
-
-// Until waits until the condition holds. The error says what it said last.
-func Until(ctx context.Context, condition func() error) error {
-	for {
-		err := condition()
-		if err == nil {
-			return nil
-		}
-		if e := wait.For(ctx, process.Poll); e != nil {
-			return errors.Join(e, err)
-		}
-	}
 }

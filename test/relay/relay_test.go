@@ -2,27 +2,27 @@ package relay
 
 import (
 	"bytes"
+	"crypto/rand"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 	"time"
-
-	"millrace/bench/rig"
 )
 
 // The tests assert lower bounds on time, which hold on a busy machine too.
 
 // echo starts a relay to a server that answers with the request's Host and body.
-func echo(t *testing.T, latency time.Duration, rate int64) (*Relay, *http.Client) {
+func echo(t *testing.T, link Link) (*Relay, *http.Client) {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		_, _ = w.Write(append([]byte(r.Host), body...))
 	}))
 	t.Cleanup(server.Close)
-	r, err := start(t.Context(), server.Listener.Addr().String(), latency, rate)
+	r, err := Start(t.Context(), "127.0.0.1", server.URL, link)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +57,7 @@ func ask(t *testing.T, r *Relay, c *http.Client, method, path string, body []byt
 
 func TestRelayDelaysAndCountsEachRequest(t *testing.T) {
 	const latency = 20 * time.Millisecond
-	r, c := echo(t, latency, 1<<30)
+	r, c := echo(t, Link{Latency: latency})
 	for _, path := range []string{"/bucket/dir/key?x-id=GetObject", "/bucket?list-type=2&prefix=dir/sub", "/bucket/?list-type=2"} {
 		if took := ask(t, r, c, http.MethodGet, path, nil, nil); took < latency {
 			t.Errorf("GET %s took %v, want at least %v", path, took, latency)
@@ -77,14 +77,33 @@ func TestRelayDelaysAndCountsEachRequest(t *testing.T) {
 
 func TestRelayLimitsBothDirections(t *testing.T) {
 	const n, rate = 1 << 20, 20 << 20
-	r, c := echo(t, 0, rate)
+	r, c := echo(t, Link{Rate: rate})
 	body := make([]byte, n)
-	rig.NewContent("key", n).ReadAt(body, 0)
+	_, _ = rand.Read(body)
 	want := 2 * (time.Second*n/rate - time.Millisecond)
 	if took := ask(t, r, c, http.MethodPut, "/bucket/key", body, nil); took < want {
 		t.Errorf("there and back took %v, want at least %v", took, want)
 	}
 	if got := r.Take(); min(got.Sent, got.Fetched) < n || max(got.Sent, got.Fetched) > n+1024 {
 		t.Errorf("counted %+v, want %d bytes and headers each way", got, n)
+	}
+}
+
+func TestConnectionsShareTheBandwidth(t *testing.T) {
+	const n, bandwidth = 1 << 20, 20 << 20
+	r, _ := echo(t, Link{Bandwidth: bandwidth, Watch: "/watched"})
+	began := time.Now()
+	var all sync.WaitGroup
+	for _, path := range []string{"/b/watched", "/b/1", "/b/2", "/b/3"} {
+		all.Go(func() {
+			ask(t, r, &http.Client{Transport: &http.Transport{}}, http.MethodPut, path, make([]byte, n), nil)
+		})
+	}
+	all.Wait()
+	if took, want := time.Since(began), 4*time.Second*n/bandwidth-catchUp-time.Millisecond; took < want {
+		t.Errorf("four answers took %v, want at least %v", took, want)
+	}
+	if got := r.Take().Watched; got < n || got > n+1024 {
+		t.Errorf("%d bytes were watched, want %d and a header", got, n)
 	}
 }

@@ -1,4 +1,4 @@
-package cluster
+package harness
 
 import (
 	"context"
@@ -12,8 +12,8 @@ import (
 	"millrace/internal/security/securitytest"
 )
 
-// mountName is the name in the certificates of the cluster's own mounts.
-const mountName = "mounts"
+// MountName is the name in the certificates of the cluster's own mounts.
+const MountName = "mounts"
 
 // SecurityDir is where the process has its certificates.
 func (p *Process) SecurityDir() string { return filepath.Join(p.Dir, "security") }
@@ -21,15 +21,10 @@ func (p *Process) SecurityDir() string { return filepath.Join(p.Dir, "security")
 // AdminDir is where commands and clients have their certificate.
 func (c *Cluster) AdminDir() string { return filepath.Join(c.cfg.Dir, "admin") }
 
-// Setenv adds variables, KEY=VALUE, from its next start on.
-func (p *Process) Setenv(variables ...string) {
-	p.program.Env = slices.Concat(p.program.Env, variables)
-}
-
 // Certify gives it a certificate of its role.
 func (p *Process) Certify(a *security.Authority) error {
 	if p.kind == "mount" {
-		return a.Issue(p.SecurityDir(), security.Client, mountName, securitytest.Life)
+		return a.Issue(p.SecurityDir(), security.Client, MountName, securitytest.Life)
 	}
 	return a.Issue(p.SecurityDir(), security.Role(p.kind), p.Name, securitytest.Life, p.host)
 }
@@ -48,7 +43,7 @@ func (c *Cluster) secure() (err error) {
 	}, c.cfg.Env...)
 	cfg := security.DefaultConfig()
 	cfg.Mode, cfg.Dir = security.Required, c.AdminDir()
-	c.admin, err = security.Open(cfg, security.Admin, slog.New(slog.DiscardHandler))
+	c.Admin, err = security.Open(cfg, security.Admin, slog.New(slog.DiscardHandler))
 	return err
 }
 
@@ -67,5 +62,7 @@ func (c *Cluster) User(ctx context.Context, name string) (dir string, err error)
 
 // RunAs is Run with another security.dir.
 func (c *Cluster) RunAs(ctx context.Context, dir string, args ...string) (string, error) {
-	return c.runWith(ctx, c.cfg.Binary, append(slices.Clone(c.cfg.Env), "MILLRACE_SECURITY_DIR="+dir), args)
+	tool := c.Tool()
+	tool.Env = append(slices.Clone(tool.Env), "MILLRACE_SECURITY_DIR="+dir)
+	return Run(ctx, tool, args...)
 }

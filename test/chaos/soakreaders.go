@@ -17,28 +17,26 @@ import (
 	"millrace/test/trial"
 )
 
-const longestRead = 1 << 20
-
 // readMount reads random objects through the mount until ctx ends.
-func (w *world) readMount(ctx context.Context, rng *rand.Rand) error {
+func (s *soak) readMount(ctx context.Context, rng *rand.Rand) error {
 	buf := make([]byte, longestRead)
 	for ctx.Err() == nil {
-		o := w.objects[rng.IntN(len(w.objects))]
-		epoch, whole := w.mountEnds.Load(), w.mountIsUp.Load()
+		o := s.changing[rng.IntN(len(s.changing))]
+		epoch, whole := s.mountEnds.Load(), s.mountIsUp.Load()
 		opened := time.Now()
-		err := w.readOne(o, opened, rng, buf)
+		err := s.readOne(o, opened, rng, buf)
 		switch {
 		case err == nil:
 		case ctx.Err() != nil && !errors.Is(err, errWrong): // the end cut it off; the loop sees it
 		case errors.Is(err, errWrong):
 			return err
-		case !whole || epoch != w.mountEnds.Load():
-			w.tally.cut.Add(1) // the mount ended under the reader
+		case !whole || epoch != s.mountEnds.Load():
+			s.cut.Add(1) // the mount ended under the reader
 			trial.Sleep(ctx, 50*time.Millisecond)
 		case errors.Is(err, unix.ESTALE) && o.changed(opened):
-			w.tally.stale.Add(1)
+			s.stale.Add(1)
 		case errors.Is(err, fs.ErrNotExist) && o.mayBeAbsent(opened):
-			w.tally.gone.Add(1)
+			s.gone.Add(1)
 		default:
 			return fmt.Errorf("an error that nothing explains: %w", err)
 		}
@@ -46,11 +44,8 @@ func (w *world) readMount(ctx context.Context, rng *rand.Rand) error {
 	return nil
 }
 
-// errWrong is wrong bytes.
-var errWrong = errors.New("wrong bytes")
-
-func (w *world) readOne(o *object, opened time.Time, rng *rand.Rand, buf []byte) error {
-	f, err := os.Open(filepath.Join(w.mount.Point(), o.key))
+func (s *soak) readOne(o *changingObject, opened time.Time, rng *rand.Rand, buf []byte) error {
+	f, err := os.Open(filepath.Join(s.mount.Point(), o.key))
 	if err != nil {
 		return err
 	}
@@ -63,7 +58,7 @@ func (w *world) readOne(o *object, opened time.Time, rng *rand.Rand, buf []byte)
 		return fmt.Errorf("%w: %s has %d bytes, want %d", errWrong, o.key, st.Size(), o.size)
 	}
 	if o.size == 0 {
-		w.tally.reads.Add(1)
+		s.tally.reads.Add(1)
 		return nil
 	}
 	list := o.possible(opened)
@@ -90,32 +85,32 @@ func (w *world) readOne(o *object, opened time.Time, rng *rand.Rand, buf []byte)
 		}
 		list = left
 		off += int64(len(p))
-		w.tally.reads.Add(1)
-		w.tally.bytes.Add(int64(len(p)))
+		s.tally.reads.Add(1)
+		s.tally.bytes.Add(int64(len(p)))
 	}
 	return nil
 }
 
 // readTool reads random pieces with `millrace cat` until ctx ends: the Go SDK
 // in a process of its own.
-func (w *world) readTool(ctx context.Context, rng *rand.Rand) error {
+func (s *soak) readTool(ctx context.Context, rng *rand.Rand) error {
 	for trial.Sleep(ctx, trial.Between(rng, 100*time.Millisecond, time.Second)) {
-		o := w.objects[rng.IntN(len(w.objects))]
+		o := s.changing[rng.IntN(len(s.changing))]
 		off := rng.Int64N(o.size + 1)
 		n := min(rng.Int64N(longestRead), o.size-off)
 		opened := time.Now()
-		out, err := w.run(ctx, "cat", "/"+o.key, "--offset", strconv.FormatInt(off, 10), "--length", strconv.FormatInt(n, 10))
+		out, err := s.cluster.Run(ctx, "cat", "/"+o.key, "--offset", strconv.FormatInt(off, 10), "--length", strconv.FormatInt(n, 10))
 		switch {
 		case err != nil && ctx.Err() != nil: // the end cut it off; the loop sees it
 		case err == nil && (int64(len(out)) != n || len(narrow(o.possible(opened), []byte(out), off)) == 0):
 			return fmt.Errorf("%w: cat of %s at %d, %d bytes: got %d, which are of none of the versions %v", errWrong, o.key, off, n, len(out), numbers(o.possible(opened)))
 		case err == nil:
-			w.tally.toolReads.Add(1)
-			w.tally.bytes.Add(n)
+			s.toolReads.Add(1)
+			s.tally.bytes.Add(n)
 		case strings.Contains(err.Error(), "open it again") && o.changed(opened):
-			w.tally.stale.Add(1)
+			s.stale.Add(1)
 		case strings.Contains(err.Error(), "not found") && o.mayBeAbsent(opened):
-			w.tally.gone.Add(1)
+			s.gone.Add(1)
 		default:
 			return fmt.Errorf("an error that nothing explains: %w", err)
 		}
@@ -124,13 +119,13 @@ func (w *world) readTool(ctx context.Context, rng *rand.Rand) error {
 }
 
 // useTools loads, drops and looks now and then.
-func (w *world) useTools(ctx context.Context, rng *rand.Rand) error {
+func (s *soak) useTools(ctx context.Context, rng *rand.Rand) error {
 	for trial.Sleep(ctx, trial.Between(rng, 2*time.Second, 8*time.Second)) {
 		args := [][]string{{"load", "/d1"}, {"free", "/d2"}, {"du", "/", "--cached"}, {"ls", "-R", "/"}, {"load", "/"}}[rng.IntN(5)]
-		_, err := w.run(ctx, args...)
+		_, err := s.cluster.Run(ctx, args...)
 		what := strings.Join(args, " ")
 		if err == nil || ctx.Err() != nil {
-			w.log.Happen(what)
+			s.log.Happen(what)
 			continue
 		}
 		// Objects that change, and roles that end, make some of them fail. The last message sums up why.
@@ -138,7 +133,7 @@ func (w *world) useTools(ctx context.Context, rng *rand.Rand) error {
 		if len(said) == 1 {
 			return fmt.Errorf("%s failed and did not say why: %w", what, err)
 		}
-		w.log.HappenTo(strings.TrimSpace(said[len(said)-1]), what+", which failed")
+		s.log.HappenTo(strings.TrimSpace(said[len(said)-1]), what+", which failed")
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package main
+package relay
 
 import (
 	"errors"
@@ -14,8 +14,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// echo starts a server that sends back what it gets.
-func echo(t *testing.T) string {
+// echoTCP starts a server that sends back what it gets.
+func echoTCP(t *testing.T) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	must.OK(t, err)
@@ -35,17 +35,17 @@ func echo(t *testing.T) string {
 	return ln.Addr().String()
 }
 
-func startLink(t *testing.T) *link {
+func startLink(t *testing.T) *Relay {
 	t.Helper()
-	l, err := newLink(t.Context(), "127.0.0.1:0", echo(t))
+	l, err := Start(t.Context(), "127.0.0.1", echoTCP(t), Link{})
 	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, l.close()) })
+	t.Cleanup(func() { must.OK(t, l.Stop()) })
 	return l
 }
 
-func dial(t *testing.T, l *link) net.Conn {
+func dial(t *testing.T, l *Relay) net.Conn {
 	t.Helper()
-	c, err := net.Dial("tcp", l.address())
+	c, err := net.Dial("tcp", l.listener.Addr().String())
 	must.OK(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return c
@@ -82,7 +82,7 @@ func TestLinkPasses(t *testing.T) {
 	l := startLink(t)
 	c := dial(t, l)
 	for _, delay := range []time.Duration{0, time.Millisecond} {
-		l.set(pass, delay)
+		l.Set(Link{Latency: delay})
 		if got, err := say(t, c, "hello", patience); got != "hello" || err != nil {
 			t.Errorf("delay %v: got %q, %v", delay, got, err)
 		}
@@ -92,11 +92,11 @@ func TestLinkPasses(t *testing.T) {
 func TestLinkHolds(t *testing.T) {
 	l := startLink(t)
 	c := dial(t, l)
-	l.set(hold, 0)
+	l.Set(Link{Fault: Hold})
 	if got, err := say(t, c, "hello", moment); got != "" || !isTimeout(err) {
 		t.Errorf("held: got %q, %v", got, err)
 	}
-	l.set(pass, 0)
+	l.Set(Link{})
 	if got, err := hear(t, c, 5, patience); got != "hello" || err != nil {
 		t.Errorf("released: got %q, %v", got, err)
 	}
@@ -107,13 +107,13 @@ func TestLinkCuts(t *testing.T) {
 	c := dial(t, l)
 	_, err := say(t, c, "hello", patience)
 	must.OK(t, err)
-	l.set(cut, 0)
+	l.Set(Link{Fault: Cut})
 	for name, c := range map[string]net.Conn{"old": c, "new": dial(t, l)} {
 		if got, err := hear(t, c, 1, patience); got != "" || err == nil || isTimeout(err) {
 			t.Errorf("%s: got %q, %v", name, got, err)
 		}
 	}
-	l.set(pass, 0)
+	l.Set(Link{})
 	if got, err := say(t, dial(t, l), "hello", patience); got != "hello" || err != nil {
 		t.Errorf("after the cut: got %q, %v", got, err)
 	}
@@ -126,11 +126,11 @@ func TestLinkSwallows(t *testing.T) {
 		_, err := say(t, c, "hello", patience)
 		must.OK(t, err)
 	}
-	l.set(blackHole, 0)
+	l.Set(Link{Fault: BlackHole})
 	if got, err := say(t, c, "hello", moment); got != "" || !isTimeout(err) {
 		t.Errorf("swallowed: got %q, %v", got, err)
 	}
-	l.set(pass, 0)
+	l.Set(Link{})
 	if got, err := hear(t, c, 1, patience); got != "" || err == nil || isTimeout(err) {
 		t.Errorf("a connection that lost bytes goes on: got %q, %v", got, err)
 	}
