@@ -8,6 +8,8 @@ TEST_TIMEOUT ?= $(if $(filter gate,$(SUITE)),20m,2h)
 
 # Tests often wait, so one more than there are processors runs at a time.
 TEST_JOBS := $(shell echo $$(($$(nproc) + 1)))
+# The long tests of a package wait more, for leases and elections.
+TEST_PARALLEL := $(if $(filter gate,$(SUITE)),$(TEST_JOBS),$(shell echo $$(($(TEST_JOBS) + 1))))
 
 # Each package gets a mount namespace. Otherwise a test that makes one would keep the
 # mounts of other packages alive in it.
@@ -26,7 +28,7 @@ PROGRAM := $(if $(RACE),bin/race/millrace,bin/millrace)
 
 # The slowest packages start first, so that none of them runs on its own at the end.
 ALL_PACKAGES := $(filter ./...,$(PKG))
-PACKAGES := $(if $(ALL_PACKAGES),./test/e2e ./test/cluster ./ufs/... ./test/...) $(PKG)
+PACKAGES := $(if $(ALL_PACKAGES),./test/cluster ./test/e2e ./test/hadoop ./test/upgrade ./ufs/... ./test/...) $(PKG)
 
 gate.target := test
 gate.go := $(PACKAGES) -- -short -count=1
@@ -53,6 +55,20 @@ test-scripts:
 test-full: ## all tests at their full size, shuffled, with a fresh seed and the race detector (SEED, PKG, TEST_FLAGS)
 	$(MAKE) --keep-going $(if $(ALL_PACKAGES),test-api) test SUITE=full
 
+# The parts of the full suite. The last has every package that no other one names.
+part.cluster := ./test/cluster ./test/simulation ./test/setup
+part.host := ./test/e2e ./test/observe ./test/csi ./test/localgw ./test/console ./test/k8s
+part.clients := ./test/hadoop ./test/s3clients ./test/python
+part.upgrade := ./test/upgrade
+part.packages = $(filter-out $(part.cluster) $(part.host) $(part.clients) $(part.upgrade),$(patsubst millrace/%,./%,$(shell $(GO) list ./...)))
+GO_PARTS := $(addprefix test-full-,cluster host clients upgrade packages)
+
+.PHONY: $(GO_PARTS) test-full-scripts
+$(GO_PARTS): test-full-%:
+	$(MAKE) test-go SUITE=full PKG='$(part.$*)'
+test-full-scripts: ## one part of test-full; the others end in -cluster, -host, -clients, -upgrade and -packages
+	$(MAKE) test-scripts SUITE=full
+
 .PHONY: test-api
 test-api: $(TOOLS)/apidiff ## no exported name of the latest release is gone or has changed
 	PATH="$(TOOLS):$$PATH" test/apidiff.sh
@@ -77,10 +93,10 @@ bin/race/millrace:
 
 # The linter runs vet.
 .PHONY: test-go
-test-go: $(PROGRAM) $(TOOLS)/versitygw $(PYTHON_ENV)
+test-go: $(PROGRAM) bin/millrace $(TOOLS)/versitygw $(PYTHON_ENV)
 	$(GO) build -o bin/testsum ./internal/testsum
 	$(if $(RACE),CGO_ENABLED=1) MILLRACE_PYTHON=$(if $(HAVE_PYTHON),$(TOOLS)/python/bin/python) $(call in-suite,$($(SUITE).target)) \
-		bin/testsum $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_EXEC) -p $(TEST_JOBS) -parallel $(TEST_JOBS) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
+		bin/testsum -plain $(CURDIR)/bin/millrace $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_EXEC) -p $(TEST_JOBS) -parallel $(TEST_PARALLEL) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
 
 # $(call pytest,INTERPRETER,ARGUMENTS). Status 5 says that PYTEST_FLAGS selects nothing there.
 pytest = PYTHONPATH=$(CURDIR)/bin/python:$(CURDIR)/sdk/python/tests $(call in-suite,test-python SUITE=$(SUITE)) \

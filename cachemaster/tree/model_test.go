@@ -55,7 +55,7 @@ type node struct {
 
 func TestAgainstLocalFileSystem(t *testing.T) {
 	t.Parallel()
-	for i := range testmode.Size(2, 40) {
+	for i := range testmode.Bulk(t, 2, 40) {
 		rng := testmode.Rand(t)
 		t.Run(strconv.Itoa(i), func(t *testing.T) {
 			t.Parallel()

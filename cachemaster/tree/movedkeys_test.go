@@ -16,6 +16,9 @@ func atPath(p string) *api.TreeName { return &api.TreeName{Path: []byte(p)} }
 // TestLargestRename logs for how long the state machine is busy with the largest rename under write-back.
 func TestLargestRename(t *testing.T) {
 	testmode.Long(t)
+	if !testmode.Bulk(t, false, true) {
+		return // it has one size and one goroutine
+	}
 	f := newFixture(t)
 	f.LayOver(volume, []string{"_SUCCESS"})
 	f.ok(opOf(&api.TreeMake{At: atPath("tmp"), Type: syscall.S_IFDIR}))

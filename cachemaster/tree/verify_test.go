@@ -180,7 +180,7 @@ func TestVerifyStopsWithoutAProblem(t *testing.T) {
 func TestVerifyUnderChanges(t *testing.T) {
 	t.Parallel()
 	rng := testmode.Rand(t)
-	for range testmode.Size(3, 30) {
+	for range testmode.Bulk(t, 3, 30) {
 		verifyUnderChanges(t, rng)
 	}
 }

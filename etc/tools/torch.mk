@@ -3,7 +3,7 @@
 
 ifneq ($(shell command -v micromamba),)
 test-python-torch: $(if $(filter-out gate,$(SUITE)),$(TOOLS)/torch/installed)
-test-go: $(and $(filter-out gate,$(SUITE)),$(filter ./...,$(PKG)),$(TOOLS)/torch/installed)
+test-go: $(and $(filter-out gate,$(SUITE)),$(filter ./... ./test/e2e,$(PKG)),$(TOOLS)/torch/installed)
 endif
 
 $(TOOLS)/torch/created: CONDA_PACKAGES := pytorch-cpu=2.14.1 python=3.13 pip

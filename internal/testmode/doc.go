@@ -6,6 +6,8 @@
 //   - Plain `go test` runs every test at its full size, with a fixed seed.
 //   - Long and Alone are the only ways to leave a test out of a run. Command
 //     testsum tells their marks from a skip, and reports them.
+//   - In the full suite, every test runs under the race detector, and every test runs at its
+//     full size. Only those that call Bulk need two runs for that.
 //   - The timers of all harnesses, also those in Python and JavaScript, come from
 //     timers.env.
 package testmode

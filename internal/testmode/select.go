@@ -5,10 +5,11 @@ import (
 	"testing"
 )
 
-// The reasons that Long and Alone give, which command testsum looks for.
+// The reasons that Long, Alone and Bulk give, which command testsum looks for.
 const (
 	LongMark  = "LONG: make test-full runs it"
 	AloneMark = "ALONE: it runs after the other tests"
+	BulkMark  = "BULK: its full size runs afterwards, without the race detector"
 )
 
 // CrowdedEnv is the environment variable that is set while the tests of several
@@ -30,6 +31,18 @@ func Size[T any](quick, full T) T {
 		return quick
 	}
 	return full
+}
+
+// Bulk is Size where the full size repeats the same code so often that the race detector, which
+// makes it up to ten times slower, would learn nothing from it. The full suite runs such a test
+// twice: at the quick size with the detector, and at the full size without.
+func Bulk[T any](tb testing.TB, quick, full T) T {
+	tb.Helper()
+	if Race && !testing.Short() && os.Getenv(CrowdedEnv) != "" {
+		tb.Log(BulkMark)
+		return quick
+	}
+	return Size(quick, full)
 }
 
 // Alone postpones the test until no other one runs. It is for tests that change

@@ -3,9 +3,10 @@
 // went, each skip with its reason, the first lines of each failure again with the
 // command that repeats it, and sums.
 //
-//	testsum [-changed COMMIT] PACKAGE... [-- FLAGS OF GO TEST]
+//	testsum [-changed COMMIT] [-plain PROGRAM] PACKAGE... [-- FLAGS OF GO TEST]
 //
-// Tests that call testmode.Alone run after all others, one at a time. The run fails
+// Under -race, tests that call testmode.Bulk run again without it. Tests that call
+// testmode.Alone run after all others, one at a time. The run fails
 // when a test does, and, under MILLRACE_REQUIRE=all, when one is skipped. MILLRACE_REPEAT
 // is the command that makes this run again, given PKG and TEST_FLAGS.
 package main
@@ -46,6 +47,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	flags := flag.NewFlagSet("testsum", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	base := flags.String("changed", "", "run the tests that were added or edited since this `commit`, in place of packages")
+	plain := flags.String("plain", "", "the `program` millrace without the race detector, for tests that call testmode.Bulk")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -63,10 +65,17 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 
 	s := newSummary(stdout, cmp.Or(os.Getenv("MILLRACE_REPEAT"), "make test"))
-	err := goTest(ctx, first, true, s, stderr)
+	const crowded = testmode.CrowdedEnv + "=yes"
+	err := goTest(ctx, first, s, stderr, crowded)
+	if bulk := s.bulk; len(bulk) > 0 && ctx.Err() == nil {
+		fmt.Fprintln(stdout, "tests at their full size, without the race detector:")
+		s.repeat += " RACE="
+		err = errors.Join(err, goTest(ctx, append(only(bulk, goFlags), "-race=false"), s, stderr, crowded, "CGO_ENABLED=0", "MILLRACE_BINARY="+*plain))
+		s.repeat = strings.TrimSuffix(s.repeat, " RACE=")
+	}
 	if alone := s.alone; len(alone) > 0 && ctx.Err() == nil {
 		fmt.Fprintln(stdout, "tests that run alone:")
-		err = errors.Join(err, goTest(ctx, append(only(alone, goFlags), "-p=1", "-parallel=1"), false, s, stderr))
+		err = errors.Join(err, goTest(ctx, append(only(alone, goFlags), "-p=1", "-parallel=1"), s, stderr, testmode.CrowdedEnv+"="))
 	}
 	s.print()
 	required := strings.FieldsFunc(os.Getenv("MILLRACE_REQUIRE"), func(r rune) bool { return r == ',' || r == ' ' })
@@ -91,12 +100,9 @@ func only(tests []test, goFlags []string) []string {
 }
 
 // goTest runs go test once, and adds its events to s.
-func goTest(ctx context.Context, args []string, crowded bool, s *summary, stderr io.Writer) error {
+func goTest(ctx context.Context, args []string, s *summary, stderr io.Writer, env ...string) error {
 	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-json"}, args...)...)
-	cmd.Env = append(cmd.Environ(), testmode.CrowdedEnv+"=")
-	if crowded {
-		cmd.Env = append(cmd.Env, testmode.CrowdedEnv+"=yes")
-	}
+	cmd.Env = append(cmd.Environ(), env...)
 	// The program takes SIGHUP differently in a terminal, so the tests get none.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }

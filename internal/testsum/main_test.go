@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"millrace/internal/testenv"
+	"millrace/internal/testmode"
+
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -31,6 +34,20 @@ func TestRun(t *testing.T) {
 				t.Errorf("%v after:\n%s", err, &out)
 			}
 		})
+	}
+}
+
+func TestBulkRunsTwice(t *testing.T) {
+	testmode.Long(t)
+	testenv.RequireCommand(t, "cc", "--version")
+	t.Setenv("CGO_ENABLED", "1")
+	t.Setenv("MILLRACE_BINARY", "raced")
+	var out strings.Builder
+	err := run(t.Context(), []string{"-plain", "plain", "./testdata/sample", "--", "-race", "-count=1", "-vet=off", "-run", "Bulk"}, &out, t.Output())
+	for _, want := range []string{"quick, race true, program raced", "full, race false, program plain", "RACE= PKG=", "2 failed"} {
+		if err == nil || !strings.Contains(out.String(), want) {
+			t.Errorf("%q is missing, or the error (%v), in:\n%s", want, err, &out)
+		}
 	}
 }
 

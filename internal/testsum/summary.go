@@ -37,6 +37,7 @@ type summary struct {
 	causes []string // for each failed test, how its output begins
 	again  []string // the commands that repeat the failures
 	alone  []test   // postponed by testmode.Alone
+	bulk   []test   // to be run again for testmode.Bulk
 	times  times
 
 	passed, failed, long int
@@ -58,6 +59,10 @@ func (s *summary) add(e event) {
 	case "output":
 		if e.Test == "" && isPackageLine(e.Output) {
 			fmt.Fprint(s.w, e.Output)
+			return
+		}
+		if strings.Contains(e.Output, testmode.BulkMark) {
+			s.bulk = append(s.bulk, t.top())
 			return
 		}
 		s.output[t] = append(s.output[t], e.Output)

@@ -101,7 +101,7 @@ func TestCopiesOnFourHosts(t *testing.T) {
 			return nil
 		})
 	}
-	for step := range *lostMiB / 32 {
+	for step := range testmode.Bulk(t, 32, *lostMiB) / 32 {
 		must.Eventually(t, "the disk fills", func() bool { return ctx.Err() != nil || r.stored(t, lost) >= (step+1)*32<<20 })
 	}
 	_, err := network.Isolate(t.Context(), "host-3")

@@ -99,10 +99,12 @@ func (r *replicated) openWithSecondary(t *testing.T, cl *client.Client, p *Proce
 		r.files[path] = content(path, ownSegment)
 		open[path] = draft(t, cl, path, client.WriteOptions{}, r.files[path])
 		var replicas []string
-		must.Eventually(t, "a secondary has the bytes", func() bool {
-			replicas = r.segmentsWith(t, r.files[path])
-			return len(replicas) > 1
-		})
+		must.OK(t, harness.Until(bounded(t), func() error {
+			if replicas = r.segmentsWith(t, r.files[path]); len(replicas) < 2 {
+				return errors.New("no secondary has the bytes")
+			}
+			return nil
+		}))
 		if slices.ContainsFunc(replicas, func(file string) bool { return filepath.Dir(file) == dir }) {
 			return open
 		}

@@ -25,6 +25,7 @@ type load struct {
 	wg   sync.WaitGroup
 
 	reads, changes atomic.Int64
+	pace           harness.Pace
 
 	mu    sync.Mutex
 	errs  []error
@@ -64,7 +65,7 @@ func (l *load) failed(err error) {
 func (l *load) read(ctx context.Context, cl *client.Client, files map[string]int64, seed uint64) {
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	names := slices.Sorted(maps.Keys(files))
-	for ctx.Err() == nil {
+	for ; ctx.Err() == nil; l.pace.Step(ctx) {
 		name := names[rnd.IntN(len(names))]
 		if err := readWhole(ctx, cl, name, files[name]); err != nil && ctx.Err() == nil {
 			l.failed(err)
@@ -78,6 +79,7 @@ func (l *load) read(ctx context.Context, cl *client.Client, files map[string]int
 func (l *load) write(ctx context.Context, cl *client.Client, dir string, uris [2]string, seed uint64) {
 	rnd := rand.New(rand.NewPCG(seed, 2))
 	for n := 0; ctx.Err() == nil; n++ {
+		l.pace.Step(ctx)
 		p, uri := fmt.Sprint(dir, "/", n%5), uris[rnd.IntN(2)]
 		if err := l.change(ctx, cl, p, uri, n); err != nil {
 			if ctx.Err() == nil {
@@ -127,6 +129,7 @@ func (l *load) more(reads, changes int64) {
 	reads += l.reads.Load()
 	changes += l.changes.Load()
 	must.OK(l.t, harness.Until(bounded(l.t), func() error {
+		l.pace.Hurry()
 		if r, c := l.reads.Load(), l.changes.Load(); r < reads || c < changes {
 			return fmt.Errorf("%d reads of %d, %d changes of %d, %w", r, reads, c, changes, l.error())
 		}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -33,6 +34,7 @@ type checkpointers struct {
 	errs      [3]error
 	stopping  atomic.Bool
 	running   sync.WaitGroup
+	pace      harness.Pace
 }
 
 func checkpoint(writer, step int) (name string, data []byte) {
@@ -45,13 +47,13 @@ func startCheckpointers(t *testing.T, dir string) *checkpointers {
 	must.OK(t, os.Mkdir(dir, 0o755))
 	c := &checkpointers{dir: dir + "/"}
 	for writer := range c.confirmed {
-		c.running.Go(func() { c.errs[writer] = c.write(writer) })
+		c.running.Go(func() { c.errs[writer] = c.write(t.Context(), writer) })
 	}
 	t.Cleanup(func() { c.stopping.Store(true) })
 	return c
 }
 
-func (c *checkpointers) write(writer int) (err error) {
+func (c *checkpointers) write(ctx context.Context, writer int) (err error) {
 	log, err := os.OpenFile(c.dir+"log", os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	if err != nil {
 		return err
@@ -70,6 +72,7 @@ func (c *checkpointers) write(writer int) (err error) {
 			return err
 		}
 		c.confirmed[writer].Add(1)
+		c.pace.Step(ctx)
 	}
 	return nil
 }
@@ -79,7 +82,7 @@ func (c *checkpointers) advance(t *testing.T) {
 	t.Helper()
 	for writer := range c.confirmed {
 		goal := c.confirmed[writer].Load() + 4
-		if !must.Poll(func() bool { return c.confirmed[writer].Load() >= goal }) {
+		if !must.Poll(func() bool { c.pace.Hurry(); return c.confirmed[writer].Load() >= goal }) {
 			t.Fatalf("the writers do not advance: %v", c.stop())
 		}
 	}

@@ -69,6 +69,7 @@ func (r *replicated) awaitShards(t *testing.T) {
 func (r *replicated) keepReading(t *testing.T, cl *client.Client) (rounds, stop func()) {
 	t.Helper()
 	var passes, reads atomic.Int64
+	var pace harness.Pace
 	ctx, cancel := context.WithCancel(t.Context())
 	g, failed := errgroup.WithContext(context.WithoutCancel(ctx))
 	g.Go(func() error {
@@ -84,6 +85,7 @@ func (r *replicated) keepReading(t *testing.T, cl *client.Client) (rounds, stop 
 					return errors.Join(err, fmt.Errorf("%s is not read right", path))
 				}
 				reads.Add(1)
+				pace.Step(ctx)
 			}
 		}
 		return nil
@@ -97,7 +99,7 @@ func (r *replicated) keepReading(t *testing.T, cl *client.Client) (rounds, stop 
 		for end := passes.Load() + 2; failed.Err() == nil && passes.Load() < end; {
 			before := reads.Load()
 			must.OK(t, harness.Until(bounded(t), func() error {
-				if failed.Err() == nil && reads.Load() == before {
+				if pace.Hurry(); failed.Err() == nil && reads.Load() == before {
 					return errors.New("the reader does not get on")
 				}
 				return nil

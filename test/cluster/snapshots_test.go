@@ -41,7 +41,7 @@ func readPath(ctx context.Context, cl *client.Client, path string) ([]byte, erro
 // snapshot that is not of one instant finds the last one ahead.
 func TestSnapshotsShowOneInstant(t *testing.T) {
 	t.Parallel()
-	files, hosts := testmode.Size[int64](1500, 20_000), testmode.Size(1, 3)
+	files, hosts := testmode.Bulk[int64](t, 1500, 20_000), testmode.Size(1, 3)
 	n := prepareNative(t, hosts, hosts, nil).begin(t)
 	cl := n.on(t, 0)
 	dir, err := cl.Mkdir(bounded(t), "/scratch/work", client.MkdirOptions{})

@@ -155,6 +155,7 @@ func TestDrain(t *testing.T) {
 type readers struct {
 	cancel context.CancelFunc
 	g      sync.WaitGroup
+	pace   harness.Pace
 
 	mu    sync.Mutex
 	reads int
@@ -180,6 +181,7 @@ func (c *Cluster) readers(t *testing.T, cl *client.Client, n int, files map[stri
 					r.err = fmt.Errorf("after %d reads: %w", r.reads, err)
 				}
 				r.mu.Unlock()
+				r.pace.Step(ctx)
 			}
 		})
 	}
@@ -196,6 +198,7 @@ func (r *readers) progress(t *testing.T, n int) time.Duration {
 	r.mu.Unlock()
 	for i := range n {
 		must.OK(t, harness.Until(bounded(t), func() error {
+			r.pace.Hurry()
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			if r.err == nil && r.reads <= done+i {

@@ -48,7 +48,7 @@ func TestNative(t *testing.T) {
 		"renames": nativeRenames, "links": nativeLinks, "times": nativeTimes, "sparse": nativeHoles, "listing": nativeListing,
 		"locks": nativeLocks, "versions": nativeReadersKeepVersions, "tail": nativeReadersFollowAppends,
 		"passthrough": nativePassthrough, "ro": nativeReadOnlyMount, "venv": long(nativeVenv), "checkpoint": long(nativeDistributedCheckpoint),
-		"race": nativeOpensRaceWithCloses, "merged": nativeWritersAreMerged, "moved": nativeDescriptorsOfMovedDirectories,
+		"merged": nativeWritersAreMerged, "moved": nativeDescriptorsOfMovedDirectories,
 		"replaced-dir": nativeDirectoryIsReplaced, "pipe": long(nativeRemovedPipeStaysOpen),
 		"commands": nativeCommands, "cache": nativeLoadAndPin, "s3": nativeS3, "python": nativePython,
 		"snapshots": nativeSnapshots, "snapshots-by-s3": nativeSnapshotsByS3, "data-set": long(nativeSnapshotAsDataSet),

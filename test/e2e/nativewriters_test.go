@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"testing"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -13,9 +14,11 @@ import (
 )
 
 // An open that another thread's close overtakes must not go on from the version before.
-func nativeOpensRaceWithCloses(s *site) {
+func TestOpensRaceWithCloses(t *testing.T) {
+	t.Parallel()
+	s := newNativeSite(t)
 	s.put("n", "00000000")
-	rounds := testmode.Size(100, 2000)
+	rounds := testmode.Bulk(t, 100, 2000)
 	raise := func() error {
 		f, err := os.OpenFile(s.path("n"), os.O_RDWR, 0)
 		if err != nil {

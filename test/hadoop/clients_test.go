@@ -2,6 +2,7 @@ package hadoop_test
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"maps"
 	"os"
@@ -96,6 +97,7 @@ func TestSlowOperationsOutlastTheReadTimeout(t *testing.T) {
 // DistCp compares our checksums with those of HDFS, also of a file of three blocks.
 func TestDistCp(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	const distCp = "org.apache.hadoop.tools.DistCp"
 	h, s, j := testenv.StartHDFS(t, 1), newNativeSite(t, nil), newJava(t, hadoop.Tools, nil)
 	files := map[string][]byte{"large": random(257 << 20), "sub/small": random(513), "sub/empty": nil}
@@ -154,21 +156,33 @@ func table(text string) map[string]string {
 	return all
 }
 
+// failuresOfHDFS is how many contract tests the pinned HDFS fails over WebHDFS. No change of
+// Millrace alters it; measure it again with the flag when the jars change.
+const failuresOfHDFS = 10
+
+var againstHDFS = flag.Bool("against-hdfs", false, "run the contract tests on a real HDFS too")
+
 func TestContracts(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	text, err := os.ReadFile("testdata/contract-failures.txt")
 	must.OK(t, err)
 	known, ours := table(string(text)), runContracts(t, newNativeSite(t, nil).uri())
 	if got, want := slices.Sorted(maps.Keys(ours)), slices.Sorted(maps.Keys(known)); !slices.Equal(got, want) {
 		t.Errorf("these fail: %v\nthe list has: %v", got, want)
 	}
-	if theirs := runContracts(t, testenv.StartHDFS(t, 1).WebURI()); len(ours) > len(theirs) {
-		t.Errorf("%d fail, and with HDFS %d", len(ours), len(theirs))
+	theirs := failuresOfHDFS
+	if *againstHDFS {
+		theirs = len(runContracts(t, testenv.StartHDFS(t, 1).WebURI()))
+	}
+	if len(ours) > theirs {
+		t.Errorf("%d fail, and with HDFS %d", len(ours), theirs)
 	}
 }
 
 func TestSparkWritesATable(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	s, b := newBucketSite(t)
 	spark, err := newJava(t, hadoop.Spark, nil).StartSpark(t.Context())
 	must.OK(t, err)

@@ -43,6 +43,24 @@ func TestUntilLeavesTheProcessorsToOthers(t *testing.T) {
 	})
 }
 
+func TestPace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p harness.Pace
+		waits := func() bool {
+			began := time.Now()
+			p.Step(t.Context())
+			return time.Since(began) > 0
+		}
+		before := waits()
+		p.Hurry()
+		hurried := waits()
+		time.Sleep(time.Minute)
+		if after := waits(); !before || hurried || !after {
+			t.Errorf("a step waits: %v before Hurry, %v right after it, %v later", before, hurried, after)
+		}
+	})
+}
+
 func TestLogIsThatOfTheLastStart(t *testing.T) {
 	p := harness.NewProcess("shell", t.TempDir(), process.Program{Binary: "sh"})
 	for _, word := range []string{"first", "second"} {

@@ -43,7 +43,7 @@ func s3aShell(t *testing.T, jars string, w *world) func(args ...string) (string,
 		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 		defer cancel()
 		cmd := exec.CommandContext(ctx, "java", append([]string{
-			"-XX:+UseSerialGC", "--add-opens=java.base/java.lang=ALL-UNNAMED", "-cp", home + ":" + jars + "/*", "org.apache.hadoop.fs.FsShell",
+			"-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "--add-opens=java.base/java.lang=ALL-UNNAMED", "-cp", home + ":" + jars + "/*", "org.apache.hadoop.fs.FsShell",
 		}, args...)...)
 		cmd.Env = clientEnv(w, home, "")
 		out, err := cmd.CombinedOutput()

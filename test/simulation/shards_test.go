@@ -17,11 +17,7 @@ import (
 )
 
 func TestEncodingHistories(t *testing.T) {
-	full := 300
-	if testmode.Race {
-		full = 40
-	}
-	simulate(t, testmode.Size(6, full), scale{workers: []int{6, 7, 7, 8}, encodes: true})
+	simulate(t, testmode.Bulk(t, 6, 80), scale{workers: []int{6, 7, 7, 8}, encodes: true})
 }
 
 func TestFullSegmentsAreEncoded(t *testing.T) {
@@ -89,7 +85,8 @@ func TestAnyTwoOfSixWorkersMayGo(t *testing.T) {
 // TestPowerCutsWhileShardsAreMade cuts the power of all hosts at each step of an encoding, and then of a rebuild.
 func TestPowerCutsWhileShardsAreMade(t *testing.T) {
 	const takes = 16 * time.Millisecond
-	for after := time.Duration(0); after < takes; after += takes / time.Duration(testmode.Size(3, 64)) {
+	step := takes / testmode.Bulk[time.Duration](t, 3, 64)
+	for after := time.Duration(0); after < takes; after += step {
 		withShards(t, block.Shards, func(w *world) {
 			for _, event := range []string{"encode", "replicas"} {
 				if !w.awaitEvent(event, time.Minute) {

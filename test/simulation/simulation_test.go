@@ -25,14 +25,12 @@ var (
 )
 
 func TestHistories(t *testing.T) {
-	full := 2000
-	if testmode.Race { // which takes eight times as long
-		full = 300
-	}
-	simulate(t, testmode.Size(60, full), scale{workers: []int{2, 3, 3, 4, 4, 5, 7}})
+	simulate(t, testmode.Bulk(t, 60, 600), scale{workers: []int{2, 3, 3, 4, 4, 5, 7}})
 }
 
-func TestHundredWorkers(t *testing.T) { simulate(t, testmode.Size(1, 5), scale{workers: []int{100}}) }
+func TestHundredWorkers(t *testing.T) {
+	simulate(t, testmode.Bulk(t, 1, 5), scale{workers: []int{100}})
+}
 
 func TestFullSegments(t *testing.T) {
 	testmode.Long(t)

@@ -30,8 +30,8 @@ var modelSeeds = flag.Uint64("seeds", 300, "how many seeds TestWriteBackModel tr
 // change, the bucket refuses or is away, and others write to it. A failure is repeated by the name of
 // its subtest.
 func TestWriteBackModel(t *testing.T) {
-	first := testmode.Seed(t) * 100_000
-	for seed := first; seed < first+testmode.Size(14, *modelSeeds); seed++ {
+	first, seeds := testmode.Seed(t)*100_000, testmode.Bulk(t, 14, *modelSeeds)
+	for seed := first; seed < first+seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {

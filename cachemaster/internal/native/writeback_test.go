@@ -129,7 +129,7 @@ func TestUploadsLetABurstPassForHalfAMinute(t *testing.T) {
 		if r.sleep(9 * time.Second); r.attempts("f") != saved {
 			t.Fatalf("%d of %d uploads have begun after the burst", r.attempts("f"), saved)
 		}
-		if before := saved; testmode.Size(false, true) {
+		if before := saved; testmode.Bulk(t, false, true) {
 			if burst(32 * time.Second); r.attempts("f") == before {
 				t.Fatal("writing that lasts holds back all uploads")
 			}
@@ -303,7 +303,7 @@ func TestRefusedRenameHidesNothingDuringAnOutage(t *testing.T) {
 func TestOutageCostsLittle(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		r.setAway(time.Hour)
-		for i := range testmode.Size(5000, 100_000) {
+		for i := range testmode.Bulk(t, 5000, 100_000) {
 			made := &api.TreeMake{At: &api.TreeName{Path: fmt.Append(nil, "f", i)}, Type: syscall.S_IFREG}
 			r.commit(&api.TreeOp{Volume: volume, TimeNs: time.Now().UnixNano(), Change: &api.TreeOp_Make{Make: made}})
 		}
