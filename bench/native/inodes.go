@@ -119,7 +119,7 @@ func (b *bench) addMaster(ctx context.Context, v *volume) error {
 	if err != nil {
 		return err
 	}
-	if err := m.start(); err != nil {
+	if err := m.start(); err != nil { //nolint:contextcheck // it does not wait
 		return err
 	}
 	defer m.Kill()

@@ -60,7 +60,7 @@ func (m *master) start() error {
 
 // serve starts the master and returns a new client of it.
 func (m *master) serve(ctx context.Context) (*client.Client, error) {
-	if err := m.start(); err != nil {
+	if err := m.start(); err != nil { //nolint:contextcheck // it does not wait
 		return nil, err
 	}
 	if err := m.Ready(ctx); err != nil {

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
-
-	"github.com/google/go-cmp/cmp"
 )
 
 // TestRun runs the real go test on testdata/sample.

@@ -92,7 +92,7 @@ func (r *Relay) forward(ctx context.Context, c *conn, to, from net.Conn, answers
 		if err != nil {
 			return
 		}
-		var sink io.Writer = io.Discard
+		sink := io.Discard
 		if r.passes(ctx, c) {
 			var due time.Time
 			n, due = r.schedule(c, &own, head, n, answers)
