@@ -47,7 +47,7 @@ func TestNative(t *testing.T) {
 
 		"renames": nativeRenames, "links": nativeLinks, "times": nativeTimes, "sparse": nativeHoles, "listing": nativeListing,
 		"locks": nativeLocks, "versions": nativeReadersKeepVersions, "tail": nativeReadersFollowAppends,
-		"passthrough": nativePassthrough, "ro": nativeReadOnlyMount, "venv": long(nativeVenv), "checkpoint": long(nativeDistributedCheckpoint),
+		"passthrough": nativePassthrough, "ro": nativeReadOnlyMount, "checkpoint": long(nativeDistributedCheckpoint),
 		"merged": nativeWritersAreMerged, "moved": nativeDescriptorsOfMovedDirectories,
 		"replaced-dir": nativeDirectoryIsReplaced, "pipe": long(nativeRemovedPipeStaysOpen),
 		"commands": nativeCommands, "cache": nativeLoadAndPin, "s3": nativeS3, "python": nativePython,

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"os"
+	"testing"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // nativeGit has two mounts take turns in one working tree. Each packs and deletes the objects
@@ -32,8 +34,15 @@ func nativeGit(s *site) {
 	s.allStored()
 }
 
-func nativeVenv(s *site) {
-	testenv.RequireCommand(s.t, "python3", "-c", "import venv, ensurepip")
+// TestNativeVenv installs pip, a thousand small files, and runs it from another mount.
+func TestNativeVenv(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	if !testmode.Bulk(t, false, true) {
+		return // its quick size is the copied tree of TestNative
+	}
+	testenv.RequireCommand(t, "python3", "-c", "import venv, ensurepip")
+	s := newNativeSite(t)
 	s.sh(`python3 -m venv env; env/bin/python -m pip --version
 		"$1/env/bin/python" -m pip --version | grep -F "$1/env/lib"
 		"$1/env/bin/python" -m pip list --disable-pip-version-check | grep pip`, s.elsewhere(""))

@@ -4,10 +4,15 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
+	"time"
+
+	"millrace/internal/must"
 )
 
 // TestReplacedAfterListing replaces and deletes objects that the mount was told of a
@@ -37,15 +42,34 @@ func TestReplacedAfterListing(t *testing.T) {
 				if i%2 == 1 {
 					u.run("load", "/"+key)
 				}
-				if b, err := os.ReadFile(filepath.Join(u.mountPoint, key)); err != nil || !bytes.Equal(b, now) {
+				if b, err := readAtFirstOpen(t, filepath.Join(u.mountPoint, key)); err != nil || !bytes.Equal(b, now) {
 					t.Errorf("%d bytes were replaced: %d are read, %v", size, len(b), err)
 				}
 				key = fmt.Sprintf("deleted/%04d.bin", i)
 				s.Delete(t, key)
-				if b, err := os.ReadFile(filepath.Join(u.mountPoint, key)); !errors.Is(err, fs.ErrNotExist) {
+				if b, err := readAtFirstOpen(t, filepath.Join(u.mountPoint, key)); !errors.Is(err, fs.ErrNotExist) {
 					t.Errorf("%d bytes were deleted: %d are read, %v", size, len(b), err)
 				}
 			}
 		})
 	}
+}
+
+// readAtFirstOpen reads a file. An open waits a second for the under-store to confirm its version, and
+// then leaves that to the read. Only an open that took so long may be followed by ESTALE, and is repeated.
+func readAtFirstOpen(t *testing.T, path string) ([]byte, error) {
+	t.Helper()
+	began := time.Now()
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	took := time.Since(began)
+	b, err := io.ReadAll(f)
+	must.OK(t, f.Close())
+	if errors.Is(err, syscall.ESTALE) && took >= time.Second {
+		t.Logf("the open of %s took %v", path, took)
+		return os.ReadFile(path)
+	}
+	return b, err
 }
