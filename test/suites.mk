@@ -8,8 +8,6 @@ TEST_TIMEOUT ?= $(if $(filter gate,$(SUITE)),20m,2h)
 
 # Tests often wait, so one more than there are processors runs at a time.
 TEST_JOBS := $(shell echo $$(($$(nproc) + 1)))
-# The long tests of a package wait more, for leases and elections.
-TEST_PARALLEL := $(if $(filter gate,$(SUITE)),$(TEST_JOBS),$(shell echo $$(($(TEST_JOBS) + 1))))
 
 # Each package gets a mount namespace. Otherwise a test that makes one would keep the
 # mounts of other packages alive in it.
@@ -96,7 +94,7 @@ bin/race/millrace:
 test-go: $(PROGRAM) bin/millrace $(TOOLS)/versitygw $(PYTHON_ENV)
 	$(GO) build -o bin/testsum ./internal/testsum
 	$(if $(RACE),CGO_ENABLED=1) MILLRACE_PYTHON=$(if $(HAVE_PYTHON),$(TOOLS)/python/bin/python) $(call in-suite,$($(SUITE).target)) \
-		bin/testsum -plain $(CURDIR)/bin/millrace $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_EXEC) -p $(TEST_JOBS) -parallel $(TEST_PARALLEL) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
+		bin/testsum -plain $(CURDIR)/bin/millrace $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_EXEC) -p $(TEST_JOBS) -parallel $(TEST_JOBS) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
 
 # $(call pytest,INTERPRETER,ARGUMENTS). Status 5 says that PYTEST_FLAGS selects nothing there.
 pytest = PYTHONPATH=$(CURDIR)/bin/python:$(CURDIR)/sdk/python/tests $(call in-suite,test-python SUITE=$(SUITE)) \

@@ -23,7 +23,7 @@ func TestReleasedMasterReturns(t *testing.T) {
 	now := os.Getenv(binaryEnv)
 	c, err := harness.New(harness.Config{Binary: now, Dir: t.TempDir(), Masters: 3, Workers: 1, Cache: "64MiB"})
 	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, c.Close()) })
+	c.EndWith(t)
 	must.OK(t, c.Start(bounded(t)))
 	u := &trip{Cluster: c, t: t, now: now, source: t.TempDir()}
 	u.bind("/data", now)

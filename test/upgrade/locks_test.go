@@ -32,7 +32,7 @@ func TestLocksNeedAllMastersUpgraded(t *testing.T) {
 		Binary: released, Dir: t.TempDir(), Masters: 3, Workers: 1, Cache: "256MiB", Env: []string{"MILLRACE_CLIENT_RETRY_FOR=1h"},
 	})
 	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, c.Close()) })
+	c.EndWith(t)
 	must.OK(t, c.Start(bounded(t)))
 	u := &trip{Cluster: c, t: t, released: released, now: os.Getenv(binaryEnv)}
 	u.run(released, bindWritable(t.TempDir())...)

@@ -31,7 +31,7 @@ func TestNativeNeedsAllUpgraded(t *testing.T) {
 	segments := durableDir(t)
 	c, err := harness.New(harness.Config{Binary: released, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "64MiB"})
 	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, c.Close()) })
+	c.EndWith(t)
 	must.OK(t, c.Start(bounded(t)))
 	u, add := &trip{Cluster: c, t: t, now: os.Getenv(binaryEnv)}, []string{"ufs", "add", "/scratch", "native:"}
 	master, worker := c.Masters()[0], c.Workers()[0]

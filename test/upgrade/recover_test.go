@@ -23,7 +23,7 @@ func TestRecoverReleasedMaster(t *testing.T) {
 	must.OK(t, err)
 	c, err := harness.New(harness.Config{Binary: released, Dir: t.TempDir(), Masters: 3})
 	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, c.Close()) })
+	c.EndWith(t)
 	must.OK(t, c.Start(ctx))
 	run := func(args ...string) string {
 		t.Helper()

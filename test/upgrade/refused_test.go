@@ -49,7 +49,7 @@ func TestReleasedWorkerIsRefused(t *testing.T) {
 	must.OK(t, err)
 	c, err := harness.New(harness.Config{Binary: os.Getenv(binaryEnv), Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "64MiB"})
 	must.OK(t, err)
-	t.Cleanup(func() { must.OK(t, c.Close()) })
+	c.EndWith(t)
 	master, worker := c.Masters()[0], c.Workers()[0]
 	worker.Use(released)
 	must.OK(t, c.Start(bounded(t)))
