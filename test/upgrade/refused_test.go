@@ -54,10 +54,12 @@ func TestReleasedWorkerIsRefused(t *testing.T) {
 	worker.Use(released)
 	must.OK(t, c.Start(bounded(t)))
 
+	// That release logs only the first of a series of errors, so it must not see the master down.
+	worker.Kill()
 	must.OK(t, master.Terminate(waitTimeout))
 	useOfWorkers(t, master)
-	must.OK(t, master.Start())
-	must.OK(t, master.Ready(bounded(t)))
+	must.OK(t, master.Launch(bounded(t)))
+	must.OK(t, worker.Start())
 	is := func(want string) {
 		t.Helper()
 		must.OK(t, worker.Until(bounded(t), func() error {
