@@ -65,6 +65,9 @@ func run(ctx context.Context, args []string) (err error) {
 	if o.profile != "chaos" && o.profile != "soak" {
 		return fmt.Errorf("-profile %q: want chaos or soak", o.profile)
 	}
+	if o.only != "" && (o.profile == "soak" || !slices.Contains([]string{"masters", "workers", "store", "disks", "mounts"}, o.only)) {
+		return fmt.Errorf("-only %q: want masters, workers, store, disks or mounts, and the profile chaos", o.only)
+	}
 	if o.binary, err = filepath.Abs(o.binary); err != nil {
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -43,9 +42,6 @@ type plan struct {
 
 // play carries out a plan until the time is over or something fails.
 func (w *world) play(ctx context.Context, p plan, o options) error {
-	if o.only != "" && !slices.ContainsFunc(p.faults, func(g faultGroup) bool { return g.name == o.only }) {
-		return fmt.Errorf("-only %q: the profile %s has no such faults", o.only, o.profile)
-	}
 	g, gctx := errgroup.WithContext(ctx)
 	load, quit := context.WithCancel(gctx) // ends after the faults
 	defer quit()

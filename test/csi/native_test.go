@@ -14,8 +14,8 @@ func TestNativeVolume(t *testing.T) {
 	disk, err := os.MkdirTemp("/var/tmp", "millrace") //nolint:usetesting // segments are refused on a tmpfs, such as the node's
 	n.must(err)
 	t.Cleanup(func() { n.must(os.RemoveAll(disk)) })
-	n.must(os.Mkdir(n.path("up/worker/segments"), 0o700))
-	n.must(unix.Mount(disk, n.path("up/worker/segments"), "", unix.MS_BIND, ""))
+	n.must(os.Mkdir(n.path("up/data/worker/segments"), 0o700))
+	n.must(unix.Mount(disk, n.path("up/data/worker/segments"), "", unix.MS_BIND, ""))
 	for _, args := range [][]string{{"ufs", "add", "/scratch", "native:"}, {"mkdir", "/scratch/volume"}} {
 		if out, err := exec.CommandContext(t.Context(), binary, append(args, "--masters", n.masters)...).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)

@@ -142,7 +142,7 @@ func TestWhoMayReadAIsRefusedB(t *testing.T) {
 		}
 		return nil
 	}))
-	audit := s.file(t, "audit.log")
+	audit := s.file(t, "disk/data/audit.log")
 	says(t, audit, `"call":"GetObject","target":"s3://all/b/f","refused":true`)
 	says(t, audit, fmt.Sprintf(`"who":"client/ann","from":"uid %d","call":"load","target":"/a/f","refused":false`, os.Geteuid()))
 	for _, secret := range []string{s.keys["ann"].Secret, s.keys["bob"].Secret, "Signature="} {
