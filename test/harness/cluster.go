@@ -123,7 +123,9 @@ func (c *Cluster) unclaim() error {
 	if c.claim == nil {
 		return nil
 	}
-	return c.claim.Close()
+	claim := c.claim
+	c.claim = nil
+	return claim.Close()
 }
 
 // Masters returns the masters, in the order of their making.
@@ -309,7 +311,7 @@ func (c *Cluster) Start(ctx context.Context) error {
 	return nil
 }
 
-// Close closes every process.
+// Close closes every process. It may be called again.
 func (c *Cluster) Close() (err error) {
 	for _, p := range c.Processes() {
 		err = errors.Join(err, p.Close())
