@@ -54,15 +54,15 @@ func launch(files map[string]string) (c *cluster, err error) {
 		return nil, err
 	}
 	c.up = harness.NewUp(process.Program{Binary: binary, Env: testmode.Env()}, c.dir, "file://"+c.source, "")
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	err = c.up.Launch(ctx)
 	c.masters = []string{c.up.Masters}
 	return c, err
 }
 
-// patience bounds waits for what must happen.
-const patience = time.Minute
+// waitTimeout bounds waits for what must happen.
+const waitTimeout = time.Minute
 
 // millrace returns the program that `make test` built, or builds one in dir.
 func millrace(dir string) (string, error) {
@@ -102,7 +102,7 @@ func (c *cluster) stop() {
 
 func (c *cluster) end() (err error) {
 	if c.up != nil {
-		err = c.up.Terminate(patience)
+		err = c.up.Terminate(waitTimeout)
 	}
 	return errors.Join(err, os.RemoveAll(c.dir))
 }

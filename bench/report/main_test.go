@@ -18,9 +18,9 @@ import (
 	"millrace/internal/testmode"
 )
 
-// patience bounds waits for what must happen: it only decides how long a broken
+// waitTimeout bounds waits for what must happen: it only decides how long a broken
 // build takes to fail.
-const patience = 3 * time.Minute
+const waitTimeout = 3 * time.Minute
 
 // smallest returns the command of the smallest benchmark, without the section "far", and its
 // directories.
@@ -77,7 +77,7 @@ func TestInterrupted(t *testing.T) {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
-	late := time.AfterFunc(patience, bench.Kill) // ends what it says
+	late := time.AfterFunc(waitTimeout, bench.Kill) // ends what it says
 	lines := bufio.NewScanner(io.TeeReader(said, &out))
 	measuring := false
 	for !measuring && lines.Scan() {
@@ -90,14 +90,14 @@ func TestInterrupted(t *testing.T) {
 	if err := syscall.Kill(bench.PID(), syscall.SIGINT); err != nil {
 		t.Fatal(err)
 	}
-	late = time.AfterFunc(patience, bench.Kill)
+	late = time.AfterFunc(waitTimeout, bench.Kill)
 	defer late.Stop()
 	_, _ = io.Copy(&out, said) // to its end
 	<-bench.Done()
 	if err := bench.Err(); err == nil || cmd.ProcessState.ExitCode() != 1 {
 		t.Errorf("it ended with %v, want exit status 1; it said:\n%s", err, out.String())
 	}
-	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(20 * time.Millisecond) {
 		all := left(t, disk, memory)
 		if _, err := os.Stat(filepath.Join("/sys/class/net", wire)); err == nil {
 			all = append(all, "the wire "+wire) // which the kernel takes away behind us

@@ -120,6 +120,9 @@ func (c *Roles) Stop() (err error) {
 	return errors.Join(err, c.all.Close())
 }
 
+// Kill ends the master and the worker at once.
+func (c *Roles) Kill() error { return c.all.Close() }
+
 // Run runs `millrace ARGS...` against the cluster, its output going to the
 // given writers.
 func (c *Roles) Run(ctx context.Context, stdout, stderr io.Writer, args ...string) error {

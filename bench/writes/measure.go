@@ -20,8 +20,8 @@ const (
 	// atOnce is the number of writers and readers of small files, and of the parts that
 	// the bare client sends at a time.
 	atOnce = 8
-	// patience bounds one turn.
-	patience = 30 * time.Minute
+	// turnTimeout bounds one turn.
+	turnTimeout = 30 * time.Minute
 )
 
 // bench is one run of the whole.
@@ -64,7 +64,7 @@ func (b *bench) run(ctx context.Context, runs int) error {
 
 // take gives a side its turn: 0 is the bare client, and the mounts follow.
 func (b *bench) take(ctx context.Context, set rig.Prepared, side int) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, turnTimeout)
 	defer cancel()
 	dir, t := filepath.Join(b.dir, "turn"), &turn{bench: b, set: set}
 	if t.server, err = rig.StartServer(ctx, filepath.Join(dir, "s3")); err != nil {

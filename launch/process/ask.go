@@ -78,6 +78,9 @@ func (p *Role) Metric(ctx context.Context, name string) (float64, error) {
 	return sum, nil
 }
 
+// ErrNoMetric says that a role does not export a metric, or no such series of it yet.
+var ErrNoMetric = errors.New("there is no metric")
+
 // sumOf adds the values of a metric in Prometheus' text format. It must be
 // there.
 func sumOf(text, name string) (sum float64, err error) {
@@ -95,7 +98,7 @@ func sumOf(text, name string) (sum float64, err error) {
 		sum, found = sum+n, true
 	}
 	if !found {
-		return 0, fmt.Errorf("there is no metric %s", name)
+		return 0, fmt.Errorf("%w %s", ErrNoMetric, name)
 	}
 	return sum, nil
 }

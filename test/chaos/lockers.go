@@ -52,7 +52,7 @@ func (w *world) startLockers(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			w.lockers = append(w.lockers, &locker{counter: c, name: fmt.Sprint(kind, "-", m.Name), point: m.Point(), process: p})
+			w.lockers = append(w.lockers, &locker{counter: c, name: fmt.Sprint(kind, "-", m.Name), point: m.MountPoint, process: p})
 		}
 	}
 	return nil

@@ -114,7 +114,7 @@ func (s *soak) check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
 	for _, o := range s.changing {
-		if err := harness.Until(ctx, func() error { return o.isCurrent(s.mount.Point()) }); err != nil {
+		if err := harness.Until(ctx, func() error { return o.isCurrent(s.mount.MountPoint) }); err != nil {
 			return err
 		}
 		s.tally.bytes.Add(o.size)
@@ -123,7 +123,7 @@ func (s *soak) check(ctx context.Context) error {
 	if err := s.stopAll(); err != nil {
 		return err
 	}
-	if names, err := os.ReadDir(s.mount.Point()); err != nil || len(names) > 0 {
+	if names, err := os.ReadDir(s.mount.MountPoint); err != nil || len(names) > 0 {
 		return errors.Join(err, fmt.Errorf("the mount point still has %v", names))
 	}
 	return nil

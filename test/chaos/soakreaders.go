@@ -45,7 +45,7 @@ func (s *soak) readMount(ctx context.Context, rng *rand.Rand) error {
 }
 
 func (s *soak) readOne(o *changingObject, opened time.Time, rng *rand.Rand, buf []byte) error {
-	f, err := os.Open(filepath.Join(s.mount.Point(), o.key))
+	f, err := os.Open(filepath.Join(s.mount.MountPoint, o.key))
 	if err != nil {
 		return err
 	}

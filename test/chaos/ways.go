@@ -47,7 +47,7 @@ func (w *world) startWriters(ctx context.Context, n int, secure bool) (err error
 			if err := w.begin(ctx, m); err != nil {
 				return err
 			}
-			name, by = m.Name, byMount{m.Point(), w.opener}
+			name, by = m.Name, byMount{m.MountPoint, w.opener}
 		}
 		w.writers = append(w.writers, &writer{name: name, way: by, s3: w.s3, files: map[string][]version{}})
 		w.nativeWriters = append(w.nativeWriters, &nativeWriter{

@@ -169,7 +169,7 @@ func TestRestoreAfterAllMastersAreLost(t *testing.T) {
 	d.run(t, "pin", "/lost")
 	d.run(t, "sync", "/lost")
 	d.awaitRule(t, true)
-	_, err = os.Stat(mount.Point() + "/lost/f")
+	_, err = os.Stat(mount.MountPoint + "/lost/f")
 	must.OK(t, err)
 
 	first := d.Masters()[1]
@@ -189,7 +189,7 @@ func TestRestoreAfterAllMastersAreLost(t *testing.T) {
 	}
 	d.awaitRule(t, false)
 	must.OK(t, harness.Until(bounded(t), func() error {
-		if _, err := os.Stat(mount.Point() + "/lost/f"); !errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Stat(mount.MountPoint + "/lost/f"); !errors.Is(err, fs.ErrNotExist) {
 			return errors.Join(errors.New("the mount still knows an under-store that was lost"), err)
 		}
 		return nil
@@ -197,7 +197,7 @@ func TestRestoreAfterAllMastersAreLost(t *testing.T) {
 	if id := d.bind(t, "/new"); id <= lost {
 		t.Errorf("a new under-store has the ID %d, and a lost one had %d", id, lost)
 	}
-	_, err = os.ReadFile(mount.Point() + "/new/f")
+	_, err = os.ReadFile(mount.MountPoint + "/new/f")
 	must.OK(t, err)
 	d.regrow(t, first)
 	worker := d.Workers()[0]

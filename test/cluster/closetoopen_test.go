@@ -22,7 +22,7 @@ import (
 	"millrace/test/harness"
 )
 
-func in(p *Process, name string) string { return filepath.Join(p.Point(), name) }
+func in(p *Process, name string) string { return filepath.Join(p.MountPoint, name) }
 
 func putText(p *Process, name, text string) error {
 	return os.WriteFile(in(p, name), []byte(text), 0o644)

@@ -35,7 +35,7 @@ func (r *replicated) loseAndRegain(t *testing.T) {
 	lost := r.Workers()[2]
 	dir := r.dirOf(t, lost)
 	r.put(t, r.on(t, 2), "/scratch/own", ownSegment)
-	c := startCheckpointers(t, r.mountOn(t, 0).Point()+"/scratch/d")
+	c := startCheckpointers(t, r.mountOn(t, 0).MountPoint+"/scratch/d")
 	c.advance(t)
 	lost.Kill()
 	c.advance(t)
@@ -58,7 +58,7 @@ func TestCopiesAreRaisedAndLowered(t *testing.T) {
 	r.awaitCopies(t, 1)
 	mount := r.mountOn(t, 0)
 	for i, copies := range []int{3, 2, 1, 2} {
-		c := startCheckpointers(t, fmt.Sprint(mount.Point(), "/scratch/", i))
+		c := startCheckpointers(t, fmt.Sprint(mount.MountPoint, "/scratch/", i))
 		c.advance(t)
 		r.run(t, "ufs", "set", "/scratch", fmt.Sprint("copies=", copies))
 		c.advance(t)
@@ -84,7 +84,7 @@ func TestCopiesLeaveADrainedWorker(t *testing.T) {
 			r := startReplicated(t, 1, copies+1, nil, fmt.Sprint("copies=", copies))
 			drained := r.Workers()[0]
 			r.fill(t, "before")
-			c := startCheckpointers(t, r.mountOn(t, 0).Point()+"/scratch/d")
+			c := startCheckpointers(t, r.mountOn(t, 0).MountPoint+"/scratch/d")
 			c.advance(t)
 			r.run(t, "workers", "drain", r.id(t, drained))
 			c.advance(t)

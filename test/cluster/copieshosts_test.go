@@ -72,7 +72,7 @@ func startOnFourHosts(t *testing.T) (_ *replicated, _ *hosts.Network, points []s
 		m, err := r.AddMount()
 		must.OK(t, err)
 		launch(t, m)
-		points = append(points, fmt.Sprintf("/proc/%d/root%s", m.PID(), m.Point()))
+		points = append(points, fmt.Sprintf("/proc/%d/root%s", m.PID(), m.MountPoint))
 	}
 	return r, network, points
 }

@@ -45,7 +45,7 @@ func TestCopiesLoseAWorkerUnderWriters(t *testing.T) {
 
 func (r *replicated) loseWorker(t *testing.T, copies int, pause bool) {
 	t.Helper()
-	lost, cl, near, far := r.Workers()[2], r.on(t, 0), r.mountOn(t, 0).Point(), r.mountOn(t, 2).Point()
+	lost, cl, near, far := r.Workers()[2], r.on(t, 0), r.mountOn(t, 0).MountPoint, r.mountOn(t, 2).MountPoint
 	r.fill(t, "before")
 	open := r.openWithSecondary(t, cl, lost)
 	goOn, cutOff := startCheckpointers(t, near+"/scratch/near"), startCheckpointers(t, far+"/scratch/far")
@@ -173,7 +173,7 @@ func TestCopiesSurviveAPowerCut(t *testing.T) {
 	mount := r.mountOn(t, 0)
 	for round, lost := range r.Workers()[:testmode.Size(1, 3)] {
 		r.fill(t, fmt.Sprint("files", round))
-		c := startCheckpointers(t, fmt.Sprint(mount.Point(), "/scratch/", round))
+		c := startCheckpointers(t, fmt.Sprint(mount.MountPoint, "/scratch/", round))
 		c.advance(t)
 		for _, image := range images {
 			must.OK(t, image.Cut())
@@ -238,7 +238,7 @@ func TestCopiesWithFlippedBits(t *testing.T) {
 	t.Run("read", func(t *testing.T) {
 		testmode.Long(t) // it is retried until its timeout
 		r.evict(t)
-		wantError(t, second(os.ReadFile(r.mountOn(t, 1).Point()+"/scratch/ruined")), unix.EIO)
+		wantError(t, second(os.ReadFile(r.mountOn(t, 1).MountPoint+"/scratch/ruined")), unix.EIO)
 	})
 	r.fsckNames(t, "", "damaged /scratch/ruined")
 	r.run(t, "rm", "/scratch/ruined")
@@ -279,7 +279,7 @@ func TestCopiesFenceAPausedPrimary(t *testing.T) {
 func TestCopiesWithoutAQuorum(t *testing.T) {
 	testmode.Long(t)
 	r := startReplicated(t, 1, 3, impatient)
-	point, cl, next := r.mountOn(t, 0).Point(), r.on(t, 0), content("next", ownSegment)
+	point, cl, next := r.mountOn(t, 0).MountPoint, r.on(t, 0), content("next", ownSegment)
 	r.fill(t, "before")
 	r.put(t, cl, "/scratch/f", onePut)
 	r.awaitCopies(t, 3)

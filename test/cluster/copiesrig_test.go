@@ -231,7 +231,7 @@ func (r *replicated) verify(t *testing.T) {
 	must.OK(t, cl.Close())
 	r.evict(t)
 	mount := r.mountOn(t, slices.Index(r.Workers(), running[len(running)-1]))
-	wantFiles(t, r.files, func(path string) ([]byte, error) { return os.ReadFile(mount.Point() + path) })
+	wantFiles(t, r.files, func(path string) ([]byte, error) { return os.ReadFile(mount.MountPoint + path) })
 	must.OK(t, mount.Terminate(waitTimeout))
 }
 

@@ -44,7 +44,7 @@ func TestCopiesOnFullSecondaries(t *testing.T) {
 		ballast := openFile(t, dir+"/ballast", os.O_WRONLY|os.O_CREATE)
 		must.OK(t, errors.Join(unix.Fallocate(int(ballast.Fd()), 0, 0, int64(s.Bavail-s.Blocks/20)*s.Frsize-room), ballast.Close()))
 	}
-	point := r.mountOn(t, 0).Point()
+	point := r.mountOn(t, 0).MountPoint
 	var removed []string
 	for i := 0; ; i++ {
 		path := fmt.Sprint("/scratch/", i)
@@ -79,7 +79,7 @@ func TestCopiesFreeWhatWasOverwritten(t *testing.T) {
 	t.Parallel()
 	r, rnd := startReplicated(t, 1, 3, nil), testmode.Rand(t)
 	cl, data := r.on(t, 1), content("patched", ownSegment)
-	f := openFile(t, r.mountOn(t, 0).Point()+"/scratch/patched", os.O_WRONLY|os.O_CREATE)
+	f := openFile(t, r.mountOn(t, 0).MountPoint+"/scratch/patched", os.O_WRONLY|os.O_CREATE)
 	must.OK(t, second(f.Write(data)))
 	r.files["/scratch/patched"] = data
 	for round := range 8 {

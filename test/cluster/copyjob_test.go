@@ -29,7 +29,7 @@ import (
 func TestCopyAndLoseTheCluster(t *testing.T) {
 	t.Parallel()
 	second, old := newCloud(t, testenv.StartS3(t), "second"), startCopying(t, 1, 1, nil)
-	root := old.mountOn(t, 0).Point() + "/scratch"
+	root := old.mountOn(t, 0).MountPoint + "/scratch"
 	richTree(t, root)
 	old.bindCloud(t, "/backup", second, "through")
 	before := cached(t, old.cl)
@@ -59,7 +59,7 @@ func TestCopyAndLoseTheCluster(t *testing.T) {
 		t.Errorf("%d bytes are cached after the restore, and %d were before", after, before)
 	}
 	wantSums(t, c.copy(t, copyOf("/backup/scratch", "/scratch")), client.JobSums{AlreadyCached: 8})
-	root = c.mountOn(t, 0).Point() + "/scratch"
+	root = c.mountOn(t, 0).MountPoint + "/scratch"
 	wantTree(t, root, want)
 
 	// A part of the copy comes back as well, and so does one file.
@@ -101,7 +101,7 @@ func TestCopyThereAndBack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := startCopying(t, 1, 2, nil)
 			bind(t, c)
-			root := c.mountOn(t, 0).Point() + "/scratch"
+			root := c.mountOn(t, 0).MountPoint + "/scratch"
 			richTree(t, root+"/from")
 			random := rand.New(rand.NewPCG(testmode.Seed(t), 0))
 			for round := range 6 {
@@ -158,7 +158,7 @@ func TestCopyBackWithoutAttributes(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
 	c, bucket, dir := startCopying(t, 1, 1, nil), newCloud(t, testenv.StartS3(t), "back"), "file://"+t.TempDir()
-	richTree(t, c.mountOn(t, 0).Point()+"/scratch/from")
+	richTree(t, c.mountOn(t, 0).MountPoint+"/scratch/from")
 	c.bindCloud(t, "/back", bucket, "back")
 	c.bindURI(t, "/dir", dir, "through", nil)
 	c.copy(t, copyOf("/scratch/from", "/back"))

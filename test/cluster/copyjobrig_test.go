@@ -214,6 +214,6 @@ func wantTree(t *testing.T, root string, want map[string]string) {
 func (c *copying) inNewMount(t *testing.T, use func(point string)) {
 	t.Helper()
 	m := c.mountOn(t, 0)
-	use(m.Point())
+	use(m.MountPoint)
 	must.OK(t, m.Terminate(waitTimeout))
 }

@@ -141,23 +141,23 @@ func TestLocksOfMountsThatFail(t *testing.T) {
 	paused, killed, next, cl := n.mount(t), n.mount(t), n.mount(t), n.on(t, 0)
 
 	files := n.lockFiles(t, "/scratch/ended/", "/ended-")
-	tryLocks(t, killed.Point(), files, os.O_RDWR, nil)
+	tryLocks(t, killed.MountPoint, files, os.O_RDWR, nil)
 	must.OK(t, killed.Terminate(waitTimeout))
-	tryLocks(t, next.Point(), files, os.O_RDWR, nil)
+	tryLocks(t, next.MountPoint, files, os.O_RDWR, nil)
 	launch(t, killed)
 
 	files = n.lockFiles(t, "/scratch/killed/", "/killed-")
-	tryLocks(t, killed.Point(), files, os.O_RDWR, nil)
-	heirs := tryLocks(t, next.Point(), files, os.O_RDWR, unix.EAGAIN)
+	tryLocks(t, killed.MountPoint, files, os.O_RDWR, nil)
+	heirs := tryLocks(t, next.MountPoint, files, os.O_RDWR, unix.EAGAIN)
 
 	// Without locks, the last close of a file that was opened with O_TRUNC would win.
 	files = n.lockFiles(t, "/scratch/early/", "/early-", "/scratch/late/", "/late-")
-	losers := tryLocks(t, paused.Point(), files, os.O_RDWR|os.O_TRUNC, nil)
-	heirs = append(heirs, tryLocks(t, next.Point(), files, os.O_RDWR, unix.EAGAIN)...)
+	losers := tryLocks(t, paused.MountPoint, files, os.O_RDWR|os.O_TRUNC, nil)
+	heirs = append(heirs, tryLocks(t, next.MountPoint, files, os.O_RDWR, unix.EAGAIN)...)
 	for _, l := range losers {
 		must.OK(t, errors.Join(l.Pwrite([]byte("the loser's"), 0), second(l.ReadAll()))) // the kernel has the page now
 	}
-	loser, dir := losers[0].Opener, paused.Point()+"/scratch/"
+	loser, dir := losers[0].Opener, paused.MountPoint+"/scratch/"
 	early, late := n.changesBy(t, loser, dir, "early"), n.changesBy(t, loser, dir, "late")
 	must.OK(t, writeWhole(bounded(t), cl, "/scratch/log", []byte("old")))
 	log := openIn(t, loser, dir+"log", os.O_WRONLY|os.O_APPEND)
@@ -173,7 +173,7 @@ func TestLocksOfMountsThatFail(t *testing.T) {
 		early[what] = later(t, call)
 	}
 	takeOver(t, heirs, "old", "next")
-	want := treeAt(t, next.Point()+"/scratch")
+	want := treeAt(t, next.MountPoint+"/scratch")
 
 	must.OK(t, paused.Resume())
 	wantFenced(t, early)
@@ -202,7 +202,7 @@ func TestLocksOfMountsThatFail(t *testing.T) {
 	for _, l := range losers[1:4] {
 		_ = l.Close() // its unlock has reported the loss
 	}
-	got := treeAt(t, n.mount(t).Point()+"/scratch")
+	got := treeAt(t, n.mount(t).MountPoint+"/scratch")
 	for _, name := range []string{"/bystander", "/again"} {
 		if want[name] = got[name]; !strings.HasSuffix(got[name], " new") {
 			t.Errorf("%s is %q", name, got[name])
@@ -216,7 +216,7 @@ func TestLocksOfMountsThatFail(t *testing.T) {
 			t.Errorf("recovery lacks the loser's bytes of %s", path)
 		}
 	}
-	takeOver(t, tryLocks(t, paused.Point(), files, os.O_RDWR, nil), "next", "last")
+	takeOver(t, tryLocks(t, paused.MountPoint, files, os.O_RDWR, nil), "next", "last")
 }
 
 // TestLocksOfAHostThatIsCutOff takes the network from a host with a master, a worker and a mount, whose
@@ -307,13 +307,13 @@ func TestLocksOutlastTheMasters(t *testing.T) {
 			hasty.Setenv("MILLRACE_CLIENT_RETRY_FOR=5s")
 			launch(t, hasty)
 			kept, freed := n.lockFiles(t, "/scratch/kept-", "/kept-"), n.lockFiles(t, "/scratch/freed-", "/freed-")
-			holders, leavers := tryLocks(t, first.Point(), kept, os.O_RDWR, nil), tryLocks(t, hasty.Point(), freed, os.O_RDWR, nil)
-			refused := tryLocks(t, hasty.Point(), kept, os.O_RDWR, unix.EAGAIN)
+			holders, leavers := tryLocks(t, first.MountPoint, kept, os.O_RDWR, nil), tryLocks(t, hasty.MountPoint, freed, os.O_RDWR, nil)
+			refused := tryLocks(t, hasty.MountPoint, kept, os.O_RDWR, unix.EAGAIN)
 
 			leader := n.leader(t)
 			leader.Kill()
-			heirs := tryLocks(t, next.Point(), kept, os.O_RDWR, unix.EAGAIN)
-			waiters := tryLocks(t, next.Point(), freed, os.O_RDWR, unix.EAGAIN)
+			heirs := tryLocks(t, next.MountPoint, kept, os.O_RDWR, unix.EAGAIN)
+			waiters := tryLocks(t, next.MountPoint, freed, os.O_RDWR, unix.EAGAIN)
 
 			for _, p := range n.Followers(leader) {
 				must.OK(t, outage.begin(p))
@@ -356,9 +356,9 @@ func TestRestoreEndsLocks(t *testing.T) {
 				n.bind(t, "/scratch")
 			}
 			files, master, backup := n.lockFiles(t, dir+"before-", dir+"after-"), n.Masters()[0], filepath.Join(t.TempDir(), "backup")
-			losers := tryLocks(t, n.mountOn(t, 0).Point(), files[:2], os.O_RDWR, nil)
+			losers := tryLocks(t, n.mountOn(t, 0).MountPoint, files[:2], os.O_RDWR, nil)
 			n.run(t, "masters", "backup", backup)
-			losers = append(losers, tryLocks(t, n.mountOn(t, 0).Point(), files[2:], os.O_RDWR, nil)...)
+			losers = append(losers, tryLocks(t, n.mountOn(t, 0).MountPoint, files[2:], os.O_RDWR, nil)...)
 			for _, l := range losers {
 				must.OK(t, l.Pwrite([]byte("lost"), 0))
 			}
@@ -371,7 +371,7 @@ func TestRestoreEndsLocks(t *testing.T) {
 				t.Errorf("the restore has left %+v", left)
 			}
 			n.run(t, "status", "--wait", waitTimeout.String())
-			heirs := tryLocks(t, n.mountOn(t, 0).Point(), files, os.O_RDWR, nil)
+			heirs := tryLocks(t, n.mountOn(t, 0).MountPoint, files, os.O_RDWR, nil)
 			for i, l := range losers {
 				wantError(t, l.Close(), unix.EIO)
 				if got, err := heirs[i].ReadAll(); string(got) != "old" {

@@ -120,7 +120,7 @@ func contendForLocks(t *testing.T, path string, mounts ...*Process) (advance, ch
 	var stopping atomic.Bool
 	callers, ctx := errgroup.WithContext(t.Context())
 	for owner := range lockHolders {
-		f := openIn(t, program(t), mounts[owner%len(mounts)].Point()+path, os.O_RDWR)
+		f := openIn(t, program(t), mounts[owner%len(mounts)].MountPoint+path, os.O_RDWR)
 		callers.Go(func() error {
 			for rnd, flocked := rand.New(rand.NewPCG(seed, uint64(owner))), false; !stopping.Load(); calls[owner].Add(1) {
 				c, from := randomLockCall(rnd, flocked), time.Since(began)

@@ -86,8 +86,8 @@ func TestReadersTakePartInLocking(t *testing.T) {
 	writing.Setenv("MILLRACE_SECURITY_DIR=" + dir)
 	reading := n.mountOn(t, 0)
 	launch(t, writing)
-	for _, w := range tryLocks(t, writing.Point(), n.lockFiles(t, "/scratch/"), os.O_RDWR, nil) {
-		r := openIn(t, program(t), reading.Point()+w.path, os.O_RDONLY)
+	for _, w := range tryLocks(t, writing.MountPoint, n.lockFiles(t, "/scratch/"), os.O_RDWR, nil) {
+		r := openIn(t, program(t), reading.MountPoint+w.path, os.O_RDONLY)
 		wantError(t, r.Lock(w.kind, unix.LOCK_SH|unix.LOCK_NB), unix.EAGAIN)
 		must.OK(t, errors.Join(w.Pwrite([]byte("next"), 0), w.lock(unix.LOCK_UN), r.Lock(w.kind, unix.LOCK_SH|unix.LOCK_NB)))
 		if got, err := r.ReadAll(); string(got) != "next" {

@@ -51,7 +51,7 @@ func TestMountOfLostWrites(t *testing.T) {
 		return nil
 	}
 	open := func(name string) *os.File {
-		f, err := os.Open(filepath.Join(mount.Point(), name))
+		f, err := os.Open(filepath.Join(mount.MountPoint, name))
 		must.OK(t, err)
 		t.Cleanup(func() { _ = f.Close() })
 		return f

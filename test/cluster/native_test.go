@@ -173,7 +173,7 @@ func TestNativeOnTwoHosts(t *testing.T) {
 		n.run(t, "ufs", "add", at, "native:")
 	}
 	n.bind(t, "/single", "copies=1")
-	a, b := n.mountOn(t, 0).Point(), n.mountOn(t, 1).Point()
+	a, b := n.mountOn(t, 0).MountPoint, n.mountOn(t, 1).MountPoint
 	check := n.removeOpenFiles(t, a+"/removed/", b+"/removed/") // they are purged while the cases run
 	for name, test := range map[string]func(*testing.T, twoHosts){
 		"close-to-open": opensSeeCloses, "log": hostsAppendToOneLog, "ranges": hostsWriteOneFile, "programs": programsTakeTurns,

@@ -144,7 +144,7 @@ func TestNativeSurvivesCrashes(t *testing.T) {
 	mount := n.begin(t).mountOn(t, 0)
 	var all []*checkpointers
 	for round := range testmode.Size(1, 6) {
-		c := startCheckpointers(t, fmt.Sprint(mount.Point(), "/scratch/", round))
+		c := startCheckpointers(t, fmt.Sprint(mount.MountPoint, "/scratch/", round))
 		c.advance(t)
 		powerCut := round%2 == 0
 		if powerCut {
@@ -169,14 +169,8 @@ func TestNativeSurvivesCrashes(t *testing.T) {
 // segmentsOnImage puts the segments on a disk of their own.
 func (n *native) segmentsOnImage(t *testing.T, size int64) *disk.Image {
 	t.Helper()
-	image, err := disk.NewImage(t.Context(), filepath.Join(t.TempDir(), "image"), n.segments, size)
+	image, err := n.Workers()[0].AddDisk(t.Context(), n.segments, size)
 	must.OK(t, err)
-	t.Cleanup(func() {
-		for _, p := range append(n.Workers(), n.Masters()...) {
-			p.Kill()
-		}
-		must.OK(t, image.Close())
-	})
 	return image
 }
 
@@ -184,7 +178,7 @@ func (n *native) segmentsOnImage(t *testing.T, size int64) *disk.Image {
 func TestNativeLosesItsLeader(t *testing.T) {
 	t.Parallel()
 	n := prepareNative(t, 3, 1, func(cfg *Config) { cfg.Env = []string{"MILLRACE_CLIENT_RETRY_FOR=" + waitTimeout.String()} }).begin(t)
-	c := startCheckpointers(t, n.mountOn(t, 0).Point()+"/scratch/d")
+	c := startCheckpointers(t, n.mountOn(t, 0).MountPoint+"/scratch/d")
 	checkNames := contendForNames(t, n.on(t, 0), n.on(t, 0), n.on(t, 0))
 	var killed *Process
 	for range testmode.Size(1, 4) {
@@ -208,7 +202,7 @@ func TestNativeLosesAWorker(t *testing.T) {
 		defaultTimers(cfg)
 		cfg.Env = append(cfg.Env, "MILLRACE_CLIENT_READ_RETRY_FOR=2s")
 	}).begin(t, "copies=1")
-	dir, lost := n.mountOn(t, 0).Point()+"/scratch/", n.Workers()[0]
+	dir, lost := n.mountOn(t, 0).MountPoint+"/scratch/", n.Workers()[0]
 	id, err := n.Worker(t.Context(), lost)
 	must.OK(t, err)
 	old, next := content("old", ownSegment), content("next", ownSegment)
@@ -278,7 +272,7 @@ func TestNativeFreesWhatAKilledMountHadOpen(t *testing.T) {
 	t.Parallel()
 	n := prepareNative(t, 1, 1, nil).begin(t)
 	mount, other := n.mountOn(t, 0), n.mountOn(t, 0)
-	n.removeOpenFiles(t, mount.Point()+"/scratch/", other.Point()+"/scratch/")(t)
+	n.removeOpenFiles(t, mount.MountPoint+"/scratch/", other.MountPoint+"/scratch/")(t)
 	segments := slices.Concat(n.segmentsWith(t, content("there", ownSegment)), n.segmentsWith(t, content("replaced", ownSegment)))
 	mount.Kill()
 	awaitDeleted(t, segments)
@@ -292,7 +286,7 @@ func TestNativeWithoutAQuorum(t *testing.T) {
 	n := prepareNative(t, 3, 1, func(cfg *Config) {
 		cfg.Env = []string{"MILLRACE_WORKER_UPLOAD_STALL=10s", "MILLRACE_CLIENT_RETRY_FOR=10s"}
 	}).begin(t)
-	dir, cl := n.mountOn(t, 0).Point()+"/scratch/", n.on(t, 0)
+	dir, cl := n.mountOn(t, 0).MountPoint+"/scratch/", n.on(t, 0)
 	old, next := content("old", onePut), content("next", onePut)
 	putFile(t, dir+"f", old)
 	f, w := rewrite(t, dir+"f", next), draft(t, cl, "/scratch/sdk", client.WriteOptions{}, next)
@@ -330,7 +324,7 @@ func TestNativeOnAFullDisk(t *testing.T) {
 	testenv.Require(t, testenv.Mounts)
 	n := prepareNative(t, 1, 1, nil)
 	n.segmentsOnImage(t, 128<<20)
-	dir := n.begin(t).mountOn(t, 0).Point() + "/scratch/"
+	dir := n.begin(t).mountOn(t, 0).MountPoint + "/scratch/"
 	for round := range 2 {
 		var files int
 		var err error
@@ -359,7 +353,7 @@ func TestNativeIsRestored(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
 	n := prepareNative(t, 1, 1, nil).begin(t)
-	dir, master, backup := n.mountOn(t, 0).Point()+"/scratch/", n.Masters()[0], filepath.Join(t.TempDir(), "backup")
+	dir, master, backup := n.mountOn(t, 0).MountPoint+"/scratch/", n.Masters()[0], filepath.Join(t.TempDir(), "backup")
 	before := startCheckpointers(t, dir+"before")
 	before.advance(t)
 	must.OK(t, errors.Join(before.stop(), os.Symlink("before/log", dir+"link")))

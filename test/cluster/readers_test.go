@@ -87,10 +87,10 @@ func TestReaderKeepsToHisGrants(t *testing.T) {
 		must.OK(t, mount.Start())
 		must.OK(t, mount.Ready(bounded(t)))
 		read := func(p string) error {
-			got, err := os.ReadFile(mount.Point() + p)
+			got, err := os.ReadFile(mount.MountPoint + p)
 			return compare(p, got, err)
 		}
-		if names, err := os.ReadDir(mount.Point()); err != nil || len(names) != 1 || names[0].Name() != "a" {
+		if names, err := os.ReadDir(mount.MountPoint); err != nil || len(names) != 1 || names[0].Name() != "a" {
 			t.Errorf("the root shows %v: %v", names, err)
 		}
 		must.OK(t, read("/a/f"))

@@ -142,7 +142,7 @@ func TestRemovingTheLastUserFreesTheDisk(t *testing.T) {
 func TestOpenFilesOutlastASnapshot(t *testing.T) {
 	t.Parallel()
 	n := prepareNative(t, 1, 2, nil).begin(t)
-	a, b := n.mountOn(t, 0).Point()+"/scratch/", n.mountOn(t, 1).Point()+"/scratch/"
+	a, b := n.mountOn(t, 0).MountPoint+"/scratch/", n.mountOn(t, 1).MountPoint+"/scratch/"
 	log := openFile(t, a+"log", os.O_RDWR|os.O_CREATE|os.O_APPEND)
 	add := func(text string) { must.OK(t, errors.Join(second(log.WriteString(text)), log.Sync())) }
 	add("one ")

@@ -33,7 +33,7 @@ func TestWritesOutlastEveryProcess(t *testing.T) {
 	})
 	small, large := content("small", onePut), content("large", inParts)
 	synced, closed := draft(t, cl, "/sdk-synced", client.WriteOptions{}, small), draft(t, cl, "/sdk-closed", client.WriteOptions{}, large)
-	f, err := os.Create(filepath.Join(mount.Point(), "mount-synced"))
+	f, err := os.Create(filepath.Join(mount.MountPoint, "mount-synced"))
 	must.OK(t, err)
 	defer f.Close()
 	_, err = f.Write(large)
@@ -42,7 +42,7 @@ func TestWritesOutlastEveryProcess(t *testing.T) {
 	all.Go(synced.Sync)
 	all.Go(closed.Close)
 	all.Go(f.Sync)
-	all.Go(func() error { return os.WriteFile(filepath.Join(mount.Point(), "mount-closed"), small, 0o600) })
+	all.Go(func() error { return os.WriteFile(filepath.Join(mount.MountPoint, "mount-closed"), small, 0o600) })
 	must.OK(t, all.Wait())
 	for _, p := range []*Process{w.Workers()[0], mount, w.Masters()[0]} {
 		p.Kill()
@@ -69,7 +69,7 @@ func TestWriteCrashLeavesTheOldObject(t *testing.T) {
 	})
 	var writer errgroup.Group
 	writer.Go(func() error {
-		return os.WriteFile(filepath.Join(mount.Point(), "model"), content("new", inParts), 0o600)
+		return os.WriteFile(filepath.Join(mount.MountPoint, "model"), content("new", inParts), 0o600)
 	})
 	completing()
 	mount.Kill()

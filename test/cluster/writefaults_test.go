@@ -154,7 +154,7 @@ func TestWriteOverASlowLinkTakesBoundedMemory(t *testing.T) {
 		time.Sleep(time.Duration(r.ContentLength) * time.Second / bytesASecond)
 		return testenv.Fault{}
 	})
-	must.OK(t, rig.WriteFile(t.Context(), filepath.Join(mount.Point(), "model"), size))
+	must.OK(t, rig.WriteFile(t.Context(), filepath.Join(mount.MountPoint, "model"), size))
 	head, err := w.bucket.S3.Client().HeadObject(t.Context(), &s3.HeadObjectInput{Bucket: &w.bucket.Name, Key: new("model")})
 	must.OK(t, err)
 	if *head.ContentLength != size {

@@ -90,7 +90,7 @@ func TestWriteUnderOpenReaders(t *testing.T) {
 	for _, name := range []string{"cold", "cached"} {
 		bySDK, err := cl.Open(t.Context(), "/"+name)
 		must.OK(t, err)
-		byMount, err := os.Open(filepath.Join(mount.Point(), name))
+		byMount, err := os.Open(filepath.Join(mount.MountPoint, name))
 		must.OK(t, err)
 		read := func(off int64) (stale int) {
 			for _, f := range []io.ReaderAt{bySDK, byMount} {
@@ -160,7 +160,7 @@ func TestWriterKeepsToItsGrants(t *testing.T) {
 		}
 		w.holds(t, "/ann/file", data)
 	}
-	err = os.WriteFile(filepath.Join(w.mount(t).Point(), "annex/file"), data, 0o600)
+	err = os.WriteFile(filepath.Join(w.mount(t).MountPoint, "annex/file"), data, 0o600)
 	if !errors.Is(err, syscall.EROFS) && !errors.Is(err, syscall.EACCES) {
 		t.Errorf("a mount that may only read: got %v, want a refusal", err)
 	}

@@ -59,7 +59,7 @@ func TestWhatAShellCouldNotStoreIsRecovered(t *testing.T) {
 	w.bucket.Put(t, "results", []byte("1\n"))
 	mount, worker := w.mount(t), w.Workers()[0]
 	w.refuse()
-	shell := exec.CommandContext(t.Context(), "sh", "-ec", `cd "$0"; echo a day >job.log; echo 3 >>results; echo x >unwanted`, mount.Point())
+	shell := exec.CommandContext(t.Context(), "sh", "-ec", `cd "$0"; echo a day >job.log; echo 3 >>results; echo x >unwanted`, mount.MountPoint)
 	must.OK(t, shell.Run()) // it does not look at close
 	ids := w.unstored(t, "/job.log", "/results", "/unwanted")
 	worker.Kill()
@@ -102,13 +102,13 @@ func TestOpenFilesOfAStoppedMountAreRecovered(t *testing.T) {
 	mount := w.mount(t)
 	files := map[string][]byte{"/large": content("large", inParts), "/removed": []byte("x"), "/small": []byte("a day\n")}
 	for path, data := range files {
-		f, err := os.Create(filepath.Join(mount.Point(), path))
+		f, err := os.Create(filepath.Join(mount.MountPoint, path))
 		must.OK(t, err)
 		t.Cleanup(func() { _ = f.Close() })
 		_, err = f.Write(data)
 		must.OK(t, err)
 	}
-	must.OK(t, os.Remove(filepath.Join(mount.Point(), "removed")))
+	must.OK(t, os.Remove(filepath.Join(mount.MountPoint, "removed")))
 	must.OK(t, mount.Terminate(waitTimeout))
 	w.unstored(t, "/large", "/small")
 	w.holds(t, "/small", nil)
@@ -173,7 +173,7 @@ func TestAppendsOfTwoMountsAllArrive(t *testing.T) {
 		for round := range 2 {
 			var files []*os.File
 			for i, m := range mounts {
-				f, err := os.OpenFile(filepath.Join(m.Point(), path), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+				f, err := os.OpenFile(filepath.Join(m.MountPoint, path), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 				must.OK(t, err)
 				line := fmt.Appendf(nil, "round %d of mount %d\n", round, i)
 				_, err = f.Write(line)

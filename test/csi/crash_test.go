@@ -111,7 +111,7 @@ func TestMounterRestarts(t *testing.T) {
 	stop := n.startContainer()
 	for name, end := range map[string]func(){
 		"a": func() { n.mounter.Kill() },
-		"b": func() { n.must(n.mounter.Terminate(patience)) },
+		"b": func() { n.must(n.mounter.Terminate(waitTimeout)) },
 	} {
 		end()
 		n.wantCode("without a mounter", n.publish(readOnly), codes.Unavailable)

@@ -19,12 +19,13 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/launch/process"
 	"millrace/test/harness"
 )
 
-const patience = time.Minute
+const waitTimeout = time.Minute
 
 var binary string
 
@@ -59,7 +60,7 @@ func startNode(t *testing.T) *node {
 	}
 	up := harness.NewUp(n.program(), n.path("up"), "file://"+n.path("store"), "", "--ufs-opt", "write=through", "--cache", n.path("cache:256MiB"))
 	up.EndWith(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	n.must(up.Launch(ctx))
 	n.masters = up.Masters
@@ -86,11 +87,14 @@ func (n *node) wantCode(what string, err error, want codes.Code) {
 
 func (n *node) await(what string, done func() bool) {
 	n.t.Helper()
-	for end := time.Now().Add(patience); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			n.t.Fatal("waited in vain for", what)
+	ctx, cancel := context.WithTimeout(n.t.Context(), waitTimeout)
+	defer cancel()
+	must.OK(n.t, harness.Until(ctx, func() error {
+		if done() {
+			return nil
 		}
-	}
+		return errors.New("waited in vain for " + what)
+	}))
 }
 
 func (n *node) put(name, text string) {

@@ -32,7 +32,7 @@ func Failures() []Failure {
 
 // Fail lets all disks of a process fail. heal ends it. It needs strace.
 func Fail(ctx context.Context, pid int, f Failure) (heal func() error, err error) {
-	const patience = 10 * time.Second
+	const timeout = 10 * time.Second
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), "strace", "-f", "-o", "/dev/null", "-p", strconv.Itoa(pid),
 		"-e", "trace="+f.calls, "-e", "inject="+f.calls+":error="+f.errno)
 	stderr, err := cmd.StderrPipe()
@@ -53,7 +53,7 @@ func Fail(ctx context.Context, pid int, f Failure) (heal func() error, err error
 		if !p.Running() {
 			return nil // the process has ended, and strace with it
 		}
-		_ = p.Terminate(patience) // its status is the signal's
+		_ = p.Terminate(timeout) // its status is the signal's
 		return nil
 	}, nil
 }

@@ -29,7 +29,7 @@ func newBackMounts(t *testing.T, mode string, keys ...string) (a, b *site) {
 	a.s3.PutMany(t, len(keys), func(i int) (string, []byte) { return keys[i], []byte(keys[i]) })
 	env := append(a.s3.env(), "MILLRACE_WORKER_DURABLE_DIR="+segments)
 	a.up = newUpOf(t, a.s3.URI(""), env, true, "--ufs-opt", "write="+mode, "--mount-opt", "allow_other")
-	a.up.args = append(a.up.args, a.up.cacheOption("2GiB"))
+	a.up.Args = append(a.up.Args, a.up.cacheOption("2GiB"))
 	a.up.start()
 	return a, a.mountAgain("")
 }
@@ -49,7 +49,7 @@ func (s *site) flushed(gone ...string) {
 func asNative(test func(*site)) func(a, b *site) {
 	return func(a, b *site) {
 		s := *a
-		s.s3, s.local = nil, b.up.mountPoint
+		s.s3, s.local = nil, b.up.MountPoint
 		test(&s)
 	}
 }

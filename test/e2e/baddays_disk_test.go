@@ -106,11 +106,11 @@ func TestCacheDirectoryFull(t *testing.T) {
 			disk := where(t)
 			u := newUp(t, s, true)
 			cache := filepath.Join(disk, "cache")
-			u.args = []string{"--cache=" + cache + ":1GiB"}
+			u.Args = []string{"--cache=" + cache + ":1GiB"}
 			u.start()
 			u.readAll(s)
 			free := fillUp(t, disk)
-			readConcurrently(t, u.mountPoint, s.objects, 20)
+			readConcurrently(t, u.MountPoint, s.objects, 20)
 			u.readAll(s)
 			free()
 			u.run("free", "/")
@@ -124,7 +124,7 @@ func TestCacheDirectoryFull(t *testing.T) {
 			u.kill()
 			free = fillUp(t, disk) // a start on a full disk
 			u.start()
-			readConcurrently(t, u.mountPoint, s.objects, 20)
+			readConcurrently(t, u.MountPoint, s.objects, 20)
 			free()
 			u.stop()
 		})
@@ -145,7 +145,7 @@ func TestCacheDirectoryReadOnly(t *testing.T) {
 	}
 	for _, dir := range []string{cache, filepath.Join(disk, "another")} {
 		u := newUp(t, s, false)
-		_, err := u.try("up", u.uri, "--data-dir", u.dataDir, "--random-ports", "--cache", dir+":8MiB")
+		_, err := u.try("up", u.URI, "--data-dir", u.Data, "--random-ports", "--cache", dir+":8MiB")
 		says(t, err, dir, "read-only file system", "mount it read-write")
 	}
 }
@@ -213,7 +213,7 @@ func TestCacheDirectoryFails(t *testing.T) {
 			if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			u.args = []string{"--config", config}
+			u.Args = []string{"--config", config}
 			u.start()
 			u.readAll(s)
 			u.dirState(cache, "ok")
@@ -229,7 +229,7 @@ func TestCacheDirectoryFails(t *testing.T) {
 							return nil
 						default:
 						}
-						if err := randomReads(u.mountPoint, s.objects, seed, 5); err != nil {
+						if err := randomReads(u.MountPoint, s.objects, seed, 5); err != nil {
 							return err
 						}
 					}
@@ -239,7 +239,7 @@ func TestCacheDirectoryFails(t *testing.T) {
 			more := filepath.Join("more", "0000.bin") // which has to be kept somewhere
 			s.PutMany(t, 1, func(int) (string, []byte) { return more, content(more, 1<<20) })
 			eventually(t, "a new object can be read", func() error {
-				return compareFile(filepath.Join(u.mountPoint, more), more, 1<<20)
+				return compareFile(filepath.Join(u.MountPoint, more), more, 1<<20)
 			})
 			u.dirState(cache, "failed")
 			u.readAll(s)
@@ -281,9 +281,9 @@ func TestCacheDirectoryOnOverlayfs(t *testing.T) {
 	s := newStore(t)
 	mixedObjects(t, s)
 	u := newUp(t, s, true)
-	u.args = []string{"--cache=" + filepath.Join(disk, "cache") + ":8MiB"}
+	u.Args = []string{"--cache=" + filepath.Join(disk, "cache") + ":8MiB"}
 	u.start()
-	readConcurrently(t, u.mountPoint, s.objects, 30)
+	readConcurrently(t, u.MountPoint, s.objects, 30)
 	u.readAll(s)
 	eventually(t, "something was evicted", func() error {
 		if u.status().Counters.EvictedBytes == 0 {
@@ -308,19 +308,19 @@ func TestCacheDirectoryBelowTheMount(t *testing.T) {
 	s.fill(t, "f", 10)
 	u := newUp(t, s, true)
 	for _, args := range [][]string{
-		{"--data-dir", u.dataDir, "--cache", filepath.Join(u.mountPoint, "cache") + ":8MiB"},
-		{"--data-dir", filepath.Join(u.mountPoint, "data")},
+		{"--data-dir", u.Data, "--cache", filepath.Join(u.MountPoint, "cache") + ":8MiB"},
+		{"--data-dir", filepath.Join(u.MountPoint, "data")},
 	} {
-		_, err := u.try(append([]string{"up", u.uri, u.mountPoint, "--random-ports"}, args...)...)
-		says(t, err, u.mountPoint, "below the mount point", "choose a directory elsewhere")
+		_, err := u.try(append([]string{"up", u.URI, u.MountPoint, "--random-ports"}, args...)...)
+		says(t, err, u.MountPoint, "below the mount point", "choose a directory elsewhere")
 	}
-	if names, err := os.ReadDir(u.mountPoint); err != nil || len(names) != 0 {
+	if names, err := os.ReadDir(u.MountPoint); err != nil || len(names) != 0 {
 		t.Errorf("the refused starts left %v in the mount point, %v", names, err)
 	}
 	u.start()
-	_, err := u.try("worker", "--data-dir", filepath.Join(t.TempDir(), "w"), "--cache", filepath.Join(u.mountPoint, "cache")+":8MiB",
+	_, err := u.try("worker", "--data-dir", filepath.Join(t.TempDir(), "w"), "--cache", filepath.Join(u.MountPoint, "cache")+":8MiB",
 		"--listen", "127.0.0.1:0", "--data-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0")
-	says(t, err, u.mountPoint, "below the mount of Millrace", "local disk")
+	says(t, err, u.MountPoint, "below the mount of Millrace", "local disk")
 }
 
 // A cache directory with something else in it, of another cluster, or of a
@@ -333,11 +333,11 @@ func TestCacheDirectoryOfOthers(t *testing.T) {
 	u.start()
 	u.run("load", "/")
 	u.stop()
-	cache := filepath.Join(u.dataDir, "cache")
+	cache := filepath.Join(u.Data, "cache")
 	refused := func(t *testing.T, dir string, parts ...string) {
 		t.Helper()
 		other := newUp(t, s, false)
-		_, err := other.try("up", other.uri, "--data-dir", other.dataDir, "--random-ports", "--cache", dir+":8MiB")
+		_, err := other.try("up", other.URI, "--data-dir", other.Data, "--random-ports", "--cache", dir+":8MiB")
 		says(t, err, append(parts, dir)...)
 	}
 	t.Run("a foreign file", func(t *testing.T) {
@@ -373,7 +373,7 @@ func TestDataDirectoryOfANewerRelease(t *testing.T) {
 	u := newUp(t, s, false)
 	u.start()
 	u.stop()
-	name := filepath.Join(u.dataDir, "master", "state.db")
+	name := filepath.Join(u.Data, "master", "state.db")
 	db, err := bbolt.Open(name, 0o600, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -384,7 +384,7 @@ func TestDataDirectoryOfANewerRelease(t *testing.T) {
 	if err = errors.Join(err, db.Close()); err != nil {
 		t.Fatal(err)
 	}
-	_, err = u.try("up", u.uri, "--data-dir", u.dataDir, "--random-ports")
+	_, err = u.try("up", u.URI, "--data-dir", u.Data, "--random-ports")
 	says(t, err, name, "format 99", "use the release that wrote it")
 	if _, err := os.Stat(name); err != nil {
 		t.Error(err)

@@ -31,9 +31,9 @@ func TestPortInUse(t *testing.T) {
 		"--worker-port": "the worker's gRPC", "--data-port": "the worker's data plane", "--worker-http-port": "the worker's HTTP",
 	} {
 		u := newUp(t, s, false)
-		_, err := u.try("up", u.uri, "--data-dir", u.dataDir, "--random-ports", flag, port)
+		_, err := u.try("up", u.URI, "--data-dir", u.Data, "--random-ports", flag, port)
 		says(t, err, l.Addr().String(), what, fmt.Sprintf("in use by process %d (", os.Getpid()), flag)
-		if _, err := os.Stat(u.dataDir); !errors.Is(err, os.ErrNotExist) {
+		if _, err := os.Stat(u.Data); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s: the data directory of an up that failed: %v, want none", flag, err)
 		}
 	}
@@ -45,8 +45,8 @@ func TestDataDirectoryInUse(t *testing.T) {
 	s := newStore(t)
 	u := newUp(t, s, false)
 	u.start()
-	_, err := u.try("up", u.uri, "--data-dir", u.dataDir, "--random-ports")
-	says(t, err, u.dataDir, fmt.Sprintf("in use by process %d (", u.PID()), "--data-dir")
+	_, err := u.try("up", u.URI, "--data-dir", u.Data, "--random-ports")
+	says(t, err, u.Data, fmt.Sprintf("in use by process %d (", u.PID()), "--data-dir")
 	u.run("status")
 }
 
@@ -73,7 +73,7 @@ func TestMountPointRefused(t *testing.T) {
 		onlyMount   bool // up makes what is missing
 	}{
 		{"not empty", full, []string{"thesis.txt", "nonempty"}, false},
-		{"already mounted", u.mountPoint, []string{"already a mount of Millrace", "millrace umount " + u.mountPoint}, false},
+		{"already mounted", u.MountPoint, []string{"already a mount of Millrace", "millrace umount " + u.MountPoint}, false},
 		{"a file", file, []string{"not a directory"}, false},
 		{"missing", filepath.Join(dir, "none"), []string{"does not exist", "mkdir " + filepath.Join(dir, "none")}, true},
 		{"missing parent", filepath.Join(dir, "none", "none"), []string{"no such file or directory"}, false},
@@ -85,7 +85,7 @@ func TestMountPointRefused(t *testing.T) {
 				return
 			}
 			data := filepath.Join(t.TempDir(), "data")
-			_, err = u.try("up", u.uri, c.point, "--data-dir", data, "--random-ports")
+			_, err = u.try("up", u.URI, c.point, "--data-dir", data, "--random-ports")
 			says(t, err, append(c.says, c.point)...)
 			if _, err := os.Stat(data); !errors.Is(err, os.ErrNotExist) {
 				t.Errorf("the data directory of an up that failed: %v, want none", err)
@@ -109,7 +109,7 @@ func TestNoFuseDevice(t *testing.T) {
 	u := newUp(t, s, false)
 	point := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), "unshare", "-m", "sh", "-c", ownMounts+`mount -t tmpfs none /dev && exec "$@"`, "sh",
-		binary, "up", u.uri, point, "--data-dir", u.dataDir, "--random-ports")
+		binary, "up", u.URI, point, "--data-dir", u.Data, "--random-ports")
 	cmd.Env = append(os.Environ(), u.env...)
 	out, err := cmd.CombinedOutput()
 	if err == nil {
@@ -132,13 +132,13 @@ func TestFewFileDescriptors(t *testing.T) {
 	}
 	s.fill(t, "f", sizes...)
 	u := newUp(t, s, true)
-	u.wrap = []string{"prlimit", "--nofile=100:100"}
+	u.Program.Enter = []string{"prlimit", "--nofile=100:100"}
 	u.start()
 	u.readAll(s)
-	readConcurrently(t, u.mountPoint, s.objects, 40)
+	readConcurrently(t, u.MountPoint, s.objects, 40)
 	says(t, errors.New(u.Log()), "the limit of open files is low", "ulimit -n")
 	u.stop()
-	if _, err := os.ReadDir(u.mountPoint); err != nil {
+	if _, err := os.ReadDir(u.MountPoint); err != nil {
 		t.Errorf("the mount point after SIGTERM: %v", err)
 	}
 }
@@ -151,14 +151,14 @@ func TestNoFileDescriptors(t *testing.T) {
 	}
 	s := newStore(t)
 	u := newUp(t, s, false)
-	cmd := exec.CommandContext(t.Context(), "prlimit", "--nofile=20:20", binary, "up", u.uri, "--data-dir", u.dataDir, "--random-ports")
+	cmd := exec.CommandContext(t.Context(), "prlimit", "--nofile=20:20", binary, "up", u.URI, "--data-dir", u.Data, "--random-ports")
 	cmd.Env = append(os.Environ(), u.env...)
 	out, err := cmd.CombinedOutput()
 	if err == nil {
 		t.Fatal("up succeeded with 20 file descriptors")
 	}
 	says(t, errors.New(string(out)), unix.EMFILE.Error(), "may open 20", "ulimit -n")
-	if _, err := os.Stat(u.dataDir); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(u.Data); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the data directory of an up that failed: %v, want none", err)
 	}
 }

@@ -163,9 +163,9 @@ func TestUnderStoreFailsUnderALiveMount(t *testing.T) {
 	u.env = append(u.env, impatient()...)
 	u.start()
 	u.run("ls", "/f") // the files are known; S3 is asked for bytes alone
-	check := func(key string) error { return compareFile(filepath.Join(u.mountPoint, key), key, size) }
+	check := func(key string) error { return compareFile(filepath.Join(u.MountPoint, key), key, size) }
 	for i := range sizes {
-		if _, err := os.Stat(filepath.Join(u.mountPoint, fmt.Sprintf("f/%04d.bin", i))); err != nil {
+		if _, err := os.Stat(filepath.Join(u.MountPoint, fmt.Sprintf("f/%04d.bin", i))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -290,7 +290,7 @@ func TestObjectChangesWhileItIsRead(t *testing.T) {
 			u := newUp(t, s, true, "--ufs-opt", "ttl=1h") // time alone must not help
 			u.start()
 
-			f, err := os.Open(filepath.Join(u.mountPoint, "mount"))
+			f, err := os.Open(filepath.Join(u.MountPoint, "mount"))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -304,7 +304,7 @@ func TestObjectChangesWhileItIsRead(t *testing.T) {
 				t.Errorf("the reader got %d bytes and then %v, want ESTALE", start+n, err)
 			}
 			eventually(t, "a new open sees what is there now", func() error {
-				got, err := os.ReadFile(filepath.Join(u.mountPoint, "mount"))
+				got, err := os.ReadFile(filepath.Join(u.MountPoint, "mount"))
 				if err == nil && !bytes.Equal(got, second) {
 					t.Fatal("a new open read bytes that are not of the new version")
 				}
@@ -362,7 +362,7 @@ func TestZeroByteObjects(t *testing.T) {
 		t.Error(err)
 	}
 	u.run("load", "/")
-	f, err := os.Open(filepath.Join(u.mountPoint, "empty/0000.bin"))
+	f, err := os.Open(filepath.Join(u.MountPoint, "empty/0000.bin"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -389,7 +389,7 @@ func TestFiveTiBObject(t *testing.T) {
 	}, true)
 	u.start()
 
-	f, err := os.Open(filepath.Join(u.mountPoint, "huge.bin"))
+	f, err := os.Open(filepath.Join(u.MountPoint, "huge.bin"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -89,12 +89,12 @@ func TestBytesWhileEvicting(t *testing.T) {
 	s.fill(t, "small", small...)
 	quarter := s.bytes() / 4
 	u := newUp(t, s, true)
-	u.args = []string{u.cacheOption(fmt.Sprint(quarter))}
+	u.Args = []string{u.cacheOption(fmt.Sprint(quarter))}
 	u.start()
 
-	readConcurrently(t, u.mountPoint, s.objects, 60)
+	readConcurrently(t, u.MountPoint, s.objects, 60)
 	u.readAll(s)
-	readConcurrently(t, u.mountPoint, s.objects, 60)
+	readConcurrently(t, u.MountPoint, s.objects, 60)
 
 	st := u.status()
 	if st.Counters.EvictedBytes == 0 {
@@ -108,7 +108,7 @@ func TestBytesWhileEvicting(t *testing.T) {
 		}
 	}
 	u.stop()
-	if _, err := os.ReadDir(u.mountPoint); err != nil {
+	if _, err := os.ReadDir(u.MountPoint); err != nil {
 		t.Errorf("the mount point after SIGTERM: %v", err)
 	}
 }
@@ -122,7 +122,7 @@ func TestRequestsAtTheServer(t *testing.T) {
 	u.start()
 	read := func(i int) error {
 		key := fmt.Sprintf("f/%04d.bin", i)
-		return compareFile(filepath.Join(u.mountPoint, key), key, s.objects[key])
+		return compareFile(filepath.Join(u.MountPoint, key), key, s.objects[key])
 	}
 	size := func(i int) int64 { return s.objects[fmt.Sprintf("f/%04d.bin", i)] }
 
@@ -180,7 +180,7 @@ func TestUpUsesItsOwnSockets(t *testing.T) {
 // the disk. Those of other files stay, since tests of other packages run meanwhile.
 func (u *up) dropCaches(t *testing.T) {
 	t.Helper()
-	err := filepath.WalkDir(filepath.Join(u.dataDir, "cache"), func(name string, e fs.DirEntry, err error) error {
+	err := filepath.WalkDir(filepath.Join(u.Data, "cache"), func(name string, e fs.DirEntry, err error) error {
 		if err != nil || !e.Type().IsRegular() {
 			return err
 		}

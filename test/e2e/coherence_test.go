@@ -105,7 +105,7 @@ func TestEightMountsSeeAReplacedObject(t *testing.T) {
 
 // mountMore adds mounts of all three modes, each a process, to that of up.
 func (c *coherent) mountMore(n int) {
-	c.points = []string{c.mountPoint}
+	c.points = []string{c.MountPoint}
 	for i := range n {
 		c.points = append(c.points, c.addMount(c.t, "-o", []string{"passthrough=off", "no_open", "passthrough=auto"}[i%3]))
 	}

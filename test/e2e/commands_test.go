@@ -104,7 +104,7 @@ func TestCommands(t *testing.T) {
 		FileID  string `json:"file_id"`
 		Version string `json:"version"`
 	}
-	u.query(&st, "stat", filepath.Join(u.mountPoint, "top.txt"))
+	u.query(&st, "stat", filepath.Join(u.MountPoint, "top.txt"))
 	if st.Path != "/top.txt" || st.Size != 5 || len(st.FileID) != 32 || st.Version == "" {
 		t.Errorf("stat of a path below the mount: %+v", st)
 	}
@@ -129,14 +129,14 @@ func TestCommands(t *testing.T) {
 		t.Errorf("%d bytes are cached after free", got)
 	}
 	var got [64]byte
-	n, err := unix.Getxattr(filepath.Join(u.mountPoint, "top.txt"), "user.millrace.path", got[:])
+	n, err := unix.Getxattr(filepath.Join(u.MountPoint, "top.txt"), "user.millrace.path", got[:])
 	if err != nil || string(got[:n]) != "/top.txt" {
 		t.Errorf("user.millrace.path: %q, %v", got[:max(n, 0)], err)
 	}
-	if _, err := unix.Getxattr(filepath.Join(u.mountPoint, "top.txt"), "user.other", got[:]); !errors.Is(err, unix.ENODATA) {
+	if _, err := unix.Getxattr(filepath.Join(u.MountPoint, "top.txt"), "user.other", got[:]); !errors.Is(err, unix.ENODATA) {
 		t.Errorf("an unknown xattr: %v, want ENODATA", err)
 	}
-	if err := os.WriteFile(filepath.Join(u.mountPoint, "new"), nil, 0o600); !errors.Is(err, unix.EROFS) {
+	if err := os.WriteFile(filepath.Join(u.MountPoint, "new"), nil, 0o600); !errors.Is(err, unix.EROFS) {
 		t.Errorf("creating a file: %v, want EROFS", err)
 	}
 }
@@ -150,8 +150,8 @@ func TestAnotherURIIsRefused(t *testing.T) {
 	u.start()
 	u.run("load", "/")
 	u.stop()
-	out, err := u.try("up", "s3://another-bucket", "--data-dir", u.dataDir)
-	if err == nil || !strings.Contains(err.Error(), "s3://another-bucket") || !strings.Contains(err.Error(), u.uri) {
+	out, err := u.try("up", "s3://another-bucket", "--data-dir", u.Data)
+	if err == nil || !strings.Contains(err.Error(), "s3://another-bucket") || !strings.Contains(err.Error(), u.URI) {
 		t.Errorf("up on another URI: %q, %v; want an error that names both", out, err)
 	}
 	u.start()

@@ -23,7 +23,7 @@ func TestIdleConnectionsOfOneUser(t *testing.T) {
 			s := newStore(t)
 			s.fill(t, "f", 100)
 			u := newUp(t, s, false)
-			u.wrap = []string{"prlimit", "--nofile=400:400"}
+			u.Program.Enter = []string{"prlimit", "--nofile=400:400"}
 			u.start()
 			address := u.address(port[0], port[1])
 			var last net.Conn
@@ -35,7 +35,7 @@ func TestIdleConnectionsOfOneUser(t *testing.T) {
 				defer nc.Close() //nolint:gocritic // all stay open until the end
 				last = nc
 			}
-			if err := last.SetReadDeadline(time.Now().Add(patience)); err != nil {
+			if err := last.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := io.ReadAll(last); errors.Is(err, os.ErrDeadlineExceeded) {

@@ -32,7 +32,7 @@ func TestKillAndStartAgain(t *testing.T) {
 			readers.Go(func() error {
 				// The process dies under the reader, so its error is no failure;
 				// wrong bytes are, and compareFile tells them apart by EOF-free text.
-				err := randomReads(u.mountPoint, s.objects, uint64(share)+uint64(i), 1_000)
+				err := randomReads(u.MountPoint, s.objects, uint64(share)+uint64(i), 1_000)
 				if err != nil && !isIOError(err) {
 					return err
 				}
@@ -82,7 +82,7 @@ func TestKillKeepsWhatWasRecorded(t *testing.T) {
 	u.start()
 	var reader errgroup.Group
 	reader.Go(func() error {
-		err := compareFile(filepath.Join(u.mountPoint, "f/0000.bin"), "f/0000.bin", 24<<20)
+		err := compareFile(filepath.Join(u.MountPoint, "f/0000.bin"), "f/0000.bin", 24<<20)
 		if err != nil && !isIOError(err) {
 			return err
 		}
@@ -119,13 +119,13 @@ func TestDeadMountPointIsCleared(t *testing.T) {
 	u := newUp(t, s, true)
 	u.start()
 	u.kill()
-	if _, err := os.ReadDir(u.mountPoint); !errors.Is(err, unix.ENOTCONN) {
+	if _, err := os.ReadDir(u.MountPoint); !errors.Is(err, unix.ENOTCONN) {
 		t.Fatalf("the mount point after kill -9: %v, want it dead", err)
 	}
 	u.start()
 	u.readAll(s)
 	u.stop()
-	if entries, err := os.ReadDir(u.mountPoint); err != nil || len(entries) != 0 {
+	if entries, err := os.ReadDir(u.MountPoint); err != nil || len(entries) != 0 {
 		t.Errorf("the mount point after a clean stop: %v, %v", entries, err)
 	}
 }

@@ -21,7 +21,7 @@ func TestDoctorAsUser(t *testing.T) {
 	uri, shared := localDir(t), t.TempDir()
 	certs, token := filepath.Join(shared, "certs"), filepath.Join(shared, "token")
 	u := newUpOf(t, uri, nil, true)
-	cache, config := filepath.Join(u.dataDir, "cache"), filepath.Join(shared, "millrace.toml")
+	cache, config := filepath.Join(u.Data, "cache"), filepath.Join(shared, "millrace.toml")
 	u.run("certs", "init", "--ca", filepath.Join(shared, "ca"))
 	u.run("certs", "issue", "master,worker,gateway,admin", "root", "--ca", filepath.Join(shared, "ca"), "--dir", certs)
 	text := fmt.Sprintf("[security]\nmode = 'required'\ndir = %q\nlocal_roots = [%q]\n[master]\nhttp_listen = '127.0.0.1:0'\n[[worker.tier]]\ndir = %q\ncapacity = '64MiB'\n",
@@ -69,12 +69,12 @@ func TestDoctorAsUser(t *testing.T) {
 		}
 	}
 	found := doctor("4321")
-	for _, check := range []string{"/dev/fuse", "passthrough", "cache " + cache, "certificate of the master", "gateway /", "mount " + u.mountPoint} {
+	for _, check := range []string{"/dev/fuse", "passthrough", "cache " + cache, "certificate of the master", "gateway /", "mount " + u.MountPoint} {
 		isOK(found, check, "not checked")
 	}
 	isOK(found, "open files", "")
 	isOK(found, "cluster", "serves reads")
 	isOK(found, "under-store /", "only administrators")
 	// Root finds the mount's counters, but the token does not open them.
-	isOK(doctor("0", "--data-dir", u.dataDir), "mount "+u.mountPoint, "not checked")
+	isOK(doctor("0", "--data-dir", u.Data), "mount "+u.MountPoint, "not checked")
 }

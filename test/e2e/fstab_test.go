@@ -59,7 +59,7 @@ func TestFstab(t *testing.T) {
 		t.Fatal(err)
 	}
 	u := newUpOf(t, "file://"+source, nil, false)
-	u.args = []string{u.cacheOption("64MiB")}
+	u.Args = []string{u.cacheOption("64MiB")}
 	u.start()
 	cmd := exec.CommandContext(t.Context(), "unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc",
 		"sh", "-c", fstabScript, "fstab", t.TempDir(), binary, u.masters)

@@ -107,7 +107,7 @@ func newFsx(t *testing.T, rng *rand.Rand) *fsx {
 	}
 	f.c = newCluster(t, f.s, strconv.FormatInt(total/3, 10), "MILLRACE_CLIENT_READ_RETRY_FOR=1m")
 	f.copying = f.c.startMount("-o", "passthrough=off")
-	f.points = []string{f.c.point(), f.copying.Point()}
+	f.points = []string{f.c.point(), f.copying.MountPoint}
 	return f
 }
 

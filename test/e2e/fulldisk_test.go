@@ -31,7 +31,7 @@ func TestMastersDiskFull(t *testing.T) {
 			})
 			// A gateway would have other addresses after a start with other ports, to be written.
 			u := newUpOf(t, localDir(t), nil, false, append(c.args, "--cache", t.TempDir()+":64MiB", "--no-gateway")...)
-			u.dataDir = filepath.Join(small.Dir, "d")
+			u.Data = filepath.Join(small.Dir, "d")
 			u.start()
 			for _, a := range []struct{ flag, role, name string }{
 				{"--master-port", "master-0", "grpc"},
@@ -42,7 +42,7 @@ func TestMastersDiskFull(t *testing.T) {
 				{"--worker-http-port", "worker-0", "http"},
 			} { // as without --random-ports, where the same ones are had again
 				if c.args == nil {
-					u.args = append(u.args, a.flag, portOf(t, u.address(a.role, a.name)))
+					u.Args = append(u.Args, a.flag, portOf(t, u.address(a.role, a.name)))
 				}
 			}
 			free, err := small.Fill()

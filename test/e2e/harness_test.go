@@ -21,9 +21,9 @@ import (
 	"millrace/test/harness"
 )
 
-// patience bounds every wait for something that must happen: it is generous,
+// waitTimeout bounds every wait for something that must happen: it is generous,
 // since it only decides how long a broken build takes to fail.
-const patience = 60 * time.Second
+const waitTimeout = 60 * time.Second
 
 // binary is the millrace that TestMain built.
 var binary string
@@ -106,12 +106,6 @@ type cli struct {
 type up struct {
 	cli
 	*harness.Up
-
-	uri        string
-	dataDir    string
-	mountPoint string // empty: not mounted
-	args       []string
-	wrap       []string // a command that runs the program
 }
 
 // newUp describes an `up` on the store with directories of its own; start
@@ -124,14 +118,14 @@ func newUp(t *testing.T, s *store, mounted bool, args ...string) *up {
 // newUpOf is newUp for any under-store.
 func newUpOf(t *testing.T, uri string, env []string, mounted bool, args ...string) *up {
 	t.Helper()
-	u := &up{cli: cli{t: t, env: env}, uri: uri, args: args}
+	var point string
 	if mounted {
 		testenv.Require(t, testenv.Fuse, testenv.Root)
-		u.mountPoint = filepath.Join(t.TempDir(), "mnt")
-		must.OK(t, os.Mkdir(u.mountPoint, 0o700))
+		point = filepath.Join(t.TempDir(), "mnt")
+		must.OK(t, os.Mkdir(point, 0o700))
 	}
-	u.dataDir = filepath.Join(t.TempDir(), "data")
-	u.Up = harness.NewUp(process.Program{}, t.TempDir(), uri, "")
+	u := &up{cli{t: t, env: env}, harness.NewUp(process.Program{Binary: binary}, t.TempDir(), uri, point, args...)}
+	u.Data = filepath.Join(t.TempDir(), "data") // apart from the log: tests fill its disk, and give it to other users
 	u.EndWith(t)
 	return u
 }
@@ -139,13 +133,12 @@ func newUpOf(t *testing.T, uri string, env []string, mounted bool, args ...strin
 // cacheOption is the --cache argument for a cache of that size in the data
 // directory.
 func (u *up) cacheOption(size string) string {
-	return "--cache=" + filepath.Join(u.dataDir, "cache") + ":" + size
+	return "--cache=" + filepath.Join(u.Data, "cache") + ":" + size
 }
 
 func (u *up) start() {
 	u.t.Helper()
-	u.Program = process.Program{Binary: binary, Enter: u.wrap, Env: u.env}
-	u.URI, u.Data, u.MountPoint, u.Args = u.uri, u.dataDir, u.mountPoint, u.args
+	u.Program.Env = u.env
 	must.OK(u.t, u.Launch(bounded(u.t)))
 	u.masters = u.Masters
 }
@@ -169,7 +162,7 @@ func (u *up) role(name string) *role {
 // stop ends the process as Ctrl-C does, and requires that it ends cleanly.
 func (u *up) stop() {
 	u.t.Helper()
-	must.OK(u.t, u.Terminate(patience))
+	must.OK(u.t, u.Terminate(waitTimeout))
 	u.ReservePorts(u.t.Context())
 }
 
@@ -195,8 +188,8 @@ func (u *cli) addMount(t *testing.T, flags ...string) (point string) {
 	must.OK(t, err)
 	p.EndWith(t)
 	must.OK(t, p.Launch(bounded(t)))
-	t.Cleanup(func() { must.OK(t, p.Terminate(patience)) })
-	return p.Point()
+	t.Cleanup(func() { must.OK(t, p.Terminate(waitTimeout)) })
+	return p.MountPoint
 }
 
 // try runs `millrace args...` against the cluster.
@@ -291,10 +284,10 @@ func (u *cli) cachedBelow(path string) usage {
 	return d
 }
 
-// bounded returns a context that ends after patience.
+// bounded returns a context that ends after waitTimeout.
 func bounded(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -312,7 +305,7 @@ func eventually(t *testing.T, what string, condition func() error) {
 func (u *up) readAll(s *store) {
 	u.t.Helper()
 	for key, size := range s.objects {
-		if err := compareFile(filepath.Join(u.mountPoint, key), key, size); err != nil {
+		if err := compareFile(filepath.Join(u.MountPoint, key), key, size); err != nil {
 			u.t.Error(err)
 		}
 	}

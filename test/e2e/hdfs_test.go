@@ -42,7 +42,7 @@ func TestHDFS(t *testing.T) {
 		t.Helper()
 		var g errgroup.Group
 		for seed := range uint64(4) {
-			g.Go(func() error { return randomReads(u.mountPoint, objects, seed, 50) })
+			g.Go(func() error { return randomReads(u.MountPoint, objects, seed, 50) })
 		}
 		if err := g.Wait(); err != nil {
 			t.Fatalf("%s: %v", what, err)
@@ -52,7 +52,7 @@ func TestHDFS(t *testing.T) {
 	const key = "a/3.bin"
 	replaced := []byte("replaced")
 	put(key, replaced)
-	if got, err := os.ReadFile(filepath.Join(u.mountPoint, key)); err != nil || !bytes.Equal(got, replaced) {
+	if got, err := os.ReadFile(filepath.Join(u.MountPoint, key)); err != nil || !bytes.Equal(got, replaced) {
 		t.Errorf("the replaced file: %q, %v", got, err)
 	}
 	delete(objects, key)

@@ -34,7 +34,7 @@ func TestColdReadsInPlace(t *testing.T) {
 	} {
 		c.run("free", "/")
 		var g sync.WaitGroup
-		for _, point := range []string{c.point(), copying.Point()} {
+		for _, point := range []string{c.point(), copying.MountPoint} {
 			g.Go(func() {
 				for key, size := range s.objects {
 					got, err := os.ReadFile(filepath.Join(point, key))

@@ -90,7 +90,7 @@ func locksExclude(a, b *site) {
 	a.fails(tryLock(other, unix.LOCK_SH), unix.EWOULDBLOCK)
 	a.lists("f flock exclusive 0-null")
 	table, err := a.up.try("locks")
-	if a.ok(err); !strings.Contains(table, "mount "+a.up.mountPoint+" on ") {
+	if a.ok(err); !strings.Contains(table, "mount "+a.up.MountPoint+" on ") {
 		a.t.Errorf("the holder's mount is not in\n%s", table)
 	}
 	a.ok(errors.Join(tryLock(holder, unix.LOCK_SH), tryLock(other, unix.LOCK_SH), tryLock(other, unix.LOCK_UN)))

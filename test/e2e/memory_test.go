@@ -70,7 +70,7 @@ func TestMemoryTier(t *testing.T) {
 	s := newStore(t)
 	s.fill(t, "f", 100<<10, 1, 0, 300<<10)
 	u := newUp(t, s, true, "--memory", "32MiB")
-	u.args = append(u.args, u.cacheOption("64MiB"))
+	u.Args = append(u.Args, u.cacheOption("64MiB"))
 	u.start()
 	dir := u.memoryDir(32 << 20)
 	if fi, err := os.Lstat(dir); err != nil || !fi.IsDir() || fi.Mode().Perm() != 0o700 || filepath.Dir(dir) != "/dev/shm" {
@@ -88,7 +88,7 @@ func TestMemoryTier(t *testing.T) {
 		t.Errorf("%d GETs after kill -9, want none", got-before)
 	}
 	u.stop()
-	if err := os.RemoveAll(u.dataDir); err != nil {
+	if err := os.RemoveAll(u.Data); err != nil {
 		t.Fatal(err)
 	}
 	u.start()
@@ -115,17 +115,17 @@ func TestMemoryOfAFailedStart(t *testing.T) {
 		"more than the machine has":      {"--memory", "1000TiB"},
 		"less than a directory needs":    {"--memory", "1MiB"},
 	} {
-		_, err := u.try(append([]string{"up", u.uri, "--data-dir", u.dataDir, "--random-ports"}, args...)...)
+		_, err := u.try(append([]string{"up", u.URI, "--data-dir", u.Data, "--random-ports"}, args...)...)
 		if err == nil {
 			t.Fatalf("%s: it started", name)
 		}
-		for _, dir := range []string{filepath.Join(shm, "m"), u.dataDir} {
+		for _, dir := range []string{filepath.Join(shm, "m"), u.Data} {
 			if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("%s: %s: %v, want none", name, dir, err)
 			}
 		}
 	}
-	_, err := u.try("up", u.uri, "--data-dir", u.dataDir, "--random-ports", "--memory", "1000TiB")
+	_, err := u.try("up", u.URI, "--data-dir", u.Data, "--random-ports", "--memory", "1000TiB")
 	says(t, err, shm, "1000 TiB", "of memory", "give less with --memory")
 }
 
@@ -137,14 +137,14 @@ func TestMemoryOfAnotherCluster(t *testing.T) {
 	s := newStore(t)
 	s.fill(t, "f", 1000)
 	u := newUp(t, s, false, "--memory", "8MiB")
-	u.args = append(u.args, u.cacheOption("8MiB"))
+	u.Args = append(u.Args, u.cacheOption("8MiB"))
 	u.env = append(u.env, "MILLRACE_WORKER_MEMORY_DIR="+dir)
 	u.start()
 	u.run("load", "/")
 	u.stop()
 	other := newUp(t, s, false)
 	other.env = u.env
-	_, err := other.try("up", other.uri, "--data-dir", other.dataDir, "--random-ports", "--memory", "8MiB")
+	_, err := other.try("up", other.URI, "--data-dir", other.Data, "--random-ports", "--memory", "8MiB")
 	says(t, err, dir, "belongs to cluster", "name another directory")
 	u.start()
 	if got := u.cached().CachedBytes; got != 1000 {
@@ -173,8 +173,8 @@ func TestSmallSharedMemory(t *testing.T) {
 			s := newStore(t)
 			s.fill(t, "f", 5<<20, 20<<20, 20<<20, 20<<20, 20<<20)
 			u := newUp(t, s, false)
-			u.args = []string{u.cacheOption("1GiB")}
-			u.wrap = []string{"unshare", "-m", "sh", "-c", mount, c.size}
+			u.Args = []string{u.cacheOption("1GiB")}
+			u.Program.Enter = []string{"unshare", "-m", "sh", "-c", mount, c.size}
 			u.env = append(u.env, "MILLRACE_WORKER_MEMORY=") // the default
 			u.start()
 			says(t, errors.New(u.Log()), append(c.says, "/dev/shm/millrace-")...)

@@ -15,12 +15,12 @@ func TestEndpointMoves(t *testing.T) {
 	s.fill(t, "f", 100<<10, 1, 300<<10)
 	moved := testenv.Proxy(t, s.S3.Endpoint)
 	for name, at := range map[string]func(u *up, endpoint string){
-		"option":      func(u *up, endpoint string) { u.args = []string{u.args[0], "--ufs-opt=endpoint=" + endpoint} },
+		"option":      func(u *up, endpoint string) { u.Args = []string{u.Args[0], "--ufs-opt=endpoint=" + endpoint} },
 		"environment": func(u *up, endpoint string) { u.env = append(s.S3.Env(), "AWS_ENDPOINT_URL="+endpoint) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			u := newUpOf(t, s.URI(""), s.S3.Env(), false)
-			u.args = []string{u.cacheOption("64MiB")}
+			u.Args = []string{u.cacheOption("64MiB")}
 			at(u, s.proxy.Endpoint)
 			u.start()
 			u.run("load", "/")
@@ -51,7 +51,7 @@ func TestBoundAgain(t *testing.T) {
 	s := newStore(t)
 	s.fill(t, "f", 100<<10, 1, 300<<10)
 	u := newUpOf(t, localDir(t), s.env(), false)
-	u.args = []string{u.cacheOption("64MiB")}
+	u.Args = []string{u.cacheOption("64MiB")}
 	u.start()
 	u.run("ufs", "add", "/s", s.URI(""))
 	u.run("load", "/s")

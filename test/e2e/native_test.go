@@ -30,9 +30,9 @@ func newNativeSite(t *testing.T) *site {
 	must.OK(t, os.WriteFile(keys, []byte("[a]\naws_access_key_id="+nativeKey+"\naws_secret_access_key="+nativeKey), 0o600))
 	env := []string{"MILLRACE_WORKER_DURABLE_DIR=" + segments, "MILLRACE_GATEWAY_S3_CREDENTIALS_FILE=" + keys, "MILLRACE_GATEWAY_S3_BUCKETS=native=/s3"}
 	s := &site{t: t, native: true, up: newUpOf(t, "native:", env, true, "--mount-opt", "allow_other")}
-	s.up.args = append(s.up.args, s.up.cacheOption("2GiB"))
+	s.up.Args = append(s.up.Args, s.up.cacheOption("2GiB"))
 	s.up.start()
-	s.local = s.mountAgain("").up.mountPoint
+	s.local = s.mountAgain("").up.MountPoint
 	return s
 }
 

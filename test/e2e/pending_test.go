@@ -92,7 +92,7 @@ func (b backlogged) contains(out string, texts ...string) {
 }
 
 func (b backlogged) isMarked() bool {
-	_, err := os.Stat(filepath.Join(b.dataDir, "unflushed"))
+	_, err := os.Stat(filepath.Join(b.Data, "unflushed"))
 	return err == nil
 }
 
@@ -100,7 +100,7 @@ func TestUpUploadsAnOpenLogBeforeItStops(t *testing.T) {
 	t.Parallel()
 	b := startBacklogged(t, true)
 	b.put("/closed", "a")
-	log, err := os.Create(filepath.Join(b.mountPoint, "job.log"))
+	log, err := os.Create(filepath.Join(b.MountPoint, "job.log"))
 	if err == nil {
 		defer log.Close()
 		_, err = log.WriteString("step 1\n")
@@ -135,11 +135,11 @@ func TestRefusedChangesAreNamedRetriedAndDiscarded(t *testing.T) {
 	b.says("ufs set / write=through", true, "is unchanged")
 	b.has("d/_SUCCESS", "")
 
-	b.says("ufs apply / "+b.uri+" write=back", false)
+	b.says("ufs apply / "+b.URI+" write=back", false)
 	b.says("pending --discard /d/1.bad", false, "/d/1.bad")
 	b.says("cat /d/1.bad", true, "not found")
 	b.fail("", testenv.Fault{})
-	b.says("ufs apply / "+b.uri+" write=through", false)
+	b.says("ufs apply / "+b.URI+" write=through", false)
 	b.has("d/1.bad", "")
 	b.has("d/2.bad", "two")
 	b.has("d/_SUCCESS", "done")
@@ -181,12 +181,12 @@ func TestUpStartsWithPendingChangesWhileTheBucketIsAway(t *testing.T) {
 	b := startBacklogged(t, true)
 	b.refuse("/f")
 	b.put("/f", "kept")
-	if err := b.Terminate(patience); err == nil {
+	if err := b.Terminate(waitTimeout); err == nil {
 		t.Fatal("up exited 0 with a refused file")
 	}
 	b.bucket.proxy.Inject(func(*http.Request, string) testenv.Fault { return testenv.Fault{Disconnect: true} })
 	b.start()
-	if got, err := os.ReadFile(filepath.Join(b.mountPoint, "f")); string(got) != "kept" {
+	if got, err := os.ReadFile(filepath.Join(b.MountPoint, "f")); string(got) != "kept" {
 		t.Errorf("the pending file is %q: %v", got, err)
 	}
 	b.fail("", testenv.Fault{})
@@ -200,13 +200,13 @@ func TestWhatUpCannotUploadWaitsForItsNextStart(t *testing.T) {
 	b := startBacklogged(t, false, "--num-workers=2")
 	b.refuse("/f")
 	b.put("/f", "kept")
-	if err := b.Terminate(patience); err == nil || !b.isMarked() {
+	if err := b.Terminate(waitTimeout); err == nil || !b.isMarked() {
 		t.Fatalf("up ended with %v; marked: %v", err, b.isMarked())
 	}
-	b.contains(b.Log(), "/f is refused", "stays in "+b.dataDir)
+	b.contains(b.Log(), "/f is refused", "stays in "+b.Data)
 
 	b.fail("/f", testenv.Fault{Hold: t.Context().Done()})
-	b.args = []string{"--ufs-opt=write=back", "--ufs-opt=ttl=5s"}
+	b.Args = []string{"--ufs-opt=write=back", "--ufs-opt=ttl=5s"}
 	b.start()
 	b.says("ufs ls", false, "copies=2,ttl=5s,write=back")
 	for _, next := range []string{"waiting for uploads", "stopped before the uploads have ended"} {
@@ -223,10 +223,10 @@ func TestWhatUpCannotUploadWaitsForItsNextStart(t *testing.T) {
 	if b.Wait() == nil {
 		t.Error("up exited 0 after a second signal")
 	}
-	b.contains(b.Log(), "1 change (4 B) pending", "stays in "+b.dataDir)
+	b.contains(b.Log(), "1 change (4 B) pending", "stays in "+b.Data)
 	eventually(t, "the instances have ended", func() error {
 		for _, dir := range []string{"master-0", "worker-0", "worker-1"} {
-			lock, err := daemon.LockDir(filepath.Join(b.dataDir, dir), "")
+			lock, err := daemon.LockDir(filepath.Join(b.Data, dir), "")
 			if err != nil {
 				return err
 			}
@@ -236,7 +236,7 @@ func TestWhatUpCannotUploadWaitsForItsNextStart(t *testing.T) {
 	})
 
 	b.fail("", testenv.Fault{})
-	b.args = []string{"--ufs-opt=write=through"}
+	b.Args = []string{"--ufs-opt=write=through"}
 	b.start()
 	b.has("f", "kept")
 	if b.stop(); b.isMarked() {

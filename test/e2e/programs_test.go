@@ -48,7 +48,7 @@ func TestCopiesOfATree(t *testing.T) {
 	t.Parallel()
 	source, times := newOldTree(t)
 	u := newUpOf(t, "file://"+source, nil, true, "--mount-opt", "file_mode=0555,dir_mode=0755")
-	u.args = append(u.args, u.cacheOption("64MiB"))
+	u.Args = append(u.Args, u.cacheOption("64MiB"))
 	for range 2 { // and after the next mount
 		u.start()
 		u.run("ls", "/d") // it tells the masters that there is a directory, but not its time
@@ -61,7 +61,7 @@ func TestCopiesOfATree(t *testing.T) {
 			}
 		}
 		copied := filepath.Join(t.TempDir(), "copy")
-		if out, err := exec.CommandContext(t.Context(), "cp", "-a", u.mountPoint, copied).CombinedOutput(); err != nil {
+		if out, err := exec.CommandContext(t.Context(), "cp", "-a", u.MountPoint, copied).CombinedOutput(); err != nil {
 			t.Fatalf("%v:\n%s", err, out)
 		}
 		for name, want := range times {
@@ -76,7 +76,7 @@ func TestCopiesOfATree(t *testing.T) {
 				t.Errorf("the owner of %s cannot delete what is in it: %v", name, info.Mode())
 			}
 		}
-		out, err := exec.CommandContext(t.Context(), filepath.Join(u.mountPoint, "d/program")).Output()
+		out, err := exec.CommandContext(t.Context(), filepath.Join(u.MountPoint, "d/program")).Output()
 		if err != nil || string(out) != "started\n" {
 			t.Errorf("the program: %q, %v", out, err)
 		}
@@ -97,7 +97,7 @@ func TestTailFollows(t *testing.T) {
 	}
 	replace(1)
 	u := newUpOf(t, "file://"+source, nil, true, "--ufs-opt", "ttl=1s")
-	u.args = append(u.args, u.cacheOption("64MiB"))
+	u.Args = append(u.Args, u.cacheOption("64MiB"))
 	u.start()
 	defer u.stop()
 	seen, err := os.Create(filepath.Join(t.TempDir(), "seen"))
@@ -105,7 +105,7 @@ func TestTailFollows(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer seen.Close()
-	tail := exec.CommandContext(t.Context(), "tail", "-n", "+1", "-s", "0.1", "-F", filepath.Join(u.mountPoint, "log"))
+	tail := exec.CommandContext(t.Context(), "tail", "-n", "+1", "-s", "0.1", "-F", filepath.Join(u.MountPoint, "log"))
 	tail.Stdout = seen
 	if err := tail.Start(); err != nil {
 		t.Fatal(err)
@@ -138,10 +138,10 @@ func TestForbiddenFileIsLogged(t *testing.T) {
 		t.Fatal(err)
 	}
 	u := newUpOf(t, "file://"+source, nil, true)
-	u.args = []string{u.cacheOption("64MiB")}
+	u.Args = []string{u.cacheOption("64MiB")}
 	u.start()
 	for range 10 { // also when the directory was listed, which does not show the file
-		if _, err := os.ReadFile(filepath.Join(u.mountPoint, "outside")); !errors.Is(err, unix.EACCES) {
+		if _, err := os.ReadFile(filepath.Join(u.MountPoint, "outside")); !errors.Is(err, unix.EACCES) {
 			t.Errorf("a file outside of the under-store: %v, want EACCES", err)
 		}
 	}

@@ -31,7 +31,7 @@ func TestReplacedAfterListing(t *testing.T) {
 			u.start()
 			defer u.stop()
 			for key, size := range s.objects {
-				if info, err := os.Stat(filepath.Join(u.mountPoint, key)); err != nil || info.Size() != size {
+				if info, err := os.Stat(filepath.Join(u.MountPoint, key)); err != nil || info.Size() != size {
 					t.Fatal(info, err)
 				}
 			}
@@ -42,12 +42,12 @@ func TestReplacedAfterListing(t *testing.T) {
 				if i%2 == 1 {
 					u.run("load", "/"+key)
 				}
-				if b, err := readAtFirstOpen(t, filepath.Join(u.mountPoint, key)); err != nil || !bytes.Equal(b, now) {
+				if b, err := readAtFirstOpen(t, filepath.Join(u.MountPoint, key)); err != nil || !bytes.Equal(b, now) {
 					t.Errorf("%d bytes were replaced: %d are read, %v", size, len(b), err)
 				}
 				key = fmt.Sprintf("deleted/%04d.bin", i)
 				s.Delete(t, key)
-				if b, err := readAtFirstOpen(t, filepath.Join(u.mountPoint, key)); !errors.Is(err, fs.ErrNotExist) {
+				if b, err := readAtFirstOpen(t, filepath.Join(u.MountPoint, key)); !errors.Is(err, fs.ErrNotExist) {
 					t.Errorf("%d bytes were deleted: %d are read, %v", size, len(b), err)
 				}
 			}

@@ -62,7 +62,10 @@ func TestMasterRestartsUnderReaders(t *testing.T) {
 	c := newCluster(t, s, "1GiB")
 	c.readAll(s) // all files are known
 	r := readInBackground(t, c.point(), s.objects, nil)
-	s.fill(t, "late", 1<<20) // and one is not; the readers have the map as it was
+	s.fill(t, "late", 1<<20)                                // and one is not; the readers have the map as it was
+	for _, name := range []string{"grpc", "raft", "http"} { // the same addresses, by flags
+		c.master.Rebind(name, c.master.Address(name))
+	}
 	for i, end := range []func(){c.master.stop, c.master.Kill} {
 		r.more(50)
 		end()
@@ -82,7 +85,7 @@ func TestMasterRestartsUnderReaders(t *testing.T) {
 	}
 	r.more(50)
 	r.stop()
-	c.run("status", "--wait", patience.String())
+	c.run("status", "--wait", waitTimeout.String())
 	if got := c.cached(); got.CachedBytes != s.bytes() {
 		t.Errorf("the restarted master knows of %d cached bytes, want %d", got.CachedBytes, s.bytes())
 	}
@@ -183,7 +186,7 @@ func TestWorkerDrains(t *testing.T) {
 		}
 		return nil
 	})
-	stop.Go(func() error { return c.worker.Terminate(patience) })
+	stop.Go(func() error { return c.worker.Terminate(waitTimeout) })
 	eventually(t, "the worker stops", func() error {
 		if err := process.CheckReady(t.Context(), c.worker.HTTP); err == nil {
 			return errors.New("it says that it is ready")

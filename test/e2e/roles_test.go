@@ -1,10 +1,10 @@
 package e2e_test
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
-	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -13,6 +13,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/launch/process"
 	"millrace/test/harness"
 )
 
@@ -42,7 +43,7 @@ func newCluster(t *testing.T, s *store, cacheSize string, env ...string) *cluste
 	c := &cluster{cli: cli{t, env, all.Addresses()[0]}, all: all, master: &role{all.Masters()[0], t}, worker: &role{all.Workers()[0], t}}
 	must.OK(t, all.Start(bounded(t)))
 	c.run(append([]string{"ufs", "add", "/", s.URI("")}, s.options...)...)
-	c.run("status", "--wait", patience.String())
+	c.run("status", "--wait", waitTimeout.String())
 	c.mount = c.startMount()
 	return c
 }
@@ -56,7 +57,7 @@ func (c *cluster) startMount(flags ...string) *role {
 	return &role{p, c.t}
 }
 
-func (c *cluster) point() string { return c.mount.Point() }
+func (c *cluster) point() string { return c.mount.MountPoint }
 
 func (c *cluster) roles() []*role { return []*role{c.master, c.worker, c.mount} }
 
@@ -75,7 +76,7 @@ func (r *role) ready() {
 // stop ends the process by SIGTERM and requires that it ends cleanly.
 func (r *role) stop() {
 	r.t.Helper()
-	must.OK(r.t, r.Terminate(patience))
+	must.OK(r.t, r.Terminate(waitTimeout))
 }
 
 // movePorts gives a worker other ports from its next start on.
@@ -92,7 +93,7 @@ func (r *role) movePorts() {
 func (r *role) metric(series string) int64 {
 	r.t.Helper()
 	n, err := r.Metric(r.t.Context(), series)
-	if err != nil && !strings.Contains(err.Error(), "there is no metric") {
+	if err != nil && !errors.Is(err, process.ErrNoMetric) {
 		r.t.Fatal(err)
 	}
 	return int64(n)

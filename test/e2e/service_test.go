@@ -62,7 +62,7 @@ func (m *manager) env() string { return "NOTIFY_SOCKET=" + m.c.LocalAddr().Strin
 // hears requires that this is the next thing that the manager is told.
 func (m *manager) hears(want string) {
 	m.t.Helper()
-	if err := m.c.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	if err := m.c.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 		m.t.Fatal(err)
 	}
 	b := make([]byte, 1<<10)
@@ -83,11 +83,11 @@ func TestUpAsService(t *testing.T) {
 			t.Parallel()
 			m := newManager(t)
 			u := newUpOf(t, localDir(t), []string{m.env()}, false, args...)
-			u.args = append(u.args, u.cacheOption("64MiB"))
-			u.wrap = nobodysHome(t)
+			u.Args = append(u.Args, u.cacheOption("64MiB"))
+			u.Program.Enter = nobodysHome(t)
 			u.start()
 			m.hears("READY=1")
-			if got, err := u.tryAs(u.wrap, "cat", "/f"); err != nil || got != "hello\n" {
+			if got, err := u.tryAs(u.Program.Enter, "cat", "/f"); err != nil || got != "hello\n" {
 				t.Errorf("a tool that is told the masters reads %q, %v", got, err)
 			}
 			u.stop()
@@ -135,7 +135,7 @@ func TestRolesAsServices(t *testing.T) {
 		}
 	}
 	c.readAll(s)
-	c.run("status", "--wait", patience.String())
+	c.run("status", "--wait", waitTimeout.String())
 	for _, r := range slices.Backward(c.roles()) {
 		r.stop() // which is no clean end of one that SIGHUP has ended
 		m.hears("STOPPING=1")
@@ -200,7 +200,7 @@ func TestTerminalCloses(t *testing.T) {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, "up", localDir(t), "--data-dir", filepath.Join(dir, "d"), "--random-ports",
 		"--cache", filepath.Join(dir, "c")+":64MiB")

@@ -15,10 +15,10 @@ import (
 func TestUnmountedByHand(t *testing.T) {
 	t.Parallel()
 	u := newUpOf(t, localDir(t), []string{"HOME=" + t.TempDir(), "MILLRACE_FUSE_HTTP_LISTEN=127.0.0.1:0"}, true)
-	u.args = []string{u.cacheOption("64MiB"), "--mount-opt", "file_mode=0640"}
-	u.mountPoint = filepath.Join(u.mountPoint, "made") // by `up`, which takes it away again
+	u.Args = []string{u.cacheOption("64MiB"), "--mount-opt", "file_mode=0640"}
+	u.MountPoint = filepath.Join(u.MountPoint, "made") // by `up`, which takes it away again
 	u.start()
-	if err := unix.Unmount(u.mountPoint, 0); err != nil {
+	if err := unix.Unmount(u.MountPoint, 0); err != nil {
 		t.Fatal(err)
 	}
 	var again []string
@@ -34,12 +34,12 @@ func TestUnmountedByHand(t *testing.T) {
 		t.Errorf("after the unmount the cluster answers %q", got)
 	}
 	u.run(again...)
-	if got, err := os.ReadFile(filepath.Join(u.mountPoint, "f")); err != nil || string(got) != "hello\n" {
+	if got, err := os.ReadFile(filepath.Join(u.MountPoint, "f")); err != nil || string(got) != "hello\n" {
 		t.Errorf("the second mount has %q, %v", got, err)
 	}
-	if info, err := os.Stat(filepath.Join(u.mountPoint, "f")); err != nil || info.Mode() != 0o640 {
+	if info, err := os.Stat(filepath.Join(u.MountPoint, "f")); err != nil || info.Mode() != 0o640 {
 		t.Errorf("the second mount has other options: %v, %v", info, err)
 	}
 	u.stop() // the directory is in use, which is no failure of `up`
-	u.run("umount", u.mountPoint)
+	u.run("umount", u.MountPoint)
 }

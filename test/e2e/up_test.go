@@ -70,7 +70,7 @@ func TestUpWithDefaults(t *testing.T) {
 				if strings.Contains(u.Log(), "level=WARN") {
 					t.Errorf("it warns:\n%s", u.Log())
 				}
-				u.args = append(u.args, "--master-port="+portOf(t, u.masters)) // where its worker looks for it
+				u.Args = append(u.Args, "--master-port="+portOf(t, u.masters)) // where its worker looks for it
 			}
 		})
 	}
@@ -83,11 +83,11 @@ func TestNothingBelow(t *testing.T) {
 	s.fill(t, "images", 1)
 	for prefix, warns := range map[string]bool{"images": false, "imgaes": true} {
 		u := newUpOf(t, s.URI(prefix), s.env(), false)
-		u.args = []string{u.cacheOption("64MiB")}
+		u.Args = []string{u.cacheOption("64MiB")}
 		u.start()
 		u.stop()
 		if strings.Contains(u.Log(), "the under-store is empty") != warns {
-			t.Errorf("of %s it says:\n%s", u.uri, u.Log())
+			t.Errorf("of %s it says:\n%s", u.URI, u.Log())
 		}
 	}
 	_, err := (&cli{t: t, env: s.env()}).try("up", "s3://My_Bucket", "--data-dir", filepath.Join(t.TempDir(), "d"), "--random-ports")
@@ -107,11 +107,11 @@ func TestMemoryTierMoves(t *testing.T) {
 	u.readAll(s)
 	gets := s.proxy.Snapshot().Get
 	u.stop()
-	moved := u.dataDir + "-moved"
-	if err := os.Rename(u.dataDir, moved); err != nil {
+	moved := u.Data + "-moved"
+	if err := os.Rename(u.Data, moved); err != nil {
 		t.Fatal(err)
 	}
-	u.dataDir = moved
+	u.Data = moved
 	u.start()
 	after := u.memoryDir(32 << 20)
 	u.readAll(s)
@@ -119,7 +119,7 @@ func TestMemoryTierMoves(t *testing.T) {
 		t.Errorf("%d GETs after the move, want none", got-gets)
 	}
 	u.stop()
-	u.args[1] = "0" // of --memory
+	u.Args[1] = "0" // of --memory
 	u.start()
 	u.stop()
 	for _, dir := range []string{before, after} {

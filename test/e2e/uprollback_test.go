@@ -56,12 +56,12 @@ func TestFailedFirstUp(t *testing.T) {
 				}
 			}
 			u := newUpOf(t, localDir(t), nil, false, "--cache="+filepath.Join(root, "b/cache")+":64MiB")
-			u.dataDir = filepath.Join(root, "a/data")
+			u.Data = filepath.Join(root, "a/data")
 			// The gateway starts when the under-store is bound and the cache belongs to the cluster.
 			failing := &cli{t: t, env: []string{"MILLRACE_GATEWAY_S3_CREDENTIALS_FILE=" + filepath.Join(root, "no-keys")}}
 			fail := func(uri string, args ...string) {
 				t.Helper()
-				_, err := failing.try(slices.Concat([]string{"up", uri, "--data-dir", u.dataDir, "--random-ports"}, u.args, args)...)
+				_, err := failing.try(slices.Concat([]string{"up", uri, "--data-dir", u.Data, "--random-ports"}, u.Args, args)...)
 				says(t, err, "no-keys")
 			}
 
@@ -75,7 +75,7 @@ func TestFailedFirstUp(t *testing.T) {
 			}
 			u.start()
 			u.stop()
-			fail(u.uri)
+			fail(u.URI)
 			for _, name := range []string{"a/data/up.json", "a/data/master/state.db", "a/data/worker/id", "b/cache/format"} {
 				if _, err := os.Stat(filepath.Join(root, name)); err != nil {
 					t.Errorf("after a later start that failed: %v", err)

@@ -16,7 +16,7 @@ func TestWhichMountsWrite(t *testing.T) {
 	s := &site{t: t, local: t.TempDir()}
 	s.plant("f", "old")
 	s.up = newUpOf(t, "file://"+s.local, nil, true)
-	s.up.args = []string{s.up.cacheOption("1GiB")}
+	s.up.Args = []string{s.up.cacheOption("1GiB")}
 	s.up.start()
 	refuses := func(m *site) {
 		t.Helper()

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 
+	"millrace/test/harness"
+
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 )
@@ -39,7 +41,7 @@ func newSite(t *testing.T, kind string, args ...string) *site {
 		s.local = t.TempDir()
 		s.up = newUpOf(t, "file://"+s.local, nil, true, args...)
 	}
-	s.up.args = append(s.up.args, s.up.cacheOption("2GiB"))
+	s.up.Args = append(s.up.Args, s.up.cacheOption("2GiB"))
 	s.up.start()
 	return s
 }
@@ -70,11 +72,11 @@ func (s *site) mountAgain(options string, args ...string) *site {
 	s.t.Helper()
 	point := s.up.addMount(s.t, append([]string{"-o", options}, args...)...)
 	other := *s
-	other.up = &up{cli: s.up.cli, mountPoint: point}
+	other.up = &up{s.up.cli, &harness.Up{Process: &harness.Process{MountPoint: point}}}
 	return &other
 }
 
-func (s *site) path(name string) string { return filepath.Join(s.up.mountPoint, s.dir, name) }
+func (s *site) path(name string) string { return filepath.Join(s.up.MountPoint, s.dir, name) }
 
 func (s *site) ok(err error) {
 	s.t.Helper()

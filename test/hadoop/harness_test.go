@@ -51,6 +51,7 @@ func newSite(t *testing.T, change func(*harness.Config)) *site {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "hadoop") //nolint:usetesting // the paths of sockets must be short
 	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, os.RemoveAll(dir)) })
 	cfg := harness.Config{Binary: binary, Dir: dir, Masters: 1, Workers: 1, Cache: "512MiB", Env: []string{"AWS_EC2_METADATA_DISABLED=true"}}
 	if change != nil {
 		change(&cfg)
@@ -58,10 +59,7 @@ func newSite(t *testing.T, change func(*harness.Config)) *site {
 	s := &site{}
 	s.Cluster, err = harness.New(cfg)
 	must.OK(t, err)
-	t.Cleanup(func() {
-		must.OK(t, s.Close())
-		must.OK(t, os.RemoveAll(dir))
-	})
+	s.EndWith(t)
 	must.OK(t, s.Start(bounded(t)))
 	for _, w := range s.Workers() {
 		g, err := s.AddGateway(w, "write_uids = [4001]")

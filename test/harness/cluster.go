@@ -267,7 +267,7 @@ func (c *Cluster) AddMount(flags ...string) (*Process, error) {
 	if err := c.configure(p, b.String()); err != nil {
 		return nil, err
 	}
-	if err := os.Mkdir(p.Point(), 0o700); err != nil {
+	if err := os.Mkdir(p.MountPoint, 0o700); err != nil {
 		return nil, err
 	}
 	c.mounts = append(c.mounts, p)

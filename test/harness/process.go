@@ -49,9 +49,6 @@ func NewProcess(name, dir string, program process.Program, args ...string) *Proc
 // Address returns where it listens: "grpc", "http", and "raft" of a master or "data" of a worker.
 func (p *Process) Address(name string) string { return p.addresses[name] }
 
-// Point returns MountPoint.
-func (p *Process) Point() string { return p.MountPoint }
-
 // ConfigFile is the configuration of a Cluster's process.
 func (p *Process) ConfigFile() string { return filepath.Join(p.Dir, "config.toml") }
 

@@ -23,14 +23,14 @@ func Inside() bool { return os.Getenv(insideVariable) != "" }
 // Main runs a program, or its tests, in a network and a mount namespace of its
 // own: main is called there, in another process. Where they cannot be had it is
 // called here. Main returns its exit status. Signals that end a program are
-// passed on, and have patience.
-func Main(main func() int, patience time.Duration) (status int) {
+// passed on, and it has timeout to end.
+func Main(main func() int, timeout time.Duration) (status int) {
 	if Inside() || testenv.Namespaces.Missing() != nil {
 		return main()
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	err := again(ctx, patience)
+	err := again(ctx, timeout)
 	if exit := new(exec.ExitError); errors.As(err, &exit) && exit.Exited() {
 		return exit.ExitCode()
 	}
@@ -42,7 +42,7 @@ func Main(main func() int, patience time.Duration) (status int) {
 }
 
 // again runs this program once more, in namespaces of its own.
-func again(ctx context.Context, patience time.Duration) error {
+func again(ctx context.Context, timeout time.Duration) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -61,7 +61,7 @@ func again(ctx context.Context, patience time.Duration) error {
 	}
 	select {
 	case <-ctx.Done():
-		return p.Terminate(patience)
+		return p.Terminate(timeout)
 	case <-p.Done():
 		return p.Err()
 	}

@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	patience = 6 * time.Minute
-	buckets  = "/var/lib/buckets" // /var/lib is the cluster's own
+	waitTimeout = 6 * time.Minute
+	buckets     = "/var/lib/buckets" // /var/lib is the cluster's own
 )
 
 // operator runs commands beside the cluster, and prints the transcript.
@@ -96,7 +96,7 @@ func (o *operator) step(title string) {
 }
 
 func (o *operator) try(script string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-e", "-o", "pipefail", "-c", script)
 	cmd.Dir, cmd.WaitDelay = o.dir, time.Second
@@ -134,7 +134,7 @@ func (o *operator) follow(name string) {
 
 func (o *operator) until(script string) {
 	o.t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(time.Second) {
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(time.Second) {
 		out, err := o.try(script)
 		if err == nil {
 			return

@@ -99,7 +99,7 @@ func TestEveryByte(t *testing.T) {
 		}
 	}
 	passed := 0
-	for deadline := time.Now().Add(patience); ; {
+	for deadline := time.Now().Add(waitTimeout); ; {
 		for _, tickets := range []bool{true, false} {
 			var items []object
 			for _, e := range entries {
@@ -207,7 +207,7 @@ func TestRecallsLetTheCacheEvict(t *testing.T) {
 		return true
 	}
 	recalled := 0
-	end := time.Now().Add(patience)
+	end := time.Now().Add(waitTimeout)
 	for i := range files {
 		for !open(fmt.Sprintf("/f%02d", i)) {
 			if time.Now().After(end) {
@@ -262,7 +262,7 @@ func TestOpenBehindALoad(t *testing.T) {
 	var job answer
 	_, err := c.Call(object{"op": "load", "paths": []string{"/a"}}, &job)
 	must.OK(t, err)
-	for end := time.Now().Add(patience); job.Job.State != "succeeded"; {
+	for end := time.Now().Add(waitTimeout); job.Job.State != "succeeded"; {
 		if time.Now().After(end) {
 			t.Fatalf("the job is %s", job.Job.State)
 		}

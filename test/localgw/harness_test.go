@@ -18,8 +18,8 @@ import (
 	"millrace/test/harness"
 )
 
-// patience bounds every wait for something that must happen.
-const patience = 60 * time.Second
+// waitTimeout bounds every wait for something that must happen.
+const waitTimeout = 60 * time.Second
 
 // binary is the millrace that TestMain built.
 var binary string
@@ -49,7 +49,7 @@ func newSite(tb testing.TB, cache string, options ...string) *site {
 	c, err := harness.New(harness.Config{Binary: binary, Dir: tb.TempDir(), Masters: 1, Workers: 1, Cache: cache})
 	must.OK(tb, err)
 	c.EndWith(tb)
-	ctx, cancel := context.WithTimeout(tb.Context(), patience)
+	ctx, cancel := context.WithTimeout(tb.Context(), waitTimeout)
 	defer cancel()
 	must.OK(tb, c.Start(ctx))
 	s := &site{Cluster: c, source: tb.TempDir(), socket: filepath.Join(tb.TempDir(), "s")}
@@ -58,7 +58,7 @@ func newSite(tb testing.TB, cache string, options ...string) *site {
 		add = append(add, "--ufs-opt", o)
 	}
 	s.run(tb, add...)
-	s.run(tb, "status", "--wait", patience.String())
+	s.run(tb, "status", "--wait", waitTimeout.String())
 
 	s.sdk, err = c.Client(tb.Context(), nil)
 	must.OK(tb, err)

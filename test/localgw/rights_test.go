@@ -57,7 +57,7 @@ type wayIn map[string]func(p, to string) error
 
 func TestEveryChangeByEveryWayIn(t *testing.T) {
 	testenv.Require(t, testenv.Fuse)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*waitTimeout)
 	defer cancel()
 	s := newSecuredSite(ctx, t, "--ufs-opt", "write=through")
 	names := []string{"sdk", "command", "mount", "socket", "s3"}
@@ -182,7 +182,7 @@ func (s *securedSite) byMount(t *testing.T, securityDir string) wayIn {
 	m.Setenv("MILLRACE_SECURITY_DIR=" + securityDir)
 	must.OK(t, m.Start())
 	must.OK(t, m.Ready(t.Context()))
-	at := m.Point()
+	at := m.MountPoint
 	return wayIn{
 		"put":     func(p, _ string) error { return os.WriteFile(at+p, []byte("new"), 0o600) },
 		"mkdir":   func(p, _ string) error { return os.Mkdir(at+p, 0o700) },

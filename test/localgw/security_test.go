@@ -53,7 +53,7 @@ func newSecuredSite(ctx context.Context, t *testing.T, ufsFlags ...string) *secu
 	must.OK(t, s.Start(ctx))
 	// New files are cached once they have settled.
 	s.run(t, append([]string{"ufs", "add", "/", "file://" + s.source, "--ufs-opt", "ttl=100ms"}, ufsFlags...)...)
-	s.run(t, "status", "--wait", patience.String())
+	s.run(t, "status", "--wait", waitTimeout.String())
 	for _, grant := range []string{"gateway-0 load /a", "gateway-0 load /b", "ann read /a", "ann load /a/f", "bob read /b"} {
 		s.run(t, strings.Fields("access grant "+grant)...)
 	}
@@ -70,7 +70,7 @@ func newSecuredSite(ctx context.Context, t *testing.T, ufsFlags ...string) *secu
 	must.OK(t, err)
 	g.Setenv("MILLRACE_CLUSTER_LOG_LEVEL=debug", fmt.Sprintf("MILLRACE_SECURITY_LOCAL_USERS=%d=ann", os.Geteuid()), "MILLRACE_GATEWAY_S3_BUCKETS=all=/")
 	must.OK(t, g.Launch(ctx))
-	t.Cleanup(func() { must.OK(t, g.Terminate(patience)) })
+	t.Cleanup(func() { must.OK(t, g.Terminate(waitTimeout)) })
 	s.dir, s.socket, s.address = g.Dir, filepath.Join(g.Dir, "sock"), g.Address("s3")
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(s.file(t, "security/ca.crt")))
@@ -117,7 +117,7 @@ func says(t *testing.T, got any, want string) {
 }
 
 func TestWhoMayReadAIsRefusedB(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*waitTimeout)
 	defer cancel()
 	s := newSecuredSite(ctx, t)
 	// The gateway has the entry and the descriptor of /b/f before ann asks.

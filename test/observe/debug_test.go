@@ -117,7 +117,7 @@ func TestDebugCollectsEverythingButSecrets(t *testing.T) {
 	}
 	h.refuses(t, "exists", "debug", file)
 
-	must.OK(t, h.Terminate(patience))
+	must.OK(t, h.Terminate(waitTimeout))
 	h.tool.Env = append(h.tool.Env, "MILLRACE_CLIENT_RETRY_FOR=100ms")
 	files = unpack(t, h.run(t, "debug", "-", "--data-dir", h.Data))
 	files.has(t, "missing.txt", "the cluster: ")

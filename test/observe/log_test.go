@@ -28,7 +28,7 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 		t.Errorf("under a web page's name: %s", resp.Status)
 	}
 
-	must.OK(t, h.Terminate(patience))
+	must.OK(t, h.Terminate(waitTimeout))
 	awaitObject(t, h.LogFile(), "instance", "worker-0", "level", "DEBUG", "msg", "role stops")
 	for _, line := range objects(t, h.LogFile()) {
 		if line["level"] == "DEBUG" && line["instance"] != "worker-0" {

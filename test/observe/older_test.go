@@ -34,8 +34,8 @@ func TestWorkerOfTheFirstRelease(t *testing.T) {
 	must.OK(t, mount.Start())
 	must.OK(t, mount.Ready(bounded(t)))
 
-	events := follow(t, mount.Point(), "-o", "json")
-	read(t, mount.Point()+"/big")
+	events := follow(t, mount.MountPoint, "-o", "json")
+	read(t, mount.MountPoint+"/big")
 	awaitObject(t, events.StdoutFile(), "path", "/big", "result", "ok", "source", "worker")
 	spans.await(t, "> millrace-mount: request read$")
 

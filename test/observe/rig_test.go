@@ -21,7 +21,7 @@ import (
 	"millrace/test/hosts"
 )
 
-const patience = 2 * time.Minute
+const waitTimeout = 2 * time.Minute
 
 var binary string
 
@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 			binary = program
 			return m.Run()
 		})
-	}, patience))
+	}, waitTimeout))
 }
 
 // leaveOthersMounts drops this namespace's private copies of the mounts that other tests
@@ -49,7 +49,7 @@ func leaveOthersMounts() {
 
 func bounded(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -117,7 +117,7 @@ func endCleanly(t *testing.T, p *harness.Process) {
 	p.EndWith(t)
 	t.Cleanup(func() {
 		if p.Running() {
-			must.OK(t, p.Terminate(patience))
+			must.OK(t, p.Terminate(waitTimeout))
 		}
 	})
 }

@@ -65,7 +65,7 @@ func TestTraceNamesOperationsAndSources(t *testing.T) {
 	h.refuses(t, "not in a mount", "trace", h.Data)
 	h.refuses(t, "want one of", "trace", h.point, "--op", "raed")
 	t.Log(read(t, table.StdoutFile()))
-	must.OK(t, h.Terminate(patience)) // a trace does not keep the mount busy, and ends with it
+	must.OK(t, h.Terminate(waitTimeout)) // a trace does not keep the mount busy, and ends with it
 	eventually(t, func() error {
 		if slow.Running() || all.Running() || reads.Running() || table.Running() {
 			return errors.New("a trace outlives its mount")
@@ -207,9 +207,9 @@ func TestSecureCluster(t *testing.T) {
 	run("workers", "drain", first.ID)
 	run("cat", "/small")
 	mount := add(c.AddMount())
-	events := follow(t, mount.Point(), "-o", "json")
-	read(t, mount.Point()+"/small")
-	read(t, mount.Point()+"/big")
+	events := follow(t, mount.MountPoint, "-o", "json")
+	read(t, mount.MountPoint+"/small")
+	read(t, mount.MountPoint+"/big")
 	awaitObject(t, events.StdoutFile(), "path", "/small", "source", "cache")
 	awaitObject(t, events.StdoutFile(), "path", "/big", "source", "peer")
 	spans.await(t, `^millrace-mount: .* > millrace-worker: request \w+ > millrace-worker: serve \w+$`)

@@ -74,7 +74,7 @@ func mount(t *testing.T, add []string, flushing bool) string {
 	if flushing {
 		keepFlushing(t, c)
 	}
-	return m.Point()
+	return m.MountPoint
 }
 
 func keepFlushing(t *testing.T, c *harness.Cluster) {

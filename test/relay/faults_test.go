@@ -69,8 +69,8 @@ func hear(t *testing.T, c net.Conn, n int, within time.Duration) (string, error)
 }
 
 const (
-	patience = time.Minute            // for what must happen
-	moment   = 100 * time.Millisecond // for what must not
+	waitTimeout = time.Minute            // for what must happen
+	moment      = 100 * time.Millisecond // for what must not
 )
 
 func isTimeout(err error) bool {
@@ -83,7 +83,7 @@ func TestLinkPasses(t *testing.T) {
 	c := dial(t, l)
 	for _, delay := range []time.Duration{0, time.Millisecond} {
 		l.Set(Link{Latency: delay})
-		if got, err := say(t, c, "hello", patience); got != "hello" || err != nil {
+		if got, err := say(t, c, "hello", waitTimeout); got != "hello" || err != nil {
 			t.Errorf("delay %v: got %q, %v", delay, got, err)
 		}
 	}
@@ -97,7 +97,7 @@ func TestLinkHolds(t *testing.T) {
 		t.Errorf("held: got %q, %v", got, err)
 	}
 	l.Set(Link{})
-	if got, err := hear(t, c, 5, patience); got != "hello" || err != nil {
+	if got, err := hear(t, c, 5, waitTimeout); got != "hello" || err != nil {
 		t.Errorf("released: got %q, %v", got, err)
 	}
 }
@@ -105,16 +105,16 @@ func TestLinkHolds(t *testing.T) {
 func TestLinkCuts(t *testing.T) {
 	l := startLink(t)
 	c := dial(t, l)
-	_, err := say(t, c, "hello", patience)
+	_, err := say(t, c, "hello", waitTimeout)
 	must.OK(t, err)
 	l.Set(Link{Fault: Cut})
 	for name, c := range map[string]net.Conn{"old": c, "new": dial(t, l)} {
-		if got, err := hear(t, c, 1, patience); got != "" || err == nil || isTimeout(err) {
+		if got, err := hear(t, c, 1, waitTimeout); got != "" || err == nil || isTimeout(err) {
 			t.Errorf("%s: got %q, %v", name, got, err)
 		}
 	}
 	l.Set(Link{})
-	if got, err := say(t, dial(t, l), "hello", patience); got != "hello" || err != nil {
+	if got, err := say(t, dial(t, l), "hello", waitTimeout); got != "hello" || err != nil {
 		t.Errorf("after the cut: got %q, %v", got, err)
 	}
 }
@@ -123,7 +123,7 @@ func TestLinkSwallows(t *testing.T) {
 	l := startLink(t)
 	idle, c := dial(t, l), dial(t, l)
 	for _, c := range []net.Conn{idle, c} {
-		_, err := say(t, c, "hello", patience)
+		_, err := say(t, c, "hello", waitTimeout)
 		must.OK(t, err)
 	}
 	l.Set(Link{Fault: BlackHole})
@@ -131,10 +131,10 @@ func TestLinkSwallows(t *testing.T) {
 		t.Errorf("swallowed: got %q, %v", got, err)
 	}
 	l.Set(Link{})
-	if got, err := hear(t, c, 1, patience); got != "" || err == nil || isTimeout(err) {
+	if got, err := hear(t, c, 1, waitTimeout); got != "" || err == nil || isTimeout(err) {
 		t.Errorf("a connection that lost bytes goes on: got %q, %v", got, err)
 	}
-	if got, err := say(t, idle, "hello", patience); got != "hello" || err != nil {
+	if got, err := say(t, idle, "hello", waitTimeout); got != "hello" || err != nil {
 		t.Errorf("one that lost none: got %q, %v", got, err)
 	}
 }

@@ -67,7 +67,7 @@ func TestPrograms(t *testing.T) {
 	env := clientEnv(w, home, w.objects(t))
 	run := func(t *testing.T, args ...string) string {
 		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*waitTimeout)
 		defer cancel()
 		cmd := exec.CommandContext(ctx, interpreter, args...)
 		cmd.Env, cmd.Dir = env, "testdata"

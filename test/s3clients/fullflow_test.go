@@ -91,7 +91,7 @@ func fullFlowNames(t *testing.T) (names []string) {
 // suite runs a test or a group of them, and returns what it prints, without colors.
 func suite(t *testing.T, endpoint, name string) (string, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Getenv(testenv.ServerEnv), "test", "--endpoint", endpoint, name)
 	cmd.Dir = t.TempDir()

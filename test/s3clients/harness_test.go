@@ -21,7 +21,7 @@ import (
 	"millrace/test/harness"
 )
 
-const patience = 60 * time.Second
+const waitTimeout = 60 * time.Second
 
 // binary is the millrace that runs the clusters.
 var binary string
@@ -83,10 +83,10 @@ func startCluster(t testing.TB, uri string, env []string, args ...string) cluste
 	t.Helper()
 	up := harness.NewUp(process.Program{Binary: binary, Env: env}, t.TempDir(), uri, "", args...)
 	up.EndWith(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	must.OK(t, up.Launch(ctx))
-	t.Cleanup(func() { must.OK(t, up.Terminate(patience)) })
+	t.Cleanup(func() { must.OK(t, up.Terminate(waitTimeout)) })
 	return cluster{dial(t, up), up}
 }
 
@@ -141,7 +141,7 @@ func startGatewayOn(t testing.TB, c s3.Client, change func(*s3.Config)) string {
 // TestLoop: a cluster whose under-store is a gateway is told so.
 func TestLoop(t *testing.T) {
 	w := newWorld(t, func(b *testenv.Bucket) { b.Put(t, "o", []byte("x")) })
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, "up", w.URI(""), "--data-dir", filepath.Join(t.TempDir(), "data"), "--random-ports", "--memory", "0")
 	cmd.Env = append(append(os.Environ(), w.S3.Env()...), "AWS_ENDPOINT_URL_S3="+w.gateway)

@@ -40,7 +40,7 @@ func s3aShell(t *testing.T, jars string, w *world) func(args ...string) (string,
 	}
 	must.OK(t, os.WriteFile(filepath.Join(home, "core-site.xml"), []byte("<configuration>"+conf.String()+"</configuration>"), 0o600))
 	return func(args ...string) (string, error) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 		defer cancel()
 		cmd := exec.CommandContext(ctx, "java", append([]string{
 			"-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "--add-opens=java.base/java.lang=ALL-UNNAMED", "-cp", home + ":" + jars + "/*", "org.apache.hadoop.fs.FsShell",

@@ -74,7 +74,7 @@ func TestWritingPrograms(t *testing.T) {
 // pytest runs the tests of a file in testdata, in the environment of people's programs.
 func (w *world) pytest(t *testing.T, file string, env ...string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, testenv.Python(t), "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp", t.TempDir(), "testdata/"+file)
 	cmd.Env = append(clientEnv(w, t.TempDir(), ""), env...)
@@ -234,7 +234,7 @@ func TestWritesInTrouble(t *testing.T) {
 		c := w.writer(t, func(c *s3.Config) { c.UploadTimeout = size.Duration(time.Second) })
 		began := time.Now()
 		u, err := c.CreateMultipartUpload(t.Context(), &awss3.CreateMultipartUploadInput{Bucket: c.bucket, Key: c.key})
-		for ; err == nil && time.Since(began) < patience; time.Sleep(50 * time.Millisecond) {
+		for ; err == nil && time.Since(began) < waitTimeout; time.Sleep(50 * time.Millisecond) {
 			_, err = c.ListParts(t.Context(), &awss3.ListPartsInput{Bucket: c.bucket, Key: c.key, UploadId: u.UploadId})
 		}
 		if wantCode(t, err, "NoSuchUpload"); time.Since(began) < time.Second {

@@ -45,7 +45,7 @@ func newBackWorld(t *testing.T) backWorld {
 
 func (w backWorld) flush(t *testing.T) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	must.OK(t, w.client.Flush(ctx, "/", client.FlushOptions{}))
 }

@@ -24,10 +24,10 @@ import (
 	"millrace/test/hosts"
 )
 
-// patience bounds every wait for something that must happen.
-const patience = time.Minute
+// waitTimeout bounds every wait for something that must happen.
+const waitTimeout = time.Minute
 
-func TestMain(m *testing.M) { os.Exit(hosts.Main(m.Run, patience)) }
+func TestMain(m *testing.M) { os.Exit(hosts.Main(m.Run, waitTimeout)) }
 
 // build puts the program where `make build` does, below a directory.
 func build(t *testing.T) (dir string) {
@@ -233,7 +233,7 @@ func again(t *testing.T, m *machine) {
 // not known to all masters.
 func content(t *testing.T, m *machine) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for {
 		_, err := m.sh(ctx, "millrace --config /etc/millrace.toml doctor")

@@ -97,7 +97,7 @@ func (u *trip) excludes(one, other *harness.Process, want bool) {
 	for _, kind := range opener.Kinds() {
 		name := "/out/" + rand.Text()
 		u.run(u.now, "put", u.Masters()[0].ConfigFile(), name)
-		first, second := u.open(one.Point()+name), u.open(other.Point()+name)
+		first, second := u.open(one.MountPoint+name), u.open(other.MountPoint+name)
 		must.OK(u.t, first.Lock(kind, unix.LOCK_EX))
 		found, err := second.Fcntl(unix.F_GETLK, unix.Flock_t{Type: unix.F_WRLCK})
 		must.OK(u.t, err)

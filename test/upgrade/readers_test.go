@@ -144,6 +144,6 @@ func byCat(c *harness.Cluster, name, binary string) *reader {
 // byMount reads through a FUSE mount.
 func byMount(mount *harness.Process) *reader {
 	return &reader{name: mount.Name, read: func(_ context.Context, name string) ([]byte, error) {
-		return os.ReadFile(filepath.Join(mount.Point(), name))
+		return os.ReadFile(filepath.Join(mount.MountPoint, name))
 	}}
 }

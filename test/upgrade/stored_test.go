@@ -108,7 +108,7 @@ func storeAllKinds(t *testing.T, release testenv.Release) *stored {
 // sh runs a script in a directory of a mount.
 func (s *stored) sh(mount *harness.Process, dir, script string) string {
 	s.t.Helper()
-	out, err := exec.CommandContext(bounded(s.t), "bash", "-euo", "pipefail", "-c", `cd "$0"; `+script, mount.Point()+"/"+dir).CombinedOutput()
+	out, err := exec.CommandContext(bounded(s.t), "bash", "-euo", "pipefail", "-c", `cd "$0"; `+script, mount.MountPoint+"/"+dir).CombinedOutput()
 	if err != nil {
 		s.t.Fatalf("in %s of %s: %s: %v\n%s", dir, mount.Name, script, err, out)
 	}

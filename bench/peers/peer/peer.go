@@ -26,8 +26,8 @@ import (
 	"millrace/internal/child"
 )
 
-// patience bounds the start and the end of a file system.
-const patience = 60 * time.Second
+// waitTimeout bounds the start and the end of a file system.
+const waitTimeout = 60 * time.Second
 
 // Place is what is mounted, and where it keeps what.
 type Place struct {
@@ -201,7 +201,7 @@ func (e Peer) Start(ctx context.Context, p Place) (*Mounted, error) {
 	cmd := exec.Command(e.program(), e.Mount(p)...) //nolint:noctx // ended by Stop, not by a context
 	cmd.Env = p.environment()
 	cmd.Stdout, cmd.Stderr = out, out
-	cmd.WaitDelay = patience / 12 // for a child of its own that has the output open
+	cmd.WaitDelay = waitTimeout / 12 // for a child of its own that has the output open
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	proc, err := child.Start(cmd)
 	if err != nil {
@@ -215,7 +215,7 @@ func (e Peer) Start(ctx context.Context, p Place) (*Mounted, error) {
 }
 
 func (m *Mounted) await(ctx context.Context, out *child.Tail) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
@@ -302,18 +302,18 @@ func (m *Mounted) CPU() (sum time.Duration, err error) {
 func (m *Mounted) Stop() error {
 	var err error
 	if m.Unmounts {
-		err = m.proc.Terminate(patience)
+		err = m.proc.Terminate(waitTimeout)
 	}
 	if e := unix.Unmount(m.at.Point, unix.MNT_DETACH); !errors.Is(e, unix.EINVAL) { // that: nothing was mounted
 		err = errors.Join(err, e)
 	}
-	timer := time.NewTimer(patience / 6)
+	timer := time.NewTimer(waitTimeout / 6)
 	defer timer.Stop()
 	select {
 	case <-m.proc.Done():
 	case <-timer.C:
 		if m.proc.Running() {
-			_ = m.proc.Terminate(patience)
+			_ = m.proc.Terminate(waitTimeout)
 		}
 	}
 	// What it started and left behind is in its group.

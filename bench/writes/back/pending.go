@@ -70,8 +70,7 @@ func (b *bench) measurePending(ctx context.Context) (err error) {
 	}
 	held := make(chan struct{})
 	defer close(held)
-	defer l.roles.Master.Kill() // nothing is to be uploaded
-	defer l.roles.Worker.Kill()
+	defer func() { err = errors.Join(err, l.roles.Kill()) }() // nothing is to be uploaded
 	proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
 		if r.Method == http.MethodGet || r.Method == http.MethodHead {
 			return testenv.Fault{}
