@@ -15,8 +15,9 @@ const (
 	// maxHeads bounds the memory for what no READ has asked for yet. Beyond, opens
 	// read a byte, too.
 	maxHeads = 64 << 20
-	// headTimeout is how long an open waits for that.
-	headTimeout = time.Second
+	// headTimeout is how long an open waits for that. It is meant for an outage: with an
+	// under-store that is only slow or throttles, the open must still find the right version.
+	headTimeout = 15 * time.Second
 )
 
 // head is what was read of a file when it was opened, from its start on, and is

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -50,7 +51,9 @@ func TestFirstOpenReads(t *testing.T) {
 }
 
 // TestFirstOpenDuringOutage succeeds: the reads tell what is wrong.
-func TestFirstOpenDuringOutage(t *testing.T) {
+func TestFirstOpenDuringOutage(t *testing.T) { synctest.Test(t, firstOpenDuringOutage) }
+
+func firstOpenDuringOutage(t *testing.T) {
 	c := newFake(time.Hour)
 	c.put("/x", 100, "v1")
 	c.stall = make(chan struct{})
@@ -58,7 +61,7 @@ func TestFirstOpenDuringOutage(t *testing.T) {
 	x, _ := f.lookup(t, rootID, "x")
 	began := time.Now()
 	o, st := f.open(x.NodeId, os.O_RDONLY)
-	if st != gofuse.OK || time.Since(began) < headTimeout || f.heads.Load() != 0 {
+	if st != gofuse.OK || time.Since(began) != headTimeout || f.heads.Load() != 0 {
 		t.Errorf("%v after %v, %d bytes are kept", st, time.Since(began), f.heads.Load())
 	}
 	close(c.stall)

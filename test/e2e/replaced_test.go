@@ -4,15 +4,15 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
+	"net/http"
 	"os"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
 	"millrace/internal/must"
+	"millrace/internal/testenv"
 )
 
 // TestReplacedAfterListing replaces and deletes objects that the mount was told of a
@@ -42,12 +42,12 @@ func TestReplacedAfterListing(t *testing.T) {
 				if i%2 == 1 {
 					u.run("load", "/"+key)
 				}
-				if b, err := readAtFirstOpen(t, filepath.Join(u.MountPoint, key)); err != nil || !bytes.Equal(b, now) {
+				if b, err := os.ReadFile(filepath.Join(u.MountPoint, key)); err != nil || !bytes.Equal(b, now) {
 					t.Errorf("%d bytes were replaced: %d are read, %v", size, len(b), err)
 				}
 				key = fmt.Sprintf("deleted/%04d.bin", i)
 				s.Delete(t, key)
-				if b, err := readAtFirstOpen(t, filepath.Join(u.MountPoint, key)); !errors.Is(err, fs.ErrNotExist) {
+				if b, err := os.ReadFile(filepath.Join(u.MountPoint, key)); !errors.Is(err, fs.ErrNotExist) {
 					t.Errorf("%d bytes were deleted: %d are read, %v", size, len(b), err)
 				}
 			}
@@ -55,21 +55,26 @@ func TestReplacedAfterListing(t *testing.T) {
 	}
 }
 
-// readAtFirstOpen reads a file. An open waits a second for the under-store to confirm its version, and
-// then leaves that to the read. Only an open that took so long may be followed by ESTALE, and is repeated.
-func readAtFirstOpen(t *testing.T, path string) ([]byte, error) {
-	t.Helper()
-	began := time.Now()
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
+// TestReplacedInASlowBucket: the first open waits for the answer that its version is gone.
+func TestReplacedInASlowBucket(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	s.fill(t, "replaced", 100_000)
+	const key = "replaced/0000.bin"
+	u := newUp(t, s, true, "--ufs-opt", "ttl=1h")
+	u.start()
+	defer u.stop()
+	_, err := os.Stat(filepath.Join(u.MountPoint, key))
+	must.OK(t, err)
+	now := content("another", 1000)
+	s.Put(t, key, now)
+	s.proxy.Inject(func(_ *http.Request, op string) (fault testenv.Fault) {
+		if op == testenv.OpGet {
+			fault.Delay = 1500 * time.Millisecond
+		}
+		return fault
+	})
+	if b, err := os.ReadFile(filepath.Join(u.MountPoint, key)); err != nil || !bytes.Equal(b, now) {
+		t.Errorf("%d bytes are read, %v", len(b), err)
 	}
-	took := time.Since(began)
-	b, err := io.ReadAll(f)
-	must.OK(t, f.Close())
-	if errors.Is(err, syscall.ESTALE) && took >= time.Second {
-		t.Logf("the open of %s took %v", path, took)
-		return os.ReadFile(path)
-	}
-	return b, err
 }
