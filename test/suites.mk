@@ -1,5 +1,5 @@
-# The three suites; docs/testing.md says what each is for. SUITE selects how the targets
-# test-go, test-python and test-console run.
+# The suites; docs/testing.md says what each is for. SUITE selects how the targets
+# test-go, test-python and test-console run: as gate, full, races or stress.
 SUITE ?= gate
 
 # Further flags of go test, and the bound on each package's time.
@@ -21,7 +21,7 @@ FRESH_SEED := $(shell echo $$((RANDOM * 32768 + RANDOM + 1)))
 TEST_SEED := $(or $(SEED),$(if $(filter gate,$(SUITE)),1,$(FRESH_SEED)))
 
 # RACE=1 builds the tests and the program with the race detector, which needs a C compiler.
-RACE ?= $(if $(filter gate,$(SUITE)),,1)
+RACE ?= $(if $(filter races stress,$(SUITE)),1)
 PROGRAM := $(if $(RACE),bin/race/millrace,bin/millrace)
 
 # The slowest packages start first, so that none of them runs on its own at the end.
@@ -32,6 +32,8 @@ gate.target := test
 gate.go := $(PACKAGES) -- -short -count=1
 full.target := test-full
 full.go := $(PACKAGES) -- -count=1 -shuffle=$(TEST_SEED)
+races.target := test-go SUITE=races
+races.go := $(PACKAGES) -- -short -count=1 -shuffle=$(TEST_SEED)
 stress.target := stress
 stress.go = $(if $(ALL_PACKAGES),-changed $(BASE),$(PKG)) -- -count=$(COUNT) -shuffle=$(TEST_SEED)
 
@@ -50,22 +52,47 @@ test-scripts:
 	$(MAKE) --jobs 2 --keep-going --output-sync test-python test-console SEED=$(TEST_SEED)
 
 .PHONY: test-full
-test-full: ## all tests at their full size, shuffled, with a fresh seed and the race detector (SEED, PKG, TEST_FLAGS)
-	$(MAKE) --keep-going $(if $(ALL_PACKAGES),test-api) test SUITE=full
+test-full: override SEED := $(or $(SEED),$(FRESH_SEED))
+test-full: ## all tests at their full size, shuffled, with a fresh seed; the quick ones again under the race detector (SEED, PKG, TEST_FLAGS; RACE=1: all under it)
+ifeq ($(ALL_PACKAGES)$(RACE),./...)
+	status=0; \
+	$(MAKE) --keep-going test-api test-races-packages SEED=$(SEED) || status=1; \
+	$(MAKE) --keep-going --jobs 2 --output-sync=recurse test-full-scripts test-races-program SEED=$(SEED) || status=1; \
+	$(MAKE) test-go SUITE=full SEED=$(SEED) && exit $$status
+else
+	$(MAKE) --keep-going $(if $(ALL_PACKAGES),test-api) test SUITE=full SEED=$(SEED)
+endif
+
+every-package = $(patsubst millrace/%,./%,$(shell $(GO) list ./...))
 
 # The parts of the full suite. The last has every package that no other one names.
 part.cluster := ./test/cluster ./test/simulation ./test/setup
 part.host := ./test/e2e ./test/observe ./test/csi ./test/localgw ./test/console ./test/k8s
 part.clients := ./test/hadoop ./test/s3clients ./test/python
 part.upgrade := ./test/upgrade
-part.packages = $(filter-out $(part.cluster) $(part.host) $(part.clients) $(part.upgrade),$(patsubst millrace/%,./%,$(shell $(GO) list ./...)))
+part.packages = $(filter-out $(part.cluster) $(part.host) $(part.clients) $(part.upgrade),$(every-package))
 GO_PARTS := $(addprefix test-full-,cluster host clients upgrade packages)
 
 .PHONY: $(GO_PARTS) test-full-scripts
 $(GO_PARTS): test-full-%:
 	$(MAKE) test-go SUITE=full PKG='$(part.$*)'
-test-full-scripts: ## one part of test-full; the others end in -cluster, -host, -clients, -upgrade and -packages
+test-full-scripts: ## one part of test-full; the others end in -cluster, -host, -clients, -upgrade, -packages and -races
 	$(MAKE) test-scripts SUITE=full
+
+# The detector makes a cluster of processes five times slower. So of the tests that start the
+# program, the seed selects one in RACE_SHARE.
+RACE_SHARE ?= 8
+program-tests := ./test/cluster ./test/e2e ./test/hadoop ./test/s3clients ./test/observe ./test/csi ./test/localgw ./test/setup
+race-sample = $(shell grep -ohP '^func \KTest(?!Main\b)\w+' $(addsuffix /*_test.go,$(program-tests)) | \
+	awk '(NR + $(1)) % $(RACE_SHARE) == 0' | paste -sd'|')
+
+.PHONY: test-full-races test-races-packages test-races-program
+test-full-races: test-races-packages test-races-program
+test-races-packages:
+	$(MAKE) test-go SUITE=races PKG='./test/simulation $(filter-out ./test/% ./bench/%,$(every-package))'
+test-races-program: override SEED := $(or $(SEED),$(FRESH_SEED))
+test-races-program:
+	$(MAKE) test-go SUITE=races SEED=$(SEED) PKG='$(program-tests)' TEST_FLAGS='-run "^($(call race-sample,$(SEED)))\b"'
 
 .PHONY: test-api
 test-api: $(TOOLS)/apidiff ## no exported name of the latest release is gone or has changed

@@ -6,8 +6,8 @@
 //   - Plain `go test` runs every test at its full size, with a fixed seed.
 //   - Long and Alone are the only ways to leave a test out of a run. Command
 //     testsum tells their marks from a skip, and reports them.
-//   - In the full suite, every test runs under the race detector, and every test runs at its
-//     full size. Only those that call Bulk need two runs for that.
+//   - In the full suite, every test runs at its full size. If the suite runs under the
+//     race detector, those that call Bulk do so in a second run without it.
 //   - The timers of all harnesses, also those in Python and JavaScript, come from
 //     timers.env.
 package testmode

@@ -34,7 +34,7 @@ func Size[T any](quick, full T) T {
 }
 
 // Bulk is Size where the full size repeats the same code so often that the race detector, which
-// makes it up to ten times slower, would learn nothing from it. The full suite runs such a test
+// makes it up to ten times slower, would learn nothing from it. With RACE=1 such a test runs
 // twice: at the quick size with the detector, and at the full size without.
 func Bulk[T any](tb testing.TB, quick, full T) T {
 	tb.Helper()
