@@ -13,10 +13,10 @@ import (
 	"strings"
 	"testing"
 
-	"millrace/test/harness"
-
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+
+	"millrace/test/harness"
 )
 
 // site is a directory in a writable mount, and a way to the under-store past Millrace.
