@@ -59,6 +59,9 @@ type Config struct {
 	// worker does not answer at all, or not for 2 s, others are asked in any
 	// case.
 	HedgeShare float64 `toml:"hedge_share"`
+	// HedgeThreshold is how long a read waits for its worker at least before it
+	// is hedged, for whatever reason: up to 24h; less than 100ms counts as that.
+	HedgeThreshold size.Duration `toml:"hedge_threshold"`
 	// TCPConnections is how many connections a client has to each worker on
 	// another host: 1 to 64. Requests on them are pipelined.
 	TCPConnections int `toml:"tcp_connections"`
@@ -93,6 +96,7 @@ func DefaultConfig() Config {
 		ReadRetryFor:    size.Duration(90 * time.Second),
 		Owners:          3,
 		HedgeShare:      0.05,
+		HedgeThreshold:  size.Duration(100 * time.Millisecond),
 		TCPConnections:  4,
 		UnixConnections: 2,
 		ReadParallel:    4,
@@ -117,6 +121,7 @@ func (c *Config) Validate() error {
 		bounds.Between("client.read_timeout", c.ReadTimeout, ms, day),
 		bounds.Between("client.read_retry_for", c.ReadRetryFor, ms, day),
 		bounds.Between("client.hedge_share", c.HedgeShare, 0, 1),
+		bounds.Between("client.hedge_threshold", c.HedgeThreshold, 0, day),
 		bounds.Between("client.owners", c.Owners, 1, 16),
 		bounds.Between("client.tcp_connections", c.TCPConnections, 1, 64),
 		bounds.Between("client.unix_connections", c.UnixConnections, 1, 64),
@@ -130,7 +135,7 @@ func (c *Config) Validate() error {
 func (c *Config) routeConfig() route.Config {
 	return route.Config{
 		HostID: c.hostID(), Security: c.Security, Passive: c.Passive,
-		Owners: c.Owners, HedgeShare: c.HedgeShare, ReadTimeout: c.ReadTimeout.Std(),
+		Owners: c.Owners, HedgeShare: c.HedgeShare, HedgeThreshold: c.HedgeThreshold.Std(), ReadTimeout: c.ReadTimeout.Std(),
 		TCPConnections: c.TCPConnections, UnixConnections: c.UnixConnections, IdleHandles: c.IdleHandles,
 	}
 }

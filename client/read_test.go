@@ -398,7 +398,7 @@ func TestOneWorkerIsRefused(t *testing.T) {
 		t.Run(fmt.Sprint(tc.kind, tc.expiry.IsZero()), func(t *testing.T) {
 			c := newCluster(t, 3)
 			tk := c.master.addFile("/x", "1", 1000, 1<<20, tc.expiry)
-			f := open(t, c.dial(t, func(c *Config) { c.HedgeShare = 0 }), "/x") // a hedge would ask a worker once more
+			f := open(t, c.dial(t, func(c *Config) { c.HedgeThreshold = size.Duration(time.Hour) }), "/x") // a hedge would ask a worker once more
 			defer f.Close()
 			refuse := func(*block.Ticket, block.Extent) error {
 				return errs.E(tc.kind, "", "", errors.New("the key is unknown"))

@@ -92,7 +92,7 @@ test-races-packages:
 	$(MAKE) test-go SUITE=races PKG='./test/simulation $(filter-out ./test/% ./bench/%,$(every-package))'
 test-races-program: override SEED := $(or $(SEED),$(FRESH_SEED))
 test-races-program:
-	$(MAKE) test-go SUITE=races SEED=$(SEED) PKG='$(program-tests)' TEST_FLAGS='-run "^($(call race-sample,$(SEED)))\b"'
+	$(MAKE) test-go SUITE=races SEED=$(SEED) TEST_JOBS=$$(nproc) PKG='$(program-tests)' TEST_FLAGS='-run "^($(call race-sample,$(SEED)))\b"'
 
 .PHONY: test-api
 test-api: $(TOOLS)/apidiff ## no exported name of the latest release is gone or has changed

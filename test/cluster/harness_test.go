@@ -55,8 +55,8 @@ func bounded(t *testing.T) context.Context {
 func defaultTimers(cfg *Config) { cfg.Env = append(cfg.Env, testmode.DefaultTimers()...) }
 
 // noHedges is for tests that count what each worker fetches, caches or serves. A read that a
-// busy machine delays by 100 ms would go to a second worker too.
-func noHedges(cfg *Config) { cfg.Env = append(cfg.Env, "MILLRACE_CLIENT_HEDGE_SHARE=0") }
+// busy machine delays would go to a second worker too: after 2 s even with a hedge_share of 0.
+func noHedges(cfg *Config) { cfg.Env = append(cfg.Env, "MILLRACE_CLIENT_HEDGE_THRESHOLD=1h") }
 
 // start starts a cluster of that many masters and workers. change may be nil.
 func start(t *testing.T, masters, workers int, change func(*Config)) *Cluster {

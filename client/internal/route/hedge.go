@@ -71,7 +71,7 @@ func startHedge(ctx context.Context, cancel context.CancelFunc, v hedgedRead, un
 	h := &hedge{read: v, until: until, delay: v.from.history.hedgeDelay(len(v.p)), cancel: cancel}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.timer = time.AfterFunc(h.delay, func() { h.late(ctx) })
+	h.timer = time.AfterFunc(max(h.delay, v.f.router.cfg.HedgeThreshold), func() { h.late(ctx) })
 	return h
 }
 

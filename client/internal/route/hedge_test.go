@@ -129,6 +129,16 @@ func stuckCluster(t *testing.T) (s *stuck, other *workertest.Worker, cl *Router,
 	return s, other, cl, ticket
 }
 
+func TestNoHedgeBeforeTheThreshold(t *testing.T) {
+	_, _, cl, ticket := stuckCluster(t)
+	cl.cfg.HedgeThreshold = 2 * defaultHedgeDelay
+	f, began := open(t, cl, "/x"), time.Now()
+	check(t, f, workertest.BytesOf(ticket), 0, 1<<20)
+	if took := time.Since(began); took < cl.cfg.HedgeThreshold {
+		t.Errorf("the second worker answered after %v", took)
+	}
+}
+
 // TestSlowReadsAreHedged: the next owner has the bytes, the slow one is told
 // to stop, and after a few times is not asked first any more.
 func TestSlowReadsAreHedged(t *testing.T) {

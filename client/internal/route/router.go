@@ -11,7 +11,8 @@
 //   - A Reader reads one version. Its ticket is only replaced by one for the same file ID.
 //   - A read that succeeds at its first worker asks no master.
 //   - Hedges are limited to Config.HedgeShare of the reads, except for a worker that is
-//     not expected to answer, and a few for reads that have waited very long.
+//     not expected to answer, and a few for reads that have waited very long. None begins
+//     before Config.HedgeThreshold.
 //   - The membership of a cluster never goes back to an older epoch.
 package route
 
@@ -41,6 +42,7 @@ type Config struct {
 
 	Owners          int
 	HedgeShare      float64
+	HedgeThreshold  time.Duration
 	ReadTimeout     time.Duration
 	TCPConnections  int
 	UnixConnections int
