@@ -56,8 +56,8 @@ type Config struct {
 	Owners int `toml:"owners"`
 	// HedgeShare is the share of reads for which a second worker may be asked
 	// because the first one is slower than it was: 0 to 1; 0 for none. If a
-	// worker does not answer at all, or not for 2 s, others are asked in any
-	// case.
+	// worker does not answer at all, or not for 2 s, others are asked beyond
+	// that share.
 	HedgeShare float64 `toml:"hedge_share"`
 	// HedgeThreshold is how long a read waits for its worker at least before it
 	// is hedged, for whatever reason: up to 24h; less than 100ms counts as that.

@@ -9,7 +9,7 @@ func keyDocs() map[string]string {
 		"client.call_timeout":              "call_timeout is how long one call to a master may take.",
 		"client.descriptors":               "descriptors is how many cached files a client keeps open: 1 to 1048576. Files beyond that are read through the worker. 0: a quarter of the files that the process may have open beyond 512, at most 16384.",
 		"client.entry_cache":               "entry_cache is how many files stay known while the master's answer about them is valid: 1 to 1048576. They open without asking a master.",
-		"client.hedge_share":               "hedge_share is the share of reads for which a second worker may be asked because the first one is slower than it was: 0 to 1; 0 for none. If a worker does not answer at all, or not for 2 s, others are asked in any case.",
+		"client.hedge_share":               "hedge_share is the share of reads for which a second worker may be asked because the first one is slower than it was: 0 to 1; 0 for none. If a worker does not answer at all, or not for 2 s, others are asked beyond that share.",
 		"client.hedge_threshold":           "hedge_threshold is how long a read waits for its worker at least before it is hedged, for whatever reason: up to 24h; less than 100ms counts as that.",
 		"client.idle_handles":              "idle_handles is how many files that nobody reads stay registered on each connection to a worker: 0 to 8192. They open again without a round trip.",
 		"client.master_silence":            "master_silence is how long a master may be silent before the others are asked which of them leads, as after the leader's machine froze.",
