@@ -17,8 +17,8 @@ TEST_EXEC = $(shell unshare --mount true 2>/dev/null && echo "-exec 'unshare --m
 BASE ?= $(shell git merge-base HEAD '@{upstream}' 2>/dev/null || echo HEAD)
 COUNT ?= 20
 
-FRESH_SEED := $(shell echo $$((RANDOM * 32768 + RANDOM + 1)))
-TEST_SEED := $(or $(SEED),$(if $(filter gate,$(SUITE)),1,$(FRESH_SEED)))
+FULL_SEED := $(or $(SEED),$(shell echo $$((RANDOM * 32768 + RANDOM + 1))))
+TEST_SEED := $(if $(filter gate,$(SUITE)),$(or $(SEED),1),$(FULL_SEED))
 
 # RACE=1 builds the tests and the program with the race detector, which needs a C compiler.
 RACE ?= $(if $(filter races stress,$(SUITE)),1)
@@ -33,7 +33,7 @@ gate.go := $(PACKAGES) -- -short -count=1
 full.target := test-full
 full.go := $(PACKAGES) -- -count=1 -shuffle=$(TEST_SEED)
 races.target := test-go SUITE=races
-races.go := $(PACKAGES) -- -short -count=1 -shuffle=$(TEST_SEED)
+races.go := $(PACKAGES) -- -short -count=1 -shuffle=$(TEST_SEED) $(if $(RACE_TESTS),-run '^($(RACE_TESTS))\b')
 stress.target := stress
 stress.go = $(if $(ALL_PACKAGES),-changed $(BASE),$(PKG)) -- -count=$(COUNT) -shuffle=$(TEST_SEED)
 
@@ -52,15 +52,14 @@ test-scripts:
 	$(MAKE) --jobs 2 --keep-going --output-sync test-python test-console SEED=$(TEST_SEED)
 
 .PHONY: test-full
-test-full: override SEED := $(or $(SEED),$(FRESH_SEED))
 test-full: ## all tests at their full size, shuffled, with a fresh seed; the quick ones again under the race detector (SEED, PKG, TEST_FLAGS; RACE=1: all under it)
 ifeq ($(ALL_PACKAGES)$(RACE),./...)
 	status=0; \
-	$(MAKE) --keep-going test-api test-races-packages SEED=$(SEED) || status=1; \
-	$(MAKE) --keep-going --jobs 2 --output-sync=recurse test-full-scripts test-races-program SEED=$(SEED) || status=1; \
-	$(MAKE) test-go SUITE=full SEED=$(SEED) && exit $$status
+	$(MAKE) --keep-going test-api test-races-packages SEED=$(FULL_SEED) || status=1; \
+	$(MAKE) --keep-going --jobs 2 --output-sync=recurse test-full-scripts test-races-program SEED=$(FULL_SEED) || status=1; \
+	$(MAKE) test-go SUITE=full SEED=$(FULL_SEED) && exit $$status
 else
-	$(MAKE) --keep-going $(if $(ALL_PACKAGES),test-api) test SUITE=full SEED=$(SEED)
+	$(MAKE) --keep-going $(if $(ALL_PACKAGES),test-api) test SUITE=full SEED=$(FULL_SEED)
 endif
 
 every-package = $(patsubst millrace/%,./%,$(shell $(GO) list ./...))
@@ -84,15 +83,14 @@ test-full-scripts: ## one part of test-full; the others end in -cluster, -host, 
 RACE_SHARE ?= 8
 program-tests := ./test/cluster ./test/e2e ./test/hadoop ./test/s3clients ./test/observe ./test/csi ./test/localgw ./test/setup
 race-sample = $(shell grep -ohP '^func \KTest(?!Main\b)\w+' $(addsuffix /*_test.go,$(program-tests)) | \
-	awk '(NR + $(1)) % $(RACE_SHARE) == 0' | paste -sd'|')
+	awk '(NR + $(FULL_SEED)) % $(RACE_SHARE) == 0' | paste -sd'|')
 
 .PHONY: test-full-races test-races-packages test-races-program
 test-full-races: test-races-packages test-races-program
 test-races-packages:
 	$(MAKE) test-go SUITE=races PKG='./test/simulation $(filter-out ./test/% ./bench/%,$(every-package))'
-test-races-program: override SEED := $(or $(SEED),$(FRESH_SEED))
 test-races-program:
-	$(MAKE) test-go SUITE=races SEED=$(SEED) TEST_JOBS=$$(nproc) PKG='$(program-tests)' TEST_FLAGS='-run "^($(call race-sample,$(SEED)))\b"'
+	$(MAKE) test-go SUITE=races SEED=$(FULL_SEED) TEST_JOBS=$$(nproc) PKG='$(program-tests)' RACE_TESTS='$(race-sample)'
 
 .PHONY: test-api
 test-api: $(TOOLS)/apidiff ## no exported name of the latest release is gone or has changed
