@@ -39,7 +39,7 @@ func (n *Network) Drop(_ context.Context, name string, oneIn uint32) (Heal, erro
 
 // filter changes the host's packet filter.
 func (h *host) filter(change func(*nftables.Conn)) error {
-	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", h.holder.PID()))
+	ns, err := os.Open(h.namespace())
 	if err != nil {
 		return err
 	}

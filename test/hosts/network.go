@@ -46,6 +46,7 @@ type host struct {
 	name, address, port string // port: its end at the bridge
 	bootID              string // file that is mounted over the kernel's
 	holder              *child.Process
+	cable               *cable // nil if its link is a veth pair
 
 	mu   sync.Mutex
 	lost map[string]int // by address, how many want what is sent to it lost
@@ -77,7 +78,10 @@ func New(ctx context.Context, dir string) (*Network, error) {
 }
 
 // Add makes a host.
-func (n *Network) Add(ctx context.Context, name string) error {
+func (n *Network) Add(ctx context.Context, name string) error { return n.AddLinked(ctx, name, Link{}) }
+
+// AddLinked makes a host whose link may have a delay and a rate.
+func (n *Network) AddLinked(ctx context.Context, name string, link Link) error {
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), "sleep", "infinity")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	holder, err := child.Start(cmd)
@@ -89,9 +93,17 @@ func (n *Network) Add(ctx context.Context, name string) error {
 		port: fmt.Sprint("port", len(n.hosts)), bootID: filepath.Join(n.dir, name+".boot_id"), holder: holder,
 		lost: map[string]int{},
 	}
+	if link == (Link{}) {
+		err = command(ctx, "ip", "link", "add", h.port, "type", "veth", "peer", "name", "eth0", "netns", strconv.Itoa(holder.PID()))
+	} else {
+		h.cable, err = newCable(h, link)
+	}
+	if err != nil {
+		holder.Kill()
+		return err
+	}
 	n.hosts[name] = h
 	steps := [][]string{
-		{"ip", "link", "add", h.port, "type", "veth", "peer", "name", "eth0", "netns", strconv.Itoa(holder.PID())},
 		{"ip", "link", "set", h.port, "master", "br0", "up"},
 		h.inside("ip", "link", "set", "lo", "up"),
 		h.inside("ip", "addr", "add", h.address+"/24", "dev", "eth0"),
@@ -112,6 +124,12 @@ func (n *Network) Place(name string) Place {
 	return Place{Address: h.address, Enter: h.inside("unshare", "--mount", "--propagation", "slave", "sh", "-c", enter, h.bootID)}
 }
 
+// NetworkPlace is Place with the host's network alone. What a process mounts there is visible
+// here, and it needs a host_id.
+func (n *Network) NetworkPlace(name string) Place {
+	return Place{Address: n.hosts[name].address, Enter: n.hosts[name].inside()}
+}
+
 // Reboot gives a host another boot ID, which its processes see from their next
 // start on.
 func (n *Network) Reboot(name string) error {
@@ -120,8 +138,10 @@ func (n *Network) Reboot(name string) error {
 
 // inside is a command that runs on the host.
 func (h *host) inside(args ...string) []string {
-	return append([]string{"nsenter", fmt.Sprintf("--net=/proc/%d/ns/net", h.holder.PID())}, args...)
+	return append([]string{"nsenter", "--net=" + h.namespace()}, args...)
 }
+
+func (h *host) namespace() string { return fmt.Sprintf("/proc/%d/ns/net", h.holder.PID()) }
 
 func (h *host) run(ctx context.Context, args ...string) error {
 	c := h.inside(args...)
@@ -217,7 +237,11 @@ func (h *host) lose(ctx context.Context, address string) (Heal, error) {
 func (n *Network) Close() error {
 	var errs []error
 	for _, h := range n.hosts {
-		errs = append(errs, command(context.Background(), "ip", "link", "del", h.port))
+		if h.cable != nil {
+			errs = append(errs, h.cable.close())
+		} else {
+			errs = append(errs, command(context.Background(), "ip", "link", "del", h.port))
+		}
 		h.holder.Kill()
 	}
 	return errors.Join(append(errs, command(context.Background(), "ip", "link", "del", "br0"))...)
