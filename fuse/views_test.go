@@ -156,9 +156,12 @@ func TestViewsOfWhatIsOpen(t *testing.T) {
 			t.Run(mode.name+" "+holder, func(t *testing.T) {
 				c, m := mode.mount(t, 20*time.Millisecond, func(c *fakeClient) { c.put("/x", 3_000_000, "v1") })
 				v := viewsOf(t, m, "/x")
-				if _, err := os.Stat(v.overlay); err != nil { // from now on it holds the node
+				// The overlay holds the node while it has the name, which the kernel could otherwise evict.
+				pin, err := os.OpenFile(v.overlay, unix.O_PATH, 0)
+				if err != nil {
 					t.Fatal(err)
 				}
+				defer pin.Close()
 				old, before := open(t, v.all()[holder]), c.bytesOf("/x")
 				m.replace(t, c, "/x", 4_000_000, "v2")
 				after := c.bytesOf("/x")
