@@ -213,7 +213,7 @@ fmt: $(TOOLS)/golangci-lint $(TOOLS)/buf $(PYTHON_ENV) $(NODE_TOOLS) ## format G
 # signal reaches them and they can clean up.
 
 .PHONY: demo
-demo: build $(TOOLS)/versitygw ## a real S3 bucket, mounted, warmed by a load job, read from the cache
+demo: build $(TOOLS)/versitygw ## a distant S3 bucket, mounted, warmed by a load job, read from the cache
 	$(GO) build -o bin/demo ./bench/demo
 	exec bin/demo
 
@@ -222,42 +222,35 @@ pictures: build $(NODE_TOOLS) ## the README's drawing and screenshot, and all pa
 	node $(CONSOLE)/browser/drawing.js >docs/read.svg
 	MILLRACE_BINARY=$(CURDIR)/bin/millrace node $(CONSOLE)/browser/screenshots.js docs/console.png bin/screenshots
 
-.PHONY: bench
-bench: build $(TOOLS)/versitygw ## this machine's figures beside the targets, some 50 minutes (BENCH_FLAGS='-only as-it-comes' or '-only far': one section)
-	$(GO) build -o bin/barefuse ./bench/barefuse
-	$(GO) build -o bin/bench-far ./bench/far
-	$(GO) build -o bin/bench ./bench/report
-	exec bin/bench $(BENCH_FLAGS)
+BENCH := build bin/bench $(TOOLS)/versitygw
 
-.PHONY: bench-far
-bench-far: build $(TOOLS)/versitygw ## the section "far" of bench, by rows and for several builds (BENCH_FLAGS='-only cat,tar -runs 1 OLD NEW')
-	$(GO) build -o bin/bench-far ./bench/far
-	exec bin/bench-far $(BENCH_FLAGS)
+.PHONY: bin/bench bench bench-cluster bench-far bench-peers bench-writes bench-copies bench-hadoop bench-native
+bin/bench:
+	$(GO) build -o $@ ./bench
 
-.PHONY: bench-peers
-bench-peers: $(TOOLS)/versitygw ## the same work on JuiceFS, geesefs and rclone, those that are on PATH (BENCH_FLAGS)
-	$(GO) build -o bin/bench-peers ./bench/peers
-	exec bin/bench-peers $(BENCH_FLAGS)
+bench: $(BENCH) ## one host's figures beside the targets (BENCH_FLAGS='-only as-it-comes', '-suite metadata' or -list; bench/README.md)
+	exec bin/bench -suite near,as-it-comes,far -json bench/out/report.json $(BENCH_FLAGS)
 
-.PHONY: bench-writes
-bench-writes: build $(TOOLS)/versitygw ## write=through and write=back beside their targets, and beside the peers that are on PATH (BENCH_FLAGS='-only small -runs 1', '-write back -scale 0.1 -pending 100000')
-	$(GO) build -o bin/bench-writes ./bench/writes
-	exec bin/bench-writes $(BENCH_FLAGS)
+bench-cluster: $(BENCH) ## reading across hosts, in each layout (BENCH_FLAGS='-only cat -host-delay 250us -host-rate 120MiB')
+	exec bin/bench -suite cluster -json bench/out/cluster.json $(BENCH_FLAGS)
 
-.PHONY: bench-copies
-bench-copies: build $(TOOLS)/minio/installed $(TOOLS)/rclone/installed ## `millrace copy` beside rclone between two distant servers (BENCH_FLAGS='-scale 0.1 -runs 1')
-	$(GO) build -o bin/bench-copies ./bench/copies
-	exec bin/bench-copies $(BENCH_FLAGS)
+bench-far: $(BENCH) ## a distant bucket and empty caches (BENCH_FLAGS='-only cat,tar -runs 1 OLD NEW')
+	exec bin/bench -suite far -json bench/out/far.json $(BENCH_FLAGS)
 
-.PHONY: bench-hadoop
-bench-hadoop: build $(TOOLS)/versitygw ## `hadoop fs` and Spark through WebHDFS beside HDFS and S3A (BENCH_FLAGS='-scale 0.1 -runs 1')
-	$(GO) build -o bin/bench-hadoop ./bench/hadoop
-	exec bin/bench-hadoop $(BENCH_FLAGS)
+bench-peers: $(BENCH) ## cold and warm reads beside JuiceFS, geesefs and rclone, those that are on PATH
+	exec bin/bench -suite peers -json bench/out/peers.json $(BENCH_FLAGS)
 
-.PHONY: bench-native
-bench-native: build $(TOOLS)/versitygw ## native under-stores with one copy and three beside their targets, the local disk, and JuiceFS with Redis if on PATH (BENCH_FLAGS='-scale 0.1 -runs 1', '-only repair' or '-only inodes')
-	$(GO) build -o bin/bench-native ./bench/native
-	exec bin/bench-native $(BENCH_FLAGS)
+bench-writes: $(BENCH) ## write=through and write=back (BENCH_FLAGS='-only small -runs 1', '-suite back -scale 0.1')
+	exec bin/bench -suite through,back -json bench/out/writes.json $(BENCH_FLAGS)
+
+bench-copies: $(BENCH) $(TOOLS)/minio/installed $(TOOLS)/rclone/installed ## `millrace copy` beside rclone between two distant servers
+	PATH="$(TOOLS)/rclone/bin:$$PATH" exec bin/bench -suite copies -json bench/out/copies.json $(BENCH_FLAGS)
+
+bench-hadoop: $(BENCH) ## `hadoop fs` and Spark through WebHDFS beside HDFS and S3A
+	exec bin/bench -suite hadoop -json bench/out/hadoop.json $(BENCH_FLAGS)
+
+bench-native: $(BENCH) ## native under-stores with one copy and three (BENCH_FLAGS='-scale 0.1 -runs 1', '-only repair' or '-only inodes')
+	exec bin/bench -suite native -json bench/out/native.json $(BENCH_FLAGS)
 
 .PHONY: bench-python
 bench-python: build $(TOOLS)/versitygw $(PYTHON_ENV) ## the Python package and boto3 beside local files and the origin, as root (BENCH_FLAGS)
@@ -280,10 +273,9 @@ bench-blockmap: ## a new master's block map of 100 workers with 1,000,000 blocks
 	$(GO) test -run '^$$' -bench ManyWorkers -benchtime 1x -timeout 5m ./cachemaster
 
 .PHONY: bench-policy
-bench-policy: ## hit ratios of eviction policies on replayed traces, into bench/out/policy.json
+bench-policy: bin/bench ## hit ratios of eviction policies on replayed traces, into bench/out/policy.json
 	@mkdir -p bench/out
-	$(GO) build -o bin/bench-policy ./bench/policy
-	exec bin/bench-policy -json bench/out/policy.json
+	exec bin/bench policy -json bench/out/policy.json
 
 ##@ Rest
 

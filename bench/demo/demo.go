@@ -1,187 +1,104 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"errors"
-	"flag"
 	"fmt"
 	"os"
-	"path/filepath"
-	"time"
+	"strings"
+	"text/tabwriter"
 
 	"millrace/bench/rig"
+	"millrace/bench/score"
+	"millrace/bench/system"
+	"millrace/bench/work"
 )
 
-const (
-	bucket       = "millrace-demo"
-	smallReaders = 8
-	bareReaders  = 8
-)
-
-// demo is one run: its directory, its server, and what it reads.
+// demo is a running Millrace, and the table so far.
 type demo struct {
-	dir    string
-	server *rig.Server
-	bare   *rig.Bare
-	sets   []rig.Dataset
-	drop   func() error // forgets the kernel's caches, where that is allowed
-	rows   []row
+	*system.Instance
+
+	lines map[string][]string // by data set
 }
 
-type row struct {
-	phase string
-	set   rig.Dataset
-	cost  rig.Cost
-}
-
-func run(ctx context.Context, args []string) (err error) {
-	flags := flag.NewFlagSet("demo", flag.ContinueOnError)
-	binary := flags.String("millrace", "bin/millrace", "the binary to show")
-	quick := flags.Bool("quick", false, "a tenth of the data")
-	if err := flags.Parse(args); err != nil {
-		return err
+func (d *demo) show(ctx context.Context) error {
+	if err := rig.DropCaches(); err != nil {
+		say("Reads from the disk may come from memory: %v.\n", err)
 	}
-	d := &demo{sets: []rig.Dataset{rig.Big(2, 256<<20), rig.Small(2000, 100<<10)}, drop: rig.DropCaches}
-	if *quick {
-		d.sets = []rig.Dataset{rig.Big(2, 25<<20), rig.Small(200, 100<<10)}
-	}
-	if d.dir, err = os.MkdirTemp("", "millrace-demo-"); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(d.dir)) }()
-
-	if err := d.startServer(ctx); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, d.server.Stop()) }()
-	return d.show(ctx, *binary)
-}
-
-func (d *demo) startServer(ctx context.Context) error {
-	start := time.Now()
-	server, err := rig.StartServer(ctx, filepath.Join(d.dir, "s3"))
+	cached, err := d.source(ctx)
 	if err != nil {
 		return err
 	}
-	d.server = server
-	d.bare = rig.NewBare(server.Endpoint, bucket, bareReaders)
-	if err := d.bare.CreateBucket(ctx); err != nil {
-		return errors.Join(err, server.Stop())
-	}
-	if err := d.bare.Fill(ctx, d.sets...); err != nil {
-		return errors.Join(err, server.Stop())
-	}
-	say("A real S3 server runs on %s, and its bucket s3://%s holds", server.Endpoint.URL, bucket)
-	for _, set := range d.sets {
-		say("  %5d objects of %s", len(set.Objects), size(set.Objects[0].Size))
-	}
-	say("generated in %.1f s.\n", time.Since(start).Seconds())
-	return nil
-}
-
-func (d *demo) show(ctx context.Context, binary string) (err error) {
-	mountPoint, why := d.mountPoint()
-	if why != "" {
-		say("No FUSE mount here: %s. The files are read by the Go SDK instead.\n", why)
-	}
-	if err := d.drop(); err != nil {
-		say("The kernel's caches cannot be dropped (%v), so local disk and warm reads may come from them.\n", err)
-		d.drop = func() error { return nil }
-	}
-	cluster, err := rig.StartCluster(ctx, rig.ClusterConfig{
-		Binary: binary, URI: "s3://" + bucket, MountPoint: mountPoint,
-		Dir: filepath.Join(d.dir, "data"), CacheSize: "4GiB",
-		Env: d.server.Env(), Stderr: os.Stderr,
-	})
-	if err != nil {
+	bare := rig.NewBare(d.Site.Bucket.Endpoint, system.BucketName, work.Threads)
+	if _, err := d.measure(ctx, "direct from S3", func(set rig.Dataset) error { return bare.Read(ctx, set, work.Threads) }); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, cluster.Stop()) }()
-
-	source, through, closeSource, err := d.source(ctx, cluster)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, closeSource()) }()
-	say("$ millrace up s3://%s %s\nready.\n", bucket, mountPoint)
-
-	if err := d.phases(ctx, cluster, source, through); err != nil {
-		return err
-	}
-	fmt.Println()
-	d.print(os.Stdout)
-	return d.verdict(ctx, source, through)
-}
-
-// phases reads the bucket in each way in turn.
-func (d *demo) phases(ctx context.Context, cluster *rig.Cluster, source rig.Source, through string) error {
-	viaFiles := func(src rig.Source) func(rig.Dataset) error {
-		return func(set rig.Dataset) error { return rig.ReadFiles(ctx, src, set, readers(set), false) }
-	}
-	direct := func(set rig.Dataset) error { return d.bare.Read(ctx, set, bareReaders) }
-	if err := d.measure(ctx, cluster, "direct from S3", direct); err != nil {
-		return err
-	}
-	if err := d.measure(ctx, cluster, "cold "+through, viaFiles(source)); err != nil {
+	if _, err := d.measure(ctx, "Millrace, cold", reader(ctx, cached)); err != nil {
 		return err
 	}
 	say("\nNow the cache is emptied, and a load job fills it:\n")
-	for _, args := range [][]string{{"free", "/"}, {"load", "/"}} {
-		say("$ millrace %s %s", args[0], args[1])
-		if err := cluster.Run(ctx, os.Stdout, os.Stderr, args...); err != nil {
+	for _, command := range []string{"free", "load"} {
+		say("$ millrace %s /", command)
+		if err := d.Tool.Run(ctx, os.Stdout, os.Stderr, command, "/"); err != nil {
 			return err
 		}
 	}
-	if err := d.measure(ctx, cluster, "warm "+through, viaFiles(source)); err != nil {
+	// Other requests are in order: names are revalidated after their ttl.
+	if gets, err := d.measure(ctx, "Millrace, warm", reader(ctx, cached)); err != nil || gets > 0 {
+		return cmp.Or(err, fmt.Errorf("the warm reads made %d GET requests, and should have made none", gets))
+	}
+	if _, err := d.measure(ctx, "local disk", reader(ctx, rig.Dir(d.Site.Bucket.Dir()))); err != nil {
 		return err
 	}
-	return d.measure(ctx, cluster, "local disk", viaFiles(rig.Dir(d.server.BucketDir(bucket))))
-}
-
-// measure runs read on every data set and keeps what it cost.
-func (d *demo) measure(ctx context.Context, cluster *rig.Cluster, phase string, read func(rig.Dataset) error) error {
-	for _, set := range d.sets {
-		if err := d.drop(); err != nil {
+	for _, set := range d.Site.Stored {
+		if err := rig.ReadFiles(ctx, cached, set, work.Threads, true); err != nil {
 			return err
 		}
-		cost, err := rig.Measure(d.server, cluster.PID(), func() error { return read(set) })
+	}
+	return d.print()
+}
+
+// source is the mount, or the SDK where there is none.
+func (d *demo) source(ctx context.Context) (rig.Source, error) {
+	if d.Roots != nil {
+		return rig.Dir(d.Roots[0]), nil
+	}
+	c, err := d.Client(ctx, nil)
+	return system.BySDK(c, "/"), err
+}
+
+func reader(ctx context.Context, from rig.Source) func(rig.Dataset) error {
+	return func(set rig.Dataset) error {
+		if work.Size(set).Unit == score.MiB {
+			return rig.ReadFiles(ctx, from, set, 1, false)
+		}
+		return rig.ReadFiles(ctx, from, set, work.Threads, false)
+	}
+}
+
+// measure reads every data set, and returns the number of GET requests.
+func (d *demo) measure(ctx context.Context, way string, read func(rig.Dataset) error) (gets int64, _ error) {
+	for _, set := range d.Site.Stored {
+		_ = rig.DropCaches() // show has reported a failure
+		s, err := d.Meter(ctx, "", func() error { return read(set) })
 		if err != nil {
-			return fmt.Errorf("%s, %s: %w", phase, set.Name, err)
+			return 0, fmt.Errorf("%s, %s: %w", way, set.Name, err)
 		}
-		d.rows = append(d.rows, row{phase, set, cost})
-		say("%-24s %-5s  %s", phase, set.Name, rig.Rate(set, cost.Wall))
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
+		rate := fmt.Sprintf("%.0f %s/s", work.Size(set).N/s.Seconds, work.Size(set).Unit)
+		say("%-16s %-5s  %s", way, set.Name, rate)
+		n := s.Bucket[score.Gets]
+		gets += n
+		d.lines[set.Name] = append(d.lines[set.Name], fmt.Sprintf("%s\t%.2f\t%s\t%d\t%d\t%.2f\t\n", way, s.Seconds, rate, n, s.Requests()-n, s.Processes["up"].CPU))
 	}
-	return nil
+	return gets, nil
 }
 
-// verdict compares every byte once more, and holds the warm phase to its
-// promise.
-func (d *demo) verdict(ctx context.Context, source rig.Source, through string) error {
-	var warm int64
-	for _, r := range d.rows {
-		if r.phase == "warm "+through {
-			warm += r.cost.Gets + r.cost.Others
-		}
+func (d *demo) print() error {
+	t := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', tabwriter.AlignRight)
+	for _, set := range d.Site.Stored {
+		fmt.Fprintf(t, "\n%s\tseconds\trate\tS3 GETs\tother S3 requests\tMillrace CPU s\t\n%s", describe(set), strings.Join(d.lines[set.Name], ""))
 	}
-	for _, set := range d.sets {
-		if err := rig.ReadFiles(ctx, source, set, smallReaders, true); err != nil {
-			return fmt.Errorf("comparing bytes: %w", err)
-		}
-	}
-	say("\nEvery byte was compared with its source.")
-	if warm != 0 {
-		return fmt.Errorf("the warm phase asked S3 %d times, and should not have asked at all", warm)
-	}
-	say("The warm phase asked S3 for nothing.")
-	return nil
-}
-
-func readers(set rig.Dataset) int {
-	if set.Name == "small" {
-		return smallReaders
-	}
-	return 1
+	fmt.Fprintf(t, "\nReaders: %d requests at once direct from S3; else one for the large files, and %[1]d for the small ones.\n", work.Threads)
+	fmt.Fprintln(t, "Every byte was compared with its source. The warm reads fetched nothing from S3.")
+	return t.Flush()
 }

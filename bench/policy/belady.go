@@ -1,4 +1,4 @@
-package main
+package policy
 
 import (
 	"container/heap"

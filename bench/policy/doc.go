@@ -1,4 +1,4 @@
-// Command policy replays traces of accesses against eviction policies, and
+// Package policy is `bench policy`. It replays traces of accesses against eviction policies, and
 // prints what share of the requests each one hits at several capacities, as
 // tables and, with -json FILE, as JSON.
 //
@@ -7,4 +7,4 @@
 // itself; the optimum is Belady's, which knows what comes. All but ristretto
 // depend on nothing but the seed; ristretto forgets a part of its accesses when
 // the garbage collector runs, which moves its figures in the third place.
-package main
+package policy

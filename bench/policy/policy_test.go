@@ -1,6 +1,7 @@
-package main
+package policy
 
 import (
+	"math/rand/v2"
 	"slices"
 	"testing"
 
@@ -176,5 +177,13 @@ func TestSeed(t *testing.T) {
 		if total > a[i].total {
 			t.Errorf("%s: %d bytes are asked for, %d declared", a[i].name, total, a[i].total)
 		}
+	}
+}
+
+// With foresight it would be 0.5.
+func TestHitRatioOfEpochsOverTwiceTheCache(t *testing.T) {
+	tr := epochs(rand.New(rand.NewPCG(1, 0)), scale{20_000, 20})
+	if o, err := replay("millrace", tr, tr.total/2); err != nil || o.Ratio < 0.45 || o.Ratio > 0.5 {
+		t.Errorf("hit ratio %v, %v; want 0.45 to 0.5", o.Ratio, err)
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package policy
 
 import (
 	"context"
@@ -93,7 +93,8 @@ func replay(name string, t trace, capacity int64) (o outcome, err error) {
 	return o, nil
 }
 
-func run(ctx context.Context, args []string) error {
+// Main runs the command.
+func Main(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("policy", flag.ContinueOnError)
 	seed := flags.Uint64("seed", 1, "of the traces")
 	objects := flags.Int("objects", 20_000, "`number` of objects in a trace; at least 100")

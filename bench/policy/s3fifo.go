@@ -1,4 +1,4 @@
-package main
+package policy
 
 // s3fifo is S3-FIFO (Yang et al., SOSP 2023): a small queue of a tenth of the
 // capacity through which new objects must pass, a main queue, and a ghost

@@ -37,11 +37,11 @@ type Endpoint struct {
 
 // NewBare makes a client for one bucket, for at most readers concurrent
 // requests.
-func NewBare(e Endpoint, bucket string, readers int) *Bare {
+func NewBare(e Endpoint, bucket string, readers int, options ...func(*http.Transport)) *Bare {
 	httpClient := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
 		t.MaxIdleConns, t.MaxIdleConnsPerHost = readers, readers
 		t.ReadBufferSize = 64 << 10
-	})
+	}).WithTransportOptions(options...)
 	client := s3.New(s3.Options{
 		BaseEndpoint:               aws.String(e.URL),
 		Region:                     e.Region,
@@ -63,11 +63,15 @@ func (b *Bare) CreateBucket(ctx context.Context) error {
 	return err
 }
 
-func (b *Bare) put(ctx context.Context, o Object) error {
-	_, err := b.s3.PutObject(ctx, &s3.PutObjectInput{
-		Bucket: &b.bucket, Key: &o.Key, Body: newContentReader(o), ContentLength: &o.Size,
-	})
+// Put stores an object.
+func (b *Bare) Put(ctx context.Context, key string, body io.ReadSeeker) error {
+	_, err := b.s3.PutObject(ctx, &s3.PutObjectInput{Bucket: &b.bucket, Key: &key, Body: body}, unsignedBody)
 	return err
+}
+
+// Get copies a whole object with one request.
+func (b *Bare) Get(ctx context.Context, o Object, to io.Writer) error {
+	return b.get(ctx, o, 0, o.Size, to)
 }
 
 // Read gets every object of the set with that many readers at once: large

@@ -29,23 +29,28 @@ func (d Dataset) Bytes() int64 {
 	return n
 }
 
-// Big makes a data set of n objects of size bytes under big/.
-func Big(n int, size int64) Dataset {
-	d := Dataset{Name: "big"}
+// Numbered makes a data set of n objects of size bytes below the directory name.
+func Numbered(name string, n int, size int64, key func(i int) string) Dataset {
+	d := Dataset{Name: name}
 	for i := range n {
-		d.Objects = append(d.Objects, Object{fmt.Sprintf("big/%d.bin", i), size})
+		d.Objects = append(d.Objects, Object{name + "/" + key(i), size})
 	}
 	return d
 }
 
-// Small makes a data set of n objects of size bytes in folders of 100 under
-// small/.
+// Flat makes a data set of n objects of size bytes in one directory.
+func Flat(name string, n int, size int64) Dataset {
+	return Numbered(name, n, size, func(i int) string { return fmt.Sprintf("%07d.jpg", i) })
+}
+
+// Big makes a data set of n objects of size bytes under big/.
+func Big(n int, size int64) Dataset {
+	return Numbered("big", n, size, func(i int) string { return fmt.Sprintf("%d.bin", i) })
+}
+
+// Small makes a data set of n objects of size bytes in folders of 100 under small/.
 func Small(n int, size int64) Dataset {
-	d := Dataset{Name: "small"}
-	for i := range n {
-		d.Objects = append(d.Objects, Object{fmt.Sprintf("small/%03d/%03d.jpg", i/100, i%100), size})
-	}
-	return d
+	return Numbered("small", n, size, func(i int) string { return fmt.Sprintf("%03d/%03d.jpg", i/100, i%100) })
 }
 
 // Fill puts the objects into the bucket, a few at a time.
@@ -55,7 +60,7 @@ func (b *Bare) Fill(ctx context.Context, sets ...Dataset) error {
 	for _, d := range sets {
 		for _, o := range d.Objects {
 			g.Go(func() error {
-				if err := b.put(ctx, o); err != nil {
+				if err := b.Put(ctx, o.Key, o.Reader()); err != nil {
 					return fmt.Errorf("put %s: %w", o.Key, err)
 				}
 				return nil
@@ -63,11 +68,6 @@ func (b *Bare) Fill(ctx context.Context, sets ...Dataset) error {
 		}
 	}
 	return g.Wait()
-}
-
-// contentReader is the io.ReadSeeker over a Content that an upload wants.
-type contentReader struct {
-	*io.SectionReader
 }
 
 type contentAt struct{ *Content }
@@ -84,6 +84,7 @@ func (c contentAt) ReadAt(p []byte, off int64) (int, error) {
 	return n, nil
 }
 
-func newContentReader(o Object) contentReader {
-	return contentReader{io.NewSectionReader(contentAt{NewContent(o.Key, o.Size)}, 0, o.Size)}
+// Reader returns the object's bytes.
+func (o Object) Reader() *io.SectionReader {
+	return io.NewSectionReader(contentAt{NewContent(o.Key, o.Size)}, 0, o.Size)
 }

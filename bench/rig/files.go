@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 )
 
 // File is what a reader needs of an open file.
@@ -85,6 +86,16 @@ func readFile(ctx context.Context, src Source, o Object, buf []byte, check bool)
 // that the next read shows the file system and not the page cache. It needs
 // root.
 func DropCaches() error {
-	syncAll()
-	return os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0o200)
+	unix.Sync()
+	return drop("3")
+}
+
+// DropNames is DropCaches for dentries and inodes alone.
+func DropNames() error { return drop("2") }
+
+func drop(what string) error {
+	if err := os.WriteFile("/proc/sys/vm/drop_caches", []byte(what), 0o200); err != nil {
+		return fmt.Errorf("dropping the kernel's caches needs root: %w", err)
+	}
+	return nil
 }

@@ -3,6 +3,7 @@ package rig
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -10,8 +11,6 @@ import (
 
 	"golang.org/x/sys/unix"
 )
-
-func syncAll() { unix.Sync() }
 
 // CPU returns the CPU time that a process has used so far, in user and kernel
 // mode, all its threads together, ended ones too. It is the process's CPU
@@ -31,24 +30,46 @@ func PeakRSS(pid int) (int64, error) { return statusBytes(pid, "VmHWM") }
 // AnonymousRSS returns the memory that a process holds now, without mapped files, in bytes.
 func AnonymousRSS(pid int) (int64, error) { return statusBytes(pid, "RssAnon") }
 
+// Written returns the bytes that a process has written to disks so far, or left to the kernel to write.
+func Written(pid int) (int64, error) { return procValue(pid, "io", "write_bytes") }
+
 func statusBytes(pid int, key string) (int64, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	kib, err := procValue(pid, "status", key)
+	return kib << 10, err
+}
+
+func procValue(pid int, file, key string) (int64, error) {
+	path := fmt.Sprintf("/proc/%d/%s", pid, file)
+	b, err := os.ReadFile(path)
 	if err != nil {
 		return 0, err
 	}
 	for line := range strings.Lines(string(b)) {
-		if kb, ok := strings.CutPrefix(line, key+":"); ok {
-			n, err := strconv.ParseInt(strings.Fields(kb)[0], 10, 64)
-			return n << 10, err
+		if value, ok := strings.CutPrefix(line, key+":"); ok {
+			return strconv.ParseInt(strings.Fields(value)[0], 10, 64)
 		}
 	}
-	return 0, fmt.Errorf("no %s in /proc/%d/status", key, pid)
+	return 0, fmt.Errorf("no %s in %s", key, path)
 }
 
-// SelfCPU returns the CPU time that this process has used so far.
-func SelfCPU() time.Duration {
+// Descendants returns the children of a process, and theirs.
+func Descendants(pid int) (all []int) {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // the pattern is valid
+	for _, path := range threads {
+		text, _ := os.ReadFile(path) // the thread may have ended
+		for word := range strings.FieldsSeq(string(text)) {
+			if child, err := strconv.Atoi(word); err == nil {
+				all = append(append(all, child), Descendants(child)...)
+			}
+		}
+	}
+	return all
+}
+
+// ChildrenCPU returns the CPU time of the children of this process that have ended.
+func ChildrenCPU() time.Duration {
 	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+	if err := syscall.Getrusage(syscall.RUSAGE_CHILDREN, &u); err != nil {
 		return 0
 	}
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())

@@ -4,13 +4,16 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"syscall"
 	"testing"
 	"time"
+
+	"millrace/internal/must"
 )
 
 func TestCPU(t *testing.T) {
-	before, self := mustCPU(t, os.Getpid()), SelfCPU()
-	for sum := 0; SelfCPU()-self < 20*time.Millisecond; sum++ { // burns what is to be seen
+	before, self := mustCPU(t, os.Getpid()), selfCPU(t)
+	for sum := 0; selfCPU(t)-self < 20*time.Millisecond; sum++ { // burns what is to be seen
 		runtime.KeepAlive(sum)
 	}
 	if grown := mustCPU(t, os.Getpid()) - before; grown < 20*time.Millisecond {
@@ -37,4 +40,11 @@ func mustCPU(t *testing.T, pid int) time.Duration {
 		t.Fatal(err)
 	}
 	return d
+}
+
+func selfCPU(t *testing.T) time.Duration {
+	t.Helper()
+	var u syscall.Rusage
+	must.OK(t, syscall.Getrusage(syscall.RUSAGE_SELF, &u))
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }

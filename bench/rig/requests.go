@@ -3,52 +3,46 @@ package rig
 import (
 	"bufio"
 	"errors"
-	"fmt"
+	"io"
+	"maps"
+	"math"
 	"os"
 	"strings"
 
 	"millrace/ufs"
 )
 
-// Requests are counts of requests that an S3 server answered.
-type Requests struct {
-	Gets   int64 // of objects
-	Heads  int64 // of objects
-	Others int64
+// AccessLog counts the requests in versitygw's log: a line for each, in the layout of Amazon's server
+// access logs, with operations named "s3_GetObject" and the key behind them.
+type AccessLog struct {
+	Path  string
+	About string // only requests whose key or URL contains this text count
+
+	offset int64 // of the first line that was not counted
+	counts map[string]int64
 }
 
-// Sub returns the requests since an earlier count.
-func (r Requests) Sub(o Requests) Requests {
-	return Requests{Gets: r.Gets - o.Gets, Heads: r.Heads - o.Heads, Others: r.Others - o.Others}
-}
-
-// CountRequests sums up versitygw's access log to its present end.
-func CountRequests(path string) (Requests, error) {
-	all, err := countOperations(path, "")
-	r := Requests{Gets: all["GetObject"], Heads: all["HeadObject"]}
-	for _, n := range all {
-		r.Others += n
+// Count returns the requests so far by S3's names of operations, such as "UploadPart". The PUT of
+// a directory marker counts as "PutDirectory", and Millrace's probe of the server as "Probe".
+func (l *AccessLog) Count() (map[string]int64, error) {
+	if l.counts == nil {
+		l.counts = map[string]int64{}
 	}
-	r.Others -= r.Gets + r.Heads
-	return r, err
-}
-
-// countOperations reads the access log: a line a request, in the layout of Amazon's
-// server access logs, with operations named "s3_GetObject" and the key behind them.
-// It counts the lines that have a text there.
-func countOperations(path, text string) (map[string]int64, error) {
-	all := map[string]int64{}
-	f, err := os.Open(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return all, nil // nothing was asked yet
-	} else if err != nil {
+	f, err := os.Open(l.Path)
+	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		_, rest, found := strings.Cut(lines.Text(), " s3_")
-		if !found || !strings.Contains(rest, text) {
+	for lines := bufio.NewReader(io.NewSectionReader(f, l.offset, math.MaxInt64-l.offset)); ; {
+		line, err := lines.ReadString('\n')
+		if errors.Is(err, io.EOF) {
+			return maps.Clone(l.counts), nil
+		} else if err != nil {
+			return nil, err
+		}
+		l.offset += int64(len(line))
+		_, rest, found := strings.Cut(line, " s3_")
+		if !found || !strings.Contains(rest, l.About) {
 			continue
 		}
 		operation, rest, _ := strings.Cut(rest, " ")
@@ -58,10 +52,6 @@ func countOperations(path, text string) (map[string]int64, error) {
 		case operation == "PutObject" && strings.HasSuffix(key, "/"):
 			operation = "PutDirectory"
 		}
-		all[operation]++
+		l.counts[operation]++
 	}
-	if err := lines.Err(); err != nil {
-		return nil, fmt.Errorf("access log: %w", err)
-	}
-	return all, nil
 }

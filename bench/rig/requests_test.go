@@ -1,26 +1,31 @@
 package rig
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
 	"testing"
+
+	"millrace/internal/must"
 )
 
-func TestCountRequests(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "access.log")
-	if r, err := CountRequests(path); r != (Requests{}) || err != nil {
-		t.Errorf("without a log: %+v, %v", r, err)
-	}
-	log := "- b [t] 127.0.0.1 k ID s3_GetObject a.bin /b/a.bin 200 - 0\n" +
+func TestAGrowingLogCountsEachRequestOnce(t *testing.T) {
+	const text = "- b [t] 127.0.0.1 k ID s3_GetObject a.bin /b/a.bin 200 - 0\n" +
 		"- b [t] 127.0.0.1 k ID s3_GetObject b.bin /b/b.bin 206 - 0\n" +
 		"- b [t] 127.0.0.1 k ID s3_HeadObject b.bin /b/b.bin 200 - 0\n" +
-		"- b [t] 127.0.0.1 k ID s3_ListObjectsV2 - /b 200 - 0\n" +
+		"- b [t] 127.0.0.1 k ID s3_PutObject d/ /b/d/ 200 - 0\n" +
 		"- - [t] 127.0.0.1 k ID - - / 400 - 0\n"
-	if err := os.WriteFile(path, []byte(log), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	r, err := CountRequests(path)
-	if want := (Requests{Gets: 2, Heads: 1, Others: 1}); r != want || err != nil {
-		t.Errorf("%+v, %v, want %+v", r, err, want)
+	for about, want := range map[string]map[string]int64{
+		"":      {"GetObject": 2, "HeadObject": 1, "PutDirectory": 1},
+		"a.bin": {"GetObject": 1},
+	} {
+		log := AccessLog{Path: filepath.Join(t.TempDir(), "log"), About: about}
+		for _, n := range []int{0, 30, 100, len(text)} {
+			must.OK(t, os.WriteFile(log.Path, []byte(text[:n]), 0o600))
+			got, err := log.Count()
+			if must.OK(t, err); n == len(text) && !maps.Equal(got, want) {
+				t.Errorf("about %q: %v, want %v", about, got, want)
+			}
+		}
 	}
 }

@@ -1,7 +1,6 @@
 package rig
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -18,6 +17,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 
 	"millrace/internal/wait"
 )
@@ -66,54 +66,6 @@ func (p Prepared) Write(ctx context.Context, root string, writers int, fsync boo
 	return g.Wait()
 }
 
-// EachFile calls do for every file of a set below root, with one thread for each directory.
-func EachFile(ctx context.Context, root string, d Dataset, do func(path string) error) error {
-	dirs := map[string][]string{}
-	for _, o := range d.Objects {
-		dir := filepath.Dir(o.Key)
-		dirs[dir] = append(dirs[dir], filepath.Join(root, o.Key))
-	}
-	g, ctx := errgroup.WithContext(ctx)
-	for _, paths := range dirs {
-		g.Go(func() error {
-			for _, path := range paths {
-				if err := errors.Join(context.Cause(ctx), do(path)); err != nil {
-					return fmt.Errorf("%s: %w", path, err)
-				}
-			}
-			return nil
-		})
-	}
-	return g.Wait()
-}
-
-const (
-	logName = "log"
-	logLine = "step 000000, loss 0.000000, learning rate 0.000000, tokens 0000\n"
-)
-
-// AppendLines appends n lines to a log in dir, each with an fsync.
-func AppendLines(ctx context.Context, dir string, n int) error {
-	f, err := os.OpenFile(filepath.Join(dir, logName), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
-	if err != nil {
-		return err
-	}
-	for i := 0; i < n && err == nil; i++ {
-		_, err = f.WriteString(logLine)
-		err = errors.Join(err, f.Sync(), context.Cause(ctx))
-	}
-	return errors.Join(err, f.Close())
-}
-
-// CheckLines compares the log in dir with what AppendLines writes.
-func CheckLines(dir string, n int) error {
-	got, err := os.ReadFile(filepath.Join(dir, logName))
-	if err == nil && !bytes.Equal(got, bytes.Repeat([]byte(logLine), n)) {
-		err = fmt.Errorf("the %d bytes of the file are not the %d lines that were appended", len(got), n)
-	}
-	return err
-}
-
 // Upload stores the objects with that many requests at once for small objects, and as
 // many for the parts of each large one.
 func (b *Bare) Upload(ctx context.Context, p Prepared, writers int) error {
@@ -125,8 +77,7 @@ func (b *Bare) Upload(ctx context.Context, p Prepared, writers int) error {
 			if o.Size > Part {
 				return b.uploadParts(ctx, o, body, writers)
 			}
-			_, err := b.s3.PutObject(ctx, &s3.PutObjectInput{Bucket: &b.bucket, Key: &o.Key, Body: io.NewSectionReader(body, 0, o.Size)}, unsignedBody)
-			return err
+			return b.Put(ctx, o.Key, io.NewSectionReader(body, 0, o.Size))
 		})
 	}
 	return g.Wait()
@@ -193,4 +144,47 @@ func (b *Bare) Await(ctx context.Context, d Dataset) (lists int64, err error) {
 		}
 	}
 	return lists, nil
+}
+
+// WriteFile writes n bytes to a file and waits until they are on the disk.
+func WriteFile(ctx context.Context, path string, n int64) (err error) {
+	f, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	buf := make([]byte, readSize)
+	for at := int64(0); at < n; at += int64(len(buf)) {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if _, err := f.Write(buf[:min(int64(len(buf)), n-at)]); err != nil {
+			return err
+		}
+	}
+	return f.Sync()
+}
+
+func writeContent(ctx context.Context, path string, content *Content, buf []byte, fsync bool) (err error) {
+	// os.Create would ask a FUSE mount whether the file can be polled.
+	fd, err := unix.Open(path, unix.O_WRONLY|unix.O_CREAT|unix.O_TRUNC|unix.O_CLOEXEC, 0o644)
+	if err != nil {
+		return &os.PathError{Op: "create", Path: path, Err: err}
+	}
+	f := os.NewFile(uintptr(fd), path)
+	defer func() { err = errors.Join(err, f.Close()) }()
+	for off := int64(0); off < content.size; off += int64(len(buf)) {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		p := buf[:min(int64(len(buf)), content.size-off)]
+		content.ReadAt(p, off)
+		if _, err := f.Write(p); err != nil {
+			return err
+		}
+	}
+	if fsync {
+		return f.Sync()
+	}
+	return nil
 }

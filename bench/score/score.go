@@ -1,50 +1,48 @@
-// Package score collects the samples of a benchmark, holds them against targets, and prints and
-// saves both.
+// Package score collects the samples of a benchmark, compares them with targets, and prints both.
+//
+// Invariant: a target is always reported. If a figure that it needs is missing, it is "not
+// measured", and never met.
 package score
 
 import (
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
-	"os"
-	"path/filepath"
 	"slices"
-	"text/tabwriter"
-	"time"
-
-	"millrace/bench/rig"
+	"strings"
 )
 
-// Sample is one measurement. Times are in seconds.
-type Sample struct {
-	Amount   float64 `json:"amount"` // MiB or operations
-	Seconds  float64 `json:"seconds"`
-	CPU      float64 `json:"cpu"`       // of the file system's processes
-	BenchCPU float64 `json:"bench_cpu"` // of this one, with its system calls
+// Kind says why a system takes part.
+type Kind string
+
+// The kinds of systems.
+const (
+	Ours     Kind = "millrace" // it has targets, and runs once for each build
+	Peer     Kind = "peer"     // another product
+	Baseline Kind = "baseline" // such as the local disk, or a release
+)
+
+// Key names a series.
+type Key struct {
+	Row    string `json:"row"`
+	Phase  string `json:"phase,omitempty"`
+	System string `json:"system"`
+	Build  string `json:"build,omitempty"` // only if several are compared
 }
 
-// Measure times work, which returns how much it did. cpu is the CPU clock of the file system.
-func Measure(cpu func() (time.Duration, error), work func() (amount float64, err error)) (Sample, error) {
-	before, err := cpu()
-	if err != nil {
-		return Sample{}, err
-	}
-	own, start := rig.SelfCPU(), time.Now()
-	amount, err := work()
-	s := Sample{Amount: amount, Seconds: time.Since(start).Seconds(), BenchCPU: (rig.SelfCPU() - own).Seconds()}
-	after, cpuErr := cpu()
-	s.CPU = (after - before).Seconds()
-	return s, errors.Join(err, cpuErr)
+// Work returns the row and the phase.
+func (k Key) Work() string { return join(": ", k.Row, k.Phase) }
+
+// Who returns the system and the build.
+func (k Key) Who() string { return join(" ", k.System, k.Build) }
+
+func join(separator string, parts ...string) string {
+	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), separator)
 }
 
-func rate(s Sample) float64 { return s.Amount / s.Seconds }
-
-// Series is the samples of one side in one row.
+// Series is the samples of one system at one piece of work.
 type Series struct {
-	Row     string   `json:"row"`
-	Who     string   `json:"by"`
-	InMiB   bool     `json:"in_mib"`
+	Key
+
+	Kind    Kind     `json:"kind"`
+	Unit    string   `json:"unit"` // of Sample.Amount
 	Samples []Sample `json:"runs"`
 }
 
@@ -59,124 +57,51 @@ func (s *Series) spread(of func(Sample) float64) (low, median, high float64) {
 	return all[0], (all[(n-1)/2] + all[n/2]) / 2, all[n-1]
 }
 
-// Median returns the median of a figure.
-func (s *Series) Median(of func(Sample) float64) float64 {
+func (s *Series) median(of func(Sample) float64) float64 {
 	_, median, _ := s.spread(of)
 	return median
 }
 
-// Cost returns the median CPU time for a GiB or for an operation, and its unit.
-func (s *Series) Cost() (float64, string) {
-	each := s.Median(func(s Sample) float64 { return s.CPU / s.Amount })
-	if s.InMiB {
+func (s *Series) highest(of func(Sample) float64) float64 {
+	_, _, high := s.spread(of)
+	return high
+}
+
+// cost returns the median of a CPU time for a GiB or for an operation, and its unit.
+func (s *Series) cost(cpu func(Sample) float64) (float64, string) {
+	each := s.median(func(s Sample) float64 { return cpu(s) / s.Amount })
+	if s.Unit == MiB {
 		return each * 1024, "s/GiB"
 	}
 	return each * 1e6, "us each"
 }
 
-// finding is a figure, with its target and verdict if it has a target.
-type finding struct {
-	Row      string `json:"row"`
-	What     string `json:"what"`
-	Measured string `json:"measured"`
-	Target   string `json:"target,omitempty"`
-	Verdict  string `json:"verdict,omitempty"`
-}
-
-// Results are the series and the findings of one benchmark.
+// Results are those of one suite.
 type Results struct {
+	Suite    string    `json:"suite"`
 	Series   []*Series `json:"series"`
-	Findings []finding `json:"findings"`
+	Findings []Finding `json:"findings"`
+	// Omitted says which systems are missing or have failed, and why.
+	Omitted []string `json:"omitted,omitempty"`
 }
 
-// Find returns nil if the side has no sample in the row.
-func (all *Results) Find(row, who string) *Series {
-	for _, s := range all.Series {
-		if s.Row == row && s.Who == who {
-			return s
+// Add records samples. The series of one piece of work stay together.
+func (r *Results) Add(more Series) {
+	at := len(r.Series)
+	for i, s := range r.Series {
+		if s.Key == more.Key {
+			s.Samples = append(s.Samples, more.Samples...)
+			return
+		} else if s.Work() == more.Work() {
+			at = i + 1
 		}
 	}
-	return nil
+	r.Series = slices.Insert(r.Series, at, &more)
 }
 
-// Add records a sample, and tells of it on standard error.
-func (all *Results) Add(row, who string, inMiB bool, one Sample) {
-	fmt.Fprintf(os.Stderr, "%s, %s: %.2f s, %.0f a second\n", row, who, one.Seconds, rate(one))
-	s := all.Find(row, who)
-	if s == nil {
-		s = &Series{Row: row, Who: who, InMiB: inMiB}
-		all.Series = append(all.Series, s)
+// Omit records why something was not measured, once.
+func (r *Results) Omit(why string) {
+	if !slices.Contains(r.Omitted, why) {
+		r.Omitted = append(r.Omitted, why)
 	}
-	s.Samples = append(s.Samples, one)
-}
-
-// Ratio compares the median rates of two sides. The yardstick may be missing.
-func (all *Results) Ratio(row, what, who, yardstick string, least float64) {
-	f := finding{row, what, "-", fmt.Sprintf("at least %g x %s", least, yardstick), "not measured"}
-	if other := all.Find(row, yardstick); other != nil {
-		ratio := all.Find(row, who).Median(rate) / other.Median(rate)
-		f.Measured, f.Verdict = fmt.Sprintf("%.2f x", ratio), verdict(ratio >= least)
-	}
-	all.Findings = append(all.Findings, f)
-}
-
-// AtMost holds a figure against its upper bound.
-func (all *Results) AtMost(row, what string, got, most float64, unit string) {
-	all.Findings = append(all.Findings, finding{row, what, figure(got, unit), fmt.Sprintf("at most %g %s", most, unit), verdict(got <= most)})
-}
-
-// Note records a figure that has no target.
-func (all *Results) Note(row, what string, got float64, unit string) {
-	all.Findings = append(all.Findings, finding{Row: row, What: what, Measured: figure(got, unit)})
-}
-
-func verdict(met bool) string {
-	if met {
-		return "met"
-	}
-	return "MISSED"
-}
-
-// figure prints three digits, or all that a larger number has.
-func figure(v float64, unit string) string {
-	if v >= 100 {
-		return fmt.Sprintf("%.0f %s", v, unit)
-	}
-	return fmt.Sprintf("%.3g %s", v, unit)
-}
-
-// Print writes the medians and the findings as tables.
-func (all *Results) Print(w io.Writer) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "\nrow\twho\trate\trange\twall s\tCPU s\tCPU\tbench CPU s")
-	for _, s := range all.Series {
-		unit := "a second"
-		if s.InMiB {
-			unit = "MiB/s"
-		}
-		low, median, high := s.spread(rate)
-		fmt.Fprintf(t, "%s\t%s\t%s\t%.0f to %.0f\t%.2f\t%.2f\t%s\t%.2f\n", s.Row, s.Who, figure(median, unit), low, high,
-			s.Median(func(s Sample) float64 { return s.Seconds }), s.Median(func(s Sample) float64 { return s.CPU }),
-			figure(s.Cost()), s.Median(func(s Sample) float64 { return s.BenchCPU }))
-	}
-	fmt.Fprintln(t, "\nrow\twhat\tmeasured\ttarget\tverdict")
-	for _, f := range all.Findings {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", f.Row, f.What, f.Measured, f.Target, f.Verdict)
-	}
-	return t.Flush()
-}
-
-// Save writes everything as JSON, unless path is empty.
-func (all *Results) Save(path string) error {
-	if path == "" {
-		return nil
-	}
-	text, err := json.MarshalIndent(all, "", "  ")
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return err
-	}
-	return os.WriteFile(path, append(text, '\n'), 0o644)
 }

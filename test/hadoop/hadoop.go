@@ -1,5 +1,5 @@
 // Package hadoop runs Hadoop's and Spark's own programs, for the tests of the WebHDFS gateway in this
-// package and for bench/hadoop. The folder java lists their jars, and has two small programs.
+// package and for the benchmark. The folder java lists their jars, and has two small programs.
 //
 // The tests run against clusters of real processes. Those in protocol_test.go and security_test.go speak
 // HTTP themselves, for what no client library sends.
@@ -48,13 +48,18 @@ type Java struct {
 	classPath string
 }
 
-// New writes the configuration into dir, where programs also keep their files.
-func New(ctx context.Context, set, dir string, properties map[string]string) (*Java, error) {
+// Jars returns the directory of a set of jars, which it downloads the first time.
+func Jars(ctx context.Context, set string) (string, error) {
 	pom, err := sources.ReadFile("java/" + set + ".xml")
 	if err != nil {
-		return nil, err
+		return "", err
 	}
-	jars, err := testenv.Jars(ctx, "hadoop", pom)
+	return testenv.Jars(ctx, "hadoop", pom)
+}
+
+// New writes the configuration into dir, where programs also keep their files.
+func New(ctx context.Context, set, dir string, properties map[string]string) (*Java, error) {
+	jars, err := Jars(ctx, set)
 	if err != nil {
 		return nil, err
 	}

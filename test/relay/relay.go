@@ -70,11 +70,6 @@ type Relay struct {
 	traffic Traffic
 }
 
-// Far starts a relay with Latency and Rate on loopback, in front of the server at a URL.
-func Far(ctx context.Context, url string) (*Relay, error) {
-	return Start(ctx, "127.0.0.1", url, Link{Latency: Latency, Rate: Rate})
-}
-
 // Start starts a relay at a free port of host, in front of the server at a URL. It outlives
 // ctx, until Stop: a mount that is ending may still need its bucket.
 func Start(ctx context.Context, host, url string, link Link) (*Relay, error) {

@@ -66,12 +66,13 @@ func TestRelayDelaysAndCountsEachRequest(t *testing.T) {
 	if took := ask(t, r, c, http.MethodPut, "/bucket/key", []byte("body"), http.Header{"Expect": {"100-continue"}}); took < 2*latency {
 		t.Errorf("a PUT that waits for 100 Continue took %v, want at least %v", took, 2*latency)
 	}
-	got := r.Take()
+	got := r.Traffic()
 	if want := (Traffic{Gets: 1, Lists: 2, Others: 1, Connections: 1, Fetched: got.Fetched, Sent: got.Sent}); got != want {
 		t.Errorf("counted %+v, want %+v", got, want)
 	}
-	if again := r.Take(); again != (Traffic{}) {
-		t.Errorf("counted again: %+v", again)
+	ask(t, r, c, http.MethodGet, "/bucket/key", nil, nil)
+	if later := r.Traffic(); later.Gets != 2 {
+		t.Errorf("after a second GET: %+v", later)
 	}
 }
 
@@ -84,7 +85,7 @@ func TestRelayLimitsBothDirections(t *testing.T) {
 	if took := ask(t, r, c, http.MethodPut, "/bucket/key", body, nil); took < want {
 		t.Errorf("there and back took %v, want at least %v", took, want)
 	}
-	if got := r.Take(); min(got.Sent, got.Fetched) < n || max(got.Sent, got.Fetched) > n+1024 {
+	if got := r.Traffic(); min(got.Sent, got.Fetched) < n || max(got.Sent, got.Fetched) > n+1024 {
 		t.Errorf("counted %+v, want %d bytes and headers each way", got, n)
 	}
 }
@@ -103,7 +104,7 @@ func TestConnectionsShareTheBandwidth(t *testing.T) {
 	if took, want := time.Since(began), 4*time.Second*n/bandwidth-catchUp-time.Millisecond; took < want {
 		t.Errorf("four answers took %v, want at least %v", took, want)
 	}
-	if got := r.Take().Watched; got < n || got > n+1024 {
+	if got := r.Traffic().Watched; got < n || got > n+1024 {
 		t.Errorf("%d bytes were watched, want %d and a header", got, n)
 	}
 }

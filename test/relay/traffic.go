@@ -13,12 +13,11 @@ type Traffic struct {
 	Connections int64 `json:"new_connections"`
 }
 
-// Take returns the traffic since the last call.
-func (r *Relay) Take() (t Traffic) {
+// Traffic returns what has gone through so far.
+func (r *Relay) Traffic() Traffic {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t, r.traffic = r.traffic, Traffic{}
-	return t
+	return r.traffic
 }
 
 // addRequest counts the path-style S3 request that begins with head. A body that follows
