@@ -73,6 +73,10 @@ func clusterCached(s Sizes) []work.Row {
 	thrice := func(d rig.Dataset, read work.Workload) work.Workload {
 		return work.Steps(work.Warm(d), work.Phase(first, read), work.DropCaches, work.Untimed(read), work.Phase(third, read))
 	}
+	// The few blocks of one file are spread too unevenly to fit into small caches. Here it fits on each
+	// host instead, but is above whole_file_limit.
+	forLarge := slices.Clone(all)
+	forLarge[slices.Index(Names(all), smallCaches)] = system.Layout{Workers: 4, CacheShare: 4}.Named("four-owners")
 	remote := score.CPU().In(third).Beside(baseline.Name)
 	byGateway := distant(small)
 	byGateway.Gateway, byGateway.NoMount = true, true
@@ -81,7 +85,7 @@ func clusterCached(s Sizes) []work.Row {
 			Name: "cached-files", Needs: distant(small), DropCaches: true, Systems: all, Work: thrice(small, work.Epoch(small)),
 			Targets: targets{remote.On(noWorker).AtMost(1.5), remote.On(smallCaches).AtMost(1.4), score.BytesWritten(small.Bytes()).In(third).On(smallCaches).AtMost(0.02)},
 		},
-		{Name: "cached-large", Needs: distant(big), DropCaches: true, Systems: all, Work: thrice(big, work.InOrder(big)), Targets: targets{remote.On(noWorker).AtMost(1.4)}},
+		{Name: "cached-large", Needs: distant(big), DropCaches: true, Systems: forLarge, Work: thrice(big, work.InOrder(big)), Targets: targets{remote.On(noWorker).AtMost(1.4)}},
 		{
 			Name: "read-many", Needs: byGateway, DropCaches: true, Systems: systems{layout(oneHost), layout(noWorker)}, Work: thrice(small, work.ReadMany(small)),
 			Targets: targets{score.CPU().In(third).On(noWorker).BesideKey(score.Key{Row: "cached-files"}).AtMost(0.5)},
