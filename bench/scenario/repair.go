@@ -71,20 +71,21 @@ func (r *repair) killUnderWriters(ctx context.Context) error {
 	for i := range survivors {
 		g.Go(func() error { return r.appendUntil(ctx, writing, i) })
 	}
-	await := func(holds func(live, lacking int64) bool) error {
-		return awaitNative(ctx, r.clients[0], "/", func(u client.NativeUFS) bool { return holds(u.LiveBytes, u.DegradedBytes+u.UnavailableBytes) })
+	// Only lasting states are awaited: a degraded one may begin and end between two polls.
+	healthy := func(holds func(client.NativeUFS) bool) error {
+		return awaitNative(ctx, r.clients[0], "/", func(u client.NativeUFS) bool { return holds(u) && u.DegradedBytes+u.UnavailableBytes == 0 })
 	}
 	g.Go(func() error {
 		defer done()
 		// By then the writers have segments, most of them with a copy on the last worker.
-		if err := await(func(live, lacking int64) bool { return live >= r.set.Bytes()+40*appendSize && lacking == 0 }); err != nil {
+		if err := healthy(func(u client.NativeUFS) bool {
+			return u.FailureDomains > survivors && u.LiveBytes >= r.set.Bytes()+40*appendSize
+		}); err != nil {
 			return err
 		}
 		r.Cluster.Workers()[survivors].Kill()
 		return r.Time(ctx, func() (work.Amount, error) {
-			return work.Size(r.set), errors.Join(
-				await(func(_, lacking int64) bool { return lacking >= r.set.Bytes() }),
-				await(func(_, lacking int64) bool { return lacking == 0 }))
+			return work.Size(r.set), healthy(func(u client.NativeUFS) bool { return u.FailureDomains == survivors })
 		})
 	})
 	return g.Wait()
