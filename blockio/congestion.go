@@ -44,6 +44,8 @@ func congestionControl(l net.Listener, want string) (name string, _ error) {
 		}
 		if has, err := unix.GetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION); err == nil && unpaced(has) != has {
 			name = unpaced(has)
+			// A connection that begins with BBR stays paced after a change, which delays each small file by milliseconds.
+			_ = unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, name)
 		}
 	})
 	if failed != nil {

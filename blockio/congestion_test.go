@@ -88,6 +88,9 @@ func TestCongestionControl(t *testing.T) {
 		if got := congestionOf(t, conn, ""); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
+		if got := congestionOf(t, l, ""); got != c.want {
+			t.Errorf("%s: connections begin with %s, want %s", name, got, c.want)
+		}
 	}
 }
 
