@@ -145,3 +145,13 @@ func TestReplicaThatIsNotKept(t *testing.T) {
 		t.Errorf("%d bytes are kept", n)
 	}
 }
+
+func TestConnectedOwnerIsAskedWithoutAMaster(t *testing.T) {
+	p := newPair(t)
+	p.place(p.other)
+	p.readReplica(p.put("first", 1000))
+	elsewhere := &api.Holder{Id: string(p.other.w.ID()), Addresses: p.holder().GetAddresses()}
+	p.master.Set(func() { p.master.Holders = []*api.Holder{elsewhere} })
+	p.readReplica(p.put("second", 1000))
+	p.fetched(0, 0)
+}

@@ -153,3 +153,19 @@ func (c *connections) lookup(id block.WorkerID) *peer {
 	x, _ := c.known.Peek(id)
 	return x
 }
+
+// connected returns a peer that has an open connection and has not failed lately, or nil.
+func (c *connections) connected(id block.WorkerID) *api.Holder {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x, _ := c.known.Peek(id)
+	if x == nil || x.conn == nil || x.breaker.IsOpen() {
+		return nil
+	}
+	select {
+	case <-x.conn.Done():
+		return nil
+	default:
+		return &api.Holder{Id: string(id), Addresses: &api.WorkerAddresses{Data: x.address}}
+	}
+}

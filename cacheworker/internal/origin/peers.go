@@ -86,12 +86,23 @@ func (p *Peers) Read(ctx context.Context, req Request, sink Sink) (n int64, _ er
 	return n, nil
 }
 
-// readBlock asks a few peers in turn for an extent within one block.
+// readBlock asks a few peers in turn for an extent within one block. A replica's owner comes first,
+// since it asks the under-store once for all replicas. While it is connected, no master is needed.
 func (p *Peers) readBlock(ctx context.Context, req Request, sink Sink) (n int64) {
+	var asked *api.Holder
+	if req.Replica {
+		asked = p.conns.connected(p.cfg.Placement.Owner(req.Ticket, req.Extent.Offset))
+	}
+	if asked != nil {
+		var tryNext bool
+		if n, tryNext = p.readFrom(ctx, asked, true, req, sink); !tryNext {
+			return n
+		}
+	}
 	holders, owner := p.find(ctx, req.Ticket, req.Extent.Offset, req.Replica || req.OwnerFirst)
 	rand.Shuffle(len(holders), func(i, j int) { holders[i], holders[j] = holders[j], holders[i] })
 	holders = holders[:min(len(holders), peerTries)]
-	if owner != nil { // it asks the under-store once for all its replicas
+	if owner != nil && owner.GetAddresses().GetData() != asked.GetAddresses().GetData() {
 		holders = slices.Insert(holders, 0, owner)
 	}
 	for _, holder := range holders {
