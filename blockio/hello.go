@@ -15,19 +15,20 @@ const Version = 1
 
 // Features that a peer may offer, for ops that are optional.
 const (
-	FeatureReadV    uint64 = 1 << 0 // Conn.ReadV
-	FeatureOpenRead uint64 = 1 << 1 // Conn.OpenRead
-	FeatureFD       uint64 = 1 << 2 // Conn.Descriptor; on Unix sockets alone
-	FeatureTouch    uint64 = 1 << 3 // Conn.Touch
-	FeatureWrite    uint64 = 1 << 4 // Conn.Write
-	FeatureRecalls  uint64 = 1 << 5 // Conn.Recalls; on Unix sockets alone
-	FeatureInPlace  uint64 = 1 << 6 // Conn.PartialDescriptor and Conn.ReadInPlace; where FeatureFD is
-	FeatureOpenFD   uint64 = 1 << 7 // Conn.OpenDescriptors; where FeatureFD is
-	FeaturePass     uint64 = 1 << 8 // Conn.ShowPass; by TLS and on Unix sockets alone
-	FeatureDescribe uint64 = 1 << 9 // Conn.Describe
+	FeatureReadV    uint64 = 1 << 0  // Conn.ReadV
+	FeatureOpenRead uint64 = 1 << 1  // Conn.OpenRead
+	FeatureFD       uint64 = 1 << 2  // Conn.Descriptor; on Unix sockets alone
+	FeatureTouch    uint64 = 1 << 3  // Conn.Touch
+	FeatureWrite    uint64 = 1 << 4  // Conn.Write
+	FeatureRecalls  uint64 = 1 << 5  // Conn.Recalls; on Unix sockets alone
+	FeatureInPlace  uint64 = 1 << 6  // Conn.PartialDescriptor and Conn.ReadInPlace; where FeatureFD is
+	FeatureOpenFD   uint64 = 1 << 7  // Conn.OpenDescriptors; where FeatureFD is
+	FeaturePass     uint64 = 1 << 8  // Conn.ShowPass; by TLS and on Unix sockets alone
+	FeatureDescribe uint64 = 1 << 9  // Conn.Describe
+	FeaturePrefetch uint64 = 1 << 10 // Conn.Prefetch
 
 	ourFeatures = FeatureReadV | FeatureOpenRead | FeatureFD | FeatureTouch | FeatureWrite | FeatureRecalls | FeatureInPlace | FeatureOpenFD |
-		FeaturePass | FeatureDescribe
+		FeaturePass | FeatureDescribe | FeaturePrefetch
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"millrace/internal/errs"
 )
 
-// MaxDescriptors bounds the files of one OPEN_FD.
+// MaxDescriptors bounds the files of one OPEN_FD or PREFETCH.
 const MaxDescriptors = 64
 
 const (
@@ -85,15 +85,15 @@ func parseTickets(b []byte) ([]*block.Ticket, error) {
 	return tickets, nil
 }
 
-// prepareOpenFD decodes the tickets and takes the room of one open file: they
+// prepareTickets decodes the tickets and takes the room of one open file: they
 // are open one after the other.
-func (c *serverConn) prepareOpenFD(r *request, b []byte) error {
+func (c *serverConn) prepareTickets(r *request, op string, b []byte) error {
 	tickets, err := parseTickets(b)
 	if err != nil {
-		return errs.E(errs.Invalid, "pass a descriptor", "", err)
+		return errs.E(errs.Invalid, op, "", err)
 	}
 	if !c.takeRoom(len(b)) {
-		return errs.E(errs.Busy, "pass a descriptor", "", errors.New("too many open files on this connection"))
+		return errs.E(errs.Busy, op, "", errors.New("too many open files on this connection"))
 	}
 	r.tickets, r.size = tickets, len(b)
 	return nil

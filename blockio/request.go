@@ -40,7 +40,8 @@ type request struct {
 
 	received *[maxWritePayload]byte // of a WRITE
 
-	tickets []*block.Ticket // of an OPEN_FD
+	tickets []*block.Ticket // of an OPEN_FD or PREFETCH
+	prefix  int64           // of a PREFETCH: the bytes of each file
 	fds     []*os.File      // that an FD or OPEN_FD passes
 	passed  []byte          // what goes with them; nil until there is something
 
@@ -219,6 +220,8 @@ func (r *request) do() error {
 		return r.conn.srv.toucher.Touch(r.ctx, r.touches)
 	case opWrite:
 		return r.write()
+	case opPrefetch:
+		return r.prefetch()
 	case opDescribe:
 		return r.describe()
 	case opRecalls:

@@ -23,17 +23,18 @@ const copySize = 256 << 10
 // Server serves a Handler to any number of connections. It is safe for
 // concurrent use.
 type Server struct {
-	cfg       ServerConfig
-	id        Identity
-	handler   Handler
-	toucher   Toucher   // the handler, if it is one
-	recaller  Recaller  // the same
-	guard     Guard     // the same
-	drafts    Drafts    // the same
-	describer Describer // the same
-	writes    *writeBuffers
-	log       *slog.Logger
-	metrics   *serverMetrics
+	cfg        ServerConfig
+	id         Identity
+	handler    Handler
+	toucher    Toucher    // the handler, if it is one
+	recaller   Recaller   // the same
+	guard      Guard      // the same
+	drafts     Drafts     // the same
+	describer  Describer  // the same
+	prefetcher Prefetcher // the same
+	writes     *writeBuffers
+	log        *slog.Logger
+	metrics    *serverMetrics
 
 	epoch    atomic.Uint64
 	conns    *fairshare.Slots
@@ -48,9 +49,10 @@ func NewServer(cfg ServerConfig, id Identity, h Handler, log *slog.Logger, reg p
 	guard, _ := h.(Guard)
 	drafts, _ := h.(Drafts)
 	describer, _ := h.(Describer)
+	prefetcher, _ := h.(Prefetcher)
 	return &Server{
 		cfg: cfg, id: id, handler: h, toucher: toucher, recaller: recaller, guard: guard, log: log, metrics: newServerMetrics(reg),
-		drafts: drafts, describer: describer, writes: newWriteBuffers(),
+		drafts: drafts, describer: describer, prefetcher: prefetcher, writes: newWriteBuffers(),
 		conns:    fairshare.Connections(cfg.MaxConnections),
 		requests: sync.Pool{New: func() any { return newRequest() }},
 		buffers:  sync.Pool{New: func() any { return new([copySize]byte) }},

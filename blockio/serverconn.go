@@ -157,6 +157,9 @@ func (c *serverConn) offer() uint64 {
 	if c.srv.describer != nil {
 		features |= FeatureDescribe
 	}
+	if c.srv.prefetcher != nil {
+		features |= FeaturePrefetch
+	}
 	if c.srv.guard != nil && security.Private(c.nc) {
 		features |= FeaturePass
 	}
@@ -331,7 +334,9 @@ func (c *serverConn) payload(ctx context.Context, r *request) error {
 	case opFD:
 		r.refuse = c.refer(r)
 	case opOpenFD:
-		r.refuse = c.prepareOpenFD(r, b)
+		r.refuse = c.prepareTickets(r, "pass a descriptor", b)
+	case opPrefetch:
+		r.refuse = c.preparePrefetch(r, b)
 	case opTouch:
 		var err error
 		if r.touches, err = parseTouches(b); err != nil {

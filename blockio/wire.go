@@ -26,6 +26,7 @@ const (
 	opOpenFD   op = 11   // payload: up to MaxDescriptors tickets; OPEN, FD and CLOSE of each in one
 	opPass     op = 12   // payload: a pass, in place of the one before
 	opDescribe op = 13   // payload: a query, then a ticket; asks for the object's metadata
+	opPrefetch op = 14   // payload: a length, then tickets as in opOpenFD; a hint to fetch their beginnings
 	opData     op = 0x80 // bytes, in order
 	opEnd      op = 0x81 // the outcome; the last frame of a request
 )
@@ -172,6 +173,8 @@ func (o op) bounds() (least, most uint32, known bool) {
 		return 0, maxToken, true
 	case opDescribe:
 		return querySize + 1, querySize + block.MaxTicketSize, true
+	case opPrefetch:
+		return prefetchFixed + ticketPrefix + 1, prefetchFixed + maxOpenFDPayload, true
 	case opData:
 		return 1, MaxDataFrame, true
 	case opEnd:
@@ -203,6 +206,8 @@ func (o op) feature() uint64 {
 		return FeaturePass
 	case opDescribe:
 		return FeatureDescribe
+	case opPrefetch:
+		return FeaturePrefetch
 	default:
 		return 0
 	}
@@ -234,6 +239,8 @@ func (o op) name() string {
 		return "pass"
 	case opDescribe:
 		return "describe"
+	case opPrefetch:
+		return "prefetch"
 	default:
 		return ""
 	}

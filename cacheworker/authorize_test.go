@@ -154,6 +154,7 @@ func opRules(ctx context.Context, c *blockio.Conn, tk *block.Ticket, h uint32, p
 		"OpenFD":            {needsTicket, blockio.FeatureOpenFD, func() error { return openFD(tk) }},
 		"OpenFD of several": {needsTicket, blockio.FeatureOpenFD, func() error { return openFD(ticketOf("a/f", "v1", 1000), tk) }},
 		"Describe":          {needsTicket, blockio.FeatureDescribe, func() error { return second(c.Describe(ctx, tk, objmeta.Query{}, p)) }},
+		"Prefetch":          {needsTicket, blockio.FeaturePrefetch, func() error { return c.Prefetch(ctx, []*block.Ticket{tk}, soon(1)) }},
 		"Read":              {needsHandle, 0, func() error { return second(c.ReadAt(ctx, h, p, 0, o)) }},
 		"Read in place":     {needsHandle, blockio.FeatureInPlace, func() error { return second(c.ReadInPlace(ctx, h, p, 0, 1, o)) }},
 		"ReadV":             {needsHandle, 0, func() error { return second(c.ReadV(ctx, h, []blockio.Range{{Buf: p}}, o)) }},

@@ -75,11 +75,8 @@ func (f *openFile) fill(ctx context.Context, h *tier.Handle, p blockio.Priority)
 	}
 	priority := admit.Read
 	if p != blockio.PriorityRead {
-		if !f.w.mounts.ReadsAhead(f.t.MountID) || p == blockio.PriorityRepair && !f.w.hasRoom() {
+		if !f.w.mayFetchAhead(f.t, p, false) {
 			return errors.New("it is not fetched ahead")
-		}
-		if err := f.w.tier.Admits(tier.FileOf(f.t), ""); err != nil {
-			return err
 		}
 		priority = admit.ReadAhead
 		f.w.ahead.Prefetched(f.t.FileID, f.t.Length)
@@ -88,15 +85,6 @@ func (f *openFile) fill(ctx context.Context, h *tier.Handle, p blockio.Priority)
 	ctx, cancel := context.WithTimeout(ctx, fillTimeout)
 	defer cancel()
 	return f.w.fetcher.Ensure(ctx, fetch.Pages{Ticket: f.t, Handle: h, First: 0, End: 1, Priority: priority})
-}
-
-// hasRoom reports whether an eighth of the cache is free.
-func (w *Worker) hasRoom() bool {
-	var limit, used int64
-	for _, d := range w.tier.Status() {
-		limit, used = limit+d.Limit, used+d.Used
-	}
-	return limit-used > limit/aheadShare
 }
 
 // Touch implements blockio.Toucher. Files that the worker does not know are

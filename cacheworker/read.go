@@ -142,6 +142,9 @@ func priorityOf(p blockio.Priority) admit.Priority {
 
 // served counts bytes that were sent. Those for another worker count as served there.
 func (f *openFile) served(req blockio.ReadRequest, n int64) {
+	if req.Extent.Offset == 0 {
+		f.w.ahead.Touched(f.t.FileID)
+	}
 	if forWorker(req) {
 		f.w.counters.peerSent.Add(n)
 		return

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"millrace/client/internal/leader"
+	"millrace/client/internal/predict"
 	"millrace/client/internal/route"
 	"millrace/client/internal/shortcircuit"
 	"millrace/internal/errs"
@@ -21,6 +22,7 @@ type Client struct {
 	router  *route.Router       // reads and writes at the workers
 	local   *shortcircuit.Cache // descriptors of files that are cached on this host
 
+	ahead         *readAhead
 	entries       *entryCache
 	invalidations *invalidations
 	writers       writers
@@ -50,6 +52,7 @@ func Dial(ctx context.Context, cfg Config, log *slog.Logger, reg prometheus.Regi
 	if cfg.Name != "" && !cfg.Passive {
 		c.invalidations.subscriber = id
 	}
+	c.ahead = &readAhead{c: c, predictor: predict.New[*Entry]()}
 	c.trees = newTrees(c)
 	c.reporter = &reporter{id: id, cfg: &c.cfg, masters: c.masters, bytesRead: c.local.BytesRead, log: log}
 	if c.unregister, err = c.register(reg); err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -131,10 +132,13 @@ func (f *File) descriptor(ctx context.Context, o blockio.DescriptorOptions) (*De
 	case f.entry.Size == 0:
 		return nil, errs.E(errs.Unsupported, op, f.entry.Path, errors.New("it is empty"))
 	}
+	began := time.Now()
 	h, err := f.local.Get(ctx, o)
+	f.usage.waited(time.Since(began))
 	if err != nil {
 		return nil, errs.Wrap(err, op, f.entry.Path)
 	}
+	f.usage.tookDescriptor(h.IsFresh())
 	return newDescriptor(h), nil
 }
 
@@ -166,37 +170,42 @@ func (c *Client) Descriptors(ctx context.Context, entries []*Entry) []*Descripto
 		}
 	}
 	if len(missing) > 0 {
-		c.local.GetAll(ctx, c.remotes(missing), func(i int, h shortcircuit.Handle) { out[places[i]] = newDescriptor(h) })
+		c.local.GetAll(ctx, asRemotes(c.readers(missing)), func(i int, h shortcircuit.Handle) { out[places[i]] = newDescriptor(h) })
+	}
+	for i, e := range entries {
+		if out[i] != nil && out[i].IsFresh() {
+			c.ahead.observe(e, 0, 0)
+		}
 	}
 	return out
 }
 
 // PrepareDescriptors gets, in the background, the descriptors of files that are likely to
 // be opened soon, as far as workers of this host have them and the limit allows. Files of at
-// most a page are fetched, as by FillDescriptor. It is a hint, and reports no errors.
+// most a page are fetched by their owners, on any host. It is a hint, and reports no errors.
 func (c *Client) PrepareDescriptors(entries []*Entry) {
-	c.tasks.try(func(ctx context.Context) { c.local.Prepare(ctx, c.remotes(entries), blockio.PriorityLoad) })
+	c.prefetch(entries, block.PageSize, block.PageSize, blockio.PriorityLoad)
 }
 
 // PrepareIfRoom is PrepareDescriptors for files that may be opened some time: they are fetched
 // only while the cache has free space.
 func (c *Client) PrepareIfRoom(entries []*Entry) {
-	c.tasks.try(func(ctx context.Context) { c.local.Prepare(ctx, c.remotes(entries), blockio.PriorityRepair) })
+	c.prefetch(entries, block.PageSize, block.PageSize, blockio.PriorityRepair)
 }
 
 // PrepareCached is PrepareDescriptors for files that are less likely to be opened: nothing
 // is fetched for them, and no other descriptor is closed for them.
 func (c *Client) PrepareCached(entries []*Entry) {
 	if entries = entries[:min(len(entries), c.local.Free())]; len(entries) > 0 {
-		c.tasks.try(func(ctx context.Context) { c.local.PrepareCached(ctx, c.remotes(entries)) })
+		c.tasks.tryAhead(func(ctx context.Context) { c.local.PrepareCached(ctx, asRemotes(c.readers(entries))) })
 	}
 }
 
 func (e *Entry) mayHaveDescriptor() bool { return e != nil && !e.Dir && e.Size != 0 && e.Ticket != nil }
 
-// remotes returns a reader for each entry that may have a descriptor.
-func (c *Client) remotes(entries []*Entry) []shortcircuit.Remote {
-	readers, out := make([]route.Reader, len(entries)), make([]shortcircuit.Remote, 0, len(entries))
+// readers returns a reader for each entry that may have a descriptor.
+func (c *Client) readers(entries []*Entry) []*route.Reader {
+	readers, out := make([]route.Reader, len(entries)), make([]*route.Reader, 0, len(entries))
 	for i, e := range entries {
 		if e.mayHaveDescriptor() {
 			readers[i].Init(c.router, e.version())
@@ -204,6 +213,14 @@ func (c *Client) remotes(entries []*Entry) []shortcircuit.Remote {
 		}
 	}
 	return out
+}
+
+func asRemotes(files []*route.Reader) []shortcircuit.Remote {
+	remotes := make([]shortcircuit.Remote, len(files))
+	for i, f := range files {
+		remotes[i] = f
+	}
+	return remotes
 }
 
 // Recall names cached files of this host whose descriptors are wanted back, so that the

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/client/internal/workertest"
@@ -447,6 +448,27 @@ func TestPrepareCached(t *testing.T) {
 	}
 }
 
+// Unused descriptors must not keep a worker from evicting for files that are fetched ahead.
+func TestPrefetchClosesOldDescriptors(t *testing.T) {
+	cl, w := newLocalCluster(t)
+	cl.master.tell(func(m *api.Membership) { m.Placement.Workers[0].Weight = 8000 })
+	c := cl.dial(t)
+	var ids []block.FileID
+	for i := range 8 {
+		ids = append(ids, cl.master.addFile(fmt.Sprint("/", i), "1", 1000, block.DefaultBlockSize, time.Time{}).FileID)
+		e, err := c.Stat(t.Context(), fmt.Sprint("/", i), StatOptions{WithTicket: true})
+		must.OK(t, err)
+		if i == 7 {
+			w.refuseWith(errs.NotCached)
+		}
+		c.PrepareDescriptors([]*Entry{e})
+		awaitBackground(t, c)
+	}
+	if c.local.Has(ids[4]) || !c.local.Has(ids[6]) {
+		t.Error("want the newest descriptors kept, for a quarter of the cache")
+	}
+}
+
 // Only the first owner of a file fetches it for its descriptor: another one of
 // this host hands out what it has.
 func TestFillDescriptorOfOwner(t *testing.T) {
@@ -482,8 +504,8 @@ func TestPreparedInVain(t *testing.T) {
 	defer f.Close()
 	w.refuseWith(errs.NotCached)
 	c.PrepareDescriptors([]*Entry{f.Entry()})
-	if awaitBackground(t, c); w.asked.Load() != 1 {
-		t.Fatalf("the worker was asked %d times, want %d", w.asked.Load(), 1)
+	if awaitBackground(t, c); w.filled.Load() != 1 {
+		t.Fatalf("the worker was asked %d times to fetch it, want once", w.filled.Load())
 	}
 	w.refuseWith(nil)
 	d, err := f.Descriptor(t.Context())
@@ -504,5 +526,5 @@ func isKept(c *Client, id block.FileID) bool {
 // awaitBackground waits until the client has no background work.
 func awaitBackground(t *testing.T, c *Client) {
 	t.Helper()
-	must.Eventually(t, "the end of the background work", func() bool { return len(c.tasks.slots) == 0 })
+	must.Eventually(t, "the end of the background work", func() bool { return len(c.tasks.slots)+len(c.tasks.ahead) == 0 })
 }

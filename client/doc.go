@@ -18,6 +18,8 @@
 // reads). [File.ReadOrLend] can lend that local file instead of copying from it, so that a mount
 // can splice and a server can sendfile.
 //
+// [Client.ReadAhead] has the files of a directory fetched before they are opened.
+//
 // # Writing
 //
 // [Client.Create] and [Client.OpenWriter] return a [Writer]. It sends what is written to a draft

@@ -24,6 +24,7 @@ type File struct {
 	entry  *Entry
 	local  shortcircuit.File // reads from cached files of this host
 	remote route.Reader      // reads from the workers
+	usage  usage
 	closed atomic.Bool
 }
 
@@ -72,7 +73,7 @@ func (c *Client) OpenEntry(ctx context.Context, e *Entry) (*File, error) {
 		}
 		e = fresh
 	}
-	f := &File{c: c, entry: e}
+	f := &File{c: c, entry: e, usage: usage{to: c.ahead, entry: e}}
 	c.trees.hold(e, 1)
 	f.remote.Init(c.router, e.version())
 	f.local.Init(c.local, &f.remote)
@@ -103,6 +104,7 @@ func (f *File) Close() error {
 	if f.closed.Swap(true) {
 		return errs.E(errs.Invalid, "close", f.entry.Path, fs.ErrClosed)
 	}
+	f.usage.close()
 	f.local.Close()
 	f.c.trees.hold(f.entry, -1)
 	return nil
@@ -157,10 +159,13 @@ func (f *File) read(ctx context.Context, p []byte, off int64, lend lending) (n i
 			l = &Loan{from: from, off: at}
 		}
 		tracing.From(ctx).Note(tracing.LocalFile)
+		f.usage.read(off, len(p), 0)
 		return len(p), l, atEnd
 	}
-	n, l, err = f.readPieces(ctx, time.Now().Add(f.c.cfg.ReadRetryFor.Std()), p, off, lend)
+	began := time.Now()
+	n, l, err = f.readPieces(ctx, began.Add(f.c.cfg.ReadRetryFor.Std()), p, off, lend)
 	if err == nil {
+		f.usage.read(off, n, time.Since(began))
 		f.local.AfterRemoteRead(n)
 		return n, l, atEnd
 	}

@@ -7,8 +7,8 @@ import (
 )
 
 // maxBackground bounds the optional work beside the reads: renewals of tickets, requests
-// for descriptors, and probes of workers.
-const maxBackground = 16
+// for descriptors, and probes of workers. maxAhead bounds that of read-ahead, which must not crowd it out.
+const maxBackground, maxAhead = 16, 64
 
 // tasks owns the goroutines of a client.
 type tasks struct {
@@ -16,6 +16,7 @@ type tasks struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 	slots   chan struct{} // one for each task of try
+	ahead   chan struct{} // and of tryAhead
 
 	closing sync.RWMutex // makes the check of closed and the start of a task one step
 	closed  atomic.Bool
@@ -24,7 +25,7 @@ type tasks struct {
 // newTasks takes only the values of ctx.
 func newTasks(ctx context.Context) *tasks {
 	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	return &tasks{life: life, cancel: cancel, slots: make(chan struct{}, maxBackground)}
+	return &tasks{life: life, cancel: cancel, slots: make(chan struct{}, maxBackground), ahead: make(chan struct{}, maxAhead)}
 }
 
 // start runs each loop in a goroutine.
@@ -35,19 +36,24 @@ func (t *tasks) start(loops ...func(context.Context)) {
 }
 
 // try runs f in a goroutine, unless too many are running, and reports whether it does.
-func (t *tasks) try(f func(context.Context)) bool {
+func (t *tasks) try(f func(context.Context)) bool { return t.tryIn(t.slots, f) }
+
+// tryAhead is try for read-ahead.
+func (t *tasks) tryAhead(f func(context.Context)) { t.tryIn(t.ahead, f) }
+
+func (t *tasks) tryIn(slots chan struct{}, f func(context.Context)) bool {
 	t.closing.RLock()
 	defer t.closing.RUnlock()
 	if t.closed.Load() {
 		return false
 	}
 	select {
-	case t.slots <- struct{}{}:
+	case slots <- struct{}{}:
 	default:
 		return false
 	}
 	t.running.Go(func() {
-		defer func() { <-t.slots }()
+		defer func() { <-slots }()
 		f(t.life)
 	})
 	return true

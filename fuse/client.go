@@ -19,12 +19,9 @@ type Client interface {
 	Locate(ctx context.Context, path string) (*client.Entry, []client.BlockLocation, error)
 	// OpenEntry opens the version of a file that e has the ticket of.
 	OpenEntry(ctx context.Context, e *client.Entry) (File, error)
-	// PrepareDescriptors begins to get the descriptors of files that are likely
-	// to be opened soon, and to fetch those of at most a page for it, and returns
-	// at once.
+	// PrepareDescriptors and PrepareCached are those of client.Client. The mount leaves calling them
+	// to client.Client.ReadAhead.
 	PrepareDescriptors(entries []*client.Entry)
-	// PrepareCached is the same for files that may be opened: none is fetched for
-	// it, and none that is kept is closed.
 	PrepareCached(entries []*client.Entry)
 	// CacheCapacity is how many bytes the workers can cache, as far as it is known
 	// without asking.
@@ -62,8 +59,12 @@ func lockerOf(cfg *Config, c Client) locktable.Cluster {
 // passedCounter is a Client that also counts the lengths of files that are passed through.
 type passedCounter interface{ CountPassed(length int64) }
 
-// speculator is a Client that can also fetch files while the cache has free space.
-type speculator interface{ PrepareIfRoom(entries []*client.Entry) }
+// aheadReader is a Client that reads ahead across files.
+type aheadReader interface {
+	ReadAhead(cached func(dir string) client.Listing) (stop func())
+}
+
+var _ aheadReader = sdk{}
 
 // describer is a File that has the metadata of its object.
 type describer interface {

@@ -19,7 +19,7 @@
 //
 // With many small files, the work around the bytes dominates. So the goroutines that read the
 // device have room to block (readers.go), an OPEN waits briefly for the worker to fetch a small
-// file, and the descriptors of a directory's next files are requested ahead (openahead.go).
+// file, and the SDK reads ahead along the mount's cached listings (client.Client.ReadAhead).
 //
 // # Writing
 //

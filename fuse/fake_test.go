@@ -48,19 +48,16 @@ type fakeClient struct {
 
 	making sync.Mutex // of local files
 
-	mu             sync.Mutex
-	entries        map[string]*client.Entry
-	children       map[string][]string // sorted names
-	gone           map[block.FileID]bool
-	failing        error // of every call
-	stall          chan struct{}
-	local          string // directory of the local files; empty: there are none
-	noLocal        error  // why there is none now
-	closed         bool   // no descriptor is given
-	silent         bool   // nor an answer
-	prepared       []string
-	preparedCached []string
-	preparedIfRoom []string
+	mu       sync.Mutex
+	entries  map[string]*client.Entry
+	children map[string][]string // sorted names
+	gone     map[block.FileID]bool
+	failing  error // of every call
+	stall    chan struct{}
+	local    string // directory of the local files; empty: there are none
+	noLocal  error  // why there is none now
+	closed   bool   // no descriptor is given
+	silent   bool   // nor an answer
 }
 
 var born = time.Date(2020, 2, 29, 12, 0, 0, 0, time.UTC)
@@ -203,29 +200,9 @@ func (f *fakeClient) OpenEntry(_ context.Context, e *client.Entry) (File, error)
 	return &fakeFile{f: f, e: e}, nil
 }
 
-func (f *fakeClient) PrepareDescriptors(entries []*client.Entry) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for _, e := range entries {
-		f.prepared = append(f.prepared, e.Path)
-	}
-}
+func (*fakeClient) PrepareDescriptors([]*client.Entry) {}
 
-func (f *fakeClient) PrepareCached(entries []*client.Entry) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for _, e := range entries {
-		f.preparedCached = append(f.preparedCached, e.Path)
-	}
-}
-
-func (f *fakeClient) PrepareIfRoom(entries []*client.Entry) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for _, e := range entries {
-		f.preparedIfRoom = append(f.preparedIfRoom, e.Path)
-	}
-}
+func (*fakeClient) PrepareCached([]*client.Entry) {}
 
 func (f *fakeClient) CacheCapacity() int64 { return f.capacity.Load() }
 

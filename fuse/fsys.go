@@ -61,7 +61,6 @@ type fsys struct {
 	backer  func(*gofuse.Server) backer
 	spliced span // the reads that are, by their lengths
 
-	ahead    *openAhead
 	unopened *unopened // nil if the kernel tells of opens
 	overlays overlays
 	trees    *treeFS // nil if trees are served by their paths
@@ -102,8 +101,6 @@ func newFsys(cfg *Config, l look, root *client.Entry, c Client, req *requests, m
 	}
 	f.entries.Put(root, time.Now())
 	f.dentries = &invalidator{table: t, entries: f.entries, pass: f.pass, faults: f.faults}
-	f.ahead = newOpenAhead(c, f.entries)
-	f.pass.fresh = f.ahead.note
 	if cfg.NoOpen {
 		f.unopened, t.fixed = newUnopened(), true
 	}

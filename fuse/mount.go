@@ -146,6 +146,9 @@ func (m *Mount) run(ctx context.Context) error {
 		return err
 	}
 	defer fs.dentries.follow(serving, m.client)()
+	if c, ok := m.client.(aheadReader); ok {
+		defer c.ReadAhead(fs.entries.Listing)()
+	}
 	req.workers.Go(req.run)
 	req.workers.Go(func() { fs.pass.run(serving) })
 	if locks != 0 {

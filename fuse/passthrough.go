@@ -60,7 +60,6 @@ func backerOf(s *gofuse.Server) backer { return s }
 type passthrough struct {
 	kernel backer // nil until the mount has begun
 	table  *table
-	fresh  func(path string, waited time.Duration) // told of files for whose descriptor a worker was asked
 	log    *slog.Logger
 	// off is why nothing is passed through; empty if it is.
 	off atomic.Pointer[reason]
@@ -158,7 +157,7 @@ func (p *passthrough) enter(ctx context.Context, n *node, e *client.Entry, file 
 		p.renew(ctx, n, e, file)
 		return o, openBefore
 	}
-	d, why := p.descriptor(ctx, n, e, file, true) // who opens a small file reads it
+	d, why := p.descriptor(ctx, e, file, true) // who opens a small file reads it
 	o, kept := p.decide(n, e, d, &why)
 	if d != nil && !kept {
 		_ = d.Close() // nothing was written
@@ -186,13 +185,13 @@ func (p *passthrough) join(n *node, e *client.Entry, begin bool) (o *opening, sa
 	return n.opening, true
 }
 
-// descriptor returns the local file of a node, if it can back the node. With
+// descriptor returns the local file of a version, if it can back a node. With
 // fill, a small one that is not cached is fetched first.
-func (p *passthrough) descriptor(ctx context.Context, n *node, e *client.Entry, file File, fill bool) (Descriptor, reason) {
+func (p *passthrough) descriptor(ctx context.Context, e *client.Entry, file File, fill bool) (Descriptor, reason) {
 	if e.Size == 0 {
 		return nil, empty
 	}
-	d, err := p.ask(ctx, n, file, fill)
+	d, err := p.ask(ctx, file, fill)
 	switch kind := errs.KindOf(err); {
 	case kind == errs.NotCached:
 		return nil, notCached
@@ -206,17 +205,13 @@ func (p *passthrough) descriptor(ctx context.Context, n *node, e *client.Entry, 
 }
 
 // ask asks for the local file of an open file, unless a worker hangs.
-func (p *passthrough) ask(ctx context.Context, n *node, file File, fill bool) (Descriptor, error) {
-	began := time.Now()
-	if int64(p.table.epoch.Moment(began)) < p.silentUntil.Load() {
+func (p *passthrough) ask(ctx context.Context, file File, fill bool) (Descriptor, error) {
+	if int64(p.table.epoch.Moment(time.Now())) < p.silentUntil.Load() {
 		return nil, errs.E(errs.Unavailable, "", "", errors.New("a worker was silent a moment ago"))
 	}
 	d, err := file.Descriptor(ctx, fill)
 	if err != nil && errs.KindOf(err) == errs.Timeout && ctx.Err() == nil {
 		p.silentUntil.Store(int64(p.table.epoch.Moment(time.Now().Add(descriptorPause))))
-	}
-	if err == nil && d.IsFresh() {
-		p.fresh(n.path(), time.Since(began))
 	}
 	return d, err
 }
@@ -340,7 +335,7 @@ func (p *passthrough) renew(ctx context.Context, n *node, e *client.Entry, file 
 	if !p.mayAsk(n) {
 		return
 	}
-	d, _ := p.descriptor(ctx, n, e, file, false)
+	d, _ := p.descriptor(ctx, e, file, false)
 	if d == nil {
 		return
 	}

@@ -134,7 +134,7 @@ func (l *local) seek(ctx context.Context, p *passthrough, o *openFile) bool {
 	if !l.later(p.table, time.Now()) {
 		return false
 	}
-	d, err := p.ask(ctx, o.node, o.file, false)
+	d, err := p.ask(ctx, o.file, false)
 	if err != nil {
 		return false // it is not here: the client knows where it is
 	}

@@ -316,7 +316,7 @@ func (t *treeFS) enterPinned(ctx context.Context, o *openFile) (why reason, err 
 	case n.open.count > 1:
 		return openBefore, nil
 	}
-	d, why := pass.descriptor(ctx, o.node, n.version, o.file, true)
+	d, why := pass.descriptor(ctx, n.version, o.file, true)
 	if d == nil {
 		o.local.later(t.fs.table, time.Now())
 	} else if n.open.backing = pass.register(d, &why); n.open.backing != 0 {

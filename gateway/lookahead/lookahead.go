@@ -1,5 +1,6 @@
 // Package lookahead lists a directory in the background when programs look up its files one by
-// one. The SDK caches the entries, so later lookups need no call to a master.
+// one. The SDK caches the entries, so later lookups need no call to a master, and reads ahead
+// along the listing.
 //
 // Invariants: no request waits for a listing; a few directories are listed at a time, and a few
 // more are queued; Run waits for all its goroutines.
@@ -31,12 +32,20 @@ type Client interface {
 	Remember(entries []*client.Entry)
 }
 
+// aheadReader is a Client that reads ahead across files.
+type aheadReader interface {
+	ReadAhead(cached func(dir string) client.Listing) (stop func())
+}
+
+var _ aheadReader = (*client.Client)(nil)
+
 // Lister lists ahead. Its methods are safe for concurrent use.
 type Lister struct {
 	client Client
 	listed func(dir string, files []*client.Entry)
 	count  *siblings.Counter
 	queue  chan listing
+	held   *held
 }
 
 type listing struct {
@@ -46,7 +55,7 @@ type listing struct {
 
 // New makes a Lister. If listed is not nil, it is called with the files of each useful listing.
 func New(c Client, listed func(dir string, files []*client.Entry)) *Lister {
-	return &Lister{client: c, listed: listed, count: siblings.New(), queue: make(chan listing, waiting)}
+	return &Lister{client: c, listed: listed, count: siblings.New(), queue: make(chan listing, waiting), held: newHeld()}
 }
 
 // Asked counts a lookup of a path that went to a master.
@@ -65,6 +74,9 @@ func (l *Lister) Asked(p string) {
 
 // Run lists until ctx ends.
 func (l *Lister) Run(ctx context.Context) {
+	if c, ok := l.client.(aheadReader); ok {
+		defer c.ReadAhead(l.held.listing)()
+	}
 	var listings sync.WaitGroup
 	defer listings.Wait()
 	for range parallel {
@@ -94,13 +106,14 @@ func (l *Lister) list(ctx context.Context, one listing) bool {
 			l.client.Remember(some)
 			some = some[:0]
 		}
-		if l.listed != nil && !e.Dir {
+		if !e.Dir {
 			files = append(files, e)
 		}
 		if one.names--; one.names == 0 {
 			break
 		}
 	}
+	l.held.add(one.dir, files, one.names > 0)
 	if l.listed != nil {
 		l.listed(one.dir, files)
 	}

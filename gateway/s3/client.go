@@ -23,8 +23,7 @@ type Client interface {
 	Known(path string) *client.Entry
 	// Remember caches entries for Open.
 	Remember(entries []*client.Entry)
-	// PrepareCached opens, in the background, the local files of entries that are cached on this
-	// host.
+	// PrepareCached is that of client.Client. The gateway leaves calling it to client.Client.ReadAhead.
 	PrepareCached(entries []*client.Entry)
 }
 

@@ -10,7 +10,7 @@
 // (signature.go). Objects (open.go, object.go) are opened by the SDK. The first bytes are read before the
 // answer begins, so that a failure gets a status and a replaced object is opened again. Bytes in
 // a local file are sent with sendfile (package httpd). Files that are likely to be read next are
-// prepared in the background (ahead.go). Each page of a listing (list.go) is made from one page
+// prepared in the background (package lookahead). Each page of a listing (list.go) is made from one page
 // of the SDK's.
 //
 // Writes (write.go) need a verified signature. Their bytes (payload.go, chunked.go) stream into a

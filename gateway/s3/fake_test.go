@@ -45,7 +45,6 @@ type fakeCluster struct {
 	shared  []*os.File
 
 	remembered int
-	prepared   []*client.Entry
 }
 
 type fakeFile struct {
@@ -131,11 +130,7 @@ func (c *fakeCluster) Remember(entries []*client.Entry) {
 	c.remembered += len(entries)
 }
 
-func (c *fakeCluster) PrepareCached(entries []*client.Entry) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.prepared = append(c.prepared, entries...)
-}
+func (*fakeCluster) PrepareCached([]*client.Entry) {}
 
 // List does what client.ListOptions says.
 func (c *fakeCluster) List(_ context.Context, p string, o client.ListOptions) iter.Seq2[*client.Entry, error] {

@@ -34,7 +34,9 @@ func (s *Server) open(ctx context.Context, c *call) (opened, error) {
 		f, err := s.openFile(ctx, p, c.op == opCopyObject && b.stores.anyWritable())
 		if err == nil {
 			if b.holds(f.Entry()) {
-				s.lookAhead(c.op, p, known)
+				if !known {
+					s.ahead.Asked(p)
+				}
 				return opened{f, b.stores.inS3(p) && f.Entry().Inode() == nil}, nil
 			}
 			err = errors.Join(moved(p), f.Close())
@@ -79,16 +81,6 @@ func (s *Server) refresh(ctx context.Context, p string, o client.StatOptions) er
 		s.client.Remember([]*client.Entry{e})
 	}
 	return err
-}
-
-// lookAhead records that a file was opened. known means that its entry was cached.
-func (s *Server) lookAhead(op operation, p string, known bool) {
-	if !known {
-		s.ahead.Asked(p)
-	}
-	if op == opGetObject {
-		s.ahead.reads(p)
-	}
 }
 
 // isMissing reports whether err says that there is no such file, or no such directory.

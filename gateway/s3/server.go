@@ -19,6 +19,7 @@ import (
 
 	"millrace/gateway/internal/httpd"
 	"millrace/gateway/judge"
+	"millrace/gateway/lookahead"
 	"millrace/internal/fairshare"
 )
 
@@ -40,7 +41,7 @@ type Server struct {
 	log        *slog.Logger
 	metrics    *metrics
 	buckets    buckets
-	ahead      *ahead
+	ahead      *lookahead.Lister
 	hosts      httpd.Hosts
 	keys       *keys // nil: there is no file of keys
 	authorizer judge.Judge
@@ -62,7 +63,7 @@ func New(cfg Config, c Client, l net.Listener, log *slog.Logger, reg prometheus.
 		client: c, log: log, authorizer: cfg.Judge,
 		http:    httpd.New(l, httpd.Limits{MaxRequests: cfg.MaxRequests, Stall: cfg.StallTimeout.Std()}, cfg.Judge.Transport),
 		buckets: buckets{client: c, configured: cfg.Buckets},
-		ahead:   newAhead(c),
+		ahead:   lookahead.New(c, nil),
 		uploads: newUploads(cmp.Or(cfg.MaxUploads, defaultUploads), cmp.Or(cfg.UploadTimeout.Std(), defaultUploadTimeout)),
 		parts:   newPartCache(),
 		stall:   cfg.StallTimeout.Std(),

@@ -7,6 +7,7 @@ import (
 
 	"millrace/client"
 	"millrace/gateway/internal/httpd"
+	"millrace/gateway/lookahead"
 	"millrace/internal/access"
 	"millrace/internal/errs"
 )
@@ -22,10 +23,10 @@ type operation struct {
 }
 
 // operations returns all that are supported, by name.
-func operations(cl *client.Client, h *httpd.Server) map[string]operation {
+func operations(cl *client.Client, h *httpd.Server, ahead *lookahead.Lister) map[string]operation {
 	const get, put, post, read, write = http.MethodGet, http.MethodPut, http.MethodPost, access.Read, access.Write
 	accounts, places := newAccounts(), newLocality(cl)
-	describe, reads, writes := describer{cl, accounts}, reader{cl, h, places}, writer{cl, h}
+	describe, reads, writes := describer{cl, accounts}, reader{cl, h, places, ahead}, writer{cl, h}
 	names, attrs := namer{cl}, attributes{cl}
 	return map[string]operation{
 		"GETFILESTATUS":     {method: get, do: describe.fileStatus},

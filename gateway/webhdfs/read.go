@@ -12,6 +12,7 @@ import (
 	"millrace/block"
 	"millrace/client"
 	"millrace/gateway/internal/httpd"
+	"millrace/gateway/lookahead"
 	"millrace/internal/errs"
 )
 
@@ -27,6 +28,7 @@ type reader struct {
 	client *client.Client
 	http   *httpd.Server
 	places *locality
+	ahead  *lookahead.Lister
 }
 
 // open answers OPEN.
@@ -87,6 +89,9 @@ func (r reader) withFile(ctx context.Context, c *call, use func(*client.File) er
 			return errs.Stale
 		}
 		return use(f)
+	}
+	if !c.redirected() && r.client.Known(c.path) == nil {
+		r.ahead.Asked(c.path)
 	}
 	err := try(r.client.Open(ctx, c.path))
 	if stale := errors.Is(err, errs.Stale); c.status == 0 && (stale || isMissing(err)) { // the cached entry may be old

@@ -13,6 +13,7 @@ import (
 	"millrace/client"
 	"millrace/gateway/internal/httpd"
 	"millrace/gateway/judge"
+	"millrace/gateway/lookahead"
 	"millrace/internal/errs"
 )
 
@@ -36,6 +37,7 @@ type Deps struct {
 // Server is the gateway. It is made by New and runs in Run.
 type Server struct {
 	http       *httpd.Server
+	ahead      *lookahead.Lister
 	hosts      hostNames
 	callers    callers
 	operations map[string]operation
@@ -53,11 +55,12 @@ func New(cfg Config, d Deps, log *slog.Logger, reg prometheus.Registerer) (*Serv
 		return nil, fmt.Errorf("WebHDFS gateway: %w", err)
 	}
 	h := httpd.New(d.Listener, httpd.Limits{MaxRequests: d.MaxRequests, Stall: stallTimeout}, d.Judge.Transport)
+	ahead := lookahead.New(d.Client, nil)
 	return &Server{
-		http: h, metrics: m, log: log,
+		http: h, ahead: ahead, metrics: m, log: log,
 		hosts:      newHostNames(cfg, net.DefaultResolver.LookupAddr),
 		callers:    callers{judge: d.Judge, writeUIDs: d.WriteUIDs, http: h},
-		operations: operations(d.Client, h),
+		operations: operations(d.Client, h, ahead),
 	}, nil
 }
 
@@ -67,7 +70,7 @@ func (s *Server) Run(ctx context.Context) error {
 		s.log.WarnContext(ctx, "WebHDFS listens beyond loopback, where callers from other hosts may read everything: "+
 			"set security.mode to required (docs/security.md), or keep them out by a firewall", "address", tcp.String())
 	}
-	if err := s.http.Run(ctx, http.HandlerFunc(s.serve), s.log); err != nil {
+	if err := s.http.Run(ctx, http.HandlerFunc(s.serve), s.log, s.ahead.Run); err != nil {
 		return fmt.Errorf("serve WebHDFS on %s: %w", s.http.Addr(), err)
 	}
 	return nil

@@ -40,6 +40,8 @@ type Config struct {
 
 // Fetcher runs the in-flight fetches of a worker. It is safe for concurrent use.
 type Fetcher struct {
+	Backlog Backlog
+
 	cfg  Config
 	pool *gopool.Pool
 
@@ -172,6 +174,9 @@ func (f *Fetcher) launch(ctx context.Context, fl *inFlight, read func(context.Co
 	fl.cancel = cancel
 	id := fl.req.Ticket.FileID
 	f.fetches[id] = append(f.fetches[id], fl)
+	if fl.ahead {
+		f.Backlog.add(fl.req.Extent.Length)
+	}
 	f.pool.Do(func() {
 		defer f.release(fl)
 		err := read(ctx, fl)
@@ -189,6 +194,9 @@ func (f *Fetcher) launch(ctx context.Context, fl *inFlight, read func(context.Co
 func (f *Fetcher) release(fl *inFlight) {
 	fl.cancel()
 	f.unrefSpace(fl.space)
+	if fl.ahead {
+		f.Backlog.remove(fl.req.Extent.Length)
+	}
 	if fl.bypass != nil {
 		f.leaveBypass(fl)
 	}

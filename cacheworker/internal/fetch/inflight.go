@@ -15,6 +15,7 @@ import (
 type inFlight struct {
 	req        origin.Request
 	first, end int64 // the pages of req.Extent
+	ahead      bool  // it began as read-ahead
 	trace      tracing.Origin
 	cancel     context.CancelFunc
 	space      *Space        // for its pages, if a load has reserved it
@@ -29,7 +30,7 @@ type inFlight struct {
 }
 
 func newInFlight(t *block.Ticket, e block.Extent, p admit.Priority) *inFlight {
-	fl := &inFlight{}
+	fl := &inFlight{ahead: p == admit.ReadAhead}
 	fl.req = origin.Request{Ticket: t, Extent: e, Priority: admit.NewSharedPriority(p), Trace: &fl.trace}
 	fl.first, fl.end = t.Geometry().PageRange(e)
 	fl.next = fl.first

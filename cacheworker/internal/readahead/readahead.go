@@ -25,7 +25,7 @@ const (
 	baseWindow = 16 << 20
 	// censusPeriod is for how long a reader counts as active after its last read-ahead, at least.
 	censusPeriod = 2 * time.Second
-	// maxPrefetched bounds the whole files that are remembered until somebody uses them.
+	// maxPrefetched bounds the prefetched files that are remembered until somebody uses them.
 	maxPrefetched = 1 << 14
 )
 
@@ -81,7 +81,7 @@ func (f *File) Close() {
 	}
 }
 
-// Prefetched counts a whole file that is fetched before anybody has opened it.
+// Prefetched counts the bytes of a file that are fetched before anybody has opened it.
 func (t *Tracker) Prefetched(id block.FileID, length int64) {
 	if known, _ := t.prefetched.ContainsOrAdd(id, length); !known {
 		t.Fetched.Add(length)

@@ -49,6 +49,7 @@ type dataConn struct {
 	plane
 	write    WriteFunc
 	describe describeFunc
+	prefetch prefetchFunc
 	sent     sentToken
 	maxIdle  int
 

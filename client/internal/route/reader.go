@@ -110,13 +110,17 @@ type choice struct {
 // whole, or else one of the servers of a hot block.
 func (f *Reader) owners(m *membership, key block.Key, n int, tripped func(block.WorkerID) bool) []member {
 	unsettled := f.ticket.Load().Unsettled
-	keep := !f.spread && !unsettled && m.placement.PlacesWhole(f.size)
 	servers := m.servers(key, f.size)
-	list := m.owners(key, f.size, max(n, servers), tripped, keep)
+	list := m.owners(key, f.size, max(n, servers), tripped, f.keepsReplica(m))
 	if servers < 2 || unsettled || len(list) == 0 || list[0].replica {
 		return list
 	}
 	return m.spread(list, key, f.size, tripped)
+}
+
+// keepsReplica reports whether a host that reads the file is to keep a replica.
+func (f *Reader) keepsReplica(m *membership) bool {
+	return !f.spread && !f.ticket.Load().Unsettled && m.placement.PlacesWhole(f.size)
 }
 
 // firstChoice returns the worker to ask first for a block; nil if that one is unhealthy.

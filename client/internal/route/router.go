@@ -125,6 +125,19 @@ func (r *Router) Capacity() int64 {
 	return int64(min(sum, math.MaxInt64))
 }
 
+// SmallestCache returns the least capacity of a worker that owns blocks, or 0. It never waits.
+func (r *Router) SmallestCache() int64 {
+	m, _ := r.members.now()
+	if m == nil || len(m.placement.Workers) == 0 {
+		return 0
+	}
+	least := uint64(math.MaxInt64)
+	for _, w := range m.placement.Workers {
+		least = min(least, w.Weight)
+	}
+	return int64(least)
+}
+
 // WorkerIDs returns the IDs of all workers, sorted.
 func (r *Router) WorkerIDs(ctx context.Context) ([]block.WorkerID, error) {
 	m, _, err := r.members.wait(ctx)

@@ -246,7 +246,7 @@ func (w *workers) dial(ctx context.Context, m *member) (*dataConn, error) {
 		return nil, errs.E(errs.Unavailable, "connect to", m.data, fmt.Errorf("worker %s answers, not %s", id, m.id))
 	}
 	d := newDataConn(c, w.cfg.IdleHandles)
-	d.write, d.describe = c.Write, c.Describe
+	d.write, d.describe, d.prefetch = c.Write, c.Describe, c.Prefetch
 	d.hasFD = c.Hello().Features&blockio.FeatureFD != 0
 	d.hasOpenFD = c.Hello().Features&blockio.FeatureOpenFD != 0
 	d.hasInPlace = c.Hello().Features&blockio.FeatureInPlace != 0

@@ -12,8 +12,8 @@ import (
 	"millrace/internal/errs"
 )
 
-// prepareParallel is how many files Prepare has fetched at once.
-const prepareParallel = 64
+// fillParallel is how many files Fill has fetched at once.
+const fillParallel = 64
 
 // request is one file of a batch, for which a place is reserved.
 type request struct {
@@ -52,16 +52,12 @@ func (c *Cache) GetAll(ctx context.Context, files []Remote, got func(int, Handle
 	}
 }
 
-// Prepare gets descriptors before anybody wants them, as far as the limit allows. Small files
-// are fetched for that, at priority p.
-func (c *Cache) Prepare(ctx context.Context, files []Remote, p blockio.Priority) {
-	list := c.reserveAll(files)
-	if len(list) > 1 {
-		list = c.prepareCached(ctx, list)
-	}
+// Fill gets the descriptors of small files before anybody wants them, as far as the limit allows.
+// The files are fetched for that, at priority p.
+func (c *Cache) Fill(ctx context.Context, files []Remote, p blockio.Priority) {
 	var group errgroup.Group
-	group.SetLimit(prepareParallel)
-	for _, q := range list {
+	group.SetLimit(fillParallel)
+	for _, q := range c.reserveAll(files) {
 		group.Go(func() error {
 			o := blockio.DescriptorOptions{Fill: true, Priority: p}
 			err := q.shared.accept(q.remote.Descriptor(ctx, time.Now().Add(askTimeout), o))
@@ -72,10 +68,24 @@ func (c *Cache) Prepare(ctx context.Context, files []Remote, p blockio.Priority)
 	_ = group.Wait() // none fails
 }
 
-// PrepareCached is Prepare without fetching.
+// PrepareCached gets the descriptors of cached files before anybody wants them, as far as the limit
+// allows, with one request to each worker.
 func (c *Cache) PrepareCached(ctx context.Context, files []Remote) {
-	for _, q := range c.prepareCached(ctx, c.reserveAll(files)) {
-		c.prepared(q.shared, errs.NotCached, false)
+	groups := make(map[block.WorkerID][]request)
+	for _, q := range c.reserveAll(files) {
+		if id, _ := q.remote.LocalOwner(ctx); id != "" {
+			groups[id] = append(groups[id], q)
+		} else {
+			c.prepared(q.shared, errs.NotCached, false)
+		}
+	}
+	for id, group := range groups {
+		within, cancel := context.WithTimeout(ctx, askTimeout)
+		answers, ok := c.askWorker(within, id, group, blockio.PriorityLoad)
+		cancel()
+		for i, q := range group {
+			c.prepared(q.shared, answers[i], ok && ctx.Err() == nil)
+		}
 	}
 }
 
@@ -93,32 +103,6 @@ func (c *Cache) reserveAll(files []Remote) []request {
 		}
 	}
 	return list
-}
-
-// prepareCached gets the descriptors of the files that are cached, with one request to each
-// worker. It returns the requests that are still open.
-func (c *Cache) prepareCached(ctx context.Context, list []request) (rest []request) {
-	groups := make(map[block.WorkerID][]request)
-	for _, q := range list {
-		if id, _ := q.remote.LocalOwner(ctx); id != "" {
-			groups[id] = append(groups[id], q)
-		} else {
-			rest = append(rest, q)
-		}
-	}
-	for id, group := range groups {
-		within, cancel := context.WithTimeout(ctx, askTimeout)
-		answers, ok := c.askWorker(within, id, group, blockio.PriorityLoad)
-		cancel()
-		for i, q := range group {
-			if !ok || errors.Is(answers[i], errs.NotCached) {
-				rest = append(rest, q)
-			} else {
-				c.prepared(q.shared, answers[i], ctx.Err() == nil)
-			}
-		}
-	}
-	return rest
 }
 
 // askWorker sends a group of requests to one worker, and returns the error of each. It

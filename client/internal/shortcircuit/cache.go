@@ -82,14 +82,15 @@ type Cache struct {
 	loads  atomic.Int64  // counts the load jobs that were seen to end
 	wake   chan struct{} // there is a new worker to poll
 
-	mu       sync.Mutex
-	issuers  map[block.WorkerID]*issuer
-	files    map[block.FileID]*sharedFile
-	idle     sharedFile // sentinel of the unused ones: next is the newest, prev the oldest
-	reserved int        // places taken by requests in flight and by partials
-	partials map[*Partial]*File
-	touches  map[block.FileID]touched
-	closed   bool
+	mu        sync.Mutex
+	issuers   map[block.WorkerID]*issuer
+	files     map[block.FileID]*sharedFile
+	idle      sharedFile // sentinel of the unused ones: next is the newest, prev the oldest
+	idleBytes int64      // the lengths of their files
+	reserved  int        // places taken by requests in flight and by partials
+	partials  map[*Partial]*File
+	touches   map[block.FileID]touched
+	closed    bool
 
 	listeners map[*RecallFunc]struct{}
 	notifying sync.Mutex // held while listeners are called; taken before mu
@@ -165,6 +166,22 @@ func (c *Cache) Free() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return max(c.limit-len(c.files)-c.reserved, 0)
+}
+
+// Trim closes the least recently used descriptors until the unused ones hold at most so many bytes.
+func (c *Cache) Trim(bytes int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for c.idleBytes > bytes {
+		c.forget(c.idle.prev)
+	}
+}
+
+// Has reports whether the cache has the descriptor of a file. That does not count as a use.
+func (c *Cache) Has(id block.FileID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.find(id) != nil
 }
 
 // Lookup returns the descriptor of a file if the cache has it. It asks no worker.
@@ -358,6 +375,7 @@ func (c *Cache) makeIdle(f *sharedFile) {
 		return
 	}
 	f.idleAt = time.Now()
+	c.idleBytes += f.length
 	f.prev, f.next = &c.idle, c.idle.next
 	f.prev.next, f.next.prev = f, f
 }
@@ -367,6 +385,7 @@ func (f *sharedFile) leaveIdle() {
 	if f.next != nil {
 		f.prev.next, f.next.prev = f.next, f.prev
 		f.prev, f.next = nil, nil
+		f.cache.idleBytes -= f.length
 	}
 }
 

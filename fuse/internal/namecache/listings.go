@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"millrace/block"
+	"millrace/client"
 	"millrace/internal/changes"
 )
 
@@ -19,13 +20,17 @@ const (
 	absentFor = time.Minute
 )
 
-// Names returns the paths of the cached listing of dir, even if that has expired; nil if there is
-// none. The caller must not change them.
-func (c *Cache) Names(dir string) []string {
-	if l := c.whole.of(dir); l != nil {
-		return l.paths
+// Listing returns the cached listing of dir for read-ahead, even if that has expired. Its entries do
+// not count as used.
+func (c *Cache) Listing(dir string) client.Listing {
+	l := c.whole.of(dir)
+	if l == nil {
+		return client.Listing{}
 	}
-	return nil
+	return client.Listing{Paths: l.paths, Complete: true, Entry: func(i int) *client.Entry {
+		a, _ := c.Peek(l.paths[i])
+		return a.Entry
+	}}
 }
 
 // Creating calls mkdir, which creates dir. If that succeeds, the names in dir count as missing for

@@ -100,12 +100,3 @@ func ServesStale(kind errs.Kind, e *client.Entry) bool {
 func ticketValid(e *client.Entry, now time.Time) bool {
 	return e.Ticket != nil && (e.Ticket.Expiry.IsZero() || now.Before(e.Ticket.Expiry))
 }
-
-// Openable returns the entry of a file if it is cached, fresh, and has a valid ticket; else nil.
-// That does not count as a use.
-func (c *Cache) Openable(p string, now time.Time) *client.Entry {
-	if a, ok := c.Peek(p); ok && a.Fresh(now) && a.Entry != nil && !a.Entry.Dir && ticketValid(a.Entry, now) {
-		return a.Entry
-	}
-	return nil
-}

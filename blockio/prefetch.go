@@ -1,0 +1,79 @@
+package blockio
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+
+	"millrace/block"
+	"millrace/internal/errs"
+)
+
+// prefetchFixed is the size of a PREFETCH before its tickets.
+const prefetchFixed = 8
+
+// PrefetchOptions says what to fetch of a file that will probably be read.
+type PrefetchOptions struct {
+	// Length is how many bytes of its beginning; more than MaxReadLength counts as that.
+	Length int64
+	// Priority is PriorityLoad, or PriorityRepair for a file that is to take free space only.
+	Priority Priority
+	// Replica is as in ReadRequest.
+	Replica bool
+}
+
+// Prefetcher is a Handler that takes hints.
+type Prefetcher interface {
+	// Prefetch starts a fetch, or declines without an error. It does not wait for the bytes. The ticket
+	// is as in Handler.Open, and ctx as in File.Read.
+	Prefetch(ctx context.Context, t *block.Ticket, o PrefetchOptions) error
+}
+
+func (c *serverConn) preparePrefetch(r *request, b []byte) error {
+	r.prefix = int64(min(binary.LittleEndian.Uint64(b), MaxReadLength))
+	return c.prepareTickets(r, "prefetch", b[prefetchFixed:])
+}
+
+// prefetch answers PREFETCH. A refused ticket does not stop the others.
+func (r *request) prefetch() (first error) {
+	defer r.conn.giveRoom(r.size)
+	o := PrefetchOptions{Length: r.prefix, Priority: r.head.Priority, Replica: r.head.Flags&flagReplica != 0}
+	for _, t := range r.tickets {
+		_, err := r.authorize(t)
+		if err == nil {
+			err = r.conn.srv.prefetcher.Prefetch(r.ctx, t, o)
+		}
+		if cause := r.ctx.Err(); cause != nil {
+			return errs.Wrap(cause, "prefetch", "")
+		}
+		first = cmp.Or(first, err)
+	}
+	return first
+}
+
+// Prefetch tells the server of files that will probably be read. It does not wait for their bytes.
+// Without FeaturePrefetch in Hello it is errs.Unsupported.
+func (c *Conn) Prefetch(ctx context.Context, tickets []*block.Ticket, o PrefetchOptions) error {
+	const op = "prefetch at"
+	if err := c.offers(FeaturePrefetch, op); err != nil {
+		return err
+	}
+	var first error
+	for len(tickets) > 0 {
+		packed, n, err := packTickets(tickets)
+		if err != nil {
+			return err
+		}
+		payload := append(binary.LittleEndian.AppendUint64(nil, uint64(max(o.Length, 0))), packed...)
+		k, head := c.newCall(), header{Op: opPrefetch, Priority: o.Priority, Block: noBlock, Length: uint32(len(payload))}
+		if o.Replica {
+			head.Flags = flagReplica
+		}
+		if err := c.do(ctx, op, k, &head, payload); err != nil {
+			return err
+		}
+		first, tickets = cmp.Or(first, k.end.err(op, c.addr)), tickets[n:]
+		c.recycle(k)
+	}
+	return first
+}

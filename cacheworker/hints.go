@@ -1,0 +1,62 @@
+package cacheworker
+
+import (
+	"context"
+
+	"millrace/block"
+	"millrace/blockio"
+	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/fetch"
+	"millrace/tier"
+)
+
+// Hints wait while read-ahead has maxBacklog unfinished fetches, or these would fill one part in
+// backlogShare of the cache.
+const maxBacklog, backlogShare = 512, 4
+
+// Prefetch implements blockio.Prefetcher.
+func (w *Worker) Prefetch(ctx context.Context, t *block.Ticket, o blockio.PrefetchOptions) error {
+	if err := w.checkTicket(ctx, t); err != nil {
+		return err
+	}
+	replica := w.owners.AsReplica(t, blockio.ReadRequest{Replica: o.Replica})
+	if !w.mayFetchAhead(t, o.Priority, replica) {
+		return nil
+	}
+	size, _ := w.cacheSpace()
+	if err := w.fetcher.Backlog.WaitBelow(ctx, maxBacklog, max(size/backlogShare, 1)); err != nil {
+		return err
+	}
+	e := block.Extent{Length: min(o.Length, t.Length, size/aheadShare)}
+	if w.owners.Spreads(t) { // the other blocks have other owners
+		e.Length = min(e.Length, t.BlockSize)
+	}
+	if n := w.prefetch(ctx, fetch.Pages{Ticket: t, Priority: admit.ReadAhead}, replica, e); n > 0 {
+		w.ahead.Prefetched(t.FileID, n)
+	}
+	return nil
+}
+
+// mayFetchAhead reports whether a hint is followed. At the lowest priority it needs free space. So does
+// a replica, which is evicted first and might be gone before its reader comes.
+func (w *Worker) mayFetchAhead(t *block.Ticket, p blockio.Priority, replica bool) bool {
+	if t.Unsettled || !w.mounts.ReadsAhead(t.MountID) || w.tier.Admits(tier.FileOf(t), "") != nil {
+		return false
+	}
+	if p != blockio.PriorityRepair && !replica {
+		return true
+	}
+	size, free := w.cacheSpace()
+	if free -= size / aheadShare; replica {
+		free = min(free, w.tier.ReplicaSpace()-t.Length)
+	}
+	return free > w.fetcher.Backlog.Bytes()
+}
+
+// cacheSpace sums up all cache directories, in bytes.
+func (w *Worker) cacheSpace() (size, free int64) {
+	for _, d := range w.tier.Status() {
+		size, free = size+d.Limit, free+d.Limit-d.Used
+	}
+	return size, free
+}
