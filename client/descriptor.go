@@ -12,6 +12,7 @@ import (
 
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/client/internal/predict"
 	"millrace/client/internal/route"
 	"millrace/client/internal/shortcircuit"
 	"millrace/internal/errs"
@@ -174,7 +175,7 @@ func (c *Client) Descriptors(ctx context.Context, entries []*Entry) []*Descripto
 	}
 	for i, e := range entries {
 		if out[i] != nil && out[i].IsFresh() {
-			c.ahead.observe(e, 0, 0)
+			c.ahead.observe(e, predict.Access{Batched: len(entries) > 1})
 		}
 	}
 	return out

@@ -36,15 +36,16 @@ type readAhead struct {
 	predictor *predict.Predictor[*Entry]
 }
 
-// observe enters an access. prefix and waited are as in predict.Access.
-func (a *readAhead) observe(e *Entry, prefix int64, waited time.Duration) {
+// observe enters an access. Its path, size and time are filled in here.
+func (a *readAhead) observe(e *Entry, access predict.Access) {
 	listing, on := a.listings.around(e.Path)
 	if !on {
 		return
 	}
 	budget := min(a.c.router.SmallestCache()/aheadShare, maxAheadBytes)
 	a.mu.Lock()
-	plan := a.predictor.Observe(predict.Access{Path: e.Path, Size: e.Size, Prefix: prefix, Waited: waited, At: time.Now()}, listing, budget)
+	access.Path, access.Size, access.At = e.Path, e.Size, time.Now()
+	plan := a.predictor.Observe(access, listing, budget)
 	a.mu.Unlock()
 	if plan.List {
 		a.c.tasks.tryAhead(func(ctx context.Context) { a.listings.listAfter(ctx, a.c, e) })

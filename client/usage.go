@@ -69,6 +69,6 @@ func (u *usage) prefix() int64 {
 
 func (u *usage) report() {
 	if !u.reported.Swap(true) {
-		u.to.observe(u.entry, u.prefix(), time.Duration(u.longest.Load()))
+		u.to.observe(u.entry, predict.Access{Prefix: u.prefix(), Waited: time.Duration(u.longest.Load())})
 	}
 }

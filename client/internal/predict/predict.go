@@ -53,6 +53,8 @@ type Access struct {
 	Prefix int64
 	Waited time.Duration // the longest wait for a worker
 	At     time.Time
+	// Batched says that its descriptor came with others, so that a sweep would save nothing.
+	Batched bool
 }
 
 // slow reports whether the access seems to have waited for a distant under-store.
@@ -152,7 +154,7 @@ func (p *Predictor[F]) Observe(a Access, l Listing[F], budget int64) (plan Plan[
 			d.credit, d.runs[0] = 0, &run{length: minAccesses, last: a.Path} // for threads that lag behind
 		}
 	}
-	if !inOrder && l.AtStart {
+	if !inOrder && !a.Batched && l.AtStart {
 		plan.add(b.sweepCached(&d.sweep))
 		if a.slow() && a.Waited < congestedWait {
 			plan.add(b.sweepUncached(&d.sweep, budget))
