@@ -13,6 +13,7 @@ import (
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"millrace/internal/daemon"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -129,6 +130,7 @@ func TestRefusedChangesAreNamedRetriedAndDiscarded(t *testing.T) {
 	b.has("e/good", "good")
 	b.says("flush", true, "refused 3 B", "/d/1.bad: ", "AccessDenied", "held 4 B", "3 changes have not been stored", "pending --discard")
 	b.says("pending /d -o json", false, `"path":"/d/2.bad","state":"refused"`)
+	must.Eventually(t, "the leader's first count", func() bool { return !strings.Contains(b.run("status"), "has not counted") })
 	b.says("status", false, "WRITE-BACK", "has refused 2 changes")
 	b.says("top -n 1 --interval 100ms", false, "WRITE-BACK", "has refused 2 changes")
 	b.says("ufs rm /", true, "is unchanged", "pending --discard --all /")
