@@ -39,13 +39,13 @@ type picker[F any] struct {
 
 	listing Listing[F]
 	pending *simplelru.LRU[string, int64]
-	prefix  int64
+	perFile int64 // the prefix that this plan takes
 }
 
 // pick takes the files from one index of the listing up to another, as far as the credit and free
 // bytes of a budget allow. It returns the cost of each index that it has passed.
 func (p *picker[F]) pick(from, end int, budget, free int64, likely Likelihood) (b Batch[F], costs []int64) {
-	b = Batch[F]{Likelihood: likely, Prefix: wholePages(min(p.prefix, budget/4))}
+	b = Batch[F]{Likelihood: likely, Prefix: wholePages(min(p.perFile, budget/4))}
 	for i := from; i < min(end, len(p.listing.Paths)); i++ {
 		file, size := p.listing.File(i)
 		cost := min(size, b.Prefix)

@@ -136,7 +136,7 @@ func (p *Predictor[F]) Observe(a Access, l Listing[F], budget int64) (plan Plan[
 	d := p.directory(a.Path, listed && l.AtStart && at == 0)
 	d.cold = d.cold || a.slow()
 	// A short read limits only later plans: many programs check a header, and then open the file again.
-	b := picker[F]{listing: l, account: &d.account, pending: p.pending, prefix: max(d.prefix, a.Prefix)}
+	b := picker[F]{listing: l, account: &d.account, pending: p.pending, perFile: max(d.prefix, a.Prefix)}
 	predicted, repeated := p.credit(d, a)
 	if repeated {
 		return plan

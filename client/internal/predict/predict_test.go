@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -259,5 +260,18 @@ func TestWindowFollowsTheRate(t *testing.T) {
 		if w.access(listingOf(files), files[:200]...); w.ahead() > want || w.ahead() < want*2/3 {
 			t.Errorf("with a file every %v, %d MiB are ahead, want about %d", pause, w.ahead()/mib, want/mib)
 		}
+	}
+}
+
+func TestStateIsBounded(t *testing.T) {
+	w := newWorld()
+	for i := range 3 * maxDirs {
+		files := dirOf(strconv.Itoa(i), 1, 1)
+		w.access(listingOf(files), files...)
+	}
+	files := dirOf("d", 1000, 1)
+	w.access(listingOf(files), shuffled(files, 1)...)
+	if d, _ := w.p.dirs.Peek("/d"); w.p.dirs.Len() != maxDirs || len(d.runs) != maxRuns {
+		t.Errorf("%d directories are followed, and %d runs in one", w.p.dirs.Len(), len(d.runs))
 	}
 }

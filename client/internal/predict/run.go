@@ -90,7 +90,7 @@ func (r *run) needsListing(paths []string, at int) bool {
 // extend predicts the next files of a run that should be window bytes ahead, or one file, and at most
 // budget. It waits until a quarter of that is free, since large batches are cheaper.
 func (p *picker[F]) extend(r *run, window, budget int64) Batch[F] {
-	window = min(max(window, wholePages(p.prefix)), budget)
+	window = min(max(window, wholePages(p.perFile)), budget)
 	files := min(maxWaste*r.length, maxAhead)
 	if len(r.ahead) > files*3/4 || r.bytes > window*3/4 {
 		return Batch[F]{}

@@ -48,13 +48,18 @@ type membership struct {
 	members   map[block.WorkerID]member
 	hot       map[block.Key]int // how many workers serve each hot unit of placement
 	hotUntil  time.Time         // when hot expires
+
+	leastWeight uint64 // in the placement
 }
 
 func membershipOf(m *api.Membership) *membership {
 	out := &membership{clusterID: m.GetClusterId(), members: make(map[block.WorkerID]member, len(m.GetWorkers()))}
 	p := m.GetPlacement()
 	out.placement.Epoch, out.placement.WholeFileLimit = p.GetEpoch(), p.GetWholeFileLimit()
-	for _, w := range p.GetWorkers() {
+	for i, w := range p.GetWorkers() {
+		if i == 0 || w.GetWeight() < out.leastWeight {
+			out.leastWeight = w.GetWeight()
+		}
 		out.placement.Workers = append(out.placement.Workers, block.PlacedWorker{ID: block.WorkerID(w.GetId()), Weight: w.GetWeight()})
 	}
 	out.hot, out.hotUntil = hotOf(m.GetHot()), time.Now().Add(time.Duration(m.GetHotValidMs())*time.Millisecond)

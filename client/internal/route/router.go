@@ -127,15 +127,10 @@ func (r *Router) Capacity() int64 {
 
 // SmallestCache returns the least capacity of a worker that owns blocks, or 0. It never waits.
 func (r *Router) SmallestCache() int64 {
-	m, _ := r.members.now()
-	if m == nil || len(m.placement.Workers) == 0 {
-		return 0
+	if m, _ := r.members.now(); m != nil {
+		return int64(min(m.leastWeight, math.MaxInt64))
 	}
-	least := uint64(math.MaxInt64)
-	for _, w := range m.placement.Workers {
-		least = min(least, w.Weight)
-	}
-	return int64(least)
+	return 0
 }
 
 // WorkerIDs returns the IDs of all workers, sorted.
