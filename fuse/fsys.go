@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"path"
 	"slices"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -68,7 +67,7 @@ type fsys struct {
 
 	req     *requests
 	files   handles[*openFile]
-	heads   atomic.Int64 // bytes
+	heads   headPool
 	callers callers
 	dirs    handles[*dirStream]
 	replies replies

@@ -2,6 +2,8 @@ package fuse
 
 import (
 	"context"
+	"math/bits"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -11,7 +13,7 @@ import (
 const (
 	// headMost is up to which size a file is read whole by its first open. Of a
 	// longer one it reads a byte.
-	headMost = 1 << 20
+	headMost, headBits = 1 << headBits, 20
 	// maxHeads bounds the memory for what no READ has asked for yet. Beyond, opens
 	// read a byte, too.
 	maxHeads = 64 << 20
@@ -23,31 +25,62 @@ const (
 // head is what was read of a file when it was opened, from its start on, and is
 // kept for the READs to come.
 type head struct {
-	bytes atomic.Pointer[[]byte]
-	of    *atomic.Int64 // the memory of all heads
+	mu    sync.RWMutex
+	bytes *[]byte // from the pool; nil when it has gone back
+	pool  *headPool
 }
 
 // read fills p from the head, and reports whether that has all of it.
 func (h *head) read(p []byte, off int64) bool {
-	b := h.bytes.Load()
-	if b == nil {
+	h.mu.RLock()
+	if h.bytes == nil {
+		h.mu.RUnlock()
 		return false
 	}
-	end := off + int64(len(p))
-	whole := end <= int64(len(*b))
-	if whole {
-		copy(p, (*b)[off:end])
+	end, size := off+int64(len(p)), int64(len(*h.bytes))
+	if end <= size {
+		copy(p, (*h.bytes)[off:end])
 	}
-	if end >= int64(len(*b)) {
+	h.mu.RUnlock()
+	if end >= size {
 		h.drop() // READs come in order, and the kernel keeps what they bring
 	}
-	return whole
+	return end <= size
 }
 
 func (h *head) drop() {
-	if b := h.bytes.Swap(nil); b != nil {
-		h.of.Add(-int64(len(*b)))
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.bytes != nil {
+		h.pool.put(h.bytes)
+		h.bytes = nil
 	}
+}
+
+// headPool bounds and recycles the memory of heads. The zero value is ready to use.
+type headPool struct {
+	inUse atomic.Int64            // bytes
+	free  [headBits + 1]sync.Pool // *[]byte, by the binary logarithm of their capacity
+}
+
+// get returns a buffer for a whole file of that size, or for one byte of it.
+func (p *headPool) get(size int64) *[]byte {
+	if size > headMost || p.inUse.Load()+size > maxHeads {
+		size = 1
+	}
+	class := bits.Len64(uint64(size - 1))
+	b, ok := p.free[class].Get().(*[]byte)
+	if !ok {
+		b = new(make([]byte, 1<<class))
+	}
+	*b = (*b)[:size]
+	p.inUse.Add(int64(cap(*b)))
+	return b
+}
+
+func (p *headPool) put(b *[]byte) {
+	p.inUse.Add(-int64(cap(*b)))
+	p.free[bits.Len(uint(cap(*b)-1))].Put(b)
 }
 
 // begin sees to it that a file which is opened for copying can be read, if
@@ -62,23 +95,15 @@ func (f *fsys) begin(ctx context.Context, o *openFile) error {
 		o.node.tried.Store(true)
 		return nil
 	}
-	n := o.size
-	if n > headMost {
-		n = 1
-	}
-	if f.heads.Add(n) > maxHeads {
-		f.heads.Add(1 - n)
-		n = 1
-	}
-	b := make([]byte, n)
+	b := f.heads.get(o.size)
 	bound, cancel := context.WithTimeout(ctx, headTimeout)
 	defer cancel()
-	got, lent, err := o.file.ReadOrLend(bound, b, 0)
+	got, lent, err := o.file.ReadOrLend(bound, *b, 0)
 	if lent != nil {
 		lent.Release() // was not used: a READ finds the bytes where they are
 	}
-	if lent != nil || int64(got) < n {
-		f.heads.Add(-n)
+	if lent != nil || got < len(*b) {
+		f.heads.put(b)
 		switch {
 		case lent != nil:
 			o.node.tried.Store(true)
@@ -88,7 +113,6 @@ func (f *fsys) begin(ctx context.Context, o *openFile) error {
 		return nil
 	}
 	o.node.tried.Store(true)
-	o.head.of = &f.heads
-	o.head.bytes.Store(&b)
+	o.head.bytes, o.head.pool = b, &f.heads
 	return nil
 }

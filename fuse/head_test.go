@@ -21,8 +21,8 @@ func TestFirstOpenReads(t *testing.T) {
 	f := newTestFsys(t, c)
 	x, _ := f.lookup(t, rootID, "x")
 	o, _ := f.open(x.NodeId, os.O_RDONLY)
-	if c.asks.Load() != 100_000 || f.heads.Load() != 100_000 {
-		t.Errorf("%d bytes are read, %d kept", c.asks.Load(), f.heads.Load())
+	if c.asks.Load() != 100_000 || f.heads.inUse.Load() != 128<<10 {
+		t.Errorf("%d bytes are read, %d kept", c.asks.Load(), f.heads.inUse.Load())
 	}
 	buf := make([]byte, 64<<10)
 	for _, off := range []uint64{0, 64 << 10} {
@@ -35,8 +35,8 @@ func TestFirstOpenReads(t *testing.T) {
 	f.close(o)
 	o, _ = f.open(x.NodeId, os.O_RDONLY)
 	f.close(o)
-	if c.reads.Load() != 1 || f.heads.Load() != 0 {
-		t.Errorf("%d reads, %d bytes are kept", c.reads.Load(), f.heads.Load())
+	if c.reads.Load() != 1 || f.heads.inUse.Load() != 0 {
+		t.Errorf("%d reads, %d bytes are kept", c.reads.Load(), f.heads.inUse.Load())
 	}
 
 	long, _ := f.lookup(t, rootID, "long")
@@ -45,8 +45,8 @@ func TestFirstOpenReads(t *testing.T) {
 		t.Errorf("%d bytes of a long file are read", c.asks.Load()-100_000)
 	}
 	f.close(o) // also where no READ came
-	if f.heads.Load() != 0 {
-		t.Errorf("%d bytes are kept", f.heads.Load())
+	if f.heads.inUse.Load() != 0 {
+		t.Errorf("%d bytes are kept", f.heads.inUse.Load())
 	}
 }
 
@@ -61,8 +61,8 @@ func firstOpenDuringOutage(t *testing.T) {
 	x, _ := f.lookup(t, rootID, "x")
 	began := time.Now()
 	o, st := f.open(x.NodeId, os.O_RDONLY)
-	if st != gofuse.OK || time.Since(began) != headTimeout || f.heads.Load() != 0 {
-		t.Errorf("%v after %v, %d bytes are kept", st, time.Since(began), f.heads.Load())
+	if st != gofuse.OK || time.Since(began) != headTimeout || f.heads.inUse.Load() != 0 {
+		t.Errorf("%v after %v, %d bytes are kept", st, time.Since(began), f.heads.inUse.Load())
 	}
 	close(c.stall)
 	if _, st := f.Read(nil, &gofuse.ReadIn{Fh: o.Fh, Size: 100}, make([]byte, 100)); st != gofuse.OK {
