@@ -117,7 +117,7 @@ func BenchmarkMemoryPerFile(b *testing.B) {
 }
 
 func TestPartSize(t *testing.T) {
-	if n := unsafe.Sizeof(part{}); n > 144 {
+	if n := unsafe.Sizeof(part{}); n > 160 {
 		t.Fatalf("a part has %d bytes: the next size class costs each cached file 16 more", n)
 	}
 }

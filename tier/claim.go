@@ -185,8 +185,10 @@ func (c *Claim) Release() {
 	}
 }
 
-// Claim claims what the handle pins, be it cached or about to be.
+// Claim claims what the handle pins, be it cached or about to be. Blocks that are replicas beside owned
+// ones become owned.
 func (h *Handle) Claim(c *Claim) {
+	h.ownBlocks(c)
 	if c == nil {
 		return
 	}

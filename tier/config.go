@@ -222,8 +222,11 @@ type File struct {
 	// before what is owned.
 	Replica bool
 	// Piecewise says of a replica that other blocks of the file may be owned
-	// here: all that is kept of it is kept as owned.
+	// here: all that is kept of it is kept as owned, unless it is Optional.
 	Piecewise bool
+	// Optional says of a replica that it evicts only what Store.NoteRead allows. If it is Piecewise
+	// too, its blocks are replicas beside the owned ones.
+	Optional bool
 }
 
 // FileOf returns the file that a ticket grants.

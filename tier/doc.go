@@ -26,7 +26,13 @@
 //
 // Files that another worker owns may be kept as replicas (replica.go), for the programs of this
 // host. They have their own eviction order, are evicted before owned files, and take at most a
-// share of each directory.
+// share of each directory. Of a large file, single blocks can be replicas (replicablock.go).
+//
+// An optional replica must earn its place (admission.go). It takes free space. Beyond that, the span of its
+// last three reads (history.go) is compared with how long the next victims have been idle (victims.go). In
+// three epochs every victim was read too, so nothing is replaced, however long an epoch takes. A frequency
+// sketch would need its ageing tuned to that length, and would take chance for popularity where each host
+// reads a random part of the data.
 //
 // The files of an under-store mount that was removed can be marked to be evicted first
 // (yield.go), like older versions of files.
@@ -68,7 +74,8 @@
 //     share.
 //   - The files of which a directory keeps a replica are not longer, all
 //     together, than its replica_share. A part is a replica or is not for all
-//     its life; replicas are evicted as a whole and not moved to other tiers.
+//     its life; replicas are evicted as a whole and not moved to other tiers. A block that
+//     is a replica of its own counts and is evicted by itself, until a load makes it owned.
 //   - What a rule pins is not evicted, and takes no more of a directory than its
 //     pin_share. Older versions and replicas are not pinned.
 //   - Each part of the path index is in the accounts of exactly one rulebook,
@@ -125,6 +132,6 @@
 //     old one's before the copy's. The hit path takes a shard of the map for
 //     reading and the part's lock.
 //
-// A cached file of one page costs about 220 bytes of memory, and its path, tag and
+// A cached file of one page costs about 235 bytes of memory, and its path, tag and
 // metadata (BenchmarkMemoryPerFile); a page of a larger one, 4.25 bytes.
 package tier

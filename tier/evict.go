@@ -207,6 +207,7 @@ func (d *dir) evictBlock(p *part, u *unit) int64 {
 		d.untidy.add(p)
 		return bytes
 	}
+	d.leaveShare(u)
 	delete(p.set.blocks, u.word)
 	d.ledger.free(charge, 0)
 	return bytes
@@ -224,6 +225,7 @@ func (d *dir) dropUnit(u *unit) {
 func (d *dir) forgetBlock(u *unit) {
 	d.unlist(u)
 	d.ledger.free(d.charge(u), 0)
+	d.leaveShare(u)
 	delete(u.part.set.blocks, u.word)
 }
 
@@ -346,7 +348,7 @@ func (d *dir) forget(p *part) {
 	p.flags |= partDead
 	p.all(d.unlist)
 	p.all(d.store.claims.lose)
-	d.leaveShare(p)
+	d.replicas.charge(-d.shareOf(p))
 	d.store.forget(p)
 }
 

@@ -22,6 +22,7 @@ type Reservation struct {
 	pinnedBy   *zone  // nil: no rule pins the file
 	mustKeep   bool   // it is refused if the share of pins has no space
 	quota      *quota // nil: none
+	optional   bool   // it is for an optional replica
 
 	// guarded by p.mu
 	quotaLeft int64 // bytes of the quota not yet used
@@ -50,7 +51,7 @@ func (h *Handle) reserve(e block.Extent, c *Claim, m Medium) (*Reservation, erro
 	if h.s.closed.Load() {
 		return nil, errClosed("reserve", h.p.path())
 	}
-	r := &Reservation{s: h.s, p: h.p, first: first, end: end, claim: c, medium: m}
+	r := &Reservation{s: h.s, p: h.p, first: first, end: end, claim: c, medium: m, optional: h.optional}
 	r.pin()
 	err := r.obey()
 	if err == nil {
@@ -92,7 +93,7 @@ func (r *Reservation) charge() error {
 	case d == nil:
 		return r.place()
 	}
-	return r.chargeTo(d, d.spaceFor(r.claim))
+	return r.chargeTo(d, r.spaceIn(d))
 }
 
 // cost is what the absent pages of a reservation take in d. p.mu is held.
@@ -131,22 +132,19 @@ func (r *Reservation) chargeTo(d *dir, reserve func(bytes, inodes int64) error) 
 	p := r.p
 	p.mu.Lock()
 	bytes, leaf, inodes := r.cost(d)
-	shared := p.isReplica() && p.dirIndex == noDir // it is about to be of the share
+	var share int64 // that is taken and not yet used
+	r.newReplicas(func(u *unit) { share += d.replicaCharge(u) })
 	err := r.mayKeep(d)
 	p.mu.Unlock()
 	if err != nil {
 		return err
 	}
-	if shared {
-		if err := d.takeShare(p); err != nil {
+	if share > 0 {
+		if err := r.takeShare(d, share); err != nil {
 			return err
 		}
-		defer func() {
-			if shared {
-				d.leaveShare(p)
-			}
-		}()
 	}
+	defer func() { d.replicas.charge(-share) }()
 	if err := reserve(bytes+leaf, inodes); err != nil {
 		return err
 	}
@@ -156,12 +154,13 @@ func (r *Reservation) chargeTo(d *dir, reserve func(bytes, inodes int64) error) 
 		d.ledger.cancel(bytes+leaf, inodes)
 		return err
 	}
-	if p.dirIndex == noDir {
-		p.dirIndex = d.num
-		shared = false // it stays so until the part goes
-	}
-	elsewhere := p.dirIndex != d.num
+	elsewhere := p.dirIndex != noDir && p.dirIndex != d.num
 	if !elsewhere {
+		r.newReplicas(func(u *unit) {
+			u.state.Or(unitReplica)
+			share -= d.replicaCharge(u)
+		})
+		p.dirIndex = d.num
 		err = r.keep(d)
 	}
 	p.mu.Unlock()
@@ -336,8 +335,9 @@ func (r *Reservation) show(f *openFile, page int64, crc uint32, cost, syncFailur
 		d.ledger.hold(used)
 		return false
 	}
+	u.used.Store(r.s.now())
 	if !u.isKept() {
-		d.orderOf(p).add(u)
+		d.orderOf(u).add(u)
 	}
 	if p.has(partCopy) {
 		return false
@@ -362,6 +362,9 @@ func (s *Store) gained(u *unit, bytes int64) {
 	z.add(u, bytes)
 	if z.pins(p) {
 		s.dirOf(p).keep(u)
+		if s.isAstray(p, Medium(z.Medium)) { // replica blocks may have chosen its directory
+			s.rules.due.Store(true)
+		}
 	}
 }
 
@@ -370,7 +373,7 @@ func (s *Store) gained(u *unit, bytes int64) {
 func (r *Reservation) record(page int64, crc uint32) error {
 	p := r.p
 	p.mu.Lock()
-	logged := p.has(partLogged)
+	logged, u := p.has(partLogged), p.unitOf(page)
 	p.mu.Unlock()
 	scratch, ok := r.s.frames.Get().(*[]byte)
 	if !ok {
@@ -383,6 +386,9 @@ func (r *Reservation) record(page int64, crc uint32) error {
 	}
 	crcs := [1]uint32{crc}
 	frames = appendPages(frames, p, page, crcs[:], 0)
+	if u.isReplicaBlock() {
+		frames = appendBlockKind(frames, u)
+	}
 	*scratch = frames
 	if err := r.d.index.Append(frames); err != nil {
 		return err

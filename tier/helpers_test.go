@@ -253,9 +253,7 @@ func checkLedger(t tester, s *Store) {
 			p.mu.Lock()
 			if d := s.dirOf(p); d != nil {
 				charges[d.num] += d.partCharge(p)
-				if p.isReplica() {
-					replicas[d.num] += d.replicaCharge(p)
-				}
+				replicas[d.num] += d.shareOf(p)
 			}
 			cached += p.cachedBytes()
 			if p.has(partIndexed) {

@@ -42,9 +42,9 @@ func (d *dir) pinnedBytes() int64 {
 func (d *dir) overPinned() bool { return d.pinnedBytes() > d.pinLimit() }
 
 // keep takes u out of the eviction order, and reports whether the share allows it.
-// The lock of its part is held.
+// A replica is left alone. The lock of its part is held.
 func (d *dir) keep(u *unit) bool {
-	if u.isKept() {
+	if u.isKept() || u.isReplica() {
 		return true
 	}
 	limit := d.pinLimit()
@@ -86,7 +86,7 @@ func (d *dir) countKept(u *unit, sign int64) {
 // held.
 func (d *dir) unlist(u *unit) {
 	d.unkeep(u)
-	d.orderOf(u.part).remove(u)
+	d.orderOf(u).remove(u)
 }
 
 // repin keeps the units of p or lets them go, as a zone and the share say. p.mu is held.
@@ -176,7 +176,11 @@ func (d *dir) mayTakePinned(p *part) error {
 		return nil
 	}
 	var need int64
-	p.all(func(u *unit) { need += min(u.count(), 1) * d.pinCharge(u) })
+	p.all(func(u *unit) {
+		if u.count() > 0 && !u.isReplica() {
+			need += d.pinCharge(u)
+		}
+	})
 	if d.pinnedBytes()+need > d.pinLimit() {
 		return d.errPinShare(z)
 	}

@@ -68,12 +68,12 @@ func (l *ledger) setLimit(bytes, inodes int64) {
 	l.mu.Unlock()
 }
 
-type ledgerState struct{ limit, used, reserved, held, inodes int64 }
+type ledgerState struct{ limit, used, reserved, held, inodes, inodeLimit int64 }
 
 func (l *ledger) state() ledgerState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return ledgerState{l.limit, l.used, l.reserved, l.held, l.inodes}
+	return ledgerState{l.limit, l.used, l.reserved, l.held, l.inodes, l.inodeLimit}
 }
 
 // roundUp rounds n up to a multiple of unit.

@@ -55,11 +55,12 @@ func (s *Store) MoveTo(ctx context.Context, id block.FileID, m Medium, c *Claim)
 		}
 		p.mu.Lock()
 		astray, moving := s.isAstray(p, m), p.has(partMoving)
+		replica := astray && p.ownedBytes() == 0
 		p.mu.Unlock()
 		if !astray {
 			return nil
 		}
-		if p.isReplica() {
+		if replica {
 			s.DropFile(id)
 			return nil
 		}

@@ -117,6 +117,7 @@ func (m *model) releaseAll() {
 func (m *model) file(rt *rapid.T) File {
 	f := rapid.SampledFrom(m.files).Draw(rt, "file")
 	f.Replica = rapid.Bool().Draw(rt, "replica")
+	f.Optional, f.Piecewise = rapid.Bool().Draw(rt, "optional"), f.Length > wholeLimit && rapid.Bool().Draw(rt, "piecewise")
 	return f
 }
 

@@ -223,6 +223,7 @@ func (s *Store) moveAs(ctx context.Context, p *part, to *dir, reserve func(bytes
 				bytes += b.CachedBytes
 				s.notifyOne(p.id, b.Index)
 			}
+			s.notify(p.id, p.replicaBlocks())
 			return bytes, nil
 		}
 		err = errMove // fills go on and on
@@ -237,6 +238,9 @@ func (s *Store) beginMove(p *part, asked bool) (*Handle, error) {
 	defer p.mu.Unlock()
 	d := s.dirOf(p)
 	if d == nil || p.isReplica() || p.has(partDead|partMoving|partCopy) || p.state.Load()&unitSuperseded != 0 || p.empty() {
+		return nil, errMove
+	}
+	if !asked && d.shareOf(p) > 0 { // the blocks that are replicas would be lost
 		return nil, errMove
 	}
 	// Whoever has the file open keeps the old one, and its space: there is
@@ -321,11 +325,11 @@ func (s *Store) copyOf(p *part, to *dir) *Handle {
 	return h
 }
 
-// copyPages copies what the old part has and the new one has not.
+// copyPages copies what the old part owns and the new one has not.
 func (m *move) copyPages(ctx context.Context) error {
 	for first := int64(0); first < m.old.end; {
 		end := first
-		for end < m.old.end && end < first+movePages && m.old.Has(end) && !m.new.Has(end) {
+		for end < m.old.end && end < first+movePages && m.old.owns(end) && !m.new.Has(end) {
 			end++
 		}
 		if end == first {
@@ -386,7 +390,7 @@ func (m *move) finish() (done bool, err error) {
 	q.mu.Lock() // after p's: nobody else takes both
 	defer q.mu.Unlock()
 	switch {
-	case p.has(partDead) || p.empty() || q.has(partDead):
+	case p.has(partDead) || p.ownedBytes() == 0 || q.has(partDead):
 		return false, errMove
 	case p.state.Load()&unitSuperseded != 0:
 		// The copy may have a higher serial than the newer version, and would be taken for the current
@@ -467,7 +471,7 @@ func (s *Store) Touch(id block.FileID, n int) {
 	if d == nil || p.has(partDead) {
 		return
 	}
-	p.all(d.orderOf(p).touch)
+	p.all(d.touch)
 	if d.slow {
 		s.moves.hit(p, uint32(min(n, maxHits)))
 	}

@@ -31,7 +31,7 @@ func (s *Store) ReadNow(f File, b []byte, off int64) (crc uint32, ok bool) {
 	if err != nil || !vfs.ReadCached(file.File, b, off) || d.lostWrite(file) {
 		return 0, false
 	}
-	d.orderOf(p).touch(u)
+	d.touch(u)
 	return u.crcOf(page), true
 }
 

@@ -26,7 +26,7 @@ const (
 	unitMissed                        // the policy's adviser did not know it the last time it was asked
 	unitSpoiled                       // single-page unit: the page is absent, its space is taken; changed under part.mu
 	unitOld                           // the policy has it among the old ones; changed under the policy's lock
-	unitReplica                       // whole part: it is kept as a replica; never changed
+	unitReplica                       // it is a replica; never changed of a whole part, of a block under part.mu
 	unitClaim                         // the lowest of claimSlots bits: which claims have it (claim.go)
 )
 
@@ -58,7 +58,8 @@ type unit struct {
 	word       uint32   // whole part of one page: its CRC; block: its index
 	pins       atomic.Int32
 	state      atomic.Uint32
-	refs       int32 // whole part: its handles and reservations; here it fills a gap
+	refs       int32        // whole part: its handles and reservations; here it fills a gap
+	used       atomic.Int32 // when it was last read or filled, by Store.now
 }
 
 // pageSet is the pages of a unit of several pages, or the blocks of a large
@@ -484,14 +485,25 @@ func (p *part) hit(n uint32, window uint8) (before, now uint32) {
 	}
 }
 
-// covers reports whether p has every page that q has. Both locks are held.
+// covers reports whether p has every page that q owns. Both locks are held.
 func (p *part) covers(q *part) bool {
 	covered := true
 	q.all(func(u *unit) {
 		first, end := u.unitPages()
-		for page := first; page < end && covered; page++ {
+		for page := first; page < end && covered && !u.isReplica(); page++ {
 			covered = !u.hasPage(page) || p.unitOf(page).hasPage(page)
 		}
 	})
 	return covered
+}
+
+// ownedBytes is cachedBytes without replicas. The caller holds p.mu.
+func (p *part) ownedBytes() int64 {
+	var n int64
+	p.all(func(u *unit) {
+		if !u.isReplica() {
+			n += u.cachedBytes()
+		}
+	})
+	return n
 }

@@ -20,7 +20,7 @@ func (r *Reservation) place() error {
 		return r.placeIn(r.s.onMedium(r.medium))
 	}
 	for _, d := range r.s.withSpace(r.p.length) {
-		if !d.fitsShare(r.p) {
+		if (r.optional || r.p.isReplica()) && !d.shareHas(r.p.length) {
 			continue
 		}
 		if err := r.chargeTo(d, d.takeFree); err == nil {
@@ -34,7 +34,7 @@ func (r *Reservation) place() error {
 func (r *Reservation) placeIn(dirs []*dir) error {
 	var first error
 	for _, d := range dirs {
-		err := r.chargeTo(d, d.spaceFor(r.claim))
+		err := r.chargeTo(d, r.spaceIn(d))
 		if err == nil {
 			return nil
 		}

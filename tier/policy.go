@@ -10,6 +10,8 @@ import (
 // safe for concurrent use, allocate nothing per access, and take no lock in
 // touch.
 type policy interface {
+	victims
+
 	// add takes a unit in as the newest; one that is in already stays where
 	// it is.
 	add(u *unit)
@@ -68,6 +70,7 @@ const (
 type paced struct {
 	mu         sync.Mutex
 	young, old unitList
+	hand       *unit       // of victims.go; nil: at the first unit
 	asked      int         // candidates since one was removed: the others were refused
 	quiet      int         // candidates since the last that found fresh set
 	fresh      atomic.Bool // an old unit's bit was set since the last candidate
@@ -94,6 +97,9 @@ func (q *paced) remove(u *unit) {
 		return
 	}
 	q.asked = 0
+	if q.hand == u {
+		q.hand = q.after(u)
+	}
 	u.state.And(^(unitQueued | unitOld))
 	if state&unitOld != 0 {
 		q.old.remove(u)

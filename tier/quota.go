@@ -59,6 +59,12 @@ func (r *Reservation) obey() error {
 	if err := b.admits(p.asFile()); err != nil {
 		return err
 	}
+	if r.fillsReplicaBlocks() {
+		if z.pins(p) { // the blocks that are owned here will need their share
+			r.s.unkeepOthers(p)
+		}
+		return nil
+	}
 	if z.pins(p) {
 		r.pinnedBy, r.mustKeep = z, r.claim != nil
 	}
@@ -159,7 +165,7 @@ func (q *quota) evictableIn(p *part, spared func(*unit) bool) (found []*unit) {
 	defer p.mu.Unlock()
 	older := p.state.Load()&unitSuperseded != 0
 	p.all(func(u *unit) {
-		if u.state.Load()&unitQueued != 0 && u.pins.Load() == 0 && (older || !spared(u) && u.state.And(^unitVisited)&unitVisited == 0) {
+		if u.state.Load()&(unitQueued|unitReplica) == unitQueued && u.pins.Load() == 0 && (older || !spared(u) && u.state.And(^unitVisited)&unitVisited == 0) {
 			found = append(found, u)
 		}
 	})

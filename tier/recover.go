@@ -313,6 +313,8 @@ func (r *recovery) apply(rec *index.Record, end int64) error {
 		if p := r.part(rec.Serial); p != nil {
 			r.dropPart(p)
 		}
+	case index.TypeBlockKind:
+		r.applyBlockKind(rec)
 	case index.TypeMetadata:
 		if p, m := r.part(rec.Serial), objmeta.Metadata(rec.Metadata); p != nil && m.Valid() {
 			p.metadata = m
@@ -403,7 +405,7 @@ func (r *recovery) applyPages(p *part, rec *index.Record, at int64) {
 	if rec.Flags&index.FlagVisited != 0 {
 		u.state.Or(unitVisited)
 	}
-	d.orderOf(p).add(u)
+	d.orderOf(u).add(u)
 	if r.segment > 0 {
 		r.suspects = append(r.suspects, suspect{index.Position{Segment: r.segment, Offset: at}, p.serial, first, int64(rec.Count)})
 	}
@@ -423,7 +425,7 @@ func (r *recovery) dropPages(p *part, first, end int64) {
 		}
 	}
 	if u.count() == 0 {
-		r.d.orderOf(p).remove(u)
+		r.d.orderOf(u).remove(u)
 		u.clearAll()
 		if p.has(partByBlock) {
 			delete(p.set.blocks, u.word)
@@ -432,7 +434,7 @@ func (r *recovery) dropPages(p *part, first, end int64) {
 }
 
 func (r *recovery) dropPart(p *part) {
-	p.all(r.d.orderOf(p).remove)
+	p.all(r.d.unlist)
 	p.flags |= partDead
 	delete(r.parts, p.serial)
 	sh := r.d.store.shardOf(p.id)
@@ -475,9 +477,7 @@ func (r *recovery) chargeParts() error {
 			continue
 		}
 		d.ledger.add(d.partCharge(p), 0)
-		if p.isReplica() {
-			d.replicas.charge(d.replicaCharge(p))
-		}
+		d.replicas.charge(d.shareOf(p))
 		p.flags &^= partSeen
 	}
 	return nil

@@ -11,7 +11,7 @@ import (
 // replicas are the parts of a directory that another worker owns and that are kept for the
 // programs of this host as well. They are evicted next after older versions, and take a share
 // of the directory at most. Each is evicted as a whole, and counts with the whole length of its
-// file from its first reservation on.
+// file from its first reservation on. Single blocks can be replicas too (replicablock.go).
 type replicas struct {
 	paced
 
@@ -43,21 +43,21 @@ func (r *replicas) bytes() int64 {
 	return r.charged
 }
 
-// isReplica reports whether p is kept as a replica, which it is or is not for
-// all its life. No lock is needed.
-func (p *part) isReplica() bool { return p.state.Load()&unitReplica != 0 }
+// isReplica reports whether u is kept as a replica. A part is one or is not for all its life, so no lock is
+// needed for it.
+func (u *unit) isReplica() bool { return (u.state.Load()|u.part.state.Load())&unitReplica != 0 }
 
-// kind returns what the records of p say that it is.
-func (p *part) kind() index.Kind {
-	if p.isReplica() {
+// kind returns what the records of u say that it is.
+func (u *unit) kind() index.Kind {
+	if u.isReplica() {
 		return index.KindReplica
 	}
 	return index.KindCached
 }
 
-// orderOf returns the eviction order that the units of p are in.
-func (d *dir) orderOf(p *part) policy {
-	if p.isReplica() {
+// orderOf returns the eviction order that u is in.
+func (d *dir) orderOf(u *unit) policy {
+	if u.isReplica() {
 		return &d.replicas
 	}
 	return d.queue
@@ -81,22 +81,49 @@ func (d *dir) nextToEvict(refused int) *unit {
 	return d.queue.nextToEvict()
 }
 
-// replicaCharge is what p counts of the replicas' share.
-func (d *dir) replicaCharge(p *part) int64 { return roundUp(p.length, d.block) }
+// replicaCharge is what u counts of the replicas' share if it is a replica.
+func (d *dir) replicaCharge(u *unit) int64 { return roundUp(u.size(), d.block) }
+
+// shareOf returns what p counts of the replicas' share. p.mu is held.
+func (d *dir) shareOf(p *part) (bytes int64) {
+	if p.isReplica() {
+		return d.replicaCharge(&p.unit)
+	}
+	p.all(func(u *unit) {
+		if u.isReplica() {
+			bytes += d.replicaCharge(u)
+		}
+	})
+	return bytes
+}
 
 func (d *dir) replicaLimit() int64 {
 	return int64(float64(d.ledger.state().limit) * d.cfg.ReplicaShare)
 }
 
-// fitsShare reports whether p, if it is a replica, needs no other one to go.
-func (d *dir) fitsShare(p *part) bool {
-	return !p.isReplica() || d.replicas.bytes()+d.replicaCharge(p) <= d.replicaLimit()
+// shareHas reports whether so many more bytes of replicas need no other one to go.
+func (d *dir) shareHas(bytes int64) bool {
+	return bytes == 0 || d.replicas.bytes()+roundUp(bytes, d.block) <= d.replicaLimit()
 }
 
-// takeShare charges a replica to the replicas' share, and evicts other replicas until it fits.
-// The error is of kind NoSpace if it cannot.
-func (d *dir) takeShare(p *part) error {
-	n, limit := d.replicaCharge(p), d.replicaLimit()
+// newReplicas calls fn with the units that the reservation brings into the share. p.mu is held.
+func (r *Reservation) newReplicas(fn func(u *unit)) {
+	switch p := r.p; {
+	case p.isReplica() && p.dirIndex == noDir:
+		fn(&p.unit)
+	case r.optional && !p.isReplica() && !p.has(partDead):
+		p.each(r.first, r.end, func(u *unit) {
+			if u.isNewBlock() {
+				fn(u)
+			}
+		})
+	}
+}
+
+// takeShare charges n bytes to the replicas' share, and evicts other replicas until they fit.
+// The error is of kind NoSpace if they cannot.
+func (r *Reservation) takeShare(d *dir, n int64) error {
+	limit := d.replicaLimit()
 	if d.replicas.take(n, limit) {
 		return nil
 	}
@@ -109,7 +136,7 @@ func (d *dir) takeShare(p *part) error {
 		if err := d.failure(); err != nil {
 			return err
 		}
-		u := d.replicas.nextToEvict()
+		u := r.nextReplica(d)
 		if u == nil {
 			return fmt.Errorf("%w: all replicas are in use", errs.NoSpace)
 		}
@@ -120,13 +147,6 @@ func (d *dir) takeShare(p *part) error {
 		}
 	}
 	return nil
-}
-
-// leaveShare undoes takeShare. p is a replica, or nothing happens.
-func (d *dir) leaveShare(p *part) {
-	if p.isReplica() {
-		d.replicas.charge(-d.replicaCharge(p))
-	}
 }
 
 // Replica reports whether the file was acquired as a replica. It is kept as what

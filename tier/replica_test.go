@@ -130,12 +130,21 @@ func TestReplicasSurviveRestart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			s := openStore(t, dir, 16*mib)
+			spread := fillSpread(t, s)
+			if err := loadExtent(s, nil, spread, spread.Geometry().Block(1)); err != nil { // now it is owned
+				t.Fatal(err)
+			}
 			replica, owned := testReplica("replica", mib), testFile("owned", "1", mib)
 			fill(t, s, replica)
 			fill(t, s, owned)
 			leave(t, s)
 
 			s = openStore(t, dir, 16*mib)
+			checkLedger(t, s)
+			if _, bytes := s.Usage(1, spread.Path); bytes != 2*mib || s.Status()[0].Replicas != 3*mib {
+				t.Errorf("%d bytes of the spread file are owned, beside %d of replicas", bytes, s.Status()[0].Replicas)
+			}
+			s.DropFile(spread.ID)
 			for _, c := range []struct {
 				f    File
 				want bool

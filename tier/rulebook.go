@@ -204,7 +204,7 @@ func (s *Store) accountAll(p *part, sign int64) {
 
 // add counts bytes that u has gained or lost. nil counts nothing.
 func (z *zone) add(u *unit, bytes int64) {
-	if z == nil {
+	if z == nil || u.isReplica() {
 		return
 	}
 	z.cached.Add(bytes)
@@ -283,7 +283,7 @@ func (s *Store) reviewPart(ctx context.Context, b *rulebook, p *part) time.Durat
 	if z != nil {
 		s.repin(p, z)
 	}
-	astray := z.pins(p) && s.isAstray(p, Medium(z.Medium))
+	astray := z.pins(p) && s.isAstray(p, Medium(z.Medium)) && p.ownedBytes() > 0
 	p.mu.Unlock()
 	if !astray || !s.HasMedium(Medium(z.Medium)) {
 		return 0

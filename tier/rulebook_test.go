@@ -67,8 +67,8 @@ func checkAccounts(t *testing.T, s *Store) {
 	for p := range s.paths.from(nil) {
 		z, d := b.zoneOf(p), s.dirOf(p)
 		if z != nil && !p.isReplica() && !p.isOutdated() {
-			cached[z] += p.cachedBytes()
-			inQuota[z.quota] += p.cachedBytes()
+			cached[z] += p.ownedBytes()
+			inQuota[z.quota] += p.ownedBytes()
 		}
 		p.all(func(u *unit) {
 			if u.isKept() == (u.state.Load()&unitQueued != 0) || u.isKept() && (z == nil || !z.Pinned) {
@@ -219,6 +219,9 @@ func randomUse(t *testing.T, s *Store, rnd *rand.Rand) File {
 	length := []int64{1000, page, 2*page + 1, wholeLimit + 1}[n%4]
 	f := testFileBlocks(fmt.Sprint([]string{"a/", "a/b/", "a.b/", "c/"}[rnd.IntN(4)], n), fmt.Sprint(rnd.IntN(10)/9), length, 2*page)
 	f.Replica = n == 5
+	if n == 7 && rnd.IntN(2) == 0 {
+		f.Replica, f.Optional, f.Piecewise = true, true, true
+	}
 	e := block.Extent{Offset: rnd.Int64N(min(f.Geometry().Pages(), 8)) * page, Length: 2 * page}
 	var err error
 	switch rnd.IntN(12) {

@@ -45,6 +45,9 @@ type Store struct {
 	missed   missedDrops
 	aside    sync.Map // bytes that are set aside, by the root of their directory
 
+	opened         time.Time
+	candidateReads history // of files that may become optional replicas
+
 	moves   moveQueue
 	recalls recalls
 	claims  claims
@@ -117,7 +120,7 @@ func Open(cfgs []Config, opts Options, log *slog.Logger, reg prometheus.Register
 
 func newStore(opts Options, log *slog.Logger) *Store {
 	s := &Store{
-		opts: opts, log: log, overwrite: overwrite, paths: newPathIndex(), kick: make(chan struct{}, 1),
+		opts: opts, log: log, opened: time.Now(), overwrite: overwrite, paths: newPathIndex(), kick: make(chan struct{}, 1),
 		scratch: sync.Pool{New: func() any { b := make([]byte, block.PageSize); return &b }},
 		frames:  sync.Pool{New: func() any { return new([]byte) }},
 	}
@@ -367,12 +370,14 @@ func (s *Store) newPart(f File) *part {
 	if f.Replica && !f.Piecewise {
 		p.state.Or(unitReplica)
 	}
-	if f.Length > wholeLimit && s.byBlock {
+	if s.evictsByBlock(f) {
 		p.flags |= partByBlock
 		p.set = &pageSet{blocks: map[uint32]*unit{}}
 	}
 	return p
 }
+
+func (s *Store) evictsByBlock(f File) bool { return f.Length > wholeLimit && s.byBlock }
 
 // dirOf returns the directory of p; nil if nothing of it was ever kept. The
 // caller holds p.mu, or saw under it that p has a page.
@@ -493,15 +498,26 @@ func (s *Store) Cached(id block.FileID) (blocks []BlockState, bytes int64) {
 	return blocks, bytes
 }
 
+// Has reports whether e is not empty and all of it is cached. That is no read.
+func (s *Store) Has(id block.FileID, e block.Extent) bool {
+	p := s.lookup(id)
+	if p == nil || e.IsEmpty() {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !p.has(partDead) && p.missing(p.geometry().PageRange(e)) == 0
+}
+
 // Usage returns how many files of a mount are cached, in part or whole, at
 // path and below it, and how many of their bytes; without replicas, which their
 // owner counts.
 func (s *Store) Usage(mountID uint64, path string) (files int, bytes int64) {
 	for _, p := range s.paths.below(mountID, path) {
 		p.mu.Lock()
-		if !p.has(partDead) && !p.isReplica() {
+		if n := p.ownedBytes(); !p.has(partDead) && n > 0 {
 			files++
-			bytes += p.cachedBytes()
+			bytes += n
 		}
 		p.mu.Unlock()
 	}

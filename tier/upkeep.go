@@ -389,6 +389,10 @@ func (w *snapshotWriter) addUnit(u *unit) {
 		w.buf = appendPages(w.buf, p, start, crcs, flags)
 		w.records++
 	}
+	if u.isReplicaBlock() {
+		w.buf = appendBlockKind(w.buf, u)
+		w.records++
+	}
 }
 
 // removeIndexBefore removes segments and snapshots older than seq.

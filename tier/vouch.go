@@ -18,7 +18,7 @@ func (s *Store) Vouch(f File, off int64) (crc uint32, ok bool) {
 		return 0, false
 	}
 	d := s.dirOf(p)
-	d.orderOf(p).touch(u)
+	d.touch(u)
 	if d.slow && off == 0 {
 		s.moves.hit(p, 1)
 	}

@@ -19,6 +19,7 @@ const (
 	TypeEnd        = 6 // the snapshot is complete
 	typeOptional   = 128
 	TypeMetadata   = 129 // the metadata of a part's object
+	TypeBlockKind  = 130 // the kind of one block, where that may differ from its part's
 )
 
 // Kind says what the bytes of a page are.
@@ -47,6 +48,7 @@ const (
 	pagesFixed    = 1 + 1 + 1 + 1 + 8 + 8 + 4 + 4 + 4 + 4
 	dropFixed     = 1 + 3 + 8 + 4 + 4 + 4
 	dropPartFixed = 1 + 3 + 8
+	blockKindSize = 16
 	metadataFixed = 1 + 3 + 8
 	checkFixed    = 1 + 1 + 2 + 8 + 8 + 8
 	endFixed      = 1 + 3 + 8
@@ -134,6 +136,9 @@ func AppendFrame(b []byte, r *Record) []byte {
 	case TypeDropPart:
 		b = append(b, r.Type, 0, 0, 0)
 		b = le.AppendUint64(b, r.Serial)
+	case TypeBlockKind:
+		b = append(b, r.Type, byte(r.Kind), 0, 0)
+		b = le.AppendUint32(le.AppendUint64(b, r.Serial), r.Block)
 	case TypeMetadata:
 		b = append(b, r.Type, 0, 0, 0)
 		b = append(le.AppendUint64(b, r.Serial), r.Metadata...)
@@ -171,6 +176,11 @@ func decodeRecord(payload []byte, r *Record) error {
 		err = r.decodePages(payload)
 	case TypeDropPages, TypeDropPart, TypeCheckpoint, TypeEnd:
 		err = r.decodeFixed(payload)
+	case TypeBlockKind:
+		if len(payload) != blockKindSize {
+			return fmt.Errorf("%w: a block's kind of %d bytes", errRecord, len(payload))
+		}
+		r.Kind, r.Serial, r.Block = Kind(payload[1]), binary.LittleEndian.Uint64(payload[4:]), binary.LittleEndian.Uint32(payload[12:])
 	case TypeMetadata:
 		if len(payload) < metadataFixed {
 			return fmt.Errorf("%w: metadata of %d bytes", errRecord, len(payload))

@@ -47,6 +47,7 @@ func testRecords() []vector {
 		{Name: "clean checkpoint", Fields: Record{Type: TypeCheckpoint, Flags: FlagClean, Segment: 3, Offset: 64}},
 		{Name: "end", Fields: Record{Type: TypeEnd, Records: 12}},
 		{Name: "metadata", Fields: Record{Type: TypeMetadata, Serial: 7, Metadata: []byte("\x01\x80\xc4\x9f\xd5\x0c\x00\x1b")}},
+		{Name: "block kind", Fields: Record{Type: TypeBlockKind, Kind: KindReplica, Serial: 7, Block: 3}},
 	}
 }
 

@@ -1,0 +1,165 @@
+package tier
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"millrace/block"
+	"millrace/internal/must"
+)
+
+// readingHost reads files that other workers own. Its cache has room for hostCopies of them.
+type readingHost struct {
+	t *testing.T
+	s *Store
+}
+
+const hostCopies = 128
+
+func newReadingHost(t *testing.T) readingHost {
+	t.Helper()
+	return readingHost{t, openStore(t, t.TempDir(), 64*mib, withFS(quick()), withShare(hostCopies*4096/float64(64*mib)))}
+}
+
+func optionalFiles(dir string, n int, length int64) (files []File) {
+	for i := range n {
+		f := testReplica(fmt.Sprint(dir, "/", i), length)
+		f.Optional = true
+		files = append(files, f)
+	}
+	return files
+}
+
+func (h readingHost) pass(d time.Duration) { h.s.opened = h.s.opened.Add(-d) }
+
+// read reads a file every second, and returns how many were written.
+func (h readingHost) read(files ...File) (written int) {
+	h.t.Helper()
+	for _, f := range files {
+		h.pass(time.Second)
+		if h.s.Has(f.ID, f.Geometry().Whole()) {
+			h.s.Touch(f.ID, 1)
+		} else if h.s.NoteRead(f); h.s.AdmitsReplica(f) {
+			fill(h.t, h.s, f)
+			written++
+		}
+	}
+	return written
+}
+
+func TestEquallyPopularFilesAreNotRewritten(t *testing.T) {
+	const epochs = 20
+	for _, times := range []int{2, 3, 12} {
+		files, rnd := optionalFiles("set", times*hostCopies, 4096), newRand(1)
+		for name, c := range map[string]struct {
+			order   func() []int
+			percent int
+		}{
+			"in one order":     {func() []int { return newRand(2).Perm(len(files)) }, 0},
+			"shuffled":         {func() []int { return rnd.Perm(len(files)) }, 0},
+			"a random quarter": {func() []int { return rnd.Perm(len(files))[:len(files)/4] }, 1},
+			"a random 32nd":    {func() []int { return rnd.Perm(len(files))[:len(files)/32] }, 2},
+		} {
+			t.Run(fmt.Sprint(times, " times the cache, ", name), func(t *testing.T) {
+				h, reads, written := newReadingHost(t), 0, 0
+				for reads < epochs*len(files) {
+					for _, i := range c.order() {
+						reads, written = reads+1, written+h.read(files[i])
+					}
+				}
+				t.Logf("%d files were rewritten in %d reads", written-hostCopies, reads)
+				if n := cachedOf(h.s, files); n != hostCopies || 100*(written-hostCopies) > c.percent*reads {
+					t.Errorf("%d are cached; at most %d %% may be rewritten", n, c.percent)
+				}
+			})
+		}
+	}
+}
+
+func TestNewDataSetMovesIn(t *testing.T) {
+	for name, c := range map[string]struct {
+		files int
+		pause time.Duration
+		epoch int
+	}{
+		"at once":     {hostCopies, 3 * time.Second, 3},
+		"one model":   {1, 3 * time.Second, 3},
+		"a day later": {hostCopies, 25 * time.Hour, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h, length := newReadingHost(t), int64(hostCopies*4096/c.files)
+			h.read(optionalFiles("old", c.files, length)...)
+			h.pass(c.pause)
+			files := optionalFiles("new", c.files, length)
+			for epoch := 1; epoch < c.epoch; epoch++ {
+				if n := h.read(files...); n > 0 {
+					t.Fatalf("epoch %d wrote %d files", epoch, n)
+				}
+			}
+			h.read(files...)
+			if n := cachedOf(h.s, files); 10*n < 8*c.files {
+				t.Errorf("%d of %d files are cached after epoch %d", n, c.files, c.epoch)
+			}
+			for range 100 { // the last ones must each have long been idle
+				h.read(files...)
+			}
+			if n := cachedOf(h.s, files); n != c.files {
+				t.Errorf("%d of %d files are cached in the end", n, c.files)
+			}
+			checkLedger(t, h.s)
+		})
+	}
+}
+
+func TestPopularFileIsAdmittedDuringAnEpoch(t *testing.T) {
+	h, files, popular := newReadingHost(t), optionalFiles("set", 3*hostCopies, 4096), optionalFiles("index", 1, 4096)
+	h.read(files...)
+	for _, i := range newRand(1).Perm(len(files))[:5] {
+		h.read(files[i], popular[0])
+	}
+	if cachedOf(h.s, popular) != 1 || cachedOf(h.s, files) != hostCopies-1 {
+		t.Errorf("%d popular files are cached beside %d others", cachedOf(h.s, popular), cachedOf(h.s, files))
+	}
+}
+
+func TestOptionalReplicasSpareOwnedData(t *testing.T) {
+	h := readingHost{t, openStore(t, t.TempDir(), 8*mib, withFS(quick()))}
+	for i := range 16 {
+		fill(t, h.s, testFile(fmt.Sprint(i), "1", mib/2))
+	}
+	f, evicted := optionalFiles("copy", 1, mib)[0], h.s.Stats().EvictedBytes
+	h.pass(50 * time.Minute)
+	if h.read(f, f, f, f) > 0 || fillRange(h.s, f, f.Geometry().Whole()) == nil || h.s.Stats().EvictedBytes != evicted {
+		t.Fatal("a copy replaces owned data that was read within the hour")
+	}
+	h.pass(48 * time.Hour)
+	if h.read(optionalFiles("once", 1, mib)...) > 0 {
+		t.Fatal("a file that is read once replaces owned data")
+	}
+	if h.read(f, f, f) != 1 {
+		t.Fatal("a popular file does not replace owned data that nobody reads")
+	}
+}
+
+func TestSpreadFileIsAdmittedAsAWhole(t *testing.T) {
+	s := openStore(t, t.TempDir(), 200*mib, withFS(quick()))
+	spread := func(length int64) File {
+		f := testFileBlocks(fmt.Sprint(length), "1", length, 32*mib)
+		f.Replica, f.Optional, f.Piecewise = true, true, true
+		return f
+	}
+	if s.AdmitsReplica(spread(101*mib)) || s.AdmitsReplica(spread(wholeLimit)) {
+		t.Error("a file is admitted that is larger than the share, or is not evicted by block")
+	}
+	f := spread(100 * mib)
+	for off := int64(0); off < f.Length; off += 32 * mib {
+		if !s.AdmitsReplica(f) {
+			t.Fatalf("declined at %d", off)
+		}
+		must.OK(t, fillRange(s, f, block.Extent{Offset: off, Length: page}))
+		if s.AdmitsReplica(spread(70 * mib)) {
+			t.Fatal("a file is admitted of which only a part fits")
+		}
+	}
+}
