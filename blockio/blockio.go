@@ -85,6 +85,11 @@ type ReadRequest struct {
 	// ReadThrough says that a worker asks which fills a replica: the owner
 	// fetches what it does not have, others answer as to CachedOnly.
 	ReadThrough bool
+	// Optional says that the client would read the whole file here, if this worker finds a copy worth
+	// keeping. If not, it answers a read of a Replica with errs.NoSpace.
+	Optional bool
+	// Following is how many bytes behind Extent the client will ask for next, at most MaxReadLength.
+	Following int64
 }
 
 // Prompt is a File that can answer reads of what is in memory without waiting.
@@ -118,6 +123,19 @@ type DescriptorOptions struct {
 	// Fill has a file of at most one page that is not cached fetched first, if
 	// that takes no longer than the question may.
 	Fill bool
+	// Optional says that without a descriptor, the file is read as an optional replica. If that read would
+	// be declined, the error is errs.NoSpace. Like Fill, it is for one file alone.
+	Optional bool
+}
+
+func (o DescriptorOptions) flags() (flags uint32) {
+	if o.Fill {
+		flags |= flagFill
+	}
+	if o.Optional {
+		flags |= flagOptional
+	}
+	return flags
 }
 
 // Toucher is a Handler that wants to know what is read through descriptors.

@@ -21,6 +21,9 @@ type ReadOptions struct {
 	// Checked fails with errs.Corrupt, once the bytes have arrived, if not all
 	// pages that the read touches are whole and came with their checksum.
 	Checked bool
+	// Optional and Following are as in ReadRequest. Only OpenRead sends Following.
+	Optional  bool
+	Following int64
 }
 
 // header returns the header of a request that reads.
@@ -34,6 +37,9 @@ func (o *ReadOptions) header(op op, handle uint32, payload []byte) header {
 	}
 	if o.Replica {
 		h.Flags |= flagReplica
+	}
+	if o.Optional {
+		h.Flags |= flagOptional
 	}
 	if o.ReadThrough {
 		h.Flags |= flagReadThrough
@@ -75,7 +81,8 @@ func (c *Conn) OpenRead(ctx context.Context, t *block.Ticket, p []byte, off int6
 	if off < 0 || int64(len(p)) > t.Length-off || len(p) > c.maxRead() {
 		return 0, errs.E(errs.Invalid, "open", t.Path, fmt.Errorf("%d bytes at %d of a file of %d in one request", len(p), off, t.Length))
 	}
-	payload := appendReadPayload(make([]byte, 0, 512), readPayload{Offset: uint64(off), Length: uint32(len(p))})
+	following := uint32(min(max(o.Following, 0), MaxReadLength))
+	payload := appendReadPayload(make([]byte, 0, 512), readPayload{Offset: uint64(off), Length: uint32(len(p)), Following: following})
 	if payload, err = appendTicket(payload, t); err != nil {
 		return 0, err
 	}
@@ -297,10 +304,7 @@ func (c *Conn) askFD(ctx context.Context, handle uint32, o DescriptorOptions, in
 	}
 	k := c.newCall()
 	k.descriptor, k.inPlace, k.length, k.want = true, inPlace, length, descriptorSize
-	head := header{Op: opFD, Priority: o.Priority, Handle: handle, Block: noBlock}
-	if o.Fill {
-		head.Flags |= flagFill
-	}
+	head := header{Op: opFD, Priority: o.Priority, Handle: handle, Block: noBlock, Flags: o.flags()}
 	if inPlace {
 		head.Flags |= flagInPlace
 		k.want += markSize

@@ -14,20 +14,22 @@ import (
 
 // readPayload is the payload of READ, and of one range of READV.
 type readPayload struct {
-	Offset uint64 // from the start of the header's block, or of the file
-	Length uint32 // in bytes
+	Offset    uint64 // from the start of the header's block, or of the file
+	Length    uint32 // in bytes
+	Following uint32 // of an OPEN_READ: see ReadRequest
 }
 
 func appendReadPayload(b []byte, p readPayload) []byte {
 	b = binary.LittleEndian.AppendUint64(b, p.Offset)
 	b = binary.LittleEndian.AppendUint32(b, p.Length)
-	return binary.LittleEndian.AppendUint32(b, 0) // reserved
+	return binary.LittleEndian.AppendUint32(b, p.Following)
 }
 
 // parseReadPayload decodes exactly readPayloadSize bytes.
 func parseReadPayload(b []byte) readPayload {
 	_ = b[readPayloadSize-1]
-	return readPayload{Offset: binary.LittleEndian.Uint64(b), Length: binary.LittleEndian.Uint32(b[8:])}
+	le := binary.LittleEndian
+	return readPayload{Offset: le.Uint64(b), Length: le.Uint32(b[8:]), Following: le.Uint32(b[12:])}
 }
 
 // extent returns the bytes of the file that a range asks for, and an error if

@@ -407,6 +407,7 @@ func (c *serverConn) prepareOpenRead(r *request, b []byte) error {
 	if err != nil {
 		c.giveRoom(r.size)
 	}
+	r.read.Following = min(int64(parseReadPayload(b).Following), MaxReadLength)
 	return err
 }
 
@@ -438,8 +439,8 @@ func (c *serverConn) prepareRead(r *request, b []byte, g block.Geometry) error {
 	_, local := c.nc.(*net.UnixConn)
 	r.read = ReadRequest{
 		Local: local, Priority: h.Priority, PlacementEpoch: h.PlacementEpoch, TraceID: h.TraceID,
-		CachedOnly: h.Flags&flagCachedOnly != 0,
-		Replica:    h.Flags&flagReplica != 0, ReadThrough: h.Flags&flagReadThrough != 0,
+		CachedOnly: h.Flags&flagCachedOnly != 0, Optional: h.Flags&flagOptional != 0,
+		Replica: h.Flags&flagReplica != 0, ReadThrough: h.Flags&flagReadThrough != 0,
 	}
 	return nil
 }

@@ -50,9 +50,9 @@ func (c *Conn) do(ctx context.Context, op string, k *call, head *header, payload
 	return nil
 }
 
-// endSpan ends the span of a request. "Not cached" is a normal answer, not a failure.
+// endSpan ends the span of a request. "Not cached" and a declined replica are normal answers, not failures.
 func endSpan(span *tracing.Span, err error) {
-	if errors.Is(err, errs.NotCached) {
+	if errors.Is(err, errs.NotCached) || errors.Is(err, errs.NoSpace) {
 		span.SetText("millrace.answer", "not cached")
 		err = nil
 	}

@@ -84,8 +84,9 @@ type headerVector struct {
 }
 
 type readVector struct {
-	Offset uint64 `json:"offset"`
-	Length uint32 `json:"length"`
+	Offset    uint64 `json:"offset"`
+	Length    uint32 `json:"length"`
+	Following uint32 `json:"following,omitempty"`
 }
 
 type descriptorVector struct {

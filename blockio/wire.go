@@ -67,6 +67,7 @@ const noBlock = 0xFFFFFFFF
 const (
 	flagReplica      uint32 = 1 << 0  // keep a replica, filled from the owner
 	flagFill         uint32 = 1 << 1  // fetch a file of one page before its descriptor is passed
+	flagOptional     uint32 = 1 << 2  // the server may decline a replica, with errs.NoSpace
 	flagCachedOnly   uint32 = 1 << 16 // answer from the cache or with errs.NotCached
 	flagReadThrough  uint32 = 1 << 17 // for a replica: fetch as the owner, or answer as to flagCachedOnly
 	flagInPlace      uint32 = 1 << 18 // of READ and FD: the client can read the server's file as it fills

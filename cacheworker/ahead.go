@@ -8,6 +8,7 @@ import (
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/fetch"
+	"millrace/cacheworker/internal/placement"
 	"millrace/cacheworker/internal/readahead"
 	"millrace/tier"
 )
@@ -17,28 +18,57 @@ import (
 const aheadShare = 8
 
 // readAhead tells of a read of e, and starts to fetch what a sequential reader will want next. Of a
-// file that is spread over the workers, each one fetches its own blocks.
+// file that is spread over the workers, each one fetches its own blocks, unless it makes a copy of all.
 func (f *openFile) readAhead(ctx context.Context, req blockio.ReadRequest, e block.Extent, found readahead.Outcome) {
 	if forWorker(req) || f.t.Unsettled {
 		return
 	}
-	plan := f.readers.Note(e, found, f)
+	var from readahead.Source = f
+	copies := req.Optional && f.w.admitsReplica(f.t)
+	if copies {
+		from = allBlocks{f}
+	}
+	plan := f.readers.Note(e, found, from)
 	if plan.IsEmpty() || f.w.tier.Admits(tier.FileOf(f.t), "") != nil {
 		return
 	}
-	want := fetch.Pages{Ticket: f.t, Priority: admit.ReadAhead, RequestSize: plan.RequestSize}
-	geo, replica := f.t.Geometry(), f.w.owners.AsReplica(f.t, req)
+	want := fetch.Pages{Ticket: f.t, Priority: admit.ReadAhead, RequestSize: plan.RequestSize, Role: f.w.owners.RoleOf(f.t, req)}
+	declined := want.Role == placement.Optional && !copies
 	if !f.w.owners.Spreads(f.t) {
-		f.readers.Fetching(plan, f.w.prefetch(ctx, want, replica, plan.Extent))
+		if !declined {
+			f.readers.Fetching(plan, f.w.prefetch(ctx, want, plan.Extent))
+		}
 		return
 	}
+	geo := f.t.Geometry()
 	for i := geo.BlockOf(plan.Offset); i <= geo.BlockOf(plan.End()-1); i++ {
-		part, current := geo.Block(i).Intersect(plan.Extent), i == geo.BlockOf(e.Offset)
-		if current || f.w.owners.Owner(f.t, part.Offset) == f.w.ID() {
-			f.readers.Fetching(plan, f.w.prefetch(ctx, want, replica && current, part))
+		part, want := geo.Block(i).Intersect(plan.Extent), want
+		switch {
+		case i == geo.BlockOf(e.Offset) && !declined:
+		case f.w.owners.Owner(f.t, part.Offset) == f.w.ID():
+			want.Role = placement.Owned
+		case copies:
+			want.Role = placement.Optional
+		default:
+			continue
 		}
+		f.readers.Fetching(plan, f.w.prefetch(ctx, want, part))
 	}
 }
+
+// allBlocks is the readahead.Source of a file of which the worker makes a copy.
+type allBlocks struct{ file *openFile }
+
+// Window implements readahead.Source.
+func (a allBlocks) Window() (requests int, owned float64) {
+	if requests, _ = a.file.Window(); requests == 0 || a.file.w.fetcher.DiskLags() {
+		return 0, 1
+	}
+	return max(requests, a.file.w.peers.Window().Size()), 1
+}
+
+// NextOwned implements readahead.Source.
+func (allBlocks) NextOwned(off int64) int64 { return off }
 
 // demand starts to fetch the missing pages of a read, all at once.
 func (w *Worker) demand(ctx context.Context, want fetch.Pages) (readahead.Outcome, error) {
@@ -69,11 +99,11 @@ func (f *openFile) NextOwned(off int64) int64 { return f.w.owners.NextOwned(f.t,
 
 // prefetch starts to fetch what is missing of e as want says, and returns how many bytes that
 // is. What cannot be started is left to the reads that come for it.
-func (w *Worker) prefetch(ctx context.Context, want fetch.Pages, replica bool, e block.Extent) (started int64) {
+func (w *Worker) prefetch(ctx context.Context, want fetch.Pages, e block.Extent) (started int64) {
 	if e.IsEmpty() {
 		return 0
 	}
-	h, err := w.tier.Acquire(w.owners.FileOf(want.Ticket, replica), e)
+	h, err := w.tier.Acquire(w.owners.FileOf(want.Ticket, want.Role), e)
 	if err == nil {
 		defer h.Release()
 		want.Handle = h

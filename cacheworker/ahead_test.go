@@ -7,6 +7,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/placement"
 	"millrace/internal/errs"
 	"millrace/internal/must"
 	"millrace/internal/size"
@@ -100,7 +101,7 @@ func TestReadAheadOfOwnBlocks(t *testing.T) {
 	}
 	var want int64
 	for _, e := range own {
-		held, err := r.tier.Acquire(r.w.owners.FileOf(tk, false), e)
+		held, err := r.tier.Acquire(r.w.owners.FileOf(tk, placement.Owned), e)
 		must.OK(t, err)
 		want += e.Length - pagesIn(held.Missing())*block.PageSize
 		held.Release()

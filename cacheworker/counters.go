@@ -42,6 +42,7 @@ type counters struct {
 	pageHits      atomic.Int64
 	pageMisses    atomic.Int64
 	bypassedBytes atomic.Int64
+	declined      atomic.Int64
 	handedOut     atomic.Int64
 	peerSent      atomic.Int64
 	ufsBytes      atomic.Int64
@@ -101,6 +102,7 @@ func (c *counters) register(reg prometheus.Registerer, ahead *readahead.Tracker)
 		counterOf("page_hits_total", "Pages that reads found in the cache.", nil, &c.pageHits),
 		counterOf("page_misses_total", "Pages that reads did not find in the cache.", nil, &c.pageMisses),
 		counterOf("unkept_bytes_total", "Bytes served that could not be kept.", nil, &c.bypassedBytes),
+		counterOf("replicas_declined_total", "Readers of this host that were sent to the owner, since no copy is kept here.", nil, &c.declined),
 		counterOf("descriptors_total", "Descriptors of cached files handed to programs on this host.", nil, &c.handedOut),
 		counterOf("peer_read_bytes_total", "Bytes of files had from other workers.", nil, &c.origins.PeerBytes),
 		counterOf("peer_sent_bytes_total", "Bytes of files sent to other workers.", nil, &c.peerSent),

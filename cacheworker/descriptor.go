@@ -27,6 +27,11 @@ func (f *openFile) Descriptor(ctx context.Context, o blockio.DescriptorOptions) 
 	if err := f.mayHandOut(); err != nil {
 		return nil, 0, 0, errs.Wrap(err, op, f.t.Path)
 	}
+	req := blockio.ReadRequest{Extent: f.t.Geometry().Whole(), Replica: o.Optional, Optional: o.Optional}
+	role := f.w.owners.RoleOf(f.t, req)
+	if err := f.admit(req, role); err != nil {
+		return nil, 0, 0, err
+	}
 	if f.t.Geometry().Blocks() > 1 {
 		// A handle of the whole file is made of all its blocks, of which there
 		// may be many more than are here.
@@ -34,7 +39,7 @@ func (f *openFile) Descriptor(ctx context.Context, o blockio.DescriptorOptions) 
 			return nil, 0, 0, errs.E(errs.NotCached, op, f.t.Path, fmt.Errorf("%d of %d bytes are cached", n, f.t.Length))
 		}
 	}
-	h, err := f.w.tier.Acquire(tier.FileOf(f.t), f.t.Geometry().Whole())
+	h, err := f.w.tier.Acquire(f.w.owners.FileOf(f.t, role), req.Extent)
 	if err != nil {
 		return nil, 0, 0, err
 	}

@@ -7,6 +7,7 @@ import (
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/fetch"
+	"millrace/cacheworker/internal/placement"
 	"millrace/tier"
 )
 
@@ -19,8 +20,8 @@ func (w *Worker) Prefetch(ctx context.Context, t *block.Ticket, o blockio.Prefet
 	if err := w.checkTicket(ctx, t); err != nil {
 		return err
 	}
-	replica := w.owners.AsReplica(t, blockio.ReadRequest{Replica: o.Replica})
-	if !w.mayFetchAhead(t, o.Priority, replica) {
+	role := w.owners.RoleOf(t, blockio.ReadRequest{Replica: o.Replica, Optional: true})
+	if !w.mayFetchAhead(t, o.Priority, role != placement.Owned) {
 		return nil
 	}
 	size, _ := w.cacheSpace()
@@ -31,7 +32,7 @@ func (w *Worker) Prefetch(ctx context.Context, t *block.Ticket, o blockio.Prefet
 	if w.owners.Spreads(t) { // the other blocks have other owners
 		e.Length = min(e.Length, t.BlockSize)
 	}
-	if n := w.prefetch(ctx, fetch.Pages{Ticket: t, Priority: admit.ReadAhead}, replica, e); n > 0 {
+	if n := w.prefetch(ctx, fetch.Pages{Ticket: t, Priority: admit.ReadAhead, Role: role}, e); n > 0 {
 		w.ahead.Prefetched(t.FileID, n)
 	}
 	return nil
@@ -50,7 +51,7 @@ func (w *Worker) mayFetchAhead(t *block.Ticket, p blockio.Priority, replica bool
 	if free -= size / aheadShare; replica {
 		free = min(free, w.tier.ReplicaSpace()-t.Length)
 	}
-	return free > w.fetcher.Backlog.Bytes()
+	return free > w.fetcher.Backlog.Bytes() && (!replica || !w.fetcher.DiskLags() && w.admitsReplica(t))
 }
 
 // cacheSpace sums up all cache directories, in bytes.

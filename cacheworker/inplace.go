@@ -8,6 +8,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/fetch"
+	"millrace/cacheworker/internal/placement"
 	"millrace/cacheworker/internal/readahead"
 	"millrace/internal/errs"
 	"millrace/tier"
@@ -34,7 +35,7 @@ func (f *openFile) PartialDescriptor(context.Context) (fd *os.File, base, length
 // than the client has, or is a replica, is left to Read.
 func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint64) (bool, error) {
 	e, geo, u := req.Extent, f.t.Geometry(), priorityOf(req.Priority)
-	if f.mayHandOut() != nil || e.Length > pieceSize || e.Intersect(geo.Whole()) != e || f.w.owners.AsReplica(f.t, req) {
+	if f.mayHandOut() != nil || e.Length > pieceSize || e.Intersect(geo.Whole()) != e || f.w.owners.RoleOf(f.t, req) != placement.Owned {
 		return false, nil
 	}
 	h, err := f.w.tier.Acquire(tier.FileOf(f.t), e)
@@ -76,11 +77,11 @@ func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint
 
 // PlaceNow implements blockio.InPlace.
 func (f *openFile) PlaceNow(ctx context.Context, req blockio.ReadRequest, mark uint64) bool {
-	if f.mayHandOut() != nil || f.w.owners.AsReplica(f.t, req) {
+	if f.mayHandOut() != nil {
 		return false
 	}
 	e := req.Extent
-	h, err := f.w.tier.Acquire(tier.FileOf(f.t), e)
+	h, err := f.w.tier.Acquire(f.w.owners.FileOf(f.t, f.w.owners.RoleOf(f.t, req)), e)
 	if err != nil {
 		return false // Read will meet it again
 	}
@@ -97,6 +98,7 @@ func (f *openFile) PlaceNow(ctx context.Context, req blockio.ReadRequest, mark u
 // placed counts a read whose bytes were not sent.
 func (f *openFile) placed(req blockio.ReadRequest, hits, misses int64) {
 	f.served(req, req.Extent.Length)
+	f.noteRead(req)
 	f.w.counters.bytesPlaced.Add(req.Extent.Length)
 	if !req.CachedOnly {
 		f.w.counters.pageHits.Add(hits)

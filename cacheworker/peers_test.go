@@ -30,10 +30,16 @@ func newPair(t *testing.T) *pair {
 
 func newPairWith(t *testing.T, timeout time.Duration) *pair {
 	t.Helper()
+	return newPairOf(t, timeout, rigOptions{})
+}
+
+func newPairOf(t *testing.T, timeout time.Duration, o rigOptions) *pair {
+	t.Helper()
 	m := reporttest.NewMaster()
 	addr := reporttest.Serve(t, m)
 	p := &pair{other: newRig(t, rigOptions{masters: []string{addr}}), master: m}
-	p.rig = newRig(t, rigOptions{masters: []string{addr}, cfg: func(c *Config) { c.PeerTimeout = size.Duration(timeout) }})
+	o.masters, o.cfg = []string{addr}, func(c *Config) { c.PeerTimeout = size.Duration(timeout) }
+	p.rig = newRig(t, o)
 	m.Set(func() { m.Holders = []*api.Holder{p.other.holder()} })
 	return p
 }

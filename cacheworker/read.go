@@ -16,6 +16,7 @@ import (
 	"millrace/cacheworker/internal/bufpool"
 	"millrace/cacheworker/internal/fetch"
 	"millrace/cacheworker/internal/origin"
+	"millrace/cacheworker/internal/placement"
 	"millrace/cacheworker/internal/readahead"
 	"millrace/internal/errs"
 	"millrace/internal/objmeta"
@@ -97,7 +98,7 @@ func (f *openFile) Close() error {
 func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio.Responder) error {
 	r := reader{
 		file: f, req: req, w: f.w, t: f.t, geo: f.t.Geometry(), to: to, priority: priorityOf(req.Priority), verify: f.verifies(),
-		replica: f.w.owners.AsReplica(f.t, req), forWorker: forWorker(req),
+		role: f.w.owners.RoleOf(f.t, req), forWorker: forWorker(req),
 		cachedOnly: req.CachedOnly || req.ReadThrough && f.w.owners.Owner(f.t, req.Extent.Offset) != f.w.ID(),
 	}
 	if req.Extent.Intersect(r.geo.Whole()) != req.Extent && !req.Extent.IsEmpty() {
@@ -109,14 +110,13 @@ func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio
 			return kept.send(req.Extent, to)
 		}
 	}
+	if err := f.admit(req, r.role); err != nil {
+		return err
+	}
 	if r.priority == admit.Read {
 		f.w.sem.NoteReader()
 	}
-	if !r.cachedOnly && !f.t.Unsettled {
-		for _, e := range req.Ahead { // what misses of many ranges comes at the same time
-			f.w.prefetch(ctx, fetch.Pages{Ticket: f.t, Priority: r.priority}, r.replica, e)
-		}
-	}
+	r.fetchAnnounced(ctx)
 	for rest := req.Extent; !rest.IsEmpty(); {
 		piece := block.Extent{Offset: rest.Offset, Length: min(rest.Length, pieceSize-rest.Offset%pieceSize)}
 		rest = block.Extent{Offset: piece.End(), Length: rest.End() - piece.End()}
@@ -202,6 +202,7 @@ func (f *openFile) hit(ctx context.Context, req blockio.ReadRequest, pages int64
 		return
 	}
 	f.w.counters.pageHits.Add(pages)
+	f.noteRead(req)
 	f.readAhead(ctx, req, req.Extent, readahead.Hit)
 }
 
@@ -216,9 +217,24 @@ type reader struct {
 	priority   admit.Priority
 	cachedOnly bool
 	forWorker  bool
-	replica    bool // it is kept as one
+	role       placement.Role
 	verify     bool
 	corrupt    int // damaged pages met
+}
+
+// fetchAnnounced starts to fetch what the client is about to ask for, so that it comes at the same time.
+func (r *reader) fetchAnnounced(ctx context.Context) {
+	if r.cachedOnly || r.t.Unsettled {
+		return
+	}
+	want := fetch.Pages{Ticket: r.t, Priority: r.priority, Role: r.role}
+	if e := r.req.Extent; r.req.Following > 0 {
+		e.Length += r.req.Following
+		r.w.prefetch(ctx, want, e.Intersect(r.geo.Block(r.geo.BlockOf(e.Offset))))
+	}
+	for _, e := range r.req.Ahead {
+		r.w.prefetch(ctx, want, e)
+	}
 }
 
 // piece serves the bytes e.
@@ -241,7 +257,7 @@ func (r *reader) piece(ctx context.Context, e block.Extent) error {
 // pinned serves e under one handle of the tier, and returns how many bytes it
 // served. The first try counts, and starts to fetch what comes behind e.
 func (r *reader) pinned(ctx context.Context, e block.Extent, firstTry bool) (int64, error) {
-	h, err := r.w.tier.Acquire(r.w.owners.FileOf(r.t, r.replica), e)
+	h, err := r.w.tier.Acquire(r.w.owners.FileOf(r.t, r.role), e)
 	if err != nil {
 		return 0, err
 	}
@@ -260,13 +276,13 @@ func (r *reader) pinned(ctx context.Context, e block.Extent, firstTry bool) (int
 	}
 	found := readahead.Hit
 	if missing > 0 {
-		if found, err = r.w.demand(ctx, fetch.Pages{Ticket: r.t, Handle: h, First: first, End: end, Priority: r.priority}); err != nil {
+		if found, err = r.w.demand(ctx, fetch.Pages{Ticket: r.t, Handle: h, First: first, End: end, Priority: r.priority, Role: r.role}); err != nil {
 			return 0, err
 		}
 	}
 	if firstTry && !r.forWorker {
 		next := block.Extent{Offset: e.End(), Length: pieceSize}.Intersect(r.req.Extent)
-		r.w.prefetch(ctx, fetch.Pages{Ticket: r.t, Priority: admit.ReadAhead}, r.replica, next)
+		r.w.prefetch(ctx, fetch.Pages{Ticket: r.t, Priority: admit.ReadAhead, Role: r.role}, next)
 		r.file.readAhead(ctx, r.req, e, found)
 	}
 	reached, err := r.walk(ctx, h, e)
@@ -318,7 +334,9 @@ func (r *reader) walk(ctx context.Context, h *tier.Handle, e block.Extent) (page
 		if r.cachedOnly {
 			return page, errs.NotCached
 		}
-		err := r.w.fetcher.Ensure(ctx, fetch.Pages{Ticket: r.t, Handle: h, First: page, End: end, Priority: r.priority})
+		want := fetch.Pages{Ticket: r.t, Handle: h, First: page, End: end, Priority: r.priority, Role: r.role}
+		sent, err := r.await(ctx, want, e)
+		page += sent
 		if _, bypass := errors.AsType[*fetch.BypassError](err); bypass {
 			// The space may be there for what comes behind this request's size.
 			for run = page + 1; run < min(end, page+r.w.fetcher.RequestPages()) && !h.Has(run); {
@@ -337,6 +355,18 @@ func (r *reader) walk(ctx context.Context, h *tier.Handle, e block.Extent) (page
 	return page, nil
 }
 
+// await waits for the first of the pages. It returns how many it has sent, of the bytes e, without the tier.
+func (r *reader) await(ctx context.Context, want fetch.Pages, e block.Extent) (sent int64, err error) {
+	if r.role != placement.Optional {
+		return 0, r.w.fetcher.Ensure(ctx, want)
+	}
+	return r.w.fetcher.Receive(ctx, want, e, sinkOf(r.to))
+}
+
+func sinkOf(to blockio.Responder) origin.SinkFunc {
+	return func(_ int64, data []byte) error { return to.Write(data) }
+}
+
 // dropped reports whether the tier has dropped a damaged page. The reader that finds the
 // damage gets Corrupt; later ones, and its own next attempt, get NotCached.
 func dropped(err error) bool {
@@ -350,9 +380,9 @@ func (r *reader) bypass(ctx context.Context, e block.Extent) error {
 		return errs.NotCached
 	}
 	to, bypassed := r.to, &r.w.counters.bypassedBytes // a closure over r would put every reader on the heap
-	if r.replica {
+	if r.role != placement.Owned {
 		req := origin.Request{Ticket: r.t, Extent: e, Priority: admit.NewSharedPriority(r.priority)}
-		n, err := r.w.peers.Relay(ctx, req, origin.SinkFunc(func(_ int64, data []byte) error { return to.Write(data) }))
+		n, err := r.w.peers.Relay(ctx, req, sinkOf(to))
 		if n > 0 {
 			tracing.From(ctx).Note(tracing.Peer)
 		}

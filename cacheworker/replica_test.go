@@ -3,7 +3,10 @@ package cacheworker
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -11,6 +14,8 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/internal/errs"
+	"millrace/internal/must"
+	"millrace/internal/vfs"
 )
 
 // place makes a placement of both workers known to both, in which other owns
@@ -153,5 +158,105 @@ func TestConnectedOwnerIsAskedWithoutAMaster(t *testing.T) {
 	elsewhere := &api.Holder{Id: string(p.other.w.ID()), Addresses: p.holder().GetAddresses()}
 	p.master.Set(func() { p.master.Holders = []*api.Holder{elsewhere} })
 	p.readReplica(p.put("second", 1000))
+	p.fetched(0, 0)
+}
+
+// readOptional reads the whole file as a client does that can go to the owner instead.
+func (p *pair) readOptional(tk *block.Ticket) error {
+	p.t.Helper()
+	got := make([]byte, tk.Length)
+	err := p.readWith(p.rig, tk, got, blockio.ReadOptions{Replica: true, Optional: true})
+	if err == nil && !slices.Equal(got, p.store.data(tk.Path)) {
+		p.t.Fatalf("%s: wrong bytes", tk.Path)
+	}
+	return err
+}
+
+func TestReplicaWithoutSpaceIsDeclined(t *testing.T) {
+	p := newPairOf(t, time.Minute, rigOptions{capacity: 16 * mib})
+	p.place(p.other)
+	kept, other := p.put("kept", 8*mib), p.put("other", 1000)
+	if _, err := p.descriptorWith(other, blockio.DescriptorOptions{Optional: true}); !errors.Is(err, errs.NotCached) {
+		t.Fatalf("a descriptor while there is space: %v", err)
+	}
+	must.OK(t, p.readOptional(kept))
+	must.Eventually(t, "the copy", func() bool { return p.holds(kept) })
+	_, err := p.descriptorWith(other, blockio.DescriptorOptions{Optional: true})
+	if read := p.readOptional(other); !errors.Is(err, errs.NoSpace) || !errors.Is(read, errs.NoSpace) {
+		t.Fatalf("a descriptor: %v; a read: %v", err, read)
+	}
+	must.OK(t, p.readOptional(kept))
+	if _, n := p.other.store.fetched(); n != kept.Length {
+		t.Errorf("the owner fetched %d bytes", n)
+	}
+}
+
+// stalledDisk holds back the writes of cached files until resume is closed.
+type stalledDisk struct {
+	vfs.FS
+
+	resume chan struct{}
+}
+
+type stalledFile struct {
+	vfs.File
+
+	resume chan struct{}
+}
+
+func (d stalledDisk) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
+	f, err := d.FS.OpenFile(name, flag, perm)
+	if err != nil || !strings.Contains(name, "/data/") {
+		return f, err
+	}
+	return stalledFile{f, d.resume}, nil
+}
+
+func (f stalledFile) WriteAt(p []byte, off int64) (int, error) {
+	<-f.resume
+	return f.File.WriteAt(p, off)
+}
+
+func TestReadersDoNotWaitForTheDisk(t *testing.T) {
+	disk := stalledDisk{vfs.OS(), make(chan struct{})}
+	p := newPairOf(t, time.Minute, rigOptions{disk: disk})
+	resume := sync.OnceFunc(func() { close(disk.resume) })
+	defer resume()
+	p.place(p.other)
+	tk := p.put("f", 9*mib+5)
+	must.OK(t, p.readOptional(tk))
+	must.OK(t, p.readOptional(tk))
+	p.had(10, 0, 0) // one request for each block
+
+	for i := 0; !errors.Is(p.readOptional(p.put(fmt.Sprint(i), 10)), errs.NoSpace); i++ {
+		if i == 1500 {
+			t.Fatal("the pages that wait for the disk have no bound")
+		}
+	}
+	resume()
+	must.Eventually(t, "the copy", func() bool { return p.holds(tk) && !p.w.fetcher.DropsReplicas() })
+	must.OK(t, p.readOptional(p.put("later", 10)))
+}
+
+func TestOwnerFetchesAllChunksAtOnce(t *testing.T) {
+	p := newPair(t)
+	p.place(p.other)
+	tk := p.put("f", 4*mib)
+	tk.BlockSize = block.DefaultBlockSize
+	tk.FileID = tk.Derive()
+	must.OK(t, p.readOptional(tk))
+	p.other.fetched(1, tk.Length)
+}
+
+func TestFailingDiskDeclinesReplicas(t *testing.T) {
+	disk := vfs.Faulty(vfs.OS())
+	p := newPairOf(t, time.Minute, rigOptions{disk: disk})
+	p.place(p.other)
+	disk.Set(vfs.Rule{Ops: []string{"write"}, Path: "/data/", Err: "ENOSPC"})
+	tk := p.put("f", mib)
+	must.OK(t, p.readOptional(tk))
+	must.Eventually(t, "a declined read", func() bool { return errors.Is(p.readOptional(tk), errs.NoSpace) })
+	disk.Set()
+	must.Eventually(t, "the copy", func() bool { return p.readOptional(tk) == nil && p.holds(tk) })
 	p.fetched(0, 0)
 }

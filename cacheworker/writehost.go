@@ -71,7 +71,7 @@ func (h *writeHost) AwaitHolders(ctx context.Context, r *api.AwaitHoldersRequest
 
 // file returns how a written version is kept: as a replica, unless this worker owns it.
 func (h *writeHost) file(t *block.Ticket) tier.File {
-	return h.w.owners.FileOf(t, h.w.owners.AsReplica(t, blockio.ReadRequest{Replica: true}))
+	return h.w.owners.FileOf(t, h.w.owners.RoleOf(t, blockio.ReadRequest{Replica: true}))
 }
 
 // Adopt implements writes.Host.

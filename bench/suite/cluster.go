@@ -33,6 +33,9 @@ func layouts() systems {
 	}
 }
 
+// fourOwners is for one file that fits on each host, but is above whole_file_limit.
+func fourOwners() system.System { return system.Layout{Workers: 4, CacheShare: 4}.Named("four-owners") }
+
 func layout(name string) system.System { return layouts()[slices.Index(Names(layouts()), name)] }
 
 // released is a layout as a baseline, so that a gain for one host does not raise the targets of several.
@@ -57,7 +60,7 @@ func clusterCold(s Sizes) []work.Row {
 			Name: "photos", Needs: distant(photos), Systems: layouts(), Work: work.InOrder(photos),
 			Targets: targets{score.Rate().BesideKey(score.Key{Row: "cat", System: baseline.Name}).AtLeast(0.6)},
 		},
-		{Name: "cat", Needs: distant(big), Systems: append(systems{farClient()}, all...), Work: work.InOrder(big), Targets: targets{cheap, timesClient(0.8).On(oneHost), once(big)}},
+		{Name: "cat", Needs: distant(big), Systems: append(systems{farClient(), fourOwners()}, all...), Work: work.InOrder(big), Targets: targets{cheap, timesClient(0.8).On(oneHost), once(big)}},
 		{Name: "epoch", Needs: distant(shuffled), Systems: all, Work: work.Epoch(shuffled), Targets: targets{cheap, once(shuffled)}},
 		{
 			Name: "model", Needs: byEight, Systems: systems{system.Layout{Workers: 8}.Named("eight-hosts")}, Work: work.InOrder(model),
@@ -73,10 +76,9 @@ func clusterCached(s Sizes) []work.Row {
 	thrice := func(d rig.Dataset, read work.Workload) work.Workload {
 		return work.Steps(work.Warm(d), work.Phase(first, read), work.DropCaches, work.Untimed(read), work.Phase(third, read))
 	}
-	// The few blocks of one file are spread too unevenly to fit into small caches. Here it fits on each
-	// host instead, but is above whole_file_limit.
+	// The few blocks of one file are spread too unevenly to fit into small caches.
 	forLarge := slices.Clone(all)
-	forLarge[slices.Index(Names(all), smallCaches)] = system.Layout{Workers: 4, CacheShare: 4}.Named("four-owners")
+	forLarge[slices.Index(Names(all), smallCaches)] = fourOwners()
 	remote := score.CPU().In(third).Beside(baseline.Name)
 	byGateway := distant(small)
 	byGateway.Gateway, byGateway.NoMount = true, true

@@ -79,6 +79,7 @@ func TestReplicas(t *testing.T) {
 	if n := c.sum(t, ufsBytes) - probed; n != count*size {
 		t.Errorf("%v bytes came from the under-store for three hosts, want %d", n, count*size)
 	}
+	c.awaitCached(t, 3*count*size)
 	through = c.sum(t, sent)
 	before, err := first.Metric(t.Context(), served)
 	must.OK(t, err)
@@ -120,6 +121,17 @@ func TestReplicas(t *testing.T) {
 	if n, err := first.Metric(t.Context(), ufsBytes); err != nil || n != own {
 		t.Errorf("with its owners dead, the under-store was asked for %v bytes: %v", n-own, err)
 	}
+}
+
+// awaitCached waits until all workers together have so many bytes. Readers do not wait for their copies.
+func (c *Cluster) awaitCached(t *testing.T, bytes float64) {
+	t.Helper()
+	must.OK(t, harness.Until(bounded(t), func() error {
+		if n := c.sum(t, "millrace_tier_cached_bytes"); n != bytes {
+			return fmt.Errorf("%v bytes are cached, want %v", n, bytes)
+		}
+		return nil
+	}))
 }
 
 // usage sums what is in the whole namespace.
@@ -188,6 +200,7 @@ func TestReplicasFollowTheirObjects(t *testing.T) {
 			}
 			must.OK(t, cl.Close())
 		}
+		c.awaitCached(t, 2*count*size)
 	}
 	readAll()
 	const cached, replicas = "millrace_tier_cached_bytes", "millrace_tier_replica_bytes"
@@ -226,4 +239,82 @@ func TestSpread(t *testing.T) {
 	if n := c.sum(t, "millrace_tier_cached_bytes"); n != count*size {
 		t.Errorf("%v bytes are cached, want each of %d once", n, count*size)
 	}
+}
+
+// TestDataLargerThanAHost: later epochs write nothing, and what has no copy does not pass the host's worker.
+func TestDataLargerThanAHost(t *testing.T) {
+	t.Parallel()
+	const count, size = 60, 256 << 10
+	c := start(t, 1, 3, func(cfg *Config) {
+		ofOwnHosts(cfg)
+		noHedges(cfg)
+		cfg.Cache, cfg.TierTOML = "64MiB", "replica_share = 0.03125" // 8 files
+	})
+	files := c.source(t, count, size, "ttl=100ms")
+	c.settled(t, files)
+	host := c.Workers()[0]
+	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.HostID = host.Name })
+	must.OK(t, err)
+	defer cl.Close()
+	epoch := func(askDescriptor bool) {
+		t.Helper()
+		for name := range files {
+			f, err := cl.Open(t.Context(), name)
+			must.OK(t, err)
+			if askDescriptor { // as a mount does
+				if d, err := f.FillDescriptor(t.Context()); !errors.Is(err, client.ErrNotCached) {
+					must.OK(t, err)
+					f.UseDescriptor(d)
+				}
+			}
+			must.OK(t, errors.Join(checkWhole(f, name, size), f.Close()))
+		}
+	}
+	epoch(true)
+	c.awaitCached(t, (count+8)*size)
+	for _, askDescriptor := range []bool{true, false, true} {
+		const relayed, declined = "millrace_worker_peer_read_bytes_total", "millrace_worker_replicas_declined_total"
+		r, d := c.sum(t, relayed), c.sum(t, declined)
+		epoch(askDescriptor)
+		if r, d = c.sum(t, relayed)-r, c.sum(t, declined)-d; r != 0 || d == 0 || d > count-8 {
+			t.Errorf("%v bytes went through the host's worker, which declined %v times", r, d)
+		}
+	}
+	if n := c.sum(t, "millrace_tier_evicted_bytes_total"); n != 0 {
+		t.Errorf("%v bytes were evicted", n)
+	}
+}
+
+// TestCopyOfASpreadFile: it is handed out like any other, counts once, and needs no owner.
+func TestCopyOfASpreadFile(t *testing.T) {
+	t.Parallel()
+	const name, size = "/f0000.bin", 66 << 20
+	c := start(t, 1, 3, func(cfg *Config) {
+		ofOwnHosts(cfg)
+		noHedges(cfg)
+		cfg.Cache, cfg.Env = "256MiB", append(cfg.Env, "MILLRACE_WORKER_PEER_TIMEOUT=1m")
+	})
+	c.settled(t, c.source(t, 1, size, "ttl=100ms", "block_size=4MiB"))
+	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.HostID = c.Workers()[0].Name })
+	must.OK(t, err)
+	defer cl.Close()
+	probed := c.sum(t, ufsBytes)
+	must.OK(t, readWhole(t.Context(), cl, name, size))
+	f, err := cl.Open(t.Context(), name)
+	must.OK(t, err)
+	defer f.Close()
+	must.OK(t, harness.Until(bounded(t), func() error {
+		d, err := f.Descriptor(t.Context())
+		if err == nil {
+			f.UseDescriptor(d)
+		}
+		return err
+	}))
+	if fetched, counted := c.sum(t, ufsBytes)-probed, c.usage(t).CachedBytes; fetched != size || counted != size {
+		t.Errorf("%v bytes were fetched and %d count as cached, want %d", fetched, counted, size)
+	}
+	for _, w := range c.Workers() {
+		w.Kill()
+	}
+	must.OK(t, checkWhole(f, name, size))
 }

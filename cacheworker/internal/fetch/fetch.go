@@ -11,6 +11,8 @@
 //   - Only whole pages are cached, and each is published as it arrives. A failed fetch leaves
 //     the pages before the failure and nothing else.
 //   - A bypass holds one chunk of memory for each reader at most.
+//   - The reader of an optional replica is served from memory before the pages are written
+//     ([Fetcher.Receive]). They are dropped if their fetch fails, or the disk is too far behind.
 package fetch
 
 import (
@@ -19,6 +21,8 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
@@ -42,8 +46,10 @@ type Config struct {
 type Fetcher struct {
 	Backlog Backlog
 
-	cfg  Config
-	pool *gopool.Pool
+	cfg         Config
+	pool        *gopool.Pool
+	unwritten   atomic.Int64              // pages of optional replicas that wait for the disk
+	writeFailed atomic.Pointer[time.Time] // when the tier last refused such a page
 
 	mu      sync.Mutex
 	stopped bool
@@ -64,7 +70,7 @@ var ErrStopping = errs.E(errs.Unavailable, "", "", errors.New("the worker is sto
 
 // ErrVanished says that a page has arrived in the tier but the caller's handle does not
 // see it, because the file was dropped after the handle was acquired. A new handle sees
-// the file as it is now.
+// the file as it is now. It is also the error if an optional replica's page was not written.
 var ErrVanished = errs.E(errs.Busy, "", "", errors.New("the file was dropped from the cache while it was read"))
 
 // BypassError says that the tier could not take or return a page: it has no space, a rule
@@ -85,6 +91,7 @@ type Pages struct {
 	Handle     *tier.Handle // pins them
 	First, End int64
 	Priority   admit.Priority
+	Role       placement.Role // as which Handle was acquired
 	// RequestSize is the most bytes of one fetch, if that is to be less than usual.
 	RequestSize int64
 }
@@ -96,13 +103,7 @@ func (f *Fetcher) Ensure(ctx context.Context, want Pages) error {
 	if fl == nil {
 		return err
 	}
-	if err := fl.wait(ctx, want.First); err != nil {
-		return err
-	}
-	if !want.Handle.Has(want.First) {
-		return ErrVanished
-	}
-	return nil
+	return fl.waitCached(ctx, want)
 }
 
 // Start begins fetches for the pages that are neither present nor in flight, and raises the
@@ -159,7 +160,10 @@ func (f *Fetcher) join(ctx context.Context, want Pages) (_ *inFlight, isNew bool
 	}
 	space, end := f.spaceAt(t.FileID, page, end)
 	fl := newInFlight(t, t.Geometry().PagesExtent(page, end), want.Priority)
-	fl.space = space
+	fl.space, fl.role = space, want.Role
+	if want.Role == placement.Optional {
+		fl.behind = newWriteBehind(page, end)
+	}
 	fl.req.Replica = h.Replica()
 	fl.req.OwnerFirst = space != nil && space.ownerFirst
 	fl.req.Untrusted = space == nil // a master has named the version of a load
@@ -179,15 +183,20 @@ func (f *Fetcher) launch(ctx context.Context, fl *inFlight, read func(context.Co
 	}
 	f.pool.Do(func() {
 		defer f.release(fl)
-		err := read(ctx, fl)
-		if err != nil && ctx.Err() != nil {
-			err = ErrStopping // or nobody waits for it any more
-		}
+		err := stopOr(ctx, read(ctx, fl))
 		f.mu.Lock()
 		remove(f.fetches, id, fl)
 		f.mu.Unlock()
 		fl.finish(err)
 	})
+}
+
+// stopOr returns the error of a fetch as its callers are to see it.
+func stopOr(ctx context.Context, err error) error {
+	if err != nil && ctx.Err() != nil {
+		return ErrStopping // or nobody waits for it any more
+	}
+	return err
 }
 
 // release gives up what a fetch held while it ran.

@@ -18,8 +18,13 @@ func (f *Fetcher) fill(ctx context.Context, fl *inFlight) error {
 		name = "fetch ahead"
 	}
 	ctx, span := tracing.StartShared(ctx, name, &fl.trace)
-	sink := cacheSink{f.cfg.Tier, f.cfg.Placement.FileOf(fl.req.Ticket, fl.req.Replica), fl}
-	err := f.readInto(ctx, sink)
+	sink := cacheSink{f.cfg.Tier, f.cfg.Placement.FileOf(fl.req.Ticket, fl.role), fl}
+	var err error
+	if fl.behind != nil {
+		err = f.readThenWrite(ctx, sink)
+	} else {
+		err = f.readInto(ctx, fl.req, sink)
+	}
 	span.End(err)
 	if err == nil && ahead {
 		// Pages that were read ahead count as used, or they would be evicted before their reader comes.
@@ -30,11 +35,11 @@ func (f *Fetcher) fill(ctx context.Context, fl *inFlight) error {
 	return err
 }
 
-func (f *Fetcher) readInto(ctx context.Context, sink cacheSink) error {
-	if err := f.cfg.Tier.Admits(tier.FileOf(sink.fl.req.Ticket), ""); err != nil {
+func (f *Fetcher) readInto(ctx context.Context, req origin.Request, sink origin.Sink) error {
+	if err := f.cfg.Tier.Admits(tier.FileOf(req.Ticket), ""); err != nil {
 		return &BypassError{err}
 	}
-	_, err := f.cfg.Origin.Read(ctx, sink.fl.req, sink)
+	_, err := f.cfg.Origin.Read(ctx, req, sink)
 	if _, unsettled := errors.AsType[*origin.UnsettledError](err); unsettled {
 		return &BypassError{err}
 	}

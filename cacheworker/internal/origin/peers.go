@@ -258,6 +258,7 @@ func (r *peerRead) readAt(ctx context.Context, b []byte, off int64) error {
 	if err != nil {
 		return err
 	}
+	o.Following = r.req.Extent.End() - off - int64(len(b)) // so that the owner fetches all chunks with one request
 	handle, err := conn.OpenRead(ctx, r.req.Ticket, b, off, o)
 	if err == nil {
 		r.conn, r.handle = conn, handle

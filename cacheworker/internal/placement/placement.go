@@ -101,22 +101,36 @@ func (v *View) NextOwned(t *block.Ticket, off int64) int64 {
 	return off
 }
 
-// AsReplica reports whether what a request brings is to be kept as a replica:
-// the client wants it here, and another worker owns it.
-func (v *View) AsReplica(t *block.Ticket, req blockio.ReadRequest) bool {
+// Role says as what a worker caches bytes.
+type Role uint8
+
+// The roles.
+const (
+	Owned    Role = iota
+	Replica       // another worker owns them, and the client wants them here too
+	Optional      // a replica that is kept only if the tier admits it
+)
+
+// RoleOf returns the role of what a request brings.
+func (v *View) RoleOf(t *block.Ticket, req blockio.ReadRequest) Role {
 	if !req.Replica || t.Unsettled {
-		return false
+		return Owned
 	}
-	owner := v.Owner(t, req.Extent.Offset)
-	return owner != "" && owner != v.self
+	switch owner := v.Owner(t, req.Extent.Offset); {
+	case owner == "" || owner == v.self:
+		return Owned
+	case req.Optional:
+		return Optional
+	}
+	return Replica
 }
 
 // FileOf returns the ticket's file as the tier is to cache it.
-func (v *View) FileOf(t *block.Ticket, replica bool) tier.File {
+func (v *View) FileOf(t *block.Ticket, role Role) tier.File {
 	f := tier.FileOf(t)
-	f.Replica = replica
-	if p := v.current.Load(); replica && p != nil {
-		f.Piecewise = !p.PlacesWhole(t.Length)
+	f.Replica, f.Optional = role != Owned, role == Optional
+	if p := v.current.Load(); f.Replica && p != nil {
+		f.Piecewise = !p.PlacesWhole(t.Length) && (role == Replica || t.Length > t.BlockSize)
 	}
 	return f
 }

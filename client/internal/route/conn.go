@@ -57,6 +57,7 @@ type dataConn struct {
 	hasFD      bool // it passes descriptors
 	hasInPlace bool // also of files that are still filling
 	hasOpenFD  bool // also of many files at once, without handles
+	mayDecline bool // the worker knows optional replicas
 
 	mu        sync.Mutex
 	handles   map[block.FileID]*handle

@@ -25,6 +25,12 @@ func (f *Reader) ServedBy() block.WorkerID {
 	return ""
 }
 
+// holders returns the workers that may have the whole file.
+func (f *Reader) holders(m *membership) []member {
+	key, n := block.Key{File: f.id}, f.router.cfg.Owners
+	return m.owners(key, f.size, max(n, m.servers(key, f.size)), never, f.mayKeepReplica(m))
+}
+
 // LocalOwner returns the first owner of the file that is on this host. It is "" if there is
 // none, or if the ticket has expired.
 func (f *Reader) LocalOwner(ctx context.Context) (block.WorkerID, error) {
@@ -32,7 +38,7 @@ func (f *Reader) LocalOwner(ctx context.Context) (block.WorkerID, error) {
 	if err != nil || Expired(f.Ticket(), time.Now()) {
 		return "", err
 	}
-	owners := f.owners(m, block.Key{File: f.id}, f.router.cfg.Owners, never)
+	owners := f.holders(m)
 	for i := range owners {
 		if f.router.workers.sameHost(&owners[i]) {
 			return owners[i].id, nil
@@ -55,14 +61,20 @@ func (f *Reader) Descriptor(ctx context.Context, until time.Time, o blockio.Desc
 	if err != nil {
 		return "", blockio.Passed{Err: err}
 	}
-	owners := f.owners(m, block.Key{File: f.id}, f.router.cfg.Owners, never)
+	owners := f.holders(m)
 	for i := range owners {
 		w := &owners[i]
 		if !f.router.workers.sameHost(w) {
 			continue
 		}
 		o.Fill = o.Fill && i == 0 && !w.replica
-		if p := f.router.workers.descriptor(ctx, w, t, o); !errors.Is(p.Err, errNoDescriptors) {
+		o.Optional = w.replica && f.size <= smallFile && f.choice.Load() == nil // saves the first read a request
+		p := f.router.workers.descriptor(ctx, w, t, o)
+		if o.Optional && errors.Is(p.Err, errs.NoSpace) {
+			f.noteDeclined()
+			p.Err = errDeclined
+		}
+		if !errors.Is(p.Err, errNoDescriptors) {
 			return w.id, p
 		}
 	}

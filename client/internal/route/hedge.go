@@ -89,7 +89,7 @@ func (h *hedge) late(ctx context.Context) {
 		return
 	}
 	r := h.read.f.router
-	to, epoch, overdrawn := h.next()
+	to, m, overdrawn := h.next()
 	if to == nil {
 		if len(h.rivals) > 0 && h.inFlight == 0 && time.Since(h.read.began) >= silentAfter && r.workers.silent(h.read.from.id) {
 			h.abandon(errSilent) // the others may do better when they are asked anew
@@ -115,7 +115,7 @@ func (h *hedge) late(ctx context.Context) {
 	h.mu.Unlock()
 
 	if v.from, v.err = r.workers.get(to); v.err == nil {
-		v.err = r.workers.readAt(ctx, v.from, v.t, &Piece{Offset: v.off, Buf: v.p}, epoch, to.replica)
+		v.err = r.workers.readAt(ctx, v.from, v.t, &Piece{Offset: v.off, Buf: v.p}, m, to)
 	}
 	h.mu.Lock()
 	h.inFlight--
@@ -138,11 +138,11 @@ func (h *hedge) late(ctx context.Context) {
 // The hedge is free if the last worker is not expected to answer. If one is silent, it is
 // free too, and may go beyond Config.Owners and to an unhealthy worker. The same goes after
 // maxHedgeDelay, but then the budget is overdrawn.
-func (h *hedge) next() (to *member, epoch uint64, overdrawn bool) {
+func (h *hedge) next() (to *member, _ *membership, overdrawn bool) {
 	r := h.read.f.router
 	m, _ := r.members.now()
 	if m == nil || len(h.rivals) == maxRivals {
-		return nil, 0, false
+		return nil, nil, false
 	}
 	n, silent := r.cfg.Owners, r.workers.silent(h.read.from.id)
 	for _, v := range h.rivals {
@@ -155,15 +155,15 @@ func (h *hedge) next() (to *member, epoch uint64, overdrawn bool) {
 	last, began := h.last()
 	to = h.another(m, n)
 	if to != nil && (silent || r.expected(m, to.id) && (!r.expected(m, last) || r.hedges.spend())) {
-		return to, m.placement.Epoch, false
+		return to, m, false
 	}
 	if time.Since(began) < maxHedgeDelay {
-		return nil, 0, false
+		return nil, nil, false
 	}
 	if to = h.another(m, further); to == nil || !r.hedges.overdraw() {
-		return nil, 0, false
+		return nil, nil, false
 	}
-	return to, m.placement.Epoch, true
+	return to, m, true
 }
 
 // another returns the best of a block's first n owners that was not asked yet;

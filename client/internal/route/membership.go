@@ -24,6 +24,8 @@ type member struct {
 	here   bool   // it is on this host, and its socket can be seen
 	// replica says that it is to keep a replica of what it is asked for.
 	replica bool
+	// optional says that it keeps this host's copy of the file, and may decline to.
+	optional bool
 }
 
 // healthy reports whether the masters expect the worker to answer.
@@ -49,7 +51,8 @@ type membership struct {
 	hot       map[block.Key]int // how many workers serve each hot unit of placement
 	hotUntil  time.Time         // when hot expires
 
-	leastWeight uint64 // in the placement
+	leastWeight           uint64 // in the placement
+	anyHere, anyElsewhere bool   // where there are workers
 }
 
 func membershipOf(m *api.Membership) *membership {
@@ -75,41 +78,26 @@ func membershipOf(m *api.Membership) *membership {
 func (m *membership) find(local func(*member) bool) {
 	for id, w := range m.members {
 		if w.here = local(&w); w.here {
-			m.members[id] = w
+			m.members[id], m.anyHere = w, true
+		} else {
+			m.anyElsewhere = true
 		}
 	}
 }
 
 // owners returns the workers to ask for a block, best first: its owners in the order of
-// placement, the healthy ones before the others. With keep, if the first owner is on another
-// host, the best worker of this host comes before them all, to keep a replica.
+// placement, the healthy ones before the others. With keep, the worker that keeps this host's copy of
+// the file comes before them all.
 func (m *membership) owners(k block.Key, length int64, n int, tripped func(block.WorkerID) bool, keep bool) []member {
-	most := n
-	if keep {
-		most = max(n, len(m.placement.Workers))
-	}
-	ids := m.placement.Owners(k, length, most)
 	list := make([]member, 0, n+1)
-	for _, id := range ids[:min(n, len(ids))] {
+	for _, id := range m.placement.Owners(k, length, n) {
 		if w, ok := m.members[id]; ok {
 			list = append(list, w)
 		}
 	}
 	slices.SortStableFunc(list, func(a, b member) int { return a.rank(tripped) - b.rank(tripped) })
-	if !keep {
-		return list
-	}
-	for i, id := range ids {
-		w, ok := m.members[id]
-		switch {
-		case !ok || !w.here:
-		case i == 0:
-			return list
-		case w.rank(tripped) == 0:
-			list = slices.DeleteFunc(list, func(o member) bool { return o.id == id })
-			w.replica = true
-			return slices.Insert(list, 0, w)
-		}
+	if keep {
+		return m.withKeeper(list, k, length, tripped)
 	}
 	return list
 }

@@ -68,7 +68,7 @@ func (f *Reader) firstWorker(replica bool) (_ member, ok bool) {
 	if m == nil {
 		return member{}, false
 	}
-	owners := m.owners(block.Key{File: f.id}, f.size, f.router.cfg.Owners, f.router.workers.tripped, replica && f.keepsReplica(m))
+	owners := m.owners(block.Key{File: f.id}, f.size, f.router.cfg.Owners, f.router.workers.tripped, replica && f.mayKeepReplica(m))
 	if len(owners) == 0 {
 		return member{}, false
 	}

@@ -37,6 +37,8 @@ type Reader struct {
 	ticket   atomic.Pointer[block.Ticket]
 	renewed  atomic.Int64 // when a renewal was last tried, by the router's clock
 	replaced atomic.Bool  // the path has another version, so renewals have stopped
+
+	declinedUntil atomic.Int64 // by the router's clock; see declinedFor
 }
 
 // Init makes f a reader of v. It is no constructor, so that a Reader can be part of an
@@ -73,8 +75,9 @@ func (f *Reader) ReadPiece(ctx context.Context, until time.Time, r *Piece) error
 	var first, said error
 	var by block.WorkerID
 	if m != nil && !renewalDue(t, time.Now()) {
-		if w := f.firstChoice(m, f.key(r)); w != nil && f.router.workers.worthTrying(w.id) {
-			if first = f.try(ctx, until, w, t, r, m); first == nil {
+		var w *member
+		if w, first = f.tryFirst(ctx, until, t, r, m); w != nil {
+			if first == nil {
 				return nil
 			}
 			if ctx.Err() == nil && !Retryable(first) && !ticketRefused(first, t) {
@@ -97,6 +100,21 @@ func (f *Reader) ReadPiece(ctx context.Context, until time.Time, r *Piece) error
 	return f.readWithRetries(budget, until, r, false, said)
 }
 
+// tryFirst reads from the first choice, and from the new one if that declines. It returns the worker
+// whose outcome it reports; nil if none was worth trying.
+func (f *Reader) tryFirst(ctx context.Context, until time.Time, t *block.Ticket, r *Piece, m *membership) (*member, error) {
+	for range 2 {
+		w := f.firstChoice(m, f.key(r))
+		if w == nil || !f.router.workers.worthTrying(w.id) {
+			break
+		}
+		if err := f.try(ctx, until, w, t, r, m); !errors.Is(err, errDeclined) {
+			return w, err
+		}
+	}
+	return nil, nil //nolint:nilnil // see above
+}
+
 // choice caches which worker the reads of a block try first.
 type choice struct {
 	at    *membership
@@ -106,21 +124,16 @@ type choice struct {
 }
 
 // owners returns the workers to ask for a block, best first. These are its first n owners.
-// Before them comes the worker of this host that keeps a replica of a file that is placed
-// whole, or else one of the servers of a hot block.
+// Before them comes the worker of this host that keeps a replica, unless it has just declined,
+// or else one of the servers of a hot block.
 func (f *Reader) owners(m *membership, key block.Key, n int, tripped func(block.WorkerID) bool) []member {
 	unsettled := f.ticket.Load().Unsettled
 	servers := m.servers(key, f.size)
-	list := m.owners(key, f.size, max(n, servers), tripped, f.keepsReplica(m))
-	if servers < 2 || unsettled || len(list) == 0 || list[0].replica {
+	list := m.owners(key, f.size, max(n, servers), tripped, f.mayKeepReplica(m) && f.declinedLeft() == 0)
+	if servers < 2 || unsettled || len(list) == 0 || list[0].optional {
 		return list
 	}
 	return m.spread(list, key, f.size, tripped)
-}
-
-// keepsReplica reports whether a host that reads the file is to keep a replica.
-func (f *Reader) keepsReplica(m *membership) bool {
-	return !f.spread && !f.ticket.Load().Unsettled && m.placement.PlacesWhole(f.size)
 }
 
 // firstChoice returns the worker to ask first for a block; nil if that one is unhealthy.
@@ -131,6 +144,9 @@ func (f *Reader) firstChoice(m *membership, key block.Key) *member {
 	r := &choice{at: m, index: key.Index}
 	if m.servers(key, f.size) > 1 {
 		r.until = m.hotUntil
+	}
+	if left := f.declinedLeft(); left > 0 {
+		r.until = time.Now().Add(left)
 	}
 	if owners := f.owners(m, key, f.router.cfg.Owners, never); len(owners) > 0 && owners[0].healthy() {
 		r.to = &owners[0]
@@ -235,7 +251,10 @@ func (f *Reader) try(ctx context.Context, until time.Time, w *member, t *block.T
 	if len(m.placement.Workers) > 1 {
 		h = startHedge(ctx, cancel, hedgedRead{f: f, from: x, t: t, key: f.key(r), p: r.Buf, off: r.Offset, began: began}, until)
 	}
-	err = f.router.workers.readAt(attempt, x, t, r, m.placement.Epoch, w.replica)
+	err = f.router.workers.readAt(attempt, x, t, r, m, w)
+	if errors.Is(err, errDeclined) {
+		f.noteDeclined()
+	}
 	if h != nil {
 		err = h.finish(attempt, err)
 	}

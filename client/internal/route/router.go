@@ -7,6 +7,9 @@
 // breaker opens and the next owner is asked, which reads through to the under-store. If it
 // is slower than it used to be, the read is hedged: the next owner is asked as well.
 //
+// The worker of this host may decline to keep a replica (replica.go). That is no failure: the open
+// file is read from the owners, and the worker is asked again a second later.
+//
 // Invariants:
 //   - A Reader reads one version. Its ticket is only replaced by one for the same file ID.
 //   - A read that succeeds at its first worker asks no master.

@@ -175,16 +175,18 @@ func (w *Worker) close() {
 	}
 }
 
-// readAt reads from the worker x, on one of its connections. With replica, x is
-// to keep a replica.
-func (w *workers) readAt(ctx context.Context, x *Worker, t *block.Ticket, r *Piece, epoch uint64, replica bool) error {
+// readAt reads from the worker x, on one of its connections, in the role that m has given it.
+func (w *workers) readAt(ctx context.Context, x *Worker, t *block.Ticket, r *Piece, m *membership, role *member) error {
 	err := w.tokens.withRenewal(ctx, func() error {
 		began := time.Now()
 		c, err := x.slot(t).get(ctx, w, &x.member)
 		if err != nil {
 			return err
 		}
-		o := blockio.ReadOptions{Priority: blockio.PriorityRead, PlacementEpoch: epoch, Replica: replica}
+		if role.optional && role.replica && !c.mayDecline && !m.placement.PlacesWhole(t.Length) {
+			return errDeclined // an earlier release would keep all blocks as its own
+		}
+		o := blockio.ReadOptions{Priority: blockio.PriorityRead, PlacementEpoch: m.placement.Epoch, Replica: role.replica, Optional: role.optional}
 		if r.Worker == x.id && c.hasInPlace {
 			r.InPlace, err = c.readInPlace(ctx, t, r, o)
 		} else {
@@ -195,6 +197,10 @@ func (w *workers) readAt(ctx context.Context, x *Worker, t *block.Ticket, r *Pie
 		}
 		return err
 	})
+	if role.optional && (errors.Is(err, errs.NoSpace) || errors.Is(err, errDeclined)) {
+		x.record(ctx, nil)
+		return errDeclined
+	}
 	x.record(ctx, err)
 	return err
 }
@@ -249,6 +255,7 @@ func (w *workers) dial(ctx context.Context, m *member) (*dataConn, error) {
 	d.write, d.describe, d.prefetch = c.Write, c.Describe, c.Prefetch
 	d.hasFD = c.Hello().Features&blockio.FeatureFD != 0
 	d.hasOpenFD = c.Hello().Features&blockio.FeatureOpenFD != 0
+	d.mayDecline = c.Hello().Features&blockio.FeaturePrefetch != 0
 	d.hasInPlace = c.Hello().Features&blockio.FeatureInPlace != 0
 	if c.Hello().Features&blockio.FeaturePass != 0 {
 		d.sent.send, d.sent.turn = c.ShowPass, make(chan struct{}, 1)
@@ -326,6 +333,6 @@ func Retryable(err error) bool {
 	case errs.Unavailable, errs.Timeout, errs.Canceled, errs.Throttled, errs.Corrupt, errs.NoSpace, errs.Busy, errs.Internal, errs.Unknown:
 		return true
 	default:
-		return errors.Is(err, errRejected)
+		return errors.Is(err, errRejected) || errors.Is(err, errDeclined)
 	}
 }

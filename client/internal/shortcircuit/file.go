@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"millrace/blockio"
+	"millrace/internal/errs"
 )
 
 // MinLend is the shortest read that is worth leaving in a local file. From there on, the
@@ -44,6 +45,9 @@ func (f *File) Close() {
 	f.closed.Store(true)
 	f.dropWhole()
 	f.dropPartial()
+	if f.copied.Load() && f.remote.Size() > smallFile && errors.Is(f.cache.refused(f.remote.ID()), errs.NotCached) {
+		f.cache.refusals.Remove(f.remote.ID()) // these reads may have completed it
+	}
 }
 
 // HasDescriptor reports whether reads are served from a descriptor.

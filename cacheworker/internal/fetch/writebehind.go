@@ -1,0 +1,138 @@
+package fetch
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"millrace/block"
+	"millrace/cacheworker/internal/bufpool"
+	"millrace/cacheworker/internal/origin"
+)
+
+// maxUnwritten bounds the pages that have been received and wait for the disk. Further ones are dropped.
+const maxUnwritten = 256 << 20 / block.PageSize
+
+// failurePause is how long a failed write is expected to repeat itself. Recalling the descriptors that
+// block an eviction takes as long.
+const failurePause = time.Second
+
+// DiskLags reports whether optional replicas arrive faster than they are written. Their read-ahead should
+// pause, since it might be dropped before its reader comes.
+func (f *Fetcher) DiskLags() bool { return f.unwritten.Load() >= maxUnwritten/4 }
+
+// DropsReplicas reports whether the pages of an optional replica would probably not be written now.
+func (f *Fetcher) DropsReplicas() bool {
+	failed := f.writeFailed.Load()
+	return f.unwritten.Load() >= maxUnwritten || failed != nil && time.Since(*failed) < failurePause
+}
+
+// writeBehind holds the pages of an optional replica's fetch, and serves them until they are in the tier.
+type writeBehind struct {
+	received progress
+	first    int64
+	pages    []*[block.PageSize]byte // each is set before it is published
+	refs     atomic.Int32            // its readers and its fetch
+}
+
+func newWriteBehind(first, end int64) *writeBehind {
+	b := &writeBehind{first: first, pages: make([]*[block.PageSize]byte, end-first)}
+	b.refs.Store(1)
+	return b
+}
+
+func (b *writeBehind) write(off int64, data []byte) error {
+	page, buf := off/block.PageSize, bufpool.Pages.Get()
+	copy(buf[:], data)
+	b.pages[page-b.first] = buf
+	b.received.publish(page + 1)
+	return nil
+}
+
+// ref adds a reader, unless the pages are gone.
+func (b *writeBehind) ref() bool {
+	for n := b.refs.Load(); n > 0; n = b.refs.Load() {
+		if b.refs.CompareAndSwap(n, n+1) {
+			return true
+		}
+	}
+	return false
+}
+
+func (b *writeBehind) unref() {
+	if b.refs.Add(-1) > 0 {
+		return
+	}
+	for _, buf := range b.pages {
+		if buf != nil {
+			bufpool.Pages.Put(buf)
+		}
+	}
+}
+
+// copyTo passes the bytes e to w as their pages arrive, and returns how many pages it has passed.
+func (b *writeBehind) copyTo(ctx context.Context, geo block.Geometry, e block.Extent, w origin.Writer) (int64, error) {
+	first, end := geo.PageRange(e)
+	for page := first; page < end; page++ {
+		err := b.received.wait(ctx, page)
+		if part := geo.Page(page).Intersect(e); err == nil {
+			err = w.Write(part.Offset, b.pages[page-b.first][part.Offset%block.PageSize:][:part.Length])
+		}
+		if err != nil {
+			return page - first, err
+		}
+	}
+	return end - first, nil
+}
+
+// Receive is Ensure for a reader that need not wait for the disk. If the pages are on their way through
+// memory, it passes their bytes within e to w, and returns how many pages those were.
+func (f *Fetcher) Receive(ctx context.Context, want Pages, e block.Extent, w origin.Writer) (pages int64, err error) {
+	fl, _, err := f.join(ctx, want)
+	if fl == nil {
+		return 0, err
+	}
+	if fl.behind == nil || !fl.behind.ref() {
+		return 0, fl.waitCached(ctx, want)
+	}
+	defer fl.behind.unref()
+	geo := want.Ticket.Geometry()
+	return fl.behind.copyTo(ctx, geo, geo.PagesExtent(want.First, min(want.End, fl.end)).Intersect(e), w)
+}
+
+// readThenWrite receives a fetch into memory, and then writes it to the tier. It is no error if the tier
+// does not take it.
+func (f *Fetcher) readThenWrite(ctx context.Context, sink cacheSink) error {
+	b, req := sink.fl.behind, sink.fl.req
+	defer b.unref()
+	// The first handle of a file decides that it is a replica, and the reader's ends before the write.
+	if h, err := f.cfg.Tier.Acquire(sink.file, block.Extent{}); err == nil {
+		defer h.Release()
+	}
+	err := f.readInto(ctx, req, origin.SinkFunc(b.write))
+	b.received.finish(stopOr(ctx, err))
+	if err != nil {
+		return err
+	}
+	f.writeOut(ctx, sink)
+	return nil
+}
+
+// writeOut writes the received pages of a fetch. The tier counts and logs why that fails.
+func (f *Fetcher) writeOut(ctx context.Context, sink cacheSink) {
+	b, req := sink.fl.behind, sink.fl.req
+	pages := int64(len(b.pages))
+	defer f.unwritten.Add(-pages)
+	if before := f.unwritten.Add(pages) - pages; before >= maxUnwritten {
+		return
+	}
+	w, err := sink.Open(req.Extent)
+	if err == nil {
+		defer w.Close()
+		_, err = b.copyTo(ctx, req.Ticket.Geometry(), req.Extent, w)
+	}
+	if err != nil && !errors.Is(err, origin.ErrPresent) {
+		f.writeFailed.Store(new(time.Now()))
+	}
+}

@@ -1,0 +1,61 @@
+package route
+
+import (
+	"path/filepath"
+	"testing"
+	"time"
+
+	"millrace/api"
+	"millrace/block"
+	"millrace/client/internal/workertest"
+	"millrace/internal/errs"
+)
+
+func TestOneWorkerKeepsAllBlocks(t *testing.T) {
+	m, key, order := hotCluster(99, 0, 0)
+	m.find(func(w *member) bool { return w.id == order[1] || w.id == order[3] })
+	keeper := m.owners(key, 100, 2, never, true)[0].id
+	for i := range uint32(50) {
+		key := block.Key{Index: i}
+		first, owner := m.owners(key, 100, 2, never, true)[0], m.placement.Owners(key, 100, 1)[0]
+		if first.id != keeper || !first.here || !first.optional || first.replica != (owner != keeper) {
+			t.Fatalf("block %d of %s is read from %+v, others from %s", i, owner, first, keeper)
+		}
+	}
+}
+
+// besideWorker returns a router on the host of a worker that is the last choice for a file.
+func besideWorker(t *testing.T, c *cluster, tk *block.Ticket) (*Router, *workertest.Worker) {
+	t.Helper()
+	i := c.owner(tk, 0, len(c.workers)-1)
+	c.stops[i]()
+	local := c.workers[i]
+	local.BootID = "here"
+	local.Serve(t, "", filepath.Join(t.TempDir(), "s"))
+	c.announce()
+	return c.dial(t, func(cfg *Config) { cfg.HostID = local.BootID }), local
+}
+
+func TestDeclinedReadsGoToTheOwner(t *testing.T) {
+	c := newCluster(t, 3)
+	tk := c.master.addFile("/x", "1", 1000, 1<<20, time.Time{})
+	r, local := besideWorker(t, c, tk)
+	local.FailWith(func(*block.Ticket, block.Extent) error { return errs.NoSpace })
+	for range 20 {
+		check(t, open(t, r, "/x"), workertest.BytesOf(tk), 0, 1000)
+	}
+	if asked, served := local.Reads.Load(), c.workers[c.owner(tk, 0, 0)].Reads.Load(); asked != 20 || served != 20 || r.workers.tripped(local.ID) {
+		t.Errorf("%d reads were declined and %d served; circuit breaker open: %v", asked, served, r.workers.tripped(local.ID))
+	}
+}
+
+func TestEarlierWorkerCopiesNoSpreadFile(t *testing.T) {
+	c := newCluster(t, 3)
+	c.master.tell(func(m *api.Membership) { m.Placement.WholeFileLimit = 1 })
+	tk := c.master.addFile("/x", "1", 1000, 1<<20, time.Time{})
+	r, local := besideWorker(t, c, tk)
+	check(t, open(t, r, "/x"), workertest.BytesOf(tk), 0, 1000)
+	if n := local.Reads.Load(); n != 0 {
+		t.Errorf("a worker that cannot decline got %d reads", n)
+	}
+}
