@@ -288,3 +288,11 @@ func TestDamage(t *testing.T) {
 	must.OK(t, errors.Join(err, f.Close()))
 	wantKind(t, "a later format", all[1].read(t, s), errs.Unsupported)
 }
+
+func TestCreateWithoutADirectoryIsNoDamage(t *testing.T) {
+	t.Parallel()
+	faulty := vfs.Faulty(newDisk(), vfs.Rule{Ops: []string{"open"}, Path: ".seg", Err: "ENOENT"})
+	if _, err := segment.NewStore(faulty, dir).Create(1, 1, false); err == nil || errors.Is(err, errs.Corrupt) {
+		t.Errorf("create: %v", err)
+	}
+}

@@ -89,6 +89,9 @@ func (s *Store) Create(segment, id uint64, compaction bool) (*Writer, error) {
 	}
 	losses := s.losses.Load()
 	f, err := s.fs.OpenFile(s.name(id), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if errors.Is(err, fs.ErrNotExist) { // not Corrupt, which a repair takes for damage of its source
+		err = errors.New("its directory has gone")
+	}
 	if err != nil {
 		return nil, diskError(op, s.name(id), err)
 	}
