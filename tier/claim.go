@@ -182,6 +182,11 @@ func (c *Claim) Release() {
 		}
 		slot.few = nil
 		cs.held.And(^c.bit())
+		for i := range cs.slots { // a search may find something now
+			for _, other := range cs.slots[i].holders {
+				clear(other.vain)
+			}
+		}
 	}
 }
 
