@@ -160,7 +160,9 @@ func (r *Reservation) chargeTo(d *dir, reserve func(bytes, inodes int64) error) 
 			u.state.Or(unitReplica)
 			share -= d.replicaCharge(u)
 		})
-		p.dirIndex = d.num
+		if p.dirIndex == noDir { // afterwards it is read without the lock
+			p.dirIndex = d.num
+		}
 		err = r.keep(d)
 	}
 	p.mu.Unlock()
