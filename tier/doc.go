@@ -31,7 +31,7 @@
 // An optional replica must earn its place (admission.go). It takes free space. Beyond that, the span of its
 // last three reads (history.go) is compared with how long the next victims have been idle (victims.go). In
 // three epochs every victim was read too, so nothing is replaced, however long an epoch takes. A frequency
-// sketch would need its ageing tuned to that length, and would take chance for popularity where each host
+// sketch would need its aging tuned to that length, and would take chance for popularity where each host
 // reads a random part of the data.
 //
 // The files of an under-store mount that was removed can be marked to be evicted first
