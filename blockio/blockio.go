@@ -94,7 +94,7 @@ type ReadRequest struct {
 
 // Prompt is a File that can answer reads of what is in memory without waiting.
 // They are answered where frames are received: that wakes nobody, and many
-// small answers leave with one system call. So its methods must not wait, for
+// small answers leave with one system call. So its methods and Close must not wait, for
 // a disk, a lock that is held long or another machine; the peer alone they may
 // wait for. When one returns false it has done nothing, and Read is called.
 // ctx is as in Read.
@@ -124,7 +124,7 @@ type DescriptorOptions struct {
 	// that takes no longer than the question may.
 	Fill bool
 	// Optional says that without a descriptor, the file is read as an optional replica. If that read would
-	// be declined, the error is errs.NoSpace. Like Fill, it is for one file alone.
+	// be declined, the error is errs.NoSpace.
 	Optional bool
 }
 

@@ -42,6 +42,12 @@
 // computes the checksums of pages as they arrive, and one that writes what the
 // kernel did not take at once; Close waits for both.
 //
+// # Packets
+//
+// Packets and wake-ups cost more than the bytes of a small file. So a CLOSE travels
+// with the next request, an END shares the last packet of its bytes (TCP_CORK), and
+// a client sleeps until much of a large frame has arrived (SO_RCVLOWAT).
+//
 // # Invariants
 //
 //   - An access token is sent and accepted only by TLS or on a Unix socket.

@@ -35,6 +35,9 @@ type frameReader struct {
 	// ahead is how much one read may put there: all that has room, or little
 	// while large frames come.
 	ahead int
+	// lowWater is how many bytes wake the reader, which else wakes for each packet of a large frame.
+	// Before a read it is never more than the frame has left.
+	lowWater tcpOption
 
 	// One read from raw: the n bytes for k that its frame still has, and what
 	// follows to buf, which is empty; or what arrives to buf[w:].
@@ -51,11 +54,17 @@ func newFrameReader(nc net.Conn, descriptors int) *frameReader {
 	f := &frameReader{nc: nc, raw: rawConn(nc), buf: make([]byte, clientBufferSize), ahead: clientBufferSize}
 	_, f.in.local = nc.(*net.UnixConn)
 	f.in.most = descriptors
+	f.lowWater.init(nc, unix.SOL_SOCKET, unix.SO_RCVLOWAT)
 	f.toCall = func(fd uintptr) bool {
-		f.got, f.err = f.k.receive(&f.in, int(fd), f.n, f.buf[:aheadOfDirect])
-		return !errors.Is(f.err, unix.EAGAIN)
+		f.lowWater.set(min(f.n, f.lowWater.value))
+		if f.got, f.err = f.k.receive(&f.in, int(fd), f.n, f.buf[:aheadOfDirect]); !errors.Is(f.err, unix.EAGAIN) {
+			return true
+		}
+		f.lowWater.set(min(f.n, directAtOnce))
+		return false
 	}
 	f.toBuffer = func(fd uintptr) bool {
+		f.lowWater.set(0)
 		f.got, f.err = f.in.read(int(fd), f.space(), nil)
 		return !errors.Is(f.err, unix.EAGAIN)
 	}
@@ -130,6 +139,7 @@ func (f *frameReader) space() []byte { return f.buf[f.w:min(f.w+f.ahead, len(f.b
 
 // deliver reads the n bytes of a DATA frame's payload to the call.
 func (f *frameReader) deliver(k *call, n int) error {
+	large := f.raw != nil && n >= clientBufferSize
 	for n > 0 {
 		if have := min(n, f.w-f.r); have > 0 {
 			k.take(f.buf[f.r : f.r+have])
@@ -154,6 +164,9 @@ func (f *frameReader) deliver(k *call, n int) error {
 			}
 		}
 		f.r, f.w, f.ahead = 0, 0, clientBufferSize
+		if large && n < directSize { // only its tail
+			f.ahead = n + aheadOfDirect
+		}
 		if err := f.fill(); err != nil {
 			return noEOF(err)
 		}

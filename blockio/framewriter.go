@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"millrace/internal/errs"
 )
 
@@ -33,12 +35,14 @@ type frameWriter struct {
 	deadline time.Time
 	err      error
 	file     fileSend
+	cork     tcpOption // 1 while an END is to join the last packet
 }
 
 func newFrameWriter(conn net.Conn, timeout time.Duration, sent func(int64)) *frameWriter {
 	w := &frameWriter{conn: conn, raw: rawConn(conn), timeout: timeout, sent: sent, buf: make([]byte, 0, outBufferSize)}
 	w.turns.init()
 	w.file.init()
+	w.cork.init(conn, unix.IPPROTO_TCP, unix.TCP_CORK)
 	return w
 }
 
@@ -169,6 +173,7 @@ func (w *frameWriter) flush(more []byte) error {
 		w.vec = append(w.vec, more)
 	}
 	n, err := w.vec.WriteTo(w.conn)
+	w.cork.set(0)
 	w.room = [2][]byte{} // forget the caller's bytes
 	w.buf = w.buf[:0]
 	w.sent(n)

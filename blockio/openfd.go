@@ -198,9 +198,8 @@ func (c *Conn) openFD(ctx context.Context, tickets []*block.Ticket, payload []by
 		k.lengths[i] = t.Length
 	}
 	head := header{Op: opOpenFD, Priority: o.Priority, Block: noBlock, Length: uint32(len(payload))}
-	if len(tickets) == 1 {
-		head.Flags = o.flags()
-	}
+	o.Fill = o.Fill && len(tickets) == 1
+	head.Flags = o.flags()
 	if err := c.do(ctx, "pass a descriptor", k, &head, payload); err != nil {
 		return nil, err
 	}

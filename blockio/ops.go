@@ -119,14 +119,15 @@ func appendTicket(b []byte, t *block.Ticket) ([]byte, error) {
 }
 
 // CloseHandle gives a handle back and returns at once. Reads under way end as
-// if it were open; unknown handles are ignored.
+// if it were open; unknown handles are ignored. The server learns of it with the next
+// request, or after a moment.
 func (c *Conn) CloseHandle(handle uint32) {
 	c.mu.Lock()
 	_, open := c.lengths[handle]
 	delete(c.lengths, handle)
 	c.mu.Unlock()
 	if open {
-		c.out.send(&header{Op: opClose, Handle: handle, Block: noBlock}, nil)
+		c.out.sendLater(&header{Op: opClose, Handle: handle, Block: noBlock})
 	}
 }
 

@@ -130,6 +130,18 @@ func (r *request) runNow() bool {
 	return true
 }
 
+// closeNow does a CLOSE that cannot wait for anything.
+func (r *request) closeNow() bool {
+	if r.head.Op != opClose || r.handle == nil {
+		return false
+	}
+	_, prompt := r.handle.file.(Prompt)
+	if prompt {
+		r.run()
+	}
+	return prompt
+}
+
 // readNow is runNow for few bytes.
 func (r *request) readNow(f Prompt, e block.Extent) bool {
 	page := e.Offset / block.PageSize
@@ -335,7 +347,8 @@ func (r *request) SendFile(f FileSection, off, n int64) error {
 	}
 	for n > 0 {
 		k := min(n, MaxDataFrame)
-		if err := r.conn.out.dataFile(r.head.Priority, &h, f, off, int(k)); err != nil {
+		last := k == n && r.written == r.allowed && len(r.ranges) == 1
+		if err := r.conn.out.dataFile(r.head.Priority, &h, f, off, int(k), last); err != nil {
 			return err
 		}
 		if err := r.ctx.Err(); err != nil && n > k {

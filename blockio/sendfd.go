@@ -26,10 +26,8 @@ func (r *request) handOut() (f *os.File, base, length int64, mark uint64, err er
 			return p.PartialDescriptor(r.ctx)
 		}
 	} else if d, ok := r.handle.file.(Descriptors); ok {
-		o := DescriptorOptions{Priority: r.head.Priority}
-		if len(r.tickets) < 2 {
-			o.Fill, o.Optional = r.head.Flags&flagFill != 0, r.head.Flags&flagOptional != 0
-		}
+		o := DescriptorOptions{Priority: r.head.Priority, Optional: r.head.Flags&flagOptional != 0}
+		o.Fill = r.head.Flags&flagFill != 0 && len(r.tickets) < 2
 		f, base, length, err = d.Descriptor(r.ctx, o)
 		return f, base, length, 0, err
 	}

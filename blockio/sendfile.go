@@ -66,8 +66,12 @@ func (w *frameWriter) canSendFile(f FileSection) bool {
 
 // dataFile sends one DATA frame whose payload is n bytes of f at off. If the
 // file fails on the way, the frame is filled up with zeros and the file's
-// error is returned: the request fails, the connection goes on.
-func (w *frameWriter) dataFile(p Priority, h *header, f FileSection, off int64, n int) error {
+// error is returned: the request fails, the connection goes on. The last frame
+// of a request shares its final packet with the END.
+func (w *frameWriter) dataFile(p Priority, h *header, f FileSection, off int64, n int, last bool) error {
+	if !w.free() { // the disk can work while this waits for its turn
+		sendfile.Prefetch(int(f.Fd()), off, int64(n))
+	}
 	w.lock(p)
 	defer w.unlock()
 	if w.err != nil {
@@ -79,6 +83,11 @@ func (w *frameWriter) dataFile(p Priority, h *header, f FileSection, off int64, 
 	h.Length = uint32(n)
 	w.buf = appendHeader(w.buf, h)
 	w.extendDeadline()
+	if last {
+		w.cork.set(1)
+	} else {
+		w.cork.set(0)
+	}
 	s := &w.file
 	s.head, s.fd, s.off, s.left, s.sent, s.err, s.short = w.buf, int(f.Fd()), off, n, 0, nil, false
 	err := w.raw.Write(s.sendHead)

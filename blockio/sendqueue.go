@@ -17,22 +17,26 @@ const (
 	sendRounds = 4
 	// keepBuffer is the largest buffer that is kept for later.
 	keepBuffer = 64 << 10
+	// maxDelay is how long a frame of sendLater waits for another one.
+	maxDelay = 100 * time.Millisecond
 )
 
 // sendQueue is the sending half of a client's connection. Frames are gathered
 // in a buffer; whoever finds nobody sending tries to send it himself, without
 // ever waiting for the peer. What the kernel does not take at once is left to
 // the connection's goroutine, so that no caller hangs behind a peer that does
-// not receive. The buffer is bounded by the requests in flight.
+// not receive. The buffer is bounded by the requests in flight and the handles.
 type sendQueue struct {
 	raw  syscall.RawConn // nil where the connection has no descriptor
 	kick chan struct{}   // tells the goroutine that sending is its turn
+	due  *time.Timer     // tells it to flush
 	busy func() bool     // whether other requests are in flight
 
 	mu      sync.Mutex
 	buf     []byte // frames that nobody sends yet
 	spare   []byte // room for the next buf
 	sending bool   // by a caller or by the goroutine
+	delayed bool   // due is running
 	closed  bool
 	idle    sync.Cond // nobody sends any more, or it is closed
 
@@ -44,6 +48,8 @@ type sendQueue struct {
 func (q *sendQueue) init(nc net.Conn, busy func() bool) {
 	q.raw = rawConn(nc)
 	q.busy = busy
+	q.due = time.NewTimer(maxDelay)
+	q.due.Stop()
 	q.idle.L = &q.mu
 	q.kick = make(chan struct{}, 1)
 	q.try = func(fd uintptr) bool {
@@ -96,6 +102,31 @@ func (q *sendQueue) send(h *header, payload []byte) {
 	}
 	q.sending = false
 	q.idle.Signal()
+}
+
+// sendLater queues a frame for which nobody waits, and so saves it a packet of its own.
+func (q *sendQueue) sendLater(h *header) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.closed {
+		return
+	}
+	q.buf = appendHeader(q.buf, h)
+	if !q.delayed {
+		q.delayed = true
+		q.due.Reset(maxDelay)
+	}
+}
+
+// flush gives the goroutine its turn if frames of sendLater are left.
+func (q *sendQueue) flush() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.delayed = false
+	if len(q.buf) > 0 && !q.sending {
+		q.sending = true
+		q.kick <- struct{}{}
+	}
 }
 
 // sendNow sends a large frame from where it is. It waits for its turn and for the peer;
@@ -183,6 +214,8 @@ func (c *Conn) writeFrames() {
 				c.fail(err)
 				return
 			}
+		case <-c.out.due.C:
+			c.out.flush()
 		case <-c.watch:
 			if late == nil {
 				late = time.After(timeout)

@@ -246,7 +246,7 @@ func (c *serverConn) frame(ctx context.Context, h *header) error {
 	}
 	// FD is not answered here: an open that hangs in one cache directory would hold up
 	// all other reads on the connection.
-	if r.runNow() { //nolint:contextcheck // a request has its own
+	if r.runNow() || r.closeNow() { //nolint:contextcheck // a request has its own
 		c.held = true
 		return nil
 	}

@@ -26,6 +26,26 @@ func Keeps(blockSize int64) bool {
 	return os.Getpagesize() == 4<<10 && blockSize%LargestFolio == 0
 }
 
+// sequentialFrom is the length from which ranges are mostly read in sequence. They are left to the
+// kernel's own read-ahead, whose large folios are cheaper to send.
+const sequentialFrom = 512 << 10
+
+// Prefetch has the kernel begin to read a short range of a file that will be sent soon.
+func Prefetch(from int, off, n int64) {
+	if n < sequentialFrom {
+		_ = unix.Fadvise(from, off, n, unix.FADV_WILLNEED) // only advice
+	}
+}
+
+// Load is Prefetch that waits for the disk. Send would hold up all others on its socket meanwhile.
+func Load(from int, off, n int64) {
+	if n < sequentialFrom {
+		Prefetch(from, off, n)
+		var last [1]byte
+		_, _ = unix.Pread(from, last[:], off+n-1) // Send meets the error again
+	}
+}
+
 // Send sends up to n bytes of the file from, at off, to the socket to, as many as it takes
 // without waiting, and moves off behind them. If these are fewer than n, the error says why:
 // unix.EAGAIN if the socket is full, io.ErrUnexpectedEOF if the file is shorter. Those for
