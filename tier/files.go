@@ -23,10 +23,19 @@ type openFile struct {
 	refs int32         // handles and fills that use it; guarded by part.mu
 	mark atomic.Uint64 // that names the file; 0 until somebody asked
 
-	proven atomic.Uint64 // number of the directory's sync that proves what was written
+	writing sync.Mutex
+	proven  atomic.Uint64 // number of the directory's sync that proves what was written
 
 	used atomic.Bool // since the cache's hand last came by
 	slot int         // in the cache; -1 outside; guarded by fileCache.mu
+}
+
+// writeAt writes one page at a time. The kernel does so too, but its waiters spin and each holds a thread.
+func (f *openFile) writeAt(data []byte, off int64) error {
+	f.writing.Lock()
+	defer f.writing.Unlock()
+	_, err := f.WriteAt(data, off)
+	return err
 }
 
 // fileCache bounds the descriptors that are kept open without use.

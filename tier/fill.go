@@ -238,7 +238,7 @@ func (r *Reservation) write(page int64, data []byte, crc uint32) (present bool, 
 	if err != nil || f == nil {
 		return false, err
 	}
-	if _, err := f.WriteAt(data, r.p.geometry().Page(page).Offset); err != nil {
+	if err := f.writeAt(data, r.p.geometry().Page(page).Offset); err != nil {
 		r.fail(f, page, cost)
 		return false, r.d.wrap("fill", r.p, err)
 	}

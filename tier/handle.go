@@ -9,6 +9,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/sendfile"
 	"millrace/internal/vfs"
 )
 
@@ -505,7 +506,9 @@ func (h *Handle) Section(off, n int64) (f *os.File, base int64, ok bool) {
 	if err != nil || !checked && !h.check(file, e) || !h.holds(file, e) {
 		return nil, 0, false
 	}
-	f, ok = vfs.OSFile(file.File)
+	if f, ok = vfs.OSFile(file.File); ok && h.s.dirOf(h.p).slow {
+		sendfile.Load(int(f.Fd()), off, n) // so that answers from faster tiers need not wait
+	}
 	return f, off, ok
 }
 
