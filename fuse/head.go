@@ -48,6 +48,16 @@ func (h *head) read(p []byte, off int64) bool {
 	return end <= size
 }
 
+// take returns the head if it has exactly n bytes, and else nil. The caller gives it back to the pool.
+func (h *head) take(n int64) (b *[]byte) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.bytes != nil && int64(len(*h.bytes)) == n {
+		b, h.bytes = h.bytes, nil
+	}
+	return b
+}
+
 func (h *head) drop() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

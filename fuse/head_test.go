@@ -30,6 +30,9 @@ func TestFirstOpenReads(t *testing.T) {
 		if st != gofuse.OK || !bytes.Equal(res.(*dataReply).data[0], c.bytesOf("/x")[off:min(off+64<<10, 100_000)]) {
 			t.Error("other bytes ", st)
 		}
+		if copied := &res.(*dataReply).data[0][0] == &buf[0]; copied != (off == 0) || f.heads.inUse.Load() == 0 {
+			t.Errorf("at %d: copied: %v; %d bytes are kept for the reply", off, copied, f.heads.inUse.Load())
+		}
 		res.Done()
 	}
 	f.close(o)

@@ -45,10 +45,11 @@ func (f *fsys) read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte, o *op
 		return nil, f.faults.status("read", o.node.path(), errs.E(errs.Stale, "", "", errors.New("the object was replaced, and others opened the new one")))
 	case want <= 0:
 		return gofuse.ReadResultData(nil), gofuse.OK
-	case o.head.read(buf[:want], off):
+	}
+	if res := f.replies.ofHead(&o.head, buf[:want], off); res != nil {
 		f.req.spans.Of(cancel).Note(tracing.Buffer)
 		f.metrics.readBytes.Add(float64(want))
-		return f.replies.of(buf[:want]), gofuse.OK
+		return res, gofuse.OK
 	}
 	ctx := f.req.context(cancel, in.Pid)
 	defer ctx.end()

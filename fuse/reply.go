@@ -18,10 +18,11 @@ type replies struct {
 	idle []*fileReply // whose pipes are empty
 }
 
-// dataReply hands bytes to the kernel that are in go-fuse's own buffer.
+// dataReply hands bytes to the kernel that are in go-fuse's own buffer, or in a head.
 type dataReply struct {
 	of   *replies
 	data [1][]byte
+	head head // that has data, if any
 }
 
 func (r *replies) of(data []byte) *dataReply {
@@ -31,6 +32,20 @@ func (r *replies) of(data []byte) *dataReply {
 	}
 	p.data[0] = data
 	return p
+}
+
+// ofHead answers a READ into buf from a head, without a copy if it is the last one. It returns nil
+// if the head lacks the bytes.
+func (r *replies) ofHead(h *head, buf []byte, off int64) *dataReply {
+	if b := h.take(off + int64(len(buf))); b != nil {
+		p := r.of((*b)[off:])
+		p.head.bytes, p.head.pool = b, h.pool
+		return p
+	}
+	if h.read(buf, off) {
+		return r.of(buf)
+	}
+	return nil
 }
 
 // Bytes implements gofuse.ReadResult.
@@ -45,6 +60,7 @@ func (p *dataReply) Slices() ([][]byte, gofuse.Status) { return p.data[:], gofus
 // Done implements gofuse.ReadResult.
 func (p *dataReply) Done() {
 	p.data[0] = nil
+	p.head.drop()
 	p.of.data.Put(p)
 }
 
