@@ -21,6 +21,8 @@ const (
 	// leastHeat is what a read counts for at least, in bytes: a small one costs
 	// as much processor time as sending so many.
 	leastHeat = 64 << 10
+	// scanSlack is by how many of its own lengths a read of a scan may be out of order.
+	scanSlack = 8
 )
 
 // heat finds the blocks that other hosts read most from this worker, in bounded memory, by the
@@ -38,10 +40,24 @@ type heat struct {
 }
 
 type heatCounter struct {
-	key       block.Key
-	bytes     int64
-	inherited int64 // of which so many may be others'
+	key           block.Key
+	bytes         int64
+	inherited     int64 // of which so many may be others'
+	next, scanned int64 // where a sequential reader would go on, and how far such reads have advanced
 }
+
+// follow enters a read of e. One reader's concurrent requests arrive a little out of order.
+func (c *heatCounter) follow(e block.Extent) {
+	switch step := e.End() - c.next; {
+	case max(step, -step) > scanSlack*e.Length:
+		c.next = e.End()
+	case step > 0:
+		c.next, c.scanned = e.End(), c.scanned+step
+	}
+}
+
+// isScan reports whether nearly all reads were one reader's in sequence. Copies would only slow that down.
+func (c *heatCounter) isScan() bool { return c.scanned > c.certain()*9/10 }
 
 // certain is how many bytes were read of the block for sure.
 func (c *heatCounter) certain() int64 { return c.bytes - c.inherited }
@@ -52,23 +68,24 @@ func newHeat() *heat {
 	return h
 }
 
-// note counts a read of n bytes.
-func (h *heat) note(k block.Key, n int64) {
-	n = max(n, leastHeat)
+// note counts a read of the bytes e.
+func (h *heat) note(k block.Key, e block.Extent) {
+	n := max(e.Length, leastHeat)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	i, ok := h.at[k]
 	switch {
 	case ok:
 		h.least.all[i].bytes += n
+		h.least.all[i].follow(e)
 	case len(h.least.all) < heatCounters:
 		i = len(h.least.all)
-		h.least.all = append(h.least.all, heatCounter{key: k, bytes: n})
+		h.least.all = append(h.least.all, heatCounter{key: k, bytes: n, next: e.End()})
 		h.at[k] = i
 	default:
 		c := &h.least.all[0]
 		delete(h.at, c.key)
-		*c = heatCounter{key: k, bytes: c.bytes + n, inherited: c.bytes}
+		*c = heatCounter{key: k, bytes: c.bytes + n, inherited: c.bytes, next: e.End()}
 		h.at[k], i = 0, 0
 	}
 	heap.Fix(&h.least, i)
@@ -87,7 +104,7 @@ func (h *heat) hottest() []*api.BlockHeat {
 
 // roll ends a window that took so many seconds. h.mu is held.
 func (h *heat) roll(seconds float64) {
-	all := h.least.all
+	all := slices.DeleteFunc(h.least.all, func(c heatCounter) bool { return c.isScan() })
 	slices.SortFunc(all, func(a, b heatCounter) int { return cmp.Compare(b.certain(), a.certain()) })
 	h.told = nil
 	for _, c := range all[:min(len(all), hottestTold)] {

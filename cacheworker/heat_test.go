@@ -22,10 +22,10 @@ func TestHeatFindsTheHottest(t *testing.T) {
 		const size, hot, all = 1 << 20, 4, 5000
 		h := newHeat()
 		for i := range all {
-			h.note(heatKey(hot+i), size)
+			h.note(heatKey(hot+i), block.Extent{Length: size})
 			if i%4 == 0 {
 				for j := range hot {
-					h.note(heatKey(j), size)
+					h.note(heatKey(j), block.Extent{Length: size})
 				}
 			}
 		}
@@ -71,8 +71,8 @@ func TestHeatFindsTheHottest(t *testing.T) {
 func TestSmallReadsCountForMore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHeat()
-		h.note(heatKey(1), 1)
-		h.note(heatKey(2), leastHeat+1)
+		h.note(heatKey(1), block.Extent{Length: 1})
+		h.note(heatKey(2), block.Extent{Length: leastHeat + 1})
 		time.Sleep(2 * heatWindow) // however long the window was
 		told := h.hottest()
 		if len(told) != 2 || told[0].GetIndex() != 2 || told[1].GetRate() != leastHeat/10 {
@@ -84,7 +84,7 @@ func TestSmallReadsCountForMore(t *testing.T) {
 func TestHeatAllocatesNothing(t *testing.T) {
 	h := newHeat()
 	i := 0
-	if n := testing.AllocsPerRun(10_000, func() { i++; h.note(heatKey(i), 1) }); n != 0 {
+	if n := testing.AllocsPerRun(10_000, func() { i++; h.note(heatKey(i), block.Extent{Length: 1}) }); n != 0 {
 		t.Errorf("%v allocations for a read", n)
 	}
 }
@@ -149,4 +149,28 @@ func (h *heat) bytesOf(k block.Key) int64 {
 		return h.least.all[i].bytes
 	}
 	return 0
+}
+
+func TestOneSequentialReaderMakesNothingHot(t *testing.T) {
+	const size, reads = 512 << 10, 4096
+	for name, c := range map[string]struct {
+		at  func(i int64) int64
+		hot bool
+	}{
+		"in order":              {at: func(i int64) int64 { return i }},
+		"a little out of order": {at: func(i int64) int64 { return i ^ 3 }},
+		"again and again":       {at: func(i int64) int64 { return i % 1024 }},
+		"two in step":           {at: func(i int64) int64 { return i / 2 }, hot: true},
+		"two far apart":         {at: func(i int64) int64 { return i/4%2*reads + i/8*4 + i%4 }, hot: true},
+		"at random":             {at: func(i int64) int64 { return i * i * 7919 % 127 }, hot: true},
+		"all of a small file":   {at: func(int64) int64 { return 0 }, hot: true},
+	} {
+		h := newHeat()
+		for i := range int64(reads) {
+			h.note(heatKey(1), block.Extent{Offset: c.at(i) * size, Length: size})
+		}
+		if h.roll(1); len(h.told) > 0 != c.hot {
+			t.Errorf("%s: reported %v", name, h.told)
+		}
+	}
 }

@@ -123,7 +123,7 @@ func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio
 		if err := r.piece(ctx, piece); err != nil {
 			return err
 		}
-		f.served(req, piece.Length)
+		f.served(req, piece)
 	}
 	return nil
 }
@@ -140,18 +140,18 @@ func priorityOf(p blockio.Priority) admit.Priority {
 	}
 }
 
-// served counts bytes that were sent. Those for another worker count as served there.
-func (f *openFile) served(req blockio.ReadRequest, n int64) {
+// served counts the bytes e that were sent. Those for another worker count as served there.
+func (f *openFile) served(req blockio.ReadRequest, e block.Extent) {
 	if req.Extent.Offset == 0 {
 		f.w.ahead.Touched(f.t.FileID)
 	}
 	if forWorker(req) {
-		f.w.counters.peerSent.Add(n)
+		f.w.counters.peerSent.Add(e.Length)
 		return
 	}
-	f.w.counters.bytesServed.Add(n)
+	f.w.counters.bytesServed.Add(e.Length)
 	if !req.Local && !f.t.Unsettled {
-		f.w.heat.note(f.w.owners.Unit(f.t, req.Extent.Offset), n)
+		f.w.heat.note(f.w.owners.Unit(f.t, req.Extent.Offset), e)
 	}
 }
 
@@ -197,7 +197,7 @@ func (f *openFile) SendNow(ctx context.Context, req blockio.ReadRequest, to bloc
 // hit counts a read of pages that were all there, and starts to fetch what a
 // sequential reader will want.
 func (f *openFile) hit(ctx context.Context, req blockio.ReadRequest, pages int64) {
-	f.served(req, req.Extent.Length)
+	f.served(req, req.Extent)
 	if forWorker(req) {
 		return
 	}
