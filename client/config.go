@@ -62,8 +62,8 @@ type Config struct {
 	// HedgeThreshold is how long a read waits for its worker at least before it
 	// is hedged, for whatever reason: up to 24h; less than 100ms counts as that.
 	HedgeThreshold size.Duration `toml:"hedge_threshold"`
-	// TCPConnections is how many connections a client has to each worker on
-	// another host: 1 to 64. Requests on them are pipelined.
+	// TCPConnections is how many connections a client may have to each worker on
+	// another host: 1 to 64. Reads are pipelined, and use the next one when one is busy.
 	TCPConnections int `toml:"tcp_connections"`
 	// UnixConnections is how many connections a client has to each worker on
 	// this host: 1 to 64.

@@ -72,8 +72,8 @@ func (c *Client) prefetch(entries []*Entry, length, maxSize int64, p blockio.Pri
 		if len(files) == 0 {
 			return
 		}
-		if p == blockio.PriorityLoad { // a worker cannot evict open files, and recalling them takes a second
-			c.local.Trim(2 * c.router.SmallestCache() / aheadShare)
+		if p == blockio.PriorityLoad && slices.ContainsFunc(files, (*route.Reader).IsOwnedHere) {
+			c.local.Trim(2 * c.router.SmallestCache() / aheadShare) // a worker cannot evict open files, and a recall takes a second
 		}
 		c.router.Prefetch(ctx, files, blockio.PrefetchOptions{Length: length, Priority: p})
 		if p == blockio.PriorityLoad { // the reads would make these replicas, one by one

@@ -75,7 +75,7 @@ func (r *Router) describeAt(ctx context.Context, timeout time.Duration, m *membe
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err = r.workers.tokens.withRenewal(ctx, func() error {
-		c, err := x.slot(t).get(ctx, r.workers, m)
+		c, err := x.nextSlot().get(ctx, r.workers, m)
 		if err == nil {
 			found, err = c.describe(ctx, t, q, buf[:])
 		}

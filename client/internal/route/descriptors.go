@@ -17,12 +17,25 @@ import (
 // not visible from here, or the worker does not trust this user.
 var errNoDescriptors = errors.New("it passes no descriptors to this process")
 
+var errNoLocalWorker = errs.E(errs.Unsupported, "", "", errors.New("no worker of this host with a visible socket caches it"))
+
 // ServedBy returns the worker that reads try first, if it is on this host; else "".
 func (f *Reader) ServedBy() block.WorkerID {
 	if c := f.choice.Load(); c != nil && c.to != nil && f.router.workers.sameHost(c.to) {
 		return c.to.id
 	}
 	return ""
+}
+
+// NotLocal returns why asking for the file's descriptor is useless, or nil. It never waits.
+func (f *Reader) NotLocal() error {
+	switch m, _ := f.router.members.now(); {
+	case m != nil && !m.hosts[f.router.cfg.HostID]:
+		return errNoLocalWorker
+	case f.size <= smallFile && f.router.declined.has(f.id):
+		return errDeclined
+	}
+	return nil
 }
 
 // holders returns the workers that may have the whole file.
@@ -78,7 +91,7 @@ func (f *Reader) Descriptor(ctx context.Context, until time.Time, o blockio.Desc
 			return w.id, p
 		}
 	}
-	return "", blockio.Passed{Err: errs.E(errs.Unsupported, "", "", errors.New("no worker of this host with a visible socket caches it"))}
+	return "", blockio.Passed{Err: errNoLocalWorker}
 }
 
 // descriptor asks one worker. A refusal does not count against its circuit breaker.
@@ -88,7 +101,7 @@ func (w *workers) descriptor(ctx context.Context, m *member, t *block.Ticket, o 
 		return blockio.Passed{Err: err}
 	}
 	p.Err = w.tokens.withRenewal(ctx, func() error {
-		c, err := x.slot(t).get(ctx, w, m)
+		c, err := x.nextSlot().get(ctx, w, m)
 		if err != nil {
 			x.record(ctx, err)
 			return err
@@ -110,7 +123,7 @@ func (f *Reader) PartialDescriptor(ctx context.Context, id block.WorkerID) (file
 		return nil, 0, 0, err
 	}
 	t := f.Ticket()
-	c, err := x.slot(t).get(ctx, f.router.workers, &x.member)
+	c, err := x.readSlot().get(ctx, f.router.workers, &x.member)
 	if err != nil {
 		return nil, 0, 0, err
 	}
@@ -128,11 +141,15 @@ func (f *Reader) PartialDescriptor(ctx context.Context, id block.WorkerID) (file
 // Descriptors asks a worker for the descriptors of many files at once, and has none of them
 // fetched. It reports false if the worker cannot be asked that.
 func (r *Router) Descriptors(ctx context.Context, id block.WorkerID, tickets []*block.Ticket, p blockio.Priority) ([]blockio.Passed, bool) {
+	return r.descriptors(ctx, id, tickets, blockio.DescriptorOptions{Priority: p})
+}
+
+func (r *Router) descriptors(ctx context.Context, id block.WorkerID, tickets []*block.Ticket, o blockio.DescriptorOptions) ([]blockio.Passed, bool) {
 	x, err := r.Worker(ctx, id)
 	if err != nil {
 		return nil, false
 	}
-	c, err := x.slots[int(x.next.Add(1))%len(x.slots)].get(ctx, r.workers, &x.member)
+	c, err := x.nextSlot().get(ctx, r.workers, &x.member)
 	if err != nil {
 		x.record(ctx, err)
 		return nil, false
@@ -140,7 +157,7 @@ func (r *Router) Descriptors(ctx context.Context, id block.WorkerID, tickets []*
 	if !c.hasOpenFD {
 		return nil, false
 	}
-	return c.OpenDescriptors(ctx, tickets, blockio.DescriptorOptions{Priority: p}), true
+	return c.OpenDescriptors(ctx, tickets, o), true
 }
 
 // Touch tells a worker which files were read through descriptors.

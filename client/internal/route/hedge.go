@@ -273,8 +273,20 @@ func (h *hedge) finish(attempt context.Context, err error) error {
 	return nil
 }
 
-// lost notes that a worker that was asked later answered sooner.
+// loss is a read that a hedged request has outrun.
+type loss struct {
+	by  *Worker
+	off int64
+	at  time.Time
+}
+
+// lost notes that a worker that was asked later answered sooner. Neighboring reads that waited
+// together count once for its circuit breaker: one slow request to the under-store holds up all of them.
 func (v *hedgedRead) lost() {
-	v.from.breaker.LostHedge()
-	v.from.history.note(len(v.p), time.Since(v.began))
+	now, last := time.Now(), v.f.lastLoss.Load()
+	counted := last != nil && last.by == v.from && v.began.Before(last.at) && max(v.off-last.off, last.off-v.off) < PieceSize
+	if !counted && v.f.lastLoss.CompareAndSwap(last, &loss{v.from, v.off, now}) {
+		v.from.breaker.LostHedge()
+	}
+	v.from.history.note(len(v.p), now.Sub(v.began))
 }

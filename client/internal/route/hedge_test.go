@@ -489,3 +489,30 @@ func TestHistoryRanges(t *testing.T) {
 		}
 	}
 }
+
+func TestOneStallIsOneLoss(t *testing.T) {
+	for name, c := range map[string]struct {
+		apart                    int64
+		inTurn, otherFiles, trip bool
+	}{
+		"the kernel's read-ahead": {apart: 512 << 10},
+		"distant reads":           {apart: PieceSize, trip: true},
+		"one after the other":     {inTurn: true, trip: true},
+		"different files":         {otherFiles: true, trip: true},
+	} {
+		v := hedgedRead{f: &Reader{}, from: &Worker{}, began: time.Now().Add(-minHedgeDelay)}
+		for range breaker.MaxLost {
+			v.lost()
+			v.off += c.apart
+			if c.inTurn {
+				v.began = time.Now()
+			}
+			if c.otherFiles {
+				v.f = &Reader{}
+			}
+		}
+		if open := v.from.breaker.IsOpen(); open != c.trip {
+			t.Errorf("%s: circuit breaker open: %v", name, open)
+		}
+	}
+}

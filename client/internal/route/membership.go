@@ -51,12 +51,13 @@ type membership struct {
 	hot       map[block.Key]int // how many workers serve each hot unit of placement
 	hotUntil  time.Time         // when hot expires
 
-	leastWeight           uint64 // in the placement
-	anyHere, anyElsewhere bool   // where there are workers
+	hosts                 map[string]bool // the boot IDs of the members
+	leastWeight           uint64          // in the placement
+	anyHere, anyElsewhere bool            // where there are workers
 }
 
 func membershipOf(m *api.Membership) *membership {
-	out := &membership{clusterID: m.GetClusterId(), members: make(map[block.WorkerID]member, len(m.GetWorkers()))}
+	out := &membership{clusterID: m.GetClusterId(), members: make(map[block.WorkerID]member, len(m.GetWorkers())), hosts: make(map[string]bool)}
 	p := m.GetPlacement()
 	out.placement.Epoch, out.placement.WholeFileLimit = p.GetEpoch(), p.GetWholeFileLimit()
 	for i, w := range p.GetWorkers() {
@@ -69,6 +70,7 @@ func membershipOf(m *api.Membership) *membership {
 	for _, w := range m.GetWorkers() {
 		a := w.GetAddresses()
 		id := block.WorkerID(w.GetId())
+		out.hosts[a.GetBootId()] = true
 		out.members[id] = member{id: id, data: a.GetData(), unix: a.GetUnixSocket(), bootID: a.GetBootId(), state: w.GetState()}
 	}
 	return out

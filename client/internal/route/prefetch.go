@@ -48,7 +48,7 @@ func (w *workers) prefetch(ctx context.Context, m *member, tickets []*block.Tick
 	}
 	ctx, cancel := context.WithTimeout(ctx, prefetchTimeout)
 	defer cancel()
-	c, err := x.slot(tickets[0]).get(ctx, w, m)
+	c, err := x.nextSlot().get(ctx, w, m)
 	if err != nil {
 		return err
 	}

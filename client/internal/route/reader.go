@@ -38,7 +38,8 @@ type Reader struct {
 	renewed  atomic.Int64 // when a renewal was last tried, by the router's clock
 	replaced atomic.Bool  // the path has another version, so renewals have stopped
 
-	declinedUntil atomic.Int64 // by the router's clock; see declinedFor
+	declinedUntil atomic.Int64         // by the router's clock; see declinedFor
+	lastLoss      atomic.Pointer[loss] // that has counted
 }
 
 // Init makes f a reader of v. It is no constructor, so that a Reader can be part of an
@@ -76,6 +77,7 @@ func (f *Reader) ReadPiece(ctx context.Context, until time.Time, r *Piece) error
 	var by block.WorkerID
 	if m != nil && !renewalDue(t, time.Now()) {
 		var w *member
+		f.BypassKeeper()
 		if w, first = f.tryFirst(ctx, until, t, r, m); w != nil {
 			if first == nil {
 				return nil

@@ -27,7 +27,7 @@ func (f *Reader) declinedLeft() time.Duration {
 	return max(time.Duration(f.declinedUntil.Load()-f.router.clock.now()), 0)
 }
 
-func (f *Reader) noteDeclined() {
+func (f *Reader) avoidKeeper() {
 	f.declinedUntil.Store(f.router.clock.now() + int64(declinedFor))
 	f.choice.Store(nil)
 }

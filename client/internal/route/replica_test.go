@@ -38,7 +38,7 @@ func besideWorker(t *testing.T, c *cluster, tk *block.Ticket) (*Router, *workert
 
 func TestDeclinedReadsGoToTheOwner(t *testing.T) {
 	c := newCluster(t, 3)
-	tk := c.master.addFile("/x", "1", 1000, 1<<20, time.Time{})
+	tk := c.master.addFile("/x", "1", smallFile+1, 1<<20, time.Time{})
 	r, local := besideWorker(t, c, tk)
 	local.FailWith(func(*block.Ticket, block.Extent) error { return errs.NoSpace })
 	for range 20 {

@@ -8,7 +8,8 @@
 // is slower than it used to be, the read is hedged: the next owner is asked as well.
 //
 // The worker of this host may decline to keep a replica (replica.go). That is no failure: the open
-// file is read from the owners, and the worker is asked again a second later.
+// file is read from the owners, and the worker is asked again a second later. Declined small
+// files are remembered, and their reads are reported in batches (declined.go).
 //
 // Invariants:
 //   - A Reader reads one version. Its ticket is only replaced by one for the same file ID.
@@ -78,6 +79,7 @@ type Router struct {
 	clock           clock
 	members         *members
 	workers         *workers
+	declined        declinedFiles
 
 	hedges      *budget
 	hedgesBegun atomic.Int64
@@ -87,15 +89,17 @@ type Router struct {
 // New returns a router. It knows no workers before Run.
 func New(cfg Config, deps Deps) *Router {
 	r := &Router{cfg: cfg, deps: deps, clock: newClock(), hedges: newBudget(cfg.HedgeShare)}
+	r.declined.reads = make(chan declinedRead, maxUnreported)
 	r.workers = newWorkers(&r.cfg)
 	r.members = newMembers(deps.Masters, r.workers.local, deps.Log, r.workers.keep)
 	return r
 }
 
-// Run follows the membership and renews the access token until ctx ends.
+// Run follows the membership, renews the access token and reports declined files, until ctx ends.
 func (r *Router) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	g.Go(func() { r.workers.tokens.run(ctx, r.deps.Masters.AccessToken) })
+	g.Go(func() { r.reportDeclined(ctx) })
 	r.members.run(ctx)
 	g.Wait()
 }

@@ -19,8 +19,6 @@ import (
 const (
 	// probeFor is how long a slow worker may take to say hello, and how often it is probed.
 	probeFor = time.Second
-	// redialAfter keeps readers from dialing a dead worker one after the other.
-	redialAfter = 100 * time.Millisecond
 )
 
 // workers holds the connections to all workers.
@@ -177,9 +175,12 @@ func (w *Worker) close() {
 
 // readAt reads from the worker x, on one of its connections, in the role that m has given it.
 func (w *workers) readAt(ctx context.Context, x *Worker, t *block.Ticket, r *Piece, m *membership, role *member) error {
+	s, cost := x.readSlot(), int64(max(len(r.Buf), minReadCost))
+	s.inFlight.Add(cost)
+	defer s.inFlight.Add(-cost)
 	err := w.tokens.withRenewal(ctx, func() error {
 		began := time.Now()
-		c, err := x.slot(t).get(ctx, w, &x.member)
+		c, err := s.get(ctx, w, &x.member)
 		if err != nil {
 			return err
 		}
@@ -218,15 +219,6 @@ func (w *Worker) record(ctx context.Context, err error) {
 	}
 }
 
-// slot chooses the connection for a read. A small file always uses the same one, so that it
-// is opened once. A large one uses each in turn, for their combined bandwidth.
-func (w *Worker) slot(t *block.Ticket) *slot {
-	if t.Length <= PieceSize {
-		return w.slots[int(t.FileID[len(t.FileID)-1])%len(w.slots)]
-	}
-	return w.slots[int(w.next.Add(1))%len(w.slots)]
-}
-
 // dial connects to a worker: through its socket if it is on this host.
 func (w *workers) dial(ctx context.Context, m *member) (*dataConn, error) {
 	cfg := blockio.DefaultClientConfig()
@@ -262,69 +254,6 @@ func (w *workers) dial(ctx context.Context, m *member) (*dataConn, error) {
 		d.sent.last.Store(sent)
 	}
 	return d, nil
-}
-
-// slot holds one connection, which is dialed on demand.
-type slot struct {
-	turn   chan struct{} // a lock for the fields below that can be waited for with a context
-	conn   *dataConn
-	failed time.Time
-	err    error  // of the last dial
-	with   *token // the access token of that dial
-	closed bool
-}
-
-// get returns the connection, after sending the current access token on it if needed.
-func (s *slot) get(ctx context.Context, w *workers, m *member) (*dataConn, error) {
-	c, err := s.connect(ctx, w, m)
-	if err != nil {
-		return nil, err
-	}
-	return c, c.sent.update(ctx, w.tokens)
-}
-
-func (s *slot) connect(ctx context.Context, w *workers, m *member) (*dataConn, error) {
-	select {
-	case s.turn <- struct{}{}:
-	case <-ctx.Done():
-		return nil, errs.E(errs.KindOf(ctx.Err()), "", "", ctx.Err())
-	}
-	defer func() { <-s.turn }()
-	if s.closed {
-		return nil, errs.E(errs.Unavailable, "", "", errors.New("the worker has other addresses now"))
-	}
-	if s.conn != nil {
-		select {
-		case <-s.conn.Done():
-			_ = s.conn.Close() // it is over; this waits for its goroutines
-			s.conn = nil
-		default:
-			return s.conn, nil
-		}
-	}
-	with := w.tokens.current.Load()
-	if s.err != nil && s.with == with && time.Since(s.failed) < redialAfter {
-		return nil, s.err
-	}
-	c, err := w.dial(ctx, m)
-	if err != nil {
-		if ctx.Err() == nil { // else it says nothing about the worker
-			s.failed, s.err, s.with = time.Now(), err, with
-		}
-		return nil, err
-	}
-	s.conn, s.err = c, nil
-	return c, nil
-}
-
-func (s *slot) close() {
-	s.turn <- struct{}{}
-	defer func() { <-s.turn }()
-	s.closed = true
-	if s.conn != nil {
-		_ = s.conn.Close() // reads in flight fail over
-		s.conn = nil
-	}
 }
 
 // Retryable reports whether a request may succeed at another worker, or later.

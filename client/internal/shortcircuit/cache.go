@@ -49,6 +49,7 @@ type Remote interface {
 	Size() int64
 	Ticket() *block.Ticket
 	ServedBy() block.WorkerID
+	NotLocal() error
 	LocalOwner(ctx context.Context) (block.WorkerID, error)
 	Descriptor(ctx context.Context, until time.Time, o blockio.DescriptorOptions) (block.WorkerID, blockio.Passed)
 	PartialDescriptor(ctx context.Context, id block.WorkerID) (file *os.File, base int64, mark uint64, err error)
@@ -222,11 +223,14 @@ func (c *Cache) useOrReserve(r Remote) (h Handle, request *sharedFile, err error
 	return h, request, err
 }
 
-// reserve takes a place for a request, unless the file was recently refused. The caller
+// reserve takes a place for a request, unless it would be refused. The caller
 // holds c.mu.
 func (c *Cache) reserve(r Remote) (*sharedFile, error) {
 	if c.closed {
 		return nil, errs.E(errs.Canceled, "", "", errors.New("the client is closed"))
+	}
+	if err := r.NotLocal(); err != nil {
+		return nil, err
 	}
 	if err := c.refused(r.ID()); err != nil {
 		return nil, err

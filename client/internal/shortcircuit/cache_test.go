@@ -68,6 +68,8 @@ type testFile struct {
 	w    *fakeWorker
 	id   block.FileID
 	size int64
+
+	notLocal error
 }
 
 func (w *fakeWorker) file(c *Cache, size int64, name string) *testFile {
@@ -81,6 +83,7 @@ func (w *fakeWorker) file(c *Cache, size int64, name string) *testFile {
 func (f *testFile) ID() block.FileID                                   { return f.id }
 func (f *testFile) Size() int64                                        { return f.size }
 func (f *testFile) Ticket() *block.Ticket                              { return nil }
+func (f *testFile) NotLocal() error                                    { return f.notLocal }
 func (f *testFile) ServedBy() block.WorkerID                           { return "w0" }
 func (f *testFile) LocalOwner(context.Context) (block.WorkerID, error) { return "w0", nil }
 
@@ -264,4 +267,19 @@ func TestIdleLocalFileIsGivenBack(t *testing.T) {
 	if f.AfterRemoteRead(MinLend); f.partial.Load() == nil {
 		t.Error("it is not asked for again")
 	}
+}
+
+func TestNobodyIsAskedForWhatIsNotLocal(t *testing.T) {
+	c, w := newCache(t, 1)
+	f := w.file(c, 100, "x")
+	f.notLocal = errs.Unsupported
+	if _, err := f.Get(t.Context(), blockio.DescriptorOptions{}); !errors.Is(err, f.notLocal) || w.asked.Load() != 0 {
+		t.Fatalf("%v after %d requests", err, w.asked.Load())
+	}
+	f.notLocal = nil // a worker has started
+	h, err := f.Get(t.Context(), blockio.DescriptorOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.Use(h)
 }

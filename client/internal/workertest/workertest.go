@@ -3,10 +3,12 @@
 package workertest
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"log/slog"
 	"net"
+	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +16,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/internal/errs"
 )
 
 // Worker serves made-up bytes over blockio.
@@ -100,13 +103,8 @@ func (f *file) Read(_ context.Context, req blockio.ReadRequest, r blockio.Respon
 	if req.Replica {
 		f.w.Replicas.Add(1)
 	}
-	f.w.mu.Lock()
-	fail := f.w.fail
-	f.w.mu.Unlock()
-	if fail != nil {
-		if err := fail(f.t, req.Extent); err != nil {
-			return err
-		}
+	if err := f.failure(req.Extent); err != nil {
+		return err
 	}
 	p := make([]byte, req.Extent.Length)
 	Fill(p, f.t.FileID, req.Extent.Offset)
@@ -122,6 +120,24 @@ func (f *file) Read(_ context.Context, req blockio.ReadRequest, r blockio.Respon
 		r.PageCRC(page, block.Checksum(p[e.Offset-req.Extent.Offset:][:e.Length]))
 	}
 	return r.Write(p)
+}
+
+// Descriptor hands out nothing. It declines an optional replica if its read would fail.
+func (f *file) Descriptor(_ context.Context, o blockio.DescriptorOptions) (fd *os.File, base, length int64, err error) {
+	if o.Optional {
+		err = f.failure(f.t.Geometry().Whole())
+	}
+	return nil, 0, 0, cmp.Or[error](err, errs.Unsupported)
+}
+
+func (f *file) failure(e block.Extent) error {
+	f.w.mu.Lock()
+	fail := f.w.fail
+	f.w.mu.Unlock()
+	if fail == nil {
+		return nil
+	}
+	return fail(f.t, e)
 }
 
 func (f *file) Close() error {
