@@ -23,7 +23,7 @@ type openFile struct {
 	refs int32         // handles and fills that use it; guarded by part.mu
 	mark atomic.Uint64 // that names the file; 0 until somebody asked
 
-	writing sync.Mutex
+	writing sync.Mutex    // held by writeAt
 	proven  atomic.Uint64 // number of the directory's sync that proves what was written
 
 	used atomic.Bool // since the cache's hand last came by

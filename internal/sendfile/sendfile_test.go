@@ -70,3 +70,23 @@ func TestSend(t *testing.T) {
 		t.Errorf("to nobody: %v", err)
 	}
 }
+
+func TestLoadWaitsForTheDisk(t *testing.T) {
+	const off, n = 1 << 20, 100 << 10
+	f, err := os.Create(filepath.Join(t.TempDir(), "f"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	fd := int(f.Fd())
+	_, err = f.Write(make([]byte, 2*off))
+	if err := errors.Join(err, f.Sync(), unix.Fadvise(fd, 0, 0, unix.FADV_DONTNEED)); err != nil {
+		t.Fatal(err)
+	}
+	Load(fd, off, n)
+	// A read that may not wait gives only what is cached. Some file systems, such as tmpfs, have no such reads.
+	got, err := unix.Preadv2(fd, [][]byte{make([]byte, 1)}, off+n-1, unix.RWF_NOWAIT)
+	if got != 1 && !errors.Is(err, unix.EOPNOTSUPP) {
+		t.Errorf("the end of the range is not cached: %v", err)
+	}
+}
