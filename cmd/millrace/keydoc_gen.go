@@ -19,7 +19,7 @@ func keyDocs() map[string]string {
 		"client.read_timeout":              "read_timeout is how long a worker may take for one request.",
 		"client.retry_for":                 "retry_for is how long a call is repeated while no leader answers it.",
 		"client.short_circuit":             "short_circuit lets programs read files that a worker of this host has cached whole directly, without asking it for the bytes.",
-		"client.tcp_connections":           "tcp_connections is how many connections a client has to each worker on another host: 1 to 64. Requests on them are pipelined.",
+		"client.tcp_connections":           "tcp_connections is how many connections a client may have to each worker on another host: 1 to 64. Reads are pipelined, and use the next one when one is busy.",
 		"client.unix_connections":          "unix_connections is how many connections a client has to each worker on this host: 1 to 64.",
 		"cluster":                          "Settings shared by all roles and commands.",
 		"cluster.host_id":                  "host_id identifies this host. Workers and readers with the same one share sockets, descriptors and replicas. Empty: the boot ID of the machine. Containers of one machine need one each, unless they share directories.",
