@@ -90,6 +90,8 @@ type ReadRequest struct {
 	Optional bool
 	// Following is how many bytes behind Extent the client will ask for next, at most MaxReadLength.
 	Following int64
+	// Referred says that the owner has sent a worker here. CachedOnly then includes what is being fetched.
+	Referred bool
 }
 
 // Prompt is a File that can answer reads of what is in memory without waiting.

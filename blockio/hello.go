@@ -26,9 +26,10 @@ const (
 	FeaturePass     uint64 = 1 << 8  // Conn.ShowPass; by TLS and on Unix sockets alone
 	FeatureDescribe uint64 = 1 << 9  // Conn.Describe
 	FeaturePrefetch uint64 = 1 << 10 // Conn.Prefetch
+	FeatureRefer    uint64 = 1 << 11 // Conn.Refer
 
 	ourFeatures = FeatureReadV | FeatureOpenRead | FeatureFD | FeatureTouch | FeatureWrite | FeatureRecalls | FeatureInPlace | FeatureOpenFD |
-		FeaturePass | FeatureDescribe | FeaturePrefetch
+		FeaturePass | FeatureDescribe | FeaturePrefetch | FeatureRefer
 )
 
 const (
@@ -183,7 +184,7 @@ type fields struct {
 
 func (f *fields) take(n int) []byte {
 	if f.err == nil && len(f.b) < n {
-		f.err = fmt.Errorf("%w: hello is cut short", errProtocol)
+		f.err = fmt.Errorf("%w: a field is cut short", errProtocol)
 	}
 	if f.err != nil {
 		return nil
@@ -210,7 +211,7 @@ func (f *fields) u64() uint64 {
 func (f *fields) text(bound uint32) []byte {
 	n := f.u32()
 	if f.err == nil && n > bound {
-		f.err = fmt.Errorf("%w: a field of %d bytes in a hello is longer than %d", errProtocol, n, bound)
+		f.err = fmt.Errorf("%w: a field of %d bytes is longer than %d", errProtocol, n, bound)
 	}
 	return f.take(int(n))
 }

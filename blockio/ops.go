@@ -21,9 +21,10 @@ type ReadOptions struct {
 	// Checked fails with errs.Corrupt, once the bytes have arrived, if not all
 	// pages that the read touches are whole and came with their checksum.
 	Checked bool
-	// Optional and Following are as in ReadRequest. Only OpenRead sends Following.
+	// Optional, Following and Referred are as in ReadRequest. Only OpenRead sends Following.
 	Optional  bool
 	Following int64
+	Referred  bool
 }
 
 // header returns the header of a request that reads.
@@ -40,6 +41,9 @@ func (o *ReadOptions) header(op op, handle uint32, payload []byte) header {
 	}
 	if o.Optional {
 		h.Flags |= flagOptional
+	}
+	if o.Referred {
+		h.Flags |= flagReferred
 	}
 	if o.ReadThrough {
 		h.Flags |= flagReadThrough

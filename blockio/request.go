@@ -22,7 +22,7 @@ type request struct {
 	conn   *serverConn
 	head   header
 	handle *openFile     // a reference on it
-	ticket *block.Ticket // of an OPEN, OPEN_READ or DESCRIBE
+	ticket *block.Ticket // of an OPEN, OPEN_READ, DESCRIBE or REFER
 	size   int           // of the encoded ticket
 	refuse error         // if not nil, the answer
 	ranges []block.Extent
@@ -36,6 +36,7 @@ type request struct {
 	touches []Touch
 	since   uint64        // of a RECALLS
 	query   objmeta.Query // of a DESCRIBE
+	slowest Lag           // of a REFER
 	opened  uint32        // the handle that an OPEN or OPEN_READ has given out
 
 	received *[maxWritePayload]byte // of a WRITE
@@ -200,14 +201,19 @@ func (r *request) answer(err error) answer {
 	return a
 }
 
-func (r *request) do() error {
+// mayBegin returns an error if the request has ended, or has lost the right to its handle.
+func (r *request) mayBegin() error {
 	if err := r.ctx.Err(); err != nil { // before its turn came
 		if r.ticket != nil || r.tickets != nil {
 			r.conn.giveRoom(r.size)
 		}
 		return errs.Wrap(err, "serve", "")
 	}
-	if err := r.reauthorize(); err != nil {
+	return r.reauthorize()
+}
+
+func (r *request) do() error {
+	if err := r.mayBegin(); err != nil {
 		return err
 	}
 	switch r.head.Op {
@@ -234,6 +240,8 @@ func (r *request) do() error {
 		return r.write()
 	case opPrefetch:
 		return r.prefetch()
+	case opRefer:
+		return r.refer()
 	case opDescribe:
 		return r.describe()
 	case opRecalls:

@@ -32,6 +32,7 @@ type Server struct {
 	drafts     Drafts     // the same
 	describer  Describer  // the same
 	prefetcher Prefetcher // the same
+	referrer   Referrer   // the same
 	writes     *writeBuffers
 	log        *slog.Logger
 	metrics    *serverMetrics
@@ -50,9 +51,10 @@ func NewServer(cfg ServerConfig, id Identity, h Handler, log *slog.Logger, reg p
 	drafts, _ := h.(Drafts)
 	describer, _ := h.(Describer)
 	prefetcher, _ := h.(Prefetcher)
+	referrer, _ := h.(Referrer)
 	return &Server{
 		cfg: cfg, id: id, handler: h, toucher: toucher, recaller: recaller, guard: guard, log: log, metrics: newServerMetrics(reg),
-		drafts: drafts, describer: describer, prefetcher: prefetcher, writes: newWriteBuffers(),
+		drafts: drafts, describer: describer, prefetcher: prefetcher, referrer: referrer, writes: newWriteBuffers(),
 		conns:    fairshare.Connections(cfg.MaxConnections),
 		requests: sync.Pool{New: func() any { return newRequest() }},
 		buffers:  sync.Pool{New: func() any { return new([copySize]byte) }},

@@ -42,8 +42,9 @@ type serverConn struct {
 	wg    sync.WaitGroup
 
 	peer   Peer
-	guest  Guest         // nil without a Guard
-	tokens atomic.Uint64 // counts the access tokens since the hello
+	worker block.WorkerID // as the peer names itself; "" for a client
+	guest  Guest          // nil without a Guard
+	tokens atomic.Uint64  // counts the access tokens since the hello
 
 	features uint64 // that both sides offer
 	held     bool   // answers wait for the reader, who gathered them, to send them
@@ -129,7 +130,7 @@ func (c *serverConn) handshake(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.features = h.Features & c.offer()
+	c.features, c.worker = h.Features&c.offer(), block.WorkerID(h.WorkerID)
 	answer := c.srv.hello(c.features)
 	if h.Least > Version || h.Most < Version {
 		answer = refusal(errs.Unsupported, fmt.Sprintf("versions %d to %d of the data plane are not spoken here, %d is", h.Least, h.Most, Version))
@@ -159,6 +160,9 @@ func (c *serverConn) offer() uint64 {
 	}
 	if c.srv.prefetcher != nil {
 		features |= FeaturePrefetch
+	}
+	if c.srv.referrer != nil {
+		features |= FeatureRefer
 	}
 	if c.srv.guard != nil && security.Private(c.nc) {
 		features |= FeaturePass
@@ -326,13 +330,15 @@ func (c *serverConn) payload(ctx context.Context, r *request) error {
 	case opOpen:
 		r.refuse = c.prepareOpen(r, b)
 	case opOpenRead:
-		r.refuse = c.prepareOpenRead(r, b)
+		r.refuse = c.prepareOpenRead(r, b[:readPayloadSize], b[readPayloadSize:])
+	case opRefer:
+		r.refuse = c.prepareRefer(r, b)
 	case opRead, opReadV:
-		if r.refuse = c.refer(r); r.refuse == nil {
+		if r.refuse = c.ref(r); r.refuse == nil {
 			r.refuse = c.prepareRead(r, b, r.handle.geometry)
 		}
 	case opFD:
-		r.refuse = c.refer(r)
+		r.refuse = c.ref(r)
 	case opOpenFD:
 		r.refuse = c.prepareTickets(r, "pass a descriptor", b)
 	case opPrefetch:
@@ -399,20 +405,20 @@ func (c *serverConn) prepareOpen(r *request, b []byte) error {
 	return nil
 }
 
-func (c *serverConn) prepareOpenRead(r *request, b []byte) error {
-	if err := c.prepareOpen(r, b[readPayloadSize:]); err != nil {
+func (c *serverConn) prepareOpenRead(r *request, read, ticket []byte) error {
+	if err := c.prepareOpen(r, ticket); err != nil {
 		return err
 	}
-	err := c.prepareRead(r, b[:readPayloadSize], r.ticket.Geometry())
+	err := c.prepareRead(r, read, r.ticket.Geometry())
 	if err != nil {
 		c.giveRoom(r.size)
 	}
-	r.read.Following = min(int64(parseReadPayload(b).Following), MaxReadLength)
+	r.read.Following = min(int64(parseReadPayload(read).Following), MaxReadLength)
 	return err
 }
 
-// refer takes a reference on the request's handle.
-func (c *serverConn) refer(r *request) error {
+// ref takes a reference on the request's handle.
+func (c *serverConn) ref(r *request) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f := c.files[r.head.Handle]
@@ -439,7 +445,7 @@ func (c *serverConn) prepareRead(r *request, b []byte, g block.Geometry) error {
 	_, local := c.nc.(*net.UnixConn)
 	r.read = ReadRequest{
 		Local: local, Priority: h.Priority, PlacementEpoch: h.PlacementEpoch, TraceID: h.TraceID,
-		CachedOnly: h.Flags&flagCachedOnly != 0, Optional: h.Flags&flagOptional != 0,
+		CachedOnly: h.Flags&flagCachedOnly != 0, Optional: h.Flags&flagOptional != 0, Referred: h.Flags&flagReferred != 0,
 		Replica: h.Flags&flagReplica != 0, ReadThrough: h.Flags&flagReadThrough != 0,
 	}
 	return nil

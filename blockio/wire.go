@@ -27,6 +27,7 @@ const (
 	opPass     op = 12   // payload: a pass, in place of the one before
 	opDescribe op = 13   // payload: a query, then a ticket; asks for the object's metadata
 	opPrefetch op = 14   // payload: a length, then tickets as in opOpenFD; a hint to fetch their beginnings
+	opRefer    op = 15   // payload: readPayload, a Lag, then a ticket; asks which workers to read from
 	opData     op = 0x80 // bytes, in order
 	opEnd      op = 0x81 // the outcome; the last frame of a request
 )
@@ -68,6 +69,7 @@ const (
 	flagReplica      uint32 = 1 << 0  // keep a replica, filled from the owner
 	flagFill         uint32 = 1 << 1  // fetch a file of one page before its descriptor is passed
 	flagOptional     uint32 = 1 << 2  // the server may decline a replica, with errs.NoSpace
+	flagReferred     uint32 = 1 << 3  // with flagCachedOnly: wait for what is being fetched
 	flagCachedOnly   uint32 = 1 << 16 // answer from the cache or with errs.NotCached
 	flagReadThrough  uint32 = 1 << 17 // for a replica: fetch as the owner, or answer as to flagCachedOnly
 	flagInPlace      uint32 = 1 << 18 // of READ and FD: the client can read the server's file as it fills
@@ -176,6 +178,8 @@ func (o op) bounds() (least, most uint32, known bool) {
 		return querySize + 1, querySize + block.MaxTicketSize, true
 	case opPrefetch:
 		return prefetchFixed + ticketPrefix + 1, prefetchFixed + maxOpenFDPayload, true
+	case opRefer:
+		return referFixed + 1, referFixed + maxIDText + block.MaxTicketSize, true
 	case opData:
 		return 1, MaxDataFrame, true
 	case opEnd:
@@ -209,6 +213,8 @@ func (o op) feature() uint64 {
 		return FeatureDescribe
 	case opPrefetch:
 		return FeaturePrefetch
+	case opRefer:
+		return FeatureRefer
 	default:
 		return 0
 	}
@@ -242,6 +248,8 @@ func (o op) name() string {
 		return "describe"
 	case opPrefetch:
 		return "prefetch"
+	case opRefer:
+		return "refer"
 	default:
 		return ""
 	}

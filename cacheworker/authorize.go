@@ -107,6 +107,8 @@ func (g *principal) Judge(ctx context.Context, op string, t *block.Ticket) (time
 	}
 	switch {
 	case err != nil, rights == nil:
+	case op == "refer": // it changes where other workers read
+		err = rights.Check(access.Admin, "/")
 	case t != nil:
 		if err = rights.Check(access.Read, p); err == nil {
 			err = g.w.checkNotHidden(ctx, t, p)

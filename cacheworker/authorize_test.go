@@ -129,6 +129,7 @@ const (
 	needsAnyPath
 	needsTicket
 	needsHandle
+	needsEverything
 )
 
 type opRule struct {
@@ -155,6 +156,7 @@ func opRules(ctx context.Context, c *blockio.Conn, tk *block.Ticket, h uint32, p
 		"OpenFD of several": {needsTicket, blockio.FeatureOpenFD, func() error { return openFD(ticketOf("a/f", "v1", 1000), tk) }},
 		"Describe":          {needsTicket, blockio.FeatureDescribe, func() error { return second(c.Describe(ctx, tk, objmeta.Query{}, p)) }},
 		"Prefetch":          {needsTicket, blockio.FeaturePrefetch, func() error { return c.Prefetch(ctx, []*block.Ticket{tk}, soon(1)) }},
+		"Refer":             {needsEverything, blockio.FeatureRefer, func() error { return second(c.Refer(ctx, tk, blockio.ReferRequest{Extent: tk.Geometry().Whole()})) }},
 		"Read":              {needsHandle, 0, func() error { return second(c.ReadAt(ctx, h, p, 0, o)) }},
 		"Read in place":     {needsHandle, blockio.FeatureInPlace, func() error { return second(c.ReadInPlace(ctx, h, p, 0, 1, o)) }},
 		"ReadV":             {needsHandle, 0, func() error { return second(c.ReadV(ctx, h, []blockio.Range{{Buf: p}}, o)) }},
@@ -243,7 +245,7 @@ func TestEveryOpByEveryRole(t *testing.T) {
 				for name, op := range opRules(t.Context(), c, tk, h, row.pass) {
 					if op.do != nil && c.Hello().Features&op.feature == op.feature {
 						allowed := op.needs == needsNothing || op.needs == needsAnyPath && reads != "" || strings.Contains(reads, dir)
-						r.expect(who+": "+name+" "+dir, allowed, op.do())
+						r.expect(who+": "+name+" "+dir, allowed && (op.needs != needsEverything || reads == all), op.do())
 					}
 				}
 			}

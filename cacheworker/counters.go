@@ -105,6 +105,7 @@ func (c *counters) register(reg prometheus.Registerer, ahead *readahead.Tracker)
 		counterOf("replicas_declined_total", "Readers of this host that were sent to the owner, since no copy is kept here.", nil, &c.declined),
 		counterOf("descriptors_total", "Descriptors of cached files handed to programs on this host.", nil, &c.handedOut),
 		counterOf("peer_read_bytes_total", "Bytes of files had from other workers.", nil, &c.origins.PeerBytes),
+		counterOf("peer_referred_bytes_total", "Bytes of files had from workers to which their owner referred this one.", nil, &c.origins.ReferredBytes),
 		counterOf("peer_sent_bytes_total", "Bytes of files sent to other workers.", nil, &c.peerSent),
 		counterOf("peer_requests_total", peerRequestsHelp, prometheus.Labels{"result": "served"}, &c.origins.PeerServed),
 		counterOf("peer_requests_total", peerRequestsHelp, prometheus.Labels{"result": "missing"}, &c.origins.PeerMissing),

@@ -12,6 +12,7 @@
 //	internal/report      registration, heartbeats and block reports for each master
 //	internal/mounttable  the under-store mounts and their open stores
 //	internal/placement   which worker owns a block
+//	internal/referral    which holder sends a page of a large file to which worker (refer.go connects it)
 //	internal/native      trees (native, write-back): drafts, commits and reads, on package replica
 //	internal/upload      the leader's attempts to bring keys of an under-store to their state in a tree
 //	writes               write-through: drafts, uploads and commits

@@ -271,11 +271,11 @@ func (r *reader) pinned(ctx context.Context, e block.Extent, firstTry bool) (int
 		r.w.counters.pageHits.Add(end - first - missing)
 		r.w.counters.pageMisses.Add(missing)
 	}
-	if missing > 0 && r.cachedOnly {
+	if missing > 0 && r.cachedOnly && !r.req.Referred {
 		return 0, errs.NotCached
 	}
 	found := readahead.Hit
-	if missing > 0 {
+	if missing > 0 && !r.cachedOnly {
 		if found, err = r.w.demand(ctx, fetch.Pages{Ticket: r.t, Handle: h, First: first, End: end, Priority: r.priority, Role: r.role}); err != nil {
 			return 0, err
 		}
@@ -331,9 +331,6 @@ func (r *reader) walk(ctx context.Context, h *tier.Handle, e block.Extent) (page
 			}
 			continue
 		}
-		if r.cachedOnly {
-			return page, errs.NotCached
-		}
 		want := fetch.Pages{Ticket: r.t, Handle: h, First: page, End: end, Priority: r.priority, Role: r.role}
 		sent, err := r.await(ctx, want, e)
 		page += sent
@@ -357,10 +354,16 @@ func (r *reader) walk(ctx context.Context, h *tier.Handle, e block.Extent) (page
 
 // await waits for the first of the pages. It returns how many it has sent, of the bytes e, without the tier.
 func (r *reader) await(ctx context.Context, want fetch.Pages, e block.Extent) (sent int64, err error) {
-	if r.role != placement.Optional {
+	switch {
+	case r.cachedOnly && r.req.Referred:
+		return r.passOn(ctx, want, e)
+	case r.cachedOnly:
+		return 0, errs.NotCached
+	case r.role == placement.Optional:
+		return r.w.fetcher.Receive(ctx, want, e, sinkOf(r.to))
+	default:
 		return 0, r.w.fetcher.Ensure(ctx, want)
 	}
-	return r.w.fetcher.Receive(ctx, want, e, sinkOf(r.to))
 }
 
 func sinkOf(to blockio.Responder) origin.SinkFunc {

@@ -25,6 +25,7 @@ import (
 	"millrace/cacheworker/internal/origin"
 	"millrace/cacheworker/internal/placement"
 	"millrace/cacheworker/internal/readahead"
+	"millrace/cacheworker/internal/referral"
 	"millrace/cacheworker/internal/report"
 	"millrace/cacheworker/internal/upload"
 	"millrace/cacheworker/writes"
@@ -84,10 +85,11 @@ type Worker struct {
 	adoptMutex  sync.Mutex                           // orders what masters say
 
 	// Reads.
-	data  *blockio.Server
-	ahead *readahead.Tracker
-	heat  *heat
-	hot   *hotFiles
+	data      *blockio.Server
+	ahead     *readahead.Tracker
+	heat      *heat
+	hot       *hotFiles
+	referrals *referral.Table
 
 	// Misses and loads.
 	sem     *admit.Semaphore
@@ -184,6 +186,7 @@ const idleFetchers = 64
 // openMissPath connects the loader, the fetcher and its origins.
 func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
 	w.sem = admit.NewSemaphore(int64(w.cfg.MaxInflightBytes), w.cfg.FetchConcurrency)
+	w.referrals = referral.NewTable(w.ID())
 	w.peers = origin.NewPeers(origin.PeersConfig{
 		Masters: w.masters.Locators, Placement: w.owners, Semaphore: w.sem, Security: w.deps.Security,
 		Timeout: w.cfg.PeerTimeout.Std(), Counters: &w.counters.origins, Log: w.log,

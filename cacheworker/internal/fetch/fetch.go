@@ -139,14 +139,18 @@ func (f *Fetcher) join(ctx context.Context, want Pages) (_ *inFlight, isNew bool
 	}
 	// A fetch leaves the list only after its pages are in the tier, and h pins them. So while
 	// the lock is held, a page that is in neither is missing.
+	if fl := f.fetchOf(t.FileID, page); fl != nil {
+		fl.join(ctx, want.Priority)
+		return fl, false, nil
+	}
 	end := min(want.End, page+cmp.Or(want.RequestSize/block.PageSize, f.RequestPages()))
+	if h.Replica() {
+		// Workers wait for each other's fetches, whose pages arrive in order. Unaligned ones would each wait
+		// for the end of the one before.
+		end = min(end, page-page%f.RequestPages()+f.RequestPages())
+	}
 	for _, fl := range f.fetches[t.FileID] {
-		switch {
-		case fl.bypass != nil:
-		case fl.first <= page && page < fl.end:
-			fl.join(ctx, want.Priority)
-			return fl, false, nil
-		case fl.first > page:
+		if fl.bypass == nil && fl.first > page {
 			end = min(end, fl.first)
 		}
 	}
@@ -164,12 +168,22 @@ func (f *Fetcher) join(ctx context.Context, want Pages) (_ *inFlight, isNew bool
 	if want.Role == placement.Optional {
 		fl.behind = newWriteBehind(page, end)
 	}
-	fl.req.Replica = h.Replica()
+	fl.req.Replica, fl.req.Shared = h.Replica(), true
 	fl.req.OwnerFirst = space != nil && space.ownerFirst
 	fl.req.Untrusted = space == nil // a master has named the version of a load
 	fl.join(ctx, want.Priority)
 	f.launch(ctx, fl, f.fill)
 	return fl, true, nil
+}
+
+// fetchOf returns the in-flight fetch that brings a page into the tier, or nil. mu is held.
+func (f *Fetcher) fetchOf(id block.FileID, page int64) *inFlight {
+	for _, fl := range f.fetches[id] {
+		if fl.bypass == nil && fl.first <= page && page < fl.end {
+			return fl
+		}
+	}
+	return nil
 }
 
 // launch lists a new fetch and runs read for it. The fetch outlives ctx. mu is held.

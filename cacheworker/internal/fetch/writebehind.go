@@ -9,6 +9,7 @@ import (
 	"millrace/block"
 	"millrace/cacheworker/internal/bufpool"
 	"millrace/cacheworker/internal/origin"
+	"millrace/internal/errs"
 )
 
 // maxUnwritten bounds the pages that have been received and wait for the disk. Further ones are dropped.
@@ -93,6 +94,27 @@ func (f *Fetcher) Receive(ctx context.Context, want Pages, e block.Extent, w ori
 	if fl == nil {
 		return 0, err
 	}
+	return fl.receive(ctx, want, e, w)
+}
+
+// Follow is Receive that starts no fetch. If none brings the first page, the error is errs.NotCached.
+func (f *Fetcher) Follow(ctx context.Context, want Pages, e block.Extent, w origin.Writer) (pages int64, err error) {
+	f.mu.Lock()
+	fl := f.fetchOf(want.Ticket.FileID, want.First)
+	f.mu.Unlock()
+	if fl != nil {
+		fl.join(ctx, want.Priority)
+		pages, err = fl.receive(ctx, want, e, w)
+	} else if !want.Handle.Has(want.First) {
+		return 0, errs.NotCached
+	}
+	if err != nil && ctx.Err() == nil { // the failure of an origin must not count as one of this worker
+		err = errs.E(errs.NotCached, "", "", err)
+	}
+	return pages, err
+}
+
+func (fl *inFlight) receive(ctx context.Context, want Pages, e block.Extent, w origin.Writer) (pages int64, err error) {
 	if fl.behind == nil || !fl.behind.ref() {
 		return 0, fl.waitCached(ctx, want)
 	}

@@ -32,7 +32,7 @@ func (u *UnderStore) fromCaches(ctx context.Context, o *api.StoredObject, req Re
 	if req.Ticket.Validate() != nil {
 		return 0
 	}
-	req.Replica, req.OwnerFirst = false, true // the masters may not know yet what the owner has
+	req.Replica, req.Shared, req.OwnerFirst = false, false, true // the masters may not know yet what the owner has
 	n := u.fromTier(req, sink)
 	got, _ := u.cfg.Peers.Read(ctx, req.Skip(n), sink) // the under-store is asked next
 	return n + got

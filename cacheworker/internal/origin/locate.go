@@ -51,10 +51,10 @@ func newLocator(masters func() []api.LocationServiceClient, self block.WorkerID,
 }
 
 // find returns the live workers that should have the whole block, and apart from them
-// owner, if it is named and alive. A new placement epoch ends a pause, since a worker may
+// the worker id, if that is alive. A new placement epoch ends a pause, since a worker may
 // have joined.
-func (l *locator) find(ctx context.Context, k block.Key, epoch uint64, owner block.WorkerID) (found []*api.Holder, owning *api.Holder) {
-	q, at, mine := l.join(k.LocationHash(), epoch, owner)
+func (l *locator) find(ctx context.Context, k block.Key, epoch uint64, id block.WorkerID) (found []*api.Holder, named *api.Holder) {
+	q, at, mine := l.join(k.LocationHash(), epoch, id)
 	switch {
 	case q == nil:
 		return nil, nil
@@ -67,24 +67,24 @@ func (l *locator) find(ctx context.Context, k block.Key, epoch uint64, owner blo
 			return nil, nil
 		}
 	}
-	if owner != "" {
-		if i := slices.IndexFunc(q.reply.GetWorkers(), func(h *api.Holder) bool { return h.GetId() == string(owner) }); i >= 0 {
-			owning = q.reply.GetWorkers()[i]
+	if id != "" {
+		if i := slices.IndexFunc(q.reply.GetWorkers(), func(h *api.Holder) bool { return h.GetId() == string(id) }); i >= 0 {
+			named = q.reply.GetWorkers()[i]
 		}
 	}
 	if at >= len(q.reply.GetBlocks()) {
-		return nil, owning
+		return nil, named
 	}
 	for _, i := range q.reply.GetBlocks()[at].GetWorkers() {
-		if int(i) < len(q.reply.GetWorkers()) && q.reply.GetWorkers()[i] != owning {
+		if int(i) < len(q.reply.GetWorkers()) && q.reply.GetWorkers()[i] != named {
 			found = append(found, q.reply.GetWorkers()[i])
 		}
 	}
-	return found, owning
+	return found, named
 }
 
 // join adds a block to the next query. mine is true for the caller that is to send it.
-func (l *locator) join(hash, epoch uint64, owner block.WorkerID) (q *query, at int, mine bool) {
+func (l *locator) join(hash, epoch uint64, id block.WorkerID) (q *query, at int, mine bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if epoch == l.epoch && time.Now().Before(l.quiet) {
@@ -94,8 +94,8 @@ func (l *locator) join(hash, epoch uint64, owner block.WorkerID) (q *query, at i
 		l.next, mine = &query{done: make(chan struct{})}, true
 	}
 	l.next.hashes = append(l.next.hashes, hash)
-	if owner != "" && !slices.Contains(l.next.named, string(owner)) {
-		l.next.named = append(l.next.named, string(owner))
+	if id != "" && !slices.Contains(l.next.named, string(id)) {
+		l.next.named = append(l.next.named, string(id))
 	}
 	return l.next, len(l.next.hashes) - 1, mine
 }

@@ -9,8 +9,9 @@
 //     compared with their checksums.
 //   - Each request holds a permit of the worker's semaphore, except for a relay, which runs
 //     at the pace of its reader.
-//   - No worker waits for a worker that waits for a third one: a peer answers from its cache or
-//     declines, unless it owns the block and is asked to read through for a replica.
+//   - Waits between workers form no cycle. A peer answers from its cache or declines, unless it owns
+//     the block and is asked to read through for a replica, or the owner has referred to a fetch of
+//     that peer. Such a fetch asked the owner earlier, and had its permit by then.
 package origin
 
 import (
@@ -45,6 +46,8 @@ type Request struct {
 	Replica bool
 	// OwnerFirst asks the owner first for what it has cached.
 	OwnerFirst bool
+	// Shared is set if other workers can read the bytes here as they arrive, so that the owner may refer them here.
+	Shared bool
 	// Untrusted is set if the bytes will be cached on the word of a client's ticket.
 	Untrusted bool
 }
@@ -108,7 +111,8 @@ func (c Chain) Read(ctx context.Context, req Request, sink Sink) (n int64, err e
 
 // Counters are the sums of what the origins did.
 type Counters struct {
-	PeerBytes atomic.Int64
+	PeerBytes     atomic.Int64
+	ReferredBytes atomic.Int64 // of those, from holders that the owner has named
 	// Requests to peers, by their outcome.
 	PeerServed, PeerMissing, PeerFailed atomic.Int64
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
@@ -35,10 +37,12 @@ func newConnections(config blockio.ClientConfig) *connections {
 
 // peer is another worker at one address.
 type peer struct {
-	address string
-	turn    chan struct{} // held while dialing
-	breaker breaker.Breaker
-	conn    *blockio.Conn // nil before the first dial; guarded by the lock of connections
+	address  string
+	turn     chan struct{} // held while dialing
+	breaker  breaker.Breaker
+	probing  chan struct{}             // held during a probe
+	answered atomic.Pointer[time.Time] // when it last did
+	conn     *blockio.Conn             // nil before the first dial; guarded by the lock of connections
 }
 
 // connect returns the shared connection to a peer.
@@ -113,7 +117,7 @@ func (c *connections) peer(w *api.Holder) (*peer, error) {
 		_, oldest, _ := c.known.RemoveOldest()
 		left = oldest.conn
 	}
-	x = &peer{address: w.GetAddresses().GetData(), turn: make(chan struct{}, 1)}
+	x = &peer{address: w.GetAddresses().GetData(), turn: make(chan struct{}, 1), probing: make(chan struct{}, 1)}
 	c.known.Add(id, x)
 	return x, nil
 }
@@ -124,11 +128,12 @@ var errBreakerOpen = errs.E(errs.Unavailable, "", "", errors.New("the worker fai
 func (c *connections) record(w *api.Holder, err error) {
 	x := c.lookup(block.WorkerID(w.GetId()))
 	switch kind := errs.KindOf(err); {
-	case x == nil, errors.Is(err, errBreakerOpen):
+	case x == nil, errors.Is(err, errBreakerOpen), kind == errs.Unsupported: // nothing was sent
 	case kind == errs.Unavailable, kind == errs.Timeout, kind == errs.Canceled:
 		x.breaker.Failed()
 	default:
 		x.breaker.Answered()
+		x.answered.Store(new(time.Now()))
 	}
 }
 

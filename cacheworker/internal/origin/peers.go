@@ -12,21 +12,15 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
-	"millrace/cacheworker/internal/bufpool"
 	"millrace/cacheworker/internal/placement"
+	"millrace/cacheworker/internal/referral"
 	"millrace/internal/breaker"
 	"millrace/internal/errs"
 	"millrace/internal/security"
-	"millrace/internal/tracing"
 )
 
-const (
-	// peerTries bounds the holders that are asked for one block, beside its owner.
-	peerTries = 2
-	// throughTimeouts is how many times longer an owner that reads through may take, since it
-	// may have to ask the under-store. A frozen owner costs as much.
-	throughTimeouts = 2
-)
+// peerTries bounds the holders that are asked for one block, beside its owner.
+const peerTries = 2
 
 // PeersConfig is what Peers needs.
 type PeersConfig struct {
@@ -46,6 +40,7 @@ type Peers struct {
 	locator *locator
 	conns   *connections
 	share   admit.Share
+	slowest referral.Slowest
 }
 
 // NewPeers returns the origin. It connects to a peer at first use.
@@ -130,7 +125,12 @@ func (p *Peers) readFrom(ctx context.Context, from *api.Holder, through bool, re
 	}
 	defer permit.Release()
 	r := peerRead{peers: p, from: from, through: through, req: req}
-	if n, err = r.copyTo(ctx, w); err == nil {
+	if r.asksForReferrals() {
+		n, err = r.copyByReferrals(ctx, w)
+	} else {
+		n, err = r.copyTo(ctx, req.Extent, w)
+	}
+	if err == nil {
 		permit.Succeeded()
 	}
 	return n, err != nil && r.writeErr == nil && ctx.Err() == nil && errs.KindOf(err) != errs.Timeout // one timeout is enough
@@ -144,7 +144,7 @@ func (p *Peers) Relay(ctx context.Context, req Request, w Writer) (n int64, err 
 		return 0, nil
 	}
 	r := peerRead{peers: p, from: owner, through: true, req: req}
-	n, _ = r.copyTo(ctx, w)
+	n, _ = r.copyTo(ctx, req.Extent, w)
 	return n, r.writeErr
 }
 
@@ -165,103 +165,17 @@ func (p *Peers) find(ctx context.Context, t *block.Ticket, off int64, wantOwner 
 	if id == p.cfg.Placement.Self() {
 		id = ""
 	}
+	return p.findNamed(ctx, t, off, id)
+}
+
+// findNamed is find for any worker in place of the owner; id may be "".
+func (p *Peers) findNamed(ctx context.Context, t *block.Ticket, off int64, id block.WorkerID) (holders []*api.Holder, named *api.Holder) {
 	key := block.Key{File: t.FileID, Index: uint32(t.Geometry().BlockOf(off))}
-	holders, owner = p.locator.find(ctx, key, p.cfg.Placement.Epoch(), id)
-	if owner == nil && id != "" {
+	holders, named = p.locator.find(ctx, key, p.cfg.Placement.Epoch(), id)
+	if named == nil && id != "" {
 		if x := p.conns.lookup(id); x != nil { // its last address, for which no master is needed
-			owner = &api.Holder{Id: string(id), Addresses: &api.WorkerAddresses{Data: x.address}}
+			named = &api.Holder{Id: string(id), Addresses: &api.WorkerAddresses{Data: x.address}}
 		}
 	}
-	return holders, owner
-}
-
-// peerRead is one extent that is read from one peer.
-type peerRead struct {
-	peers   *Peers
-	from    *api.Holder
-	through bool // the peer fetches what it lacks
-	req     Request
-
-	conn     *blockio.Conn // nil before the first chunk
-	handle   uint32
-	writeErr error // of the Writer
-}
-
-// copyTo writes the extent to w, and counts the outcome.
-func (r *peerRead) copyTo(ctx context.Context, w Writer) (n int64, err error) {
-	n, err = r.copyChunks(ctx, w)
-	if r.conn != nil {
-		r.conn.CloseHandle(r.handle)
-	}
-	c := r.peers.cfg.Counters
-	c.PeerBytes.Add(n)
-	switch {
-	case err == nil:
-		c.PeerServed.Add(1)
-	case errors.Is(err, errs.NotCached):
-		c.PeerMissing.Add(1)
-	default:
-		c.PeerFailed.Add(1)
-		r.peers.cfg.Log.Debug("reading from another worker", "worker", r.from.GetId(), "path", r.req.Ticket.Path, "err", err)
-	}
-	return n, err
-}
-
-// copyChunks requests whole pages, since only those have checksums.
-func (r *peerRead) copyChunks(ctx context.Context, w Writer) (n int64, err error) {
-	buf := bufpool.Chunks.Get()
-	defer bufpool.Chunks.Put(buf)
-	geo := r.req.Ticket.Geometry()
-	for page, end := geo.PageRange(r.req.Extent); page < end; {
-		chunkEnd := min(page+bufpool.ChunkSize/block.PageSize, end)
-		chunk := geo.PagesExtent(page, chunkEnd)
-		if err := r.readChunk(ctx, buf[:chunk.Length], chunk.Offset); err != nil {
-			return n, err
-		}
-		r.req.trace(tracing.Peer)
-		for ; page < chunkEnd; page++ {
-			part := geo.Page(page).Intersect(r.req.Extent)
-			if r.writeErr = w.Write(part.Offset, buf[part.Offset-chunk.Offset:][:part.Length]); r.writeErr != nil {
-				return n, r.writeErr
-			}
-			n += part.Length
-		}
-	}
-	return n, nil
-}
-
-// readChunk fills b within the timeout of one request, and tells the peer's circuit breaker.
-func (r *peerRead) readChunk(ctx context.Context, b []byte, off int64) error {
-	timeout := r.peers.cfg.Timeout
-	if r.through {
-		timeout *= throughTimeouts
-	}
-	within, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	err := r.readAt(within, b, off)
-	if ctx.Err() == nil {
-		r.peers.conns.record(r.from, err)
-	}
-	return err
-}
-
-func (r *peerRead) readAt(ctx context.Context, b []byte, off int64) error {
-	o := blockio.ReadOptions{CachedOnly: !r.through, ReadThrough: r.through, Checked: true, PlacementEpoch: r.peers.cfg.Placement.Epoch()}
-	if r.req.Priority.Background() {
-		o.Priority = blockio.PriorityLoad
-	}
-	if r.conn != nil {
-		_, err := r.conn.ReadAt(ctx, r.handle, b, off, o)
-		return err
-	}
-	conn, err := r.peers.conns.connect(ctx, r.from)
-	if err != nil {
-		return err
-	}
-	o.Following = r.req.Extent.End() - off - int64(len(b)) // so that the owner fetches all chunks with one request
-	handle, err := conn.OpenRead(ctx, r.req.Ticket, b, off, o)
-	if err == nil {
-		r.conn, r.handle = conn, handle
-	}
-	return err
+	return holders, named
 }

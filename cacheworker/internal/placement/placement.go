@@ -41,6 +41,14 @@ func (v *View) Epoch() uint64 {
 	return 0
 }
 
+// Workers returns how many workers own blocks.
+func (v *View) Workers() int {
+	if p := v.current.Load(); p != nil {
+		return len(p.Workers)
+	}
+	return 0
+}
+
 // Share returns the fraction of all blocks that the worker owns.
 func (v *View) Share() float64 {
 	var mine, all float64

@@ -222,7 +222,7 @@ func TestLostReadAhead(t *testing.T) {
 	f := open(gib, 4*gib)
 	run(f, block.Extent{Length: 512 * mib}, mib, InFlight, window(64))
 	p := f.Note(block.Extent{Offset: 512 * mib, Length: mib}, Miss, window(64))
-	if want := (block.Extent{Offset: 513 * mib, Length: 128 * mib}); p.Extent != want {
+	if want := (block.Extent{Offset: 513 * mib, Length: 127 * mib}); p.Extent != want { // half the window, to an aligned end
 		t.Errorf("after a miss %v is planned, want %v", p.Extent, want)
 	}
 	run(f, block.Extent{Offset: 513 * mib, Length: 64 * mib}, mib, Miss, window(64))

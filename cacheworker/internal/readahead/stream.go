@@ -113,16 +113,25 @@ func (f *File) Note(e block.Extent, found Outcome, from Source) Plan {
 	}
 	s.window, s.waited = f.window(s, from), false
 	size := f.requestSize(s)
-	// Whole pages: the rest of a page would be fetched anyway.
-	end := min(roundUp(s.next+s.window), f.geo.Length)
-	if first := roundUp(start); end < f.geo.Length && end-first > size {
-		end -= (end - first) % size
-	}
+	end := f.planEnd(start, s.next+s.window, size)
 	if s.window <= 0 || end <= start {
 		return Plan{}
 	}
 	s.ahead = end
 	return Plan{Extent: block.Extent{Offset: start, Length: end - start}, RequestSize: size, stream: s.first}
+}
+
+// planEnd rounds the end of a plan up to a page, whose rest would be fetched anyway, and then down to whole requests.
+func (f *File) planEnd(start, end, requestSize int64) int64 {
+	start, end = roundUp(start), min(roundUp(end), f.geo.Length)
+	switch {
+	case end == f.geo.Length || end-start < requestSize:
+		return end
+	case requestSize == f.tracker.cfg.RequestSize:
+		return end - end%requestSize // aligned, or the fetches of a cached copy would be split
+	default:
+		return end - (end-start)%requestSize
+	}
 }
 
 // window returns how far to be ahead of a reader now.
