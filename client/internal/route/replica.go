@@ -13,6 +13,13 @@ import (
 // declined to keep a copy.
 const declinedFor = time.Second
 
+const (
+	// bulkSize is the length from which workers copy a file from each other, and may fill their links with it.
+	bulkSize = 8 << 20
+	// keeperPatience leaves the worker of this host time to give up a frozen source by itself.
+	keeperPatience = 2 * maxHedgeDelay
+)
+
 // errDeclined is no failure of the worker.
 var errDeclined = errs.E(errs.NotCached, "", "", errors.New("this host keeps no copy of it"))
 
@@ -50,4 +57,15 @@ func (m *membership) withKeeper(owners []member, k block.Key, length int64, trip
 		}
 	}
 	return owners
+}
+
+// staysWithKeeper reports whether a slow read of a large file is left to the worker of this host for now. The
+// hedges of all hosts that read the file would meet at its owners, and fetch it again.
+func (v *hedgedRead) staysWithKeeper(m *membership) bool {
+	f := v.f
+	if f.size < bulkSize || !m.anyElsewhere || !m.members[v.from.id].here || !f.mayKeepReplica(m) || time.Since(v.began) >= keeperPatience {
+		return false
+	}
+	needed := append(m.placement.Owners(v.key, f.size, 1), v.from.id)
+	return !slices.ContainsFunc(needed, func(id block.WorkerID) bool { return !f.router.expected(m, id) || f.router.workers.silent(id) })
 }

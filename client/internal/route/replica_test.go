@@ -59,3 +59,27 @@ func TestEarlierWorkerCopiesNoSpreadFile(t *testing.T) {
 		t.Errorf("a worker that cannot decline got %d reads", n)
 	}
 }
+
+func TestLargeFilesAreHedgedLate(t *testing.T) {
+	c := newCluster(t, 3)
+	tk := c.master.addFile("/x", "1", bulkSize, 1<<20, time.Time{})
+	r, local := besideWorker(t, c, tk)
+	keeper, owner := knownTo(t, r, local), knownTo(t, r, c.workers[c.owner(tk, 0, 0)])
+	r.hedges = newBudget(1)
+	for name, change := range map[string]func(*hedgedRead){
+		"":                func(*hedgedRead) {},
+		"a smaller file":  func(v *hedgedRead) { v.f.size-- },
+		"another host":    func(v *hedgedRead) { v.from = owner },
+		"a long wait":     func(v *hedgedRead) { v.began = time.Now().Add(-keeperPatience) },
+		"a silent keeper": func(*hedgedRead) { keeper.mute.Store(true) },
+		"a silent owner":  func(*hedgedRead) { owner.mute.Store(true) },
+	} {
+		keeper.mute.Store(false)
+		owner.mute.Store(false)
+		h := hedge{read: hedgedRead{f: open(t, r, "/x"), key: block.Key{File: tk.FileID}, from: keeper, began: time.Now().Add(time.Hour)}}
+		change(&h.read)
+		if to, _, _ := h.next(); (to == nil) != (name == "") {
+			t.Errorf("%q: the hedge goes to %v", name, to)
+		}
+	}
+}
