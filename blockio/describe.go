@@ -65,15 +65,8 @@ func (c *Conn) Describe(ctx context.Context, t *block.Ticket, q objmeta.Query, b
 	if err != nil {
 		return "", errs.E(errs.Invalid, op, c.addr, err)
 	}
-	k := c.newCall()
-	k.upTo, k.length = true, int64(len(buf))
-	k.into(buf, 0)
-	if err := c.do(ctx, op, k, &header{Op: opDescribe, Block: noBlock, Length: uint32(len(payload))}, payload); err != nil {
-		return "", err
-	}
-	defer c.recycle(k)
-	m := objmeta.Metadata(buf[:k.got])
-	if err := k.end.err(op, c.addr); err != nil || m.Valid() {
+	answer, err := c.ask(ctx, op, header{Op: opDescribe, Block: noBlock, Length: uint32(len(payload))}, payload, buf)
+	if m := objmeta.Metadata(answer); err != nil || m.Valid() {
 		return m, err
 	}
 	return "", errs.E(errs.Corrupt, op, c.addr, errors.New("the metadata cannot be decoded"))

@@ -353,6 +353,18 @@ func (c *Conn) Touch(ctx context.Context, touches []Touch) error {
 	return nil
 }
 
+// ask does a request whose answer is at most as long as buf, and returns the part of buf that it has filled.
+func (c *Conn) ask(ctx context.Context, op string, head header, payload, buf []byte) ([]byte, error) {
+	k := c.newCall()
+	k.upTo, k.length = true, int64(len(buf))
+	k.into(buf, 0)
+	if err := c.do(ctx, op, k, &head, payload); err != nil {
+		return nil, err
+	}
+	defer c.recycle(k)
+	return buf[:k.got], k.end.err(op, c.addr)
+}
+
 // offers reports whether the server offers a feature.
 func (c *Conn) offers(feature uint64, op string) error {
 	if c.hello.Features&feature != 0 {

@@ -94,20 +94,12 @@ func (c *Conn) Recalls(ctx context.Context, since uint64) (Recalls, error) {
 	if err := c.offers(FeatureRecalls, op); err != nil {
 		return Recalls{}, err
 	}
-	answer := make([]byte, recallsFixed+MaxRecalls*len(block.FileID{}))
-	k := c.newCall()
-	k.upTo, k.length = true, int64(len(answer))
-	k.into(answer, 0)
-	head := header{Op: opRecalls, Block: noBlock, Length: recallsSize}
-	if err := c.do(ctx, op, k, &head, binary.LittleEndian.AppendUint64(nil, since)); err != nil {
-		return Recalls{}, err
-	}
-	got, err := k.got, k.end.err(op, c.addr)
-	c.recycle(k)
+	buf := make([]byte, recallsFixed+MaxRecalls*len(block.FileID{}))
+	answer, err := c.ask(ctx, op, header{Op: opRecalls, Block: noBlock, Length: recallsSize}, binary.LittleEndian.AppendUint64(nil, since), buf)
 	if err != nil {
 		return Recalls{}, err
 	}
-	v, err := parseRecalls(answer[:got])
+	v, err := parseRecalls(answer)
 	if err != nil {
 		return Recalls{}, errs.E(errs.Unavailable, op, c.addr, err)
 	}

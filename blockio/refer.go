@@ -95,18 +95,12 @@ func (c *Conn) Refer(ctx context.Context, t *block.Ticket, req ReferRequest) ([]
 		return nil, err
 	}
 	first, end := t.Geometry().PageRange(req.Extent)
-	k, buf := c.newCall(), make([]byte, (end-first)*maxReferral)
-	k.upTo, k.length = true, int64(len(buf))
-	k.into(buf, 0)
 	o := ReadOptions{Priority: req.Priority, ReadThrough: req.ReadThrough}
-	if err := c.do(ctx, op, k, new(o.header(opRefer, 0, payload)), payload); err != nil {
+	answer, err := c.ask(ctx, op, o.header(opRefer, 0, payload), payload, make([]byte, (end-first)*maxReferral))
+	if err != nil {
 		return nil, err
 	}
-	defer c.recycle(k)
-	if err := k.end.err(op, c.addr); err != nil {
-		return nil, err
-	}
-	referrals, ok := parseReferrals(buf[:k.got], req.Extent)
+	referrals, ok := parseReferrals(answer, req.Extent)
 	if !ok {
 		return nil, errs.E(errs.Corrupt, op, c.addr, errors.New("the referrals do not cover the extent in whole pages"))
 	}
