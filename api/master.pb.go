@@ -281,8 +281,10 @@ type ListRequest struct {
 	// markers asks for the objects that mark directories too, in a recursive list or a part.
 	Markers bool `protobuf:"varint,9,opt,name=markers,proto3" json:"markers,omitempty"`
 	// coherent holds entries back until mounts and gateways have dropped what they contradict.
-	Coherent      bool   `protobuf:"varint,10,opt,name=coherent,proto3" json:"coherent,omitempty"`
-	Subscriber    string `protobuf:"bytes,11,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
+	Coherent   bool   `protobuf:"varint,10,opt,name=coherent,proto3" json:"coherent,omitempty"`
+	Subscriber string `protobuf:"bytes,11,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
+	// prefetch says that the caller wants so many children for its cache, and accepts an incomplete list.
+	Prefetch      int64 `protobuf:"varint,12,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -394,6 +396,13 @@ func (x *ListRequest) GetSubscriber() string {
 	return ""
 }
 
+func (x *ListRequest) GetPrefetch() int64 {
+	if x != nil {
+		return x.Prefetch
+	}
+	return 0
+}
+
 // ListPart is a part of a list in byte order of the paths, where a directory among
 // the children of another counts as its path and a slash.
 type ListPart struct {
@@ -467,6 +476,7 @@ type ListReply struct {
 	InPart bool `protobuf:"varint,5,opt,name=in_part,json=inPart,proto3" json:"in_part,omitempty"`
 	// For how long the list may be believed to lack no name; 0: for valid_ms.
 	CompleteMs    int64 `protobuf:"varint,6,opt,name=complete_ms,json=completeMs,proto3" json:"complete_ms,omitempty"`
+	Incomplete    bool  `protobuf:"varint,7,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // the list may lack names; only with prefetch
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -541,6 +551,13 @@ func (x *ListReply) GetCompleteMs() int64 {
 		return x.CompleteMs
 	}
 	return 0
+}
+
+func (x *ListReply) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
 }
 
 // LeftOut is a name that a list cannot show.
@@ -3183,7 +3200,7 @@ const file_master_proto_rawDesc = "" +
 	"\tStatReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
 	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12#\n" +
-	"\rapplied_index\x18\x03 \x01(\x04R\fappliedIndex\"\xe8\x02\n" +
+	"\rapplied_index\x18\x03 \x01(\x04R\fappliedIndex\"\x84\x03\n" +
 	"\vListRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x1f\n" +
@@ -3201,11 +3218,12 @@ const file_master_proto_rawDesc = "" +
 	" \x01(\bR\bcoherent\x12\x1e\n" +
 	"\n" +
 	"subscriber\x18\v \x01(\tR\n" +
-	"subscriber\"N\n" +
+	"subscriber\x12\x1a\n" +
+	"\bprefetch\x18\f \x01(\x03R\bprefetch\"N\n" +
 	"\bListPart\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\fR\x05after\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\x03R\x05limit\"\xe4\x01\n" +
+	"\x05limit\x18\x03 \x01(\x03R\x05limit\"\x84\x02\n" +
 	"\tListReply\x12,\n" +
 	"\aentries\x18\x01 \x03(\v2\x12.millrace.v1.EntryR\aentries\x12\x19\n" +
 	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12#\n" +
@@ -3213,7 +3231,10 @@ const file_master_proto_rawDesc = "" +
 	"\bleft_out\x18\x04 \x03(\v2\x14.millrace.v1.LeftOutR\aleftOut\x12\x17\n" +
 	"\ain_part\x18\x05 \x01(\bR\x06inPart\x12\x1f\n" +
 	"\vcomplete_ms\x18\x06 \x01(\x03R\n" +
-	"completeMs\"a\n" +
+	"completeMs\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\a \x01(\bR\n" +
+	"incomplete\"a\n" +
 	"\aLeftOut\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x16\n" +

@@ -134,6 +134,7 @@ type lister struct {
 	batch    []*api.Entry
 	valid    int64
 	complete int64
+	partial  bool   // see ListOptions.Prefetch
 	filtered bool   // the masters leave out the names that this client may not see
 	given    int    // entries that were yielded
 	skip     int    // entries of a new stream that were yielded from an earlier one
@@ -169,7 +170,7 @@ func (l *lister) next(ctx context.Context) (*Entry, error) {
 			if l.given == 0 {
 				l.filtered = l.c.router.Denies(ctx, l.path)
 			}
-			if l.filtered { // a name that it lacks is refused, or was granted since
+			if l.filtered || l.partial { // a name that it lacks may exist
 				e.CompleteUntil = l.asked
 			}
 			l.given++
@@ -254,6 +255,7 @@ func (l *lister) open(ctx, attempt context.Context, cc *grpc.ClientConn) (*api.L
 		req.Part = &api.ListPart{Prefix: []byte(l.o.Prefix), After: []byte(after), Limit: int64(max(l.o.Limit-l.given, 0))}
 		req.StartAfter = nil // an older master would take it for a mistake
 	case l.given == 0:
+		req.Prefetch = int64(l.o.Prefetch)
 	case l.o.Recursive:
 		req.StartAfter = []byte(l.resume)
 	default:
@@ -282,6 +284,7 @@ func (l *lister) recv(within time.Duration) (*api.ListReply, error) {
 }
 
 func (l *lister) take(r *api.ListReply) {
+	l.partial = l.partial || r.GetIncomplete()
 	l.c.masters.SawIndex(r.GetAppliedIndex())
 	l.batch, l.valid, l.complete = r.GetEntries(), r.GetValidMs(), r.GetCompleteMs()
 	l.passed = 0

@@ -149,6 +149,9 @@ type ListOptions struct {
 	// files is left out silently, and the first failure ends the list. It is
 	// called by whoever ranges over the list.
 	LeftOut func(LeftOut)
+	// Prefetch says that the caller only fills a cache, with up to so many children. Where that saves
+	// requests to the under-store, the list may then lack names, and Entry.CompleteUntil is in the past.
+	Prefetch int
 }
 
 // check refuses what no list at p can yield.

@@ -84,6 +84,9 @@ type ListOptions struct {
 	// of the list, which goes on. Without it such a name is left out silently
 	// if it is errs.Unsupported, and else ends the list with its error.
 	LeftOut func(LeftOut)
+	// Flat ends a recursive list of an object store with errs.Unsupported where the server or the
+	// credentials would make it take a request for each directory.
+	Flat bool
 }
 
 // LeftOut is a name at or below a listed directory that a list cannot show.

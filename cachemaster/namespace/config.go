@@ -41,8 +41,8 @@ type Config struct {
 	// answers for up to a thousand files. 0: never.
 	ListAheadLooks int `toml:"list_ahead_looks"`
 	// ListAheadEntries is how many entries such a listing has at most: by
-	// default those of four requests. In a longer directory, files are looked
-	// up one by one until its freshness ends.
+	// default those of four requests. A longer directory in S3 is listed in ranges
+	// of a thousand names, as far as it is used.
 	ListAheadEntries int `toml:"list_ahead_entries"`
 	// RefreshListsPerHour bounds the requests within an hour by which the leader lists
 	// directories that are in use again before their ttl ends, so that no reader waits

@@ -12,6 +12,8 @@
 //	metacache.go                  the cache
 //	listing.go                    listings that several callers share
 //	listahead.go                  listing a directory whose names are looked up one by one
+//	ranges.go, rangelist.go       listing key ranges instead, where directories are huge or tiny
+//	prefetch.go                   giving clients what those have brought
 //	walkahead.go                  listing directories ahead of a program that walks a tree
 //	gather.go                     what a walk over a tree leaves in the cache
 //	reconcile.go, keyorder.go     dropping the cached answers that a listing contradicts
@@ -45,5 +47,6 @@
 //   - Renewals are asked for while Refresh runs, which is while this master leads, and
 //     within any hour no more than refresh_lists_per_hour allows.
 //   - Listing ahead of a tree walk makes at most twice as many requests in vain as were used.
+//   - Listing key ranges for lookups at most doubles the price of the requests.
 //   - Every goroutine is waited for by Close, or by Refresh.
 package namespace

@@ -29,6 +29,7 @@ type gatherer struct {
 	expires time.Time // as of the start
 	left    int64     // bytes of the cache that may be filled yet
 	open    []gathered
+	area    *area // the same files as key ranges
 }
 
 // gathered is what was found in one directory.
@@ -44,10 +45,23 @@ func (n *Namespace) newGatherer(index uint64, m fsm.Mount, rel string) *gatherer
 	if !keep {
 		return nil
 	}
-	return &gatherer{
+	g := &gatherer{
 		n: n, mount: m, origin: n.origin(m, index), expires: expires,
-		left: n.cache.bound / walkShare, open: []gathered{{dir: rel}},
+		left: n.cache.bound / walkShare, open: []gathered{{dir: rel}}, area: &area{dir: rel, dirs: 1},
 	}
+	g.beginRange("")
+	return g
+}
+
+// beginRange ends the last key range, and begins one that reaches to the end of the tree.
+func (g *gatherer) beginRange(after string) {
+	a := g.area
+	if len(a.ranges) > 0 {
+		a.ranges[len(a.ranges)-1].last = after
+	}
+	a.ranges = append(a.ranges, &keyRange{
+		after: after, last: dirKey(a.dir) + afterAll, origin: g.origin, until: g.origin.at.Add(g.n.Lifetime(g.mount)), unused: namesPerList,
+	})
 }
 
 // seesAll says whether the listing brings every file.
@@ -84,8 +98,12 @@ func (g *gatherer) add(info ufs.Info) {
 		next := ufs.Join(g.top().dir, child(dir, g.top().dir))
 		g.child(ufs.Info{Path: next, Type: ufs.Dir})
 		g.open = append(g.open, gathered{dir: next})
+		g.area.dirs++
 	}
 	g.child(info)
+	if g.area.files++; g.area.files%namesPerList == 0 {
+		g.beginRange(info.Path)
+	}
 }
 
 func (g *gatherer) top() *gathered { return &g.open[len(g.open)-1] }
@@ -114,5 +132,8 @@ func (g *gatherer) end() {
 func (g *gatherer) finish() {
 	for g != nil && len(g.open) > 0 {
 		g.close()
+	}
+	if g != nil && g.all && g.left > 0 && g.n.listsRanges(g.mount) {
+		g.n.areas.walked(g.mount, g.area)
 	}
 }

@@ -181,7 +181,7 @@ func (n *Namespace) listUncached(ctx context.Context, index uint64, m fsm.Mount,
 }
 
 func listKeyOf(m fsm.Mount, rel string, ordered bool) listKey {
-	return listKey{statKey{mount: m.ID, changed: m.Changed, path: rel}, ordered}
+	return listKey{keyOf(m, rel), ordered}
 }
 
 // joinRunning joins the listing that is under way; nil if there is none, or if it is too late for

@@ -115,7 +115,7 @@ func (n *Namespace) fromSiblings(ctx context.Context, index uint64, m fsm.Mount,
 		return statAnswer{}, false
 	}
 	dir, name := splitPath(rel)
-	key := statKey{mount: m.ID, changed: m.Changed, path: dir}
+	key := keyOf(m, dir)
 	expires, _ := n.freshness(m)
 	n.siblings.mu.Lock()
 	d := n.siblings.of(key, n.now(), n.valid(expires))
@@ -162,7 +162,7 @@ func (n *Namespace) Removing(ctx context.Context, p string) {
 		return
 	}
 	dir, _ := splitPath(rel)
-	key := statKey{mount: m.ID, changed: m.Changed, path: dir}
+	key := keyOf(m, dir)
 	n.siblings.mu.Lock()
 	defer n.siblings.mu.Unlock()
 	d := n.siblings.of(key, n.now(), n.valid(expires))

@@ -120,8 +120,9 @@ func TestListAheadOfWalks(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		// Two looks and one listing for each folder and for the root.
-		wantAsked(t, "20 folders of 100", s, 2*21, 21)
+		// Two looks and one listing for each folder and for the root. One range finds
+		// that the folders are not tiny.
+		wantAsked(t, "20 folders of 100", s, 2*21, 21+1)
 	})
 }
 
@@ -137,8 +138,8 @@ func TestListAheadOfLongDirectory(t *testing.T) {
 		wantAsked(t, "the third", s, 1, 4)
 		look(t, n, paths[0][:4000]...)
 		wantAsked(t, "what the listing has", s, 0, 0)
-		look(t, n, paths[0][4500:4600]...)
-		wantAsked(t, "what it has not", s, 100, 0)
+		look(t, n, paths[0][4500:4510]...)
+		wantAsked(t, "a few that it has not", s, 10, 0)
 		if _, err := n.Stat(t.Context(), "/d000/none", false); !errors.Is(err, errs.NotFound) {
 			t.Errorf("stat of what is not there: %v", err)
 		}
@@ -170,7 +171,7 @@ func TestListAheadRefused(t *testing.T) {
 		s.FailLists(errs.E(errs.Permission, "list", "d000", nil))
 		n := bareNamespace(t, DefaultConfig(), s, fsm.FreshNever)
 		look(t, n, paths[0][:50]...)
-		wantAsked(t, "refused", s, 50, 1)
+		wantAsked(t, "refused, also as a range", s, 50, 2)
 		s.FailLists(nil)
 		time.Sleep(61 * time.Second)
 		look(t, n, paths[0]...)

@@ -50,6 +50,7 @@ type metaEntry struct {
 
 	found bool     // of a stat
 	info  ufs.Info // of a stat that found something
+	ahead bool     // of a stat that a key range has brought, until somebody asks for it
 
 	children []ufs.Info // of a listing
 	leftOut  []ufs.LeftOut
@@ -168,15 +169,20 @@ func (c *metaCache) listsChild(mount mountVersion, p string) bool {
 func (c *metaCache) stat(mount mountVersion, p string) (answer statAnswer, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	return c.answer(mount, p)
+}
+
+// answer is stat. The lock is held.
+func (c *metaCache) answer(mount mountVersion, p string) (statAnswer, bool) {
 	above, child, known := c.above(mount, p)
 	if e, ok := c.fresh(metaKey{mount: mount, path: p}); ok && !c.invalidated.outdates(e.origin, p, e.info.Type) && !(known && above.outdates(e, p)) {
 		if !e.found {
 			return statAnswer{expires: e.expires, err: notThere(p)}, true
 		}
-		return statAnswer{info: e.info, expires: e.expires, origin: e.origin}, true
+		return statAnswer{info: e.info, expires: e.expires, origin: e.origin, ofPart: e.ahead}, true
 	}
 	if child != nil {
-		return statAnswer{info: *child, expires: above.expires, origin: above.origin, ofPart: above.part}, true
+		return statAnswer{info: *child, expires: above.expires, origin: above.origin, ofPart: above.part, ofListing: !above.part}, true
 	}
 	// Of a part nobody knows whether its directory is a file too.
 	if e, ok := c.fresh(metaKey{mount: mount, path: p, list: true}); ok && e.whole() && !c.invalidated.outdates(e.origin, p, ufs.Dir) {
@@ -210,10 +216,14 @@ func (e *metaEntry) leavesOut(p string) bool {
 func notThere(p string) error { return errs.E(errs.NotFound, "stat", p, nil) }
 
 func (c *metaCache) putStat(mount mountVersion, o origin, p string, info ufs.Info, found bool, expires time.Time) {
-	c.put(metaKey{mount: mount, path: p}, &metaEntry{
+	c.put(metaKey{mount: mount, path: p}, newStatEntry(o, p, info, found, expires))
+}
+
+func newStatEntry(o origin, p string, info ufs.Info, found bool, expires time.Time) *metaEntry {
+	return &metaEntry{
 		origin: o, expires: expires, found: found, info: info,
 		bytes: int64(metaEntryCost + len(p) + len(info.Path) + len(info.Tag) + attrCost(&info)),
-	})
+	}
 }
 
 // correct forgets the listing of the parent of p if it says otherwise than the
@@ -294,6 +304,12 @@ func (e *metaEntry) search(child *ufs.Info) (int, bool) {
 	return slices.BinarySearchFunc(e.byKey, child, func(i int32, child *ufs.Info) int { return ufs.CompareKeys(&e.children[i], child) })
 }
 
+// seek returns the first place in byKey whose child does not sort before a key.
+func (e *metaEntry) seek(key string) int {
+	at, _ := slices.BinarySearchFunc(e.byKey, key, func(i int32, key string) int { return cmp.Compare(e.children[i].Key(), key) })
+	return at
+}
+
 func (c *metaCache) put(k metaKey, e *metaEntry) {
 	if e.bytes > c.bound {
 		return
@@ -305,6 +321,11 @@ func (c *metaCache) put(k metaKey, e *metaEntry) {
 			return
 		}
 	}
+	c.add(k, e)
+}
+
+// add enters e, and evicts what exceeds the bound. The lock is held.
+func (c *metaCache) add(k metaKey, e *metaEntry) {
 	c.lru.Remove(k) // Add would replace it without telling the callback
 	c.lru.Add(k, e)
 	c.order.add(k, e)

@@ -48,6 +48,7 @@ type Namespace struct {
 	lookupSlots *semaphore.Weighted
 	siblings    *siblings
 	walks       *treeWalks
+	areas       *areas
 
 	renewals *renewals
 
@@ -63,6 +64,8 @@ type statKey struct {
 	mount, changed uint64
 	path           string
 }
+
+func keyOf(m fsm.Mount, p string) statKey { return statKey{mount: m.ID, changed: m.Changed, path: p} }
 
 // lookupKey names a lookup that callers may share: none that began before an invalidation or a write.
 type lookupKey struct {
@@ -80,12 +83,13 @@ type listKey struct {
 
 // statAnswer is an under-store's answer about one path.
 type statAnswer struct {
-	info     ufs.Info
-	expires  time.Time // the zero time never comes
-	origin   origin    // of one from the cache that found something
-	err      error
-	inferred bool // that it is missing, from a listing
-	ofPart   bool // it comes from a listing that may lack children
+	info      ufs.Info
+	expires   time.Time // the zero time never comes
+	origin    origin    // of one from the cache that found something
+	err       error
+	inferred  bool // that it is missing, from a listing
+	ofPart    bool // it comes from a listing that may lack children, and is given for the first time
+	ofListing bool // it comes from the whole listing of its directory
 }
 
 // New makes a namespace of what state has bound, and starts nothing. The caller
@@ -94,7 +98,7 @@ func New(cfg Config, now func() time.Time, state func() *fsm.State, st *Stores) 
 	n := &Namespace{
 		cfg: cfg, now: now, stores: st, baseline: &baseline{bound: int64(cfg.SyncMemoryBytes), trees: treeSet{}},
 		cache: newMetaCache(int64(cfg.MetadataCacheBytes), now), omissions: newOmissions(now),
-		lookupSlots: semaphore.NewWeighted(maxStats), siblings: newSiblings(), walks: newTreeWalks(),
+		lookupSlots: semaphore.NewWeighted(maxStats), siblings: newSiblings(), walks: newTreeWalks(), areas: newAreas(cfg),
 		renewals: newRenewals(cfg, now), lists: make(map[listKey]*listing), changed: func([]string) {},
 	}
 	n.state = func() *fsm.State { return n.cache.invalidated.catchUp(state()) }
@@ -129,6 +133,7 @@ func (n *Namespace) Forget() {
 	n.baseline.forget("/")
 	n.renewals.forget()
 	n.walks.forget()
+	n.areas.forget()
 	n.listMu.Lock()
 	defer n.listMu.Unlock()
 	clear(n.lists) // which nobody joins any more
@@ -178,6 +183,8 @@ type File struct {
 	// Complete says for how long the Children that it came with may be taken for complete; 0 stands
 	// for Valid.
 	Complete time.Duration
+	// Incomplete says that it came with only some of the children; see Prefetch.
+	Incomplete bool
 }
 
 // Key is what lists are ordered by: the path, with a slash behind that of a directory.
@@ -334,20 +341,26 @@ func (n *Namespace) ask(ctx context.Context, index uint64, m fsm.Mount, rel stri
 		defer cancel()
 		answer := n.lookup(ctx, index, m, rel)
 		n.distrustListing(m, rel)
+		n.countLookup(m, answer)
 		return answer, nil
 	}
 	return n.stats.do(ctx, n.lookupKey(index, m, rel), n.cfg.UFSTimeout.Std(), func(ctx context.Context) statAnswer {
-		if answer, ok := n.fromSiblings(ctx, index, m, rel); ok {
-			return answer
+		answer, ok := n.fromRange(ctx, m, rel)
+		if !ok {
+			answer, ok = n.fromSiblings(ctx, index, m, rel)
 		}
-		return n.lookup(ctx, index, m, rel)
+		if !ok {
+			answer = n.lookup(ctx, index, m, rel)
+			n.countLookup(m, answer)
+		}
+		return answer
 	})
 }
 
 func (n *Namespace) lookupKey(index uint64, m fsm.Mount, rel string) lookupKey {
 	p, d := Absolute(string(m.Path), rel), &n.cache.invalidated
 	wrote := max(d.written.LastWithin(p), d.expired.LastWithin(p))
-	return lookupKey{statKey{mount: m.ID, changed: m.Changed, path: rel}, min(d.record.LastWithin(p), index), wrote}
+	return lookupKey{keyOf(m, rel), min(d.record.LastWithin(p), index), wrote}
 }
 
 // distrustListing has the listing that is under way of a path's directory not kept: it
@@ -357,7 +370,7 @@ func (n *Namespace) distrustListing(m fsm.Mount, rel string) {
 	n.listMu.Lock()
 	defer n.listMu.Unlock()
 	for _, ordered := range []bool{false, true} {
-		if l := n.lists[listKey{statKey{mount: m.ID, changed: m.Changed, path: dir}, ordered}]; l != nil {
+		if l := n.lists[listKey{keyOf(m, dir), ordered}]; l != nil {
 			l.distrust()
 		}
 	}

@@ -1,6 +1,7 @@
 package namespace
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -45,9 +46,6 @@ func (u ufsProvider) stat(ctx context.Context, index uint64, at Place, fresh boo
 	}
 	if ok {
 		n.hits.Add(1)
-		if answer.ofPart { // which the next part replaces; later listings are compared with what clients were told
-			n.cache.putStat(versionOf(m), answer.origin, rel, answer.info, true, answer.expires)
-		}
 	} else {
 		n.misses.Add(1)
 		var err error
@@ -56,14 +54,24 @@ func (u ufsProvider) stat(ctx context.Context, index uint64, at Place, fresh boo
 		}
 	}
 	if (answer.err == nil || errors.Is(answer.err, errs.NotFound)) && !unlisted(rel) {
-		dir, _ := splitPath(rel)
-		expires := answer.expires
-		if answer.err != nil { // which ends after missing_ttl, and the rest about dir after the ttl
-			expires = expires.Add(max(ttlOf(m)-n.cfg.MissingTTL.Std(), 0))
-		}
-		n.renewals.used(m, dir, expires)
+		n.use(m, rel, answer)
 	}
 	return answer, nil
+}
+
+// use enters that a client is given an answer, so that its directory or its key range is renewed.
+func (n *Namespace) use(m fsm.Mount, rel string, answer statAnswer) {
+	if answer.ofPart { // which the next part replaces; later listings are compared with what clients were told
+		n.cache.putStat(versionOf(m), answer.origin, rel, answer.info, true, answer.expires)
+	}
+	renewed, _ := splitPath(rel)
+	expires := answer.expires
+	if answer.err != nil { // which ends after missing_ttl, and the rest about the directory after the ttl
+		expires = expires.Add(max(ttlOf(m)-n.cfg.MissingTTL.Std(), 0))
+	} else if !answer.ofListing {
+		renewed = cmp.Or(n.areas.served(m, rel, answer.ofPart, n.now(), n.Lifetime(m)), renewed)
+	}
+	n.renewals.used(m, renewed, expires)
 }
 
 func (u ufsProvider) current(ctx context.Context, index uint64, at Place) (ufs.Info, error) {

@@ -194,8 +194,7 @@ func (r *reconciler) dropChildren(dir, first, end string) {
 	if e == nil {
 		return
 	}
-	at, _ := slices.BinarySearchFunc(e.byKey, first, func(i int32, key string) int { return strings.Compare(e.children[i].Key(), key) })
-	for _, i := range e.byKey[at:] {
+	for _, i := range e.byKey[e.seek(first):] {
 		child := &e.children[i]
 		key := child.Key()
 		if key >= end || !strings.HasPrefix(key, r.prefix) {

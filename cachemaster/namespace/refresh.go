@@ -5,6 +5,7 @@ import (
 	"container/heap"
 	"context"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"time"
 
@@ -22,7 +23,8 @@ import (
 // time.
 //
 // A directory of which single names alone are known is listed when somebody asks about
-// it a second time, later: most names are read once.
+// it a second time, later: most names are read once. A key range (ranges.go) counts as such
+// a directory.
 //
 // A renewal that fails changes nothing: the old answer is given until its time ends,
 // and the next reader asks the under-store.
@@ -178,7 +180,7 @@ func (r *renewals) listed(m fsm.Mount, dir string, names int, expires time.Time)
 // of returns what is known of a directory, and whether that was so before. The lock is
 // held.
 func (r *renewals) of(m fsm.Mount, dir string) (d *watched, known bool) {
-	key := statKey{mount: m.ID, changed: m.Changed, path: dir}
+	key := keyOf(m, dir)
 	if d = r.dirs[key]; d != nil {
 		return d, true
 	}
@@ -428,6 +430,10 @@ func (n *Namespace) renew(ctx context.Context, due renewal) (long bool) {
 	st := n.state()
 	m, bound := st.MountByID(due.key.mount)
 	if !bound || m.Changed != due.key.changed {
+		return false
+	}
+	if strings.Contains(due.key.path, rangeMark) {
+		n.renewRange(ctx, m, due)
 		return false
 	}
 	most := n.cfg.MaxListingEntries + 1

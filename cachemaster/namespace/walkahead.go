@@ -154,7 +154,7 @@ func (n *Namespace) walked(ctx context.Context, m fsm.Mount, dir string, s serve
 		return
 	}
 	t, now := n.walks, n.now()
-	key := statKey{mount: m.ID, changed: m.Changed, path: dir}
+	key := keyOf(m, dir)
 	above := key
 	above.path, _ = splitPath(dir)
 	t.mu.Lock()
@@ -202,7 +202,7 @@ func (n *Namespace) walkAhead(ctx context.Context, m fsm.Mount, w *treeWalk) {
 		if at, _, _ := resolve(st, Absolute(string(m.Path), dir)); versionOf(at) != versionOf(m) {
 			continue // another mount is in its place, or m has changed
 		}
-		if n.listForWalk(ctx, st.Index, m, t.of(w, statKey{mount: m.ID, changed: m.Changed, path: dir})) != nil {
+		if n.listForWalk(ctx, st.Index, m, t.of(w, keyOf(m, dir))) != nil {
 			return
 		}
 	}

@@ -98,7 +98,7 @@ func (l *Lister) list(ctx context.Context, one listing) bool {
 	some := make([]*client.Entry, 0, rememberAtOnce)
 	defer func() { l.client.Remember(some) }()
 	var files []*client.Entry
-	for e, err := range l.client.List(ctx, one.dir, client.ListOptions{WithTickets: true}) {
+	for e, err := range l.client.List(ctx, one.dir, client.ListOptions{WithTickets: true, Prefetch: one.names}) {
 		if err != nil || !time.Now().Before(e.ValidUntil) {
 			return false
 		}

@@ -43,6 +43,7 @@ type listing struct {
 
 	vendor   vendor
 	seen     bool   // there was any key below dir
+	refused  bool   // a list without a delimiter
 	withMark bool   // see skipsMark
 	given    int    // entries that were yielded
 	last     string // the last key, to see that the order holds
@@ -88,6 +89,7 @@ func (l *listing) walk(ctx context.Context, dir string) error {
 		begun, err = l.keys(ctx, dir, "")
 	}
 	if !flat || !begun && errors.Is(err, errs.Permission) {
+		l.refused = l.refused || flat
 		begun, err = l.keys(ctx, dir, "/")
 	}
 	if !begun && errors.Is(err, errs.Permission) && dir != l.dir {
@@ -337,6 +339,8 @@ func (l *listing) prefix(ctx context.Context, key string) error {
 		return l.leaveOut(path, errs.E(errs.Unsupported, "", "", errFile))
 	case rest == "/" || !ufs.ValidPath(dir):
 		return l.leaveOut(path, errs.E(errs.Unsupported, "", "", errNoPath))
+	case l.opts.Recursive && l.opts.Flat && (l.refused || l.vendor == seaweedFS):
+		return l.broken(errs.Unsupported, "the server lists only one directory at a time")
 	case l.opts.Recursive:
 		return l.walk(ctx, dir)
 	default:

@@ -118,6 +118,8 @@ func (s *namespaceService) List(r *api.ListRequest, stream grpc.ServerStreamingS
 		files = s.Namespace.Ordered(ctx, p, part, leftOut)
 	case part.After != "":
 		return errs.E(errs.Invalid, "list", p, errors.New("start_after is for recursive lists"))
+	case r.GetPrefetch() > 0:
+		files = s.Namespace.Prefetch(ctx, p, int(r.GetPrefetch()), leftOut)
 	default:
 		files = s.Namespace.Children(ctx, p, leftOut)
 	}
@@ -146,13 +148,14 @@ type listBatcher struct {
 	index  uint64
 	stream grpc.ServerStreamingServer[api.ListReply]
 
-	added    int // entries, those that were sent included
-	entries  []*api.Entry
-	leftOut  []*api.LeftOut
-	bytes    int
-	valid    time.Duration
-	complete time.Duration // of the last entry that has such a time
-	err      error         // of a message that leaveOut sent
+	added      int // entries, those that were sent included
+	entries    []*api.Entry
+	leftOut    []*api.LeftOut
+	bytes      int
+	valid      time.Duration
+	complete   time.Duration // of the last entry that has such a time
+	incomplete bool
+	err        error // of a message that leaveOut sent
 }
 
 // leaveOut enters a name that the listing cannot show.
@@ -184,7 +187,7 @@ func (b *listBatcher) add(f *namespace.File) error {
 		b.valid = f.Valid
 	}
 	b.valid = min(b.valid, f.Valid)
-	b.complete = cmp.Or(f.Complete, b.complete)
+	b.complete, b.incomplete = cmp.Or(f.Complete, b.complete), f.Incomplete
 	b.entries = append(b.entries, e)
 	b.added++
 	b.bytes += len(e.GetPath()) + len(e.GetTag()) + len(e.GetTicket())
@@ -213,7 +216,7 @@ func (b *listBatcher) flush() error {
 	}
 	err := b.stream.Send(&api.ListReply{
 		Entries: b.entries, LeftOut: b.leftOut, ValidMs: b.valid.Milliseconds(), AppliedIndex: b.index, InPart: b.r.GetPart() != nil,
-		CompleteMs: b.complete.Milliseconds(),
+		CompleteMs: b.complete.Milliseconds(), Incomplete: b.incomplete,
 	})
 	b.entries, b.leftOut, b.bytes = nil, nil, 0
 	return err

@@ -28,7 +28,7 @@ func (c *Cache) List(ctx context.Context, dir string, anew bool, add ListFunc) (
 			return !stopped, nil
 		}
 	}
-	return c.listMasters(ctx, dir, func(e *client.Entry, asked time.Time) bool {
+	return c.listMasters(ctx, dir, 0, func(e *client.Entry, asked time.Time) bool {
 		skip--
 		return skip >= 0 || add(e, asked)
 	})
@@ -38,7 +38,7 @@ func (c *Cache) List(ctx context.Context, dir string, anew bool, add ListFunc) (
 // listing, or loses it on the way.
 func (c *Cache) listCached(ctx context.Context, dir string, add ListFunc) bool {
 	l := c.whole.of(dir)
-	if l == nil || !time.Now().Before(l.until) || c.invalidated.Within(dir, l.asked) || c.relists(ctx, l) {
+	if l == nil || l.partial || !time.Now().Before(l.until) || c.invalidated.Within(dir, l.asked) || c.relists(ctx, l) {
 		return false
 	}
 	for _, p := range l.paths {
@@ -68,8 +68,8 @@ func (c *Cache) relists(ctx context.Context, l *listing) bool {
 
 // listMasters lists a directory from the masters, puts the entries into the
 // cache, and calls add with each until that returns false. end says that all
-// of them were there.
-func (c *Cache) listMasters(ctx context.Context, dir string, add ListFunc) (end bool, err error) {
+// of them were there. prefetch is as in client.ListOptions.
+func (c *Cache) listMasters(ctx context.Context, dir string, prefetch int, add ListFunc) (end bool, err error) {
 	var until time.Time // zero while nothing came, or when nothing may be kept
 	whole := c.whole.begin(dir)
 	defer func() {
@@ -87,7 +87,7 @@ func (c *Cache) listMasters(ctx context.Context, dir string, add ListFunc) (end 
 			whole.hide(o.Path)
 		}
 	}
-	for e, err := range c.source.List(ctx, dir, client.ListOptions{WithTickets: true, LeftOut: leave}) {
+	for e, err := range c.source.List(ctx, dir, client.ListOptions{WithTickets: true, LeftOut: leave, Prefetch: prefetch}) {
 		if err = cmp.Or(failure, err); err != nil {
 			return false, err
 		}
@@ -108,6 +108,7 @@ func (c *Cache) listMasters(ctx context.Context, dir string, add ListFunc) (end 
 	if failure != nil {
 		return false, failure
 	}
+	whole.partial = prefetch > 0 && !whole.relist.IsZero() && !whole.relist.After(time.Now())
 	c.whole.end(whole, until, asked.Add(absentFor))
 	return true, nil
 }
@@ -129,7 +130,7 @@ func (c *Cache) CountMiss(dir string, now time.Time) {
 	}
 	c.background(func(ctx context.Context) {
 		kept := true
-		_, err := c.listMasters(ctx, dir, func(e *client.Entry, _ time.Time) bool {
+		_, err := c.listMasters(ctx, dir, names, func(e *client.Entry, _ time.Time) bool {
 			kept = time.Now().Before(listedUntil(e))
 			names--
 			return names > 0 && kept

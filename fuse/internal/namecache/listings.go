@@ -86,9 +86,10 @@ type listing struct {
 	asked  time.Time
 	spoilt atomic.Bool
 	// Owned by the goroutine that lists until it is whole, constant from then on.
-	relist time.Time           // when it is to be asked for again, if that is before its entries end
-	paths  []string            // in order
-	hidden map[string]struct{} // that are there, but cannot be listed; as paths
+	relist  time.Time           // when it is to be asked for again, if that is before its entries end
+	partial bool                // it may lack names, so it serves read-ahead only
+	paths   []string            // in order
+	hidden  map[string]struct{} // that are there, but cannot be listed; as paths
 
 	// Guarded by listings.mu until it is whole, constant from then on.
 	whole   bool
