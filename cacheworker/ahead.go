@@ -17,7 +17,7 @@ import (
 // fetched ahead must not be evicted before its reader comes.
 const aheadShare = 8
 
-// readAhead tells of a read of e, and starts to fetch what a sequential reader will want next. Of a
+// readAhead tells of a read of e, and starts to fetch what the reader will want next. Of a
 // file that is spread over the workers, each one fetches its own blocks, unless it makes a copy of all.
 func (f *openFile) readAhead(ctx context.Context, req blockio.ReadRequest, e block.Extent, found readahead.Outcome) {
 	if forWorker(req) || f.t.Unsettled {
@@ -29,7 +29,7 @@ func (f *openFile) readAhead(ctx context.Context, req blockio.ReadRequest, e blo
 		from = allBlocks{f}
 	}
 	plan := f.readers.Note(e, found, from)
-	if plan.IsEmpty() || f.w.tier.Admits(tier.FileOf(f.t), "") != nil {
+	if plan.IsEmpty() || f.w.tier.Admits(tier.FileOf(f.t), "") != nil || plan.Fill && f.w.spareSpace() < plan.Length {
 		return
 	}
 	want := fetch.Pages{Ticket: f.t, Priority: admit.ReadAhead, RequestSize: plan.RequestSize, Role: f.w.owners.RoleOf(f.t, req)}
@@ -57,14 +57,14 @@ func (f *openFile) readAhead(ctx context.Context, req blockio.ReadRequest, e blo
 }
 
 // allBlocks is the readahead.Source of a file of which the worker makes a copy.
-type allBlocks struct{ file *openFile }
+type allBlocks struct{ *openFile }
 
 // Window implements readahead.Source.
 func (a allBlocks) Window() (requests int, owned float64) {
-	if requests, _ = a.file.Window(); requests == 0 || a.file.w.fetcher.DiskLags() {
+	if requests, _ = a.openFile.Window(); requests == 0 || a.w.fetcher.DiskLags() {
 		return 0, 1
 	}
-	return max(requests, a.file.w.peers.Window().Size()), 1
+	return max(requests, a.w.peers.Window().Size()), 1
 }
 
 // NextOwned implements readahead.Source.
@@ -96,6 +96,9 @@ func (f *openFile) Window() (requests int, owned float64) {
 
 // NextOwned implements readahead.Source.
 func (f *openFile) NextOwned(off int64) int64 { return f.w.owners.NextOwned(f.t, off) }
+
+// Has implements readahead.Source.
+func (f *openFile) Has(e block.Extent) bool { return f.w.tier.Has(f.t.FileID, e) }
 
 // prefetch starts to fetch what is missing of e as want says, and returns how many bytes that
 // is. What cannot be started is left to the reads that come for it.

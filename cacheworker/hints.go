@@ -47,11 +47,16 @@ func (w *Worker) mayFetchAhead(t *block.Ticket, p blockio.Priority, replica bool
 	if p != blockio.PriorityRepair && !replica {
 		return true
 	}
-	size, free := w.cacheSpace()
-	if free -= size / aheadShare; replica {
-		free = min(free, w.tier.ReplicaSpace()-t.Length)
+	if replica && (w.tier.ReplicaSpace()-t.Length <= w.fetcher.Backlog.Bytes() || w.fetcher.DiskLags() || !w.admitsReplica(t)) {
+		return false
 	}
-	return free > w.fetcher.Backlog.Bytes() && (!replica || !w.fetcher.DiskLags() && w.admitsReplica(t))
+	return w.spareSpace() > 0
+}
+
+// spareSpace returns how many bytes may be fetched on a guess, for which nothing is evicted.
+func (w *Worker) spareSpace() int64 {
+	size, free := w.cacheSpace()
+	return free - size/aheadShare - w.fetcher.Backlog.Bytes()
 }
 
 // cacheSpace sums up all cache directories, in bytes.

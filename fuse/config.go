@@ -117,7 +117,7 @@ func DefaultConfig() Config {
 		GID:            -1,
 		Umask:          "0022",
 		Passthrough:    PassthroughAuto,
-		ReadAhead:      size.MiB, // 4 MiB makes requests arrive out of order, and nearly doubled the GETs
+		ReadAhead:      768 * size.KiB, // more makes each page fault fetch more; less slows reads from other hosts
 		MaxBackground:  64,
 		EntryCache:     64 * size.MiB,
 		ListedNodes:    1 << 20,

@@ -1,13 +1,13 @@
-// Package readahead decides what a worker fetches ahead of sequential readers, and counts how
+// Package readahead decides what a worker fetches ahead of its readers, and counts how
 // much of that they use. It fetches nothing itself.
 //
 // A reader's window begins small, and grows with what it has read. It passes 16 MiB only while
 // the reader has to wait, and as far as more concurrent requests help.
 //
 // Invariants:
-//   - What is fetched ahead of a reader and never read is at most twice what it has read,
+//   - What is fetched ahead of a sequential reader and never read is at most twice what it has read,
 //     rounded up to a page.
-//   - Nothing is fetched ahead of a random reader.
+//   - For a random reader it is at most seven times the pages that it has missed (random.go).
 package readahead
 
 import (

@@ -16,6 +16,7 @@ type window int
 
 func (w window) Window() (int, float64)  { return int(w), 1 }
 func (window) NextOwned(off int64) int64 { return off }
+func (window) Has(block.Extent) bool     { return false }
 
 func newTracker(limit int64) *Tracker {
 	return New(Config{Max: limit, Budget: 64 * gib, RequestSize: 4 * mib})

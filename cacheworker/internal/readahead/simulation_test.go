@@ -102,6 +102,8 @@ func (w *simWorker) Window() (int, float64) { return w.share.Window.Size(), 1 / 
 
 func (w *simWorker) owns(off int64) bool { return off/block.DefaultBlockSize%w.workers == w.index }
 
+func (*simWorker) Has(block.Extent) bool { return false }
+
 func (w *simWorker) NextOwned(off int64) int64 {
 	for !w.owns(off) {
 		off += block.DefaultBlockSize

@@ -15,6 +15,9 @@ const (
 	// where it was expected. Small reads come from programs that read here and there, or one by one.
 	slackReads = 4
 	largeRead  = 64 << 10
+	// faultReach is how far apart page faults in a mapped file may be, and still seem to be in sequence:
+	// the kernel reads around each.
+	faultReach = 4 << 20
 	// minStreak is how many reads in sequence make a sequential reader.
 	minStreak = 2
 	// maxWaste is how many bytes may be fetched in vain for each one that was read.
@@ -30,6 +33,8 @@ type Source interface {
 	Window() (requests int, owned float64)
 	// NextOwned returns where the first block of this worker begins, at or after a block's start.
 	NextOwned(off int64) int64
+	// Has reports whether all of e is cached.
+	Has(e block.Extent) bool
 }
 
 // File has the readers of one file. It is safe for concurrent use.
@@ -41,7 +46,9 @@ type File struct {
 
 	mu      sync.Mutex
 	streams []stream
-	clock   uint64 // counts reads
+	clock   uint64           // counts reads
+	misses  map[int64]misses // by the offset of their block
+	filled  int64            // bytes that were fetched for random readers and not read yet
 }
 
 // stream is where one reader is.
@@ -51,7 +58,10 @@ type stream struct {
 	start, next int64  // where it began, and where it would go on
 	resume      int64  // where it would come back from the blocks of other workers
 	read        int64  // bytes
+	longest     int64  // of its reads
 	waited      bool   // for a fetch, since its window last moved
+	gaps        int64  // bytes that it has skipped lately, less half of those read; above 0 it is not sequential
+	fillsIn     bool   // it skips what was read earlier, which its kernel still has
 
 	window  int64     // bytes ahead of the reader
 	ahead   int64     // what lies before was planned
@@ -61,11 +71,34 @@ type stream struct {
 	counted time.Time // the census that has counted it
 }
 
+// take enters a read.
+func (s *stream) take(e block.Extent, found Outcome, from Source) {
+	if found == Miss && e.Offset > s.next && s.next >= s.ahead && !s.fillsIn {
+		s.fillsIn = from.Has(block.Extent{Offset: s.next, Length: e.Offset - s.next})
+	}
+	next := max(s.next, e.End())
+	s.longest = max(s.longest, e.Length)
+	s.gaps = min(max(s.gaps+next-s.next-e.Length*3/2, -faultReach), faultReach)
+	s.next, s.streak, s.read, s.waited = next, s.streak+1, s.read+e.Length, s.waited || found != Hit
+}
+
+// near reports whether a read at off may be one of s. A stream with gaps stays one, or else each
+// of its runs would get a window of its own. So does one whose kernel cuts a request short at a gap.
+func (s *stream) near(off, slack int64) bool {
+	if s.gaps > 0 && s.read >= firstRequests {
+		slack = max(slack, faultReach)
+	} else if s.longest >= largeRead {
+		slack = max(slack, min(s.longest*slackReads, faultReach))
+	}
+	return off >= s.next-slack && off <= s.next+slack
+}
+
 // Plan is what to fetch ahead of a reader. It is often empty, since it comes in large pieces.
 type Plan struct {
 	block.Extent
 
 	RequestSize int64 // smaller at first, so that the window is fetched in parallel
+	Fill        bool  // it is the block of a random reader, which is worth free space only
 	stream      uint64
 }
 
@@ -88,15 +121,32 @@ func (f *File) Note(e block.Extent, found Outcome, from Source) Plan {
 	defer f.mu.Unlock()
 	f.clock++
 	s := f.streamOf(e)
-	if used := min(s.unused, e.Length); used > 0 {
-		s.unused -= used
+	unused := &s.unused
+	if s.unused == 0 && found != Miss {
+		unused = &f.filled
+	}
+	if used := min(*unused, e.Length); used > 0 {
+		*unused -= used
 		f.tracker.Used.Add(used)
 	}
-	s.last, s.streak, s.read, s.waited = f.clock, s.streak+1, s.read+e.Length, s.waited || found != Hit
-	s.next = max(s.next, e.End())
+	separate := e.Offset != s.next || s.read == 0
+	s.last = f.clock
+	s.take(e, found, from)
+	if found == Miss && separate {
+		if b, fill := f.missed(e.Offset); fill {
+			if requests, _ := from.Window(); requests > 0 {
+				return Plan{Extent: b, RequestSize: f.tracker.cfg.RequestSize, Fill: true}
+			}
+		}
+	}
 	if s.streak < minStreak {
 		return Plan{}
 	}
+	return f.advance(s, e, found, from)
+}
+
+// advance moves the window of a sequential reader that has read e.
+func (f *File) advance(s *stream, e block.Extent, found Outcome, from Source) Plan {
 	if e.End() == s.next && s.next%f.geo.BlockSize == 0 {
 		s.resume = from.NextOwned(s.next)
 	}
@@ -137,7 +187,7 @@ func (f *File) planEnd(start, end, requestSize int64) int64 {
 // window returns how far to be ahead of a reader now.
 func (f *File) window(s *stream, from Source) int64 {
 	requests, owned := from.Window()
-	if requests == 0 {
+	if requests == 0 || s.gaps > 0 && !s.fillsIn {
 		return 0
 	}
 	var extra int64
@@ -189,6 +239,9 @@ func (f *File) Fetching(p Plan, n int64) {
 	f.tracker.Fetched.Add(n)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if p.Fill {
+		f.filled += n
+	}
 	for i := range f.streams {
 		if s := &f.streams[i]; s.first == p.stream {
 			s.unused += n
@@ -201,6 +254,8 @@ func (f *File) Fetching(p Plan, n int64) {
 func (f *File) HandedOut() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.tracker.Used.Add(f.filled)
+	f.filled = 0
 	for i := range f.streams {
 		f.tracker.Used.Add(f.streams[i].unused)
 		f.streams[i].unused = 0
@@ -224,7 +279,7 @@ func (f *File) streamOf(e block.Extent) *stream {
 			s.read, s.next = s.read+s.resume-s.next, s.resume // the other workers have served those
 			return s
 		}
-		if e.Offset >= s.next-slack && e.Offset <= s.next+slack {
+		if s.near(e.Offset, slack) {
 			near = s
 		}
 		if oldest == nil || s.last < oldest.last {
@@ -238,7 +293,7 @@ func (f *File) streamOf(e block.Extent) *stream {
 		f.streams = append(f.streams, stream{})
 		oldest = &f.streams[len(f.streams)-1]
 	}
-	*oldest = stream{first: f.clock, start: e.Offset, next: e.End()}
+	*oldest = stream{first: f.clock, start: e.Offset, next: e.Offset}
 	if e.Offset > 0 {
 		oldest.streak = -1 // its first read is in no sequence
 	}
