@@ -39,7 +39,7 @@ define no-python
 endef
 
 # What ruff checks, from sdk/python.
-PYTHON_SOURCES := . ../../bench/python ../../test/python ../../test/hadoop
+PYTHON_SOURCES := . ../../bench/python ../../bench/work/training.py ../../test/python ../../test/hadoop
 
 # The package as pip installs it, with its entry points, for those who have bin/python in
 # PYTHONPATH. It has no program: MILLRACE_BINARY names that.
@@ -224,7 +224,7 @@ pictures: build $(NODE_TOOLS) ## the README's drawing and screenshot, and all pa
 
 BENCH := build bin/bench $(TOOLS)/versitygw
 
-.PHONY: bin/bench bench bench-cluster bench-far bench-peers bench-writes bench-copies bench-hadoop bench-native
+.PHONY: bin/bench bench bench-cluster bench-training bench-far bench-peers bench-writes bench-copies bench-hadoop bench-native
 bin/bench:
 	$(GO) build -o $@ ./bench
 
@@ -233,6 +233,9 @@ bench: $(BENCH) ## one host's figures beside the targets (BENCH_FLAGS='-only as-
 
 bench-cluster: $(BENCH) ## reading across hosts, in each layout (BENCH_FLAGS='-only cat -host-delay 250us -host-rate 120MiB')
 	exec bin/bench -suite cluster -json bench/out/cluster.json $(BENCH_FLAGS)
+
+bench-training: $(BENCH) ## a PyTorch loader's accelerator utilization, and loading safetensors, on four hosts
+	exec bin/bench -suite training -json bench/out/training.json $(BENCH_FLAGS)
 
 bench-far: $(BENCH) ## a distant bucket and empty caches (BENCH_FLAGS='-only cat,tar -runs 1 OLD NEW')
 	exec bin/bench -suite far -json bench/out/far.json $(BENCH_FLAGS)

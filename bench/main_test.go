@@ -16,6 +16,7 @@ import (
 	"millrace/bench/score"
 	"millrace/bench/suite"
 	"millrace/bench/system"
+	"millrace/bench/work"
 	"millrace/internal/child"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
@@ -114,6 +115,9 @@ func TestEveryTargetIsMeasured(t *testing.T) {
 	check := func(name string, rows ...string) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			if name == "training" {
+				testenv.RequireCommand(t, work.TorchPython(), "-c", "import safetensors, torch")
+			}
 			for _, f := range measure(t, "-suite", name, "-only", strings.Join(rows, ",")).Findings {
 				if f.Verdict == score.NotMeasured && !ofPeer.MatchString(f.What) {
 					t.Errorf("%+v", f)

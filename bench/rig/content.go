@@ -11,20 +11,25 @@ const unitSize = 1 << 20
 
 // Content yields the bytes of one object, as bench/dataset.py defines them:
 // SHAKE-128 of the key, 1 MiB of it, repeated; in objects above 1 MiB the
-// first 8 bytes of each MiB are its number, little-endian.
+// first 8 bytes of each MiB are its number, little-endian. The shards of a Model begin with their header.
 // It is safe for concurrent use.
 type Content struct {
-	size int64
-	unit []byte
+	size   int64
+	unit   []byte
+	header []byte
 }
 
 // NewContent prepares the content of the object with that key and size.
 func NewContent(key string, size int64) *Content {
-	return &Content{size: size, unit: sha3.SumSHAKE128([]byte(key), int(min(size, unitSize)))}
+	return &Content{size: size, unit: sha3.SumSHAKE128([]byte(key), int(min(size, unitSize))), header: modelHeader(key, size)}
 }
 
 // ReadAt fills p with the bytes at off. p must lie within the object.
 func (c *Content) ReadAt(p []byte, off int64) {
+	if off < int64(len(c.header)) {
+		k := copy(p, c.header[off:])
+		p, off = p[k:], off+int64(k)
+	}
 	for len(p) > 0 {
 		n, in := off/unitSize, off%unitSize
 		k := copy(p, c.unit[in:])

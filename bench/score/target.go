@@ -53,6 +53,11 @@ func Highest() Target {
 	return Target{what: "highest", figure: func(s *Series) (float64, string) { return s.highest(Sample.amount), s.Unit }}
 }
 
+// Median is the median of a plain figure.
+func Median() Target {
+	return Target{what: "median", figure: func(s *Series) (float64, string) { return s.median(Sample.amount), s.Unit }}
+}
+
 // Worst is the highest value that a function has for any run. Counts are judged so, and not by
 // their median, since a busy machine should not change them.
 func Worst(what, unit string, of func(Sample) float64) Target {

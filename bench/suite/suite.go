@@ -28,6 +28,7 @@ func All(s Sizes) []Suite {
 		{"as-it-comes", "`millrace up` and other file systems with their defaults, cached", asItComes(s)},
 		{"far", "the same with a distant bucket and empty caches", far(s)},
 		{"cluster", "reading across hosts, in each layout", cluster(s)},
+		{"training", "PyTorch on four hosts: a data loader, and loading a model", training(s)},
 		{"peers", "the reads of near on other file systems", peers(s)},
 		{"through", "write=through to a nearby bucket, and the first read afterwards", through(s)},
 		{"back", "write=back with one copy and a distant bucket", back(s)},

@@ -7,10 +7,12 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"millrace/bench/rig"
 )
@@ -22,35 +24,56 @@ var readersScript string
 // It compares only the sum of the lengths.
 func PythonEpoch(d rig.Dataset) Workload {
 	return func(ctx context.Context, t *Turn) error {
-		cmd := exec.CommandContext(ctx, "python3", "-c", readersScript)
-		cmd.Stderr = os.Stderr
-		in, inErr := cmd.StdinPipe()
-		out, outErr := cmd.StdoutPipe()
-		if err := cmp.Or(inErr, outErr); err != nil {
-			return err
-		}
-		if err := cmd.Start(); err != nil {
-			return err
-		}
-		defer t.WatchExternal("python", cmd.Process.Pid)()
-		answers := bufio.NewScanner(out)
-		ask := func(question, want string) error {
-			if _, err := fmt.Fprintln(in, question); err != nil {
-				return err
-			}
-			if !answers.Scan() || answers.Text() != want {
-				return fmt.Errorf("python3 says %q, want %q", answers.Text(), want)
-			}
-			return nil
-		}
 		lines := []string{fmt.Sprint(Threads, len(d.Objects))}
 		for _, e := range t.extents(d, true) {
 			lines = append(lines, t.Path(e.object.Key))
 		}
-		err := ask(strings.Join(lines, "\n"), "ready")
-		if err == nil {
-			err = t.Measure(ctx, Size(d), func() error { return ask("go", strconv.FormatInt(d.Bytes(), 10)) })
-		}
-		return errors.Join(err, in.Close(), cmd.Wait())
+		return t.withPython(ctx, "python3", readersScript, func(p python) error {
+			if err := p.expect(strings.Join(lines, "\n"), "ready"); err != nil {
+				return err
+			}
+			return t.Measure(ctx, Size(d), func() error { return p.expect("go", strconv.FormatInt(d.Bytes(), 10)) })
+		})
 	}
+}
+
+// python is a script that answers each question with a line.
+type python struct {
+	questions io.Writer
+	answers   *bufio.Scanner
+}
+
+// withPython runs a script while use does, so that its start need not be measured.
+func (t *Turn) withPython(ctx context.Context, interpreter, script string, use func(python) error) error {
+	cmd := exec.CommandContext(ctx, interpreter, "-c", script)
+	cmd.Stderr, cmd.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	in, inErr := cmd.StdinPipe()
+	out, outErr := cmd.StdoutPipe()
+	if err := cmp.Or(inErr, outErr); err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	defer t.WatchExternal("python", cmd.Process.Pid)()
+	return errors.Join(use(python{in, bufio.NewScanner(out)}), in.Close(), cmd.Wait())
+}
+
+func (p python) ask(question string) (string, error) {
+	if _, err := fmt.Fprintln(p.questions, question); err != nil {
+		return "", err
+	}
+	if !p.answers.Scan() {
+		return "", cmp.Or(p.answers.Err(), errors.New("python has ended without an answer"))
+	}
+	return p.answers.Text(), nil
+}
+
+func (p python) expect(question, want string) error {
+	got, err := p.ask(question)
+	if err == nil && got != want {
+		return fmt.Errorf("python says %q, want %q", got, want)
+	}
+	return err
 }
