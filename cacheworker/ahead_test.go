@@ -2,6 +2,7 @@ package cacheworker
 
 import (
 	"errors"
+	"math/rand/v2"
 	"testing"
 
 	"millrace/api"
@@ -66,6 +67,27 @@ func TestReadAheadOff(t *testing.T) {
 	}
 	must.OK(t, r.fetchAhead(small, blockio.PriorityRead))
 	r.fetched(1, 1000)
+}
+
+func TestShuffledReadsFillFreeSpace(t *testing.T) {
+	for capacity, fills := range map[size.Bytes]bool{256 * size.MiB: true, 20 * size.MiB: false} {
+		r := newRig(t, rigOptions{capacity: capacity})
+		tk := r.store.putSparse("f", "v1", 16*mib)
+		tk.BlockSize = block.DefaultBlockSize
+		tk.FileID = tk.Derive()
+		h := r.open(r.conn, tk)
+		for _, page := range rand.New(rand.NewPCG(1, 2)).Perm(64)[:40] {
+			must.OK(t, r.read(r.conn, tk, h, block.Extent{Offset: int64(page) * block.PageSize, Length: 4096}))
+		}
+		must.Eventually(t, "the end of read-ahead", func() bool { return len(r.w.fetcher.InFlight(tk.FileID)) == 0 })
+		want := int64(40 * block.PageSize)
+		if fills {
+			want = tk.Length
+		}
+		if _, got := r.store.fetched(); got != want {
+			t.Errorf("with a cache of %v, %d bytes were fetched, want %d", capacity, got, want)
+		}
+	}
 }
 
 func TestSpeculationNeedsFreeSpace(t *testing.T) {

@@ -219,6 +219,18 @@ func (c *metaCache) putStat(mount mountVersion, o origin, p string, info ufs.Inf
 	c.put(metaKey{mount: mount, path: p}, newStatEntry(o, p, info, found, expires))
 }
 
+// keepGiven makes an ordinary lookup of an answer that is ofPart, and reports whether it was. The next
+// part would replace it, and later listings are compared with what clients were told.
+func (c *metaCache) keepGiven(mount mountVersion, p string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	a, _ := c.answer(mount, p)
+	if a.ofPart {
+		c.add(metaKey{mount: mount, path: p}, newStatEntry(a.origin, p, a.info, true, a.expires))
+	}
+	return a.ofPart
+}
+
 func newStatEntry(o origin, p string, info ufs.Info, found bool, expires time.Time) *metaEntry {
 	return &metaEntry{
 		origin: o, expires: expires, found: found, info: info,

@@ -26,9 +26,13 @@ func (n *Namespace) Prefetch(ctx context.Context, p string, want int, leftOut fu
 			return
 		}
 		n.hits.Add(1)
-		for _, rel := range paths {
+		for i, rel := range paths {
+			price := 0
+			if i%namesPerList == 0 {
+				price = listPrice
+			}
 			if answer, ok := n.known(m, rel); ok && answer.err == nil {
-				n.use(m, rel, answer)
+				n.use(m, rel, answer, price)
 				if !yield(File{Path: Absolute(string(m.Path), rel), Mount: m, Info: answer.info, Valid: n.valid(answer.expires), Incomplete: true}, nil) {
 					return
 				}

@@ -54,22 +54,21 @@ func (u ufsProvider) stat(ctx context.Context, index uint64, at Place, fresh boo
 		}
 	}
 	if (answer.err == nil || errors.Is(answer.err, errs.NotFound)) && !unlisted(rel) {
-		n.use(m, rel, answer)
+		n.use(m, rel, answer, 1)
 	}
 	return answer, nil
 }
 
 // use enters that a client is given an answer, so that its directory or its key range is renewed.
-func (n *Namespace) use(m fsm.Mount, rel string, answer statAnswer) {
-	if answer.ofPart { // which the next part replaces; later listings are compared with what clients were told
-		n.cache.putStat(versionOf(m), answer.origin, rel, answer.info, true, answer.expires)
-	}
+// price is what it would have cost to ask the under-store, in lookups.
+func (n *Namespace) use(m fsm.Mount, rel string, answer statAnswer, price int) {
+	first := answer.ofPart && n.cache.keepGiven(versionOf(m), rel)
 	renewed, _ := splitPath(rel)
 	expires := answer.expires
 	if answer.err != nil { // which ends after missing_ttl, and the rest about the directory after the ttl
 		expires = expires.Add(max(ttlOf(m)-n.cfg.MissingTTL.Std(), 0))
 	} else if !answer.ofListing {
-		renewed = cmp.Or(n.areas.served(m, rel, answer.ofPart, n.now(), n.Lifetime(m)), renewed)
+		renewed = cmp.Or(n.areas.served(m, rel, first, price, n.now(), n.Lifetime(m)), renewed)
 	}
 	n.renewals.used(m, renewed, expires)
 }

@@ -153,8 +153,8 @@ func (s *areas) lookedUp(m fsm.Mount, rel string, price int, now time.Time, ttl 
 }
 
 // served counts an answer about rel, and returns the name under which its range is renewed; "" if it
-// is in none. first says that the answer has saved a lookup.
-func (s *areas) served(m fsm.Mount, rel string, first bool, now time.Time, ttl time.Duration) string {
+// is in none. Only the first answer about a path saves its price.
+func (s *areas) served(m fsm.Mount, rel string, first bool, price int, now time.Time, ttl time.Duration) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a := s.around(m, rel, now)
@@ -168,7 +168,7 @@ func (s *areas) served(m fsm.Mount, rel string, first bool, now time.Time, ttl t
 	if first {
 		r.unused--
 		a.recent.add(now, ttl)
-		s.earn(a, 2)
+		s.earn(a, 2*price)
 	}
 	return a.dir + rangeMark + r.after
 }

@@ -45,12 +45,12 @@ func newDataSet(t *testing.T, cfg Config, files int, name func(int) string) data
 	return d
 }
 
-func inBothLayouts(t *testing.T, files int, test func(dataSet, *testing.T)) {
+func inBothLayouts(t *testing.T, files int, test func(*testing.T, dataSet)) {
 	t.Helper()
 	for layout, name := range map[string]func(int) string{"flat": flatName, "hashed": hashedName} {
 		t.Run(layout, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { test(newDataSet(t, DefaultConfig(), files, name), t) })
+			synctest.Test(t, func(t *testing.T) { test(t, newDataSet(t, DefaultConfig(), files, name)) })
 		})
 	}
 }
@@ -75,7 +75,8 @@ func (d dataSet) load(t *testing.T) {
 
 func TestEpochsListRanges(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, 10_000, func(d dataSet, t *testing.T) {
+	inBothLayouts(t, 10_000, func(t *testing.T, d dataSet) {
+		t.Helper()
 		for epoch, most := range []int{125, 40} {
 			if heads, lists := d.read(t, d.paths); heads+lists > most {
 				t.Errorf("epoch %d: %d HEADs and %d LISTs, want %d requests at most", epoch, heads, lists, most)
@@ -87,7 +88,8 @@ func TestEpochsListRanges(t *testing.T) {
 
 func TestReadersShareTheRangesOfALoad(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, 10_000, func(d dataSet, t *testing.T) {
+	inBothLayouts(t, 10_000, func(t *testing.T, d dataSet) {
+		t.Helper()
 		d.load(t)
 		time.Sleep(time.Hour)
 		if heads, lists := d.read(t, d.paths[:1]); heads != 1 || lists != 0 {
@@ -106,7 +108,8 @@ func TestReadersShareTheRangesOfALoad(t *testing.T) {
 
 func TestRangesInUseAreRenewed(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, 5000, func(d dataSet, t *testing.T) {
+	inBothLayouts(t, 5000, func(t *testing.T, d dataSet) {
+		t.Helper()
 		refresh(t, d.Namespace)
 		d.load(t)
 		for part := range slices.Chunk(d.paths, 200) {
@@ -132,6 +135,23 @@ func TestSparseReaderPaysAtMostDouble(t *testing.T) {
 			if paid += heads + listPrice*lists; paid > 2*(i+1) {
 				t.Fatalf("%d lookups have cost as much as %d", i+1, paid)
 			}
+		}
+	})
+}
+
+// A mount prefetches thousands of names for a few lookups, which is no use of them.
+func TestPrefetchEarnsLittle(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDataSet(t, DefaultConfig(), 30_000, flatName)
+		d.read(t, d.paths[:60])
+		for f, err := range d.Prefetch(t.Context(), "/set", 500, nil) {
+			if err != nil || !f.Incomplete {
+				t.Fatalf("%+v, %v", f, err)
+			}
+		}
+		if _, lists := d.read(t, d.paths[60:80]); lists > 6 {
+			t.Errorf("%d LISTs for 20 lookups", lists)
 		}
 	})
 }
@@ -164,7 +184,8 @@ func TestRangesStop(t *testing.T) {
 // Whatever ranges bring, an answer is never older than the ttl, a write, or an earlier answer.
 func TestRangesUnderChanges(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, 5000, func(d dataSet, t *testing.T) {
+	inBothLayouts(t, 5000, func(t *testing.T, d dataSet) {
+		t.Helper()
 		refresh(t, d.Namespace)
 		rng := rand.New(rand.NewPCG(3, 4))
 		now, due := map[string]string{}, map[string]time.Time{} // of changed files; "": removed
@@ -221,7 +242,8 @@ func TestRangeKeepsWhatDiffers(t *testing.T) {
 
 func TestPrefetchIsAnsweredByRanges(t *testing.T) {
 	t.Parallel()
-	inBothLayouts(t, 5000, func(d dataSet, t *testing.T) {
+	inBothLayouts(t, 5000, func(t *testing.T, d dataSet) {
+		t.Helper()
 		dir, _ := ufs.Split(d.paths[0])
 		prefetch := func(incomplete bool) (paths []string) {
 			for f, err := range d.Prefetch(t.Context(), dir, 10_000, nil) {

@@ -121,6 +121,30 @@ func bySocket(c *localtest.Conn) readFunc {
 	}
 }
 
+func TestTinyDirectoriesAreListedTogether(t *testing.T) {
+	t.Parallel()
+	const dirs, each = 60, 4
+	d := startDistant(t)
+	name := func(i int) string { return fmt.Sprintf("/set/%02d/%d", i%dirs*7%dirs, i/dirs) }
+	for i := range dirs * each {
+		d.bucket.Put(t, name(i)[1:], content(name(i), 100))
+	}
+	read, before := d.byMount(t, "elsewhere"), d.proxy.Snapshot()
+	check := func(i int) {
+		if got, err := read(name(i)); err != nil || !bytes.Equal(got, content(name(i), 100)) {
+			t.Errorf("%s: %d bytes, which are not its own: %v", name(i), len(got), err)
+		}
+	}
+	for i := range dirs * each {
+		check(i)
+	}
+	if after := d.proxy.Snapshot(); after.List-before.List > dirs/4 || after.Head-before.Head > dirs {
+		t.Errorf("requests before: %+v, and after: %+v", before, after)
+	}
+	d.bucket.Put(t, name(dirs * each)[1:], content(name(dirs*each), 100))
+	check(dirs * each) // what the mount has prefetched hides no name
+}
+
 func TestReadAheadAcrossFiles(t *testing.T) {
 	t.Parallel()
 	d := startDistant(t)

@@ -82,6 +82,9 @@ func (l *listing) walk(ctx context.Context, dir string) error {
 		_, err := l.keys(ctx, dir, "/")
 		return err
 	}
+	if l.opts.Flat && dir != l.dir && (l.refused || l.vendor == seaweedFS) {
+		return l.broken(errs.Unsupported, "the server lists only one directory at a time")
+	}
 	var begun bool
 	var err error
 	flat := l.vendor != seaweedFS && l.resumesFlat(ctx, dir)
@@ -339,8 +342,6 @@ func (l *listing) prefix(ctx context.Context, key string) error {
 		return l.leaveOut(path, errs.E(errs.Unsupported, "", "", errFile))
 	case rest == "/" || !ufs.ValidPath(dir):
 		return l.leaveOut(path, errs.E(errs.Unsupported, "", "", errNoPath))
-	case l.opts.Recursive && l.opts.Flat && (l.refused || l.vendor == seaweedFS):
-		return l.broken(errs.Unsupported, "the server lists only one directory at a time")
 	case l.opts.Recursive:
 		return l.walk(ctx, dir)
 	default:

@@ -120,6 +120,11 @@ func TestHomeDirectories(t *testing.T) {
 	if diff := cmp.Diff([]string{"a", "home/.x", "home/me-too", "home/me/1", "home/me/2/3"}, got); diff != "" || !errors.Is(err, errs.Permission) {
 		t.Errorf("%v %s", err, diff)
 	}
+	for dir, want := range map[string]error{"home": errs.Unsupported, "home/me": nil} {
+		if _, err := collect(t, s, dir, ufs.ListOptions{Recursive: true, Flat: true}); !errors.Is(err, want) {
+			t.Errorf("a flat list of %s: %v, want %v", dir, err, want)
+		}
+	}
 	if _, err := collect(t, s, "home/other", ufs.ListOptions{Recursive: true}); !errors.Is(err, errs.Permission) {
 		t.Errorf("got %v", err)
 	}

@@ -93,3 +93,32 @@ func TestOwnRemovalDoesNotHideALaterFile(t *testing.T) {
 		}
 	}
 }
+
+// prefetching masters answer nothing but a prefetch, with a part of the directory.
+type prefetching struct{ masters }
+
+func (*prefetching) List(_ context.Context, dir string, o client.ListOptions) iter.Seq2[*client.Entry, error] {
+	e := answered(dir+"/some", "listed")
+	e.CompleteUntil = e.Asked
+	return func(yield func(*client.Entry, error) bool) {
+		if o.Prefetch == 0 {
+			yield(nil, errs.Unavailable)
+		} else {
+			yield(e, nil)
+		}
+	}
+}
+
+func TestIncompleteListingIsNoDirectory(t *testing.T) {
+	c := New(1<<20, &prefetching{}, func(f func(context.Context)) { f(t.Context()) })
+	for range 3 {
+		c.CountMiss("/d", time.Now())
+	}
+	wantTag(t, c, "/d/some", "listed")
+	if _, absent := c.Absent("/d/other", time.Now()); absent {
+		t.Error("it tells what is missing")
+	}
+	if _, err := c.List(t.Context(), "/d", false, func(*client.Entry, time.Time) bool { return true }); err == nil {
+		t.Error("it is served while the masters are away")
+	}
+}
