@@ -92,7 +92,7 @@ func keyDocs() map[string]string {
 		"master.job.window":                "window is how many items and files of one job are held in memory at most: items that are not done, and files that the cursor has not passed. A file takes about half a kilobyte.",
 		"master.job_commit_interval":       "job_commit_interval is how often the progress of a running job is saved.",
 		"master.jobs":                      "jobs is how many load jobs run at a time. Others wait, but each user may run one job, and one beside throttled ones, up to four times as many in all.",
-		"master.list_ahead_entries":        "list_ahead_entries is how many entries such a listing has at most: by default those of four requests. In a longer directory, files are looked up one by one until its freshness ends.",
+		"master.list_ahead_entries":        "list_ahead_entries is how many entries such a listing has at most: by default those of four requests. A longer directory in S3 is listed in ranges of a thousand names, as far as it is used.",
 		"master.list_ahead_looks":          "list_ahead_looks is how many single files of a directory are looked up before the whole directory is listed for those to come. One such request answers for up to a thousand files. 0: never.",
 		"master.listen":                    "listen is the address of the gRPC service. With port 0, here and in all other addresses, the system chooses a port, and addresses.json in the data directory names it.",
 		"master.lost_after":                "lost_after is how long a worker may be silent before its blocks count as gone.",
