@@ -80,7 +80,7 @@ func TestShuffledReadsFillFreeSpace(t *testing.T) {
 			must.OK(t, r.read(r.conn, tk, h, block.Extent{Offset: int64(page) * block.PageSize, Length: 4096}))
 		}
 		must.Eventually(t, "the end of read-ahead", func() bool { return len(r.w.fetcher.InFlight(tk.FileID)) == 0 })
-		want := int64(40 * block.PageSize)
+		want := 40 * block.PageSize
 		if fills {
 			want = tk.Length
 		}

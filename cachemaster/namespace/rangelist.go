@@ -31,6 +31,9 @@ func (n *Namespace) countLookup(m fsm.Mount, answer statAnswer) {
 
 // fromRange answers a lookup by listing the range of the path, if that is worth it.
 func (n *Namespace) fromRange(ctx context.Context, m fsm.Mount, rel string) (statAnswer, bool) {
+	if dir, _ := splitPath(rel); n.cache.tellsOfOthers(versionOf(m), dir) { // it was written since, and more will be
+		return statAnswer{}, false
+	}
 	if _, ok := n.cover(ctx, m, rel); !ok {
 		return statAnswer{}, false
 	}
