@@ -47,6 +47,6 @@
 //   - Renewals are asked for while Refresh runs, which is while this master leads, and
 //     within any hour no more than refresh_lists_per_hour allows.
 //   - Listing ahead of a tree walk makes at most twice as many requests in vain as were used.
-//   - Listing key ranges for lookups at most doubles the price of the requests.
+//   - Listing key ranges for lookups at most doubles the price of the requests, renewals aside.
 //   - Every goroutine is waited for by Close, or by Refresh.
 package namespace

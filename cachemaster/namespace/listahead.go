@@ -215,7 +215,7 @@ func (n *Namespace) worthListing(d *dirLookups, m fsm.Mount, dir string) (worth,
 // listAhead starts the listing of a directory to answer lookups of its
 // files; nil if that cannot be.
 func (n *Namespace) listAhead(ctx context.Context, index uint64, m fsm.Mount, key statKey, long bool) *scan {
-	most := n.listAheadEntries()
+	most := n.cfg.listAheadEntries()
 	if long {
 		most = n.cfg.MaxListingEntries
 	}
@@ -242,8 +242,8 @@ func (n *Namespace) listAhead(ctx context.Context, index uint64, m fsm.Mount, ke
 }
 
 // listAheadEntries returns how long a listing for the sake of lookups may be.
-func (n *Namespace) listAheadEntries() int {
-	return min(n.cfg.ListAheadEntries, n.cfg.MaxListingEntries)
+func (c Config) listAheadEntries() int {
+	return min(c.ListAheadEntries, c.MaxListingEntries)
 }
 
 // scan is a listing of a directory that answers lookups of its names. It is safe

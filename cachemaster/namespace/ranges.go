@@ -78,7 +78,7 @@ type keyRange struct {
 }
 
 func newAreas(cfg Config) *areas {
-	s := &areas{maxRanges: int(cfg.MetadataCacheBytes / rangeBytes), hugeDir: min(cfg.ListAheadEntries, cfg.MaxListingEntries)}
+	s := &areas{maxRanges: int(cfg.MetadataCacheBytes / rangeBytes), hugeDir: cfg.listAheadEntries()}
 	// NewLRU fails for a size below one only.
 	s.byDir, _ = simplelru.NewLRU[statKey, *area](maxAreas, nil)
 	s.counted, _ = simplelru.NewLRU[statKey, *tally](maxCountedDirs, nil)

@@ -444,7 +444,7 @@ func (n *Namespace) renew(ctx context.Context, due renewal) (long bool) {
 		if n.cfg.ListAheadLooks == 0 {
 			return true
 		}
-		most = n.listAheadEntries()
+		most = n.cfg.listAheadEntries()
 	}
 	if !n.renewals.take(due) {
 		return false

@@ -171,7 +171,7 @@ func (n *Namespace) walked(ctx context.Context, m fsm.Mount, dir string, s serve
 		w.waits++
 		w.credit += 2 * requests(s.names)
 	}
-	w.last, w.pages = now, max(w.pages, requests(min(s.names+1, n.listAheadEntries())))
+	w.last, w.pages = now, max(w.pages, requests(min(s.names+1, n.cfg.listAheadEntries())))
 	w.reach(dir)
 	w.descend(t.of(w, key))
 	if dir != "" {
