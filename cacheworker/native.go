@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -21,6 +20,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 	"millrace/internal/security"
+	"millrace/internal/ufskind"
 	"millrace/internal/vfs"
 	"millrace/ufs"
 )
@@ -58,7 +58,7 @@ func (w *Worker) uploadTarget(ctx context.Context, volume uint64) (upload.Target
 		return upload.Target{}, nil, errs.Errorf(errs.Unavailable, "the worker knows no under-store %d with write-back", volume)
 	}
 	store, release, err := w.mounts.Store(ctx, volume)
-	return upload.Target{Store: store, Links: strings.HasPrefix(w.mounts.Spec(volume).GetUri(), "file:")}, release, err
+	return upload.Target{Store: store, Links: ufskind.Of(w.mounts.Spec(volume).GetUri()).Links}, release, err
 }
 
 // nearest returns dir or the first directory above it that exists, without symbolic links.

@@ -9,12 +9,10 @@ import (
 
 	"millrace/client"
 	"millrace/fuse/internal/pathlock"
+	"millrace/internal/ufskind"
 )
 
 // Changes of names under write-back.
-
-// maxKey is the length of the longest key in S3, in bytes.
-const maxKey = 1024
 
 // add gives a name to what do returns.
 func (b *backFS) add(op string, dir *node, name string, do func(client.Name) (*client.Entry, error)) (*client.Entry, gofuse.Status) {
@@ -25,7 +23,7 @@ func (b *backFS) add(op string, dir *node, name string, do func(client.Name) (*c
 	lock := b.w.lockPath(pathlock.Change, at)
 	defer lock.Unlock()
 	e, status := b.change(op, at, do)
-	if status == gofuse.EINVAL && len(lock.Path) > maxKey {
+	if status == gofuse.EINVAL && len(lock.Path) > ufskind.S3().MaxKey {
 		status = gofuse.Status(syscall.ENAMETOOLONG)
 	} else if status == gofuse.OK {
 		e.Path = lock.Path // of a file's names, this one

@@ -7,12 +7,12 @@ import (
 	"math"
 	"net/netip"
 	"path/filepath"
-	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"millrace/internal/errs"
 	"millrace/internal/security"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -68,7 +68,7 @@ func confinedStores(t security.Transport) ufs.Registry {
 	all := UnderStores()
 	for scheme, open := range all {
 		all[scheme] = func(ctx context.Context, cfg ufs.Config) (ufs.Store, error) {
-			for _, p := range localPaths(scheme, cfg) {
+			for _, p := range localPaths(cfg) {
 				if err := t.CheckLocal(p); err != nil {
 					return nil, errs.Wrap(err, "open under-store", "")
 				}
@@ -80,12 +80,12 @@ func confinedStores(t security.Transport) ufs.Registry {
 }
 
 // localPaths returns the files and directories of this host that an under-store names.
-func localPaths(scheme string, cfg ufs.Config) (paths []string) {
-	if scheme == "file" {
-		paths = append(paths, strings.TrimPrefix(cfg.URI, "file://"))
+func localPaths(cfg ufs.Config) (paths []string) {
+	if dir, ok := ufskind.LocalPath(cfg.URI); ok {
+		paths = append(paths, dir)
 	}
-	for key, value := range cfg.Options {
-		if value != "" && (strings.HasSuffix(key, "_file") || strings.HasSuffix(key, "_dir") || key == "keytab" || key == "krb5_conf") {
+	for _, o := range ufskind.AllOptions() {
+		if value := cfg.Options[o.Key]; value != "" && o.Roles&ufskind.HostPath != 0 {
 			paths = append(paths, value)
 		}
 	}

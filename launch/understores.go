@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 	"millrace/ufs/hdfsfs"
 	"millrace/ufs/localfs"
@@ -37,7 +38,7 @@ func GatewayEndpoint(environ Environ, address string) string {
 // notFromItself refuses an S3 under-store whose endpoint is this process's own gateway.
 func (n *node) notFromItself(uri string, options map[string]string) error {
 	name := GatewayEndpoint(n.deps.Environ, n.settings.Gateway.S3.Listen)
-	if !strings.HasPrefix(uri, "s3:") || cmp.Or(options["endpoint"], name) != name || name == "" {
+	if !ufskind.Of(uri).S3API || cmp.Or(options["endpoint"], name) != name || name == "" {
 		return nil
 	}
 	return errs.E(errs.Invalid, "look at under-store", uri, errors.New(name+" is the address of this host's gateway: Millrace would read from itself")).

@@ -2,7 +2,9 @@
 // that owns the data, be it S3, HDFS or a local directory.
 //
 // Each kind of under-store is a sub-package (ufs/s3fs, ufs/hdfsfs, ufs/localfs) and passes the
-// suite in ufs/ufstest. A Registry, built in cmd and passed on, maps URI schemes to them.
+// suite in ufs/ufstest. A Registry, built in cmd and passed on, maps URI schemes to them,
+// and internal/ufskind declares their traits and options.
+//
 // Errors are classified with internal/errs: NotFound, Permission, Stale (the version asked for
 // is gone), NotDir, IsDir, Unavailable, Throttled, Timeout, Invalid. An uncertain answer is
 // never NotFound or Stale, because those drop a file's cached bytes: a missing bucket makes its

@@ -15,6 +15,7 @@ import (
 	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/internal/size"
+	"millrace/internal/ufskind"
 )
 
 // The URI of every native under-store, and its key in a Registry. The cluster itself keeps the
@@ -96,7 +97,8 @@ func NativeOptions(given map[string]string) map[string]string {
 // OpenNative checks a native under-store, and opens it as it is before it is bound: empty.
 // Once it is bound, masters and workers have stores of their own for it.
 func OpenNative(_ context.Context, cfg Config) (Store, error) {
-	known := []string{OptionBlockSize, OptionCopies, OptionEncodeAfter, OptionPlacement, OptionQuotaBytes, OptionQuotaInodes, OptionReadAhead, OptionVerify, OptionWrite}
+	known := append(ufskind.Keys(ufskind.Native().Options()), OptionBlockSize, OptionPlacement, OptionReadAhead, OptionVerify, OptionWrite)
+	slices.Sort(known)
 	_, badQuota := ParseQuota(cfg.Options)
 	_, err := ParseCopies(cfg.Options)
 	_, badAge := ParseEncodeAfter(cfg.Options)

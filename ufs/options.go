@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 )
 
 // The option keys that every kind of under-store mount has. All but the limits
@@ -49,10 +50,7 @@ const (
 
 // GenericOptions returns the keys that every kind of under-store mount has.
 func GenericOptions() []string {
-	return []string{
-		OptionFreshness, OptionTTL, OptionSyncInterval, OptionPlacement, OptionBlockSize, OptionVerify,
-		OptionMaxBandwidth, OptionMaxRequests, OptionWrite, OptionReadAhead, OptionCopies, OptionPendingLimit, OptionMarkers,
-	}
+	return ufskind.Keys(append(ufskind.GenericOptions(), ufskind.WriteBackOptions()...))
 }
 
 // CheckOptions returns errs.Invalid for the first key, in byte order, that is neither generic

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"millrace/internal/size"
+	"millrace/internal/ufskind"
 )
 
 // The options that count only with write=back. OptionCopies applies too.
@@ -18,7 +19,7 @@ const (
 
 // DefaultMarkers are the names by which Hadoop and Spark, PyTorch's distributed checkpoints and
 // orbax say that a directory is complete.
-const DefaultMarkers = "_SUCCESS,.metadata,commit_success.txt"
+const DefaultMarkers = ufskind.DefaultMarkers
 
 // ConflictsDir is where, below the root of an under-store, write-back keeps the files whose
 // keys somebody else has written.

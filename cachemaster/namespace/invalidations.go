@@ -9,6 +9,7 @@ import (
 
 	"millrace/cachemaster/fsm"
 	"millrace/internal/changes"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -135,7 +136,7 @@ func (n *Namespace) Emptied(ctx context.Context, removed []string) []string {
 // under-store mount that shows it. dir says that its key marks a directory.
 func ObjectPaths(st *fsm.State, bucket, key string) (paths []string, dir bool) {
 	name := strings.TrimSuffix(strings.TrimSuffix(key, "/"), "_$folder$")
-	uri := "s3://" + bucket + "/" + name
+	uri := ufskind.S3().URI(bucket, name)
 	for _, m := range st.Mounts {
 		rel, ok := strings.CutPrefix(uri, strings.TrimRight(m.URI, "/")+"/")
 		if !ok || rel == "" {

@@ -12,6 +12,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -201,7 +202,7 @@ func (n *Namespace) startListing(ctx context.Context, index uint64, m fsm.Mount,
 	expires, keep := n.freshness(m)
 	// A client whose list was cut counts on the order that it has had, and HDFS has
 	// its own.
-	keep = keep && !(opts.Ordered && strings.HasPrefix(m.URI, "hdfs://"))
+	keep = keep && !(opts.Ordered && ufskind.Of(m.URI).OwnOrder)
 	l := newListing(n.cfg.MaxListingEntries, n.origin(m, index), expires, n.absence(expires))
 	r, _ := l.joinWith(opts)
 	cancel, err := n.detached.start(ctx, 0, func(ctx context.Context) {

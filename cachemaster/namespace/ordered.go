@@ -12,6 +12,7 @@ import (
 
 	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -192,7 +193,7 @@ func (l *orderedList) run() {
 		defer l.kept.end()
 	}
 	whole := l.readsWhole()
-	if whole && hasOwnOrder(l.mount) {
+	if whole && ufskind.Of(l.mount.URI).OwnOrder {
 		if l.opts.After == "" && l.whole() {
 			return
 		}
@@ -224,10 +225,6 @@ func (l *orderedList) readsWhole() bool {
 	defer release()
 	return ufs.ReadsWhole(store)
 }
-
-// hasOwnOrder reports whether an under-store lists directories in another order than that of
-// the keys, so that it sends nothing in that order before it has read all.
-func hasOwnOrder(m fsm.Mount) bool { return strings.HasPrefix(m.URI, "hdfs://") }
 
 // whole lists the directory from the cache, once that has it in the order of the under-store.
 // It returns false if it is too long to be kept, or cannot be.

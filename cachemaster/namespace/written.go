@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"millrace/cachemaster/fsm"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -22,7 +23,7 @@ func StrictAttr(m fsm.Mount) bool { return m.Options[ufs.OptionAttributes] == uf
 
 // IsFileSystem reports whether the directories of m have times and attributes.
 func IsFileSystem(m fsm.Mount) bool {
-	return m.Native != nil || strings.HasPrefix(m.URI, "file://") || strings.HasPrefix(m.URI, "hdfs://")
+	return m.Native != nil || ufskind.Of(m.URI).FileSystem
 }
 
 // LacksTime reports whether f is a directory of an object store, which keeps no times of them.

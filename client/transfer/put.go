@@ -13,6 +13,7 @@ import (
 	"millrace/client"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/internal/ufskind"
 )
 
 // PutOptions are the options of Put and PutStream.
@@ -109,7 +110,7 @@ func (p *putter) checkOutside(ctx context.Context, src, dst string) error {
 		at, ok := p.Mounted(src)
 		inside = ok && nspath.Within(dst, at)
 	}
-	if inside || nspath.Within(uriOf(mounts, dst), "file://"+local) {
+	if at, ok := ufskind.LocalPath(uriOf(mounts, dst)); inside || ok && nspath.Within(at, local) {
 		return errs.E(errs.Invalid, "put", src, errors.New("a directory cannot be copied into itself"))
 	}
 	return nil

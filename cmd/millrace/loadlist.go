@@ -16,6 +16,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 	"millrace/internal/pathlist"
+	"millrace/internal/ufskind"
 )
 
 // loadList is the lines of the lists of one load. A line names a path of the namespace,
@@ -179,12 +180,12 @@ func (l *loadList) resolve(ctx context.Context, cl *client.Client) (paths []stri
 // onlyBucket returns "s3://BUCKET/" if exactly one bucket is bound, in whole or in parts.
 func onlyBucket(bound []client.UFSMount) (uri string) {
 	for _, m := range bound {
-		if rest, ok := strings.CutPrefix(m.URI, "s3://"); ok {
-			name, _, _ := strings.Cut(rest, "/")
-			if uri != "" && uri != "s3://"+name+"/" {
+		if kind := ufskind.Of(m.URI); kind.S3API {
+			name, _ := ufskind.Split(m.URI)
+			if uri != "" && uri != kind.URI(name, "") {
 				return ""
 			}
-			uri = "s3://" + name + "/"
+			uri = kind.URI(name, "")
 		}
 	}
 	return uri

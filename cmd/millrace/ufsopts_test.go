@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"millrace/internal/ufskind"
 	"millrace/launch"
 	"millrace/ufs"
 )
@@ -32,9 +33,8 @@ func TestUFSOptionsAreDocumented(t *testing.T) {
 	want := slices.Compact(known)
 
 	var help []string
-	all, s3, hdfs := ufsOptions()
-	for _, o := range slices.Concat(all, s3, hdfs, writeBackOptions(), nativeOptions()) {
-		help = append(help, o.key)
+	for _, m := range regexp.MustCompile(`(?m)^  (\w+)=`).FindAllStringSubmatch(ufsOptionsHelp(), -1) {
+		help = append(help, m[1])
 	}
 	slices.Sort(help)
 	if d := cmp.Diff(want, slices.Compact(help)); d != "" {
@@ -53,4 +53,34 @@ func TestUFSOptionsAreDocumented(t *testing.T) {
 	if d := cmp.Diff(want, slices.Compact(documented)); d != "" {
 		t.Errorf("docs/ufs.md (-known +there)\n%s", d)
 	}
+}
+
+func TestEveryAdapterIsDeclared(t *testing.T) {
+	for scheme := range launch.UnderStores() {
+		if !slices.ContainsFunc(ufskind.All(), func(k ufskind.Kind) bool { return k.Scheme == scheme }) {
+			t.Errorf("internal/ufskind lacks %s", scheme)
+		}
+	}
+}
+
+func TestPythonKnowsTheKinds(t *testing.T) {
+	text := `"""Made from internal/ufskind: go test ./cmd/millrace -run TestPythonKnowsTheKinds -update."""` + "\n\n"
+	set := func(name string, members []string) {
+		text += name + " = {\n    \"" + strings.Join(members, "\",\n    \"") + "\",\n}\n"
+	}
+	with := func(role ufskind.Role) []string {
+		return ufskind.Keys(slices.DeleteFunc(ufskind.AllOptions(), func(o ufskind.Option) bool { return o.Roles&role == 0 }))
+	}
+	var objectStores []string
+	for _, k := range ufskind.All() {
+		if !k.FileSystem {
+			objectStores = append(objectStores, k.Scheme)
+		}
+	}
+	set("OBJECT_STORES", objectStores)
+	set("LOCATING", with(ufskind.Locates))
+	set("IDENTIFYING", with(ufskind.Identifies))
+	set("WRITING", with(ufskind.Writes))
+	set("PATHS", with(ufskind.HostPath))
+	golden(t, "../../sdk/python/src/millrace/_kinds.py", []byte(text))
 }

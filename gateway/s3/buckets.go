@@ -15,6 +15,7 @@ import (
 	"millrace/gateway/judge"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/internal/ufskind"
 )
 
 const (
@@ -120,12 +121,11 @@ func newTable(mounts []client.UFSMount, configured []string) *table {
 	slices.SortFunc(mounts, func(a, b client.UFSMount) int { return cmp.Compare(a.Path, b.Path) })
 	first := map[string]client.UFSMount{}
 	for _, m := range mounts {
-		rest, ok := strings.CutPrefix(m.URI, "s3://")
-		if !ok {
+		if !ufskind.Of(m.URI).S3API {
 			continue
 		}
-		name, prefix, _ := strings.Cut(rest, "/")
-		if prefix = strings.TrimSuffix(prefix, "/"); prefix != "" {
+		name, prefix := ufskind.Split(m.URI)
+		if prefix != "" {
 			prefix += "/"
 		}
 		b := t.buckets[name]

@@ -14,6 +14,7 @@ import (
 	"millrace/gateway/internal/httpd"
 	"millrace/internal/errs"
 	"millrace/internal/s3call"
+	"millrace/internal/ufskind"
 )
 
 const (
@@ -69,7 +70,7 @@ func isETag(tag string) bool {
 			return false
 		}
 	}
-	return tag != "" && !strings.HasPrefix(tag, "lm:") // made of the time, see ufs/s3fs/tag.go
+	return tag != "" && !strings.HasPrefix(tag, ufskind.WeakTag)
 }
 
 // serve answers with an open file.

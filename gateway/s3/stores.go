@@ -6,6 +6,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/nspath"
+	"millrace/internal/ufskind"
 )
 
 // stores are the under-store mounts at, above and below a path, in byte order of their paths.
@@ -28,7 +29,7 @@ func (all stores) of(p string) *client.UFSMount {
 // inS3 reports whether p is in an S3 under-store.
 func (all stores) inS3(p string) bool {
 	m := all.of(p)
-	return m != nil && strings.HasPrefix(m.URI, "s3://")
+	return m != nil && ufskind.Of(m.URI).S3API
 }
 
 // writesBack reports whether p is in an under-store whose changes go into the cluster's tree.
@@ -43,10 +44,10 @@ func (all stores) isServers(p string) bool { return all.inS3(p) && !all.writesBa
 // originPrefix returns how the keys below a directory in S3 begin at its server.
 func (all stores) originPrefix(dir string) string {
 	m := all.of(dir)
-	_, bound, _ := strings.Cut(strings.TrimPrefix(m.URI, "s3://"), "/")
+	_, bound := ufskind.Split(m.URI)
 	rel, _ := nspath.Rel(dir, m.Path)
 	var prefix strings.Builder
-	for _, part := range []string{strings.TrimSuffix(bound, "/"), rel} {
+	for _, part := range []string{bound, rel} {
 		if part != "" {
 			prefix.WriteString(part + "/")
 		}

@@ -17,23 +17,24 @@ import (
 	"github.com/jcmturner/gokrb5/v8/keytab"
 
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 	"millrace/ufs/internal/backend"
 )
 
-// The option keys of an HDFS under-store mount.
+// The option keys of an HDFS under-store mount, which ufskind.HDFS describes.
 const (
-	optNameNodes         = "namenodes"          // HOST:PORT[,HOST:PORT...]; default by the URI and the configuration
-	optUser              = "user"               // whom the NameNode sees; default HADOOP_USER_NAME, else the process's
-	optConfDir           = "conf_dir"           // with core-site.xml and hdfs-site.xml; default HADOOP_CONF_DIR
-	optKeytab            = "keytab"             // file; switches Kerberos on
-	optPrincipal         = "principal"          // NAME@REALM, of the keytab
-	optKrb5Conf          = "krb5_conf"          // default KRB5_CONFIG, else /etc/krb5.conf
-	optNameNodePrincipal = "namenode_principal" // default dfs.namenode.kerberos.principal, else nn/_HOST
-	optUseHostname       = "use_hostname"       // DataNodes by name; default dfs.client.use.datanode.hostname
-	optDataNodeTimeout   = "datanode_timeout"   // without a byte from a DataNode; default 2s
-	optNameNodeTimeout   = "namenode_timeout"   // of one call of a NameNode; default 5s
-	optClients           = "clients"            // connections to the NameNode, default 4
+	optNameNodes         = "namenodes"
+	optUser              = "user"
+	optConfDir           = "conf_dir"
+	optKeytab            = "keytab"
+	optPrincipal         = "principal"
+	optKrb5Conf          = "krb5_conf"
+	optNameNodePrincipal = "namenode_principal"
+	optUseHostname       = "use_hostname"
+	optDataNodeTimeout   = "datanode_timeout"
+	optNameNodeTimeout   = "namenode_timeout"
+	optClients           = "clients"
 )
 
 const (
@@ -76,8 +77,7 @@ func parse(cfg ufs.Config) (settings, error) {
 		return s, bad(fmt.Errorf(`%q is no directory of HDFS: it has an empty component, "." or "..", or is not UTF-8`, dir))
 	}
 	s.dir = "/" + dir
-	err := ufs.CheckOptions(cfg, optNameNodes, optUser, optConfDir, optKeytab, optPrincipal, optKrb5Conf,
-		optNameNodePrincipal, optUseHostname, optDataNodeTimeout, optNameNodeTimeout, optClients)
+	err := ufs.CheckOptions(cfg, ufskind.Keys(ufskind.HDFS().Options())...)
 	if err != nil {
 		return s, err
 	}

@@ -12,27 +12,28 @@ import (
 	"time"
 
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 	"millrace/ufs/internal/backend"
 )
 
-// The option keys of an S3 under-store mount.
+// The option keys of an S3 under-store mount, which ufskind.S3 describes.
 const (
-	optEndpoint        = "endpoint"          // http(s)://HOST[:PORT]; default AWS's, or AWS_ENDPOINT_URL
-	optRegion          = "region"            // default the SDK's, then us-east-1
-	optPathStyle       = "path_style"        // bucket in the path, not in the host name; by itself for endpoints that are not Amazon's
-	optAnonymous       = "anonymous"         // do not sign
-	optProfile         = "profile"           // of the AWS configuration files
-	optCredentialsFile = "credentials_file"  // in the format of ~/.aws/credentials
-	optAccessKeyEnv    = "access_key_env"    // name of the environment variable of the access key
-	optSecretKeyEnv    = "secret_key_env"    //nolint:gosec // the option names the environment variable of the secret key
-	optSessionTokenEnv = "session_token_env" // name of the environment variable of temporary keys' token
-	optConnections     = "connections"       // idle connections kept, default 512
-	optRequesterPays   = "requester_pays"    // for Requester Pays buckets
-	optSSECKeyFile     = "sse_c_key_file"    // file with the SSE-C key: 32 bytes, or their base64
-	optSSECKeyEnv      = "sse_c_key_env"     // name of the environment variable with its base64
+	optEndpoint        = "endpoint"
+	optRegion          = "region"
+	optPathStyle       = "path_style"
+	optAnonymous       = "anonymous"
+	optProfile         = "profile"
+	optCredentialsFile = "credentials_file"
+	optAccessKeyEnv    = "access_key_env"
+	optSecretKeyEnv    = "secret_key_env" //nolint:gosec // the option names the environment variable of the secret key
+	optSessionTokenEnv = "session_token_env"
+	optConnections     = "connections"
+	optRequesterPays   = "requester_pays"
+	optSSECKeyFile     = "sse_c_key_file"
+	optSSECKeyEnv      = "sse_c_key_env"
 
-	optAbortAfter = "abort_uploads_after" // the age at which anybody's unfinished uploads are aborted; 0: never
+	optAbortAfter = "abort_uploads_after"
 
 	// Headers of the objects that are written; see parsePolicy.
 	optSSE          = "sse"
@@ -89,10 +90,7 @@ func parse(cfg ufs.Config) (settings, error) {
 	if !ufs.ValidPath(s.prefix) {
 		return s, bad(`the prefix %q has an empty component, "." or ".."`, s.prefix)
 	}
-	err := ufs.CheckOptions(cfg, optEndpoint, optRegion, optPathStyle, optAnonymous, optProfile,
-		optCredentialsFile, optAccessKeyEnv, optSecretKeyEnv, optSessionTokenEnv, optConnections,
-		optRequesterPays, optSSECKeyFile, optSSECKeyEnv, optAbortAfter, ufs.OptionAttributes,
-		optSSE, optSSEKMSKey, optStorageClass, optACL, optTags)
+	err := ufs.CheckOptions(cfg, ufskind.Keys(ufskind.S3().Options())...)
 	if err != nil {
 		return s, err
 	}

@@ -5,10 +5,12 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"millrace/internal/ufskind"
 )
 
 // tagTime starts the tags of objects without a strong ETag.
-const tagTime = "lm:"
+const tagTime = ufskind.WeakTag
 
 // settleTime is how old an object without a strong ETag must be before its
 // tag stands for its bytes: LastModified counts whole seconds.

@@ -14,6 +14,7 @@ import (
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/internal/ufskind"
 )
 
 // The changes of the target that need no worker.
@@ -55,7 +56,7 @@ func (c *Copy) mkdir(ctx context.Context, r *record) error {
 
 // holds reports whether the target has names of this kind, which is neither file nor directory.
 func (c *Copy) holds(kind uint32) bool {
-	return c.to.Native != nil || kind == syscall.S_IFLNK && (c.to.Back != nil || isLocalDir(c.to))
+	return c.to.Native != nil || kind == syscall.S_IFLNK && (c.to.Back != nil || ufskind.Of(c.to.URI).Links)
 }
 
 // makeSpecial makes a symbolic link, a pipe, a socket or a device file, as its owner could in a mount.

@@ -19,7 +19,6 @@ package copyjob
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"millrace/api"
@@ -127,5 +126,3 @@ func (c *Copy) takes(n *node) bool {
 
 // keepsAttr reports whether the files of a mount have modes, owners and times that can be set.
 func keepsAttr(m fsm.Mount) bool { return m.Back != nil || namespace.IsFileSystem(m) }
-
-func isLocalDir(m fsm.Mount) bool { return strings.HasPrefix(m.URI, "file://") }

@@ -10,6 +10,7 @@ import (
 	"millrace/internal/changes"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -18,7 +19,7 @@ import (
 func (s side) view(ctx context.Context) nodes {
 	return func(yield func(*node, error) bool) {
 		at, _ := s.Namespace.PlaceOf(s.root)
-		v := viewer{side: s, follows: isLocalDir(at.Mount) && !ufs.Writable(at.Mount.Options)}
+		v := viewer{side: s, follows: ufskind.Of(at.Mount.URI).Local && !ufs.Writable(at.Mount.Options)}
 		var last *node
 		for p, err := range join(s.walk(ctx, ""), s.recorded(ctx)) {
 			var n *node

@@ -13,11 +13,9 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
-
-// maxObjectKey is the length of the longest key in S3, in bytes.
-const maxObjectKey = 1024
 
 var errNotHeld error = errs.Errorf(errs.CrossStore, "the under-store cannot rename a directory, and has files in it that were not written lately through the cluster").
 	WithHint("move the files one by one, as mv and `millrace mv` do")
@@ -162,10 +160,9 @@ func (s *Service) keptXattrs(ctx context.Context, at namespace.Place) (map[strin
 
 // checkNew refuses a name that the under-store would.
 func (s *survey) checkNew(p string) error {
-	if rest, isS3 := strings.CutPrefix(s.mount.URI, "s3://"); isS3 {
-		if _, prefix, _ := strings.Cut(rest, "/"); len(ufs.Join(strings.Trim(prefix, "/"), p)) > maxObjectKey {
-			return errs.Errorf(errs.Invalid, "its key is too long: S3 takes up to %d bytes", maxObjectKey)
-		}
+	_, prefix := ufskind.Split(s.mount.URI)
+	if most := ufskind.Of(s.mount.URI).MaxKey; most > 0 && len(ufs.Join(prefix, p)) > most {
+		return errs.Errorf(errs.Invalid, "its key is too long: the under-store takes up to %d bytes", most)
 	}
 	if p == "" {
 		return errs.Exists

@@ -68,7 +68,7 @@ func checksumIn(headers map[string]string, tag string, m *api.UFSMount) *checksu
 			return &checksum{name: strings.ToUpper(c.name) + " of its object", hash: c.hash(), want: want}
 		}
 	}
-	if !isBucket(m) || !isMD5(tag) || hidesMD5(headers, m) {
+	if !kindOf(m).MD5Tags || !isMD5(tag) || hidesMD5(headers, m) {
 		return nil
 	}
 	want, _ := hex.DecodeString(tag)

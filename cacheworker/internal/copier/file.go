@@ -14,6 +14,7 @@ import (
 	"millrace/cacheworker/internal/origin"
 	"millrace/internal/errs"
 	"millrace/internal/objmeta"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -40,14 +41,10 @@ type file struct {
 	written bool // by this job
 }
 
-func isBucket(m *api.UFSMount) bool { return strings.HasPrefix(m.GetUri(), "s3://") }
+func kindOf(m *api.UFSMount) ufskind.Kind { return ufskind.Of(m.GetUri()) }
 
-func isLocal(m *api.UFSMount) bool {
-	return m.GetUri() == ufs.NativeURI || strings.HasPrefix(m.GetUri(), "file://")
-}
-
-// toBucket reports whether the target is written to S3 at once.
-func (f *file) toBucket() bool { return isBucket(f.to) && !f.target.GetTree() }
+// toBucket reports whether the target is written to an object store at once.
+func (f *file) toBucket() bool { return !kindOf(f.to).FileSystem && !f.target.GetTree() }
 
 func (f *file) copyItem(ctx context.Context, item *api.CopyItem) error {
 	t, err := block.ParseTicket(item.GetTicket())
@@ -92,7 +89,7 @@ func (f *file) unchanged(ctx context.Context, old *block.Ticket) (bool, error) {
 	found, err := f.s.labelOf(ctx, old, f.target.GetTree())
 	same := found.version == f.label.version
 	if found.version == "" && f.ticket != nil { // somebody else has put it there
-		same = !f.toBucket() || isBucket(f.from) && old.Tag == f.ticket.Tag && isMD5(old.Tag)
+		same = !f.toBucket() || kindOf(f.from).MD5Tags && kindOf(f.to).MD5Tags && old.Tag == f.ticket.Tag && isMD5(old.Tag)
 	}
 	if same && err == nil && f.verify {
 		same, err = f.sameBytes(ctx, old)
@@ -120,7 +117,7 @@ func (s *Service) labelOf(ctx context.Context, t *block.Ticket, tree bool) (labe
 // write copies the bytes in place of the version over.
 func (f *file) write(ctx context.Context, over string) error {
 	// A restore checks the bytes by the label. Reading twice is cheap only on this side.
-	if f.size > maxWhole && isLocal(f.from) && f.to.GetUri() != ufs.NativeURI {
+	if f.size > maxWhole && kindOf(f.from).CheapReads && f.to.GetUri() != ufs.NativeURI {
 		crc, err := f.s.crcOf(ctx, f.ticket, nil)
 		if f.label.crc = &crc; err != nil {
 			return err
@@ -140,7 +137,7 @@ func (f *file) write(ctx context.Context, over string) error {
 		f.label.crc = new(first.crc)
 	}
 	d := ufs.Draft{Path: string(f.target.GetPath()), ID: f.label.draftID(), Attr: wire.ToChange(f.target.GetAttr()), Headers: headers}
-	if d.Attr.MTime != nil && !isBucket(f.from) || d.Attr.Mode != nil {
+	if d.Attr.MTime != nil && (f.from == nil || kindOf(f.from).FileSystem) || d.Attr.Mode != nil {
 		d.Type = syscall.S_IFREG
 	}
 	var made *block.Ticket

@@ -6,10 +6,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/internal/ufskind"
 	"millrace/launch/internal/localdir"
 )
 
@@ -42,7 +42,7 @@ func (p *Plan) CheckMountPoint() error {
 
 // checkOutsideUnderStore refuses a local under-store that contains its own cache or mount point.
 func (p *Plan) checkOutsideUnderStore() error {
-	dir, local := strings.CutPrefix(p.URI, "file://")
+	dir, local := ufskind.LocalPath(p.URI)
 	if !local {
 		return nil
 	}

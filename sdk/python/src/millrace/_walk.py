@@ -9,6 +9,7 @@ from operator import attrgetter
 
 from ._client import Client
 from ._entry import Entry
+from ._kinds import OBJECT_STORES
 
 # What is gone or may not be listed is left out. An outage is an error.
 _OMITTED = (FileNotFoundError, NotADirectoryError, PermissionError)
@@ -48,7 +49,7 @@ def _in_one_bucket(directory: str, mounts: dict[str, str]) -> bool:
     prefix = directory.rstrip("/") + "/"
     own = max(filter(prefix.startswith, mounts), key=len, default="")
     nested = any(at != prefix and at.startswith(prefix) for at in mounts)
-    return mounts.get(own, "").startswith("s3://") and not nested
+    return mounts.get(own, "").partition(":")[0] in OBJECT_STORES and not nested
 
 
 def _list_flat(client: Client, top: str) -> list[Entry]:

@@ -9,21 +9,8 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from .servers import aws_profile, server_of
-
-# The kinds of under-store options. Any other one only tunes a cache.
-_LOCATING = frozenset({"endpoint", "namenodes", "conf_dir"})
-# These decide what a program may see and how stale that may be, so programs cannot share them.
-_IDENTIFYING = frozenset(
-    {"anonymous", "profile", "credentials_file", "user", "keytab", "principal"}
-    | {"access_key_env", "secret_key_env", "session_token_env", "sse_c_key_file", "sse_c_key_env"}
-    | {"freshness", "ttl", "verify", "block_size"}
-)
-_WRITING = frozenset(
-    {"write", "sse", "sse_kms_key", "storage_class", "acl", "tags"}
-    | {"attributes", "abort_uploads_after", "pending_limit", "markers"}
-)
-_PATHS = frozenset({"credentials_file", "sse_c_key_file", "conf_dir", "keytab", "krb5_conf"})
+from .._kinds import IDENTIFYING, LOCATING, PATHS, WRITING
+from .servers import identity_of, server_of
 
 # The variables by which the program reaches a server and signs in there, by scheme.
 _ACCESS_VARIABLES = {
@@ -64,11 +51,11 @@ class Config:
         uri = uri.rstrip("/") if "://" in uri.rstrip("/") else uri
         given = {k: _text(k, v) for k, v in options.items() if v not in ("", None)}
         writes = given.get("write", "read-only") != "read-only"
-        writing = _WRITING | {"copies"} if given.get("write") == "back" else _WRITING
+        writing = WRITING | {"copies"} if given.get("write") == "back" else WRITING
         return cls(
             uri,
             server_of(uri, given, environ),
-            _view(uri, given, environ),
+            {k: v for k, v in given.items() if k in IDENTIFYING} | identity_of(uri, given, environ),
             {k: v for k, v in given.items() if k not in writing},
             {k: v for k, v in given.items() if k in writing and writes},
             dict(limits),
@@ -122,23 +109,14 @@ class Config:
 
     @property
     def _tuning(self) -> dict[str, str]:
-        return {k: v for k, v in self.options.items() if k not in _LOCATING | _IDENTIFYING}
+        return {k: v for k, v in self.options.items() if k not in LOCATING | IDENTIFYING}
 
 
 def _text(option: str, value: object) -> str:
     text = str(value)
-    if option in _PATHS:
+    if option in PATHS:
         return os.path.abspath(text)
     return text.lower() if text in ("True", "False") else text
-
-
-def _view(uri: str, options: Mapping[str, str], environ: Mapping[str, str]) -> dict[str, str]:
-    view = {k: v for k, v in options.items() if k in _IDENTIFYING}
-    if uri.startswith("s3://") and (profile := aws_profile(options, environ)) != "default":
-        view["profile"] = profile
-    if uri.startswith("hdfs://") and (user := environ.get("HADOOP_USER_NAME")):
-        view.setdefault("user", user)
-    return view
 
 
 def _access(uri: str, options: Mapping[str, str], environ: Mapping[str, str]) -> str:

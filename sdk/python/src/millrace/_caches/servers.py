@@ -20,7 +20,17 @@ def server_of(uri: str, options: Mapping[str, str], environ: Mapping[str, str]) 
     return ""
 
 
-def aws_profile(options: Mapping[str, str], environ: Mapping[str, str]) -> str:
+def identity_of(uri: str, options: Mapping[str, str], environ: Mapping[str, str]) -> dict[str, str]:
+    """Return the profile or the user that signs in at the server, unless that is the default."""
+    scheme = uri.partition("://")[0]
+    if scheme == "s3" and (profile := _aws_profile(options, environ)) != "default":
+        return {"profile": profile}
+    if scheme == "hdfs" and (user := options.get("user") or environ.get("HADOOP_USER_NAME")):
+        return {"user": user}
+    return {}
+
+
+def _aws_profile(options: Mapping[str, str], environ: Mapping[str, str]) -> str:
     """Return the name of the profile that applies."""
     chosen = environ.get("AWS_PROFILE") or environ.get("AWS_DEFAULT_PROFILE")
     return options.get("profile") or ("credentials_file" not in options and chosen) or "default"
@@ -47,7 +57,7 @@ def _endpoint(options: Mapping[str, str], environ: Mapping[str, str]) -> str:
 
 def _profile_settings(options: Mapping[str, str], environ: Mapping[str, str]) -> dict[str, str]:
     """Return the settings of the profile, with S3's own endpoint as endpoint_url."""
-    name = aws_profile(options, environ)
+    name = _aws_profile(options, environ)
     if "credentials_file" in options:
         return _sections(options["credentials_file"]).get(name, {})
     home = environ.get("HOME") or os.path.expanduser("~")
