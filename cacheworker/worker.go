@@ -27,6 +27,7 @@ import (
 	"millrace/cacheworker/internal/readahead"
 	"millrace/cacheworker/internal/referral"
 	"millrace/cacheworker/internal/report"
+	"millrace/cacheworker/internal/sender"
 	"millrace/cacheworker/internal/upload"
 	"millrace/cacheworker/writes"
 	"millrace/internal/access"
@@ -101,6 +102,7 @@ type Worker struct {
 	// Writes.
 	writes  *writes.Service
 	written *writeHost
+	sender  *sender.Sender
 	drafts  draftsPlace
 	native  *native.Service
 	uploads *upload.Service
@@ -148,9 +150,10 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	}
 	w.addresses.FailureDomain = cfg.FailureDomain
 	w.watch = ufs.NewWatch(func(ctx context.Context, id uint64) (ufs.Store, func(), error) { return w.mounts.Store(ctx, id) }, true, log)
+	w.sender = sender.New(cfg.UploadStall.Std())
 	w.mounts, err = mounttable.Open(mounttable.Config{
 		DataDir: deps.DataDir, Registry: deps.UFS, Native: w.nativeStore, Observer: w.counters, Watch: w.watch,
-		Throttled: func(id uint64) { w.writes.Throttled(id) },
+		Throttled: w.sender.Throttled,
 		Cache:     deps.Store, KeepUnbound: cfg.KeepUnbound.Std(), Log: log,
 	})
 	if err != nil {
@@ -169,7 +172,7 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 		return nil, err
 	}
 	w.native = w.newNative()
-	w.uploads = upload.New(upload.Config{Worker: string(w.ID()), Open: w.uploadTarget, Tree: w.native, Stall: cfg.UploadStall.Std()})
+	w.uploads = upload.New(upload.Config{Worker: string(w.ID()), Open: w.uploadTarget, Tree: w.native, Sender: w.sender})
 	w.localRights = access.NewCache(w.masters.RightsOf)
 	if err := w.openMissPath(reg); err != nil {
 		return nil, err

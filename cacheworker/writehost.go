@@ -12,6 +12,7 @@ import (
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/bufpool"
 	"millrace/cacheworker/internal/origin"
+	"millrace/cacheworker/internal/sender"
 	"millrace/cacheworker/writes"
 	"millrace/internal/errs"
 	"millrace/internal/wait"
@@ -56,6 +57,9 @@ func (h *writeHost) Committed(ctx context.Context, paths []string) error {
 	_, err := h.Announce(ctx, r)
 	return err
 }
+
+// Sender lets writes share their windows with write-back and copy jobs.
+func (h *writeHost) Sender() *sender.Sender { return h.w.sender }
 
 var _ writes.Leader = (*writeHost)(nil)
 

@@ -8,6 +8,7 @@ import (
 
 	"millrace/api/wire"
 	"millrace/block"
+	"millrace/cacheworker/internal/sender"
 	"millrace/internal/errs"
 	"millrace/internal/s3call"
 	"millrace/ufs"
@@ -23,16 +24,14 @@ func (d *draft) commitPart(ctx context.Context, r request, data []byte) outcome 
 		return outcome{err: err}
 	}
 	part.Part = io.NewSectionReader(d.body(ctx, r, c, block.Extent{Length: c.size}), 0, c.size)
-	d.stalls.in(d.s.stall)
-	d.committing.Store(true)
-	defer d.committing.Store(false)
+	defer d.watchCommit()()
 	var reply s3call.Reply
 	err = d.s.withStore(ctx, r.to.Mount.GetId(), func(s store) error {
 		if s.server == nil {
 			return errs.E(errs.Unsupported, "", "", errors.New("this under-store has no multipart uploads"))
 		}
 		return d.retry(ctx, r, func() error {
-			return d.inTurn(ctx, s, c.size, wholeFile, func() (err error) {
+			return d.inTurn(ctx, s, c.size, sender.WholeFile, func() (err error) {
 				reply, err = s.server.Forward(ctx, part)
 				return err
 			})

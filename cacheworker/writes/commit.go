@@ -36,7 +36,7 @@ func (s *Service) commit(ctx context.Context, r request, data []byte) outcome {
 		}
 		return outcome{err: err}
 	}
-	d.wanted.in(wanted)
+	d.wanted.Extend(wanted)
 	pause := min(answerWithin, wanted/4)
 	if !d.ending.Load() && !d.beginCommit(r, data) {
 		pause = spacePause
@@ -64,7 +64,7 @@ func (d *draft) beginCommit(r request, data []byte) bool {
 	kept, release, ok := d.s.keep(data)
 	if !ok {
 		if d.s.hung.Load() >= maxInMemory {
-			d.cancel(errMemoryHeld)
+			d.transfer.Cancel(errMemoryHeld)
 		}
 		return false
 	}
@@ -140,9 +140,7 @@ func (d *draft) commit(ctx context.Context, r request, data []byte) (o outcome) 
 // replace puts the file into the under-store.
 func (d *draft) replace(ctx context.Context, r request, data []byte) (*replacement, error) {
 	d.tidy(ctx)
-	d.stalls.in(d.s.stall)
-	d.committing.Store(true)
-	defer d.committing.Store(false)
+	defer d.watchCommit()()
 	x := &replacement{d: d, r: r, over: string(r.GetTag())}
 	if x.c, x.lost = d.content(r, data); x.lost == nil {
 		x.c.creates = x.over == ufs.Absent

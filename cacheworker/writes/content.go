@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"sort"
-	"time"
 
 	"millrace/block"
 	"millrace/durable"
@@ -121,27 +120,15 @@ func (c *content) read(p []byte, off int64, base io.ReaderAt) error {
 	return nil
 }
 
-// finishRate is how many bytes a second an under-store is expected to put together or to
-// sync at the least. It shows no progress while it does so.
-const finishRate = 20 << 20
-
-// finishing gives the under-store the time to finish n bytes that it has.
-func (d *draft) finishing(n int64) { d.stalls.in(d.s.stall + time.Duration(n/finishRate)*time.Second) }
-
 // body returns e of the content for the under-store, whose reads count as progress.
 func (d *draft) body(ctx context.Context, r request, c *content, e block.Extent) io.ReaderAt {
 	base := ReaderFunc(func(p []byte, off int64) error {
 		_, err := d.s.host.Reader(ctx, r.base(), false).ReadAt(p, off)
 		return err
 	})
-	return io.NewSectionReader(ReaderFunc(func(p []byte, off int64) error {
-		if err := c.read(p, off, base); err != nil {
-			return err
-		}
-		if d.stalls.in(d.s.stall); off+int64(len(p)) == e.End() {
-			d.finishing(e.Length)
-		}
+	return d.transfer.Body(ctx, io.NewSectionReader(ReaderFunc(func(p []byte, off int64) error {
+		err := c.read(p, off, base)
 		_ = d.goOn() // it cancels a commit that nobody waits for
-		return context.Cause(ctx)
-	}), e.Offset, e.Length)
+		return err
+	}), e.Offset, e.Length), e.Length)
 }

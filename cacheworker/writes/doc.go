@@ -9,7 +9,7 @@
 // A draft is committed once. A writer that goes on after fsync begins another draft, whose
 // base is the version that it has just made.
 //
-// An under-store that is away is waited for (retry.go). When space is short, uploaded parts
+// Package sender paces and retries the requests (store.go). When space is short, uploaded parts
 // are freed (space.go). A draft that is not stored in the end goes to the recovery directory
 // if its writer wants that (salvage.go, recovery.go).
 //

@@ -5,52 +5,33 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cacheworker/internal/sender"
 	"millrace/durable"
 	"millrace/internal/errs"
+	"millrace/internal/wait"
 	"millrace/ufs"
 )
 
-// deadline is a time that is moved while others read it. The zero value has passed.
-type deadline struct{ at atomic.Pointer[time.Time] }
-
-// in moves the deadline to d from now, unless it is later.
-func (l *deadline) in(d time.Duration) {
-	t := time.Now().Add(d)
-	for old := l.at.Load(); old == nil || old.Before(t); old = l.at.Load() {
-		l.at.CompareAndSwap(old, &t)
-	}
-}
-
-func (l *deadline) passed() bool {
-	t := l.at.Load()
-	return t == nil || time.Now().After(*t)
-}
-
 // draft is a file that is being written, until its commit or its discard has ended.
 type draft struct {
-	s      *Service
-	id     string          // by which requests find it
-	name   string          // of its file, and of the version that it makes: id, unless it is revived
-	life   context.Context //nolint:containedctx // of its uploads, which outlive requests
-	cancel context.CancelCauseFunc
-	parts  parts
+	s        *Service
+	id       string          // by which requests find it
+	name     string          // of its file, and of the version that it makes: id, unless it is revived
+	life     context.Context //nolint:containedctx // of its uploads, which outlive requests
+	transfer *sender.Transfer
+	parts    parts
 
-	expires    deadline     // when its writer counts as gone
-	wanted     deadline     // until when its writer waits for the commit
-	stalls     deadline     // when the commit counts as stuck
-	queued     atomic.Int32 // uploads that wait for their turn: no stall, unless behind its own
-	inFlight   atomic.Int32 // uploads that have their turn
+	expires    wait.Deadline // when its writer counts as gone
+	wanted     wait.Deadline // until when its writer waits for the commit
 	committing atomic.Bool
 	inMemory   atomic.Bool // its commit holds one of the service's buffers
 	inParts    atomic.Bool // although its writer wants a single PUT, for which there is no space
 	ending     atomic.Bool // set by the one who commits or discards it
 
-	last      atomic.Pointer[request] // the latest change or commit
-	uploadErr atomic.Pointer[error]   // why the latest upload failed, unless one has succeeded since
+	last atomic.Pointer[request] // the latest change or commit
 
 	adopted   bool // its file is from the last run, or from the recovery directory
 	leftover  note // of that file
@@ -68,7 +49,7 @@ type draft struct {
 // newDraft enters a draft. mu is held.
 func (s *Service) newDraft(id string) *draft {
 	d := &draft{s: s, id: id, name: id, done: make(chan struct{})}
-	d.life, d.cancel = context.WithCancelCause(context.Background())
+	d.life, d.transfer = s.sender.NewTransfer(context.Background())
 	d.parts.d = d
 	s.drafts[id] = d
 	return d
@@ -123,14 +104,21 @@ func (d *draft) change(r request, data []byte) (err error) {
 	return nil
 }
 
-// watch ends a draft that nobody wants any more, and a commit that is stuck.
+// watch ends a draft or a commit that nobody wants any more.
 func (d *draft) watch() {
-	switch {
-	case d.expires.passed():
+	if d.expires.Passed() {
 		d.discard(errWriterGone, nil)
-	case !d.committing.Load() || d.goOn() != nil:
-	case (d.queued.Load() == 0 || d.inFlight.Load() > 0) && d.stalls.passed():
-		d.cancel(d.stalled())
+	}
+	_ = d.goOn()
+}
+
+// watchCommit has the draft canceled if it stalls or its writer stops waiting, until stop is called.
+func (d *draft) watchCommit() (stop func()) {
+	unwatch := d.transfer.Watch()
+	d.committing.Store(true)
+	return func() {
+		d.committing.Store(false)
+		unwatch()
 	}
 }
 
@@ -139,8 +127,8 @@ func (d *draft) givenUp() error { return context.Cause(d.life) }
 
 // goOn returns why nothing more is to be sent to the under-store.
 func (d *draft) goOn() error {
-	if d.committing.Load() && d.wanted.passed() {
-		d.cancel(errs.E(errs.Unavailable, "", "", errors.New("the commit was given up, since the worker did not hear of the writer")))
+	if d.committing.Load() && d.wanted.Passed() {
+		d.transfer.Cancel(errs.E(errs.Unavailable, "", "", errors.New("the commit was given up, since the worker did not hear of the writer")))
 	}
 	return d.givenUp()
 }
@@ -148,7 +136,7 @@ func (d *draft) goOn() error {
 // discard ends the draft, and its commit if that is under way. Unless the reason is
 // errDiscarded, what was written may be kept for recovery; data is the file if it is in memory alone.
 func (d *draft) discard(reason error, data []byte) {
-	d.cancel(reason)
+	d.transfer.Cancel(reason)
 	d.end(func() outcome {
 		if d.file != nil && d.file.State().Number > 0 || len(data) > 0 {
 			d.uncertain = d.adopted          // the last run may have stored it
@@ -179,10 +167,10 @@ func (d *draft) end(last func() outcome) bool {
 			d.s.recovery.forget(d.name)
 		}
 		close(d.done)
-		if errors.Is(d.err, errStopping) {
+		if errors.Is(d.err, sender.ErrStopping) {
 			return // the writer asks the next run
 		}
-		d.cancel(durable.ErrLost)
+		d.transfer.Cancel(durable.ErrLost)
 		d.tidy(d.life)
 		d.parts.abort(d.life)
 		d.mu.Lock()

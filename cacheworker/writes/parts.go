@@ -1,23 +1,17 @@
 package writes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
-	"sync/atomic"
-	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"millrace/block"
+	"millrace/cacheworker/internal/sender"
 	"millrace/durable"
 	"millrace/internal/errs"
-	"millrace/internal/wait"
 	"millrace/ufs"
 )
-
-// partGrace is how long the requests of a canceled upload may take to end by themselves.
-const partGrace = 5 * time.Second
 
 var errNoParts = errs.E(errs.Unsupported, "", "", errors.New("no parts are sent before the commit"))
 
@@ -40,10 +34,8 @@ type parts struct {
 	upload    ufs.Upload // its ID is empty while there is none
 	mount     uint64
 
-	stored atomic.Int64 // counts the parts that the under-store has taken
-
 	mu        sync.Mutex
-	layout    layout
+	layout    sender.Layout
 	known     map[int]*part
 	queue     []*part
 	sent      []*part // before the commit, and not freed
@@ -59,7 +51,7 @@ func (p *parts) wrote(r request, e block.Extent) {
 	defer p.mu.Unlock()
 	p.rewritten, p.end = p.rewritten || e.Offset < p.end, e.End()
 	for off := e.Offset; off < e.End(); {
-		number, whole := p.layout.partAt(off)
+		number, whole := p.layout.PartAt(off)
 		off = whole.End()
 		if x := p.known[number]; x != nil {
 			x.changed = true
@@ -75,7 +67,7 @@ func (d *draft) singlePut(r request) bool { return r.GetSinglePut() && !d.inPart
 
 // offer queues a part if it is written whole. mu is held.
 func (p *parts) offer(r request, number int, e block.Extent) {
-	if !p.off && !r.GetHold() && !p.d.singlePut(r) && number <= maxParts && p.d.file.Written(e) {
+	if !p.off && !r.GetHold() && !p.d.singlePut(r) && number <= sender.MaxParts && p.d.file.Written(e) {
 		p.queue = append(p.queue, p.enter(number, e))
 	}
 }
@@ -85,7 +77,7 @@ func (p *parts) startSenders(r request, c *content) {
 	if len(p.queue) == 0 || p.off {
 		return
 	}
-	for window := p.d.s.shareOf(r.to.Mount.GetId()).Window.Background(); len(p.queue) > 0 && p.sending < window; {
+	for window := p.d.s.sender.Window(r.to.Mount.GetId()); len(p.queue) > 0 && p.sending < window; {
 		x := p.queue[0]
 		p.senders.Add(1)
 		if !p.d.s.start(func() { p.sendQueued(r, c, x) }) {
@@ -103,7 +95,7 @@ func (p *parts) adopt(mount uint64, u ufs.Upload, freed []durable.Freed) {
 	defer p.mu.Unlock()
 	p.use(mount, u)
 	for _, f := range freed {
-		number, _ := p.layout.partAt(f.Offset)
+		number, _ := p.layout.PartAt(f.Offset)
 		p.enter(number, f.Extent).receipt = f.Receipt
 	}
 }
@@ -113,7 +105,7 @@ func (p *parts) resume(r request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for off, size := int64(0), p.d.file.State().Size; off < size; {
-		number, whole := p.layout.partAt(off)
+		number, whole := p.layout.PartAt(off)
 		if off = whole.End(); p.known[number] == nil {
 			p.offer(r, number, whole)
 			p.startSenders(r, &content{file: p.d.file})
@@ -125,7 +117,7 @@ func (p *parts) resume(r request) {
 func (p *parts) use(mount uint64, u ufs.Upload) {
 	p.upload, p.mount = u, mount
 	if u.EqualParts && p.layout == 0 {
-		p.layout = smallPart
+		p.layout = sender.SmallPart
 	}
 }
 
@@ -166,7 +158,7 @@ func (p *parts) sendQueued(r request, c *content, x *part) {
 	case !x.changed && !p.off:
 		p.off = true
 		if !errors.Is(err, errNoParts) {
-			p.d.uploadErr.Store(&err)
+			p.d.transfer.Failed(err)
 		}
 	}
 	p.startSenders(r, c)
@@ -224,19 +216,19 @@ func (p *parts) send(ctx context.Context, s store, r request, c *content, x *par
 	if err := p.d.goOn(); err != nil {
 		return err
 	}
-	draining, cancel := p.draining(ctx)
+	draining, cancel := sender.Draining(ctx)
 	defer cancel()
 	u, err := p.begin(draining, s, r, c)
 	if err != nil {
 		return err
 	}
-	return p.d.inTurn(ctx, s, x.e.Length, partOfFile, func() error {
+	return p.d.inTurn(ctx, s, x.e.Length, sender.PartOfFile, func() error {
 		if !p.take(x) { // the turn may have been long in coming
 			return errNoParts
 		}
 		receipt, err := "", error(errs.Unsupported)
 		if c.unchanged(x.e) {
-			p.d.finishing(x.e.Length)
+			p.d.transfer.Finishing(x.e.Length)
 			receipt, err = s.parts.CopyPart(draining, u, x.number, ufs.Object{Path: r.to.Path, Tag: string(r.GetTag()), Length: r.GetBaseLength()}, x.e)
 		}
 		if errors.Is(err, errs.Unsupported) {
@@ -244,27 +236,9 @@ func (p *parts) send(ctx context.Context, s store, r request, c *content, x *par
 		}
 		if err == nil {
 			x.receipt = receipt
-			p.stored.Add(1)
 		}
 		return err
 	})
-}
-
-// draining returns a context that ends partGrace after ctx. The server may carry out a request
-// that was cut off after the abort of its upload, and then keeps the upload. Neither an upload
-// that is stuck nor a worker that stops is waited for.
-func (p *parts) draining(ctx context.Context) (context.Context, context.CancelFunc) {
-	draining, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() {
-		if stuck := p.d.committing.Load() && p.d.stalls.passed(); !stuck && !errors.Is(p.d.givenUp(), errStopping) {
-			_ = wait.For(draining, partGrace)
-		}
-		cancel()
-	})
-	return draining, func() {
-		stop()
-		cancel()
-	}
 }
 
 // complete sends what is missing, and completes the upload. Nothing is written any more.
@@ -284,7 +258,7 @@ func (p *parts) complete(ctx context.Context, s store, r request, c *content, ov
 		p.abort(ctx)
 	}
 	if len(p.known) == 0 {
-		p.layout = evenLayout(c.size)
+		p.layout = sender.Even(c.size, sender.SmallPart)
 	}
 	all, err := p.sendMissing(ctx, s, r, c)
 	if err != nil {
@@ -294,7 +268,7 @@ func (p *parts) complete(ctx context.Context, s store, r request, c *content, ov
 	for i, x := range all {
 		receipts[i] = x.receipt
 	}
-	p.d.finishing(c.size)
+	p.d.transfer.Finishing(c.size)
 	info, err := s.parts.Complete(ctx, p.upload, over, receipts, c.size)
 	if err == nil {
 		p.upload = ufs.Upload{}
@@ -305,37 +279,27 @@ func (p *parts) complete(ctx context.Context, s store, r request, c *content, ov
 // fits reports whether there is an upload, and what was sent early is of this file.
 func (p *parts) fits(r request, c *content) bool {
 	return p.upload.Draft.Path == r.to.Path && p.mount == r.to.Mount.GetId() &&
-		(c.pieces == nil || r.GetHold()) && p.layout.holds(c.size)
+		(c.pieces == nil || r.GetHold()) && p.layout.Holds(c.size)
 }
 
 // sendMissing sends the parts that the under-store lacks and that are not under way. It returns
 // all parts of the file.
 func (p *parts) sendMissing(ctx context.Context, s store, r request, c *content) (all []*part, _ error) {
-	layout := p.layout
-	g, failed := errgroup.WithContext(ctx) // which cuts off no part that is under way
-	running, ended := 0, make(chan struct{}, uploadsPerStore)
-	for off := int64(0); off < c.size && failed.Err() == nil; {
-		number, e := layout.partAt(off)
-		e.Length, off = min(e.Length, c.size-off), e.End()
-		p.mu.Lock()
-		x := p.known[number]
-		missing := x == nil || !x.underWay && (x.receipt == "" || x.changed || x.e != e)
-		if missing {
-			x = p.enter(number, e)
+	err := p.d.s.sender.Run(ctx, s.mount, func(yield func(sender.Task) bool) {
+		for number, e := range p.layout.Parts(c.size) {
+			p.mu.Lock()
+			x := p.known[number]
+			missing := x == nil || !x.underWay && (x.receipt == "" || x.changed || x.e != e)
+			if missing {
+				x = p.enter(number, e)
+			}
+			p.mu.Unlock()
+			if all = append(all, x); missing && !yield(func(context.Context) error { return p.send(ctx, s, r, c, x) }) {
+				return
+			}
 		}
-		p.mu.Unlock()
-		if all = append(all, x); !missing {
-			continue
-		}
-		g.Go(func() error {
-			defer func() { ended <- struct{}{} }()
-			return p.send(ctx, s, r, c, x)
-		})
-		for running++; running >= min(s.share.Window.Background(), uploadsPerStore); running-- {
-			<-ended
-		}
-	}
-	return all, errors.Join(g.Wait(), p.d.goOn())
+	})
+	return all, cmp.Or(err, p.d.goOn())
 }
 
 // stop sends no more parts, and waits for those under way. Nothing is written any more.

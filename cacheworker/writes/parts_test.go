@@ -15,6 +15,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cacheworker/internal/sender"
 	"millrace/internal/errs"
 	"millrace/internal/wait"
 	"millrace/ufs"
@@ -67,13 +68,13 @@ func TestPartsOfOneSize(t *testing.T) {
 		{63 << 30, true, false, 2},
 		{200 << 30, true, true, 2},
 	} {
-		withCapacity(t, 2*smallPart, func(t *testing.T, r *rig) {
+		withCapacity(t, 2*sender.SmallPart, func(t *testing.T, r *rig) {
 			t.Helper()
 			server := &evenServer{says: tc.says}
 			r.parts = server
 			first := "x"
 			if tc.early {
-				first = strings.Repeat("x", smallPart)
+				first = strings.Repeat("x", sender.SmallPart)
 			}
 			r.says(errors.Join(
 				r.write("a", first),
@@ -129,7 +130,7 @@ func (s *slowServer) Abort(context.Context, ufs.Upload) error {
 func TestNoRequestOutlastsTheAbort(t *testing.T) {
 	discardAfter := func(d time.Duration) func(*rig) {
 		return func(r *rig) {
-			r.says(r.write("a", strings.Repeat("x", smallPart)), "")
+			r.says(r.write("a", strings.Repeat("x", sender.SmallPart)), "")
 			time.Sleep(d)
 			r.says(r.once("a", &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_DISCARD}, ""), "")
 		}
@@ -138,14 +139,14 @@ func TestNoRequestOutlastsTheAbort(t *testing.T) {
 		"discarded while the upload is begun": discardAfter(500 * time.Millisecond),
 		"discarded while a part is sent":      discardAfter(1500 * time.Millisecond),
 		"another part fails": func(r *rig) {
-			in := &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_WRITE, Number: 1, Tag: []byte("old"), BaseLength: smallPart, Offset: smallPart}
+			in := &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_WRITE, Number: 1, Tag: []byte("old"), BaseLength: sender.SmallPart, Offset: sender.SmallPart}
 			r.says(r.once("a", in, "x"), "")
 			in.Op = api.DraftOp_DRAFT_OP_COMMIT
 			r.says(r.commitBy(in, false), "permission")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withCapacity(t, 2*smallPart, func(t *testing.T, r *rig) {
+			withCapacity(t, 2*sender.SmallPart, func(t *testing.T, r *rig) {
 				t.Helper()
 				server := &slowServer{}
 				r.parts = server
@@ -187,22 +188,22 @@ func TestUploadWindow(t *testing.T) {
 		least, most int // parts at once
 		within      time.Duration
 	}{
-		"grows while the store keeps up":       {parts: 2000, least: 150, most: uploadsPerStore, within: 16 * time.Second},
+		"grows while the store keeps up":       {parts: 2000, least: 150, most: sender.MaxRequests, within: 16 * time.Second},
 		"shrinks when the store throttles":     {parts: 16, throttled: true, least: 1, most: 10, within: 3 * time.Second},
 		"the last part waits for no other one": {parts: 2, least: 2, most: 2, within: 1500 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withCapacity(t, 2*smallPart, func(t *testing.T, r *rig) {
+			withCapacity(t, 2*sender.SmallPart, func(t *testing.T, r *rig) {
 				t.Helper()
 				server := &farServer{}
 				if r.parts = server; tc.throttled {
 					r.s.Throttled(1)
 				}
 				began := time.Now()
-				r.says(r.write("a", strings.Repeat("x", smallPart)), "")
+				r.says(r.write("a", strings.Repeat("x", sender.SmallPart)), "")
 				synctest.Wait() // the first part is under way
 				r.says(errors.Join(
-					r.once("a", &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_TRUNCATE, Number: 2, Offset: tc.parts * smallPart}, ""),
+					r.once("a", &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_TRUNCATE, Number: 2, Offset: tc.parts * sender.SmallPart}, ""),
 					r.commitBy(&api.DraftRequest{Op: api.DraftOp_DRAFT_OP_COMMIT, Number: 2}, false)), "")
 				if took := time.Since(began); server.most < tc.least || server.most > tc.most || took > tc.within {
 					t.Errorf("%d parts at once, in %v", server.most, took)
@@ -213,14 +214,14 @@ func TestUploadWindow(t *testing.T) {
 }
 
 func TestCommitStallsBehindItsOwnParts(t *testing.T) {
-	withCapacity(t, 2*smallPart, func(t *testing.T, r *rig) {
+	withCapacity(t, 2*sender.SmallPart, func(t *testing.T, r *rig) {
 		t.Helper()
 		r.parts = &farServer{slower: time.Hour}
 		r.s.Throttled(1)
-		window := int64(r.s.shareOf(1).Window.Background())
-		r.says(r.write("a", strings.Repeat("x", smallPart)), "")
+		window := int64(r.s.sender.Window(1))
+		r.says(r.write("a", strings.Repeat("x", sender.SmallPart)), "")
 		synctest.Wait() // the first part is under way, and the last one will find the window full
-		r.says(r.once("a", &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_TRUNCATE, Number: 2, Offset: (window + 1) * smallPart}, ""), "")
+		r.says(r.once("a", &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_TRUNCATE, Number: 2, Offset: (window + 1) * sender.SmallPart}, ""), "")
 		began := time.Now()
 		r.says(r.commitBy(&api.DraftRequest{Op: api.DraftOp_DRAFT_OP_COMMIT, Number: 2}, false), "no progress")
 		if took := time.Since(began); took > 2*time.Minute {

@@ -218,7 +218,7 @@ func TestLongUploadIsRetried(t *testing.T) {
 		r.fault = func(func()) error {
 			for range 3 {
 				time.Sleep(40 * time.Second)
-				r.s.all()[0].stalls.in(r.s.stall) // as a read of the body does
+				r.s.all()[0].transfer.Advance() // as a read of the body does
 			}
 			r.fault = nil
 			return errs.Unavailable

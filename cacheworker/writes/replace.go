@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"millrace/block"
+	"millrace/cacheworker/internal/sender"
 	"millrace/durable"
 	"millrace/internal/errs"
 	"millrace/internal/wait"
@@ -76,11 +77,11 @@ func (x *replacement) attempt(ctx context.Context) (err error) {
 	switch {
 	case x.lost != nil:
 		return x.lost
-	case x.s.parts != nil && c.size >= smallPart && !d.singlePut(x.r):
+	case x.s.parts != nil && c.size >= sender.SmallPart && !d.singlePut(x.r):
 		x.info, err = d.parts.complete(ctx, x.s, x.r, c, x.over)
 	default:
 		d.parts.stop() // of a file that was longer; a part that is cut off could outlast the abort
-		err = d.inTurn(ctx, x.s, c.size, wholeFile, func() (err error) {
+		err = d.inTurn(ctx, x.s, c.size, sender.WholeFile, func() (err error) {
 			x.info, err = x.s.Put(ctx, x.r.version(), x.over, d.body(ctx, x.r, c, block.Extent{Length: c.size}), c.size)
 			return err
 		})

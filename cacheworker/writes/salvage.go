@@ -9,6 +9,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cacheworker/internal/sender"
 	"millrace/durable"
 	"millrace/internal/errs"
 	"millrace/ufs"
@@ -21,7 +22,7 @@ import (
 func (d *draft) salvage(failure error, data []byte) error {
 	n := d.lastNote()
 	r := n.request()
-	unwanted := !r.GetRecover() || errors.Is(failure, errDiscarded) || errors.Is(failure, errStopping) ||
+	unwanted := !r.GetRecover() || errors.Is(failure, errDiscarded) || errors.Is(failure, sender.ErrStopping) ||
 		d.file == nil && len(data) == 0 && errors.Is(failure, errs.Stale)
 	if unwanted && d.revived == nil {
 		return failure

@@ -18,7 +18,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
-	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/sender"
 	"millrace/durable"
 	"millrace/internal/errs"
 	"millrace/internal/gopool"
@@ -32,8 +32,6 @@ const (
 	maxOutcomes    = 1 << 14 // that are remembered for a writer who asks again
 	maxFailure     = 2048    // bytes of its text
 	idleGoroutines = 64
-	// anyBytes is no limit on the bytes of uploads, which are read from the disk as they are sent.
-	anyBytes = 1 << 60
 	// answerWithin is how long a request waits for a commit before it is answered as pending.
 	answerWithin = time.Second
 	// spacePause is the same for a request that waits for space.
@@ -49,7 +47,6 @@ var (
 	errDiscarded  = errs.E(errs.Unavailable, "", "", errors.New("the draft was discarded"))
 	errGivenUp    = errs.E(errs.Unavailable, "", "", errors.New("its writer has ended, or has failed to write, before the file was closed"))
 	errWriterGone = errs.E(errs.Unavailable, "", "", errors.New("its writer was not heard of any more before the file was closed"))
-	errStopping   = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
 
 	errNoSpareSpace = errs.E(errs.NoSpace, "", "", errors.New("half of the space for drafts is taken"))
 )
@@ -127,7 +124,7 @@ type outcome struct {
 type Service struct {
 	host     Host
 	disk     *durable.Store
-	stall    time.Duration
+	sender   *sender.Sender
 	log      *slog.Logger
 	metrics  *metrics
 	notifier *notifier
@@ -142,23 +139,20 @@ type Service struct {
 	hung     atomic.Int32 // those whose commits were given up, and still do not end
 	freeing  atomic.Int32 // drafts that are about to give their space back
 	running  *gopool.Pool
-	uploads  *admit.Semaphore
 
 	mu       sync.Mutex
 	stopped  bool
 	drafts   map[string]*draft
 	outcomes *lru.Cache[string, outcome]
-	shares   map[uint64]*admit.Share // of uploads, by under-store mount
 }
 
 // New makes a service with the drafts that the last run left. A commit fails when it has
 // made no progress for stall.
 func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, reg prometheus.Registerer) (*Service, error) {
 	s := &Service{
-		host: host, stall: stall, log: log, notifier: newNotifier(leaderOf(host)), running: gopool.New(idleGoroutines),
+		host: host, sender: senderOf(host, stall), log: log, notifier: newNotifier(leaderOf(host)), running: gopool.New(idleGoroutines),
 		buffers: sync.Pool{New: func() any { return new([blockio.MaxWriteData]byte) }},
-		drafts:  make(map[string]*draft), shares: make(map[uint64]*admit.Share), spareSpace: disk.Capacity / 2,
-		uploads:  admit.NewSemaphore(anyBytes, uploadsPerStore),
+		drafts:  make(map[string]*draft), spareSpace: disk.Capacity / 2,
 		recovery: recovery{log: log, files: make(map[string]*kept)},
 	}
 	s.outcomes, _ = lru.New[string, outcome](maxOutcomes) // fails for a size below one only
@@ -173,7 +167,7 @@ func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, 
 		d := s.newDraft(state.ID)
 		d.adopt(f, parseNote(state.Note))
 		s.left = append(s.left, d)
-		d.expires.in(recoveredLife) // also of a lost one, which may have been committed
+		d.expires.Extend(recoveredLife) // also of a lost one, which may have been committed
 	}
 	var err error
 	s.metrics, err = newMetrics(s, disk.Capacity, reg)
@@ -205,7 +199,7 @@ func (s *Service) Run(ctx context.Context) {
 	s.stopped = true
 	s.mu.Unlock()
 	for _, d := range s.all() {
-		d.cancel(errStopping)
+		d.transfer.Cancel(sender.ErrStopping)
 	}
 	s.running.Stop()
 	s.running.Wait()
@@ -242,7 +236,7 @@ func (s *Service) Do(ctx context.Context, to Target, in *api.DraftRequest, data 
 	case err == nil:
 	case errors.Is(err, errPending):
 		reply.Pending = true
-	case errors.Is(err, errStopping), ctx.Err() != nil:
+	case errors.Is(err, sender.ErrStopping), ctx.Err() != nil:
 		return nil, err
 	default:
 		return Failure(err), nil
@@ -295,7 +289,7 @@ func (s *Service) find(id string, create bool) (*draft, error) {
 	d := s.drafts[id]
 	switch {
 	case s.stopped:
-		return nil, errStopping
+		return nil, sender.ErrStopping
 	case d != nil:
 	case !create || s.outcomes.Contains(id):
 		return nil, durable.ErrLost
@@ -304,7 +298,7 @@ func (s *Service) find(id string, create bool) (*draft, error) {
 	default:
 		d = s.newDraft(id)
 	}
-	d.expires.in(idleLife)
+	d.expires.Extend(idleLife)
 	return d, nil
 }
 
@@ -336,7 +330,7 @@ func (s *Service) discard(ctx context.Context, r request, data []byte) error {
 		d.last.Store(&r) // it has the latest attributes
 		d.discard(errGivenUp, slices.Clone(data))
 	}
-	d.cancel(errGivenUp)
+	d.transfer.Cancel(errGivenUp)
 	select {
 	case <-d.done:
 	case <-ctx.Done():

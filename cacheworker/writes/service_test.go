@@ -21,6 +21,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cacheworker/internal/sender"
 	"millrace/durable"
 	"millrace/internal/errs"
 	"millrace/internal/vfs"
@@ -205,7 +206,7 @@ func TestHungUnderStoreHoldsNoWriter(t *testing.T) {
 		r.delay, r.hung = idleLife, true
 		began := time.Now()
 		var g sync.WaitGroup
-		for i := range uploadsPerStore + 1 {
+		for i := range sender.MaxRequests + 1 {
 			name := "a" + strings.TrimPrefix(strconv.Itoa(i), "0")
 			g.Go(func() {
 				if err := errors.Join(r.write(name, "x"), r.commit(name)); err == nil || !strings.Contains(err.Error(), "no progress") {
@@ -319,16 +320,4 @@ func TestLeaderIsToldWhenThereIsOne(t *testing.T) {
 			t.Errorf("told of %d files", r.told.Load())
 		}
 	})
-}
-
-func TestPartsCoverTheLargestFile(t *testing.T) {
-	for _, l := range []layout{0, evenLayout(block.MaxWritten)} {
-		for off, want := int64(0), 1; off < block.MaxWritten; want++ {
-			number, e := l.partAt(off)
-			if last, _ := l.partAt(e.End() - 1); number != want || last != want || e.Offset != off || number >= 10_000 || e.Length > 5<<30 {
-				t.Fatalf("layout %d at %d: part %d, %v", l, off, number, e)
-			}
-			off = e.End()
-		}
-	}
 }

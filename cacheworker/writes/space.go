@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"millrace/cacheworker/internal/sender"
 	"millrace/durable"
 	"millrace/internal/wait"
 )
@@ -86,7 +87,7 @@ func (d *draft) giveUpSinglePut() bool {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.open() != nil || d.file == nil || d.file.State().Size < smallPart || d.inParts.Swap(true) {
+	if d.open() != nil || d.file == nil || d.file.State().Size < sender.SmallPart || d.inParts.Swap(true) {
 		return false
 	}
 	d.parts.resume(*d.last.Load())
@@ -95,8 +96,8 @@ func (d *draft) giveUpSinglePut() bool {
 
 // explainFull adds to an error of no space what has kept the space from being freed.
 func (s *Service) explainFull(d *draft, err error) error {
-	if cause := d.uploadErr.Load(); cause != nil {
-		err = fmt.Errorf("%w; parts cannot be uploaded: %s", err, (*cause).Error())
+	if cause := d.transfer.Failure(); cause != nil {
+		err = fmt.Errorf("%w; parts cannot be uploaded: %s", err, cause.Error())
 	}
 	if files, _ := s.recovery.usage(); files > 0 {
 		err = fmt.Errorf("%w; `millrace recovery ls` shows %d files that take space there", err, files)
@@ -140,7 +141,7 @@ func (p *parts) free(which partChoice) prospect {
 		}
 		p.sent = append(p.sent[:i], p.sent[i+1:]...)
 		if err := p.d.file.Free(x.e, x.receipt); err != nil {
-			p.d.uploadErr.Store(&err)
+			p.d.transfer.Failed(err)
 			p.off = true
 			return noSpace
 		}

@@ -3,22 +3,14 @@ package writes
 import (
 	"context"
 	"errors"
-	"sync"
+	"time"
 
 	"millrace/api/wire"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/sender"
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
-)
-
-// uploadsPerStore bounds the requests with bytes that are under way to one under-store.
-const uploadsPerStore = 256
-
-// The priorities of uploads. Parts, of which one writer may have any number, keep to the
-// under-store's window, as read-ahead does.
-const (
-	wholeFile  = admit.Read
-	partOfFile = admit.ReadAhead
 )
 
 // store is an under-store that can be written.
@@ -27,7 +19,7 @@ type store struct {
 
 	parts  ufs.Uploader  // nil if it takes whole files only
 	server ufs.Forwarder // nil unless it is S3
-	share  *admit.Share
+	mount  uint64
 }
 
 func (s *Service) withStore(ctx context.Context, mount uint64, use func(store) error) error {
@@ -42,42 +34,39 @@ func (s *Service) withStore(ctx context.Context, mount uint64, use func(store) e
 	}
 	parts, _ := ufs.As[ufs.Uploader](opened)
 	server, _ := ufs.As[ufs.Forwarder](opened)
-	return use(store{w, parts, server, s.shareOf(mount)})
+	return use(store{w, parts, server, mount})
 }
 
-// shareOf returns the uploads to a mount's under-store.
-func (s *Service) shareOf(mount uint64) *admit.Share {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.shares[mount] == nil {
-		s.shares[mount] = &admit.Share{}
+// senderOf returns the sender that a host has for all its uploads, or else a new one.
+func senderOf(host Host, stall time.Duration) *sender.Sender {
+	if h, ok := host.(interface{ Sender() *sender.Sender }); ok {
+		return h.Sender()
 	}
-	return s.shares[mount]
+	return sender.New(stall)
 }
 
 // Throttled says that a mount's under-store has asked for fewer requests.
-func (s *Service) Throttled(mount uint64) { s.shareOf(mount).Window.Throttled() }
+func (s *Service) Throttled(mount uint64) { s.sender.Throttled(mount) }
 
-// inTurn calls send when the under-store may take one more upload, of n bytes.
+// inTurn calls send when the under-store may take one more upload, of n bytes, if that is still wanted.
 func (d *draft) inTurn(ctx context.Context, s store, n int64, p admit.Priority, send func() error) error {
-	d.queued.Add(1)
-	permit, err := d.s.uploads.Acquire(ctx, s.share, n, admit.NewSharedPriority(p))
-	if err == nil {
-		leave := sync.OnceFunc(permit.Release)
-		defer leave()
-		defer context.AfterFunc(ctx, leave)() // send may hang for good
-	}
-	d.stalls.in(d.s.stall)
-	d.queued.Add(-1)
-	if err := errors.Join(d.goOn(), ctx.Err()); err != nil {
-		return err
-	}
-	d.inFlight.Add(1)
-	defer d.inFlight.Add(-1)
-	if err = send(); err == nil && p == partOfFile {
-		permit.Succeeded()
-	}
-	return err
+	return d.transfer.InTurn(ctx, s.mount, n, p, func() error {
+		if err := d.goOn(); err != nil {
+			return err
+		}
+		return send()
+	})
+}
+
+// retry repeats attempt while the under-store is unreachable or busy.
+func (d *draft) retry(ctx context.Context, r request, attempt func() error) error {
+	return d.transfer.Retry(ctx, func(err error) bool { return d.transient(r, err) }, attempt)
+}
+
+// transient reports whether a later attempt may succeed. A retry does not repair the failure of a
+// disk, be it that of the drafts or of a local directory.
+func (d *draft) transient(r request, err error) bool {
+	return sender.Transient(err) && !ufskind.Of(r.to.Mount.GetUri()).Local && (d.file == nil || d.file.State().Err == nil)
 }
 
 // version returns what the under-store is told of the new version.

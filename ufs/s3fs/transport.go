@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/internal/progress"
 	"millrace/ufs"
 )
 
@@ -107,6 +108,10 @@ func (g *stallGuard) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	resp.Body = &guardedBody{ReadCloser: resp.Body, ctx: ctx, cancel: cancel, limit: g.limit}
+	// S3 sends blanks while it copies an object or completes an upload.
+	if report := progress.Reporter(ctx); report != nil && resp.StatusCode == http.StatusOK {
+		resp.Body = &observedBody{ReadCloser: resp.Body, count: func(int64) { report() }}
+	}
 	return resp, nil
 }
 

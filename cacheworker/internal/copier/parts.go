@@ -8,15 +8,15 @@ import (
 	"sync"
 
 	"millrace/block"
+	"millrace/cacheworker/internal/sender"
 	"millrace/internal/errs"
 )
 
 const (
 	// A file of up to maxWhole is one part. A larger one is read in parts of partSize, or of a
-	// multiple if there would be more than maxParts. These are also the parts of an upload.
+	// multiple if there would be too many. These are also the parts of an upload.
 	maxWhole = 16 << 20
 	partSize = 8 << 20
-	maxParts = 9999
 	// partsAhead bounds the parts of one file that are being read, or wait for their turn.
 	partsAhead = 32
 )
@@ -49,19 +49,23 @@ type parts struct {
 	md5s  []byte
 }
 
+func (f *file) layout() sender.Layout {
+	if f.size <= maxWhole {
+		return maxWhole
+	}
+	return sender.Even(f.size, partSize)
+}
+
 // readParts begins to read. close must follow.
 func (f *file) readParts(ctx context.Context) *parts {
-	const most = maxParts * partSize
-	step := max((f.size+most-1)/most, 1) * partSize
-	if f.size <= maxWhole {
-		step = maxWhole
-	}
-	r := &parts{f: f, count: int(max((f.size+step-1)/step, 1)), queue: make(chan *part, partsAhead)}
+	r := &parts{f: f, count: f.layout().Count(f.size), queue: make(chan *part, partsAhead)}
 	ctx, r.cancel = context.WithCancel(ctx)
 	r.wg.Go(func() {
 		defer close(r.queue)
-		for i := int64(0); i < int64(r.count) && r.err == nil; i++ {
-			r.err = r.start(ctx, i*step, min(step, f.size-i*step))
+		for _, e := range f.layout().Parts(f.size) {
+			if r.err = r.start(ctx, e.Offset, e.Length); r.err != nil {
+				return
+			}
 		}
 	})
 	return r

@@ -26,6 +26,7 @@ import (
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/native"
 	"millrace/cacheworker/internal/origin"
+	"millrace/cacheworker/internal/sender"
 	"millrace/internal/errs"
 	"millrace/internal/objmeta"
 	"millrace/ufs"
@@ -49,6 +50,7 @@ type Tree interface {
 type Config struct {
 	Origin Origin
 	Tree   Tree
+	Sender *sender.Sender
 	// Store opens an under-store, until release is called.
 	Store func(ctx context.Context, mount uint64) (_ ufs.Store, release func(), _ error)
 	// Source returns a mount. Target returns one that is writable, and has a tree or has none.

@@ -5,17 +5,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"time"
-
-	"golang.org/x/sync/errgroup"
+	"io"
 
 	"millrace/block"
+	"millrace/cacheworker/internal/sender"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
-
-// cleanupTimeout is how long a copy that has failed may take to remove what it has begun.
-const cleanupTimeout = 5 * time.Second
 
 func (s *Service) withWriter(ctx context.Context, mount uint64, use func(ufs.Writer, ufs.Store) error) error {
 	store, release, err := s.cfg.Store(ctx, mount)
@@ -40,7 +36,7 @@ func (f *file) writeToStore(ctx context.Context, d ufs.Draft, over string, parts
 		case parts.count == 1:
 			info, err = putObject(ctx, w, d, over, parts)
 		default:
-			info, err = upload(ctx, uploader, d, over, parts)
+			info, err = f.upload(ctx, uploader, d, over, parts)
 		}
 		return err
 	})
@@ -86,31 +82,18 @@ func putObject(ctx context.Context, w ufs.Writer, d ufs.Draft, over string, part
 	return info, err
 }
 
-func upload(ctx context.Context, store ufs.Uploader, d ufs.Draft, over string, parts *parts) (info ufs.Info, _ error) {
-	u, err := store.Begin(ctx, d)
-	if err != nil {
-		return info, err
-	}
-	receipts := make([]string, parts.count)
-	g, failed := errgroup.WithContext(ctx) // no part is cut off for another: it could arrive after the abort
-	for i := 0; i < parts.count && failed.Err() == nil; i++ {
-		var p *part
-		if p, err = parts.next(); err != nil {
-			break
-		}
-		g.Go(func() (err error) {
-			defer parts.sent(p)
-			receipts[i], err = store.PutPart(ctx, u, i+1, bytes.NewReader(p.data), int64(len(p.data)))
-			return err
-		})
-	}
-	if err = cmp.Or(err, g.Wait(), ctx.Err()); err == nil {
-		info, err = store.Complete(ctx, u, over, receipts, parts.f.size)
-	}
-	if err != nil {
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-		defer cancel()
-		_ = store.Abort(cleanup, u) // the leader's sweep finds what is left
-	}
-	return info, err
+func (f *file) upload(ctx context.Context, store ufs.Uploader, d ufs.Draft, over string, parts *parts) (ufs.Info, error) {
+	ctx, transfer := f.s.cfg.Sender.NewTransfer(ctx)
+	defer transfer.Cancel(nil)
+	defer transfer.Watch()()
+	return transfer.Upload(ctx, sender.File{
+		Mount: f.to.GetId(), Store: store, Draft: d, Over: over, Size: f.size, Layout: f.layout(),
+		Part: func(block.Extent) (sender.Part, error) {
+			p, err := parts.next()
+			return sender.Part{
+				Open: func() (io.ReaderAt, func()) { return bytes.NewReader(p.data), func() {} },
+				Done: func() { parts.sent(p) },
+			}, err
+		},
+	})
 }

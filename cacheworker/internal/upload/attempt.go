@@ -5,27 +5,23 @@ import (
 	"errors"
 	"sync/atomic"
 	"syscall"
-	"time"
 
 	"millrace/api"
+	"millrace/cacheworker/internal/sender"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
-
-// finishRate is how many bytes a second an under-store is expected to copy, put together or sync at
-// the least. It shows no progress while it does so.
-const finishRate = 20 << 20
 
 // errInTheWay says that a directory has the key, or something else one of its parents.
 var errInTheWay = errs.E(errs.IsDir, "", "", nil)
 
 // attempt brings one key to a state.
 type attempt struct {
-	s      *Service
-	r      *api.UploadRequest
-	key    string
-	over   string // the version that the key is to have; Absent once the attempt has removed it
-	cancel context.CancelCauseFunc
+	s        *Service
+	r        *api.UploadRequest
+	key      string
+	over     string // the version that the key is to have; Absent once the attempt has removed it
+	transfer *sender.Transfer
 
 	Target
 	writer ufs.Writer
@@ -62,9 +58,8 @@ func (a *attempt) run(ctx context.Context) *api.UploadReply {
 }
 
 func (a *attempt) prepare(ctx context.Context) (release func(), err error) {
-	stall := a.watch(0)
 	a.Target, release, err = a.s.cfg.Open(ctx, a.r.GetVolume())
-	if stall.Stop(); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	var writable bool
@@ -85,6 +80,7 @@ func (a *attempt) copyUp(ctx context.Context) error {
 	if err := a.compare(ctx); err != nil {
 		return err
 	}
+	defer a.transfer.Pause()()
 	if err := a.s.cfg.Tree.CopyUp(ctx, a.r.GetCopyUp()); err != nil && !errors.Is(err, errs.Stale) {
 		return readFailure(err, true)
 	}
@@ -120,25 +116,9 @@ func (a *attempt) object(tag string, size int64, draft string) *api.StoredObject
 	return &api.StoredObject{Path: []byte(a.key), Tag: []byte(tag), Size: size, Draft: draft}
 }
 
-// watch ends the attempt unless the timer is stopped or reset in time. The under-store has that
-// many bytes to work on meanwhile.
-func (a *attempt) watch(bytes int64) *time.Timer {
-	return time.AfterFunc(a.timeout(bytes), func() {
-		a.cancel(errs.Errorf(errs.Timeout, "the upload has made no progress for %v", a.s.cfg.Stall))
-	})
-}
-
-func (a *attempt) timeout(bytes int64) time.Duration {
-	return a.s.cfg.Stall + time.Duration(bytes/finishRate)*time.Second
-}
-
 // note returns the error of a request that changes the key, and notes if that may have happened.
 func (a *attempt) note(ctx context.Context, err error) error {
-	if err != nil {
-		kind := errs.KindOf(err)
-		a.touched = a.touched || ctx.Err() != nil || errors.Is(err, ufs.ErrUnconfirmed) || errors.Is(err, ufs.ErrOvertaken) ||
-			kind == errs.Timeout || kind == errs.Canceled || kind == errs.Unknown
-	}
+	a.touched = a.touched || sender.Unconfirmed(ctx, err)
 	return err
 }
 
@@ -166,7 +146,7 @@ func (a *attempt) explain(ctx context.Context, cause error) (*api.StoredObject, 
 
 // look returns what the key has. An object store shows no directory here.
 func (a *attempt) look(ctx context.Context) (*api.StoredObject, error) {
-	defer a.watch(0).Stop()
+	a.transfer.Advance()
 	info, draft, err := a.writer.Current(ctx, a.key)
 	if errors.Is(err, errs.IsDir) {
 		if info, err = (ufs.Info{Type: ufs.Dir}), nil; a.Links {
@@ -189,7 +169,7 @@ func (a *attempt) belowLink(ctx context.Context) (bool, error) {
 	if !a.Links {
 		return false, nil
 	}
-	defer a.watch(0).Stop()
+	a.transfer.Advance()
 	for i := range len(a.key) {
 		if a.key[i] != '/' {
 			continue

@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"sync"
-	"time"
 
 	"millrace/block"
 	"millrace/cacheworker/internal/bufpool"
@@ -13,14 +12,13 @@ import (
 
 var errSourceGone = errs.Errorf(errs.Stale, "the object that had the file's bytes is gone")
 
-// body is a range of the file for one request, whose progress it watches. Stores read it in order
+// body is a range of the file for one request. Stores read it in order
 // and in small pieces, and from the start again when they repeat the request. It reads whole pages,
 // as the records of segments are.
 type body struct {
-	a     *attempt
-	ctx   context.Context //nolint:containedctx // io.ReaderAt has no other place for it
-	of    block.Extent
-	stall *time.Timer
+	a   *attempt
+	ctx context.Context //nolint:containedctx // io.ReaderAt has no other place for it
+	of  block.Extent
 
 	mu     sync.Mutex
 	buf    *[block.PageSize]byte // nil until it is needed
@@ -29,14 +27,14 @@ type body struct {
 }
 
 func (a *attempt) newBody(ctx context.Context, e block.Extent) *body {
-	return &body{a: a, ctx: ctx, of: e, stall: a.watch(0)}
+	return &body{a: a, ctx: ctx, of: e}
 }
 
 // ReadAt implements io.ReaderAt.
 func (b *body) ReadAt(p []byte, off int64) (n int, _ error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for ; n < len(p) && off < b.of.Length; b.stall.Reset(b.a.timeout(0)) {
+	for n < len(p) && off < b.of.Length {
 		if off < b.held.Offset || off >= b.held.End() {
 			if err := b.load(off); err != nil {
 				return n, b.failed(err)
@@ -44,9 +42,6 @@ func (b *body) ReadAt(p []byte, off int64) (n int, _ error) {
 		}
 		copied := copy(p[n:], b.buf[off-b.held.Offset:b.held.Length])
 		n, off = n+copied, off+int64(copied)
-	}
-	if off >= b.of.Length {
-		b.stall.Reset(b.a.timeout(b.of.Length))
 	}
 	if n < len(p) {
 		return n, io.EOF
@@ -99,7 +94,6 @@ func (b *body) closeStream() {
 
 // close follows the request.
 func (b *body) close() {
-	b.stall.Stop()
 	if b.closeStream(); b.buf != nil {
 		bufpool.Pages.Put(b.buf)
 	}

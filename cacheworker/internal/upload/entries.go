@@ -27,7 +27,7 @@ func (a *attempt) remove(ctx context.Context) error {
 }
 
 func (a *attempt) removeRecorded(ctx context.Context) (err error) {
-	defer a.watch(0).Stop()
+	a.transfer.Advance()
 	what := ufs.Info{Path: a.key, Type: ufs.File, Tag: a.over, Attr: &attr.Attr{}} // with an Attr it is no link
 	switch {
 	case a.over == ufs.DirVersion:
@@ -66,7 +66,7 @@ func (a *attempt) symlink(ctx context.Context) error {
 	target, c := string(a.r.GetTarget()), wire.ToChange(a.r.GetAttr())
 	c.Mode, c.Xattrs = nil, nil
 	link := func() error {
-		defer a.watch(0).Stop()
+		a.transfer.Advance()
 		_, err := a.attrs.Symlink(ctx, a.key, target, c)
 		return a.note(ctx, err)
 	}
@@ -92,7 +92,7 @@ func (a *attempt) mkdir(ctx context.Context) error {
 			return err
 		}
 	}
-	defer a.watch(0).Stop()
+	a.transfer.Advance()
 	c := a.attr(0o700)
 	err := withoutXattrs(c, func(c attr.Change) error {
 		_, err := a.writer.Mkdir(ctx, a.key, c)
@@ -131,7 +131,7 @@ func (a *attempt) attr(needed uint32) attr.Change {
 
 // replacingXattrs returns c with the removal of the key's other extended attributes.
 func (a *attempt) replacingXattrs(ctx context.Context, c attr.Change) (attr.Change, error) {
-	defer a.watch(0).Stop()
+	a.transfer.Advance()
 	had, err := a.attrs.Xattrs(ctx, a.key)
 	if errors.Is(err, errs.NotFound) || errors.Is(err, errs.NotDir) || errors.Is(err, errs.Permission) {
 		return c, nil // the change tells
@@ -145,7 +145,7 @@ func (a *attempt) replacingXattrs(ctx context.Context, c attr.Change) (attr.Chan
 // setAttr sets the attributes of a directory or a link that exists, as far as the worker's user
 // may. Only a mode that cannot be set is a refusal.
 func (a *attempt) setAttr(ctx context.Context, c attr.Change) error {
-	defer a.watch(0).Stop()
+	a.transfer.Advance()
 	info, err := a.Store.Stat(ctx, a.key)
 	if err != nil {
 		return err

@@ -5,25 +5,19 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"syscall"
-
-	"golang.org/x/sync/errgroup"
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cacheworker/internal/sender"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
-const (
-	// A file of more than partSize is sent in parts of that size, or of a multiple if there would
-	// be more than maxParts. The store wants one number for itself.
-	partSize = 16 << 20
-	maxParts = 9999
-	// Up to maxResent, a PUT takes less time than the round trips of a copy.
-	maxResent = 1 << 20
-)
+// Up to maxResent, a PUT takes less time than the round trips of a copy.
+const maxResent = 1 << 20
 
 // putFile stores a regular file, or the object that stands for a link, a pipe, a socket or a device.
 func (a *attempt) putFile(ctx context.Context) (info ufs.Info, err error) {
@@ -72,7 +66,7 @@ func (a *attempt) draft() ufs.Draft {
 
 func (a *attempt) put(ctx context.Context, d ufs.Draft) (ufs.Info, error) {
 	if !a.regular() {
-		defer a.watch(0).Stop()
+		a.transfer.Advance()
 		info, err := a.writer.Put(ctx, d, a.over, bytes.NewReader(a.r.GetTarget()), int64(len(a.r.GetTarget())))
 		return info, a.note(ctx, err)
 	}
@@ -80,12 +74,13 @@ func (a *attempt) put(ctx context.Context, d ufs.Draft) (ufs.Info, error) {
 		return info, err
 	}
 	size := a.r.GetVersion().GetSize()
-	if parts, ok := ufs.As[ufs.Uploader](a.Store); ok && size > partSize {
+	if parts, ok := ufs.As[ufs.Uploader](a.Store); ok && size > sender.SmallPart {
 		return a.putInParts(ctx, parts, d, size)
 	}
 	body := a.newBody(ctx, block.Extent{Length: size})
 	defer body.close()
-	info, err := a.writer.Put(ctx, d, a.over, body, size)
+	a.transfer.Advance()
+	info, err := a.writer.Put(ctx, d, a.over, a.transfer.Body(ctx, body, size), size)
 	return info, a.note(ctx, err)
 }
 
@@ -104,9 +99,8 @@ func (a *attempt) copy(ctx context.Context, d ufs.Draft) (ufs.Info, error) {
 	if !ok || len(source.GetTag()) == 0 || source.GetSize() != size || a.attrs == nil && size <= maxResent && !a.sourceOnly() {
 		return ufs.Info{}, errNoCopy
 	}
-	stall := a.watch(size)
+	a.transfer.Finishing(size)
 	info, err := copier.Copy(ctx, ufs.Object{Path: string(source.GetPath()), Tag: string(source.GetTag()), Length: size}, d, a.over)
-	stall.Stop()
 	// What is stale may be the key or the source. Sending the bytes tells which.
 	if kind := errs.KindOf(a.note(ctx, err)); kind == errs.Unsupported || kind == errs.Stale || kind == errs.NotFound {
 		return info, cmp.Or(a.compare(ctx), errNoCopy)
@@ -127,42 +121,17 @@ func (a *attempt) putInParts(ctx context.Context, store ufs.Uploader, d ufs.Draf
 	if err := a.compare(ctx); err != nil { // before all the bytes are sent
 		return info, err
 	}
-	stall := a.watch(0)
-	u, err := store.Begin(ctx, d)
-	if stall.Stop(); err != nil {
-		return info, err
-	}
-	receipts, err := a.sendParts(ctx, store, u, size)
-	if err == nil {
-		stall = a.watch(size)
-		info, err = store.Complete(ctx, u, a.over, receipts, size)
-		stall.Stop()
-		err = a.note(ctx, err)
-	}
-	if err != nil {
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-		defer cancel()
-		_ = store.Abort(cleanup, u) // the leader's sweep finds what is left
-	}
+	info, err = a.transfer.Upload(ctx, sender.File{
+		Mount: a.r.GetVolume(), Store: store, Draft: d, Over: a.over, Size: size, Layout: sender.Even(size, sender.SmallPart),
+		Part: func(e block.Extent) (sender.Part, error) {
+			return sender.Part{Open: func() (io.ReaderAt, func()) {
+				body := a.newBody(ctx, e)
+				return body, body.close
+			}}, nil
+		},
+	})
+	a.touched = a.touched || errors.Is(err, ufs.ErrUnconfirmed)
 	return info, err
-}
-
-func (a *attempt) sendParts(ctx context.Context, store ufs.Uploader, u ufs.Upload, size int64) ([]string, error) {
-	const most = maxParts * partSize
-	step := (size + most - 1) / most * partSize
-	receipts, inFlight := make([]string, (size+step-1)/step), a.s.partsOf(a.r.GetVolume())
-	g, failed := errgroup.WithContext(ctx) // no part is cut off for another: it could arrive after the abort
-	for i := 0; i < len(receipts) && inFlight.Acquire(failed, 1) == nil; i++ {
-		g.Go(func() (err error) {
-			defer inFlight.Release(1)
-			e := block.Extent{Offset: int64(i) * step, Length: min(step, size-int64(i)*step)}
-			body := a.newBody(ctx, e)
-			defer body.close()
-			receipts[i], err = store.PutPart(ctx, u, i+1, body, e.Length)
-			return err
-		})
-	}
-	return receipts, cmp.Or(g.Wait(), ctx.Err())
 }
 
 // known says where the file's bytes are looked for first.

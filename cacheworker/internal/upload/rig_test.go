@@ -13,6 +13,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cacheworker/internal/sender"
 	"millrace/internal/errs"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
@@ -53,7 +54,7 @@ func newRig(t *testing.T, open opener, uri string, options map[string]string) *r
 	r.Writer, _ = ufs.As[ufs.Writer](store)
 	r.attrs, _ = ufs.As[ufs.Attributes](store)
 	faulty := ufsfault.New(store, r.hook)
-	r.service = New(Config{Worker: "w", Tree: r, Stall: time.Minute, Open: func(context.Context, uint64) (Target, func(), error) {
+	r.service = New(Config{Worker: "w", Tree: r, Sender: sender.New(time.Minute), Open: func(context.Context, uint64) (Target, func(), error) {
 		return Target{Store: faulty, Links: r.links}, func() {}, nil
 	}})
 	var running sync.WaitGroup

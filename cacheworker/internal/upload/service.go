@@ -7,38 +7,30 @@
 // Invariants:
 //   - Nothing but the recorded version is replaced or removed, and nothing through a symbolic link.
 //   - A failure after which the under-store may have changed, or may yet, is unconfirmed.
-//   - An attempt ends with its call, and when one of its requests has made no progress for Stall.
+//   - An attempt ends with its call, and when it stalls.
 //   - The memory of an attempt does not grow with its file.
 package upload
 
 import (
 	"context"
 	"io"
-	"sync"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"millrace/api"
 	"millrace/block"
+	"millrace/cacheworker/internal/sender"
 	"millrace/internal/errs"
 	"millrace/internal/gopool"
 	"millrace/ufs"
 )
 
 const (
-	// partsInFlight bounds the parts of large files that are being sent to one under-store.
-	partsInFlight = 32
 	// maxAttempts bounds those that run, among them those whose system calls hang.
 	maxAttempts    = 4096
 	idleGoroutines = 64
-	// cleanupTimeout is how long an attempt that was canceled may take to remove what it has begun.
-	cleanupTimeout = 5 * time.Second
 	maxFailure     = 2048 // bytes of its text
 )
-
-var errStopping = errs.Errorf(errs.Unavailable, "the worker is stopping")
 
 // Tree has the bytes of files.
 type Tree interface {
@@ -59,9 +51,9 @@ type Target struct {
 type Config struct {
 	Worker string // its ID
 	// Open opens the under-store of a volume, until release is called.
-	Open  func(ctx context.Context, volume uint64) (_ Target, release func(), _ error)
-	Tree  Tree
-	Stall time.Duration
+	Open   func(ctx context.Context, volume uint64) (_ Target, release func(), _ error)
+	Tree   Tree
+	Sender *sender.Sender
 }
 
 // Service implements api.UploadServiceServer. It is safe for concurrent use.
@@ -71,7 +63,6 @@ type Service struct {
 	cfg      Config
 	attempts *gopool.Owner
 	running  atomic.Int32
-	parts    sync.Map // *semaphore.Weighted, by volume
 }
 
 // New makes a service, and starts nothing.
@@ -91,10 +82,11 @@ func (s *Service) Upload(ctx context.Context, r *api.UploadRequest) (*api.Upload
 	if err := validate(r); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer context.AfterFunc(s.attempts.Life, func() { cancel(errStopping) })() //nolint:contextcheck // it ends with either
-	done, err := s.start(ctx, &attempt{s: s, r: r, key: string(r.GetOver().GetPath()), over: string(r.GetOver().GetTag()), cancel: cancel})
+	ctx, transfer := s.cfg.Sender.NewTransfer(ctx)
+	defer transfer.Cancel(nil)
+	defer transfer.Watch()()
+	defer context.AfterFunc(s.attempts.Life, func() { transfer.Cancel(sender.ErrStopping) })() //nolint:contextcheck // it ends with either
+	done, err := s.start(ctx, &attempt{s: s, r: r, key: string(r.GetOver().GetPath()), over: string(r.GetOver().GetTag()), transfer: transfer})
 	if err != nil {
 		return failure(err, false), nil
 	}
@@ -126,7 +118,7 @@ func (s *Service) start(ctx context.Context, a *attempt) (<-chan *api.UploadRepl
 		defer s.running.Add(-1)
 		done <- a.run(ctx)
 	}) {
-		return nil, errStopping
+		return nil, sender.ErrStopping
 	}
 	return done, nil
 }
@@ -142,10 +134,4 @@ func validate(r *api.UploadRequest) error {
 func failure(err error, unconfirmed bool) *api.UploadReply {
 	text := []byte(err.Error())
 	return &api.UploadReply{Failure: text[:min(len(text), maxFailure)], Kind: uint32(errs.KindOf(err)), Unconfirmed: unconfirmed}
-}
-
-// partsOf returns the parts in flight to a volume's under-store.
-func (s *Service) partsOf(volume uint64) *semaphore.Weighted {
-	parts, _ := s.parts.LoadOrStore(volume, semaphore.NewWeighted(partsInFlight))
-	return parts.(*semaphore.Weighted) //nolint:forcetypeassert // the map holds nothing else
 }

@@ -16,6 +16,7 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/block"
+	"millrace/cacheworker/internal/sender"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/must"
@@ -40,10 +41,10 @@ func TestOnStores(t *testing.T) {
 func testFiles(t *testing.T, r *rig) {
 	t.Helper()
 	over := ufs.Absent
-	for _, data := range []string{"one", "", ufstest.Text(1, 2<<20+1), ufstest.Text(2, partSize+1)} {
+	for _, data := range []string{"one", "", ufstest.Text(1, 2<<20+1), ufstest.Text(2, sender.SmallPart+1)} {
 		request := file("d/f", over, data)
 		info := r.stores(t, request)
-		if r.Want(t, info, data); len(data) <= partSize || r.attrs != nil {
+		if r.Want(t, info, data); len(data) <= sender.SmallPart || r.attrs != nil {
 			r.called(t, "Put")
 		} else {
 			r.called(t, "Begin PutPart PutPart Complete")
@@ -205,7 +206,7 @@ func TestFailures(t *testing.T) {
 	for _, r.readErr = range []error{errs.Corrupt, errs.Stale} {
 		r.fails(t, file("f", ufs.Absent, strings.Repeat("x", int(2*block.PageSize))), errs.Unavailable, false)
 	}
-	r.fails(t, file("f", ufs.Absent, strings.Repeat("x", partSize+1)), errs.Unavailable, false)
+	r.fails(t, file("f", ufs.Absent, strings.Repeat("x", sender.SmallPart+1)), errs.Unavailable, false)
 	if last := r.calls[len(r.calls)-1]; last != "Abort" {
 		t.Errorf("the upload has ended with %s", last)
 	}
@@ -227,6 +228,20 @@ func TestFailures(t *testing.T) {
 	}
 }
 
+func TestPartsThatHaveArrivedAreKept(t *testing.T) {
+	r, _ := onBucket(t, testenv.StartS3(t))
+	refused := map[string]bool{}
+	r.fault = func(c ufsfault.Call) (f ufsfault.Fault) {
+		if !refused[c.Op] && (c.Op == "PutPart" || c.Op == "Complete") {
+			refused[c.Op], f.Err = true, errs.Throttled
+		}
+		return f
+	}
+	data := strings.Repeat("x", sender.SmallPart) + "y"
+	r.Want(t, r.stores(t, file("f", ufs.Absent, data)), data)
+	r.called(t, "Begin PutPart PutPart PutPart Complete Complete")
+}
+
 func TestAttemptsEnd(t *testing.T) {
 	r, _ := onDirectory(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -238,11 +253,11 @@ func TestAttemptsEnd(t *testing.T) {
 	if must.OK(t, err); errs.Kind(reply.GetKind()) != errs.Canceled || !reply.GetUnconfirmed() {
 		t.Errorf("a call that has ended got %v", reply)
 	}
-	r.service.cfg.Stall = 100 * time.Millisecond
+	r.service.cfg.Sender = sender.New(100 * time.Millisecond)
 	r.service.cfg.Open = func(context.Context, uint64) (Target, func(), error) {
 		return Target{Store: ufsfault.New(r.Store, r.fault)}, func() {}, nil
 	}
-	r.fails(t, file("f", ufs.Absent, "x"), errs.Timeout, true)
+	r.fails(t, file("f", ufs.Absent, "x"), errs.Unavailable, true)
 }
 
 func TestMetadata(t *testing.T) {
