@@ -24,6 +24,9 @@ type MoveOptions struct {
 	// OnFileByFile is called when a directory cannot be renamed and is about to be moved
 	// file by file. resumed says that an interrupted move continues. It may be nil.
 	OnFileByFile func(src, dst string, resumed bool)
+	// CheckLink is for a program that moves on behalf of somebody with fewer rights. It may refuse
+	// a symbolic link that is about to be made in the under-store bound at root. It may be nil.
+	CheckLink func(root, link, target string) error
 }
 
 // Move renames files and directories to dst, or moves them into dst if that is a directory,
@@ -37,7 +40,7 @@ func Move(ctx context.Context, c *client.Client, sources []string, dst string, o
 		return Stats{}, err
 	}
 	return execute(ctx, c, o.Options, "mv", "", func(ctx context.Context, r *run) error {
-		m := &mover{run: r, rename: client.RenameOptions{NoReplace: o.NoClobber}, exact: o.Exact, onFileByFile: o.OnFileByFile}
+		m := &mover{run: r, rename: client.RenameOptions{NoReplace: o.NoClobber}, exact: o.Exact, onFileByFile: o.OnFileByFile, checkLink: o.CheckLink}
 		return m.move(ctx, sources, path.Clean(dst), strings.HasSuffix(dst, "/"))
 	})
 }
@@ -49,6 +52,7 @@ type mover struct {
 	rename       client.RenameOptions // for the sources themselves, not for what is in them
 	exact        bool
 	onFileByFile func(src, dst string, resumed bool)
+	checkLink    func(root, link, target string) error
 	mounts       []client.UFSMount
 }
 
@@ -91,7 +95,7 @@ func (m *mover) move(ctx context.Context, sources []string, dst string, slash bo
 // source would remove the copy.
 func (m *mover) checkApart(from, to string) error {
 	if a, b := uriOf(m.mounts, from), uriOf(m.mounts, to); nspath.Within(a, b) || nspath.Within(b, a) {
-		return errs.E(errs.Invalid, "move", from, fmt.Errorf("it is %s, and %s is %s: these overlap", a, to, b))
+		return errs.E(errs.Invalid, "move", from, fmt.Errorf("it is %s, and %s is %s: these overlap, and nothing can be moved into itself", a, to, b))
 	}
 	return nil
 }
@@ -134,6 +138,11 @@ func (m *mover) leadsTo(ctx context.Context, e *client.Entry, p string) bool {
 func (m *mover) copyLink(ctx context.Context, e *client.Entry, to string) error {
 	if there, err := m.client.Stat(ctx, to, client.StatOptions{}); err == nil && there.IsLink() && there.Attr.Link == e.Attr.Link {
 		return nil // an interrupted move has made it
+	}
+	if m.checkLink != nil {
+		if err := m.checkLink(mountOf(m.mounts, to).Path, to, e.Attr.Link); err != nil {
+			return errs.Wrap(err, "move", e.Path)
+		}
 	}
 	_, err := m.client.Symlink(ctx, to, e.Attr.Link, client.AttrChange{})
 	return err

@@ -10,6 +10,7 @@ import (
 	"millrace/client"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/internal/ufskind"
 )
 
 // pageSize is how many entries of a directory are listed before they are handled. The
@@ -64,13 +65,21 @@ func (r *run) isDirectory(ctx context.Context, p string) (bool, error) {
 	return err == nil && e.Dir, err
 }
 
-// uriOf returns the under-store URI of a path. Two paths may have the same URI.
-func uriOf(mounts []client.UFSMount, p string) string {
-	var at client.UFSMount
+// mountOf returns the innermost under-store mount of a path.
+func mountOf(mounts []client.UFSMount, p string) (at client.UFSMount) {
 	for _, m := range mounts {
 		if nspath.Within(p, m.Path) && len(m.Path) > len(at.Path) {
 			at = m
 		}
+	}
+	return at
+}
+
+// uriOf returns the under-store URI of a path. Two paths may have the same URI.
+func uriOf(mounts []client.UFSMount, p string) string {
+	at := mountOf(mounts, p)
+	if ufskind.Of(at.URI).Unique {
+		return at.URI + p
 	}
 	return strings.TrimSuffix(at.URI, "/") + strings.TrimPrefix(p, strings.TrimSuffix(at.Path, "/"))
 }

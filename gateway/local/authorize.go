@@ -46,7 +46,7 @@ func (r *request) target() string {
 	switch r.op {
 	case "job", "cancel":
 		return r.id
-	case "rename":
+	case "rename", "move":
 		return string(r.path + " " + r.to)
 	case "load":
 		var words []string

@@ -15,7 +15,7 @@ type change struct {
 	ifVersion                     string
 	offset, size                  *int64 // nil: absent
 	keep, exclusive, dir, parents bool
-	all                           bool
+	all, into                     bool
 	mark                          string
 	removals                      []removal
 }
@@ -67,6 +67,8 @@ func (r *request) changeField(s *scanner, key []byte) (err error) {
 		r.mark = string(text)
 	case "all":
 		r.all, err = s.boolean()
+	case "into":
+		r.into, err = s.boolean()
 	case "entries":
 		r.removals, err = listOf(s, func(e *removal) error { return s.object(func(key []byte) error { return e.field(s, key) }) })
 	default:

@@ -67,6 +67,7 @@ func operations() map[string]operation {
 		"remove":       {do: (*task).remove},
 		"remove_files": {do: (*task).removeFiles},
 		"rename":       {do: (*task).rename},
+		"move":         {do: (*task).move},
 		"mkdir":        {do: (*task).mkdir},
 
 		"flush":           {do: onPending(access.Read, (*task).flush)},

@@ -27,6 +27,7 @@ var writeOps = map[string][]string{
 	"create": {`"path":"@/f"`, `"path":"/a/..@/f"`}, "remove": {`"path":"@/f"`}, "mkdir": {`"path":"@/d"`},
 	"discard_pending": {`"path":"@","all":true`, `"path":"/a/..@"`},
 	"rename":          {`"path":"@/f","to":"/a/g"`, `"path":"/a/f","to":"@/g"`},
+	"move":            {`"path":"@/f","to":"/a/g"`, `"path":"/a/f","to":"@/g"`, `"path":"/a/f","to":"@","into":true`},
 	"remove_files": {
 		`"entries":[{"path":"@/f","version":"1"},{"path":"/a/g","version":"1"}]`,
 		`"path":"/a","entries":[{"path":"/a/g","version":"1"},{"path":"/a/..@/f","version":"1"}]`,

@@ -109,6 +109,9 @@ func (n namer) move(ctx context.Context, c *call, to, name string, overwrite boo
 	_, err := transfer.Move(ctx, n.client, []string{c.path}, to, transfer.MoveOptions{
 		Options: transfer.Options{Parallel: parallel}, NoClobber: !overwrite, Exact: name == to,
 		OnFileByFile: func(string, string, bool) { begun = true },
+		CheckLink: func(root, link, target string) error {
+			return c.who.authorize(access.Change{Op: access.Symlink, Path: link, To: target, Root: root})
+		},
 	})
 	if err != nil && begun {
 		return thrown{errors.Join(err, errHalfMoved), ioException()}

@@ -42,6 +42,10 @@ var changes = []struct {
 	{"rename", "own/f", "other/moved", false},
 	{"rename", "other/f", "own/taken", false},
 	{"rename", "own/link", "spare", false}, // where the link would lead to other
+	{"move", "own/5", "own/gone", true},
+	{"move", "own/f", "other/moved", false},
+	{"move", "other/f", "own/taken", false},
+	{"move", "own/link", "spare", false},
 	{"copy", "other/f", "own/copy", true},
 	{"copy", "own/f", "other/copy", false},
 	{"symlink", "own/down", "f", true},
@@ -63,7 +67,7 @@ func TestEveryChangeByEveryWayIn(t *testing.T) {
 	names := []string{"sdk", "command", "mount", "socket", "s3"}
 	must.OK(t, s.sdk.Grant(ctx, client.Grant{Name: "gateway-0", Level: "write", Path: "/"}))
 	for _, name := range names {
-		for _, f := range []string{"own/f", "own/1", "own/2", "own/3", "own/4", "other/f", "own/other/f"} {
+		for _, f := range []string{"own/f", "own/1", "own/2", "own/3", "own/4", "own/5", "other/f", "own/other/f"} {
 			s.write(t, name+"/"+f, f, 10)
 		}
 		must.OK(t, os.Symlink("other", filepath.Join(s.source, name, "own/link")))
@@ -86,6 +90,28 @@ func TestEveryChangeByEveryWayIn(t *testing.T) {
 	} {
 		before, _, _ := strings.Cut(string(audit), `"target":"remove `+removed+`"`)
 		says(t, before[strings.LastIndex(before, "\n")+1:], `"who":`+who)
+	}
+}
+
+// The gateway may make any link. It must not lend that right to a user who moves one.
+func TestMovedLinkStaysWithinTheGrants(t *testing.T) {
+	ctx := t.Context()
+	s := newSecuredSite(ctx, t, "--ufs-opt", "write=through")
+	s.write(t, "own/f", "f", 10)
+	must.OK(t, s.sdk.Grant(ctx, client.Grant{Name: "gateway-0", Level: "write", Path: "/"}))
+	must.OK(t, s.sdk.Grant(ctx, client.Grant{Name: "ann", Level: "write", Path: "/own"}))
+	for _, volume := range []string{"/own/a", "/own/b"} {
+		must.OK(t, failure(s.sdk.AddUFS(ctx, volume, "native:", nil)))
+	}
+	move := s.bySocket(t)["move"]
+	for name, target := range map[string]string{"inside": "f", "up": "../other", "absolute": "/etc"} {
+		must.OK(t, failure(s.sdk.Symlink(ctx, "/own/a/"+name, target, client.AttrChange{})))
+		must.OK(t, move("/own/a/"+name, "/own/b/"+name)) // two volumes have one URI, and do not overlap
+		err := move("/own/b/"+name, "/own/"+name)
+		made, _ := os.Readlink(filepath.Join(s.source, "own", name))
+		if allowed := name == "inside"; allowed != (made == target) || allowed == strings.Contains(fmt.Sprint(err), "may not write") {
+			t.Errorf("%s: the under-store has a link to %q; error: %v", name, made, err)
+		}
 	}
 }
 
@@ -210,6 +236,7 @@ func (s *securedSite) bySocket(t *testing.T) wayIn {
 			return s.finishBatch(p, call(object{"op": "remove_files", "entries": []object{{"path": p, "version": "any"}}}))
 		},
 		"rename": func(p, to string) error { return call(object{"op": "rename", "path": p, "to": to}) },
+		"move":   func(p, to string) error { return call(object{"op": "move", "path": p, "to": to}) },
 	}
 }
 

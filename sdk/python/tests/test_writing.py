@@ -355,8 +355,9 @@ def test_removing_follows_no_link(fs: Any, cluster: Cluster) -> None:
     (cluster.out / "linked/gone").mkdir()
     (cluster.out / "linked/gone/link").symlink_to("../kept")
     cluster.command("sync", "/out/linked")
-    with pytest.raises(NotADirectoryError):
+    with pytest.raises(OSError, match="symbolic link"):
         fs.mv("/out/linked/gone", "/out-s3/linked")
+    assert (cluster.out / "linked/gone/link").is_symlink()
     fs.rm("/out/linked/gone", recursive=True)
     assert [p.name for p in (cluster.out / "linked").rglob("*")] == ["kept", "f"]
 
@@ -385,23 +386,44 @@ def test_a_pattern_keeps_its_directories(fs: Any, out: Folder) -> None:
     assert out.stored() == {"new/p=0/a.csv": b"0", "new/p=1/a.csv": b"1", "rest/p=1/b.txt": b"2"}
 
 
-def test_an_interrupted_move_is_resumed(fs: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    top, names = "/out-s3/resumed", ["a", "sub/b", "sub/c"]
-    fs.pipe({f"{top}/staging/{name}": b"1" for name in names})
-    rename = millrace.Client.rename
-
-    def interrupted(client: millrace.Client, path: str, to: str) -> millrace.Entry:
-        if path.endswith("/c"):
-            raise KeyboardInterrupt
-        return rename(client, path, to)
-
-    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(millrace.Client, "rename", interrupted)
-        fs.mv(f"{top}/staging", f"{top}/final")
+def test_an_interrupted_move_is_resumed(fs: Any, cluster: Cluster) -> None:
+    staging, top, names = "/out/staging", "/out-s3/resumed", ["a", "sub/b", "sub/c"]
+    fs.pipe({f"{staging}/{name}": b"1" for name in names[:2]})
+    (cluster.out / "staging/sub/c").symlink_to("/nowhere")  # which a bucket cannot hold
+    cluster.command("sync", staging)
+    with pytest.raises(OSError, match="sub/c"):
+        fs.mv(staging, f"{top}/final")
     with pytest.raises(OSError, match="not finished"):
-        fs.mv(f"{top}/staging", f"{top}/elsewhere")
-    fs.mv(f"{top}/staging", f"{top}/final")
-    assert fs.find(top) == [f"{top}/final/{name}" for name in names]
+        fs.mv(staging, f"{top}/elsewhere")
+    fs.rm(f"{staging}/sub/c")
+    fs.pipe(f"{staging}/sub/c", b"1")
+    fs.mv(staging, f"{top}/final")
+    assert fs.find(top) == [f"{top}/final/{name}" for name in names] and not fs.exists(staging)
+
+
+def test_moving_keeps_links_modes_and_times(fs: Any, cluster: Cluster, tmp_path: Path) -> None:
+    (env := cluster.out / "env").mkdir(mode=0o700)
+    (env / "key").touch(mode=0o600)
+    os.utime(env / "key", (1e9, 1e9))
+    (env / "python").symlink_to("/usr/bin/python3")
+    cluster.command("sync", "/out")
+    cluster.command("ufs", "add", "/other", f"file://{tmp_path}", "--ufs-opt", "write=through")
+    try:
+        fs.mv("/out/env", "/other")
+    finally:
+        cluster.command("ufs", "rm", "/other")
+    moved, key = tmp_path / "env", (tmp_path / "env/key").stat()
+    assert (moved.stat().st_mode, key.st_mode, key.st_mtime) == (0o40700, 0o100600, 1e9)
+    assert os.readlink(moved / "python") == "/usr/bin/python3" and not env.exists()
+
+
+def test_mv_with_a_gateway_that_only_renames(fs: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_trees, "request", lambda _, **fields: frame("unknown", **fields))
+    fs.pipe("/out/old/a", b"1")
+    fs.mv("/out/old/a", "/out/old/b")
+    with pytest.raises(OSError, match="upgrade the gateway"):
+        fs.mv("/out/old/b", "/out-s3/old")
+    assert fs.find("/out/old") == ["/out/old/b"]
 
 
 def test_a_compressed_file_is_closed_twice(fs: Any, out: Folder) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import os
 import posixpath
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import PurePosixPath
@@ -17,9 +16,6 @@ _PARALLEL = 8
 # Limits of the local protocol: files of a remove_files, and bytes of a request.
 _MOST_REMOVALS = 1000
 _LONGEST_REQUEST = 1 << 20
-# While a directory is moved file by file, this file in it holds the new path, as with
-# `millrace mv`. Without it a second run would move the rest into the half-made destination.
-MOVE_RECORD = ".millrace-move"
 
 
 def remove(client: Client, entry: Entry, depth: int | None = None) -> None:
@@ -84,88 +80,29 @@ def outermost(names: list[str]) -> list[str]:
     return [name for name in names if known.isdisjoint(PurePosixPath(name).parents)]
 
 
-def begun_move(client: Client, directory: Entry) -> str | None:
-    """Return where a directory was being moved to when that was interrupted."""
-    record = f"{directory.path}/{MOVE_RECORD}"
-    return os.fsdecode(client.read(record)).removesuffix("\n") if client.exists(record) else None
+def move(client: Client, path: str, to: str, *, into: bool) -> None:
+    """Have the gateway give path the name to, as `millrace mv` does.
 
-
-def move(client: Client, entry: Entry, to: str) -> None:
-    """Rename a file or directory; where the under-store cannot, copy and remove it."""
+    into says that the user has named the directory of to. An interrupted move may have made that
+    directory, and then continues there.
+    """
+    frame = request("move", path=path, to=posixpath.dirname(to) if into else to, into=into)
     try:
-        client.rename(entry.path, to)
-        return
+        client.pool.change(frame, path)
     except OSError as e:
-        if e.errno != errno.EXDEV:
+        if e.errno != errno.EOPNOTSUPP or "does not know the op" not in str(e):
             raise
-    if entry.is_file():
-        client.copy(entry, to)
-        client.remove(entry)  # only the version that was copied
-        return
-    with contextlib.suppress(FileNotFoundError):
-        client.rmdir(to)  # as a rename does, this refuses a directory that is not empty
-    if _remove_if_empty(client, entry):
-        client.mkdir(to, parents=True)
-        return
-    _write_record(client, entry, to)
-    resume_move(client, entry, to)
+        _rename(client, path, to)
 
 
-def resume_move(client: Client, directory: Entry, to: str) -> None:
-    """Move what is left in a directory that has the record of its move."""
-    record = f"{directory.path}/{MOVE_RECORD}"
-    client.mkdir(to, parents=True)
-    _move_contents(client, directory, to, record)
-    client.remove(record)
+def _rename(client: Client, path: str, to: str) -> None:
+    """This is all that a gateway of an earlier release can do."""
     try:
-        with contextlib.suppress(FileNotFoundError):
-            client.rmdir(directory)
-    except OSError:  # files have come meanwhile, for example
-        _write_record(client, directory, to)
+        client.rename(path, to)
+    except OSError as e:
+        if e.errno == errno.EXDEV:
+            e.strerror = f"{e.strerror}; upgrade the gateway, or use `millrace mv`"
         raise
-
-
-def _write_record(client: Client, directory: Entry, to: str) -> None:
-    client.write(f"{directory.path}/{MOVE_RECORD}", os.fsencode(to) + b"\n", "xb")
-
-
-def _remove_if_empty(client: Client, directory: Entry) -> bool:
-    """This fails for a symbolic link, whose target must not be emptied."""
-    try:
-        client.rmdir(directory)
-    except OSError as e:
-        if e.errno != errno.ENOTEMPTY:
-            raise
-        return False
-    return True
-
-
-def _move_contents(client: Client, directory: Entry, to: str, record: str) -> None:
-    for child in client.ls(directory):
-        name = f"{to}/{child.name}"
-        if child.path == record:
-            continue
-        if child.is_file():
-            move(client, child, name)
-            continue
-        client.mkdir(name, parents=True)
-        if not _remove_if_empty(client, child):
-            _move_contents(client, child, name, record)
-            with contextlib.suppress(FileNotFoundError):
-                client.rmdir(child)
-
-
-def check_apart(client: Client, path: str, to: str) -> None:
-    """Refuse to move something into itself, also by another path to the same under-store."""
-    mounts = {at.rstrip("/") + "/": uri.rstrip("/") + "/" for at, uri in client.mounts().items()}
-
-    def uri(name: str) -> str:
-        name = posixpath.normpath(name) + "/"
-        at = max(filter(name.startswith, mounts), key=len, default="")
-        return mounts.get(at, "") + name[len(at) :]
-
-    if uri(to).startswith(uri(path)):
-        raise ValueError(f"{path} cannot be moved into itself: {to} is {uri(to)[:-1]}")
 
 
 def check_unbound(client: Client, path: str) -> None:

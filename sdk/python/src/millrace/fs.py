@@ -353,20 +353,13 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
         if len(set(moves.values())) < len(moves):
             raise ValueError(f"several of {path1} would get the same name in {target}")
         for name, to in reversed(moves.items()):
-            entry = self.client.stat(name)
-            begun = _trees.begun_move(self.client, entry) if entry.is_dir() else None
-            if begun not in (None, to, target):
-                advice = f"move it there, or remove its {_trees.MOVE_RECORD}"
-                why = f"its move to {begun} is not finished: {advice}"
-                raise OSError(errno.EBUSY, why, entry.path)
-            _trees.check_apart(self.client, entry.path, begun or to)
-            if entry.is_dir():
-                _trees.check_unbound(self.client, entry.path)
-            if begun:
-                _trees.resume_move(self.client, entry, begun)
-                continue
+            path = self.client.stat(name).path
+            if f"{posixpath.normpath(to)}/".startswith(path.rstrip("/") + "/"):
+                raise ValueError(f"{path} cannot be moved into itself, to {to}")
+            _trees.check_unbound(self.client, path)
             self.makedirs(posixpath.dirname(to), exist_ok=True)
-            _trees.move(self.client, entry, to)
+            into = to == posixpath.join(target, posixpath.basename(path))
+            _trees.move(self.client, path, to, into=into)
 
     def _places(self, source: Any, names: list[str], target: str, into: bool) -> dict[str, str]:
         """Return where each of the names goes that source stands for."""
