@@ -260,7 +260,8 @@ func (f *Reader) try(ctx context.Context, until time.Time, w *member, t *block.T
 	if h != nil {
 		err = h.finish(attempt, err)
 	}
-	if err != nil && attempt.Err() != nil && !time.Now().Before(until) && errs.KindOf(err) == errs.Timeout {
+	// The worker has the same deadline, and its reply may come before the timer of attempt has run.
+	if errs.KindOf(err) == errs.Timeout && !time.Now().Before(until) {
 		return errs.E(errs.Timeout, "", "", fmt.Errorf("no answer within %v: %w", until.Sub(began).Round(time.Millisecond), err)).
 			WithHint("is the under-store slow, or out of the worker's reach?")
 	}

@@ -63,6 +63,32 @@ func TestSilentWorkerIsNamed(t *testing.T) {
 	}
 }
 
+// lateTimer is a context whose timer has not run at its deadline, as on a busy host.
+type lateTimer struct {
+	context.Context
+
+	deadline time.Time
+}
+
+func (c lateTimer) Deadline() (time.Time, bool) { return c.deadline, true }
+
+func TestTimeoutThatTheWorkerNoticesFirst(t *testing.T) {
+	c := newCluster(t, 1)
+	ticket := c.master.addFile("/x", "1", 1<<20, 1<<20, time.Time{})
+	f := open(t, c.dial(t), "/x")
+	check(t, f, workertest.BytesOf(ticket), 0, 10)
+	until := time.Now().Add(50 * time.Millisecond)
+	c.workers[0].FailWith(func(*block.Ticket, block.Extent) error {
+		time.Sleep(time.Until(until))
+		return context.DeadlineExceeded
+	})
+	m, _ := f.router.members.now()
+	_, err := f.tryFirst(lateTimer{t.Context(), until.Add(-1)}, until, ticket, &Piece{Buf: make([]byte, 10)}, m)
+	if !errors.Is(err, errs.Timeout) || !strings.Contains(err.Error(), "no answer within") {
+		t.Error(err)
+	}
+}
+
 func TestCallersTimeoutTripsNoOtherWorker(t *testing.T) {
 	c := newCluster(t, 2)
 	ticket := c.master.addFile("/x", "1", 1<<20, 1<<20, time.Time{})
