@@ -7,11 +7,12 @@
 package api
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -153,7 +154,7 @@ func (x TreeKeyStep_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TreeKeyStep_Kind.Descriptor instead.
 func (TreeKeyStep_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{34, 0}
+	return file_treestate_proto_rawDescGZIP(), []int{36, 0}
 }
 
 // TreeOp is one change of the trees, and one entry of the Raft log.
@@ -168,6 +169,7 @@ type TreeOp struct {
 	QuotaInodes int64      `protobuf:"varint,5,opt,name=quota_inodes,json=quotaInodes,proto3" json:"quota_inodes,omitempty"` // 0: none
 	Request     []byte     `protobuf:"bytes,6,opt,name=request,proto3" json:"request,omitempty"`                             // the idempotency key of a change without a stamp
 	Below       *TreeBelow `protobuf:"bytes,8,opt,name=below,proto3" json:"below,omitempty"`                                 // under write-back
+	Writer      uint64     `protobuf:"fixed64,28,opt,name=writer,proto3" json:"writer,omitempty"`                            // under write-back: a hash of the mount or principal that makes the change; 0 without rounds
 	Subscriber  string     `protobuf:"bytes,9,opt,name=subscriber,proto3" json:"subscriber,omitempty"`                       // as in StatRequest; it does not reach the log
 	// Types that are valid to be assigned to Change:
 	//
@@ -278,6 +280,13 @@ func (x *TreeOp) GetBelow() *TreeBelow {
 		return x.Below
 	}
 	return nil
+}
+
+func (x *TreeOp) GetWriter() uint64 {
+	if x != nil {
+		return x.Writer
+	}
+	return 0
 }
 
 func (x *TreeOp) GetSubscriber() string {
@@ -2769,16 +2778,17 @@ type TreeVolume struct {
 	Bytes  int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Inodes int64                  `protobuf:"varint,3,opt,name=inodes,proto3" json:"inodes,omitempty"`
 	// Under write-back:
-	WriteBack     bool     `protobuf:"varint,4,opt,name=write_back,json=writeBack,proto3" json:"write_back,omitempty"`
-	Markers       [][]byte `protobuf:"bytes,5,rep,name=markers,proto3" json:"markers,omitempty"` // patterns of names
-	PendingKeys   int64    `protobuf:"varint,6,opt,name=pending_keys,json=pendingKeys,proto3" json:"pending_keys,omitempty"`
-	PendingBytes  int64    `protobuf:"varint,7,opt,name=pending_bytes,json=pendingBytes,proto3" json:"pending_bytes,omitempty"`
-	RefusedKeys   int64    `protobuf:"varint,8,opt,name=refused_keys,json=refusedKeys,proto3" json:"refused_keys,omitempty"` // of the pending ones
-	Conflicts     int64    `protobuf:"varint,9,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
-	Forgotten     uint64   `protobuf:"varint,10,opt,name=forgotten,proto3" json:"forgotten,omitempty"` // the highest TreeKey.settled of the records that were deleted
-	Unbound       bool     `protobuf:"varint,11,opt,name=unbound,proto3" json:"unbound,omitempty"`     // its under-store is gone, and its keys are being evicted
-	Suspended     bool     `protobuf:"varint,12,opt,name=suspended,proto3" json:"suspended,omitempty"` // it comes from a restore, and nothing is uploaded or deleted until an operator says so
-	Frozen        uint64   `protobuf:"varint,13,opt,name=frozen,proto3" json:"frozen,omitempty"`       // the highest TreeSnapshot.frozen of its jobs
+	WriteBack     bool        `protobuf:"varint,4,opt,name=write_back,json=writeBack,proto3" json:"write_back,omitempty"`
+	Markers       [][]byte    `protobuf:"bytes,5,rep,name=markers,proto3" json:"markers,omitempty"` // patterns of names
+	PendingKeys   int64       `protobuf:"varint,6,opt,name=pending_keys,json=pendingKeys,proto3" json:"pending_keys,omitempty"`
+	PendingBytes  int64       `protobuf:"varint,7,opt,name=pending_bytes,json=pendingBytes,proto3" json:"pending_bytes,omitempty"`
+	RefusedKeys   int64       `protobuf:"varint,8,opt,name=refused_keys,json=refusedKeys,proto3" json:"refused_keys,omitempty"` // of the pending ones
+	Conflicts     int64       `protobuf:"varint,9,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
+	Forgotten     uint64      `protobuf:"varint,10,opt,name=forgotten,proto3" json:"forgotten,omitempty"` // the highest TreeKey.settled of the records that were deleted
+	Unbound       bool        `protobuf:"varint,11,opt,name=unbound,proto3" json:"unbound,omitempty"`     // its under-store is gone, and its keys are being evicted
+	Suspended     bool        `protobuf:"varint,12,opt,name=suspended,proto3" json:"suspended,omitempty"` // it comes from a restore, and nothing is uploaded or deleted until an operator says so
+	Frozen        uint64      `protobuf:"varint,13,opt,name=frozen,proto3" json:"frozen,omitempty"`       // the highest TreeSnapshot.frozen of its jobs
+	Rounds        *TreeRounds `protobuf:"bytes,14,opt,name=rounds,proto3" json:"rounds,omitempty"`        // under write-back; none until the first operation with a writer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2904,6 +2914,90 @@ func (x *TreeVolume) GetFrozen() uint64 {
 	return 0
 }
 
+func (x *TreeVolume) GetRounds() *TreeRounds {
+	if x != nil {
+		return x.Rounds
+	}
+	return nil
+}
+
+// TreeRounds is how far the uploads of a volume are; see cachemaster/tree/rounds.go.
+type TreeRounds struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cut           uint64                 `protobuf:"varint,1,opt,name=cut,proto3" json:"cut,omitempty"`                                       // the current round has the changes up to this number; 0: there is no round
+	Next          uint64                 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`                                     // the next one has at least those up to this
+	NextSinceNs   int64                  `protobuf:"fixed64,3,opt,name=next_since_ns,json=nextSinceNs,proto3" json:"next_since_ns,omitempty"` // when the first change was made that needs the next one
+	PinnedKeys    int64                  `protobuf:"varint,4,opt,name=pinned_keys,json=pinnedKeys,proto3" json:"pinned_keys,omitempty"`
+	PinnedBytes   int64                  `protobuf:"varint,5,opt,name=pinned_bytes,json=pinnedBytes,proto3" json:"pinned_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeRounds) Reset() {
+	*x = TreeRounds{}
+	mi := &file_treestate_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeRounds) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeRounds) ProtoMessage() {}
+
+func (x *TreeRounds) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeRounds.ProtoReflect.Descriptor instead.
+func (*TreeRounds) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *TreeRounds) GetCut() uint64 {
+	if x != nil {
+		return x.Cut
+	}
+	return 0
+}
+
+func (x *TreeRounds) GetNext() uint64 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
+func (x *TreeRounds) GetNextSinceNs() int64 {
+	if x != nil {
+		return x.NextSinceNs
+	}
+	return 0
+}
+
+func (x *TreeRounds) GetPinnedKeys() int64 {
+	if x != nil {
+		return x.PinnedKeys
+	}
+	return 0
+}
+
+func (x *TreeRounds) GetPinnedBytes() int64 {
+	if x != nil {
+		return x.PinnedBytes
+	}
+	return 0
+}
+
 // StoredObject is one version of a file or directory in an under-store.
 type StoredObject struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2920,7 +3014,7 @@ type StoredObject struct {
 
 func (x *StoredObject) Reset() {
 	*x = StoredObject{}
-	mi := &file_treestate_proto_msgTypes[27]
+	mi := &file_treestate_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2932,7 +3026,7 @@ func (x *StoredObject) String() string {
 func (*StoredObject) ProtoMessage() {}
 
 func (x *StoredObject) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[27]
+	mi := &file_treestate_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2945,7 +3039,7 @@ func (x *StoredObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredObject.ProtoReflect.Descriptor instead.
 func (*StoredObject) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{27}
+	return file_treestate_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StoredObject) GetPath() []byte {
@@ -3001,7 +3095,7 @@ type TreeBelow struct {
 
 func (x *TreeBelow) Reset() {
 	*x = TreeBelow{}
-	mi := &file_treestate_proto_msgTypes[28]
+	mi := &file_treestate_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3013,7 +3107,7 @@ func (x *TreeBelow) String() string {
 func (*TreeBelow) ProtoMessage() {}
 
 func (x *TreeBelow) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[28]
+	mi := &file_treestate_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3026,7 +3120,7 @@ func (x *TreeBelow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBelow.ProtoReflect.Descriptor instead.
 func (*TreeBelow) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{28}
+	return file_treestate_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TreeBelow) GetSeen() uint64 {
@@ -3057,7 +3151,7 @@ type TreeAdopt struct {
 
 func (x *TreeAdopt) Reset() {
 	*x = TreeAdopt{}
-	mi := &file_treestate_proto_msgTypes[29]
+	mi := &file_treestate_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3069,7 +3163,7 @@ func (x *TreeAdopt) String() string {
 func (*TreeAdopt) ProtoMessage() {}
 
 func (x *TreeAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[29]
+	mi := &file_treestate_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3082,7 +3176,7 @@ func (x *TreeAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeAdopt.ProtoReflect.Descriptor instead.
 func (*TreeAdopt) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{29}
+	return file_treestate_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TreeAdopt) GetObject() *StoredObject {
@@ -3124,32 +3218,36 @@ func (x *TreeAdopt) GetImplied() bool {
 type TreeKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The recorded version. That of a directory is "/" if it may exist.
-	Tag           []byte       `protobuf:"bytes,1,opt,name=tag,proto3" json:"tag,omitempty"`
-	Size          int64        `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
-	Stored        *TreeState   `protobuf:"bytes,3,opt,name=stored,proto3" json:"stored,omitempty"`   // what it was made of; none if that is not known
-	Pending       *TreeBacklog `protobuf:"bytes,4,opt,name=pending,proto3" json:"pending,omitempty"` // none if the under-store has the key's present state
-	Next          *TreeBacklog `protobuf:"bytes,5,opt,name=next,proto3" json:"next,omitempty"`       // what has changed since the attempt began
-	Last          uint64       `protobuf:"varint,6,opt,name=last,proto3" json:"last,omitempty"`      // the number of the last change
-	ChangedNs     int64        `protobuf:"fixed64,7,opt,name=changed_ns,json=changedNs,proto3" json:"changed_ns,omitempty"`
-	Bytes         int64        `protobuf:"varint,8,opt,name=bytes,proto3" json:"bytes,omitempty"`                                     // that are pending
-	Queue         uint32       `protobuf:"varint,9,opt,name=queue,proto3" json:"queue,omitempty"`                                     // see FORMAT.md
-	Attempt       uint64       `protobuf:"varint,10,opt,name=attempt,proto3" json:"attempt,omitempty"`                                // that is under way
-	AttemptNs     int64        `protobuf:"fixed64,11,opt,name=attempt_ns,json=attemptNs,proto3" json:"attempt_ns,omitempty"`          // when the last one began
-	Unanswered    []uint64     `protobuf:"varint,12,rep,packed,name=unanswered,proto3" json:"unanswered,omitempty"`                   // attempts that may yet take effect
-	UnansweredNs  int64        `protobuf:"fixed64,13,opt,name=unanswered_ns,json=unansweredNs,proto3" json:"unanswered_ns,omitempty"` // when the last of them was given up
-	Refusal       []byte       `protobuf:"bytes,14,opt,name=refusal,proto3" json:"refusal,omitempty"`
-	Settled       uint64       `protobuf:"varint,15,opt,name=settled,proto3" json:"settled,omitempty"` // the number at which the under-store last took over from the tree
-	SettledNs     int64        `protobuf:"fixed64,16,opt,name=settled_ns,json=settledNs,proto3" json:"settled_ns,omitempty"`
-	DueNs         int64        `protobuf:"fixed64,17,opt,name=due_ns,json=dueNs,proto3" json:"due_ns,omitempty"` // when the record of a key that is not pending is looked at again; 0: never
-	Evicted       bool         `protobuf:"varint,18,opt,name=evicted,proto3" json:"evicted,omitempty"`           // its inode has left the tree, and the under-store shows what it has
-	Links         [][]byte     `protobuf:"bytes,19,rep,name=links,proto3" json:"links,omitempty"`                // the versions of the symbolic links that attempts may have made, which bear no ID
+	Tag          []byte       `protobuf:"bytes,1,opt,name=tag,proto3" json:"tag,omitempty"`
+	Size         int64        `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
+	Stored       *TreeState   `protobuf:"bytes,3,opt,name=stored,proto3" json:"stored,omitempty"`   // what it was made of; none if that is not known
+	Pending      *TreeBacklog `protobuf:"bytes,4,opt,name=pending,proto3" json:"pending,omitempty"` // none if the under-store has the key's present state
+	Next         *TreeBacklog `protobuf:"bytes,5,opt,name=next,proto3" json:"next,omitempty"`       // what has changed since the attempt began
+	Last         uint64       `protobuf:"varint,6,opt,name=last,proto3" json:"last,omitempty"`      // the number of the last change
+	ChangedNs    int64        `protobuf:"fixed64,7,opt,name=changed_ns,json=changedNs,proto3" json:"changed_ns,omitempty"`
+	Bytes        int64        `protobuf:"varint,8,opt,name=bytes,proto3" json:"bytes,omitempty"`                                     // that are pending
+	Queue        uint32       `protobuf:"varint,9,opt,name=queue,proto3" json:"queue,omitempty"`                                     // see FORMAT.md
+	Attempt      uint64       `protobuf:"varint,10,opt,name=attempt,proto3" json:"attempt,omitempty"`                                // that is under way
+	AttemptNs    int64        `protobuf:"fixed64,11,opt,name=attempt_ns,json=attemptNs,proto3" json:"attempt_ns,omitempty"`          // when the last one began
+	Unanswered   []uint64     `protobuf:"varint,12,rep,packed,name=unanswered,proto3" json:"unanswered,omitempty"`                   // attempts that may yet take effect
+	UnansweredNs int64        `protobuf:"fixed64,13,opt,name=unanswered_ns,json=unansweredNs,proto3" json:"unanswered_ns,omitempty"` // when the last of them was given up
+	Refusal      []byte       `protobuf:"bytes,14,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Settled      uint64       `protobuf:"varint,15,opt,name=settled,proto3" json:"settled,omitempty"` // the number at which the under-store last took over from the tree
+	SettledNs    int64        `protobuf:"fixed64,16,opt,name=settled_ns,json=settledNs,proto3" json:"settled_ns,omitempty"`
+	DueNs        int64        `protobuf:"fixed64,17,opt,name=due_ns,json=dueNs,proto3" json:"due_ns,omitempty"` // when the record of a key that is not pending is looked at again; 0: never
+	Evicted      bool         `protobuf:"varint,18,opt,name=evicted,proto3" json:"evicted,omitempty"`           // its inode has left the tree, and the under-store shows what it has
+	Links        [][]byte     `protobuf:"bytes,19,rep,name=links,proto3" json:"links,omitempty"`                // the versions of the symbolic links that attempts may have made, which bear no ID
+	// With rounds:
+	Writer        uint64      `protobuf:"fixed64,20,opt,name=writer,proto3" json:"writer,omitempty"` // TreeOp.writer of the last change
+	Lane          uint64      `protobuf:"fixed64,21,opt,name=lane,proto3" json:"lane,omitempty"`     // the writer under which the table of lanes has the key; else 0
+	Pinned        *TreePinned `protobuf:"bytes,22,opt,name=pinned,proto3" json:"pinned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TreeKey) Reset() {
 	*x = TreeKey{}
-	mi := &file_treestate_proto_msgTypes[30]
+	mi := &file_treestate_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3259,7 @@ func (x *TreeKey) String() string {
 func (*TreeKey) ProtoMessage() {}
 
 func (x *TreeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[30]
+	mi := &file_treestate_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3272,7 @@ func (x *TreeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKey.ProtoReflect.Descriptor instead.
 func (*TreeKey) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{30}
+	return file_treestate_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TreeKey) GetTag() []byte {
@@ -3310,6 +3408,120 @@ func (x *TreeKey) GetLinks() [][]byte {
 	return nil
 }
 
+func (x *TreeKey) GetWriter() uint64 {
+	if x != nil {
+		return x.Writer
+	}
+	return 0
+}
+
+func (x *TreeKey) GetLane() uint64 {
+	if x != nil {
+		return x.Lane
+	}
+	return 0
+}
+
+func (x *TreeKey) GetPinned() *TreePinned {
+	if x != nil {
+		return x.Pinned
+	}
+	return nil
+}
+
+// TreePinned is the state that a key had in its round, and has not any more. It is uploaded first.
+type TreePinned struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Inode         *TreeInode             `protobuf:"bytes,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Xattrs        []*Xattr               `protobuf:"bytes,3,rep,name=xattrs,proto3" json:"xattrs,omitempty"`
+	State         *TreeState             `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
+	Last          uint64                 `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"` // as in TreeKey
+	Writer        uint64                 `protobuf:"fixed64,6,opt,name=writer,proto3" json:"writer,omitempty"`
+	Next          *TreeBacklog           `protobuf:"bytes,7,opt,name=next,proto3" json:"next,omitempty"` // what has changed since
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreePinned) Reset() {
+	*x = TreePinned{}
+	mi := &file_treestate_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreePinned) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreePinned) ProtoMessage() {}
+
+func (x *TreePinned) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreePinned.ProtoReflect.Descriptor instead.
+func (*TreePinned) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *TreePinned) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *TreePinned) GetInode() *TreeInode {
+	if x != nil {
+		return x.Inode
+	}
+	return nil
+}
+
+func (x *TreePinned) GetXattrs() []*Xattr {
+	if x != nil {
+		return x.Xattrs
+	}
+	return nil
+}
+
+func (x *TreePinned) GetState() *TreeState {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *TreePinned) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *TreePinned) GetWriter() uint64 {
+	if x != nil {
+		return x.Writer
+	}
+	return 0
+}
+
+func (x *TreePinned) GetNext() *TreeBacklog {
+	if x != nil {
+		return x.Next
+	}
+	return nil
+}
+
 // TreeState tells apart the states of an inode that need different objects.
 type TreeState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3322,7 +3534,7 @@ type TreeState struct {
 
 func (x *TreeState) Reset() {
 	*x = TreeState{}
-	mi := &file_treestate_proto_msgTypes[31]
+	mi := &file_treestate_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3334,7 +3546,7 @@ func (x *TreeState) String() string {
 func (*TreeState) ProtoMessage() {}
 
 func (x *TreeState) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[31]
+	mi := &file_treestate_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3347,7 +3559,7 @@ func (x *TreeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeState.ProtoReflect.Descriptor instead.
 func (*TreeState) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{31}
+	return file_treestate_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TreeState) GetContent() uint64 {
@@ -3376,14 +3588,15 @@ type TreeBacklog struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Order         uint64                 `protobuf:"varint,1,opt,name=order,proto3" json:"order,omitempty"`
 	SinceNs       int64                  `protobuf:"fixed64,2,opt,name=since_ns,json=sinceNs,proto3" json:"since_ns,omitempty"`
-	Closed        bool                   `protobuf:"varint,3,opt,name=closed,proto3" json:"closed,omitempty"` // not all were made by a writer that is still at work
+	Closed        bool                   `protobuf:"varint,3,opt,name=closed,proto3" json:"closed,omitempty"`                           // not all were made by a writer that is still at work
+	FirstWrite    uint64                 `protobuf:"varint,4,opt,name=first_write,json=firstWrite,proto3" json:"first_write,omitempty"` // with rounds: the number of the oldest one that is no removal
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TreeBacklog) Reset() {
 	*x = TreeBacklog{}
-	mi := &file_treestate_proto_msgTypes[32]
+	mi := &file_treestate_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3395,7 +3608,7 @@ func (x *TreeBacklog) String() string {
 func (*TreeBacklog) ProtoMessage() {}
 
 func (x *TreeBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[32]
+	mi := &file_treestate_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3408,7 +3621,7 @@ func (x *TreeBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBacklog.ProtoReflect.Descriptor instead.
 func (*TreeBacklog) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{32}
+	return file_treestate_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TreeBacklog) GetOrder() uint64 {
@@ -3432,18 +3645,26 @@ func (x *TreeBacklog) GetClosed() bool {
 	return false
 }
 
+func (x *TreeBacklog) GetFirstWrite() uint64 {
+	if x != nil {
+		return x.FirstWrite
+	}
+	return 0
+}
+
 // TreeKeySteps are steps of the uploader. One that does not apply any more is skipped.
 type TreeKeySteps struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Steps         []*TreeKeyStep         `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
-	Resume        bool                   `protobuf:"varint,2,opt,name=resume,proto3" json:"resume,omitempty"` // ends TreeVolume.suspended
+	Resume        bool                   `protobuf:"varint,2,opt,name=resume,proto3" json:"resume,omitempty"`                        // ends TreeVolume.suspended
+	NextRound     bool                   `protobuf:"varint,3,opt,name=next_round,json=nextRound,proto3" json:"next_round,omitempty"` // ends the current round, and begins another one unless too many keys were pinned
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TreeKeySteps) Reset() {
 	*x = TreeKeySteps{}
-	mi := &file_treestate_proto_msgTypes[33]
+	mi := &file_treestate_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3455,7 +3676,7 @@ func (x *TreeKeySteps) String() string {
 func (*TreeKeySteps) ProtoMessage() {}
 
 func (x *TreeKeySteps) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[33]
+	mi := &file_treestate_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3468,7 +3689,7 @@ func (x *TreeKeySteps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKeySteps.ProtoReflect.Descriptor instead.
 func (*TreeKeySteps) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{33}
+	return file_treestate_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TreeKeySteps) GetSteps() []*TreeKeyStep {
@@ -3481,6 +3702,13 @@ func (x *TreeKeySteps) GetSteps() []*TreeKeyStep {
 func (x *TreeKeySteps) GetResume() bool {
 	if x != nil {
 		return x.Resume
+	}
+	return false
+}
+
+func (x *TreeKeySteps) GetNextRound() bool {
+	if x != nil {
+		return x.NextRound
 	}
 	return false
 }
@@ -3503,7 +3731,7 @@ type TreeKeyStep struct {
 
 func (x *TreeKeyStep) Reset() {
 	*x = TreeKeyStep{}
-	mi := &file_treestate_proto_msgTypes[34]
+	mi := &file_treestate_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3515,7 +3743,7 @@ func (x *TreeKeyStep) String() string {
 func (*TreeKeyStep) ProtoMessage() {}
 
 func (x *TreeKeyStep) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[34]
+	mi := &file_treestate_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3528,7 +3756,7 @@ func (x *TreeKeyStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKeyStep.ProtoReflect.Descriptor instead.
 func (*TreeKeyStep) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{34}
+	return file_treestate_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TreeKeyStep) GetKind() TreeKeyStep_Kind {
@@ -3616,7 +3844,7 @@ type TreeSegment struct {
 
 func (x *TreeSegment) Reset() {
 	*x = TreeSegment{}
-	mi := &file_treestate_proto_msgTypes[35]
+	mi := &file_treestate_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3628,7 +3856,7 @@ func (x *TreeSegment) String() string {
 func (*TreeSegment) ProtoMessage() {}
 
 func (x *TreeSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[35]
+	mi := &file_treestate_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3641,7 +3869,7 @@ func (x *TreeSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSegment.ProtoReflect.Descriptor instead.
 func (*TreeSegment) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{35}
+	return file_treestate_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TreeSegment) GetVolume() uint64 {
@@ -3749,7 +3977,7 @@ type TreeReplica struct {
 
 func (x *TreeReplica) Reset() {
 	*x = TreeReplica{}
-	mi := &file_treestate_proto_msgTypes[36]
+	mi := &file_treestate_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3761,7 +3989,7 @@ func (x *TreeReplica) String() string {
 func (*TreeReplica) ProtoMessage() {}
 
 func (x *TreeReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[36]
+	mi := &file_treestate_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3774,7 +4002,7 @@ func (x *TreeReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeReplica.ProtoReflect.Descriptor instead.
 func (*TreeReplica) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{36}
+	return file_treestate_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TreeReplica) GetWorker() string {
@@ -3826,7 +4054,7 @@ type TreeSession struct {
 
 func (x *TreeSession) Reset() {
 	*x = TreeSession{}
-	mi := &file_treestate_proto_msgTypes[37]
+	mi := &file_treestate_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3838,7 +4066,7 @@ func (x *TreeSession) String() string {
 func (*TreeSession) ProtoMessage() {}
 
 func (x *TreeSession) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[37]
+	mi := &file_treestate_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3851,7 +4079,7 @@ func (x *TreeSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSession.ProtoReflect.Descriptor instead.
 func (*TreeSession) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{37}
+	return file_treestate_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *TreeSession) GetOwner() string {
@@ -3919,7 +4147,7 @@ type TreeSnapshot struct {
 
 func (x *TreeSnapshot) Reset() {
 	*x = TreeSnapshot{}
-	mi := &file_treestate_proto_msgTypes[38]
+	mi := &file_treestate_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3931,7 +4159,7 @@ func (x *TreeSnapshot) String() string {
 func (*TreeSnapshot) ProtoMessage() {}
 
 func (x *TreeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[38]
+	mi := &file_treestate_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3944,7 +4172,7 @@ func (x *TreeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSnapshot.ProtoReflect.Descriptor instead.
 func (*TreeSnapshot) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{38}
+	return file_treestate_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TreeSnapshot) GetVolume() uint64 {
@@ -4107,7 +4335,7 @@ type SnapshotTotals struct {
 
 func (x *SnapshotTotals) Reset() {
 	*x = SnapshotTotals{}
-	mi := &file_treestate_proto_msgTypes[39]
+	mi := &file_treestate_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4119,7 +4347,7 @@ func (x *SnapshotTotals) String() string {
 func (*SnapshotTotals) ProtoMessage() {}
 
 func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[39]
+	mi := &file_treestate_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4132,7 +4360,7 @@ func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTotals.ProtoReflect.Descriptor instead.
 func (*SnapshotTotals) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{39}
+	return file_treestate_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SnapshotTotals) GetFiles() int64 {
@@ -4182,7 +4410,7 @@ type TreeSchedule struct {
 
 func (x *TreeSchedule) Reset() {
 	*x = TreeSchedule{}
-	mi := &file_treestate_proto_msgTypes[40]
+	mi := &file_treestate_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4194,7 +4422,7 @@ func (x *TreeSchedule) String() string {
 func (*TreeSchedule) ProtoMessage() {}
 
 func (x *TreeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[40]
+	mi := &file_treestate_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4207,7 +4435,7 @@ func (x *TreeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSchedule.ProtoReflect.Descriptor instead.
 func (*TreeSchedule) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{40}
+	return file_treestate_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TreeSchedule) GetVolume() uint64 {
@@ -4307,7 +4535,7 @@ type TreeSnapshotStep struct {
 
 func (x *TreeSnapshotStep) Reset() {
 	*x = TreeSnapshotStep{}
-	mi := &file_treestate_proto_msgTypes[41]
+	mi := &file_treestate_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4319,7 +4547,7 @@ func (x *TreeSnapshotStep) String() string {
 func (*TreeSnapshotStep) ProtoMessage() {}
 
 func (x *TreeSnapshotStep) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[41]
+	mi := &file_treestate_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4332,7 +4560,7 @@ func (x *TreeSnapshotStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSnapshotStep.ProtoReflect.Descriptor instead.
 func (*TreeSnapshotStep) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{41}
+	return file_treestate_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *TreeSnapshotStep) GetId() uint64 {
@@ -4557,7 +4785,7 @@ type TreeNodes struct {
 
 func (x *TreeNodes) Reset() {
 	*x = TreeNodes{}
-	mi := &file_treestate_proto_msgTypes[42]
+	mi := &file_treestate_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4569,7 +4797,7 @@ func (x *TreeNodes) String() string {
 func (*TreeNodes) ProtoMessage() {}
 
 func (x *TreeNodes) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[42]
+	mi := &file_treestate_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4582,7 +4810,7 @@ func (x *TreeNodes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeNodes.ProtoReflect.Descriptor instead.
 func (*TreeNodes) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{42}
+	return file_treestate_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *TreeNodes) GetNodes() []*TreeNode {
@@ -4607,7 +4835,7 @@ type TreeNode struct {
 
 func (x *TreeNode) Reset() {
 	*x = TreeNode{}
-	mi := &file_treestate_proto_msgTypes[43]
+	mi := &file_treestate_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4619,7 +4847,7 @@ func (x *TreeNode) String() string {
 func (*TreeNode) ProtoMessage() {}
 
 func (x *TreeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[43]
+	mi := &file_treestate_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4632,7 +4860,7 @@ func (x *TreeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeNode.ProtoReflect.Descriptor instead.
 func (*TreeNode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{43}
+	return file_treestate_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TreeNode) GetIndex() uint64 {
@@ -4681,7 +4909,7 @@ var File_treestate_proto protoreflect.FileDescriptor
 
 const file_treestate_proto_rawDesc = "" +
 	"\n" +
-	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xd1\t\n" +
+	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xe9\t\n" +
 	"\x06TreeOp\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12(\n" +
 	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v1.StampR\x05stamp\x12\x14\n" +
@@ -4691,7 +4919,8 @@ const file_treestate_proto_rawDesc = "" +
 	"quotaBytes\x12!\n" +
 	"\fquota_inodes\x18\x05 \x01(\x03R\vquotaInodes\x12\x18\n" +
 	"\arequest\x18\x06 \x01(\fR\arequest\x12,\n" +
-	"\x05below\x18\b \x01(\v2\x16.millrace.v1.TreeBelowR\x05below\x12\x1e\n" +
+	"\x05below\x18\b \x01(\v2\x16.millrace.v1.TreeBelowR\x05below\x12\x16\n" +
+	"\x06writer\x18\x1c \x01(\x06R\x06writer\x12\x1e\n" +
 	"\n" +
 	"subscriber\x18\t \x01(\tR\n" +
 	"subscriber\x12+\n" +
@@ -4927,7 +5156,7 @@ const file_treestate_proto_rawDesc = "" +
 	" \x01(\v2\x19.millrace.v1.StoredObjectR\x06origin\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xfe\x02\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xaf\x03\n" +
 	"\n" +
 	"TreeVolume\x12\x12\n" +
 	"\x04root\x18\x01 \x01(\x04R\x04root\x12\x14\n" +
@@ -4944,7 +5173,16 @@ const file_treestate_proto_rawDesc = "" +
 	" \x01(\x04R\tforgotten\x12\x18\n" +
 	"\aunbound\x18\v \x01(\bR\aunbound\x12\x1c\n" +
 	"\tsuspended\x18\f \x01(\bR\tsuspended\x12\x16\n" +
-	"\x06frozen\x18\r \x01(\x04R\x06frozen\"\x93\x01\n" +
+	"\x06frozen\x18\r \x01(\x04R\x06frozen\x12/\n" +
+	"\x06rounds\x18\x0e \x01(\v2\x17.millrace.v1.TreeRoundsR\x06rounds\"\x9a\x01\n" +
+	"\n" +
+	"TreeRounds\x12\x10\n" +
+	"\x03cut\x18\x01 \x01(\x04R\x03cut\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\x04R\x04next\x12\"\n" +
+	"\rnext_since_ns\x18\x03 \x01(\x10R\vnextSinceNs\x12\x1f\n" +
+	"\vpinned_keys\x18\x04 \x01(\x03R\n" +
+	"pinnedKeys\x12!\n" +
+	"\fpinned_bytes\x18\x05 \x01(\x03R\vpinnedBytes\"\x93\x01\n" +
 	"\fStoredObject\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x12\n" +
@@ -4961,7 +5199,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12+\n" +
 	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x16\n" +
 	"\x06target\x18\x04 \x01(\fR\x06target\x12\x18\n" +
-	"\aimplied\x18\x05 \x01(\bR\aimplied\"\xb8\x04\n" +
+	"\aimplied\x18\x05 \x01(\bR\aimplied\"\x95\x05\n" +
 	"\aTreeKey\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\fR\x03tag\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12.\n" +
@@ -4987,18 +5225,34 @@ const file_treestate_proto_rawDesc = "" +
 	"settled_ns\x18\x10 \x01(\x10R\tsettledNs\x12\x15\n" +
 	"\x06due_ns\x18\x11 \x01(\x10R\x05dueNs\x12\x18\n" +
 	"\aevicted\x18\x12 \x01(\bR\aevicted\x12\x14\n" +
-	"\x05links\x18\x13 \x03(\fR\x05links\"U\n" +
+	"\x05links\x18\x13 \x03(\fR\x05links\x12\x16\n" +
+	"\x06writer\x18\x14 \x01(\x06R\x06writer\x12\x12\n" +
+	"\x04lane\x18\x15 \x01(\x06R\x04lane\x12/\n" +
+	"\x06pinned\x18\x16 \x01(\v2\x17.millrace.v1.TreePinnedR\x06pinned\"\xfe\x01\n" +
+	"\n" +
+	"TreePinned\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12,\n" +
+	"\x05inode\x18\x02 \x01(\v2\x16.millrace.v1.TreeInodeR\x05inode\x12*\n" +
+	"\x06xattrs\x18\x03 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\x12,\n" +
+	"\x05state\x18\x04 \x01(\v2\x16.millrace.v1.TreeStateR\x05state\x12\x12\n" +
+	"\x04last\x18\x05 \x01(\x04R\x04last\x12\x16\n" +
+	"\x06writer\x18\x06 \x01(\x06R\x06writer\x12,\n" +
+	"\x04next\x18\a \x01(\v2\x18.millrace.v1.TreeBacklogR\x04next\"U\n" +
 	"\tTreeState\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\x04R\acontent\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
-	"\x05attrs\x18\x03 \x01(\x06R\x05attrs\"V\n" +
+	"\x05attrs\x18\x03 \x01(\x06R\x05attrs\"w\n" +
 	"\vTreeBacklog\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x10R\asinceNs\x12\x16\n" +
-	"\x06closed\x18\x03 \x01(\bR\x06closed\"V\n" +
+	"\x06closed\x18\x03 \x01(\bR\x06closed\x12\x1f\n" +
+	"\vfirst_write\x18\x04 \x01(\x04R\n" +
+	"firstWrite\"u\n" +
 	"\fTreeKeySteps\x12.\n" +
 	"\x05steps\x18\x01 \x03(\v2\x18.millrace.v1.TreeKeyStepR\x05steps\x12\x16\n" +
-	"\x06resume\x18\x02 \x01(\bR\x06resume\"\x94\x04\n" +
+	"\x06resume\x18\x02 \x01(\bR\x06resume\x12\x1d\n" +
+	"\n" +
+	"next_round\x18\x03 \x01(\bR\tnextRound\"\x94\x04\n" +
 	"\vTreeKeyStep\x121\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1d.millrace.v1.TreeKeyStep.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
@@ -5145,7 +5399,7 @@ func file_treestate_proto_rawDescGZIP() []byte {
 }
 
 var file_treestate_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_treestate_proto_goTypes = []any{
 	(SnapshotMethod)(0),      // 0: millrace.v1.SnapshotMethod
 	(TreeKeyStep_Kind)(0),    // 1: millrace.v1.TreeKeyStep.Kind
@@ -5176,39 +5430,41 @@ var file_treestate_proto_goTypes = []any{
 	(*TreeInode)(nil),        // 26: millrace.v1.TreeInode
 	(*TreeContent)(nil),      // 27: millrace.v1.TreeContent
 	(*TreeVolume)(nil),       // 28: millrace.v1.TreeVolume
-	(*StoredObject)(nil),     // 29: millrace.v1.StoredObject
-	(*TreeBelow)(nil),        // 30: millrace.v1.TreeBelow
-	(*TreeAdopt)(nil),        // 31: millrace.v1.TreeAdopt
-	(*TreeKey)(nil),          // 32: millrace.v1.TreeKey
-	(*TreeState)(nil),        // 33: millrace.v1.TreeState
-	(*TreeBacklog)(nil),      // 34: millrace.v1.TreeBacklog
-	(*TreeKeySteps)(nil),     // 35: millrace.v1.TreeKeySteps
-	(*TreeKeyStep)(nil),      // 36: millrace.v1.TreeKeyStep
-	(*TreeSegment)(nil),      // 37: millrace.v1.TreeSegment
-	(*TreeReplica)(nil),      // 38: millrace.v1.TreeReplica
-	(*TreeSession)(nil),      // 39: millrace.v1.TreeSession
-	(*TreeSnapshot)(nil),     // 40: millrace.v1.TreeSnapshot
-	(*SnapshotTotals)(nil),   // 41: millrace.v1.SnapshotTotals
-	(*TreeSchedule)(nil),     // 42: millrace.v1.TreeSchedule
-	(*TreeSnapshotStep)(nil), // 43: millrace.v1.TreeSnapshotStep
-	(*TreeNodes)(nil),        // 44: millrace.v1.TreeNodes
-	(*TreeNode)(nil),         // 45: millrace.v1.TreeNode
-	nil,                      // 46: millrace.v1.TreeCommit.HeadersEntry
-	nil,                      // 47: millrace.v1.TreeSynced.LengthsEntry
-	nil,                      // 48: millrace.v1.TreeContent.HeadersEntry
-	(*AttrChange)(nil),       // 49: millrace.v1.AttrChange
-	(*Xattr)(nil),            // 50: millrace.v1.Xattr
+	(*TreeRounds)(nil),       // 29: millrace.v1.TreeRounds
+	(*StoredObject)(nil),     // 30: millrace.v1.StoredObject
+	(*TreeBelow)(nil),        // 31: millrace.v1.TreeBelow
+	(*TreeAdopt)(nil),        // 32: millrace.v1.TreeAdopt
+	(*TreeKey)(nil),          // 33: millrace.v1.TreeKey
+	(*TreePinned)(nil),       // 34: millrace.v1.TreePinned
+	(*TreeState)(nil),        // 35: millrace.v1.TreeState
+	(*TreeBacklog)(nil),      // 36: millrace.v1.TreeBacklog
+	(*TreeKeySteps)(nil),     // 37: millrace.v1.TreeKeySteps
+	(*TreeKeyStep)(nil),      // 38: millrace.v1.TreeKeyStep
+	(*TreeSegment)(nil),      // 39: millrace.v1.TreeSegment
+	(*TreeReplica)(nil),      // 40: millrace.v1.TreeReplica
+	(*TreeSession)(nil),      // 41: millrace.v1.TreeSession
+	(*TreeSnapshot)(nil),     // 42: millrace.v1.TreeSnapshot
+	(*SnapshotTotals)(nil),   // 43: millrace.v1.SnapshotTotals
+	(*TreeSchedule)(nil),     // 44: millrace.v1.TreeSchedule
+	(*TreeSnapshotStep)(nil), // 45: millrace.v1.TreeSnapshotStep
+	(*TreeNodes)(nil),        // 46: millrace.v1.TreeNodes
+	(*TreeNode)(nil),         // 47: millrace.v1.TreeNode
+	nil,                      // 48: millrace.v1.TreeCommit.HeadersEntry
+	nil,                      // 49: millrace.v1.TreeSynced.LengthsEntry
+	nil,                      // 50: millrace.v1.TreeContent.HeadersEntry
+	(*AttrChange)(nil),       // 51: millrace.v1.AttrChange
+	(*Xattr)(nil),            // 52: millrace.v1.Xattr
 }
 var file_treestate_proto_depIdxs = []int32{
 	3,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
-	30, // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
+	31, // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
 	5,  // 2: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
 	6,  // 3: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
 	7,  // 4: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
 	8,  // 5: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
 	9,  // 6: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
 	10, // 7: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
-	39, // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
+	41, // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
 	12, // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
 	21, // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
 	16, // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
@@ -5216,67 +5472,73 @@ var file_treestate_proto_depIdxs = []int32{
 	20, // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
 	22, // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
 	24, // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
-	35, // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
-	43, // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
+	37, // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
+	45, // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
 	17, // 18: millrace.v1.TreeOp.encode:type_name -> millrace.v1.TreeEncode
 	4,  // 19: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
-	49, // 20: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
+	51, // 20: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
 	4,  // 21: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
 	4,  // 22: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
 	4,  // 23: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
 	4,  // 24: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
-	49, // 25: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
+	51, // 25: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
 	4,  // 26: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
 	4,  // 27: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
 	11, // 28: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
-	49, // 29: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
-	46, // 30: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
+	51, // 29: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
+	48, // 30: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
 	14, // 31: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
 	14, // 32: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
 	15, // 33: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
 	13, // 34: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
-	47, // 35: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
+	49, // 35: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
 	11, // 36: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
-	38, // 37: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
-	38, // 38: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
+	40, // 37: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
+	40, // 38: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
 	18, // 39: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
 	23, // 40: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
 	26, // 41: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
 	23, // 42: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
-	48, // 43: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	29, // 44: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
-	31, // 45: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
-	29, // 46: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
-	49, // 47: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
-	33, // 48: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
-	34, // 49: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
-	34, // 50: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
-	36, // 51: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
-	1,  // 52: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
-	33, // 53: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
-	29, // 54: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
-	38, // 55: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
-	18, // 56: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
-	4,  // 57: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
-	0,  // 58: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
-	41, // 59: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
-	0,  // 60: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
-	42, // 61: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
-	40, // 62: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
-	44, // 63: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
-	45, // 64: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
-	41, // 65: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
-	25, // 66: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
-	25, // 67: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
-	45, // 68: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
-	26, // 69: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
-	50, // 70: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
-	29, // 71: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
-	72, // [72:72] is the sub-list for method output_type
-	72, // [72:72] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	50, // 43: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
+	30, // 44: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
+	29, // 45: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
+	32, // 46: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
+	30, // 47: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
+	51, // 48: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
+	35, // 49: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
+	36, // 50: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
+	36, // 51: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
+	34, // 52: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
+	26, // 53: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
+	52, // 54: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
+	35, // 55: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
+	36, // 56: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
+	38, // 57: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
+	1,  // 58: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
+	35, // 59: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
+	30, // 60: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
+	40, // 61: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
+	18, // 62: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
+	4,  // 63: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
+	0,  // 64: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
+	43, // 65: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
+	0,  // 66: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
+	44, // 67: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
+	42, // 68: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
+	46, // 69: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
+	47, // 70: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
+	43, // 71: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
+	25, // 72: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
+	25, // 73: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
+	47, // 74: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
+	26, // 75: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
+	52, // 76: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
+	30, // 77: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
+	78, // [78:78] is the sub-list for method output_type
+	78, // [78:78] is the sub-list for method input_type
+	78, // [78:78] is the sub-list for extension type_name
+	78, // [78:78] is the sub-list for extension extendee
+	0,  // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_treestate_proto_init() }
@@ -5307,7 +5569,7 @@ func file_treestate_proto_init() {
 	}
 	file_treestate_proto_msgTypes[2].OneofWrappers = []any{}
 	file_treestate_proto_msgTypes[8].OneofWrappers = []any{}
-	file_treestate_proto_msgTypes[41].OneofWrappers = []any{
+	file_treestate_proto_msgTypes[43].OneofWrappers = []any{
 		(*TreeSnapshotStep_Submit)(nil),
 		(*TreeSnapshotStep_Begin)(nil),
 		(*TreeSnapshotStep_Seen)(nil),
@@ -5327,7 +5589,7 @@ func file_treestate_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_treestate_proto_rawDesc), len(file_treestate_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   47,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -122,6 +122,7 @@ func (c *change) changeVolume() error {
 		return errUnbound
 	}
 	bytes, count := c.volume.GetBytes(), c.volume.GetInodes()
+	c.startRounds()
 	if err := c.adoptAll(); err != nil {
 		return err
 	}
@@ -150,7 +151,9 @@ func (c *change) applyToVolume() error {
 		return c.stepSnapshot(op.GetSnapshot())
 	case op.GetKeySteps() != nil:
 		c.volume.Suspended = c.volume.GetSuspended() && !op.GetKeySteps().GetResume()
-		c.stepAll(op.GetKeySteps().GetSteps())
+		if c.stepAll(op.GetKeySteps().GetSteps()); op.GetKeySteps().GetNextRound() {
+			c.nextRound()
+		}
 		return nil
 	default:
 		return c.answer(c.commit(op.GetCommit()))

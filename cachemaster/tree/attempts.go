@@ -49,9 +49,14 @@ func (c *change) begin(k *Key, n Inode) uint64 {
 	if k.GetAttempt() != 0 {
 		c.giveUp(k)
 	}
-	k.Attempt, k.AttemptNs, k.Next = c.nextNumber(), c.now, nil
+	if k.Attempt, k.Next = 0, nil; c.isDisplaced(k) {
+		c.abandonRound(k)
+		c.review(k, n)
+		return 0
+	}
+	k.Attempt, k.AttemptNs, k.Next = c.nextNumber(), c.now, k.GetPinned().GetNext()
 	c.saveKey(k, n)
-	if n.Exists() {
+	if k.targetOr(n).Exists() {
 		c.bringAbout(k)
 	}
 	return k.GetAttempt()
@@ -116,7 +121,7 @@ func (c *change) end(k *Key, n Inode, step *api.TreeKeyStep) {
 	if k.GetAttempt() == 0 || k.GetAttempt() != step.GetAttempt() {
 		return
 	}
-	kind, next, changed := step.GetKind(), k.GetNext(), k.GetLast() != step.GetLast()
+	kind, next, changed := step.GetKind(), k.GetNext(), k.TargetLast() != step.GetLast()
 	if kind == api.TreeKeyStep_KIND_UNANSWERED || kind == api.TreeKeyStep_KIND_STALE && step.GetMaker() == k.GetAttempt() {
 		c.giveUp(k)
 	}
@@ -142,7 +147,10 @@ func (c *change) stored(k *Key, n Inode, next *api.TreeBacklog, changed bool) {
 	if n.Exists() {
 		c.pointAt(n, k)
 	}
-	if !changed {
+	if !changed && k.IsPinned() {
+		next = k.GetPinned().GetNext()
+		c.unpin(k)
+	} else if !changed {
 		c.settle(k, n)
 		return
 	}
@@ -175,9 +183,11 @@ func (c *change) takeOwn(k *Key, step *api.TreeKeyStep) bool {
 func (c *change) found(k *Key, n Inode, step *api.TreeKeyStep) {
 	gone := len(step.GetObject().GetTag()) == 0
 	hadBytes := k.GetStored() != nil && k.GetStored().GetVersion() == n.GetVersion()
-	switch {
-	case c.takeOwn(k, step):
+	if c.takeOwn(k, step) {
 		c.saveKey(k, n)
+		return
+	}
+	switch c.abandonRound(k); {
 	case !n.Exists():
 		c.forgetObject(k, n)
 		c.settle(k, n)
@@ -199,6 +209,7 @@ func (c *change) checked(k *Key, n Inode, step *api.TreeKeyStep) {
 	switch {
 	case k.GetAttempt() != 0 || k.GetSettled() > step.GetLast() || c.volume.GetUnbound():
 	case c.takeOwn(k, step):
+		c.pin(k, n)
 		c.touchKey(k, n, &api.TreeBacklog{Closed: true})
 	case k.IsPending() || !n.Exists() || string(step.GetObject().GetTag()) == k.Version():
 	case n.IsDir():

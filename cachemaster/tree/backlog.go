@@ -95,7 +95,7 @@ func (c *change) noteMade(n Inode, at place, op *api.TreeMake) {
 	n.Plain = (n.IsDir() || n.Type() == syscall.S_IFREG) && (op.GetPlain() || proto.Size(op.GetAttr()) == 0)
 	c.saveInode(n)
 	k := c.key(KeyName(at.path, n))
-	for _, b := range []*api.TreeBacklog{k.GetPending(), k.GetNext()} {
+	for _, b := range []*api.TreeBacklog{k.GetPending(), k.GetNext(), k.GetPinned().GetNext()} {
 		if b != nil { // of a delete, which this file's upload replaces
 			b.Closed = false
 		}
@@ -144,8 +144,12 @@ func (c *change) noteChanged(n Inode, how closing) {
 // touchKey enters a change of a key, which has n now. The change counts from now on, unless it
 // says since when.
 func (c *change) touchKey(k *Key, n Inode, change *api.TreeBacklog) {
-	k.Last, k.ChangedNs, k.Refusal, k.Evicted = c.nextNumber(), c.now, nil, false
+	c.guardPointer(k, n)
+	if k.Last, k.ChangedNs, k.Evicted = c.nextNumber(), c.now, false; !k.IsPinned() {
+		k.Refusal = nil
+	}
 	change.Order, change.SinceNs = cmp.Or(change.GetOrder(), k.GetLast()), cmp.Or(change.GetSinceNs(), c.now)
+	c.noteWriter(k, n, change)
 	if k.Pending = joined(k.GetPending(), change); k.GetAttempt() != 0 {
 		k.Next = joined(k.GetNext(), change)
 	}
@@ -156,7 +160,10 @@ func joined(a, b *api.TreeBacklog) *api.TreeBacklog {
 	if a == nil {
 		a = b
 	}
-	return &api.TreeBacklog{Order: min(a.GetOrder(), b.GetOrder()), SinceNs: min(a.GetSinceNs(), b.GetSinceNs()), Closed: a.GetClosed() || b.GetClosed()}
+	return &api.TreeBacklog{
+		Order: min(a.GetOrder(), b.GetOrder()), SinceNs: min(a.GetSinceNs(), b.GetSinceNs()), Closed: a.GetClosed() || b.GetClosed(),
+		FirstWrite: cmp.Or(a.GetFirstWrite(), b.GetFirstWrite()),
+	}
 }
 
 // review saves a pending key that has n. It stops being pending if the under-store has that already.
@@ -164,7 +171,7 @@ func (c *change) review(k *Key, n Inode) {
 	if reader := c.Reader(k); reader.Exists() && reader.ID != n.ID {
 		c.readElsewhere(reader, k)
 	}
-	certain := k.GetAttempt() == 0 && len(k.GetUnanswered()) == 0
+	certain := k.GetAttempt() == 0 && len(k.GetUnanswered()) == 0 && !k.IsPinned()
 	switch {
 	case certain && !n.Exists() && len(k.GetTag()) == 0 && k.GetSettled() == 0 && k.GetAttemptNs() == 0:
 		c.deleteKey(k)

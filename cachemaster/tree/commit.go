@@ -46,6 +46,7 @@ func (c *change) commitTo(n Inode, op *api.TreeCommit) error {
 	if err := c.checkQuorums(op.GetExtents()); err != nil {
 		return err
 	}
+	c.pinAll(n)
 	if err := c.write(n, op); err != nil {
 		return err
 	}
@@ -146,7 +147,7 @@ func (c *change) contentToWrite(n Inode, op *api.TreeCommit) *api.TreeContent {
 	} else {
 		content = need[api.TreeContent](c.Tx, key(contents, old))
 		maps.DeleteFunc(content.GetHeaders(), func(name string, _ []byte) bool { return strings.HasPrefix(name, objmeta.ChecksumPrefix) })
-		if content.GetUsers() == 0 && old > c.volume.GetFrozen() {
+		if content.GetUsers() == 0 && old > c.volume.GetFrozen() && !c.overwritesPinned(n, op) {
 			return content
 		}
 		c.copyContent(n, content, n.GetVersion())

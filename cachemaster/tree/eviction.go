@@ -178,6 +178,10 @@ func (t *Tx) MayDiscard(k *Key) bool {
 func (c *change) discardKey(k *Key, n Inode) {
 	if !c.MayDiscard(k) {
 		return
+	} else if k.IsPinned() { // its present state has not been tried
+		c.abandonRound(k)
+		c.review(k, n)
+		return
 	}
 	if source, _ := c.ObjectOf(n.GetContent()); source != nil && source.Name != k.Name && n.GetLinks() == 1 {
 		defer func() {

@@ -115,6 +115,7 @@ func (c *change) setAttr(op *api.TreeSetAttr) (Inode, error) {
 	}
 	if c.volume.GetWriteBack() && proto.Size(op.GetAttr()) == 0 {
 		if op.GetClosed() {
+			c.pinAll(n)
 			c.noteChanged(n, closed)
 		}
 		return n, nil
@@ -127,6 +128,7 @@ func (c *change) setAttr(op *api.TreeSetAttr) (Inode, error) {
 			return n, errs.Errorf(errs.NotFound, "it has no extended attribute %q", x.GetName())
 		}
 	}
+	c.pinAll(n)
 	n.Plain = n.GetPlain() && !n.isChangedBy(op.GetAttr(), c.now)
 	if err := c.saveWith(n, op.GetAttr()); err != nil {
 		return n, err

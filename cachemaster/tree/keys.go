@@ -20,12 +20,16 @@ const (
 	Uploads
 	// Open are files that their writers have not closed, in the same order.
 	Open
-	// Barriers are deletes and markers, which wait for older uploads, in the order of their last changes.
+	// Barriers are deletes, in the order of their last changes. Without rounds, commit markers are among them.
 	Barriers
 	// Refused are in the order of their names.
 	Refused
 	// Timers are keys that are not pending, in the order in which they are due.
 	Timers
+	// Replacements are new bytes for existing objects, and symbolic links, in the order of their last changes.
+	Replacements
+	// Markers are commit markers and pointers, in the same order.
+	Markers
 )
 
 // Key is the record of a name of an under-store with write-back. That of a directory ends in a
@@ -40,7 +44,7 @@ type Key struct {
 
 // keyIndex is what the other tables have of a key.
 type keyIndex struct {
-	queued               string
+	queued, lane         string
 	keys, bytes, refused int64
 }
 
@@ -83,8 +87,8 @@ func (k *Key) Position() string {
 	switch Queue(k.GetQueue()) {
 	case Uploads, Open:
 		rank = k.GetPending().GetOrder()
-	case Barriers:
-		rank = k.GetLast()
+	case Barriers, Replacements, Markers:
+		rank = k.TargetLast()
 	case Timers:
 		rank = uint64(k.GetDueNs())
 	case Refused, noQueue:
@@ -95,6 +99,9 @@ func (k *Key) Position() string {
 func (k *Key) index() (x keyIndex) {
 	if !k.In(noQueue) {
 		x.queued = key(queues, k.Volume, uint64(k.GetQueue())) + k.Position()
+	}
+	if k.GetLane() != 0 {
+		x.lane = key(lanes, k.Volume, uint64(k.GetQueue()), k.GetLane()) + k.Position()
 	}
 	if k.IsPending() {
 		x.keys, x.bytes = 1, k.GetBytes()
@@ -193,11 +200,13 @@ func (c *change) key(name string) *Key { return c.Key(c.op.GetVolume(), name) }
 
 // saveKey saves the record of a key that has n, and puts it into its queue.
 func (c *change) saveKey(k *Key, n Inode) {
-	k.Queue, k.Bytes = uint32(c.queueFor(k, n)), 0
+	target := k.targetOr(n)
+	k.Queue, k.Bytes = uint32(c.queueFor(k, target)), 0
 	if k.IsPending() {
 		k.Bytes = n.GetSize()
 	}
-	k.noteLink(n)
+	k.noteLink(target)
+	c.noteOrder(k, target)
 	c.save(key(keys, k.Volume)+k.Name, k.TreeKey)
 	c.reindex(k, k.index())
 }
@@ -218,18 +227,20 @@ func (c *change) queueFor(k *Key, n Inode) Queue {
 		return Refused
 	case !n.Exists():
 		return Barriers
-	case !k.GetPending().GetClosed():
+	case !k.GetPending().GetClosed() && !k.IsPinned():
 		return Open
-	case c.isMarker(k.Name):
+	case c.volume.GetRounds() != nil:
+		return c.queueInRound(k, n)
+	case isMarker(c.volume, k.Name):
 		return Barriers
 	default:
 		return Uploads
 	}
 }
 
-func (c *change) isMarker(name string) bool {
+func isMarker(v *api.TreeVolume, name string) bool {
 	_, base := ufs.Split(name)
-	return base != "" && slices.ContainsFunc(c.volume.GetMarkers(), func(pattern []byte) bool {
+	return base != "" && slices.ContainsFunc(v.GetMarkers(), func(pattern []byte) bool {
 		matches, _ := path.Match(string(pattern), base) // it was checked when it was set
 		return matches
 	})
@@ -237,12 +248,8 @@ func (c *change) isMarker(name string) bool {
 
 func (c *change) reindex(k *Key, now keyIndex) {
 	was := k.saved
-	if was.queued != now.queued && was.queued != "" {
-		c.delete(was.queued)
-	}
-	if was.queued != now.queued && now.queued != "" {
-		c.put(now.queued, nil)
-	}
+	c.moveRow(was.queued, now.queued)
+	c.moveRow(was.lane, now.lane)
 	if now.keys > was.keys {
 		c.put(key(pendingKeys, k.Volume)+k.Name, nil)
 	} else if now.keys < was.keys {
@@ -252,4 +259,14 @@ func (c *change) reindex(k *Key, now keyIndex) {
 	c.volume.PendingBytes += now.bytes - was.bytes
 	c.volume.RefusedKeys += now.refused - was.refused
 	k.saved = now
+}
+
+// moveRow gives a row of an index another key. An empty key stands for no row.
+func (t *Tx) moveRow(from, to string) {
+	if from != to && from != "" {
+		t.delete(from)
+	}
+	if from != to && to != "" {
+		t.put(to, nil)
+	}
 }

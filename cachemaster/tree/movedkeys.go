@@ -47,6 +47,7 @@ func (c *change) keysBelow(from place, to string) ([]movedKey, error) {
 			return nil, errKeyTooLong
 		}
 		k := c.key(m.from)
+		c.pin(k, m.n)
 		moved[i].backlog = &api.TreeBacklog{Order: k.GetPending().GetOrder(), SinceNs: k.GetPending().GetSinceNs(), Closed: !k.isOpen()}
 		for name, n := range c.Children(m.n.ID, "") {
 			if moved = append(moved, movedKey{n: n, from: m.from + name, to: m.to + name}); len(moved) > MaxMoved {
@@ -72,7 +73,7 @@ func (c *change) noteMoved(moved []movedKey, from place) {
 	}
 	defer c.noteLeft(from)
 	rank := func(m movedKey) uint64 {
-		if c.isMarker(m.to) {
+		if isMarker(c.volume, m.to) {
 			return m.n.GetVersion()
 		}
 		return 0
@@ -116,6 +117,8 @@ func (t *Tx) CheckCarry(op *api.TreeOp, from, to string) error {
 func (c *change) carryKeys(from, to string) {
 	for _, old := range slices.Collect(c.Keys(c.op.GetVolume(), from, "")) {
 		k := c.key(to + old.Name[len(from):])
+		c.abandonRound(old)
+		c.abandonRound(k)
 		k.TreeKey = proto.CloneOf(old.TreeKey)
 		k.Attempt, k.Next, k.Unanswered, k.Settled = 0, nil, nil, c.nextNumber() // no request is under way for this name
 		c.saveKey(k, c.InodeOf(k))

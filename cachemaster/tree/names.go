@@ -214,6 +214,7 @@ func (c *change) unlink(op *api.TreeUnlink) (Inode, error) {
 	case !at.there.IsDir() && op.GetDir():
 		return Inode{}, errs.NotDir
 	default:
+		c.pinAt(at.path, at.there)
 		if err := c.remove(at); err != nil {
 			return Inode{}, err
 		}
@@ -242,6 +243,7 @@ func (c *change) rename(op *api.TreeRename) (Inode, error) {
 	case op.GetExchange():
 		c.detach(to)
 	case to.there.Exists():
+		c.pinAt(to.path, to.there)
 		if err := c.remove(to); err != nil {
 			return Inode{}, err
 		}

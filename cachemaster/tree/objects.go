@@ -108,14 +108,15 @@ func (c *change) forgetObject(k *Key, n Inode) {
 
 // releaseSegments frees the extents of a file that the object of k has too.
 func (c *change) releaseSegments(n Inode, k *Key) {
-	if !c.pointAt(n, k) {
+	if c.isPinned(k.Volume, n.GetContent()) || !c.pointAt(n, k) {
 		return
 	}
 	content := c.contentOf(n)
 	content.Released = true
 	c.save(key(contents, n.GetContent()), content)
-	c.punch(n.GetContent(), block.Extent{Length: block.MaxWritten})
-	c.volume.Bytes += n.GetSize() - n.GetBytes()
+	_, freed := c.punch(n.GetContent(), block.Extent{Length: block.MaxWritten})
+	c.leaveFamily(n.GetContent())
+	c.volume.Bytes += n.GetSize() - freed
 	n.Bytes = n.GetSize()
 	c.saveInode(n)
 }

@@ -46,10 +46,10 @@ func (c *change) purge(op *api.TreePurge) {
 	c.release(op.GetBackupsBeforeNs())
 	budget, last := purgeBudget, c.LastPurgeable()
 	for _, removal := range op.GetRemovals() {
-		if removal > last {
+		id := number(c.get(key(removals, removal)))
+		if removal > last || c.PinsRemoval(id) {
 			continue
 		}
-		id := number(c.get(key(removals, removal)))
 		if n, _ := c.Inode(id); n.GetLinks() > 0 { // a commit has brought it back; see saveDropped
 			id = 0
 		} else if n.Exists() {

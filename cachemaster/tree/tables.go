@@ -41,6 +41,8 @@ const (
 	queues      = 'Q'
 	pendingKeys = 'P'
 	conflicts   = 'C'
+	lanes       = 'L'
+	pins        = 'Z'
 
 	// Of snapshots.
 	snapshots = 'S'

@@ -15,6 +15,16 @@ func (v *verifier) keys() {
 			v.problem(Inode{}, "a queue has the key %q at another place than its record says", name)
 		}
 	}
+	for rest := range v.rows(key(lanes)) {
+		if name := rest[min(4*numberSize, len(rest)):]; v.Tx().Key(number(rest), name).saved.lane != key(lanes)+rest {
+			v.problem(Inode{}, "a lane has the key %q at another place than its record says", name)
+		}
+	}
+	for rest := range v.rows(key(pins)) {
+		if k := v.Tx().Key(number(rest), rest[min(2*numberSize, len(rest)):]); !k.IsPinned() || k.pinRow() != key(pins)+rest {
+			v.problem(Inode{}, "a content is pinned for the key %q, whose record does not need it", k.Name)
+		}
+	}
 	for rest := range v.rows(key(pendingKeys)) {
 		if volume, name := splitNumber(rest); !v.Tx().Key(volume, name).IsPending() {
 			v.problem(Inode{}, "the key %q is among the pending ones, and its record is not", name)
@@ -27,6 +37,8 @@ func (v *verifier) key(k *Key) {
 	switch n := t.InodeOf(k); {
 	case k.saved.queued != "" && t.get(k.saved.queued) == nil, k.IsPending() && t.get(key(pendingKeys, k.Volume)+k.Name) == nil:
 		v.problem(n, "the key %q is missing in its queue, or among the pending ones", k.Name)
+	case k.IsPinned() && (!k.IsPending() || t.get(k.pinRow()) == nil):
+		v.problem(n, "the key %q has a pinned state, but is not pending or pins no content", k.Name)
 	case k.IsPending():
 	case !n.Exists() && len(k.GetTag()) > 0:
 		v.problem(n, "the key %q has lost its inode, and no delete is pending", k.Name)

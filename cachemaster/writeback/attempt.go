@@ -96,15 +96,16 @@ func reason(err error) string {
 // prepare makes the request from the state that the key has now.
 func (a *attempt) prepare(t *tree.Tx) error {
 	k := t.Key(a.id, a.picked.Name)
-	n := t.InodeOf(k)
-	a.end.Last, a.end.State, a.size = k.GetLast(), t.StateOf(n), n.GetSize()
-	if k.GetAttempt() != a.end.GetAttempt() || k.GetQueue() != a.picked.GetQueue() || !k.In(tree.Uploads) && k.GetLast() != a.picked.GetLast() ||
+	n := t.Target(k)
+	state, xattrs := t.TargetState(k, n)
+	a.end.Last, a.end.State, a.size = k.TargetLast(), state, n.GetSize()
+	if k.GetAttempt() != a.end.GetAttempt() || k.GetQueue() != a.picked.GetQueue() || !k.In(tree.Uploads) && k.TargetLast() != a.picked.TargetLast() ||
 		a.mount.Back == nil || len(obstacles(t, k, n)) > 0 {
 		return nil
 	}
 	r := &api.UploadRequest{
 		Volume: a.id, Id: idOf(a.mount, k.GetAttempt()), Over: k.Object(),
-		Type: cmp.Or(n.Type(), syscall.S_IFREG), Remove: !n.Exists(), Target: n.GetTarget(), Attr: attrOf(t, a.mount, n),
+		Type: cmp.Or(n.Type(), syscall.S_IFREG), Remove: !n.Exists(), Target: n.GetTarget(), Attr: attrOf(a.mount, n, xattrs),
 	}
 	if reader := t.Reader(k); reader.Exists() && reader.ID != n.ID {
 		version, _ := a.Trees.Locate(t, a.mount, reader)
@@ -132,14 +133,15 @@ func (a *attempt) addBytes(t *tree.Tx, r *api.UploadRequest, n tree.Inode) error
 		return errLost
 	case released:
 		r.Source, r.Extents = source.Object(), nil
-	case source != nil && len(source.GetUnanswered()) == 0 && (source.GetAttempt() == 0 || source.Name == a.picked.Name):
+	case source == nil || source.GetStored().GetVersion() != n.GetVersion(): // appends have followed a pinned version
+	case len(source.GetUnanswered()) == 0 && (source.GetAttempt() == 0 || source.Name == a.picked.Name):
 		r.Source = source.Object()
 	}
 	return nil
 }
 
 // attrOf returns the attributes for the object of an inode. An object store gets none of a plain one.
-func attrOf(t *tree.Tx, m fsm.Mount, n tree.Inode) *api.AttrChange {
+func attrOf(m fsm.Mount, n tree.Inode, xattrs []*api.Xattr) *api.AttrChange {
 	if !n.Exists() {
 		return nil
 	}
@@ -151,14 +153,10 @@ func attrOf(t *tree.Tx, m fsm.Mount, n tree.Inode) *api.AttrChange {
 	}
 	c := &api.AttrChange{
 		Mode: ifSet(attr.UnsetMode, n.GetMode()&^syscall.S_IFMT), Uid: ifSet(attr.UnsetUID, n.GetUid()), Gid: ifSet(attr.UnsetGID, n.GetGid()),
+		Xattrs: xattrs,
 	}
 	if !n.IsDir() && (!n.GetPlain() || namespace.IsFileSystem(m)) {
 		c.MtimeNs = new(n.GetMtimeNs())
-	}
-	if n.GetXattrBytes() > 0 {
-		for name, value := range t.Xattrs(n.ID) {
-			c.Xattrs = append(c.Xattrs, &api.Xattr{Name: []byte(name), Value: value})
-		}
 	}
 	return c
 }

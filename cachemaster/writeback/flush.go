@@ -47,7 +47,7 @@ type flush struct {
 	// These are guarded by the volume's lock.
 	pass  *pass // nil when it is done
 	asked time.Time
-	needs uint64 // the last barrier that it waits for, and so for all uploads before that
+	needs uint64 // the last change whose round it waits for
 }
 
 // Flush starts the uploads of what was committed at and below a path when the trees' counter was at
@@ -96,8 +96,10 @@ func (v *volume) join(id flushID) (*flush, error) {
 	} else if f == nil {
 		f = &flush{flushID: id, began: time.Now(), done: make(chan struct{})}
 		f.pass = &pass{
-			keys:  func(t *tree.Tx, after string) iter.Seq2[string, *tree.Key] { return pendingAt(t, v.id, id.path, after) },
-			visit: func(t *tree.Tx, k *tree.Key, b *batch) bool { return v.visitFlushed(t, k, b, f) },
+			keys: func(b *batch, after string) iter.Seq2[string, *tree.Key] {
+				return pendingAt(b.Tx, v.id, id.path, after)
+			},
+			visit: func(b *batch, k *tree.Key) bool { return v.visitFlushed(b, k, f) },
 			end:   func() { v.endPass(f) },
 		}
 		v.flushes[id] = f
@@ -130,37 +132,47 @@ func (v *volume) urgentUpTo() (n uint64) {
 	for _, f := range v.flushes {
 		n = max(n, f.needs)
 	}
-	return max(n, v.hurried)
+	return n
 }
 
-func (v *volume) visitFlushed(t *tree.Tx, k *tree.Key, b *batch, f *flush) bool {
+func (v *volume) visitFlushed(b *batch, k *tree.Key, f *flush) bool {
 	if k.GetPending().GetOrder() > f.mark {
 		return true
 	}
-	refused := heldBy(t, k)
+	refused := b.heldBy(k)
 	if k.In(tree.Refused) && refused == nil {
 		refused = k
 	}
 	switch {
-	case refused != nil && (v.wasRetried(refused, f) || heldBy(t, refused) != nil):
+	case refused != nil && (f.supersedes(refused) || f.supersedes(k)): // the next round may do without the refused state
+		v.needRound(f, b.state.GetNext())
+	case refused != nil && (v.wasRetried(refused, f) || b.heldBy(refused) != nil):
 		if len(f.failed) <= MaxFailed {
-			f.failed = append(f.failed, v.describe(t, v.Trees.Mount(v.id), k))
+			f.failed = append(f.failed, v.describe(b.round, v.Trees.Mount(v.id), k))
 		}
 		return true
 	case refused != nil:
-		v.want(t, refused, b)
+		v.want(b, refused)
 	case k.In(tree.Open):
 		b.close = append(b.close, k)
-	case k.In(tree.Barriers):
-		needs := cmp.Or(heirKey(t, k, t.InodeOf(k)), k).GetLast()
-		v.mu.Lock()
-		f.needs = max(f.needs, needs, k.GetLast())
-		v.mu.Unlock()
+	case k.IsOrdered():
+		v.needRound(f, max(k.GetLast(), cmp.Or(heirKey(b.Tx, k, b.Target(k)), k).GetLast()))
 	default:
-		v.want(t, k, b)
+		v.want(b, k)
 	}
 	f.waits = true
 	return true
+}
+
+// supersedes reports whether the flush is for a later state of k than the pinned one.
+func (f *flush) supersedes(k *tree.Key) bool {
+	return k.IsPinned() && k.GetPinned().GetNext().GetOrder() <= f.mark
+}
+
+func (v *volume) needRound(f *flush, number uint64) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	f.needs = max(f.needs, number)
 }
 
 // wasRetried reports whether a key was refused again during a flush. An attempt without an end does

@@ -37,6 +37,11 @@ func (v *volume) mayStart(name string, now time.Time) bool {
 	return !v.isRunning(name)
 }
 
+func (v *volume) keepsFailing(k *tree.Key) bool {
+	last, _ := v.retries.Peek(k.Name)
+	return last.failures >= breakAfter
+}
+
 func (v *volume) isRunning(name string) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -1,12 +1,9 @@
 package writeback
 
 import (
-	"math"
 	"slices"
-	"strings"
 
 	"millrace/cachemaster/tree"
-	"millrace/ufs"
 )
 
 // What has to happen before a key can be uploaded or deleted.
@@ -21,7 +18,7 @@ func obstacles(t *tree.Tx, k *tree.Key, n tree.Inode) []*tree.Key {
 	if !n.Exists() {
 		return leavesBelow(t, k)
 	}
-	for _, other := range rivals(t, k) {
+	for _, other := range t.Rivals(k) {
 		if other.IsPending() {
 			return []*tree.Key{other}
 		}
@@ -29,21 +26,9 @@ func obstacles(t *tree.Tx, k *tree.Key, n tree.Inode) []*tree.Key {
 	return nil
 }
 
-// rivals returns the keys of the other kind at the path of k and above it.
-func rivals(t *tree.Tx, k *tree.Key) (all []*tree.Key) {
-	if !k.IsDir() {
-		all = append(all, t.Key(k.Volume, k.Name+"/"))
-	}
-	for p := k.Name; strings.Contains(p, "/"); {
-		p, _ = ufs.Split(p)
-		all = append(all, t.Key(k.Volume, p))
-	}
-	return all
-}
-
 // watchedAround returns removed keys with unanswered attempts, whose objects would be in the way of k.
 func watchedAround(t *tree.Tx, k *tree.Key) []*tree.Key {
-	all := rivals(t, k)
+	all := t.Rivals(k)
 	for below := range t.Keys(k.Volume, k.Path()+"/", "\x00") {
 		if all = append(all, below); len(all) >= 4*pageKeys {
 			break
@@ -83,96 +68,30 @@ func heirKey(t *tree.Tx, k *tree.Key, n tree.Inode) *tree.Key {
 
 // firstSteps returns the keys whose attempts can begin for the sake of k; k itself if nothing
 // comes before it. They may have been refused.
-func firstSteps(t *tree.Tx, k *tree.Key, chain int) (first []*tree.Key) {
-	n := t.InodeOf(k)
-	if before := obstacles(t, k, n); len(before) > 0 {
+func (r *round) firstSteps(k *tree.Key, chain int) (first []*tree.Key) {
+	n := r.Target(k)
+	if before := obstacles(r.Tx, k, n); len(before) > 0 && k.IsPinned() {
+		return []*tree.Key{k} // its attempt abandons the round
+	} else if len(before) > 0 {
 		for _, other := range before {
-			first = append(first, firstSteps(t, other, maxChain)...)
+			first = append(first, r.firstSteps(other, maxChain)...)
 		}
 		return first
 	}
-	switch heir := heirKey(t, k, n); {
+	switch heir := heirKey(r.Tx, k, n); {
 	case heir == nil:
 	case heir.In(tree.Refused) && !n.Exists(): // the under-store is to keep one of the two
 		return []*tree.Key{heir}
-	case heir.In(tree.Uploads) && chain < maxChain:
-		if before := firstSteps(t, heir, chain+1); !before[0].In(tree.Refused) {
+	case chain < maxChain && (heir.In(tree.Uploads) || heir.In(tree.Replacements) && r.has(heir)):
+		if before := r.firstSteps(heir, chain+1); !before[0].In(tree.Refused) {
 			return before
 		}
 	}
 	return []*tree.Key{k}
 }
 
-// heldBy returns a key that was refused, and that k waits for; nil if there is none.
-func heldBy(t *tree.Tx, k *tree.Key) *tree.Key {
-	if t.Volume(k.Volume).GetRefusedKeys() == 0 {
-		return nil
-	}
-	n := t.InodeOf(k)
-	var before []*tree.Key
-	if heir := heirKey(t, k, n); !n.Exists() && heir != nil && !k.In(tree.Refused) {
-		before = append(before, heir)
-	}
-	for _, first := range firstSteps(t, k, 0) {
-		switch {
-		case first.Name == k.Name:
-		case first.In(tree.Refused):
-			return first
-		case k.IsDir() && !n.Exists():
-			before = append(before, first)
-		}
-	}
-	for _, other := range before {
-		if refused := heldBy(t, other); refused != nil {
-			return refused
-		}
-	}
-	if !k.In(tree.Barriers) {
-		return nil
-	}
-	return refusedBeside(t, k)
-}
-
-// refusedBeside returns an older key in or below the directory of a barrier that was refused. A
-// delete that was refused holds back no other delete, unless there are very many.
-func refusedBeside(t *tree.Tx, barrier *tree.Key) *tree.Key {
-	dir, _ := ufs.Split(barrier.Path())
-	isMarker, seen := t.InodeOf(barrier).Exists(), 0
-	for k := range t.RefusedBelow(barrier.Volume, ufs.Join(dir, "")) {
-		if seen++; seen == pageKeys || k.GetPending().GetOrder() < barrier.GetLast() && (isMarker || t.InodeOf(k).Exists()) {
-			return k
-		}
-	}
-	if isMarker {
-		return refusalBehindUploads(t, barrier, dir)
-	}
-	return nil
-}
-
-// refusalBehindUploads returns a refused key that holds back an upload in or below dir which is older
-// than a marker. That key may be anywhere, and younger. It looks as far as oldestUpload does.
-func refusalBehindUploads(t *tree.Tx, marker *tree.Key, dir string) *tree.Key {
-	seen := 0
-	for k := range t.Queued(marker.Volume, tree.Uploads, "") {
-		if seen++; seen == pageKeys || k.GetPending().GetOrder() >= marker.GetLast() {
-			break
-		} else if !isWithin(k.Name, dir) {
-			continue
-		}
-		if refused := heldBy(t, k); refused != nil {
-			return refused
-		}
-	}
-	return nil
-}
-
-// oldestUpload returns the order of the upload that barriers wait for first; the highest if there is none.
-func oldestUpload(t *tree.Tx, volume uint64) uint64 {
-	seen := 0
-	for k := range t.Queued(volume, tree.Uploads, "") {
-		if seen++; seen == pageKeys || heldBy(t, k) == nil {
-			return k.GetPending().GetOrder()
-		}
-	}
-	return math.MaxUint64
+// mayDelete reports whether a delete does not wait for keys that may belong to a later round: the new
+// name of its file, or what is in its directory.
+func (r *round) mayDelete(k *tree.Key) bool {
+	return heirKey(r.Tx, k, tree.Inode{}) == nil && !(k.IsDir() && r.HasPendingBelow(k)) && r.heldBy(k) == nil
 }

@@ -53,12 +53,13 @@ func describeConflict(t *tree.Tx, m fsm.Mount, c tree.Conflict) *api.PendingKey 
 	}
 }
 
-func (v *volume) describe(t *tree.Tx, m fsm.Mount, k *tree.Key) *api.PendingKey {
+func (v *volume) describe(r *round, m fsm.Mount, k *tree.Key) *api.PendingKey {
+	n := r.Target(k)
 	p := &api.PendingKey{
-		Path: absolute(m, k.Path()), Dir: k.IsDir(), Delete: !t.InodeOf(k).Exists(), Size: k.GetBytes(),
+		Path: absolute(m, k.Path()), Dir: k.IsDir(), Delete: !n.Exists(), Size: n.GetSize(),
 		SinceMs: at(k.GetPending().GetSinceNs()).UnixMilli(), State: api.PendingKey_STATE_WAITING,
 	}
-	switch refused := heldBy(t, k); {
+	switch refused := r.heldBy(k); {
 	case k.In(tree.Refused) && refused != nil:
 		p.State = api.PendingKey_STATE_REFUSED
 		p.Reason = fmt.Appendf(nil, "%s; its next attempt waits for %s, which was refused", k.GetRefusal(), absolute(m, refused.Path()))
@@ -118,8 +119,9 @@ func (u *Uploader) List(m fsm.Mount, path, cursor string) (page []*api.PendingKe
 			}
 			after = ""
 		}
+		r := newRound(t, m.ID)
 		for name, k := range pendingAt(t, m.ID, path, after) {
-			if page = append(page, v.describe(t, m, k)); len(page) >= pageKeys {
+			if page = append(page, v.describe(r, m, k)); len(page) >= pageKeys {
 				next = amongKeys + name
 				break
 			}
@@ -130,7 +132,7 @@ func (u *Uploader) List(m fsm.Mount, path, cursor string) (page []*api.PendingKe
 }
 
 // Discard forgets conflicts at and below a path, and gives up changes that were refused, or all. It
-// returns those of one round; none when it can do no more.
+// returns those of one page; none when it can do no more.
 func (u *Uploader) Discard(ctx context.Context, m fsm.Mount, path string, all bool) (given []*api.PendingKey, _ error) {
 	v, err := u.volume(m.ID)
 	if err != nil {
@@ -161,7 +163,7 @@ func (v *volume) toDiscard(t *tree.Tx, m fsm.Mount, path string, all bool) (keys
 			break
 		}
 	}
-	candidates := t.RefusedBelow(m.ID, path)
+	r, candidates := newRound(t, m.ID), t.RefusedBelow(m.ID, path)
 	if all {
 		candidates = t.Pending(m.ID, path, "")
 	}
@@ -169,7 +171,7 @@ func (v *volume) toDiscard(t *tree.Tx, m fsm.Mount, path string, all bool) (keys
 		if len(keys) == pageKeys {
 			break
 		} else if isWithin(k.Name, path) && t.MayDiscard(k) && !t.BacksPendingLink(k) {
-			keys, described = append(keys, k), append(described, v.describe(t, m, k))
+			keys, described = append(keys, k), append(described, v.describe(r, m, k))
 		}
 	}
 	return keys, described
@@ -186,10 +188,10 @@ func (u *Uploader) Backlog(m fsm.Mount) *api.Backlog {
 	_ = u.Trees.Read(func(t *tree.Tx) error {          // damage stops the master
 		volume := t.Volume(m.ID)
 		b.Keys, b.Bytes, b.Refused, b.Conflicts = volume.GetPendingKeys(), volume.GetPendingBytes(), volume.GetRefusedKeys(), volume.GetConflicts()
-		if volume.GetSuspended() {
+		if b.Bytes += volume.GetRounds().GetPinnedBytes(); volume.GetSuspended() {
 			b.Cause = causeSuspended
 		}
-		for _, q := range []tree.Queue{tree.Uploads, tree.Barriers, tree.Refused} {
+		for _, q := range []tree.Queue{tree.Uploads, tree.Replacements, tree.Markers, tree.Barriers, tree.Refused} {
 			for k := range t.Queued(m.ID, q, "") {
 				if since := at(k.GetPending().GetSinceNs()).UnixMilli(); b.GetOldestMs() == 0 || since < b.GetOldestMs() {
 					b.OldestMs = since

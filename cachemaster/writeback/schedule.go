@@ -7,18 +7,11 @@ import (
 	"time"
 
 	"millrace/api"
+	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/tree"
 )
 
 const (
-	// interval is how often a file that keeps changing is uploaded.
-	interval = time.Minute
-	// largeFile is from which size on a file that is open is uploaded only when it has been quiet for
-	// an interval.
-	largeFile = 64 << 20
-	// retryRefused is how often a key that was refused is tried again.
-	retryRefused = 5 * time.Minute
-
 	attemptsPerWorker, maxAttempts = 64, 1024
 	// minRest is the least time between two passes over a queue. A pass that was long rests longer.
 	minRest = 2 * time.Millisecond
@@ -26,9 +19,11 @@ const (
 
 // pass goes over pending keys again and again, a page at a time.
 type pass struct {
-	keys func(t *tree.Tx, after string) iter.Seq2[string, *tree.Key]
+	keys func(b *batch, after string) iter.Seq2[string, *tree.Key] // nil for none
 	// visit puts into the batch what is to be done for a key, and returns false to end the pass.
-	visit func(t *tree.Tx, k *tree.Key, b *batch) bool
+	visit func(b *batch, k *tree.Key) bool
+	// last, if there is one, adds to the batch of the last page.
+	last func(b *batch)
 	// end, if there is one, follows each pass.
 	end func()
 	// minRest, if there is one, takes the place of the constant.
@@ -42,18 +37,28 @@ type pass struct {
 
 // batch is what a page has found to do.
 type batch struct {
+	*round // during the page's transaction
+
 	now          time.Time
 	delay        time.Duration // for which a key must have been quiet
 	urgent       uint64        // see urgentUpTo
 	start, close []*tree.Key
-	oldestUpload uint64 // once it is needed
-	blocked      int    // barriers that wait for it
+	nextRound    bool
 }
 
-func (v *volume) queue(q tree.Queue) func(*tree.Tx, string) iter.Seq2[string, *tree.Key] {
-	return func(t *tree.Tx, after string) iter.Seq2[string, *tree.Key] {
+func (b *batch) since(ns int64) time.Duration { return b.now.Sub(at(ns)) }
+
+func (b *batch) isUrgent(k *tree.Key) bool { return k.GetPending().GetOrder() <= b.urgent }
+
+// isQuiet reports whether it is no use waiting for the target of k to change.
+func (b *batch) isQuiet(k *tree.Key) bool {
+	return k.IsPinned() || b.since(k.GetChangedNs()) >= b.delay
+}
+
+func queue(q tree.Queue) func(*batch, string) iter.Seq2[string, *tree.Key] {
+	return func(b *batch, after string) iter.Seq2[string, *tree.Key] {
 		return func(yield func(string, *tree.Key) bool) {
-			for k := range t.Queued(v.id, q, after) {
+			for k := range b.Queued(b.volume, q, after) {
 				if !yield(k.Position(), k) {
 					return
 				}
@@ -64,14 +69,7 @@ func (v *volume) queue(q tree.Queue) func(*tree.Tx, string) iter.Seq2[string, *t
 
 // schedule starts attempts until ctx ends. The passes take turns, so that none waits for a long one.
 func (v *volume) schedule(ctx context.Context) {
-	var barrierWaits bool
-	own := []*pass{
-		{keys: v.queue(tree.Open), visit: visitOpen},
-		{keys: v.queue(tree.Uploads), visit: v.visitUpload},
-		{keys: v.queue(tree.Barriers), visit: func(t *tree.Tx, k *tree.Key, b *batch) bool { return v.visitBarrier(t, k, b, &barrierWaits) }},
-		{keys: v.queue(tree.Refused), visit: v.visitRefused, minRest: retryRefused / 10},
-	}
-	own[2].end = func() { barrierWaits = false }
+	own := v.passes()
 	for poked := true; ctx.Err() == nil; {
 		pause := tick
 		for _, p := range slices.Concat(v.flushPasses(), own) {
@@ -115,17 +113,34 @@ func (v *volume) turn(ctx context.Context, p *pass) bool {
 	return more && err == nil
 }
 
-func (v *volume) page(ctx context.Context, p *pass) (more bool, _ error) {
-	b, seen, suspended := &batch{now: time.Now(), urgent: v.urgentUpTo()}, 0, false
-	err := v.Trees.Read(func(t *tree.Tx) error {
-		record := t.Volume(v.id)
-		b.delay, suspended = v.burst.delay(b.now, record.GetPendingKeys()+v.uploadedKeys.Load()), record.GetSuspended()
-		for position, k := range p.keys(t, p.after) {
-			if more = seen == pageKeys; more || !p.visit(t, k, b) {
+// read fills a batch from the next page, and reports whether more follows.
+func (p *pass) read(b *batch) bool {
+	if seen := 0; p.keys != nil {
+		for position, k := range p.keys(b, p.after) {
+			if seen == pageKeys {
+				return true
+			} else if !p.visit(b, k) {
 				break
 			}
 			p.after, seen = position, seen+1
 		}
+	}
+	if p.last != nil {
+		p.last(b)
+	}
+	return false
+}
+
+func (v *volume) page(ctx context.Context, p *pass) (more bool, _ error) {
+	b, suspended, idle := &batch{now: time.Now()}, false, false
+	flushed := v.urgentUpTo()
+	err := v.Trees.Read(func(t *tree.Tx) error {
+		if b.round, b.urgent = newRound(t, v.id), max(flushed, v.hurried); flushed > 0 { // what a flush waits for, waits for its whole round
+			b.urgent = max(b.urgent, b.state.GetCut())
+		}
+		b.delay, suspended = v.burst.delay(b.now, b.record.GetPendingKeys()+v.uploadedKeys.Load()), b.record.GetSuspended()
+		idle = b.record.GetPendingKeys() == 0
+		more = p.read(b)
 		return nil
 	})
 	p.spent += time.Since(b.now)
@@ -134,7 +149,7 @@ func (v *volume) page(ctx context.Context, p *pass) (more bool, _ error) {
 		more = more || err == nil
 	}
 	if err == nil && !suspended {
-		err = v.start(ctx, b.start)
+		err = v.carryOut(ctx, b)
 	}
 	switch {
 	case err != nil && ctx.Err() == nil:
@@ -142,79 +157,29 @@ func (v *volume) page(ctx context.Context, p *pass) (more bool, _ error) {
 		p.rest = time.Now().Add(time.Second)
 	case len(b.start) > 0 && (suspended || v.isStalled()):
 		p.rest = time.Now().Add(probePause)
-	case !more && seen > 0:
+	case !more && !idle:
 		p.rest = time.Now().Add(max(3*p.spent, p.minRest, minRest))
 	}
 	return more, err
 }
 
+func (v *volume) carryOut(ctx context.Context, b *batch) error {
+	err := v.start(ctx, b.start)
+	if err == nil && b.nextRound {
+		_, err = v.Trees.Apply(ctx, v.id, &api.TreeOp{Change: &api.TreeOp_KeySteps{KeySteps: &api.TreeKeySteps{NextRound: true}}})
+		await.Poke(v.wake)
+	}
+	return err
+}
+
 // want has the batch start what comes first for the sake of k.
-func (v *volume) want(t *tree.Tx, k *tree.Key, b *batch) {
+func (v *volume) want(b *batch, k *tree.Key) {
 	if !v.mayStart(k.Name, b.now) {
 		return
 	}
-	for _, first := range firstSteps(t, k, 0) {
+	for _, first := range b.firstSteps(k, 0) {
 		if first.Name == k.Name || !first.In(tree.Refused) && v.mayStart(first.Name, b.now) {
 			b.start = append(b.start, first)
 		}
 	}
-}
-
-// visitOpen stops waiting for a writer that has gone quiet, and for one of a small file now and then.
-func visitOpen(_ *tree.Tx, k *tree.Key, b *batch) bool {
-	if b.now.Sub(at(k.GetPending().GetSinceNs())) < interval {
-		return false
-	}
-	if k.GetBytes() > 0 && k.GetBytes() < largeFile || b.now.Sub(at(k.GetChangedNs())) >= interval {
-		b.close = append(b.close, k)
-	}
-	return true
-}
-
-func (v *volume) visitUpload(t *tree.Tx, k *tree.Key, b *batch) bool {
-	urgent, waited := k.GetPending().GetOrder() <= b.urgent, b.now.Sub(at(k.GetPending().GetSinceNs()))
-	if !urgent && waited < b.delay {
-		return false
-	}
-	recent := k.GetStored() != nil && !k.IsDir() && b.now.Sub(at(k.GetAttemptNs())) < interval && !v.retries.Contains(k.Name)
-	if urgent || !recent && (waited >= interval || b.now.Sub(at(k.GetChangedNs())) >= b.delay) {
-		v.want(t, k, b)
-	}
-	return true
-}
-
-// visitBarrier lets deletes go in parallel, and markers one by one. waits says that an older
-// barrier is under way.
-func (v *volume) visitBarrier(t *tree.Tx, k *tree.Key, b *batch, waits *bool) bool {
-	if b.oldestUpload == 0 {
-		b.oldestUpload = oldestUpload(t, v.id)
-	}
-	switch n := t.InodeOf(k); {
-	case k.GetLast() > b.urgent && b.now.Sub(at(k.GetChangedNs())) < b.delay:
-		return false
-	case k.GetLast() > b.oldestUpload && n.Exists(): // readers wait for it, so those uploads do not sit out their interval
-		v.hurried = max(v.hurried, k.GetLast())
-		return false
-	case k.GetLast() > b.oldestUpload: // a marker may follow
-		b.blocked++
-		*waits = true
-		return b.blocked < pageKeys
-	case heldBy(t, k) != nil:
-	case n.Exists():
-		if !*waits {
-			v.want(t, k, b)
-		}
-		return false
-	case heirKey(t, k, n) == nil && !(k.IsDir() && t.HasPendingBelow(k)): // else it waits for keys that may be younger
-		v.want(t, k, b)
-		*waits = true
-	}
-	return true
-}
-
-func (v *volume) visitRefused(t *tree.Tx, k *tree.Key, b *batch) bool {
-	if b.now.Sub(at(k.GetAttemptNs())) >= retryRefused {
-		v.want(t, k, b)
-	}
-	return true
 }

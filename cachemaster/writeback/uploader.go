@@ -154,7 +154,7 @@ type volume struct {
 	retries  *lru.Cache[string, retry]
 
 	// These are the scheduler's.
-	hurried uint64 // the last marker that has waited for uploads
+	hurried uint64 // the cut of the last round for which a marker has waited
 	burst   burst
 
 	uploadedKeys, uploadedBytes, failedAttempts atomic.Int64

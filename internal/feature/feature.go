@@ -67,6 +67,8 @@ const (
 	CopyJobs = "copy-jobs"
 	// Erasure keeps cold segments as Reed-Solomon shards.
 	Erasure = "erasure"
+	// Rounds has write-back upload in rounds, and keep the bytes that a round needs.
+	Rounds = "write-back-rounds"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -110,6 +112,7 @@ func All() []Feature {
 		{Name: Snapshots, Does: "keeps snapshots and clones", Workers: true},
 		{Name: CopyJobs, Does: "copies trees between under-stores", Workers: true},
 		{Name: Erasure, Does: "keeps cold native files erasure-coded", Workers: true, Options: []string{"encode_after"}},
+		{Name: Rounds, Does: "uploads in an order that keeps a good copy in the bucket"},
 	}
 }
 

@@ -78,6 +78,7 @@ type bucket struct {
 	byTag     map[string]string // all bytes that it has ever had
 	refused   map[string]bool   // paths
 	failing   map[string]bool   // paths whose attempts fail, as when the only copy of a file is away
+	perByte   time.Duration     // that an upload takes
 	awayUntil time.Time
 	delayed   []request
 	late      bool // one of them is arriving
@@ -382,7 +383,24 @@ func (w worker) prepare(ctx context.Context, r *api.UploadRequest) (data string,
 	} else if r.GetExtents() == nil {
 		return "", &api.UploadReply{SourceGone: true}
 	}
-	data, _ = w.bytesOf(r.GetExtents(), r.GetVersion().GetSize())
+	return w.readSegments(ctx, r)
+}
+
+// readSegments takes its time, and fails if the version is gone by then.
+func (w worker) readSegments(ctx context.Context, r *api.UploadRequest) (data string, early *api.UploadReply) {
+	var perByte time.Duration
+	w.locked(func() { perByte = w.bucket.perByte })
+	at, size := r.GetExtents(), r.GetVersion().GetSize()
+	if perByte > 0 {
+		err := wait.For(ctx, perByte*time.Duration(size))
+		if err == nil {
+			at, err = w.current().Extents(ctx, r.GetVersion())
+		}
+		if err != nil {
+			return "", failure(err, false)
+		}
+	}
+	data, _ = w.bytesOf(at, size)
 	return data, nil
 }
 

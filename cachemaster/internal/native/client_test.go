@@ -25,7 +25,7 @@ func named(p string) *api.TreeName { return &api.TreeName{Path: []byte("/" + p)}
 
 // change is a call of a mount. It returns the inode that it was about.
 func (r *rig) change(change proto.Message) (inode uint64, _ error) {
-	op := &api.TreeOp{}
+	op := &api.TreeOp{Subscriber: r.subscriber}
 	switch c := change.(type) {
 	case *api.TreeMake:
 		op.Change = &api.TreeOp_Make{Make: c}
@@ -66,7 +66,7 @@ func (r *rig) write(p string, commit *api.TreeCommit) (reply *api.TreeChangeRepl
 	for tries := 0; tries == 0 || reply.GetCopyUp() != nil && (err == nil || errors.Is(err, errs.Stale) && tries < 3); tries++ {
 		op := r.stamped(r.worker, &api.TreeOp{Change: &api.TreeOp_Commit{Commit: commit}})
 		err = r.call(func(l *leader) (err error) {
-			reply, err = l.Commit(l.ctx, &api.TreeCommitRequest{Op: op, Path: []byte("/" + p), Rights: wire.FromRights(caller().Rights)})
+			reply, err = l.Commit(l.ctx, &api.TreeCommitRequest{Op: op, Path: []byte("/" + p), Rights: wire.FromRights(caller().Rights), Subscriber: r.subscriber})
 			if reply.GetCopyUp() != nil && err == nil {
 				err = r.copyUp(l.ctx, l, reply.GetCopyUp())
 			}

@@ -36,8 +36,10 @@ func TestWriteBackModel(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				m := newModel(t, seed)
-				for range 120 {
-					m.step()
+				for i := range 120 {
+					if m.step(); i == 40 {
+						m.noRounds = nil
+					}
 				}
 				m.finish()
 			})
@@ -85,7 +87,9 @@ func newModel(t *testing.T, seed uint64) *model {
 		rig: newRig(t, seed, []string{"s3://bucket", "file:///dir"}[seed%2], nil), random: rand.New(rand.NewPCG(seed, 0)),
 		names: map[string]*node{"": {kind: syscall.S_IFDIR}}, changed: map[string]time.Time{}, kinds: map[string]int{}, repeated: map[string]bool{},
 	}
-	m.witness = newWitness(m.rig)
+	if m.witness = newWitness(m.rig); seed%5 == 0 { // the masters are upgraded halfway
+		m.noRounds = errs.Unsupported
+	}
 	m.actions = m.someActions()
 	for range m.random.IntN(12) {
 		if p := m.newPath(); m.names[p] == nil && m.chance(0.3) {
@@ -334,7 +338,7 @@ func (m *model) judge() {
 		return
 	}
 	for _, e := range markers {
-		at := m.changed[e.key]
+		at := cmp.Or(e.pinned, m.changed[e.key])
 		if m.names[e.key] == nil || !at.Before(e.at) {
 			continue
 		}

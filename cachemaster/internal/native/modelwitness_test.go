@@ -21,6 +21,7 @@ type event struct {
 	arrived   []string
 	refusedAt time.Time
 	disturbed map[string]bool
+	pinned    time.Time // when the version of the marker was made, if a later one exists
 	// unconfirmed says that the leader never got the answer to the upload of the object that was deleted.
 	unconfirmed bool
 	// newest is the key of the last upload of its bytes. If that is another one, it was deleted first.
@@ -42,7 +43,8 @@ type witness struct {
 	undone      map[string]bool      // bytes whose object a delayed request has taken away, until the next check
 	uploadedTo  map[string]string    // the key of the last upload of some bytes
 
-	refusedAt        time.Time // when a key was last among the refused ones
+	numbered         []time.Time // when each number of the counter was given out
+	refusedAt        time.Time   // when a key was last among the refused ones
 	markers, deletes []event
 	dropped          []tree.Inode // by the uploader, with their last names
 }
@@ -65,9 +67,15 @@ func isMarker(p string) bool { return strings.HasSuffix(p, "_SUCCESS") }
 func (w *witness) onRequest(r *api.UploadRequest) {
 	b := w.r.bucket
 	if p := string(r.GetOver().GetPath()); isMarker(p) && !r.GetRemove() && r.GetType() != syscall.S_IFDIR {
+		var pinned time.Time
+		w.r.read(func(t *tree.Tx) {
+			if k := t.Key(volume, p); k.IsPinned() {
+				pinned = w.numbered[k.TargetLast()]
+			}
+		})
 		w.markers = append(w.markers, event{
 			at: w.begun[p], key: p, objects: maps.Clone(b.objects), arrived: slices.Collect(maps.Values(b.byTag)), refusedAt: w.refusedAt,
-			disturbed: maps.Clone(w.disturbed),
+			disturbed: maps.Clone(w.disturbed), pinned: pinned,
 		})
 	}
 }
@@ -124,6 +132,11 @@ func (w *witness) watchOp(op *api.TreeOp) func(*api.TreeResult) {
 		}
 		w.r.mu.Lock()
 		defer w.r.mu.Unlock()
+		w.r.read(func(t *tree.Tx) {
+			for uint64(len(w.numbered)) <= t.Counter() {
+				w.numbered = append(w.numbered, time.Now())
+			}
+		})
 		if refusing {
 			w.refusedAt = time.Now()
 		}

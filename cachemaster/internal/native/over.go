@@ -7,12 +7,16 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/cespare/xxhash/v2"
+
 	"millrace/api"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
+	"millrace/internal/feature"
 	"millrace/internal/nspath"
 	"millrace/ufs"
 )
@@ -25,6 +29,7 @@ type over struct {
 	imply bool        // missing directories above its last name come about
 
 	subscriber string // of the writer
+	principal  string // of a writer that is no mount
 	awaited    bool   // the caller itself waits for those who hold the names
 }
 
@@ -37,6 +42,9 @@ func (s *Service) changeOver(ctx context.Context, o over) (*api.TreeResult, erro
 	}
 	if rename := o.op.GetRename(); rename != nil {
 		rename.MadeBelow = false
+	}
+	if s.UseIfKnown(ctx, feature.Rounds) == nil {
+		o.op.Writer = xxhash.Sum64String(cmp.Or(o.subscriber, o.principal, authz.CallerOf(ctx).Rights.Name)) | 1
 	}
 	var asked []string
 	for _, at := range tree.Names(o.op) {

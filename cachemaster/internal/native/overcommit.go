@@ -13,7 +13,7 @@ import (
 // commitOver is Commit under write-back. c has authorized a commit by inode.
 func (s *Server) commitOver(ctx context.Context, r *api.TreeCommitRequest, op *api.TreeOp, c *check) (*api.TreeChangeReply, error) {
 	commit, m := op.GetCommit(), c.mount
-	o, byName := over{mount: m, op: op, paths: c.paths, imply: true, subscriber: r.GetSubscriber()}, commit.GetInode() == 0
+	o, byName := over{mount: m, op: op, paths: c.paths, imply: true, subscriber: r.GetSubscriber(), principal: c.rights.Name}, commit.GetInode() == 0
 	if commit.At = nil; byName {
 		o.paths, commit.At = []string{string(r.GetPath())}, &api.TreeName{Path: []byte(s.target(ctx, m, string(r.GetPath())))}
 	}

@@ -54,6 +54,10 @@ type rig struct {
 	began  time.Time
 	store  *fsm.Store
 	bucket *bucket
+	// subscriber is the mount that calls change and write.
+	subscriber string
+	// noRounds is set while a master lacks that feature.
+	noRounds error
 	// watch, if it is set, is called before a change of the trees, and its result after it.
 	watch func(*api.TreeOp) func(*api.TreeResult)
 
@@ -235,8 +239,9 @@ func (r *rig) elect(earlier *leader) {
 			Raft: l, Store: r, Members: members.NewTable(members.Config{}, time.Now, r.store.State, blockmap.New(time.Now)),
 			Stored: func(string) {}, Invalidations: noHolders{}, Clock: await.SystemClock{}, Log: log,
 			Namespace: namespace.New(namespace.DefaultConfig(), time.Now, r.store.State, stores), Stores: stores,
-			DirTime: func(f *namespace.File) (time.Time, error) { return f.Info.MTime, nil },
-			Uncover: func(context.Context, fsm.Mount) error { return r.setThrough(true) },
+			DirTime:    func(f *namespace.File) (time.Time, error) { return f.Info.MTime, nil },
+			UseIfKnown: func(context.Context, string) error { return r.noRounds },
+			Uncover:    func(context.Context, fsm.Mount) error { return r.setThrough(true) },
 		})
 		s.Namespace.UseOverlay(Overlay{s})
 		l.Server = &Server{Service: s, Entry: func(f *namespace.File, _ bool) (*api.Entry, error) {
