@@ -7,11 +7,12 @@
 package api
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -418,6 +419,7 @@ type DraftReply struct {
 	Entry         *Entry                 `protobuf:"bytes,6,opt,name=entry,proto3" json:"entry,omitempty"`               // of a commit, with its ticket
 	Recovery      []*RecoveryFile        `protobuf:"bytes,7,rep,name=recovery,proto3" json:"recovery,omitempty"`         // of a list
 	Part          *S3Reply               `protobuf:"bytes,8,opt,name=part,proto3" json:"part,omitempty"`                 // of DRAFT_OP_COMMIT_PART
+	Outgrown      bool                   `protobuf:"varint,9,opt,name=outgrown,proto3" json:"outgrown,omitempty"`        // under write-back, the file does not fit on the workers' disks: each commit stores all of it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -506,6 +508,13 @@ func (x *DraftReply) GetPart() *S3Reply {
 		return x.Part
 	}
 	return nil
+}
+
+func (x *DraftReply) GetOutgrown() bool {
+	if x != nil {
+		return x.Outgrown
+	}
+	return false
 }
 
 // RecoveryFile is a draft that could not be stored.
@@ -653,7 +662,7 @@ const file_draft_proto_rawDesc = "" +
 	"\n" +
 	"subscriber\x18\b \x01(\tR\n" +
 	"subscriber\x12\x12\n" +
-	"\x04open\x18\t \x01(\bR\x04open\"\x8a\x02\n" +
+	"\x04open\x18\t \x01(\bR\x04open\"\xa6\x02\n" +
 	"\n" +
 	"DraftReply\x12\x15\n" +
 	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x18\n" +
@@ -663,7 +672,8 @@ const file_draft_proto_rawDesc = "" +
 	"\x04data\x18\x05 \x01(\fR\x04data\x12(\n" +
 	"\x05entry\x18\x06 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x125\n" +
 	"\brecovery\x18\a \x03(\v2\x19.millrace.v1.RecoveryFileR\brecovery\x12(\n" +
-	"\x04part\x18\b \x01(\v2\x14.millrace.v1.S3ReplyR\x04part\"\xbe\x01\n" +
+	"\x04part\x18\b \x01(\v2\x14.millrace.v1.S3ReplyR\x04part\x12\x1a\n" +
+	"\boutgrown\x18\t \x01(\bR\boutgrown\"\xbe\x01\n" +
 	"\fRecoveryFile\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x12\n" +

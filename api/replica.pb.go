@@ -7,11 +7,12 @@
 package api
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1104,9 +1105,11 @@ type DiskReport struct {
 	// then looks which replicas it still has.
 	Epoch         uint64   `protobuf:"fixed64,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	FreeBytes     int64    `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
-	Unfit         string   `protobuf:"bytes,3,opt,name=unfit,proto3" json:"unfit,omitempty"`                   // why it takes no replicas; empty if it does
-	Unreadable    []uint64 `protobuf:"varint,4,rep,packed,name=unreadable,proto3" json:"unreadable,omitempty"` // replicas that have failed a read since the last report
-	Writing       []uint64 `protobuf:"varint,5,rep,packed,name=writing,proto3" json:"writing,omitempty"`       // the volumes of which it has drafts
+	Unfit         string   `protobuf:"bytes,3,opt,name=unfit,proto3" json:"unfit,omitempty"`                                // why it takes no replicas; empty if it does
+	Unreadable    []uint64 `protobuf:"varint,4,rep,packed,name=unreadable,proto3" json:"unreadable,omitempty"`              // replicas that have failed a read since the last report
+	Writing       []uint64 `protobuf:"varint,5,rep,packed,name=writing,proto3" json:"writing,omitempty"`                    // the volumes of which it has drafts
+	OutOfSpace    bool     `protobuf:"varint,6,opt,name=out_of_space,json=outOfSpace,proto3" json:"out_of_space,omitempty"` // a writer waits for space, here or on other workers
+	Outgrown      []uint64 `protobuf:"varint,7,rep,packed,name=outgrown,proto3" json:"outgrown,omitempty"`                  // inodes that are being staged, and so do not need their segments
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1172,6 +1175,20 @@ func (x *DiskReport) GetUnreadable() []uint64 {
 func (x *DiskReport) GetWriting() []uint64 {
 	if x != nil {
 		return x.Writing
+	}
+	return nil
+}
+
+func (x *DiskReport) GetOutOfSpace() bool {
+	if x != nil {
+		return x.OutOfSpace
+	}
+	return false
+}
+
+func (x *DiskReport) GetOutgrown() []uint64 {
+	if x != nil {
+		return x.Outgrown
 	}
 	return nil
 }
@@ -1255,7 +1272,7 @@ const file_replica_proto_rawDesc = "" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12.\n" +
 	"\x04from\x18\x02 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x04from\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12)\n" +
-	"\x02to\x18\x04 \x03(\v2\x19.millrace.v1.ReplicaPlaceR\x02to\"\x91\x01\n" +
+	"\x02to\x18\x04 \x03(\v2\x19.millrace.v1.ReplicaPlaceR\x02to\"\xcf\x01\n" +
 	"\n" +
 	"DiskReport\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x06R\x05epoch\x12\x1d\n" +
@@ -1265,7 +1282,10 @@ const file_replica_proto_rawDesc = "" +
 	"\n" +
 	"unreadable\x18\x04 \x03(\x04R\n" +
 	"unreadable\x12\x18\n" +
-	"\awriting\x18\x05 \x03(\x04R\awriting2\x85\x05\n" +
+	"\awriting\x18\x05 \x03(\x04R\awriting\x12 \n" +
+	"\fout_of_space\x18\x06 \x01(\bR\n" +
+	"outOfSpace\x12\x1a\n" +
+	"\boutgrown\x18\a \x03(\x04R\boutgrown2\x85\x05\n" +
 	"\x0eReplicaService\x12K\n" +
 	"\tReplicate\x12\x1d.millrace.v1.ReplicateRequest\x1a\x1b.millrace.v1.ReplicateReply(\x010\x01\x12M\n" +
 	"\vReadExtents\x12\x1f.millrace.v1.ReadExtentsRequest\x1a\x1d.millrace.v1.ReadExtentsReply\x12M\n" +

@@ -7,11 +7,12 @@
 package api
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -22,9 +23,12 @@ const (
 )
 
 type TreeLookupRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Inode uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Name  []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// Under write-back, and without a name:
+	ToWrite       bool `protobuf:"varint,3,opt,name=to_write,json=toWrite,proto3" json:"to_write,omitempty"` // the version of the file's object is checked first
+	Secure        bool `protobuf:"varint,4,opt,name=secure,proto3" json:"secure,omitempty"`                  // the leader waits a moment for the copy of a renamed object
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -73,10 +77,25 @@ func (x *TreeLookupRequest) GetName() []byte {
 	return nil
 }
 
+func (x *TreeLookupRequest) GetToWrite() bool {
+	if x != nil {
+		return x.ToWrite
+	}
+	return false
+}
+
+func (x *TreeLookupRequest) GetSecure() bool {
+	if x != nil {
+		return x.Secure
+	}
+	return false
+}
+
 type TreeLookupReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Entry         *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"` // with its ticket; none if the name is free
-	Dir           []byte                 `protobuf:"bytes,2,opt,name=dir,proto3" json:"dir,omitempty"`     // the present path of the directory that was asked about a name; empty if it is removed
+	Entry         *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`      // with its ticket; none if the name is free
+	Dir           []byte                 `protobuf:"bytes,2,opt,name=dir,proto3" json:"dir,omitempty"`          // the present path of the directory that was asked about a name; empty if it is removed
+	Copying       bool                   `protobuf:"varint,3,opt,name=copying,proto3" json:"copying,omitempty"` // as in TreeChangeReply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -123,6 +142,13 @@ func (x *TreeLookupReply) GetDir() []byte {
 		return x.Dir
 	}
 	return nil
+}
+
+func (x *TreeLookupReply) GetCopying() bool {
+	if x != nil {
+		return x.Copying
+	}
+	return false
 }
 
 type TreeReadDirRequest struct {
@@ -286,6 +312,7 @@ type TreeChangeReply struct {
 	Entry   *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`             // of the inode that was changed, with its ticket; none if the caller cannot see it any more
 	Expired bool                   `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"`        // as in TreeResult
 	Rewrite []uint64               `protobuf:"varint,3,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"` // as in TreeResult; nothing was committed
+	Copying bool                   `protobuf:"varint,6,opt,name=copying,proto3" json:"copying,omitempty"`        // of a rename: the bytes are still under the old key alone; see TreeLookupRequest.secure
 	// Of a commit that was not made:
 	CopyUp        *CopyUp `protobuf:"bytes,4,opt,name=copy_up,json=copyUp,proto3" json:"copy_up,omitempty"` // this comes first
 	Full          bool    `protobuf:"varint,5,opt,name=full,proto3" json:"full,omitempty"`                  // pending_limit is reached. The leader has waited a moment, and may be asked again
@@ -342,6 +369,13 @@ func (x *TreeChangeReply) GetRewrite() []uint64 {
 		return x.Rewrite
 	}
 	return nil
+}
+
+func (x *TreeChangeReply) GetCopying() bool {
+	if x != nil {
+		return x.Copying
+	}
+	return false
 }
 
 func (x *TreeChangeReply) GetCopyUp() *CopyUp {
@@ -686,6 +720,8 @@ type RenewReply struct {
 	Tombstones    []uint64 `protobuf:"varint,2,rep,packed,name=tombstones,proto3" json:"tombstones,omitempty"` // replicas that it is to delete
 	Silent        []string `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty"`                 // workers that it is not to wait for
 	Layout        uint64   `protobuf:"fixed64,4,opt,name=layout,proto3" json:"layout,omitempty"`               // changes when new segments would be placed differently
+	Uploading     []uint64 `protobuf:"varint,5,rep,packed,name=uploading,proto3" json:"uploading,omitempty"`   // the volumes whose uploads succeed, and that take TreeCommit.staged
+	Freeing       bool     `protobuf:"varint,6,opt,name=freeing,proto3" json:"freeing,omitempty"`              // uploads are under way, or have just freed space
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -746,6 +782,20 @@ func (x *RenewReply) GetLayout() uint64 {
 		return x.Layout
 	}
 	return 0
+}
+
+func (x *RenewReply) GetUploading() []uint64 {
+	if x != nil {
+		return x.Uploading
+	}
+	return nil
+}
+
+func (x *RenewReply) GetFreeing() bool {
+	if x != nil {
+		return x.Freeing
+	}
+	return false
 }
 
 type ReleaseRequest struct {
@@ -1276,13 +1326,16 @@ var File_tree_proto protoreflect.FileDescriptor
 const file_tree_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"tree.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\rreplica.proto\x1a\x0ftreestate.proto\"=\n" +
+	"tree.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\rreplica.proto\x1a\x0ftreestate.proto\"p\n" +
 	"\x11TreeLookupRequest\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\fR\x04name\"M\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x19\n" +
+	"\bto_write\x18\x03 \x01(\bR\atoWrite\x12\x16\n" +
+	"\x06secure\x18\x04 \x01(\bR\x06secure\"g\n" +
 	"\x0fTreeLookupReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x10\n" +
-	"\x03dir\x18\x02 \x01(\fR\x03dir\"@\n" +
+	"\x03dir\x18\x02 \x01(\fR\x03dir\x12\x18\n" +
+	"\acopying\x18\x03 \x01(\bR\acopying\"@\n" +
 	"\x12TreeReadDirRequest\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\fR\x05after\"n\n" +
@@ -1291,11 +1344,12 @@ const file_tree_proto_rawDesc = "" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x14\n" +
 	"\x05names\x18\x03 \x03(\fR\x05names\"=\n" +
 	"\x0fTreeXattrsReply\x12*\n" +
-	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\"\xb1\x01\n" +
+	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\"\xcb\x01\n" +
 	"\x0fTreeChangeReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x18\n" +
 	"\aexpired\x18\x02 \x01(\bR\aexpired\x12\x18\n" +
-	"\arewrite\x18\x03 \x03(\x04R\arewrite\x12,\n" +
+	"\arewrite\x18\x03 \x03(\x04R\arewrite\x12\x18\n" +
+	"\acopying\x18\x06 \x01(\bR\acopying\x12,\n" +
 	"\acopy_up\x18\x04 \x01(\v2\x13.millrace.v1.CopyUpR\x06copyUp\x12\x12\n" +
 	"\x04full\x18\x05 \x01(\bR\x04full\"U\n" +
 	"\x06CopyUp\x12\x14\n" +
@@ -1320,7 +1374,7 @@ const file_tree_proto_rawDesc = "" +
 	"\fRenewRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04open\x18\x02 \x03(\x04R\x04open\x12+\n" +
-	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\"v\n" +
+	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\"\xae\x01\n" +
 	"\n" +
 	"RenewReply\x12\x18\n" +
 	"\aexpired\x18\x01 \x01(\bR\aexpired\x12\x1e\n" +
@@ -1328,7 +1382,9 @@ const file_tree_proto_rawDesc = "" +
 	"tombstones\x18\x02 \x03(\x04R\n" +
 	"tombstones\x12\x16\n" +
 	"\x06silent\x18\x03 \x03(\tR\x06silent\x12\x16\n" +
-	"\x06layout\x18\x04 \x01(\x06R\x06layout\"*\n" +
+	"\x06layout\x18\x04 \x01(\x06R\x06layout\x12\x1c\n" +
+	"\tuploading\x18\x05 \x03(\x04R\tuploading\x12\x18\n" +
+	"\afreeing\x18\x06 \x01(\bR\afreeing\"*\n" +
 	"\x0eReleaseRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"\x0e\n" +
 	"\fReleaseReply\"r\n" +

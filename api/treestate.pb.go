@@ -1117,7 +1117,9 @@ type TreeCommit struct {
 	Open bool `protobuf:"varint,14,opt,name=open,proto3" json:"open,omitempty"` // no close or fsync asked for it, so it is uploaded late and holds back nothing
 	// The extents have all bytes of the version base_tag, which so far were in an object alone. It
 	// makes no new version, and does nothing if the file has another one or needs no object.
-	CopyUp        bool `protobuf:"varint,15,opt,name=copy_up,json=copyUp,proto3" json:"copy_up,omitempty"`
+	CopyUp bool `protobuf:"varint,15,opt,name=copy_up,json=copyUp,proto3" json:"copy_up,omitempty"`
+	// All bytes are in this object, and in no extents. It is deleted when the file's own key has them.
+	Staged        *StoredObject `protobuf:"bytes,16,opt,name=staged,proto3" json:"staged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1255,6 +1257,13 @@ func (x *TreeCommit) GetCopyUp() bool {
 		return x.CopyUp
 	}
 	return false
+}
+
+func (x *TreeCommit) GetStaged() *StoredObject {
+	if x != nil {
+		return x.Staged
+	}
+	return nil
 }
 
 // TreeExtent says where a range of a file lies; see block.Span.
@@ -2397,6 +2406,7 @@ type TreeInode struct {
 	Own       bool   `protobuf:"varint,26,opt,name=own,proto3" json:"own,omitempty"`                             // of a directory: it was made here, and the tree has all that was made below it
 	ObjectTag []byte `protobuf:"bytes,27,opt,name=object_tag,json=objectTag,proto3" json:"object_tag,omitempty"` // that it had before it entered the tree, until its next commit
 	Dropped   bool   `protobuf:"varint,28,opt,name=dropped,proto3" json:"dropped,omitempty"`                     // it has left the tree without having been removed
+	Untimed   bool   `protobuf:"varint,32,opt,name=untimed,proto3" json:"untimed,omitempty"`                     // with rounds: nobody has set its time of modification since its bytes were written
 	// Of snapshots and clones, which also have object_tag:
 	Snapshot      uint64 `protobuf:"varint,29,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                             // the job that has made it
 	FirstContent  uint64 `protobuf:"varint,30,opt,name=first_content,json=firstContent,proto3" json:"first_content,omitempty"` // that it was made with
@@ -2627,6 +2637,13 @@ func (x *TreeInode) GetObjectTag() []byte {
 func (x *TreeInode) GetDropped() bool {
 	if x != nil {
 		return x.Dropped
+	}
+	return false
+}
+
+func (x *TreeInode) GetUntimed() bool {
+	if x != nil {
+		return x.Untimed
 	}
 	return false
 }
@@ -4989,7 +5006,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x0exattrs_missing\x18\x04 \x01(\bR\rxattrsMissing\x12%\n" +
 	"\x0exattrs_present\x18\x05 \x01(\bR\rxattrsPresent\x12%\n" +
 	"\x02at\x18\x06 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x16\n" +
-	"\x06closed\x18\a \x01(\bR\x06closed\"\xdb\x04\n" +
+	"\x06closed\x18\a \x01(\bR\x06closed\"\x8e\x05\n" +
 	"\n" +
 	"TreeCommit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12%\n" +
@@ -5008,7 +5025,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\brepeated\x18\f \x01(\bR\brepeated\x12/\n" +
 	"\x06synced\x18\r \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\x12\x12\n" +
 	"\x04open\x18\x0e \x01(\bR\x04open\x12\x17\n" +
-	"\acopy_up\x18\x0f \x01(\bR\x06copyUp\x1a:\n" +
+	"\acopy_up\x18\x0f \x01(\bR\x06copyUp\x121\n" +
+	"\x06staged\x18\x10 \x01(\v2\x19.millrace.v1.StoredObjectR\x06staged\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\x06\n" +
@@ -5106,7 +5124,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\boutdated\x18\t \x01(\bR\boutdated\x12\"\n" +
 	"\rneeds_copy_up\x18\n" +
 	" \x01(\bR\vneedsCopyUp\x12\x1a\n" +
-	"\battempts\x18\v \x03(\x04R\battempts\"\x8d\x06\n" +
+	"\battempts\x18\v \x03(\x04R\battempts\"\xa7\x06\n" +
 	"\tTreeInode\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -5138,7 +5156,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x03own\x18\x1a \x01(\bR\x03own\x12\x1d\n" +
 	"\n" +
 	"object_tag\x18\x1b \x01(\fR\tobjectTag\x12\x18\n" +
-	"\adropped\x18\x1c \x01(\bR\adropped\x12\x1a\n" +
+	"\adropped\x18\x1c \x01(\bR\adropped\x12\x18\n" +
+	"\auntimed\x18  \x01(\bR\auntimed\x12\x1a\n" +
 	"\bsnapshot\x18\x1d \x01(\x04R\bsnapshot\x12#\n" +
 	"\rfirst_content\x18\x1e \x01(\x04R\ffirstContent\x12\x1b\n" +
 	"\tread_only\x18\x1f \x01(\bR\breadOnly\"\xff\x02\n" +
@@ -5488,57 +5507,58 @@ var file_treestate_proto_depIdxs = []int32{
 	51, // 29: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
 	48, // 30: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
 	14, // 31: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
-	14, // 32: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
-	15, // 33: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
-	13, // 34: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
-	49, // 35: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
-	11, // 36: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
-	40, // 37: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
-	40, // 38: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
-	18, // 39: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
-	23, // 40: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
-	26, // 41: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
-	23, // 42: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
-	50, // 43: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	30, // 44: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
-	29, // 45: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
-	32, // 46: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
-	30, // 47: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
-	51, // 48: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
-	35, // 49: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
-	36, // 50: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
-	36, // 51: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
-	34, // 52: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
-	26, // 53: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
-	52, // 54: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
-	35, // 55: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
-	36, // 56: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
-	38, // 57: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
-	1,  // 58: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
-	35, // 59: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
-	30, // 60: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
-	40, // 61: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
-	18, // 62: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
-	4,  // 63: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
-	0,  // 64: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
-	43, // 65: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
-	0,  // 66: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
-	44, // 67: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
-	42, // 68: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
-	46, // 69: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
-	47, // 70: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
-	43, // 71: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
-	25, // 72: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
-	25, // 73: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
-	47, // 74: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
-	26, // 75: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
-	52, // 76: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
-	30, // 77: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
-	78, // [78:78] is the sub-list for method output_type
-	78, // [78:78] is the sub-list for method input_type
-	78, // [78:78] is the sub-list for extension type_name
-	78, // [78:78] is the sub-list for extension extendee
-	0,  // [0:78] is the sub-list for field type_name
+	30, // 32: millrace.v1.TreeCommit.staged:type_name -> millrace.v1.StoredObject
+	14, // 33: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
+	15, // 34: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
+	13, // 35: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
+	49, // 36: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
+	11, // 37: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
+	40, // 38: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
+	40, // 39: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
+	18, // 40: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
+	23, // 41: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
+	26, // 42: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
+	23, // 43: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
+	50, // 44: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
+	30, // 45: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
+	29, // 46: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
+	32, // 47: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
+	30, // 48: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
+	51, // 49: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
+	35, // 50: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
+	36, // 51: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
+	36, // 52: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
+	34, // 53: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
+	26, // 54: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
+	52, // 55: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
+	35, // 56: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
+	36, // 57: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
+	38, // 58: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
+	1,  // 59: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
+	35, // 60: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
+	30, // 61: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
+	40, // 62: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
+	18, // 63: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
+	4,  // 64: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
+	0,  // 65: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
+	43, // 66: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
+	0,  // 67: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
+	44, // 68: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
+	42, // 69: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
+	46, // 70: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
+	47, // 71: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
+	43, // 72: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
+	25, // 73: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
+	25, // 74: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
+	47, // 75: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
+	26, // 76: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
+	52, // 77: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
+	30, // 78: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
+	79, // [79:79] is the sub-list for method output_type
+	79, // [79:79] is the sub-list for method input_type
+	79, // [79:79] is the sub-list for extension type_name
+	79, // [79:79] is the sub-list for extension extendee
+	0,  // [0:79] is the sub-list for field type_name
 }
 
 func init() { file_treestate_proto_init() }

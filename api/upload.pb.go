@@ -7,11 +7,12 @@
 package api
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -113,9 +114,11 @@ type UploadRequest struct {
 	Attr   *AttrChange            `protobuf:"bytes,8,opt,name=attr,proto3" json:"attr,omitempty"`     // all that are set. Without mtime_ns the object keeps no attributes in its metadata
 	Target []byte                 `protobuf:"bytes,9,opt,name=target,proto3" json:"target,omitempty"` // of a symbolic link
 	// Of a regular file:
-	Version       *ExtentsRequest `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"` // signed
-	Extents       *ExtentsReply   `protobuf:"bytes,11,opt,name=extents,proto3" json:"extents,omitempty"` // its first ones, with its headers; none if its bytes are in source alone
-	Source        *StoredObject   `protobuf:"bytes,12,opt,name=source,proto3" json:"source,omitempty"`   // an object that has its bytes, or none. It may be over itself
+	Version       *ExtentsRequest `protobuf:"bytes,10,opt,name=version,proto3" json:"version,omitempty"`                       // signed
+	Extents       *ExtentsReply   `protobuf:"bytes,11,opt,name=extents,proto3" json:"extents,omitempty"`                       // its first ones, with its headers; none if its bytes are in source alone
+	Source        *StoredObject   `protobuf:"bytes,12,opt,name=source,proto3" json:"source,omitempty"`                         // an object that has its bytes, or none. It may be over itself
+	KeepMtime     bool            `protobuf:"varint,13,opt,name=keep_mtime,json=keepMtime,proto3" json:"keep_mtime,omitempty"` // as in ufs.Draft
+	KeepXattrs    bool            `protobuf:"varint,14,opt,name=keep_xattrs,json=keepXattrs,proto3" json:"keep_xattrs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -234,6 +237,20 @@ func (x *UploadRequest) GetSource() *StoredObject {
 	return nil
 }
 
+func (x *UploadRequest) GetKeepMtime() bool {
+	if x != nil {
+		return x.KeepMtime
+	}
+	return false
+}
+
+func (x *UploadRequest) GetKeepXattrs() bool {
+	if x != nil {
+		return x.KeepXattrs
+	}
+	return false
+}
+
 // UploadReply has one outcome.
 type UploadReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -327,7 +344,7 @@ const file_upload_proto_rawDesc = "" +
 	"tree.proto\x1a\x0ftreestate.proto\"<\n" +
 	"\x11CopyOriginRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.millrace.v1.CopyUpR\x04file\"\x11\n" +
-	"\x0fCopyOriginReply\"\xbc\x03\n" +
+	"\x0fCopyOriginReply\"\xfc\x03\n" +
 	"\rUploadRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12\x0e\n" +
@@ -341,7 +358,11 @@ const file_upload_proto_rawDesc = "" +
 	"\aversion\x18\n" +
 	" \x01(\v2\x1b.millrace.v1.ExtentsRequestR\aversion\x123\n" +
 	"\aextents\x18\v \x01(\v2\x19.millrace.v1.ExtentsReplyR\aextents\x121\n" +
-	"\x06source\x18\f \x01(\v2\x19.millrace.v1.StoredObjectR\x06source\"\xe2\x01\n" +
+	"\x06source\x18\f \x01(\v2\x19.millrace.v1.StoredObjectR\x06source\x12\x1d\n" +
+	"\n" +
+	"keep_mtime\x18\r \x01(\bR\tkeepMtime\x12\x1f\n" +
+	"\vkeep_xattrs\x18\x0e \x01(\bR\n" +
+	"keepXattrs\"\xe2\x01\n" +
 	"\vUploadReply\x121\n" +
 	"\x06stored\x18\x01 \x01(\v2\x19.millrace.v1.StoredObjectR\x06stored\x12/\n" +
 	"\x05found\x18\x02 \x01(\v2\x19.millrace.v1.StoredObjectR\x05found\x12\x1f\n" +

@@ -43,7 +43,7 @@ func (w *Worker) newNative() *native.Service {
 		Worker: string(w.ID()), Domain: cmp.Or(w.cfg.FailureDomain, w.deps.BootID), Stall: w.cfg.UploadStall.Std(), Log: w.log,
 		Store: segment.NewStore(vfs.OS(), filepath.Join(w.durableDir(), string(w.ID()))), CheckDisk: w.checkDurableDir,
 		Bound: func() bool { return slices.ContainsFunc(w.mounts.Current().GetMounts(), hasTree) },
-	}, UnderStore: w.mounts.Store, ReadCached: w.readCached})
+	}, UnderStore: w.mounts.Store, ReadCached: w.readCached, Sender: w.sender})
 }
 
 func (w *Worker) readCached(ctx context.Context, o *api.StoredObject, p []byte, off int64) int64 {

@@ -70,9 +70,13 @@ func (t *Trees) ask(ctx context.Context, op string, f func(context.Context, api.
 // Lookup returns what has a name; nil if nothing has. dir is the present path of its directory, or
 // empty if that was removed.
 func (t *Trees) Lookup(ctx context.Context, at Name) (e *Entry, dir string, err error) {
+	return t.lookup(ctx, &api.TreeLookupRequest{Inode: at.Dir, Name: []byte(at.Name)})
+}
+
+func (t *Trees) lookup(ctx context.Context, r *api.TreeLookupRequest) (e *Entry, dir string, err error) {
 	err = t.ask(ctx, "look up", func(ctx context.Context, trees api.TreeServiceClient) error {
 		asked := time.Now()
-		reply, err := trees.Lookup(ctx, &api.TreeLookupRequest{Inode: at.Dir, Name: []byte(at.Name)})
+		reply, err := trees.Lookup(ctx, r)
 		if dir = string(reply.GetDir()); reply.GetEntry() != nil {
 			e, err = inodeEntryOf(reply.GetEntry(), asked)
 		}
@@ -83,7 +87,17 @@ func (t *Trees) Lookup(ctx context.Context, at Name) (e *Entry, dir string, err 
 
 // Stat describes an inode, with one of its paths.
 func (t *Trees) Stat(ctx context.Context, inode uint64) (*Entry, error) {
-	e, _, err := t.Lookup(ctx, Name{Dir: inode})
+	return t.stat(ctx, &api.TreeLookupRequest{Inode: inode})
+}
+
+// StatToWrite is Stat for a file that is about to be written. Under write-back it has no links if somebody
+// else has replaced or removed its object.
+func (t *Trees) StatToWrite(ctx context.Context, inode uint64) (*Entry, error) {
+	return t.stat(ctx, &api.TreeLookupRequest{Inode: inode, ToWrite: true})
+}
+
+func (t *Trees) stat(ctx context.Context, r *api.TreeLookupRequest) (*Entry, error) {
+	e, _, err := t.lookup(ctx, r)
 	if e == nil && err == nil {
 		err = errs.Stale
 	}
@@ -149,14 +163,22 @@ func (t *Trees) Space(ctx context.Context, mount uint64) (s Space, err error) {
 
 // change returns the entry of the inode that was changed; nil if the caller may not see it any more.
 func (t *Trees) change(ctx context.Context, op *api.TreeOp) (e *Entry, err error) {
+	var copying bool
 	err = t.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (bool, error) {
 		op.Stamp, op.Fence = wire.FromStamp(stamp), t.fence
 		reply, err := api.NewTreeServiceClient(cc).Change(ctx, op)
-		if reply.GetEntry() != nil {
+		if copying = reply.GetCopying(); reply.GetEntry() != nil {
 			e, err = inodeEntryOf(reply.GetEntry(), time.Now())
 		}
 		return reply.GetExpired(), err
 	})
+	for copying && e != nil && err == nil {
+		err = t.ask(ctx, "wait for the copy of a renamed object", func(ctx context.Context, trees api.TreeServiceClient) error {
+			reply, err := trees.Lookup(ctx, &api.TreeLookupRequest{Inode: e.Inode().Number, Secure: true})
+			copying = reply.GetCopying()
+			return err
+		})
+	}
 	return e, err
 }
 

@@ -34,6 +34,7 @@ type Writer struct {
 	draft    atomic.Pointer[draft] // nil until something is sent
 	reserved atomic.Pointer[reservation]
 	aborted  atomic.Bool
+	outgrown atomic.Bool
 
 	mu         sync.Mutex
 	err        error // why it has ended
@@ -71,6 +72,10 @@ func (w *Writer) Size() int64 { return w.size.Load() }
 // Entry returns the version that was committed last, or that was there at the open; nil
 // if there is none. It never waits.
 func (w *Writer) Entry() *Entry { return w.entry.Load() }
+
+// Outgrown reports whether a file under write-back has turned out not to fit on the workers' disks. Each
+// commit then stores all of it in the under-store. It never waits.
+func (w *Writer) Outgrown() bool { return w.outgrown.Load() }
 
 // Err returns why the writer has ended; nil while it can be used.
 func (w *Writer) Err() error {

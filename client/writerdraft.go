@@ -40,13 +40,14 @@ type draft struct {
 	commitSent bool
 	// unreachable says that it was given up for not answering.
 	unreachable atomic.Bool
+	outgrown    *atomic.Bool // its writer's; nil without one
 }
 
 // request returns the writer's draft, and a request about it.
 func (w *Writer) request(op api.DraftOp) (*draft, *api.DraftRequest) {
 	d := w.draft.Load()
 	if d == nil {
-		d = &draft{c: w.c, id: rand.Text(), mount: w.mount, path: w.path}
+		d = &draft{c: w.c, id: rand.Text(), mount: w.mount, path: w.path, outgrown: &w.outgrown}
 		w.draft.Store(d)
 	}
 	r := &api.DraftRequest{
@@ -74,6 +75,9 @@ func (d *draft) ask(ctx context.Context, r *api.DraftRequest, data []byte) (*api
 	for until := time.Now().Add(timeout); ; {
 		// The worker gives a commit up before this client does.
 		reply, err := d.try(ctx, r, data, until, until.Add(-timeout/4))
+		if reply.GetOutgrown() && d.outgrown != nil {
+			d.outgrown.Store(true)
+		}
 		if r.GetCommit() != nil && err != nil {
 			r.Commit.Repeated = d.commitSent
 		}

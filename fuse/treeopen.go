@@ -52,7 +52,11 @@ func writes(flags uint32) bool {
 // thread is sent back to look the path up again. One that comes back takes what it finds.
 func (t *treeFS) open(ctx context.Context, n *treeNode, by *gofuse.Caller, flags uint32) (*openFile, reason, gofuse.Status) {
 	back := t.sent.arrived(by.Pid, n.path(), n.id)
-	e, err := t.trees.Stat(ctx, n.inode)
+	stat := t.trees.Stat
+	if n.back && writes(flags) && !back { // else its version was checked when the thread was sent back
+		stat = t.trees.StatToWrite
+	}
+	e, err := stat(ctx, n.inode)
 	if err == nil && !back && (t.wasMovedOrRemoved(n, e) || n.back && e.Inode().Links == 0) { // it may have left the tree for its object
 		err = errs.Stale
 	}

@@ -345,7 +345,7 @@ func (t *treeFS) save(limit time.Time) {
 		all.Go(func() error {
 			n.io.Lock()
 			defer n.io.Unlock()
-			if n.unsaved != nil && !n.open.draft.rewrites && !n.isRemoved() && n.open.draft.Err() == nil {
+			if n.unsaved != nil && !n.open.draft.rewrites && !n.open.draft.Outgrown() && !n.isRemoved() && n.open.draft.Err() == nil {
 				t.commitUnasked(n) // a failure is logged, and told by the next call
 			}
 			return nil

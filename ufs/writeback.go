@@ -84,3 +84,7 @@ var treeTag = regexp.MustCompile(`^[0-9a-f]{1,16}\.[0-9a-f]{1,16}-1$`)
 
 // IsTreeTag reports whether a tag of an under-store with write-back names a version in its tree.
 func IsTreeTag(tag string) bool { return treeTag.MatchString(tag) }
+
+// StagedPrefix begins the name, at the under-store's root, of an object that has the bytes of a file which
+// did not fit on the workers' disks, until it is copied to the file's own key.
+const StagedPrefix = ".millrace-staged-"

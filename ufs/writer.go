@@ -58,6 +58,9 @@ type Draft struct {
 	// Type, unless it is 0, has an object store keep Attr in the object's metadata. It is the
 	// S_IFMT bits of what the object stands for.
 	Type uint32
+	// KeepMTime lets a time that the metadata has already win over that of Attr. KeepXattrs keeps the
+	// extended attributes there that Attr does not name. Both are for what other tools have stored.
+	KeepMTime, KeepXattrs bool
 	// MD5, if not nil, is that of the bytes of a Put. An object store refuses others.
 	MD5 []byte
 }

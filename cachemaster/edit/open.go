@@ -43,6 +43,9 @@ func (e *Editor) open(ctx context.Context, p string, exclusive, fresh bool) (*na
 	f, err := e.stat(ctx, p, fresh)
 	if !fresh && exists(f.Info) && (exclusive || f.Info.Type == ufs.Dir) {
 		f, err = e.stat(ctx, p, true) // nobody is refused because of an old answer
+	} else if !fresh && exists(f.Info) && f.Mount.Back != nil { // an upload over another version would be a conflict
+		e.ns.Recheck(ctx, p)
+		f, err = e.stat(ctx, p, false)
 	}
 	switch {
 	case err != nil:

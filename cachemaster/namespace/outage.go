@@ -46,6 +46,20 @@ func (n *Namespace) beginOutage(ctx context.Context, m fsm.Mount) {
 	}
 }
 
+// Recheck comes before a file under write-back is written or renamed. It has the cache and the tree learn
+// what the under-store has there now, unless that is unreachable or a change of the file is pending.
+func (n *Namespace) Recheck(ctx context.Context, p string) {
+	at, _ := n.PlaceOf(p)
+	if at.Mount.Back == nil || n.isAway(at.Mount) {
+		return
+	}
+	soon, cancel := context.WithTimeout(ctx, outageTimeout)
+	defer cancel()
+	if _, err := n.Stat(soon, p, true); ctx.Err() == nil && Passing(err) {
+		n.beginOutage(ctx, at.Mount)
+	}
+}
+
 // statBelow asks the under-store about a name. With away the answer is not from there.
 func (o overlayProvider) statBelow(ctx context.Context, index uint64, m fsm.Mount, h *Held, fresh bool) (_ statAnswer, away bool, _ error) {
 	n, at := o.below.n, Place{m, h.Path}

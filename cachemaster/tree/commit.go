@@ -29,12 +29,22 @@ func (c *change) commit(op *api.TreeCommit) (Inode, error) {
 			WithHint("check the file")
 	case op.GetConditional() && found != string(op.GetBaseTag()):
 		return n, errs.Errorf(errs.Stale, "somebody else has changed the file: its version is %q, not %q", found, op.GetBaseTag())
+	case c.isOrphanedAppend(n, op):
+		n.Size, n.Bytes, n.Since, op.Cut = 0, 0, c.nextNumber(), new(int64(0))
+		c.saveDropped(n)
 	case c.isReleased(n) && !replacesAll(op):
 		return n, c.askForCopyUp(n)
 	case n.GetDropped():
 		c.saveDropped(n)
 	}
 	return n, c.commitTo(n, op)
+}
+
+// isOrphanedAppend reports whether a commit only appends to an object that somebody else has replaced or
+// removed since the open. The appended bytes are then saved by themselves, as a conflict.
+func (c *change) isOrphanedAppend(n Inode, op *api.TreeCommit) bool {
+	return n.GetDropped() && c.op.GetWriter() != 0 && c.isReleased(n) && op.AppendFrom != nil && op.Cut == nil &&
+		len(op.GetExtents()) > 0 && op.GetExtents()[0].GetOffset() >= op.GetAppendFrom()
 }
 
 func replacesAll(op *api.TreeCommit) bool { return op.Cut != nil && op.GetCut() == 0 }
@@ -50,18 +60,21 @@ func (c *change) commitTo(n Inode, op *api.TreeCommit) error {
 	if err := c.write(n, op); err != nil {
 		return err
 	}
+	if op.GetStaged() != nil {
+		n.Bytes = n.GetSize()
+	}
 	if n.GetLinks() > 0 {
 		c.volume.Bytes += c.ownBytes(n) - bytes
 	} else if quota := c.op.GetQuotaBytes(); quota > 0 && c.ownBytes(n) > max(quota-c.volume.GetBytes(), bytes) {
 		return errs.Errorf(errs.NoSpace, "the removed file would exceed what the under-store's quota_bytes leaves")
 	}
-	n.MtimeNs, n.Draft, n.ObjectTag = c.now, op.GetDraft(), nil
+	n.MtimeNs, n.Draft, n.ObjectTag, n.Untimed = c.now, op.GetDraft(), nil, c.op.GetWriter() != 0 && replacesAll(op)
 	n.Plain = n.GetPlain() && !n.isChangedBy(op.GetAttr(), c.now)
 	if err := c.saveWith(n, op.GetAttr()); err != nil {
 		return err
 	}
 	c.noteChanged(n, closedUnless(op.GetOpen()))
-	return nil
+	return c.readFromStaged(n, op)
 }
 
 // fileToCommit returns the file of a commit, which it may have made, and the tag that it found.

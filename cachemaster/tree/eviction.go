@@ -55,7 +55,7 @@ func (t *Tx) HasChildren(n Inode) bool { return n.IsDir() && len(t.rests(key(ent
 
 func (c *change) tidy(k *Key, n Inode, inUse bool) {
 	switch age := time.Duration(c.now - k.GetUnansweredNs()); {
-	case !k.In(Timers) || k.GetDueNs() > c.now:
+	case !k.In(Uploaded) && (!k.In(Timers) || k.GetDueNs() > c.now):
 	case len(k.GetUnanswered()) > 0:
 		if age > watchDelete || age > watchUpload && n.Exists() {
 			k.Unanswered = nil

@@ -154,6 +154,7 @@ func (c *change) saveWith(n Inode, a *api.AttrChange) error {
 	if n.CtimeNs = c.now; a != nil {
 		n.Mode = n.Type() | *cmp.Or(a.Mode, &n.Mode)&permissionBits
 		n.Uid, n.Gid = *cmp.Or(a.Uid, &n.Uid), *cmp.Or(a.Gid, &n.Gid)
+		n.Untimed = n.GetUntimed() && a.MtimeNs == nil
 		n.Unset &^= uint32(setBy(a))
 		n.AtimeNs, n.MtimeNs = *cmp.Or(a.AtimeNs, &n.AtimeNs), *cmp.Or(a.MtimeNs, &n.MtimeNs)
 	}

@@ -30,6 +30,8 @@ const (
 	Replacements
 	// Markers are commit markers and pointers, in the same order.
 	Markers
+	// Uploaded are Timers of files that still have segments. The leader chooses their time by the free space.
+	Uploaded
 )
 
 // Key is the record of a name of an under-store with write-back. That of a directory ends in a
@@ -89,7 +91,7 @@ func (k *Key) Position() string {
 		rank = k.GetPending().GetOrder()
 	case Barriers, Replacements, Markers:
 		rank = k.TargetLast()
-	case Timers:
+	case Timers, Uploaded:
 		rank = uint64(k.GetDueNs())
 	case Refused, noQueue:
 	}
@@ -221,6 +223,8 @@ func (c *change) queueFor(k *Key, n Inode) Queue {
 	switch {
 	case !k.IsPending() && k.GetDueNs() == 0:
 		return noQueue
+	case !k.IsPending() && c.volume.GetRounds() != nil && len(k.GetUnanswered()) == 0 && n.GetSize() > 0 && !c.isReleased(n):
+		return Uploaded
 	case !k.IsPending():
 		return Timers
 	case len(k.GetRefusal()) > 0:

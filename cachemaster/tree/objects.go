@@ -2,11 +2,15 @@ package tree
 
 import (
 	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/ufs"
 )
 
 // Under write-back the bytes of a content may be in segments, in an object, or in both. One without
@@ -66,6 +70,26 @@ func (c *change) readFromObject(n Inode, object *api.StoredObject) {
 	c.save(key(contents, n.GetContent()), &api.TreeContent{
 		Volume: n.GetVolume(), Inode: n.ID, Version: n.GetVersion(), Since: n.GetSince(), Object: object.GetPath(), Released: true,
 	})
+}
+
+// readFromStaged follows a commit. If its bytes are in a staged object, it is as if the file had been
+// renamed from there.
+func (c *change) readFromStaged(n Inode, op *api.TreeCommit) error {
+	object := op.GetStaged()
+	if object == nil {
+		return nil
+	}
+	k := c.key(string(object.GetPath()))
+	if c.volume.GetRounds() == nil || !replacesAll(op) || op.GetOpen() || len(op.GetExtents()) > 0 || object.GetSize() != n.GetSize() ||
+		!strings.HasPrefix(k.Name, ufs.StagedPrefix) || len(k.Name) > maxName || proto.Size(k.TreeKey) > 0 {
+		return errs.Errorf(errs.Invalid, "the file cannot be made of the object %.300q", k.Name)
+	}
+	content := c.contentOf(n)
+	content.Object, content.Released = object.GetPath(), true
+	c.save(key(contents, n.GetContent()), content)
+	k.Tag, k.Size, k.Stored = object.GetTag(), object.GetSize(), c.StateOf(n)
+	c.touchKey(k, Inode{}, &api.TreeBacklog{Closed: true})
+	return nil
 }
 
 // hasBytes reports whether the recorded version of k has those of a file.

@@ -102,8 +102,8 @@ func (t *Tx) isPinned(volume, content uint64) bool {
 	return content != 0 && t.hasLonger(key(pins, volume, content))
 }
 
-// PinsRemoval reports whether a round needs the bytes of a removed inode or content.
-func (t *Tx) PinsRemoval(id uint64) bool {
+// Pins reports whether a round needs the bytes of an inode or a content.
+func (t *Tx) Pins(id uint64) bool {
 	if !t.hasLonger(key(pins)) {
 		return false
 	} else if n, _ := t.Inode(id); n.Exists() {

@@ -47,7 +47,7 @@ func (c *change) purge(op *api.TreePurge) {
 	budget, last := purgeBudget, c.LastPurgeable()
 	for _, removal := range op.GetRemovals() {
 		id := number(c.get(key(removals, removal)))
-		if removal > last || c.PinsRemoval(id) {
+		if removal > last || c.Pins(id) {
 			continue
 		}
 		if n, _ := c.Inode(id); n.GetLinks() > 0 { // a commit has brought it back; see saveDropped

@@ -127,6 +127,7 @@ func (a *attempt) prepare(t *tree.Tx) error {
 // addBytes says where the bytes of a file are.
 func (a *attempt) addBytes(t *tree.Tx, r *api.UploadRequest, n tree.Inode) error {
 	r.Version, r.Extents = a.Trees.Locate(t, a.mount, n)
+	r.KeepMtime, r.KeepXattrs = n.GetUntimed(), len(n.GetObjectTag())+len(r.GetExtents().GetHeaders()["x-amz-meta-xattr"]) > 0
 	source, released := t.ObjectOf(n.GetContent())
 	switch {
 	case released && source == nil:

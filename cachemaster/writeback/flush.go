@@ -124,7 +124,7 @@ func (v *volume) flushPasses() (passes []*pass) {
 
 // urgentUpTo returns the number up to which changes anywhere in the volume have no time to wait.
 func (v *volume) urgentUpTo() (n uint64) {
-	if v.Trees.Mount(v.id).Options[ufs.OptionWrite] != ufs.WriteBack {
+	if v.Trees.Mount(v.id).Options[ufs.OptionWrite] != ufs.WriteBack || v.space.isShort() {
 		return math.MaxUint64
 	}
 	v.mu.Lock()
@@ -195,48 +195,4 @@ func (v *volume) endPass(f *flush) {
 	defer v.mu.Unlock()
 	f.pass, f.needs = nil, 0
 	close(f.done)
-}
-
-// AwaitRoom reports whether fewer than limit bytes are pending, not counting own of them. If not,
-// it hurries the uploads, and waits a moment for that.
-func (u *Uploader) AwaitRoom(ctx context.Context, m fsm.Mount, limit, own int64) (bool, error) {
-	v, err := u.volume(m.ID)
-	if err != nil {
-		return false, err
-	}
-	poll := time.NewTimer(flushPoll)
-	defer poll.Stop()
-	for hurried := false; ; hurried = true {
-		var pending int64
-		var mark uint64
-		ended := v.ended.Next()
-		err := u.Trees.Read(func(t *tree.Tx) error {
-			pending, mark = t.Volume(m.ID).GetPendingBytes(), t.Counter()
-			return nil
-		})
-		if err != nil || pending-own < limit {
-			return true, err
-		} else if !hurried {
-			v.hurryAll(mark)
-		}
-		select {
-		case <-ended:
-		case <-poll.C:
-			return false, nil
-		case <-ctx.Done():
-			return false, ctx.Err()
-		}
-	}
-}
-
-// hurryAll has a flush of the whole volume under way.
-func (v *volume) hurryAll(mark uint64) {
-	v.mu.Lock()
-	for id, f := range v.flushes {
-		if id.path == "" && f.pass != nil {
-			mark = id.mark
-		}
-	}
-	v.mu.Unlock()
-	_, _ = v.join(flushID{mark: mark}) // with so many others it is not needed
 }

@@ -23,7 +23,7 @@ const (
 
 func (v *volume) passes() []*pass {
 	return []*pass{
-		{keys: queue(tree.Open), visit: visitOpen},
+		{keys: queue(tree.Open), visit: visitOpen, last: v.closeOutgrown},
 		{keys: queue(tree.Uploads), visit: v.visitUpload},
 		v.deletesPass(), // which may begin a round that has the replacements
 		{last: v.wantReplacements},

@@ -1,6 +1,7 @@
 package writeback
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -127,7 +128,7 @@ func (v *volume) tidy(ctx context.Context) {
 		}
 		if m := v.Trees.Mount(v.id); m.Back == nil || m.Options[ufs.OptionWrite] != ufs.WriteBack {
 			err = v.evictAll(ctx, m)
-		} else if timers := v.runTimers(ctx); timers != nil {
+		} else if timers := cmp.Or(v.release(ctx), v.runTimers(ctx)); timers != nil {
 			err = timers
 		}
 		if err != nil && !failing && ctx.Err() == nil {

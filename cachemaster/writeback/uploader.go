@@ -67,12 +67,16 @@ type Deps struct {
 	Trees   Trees
 	Workers Workers
 	Stores  Stores
-	Log     *slog.Logger
+	// Ample reports whether the workers can well keep files that are uploaded. It may be nil.
+	Ample func() bool
+	Log   *slog.Logger
 }
 
 // Uploader is safe for concurrent use.
 type Uploader struct {
 	Deps
+
+	space space
 
 	mu      sync.Mutex
 	launch  func(*volume) // starts its goroutines; nil while this master does not lead
@@ -81,7 +85,11 @@ type Uploader struct {
 }
 
 // New makes an uploader, and starts nothing.
-func New(d Deps) *Uploader { return &Uploader{Deps: d} }
+func New(d Deps) *Uploader {
+	u := &Uploader{Deps: d}
+	u.space.outgrown, _ = lru.New[uint64, time.Time](pageKeys) // fails for a size below one only
+	return u
+}
 
 // Run uploads until ctx ends. This master leads.
 func (u *Uploader) Run(ctx context.Context) {

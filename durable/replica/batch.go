@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"time"
 
@@ -245,6 +246,21 @@ func (b *Batch) rewrite(ctx context.Context, lost []uint64, begun func()) error 
 		delete(b.segments, id)
 	}
 	return nil
+}
+
+// Trim lets go of the segments whose bytes were all punched, so that they can be freed.
+func (b *Batch) Trim() {
+	idle := maps.Clone(b.segments)
+	for span := range b.Within(block.Extent{Length: block.MaxWritten}) {
+		delete(idle, span.Segment)
+	}
+	for id, p := range idle {
+		if b.node.holds.put(p); p == b.own {
+			b.node.holds.retire(p)
+			b.own = nil
+		}
+		delete(b.segments, id)
+	}
 }
 
 // Release lets go of the segments, after the commit or in its place. It is called once.

@@ -4,7 +4,7 @@ package ufskind
 func HDFS() Kind {
 	return Kind{
 		Scheme: "hdfs", Heading: "HDFS options", Options: hdfsOptions,
-		FileSystem: true, OwnOrder: true,
+		FileSystem: true, OwnOrder: true, UTF8: true, Reserved: ":",
 	}
 }
 

@@ -36,6 +36,9 @@ type Kind struct {
 	S3API bool
 	// MaxKey is the length of the longest key in bytes, with the URI's prefix; 0 if there is no limit.
 	MaxKey int
+	// UTF8 says that names must be valid UTF-8, and Reserved has the characters that they must not have.
+	UTF8     bool
+	Reserved string
 }
 
 // WeakTag begins a tag that is made of a time stamp, in a kind with StrongTags.

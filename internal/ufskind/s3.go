@@ -4,7 +4,7 @@ package ufskind
 func S3() Kind {
 	return Kind{
 		Scheme: "s3", Heading: "S3 options", Options: s3Options,
-		S3API: true, StrongTags: true, MD5Tags: true, MaxKey: 1024,
+		S3API: true, StrongTags: true, MD5Tags: true, MaxKey: 1024, UTF8: true,
 	}
 }
 

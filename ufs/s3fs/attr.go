@@ -1,6 +1,7 @@
 package s3fs
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -23,10 +24,14 @@ const (
 	xattrHeader = metaPrefix + "Xattr"
 )
 
-// addAttr puts the attributes of d into h, as far as they fit beside its ID.
+// addAttr puts the attributes of d into h, as far as they fit beside its ID. A user's own metadata of
+// the same name, such as mode=train, stays.
 func addAttr(h http.Header, d ufs.Draft) {
 	set := func(name, value string) bool {
 		before := h.Values(name)
+		if name != xattrHeader && strings.Trim(h.Get(name), "-.0123456789") != "" {
+			return false
+		}
 		h.Set(name, value)
 		if metadataSize(h)+len(draftHeader)+len(d.ID) <= maxMetadata {
 			return true
@@ -36,12 +41,11 @@ func addAttr(h http.Header, d ufs.Draft) {
 		}
 		return false
 	}
-	h.Del(xattrHeader)
 	if mode := d.Attr.Mode; mode != nil {
 		// rclone reads octal digits. s3fs reads decimal ones, unless they begin with a zero.
 		set(modeHeader, fmt.Sprintf("0%o", d.Type|*mode&0o7777))
 	}
-	if t := d.Attr.MTime; t != nil {
+	if t := d.Attr.MTime; t != nil && (!d.KeepMTime || h.Get(mtimeHeader) == "") {
 		set(mtimeHeader, unixSeconds(*t))
 	}
 	if uid := d.Attr.UID; uid != nil {
@@ -50,7 +54,16 @@ func addAttr(h http.Header, d ufs.Draft) {
 	if gid := d.Attr.GID; gid != nil {
 		set(gidHeader, strconv.FormatUint(uint64(*gid), 10))
 	}
+	addXattrs(h, d, set)
+}
+
+func addXattrs(h http.Header, d ufs.Draft, set func(name, value string) bool) {
 	kept := make(map[string][]byte)
+	if !d.KeepXattrs {
+		h.Del(xattrHeader)
+	} else if text, err := url.PathUnescape(cmp.Or(h.Get(xattrHeader), "{}")); err != nil || json.Unmarshal([]byte(text), &kept) != nil || kept == nil {
+		return // it means something else
+	}
 	for _, name := range slices.Sorted(maps.Keys(d.Attr.Xattrs)) {
 		if kept[name] = d.Attr.Xattrs[name]; kept[name] == nil || !set(xattrHeader, encodeXattrs(kept)) {
 			delete(kept, name)

@@ -1,10 +1,12 @@
 package native
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
 	"syscall"
+	"unicode/utf8"
 
 	"millrace/api"
 	"millrace/api/wire"
@@ -158,16 +160,37 @@ func (s *Service) keptXattrs(ctx context.Context, at namespace.Place) (map[strin
 	return all, nil
 }
 
-// checkNew refuses a name that the under-store would.
-func (s *survey) checkNew(p string) error {
+// checkNew refuses a key that the under-store would. That of a directory may end in its slash.
+func (s *survey) checkNew(key string) error {
 	_, prefix := ufskind.Split(s.mount.URI)
-	if most := ufskind.Of(s.mount.URI).MaxKey; most > 0 && len(ufs.Join(prefix, p)) > most {
-		return errs.Errorf(errs.Invalid, "its key is too long: the under-store takes up to %d bytes", most)
-	}
-	if p == "" {
+	switch kind := ufskind.Of(s.mount.URI); {
+	case key == "" || key == "/":
 		return errs.Exists
+	case kind.MaxKey > 0 && len(ufs.Join(prefix, key)) > kind.MaxKey:
+		return errs.Errorf(errs.Invalid, "its key is too long: the under-store takes up to %d bytes", kind.MaxKey)
+	case kind.UTF8 && !utf8.ValidString(key):
+		return errs.Errorf(errs.Invalid, "the under-store takes only names in UTF-8").WithHint("convert the name, for example with convmv")
+	case strings.ContainsAny(key, kind.Reserved):
+		return errs.Errorf(errs.Invalid, "the under-store takes no names with any of %q", kind.Reserved)
 	}
-	return ufs.CheckChange(true, p)
+	return ufs.CheckChange(true, strings.TrimSuffix(key, "/"))
+}
+
+// checkMoved is checkHeld, and also refuses a rename that makes a key below the directory too long.
+func (s *survey) checkMoved(ctx context.Context, from, to string) error {
+	if err := s.checkHeld(ctx, from); err != nil || len(to) <= len(from) {
+		return err
+	}
+	longest := from
+	err := s.Store.Trees(func(t *tree.Tx) error {
+		for k := range t.Keys(s.mount.ID, from+"/", "") {
+			if len(k.Name) > len(longest) && t.InodeOf(k).Exists() {
+				longest = k.Name
+			}
+		}
+		return nil
+	})
+	return cmp.Or(err, s.checkNew(to+longest[len(from):]))
 }
 
 // checkEmpty refuses a directory in which only the under-store has something. The tree checks the rest.

@@ -44,8 +44,12 @@ func hidden(r access.Rights, inode uint64) error {
 // Lookup implements api.TreeServiceServer.
 func (s *Server) Lookup(ctx context.Context, r *api.TreeLookupRequest) (*api.TreeLookupReply, error) {
 	var f found
-	reply := &api.TreeLookupReply{}
-	err := s.read(ctx, func(t *tree.Tx) (err error) {
+	copying, err := s.beforeLookup(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	reply := &api.TreeLookupReply{Copying: copying}
+	err = s.read(ctx, func(t *tree.Tx) (err error) {
 		name := string(r.GetName())
 		if f, err = s.find(ctx, t, r.GetInode()); err != nil || name == "" {
 			return err
@@ -146,7 +150,11 @@ func (s *Server) Change(ctx context.Context, asked *api.TreeOp) (*api.TreeChange
 	if err != nil {
 		return nil, err
 	}
-	return s.changeReply(c.mount, result, c.rights)
+	reply, err := s.changeReply(c.mount, result, c.rights)
+	if err == nil {
+		reply.Copying, err = s.secure(ctx, c.mount, op, result)
+	}
+	return reply, err
 }
 
 func (s *Server) changeReply(m fsm.Mount, result *api.TreeResult, rights access.Rights) (*api.TreeChangeReply, error) {

@@ -51,6 +51,9 @@ func (s *Service) changeOver(ctx context.Context, o over) (*api.TreeResult, erro
 		asked = append(asked, string(at.GetPath()))
 		s.Invalidations.Hold(o.subscriber, string(at.GetPath()), scopeOf(o.op))
 	}
+	if len(asked) > 0 {
+		s.recheck(ctx, &o, asked[0])
+	}
 	for {
 		var result *api.TreeResult
 		implied, err := s.look(ctx, &o, asked)
@@ -137,6 +140,8 @@ func (s *survey) check(ctx context.Context, op *api.TreeOp) error {
 		return s.checkEmpty(ctx, last)
 	case op.GetUnlink() != nil:
 		return nil
+	case op.GetMake().GetType() == syscall.S_IFDIR:
+		return s.checkNew(last + "/")
 	case rename == nil:
 		return s.checkNew(last)
 	case string(rename.GetFrom().GetPath()) == last:
@@ -151,14 +156,14 @@ func (s *survey) checkRename(ctx context.Context, op *api.TreeRename, from, to s
 	}
 	var err error
 	if op.GetExchange() {
-		err = s.checkHeld(ctx, to)
+		err = s.checkMoved(ctx, to, from)
 	} else if moved, _ := s.stat(ctx, from); moved.Info.Version() == ufs.DirVersion && !op.GetNoReplace() {
 		err = s.checkEmpty(ctx, to)
 	}
 	if err != nil {
 		return err
 	}
-	return s.checkHeld(ctx, from)
+	return s.checkMoved(ctx, from, to)
 }
 
 // publish tells of a change that was made.

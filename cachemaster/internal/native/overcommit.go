@@ -30,6 +30,7 @@ func (s *Server) commitOver(ctx context.Context, r *api.TreeCommitRequest, op *a
 	case err != nil:
 		return nil, err
 	case result.GetNeedsCopyUp():
+		s.Namespace.Recheck(ctx, o.paths[0]) // if the object has gone, the next commit must know
 		return s.askForCopyUp(m, result)
 	case !byName || result.GetExpired():
 		return s.changeReply(m, result, c.rights)

@@ -19,7 +19,7 @@ import (
 // editOver is Edit under write-back.
 func (s *Service) editOver(ctx context.Context, at namespace.Place, r *edit.Request) (ufs.Info, error) {
 	o := over{mount: at.Mount, op: &api.TreeOp{Volume: at.Mount.ID, Request: requestKey(r)}, paths: []string{r.Path}, awaited: true}
-	name, ifTag, after := &api.TreeName{Path: []byte(r.Path)}, s.ownTag(ctx, r), r.Path
+	name, ifTag := &api.TreeName{Path: []byte(r.Path)}, s.ownTag(ctx, r)
 	switch r.Op {
 	case edit.Mkdir:
 		o.op.Change, o.imply = &api.TreeOp_Make{Make: &api.TreeMake{At: name, Type: syscall.S_IFDIR, Attr: wire.FromChange(r.Attr)}}, r.Parents
@@ -31,11 +31,23 @@ func (s *Service) editOver(ctx context.Context, at namespace.Place, r *edit.Requ
 		o.op.Change = &api.TreeOp_Unlink{Unlink: &api.TreeUnlink{At: name, Dir: r.Dir, IfTag: ifTag}}
 	case edit.Rename:
 		o.op.Change = &api.TreeOp_Rename{Rename: &api.TreeRename{From: name, To: &api.TreeName{Path: []byte(r.To)}, NoReplace: r.NoReplace, IfTag: ifTag}}
-		o.paths, after = append(o.paths, r.To), r.To
+		o.paths = append(o.paths, r.To)
 	default:
 		return ufs.Info{}, errs.Errorf(errs.Unsupported, "this master does not know the change number %d", r.Op)
 	}
 	result, err := s.changeOver(ctx, o)
+	for copying := true; copying && err == nil; {
+		copying, err = s.secure(ctx, at.Mount, o.op, result)
+	}
+	return s.edited(ctx, at, r, o.op, result, err)
+}
+
+// edited answers a request whose operation has ended.
+func (s *Service) edited(ctx context.Context, at namespace.Place, r *edit.Request, op *api.TreeOp, result *api.TreeResult, err error) (ufs.Info, error) {
+	after := r.Path
+	if r.Op == edit.Rename {
+		after = r.To
+	}
 	switch n := inodeOf(result); {
 	case r.Op == edit.Mkdir && r.Parents && errors.Is(err, errs.Exists), err == nil && r.Op != edit.Remove && n.Type() == syscall.S_IFLNK:
 		if f, failure := s.Namespace.Stat(ctx, after, false); failure == nil && (err == nil || f.Info.Type == ufs.Dir) {
@@ -47,7 +59,7 @@ func (s *Service) editOver(ctx context.Context, at namespace.Place, r *edit.Requ
 	case r.Op == edit.Remove:
 		return ufs.Info{}, s.prune(ctx, at, r)
 	default:
-		names := tree.Names(o.op)
+		names := tree.Names(op)
 		return infoOf(n, string(names[len(names)-1].GetPath())), nil
 	}
 }

@@ -114,7 +114,7 @@ func (s *Service) purge(ctx context.Context, c census) error {
 				if removal > last || len(op.GetRemovals()) == maxPurged {
 					break
 				}
-				if !c.open[id] && !t.PinsRemoval(id) {
+				if !c.open[id] && !t.Pins(id) {
 					op.Removals = append(op.Removals, removal)
 				}
 			}

@@ -124,6 +124,7 @@ func (s *Server) Renew(ctx context.Context, r *api.RenewRequest) (*api.RenewRepl
 		if worker := t.Session(id).GetWorker(); worker != "" {
 			reply.Tombstones = t.Tombstones(worker, maxTombstones)
 			s.use.noteDrafts(r.GetDisk().GetWriting(), s.Clock.Now())
+			s.Uploader.Hear(t, r.GetDisk(), reply)
 			s.Upkeep.Hear(worker, r.GetDisk(), reply)
 		}
 		return nil

@@ -22,7 +22,18 @@ import (
 type uploads struct{ s *Service }
 
 func (s *Service) newUploader() *writeback.Uploader {
-	return writeback.New(writeback.Deps{Trees: uploads{s}, Workers: uploads{s}, Stores: uploads{s}, Log: s.Log})
+	return writeback.New(writeback.Deps{Trees: uploads{s}, Workers: uploads{s}, Stores: uploads{s}, Ample: s.isAmple, Log: s.Log})
+}
+
+// isAmple reports whether replicas take at most half of the space that each worker has for them, and none has
+// to be repaired or moved.
+func (s *Service) isAmple() bool {
+	health := s.Upkeep.Health()
+	tight := func(w *api.WorkerReplicas) bool {
+		return w.GetBytes() > w.GetFreeBytes() || w.GetDraining() && w.GetReplicas() > 0
+	}
+	damaged := func(v *api.VolumeHealth) bool { return v.GetDegradedSegments()+v.GetUnavailableSegments() > 0 }
+	return !slices.ContainsFunc(health.GetWorkers(), tight) && !slices.ContainsFunc(health.GetVolumes(), damaged)
 }
 
 func (u uploads) Mount(volume uint64) fsm.Mount {

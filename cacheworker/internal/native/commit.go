@@ -35,8 +35,9 @@ const (
 
 // outcome is how a draft has ended.
 type outcome struct {
-	entry *api.Entry
-	err   error
+	entry  *api.Entry
+	err    error
+	staged bool
 }
 
 // commit begins the commit of a draft, unless it has begun, and waits a moment for its end.
@@ -90,7 +91,7 @@ func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted 
 		defer cancel()
 		defer timer.Stop()
 		entry, err := d.store(life, r)
-		d.end(outcome{entry, err})
+		d.end(outcome{entry, err, d.staging != nil})
 	})
 	if !d.ending {
 		timer.Stop()
@@ -114,6 +115,11 @@ func (d *draft) describe(r Request) (*api.TreeCommit, error) {
 		c.AppendFrom, c.Size = &r.BaseLength, max(d.reach, r.GetBaseLength())
 	} else if c.Conditional = strict && r.GetInode() == 0; !strict || c.GetConditional() && r.GetBaseLength() == 0 {
 		c.Cut = new(int64(0))
+	}
+	if d.staging != nil && d.staging.object != nil { // it has the base too, so it cannot be merged with what others have written
+		c.Staged, c.Size, c.Conditional = d.staging.object, d.size(r), c.GetConditional() || d.baseLength(r) > 0
+		c.Cut, c.AppendFrom, c.Open = new(int64(0)), nil, false
+		return c, nil
 	}
 	if pieces := r.GetCommit().GetPieces(); len(pieces) > 0 {
 		return c, d.arrange(c, pieces, r.GetBaseLength())
@@ -154,11 +160,7 @@ func (d *draft) store(ctx context.Context, r Request) (*api.Entry, error) {
 	var fullSince time.Time
 	var gone error // why the last copy-up has found nothing to copy
 	for copyUps := 0; ; {
-		reply, err := d.s.commitBatch(ctx, d.batch, func() (*api.TreeCommitRequest, error) {
-			c, err := d.describe(r)
-			op := &api.TreeOp{Volume: d.volume, Fence: r.GetCommit().GetFence(), Change: &api.TreeOp_Commit{Commit: c}}
-			return &api.TreeCommitRequest{Op: op, Path: r.GetPath(), Rights: wire.FromRights(r.Rights), Subscriber: r.GetCommit().GetSubscriber()}, err
-		})
+		reply, err := d.propose(ctx, r)
 		switch {
 		case err != nil:
 		case reply.GetFull():
@@ -169,6 +171,7 @@ func (d *draft) store(ctx context.Context, r Request) (*api.Entry, error) {
 			err = wait.For(ctx, fullPause)
 		case reply.GetCopyUp() == nil:
 			return reply.GetEntry(), nil
+		case !d.s.fits(reply.GetCopyUp()) && d.size(r) >= minStaged && d.outgrow(r):
 		case copyUps == maxCopyUps:
 			err = cmp.Or(gone, errAlwaysUploaded)
 		default:
@@ -182,6 +185,31 @@ func (d *draft) store(ctx context.Context, r Request) (*api.Entry, error) {
 			return nil, err
 		}
 	}
+}
+
+// propose asks the leader once. Before that, bytes may have to be written again, and need space for it.
+func (d *draft) propose(ctx context.Context, r Request) (*api.TreeChangeReply, error) {
+	for ctx.Err() == nil {
+		if err := d.finishStaging(ctx, r); err != nil {
+			return nil, err
+		}
+		var asked bool
+		reply, err := d.s.commitBatch(ctx, d.batch, func() (*api.TreeCommitRequest, error) {
+			c, err := d.describe(r)
+			op := &api.TreeOp{Volume: d.volume, Fence: r.GetCommit().GetFence(), Change: &api.TreeOp_Commit{Commit: c}}
+			asked = true
+			return &api.TreeCommitRequest{Op: op, Path: r.GetPath(), Rights: wire.FromRights(r.Rights), Subscriber: r.GetCommit().GetSubscriber()}, err
+		})
+		if asked && len(reply.GetRewrite()) == 0 || !errors.Is(err, errs.NoSpace) {
+			return reply, err
+		} else if d.shortage.isFutile(d.s.Node.Stall) {
+			d.outgrow(r)
+		}
+		if err := d.s.awaitSpace(ctx, &d.shortage, r.Mount.GetWriteBack(), err); err != nil {
+			return nil, err
+		}
+	}
+	return nil, ctx.Err()
 }
 
 // commitBatch has a quorum sync a batch, and then the leader enter it.

@@ -55,6 +55,12 @@ func (s *Service) CopyUp(ctx context.Context, c *api.CopyUp) error {
 	return err
 }
 
+// fits reports whether a copy-up leaves the disk half of its free space.
+func (s *Service) fits(c *api.CopyUp) bool {
+	free, _ := s.Node.Store.Free() // a disk that fails has none
+	return c.GetVersion().GetSize() <= free/2
+}
+
 // headersOf returns the properties of an object that hold for its later versions too. Bytes that
 // were copied are kept without them if the object has gone since.
 func (s *Service) headersOf(ctx context.Context, volume uint64, o *api.StoredObject) (map[string][]byte, error) {
@@ -135,14 +141,20 @@ func (s *Service) readChunk(ctx context.Context, version *api.ExtentsRequest, kn
 func (s *Service) writeChunk(ctx context.Context, batch *replica.Batch, inode uint64, data []byte, off int64) error {
 	ctx, cancel := context.WithTimeout(ctx, s.Node.Stall)
 	defer cancel()
-	for ; len(data) > 0; off += block.MaxRecord {
+	for waiting := (shortage{}); len(data) > 0; {
 		n := min(int64(len(data)), block.MaxRecord)
-		if err := batch.Write(ctx, inode, off, data[:n]); errors.Is(err, errPending) {
-			return s.gaveUp(err)
-		} else if err != nil {
+		err := batch.Write(ctx, inode, off, data[:n])
+		switch {
+		case err == nil:
+			data, off = data[n:], off+n
+		case errors.Is(err, errPending):
+			err = s.gaveUp(err)
+		case errors.Is(err, errs.NoSpace) && ctx.Err() == nil:
+			err = s.awaitSpace(ctx, &waiting, false, err)
+		}
+		if err != nil {
 			return err
 		}
-		data = data[n:]
 	}
 	return nil
 }

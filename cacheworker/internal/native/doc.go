@@ -1,7 +1,8 @@
 // Package native is a worker's part of trees: native under-stores, and those with write-back. It
 // keeps what writers send in drafts and commits them at the leader (drafts.go, draft.go, commit.go),
 // reads versions from segments or from the objects that have their bytes (store.go, read.go), and
-// copies such objects into segments before they are changed (copyup.go).
+// copies such objects into segments before they are changed (copyup.go). Writers wait for uploads to
+// free space (space.go), and a file that outgrows the disks goes straight to the under-store (staging.go).
 //
 // Package replica has the segments; this one connects it to the leader, within the
 // worker's session (service.go), and to the other workers (peers.go). Writers use the same requests

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"millrace/api"
@@ -34,6 +35,12 @@ type draft struct {
 	cut     *int64    // where its base was cut off; nil: it is whole
 	waiting time.Time // since when a change is pending; zero if none is
 
+	written   int64 // where its last write has ended
+	scattered bool  // one has begun before that
+	shortage  shortage
+	staging   *staging    // nil while it fits on the disks
+	outgrown  atomic.Bool // the same, without the lock
+
 	ending bool        // it takes no more changes
 	wanted *time.Timer // gives the commit up; nil before that has begun
 	done   chan struct{}
@@ -54,8 +61,12 @@ func (d *draft) change(ctx context.Context, r Request, data []byte) error {
 	case r.GetNumber() <= d.number:
 		return nil
 	case r.GetOp() == api.DraftOp_DRAFT_OP_TRUNCATE:
-		d.batch.Punch(block.Extent{Offset: r.GetOffset(), Length: block.MaxWritten})
-		if d.reach = r.GetOffset(); d.reach < *cmp.Or(d.cut, &r.BaseLength) { // growing takes nothing from other writers
+		rest := block.Extent{Offset: r.GetOffset(), Length: block.MaxWritten}
+		if err := d.awaitSpill(ctx, rest); err != nil {
+			return err
+		}
+		d.batch.Punch(rest)
+		if d.reach = r.GetOffset(); d.reach < d.baseLength(r) { // growing takes nothing from other writers
 			d.cut = new(d.reach)
 		}
 	default:
@@ -64,13 +75,15 @@ func (d *draft) change(ctx context.Context, r Request, data []byte) error {
 		}
 	}
 	d.number++
+	d.spill(r, spillBytes)
 	return nil
 }
 
 // write is errPending while the masters, other workers or the disk keep it waiting.
 func (d *draft) write(ctx context.Context, r Request, data []byte) error {
-	if len(data) == 0 {
-		return nil
+	e := block.Extent{Offset: r.GetOffset(), Length: int64(len(data))}
+	if err := d.awaitSpill(ctx, e); err != nil || e.IsEmpty() {
+		return err
 	}
 	if d.batch.Len() >= maxSpans {
 		return errs.E(errs.NoSpace, "", "", fmt.Errorf("the file was written at %d separate places since its last sync", maxSpans)).WithHint("sync it more often")
@@ -83,15 +96,31 @@ func (d *draft) write(ctx context.Context, r Request, data []byte) error {
 	} else if d.waiting = cmp.Or(d.waiting, time.Now()); time.Since(d.waiting) > d.s.Node.Stall {
 		err = d.s.gaveUp(err)
 	}
-	if err != nil {
+	if errors.Is(err, errs.NoSpace) {
+		return cmp.Or(d.makeSpace(ctx, r, err), errPending)
+	} else if err != nil {
 		return err
 	}
-	d.reach = max(d.reach, r.GetOffset()+int64(len(data)))
+	d.reach, d.written, d.scattered, d.shortage = max(d.reach, e.End()), e.End(), d.scattered || e.Offset < d.written, shortage{}
 	// The commit checks the quota. Until then one writer cannot fill the disk either.
 	if quota, _ := ufs.ParseQuota(r.Mount.GetOptions()); quota.Bytes > 0 && d.batch.Bytes() > quota.Bytes {
 		return errs.E(errs.NoSpace, "", "", fmt.Errorf("the file exceeds the under-store's quota_bytes of %v", size.Bytes(quota.Bytes)))
 	}
 	return nil
+}
+
+// makeSpace is awaitSpace for a draft, whose own bytes may be what fills the disks.
+func (d *draft) makeSpace(ctx context.Context, r Request, full error) error {
+	if d.shortage.isFutile(d.s.Node.Stall) {
+		d.outgrow(r)
+	}
+	if d.spill(r, 0); d.staging != nil && d.shortage.began.IsZero() { // the wait begins when the spill has ended
+		d.s.space.wanted.Store(true)
+		if err := d.awaitSpill(ctx, block.Extent{}); err != nil {
+			return err
+		}
+	}
+	return d.s.awaitSpace(ctx, &d.shortage, r.Mount.GetWriteBack(), full)
 }
 
 // gaveUp makes an errPending final.
@@ -106,22 +135,32 @@ func (d *draft) read(ctx context.Context, r Request, p []byte) error {
 	if d.ending || r.GetNumber() != d.number {
 		return errLost
 	}
-	wanted := block.Extent{Offset: r.GetOffset(), Length: int64(len(p))}
-	base := wanted.Intersect(block.Extent{Length: *cmp.Or(d.cut, &r.BaseLength)})
-	var covered int64
-	for span := range d.batch.Within(base) {
-		covered += span.Intersect(base).Length
+	if err := d.awaitSpill(ctx, block.Extent{Offset: r.GetOffset(), Length: int64(len(p))}); err != nil {
+		return err
 	}
-	if covered < base.Length {
-		if err := d.readBase(ctx, r, p[:base.Length], base); err != nil {
+	return d.readAt(ctx, r, p, r.GetOffset())
+}
+
+func (d *draft) readAt(ctx context.Context, r Request, p []byte, off int64) error {
+	base := block.Extent{Offset: off, Length: int64(len(p))}.Intersect(block.Extent{Length: d.baseLength(r)})
+	if d.covered(base) < base.Length {
+		if err := d.openBase(ctx, r, base).readAll(p[:base.Length]); err != nil {
 			return err
 		}
 	}
-	return d.batch.Read(p, wanted.Offset)
+	return d.batch.Read(p, off)
 }
 
-// readBase reads the version that the draft began with. Under write-back that may be an object.
-func (d *draft) readBase(ctx context.Context, r Request, p []byte, e block.Extent) error {
+// covered counts the bytes of e that the batch has.
+func (d *draft) covered(e block.Extent) (n int64) {
+	for span := range d.batch.Within(e) {
+		n += span.Intersect(e).Length
+	}
+	return n
+}
+
+// openBase reads the version that the draft began with. Under write-back that may be an object.
+func (d *draft) openBase(ctx context.Context, r Request, e block.Extent) *reader {
 	version := &api.ExtentsRequest{
 		Volume: d.volume, Path: []byte(r.Below), Inode: r.GetInode(), Tag: r.GetTag(), Size: r.GetBaseLength(), Rights: wire.FromRights(r.Rights),
 	}
@@ -130,7 +169,7 @@ func (d *draft) readBase(ctx context.Context, r Request, p []byte, e block.Exten
 		base.fixed = true
 		base.known = &api.ExtentsReply{End: e.End(), Object: &api.StoredObject{Path: []byte(r.Below), Tag: r.GetTag(), Size: r.GetBaseLength()}}
 	}
-	return base.readAll(p)
+	return base
 }
 
 // discard ends the draft, unless its commit has begun.
@@ -145,6 +184,7 @@ func (d *draft) discard() {
 
 // end is called once, by the one who has set ending.
 func (d *draft) end(o outcome) {
+	d.endStaging(&o)
 	d.batch.Release()
 	d.outcome = o
 	close(d.done)

@@ -67,6 +67,7 @@ func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.Dra
 	case api.DraftOp_DRAFT_OP_WRITE, api.DraftOp_DRAFT_OP_TRUNCATE:
 		if d, err = s.find(r, r.GetNumber() == 1); err == nil {
 			err = d.change(ctx, r, data)
+			reply.Outgrown = d.outgrown.Load()
 		}
 	case api.DraftOp_DRAFT_OP_READ:
 		reply.Data = make([]byte, r.GetLength())
@@ -78,7 +79,7 @@ func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.Dra
 		err = d.read(ctx, r, reply.GetData())
 	case api.DraftOp_DRAFT_OP_COMMIT:
 		o := s.commit(ctx, r, data)
-		reply.Entry, err = o.entry, o.err
+		reply.Entry, reply.Outgrown, err = o.entry, o.staged, o.err
 	case api.DraftOp_DRAFT_OP_KEEP:
 		_, err = s.find(r, false)
 	case api.DraftOp_DRAFT_OP_DISCARD:

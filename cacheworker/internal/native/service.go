@@ -11,6 +11,7 @@ import (
 
 	"millrace/api"
 	"millrace/api/wire"
+	"millrace/cacheworker/internal/sender"
 	"millrace/durable/replica"
 	"millrace/internal/gopool"
 	"millrace/internal/security"
@@ -31,6 +32,7 @@ type Config struct {
 	UnderStore func(ctx context.Context, mount uint64) (_ ufs.Store, release func(), _ error)
 	// ReadCached fills the beginning of p with what workers have cached of an origin, and returns its length.
 	ReadCached func(ctx context.Context, origin *api.StoredObject, p []byte, off int64) int64
+	Sender     *sender.Sender
 }
 
 // Service is safe for concurrent use.
@@ -44,6 +46,8 @@ type Service struct {
 	copying    *semaphore.Weighted // the buffers of copy-ups
 	session    *session.Keeper
 	peers      peers
+	space      space
+	sender     *sender.Sender
 	commits    *gopool.Owner
 
 	mu       sync.Mutex
@@ -55,12 +59,13 @@ type Service struct {
 func New(cfg Config) *Service {
 	s := &Service{callLeader: cfg.CallLeader, readCached: cfg.ReadCached, commits: gopool.NewOwner(idleGoroutines), drafts: make(map[string]*draft)}
 	s.peers.through, s.underStore, s.copying = cfg.Peers, cfg.UnderStore, semaphore.NewWeighted(maxCopyChunks)
+	s.sender = cfg.Sender
 	s.outcomes, _ = lru.New[string, outcome](maxOutcomes) // fails for a size below one only
 	s.session = session.NewKeeper(cfg.CallLeader, func(ctx context.Context, cc *grpc.ClientConn) (uint64, error) {
 		reply, err := api.NewSessionServiceClient(cc).Acquire(ctx, &api.AcquireRequest{Worker: cfg.Replicas.Worker})
 		return reply.GetSession(), err
 	})
-	cfg.Replicas.Leader, cfg.Replicas.Dial, cfg.Replicas.Writing = leader{s.session, cfg.Replicas.Log}, s.peers.client, s.writing
+	cfg.Replicas.Leader, cfg.Replicas.Dial, cfg.Replicas.Writing = leader{s.session, &s.space, cfg.Replicas.Log}, s.peers.client, s.writing
 	s.Node = replica.New(cfg.Replicas)
 	return s
 }
@@ -85,12 +90,15 @@ func (s *Service) Run(ctx context.Context) {
 // leader implements replica.Leader.
 type leader struct {
 	session *session.Keeper
+	space   *space
 	log     *slog.Logger
 }
 
 func (l leader) Session() uint64 { return l.session.Current() }
 
 func (l leader) Renew(ctx context.Context, disk *api.DiskReport) (reply *api.RenewReply, err error) {
+	l.space.report(disk)
+	defer func() { l.space.hear(reply) }()
 	err = l.session.Renew(ctx, func(ctx context.Context, cc *grpc.ClientConn, id uint64) (_ bool, err error) {
 		if reply, err = api.NewSessionServiceClient(cc).Renew(ctx, &api.RenewRequest{Session: id, Disk: disk}); reply.GetExpired() {
 			l.log.WarnContext(ctx, "the session with the masters has expired; native files that are being written here will fail", "session", id)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"sync/atomic"
 	"time"
 
@@ -36,42 +37,81 @@ type Part struct {
 	Open func() (body io.ReaderAt, release func())
 	// Done is called when the bytes are not needed any more. It may be nil.
 	Done func()
+	// From is an object that has the bytes at the same offset, for a server that copies parts. It may be nil.
+	From *ufs.Object
 }
 
 // Upload stores a file by a multipart upload, which it aborts if that fails. The file may have been
 // stored all the same only if the error is ufs.ErrUnconfirmed.
 func (t *Transfer) Upload(ctx context.Context, f File) (info ufs.Info, err error) {
-	draining, cancel := Draining(ctx)
-	defer cancel()
-	t.Advance()
-	u := &upload{File: f, t: t}
-	if u.begun, err = f.Store.Begin(draining, f.Draft); err != nil { // nothing is lost yet, so the caller retries
-		return info, cmp.Or(context.Cause(ctx), err)
+	u, err := t.Begin(ctx, f)
+	if err != nil { // nothing is lost yet, so the caller retries
+		return info, err
 	}
-	receipts, err := u.sendParts(ctx, draining)
-	if err = cmp.Or(context.Cause(ctx), err); err == nil {
-		info, err = u.complete(ctx, receipts)
-	}
-	if err != nil {
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
-		defer cancel()
-		_ = f.Store.Abort(cleanup, u.begun) // the leader's sweep finds what is left
+	if info, err = u.Finish(ctx); err != nil {
+		u.Abort(ctx)
 	}
 	return info, err
 }
 
-// upload is one call of Upload.
-type upload struct {
+// Multipart is an upload that has begun. Its file may still change between calls, outside of the parts
+// that were sent. It is not safe for concurrent use.
+type Multipart struct {
 	File
 
-	t     *Transfer
-	begun ufs.Upload
+	t        *Transfer
+	begun    ufs.Upload
+	receipts []string
 }
 
-func (u *upload) sendParts(ctx, draining context.Context) ([]string, error) {
-	receipts := make([]string, u.Layout.Count(u.Size))
-	return receipts, u.t.s.Run(ctx, u.Mount, func(yield func(Task) bool) {
-		for number, e := range u.Layout.Parts(u.Size) {
+// Begin starts an upload, which Finish or Abort must end.
+func (t *Transfer) Begin(ctx context.Context, f File) (*Multipart, error) {
+	draining, cancel := Draining(ctx)
+	defer cancel()
+	t.Advance()
+	begun, err := f.Store.Begin(draining, f.Draft)
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), err)
+	} else if begun.EqualParts {
+		f.Layout = cmp.Or(f.Layout, SmallPart)
+	}
+	return &Multipart{File: f, t: t, begun: begun}, nil
+}
+
+// Finish sends the parts that are missing, and makes the file of them.
+func (u *Multipart) Finish(ctx context.Context) (ufs.Info, error) {
+	err := u.Send(ctx, u.Layout.Parts(u.Size))
+	if err = cmp.Or(context.Cause(ctx), err); err != nil {
+		return ufs.Info{}, err
+	}
+	return u.complete(ctx, u.receipts[:u.Layout.Count(u.Size)])
+}
+
+// Abort removes the parts, also after the end of ctx.
+func (u *Multipart) Abort(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
+	defer cancel()
+	_ = u.Store.Abort(ctx, u.begun) // the leader's sweep finds what is left
+}
+
+// Has reports whether a part was sent.
+func (u *Multipart) Has(number int) bool {
+	return number <= len(u.receipts) && u.receipts[number-1] != ""
+}
+
+// Send sends those of some parts that are missing.
+func (u *Multipart) Send(ctx context.Context, parts iter.Seq2[int, block.Extent]) error {
+	if !u.Layout.Holds(u.Size) {
+		return errs.Errorf(errs.NoSpace, "the server takes only %d parts of %d bytes", MaxParts, u.Layout)
+	}
+	draining, cancel := Draining(ctx)
+	defer cancel()
+	u.receipts = append(u.receipts, make([]string, max(u.Layout.Count(u.Size)-len(u.receipts), 0))...)
+	return u.t.s.Run(ctx, u.Mount, func(yield func(Task) bool) {
+		for number, e := range parts {
+			if u.Has(number) {
+				continue
+			}
 			resume := u.t.Pause()
 			p, err := u.Part(e)
 			if resume(); err != nil {
@@ -79,7 +119,7 @@ func (u *upload) sendParts(ctx, draining context.Context) ([]string, error) {
 				return
 			}
 			if !yield(func(failed context.Context) (err error) {
-				receipts[number-1], err = u.sendPart(failed, draining, number, p, e.Length)
+				u.receipts[number-1], err = u.sendPart(failed, draining, number, p, e)
 				return err
 			}) {
 				return
@@ -88,12 +128,19 @@ func (u *upload) sendParts(ctx, draining context.Context) ([]string, error) {
 	})
 }
 
-func (u *upload) sendPart(ctx, draining context.Context, number int, p Part, size int64) (receipt string, err error) {
+func (u *Multipart) sendPart(ctx, draining context.Context, number int, p Part, e block.Extent) (receipt string, err error) {
 	if p.Done != nil {
 		defer p.Done()
 	}
 	var unreadable atomic.Bool
+	size := e.Length
 	send := func() (err error) {
+		if p.From != nil {
+			u.t.Finishing(size)
+			if receipt, err = u.Store.CopyPart(draining, u.begun, number, *p.From, e); err == nil || Transient(err) {
+				return err
+			}
+		}
 		source, release := p.Open()
 		defer release()
 		body := readerFunc(func(b []byte, off int64) (int, error) {
@@ -109,7 +156,7 @@ func (u *upload) sendPart(ctx, draining context.Context, number int, p Part, siz
 	return receipt, err
 }
 
-func (u *upload) complete(ctx context.Context, receipts []string) (info ufs.Info, _ error) {
+func (u *Multipart) complete(ctx context.Context, receipts []string) (info ufs.Info, _ error) {
 	unconfirmed := false
 	err := u.t.Retry(ctx, Transient, func() (err error) {
 		u.t.Finishing(u.Size)

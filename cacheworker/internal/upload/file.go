@@ -50,6 +50,7 @@ func (a *attempt) regular() bool { return cmp.Or(a.r.GetType(), syscall.S_IFREG)
 
 func (a *attempt) draft() ufs.Draft {
 	d := ufs.Draft{Path: a.key, ID: a.r.GetId(), Attr: a.attr(0o400), Headers: make(map[string]string)}
+	d.KeepMTime, d.KeepXattrs = a.r.GetKeepMtime(), a.r.GetKeepXattrs()
 	if d.Attr.MTime != nil || !a.regular() {
 		d.Type = cmp.Or(a.r.GetType(), syscall.S_IFREG)
 	}

@@ -125,7 +125,7 @@ func (s *Service) start(ctx context.Context, a *attempt) (<-chan *api.UploadRepl
 
 func validate(r *api.UploadRequest) error {
 	_, err := ufs.Draft{ID: r.GetId()}.TempName()
-	if size := r.GetVersion().GetSize(); err == nil && (r.GetOver() == nil || size < 0 || size > block.MaxWritten) {
+	if size := r.GetVersion().GetSize(); err == nil && (r.GetOver() == nil || size < 0 || size > max(block.MaxWritten, r.GetSource().GetSize())) {
 		err = errs.Errorf(errs.Invalid, "the upload names no key, or a file of %d bytes", size)
 	}
 	return err
