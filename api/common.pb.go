@@ -7,11 +7,12 @@
 package api
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1211,7 +1212,9 @@ type Attr struct {
 	AtimeNs       int64                  `protobuf:"varint,4,opt,name=atime_ns,json=atimeNs,proto3" json:"atime_ns,omitempty"` // 0: unknown
 	CtimeNs       int64                  `protobuf:"varint,5,opt,name=ctime_ns,json=ctimeNs,proto3" json:"ctime_ns,omitempty"` // 0: unknown
 	Link          []byte                 `protobuf:"bytes,6,opt,name=link,proto3" json:"link,omitempty"`
-	Inode         *Inode                 `protobuf:"bytes,7,opt,name=inode,proto3" json:"inode,omitempty"` // in a native under-store
+	Inode         *Inode                 `protobuf:"bytes,7,opt,name=inode,proto3" json:"inode,omitempty"`      // in a native under-store
+	Indexed       bool                   `protobuf:"varint,8,opt,name=indexed,proto3" json:"indexed,omitempty"` // it comes from a bucket's attribute index
+	Unset         uint32                 `protobuf:"varint,9,opt,name=unset,proto3" json:"unset,omitempty"`     // of such: as in Inode
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1293,6 +1296,20 @@ func (x *Attr) GetInode() *Inode {
 		return x.Inode
 	}
 	return nil
+}
+
+func (x *Attr) GetIndexed() bool {
+	if x != nil {
+		return x.Indexed
+	}
+	return false
+}
+
+func (x *Attr) GetUnset() uint32 {
+	if x != nil {
+		return x.Unset
+	}
+	return 0
 }
 
 // Inode is what only a native under-store knows of a name; see internal/attr.
@@ -1894,7 +1911,7 @@ const file_common_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\x12\x18\n" +
-	"\aoutside\x18\x1e \x01(\bR\aoutside\"\xb2\x01\n" +
+	"\aoutside\x18\x1e \x01(\bR\aoutside\"\xe2\x01\n" +
 	"\x04Attr\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -1902,7 +1919,9 @@ const file_common_proto_rawDesc = "" +
 	"\batime_ns\x18\x04 \x01(\x03R\aatimeNs\x12\x19\n" +
 	"\bctime_ns\x18\x05 \x01(\x03R\actimeNs\x12\x12\n" +
 	"\x04link\x18\x06 \x01(\fR\x04link\x12(\n" +
-	"\x05inode\x18\a \x01(\v2\x12.millrace.v1.InodeR\x05inode\"\x9f\x03\n" +
+	"\x05inode\x18\a \x01(\v2\x12.millrace.v1.InodeR\x05inode\x12\x18\n" +
+	"\aindexed\x18\b \x01(\bR\aindexed\x12\x14\n" +
+	"\x05unset\x18\t \x01(\rR\x05unset\"\x9f\x03\n" +
 	"\x05Inode\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +

@@ -7,11 +7,12 @@
 package api
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -545,6 +546,118 @@ func (x *DiscardPendingReply) GetDone() bool {
 	return false
 }
 
+type ImportAttributesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`   // of a directory
+	After         []byte                 `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"` // the cursor of the call before
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportAttributesRequest) Reset() {
+	*x = ImportAttributesRequest{}
+	mi := &file_pending_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportAttributesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportAttributesRequest) ProtoMessage() {}
+
+func (x *ImportAttributesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_pending_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportAttributesRequest.ProtoReflect.Descriptor instead.
+func (*ImportAttributesRequest) Descriptor() ([]byte, []int) {
+	return file_pending_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ImportAttributesRequest) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *ImportAttributesRequest) GetAfter() []byte {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+type ImportAttributesReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Objects       int64                  `protobuf:"varint,1,opt,name=objects,proto3" json:"objects,omitempty"`   // that were looked at
+	Imported      int64                  `protobuf:"varint,2,opt,name=imported,proto3" json:"imported,omitempty"` // of those
+	Cursor        []byte                 `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportAttributesReply) Reset() {
+	*x = ImportAttributesReply{}
+	mi := &file_pending_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportAttributesReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportAttributesReply) ProtoMessage() {}
+
+func (x *ImportAttributesReply) ProtoReflect() protoreflect.Message {
+	mi := &file_pending_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportAttributesReply.ProtoReflect.Descriptor instead.
+func (*ImportAttributesReply) Descriptor() ([]byte, []int) {
+	return file_pending_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ImportAttributesReply) GetObjects() int64 {
+	if x != nil {
+		return x.Objects
+	}
+	return 0
+}
+
+func (x *ImportAttributesReply) GetImported() int64 {
+	if x != nil {
+		return x.Imported
+	}
+	return 0
+}
+
+func (x *ImportAttributesReply) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
 var File_pending_proto protoreflect.FileDescriptor
 
 const file_pending_proto_rawDesc = "" +
@@ -595,11 +708,19 @@ const file_pending_proto_rawDesc = "" +
 	"\x03all\x18\x02 \x01(\bR\x03all\"`\n" +
 	"\x13DiscardPendingReply\x125\n" +
 	"\tdiscarded\x18\x01 \x03(\v2\x17.millrace.v1.PendingKeyR\tdiscarded\x12\x12\n" +
-	"\x04done\x18\x02 \x01(\bR\x04done2\xf4\x01\n" +
+	"\x04done\x18\x02 \x01(\bR\x04done\"C\n" +
+	"\x17ImportAttributesRequest\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12\x14\n" +
+	"\x05after\x18\x02 \x01(\fR\x05after\"e\n" +
+	"\x15ImportAttributesReply\x12\x18\n" +
+	"\aobjects\x18\x01 \x01(\x03R\aobjects\x12\x1a\n" +
+	"\bimported\x18\x02 \x01(\x03R\bimported\x12\x16\n" +
+	"\x06cursor\x18\x03 \x01(\fR\x06cursor2\xd2\x02\n" +
 	"\x0ePendingService\x12;\n" +
 	"\x05Flush\x12\x19.millrace.v1.FlushRequest\x1a\x17.millrace.v1.FlushReply\x12M\n" +
 	"\vListPending\x12\x1f.millrace.v1.ListPendingRequest\x1a\x1d.millrace.v1.ListPendingReply\x12V\n" +
-	"\x0eDiscardPending\x12\".millrace.v1.DiscardPendingRequest\x1a .millrace.v1.DiscardPendingReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\x0eDiscardPending\x12\".millrace.v1.DiscardPendingRequest\x1a .millrace.v1.DiscardPendingReply\x12\\\n" +
+	"\x10ImportAttributes\x12$.millrace.v1.ImportAttributesRequest\x1a\".millrace.v1.ImportAttributesReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_pending_proto_rawDescOnce sync.Once
@@ -614,16 +735,18 @@ func file_pending_proto_rawDescGZIP() []byte {
 }
 
 var file_pending_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_pending_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_pending_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_pending_proto_goTypes = []any{
-	(PendingKey_State)(0),         // 0: millrace.v1.PendingKey.State
-	(*PendingKey)(nil),            // 1: millrace.v1.PendingKey
-	(*FlushRequest)(nil),          // 2: millrace.v1.FlushRequest
-	(*FlushReply)(nil),            // 3: millrace.v1.FlushReply
-	(*ListPendingRequest)(nil),    // 4: millrace.v1.ListPendingRequest
-	(*ListPendingReply)(nil),      // 5: millrace.v1.ListPendingReply
-	(*DiscardPendingRequest)(nil), // 6: millrace.v1.DiscardPendingRequest
-	(*DiscardPendingReply)(nil),   // 7: millrace.v1.DiscardPendingReply
+	(PendingKey_State)(0),           // 0: millrace.v1.PendingKey.State
+	(*PendingKey)(nil),              // 1: millrace.v1.PendingKey
+	(*FlushRequest)(nil),            // 2: millrace.v1.FlushRequest
+	(*FlushReply)(nil),              // 3: millrace.v1.FlushReply
+	(*ListPendingRequest)(nil),      // 4: millrace.v1.ListPendingRequest
+	(*ListPendingReply)(nil),        // 5: millrace.v1.ListPendingReply
+	(*DiscardPendingRequest)(nil),   // 6: millrace.v1.DiscardPendingRequest
+	(*DiscardPendingReply)(nil),     // 7: millrace.v1.DiscardPendingReply
+	(*ImportAttributesRequest)(nil), // 8: millrace.v1.ImportAttributesRequest
+	(*ImportAttributesReply)(nil),   // 9: millrace.v1.ImportAttributesReply
 }
 var file_pending_proto_depIdxs = []int32{
 	0, // 0: millrace.v1.PendingKey.state:type_name -> millrace.v1.PendingKey.State
@@ -633,11 +756,13 @@ var file_pending_proto_depIdxs = []int32{
 	2, // 4: millrace.v1.PendingService.Flush:input_type -> millrace.v1.FlushRequest
 	4, // 5: millrace.v1.PendingService.ListPending:input_type -> millrace.v1.ListPendingRequest
 	6, // 6: millrace.v1.PendingService.DiscardPending:input_type -> millrace.v1.DiscardPendingRequest
-	3, // 7: millrace.v1.PendingService.Flush:output_type -> millrace.v1.FlushReply
-	5, // 8: millrace.v1.PendingService.ListPending:output_type -> millrace.v1.ListPendingReply
-	7, // 9: millrace.v1.PendingService.DiscardPending:output_type -> millrace.v1.DiscardPendingReply
-	7, // [7:10] is the sub-list for method output_type
-	4, // [4:7] is the sub-list for method input_type
+	8, // 7: millrace.v1.PendingService.ImportAttributes:input_type -> millrace.v1.ImportAttributesRequest
+	3, // 8: millrace.v1.PendingService.Flush:output_type -> millrace.v1.FlushReply
+	5, // 9: millrace.v1.PendingService.ListPending:output_type -> millrace.v1.ListPendingReply
+	7, // 10: millrace.v1.PendingService.DiscardPending:output_type -> millrace.v1.DiscardPendingReply
+	9, // 11: millrace.v1.PendingService.ImportAttributes:output_type -> millrace.v1.ImportAttributesReply
+	8, // [8:12] is the sub-list for method output_type
+	4, // [4:8] is the sub-list for method input_type
 	4, // [4:4] is the sub-list for extension type_name
 	4, // [4:4] is the sub-list for extension extendee
 	0, // [0:4] is the sub-list for field type_name
@@ -654,7 +779,7 @@ func file_pending_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_pending_proto_rawDesc), len(file_pending_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -8,6 +8,7 @@ package api
 
 import (
 	context "context"
+
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
@@ -19,9 +20,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	PendingService_Flush_FullMethodName          = "/millrace.v1.PendingService/Flush"
-	PendingService_ListPending_FullMethodName    = "/millrace.v1.PendingService/ListPending"
-	PendingService_DiscardPending_FullMethodName = "/millrace.v1.PendingService/DiscardPending"
+	PendingService_Flush_FullMethodName            = "/millrace.v1.PendingService/Flush"
+	PendingService_ListPending_FullMethodName      = "/millrace.v1.PendingService/ListPending"
+	PendingService_DiscardPending_FullMethodName   = "/millrace.v1.PendingService/DiscardPending"
+	PendingService_ImportAttributes_FullMethodName = "/millrace.v1.PendingService/ImportAttributes"
 )
 
 // PendingServiceClient is the client API for PendingService service.
@@ -40,6 +42,9 @@ type PendingServiceClient interface {
 	// DiscardPending gives up changes that were refused, and forgets conflicts. It does a bounded
 	// part, and is repeated until it is done.
 	DiscardPending(ctx context.Context, in *DiscardPendingRequest, opts ...grpc.CallOption) (*DiscardPendingReply, error)
+	// ImportAttributes enters the metadata of some objects of one bucket into its attribute index. It is
+	// repeated with its cursor until that is empty.
+	ImportAttributes(ctx context.Context, in *ImportAttributesRequest, opts ...grpc.CallOption) (*ImportAttributesReply, error)
 }
 
 type pendingServiceClient struct {
@@ -80,6 +85,16 @@ func (c *pendingServiceClient) DiscardPending(ctx context.Context, in *DiscardPe
 	return out, nil
 }
 
+func (c *pendingServiceClient) ImportAttributes(ctx context.Context, in *ImportAttributesRequest, opts ...grpc.CallOption) (*ImportAttributesReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ImportAttributesReply)
+	err := c.cc.Invoke(ctx, PendingService_ImportAttributes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // PendingServiceServer is the server API for PendingService service.
 // All implementations must embed UnimplementedPendingServiceServer
 // for forward compatibility.
@@ -96,6 +111,9 @@ type PendingServiceServer interface {
 	// DiscardPending gives up changes that were refused, and forgets conflicts. It does a bounded
 	// part, and is repeated until it is done.
 	DiscardPending(context.Context, *DiscardPendingRequest) (*DiscardPendingReply, error)
+	// ImportAttributes enters the metadata of some objects of one bucket into its attribute index. It is
+	// repeated with its cursor until that is empty.
+	ImportAttributes(context.Context, *ImportAttributesRequest) (*ImportAttributesReply, error)
 	mustEmbedUnimplementedPendingServiceServer()
 }
 
@@ -114,6 +132,9 @@ func (UnimplementedPendingServiceServer) ListPending(context.Context, *ListPendi
 }
 func (UnimplementedPendingServiceServer) DiscardPending(context.Context, *DiscardPendingRequest) (*DiscardPendingReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method DiscardPending not implemented")
+}
+func (UnimplementedPendingServiceServer) ImportAttributes(context.Context, *ImportAttributesRequest) (*ImportAttributesReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ImportAttributes not implemented")
 }
 func (UnimplementedPendingServiceServer) mustEmbedUnimplementedPendingServiceServer() {}
 func (UnimplementedPendingServiceServer) testEmbeddedByValue()                        {}
@@ -190,6 +211,24 @@ func _PendingService_DiscardPending_Handler(srv interface{}, ctx context.Context
 	return interceptor(ctx, in, info, handler)
 }
 
+func _PendingService_ImportAttributes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ImportAttributesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PendingServiceServer).ImportAttributes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PendingService_ImportAttributes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PendingServiceServer).ImportAttributes(ctx, req.(*ImportAttributesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // PendingService_ServiceDesc is the grpc.ServiceDesc for PendingService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -208,6 +247,10 @@ var PendingService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DiscardPending",
 			Handler:    _PendingService_DiscardPending_Handler,
+		},
+		{
+			MethodName: "ImportAttributes",
+			Handler:    _PendingService_ImportAttributes_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

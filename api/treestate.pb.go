@@ -3162,6 +3162,8 @@ type TreeAdopt struct {
 	Attr          *AttrChange            `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`        // those that the under-store keeps
 	Target        []byte                 `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"`    // of a symbolic link
 	Implied       bool                   `protobuf:"varint,5,opt,name=implied,proto3" json:"implied,omitempty"` // a directory that the under-store lacks, and gets with what is made in it
+	Indexed       bool                   `protobuf:"varint,6,opt,name=indexed,proto3" json:"indexed,omitempty"` // its attributes come from the attribute index, and must return there when it changes
+	Opaque        bool                   `protobuf:"varint,7,opt,name=opaque,proto3" json:"opaque,omitempty"`   // as in TreeInode
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3227,6 +3229,20 @@ func (x *TreeAdopt) GetTarget() []byte {
 func (x *TreeAdopt) GetImplied() bool {
 	if x != nil {
 		return x.Implied
+	}
+	return false
+}
+
+func (x *TreeAdopt) GetIndexed() bool {
+	if x != nil {
+		return x.Indexed
+	}
+	return false
+}
+
+func (x *TreeAdopt) GetOpaque() bool {
+	if x != nil {
+		return x.Opaque
 	}
 	return false
 }
@@ -5212,13 +5228,15 @@ const file_treestate_proto_rawDesc = "" +
 	"version_id\x18\x06 \x01(\tR\tversionId\"M\n" +
 	"\tTreeBelow\x12\x12\n" +
 	"\x04seen\x18\x01 \x01(\x04R\x04seen\x12,\n" +
-	"\x05names\x18\x02 \x03(\v2\x16.millrace.v1.TreeAdoptR\x05names\"\xb1\x01\n" +
+	"\x05names\x18\x02 \x03(\v2\x16.millrace.v1.TreeAdoptR\x05names\"\xe3\x01\n" +
 	"\tTreeAdopt\x121\n" +
 	"\x06object\x18\x01 \x01(\v2\x19.millrace.v1.StoredObjectR\x06object\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12+\n" +
 	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x16\n" +
 	"\x06target\x18\x04 \x01(\fR\x06target\x12\x18\n" +
-	"\aimplied\x18\x05 \x01(\bR\aimplied\"\x95\x05\n" +
+	"\aimplied\x18\x05 \x01(\bR\aimplied\x12\x18\n" +
+	"\aindexed\x18\x06 \x01(\bR\aindexed\x12\x16\n" +
+	"\x06opaque\x18\a \x01(\bR\x06opaque\"\x95\x05\n" +
 	"\aTreeKey\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\fR\x03tag\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12.\n" +

@@ -228,6 +228,34 @@ func (c *Client) DiscardPending(ctx context.Context, p string, o DiscardOptions)
 	}
 }
 
+// Imported is what ImportAttributes has done.
+type Imported struct {
+	Objects  int64 `json:"objects"`  // whose metadata was read
+	Imported int64 `json:"imported"` // those that had attributes
+}
+
+// ImportAttributes reads the links, modes, owners and times in the metadata of the objects below a
+// directory, and adds them to the bucket's attribute index. That takes a request for each object.
+func (c *Client) ImportAttributes(ctx context.Context, p string) (sum Imported, _ error) {
+	const op = "import the attributes of"
+	p, err := clean(op, p)
+	if err != nil {
+		return sum, err
+	}
+	defer c.entries.invalidateTrees(p)
+	for r := (&api.ImportAttributesRequest{Path: []byte(p)}); ; {
+		var reply *api.ImportAttributesReply
+		err := c.masters.Call(ctx, op, p, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+			reply, err = api.NewPendingServiceClient(cc).ImportAttributes(ctx, r)
+			return leader.ExplainUnknown(ctx, cc, err)
+		})
+		sum = Imported{sum.Objects + reply.GetObjects(), sum.Imported + reply.GetImported()}
+		if r.After = reply.GetCursor(); len(r.GetAfter()) == 0 {
+			return sum, err
+		}
+	}
+}
+
 // callPending calls the leader's PendingService. A leader of a release without it has nothing
 // pending, so that is no error.
 func (c *Client) callPending(ctx context.Context, op, p string, f func(context.Context, api.PendingServiceClient) error) error {

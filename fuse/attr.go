@@ -27,11 +27,6 @@ func (t traits) inode() *client.Inode {
 	return t.attr.Inode
 }
 
-// keeps reports whether an attribute of a, which may be nil, is to be shown in place of the default.
-func keeps(a *client.Attr, which attr.Unset) bool {
-	return a != nil && (a.Inode == nil || a.Inode.Unset&which == 0)
-}
-
 func traitsOf(e *client.Entry) traits {
 	return traits{attr: e.Attr, writable: e.Writable, strict: e.StrictAttr, back: e.WriteBack}
 }
@@ -59,7 +54,7 @@ func (v version) with(c client.AttrChange, at time.Time) version {
 	if a := v.attr; a != nil {
 		v.attr = &client.Attr{
 			Mode: *cmp.Or(c.Mode, &a.Mode), UID: *cmp.Or(c.UID, &a.UID), GID: *cmp.Or(c.GID, &a.GID),
-			ATime: *cmp.Or(c.ATime, &a.ATime), CTime: at, Link: a.Link, Inode: a.Inode,
+			ATime: *cmp.Or(c.ATime, &a.ATime), CTime: at, Link: a.Link, Inode: a.Inode, Indexed: a.Indexed, Unset: a.Unset,
 		}
 	}
 	return v
@@ -107,7 +102,7 @@ func (l *look) mode(dir bool, t traits) uint32 {
 	}
 	switch {
 	case set:
-	case keeps(t.attr, attr.UnsetMode):
+	case t.attr.Has(attr.UnsetMode):
 		mode = mode&^permissionBits | t.attr.Mode&permissionBits
 	case t.writable && l.writes:
 		mode |= l.writeBits
@@ -124,10 +119,10 @@ func (l *look) isPlain(mode uint32, owner gofuse.Owner) bool {
 // owner returns who a name belongs to. a may be nil.
 func (l *look) owner(a *client.Attr) gofuse.Owner {
 	o := gofuse.Owner{Uid: l.uid, Gid: l.gid}
-	if keeps(a, attr.UnsetUID) && !l.uidSet {
+	if a.Has(attr.UnsetUID) && !l.uidSet {
 		o.Uid = a.UID
 	}
-	if keeps(a, attr.UnsetGID) && !l.gidSet {
+	if a.Has(attr.UnsetGID) && !l.gidSet {
 		o.Gid = a.GID
 	}
 	return o

@@ -67,7 +67,7 @@ func (t touchedDirs) show(p string, v version) version {
 	}
 	own := o.follow(v.mtime)
 	at := own.Time()
-	if own < v.mtime || v.attr != nil && (v.mtime < own-packtime.Stamp(sameChange) || time.Since(at) > touchedFor) {
+	if own < v.mtime || v.attr.IsKept() && (v.mtime < own-packtime.Stamp(sameChange) || time.Since(at) > touchedFor) {
 		return v
 	}
 	return v.with(client.AttrChange{MTime: &at}, at)
@@ -87,7 +87,7 @@ func (t touchedDirs) add(p string, at, was packtime.Stamp) {
 func (w *writable) touch(dir *node) {
 	now := time.Now()
 	v, _ := w.table.state(dir)
-	if v.attr == nil {
+	if !v.attr.IsKept() {
 		now = max(packtime.StampOf(now), w.touched.show(dir.path(), v.version).mtime+packtime.Stamp(touchStep)).Time()
 	}
 	w.table.amend(dir, client.AttrChange{MTime: &now})

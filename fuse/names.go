@@ -38,7 +38,7 @@ func (w *writable) newName(dir uint64, name string) (target, gofuse.Status) {
 // under-store keeps none. mode has the type bits.
 func (w *writable) firstAttr(dir *node, user gofuse.Owner, mode uint32) client.AttrChange {
 	v, _ := w.table.state(dir)
-	if v.attr == nil {
+	if !v.attr.IsKept() {
 		return client.AttrChange{}
 	}
 	kind, bits := mode&syscall.S_IFMT, mode&permissionBits

@@ -89,7 +89,7 @@ func (w *writable) setAttr(n *node, c client.AttrChange) gofuse.Status {
 		return gofuse.EROFS
 	case c.IsZero():
 		return gofuse.OK
-	case v.attr == nil:
+	case !v.attr.IsKept():
 		return w.unsupportedAttr(n.path(), c, v.strict)
 	case v.draft == nil && n.removed.Load():
 		w.table.amend(n, c)
@@ -133,7 +133,7 @@ func (w *writable) setXattr(id uint64, name string, value []byte, flags uint32) 
 	case !isKept(name):
 		cause := name + " cannot be changed: only user.* is kept, without user.millrace.*"
 		return w.unsupported("setxattr of ACLs and others", n.path(), cause, gofuse.ENOTSUP)
-	case v.attr == nil:
+	case !v.attr.IsKept():
 		return w.unsupported("setxattr", n.path(), "this under-store keeps no extended attributes", gofuse.ENOTSUP)
 	}
 	defer w.lockAttr(n).Unlock()

@@ -45,7 +45,7 @@ func (w *writable) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name stri
 		return again
 	}
 	if len(name) > maxNewName {
-		if v, _ := w.table.state(parent); v.attr != nil && !v.back { // only object stores have such names
+		if v, _ := w.table.state(parent); v.attr.IsKept() && !v.back { // only object stores have such names
 			return gofuse.Status(syscall.ENAMETOOLONG)
 		}
 	}
@@ -124,7 +124,7 @@ func (w *writable) invalidate(paths ...string) { w.entries.Invalidate(paths, nil
 
 // learn enters what a change has left at its path.
 func (w *writable) learn(e *client.Entry) {
-	if e.Attr != nil { // a directory's time may have been set
+	if e.Attr.IsKept() { // a directory's time may have been set
 		w.touched.Remove(e.Path)
 	}
 	w.entries.Learn(e)

@@ -203,7 +203,7 @@ func isKept(name string) bool {
 func (f *fsys) keptXattrs(ctx context.Context, n *node) (map[string][]byte, error) {
 	v, _ := f.table.state(n)
 	c, ok := f.client.(Changer)
-	if !ok || v.attr == nil || n.link {
+	if !ok || v.attr == nil || v.attr.Indexed && !v.back || n.link {
 		return nil, nil
 	}
 	var pending map[string][]byte

@@ -88,3 +88,11 @@ func IsTreeTag(tag string) bool { return treeTag.MatchString(tag) }
 // StagedPrefix begins the name, at the under-store's root, of an object that has the bytes of a file which
 // did not fit on the workers' disks, until it is copied to the file's own key.
 const StagedPrefix = ".millrace-staged-"
+
+// OptionIndex says whether a bucket's attribute index is used. Without it, that is so under write-back, and
+// if the bucket had one when it was bound.
+const (
+	OptionIndex = "index"
+	IndexOn     = "on"
+	IndexOff    = "off"
+)

@@ -56,6 +56,8 @@ func (e *Editor) open(ctx context.Context, p string, exclusive, fresh bool) (*na
 		return nil, errs.Exists
 	case f.Info.Type == ufs.Dir:
 		return nil, errs.IsDir
+	case f.Mount.Back == nil && linkOf(e.indexed(ctx, p).Info) != "":
+		return nil, errs.Errorf(errs.Unsupported, "it is a symbolic link that write-back has stored").WithHint("write what it leads to, or remove it first")
 	}
 	e.noteBase(p, path.Dir(p))
 	return &f, nil
@@ -79,6 +81,8 @@ func (e *Editor) Committed(paths []string) {
 func (e *Editor) stat(ctx context.Context, p string, fresh bool) (f namespace.File, err error) {
 	if fresh {
 		f, err = e.ns.Current(ctx, p)
+	} else if at, _ := e.ns.PlaceOf(p); at.Mount.Back == nil {
+		f, err = e.ns.StatStored(ctx, p)
 	} else {
 		f, err = e.ns.Stat(ctx, p, false)
 	}

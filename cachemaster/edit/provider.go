@@ -1,6 +1,7 @@
 package edit
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -53,6 +54,10 @@ func (e ufsProvider) change(ctx context.Context, at namespace.Place, r Request, 
 	}
 	defer unlock()
 
+	before := e.indexed(ctx, r.Path)
+	if linkOf(before.Info) != "" && r.IfVersion == before.Info.Tag { // which is that of what it leads to
+		c.IfVersion = ""
+	}
 	o := c.once(ctx, func(f Found) error {
 		silence := time.AfterFunc(callerTimeout, unlock)
 		if err := announce(f); !silence.Stop() || err != nil {
@@ -60,14 +65,34 @@ func (e ufsProvider) change(ctx context.Context, at namespace.Place, r Request, 
 		}
 		return nil
 	})
+	if o.err == nil && c.acted && (r.Op == Rename || r.Op == Remove) {
+		o.err = fromStore(e.ns.Moved(ctx, &before, o.info))
+	}
 	if o.err != nil || !exists(o.info) {
 		return nil, o.err
 	}
 	f := e.ns.Describe(at.Mount, o.info)
+	if shown := e.indexed(ctx, f.Path); exists(shown.Info) {
+		f = shown
+	}
 	if !c.acted {
 		f.Valid = 0 // it may be old
 	}
 	return &f, nil
+}
+
+// indexed returns what is at p if the attribute index has a line for it, and else the zero value.
+func (e *Editor) indexed(ctx context.Context, p string) (f namespace.File) {
+	at, _ := e.ns.PlaceOf(p)
+	if x := e.ns.Index(at.Mount); x != nil {
+		if checked, _ := x.State(); checked.IsZero() || cmp.Or(x.Get(at.Path), x.Get(at.Path+"/")) != nil {
+			f, _ = e.ns.Stat(ctx, p, false) // the change meets what is wrong with the name
+		}
+	}
+	if !f.Info.Attr.IsIndexed() {
+		return namespace.File{}
+	}
+	return f
 }
 
 func (e ufsProvider) removeFiles(ctx context.Context, at namespace.Place, paths []string, objects []ufs.Object) ([]bool, error) {

@@ -82,7 +82,9 @@ type AddUFS struct {
 	ID uint64 `json:"id,omitempty"`
 	// Native makes an empty tree for it. Older builds stop on it.
 	Native *Native `json:"native,omitempty"`
-	// Back does the same for write=back.
+	// Indexed is as in Mount. Older builds stop on it.
+	Indexed bool `json:"indexed,omitempty"`
+	// Back makes a tree for write=back.
 	Back *Native `json:"back,omitempty"`
 }
 
@@ -104,6 +106,8 @@ type SetUFS struct {
 	Back *Native `json:"back,omitempty"`
 	// Uncover removes the tree of a mount without write=back, if it is empty.
 	Uncover bool `json:"uncover,omitempty"`
+	// Indexed sets that of the mount.
+	Indexed bool `json:"indexed,omitempty"`
 }
 
 // RegisterWorker enters a worker in the registry, or updates it.

@@ -35,6 +35,8 @@ type Mount struct {
 	// Back is nil unless a tree lies over the under-store: from when it gets write=back until it has
 	// lost that, and the tree is empty.
 	Back *Native `json:"back,omitempty"`
+	// Indexed says that its bucket had an attribute index when it was bound, or when it lost write=back.
+	Indexed bool `json:"indexed,omitempty"`
 }
 
 // Tree returns Native or Back; nil if the mount has no tree.

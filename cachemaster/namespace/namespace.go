@@ -40,6 +40,10 @@ type Namespace struct {
 	overlay Overlay
 	outages sync.Map // has the IDs of the mounts with write-back whose under-stores do not answer
 
+	indexMu    sync.Mutex
+	indexes    map[uint64]*mountIndex
+	indexReads flights[lookupKey, error]
+
 	omissions *omissions
 	baseline  *baseline
 
@@ -103,13 +107,21 @@ func New(cfg Config, now func() time.Time, state func() *fsm.State, st *Stores) 
 	}
 	n.state = func() *fsm.State { return n.cache.invalidated.catchUp(state()) }
 	n.providerOf = func(m fsm.Mount) provider {
-		if m.Back != nil {
-			return overlayProvider{ufsProvider{n}}
+		if x := n.indexOf(m); x != nil {
+			return indexedProvider{n.storedProviderOf(m), n, x}
 		}
-		return ufsProvider{n}
+		return n.storedProviderOf(m)
 	}
-	n.stats.detached = &n.detached
+	n.stats.detached, n.indexReads.detached, n.indexes = &n.detached, &n.detached, make(map[uint64]*mountIndex)
 	return n
+}
+
+// storedProviderOf is providerOf without an attribute index.
+func (n *Namespace) storedProviderOf(m fsm.Mount) provider {
+	if m.Back != nil {
+		return overlayProvider{ufsProvider{n}}
+	}
+	return ufsProvider{n}
 }
 
 // Close ends what the namespace has under way, and waits for it.
@@ -119,6 +131,7 @@ func (n *Namespace) Close() { n.detached.close() }
 func (n *Namespace) MountsChanged(st *fsm.State) {
 	n.stores.retain(st)
 	n.omissions.retain(st)
+	n.retainIndexes(st)
 	n.baseline.forget("/")
 	now := make(map[mountVersion]bool, len(st.Mounts))
 	for _, m := range st.Mounts {
@@ -278,6 +291,15 @@ func Passing(err error) bool {
 
 // Stat describes the path. fresh bypasses the cache.
 func (n *Namespace) Stat(ctx context.Context, p string, fresh bool) (File, error) {
+	return n.statBy(ctx, n.providerOf, p, fresh)
+}
+
+// StatStored is Stat without the attribute index: a link of that is the object that stands for it.
+func (n *Namespace) StatStored(ctx context.Context, p string) (File, error) {
+	return n.statBy(ctx, n.storedProviderOf, p, false)
+}
+
+func (n *Namespace) statBy(ctx context.Context, providerOf func(fsm.Mount) provider, p string, fresh bool) (File, error) {
 	if err := CheckPath(p); err != nil {
 		return File{}, err
 	}
@@ -289,7 +311,7 @@ func (n *Namespace) Stat(ctx context.Context, p string, fresh bool) (File, error
 	if !ok {
 		return File{}, errs.E(errs.NotFound, "stat", p, errors.New("no under-store is bound here"))
 	}
-	answer, err := n.providerOf(m).stat(ctx, st.Index, Place{m, rel}, fresh)
+	answer, err := providerOf(m).stat(ctx, st.Index, Place{m, rel}, fresh)
 	if err != nil {
 		return File{}, errs.Wrap(err, "stat", p)
 	}
@@ -312,7 +334,9 @@ func (n *Namespace) StatConfirmed(ctx context.Context, p string) (File, error) {
 	if gone, ok := errors.AsType[*MissingError](err); ok && gone.Inferred {
 		ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 		defer cancel()
-		if found, failure := n.Current(ctx, p); failure == nil {
+		if found, failure := n.Current(ctx, p); failure == nil && n.indexOf(found.Mount) != nil {
+			return n.Stat(ctx, p, false)
+		} else if failure == nil {
 			return found, nil
 		}
 	}

@@ -75,7 +75,11 @@ func (o overlayProvider) stat(ctx context.Context, index uint64, at Place, fresh
 }
 
 func (o overlayProvider) current(ctx context.Context, index uint64, at Place) (ufs.Info, error) {
-	answer, err := o.stat(ctx, index, at, true)
+	return currentByStat(ctx, o, index, at)
+}
+
+func currentByStat(ctx context.Context, p provider, index uint64, at Place) (ufs.Info, error) {
+	answer, err := p.stat(ctx, index, at, true)
 	if err == nil && answer.err != nil {
 		err = errs.Wrap(&UFSError{Err: answer.err}, "stat", Absolute(string(at.Mount.Path), at.Path))
 	}

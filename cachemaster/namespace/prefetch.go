@@ -18,7 +18,7 @@ func (n *Namespace) Prefetch(ctx context.Context, p string, want int, leftOut fu
 		st := n.state()
 		m, dir, ok := resolve(st, p)
 		var paths []string
-		if ok && CheckPath(p) == nil && m.Back == nil && len(childMounts(st, p)) == 0 && !n.cache.holds(versionOf(m), dir) {
+		if ok && CheckPath(p) == nil && m.Back == nil && n.indexOf(m) == nil && len(childMounts(st, p)) == 0 && !n.cache.holds(versionOf(m), dir) {
 			paths = n.childrenInRanges(ctx, m, dir, min(want, n.cfg.MaxListingEntries))
 		}
 		if len(paths) == 0 {

@@ -28,7 +28,7 @@ func IsFileSystem(m fsm.Mount) bool {
 
 // LacksTime reports whether f is a directory of an object store, which keeps no times of them.
 func (f *File) LacksTime() bool {
-	return f.Info.Type == ufs.Dir && !f.Info.Marker && f.Mount.ID != 0 && f.Info.Attr == nil && !IsFileSystem(f.Mount)
+	return f.Info.Type == ufs.Dir && !f.Info.Marker && f.Mount.ID != 0 && !f.Info.Attr.IsKept() && !IsFileSystem(f.Mount)
 }
 
 // IsDir reports whether the cache has a fresh answer that p is a directory.

@@ -15,6 +15,7 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/attr"
@@ -54,7 +55,8 @@ type attempt struct {
 	end     *api.TreeKeyStep
 	request *api.UploadRequest // nil if the key is not to be touched after all
 	size    int64
-	cutOff  uint64 // the last attempt that was not answered, if there is one
+	line    *manifest.Line // for the attribute index
+	cutOff  uint64         // the last attempt that was not answered, if there is one
 }
 
 // run makes an attempt that has begun, and records its end. If that fails, the next one counts it as
@@ -118,7 +120,7 @@ func (a *attempt) prepare(t *tree.Tx) error {
 			return err
 		}
 	}
-	if a.request = r; len(k.GetUnanswered()) > 0 && !k.IsDir() {
+	if a.request, a.line = r, lineOf(t, a.mount, k, n); len(k.GetUnanswered()) > 0 && !k.IsDir() {
 		a.cutOff = slices.Max(k.GetUnanswered())
 	}
 	return nil
@@ -195,6 +197,7 @@ func (a *attempt) send(ctx context.Context) error {
 		a.end.Kind = api.TreeKeyStep_KIND_UNANSWERED
 		return errs.Wrap(err, "ask worker", a.request.GetWorker())
 	case reply.GetStored() != nil:
+		a.noteStored(reply.GetStored())
 		a.learn(api.TreeKeyStep_KIND_STORED, reply.GetStored())
 	case reply.GetFound() != nil:
 		if own, err := a.isOwnObstacle(ctx, a.picked, reply.GetFound()); err != nil {

@@ -41,6 +41,7 @@ type flush struct {
 
 	// These are the scheduler's until done is closed.
 	waits       bool
+	ended       time.Time
 	emptyPasses int
 	failed      []*api.PendingKey
 
@@ -58,18 +59,9 @@ func (u *Uploader) Flush(ctx context.Context, m fsm.Mount, path string, mark uin
 	if err != nil {
 		return false, nil, err
 	}
-	f, err := v.join(flushID{path, mark})
-	if err != nil {
-		return false, nil, err
-	}
-	poll := time.NewTimer(flushPoll)
-	defer poll.Stop()
-	select {
-	case <-f.done:
-	case <-poll.C:
-		return false, nil, nil
-	case <-ctx.Done():
-		return false, nil, ctx.Err()
+	f, err := v.awaitKeys(ctx, flushID{path, mark})
+	if f == nil || !v.awaitIndex(ctx, m, f.ended) {
+		return false, nil, cmp.Or(err, ctx.Err())
 	}
 	failed = slices.Clone(f.failed)
 	err = u.Trees.Read(func(t *tree.Tx) error {
@@ -82,6 +74,21 @@ func (u *Uploader) Flush(ctx context.Context, m fsm.Mount, path string, mark uin
 		return nil
 	})
 	return true, failed, err
+}
+
+// awaitKeys returns a flush if it is done within a moment, and else nil.
+func (v *volume) awaitKeys(ctx context.Context, id flushID) (*flush, error) {
+	f, err := v.join(id)
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case <-f.done:
+		return f, nil
+	case <-time.After(flushPoll):
+	case <-ctx.Done():
+	}
+	return nil, ctx.Err()
 }
 
 func (v *volume) join(id flushID) (*flush, error) {
@@ -193,6 +200,6 @@ func (v *volume) endPass(f *flush) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	f.pass, f.needs = nil, 0
+	f.pass, f.needs, f.ended = nil, 0, time.Now()
 	close(f.done)
 }

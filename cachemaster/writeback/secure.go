@@ -19,12 +19,12 @@ func (u *Uploader) Secure(ctx context.Context, m fsm.Mount, inode uint64) (copyi
 	if err != nil || v.isStalled() || v.keepsFailing(k) {
 		return false, err
 	}
-	done, failed, err := u.Flush(ctx, m, k.Name, k.GetLast())
-	if len(failed) > 0 && string(failed[0].GetReason()) == reason(errLost) {
-		return false, errs.Errorf(errs.Unknown, "somebody else has replaced or removed the object during its rename, so %s has no bytes", failed[0].GetPath()).
+	f, err := v.awaitKeys(ctx, flushID{k.Name, k.GetLast()})
+	if f != nil && len(f.failed) > 0 && string(f.failed[0].GetReason()) == reason(errLost) {
+		return false, errs.Errorf(errs.Unknown, "somebody else has replaced or removed the object during its rename, so %s has no bytes", f.failed[0].GetPath()).
 			WithHint("remove that name")
 	}
-	return !done, err
+	return f == nil, err
 }
 
 // unsecured returns the key of such a file; nil for others.

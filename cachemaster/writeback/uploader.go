@@ -12,6 +12,7 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/attrindex"
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
@@ -69,6 +70,8 @@ type Deps struct {
 	Stores  Stores
 	// Ample reports whether the workers can well keep files that are uploaded. It may be nil.
 	Ample func() bool
+	// Index returns the attribute index of a mount, or nil. It may be nil itself.
+	Index func(fsm.Mount) *attrindex.Index
 	Log   *slog.Logger
 }
 
@@ -100,6 +103,7 @@ func (u *Uploader) Run(ctx context.Context) {
 		v.stop = stop
 		u.running.Go(func() { v.schedule(ctx) })
 		u.running.Go(func() { v.tidy(ctx) })
+		u.running.Go(func() { v.keepIndex(ctx) })
 	}
 	u.mu.Unlock()
 	for more := true; more; more = wait.For(ctx, time.Second) == nil {
@@ -142,7 +146,7 @@ func (u *Uploader) volume(id uint64) (*volume, error) {
 	}
 	v := &volume{
 		Uploader: u, id: id, wake: make(chan struct{}, 1), ended: await.NewBroadcast(), suspects: make(chan string, maxHints),
-		attempts: make(map[string]bool), flushes: make(map[flushID]*flush),
+		attempts: make(map[string]bool), flushes: make(map[flushID]*flush), indexing: indexing{wake: make(chan struct{}, 1)},
 	}
 	v.retries, _ = lru.New[string, retry](maxHints) // fails for a size below one only
 	u.volumes[id] = v
@@ -160,6 +164,8 @@ type volume struct {
 	ended    *await.Broadcast // when an attempt has
 	suspects chan string
 	retries  *lru.Cache[string, retry]
+
+	indexing indexing
 
 	// These are the scheduler's.
 	hurried uint64 // the cut of the last round for which a marker has waited

@@ -172,7 +172,7 @@ func (m *mover) copyFile(ctx context.Context, e *client.Entry, to string, exclus
 	if err := CopyRange(ctx, countingWriter{w, sent}, f, 0, f.Size()); err != nil {
 		return errs.WrapOnce(err, "move", e.Path)
 	}
-	if dir, err := m.client.Stat(ctx, path.Dir(to), client.StatOptions{}); err == nil && dir.Attr != nil && !e.MTime.IsZero() {
+	if dir, err := m.client.Stat(ctx, path.Dir(to), client.StatOptions{}); err == nil && dir.Attr.IsKept() && !e.MTime.IsZero() {
 		if err := w.SetAttr(client.AttrChange{MTime: &e.MTime}); err != nil {
 			return err
 		}

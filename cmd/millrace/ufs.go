@@ -24,6 +24,7 @@ func newUFSCommand(a *app) *cobra.Command {
 		newUFSSetCommand(a),
 		a.withOutput(&cobra.Command{Use: "ls", Short: "List the under-stores and their paths", RunE: a.withClient(listUFS)}),
 		newUFSRemoveCommand(a),
+		newUFSImportCommand(a),
 	)
 	return c
 }
@@ -125,6 +126,29 @@ reused if the same URI is bound again. It is the first to be evicted; --free evi
 	}
 	c.Flags().BoolVar(&free, "free", false, "also evict its cached data")
 	return c
+}
+
+func newUFSImportCommand(a *app) *cobra.Command {
+	return &cobra.Command{
+		Use:   "import PATH",
+		Short: "Show the links, modes and times that objects have in their metadata",
+		Long: `Reads the metadata of each object below a directory, and adds its link, mode, owner and time to the
+bucket's attribute index. This is for what s3fs, rclone or an earlier release has uploaded, and for the
+last uploads of a cluster that was lost. It needs write=back, or write=through and index=on.`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			cl, err := a.connect(cmd, &args[0])
+			if err != nil {
+				return err
+			}
+			done, err := cl.ImportAttributes(cmd.Context(), args[0])
+			if err = errors.Join(err, cl.Close()); err != nil {
+				return err
+			}
+			_, err = fmt.Fprintf(a.stdout, "imported the attributes of %d of %s\n", done.Imported, plural(done.Objects, "object", "objects"))
+			return err
+		},
+	}
 }
 
 func optionsText(m map[string]string) string {

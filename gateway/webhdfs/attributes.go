@@ -52,7 +52,7 @@ func (a attributes) setOwner(ctx context.Context, c *call) error {
 		noGroup = nil
 	}
 	if unknown := cmp.Or(noUser, noGroup); unknown != nil {
-		if e, err := a.client.Stat(ctx, c.path, client.StatOptions{}); err == nil && e.Attr != nil {
+		if e, err := a.client.Stat(ctx, c.path, client.StatOptions{}); err == nil && e.Attr.IsKept() {
 			return unknown
 		}
 	}

@@ -20,7 +20,7 @@ type namer struct{ client *client.Client }
 // newAttr returns the attributes of something new in a directory. An object store gets none, also
 // under write-back, where they would keep the file in the masters' tree for good.
 func newAttr(c *call, dir *client.Entry, mode uint32) (a client.AttrChange) {
-	if dir.Attr != nil && !dir.WriteBack {
+	if dir.Attr.IsKept() && !dir.WriteBack {
 		a.Mode = &mode
 	}
 	if isNative(dir) {

@@ -74,7 +74,7 @@ func (d describer) statusOf(ctx context.Context, c *call, e *client.Entry) fileS
 
 // has reports whether an attribute of an entry is kept, and has been set.
 func has(e *client.Entry, which attr.Unset) bool {
-	return e.Attr != nil && (e.Inode() == nil || e.Inode().Unset&which == 0)
+	return e.Attr.Has(which)
 }
 
 func millis(t time.Time) int64 { return max(t.UnixMilli(), 0) }

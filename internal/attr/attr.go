@@ -18,6 +18,43 @@ type Attr struct {
 	Link string
 	// Inode is nil outside of native under-stores.
 	Inode *Inode
+
+	// Indexed says that they come from the attribute index of a bucket, which only write-back can change.
+	// Unset is then as in Inode.
+	Indexed bool
+	Unset   Unset
+}
+
+// IsIndexed is false for nil.
+func (a *Attr) IsIndexed() bool { return a != nil && a.Indexed }
+
+// IsKept reports whether a file system or a tree keeps a, which may be nil.
+func (a *Attr) IsKept() bool { return a != nil && !a.Indexed }
+
+// Has reports whether a, which may be nil, has a mode, an owner or a group that somebody has set.
+func (a *Attr) Has(which Unset) bool {
+	return a != nil && a.Unset&which == 0 && (a.Inode == nil || a.Inode.Unset&which == 0)
+}
+
+// Known returns those of the three that it has.
+func (a *Attr) Known() Change {
+	ifSet := func(which Unset, value uint32) *uint32 {
+		if a.Has(which) {
+			return &value
+		}
+		return nil
+	}
+	return Change{Mode: ifSet(UnsetMode, a.Mode), UID: ifSet(UnsetUID, a.UID), GID: ifSet(UnsetGID, a.GID)}
+}
+
+// SetKnown is the reverse of Known.
+func (a *Attr) SetKnown(mode, uid, gid *uint32) {
+	a.Mode, a.UID, a.GID = *cmp.Or(mode, &a.Mode), *cmp.Or(uid, &a.UID), *cmp.Or(gid, &a.GID)
+	for i, value := range []*uint32{mode, uid, gid} { // in the order of the bits
+		if value == nil {
+			a.Unset |= 1 << i
+		}
+	}
 }
 
 // Inode is what a native under-store knows beside Attr. No number is used twice in a cluster.

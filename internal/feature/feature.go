@@ -67,8 +67,10 @@ const (
 	CopyJobs = "copy-jobs"
 	// Erasure keeps cold segments as Reed-Solomon shards.
 	Erasure = "erasure"
-	// Rounds has write-back upload in rounds, and keep the bytes that a round needs.
+	// Rounds has write-back upload in rounds, and buckets keep an attribute index.
 	Rounds = "write-back-rounds"
+	// IndexOption turns that index on or off for an under-store.
+	IndexOption = "ufs-index"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -112,7 +114,8 @@ func All() []Feature {
 		{Name: Snapshots, Does: "keeps snapshots and clones", Workers: true},
 		{Name: CopyJobs, Does: "copies trees between under-stores", Workers: true},
 		{Name: Erasure, Does: "keeps cold native files erasure-coded", Workers: true, Options: []string{"encode_after"}},
-		{Name: Rounds, Does: "uploads in an order that keeps a good copy in the bucket"},
+		{Name: Rounds, Does: "uploads in rounds, and keeps links and modes in buckets"},
+		{Name: IndexOption, Does: "turns the attribute index of a bucket on or off", Workers: true, Options: []string{"index"}},
 	}
 }
 

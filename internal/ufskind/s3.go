@@ -23,6 +23,7 @@ func s3Options() []Option {
 		{"sse_c_key_file", Identifies | HostPath, "FILE", "file with the SSE-C key"},
 		{"sse_c_key_env", Identifies, "NAME", "environment variable that holds the SSE-C key, in base64"},
 		{"connections", Tunes, "NUMBER", "idle connections to keep open (512)"},
+		{"index", Tunes, "on|off", "whether to show the links, modes and times that write-back has stored (on, if the bucket has them when it is bound)"},
 		{"attributes", Writes, "ignore|strict", "whether chmod, chown and utimes do nothing or are refused (ignore)"},
 		{"abort_uploads_after", Writes, "DURATION", "abort any program's incomplete multipart uploads at this age; 0: never (only Millrace's, after 7 days)"},
 		{"sse", Writes, "AES256|aws:kms|aws:kms:dsse", "server-side encryption of written objects (that of the replaced object, else the bucket's)"},

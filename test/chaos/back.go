@@ -26,14 +26,16 @@ const (
 )
 
 // addBackWriter makes a writer and its directory. With inherits, another program has made that,
-// and the writer's first files.
+// and the writer's first files. Without, a trainer works beside it.
 func (w *world) addBackWriter(ctx context.Context, name string, by backWay, mounted, inherits bool) error {
 	r := &backWriter{dirs: by, markers: &w.markers, nativeWriter: &nativeWriter{
 		name: name, dir: back + "/" + name, large: largeWrite, way: by, inSteps: mounted, read: w.readBack, files: map[string][]byte{},
 	}}
 	w.backWriters = append(w.backWriters, r)
 	if !inherits {
-		return by.mkdir(ctx, r.dir)
+		job := &trainer{dir: r.dir + "-training", way: by}
+		w.trainers = append(w.trainers, job)
+		return errors.Join(by.mkdir(ctx, r.dir), by.mkdir(ctx, job.dir))
 	}
 	rng := rand.New(rand.NewPCG(0, 0))
 	for i := range nativeFiles / 2 {

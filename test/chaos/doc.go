@@ -60,7 +60,8 @@
 //   - The same for write=back, where a read may wait for S3. After each flush, a plain client
 //     finds exactly what was confirmed, and at the end also what the cluster shows of the
 //     changes that failed. There is no conflict. When a marker reaches the server, that has
-//     the files of its checkpoint.
+//     the files of its checkpoint. While jobs rotate checkpoints, the file latest in the bucket
+//     always names a whole one.
 //   - Each holder of a counter's lock finds all increments that were confirmed, none twice.
 //     EIO and ENOLCK leave an increment uncertain. At the end no lock is left.
 //   - A file with a flipped bit in one replica is read right, and after an fsck that

@@ -121,6 +121,10 @@ func (w clusterProfile) plan(o options) (p plan) {
 	for _, r := range w.backWriters {
 		add(func(ctx context.Context, rng *rand.Rand) error { return w.writeBack(ctx, r, rng) })
 	}
+	for _, r := range w.trainers {
+		add(r.train)
+		add(func(ctx context.Context, _ *rand.Rand) error { return w.watchTrainer(ctx, r) })
+	}
 	for _, l := range w.lockers {
 		add(func(ctx context.Context, rng *rand.Rand) error { return w.keepRaising(ctx, l, rng) })
 	}

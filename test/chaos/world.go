@@ -75,6 +75,7 @@ type world struct {
 	nativeWriters      []*nativeWriter
 	cold               []*object // native files that are encoded
 	backWriters        []*backWriter
+	trainers           []*trainer
 	markers            markerWatch
 	lockers            []*locker
 	mounts             []*harness.Process // of writers

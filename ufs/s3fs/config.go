@@ -136,6 +136,9 @@ func (s *settings) setWriteOptions(options map[string]string) (err error) {
 	if v := options[ufs.OptionAttributes]; v != "" && v != ufs.AttributesIgnore && v != ufs.AttributesStrict {
 		return fmt.Errorf("option %s: want %s or %s, not %q", ufs.OptionAttributes, ufs.AttributesIgnore, ufs.AttributesStrict, v)
 	}
+	if v := options[ufs.OptionIndex]; v != "" && v != ufs.IndexOn && v != ufs.IndexOff {
+		return fmt.Errorf("option %s: want %s or %s, not %q", ufs.OptionIndex, ufs.IndexOn, ufs.IndexOff, v)
+	}
 	if v := options[optAbortAfter]; v != "" {
 		age, err := time.ParseDuration(v)
 		if err != nil || age < 0 {

@@ -160,9 +160,10 @@ func treePolicies() map[string]policy {
 		api.LockService_TestLock_FullMethodName:  {needs: usesTrees},
 		api.LockService_ListLocks_FullMethodName: {needs: seesPath},
 
-		api.PendingService_Flush_FullMethodName:          {needs: seesPath},
-		api.PendingService_ListPending_FullMethodName:    {needs: seesPath},
-		api.PendingService_DiscardPending_FullMethodName: {needs: writes, audited: true},
+		api.PendingService_Flush_FullMethodName:            {needs: seesPath},
+		api.PendingService_ListPending_FullMethodName:      {needs: seesPath},
+		api.PendingService_ImportAttributes_FullMethodName: {needs: administers, audited: true},
+		api.PendingService_DiscardPending_FullMethodName:   {needs: writes, audited: true},
 
 		api.SnapshotService_CreateSnapshot_FullMethodName: {needs: copiesTree, audited: true},
 		api.SnapshotService_RemoveSnapshot_FullMethodName: {needs: atPath(access.Write), audited: true},

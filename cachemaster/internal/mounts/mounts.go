@@ -113,6 +113,9 @@ func (s *Service) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.AddUFS
 		return nil, err
 	}
 	warnings, err := s.probeWrites(ctx, store, c)
+	if err == nil {
+		c.Indexed, err = s.findIndex(ctx, store, c)
+	}
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}

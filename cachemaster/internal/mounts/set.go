@@ -81,13 +81,13 @@ func (s *Service) setUFS(ctx context.Context, p string, changes map[string]strin
 			}
 		}
 		var result fsm.Result
-		if err = s.leaveWriteBack(ctx, old, next); err == nil {
+		if err = s.leaveWriteBack(ctx, store, old, next); err == nil {
 			err = s.Features.Use(ctx, features...)
 		}
 		if err == nil {
 			result, err = s.Raft.Apply(ctx, fsm.Command{Key: key, SetUFS: &fsm.SetUFS{
 				Path: old.Path, Was: old.Changed, Options: next.Options, Freshness: next.Freshness, TTLMillis: next.TTLMillis,
-				Back: s.treeOver(next.Options),
+				Back: s.treeOver(next.Options), Indexed: next.Indexed,
 			}})
 		}
 		if err == nil {
@@ -104,7 +104,8 @@ func (s *Service) setUFS(ctx context.Context, p string, changes map[string]strin
 
 // invalidateTraits follows a change of what the entries that mounts keep say of their under-store.
 func (s *Service) invalidateTraits(ctx context.Context, old, now fsm.Mount) {
-	if ufs.Writable(old.Options) != ufs.Writable(now.Options) || namespace.StrictAttr(old) != namespace.StrictAttr(now) || (old.Back == nil) != (now.Back == nil) {
+	if ufs.Writable(old.Options) != ufs.Writable(now.Options) || namespace.StrictAttr(old) != namespace.StrictAttr(now) || (old.Back == nil) != (now.Back == nil) ||
+		old.Options[ufs.OptionIndex] != now.Options[ufs.OptionIndex] {
 		s.Invalidate(ctx, string(now.Path))
 	}
 }

@@ -7,7 +7,12 @@ import (
 	"os"
 
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/attrindex"
+	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
+	"millrace/internal/feature"
+	"millrace/internal/rpcerr"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -36,16 +41,39 @@ func (s *Service) treeOver(options map[string]string) *fsm.Native {
 }
 
 // leaveWriteBack comes before other options take effect.
-func (s *Service) leaveWriteBack(ctx context.Context, old fsm.Mount, next *fsm.AddUFS) error {
+func (s *Service) leaveWriteBack(ctx context.Context, store ufs.Store, old fsm.Mount, next *fsm.AddUFS) error {
 	if old.Back == nil || writesBack(next.Options) || old.Options[ufs.OptionWrite] == next.Options[ufs.OptionWrite] {
 		return nil
 	}
-	return errs.Wrap(s.Flush(ctx, old), opSetUFS, string(old.Path))
+	err := s.Flush(ctx, old)
+	if err == nil {
+		next.Indexed, err = s.findIndex(ctx, store, next)
+	}
+	return errs.Wrap(err, opSetUFS, string(old.Path))
+}
+
+// findIndex reports whether a bucket has an attribute index that the cluster is to use from now on.
+func (s *Service) findIndex(ctx context.Context, store ufs.Store, c *fsm.AddUFS) (bool, error) {
+	if !ufskind.Of(c.URI).S3API || c.Options[ufs.OptionIndex] == ufs.IndexOff {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.ProbeTimeout.Std())
+	defer cancel()
+	switch found, err := attrindex.Find(ctx, store); {
+	case namespace.Passing(err):
+		return false, &rpcerr.Outside{Err: errs.Wrap(err, "look at under-store", c.URI)}
+	case found.Type == 0:
+		return false, nil
+	}
+	return true, errs.Wrap(s.Features.Use(ctx, feature.Rounds), "use the attribute index of", c.URI)
 }
 
 func warnOfLeaving(old fsm.Mount, next *fsm.AddUFS) []string {
 	if !writesBack(old.Options) || writesBack(next.Options) {
 		return nil
+	}
+	if next.Indexed {
+		return []string{fmt.Sprintf("without write=back, the modes, owners, times and links in %s stay as they are, and a file that is written again loses them", old.Path)}
 	}
 	return []string{fmt.Sprintf("without write=back, %s shows only the modes, owners, times and links that its under-store keeps", old.Path)}
 }

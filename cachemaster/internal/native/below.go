@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"syscall"
 	"unicode/utf8"
@@ -128,7 +129,7 @@ func (s *survey) adopt(ctx context.Context, p string, f *namespace.File) error {
 		change.MTime, change.ATime = &mtime, &mtime
 	}
 	if kept := info.Attr; kept != nil && err == nil {
-		change.Mode, change.UID, change.GID, a.Target = &kept.Mode, &kept.UID, &kept.GID, []byte(kept.Link)
+		change, a.Target, a.Indexed = change.Then(kept.Known()), []byte(kept.Link), kept.Indexed
 		change.Xattrs, err = s.keptXattrs(ctx, namespace.Place{Mount: s.mount, Path: p})
 	}
 	if a.Attr = wire.FromChange(change); len(a.GetTarget()) > 0 {
@@ -136,12 +137,24 @@ func (s *survey) adopt(ctx context.Context, p string, f *namespace.File) error {
 	} else if info.Type == ufs.Dir {
 		a.Type = syscall.S_IFDIR
 	}
+	if a.GetIndexed() && a.GetType() == syscall.S_IFLNK && err == nil {
+		var object namespace.File
+		object, err = s.Namespace.StatStored(ctx, absolute(s.mount, p))
+		a.Object.Tag, a.Object.Size = []byte(object.Info.Tag), object.Info.Size
+		a.Opaque = len(s.Raft.State().Access.Grantees) > 0 && slices.Contains(strings.Split(info.Attr.Link, "/"), "..")
+	}
 	s.below.Names = append(s.below.Names, a)
 	return err
 }
 
 // keptXattrs returns the extended attributes that an under-store itself has at a path.
 func (s *Service) keptXattrs(ctx context.Context, at namespace.Place) (map[string][]byte, error) {
+	if x := s.Namespace.Index(at.Mount); x != nil {
+		f, _ := s.Namespace.StatStored(ctx, absolute(at.Mount, at.Path)) // what is missing has none
+		if l := x.Get(f.Info.Key()); l != nil && l.Tag == f.Info.Tag {
+			return l.Attr().Xattrs, nil
+		}
+	}
 	store, release, err := s.Stores.Use(ctx, at.Mount)
 	if err != nil {
 		return nil, err

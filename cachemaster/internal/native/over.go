@@ -180,6 +180,9 @@ func (s *Service) publish(ctx context.Context, o *over, result *api.TreeResult, 
 	if rename := o.op.GetRename(); rename != nil && (inodeOf(result).IsDir() || rename.GetExchange()) || o.op.GetUnlink().GetDir() {
 		paths, trees = nil, paths
 	}
+	if o.op.GetSetAttr().GetAttr().GetMtimeNs() != 0 && inodeOf(result).IsDir() {
+		s.Uploader.Retimed(o.mount, result.GetId())
+	}
 	s.Invalidations.NewDirs(implied)
 	s.Invalidations.Written(slices.Concat(paths, dirs, implied), trees)
 	if named && !o.awaited {

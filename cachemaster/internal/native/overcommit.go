@@ -47,7 +47,7 @@ func (s *Service) target(ctx context.Context, m fsm.Mount, p string) string {
 		return p
 	} else if to := absolute(m, f.Info.Path); to != p {
 		return to
-	} else if to, inside := namespace.LinkTarget(f.Info.Path, f.Info.Attr.Link); inside && f.Info.Attr.Inode == nil {
+	} else if to, inside := namespace.LinkTarget(f.Info.Path, f.Info.Attr.Link); inside && f.Info.Attr.Inode == nil && !f.Info.Attr.Indexed {
 		return absolute(m, to)
 	}
 	return p

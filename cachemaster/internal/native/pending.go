@@ -15,6 +15,7 @@ import (
 	"millrace/cachemaster/writeback"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/feature"
 	"millrace/internal/nspath"
 	"millrace/internal/rpcerr"
 	"millrace/internal/size"
@@ -81,6 +82,9 @@ func aboutOthers(ctx context.Context, m fsm.Mount, reason string) string {
 // Flush implements api.PendingServiceServer. The under-stores take turns.
 func (s *Server) Flush(ctx context.Context, r *api.FlushRequest) (*api.FlushReply, error) {
 	places, err := s.places(ctx, string(r.GetPath()))
+	if len(places) > 0 {
+		_ = s.UseIfKnown(ctx, feature.Rounds) // with which an upgraded cluster writes its attribute index
+	}
 	if err == nil && r.GetResume() {
 		err = s.resume(ctx, places)
 	}
@@ -174,12 +178,17 @@ func (s *Service) flush(ctx context.Context, m fsm.Mount, p string, counts func(
 
 // FlushAll is flush for a whole under-store, and for a limited time.
 func (s *Service) FlushAll(ctx context.Context, m fsm.Mount) error {
+	_ = s.UseIfKnown(ctx, feature.Rounds) // as in Flush
 	soon, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	err := s.flush(soon, m, "", func(*api.PendingKey) bool { return true })
 	if b := s.Uploader.Backlog(m); err != nil && soon.Err() != nil && ctx.Err() == nil {
 		return errs.Errorf(errs.NotEmpty, "%d changes with %v are not uploaded yet: %s", b.GetKeys(), size.Bytes(b.GetBytes()), cmp.Or(b.GetCause(), "that takes longer")).
 			WithHint("`millrace flush` waits for them, and `millrace pending --discard --all` gives them up")
+	} else if x := s.Namespace.Index(m); x != nil && err == nil {
+		if err := x.Save(soon); err != nil {
+			return &rpcerr.Outside{Err: errs.Errorf(errs.Busy, "links and modes would be lost: %s", err.Error()).WithHint("the option index=off gives them up")}
+		}
 	}
 	return err
 }

@@ -64,6 +64,7 @@ type rig struct {
 	client, worker, segment uint64 // two sessions, and what the second one writes to
 
 	reads    atomic.Int64
+	ample    atomic.Bool // the worker's space
 	applying sync.Mutex
 	index    uint64
 
@@ -247,7 +248,7 @@ func (r *rig) elect(earlier *leader) {
 		l.Server = &Server{Service: s, Entry: func(f *namespace.File, _ bool) (*api.Entry, error) {
 			return &api.Entry{Path: []byte(f.Path), Tag: []byte(f.Info.Tag), Size: f.Info.Size, Attr: wire.FromAttr(f.Info.Attr)}, nil
 		}}
-		s.Uploader = writeback.New(writeback.Deps{Trees: uploads{s}, Workers: worker{r}, Stores: uploads{s}, Log: log})
+		s.Uploader = writeback.New(writeback.Deps{Trees: uploads{s}, Workers: worker{r}, Stores: uploads{s}, Ample: r.ample.Load, Log: log})
 	}
 	r.locked(func() { r.leader = l })
 	l.running.Go(func() { l.Run(l.ctx) })

@@ -22,7 +22,7 @@ import (
 type uploads struct{ s *Service }
 
 func (s *Service) newUploader() *writeback.Uploader {
-	return writeback.New(writeback.Deps{Trees: uploads{s}, Workers: uploads{s}, Stores: uploads{s}, Ample: s.isAmple, Log: s.Log})
+	return writeback.New(writeback.Deps{Trees: uploads{s}, Workers: uploads{s}, Stores: uploads{s}, Ample: s.isAmple, Index: s.Namespace.Index, Log: s.Log})
 }
 
 // isAmple reports whether replicas take at most half of the space that each worker has for them, and none has

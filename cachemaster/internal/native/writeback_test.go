@@ -388,6 +388,8 @@ func TestWriterOutlastsTheLossOfItsKey(t *testing.T) {
 func TestLossOfARenamedObjectIsReported(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		r.setForeign("old", "1")
+		r.wantChildren("", "old of 1")
+		r.setAway(time.Minute) // so the rename cannot wait for its copy
 		must.OK(r.t, r.edit(edit.Request{Op: edit.Rename, Path: "/old", To: "/new"}))
 		r.setForeign("old", "2")
 		r.wantFailed("/new REFUSED", "/old HELD")

@@ -19,7 +19,7 @@ func (d *Deps) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
 		return nil, err
 	}
 	e.MtimeMs, e.MtimeRest = wire.MTime(mtime)
-	if writable := ufs.Writable(f.Mount.Options); writable || f.Mount.Tree() != nil {
+	if writable := ufs.Writable(f.Mount.Options); writable || f.Mount.Tree() != nil || f.Info.Attr.IsIndexed() {
 		e.WriteBack = f.Mount.Back != nil
 		e.Attr, e.StrictAttr = wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
 		e.Writable = writable && !e.GetAttr().GetInode().GetReadOnly()

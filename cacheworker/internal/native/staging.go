@@ -10,7 +10,6 @@ import (
 
 	"millrace/api"
 	"millrace/block"
-	"millrace/cacheworker/internal/bufpool"
 	"millrace/cacheworker/internal/sender"
 	"millrace/durable/replica"
 	"millrace/internal/errs"
@@ -145,9 +144,11 @@ func (d *draft) prepareUpload(ctx context.Context, r Request) (*sender.Multipart
 			p.From = &ufs.Object{Path: string(o.GetPath()), Tag: string(o.GetTag()), Length: o.GetSize()}
 		}
 		p.Open = func() (io.ReaderAt, func()) {
-			buf := bufpool.Pages.Get()
-			fill := func(p []byte, off int64) error { return d.readAt(ctx, r, p, e.Offset+off) }
-			return &pagedReader{fill: fill, size: e.Length, buf: buf[:]}, func() { bufpool.Pages.Put(buf) }
+			body := &sender.Paged{Size: e.Length, Fill: func(page []byte, off int64) error {
+				clear(page)
+				return d.readAt(ctx, r, page, e.Offset+off)
+			}}
+			return body, body.Release
 		}
 		return p, nil
 	}
@@ -217,30 +218,4 @@ func (d *draft) endStaging(o *outcome) {
 	}
 	st.release()
 	d.s.space.outgrown.Delete(st)
-}
-
-// pagedReader turns the small reads of a request's body into whole pages.
-type pagedReader struct {
-	fill func(p []byte, off int64) error // p has zeros
-	size int64
-	buf  []byte
-	held block.Extent
-}
-
-func (b *pagedReader) ReadAt(p []byte, off int64) (n int, _ error) {
-	for ; n < len(p); off = b.held.End() {
-		if off >= b.size {
-			return n, io.EOF
-		} else if off < b.held.Offset || off >= b.held.End() {
-			page := block.Extent{Offset: off, Length: min(int64(len(b.buf)), b.size-off)}
-			b.held = block.Extent{}
-			clear(b.buf)
-			if err := b.fill(b.buf[:page.Length], off); err != nil {
-				return n, err
-			}
-			b.held = page
-		}
-		n += copy(p[n:], b.buf[off-b.held.Offset:b.held.Length])
-	}
-	return n, nil
 }

@@ -1,0 +1,140 @@
+// Package attrindex owns the attribute index of a bucket: one object at its root with the links, modes,
+// owners and times that listings do not tell. Write-back adds to it, and the namespace shows it. The leader
+// has all of it in memory (index.go), and reads and writes it whole (store.go). An object's own metadata
+// can stand in for its line (metadata.go).
+//
+// Invariants:
+//   - A line holds only for the object with its tag.
+//   - No line has a set-ID bit, or makes a device.
+//   - The object is replaced only in the version that was read, so several clusters can share it.
+package attrindex
+
+import (
+	"context"
+	"maps"
+	"reflect"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/tidwall/btree"
+	"golang.org/x/sync/semaphore"
+
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/manifest"
+	"millrace/ufs"
+)
+
+// Name is that of the object, at the root of its under-store.
+const Name = ".millrace-manifest.index.jsonl.gz"
+
+const (
+	// maxBytes bounds the memory of an index, in which a line takes lineBytes beside its texts.
+	maxBytes  = 1 << 30
+	lineBytes = 256
+	// maxLink is the length of the longest target of a link, as in Linux.
+	maxLink = 4095
+)
+
+// Index is safe for concurrent use. Its lines are never changed in place.
+type Index struct {
+	open Opener
+	io   *semaphore.Weighted // held while the object is read or written
+
+	mu       sync.RWMutex
+	lines    table                       // with the changes
+	changes  map[fsm.Path]*manifest.Line // that are not saved; one without a type is a removal
+	stored   ufs.Info                    // the object; the zero value if there is none
+	checked  time.Time                   // when it was last looked up; zero before that
+	unusable error                       // why it cannot be read, for good
+}
+
+// Opener returns the under-store, until release is called.
+type Opener func(context.Context) (_ ufs.Store, release func(), _ error)
+
+// New returns an index that is not read yet.
+func New(open Opener) *Index {
+	return &Index{open: open, io: semaphore.NewWeighted(1), changes: make(map[fsm.Path]*manifest.Line)}
+}
+
+// Get returns the line of a key, which ends in a slash for a directory; nil if it has none.
+func (x *Index) Get(key string) *manifest.Line {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	l, _ := x.lines.Get(fsm.Path(key))
+	return l
+}
+
+// State says when the object was last looked up, and whether there are no lines.
+func (x *Index) State() (checked time.Time, empty bool) {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return x.checked, x.lines.Len() == 0
+}
+
+// Unsaved reports whether Save has something to do.
+func (x *Index) Unsaved() bool {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return len(x.changes) > 0
+}
+
+// Set enters a line, which it takes over, unless its path has a later one.
+func (x *Index) Set(l *manifest.Line) {
+	maps.DeleteFunc(l.Xattrs, func(name fsm.Path, _ []byte) bool { return !ufs.IsUserXattr(string(name)) })
+	if l.Type != "" && (l.Check() != nil || !admit(l)) {
+		l.Type = ""
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.lines.apply(l) || x.checked.IsZero() && l.Type == "" {
+		x.changes[l.Path] = l
+	}
+}
+
+// Remove takes the line from a key, unless that is later than a time.
+func (x *Index) Remove(key string, changedNs int64) {
+	x.Set(&manifest.Line{Path: fsm.Path(key), ChangedNs: changedNs})
+}
+
+// admit takes from a line what would give rights, and reports whether the rest can be shown.
+func admit(l *manifest.Line) bool {
+	if l.Mode != nil {
+		l.Mode = new(*l.Mode & (syscall.S_ISVTX | 0o777))
+	}
+	kind := l.Kind()
+	return kind == syscall.S_IFREG || kind == syscall.S_IFDIR || kind == syscall.S_IFLNK && len(l.Link) <= maxLink && !strings.Contains(string(l.Link), "\x00")
+}
+
+// table is lines by their paths.
+type table struct {
+	btree.Map[fsm.Path, *manifest.Line]
+
+	bytes int
+}
+
+// apply reports whether a line or a removal has changed the table.
+func (t *table) apply(l *manifest.Line) bool {
+	old, had := t.Get(l.Path)
+	switch {
+	case had && (old.ChangedNs > l.ChangedNs || reflect.DeepEqual(old, l)), !had && l.Type == "":
+		return false
+	case l.Type == "":
+		t.Delete(l.Path)
+	default:
+		t.Set(l.Path, l)
+	}
+	t.bytes += bytesOf(l) - bytesOf(old)
+	return true
+}
+
+func bytesOf(l *manifest.Line) (n int) {
+	if l == nil || l.Type == "" {
+		return 0
+	}
+	for name, value := range l.Xattrs {
+		n += lineBytes/4 + len(name) + len(value)
+	}
+	return n + lineBytes + len(l.Path) + len(l.Link) + len(l.Tag) + len(l.Group)
+}

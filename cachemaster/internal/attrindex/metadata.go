@@ -1,0 +1,77 @@
+package attrindex
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"maps"
+	"net/url"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"millrace/cachemaster/internal/manifest"
+	"millrace/internal/attr"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+// Import gives an object the line that its metadata tells, as write-back, s3fs and geesefs store it. It
+// returns that line; nil if the object has no attributes.
+func (x *Index) Import(ctx context.Context, info ufs.Info) (*manifest.Line, error) {
+	store, release, err := x.open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	describer, ok := ufs.As[ufs.Describer](store)
+	if !ok {
+		return nil, errs.Unsupported
+	}
+	metadata, err := describer.Describe(ctx, ufs.Object{Path: info.Path, Tag: info.Tag, Length: info.Size})
+	if err != nil {
+		return nil, err
+	}
+	kind, c := parseMetadata(maps.Collect(metadata.Headers()))
+	var target []byte
+	if kind == syscall.S_IFLNK && info.Size > 0 && info.Size <= maxLink {
+		if target, err = readObject(ctx, store, info); err != nil {
+			return nil, err
+		}
+	}
+	l := manifest.NewLine(info.Path, kind, string(target), c)
+	if old := x.Get(info.Path); old != nil { // so that it gives way to what its writer saves
+		l.ChangedNs = old.ChangedNs
+	}
+	l.Tag = info.Tag
+	x.Set(l)
+	return x.Get(info.Path), nil
+}
+
+// parseMetadata returns the S_IFMT bits of what an object stands for; 0 if it has no attributes.
+func parseMetadata(headers map[string]string) (kind uint32, c attr.Change) {
+	number := func(name string) *uint32 {
+		text, base := headers["x-amz-meta-"+name], 10
+		if name == "mode" && (strings.HasPrefix(text, "0") || len(text) != 5) { // s3fs writes five decimal digits
+			base = 8
+		}
+		if n, err := strconv.ParseUint(text, base, 32); err == nil {
+			return new(uint32(n))
+		}
+		return nil
+	}
+	c.Mode, c.UID, c.GID = number("mode"), number("uid"), number("gid")
+	if since, err := time.ParseDuration(headers["x-amz-meta-mtime"] + "s"); err == nil {
+		c.MTime = new(time.Unix(0, int64(since)))
+	}
+	if text, err := url.PathUnescape(headers["x-amz-meta-xattr"]); err != nil || json.Unmarshal([]byte(text), &c.Xattrs) != nil {
+		c.Xattrs = nil
+	}
+	if c.IsZero() {
+		return 0, c
+	} else if c.Mode != nil {
+		kind = *c.Mode & syscall.S_IFMT
+	}
+	return cmp.Or(kind, syscall.S_IFREG), c
+}

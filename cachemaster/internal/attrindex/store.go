@@ -1,0 +1,200 @@
+package attrindex
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"millrace/block"
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/manifest"
+	"millrace/internal/errs"
+	"millrace/internal/size"
+	"millrace/ufs"
+)
+
+const (
+	// maxRaces bounds how often one save loses to other clusters.
+	maxRaces = 5
+	// maxChanged bounds the paths that a refresh names.
+	maxChanged = 1000
+)
+
+var errTooLarge error = errs.Errorf(errs.NoSpace, "it would take more than %v of the leader's memory", size.Bytes(maxBytes)).
+	WithHint("bind parts of the bucket by themselves")
+
+// Refresh reads the object if it has changed, and returns the first paths whose lines are new.
+// After an error that retries do not mend, those that were read before stay.
+func (x *Index) Refresh(ctx context.Context) (changed []string, _ error) {
+	err := x.withStore(ctx, func(store ufs.Store) error {
+		x.mu.Lock()
+		before := x.lines.Copy()
+		x.mu.Unlock()
+		if replaced, err := x.read(ctx, store); !replaced {
+			return err
+		}
+		x.mu.RLock()
+		defer x.mu.RUnlock()
+		x.lines.Scan(func(p fsm.Path, l *manifest.Line) bool {
+			if old, _ := before.Get(p); old == nil || old.ChangedNs != l.ChangedNs {
+				changed = append(changed, strings.TrimSuffix(string(p), "/"))
+			}
+			return len(changed) < maxChanged
+		})
+		return nil
+	})
+	return changed, errs.Wrap(err, "read the attribute index", Name)
+}
+
+func (x *Index) withStore(ctx context.Context, use func(ufs.Store) error) error {
+	if err := x.io.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer x.io.Release(1)
+	store, release, err := x.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	return use(store)
+}
+
+// Find returns the object in an under-store; the zero value if there is none, or the credentials hide it.
+func Find(ctx context.Context, store ufs.Store) (info ufs.Info, err error) {
+	if w, ok := ufs.As[ufs.Writer](store); ok {
+		info, _, err = w.Current(ctx, Name)
+	}
+	if kind := errs.KindOf(err); kind == errs.NotFound || kind == errs.IsDir || kind == errs.Permission {
+		return ufs.Info{}, nil
+	}
+	return info, err
+}
+
+func (x *Index) read(ctx context.Context, store ufs.Store) (changed bool, err error) {
+	var info ufs.Info
+	lines, began := &table{}, time.Now()
+	for range maxRaces {
+		if info, err = Find(ctx, store); err != nil {
+			return false, err
+		} else if changed = info.Tag != x.stored.Tag; changed && info.Size > 0 {
+			lines, err = readLines(ctx, store, info)
+		}
+		if !errors.Is(err, errs.Stale) && !errors.Is(err, errs.NotFound) {
+			break
+		}
+	}
+	if err != nil && !IsLasting(err) {
+		return false, err
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if changed || x.checked.IsZero() {
+		if x.unusable = err; err == nil {
+			maps.DeleteFunc(x.changes, func(_ fsm.Path, l *manifest.Line) bool { return !lines.apply(l) })
+			x.lines = *lines
+		}
+	}
+	x.stored, x.checked = info, began
+	return changed && err == nil, err
+}
+
+// IsLasting reports whether an error of an index needs an operator.
+func IsLasting(err error) bool {
+	return slices.Contains([]errs.Kind{errs.Permission, errs.ReadOnly, errs.Invalid, errs.Unsupported, errs.NoSpace, errs.Corrupt}, errs.KindOf(err))
+}
+
+func readObject(ctx context.Context, store ufs.Store, info ufs.Info) ([]byte, error) {
+	body, err := store.Read(ctx, ufs.Object{Path: info.Path, Tag: info.Tag, Length: info.Size}, block.Extent{Length: info.Size})
+	if err != nil {
+		return nil, err
+	}
+	data, err := io.ReadAll(io.LimitReader(body, info.Size))
+	return data, cmp.Or(err, body.Close())
+}
+
+func readLines(ctx context.Context, store ufs.Store, info ufs.Info) (*table, error) {
+	if info.Size > maxBytes {
+		return nil, errTooLarge
+	}
+	data, err := readObject(ctx, store, info)
+	if err != nil {
+		return nil, err
+	}
+	lines := &table{}
+	err = manifest.Scan(bytes.NewReader(data), &manifest.Head{}, func(l *manifest.Line) bool {
+		if admit(l) {
+			lines.apply(l)
+		}
+		return lines.bytes <= maxBytes
+	})
+	switch {
+	case err != nil && !IsLasting(err):
+		err = errs.E(errs.Corrupt, "", "", err).WithHint("delete that object, and run `millrace ufs import`")
+	case lines.bytes > maxBytes:
+		err = errTooLarge
+	}
+	return lines, err
+}
+
+// Save returns when the object has the changes that were made before the call.
+func (x *Index) Save(ctx context.Context) error {
+	if !x.Unsaved() {
+		return nil
+	}
+	err := x.withStore(ctx, func(store ufs.Store) (err error) {
+		for range maxRaces {
+			if _, err = x.read(ctx, store); err == nil && x.Unsaved() {
+				err = x.write(ctx, store)
+			}
+			if !errors.Is(err, errs.Stale) && !errors.Is(err, errs.NotFound) {
+				break
+			}
+		}
+		return err
+	})
+	return errs.Wrap(err, "write the attribute index", Name)
+}
+
+// write removes the object if no line is left.
+func (x *Index) write(ctx context.Context, store ufs.Store) (err error) {
+	x.mu.Lock()
+	lines, changes, tooLarge := x.lines.Copy(), maps.Clone(x.changes), x.lines.bytes > maxBytes
+	x.mu.Unlock()
+	var stored ufs.Info
+	switch w, ok := ufs.As[ufs.Writer](store); {
+	case !ok || x.unusable != nil:
+		err = cmp.Or[error](x.unusable, errs.ReadOnly)
+	case tooLarge:
+		err = errTooLarge
+	case lines.Len() > 0:
+		data := encode(lines.Values())
+		stored, err = w.Put(ctx, ufs.Draft{Path: Name, ID: rand.Text()}, x.stored.Tag, bytes.NewReader(data), int64(len(data)))
+	case x.stored.Tag != ufs.Absent:
+		err = w.Remove(ctx, x.stored, false)
+	}
+	if err != nil {
+		return err
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.stored = stored
+	maps.DeleteFunc(x.changes, func(p fsm.Path, l *manifest.Line) bool { return changes[p] == l })
+	return nil
+}
+
+func encode(lines []*manifest.Line) []byte {
+	var data bytes.Buffer // which takes every write
+	w, _ := manifest.NewWriter(&data, nil)
+	for _, l := range lines {
+		_ = w.Add(l)
+	}
+	_ = w.Close()
+	return data.Bytes()
+}

@@ -1,0 +1,169 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"millrace/client"
+	"millrace/internal/must"
+)
+
+const indexObject = ".millrace-manifest.index.jsonl.gz"
+
+// bindAgain binds the bucket at another path, which knows as little of it as another cluster would.
+func (u *uploading) bindAgain(t *testing.T, at string, more map[string]string) {
+	t.Helper()
+	options := u.bucket.S3.Options(t)
+	maps.Copy(options, more)
+	must.OK(t, second(u.cl.AddUFS(bounded(t), at, u.bucket.URI(""), options)))
+}
+
+func (u *uploading) putWithMetadata(t *testing.T, key, data string, metadata map[string]string) {
+	t.Helper()
+	must.OK(t, second(u.bucket.S3.Client().PutObject(t.Context(), &s3.PutObjectInput{
+		Bucket: &u.bucket.Name, Key: &key, Body: strings.NewReader(data), Metadata: metadata,
+	})))
+}
+
+func wantLook(t *testing.T, p, want string) {
+	t.Helper()
+	info, err := os.Lstat(p)
+	must.OK(t, err)
+	got := fmt.Sprint(info.Mode(), " ", info.ModTime().Unix())
+	if target, err := os.Readlink(p); err == nil {
+		got = "-> " + target
+	}
+	if !strings.HasPrefix(got, want) {
+		t.Errorf("%s is %q, want %q", p, got, want)
+	}
+}
+
+func TestOtherBindingsSeeLinksModesAndTimes(t *testing.T) {
+	t.Parallel()
+	u := prepareNative(t, 1, 1, nil).overBucket(t, "1")
+	m, data, then := u.mountOn(t, 0), []byte("weights"), time.Unix(1e9, 0)
+	modes := []string{"read-only", "through", "back"}
+	for _, mode := range modes {
+		at := func(p string) string { return in(m, "back/"+mode+"/"+p) }
+		must.OK(t, errors.Join(os.MkdirAll(at("blobs"), 0o750), os.Mkdir(at("main"), 0o755), os.WriteFile(at("blobs/f"), data, 0o600),
+			os.WriteFile(at("replaced"), data, 0o700), os.Chmod(at("blobs/f"), os.ModeSetuid|0o700), os.Chtimes(at("blobs/f"), then, then),
+			os.Symlink("../blobs/f", at("main/config")), os.Symlink("main", at("current")), os.Symlink("loop", at("loop")), os.Symlink("old", at("latest"))))
+		u.run(t, "flush")
+		must.OK(t, os.Chtimes(at("blobs"), then, then))
+		u.run(t, "flush")
+		u.put(t, mode+"/replaced", []byte("theirs"))
+		u.putWithMetadata(t, mode+"/latest", "blobs/f", map[string]string{"mode": "0120777"}) // by a cluster that was lost just then
+	}
+	for _, mode := range modes {
+		u.bindAgain(t, "/as-"+mode, map[string]string{"write": mode})
+	}
+	m = u.mountOn(t, 0)
+	for _, mode := range modes {
+		root := "as-" + mode + "/" + mode + "/"
+		at := func(p string) string { return in(m, root+p) }
+		for p, want := range map[string]string{
+			"blobs": "drwxr-x--- 1000000000", "blobs/f": "-rwx------ 1000000000", "main/config": "-> ../blobs/f", "current": "-> main", "loop": "-> loop",
+			"latest": "-> blobs/f",
+		} {
+			wantLook(t, at(p), want)
+		}
+		wantFile(t, at("current/config"), data)
+		wantPath(t, u.cl, "/"+root+"current/config", data)
+		if e, err := u.cl.Stat(bounded(t), "/"+root+"replaced", client.StatOptions{}); err != nil || e.Attr != nil {
+			t.Errorf("%s: another object has the attributes of the old one: %+v, %v", mode, e, err)
+		}
+		if listed, err := os.ReadDir(in(m, "as-"+mode)); len(listed) != len(modes) {
+			t.Errorf("%s: the root has %v, %v", mode, listed, err)
+		}
+		if mode != "read-only" {
+			must.OK(t, errors.Join(os.Rename(at("main/config"), at("main/moved")), os.Remove(at("current")), os.Chmod(at("blobs/f"), 0o700)))
+			wantFile(t, at("main/moved"), data)
+		}
+	}
+	u.run(t, "flush")
+	u.run(t, "sync", "/as-read-only")
+	for _, mode := range modes[1:] {
+		wantPath(t, u.cl, "/as-read-only/"+mode+"/main/moved", data)
+		if u.get(t, mode+"/current") != nil {
+			t.Errorf("%s: the link stays", mode)
+		}
+	}
+}
+
+func TestImportedLinksLeaveNoGrant(t *testing.T) {
+	t.Parallel()
+	n := prepareNative(t, 1, 1, func(cfg *Config) { cfg.Secure = true })
+	for _, p := range slices.Concat(n.Masters(), n.Workers()) {
+		p.Setenv("MILLRACE_SECURITY_LOCAL_ROOTS=" + filepath.Dir(t.TempDir())) // for the bucket's keys
+	}
+	u := n.overBucket(t, "1")
+	files := u.objects(t, 100, "secret/f", "ann/f")
+	for name, target := range map[string]string{"own": "../ann/f", "file": "../secret/f", "dir": "../secret", "twice": "file"} {
+		u.putWithMetadata(t, "ann/"+name, target, map[string]string{"mode": "41471"}) // as s3fs stores a link
+	}
+	u.run(t, "access", "grant", "ann", "write", "/back/ann")
+	dir, err := u.User(t.Context(), "ann")
+	must.OK(t, err)
+	ctx, ann := bounded(t), u.on(t, 0, func(cfg *client.Config) { must.OK(t, cfg.Secure(dir, slog.New(slog.DiscardHandler))) })
+	wantError(t, second(ann.ImportAttributes(ctx, "/back/ann")), client.ErrPermission)
+	if done, err := u.cl.ImportAttributes(ctx, "/back"); done != (client.Imported{Objects: 6, Imported: 4}) || u.get(t, indexObject) == nil {
+		t.Fatalf("imported %+v, %v", done, err)
+	}
+	wantPath(t, ann, "/back/ann/own", files[1])
+	for _, suffix := range []string{"", "2"} { // a rename takes them into the tree
+		wantPath(t, ann, "/back/ann/file"+suffix, nil)
+		wantPath(t, ann, "/back/ann/twice"+suffix, nil)
+		wantError(t, second(ann.Open(ctx, "/back/ann/dir"+suffix+"/f")), client.ErrNotFound)
+		for _, p := range []string{"file" + suffix, "dir" + suffix + "/f"} {
+			if writeWhole(ctx, ann, "/back/ann/"+p, []byte("ann")) == nil {
+				t.Errorf("she has written through %s", p)
+			}
+		}
+		for _, name := range []string{"file", "dir", "twice"} {
+			u.rename(t, "ann/"+name+suffix, "ann/"+name+suffix+"2")
+		}
+	}
+	u.arrives(t, map[string][]byte{"secret/f": files[0]})
+}
+
+func TestWritersMeetWhatOthersHaveStored(t *testing.T) {
+	t.Parallel()
+	u := prepareNative(t, 1, 1, nil).overBucket(t, "1")
+	theirs := map[string]string{"mtime": "1500000000", "uid": "c0ffee", "xattr": "%7B%22user.label%22%3A%22Y2F0%22%7D"}
+	u.putWithMetadata(t, "labeled", "rows", theirs)
+	u.objects(t, 10, "replaced", "removed")
+	m := u.mountOn(t, 0)
+	putFile(t, in(m, "back/own"), []byte("first"))
+	u.write(t, "by path", client.WriteOptions{}, []byte("first"))
+	must.OK(t, errors.Join(second(os.ReadFile(in(m, "back/replaced"))), second(os.ReadFile(in(m, "back/removed"))),
+		os.Chmod(in(m, "back/labeled"), 0o640), os.Chown(in(m, "back/labeled"), os.Getuid(), -1)))
+	u.run(t, "flush")
+	u.bucket.Delete(t, "removed")
+	for _, key := range []string{"replaced", "own", "by path"} {
+		u.put(t, key, []byte("theirs"))
+	}
+	for _, key := range []string{"replaced", "removed", "own"} {
+		f := openFile(t, in(m, "back/"+key), os.O_WRONLY|os.O_CREATE|os.O_APPEND)
+		must.OK(t, errors.Join(second(f.WriteString("+")), f.Close()))
+	}
+	u.write(t, "by path", client.WriteOptions{}, []byte("last"))
+	u.arrives(t, map[string][]byte{"replaced": []byte("theirs+"), "own": []byte("theirs+"), "removed": []byte("+"), "by path": []byte("last")})
+	head, err := u.bucket.S3.Client().HeadObject(t.Context(), &s3.HeadObjectInput{Bucket: &u.bucket.Name, Key: new("labeled")})
+	must.OK(t, err)
+	theirs["mode"] = "0100640"
+	for name, want := range theirs {
+		if head.Metadata[name] != want {
+			t.Errorf("the metadata are %v, want %s=%s", head.Metadata, name, want)
+		}
+	}
+}
