@@ -2946,6 +2946,7 @@ type TreeRounds struct {
 	NextSinceNs   int64                  `protobuf:"fixed64,3,opt,name=next_since_ns,json=nextSinceNs,proto3" json:"next_since_ns,omitempty"` // when the first change was made that needs the next one
 	PinnedKeys    int64                  `protobuf:"varint,4,opt,name=pinned_keys,json=pinnedKeys,proto3" json:"pinned_keys,omitempty"`
 	PinnedBytes   int64                  `protobuf:"varint,5,opt,name=pinned_bytes,json=pinnedBytes,proto3" json:"pinned_bytes,omitempty"`
+	Repeated      bool                   `protobuf:"varint,6,opt,name=repeated,proto3" json:"repeated,omitempty"` // the round before this one was abandoned for a pointer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3013,6 +3014,13 @@ func (x *TreeRounds) GetPinnedBytes() int64 {
 		return x.PinnedBytes
 	}
 	return 0
+}
+
+func (x *TreeRounds) GetRepeated() bool {
+	if x != nil {
+		return x.Repeated
+	}
+	return false
 }
 
 // StoredObject is one version of a file or directory in an under-store.
@@ -5209,7 +5217,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\aunbound\x18\v \x01(\bR\aunbound\x12\x1c\n" +
 	"\tsuspended\x18\f \x01(\bR\tsuspended\x12\x16\n" +
 	"\x06frozen\x18\r \x01(\x04R\x06frozen\x12/\n" +
-	"\x06rounds\x18\x0e \x01(\v2\x17.millrace.v1.TreeRoundsR\x06rounds\"\x9a\x01\n" +
+	"\x06rounds\x18\x0e \x01(\v2\x17.millrace.v1.TreeRoundsR\x06rounds\"\xb6\x01\n" +
 	"\n" +
 	"TreeRounds\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\x04R\x03cut\x12\x12\n" +
@@ -5217,7 +5225,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\rnext_since_ns\x18\x03 \x01(\x10R\vnextSinceNs\x12\x1f\n" +
 	"\vpinned_keys\x18\x04 \x01(\x03R\n" +
 	"pinnedKeys\x12!\n" +
-	"\fpinned_bytes\x18\x05 \x01(\x03R\vpinnedBytes\"\x93\x01\n" +
+	"\fpinned_bytes\x18\x05 \x01(\x03R\vpinnedBytes\x12\x1a\n" +
+	"\brepeated\x18\x06 \x01(\bR\brepeated\"\x93\x01\n" +
 	"\fStoredObject\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x12\n" +

@@ -66,7 +66,7 @@ func (e ufsProvider) change(ctx context.Context, at namespace.Place, r Request, 
 		return nil
 	})
 	if o.err == nil && c.acted && (r.Op == Rename || r.Op == Remove) {
-		o.err = fromStore(e.ns.Moved(ctx, &before, o.info))
+		e.ns.Moved(ctx, &before, o.info)
 	}
 	if o.err != nil || !exists(o.info) {
 		return nil, o.err

@@ -11,6 +11,7 @@ import (
 	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/tree"
 	"millrace/internal/attr"
+	"millrace/internal/errs"
 	"millrace/internal/nspath"
 	"millrace/ufs"
 )
@@ -119,11 +120,18 @@ func (l *linkWalk) lineOf(ctx context.Context, info *ufs.Info) (*manifest.Line, 
 	if young || checked.IsZero() {
 		if err := l.n.refreshIndex(ctx, l.index, l.mount, l.x, young); err != nil {
 			return nil, err
+		} else if checked, _ = l.x.State(); checked.IsZero() && (l.mount.Indexed || l.mount.Options[ufs.OptionIndex] != "") {
+			return nil, &UFSError{Err: errs.Errorf(errs.Unavailable, "the bucket's attribute index could not be read yet")}
 		}
 		line = l.x.Get(info.Key())
 	}
-	var err error
-	if line != nil && line.Tag != info.Tag && line.Link != "" { // its writer may have been lost before it saved the index
+	return l.matching(ctx, line, info)
+}
+
+// matching returns the line of a path if it holds for info. What has replaced a link may be another one, whose
+// writer was lost before it saved the index.
+func (l *linkWalk) matching(ctx context.Context, line *manifest.Line, info *ufs.Info) (_ *manifest.Line, err error) {
+	if line != nil && line.Tag != info.Tag && line.Link != "" {
 		if line, err = l.x.Import(ctx, *info); Passing(err) {
 			return nil, &UFSError{Err: err}
 		}
@@ -137,7 +145,7 @@ func (l *linkWalk) lineOf(ctx context.Context, info *ufs.Info) (*manifest.Line, 
 // follow has the link at p describe what it leads to, as ufs.Info wants it.
 func (l *linkWalk) follow(ctx context.Context, p string, link *ufs.Info) error {
 	to, inside := LinkTarget(p, link.Attr.Link)
-	if l.followed++; !inside || l.followed > tree.MaxFollowed || link.Attr.Indexed && l.n.leavesGrant(l.mount, p, to) {
+	if l.followed++; !inside || l.followed > tree.MaxFollowed || link.Attr.Indexed && l.n.LeavesGrant(l.mount, p, to) {
 		return nil
 	}
 	answer, err := l.stat(ctx, to)
@@ -150,9 +158,9 @@ func (l *linkWalk) follow(ctx context.Context, p string, link *ufs.Info) error {
 	return err
 }
 
-// leavesGrant reports whether somebody has a right at one path of a mount, or below it, and lacks it at
+// LeavesGrant reports whether somebody has a right at one path of a mount, or below it, and lacks it at
 // another. Nobody has authorized a link that comes from a bucket.
-func (n *Namespace) leavesGrant(m fsm.Mount, from, to string) bool {
+func (n *Namespace) LeavesGrant(m fsm.Mount, from, to string) bool {
 	from, to = Absolute(string(m.Path), from), Absolute(string(m.Path), to)
 	all := n.state().Access
 	for name, grantee := range all.Grantees {

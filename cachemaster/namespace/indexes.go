@@ -109,20 +109,22 @@ func (n *Namespace) refreshIndex(ctx context.Context, index uint64, m fsm.Mount,
 
 // Moved has the line of a name follow a rename or a removal that was written through. to is the zero
 // value after a removal.
-func (n *Namespace) Moved(ctx context.Context, from *File, to ufs.Info) error {
+func (n *Namespace) Moved(ctx context.Context, from *File, to ufs.Info) {
 	at, _ := n.PlaceOf(from.Path)
 	x, key := n.Index(at.Mount), at.Path
 	if x == nil || !from.Info.Attr.IsIndexed() {
-		return nil
+		return
 	} else if from.Info.Version() == ufs.DirVersion {
 		key += "/"
 	}
 	old := x.Get(key)
 	if x.Remove(key, time.Now().UnixNano()); old == nil || to.Type == 0 {
-		return nil // a line without its object does no harm until the next save
+		return // a line without its object does no harm until the next save
 	}
 	l := manifest.NewLine(to.Key(), old.Kind(), string(old.Link), old.Attr())
 	l.Tag, l.ChangedNs = to.Tag, time.Now().UnixNano()
 	x.Set(l)
-	return x.Save(ctx)
+	if err := x.Save(ctx); err != nil { // the rename is made, and the next save tries again
+		n.stores.log.WarnContext(ctx, "other clusters do not see the link or mode of a renamed file; run `millrace ufs import`", "path", from.Path, "error", err)
+	}
 }

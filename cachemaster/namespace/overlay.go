@@ -176,8 +176,16 @@ func (o overlayProvider) follow(ctx context.Context, index uint64, m fsm.Mount, 
 	return link, nil
 }
 
-// Covers reports whether a tree has a say about a path.
+// Covers reports whether a tree, or a link of the attribute index, may have a say about a path.
 func (n *Namespace) Covers(at Place) bool {
+	if x := n.Index(at.Mount); x != nil {
+		checked, _ := x.State()
+		for p := at.Path; p != ""; p, _ = ufs.Split(p) {
+			if l := x.Get(p); checked.IsZero() || l != nil && l.Link != "" {
+				return true
+			}
+		}
+	}
 	if at.Mount.Back == nil {
 		return false
 	}

@@ -26,6 +26,7 @@
 //     good shard of a number. One operation replaces all replicas by the six shards of one attempt.
 //   - A removed inode or a replaced content stops counting towards the quota at once, and is
 //     freed by a later purge. Shared bytes count once, until their last user is purged.
-//   - A content that is shared, or that a job has frozen, is copied before its bytes change.
+//   - A content that is shared, or that a job has frozen, is copied before its bytes change. So is one
+//     that a round of write-back has pinned, except for appends.
 //   - Only its job changes a hidden tree, and nothing changes a snapshot.
 package tree

@@ -110,6 +110,7 @@ func (c *change) nextRound() {
 	if r == nil {
 		return
 	}
+	r.Repeated = r.GetRepeated() && r.GetCut() == 0
 	for _, rest := range c.rests(key(pins, c.op.GetVolume()), maxUnpinned) {
 		k := c.key(rest[numberSize:])
 		c.abandonRound(k)
@@ -129,10 +130,12 @@ func (c *change) abandonRound(k *Key) {
 }
 
 // guardPointer abandons a round that would not delete a pointer after all, since n has taken its name.
-// The old one would outlast what it names.
+// The old one would outlast what it names. That never happens twice in a row: a temporary file such as
+// latest.tmp comes back in every round.
 func (c *change) guardPointer(k *Key, n Inode) {
-	if k.In(Barriers) && k.GetLast() <= c.volume.GetRounds().GetCut() && n.Exists() && (n.Type() == syscall.S_IFLNK || isPointer(k.Name, n)) {
-		c.volume.Rounds.Cut = 0
+	r := c.volume.GetRounds()
+	if k.In(Barriers) && k.GetLast() <= r.GetCut() && !r.GetRepeated() && n.Exists() && (n.Type() == syscall.S_IFLNK || isPointer(k.Name, n)) {
+		r.Cut, r.Repeated = 0, true
 	}
 }
 

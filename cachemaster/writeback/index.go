@@ -2,6 +2,7 @@ package writeback
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -27,6 +28,26 @@ const (
 type indexing struct {
 	wake    chan struct{}
 	savedNs atomic.Int64 // it has the changes up to this time, or refuses them; 0 before the tree was scanned
+
+	// These are the scheduler's: the last round whose deletes have waited for it, and since when.
+	cut   uint64
+	since time.Time
+}
+
+func (i *indexing) has(x *attrindex.Index, upTo time.Time) bool {
+	saved := i.savedNs.Load()
+	return x == nil || saved >= upTo.UnixNano() || saved != 0 && !x.Unsaved()
+}
+
+// awaitsIndex is for a round whose files have arrived. Its deletes wait until other clusters would see its links.
+func (v *volume) awaitsIndex(b *batch) bool {
+	if i := &v.indexing; !slices.ContainsFunc(first(b.Queued(v.id, tree.Barriers, ""), 1), b.has) {
+		return false
+	} else if i.cut != b.cut {
+		i.cut, i.since = b.cut, time.Now()
+		await.Poke(i.wake)
+	}
+	return !v.indexing.has(b.index, v.indexing.since)
 }
 
 func (u *Uploader) indexOf(m fsm.Mount) *attrindex.Index {
@@ -112,6 +133,7 @@ func (v *volume) saveIndex(ctx context.Context) (err error) {
 	if err == nil || attrindex.IsLasting(err) {
 		v.indexing.savedNs.Store(began.UnixNano())
 		v.ended.Notify()
+		await.Poke(v.wake)
 	}
 	return err
 }
@@ -140,8 +162,8 @@ func (v *volume) scanForIndex(ctx context.Context, m fsm.Mount, x *attrindex.Ind
 func (v *volume) awaitIndex(ctx context.Context, m fsm.Mount, upTo time.Time) bool {
 	x, poll := v.indexOf(m), time.After(flushPoll)
 	for poked := false; ; poked = true {
-		ended, saved := v.ended.Next(), v.indexing.savedNs.Load()
-		if x == nil || saved >= upTo.UnixNano() || saved != 0 && !x.Unsaved() {
+		ended := v.ended.Next()
+		if v.indexing.has(x, upTo) {
 			return true
 		} else if !poked {
 			await.Poke(v.indexing.wake)

@@ -82,6 +82,7 @@ func (v *volume) wantReplacements(b *batch) {
 func (v *volume) markerPass() *pass {
 	var marker *tree.Key
 	var waits bool
+	var limit uint64
 	return &pass{
 		keys: func(b *batch, after string) iter.Seq2[string, *tree.Key] {
 			if slices.ContainsFunc(b.markers(), b.isQuiet) { // readers wait for it, so no file sits out its interval
@@ -99,10 +100,11 @@ func (v *volume) markerPass() *pass {
 			if !slices.ContainsFunc(b.record.GetMarkers(), func(pattern []byte) bool { return string(pattern) == name }) {
 				return noKeys // a pointer, or one of several markers in its directory
 			}
+			limit = b.deletesBefore(marker)
 			return pendingAt(b.Tx, v.id, dir, after)
 		},
 		visit: func(b *batch, k *tree.Key) bool {
-			if k.In(tree.Barriers) && k.GetLast() < marker.GetPending().GetFirstWrite() && b.mayDelete(k) {
+			if k.In(tree.Barriers) && k.GetLast() < limit && b.mayDelete(k) {
 				v.want(b, k)
 				waits = true
 			}
@@ -123,7 +125,7 @@ func (v *volume) deletesPass() *pass {
 	var files, deletes bool // are left
 	return &pass{
 		keys: func(b *batch, after string) iter.Seq2[string, *tree.Key] {
-			if files, deletes = b.awaitsFiles(), deletes && after != ""; files {
+			if files, deletes = b.awaitsFiles() || v.awaitsIndex(b), deletes && after != ""; files {
 				return noKeys
 			}
 			return queue(tree.Barriers)(b, after)

@@ -3,11 +3,13 @@ package writeback
 import (
 	"iter"
 	"math"
+	"path"
 	"slices"
 	"sync"
 
 	"millrace/api"
 	"millrace/cachemaster/tree"
+	"millrace/ufs"
 )
 
 // round is what one transaction sees of the current round of a volume. It looks at a bounded number of
@@ -113,8 +115,22 @@ func (r *round) nextMarker() *tree.Key {
 	return nil
 }
 
+// deletesBefore returns the number below which deletes in a marker's directory may go before it. The pointers
+// in the under-store name nothing that was removed until then.
+func (r *round) deletesBefore(marker *tree.Key) uint64 {
+	dir, _ := ufs.Split(marker.Name)
+	limit := marker.GetPending().GetFirstWrite()
+	for _, k := range r.markers() {
+		if other, _ := ufs.Split(k.Name); other == dir || isWithin(k.Name, dir) && r.IsPointer(k) {
+			limit = min(limit, k.GetPending().GetFirstWrite())
+		}
+	}
+	return limit
+}
+
 // inOrder is how many of a writer's replacements in a round go one by one: the last ones. Each takes a
-// round trip, and what names other files is written after them.
+// round trip, and what names other files is written after them. Directories take turns in any case, since
+// they may be the alternating slots of a checkpoint.
 const inOrder = 64
 
 // nextReplacements returns those of a lane whose turn it is.
@@ -135,7 +151,11 @@ func (r *round) nextReplacements(lane []*tree.Key) []*tree.Key {
 	lane = slices.DeleteFunc(slices.Clone(lane), func(k *tree.Key) bool {
 		return k.TargetLast() > upTo || k.GetPending().GetOrder() > marker || !r.has(k) && k.TargetLast() > marker
 	})
-	return lane[:max(len(lane)-inOrder, min(len(lane), 1))]
+	n := min(len(lane), 1)
+	for n < len(lane)-inOrder && path.Dir(lane[n].Name) == path.Dir(lane[0].Name) {
+		n++
+	}
+	return lane[:n]
 }
 
 // isOutrun reports whether a writer has changed or removed a new file of the round before its upload ended.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"millrace/api"
+	"millrace/cachemaster/internal/attrindex"
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/tree"
 )
@@ -44,6 +45,7 @@ type batch struct {
 	urgent       uint64        // see urgentUpTo
 	start, close []*tree.Key
 	nextRound    bool
+	index        *attrindex.Index // may be nil
 }
 
 func (b *batch) since(ns int64) time.Duration { return b.now.Sub(at(ns)) }
@@ -132,7 +134,7 @@ func (p *pass) read(b *batch) bool {
 }
 
 func (v *volume) page(ctx context.Context, p *pass) (more bool, _ error) {
-	b, suspended, idle := &batch{now: time.Now()}, false, false
+	b, suspended, idle := &batch{now: time.Now(), index: v.indexOf(v.Trees.Mount(v.id))}, false, false
 	flushed := v.urgentUpTo()
 	err := v.Trees.Read(func(t *tree.Tx) error {
 		if b.round, b.urgent = newRound(t, v.id), max(flushed, v.hurried); flushed > 0 { // what a flush waits for, waits for its whole round

@@ -111,15 +111,19 @@ func TestImportedLinksLeaveNoGrant(t *testing.T) {
 	for name, target := range map[string]string{"own": "../ann/f", "file": "../secret/f", "dir": "../secret", "twice": "file"} {
 		u.putWithMetadata(t, "ann/"+name, target, map[string]string{"mode": "41471"}) // as s3fs stores a link
 	}
+	u.putWithMetadata(t, "home", "secret", map[string]string{"mode": "0120777"})
 	u.run(t, "access", "grant", "ann", "write", "/back/ann")
+	u.run(t, "access", "grant", "ann", "write", "/back/home")
 	dir, err := u.User(t.Context(), "ann")
 	must.OK(t, err)
 	ctx, ann := bounded(t), u.on(t, 0, func(cfg *client.Config) { must.OK(t, cfg.Secure(dir, slog.New(slog.DiscardHandler))) })
 	wantError(t, second(ann.ImportAttributes(ctx, "/back/ann")), client.ErrPermission)
-	if done, err := u.cl.ImportAttributes(ctx, "/back"); done != (client.Imported{Objects: 6, Imported: 4}) || u.get(t, indexObject) == nil {
+	if done, err := u.cl.ImportAttributes(ctx, "/back"); done != (client.Imported{Objects: 7, Imported: 5}) || u.get(t, indexObject) == nil {
 		t.Fatalf("imported %+v, %v", done, err)
 	}
 	wantPath(t, ann, "/back/ann/own", files[1])
+	must.OK(t, second(ann.SetAttr(ctx, "/back/home", "", client.AttrChange{MTime: new(time.Now())})))
+	wantError(t, second(ann.Open(ctx, "/back/home/f")), client.ErrNotFound)
 	for _, suffix := range []string{"", "2"} { // a rename takes them into the tree
 		wantPath(t, ann, "/back/ann/file"+suffix, nil)
 		wantPath(t, ann, "/back/ann/twice"+suffix, nil)

@@ -47,7 +47,7 @@ func TestDisksAreABuffer(t *testing.T) {
 			}
 			must.OK(t, f.Close())
 			f = openFile(t, in(m, "back/huge"), os.O_WRONLY|os.O_APPEND)
-			must.OK(t, errors.Join(second(f.Write([]byte("end"))), f.Close()))
+			must.OK(t, errors.Join(second(f.WriteString("end")), f.Close()))
 
 			must.OK(t, u.cl.Flush(t.Context(), "/back", client.FlushOptions{}))
 			huge, err := u.bucket.S3.Client().GetObject(t.Context(), &s3.GetObjectInput{Bucket: &u.bucket.Name, Key: new("huge")})

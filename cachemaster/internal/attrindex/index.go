@@ -47,7 +47,7 @@ type Index struct {
 	changes  map[fsm.Path]*manifest.Line // that are not saved; one without a type is a removal
 	stored   ufs.Info                    // the object; the zero value if there is none
 	checked  time.Time                   // when it was last looked up; zero before that
-	unusable error                       // why it cannot be read, for good
+	unusable error                       // why that version cannot be read
 }
 
 // Opener returns the under-store, until release is called.
@@ -64,6 +64,22 @@ func (x *Index) Get(key string) *manifest.Line {
 	defer x.mu.RUnlock()
 	l, _ := x.lines.Get(fsm.Path(key))
 	return l
+}
+
+// HasLinks reports whether there are some below a directory. It is false for nil.
+func (x *Index) HasLinks(dir string) (has bool) {
+	if x == nil {
+		return false
+	}
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	prefix := ufs.Join(dir, "")
+	x.lines.Ascend(fsm.Path(prefix), func(p fsm.Path, l *manifest.Line) bool {
+		below := strings.HasPrefix(string(p), prefix)
+		has = below && l.Link != ""
+		return below && !has
+	})
+	return has
 }
 
 // State says when the object was last looked up, and whether there are no lines.

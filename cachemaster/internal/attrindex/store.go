@@ -66,43 +66,52 @@ func (x *Index) withStore(ctx context.Context, use func(ufs.Store) error) error 
 	return use(store)
 }
 
-// Find returns the object in an under-store; the zero value if there is none, or the credentials hide it.
+// Find returns the object in an under-store; the zero value if there is none.
 func Find(ctx context.Context, store ufs.Store) (info ufs.Info, err error) {
 	if w, ok := ufs.As[ufs.Writer](store); ok {
 		info, _, err = w.Current(ctx, Name)
 	}
-	if kind := errs.KindOf(err); kind == errs.NotFound || kind == errs.IsDir || kind == errs.Permission {
+	if kind := errs.KindOf(err); kind == errs.NotFound || kind == errs.IsDir {
 		return ufs.Info{}, nil
 	}
 	return info, err
 }
 
-func (x *Index) read(ctx context.Context, store ufs.Store) (changed bool, err error) {
-	var info ufs.Info
-	lines, began := &table{}, time.Now()
-	for range maxRaces {
-		if info, err = Find(ctx, store); err != nil {
-			return false, err
-		} else if changed = info.Tag != x.stored.Tag; changed && info.Size > 0 {
-			lines, err = readLines(ctx, store, info)
-		}
-		if !errors.Is(err, errs.Stale) && !errors.Is(err, errs.NotFound) {
-			break
-		}
+func (x *Index) read(ctx context.Context, store ufs.Store) (replaced bool, _ error) {
+	began := time.Now()
+	info, lines, err := x.fetch(ctx, store)
+	for i := 0; i < maxRaces && (errors.Is(err, errs.Stale) || errors.Is(err, errs.NotFound)); i++ {
+		info, lines, err = x.fetch(ctx, store)
 	}
 	if err != nil && !IsLasting(err) {
 		return false, err
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if changed || x.checked.IsZero() {
-		if x.unusable = err; err == nil {
-			maps.DeleteFunc(x.changes, func(_ fsm.Path, l *manifest.Line) bool { return !lines.apply(l) })
-			x.lines = *lines
-		}
+	switch x.checked = began; {
+	case errors.Is(err, errs.Permission): // the next call tries again
+	case err != nil:
+		x.stored, x.unusable = info, err
+	case lines != nil:
+		maps.DeleteFunc(x.changes, func(_ fsm.Path, l *manifest.Line) bool { return !lines.apply(l) })
+		x.stored, x.unusable, x.lines = info, nil, *lines
 	}
-	x.stored, x.checked = info, began
-	return changed && err == nil, err
+	return err == nil && lines != nil, err
+}
+
+// fetch returns the object, and its lines unless they were read before.
+func (x *Index) fetch(ctx context.Context, store ufs.Store) (ufs.Info, *table, error) {
+	info, err := Find(ctx, store)
+	if errors.Is(err, errs.Permission) && x.stored.Type == 0 { // some credentials may not ask for what is missing
+		err = nil
+	}
+	if err != nil || info.Tag == x.stored.Tag && !x.checked.IsZero() {
+		return info, nil, err
+	} else if info.Size == 0 {
+		return info, &table{}, nil
+	}
+	lines, err := readLines(ctx, store, info)
+	return info, lines, err
 }
 
 // IsLasting reports whether an error of an index needs an operator.

@@ -138,12 +138,20 @@ func (s *survey) adopt(ctx context.Context, p string, f *namespace.File) error {
 		a.Type = syscall.S_IFDIR
 	}
 	if a.GetIndexed() && a.GetType() == syscall.S_IFLNK && err == nil {
-		var object namespace.File
-		object, err = s.Namespace.StatStored(ctx, absolute(s.mount, p))
-		a.Object.Tag, a.Object.Size = []byte(object.Info.Tag), object.Info.Size
-		a.Opaque = len(s.Raft.State().Access.Grantees) > 0 && slices.Contains(strings.Split(info.Attr.Link, "/"), "..")
+		err = s.adoptLink(ctx, p, a)
 	}
 	s.below.Names = append(s.below.Names, a)
+	return err
+}
+
+// adoptLink completes the adoption of a link of the attribute index. In the tree it can be moved and is not
+// checked again, so with grants the masters do not follow one that leads upward.
+func (s *survey) adoptLink(ctx context.Context, p string, a *api.TreeAdopt) error {
+	target := string(a.GetTarget())
+	to, _ := namespace.LinkTarget(p, target)
+	a.Opaque = s.Namespace.LeavesGrant(s.mount, p, to) || len(s.Raft.State().Access.Grantees) > 0 && slices.Contains(strings.Split(target, "/"), "..")
+	object, err := s.Namespace.StatStored(ctx, absolute(s.mount, p))
+	a.Object.Tag, a.Object.Size = []byte(object.Info.Tag), object.Info.Size
 	return err
 }
 
@@ -237,10 +245,11 @@ func (s *survey) checkHeld(ctx context.Context, p string) error {
 	if f, err := s.stat(ctx, p); err != nil || f.Info.Version() != ufs.DirVersion {
 		return err
 	}
-	seen := 0
+	// Recursive lists lack the empty directories of a file system, and links to directories.
+	seen, byDir := 0, namespace.IsFileSystem(s.mount) || s.Namespace.Index(s.mount).HasLinks(p)
 	for dirs := []string{absolute(s.mount, p)}; len(dirs) > 0; dirs = dirs[1:] {
 		list := s.Namespace.Files(ctx, dirs[0], namespace.Part{Markers: true}, func(ufs.LeftOut) {})
-		if namespace.IsFileSystem(s.mount) { // whose recursive lists lack empty directories
+		if byDir {
 			list = s.Namespace.Children(ctx, dirs[0], func(ufs.LeftOut) {})
 		}
 		for f, err := range list {

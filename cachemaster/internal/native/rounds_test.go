@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -106,7 +107,14 @@ func trainers() map[string]trainer {
 			},
 			resume: func(all objects, dir string) int { return newest(all, dir, "", ".done") },
 		},
-		"latest/":   withPointer("latest", (*rig).save),
+		"latest/": withPointer("latest", (*rig).save),
+		"renamed/": withPointer("latest", func(r *rig, p, target string) {
+			if r.save(p+".tmp", target); target == stepName(1) {
+				r.wantFailed() // from now on each round has the delete of that name
+			}
+			r.mustMove(p+".tmp", p)
+			r.save(path.Dir(p)+"/_SUCCESS", "")
+		}),
 		"declared/": withPointer("HEAD", (*rig).save),
 		"in place/": withPointer("state", func(r *rig, p, target string) {
 			_, err := r.write(p, &api.TreeCommit{Size: int64(len(target)), Extents: r.extents(0, target)})
@@ -122,7 +130,7 @@ func trainers() map[string]trainer {
 // TestJobsCanResumeAtEveryInstant rotates checkpoints faster than the bucket takes them, while requests
 // fail and leaders change. It looks at the bucket after each of its changes.
 func TestJobsCanResumeAtEveryInstant(t *testing.T) {
-	first, seeds := testmode.Seed(t)*100_000, testmode.Bulk(t, 7, *modelSeeds/4)
+	first, seeds := testmode.Seed(t)*100_000, testmode.Bulk(t, 8, *modelSeeds/4)
 	for seed := first; seed < first+seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
@@ -140,7 +148,7 @@ func rotate(t *testing.T, seed uint64) {
 	reached, advances := map[string]int{}, map[string]int{}
 	r.locked(func() {
 		r.faults = faults{request: pick(m, []float64{0, 0.1}), raft: pick(m, []float64{0, 0.002})}
-		r.bucket.perByte = pick(m, []time.Duration{1, 20, 80}) * time.Millisecond
+		r.bucket.perByte = time.Duration(pick(m, []int{1, 20, 80})) * time.Millisecond
 		r.bucket.onChange = func(key string, _ object) {
 			for _, dir := range dirs {
 				step := all[dir].resume(r.bucket.objects, dir)
@@ -152,7 +160,7 @@ func rotate(t *testing.T, seed uint64) {
 			}
 		}
 	})
-	step, oneMount, pause := 0, m.chance(0.5), pick(m, []time.Duration{4, 15})*time.Second
+	step, oneMount, pause := 0, m.chance(0.5), time.Duration(pick(m, []int{4, 15}))*time.Second
 	for ; time.Since(r.began) < 5*time.Minute && !t.Failed(); step++ {
 		for _, dir := range dirs {
 			if !oneMount {

@@ -117,7 +117,7 @@ func (d *draft) describe(r Request) (*api.TreeCommit, error) {
 		c.Cut = new(int64(0))
 	}
 	if d.staging != nil && d.staging.object != nil { // it has the base too, so it cannot be merged with what others have written
-		c.Staged, c.Size, c.Conditional = d.staging.object, d.size(r), c.GetConditional() || d.baseLength(r) > 0
+		c.Staged, c.Size, c.Conditional = d.staging.object, d.size(r), c.GetConditional() || c.Cut == nil || c.GetCut() > 0
 		c.Cut, c.AppendFrom, c.Open = new(int64(0)), nil, false
 		return c, nil
 	}
@@ -171,7 +171,8 @@ func (d *draft) store(ctx context.Context, r Request) (*api.Entry, error) {
 			err = wait.For(ctx, fullPause)
 		case reply.GetCopyUp() == nil:
 			return reply.GetEntry(), nil
-		case !d.s.fits(reply.GetCopyUp()) && d.size(r) >= minStaged && d.outgrow(r):
+		case !d.s.fits(reply.GetCopyUp()) && (copyUps == 0 || d.outgrow(r)): // a second answer says that the object is still there
+			copyUps = max(copyUps, 1)
 		case copyUps == maxCopyUps:
 			err = cmp.Or(gone, errAlwaysUploaded)
 		default:
