@@ -4,10 +4,15 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
 
 	"millrace/block"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/ufs"
 )
@@ -68,6 +73,20 @@ func TestSignaturesHoldBehindFrontEnds(t *testing.T) {
 		data, err := readAll(t, s, ufs.Object{Path: "k", Tag: info.Tag, Length: info.Size}, block.Extent{Length: info.Size})
 		if err != nil || string(data) != "data" {
 			t.Errorf("with the SDK alone: %v: %q, %v", s.getter == nil, data, err)
+		}
+	}
+}
+
+func TestNewSecretUnderTheSameKeyID(t *testing.T) {
+	sign := func(s *signer, secret string) string {
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/bucket/key", http.NoBody)
+		must.OK(t, s.SignHTTP(t.Context(), aws.Credentials{AccessKeyID: "ID", SecretAccessKey: secret}, r, "UNSIGNED-PAYLOAD", "s3", defaultRegion, time.Unix(1e9, 0)))
+		return r.Header.Get("Authorization")
+	}
+	used := newSigner()
+	for _, secret := range []string{"old", "new", "old"} {
+		if got, want := sign(used, secret), sign(newSigner(), secret); got != want {
+			t.Errorf("with the %s secret: got %s, want %s", secret, got, want)
 		}
 	}
 }
