@@ -28,7 +28,7 @@ type Versioner interface { //nolint:iface // s3fs implements it
 	CheckVersions(ctx context.Context) error
 	// VersionIDs returns what gives the files at and below a path their version IDs. It is fast if they
 	// come in the order of a recursive list. A file that has changed since may get its next version,
-	// or is errs.NotFound.
+	// or is errs.NotFound. A file whose version would not outlast its replacement is errs.Unsupported.
 	VersionIDs(ctx context.Context, path string) func(Info) (Object, error)
 }
 

@@ -3,11 +3,19 @@ package s3fs
 import (
 	"cmp"
 	"context"
+	"encoding/xml"
+	"io"
+	"net/http"
 	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"millrace/internal/errs"
 	"millrace/ufs"
@@ -49,18 +57,52 @@ func (s *Store) versionsInput(prefix string) *s3.ListObjectVersionsInput {
 // of versions runs beside it. What that lacks, or spells in another way, costs a HEAD.
 func (s *Store) VersionIDs(ctx context.Context, path string) func(ufs.Info) (ufs.Object, error) {
 	l := &versionList{store: s, next: s.versionsInput(s.dirKey(path))}
+	excluded := sync.OnceValues(func() ([]*regexp.Regexp, error) { return s.excludedPrefixes(ctx) })
 	return func(file ufs.Info) (ufs.Object, error) {
-		obj := ufs.Object{Path: file.Path, Tag: file.Tag, Length: file.Size}
-		var err error
-		if file.Path != path {
-			obj.VersionID, err = l.find(ctx, obj)
-		}
-		if obj.VersionID != "" || err != nil {
+		obj, err := l.object(ctx, file, file.Path != path)
+		if err != nil || obj.VersionID != nullVersion {
 			return obj, err
 		}
-		now, headers, err := s.describe(ctx, file.Path)
-		return ufs.Object{Path: file.Path, Tag: now.Tag, Length: now.Size, VersionID: cmp.Or(headers.Get("X-Amz-Version-Id"), nullVersion)}, err
+		// An object from before the versioning is kept when it is replaced, unless its key is excluded.
+		prefixes, err := excluded()
+		if slices.ContainsFunc(prefixes, func(p *regexp.Regexp) bool { return p.MatchString(s.key(obj.Path)) }) {
+			err = errs.Errorf(errs.Unsupported, "it has no version, since the bucket excludes its prefix from versioning").WithHint("use --copy")
+		}
+		return obj, err
 	}
+}
+
+// excludedPrefixes returns the keys that MinIO overwrites although the bucket's versioning is
+// enabled. The SDK does not know this part of the configuration.
+func (s *Store) excludedPrefixes(ctx context.Context) (all []*regexp.Regexp, _ error) {
+	var config struct {
+		Prefixes []string `xml:"ExcludedPrefixes>Prefix"`
+	}
+	_, err := s.client.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: &s.bucket}, func(o *s3.Options) {
+		next := o.HTTPClient
+		o.HTTPClient = smithyhttp.ClientDoFunc(func(r *http.Request) (*http.Response, error) {
+			resp, err := next.Do(r)
+			if err != nil || resp.StatusCode != http.StatusOK {
+				return resp, err
+			}
+			body := resp.Body
+			defer body.Close()
+			resp.Body = http.NoBody
+			return resp, xml.NewDecoder(io.LimitReader(body, maxPageBody)).Decode(&config)
+		})
+	})
+	if err != nil {
+		return nil, s.fail(ctx, "read the versioning of", "", err)
+	}
+	wildcards := strings.NewReplacer(`\\`, `\\`, `\*`, ".*", `\?`, ".")
+	for _, prefix := range config.Prefixes {
+		pattern, err := regexp.Compile("(?s)^" + wildcards.Replace(regexp.QuoteMeta(prefix)))
+		if err != nil {
+			return nil, errs.Wrap(err, "read the versioning of", s.uri)
+		}
+		all = append(all, pattern)
+	}
+	return all, nil
 }
 
 // versionList reads the versions below a prefix: by key, and the newest first.
@@ -68,6 +110,18 @@ type versionList struct {
 	store *Store
 	page  []types.ObjectVersion
 	next  *s3.ListObjectVersionsInput // nil after the last page
+}
+
+// object returns a file with its version ID. listed says that it is below the prefix.
+func (l *versionList) object(ctx context.Context, file ufs.Info, listed bool) (obj ufs.Object, err error) {
+	if obj = (ufs.Object{Path: file.Path, Tag: file.Tag, Length: file.Size}); listed {
+		obj.VersionID, err = l.find(ctx, obj)
+	}
+	if obj.VersionID != "" || err != nil {
+		return obj, err
+	}
+	now, headers, err := l.store.describe(ctx, file.Path)
+	return ufs.Object{Path: file.Path, Tag: now.Tag, Length: now.Size, VersionID: cmp.Or(headers.Get("X-Amz-Version-Id"), nullVersion)}, err
 }
 
 // find skips to the newest version of a key that has a tag; "" if there is none.
