@@ -65,7 +65,8 @@ func (c *Client) Copies(ctx context.Context, p string) (Copies, error) {
 const (
 	// FsckInconsistent is a place at which the masters' tables contradict each other.
 	FsckInconsistent = "inconsistent"
-	// FsckDamaged is a file with bytes whose copies are all damaged or missing.
+	// FsckDamaged is a file with bytes whose copies are all damaged or missing, or a file of a
+	// snapshot or clone whose object is gone.
 	FsckDamaged = "damaged"
 	// FsckUnavailable is a file with bytes that only workers which are down may have.
 	FsckUnavailable = "unavailable"
@@ -76,7 +77,8 @@ const (
 	FsckDegraded = "degraded"
 	// FsckBadReplica is a replica that is damaged or missing. The masters replace it if they can.
 	FsckBadReplica = "bad_replica"
-	// FsckUnchecked is a replica, or the list of a worker's replicas, that its worker did not answer for.
+	// FsckUnchecked is a replica, or the list of a worker's replicas, that its worker did not answer for,
+	// or a file whose object could not be looked up.
 	FsckUnchecked = "unchecked"
 	// FsckUnreferenced stands for the replicas on one worker's disk that the masters do not know.
 	FsckUnreferenced = "unreferenced"

@@ -19,7 +19,8 @@ func newFsckCommand(a *app) *cobra.Command {
 		Short: "Verify native and write=back files, and name those that cannot be read",
 		Long: `Verifies the tree of the native and write=back files at and below PATH, and has the workers read
 every copy of their segments from disk. Damaged copies are then replaced from good ones. Readers
-and writers go on meanwhile, and Ctrl-C stops it. Objects in an under-store are not read.
+and writers go on meanwhile, and Ctrl-C stops it. Objects in an under-store are not read, but
+those that snapshots and clones are read from are looked up.
 
 Without PATH it checks all such under-stores, and also finds records that no path leads to
 and replicas on the workers' disks that belong to no segment.
@@ -130,7 +131,7 @@ func fsckText(s *client.FsckSummary, o client.FsckOptions, listed map[string]int
 		{client.FsckSuspect, "file may be damaged", "files may be damaged", "run fsck without --quick"},
 		{client.FsckDegraded, "file has too few copies", "files have too few copies", "millrace status shows the repair"},
 		{client.FsckBadReplica, "replica is damaged or missing", "replicas are damaged or missing", "the masters replace those that have a good copy"},
-		{client.FsckUnchecked, "check got no answer", "checks got no answer", "millrace workers ls shows who is down"},
+		{client.FsckUnchecked, "check got no answer", "checks got no answer", "millrace status shows which worker or under-store is down"},
 		{client.FsckUnreferenced, "replica belongs to no segment", "replicas belong to no segment", unreferenced},
 	} {
 		if n := s.Found[line.kind]; n > listed[line.kind] && line.kind != client.FsckUnreferenced {

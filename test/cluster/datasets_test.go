@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -112,6 +113,9 @@ func TestVersionOfADataSetByVersionIDs(t *testing.T) {
 	d.run(t, "fsck")
 	d.refuses(t, "snapshots or clones are read from", "ufs", "rm", "/data")
 
+	must.OK(t, second(server.Client().DeleteObject(t.Context(), &awss3.DeleteObjectInput{Bucket: &d.bucket.Name, Key: new("train/a0"), VersionId: new("null")})))
+	d.wantDamaged(t, "/scratch", "clone/a0", "december/a0")
+
 	setVersioning(types.BucketVersioningStatusSuspended)
 	if plan, err := d.cl.Snapshots().Plan(bounded(t), "/data/train", "/scratch/february", client.SnapshotOptions{}); plan.Method != client.MethodCopy {
 		t.Errorf("with suspended versioning: %+v, %v", plan, err)
@@ -146,6 +150,26 @@ func TestVersionOfADataSetByCopies(t *testing.T) {
 	}
 	for _, name := range []string{"a0", "a/1"} {
 		wantError(t, second(readPath(bounded(t), d.cl, "/scratch/fragile/"+name)), client.ErrStale)
+	}
+	d.wantDamaged(t, "/scratch", "fragile/a.txt", "fragile/a/1", "fragile/a/b/50% of ü+", "fragile/a0", "fragile/cached")
+
+	// The write-back volume above a native one has none of its paths.
+	d.run(t, "ufs", "set", "/data", "write=back")
+	d.bind(t, "/data/below/native")
+	d.wantDamaged(t, "/data/below/native")
+	d.wantDamaged(t, "/data/below")
+}
+
+// wantDamaged wants fsck to find these files below a path damaged, and nothing else.
+func (d *dataSet) wantDamaged(t *testing.T, path string, want ...string) {
+	t.Helper()
+	var got []string
+	summary, err := d.cl.Fsck(bounded(t), client.FsckOptions{Path: path}, func(f client.FsckFinding) error {
+		got = append(got, strings.TrimPrefix(f.Path, path+"/"))
+		return nil
+	})
+	if slices.Sort(got); err != nil || !slices.Equal(got, want) || summary.Found[client.FsckDamaged] != int64(len(want)) {
+		t.Errorf("fsck names %q, want %q: %+v, %v", got, want, summary, err)
 	}
 }
 

@@ -66,6 +66,9 @@ func (r *run) check(ctx context.Context, tops []uint64) error {
 	if err = r.checkSegments(ctx, seen.Segments); err == nil && (r.lacking || r.summary.GetFound()[inconsistent] > 0) {
 		err = r.nameFiles(ctx, tops)
 	}
+	if err == nil && !r.request.GetQuick() {
+		err = r.checkOrigins(ctx, tops)
+	}
 	if err == nil && tops == nil {
 		err = r.findUnreferenced(ctx)
 	}

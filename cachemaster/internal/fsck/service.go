@@ -3,6 +3,7 @@ package fsck
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"golang.org/x/sync/semaphore"
 
@@ -12,7 +13,7 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/cachemaster/upkeep"
 	"millrace/internal/errs"
-	"millrace/internal/nspath"
+	"millrace/ufs"
 )
 
 // maxRuns bounds the checks under way.
@@ -28,18 +29,24 @@ type Raft interface {
 	NotLeader() error
 }
 
+// Stores opens under-stores; see namespace.Stores.
+type Stores interface {
+	Use(context.Context, fsm.Mount) (_ ufs.Store, release func(), _ error)
+}
+
 // Service implements api.FsckServiceServer. It is safe for concurrent use.
 type Service struct {
 	api.UnimplementedFsckServiceServer
 
 	raft    Raft
 	keeper  *upkeep.Keeper
+	stores  Stores
 	running *semaphore.Weighted
 }
 
 // New makes a service.
-func New(raft Raft, keeper *upkeep.Keeper) *Service {
-	return &Service{raft: raft, keeper: keeper, running: semaphore.NewWeighted(maxRuns)}
+func New(raft Raft, keeper *upkeep.Keeper, stores Stores) *Service {
+	return &Service{raft: raft, keeper: keeper, stores: stores, running: semaphore.NewWeighted(maxRuns)}
 }
 
 // Fsck implements api.FsckServiceServer.
@@ -67,26 +74,19 @@ func (s *Service) Fsck(r *api.FsckRequest, stream api.FsckService_FsckServer) er
 	return newRun(ctx, s, r, stream.Send).check(ctx, tops)
 }
 
-// resolve returns the inode at a path, or else the roots of the native under-stores below it.
+// resolve returns the inode at a path, and the roots of the volumes below it.
 func (s *Service) resolve(p string) (found []tree.Inode, _ error) {
 	if err := namespace.CheckPath(p); err != nil {
 		return nil, err
 	}
-	mounts := s.raft.State().Mounts
+	places := slices.DeleteFunc(namespace.Covering(s.raft.State(), p), func(at namespace.Place) bool { return at.Mount.Tree() == nil })
 	err := s.keeper.Trees(func(t *tree.Tx) error {
-		for _, m := range mounts {
-			below, within := nspath.Rel(p, string(m.Path))
-			if !within {
-				below = ""
-			}
-			if m.Tree() == nil || !within && !nspath.Within(string(m.Path), p) {
-				continue
-			}
-			n, err := t.Resolve(m.ID, below, true)
-			if err != nil {
+		for _, at := range places {
+			if n, err := t.Resolve(at.Mount.ID, at.Path, true); err == nil {
+				found = append(found, n)
+			} else if len(places) == 1 || !errors.Is(err, errs.NotFound) { // else the path only leads to other volumes
 				return err
 			}
-			found = append(found, n)
 		}
 		return nil
 	})

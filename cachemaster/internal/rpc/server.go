@@ -101,7 +101,7 @@ func NewServer(d Deps) *grpc.Server {
 	api.RegisterLockServiceServer(s, trees)
 	api.RegisterPendingServiceServer(s, trees)
 	api.RegisterSnapshotServiceServer(s, d.Snapshots)
-	api.RegisterFsckServiceServer(s, fsck.New(d.Raft, d.Native.Upkeep))
+	api.RegisterFsckServiceServer(s, fsck.New(d.Raft, d.Native.Upkeep, d.Snapshots.Stores))
 	return s
 }
 
