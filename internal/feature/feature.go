@@ -67,6 +67,8 @@ const (
 	CopyJobs = "copy-jobs"
 	// Erasure keeps cold segments as Reed-Solomon shards.
 	Erasure = "erasure"
+	// CopyOptions has copy jobs with a limit on removals, a backup directory, or ignored ETags.
+	CopyOptions = "copy-options"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -110,6 +112,7 @@ func All() []Feature {
 		{Name: Snapshots, Does: "keeps snapshots and clones", Workers: true},
 		{Name: CopyJobs, Does: "copies trees between under-stores", Workers: true},
 		{Name: Erasure, Does: "keeps cold native files erasure-coded", Workers: true, Options: []string{"encode_after"}},
+		{Name: CopyOptions, Does: "has copies with --max-delete, --backup-dir or --ignore-etags", Workers: true},
 	}
 }
 
