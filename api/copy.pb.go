@@ -25,8 +25,9 @@ type CopyTask struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	JobId         string                 `protobuf:"bytes,1,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	Items         []*CopyItem            `protobuf:"bytes,2,rep,name=items,proto3" json:"items,omitempty"`
-	Verify        bool                   `protobuf:"varint,3,opt,name=verify,proto3" json:"verify,omitempty"`       // all bytes of the target are read and compared, also those of unchanged files
-	Bandwidth     int64                  `protobuf:"varint,4,opt,name=bandwidth,proto3" json:"bandwidth,omitempty"` // as in LoadTask
+	Verify        bool                   `protobuf:"varint,3,opt,name=verify,proto3" json:"verify,omitempty"`                              // all bytes of the target are read and compared, also those of unchanged files
+	Bandwidth     int64                  `protobuf:"varint,4,opt,name=bandwidth,proto3" json:"bandwidth,omitempty"`                        // as in LoadTask
+	IgnoreEtags   bool                   `protobuf:"varint,5,opt,name=ignore_etags,json=ignoreEtags,proto3" json:"ignore_etags,omitempty"` // as in CopySpec
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -89,6 +90,13 @@ func (x *CopyTask) GetBandwidth() int64 {
 	return 0
 }
 
+func (x *CopyTask) GetIgnoreEtags() bool {
+	if x != nil {
+		return x.IgnoreEtags
+	}
+	return false
+}
+
 // CopyItem is one whole file.
 type CopyItem struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -99,6 +107,8 @@ type CopyItem struct {
 	// the ID of its draft then holds.
 	Recorded      bool        `protobuf:"varint,4,opt,name=recorded,proto3" json:"recorded,omitempty"`
 	Target        *CopyTarget `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
+	Object        bool        `protobuf:"varint,6,opt,name=object,proto3" json:"object,omitempty"` // the source's listing has no mode, but its metadata may
+	Newer         bool        `protobuf:"varint,7,opt,name=newer,proto3" json:"newer,omitempty"`   // it was stored after its manifest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -168,15 +178,32 @@ func (x *CopyItem) GetTarget() *CopyTarget {
 	return nil
 }
 
+func (x *CopyItem) GetObject() bool {
+	if x != nil {
+		return x.Object
+	}
+	return false
+}
+
+func (x *CopyItem) GetNewer() bool {
+	if x != nil {
+		return x.Newer
+	}
+	return false
+}
+
 // CopyTarget is a file that is to be written.
 type CopyTarget struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
-	Tree          bool                   `protobuf:"varint,2,opt,name=tree,proto3" json:"tree,omitempty"` // the mount is native, or has write-back
-	Path          []byte                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`  // below the mount
-	Attr          *AttrChange            `protobuf:"bytes,4,opt,name=attr,proto3" json:"attr,omitempty"`
-	Old           []byte                 `protobuf:"bytes,5,opt,name=old,proto3" json:"old,omitempty"`          // the ticket of the file that is there; empty: there is none
-	Differs       bool                   `protobuf:"varint,6,opt,name=differs,proto3" json:"differs,omitempty"` // that file is known not to be a copy of the source
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	MountId uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
+	Tree    bool                   `protobuf:"varint,2,opt,name=tree,proto3" json:"tree,omitempty"` // the mount is native, or has write-back
+	Path    []byte                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`  // below the mount
+	Attr    *AttrChange            `protobuf:"bytes,4,opt,name=attr,proto3" json:"attr,omitempty"`
+	Old     []byte                 `protobuf:"bytes,5,opt,name=old,proto3" json:"old,omitempty"`          // the ticket of the file that is there; empty: there is none
+	Differs bool                   `protobuf:"varint,6,opt,name=differs,proto3" json:"differs,omitempty"` // that file is known not to be a copy of the source
+	// The time of that file, if differs rests on it alone and the source's metadata may have this time.
+	OldMtimeNs    *int64 `protobuf:"varint,7,opt,name=old_mtime_ns,json=oldMtimeNs,proto3,oneof" json:"old_mtime_ns,omitempty"`
+	KeepOld       bool   `protobuf:"varint,8,opt,name=keep_old,json=keepOld,proto3" json:"keep_old,omitempty"` // that file is not replaced: unless it is unchanged, the item fails as "exists"
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -249,6 +276,20 @@ func (x *CopyTarget) GetOld() []byte {
 func (x *CopyTarget) GetDiffers() bool {
 	if x != nil {
 		return x.Differs
+	}
+	return false
+}
+
+func (x *CopyTarget) GetOldMtimeNs() int64 {
+	if x != nil && x.OldMtimeNs != nil {
+		return *x.OldMtimeNs
+	}
+	return 0
+}
+
+func (x *CopyTarget) GetKeepOld() bool {
+	if x != nil {
+		return x.KeepOld
 	}
 	return false
 }
@@ -442,19 +483,22 @@ var File_copy_proto protoreflect.FileDescriptor
 const file_copy_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"copy.proto\x12\vmillrace.v1\x1a\fcommon.proto\x1a\fworker.proto\"\x84\x01\n" +
+	"copy.proto\x12\vmillrace.v1\x1a\fcommon.proto\x1a\fworker.proto\"\xa7\x01\n" +
 	"\bCopyTask\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12+\n" +
 	"\x05items\x18\x02 \x03(\v2\x15.millrace.v1.CopyItemR\x05items\x12\x16\n" +
 	"\x06verify\x18\x03 \x01(\bR\x06verify\x12\x1c\n" +
-	"\tbandwidth\x18\x04 \x01(\x03R\tbandwidth\"\xa8\x01\n" +
+	"\tbandwidth\x18\x04 \x01(\x03R\tbandwidth\x12!\n" +
+	"\fignore_etags\x18\x05 \x01(\bR\vignoreEtags\"\xd6\x01\n" +
 	"\bCopyItem\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06ticket\x18\x02 \x01(\fR\x06ticket\x12\x1f\n" +
 	"\vmodified_ns\x18\x03 \x01(\x03R\n" +
 	"modifiedNs\x12\x1a\n" +
 	"\brecorded\x18\x04 \x01(\bR\brecorded\x12/\n" +
-	"\x06target\x18\x05 \x01(\v2\x17.millrace.v1.CopyTargetR\x06target\"\xa8\x01\n" +
+	"\x06target\x18\x05 \x01(\v2\x17.millrace.v1.CopyTargetR\x06target\x12\x16\n" +
+	"\x06object\x18\x06 \x01(\bR\x06object\x12\x14\n" +
+	"\x05newer\x18\a \x01(\bR\x05newer\"\xfb\x01\n" +
 	"\n" +
 	"CopyTarget\x12\x19\n" +
 	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x12\n" +
@@ -462,7 +506,11 @@ const file_copy_proto_rawDesc = "" +
 	"\x04path\x18\x03 \x01(\fR\x04path\x12+\n" +
 	"\x04attr\x18\x04 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x10\n" +
 	"\x03old\x18\x05 \x01(\fR\x03old\x12\x18\n" +
-	"\adiffers\x18\x06 \x01(\bR\adiffers\"E\n" +
+	"\adiffers\x18\x06 \x01(\bR\adiffers\x12%\n" +
+	"\fold_mtime_ns\x18\a \x01(\x03H\x00R\n" +
+	"oldMtimeNs\x88\x01\x01\x12\x19\n" +
+	"\bkeep_old\x18\b \x01(\bR\akeepOldB\x0f\n" +
+	"\r_old_mtime_ns\"E\n" +
 	"\x13ReadManifestRequest\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\fR\x06ticket\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\"'\n" +
@@ -526,6 +574,7 @@ func file_copy_proto_init() {
 	}
 	file_common_proto_init()
 	file_worker_proto_init()
+	file_copy_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -583,7 +583,10 @@ type CopySpec struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        []byte                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
 	Target        []byte                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
-	Delete        bool                   `protobuf:"varint,3,opt,name=delete,proto3" json:"delete,omitempty"` // what the source lacks is removed from the target
+	Delete        bool                   `protobuf:"varint,3,opt,name=delete,proto3" json:"delete,omitempty"`                              // what the source lacks is removed from the target
+	MaxDelete     *int64                 `protobuf:"varint,4,opt,name=max_delete,json=maxDelete,proto3,oneof" json:"max_delete,omitempty"` // nothing is removed if more files would be; absent: no limit
+	BackupDir     []byte                 `protobuf:"bytes,5,opt,name=backup_dir,json=backupDir,proto3" json:"backup_dir,omitempty"`        // what is removed or replaced is moved there
+	IgnoreEtags   bool                   `protobuf:"varint,6,opt,name=ignore_etags,json=ignoreEtags,proto3" json:"ignore_etags,omitempty"` // the source's ETags are not taken for MD5 sums
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -635,6 +638,27 @@ func (x *CopySpec) GetTarget() []byte {
 func (x *CopySpec) GetDelete() bool {
 	if x != nil {
 		return x.Delete
+	}
+	return false
+}
+
+func (x *CopySpec) GetMaxDelete() int64 {
+	if x != nil && x.MaxDelete != nil {
+		return *x.MaxDelete
+	}
+	return 0
+}
+
+func (x *CopySpec) GetBackupDir() []byte {
+	if x != nil {
+		return x.BackupDir
+	}
+	return nil
+}
+
+func (x *CopySpec) GetIgnoreEtags() bool {
+	if x != nil {
+		return x.IgnoreEtags
 	}
 	return false
 }
@@ -1946,11 +1970,17 @@ const file_job_proto_rawDesc = "" +
 	"\aoptions\x18\x04 \x01(\v2\x18.millrace.v1.LoadOptionsR\aoptions\x12\x14\n" +
 	"\x05every\x18\x05 \x01(\tR\x05every\x12\x1b\n" +
 	"\ton_change\x18\x06 \x01(\bR\bonChange\x12'\n" +
-	"\x0fidempotency_key\x18\a \x01(\tR\x0eidempotencyKey\"R\n" +
+	"\x0fidempotency_key\x18\a \x01(\tR\x0eidempotencyKey\"\xc7\x01\n" +
 	"\bCopySpec\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\fR\x06source\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\fR\x06target\x12\x16\n" +
-	"\x06delete\x18\x03 \x01(\bR\x06delete\"\xb0\x01\n" +
+	"\x06delete\x18\x03 \x01(\bR\x06delete\x12\"\n" +
+	"\n" +
+	"max_delete\x18\x04 \x01(\x03H\x00R\tmaxDelete\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"backup_dir\x18\x05 \x01(\fR\tbackupDir\x12!\n" +
+	"\fignore_etags\x18\x06 \x01(\bR\vignoreEtagsB\r\n" +
+	"\v_max_delete\"\xb0\x01\n" +
 	"\x10StartCopyRequest\x12)\n" +
 	"\x04copy\x18\x01 \x01(\v2\x15.millrace.v1.CopySpecR\x04copy\x122\n" +
 	"\aoptions\x18\x02 \x01(\v2\x18.millrace.v1.LoadOptionsR\aoptions\x12\x14\n" +
@@ -2052,14 +2082,15 @@ const file_job_proto_rawDesc = "" +
 	"\x11JOB_STATE_RUNNING\x10\x02\x12\x17\n" +
 	"\x13JOB_STATE_SUCCEEDED\x10\x03\x12\x14\n" +
 	"\x10JOB_STATE_FAILED\x10\x04\x12\x16\n" +
-	"\x12JOB_STATE_CANCELED\x10\x052\xad\a\n" +
+	"\x12JOB_STATE_CANCELED\x10\x052\x82\b\n" +
 	"\n" +
 	"JobService\x12J\n" +
 	"\n" +
 	"SubmitLoad\x12\x1e.millrace.v1.SubmitLoadRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12A\n" +
 	"\aPutList\x12\x1b.millrace.v1.PutListRequest\x1a\x19.millrace.v1.PutListReply\x12H\n" +
 	"\tStartLoad\x12\x1d.millrace.v1.StartLoadRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12H\n" +
-	"\tStartCopy\x12\x1d.millrace.v1.StartCopyRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12F\n" +
+	"\tStartCopy\x12\x1d.millrace.v1.StartCopyRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12S\n" +
+	"\x14StartCopyWithOptions\x12\x1d.millrace.v1.StartCopyRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12F\n" +
 	"\bRetryJob\x12\x1c.millrace.v1.RetryJobRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12>\n" +
 	"\x06SetJob\x12\x1a.millrace.v1.SetJobRequest\x1a\x18.millrace.v1.SetJobReply\x12S\n" +
 	"\rListSchedules\x12!.millrace.v1.ListSchedulesRequest\x1a\x1f.millrace.v1.ListSchedulesReply\x12V\n" +
@@ -2138,34 +2169,36 @@ var file_job_proto_depIdxs = []int32{
 	5,  // 14: millrace.v1.JobService.PutList:input_type -> millrace.v1.PutListRequest
 	8,  // 15: millrace.v1.JobService.StartLoad:input_type -> millrace.v1.StartLoadRequest
 	10, // 16: millrace.v1.JobService.StartCopy:input_type -> millrace.v1.StartCopyRequest
-	11, // 17: millrace.v1.JobService.RetryJob:input_type -> millrace.v1.RetryJobRequest
-	12, // 18: millrace.v1.JobService.SetJob:input_type -> millrace.v1.SetJobRequest
-	14, // 19: millrace.v1.JobService.ListSchedules:input_type -> millrace.v1.ListSchedulesRequest
-	17, // 20: millrace.v1.JobService.RemoveSchedule:input_type -> millrace.v1.RemoveScheduleRequest
-	21, // 21: millrace.v1.JobService.GetJob:input_type -> millrace.v1.GetJobRequest
-	22, // 22: millrace.v1.JobService.ListJobs:input_type -> millrace.v1.ListJobsRequest
-	24, // 23: millrace.v1.JobService.WatchJob:input_type -> millrace.v1.WatchJobRequest
-	25, // 24: millrace.v1.JobService.CancelJob:input_type -> millrace.v1.CancelJobRequest
-	26, // 25: millrace.v1.JobService.JobFailures:input_type -> millrace.v1.JobFailuresRequest
-	1,  // 26: millrace.v1.JobFileService.WriteJobFile:input_type -> millrace.v1.WriteJobFileRequest
-	3,  // 27: millrace.v1.JobFileService.ReadJobFile:input_type -> millrace.v1.ReadJobFileRequest
-	20, // 28: millrace.v1.JobService.SubmitLoad:output_type -> millrace.v1.SubmitLoadReply
-	6,  // 29: millrace.v1.JobService.PutList:output_type -> millrace.v1.PutListReply
-	20, // 30: millrace.v1.JobService.StartLoad:output_type -> millrace.v1.SubmitLoadReply
-	20, // 31: millrace.v1.JobService.StartCopy:output_type -> millrace.v1.SubmitLoadReply
-	20, // 32: millrace.v1.JobService.RetryJob:output_type -> millrace.v1.SubmitLoadReply
-	13, // 33: millrace.v1.JobService.SetJob:output_type -> millrace.v1.SetJobReply
-	15, // 34: millrace.v1.JobService.ListSchedules:output_type -> millrace.v1.ListSchedulesReply
-	18, // 35: millrace.v1.JobService.RemoveSchedule:output_type -> millrace.v1.RemoveScheduleReply
-	30, // 36: millrace.v1.JobService.GetJob:output_type -> millrace.v1.Job
-	23, // 37: millrace.v1.JobService.ListJobs:output_type -> millrace.v1.ListJobsReply
-	30, // 38: millrace.v1.JobService.WatchJob:output_type -> millrace.v1.Job
-	30, // 39: millrace.v1.JobService.CancelJob:output_type -> millrace.v1.Job
-	27, // 40: millrace.v1.JobService.JobFailures:output_type -> millrace.v1.JobFailuresReply
-	2,  // 41: millrace.v1.JobFileService.WriteJobFile:output_type -> millrace.v1.WriteJobFileReply
-	4,  // 42: millrace.v1.JobFileService.ReadJobFile:output_type -> millrace.v1.ReadJobFileReply
-	28, // [28:43] is the sub-list for method output_type
-	13, // [13:28] is the sub-list for method input_type
+	10, // 17: millrace.v1.JobService.StartCopyWithOptions:input_type -> millrace.v1.StartCopyRequest
+	11, // 18: millrace.v1.JobService.RetryJob:input_type -> millrace.v1.RetryJobRequest
+	12, // 19: millrace.v1.JobService.SetJob:input_type -> millrace.v1.SetJobRequest
+	14, // 20: millrace.v1.JobService.ListSchedules:input_type -> millrace.v1.ListSchedulesRequest
+	17, // 21: millrace.v1.JobService.RemoveSchedule:input_type -> millrace.v1.RemoveScheduleRequest
+	21, // 22: millrace.v1.JobService.GetJob:input_type -> millrace.v1.GetJobRequest
+	22, // 23: millrace.v1.JobService.ListJobs:input_type -> millrace.v1.ListJobsRequest
+	24, // 24: millrace.v1.JobService.WatchJob:input_type -> millrace.v1.WatchJobRequest
+	25, // 25: millrace.v1.JobService.CancelJob:input_type -> millrace.v1.CancelJobRequest
+	26, // 26: millrace.v1.JobService.JobFailures:input_type -> millrace.v1.JobFailuresRequest
+	1,  // 27: millrace.v1.JobFileService.WriteJobFile:input_type -> millrace.v1.WriteJobFileRequest
+	3,  // 28: millrace.v1.JobFileService.ReadJobFile:input_type -> millrace.v1.ReadJobFileRequest
+	20, // 29: millrace.v1.JobService.SubmitLoad:output_type -> millrace.v1.SubmitLoadReply
+	6,  // 30: millrace.v1.JobService.PutList:output_type -> millrace.v1.PutListReply
+	20, // 31: millrace.v1.JobService.StartLoad:output_type -> millrace.v1.SubmitLoadReply
+	20, // 32: millrace.v1.JobService.StartCopy:output_type -> millrace.v1.SubmitLoadReply
+	20, // 33: millrace.v1.JobService.StartCopyWithOptions:output_type -> millrace.v1.SubmitLoadReply
+	20, // 34: millrace.v1.JobService.RetryJob:output_type -> millrace.v1.SubmitLoadReply
+	13, // 35: millrace.v1.JobService.SetJob:output_type -> millrace.v1.SetJobReply
+	15, // 36: millrace.v1.JobService.ListSchedules:output_type -> millrace.v1.ListSchedulesReply
+	18, // 37: millrace.v1.JobService.RemoveSchedule:output_type -> millrace.v1.RemoveScheduleReply
+	30, // 38: millrace.v1.JobService.GetJob:output_type -> millrace.v1.Job
+	23, // 39: millrace.v1.JobService.ListJobs:output_type -> millrace.v1.ListJobsReply
+	30, // 40: millrace.v1.JobService.WatchJob:output_type -> millrace.v1.Job
+	30, // 41: millrace.v1.JobService.CancelJob:output_type -> millrace.v1.Job
+	27, // 42: millrace.v1.JobService.JobFailures:output_type -> millrace.v1.JobFailuresReply
+	2,  // 43: millrace.v1.JobFileService.WriteJobFile:output_type -> millrace.v1.WriteJobFileReply
+	4,  // 44: millrace.v1.JobFileService.ReadJobFile:output_type -> millrace.v1.ReadJobFileReply
+	29, // [29:45] is the sub-list for method output_type
+	13, // [13:29] is the sub-list for method input_type
 	13, // [13:13] is the sub-list for extension type_name
 	13, // [13:13] is the sub-list for extension extendee
 	0,  // [0:13] is the sub-list for field type_name
@@ -2176,6 +2209,7 @@ func file_job_proto_init() {
 	if File_job_proto != nil {
 		return
 	}
+	file_job_proto_msgTypes[8].OneofWrappers = []any{}
 	file_job_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

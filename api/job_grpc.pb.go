@@ -19,19 +19,20 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	JobService_SubmitLoad_FullMethodName     = "/millrace.v1.JobService/SubmitLoad"
-	JobService_PutList_FullMethodName        = "/millrace.v1.JobService/PutList"
-	JobService_StartLoad_FullMethodName      = "/millrace.v1.JobService/StartLoad"
-	JobService_StartCopy_FullMethodName      = "/millrace.v1.JobService/StartCopy"
-	JobService_RetryJob_FullMethodName       = "/millrace.v1.JobService/RetryJob"
-	JobService_SetJob_FullMethodName         = "/millrace.v1.JobService/SetJob"
-	JobService_ListSchedules_FullMethodName  = "/millrace.v1.JobService/ListSchedules"
-	JobService_RemoveSchedule_FullMethodName = "/millrace.v1.JobService/RemoveSchedule"
-	JobService_GetJob_FullMethodName         = "/millrace.v1.JobService/GetJob"
-	JobService_ListJobs_FullMethodName       = "/millrace.v1.JobService/ListJobs"
-	JobService_WatchJob_FullMethodName       = "/millrace.v1.JobService/WatchJob"
-	JobService_CancelJob_FullMethodName      = "/millrace.v1.JobService/CancelJob"
-	JobService_JobFailures_FullMethodName    = "/millrace.v1.JobService/JobFailures"
+	JobService_SubmitLoad_FullMethodName           = "/millrace.v1.JobService/SubmitLoad"
+	JobService_PutList_FullMethodName              = "/millrace.v1.JobService/PutList"
+	JobService_StartLoad_FullMethodName            = "/millrace.v1.JobService/StartLoad"
+	JobService_StartCopy_FullMethodName            = "/millrace.v1.JobService/StartCopy"
+	JobService_StartCopyWithOptions_FullMethodName = "/millrace.v1.JobService/StartCopyWithOptions"
+	JobService_RetryJob_FullMethodName             = "/millrace.v1.JobService/RetryJob"
+	JobService_SetJob_FullMethodName               = "/millrace.v1.JobService/SetJob"
+	JobService_ListSchedules_FullMethodName        = "/millrace.v1.JobService/ListSchedules"
+	JobService_RemoveSchedule_FullMethodName       = "/millrace.v1.JobService/RemoveSchedule"
+	JobService_GetJob_FullMethodName               = "/millrace.v1.JobService/GetJob"
+	JobService_ListJobs_FullMethodName             = "/millrace.v1.JobService/ListJobs"
+	JobService_WatchJob_FullMethodName             = "/millrace.v1.JobService/WatchJob"
+	JobService_CancelJob_FullMethodName            = "/millrace.v1.JobService/CancelJob"
+	JobService_JobFailures_FullMethodName          = "/millrace.v1.JobService/JobFailures"
 )
 
 // JobServiceClient is the client API for JobService service.
@@ -48,6 +49,9 @@ type JobServiceClient interface {
 	StartLoad(ctx context.Context, in *StartLoadRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
 	// StartCopy starts a copy job.
 	StartCopy(ctx context.Context, in *StartCopyRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
+	// StartCopyWithOptions is StartCopy for a CopySpec with more than its first three fields, which an
+	// older master would ignore.
+	StartCopyWithOptions(ctx context.Context, in *StartCopyRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
 	// RetryJob starts a job over what has failed in one that has ended.
 	RetryJob(ctx context.Context, in *RetryJobRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
 	// SetJob changes the limits of a job that is under way, or of a schedule and its job.
@@ -107,6 +111,16 @@ func (c *jobServiceClient) StartCopy(ctx context.Context, in *StartCopyRequest, 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SubmitLoadReply)
 	err := c.cc.Invoke(ctx, JobService_StartCopy_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *jobServiceClient) StartCopyWithOptions(ctx context.Context, in *StartCopyRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SubmitLoadReply)
+	err := c.cc.Invoke(ctx, JobService_StartCopyWithOptions_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -226,6 +240,9 @@ type JobServiceServer interface {
 	StartLoad(context.Context, *StartLoadRequest) (*SubmitLoadReply, error)
 	// StartCopy starts a copy job.
 	StartCopy(context.Context, *StartCopyRequest) (*SubmitLoadReply, error)
+	// StartCopyWithOptions is StartCopy for a CopySpec with more than its first three fields, which an
+	// older master would ignore.
+	StartCopyWithOptions(context.Context, *StartCopyRequest) (*SubmitLoadReply, error)
 	// RetryJob starts a job over what has failed in one that has ended.
 	RetryJob(context.Context, *RetryJobRequest) (*SubmitLoadReply, error)
 	// SetJob changes the limits of a job that is under way, or of a schedule and its job.
@@ -262,6 +279,9 @@ func (UnimplementedJobServiceServer) StartLoad(context.Context, *StartLoadReques
 }
 func (UnimplementedJobServiceServer) StartCopy(context.Context, *StartCopyRequest) (*SubmitLoadReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method StartCopy not implemented")
+}
+func (UnimplementedJobServiceServer) StartCopyWithOptions(context.Context, *StartCopyRequest) (*SubmitLoadReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method StartCopyWithOptions not implemented")
 }
 func (UnimplementedJobServiceServer) RetryJob(context.Context, *RetryJobRequest) (*SubmitLoadReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method RetryJob not implemented")
@@ -379,6 +399,24 @@ func _JobService_StartCopy_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(JobServiceServer).StartCopy(ctx, req.(*StartCopyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _JobService_StartCopyWithOptions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StartCopyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobServiceServer).StartCopyWithOptions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: JobService_StartCopyWithOptions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobServiceServer).StartCopyWithOptions(ctx, req.(*StartCopyRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -560,6 +598,10 @@ var JobService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "StartCopy",
 			Handler:    _JobService_StartCopy_Handler,
+		},
+		{
+			MethodName: "StartCopyWithOptions",
+			Handler:    _JobService_StartCopyWithOptions_Handler,
 		},
 		{
 			MethodName: "RetryJob",

@@ -162,7 +162,7 @@ func (m *Master) wireServices() {
 		Workers: m.members.Live, UseFeature: m.features.Use, Secure: m.deps.Security.On, SpoolDir: m.deps.DataDir, Clock: m.clock, Log: m.log,
 	})
 	m.editor.UseTrees(m.native)
-	m.jobs.Writing = copyjob.Writing{Editor: m.editor, Trees: m.native, AwaitHolders: m.invalidations.AwaitHolders}
+	m.jobs.Writing = copyjob.Writing{Editor: m.editor, Trees: m.native, Stores: m.stores, SpoolDir: m.deps.DataDir, AwaitHolders: m.invalidations.AwaitHolders}
 	m.ns.UseOverlay(native.Overlay{Service: m.native})
 	m.mounts = mounts.New(mounts.Config{
 		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,

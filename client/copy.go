@@ -17,6 +17,13 @@ type CopySpec struct {
 	Target string `json:"target"`
 	// Delete removes from the target what the source lacks.
 	Delete bool `json:"delete"`
+	// MaxDelete, unless it is nil, has the job remove nothing and fail if Delete would remove more files.
+	MaxDelete *int64 `json:"max_delete,omitempty"`
+	// BackupDir, unless it is empty, gets what the job would remove or replace, under the same relative
+	// paths. It must be in the target's under-store, and outside of source and target.
+	BackupDir string `json:"backup_dir,omitempty"`
+	// IgnoreETags is for a source whose ETags look like MD5 sums, and are none.
+	IgnoreETags bool `json:"ignore_etags,omitempty"`
 }
 
 // Copy says what a copy job is to do.
@@ -39,12 +46,24 @@ func (c *Client) StartCopy(ctx context.Context, job Copy) (id string, _ error) {
 	if err != nil {
 		return "", err
 	}
+	if job.BackupDir != "" {
+		if job.BackupDir, err = clean("back up to", job.BackupDir); err != nil {
+			return "", err
+		}
+	}
+	start := api.JobServiceClient.StartCopy
+	if job.MaxDelete != nil || job.BackupDir != "" || job.IgnoreETags {
+		start = api.JobServiceClient.StartCopyWithOptions
+	}
 	r := &api.StartCopyRequest{
-		Copy:    &api.CopySpec{Source: []byte(source), Target: []byte(target), Delete: job.Delete},
+		Copy: &api.CopySpec{
+			Source: []byte(source), Target: []byte(target), Delete: job.Delete,
+			MaxDelete: job.MaxDelete, BackupDir: []byte(job.BackupDir), IgnoreEtags: job.IgnoreETags,
+		},
 		Options: job.Options.proto(), Every: job.Every, IdempotencyKey: rand.Text(),
 	}
 	err = c.masters.Call(ctx, "copy", source, func(ctx context.Context, cc *grpc.ClientConn) error {
-		reply, err := api.NewJobServiceClient(cc).StartCopy(ctx, r)
+		reply, err := start(api.NewJobServiceClient(cc), ctx, r)
 		id = reply.GetId()
 		return leader.ExplainUnknown(ctx, cc, err)
 	})
@@ -55,5 +74,8 @@ func copySpecOf(in *api.CopySpec) *CopySpec {
 	if in == nil {
 		return nil
 	}
-	return &CopySpec{Source: string(in.GetSource()), Target: string(in.GetTarget()), Delete: in.GetDelete()}
+	return &CopySpec{
+		Source: string(in.GetSource()), Target: string(in.GetTarget()), Delete: in.GetDelete(),
+		MaxDelete: in.MaxDelete, BackupDir: string(in.GetBackupDir()), IgnoreETags: in.GetIgnoreEtags(),
+	}
 }

@@ -32,7 +32,7 @@ type Job struct {
 	Finished *time.Time `json:"finished"` // nil: not yet
 	Error    string     `json:"error"`    // empty: none
 	// LeftOut counts names that no tree of files can hold, such as a key with an
-	// empty component. They are in none of the sums.
+	// empty component; in a copy, the snapshots below its source. They are in none of the sums.
 	LeftOut int64 `json:"left_out"`
 	// ListPaths counts paths that are too many to stand in Paths.
 	ListPaths int64       `json:"list_paths,omitempty"`

@@ -20,3 +20,14 @@ func ReadsWhole(s Store) bool {
 	v, ok := As[interface{ ReadsWhole() bool }](s)
 	return ok && v.ReadsWhole()
 }
+
+// Locations returns names of a path, in the form of absolute paths, that do not depend on how its
+// store was configured. If a location of one path is at or below a location of another, so is the
+// path itself, also across stores of one kind. The reverse does not hold: a server may have
+// several addresses.
+func Locations(s Store, path string) []string {
+	if v, ok := As[interface{ Locations(path string) []string }](s); ok {
+		return v.Locations(path)
+	}
+	return nil
+}

@@ -73,6 +73,11 @@ type Copy struct {
 	Source Path `json:"source"`
 	Target Path `json:"target"`
 	Delete bool `json:"delete,omitempty"` // what the source lacks is removed from the target
+
+	// These need feature.CopyOptions; see client.CopySpec.
+	MaxDelete   *int64 `json:"max_delete,omitempty"`
+	BackupDir   Path   `json:"backup_dir,omitempty"`
+	IgnoreETags bool   `json:"ignore_etags,omitempty"`
 }
 
 // Job is what is committed of a load job.

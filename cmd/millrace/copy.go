@@ -15,6 +15,7 @@ import (
 func newCopyCommand(a *app) *cobra.Command {
 	var job client.Copy
 	var detach bool
+	var maxDelete int64
 	c := &cobra.Command{
 		Use:   "copy SRC DST",
 		Short: "Copy a tree to a writable under-store, and show the progress",
@@ -35,7 +36,19 @@ keeps running.`,
 			if err != nil {
 				return usageError{err}
 			}
-			cl, err := a.connectToChange(cmd, pathArgs(args)...)
+			if maxDelete != -1 {
+				if job.MaxDelete = &maxDelete; maxDelete < 0 || !job.Delete {
+					return usagef("--max-delete needs --delete, and a number from 0 on")
+				}
+			}
+			paths := pathArgs(args)
+			if cmd.Flags().Changed("backup-dir") {
+				if job.BackupDir == "" {
+					return usagef("--backup-dir needs a path")
+				}
+				paths = append(paths, &job.BackupDir)
+			}
+			cl, err := a.connectToChange(cmd, paths...)
 			if err != nil {
 				return err
 			}
@@ -44,7 +57,10 @@ keeps running.`,
 		},
 	}
 	f := c.Flags()
-	f.BoolVar(&job.Delete, "delete", false, "remove from DST what SRC lacks, unless SRC could not be listed completely")
+	f.BoolVar(&job.Delete, "delete", false, "remove from DST what SRC lacks, unless anything has failed or SRC has no file")
+	f.Int64Var(&maxDelete, "max-delete", -1, "remove nothing, and fail, if --delete would remove more than `N` files; -1 is no limit")
+	f.StringVar(&job.BackupDir, "backup-dir", "", "move what would be removed or replaced to `DIR`, in the under-store of DST")
+	f.BoolVar(&job.IgnoreETags, "ignore-etags", false, "do not take the ETags of SRC for MD5 sums")
 	f.StringVar(&job.Every, "every", "", "copy now, and again at the times of a `CRON` expression, in UTC unless it begins with CRON_TZ=ZONE")
 	f.BoolVar(&job.Options.Verify, "verify", false, "read and compare all data of both sides, also of unchanged files; copy what differs")
 	filterFlags(f, &job.Options)
@@ -71,6 +87,15 @@ func copyText(c *client.CopySpec) string {
 	text := "copy " + c.Source + " to " + c.Target
 	if c.Delete {
 		text += " --delete"
+	}
+	if c.MaxDelete != nil {
+		text += fmt.Sprint(" --max-delete ", *c.MaxDelete)
+	}
+	if c.BackupDir != "" {
+		text += " --backup-dir " + c.BackupDir
+	}
+	if c.IgnoreETags {
+		text += " --ignore-etags"
 	}
 	return text
 }

@@ -157,7 +157,9 @@ func printJob(out *printer, j *client.Job) error {
 	if j.Finished != nil {
 		t.row("finished", timeText(*j.Finished)+" after "+j.Finished.Sub(j.Started).Round(time.Millisecond).String())
 	}
-	if j.LeftOut > 0 {
+	if j.LeftOut > 0 && j.Copy != nil {
+		t.row("left out", plural(j.LeftOut, "snapshot", "snapshots"))
+	} else if j.LeftOut > 0 {
 		t.row("left out", plural(j.LeftOut, "name", "names")+" (not valid as a file path)")
 	}
 	if j.Error != "" {

@@ -217,6 +217,8 @@ func TestCopyJobs(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, between){
 		"refusals": copyRefusals, "filters": copyFilters, "retry": copyRetry, "incomplete": copyIncomplete,
 		"damage": copyDamage, "digest": copyWrongMD5, "replaced": copyReplaced, "manifest": copyManifest,
+		"guards": pruneGuards, "renamed": pruneAfterRename, "backups": copyWithBackupDir, "aliases": copyOntoItself, "omissions": copyOmissions,
+		"cut": restoreAfterCutRun, "nested": restoreNested, "pages": restoreNestedBehindAPage, "used": restoreOfAUsedCopy, "metadata": restoreMetadata,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -468,8 +470,8 @@ func copyManifest(t *testing.T, b between) {
 	b.wantNames(t, "/scratch/m", "a", "lost")
 }
 
-// TestCopyAcrossFailures kills the leader and a worker in the middle of a job, and the next leader
-// while that removes files.
+// TestCopyAcrossFailures kills the leader and a worker in the middle of a job, and the leader of the
+// next job while that removes files.
 func TestCopyAcrossFailures(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
@@ -481,7 +483,7 @@ func TestCopyAcrossFailures(t *testing.T) {
 	to.PutMany(t, gone, func(i int) (string, []byte) { return fmt.Sprint("gone/", i), []byte("x") })
 	c.bindCloud(t, "/from", from, "read-only")
 	c.bindCloud(t, "/to", to, "through")
-	from.refuse(func(r *http.Request, op string) bool {
+	mend := from.refuse(func(r *http.Request, op string) bool {
 		return op == testenv.OpGet && (strings.HasSuffix(r.URL.Path, key(0)) || strings.HasSuffix(r.URL.Path, key(1496)))
 	})
 	removing := make(chan struct{})
@@ -514,14 +516,21 @@ func TestCopyAcrossFailures(t *testing.T) {
 	restartLeader()
 	c.Workers()[1].Kill()
 	must.OK(t, c.cl.SetJob(bounded(t), id, client.JobLimits{Bandwidth: new(int64(0))}))
+	j, failed := await(t, c.cl, id, nil)
+	wantFailed(t, j, failed, "AccessDenied", "/from/"+key(0), "/from/"+key(1496), "/to") // where nothing was removed
+	wantSums(t, j.Files, client.JobSums{Loaded: files - 2, Failed: 3})
+	wantSums(t, j.Bytes, client.JobSums{Loaded: (files - 2) * size, Failed: 2 * size})
+
+	mend()
+	id, err = c.cl.StartCopy(bounded(t), mirrorOf("/from", "/to"))
+	must.OK(t, err)
 	reach("removals have begun", func(s client.JobSums) bool { return s.Removed > 0 && to.proxy.Snapshot().Delete > gone/2 })
 	restartLeader()
 	close(removing)
-	j, failed := await(t, c.cl, id, nil)
-	wantFailed(t, j, failed, "AccessDenied", "/from/"+key(0), "/from/"+key(1496))
-	wantSums(t, j.Files, client.JobSums{Loaded: files - 2, Failed: 2, Removed: gone})
-	wantSums(t, j.Bytes, client.JobSums{Loaded: (files - 2) * size, Failed: 2 * size, Removed: gone})
-	if n := len(c.names(t, "/to")); n != files-2 {
+	j, _ = await(t, c.cl, id, nil)
+	wantSums(t, j.Files, client.JobSums{Loaded: 2, AlreadyCached: files - 2, Removed: gone})
+	wantSums(t, j.Bytes, client.JobSums{Loaded: 2 * size, AlreadyCached: (files - 2) * size, Removed: gone})
+	if n := len(c.names(t, "/to")); n != files {
 		t.Errorf("the target has %d files", n)
 	}
 	for i := 1; i < files; i += 97 {
@@ -571,6 +580,7 @@ func TestCopyGrants(t *testing.T) {
 	}
 	refused("copy", "/scratch/secret", "/scratch/ann/copy")
 	refused("copy", "/scratch/shared/f", "/scratch/shared/g")
+	refused("copy", "/scratch/shared", "/scratch/ann/copy", "--backup-dir", "/scratch/secret/old")
 	admins := strings.TrimSpace(c.run(t, "copy", "/scratch/shared", "/scratch/secret/copy", "--detach"))
 	refused("jobs", "show", admins)
 	refused("jobs", "cancel", admins)

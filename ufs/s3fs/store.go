@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -244,6 +245,12 @@ func (s *Store) Ready(ctx context.Context) error {
 		return s.fail(ctx, "open under-store", "", err)
 	}
 	return nil
+}
+
+// Locations names a path by the endpoint that is in effect; see ufs.Locations.
+func (s *Store) Locations(path string) []string {
+	server := strings.ToLower(strings.TrimRight(aws.ToString(s.client.Options().BaseEndpoint), "/"))
+	return []string{strings.TrimSuffix("/"+url.PathEscape(server)+"@"+s.bucket+"/"+s.key(path), "/")}
 }
 
 // Close closes the idle connections.

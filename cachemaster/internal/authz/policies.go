@@ -93,6 +93,8 @@ func policies() map[string]policy {
 		api.JobService_ListJobs_FullMethodName:       anyone,
 		api.JobService_ListSchedules_FullMethodName:  anyone,
 
+		api.JobService_StartCopyWithOptions_FullMethodName: {needs: copies, audited: true},
+
 		api.JobFileService_WriteJobFile_FullMethodName: masters,
 		api.JobFileService_ReadJobFile_FullMethodName:  masters,
 

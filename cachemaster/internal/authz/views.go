@@ -113,7 +113,7 @@ func targetOf(request any) string {
 	case *api.S3Request:
 		return strings.TrimSuffix(fmt.Sprintf("%.64s %s %s", r.GetOp(), r.GetPath(), r.GetSource()), " ")
 	case *api.StartCopyRequest:
-		return fmt.Sprintf("%s %s", r.GetCopy().GetSource(), r.GetCopy().GetTarget())
+		return strings.TrimSuffix(fmt.Sprintf("%s %s %s", r.GetCopy().GetSource(), r.GetCopy().GetTarget(), r.GetCopy().GetBackupDir()), " ")
 	case *api.RightsOfRequest:
 		return r.GetName()
 	case aboutPath:

@@ -9,6 +9,7 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/cachemaster/edit"
+	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/access"
 	"millrace/internal/attr"
@@ -24,7 +25,11 @@ const changesAtOnce = 32
 
 // edit makes a change at a key.
 func (c *Copy) edit(ctx context.Context, key string, r edit.Request) error {
-	r.ID, r.Path = rand.Text(), c.target.path(key)
+	return c.editAt(ctx, c.target.path(key), r)
+}
+
+func (c *Copy) editAt(ctx context.Context, p string, r edit.Request) error {
+	r.ID, r.Path = rand.Text(), p
 	return c.retry(ctx, func() error {
 		_, err := c.Editor.Do(ctx, r, func(edit.Found) error { return nil })
 		return err
@@ -36,27 +41,34 @@ func (c *Copy) place(key string) namespace.Place {
 	return namespace.Place{Mount: c.to, Path: below}
 }
 
-// attrFor returns the attributes that the target is to have itself. A file system that is no tree
-// must let the workers go on using what they have made, and keeps no setuid or setgid of files.
+// attrFor returns the attributes that the target is to have itself.
 func (c *Copy) attrFor(r *record) attr.Change {
 	a := r.attr
 	switch a.Xattrs = nil; {
-	case a.Mode == nil || c.to.Tree() != nil || !keepsAttr(c.to):
-	case r.isDir():
-		a.Mode = new(*a.Mode | 0o700)
-	default:
-		a.Mode = new(*a.Mode&^(syscall.S_ISUID|syscall.S_ISGID) | 0o400)
+	case r.private:
+		a.Mode = new(usableMode(0o600, r.isDir()))
+	case a.Mode != nil && c.to.Tree() == nil && keepsAttr(c.to):
+		a.Mode = new(usableMode(*a.Mode, r.isDir()))
 	}
 	return a
+}
+
+// usableMode returns a mode for a file system that is no tree. That must let the workers use what
+// they have made, and keeps no setuid or setgid of files.
+func usableMode(mode uint32, dir bool) uint32 {
+	if dir {
+		return mode | 0o700
+	}
+	return mode&^setID | 0o400
 }
 
 func (c *Copy) mkdir(ctx context.Context, r *record) error {
 	return c.edit(ctx, r.key, edit.Request{Op: edit.Mkdir, Parents: true, Attr: attr.Change{Mode: c.attrFor(r).Mode}})
 }
 
-// holds reports whether the target has names of this kind, which is neither file nor directory.
-func (c *Copy) holds(kind uint32) bool {
-	return c.to.Native != nil || kind == syscall.S_IFLNK && (c.to.Back != nil || ufskind.Of(c.to.URI).Links)
+// holds reports whether a mount has names of this kind, which is neither file nor directory.
+func holds(m fsm.Mount, kind uint32) bool {
+	return m.Native != nil || kind == syscall.S_IFLNK && (m.Back != nil || ufskind.Of(m.URI).Links)
 }
 
 // makeSpecial makes a symbolic link, a pipe, a socket or a device file, as its owner could in a mount.

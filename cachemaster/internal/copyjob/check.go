@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"path"
-	"slices"
-	"strings"
 
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/namespace"
@@ -17,27 +15,71 @@ import (
 )
 
 // Check refuses a copy that cannot be made as things are now, and returns the target's mount.
-func Check(ctx context.Context, ns *namespace.Namespace, st *fsm.State, c fsm.Copy) (fsm.Mount, error) {
-	source, target := string(c.Source), string(c.Target)
-	if err := cmp.Or(namespace.CheckPath(source), namespace.CheckPath(target)); err != nil {
-		return fsm.Mount{}, err
+func Check(ctx context.Context, ns *namespace.Namespace, stores *namespace.Stores, st *fsm.State, c fsm.Copy) (fsm.Mount, error) {
+	if c.MaxDelete != nil && (*c.MaxDelete < 0 || !c.Delete) {
+		return fsm.Mount{}, errs.Errorf(errs.Invalid, "--max-delete needs --delete, and a number from 0 on")
 	}
-	to, bound := ns.PlaceOf(target)
-	overlaps := func(from namespace.Place) bool { return overlap(location(from), location(to)) }
-	switch {
-	case overlap(source, target), bound && slices.ContainsFunc(namespace.Covering(st, source), overlaps):
-		return to.Mount, errs.Errorf(errs.Invalid, "%s and %s are the same, or one lies in the other", source, target).WithHint("copy to a path beside the source")
-	case !bound:
-		return to.Mount, errs.Errorf(errs.ReadOnly, "no under-store is bound at %s or above it", target).WithHint("bind one with `millrace ufs add`")
-	case !ufs.Writable(to.Mount.Options):
-		return to.Mount, errs.Errorf(errs.ReadOnly, "the under-store at %s is read-only", to.Mount.Path).
-			WithHint("to allow writing: millrace ufs set " + string(to.Mount.Path) + " write=through")
-	case ns.MountBelow(target, "") != "":
-		return to.Mount, errs.Errorf(errs.Invalid, "another under-store is bound within the target, at %s", ns.MountBelow(target, "")).WithHint("copy to a path in one under-store")
-	}
-	from, err := statPlain(ctx, ns, source)
+	source, target, backups := string(c.Source), string(c.Target), string(c.BackupDir)
+	to, err := checkTarget(ns, source, target)
 	if err != nil {
 		return to.Mount, err
+	}
+	from, err := checkTypes(ctx, ns, source, target)
+	if err != nil {
+		return to.Mount, err
+	}
+	o := overlapCheck{stores: stores, state: st, source: source, probes: from == ufs.Dir && (c.Delete || backups != "")}
+	if err := o.refuse(ctx, to); err != nil || backups == "" {
+		return to.Mount, err
+	}
+	at, err := checkBackupDir(ctx, ns, c, to.Mount)
+	if err == nil {
+		err = o.refuse(ctx, at)
+	}
+	return to.Mount, errs.Wrap(err, "back up to", backups)
+}
+
+func checkBackupDir(ctx context.Context, ns *namespace.Namespace, c fsm.Copy, target fsm.Mount) (namespace.Place, error) {
+	dir := string(c.BackupDir)
+	at, err := checkTarget(ns, string(c.Source), dir)
+	if err != nil {
+		return at, err
+	}
+	if at.Mount.ID != target.ID || overlap(dir, string(c.Target)) {
+		return at, errs.Errorf(errs.Invalid, "it must be beside %s, in the under-store at %s", c.Target, target.Path).WithHint("name another --backup-dir")
+	}
+	there, err := statPlain(ctx, ns, dir)
+	if there == ufs.File {
+		err = errs.Errorf(errs.NotDir, "it is a file").WithHint("name another --backup-dir")
+	}
+	return at, err
+}
+
+// checkTarget returns the place of a path that a copy writes.
+func checkTarget(ns *namespace.Namespace, source, target string) (namespace.Place, error) {
+	if err := cmp.Or(namespace.CheckPath(source), namespace.CheckPath(target)); err != nil {
+		return namespace.Place{}, err
+	}
+	to, bound := ns.PlaceOf(target)
+	switch {
+	case overlap(source, target):
+		return to, errOverlap(source, target)
+	case !bound:
+		return to, errs.Errorf(errs.ReadOnly, "no under-store is bound at %s or above it", target).WithHint("bind one with `millrace ufs add`")
+	case !ufs.Writable(to.Mount.Options):
+		return to, errs.Errorf(errs.ReadOnly, "the under-store at %s is read-only", to.Mount.Path).
+			WithHint("to allow writing: millrace ufs set " + string(to.Mount.Path) + " write=through")
+	case ns.MountBelow(target, "") != "":
+		return to, errs.Errorf(errs.Invalid, "another under-store is bound within the target, at %s", ns.MountBelow(target, "")).WithHint("copy to a path in one under-store")
+	}
+	return to, nil
+}
+
+// checkTypes returns that of the source.
+func checkTypes(ctx context.Context, ns *namespace.Namespace, source, target string) (ufs.Type, error) {
+	from, err := statPlain(ctx, ns, source)
+	if err != nil {
+		return from, err
 	}
 	there, err := statPlain(ctx, ns, target)
 	switch {
@@ -46,18 +88,7 @@ func Check(ctx context.Context, ns *namespace.Namespace, st *fsm.State, c fsm.Co
 	case from == ufs.Dir && there == ufs.File:
 		err = errs.Errorf(errs.NotDir, "%s is a directory, and %s is a file", source, target).WithHint("remove the file, or copy to another path")
 	}
-	return to.Mount, err
-}
-
-func overlap(a, b string) bool { return nspath.Within(a, b) || nspath.Within(b, a) }
-
-// location returns a path that is the same for one directory of an under-store that is bound twice.
-func location(at namespace.Place) string {
-	store := at.Mount.URI
-	if at.Mount.Native != nil {
-		store += string(at.Mount.Path)
-	}
-	return path.Join("/", strings.TrimRight(at.Mount.Options["endpoint"], "/")+"\x00", store, at.Path)
+	return from, err
 }
 
 // statPlain returns the type of a path; 0 if nothing is there. It refuses one that leads through a

@@ -1,20 +1,24 @@
 // Package copyjob is the leader's part of a copy job, but for what it shares with loads: package
 // loadjob counts its files, and package scheduler gives them to workers.
 //
-// Source and target are walked in the same order (walk.go), each completed by its manifest
-// (view.go, manifest.go), and joined by name. A job goes over them up to three times:
+// Source and target are walked in the same order (walk.go), each completed by its manifests
+// (view.go, layers.go, merge.go, manifest.go), and joined by name. A job has up to three passes:
 //
 //  1. plan.go makes directories and links, and yields the regular files for the workers (file.go).
-//  2. prune.go removes what the source lacks, if the job is to and there is any.
+//  2. prune.go removes what the source lacks, or moves it (backup.go), if the job is to and there is
+//     any. The first pass is then repeated for the names that it had to defer.
 //  3. finish.go makes hard links, sets attributes, and writes the target's manifest.
 //
 // Each pass only does what is missing, so a new leader begins again with the first.
 //
 // Invariants:
-//   - What the source lacks is removed only after two complete listings of it.
+//   - A name of the source is copied, is filtered out, fails, or is reported as a snapshot.
+//   - A name is pruned only if the source lacked it in the first pass (spool.go) and in the second,
+//     nothing has failed, and it is not the source's own (overlap.go).
 //   - Nothing is written through a symbolic link that a listing has shown.
 //   - A manifest names only files that the target had when it was written.
-//   - Memory does not grow with the files, but for those with several names.
+//   - A record gives no permission to another version of its file that this version lacks.
+//   - Memory does not grow with the files, but for bounded tables of exceptions.
 package copyjob
 
 import (
@@ -45,8 +49,10 @@ type Trees interface {
 
 // Writing is what copies need beside what loads do.
 type Writing struct {
-	Editor Editor
-	Trees  Trees
+	Editor   Editor
+	Trees    Trees
+	Stores   *namespace.Stores
+	SpoolDir string
 	// AwaitHolders returns when mounts have dropped what they had cached of these names.
 	AwaitHolders func(ctx context.Context, writer string, paths, trees []string) error
 }
@@ -73,8 +79,8 @@ type Job struct {
 	Rights  access.Rights // of its owner
 }
 
-// Copy is one run of a job. List and Finish are called one after the other. The methods for its
-// files are safe for concurrent use, each file by one caller at a time.
+// Copy is one run of a job. List, Prune, Finish and Close are called one after the other. The
+// methods for its files are safe for concurrent use, each file by one caller at a time.
 type Copy struct {
 	Deps
 
@@ -83,25 +89,35 @@ type Copy struct {
 	to             fsm.Mount // of the target
 
 	// What the first pass has found.
-	planned    bool  // it came to its end
-	incomplete error // why the listing of the source was
-	extra      bool  // the target has something that the source lacks
-	stored     bool  // the source is in an under-store, and not in a manifest alone
-	described  bool  // the source has attributes or times of its own
+	planned    bool   // it came to its end
+	incomplete error  // why the listing of the source was
+	extra      spool  // what the target has and the source lacks, if the job removes that
+	skipped    keySet // names of the source that are not copied, and whose contents are not known
+	blocked    keySet // names that a directory of the target has until it is pruned
+	missed     keySet // names before the cursor of an earlier leader that the target lacks
+	hasFile    bool   // the source has a regular file
+	stored     bool   // the source is in an under-store, and not in a manifest alone
+	described  bool   // the source has attributes or times of its own
 
-	pruned bool
+	pruned   bool
+	deferred bool // List is called for the blocked and missed names
+	backup   backup
 }
 
 // New checks a job, and starts nothing.
 func New(ctx context.Context, d Deps, job Job) (*Copy, error) {
-	c := &Copy{Deps: d, job: job}
-	c.source, c.target = side{&c.Deps, string(job.Source)}, side{&c.Deps, string(job.Target)}
+	c := &Copy{Deps: d, job: job, extra: spool{dir: d.SpoolDir}, backup: newBackup()}
+	c.source, c.target = side{Deps: &c.Deps, root: string(job.Source), isSource: true}, side{Deps: &c.Deps, root: string(job.Target)}
 	err := d.retry(ctx, func() (err error) {
-		c.to, err = Check(ctx, d.Namespace, d.State(), job.Copy)
+		c.to, err = Check(ctx, d.Namespace, d.Stores, d.State(), job.Copy)
 		return err
 	})
+	c.source.nested = keepsAttr(c.to) // in another bucket, the copies of such manifests do their work
 	return c, err
 }
+
+// Close frees what the run holds.
+func (c *Copy) Close() { c.extra.close() }
 
 // attempts is how often the leader tries what fails for a transient reason.
 const attempts = 6

@@ -2,19 +2,24 @@ package copyjob
 
 import (
 	"context"
+	"path"
+	"strings"
+	"unicode/utf8"
 
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/block"
+	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/loadjob"
+	"millrace/ufs"
 )
 
 // File is a regular file on its way. It is the Data of its loadjob.Item.
 type File struct {
 	source *node
 	old    *node // what the target has; nil if nothing
-	redo   bool  // an attempt has written the target, and failed afterwards
+	redo   bool  // an attempt has written the target, and failed afterwards, or the old file was backed up
 }
 
 func (c *Copy) entryOf(n *node) loadjob.FileEntry {
@@ -30,7 +35,13 @@ func (c *Copy) Item(f *File) *api.CopyItem {
 	target := c.targetOf(f.source.key, f.old)
 	target.Attr = wire.FromChange(c.attrFor(&f.source.record))
 	target.Differs = f.redo || f.old != nil && keepsAttr(c.to) && !sameTime(f.source.attr.MTime, f.old.stored.attr.MTime)
-	return &api.CopyItem{ModifiedNs: f.source.stored.modified.UnixNano(), Recorded: f.source.recorded, Target: target}
+	target.KeepOld = c.KeepsOld(f)
+	s := f.source.stored
+	object := s.isObject || s.hasAttr && s.attr.Mode == nil
+	if object && target.GetDiffers() && !f.redo {
+		target.OldMtimeNs = new(f.old.stored.modified.UnixNano())
+	}
+	return &api.CopyItem{ModifiedNs: s.modified.UnixNano(), Recorded: f.source.recorded, Object: object, Newer: f.source.newer, Target: target}
 }
 
 func (c *Copy) targetOf(key string, old *node) *api.CopyTarget {
@@ -50,6 +61,23 @@ func (c *Copy) wrote(key string) {
 	}
 }
 
+// CheckListed is errs.Corrupt if the target's server has taken a name that it lists differently, so
+// that no restore would find the file. Only names that XML cannot hold cost a request.
+func (c *Copy) CheckListed(ctx context.Context, f *File) error {
+	p := c.target.path(f.source.key)
+	if keepsAttr(c.to) || !strings.ContainsFunc(p, func(r rune) bool { return r < ' ' || r >= utf8.RuneError && r <= 0xffff }) {
+		return nil
+	}
+	dir, name := path.Split(p)
+	for listed, err := range c.Namespace.Files(ctx, path.Clean(dir), namespace.Part{Prefix: name, Want: 1}, func(ufs.LeftOut) {}) {
+		if namespace.Passing(err) || err == nil && listed.Path == p {
+			return err
+		}
+	}
+	return errs.Errorf(errs.Corrupt, "the target's server cannot list this name, which is not UTF-8 or has control characters").
+		WithHint("rename it, or leave it out with --exclude")
+}
+
 // Distrust is told that a file was written and not confirmed. If it is known to be wrong, it is
 // removed, since a later job would take it for unchanged.
 func (c *Copy) Distrust(ctx context.Context, f *File, wrong bool) error {
@@ -66,6 +94,10 @@ func (c *Copy) Refresh(ctx context.Context, f *File) (*block.Ticket, error) {
 	if err != nil {
 		return nil, err
 	}
+	if source == nil && f.source.stored.isObject && strings.Contains(f.source.key, "\uFFFD") {
+		return nil, errs.Errorf(errs.Invalid, "the server lists this name in place of one that is not UTF-8 or has control characters").
+			WithHint("rename that object on the server")
+	}
 	if source == nil || source.ticket == nil {
 		return nil, errs.NotFound
 	}
@@ -76,6 +108,7 @@ func (c *Copy) Refresh(ctx context.Context, f *File) (*block.Ticket, error) {
 	case old != nil && old.ticket == nil:
 		return nil, errs.Errorf(errs.Exists, "somebody has made %s, and it is no regular file", c.target.path(old.key)).WithHint("run the copy again")
 	}
+	source.private = f.source.private
 	f.source, f.old = merge(source, f.source.manifest), old
 	return f.source.ticket, nil
 }

@@ -1,7 +1,6 @@
 package copyjob
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -10,45 +9,41 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"millrace/api"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/loadjob"
 )
 
-// manifestBuffer is the size of the messages in which a manifest is sent.
-const manifestBuffer = 256 << 10
-
 // Accounts are a job's. Their functions are safe for concurrent use.
 type Accounts struct {
-	Fail func(loadjob.Failure)
+	Fail   func(loadjob.Failure)
+	Failed func() bool // anything, also under an earlier leader
 	// Removing is called before anything is removed, and NotRemoved afterwards with what has stayed.
 	Removing, NotRemoved func(Tally)
 }
 
-// Finish does what follows when all files of List have been copied, or have failed.
+func (a Accounts) fail(ctx context.Context, name string, err error) {
+	if err != nil && ctx.Err() == nil {
+		a.Fail(loadjob.Failure{Path: name, Err: asFailure(err)})
+	}
+}
+
+// Finish is the last pass.
 func (c *Copy) Finish(ctx context.Context, to Accounts) {
-	fail := func(name string, err error) {
-		if err != nil && ctx.Err() == nil {
-			to.Fail(loadjob.Failure{Path: name, Err: asFailure(err)})
-		}
+	changed := []string{c.target.root}
+	if c.job.BackupDir != "" {
+		changed = append(changed, string(c.job.BackupDir))
 	}
 	// An error only says that mounts may need a moment more.
-	defer c.AwaitHolders(ctx, "", nil, []string{c.target.root}) //nolint:errcheck // see above
+	defer c.AwaitHolders(ctx, "", nil, changed) //nolint:errcheck // see above
 	if !c.planned {
 		return
 	}
-	// Files that are gone are no failure, unless all are.
-	if root, err := c.source.stat(ctx, ""); err != nil || root == nil && c.stored {
-		fail(c.source.root, cmp.Or[error](err, errs.Errorf(errs.NotFound, "it was removed or unbound while it was copied")))
-		return
-	}
-	fail(c.target.root, c.prune(ctx, to))
 	var failed sync.Map // a name fails once, however often the pass is repeated
-	fail(c.target.path(ManifestName), c.retry(ctx, func() error {
+	to.fail(ctx, c.target.path(ManifestName), c.retry(ctx, func() error {
 		return c.finish(ctx, func(name string, err error) {
 			if _, again := failed.LoadOrStore(name, true); !again {
-				fail(name, err)
+				to.fail(ctx, name, err)
 			}
 		})
 	}))
@@ -66,7 +61,7 @@ type finisher struct {
 }
 
 func (c *Copy) finish(ctx context.Context, fail func(string, error)) error {
-	old, _, _, err := c.target.findManifest(ctx)
+	old, err := c.target.findManifests(ctx)
 	if err != nil || old == nil && !c.described {
 		return err
 	}
@@ -74,56 +69,20 @@ func (c *Copy) finish(ctx context.Context, fail func(string, error)) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancel(ctx) // without its end, a manifest is not stored
-	defer cancel()
 	f := &finisher{Copy: c, fail: fail, changes: &errgroup.Group{}, groups: make(map[string]*node)}
 	f.changes.SetLimit(changesAtOnce)
-	store := func() error { return nil }
 	if c.to.Native == nil && (root == nil || root.isDir()) {
-		store, err = f.beginManifest(ctx)
-	}
-	if err == nil {
+		err = c.writeManifest(ctx, func(w *manifestWriter) error {
+			f.manifest = w
+			return f.run(ctx)
+		})
+	} else {
 		err = f.run(ctx)
-	}
-	if err == nil {
-		err = store()
 	}
 	if err == nil && len(f.dirs) > 0 { // the root, whose time the manifest has changed
 		f.setAttr(ctx, f.dirs[0], f.manifest != nil)
 	}
 	return cmp.Or(f.changes.Wait(), err)
-}
-
-// beginManifest returns what stores it.
-func (f *finisher) beginManifest(ctx context.Context) (store func() error, _ error) {
-	old, err := f.target.stat(ctx, ManifestName)
-	if err != nil {
-		return nil, err
-	}
-	if old != nil && old.ticket == nil {
-		return nil, errs.Errorf(errs.Exists, "it is no regular file").WithHint("remove it")
-	}
-	worker, err := f.Worker(ctx)
-	if err != nil {
-		return nil, err
-	}
-	remote := &remoteWriter{target: f.targetOf(ManifestName, old)}
-	if remote.stream, err = worker.WriteManifest(ctx); err != nil {
-		return nil, err
-	}
-	if keepsAttr(f.to) { // it names what private directories hold
-		remote.target.Attr = &api.AttrChange{Mode: new(uint32(0o600))}
-	}
-	buffer := bufio.NewWriterSize(remote, manifestBuffer)
-	f.manifest, err = newManifestWriter(buffer)
-	return func() error {
-		defer f.wrote(ManifestName)
-		if err := cmp.Or(f.manifest.close(), buffer.Flush()); err != nil {
-			return err
-		}
-		_, err := remote.stream.CloseAndRecv()
-		return err
-	}, err
 }
 
 func (f *finisher) run(ctx context.Context) error {
@@ -170,18 +129,33 @@ func (f *finisher) complete(ctx context.Context, p pair, stored bool) (*record, 
 	if err := f.source.addXattrs(ctx, src); err != nil {
 		return f.kept(p), f.failure(src, err)
 	}
-	switch {
+	if src.isRegular() {
+		f.matchVersion(src, dst)
+	}
+	unknown := src.private
+	switch src.private = false; { // what exists keeps its mode
 	case !stored || !keepsAttr(f.to) || dst.stored.kind != src.kind:
 	case src.isDir():
 		f.dirs = append(f.dirs, p)
 	default:
 		f.setAttr(ctx, p, false)
 	}
-	r := src.record
-	if r.isRegular() && (dst.stored.size != r.size || keepsAttr(f.to) && !sameTime(r.attr.MTime, dst.stored.attr.MTime)) {
-		r.size, r.attr.MTime, r.group = dst.stored.size, dst.attr.MTime, "" // the target has an earlier version
+	if unknown {
+		return f.kept(p), nil
 	}
-	return &r, nil
+	return &src.record, nil
+}
+
+// matchVersion makes the record of a file fit the target, if that has another version than the record
+// describes. That version keeps its owner, and gains no permission.
+func (f *finisher) matchVersion(src, dst *node) {
+	other := dst.stored.size != src.size || keepsAttr(f.to) && !sameTime(src.attr.MTime, dst.stored.attr.MTime)
+	if other {
+		src.size, src.attr.MTime, src.group = dst.stored.size, dst.attr.MTime, ""
+	}
+	if has := dst.stored.attr; (other || src.newer) && has.Mode != nil {
+		src.attr.Mode, src.attr.UID, src.attr.GID = masked(cmp.Or(src.attr.Mode, has.Mode), *has.Mode), has.UID, has.GID
+	}
 }
 
 // kept returns what the old manifest says of a name that is not copied, unless that is gone.
@@ -190,7 +164,7 @@ func (f *finisher) kept(p pair) *record {
 	if dst == nil || dst.manifest == nil {
 		return nil
 	}
-	if dst.stored == nil && (dst.isRegular() || p.a == nil && f.pruned && f.job.Options.TakesName(f.source.path(dst.key))) {
+	if dst.stored == nil && (dst.isRegular() || p.a == nil && f.pruned && f.mayPrune(dst)) {
 		return nil
 	}
 	return &dst.record
@@ -229,7 +203,7 @@ func (f *finisher) link(ctx context.Context, p pair) (later bool, _ error) {
 	}
 	f.dirs[len(f.dirs)-1].b.stored.attr.MTime = nil // which changes now
 	if dst != nil {
-		if err := f.remove(ctx, dst); err != nil {
+		if err := f.discard(ctx, dst); err != nil {
 			return true, err
 		}
 	}

@@ -26,7 +26,14 @@ const (
 )
 
 type manifestHead struct {
-	Format int `json:"millrace_manifest"`
+	Format int           `json:"millrace_manifest"`
+	Stored *storedTraits `json:"stored,omitempty"` // nil in those of earlier releases
+}
+
+// storedTraits says what the under-store that a copy was written to has itself.
+type storedTraits struct {
+	Modes bool `json:"modes"`
+	Links bool `json:"links"`
 }
 
 // line is a record in a manifest.
@@ -96,19 +103,19 @@ type manifestWriter struct {
 	json *json.Encoder
 }
 
-func newManifestWriter(to io.Writer) (*manifestWriter, error) {
+func newManifestWriter(to io.Writer, stored *storedTraits) (*manifestWriter, error) {
 	zip := gzip.NewWriter(to)
 	w := &manifestWriter{zip: zip, json: json.NewEncoder(zip)}
 	w.json.SetEscapeHTML(false)
-	return w, w.json.Encode(manifestHead{manifestFormat})
+	return w, w.json.Encode(manifestHead{manifestFormat, stored})
 }
 
 func (w *manifestWriter) add(r *record) error { return w.json.Encode(lineOf(r)) }
 
 func (w *manifestWriter) close() error { return w.zip.Close() }
 
-// scanManifest calls use for each record, until that returns false.
-func scanManifest(from io.Reader, use func(*record) bool) error {
+// scanManifest sets head, and calls use for each record, until that returns false.
+func scanManifest(from io.Reader, head *manifestHead, use func(*record) bool) error {
 	zip, err := gzip.NewReader(from)
 	if err != nil {
 		return err
@@ -121,8 +128,7 @@ func scanManifest(from io.Reader, use func(*record) bool) error {
 		}
 		return err
 	}
-	var head manifestHead
-	if !lines.Scan() || json.Unmarshal(lines.Bytes(), &head) != nil || head.Format < 1 {
+	if !lines.Scan() || json.Unmarshal(lines.Bytes(), head) != nil || head.Format < 1 {
 		return failure(errors.New("its first line is not that of a manifest"))
 	} else if head.Format > manifestFormat {
 		return errs.Errorf(errs.Invalid, "it has the format %d of a later release", head.Format).WithHint("upgrade the masters")

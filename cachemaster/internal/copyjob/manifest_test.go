@@ -27,7 +27,7 @@ func zipped(t *testing.T, text string) []byte {
 }
 
 func scanAll(manifest []byte) (all []record, _ error) {
-	err := scanManifest(bytes.NewReader(manifest), func(r *record) bool {
+	err := scanManifest(bytes.NewReader(manifest), &manifestHead{}, func(r *record) bool {
 		all = append(all, *r)
 		return true
 	})
@@ -55,7 +55,7 @@ func TestManifestFormat(t *testing.T) {
 		t.Errorf("read %+v: %v", got, err)
 	}
 	var b bytes.Buffer
-	w, err := newManifestWriter(&b)
+	w, err := newManifestWriter(&b, nil)
 	must.OK(t, err)
 	for i := range records {
 		must.OK(t, w.add(&records[i]))

@@ -25,6 +25,10 @@ type record struct {
 	link   string
 	device uint32
 	group  string // is the same for the names of one file; empty if it has one
+
+	from *manifestFile // that has this record; nil if none
+	// private says that it is in a copy whose manifest lacks its mode. It is made for its owner alone.
+	private bool
 }
 
 func (r *record) isDir() bool     { return r.kind == syscall.S_IFDIR }
@@ -39,7 +43,9 @@ type node struct {
 	ticket   *block.Ticket // of a regular file that is stored
 	// recorded says that it is a regular file that is still as its manifest describes it.
 	recorded  bool
-	misplaced bool // a link that was listed as a directory
+	misplaced bool  // a link that was listed as a directory
+	newer     bool  // an object that was stored after its manifest
+	nested    *node // the manifest in a directory below the root; nil if there is none
 
 	// A node with an error is something that could not be listed. It has a path and nothing else, and
 	// its place in the order is only approximate.
@@ -189,4 +195,31 @@ func (p *passed) at(key string) *node {
 		}
 	}
 	return nil
+}
+
+// maxKeys bounds a keySet.
+const maxKeys = 100_000
+
+// keySet holds keys without their final slashes. The zero value is empty.
+type keySet map[string]bool
+
+// add is false if the set is full.
+func (s *keySet) add(key string) bool {
+	if *s == nil {
+		*s = make(keySet)
+	}
+	if len(*s) < maxKeys {
+		(*s)[key] = true
+	}
+	return (*s)[key]
+}
+
+// covers reports whether it has a key, or a directory above it.
+func (s *keySet) covers(key string) bool {
+	for ; key != "" && len(*s) > 0; key = key[:max(strings.LastIndexByte(key, '/'), 0)] {
+		if (*s)[key] {
+			return true
+		}
+	}
+	return false
 }

@@ -24,7 +24,7 @@ var errMissing = errs.Errorf(errs.Corrupt, "the copy's manifest names this file,
 	WithHint("it was removed from the copy: leave it out with --exclude")
 
 // List implements loadjob.Source for a job whose one path is the source. It lists that from its
-// beginning, and changes and yields only what comes behind after.
+// beginning, and changes and yields only what comes behind after, or what Prune has announced.
 func (c *Copy) List(ctx context.Context, _, _, after string) iter.Seq2[loadjob.FileEntry, error] {
 	return func(yield func(loadjob.FileEntry, error) bool) {
 		p := planner{Copy: c, after: after, groups: make(map[string]bool), shared: make(map[uint64]bool)}
@@ -62,7 +62,7 @@ type dir struct {
 
 func (p *planner) run(ctx context.Context) error {
 	found := false
-	for both, err := range join(p.source.view(ctx), p.target.walk(ctx, "")) {
+	for both, err := range join(p.source.view(ctx), p.target.walk(ctx)) {
 		if err == nil {
 			found = found || both.a != nil
 			err = p.visit(ctx, both)
@@ -85,15 +85,54 @@ func (p *planner) visit(ctx context.Context, both pair) error {
 		if err := p.leave(ctx, src.key); err != nil {
 			return err
 		}
-		return p.plan(ctx, both)
-	case src != nil:
-		if p.incomplete = cmp.Or(p.incomplete, gap(src)); !errors.Is(src.err, errVanished) {
-			p.fail(src.path, src.err)
+		p.hasFile = p.hasFile || p.isFile(src)
+		if err := p.plan(ctx, both); err != nil || src.key != "" {
+			return err
 		}
+		return p.markCopy(ctx, src)
+	case p.deferred: // all else was dealt with before
+	case src != nil:
+		p.unlisted(src)
 	case dst.err == nil: // what cannot be listed there fails when it is written
-		if p.extra = true; !dst.isDir() {
+		if !dst.isDir() {
 			p.extras.add(dst)
 		}
+		if p.job.Delete && p.mayPrune(dst) {
+			return p.extra.add(dst.key)
+		}
+	}
+	return nil
+}
+
+// unlisted deals with a node of the source that has an error.
+func (p *planner) unlisted(src *node) {
+	p.incomplete = cmp.Or(p.incomplete, p.skip(src))
+	switch excluded := !p.job.Options.Takes(&loadjob.FileEntry{Path: src.path}, p.job.Started); {
+	case errors.Is(src.err, errVanished), excluded && gap(src) == nil:
+	case errors.Is(src.err, errSnapshot):
+		p.fail(src.path, src.err)
+	case gap(src) == nil:
+		p.fail(src.path, fmt.Errorf("%s; to copy without it, use --exclude", src.err.Error()))
+	default:
+		p.fail(src.path, src.err)
+	}
+}
+
+// notDue deals with a name that the target lacks, and that is before the cursor of an earlier leader
+// or outside of a retry. It may be the new name of something that would be pruned.
+func (p *planner) notDue(ctx context.Context, both pair) error {
+	src, name := both.a, p.source.path(both.a.key)
+	if !p.job.Delete || src.isDir() {
+		return nil
+	}
+	if blocked, err := p.isBlocked(ctx, both); blocked || err != nil || !src.isRegular() && !holds(p.to, src.kind) {
+		return err
+	}
+	if p.incomplete == nil {
+		p.incomplete = fmt.Errorf("%s was not copied", name)
+	}
+	if p.job.Scope.Covers(name) {
+		p.missed.add(src.key) // further ones are left to the next run, as all that is new
 	}
 	return nil
 }
@@ -104,7 +143,13 @@ func (p *planner) plan(ctx context.Context, both pair) (err error) {
 	name, taken := p.source.path(src.key), p.takes(src)
 	later := taken && p.isLaterName(src)
 	shared := p.isShared(src, dst, later)
-	taken = p.isAhead(src) && taken && p.job.Scope.Covers(name)
+	due := p.isAhead(src) && p.job.Scope.Covers(name)
+	if p.deferred {
+		due = p.blocked[src.key] || p.missed[src.key]
+	} else if taken && !due && !later && dst == nil {
+		err = p.notDue(ctx, both)
+	}
+	taken = taken && due
 	switch {
 	case src.isDir():
 		d := &dir{node: src, exists: dst != nil, wanted: taken}
@@ -133,8 +178,8 @@ func (p *planner) isAhead(n *node) bool {
 	return at > cursor
 }
 
-// gap returns why a node with an error makes a listing incomplete; nil for a name that no tree of
-// files can hold.
+// gap returns why a node with an error makes a listing incomplete; nil for a snapshot, and for a name
+// that no tree of files can hold.
 func gap(n *node) error {
 	if (loadjob.Failure{Err: n.err}).LeftOut() {
 		return nil
@@ -215,7 +260,7 @@ func (p *planner) enter(ctx context.Context) (bool, error) {
 		var err error
 		if !d.exists && !d.failed {
 			if d.inTheWay != nil {
-				err = p.remove(ctx, d.inTheWay)
+				err = p.discard(ctx, d.inTheWay)
 			}
 			if err == nil && keepsAttr(p.to) {
 				err = p.mkdir(ctx, &d.record)
@@ -235,13 +280,12 @@ func (p *planner) copy(ctx context.Context, both pair, later, shared bool) error
 	switch {
 	case src.isRegular() && src.ticket == nil:
 		return errMissing
-	case dst == nil && mayBeDir(src.key, both.nextB):
-		if err := p.clearDir(ctx, src.key); err != nil {
+	case dst == nil:
+		if blocked, err := p.isBlocked(ctx, both); blocked || err != nil {
 			return err
 		}
-	case dst == nil:
 	case shared || dst.kind != src.kind || dst.link != src.link || dst.device != src.device:
-		if err := p.remove(ctx, dst); err != nil {
+		if err := p.discard(ctx, dst); err != nil {
 			return err
 		}
 		dst = nil
@@ -252,22 +296,46 @@ func (p *planner) copy(ctx context.Context, both pair, later, shared bool) error
 		e := p.entryOf(src)
 		e.Data = &File{source: src, old: dst}
 		p.yield(e)
-	case dst == nil && p.holds(src.kind):
+	case dst == nil && holds(p.to, src.kind):
 		return p.makeSpecial(ctx, &src.record)
 	}
 	return nil
 }
 
-// clearDir removes the target's directory that has the name of a file, if there is one.
-func (p *planner) clearDir(ctx context.Context, key string) error {
-	there, err := p.target.stat(ctx, key)
-	switch {
-	case err != nil || there == nil || !there.isDir():
-		return err
-	case !p.job.Delete || p.incomplete != nil:
-		return errs.Errorf(errs.IsDir, "the target has the directory %s in its place", p.target.path(key)).WithHint("remove that, or copy with --delete")
+// isBlocked reports whether the target has a directory under the name of something else. That name is
+// deferred until the directory is pruned, or else it is an error.
+func (p *planner) isBlocked(ctx context.Context, both pair) (bool, error) {
+	key := both.a.key
+	if !mayBeDir(key, both.nextB) {
+		return false, nil
 	}
-	var refused error
-	_, err = p.removeAll(ctx, func() nodes { return p.target.walk(ctx, there.key) }, nil, func(f loadjob.Failure) { refused = cmp.Or(refused, f.Err) })
-	return cmp.Or(err, refused)
+	switch there, err := p.target.stat(ctx, key); {
+	case err != nil || there == nil || !there.isDir():
+		return false, err
+	case p.job.Delete && !p.deferred && p.blocked.add(key):
+		return true, nil
+	}
+	refusal := errs.Errorf(errs.IsDir, "the target has the directory %s in its place", p.target.path(key))
+	if p.job.Delete {
+		return true, refusal.WithHint("--delete has left it, because of a failure or a filter: remove it, or run the copy again")
+	}
+	return true, refusal.WithHint("remove that, or copy with --delete")
+}
+
+// markCopy gives a new copy a manifest of its root alone. If the run is cut off, a restore then
+// knows that the directories had modes.
+func (p *planner) markCopy(ctx context.Context, root *node) error {
+	if p.to.Native != nil || !root.isDir() || root.attr.Mode == nil || keepsAttr(p.to) && !p.dirs[0].exists {
+		return nil
+	}
+	err := p.retry(ctx, func() error {
+		if old, err := p.target.findManifests(ctx); err != nil || len(old) > 0 {
+			return err
+		}
+		return p.writeManifest(ctx, func(w *manifestWriter) error { return w.add(&root.record) })
+	})
+	if namespace.Passing(err) {
+		return err
+	}
+	return nil // the last pass reports a manifest that is refused
 }

@@ -1,8 +1,10 @@
 package copyjob
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 
@@ -10,6 +12,7 @@ import (
 
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
+	"millrace/internal/text"
 	"millrace/loadjob"
 )
 
@@ -30,37 +33,83 @@ func notPruned(why error) error {
 		WithHint("remove the cause, and run the copy again")
 }
 
-var errEmptySource = errs.Errorf(errs.Invalid, "nothing was removed, since the source is empty").WithHint("if that is meant, use `millrace rm -r`")
+var (
+	errEmptySource = errs.Errorf(errs.Invalid, "nothing was removed, since the source is empty: it has no file").WithHint("if that is meant, use `millrace rm -r`")
+	errFailures    = errs.Errorf(errs.Invalid, "nothing was removed, because of other failures").WithHint("remove the cause, and run the copy again")
+)
 
-// prune is the second pass.
-func (c *Copy) prune(ctx context.Context, to Accounts) error {
+// Prune is the second pass, for when all files of List have been copied, or have failed. It reports
+// whether List has further files now.
+func (c *Copy) Prune(ctx context.Context, to Accounts) (more bool) {
+	if !c.planned {
+		return false
+	}
+	// Files that are gone are no failure, unless all are.
+	if root, err := c.source.stat(ctx, ""); err != nil || root == nil && c.stored {
+		to.fail(ctx, c.source.root, cmp.Or[error](err, errs.Errorf(errs.NotFound, "it was removed or unbound while it was copied")))
+		c.planned = false
+		return false
+	}
+	if to.Failed() { // they may be what has failed under an earlier leader
+		c.missed = nil
+	}
+	if c.job.Delete {
+		to.fail(ctx, c.target.root, c.prune(ctx, to))
+	}
+	c.deferred = len(c.blocked)+len(c.missed) > 0
+	return c.deferred
+}
+
+func (c *Copy) prune(ctx context.Context, to Accounts) (err error) {
 	switch {
-	case !c.job.Delete || c.incomplete != nil && !c.extra:
-		return nil
+	case to.Failed():
+		err = errFailures
 	case c.incomplete != nil:
-		return notPruned(c.incomplete)
-	case !c.extra:
-		c.pruned = true
+		err = notPruned(c.incomplete)
+	case !c.hasFile:
+		err = errEmptySource
+	case !c.extra.isEmpty():
+		var left Tally
+		left, err = c.removeAll(ctx, to)
+		to.NotRemoved(left)
+	}
+	if c.pruned = err == nil; c.extra.isEmpty() {
 		return nil
 	}
-	left, err := c.removeAll(ctx, func() nodes { return c.extras(ctx) }, to.Removing, to.Fail)
-	to.NotRemoved(left)
-	c.pruned = err == nil
 	return err
 }
 
-// extras yields what only the target has. It fails if the source is not listed completely.
+// isFile reports whether a name shows that the source is there, as an empty mount point does not.
+func (c *Copy) isFile(n *node) bool {
+	return n.ticket != nil && c.job.Options.TakesName(c.source.path(n.key))
+}
+
+// skip keeps what the target has at and below a node with an error from being pruned. It returns why
+// nothing can be pruned, if that is so.
+func (c *Copy) skip(n *node) error {
+	if err := gap(n); err != nil || c.skipped.add(c.source.key(n.path)) {
+		return err
+	}
+	return fmt.Errorf("more than %d names are left out", maxKeys)
+}
+
+// mayPrune reports whether a name of the target goes if the source lacks it.
+func (c *Copy) mayPrune(n *node) bool {
+	return !c.skipped.covers(n.key) && (c.job.Options.TakesName(c.source.path(n.key)) || n.isDir() && c.blocked.covers(n.key))
+}
+
+// extras yields what only the target has now. It fails if the source is not listed completely.
 func (c *Copy) extras(ctx context.Context) nodes {
 	return func(yield func(*node, error) bool) {
-		empty := true
-		for p, err := range join(c.source.view(ctx), c.target.walk(ctx, "")) {
+		hasFile := false
+		for p, err := range join(c.source.view(ctx), c.target.walk(ctx)) {
 			switch {
 			case err != nil:
 			case p.a != nil && p.a.err != nil:
-				err = gap(p.a)
+				err = c.skip(p.a)
 			case p.a != nil:
-				empty = empty && p.a.key == ""
-			case p.b.err == nil && !c.job.Options.TakesName(c.source.path(p.b.key)):
+				hasFile = hasFile || c.isFile(p.a)
+			case p.b.err == nil && !c.mayPrune(p.b):
 			case !yield(p.b, nil):
 				return
 			}
@@ -69,48 +118,64 @@ func (c *Copy) extras(ctx context.Context) nodes {
 				return
 			}
 		}
-		if empty {
+		if !hasFile {
 			yield(nil, errEmptySource)
 		}
 	}
 }
 
-// removeAll removes what a listing yields, once that has come to its end without an error. begin,
-// which may be nil, is told how much that is. It returns how much of it is still there.
-func (c *Copy) removeAll(ctx context.Context, list func() nodes, begin func(Tally), fail func(loadjob.Failure)) (left Tally, _ error) {
-	for more := true; more; begin = nil {
-		var batch []*node
-		var all Tally
-		var unlisted []loadjob.Failure
-		more = false
-		for n, err := range list() {
-			switch {
-			case err != nil:
-				return left, err
-			case n.err == nil:
-				if all.add(n, 1); len(batch) < maxRemovals {
-					batch = append(batch, n)
-				} else {
-					more = true
-				}
-			case gap(n) != nil && !errors.Is(n.err, errVanished) && len(unlisted) < maxRemovals:
-				unlisted = append(unlisted, loadjob.Failure{Path: n.path, Err: n.err})
+// obsolete is what only the target has, now as in the first pass.
+type obsolete struct {
+	batch    []*node // the first names
+	more     bool
+	all      Tally
+	unlisted []loadjob.Failure
+}
+
+// findObsolete fails if nothing may be removed.
+func (c *Copy) findObsolete(ctx context.Context) (o obsolete, _ error) {
+	for p, err := range join(c.extras(ctx), c.extra.all) {
+		switch n := p.a; {
+		case err != nil:
+			return o, err
+		case n == nil:
+		case p.b != nil:
+			o.all.add(n, 1)
+			if o.more = len(o.batch) == maxRemovals; !o.more {
+				o.batch = append(o.batch, n)
 			}
-		}
-		if left = all; begin != nil {
-			begin(all)
-		}
-		r := &removal{Copy: c, left: &left, fail: fail}
-		if err := r.run(ctx, batch); err != nil {
-			return left, err
-		}
-		if more = more && r.removed && !r.failed; !more {
-			for _, f := range unlisted {
-				fail(f)
-			}
+		case n.err != nil && gap(n) != nil && !errors.Is(n.err, errVanished) && len(o.unlisted) < maxRemovals:
+			o.unlisted = append(o.unlisted, loadjob.Failure{Path: n.path, Err: n.err})
 		}
 	}
-	return left, nil
+	if limit := c.job.MaxDelete; limit != nil && o.all.Files > *limit {
+		return o, errs.Errorf(errs.Invalid, "nothing was removed, since the source lacks %s, and --max-delete is %d", text.Plural(o.all.Files, "file", "files"), *limit).
+			WithHint("if that is meant, run the copy with a higher limit")
+	}
+	return o, c.checkNotSource(ctx, o.batch)
+}
+
+// removeAll removes what is obsolete, and returns how much of it is still there.
+func (c *Copy) removeAll(ctx context.Context, to Accounts) (left Tally, _ error) {
+	for first := true; ; first = false {
+		o, err := c.findObsolete(ctx)
+		if err != nil {
+			return left, err
+		}
+		for _, f := range o.unlisted {
+			to.Fail(f)
+		}
+		if len(o.unlisted) > 0 {
+			return left, errFailures
+		}
+		if left = o.all; first {
+			to.Removing(left)
+		}
+		r := &removal{Copy: c, left: &left, fail: to.Fail}
+		if err := r.run(ctx, o.batch); err != nil || !o.more || !r.removed || r.failed {
+			return left, err
+		}
+	}
 }
 
 // removal removes one batch.
@@ -143,7 +208,7 @@ func (r *removal) run(ctx context.Context, batch []*node) error {
 }
 
 func (r *removal) one(ctx context.Context, n *node) error {
-	err := r.remove(ctx, n)
+	err := r.discard(ctx, n)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {

@@ -1,17 +1,28 @@
 package copyjob
 
 import (
+	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"io"
+	"syscall"
 
 	"google.golang.org/grpc"
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/internal/errs"
 )
 
 // Workers read and write manifests, since the leader cannot reach the bytes of trees.
+
+const (
+	// manifestBuffer is the size of the messages in which a manifest is sent.
+	manifestBuffer = 256 << 10
+	// manifestMode is private, since a manifest names what private directories hold.
+	manifestMode = 0o600
+)
 
 // remoteReader reads one version of a file.
 type remoteReader struct {
@@ -64,4 +75,39 @@ func (w *remoteWriter) Write(p []byte) (int, error) {
 		_, err = w.stream.CloseAndRecv() // which tells why
 	}
 	return len(p), err
+}
+
+// writeManifest replaces the target's manifest by what fill adds, unless that fails.
+func (c *Copy) writeManifest(ctx context.Context, fill func(*manifestWriter) error) error {
+	ctx, cancel := context.WithCancel(ctx) // without its end, a manifest is not stored
+	defer cancel()
+	old, err := c.target.stat(ctx, ManifestName)
+	if err != nil {
+		return err
+	}
+	if old != nil && old.ticket == nil {
+		return errs.Errorf(errs.Exists, "it is no regular file").WithHint("remove it")
+	}
+	worker, err := c.Worker(ctx)
+	if err != nil {
+		return err
+	}
+	remote := &remoteWriter{target: c.targetOf(ManifestName, old)}
+	if remote.stream, err = worker.WriteManifest(ctx); err != nil {
+		return err
+	}
+	if keepsAttr(c.to) {
+		remote.target.Attr = &api.AttrChange{Mode: new(uint32(manifestMode))}
+	}
+	buffer := bufio.NewWriterSize(remote, manifestBuffer)
+	w, err := newManifestWriter(buffer, &storedTraits{Modes: keepsAttr(c.to), Links: holds(c.to, syscall.S_IFLNK)})
+	if err != nil {
+		return err
+	}
+	if err := cmp.Or(fill(w), w.close(), buffer.Flush()); err != nil {
+		return err
+	}
+	defer c.wrote(ManifestName)
+	_, err = remote.stream.CloseAndRecv()
+	return err
 }

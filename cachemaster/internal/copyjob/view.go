@@ -1,156 +1,151 @@
 package copyjob
 
 import (
+	"cmp"
 	"context"
-	"path"
-	"strings"
 	"syscall"
 
+	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/namespace"
-	"millrace/internal/changes"
 	"millrace/internal/errs"
-	"millrace/internal/nspath"
 	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
-// view is a walk of the whole side with what its manifest adds: attributes, and the names that the
-// under-store cannot hold. A regular file that only the manifest has is yielded without a ticket.
+// view is a walk of the whole side with what its manifests add: attributes, and the names that the
+// under-store cannot hold. A regular file that only a manifest has is yielded without a ticket.
 func (s side) view(ctx context.Context) nodes {
 	return func(yield func(*node, error) bool) {
-		at, _ := s.Namespace.PlaceOf(s.root)
-		v := viewer{side: s, follows: ufskind.Of(at.Mount.URI).Local && !ufs.Writable(at.Mount.Options)}
-		var last *node
-		for p, err := range join(s.walk(ctx, ""), s.recorded(ctx)) {
-			var n *node
-			if err == nil {
-				n, err = v.choose(ctx, p)
+		v := &viewer{side: s, yield: yield}
+		v.manifests = layers{side: s, broken: func(l *layer, err error) {
+			if l.top == "" || namespace.Passing(err) {
+				v.err = cmp.Or(v.err, err)
+			} else {
+				v.unread = append(v.unread, &node{path: l.path(), err: err})
 			}
-			if err != nil {
-				yield(nil, err)
-				return
-			}
-			if n == nil {
-				continue
-			}
-			if n.err == nil {
-				for _, key := range dirsBetween(keyOf(last), n.key) { // filters leave some out of a manifest
-					if !yield(&node{record: record{key: key, kind: syscall.S_IFDIR}}, nil) {
-						return
-					}
-				}
-				last = n
-			}
-			if !yield(n, nil) {
-				return
-			}
+		}}
+		defer v.manifests.close()
+		if v.run(ctx); v.err != nil && !v.over {
+			yield(nil, v.err)
 		}
 	}
 }
 
-// viewer decides between a listing and a manifest.
+// viewer decides between a listing and the manifests.
 type viewer struct {
 	side
 
-	follows bool   // the listing shows a symbolic link as what it leads to
-	files   passed // all but directories
+	yield func(*node, error) bool
+	over  bool  // the caller wants no more
+	err   error // ends the view
+
+	manifests layers
+	unread    []*node // the errors of manifests below the root, until they are yielded
+	last      string  // the key that was yielded last
+	files     passed  // all but directories
 }
 
-// choose returns what counts at a key; nil if nothing does.
-func (v *viewer) choose(ctx context.Context, p pair) (*node, error) {
-	n := p.a
-	switch {
-	case n != nil && n.err != nil:
-		return n, nil //nolint:nilerr // it is the node's, and the walk goes on
-	case n == nil && !p.b.isDir() && !v.follows && mayBeDir(p.b.key, p.nextA):
-		if there, err := v.stat(ctx, p.b.key); err != nil || there != nil {
-			return nil, err // a directory has taken its place
-		}
-		fallthrough
-	case n == nil:
-		n = p.b
-	case p.b != nil:
-		n = merge(n, p.b.manifest)
+func (v *viewer) continues() bool { return !v.over && v.err == nil }
+
+func (v *viewer) run(ctx context.Context) {
+	var above []*manifestFile
+	above, v.err = v.findManifests(ctx)
+	for _, m := range above {
+		v.manifests.push(ctx, m, "")
 	}
+	for n, err := range v.walk(ctx) {
+		switch v.err = cmp.Or(v.err, err); {
+		case !v.continues():
+			return
+		case n.err != nil:
+			v.unlisted(ctx, n)
+		default:
+			v.listed(ctx, n)
+		}
+	}
+	v.recordedBefore(ctx, nil)
+	v.send()
+}
+
+func (v *viewer) listed(ctx context.Context, n *node) {
+	if v.recordedBefore(ctx, n); n.nested != nil {
+		at, _ := v.Namespace.PlaceOf(v.path(n.key))
+		v.manifests.push(ctx, &manifestFile{stored: n.nested.stored, ticket: n.nested.ticket, dir: v.path(n.key), mount: at.Mount}, n.key)
+	}
+	n = merge(n, v.manifests.take(n.key))
+	// The mode of an object is in its metadata, which the worker reads.
+	n.private = n.manifest == nil && !n.stored.hasAttr && (!n.stored.isObject || n.isDir() || isNestedManifest(n.key)) && v.manifests.haveModes()
+	v.give(n)
+}
+
+// unlisted yields an error, unless that is of a link which a manifest has, or of a name behind one.
+func (v *viewer) unlisted(ctx context.Context, n *node) {
+	if at, _ := v.Namespace.PlaceOf(n.path); followsLinks(at.Mount) && gap(n) == nil {
+		key := v.key(n.path)
+		v.recordedBefore(ctx, &node{record: record{key: key}})
+		if r := v.manifests.take(key); r != nil && !r.isRegular() {
+			v.give(&node{record: *r, manifest: r})
+			return
+		} else if v.files.at(key) != nil {
+			return
+		}
+	}
+	v.send(n)
+}
+
+// followsLinks reports whether a listing shows a symbolic link as what it leads to.
+func followsLinks(m fsm.Mount) bool { return ufskind.Of(m.URI).Local && !ufs.Writable(m.Options) }
+
+// recordedBefore yields what only the manifests have before a listed name; for nil, all the rest.
+func (v *viewer) recordedBefore(ctx context.Context, next *node) {
+	for key, ok := v.manifests.first(); ok && v.continues() && (next == nil || key < next.key); key, ok = v.manifests.first() {
+		r := v.manifests.take(key)
+		var dir *node // that is listed in its place
+		if !r.isDir() && mayBeDir(key, keyOf(next)) && v.err == nil {
+			dir, v.err = v.stat(ctx, key)
+		}
+		if dir == nil && !wasRemoved(r) || dir != nil && followsLinks(r.from.mount) {
+			v.give(&node{record: *r, manifest: r})
+		}
+	}
+}
+
+// wasRemoved reports whether a name that only a manifest has was removed by somebody who works in
+// the copy. A file that the outermost manifest names is missing instead.
+func wasRemoved(r *record) bool {
+	switch m := r.from; {
+	case r.link != "":
+		return m.kept().Links && holds(m.mount, r.kind)
+	case r.isDir() && r.key != "", r.isRegular() && m.nested:
+		return m.kept().Modes && keepsAttr(m.mount)
+	}
+	return false
+}
+
+// give yields a name, and the directories above it that filters have left out of a manifest.
+func (v *viewer) give(n *node) {
 	if above := v.files.at(n.key); above != nil && (n.stored == nil || !above.isRegular()) {
-		return nil, nil //nolint:nilnil // nothing is below a link
+		return // nothing is below a link
 	}
 	if !n.isDir() {
 		v.files.add(n)
 	}
-	return n, nil
+	for _, key := range dirsBetween(v.last, n.key) {
+		v.send(&node{record: record{key: key, kind: syscall.S_IFDIR, private: true}})
+	}
+	v.last = n.key
+	if n.from != nil && n.from.nested && (n.kind == syscall.S_IFCHR || n.kind == syscall.S_IFBLK) {
+		n = &node{path: v.path(n.key), err: errs.Errorf(errs.Unsupported, "it is a device of the nested manifest %s", n.from.path()).
+			WithHint("if you trust that manifest, bind its directory by itself and copy from there")}
+	}
+	v.send(n)
 }
 
-// merge completes a listed name by its record in a manifest, which may be nil.
-func merge(n *node, m *record) *node {
-	s := n.stored
-	if m == nil || s.kind != m.kind && (s.hasAttr || s.isDir() || m.isDir()) {
-		return n
-	}
-	n.manifest = m
-	untouched := s.size == m.size && (s.isObject || sameTime(m.attr.MTime, s.attr.MTime))
-	switch {
-	case s.inode.Number != 0 || s.link != "" && s.link != m.link, m.isRegular() && !untouched:
-		n.attr = m.attr.Then(s.attr)
-		if untouched && m.isRegular() && n.group == "" {
-			n.group = m.group
-		}
-	case m.isRegular():
-		n.record, n.recorded = *m, true
-	default:
-		n.record, n.ticket = *m, nil
-	}
-	return n
-}
-
-// findManifest returns that of the copy which the root is in, and the root's key in that copy. The
-// file is nil if there is none. A native under-store needs none.
-func (s side) findManifest(ctx context.Context) (file *node, where, key string, _ error) {
-	at, bound := s.Namespace.PlaceOf(s.root)
-	for dir := range changes.Upward(s.root) {
-		if !bound || at.Mount.Native != nil || !nspath.Within(dir, string(at.Mount.Path)) {
-			break
-		}
-		n, err := side{s.Deps, dir}.stat(ctx, ManifestName)
-		if kind := errs.KindOf(err); err != nil && kind != errs.NotDir && (kind != errs.Permission || dir == s.root) {
-			return nil, "", "", err
-		}
-		if n != nil && n.ticket != nil {
-			key, _ = nspath.Rel(s.root, dir)
-			return n, path.Join(dir, ManifestName), key, nil
+func (v *viewer) send(all ...*node) {
+	for _, n := range append(v.unread, all...) {
+		if v.continues() {
+			v.over = !v.yield(n, nil)
 		}
 	}
-	return nil, "", "", nil
-}
-
-// recorded yields what a manifest has at and below the root.
-func (s side) recorded(ctx context.Context) nodes {
-	return func(yield func(*node, error) bool) {
-		file, where, root, err := s.findManifest(ctx)
-		if err != nil {
-			yield(nil, err)
-		}
-		if file == nil {
-			return
-		}
-		from := &remoteReader{Deps: s.Deps, ctx: ctx, ticket: file.ticket}
-		err = scanManifest(from, func(r *record) bool {
-			key, within := strings.CutPrefix(r.key, ufs.Join(root, ""))
-			if r.key == root {
-				key, within = "", true
-			}
-			r.key = key
-			return !within || yield(&node{record: *r, manifest: r}, nil)
-		})
-		switch {
-		case err == nil:
-		case namespace.Passing(from.err):
-			yield(nil, errs.Wrap(from.err, "read", where))
-		case from.err != nil || errs.KindOf(err) == errs.Invalid:
-			yield(nil, errs.Errorf(errs.Invalid, "the manifest %s cannot be read: %s", where, err.Error()))
-		default:
-			yield(nil, errs.Errorf(errs.Corrupt, "the manifest %s is damaged: %s", where, err.Error()).
-				WithHint("remove it to go on without the modes, times and links that it has"))
-		}
-	}
+	v.unread = nil
 }

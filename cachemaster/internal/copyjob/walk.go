@@ -23,17 +23,25 @@ const (
 // errVanished stands for a directory that was gone when its turn came.
 var errVanished = errors.New("it was removed or renamed while it was listed")
 
+// errSnapshot stands for a snapshot below the source. Its kind makes it no failure.
+var errSnapshot error = errs.Errorf(errs.Unsupported, "it is a snapshot").WithHint("to keep it, copy it by a job of its own")
+
 // side is the source or the target.
 type side struct {
 	*Deps
 
-	root string
+	root     string
+	isSource bool
+	nested   bool // the manifests below the root are used
 }
 
 // path returns that of a key in the namespace.
 func (s side) path(key string) string {
 	return namespace.Absolute(s.root, strings.TrimSuffix(key, "/"))
 }
+
+// key returns that of a path, which need not be a valid one, without a final slash.
+func (s side) key(p string) string { return strings.TrimPrefix(strings.TrimPrefix(p, s.root), "/") }
 
 // stat describes a key as it is now; nil if nothing is there.
 func (s side) stat(ctx context.Context, key string) (n *node, err error) {
@@ -49,17 +57,17 @@ func (s side) stat(ctx context.Context, key string) (n *node, err error) {
 	return n, err
 }
 
-// walk yields what the under-stores have now at and below a key, without the root's manifest and
-// the snapshots in there. It follows no link that they show.
-func (s side) walk(ctx context.Context, key string) nodes {
+// walk yields what the under-stores have now at and below the root, without its manifest. A
+// snapshot in there is a node with errSnapshot. It follows no link that they show.
+func (s side) walk(ctx context.Context) nodes {
 	return func(yield func(*node, error) bool) {
 		w := walker{side: s, yield: yield}
-		_ = s.Namespace.Expire(s.path(key), true) // the path was checked
-		if top, err := s.stat(ctx, key); err != nil {
+		_ = s.Namespace.Expire(s.root, true) // the path was checked
+		if top, err := s.stat(ctx, ""); err != nil {
 			yield(nil, err)
-		} else if top != nil && yield(top, nil) && top.isDir() {
+		} else if top != nil {
 			w.inSnapshot = top.stored.inode.ReadOnly
-			w.below(ctx, top.key)
+			w.give(ctx, top)
 		}
 	}
 }
@@ -72,28 +80,60 @@ type walker struct {
 	inSnapshot bool
 }
 
-// below yields what is in a directory.
-func (w walker) below(ctx context.Context, dir string) bool {
-	p := w.path(dir)
-	if at, bound := w.Namespace.PlaceOf(p); bound && !keepsAttr(at.Mount) && w.Namespace.MountBelow(p, "") == "" {
-		return w.objects(ctx, dir)
+// give yields a name and what is below it.
+func (w walker) give(ctx context.Context, n *node) bool {
+	switch {
+	case n.key == ManifestName:
+		return true
+	case n.stored != nil && n.stored.inode.ReadOnly && !w.inSnapshot:
+		return w.yield(&node{path: w.path(n.key), err: errSnapshot}, nil)
+	case !n.isDir():
+		return w.yield(n, nil)
 	}
-	return w.children(ctx, dir)
+	dir := n.key
+	at, bound := w.Namespace.PlaceOf(w.path(dir))
+	first, err := w.page(ctx, dir, "", bound && !keepsAttr(at.Mount) && w.Namespace.MountBelow(w.path(dir), "") == "")
+	if err == nil && at.Mount.Native == nil {
+		err = w.findNested(ctx, n, first)
+	}
+	switch {
+	case !w.yield(n, nil):
+		return false
+	case err != nil:
+		return w.failed(dir, err)
+	case first.recursive:
+		return w.objects(ctx, dir, first)
+	}
+	return w.children(ctx, dir, first)
+}
+
+// findNested gives a directory its manifest. That costs a request only if the page in which the
+// directory begins ends before the manifest's place.
+func (w walker) findNested(ctx context.Context, dir *node, p page) (err error) {
+	if !w.nested || !dir.isDir() || dir.key == "" {
+		return nil
+	}
+	key := dir.key + ManifestName
+	file := p.manifests[key]
+	if p.next != "" && p.next < w.path(key) {
+		file, err = w.stat(ctx, key)
+	}
+	if file != nil && file.ticket != nil {
+		dir.nested = file
+	}
+	return err
 }
 
 // children goes over a directory twice, since a link to a directory is listed where a directory
 // would be, and belongs where a file would.
-func (w walker) children(ctx context.Context, dir string) bool {
+func (w walker) children(ctx context.Context, dir string, first page) bool {
 	var links []*node
-	first, err := w.page(ctx, dir, "", false)
-	if err == nil {
-		err = w.pages(ctx, dir, first, func(n *node) bool {
-			if n.misplaced {
-				links = append(links, n)
-			}
-			return true
-		})
-	}
+	err := w.pages(ctx, dir, first, func(n *node) bool {
+		if n.misplaced {
+			links = append(links, n)
+		}
+		return true
+	})
 	if err != nil {
 		return w.failed(dir, err)
 	}
@@ -115,38 +155,41 @@ func (w walker) children(ctx context.Context, dir string) bool {
 	return goOn && !slices.ContainsFunc(links, func(n *node) bool { return !w.give(ctx, n) })
 }
 
-func (w walker) give(ctx context.Context, n *node) bool {
-	if n.key == ManifestName || n.stored != nil && n.stored.inode.ReadOnly && !w.inSnapshot {
-		return true
-	}
-	return w.yield(n, nil) && (!n.isDir() || w.below(ctx, n.key))
-}
-
 // objects yields a directory of an object store by one recursive listing, and the directories that
 // its keys imply.
-func (w walker) objects(ctx context.Context, dir string) bool {
-	goOn, last := true, dir
-	first, err := w.page(ctx, dir, "", true)
-	if err == nil {
-		err = w.pages(ctx, dir, first, func(n *node) bool {
-			if n.err == nil {
-				if n.key <= last || n.key == ManifestName { // a marker may come again
-					return true
-				}
-				for _, key := range dirsBetween(last, n.key) {
-					r := record{key: key, kind: syscall.S_IFDIR}
-					goOn = goOn && w.yield(&node{record: r, stored: &stored{record: r, isObject: true}}, nil)
-				}
-				last = n.key
+func (w walker) objects(ctx context.Context, dir string, first page) bool {
+	var err error
+	for p, last := first, dir; err == nil; p, err = w.page(ctx, dir, p.next, true) {
+		for _, n := range withDirs(p.nodes, &last) {
+			if err := w.findNested(ctx, n, p); err != nil {
+				return w.failed(dir, err)
+			} else if !w.yield(n, nil) {
+				return false
 			}
-			goOn = goOn && w.yield(n, nil)
-			return goOn
-		})
+		}
+		if p.next == "" {
+			return true
+		}
 	}
-	if err != nil {
-		return w.failed(dir, err)
+	return w.failed(dir, err)
+}
+
+// withDirs returns the objects behind the key last with the directories above them, and advances last.
+func withDirs(objects []*node, last *string) (all []*node) {
+	for _, n := range objects {
+		if n.err == nil {
+			if n.key <= *last || n.key == ManifestName { // a marker may come again
+				continue
+			}
+			for _, key := range dirsBetween(*last, n.key) {
+				r := record{key: key, kind: syscall.S_IFDIR}
+				all = append(all, &node{record: r, stored: &stored{record: r, isObject: true}})
+			}
+			*last = n.key
+		}
+		all = append(all, n)
 	}
-	return goOn
+	return all
 }
 
 // dirsBetween returns the keys of the directories above a key that the key before it is not in.
@@ -179,6 +222,7 @@ type page struct {
 	nodes     []*node
 	next      string // where the next one begins; empty if this is the last
 	recursive bool
+	manifests map[string]*node // by their keys
 }
 
 // pages calls use for each node from a page on, until it returns false.
@@ -197,7 +241,7 @@ func (w walker) page(ctx context.Context, dir, after string, recursive bool) (p 
 		list, part.Want, part.Markers = w.Namespace.Files, bucketPage, true
 	}
 	err = w.retry(ctx, func() (transient error) {
-		p = page{recursive: recursive}
+		p = page{recursive: recursive, manifests: make(map[string]*node)}
 		leftOut := func(o ufs.LeftOut) {
 			if p.nodes = append(p.nodes, &node{path: o.Path, err: o.Err}); namespace.Passing(o.Err) {
 				transient = o.Err
@@ -209,7 +253,10 @@ func (w walker) page(ctx context.Context, dir, after string, recursive bool) (p 
 				return err
 			}
 			below, _ := nspath.Rel(f.Path, w.root)
-			p.nodes = append(p.nodes, nodeOf(w.Namespace, &f, below))
+			n := nodeOf(w.Namespace, &f, below)
+			if p.nodes = append(p.nodes, n); isNestedManifest(n.key) {
+				p.manifests[n.key] = n
+			}
 			if listed++; listed >= part.Want {
 				p.next = f.Key()
 				break

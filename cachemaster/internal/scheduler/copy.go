@@ -28,7 +28,15 @@ func (s *Scheduler) StartCopy(ctx context.Context, r *api.StartCopyRequest) (*ap
 	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	spec := &fsm.Copy{Source: fsm.Path(r.GetCopy().GetSource()), Target: fsm.Path(r.GetCopy().GetTarget()), Delete: r.GetCopy().GetDelete()}
+	in := cmp.Or(r.GetCopy(), &api.CopySpec{})
+	spec := &fsm.Copy{
+		Source: fsm.Path(in.GetSource()), Target: fsm.Path(in.GetTarget()), Delete: in.GetDelete(),
+		MaxDelete: in.MaxDelete, BackupDir: fsm.Path(in.GetBackupDir()), IgnoreETags: in.GetIgnoreEtags(),
+	}
+	features := []string{feature.LoadOptions, feature.CopyJobs}
+	if spec.MaxDelete != nil || spec.BackupDir != "" || spec.IgnoreETags {
+		features = append(features, feature.CopyOptions)
+	}
 	o := loadOptionsOf(r.GetOptions())
 	err := o.Validate()
 	if o.MetadataOnly || o.Replicas > 0 || o.Medium != "" || o.Fill {
@@ -38,10 +46,10 @@ func (s *Scheduler) StartCopy(ctx context.Context, r *api.StartCopyRequest) (*ap
 		_, err = loadjob.Next(r.GetEvery(), s.Clock.Now())
 	}
 	if err == nil {
-		_, err = copyjob.Check(ctx, s.Namespace, s.Raft.State(), *spec)
+		_, err = copyjob.Check(ctx, s.Namespace, s.Writing.Stores, s.Raft.State(), *spec)
 	}
 	if err == nil {
-		err = s.Features.Use(ctx, feature.LoadOptions, feature.CopyJobs)
+		err = s.Features.Use(ctx, features...)
 	}
 	if err != nil {
 		return nil, err
@@ -51,11 +59,19 @@ func (s *Scheduler) StartCopy(ctx context.Context, r *api.StartCopyRequest) (*ap
 	})
 }
 
+// StartCopyWithOptions implements api.JobServiceServer.
+func (s *Scheduler) StartCopyWithOptions(ctx context.Context, r *api.StartCopyRequest) (*api.SubmitLoadReply, error) {
+	return s.StartCopy(ctx, r)
+}
+
 func copyProto(c *fsm.Copy) *api.CopySpec {
 	if c == nil {
 		return nil
 	}
-	return &api.CopySpec{Source: []byte(c.Source), Target: []byte(c.Target), Delete: c.Delete}
+	return &api.CopySpec{
+		Source: []byte(c.Source), Target: []byte(c.Target), Delete: c.Delete,
+		MaxDelete: c.MaxDelete, BackupDir: []byte(c.BackupDir), IgnoreEtags: c.IgnoreETags,
+	}
 }
 
 // runCopy is run for a copy. The error is why nothing can be planned.
@@ -67,18 +83,35 @@ func (r *jobRun) runCopy(ctx context.Context, err error) {
 		Writing: s.Writing, Namespace: s.Namespace, State: s.Raft.State, Worker: r.anyWorker,
 		Pause: func(ctx context.Context, attempts int) error { return await.Sleep(ctx, s.Clock, backoff(attempts)) },
 	}, copyjob.Job{Copy: *spec, Options: r.plan.Options, Started: r.plan.Started, Scope: r.plan.Scope(), Rights: rights})
+	defer r.copy.Close()
+	defer r.wg.Wait() // for the planner, which uses the copy
+	defer r.cancel()
 	job := loadjob.Job{ID: r.job.ID, Paths: []string{string(spec.Source)}, Cursor: r.plan.Cursor, WholeFiles: true}
-	if !r.pass(ctx, func() error {
+	plan := func() error {
 		if err := cmp.Or(err, refused); err != nil {
 			return err
 		}
 		return loadjob.Plan(ctx, job, r.copy, func(item *loadjob.Item) error { return r.add(ctx, item) }, tracker.Fail)
-	}) || !r.commit(ctx) {
+	}
+	if !r.pass(ctx, plan) || !r.commit(ctx) {
 		return
 	}
 	r.waitFor(waitFinish)
-	r.copy.Finish(ctx, copyjob.Accounts{
-		Fail: tracker.Fail,
+	if r.copy.Prune(ctx, r.accounts(ctx)) {
+		if job.Cursor, r.rewound = (loadjob.Cursor{}), true; !r.pass(ctx, plan) {
+			return
+		}
+	}
+	r.copy.Finish(ctx, r.accounts(ctx))
+	if p, _ := tracker.Finished(); ctx.Err() == nil {
+		r.finish(ctx, p)
+	}
+}
+
+func (r *jobRun) accounts(ctx context.Context) copyjob.Accounts {
+	tracker := r.tracker()
+	return copyjob.Accounts{
+		Fail: tracker.Fail, Failed: func() bool { return tracker.Live().Files.Failed > 0 },
 		// Removals are counted before they are made: a later leader could not tell how many there were.
 		Removing: func(t copyjob.Tally) {
 			if r.job.Files.Removed == 0 {
@@ -87,9 +120,6 @@ func (r *jobRun) runCopy(ctx context.Context, err error) {
 			}
 		},
 		NotRemoved: func(t copyjob.Tally) { tracker.Removed(-t.Files, -t.Bytes) },
-	})
-	if p, _ := tracker.Finished(); ctx.Err() == nil {
-		r.finish(ctx, p)
 	}
 }
 
@@ -115,7 +145,7 @@ func (r *jobRun) sendCopyTask(ctx context.Context, to members.Worker, task *api.
 	if err != nil {
 		return nil, err
 	}
-	out := &api.CopyTask{JobId: task.GetJobId(), Verify: task.GetVerify(), Bandwidth: task.GetBandwidth()}
+	out := &api.CopyTask{JobId: task.GetJobId(), Verify: task.GetVerify(), Bandwidth: task.GetBandwidth(), IgnoreEtags: r.job.Spec.Copy.IgnoreETags}
 	for _, in := range task.GetItems() {
 		item := r.copy.Item(fileOf(items[in.GetNumber()]))
 		item.Number, item.Ticket = in.GetNumber(), in.GetTicket()
@@ -131,7 +161,7 @@ func (r *jobRun) advance(w *work, bytes int64) {
 	r.s.change.Notify()
 }
 
-// copied takes the result of an attempt. A file that either side has changed is copied as it is now.
+// copied takes the result of an attempt.
 func (r *jobRun) copied(ctx context.Context, worker string, w *work, res *api.LoadResult) {
 	r.advance(w, -w.partial)
 	f, err := fileOf(w), errorOf(res)
@@ -139,11 +169,28 @@ func (r *jobRun) copied(ctx context.Context, worker string, w *work, res *api.Lo
 		r.copy.Wrote(f)
 	}
 	if err == nil {
+		err = r.copy.CheckListed(ctx, f)
+	}
+	if err == nil {
 		r.done(w, loadjob.Result{Loaded: res.GetLoadedBytes(), Cached: res.GetCachedBytes(), Written: res.GetWritten()})
 		return
 	}
-	kind := errs.KindOf(err)
-	if res.GetWritten() {
+	r.notCopied(ctx, worker, w, res.GetWritten(), err)
+}
+
+// backUp moves what a file is to replace to the backup directory, and has the file copied then.
+func (r *jobRun) backUp(ctx context.Context, worker string, w *work) {
+	if err := r.copy.BackUp(ctx, fileOf(w)); err != nil && ctx.Err() == nil {
+		r.notCopied(ctx, worker, w, false, err)
+	} else {
+		r.enqueue(w)
+	}
+}
+
+// notCopied tries a file again, or fails it. One that either side has changed is copied as it is now.
+func (r *jobRun) notCopied(ctx context.Context, worker string, w *work, written bool, err error) {
+	f, kind := fileOf(w), errs.KindOf(err)
+	if written {
 		if failure := r.copy.Distrust(ctx, f, kind == errs.Corrupt); failure != nil {
 			err = fmt.Errorf("%w; it could not be removed: %s", err, failure.Error())
 		}
@@ -157,7 +204,7 @@ func (r *jobRun) copied(ctx context.Context, worker string, w *work, res *api.Lo
 		r.done(w, loadjob.Result{Err: err})
 		return
 	}
-	if changed || kind == errs.Busy || res.GetWritten() {
+	if changed || kind == errs.Busy || written {
 		version, failure := r.copy.Refresh(ctx, f)
 		if failure != nil {
 			r.done(w, loadjob.Result{Err: failure})

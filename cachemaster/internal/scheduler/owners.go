@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"context"
+	"strings"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
@@ -61,8 +62,8 @@ func (s *Scheduler) stopped(st *fsm.State, sc *fsm.Schedule) string {
 	rights := s.owners.of(sc.ID, &sc.Spec).Rights(st, s.Secure())
 	name := rights.Name
 	if c := sc.Spec.Copy; c != nil {
-		if authz.MayCopy(rights, string(c.Source), string(c.Target)) != nil {
-			return name + " may no longer read " + string(c.Source) + " or write " + string(c.Target)
+		if authz.MayCopy(rights, c) != nil {
+			return name + " may no longer read " + string(c.Source) + " or write " + strings.TrimSuffix(string(c.Target+" and "+c.BackupDir), " and ")
 		}
 		return ""
 	}

@@ -41,6 +41,7 @@ type jobRun struct {
 	waitsFor atomic.Value     // a string; see waitFor
 	copy     *copyjob.Copy    // nil for a load; set before the first round
 	partial  atomic.Int64     // bytes that were copied of files that are under way
+	rewound  bool             // a copy goes over its files again, so its cursor is not committed; used as recheck is
 
 	mu      sync.Mutex
 	round   *loadjob.Tracker
@@ -230,9 +231,11 @@ func (r *jobRun) load(ctx context.Context, job loadjob.Job, err error) bool {
 // pass runs the items that plan adds until all are done. It is false if the run is over.
 func (r *jobRun) pass(ctx context.Context, plan func() error) bool {
 	tracker := r.tracker()
+	var planned atomic.Bool
 	r.wg.Go(func() {
 		if err := plan(); ctx.Err() == nil {
 			tracker.Planned(err)
+			planned.Store(true)
 		}
 		await.Poke(r.wake)
 	})
@@ -241,7 +244,7 @@ func (r *jobRun) pass(ctx context.Context, plan func() error) bool {
 	for {
 		changed := r.s.Members.Changed.Next()
 		retry := r.dispatch(ctx)
-		if tracker.Idle() {
+		if planned.Load() && tracker.Idle() {
 			return true
 		}
 		if !r.await(ctx, retry, changed, commit.C) {
@@ -297,7 +300,7 @@ func (r *jobRun) enqueue(w *work) {
 // comes after the first round is not progress.
 func (r *jobRun) commit(ctx context.Context) bool {
 	p := r.tracker().Snapshot()
-	if r.again() || p == r.last {
+	if r.again() || r.rewound || p == r.last {
 		_ = r.collector().Flush(ctx) // what stays in memory is tried again, and told of, by the next commit
 		return true
 	}

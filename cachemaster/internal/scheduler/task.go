@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -139,6 +140,8 @@ func (r *jobRun) follow(ctx context.Context, to members.Worker, task *api.LoadTa
 	if err != nil {
 		return err
 	}
+	var moves sync.WaitGroup
+	defer moves.Wait()
 	for {
 		res, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
@@ -157,10 +160,13 @@ func (r *jobRun) follow(ctx context.Context, to members.Worker, task *api.LoadTa
 		}
 		delete(left, res.GetNumber())
 		r.underWay.Add(-1)
-		if r.copy != nil {
-			r.copied(ctx, to.ID, w, res)
-		} else {
+		switch {
+		case r.copy == nil:
 			r.loaded(to.ID, w, res)
+		case r.copy.KeepsOld(fileOf(w)) && errors.Is(errorOf(res), errs.Exists):
+			moves.Go(func() { r.backUp(ctx, to.ID, w) })
+		default:
+			r.copied(ctx, to.ID, w, res)
 		}
 	}
 }

@@ -29,6 +29,8 @@ type checksum struct {
 	name string
 	hash hash.Hash
 	want []byte
+	// overruled, unless it is nil, reports whether bytes with this CRC32C are right although they do not match.
+	overruled func(crc uint32) (bool, error)
 }
 
 const etagName = "MD5 of its ETag"
@@ -50,7 +52,7 @@ func crcChecksum(name string, crc uint32) *checksum {
 }
 
 // checksumIn returns the cheapest checksum that an object has of all its bytes; nil if it has none.
-func checksumIn(headers map[string]string, tag string, m *api.UFSMount) *checksum {
+func checksumIn(headers map[string]string) *checksum {
 	const nvme = 0x9a6c9329ac4bc9b5
 	for _, c := range []struct {
 		name string
@@ -68,11 +70,25 @@ func checksumIn(headers map[string]string, tag string, m *api.UFSMount) *checksu
 			return &checksum{name: strings.ToUpper(c.name) + " of its object", hash: c.hash(), want: want}
 		}
 	}
-	if !kindOf(m).MD5Tags || !isMD5(tag) || hidesMD5(headers, m) {
+	return nil
+}
+
+// etagChecksum returns the source's ETag if that looks like an MD5; else nil. On some servers it is
+// none, so the label of a copy overrules it.
+func (f *file) etagChecksum(ctx context.Context, headers map[string]string) *checksum {
+	if f.ignoreETag || !kindOf(f.from).MD5Tags || !isMD5(f.ticket.Tag) || hidesMD5(headers, f.from) {
 		return nil
 	}
-	want, _ := hex.DecodeString(tag)
-	return &checksum{name: etagName, hash: md5.New(), want: want} //nolint:gosec // see the import
+	want, _ := hex.DecodeString(f.ticket.Tag)
+	return &checksum{name: etagName, hash: md5.New(), want: want, overruled: func(crc uint32) (bool, error) { //nolint:gosec // see the import
+		found, err := f.s.labelOf(ctx, f.ticket, false)
+		// A label without a CRC is that of an upload in parts, whose ETag is never the MD5 of its bytes.
+		right := err == nil && found.version != "" && (found.crc == nil || *found.crc == crc)
+		if right {
+			f.s.opaque.Store(f.ticket.MountID, true)
+		}
+		return right, err
+	}}
 }
 
 // hidesMD5 reports whether an object is encrypted in a way that gives it another ETag.
@@ -80,15 +96,21 @@ func hidesMD5(headers map[string]string, m *api.UFSMount) bool {
 	return strings.HasPrefix(headers["x-amz-server-side-encryption"], "aws:kms") || m.GetOptions()["sse_c_key_file"]+m.GetOptions()["sse_c_key_env"] != ""
 }
 
-// add takes the parts in order. With the last one it compares.
-func (c *checksum) add(p *part, last bool) error {
+// add takes the parts in order, with the CRC32C of all so far. With the last one it compares.
+func (c *checksum) add(p *part, crc uint32, last bool) error {
 	c.hash.Write(p.data)
 	got := c.hash.Sum(nil)
 	if !last || bytes.Equal(got, c.want) {
 		return nil
 	}
-	return errs.Errorf(errs.Corrupt, "the source's bytes do not match the %s: they add up to %x, not %x", c.name, got, c.want).
-		WithHint("the source is damaged: replace or remove it")
+	hint := "the source is damaged: replace or remove it"
+	if c.overruled != nil {
+		if right, err := c.overruled(crc); right || err != nil {
+			return err
+		}
+		hint += ", or use --ignore-etags if its server's ETags are no MD5 sums"
+	}
+	return errs.Errorf(errs.Corrupt, "the source's bytes do not match the %s: they add up to %x, not %x", c.name, got, c.want).WithHint(hint)
 }
 
 // confirm compares the version that was made with the parts that were sent.

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"millrace/api"
@@ -31,9 +32,23 @@ type rig struct {
 	dir     string
 	store   ufs.Store
 
-	data    []byte
-	etag    string
-	garbles bool // the target, when it is read
+	data       []byte
+	etag       string
+	label      string // of the source
+	ignoreETag bool
+	garbles    bool // the target, when it is read
+}
+
+// labeled is the source's store.
+type labeled struct {
+	ufs.Store
+	ufs.Writer
+
+	r *rig
+}
+
+func (l labeled) Current(context.Context, string) (ufs.Info, string, error) {
+	return ufs.Info{Tag: l.r.etag}, l.r.label, nil
 }
 
 func newRig(t *testing.T, size int) *rig {
@@ -45,7 +60,9 @@ func newRig(t *testing.T, size int) *rig {
 	must.OK(t, err)
 	r.service = New(Config{
 		Origin: r, Memory: partSize,
-		Store:  func(context.Context, uint64) (ufs.Store, func(), error) { return r.store, func() {}, nil },
+		Store: func(_ context.Context, mount uint64) (ufs.Store, func(), error) {
+			return map[uint64]ufs.Store{sourceMount: labeled{r: r}, targetMount: r.store}[mount], func() {}, nil
+		},
 		Source: func(context.Context, uint64) (*api.UFSMount, error) { return &api.UFSMount{Uri: "s3://bucket"}, nil },
 		Target: func(context.Context, uint64, bool) (*api.UFSMount, error) { return to, nil },
 	})
@@ -95,7 +112,7 @@ func (r *rig) ticket(mount uint64, tag string) []byte {
 func (r *rig) copy(job string) (bool, error) {
 	r.t.Helper()
 	f := &file{
-		s: r.service, job: job, pace: admit.NewLoads(1, 1, nil).Join(job, 0), progress: func(int64) {},
+		s: r.service, job: job, ignoreETag: r.ignoreETag, pace: admit.NewLoads(1, 1, nil).Join(job, 0), progress: func(int64) {},
 		target: &api.CopyTarget{MountId: targetMount, Path: []byte("f")},
 	}
 	if old, err := r.store.Stat(r.t.Context(), "f"); err == nil {
@@ -150,4 +167,21 @@ func TestTargetIsReadBack(t *testing.T) {
 	if _, err := r.copy("first"); !errors.Is(err, errs.Corrupt) {
 		t.Errorf("got %v, want %v", err, errs.Corrupt)
 	}
+}
+
+func TestETagThatIsNoMD5(t *testing.T) {
+	r, l := newRig(t, 1000), newLabel("backup")
+	l.crc = new(crcUpdate(0, r.data))
+	r.etag, r.label = strings.Repeat("a", 32), l.draftID()
+	r.wantCopy("restore", true)
+
+	r.etag = strings.Repeat("b", 32)
+	r.data[0]++
+	for _, r.label = range []string{r.label, ""} {
+		if _, err := r.copy("damaged"); !errors.Is(err, errs.Corrupt) {
+			t.Errorf("with the label %q: got %v, want %v", r.label, err, errs.Corrupt)
+		}
+	}
+	r.ignoreETag = true
+	r.wantCopy("foreign", true)
 }

@@ -3,12 +3,9 @@ package copier
 import (
 	"context"
 	"maps"
-	"strings"
-	"syscall"
 	"time"
 
 	"millrace/api"
-	"millrace/api/wire"
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/origin"
@@ -22,11 +19,12 @@ var errUnsettled = errs.Errorf(errs.Busy, "it was changed a moment ago, or is op
 
 // file is the copy of one file.
 type file struct {
-	s        *Service
-	job      string
-	pace     *admit.Job
-	verify   bool
-	progress func(bytes int64)
+	s          *Service
+	job        string
+	pace       *admit.Job
+	verify     bool
+	ignoreETag bool
+	progress   func(bytes int64)
 
 	// The source. A manifest has no ticket and no mount.
 	size   int64
@@ -75,6 +73,9 @@ func (f *file) copy(ctx context.Context) (err error) {
 		if same, err := f.unchanged(ctx, old); same || err != nil {
 			return err
 		}
+		if f.target.GetKeepOld() {
+			return errs.Errorf(errs.Exists, "the target has another version")
+		}
 		over = old.Tag
 	}
 	return f.write(ctx, over)
@@ -83,13 +84,16 @@ func (f *file) copy(ctx context.Context) (err error) {
 // unchanged reports whether the target is a copy of the source already. Where the target keeps
 // times, the leader has compared those.
 func (f *file) unchanged(ctx context.Context, old *block.Ticket) (bool, error) {
-	if f.target.GetDiffers() || old.Length != f.size {
+	if f.target.GetDiffers() && f.target.OldMtimeNs == nil || old.Length != f.size {
 		return false, nil
 	}
 	found, err := f.s.labelOf(ctx, old, f.target.GetTree())
 	same := found.version == f.label.version
 	if found.version == "" && f.ticket != nil { // somebody else has put it there
 		same = !f.toBucket() || kindOf(f.from).MD5Tags && kindOf(f.to).MD5Tags && old.Tag == f.ticket.Tag && isMD5(old.Tag)
+	}
+	if same && err == nil && f.target.GetDiffers() {
+		same, err = f.hasTime(ctx, time.Unix(0, f.target.GetOldMtimeNs()))
 	}
 	if same && err == nil && f.verify {
 		same, err = f.sameBytes(ctx, old)
@@ -136,10 +140,7 @@ func (f *file) write(ctx context.Context, over string) error {
 	if parts.count == 1 {
 		f.label.crc = new(first.crc)
 	}
-	d := ufs.Draft{Path: string(f.target.GetPath()), ID: f.label.draftID(), Attr: wire.ToChange(f.target.GetAttr()), Headers: headers}
-	if d.Attr.MTime != nil && (f.from == nil || kindOf(f.from).FileSystem) || d.Attr.Mode != nil {
-		d.Type = syscall.S_IFREG
-	}
+	d := f.draft(headers)
 	var made *block.Ticket
 	if f.target.GetTree() {
 		made, err = f.writeToTree(ctx, d, parts)
@@ -152,7 +153,7 @@ func (f *file) write(ctx context.Context, over string) error {
 	return f.confirm(ctx, made, parts)
 }
 
-// describe tells parts what the source's bytes must match, and returns the headers for the target.
+// describe tells parts what the source's bytes must match, and returns its headers.
 func (f *file) describe(ctx context.Context, parts *parts) (map[string]string, error) {
 	if f.ticket == nil {
 		return map[string]string{}, nil
@@ -163,7 +164,10 @@ func (f *file) describe(ctx context.Context, parts *parts) (map[string]string, e
 		return nil, err
 	}
 	headers := maps.Collect(m.Headers())
-	if parts.want = checksumIn(headers, f.ticket.Tag, f.from); parts.want == nil && recorded {
+	if parts.want = checksumIn(headers); parts.want == nil {
+		parts.want = f.etagChecksum(ctx, headers)
+	}
+	if parts.want == nil && recorded {
 		found, err := f.s.labelOf(ctx, f.ticket, false)
 		if err != nil {
 			return nil, err
@@ -175,19 +179,7 @@ func (f *file) describe(ctx context.Context, parts *parts) (map[string]string, e
 	if parts.want == nil && f.label.crc != nil {
 		parts.want = crcChecksum("CRC32C of an earlier read", *f.label.crc)
 	}
-	maps.DeleteFunc(headers, func(name, _ string) bool { return !travels(name, recorded) })
 	return headers, nil
-}
-
-// travels reports whether a header of the source goes to the target. Storage class and encryption
-// are the target's business, and so are the attributes that a copy job has put into metadata.
-func travels(name string, recorded bool) bool {
-	switch meta, isMeta := strings.CutPrefix(name, "x-amz-meta-"); {
-	case isMeta:
-		return !recorded || meta != "mode" && meta != "uid" && meta != "gid" && meta != "mtime" && meta != "xattr"
-	default:
-		return objmeta.IsProperty(name) && !strings.HasPrefix(name, "x-amz-")
-	}
 }
 
 // stream passes the bytes e of a version to use, page by page.

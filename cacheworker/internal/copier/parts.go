@@ -139,7 +139,7 @@ func (r *parts) next() (*part, error) {
 		r.crc = crcUpdate(r.crc, p.data)
 	}
 	if r.given++; r.want != nil {
-		if p.err = r.want.add(p, r.given == r.count); p.err != nil {
+		if p.err = r.want.add(p, r.crc, r.given == r.count); p.err != nil {
 			return nil, p.err
 		}
 	}

@@ -1,6 +1,7 @@
 // Package copier is a worker's part of copy jobs. For each file of a task it decides whether the
 // target is a copy already (file.go, label.go), reads the source in parts (parts.go), writes them
-// to an under-store (store.go) or a tree (tree.go), and compares checksums (checksum.go). It also
+// to an under-store (store.go) or a tree (tree.go), and compares checksums (checksum.go). Attributes
+// share an object's metadata with its users (metadata.go). The package also
 // reads and writes manifests for the leader (manifest.go), which does everything else.
 //
 // Invariants:
@@ -71,6 +72,7 @@ type Service struct {
 
 	cfg     Config
 	memory  sync.Map                             // *semaphore.Weighted, by the target's mount
+	opaque  sync.Map                             // the mounts in which an ETag only looked like an MD5
 	buffers [maxWhole / block.PageSize]sync.Pool // by their pages
 }
 
@@ -98,7 +100,7 @@ func (s *Service) RunCopyTask(task *api.CopyTask, stream grpc.ServerStreamingSer
 	g.SetLimit(filesAtOnce)
 	for _, item := range task.GetItems() {
 		g.Go(func() error {
-			f := &file{s: s, job: task.GetJobId(), pace: pace, verify: task.GetVerify(), target: item.GetTarget()}
+			f := &file{s: s, job: task.GetJobId(), pace: pace, verify: task.GetVerify(), ignoreETag: task.GetIgnoreEtags(), target: item.GetTarget()}
 			f.progress = func(n int64) { _ = send(&api.LoadResult{Number: item.GetNumber(), LoadedBytes: n, Partial: true}) } // the last send tells
 			err := f.copyItem(running, item)
 			if running.Err() != nil {

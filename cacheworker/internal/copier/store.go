@@ -63,7 +63,7 @@ func putStream(ctx context.Context, w ufs.Writer, d ufs.Draft, over string, part
 // which computes one anyway.
 func putObject(ctx context.Context, w ufs.Writer, d ufs.Draft, over string, parts *parts) (ufs.Info, error) {
 	source := parts.want
-	if source != nil && source.name == etagName {
+	if _, opaque := parts.f.s.opaque.Load(parts.f.from.GetId()); source != nil && source.name == etagName && !opaque {
 		d.MD5, parts.want = source.want, nil
 	}
 	p, err := parts.next()
@@ -77,7 +77,7 @@ func putObject(ctx context.Context, w ufs.Writer, d ufs.Draft, over string, part
 	info, err := w.Put(ctx, d, over, bytes.NewReader(p.data), int64(len(p.data)))
 	if d.MD5 != nil && info.Tag != parts.etag() { // it has refused the bytes, or may not have compared them
 		parts.f.written = err == nil
-		err = cmp.Or(source.add(p, true), err)
+		err = cmp.Or(source.add(p, p.crc, true), err) // if the label overrules the ETag, the next attempt sends none
 	}
 	return info, err
 }

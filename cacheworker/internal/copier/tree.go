@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
+	"millrace/api/wire"
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/native"
@@ -48,7 +49,7 @@ func (f *file) writeToTree(ctx context.Context, d ufs.Draft, parts *parts) (*blo
 		headers[name] = []byte(value)
 	}
 	reply, err := w.do(ctx, &api.DraftRequest{
-		Op: api.DraftOp_DRAFT_OP_COMMIT, Number: number, Headers: headers, Commit: &api.DraftCommit{Attr: f.target.GetAttr()},
+		Op: api.DraftOp_DRAFT_OP_COMMIT, Number: number, Headers: headers, Commit: &api.DraftCommit{Attr: wire.FromChange(d.Attr)},
 	}, nil)
 	if err != nil {
 		return nil, err

@@ -1,0 +1,106 @@
+package copyjob
+
+import (
+	"cmp"
+	"context"
+	"path"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/sync/semaphore"
+
+	"millrace/cachemaster/edit"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/attr"
+	"millrace/internal/errs"
+)
+
+// backup is the state of the moves to a job's backup directory. It is safe for concurrent use.
+type backup struct {
+	moves *semaphore.Weighted
+	dirs  *lru.Cache[string, bool] // that exist, by their paths below it
+}
+
+func newBackup() backup {
+	dirs, _ := lru.New[string, bool](1024) // the size is positive
+	return backup{moves: semaphore.NewWeighted(changesAtOnce), dirs: dirs}
+}
+
+// KeepsOld reports whether a file needs BackUp before it is written. A worker then answers
+// errs.Exists, unless it finds the file unchanged.
+func (c *Copy) KeepsOld(f *File) bool { return c.job.BackupDir != "" && f.old != nil && !f.redo }
+
+// BackUp moves what the target has under the name of a file to the backup directory.
+func (c *Copy) BackUp(ctx context.Context, f *File) error {
+	err := c.discard(ctx, f.old)
+	if err == nil {
+		f.old, f.redo = nil, true
+	}
+	return err
+}
+
+// discard is remove, but moves what is no directory to the backup directory if the job has one.
+func (c *Copy) discard(ctx context.Context, n *node) error {
+	if c.job.BackupDir == "" || n.stored.isDir() {
+		return c.remove(ctx, n)
+	}
+	if err := c.backup.moves.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer c.backup.moves.Release(1)
+	to := namespace.Absolute(string(c.job.BackupDir), cmp.Or(n.key, path.Base(c.target.root)))
+	err := c.makeBackupDir(ctx, n.key)
+	if err == nil {
+		err = c.move(ctx, n, to)
+	}
+	if err == nil || namespace.Passing(err) {
+		return err
+	}
+	if now, failure := c.target.stat(ctx, n.key); now == nil && failure == nil {
+		return nil
+	}
+	return errs.Errorf(errs.Invalid, "%s cannot be moved to %s: %s", c.target.path(n.key), to, err.Error()).
+		WithHint("remove the cause, or name another --backup-dir")
+}
+
+func (c *Copy) move(ctx context.Context, n *node, to string) error {
+	if err := c.edit(ctx, n.key, edit.Request{Op: edit.Rename, To: to}); err != nil || !keepsAttr(c.to) || n.stored.inode.Links == 1 {
+		return err
+	}
+	return c.remove(ctx, n) // a rename onto another name of the same file leaves both
+}
+
+// makeBackupDir makes the directories above a key, with the modes and owners that they have in the target.
+func (c *Copy) makeBackupDir(ctx context.Context, key string) error {
+	backups := side{Deps: &c.Deps, root: string(c.job.BackupDir)}
+	for _, dir := range append([]string{""}, dirsBetween("", key)...) {
+		if _, made := c.backup.dirs.Get(dir); made {
+			continue
+		}
+		switch there, err := backups.stat(ctx, dir); {
+		case err != nil:
+			return err
+		case there == nil:
+			if err := c.mkdirLike(ctx, backups.path(dir), dir); err != nil {
+				return err
+			}
+		case !there.isDir(): // nothing is moved through a link
+			return errs.Errorf(errs.NotDir, "%s is no directory", backups.path(dir))
+		}
+		c.backup.dirs.Add(dir, true)
+	}
+	return nil
+}
+
+func (c *Copy) mkdirLike(ctx context.Context, p, key string) error {
+	like, err := c.target.stat(ctx, key)
+	if err != nil {
+		return err
+	}
+	var a attr.Change
+	if like != nil && like.isDir() {
+		if a.Mode = like.attr.Mode; c.to.Tree() != nil { // elsewhere the leader's user may not set owners
+			a.UID, a.GID = like.attr.UID, like.attr.GID
+		}
+	}
+	return c.editAt(ctx, p, edit.Request{Op: edit.Mkdir, Parents: true, Attr: a})
+}

@@ -1,0 +1,86 @@
+package copyjob
+
+import (
+	"cmp"
+
+	"millrace/cachemaster/namespace"
+	"millrace/internal/attr"
+	"millrace/internal/ufskind"
+)
+
+// merge completes a listed name by its record in a manifest, which may be nil.
+func merge(n *node, m *record) *node {
+	s := n.stored
+	if m == nil || s.kind != m.kind && !standsFor(s, m) {
+		return n
+	}
+	n.manifest = m
+	n.newer = s.attr.Mode == nil && s.modified.Unix() > m.from.stored.modified.Unix() && !namespace.IsFileSystem(m.from.mount)
+	switch changed := m.isRegular() && (s.size != m.size || !s.isObject && !sameTime(m.attr.MTime, s.attr.MTime)); {
+	case changed:
+		n.attr = changedAttr(m, s)
+	case s.inode.Number != 0 || s.link != "" && s.link != m.link:
+		n.attr, n.group = m.attr.Then(s.attr), cmp.Or(n.group, m.group)
+	default:
+		if n.record, n.recorded = *m, m.isRegular(); !n.recorded {
+			n.ticket = nil
+		}
+		if s.hasAttr {
+			n.attr = presentAttr(m, s)
+		}
+	}
+	return n
+}
+
+// standsFor reports whether a listed file is how its under-store shows a record of another type.
+// Write-back stores the target of a link as an object.
+func standsFor(s *stored, m *record) bool {
+	return !s.hasAttr && !s.isDir() && !m.isDir() && (!s.isObject || s.size == int64(len(m.link)))
+}
+
+// masked returns the bits of a mode that are in mask; nil if the mode is unknown.
+func masked(mode *uint32, mask uint32) *uint32 {
+	if mode == nil {
+		return nil
+	}
+	return new(*mode & mask)
+}
+
+// changedAttr returns the attributes of a file that was written after its record.
+func changedAttr(m *record, s *stored) attr.Change {
+	a := m.attr.Then(s.attr)
+	switch {
+	case !s.hasAttr && !s.isObject: // the file system has a mode, and does not show it
+		a.Mode = masked(a.Mode, 0o700)
+	case s.attr.Mode == nil:
+		a.Mode = masked(a.Mode, 0o777)
+	case s.inode.Number == 0 && !m.from.kept().Modes:
+		a.Mode = masked(presentAttr(m, s).Mode, 0o777)
+	}
+	return a
+}
+
+// presentAttr returns the attributes of a name in a file system. Those that it has now override its
+// record, which adds what the copy could not set there.
+func presentAttr(m *record, s *stored) attr.Change {
+	a, has := s.attr.Then(m.attr), s.attr.Mode
+	if a.Xattrs = m.attr.Xattrs; !m.from.kept().Modes {
+		if has != nil { // a download sets no execute bits
+			a.Mode = masked(a.Mode, *has|*has&0o444>>2|0o7000)
+		}
+		return a
+	}
+	if has != nil && (*has&0o777 != usableMode(*a.Mode, m.isDir())&0o777 || *has&0o7000&^*a.Mode != 0) {
+		a.Mode = has
+	}
+	// What the workers could not give away has the owner of the manifest.
+	worker := m.from.stored.attr
+	privileged := ufskind.Of(m.from.mount.URI).Local && ifOther(new(uint32(0)), worker.UID) == nil
+	if ifOther(s.attr.UID, a.UID) != nil && (privileged || ifOther(s.attr.UID, worker.UID) != nil) {
+		a.UID, a.Mode = s.attr.UID, has
+	}
+	if ifOther(s.attr.GID, a.GID) != nil && (privileged || ifOther(s.attr.GID, worker.GID) != nil) {
+		a.GID, a.Mode = s.attr.GID, has
+	}
+	return a
+}

@@ -1,0 +1,192 @@
+package cluster
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"millrace/client"
+	"millrace/internal/must"
+	"millrace/internal/testenv"
+	"millrace/internal/testmode"
+)
+
+// The cases of TestCopyJobs about what a copy removes and leaves out.
+
+// fails runs a job that must fail for these names.
+func (c *copying) fails(t *testing.T, job client.Copy, reason string, names ...string) client.Job {
+	t.Helper()
+	j, failed := c.try(t, job)
+	wantFailed(t, j, failed, reason, names...)
+	return j
+}
+
+// holdPut starts a job, and returns when that uploads a key with this suffix. The upload waits for release.
+func (b between) holdPut(t *testing.T, job client.Copy, suffix string) (id string, release func()) {
+	t.Helper()
+	var arrived atomic.Bool
+	hold := make(chan struct{})
+	b.to.proxy.Inject(func(r *http.Request, op string) (f testenv.Fault) {
+		if op == testenv.OpPut && strings.HasSuffix(r.URL.Path, suffix) {
+			arrived.Store(true)
+			f.Hold = hold
+		}
+		return f
+	})
+	id, err := b.cl.StartCopy(bounded(t), job)
+	must.OK(t, err)
+	must.Eventually(t, "the upload begins", arrived.Load)
+	return id, func() { close(hold) }
+}
+
+// localTree makes files that have their names as contents, and binds their directory.
+func (c *copying) localTree(t *testing.T, at, write string, names ...string) string {
+	t.Helper()
+	dir := t.TempDir()
+	for _, name := range names {
+		must.OK(t, os.MkdirAll(filepath.Dir(dir+"/"+name), 0o755))
+		putFile(t, dir+"/"+name, []byte(name))
+	}
+	c.bindURI(t, at, "file://"+dir, write, nil)
+	return dir
+}
+
+func pruneGuards(t *testing.T, b between) {
+	job := mirrorOf(b.src, b.dst)
+	b.to.fill(t, "draft/1", "draft/2")
+	b.from.Put(t, "unmounted/", nil)
+	b.fails(t, job, "it has no file", b.dst)
+
+	// The directory stays although a file wants its name.
+	b.from.fill(t, "draft", "final/1")
+	mend := b.to.refuse(func(_ *http.Request, op string) bool { return op == testenv.OpPut })
+	j := b.fails(t, job, "AccessDenied", b.src+"/draft", b.src+"/final/1", b.dst)
+	b.wantNames(t, b.dst, "draft/1", "draft/2")
+	mend()
+
+	// A retry does not copy what is new, which may be an old file under another name.
+	b.from.fill(t, "final/2")
+	id, err := b.cl.RetryJob(bounded(t), j.ID)
+	must.OK(t, err)
+	j, failed := await(t, b.cl, id, nil)
+	wantFailed(t, j, failed, "final/2 was not copied", b.src+"/draft", b.dst)
+
+	job.MaxDelete = new(int64(1))
+	b.fails(t, job, "lacks 2 files, and --max-delete is 1", b.src+"/draft", b.dst)
+	b.wantNames(t, b.dst, "draft/1", "draft/2", "final/1", "final/2")
+	job.MaxDelete = new(int64(2))
+	wantSums(t, b.copy(t, job), client.JobSums{Loaded: 1, AlreadyCached: 2, Removed: 2})
+	b.wantNames(t, b.dst, "draft", "final/1", "final/2")
+}
+
+func pruneAfterRename(t *testing.T, b between) {
+	job := mirrorOf("/scratch/renamed", b.dst)
+	b.put(t, job.Source+"/draft/1")
+	b.copy(t, job)
+	b.to.fill(t, "gone", "returns")
+	b.put(t, job.Source+"/video")
+	id, release := b.holdPut(t, job, "video")
+	b.run(t, "mv", job.Source+"/draft", job.Source+"/final")
+	b.put(t, job.Source+"/returns")
+	release()
+	j, _ := await(t, b.cl, id, nil)
+	wantSums(t, j.Files, client.JobSums{Loaded: 1, AlreadyCached: 1, Removed: 1})
+	b.wantNames(t, b.dst, "draft/1", "returns", "video")
+}
+
+func copyWithBackupDir(t *testing.T, b between) {
+	roots := []string{b.dst, "/scratch/backups", "/backups/local", "/backups/back"}
+	b.localTree(t, roots[2], "through")
+	b.bindCloud(t, roots[3], b.from, "back")
+	for i, root := range roots {
+		src := fmt.Sprint("/scratch/backed-up/", i)
+		job := mirrorOf(src, root+"/now")
+		job.BackupDir = root + "/old"
+		b.put(t, src+"/changes", src+"/d/e/goes", src+"/same", src+"/turns")
+		b.chmod(t, src+"/d", 0o700)
+		b.copy(t, job)
+		b.run(t, "rm", "-r", src+"/d", src+"/turns")
+		b.put(t, src+"/turns/dir")
+		before := content(src+"/changes", 1000)
+		for _, removed := range []int64{1, 0} {
+			next := content(fmt.Sprint(removed), 1000)
+			must.OK(t, writeWhole(bounded(t), b.cl, src+"/changes", next))
+			wantSums(t, b.copy(t, job), client.JobSums{Loaded: 1 + removed, AlreadyCached: 2 - removed, Removed: removed})
+			b.wantNames(t, job.Target, "changes", "same", "turns/dir")
+			b.wantNames(t, job.BackupDir, "changes", "d/e/goes", "turns")
+			if got := b.run(t, "cat", job.BackupDir+"/changes", job.Target+"/changes"); got != string(before)+string(next) {
+				t.Errorf("%s lacks the last two versions", root)
+			}
+			before = next
+		}
+		if root != b.dst {
+			b.wantModes(t, job.BackupDir, map[string]string{"d": "700"})
+		}
+	}
+	for dir, want := range map[string]string{b.dst + "/old": "must be beside", "/scratch/backups/now/old": "must be beside", "/scratch/backed-up/1/old": "one lies in the other"} {
+		b.refuses(t, want, "copy", "/scratch/backed-up/1", "/scratch/backups/now", "--backup-dir", dir)
+	}
+}
+
+func copyOntoItself(t *testing.T, b between) {
+	const refusal = "one lies in the other"
+	b.to.fill(t, "data/v2/a")
+	b.bindURI(t, "/aliases/direct", b.to.URI("data"), "read-only", b.to.S3.Options(t)) // not through the proxy
+	b.refuses(t, refusal, "copy", "/aliases/direct/v2", b.dst+"/data", "--delete")
+	b.refuses(t, refusal, "copy", "/aliases/direct", b.dst+"/data/new", "--delete")
+	b.wantNames(t, b.dst, "data/v2/a")
+
+	dir := b.localTree(t, "/aliases/rw", "through", "data/v2/a", "project/b")
+	must.OK(t, os.Symlink("../data/v2", dir+"/project/current"))
+	b.bindURI(t, "/aliases/ro", "file://"+dir, "read-only", nil)
+	b.refuses(t, refusal, "copy", "/aliases/ro/project/current", "/aliases/rw/data")
+	job := mirrorOf("/aliases/ro/project", "/aliases/rw/data")
+	job.Options.MinSize = 1000 // new files would have to become stable first
+	b.fails(t, job, "is the same file as /aliases/ro/project/current/a", job.Target)
+	wantFile(t, dir+"/data/v2/a", []byte("data/v2/a"))
+}
+
+func copyOmissions(t *testing.T, b between) {
+	// A link that cannot be followed, in place of a directory that the copy has.
+	must.OK(t, os.Symlink(t.TempDir(), b.localTree(t, "/omissions/local", "read-only", "readme")+"/images"))
+	b.to.fill(t, "link/images/a")
+	job := mirrorOf("/omissions/local", b.dst+"/link")
+	job.Options.MinSize = 1000
+	b.fails(t, job, "cannot be followed", job.Source+"/images")
+	job.Options.Exclude = []string{"images"}
+	b.copy(t, job)
+	b.wantNames(t, job.Target, "images/a")
+
+	// A snapshot is named, and the copy that another job has made of it stays.
+	job = mirrorOf("/scratch/omissions", b.dst+"/all")
+	b.put(t, job.Source+"/a")
+	b.snapshot(t, b.cl, job.Source, job.Source+"/v1", client.SnapshotOptions{})
+	b.copy(t, copyOf(job.Source+"/v1", job.Target+"/v1"))
+	if j, named := b.try(t, job); j.State != client.JobSucceeded || j.LeftOut != 1 || !slices.Equal(named, []string{job.Source + "/v1"}) {
+		t.Errorf("the job names %q: %+v", named, j)
+	}
+
+	// This server takes names that it cannot list.
+	b.put(t, job.Source+"/caf\xe9", job.Source+"/line\nbreak")
+	b.fails(t, job, "cannot list this name", job.Source+"/caf\xe9", job.Source+"/v1")
+	b.wantNames(t, job.Target, "a", "line\nbreak", "v1/"+manifestName, "v1/a")
+	b.from.fill(t, "caf\xe9")
+	b.fails(t, copyOf(b.src, "/scratch/latin1"), "not UTF-8", b.src+"/caf\uFFFD")
+}
+
+// TestCopyToABucketOfTheSameName has two servers, which only a probe tells from two addresses of one.
+func TestCopyToABucketOfTheSameName(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	c, from := startCopying(t, 1, 1, nil), newCloud(t, testenv.StartS3(t), "data")
+	from.fill(t, "a")
+	c.bindCloud(t, "/from", from, "read-only")
+	c.bindCloud(t, "/to", newCloud(t, testenv.StartS3(t), "data"), "through")
+	wantSums(t, c.copy(t, mirrorOf("/from", "/to")), client.JobSums{Loaded: 1})
+	c.wantNames(t, "/to", "a")
+}

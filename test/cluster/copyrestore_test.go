@@ -1,0 +1,152 @@
+package cluster
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"millrace/client"
+	"millrace/internal/must"
+	"millrace/internal/testmode"
+)
+
+// The cases of TestCopyJobs about the attributes that a restore gives.
+
+func (c *copying) chmod(t *testing.T, p string, mode uint32) {
+	t.Helper()
+	must.OK(t, second(c.cl.SetAttr(bounded(t), p, "", client.AttrChange{Mode: &mode})))
+}
+
+func (c *copying) symlink(t *testing.T, p, target string) {
+	t.Helper()
+	must.OK(t, second(c.cl.Symlink(bounded(t), p, target, client.AttrChange{})))
+}
+
+// wantModes compares names with their modes in octal, the targets of links, or "none".
+func (c *copying) wantModes(t *testing.T, dir string, want map[string]string) {
+	t.Helper()
+	got := make(map[string]string)
+	for name := range want {
+		e, err := c.cl.Stat(bounded(t), dir+"/"+name, client.StatOptions{Fresh: true})
+		if got[name] = "none"; !errors.Is(err, client.ErrNotFound) {
+			must.OK(t, err)
+			got[name] = cmp.Or(e.Attr.Link, fmt.Sprintf("%o", e.Attr.Mode))
+		}
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("%s has %v, want %v", dir, got, want)
+	}
+}
+
+func restoreAfterCutRun(t *testing.T, b between) {
+	job := copyOf("/scratch/cut", b.dst)
+	cutOff := func(copied int64) {
+		b.put(t, job.Source+"/video")
+		id, _ := b.holdPut(t, job, "video")
+		must.Eventually(t, "the other files are copied", func() bool {
+			j, err := b.cl.Job(t.Context(), id)
+			return err == nil && j.Files.Loaded == copied
+		})
+		must.OK(t, second(b.cl.CancelJob(bounded(t), id)))
+		must.OK(t, b.cl.Remove(bounded(t), job.Source+"/video", client.RemoveOptions{}))
+	}
+	b.put(t, job.Source+"/private/notes", job.Source+"/key")
+	b.chmod(t, job.Source+"/private", 0o710)
+	b.chmod(t, job.Source+"/key", 0o640)
+	cutOff(2)
+	b.copy(t, copyOf(b.dst, "/scratch/cut-first"))
+	b.wantModes(t, "/scratch/cut-first", map[string]string{"key": "640", "private": "700", "private/notes": "644"})
+
+	// The manifest is of an earlier version with the same size.
+	b.copy(t, job)
+	b.put(t, job.Source+"/key")
+	b.chmod(t, job.Source+"/key", 0o600)
+	cutOff(1)
+	for _, want := range []client.JobSums{{Loaded: 2}, {AlreadyCached: 2}} {
+		wantSums(t, b.copy(t, copyOf(b.dst, "/scratch/cut-later")), want)
+		b.wantModes(t, "/scratch/cut-later", map[string]string{"key": "600", "private": "710"})
+	}
+}
+
+func manifestOf(t *testing.T, lines ...string) []byte {
+	t.Helper()
+	var b bytes.Buffer
+	zip := gzip.NewWriter(&b)
+	must.OK(t, second(fmt.Fprint(zip, `{"millrace_manifest":1}`, "\n", strings.Join(lines, "\n"))))
+	must.OK(t, zip.Close())
+	return b.Bytes()
+}
+
+func restoreNested(t *testing.T, b between) {
+	const src = "/scratch/nested"
+	b.put(t, src+"/.cache/x", src+"/bob/key", src+"/tool")
+	for name, mode := range map[string]uint32{"": 0o750, "/.cache": 0o710, "/bob/key": 0o600, "/tool": 0o4755} {
+		b.chmod(t, src+name, mode)
+	}
+	b.symlink(t, src+"/link", "tool")
+	stale := manifestOf(t, `{"path":"key","type":"file","size":1000,"mode":2559}`, `{"path":"sda","type":"block","mode":438,"device":2048}`)
+	must.OK(t, writeWhole(bounded(t), b.cl, src+"/bob/"+manifestName, stale))
+	b.copy(t, copyOf(src, b.dst+"/one"))
+	b.copy(t, copyOf(src, b.dst+"/two"))
+	b.copy(t, copyOf(b.dst, src+"-all"))
+	for _, dir := range []string{"/one", "/two"} {
+		b.wantModes(t, src+"-all"+dir, map[string]string{"": "750", ".cache": "710", "bob/key": "600", "bob/sda": "none", "link": "tool", "tool": "755"})
+	}
+	b.copy(t, copyOf(b.dst+"/one/bob", src+"-bob"))
+	b.wantModes(t, src+"-bob", map[string]string{"key": "600", "sda": "none"})
+
+	b.from.fill(t, "bob/key")
+	b.from.Put(t, "bob/"+manifestName, stale)
+	b.from.Put(t, "junk/"+manifestName, []byte("junk"))
+	b.fails(t, copyOf(b.src, src+"-alone"), "device of the nested manifest", b.src+"/bob/sda", b.src+"/junk/"+manifestName)
+	b.wantModes(t, src+"-alone/bob", map[string]string{"key": "777", "sda": "none"})
+}
+
+func restoreNestedBehindAPage(t *testing.T, b between) {
+	testmode.Long(t)
+	b.from.PutMany(t, 1100, func(i int) (string, []byte) { return fmt.Sprint("home/.cache/", i), []byte("x") })
+	b.from.Put(t, "home/"+manifestName, manifestOf(t, `{"path":"","type":"dir","mode":488}`, `{"path":".cache/0","type":"file","size":1,"mode":384}`))
+	wantSums(t, b.copy(t, copyOf(b.src, "/scratch/pages")), client.JobSums{Loaded: 1101})
+	b.wantModes(t, "/scratch/pages", map[string]string{"home": "750", "home/.cache/0": "600"})
+}
+
+func restoreOfAUsedCopy(t *testing.T, b between) {
+	dir := b.localTree(t, "/used/local", "through")
+	b.run(t, "mkdir", "-p", "/scratch/used/private", "/scratch/used/empty")
+	b.symlink(t, "/scratch/used/goes", "private")
+	b.symlink(t, "/scratch/used/stays", "private")
+	b.copy(t, copyOf("/scratch/used", "/used/local"))
+	must.OK(t, errors.Join(os.Chmod(dir+"/private", 0o700), os.Remove(dir+"/goes"), os.Remove(dir+"/empty")))
+	b.copy(t, copyOf("/used/local", "/scratch/used-again"))
+	b.wantModes(t, "/scratch/used-again", map[string]string{"private": "700", "goes": "none", "empty": "none", "stays": "private"})
+}
+
+func restoreMetadata(t *testing.T, b between) {
+	want := map[string]string{"mtime": "1500000000", "mode": "train", "uid": "7", "xattr": "%7B%7D", "other": "kept"}
+	must.OK(t, second(b.from.S3.Client().PutObject(bounded(t), &s3.PutObjectInput{Bucket: &b.from.Name, Key: new("f"), Body: strings.NewReader("rows"), Metadata: want})))
+	way := []string{b.src, "/scratch/meta", b.dst + "/backup", b.dst + "/mirror", "/scratch/meta-restored"}
+	for i, to := range way[1:] {
+		b.copy(t, copyOf(way[i], to))
+	}
+	f, err := b.cl.Open(bounded(t), "/scratch/meta-restored/f")
+	must.OK(t, err)
+	defer f.Close()
+	headers, err := f.Metadata(bounded(t), client.MetadataOptions{})
+	got := make(map[string]string)
+	for name, value := range headers {
+		if name, ok := strings.CutPrefix(name, "x-amz-meta-"); ok {
+			got[name] = value
+		}
+	}
+	if err != nil || !maps.Equal(got, want) {
+		t.Errorf("the metadata is %q, want %q: %v", got, want, err)
+	}
+}
