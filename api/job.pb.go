@@ -663,6 +663,83 @@ func (x *CopySpec) GetIgnoreEtags() bool {
 	return false
 }
 
+// SnapshotSpec is what makes a job that of a snapshot or clone.
+type SnapshotSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Source        []byte                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Target        []byte                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"` // of a schedule: the directory of its snapshots
+	Clone         bool                   `protobuf:"varint,3,opt,name=clone,proto3" json:"clone,omitempty"`
+	Keep          uint32                 `protobuf:"varint,4,opt,name=keep,proto3" json:"keep,omitempty"`      // of a schedule
+	Failure       string                 `protobuf:"bytes,5,opt,name=failure,proto3" json:"failure,omitempty"` // of a schedule's last snapshot
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotSpec) Reset() {
+	*x = SnapshotSpec{}
+	mi := &file_job_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotSpec) ProtoMessage() {}
+
+func (x *SnapshotSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_job_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotSpec.ProtoReflect.Descriptor instead.
+func (*SnapshotSpec) Descriptor() ([]byte, []int) {
+	return file_job_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SnapshotSpec) GetSource() []byte {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *SnapshotSpec) GetTarget() []byte {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *SnapshotSpec) GetClone() bool {
+	if x != nil {
+		return x.Clone
+	}
+	return false
+}
+
+func (x *SnapshotSpec) GetKeep() uint32 {
+	if x != nil {
+		return x.Keep
+	}
+	return 0
+}
+
+func (x *SnapshotSpec) GetFailure() string {
+	if x != nil {
+		return x.Failure
+	}
+	return ""
+}
+
 type StartCopyRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Copy           *CopySpec              `protobuf:"bytes,1,opt,name=copy,proto3" json:"copy,omitempty"`
@@ -675,7 +752,7 @@ type StartCopyRequest struct {
 
 func (x *StartCopyRequest) Reset() {
 	*x = StartCopyRequest{}
-	mi := &file_job_proto_msgTypes[9]
+	mi := &file_job_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -687,7 +764,7 @@ func (x *StartCopyRequest) String() string {
 func (*StartCopyRequest) ProtoMessage() {}
 
 func (x *StartCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[9]
+	mi := &file_job_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -700,7 +777,7 @@ func (x *StartCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartCopyRequest.ProtoReflect.Descriptor instead.
 func (*StartCopyRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{9}
+	return file_job_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StartCopyRequest) GetCopy() *CopySpec {
@@ -741,7 +818,7 @@ type RetryJobRequest struct {
 
 func (x *RetryJobRequest) Reset() {
 	*x = RetryJobRequest{}
-	mi := &file_job_proto_msgTypes[10]
+	mi := &file_job_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -753,7 +830,7 @@ func (x *RetryJobRequest) String() string {
 func (*RetryJobRequest) ProtoMessage() {}
 
 func (x *RetryJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[10]
+	mi := &file_job_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -766,7 +843,7 @@ func (x *RetryJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryJobRequest.ProtoReflect.Descriptor instead.
 func (*RetryJobRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{10}
+	return file_job_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RetryJobRequest) GetId() string {
@@ -794,7 +871,7 @@ type SetJobRequest struct {
 
 func (x *SetJobRequest) Reset() {
 	*x = SetJobRequest{}
-	mi := &file_job_proto_msgTypes[11]
+	mi := &file_job_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -806,7 +883,7 @@ func (x *SetJobRequest) String() string {
 func (*SetJobRequest) ProtoMessage() {}
 
 func (x *SetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[11]
+	mi := &file_job_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -819,7 +896,7 @@ func (x *SetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetJobRequest.ProtoReflect.Descriptor instead.
 func (*SetJobRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{11}
+	return file_job_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SetJobRequest) GetId() string {
@@ -851,7 +928,7 @@ type SetJobReply struct {
 
 func (x *SetJobReply) Reset() {
 	*x = SetJobReply{}
-	mi := &file_job_proto_msgTypes[12]
+	mi := &file_job_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -863,7 +940,7 @@ func (x *SetJobReply) String() string {
 func (*SetJobReply) ProtoMessage() {}
 
 func (x *SetJobReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[12]
+	mi := &file_job_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -876,7 +953,7 @@ func (x *SetJobReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetJobReply.ProtoReflect.Descriptor instead.
 func (*SetJobReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{12}
+	return file_job_proto_rawDescGZIP(), []int{13}
 }
 
 type ListSchedulesRequest struct {
@@ -887,7 +964,7 @@ type ListSchedulesRequest struct {
 
 func (x *ListSchedulesRequest) Reset() {
 	*x = ListSchedulesRequest{}
-	mi := &file_job_proto_msgTypes[13]
+	mi := &file_job_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -899,7 +976,7 @@ func (x *ListSchedulesRequest) String() string {
 func (*ListSchedulesRequest) ProtoMessage() {}
 
 func (x *ListSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[13]
+	mi := &file_job_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -912,7 +989,7 @@ func (x *ListSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{13}
+	return file_job_proto_rawDescGZIP(), []int{14}
 }
 
 type ListSchedulesReply struct {
@@ -924,7 +1001,7 @@ type ListSchedulesReply struct {
 
 func (x *ListSchedulesReply) Reset() {
 	*x = ListSchedulesReply{}
-	mi := &file_job_proto_msgTypes[14]
+	mi := &file_job_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1013,7 @@ func (x *ListSchedulesReply) String() string {
 func (*ListSchedulesReply) ProtoMessage() {}
 
 func (x *ListSchedulesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[14]
+	mi := &file_job_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1026,7 @@ func (x *ListSchedulesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSchedulesReply.ProtoReflect.Descriptor instead.
 func (*ListSchedulesReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{14}
+	return file_job_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListSchedulesReply) GetSchedules() []*Schedule {
@@ -973,13 +1050,14 @@ type Schedule struct {
 	Owner         string                 `protobuf:"bytes,9,opt,name=owner,proto3" json:"owner,omitempty"`      // as in Job
 	Stopped       string                 `protobuf:"bytes,10,opt,name=stopped,proto3" json:"stopped,omitempty"` // why it starts no jobs; empty if it does
 	Copy          *CopySpec              `protobuf:"bytes,11,opt,name=copy,proto3" json:"copy,omitempty"`       // absent for a load
+	Snapshot      *SnapshotSpec          `protobuf:"bytes,12,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_job_proto_msgTypes[15]
+	mi := &file_job_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -991,7 +1069,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[15]
+	mi := &file_job_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1004,7 +1082,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{15}
+	return file_job_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Schedule) GetId() string {
@@ -1084,6 +1162,13 @@ func (x *Schedule) GetCopy() *CopySpec {
 	return nil
 }
 
+func (x *Schedule) GetSnapshot() *SnapshotSpec {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
 type RemoveScheduleRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1094,7 +1179,7 @@ type RemoveScheduleRequest struct {
 
 func (x *RemoveScheduleRequest) Reset() {
 	*x = RemoveScheduleRequest{}
-	mi := &file_job_proto_msgTypes[16]
+	mi := &file_job_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1191,7 @@ func (x *RemoveScheduleRequest) String() string {
 func (*RemoveScheduleRequest) ProtoMessage() {}
 
 func (x *RemoveScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[16]
+	mi := &file_job_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1204,7 @@ func (x *RemoveScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveScheduleRequest.ProtoReflect.Descriptor instead.
 func (*RemoveScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{16}
+	return file_job_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RemoveScheduleRequest) GetId() string {
@@ -1145,7 +1230,7 @@ type RemoveScheduleReply struct {
 
 func (x *RemoveScheduleReply) Reset() {
 	*x = RemoveScheduleReply{}
-	mi := &file_job_proto_msgTypes[17]
+	mi := &file_job_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1157,7 +1242,7 @@ func (x *RemoveScheduleReply) String() string {
 func (*RemoveScheduleReply) ProtoMessage() {}
 
 func (x *RemoveScheduleReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[17]
+	mi := &file_job_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1170,7 +1255,7 @@ func (x *RemoveScheduleReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveScheduleReply.ProtoReflect.Descriptor instead.
 func (*RemoveScheduleReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{17}
+	return file_job_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RemoveScheduleReply) GetLastJob() string {
@@ -1190,7 +1275,7 @@ type SubmitLoadRequest struct {
 
 func (x *SubmitLoadRequest) Reset() {
 	*x = SubmitLoadRequest{}
-	mi := &file_job_proto_msgTypes[18]
+	mi := &file_job_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1202,7 +1287,7 @@ func (x *SubmitLoadRequest) String() string {
 func (*SubmitLoadRequest) ProtoMessage() {}
 
 func (x *SubmitLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[18]
+	mi := &file_job_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1215,7 +1300,7 @@ func (x *SubmitLoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitLoadRequest.ProtoReflect.Descriptor instead.
 func (*SubmitLoadRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{18}
+	return file_job_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SubmitLoadRequest) GetPaths() [][]byte {
@@ -1241,7 +1326,7 @@ type SubmitLoadReply struct {
 
 func (x *SubmitLoadReply) Reset() {
 	*x = SubmitLoadReply{}
-	mi := &file_job_proto_msgTypes[19]
+	mi := &file_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1253,7 +1338,7 @@ func (x *SubmitLoadReply) String() string {
 func (*SubmitLoadReply) ProtoMessage() {}
 
 func (x *SubmitLoadReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[19]
+	mi := &file_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1266,7 +1351,7 @@ func (x *SubmitLoadReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitLoadReply.ProtoReflect.Descriptor instead.
 func (*SubmitLoadReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{19}
+	return file_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SubmitLoadReply) GetId() string {
@@ -1285,7 +1370,7 @@ type GetJobRequest struct {
 
 func (x *GetJobRequest) Reset() {
 	*x = GetJobRequest{}
-	mi := &file_job_proto_msgTypes[20]
+	mi := &file_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1297,7 +1382,7 @@ func (x *GetJobRequest) String() string {
 func (*GetJobRequest) ProtoMessage() {}
 
 func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[20]
+	mi := &file_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1310,7 +1395,7 @@ func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobRequest.ProtoReflect.Descriptor instead.
 func (*GetJobRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{20}
+	return file_job_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetJobRequest) GetId() string {
@@ -1328,7 +1413,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_job_proto_msgTypes[21]
+	mi := &file_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1425,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[21]
+	mi := &file_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1438,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{21}
+	return file_job_proto_rawDescGZIP(), []int{22}
 }
 
 type ListJobsReply struct {
@@ -1365,7 +1450,7 @@ type ListJobsReply struct {
 
 func (x *ListJobsReply) Reset() {
 	*x = ListJobsReply{}
-	mi := &file_job_proto_msgTypes[22]
+	mi := &file_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1377,7 +1462,7 @@ func (x *ListJobsReply) String() string {
 func (*ListJobsReply) ProtoMessage() {}
 
 func (x *ListJobsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[22]
+	mi := &file_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1390,7 +1475,7 @@ func (x *ListJobsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsReply.ProtoReflect.Descriptor instead.
 func (*ListJobsReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{22}
+	return file_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListJobsReply) GetJobs() []*Job {
@@ -1409,7 +1494,7 @@ type WatchJobRequest struct {
 
 func (x *WatchJobRequest) Reset() {
 	*x = WatchJobRequest{}
-	mi := &file_job_proto_msgTypes[23]
+	mi := &file_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1421,7 +1506,7 @@ func (x *WatchJobRequest) String() string {
 func (*WatchJobRequest) ProtoMessage() {}
 
 func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[23]
+	mi := &file_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1434,7 +1519,7 @@ func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobRequest.ProtoReflect.Descriptor instead.
 func (*WatchJobRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{23}
+	return file_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *WatchJobRequest) GetId() string {
@@ -1453,7 +1538,7 @@ type CancelJobRequest struct {
 
 func (x *CancelJobRequest) Reset() {
 	*x = CancelJobRequest{}
-	mi := &file_job_proto_msgTypes[24]
+	mi := &file_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1465,7 +1550,7 @@ func (x *CancelJobRequest) String() string {
 func (*CancelJobRequest) ProtoMessage() {}
 
 func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[24]
+	mi := &file_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1478,7 +1563,7 @@ func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobRequest.ProtoReflect.Descriptor instead.
 func (*CancelJobRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{24}
+	return file_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CancelJobRequest) GetId() string {
@@ -1499,7 +1584,7 @@ type JobFailuresRequest struct {
 
 func (x *JobFailuresRequest) Reset() {
 	*x = JobFailuresRequest{}
-	mi := &file_job_proto_msgTypes[25]
+	mi := &file_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1511,7 +1596,7 @@ func (x *JobFailuresRequest) String() string {
 func (*JobFailuresRequest) ProtoMessage() {}
 
 func (x *JobFailuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[25]
+	mi := &file_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1524,7 +1609,7 @@ func (x *JobFailuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailuresRequest.ProtoReflect.Descriptor instead.
 func (*JobFailuresRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{25}
+	return file_job_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *JobFailuresRequest) GetId() string {
@@ -1561,7 +1646,7 @@ type JobFailuresReply struct {
 
 func (x *JobFailuresReply) Reset() {
 	*x = JobFailuresReply{}
-	mi := &file_job_proto_msgTypes[26]
+	mi := &file_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1573,7 +1658,7 @@ func (x *JobFailuresReply) String() string {
 func (*JobFailuresReply) ProtoMessage() {}
 
 func (x *JobFailuresReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[26]
+	mi := &file_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1586,7 +1671,7 @@ func (x *JobFailuresReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailuresReply.ProtoReflect.Descriptor instead.
 func (*JobFailuresReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{26}
+	return file_job_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *JobFailuresReply) GetList() string {
@@ -1624,7 +1709,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_job_proto_msgTypes[27]
+	mi := &file_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1636,7 +1721,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[27]
+	mi := &file_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1649,7 +1734,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{27}
+	return file_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *JobFailure) GetPath() []byte {
@@ -1690,7 +1775,7 @@ type JobSums struct {
 
 func (x *JobSums) Reset() {
 	*x = JobSums{}
-	mi := &file_job_proto_msgTypes[28]
+	mi := &file_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1702,7 +1787,7 @@ func (x *JobSums) String() string {
 func (*JobSums) ProtoMessage() {}
 
 func (x *JobSums) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[28]
+	mi := &file_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1715,7 +1800,7 @@ func (x *JobSums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobSums.ProtoReflect.Descriptor instead.
 func (*JobSums) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{28}
+	return file_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *JobSums) GetListed() int64 {
@@ -1785,13 +1870,14 @@ type Job struct {
 	Owner         string                 `protobuf:"bytes,14,opt,name=owner,proto3" json:"owner,omitempty"`                           // who submitted it, or its schedule; empty if that is not known
 	Waiting       string                 `protobuf:"bytes,15,opt,name=waiting,proto3" json:"waiting,omitempty"`                       // what it waits for, to follow "waiting for"; empty if it does not
 	Copy          *CopySpec              `protobuf:"bytes,16,opt,name=copy,proto3" json:"copy,omitempty"`                             // absent for a load
+	Snapshot      *SnapshotSpec          `protobuf:"bytes,17,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_job_proto_msgTypes[29]
+	mi := &file_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1803,7 +1889,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[29]
+	mi := &file_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1816,7 +1902,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{29}
+	return file_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Job) GetId() string {
@@ -1931,6 +2017,13 @@ func (x *Job) GetCopy() *CopySpec {
 	return nil
 }
 
+func (x *Job) GetSnapshot() *SnapshotSpec {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
 var File_job_proto protoreflect.FileDescriptor
 
 const file_job_proto_rawDesc = "" +
@@ -1980,7 +2073,13 @@ const file_job_proto_rawDesc = "" +
 	"\n" +
 	"backup_dir\x18\x05 \x01(\fR\tbackupDir\x12!\n" +
 	"\fignore_etags\x18\x06 \x01(\bR\vignoreEtagsB\r\n" +
-	"\v_max_delete\"\xb0\x01\n" +
+	"\v_max_delete\"\x82\x01\n" +
+	"\fSnapshotSpec\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\fR\x06source\x12\x16\n" +
+	"\x06target\x18\x02 \x01(\fR\x06target\x12\x14\n" +
+	"\x05clone\x18\x03 \x01(\bR\x05clone\x12\x12\n" +
+	"\x04keep\x18\x04 \x01(\rR\x04keep\x12\x18\n" +
+	"\afailure\x18\x05 \x01(\tR\afailure\"\xb0\x01\n" +
 	"\x10StartCopyRequest\x12)\n" +
 	"\x04copy\x18\x01 \x01(\v2\x15.millrace.v1.CopySpecR\x04copy\x122\n" +
 	"\aoptions\x18\x02 \x01(\v2\x18.millrace.v1.LoadOptionsR\aoptions\x12\x14\n" +
@@ -1999,7 +2098,7 @@ const file_job_proto_rawDesc = "" +
 	"\vSetJobReply\"\x16\n" +
 	"\x14ListSchedulesRequest\"I\n" +
 	"\x12ListSchedulesReply\x123\n" +
-	"\tschedules\x18\x01 \x03(\v2\x15.millrace.v1.ScheduleR\tschedules\"\xc5\x02\n" +
+	"\tschedules\x18\x01 \x03(\v2\x15.millrace.v1.ScheduleR\tschedules\"\xfc\x02\n" +
 	"\bSchedule\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05paths\x18\x02 \x03(\fR\x05paths\x12\x1d\n" +
@@ -2013,7 +2112,8 @@ const file_job_proto_rawDesc = "" +
 	"\x05owner\x18\t \x01(\tR\x05owner\x12\x18\n" +
 	"\astopped\x18\n" +
 	" \x01(\tR\astopped\x12)\n" +
-	"\x04copy\x18\v \x01(\v2\x15.millrace.v1.CopySpecR\x04copy\"P\n" +
+	"\x04copy\x18\v \x01(\v2\x15.millrace.v1.CopySpecR\x04copy\x125\n" +
+	"\bsnapshot\x18\f \x01(\v2\x19.millrace.v1.SnapshotSpecR\bsnapshot\"P\n" +
 	"\x15RemoveScheduleRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"0\n" +
@@ -2053,7 +2153,7 @@ const file_job_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\x03R\x06failed\x12\x12\n" +
 	"\x04gone\x18\x05 \x01(\x03R\x04gone\x12\x17\n" +
 	"\ano_room\x18\x06 \x01(\x03R\x06noRoom\x12\x18\n" +
-	"\aremoved\x18\a \x01(\x03R\aremoved\"\x8a\x04\n" +
+	"\aremoved\x18\a \x01(\x03R\aremoved\"\xc1\x04\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.millrace.v1.JobStateR\x05state\x12\x14\n" +
@@ -2075,7 +2175,8 @@ const file_job_proto_rawDesc = "" +
 	"room_bytes\x18\r \x01(\x03R\troomBytes\x12\x14\n" +
 	"\x05owner\x18\x0e \x01(\tR\x05owner\x12\x18\n" +
 	"\awaiting\x18\x0f \x01(\tR\awaiting\x12)\n" +
-	"\x04copy\x18\x10 \x01(\v2\x15.millrace.v1.CopySpecR\x04copy*\x9b\x01\n" +
+	"\x04copy\x18\x10 \x01(\v2\x15.millrace.v1.CopySpecR\x04copy\x125\n" +
+	"\bsnapshot\x18\x11 \x01(\v2\x19.millrace.v1.SnapshotSpecR\bsnapshot*\x9b\x01\n" +
 	"\bJobState\x12\x19\n" +
 	"\x15JOB_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12JOB_STATE_PLANNING\x10\x01\x12\x15\n" +
@@ -2117,7 +2218,7 @@ func file_job_proto_rawDescGZIP() []byte {
 }
 
 var file_job_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_job_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_job_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_job_proto_goTypes = []any{
 	(JobState)(0),                 // 0: millrace.v1.JobState
 	(*WriteJobFileRequest)(nil),   // 1: millrace.v1.WriteJobFileRequest
@@ -2129,79 +2230,82 @@ var file_job_proto_goTypes = []any{
 	(*LoadOptions)(nil),           // 7: millrace.v1.LoadOptions
 	(*StartLoadRequest)(nil),      // 8: millrace.v1.StartLoadRequest
 	(*CopySpec)(nil),              // 9: millrace.v1.CopySpec
-	(*StartCopyRequest)(nil),      // 10: millrace.v1.StartCopyRequest
-	(*RetryJobRequest)(nil),       // 11: millrace.v1.RetryJobRequest
-	(*SetJobRequest)(nil),         // 12: millrace.v1.SetJobRequest
-	(*SetJobReply)(nil),           // 13: millrace.v1.SetJobReply
-	(*ListSchedulesRequest)(nil),  // 14: millrace.v1.ListSchedulesRequest
-	(*ListSchedulesReply)(nil),    // 15: millrace.v1.ListSchedulesReply
-	(*Schedule)(nil),              // 16: millrace.v1.Schedule
-	(*RemoveScheduleRequest)(nil), // 17: millrace.v1.RemoveScheduleRequest
-	(*RemoveScheduleReply)(nil),   // 18: millrace.v1.RemoveScheduleReply
-	(*SubmitLoadRequest)(nil),     // 19: millrace.v1.SubmitLoadRequest
-	(*SubmitLoadReply)(nil),       // 20: millrace.v1.SubmitLoadReply
-	(*GetJobRequest)(nil),         // 21: millrace.v1.GetJobRequest
-	(*ListJobsRequest)(nil),       // 22: millrace.v1.ListJobsRequest
-	(*ListJobsReply)(nil),         // 23: millrace.v1.ListJobsReply
-	(*WatchJobRequest)(nil),       // 24: millrace.v1.WatchJobRequest
-	(*CancelJobRequest)(nil),      // 25: millrace.v1.CancelJobRequest
-	(*JobFailuresRequest)(nil),    // 26: millrace.v1.JobFailuresRequest
-	(*JobFailuresReply)(nil),      // 27: millrace.v1.JobFailuresReply
-	(*JobFailure)(nil),            // 28: millrace.v1.JobFailure
-	(*JobSums)(nil),               // 29: millrace.v1.JobSums
-	(*Job)(nil),                   // 30: millrace.v1.Job
+	(*SnapshotSpec)(nil),          // 10: millrace.v1.SnapshotSpec
+	(*StartCopyRequest)(nil),      // 11: millrace.v1.StartCopyRequest
+	(*RetryJobRequest)(nil),       // 12: millrace.v1.RetryJobRequest
+	(*SetJobRequest)(nil),         // 13: millrace.v1.SetJobRequest
+	(*SetJobReply)(nil),           // 14: millrace.v1.SetJobReply
+	(*ListSchedulesRequest)(nil),  // 15: millrace.v1.ListSchedulesRequest
+	(*ListSchedulesReply)(nil),    // 16: millrace.v1.ListSchedulesReply
+	(*Schedule)(nil),              // 17: millrace.v1.Schedule
+	(*RemoveScheduleRequest)(nil), // 18: millrace.v1.RemoveScheduleRequest
+	(*RemoveScheduleReply)(nil),   // 19: millrace.v1.RemoveScheduleReply
+	(*SubmitLoadRequest)(nil),     // 20: millrace.v1.SubmitLoadRequest
+	(*SubmitLoadReply)(nil),       // 21: millrace.v1.SubmitLoadReply
+	(*GetJobRequest)(nil),         // 22: millrace.v1.GetJobRequest
+	(*ListJobsRequest)(nil),       // 23: millrace.v1.ListJobsRequest
+	(*ListJobsReply)(nil),         // 24: millrace.v1.ListJobsReply
+	(*WatchJobRequest)(nil),       // 25: millrace.v1.WatchJobRequest
+	(*CancelJobRequest)(nil),      // 26: millrace.v1.CancelJobRequest
+	(*JobFailuresRequest)(nil),    // 27: millrace.v1.JobFailuresRequest
+	(*JobFailuresReply)(nil),      // 28: millrace.v1.JobFailuresReply
+	(*JobFailure)(nil),            // 29: millrace.v1.JobFailure
+	(*JobSums)(nil),               // 30: millrace.v1.JobSums
+	(*Job)(nil),                   // 31: millrace.v1.Job
 }
 var file_job_proto_depIdxs = []int32{
 	7,  // 0: millrace.v1.StartLoadRequest.options:type_name -> millrace.v1.LoadOptions
 	9,  // 1: millrace.v1.StartCopyRequest.copy:type_name -> millrace.v1.CopySpec
 	7,  // 2: millrace.v1.StartCopyRequest.options:type_name -> millrace.v1.LoadOptions
-	16, // 3: millrace.v1.ListSchedulesReply.schedules:type_name -> millrace.v1.Schedule
+	17, // 3: millrace.v1.ListSchedulesReply.schedules:type_name -> millrace.v1.Schedule
 	7,  // 4: millrace.v1.Schedule.options:type_name -> millrace.v1.LoadOptions
 	9,  // 5: millrace.v1.Schedule.copy:type_name -> millrace.v1.CopySpec
-	30, // 6: millrace.v1.ListJobsReply.jobs:type_name -> millrace.v1.Job
-	28, // 7: millrace.v1.JobFailuresReply.failures:type_name -> millrace.v1.JobFailure
-	0,  // 8: millrace.v1.Job.state:type_name -> millrace.v1.JobState
-	29, // 9: millrace.v1.Job.files:type_name -> millrace.v1.JobSums
-	29, // 10: millrace.v1.Job.bytes:type_name -> millrace.v1.JobSums
-	7,  // 11: millrace.v1.Job.options:type_name -> millrace.v1.LoadOptions
-	9,  // 12: millrace.v1.Job.copy:type_name -> millrace.v1.CopySpec
-	19, // 13: millrace.v1.JobService.SubmitLoad:input_type -> millrace.v1.SubmitLoadRequest
-	5,  // 14: millrace.v1.JobService.PutList:input_type -> millrace.v1.PutListRequest
-	8,  // 15: millrace.v1.JobService.StartLoad:input_type -> millrace.v1.StartLoadRequest
-	10, // 16: millrace.v1.JobService.StartCopy:input_type -> millrace.v1.StartCopyRequest
-	10, // 17: millrace.v1.JobService.StartCopyWithOptions:input_type -> millrace.v1.StartCopyRequest
-	11, // 18: millrace.v1.JobService.RetryJob:input_type -> millrace.v1.RetryJobRequest
-	12, // 19: millrace.v1.JobService.SetJob:input_type -> millrace.v1.SetJobRequest
-	14, // 20: millrace.v1.JobService.ListSchedules:input_type -> millrace.v1.ListSchedulesRequest
-	17, // 21: millrace.v1.JobService.RemoveSchedule:input_type -> millrace.v1.RemoveScheduleRequest
-	21, // 22: millrace.v1.JobService.GetJob:input_type -> millrace.v1.GetJobRequest
-	22, // 23: millrace.v1.JobService.ListJobs:input_type -> millrace.v1.ListJobsRequest
-	24, // 24: millrace.v1.JobService.WatchJob:input_type -> millrace.v1.WatchJobRequest
-	25, // 25: millrace.v1.JobService.CancelJob:input_type -> millrace.v1.CancelJobRequest
-	26, // 26: millrace.v1.JobService.JobFailures:input_type -> millrace.v1.JobFailuresRequest
-	1,  // 27: millrace.v1.JobFileService.WriteJobFile:input_type -> millrace.v1.WriteJobFileRequest
-	3,  // 28: millrace.v1.JobFileService.ReadJobFile:input_type -> millrace.v1.ReadJobFileRequest
-	20, // 29: millrace.v1.JobService.SubmitLoad:output_type -> millrace.v1.SubmitLoadReply
-	6,  // 30: millrace.v1.JobService.PutList:output_type -> millrace.v1.PutListReply
-	20, // 31: millrace.v1.JobService.StartLoad:output_type -> millrace.v1.SubmitLoadReply
-	20, // 32: millrace.v1.JobService.StartCopy:output_type -> millrace.v1.SubmitLoadReply
-	20, // 33: millrace.v1.JobService.StartCopyWithOptions:output_type -> millrace.v1.SubmitLoadReply
-	20, // 34: millrace.v1.JobService.RetryJob:output_type -> millrace.v1.SubmitLoadReply
-	13, // 35: millrace.v1.JobService.SetJob:output_type -> millrace.v1.SetJobReply
-	15, // 36: millrace.v1.JobService.ListSchedules:output_type -> millrace.v1.ListSchedulesReply
-	18, // 37: millrace.v1.JobService.RemoveSchedule:output_type -> millrace.v1.RemoveScheduleReply
-	30, // 38: millrace.v1.JobService.GetJob:output_type -> millrace.v1.Job
-	23, // 39: millrace.v1.JobService.ListJobs:output_type -> millrace.v1.ListJobsReply
-	30, // 40: millrace.v1.JobService.WatchJob:output_type -> millrace.v1.Job
-	30, // 41: millrace.v1.JobService.CancelJob:output_type -> millrace.v1.Job
-	27, // 42: millrace.v1.JobService.JobFailures:output_type -> millrace.v1.JobFailuresReply
-	2,  // 43: millrace.v1.JobFileService.WriteJobFile:output_type -> millrace.v1.WriteJobFileReply
-	4,  // 44: millrace.v1.JobFileService.ReadJobFile:output_type -> millrace.v1.ReadJobFileReply
-	29, // [29:45] is the sub-list for method output_type
-	13, // [13:29] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	10, // 6: millrace.v1.Schedule.snapshot:type_name -> millrace.v1.SnapshotSpec
+	31, // 7: millrace.v1.ListJobsReply.jobs:type_name -> millrace.v1.Job
+	29, // 8: millrace.v1.JobFailuresReply.failures:type_name -> millrace.v1.JobFailure
+	0,  // 9: millrace.v1.Job.state:type_name -> millrace.v1.JobState
+	30, // 10: millrace.v1.Job.files:type_name -> millrace.v1.JobSums
+	30, // 11: millrace.v1.Job.bytes:type_name -> millrace.v1.JobSums
+	7,  // 12: millrace.v1.Job.options:type_name -> millrace.v1.LoadOptions
+	9,  // 13: millrace.v1.Job.copy:type_name -> millrace.v1.CopySpec
+	10, // 14: millrace.v1.Job.snapshot:type_name -> millrace.v1.SnapshotSpec
+	20, // 15: millrace.v1.JobService.SubmitLoad:input_type -> millrace.v1.SubmitLoadRequest
+	5,  // 16: millrace.v1.JobService.PutList:input_type -> millrace.v1.PutListRequest
+	8,  // 17: millrace.v1.JobService.StartLoad:input_type -> millrace.v1.StartLoadRequest
+	11, // 18: millrace.v1.JobService.StartCopy:input_type -> millrace.v1.StartCopyRequest
+	11, // 19: millrace.v1.JobService.StartCopyWithOptions:input_type -> millrace.v1.StartCopyRequest
+	12, // 20: millrace.v1.JobService.RetryJob:input_type -> millrace.v1.RetryJobRequest
+	13, // 21: millrace.v1.JobService.SetJob:input_type -> millrace.v1.SetJobRequest
+	15, // 22: millrace.v1.JobService.ListSchedules:input_type -> millrace.v1.ListSchedulesRequest
+	18, // 23: millrace.v1.JobService.RemoveSchedule:input_type -> millrace.v1.RemoveScheduleRequest
+	22, // 24: millrace.v1.JobService.GetJob:input_type -> millrace.v1.GetJobRequest
+	23, // 25: millrace.v1.JobService.ListJobs:input_type -> millrace.v1.ListJobsRequest
+	25, // 26: millrace.v1.JobService.WatchJob:input_type -> millrace.v1.WatchJobRequest
+	26, // 27: millrace.v1.JobService.CancelJob:input_type -> millrace.v1.CancelJobRequest
+	27, // 28: millrace.v1.JobService.JobFailures:input_type -> millrace.v1.JobFailuresRequest
+	1,  // 29: millrace.v1.JobFileService.WriteJobFile:input_type -> millrace.v1.WriteJobFileRequest
+	3,  // 30: millrace.v1.JobFileService.ReadJobFile:input_type -> millrace.v1.ReadJobFileRequest
+	21, // 31: millrace.v1.JobService.SubmitLoad:output_type -> millrace.v1.SubmitLoadReply
+	6,  // 32: millrace.v1.JobService.PutList:output_type -> millrace.v1.PutListReply
+	21, // 33: millrace.v1.JobService.StartLoad:output_type -> millrace.v1.SubmitLoadReply
+	21, // 34: millrace.v1.JobService.StartCopy:output_type -> millrace.v1.SubmitLoadReply
+	21, // 35: millrace.v1.JobService.StartCopyWithOptions:output_type -> millrace.v1.SubmitLoadReply
+	21, // 36: millrace.v1.JobService.RetryJob:output_type -> millrace.v1.SubmitLoadReply
+	14, // 37: millrace.v1.JobService.SetJob:output_type -> millrace.v1.SetJobReply
+	16, // 38: millrace.v1.JobService.ListSchedules:output_type -> millrace.v1.ListSchedulesReply
+	19, // 39: millrace.v1.JobService.RemoveSchedule:output_type -> millrace.v1.RemoveScheduleReply
+	31, // 40: millrace.v1.JobService.GetJob:output_type -> millrace.v1.Job
+	24, // 41: millrace.v1.JobService.ListJobs:output_type -> millrace.v1.ListJobsReply
+	31, // 42: millrace.v1.JobService.WatchJob:output_type -> millrace.v1.Job
+	31, // 43: millrace.v1.JobService.CancelJob:output_type -> millrace.v1.Job
+	28, // 44: millrace.v1.JobService.JobFailures:output_type -> millrace.v1.JobFailuresReply
+	2,  // 45: millrace.v1.JobFileService.WriteJobFile:output_type -> millrace.v1.WriteJobFileReply
+	4,  // 46: millrace.v1.JobFileService.ReadJobFile:output_type -> millrace.v1.ReadJobFileReply
+	31, // [31:47] is the sub-list for method output_type
+	15, // [15:31] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_job_proto_init() }
@@ -2210,14 +2314,14 @@ func file_job_proto_init() {
 		return
 	}
 	file_job_proto_msgTypes[8].OneofWrappers = []any{}
-	file_job_proto_msgTypes[11].OneofWrappers = []any{}
+	file_job_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_job_proto_rawDesc), len(file_job_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   30,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

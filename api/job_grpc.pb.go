@@ -39,7 +39,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// JobService runs load and copy jobs. Only the leader answers.
+// JobService runs load and copy jobs, and shows those of snapshots. Only the leader answers.
 type JobServiceClient interface {
 	SubmitLoad(ctx context.Context, in *SubmitLoadRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
 	// PutList keeps paths on a majority of the masters, for a StartLoad within the hour.
@@ -230,7 +230,7 @@ func (c *jobServiceClient) JobFailures(ctx context.Context, in *JobFailuresReque
 // All implementations must embed UnimplementedJobServiceServer
 // for forward compatibility.
 //
-// JobService runs load and copy jobs. Only the leader answers.
+// JobService runs load and copy jobs, and shows those of snapshots. Only the leader answers.
 type JobServiceServer interface {
 	SubmitLoad(context.Context, *SubmitLoadRequest) (*SubmitLoadReply, error)
 	// PutList keeps paths on a majority of the masters, for a StartLoad within the hour.

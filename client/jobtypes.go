@@ -20,7 +20,7 @@ type JobSums struct {
 	Removed int64 `json:"removed,omitempty"`
 }
 
-// Job is the state of a load or copy job. In the sums of a copy, Loaded are the copied files, and
+// Job is the state of a load, copy or snapshot job. In the sums of a copy, Loaded are the copied files, and
 // AlreadyCached the unchanged ones.
 type Job struct {
 	ID       string     `json:"id"`
@@ -47,6 +47,25 @@ type Job struct {
 	Waiting string `json:"waiting,omitempty"`
 	// Copy is nil for a load.
 	Copy *CopySpec `json:"copy,omitempty"`
+	// Snapshot is nil unless it makes snapshots or a clone.
+	Snapshot *SnapshotSpec `json:"snapshot,omitempty"`
+}
+
+// SnapshotSpec says what the job or schedule of a snapshot or clone makes.
+type SnapshotSpec struct {
+	Source string `json:"source"`
+	Target string `json:"target"` // of a schedule: the directory of its snapshots
+	Clone  bool   `json:"clone,omitempty"`
+	// Keep and Failure are those of a SnapshotSchedule.
+	Keep    int    `json:"keep,omitempty"`
+	Failure string `json:"failure,omitempty"`
+}
+
+func snapshotSpecOf(in *api.SnapshotSpec) *SnapshotSpec {
+	if in == nil {
+		return nil
+	}
+	return &SnapshotSpec{Source: string(in.GetSource()), Target: string(in.GetTarget()), Clone: in.GetClone(), Keep: int(in.GetKeep()), Failure: in.GetFailure()}
 }
 
 // JobFailure is a name that a load job did not bring into the cache.
@@ -92,7 +111,7 @@ func jobOf(j *api.Job) Job {
 		Files: sumsOf(j.GetFiles()), Bytes: sumsOf(j.GetBytes()),
 		Started: time.UnixMilli(j.GetStartedMs()).UTC(), Error: j.GetError(), LeftOut: j.GetLeftOut(),
 		ListPaths: j.GetListPaths(), Options: loadOptionsOf(j.GetOptions()), Schedule: j.GetSchedule(), RoomBytes: j.GetRoomBytes(),
-		Owner: j.GetOwner(), Waiting: j.GetWaiting(), Copy: copySpecOf(j.GetCopy()),
+		Owner: j.GetOwner(), Waiting: j.GetWaiting(), Copy: copySpecOf(j.GetCopy()), Snapshot: snapshotSpecOf(j.GetSnapshot()),
 	}
 	for _, p := range j.GetPaths() {
 		out.Paths = append(out.Paths, string(p))

@@ -26,6 +26,8 @@ type Schedule struct {
 	Stopped string `json:"stopped,omitempty"`
 	// Copy is nil for a load.
 	Copy *CopySpec `json:"copy,omitempty"`
+	// Snapshot is nil unless it makes snapshots or a clone.
+	Snapshot *SnapshotSpec `json:"snapshot,omitempty"`
 }
 
 // Schedules returns the loads that are done again and again, oldest first.
@@ -37,7 +39,7 @@ func (c *Client) Schedules(ctx context.Context) ([]Schedule, error) {
 			s := Schedule{
 				ID: in.GetId(), Paths: []string{}, ListPaths: in.GetListPaths(), Options: loadOptionsOf(in.GetOptions()),
 				Every: in.GetEvery(), OnChange: in.GetOnChange(), LastJob: in.GetLastJob(), Next: timeOrZero(in.GetNextMs()),
-				Owner: in.GetOwner(), Stopped: in.GetStopped(), Copy: copySpecOf(in.GetCopy()),
+				Owner: in.GetOwner(), Stopped: in.GetStopped(), Copy: copySpecOf(in.GetCopy()), Snapshot: snapshotSpecOf(in.GetSnapshot()),
 			}
 			for _, p := range in.GetPaths() {
 				s.Paths = append(s.Paths, string(p))

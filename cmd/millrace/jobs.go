@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -14,14 +15,14 @@ import (
 )
 
 func newJobsCommand(a *app) *cobra.Command {
-	c := &cobra.Command{Use: "jobs", Short: "Manage load and copy jobs"}
+	c := &cobra.Command{Use: "jobs", Short: "Manage load, copy and snapshot jobs"}
 	c.AddCommand(
 		a.withOutput(&cobra.Command{Use: "ls", Short: "List the jobs, newest first", RunE: a.withClient(listJobs)}),
 		newJobsShowCommand(a),
 		newJobsWatchCommand(a),
 		newJobsSetCommand(a),
 		newJobsRetryCommand(a),
-		a.withOutput(&cobra.Command{Use: "schedules", Short: "List recurring loads and copies", RunE: a.withClient(listSchedules)}),
+		a.withOutput(&cobra.Command{Use: "schedules", Short: "List recurring loads, copies and snapshots", RunE: a.withClient(listSchedules)}),
 		newJobCommand(a, "failures ID", "List the files that a job could not load or copy, with the reasons; -o json prints JSON Lines", listFailures),
 		newJobCommand(a, "cancel ID", "Cancel a job or a schedule; what was loaded or copied stays", cancelJob),
 	)
@@ -40,7 +41,7 @@ func listJobs(ctx context.Context, out *printer, cl *client.Client, _ []string) 
 	for _, j := range list {
 		t.row(j.ID, jobStateText(&j), countText(sumDone(j.Files))+"/"+countText(j.Files.Listed),
 			sizeText(sumDone(j.Bytes))+"/"+sizeText(j.Bytes.Listed), countText(j.Files.Failed),
-			timeText(j.Started), cmp.Or(j.Owner, "-"), subjectText(j.Copy, j.Paths, j.ListPaths))
+			timeText(j.Started), cmp.Or(j.Owner, "-"), subjectText(j.Copy, j.Snapshot, j.Paths, j.ListPaths))
 	}
 	return t.flush()
 }
@@ -141,7 +142,7 @@ func printJob(out *printer, j *client.Job) error {
 	if j.Owner != "" {
 		t.row("owner", j.Owner)
 	}
-	t.row("paths", subjectText(j.Copy, j.Paths, j.ListPaths))
+	t.row("paths", subjectText(j.Copy, j.Snapshot, j.Paths, j.ListPaths))
 	if options := loadOptionsText(j.Options); options != "" {
 		t.row("options", options)
 	}
@@ -172,6 +173,8 @@ func sumsText(j *client.Job, s client.JobSums, text func(int64) string) string {
 	parts := []string{text(s.Listed) + " listed", text(s.Loaded) + " loaded", text(s.AlreadyCached) + " already cached"}
 	if j.Copy != nil {
 		parts[1], parts[2] = text(s.Loaded)+" copied", text(s.AlreadyCached)+" unchanged"
+	} else if j.Snapshot != nil {
+		parts = []string{parts[0], text(s.Loaded) + " done"}
 	}
 	if s.Failed > 0 {
 		parts = append(parts, text(s.Failed)+" failed")
@@ -188,12 +191,19 @@ func sumsText(j *client.Job, s client.JobSums, text func(int64) string) string {
 	return strings.Join(parts, ", ")
 }
 
-// subjectText says what a job or schedule is about. c is nil for a load.
-func subjectText(c *client.CopySpec, paths []string, listed int64) string {
-	if c != nil {
+// subjectText says what a job or schedule is about. c and s are nil for a load.
+func subjectText(c *client.CopySpec, s *client.SnapshotSpec, paths []string, listed int64) string {
+	switch {
+	case c != nil:
 		return copyText(c)
+	case s == nil:
+		return pathsText(paths, listed)
+	case s.Clone:
+		return "clone " + s.Source + " to " + s.Target
+	case s.Keep > 0:
+		return fmt.Sprintf("snapshot %s to %s --keep %d", s.Source, s.Target, s.Keep)
 	}
-	return pathsText(paths, listed)
+	return "snapshot " + s.Source + " to " + s.Target
 }
 
 // pathsText names the first paths of a load, which has listed more of them in a list.

@@ -26,9 +26,11 @@ func listSchedules(ctx context.Context, out *printer, cl *client.Client, _ []str
 		repeated := repeatText(sc.Every, sc.OnChange, sc.Next)
 		if sc.Stopped != "" {
 			repeated = "stopped: " + sc.Stopped
+		} else if sc.Snapshot != nil && sc.Snapshot.Failure != "" {
+			repeated += "; the last run failed: " + sc.Snapshot.Failure
 		}
-		t.row(sc.ID, repeated, sc.LastJob, cmp.Or(sc.Owner, "-"),
-			strings.TrimSpace(subjectText(sc.Copy, sc.Paths, sc.ListPaths)+" "+loadOptionsText(sc.Options)))
+		t.row(sc.ID, repeated, cmp.Or(sc.LastJob, "-"), cmp.Or(sc.Owner, "-"),
+			strings.TrimSpace(subjectText(sc.Copy, sc.Snapshot, sc.Paths, sc.ListPaths)+" "+loadOptionsText(sc.Options)))
 	}
 	return t.flush()
 }
@@ -65,7 +67,9 @@ func cancelJob(ctx context.Context, out *printer, cl *client.Client, id string) 
 	switch kind := errs.KindOf(err); {
 	case err == nil:
 		_, _ = fmt.Fprintf(out.stderr, "job %s is not repeated any more\n", id)
-		id = last
+		if id = last; id == "" { // it is not remembered
+			return nil
+		}
 	case kind != errs.NotFound && kind != errs.Unsupported:
 		return err
 	}

@@ -139,7 +139,7 @@ func (m mountTable) leadsTo(p, mount string, id uint64) bool {
 func (m mountTable) has(id uint64) bool { return slices.Contains(slices.Collect(maps.Values(m)), id) }
 
 // authorizeJob refuses a job unless the caller may load all its paths, and write the target of a
-// copy. A job that does not exist gets the same error.
+// copy or snapshot. A job that does not exist gets the same error.
 func (t *task) authorizeJob() error {
 	if t.who.Unbounded(access.Load) {
 		return nil
@@ -157,7 +157,7 @@ func (t *task) authorizeJob() error {
 			roots = append(roots, p)
 		}
 	}
-	if j.Copy != nil && !t.who.May(access.Write, j.Copy.Target) {
+	if j.Copy != nil && !t.who.May(access.Write, j.Copy.Target) || j.Snapshot != nil && !t.who.May(access.Write, j.Snapshot.Target) {
 		roots = nil
 	}
 	if err != nil || len(roots) == 0 || slices.ContainsFunc(roots, func(p string) bool { return !t.who.May(access.Load, p) }) {

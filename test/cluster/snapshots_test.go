@@ -193,6 +193,8 @@ func TestSchedulesOfSnapshots(t *testing.T) {
 		n.run(t, "access", "grant", "ann", "read", "/scratch/shared")
 	})
 
+	t.Run("jobs", func(t *testing.T) { snapshotsAsJobs(t, n, admin, ann) })
+
 	const history = "/scratch/ann/history"
 	first := n.snapshot(t, ann, "/scratch/shared", history, client.SnapshotOptions{Every: "@every 1s", Keep: 2})
 	n.snapshot(t, ann, "/scratch/shared", history+"/by-hand", client.SnapshotOptions{})
@@ -229,5 +231,35 @@ func TestSchedulesOfSnapshots(t *testing.T) {
 	})
 	if archived := strings.Fields(n.run(t, "ls", "/scratch/ann/archive")); len(archived) < 3 {
 		t.Errorf("of those that were moved away, %q are left", archived)
+	}
+}
+
+// snapshotsAsJobs has a schedule that ann may at first not see, and then not cancel.
+func snapshotsAsJobs(t *testing.T, n *native, admin, ann *client.Client) {
+	n.snapshot(t, admin, "/scratch/ann/f", "/scratch/yearly", client.SnapshotOptions{Every: "@every 8760h", Keep: 3})
+	all, err := admin.Schedules(bounded(t))
+	if err != nil || len(all) != 1 {
+		t.Fatalf("the schedules are %+v: %v", all, err)
+	}
+	id, job := all[0].ID, all[0].LastJob
+	for command, want := range map[string]string{
+		"schedules": "snapshot /scratch/ann/f to /scratch/yearly --keep 3", "ls": "snapshot /scratch/ann/f to /scratch/yearly/2",
+		"show " + job: "1 listed, 1 done", "watch " + job: "succeeded",
+	} {
+		if got := n.run(t, strings.Fields("jobs "+command)...); !strings.Contains(got, want) {
+			t.Errorf("jobs %s lacks %q:\n%s", command, want, got)
+		}
+	}
+	wantError(t, second(ann.Job(bounded(t), job)), client.ErrNotFound)
+	wantError(t, second(ann.RemoveSchedule(bounded(t), id)), client.ErrNotFound)
+	n.run(t, "access", "grant", "ann", "read", "/scratch/yearly")
+	if j, _ := await(t, ann, job, nil); j.Schedule != id {
+		t.Errorf("she sees %+v", j)
+	}
+	wantError(t, second(ann.CancelJob(bounded(t), job)), client.ErrPermission)
+	wantError(t, second(ann.RemoveSchedule(bounded(t), id)), client.ErrPermission)
+	n.run(t, "jobs", "cancel", id)
+	if all, err := admin.Schedules(bounded(t)); err != nil || len(all) != 0 {
+		t.Errorf("after its end, the schedules are %+v: %v", all, err)
 	}
 }

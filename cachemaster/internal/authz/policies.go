@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
@@ -253,9 +254,16 @@ func JobRoots(paths []fsm.Path, spec fsm.Spec) []string {
 	return job.Roots()
 }
 
+// SnapshotJobPrefix begins the IDs of the jobs and schedules of snapshots. Their paths are in the
+// trees, so package snapshots authorizes the calls about them.
+const SnapshotJobPrefix = "snapshot-"
+
 // mayJob reports whether the caller has a level at all paths of a job or schedule. An unknown
 // one counts as "/".
 func (c *Caller) mayJob(l access.Level, id string) bool {
+	if strings.HasPrefix(id, SnapshotJobPrefix) {
+		return c.Rights.MaySomewhere(l)
+	}
 	j, sc := c.state.Jobs[id], c.state.Schedules[id]
 	if spec := cmp.Or(j.Spec.Copy, sc.Spec.Copy); spec != nil {
 		return c.mayCopyJob(l, spec)

@@ -82,7 +82,7 @@ func NewServer(d Deps) *grpc.Server {
 	api.RegisterUFSServiceServer(s, d.Mounts)
 	api.RegisterRulesServiceServer(s, d.Rules)
 	api.RegisterNoticeServiceServer(s, d.Invalidations)
-	api.RegisterJobServiceServer(s, d.Jobs)
+	api.RegisterJobServiceServer(s, d.Snapshots.Jobs(d.Jobs))
 	api.RegisterJobFileServiceServer(s, &scheduler.FileService{Dir: d.Jobs.Files.Dir})
 	api.RegisterGroupServiceServer(s, &groupService{
 		Service: d.Group, raft: d.Raft, store: d.Store, files: d.Jobs.Files, native: d.Native, now: d.Now, running: semaphore.NewWeighted(maxBackups),

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/convert"
 	"millrace/internal/errs"
 	"millrace/internal/glob"
@@ -23,19 +24,12 @@ const scheduleInterval = 30 * time.Second
 
 // runSchedules starts the jobs of schedules when they are due, until ctx ends.
 func (s *Scheduler) runSchedules(ctx context.Context) {
-	for ctx.Err() == nil {
-		var later <-chan time.Time
-		stop := func() {}
+	await.Repeat(ctx, s.Clock, func() (time.Duration, <-chan struct{}) {
 		if st := s.Raft.State(); len(st.Schedules) > 0 {
-			later, stop = s.Clock.After(s.StartDue(ctx, st))
+			return s.StartDue(ctx, st), s.due
 		}
-		select {
-		case <-later:
-		case <-s.due:
-		case <-ctx.Done():
-		}
-		stop()
-	}
+		return 0, s.due
+	})
 }
 
 // StartDue starts what is due, and returns when to check again.

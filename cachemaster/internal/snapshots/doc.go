@@ -1,6 +1,6 @@
 // Package snapshots is the leader's part of snapshots and clones. Package tree has their state and
 // its steps. This one checks requests (submit.go) and answers them (service.go), runs the jobs
-// (runner.go, attempt.go) and the schedules (schedules.go).
+// (runner.go, attempt.go) and the schedules (schedules.go), and shows both among the other jobs (jobs.go).
 //
 // An attempt writes the names of its source into a spool file (spool.go): those of a native tree at
 // one instant (fromtree.go), or those of a listing (fromobjects.go). It adds them to a hidden tree in

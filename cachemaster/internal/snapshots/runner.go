@@ -83,7 +83,7 @@ func (s *Service) Run(ctx context.Context) {
 	var working sync.WaitGroup
 	defer working.Wait()
 	working.Go(func() { s.runSchedules(ctx) })
-	for ctx.Err() == nil {
+	await.Repeat(ctx, s.Clock, func() (time.Duration, <-chan struct{}) {
 		for _, j := range s.unfinished() {
 			if r := s.runs.get(j.ID); r == nil {
 				s.start(ctx, &working, j.ID)
@@ -91,14 +91,8 @@ func (s *Service) Run(ctx context.Context) {
 				r.stopCreating()
 			}
 		}
-		later, stop := s.Clock.After(checkInterval)
-		select {
-		case <-later:
-		case <-s.changed:
-		case <-ctx.Done():
-		}
-		stop()
-	}
+		return checkInterval, s.changed
+	})
 }
 
 func (s *Service) unfinished() (all []tree.Snapshot) {

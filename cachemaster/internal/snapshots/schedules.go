@@ -63,21 +63,15 @@ func nextRun(sc tree.Schedule) time.Time {
 
 // runSchedules serves the schedules until ctx ends.
 func (s *Service) runSchedules(ctx context.Context) {
-	for ctx.Err() == nil {
+	await.Repeat(ctx, s.Clock, func() (time.Duration, <-chan struct{}) {
 		ended := s.ended.Next() // a schedule begins with a job
 		pause, err := s.serveSchedules(ctx)
 		if err != nil && ctx.Err() == nil {
 			s.Log.WarnContext(ctx, "schedules of snapshots are behind; retrying", "error", err)
 			pause = retryPause
 		}
-		later, stop := s.Clock.After(pause)
-		select {
-		case <-later:
-		case <-ended:
-		case <-ctx.Done():
-		}
-		stop()
-	}
+		return pause, ended
+	})
 }
 
 // serveSchedules removes old snapshots and submits new ones. It returns when to look again.

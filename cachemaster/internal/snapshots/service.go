@@ -31,6 +31,8 @@ const (
 	pageBytes   = 1 << 20
 )
 
+var errCanceled = errs.Errorf(errs.Canceled, "it was canceled")
+
 // Raft is what this package needs of the group; see replica.Replica.
 type Raft interface {
 	State() *fsm.State
@@ -248,7 +250,7 @@ func (s *Service) RemoveSnapshot(ctx context.Context, r *api.RemoveSnapshotReque
 func removal(t *tree.Tx, at namespace.Place) (*api.TreeSnapshotStep, error) {
 	for j := range t.Jobs() {
 		if j.Creating() && j.GetVolume() == at.Mount.ID && string(j.GetTarget()) == at.Path {
-			return failure(j.ID, errs.Errorf(errs.Canceled, "it was canceled")), nil
+			return failure(j.ID, errCanceled), nil
 		}
 	}
 	n, err := t.Resolve(at.Mount.ID, at.Path, false)

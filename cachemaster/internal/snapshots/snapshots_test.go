@@ -171,3 +171,26 @@ func TestScheduleKeepsItsLastGoodSnapshots(t *testing.T) {
 		r.wantAfter(time.Minute, at("02-00"), at("08-30")) // one makes up for all that were missed
 	})
 }
+
+func TestCancelAsAJob(t *testing.T) {
+	withRig(t, 2*batchNodes, func(r *rig) {
+		r.holdSecondBatch()
+		r.create(&api.CreateSnapshotRequest{Every: "@every 1h"})
+		r.wantAfter(time.Minute)
+		ctx, jobs := authz.WithCaller(r.t.Context(), &authz.Caller{Rights: access.All("tester")}), jobService{s: r.service}
+		all, err := jobs.schedules(ctx)
+		must.OK(r.t, err)
+		removed, err := jobs.RemoveSchedule(ctx, &api.RemoveScheduleRequest{Id: all[0].GetId()})
+		must.OK(r.t, err)
+		j, err := jobs.GetJob(ctx, &api.GetJobRequest{Id: removed.GetLastJob()})
+		if j.GetState() != api.JobState_JOB_STATE_RUNNING || j.GetFiles().GetListed() != 2*batchNodes || j.GetFiles().GetLoaded() != batchNodes-1 {
+			r.t.Errorf("halfway, the job is %v: %v", j, err)
+		}
+		for range 2 {
+			if j, err := jobs.CancelJob(ctx, &api.CancelJobRequest{Id: removed.GetLastJob()}); j.GetState() != api.JobState_JOB_STATE_CANCELED {
+				r.t.Errorf("the job is %v: %v", j, err)
+			}
+		}
+		r.wantAfter(2 * time.Hour)
+	})
+}

@@ -16,8 +16,9 @@ export const isActive = (job) => job.state === "planning" || job.state === "runn
 export const cached = (sums) => sums.loaded + sums.already_cached;
 
 /** @param {Pick<Job, "paths" | "list_paths" | "copy">} load A job or a schedule. */
-export function titleOf({ paths: [first, ...others], list_paths: listed = 0, copy }) {
+export function titleOf({ paths: [first, ...others], list_paths: listed = 0, copy, snapshot }) {
   if (copy) return `Copy of ${copy.source} to ${copy.target}`;
+  if (snapshot) return `${snapshot.clone ? "Clone" : "Snapshot"} of ${snapshot.source} at ${snapshot.target}`;
   const more = others.length + listed;
   if (!first) return `A list of ${plural(more, "path")}`;
   return more ? `${first} and ${count(more)} more` : first;
