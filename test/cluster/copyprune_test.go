@@ -103,7 +103,7 @@ func copyWithBackupDir(t *testing.T, b between) {
 	roots := []string{b.dst, "/scratch/backups", "/backups/local", "/backups/back"}
 	b.localTree(t, roots[2], "through")
 	b.bindCloud(t, roots[3], b.from, "back")
-	for i, root := range roots {
+	for i, root := range roots[:testmode.Size(1, len(roots))] {
 		src := fmt.Sprint("/scratch/backed-up/", i)
 		job := mirrorOf(src, root+"/now")
 		job.BackupDir = root + "/old"
@@ -128,8 +128,12 @@ func copyWithBackupDir(t *testing.T, b between) {
 			b.wantModes(t, job.BackupDir, map[string]string{"d": "700"})
 		}
 	}
-	for dir, want := range map[string]string{b.dst + "/old": "must be beside", "/scratch/backups/now/old": "must be beside", "/scratch/backed-up/1/old": "one lies in the other"} {
-		b.refuses(t, want, "copy", "/scratch/backed-up/1", "/scratch/backups/now", "--backup-dir", dir)
+	for dir, want := range map[string]string{b.dst + "/old": "must be beside", "/scratch/backups/now/old": "must be beside", "/scratch/backed-up/0/old": "one lies in the other"} {
+		job := copyOf("/scratch/backed-up/0", "/scratch/backups/now")
+		job.BackupDir = dir
+		if _, err := b.cl.StartCopy(bounded(t), job); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("the backup directory %s: %v, want %q", dir, err, want)
+		}
 	}
 }
 
@@ -172,8 +176,10 @@ func copyOmissions(t *testing.T, b between) {
 	}
 
 	// This server takes names that it cannot list.
-	b.put(t, job.Source+"/caf\xe9", job.Source+"/line\nbreak")
-	b.fails(t, job, "cannot list this name", job.Source+"/caf\xe9", job.Source+"/v1")
+	b.put(t, job.Source+"/bell\a", job.Source+"/line\nbreak")
+	b.fails(t, job, "cannot list this name", job.Source+"/bell\a", job.Source+"/v1")
+	b.put(t, "/scratch/archive/caf\xe9", "/scratch/archive/\xe9t\xe9/f")
+	b.fails(t, copyOf("/scratch/archive", job.Target), "not UTF-8", "/scratch/archive/caf\xe9", "/scratch/archive/\xe9t\xe9")
 	b.wantNames(t, job.Target, "a", "line\nbreak", "v1/"+manifestName, "v1/a")
 	b.from.fill(t, "caf\xe9")
 	b.fails(t, copyOf(b.src, "/scratch/latin1"), "not UTF-8", b.src+"/caf\uFFFD")

@@ -74,7 +74,7 @@ func (c *Copy) CheckListed(ctx context.Context, f *File) error {
 			return err
 		}
 	}
-	return errs.Errorf(errs.Corrupt, "the target's server cannot list this name, which is not UTF-8 or has control characters").
+	return errs.Errorf(errs.Corrupt, "the target's server cannot list this name, which has control characters").
 		WithHint("rename it, or leave it out with --exclude")
 }
 

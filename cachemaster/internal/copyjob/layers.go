@@ -110,6 +110,7 @@ type layers struct {
 
 // push opens the manifest of the directory with the key top.
 func (ls *layers) push(ctx context.Context, m *manifestFile, top string) {
+	ls.leave(top)
 	if slices.ContainsFunc(ls.open, func(outer *layer) bool { return ls.copiedBy(ctx, outer)[m.path()] }) {
 		return
 	}
@@ -166,11 +167,16 @@ func (ls *layers) first() (key string, ok bool) {
 	return key, ok
 }
 
-// take returns the record that counts at a key; nil if there is none. All keys before it were taken.
-func (ls *layers) take(key string) (r *record) {
+// leave drops the manifests of the directories that a key is not in.
+func (ls *layers) leave(key string) {
 	for last := len(ls.open) - 1; last >= 0 && ls.open[last].next == nil && !strings.HasPrefix(key, ls.open[last].top); last-- {
 		ls.open = ls.open[:last]
 	}
+}
+
+// take returns the record that counts at a key; nil if there is none. All keys before it were taken.
+func (ls *layers) take(key string) (r *record) {
+	ls.leave(key)
 	for _, l := range ls.open {
 		inner := l.next
 		if inner == nil || inner.key != key {

@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"iter"
 	"strings"
+	"unicode/utf8"
 
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 	"millrace/loadjob"
 )
 
@@ -259,7 +261,7 @@ func (p *planner) enter(ctx context.Context) (bool, error) {
 	for _, d := range p.dirs {
 		var err error
 		if !d.exists && !d.failed {
-			if d.inTheWay != nil {
+			if err = p.checkName(d.key); err == nil && d.inTheWay != nil {
 				err = p.discard(ctx, d.inTheWay)
 			}
 			if err == nil && keepsAttr(p.to) {
@@ -281,6 +283,9 @@ func (p *planner) copy(ctx context.Context, both pair, later, shared bool) error
 	case src.isRegular() && src.ticket == nil:
 		return errMissing
 	case dst == nil:
+		if err := p.checkName(src.key); err != nil && (src.isRegular() || holds(p.to, src.kind)) {
+			return err
+		}
 		if blocked, err := p.isBlocked(ctx, both); blocked || err != nil {
 			return err
 		}
@@ -300,6 +305,15 @@ func (p *planner) copy(ctx context.Context, both pair, later, shared bool) error
 		return p.makeSpecial(ctx, &src.record)
 	}
 	return nil
+}
+
+// checkName refuses a new name that S3 does not allow. Some servers would take it, and then fail
+// every listing of the copy.
+func (p *planner) checkName(key string) error {
+	if utf8.ValidString(key) || !ufskind.Of(p.to.URI).S3API {
+		return nil
+	}
+	return errs.Errorf(errs.Invalid, "its name is not UTF-8, which S3 requires").WithHint("rename it, or leave it out with --exclude")
 }
 
 // isBlocked reports whether the target has a directory under the name of something else. That name is
