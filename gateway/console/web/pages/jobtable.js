@@ -15,7 +15,7 @@ export const isActive = (job) => job.state === "planning" || job.state === "runn
 /** @param {Types["JobSums"]} sums */
 export const cached = (sums) => sums.loaded + sums.already_cached;
 
-/** @param {Pick<Job, "paths" | "list_paths" | "copy">} load A job or a schedule. */
+/** @param {Pick<Job, "paths" | "list_paths" | "copy" | "snapshot">} load A job or a schedule. */
 export function titleOf({ paths: [first, ...others], list_paths: listed = 0, copy, snapshot }) {
   if (copy) return `Copy of ${copy.source} to ${copy.target}`;
   if (snapshot) return `${snapshot.clone ? "Clone" : "Snapshot"} of ${snapshot.source} at ${snapshot.target}`;
