@@ -71,6 +71,8 @@ const (
 	Rounds = "write-back-rounds"
 	// IndexOption turns that index on or off for an under-store.
 	IndexOption = "ufs-index"
+	// CopyOptions has copy jobs with a limit on removals, a backup directory, or ignored ETags.
+	CopyOptions = "copy-options"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -116,6 +118,7 @@ func All() []Feature {
 		{Name: Erasure, Does: "keeps cold native files erasure-coded", Workers: true, Options: []string{"encode_after"}},
 		{Name: Rounds, Does: "uploads in rounds, and keeps links and modes in buckets"},
 		{Name: IndexOption, Does: "turns the attribute index of a bucket on or off", Workers: true, Options: []string{"index"}},
+		{Name: CopyOptions, Does: "has copies with --max-delete, --backup-dir or --ignore-etags", Workers: true},
 	}
 }
 

@@ -66,7 +66,7 @@ func (x *Index) Get(key string) *manifest.Line {
 	return l
 }
 
-// HasLinks reports whether there are some below a directory. It is false for nil.
+// HasLinks reports whether there may be some below a directory. It is false for nil.
 func (x *Index) HasLinks(dir string) (has bool) {
 	if x == nil {
 		return false
@@ -79,7 +79,7 @@ func (x *Index) HasLinks(dir string) (has bool) {
 		has = below && l.Link != ""
 		return below && !has
 	})
-	return has
+	return has || x.checked.IsZero()
 }
 
 // State says when the object was last looked up, and whether there are no lines.

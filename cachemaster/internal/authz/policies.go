@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
@@ -92,6 +93,8 @@ func policies() map[string]policy {
 		api.JobService_RemoveSchedule_FullMethodName: changingJob,
 		api.JobService_ListJobs_FullMethodName:       anyone,
 		api.JobService_ListSchedules_FullMethodName:  anyone,
+
+		api.JobService_StartCopyWithOptions_FullMethodName: {needs: copies, audited: true},
 
 		api.JobFileService_WriteJobFile_FullMethodName: masters,
 		api.JobFileService_ReadJobFile_FullMethodName:  masters,
@@ -252,9 +255,16 @@ func JobRoots(paths []fsm.Path, spec fsm.Spec) []string {
 	return job.Roots()
 }
 
+// SnapshotJobPrefix begins the IDs of the jobs and schedules of snapshots. Their paths are in the
+// trees, so package snapshots authorizes the calls about them.
+const SnapshotJobPrefix = "snapshot-"
+
 // mayJob reports whether the caller has a level at all paths of a job or schedule. An unknown
 // one counts as "/".
 func (c *Caller) mayJob(l access.Level, id string) bool {
+	if strings.HasPrefix(id, SnapshotJobPrefix) {
+		return c.Rights.MaySomewhere(l)
+	}
 	j, sc := c.state.Jobs[id], c.state.Schedules[id]
 	if spec := cmp.Or(j.Spec.Copy, sc.Spec.Copy); spec != nil {
 		return c.mayCopyJob(l, spec)

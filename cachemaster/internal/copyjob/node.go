@@ -25,6 +25,10 @@ type record struct {
 	link   string
 	device uint32
 	group  string // is the same for the names of one file; empty if it has one
+
+	from *manifestFile // that has this record; nil if none
+	// private says that it is in a copy whose manifest lacks its mode. It is made for its owner alone.
+	private bool
 }
 
 func (r *record) isDir() bool     { return r.kind == syscall.S_IFDIR }
@@ -39,7 +43,9 @@ type node struct {
 	ticket   *block.Ticket // of a regular file that is stored
 	// recorded says that it is a regular file that is still as its manifest describes it.
 	recorded  bool
-	misplaced bool // a link that was listed as a directory
+	misplaced bool  // a link that was listed as a directory
+	newer     bool  // an object that was stored after its manifest
+	nested    *node // the manifest in a directory below the root; nil if there is none
 
 	// A node with an error is something that could not be listed. It has a path and nothing else, and
 	// its place in the order is only approximate.
@@ -54,6 +60,7 @@ type stored struct {
 	modified time.Time
 	inode    attr.Inode // zero outside of trees
 	hasAttr  bool       // its type is known, and not that of what a link leads to
+	indexed  bool       // its attributes come from a bucket's index, and are as current as those of a tree
 	isObject bool       // modified is when it was uploaded
 }
 
@@ -89,20 +96,15 @@ func nodeOf(ns *namespace.Namespace, f *namespace.File, below string) *node {
 }
 
 func (s *stored) addAttr(a *attr.Attr) {
-	if a.Link != "" { // all else describes what it leads to
-		s.kind, s.link, s.attr = syscall.S_IFLNK, a.Link, attr.Change{UID: new(a.UID), GID: new(a.GID)}
+	known := a.Known()
+	if s.indexed = a.Indexed; a.Link != "" { // all else describes what it leads to
+		s.kind, s.link, s.attr = syscall.S_IFLNK, a.Link, attr.Change{UID: known.UID, GID: known.GID}
 		return
 	}
 	if a.Inode != nil {
 		s.inode, s.kind, s.device = *a.Inode, a.Inode.Type, a.Inode.Device
 	}
-	known := func(bit attr.Unset, v uint32) *uint32 {
-		if s.inode.Unset&bit != 0 {
-			return nil
-		}
-		return &v
-	}
-	s.attr.Mode, s.attr.UID, s.attr.GID = known(attr.UnsetMode, a.Mode), known(attr.UnsetUID, a.UID), known(attr.UnsetGID, a.GID)
+	s.attr = s.attr.Then(known)
 }
 
 // sameTime compares a time that was set with what an under-store has made of it. HDFS keeps milliseconds.
@@ -189,4 +191,31 @@ func (p *passed) at(key string) *node {
 		}
 	}
 	return nil
+}
+
+// maxKeys bounds a keySet.
+const maxKeys = 100_000
+
+// keySet holds keys without their final slashes. The zero value is empty.
+type keySet map[string]bool
+
+// add is false if the set is full.
+func (s *keySet) add(key string) bool {
+	if *s == nil {
+		*s = make(keySet)
+	}
+	if len(*s) < maxKeys {
+		(*s)[key] = true
+	}
+	return (*s)[key]
+}
+
+// covers reports whether it has a key, or a directory above it.
+func (s *keySet) covers(key string) bool {
+	for ; key != "" && len(*s) > 0; key = key[:max(strings.LastIndexByte(key, '/'), 0)] {
+		if (*s)[key] {
+			return true
+		}
+	}
+	return false
 }
