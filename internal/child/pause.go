@@ -12,8 +12,12 @@ import (
 	"millrace/internal/wait"
 )
 
-// pauseTimeout bounds the wait for a thread that is in a system call which no signal ends.
-const pauseTimeout = time.Minute
+const (
+	pauseTimeout = time.Minute
+	// syscallTimeout bounds the wait for a thread in a system call that no signal ends. The thread stops when
+	// that returns, and a mount's invalidation may be waiting for an answer of the paused mount itself.
+	syscallTimeout = 2 * time.Second
+)
 
 // Pause stops a process by SIGSTOP and returns when none of its threads runs. The signal
 // alone does not do that: one thread takes it when it is next scheduled, and until then the
@@ -24,7 +28,7 @@ func Pause(pid int) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), pauseTimeout)
 	defer cancel()
-	for !stopped(pid) {
+	for began := time.Now(); !stopped(pid, time.Since(began) > syscallTimeout); {
 		if wait.For(ctx, time.Millisecond) != nil {
 			return fmt.Errorf("process %d still runs %v after SIGSTOP", pid, pauseTimeout)
 		}
@@ -32,8 +36,10 @@ func Pause(pid int) error {
 	return nil
 }
 
-// stopped reports whether every thread of a process is stopped or has ended.
-func stopped(pid int) bool {
+// stopped reports whether every thread of a process is stopped or has ended. With orBlocked, some
+// may be in an uninterruptible system call.
+func stopped(pid int, orBlocked bool) bool {
+	var states []byte
 	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid)) // the pattern is well-formed
 	for _, name := range threads {
 		stat, err := os.ReadFile(name)
@@ -41,10 +47,9 @@ func stopped(pid int) bool {
 			continue // it has ended
 		}
 		// The state follows the program's name, which is in parentheses and may hold any.
-		state := stat[bytes.LastIndexByte(stat, ')')+1:]
-		if !bytes.HasPrefix(state, []byte(" T")) && !bytes.HasPrefix(state, []byte(" Z")) {
-			return false
+		if at := bytes.LastIndexByte(stat, ')') + 2; at < len(stat) {
+			states = append(states, stat[at])
 		}
 	}
-	return true
+	return len(bytes.Trim(states, "TZ")) == 0 || orBlocked && bytes.ContainsRune(states, 'T') && len(bytes.Trim(states, "TZD")) == 0
 }
