@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/aws/smithy-go"
@@ -363,6 +364,12 @@ func FuzzTag(f *testing.F) {
 // TestConnectionsAreKept reads many extents, to the end or just their bytes,
 // on one connection.
 func TestConnectionsAreKept(t *testing.T) {
+	// The clock stands still: net/http drops a connection whose writing goroutine gets no CPU for 50 ms.
+	synctest.Test(t, connectionsAreKept)
+}
+
+func connectionsAreKept(t *testing.T) {
+	t.Helper()
 	data := bytes.Repeat([]byte("x"), 100000)
 	var conns atomic.Int64
 	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
