@@ -34,7 +34,7 @@ func (s *Service) recheck(ctx context.Context, o *over, p string) {
 // secure waits a moment for the copy that a rename has made necessary, and reports whether that is still
 // under way.
 func (s *Service) secure(ctx context.Context, m fsm.Mount, op *api.TreeOp, result *api.TreeResult) (copying bool, _ error) {
-	if op.GetRename() == nil || m.Back == nil || result.GetInode().GetSize() == 0 {
+	if n := (tree.Inode{TreeInode: result.GetInode()}); op.GetRename() == nil || m.Back == nil || n.GetSize() == 0 && !n.IsDir() {
 		return false, nil
 	}
 	return s.Uploader.Secure(ctx, m, result.GetId())

@@ -25,6 +25,18 @@ func TestRenameOfAnObjectWaitsForItsCopy(t *testing.T) {
 	})
 }
 
+func TestRenameOfADirectoryWaitsForItsCopies(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.save("inbox/f", "monday")
+		r.wantFailed()
+		r.sleep(5 * time.Minute) // its replicas are released
+		must.OK(r.t, r.edit(edit.Request{Op: edit.Rename, Path: "/inbox", To: "/archive"}))
+		r.setForeign("inbox/f", "tuesday")
+		r.wantFailed()
+		r.wantObjects("archive/f=monday", "inbox/f=tuesday")
+	})
+}
+
 func TestAppendToAReplacedObject(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		appendTo := func(p string, inode uint64) {
