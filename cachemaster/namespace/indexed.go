@@ -3,6 +3,7 @@ package namespace
 import (
 	"context"
 	"iter"
+	"slices"
 	"strings"
 	"time"
 
@@ -112,6 +113,17 @@ func (l *linkWalk) describe(ctx context.Context, p string, info *ufs.Info) error
 	return l.follow(ctx, info.Path, info)
 }
 
+// IndexLine returns what the attribute index has for an object as its store describes it; nil if nothing.
+func (n *Namespace) IndexLine(ctx context.Context, m fsm.Mount, info *ufs.Info) (line *manifest.Line, err error) {
+	if x := n.indexOf(m); x != nil {
+		l := &linkWalk{indexedProvider: indexedProvider{n: n, x: x}, index: n.state().Index, mount: m}
+		if err = n.refreshIndex(ctx, l.index, m, x, false); err == nil {
+			line, err = l.lineOf(ctx, info)
+		}
+	}
+	return line, err
+}
+
 // lineOf returns nil if the index has none for this version.
 func (l *linkWalk) lineOf(ctx context.Context, info *ufs.Info) (*manifest.Line, error) {
 	line := l.x.Get(info.Key())
@@ -145,7 +157,7 @@ func (l *linkWalk) matching(ctx context.Context, line *manifest.Line, info *ufs.
 // follow has the link at p describe what it leads to, as ufs.Info wants it.
 func (l *linkWalk) follow(ctx context.Context, p string, link *ufs.Info) error {
 	to, inside := LinkTarget(p, link.Attr.Link)
-	if l.followed++; !inside || l.followed > tree.MaxFollowed || link.Attr.Indexed && l.n.LeavesGrant(l.mount, p, to) {
+	if l.followed++; !inside || l.followed > tree.MaxFollowed || link.Attr.Indexed && l.n.leavesGrant(l.mount, p, to) {
 		return nil
 	}
 	answer, err := l.stat(ctx, to)
@@ -158,9 +170,16 @@ func (l *linkWalk) follow(ctx context.Context, p string, link *ufs.Info) error {
 	return err
 }
 
-// LeavesGrant reports whether somebody has a right at one path of a mount, or below it, and lacks it at
+// IsOpaque reports whether the masters must not follow the index's link at p once a tree has it. There it
+// can be moved and is not checked again, so with grants that holds for each one that leads upward.
+func (n *Namespace) IsOpaque(m fsm.Mount, p, target string) bool {
+	to, _ := LinkTarget(p, target)
+	return n.leavesGrant(m, p, to) || len(n.state().Access.Grantees) > 0 && slices.Contains(strings.Split(target, "/"), "..")
+}
+
+// leavesGrant reports whether somebody has a right at one path of a mount, or below it, and lacks it at
 // another. Nobody has authorized a link that comes from a bucket.
-func (n *Namespace) LeavesGrant(m fsm.Mount, from, to string) bool {
+func (n *Namespace) leavesGrant(m fsm.Mount, from, to string) bool {
 	from, to = Absolute(string(m.Path), from), Absolute(string(m.Path), to)
 	all := n.state().Access
 	for name, grantee := range all.Grantees {

@@ -41,7 +41,7 @@ func (x *Index) Import(ctx context.Context, info ufs.Info) (*manifest.Line, erro
 		}
 	}
 	l := manifest.NewLine(info.Path, kind, string(target), c)
-	if old := x.Get(info.Path); old != nil { // so that it gives way to what its writer saves
+	if old := x.Get(info.Path); old != nil { // so that the line which its writer saves replaces it
 		l.ChangedNs = old.ChangedNs
 	}
 	l.Tag = info.Tag

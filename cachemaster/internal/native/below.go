@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"strings"
 	"syscall"
 	"unicode/utf8"
@@ -144,12 +143,9 @@ func (s *survey) adopt(ctx context.Context, p string, f *namespace.File) error {
 	return err
 }
 
-// adoptLink completes the adoption of a link of the attribute index. In the tree it can be moved and is not
-// checked again, so with grants the masters do not follow one that leads upward.
+// adoptLink completes the adoption of a link of the attribute index.
 func (s *survey) adoptLink(ctx context.Context, p string, a *api.TreeAdopt) error {
-	target := string(a.GetTarget())
-	to, _ := namespace.LinkTarget(p, target)
-	a.Opaque = s.Namespace.LeavesGrant(s.mount, p, to) || len(s.Raft.State().Access.Grantees) > 0 && slices.Contains(strings.Split(target, "/"), "..")
+	a.Opaque = s.Namespace.IsOpaque(s.mount, p, string(a.GetTarget()))
 	object, err := s.Namespace.StatStored(ctx, absolute(s.mount, p))
 	a.Object.Tag, a.Object.Size = []byte(object.Info.Tag), object.Info.Size
 	return err

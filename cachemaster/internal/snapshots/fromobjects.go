@@ -10,7 +10,10 @@ import (
 	"syscall"
 
 	"millrace/api"
+	"millrace/api/wire"
+	"millrace/cachemaster/internal/attrindex"
 	"millrace/cachemaster/internal/convert"
+	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/attr"
@@ -35,6 +38,9 @@ func (a *attempt) listObjects(ctx context.Context) error {
 	}
 	defer release()
 	w := &objectWalk{attempt: a, object: a.byKey}
+	w.line = func(info ufs.Info) (*manifest.Line, error) {
+		return a.s.Namespace.IndexLine(ctx, a.source.Mount, &info)
+	}
 	if v, ok := ufs.As[ufs.Versioner](store); ok && a.job.GetMethod() == versions {
 		w.object = probed(ctx, store, v.VersionIDs(ctx, a.source.Path))
 	}
@@ -82,6 +88,7 @@ type objectWalk struct {
 	*attempt
 
 	object func(ufs.Info) (ufs.Object, error)
+	line   func(ufs.Info) (*manifest.Line, error)
 	parent tree.Inode // of the snapshot, whose owner its files get
 	open   []openDir  // from the top down to the last name
 }
@@ -110,7 +117,7 @@ func (w *objectWalk) walk(ctx context.Context, store ufs.Store, top ufs.Info) er
 		if err = cmp.Or(failed, err); err != nil {
 			return err
 		}
-		if rest, below := strings.CutPrefix(info.Path, ufs.Join(top.Path, "")); below && rest != "" {
+		if rest, below := strings.CutPrefix(info.Path, ufs.Join(top.Path, "")); below && rest != "" && info.Path != attrindex.Name {
 			failed = errs.WrapOnce(w.add(strings.Split(rest, "/"), info), "add", w.pathOf(info.Path))
 		}
 	}
@@ -160,7 +167,7 @@ func (w *objectWalk) openDir(name string, info ufs.Info) error {
 	if len(w.open) > 0 {
 		node.Dir = w.open[len(w.open)-1].index
 	}
-	err := w.noteAt(info.Path, node)
+	err := w.noteAt(ufs.Info{Path: info.Path, Type: ufs.Dir}, node)
 	w.open = append(w.open, openDir{name: name, index: node.GetIndex()})
 	return err
 }
@@ -172,21 +179,38 @@ func (w *objectWalk) addFile(dir uint64, name string, info ufs.Info) error {
 	}
 	n := w.inodeOf(syscall.S_IFREG|0o644, info)
 	n.Size = obj.Length
-	return w.noteAt(info.Path, &api.TreeNode{Index: w.spool.inodes, Dir: dir, Name: []byte(name), Inode: n, Origin: w.originOf(obj)})
+	return w.noteAt(info, &api.TreeNode{Index: w.spool.inodes, Dir: dir, Name: []byte(name), Inode: n, Origin: w.originOf(obj)})
 }
 
-// noteAt spools the node of a path. Under write-back the tree knows what a listing does not tell: that
-// an object stands for a link, and its attributes.
-func (w *objectWalk) noteAt(p string, node *api.TreeNode) (err error) {
-	if w.source.Mount.Back != nil {
+// noteAt spools the node of an object. The tree of write-back, or else the attribute index, knows what
+// a listing does not tell: that it stands for a link, and its attributes.
+func (w *objectWalk) noteAt(info ufs.Info, node *api.TreeNode) error {
+	var held *api.TreeNode
+	line, err := w.line(info)
+	if err == nil && w.source.Mount.Back != nil {
 		err = w.s.Store.Trees(func(t *tree.Tx) error {
-			if n := t.At(w.source.Mount.ID, p); n.Exists() && n.IsDir() == (node.GetOrigin() == nil) {
-				w.takeAttributes(node, t.Node(n))
+			if n := t.At(w.source.Mount.ID, info.Path); n.Exists() && n.IsDir() == (node.GetOrigin() == nil) {
+				held = t.Node(n)
 			}
 			return nil
 		})
 	}
+	if held != nil {
+		w.takeAttributes(node, held)
+	} else if line != nil {
+		w.takeLine(node, line)
+	}
 	return cmp.Or(err, w.note(node, node.GetOrigin().GetSize()))
+}
+
+func (w *objectWalk) takeLine(node *api.TreeNode, l *manifest.Line) {
+	n := node.GetInode()
+	n.Mode = l.Kind() | *cmp.Or(l.Mode, &n.Mode)&^syscall.S_IFMT
+	n.Uid, n.Gid, n.MtimeNs = *cmp.Or(l.UID, &n.Uid), *cmp.Or(l.GID, &n.Gid), *cmp.Or(l.MTime, &n.MtimeNs)
+	if node.Xattrs = wire.FromChange(l.Attr()).GetXattrs(); l.Link != "" {
+		n.Target, n.Size, node.Origin = []byte(l.Link), int64(len(l.Link)), nil
+		n.Opaque = w.s.Namespace.IsOpaque(w.source.Mount, string(l.Path), string(l.Link))
+	}
 }
 
 func (w *objectWalk) takeAttributes(node, held *api.TreeNode) {
