@@ -38,6 +38,8 @@ type Info struct {
 	Open bool
 	// Marker says that it describes the object that marks a directory; see ListOptions.Markers.
 	Marker bool
+	// Denied has the permissions of group and others that its mode lacks, in a file system that shows no Attr.
+	Denied uint8
 	// Class is the storage class of an object, unless that is STANDARD.
 	Class string
 	// Attr is nil unless the store is writable and keeps attributes. Of a symbolic

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"golang.org/x/sys/unix"
 
 	"millrace/client"
 	"millrace/internal/must"
@@ -96,6 +97,37 @@ func TestOtherBindingsSeeLinksModesAndTimes(t *testing.T) {
 		wantPath(t, u.cl, "/as-read-only/"+mode+"/main/moved", data)
 		if u.get(t, mode+"/current") != nil {
 			t.Errorf("%s: the link stays", mode)
+		}
+	}
+}
+
+func TestJobsUseTheIndex(t *testing.T) {
+	t.Parallel()
+	u := prepareNative(t, 1, 1, nil).overBucket(t, "1")
+	m, data, then := u.mountOn(t, 0), []byte("weights"), time.Unix(1e9, 0)
+	blob := in(m, "back/blobs/f")
+	must.OK(t, errors.Join(os.Mkdir(in(m, "back/blobs"), 0o750), os.WriteFile(blob, data, 0o600), unix.Setxattr(blob, "user.a", data, 0),
+		os.Chtimes(blob, then, then), os.Symlink("blobs/f", in(m, "back/config")), os.Symlink("blobs", in(m, "back/current"))))
+	u.run(t, "flush")
+	u.run(t, "ufs", "add", "/made", "native:", "--ufs-opt", "copies=1")
+	for _, mode := range []string{"read-only", "back"} {
+		u.bindAgain(t, "/as-"+mode, map[string]string{"write": mode})
+		u.run(t, "load", "/as-"+mode)
+		u.run(t, "copy", "/as-"+mode, "/made/copy-"+mode)
+		u.run(t, "snapshot", "create", "--copy", "/as-"+mode, "/made/snapshot-"+mode)
+	}
+	fresh := u.mountOn(t, 0)
+	for _, name := range []string{"copy-read-only", "copy-back", "snapshot-read-only", "snapshot-back"} {
+		root := in(fresh, "made/"+name) + "/"
+		for p, want := range map[string]string{"blobs": "drwxr-x---", "blobs/f": "-rw------- 1000000000", "config": "-> blobs/f", "current": "-> blobs"} {
+			wantLook(t, root+p, want)
+		}
+		wantPath(t, u.cl, "/made/"+name+"/current/f", data)
+		if listed, err := os.ReadDir(root); len(listed) != 3 {
+			t.Errorf("%s has %v, %v", name, listed, err)
+		}
+		if got := describeXattrs(t, root+"blobs/f"); !slices.Equal(got, describeXattrs(t, blob)) {
+			t.Errorf("%s: the extended attributes are %v", name, got)
 		}
 	}
 }

@@ -216,7 +216,7 @@ func TestCopyJobs(t *testing.T) {
 	c, server := startCopying(t, 1, 1, func(cfg *Config) { cfg.MasterTOML = "item_attempts = 3\n" }), testenv.StartS3(t)
 	for name, test := range map[string]func(*testing.T, between){
 		"refusals": copyRefusals, "filters": copyFilters, "retry": copyRetry, "incomplete": copyIncomplete,
-		"damage": copyDamage, "digest": copyWrongMD5, "replaced": copyReplaced, "manifest": copyManifest,
+		"damage": copyDamage, "digest": copyWrongMD5, "replaced": copyReplaced, "manifest": copyManifest, "rotation": pruneUnderRotation,
 		"guards": pruneGuards, "renamed": pruneAfterRename, "backups": copyWithBackupDir, "aliases": copyOntoItself, "omissions": copyOmissions,
 		"cut": restoreAfterCutRun, "nested": restoreNested, "pages": restoreNestedBehindAPage, "used": restoreOfAUsedCopy, "metadata": restoreMetadata,
 	} {

@@ -87,6 +87,7 @@ func pruneGuards(t *testing.T, b between) {
 func pruneAfterRename(t *testing.T, b between) {
 	job := mirrorOf("/scratch/renamed", b.dst)
 	b.put(t, job.Source+"/draft/1")
+	b.symlink(t, job.Source+"/draft/link", "1")
 	b.copy(t, job)
 	b.to.fill(t, "gone", "returns")
 	b.put(t, job.Source+"/video")
@@ -97,6 +98,26 @@ func pruneAfterRename(t *testing.T, b between) {
 	j, _ := await(t, b.cl, id, nil)
 	wantSums(t, j.Files, client.JobSums{Loaded: 1, AlreadyCached: 1, Removed: 1})
 	b.wantNames(t, b.dst, "draft/1", "returns", "video")
+	b.copy(t, copyOf(b.dst+"/draft", "/scratch/renamed-back"))
+	b.wantModes(t, "/scratch/renamed-back", map[string]string{"link": "1"})
+}
+
+func pruneUnderRotation(t *testing.T, b between) {
+	var step atomic.Int64
+	name := func(step int64) string { return fmt.Sprint("step-", step) }
+	b.to.fill(t, name(0))
+	b.from.fill(t, name(step.Add(1)))
+	b.from.proxy.Inject(func(r *http.Request, op string) (f testenv.Fault) {
+		if now := step.Load(); op == testenv.OpGet && strings.HasSuffix(r.URL.Path, name(now)) && now < 6 {
+			b.from.fill(t, name(step.Add(1)))
+			b.from.Delete(t, name(now))
+		}
+		return f
+	})
+	b.fails(t, mirrorOf(b.src, b.dst), "faster than they are copied", b.dst)
+	b.wantNames(t, b.dst, name(0))
+	wantSums(t, b.copy(t, mirrorOf(b.src, b.dst)), client.JobSums{Loaded: 1, Gone: 1, Removed: 1})
+	b.wantNames(t, b.dst, name(6))
 }
 
 func copyWithBackupDir(t *testing.T, b between) {

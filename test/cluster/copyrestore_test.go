@@ -74,6 +74,13 @@ func restoreAfterCutRun(t *testing.T, b between) {
 		wantSums(t, b.copy(t, copyOf(b.dst, "/scratch/cut-later")), want)
 		b.wantModes(t, "/scratch/cut-later", map[string]string{"key": "600", "private": "710"})
 	}
+
+	// A directory was made private before it got a file.
+	b.chmod(t, job.Source+"/private", 0o700)
+	b.put(t, job.Source+"/private/secret")
+	cutOff(1)
+	b.copy(t, copyOf(b.dst, "/scratch/cut-last"))
+	b.wantModes(t, "/scratch/cut-last", map[string]string{"key": "600", "private": "700", "private/secret": "644"})
 }
 
 func manifestOf(t *testing.T, lines ...string) []byte {
@@ -121,12 +128,18 @@ func restoreNestedBehindAPage(t *testing.T, b between) {
 func restoreOfAUsedCopy(t *testing.T, b between) {
 	dir := b.localTree(t, "/used/local", "through")
 	b.run(t, "mkdir", "-p", "/scratch/used/private", "/scratch/used/empty")
+	b.symlink(t, "/scratch/used/dir", "private")
 	b.symlink(t, "/scratch/used/goes", "private")
 	b.symlink(t, "/scratch/used/stays", "private")
 	b.copy(t, copyOf("/scratch/used", "/used/local"))
 	must.OK(t, errors.Join(os.Chmod(dir+"/private", 0o700), os.Remove(dir+"/goes"), os.Remove(dir+"/empty")))
 	b.copy(t, copyOf("/used/local", "/scratch/used-again"))
 	b.wantModes(t, "/scratch/used-again", map[string]string{"private": "700", "goes": "none", "empty": "none", "stays": "private"})
+	must.OK(t, errors.Join(os.WriteFile(dir+"/goes", []byte("real"), 0o600), os.Remove(dir+"/dir"), os.Mkdir(dir+"/dir", 0o700)))
+	b.run(t, "ufs", "set", "/used/local", "write=read-only")
+	b.settled(t, map[string]int64{"/used/local/goes": 0})
+	b.copy(t, copyOf("/used/local", "/scratch/used-read-only"))
+	b.wantModes(t, "/scratch/used-read-only", map[string]string{"": "755", "private": "700", "goes": "600", "dir": "700", "stays": "private"})
 }
 
 func restoreMetadata(t *testing.T, b between) {

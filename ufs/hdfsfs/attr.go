@@ -26,6 +26,14 @@ const modeBits = 0o1777
 
 func modeOf(st *hdfs.FileStatus) uint32 { return st.GetPermission().GetPerm() & modeBits }
 
+// deniedOf returns ufs.Info.Denied.
+func (s *Store) deniedOf(st *hdfs.FileStatus) uint8 {
+	if s.writable {
+		return 0
+	}
+	return uint8(^modeOf(st) & 0o77)
+}
+
 // attrOf returns ufs.Info.Attr.
 func (s *Store) attrOf(st *hdfs.FileStatus) *attr.Attr {
 	if !s.writable {

@@ -122,16 +122,17 @@ func (s *Store) tree(op, name string) (*tree, error) {
 // info describes a file or directory; false for anything else.
 func (s *Store) info(name string, a attributes) (ufs.Info, bool) {
 	var kept *attr.Attr
+	denied := uint8(^a.mode & 0o77)
 	if s.writable {
-		kept = a.attr()
+		kept, denied = a.attr(), 0
 	}
 	switch a.mode & unix.S_IFMT {
 	case unix.S_IFDIR:
-		return ufs.Info{Path: name, Type: ufs.Dir, MTime: a.mtime, Attr: kept}, true
+		return ufs.Info{Path: name, Type: ufs.Dir, MTime: a.mtime, Attr: kept, Denied: denied}, true
 	case unix.S_IFREG:
 		now := s.now()
 		return ufs.Info{
-			Path: name, Type: ufs.File, Size: a.size, MTime: a.mtime, Tag: a.tag(), Attr: kept,
+			Path: name, Type: ufs.File, Size: a.size, MTime: a.mtime, Tag: a.tag(), Attr: kept, Denied: denied,
 			Unsettled: near(now, a.ctime) || near(now, a.mtime),
 		}, true
 	default:

@@ -60,7 +60,11 @@ func (f *finisher) xattrChanges(ctx context.Context, src *node) (map[string][]by
 
 // addXattrs reads those of a name whose under-store shows them, unless a manifest knows better.
 func (s side) addXattrs(ctx context.Context, n *node) (err error) {
-	if n.stored != nil && n.stored.hasAttr && !n.stored.indexed && n.link == "" && (n.manifest == nil || n.stored.inode.Number != 0) {
+	switch {
+	case n.stored == nil || !n.stored.hasAttr || n.link != "":
+	case n.stored.indexed:
+		n.attr.Xattrs = n.stored.indexedXattrs
+	case n.manifest == nil || n.stored.inode.Number != 0:
 		n.attr.Xattrs, err = s.xattrs(ctx, n.key)
 	}
 	return err

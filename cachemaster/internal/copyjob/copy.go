@@ -5,6 +5,8 @@
 // (view.go, layers.go, merge.go, manifest.go), and joined by name. A job has up to three passes:
 //
 //  1. plan.go makes directories and links, and yields the regular files for the workers (file.go).
+//     It narrows the modes of directories before it fills them (interim.go), and is repeated if
+//     files vanish meanwhile (catchup.go).
 //  2. prune.go removes what the source lacks, or moves it (backup.go), if the job is to and there is
 //     any. The first pass is then repeated for the names that it had to defer.
 //  3. finish.go makes hard links, sets attributes, and writes the target's manifest.
@@ -79,7 +81,7 @@ type Job struct {
 	Rights  access.Rights // of its owner
 }
 
-// Copy is one run of a job. List, Prune, Finish and Close are called one after the other. The
+// Copy is one run of a job. List, CatchUp, Prune, Finish and Close are called one after the other. The
 // methods for its files are safe for concurrent use, each file by one caller at a time.
 type Copy struct {
 	Deps
@@ -92,6 +94,7 @@ type Copy struct {
 	planned    bool   // it came to its end
 	incomplete error  // why the listing of the source was
 	extra      spool  // what the target has and the source lacks, if the job removes that
+	unstored   spool  // what the source has and only a manifest can hold, likewise
 	skipped    keySet // names of the source that are not copied, and whose contents are not known
 	blocked    keySet // names that a directory of the target has until it is pruned
 	missed     keySet // names before the cursor of an earlier leader that the target lacks
@@ -99,6 +102,7 @@ type Copy struct {
 	stored     bool   // the source is in an under-store, and not in a manifest alone
 	described  bool   // the source has attributes or times of its own
 
+	catchUp  catchUps
 	pruned   bool
 	deferred bool // List is called for the blocked and missed names
 	backup   backup
@@ -106,7 +110,7 @@ type Copy struct {
 
 // New checks a job, and starts nothing.
 func New(ctx context.Context, d Deps, job Job) (*Copy, error) {
-	c := &Copy{Deps: d, job: job, extra: spool{dir: d.SpoolDir}, backup: newBackup()}
+	c := &Copy{Deps: d, job: job, extra: spool{dir: d.SpoolDir}, unstored: spool{dir: d.SpoolDir}, backup: newBackup()}
 	c.source, c.target = side{Deps: &c.Deps, root: string(job.Source), isSource: true}, side{Deps: &c.Deps, root: string(job.Target)}
 	err := d.retry(ctx, func() (err error) {
 		c.to, err = Check(ctx, d.Namespace, d.Stores, d.State(), job.Copy)
@@ -117,7 +121,10 @@ func New(ctx context.Context, d Deps, job Job) (*Copy, error) {
 }
 
 // Close frees what the run holds.
-func (c *Copy) Close() { c.extra.close() }
+func (c *Copy) Close() {
+	c.extra.close()
+	c.unstored.close()
+}
 
 // attempts is how often the leader tries what fails for a transient reason.
 const attempts = 6

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/loadjob"
@@ -17,7 +18,8 @@ import (
 // Accounts are a job's. Their functions are safe for concurrent use.
 type Accounts struct {
 	Fail   func(loadjob.Failure)
-	Failed func() bool // anything, also under an earlier leader
+	Failed func() bool  // anything, also under an earlier leader
+	Gone   func() int64 // the files that have vanished before their copies
 	// Removing is called before anything is removed, and NotRemoved afterwards with what has stayed.
 	Removing, NotRemoved func(Tally)
 }
@@ -54,7 +56,7 @@ type finisher struct {
 	*Copy
 
 	fail     func(name string, err error)
-	manifest *manifestWriter // nil if the target gets none
+	manifest *manifest.Writer // nil if the target gets none
 	changes  *errgroup.Group
 	dirs     []pair           // whose attributes are set when the pass leaves them, the innermost last
 	groups   map[string]*node // the target's first name of each file with several; nil if it lacks that
@@ -72,7 +74,7 @@ func (c *Copy) finish(ctx context.Context, fail func(string, error)) error {
 	f := &finisher{Copy: c, fail: fail, changes: &errgroup.Group{}, groups: make(map[string]*node)}
 	f.changes.SetLimit(changesAtOnce)
 	if c.to.Native == nil && (root == nil || root.isDir()) {
-		err = c.writeManifest(ctx, func(w *manifestWriter) error {
+		err = c.writeManifest(ctx, func(w *manifest.Writer) error {
 			f.manifest = w
 			return f.run(ctx)
 		})
@@ -86,13 +88,13 @@ func (c *Copy) finish(ctx context.Context, fail func(string, error)) error {
 }
 
 func (f *finisher) run(ctx context.Context) error {
-	for p, err := range join(f.source.view(ctx), f.target.view(ctx)) {
+	for p, err := range join(f.source.view(ctx), f.markListed(f.target.view(ctx))) {
 		var r *record
 		if err == nil {
 			r, err = f.visit(ctx, p)
 		}
 		if err == nil && r != nil && f.manifest != nil {
-			err = f.manifest.add(r)
+			err = f.manifest.Add(r.line())
 		}
 		if err != nil {
 			return err
@@ -100,6 +102,23 @@ func (f *finisher) run(ctx context.Context) error {
 	}
 	f.leave(ctx, "")
 	return nil
+}
+
+// markListed sets wasListed in the nodes of the target.
+func (f *finisher) markListed(target nodes) nodes {
+	if f.unstored.isEmpty() {
+		return target
+	}
+	return func(yield func(*node, error) bool) {
+		for p, err := range join(target, f.unstored.all) {
+			if p.a != nil {
+				p.a.wasListed = p.b != nil
+			}
+			if (p.a != nil || err != nil) && !yield(p.a, err) {
+				return
+			}
+		}
+	}
 }
 
 // visit returns what the manifest says of a key; nil if nothing.
@@ -164,7 +183,7 @@ func (f *finisher) kept(p pair) *record {
 	if dst == nil || dst.manifest == nil {
 		return nil
 	}
-	if dst.stored == nil && (dst.isRegular() || p.a == nil && f.pruned && f.mayPrune(dst)) {
+	if dst.stored == nil && (dst.isRegular() || p.a == nil && f.pruned && !dst.wasListed && f.mayPrune(dst)) {
 		return nil
 	}
 	return &dst.record

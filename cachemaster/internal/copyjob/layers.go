@@ -12,6 +12,7 @@ import (
 
 	"millrace/block"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/changes"
 	"millrace/internal/errs"
@@ -36,7 +37,7 @@ type manifestFile struct {
 	nested bool // it is below the side's root, or below another manifest
 
 	// From its first record on:
-	head     manifestHead
+	head     manifest.Head
 	hasModes bool
 }
 
@@ -44,13 +45,13 @@ func (m *manifestFile) path() string { return path.Join(m.dir, ManifestName) }
 
 // kept says what the copy's files have themselves. That is nothing if another tool has downloaded
 // them from a bucket.
-func (m *manifestFile) kept() storedTraits {
+func (m *manifestFile) kept() manifest.Traits {
 	if m.head.Stored != nil {
 		return *m.head.Stored
 	}
 	mode := m.stored.attr.Mode
 	inPlace := mode != nil && *mode == manifestMode
-	return storedTraits{Modes: inPlace, Links: inPlace}
+	return manifest.Traits{Modes: inPlace, Links: inPlace}
 }
 
 // findManifests returns those at and above the root, the outermost first; of a target only the

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"millrace/cachemaster/internal/manifest"
 	"millrace/internal/attr"
 	"millrace/internal/must"
 )
@@ -26,8 +27,8 @@ func zipped(t *testing.T, text string) []byte {
 	return b.Bytes()
 }
 
-func scanAll(manifest []byte) (all []record, _ error) {
-	err := scanManifest(bytes.NewReader(manifest), &manifestHead{}, func(r *record) bool {
+func scanAll(data []byte) (all []record, _ error) {
+	err := scanManifest(bytes.NewReader(data), &manifest.Head{}, func(r *record) bool {
 		all = append(all, *r)
 		return true
 	})
@@ -55,12 +56,12 @@ func TestManifestFormat(t *testing.T) {
 		t.Errorf("read %+v: %v", got, err)
 	}
 	var b bytes.Buffer
-	w, err := newManifestWriter(&b, nil)
+	w, err := manifest.NewWriter(&b, nil)
 	must.OK(t, err)
 	for i := range records {
-		must.OK(t, w.add(&records[i]))
+		must.OK(t, w.Add(records[i].line()))
 	}
-	must.OK(t, w.close())
+	must.OK(t, w.Close())
 	zip, err := gzip.NewReader(&b)
 	must.OK(t, err)
 	if got, err := io.ReadAll(zip); err != nil || string(got) != text {

@@ -15,7 +15,7 @@ func merge(n *node, m *record) *node {
 		return n
 	}
 	n.manifest = m
-	n.newer = s.attr.Mode == nil && s.modified.Unix() > m.from.stored.modified.Unix() && !namespace.IsFileSystem(m.from.mount)
+	n.newer = isNewer(s, m.from)
 	switch changed := m.isRegular() && (s.size != m.size || !s.isObject && !sameTime(m.attr.MTime, s.attr.MTime)); {
 	case changed:
 		n.attr = changedAttr(m, s)
@@ -27,9 +27,15 @@ func merge(n *node, m *record) *node {
 		}
 		if s.hasAttr {
 			n.attr = presentAttr(m, s)
+		} else if s.kind == m.kind {
+			n.attr.Mode = within(m.attr.Mode, ^uint32(s.denied))
 		}
 	}
 	return n
+}
+
+func isNewer(s *stored, m *manifestFile) bool {
+	return s.attr.Mode == nil && s.modified.Unix() > m.stored.modified.Unix() && !namespace.IsFileSystem(m.mount)
 }
 
 // standsFor reports whether a listed file is how its under-store shows a record of another type.
@@ -45,6 +51,9 @@ func masked(mode *uint32, mask uint32) *uint32 {
 	}
 	return new(*mode & mask)
 }
+
+// within narrows a recorded mode to that of its file, which lacks the execute bits after a download.
+func within(mode *uint32, has uint32) *uint32 { return masked(mode, has|has&0o444>>2|0o7000) }
 
 // changedAttr returns the attributes of a file that was written after its record.
 func changedAttr(m *record, s *stored) attr.Change {
@@ -65,8 +74,8 @@ func changedAttr(m *record, s *stored) attr.Change {
 func presentAttr(m *record, s *stored) attr.Change {
 	a, has := s.attr.Then(m.attr), s.attr.Mode
 	if a.Xattrs = m.attr.Xattrs; !m.from.kept().Modes {
-		if has != nil { // a download sets no execute bits
-			a.Mode = masked(a.Mode, *has|*has&0o444>>2|0o7000)
+		if has != nil {
+			a.Mode = within(a.Mode, *has)
 		}
 		return a
 	}

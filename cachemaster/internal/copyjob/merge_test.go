@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/manifest"
 	"millrace/internal/attr"
 )
 
@@ -14,9 +15,9 @@ func TestFileSystemOverridesItsManifest(t *testing.T) {
 	of := func(mode, uid uint32) record {
 		return record{key: "f", kind: syscall.S_IFREG, attr: attr.Change{Mode: &mode, UID: &uid, MTime: new(time.Unix(1, 0))}}
 	}
-	inPlace, downloaded := &storedTraits{Modes: true}, &storedTraits{}
+	inPlace, downloaded := &manifest.Traits{Modes: true}, &manifest.Traits{}
 	for name, c := range map[string]struct {
-		head                    *storedTraits
+		head                    *manifest.Traits
 		manifest, recorded, has record
 		want                    string
 	}{
@@ -28,7 +29,7 @@ func TestFileSystemOverridesItsManifest(t *testing.T) {
 		"older manifest":          {nil, of(0o600, 0), of(0o600, 7), of(0o640, 7), "640 7"},
 		"older manifest download": {nil, of(0o644, 0), of(0o600, 7), of(0o644, 0), "600 7"},
 	} {
-		c.recorded.from = &manifestFile{stored: &stored{record: c.manifest}, mount: fsm.Mount{URI: "file:///d"}, head: manifestHead{Stored: c.head}}
+		c.recorded.from = &manifestFile{stored: &stored{record: c.manifest}, mount: fsm.Mount{URI: "file:///d"}, head: manifest.Head{Stored: c.head}}
 		c.recorded.attr.Xattrs = map[string][]byte{}
 		n := merge(&node{record: c.has, stored: &stored{record: c.has, hasAttr: true}}, &c.recorded)
 		if n.attr.Xattrs == nil {

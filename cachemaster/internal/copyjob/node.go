@@ -45,6 +45,7 @@ type node struct {
 	recorded  bool
 	misplaced bool  // a link that was listed as a directory
 	newer     bool  // an object that was stored after its manifest
+	wasListed bool  // only the target's manifest has it, and the source had it in the first pass
 	nested    *node // the manifest in a directory below the root; nil if there is none
 
 	// A node with an error is something that could not be listed. It has a path and nothing else, and
@@ -62,6 +63,9 @@ type stored struct {
 	hasAttr  bool       // its type is known, and not that of what a link leads to
 	indexed  bool       // its attributes come from a bucket's index, and are as current as those of a tree
 	isObject bool       // modified is when it was uploaded
+	denied   uint8      // see ufs.Info
+
+	indexedXattrs map[string][]byte
 }
 
 // nodes is a tree in the order of its keys. It ends after an error.
@@ -70,7 +74,7 @@ type nodes = iter.Seq2[*node, error]
 // nodeOf describes what was listed at a path below the root.
 func nodeOf(ns *namespace.Namespace, f *namespace.File, below string) *node {
 	info := &f.Info
-	s := &stored{record: record{key: below, kind: syscall.S_IFREG}, modified: info.MTime, hasAttr: info.Attr != nil}
+	s := &stored{record: record{key: below, kind: syscall.S_IFREG}, modified: info.MTime, hasAttr: info.Attr != nil, denied: info.Denied}
 	s.isObject = !s.hasAttr && !namespace.IsFileSystem(f.Mount)
 	if info.Type == ufs.Dir {
 		s.kind = syscall.S_IFDIR
@@ -80,6 +84,11 @@ func nodeOf(ns *namespace.Namespace, f *namespace.File, below string) *node {
 	}
 	if s.hasAttr {
 		s.addAttr(info.Attr)
+	}
+	if s.indexed {
+		if l := ns.Index(f.Mount).Get(info.Key()); l != nil {
+			s.indexedXattrs = l.Attr().Xattrs
+		}
 	}
 	n := &node{stored: s, misplaced: info.Type == ufs.Dir && !s.isDir()}
 	switch {

@@ -26,7 +26,7 @@ var errMissing = errs.Errorf(errs.Corrupt, "the copy's manifest names this file,
 	WithHint("it was removed from the copy: leave it out with --exclude")
 
 // List implements loadjob.Source for a job whose one path is the source. It lists that from its
-// beginning, and changes and yields only what comes behind after, or what Prune has announced.
+// beginning, and changes and yields only what comes behind after, or what CatchUp or Prune has announced.
 func (c *Copy) List(ctx context.Context, _, _, after string) iter.Seq2[loadjob.FileEntry, error] {
 	return func(yield func(loadjob.FileEntry, error) bool) {
 		p := planner{Copy: c, after: after, groups: make(map[string]bool), shared: make(map[uint64]bool)}
@@ -50,6 +50,10 @@ type planner struct {
 	extras passed // of the target
 	groups map[string]bool
 	shared map[uint64]bool // the inodes of the target that have several names, and were met
+
+	old      layers // the manifest of a target that has modes in that alone
+	oldErr   error  // why it was not read to its end
+	narrowed bool   // it was rewritten
 }
 
 // dir is a directory of the source.
@@ -63,6 +67,7 @@ type dir struct {
 }
 
 func (p *planner) run(ctx context.Context) error {
+	defer p.old.close()
 	found := false
 	for both, err := range join(p.source.view(ctx), p.target.walk(ctx)) {
 		if err == nil {
@@ -73,7 +78,7 @@ func (p *planner) run(ctx context.Context) error {
 			return err
 		}
 	}
-	if !found {
+	if !found && !p.catchUp.running { // Prune reports a source that has vanished
 		return errs.E(errs.NotFound, "copy", p.source.root, nil)
 	}
 	return p.leave(ctx, end)
@@ -82,16 +87,7 @@ func (p *planner) run(ctx context.Context) error {
 func (p *planner) visit(ctx context.Context, both pair) error {
 	switch src, dst := both.a, both.b; {
 	case src != nil && src.err == nil:
-		p.stored = p.stored || src.stored != nil
-		p.described = p.described || src.manifest != nil || src.stored != nil && !src.stored.isObject
-		if err := p.leave(ctx, src.key); err != nil {
-			return err
-		}
-		p.hasFile = p.hasFile || p.isFile(src)
-		if err := p.plan(ctx, both); err != nil || src.key != "" {
-			return err
-		}
-		return p.markCopy(ctx, src)
+		return p.visitSource(ctx, both)
 	case p.deferred: // all else was dealt with before
 	case src != nil:
 		p.unlisted(src)
@@ -99,18 +95,45 @@ func (p *planner) visit(ctx context.Context, both pair) error {
 		if !dst.isDir() {
 			p.extras.add(dst)
 		}
-		if p.job.Delete && p.mayPrune(dst) {
+		if p.spools() && p.mayPrune(dst) {
 			return p.extra.add(dst.key)
 		}
 	}
 	return nil
 }
 
+// spools reports whether the pass records what pruning goes by.
+func (p *planner) spools() bool { return p.job.Delete && !p.deferred && !p.catchUp.running }
+
+// visitSource is visit for a name that the source has.
+func (p *planner) visitSource(ctx context.Context, both pair) error {
+	src := both.a
+	p.stored = p.stored || src.stored != nil
+	p.described = p.described || src.manifest != nil || src.stored != nil && !src.stored.isObject
+	if err := p.leave(ctx, src.key); err != nil {
+		return err
+	}
+	p.hasFile = p.hasFile || p.isFile(src)
+	err := p.plan(ctx, both)
+	if p.spools() && !src.isRegular() && !src.isDir() && !holds(p.to, src.kind) {
+		err = cmp.Or(err, p.unstored.add(src.key))
+	}
+	if err == nil && src.key == "" {
+		err = p.openManifest(ctx, src)
+	}
+	if err != nil {
+		return err
+	}
+	return p.protect(ctx, src, both.b)
+}
+
 // unlisted deals with a node of the source that has an error.
 func (p *planner) unlisted(src *node) {
 	p.incomplete = cmp.Or(p.incomplete, p.skip(src))
 	switch excluded := !p.job.Options.Takes(&loadjob.FileEntry{Path: src.path}, p.job.Started); {
-	case errors.Is(src.err, errVanished), excluded && gap(src) == nil:
+	case errors.Is(src.err, errVanished):
+		p.catchUp.dirs++
+	case excluded && gap(src) == nil, p.catchUp.running && errors.Is(src.err, errSnapshot):
 	case errors.Is(src.err, errSnapshot):
 		p.fail(src.path, src.err)
 	case gap(src) == nil:
@@ -145,10 +168,8 @@ func (p *planner) plan(ctx context.Context, both pair) (err error) {
 	name, taken := p.source.path(src.key), p.takes(src)
 	later := taken && p.isLaterName(src)
 	shared := p.isShared(src, dst, later)
-	due := p.isAhead(src) && p.job.Scope.Covers(name)
-	if p.deferred {
-		due = p.blocked[src.key] || p.missed[src.key]
-	} else if taken && !due && !later && dst == nil {
+	due := p.isDue(both)
+	if !p.deferred && taken && !due && !later && dst == nil {
 		err = p.notDue(ctx, both)
 	}
 	taken = taken && due
@@ -171,6 +192,15 @@ func (p *planner) plan(ctx context.Context, both pair) (err error) {
 	return err
 }
 
+// isDue reports whether this pass copies a name of the source.
+func (p *planner) isDue(both pair) bool {
+	key := both.a.key
+	if p.deferred {
+		return p.blocked[key] || p.missed[key]
+	}
+	return p.isAhead(both.a) && p.job.Scope.Covers(p.source.path(key)) && (!p.catchUp.running || both.b == nil)
+}
+
 // isAhead reports whether a name comes behind the cursor of an earlier leader.
 func (p *planner) isAhead(n *node) bool {
 	at, cursor := namespace.Absolute(p.source.root, n.key), p.after
@@ -191,7 +221,7 @@ func gap(n *node) error {
 
 // fail yields a failure, unless an earlier leader has counted it.
 func (p *planner) fail(name string, err error) {
-	if p.after == "" {
+	if name > p.after {
 		p.yield(loadjob.FileEntry{Path: name, Err: err})
 	}
 }
@@ -334,22 +364,4 @@ func (p *planner) isBlocked(ctx context.Context, both pair) (bool, error) {
 		return true, refusal.WithHint("--delete has left it, because of a failure or a filter: remove it, or run the copy again")
 	}
 	return true, refusal.WithHint("remove that, or copy with --delete")
-}
-
-// markCopy gives a new copy a manifest of its root alone. If the run is cut off, a restore then
-// knows that the directories had modes.
-func (p *planner) markCopy(ctx context.Context, root *node) error {
-	if p.to.Native != nil || !root.isDir() || root.attr.Mode == nil || keepsAttr(p.to) && !p.dirs[0].exists {
-		return nil
-	}
-	err := p.retry(ctx, func() error {
-		if old, err := p.target.findManifests(ctx); err != nil || len(old) > 0 {
-			return err
-		}
-		return p.writeManifest(ctx, func(w *manifestWriter) error { return w.add(&root.record) })
-	})
-	if namespace.Passing(err) {
-		return err
-	}
-	return nil // the last pass reports a manifest that is refused
 }

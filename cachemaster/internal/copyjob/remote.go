@@ -12,6 +12,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cachemaster/internal/manifest"
 	"millrace/internal/errs"
 )
 
@@ -78,7 +79,7 @@ func (w *remoteWriter) Write(p []byte) (int, error) {
 }
 
 // writeManifest replaces the target's manifest by what fill adds, unless that fails.
-func (c *Copy) writeManifest(ctx context.Context, fill func(*manifestWriter) error) error {
+func (c *Copy) writeManifest(ctx context.Context, fill func(*manifest.Writer) error) error {
 	ctx, cancel := context.WithCancel(ctx) // without its end, a manifest is not stored
 	defer cancel()
 	old, err := c.target.stat(ctx, ManifestName)
@@ -100,11 +101,11 @@ func (c *Copy) writeManifest(ctx context.Context, fill func(*manifestWriter) err
 		remote.target.Attr = &api.AttrChange{Mode: new(uint32(manifestMode))}
 	}
 	buffer := bufio.NewWriterSize(remote, manifestBuffer)
-	w, err := newManifestWriter(buffer, &storedTraits{Modes: keepsAttr(c.to), Links: holds(c.to, syscall.S_IFLNK)})
+	w, err := manifest.NewWriter(buffer, &manifest.Traits{Modes: keepsAttr(c.to), Links: holds(c.to, syscall.S_IFLNK)})
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(fill(w), w.close(), buffer.Flush()); err != nil {
+	if err := cmp.Or(fill(w), w.Close(), buffer.Flush()); err != nil {
 		return err
 	}
 	defer c.wrote(ManifestName)

@@ -46,7 +46,7 @@ func (s *spool) all(yield func(*node, error) bool) {
 }
 
 func (s *spool) failure(err error) error {
-	return errs.Wrap(err, "spool the names to remove in", s.dir)
+	return errs.Wrap(err, "spool names in", s.dir)
 }
 
 func (s *spool) close() {

@@ -96,11 +96,18 @@ func (r *jobRun) runCopy(ctx context.Context, err error) {
 	if !r.pass(ctx, plan) || !r.commit(ctx) {
 		return
 	}
-	r.waitFor(waitFinish)
-	if r.copy.Prune(ctx, r.accounts(ctx)) {
-		if job.Cursor, r.rewound = (loadjob.Cursor{}), true; !r.pass(ctx, plan) {
+	again := func() bool {
+		job.Cursor, r.rewound = loadjob.Cursor{}, true
+		return r.pass(ctx, plan)
+	}
+	for r.copy.CatchUp(r.accounts(ctx)) {
+		if !again() {
 			return
 		}
+	}
+	r.waitFor(waitFinish)
+	if r.copy.Prune(ctx, r.accounts(ctx)) && !again() {
+		return
 	}
 	r.copy.Finish(ctx, r.accounts(ctx))
 	if p, _ := tracker.Finished(); ctx.Err() == nil {
@@ -112,6 +119,7 @@ func (r *jobRun) accounts(ctx context.Context) copyjob.Accounts {
 	tracker := r.tracker()
 	return copyjob.Accounts{
 		Fail: tracker.Fail, Failed: func() bool { return tracker.Live().Files.Failed > 0 },
+		Gone: func() int64 { return tracker.Live().Files.Gone },
 		// Removals are counted before they are made: a later leader could not tell how many there were.
 		Removing: func(t copyjob.Tally) {
 			if r.job.Files.Removed == 0 {

@@ -73,12 +73,24 @@ func (f *file) copy(ctx context.Context) (err error) {
 		if same, err := f.unchanged(ctx, old); same || err != nil {
 			return err
 		}
-		if f.target.GetKeepOld() {
-			return errs.Errorf(errs.Exists, "the target has another version")
+		if err := f.checkReplaceable(ctx, old); err != nil {
+			return err
 		}
 		over = old.Tag
 	}
 	return f.write(ctx, over)
+}
+
+// checkReplaceable is errs.Exists if the leader has to back up the old file first. What this job has
+// written itself would replace the backup of the version before.
+func (f *file) checkReplaceable(ctx context.Context, old *block.Ticket) error {
+	if !f.target.GetKeepOld() {
+		return nil
+	}
+	if found, err := f.s.labelOf(ctx, old, f.target.GetTree()); err != nil || found.job == f.label.job {
+		return err
+	}
+	return errs.Errorf(errs.Exists, "the target has another version")
 }
 
 // unchanged reports whether the target is a copy of the source already. Where the target keeps

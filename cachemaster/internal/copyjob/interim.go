@@ -1,0 +1,94 @@
+package copyjob
+
+import (
+	"cmp"
+	"context"
+
+	"millrace/cachemaster/edit"
+	"millrace/cachemaster/internal/manifest"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/attr"
+)
+
+// Modes are set by the last pass. This is what the first one does so that the files of a run that is
+// cut off are not open to more people than in the source.
+
+// openManifest opens that of a bucket for protect. A new copy gets one of its root alone, so that a
+// restore knows that the directories had modes.
+func (p *planner) openManifest(ctx context.Context, root *node) error {
+	if p.to.Native != nil || !root.isDir() || root.attr.Mode == nil || keepsAttr(p.to) && !p.dirs[0].exists {
+		return nil
+	}
+	return ifTransient(p.retry(ctx, func() error {
+		old, err := p.target.findManifests(ctx)
+		if err == nil && len(old) == 0 {
+			return p.writeManifest(ctx, func(w *manifest.Writer) error { return w.Add(root.line()) })
+		} else if err == nil && !keepsAttr(p.to) {
+			p.old = layers{side: p.target, broken: func(_ *layer, err error) { p.oldErr = err }}
+			p.old.push(ctx, old[0], "")
+		}
+		return err
+	}))
+}
+
+// protect comes before anything is copied into a directory. It takes from the target's the
+// permissions that the source's has lost.
+func (p *planner) protect(ctx context.Context, src, dst *node) (err error) {
+	switch {
+	case !src.isDir() || src.attr.Mode == nil || dst == nil || p.narrowed:
+	case keepsAttr(p.to):
+		has := cmp.Or(dst.attr.Mode, new(uint32(0o755)))
+		if mode := narrowed(has, p.attrFor(&src.record).Mode); *mode != *has {
+			err = p.edit(ctx, src.key, edit.Request{Op: edit.SetAttr, Attr: attr.Change{Mode: mode}})
+		}
+	default:
+		if has := p.recordedMode(src.key); has != nil && *narrowed(has, src.attr.Mode) != *has {
+			p.narrowed, err = true, p.retry(ctx, func() error { return p.narrowManifest(ctx) })
+		}
+	}
+	return ifTransient(cmp.Or(err, p.oldErr))
+}
+
+// ifTransient drops the errors that the last pass meets again, and reports.
+func ifTransient(err error) error {
+	if namespace.Passing(err) {
+		return err
+	}
+	return nil
+}
+
+// narrowed returns a mode without the permissions of group and others that limit lacks. Both may be nil.
+func narrowed(mode, limit *uint32) *uint32 {
+	if limit == nil {
+		return mode
+	}
+	return masked(mode, *limit|0o7700)
+}
+
+// recordedMode returns what the target's manifest has; nil if nothing. Keys come in their order.
+func (p *planner) recordedMode(key string) *uint32 {
+	for next, ok := p.old.first(); ok && next <= key; next, ok = p.old.first() {
+		if r := p.old.take(next); next == key {
+			return r.attr.Mode
+		}
+	}
+	return nil
+}
+
+// narrowManifest writes the target's manifest again, with all modes narrowed to those of the source.
+func (p *planner) narrowManifest(ctx context.Context) error {
+	return p.writeManifest(ctx, func(w *manifest.Writer) error {
+		for both, err := range join(p.source.view(ctx), p.target.view(ctx)) {
+			if dst := both.b; dst != nil && dst.manifest != nil && (!dst.newer || dst.isDir()) { // newer objects go by their metadata
+				if both.a != nil {
+					dst.manifest.attr.Mode = narrowed(dst.manifest.attr.Mode, both.a.attr.Mode)
+				}
+				err = w.Add(dst.manifest.line())
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
