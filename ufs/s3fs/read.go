@@ -167,6 +167,10 @@ func (b *body) Read(p []byte) (int, error) {
 	if b.left == 0 {
 		return 0, b.end()
 	}
+	if err := b.ctx.Err(); err != nil { // net/http notices that only in another goroutine
+		b.err = b.fail(err)
+		return 0, b.err
+	}
 	n, err := b.body.Read(p[:min(int64(len(p)), b.left)])
 	b.left -= int64(n)
 	switch {
