@@ -68,16 +68,19 @@ type Deps struct {
 	Trees   Trees
 	Workers Workers
 	Stores  Stores
-	// Ample reports whether the workers can well keep files that are uploaded. It may be nil.
-	Ample func() bool
-	// Index returns the attribute index of a mount, or nil. It may be nil itself.
-	Index func(fsm.Mount) *attrindex.Index
-	Log   *slog.Logger
+	Log     *slog.Logger
 }
 
 // Uploader is safe for concurrent use.
 type Uploader struct {
 	Deps
+
+	// These are set before its first use.
+
+	// Ample reports whether the workers can well keep files that are uploaded. It may be nil.
+	Ample func() bool
+	// Index returns the attribute index of a mount, or nil. It may be nil itself.
+	Index func(fsm.Mount) *attrindex.Index
 
 	space space
 

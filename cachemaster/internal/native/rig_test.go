@@ -248,7 +248,8 @@ func (r *rig) elect(earlier *leader) {
 		l.Server = &Server{Service: s, Entry: func(f *namespace.File, _ bool) (*api.Entry, error) {
 			return &api.Entry{Path: []byte(f.Path), Tag: []byte(f.Info.Tag), Size: f.Info.Size, Attr: wire.FromAttr(f.Info.Attr)}, nil
 		}}
-		s.Uploader = writeback.New(writeback.Deps{Trees: uploads{s}, Workers: worker{r}, Stores: uploads{s}, Ample: r.ample.Load, Log: log})
+		s.Uploader = writeback.New(writeback.Deps{Trees: uploads{s}, Workers: worker{r}, Stores: uploads{s}, Log: log})
+		s.Uploader.Ample = r.ample.Load
 	}
 	r.locked(func() { r.leader = l })
 	l.running.Go(func() { l.Run(l.ctx) })

@@ -22,7 +22,9 @@ import (
 type uploads struct{ s *Service }
 
 func (s *Service) newUploader() *writeback.Uploader {
-	return writeback.New(writeback.Deps{Trees: uploads{s}, Workers: uploads{s}, Stores: uploads{s}, Ample: s.isAmple, Index: s.Namespace.Index, Log: s.Log})
+	u := writeback.New(writeback.Deps{Trees: uploads{s}, Workers: uploads{s}, Stores: uploads{s}, Log: s.Log})
+	u.Ample, u.Index = s.isAmple, s.Namespace.Index
+	return u
 }
 
 // isAmple reports whether replicas take at most half of the space that each worker has for them, and none has
