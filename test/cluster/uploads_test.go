@@ -235,8 +235,11 @@ func TestUploadsKeepProperties(t *testing.T) {
 func TestReadsOutlastSegments(t *testing.T) {
 	t.Parallel()
 	testmode.Long(t)
-	u := prepareNative(t, 1, 1, func(cfg *Config) { cfg.Secure, cfg.LocalRoots = true, []string{filepath.Dir(t.TempDir())} }).overBucket(t, "1")
-	files := map[string][]byte{"d/f": content("released", 64<<20)} // smaller files keep their segments for minutes
+	testenv.Require(t, testenv.Mounts)
+	r := prepareNative(t, 1, 1, func(cfg *Config) { cfg.Secure, cfg.LocalRoots = true, []string{filepath.Dir(t.TempDir())} }).replicated()
+	u := r.overBucket(t, "1")
+	r.ownDisk(t, u.Workers()[0], 256<<20)
+	files := map[string][]byte{"d/f": content("released", 128<<20)} // files keep their segments while half of the space is free
 	u.keepPending()
 	u.write(t, "d/f", client.WriteOptions{}, files["d/f"])
 	segments := u.segmentsWith(t, files["d/f"])

@@ -46,7 +46,6 @@ func TestStoredDataOfTheThirdRelease(t *testing.T) {
 	s.verify()
 	s.run(s.now, "fsck")
 	s.usesTheCopy()
-	s.uploadsWhatIsPending()
 	s.run(s.now, "snapshot", "rm", "/scratch/snapshot") // the clone has its bytes too
 	delete(s.trees, "scratch/snapshot")
 	s.encode(s.now, "/scratch/restored")
@@ -63,6 +62,10 @@ func TestStoredDataOfTheThirdRelease(t *testing.T) {
 	s.switchTo(s.released, masters, workers)
 	s.verify()
 	s.run(s.released, "fsck")
+
+	s.switchTo(s.now, masters, workers)
+	s.uploadsWhatIsPending() // its flush activates write-back-rounds, which prevents downgrades
+	s.verify()
 }
 
 func storeAllKinds(t *testing.T, release testenv.Release) *stored {
