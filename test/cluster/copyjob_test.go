@@ -170,6 +170,11 @@ func TestCopyBackWithoutAttributes(t *testing.T) {
 		c.copy(t, copyOf("/plain"+name, "/scratch"+name))
 		c.inNewMount(t, func(point string) { wantTree(t, point+"/scratch"+name, describeTree(t, point+"/scratch/from")) })
 	}
+	c.chmod(t, "/back/run.sh", 0o750) // the manifest still has its set-ID bit
+	c.run(t, "flush", "/back")
+	c.run(t, "sync", "/plain/back")
+	c.copy(t, copyOf("/plain/back", "/scratch/again"))
+	c.wantModes(t, "/scratch/again", map[string]string{"run.sh": "750"})
 }
 
 // changeAtRandom uses few names, which sort around each other's slashes.

@@ -62,8 +62,8 @@ func (f *finisher) xattrChanges(ctx context.Context, src *node) (map[string][]by
 func (s side) addXattrs(ctx context.Context, n *node) (err error) {
 	switch {
 	case n.stored == nil || !n.stored.hasAttr || n.link != "":
-	case n.stored.indexed:
-		n.attr.Xattrs = n.stored.indexedXattrs
+	case n.stored.indexed != nil:
+		n.attr.Xattrs = n.stored.indexed.Attr().Xattrs
 	case n.manifest == nil || n.stored.inode.Number != 0:
 		n.attr.Xattrs, err = s.xattrs(ctx, n.key)
 	}

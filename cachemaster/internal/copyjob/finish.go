@@ -76,7 +76,7 @@ func (c *Copy) finish(ctx context.Context, fail func(string, error)) error {
 	if c.to.Native == nil && (root == nil || root.isDir()) {
 		err = c.writeManifest(ctx, func(w *manifest.Writer) error {
 			f.manifest = w
-			return f.run(ctx)
+			return cmp.Or(f.run(ctx), f.changes.Wait()) // a later change would count as somebody else's
 		})
 	} else {
 		err = f.run(ctx)

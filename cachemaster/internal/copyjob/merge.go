@@ -19,8 +19,11 @@ func merge(n *node, m *record) *node {
 	switch changed := m.isRegular() && (s.size != m.size || !s.isObject && !sameTime(m.attr.MTime, s.attr.MTime)); {
 	case changed:
 		n.attr = changedAttr(m, s)
-	case s.inode.Number != 0 || s.indexed || s.link != "" && s.link != m.link:
+	case s.inode.Number != 0 || s.indexed != nil || s.link != "" && s.link != m.link:
 		n.attr, n.group = m.attr.Then(s.attr), cmp.Or(n.group, m.group)
+		if lacksOnlySetID(s, m) {
+			n.attr.Mode = m.attr.Mode
+		}
 	default:
 		if n.record, n.recorded = *m, m.isRegular(); !n.recorded {
 			n.ticket = nil
@@ -36,6 +39,13 @@ func merge(n *node, m *record) *node {
 
 func isNewer(s *stored, m *manifestFile) bool {
 	return s.attr.Mode == nil && s.modified.Unix() > m.stored.modified.Unix() && !namespace.IsFileSystem(m.mount)
+}
+
+// lacksOnlySetID reports whether a name of an index, which keeps no set-ID bits, is still as it was recorded.
+func lacksOnlySetID(s *stored, m *record) bool {
+	written := m.from.stored.indexed
+	return s.indexed != nil && written != nil && (s.isDir() || s.indexed.ChangedNs <= written.ChangedNs) &&
+		cmp.Or(ifOther(s.attr.Mode, masked(m.attr.Mode, ^uint32(setID))), ifOther(s.attr.UID, m.attr.UID), ifOther(s.attr.GID, m.attr.GID)) == nil
 }
 
 // standsFor reports whether a listed file is how its under-store shows a record of another type.

@@ -1,6 +1,7 @@
 package copyjob
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"iter"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"millrace/block"
+	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/attr"
 	"millrace/ufs"
@@ -59,13 +61,11 @@ type stored struct {
 	record
 
 	modified time.Time
-	inode    attr.Inode // zero outside of trees
-	hasAttr  bool       // its type is known, and not that of what a link leads to
-	indexed  bool       // its attributes come from a bucket's index, and are as current as those of a tree
-	isObject bool       // modified is when it was uploaded
-	denied   uint8      // see ufs.Info
-
-	indexedXattrs map[string][]byte
+	inode    attr.Inode     // zero outside of trees
+	hasAttr  bool           // its type is known, and not that of what a link leads to
+	indexed  *manifest.Line // of a bucket's index, which is as current as a tree; nil if it has none
+	isObject bool           // modified is when it was uploaded
+	denied   uint8          // see ufs.Info
 }
 
 // nodes is a tree in the order of its keys. It ends after an error.
@@ -85,10 +85,8 @@ func nodeOf(ns *namespace.Namespace, f *namespace.File, below string) *node {
 	if s.hasAttr {
 		s.addAttr(info.Attr)
 	}
-	if s.indexed {
-		if l := ns.Index(f.Mount).Get(info.Key()); l != nil {
-			s.indexedXattrs = l.Attr().Xattrs
-		}
+	if info.Attr.IsIndexed() {
+		s.indexed = cmp.Or(ns.Index(f.Mount).Get(info.Key()), &manifest.Line{})
 	}
 	n := &node{stored: s, misplaced: info.Type == ufs.Dir && !s.isDir()}
 	switch {
@@ -106,7 +104,7 @@ func nodeOf(ns *namespace.Namespace, f *namespace.File, below string) *node {
 
 func (s *stored) addAttr(a *attr.Attr) {
 	known := a.Known()
-	if s.indexed = a.Indexed; a.Link != "" { // all else describes what it leads to
+	if a.Link != "" { // all else describes what it leads to
 		s.kind, s.link, s.attr = syscall.S_IFLNK, a.Link, attr.Change{UID: known.UID, GID: known.GID}
 		return
 	}
